@@ -387,52 +387,6 @@ func (l *loglet) fetch(ctx context.Context, f *Fetch) {
 	l.report(nil, func(in *Inputs) { in.Fetched = f })
 }
 
-// install applies fetched entries up to a snapshot's position. They keep the raft index that was
-// applied before; only the last one gets the snapshot's. Each entry is verified against its
-// predecessor's digest, and all entries of a chunk before any of them is applied.
-func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetcher, f *Fetch) (consensus.Position, error) {
-	for {
-		at := r.Position()
-		var entries []consensus.Entry
-		if at.Next < f.Next {
-			var err error
-			if entries, err = fetcher.Fetch(ctx, f.Hint, at.Next, f.Next); err != nil {
-				return at, err
-			}
-			if entries = consensus.WholeGroups(entries); len(entries) == 0 {
-				return at, fmt.Errorf("%w: no whole group from lsn %d", consensus.ErrInvalid, at.Next)
-			}
-		}
-		next, digest := at.Next, at.Digest
-		b := consensus.Batch{Applied: at.Applied, Based: true}
-		for _, e := range entries {
-			if e.LSN != next || e.Epoch != r.Segment().Epoch || e.LSN >= f.Next {
-				return at, fmt.Errorf("%w: got lsn %d of epoch %d instead of lsn %d", consensus.ErrInvalid, e.LSN, e.Epoch, next)
-			}
-			if err := e.Verify(digest); err != nil {
-				return at, err
-			}
-			next, digest = next+1, e.Digest
-			b.Items = append(b.Items, consensus.ItemOf(e))
-		}
-		if next == f.Next {
-			if digest != f.Digest {
-				return at, &consensus.CorruptError{LSN: next - 1, Cause: fmt.Errorf("digest is %v, the snapshot says %v", digest, f.Digest)}
-			}
-			b.Applied = max(at.Applied, f.Index)
-		}
-		if _, err := r.Apply(b); err != nil {
-			return at, err
-		}
-		if got := r.Position(); got.Next != next || got.Digest != digest {
-			panic(fmt.Sprintf("raft: entries verified up to lsn %d and digest %v became lsn %d and digest %v", next-1, digest, got.Next-1, got.Digest))
-		}
-		if next == f.Next {
-			return r.Position(), nil
-		}
-	}
-}
-
 // stop ends the driver. It refuses new inputs, finishes actions in progress, and answers everything
 // that waits.
 func (l *loglet) stop(d *Driver, err error) {

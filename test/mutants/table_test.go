@@ -243,7 +243,7 @@ var table = []mutant{
 	},
 	{
 		id: "raft-3", bug: "a frame of another epoch identity is taken in",
-		file: "consensus/raft/driver.go",
+		file: "consensus/raft/frames.go",
 		old:  `case h.identity != d.seg.Identity:`,
 		new:  `case false:`,
 		test: "TestForeignFrames",
@@ -271,14 +271,14 @@ var table = []mutant{
 	},
 	{
 		id: "raft-7", bug: "any number of reads waits",
-		file: "consensus/raft/driver.go",
+		file: "consensus/raft/reads.go",
 		old:  `case len(d.reads) >= d.opts.MaxReads:`,
 		new:  `case false:`,
 		test: "TestReadsBounded",
 	},
 	{
 		id: "raft-7b", bug: "any number of forwarded appends waits",
-		file: "consensus/raft/driver.go",
+		file: "consensus/raft/frames.go",
 		old:  `d.leader != d.self || d.forwBytes+m.record.Size() > d.opts.MaxForwardedBytes`,
 		new:  `d.leader != d.self`,
 		test: "TestDriver",
@@ -292,7 +292,7 @@ var table = []mutant{
 	},
 	{
 		id: "raft-9", bug: "a leader that begins the segment from another log is followed",
-		file: "consensus/raft/driver.go",
+		file: "consensus/raft/frames.go",
 		old:  `return !p.strange`,
 		new:  `return true`,
 		test: "TestBaseOfAnotherLog",

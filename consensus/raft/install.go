@@ -1,0 +1,244 @@
+package raft
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"ledgerd/consensus"
+)
+
+// incoming is a snapshot on its way in. Raft does not know of it until its entries are here: it
+// votes, and takes in what leaders send, by the log that it has. Only applying waits, from the
+// moment on in which the entries that are fetched could come first.
+type incoming struct {
+	pendingSnapshot
+	from     uint64          // who sent it
+	message  *raftpb.Message // to be looked at again afterwards; nil after a restart
+	stored   bool            // it is on the disk that this is under way
+	fetch    bool            // a Fetch is under way
+	fetched  bool
+	needless bool   // raft's own log has what the snapshot stands for
+	unserved error  // why the last Fetch brought nothing; nil: it brought something, or there was none
+	after    uint64 // no Fetch before this tick
+}
+
+// A rebase is a place from which raft's log begins anew: all that stands for is in the log.
+type rebase struct {
+	mark
+	message *raftpb.Message // the snapshot that says so, for raft to look at afterwards; nil after a restart
+	last    bool            // nothing is to be fetched any more
+}
+
+// A Fetch asks for the entries up to a place, to be verified and applied. Perform it, then give it
+// back in Inputs.Fetched; or set Err without.
+type Fetch struct {
+	Hint     uint64
+	Next     consensus.LSN // the first LSN not wanted
+	Digest   consensus.Digest
+	Index    uint64 // raft's, to apply the last of it under
+	Position consensus.Position
+	Err      error
+}
+
+// Perform brings the entries and applies them. It may run beside Driver.Step. What became of it is
+// in Position and Err; what was applied before an error stays applied.
+func (f *Fetch) Perform(ctx context.Context, r *consensus.Replica, from consensus.Fetcher) {
+	f.Position, f.Err = install(ctx, r, from, f)
+}
+
+// snapshot decides about a snapshot: whether it is one of this segment, whether it is needed, and
+// whether raft need only be told of its index.
+func (d *Driver) snapshot(from uint64, m *raftpb.Message) error {
+	meta := m.GetSnapshot().GetMetadata()
+	at, err := decodePlace(m.GetSnapshot().GetData())
+	if err != nil {
+		return err
+	}
+	conf := meta.GetConfState()
+	voters := slices.Sorted(slices.Values(conf.GetVoters()))
+	p, i := d.log.position, d.install
+	switch {
+	case !slices.Equal(voters, d.voters) || len(conf.GetLearners())+len(conf.GetVotersOutgoing())+len(conf.GetLearnersNext()) > 0:
+		return fmt.Errorf("%w: snapshot for the members %v, they are %v", consensus.ErrInvalid, voters, d.voters)
+	case meta.GetTerm() > m.GetTerm() || meta.GetTerm() == 0 || at.next < d.seg.Base:
+		return fmt.Errorf("%w: snapshot at raft index %d of term %d, sent in term %d, at lsn %d", consensus.ErrInvalid, meta.GetIndex(), meta.GetTerm(), m.GetTerm(), at.next)
+	case i == nil && meta.GetIndex() == p.Applied && (at.next != p.Next || at.digest != p.Digest):
+		return fmt.Errorf("%w: snapshot at raft index %d has lsn %d and digest %v, here they are %d and %v", consensus.ErrCorrupt, p.Applied, at.next, at.digest, p.Next, p.Digest)
+	case i == nil && meta.GetIndex() > p.Applied && at.next < p.Next:
+		return fmt.Errorf("%w: snapshot at raft index %d ends before lsn %d, index %d did before %d", consensus.ErrCorrupt, meta.GetIndex(), at.next, p.Applied, p.Next)
+	case at.next <= p.Next && !d.log.had(at):
+		return fmt.Errorf("%w: snapshot at raft index %d has digest %v before lsn %d, here it is another", consensus.ErrCorrupt, meta.GetIndex(), at.digest, at.next)
+	}
+	term, err := d.log.Term(meta.GetIndex())
+	known := err == nil && term == meta.GetTerm()
+	in := &incoming{pendingSnapshot: pendingSnapshot{mark{meta.GetIndex(), meta.GetTerm()}, at, p.Next}, from: from, message: m}
+	switch {
+	case d.rebase != nil:
+	case m.GetTerm() < d.term || meta.GetIndex() <= d.commit || known:
+		d.step(m) // raft does not restore it
+	case d.opts.Fetcher == nil:
+		return fmt.Errorf("%w: a snapshot is needed, and there is no fetcher", consensus.ErrInvalid)
+	case i == nil:
+		d.logger.Info("raft snapshot", "segment", d.seg.Epoch, "member", d.name(d.self), "index", in.index, "lsn", at.next, "from", d.name(from))
+		d.install = in
+	case i.fetch || i.fetched:
+	case in.index <= i.index && at.next <= p.Next:
+		d.rebase = &rebase{mark: in.mark, message: m}
+	case in.index > i.index && at.next >= i.next && i.unserved != nil, in.index < i.index:
+		d.logger.Debug("another raft snapshot", "segment", d.seg.Epoch, "member", d.name(d.self), "index", in.index, "lsn", at.next, "from", d.name(from), "instead", i.index, "err", i.unserved)
+		in.after, in.unserved, in.since = i.after, i.unserved, i.since
+		d.install = in
+	}
+	return nil
+}
+
+// planRebase plans a new raft log after the snapshot that is being installed, if all its entries
+// have been fetched and the present raft log does not continue it. No write may be under way.
+func (d *Driver) planRebase() {
+	i := d.install
+	if i == nil || !i.fetched || d.rebase != nil {
+		return
+	}
+	if term, err := d.log.Term(i.index); err != nil || term != i.term {
+		d.rebase = &rebase{mark: i.mark, message: i.message, last: true}
+	}
+}
+
+// rebaseWrite is the write with which raft's log begins anew. What raft has not written by then is
+// dropped: nobody was promised it. Of what is dropped with the old log, entries up to the mark are
+// in the log, and one behind it could not be committed any more, or the log would have the mark.
+func (d *Driver) rebaseWrite(r *rebase) {
+	if d.applying != nil {
+		return
+	}
+	d.writes, d.applies, d.refs = nil, nil, nil
+	w := d.log.newWrite()
+	w.Sync, w.rebased, w.compacted, w.installed = true, r.mark, r.mark, r.last
+	if w.hard.term < r.term {
+		w.hard.term, w.hard.vote = r.term, 0
+	}
+	w.hard.commit = r.index
+	d.writing, d.act.Write, d.begun = w, w, d.tick
+}
+
+// rebased goes on behind the mark.
+func (d *Driver) rebased() error {
+	r := d.rebase
+	if d.rebase = nil; r.last {
+		d.install = nil
+	}
+	if err := d.restart(); err != nil {
+		return err
+	}
+	if r.last {
+		d.installed()
+	}
+	if r.message != nil {
+		d.step(r.message) // raft knows it now, and tells the leader
+	}
+	return nil
+}
+
+// installed ends an install: applying goes on.
+func (d *Driver) installed() {
+	d.install = nil
+	if d.log.position.Sealed && d.sealed == 0 {
+		d.sealed = d.log.position.Applied
+	}
+	if d.sealed != 0 {
+		d.answerSealed()
+	}
+}
+
+func (d *Driver) startFetch() {
+	i := d.install
+	if i == nil || !i.stored || i.fetch || i.fetched || i.needless || d.rebase != nil || d.applying != nil || d.tick < i.after || d.opts.Fetcher == nil {
+		return
+	}
+	if i.needless = d.outgrown(i); i.needless {
+		return // the next write ends the install
+	}
+	i.fetch = true
+	d.act.Fetch = &Fetch{Hint: i.from, Next: i.next, Digest: i.digest, Index: i.index}
+}
+
+// outgrown reports whether the raft log holds every entry that a snapshot stands for. That happens
+// if a later leader has kept its raft log further back than the leader that sent the snapshot. The
+// entries are then applied from the raft log, and need no peer that still has them. This works only
+// if nothing of the snapshot has been fetched: otherwise the log is ahead of the applied raft
+// index.
+func (d *Driver) outgrown(i *incoming) bool {
+	p := d.log.position
+	if p.Next != i.since || d.log.compacted.index > p.Applied || d.commit < i.index {
+		return false
+	}
+	term, err := d.log.Term(i.index)
+	return err == nil && term == i.term
+}
+
+func (d *Driver) fetched(f *Fetch) {
+	i := d.install
+	i.fetch = false
+	before := d.log.position
+	if f.Position != (consensus.Position{}) {
+		d.log.position = f.Position
+	}
+	if f.Err == nil {
+		i.fetched, i.unserved = true, nil
+		return
+	}
+	d.logger.Warn("fetch entries", "segment", d.seg.Epoch, "lsn", d.log.position.Next, "before", i.next, "err", f.Err)
+	i.after = d.tick + uint64(d.opts.ElectionTicks)
+	if i.unserved = nil; d.log.position.Next == before.Next {
+		i.unserved = f.Err
+	}
+}
+
+// install applies fetched entries up to a snapshot's position. They keep the raft index that was
+// applied before; only the last one gets the snapshot's. Each entry is verified against its
+// predecessor's digest, and all entries of a chunk before any of them is applied.
+func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetcher, f *Fetch) (consensus.Position, error) {
+	for {
+		at := r.Position()
+		var entries []consensus.Entry
+		if at.Next < f.Next {
+			var err error
+			if entries, err = fetcher.Fetch(ctx, f.Hint, at.Next, f.Next); err != nil {
+				return at, err
+			}
+			if entries = consensus.WholeGroups(entries); len(entries) == 0 {
+				return at, fmt.Errorf("%w: no whole group from lsn %d", consensus.ErrInvalid, at.Next)
+			}
+		}
+		next, digest := at.Next, at.Digest
+		b := consensus.Batch{Applied: at.Applied, Based: true}
+		for _, e := range entries {
+			if e.LSN != next || e.Epoch != r.Segment().Epoch || e.LSN >= f.Next {
+				return at, fmt.Errorf("%w: got lsn %d of epoch %d instead of lsn %d", consensus.ErrInvalid, e.LSN, e.Epoch, next)
+			}
+			if err := e.Verify(digest); err != nil {
+				return at, err
+			}
+			next, digest = next+1, e.Digest
+			b.Items = append(b.Items, consensus.ItemOf(e))
+		}
+		if next == f.Next {
+			if digest != f.Digest {
+				return at, &consensus.CorruptError{LSN: next - 1, Cause: fmt.Errorf("digest is %v, the snapshot says %v", digest, f.Digest)}
+			}
+			b.Applied = max(at.Applied, f.Index)
+		}
+		if _, err := r.Apply(b); err != nil {
+			return at, err
+		}
+		if got := r.Position(); got.Next != next || got.Digest != digest {
+			panic(fmt.Sprintf("raft: entries verified up to lsn %d and digest %v became lsn %d and digest %v", next-1, digest, got.Next-1, got.Digest))
+		}
+		if next == f.Next {
+			return r.Position(), nil
+		}
+	}
+}
