@@ -63,6 +63,8 @@
 //  11. While a snapshot is being installed, only fetched entries are applied, in the order of the
 //     log. The pending snapshot is stored, so this holds across a restart. Meanwhile the node
 //     votes and acknowledges according to its raft log, but does not campaign.
+//  12. A consistent read waits for the commit index of a leader that has committed in its term. A
+//     quorum was still in that term after the read had begun (reads.go).
 //
 // # Raft entry
 //
@@ -91,7 +93,7 @@
 //	97  1   1 if a write of the sender hangs, else 0
 //	98  .   messages, each: kind 1 | length 4 | body
 //
-//	kind 1  raft    a raftpb.Message in protobuf
+//	kind 1  raft    a raftpb.Message in protobuf; in a MsgReadIndex, LogTerm is the sender's term
 //	kind 2  append  record, forwarded to the leader
 //	kind 3  refuse  record key 16: a forwarded append was refused; it may be sent again
 //

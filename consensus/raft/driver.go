@@ -369,6 +369,10 @@ func (d *Driver) ticked() {
 	}
 	for _, id := range d.voters { // not over the map, whose order would be another input
 		p := d.peers[id]
+		if p != nil && p.delayed != nil {
+			d.out = append(d.out, outgoing{id, message{kind: kindRaft, raft: p.delayed}})
+			p.delayed = nil
+		}
 		if p != nil && p.snap != 0 && d.tick-p.snap >= 4*uint64(d.opts.ElectionTicks) {
 			p.snap = 0
 			d.rn.ReportSnapshot(id, raft.SnapshotFailure) // it may be; raft looks again how far the member is

@@ -26,6 +26,9 @@ type peer struct {
 	snap    uint64 // tick at which it was last sent a snapshot; 0: it needs none
 	snapAt  uint64 // raft index of that
 	strange bool   // it begins the segment from another log than this node's
+
+	acked   mark            // the last acknowledgement that was sent to it
+	delayed *raftpb.Message // a repetition of acked for the next tick; or nil
 }
 
 type outgoing struct {
@@ -97,6 +100,8 @@ func (d *Driver) message(from uint64, m message) error {
 		case !d.heeds(d.peers[from], m.raft):
 		case m.raft.GetType() == raftpb.MsgSnap:
 			return d.snapshot(from, m.raft)
+		case m.raft.GetType() == raftpb.MsgReadIndex:
+			d.readIndex(m.raft)
 		case m.raft.GetType() == raftpb.MsgTimeoutNow && (d.install != nil || d.hangs()): // it could order nothing
 		default:
 			d.step(m.raft)
@@ -159,10 +164,32 @@ func (d *Driver) compare(p *peer, m *raftpb.Message) (another bool) {
 
 // post sends a raft message.
 func (d *Driver) post(m *raftpb.Message) {
-	if p := d.peers[m.GetTo()]; p != nil && m.GetType() == raftpb.MsgSnap {
+	switch p := d.peers[m.GetTo()]; {
+	case p == nil:
+	case m.GetType() == raftpb.MsgSnap:
 		p.snap, p.snapAt = d.tick+1, m.GetSnapshot().GetMetadata().GetIndex()
+	case m.GetType() == raftpb.MsgReadIndex:
+		m.LogTerm = new(d.term) // for readIndex; raft leaves the term out, and does not use this field
+	case m.GetType() == raftpb.MsgAppResp && p.delays(m):
+		return
 	}
 	d.out = append(d.out, outgoing{m.GetTo(), message{kind: kindRaft, raft: m}})
+}
+
+// delays reports whether an acknowledgement waits for the next tick, because it repeats the
+// previous one. Raft acknowledges each new commit index in this way, which would be a quarter of
+// all frames. The repetition matters only if the previous acknowledgement was lost.
+func (p *peer) delays(ack *raftpb.Message) bool {
+	at := mark{ack.GetIndex(), ack.GetTerm()}
+	switch {
+	case ack.GetReject():
+		return false
+	case at == p.acked:
+		p.delayed = ack
+		return true
+	}
+	p.acked, p.delayed = at, nil
+	return false
 }
 
 // recent says whether a member was heard of lately.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
 )
 
 // errOverloaded: too many reads of the tail wait already.
@@ -45,12 +46,8 @@ func (d *Driver) beginRound() {
 	if d.round != nil || len(d.reads) == 0 || d.leader == 0 || d.install != nil {
 		return
 	}
-	if len(d.voters) == 1 {
-		// Raft answers for a single member at once, even before that has committed anything in its
-		// term: then it may have forgotten how far it was.
-		if term, err := d.log.Term(d.commit); err != nil || term != d.term {
-			return
-		}
+	if len(d.voters) == 1 && !d.committedInTerm() {
+		return // raft would answer for a single member at once
 	}
 	d.roundSeq++
 	ctx := binary.BigEndian.AppendUint64(nil, d.self)
@@ -59,6 +56,29 @@ func (d *Driver) beginRound() {
 	d.round = &round{ctx: string(ctx), begun: d.tick, reads: d.reads}
 	d.reads = nil
 	d.rn.ReadIndex(ctx)
+}
+
+// committedInTerm reports whether an entry of the current term is committed. Until then a leader's
+// commit index may be too low (Raft thesis §6.4, step 1).
+func (d *Driver) committedInTerm() bool {
+	term, err := d.log.Term(d.commit)
+	return err == nil && term == d.term
+}
+
+// readIndex answers a follower's question for the commit index. Raft would first ask a quorum
+// whether this node still leads. With at most three members, the follower and the leader are a
+// quorum: both were still in this term after the read had begun, so no later leader had been
+// elected by then. This saves one of two round trips, and depends on no clock.
+func (d *Driver) readIndex(m *raftpb.Message) {
+	confirmed := len(d.voters) <= 3 && m.GetLogTerm() == d.term
+	if !confirmed || d.role != raft.StateLeader || !d.committedInTerm() {
+		d.step(m)
+		return
+	}
+	d.post(&raftpb.Message{
+		Type: raftpb.MsgReadIndexResp.Enum(), From: new(d.self), To: new(m.GetFrom()),
+		Term: new(d.term), Index: new(d.commit), Entries: m.GetEntries(),
+	})
 }
 
 // askAgain puts the reads of a round that may get no answer into the next one.
