@@ -49,12 +49,12 @@ func (s Segment) stampedBefore(r Record, w int) bool { return r.NotAfter < s.Bas
 
 // validAuthor returns an error if r names an author that does not answer for it in this segment. w
 // is the dedup window. A record without an author is valid, because many applications need none.
-// Signatures in own are not verified again.
+// Signatures in valid are not verified again.
 //
 // A record that its author wrote is good only in the segment in which it was stamped. Otherwise its
 // fate would never be final: the record could return together with a former member. A forwarded
 // record outlives its segment, because another member can sign it.
-func (s Segment) validAuthor(r Record, w int, own *ownSignatures) error {
+func (s Segment) validAuthor(r Record, w int, valid *signatureCache) error {
 	switch {
 	case r.Author == 0 && r.Forwarded:
 		return fmt.Errorf("%w: no member has signed the forwarded record", ErrInvalid)
@@ -65,19 +65,19 @@ func (s Segment) validAuthor(r Record, w int, own *ownSignatures) error {
 	if old && !r.Forwarded {
 		return fmt.Errorf("%w: its author signed the record before epoch %d", ErrExpired, s.Epoch)
 	}
-	err := s.verifyAuthor(r, own)
+	err := s.verifyAuthor(r, valid)
 	if err != nil && old { // a member of an earlier segment may have accepted the record
 		return fmt.Errorf("%w: epoch %d needs another signature: %v", ErrExpired, s.Epoch, err)
 	}
 	return err
 }
 
-func (s Segment) verifyAuthor(r Record, own *ownSignatures) error {
+func (s Segment) verifyAuthor(r Record, valid *signatureCache) error {
 	m, ok := s.Spec.MemberByID(r.Author)
 	switch {
 	case !ok:
 		return fmt.Errorf("%w: the record's author, member %d, is not in epoch %d", ErrInvalid, r.Author, s.Epoch)
-	case len(m.NodeKey) == 0 || !own.has(signatureID(s.Network, m.NodeKey, r)) && !ed25519.Verify(m.NodeKey, r.signed(s.Network), r.Signature):
+	case len(m.NodeKey) == 0 || !valid.verify(s.Network, m.NodeKey, r):
 		return fmt.Errorf("%w: the record is not signed by its author, %v", ErrInvalid, m)
 	}
 	return nil

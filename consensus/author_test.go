@@ -35,8 +35,8 @@ func testAuthors(t *testing.T, own bool) {
 	original := seg.Accept(c.keys[3], plain)
 	require.Equal(t, uint64(1), original.Author)
 	if own { // what is remembered of it must not help a changed copy
-		s.own = new(ownSignatures)
-		s.own.add(signatureID(seg.Network, c.public(3), original))
+		s.signatures = new(signatureCache)
+		s.signatures.add(signatureID(seg.Network, c.public(3), original))
 	}
 	require.Zero(t, seg.Accept(c.keys[1], plain).Author, "not a member")
 	require.Zero(t, seg.Accept(nil, plain).Author)
@@ -99,20 +99,33 @@ func TestAuthorOfAnotherSegment(t *testing.T) {
 	require.ErrorIs(t, s.Next(1, first.Accept(c.keys[2], plain)).Err, ErrInvalid)
 }
 
+// TestPrefetch: only a valid signature is remembered.
+func TestPrefetch(t *testing.T) {
+	c, s := authored()
+	replica := &Replica{seg: s.seg, store: &Store{}}
+	s.signatures = &replica.store.signatures
+	valid := s.seg.Accept(c.keys[3], Record{App: "app", ID: RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")})
+	forged := valid
+	forged.Payload = []byte("y")
+	replica.Prefetch([]Record{valid, forged})
+	require.True(t, s.signatures.has(signatureID(s.seg.Network, c.public(3), valid)))
+	require.ErrorIs(t, s.Next(1, forged).Err, ErrInvalid)
+}
+
 // TestOwnSignatures: a node verifies no signature that it has just made.
 func TestOwnSignatures(t *testing.T) {
 	c, s := authored()
 	store := &Store{}
-	s.own = &store.own
+	s.signatures = &store.signatures
 	r := store.accept(s.seg, c.keys[3], Record{App: "app", ID: RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")})
 	require.Equal(t, s.seg.Accept(c.keys[3], r), r)
 	r.Signature = make([]byte, len(r.Signature)) // wrong, so verifying it would fail
 	require.ErrorIs(t, s.Next(1, r).Err, ErrInvalid)
-	s.own.add(signatureID(s.seg.Network, c.public(3), r))
+	s.signatures.add(signatureID(s.seg.Network, c.public(3), r))
 	require.Equal(t, Data, s.Next(1, r).Kind)
-	for i := range len(s.own.ring) {
-		s.own.add(string(rune(i)))
+	for i := range len(s.signatures.ring) {
+		s.signatures.add(string(rune(i)))
 	}
-	require.Len(t, s.own.known, len(s.own.ring))
-	require.False(t, s.own.has(signatureID(s.seg.Network, c.public(3), r)), "the oldest ones are forgotten")
+	require.Len(t, s.signatures.known, len(s.signatures.ring))
+	require.False(t, s.signatures.has(signatureID(s.seg.Network, c.public(3), r)), "the oldest ones are forgotten")
 }

@@ -141,7 +141,7 @@ func (r *Replica) Apply(b Batch) ([]Verdict, error) {
 // lock.
 func (r *Replica) sequencer() *sequencer {
 	if seq := r.store.apply.seq; seq.seg.Epoch == r.seg.Epoch {
-		seq.limit, seq.own = r.Limit(), &r.store.own
+		seq.limit, seq.signatures = r.Limit(), &r.store.signatures
 		return seq
 	}
 	return r.sealedSequencer(r.store.apply.seq.state)

@@ -69,10 +69,10 @@ type sequencerState struct {
 //	  or has not signed it                        void       ErrInvalid
 //	otherwise                                     data       the next LSN; a Seal ends the segment
 type sequencer struct {
-	seg   Segment
-	state sequencerState
-	limit LSN // a Recovery ends the segment before it; 0: none does
-	own   *ownSignatures
+	seg        Segment
+	state      sequencerState
+	limit      LSN // a Recovery ends the segment before it; 0: none does
+	signatures *signatureCache
 }
 
 // newSequencer continues a segment from base: the segment's beginning, or any later state in it. It
@@ -167,7 +167,7 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 		if err := s.inTime(r.Record); err != nil {
 			return Verdict{Kind: Void, Err: err}
 		}
-		if err := s.seg.validAuthor(r.bare, s.state.Window.Size(), s.own); err != nil {
+		if err := s.seg.validAuthor(r.bare, s.state.Window.Size(), s.signatures); err != nil {
 			return Verdict{Kind: Void, Err: err}
 		}
 		return s.data(unixMilli, r)

@@ -128,9 +128,9 @@ type Store struct {
 		seq *sequencer // of the last segment
 	}
 
-	own       ownSignatures
-	trim      sync.Mutex // serialises trims
-	admission sync.Mutex // serialises changes of keyDisk and keySeen
+	signatures signatureCache
+	trim       sync.Mutex // serialises trims
+	admission  sync.Mutex // serialises changes of keyDisk and keySeen
 
 	mu struct {
 		sync.RWMutex

@@ -147,8 +147,9 @@ type loglet struct {
 	closing chan struct{}      // closed by Close
 	cancel  context.CancelFunc // ends fetches
 	work    struct {
-		write chan *Write
-		apply chan *Apply
+		write    chan *Write
+		apply    chan *Apply
+		prefetch chan []consensus.Record
 		sync.WaitGroup
 	}
 	wait    sync.WaitGroup // for run
@@ -207,6 +208,7 @@ func open(store *consensus.Store, seg consensus.Segment, opts Options) (*loglet,
 	}
 	l.inbox.ready = make(chan struct{}, 1)
 	l.work.write, l.work.apply = make(chan *Write, 1), make(chan *Apply, 1)
+	l.work.prefetch = make(chan []consensus.Record, 1)
 	l.status.Store(driver.Status())
 	if len(seg.Spec.Members) > 1 {
 		if l.peers, err = opts.Transport.Join(seg, opts.Self, l.deliver); err != nil {
@@ -318,6 +320,7 @@ func (l *loglet) step(ctx context.Context, d *Driver, in Inputs) (err error) {
 		runtime.Gosched()
 	}
 	if act.Write != nil {
+		l.prefetch(act.Write)
 		l.work.write <- act.Write
 	}
 	if act.Apply != nil {
@@ -356,10 +359,37 @@ func (l *loglet) writer() {
 	}
 }
 
+// prefetch lets the applier verify the signatures in a write while the disk syncs it.
+func (l *loglet) prefetch(w *Write) {
+	var signed []consensus.Record
+	for _, e := range w.entries {
+		group, _ := decodeEnvelope(e.GetData()) // a leader's first entry has none
+		for _, item := range group {
+			if author := item.Record.Author; author != 0 && author != l.opts.Self {
+				signed = append(signed, item.Record)
+			}
+		}
+	}
+	if len(signed) > 0 {
+		select {
+		case l.work.prefetch <- signed:
+		default: // the applier is busy
+		}
+	}
+}
+
 // applier applies committed entries.
 func (l *loglet) applier() {
-	for a := range l.work.apply {
-		l.report(a.Perform(l.replica), func(in *Inputs) { in.Applied = a })
+	for {
+		select {
+		case records := <-l.work.prefetch:
+			l.replica.Prefetch(records)
+		case a, open := <-l.work.apply:
+			if !open {
+				return
+			}
+			l.report(a.Perform(l.replica), func(in *Inputs) { in.Applied = a })
+		}
 	}
 }
 

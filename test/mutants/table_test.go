@@ -193,7 +193,7 @@ var table = []mutant{
 	{
 		id: "consensus-17", bug: "a member writes in the name of another one",
 		file: "consensus/author.go",
-		old:  `!ed25519.Verify(m.NodeKey, r.signed(s.Network), r.Signature)`,
+		old:  `!valid.verify(s.Network, m.NodeKey, r)`,
 		new:  `false`,
 		test: "TestAuthors",
 	},
@@ -281,6 +281,20 @@ var table = []mutant{
 		file: "consensus/raft/frames.go",
 		old:  `d.leader != d.self || d.forwBytes+m.record.Size() > d.opts.MaxForwardedBytes`,
 		new:  `d.leader != d.self`,
+		test: "TestDriver",
+	},
+	{
+		id: "raft-12", bug: "a leader of four members answers a follower's read without asking a quorum",
+		file: "consensus/raft/reads.go",
+		old:  `len(d.voters) <= 3`,
+		new:  `len(d.voters) <= 4`,
+		test: "TestDriver",
+	},
+	{
+		id: "raft-12b", bug: "a new leader answers a follower's read with the commit index of an earlier term",
+		file: "consensus/raft/reads.go",
+		old:  `raft.StateLeader || !d.committedInTerm()`,
+		new:  `raft.StateLeader`,
 		test: "TestDriver",
 	},
 	{

@@ -1,0 +1,75 @@
+package consensus
+
+import (
+	"crypto/ed25519"
+	"sync"
+)
+
+// A signatureCache remembers the signatures of authors that this node has made or verified lately.
+// A verification costs more than all other work on a small record, and CometBFT judges a record
+// several times. The zero value is empty; nil remembers nothing.
+type signatureCache struct {
+	mu    sync.Mutex
+	known map[string]struct{}
+	ring  [1024]string // of known; more records are seldom in flight
+	at    int
+}
+
+// signatureID identifies a signature together with everything that it depends on.
+func signatureID(network NetworkID, key ed25519.PublicKey, r Record) string {
+	return string(append(append(r.signed(network), key...), r.Signature...))
+}
+
+// verify reports whether r is signed with a key.
+func (c *signatureCache) verify(network NetworkID, key ed25519.PublicKey, r Record) bool {
+	id := signatureID(network, key, r)
+	if c.has(id) {
+		return true
+	}
+	valid := ed25519.Verify(key, r.signed(network), r.Signature)
+	if valid {
+		c.add(id)
+	}
+	return valid
+}
+
+func (c *signatureCache) add(id string) {
+	if c == nil {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.known == nil {
+		c.known = make(map[string]struct{}, len(c.ring))
+	}
+	delete(c.known, c.ring[c.at])
+	c.known[id], c.ring[c.at] = struct{}{}, id
+	c.at = (c.at + 1) % len(c.ring)
+}
+
+func (c *signatureCache) has(id string) bool {
+	if c == nil {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, ok := c.known[id]
+	return ok
+}
+
+// accept is Segment.Accept, with the store's memory of the signature.
+func (s *Store) accept(seg Segment, key ed25519.PrivateKey, r Record) Record {
+	signed := seg.Accept(key, r.bare())
+	if r.Author, r.Signature = signed.Author, signed.Signature; r.Author != 0 {
+		s.signatures.add(signatureID(seg.Network, publicOf(key), signed))
+	}
+	return r
+}
+
+// Prefetch verifies the signatures of records that the engine is about to order, so that Apply need
+// not. It changes no verdict, and may run beside Apply.
+func (r *Replica) Prefetch(records []Record) {
+	for _, record := range records {
+		_ = r.seg.verifyAuthor(record.bare(), &r.store.signatures) // Apply reports an invalid one
+	}
+}
