@@ -66,7 +66,9 @@ func (s Segment) validAuthor(r Record, w int, valid *signatureCache) error {
 		return fmt.Errorf("%w: its author signed the record before epoch %d", ErrExpired, s.Epoch)
 	}
 	err := s.verifyAuthor(r, valid)
-	if err != nil && old { // a member of an earlier segment may have accepted the record
+	// A member of an earlier segment may have accepted the record. The stamp does not show that,
+	// because the member may lag behind the writer.
+	if err != nil && r.Forwarded && s.Epoch > 1 {
 		return fmt.Errorf("%w: epoch %d needs another signature: %v", ErrExpired, s.Epoch, err)
 	}
 	return err

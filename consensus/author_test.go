@@ -97,6 +97,8 @@ func TestAuthorOfAnotherSegment(t *testing.T) {
 	plain.NotAfter = 9 // as stamped after the Seal
 	require.Equal(t, Data, s.Next(1, v.Next.Accept(c.keys[3], plain)).Kind)
 	require.ErrorIs(t, s.Next(1, first.Accept(c.keys[2], plain)).Err, ErrInvalid)
+	forwarded.NotAfter = 9
+	require.ErrorIs(t, s.Next(1, first.Accept(c.keys[2], forwarded)).Err, ErrExpired, "its author does not know yet that it has left")
 }
 
 // TestPrefetch: only a valid signature is remembered.
