@@ -197,7 +197,7 @@ func (s *Store) open() error {
 // write-ahead log; see "The end of the write-ahead log" in doc.go.
 func (s *Store) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS:                 s.opts.FS,
+		FS:                 walFS{s.opts.FS},
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		CacheSize:          32 << 20,
 		MemTableSize:       16 << 20,

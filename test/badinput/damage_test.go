@@ -105,6 +105,15 @@ func newestLog(t *testing.T, home string) string {
 	return slices.Max(files)
 }
 
+// endOfData returns where the zeros begin that the node has written ahead in a write-ahead log. The
+// last batch ends with the flags of its mark, which are not 0.
+func endOfData(t *testing.T, file string) int64 {
+	t.Helper()
+	content, err := os.ReadFile(file)
+	require.NoError(t, err)
+	return int64(len(bytes.TrimRight(content, "\x00")))
+}
+
 // TestTornLog: after a crash, an unacknowledged write may leave garbage or zeros at the end of the
 // log. The node removes them. If acknowledged entries are missing at the end, the node ends.
 func TestTornLog(t *testing.T) {
@@ -120,9 +129,9 @@ func TestTornLog(t *testing.T) {
 		"header":  {0x12, 0x34, 0x56, 0x78, 0xff, 0x00, 0x05},
 	} {
 		n.Kill()
-		file, err := os.OpenFile(newestLog(t, home), os.O_APPEND|os.O_WRONLY, 0)
+		file, err := os.OpenFile(newestLog(t, home), os.O_WRONLY, 0)
 		require.NoError(t, err)
-		_, err = file.Write(tail)
+		_, err = file.WriteAt(tail, endOfData(t, file.Name()))
 		require.NoError(t, err)
 		require.NoError(t, file.Close())
 		n, err = process.TryStart(t, dev(home))
@@ -134,9 +143,7 @@ func TestTornLog(t *testing.T) {
 	backup := filepath.Join(t.TempDir(), "log")
 	require.NoError(t, os.CopyFS(backup, os.DirFS(logDir(home))))
 	file := newestLog(t, home)
-	content, err := os.ReadFile(file)
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(file, content[:len(content)-20], 0o644))
+	require.NoError(t, os.Truncate(file, endOfData(t, file)-20))
 	require.Regexp(t, `lsn \d+: corrupt: the log was synced up to lsn`, refusal(t, dev(home), exitData))
 	require.NoError(t, os.RemoveAll(logDir(home)))
 	require.NoError(t, os.CopyFS(logDir(home), os.DirFS(backup)))
@@ -146,8 +153,7 @@ func TestTornLog(t *testing.T) {
 	n.Terminate(t)
 }
 
-// answers returns a node's answers about all blocks and its newest state, as one text. It omits old
-// states, because go-ethereum's freezer has no checksums for them.
+// answers returns a node's answers about all blocks and its newest state, as one text.
 func answers(t *testing.T, n *process.Node, c *canary) string {
 	t.Helper()
 	var b bytes.Buffer
