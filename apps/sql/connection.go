@@ -84,6 +84,10 @@ func (c *Connection) Begin(ctx context.Context, readOnly bool) error {
 	if err := errors.Join(ctx.Err(), c.player.Err()); err != nil {
 		return err
 	}
+	// A client that has its receipt from this node must see the block.
+	if err := c.player.CatchUp(ctx); err != nil {
+		return err
+	}
 	c.app.mu.Lock()
 	from, closed := c.app.applied(), c.app.mu.closed
 	c.app.mu.Unlock()

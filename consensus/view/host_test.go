@@ -736,3 +736,34 @@ func (r *recorder) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	r.applied.Store(uint64(b.LSN()))
 	return make([]any, len(b.Commands)), nil
 }
+
+// TestIdleApplication: the entries of others do not wake an application one by one. It follows
+// them a little later, and at once if a call waits.
+func TestIdleApplication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		host := newHost(t, newLog(), view.Options{})
+		busy, idle := add(t, host, "busy", &fragile{apply: echo}), add(t, host, "idle", &fragile{})
+		write := func() {
+			synctest.Wait()
+			_, err := busy.Propose(t.Context(), []byte("x"))
+			require.NoError(t, err)
+			synctest.Wait()
+		}
+		begun := time.Now()
+		write()
+		write()
+		require.Zero(t, idle.Applied())
+		require.NoError(t, idle.CatchUp(t.Context()))
+		require.EqualValues(t, 2, idle.Applied())
+
+		early := make(chan error)
+		go func() { early <- idle.WaitApplied(t.Context(), 3) }()
+		write()
+		require.NoError(t, <-early)
+		require.Zero(t, time.Since(begun), "a call has waited for the timer")
+
+		write()
+		time.Sleep(time.Second)
+		require.EqualValues(t, 4, idle.Applied())
+	})
+}

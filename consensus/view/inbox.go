@@ -3,6 +3,7 @@ package view
 import (
 	"context"
 	"sync"
+	"time"
 
 	"ledgerd/consensus"
 )
@@ -11,6 +12,7 @@ import (
 type group struct {
 	first, last consensus.LSN     // of the whole group
 	entries     []consensus.Entry // those of the application; at least one
+	seals       bool              // the group ends a segment, so new parameters apply after it
 }
 
 // An inbox holds the groups that an application has yet to play. It is bounded in entries and
@@ -27,6 +29,8 @@ type inbox struct {
 		seen    consensus.LSN // every own entry up to here was delivered
 		entries int           // of the groups that were put and not given back
 		bytes   int           // payload bytes of these entries
+		wanted  consensus.LSN // the highest LSN for which a call has waited
+		later   bool          // a timer will signal filled
 	}
 }
 
@@ -51,10 +55,39 @@ func (i *inbox) put(g group) bool {
 		i.mu.entries += len(g.entries)
 		i.mu.bytes += size
 	}
+	urgent := len(g.entries) > 0 || g.seals || i.mu.seen < i.mu.wanted
 	i.mu.seen = g.last
+	if !urgent && !i.mu.later {
+		i.mu.later = true
+		time.AfterFunc(idleLag, i.remind)
+	}
+	i.mu.Unlock()
+	if urgent {
+		signal(i.filled)
+	}
+	return true
+}
+
+// idleLag is the time until an application advances over the entries of others, unless a call waits
+// for that. Otherwise each entry would wake every idle application.
+const idleLag = 20 * time.Millisecond
+
+func (i *inbox) remind() {
+	i.mu.Lock()
+	i.mu.later = false
 	i.mu.Unlock()
 	signal(i.filled)
-	return true
+}
+
+// want makes the application advance up to lsn without delay.
+func (i *inbox) want(lsn consensus.LSN) {
+	i.mu.Lock()
+	i.mu.wanted = max(i.mu.wanted, lsn)
+	delayed := i.mu.later
+	i.mu.Unlock()
+	if delayed {
+		signal(i.filled)
+	}
 }
 
 // putWait is put, but waits for room until ctx ends.

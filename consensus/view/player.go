@@ -94,7 +94,8 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 // Name returns the name of the application, as in its records.
 func (p *Player) Name() string { return p.name }
 
-// Applied returns the LSN up to which the log has been played.
+// Applied returns the LSN up to which the log has been played. It follows the entries of other
+// applications after some milliseconds, or at once for WaitApplied and CatchUp.
 func (p *Player) Applied() consensus.LSN { return consensus.LSN(p.applied.Load()) }
 
 // Durable returns App.Durable, also after the application stopped.
@@ -279,7 +280,8 @@ func (p *Player) receive(entries []consensus.Entry) bool {
 // own returns this application's part of a group, after Prefetch.
 func (p *Player) own(entries []consensus.Entry) group {
 	seen := p.inbox.end() // in the group, if the application was opened there
-	own := group{first: max(entries[0].LSN, seen+1), last: entries[len(entries)-1].LSN}
+	last := entries[len(entries)-1]
+	own := group{first: max(entries[0].LSN, seen+1), last: last.LSN, seals: consensus.IsSeal(last.Record)}
 	prefetcher, _ := p.app.(Prefetcher)
 	for _, e := range entries {
 		if e.Record.App != p.name || e.LSN <= seen {
@@ -450,6 +452,16 @@ func (p *Player) Sync(ctx context.Context) (consensus.LSN, error) {
 	return p.Applied(), nil
 }
 
+// CatchUp waits until the application has applied the entries that the host has handed to it. It
+// asks no other node. Unless the application lags by a whole inbox, Applied then covers everything
+// that the other applications of this node had applied before the call. Errors as in WaitApplied.
+func (p *Player) CatchUp(ctx context.Context) error {
+	p.host.mu.Lock() // deliver hands a group to all players under this lock
+	handed := p.inbox.end()
+	p.host.mu.Unlock()
+	return p.WaitApplied(ctx, handed)
+}
+
 // WaitApplied returns once the application has applied everything up to lsn. It returns early with
 // ctx's error, or with ErrStopped.
 func (p *Player) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
@@ -458,6 +470,7 @@ func (p *Player) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 	}
 	w := p.waiters.add(lsn)
 	defer p.waiters.drop(w)
+	p.inbox.want(lsn)
 	if p.Applied() >= lsn { // reached may have run before w was added
 		return nil
 	}

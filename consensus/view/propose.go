@@ -90,8 +90,16 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 		return Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), MaxCommandBytes)
 	}
 	one := &proposal{payload: payload, done: make(chan struct{})}
-	if err := q.enqueue(one); err != nil {
+	alone, err := q.enqueue(one)
+	switch {
+	case err != nil:
 		return Outcome{}, err
+	case alone:
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(q.player.running, cancel)()
+		q.sendGroup(ctx, []*proposal{one})
+		return one.out, one.err
 	}
 	select {
 	case <-one.done:
@@ -104,17 +112,22 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 	}
 }
 
-// enqueue adds a command to the next record.
-func (q *proposer) enqueue(one *proposal) error {
+// enqueue adds a command to the next record. If no record is in flight, the command is alone, and
+// the caller sends it: a switch to another goroutine and back costs as much as a small command.
+func (q *proposer) enqueue(one *proposal) (alone bool, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if q.mu.inFlight == 0 {
+		q.mu.inFlight, q.mu.last = 1, time.Now()
+		return true, nil
+	}
 	if len(q.mu.waiting) >= maxWaiting || q.mu.bytes+len(one.payload) > maxWaitingBytes {
-		return ErrBusy
+		return false, ErrBusy
 	}
 	q.mu.waiting = append(q.mu.waiting, one)
 	q.mu.bytes += len(one.payload)
 	q.send()
-	return nil
+	return false, nil
 }
 
 // withdraw removes a command that was not sent yet. It returns false if the command was sent.
@@ -156,7 +169,7 @@ func (q *proposer) send() {
 			q.mu.bytes -= len(one.payload)
 		}
 		q.mu.inFlight++
-		if !q.player.host.spawn(func() { q.sendGroup(group) }) {
+		if !q.player.host.spawn(func() { q.sendGroup(q.player.running, group) }) {
 			q.mu.inFlight--
 			answer(group, nil, ErrStopped)
 		}
@@ -176,17 +189,17 @@ func (q *proposer) sendLater() {
 }
 
 // sendGroup sends commands in one record and answers their callers.
-func (q *proposer) sendGroup(group []*proposal) {
+func (q *proposer) sendGroup(ctx context.Context, group []*proposal) {
 	payloads := make([][]byte, len(group))
 	for i, one := range group {
 		payloads[i] = one.payload
 	}
 	record := encodeCommands(payloads)
-	s, err := q.append(q.player.running, record)
+	s, err := q.append(ctx, record)
 	for err == nil && len(s.results) < len(group) {
 		// The record was made for a segment without authors, and is void in the one that ordered
 		// it.
-		s, err = q.append(q.player.running, record)
+		s, err = q.append(ctx, record)
 	}
 	answer(group, s, err)
 	q.mu.Lock()

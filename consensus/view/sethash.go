@@ -4,6 +4,7 @@ import (
 	"crypto/aes"
 	"crypto/cipher"
 	"encoding/binary"
+	"sync"
 
 	"ledgerd/consensus"
 )
@@ -19,6 +20,7 @@ type SetHash [256]uint64 // each has four of the numbers, of 16 bits
 // Insert adds an element, which must not be in the set. element is its SHA-256.
 func (h *SetHash) Insert(element consensus.Digest) {
 	numbers := expand(element)
+	defer expansions.Put(numbers)
 	for i, a := range h {
 		b := binary.LittleEndian.Uint64(numbers[8*i:])
 		h[i] = (a&^tops + b&^tops) ^ (a^b)&tops
@@ -28,6 +30,7 @@ func (h *SetHash) Insert(element consensus.Digest) {
 // Remove removes an element, which must be in the set.
 func (h *SetHash) Remove(element consensus.Digest) {
 	numbers := expand(element)
+	defer expansions.Put(numbers)
 	for i, a := range h {
 		b := binary.LittleEndian.Uint64(numbers[8*i:])
 		h[i] = (a | tops) - b&^tops ^ (a^^b)&tops
@@ -38,7 +41,15 @@ func (h *SetHash) Remove(element consensus.Digest) {
 // next number, and no difference borrows from it.
 const tops = 0x8000_8000_8000_8000
 
-func expand(element consensus.Digest) (numbers [8 * len(SetHash{})]byte) {
+// An expansion has the numbers of one element.
+type expansion [8 * len(SetHash{})]byte
+
+var expansions = sync.Pool{New: func() any { return new(expansion) }}
+
+// expand returns the numbers of an element. The caller puts them back into expansions.
+func expand(element consensus.Digest) *expansion {
+	numbers := expansions.Get().(*expansion)
+	clear(numbers[:])
 	block, err := aes.NewCipher(element[:])
 	if err != nil {
 		panic(err) // 32 bytes are a key
