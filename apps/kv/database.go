@@ -3,6 +3,7 @@ package kv
 import (
 	"encoding/binary"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,9 @@ type database struct {
 	tx      batchTx
 	leases  *lessor
 	durable atomic.Uint64 // LSN up to which the file holds the log
+
+	closing chan struct{}
+	syncing sync.WaitGroup // for keepDurable
 }
 
 // A position says which commands a state contains. Its fields have a fixed size, as encoding/binary
@@ -56,7 +60,7 @@ func openDatabase(path string, leases *lessor, opts Options, logger *zap.Logger)
 			err = fmt.Errorf("%v: %s", p, path)
 		}
 	}()
-	db = &database{leases: leases}
+	db = &database{leases: leases, closing: make(chan struct{})}
 	config := backend.DefaultBackendConfig(logger)
 	config.Path, config.BatchInterval, config.Hooks = path, opts.CommitInterval, db
 	config.Timeout = lockTime
@@ -74,7 +78,34 @@ func openDatabase(path string, leases *lessor, opts Options, logger *zap.Logger)
 	}
 	db.tx.stored = db.tx.at
 	db.durable.Store(uint64(db.tx.at.Applied))
+	db.syncing.Go(func() { db.keepDurable(syncIntervals * opts.CommitInterval) })
 	return db, nil
+}
+
+// syncIntervals is the number of commit intervals after which the position is stored even if no key
+// changes. A node trims the log only below the stored position.
+const syncIntervals = 4
+
+// keepDurable commits a position that has moved, until Close.
+func (db *database) keepDurable(interval time.Duration) {
+	for tick := time.Tick(interval); ; {
+		select {
+		case <-tick:
+		case <-db.closing:
+			return
+		}
+		if applied := uint64(db.tx.position().Applied); applied > db.durable.Load() {
+			db.ForceCommit()
+			db.durable.Store(applied)
+		}
+	}
+}
+
+// Close implements backend.Backend.
+func (db *database) Close() error {
+	close(db.closing)
+	db.syncing.Wait()
+	return db.Backend.Close()
 }
 
 // BatchTx implements backend.Backend.
@@ -83,11 +114,12 @@ func (db *database) BatchTx() backend.BatchTx { return &db.tx }
 // OnPreCommitUnsafe implements backend.Hooks. It adds the position and the leases to a commit.
 func (db *database) OnPreCommitUnsafe(tx backend.UnsafeReadWriter) {
 	db.leases.store(tx)
-	if db.tx.at == db.tx.stored {
+	at := db.tx.position()
+	if at == db.tx.stored {
 		return
 	}
-	db.tx.stored = db.tx.at
-	value, err := binary.Append(nil, binary.BigEndian, db.tx.at)
+	db.tx.stored = at
+	value, err := binary.Append(nil, binary.BigEndian, at)
 	if err != nil {
 		panic(fmt.Sprintf("encode a position: %v", err)) // all fields have a fixed size
 	}
@@ -102,34 +134,43 @@ func (db *database) begin() (done uint64) {
 }
 
 // end moves the position, after a whole batch or after entries of other applications. It returns
-// the changes since begin.
+// the changes since begin. It does not wait for a commit: the batch has made all its changes, so
+// the commit may store either position.
 func (db *database) end(to position) []change {
-	db.tx.BatchTx.LockOutsideApply()
-	defer db.tx.BatchTx.Unlock()
-	db.durable.Store(uint64(db.tx.stored.Applied)) // a commit ends before it unlocks the transaction
-	db.tx.at, db.tx.playing = to, false
+	db.tx.move(to)
+	db.tx.playing = false
 	changes := db.tx.changes
 	db.tx.changes = nil
 	return changes
 }
 
-// sync makes the state durable.
-func (db *database) sync(applied consensus.LSN) {
-	db.ForceCommit()
-	db.durable.Store(uint64(applied))
-}
-
-// A batchTx is the transaction that etcd's packages write to. Its lock guards the first fields.
-// Only the goroutine of Apply uses the others, and changes at.
+// A batchTx is the transaction that etcd's packages write to.
 type batchTx struct {
 	backend.BatchTx
-	at     position // of the state now
+
+	moving sync.Mutex // guards at, which only the goroutine of Apply changes
+	at     position   // of the state now
+
+	// The transaction's lock guards these.
 	stored position // of the last commit
 	locked bool     // by a command, not by a compaction in the background
 
+	// Only the goroutine of Apply uses these.
 	playing bool     // commands are being applied
 	next    position // after the current command or block
 	changes []change // since begin
+}
+
+func (t *batchTx) position() position {
+	t.moving.Lock()
+	defer t.moving.Unlock()
+	return t.at
+}
+
+func (t *batchTx) move(to position) {
+	t.moving.Lock()
+	defer t.moving.Unlock()
+	t.at = to
 }
 
 // LockInsideApply implements backend.BatchTx. etcd's packages lock the transaction once for each
@@ -137,7 +178,8 @@ type batchTx struct {
 func (t *batchTx) LockInsideApply() {
 	t.BatchTx.LockInsideApply()
 	if t.playing {
-		t.locked, t.at = true, t.next
+		t.locked = true
+		t.move(t.next)
 	}
 }
 

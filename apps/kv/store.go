@@ -38,10 +38,7 @@ const Rules = 1
 
 const (
 	fileName = "db"
-	// syncEvery is the number of LSNs after which the position is stored even if no key changes. A
-	// node trims the log only below the position.
-	syncEvery = 256
-	tokenTTL  = 5 * time.Minute // of a user's token, as in etcd
+	tokenTTL = 5 * time.Minute // of a user's token, as in etcd
 )
 
 // Options are the settings of a Store.
@@ -298,7 +295,7 @@ func (s *Store) Advance(ctx context.Context, lsn consensus.LSN) error {
 	return nil
 }
 
-// moveTo ends a batch. It syncs now and then, because no node trims the log above Durable.
+// moveTo ends a batch.
 func (s *Store) moveTo(next position, clock view.Clock) {
 	changes := s.db.end(next)
 	for _, w := range changes {
@@ -313,9 +310,6 @@ func (s *Store) moveTo(next position, clock view.Clock) {
 	s.history.Add(next.Applied, s.mu.digest)
 	s.mu.Unlock()
 	s.applied.Trigger(uint64(next.Applied))
-	if next.Applied >= s.Durable()+syncEvery {
-		s.db.sync(next.Applied)
-	}
 }
 
 // usable returns an error if the store has failed or is closed.

@@ -215,3 +215,14 @@ func TestForgedSnapshot(t *testing.T) {
 	}
 	require.NoError(t, s.Close())
 }
+
+// TestIdleStoreIsDurable: a store without writes must not keep the node from trimming its log.
+func TestIdleStoreIsDurable(t *testing.T) {
+	i := &instance{dir: t.TempDir()}
+	s := i.Open(t)
+	require.NoError(t, s.Advance(t.Context(), 7))
+	require.Eventually(t, func() bool { return s.Durable() == 7 }, time.Minute, time.Millisecond)
+	i.Crash(t)
+	require.EqualValues(t, 7, i.Open(t).Applied())
+	require.NoError(t, i.store.Close())
+}
