@@ -30,8 +30,17 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 )
 
-// maxStreams is the number of concurrent calls of one connection. Each watch may be one.
-const maxStreams = 1 << 16
+const (
+	// maxStreams is the number of concurrent calls of one connection. Each watch may be one.
+	maxStreams = 1 << 16
+	// Flow control has fixed windows, in bytes. Otherwise gRPC estimates them with a ping after
+	// almost every small request, which doubles the system calls of both sides.
+	streamWindow = 256 << 10
+	connWindow   = 4 << 20
+	// workers is the number of goroutines that serve one call after the other, and so keep their
+	// grown stacks. Further calls get new goroutines.
+	workers = 128
+)
 
 // serve serves gRPC and HTTP on l until ctx ends.
 func (s *server) serve(ctx context.Context, l net.Listener) error {
@@ -82,6 +91,7 @@ func (s *server) services(conn *grpc.ClientConn, m metrics) *grpc.Server {
 	rpc := grpc.NewServer(
 		grpc.Creds(newFinished()),
 		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
+		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Hour, Timeout: 20 * time.Second}),
 		grpc.ChainUnaryInterceptor(m.calls.UnaryServerInterceptor(), s.unary),

@@ -17,8 +17,7 @@ const leaderless = 3 * time.Second
 // needsLeader reports whether a client wants an error rather than wait for a log without a quorum
 // (clientv3.WithRequireLeader).
 func needsLeader(ctx context.Context) bool {
-	meta, _ := metadata.FromIncomingContext(ctx)
-	return slices.Contains(meta.Get(rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader)
+	return slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.MetadataRequireLeaderKey), rpctypes.MetadataHasLeader)
 }
 
 func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
