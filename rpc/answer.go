@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"net/http"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -32,6 +33,10 @@ func (s *Server) answerHTTP(w http.ResponseWriter, r *http.Request, request plai
 	})
 }
 
+// callsPerTurn is the number of calls of a batch after which other goroutines get the core. Go would
+// let each batch run for 10 ms, and a short request would wait for all of them.
+const callsPerTurn = 2
+
 // answer calls the methods one after the other, and sends all answers in one piece. If time or space
 // runs out, it sends an early answer: the calls that are left get an error.
 func (s *Server) answer(ctx context.Context, r plainRequest, send func(answer []byte, early bool)) {
@@ -49,6 +54,9 @@ func (s *Server) answer(ctx context.Context, r plainRequest, send func(answer []
 	for i, c := range r.calls {
 		if i > 0 && ctx.Err() != nil {
 			break
+		}
+		if i%callsPerTurn == callsPerTurn-1 {
+			runtime.Gosched()
 		}
 		field := resultField
 		result, err := s.call(ctx, c)
