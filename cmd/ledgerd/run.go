@@ -7,10 +7,8 @@ import (
 	"log/slog"
 	"net"
 	"os"
-	"runtime/debug"
 	"sync"
 
-	"ledgerd/cmd/ledgerd/internal/config"
 	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/ledger"
 )
@@ -19,6 +17,9 @@ import (
 // and before it serves requests. When the node has caught up, serve prints one line to stdout.
 func (c console) serve(ctx context.Context, logger *slog.Logger, opts node.Options, opened func()) error {
 	tuneCollector(opts.Config, c.getenv)
+	if c.getenv("GOMEMLIMIT") == "" {
+		defer keepBudget(opts.Config, logger)()
+	}
 	adoptLibraryLogs(logger, func(code exitCode) { os.Exit(int(code)) })
 	version := readVersion()
 	opts.Version = version.Version
@@ -87,13 +88,4 @@ func dialable(a net.Addr) string {
 		return a.String()
 	}
 	return net.JoinHostPort("127.0.0.1", fmt.Sprint(tcp.Port))
-}
-
-// tuneCollector sets how far the heap grows between two garbage collections. Execution allocates
-// much memory that is garbage after the block. At 300 %, the collector needs a third of the CPU
-// time that it needs at Go's default of 100 %. The environment variable GOGC has priority.
-func tuneCollector(c *config.Config, getenv func(string) string) {
-	if getenv("GOGC") == "" {
-		debug.SetGCPercent(c.Node.GCPercent)
-	}
 }

@@ -36,6 +36,7 @@ type Config struct {
 // Node is the section of the process itself.
 type Node struct {
 	Name        string
+	Memory      ByteSize
 	GCPercent   int // see runtime/debug.SetGCPercent; overridden by the environment variable GOGC
 	StopTimeout time.Duration
 	Join        string
@@ -234,7 +235,7 @@ type Registry struct {
 // one request occupy the node.
 func Default() *Config {
 	return &Config{
-		Node: Node{Name: "ledgerd", GCPercent: 300, StopTimeout: 30 * time.Second, Join: joinFull},
+		Node: Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, StopTimeout: 30 * time.Second, Join: joinFull},
 		RPC: RPC{
 			Listen:                 "127.0.0.1:8545",
 			Namespaces:             []string{"eth", "net", "web3", "log", "ledger", "txpool", "debug", "trace", "ots", "erigon"},
@@ -341,6 +342,7 @@ var sections = []struct{ name, doc string }{
 func (c *Config) keys() []key {
 	return []key{
 		{"node.name", &c.Node.Name, "Name of this node in its messages and metrics."},
+		{"node.memory", &c.Node.Memory, "Memory budget of the process, including ledger.cache. Near it, the node collects garbage more often. If its live data needs more, it exceeds the budget and warns. The environment variable GOMEMLIMIT overrides it."},
 		{"node.gc_percent", &c.Node.GCPercent, "Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."},
 		{"node.stop_timeout", &c.Node.StopTimeout, "Time for a clean stop. After it, the process ends anyway; nothing acknowledged is lost, and the next start replays the end of the log."},
 		{"node.join", &c.Node.Join, "How a node without data starts: \"full\" applies the whole log, \"snapshot\" fetches another node's snapshot and has no earlier history."},
@@ -501,6 +503,10 @@ func (c *Config) Validate() error {
 
 	if !nodeName.MatchString(c.Node.Name) {
 		bad("node.name", "must be 1 to 64 letters, digits, dots, dashes or underscores, is %q", c.Node.Name)
+	}
+	within("node.memory", int64(c.Node.Memory), 512<<20, 1<<42, "bytes")
+	if c.Ledger.Cache > c.Node.Memory/2 {
+		bad("ledger.cache", "must be at most half of node.memory (%v), is %v", c.Node.Memory, c.Ledger.Cache)
 	}
 	within("node.gc_percent", int64(c.Node.GCPercent), 10, 10_000, "")
 	lasting("node.stop_timeout", c.Node.StopTimeout, time.Second, time.Hour)

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"log/slog"
+	"math"
+	"runtime/debug"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/cmd/ledgerd/internal/config"
+)
+
+func TestHeapLimit(t *testing.T) {
+	for _, c := range []struct {
+		live, limit int64 // MiB
+		over        bool
+	}{{0, 448, false}, {290, 448, false}, {400, 600, true}} {
+		limit, over := heapLimit(config.Default(), c.live<<20)
+		require.Equal(t, c.limit<<20, limit)
+		require.Equal(t, c.over, over)
+	}
+}
+
+func TestKeepBudget(t *testing.T) {
+	defer keepBudget(config.Default(), slog.New(slog.DiscardHandler))()
+	require.Eventually(t, func() bool { return debug.SetMemoryLimit(-1) < math.MaxInt64 }, time.Minute, time.Millisecond)
+}
