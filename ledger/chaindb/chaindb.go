@@ -1,0 +1,230 @@
+// Package chaindb is the ledger's key-value store: pebble behind go-ethereum's interfaces.
+//
+// go-ethereum has such a package, ethdb/pebble, and the files are the same. But that package fixes
+// pebble's options for a node with many cores that restarts seldom (ADR 012).
+//
+// Writes are not synced; SyncKeyValue syncs all earlier ones. A write that the disk refuses panics.
+package chaindb
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"sync"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/ethereum/go-ethereum/ethdb"
+)
+
+// Options configure a DB. Zero means pebble's default.
+type Options struct {
+	FS          vfs.FS
+	CacheMiB    int // for blocks of tables and for memtables
+	FileHandles int
+}
+
+// maxMemTable bounds a memtable, and so what a start after a crash reads and sorts again.
+const maxMemTable = 16 << 20
+
+func (o Options) pebble() *pebble.Options {
+	p := &pebble.Options{
+		FS:                 o.FS,
+		FormatMajorVersion: pebble.FormatFlushableIngest,
+		Logger:             logger{},
+		CacheSize:          int64(o.CacheMiB) << 20,
+		MaxOpenFiles:       o.FileHandles,
+
+		MemTableSize:                min(uint64(o.CacheMiB)<<20/8, maxMemTable),
+		MemTableStopWritesThreshold: 8,
+		WALBytesPerSync:             512 << 10,
+
+		// Keys are hashes, so each compaction of level 0 rewrites the whole level below. It waits
+		// for several memtables, and leaves half of the cores to the clients.
+		L0CompactionThreshold:      8,
+		L0StopWritesThreshold:      32,
+		LBaseMaxBytes:              128 << 20,
+		CompactionConcurrencyRange: func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
+	}
+	p.TargetFileSizes[0], p.TargetFileSizes[1] = maxMemTable, 4<<20
+	p.Levels[0].FilterPolicy = bloom.FilterPolicy(10) // the other levels inherit it
+	p.Experimental.ReadSamplingMultiplier = -1        // reads start no compactions
+	return p
+}
+
+type logger struct{}
+
+func (logger) Infof(string, ...any)              {}
+func (logger) Errorf(string, ...any)             {}
+func (logger) Fatalf(format string, args ...any) { panic(fmt.Errorf(format, args...)) }
+
+// A DB implements ethdb.KeyValueStore. Its methods may be called concurrently. After Close they
+// return pebble.ErrClosed.
+type DB struct {
+	db *pebble.DB
+
+	// life keeps db open: calls hold it shared, and Close exclusively.
+	life struct {
+		sync.RWMutex
+		closed bool
+	}
+}
+
+// Open opens or creates the store in dir.
+func Open(dir string, opts Options) (*DB, error) {
+	db, err := pebble.Open(dir, opts.pebble())
+	if err != nil {
+		return nil, err
+	}
+	return &DB{db: db}, nil
+}
+
+// use calls f unless the store is closed, because pebble would panic.
+func (d *DB) use(f func() error) error {
+	d.life.RLock()
+	defer d.life.RUnlock()
+	if d.life.closed {
+		return pebble.ErrClosed
+	}
+	return f()
+}
+
+// Get returns a copy of a value, or pebble.ErrNotFound.
+func (d *DB) Get(key []byte) (value []byte, err error) {
+	err = d.use(func() error {
+		stored, closer, err := d.db.Get(key)
+		if err != nil {
+			return err
+		}
+		value = append([]byte{}, stored...)
+		return closer.Close()
+	})
+	return value, err
+}
+
+// Has reports whether a key exists.
+func (d *DB) Has(key []byte) (bool, error) {
+	_, err := d.Get(key)
+	if errors.Is(err, pebble.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Put sets a key.
+func (d *DB) Put(key, value []byte) error {
+	return d.use(func() error { return d.db.Set(key, value, pebble.NoSync) })
+}
+
+// Delete deletes a key.
+func (d *DB) Delete(key []byte) error {
+	return d.use(func() error { return d.db.Delete(key, pebble.NoSync) })
+}
+
+// DeleteRange deletes the keys in [start, end); nil is no bound.
+func (d *DB) DeleteRange(start, end []byte) error {
+	return d.use(func() error { return d.db.DeleteRange(start, orLast(end), pebble.NoSync) })
+}
+
+// Compact compacts the keys in [start, end); nil is no bound.
+func (d *DB) Compact(start, end []byte) error {
+	return d.use(func() error { return d.db.Compact(context.Background(), start, orLast(end), true) })
+}
+
+func orLast(end []byte) []byte {
+	if end == nil {
+		return ethdb.MaximumKey
+	}
+	return end
+}
+
+// SyncKeyValue makes all earlier writes durable. Other writes do not wait for it.
+func (d *DB) SyncKeyValue() error {
+	return d.use(func() error { return d.db.LogData(nil, pebble.Sync) })
+}
+
+// Stat returns pebble's metrics as a table.
+func (d *DB) Stat() (text string, err error) {
+	err = d.use(func() error { text = d.db.Metrics().String(); return nil })
+	return text, err
+}
+
+// Close syncs and closes the store. Later calls do nothing.
+func (d *DB) Close() error {
+	d.life.Lock()
+	defer d.life.Unlock()
+	if d.life.closed {
+		return nil
+	}
+	d.life.closed = true
+	return d.db.Close()
+}
+
+// NewIterator returns the keys with a prefix, from prefix+start on, as they are now.
+func (d *DB) NewIterator(prefix, start []byte) ethdb.Iterator { return d.Iterate(prefix, start) }
+
+// Iterate is NewIterator with a result that can seek.
+func (d *DB) Iterate(prefix, start []byte) *Iterator {
+	bounds := &pebble.IterOptions{LowerBound: slices.Concat(prefix, start), UpperBound: successor(prefix)}
+	i := new(Iterator)
+	i.err = d.use(func() (err error) { i.iter, err = d.db.NewIter(bounds); return err })
+	return i
+}
+
+// successor returns the first key after all keys with a prefix; nil if there is none.
+func successor(prefix []byte) []byte {
+	for i, b := range slices.Backward(prefix) {
+		if b != 0xff {
+			return append(bytes.Clone(prefix[:i]), b+1)
+		}
+	}
+	return nil
+}
+
+// An Iterator implements ethdb.Iterator. Key and Value are valid until it moves.
+type Iterator struct {
+	iter  *pebble.Iterator // nil if the store was closed, and after Release
+	err   error
+	moved bool
+}
+
+// Next moves to the next key, the first one at first, and reports whether there is one.
+func (i *Iterator) Next() bool {
+	if !i.moved {
+		i.moved = true
+		return i.iter != nil && i.iter.First()
+	}
+	return i.iter != nil && i.iter.Next()
+}
+
+// Seek moves to the first key that is not below key, and reports whether there is one. A short
+// step forwards costs a fraction of a Get.
+func (i *Iterator) Seek(key []byte) bool {
+	i.moved = true
+	return i.iter != nil && i.iter.SeekGE(key)
+}
+
+// Key returns the current key.
+func (i *Iterator) Key() []byte { return i.iter.Key() }
+
+// Value returns the current value.
+func (i *Iterator) Value() []byte { return i.iter.Value() }
+
+// Error returns why the iterator has ended early, or nil.
+func (i *Iterator) Error() error {
+	if i.iter == nil {
+		return i.err
+	}
+	return i.iter.Error()
+}
+
+// Release frees the iterator. Later calls do nothing.
+func (i *Iterator) Release() {
+	if i.iter != nil {
+		i.iter, i.err = nil, i.iter.Close()
+	}
+}
