@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/ethdb"
 
@@ -95,3 +96,12 @@ func (l *Ledger) OrderRevert(id int, lsn consensus.LSN) error {
 	back := RollBack{Block: s.Block, LSN: lsn, state: s.State, cheats: &c}
 	return errors.Join(l.store.db.Put(keyRollBack, back.encode()), l.store.db.SyncKeyValue())
 }
+
+// OnFS returns the options with another file system for the store.
+func (o Options) OnFS(fs vfs.FS) Options {
+	o.fs = fs
+	return o
+}
+
+// MakeDurable syncs the store, as Run does periodically.
+func (l *Ledger) MakeDurable(ctx context.Context) error { return l.sync(ctx) }

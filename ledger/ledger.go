@@ -9,8 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/consensus/beacon"
 	"github.com/ethereum/go-ethereum/consensus/ethash"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -74,6 +73,8 @@ type Options struct {
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
+
+	fs vfs.FS // of the store; tests replace it
 }
 
 // ensureDefaults replaces zero values by the defaults.
@@ -135,8 +136,9 @@ type Ledger struct {
 	preparing chan struct{} // bounds how many batches are prepared at once
 	unwritten sync.Map      // common.Hash -> *types.Header, executed and not yet in the store
 
-	// exec is the serial stage: the state that the next block is executed on. Its holder may do
-	// I/O, because only the host, the periodic flush and Close wait for it.
+	syncing sync.Mutex // keeps the store open during a sync; locked before exec
+
+	// exec is the serial stage: the state that the next block is executed on. No reader waits for it.
 	exec struct {
 		sync.Mutex
 		head   *types.Header // of the newest executed block; set by setNewest
@@ -147,19 +149,6 @@ type Ledger struct {
 		segments   func() []consensus.Segment // the chain of the log that Run plays; nil before Run
 	}
 	writer writer
-}
-
-// recentBlocks caches recently executed and read blocks, since clients mostly ask for those.
-type recentBlocks struct {
-	blocks   *lru.Cache[common.Hash, *types.Block]
-	receipts *lru.Cache[common.Hash, types.Receipts]
-	headers  *lru.Cache[common.Hash, *types.Header]
-}
-
-func (r *recentBlocks) purge() {
-	r.blocks.Purge()
-	r.receipts.Purge()
-	r.headers.Purge()
 }
 
 var _ interface {
@@ -187,11 +176,7 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		store:     s,
 		engine:    beacon.New(ethash.NewFaker()),
 		preparing: make(chan struct{}, 2),
-		recent: recentBlocks{
-			blocks:   lru.NewCache[common.Hash, *types.Block](256),
-			receipts: lru.NewCache[common.Hash, types.Receipts](256),
-			headers:  lru.NewCache[common.Hash, *types.Header](1024),
-		},
+		recent:    newRecentBlocks(opts.CacheMiB << 20 / 8),
 	}
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, s.close())
@@ -363,31 +348,50 @@ func (l *Ledger) keepDurable(ctx context.Context) error {
 	}
 }
 
-// sync makes everything applied durable.
+// sync makes everything applied durable. Blocks are executed while it waits for the disk.
 func (l *Ledger) sync(ctx context.Context) error {
-	l.exec.Lock()
-	defer l.exec.Unlock()
-	if l.exec.closed || l.Durable() == l.Applied() {
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
+	if l.Durable() == l.Applied() {
 		return nil
 	}
-	if err := l.writer.drain(ctx); err != nil {
+	applied, err := l.storeApplied(ctx)
+	if applied == 0 || err != nil {
 		return ignoreEnd(ctx, err)
+	}
+	if err := l.store.db.SyncKeyValue(); err != nil {
+		return fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
+	}
+	l.durable.Store(uint64(applied))
+	return nil
+}
+
+// storeApplied writes everything applied to the store, and returns its LSN; 0 after Close.
+func (l *Ledger) storeApplied(ctx context.Context) (consensus.LSN, error) {
+	l.exec.Lock()
+	defer l.exec.Unlock()
+	if l.exec.closed {
+		return 0, nil
+	}
+	if err := l.writer.drain(ctx); err != nil {
+		return 0, err
 	}
 	if l.opts.Forks != nil {
 		if err := l.opts.Forks.Sync(); err != nil {
-			return fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
+			return 0, fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
 		}
 	}
-	if err := errors.Join(putApplied(l.store.db, l.Applied()), l.store.db.SyncKeyValue()); err != nil {
-		return fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
+	if err := putApplied(l.store.db, l.Applied()); err != nil {
+		return 0, fmt.Errorf("ledger: sync: %w: %w", consensus.ErrFailed, err)
 	}
-	l.durable.Store(l.applied.Load())
-	return nil
+	return l.Applied(), nil
 }
 
 // Close makes everything applied durable, so that the next Open has nothing to repeat. The player
 // must have ended.
 func (l *Ledger) Close() error {
+	l.syncing.Lock()
+	defer l.syncing.Unlock()
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	if l.exec.closed {

@@ -258,11 +258,7 @@ func (l *Ledger) removeBlocks(to uint64) error {
 		return err
 	}
 	l.recent.purge()
-	frozen, err := l.store.frozen()
-	if err == nil && frozen > to+1 {
-		_, err = db.TruncateHead(to + 1)
-	}
-	return err
+	return nil
 }
 
 // dropBlocks is removeBlocks for a development chain, which returns often and over many blocks. It keeps
@@ -277,7 +273,7 @@ func (l *Ledger) dropBlocks(to uint64, fork *forkPoint) error {
 	default:
 		writeHead(batch, rawdb.ReadCanonicalHash(l.store.db, to))
 	}
-	for _, table := range []byte("hbr") { // go-ethereum's prefixes of headers, bodies and receipts
+	for _, table := range []byte("hbr") {
 		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
 		}

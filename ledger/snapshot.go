@@ -23,9 +23,9 @@ import (
 	"ledgerd/ledger/statestore"
 )
 
-// A snapshot is the key-value store at one moment, followed by the blocks in the freezer. It has
-// the newest accounts and slots, but neither tries, which the receiver computes, nor old states: on
-// the receiver, old states begin with the snapshot.
+// A snapshot is the key-value store at one moment. It has the newest accounts and slots, but
+// neither tries, which the receiver computes, nor old states: on the receiver, old states begin
+// with the snapshot.
 //
 //	+------------------------+------------+-----------+-------------+
 //	| "ledgerd snapshot v2\n" | network id | head hash | applied LSN |
@@ -49,7 +49,6 @@ var ErrBadSnapshot = errors.New("bad snapshot")
 
 // capture is the state of a ledger at one moment. It implements view.Snapshot.
 type capture struct {
-	ledger  *Ledger
 	iters   [2]ethdb.Iterator // over the store at that moment, before and after the old states
 	network consensus.NetworkID
 	head    common.Hash
@@ -65,7 +64,7 @@ func (c *capture) Release() {
 
 // Write implements view.Snapshot.
 func (c *capture) Write(ctx context.Context, w io.Writer) error {
-	l, out := c.ledger, newSnapshotWriter(w)
+	out := newSnapshotWriter(w)
 	out.bytes([]byte(snapshotMagic), c.network[:], c.head[:], binary.BigEndian.AppendUint64(nil, uint64(c.applied)))
 	for _, iter := range c.iters {
 		for iter.Next() && out.err == nil && ctx.Err() == nil && !statestore.IsOld(iter.Key()) {
@@ -76,9 +75,6 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 		if err := errors.Join(iter.Error(), ctx.Err(), out.err); err != nil {
 			return fmt.Errorf("ledger: snapshot: %w", err)
 		}
-	}
-	if err := l.writeFrozen(ctx, out); err != nil {
-		return fmt.Errorf("ledger: snapshot: %w", err)
 	}
 	if err := out.finish(); err != nil {
 		return fmt.Errorf("ledger: snapshot: %w", err)
@@ -108,37 +104,10 @@ func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
 	iters := [2]ethdb.Iterator{l.store.db.NewIterator(nil, nil), l.store.db.NewIterator(nil, statestore.AfterOld())}
-	return &capture{l, iters, id, l.exec.head.Hash(), l.Applied()}, nil
+	return &capture{iters, id, l.exec.head.Hash(), l.Applied()}, nil
 }
 
-// writeFrozen appends the blocks of the freezer as key-value pairs, the form that they had before
-// they moved there.
-func (l *Ledger) writeFrozen(ctx context.Context, out *snapshotWriter) error {
-	frozen, err := l.store.db.Ancients()
-	if err != nil {
-		return err
-	}
-	for n := uint64(0); n < frozen; n++ {
-		if err := errors.Join(ctx.Err(), out.err); err != nil {
-			return err
-		}
-		block := l.BlockByNumber(n)
-		if block == nil {
-			return fmt.Errorf("block %d is missing", n)
-		}
-		batch := rawdb.NewMemoryDatabase().NewBatch()
-		rawdb.WriteBlock(batch, block)
-		rawdb.WriteReceipts(batch, block.Hash(), n, l.ReceiptsByHash(block.Hash()))
-		rawdb.WriteCanonicalHash(batch, block.Hash(), n)
-		if err := batch.Replay(out); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// snapshotWriter writes key-value pairs and hashes everything written. It is an
-// ethdb.KeyValueWriter.
+// snapshotWriter writes key-value pairs and hashes everything written.
 type snapshotWriter struct {
 	buf *bufio.Writer
 	sum hash.Hash
@@ -164,14 +133,6 @@ func (w *snapshotWriter) Put(key, value []byte) error {
 	lengths = binary.BigEndian.AppendUint32(lengths, uint32(len(value)))
 	w.bytes(lengths, key, value)
 	return w.err
-}
-
-// Delete completes the interface. A snapshot consists of pairs alone.
-func (w *snapshotWriter) Delete([]byte) error { return errors.New("a snapshot has no deletions") }
-
-// DeleteRange completes the interface.
-func (w *snapshotWriter) DeleteRange(_, _ []byte) error {
-	return errors.New("a snapshot has no deletions")
 }
 
 func (w *snapshotWriter) finish() error {
@@ -210,7 +171,7 @@ func (l *Ledger) Restore(ctx context.Context, r io.Reader) error {
 
 // loadSnapshot fills the new directory fresh from r and verifies the result.
 func (l *Ledger) loadSnapshot(ctx context.Context, fresh string, r io.Reader) error {
-	s, err := openKeyValues(fresh, &l.opts, false)
+	s, err := openKeyValues(fresh, &l.opts)
 	if err != nil {
 		return err
 	}

@@ -14,12 +14,12 @@ import (
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb"
-	"github.com/ethereum/go-ethereum/ethdb/pebble"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/triedb"
 	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/statestore"
 )
@@ -32,28 +32,19 @@ var (
 	keyRollBack = []byte("\xf0roll-back")
 )
 
-// store is the data on disk: blocks in go-ethereum's schema, in pebble and in a freezer for old
-// ones, and the state.
+// store is the data on disk: blocks in go-ethereum's schema, indexes and the state. There is no
+// freezer for old blocks, because its readers wait while it writes (ADR 012).
 type store struct {
-	db    ethdb.Database
+	kv    *chaindb.DB
+	db    ethdb.Database // kv, for package rawdb
 	state *statestore.Store
 
 	catalog *catalog // nil: there is none
-
-	unfrozen bool // there is no freezer
-}
-
-// frozen returns the number of blocks in the freezer.
-func (s *store) frozen() (uint64, error) {
-	if s.unfrozen {
-		return 0, nil
-	}
-	return s.db.Ancients()
 }
 
 // openStore opens or creates the store in dir.
 func openStore(dir string, opts *Options, g *genesis.Genesis) (*store, error) {
-	s, err := openKeyValues(dir, opts, g.Ledger.Cheats)
+	s, err := openKeyValues(dir, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -63,28 +54,19 @@ func openStore(dir string, opts *Options, g *genesis.Genesis) (*store, error) {
 	return s, nil
 }
 
-// openKeyValues opens the store without its state. A development chain has no freezer, because that
-// needs all blocks from the first one on, and a fork lacks them.
-func openKeyValues(dir string, opts *Options, cheats bool) (*store, error) {
+// openKeyValues opens the store without its state.
+func openKeyValues(dir string, opts *Options) (*store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
-	kv, err := pebble.New(filepath.Join(dir, "chaindata"), opts.CacheMiB, opts.FileHandles, "", false)
+	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheMiB, FileHandles: opts.FileHandles})
 	if err != nil {
 		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock") {
 			return nil, fmt.Errorf("ledger: %s: %w", dir, consensus.ErrLocked)
 		}
 		return nil, fmt.Errorf("ledger: open %s: %w", dir, err)
 	}
-	if cheats {
-		return &store{db: rawdb.NewDatabase(kv), unfrozen: true}, nil
-	}
-	db, err := rawdb.Open(kv, rawdb.OpenOptions{Ancient: filepath.Join(dir, "chaindata", "ancient")})
-	if err != nil {
-		kv.Close()
-		return nil, fmt.Errorf("ledger: open %s: %w", dir, err)
-	}
-	return &store{db: db}, nil
+	return &store{kv: kv, db: rawdb.NewDatabase(kv)}, nil
 }
 
 // openState opens the state. It must be that of the newest block.
@@ -176,14 +158,20 @@ func (s *store) initState(g *genesis.Genesis, root common.Hash) error {
 	return err
 }
 
-// checkChain checks that no block from first up to number is missing, because pebble does not notice lost
-// tables. The freezer knows how many old blocks it has; the others cost a microsecond each.
+const (
+	// checkedBlocks is the number of newest blocks that checkChain looks for one by one.
+	checkedBlocks = 1 << 13
+	// Older blocks lie in compacted tables, each with more than checkStride of them.
+	checkStride = 1 << 10
+)
+
+// checkChain checks that no block from first up to number is missing, because pebble does not
+// notice lost tables.
 func (s *store) checkChain(first, number uint64) error {
-	next, err := s.frozen()
-	if err != nil {
-		return fmt.Errorf("ledger: %w", err)
+	next := first
+	for n := first; n+checkedBlocks < number && rawdb.ReadCanonicalHash(s.db, n) != (common.Hash{}); n += checkStride {
+		next = n
 	}
-	next = max(next, first)
 	// go-ethereum's prefix of headers and canonical hashes, then the number
 	it := s.db.NewIterator([]byte("h"), binary.BigEndian.AppendUint64(nil, next))
 	defer it.Release()
@@ -223,6 +211,7 @@ func putApplied(w ethdb.KeyValueWriter, lsn consensus.LSN) error {
 // (invariant 2). The batch is not synced.
 func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 	batch := s.db.NewBatch()
+	defer batch.Close() // pebble reuses its memory
 	if c := s.catalog; c != nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()

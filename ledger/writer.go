@@ -36,7 +36,7 @@ func (w *writer) start(l *Ledger, depth int) {
 }
 
 // run returns an error that wraps consensus.ErrFailed if the store fails. It recovers panics,
-// because pebble, as go-ethereum opens it, panics when it cannot write.
+// because package chaindb panics when it cannot write.
 func (w *writer) run(l *Ledger) (err error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -33,12 +33,6 @@ func adoptLibraryLogs(logger *slog.Logger, exit func(exitCode)) {
 	gethlog.SetDefault(gethlog.NewLogger(libraryHandler{logger.Handler().WithAttrs([]slog.Attr{slog.String("part", "go-ethereum")}), exit}))
 }
 
-// expected are warnings of the library about normal conditions.
-var expected = map[string]bool{
-	// The freezer of old blocks starts before a new store has its genesis.
-	"Head block is not reachable": true,
-}
-
 // libraryHandler lowers routine messages of the library by one level. A message of level "crit"
 // means that the library cannot write its database and is about to end the process with code 1. The
 // handler ends the process before that, with the exit code for storage failures.
@@ -64,9 +58,6 @@ func (h libraryHandler) Enabled(ctx context.Context, l slog.Level) bool {
 
 // Handle implements slog.Handler.
 func (h libraryHandler) Handle(ctx context.Context, r slog.Record) error {
-	if expected[r.Message] {
-		return nil
-	}
 	crit := r.Level >= gethlog.LevelCrit
 	r.Level = h.level(r.Level)
 	if strings.HasPrefix(r.Message, "Served ") {

@@ -24,7 +24,6 @@ func TestLibraryMessages(t *testing.T) {
 	library.Warn("slow compaction", "seconds", 3)
 	require.Contains(t, out.String(), `level=WARN msg="slow compaction" seconds=3`)
 	out.Reset()
-	library.Warn("Head block is not reachable")
 	require.Empty(t, out.String())
 
 	library.Write(gethlog.LevelCrit, "Failed to store block", "err", "no space left on device")
