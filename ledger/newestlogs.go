@@ -36,6 +36,8 @@ func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 		}
 		return &LogPlace{Block: number + 1}
 	}
+	scan := l.scanLogs(queries...)
+	defer scan.release()
 	for window := uint64(256); ; {
 		first := last - min(last, window-1)
 		blocks, full, err := l.blocksWith(ctx, queries, first, last, 8*limit)
@@ -50,7 +52,7 @@ func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 			if err := ctx.Err(); err != nil {
 				return found, at(number), err
 			}
-			logs, err := l.logsWith(number, queries)
+			logs, err := scan.block(number)
 			if err != nil {
 				return found, at(number), err
 			}
@@ -87,20 +89,4 @@ func (l *Ledger) blocksWith(ctx context.Context, queries []LogQuery, from, to ui
 	}
 	slices.Sort(blocks)
 	return slices.Compact(blocks), len(blocks) > most*len(queries), nil
-}
-
-// logsWith returns the logs of a block that match one of the queries. All of them are Bare, or
-// none.
-func (l *Ledger) logsWith(number uint64, queries []LogQuery) (found []*types.Log, err error) {
-	if queries[0].Bare {
-		return l.bareLogs(number, queries)
-	}
-	for _, r := range l.ReceiptsByHash(l.canonicalHash(number)) {
-		for _, one := range r.Logs {
-			if slices.ContainsFunc(queries, func(q LogQuery) bool { return q.Matches(one) }) {
-				found = append(found, one)
-			}
-		}
-	}
-	return found, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
@@ -50,13 +51,10 @@ func TestNewestLogsAgainstScan(t *testing.T) {
 		require.Equal(t, want, got)
 
 		for i := range queries {
-			queries[i].Bare = true
+			queries[i].Omit = ledger.LogTxHash | ledger.LogTime
 		}
 		for i, one := range want {
 			bare := *one
-			hashes, err := l.TransactionHashes(bare.BlockHash, bare.BlockNumber)
-			require.NoError(t, err)
-			require.Equal(t, bare.TxHash, hashes[bare.TxIndex])
 			bare.TxHash, bare.BlockTimestamp = common.Hash{}, 0
 			want[i] = &bare
 		}
@@ -69,4 +67,17 @@ func TestNewestLogsAgainstScan(t *testing.T) {
 	_, next, err := l.NewestLogs(ended, []ledger.LogQuery{{}}, ledger.LogPlace{Block: head, Index: 1}, 9)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, &ledger.LogPlace{Block: head, Index: 1}, next)
+}
+
+func TestScanHeaders(t *testing.T) {
+	l := open(t, t.TempDir(), ledger.Options{})
+	defer l.Close()
+	play(t, l, new(history), 40)
+	next := uint64(3)
+	require.NoError(t, l.ScanHeaders(next, 1000, func(number uint64, hash common.Hash, time uint64, header []byte) {
+		want := l.HeaderByNumber(next)
+		require.Equal(t, []any{next, want.Hash(), want.Time, want.Hash()}, []any{number, hash, time, crypto.Keccak256Hash(header)})
+		next++
+	}))
+	require.Equal(t, l.CurrentHeader().Number.Uint64()+1, next)
 }

@@ -280,8 +280,10 @@ func (l *Ledger) SearchLogs(ctx context.Context, q LogQuery) (found []*types.Log
 		return nil, q.From, nil
 	}
 	next, stopped, size := q.From, false, 0
+	scan := l.scanLogs(q)
+	defer scan.release()
 	err = q.candidates(ctx, l.store.db, q.From, to, &next, func(number uint64) (bool, error) {
-		logs, err := l.logsWith(number, []LogQuery{q})
+		logs, err := scan.block(number)
 		if err != nil {
 			return false, err
 		}

@@ -273,7 +273,7 @@ func (l *Ledger) dropBlocks(to uint64, fork *forkPoint) error {
 	default:
 		writeHead(batch, rawdb.ReadCanonicalHash(l.store.db, to))
 	}
-	for _, table := range []byte("hbr") {
+	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts} {
 		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
 		}

@@ -37,9 +37,18 @@ type LogQuery struct {
 	Topics    [][]common.Hash  // topic i is in Topics[i]; an empty list matches any
 	Limit     int              // largest number of logs; 0: no limit
 	MaxBytes  int              // largest SizeOfLogs of a SearchLogs result; 0: no limit
-	Bare      bool             // leave out TxHash and BlockTimestamp, which makes a search much faster
-	Places    bool             // of a Bare query without Addresses and Topics: leave out all content
+	Omit      LogParts         // what the caller does not need, which makes a search faster
 }
+
+// LogParts is a set of the fields of a log that take time to read.
+type LogParts uint8
+
+// The parts of a log. Its position in the chain is always read.
+const (
+	LogContent LogParts = 1 << iota // Address, Topics and Data
+	LogTxHash
+	LogTime // BlockTimestamp
+)
 
 // logOverhead is the size of a log without topics and data, in bytes.
 const logOverhead = 250

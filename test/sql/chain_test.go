@@ -169,3 +169,31 @@ func TestNotifications(t *testing.T) {
 	_, err = c.Exec(t.Context(), "LISTEN nothing")
 	require.ErrorContains(t, err, "there is no channel")
 }
+
+// TestManyBlocks reads more blocks than the node reads ahead: forwards, backwards and with gaps.
+func TestManyBlocks(t *testing.T) {
+	n := startNode(t)
+	c := n.connect(t)
+	require.NoError(t, n.Client.Client().Call(nil, "anvil_mine", hexutil.Uint64(699)))
+	for order, first := range map[string]int{"ASC": 0, "DESC": 700} {
+		rows, _ := c.Query(t.Context(), "SELECT abs(number - $1) FROM chain.blocks ORDER BY number "+order, first)
+		numbers, err := pgx.CollectRows(rows, pgx.RowTo[int])
+		require.NoError(t, err)
+		require.Len(t, numbers, 701)
+		for i, number := range numbers {
+			require.Equal(t, i, number)
+		}
+	}
+	require.Equal(t, 700, value[int](t, c, "SELECT count(*) FROM chain.blocks a JOIN chain.blocks b ON b.number = a.number + 1 WHERE lower(b.parent_hash) = lower(a.hash)"))
+	require.Equal(t, 234, value[int](t, c, "SELECT count(*) FROM chain.blocks a JOIN chain.blocks b ON b.number = a.number * 3"))
+}
+
+// TestSeesOwnBlock: a client that has its receipt from a node sees the block at that node.
+func TestSeesOwnBlock(t *testing.T) {
+	n := startNode(t)
+	c := n.connect(t)
+	for range 20 {
+		r := n.send(t, 0, &n.accounts[1], big.NewInt(1), nil)
+		require.Equal(t, r.BlockNumber.Int64(), value[int64](t, c, "SELECT max(number) FROM chain.blocks"))
+	}
+}

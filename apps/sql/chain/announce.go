@@ -63,6 +63,8 @@ func jsonOf(t *table, r row) (string, error) {
 		switch v := value.(type) {
 		case *big.Int:
 			fields[c.name] = v.String()
+		case blockTime:
+			fields[c.name] = string(v.appendText(nil))
 		case error:
 			return "", v
 		default:

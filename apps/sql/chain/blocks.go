@@ -2,10 +2,13 @@ package chain
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/apps/sql/functions"
 )
@@ -67,7 +70,12 @@ func (w *walk) next() (_ row, err error) {
 	return w.now.next()
 }
 
-func blockTime(seconds uint64) string { return functions.FormatTime(time.Unix(int64(seconds), 0)) }
+// A blockTime is the value of a column of times, in seconds since 1970.
+type blockTime uint64
+
+func (t blockTime) appendText(out []byte) []byte {
+	return functions.AppendTime(out, time.Unix(int64(t), 0))
+}
 
 const (
 	blockNumber = iota
@@ -99,42 +107,88 @@ var blocksTable = &table{
 			if !ok || h == nil || h.Number.Uint64() > f.newest {
 				return noRows{}, nil
 			}
-			return &listed{&blockRow{ledger: f.chain.Ledger, header: h}}, nil
+			return &listed{&blockRow{ledger: f.chain.Ledger, number: h.Number.Uint64(), hash: hash, time: h.Time, header: h}}, nil
 		}
-		return inBlocks(f, func(number uint64) ([]row, error) {
-			h := f.chain.Ledger.HeaderByNumber(number)
-			if h == nil { // before the snapshot that this node began with
-				return nil, nil
-			}
-			return []row{&blockRow{ledger: f.chain.Ledger, header: h}}, nil
-		}), nil
+		return inBlocks(f, f.block), nil
 	},
 }
 
-type blockRow struct {
-	ledger Ledger
-	header *types.Header
-	block  *types.Block // read only for columns that need it
+// A headerRun has the rows of consecutive blocks that were read ahead.
+type headerRun struct {
+	first uint64
+	rows  []row // nil for a block that the node does not have
 }
 
-func (r *blockRow) body() *types.Block {
-	if r.block == nil {
-		r.block = r.ledger.BlockByNumber(r.header.Number.Uint64())
+// maxRun bounds the blocks of a headerRun.
+const maxRun = 256
+
+// block returns the row of a block, if the node has it. Scans and joins mostly ask for one block
+// after the other, so the view reads further ahead while that lasts.
+func (f *filter) block(number uint64) ([]row, error) {
+	run := &f.headers
+	if n := uint64(len(run.rows)); number < run.first || number >= run.first+n {
+		const near = 4 // blocks; reading that many costs as much as a new search
+		from, to, more := number, number, min(2*n, maxRun-1)
+		switch {
+		case number < run.first && run.first-number <= near:
+			from -= min(from, more)
+		case number > run.first && number < run.first+n+near:
+			to = min(to+more, f.newest)
+		}
+		if err := run.read(f.chain.Ledger, from, to); err != nil {
+			return nil, err
+		}
 	}
-	return r.block
+	if i := number - run.first; run.rows[i] != nil {
+		return run.rows[i : i+1], nil
+	}
+	return nil, nil
+}
+
+func (run *headerRun) read(ledger Ledger, from, to uint64) error {
+	rows := make([]row, to-from+1)
+	err := ledger.ScanHeaders(from, to, func(number uint64, hash common.Hash, time uint64, header []byte) {
+		rows[number-from] = &blockRow{ledger: ledger, number: number, hash: hash, time: time, raw: slices.Clone(header)}
+	})
+	if err == nil {
+		run.first, run.rows = from, rows
+	}
+	return err
+}
+
+// A blockRow decodes the header, and reads the body, only for columns that need them.
+type blockRow struct {
+	ledger       Ledger
+	number, time uint64
+	hash         common.Hash
+	raw          []byte
+	header       *types.Header
 }
 
 func (r *blockRow) value(column int) any {
-	h := r.header
 	switch column {
 	case blockNumber:
-		return h.Number.Uint64()
+		return r.number
 	case blockHash:
-		return h.Hash()
+		return &r.hash
+	case blockMoment:
+		return blockTime(r.time)
+	}
+	if r.header == nil {
+		if err := rlp.DecodeBytes(r.raw, &r.header); err != nil {
+			return fmt.Errorf("header %d: %w", r.number, err)
+		}
+	}
+	return r.decoded(column)
+}
+
+func (r *blockRow) body() *types.Block { return r.ledger.BlockByNumber(r.number) }
+
+func (r *blockRow) decoded(column int) any {
+	h := r.header
+	switch column {
 	case blockParent:
 		return h.ParentHash
-	case blockMoment:
-		return blockTime(h.Time)
 	case blockTransactions:
 		if h.TxHash == types.EmptyTxsHash {
 			return 0

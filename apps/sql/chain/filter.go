@@ -23,8 +23,8 @@ type filter struct {
 	from, to    uint64
 	equal       map[int][]string // the column has one of these values
 	newestFirst bool
-	nothing     bool // the conditions exclude each other
-	places      bool // the content of the rows is not needed
+	nothing     bool   // the conditions exclude each other
+	used        uint64 // the columns that the query reads, a bit for each
 }
 
 func newFilter(v *View) (*filter, error) {
@@ -32,7 +32,7 @@ func newFilter(v *View) (*filter, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &filter{View: v, newest: h.Number.Uint64(), to: math.MaxInt64, equal: make(map[int][]string)}, nil
+	return &filter{View: v, newest: h.Number.Uint64(), to: math.MaxInt64, used: math.MaxUint64}, nil
 }
 
 // add adds a condition. It ignores a position or a time that cannot be parsed.
@@ -54,13 +54,20 @@ func (f *filter) add(u use, column int, op string, v sqlite3.Value) {
 		if v.Type() == sqlite3.BLOB {
 			f.nothing = true // no text is equal
 		}
-		f.equal[column] = []string{v.Text()}
+		f.setEqual(column, v.Text())
 	}
+}
+
+func (f *filter) setEqual(column int, values ...string) {
+	if f.equal == nil {
+		f.equal = make(map[int][]string)
+	}
+	f.equal[column] = values
 }
 
 // addList adds the condition that a column has one of the values of a list.
 func (f *filter) addList(column int, list sqlite3.Value) error {
-	f.equal[column] = nil
+	f.setEqual(column)
 	v, err := list.InFirst()
 	for ; err == nil; v, err = list.InNext() {
 		if v.Type() != sqlite3.BLOB {

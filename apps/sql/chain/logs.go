@@ -27,7 +27,7 @@ var logColumns = []column{
 }
 
 var logsTable = &table{
-	schema: "chain", name: "logs", order: []int{logBlock, logIndex}, rows: 1e7, places: logAddress,
+	schema: "chain", name: "logs", order: []int{logBlock, logIndex}, rows: 1e7,
 	columns: append(logColumns[:len(logColumns):len(logColumns)], []column{
 		{"topic0", hexa, exactly}, {"topic1", hexa, exactly}, {"topic2", hexa, exactly}, {"topic3", hexa, exactly}, {"data", hexa, none},
 	}...),
@@ -52,7 +52,10 @@ var logsTable = &table{
 func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (rows, error) {
 	first, last := f.blocks()
 	addresses, set := f.addresses(logAddress)
-	q := LogQuery{From: uint64(first), To: uint64(max(last, 0)), Addresses: addresses, Topics: topics, Places: f.places && !set && len(topics) == 0}
+	q := LogQuery{
+		From: uint64(first), To: uint64(max(last, 0)), Addresses: addresses, Topics: topics,
+		Content: expand != nil || f.used>>logAddress != 0, TxHash: f.used&(1<<logHash) != 0, Time: f.used&(1<<logMoment) != 0,
+	}
 	if set && len(addresses) == 0 || first > last {
 		return noRows{}, nil
 	}
@@ -69,15 +72,12 @@ func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (ro
 	}
 	return &paged{read: func() (page []row, more bool, err error) {
 		found, more, err := search()
-		shared := &logPage{ledger: f.chain.Ledger}
-		all := make([]logRow, len(found))
 		page = make([]row, 0, len(found))
-		for i, l := range found {
-			all[i] = logRow{l, shared}
+		for _, l := range found {
 			if expand == nil {
-				page = append(page, &all[i])
+				page = append(page, (*logRow)(l))
 			} else {
-				page = append(page, expand(&all[i])...)
+				page = append(page, expand((*logRow)(l))...)
 			}
 		}
 		return page, more, err
@@ -105,38 +105,7 @@ func backwards(f *filter, q LogQuery) func() ([]*types.Log, bool, error) {
 }
 
 // logRow is a log.
-type logRow struct {
-	*types.Log
-	page *logPage
-}
-
-// A logPage has what the logs of a block have in common. It is read for the last block that was
-// asked for.
-type logPage struct {
-	ledger Ledger
-	hashes []common.Hash // of the transactions in block
-	block  common.Hash
-	time   string // of the block timed
-	timed  uint64
-}
-
-func (p *logPage) transaction(l *types.Log) any {
-	if p.block != l.BlockHash {
-		var err error
-		if p.hashes, err = p.ledger.TransactionHashes(l.BlockHash, l.BlockNumber); err != nil {
-			return err
-		}
-		p.block = l.BlockHash
-	}
-	return &p.hashes[l.TxIndex]
-}
-
-func (p *logPage) moment(block uint64) string {
-	if p.time == "" || p.timed != block {
-		p.timed, p.time = block, blockTime(p.ledger.HeaderByNumber(block).Time)
-	}
-	return p.time
-}
+type logRow types.Log
 
 func (r *logRow) value(column int) any {
 	switch column {
@@ -147,9 +116,9 @@ func (r *logRow) value(column int) any {
 	case logTransaction:
 		return int(r.TxIndex)
 	case logHash:
-		return r.page.transaction(r.Log)
+		return &r.TxHash
 	case logMoment:
-		return r.page.moment(r.BlockNumber)
+		return blockTime(r.BlockTimestamp)
 	case logAddress:
 		return &r.Address
 	case logData:

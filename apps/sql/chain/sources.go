@@ -28,13 +28,14 @@ type Ledger interface {
 	// account, by whole blocks, until it has at least limit. more reports whether others follow.
 	AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []Place, more bool, err error)
 	// Logs returns the matching logs of whole blocks, ascending, and the first block that was not
-	// searched. It ends after about limit logs. They may lack TxHash and BlockTimestamp.
+	// searched. It ends after about limit logs.
 	Logs(ctx context.Context, q LogQuery, limit int) (found []*types.Log, next uint64, err error)
 	// NewestLogs returns the newest matching logs below a place, newest first, at most limit. more
 	// reports whether others may follow. It ignores q.From.
 	NewestLogs(ctx context.Context, q LogQuery, before Place, limit int) (found []*types.Log, more bool, err error)
-	// TransactionHashes returns the hashes of a block's transactions.
-	TransactionHashes(block common.Hash, number uint64) ([]common.Hash, error)
+	// ScanHeaders calls f for the blocks in [from, to] that the node has, ascending. The time is in
+	// seconds. The header is in RLP, and valid only during the call.
+	ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error
 	WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error
 	// Wait waits until everything that the log has up to lsn is published.
 	Wait(ctx context.Context, lsn consensus.LSN) error
@@ -50,7 +51,8 @@ type LogQuery struct {
 	From, To  uint64
 	Addresses []common.Address
 	Topics    [][]common.Hash
-	Places    bool // without conditions: the logs may have nothing but their place and time
+	// The fields that the logs must have beside their position. Content is address, topics and data.
+	Content, TxHash, Time bool
 }
 
 // A Place is the position of a transaction or a log in the chain.

@@ -32,8 +32,6 @@ type table struct {
 	// order are the columns by which open can sort the rows.
 	order []int
 	rows  float64 // estimated
-	// places are the first columns, which say where a row is. Without its content, it is cheaper.
-	places int
 }
 
 // A column helps to find rows if it has a use.
@@ -62,8 +60,8 @@ type rows interface {
 	next() (row, error)
 }
 
-// A row computes a column when it is asked for: an int, int64, uint64, string, bool, *big.Int or
-// nil, or what rawOf knows.
+// A row computes a column when it is asked for: an int, int64, uint64, string, bool, *big.Int,
+// blockTime or nil, or what rawOf knows.
 type row interface{ value(column int) any }
 
 // virtual implements sqlite3.VTab.
@@ -142,14 +140,9 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 		}
 	}
 	info.IdxStr = strings.Join(plan, ",")
-	if info.ColumnsUsed>>t.table.places == 0 {
-		info.IdxNum = onlyPlaces
-	}
+	info.IdxNum = int(int32(info.ColumnsUsed)) // only tables of events have more than 32 columns
 	return nil
 }
-
-// onlyPlaces is the number of a plan that needs no content.
-const onlyPlaces = 1
 
 // sorts reports whether the table can return its rows in the wanted order.
 func (t *virtual) sorts(by []sqlite3.IndexOrderBy) (sorted, newestFirst bool) {
@@ -177,16 +170,15 @@ type cursor struct {
 }
 
 // Filter implements sqlite3.VTabCursor.
-func (c *cursor) Filter(number int, plan string, arg ...sqlite3.Value) error {
+func (c *cursor) Filter(used int, plan string, arg ...sqlite3.Value) error {
 	f, err := newFilter(c.table.view)
 	if err != nil {
 		return err
 	}
-	f.places = number == onlyPlaces
-	for i, step := range strings.Split(plan, ",") {
-		if step == "" {
-			break
-		}
+	f.used = uint64(used)
+	for i := 0; plan != ""; i++ {
+		var step string
+		step, plan, _ = strings.Cut(plan, ",")
 		if step == "desc" {
 			f.newestFirst = true
 			break
@@ -246,6 +238,9 @@ func (c *cursor) Column(ctx sqlite3.Context, n int) error {
 		ctx.ResultBool(v)
 	case string:
 		ctx.ResultText(v)
+	case blockTime:
+		c.text = v.appendText(c.text[:0])
+		ctx.ResultRawText(c.text)
 	case *big.Int:
 		ctx.ResultText(v.String())
 	case error:

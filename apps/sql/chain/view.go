@@ -30,6 +30,7 @@ type View struct {
 	at      *types.Header
 	lsn     consensus.LSN               // that was pinned; 0: none
 	readers map[string]view.TableReader // of the applications that the transaction has read
+	headers headerRun
 }
 
 // View returns a view at the newest block.
@@ -82,7 +83,7 @@ func (v *View) PinLSN(ctx context.Context, lsn consensus.LSN) {
 }
 
 func (v *View) pin(ctx context.Context, choose func() (*types.Header, error)) {
-	v.ctx, v.choose, v.at, v.lsn = ctx, choose, nil, 0
+	v.ctx, v.choose, v.at, v.lsn, v.headers = ctx, choose, nil, 0, headerRun{}
 }
 
 // Continue lets the next statement see the same block as the last one.

@@ -1,6 +1,7 @@
 package functions
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math"
@@ -19,6 +20,11 @@ var timeLayouts = []string{
 
 // ParseTime reads a time as PostgreSQL does. A time without a zone is in UTC.
 func ParseTime(text string) (time.Time, error) {
+	if rest, ok := strings.CutSuffix(text, "+00"); ok && len(rest) > 10 && rest[10] == ' ' { // of FormatTime
+		if t, err := time.Parse(time.RFC3339, rest[:10]+"T"+rest[11:]+"Z"); err == nil {
+			return t, nil
+		}
+	}
 	text = strings.TrimSpace(text)
 	if len(text) > 10 && text[10] == 'T' {
 		text = text[:10] + " " + text[11:]
@@ -36,7 +42,15 @@ func ParseTime(text string) (time.Time, error) {
 }
 
 // FormatTime writes a time as PostgreSQL does in the zone UTC.
-func FormatTime(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05.999999") + "+00" }
+func FormatTime(t time.Time) string { return string(AppendTime(nil, t)) }
+
+// AppendTime appends what FormatTime returns.
+func AppendTime(out []byte, t time.Time) []byte {
+	start := len(out)
+	out = t.UTC().Truncate(time.Microsecond).AppendFormat(out, time.RFC3339Nano) // package time's fastest layout
+	out[start+bytes.IndexByte(out[start:], 'T')] = ' '
+	return append(out[:len(out)-len("Z")], "+00"...)
+}
 
 // An interval has PostgreSQL's three parts, because months and days have no fixed length.
 type interval struct {

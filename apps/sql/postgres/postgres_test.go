@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
@@ -41,6 +42,14 @@ func (emptyLedger) HeaderByHash(hash common.Hash) *types.Header {
 		return nil
 	}
 	return genesis
+}
+
+func (emptyLedger) ScanHeaders(from, _ uint64, f func(uint64, common.Hash, uint64, []byte)) error {
+	raw, err := rlp.EncodeToBytes(genesis)
+	if from == 0 {
+		f(0, genesis.Hash(), genesis.Time, raw)
+	}
+	return err
 }
 
 func (emptyLedger) Position(*types.Header) (consensus.LSN, consensus.Epoch, bool) {

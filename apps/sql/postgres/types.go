@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"bytes"
+	"encoding/binary"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
@@ -181,11 +182,18 @@ func arrayElements(text string) (elements []any, err error) {
 
 // encode appends a column of the current row of a statement, in the format that the client wants.
 func (c *session) encode(stmt *sqlite3.Stmt, column int, oid uint32, format int16, buffer []byte) ([]byte, error) {
-	if stmt.ColumnType(column) == sqlite3.NULL {
+	kind := stmt.ColumnType(column)
+	if kind == sqlite3.NULL {
 		return nil, nil
+	}
+	if kind == sqlite3.TEXT && oid == pgtype.TextOID { // the same in both formats
+		return append(buffer, stmt.ColumnRawText(column)...), nil
 	}
 	if format == pgtype.TextFormatCode {
 		return appendText(stmt, column, oid, buffer), nil
+	}
+	if oid == pgtype.Int8OID { // the most frequent type; package pgtype would look for its encoder
+		return binary.BigEndian.AppendUint64(buffer, uint64(stmt.ColumnInt64(column))), nil
 	}
 	value, err := toGo(stmt, column, oid)
 	if err != nil {

@@ -163,14 +163,28 @@ type chainLedger struct {
 	contracts *registry.Registry
 }
 
+// omitted returns the parts of logs that a query does not need.
+func omitted(q chain.LogQuery) (parts ledger.LogParts) {
+	if !q.Content {
+		parts |= ledger.LogContent
+	}
+	if !q.TxHash {
+		parts |= ledger.LogTxHash
+	}
+	if !q.Time {
+		parts |= ledger.LogTime
+	}
+	return parts
+}
+
 // Logs implements chain.Ledger.
 func (l chainLedger) Logs(ctx context.Context, q chain.LogQuery, limit int) ([]*types.Log, uint64, error) {
-	return l.SearchLogs(ctx, ledger.LogQuery{From: q.From, To: q.To, Addresses: q.Addresses, Topics: q.Topics, Limit: limit, Bare: true, Places: q.Places})
+	return l.SearchLogs(ctx, ledger.LogQuery{From: q.From, To: q.To, Addresses: q.Addresses, Topics: q.Topics, Limit: limit, Omit: omitted(q)})
 }
 
 // NewestLogs implements chain.Ledger.
 func (l chainLedger) NewestLogs(ctx context.Context, q chain.LogQuery, before chain.Place, limit int) ([]*types.Log, bool, error) {
-	found, next, err := l.Ledger.NewestLogs(ctx, []ledger.LogQuery{{Addresses: q.Addresses, Topics: q.Topics, Bare: true, Places: q.Places}}, ledger.LogPlace{Block: before.Block, Index: uint(before.Index)}, limit)
+	found, next, err := l.Ledger.NewestLogs(ctx, []ledger.LogQuery{{Addresses: q.Addresses, Topics: q.Topics, Omit: omitted(q)}}, ledger.LogPlace{Block: before.Block, Index: uint(before.Index)}, limit)
 	return found, next != nil, err
 }
 

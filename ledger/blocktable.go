@@ -1,0 +1,115 @@
+package ledger
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"ledgerd/consensus"
+	"ledgerd/ledger/chaindb"
+)
+
+// The prefixes of go-ethereum's tables with a value for each block. A key is the prefix, the block
+// number in 8 bytes, and the block hash.
+const (
+	tableHeaders  = 'h'
+	tableBodies   = 'b'
+	tableReceipts = 'r'
+
+	blockKeyLen = 1 + 8 + common.HashLength
+)
+
+// A blockTable reads one of these tables for many blocks. It keeps its place, and needs no block
+// hash because the chain never forks. Package rawdb would search the store twice for each value.
+type blockTable struct {
+	kv     *chaindb.DB
+	prefix byte
+	iter   *chaindb.Iterator // opened by the first read
+	next   uint64            // the block after the one at iter; 0: iter is at none
+	key    [1 + 8]byte
+}
+
+// read returns the hash of a block and its value, nil if the block is not stored. The value is
+// valid until the next call.
+func (t *blockTable) read(number uint64) (hash common.Hash, value []byte, err error) {
+	if t.iter == nil {
+		t.iter = t.kv.Iterate([]byte{t.prefix}, nil)
+	}
+	key := binary.BigEndian.AppendUint64(append(t.key[:0], t.prefix), number)
+	var ok bool
+	if number == t.next && number > 0 {
+		ok = t.iter.Next()
+	} else {
+		ok = t.iter.Seek(key)
+	}
+	for t.next = 0; ok; ok = t.iter.Next() {
+		switch found := t.iter.Key(); {
+		case len(found) != blockKeyLen: // a canonical hash
+		case bytes.HasPrefix(found, key):
+			t.next = number + 1
+			return common.Hash(found[len(key):]), t.iter.Value(), nil
+		case bytes.Compare(found, key) > 0:
+			return hash, nil, nil
+		}
+	}
+	return hash, nil, t.iter.Error()
+}
+
+func (t *blockTable) release() {
+	if t.iter != nil {
+		t.iter.Release()
+	}
+}
+
+// ScanHeaders calls f for the published blocks in [from, to], ascending, with the time in seconds
+// and the header in RLP. The header is valid only during the call. ScanHeaders leaves out the
+// blocks of a chain that this one continues, except for the last.
+func (l *Ledger) ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error {
+	headers := blockTable{kv: l.store.kv, prefix: tableHeaders}
+	defer headers.release()
+	to = min(to, l.CurrentHeader().Number.Uint64())
+	for number := max(from, l.base()); number <= to; number++ {
+		hash, header, err := headers.read(number)
+		if err != nil {
+			return fmt.Errorf("ledger: header %d: %w", number, err)
+		}
+		if number == 0 { // a fork at block 0 has two headers with this number
+			hash = l.canonicalHash(0)
+			header = rawdb.ReadHeaderRLP(l.store.db, hash, 0)
+		}
+		if header == nil {
+			continue // a development chain has returned to an earlier block
+		}
+		time, err := timeOf(header)
+		if err != nil {
+			return fmt.Errorf("ledger: header %d: %w: %w", number, consensus.ErrCorrupt, err)
+		}
+		f(number, hash, time, header)
+	}
+	return nil
+}
+
+// timeOf returns the time of a header in RLP, its twelfth field (Yellow Paper §4.3).
+func timeOf(header []byte) (uint64, error) {
+	fields, _, err := rlp.SplitList(header)
+	if err != nil {
+		return 0, err
+	}
+	if fields, err = skip(fields, 11); err != nil {
+		return 0, err
+	}
+	time, _, err := rlp.SplitUint64(fields)
+	return time, err
+}
+
+// skip returns what follows the first n RLP values.
+func skip(values []byte, n uint) (rest []byte, err error) {
+	for ; n > 0 && err == nil; n-- {
+		_, _, values, err = rlp.Split(values)
+	}
+	return values, err
+}

@@ -1,0 +1,248 @@
+package ledger
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rlp"
+
+	"ledgerd/consensus"
+)
+
+// A logScan reads the logs of one block after the other that match one of some queries. It decodes
+// only those logs. That takes a tenth of the time of whole receipts, from which a search over many
+// blocks would keep little.
+type logScan struct {
+	queries                   []LogQuery
+	omit                      LogParts
+	receipts, bodies, headers blockTable
+
+	found []*types.Log // of the last block
+	spare []types.Log  // one allocation makes many
+}
+
+// scanLogs begins a scan, which the caller releases. All queries omit the same parts.
+func (l *Ledger) scanLogs(queries ...LogQuery) *logScan {
+	table := func(prefix byte) blockTable { return blockTable{kv: l.store.kv, prefix: prefix} }
+	s := &logScan{queries: queries, receipts: table(tableReceipts), bodies: table(tableBodies), headers: table(tableHeaders)}
+	if len(queries) > 0 {
+		s.omit = queries[0].Omit
+	}
+	return s
+}
+
+func (s *logScan) release() {
+	s.receipts.release()
+	s.bodies.release()
+	s.headers.release()
+}
+
+// block returns the matching logs of a block. The slice is valid until the next call.
+func (s *logScan) block(number uint64) ([]*types.Log, error) {
+	s.found = s.found[:0]
+	hash, receipts, err := s.receipts.read(number)
+	if receipts != nil {
+		err = malformed(s.search(number, hash, receipts))
+	}
+	if err == nil && s.omit&LogTxHash == 0 {
+		err = s.complete(&s.bodies, setTxHashes)
+	}
+	if err == nil && s.omit&LogTime == 0 {
+		err = s.complete(&s.headers, setTimes)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("ledger: logs of block %d: %w", number, err)
+	}
+	return s.found, nil
+}
+
+func malformed(err error) error {
+	if err != nil {
+		return fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
+	}
+	return nil
+}
+
+// search finds the matching logs in a block's receipts: [[status, gas, [log, …]], …].
+func (s *logScan) search(number uint64, hash common.Hash, receipts []byte) error {
+	receipts, _, err := rlp.SplitList(receipts)
+	if err != nil {
+		return err
+	}
+	var stored storedLog
+	for index, position := uint(0), uint(0); len(receipts) > 0; position++ {
+		var logs []byte
+		if logs, receipts, err = splitReceipt(receipts); err != nil {
+			return err
+		}
+		for ; len(logs) > 0; index++ {
+			if logs, err = stored.split(logs); err != nil {
+				return err
+			}
+			if !stored.matchesAny(s.queries) {
+				continue
+			}
+			l := s.add()
+			l.BlockNumber, l.BlockHash, l.TxIndex, l.Index = number, hash, position, index
+			if s.omit&LogContent == 0 {
+				if err := stored.decode(l); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// splitReceipt returns the logs of the first receipt, and the other receipts.
+func splitReceipt(receipts []byte) (logs, rest []byte, err error) {
+	fields, rest, err := rlp.SplitList(receipts)
+	if err == nil {
+		fields, err = skip(fields, 2)
+	}
+	if err == nil {
+		logs, _, err = rlp.SplitList(fields)
+	}
+	return logs, rest, err
+}
+
+// add adds an empty log to the found ones.
+func (s *logScan) add() (l *types.Log) {
+	if len(s.spare) == 0 {
+		s.spare = make([]types.Log, 32)
+	}
+	l, s.spare = &s.spare[0], s.spare[1:]
+	s.found = append(s.found, l)
+	return l
+}
+
+// complete sets a part of the found logs from another table.
+func (s *logScan) complete(from *blockTable, set func([]*types.Log, []byte) error) error {
+	if len(s.found) == 0 {
+		return nil
+	}
+	hash, value, err := from.read(s.found[0].BlockNumber)
+	if hash != s.found[0].BlockHash { // a development chain has removed the block meanwhile
+		s.found = nil
+		return err
+	}
+	return malformed(set(s.found, value))
+}
+
+func setTimes(logs []*types.Log, header []byte) error {
+	time, err := timeOf(header)
+	for _, l := range logs {
+		l.BlockTimestamp = time
+	}
+	return err
+}
+
+// setTxHashes hashes only the transactions of these logs. A body is [[transaction, …], …].
+func setTxHashes(logs []*types.Log, body []byte) error {
+	txs, _, err := rlp.SplitList(body)
+	if err == nil {
+		txs, _, err = rlp.SplitList(txs)
+	}
+	if err != nil {
+		return err
+	}
+	var hash common.Hash
+	next := uint(0) // index of the first one in txs
+	for _, l := range logs {
+		if l.TxIndex >= next {
+			if txs, err = skip(txs, l.TxIndex-next); err != nil {
+				return err
+			}
+			kind, tx, rest, err := rlp.Split(txs)
+			if err != nil {
+				return err
+			}
+			if kind == rlp.List { // a legacy transaction has no envelope (EIP-2718)
+				tx = txs[:len(txs)-len(rest)]
+			}
+			hash, txs, next = crypto.Keccak256Hash(tx), rest, l.TxIndex+1
+		}
+		l.TxHash = hash
+	}
+	return nil
+}
+
+// A storedLog has the fields of a log in RLP: [address, [topic, …], data].
+type storedLog struct{ address, topics, data []byte }
+
+// In RLP, one byte precedes an address or a topic.
+const (
+	storedAddressLen = 1 + common.AddressLength
+	storedTopicLen   = 1 + common.HashLength
+)
+
+// split takes the first of some logs, and returns the others.
+func (l *storedLog) split(logs []byte) (rest []byte, err error) {
+	// Most logs have several topics and little data. Both lists then begin with 0xf8 and their
+	// length, and package rlp would take most of a scan's time.
+	const topics = 2 + storedAddressLen + 2
+	if len(logs) >= topics && logs[0] == 0xf8 && logs[topics-2] == 0xf8 {
+		if end, data := 2+int(logs[1]), topics+int(logs[topics-1]); data < end && end <= len(logs) {
+			l.address, l.topics, l.data = logs[3:topics-2], logs[topics:data], logs[data:end]
+			return logs[end:], nil
+		}
+	}
+	fields, rest, err := rlp.SplitList(logs)
+	if err != nil || len(fields) < storedAddressLen {
+		return nil, cmp.Or(err, io.ErrUnexpectedEOF)
+	}
+	l.address = fields[1:storedAddressLen]
+	l.topics, l.data, err = rlp.SplitList(fields[storedAddressLen:])
+	return rest, err
+}
+
+func (l *storedLog) topic(i int) *common.Hash { return (*common.Hash)(l.topics[i*storedTopicLen+1:]) }
+
+// among is slices.Contains. It compares the last byte first, because topics often begin with zeros.
+func among(wanted []common.Hash, topic *common.Hash) bool {
+	const last = common.HashLength - 1
+	for i := range wanted {
+		if wanted[i][last] == topic[last] && wanted[i] == *topic {
+			return true
+		}
+	}
+	return false
+}
+
+func (l *storedLog) matchesAny(queries []LogQuery) bool {
+	for i := range queries {
+		if l.matches(&queries[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// matches is LogQuery.Matches.
+func (l *storedLog) matches(q *LogQuery) bool {
+	if len(q.Topics)*storedTopicLen > len(l.topics) {
+		return false
+	}
+	for i, wanted := range q.Topics {
+		if len(wanted) > 0 && !among(wanted, l.topic(i)) {
+			return false
+		}
+	}
+	return len(q.Addresses) == 0 || slices.Contains(q.Addresses, common.Address(l.address))
+}
+
+// decode copies the content into a log.
+func (l *storedLog) decode(into *types.Log) error {
+	data, _, err := rlp.SplitString(l.data)
+	into.Address, into.Data = common.Address(l.address), slices.Clone(data)
+	into.Topics = make([]common.Hash, len(l.topics)/storedTopicLen)
+	for i := range into.Topics {
+		into.Topics[i] = *l.topic(i)
+	}
+	return err
+}
