@@ -2,6 +2,7 @@ package peers
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,18 +19,24 @@ func fsyncs(t testing.TB, dir string) (stop func() []time.Duration) {
 	t.Helper()
 	f, err := os.Create(filepath.Join(dir, "fsync"))
 	require.NoError(t, err)
+	t.Cleanup(func() { f.Close() })
+	page := make([]byte, 4096)
+	return sample(t, 100*time.Millisecond, func() error {
+		_, err := f.WriteAt(page, 0)
+		return errors.Join(err, f.Sync())
+	})
+}
+
+// sample times an operation at an interval. stop ends it and returns the times.
+func sample(t testing.TB, interval time.Duration, do func() error) (stop func() []time.Duration) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var times []time.Duration
+	var err error
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		defer f.Close()
-		page := make([]byte, 4096)
-		for tick := time.Tick(100 * time.Millisecond); ; {
+		for tick := time.Tick(interval); ; {
 			begun := time.Now()
-			if _, err = f.WriteAt(page, 0); err == nil {
-				err = f.Sync()
-			}
-			if err != nil {
+			if err = do(); err != nil {
 				return
 			}
 			times = append(times, time.Since(begun))

@@ -1,14 +1,11 @@
 package peers
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -94,47 +91,13 @@ func BenchmarkEtcd(b *testing.B) {
 	if err != nil {
 		b.Skip("etcd is not installed: set ETCD to its binary, or install etcd-server")
 	}
-	binary, err := process.Build(b.TempDir())
-	require.NoError(b, err)
-	stores := keyStores(binary, etcd)
+	stores := keyStores(build(b), etcd)
 	reports := map[int]*report{1: {yardstick: "etcd"}, 3: {yardstick: "etcd, 3 nodes"}}
 	rounds := takeTurns(b, stores, func(s keyStore) string { return s.name }, func(b *testing.B, s keyStore) { s.measure(b, reports[s.nodes]) })
-	var table bytes.Buffer
-	version, _ := exec.Command(etcd, "--version").Output()
-	first, _, _ := strings.Cut(string(version), "\n")
-	fmt.Fprintf(&table, "%s, %d cores, %d rounds, medians; in parentheses: times %s\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU(), rounds, first)
-	for _, nodes := range []int{1, 3} {
-		if r := reports[nodes]; len(r.rows) > 0 {
-			for _, s := range stores {
-				if s.nodes == nodes {
-					r.kinds = append(r.kinds, s.name)
-				}
-			}
-			fmt.Fprintln(&table)
-			r.write(&table)
-		}
+	for _, s := range stores {
+		reports[s.nodes].kinds = append(reports[s.nodes].kinds, s.name)
 	}
-	fmt.Println("\n" + table.String())
-	if file := os.Getenv("LEDGERD_REPORT"); file != "" {
-		require.NoError(b, replaceTable(file, table.String()))
-	}
-}
-
-// takeTurns measures stores in LEDGERD_ROUNDS rounds (3), and returns their number.
-func takeTurns[S any](b *testing.B, stores []S, name func(S) string, measure func(*testing.B, S)) (rounds int) {
-	b.Helper()
-	rounds, err := strconv.Atoi(env("LEDGERD_ROUNDS", "3"))
-	require.NoError(b, err)
-	for round := range rounds {
-		for i := range stores {
-			s := stores[(i+round)%len(stores)] // nobody is always the first
-			if matches(b, "LEDGERD_KINDS", name(s)) {
-				b.Run(fmt.Sprintf("%d/%s", round+1, name(s)), func(b *testing.B) { measure(b, s) })
-			}
-		}
-	}
-	b.ReportMetric(0, "ns/op")
-	return rounds
+	publish(b, rounds, reports[1], reports[3])
 }
 
 func (s keyStore) measure(b *testing.B, r *report) {

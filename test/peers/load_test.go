@@ -5,6 +5,8 @@ import (
 	"crypto/ecdsa"
 	"encoding/binary"
 	"math/big"
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -15,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"ledgerd/contracts/bindings/token"
 )
@@ -36,7 +39,11 @@ type load struct {
 	chain   types.Signer
 	token   common.Address
 	senders []*sender
-	sent    map[common.Address]int64 // tokens that each receiver must have
+	owner   *sender                  // of the token
+	sent    map[common.Address]int64 // tokens that each receiver was sent
+	// holders is the number of accounts that had one token before. If there are any, transfers go
+	// to random ones of them.
+	holders uint64
 }
 
 type sender struct {
@@ -54,33 +61,49 @@ type transfer struct {
 // newLoad deploys the token, and gives every sender tokens and ether.
 func newLoad(t testing.TB, s *server) *load {
 	t.Helper()
+	l := resumeLoad(t, s)
+	code := common.FromHex(token.TokenMetaData.Bin)
+	last := l.sign(l.owner, nil, nil, append(code, token.NewToken().PackConstructor("Token", "TOK", big.NewInt((senders+1)*gift))...), 10_000_000)
+	l.send(t, l.owner, last)
+	for _, from := range l.senders {
+		to := crypto.PubkeyToAddress(from.key.PublicKey)
+		if s.feeCap.Sign() > 0 {
+			l.send(t, l.owner, l.sign(l.owner, &to, ether(s.funds), nil, 21_000))
+		}
+		last = l.sign(l.owner, &l.token, nil, token.NewToken().PackTransfer(to, big.NewInt(gift)), transferGas)
+		l.send(t, l.owner, last)
+	}
+	s.await(t, l.rpc, last.hash)
+	return l
+}
+
+// resumeLoad returns a load for a chain on which newLoad has run.
+func resumeLoad(t testing.TB, s *server) *load {
+	t.Helper()
 	c, err := gethrpc.Dial(s.urls[0])
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	var id hexutil.Big
 	require.NoError(t, c.Call(&id, "eth_chainId"))
-	l := &load{s: s, rpc: c, chain: types.LatestSignerForChainID(id.ToInt()), sent: map[common.Address]int64{}}
-
-	owner := &sender{key: s.rich, client: newClient(s.urls[0])}
-	address := crypto.PubkeyToAddress(s.rich.PublicKey)
-	owner.nonce = s.nonce(t, c, address)
-	l.token = crypto.CreateAddress(address, owner.nonce)
-	code := common.FromHex(token.TokenMetaData.Bin)
-	last := l.sign(owner, nil, nil, append(code, token.NewToken().PackConstructor("Token", "TOK", big.NewInt(senders*gift))...), 10_000_000)
-	l.send(t, owner, last)
+	newSender := func(k *ecdsa.PrivateKey, url string) *sender {
+		return &sender{key: k, nonce: s.nonce(t, c, crypto.PubkeyToAddress(k.PublicKey)), client: newClient(url)}
+	}
+	l := &load{
+		s: s, rpc: c, chain: types.LatestSignerForChainID(id.ToInt()), sent: map[common.Address]int64{},
+		owner: newSender(s.rich, s.urls[0]), token: crypto.CreateAddress(crypto.PubkeyToAddress(s.rich.PublicKey), 0),
+	}
 	for i := range senders {
 		k, err := crypto.ToECDSA(crypto.Keccak256([]byte{'s', byte(i)}))
 		require.NoError(t, err)
-		l.senders = append(l.senders, &sender{key: k, client: newClient(s.urls[i%len(s.urls)])})
-		to := crypto.PubkeyToAddress(k.PublicKey)
-		if s.feeCap.Sign() > 0 {
-			l.send(t, owner, l.sign(owner, &to, ether(s.funds), nil, 21_000))
-		}
-		last = l.sign(owner, &l.token, nil, token.NewToken().PackTransfer(to, big.NewInt(gift)), transferGas)
-		l.send(t, owner, last)
+		l.senders = append(l.senders, newSender(k, s.urls[i%len(s.urls)]))
 	}
-	s.await(t, c, last.hash)
 	return l
+}
+
+// receiver returns the address of the i-th receiver.
+func receiver(i uint64) (a common.Address) {
+	binary.BigEndian.PutUint64(a[12:], 1<<32+i)
+	return a
 }
 
 func (l *load) sign(from *sender, to *common.Address, value *big.Int, data []byte, gas uint64) transfer {
@@ -107,8 +130,10 @@ func (l *load) transfers(n int) [][]transfer {
 	all := make([][]transfer, senders)
 	for i, from := range l.senders {
 		for range n {
-			var to common.Address
-			binary.BigEndian.PutUint64(to[12:], 1<<32+(from.nonce*senders+uint64(i))%receivers)
+			to := receiver((from.nonce*senders + uint64(i)) % receivers)
+			if l.holders > 0 {
+				to = receiver(rand.N(l.holders))
+			}
 			l.sent[to]++
 			all[i] = append(all[i], l.sign(from, &l.token, nil, token.NewToken().PackTransfer(to, big.NewInt(1)), transferGas))
 		}
@@ -121,30 +146,38 @@ func (l *load) transfers(n int) [][]transfer {
 func (l *load) closed(t testing.TB, n, size int) time.Duration {
 	t.Helper()
 	all := l.transfers(n)
-	errs := make([]error, senders)
 	begun := time.Now()
-	var wg sync.WaitGroup
-	for i, from := range l.senders {
-		wg.Go(func() {
-			for rest := all[i]; len(rest) > 0 && errs[i] == nil; rest = rest[min(size, len(rest)):] {
-				if size == 1 {
-					_, errs[i] = from.client.post(rest[0].request)
-					continue
-				}
-				var requests [][]byte
-				for _, tx := range rest[:min(size, len(rest))] {
-					requests = append(requests, tx.request)
-				}
-				_, errs[i] = from.client.post(batch(requests))
-			}
-		})
-	}
-	wg.Wait()
-	for _, err := range errs {
-		require.NoError(t, err, l.s.name)
-	}
+	require.NoError(t, l.offer(all, size), l.s.name)
 	l.settled(t)
 	return time.Since(begun)
+}
+
+// offer sends the transfers of each sender, size in one request, until the first error.
+func (l *load) offer(all [][]transfer, size int) error {
+	var sending errgroup.Group
+	for i, from := range l.senders {
+		sending.Go(func() error {
+			for some := range slices.Chunk(all[i], size) {
+				if _, err := from.client.post(requestOf(some)); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return sending.Wait()
+}
+
+// requestOf returns the call of a single transfer, or the batch of several.
+func requestOf(some []transfer) []byte {
+	if len(some) == 1 {
+		return some[0].request
+	}
+	var requests [][]byte
+	for _, tx := range some {
+		requests = append(requests, tx.request)
+	}
+	return batch(requests)
 }
 
 // settled waits until the transactions of all senders are in the chain.
@@ -256,6 +289,9 @@ func (l *load) watch(t testing.TB, ctx context.Context) <-chan block {
 func (l *load) check(t testing.TB) {
 	t.Helper()
 	for to, want := range l.sent {
+		if l.holders > 0 {
+			want++
+		}
 		var balance hexutil.Bytes
 		require.NoError(t, l.rpc.Call(&balance, "eth_call", map[string]any{"to": l.token, "data": hexutil.Bytes(token.NewToken().PackBalanceOf(to))}, "latest"))
 		require.Equal(t, want, new(big.Int).SetBytes(balance).Int64(), "%s: tokens of %v", l.s.name, to)

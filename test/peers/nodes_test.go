@@ -21,6 +21,7 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
 
 	"ledgerd/test/internal/process"
 )
@@ -59,20 +60,32 @@ func key(hex string) *ecdsa.PrivateKey {
 // ledgerd is `ledgerd dev` of one binary.
 func ledgerd(name, binary string) kind {
 	return kind{name, 1, true, func(t testing.TB, dir string) *server {
-		n := process.Start(t, exec.Command(binary, "dev", "--datadir", filepath.Join(dir, "data"), "--http", "127.0.0.1:0"))
-		return &server{
-			name: name, dir: dir, urls: []string{n.URL}, socket: "ws" + strings.TrimPrefix(n.URL, "http"),
-			pids: []int{n.Cmd.Process.Pid}, rich: rich, feeCap: big.NewInt(2 * params.GWei), funds: 10,
-		}
+		s, _ := startDev(t, name, binary, dir)
+		return s
 	}}
+}
+
+func startDev(t testing.TB, name, binary, dir string) (*server, *process.Node) {
+	t.Helper()
+	n := process.Start(t, exec.Command(binary, "dev", "--datadir", filepath.Join(dir, "data"), "--http", "127.0.0.1:0", "--silent"))
+	return &server{
+		name: name, dir: dir, urls: []string{n.URL}, socket: "ws" + strings.TrimPrefix(n.URL, "http"),
+		pids: []int{n.Cmd.Process.Pid}, rich: rich, feeCap: big.NewInt(2 * params.GWei), funds: 10,
+	}, n
 }
 
 // network is a network of four members of one binary.
 func network(name, engine, binary string) kind {
-	name += ", 4 × " + engine
-	return kind{name, 4, true, func(t testing.TB, dir string) *server {
-		stdout, stderr, code := process.Run(t, binary, "testnet", "init", "--dir", filepath.Join(dir, "net"), "--nodes", "4",
-			"--engine", engine, "--base-port", strconv.Itoa(process.FreePorts(t, 40)), "--permissioned=false", "--json")
+	return members(name+", 4 × "+engine, binary, 4, "--engine", engine)
+}
+
+// members is a network that `ledgerd testnet init` makes with these flags.
+func members(name, binary string, n int, flags ...string) kind {
+	return kind{name, n, true, func(t testing.TB, dir string) *server {
+		stdout, stderr, code := process.Run(t, binary, append([]string{
+			"testnet", "init", "--dir", filepath.Join(dir, "net"), "--nodes", strconv.Itoa(n),
+			"--base-port", strconv.Itoa(process.FreePorts(t, 10*n)), "--permissioned=false", "--json",
+		}, flags...)...)
 		require.Equal(t, 0, code, stderr)
 		var made struct {
 			Accounts string
@@ -169,21 +182,25 @@ func foreign(t testing.TB, dir, port, binary string, args ...string) *server {
 // cpu returns the CPU time that the server's processes have used.
 func (s *server) cpu(t testing.TB) time.Duration {
 	t.Helper()
-	var ticks int64
+	var used time.Duration
 	for _, pid := range s.pids {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-		require.NoError(t, err)
-		// The second field is the name in parentheses; user and system time are the 14th and 15th
-		// (proc(5)).
-		_, rest, _ := strings.Cut(string(text), ") ")
-		fields := strings.Fields(rest)
-		for _, f := range fields[11:13] {
-			n, err := strconv.ParseInt(f, 10, 64)
-			require.NoError(t, err)
-			ticks += n
-		}
+		var ts unix.Timespec
+		require.NoError(t, unix.ClockGettime(int32(^pid<<3|2), &ts)) // clock_getcpuclockid(3) of Linux
+		used += time.Duration(ts.Nano())
 	}
-	return time.Duration(ticks) * 10 * time.Millisecond // USER_HZ is 100 on every Linux
+	return used
+}
+
+// peakMemory returns the most resident memory that the first node has had, in MiB.
+func (s *server) peakMemory(t testing.TB) float64 {
+	t.Helper()
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pids[0]))
+	require.NoError(t, err)
+	_, rest, _ := strings.Cut(string(text), "VmHWM:")
+	var kib float64
+	_, err = fmt.Sscan(rest, &kib)
+	require.NoError(t, err)
+	return kib / 1024
 }
 
 func ether(n int64) *big.Int { return new(big.Int).Mul(big.NewInt(n), big.NewInt(1e18)) }

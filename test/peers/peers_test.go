@@ -1,22 +1,15 @@
 package peers
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
-	"runtime"
 	"slices"
-	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"ledgerd/test/internal/process"
 )
 
 // A scenario puts a server under load and reports what its users see.
@@ -30,12 +23,17 @@ type scenario struct {
 var scenarios = []scenario{
 	{"single", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "single calls", 250, 1) }},
 	{"batch", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "batches of 50", 500, 50) }},
-	{"rate", []int{1}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "300 a second", 300) }},
+	{"rate", []int{1}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "300 a second", 300, 30*time.Second) }},
 	{"busy-disk", []int{1}, true, func(t testing.TB, l *load, r *report) {
 		defer neighbour(t, l.s.dir)()
-		l.steady(t, r, "300 a second, a neighbour writes", 300)
+		const name = "300 a second, a neighbour writes"
+		disk := fsyncs(t, t.TempDir())
+		l.steady(t, r, name, 300, time.Minute)
+		times := slices.Sorted(slices.Values(disk()))
+		r.add(l.s.name, name+", fsync of 4 KiB, p50", "ms", milliseconds(quantile(times, 0.5)))
+		r.add(l.s.name, name+", fsync of 4 KiB, longest", "ms", milliseconds(quantile(times, 1)))
 	}},
-	{"rate", []int{4}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "200 a second", 200) }},
+	{"rate", []int{4}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "200 a second", 200, 30*time.Second) }},
 	{"read", []int{1}, false, func(t testing.TB, l *load, r *report) {
 		for _, call := range l.reads(t) {
 			begun, cpu := time.Now(), l.s.cpu(t)
@@ -59,10 +57,10 @@ func (l *load) throughput(t testing.TB, r *report, name string, n, size int) {
 	r.add(l.s.name, name+", CPU", "µs/tx", microseconds(l.s.cpu(t)-cpu)/float64(n*senders))
 }
 
-// steady reports an open loop of 30 seconds.
-func (l *load) steady(t testing.TB, r *report, name string, perSecond int) {
+// steady reports an open loop.
+func (l *load) steady(t testing.TB, r *report, name string, perSecond int, lasting time.Duration) {
 	cpu := l.s.cpu(t)
-	latencies, gap := l.open(t, perSecond, 30*time.Second)
+	latencies, gap := l.open(t, perSecond, lasting)
 	r.add(l.s.name, name+", CPU", "µs/tx", microseconds(l.s.cpu(t)-cpu)/float64(len(latencies)))
 	r.latencies(l.s.name, name, latencies)
 	r.add(l.s.name, name+", longest time between heads", "ms", milliseconds(gap))
@@ -76,6 +74,7 @@ func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 //	LEDGERD_ROUNDS     number of rounds; 3
 //	LEDGERD_SCENARIOS  regular expression of the scenarios' names; all
 //	LEDGERD_KINDS      regular expression of the kinds' names; all
+//	LEDGERD_BIN        the ledgerd binary; one of this source
 //	LEDGERD_OTHER      another ledgerd binary, to compare two versions
 //	LEDGERD_REPORT     Markdown file whose table the report replaces
 //	GETH, ANVIL        their binaries; without them these nodes are left out
@@ -83,16 +82,13 @@ func BenchmarkPeers(b *testing.B) {
 	if os.Getenv("GETH") == "" && os.Getenv("LEDGERD_OTHER") == "" {
 		b.Skip("there is nothing to compare with: run make bench-peers")
 	}
-	binary, err := process.Build(b.TempDir())
-	require.NoError(b, err)
 	var all []kind
-	for _, k := range kinds(b, binary) {
+	for _, k := range kinds(b, build(b)) {
 		if matches(b, "LEDGERD_KINDS", k.name) {
 			all = append(all, k)
 		}
 	}
-	rounds, err := strconv.Atoi(env("LEDGERD_ROUNDS", "3"))
-	require.NoError(b, err)
+	rounds := rounds(b)
 	r := report{yardstick: geth}
 	for round := range rounds {
 		for _, s := range scenarios {
@@ -107,18 +103,8 @@ func BenchmarkPeers(b *testing.B) {
 			}
 		}
 	}
-	b.ReportMetric(0, "ns/op")
-	if b.Failed() || len(r.rows) == 0 {
-		return
-	}
 	r.order(all)
-	var table bytes.Buffer
-	fmt.Fprintf(&table, "%s, %d cores, %d rounds, medians; in parentheses: times %s\n\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU(), rounds, geth)
-	r.write(&table)
-	fmt.Println("\n" + table.String())
-	if file := os.Getenv("LEDGERD_REPORT"); file != "" {
-		require.NoError(b, replaceTable(file, table.String()))
-	}
+	publish(b, rounds, &r)
 }
 
 // measure runs the scenario once, on a new server.
@@ -158,34 +144,4 @@ func kinds(b *testing.B, binary string) []kind {
 		all = append(all, network("ledgerd, other", "raft", other), network("ledgerd, other", "comet", other))
 	}
 	return all
-}
-
-func env(name, otherwise string) string {
-	if value := os.Getenv(name); value != "" {
-		return value
-	}
-	return otherwise
-}
-
-func matches(b *testing.B, name, what string) bool {
-	b.Helper()
-	expression, err := regexp.Compile(os.Getenv(name))
-	require.NoError(b, err, name)
-	return expression.MatchString(what)
-}
-
-// The report stands between these lines of its file.
-const tableBegins, tableEnds = "<!-- made by make bench-peers -->\n", "<!-- end -->\n"
-
-func replaceTable(file, table string) error {
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return err
-	}
-	before, rest, ok := strings.Cut(string(text), tableBegins)
-	_, after, ends := strings.Cut(rest, tableEnds)
-	if !ok || !ends {
-		return fmt.Errorf("%s has no place for the table", file)
-	}
-	return os.WriteFile(file, []byte(before+tableBegins+table+tableEnds+after), 0o644)
 }

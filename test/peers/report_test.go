@@ -60,7 +60,7 @@ func quantile(sorted []time.Duration, q float64) time.Duration {
 
 func median(figures []float64) float64 {
 	sorted := slices.Sorted(slices.Values(figures))
-	return sorted[len(sorted)/2]
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
 // order makes a column of each kind that has figures.
@@ -94,6 +94,9 @@ func (r *report) write(w io.Writer) {
 		fmt.Fprintln(out, "\t|")
 	}
 	out.Flush()
+	if len(r.fsyncs) == 0 {
+		return
+	}
 	slices.Sort(r.fsyncs)
 	fmt.Fprintf(w, "\nfsync of 4 KiB during the runs: p50 %s, p99 %s, longest %s ms\n", number(milliseconds(quantile(r.fsyncs, 0.5))),
 		number(milliseconds(quantile(r.fsyncs, 0.99))), number(milliseconds(quantile(r.fsyncs, 1))))

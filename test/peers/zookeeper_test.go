@@ -1,18 +1,14 @@
 package peers
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"os"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/testnet"
 )
@@ -28,8 +24,7 @@ type ensemble struct {
 // those of BenchmarkPeers.
 func BenchmarkZooKeeper(b *testing.B) {
 	zookeeper.Java(b)
-	binary, err := process.Build(b.TempDir())
-	require.NoError(b, err)
+	binary := build(b)
 	ensembles := []ensemble{
 		{"ledgerd, 3 × raft", func(t testing.TB, dir string) []string {
 			return startMembers(t, binary, dir, "zookeeper", testnet.PortZooKeeper)
@@ -46,13 +41,7 @@ func BenchmarkZooKeeper(b *testing.B) {
 	for _, e := range ensembles {
 		r.kinds = append(r.kinds, e.name)
 	}
-	var table bytes.Buffer
-	fmt.Fprintf(&table, "%s, %d cores, %d rounds, medians; in parentheses: times Debian's ZooKeeper 3.8\n\n", time.Now().UTC().Format(time.DateOnly), runtime.NumCPU(), rounds)
-	r.write(&table)
-	fmt.Println("\n" + table.String())
-	if file := os.Getenv("LEDGERD_REPORT"); file != "" {
-		require.NoError(b, replaceTable(file, table.String()))
-	}
+	publish(b, rounds, r)
 }
 
 func (e ensemble) measure(b *testing.B, r *report) {
