@@ -20,7 +20,8 @@ import (
 )
 
 // TestJoinBySnapshot starts a node without data from a snapshot of the others, under load. The node
-// has no earlier history, reaches the same head, and can become a member.
+// has no earlier history, reaches the same head, has the keys and the SQL tables, and can become a
+// member.
 func TestJoinBySnapshot(t *testing.T) {
 	for _, manifest := range observed {
 		t.Run(manifest, func(t *testing.T) { joinBySnapshot(t, manifest) })
@@ -28,13 +29,17 @@ func TestJoinBySnapshot(t *testing.T) {
 }
 
 func joinBySnapshot(t *testing.T, manifest string) {
-	c := newCluster(t, manifest)
+	c := newCluster(t, manifest, "--apps", "kv,sql")
 	late := c.nodes[5]
 	early := *c
 	early.nodes = c.nodes[:5]
 	c.env = []string{"LEDGERD_SNAPSHOT_EVERY=100", "LEDGERD_NODE_JOIN=snapshot"}
 	early.env = c.env[:1]
 	early.start(early.nodes...)
+	_, err := c.etcd(t, 0).Put(t.Context(), "made", "before the snapshot")
+	require.NoError(t, err)
+	_, err = c.connectSQL(0).Exec(t.Context(), "CREATE TABLE notes (key text); INSERT INTO notes VALUES ('made')")
+	require.NoError(t, err)
 	b := newBook(&early)
 	stop := b.load()
 	eventually(t, "every member has made a snapshot", func() error {
@@ -58,7 +63,10 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	var status struct{ Trimmed hexutil.Uint64 }
 	require.NoError(t, late.running().Client.Client().CallContext(t.Context(), &status, "log_status"))
 	require.GreaterOrEqual(t, uint64(status.Trimmed), uint64(100), "the log begins at the snapshot")
-	_, err := b.submit(t.Context(), 0, late.index)
+	var made string
+	require.NoError(t, c.connectSQL(late.index).QueryRow(t.Context(), "SELECT k.value FROM notes n JOIN kv.current k ON k.key = n.key").Scan(&made))
+	require.Equal(t, "before the snapshot", made)
+	_, err = b.submit(t.Context(), 0, late.index)
 	require.NoError(t, err, "it hands on what it is sent")
 
 	r := c.reconfigure(late, "--members", c.memberList(append(slices.Clone(c.nodes[:4]), late)...))

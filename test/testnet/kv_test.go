@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"ledgerd/test/internal/process"
 	"ledgerd/testnet"
 )
 
@@ -39,43 +42,56 @@ func TestKeyValueStore(t *testing.T) {
 	c.start(c.nodes...)
 	const writers = 8
 	ctx, stop := context.WithCancel(t.Context())
-	last := make([]int, writers) // acknowledged value of each writer's key
+	acknowledged := make([][]string, writers) // keys; none is written twice, which would hide a loss
+	var count atomic.Int64
 	var writing sync.WaitGroup
 	for i := range writers {
 		client := c.etcd(t, 0, 1, 2, 3)
 		writing.Go(func() {
 			for n := 1; ctx.Err() == nil; n++ {
 				limited, cancel := context.WithTimeout(ctx, 5*time.Second)
-				if _, err := client.Put(limited, fmt.Sprint("key-", i), fmt.Sprintf("%09d", n)); err == nil {
-					last[i] = n
+				key := fmt.Sprintf("key-%d-%d", i, n)
+				if _, err := client.Put(limited, key, "v"); err == nil {
+					acknowledged[i] = append(acknowledged[i], key)
+					count.Add(1)
 				}
 				cancel()
 			}
 		})
 	}
+	kill := func(n *node) {
+		before := count.Load()
+		require.Eventually(t, func() bool { return count.Load() > before+2*writers }, process.Patience, time.Millisecond, "the writers stand still")
+		c.do(testnet.Kill, n)()
+	}
 	for round := range rounds(t) {
 		for i := range c.nodes {
-			c.do(testnet.Kill, c.nodes[(i+round)%len(c.nodes)])()
+			kill(c.nodes[(i+round)%len(c.nodes)])
 		}
 		c.reconfigure(c.nodes[0], "--engine", "comet")
-		c.do(testnet.Kill, c.nodes[1])()
+		kill(c.nodes[1])
 		c.reconfigure(c.nodes[2], "--engine", "raft")
 	}
 	stop()
 	writing.Wait()
 
+	t.Logf("%d writes were acknowledged during %d kills and %d changes of the engine", count.Load(), rounds(t)*(len(c.nodes)+1), rounds(t)*2)
 	var revision int64
 	var hash uint32
 	for i := range c.nodes {
 		client := c.etcd(t, i)
-		for w := range writers {
-			got, err := client.Get(t.Context(), fmt.Sprint("key-", w))
-			require.NoError(t, err)
-			require.NotZero(t, last[w])
-			require.GreaterOrEqual(t, string(got.Kvs[0].Value), fmt.Sprintf("%09d", last[w]), "an acknowledged write is lost")
-			if i == 0 {
-				revision = got.Header.Revision
-			}
+		got, err := client.Get(t.Context(), "key-", clientv3.WithPrefix())
+		require.NoError(t, err)
+		require.Equal(t, got.Count+1, got.Header.Revision, "each write is one revision")
+		stored := make(map[string]bool)
+		for _, kv := range got.Kvs {
+			stored[string(kv.Key)] = true
+		}
+		for _, key := range slices.Concat(acknowledged...) {
+			require.True(t, stored[key], "node %d has lost %s", i, key)
+		}
+		if i == 0 {
+			revision = got.Header.Revision
 		}
 		sum, err := client.HashKV(t.Context(), client.Endpoints()[0], revision)
 		require.NoError(t, err)
