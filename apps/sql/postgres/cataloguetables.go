@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -290,16 +291,16 @@ func (c *session) constraints() (all []record) {
 }
 
 func (c *session) roles() (all []record) {
-	names := []string{c.role.name}
+	roles := []role{*c.role}
 	for _, r := range c.server.roles {
 		if r.name != c.role.name {
-			names = append(names, r.name)
+			roles = append(roles, r)
 		}
 	}
-	for i, name := range names {
+	for i, r := range roles {
 		all = append(all, record{
-			"oid": ownerOID + i, "rolname": name, "rolsuper": false, "rolinherit": true, "rolcreaterole": false, "rolcreatedb": false, "rolcanlogin": true, "rolreplication": false,
-			"rolconnlimit": -1, "rolpassword": "********", "rolbypassrls": false,
+			"oid": ownerOID + i, "rolname": r.name, "rolsuper": false, "rolinherit": true, "rolcreaterole": false, "rolcreatedb": false, "rolcanlogin": true, "rolreplication": false,
+			"rolconnlimit": cmp.Or(r.limits.connections, -1), "rolpassword": "********", "rolbypassrls": false,
 		})
 	}
 	return all

@@ -580,7 +580,7 @@ func (c *session) rows(p *portal, f func(values [][]byte) error) error {
 }
 
 func (c *session) tooManyRows() error {
-	return &dialect.Error{Code: dialect.LimitExceeded, Message: "the result has more than " + strconv.FormatInt(c.server.opts.MaxRows, 10) + " rows", Hint: "Use LIMIT, or raise sql.max_rows."}
+	return &dialect.Error{Code: dialect.LimitExceeded, Message: "the result has more than " + strconv.FormatInt(c.server.opts.MaxRows, 10) + " rows", Hint: "Use LIMIT, or raise " + c.role.setting("max_rows", c.role.limits.rows) + "."}
 }
 
 // tag returns the tag of a finished statement, such as "SELECT 5".

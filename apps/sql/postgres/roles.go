@@ -7,19 +7,23 @@ import (
 	"strings"
 )
 
-// A file of roles has a line for each: the name, the verifier of the password, and "read" if the
-// role may not change tables. Lines that begin with # are comments.
+// A file of roles has a line for each: the name, the verifier of the password, and options. With
+// "read" the role may not change tables; the other options are limits (limits.go).
+// Lines that begin with # are comments.
 //
-//	grafana SCRAM-SHA-256$4096:…$…:… read
+//	grafana SCRAM-SHA-256$4096:…$…:… read timeout=10s max_memory=64MiB
 
 // AddRole returns the file with another role, and the password that was made for it. If the role
-// exists, it gets the new password and rights.
-func AddRole(file []byte, name string, readOnly bool) (changed []byte, password string, err error) {
+// exists, it gets the new password and only the new options.
+func AddRole(file []byte, name string, options ...string) (changed []byte, password string, err error) {
 	if name == "" || strings.ContainsAny(name, " \t\r\n#") {
 		return nil, "", errors.New("the name of a role is a word without # in it")
 	}
+	var r role
+	if err := r.setOptions(options); err != nil {
+		return nil, "", err
+	}
 	password = rand.Text()
-	r := role{name: name, readOnly: readOnly}
 	if r.verifier, err = makeVerifier(password); err != nil {
 		return nil, "", err
 	}
@@ -29,7 +33,8 @@ func AddRole(file []byte, name string, readOnly bool) (changed []byte, password 
 			out.WriteString(strings.TrimRight(line, "\r\n") + "\n")
 		}
 	}
-	return []byte(out.String() + r.String() + "\n"), password, nil
+	fields := append([]string{name, r.verifier.String()}, options...)
+	return []byte(out.String() + strings.Join(fields, " ") + "\n"), password, nil
 }
 
 func parseRoles(file []byte) (roles []role, err error) {
@@ -40,11 +45,14 @@ func parseRoles(file []byte) (roles []role, err error) {
 		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
 			continue
 		}
-		if len(fields) != 2 && (len(fields) != 3 || fields[2] != "read") {
-			return nil, fmt.Errorf("line %d: want NAME VERIFIER [read]", n)
+		if len(fields) < 2 {
+			return nil, fmt.Errorf("line %d: want NAME VERIFIER [read] [LIMIT=VALUE]...", n)
 		}
-		r := role{name: fields[0], readOnly: len(fields) == 3}
+		r := role{name: fields[0]}
 		if r.verifier, err = parseVerifier(fields[1]); err != nil {
+			return nil, fmt.Errorf("line %d: %w", n, err)
+		}
+		if err := r.setOptions(fields[2:]); err != nil {
 			return nil, fmt.Errorf("line %d: %w", n, err)
 		}
 		roles = append(roles, r)
@@ -55,10 +63,23 @@ func parseRoles(file []byte) (roles []role, err error) {
 	return roles, nil
 }
 
-// String returns the line of a role.
-func (r role) String() string {
-	if r.readOnly {
-		return r.name + " " + r.verifier.String() + " read"
+func (r *role) setOptions(options []string) error {
+	seen := make(map[string]bool)
+	for _, option := range options {
+		name, value, hasValue := strings.Cut(option, "=")
+		switch {
+		case seen[name]:
+			return fmt.Errorf("%s is given twice", name)
+		case name == "read" && hasValue:
+			return errors.New("read takes no value")
+		case name == "read":
+			r.readOnly = true
+		default:
+			if err := r.limits.set(name, value); err != nil {
+				return err
+			}
+		}
+		seen[name] = true
 	}
-	return r.name + " " + r.verifier.String()
+	return nil
 }

@@ -23,6 +23,7 @@ type role struct {
 	name     string
 	verifier verifier
 	readOnly bool // may not change tables
+	limits   limits
 }
 
 // A verifier checks passwords, but cannot be used to log in (RFC 5802). Its text has PostgreSQL's

@@ -53,6 +53,7 @@ type Options struct {
 	TLS     *tls.Config // nil: no TLS
 	Version string      // of the program
 
+	// A role may have its own Timeout, MaxMemory and MaxRows.
 	MaxConnections int
 	Timeout        time.Duration // of a statement
 	MaxMemory      int64         // of a session, in bytes, with temporary tables and sorting
@@ -215,10 +216,23 @@ func (s *Server) add(c *session) error {
 	if len(s.mu.sessions) >= s.opts.MaxConnections {
 		return dialect.Errorf(dialect.TooManyConnections, "sorry, too many clients already")
 	}
+	if most := c.role.limits.connections; most > 0 && s.sessionsOf(c.role) >= most {
+		return dialect.Errorf(dialect.TooManyConnections, "too many connections for role %q", c.role.name)
+	}
 	s.mu.last++
 	c.id, c.secret = s.mu.last, binary.BigEndian.Uint32(secret[:])
 	s.mu.sessions[c.id] = c
 	return nil
+}
+
+// sessionsOf counts the sessions of a role. The caller holds s.mu.
+func (s *Server) sessionsOf(r *role) (n int64) {
+	for _, c := range s.mu.sessions {
+		if c.role == r {
+			n++
+		}
+	}
+	return n
 }
 
 func (s *Server) remove(c *session) {

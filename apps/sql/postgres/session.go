@@ -22,7 +22,7 @@ import (
 
 // A session serves one client. One goroutine runs it; another one sends notifications.
 type session struct {
-	server  *Server
+	server  roleServer
 	conn    *watchedConn
 	role    *role
 	ctx     context.Context
@@ -72,7 +72,7 @@ type session struct {
 
 func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *pgproto3.Backend, role *role, parameters map[string]string) (*session, error) {
 	c := &session{
-		server: s, conn: conn, role: role, ctx: ctx, end: func() {}, types: pgtype.NewMap(), backend: backend, now: time.Now(),
+		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: pgtype.NewMap(), backend: backend, now: time.Now(),
 		settings: defaultSettings(s, role), statements: make(map[string]*statement), portals: make(map[string]*portal), cursors: make(map[string]*cursor),
 	}
 	c.listening.channels = make(map[string]bool)
@@ -418,15 +418,18 @@ func (c *session) bounded(run func(ctx context.Context) error) (err error) {
 		if !ok || !errors.Is(failure, sqlite3.NOMEM) && failure.Error() != "sqlite3: out of memory" {
 			panic(p)
 		}
-		err = errors.Join(&dialect.Error{
-			Code: dialect.OutOfMemory, Message: "out of memory", Hint: fmt.Sprintf("A session may use %d MiB (sql.max_memory).", c.server.opts.MaxMemory>>20),
-		}, c.reconnect())
+		err = errors.Join(c.outOfMemory(), c.reconnect())
 	}()
 	err = run(ctx)
 	if err == nil || ctx.Err() == nil || errors.Is(err, consensus.ErrUnknownFate) {
 		return err
 	}
 	return ctx.Err() // SQLite only says that it was interrupted
+}
+
+func (c *session) outOfMemory() error {
+	hint := fmt.Sprintf("A session may use %d MiB (%s).", c.server.opts.MaxMemory>>20, c.role.setting("max_memory", c.role.limits.memory))
+	return &dialect.Error{Code: dialect.OutOfMemory, Message: "out of memory", Hint: hint}
 }
 
 // reconnect replaces a connection that has run out of memory.

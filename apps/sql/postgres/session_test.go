@@ -33,12 +33,13 @@ func connect(t testing.TB, url string) *pgconn.PgConn {
 }
 
 // refused demands that a statement fails with a SQLSTATE.
-func refused(t testing.TB, c *pgconn.PgConn, code, sql string) {
+func refused(t testing.TB, c *pgconn.PgConn, code, sql string) pgconn.PgError {
 	t.Helper()
 	_, err := c.Exec(t.Context(), sql).ReadAll()
 	var e *pgconn.PgError
 	require.ErrorAs(t, err, &e, sql)
 	require.Equal(t, code, e.Code, e.Message)
+	return *e
 }
 
 // works demands that a statement succeeds.
@@ -91,9 +92,9 @@ func TestDisconnect(t *testing.T) {
 }
 
 func TestRoles(t *testing.T) {
-	file, password, err := AddRole([]byte("# people\n"), "anna", false)
+	file, password, err := AddRole([]byte("# people\n"), "anna")
 	require.NoError(t, err)
-	file, other, err := AddRole(file, "grafana", true)
+	file, other, err := AddRole(file, "grafana", "read")
 	require.NoError(t, err)
 	url := serve(t, func(o *Options) { o.Roles = file })
 	as := func(name, password string) error {
@@ -111,7 +112,7 @@ func TestRoles(t *testing.T) {
 		require.ErrorAs(t, err, &e)
 		require.Equal(t, dialect.InvalidPassword, e.Code)
 	}
-	file, renewed, err := AddRole(file, "anna", false)
+	file, renewed, err := AddRole(file, "anna")
 	require.NoError(t, err)
 	require.NotEqual(t, password, renewed)
 	require.Equal(t, 1, strings.Count(string(file), "anna"))
@@ -119,7 +120,7 @@ func TestRoles(t *testing.T) {
 
 // TestStranger: a client that has not logged in cannot make the server keep a large message.
 func TestStranger(t *testing.T) {
-	file, _, err := AddRole(nil, "anna", false)
+	file, _, err := AddRole(nil, "anna")
 	require.NoError(t, err)
 	url := serve(t, func(o *Options) { o.Roles = file })
 	conn, err := net.Dial("tcp", strings.Split(strings.Split(url, "@")[1], "/")[0])

@@ -191,7 +191,7 @@ func (c *session) transactionModes(t *dialect.Translator) error {
 }
 
 func (c *session) reset(key string) error {
-	defaults := defaultSettings(c.server, c.role)
+	defaults := defaultSettings(c.server.Server, c.role)
 	if key == "all" {
 		for key := range c.settings {
 			if value, known := defaults[key]; !known {

@@ -1,0 +1,77 @@
+package postgres
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// limits are the limits of a role. A zero field leaves the server's limit in force.
+type limits struct {
+	timeout     time.Duration // of a statement
+	memory      int64         // of a session, in bytes
+	rows        int64         // of a result
+	connections int64         // of the role; Options.MaxConnections applies as well
+}
+
+// set reads one limit. The names and the ranges are those of the node's configuration.
+func (l *limits) set(name, value string) (err error) {
+	var want string
+	var within bool
+	switch name {
+	case "timeout":
+		l.timeout, err = time.ParseDuration(value)
+		want, within = "a time from 10ms to 24h", l.timeout >= 10*time.Millisecond && l.timeout <= 24*time.Hour
+	case "max_memory":
+		l.memory, err = parseSize(value)
+		want, within = "a size from 8MiB to 2GiB", l.memory >= 8<<20 && l.memory <= 2<<30
+	case "max_rows":
+		l.rows, err = strconv.ParseInt(value, 10, 64)
+		want, within = "a number from 1 to 1000000000000", l.rows >= 1 && l.rows <= 1e12
+	case "max_connections":
+		l.connections, err = strconv.ParseInt(value, 10, 64)
+		want, within = "a number from 1 to 10000", l.connections >= 1 && l.connections <= 10_000
+	default:
+		return fmt.Errorf("unknown option %q: want read, timeout, max_memory, max_rows or max_connections", name)
+	}
+	if err != nil || !within {
+		return fmt.Errorf("%s: want %s, have %q", name, want, value)
+	}
+	return nil
+}
+
+// parseSize returns the bytes of a size such as "64MiB".
+func parseSize(text string) (int64, error) {
+	digits := strings.TrimRight(text, "KMGiB")
+	unit, known := map[string]int64{"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}[text[len(digits):]]
+	if !known {
+		return 0, strconv.ErrSyntax
+	}
+	n, err := strconv.ParseUint(digits, 10, 32) // so that the product cannot overflow
+	return int64(n) * unit, err
+}
+
+// A roleServer is the server as the sessions of one role see it. Its opts hide Server.opts, so that
+// a session cannot apply the server's limit in place of its role's.
+type roleServer struct {
+	*Server
+	opts Options
+}
+
+func (s *Server) forRole(r *role) roleServer {
+	opts := s.opts
+	opts.Timeout = cmp.Or(r.limits.timeout, opts.Timeout)
+	opts.MaxMemory = cmp.Or(r.limits.memory, opts.MaxMemory)
+	opts.MaxRows = cmp.Or(r.limits.rows, opts.MaxRows)
+	return roleServer{s, opts}
+}
+
+// setting names the setting behind a limit, for the hint of an error. own is the role's value.
+func (r *role) setting(name string, own int64) string {
+	if own == 0 {
+		return "sql." + name
+	}
+	return name + " of the role " + r.name
+}
