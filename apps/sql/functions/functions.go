@@ -30,7 +30,6 @@ func Register(db *sqlite3.Conn) error {
 		db.CreateFunction("random_float", 0, sqlite3.INNOCUOUS, func(ctx sqlite3.Context, _ ...sqlite3.Value) { ctx.ResultFloat(rand.Float64()) }),
 		db.CreateWindowFunction("numeric_sum", 1, pure, func() sqlite3.AggregateFunction { return new(sum) }),
 		db.CreateWindowFunction("numeric_avg", 1, pure, func() sqlite3.AggregateFunction { return &sum{average: true} }),
-		db.CreateWindowFunction("string_agg", 2, pure, func() sqlite3.AggregateFunction { return new(joined) }),
 		db.CreateWindowFunction("bool_and", 1, pure, func() sqlite3.AggregateFunction { return &allOf{want: true} }),
 		db.CreateWindowFunction("bool_or", 1, pure, func() sqlite3.AggregateFunction { return &allOf{want: false} }),
 	}
@@ -136,33 +135,6 @@ func (s *sum) Value(ctx sqlite3.Context) {
 	default:
 		ctx.ResultText(total.String())
 	}
-}
-
-// joined implements string_agg.
-type joined struct {
-	text strings.Builder
-	some bool
-}
-
-// Step implements sqlite3.AggregateFunction.
-func (j *joined) Step(_ sqlite3.Context, arg ...sqlite3.Value) {
-	if arg[0].Type() == sqlite3.NULL {
-		return
-	}
-	if j.some {
-		j.text.WriteString(arg[1].Text())
-	}
-	j.text.WriteString(arg[0].Text())
-	j.some = true
-}
-
-// Value implements sqlite3.AggregateFunction.
-func (j *joined) Value(ctx sqlite3.Context) {
-	if !j.some {
-		ctx.ResultNull()
-		return
-	}
-	ctx.ResultText(j.text.String())
 }
 
 // allOf implements bool_and, and bool_or with the values inverted.

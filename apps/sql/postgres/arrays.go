@@ -13,7 +13,7 @@ import (
 // SQLite has no arrays. They are texts in PostgreSQL's format here, such as {1,2}.
 
 // registerArrays adds the functions on arrays, and those that return rows.
-func registerArrays(db *sqlite3.Conn) error {
+func (c *session) registerArrays(db *sqlite3.Conn) error {
 	const pure = sqlite3.DETERMINISTIC | sqlite3.INNOCUOUS
 	return errors.Join(
 		db.CreateFunction("make_array", -1, pure, func(ctx sqlite3.Context, arg ...sqlite3.Value) { resultArray(ctx, valuesOf(arg)) }),
@@ -62,7 +62,7 @@ func registerArrays(db *sqlite3.Conn) error {
 			}
 			ctx.ResultText(strings.Join(parts, arg[1].Text()))
 		}),
-		db.CreateWindowFunction("array_agg", 1, pure, func() sqlite3.AggregateFunction { return new(gathered) }),
+		db.CreateWindowFunction("array_agg", 1, pure, func() sqlite3.AggregateFunction { return &gathered{session: c} }),
 		registerRows(db, "unnest", 1, func(arg []sqlite3.Value) ([]any, error) { return elementsOf(arg[0]) }),
 		registerRows(db, "generate_series", 3, series),
 		registerRows(db, "expand_array", 1, expandArray),
@@ -119,16 +119,29 @@ func resultArray(ctx sqlite3.Context, elements []any) {
 	ctx.ResultText(text.(string))
 }
 
-// gathered implements array_agg.
-type gathered []any
+// gathered implements array_agg. Its elements are outside SQLite's memory, so it counts them itself.
+type gathered struct {
+	session  *session
+	elements []any
+	size     int64 // in bytes
+}
+
+// elementOverhead is the size of an interface value and a string header, in bytes.
+const elementOverhead = 32
 
 // Step implements sqlite3.AggregateFunction.
-func (g *gathered) Step(_ sqlite3.Context, arg ...sqlite3.Value) { *g = append(*g, valuesOf(arg)...) }
+func (g *gathered) Step(ctx sqlite3.Context, arg ...sqlite3.Value) {
+	g.elements = append(g.elements, valuesOf(arg)...)
+	if g.size += elementOverhead + int64(len(arg[0].RawText())); g.size > g.session.server.opts.MaxMemory {
+		g.elements = nil
+		ctx.ResultError(g.session.outOfMemory())
+	}
+}
 
 // Value implements sqlite3.AggregateFunction.
 func (g *gathered) Value(ctx sqlite3.Context) {
-	if len(*g) > 0 {
-		resultArray(ctx, *g)
+	if len(g.elements) > 0 {
+		resultArray(ctx, g.elements)
 	}
 }
 

@@ -22,7 +22,7 @@ var sqliteCodes = []struct{ prefix, code string }{
 	{"attempt to write a readonly database", dialect.ReadOnlyTransaction}, {"unknown database", dialect.UndefinedTable},
 	{"invalid input syntax", dialect.InvalidText}, {"division by zero", "22012"}, {"value overflows", "22003"}, {"integer overflow", "22003"},
 	{"datatype mismatch", "42804"}, {"not authorized", dialect.InsufficientRights}, {"string or blob too big", dialect.LimitExceeded},
-	{"too many", dialect.LimitExceeded}, {"Expression tree is too large", dialect.LimitExceeded},
+	{"too many", dialect.LimitExceeded}, {"Expression tree is too large", dialect.LimitExceeded}, {"out of memory", dialect.OutOfMemory},
 }
 
 // asError returns the error that a client sees.

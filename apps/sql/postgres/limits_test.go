@@ -88,6 +88,17 @@ func TestTemporarySpace(t *testing.T) {
 	}
 }
 
+// TestAggregateMemory: an aggregate stops at the memory limit, and so never reaches the last row,
+// which divides by zero.
+func TestAggregateMemory(t *testing.T) {
+	c := connect(t, serve(t, func(o *Options) { o.MaxMemory = 16 << 20 }))
+	const element = "repeat('x', 100000 + 1 / (n - 500))"
+	for _, call := range []string{"array_agg(" + element + ")", "string_agg(" + element + ", ',')"} {
+		refused(t, c, dialect.OutOfMemory, "SELECT "+call+" FROM generate_series(1, 500) AS n")
+		works(t, c, "SELECT "+call+" FROM generate_series(1, 5) AS n")
+	}
+}
+
 func TestBadRoleOptions(t *testing.T) {
 	file, _, err := AddRole([]byte("# people\n"), "anna")
 	require.NoError(t, err)

@@ -105,7 +105,7 @@ func (c *session) connect() (err error) {
 	c.db, err = database.Connect(sqlite3.WithMaxMemory(c.ctx, c.server.opts.MaxMemory), func(db *sqlite3.Conn) error {
 		return errors.Join(
 			functions.Register(db), functions.SetClock(db, func() time.Time { return c.now }),
-			c.registerCatalogue(db), registerArrays(db), c.view.SetUp(db),
+			c.registerCatalogue(db), c.registerArrays(db), c.view.SetUp(db),
 			db.CreateWindowFunction("gather_rows", -1, sqlite3.INNOCUOUS, func() sqlite3.AggregateFunction { return &gatherer{most: int(c.server.opts.MaxMemory)} }),
 			db.Exec("PRAGMA temp_store = memory"), db.Exec("PRAGMA case_sensitive_like = on"))
 	})
