@@ -103,6 +103,7 @@ func (c *session) beginBlock(p *portal) error {
 		c.warn("25001", "there is already a transaction in progress")
 		return c.done(p, nil)
 	}
+	c.wasReadOnly = c.readOnly
 	c.readOnly = c.settings["default_transaction_read_only"] == "on" || c.role.readOnly
 	if err := c.transactionModes(&t); err != nil {
 		return err
@@ -121,7 +122,7 @@ func (c *session) commitBlock(p *portal) error {
 	if c.failed {
 		return c.rollbackBlock(p)
 	}
-	c.block = false
+	c.leaveBlock()
 	if err := c.guarded(c.commit); err != nil {
 		return err
 	}
@@ -135,9 +136,17 @@ func (c *session) rollbackBlock(p *portal) error {
 	if !c.block {
 		c.warn(dialect.NoActiveTransaction, "there is no transaction in progress")
 	}
-	c.block, c.failed = false, false
+	c.leaveBlock()
 	c.rollback()
 	return c.done(&portal{statement: &statement{verb: "ROLLBACK"}}, nil)
+}
+
+// leaveBlock ends a block, and with it the mode of its BEGIN.
+func (c *session) leaveBlock() {
+	if c.block {
+		c.readOnly = c.wasReadOnly
+	}
+	c.block, c.failed = false, false
 }
 
 // savepoint performs SAVEPOINT, RELEASE, and ROLLBACK TO, which makes a failed block good again.

@@ -59,11 +59,23 @@ func (s *statement) reads() bool {
 	case "INSERT", "UPDATE", "DELETE", "CREATE", "ALTER", "DROP", "TRUNCATE":
 		return false
 	case "WITH":
-		return !s.mentions("insert") && !s.mentions("update") && !s.mentions("delete")
+		return !s.changesAfterWith()
 	case "COPY":
 		return !s.mentions("from") || s.mentions("stdout")
 	}
 	return true
+}
+
+// changesAfterWith reports whether a change follows the subqueries of WITH, or is one of them. A
+// verb after AS or a dot is only the name of a column.
+func (s *statement) changesAfterWith() bool {
+	for i, t := range s.tokens[1:] {
+		verb := t.Is("insert") || t.Is("update") || t.Is("delete")
+		if before := s.tokens[i]; verb && !before.Is("as") && !before.Is(".") {
+			return true
+		}
+	}
+	return false
 }
 
 // A portal is a statement with its parameters. If the client fetches the rows in parts, it stays

@@ -59,6 +59,8 @@ type session struct {
 	indexed   uint64                         // of the tables of the chain in columns
 	shapes    map[string]bool                // the table functions that db has; see shapes.go
 
+	wasReadOnly bool // readOnly before the block began
+
 	// sending guards the backend while the client waits for a statement. The goroutine of the
 	// notifications may use it otherwise.
 	sending sync.Mutex
