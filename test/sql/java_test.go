@@ -22,7 +22,7 @@ func TestJDBC(t *testing.T) {
 	if url == "" {
 		url = startNode(t).SQL + "?user=tester"
 	}
-	out, err := exec.CommandContext(t.Context(), java, "-cp", driverJDBC, "testdata/UseJDBC.java", "jdbc:"+strings.Replace(url, "postgres:", "postgresql:", 1)).CombinedOutput()
+	out, err := exec.CommandContext(t.Context(), java, "-Duser.timezone=Europe/Berlin", "-cp", driverJDBC, "testdata/UseJDBC.java", "jdbc:"+strings.Replace(url, "postgres:", "postgresql:", 1)).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	require.Equal(t, `key 1
 batch 24

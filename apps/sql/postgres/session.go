@@ -59,7 +59,8 @@ type session struct {
 	indexed   uint64                         // of the tables of the chain in columns
 	shapes    map[string]bool                // the table functions that db has; see shapes.go
 
-	wasReadOnly bool // readOnly before the block began
+	wasReadOnly bool   // readOnly before the block began
+	ignoredZone string // the time zone that the client sent when it connected, unless UTC
 
 	// sending guards the backend while the client waits for a statement. The goroutine of the
 	// notifications may use it otherwise.
@@ -81,6 +82,10 @@ func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *pgpr
 	for key, value := range parameters {
 		if _, known := c.settings[canonical(key)]; !known {
 			continue // such as user and database
+		}
+		if canonical(key) == "timezone" && !isUTC(value) {
+			c.ignoredZone = value // JDBC always sends the zone of its machine
+			continue
 		}
 		if err := c.configure(key, value); err != nil {
 			return nil, err
@@ -135,6 +140,9 @@ func (c *session) greet() {
 	c.backend.Send(&pgproto3.AuthenticationOk{})
 	for _, key := range reported {
 		c.backend.Send(&pgproto3.ParameterStatus{Name: key, Value: c.settings[canonical(key)]})
+	}
+	if c.ignoredZone != "" {
+		c.warn("01000", fmt.Sprintf("time zone %q is not supported; this session uses UTC", c.ignoredZone))
 	}
 	var secret [4]byte
 	for i := range secret {

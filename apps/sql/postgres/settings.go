@@ -63,7 +63,7 @@ func (c *session) configure(key, value string) error {
 			return bad
 		}
 	case "timezone":
-		if z := strings.ToUpper(value); z != "UTC" && z != "GMT" && z != "ETC/UTC" {
+		if !isUTC(value) {
 			return dialect.Unsupported("time zones other than UTC")
 		}
 	case "client_encoding":
@@ -89,6 +89,10 @@ func (c *session) configure(key, value string) error {
 		c.backend.Send(&pgproto3.ParameterStatus{Name: reported[i], Value: value})
 	}
 	return nil
+}
+
+func isUTC(zone string) bool {
+	return slices.Contains([]string{"UTC", "GMT", "ETC/UTC"}, strings.ToUpper(zone))
 }
 
 // options applies the settings in PGOPTIONS, such as "-c statement_timeout=5s".
