@@ -242,6 +242,9 @@ func (t *Translator) substring() (expression, error) {
 				args += ", " + e.sql
 				continue
 			}
+			if err == nil && isText(e) && t.Accept(")") {
+				return expression{sql: "matched_text(" + args + ", " + e.sql + ")", OID: pgtype.TextOID, Name: "substring"}, nil
+			}
 			args += ", " + e.sql
 			start = ""
 		case t.Accept("for"):
@@ -254,6 +257,11 @@ func (t *Translator) substring() (expression, error) {
 		}
 	}
 	return expression{sql: "substr(" + args + ")", OID: pgtype.TextOID, Name: "substring"}, err
+}
+
+// isText reports whether an expression has a text type, or is a text in quotes.
+func isText(e expression) bool {
+	return e.OID == pgtype.TextOID || e.OID == pgtype.VarcharOID || e.OID == 0 && strings.HasPrefix(e.sql, "'")
 }
 
 func (t *Translator) trim() (expression, error) {
@@ -421,13 +429,16 @@ var calls = map[string]function{
 	"sqrt": {"", pgtype.Float8OID}, "ln": {"", pgtype.Float8OID}, "exp": {"", pgtype.Float8OID}, "power": {"pow", pgtype.Float8OID}, "log": {"", pgtype.Float8OID},
 	"random": {"random_float", pgtype.Float8OID}, "bool_and": {"", pgtype.BoolOID}, "bool_or": {"", pgtype.BoolOID}, "every": {"bool_and", pgtype.BoolOID},
 	"json_build_object": {"json_object", pgtype.JSONOID}, "jsonb_build_object": {"json_object", pgtype.JSONBOID}, "json_agg": {"json_group_array", pgtype.JSONOID}, "jsonb_agg": {"json_group_array", pgtype.JSONBOID},
-	"array_agg": {"", pgtype.TextArrayOID}, "starts_with": {"", pgtype.BoolOID}, "md5": {"", pgtype.TextOID},
+	"array_agg": {"", pgtype.TextArrayOID}, "starts_with": {"", pgtype.BoolOID}, "md5": {"", pgtype.TextOID}, "format": {"format_text", pgtype.TextOID},
 }
 
 // call translates the arguments of a function, and what may follow them.
 func (t *Translator) call(called string) (expression, error) {
 	inFrom := t.inFrom
 	t.inFrom = false
+	if statistics[called] {
+		return expression{}, Unsupported("statistical aggregates such as " + called)
+	}
 	f, known := calls[called]
 	if f.name == "" {
 		f.name = called
@@ -493,6 +504,9 @@ func (t *Translator) call(called string) (expression, error) {
 
 // aggregates are the functions that turn many rows into one.
 var aggregates = WordSet("count sum avg min max string_agg array_agg json_agg jsonb_agg bool_and bool_or every")
+
+// statistics are aggregates of PostgreSQL that SQLite does not have.
+var statistics = WordSet("stddev stddev_pop stddev_samp variance var_pop var_samp")
 
 // resultOf chooses the function and the type of the result by the types of the arguments.
 func resultOf(e expression, function string, args []expression) (expression, string) {

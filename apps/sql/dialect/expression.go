@@ -223,7 +223,10 @@ func (t *Translator) combine(left expression, op, negated string, right expressi
 			return truth("lower(%s) %sLIKE lower(%s)%s", left.sql, negated, right.sql, escape)
 		}
 		return truth("%s %sLIKE %s%s", left.sql, negated, right.sql, escape)
-	case "@>", "<@", "&&", "#>", "#>>", "#":
+	case "#>>":
+		t.infer(right, pgtype.TextArrayOID)
+		return expression{sql: fmt.Sprintf("json_text_at(%s, %s)", left.sql, right.sql), OID: pgtype.TextOID}, nil
+	case "@>", "<@", "&&", "#>", "#":
 		return left, Unsupported("operators such as " + op)
 	case "^":
 		return expression{sql: fmt.Sprintf("pow(%s, %s)", left.sql, right.sql), OID: pgtype.Float8OID}, nil

@@ -28,6 +28,7 @@ func Register(db *sqlite3.Conn) error {
 		db.CreateCollation(collationNumeric, compareNumeric),
 		db.CreateCollation(collationTimestamptz, compareTimes),
 		db.CreateFunction("random_float", 0, sqlite3.INNOCUOUS, func(ctx sqlite3.Context, _ ...sqlite3.Value) { ctx.ResultFloat(rand.Float64()) }),
+		db.CreateFunction("format_text", -1, pure, formatText),
 		db.CreateWindowFunction("numeric_sum", 1, pure, func() sqlite3.AggregateFunction { return new(sum) }),
 		db.CreateWindowFunction("numeric_avg", 1, pure, func() sqlite3.AggregateFunction { return &sum{average: true} }),
 		db.CreateWindowFunction("bool_and", 1, pure, func() sqlite3.AggregateFunction { return &allOf{want: true} }),
@@ -326,6 +327,7 @@ var scalars = []scalar{
 		ctx.ResultText(text[:at[0]] + string(re.ExpandString(nil, replacement, text, at)) + text[at[1]:])
 		return nil
 	}},
+	{"matched_text", 2, matchedText},
 	{"left", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
 		text := []rune(arg[0].Text())
 		ctx.ResultText(string(text[:within(arg[1].Int(), len(text))]))
@@ -377,11 +379,7 @@ var scalars = []scalar{
 		return nil
 	}},
 	{"quote_ident", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		text := arg[0].Text()
-		if !plainName.MatchString(text) {
-			text = sqlite3.QuoteIdentifier(text)
-		}
-		ctx.ResultText(text)
+		ctx.ResultText(quoteIdent(arg[0].Text()))
 		return nil
 	}},
 }

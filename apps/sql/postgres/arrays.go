@@ -25,6 +25,7 @@ func (c *session) registerArrays(db *sqlite3.Conn) error {
 				ctx.ResultText(elements[n-1].(string))
 			}
 		}),
+		db.CreateFunction("json_text_at", 2, pure, jsonTextAt),
 		db.CreateFunction("array_length", 2, pure, arrayLength),
 		db.CreateFunction("array_lower", 2, pure, func(ctx sqlite3.Context, _ ...sqlite3.Value) { ctx.ResultInt(1) }),
 		db.CreateFunction("string_to_array", 2, pure, func(ctx sqlite3.Context, arg ...sqlite3.Value) {
