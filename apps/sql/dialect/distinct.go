@@ -114,7 +114,7 @@ func (t *Translator) distinctOrder(items, keys []expression) (terms, directions 
 		term := e.sql
 		if place, err := strconv.Atoi(e.literal); err == nil && place > 0 && place <= len(items) {
 			term = plain(items[place-1])
-		} else if i := slices.IndexFunc(items, func(o expression) bool { return e.column && e.sql == QuoteName(o.Name) }); i >= 0 {
+		} else if i := slices.IndexFunc(items, func(o expression) bool { return e.sql == QuoteName(o.Name) }); i >= 0 {
 			term = plain(items[i])
 		}
 		if len(terms) < len(keys) && !slices.ContainsFunc(keys, func(k expression) bool { return k.sql == term || lastPart(k.sql) == lastPart(term) }) {

@@ -484,7 +484,8 @@ func (t *Translator) path() (expression, error) {
 	if len(parts) == 3 { // SQLite has schema.table.column too, but not with every alias
 		parts = parts[1:]
 	}
-	return expression{sql: quotePath(parts), OID: t.Columns[last], Name: last, column: true}, nil
+	computed := t.computed[last] && t.Columns[last] == pgtype.NumericOID
+	return expression{sql: quotePath(parts), OID: t.Columns[last], Name: last, column: !computed}, nil
 }
 
 func quotePath(parts []string) string {

@@ -39,6 +39,7 @@ type Translator struct {
 	bodyOnly bool
 	used     int                   // number of columns in the expressions so far
 	scalars  map[string]expression // the columns of functions whose alias stands for the column, too
+	computed map[string]bool       // the names that the statement gives to exact numbers; see exact
 	list     *rowList              // the current list after SELECT
 	Lookup   func(table string) []Attribute
 	Trigger  func(name, table string) string // the name in SQLite of a trigger
@@ -74,8 +75,9 @@ func Translate(all []Token, known []uint32, lookup func(table string) []Attribut
 	columns := make(map[string]uint32)
 	(&Translator{Tokens: all, Columns: columns, Lookup: lookup}).learnTables()
 	params, scalars := append([]uint32(nil), known...), make(map[string]expression)
+	computed := make(map[string]bool)
 	for pass := 1; ; pass++ {
-		t := Translator{Tokens: all, Columns: columns, params: params, scalars: scalars, Lookup: lookup}
+		t := Translator{Tokens: all, Columns: columns, params: params, scalars: scalars, computed: computed, Lookup: lookup}
 		sql, results, err := t.clauses()
 		if err == nil && t.Peek().Kind != End {
 			err = t.Unexpected()
@@ -301,7 +303,12 @@ func (t *Translator) resultList() (items []expression, err error) {
 				return nil, err
 			}
 			if e.Name != "*" {
-				e.sql += " AS " + t.alias(&e)
+				alias := t.alias(&e)
+				if e.OID == pgtype.NumericOID && !e.column {
+					e.sql = inBrackets(e) + " COLLATE numeric"
+					t.exact(e.Name)
+				}
+				e.sql += " AS " + alias
 			}
 			items = append(items, e)
 		}
@@ -330,6 +337,17 @@ func (t *Translator) alias(e *expression) string {
 func (t *Translator) learn(name string, oid uint32) {
 	if _, known := t.Columns[name]; !known && oid != 0 {
 		t.Columns[name] = oid
+		if oid == pgtype.NumericOID {
+			t.exact(name)
+		}
+	}
+}
+
+// exact notes that a name stands for a computed exact number. Unlike the column of a table, such a
+// value may be an integer or a text in SQLite, so comparisons have to convert it.
+func (t *Translator) exact(name string) {
+	if t.computed != nil {
+		t.computed[name] = true
 	}
 }
 
