@@ -290,8 +290,11 @@ func timeOr(oid uint32) uint32 {
 }
 
 // comparable prepares two operands of a comparison. An exact number is a text for SQLite, which
-// must compare it by value, and only with texts.
+// must compare it by value, and only with texts. A date equals the time of its midnight.
 func comparable(left, right expression) (expression, expression) {
+	if isTime(left.OID) && isTime(right.OID) && (left.OID == pgtype.DateOID) != (right.OID == pgtype.DateOID) {
+		right.sql = inBrackets(right) + " COLLATE timestamptz"
+	}
 	if left.OID != pgtype.NumericOID && right.OID != pgtype.NumericOID || left.OID == pgtype.Float8OID || right.OID == pgtype.Float8OID {
 		return left, right
 	}
