@@ -75,7 +75,7 @@ type session struct {
 
 func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *pgproto3.Backend, role *role, parameters map[string]string) (*session, error) {
 	c := &session{
-		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: pgtype.NewMap(), backend: backend, now: time.Now(),
+		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: newTypes(), backend: backend, now: time.Now(),
 		settings: defaultSettings(s, role), statements: make(map[string]*statement), portals: make(map[string]*portal), cursors: make(map[string]*cursor),
 	}
 	c.listening.channels = make(map[string]bool)

@@ -239,6 +239,9 @@ func TestParameters(t *testing.T) {
 		{"SELECT NOT $1::bool", true, false},
 		{"SELECT $1::float8 / 2", 3.0, 1.5},
 		{"SELECT count(*) FROM chain.blocks LIMIT $1", 1, int64(1)},
+		{"SELECT ARRAY[$1::int2, NULL]", 7, []any{int16(7), nil}},
+		{"SELECT $1::text[]", []string{"a b", ""}, []any{"a b", ""}},
+		{"SELECT $1::int8[]", []int64{}, []any{}},
 		{"SELECT $1::bytea", []byte{0, 1}, []byte{0, 1}},
 	} {
 		rows, err := c.Query(t.Context(), p.sql, p.arg)
