@@ -42,5 +42,9 @@ weight float8 YES
 goods_pkey id
 goods_pkey id false
 sold good goods 0
+keywords true false
+schema public
+numeric 2
+[1 [1] p int4in]
 `, string(out))
 }

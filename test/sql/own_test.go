@@ -48,16 +48,7 @@ func runScript(t *testing.T, file, url string) {
 		results, err := c.Exec(t.Context(), d.Input).ReadAll()
 		for _, r := range results {
 			for _, row := range r.Rows {
-				for i, v := range row {
-					if i > 0 {
-						out.WriteString(" | ")
-					}
-					if v == nil {
-						out.WriteString("NULL")
-					}
-					out.Write(v)
-				}
-				out.WriteByte('\n')
+				out.WriteString(rowText(row) + "\n")
 			}
 			out.WriteString(r.CommandTag.String() + "\n")
 		}

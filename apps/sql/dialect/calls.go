@@ -604,5 +604,6 @@ var catalogueFunctions = map[string]uint32{
 	"pg_size_pretty": pgtype.TextOID, "regexp_like": pgtype.BoolOID,
 	"pg_get_function_result": pgtype.TextOID, "pg_get_function_arguments": pgtype.TextOID, "pg_get_function_identity_arguments": pgtype.TextOID, "pg_get_partkeydef": pgtype.TextOID,
 	"pg_get_statisticsobjdef_columns": pgtype.TextOID, "pg_relation_is_publishable": pgtype.BoolOID, "pg_tablespace_location": pgtype.TextOID,
+	"has_any_column_privilege": pgtype.BoolOID, "pg_get_ruledef": pgtype.TextOID, "pg_stat_get_numscans": pgtype.Int8OID,
 	"txid_current": pgtype.Int8OID, "inet_server_port": pgtype.Int4OID, "pg_postmaster_start_time": pgtype.TimestamptzOID,
 }

@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -43,6 +44,10 @@ func makeRowFunctions() map[string]rowFunction {
 		// There are no partitions.
 		"pg_partition_ancestors": {"(SELECT %s AS value WHERE FALSE)", []expression{{sql: "value", OID: regclassOID}}},
 	}
+	reserved := QuoteText("{" + strings.Join(slices.Sorted(maps.Keys(reservedWords)), ",") + "}")
+	all["pg_get_keywords"] = rowFunction{"unnest(" + reserved + "%s)", []expression{
+		{sql: "value", Name: "word", OID: pgtype.TextOID}, {sql: "'R'", Name: "catcode", OID: pgtype.QCharOID},
+	}}
 	key := expression{sql: "key", Name: "key", OID: pgtype.TextOID}
 	for prefix, oid := range map[string]uint32{"json": pgtype.JSONOID, "jsonb": pgtype.JSONBOID} {
 		value, text := expression{sql: jsonValue, Name: "value", OID: oid}, expression{sql: jsonText, Name: "value", OID: pgtype.TextOID}
@@ -245,5 +250,5 @@ func (t *Translator) field(e expression) (expression, error) {
 	if e.OID != recordOID || place == 0 {
 		return e, Unsupported("fields of composite values")
 	}
-	return expression{sql: fmt.Sprintf("record_field(%s, %d)", e.sql, place), OID: pgtype.Int4OID, Name: name}, nil
+	return expression{sql: fmt.Sprintf("CAST(record_field(%s, %d) AS INTEGER)", e.sql, place), OID: pgtype.Int4OID, Name: name}, nil
 }

@@ -268,10 +268,13 @@ func (c *session) registerCatalogueFunctions(db *sqlite3.Conn) error {
 	fixed("{pg_catalog,public}", "current_schemas")
 	fixed(c.role.name, "current_user", "pg_get_userbyid")
 	fixed(true, "pg_function_is_visible", "pg_type_is_visible", "pg_collation_is_visible", "pg_operator_is_visible", "pg_statistics_obj_is_visible",
-		"has_table_privilege", "has_schema_privilege", "has_database_privilege", "has_column_privilege")
+		"has_schema_privilege", "has_database_privilege")
+	add("has_table_privilege", -1, func(arg []sqlite3.Value) (any, error) { return c.hasPrivilege(arg, 2) })
+	add("has_any_column_privilege", -1, func(arg []sqlite3.Value) (any, error) { return c.hasPrivilege(arg, 2) })
+	add("has_column_privilege", -1, func(arg []sqlite3.Value) (any, error) { return c.hasPrivilege(arg, 3) })
 	fixed("UTF8", "pg_encoding_to_char", "getdatabaseencoding")
 	fixed(false, "pg_is_in_recovery", "pg_relation_is_publishable")
-	fixed(nil, "pg_get_viewdef", "obj_description", "col_description", "shobj_description", "pg_get_partkeydef", "pg_get_statisticsobjdef_columns", "pg_tablespace_location",
+	fixed(nil, "pg_get_viewdef", "pg_get_ruledef", "pg_stat_get_numscans", "obj_description", "col_description", "shobj_description", "pg_get_partkeydef", "pg_get_statisticsobjdef_columns", "pg_tablespace_location",
 		"pg_total_relation_size", "pg_relation_size", "pg_table_size", "pg_database_size", "pg_size_pretty", "pg_get_function_result", "pg_get_function_arguments", "pg_get_function_identity_arguments", "inet_server_port", "pg_get_serial_sequence")
 	add("pg_backend_pid", 0, func([]sqlite3.Value) (any, error) { return c.id, nil })
 	add("pg_get_expr", -1, func(arg []sqlite3.Value) (any, error) {
@@ -381,8 +384,13 @@ func (c *session) regclass(v sqlite3.Value) (any, error) {
 		return oid, nil
 	}
 	for _, r := range c.relations() {
-		if wanted == r.name && c.visible(int64(r.oid)) || wanted == r.schema+"."+r.name {
+		if name := strings.ReplaceAll(r.name, `"`, ""); wanted == name && c.visible(int64(r.oid)) || wanted == r.schema+"."+name {
 			return int64(r.oid), nil
+		}
+		for _, i := range r.indexes {
+			if wanted == i.name || wanted == r.schema+"."+i.name {
+				return int64(i.oid), nil
+			}
 		}
 	}
 	return nil, dialect.Errorf(dialect.UndefinedTable, "relation %q does not exist", wanted)
@@ -435,7 +443,13 @@ func (c *session) indexDefinition(arg []sqlite3.Value) any {
 	if i.unique {
 		unique = "UNIQUE "
 	}
-	return fmt.Sprintf("CREATE %sINDEX %s ON %s.%s USING btree (%s)", unique, i.name, r.schema, r.name, r.columnList(i.columns))
+	terms := make([]string, len(i.columns))
+	for n, option := range i.options() {
+		if terms[n] = r.columns[i.columns[n]-1].Name; option != 0 {
+			terms[n] += " DESC"
+		}
+	}
+	return fmt.Sprintf("CREATE %sINDEX %s ON %s.%s USING btree (%s)", unique, i.name, r.schema, r.name, strings.Join(terms, ", "))
 }
 
 func (c *session) constraintDefinition(oid int64) any {

@@ -9,7 +9,9 @@ import (
 )
 
 // catalogueTables returns the tables of the schemas pg_catalog and information_schema.
-func catalogueTables() []catalogueTable { return append(filledTables(), emptyTables()...) }
+func catalogueTables() []catalogueTable {
+	return slices.Concat(filledTables(), informationSchema(), emptyTables())
+}
 
 func filledTables() []catalogueTable {
 	return []catalogueTable{
@@ -21,6 +23,7 @@ func filledTables() []catalogueTable {
 		{"pg_catalog.pg_index", "indexrelid OID, indrelid OID, indnatts INT2, indnkeyatts INT2, indisunique BOOL, indnullsnotdistinct BOOL, indisprimary BOOL, indisexclusion BOOL, indimmediate BOOL, indisclustered BOOL, indisvalid BOOL, indcheckxmin BOOL, indisready BOOL, indislive BOOL, indisreplident BOOL, indkey INT2VECTOR, indcollation TEXT, indclass TEXT, indoption INT2VECTOR, indexprs TEXT, indpred TEXT", (*session).indexRows},
 		{"pg_catalog.pg_constraint", "oid OID, conname NAME, connamespace OID, contype CHAR, condeferrable BOOL, condeferred BOOL, convalidated BOOL, conrelid OID, contypid OID, conindid OID, conparentid OID, confrelid OID, confupdtype CHAR, confdeltype CHAR, confmatchtype CHAR, conislocal BOOL, coninhcount INT4, conkey _INT2, confkey _INT2, conbin TEXT", (*session).constraints},
 		{"pg_catalog.pg_trigger", "oid OID, tgrelid OID, tgparentid OID, tgname NAME, tgfoid OID, tgtype INT2, tgenabled CHAR, tgisinternal BOOL, tgconstraint OID, tgdeferrable BOOL, tginitdeferred BOOL", (*session).triggerRows},
+		{"pg_catalog.pg_views", "schemaname NAME, viewname NAME, viewowner NAME, definition TEXT", (*session).viewRows},
 		{"pg_catalog.pg_cursors", "name TEXT, statement TEXT, is_holdable BOOL, is_binary BOOL, is_scrollable BOOL, creation_time TIMESTAMPTZ", (*session).cursorRows},
 		{"pg_catalog.pg_database", "oid OID, datname NAME, datdba OID, encoding INT4, datlocprovider CHAR, datistemplate BOOL, datallowconn BOOL, datconnlimit INT4, dattablespace OID, datcollate TEXT, datctype TEXT, daticulocale TEXT, datcollversion TEXT, datacl TEXT", func(*session) []record {
 			return []record{{"oid": databaseOID, "datname": databaseName, "datdba": ownerOID, "encoding": 6, "datlocprovider": "c", "datistemplate": false, "datallowconn": true, "datconnlimit": -1, "dattablespace": 1663, "datcollate": "C", "datctype": "C"}}
@@ -49,14 +52,6 @@ func filledTables() []catalogueTable {
 			}
 			return all
 		}},
-		{"information_schema.schemata", "catalog_name NAME, schema_name NAME, schema_owner NAME", func(c *session) (all []record) {
-			for _, n := range c.namespaces() {
-				all = append(all, record{"catalog_name": databaseName, "schema_name": n["nspname"], "schema_owner": c.role.name})
-			}
-			return all
-		}},
-		{"information_schema.tables", "table_catalog NAME, table_schema NAME, table_name NAME, table_type TEXT, is_insertable_into TEXT, is_typed TEXT", (*session).informationTables},
-		{"information_schema.columns", "table_catalog NAME, table_schema NAME, table_name NAME, column_name NAME, ordinal_position INT4, column_default TEXT, is_nullable TEXT, data_type TEXT, character_maximum_length INT4, character_octet_length INT4, numeric_precision INT4, numeric_precision_radix INT4, numeric_scale INT4, datetime_precision INT4, udt_catalog NAME, udt_schema NAME, udt_name NAME, collation_name NAME, domain_name NAME, is_identity TEXT, identity_generation TEXT, is_generated TEXT, generation_expression TEXT, is_updatable TEXT", (*session).informationColumns},
 	}
 }
 
@@ -65,12 +60,14 @@ const roleColumns = "oid OID, rolname NAME, rolsuper BOOL, rolinherit BOOL, rolc
 // emptyTables returns the tables of features that this server does not have.
 func emptyTables() (all []catalogueTable) {
 	for line := range strings.Lines(strings.TrimSpace(`
-pg_catalog.pg_proc: oid OID, proname NAME, pronamespace OID, proowner OID, prolang OID, prokind CHAR, prosecdef BOOL, proleakproof BOOL, proisstrict BOOL, proretset BOOL, provolatile CHAR, proparallel CHAR, pronargs INT2, prorettype OID, proargtypes TEXT, proallargtypes TEXT, proargmodes TEXT, proargnames TEXT, prosrc TEXT, proacl TEXT
+pg_catalog.pg_proc: oid OID, proname NAME, pronamespace OID, proowner OID, prolang OID, prokind CHAR, prosecdef BOOL, proleakproof BOOL, proisstrict BOOL, proretset BOOL, provolatile CHAR, proparallel CHAR, pronargs INT2, prorettype OID, proargtypes TEXT, proallargtypes TEXT, proargmodes TEXT, proargnames TEXT, proargdefaults TEXT, prosrc TEXT, proacl TEXT
 pg_catalog.pg_description: objoid OID, classoid OID, objsubid INT4, description TEXT
 pg_catalog.pg_shdescription: objoid OID, classoid OID, description TEXT
 pg_catalog.pg_inherits: inhrelid OID, inhparent OID, inhseqno INT4, inhdetachpending BOOL
 pg_catalog.pg_rewrite: oid OID, rulename NAME, ev_class OID, ev_type CHAR, ev_enabled CHAR, is_instead BOOL
 pg_catalog.pg_policy: oid OID, polname NAME, polrelid OID, polcmd CHAR, polpermissive BOOL, polroles TEXT, polqual TEXT, polwithcheck TEXT
+pg_catalog.pg_policies: schemaname NAME, tablename NAME, policyname NAME, permissive TEXT, roles TEXT, cmd TEXT, qual TEXT, with_check TEXT
+pg_catalog.pg_opclass: oid OID, opcmethod OID, opcname NAME, opcnamespace OID, opcowner OID, opcfamily OID, opcintype OID, opcdefault BOOL, opckeytype OID
 pg_catalog.pg_statistic_ext: oid OID, stxrelid OID, stxname NAME, stxnamespace OID, stxowner OID, stxstattarget INT4, stxkeys TEXT, stxkind TEXT
 pg_catalog.pg_publication: oid OID, pubname NAME, pubowner OID, puballtables BOOL
 pg_catalog.pg_publication_rel: oid OID, prpubid OID, prrelid OID, prqual TEXT, prattrs TEXT
@@ -88,17 +85,11 @@ pg_catalog.pg_partitioned_table: partrelid OID, partstrat CHAR, partnatts INT2, 
 pg_catalog.pg_auth_members: roleid OID, member OID, grantor OID, admin_option BOOL
 pg_catalog.pg_event_trigger: oid OID, evtname NAME, evtevent NAME, evtowner OID, evtfoid OID, evtenabled CHAR
 pg_catalog.pg_operator: oid OID, oprname NAME, oprnamespace OID, oprleft OID, oprright OID, oprresult OID
-pg_catalog.pg_views: schemaname NAME, viewname NAME, viewowner NAME, definition TEXT
 pg_catalog.pg_matviews: schemaname NAME, matviewname NAME, matviewowner NAME, tablespace NAME, hasindexes BOOL, ispopulated BOOL, definition TEXT
 pg_catalog.pg_stat_user_tables: relid OID, schemaname NAME, relname NAME, seq_scan INT8, idx_scan INT8, n_live_tup INT8, n_dead_tup INT8
 pg_catalog.pg_timezone_names: name TEXT, abbrev TEXT, utc_offset TEXT, is_dst BOOL
-information_schema.views: table_catalog NAME, table_schema NAME, table_name NAME, view_definition TEXT
 information_schema.routines: specific_schema NAME, specific_name NAME, routine_schema NAME, routine_name NAME, routine_type TEXT, data_type TEXT
-information_schema.sequences: sequence_catalog NAME, sequence_schema NAME, sequence_name NAME
-information_schema.table_constraints: constraint_catalog NAME, constraint_schema NAME, constraint_name NAME, table_schema NAME, table_name NAME, constraint_type TEXT
-information_schema.key_column_usage: constraint_schema NAME, constraint_name NAME, table_schema NAME, table_name NAME, column_name NAME, ordinal_position INT4, position_in_unique_constraint INT4
-information_schema.referential_constraints: constraint_schema NAME, constraint_name NAME, unique_constraint_schema NAME, unique_constraint_name NAME, update_rule TEXT, delete_rule TEXT
-information_schema.constraint_column_usage: table_schema NAME, table_name NAME, column_name NAME, constraint_schema NAME, constraint_name NAME`)) {
+information_schema.sequences: sequence_catalog NAME, sequence_schema NAME, sequence_name NAME`)) {
 		name, columns, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		all = append(all, catalogueTable{name: name, columns: columns})
 	}
@@ -136,6 +127,15 @@ func (c *session) classes() (all []record) {
 			x := class(i.oid, r.schema, i.name, "i", len(i.columns), btreeOID, false, false)
 			x["relpages"], x["reltuples"] = 1, 0 // as after CREATE INDEX on an empty table
 			all = append(all, x)
+		}
+	}
+	return all
+}
+
+func (c *session) viewRows() (all []record) {
+	for _, r := range c.own {
+		if r.kind == "v" {
+			all = append(all, record{"schemaname": r.schema, "viewname": r.name, "viewowner": c.role.name})
 		}
 	}
 	return all
@@ -275,7 +275,7 @@ func (c *session) constraints() (all []record) {
 			}
 			all = append(all, record{
 				"oid": i.oid, "conname": i.name, "connamespace": schemaOID(r.schema), "contype": kind, "condeferrable": false, "condeferred": false, "convalidated": true, "conrelid": r.oid,
-				"contypid": 0, "conindid": i.oid, "conparentid": 0, "confrelid": 0, "conislocal": true, "coninhcount": 0, "conkey": numbers(i.columns),
+				"contypid": 0, "conindid": i.oid, "conparentid": 0, "confrelid": 0, "confupdtype": " ", "confdeltype": " ", "confmatchtype": " ", "conislocal": true, "coninhcount": 0, "conkey": numbers(i.columns),
 			})
 		}
 		for _, k := range r.foreign {
@@ -302,43 +302,6 @@ func (c *session) roles() (all []record) {
 			"oid": ownerOID + i, "rolname": r.name, "rolsuper": false, "rolinherit": true, "rolcreaterole": false, "rolcreatedb": false, "rolcanlogin": true, "rolreplication": false,
 			"rolconnlimit": cmp.Or(r.limits.connections, -1), "rolpassword": "********", "rolbypassrls": false,
 		})
-	}
-	return all
-}
-
-func yesNo(yes bool) string {
-	if yes {
-		return "YES"
-	}
-	return "NO"
-}
-
-func (c *session) informationTables() (all []record) {
-	for _, r := range c.relations() {
-		kind := "BASE TABLE"
-		if r.kind == "v" {
-			kind = "VIEW"
-		}
-		all = append(all, record{"table_catalog": databaseName, "table_schema": r.schema, "table_name": r.name, "table_type": kind, "is_insertable_into": yesNo(r.schema == publicSchema && r.kind == "r"), "is_typed": "NO"})
-	}
-	return all
-}
-
-func (c *session) informationColumns() (all []record) {
-	for _, r := range c.relations() {
-		for i, a := range r.columns {
-			one := record{
-				"table_catalog": databaseName, "table_schema": r.schema, "table_name": r.name, "column_name": a.Name, "ordinal_position": i + 1, "is_nullable": yesNo(!a.NotNull),
-				"udt_catalog": databaseName, "udt_schema": catalogSchema, "is_identity": "NO", "is_generated": "NEVER", "is_updatable": yesNo(r.schema == publicSchema),
-			}
-			if a.ShownDefault() != "" {
-				one["column_default"] = a.ShownDefault()
-			}
-			if t := dialect.TypesByOID[a.OID]; t != nil {
-				one["data_type"], one["udt_name"] = t.Title, t.Name
-			}
-			all = append(all, one)
-		}
 	}
 	return all
 }

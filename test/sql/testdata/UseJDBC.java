@@ -12,6 +12,7 @@ class UseJDBC {
             fetchInParts(c);
             change(c);
             describe(c);
+            browse(c);
             c.createStatement().execute("DROP TABLE goods");
         }
     }
@@ -96,6 +97,30 @@ class UseJDBC {
         }
         c.commit();
         c.setAutoCommit(true);
+    }
+
+    /** The calls for which DBeaver and Metabase rely on the driver. */
+    static void browse(Connection c) throws SQLException {
+        DatabaseMetaData m = c.getMetaData();
+        List<String> keywords = List.of(m.getSQLKeywords().split(","));
+        System.out.println("keywords " + keywords.contains("returning") + " " + keywords.contains("select"));
+        try (ResultSet r = m.getSchemas(null, "pub%")) {
+            while (r.next()) System.out.println("schema " + r.getString("TABLE_SCHEM"));
+        }
+        try (ResultSet r = m.getTypeInfo()) {
+            while (r.next()) if (r.getString("TYPE_NAME").equals("numeric")) System.out.println("numeric " + r.getInt("DATA_TYPE"));
+        }
+        String sql = "SELECT i.indkey, k.conkey, k.contype, t.typinput FROM pg_index i, pg_constraint k, pg_type t"
+            + " WHERE k.conindid = i.indexrelid AND k.conname = 'goods_pkey' AND t.typname = 'int4'";
+        Set<String> answers = new TreeSet<>();
+        try (PreparedStatement s = c.prepareStatement(sql)) {
+            for (int i = 0; i < 7; i++) { // the driver changes to binary formats after five runs
+                ResultSet r = s.executeQuery();
+                r.next();
+                answers.add(r.getObject(1) + " " + Arrays.toString((Object[]) r.getArray(2).getArray()) + " " + r.getObject(3) + " " + r.getObject(4));
+            }
+        }
+        System.out.println(answers);
     }
 
     static void describe(Connection c) throws SQLException {
