@@ -47,6 +47,11 @@ func (t *Translator) distinctOn() (sql string, items []expression, err error) {
 	if next := t.Peek(); next.Is("union") || next.Is("intersect") || next.Is("except") {
 		return "", nil, Unsupported("SELECT DISTINCT ON clauses with " + strings.ToUpper(next.Text))
 	}
+	for k, key := range keys {
+		if i := slices.IndexFunc(items, func(e expression) bool { return key.sql == QuoteName(e.Name) }); i >= 0 {
+			keys[k].sql = plain(items[i])
+		}
+	}
 	terms, directions, err := t.distinctOrder(items, keys)
 	if err != nil {
 		return "", nil, err
@@ -127,8 +132,10 @@ func (t *Translator) distinctOrder(items, keys []expression) (terms, directions 
 	}
 }
 
-// lastPart returns the name of a column without that of its table.
+// lastPart returns the name of a column without that of its table, and without the collation that
+// resultList adds.
 func lastPart(path string) string {
+	path = strings.TrimSuffix(path, " COLLATE numeric")
 	if i := strings.LastIndex(path, `"."`); i >= 0 {
 		return path[i+2:]
 	}
