@@ -48,8 +48,8 @@ func milliOf(h *types.Header) uint64 {
 	return 1000 * h.Time
 }
 
-// beat appends heartbeats at this node's turn, until ctx ends. A node that has not applied the
-// whole log waits, because it does not know the age of the head.
+// beat appends heartbeats at this node's turn, until ctx ends. It first applies the log, because
+// a lagging node does not know the age of the head.
 func (l *Ledger) beat(ctx context.Context, log Log) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -61,17 +61,32 @@ func (l *Ledger) beat(ctx context.Context, log Log) error {
 		}
 		wait, turn := l.untilHeartbeat(time.Now())
 		if turn && wait <= 0 {
-			tail, err := log.Tail(ctx, consensus.Fast)
-			if wait = heartbeatWait; err != nil || tail > l.Applied()+1 {
-				timer.Reset(wait)
+			if err := l.reachTail(ctx, log); err != nil {
+				timer.Reset(heartbeatWait) // Play reports a failure of the log or the ledger
 				continue
 			}
+			wait, turn = l.untilHeartbeat(time.Now())
+		}
+		if turn && wait <= 0 {
+			wait = heartbeatWait
 			if err := l.propose(ctx, batch.Encode(nil)); err != nil && ctx.Err() == nil {
 				l.opts.Logger.Warn("heartbeat was not appended", "err", err)
 			}
 		}
 		timer.Reset(wait)
 	}
+}
+
+// reachTail waits until the entries that this node holds now are published.
+func (l *Ledger) reachTail(ctx context.Context, log Log) error {
+	tail, err := log.Tail(ctx, consensus.Fast)
+	if err != nil {
+		return err
+	}
+	if err := l.WaitApplied(ctx, tail-1); err != nil {
+		return err
+	}
+	return l.Drain(ctx)
 }
 
 // untilHeartbeat returns the time until the next look, and whether this node then appends a

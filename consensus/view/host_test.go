@@ -765,5 +765,10 @@ func TestIdleApplication(t *testing.T) {
 		write()
 		time.Sleep(time.Second)
 		require.EqualValues(t, 4, idle.Applied())
+
+		for range 16 {
+			write()
+		}
+		require.EqualValues(t, 20, idle.Applied(), "a busy log must not make it lag far")
 	})
 }

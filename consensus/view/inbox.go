@@ -29,6 +29,7 @@ type inbox struct {
 		seen    consensus.LSN // every own entry up to here was delivered
 		entries int           // of the groups that were put and not given back
 		bytes   int           // payload bytes of these entries
+		taken   consensus.LSN // seen at the last take
 		wanted  consensus.LSN // the highest LSN for which a call has waited
 		later   bool          // a timer will signal filled
 	}
@@ -36,7 +37,7 @@ type inbox struct {
 
 func newInbox(maxEntries, maxBytes int, seen consensus.LSN) *inbox {
 	i := &inbox{maxEntries: maxEntries, maxBytes: maxBytes, filled: make(chan struct{}, 1), drained: make(chan struct{}, 1)}
-	i.mu.seen = seen
+	i.mu.seen, i.mu.taken = seen, seen
 	return i
 }
 
@@ -55,7 +56,7 @@ func (i *inbox) put(g group) bool {
 		i.mu.entries += len(g.entries)
 		i.mu.bytes += size
 	}
-	urgent := len(g.entries) > 0 || g.seals || i.mu.seen < i.mu.wanted
+	urgent := len(g.entries) > 0 || g.seals || i.mu.seen < i.mu.wanted || g.last-i.mu.taken >= idleEntries
 	i.mu.seen = g.last
 	if !urgent && !i.mu.later {
 		i.mu.later = true
@@ -68,9 +69,13 @@ func (i *inbox) put(g group) bool {
 	return true
 }
 
-// idleLag is the time until an application advances over the entries of others, unless a call waits
-// for that. Otherwise each entry would wake every idle application.
-const idleLag = 20 * time.Millisecond
+// An application advances over the entries of others after a time or a number of them, unless a call
+// waits for that. Otherwise each entry would wake every idle application. The number is well below
+// the lag at which a node reports that it is not ready.
+const (
+	idleLag     = 20 * time.Millisecond
+	idleEntries = 16
+)
 
 func (i *inbox) remind() {
 	i.mu.Lock()
@@ -129,7 +134,7 @@ func (i *inbox) end() consensus.LSN {
 func (i *inbox) take() (groups []group, seen consensus.LSN) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	groups, i.mu.groups = i.mu.groups, nil
+	groups, i.mu.groups, i.mu.taken = i.mu.groups, nil, i.mu.seen
 	return groups, i.mu.seen
 }
 
