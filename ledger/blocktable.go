@@ -26,16 +26,29 @@ const (
 // A blockTable reads one of these tables for many blocks. It keeps its place, and needs no block
 // hash because the chain never forks. Package rawdb would search the store twice for each value.
 type blockTable struct {
-	kv     *chaindb.DB
-	prefix byte
-	iter   *chaindb.Iterator // opened by the first read
-	next   uint64            // the block after the one at iter; 0: iter is at none
-	key    [1 + 8]byte
+	kv      *chaindb.DB
+	prefix  byte
+	rewinds bool              // the chain may have returned to an earlier block
+	iter    *chaindb.Iterator // opened by the first read
+	next    uint64            // the block after the one at iter; 0: iter is at none
+	key     [1 + 8]byte
 }
 
-// read returns the hash of a block and its value, nil if the block is not stored. The value is
-// valid until the next call.
+func (l *Ledger) table(prefix byte) blockTable {
+	return blockTable{kv: l.store.kv, prefix: prefix, rewinds: l.genesis.Ledger.Cheats}
+}
+
+// read returns the hash of a published block and its value, which is valid until the next call. The
+// value is nil if a development chain has removed the block; elsewhere that is an ErrCorrupt.
 func (t *blockTable) read(number uint64) (hash common.Hash, value []byte, err error) {
+	hash, value, err = t.find(number)
+	if value == nil && err == nil && !t.rewinds {
+		err = fmt.Errorf("%w: the block is missing from table %q", consensus.ErrCorrupt, t.prefix)
+	}
+	return hash, value, err
+}
+
+func (t *blockTable) find(number uint64) (hash common.Hash, value []byte, err error) {
 	if t.iter == nil {
 		t.iter = t.kv.Iterate([]byte{t.prefix}, nil)
 	}
@@ -69,7 +82,7 @@ func (t *blockTable) release() {
 // and the header in RLP. The header is valid only during the call. ScanHeaders leaves out the
 // blocks of a chain that this one continues, except for the last.
 func (l *Ledger) ScanHeaders(from, to uint64, f func(number uint64, hash common.Hash, time uint64, header []byte)) error {
-	headers := blockTable{kv: l.store.kv, prefix: tableHeaders}
+	headers := l.table(tableHeaders)
 	defer headers.release()
 	to = min(to, l.CurrentHeader().Number.Uint64())
 	for number := max(from, l.base()); number <= to; number++ {

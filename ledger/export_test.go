@@ -105,3 +105,8 @@ func (o Options) OnFS(fs vfs.FS) Options {
 
 // MakeDurable syncs the store, as Run does periodically.
 func (l *Ledger) MakeDurable(ctx context.Context) error { return l.sync(ctx) }
+
+// LoseTable deletes all keys with a prefix.
+func (l *Ledger) LoseTable(prefix byte) error {
+	return l.store.db.DeleteRange([]byte{prefix}, []byte{prefix + 1})
+}

@@ -28,8 +28,7 @@ type logScan struct {
 
 // scanLogs begins a scan, which the caller releases. All queries omit the same parts.
 func (l *Ledger) scanLogs(queries ...LogQuery) *logScan {
-	table := func(prefix byte) blockTable { return blockTable{kv: l.store.kv, prefix: prefix} }
-	s := &logScan{queries: queries, receipts: table(tableReceipts), bodies: table(tableBodies), headers: table(tableHeaders)}
+	s := &logScan{queries: queries, receipts: l.table(tableReceipts), bodies: l.table(tableBodies), headers: l.table(tableHeaders)}
 	if len(queries) > 0 {
 		s.omit = queries[0].Omit
 	}

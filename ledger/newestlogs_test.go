@@ -11,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
 	"ledgerd/ledger"
 )
 
@@ -80,4 +81,16 @@ func TestScanHeaders(t *testing.T) {
 		next++
 	}))
 	require.Equal(t, l.CurrentHeader().Number.Uint64()+1, next)
+}
+
+// TestLogsOfLostTable: a search in a damaged store fails, and does not leave logs out.
+func TestLogsOfLostTable(t *testing.T) {
+	for _, prefix := range []byte("hbr") {
+		l := open(t, t.TempDir(), ledger.Options{})
+		play(t, l, new(history), 20)
+		require.NoError(t, l.LoseTable(prefix))
+		_, _, err := l.SearchLogs(t.Context(), ledger.LogQuery{To: 20})
+		require.ErrorIs(t, err, consensus.ErrCorrupt, "table %q", prefix)
+		require.NoError(t, l.Close())
+	}
 }

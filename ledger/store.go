@@ -59,6 +59,9 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
+	if frozen, err := os.Stat(filepath.Join(dir, "chaindata", "ancient", "chain", "hashes.0000.rdat")); err == nil && frozen.Size() > 0 {
+		return nil, errOldFormat // its old blocks are in go-ethereum's freezer
+	}
 	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheMiB, FileHandles: opts.FileHandles})
 	if err != nil {
 		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock") {
@@ -104,7 +107,7 @@ func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
 			return nil, fmt.Errorf("ledger: %w: the genesis block is missing from the store", consensus.ErrCorrupt)
 		}
 		if s.state.Empty() {
-			return nil, errOldState
+			return nil, errOldFormat
 		}
 		return header, nil
 	}
@@ -131,8 +134,8 @@ func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
 	return block.Header(), nil
 }
 
-// errOldState: the state was stored by an earlier version, which did it in another way.
-var errOldState = errors.New("ledger: the state is in the format of an earlier version. Move the ledger's directory away, and the node rebuilds the ledger from the log; " +
+// errOldFormat: the data was stored by an earlier version, which did it in another way.
+var errOldFormat = errors.New("ledger: the data is in the format of an earlier version. Move the ledger's directory away, and the node rebuilds the ledger from the log; " +
 	"if the log was trimmed, restore a snapshot that this version has made")
 
 // initState commits the state of the genesis file.
