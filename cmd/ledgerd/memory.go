@@ -20,16 +20,11 @@ func tuneCollector(c *config.Config, getenv func(string) string) {
 	}
 }
 
-// unmanaged is the memory that Go's collector does not see, apart from the ledger's caches: the
-// program's code, the stores of the log and of the applications, and the slack of C's allocator.
-const unmanaged = 256 << 20
-
 // heapLimit returns the limit for the collector's memory in bytes, given the live part of it. The
 // collector always gets room for garbage, because without any it would take half of the CPU time.
 // over reports that this room exceeds node.memory.
 func heapLimit(c *config.Config, live int64) (limit int64, over bool) {
-	caches := c.Ledger.Cache + c.Ledger.Cache/4 // pebble's blocks, and trie nodes
-	budget, needed := int64(c.Node.Memory-caches-unmanaged), live+max(live/2, 64<<20)
+	budget, needed := int64(c.HeapBudget()), live+max(live/2, 64<<20)
 	return max(budget, needed), needed > budget
 }
 

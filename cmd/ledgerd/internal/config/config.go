@@ -42,6 +42,19 @@ type Node struct {
 	Join        string
 }
 
+const (
+	// unmanaged is the memory that Go's collector does not see, apart from the ledger's caches: the
+	// program's code, the stores of the log and of the applications, and the slack of C's allocator.
+	unmanaged ByteSize = 256 << 20
+	minHeap   ByteSize = 128 << 20
+)
+
+// HeapBudget returns the part of node.memory that is left for Go's heap.
+func (c *Config) HeapBudget() ByteSize {
+	caches := c.Ledger.Cache + c.Ledger.Cache/4 // pebble's blocks, and trie nodes
+	return c.Node.Memory - caches - unmanaged
+}
+
 // RPC is the section of the JSON-RPC, websocket and feed listener.
 type RPC struct {
 	Listen     string
@@ -504,9 +517,8 @@ func (c *Config) Validate() error {
 	if !nodeName.MatchString(c.Node.Name) {
 		bad("node.name", "must be 1 to 64 letters, digits, dots, dashes or underscores, is %q", c.Node.Name)
 	}
-	within("node.memory", int64(c.Node.Memory), 512<<20, 1<<42, "bytes")
-	if c.Ledger.Cache > c.Node.Memory/2 {
-		bad("ledger.cache", "must be at most half of node.memory (%v), is %v", c.Node.Memory, c.Ledger.Cache)
+	if heap := c.HeapBudget(); heap < minHeap {
+		bad("node.memory", "must be at least %v with a ledger.cache of %v, is %v", c.Node.Memory+minHeap-heap, c.Ledger.Cache, c.Node.Memory)
 	}
 	within("node.gc_percent", int64(c.Node.GCPercent), 10, 10_000, "")
 	lasting("node.stop_timeout", c.Node.StopTimeout, time.Second, time.Hour)

@@ -78,7 +78,7 @@ func TestBadConfigs(t *testing.T) {
 		{"log format", "[log]\nformat = \"xml\"", []string{"log.format: must be one of text, json, is \"xml\""}},
 		{"log level", "[log]\nlevel = \"loud\"", []string{"log.level: must be one of"}},
 		{"name with a space", "[node]\nname = \"my node\"", []string{"node.name"}},
-		{"cache beyond the budget", "[ledger]\ncache = \"1GiB\"", []string{"ledger.cache: must be at most half of node.memory (1GiB), is 1GiB"}},
+		{"cache beyond the budget", "[ledger]\ncache = \"1GiB\"", []string{"node.memory: must be at least 1664MiB with a ledger.cache of 1GiB, is 1GiB"}},
 		{"collector off", "[node]\ngc_percent = -1", []string{"node.gc_percent: must be between 10 and 10000, is -1"}},
 		{"no batch", "[batcher]\nmax_transactions = 0", []string{"batcher.max_transactions"}},
 		{"batch beyond a record", "[batcher]\nmax_bytes = \"1MiB\"", []string{"batcher.max_bytes: must be between 132KiB and 1020KiB, is 1MiB"}},
