@@ -82,6 +82,9 @@ func (s *Store) Restore(ctx context.Context, r io.Reader) error {
 		return fmt.Errorf("restore the key-value store: %w", errors.Join(err, os.RemoveAll(path)))
 	}
 	if err := errors.Join(s.etcd.close(), os.Rename(path, s.path(fileName)), consensus.SyncDir(vfs.Default, s.dir), s.load()); err != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.mu.broken = fmt.Errorf("%w: %w", consensus.ErrFailed, err) // the parts must not be closed twice
 		return fmt.Errorf("restore the key-value store: %w", err)
 	}
 	return nil
