@@ -103,15 +103,14 @@ func (c *session) beginBlock(p *portal) error {
 		c.warn("25001", "there is already a transaction in progress")
 		return c.done(p, nil)
 	}
-	c.wasReadOnly = c.readOnly
-	c.readOnly = c.settings["default_transaction_read_only"] == "on" || c.role.readOnly
-	if err := c.transactionModes(&t); err != nil {
+	readOnly, err := transactionModes(&t, c.readOnlyByDefault())
+	if err != nil {
 		return err
 	}
 	if err := c.guarded(c.commit); err != nil { // of the statements before it in the same message
 		return err
 	}
-	c.block, c.failed = true, false
+	c.block, c.failed, c.readOnly = true, false, readOnly
 	return c.done(&portal{statement: &statement{verb: "BEGIN"}}, nil)
 }
 
@@ -143,10 +142,7 @@ func (c *session) rollbackBlock(p *portal) error {
 
 // leaveBlock ends a block, and with it the mode of its BEGIN.
 func (c *session) leaveBlock() {
-	if c.block {
-		c.readOnly = c.wasReadOnly
-	}
-	c.block, c.failed = false, false
+	c.block, c.failed, c.readOnly = false, false, c.readOnlyByDefault()
 }
 
 // savepoint performs SAVEPOINT, RELEASE, and ROLLBACK TO, which makes a failed block good again.

@@ -59,7 +59,6 @@ type session struct {
 	indexed   uint64                         // of the tables of the chain in columns
 	shapes    map[string]bool                // the table functions that db has; see shapes.go
 
-	wasReadOnly bool   // readOnly before the block began
 	ignoredZone string // the time zone that the client sent when it connected, unless UTC
 
 	// sending guards the backend while the client waits for a statement. The goroutine of the

@@ -76,7 +76,16 @@ func (c *session) configure(key, value string) error {
 			return bad
 		}
 	case "default_transaction_read_only", "transaction_read_only":
-		c.readOnly = value == "on" || value == "true"
+		on, err := fromText(pgtype.BoolOID, value)
+		if err != nil {
+			return bad
+		}
+		if value = "off"; on == int64(1) {
+			value = "on"
+		}
+		if c.block == (key == "transaction_read_only") { // the default applies outside of blocks
+			c.readOnly = value == "on"
+		}
 	}
 	if fixed[key] && !strings.EqualFold(old, value) {
 		if strings.HasSuffix(key, "transaction_isolation") { // the weaker levels are included
@@ -89,6 +98,10 @@ func (c *session) configure(key, value string) error {
 		c.backend.Send(&pgproto3.ParameterStatus{Name: reported[i], Value: value})
 	}
 	return nil
+}
+
+func (c *session) readOnlyByDefault() bool {
+	return c.settings["default_transaction_read_only"] == "on"
 }
 
 func isUTC(zone string) bool {
@@ -134,9 +147,17 @@ func (c *session) set(p *portal) error {
 	switch {
 	case t.Accept("characteristics"):
 		t.At += 2 // AS TRANSACTION
-		return c.done(p, c.transactionModes(&t))
+		readOnly, err := transactionModes(&t, c.readOnlyByDefault())
+		if err == nil {
+			err = c.configure("default_transaction_read_only", strconv.FormatBool(readOnly))
+		}
+		return c.done(p, err)
 	case t.Accept("transaction"):
-		return c.done(p, c.transactionModes(&t))
+		readOnly, err := transactionModes(&t, c.readOnly)
+		if err == nil && c.block {
+			c.readOnly = readOnly
+		}
+		return c.done(p, err)
 	case t.Accept("time"):
 		t.Accept("zone")
 		return c.done(p, c.configure("timezone", t.Take().Text))
@@ -172,26 +193,27 @@ func (c *session) set(p *portal) error {
 	return c.done(p, c.configure(key, strings.Join(values, ", ")))
 }
 
-// transactionModes takes the modes of BEGIN and SET TRANSACTION. Every transaction is serializable.
-func (c *session) transactionModes(t *dialect.Translator) error {
+// transactionModes takes the modes of BEGIN and SET TRANSACTION, and returns whether they leave a
+// transaction read-only. Every transaction is serializable.
+func transactionModes(t *dialect.Translator, readOnly bool) (bool, error) {
 	for t.Peek().Kind != dialect.End {
 		switch {
 		case t.Accept("read"):
 			switch {
 			case t.Accept("only"):
-				c.readOnly = true
+				readOnly = true
 			case t.Accept("write"):
-				c.readOnly = false
+				readOnly = false
 			case t.Accept("committed"), t.Accept("uncommitted"):
 			default:
-				return t.Unexpected()
+				return false, t.Unexpected()
 			}
 		case t.Accept("isolation", "level", "serializable", "repeatable", "not", "deferrable", ",", "work", "transaction"):
 		default:
-			return t.Unexpected()
+			return false, t.Unexpected()
 		}
 	}
-	return nil
+	return readOnly, nil
 }
 
 func (c *session) reset(key string) error {
