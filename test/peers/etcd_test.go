@@ -25,23 +25,22 @@ import (
 // A keyStore is etcd, or ledgerd in its place.
 type keyStore struct {
 	name  string
-	nodes int
 	start func(t testing.TB, dir string) (addresses []string)
 }
 
 // keyStores returns the stores to compare, each followed by its yardstick.
 func keyStores(ledgerd, etcd string) []keyStore {
 	return []keyStore{
-		{"ledgerd", 1, func(t testing.TB, dir string) []string {
+		{"ledgerd", func(t testing.TB, dir string) []string {
 			address := "127.0.0.1:" + strconv.Itoa(process.FreePorts(t, 1))
 			process.Dev(t, ledgerd, filepath.Join(dir, "data"), "--kv", address)
 			return []string{address}
 		}},
-		{"etcd", 1, func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 1) }},
-		{"ledgerd, 3 × raft", 3, func(t testing.TB, dir string) []string {
+		{"etcd", func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 1) }},
+		{"ledgerd, 3 × raft", func(t testing.TB, dir string) []string {
 			return startMembers(t, ledgerd, dir, "kv", testnet.PortKV)
 		}},
-		{"etcd, 3 nodes", 3, func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 3) }},
+		{"etcd, 3 nodes", func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 3) }},
 	}
 }
 
@@ -92,38 +91,61 @@ func BenchmarkEtcd(b *testing.B) {
 		b.Skip("etcd is not installed: set ETCD to its binary, or install etcd-server")
 	}
 	stores := keyStores(build(b), etcd)
-	reports := map[int]*report{1: {yardstick: "etcd"}, 3: {yardstick: "etcd, 3 nodes"}}
-	rounds := takeTurns(b, stores, func(s keyStore) string { return s.name }, func(b *testing.B, s keyStore) { s.measure(b, reports[s.nodes]) })
-	for _, s := range stores {
-		reports[s.nodes].kinds = append(reports[s.nodes].kinds, s.name)
+	var reports []*report
+	for pair := range slices.Chunk(stores, 2) {
+		r := &report{yardstick: pair[1].name, kinds: []string{pair[0].name, pair[1].name}}
+		for round := range rounds(b) {
+			slices.Reverse(pair) // nobody is always the first
+			if matches(b, "LEDGERD_KINDS", r.kinds[0]) {
+				b.Run(fmt.Sprintf("%d/%s", round+1, r.kinds[0]), func(b *testing.B) { compareStores(b, pair, r) })
+			}
+		}
+		reports = append(reports, r)
 	}
-	publish(b, rounds, reports[1], reports[3])
+	publish(b, rounds(b), reports...)
 }
 
-func (s keyStore) measure(b *testing.B, r *report) {
-	b.ReportMetric(0, "ns/op")
-	dir := b.TempDir()
-	addresses := s.start(b, dir)
-	disk := fsyncs(b, dir)
+var keyOperations = []struct {
+	name string
+	do   func(context.Context, *clientv3.Client, string) error
+}{
+	{"puts", func(ctx context.Context, c *clientv3.Client, key string) error {
+		_, err := c.Put(ctx, key, strings.Repeat("v", 100))
+		return err
+	}},
+	{"gets", func(ctx context.Context, c *clientv3.Client, key string) error { _, err := c.Get(ctx, key); return err }},
+}
+
+// compareStores measures one round. The stores run side by side and take short turns, because the
+// speed of a shared machine changes within seconds.
+func compareStores(b *testing.B, stores []keyStore, r *report) {
+	const turns, turn = 2, time.Second
+	conns := make([][]*clientv3.Client, len(stores))
+	for i, s := range stores {
+		conns[i] = connect(b, s.start(b, b.TempDir()), 32)
+		repeat(b, conns[i], 64, 2*time.Second, keyOperations[0].do) // keys to read, and a grown heap
+	}
+	disk := fsyncs(b, b.TempDir())
 	for _, clients := range []int{1, 64, 256} {
-		conns := connect(b, addresses, min(clients, 32))
-		for _, op := range []struct {
-			name string
-			do   func(context.Context, *clientv3.Client, string) error
-		}{
-			{"puts", func(ctx context.Context, c *clientv3.Client, key string) error {
-				_, err := c.Put(ctx, key, strings.Repeat("v", 100))
-				return err
-			}},
-			{"gets", func(ctx context.Context, c *clientv3.Client, key string) error { _, err := c.Get(ctx, key); return err }},
-		} {
-			times, took := repeat(b, conns, clients, op.do)
+		for _, op := range keyOperations {
+			times, took := make([][]time.Duration, len(stores)), make([]time.Duration, len(stores))
+			for n := range turns * len(stores) {
+				i := n % len(stores)
+				more, lasted := repeat(b, conns[i], clients, turn, op.do)
+				times[i], took[i] = append(times[i], more...), took[i]+lasted
+			}
 			name := fmt.Sprintf("%s, %d clients", op.name, clients)
-			r.add(s.name, name, "1/s", float64(len(times))/took.Seconds())
-			r.latencies(s.name, name, times)
+			for i, s := range stores {
+				r.add(s.name, name, "1/s", float64(len(times[i]))/took[i].Seconds())
+				r.add(s.name, name+", p99", "ms", milliseconds(quantile(slices.Sorted(slices.Values(times[i])), 0.99)))
+			}
 		}
 	}
-	r.latencies(s.name, "a change to 10,000 watchers", watched(b, connect(b, addresses, 20), 10_000, 20))
+	for i, s := range stores {
+		if matches(b, "LEDGERD_SCENARIOS", "watch") {
+			r.latencies(s.name, "a change to 10,000 watchers", watched(b, conns[i][:20], 10_000, 10))
+		}
+	}
 	r.fsyncs = append(r.fsyncs, disk()...)
 }
 
@@ -194,9 +216,8 @@ func connect(b *testing.B, addresses []string, n int) (all []*clientv3.Client) {
 	return all
 }
 
-// repeat lets clients repeat an operation for two seconds, each as soon as the last one is
-// answered.
-func repeat[C any](b *testing.B, conns []C, clients int, do func(context.Context, C, string) error) ([]time.Duration, time.Duration) {
+// repeat lets clients repeat an operation for a time, each as soon as the last one is answered.
+func repeat[C any](b *testing.B, conns []C, clients int, lasting time.Duration, do func(context.Context, C, string) error) ([]time.Duration, time.Duration) {
 	b.Helper()
 	times := make([][]time.Duration, clients)
 	errs := make([]error, clients)
@@ -204,7 +225,7 @@ func repeat[C any](b *testing.B, conns []C, clients int, do func(context.Context
 	begun := time.Now()
 	for i := range clients {
 		running.Go(func() {
-			for time.Since(begun) < 2*time.Second && errs[i] == nil {
+			for time.Since(begun) < lasting && errs[i] == nil {
 				from := time.Now()
 				errs[i] = do(b.Context(), conns[i%len(conns)], fmt.Sprintf("key-%05d", rand.N(10_000)))
 				times[i] = append(times[i], time.Since(from))

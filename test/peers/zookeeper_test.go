@@ -61,7 +61,7 @@ func (e ensemble) measure(b *testing.B, r *report) {
 		require.NoError(b, c.Sync("/"))
 	}
 	for begun := time.Now(); time.Since(begun) < warmup; { // Java compiles what is used often
-		repeat(b, sessions, 64, func(_ context.Context, c *zookeeper.Conn, key string) error {
+		repeat(b, sessions, 64, 2*time.Second, func(_ context.Context, c *zookeeper.Conn, key string) error {
 			if _, _, err := c.Get("/" + key); err != nil {
 				return err
 			}
@@ -84,7 +84,7 @@ func (e ensemble) measure(b *testing.B, r *report) {
 				return err
 			}},
 		} {
-			times, took := repeat(b, sessions, clients, op.do)
+			times, took := repeat(b, sessions, clients, 2*time.Second, op.do)
 			name := fmt.Sprintf("%s, %d clients", op.name, clients)
 			r.add(e.name, name, "1/s", float64(len(times))/took.Seconds())
 			r.latencies(e.name, name, times)
