@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -202,6 +203,9 @@ func (q *proposer) sendGroup(ctx context.Context, group []*proposal) {
 		s, err = q.append(ctx, record)
 	}
 	answer(group, s, err)
+	if len(group) > 1 {
+		runtime.Gosched() // the callers answer their clients first, and more commands share the next record
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.inFlight--

@@ -3,6 +3,7 @@ package view
 import (
 	"container/heap"
 	"context"
+	"runtime"
 	"sync"
 
 	"ledgerd/consensus"
@@ -130,5 +131,6 @@ func (b *barrier) ask() {
 		b.mu.Unlock()
 		r.tail, r.err = b.log.Tail(b.running, consensus.Consistent)
 		close(r.done)
+		runtime.Gosched() // the callers answer their clients first, and more calls share the next query
 	}
 }
