@@ -32,6 +32,11 @@ help: ## list the verbs
 build: ## bin/ledgerd; with cgo, because Go code recovers the senders of transactions three times slower
 	CGO_ENABLED=1 $(GO) build -o bin/ledgerd ./cmd/ledgerd
 
+# Other flags for C make Go compile most packages again, so the tests use the build above.
+.PHONY: release
+release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers senders about 7 % faster
+	CGO_ENABLED=1 CGO_CFLAGS='-O2 $(if $(filter amd64,$(shell $(GO) env GOARCH)),-DUSE_ASM_X86_64=1)' $(GO) build -o bin/ledgerd ./cmd/ledgerd
+
 .PHONY: test
 test: unit clients explorer etcd sql zookeeper ## all tests: Go, then the clients that nobody here wrote
 
@@ -200,7 +205,7 @@ bench-fixtures: node-present build test/clients/node_modules/.ledgerd-installed 
 	cd test/clients && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm run bench-fixtures
 
 .PHONY: bench-peers
-bench-peers: test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev and Anvil, as users see them; writes the table of docs/performance.md
+bench-peers: test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
 	$(GO) build -modfile=.ci/tools/geth.mod -o bin/geth github.com/ethereum/go-ethereum/cmd/geth
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \

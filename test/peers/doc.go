@@ -10,4 +10,7 @@
 // The report has the medians over the rounds, their ratio to geth, and the disk's fsync times
 // during the runs: latencies of two runs with different disks must not be compared. After each run
 // the balances of all receivers are checked.
+//
+// Further benchmarks compare with etcd, PostgreSQL and ZooKeeper, and measure a large chain, an
+// overload and idle applications. docs/performance.md has their tables.
 package peers
