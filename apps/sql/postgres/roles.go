@@ -46,7 +46,7 @@ func parseRoles(file []byte) (roles []role, err error) {
 			continue
 		}
 		if len(fields) < 2 {
-			return nil, fmt.Errorf("line %d: want NAME VERIFIER [read] [LIMIT=VALUE]...", n)
+			return nil, fmt.Errorf("line %d: want NAME VERIFIER [read] [LIMIT=VALUE ...]", n)
 		}
 		r := role{name: fields[0]}
 		if r.verifier, err = parseVerifier(fields[1]); err != nil {
