@@ -44,6 +44,8 @@ type proposer struct {
 // A proposal is a command in flight. The sender sets the outcome and closes done.
 type proposal struct {
 	payload []byte
+	gone    func() error // returns an error once the caller has given up
+	dropped bool         // it was gone before it was sent; guarded by proposer.mu
 	done    chan struct{}
 	out     Outcome
 	err     error
@@ -90,17 +92,13 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 	if len(payload) > MaxCommandBytes {
 		return Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), MaxCommandBytes)
 	}
-	one := &proposal{payload: payload, done: make(chan struct{})}
+	one := &proposal{payload: payload, gone: ctx.Err, done: make(chan struct{})}
 	alone, err := q.enqueue(one)
 	switch {
 	case err != nil:
 		return Outcome{}, err
 	case alone:
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		defer context.AfterFunc(q.player.running, cancel)()
-		q.sendGroup(ctx, []*proposal{one})
-		return one.out, one.err
+		return q.sendAlone(ctx, one)
 	}
 	select {
 	case <-one.done:
@@ -111,6 +109,19 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 		}
 		return Outcome{}, errors.Join(consensus.ErrUnknownFate, ctx.Err())
 	}
+}
+
+// sendAlone sends a command on the caller's goroutine. As in a shared record, its fate counts as
+// unknown if the caller gives up.
+func (q *proposer) sendAlone(ctx context.Context, one *proposal) (Outcome, error) {
+	sending, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(q.player.running, cancel)()
+	q.sendGroup(sending, []*proposal{one})
+	if one.err != nil && ctx.Err() != nil {
+		return Outcome{}, errors.Join(consensus.ErrUnknownFate, ctx.Err())
+	}
+	return one.out, one.err
 }
 
 // enqueue adds a command to the next record. If no record is in flight, the command is alone, and
@@ -137,7 +148,7 @@ func (q *proposer) withdraw(one *proposal) bool {
 	defer q.mu.Unlock()
 	i := slices.Index(q.mu.waiting, one)
 	if i < 0 {
-		return false
+		return one.dropped
 	}
 	q.mu.waiting = slices.Delete(q.mu.waiting, i, i+1)
 	q.mu.bytes -= len(one.payload)
@@ -209,7 +220,19 @@ func (q *proposer) sendGroup(ctx context.Context, group []*proposal) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.inFlight--
+	q.dropGone()
 	q.send()
+}
+
+// dropGone removes the waiting commands whose callers are about to withdraw them. These callers
+// then know that their commands are not in the log. The caller of dropGone holds mu.
+func (q *proposer) dropGone() {
+	q.mu.waiting = slices.DeleteFunc(q.mu.waiting, func(one *proposal) bool {
+		if one.dropped = one.gone() != nil; one.dropped {
+			q.mu.bytes -= len(one.payload)
+		}
+		return one.dropped
+	})
 }
 
 func answer(group []*proposal, s *sent, err error) {
