@@ -60,7 +60,7 @@
 //
 // A node may have dropped the payload of an entry (consensus.Record.Dropped). The follower then
 // asks the others. If no node has the payload, it takes the entry without it, unless this node
-// needs the payload (Options.Needs).
+// needs the payload (Options.Needs). A slow node has Options.PayloadTimeout to answer.
 //
 // # What a switch does
 //

@@ -26,9 +26,6 @@ var errDropped = errors.New("the payload was dropped")
 // node had the payload of the first. A lying node could withhold a payload that others have.
 const withoutPayloads = 1 << 14
 
-// maxBehind is the number of such rounds after which the entry is taken without its payload.
-const maxBehind = 3
-
 // A contradiction is an entry of another node that does not continue this node's log.
 type contradiction struct {
 	lsn   consensus.LSN
@@ -90,16 +87,17 @@ func (l *loglet) follow(ctx context.Context) error {
 var errLater = errors.New("the segment has ended elsewhere")
 
 // round follows the nodes in turn, until a node has sent entries or was left for a better one, or
-// all have failed.
+// all have failed. After a node without the next payload, it asks every remaining node.
 func (l *loglet) round(ctx context.Context) (left bool, err error) {
 	var errs []error
+	searching := false // for a payload
 	for _, m := range l.candidates() {
 		next := l.replica.Position().Next
-		left, err := l.followOne(ctx, m, next)
-		if left || ctx.Err() != nil || errors.Is(err, errSealed) || errors.Is(err, errStop) || l.replica.Position().Next > next {
-			l.noteLeft(errors.Join(errs...), l.replica.Position().Next > next)
+		left, err := l.followOne(ctx, m, next, searching)
+		if left && !searching || ctx.Err() != nil || errors.Is(err, errSealed) || errors.Is(err, errStop) || l.replica.Position().Next > next {
 			return left, err
 		}
+		searching = searching || errors.Is(err, errDropped)
 		errs = append(errs, fmt.Errorf("%v: %w", m, err))
 		var c *contradiction
 		if errors.As(err, &c) {
@@ -111,25 +109,10 @@ func (l *loglet) round(ctx context.Context) (left bool, err error) {
 	if len(errs) == 0 {
 		errs = append(errs, errors.New("no other node is known"))
 	}
-	err = errors.Join(errs...)
-	if errors.Is(err, errDropped) {
+	if searching {
 		l.dropped = l.replica.Position().Next + withoutPayloads
 	}
-	return false, err
-}
-
-// noteLeft counts the rounds in which some nodes had dropped the next payload, and another one was
-// left because it was behind. Such a node has no entry to offer, and the follower would return to
-// it for ever.
-func (l *loglet) noteLeft(failed error, progress bool) {
-	switch {
-	case progress:
-		l.behind = 0
-	case errors.Is(failed, errDropped):
-		if l.behind++; l.behind >= maxBehind {
-			l.dropped = l.replica.Position().Next + withoutPayloads
-		}
-	}
+	return false, errors.Join(errs...)
 }
 
 // candidates returns the nodes to follow, best first: the node that the watch has chosen, the node
@@ -156,12 +139,15 @@ func (l *loglet) candidates() []consensus.Member {
 func sameNode(a, b consensus.Member) bool { return slices.Equal(a.NodeKey, b.NodeKey) }
 
 // followOne follows a node until the node fails, the watch chooses another node, or the segment has
-// ended.
-func (l *loglet) followOne(ctx context.Context, m consensus.Member, from consensus.LSN) (left bool, err error) {
+// ended. During a search for a payload, the node has PayloadTimeout for its first entry.
+func (l *loglet) followOne(ctx context.Context, m consensus.Member, from consensus.LSN, searching bool) (left bool, err error) {
 	following, leave := context.WithCancel(ctx)
 	defer leave()
 	l.mu.Lock()
-	l.mu.source, l.mu.leave = m, leave
+	l.mu.source, l.mu.leave, l.mu.stay = m, leave, time.Time{}
+	if searching {
+		l.mu.stay = time.Now().Add(l.opts.PayloadTimeout)
+	}
 	l.mu.Unlock()
 	err = l.opts.Peers.Follow(following, m, from, func(entries []consensus.Entry) error { return l.take(following, m, entries) })
 	l.mu.Lock()
@@ -316,7 +302,7 @@ func (l *loglet) apply(entries []consensus.Entry, proof []byte) error {
 func (l *loglet) progress() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.problem, l.mu.trimmed = nil, false
+	l.mu.problem, l.mu.trimmed, l.mu.stay = nil, false, time.Time{}
 	clear(l.mu.against)
 }
 
@@ -437,7 +423,8 @@ func (l *loglet) judge(next consensus.LSN, all []told, stuck bool) (left bool) {
 	gone := ahead > 0 && !slices.ContainsFunc(all, func(t told) bool { return t.tail > next && t.trimmed < next })
 	begins := gone && !l.mu.trimmed
 	l.mu.heard, l.mu.trimmed = heard, gone
-	if stuck && best != nil && l.mu.leave != nil {
+	behind := slices.ContainsFunc(all, func(t told) bool { return sameNode(t.from, l.mu.source) && t.tail <= next })
+	if stuck && best != nil && l.mu.leave != nil && (behind || time.Now().After(l.mu.stay)) {
 		l.mu.first, left = best.from, true
 		l.mu.leave()
 	}

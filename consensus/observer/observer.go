@@ -52,6 +52,10 @@ type Options struct {
 	// the follower leaves a node that sends nothing for a node that is ahead. Default 2 s.
 	CheckInterval time.Duration
 
+	// PayloadTimeout is how long the follower waits for a node's first entry, after another node
+	// had dropped the payload of that entry. Default 30 s.
+	PayloadTimeout time.Duration
+
 	// OnStuck is called when the loglet cannot continue by itself: with errNeedsSnapshot each time
 	// this state begins, with ErrDiverged or ErrFailed once. It must not block or close the log.
 	// Default: none.
@@ -61,6 +65,7 @@ type Options struct {
 // ensureDefaults fills in what is zero.
 func (o *Options) ensureDefaults() {
 	o.CheckInterval = cmp.Or(o.CheckInterval, 2*time.Second)
+	o.PayloadTimeout = cmp.Or(o.PayloadTimeout, 30*time.Second)
 	if o.OnStuck == nil {
 		o.OnStuck = func(error) {}
 	}
@@ -74,6 +79,9 @@ func (o *Options) validate() error {
 	}
 	if o.CheckInterval < 0 {
 		errs = append(errs, fmt.Errorf("%w: CheckInterval is %v", consensus.ErrInvalid, o.CheckInterval))
+	}
+	if o.PayloadTimeout < 0 {
+		errs = append(errs, fmt.Errorf("%w: PayloadTimeout is %v", consensus.ErrInvalid, o.PayloadTimeout))
 	}
 	return errors.Join(errs...)
 }
@@ -102,7 +110,6 @@ type loglet struct {
 	look    chan struct{}      // holds a token if the watch should look now
 	wait    sync.WaitGroup     // for run
 	dropped consensus.LSN      // entries before it may lack their payloads; only run uses it
-	behind  int                // see noteLeft; only run uses it
 
 	mu struct {
 		sync.Mutex
@@ -113,6 +120,7 @@ type loglet struct {
 		heard   consensus.LSN               // the highest tail that a node has reported
 		source  consensus.Member            // the node that is or was last followed
 		leave   context.CancelFunc          // makes the follower leave source; nil if it is idle
+		stay    time.Time                   // before it, the watch leaves source only if source is behind
 		first   consensus.Member            // the node to follow next
 		against map[string]consensus.Member // nodes that contradict this log, by node key
 	}

@@ -176,16 +176,19 @@ type world struct {
 	stuck chan error
 }
 
+// oneDisk orders a log on one disk, whichever members serve it.
+var oneDisk = consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+	seg.Spec.Members = nil
+	return local.Engine(local.Options{}).Open(ctx, store, seg)
+})
+
 func newWorld(t testing.TB, members uint64) *world {
 	w := &world{TB: t, net: newNet(t, network, members+1), disk: vfs.NewCrashableMem(), stuck: make(chan error, 16)}
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	t.Cleanup(cancel)
 	w.ctx = ctx
 	w.spec = consensus.Spec{Engine: local.Name, Members: w.members, Admins: []ed25519.PublicKey{public(90)}, Threshold: 1}
-	w.log = w.open(nil, consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
-		seg.Spec.Members = nil // it is one disk that orders, whoever serves it
-		return local.Engine(local.Options{}).Open(ctx, store, seg)
-	}))
+	w.log = w.open(nil, oneDisk)
 	for id := uint64(1); id <= members; id++ {
 		w.nodes[id].Serve(w.log)
 	}
@@ -369,6 +372,53 @@ func TestDroppedPayloads(t *testing.T) {
 	w.seen = l
 	w.eventually(func(s consensus.LogletStatus) bool { return strings.Contains(s.Problem, "payload was dropped") }, "it does without")
 	require.Equal(t, consensus.LSN(1), w.store.Next())
+}
+
+// slow is a log that waits before it sends its first entries.
+type slow struct {
+	peer.Log
+	delay time.Duration
+}
+
+func (l slow) Follow(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	if from == 1 {
+		select {
+		case <-time.After(l.delay):
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+	return l.Log.Follow(ctx, from, limit)
+}
+
+// TestSearchForPayloads: the observer waits for a slow node that has the payloads. It does not
+// wait for a node that is behind, and not for ever for a node that sends nothing.
+func TestSearchForPayloads(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		delay, patience time.Duration
+		found           bool
+	}{
+		{"slow", 50 * quick, time.Hour, true},
+		{"silent", time.Hour, 10 * quick, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t, 3)
+			w.fill(10)
+			w.nodes[1].Serve(without{w.log})
+			w.nodes[2].Serve(w.open(nil, oneDisk)) // an empty log
+			w.nodes[3].Serve(slow{w.log, c.delay})
+			w.openStore()
+			opts := w.options()
+			opts.PayloadTimeout = c.patience
+			l, err := observer.Open(w.store, w.store.Segments()[0], opts)
+			require.NoError(t, err)
+			defer l.Close()
+			entries, err := w.store.Follow(w.ctx, 1, 1)
+			require.NoError(t, err)
+			require.Equal(t, c.found, entries[0].Record.Dropped == nil)
+		})
+	}
 }
 
 // TestNobodyServes: without other nodes, a call waits until its context ends. Calls succeed when
