@@ -26,7 +26,7 @@ var tables = []view.Table{
 		{Name: "key", Type: "text"}, {Name: "value", Type: "text"}, {Name: "revision", Type: "bigint"},
 		{Name: "created", Type: "bigint"}, {Name: "version", Type: "bigint"}, {Name: "lease", Type: "bigint"},
 	}},
-	{Name: "history", Columns: []view.Column{
+	{Name: "history", KeyColumns: 2, Columns: []view.Column{
 		{Name: "revision", Type: "bigint"}, {Name: "key", Type: "text"}, {Name: "value", Type: "text"},
 		{Name: "created", Type: "bigint"}, {Name: "version", Type: "bigint"}, {Name: "lease", Type: "bigint"},
 	}},

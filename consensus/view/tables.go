@@ -37,6 +37,9 @@ type Tabled interface {
 type Table struct {
 	Name    string
 	Columns []Column
+	// KeyColumns is the number of leading columns that identify a row. They are never NULL.
+	// Default 1.
+	KeyColumns int
 }
 
 // A Column describes a column. Its type is text, bytea, bigint, boolean or timestamptz, as in

@@ -17,7 +17,7 @@ const (
 // accountsTable has the accounts as of the block that the statement sees. The state has only the
 // hashes of addresses, so it cannot be listed.
 var accountsTable = &table{
-	schema: "chain", name: "accounts", rows: 1e6,
+	schema: "chain", name: "accounts", key: []int{accountAddress}, rows: 1e6,
 	columns: []column{{"address", hexa, required}, {"balance", exact, none}, {"nonce", whole, none}, {"code_hash", hexa, none}, {"contract", text, none}},
 	open: func(f *filter) (rows, error) {
 		return ofState(f, func(st *state.StateDB, a common.Address) row {
@@ -35,7 +35,7 @@ var accountsTable = &table{
 }
 
 var codeTable = &table{
-	schema: "chain", name: "code", rows: 1e6,
+	schema: "chain", name: "code", key: []int{accountAddress}, rows: 1e6,
 	columns: []column{{"address", hexa, required}, {"code_hash", hexa, none}, {"size", whole, none}, {"code", hexa, none}},
 	open: func(f *filter) (rows, error) {
 		return ofState(f, func(st *state.StateDB, a common.Address) row {

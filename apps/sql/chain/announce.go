@@ -55,6 +55,9 @@ func (c *Chain) Announcements(ctx context.Context, channel string, block uint64)
 func jsonOf(t *table, r row) (string, error) {
 	fields := make(map[string]any, len(t.columns))
 	for i, c := range t.columns {
+		if c.kind == hidden {
+			continue
+		}
 		value := r.value(i)
 		if raw := rawOf(value); raw != nil {
 			fields[c.name] = string(appendHex(nil, raw))

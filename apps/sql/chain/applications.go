@@ -80,12 +80,16 @@ func (v *View) setUpApplication(db *sqlite3.Conn, app Application) error {
 		return fmt.Errorf("schema %s: %w", app.Name(), err)
 	}
 	for _, t := range app.Tables() {
-		columns := make([]string, len(t.Columns))
+		var columns []column
+		var key []int
 		for i, c := range t.Columns {
-			columns[i] = sqlite3.QuoteIdentifier(c.Name) + " " + kinds[c.Type]
+			columns = append(columns, column{name: c.Name, kind: kinds[c.Type]})
+			if i < max(t.KeyColumns, 1) {
+				key = append(key, i)
+			}
 		}
 		connect := func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*applicationTable, error) {
-			return &applicationTable{v, app.Name(), t}, db.DeclareVTab("CREATE TABLE x(" + strings.Join(columns, ", ") + ")")
+			return &applicationTable{v, app.Name(), t}, db.DeclareVTab(declaration(columns, key))
 		}
 		module := app.Name() + "_" + t.Name
 		if err := sqlite3.CreateModule(db, module, connect, connect); err != nil { //nolint:staticcheck // its successor needs Go 1.27
@@ -148,13 +152,12 @@ type applicationCursor struct {
 	next  func() ([]any, error, bool)
 	stop  func()
 	row   []any // nil: after the last one
-	count int64
 }
 
 // Filter implements sqlite3.VTabCursor.
 func (c *applicationCursor) Filter(_ int, plan string, arg ...sqlite3.Value) error {
 	c.stop()
-	c.row, c.count = nil, 0
+	c.row = nil
 	v := c.table.view
 	r := v.readers[c.table.application]
 	if r == nil { // its name is spelled in another way, such as "KV".current
@@ -195,7 +198,6 @@ func keyOf(v sqlite3.Value, kind string) any {
 
 // Next implements sqlite3.VTabCursor.
 func (c *applicationCursor) Next() (err error) {
-	c.count++
 	c.row, err, _ = c.next()
 	return err
 }
@@ -204,7 +206,7 @@ func (c *applicationCursor) Next() (err error) {
 func (c *applicationCursor) EOF() bool { return c.row == nil }
 
 // RowID implements sqlite3.VTabCursor.
-func (c *applicationCursor) RowID() (int64, error) { return c.count, nil }
+func (c *applicationCursor) RowID() (int64, error) { return 0, errNoRowID }
 
 // Column implements sqlite3.VTabCursor.
 func (c *applicationCursor) Column(ctx sqlite3.Context, n int) error {

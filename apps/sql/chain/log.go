@@ -69,7 +69,7 @@ func entryRow(e consensus.Entry) row {
 }
 
 var segmentsTable = &table{
-	schema: "log", name: "segments", rows: 10,
+	schema: "log", name: "segments", key: []int{0}, rows: 10,
 	columns: []column{
 		{"epoch", whole, none}, {"base", whole, none}, {"time", moment, none}, {"engine", text, none}, {"faults", text, none},
 		{"members", whole, none}, {"quorum", whole, none}, {"identity", hexa, none},
@@ -88,7 +88,7 @@ var segmentsTable = &table{
 }
 
 var membersTable = &table{
-	schema: "log", name: "members", rows: 100,
+	schema: "log", name: "members", key: []int{0, 1}, rows: 100,
 	columns: []column{{"epoch", whole, none}, {"id", whole, none}, {"name", text, none}, {"node_key", hexa, none}, {"address", text, none}},
 	open: func(f *filter) (rows, error) {
 		var all listed

@@ -144,12 +144,14 @@ const (
 	transferTo
 	transferID
 	transferAmount
+	transferItem
 )
 
 var transfersTable = &table{
-	schema: "chain", name: "token_transfers", order: []int{logBlock, logIndex}, rows: 1e7,
+	schema: "chain", name: "token_transfers", order: []int{logBlock, logIndex}, key: []int{logBlock, logIndex, transferItem}, rows: 1e7,
 	columns: append(logColumns[:len(logColumns):len(logColumns)], []column{
 		{"standard", text, none}, {"from", hexa, byList}, {"to", hexa, byList}, {"token_id", exact, none}, {"amount", exact, none},
+		{"batch item", hidden, none},
 	}...),
 	open: openTransfers,
 }
@@ -221,6 +223,7 @@ type transferRow struct {
 	standard   string
 	from, to   common.Hash
 	id, amount *big.Int // nil: the standard has none
+	item       int      // position in a TransferBatch
 }
 
 func (r *transferRow) value(column int) any {
@@ -235,6 +238,8 @@ func (r *transferRow) value(column int) any {
 		return orNull(r.id)
 	case transferAmount:
 		return orNull(r.amount)
+	case transferItem:
+		return r.item
 	}
 	return r.logRow.value(column)
 }
@@ -250,8 +255,8 @@ func orNull(n *big.Int) any {
 // transfersOf returns the transfers in a log. One of ERC-1155 may have many.
 func transfersOf(l *logRow) []row {
 	word := func(i int) *big.Int { return new(big.Int).SetBytes(l.Data[32*i : 32*(i+1)]) }
-	one := func(standard string, from int, id, amount *big.Int) row {
-		return &transferRow{l, standard, l.Topics[from], l.Topics[from+1], id, amount}
+	one := func(standard string, from int, id, amount *big.Int) *transferRow {
+		return &transferRow{l, standard, l.Topics[from], l.Topics[from+1], id, amount, 0}
 	}
 	switch {
 	case l.Topics[0] == transferTopic && len(l.Topics) == 3 && len(l.Data) == 32:
@@ -267,14 +272,16 @@ func transfersOf(l *logRow) []row {
 }
 
 // batchOf decodes the two lists of TransferBatch.
-func batchOf(l *logRow, one func(string, int, *big.Int, *big.Int) row) (all []row) {
+func batchOf(l *logRow, one func(string, int, *big.Int, *big.Int) *transferRow) (all []row) {
 	values, err := batchArguments.Unpack(l.Data)
 	if err != nil || len(values) != 2 {
 		return nil
 	}
 	ids, amounts := values[0].([]*big.Int), values[1].([]*big.Int)
 	for i := range min(len(ids), len(amounts)) {
-		all = append(all, one("ERC-1155", 2, ids[i], amounts[i]))
+		r := one("ERC-1155", 2, ids[i], amounts[i])
+		r.item = i
+		all = append(all, r)
 	}
 	return all
 }

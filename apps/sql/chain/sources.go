@@ -155,7 +155,9 @@ func describe(tables []*table) (all []Table) {
 	for _, t := range tables {
 		one := Table{Schema: t.schema, Name: t.name}
 		for _, c := range t.columns {
-			one.Columns = append(one.Columns, Column{c.name, c.kind})
+			if c.kind != hidden {
+				one.Columns = append(one.Columns, Column{c.name, c.kind})
+			}
 		}
 		all = append(all, one)
 	}

@@ -3,6 +3,7 @@ package chain
 import (
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"math/big"
 	"slices"
 	"strings"
@@ -20,6 +21,7 @@ const (
 	exact  = "NUMERIC TEXT COLLATE numeric"
 	moment = "TIMESTAMPTZ TEXT COLLATE timestamptz"
 	truth  = "BOOLEAN"
+	hidden = "BIGINT HIDDEN" // a part of a key that clients do not see
 )
 
 // A table has rows that a function makes from the sources.
@@ -31,8 +33,25 @@ type table struct {
 	open func(f *filter) (rows, error)
 	// order are the columns by which open can sort the rows.
 	order []int
-	rows  float64 // estimated
+	// key are the columns that identify a row; nil: those of order.
+	key  []int
+	rows float64 // estimated
 }
+
+// declaration returns the statement that describes a virtual table to SQLite. SQLite needs the key
+// to recognise a row that it finds twice, for OR and for RIGHT JOIN.
+func declaration(columns []column, key []int) string {
+	var all, keys []string
+	for _, c := range columns {
+		all = append(all, sqlite3.QuoteIdentifier(c.name)+" "+c.kind)
+	}
+	for _, i := range key {
+		keys = append(keys, sqlite3.QuoteIdentifier(columns[i].name))
+	}
+	return fmt.Sprintf("CREATE TABLE x(%s, PRIMARY KEY(%s)) WITHOUT ROWID", strings.Join(all, ", "), strings.Join(keys, ", "))
+}
+
+var errNoRowID = errors.New("chain: the table has no rowid")
 
 // A column helps to find rows if it has a use.
 type column struct {
@@ -165,7 +184,6 @@ type cursor struct {
 	table *virtual
 	rows  rows
 	row   row
-	count int64
 	text  []byte // of a column; used again
 }
 
@@ -194,8 +212,7 @@ func (c *cursor) Filter(used int, plan string, arg ...sqlite3.Value) error {
 			return err
 		}
 	}
-	c.count, c.row = 0, nil
-	if c.rows = nil; f.nothing {
+	if c.rows, c.row = nil, nil; f.nothing {
 		return nil
 	}
 	if c.rows, err = c.table.table.open(f); err != nil {
@@ -206,7 +223,6 @@ func (c *cursor) Filter(used int, plan string, arg ...sqlite3.Value) error {
 
 // Next implements sqlite3.VTabCursor.
 func (c *cursor) Next() (err error) {
-	c.count++
 	c.row, err = c.rows.next()
 	return err
 }
@@ -215,7 +231,7 @@ func (c *cursor) Next() (err error) {
 func (c *cursor) EOF() bool { return c.row == nil }
 
 // RowID implements sqlite3.VTabCursor.
-func (c *cursor) RowID() (int64, error) { return c.count, nil }
+func (c *cursor) RowID() (int64, error) { return 0, errNoRowID }
 
 // Column implements sqlite3.VTabCursor.
 func (c *cursor) Column(ctx sqlite3.Context, n int) error {

@@ -156,12 +156,12 @@ func (v *View) create(db *sqlite3.Conn, t *table, version uint64) error {
 		}
 		create = "DROP TABLE IF EXISTS " + path + ";" + create
 	}
-	columns := make([]string, len(t.columns))
-	for i, c := range t.columns {
-		columns[i] = sqlite3.QuoteIdentifier(c.name) + " " + c.kind
+	key := t.key
+	if key == nil {
+		key = t.order
 	}
 	connect := func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*virtual, error) {
-		return &virtual{v, t}, db.DeclareVTab("CREATE TABLE x(" + strings.Join(columns, ", ") + ")")
+		return &virtual{v, t}, db.DeclareVTab(declaration(t.columns, key))
 	}
 	if err := sqlite3.CreateModule(db, module, connect, connect); err != nil { //nolint:staticcheck // its successor needs Go 1.27
 		return fail(err)

@@ -200,21 +200,32 @@ func (t *listedTable) Open() (sqlite3.VTabCursor, error) { return &listCursor{ta
 
 type listCursor struct {
 	table *listedTable
-	rows  []record
+	all   []record // listed once, because the order may change
+	rows  []record // nil where a condition fails, so that a row always has the same position
 	at    int
 }
 
 // Filter implements sqlite3.VTabCursor.
 func (c *listCursor) Filter(_ int, plan string, arg ...sqlite3.Value) error {
-	c.at, c.rows = 0, c.table.list()
+	if c.all == nil {
+		c.all = c.table.list()
+	}
+	c.at, c.rows = -1, append(c.rows[:0], c.all...)
 	for i, column := range strings.Split(plan, ",") {
 		if i == len(arg) {
 			break
 		}
+		if _, err := strconv.ParseFloat(arg[i].Text(), 64); err == nil && strings.ContainsAny(arg[i].Text(), ".eE") {
+			continue // 1.0 equals 1, but not as a text
+		}
 		wanted, null := arg[i].Text(), arg[i].Type() == sqlite3.NULL
-		c.rows = slices.DeleteFunc(c.rows, func(r record) bool { return null || r[column] == nil || textOfGo(r[column]) != wanted })
+		for at, r := range c.rows {
+			if null || r[column] == nil || textOfGo(r[column]) != wanted {
+				c.rows[at] = nil
+			}
+		}
 	}
-	return nil
+	return c.Next()
 }
 
 // textOfGo returns a value as SQLite converts it to a text.
@@ -229,7 +240,12 @@ func textOfGo(v any) string {
 }
 
 // Next implements sqlite3.VTabCursor.
-func (c *listCursor) Next() error { c.at++; return nil }
+func (c *listCursor) Next() error {
+	for c.at++; !c.EOF() && c.rows[c.at] == nil; {
+		c.at++
+	}
+	return nil
+}
 
 // EOF implements sqlite3.VTabCursor.
 func (c *listCursor) EOF() bool { return c.at >= len(c.rows) }
