@@ -457,7 +457,7 @@ func (l *Ledger) AccountBlocks(ctx context.Context, lists [][]common.Address, fr
 	if from > to {
 		return nil
 	}
-	return leapfrog(ctx, l.store.db, criteria, from, to, new(uint64), f)
+	return leapfrog(ctx, l.store.db, criteria, from, to, new(uint64), func(number uint64, _ hint) (bool, error) { return f(number) })
 }
 
 func accountCriteria(lists [][]common.Address) (criteria [][]postingValue) {

@@ -17,7 +17,7 @@ import (
 //
 //	 0    1      2                12              20
 //	+----+------+----------------+---------------+
-//	| f1 | kind | 10 bytes       | block number  |  → no value
+//	| f1 | kind | 10 bytes       | block number  |  → a hint, or no value
 //	+----+------+----------------+---------------+
 //
 // Kind 'a' is the emitting address, '0' to '3' a topic at its position, '*' any log at all. The ten
@@ -52,21 +52,53 @@ func newPosting(kind byte, value []byte) postingValue {
 	return p
 }
 
-// writeLogIndex adds a block's postings to the block's batch.
-func writeLogIndex(w ethdb.KeyValueWriter, number uint64, logs []*types.Log) error {
-	if len(logs) == 0 {
+// A hint says where the receipts of a large block have the few logs with a value, so that a search
+// need not read the others. It begins with the first bytes of the block's hash, because a
+// development chain may have replaced the block. A logSpot for each log follows, as three uvarints.
+type hint []byte
+
+const (
+	hintHashLen = 4
+	// A value gets a hint if at most one in so many logs of the block has it.
+	hintRarity = 16
+)
+
+// writeLogIndex adds a block's postings to the block's batch. The receipts are in RLP, as stored.
+func writeLogIndex(w ethdb.KeyValueWriter, number uint64, hash common.Hash, receipts []byte, logs int) error {
+	if logs == 0 {
 		return nil
 	}
-	postings := make(map[postingValue]struct{}, 4*len(logs))
-	postings[newPosting(postingAny, nil)] = struct{}{}
-	for _, l := range logs {
-		postings[addressPosting(l.Address)] = struct{}{}
-		for i, topic := range l.Topics {
-			postings[topicPosting(i, topic)] = struct{}{}
-		}
+	type posting struct {
+		logs int
+		hint hint
 	}
-	for p := range postings { // the order does not matter: they are keys of one batch
-		if err := w.Put(binary.BigEndian.AppendUint64(p[:], number), nil); err != nil {
+	postings := make(map[postingValue]posting, 3+logs)
+	postings[newPosting(postingAny, nil)] = posting{}
+	add := func(value postingValue, at logSpot) {
+		p := postings[value]
+		switch p.logs++; {
+		case p.logs*hintRarity > logs:
+			p.hint = nil
+		case p.logs == 1:
+			p.hint = at.append(append(make(hint, 0, 16), hash[:hintHashLen]...))
+		default:
+			p.hint = at.append(p.hint)
+		}
+		postings[value] = p
+	}
+	err := eachLog(receipts, func(l *storedLog, at logSpot) error {
+		add(addressPosting(common.Address(l.address)), at)
+		for i := range len(l.topics) / storedTopicLen {
+			add(topicPosting(i, *l.topic(i)), at)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	key := make([]byte, 0, postingKeyLen)
+	for value, p := range postings { // the order does not matter: they are keys of one batch
+		if err := w.Put(binary.BigEndian.AppendUint64(append(key, value[:]...), number), p.hint); err != nil {
 			return err
 		}
 	}
@@ -117,13 +149,14 @@ func (q *LogQuery) Matches(l *types.Log) bool {
 
 // candidates calls f with the number of every block in [from, to] that may hold a match, ascending,
 // until f returns false. Even after an error, all blocks below reached have been searched.
-func (q *LogQuery) candidates(ctx context.Context, db ethdb.Iteratee, from, to uint64, reached *uint64, f func(uint64) (bool, error)) error {
+func (q *LogQuery) candidates(ctx context.Context, db ethdb.Iteratee, from, to uint64, reached *uint64, f func(uint64, hint) (bool, error)) error {
 	return leapfrog(ctx, db, q.criteria(), from, to, reached, f)
 }
 
 // leapfrog calls f with the number of every block in [from, to] that has a posting of each
 // criterion, ascending, until f returns false. Blocks below reached need not be searched again.
-func leapfrog(ctx context.Context, db ethdb.Iteratee, criteria [][]postingValue, from, to uint64, reached *uint64, f func(uint64) (bool, error)) error {
+// The hint is empty, or covers all logs that meet one criterion. It is valid during the call.
+func leapfrog(ctx context.Context, db ethdb.Iteratee, criteria [][]postingValue, from, to uint64, reached *uint64, f func(uint64, hint) (bool, error)) error {
 	var all []*union
 	defer func() {
 		for _, u := range all {
@@ -152,7 +185,7 @@ func leapfrog(ctx context.Context, db ethdb.Iteratee, criteria [][]postingValue,
 				target, agreed = number, 1
 			}
 			if agreed >= len(all) {
-				more, err := f(target)
+				more, err := f(target, shortestHint(all, target))
 				if err != nil || !more || target == to {
 					return err
 				}
@@ -160,6 +193,15 @@ func leapfrog(ctx context.Context, db ethdb.Iteratee, criteria [][]postingValue,
 			}
 		}
 	}
+}
+
+func shortestHint(all []*union, number uint64) (shortest hint) {
+	for _, u := range all {
+		if h := u.hint(number); len(h) > 0 && (shortest == nil || len(h) < len(shortest)) {
+			shortest = h
+		}
+	}
+	return shortest
 }
 
 // union merges the postings of several values into one ascending list of block numbers.
@@ -179,6 +221,21 @@ func (u *union) release() {
 	for _, l := range u.lists {
 		l.iter.Release()
 	}
+}
+
+// hint returns the hint of the only list that is at a block, or nil if there are several.
+func (u *union) hint(number uint64) (only hint) {
+	found := false
+	for _, l := range u.lists {
+		if l.done || l.number != number {
+			continue
+		}
+		if found {
+			return nil
+		}
+		only, found = l.iter.Value(), true
+	}
+	return only
 }
 
 // seek returns the first block number >= target in any of the lists.

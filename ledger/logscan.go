@@ -1,7 +1,10 @@
 package ledger
 
 import (
+	"bytes"
 	"cmp"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -22,8 +25,8 @@ type logScan struct {
 	omit                      LogParts
 	receipts, bodies, headers blockTable
 
-	found []*types.Log // of the last block
-	spare []types.Log  // one allocation makes many
+	found  []*types.Log // of the last block
+	memory logMemory
 }
 
 // scanLogs begins a scan, which the caller releases. All queries omit the same parts.
@@ -41,12 +44,13 @@ func (s *logScan) release() {
 	s.headers.release()
 }
 
-// block returns the matching logs of a block. The slice is valid until the next call.
-func (s *logScan) block(number uint64) ([]*types.Log, error) {
+// block returns the matching logs of a block. The hint may be nil. The slice
+// is valid until the next call.
+func (s *logScan) block(number uint64, h hint) ([]*types.Log, error) {
 	s.found = s.found[:0]
 	hash, receipts, err := s.receipts.read(number)
 	if receipts != nil {
-		err = malformed(s.search(number, hash, receipts))
+		err = malformed(s.search(number, hash, receipts, h))
 	}
 	if err == nil && s.omit&LogTxHash == 0 {
 		err = s.complete(&s.bodies, setTxHashes)
@@ -67,31 +71,79 @@ func malformed(err error) error {
 	return nil
 }
 
-// search finds the matching logs in a block's receipts: [[status, gas, [log, …]], …].
-func (s *logScan) search(number uint64, hash common.Hash, receipts []byte) error {
-	receipts, _, err := rlp.SplitList(receipts)
+// search finds the matching logs in a block's receipts.
+func (s *logScan) search(number uint64, hash common.Hash, receipts []byte, h hint) error {
+	match := func(stored *storedLog, at logSpot) error {
+		if !stored.matchesAny(s.queries) {
+			return nil
+		}
+		l := &s.memory.logs.take(1, 63)[0]
+		s.found = append(s.found, l)
+		l.BlockNumber, l.BlockHash, l.TxIndex, l.Index = number, hash, uint(at.transaction), uint(at.index)
+		if s.omit&LogContent != 0 {
+			return nil
+		}
+		return stored.decode(l, &s.memory)
+	}
+	spots, hinted := bytes.CutPrefix(h, hash[:hintHashLen])
+	if !hinted {
+		return eachLog(receipts, match)
+	}
+	for len(spots) > 0 {
+		at, rest, ok := cutSpot(spots)
+		if spots = rest; !ok || at.offset >= uint64(len(receipts)) {
+			return errors.New("the log index points outside of the receipts")
+		}
+		var stored storedLog
+		if _, err := stored.split(receipts[at.offset:]); err != nil {
+			return err
+		}
+		if err := match(&stored, at); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A logSpot is the position of a log in its block. The offset is in bytes of the stored receipts.
+type logSpot struct{ transaction, index, offset uint64 }
+
+func (at logSpot) append(to []byte) []byte {
+	return binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint(to, at.transaction), at.index), at.offset)
+}
+
+// cutSpot is the inverse of append.
+func cutSpot(spots []byte) (at logSpot, rest []byte, ok bool) {
+	var fields [3]uint64
+	for i := range fields {
+		value, n := binary.Uvarint(spots)
+		if n <= 0 {
+			return at, nil, false
+		}
+		fields[i], spots = value, spots[n:]
+	}
+	return logSpot{fields[0], fields[1], fields[2]}, spots, true
+}
+
+// eachLog calls f for the logs in a block's receipts: [[status, gas, [log, …]], …].
+func eachLog(receipts []byte, f func(*storedLog, logSpot) error) error {
+	rest, _, err := rlp.SplitList(receipts)
 	if err != nil {
 		return err
 	}
 	var stored storedLog
-	for index, position := uint(0), uint(0); len(receipts) > 0; position++ {
+	for at := (logSpot{}); len(rest) > 0; at.transaction++ {
 		var logs []byte
-		if logs, receipts, err = splitReceipt(receipts); err != nil {
+		if logs, rest, err = splitReceipt(rest); err != nil {
 			return err
 		}
-		for ; len(logs) > 0; index++ {
+		for ; len(logs) > 0; at.index++ {
+			at.offset = uint64(len(receipts) - len(rest) - len(logs))
 			if logs, err = stored.split(logs); err != nil {
 				return err
 			}
-			if !stored.matchesAny(s.queries) {
-				continue
-			}
-			l := s.add()
-			l.BlockNumber, l.BlockHash, l.TxIndex, l.Index = number, hash, position, index
-			if s.omit&LogContent == 0 {
-				if err := stored.decode(l); err != nil {
-					return err
-				}
+			if err := f(&stored, at); err != nil {
+				return err
 			}
 		}
 	}
@@ -110,14 +162,26 @@ func splitReceipt(receipts []byte) (logs, rest []byte, err error) {
 	return logs, rest, err
 }
 
-// add adds an empty log to the found ones.
-func (s *logScan) add() (l *types.Log) {
-	if len(s.spare) == 0 {
-		s.spare = make([]types.Log, 32)
+// logMemory allocates many logs at once.
+type logMemory struct {
+	logs   slab[types.Log]
+	topics slab[common.Hash]
+	data   slab[byte]
+}
+
+// A slab hands out parts of allocations, which grow with use.
+type slab[T any] struct {
+	free  []T
+	taken int
+}
+
+// take returns n zero values. It allocates at most ahead further ones.
+func (s *slab[T]) take(n, ahead int) (part []T) {
+	if len(s.free) < n || s.free == nil {
+		s.free = make([]T, n+min(s.taken, ahead))
 	}
-	l, s.spare = &s.spare[0], s.spare[1:]
-	s.found = append(s.found, l)
-	return l
+	part, s.free, s.taken = s.free[:n:n], s.free[n:], s.taken+n
+	return part
 }
 
 // complete sets a part of the found logs from another table.
@@ -236,10 +300,11 @@ func (l *storedLog) matches(q *LogQuery) bool {
 }
 
 // decode copies the content into a log.
-func (l *storedLog) decode(into *types.Log) error {
+func (l *storedLog) decode(into *types.Log, memory *logMemory) error {
 	data, _, err := rlp.SplitString(l.data)
-	into.Address, into.Data = common.Address(l.address), slices.Clone(data)
-	into.Topics = make([]common.Hash, len(l.topics)/storedTopicLen)
+	into.Address, into.Data = common.Address(l.address), memory.data.take(len(data), 2048)
+	copy(into.Data, data)
+	into.Topics = memory.topics.take(len(l.topics)/storedTopicLen, 189)
 	for i := range into.Topics {
 		into.Topics[i] = *l.topic(i)
 	}

@@ -27,7 +27,7 @@ func FuzzStoredLog(f *testing.F) {
 		var got, want types.Log
 		rest, err := stored.split(raw)
 		if err == nil {
-			err = stored.decode(&got)
+			err = stored.decode(&got, new(logMemory))
 		}
 		if rlp.DecodeBytes(raw, &want) == nil {
 			require.NoError(t, err)

@@ -52,7 +52,7 @@ func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 			if err := ctx.Err(); err != nil {
 				return found, at(number), err
 			}
-			logs, err := scan.block(number)
+			logs, err := scan.block(number, nil)
 			if err != nil {
 				return found, at(number), err
 			}
@@ -79,7 +79,7 @@ func (l *Ledger) NewestLogs(ctx context.Context, queries []LogQuery, before LogP
 func (l *Ledger) blocksWith(ctx context.Context, queries []LogQuery, from, to uint64, most int) (blocks []uint64, full bool, err error) {
 	for _, q := range queries {
 		var reached uint64
-		err := q.candidates(ctx, l.store.db, from, to, &reached, func(number uint64) (bool, error) {
+		err := q.candidates(ctx, l.store.db, from, to, &reached, func(number uint64, _ hint) (bool, error) {
 			blocks = append(blocks, number)
 			return len(blocks) <= most*len(queries), nil
 		})

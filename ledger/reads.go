@@ -282,8 +282,8 @@ func (l *Ledger) SearchLogs(ctx context.Context, q LogQuery) (found []*types.Log
 	next, stopped, size := q.From, false, 0
 	scan := l.scanLogs(q)
 	defer scan.release()
-	err = q.candidates(ctx, l.store.db, q.From, to, &next, func(number uint64) (bool, error) {
-		logs, err := scan.block(number)
+	err = q.candidates(ctx, l.store.db, q.From, to, &next, func(number uint64, h hint) (bool, error) {
+		logs, err := scan.block(number, h)
 		if err != nil {
 			return false, err
 		}

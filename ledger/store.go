@@ -251,10 +251,11 @@ func writeHead(batch ethdb.Batch, hash common.Hash) {
 // addBlock adds a block to the batch. The caller holds the catalog's lock.
 func (s *store) addBlock(batch ethdb.Batch, b *executed, signer types.Signer) error {
 	rawdb.WriteBlock(batch, b.block)
-	rawdb.WriteReceipts(batch, b.block.Hash(), b.block.NumberU64(), b.receipts)
+	receipts := types.EncodeBlockReceiptLists([]types.Receipts{b.receipts})[0]
+	rawdb.WriteRawReceipts(batch, b.block.Hash(), b.block.NumberU64(), receipts)
 	rawdb.WriteCanonicalHash(batch, b.block.Hash(), b.block.NumberU64())
 	rawdb.WriteTxLookupEntriesByBlock(batch, b.block)
-	if err := writeLogIndex(batch, b.block.NumberU64(), b.logs); err != nil {
+	if err := writeLogIndex(batch, b.block.NumberU64(), b.block.Hash(), receipts, len(b.logs)); err != nil {
 		return err
 	}
 	if err := s.writeAddressIndex(batch, signer, b); err != nil {
