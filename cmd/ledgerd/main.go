@@ -7,12 +7,14 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"runtime"
 	"syscall"
 
 	"github.com/spf13/cobra"
 )
 
 func main() {
+	runtime.MemProfileRate = 0 // a dependency links the heap profiler, whose samples nobody reads
 	ctx, stop := signals(context.Background())
 	code := run(ctx, console{os.Stdout, os.Stderr, os.Getenv}, os.Args[1:])
 	stop()
