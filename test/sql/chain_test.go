@@ -119,6 +119,8 @@ func TestChainTables(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, before.String(), value[string](t, c, account, n.accounts[2].Hex()))
 	require.EqualValues(t, 0, value[int64](t, c, "SELECT count(*) FROM chain.transactions WHERE hash = $1", paid.TxHash.Hex()))
+	_, err = c.Exec(t.Context(), "SET ledger.at = 9999; SELECT * FROM chain.blocks")
+	require.ErrorContains(t, err, "SQLSTATE 22023")
 	_, err = c.Exec(t.Context(), "SET ledger.at = latest")
 	require.NoError(t, err)
 

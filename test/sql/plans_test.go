@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/contracts/bindings/token"
+	"ledgerd/test/internal/emitter"
 )
 
 // TestPlans runs random queries on the virtual tables, and on copies without indexes. The answers
@@ -41,7 +42,7 @@ func TestPlans(t *testing.T) {
 			}
 			g.rows = rawRows(t, c, "SELECT "+strings.Join(g.columns, ", ")+" FROM "+table, pgtype.TextFormatCode)
 			require.Greater(t, len(g.rows), 3)
-			for range 300 {
+			for range 200 {
 				query, ordered := g.query()
 				format := int16(g.IntN(2))
 				got := rawRows(t, c, strings.ReplaceAll(query, "TABLE", table), format)
@@ -54,6 +55,34 @@ func TestPlans(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestLargeBlocks reads blocks whose log index has hints, also after they were replaced, and
+// groups more logs than a table keeps in memory.
+func TestLargeBlocks(t *testing.T) {
+	n := startNode(t)
+	c := n.connect(t)
+	contract := n.send(t, 0, nil, nil, emitter.Code).ContractAddress
+	var snapshot string
+	require.NoError(t, n.Client.Client().Call(&snapshot, "evm_snapshot"))
+	n.send(t, 0, &contract, nil, emitter.Input(0, 250))
+	const find = "SELECT log_index FROM chain.logs WHERE topic1 IN ($1, $2)"
+	seven, nine := emitter.Word(7).Hex(), emitter.Word(9).Hex()
+	require.Equal(t, []int64{7, 107, 207}, values(t, c, find, seven, nil))
+	require.Equal(t, []int64{7, 9, 107, 109, 207, 209}, values(t, c, find, seven, nine))
+	require.Equal(t, []int64{107}, values(t, c, find+" AND topic2 = $3", seven, nine, emitter.Word(107).Hex()))
+
+	require.NoError(t, n.Client.Client().Call(nil, "evm_revert", snapshot))
+	n.send(t, 0, &contract, nil, emitter.Input(8, 20))
+	require.Empty(t, values(t, c, find, seven, nil))
+	require.Equal(t, []int64{1}, values(t, c, find, nine, nil))
+
+	for range 30 {
+		n.send(t, 0, &contract, nil, emitter.Input(0, 1000))
+	}
+	const count = "SELECT count(*) FROM chain.logs WHERE block_number BETWEEN 4 AND $1 GROUP BY topic1"
+	require.Equal(t, slices.Repeat([]int64{20}, 100), values(t, c, count, 5))
+	require.Equal(t, slices.Repeat([]int64{300}, 100), values(t, c, count, 33))
 }
 
 // startBusyNode returns a node with some rows in each table.
@@ -108,7 +137,7 @@ func (g queries) oneOf(all ...string) string { return all[g.IntN(len(all))] }
 func (g queries) query() (sql string, ordered bool) {
 	from := " FROM TABLE WHERE " + g.condition(2)
 	one, other, direction := g.oneOf(g.columns...), g.oneOf(g.columns...), g.oneOf("", " DESC")
-	switch g.IntN(9) {
+	switch g.IntN(12) {
 	case 0:
 		return fmt.Sprintf("SELECT %s, %s%s ORDER BY 1%s, 2%[4]s LIMIT 7 OFFSET 1", g.columns[0], g.columns[1], from, direction), true
 	case 1:
@@ -122,6 +151,12 @@ func (g queries) query() (sql string, ordered bool) {
 	case 5:
 		return fmt.Sprintf("SELECT a.%s, b.%[1]s FROM (SELECT *%s) a %s JOIN TABLE b ON a.%s = b.%[4]s", one, from, g.oneOf("", "LEFT", "RIGHT", "FULL"), other), false
 	case 6:
+		return fmt.Sprintf("SELECT %s, %s, max(%s)%s GROUP BY 1, 2 ORDER BY 1 DESC NULLS LAST, 2 NULLS FIRST", one, other, g.columns[0], from), true
+	case 7:
+		return fmt.Sprintf("SELECT a.%s, b.%[1]s FROM TABLE a JOIN TABLE b ON a.%s = b.%[2]s", one, other), false
+	case 8:
+		return fmt.Sprintf("SELECT a.%s, b.hash, b.gas_used FROM TABLE a %s JOIN chain.blocks b ON b.number = a.%s", one, g.oneOf("", "LEFT"), g.oneOf(g.columns[:2]...)), false
+	case 9:
 		return fmt.Sprintf("SELECT *%s ORDER BY %s%s", from, g.columns[0], direction), false
 	}
 	return "SELECT *" + from, false

@@ -34,7 +34,7 @@ func (c *Chain) Announcements(ctx context.Context, channel string, block uint64)
 		return nil, err
 	}
 	f.bound("=", int64(block))
-	found, err := t.open(f)
+	found, err := t.open(&f)
 	if err != nil {
 		return nil, err
 	}

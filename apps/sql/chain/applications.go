@@ -65,6 +65,7 @@ func (v *View) position(ctx context.Context) consensus.LSN {
 
 // Release frees what the last transaction has read. Its statements must be closed or reset.
 func (v *View) Release() {
+	v.grouped = 0
 	for name, r := range v.readers {
 		r.Release()
 		delete(v.readers, name)

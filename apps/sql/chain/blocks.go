@@ -104,10 +104,14 @@ var blocksTable = &table{
 		hash, set, ok := f.hash(blockHash)
 		if set {
 			h := f.chain.Ledger.HeaderByHash(hash)
-			if !ok || h == nil || h.Number.Uint64() > f.newest {
+			if !ok || h == nil || !f.selects(h.Number.Uint64()) {
 				return noRows{}, nil
 			}
 			return &listed{&blockRow{ledger: f.chain.Ledger, number: h.Number.Uint64(), hash: hash, time: h.Time, header: h}}, nil
+		}
+		if first, last := f.blocks(); first == last { // as in a join; a walk would cost more
+			found, err := f.block(f.from)
+			return (*listed)(&found), err
 		}
 		return inBlocks(f, f.block), nil
 	},
@@ -116,6 +120,7 @@ var blocksTable = &table{
 // A headerRun has the rows of consecutive blocks that were read ahead.
 type headerRun struct {
 	first uint64
+	whole bool  // the rows have their headers in RLP
 	rows  []row // nil for a block that the node does not have
 }
 
@@ -126,6 +131,9 @@ const maxRun = 256
 // after the other, so the view reads further ahead while that lasts.
 func (f *filter) block(number uint64) ([]row, error) {
 	run := &f.headers
+	if needsHeader := f.used&^(1<<blockNumber|1<<blockHash|1<<blockMoment) != 0; needsHeader && !run.whole {
+		*run = headerRun{whole: true}
+	}
 	if n := uint64(len(run.rows)); number < run.first || number >= run.first+n {
 		const near = 4 // blocks; reading that many costs as much as a new search
 		from, to, more := number, number, min(2*n, maxRun-1)
@@ -146,9 +154,13 @@ func (f *filter) block(number uint64) ([]row, error) {
 }
 
 func (run *headerRun) read(ledger Ledger, from, to uint64) error {
-	rows := make([]row, to-from+1)
+	rows, blocks := make([]row, to-from+1), make([]blockRow, to-from+1)
 	err := ledger.ScanHeaders(from, to, func(number uint64, hash common.Hash, time uint64, header []byte) {
-		rows[number-from] = &blockRow{ledger: ledger, number: number, hash: hash, time: time, raw: slices.Clone(header)}
+		b := &blocks[number-from]
+		*b, rows[number-from] = blockRow{ledger: ledger, number: number, hash: hash, time: time}, b
+		if run.whole {
+			b.raw = slices.Clone(header)
+		}
 	})
 	if err == nil {
 		run.first, run.rows = from, rows

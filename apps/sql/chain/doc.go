@@ -7,13 +7,14 @@
 //	SQLite          plans the query                           │ BestIndex: which conditions would help?
 //	   │ Filter(address = 0x…, block_number > 500)
 //	   ▼
-//	cursor          turns the conditions into a range of      range.go, table.go
+//	cursor          turns the conditions into a range of      filter.go, table.go
 //	   │            blocks and into values to look for
 //	   ▼
 //	Ledger          the node's indexes                        sources.go
 //
-// SQLite checks every condition again. So a table may return more rows than a condition allows, but
-// never fewer.
+// SQLite checks most conditions again (see use). A table may return more rows than such a condition
+// allows, but never fewer. A query that only selects columns gets their values from a Projection
+// instead of SQLite, and the tables of logs group their rows themselves (View.Grouping).
 //
 // Other applications of the log have tables too (view.Tabled), in a schema with their name. A
 // transaction reads them at the LSN that it sees; see applications.go.

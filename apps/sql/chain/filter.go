@@ -27,15 +27,15 @@ type filter struct {
 	used        uint64 // the columns that the query reads, a bit for each
 }
 
-func newFilter(v *View) (*filter, error) {
+func newFilter(v *View) (filter, error) {
 	h, err := v.header()
 	if err != nil {
-		return nil, err
+		return filter{}, err
 	}
-	return &filter{View: v, newest: h.Number.Uint64(), to: math.MaxInt64, used: math.MaxUint64}, nil
+	return filter{View: v, newest: h.Number.Uint64(), to: math.MaxInt64, used: math.MaxUint64}, nil
 }
 
-// add adds a condition. It ignores a position or a time that cannot be parsed.
+// add adds a condition. It ignores a time that cannot be parsed.
 func (f *filter) add(u use, column int, op string, v sqlite3.Value) {
 	if v.Type() == sqlite3.NULL {
 		f.nothing = true // no comparison with NULL is true
@@ -43,9 +43,7 @@ func (f *filter) add(u use, column int, op string, v sqlite3.Value) {
 	}
 	switch u {
 	case byPosition:
-		if n, ok := wholeNumber(v); ok {
-			f.bound(op, n)
-		}
+		f.boundValue(op, v)
 	case byTime:
 		if t, err := functions.ParseTime(v.Text()); err == nil {
 			f.boundTime(op, t)
@@ -82,12 +80,34 @@ func (f *filter) addList(column int, list sqlite3.Value) error {
 	return nil
 }
 
-func wholeNumber(v sqlite3.Value) (int64, bool) {
-	if v.Type() == sqlite3.INTEGER {
-		return v.Int64(), true
+// boundValue bounds the positions by any value but NULL, as SQLite compares it with an integer.
+func (f *filter) boundValue(op string, v sqlite3.Value) {
+	const beyond = 1 << 62 // every position
+	x := float64(beyond)   // texts and blobs sort after numbers
+	switch v.Type() {
+	case sqlite3.INTEGER:
+		f.bound(op, v.Int64())
+		return
+	case sqlite3.FLOAT:
+		x = v.Float()
+	case sqlite3.TEXT: // Value.NumericType would change a value that the statement may use again
+		if text := strings.TrimSpace(v.Text()); strings.Trim(text, "0123456789+-.eE") == "" {
+			if n, err := strconv.ParseFloat(text, 64); !errors.Is(err, strconv.ErrSyntax) {
+				x = n
+			}
+		}
 	}
-	n, err := strconv.ParseInt(v.Text(), 10, 64)
-	return n, err == nil
+	x = min(max(x, -beyond), beyond)
+	below, above := int64(math.Floor(x)), int64(math.Ceil(x))
+	switch op {
+	case ">", "<=":
+		f.bound(op, below)
+	case ">=", "<":
+		f.bound(op, above)
+	default:
+		f.bound(">=", above)
+		f.bound("<=", below)
+	}
 }
 
 func (f *filter) bound(op string, n int64) {
@@ -128,6 +148,11 @@ func (f *filter) boundTime(op string, t time.Time) {
 
 // blocks returns the range of blocks that the statement sees. It is empty if last < first.
 func (f *filter) blocks() (first, last int64) { return int64(f.from), int64(min(f.to, f.newest)) }
+
+// selects reports whether a block is in that range.
+func (f *filter) selects(number uint64) bool {
+	return f.from <= number && number <= min(f.to, f.newest)
+}
 
 // hash returns the value of a condition on a column. ok is false if it cannot be the hash of
 // anything; set, if there is such a condition.

@@ -3,6 +3,7 @@ package chain
 import (
 	"errors"
 	"math/big"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -61,7 +62,7 @@ func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (ro
 	}
 	if hash, set, ok := f.hash(logHash); set {
 		_, _, number, _, found := f.chain.Ledger.Transaction(hash)
-		if !ok || !found || number < q.From || number > q.To {
+		if !ok || !found || !f.selects(number) {
 			return noRows{}, nil
 		}
 		q.From, q.To = number, number
@@ -100,6 +101,7 @@ func backwards(f *filter, q LogQuery) func() ([]*types.Log, bool, error) {
 		if n := len(found); n > 0 {
 			before, limit = Place{found[n-1].BlockNumber, int(found[n-1].Index)}, pageSize
 		}
+		found = slices.DeleteFunc(found, func(l *types.Log) bool { return l.BlockNumber < q.From })
 		return found, more && before.Block >= q.From, err
 	}
 }

@@ -1,14 +1,11 @@
 package chain
 
 import (
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"math/big"
 	"slices"
 	"strings"
 
-	"github.com/ethereum/go-ethereum/common"
 	"github.com/ncruces/go-sqlite3"
 )
 
@@ -29,13 +26,18 @@ type table struct {
 	schema, name string
 	columns      []column
 	// open returns the rows that meet a filter, in the order that it demands. They may include
-	// others, because SQLite checks all conditions again.
+	// others, unless the use of a column forbids it.
 	open func(f *filter) (rows, error)
 	// order are the columns by which open can sort the rows.
 	order []int
 	// key are the columns that identify a row; nil: those of order.
 	key  []int
 	rows float64 // estimated
+}
+
+// column returns the position of a column.
+func (t *table) column(name string) int {
+	return slices.IndexFunc(t.columns, func(c column) bool { return c.name == name })
 }
 
 // declaration returns the statement that describes a virtual table to SQLite. SQLite needs the key
@@ -68,7 +70,7 @@ const (
 	byList         // as byValue, and several values are looked for at once
 	exactly        // as byList, and open returns no other rows
 	byKey          // equality finds one row
-	byPosition     // a range selects blocks, or entries of the log
+	byPosition     // a range selects blocks, or entries of the log, and open returns no other rows
 	byTime         // a range selects blocks
 	required       // the table can only be read with a value for this column
 )
@@ -125,6 +127,9 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 			exact |= 1 << c.Column
 			info.ConstraintUsage[i].Omit = true
 		}
+		if use == byPosition {
+			info.ConstraintUsage[i].Omit = true
+		}
 		if (use == byList || use == exactly) && info.In(i, -1) {
 			info.In(i, 1)
 			op = "in"
@@ -157,6 +162,11 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 		if newestFirst {
 			plan = append(plan, "desc")
 		}
+	} else if t.groups(info.OrderBy) {
+		info.OrderByConsumed = true
+		for _, term := range info.OrderBy {
+			plan = append(plan, t.table.columns[term.Column].name+" "+groupOperator[term.Desc])
+		}
 	}
 	info.IdxStr = strings.Join(plan, ",")
 	info.IdxNum = int(int32(info.ColumnsUsed)) // only tables of events have more than 32 columns
@@ -178,113 +188,3 @@ func (t *virtual) sorts(by []sqlite3.IndexOrderBy) (sorted, newestFirst bool) {
 
 // Open implements sqlite3.VTab.
 func (t *virtual) Open() (sqlite3.VTabCursor, error) { return &cursor{table: t}, nil }
-
-// cursor implements sqlite3.VTabCursor.
-type cursor struct {
-	table *virtual
-	rows  rows
-	row   row
-	text  []byte // of a column; used again
-}
-
-// Filter implements sqlite3.VTabCursor.
-func (c *cursor) Filter(used int, plan string, arg ...sqlite3.Value) error {
-	f, err := newFilter(c.table.view)
-	if err != nil {
-		return err
-	}
-	f.used = uint64(used)
-	for i := 0; plan != ""; i++ {
-		var step string
-		step, plan, _ = strings.Cut(plan, ",")
-		if step == "desc" {
-			f.newestFirst = true
-			break
-		}
-		name, op, _ := strings.Cut(step, " ")
-		column := slices.IndexFunc(c.table.table.columns, func(c column) bool { return c.name == name })
-		if op == "in" {
-			err = f.addList(column, arg[i])
-		} else {
-			f.add(c.table.table.columns[column].use, column, op, arg[i])
-		}
-		if err != nil {
-			return err
-		}
-	}
-	if c.rows, c.row = nil, nil; f.nothing {
-		return nil
-	}
-	if c.rows, err = c.table.table.open(f); err != nil {
-		return err
-	}
-	return c.Next()
-}
-
-// Next implements sqlite3.VTabCursor.
-func (c *cursor) Next() (err error) {
-	c.row, err = c.rows.next()
-	return err
-}
-
-// EOF implements sqlite3.VTabCursor.
-func (c *cursor) EOF() bool { return c.row == nil }
-
-// RowID implements sqlite3.VTabCursor.
-func (c *cursor) RowID() (int64, error) { return 0, errNoRowID }
-
-// Column implements sqlite3.VTabCursor.
-func (c *cursor) Column(ctx sqlite3.Context, n int) error {
-	value := c.row.value(n)
-	if raw := rawOf(value); raw != nil {
-		c.text = appendHex(c.text[:0], raw)
-		ctx.ResultRawText(c.text)
-		return nil
-	}
-	switch v := value.(type) {
-	case nil:
-		ctx.ResultNull()
-	case int:
-		ctx.ResultInt(v)
-	case int64:
-		ctx.ResultInt64(v)
-	case uint64:
-		ctx.ResultInt64(int64(v))
-	case bool:
-		ctx.ResultBool(v)
-	case string:
-		ctx.ResultText(v)
-	case blockTime:
-		c.text = v.appendText(c.text[:0])
-		ctx.ResultRawText(c.text)
-	case *big.Int:
-		ctx.ResultText(v.String())
-	case error:
-		return v
-	default:
-		return errors.New("chain: unexpected type of value")
-	}
-	return nil
-}
-
-// rawOf returns the bytes of a value that is shown in hexadecimal, nil for others.
-func rawOf(v any) []byte {
-	switch v := v.(type) {
-	case *common.Hash:
-		return v[:]
-	case *common.Address:
-		return v[:]
-	case common.Hash:
-		return v[:]
-	case common.Address:
-		return v[:]
-	case []byte:
-		if v == nil {
-			return []byte{}
-		}
-		return v
-	}
-	return nil
-}
-
-func appendHex(out, raw []byte) []byte { return hex.AppendEncode(append(out, "0x"...), raw) }

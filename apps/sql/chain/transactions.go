@@ -43,7 +43,7 @@ func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.
 	ledger := f.chain.Ledger
 	if wanted, set, ok := f.hash(hash); set {
 		_, _, number, index, found := ledger.Transaction(wanted)
-		if !ok || !found || number > f.newest {
+		if !ok || !found || !f.selects(number) {
 			return noRows{}, nil
 		}
 		return &listed{newRow(ledger.BlockByNumber(number), int(index))}, nil

@@ -22,15 +22,22 @@ var schemas = []string{"chain", "log", "events"}
 
 // A View is the chain as one client sees it. Only one goroutine may use it.
 type View struct {
+	// GroupMemory bounds the bytes of the rows that tables group in one transaction; see Grouping.
+	GroupMemory int64
+
 	chain *Chain
 	ctx   context.Context // of the running statement
 	// choose returns the block that the tables show. It is called when a table is read for the
 	// first time, and at keeps the block.
-	choose  func() (*types.Header, error)
-	at      *types.Header
-	lsn     consensus.LSN               // that was pinned; 0: none
-	readers map[string]view.TableReader // of the applications that the transaction has read
-	headers headerRun
+	choose     func() (*types.Header, error)
+	at         *types.Header
+	lsn        consensus.LSN               // that was pinned; 0: none
+	readers    map[string]view.TableReader // of the applications that the transaction has read
+	headers    headerRun
+	projection *Projection // whose Step is running
+	grouping   bool        // inside of Grouping
+	grouped    int64       // bytes, since Release
+	failure    error       // of the last search that has failed
 }
 
 // View returns a view at the newest block.
@@ -88,6 +95,16 @@ func (v *View) pin(ctx context.Context, choose func() (*types.Header, error)) {
 
 // Continue lets the next statement see the same block as the last one.
 func (v *View) Continue(ctx context.Context) { v.ctx = ctx }
+
+// Cause returns the ErrUnknownBlock or ErrTooManyToGroup behind the error of a statement, or else
+// that error. SQLite passes on only the text.
+func (v *View) Cause(err error) error {
+	cause := v.failure
+	if v.failure = nil; err != nil && (errors.Is(cause, ErrUnknownBlock) || errors.Is(cause, ErrTooManyToGroup)) && strings.Contains(err.Error(), cause.Error()) {
+		return cause
+	}
+	return err
+}
 
 // header returns the block that the statement sees.
 func (v *View) header() (h *types.Header, err error) {

@@ -248,7 +248,7 @@ func (c *session) fetch(p *portal) error {
 			if p.simple {
 				c.backend.Send(c.rowDescription(rows))
 			}
-			return c.rows(rows, func(values [][]byte) error { c.backend.Send(&pgproto3.DataRow{Values: values}); return nil })
+			return c.rows(rows, func(values [][]byte) error { c.backend.sendRow(values); return nil })
 		})
 		if err != nil {
 			return err

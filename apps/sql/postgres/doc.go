@@ -2,7 +2,7 @@
 // languages. Below it is SQLite, whose connections have the tables of package chain.
 //
 //	client ──► session     messages of the protocol, version 3        session.go, extended.go,
-//	              │                                                   cursors.go
+//	              │                                                   portal.go, cursors.go
 //	              ▼
 //	           dialect     PostgreSQL's SQL → SQLite's                package dialect
 //	              │

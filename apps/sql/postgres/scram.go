@@ -92,7 +92,7 @@ func (v verifier) String() string {
 
 // authenticate returns the role of a client that proves to know its password. Without roles,
 // clients on this machine have all rights.
-func (s *Server) authenticate(b *pgproto3.Backend, client net.Addr, user string) (*role, error) {
+func (s *Server) authenticate(b *backend, client net.Addr, user string) (*role, error) {
 	if len(s.roles) == 0 {
 		if tcp, ok := client.(*net.TCPAddr); !ok || !tcp.IP.IsLoopback() {
 			return nil, dialect.Errorf(dialect.InvalidAuthorization, "this server has no roles, so it only accepts connections from its own machine")
@@ -122,7 +122,7 @@ func (s *Server) role(name string) *role {
 }
 
 // exchange performs the messages of RFC 5802, section 3, without channel binding.
-func exchange(b *pgproto3.Backend, v verifier, user string) error {
+func exchange(b *backend, v verifier, user string) error {
 	message, err := b.Receive()
 	if err != nil {
 		return err

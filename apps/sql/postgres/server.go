@@ -146,7 +146,7 @@ func (s *Server) handle(ctx context.Context, conn net.Conn) {
 func (s *Server) open(ctx context.Context, cancel context.CancelFunc, raw net.Conn) (*session, error) {
 	watched := newWatchedConn(raw)
 	var conn net.Conn = watched
-	backend := pgproto3.NewBackend(conn, conn)
+	backend := newBackend(conn)
 	for {
 		message, err := backend.ReceiveStartupMessage()
 		if err != nil {
@@ -167,7 +167,7 @@ func (s *Server) open(ctx context.Context, cancel context.CancelFunc, raw net.Co
 				return nil, err
 			}
 			conn = tls.Server(watched, s.opts.TLS)
-			backend = pgproto3.NewBackend(conn, conn)
+			backend = newBackend(conn)
 		case *pgproto3.GSSEncRequest:
 			if _, err := conn.Write([]byte("N")); err != nil {
 				return nil, err
@@ -181,7 +181,7 @@ func (s *Server) open(ctx context.Context, cancel context.CancelFunc, raw net.Co
 }
 
 // begin authenticates a client and opens its session.
-func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, backend *pgproto3.Backend, parameters map[string]string) (*session, error) {
+func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, backend *backend, parameters map[string]string) (*session, error) {
 	backend.SetMaxBodyLen(maxStrangerMessage)
 	role, err := s.authenticate(backend, conn.RemoteAddr(), parameters["user"])
 	var c *session

@@ -64,7 +64,7 @@ type session struct {
 	// sending guards the backend while the client waits for a statement. The goroutine of the
 	// notifications may use it otherwise.
 	sending sync.Mutex
-	backend *pgproto3.Backend
+	backend *backend
 
 	running struct {
 		sync.Mutex
@@ -72,7 +72,7 @@ type session struct {
 	}
 }
 
-func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *pgproto3.Backend, role *role, parameters map[string]string) (*session, error) {
+func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *backend, role *role, parameters map[string]string) (*session, error) {
 	c := &session{
 		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: newTypes(), backend: backend, now: time.Now(),
 		settings: defaultSettings(s, role), statements: make(map[string]*statement), portals: make(map[string]*portal), cursors: make(map[string]*cursor),
@@ -94,6 +94,7 @@ func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *pgpr
 		return nil, err
 	}
 	c.view = s.opts.Chain.View()
+	c.view.GroupMemory = min(c.server.opts.MaxMemory/4, 16<<20)
 	backend.SetMaxBodyLen(maxMessage)
 	return c, c.connect()
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/apps/sql/functions"
 )
@@ -180,8 +181,17 @@ func arrayElements(text string) (elements []any, err error) {
 	return elements, nil
 }
 
-// encode appends a column of the current row of a statement, in the format that the client wants.
-func (c *session) encode(stmt *sqlite3.Stmt, column int, oid uint32, format int16, buffer []byte) ([]byte, error) {
+// encode appends a column of the current row of a portal, in the format that the client wants. It
+// returns nil for NULL.
+func (c *session) encode(p *portal, column int, buffer []byte) ([]byte, error) {
+	stmt, oid, format := p.lite, p.columns[column], p.format(column)
+	if p.projection != nil {
+		v, err := p.projection.Column(column)
+		if err != nil {
+			return nil, err
+		}
+		return c.encodeValue(v, oid, format, buffer)
+	}
 	kind := stmt.ColumnType(column)
 	if kind == sqlite3.NULL {
 		return nil, nil
@@ -204,6 +214,34 @@ func (c *session) encode(stmt *sqlite3.Stmt, column int, oid uint32, format int1
 		return nil, dialect.Errorf("42804", "column %q has a value that is not of its type: %v", stmt.ColumnName(column), err)
 	}
 	return out, nil
+}
+
+// encodeValue is encode for a value that has not passed through SQLite, and so has its column's type.
+func (c *session) encodeValue(v *chain.Value, oid uint32, format int16, buffer []byte) ([]byte, error) {
+	switch text := format == pgtype.TextFormatCode; {
+	case v.Kind == chain.Null:
+		return nil, nil
+	case v.Kind == chain.Text && (text || oid == pgtype.TextOID):
+		return append(buffer, v.Text...), nil
+	case v.Kind == chain.Text:
+		value, err := textToGo(string(v.Text), oid)
+		if err != nil {
+			return nil, err
+		}
+		return c.types.Encode(oid, format, value, buffer)
+	case v.Kind == chain.Time && text:
+		return functions.AppendTime(buffer, time.Unix(v.Int, 0)), nil
+	case v.Kind == chain.Time:
+		const year2000 = 946_684_800 // PostgreSQL counts microseconds from there
+		return binary.BigEndian.AppendUint64(buffer, uint64((v.Int-year2000)*1e6)), nil
+	case oid == pgtype.BoolOID:
+		return c.types.Encode(oid, format, v.Int != 0, buffer)
+	case text:
+		return strconv.AppendInt(buffer, v.Int, 10), nil
+	case oid == pgtype.Int8OID:
+		return binary.BigEndian.AppendUint64(buffer, uint64(v.Int)), nil
+	}
+	return c.types.Encode(oid, format, v.Int, buffer)
 }
 
 func appendText(stmt *sqlite3.Stmt, column int, oid uint32, out []byte) []byte {
@@ -248,10 +286,18 @@ func toGo(stmt *sqlite3.Stmt, column int, oid uint32) (any, error) {
 		return stmt.ColumnFloat(column), nil
 	case pgtype.ByteaOID:
 		return stmt.ColumnBlob(column, nil), nil
-	case pgtype.TimestamptzOID, pgtype.TimestampOID, pgtype.DateOID:
+	case pgtype.TimestampOID, pgtype.DateOID:
 		return functions.ParseTime(stmt.ColumnText(column))
+	}
+	return textToGo(string(appendText(stmt, column, oid, nil)), oid)
+}
+
+// textToGo is toGo for a value in text format.
+func textToGo(text string, oid uint32) (any, error) {
+	switch oid {
+	case pgtype.TimestamptzOID:
+		return functions.ParseTime(text)
 	case pgtype.NumericOID:
-		text := string(appendText(stmt, column, oid, nil))
 		if n, ok := new(big.Int).SetString(text, 10); ok {
 			return pgtype.Numeric{Int: n, Valid: true}, nil
 		}
@@ -259,5 +305,5 @@ func toGo(stmt *sqlite3.Stmt, column int, oid uint32) (any, error) {
 		err := n.Scan(text)
 		return n, err
 	}
-	return string(appendText(stmt, column, oid, nil)), nil
+	return text, nil
 }

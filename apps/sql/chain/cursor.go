@@ -1,0 +1,117 @@
+package chain
+
+import (
+	"strings"
+
+	"github.com/ncruces/go-sqlite3"
+)
+
+// cursor implements sqlite3.VTabCursor.
+type cursor struct {
+	table  *virtual
+	plan   plan
+	filter filter
+	rows   rows
+	row    row
+	value  Value  // of the last column
+	text   string // the last one, which repeats within a group
+}
+
+// A plan is the parsed IdxStr of BestIndex.
+type plan struct {
+	text        string
+	conditions  []condition // one for each argument of Filter
+	newestFirst bool
+	groupBy     []sqlite3.IndexOrderBy
+}
+
+type condition struct {
+	column int
+	op     string
+}
+
+func (t *table) parsePlan(text string) plan {
+	p := plan{text: text}
+	for step := range strings.SplitSeq(text, ",") {
+		switch name, op, _ := strings.Cut(step, " "); op {
+		case "":
+			p.newestFirst = name == "desc"
+		case groupOperator[false], groupOperator[true]:
+			p.groupBy = append(p.groupBy, sqlite3.IndexOrderBy{Column: t.column(name), Desc: op == groupOperator[true]})
+		default:
+			p.conditions = append(p.conditions, condition{t.column(name), op})
+		}
+	}
+	return p
+}
+
+// Filter implements sqlite3.VTabCursor. A join calls it for each row of the outer table.
+func (c *cursor) Filter(used int, plan string, arg ...sqlite3.Value) error {
+	if err := c.search(used, plan, arg); err != nil {
+		c.table.view.failure = err
+		return err
+	}
+	return c.Next()
+}
+
+func (c *cursor) search(used int, plan string, arg []sqlite3.Value) (err error) {
+	t, f := c.table.table, &c.filter
+	if plan != c.plan.text {
+		c.plan = t.parsePlan(plan)
+	}
+	if *f, err = newFilter(c.table.view); err != nil {
+		return err
+	}
+	f.used, f.newestFirst = uint64(used), c.plan.newestFirst
+	if f.projection != nil {
+		f.used |= f.projection.attach(c)
+	}
+	for i, on := range c.plan.conditions {
+		if on.op != "in" {
+			f.add(t.columns[on.column].use, on.column, on.op, arg[i])
+		} else if err := f.addList(on.column, arg[i]); err != nil {
+			return err
+		}
+	}
+	if c.rows = (noRows{}); f.nothing {
+		return nil
+	}
+	c.rows, err = t.open(f)
+	if err == nil && c.plan.groupBy != nil {
+		c.rows, err = f.group(c.rows, c.plan.groupBy)
+	}
+	return err
+}
+
+// Next implements sqlite3.VTabCursor.
+func (c *cursor) Next() (err error) {
+	c.row, err = c.rows.next()
+	return err
+}
+
+// EOF implements sqlite3.VTabCursor.
+func (c *cursor) EOF() bool { return c.row == nil }
+
+// RowID implements sqlite3.VTabCursor.
+func (c *cursor) RowID() (int64, error) { return 0, errNoRowID }
+
+// Column implements sqlite3.VTabCursor.
+func (c *cursor) Column(ctx sqlite3.Context, n int) error {
+	if err := c.value.set(c.row.value(n)); err != nil {
+		return err
+	}
+	switch c.value.Kind {
+	case Integer:
+		ctx.ResultInt64(c.value.Int)
+	case Time:
+		ctx.ResultRawText(blockTime(c.value.Int).appendText(c.value.Text[:0]))
+	case Text:
+		if c.text != string(c.value.Text) {
+			c.text = string(c.value.Text)
+		}
+		ctx.ResultText(c.text)
+	default:
+		ctx.ResultNull()
+	}
+	return nil
+}
