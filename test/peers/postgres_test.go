@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"math/big"
 	"os"
 	"os/exec"
 	"os/user"
@@ -15,11 +14,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/emitter"
 	"ledgerd/test/internal/process"
 )
 
@@ -29,17 +28,9 @@ const (
 	logsPerBlock = 100
 )
 
-// emitter is a contract that emits logs: as many as the first word of the input says, with the
-// numbers from the second word on. The topics of a log are 0x77, its number modulo 100, and its
-// number, which is also its data.
-var emitter = common.FromHex("602980600b6000396000f3" +
-	"60005b6000358110156027578060203501806000528060649006607760206000a3600101600256" + "5b00")
-
-func word(n int) common.Hash { return common.BigToHash(big.NewInt(int64(n))) }
-
 // Both conditions select 10,000 logs. The topic is the worst case: one log in every block.
 var (
-	byTopic = " l.topic1 = '" + word(7).Hex() + "'"
+	byTopic = " l.topic1 = '" + emitter.Word(7).Hex() + "'"
 	byRange = " l.block_number BETWEEN 5000 AND 5099"
 )
 
@@ -48,7 +39,7 @@ var queries = []struct {
 	rows      int
 }{
 	{"a block by number", "SELECT number, hash, time FROM chain.blocks WHERE number = 5000", 1},
-	{"a log by topic", "SELECT * FROM chain.logs WHERE topic2 = '" + word(500_000).Hex() + "'", 1},
+	{"a log by topic", "SELECT * FROM chain.logs WHERE topic2 = '" + emitter.Word(500_000).Hex() + "'", 1},
 	{"logs of 100 blocks", "SELECT * FROM chain.logs l WHERE" + byRange, 10_000},
 	{"logs of 100 blocks, joined with blocks", "SELECT b.hash, l.data FROM chain.logs l JOIN chain.blocks b ON b.number = l.block_number WHERE" + byRange, 10_000},
 	{"logs of 100 blocks, grouped", "SELECT topic1, count(*) FROM chain.logs l WHERE" + byRange + " GROUP BY 1", 100},
@@ -74,29 +65,45 @@ func BenchmarkPostgres(b *testing.B) {
 	syscall.Sync()
 	r := report{yardstick: other.name, kinds: []string{own.name, other.name}}
 	disk := fsyncs(b, server.dir)
-	rounds := takeTurns(b, []database{own, other}, func(d database) string { return d.name }, func(b *testing.B, d database) { d.measure(b, &r) })
+	both := []database{own, other}
+	for range rounds(b) {
+		measureQueries(b, &r, both)
+	}
+	rounds := takeTurns(b, both, func(d database) string { return d.name }, func(b *testing.B, d database) { d.measureTransactions(b, &r) })
 	r.fsyncs = disk()
 	publish(b, rounds, &r)
 }
 
-func (d database) measure(b *testing.B, r *report) {
-	c := d.connect(b)
-	for _, q := range queries {
-		var times []float64
-		for begun := time.Now(); time.Since(begun) < 400*time.Millisecond; {
-			from := time.Now()
-			rows, err := c.Query(b.Context(), q.sql)
-			require.NoError(b, err)
-			count := 0
-			for rows.Next() {
-				count++
-			}
-			times = append(times, milliseconds(time.Since(from)))
-			require.NoError(b, rows.Err())
-			require.Equal(b, q.rows, count, q.name)
-		}
-		r.add(d.name, q.name, "ms", median(times))
+// measureQueries lets the databases take turns after each query, because the speed of a shared
+// machine changes from second to second.
+func measureQueries(b *testing.B, r *report, all []database) {
+	var conns []*pgx.Conn
+	for _, d := range all {
+		conns = append(conns, d.connect(b))
 	}
+	for _, q := range queries {
+		times := make([][]float64, len(all))
+		for begun := time.Now(); time.Since(begun) < time.Second; {
+			for i, c := range conns {
+				from := time.Now()
+				rows, err := c.Query(b.Context(), q.sql)
+				require.NoError(b, err)
+				count := 0
+				for rows.Next() {
+					count++
+				}
+				times[i] = append(times[i], milliseconds(time.Since(from)))
+				require.NoError(b, rows.Err())
+				require.Equal(b, q.rows, count, q.name)
+			}
+		}
+		for i, d := range all {
+			r.add(d.name, q.name, "ms", median(times[i]))
+		}
+	}
+}
+
+func (d database) measureTransactions(b *testing.B, r *report) {
 	found := regexp.MustCompile(`tps = (\d+)`).FindStringSubmatch(d.pgbench(b, "-n", "-c", "8", "-T", "4", "--max-tries", "100"))
 	require.NotNil(b, found)
 	tps, err := strconv.ParseFloat(found[1], 64)
@@ -126,9 +133,9 @@ func (l *load) emit(b *testing.B) {
 		tx.request = bytes.Replace(tx.request, []byte("sendRawTransaction"), []byte("sendRawTransactionSync"), 1)
 		l.send(b, l.owner, tx)
 	}
-	mine(l.sign(l.owner, nil, nil, emitter, transferGas))
+	mine(l.sign(l.owner, nil, nil, emitter.Code, transferGas))
 	for i := range logBlocks {
-		mine(l.sign(l.owner, &contract, nil, append(word(logsPerBlock).Bytes(), word(i*logsPerBlock).Bytes()...), transferGas))
+		mine(l.sign(l.owner, &contract, nil, emitter.Input(i*logsPerBlock, logsPerBlock), transferGas))
 	}
 }
 
