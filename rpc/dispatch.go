@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"reflect"
 	"runtime/debug"
 
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
@@ -18,33 +17,11 @@ import (
 // contexts for each request, which cost more than most calls themselves. The answers are the same,
 // byte for byte.
 
-// method is a Go method that clients can call.
-type method struct {
-	receiver reflect.Value
-	function reflect.Value // its first argument is the receiver
-	context  bool          // its second argument is a context
-	in       []reflect.Type
-}
-
-// methods returns the methods that go-ethereum's server makes of a receiver.
-func methods(namespace string, receiver any) map[string]*method {
-	all := make(map[string]*method)
-	for m := range reflect.TypeOf(receiver).Methods() {
-		if kind, in, _ := signature(m.Type); kind == isMethod {
-			all[namespace+"_"+lowerFirst(m.Name)] = &method{
-				receiver: reflect.ValueOf(receiver), function: m.Func, context: m.Type.NumIn() > 1 && m.Type.In(1) == contextType, in: in,
-			}
-		}
-	}
-	return all
-}
-
 // plainCall is a call that was understood completely.
 type plainCall struct {
-	id     json.RawMessage
-	name   string
-	method *method
-	args   []reflect.Value // without receiver and context
+	id   json.RawMessage
+	name string
+	run  invocation
 }
 
 // plainRequest is a call, or a batch of calls. There is at least one.
@@ -98,12 +75,16 @@ func (s *Server) plainCall(message json.RawMessage) (c plainCall, ok bool) {
 			odd = true // may be one of the keys above
 		}
 	}
-	c.method = s.methods[c.name]
-	if odd || version != `"2.0"` || len(c.id) == 0 || c.id[0] == '{' || c.id[0] == '[' || c.method == nil {
+	bind := s.methods[c.name]
+	if odd || version != `"2.0"` || len(c.id) == 0 || c.id[0] == '{' || c.id[0] == '[' || bind == nil {
 		return c, false
 	}
-	c.args, ok = c.method.arguments(params)
-	return c, ok
+	if len(params) > 0 && params[0] != '[' && !bytes.Equal(params, null) {
+		return c, false
+	}
+	args := arguments{rest: items(params, '[')}
+	c.run = bind(&args)
+	return c, !args.invalid && len(args.rest) == 0
 }
 
 // items returns the elements of a valid JSON array, or the keys and values of an object in turn. It
@@ -141,41 +122,6 @@ func items(value []byte, open byte) (all []json.RawMessage) {
 
 var null = []byte("null")
 
-// arguments decodes the parameters of a call. ok is false if they are not valid for the method.
-func (m *method) arguments(params json.RawMessage) (args []reflect.Value, ok bool) {
-	var given []json.RawMessage
-	if len(params) > 0 && !bytes.Equal(params, null) {
-		if params[0] != '[' {
-			return nil, false
-		}
-		given = items(params, '[')
-	}
-	if len(given) > len(m.in) {
-		return nil, false
-	}
-	for i, t := range m.in {
-		arg := reflect.New(t)
-		if i >= len(given) || bytes.Equal(given[i], null) {
-			if t.Kind() != reflect.Pointer {
-				return nil, false
-			}
-		} else if unmarshal(given[i], arg.Interface()) != nil {
-			return nil, false
-		}
-		args = append(args, arg.Elem())
-	}
-	return args, true
-}
-
-// unmarshal decodes a valid JSON value. It does not validate the value again for types that decode
-// themselves.
-func unmarshal(value json.RawMessage, into any) error {
-	if u, ok := into.(json.Unmarshaler); ok {
-		return u.UnmarshalJSON(value)
-	}
-	return json.Unmarshal(value, into)
-}
-
 // call returns the encoded result. A panic of the method becomes an error.
 func (s *Server) call(ctx context.Context, c plainCall) (result []byte, err error) {
 	defer func() {
@@ -184,24 +130,10 @@ func (s *Server) call(ctx context.Context, c plainCall) (result []byte, err erro
 			err = &codedError{code: codeInternal, message: "method handler crashed"}
 		}
 	}()
-	args := make([]reflect.Value, 0, 2+len(c.args))
-	args = append(args, c.method.receiver)
-	if c.method.context {
-		args = append(args, reflect.ValueOf(ctx))
+	value, err := c.run(ctx)
+	if err != nil {
+		return nil, err
 	}
-	out := c.method.function.Call(append(args, c.args...))
-	if len(out) == 0 {
-		return null, nil
-	}
-	if last := out[len(out)-1]; last.Type() == errorType {
-		if !last.IsNil() {
-			return nil, last.Interface().(error)
-		}
-		if len(out) == 1 {
-			return null, nil
-		}
-	}
-	value := out[0].Interface()
 	if m, ok := value.(json.Marshaler); ok {
 		result, err = m.MarshalJSON()
 	} else {

@@ -274,7 +274,7 @@ type Server struct {
 	verifying  verifyJobs
 	handler    http.Handler
 	registered []receiver
-	methods    map[string]*method // by the name that clients use; without subscriptions
+	methods    map[string]method // by the name that clients use; without subscriptions
 	requests   *quota             // HTTP requests in progress
 	answers    *quota             // bytes of long answers being sent
 }
@@ -317,7 +317,7 @@ func New(backend Backend, pool Pool, log SharedLog, opts Options) (*Server, erro
 	}
 	n.hub = newHub(n)
 	n.filters = newFilterTable(n)
-	s := &Server{node: n, verifying: verifyJobs{turn: make(chan struct{}, 1)}, rpc: gethrpc.NewServer(), methods: make(map[string]*method), uploading: make(chan struct{}, 1)}
+	s := &Server{node: n, verifying: verifyJobs{turn: make(chan struct{}, 1)}, rpc: gethrpc.NewServer(), methods: make(map[string]method), uploading: make(chan struct{}, 1)}
 	requests, answers := max(minRequests, 2*opts.MaxConnections), max(longAnswer, opts.MaxResponseBytes)*longAnswers
 	s.requests, s.answers = newQuota(requests, requests/2), newQuota(answers, answers/2)
 	s.rpc.SetBatchLimits(opts.MaxBatchItems, opts.MaxBatchBytes)
