@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 )
 
@@ -66,4 +67,25 @@ func neighbour(t testing.TB, dir string) (stop func()) {
 		}
 	})
 	return func() { cancel(); wg.Wait() }
+}
+
+// groupCommit returns the latencies of a log that does nothing but sync, for entries that arrive at
+// a fixed rate. Each sync covers all entries that arrived before it began. No node that waits for
+// its disk can be faster.
+func groupCommit(t testing.TB, dir string, perSecond int, lasting time.Duration) (latencies []time.Duration) {
+	t.Helper()
+	f, err := vfs.Default.Create(filepath.Join(dir, "commits"), vfs.WriteCategoryUnspecified)
+	require.NoError(t, err)
+	defer f.Close()
+	page, interval := make([]byte, 4096), time.Second/time.Duration(perSecond)
+	for arrival, end := time.Now(), time.Now().Add(lasting); arrival.Before(end); {
+		time.Sleep(time.Until(arrival))
+		begun := time.Now()
+		_, err := f.WriteAt(page, 0)
+		require.NoError(t, errors.Join(err, f.SyncData()))
+		for ; !arrival.After(begun); arrival = arrival.Add(interval) {
+			latencies = append(latencies, time.Since(arrival))
+		}
+	}
+	return latencies
 }

@@ -29,6 +29,8 @@ var scenarios = []scenario{
 		const name = "300 a second, a neighbour writes"
 		disk := fsyncs(t, t.TempDir())
 		l.steady(t, r, name, 300, time.Minute)
+		floor := slices.Sorted(slices.Values(groupCommit(t, t.TempDir(), 300, 20*time.Second)))
+		r.add(l.s.name, name+", a log that only syncs, p50", "ms", milliseconds(quantile(floor, 0.5)))
 		times := slices.Sorted(slices.Values(disk()))
 		r.add(l.s.name, name+", fsync of 4 KiB, p50", "ms", milliseconds(quantile(times, 0.5)))
 		r.add(l.s.name, name+", fsync of 4 KiB, longest", "ms", milliseconds(quantile(times, 1)))
