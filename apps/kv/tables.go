@@ -185,9 +185,10 @@ func (r *tableReader) revisionRange(in view.KeyRange) (first, last int64) {
 // binaryPrefix begins the text of a key or a value that is not a text.
 const binaryPrefix = `\x`
 
-// readable returns a key or a value as a text, or in hexadecimal if it is none.
+// readable returns a key or a value as a text, or in hexadecimal if it is none or looks like
+// that form.
 func readable(b []byte) string {
-	if utf8.Valid(b) && !strings.ContainsRune(string(b), 0) {
+	if utf8.Valid(b) && !strings.ContainsRune(string(b), 0) && !strings.HasPrefix(string(b), binaryPrefix) {
 		return string(b)
 	}
 	return binaryPrefix + hex.EncodeToString(b)
