@@ -10,6 +10,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -191,4 +192,48 @@ func (g queries) value(column int) string {
 		return g.oneOf("'"+v+"'", v+".5", v+".0", v+".5::float8", "-1", "1e30", "9223372036854775807", null)
 	}
 	return v
+}
+
+// TestJoinsKeepRows: a join multiplies rows, even if the query uses no column of the other table.
+func TestJoinsKeepRows(t *testing.T) {
+	n := startNode(t)
+	contract := n.send(t, 0, nil, nil, emitter.Code).ContractAddress
+	n.send(t, 0, &contract, nil, emitter.Input(0, 2))
+	require.Equal(t, []int64{3, 3}, values(t, n.connect(t), `SELECT t.block_number FROM chain.transactions t
+		LEFT JOIN chain.logs l ON l.transaction_hash = t.hash WHERE t.block_number = 3`))
+}
+
+// TestSuspendedPortals fetches the rows of each kind of table in parts, as JDBC's setFetchSize does.
+func TestSuspendedPortals(t *testing.T) {
+	c := startBusyNode(t).connect(t)
+	for _, table := range []string{"chain.blocks", "chain.receipts", "chain.logs", "log.entries", "kv.history"} {
+		for _, between := range []string{"SELECT * FROM chain.blocks WHERE gas_used < 0", "CREATE TABLE other (n int)"} {
+			want := value[int](t, c, "SELECT count(*) FROM "+table)
+			wire := c.PgConn().Frontend()
+			for _, m := range []pgproto3.FrontendMessage{
+				&pgproto3.Query{String: "BEGIN"},
+				&pgproto3.Parse{Query: "SELECT * FROM " + table}, &pgproto3.Bind{DestinationPortal: "p"}, &pgproto3.Execute{Portal: "p", MaxRows: 2}, &pgproto3.Sync{},
+				&pgproto3.Query{String: between},
+				&pgproto3.Execute{Portal: "p"}, &pgproto3.Sync{},
+				&pgproto3.Query{String: "ROLLBACK"},
+			} {
+				wire.Send(m)
+			}
+			require.NoError(t, wire.Flush())
+			rows := 0
+			for ready := 0; ready < 5; {
+				m, err := wire.Receive()
+				require.NoError(t, err)
+				switch m := m.(type) {
+				case *pgproto3.ReadyForQuery:
+					ready++
+				case *pgproto3.DataRow:
+					rows++
+				case *pgproto3.ErrorResponse:
+					t.Fatalf("%s, %s: %s", table, between, m.Message)
+				}
+			}
+			require.Equal(t, want, rows, table)
+		}
+	}
 }

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -127,7 +128,7 @@ func (t *applicationTable) BestIndex(info *sqlite3.IndexInfo) error {
 	info.EstimatedRows = 1e6
 	for i, c := range info.Constraint {
 		op := operators[c.Op]
-		if c.Column != 0 || op == "" || !c.Usable {
+		if c.Column != 0 || op == "" || !c.Usable || info.Collation(i) != "BINARY" {
 			continue
 		}
 		plan = append(plan, op)
@@ -180,7 +181,8 @@ func (c *applicationCursor) Filter(_ int, plan string, arg ...sqlite3.Value) err
 			in.To = limit
 		}
 	}
-	c.next, c.stop = iter.Pull2(r.Rows(v.ctx, c.table.table.Name, in))
+	// A portal outlives the context of its first rows, so Next checks the current one.
+	c.next, c.stop = iter.Pull2(r.Rows(context.WithoutCancel(v.ctx), c.table.table.Name, in))
 	return c.Next()
 }
 
@@ -200,7 +202,7 @@ func keyOf(v sqlite3.Value, kind string) any {
 // Next implements sqlite3.VTabCursor.
 func (c *applicationCursor) Next() (err error) {
 	c.row, err, _ = c.next()
-	return err
+	return cmp.Or(err, c.table.view.ctx.Err())
 }
 
 // EOF implements sqlite3.VTabCursor.

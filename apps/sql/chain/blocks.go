@@ -1,7 +1,6 @@
 package chain
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"time"
@@ -35,7 +34,7 @@ func (l *listed) next() (row, error) {
 
 // A walk returns the rows of one block after the other.
 type walk struct {
-	ctx         context.Context
+	view        *View
 	first, last int64 // the blocks that remain
 	newestFirst bool
 	expand      func(number uint64) ([]row, error)
@@ -45,12 +44,12 @@ type walk struct {
 // inBlocks returns the rows of the blocks that f selects.
 func inBlocks(f *filter, expand func(number uint64) ([]row, error)) *walk {
 	first, last := f.blocks()
-	return &walk{ctx: f.ctx, first: first, last: last, newestFirst: f.newestFirst, expand: expand}
+	return &walk{view: f.View, first: first, last: last, newestFirst: f.newestFirst, expand: expand}
 }
 
 func (w *walk) next() (_ row, err error) {
 	for len(w.now) == 0 && w.first <= w.last {
-		if err := w.ctx.Err(); err != nil {
+		if err := w.view.ctx.Err(); err != nil {
 			return nil, err
 		}
 		number := w.first

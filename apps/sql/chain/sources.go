@@ -126,7 +126,7 @@ func (c *Chain) refresh() {
 		for _, t := range a.Tables() {
 			one := Table{Schema: a.Name(), Name: t.Name}
 			for _, column := range t.Columns {
-				one.Columns = append(one.Columns, Column{column.Name, kinds[column.Type]})
+				one.Columns = append(one.Columns, Column{Name: column.Name, Kind: kinds[column.Type]})
 			}
 			c.all = append(c.all, one)
 		}
@@ -141,7 +141,13 @@ type Table struct {
 }
 
 // A Column has a name and the type that SQLite knows.
-type Column struct{ Name, Kind string }
+type Column struct {
+	Name, Kind string
+	Key        bool // the table is sorted by it, and it is never NULL
+}
+
+// Caseless reports whether the values are compared without regard to case.
+func (c Column) Caseless() bool { return c.Kind == hexa }
 
 // Tables returns the tables, and a version that changes when they do.
 func (c *Chain) Tables() ([]Table, uint64) {
@@ -154,9 +160,9 @@ func (c *Chain) Tables() ([]Table, uint64) {
 func describe(tables []*table) (all []Table) {
 	for _, t := range tables {
 		one := Table{Schema: t.schema, Name: t.name}
-		for _, c := range t.columns {
+		for i, c := range t.columns {
 			if c.kind != hidden {
-				one.Columns = append(one.Columns, Column{c.name, c.kind})
+				one.Columns = append(one.Columns, Column{c.name, c.kind, slices.Contains(t.order, i)})
 			}
 		}
 		all = append(all, one)

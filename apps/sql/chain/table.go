@@ -69,7 +69,7 @@ const (
 	byValue        // equality finds a few rows
 	byList         // as byValue, and several values are looked for at once
 	exactly        // as byList, and open returns no other rows
-	byKey          // equality finds one row
+	byKey          // equality finds the rows of one block or transaction
 	byPosition     // a range selects blocks, or entries of the log, and open returns no other rows
 	byTime         // a range selects blocks
 	required       // the table can only be read with a value for this column
@@ -138,7 +138,7 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 		info.ConstraintUsage[i].ArgvIndex = len(plan)
 		switch {
 		case use == byKey:
-			unique, info.IdxFlags = true, sqlite3.INDEX_SCAN_UNIQUE
+			unique = true
 		case op != "=":
 			share /= 4
 		case use == byPosition && len(t.table.order) == 1:

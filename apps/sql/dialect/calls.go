@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -83,48 +84,46 @@ func (t *Translator) typed() (expression, error) {
 }
 
 func (t *Translator) caseOf() (e expression, err error) {
-	out := "CASE"
-	e.Name = "case"
-	part := func(word string) (expression, error) {
-		value, err := t.expression(0)
-		out += " " + word + value.sql
-		return value, err
-	}
-	if !t.Peek().Is("when") {
-		if _, err := part(""); err != nil {
-			return e, err
+	var tests, results []expression // tests begin with the operand after CASE, if there is one
+	take := func(list *[]expression) {
+		if err == nil {
+			e, err = t.expression(0)
+			*list = append(*list, e)
 		}
 	}
-	result := func(value expression) {
-		if e.OID == 0 {
-			e.OID = value.OID
-		}
+	simple := !t.Peek().Is("when")
+	if simple {
+		take(&tests)
 	}
-	for t.Accept("when") {
-		if _, err := part("WHEN "); err != nil {
-			return e, err
-		}
-		if err := t.Expect("then"); err != nil {
-			return e, err
-		}
-		value, err := part("THEN ")
-		if err != nil {
-			return e, err
-		}
-		result(value)
+	for err == nil && t.Accept("when") {
+		take(&tests)
+		err = cmp.Or(err, t.Expect("then"))
+		take(&results)
 	}
 	if t.Accept("else") {
-		value, err := part("ELSE ")
-		if err != nil {
-			return e, err
+		take(&results)
+	}
+	if err := cmp.Or(err, t.Expect("end")); err != nil {
+		return e, err
+	}
+	e = t.unify(results)
+	e.sql, e.Name, e.OID = "CASE", "case", cmp.Or(e.OID, pgtype.TextOID)
+	if simple {
+		t.comparable(tests)
+		e.sql, tests = "CASE "+tests[0].sql, tests[1:]
+	}
+	for i, result := range results {
+		if i < len(tests) {
+			e.sql += " WHEN " + tests[i].sql + " THEN " + result.sql
+		} else {
+			e.sql += " ELSE " + result.sql
 		}
-		result(value)
 	}
-	e.sql = out + " END"
-	if e.OID == 0 {
-		e.OID = pgtype.TextOID
+	e.sql += " END"
+	if e.collation() == "" && strings.Contains(e.sql, " COLLATE ") {
+		e.sql += " COLLATE BINARY" // SQLite would pass on the collation of a test
 	}
-	return e, t.Expect("end")
+	return e, nil
 }
 
 func (t *Translator) castCall() (e expression, err error) {
@@ -137,11 +136,7 @@ func (t *Translator) castCall() (e expression, err error) {
 	if err := t.Expect("as"); err != nil {
 		return e, err
 	}
-	target, err := t.typeName()
-	if err != nil {
-		return e, err
-	}
-	if e, err = t.cast(e, target); err != nil {
+	if e, err = t.castToNext(e); err != nil {
 		return e, err
 	}
 	return e, t.Expect(")")
@@ -185,10 +180,7 @@ func (t *Translator) array() (e expression, err error) {
 		}
 	}
 	e.sql = "make_array(" + join(items) + ")"
-	e.OID = pgtype.TextArrayOID
-	if len(items) > 0 {
-		e.OID = arrayOID(items[0].OID)
-	}
+	e.OID = arrayOID(commonType(items).OID)
 	return e, nil
 }
 
@@ -261,7 +253,7 @@ func (t *Translator) substring() (expression, error) {
 
 // isText reports whether an expression has a text type, or is a text in quotes.
 func isText(e expression) bool {
-	return e.OID == pgtype.TextOID || e.OID == pgtype.VarcharOID || e.OID == 0 && strings.HasPrefix(e.sql, "'")
+	return e.OID == pgtype.TextOID || e.OID == pgtype.VarcharOID || e.quoted
 }
 
 func (t *Translator) trim() (expression, error) {
@@ -299,112 +291,9 @@ func (t *Translator) trim() (expression, error) {
 	return expression{sql: function + "(" + join(items) + ")", OID: pgtype.TextOID, Name: "btrim"}, nil
 }
 
-// typeName takes the name of a type, with its modifiers.
-func (t *Translator) typeName() (oid uint32, err error) {
-	first := t.Take()
-	for t.Accept(".") {
-		first = t.Take()
-	}
-	if first.Kind != Word && first.Kind != Name {
-		return 0, t.Unexpected()
-	}
-	title := first.Text
-	if first.Is("char") { // "char" in quotes is another type
-		title = "bpchar"
-	}
-	if first.Is("double") {
-		t.Accept("precision")
-	}
-	if first.Is("character") && t.Accept("varying") {
-		title = "varchar"
-	}
-	if t.Accept("(") {
-		for !t.Accept(")") {
-			if t.Take().Kind == End {
-				return 0, t.Unexpected()
-			}
-		}
-	}
-	if zoned := t.Accept("with"); zoned || t.Accept("without") {
-		t.Accept("time")
-		if err := t.Expect("zone"); err != nil {
-			return 0, err
-		}
-		if zoned && title == "timestamp" {
-			title = "timestamptz"
-		}
-	}
-	known := typesByName[title]
-	if known == nil {
-		return 0, Errorf(UndefinedObject, "type %q does not exist", title)
-	}
-	oid = known.OID
-	for t.Accept("[") {
-		if err := t.Expect("]"); err != nil {
-			return 0, err
-		}
-		oid = arrayOID(known.OID)
-	}
-	return oid, nil
-}
-
-func (t *Translator) cast(e expression, oid uint32) (expression, error) {
-	t.infer(e, oid)
-	out := expression{OID: oid, Name: e.Name}
-	if e.Name == "" || e.weak {
-		out.Name, out.weak = TypesByOID[oid].Name, true
-	}
-	call := func(function string) (expression, error) {
-		out.sql = function + "(" + e.sql + ")"
-		return out, nil
-	}
-	switch oid {
-	case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.OIDOID:
-		if e.OID == regclassOID || e.OID == oid {
-			out.sql = inBrackets(e)
-			return out, nil
-		}
-		return call("to_integer")
-	case pgtype.Float4OID, pgtype.Float8OID:
-		out.sql = "CAST(" + e.sql + " AS REAL)"
-	case pgtype.NumericOID:
-		return call("to_numeric")
-	case pgtype.BoolOID:
-		return call("to_boolean")
-	case pgtype.TimestamptzOID, pgtype.TimestampOID:
-		return call("to_timestamptz")
-	case pgtype.DateOID:
-		return call("to_date")
-	case regclassOID:
-		if e.OID == pgtype.OIDOID || e.OID == pgtype.Int8OID || e.OID == pgtype.Int4OID {
-			return call("regclass_name")
-		}
-		return call("to_regclass")
-	case regtypeOID:
-		return call("regtype_name")
-	case regnamespaceOID:
-		return call("regnamespace_name")
-	case pgtype.ByteaOID:
-		return call("to_bytea")
-	case pgtype.IntervalOID, pgtype.JSONBOID, pgtype.JSONOID:
-		out.sql = inBrackets(e)
-	default:
-		if e.OID == pgtype.BoolOID {
-			out.sql = "CASE " + inBrackets(e) + " WHEN TRUE THEN 'true' WHEN FALSE THEN 'false' END"
-			return out, nil
-		}
-		if e.OID == regclassOID || TypesByOID[oid].Category == "A" {
-			out.sql = inBrackets(e)
-			return out, nil
-		}
-		out.sql = "CAST(" + e.sql + " AS TEXT)"
-	}
-	return out, nil
-}
-
 // Results of functions: an OID, or one of these.
 const (
-	ofArgument = 1 << 31 // the type of the first argument that has one
+	ofArgument = 1 << 31 // the common type of the arguments
 	anyNumber  = ofArgument + 1
 )
 
@@ -416,9 +305,10 @@ type function struct {
 
 var calls = map[string]function{
 	"count": {"", pgtype.Int8OID}, "min": {"", ofArgument}, "max": {"", ofArgument}, "coalesce": {"", ofArgument}, "nullif": {"", ofArgument},
-	"greatest": {"max", ofArgument}, "least": {"min", ofArgument}, "abs": {"", ofArgument},
+	"greatest": {"", ofArgument}, "least": {"", ofArgument}, "abs": {"", ofArgument},
 	"row_number": {"", pgtype.Int8OID}, "rank": {"", pgtype.Int8OID}, "dense_rank": {"", pgtype.Int8OID}, "lag": {"", ofArgument}, "lead": {"", ofArgument},
-	"first_value": {"", ofArgument}, "last_value": {"", ofArgument},
+	"first_value": {"", ofArgument}, "last_value": {"", ofArgument}, "nth_value": {"", ofArgument},
+	"ntile": {"", pgtype.Int4OID}, "percent_rank": {"", pgtype.Float8OID}, "cume_dist": {"", pgtype.Float8OID}, "pow": {"", pgtype.Float8OID}, "log10": {"", pgtype.Float8OID}, "pi": {"", pgtype.Float8OID},
 	"length": {"", pgtype.Int4OID}, "char_length": {"length", pgtype.Int4OID}, "character_length": {"length", pgtype.Int4OID}, "octet_length": {"", pgtype.Int4OID},
 	"lower": {"", pgtype.TextOID}, "upper": {"", pgtype.TextOID}, "btrim": {"trim", pgtype.TextOID}, "ltrim": {"", pgtype.TextOID}, "rtrim": {"", pgtype.TextOID},
 	"substr": {"", pgtype.TextOID}, "replace": {"", pgtype.TextOID}, "concat": {"", pgtype.TextOID}, "concat_ws": {"", pgtype.TextOID}, "left": {"", pgtype.TextOID}, "right": {"", pgtype.TextOID},
@@ -484,11 +374,23 @@ func (t *Translator) call(called string) (expression, error) {
 		}
 		return t.callInList(called, rows)
 	}
-	e, f.name = resultOf(e, f.name, args)
+	if called == "mod" && len(args) == 2 {
+		args[0].sql, args[1].sql = inBrackets(args[0]), inBrackets(args[1])
+		e, err := t.calculate(args[0], "%", args[1])
+		return expression{sql: inBrackets(e), OID: e.OID, Name: called}, err
+	}
+	e, f.name = resultOf(e, f.name, t.convertArguments(called, head != "", args))
 	if t.list != nil && aggregates[called] {
 		t.list.aggregates = true
 	}
 	switch called {
+	case "string_agg":
+		if head != "" && len(args) == 2 {
+			if args[1].sql != "','" {
+				return e, Unsupported("separators other than ',' in string_agg(DISTINCT …)")
+			}
+			f.name, args = "group_concat", args[:1]
+		}
 	case "round":
 		f.name, args = round(&e, args)
 	case "pg_typeof":
@@ -508,33 +410,58 @@ var aggregates = WordSet("count sum avg min max string_agg array_agg json_agg js
 // statistics are aggregates of PostgreSQL that SQLite does not have.
 var statistics = WordSet("stddev stddev_pop stddev_samp variance var_pop var_samp")
 
-// resultOf chooses the function and the type of the result by the types of the arguments.
-func resultOf(e expression, function string, args []expression) (expression, string) {
-	argument := uint32(0)
-	for _, a := range args {
-		if argument == 0 || argument == pgtype.Int4OID && a.OID == pgtype.NumericOID {
-			argument = a.OID
+// convertArguments converts the arguments of a function in place. It returns the commonType of
+// those that decide the type of the result.
+func (t *Translator) convertArguments(called string, distinct bool, args []expression) (common expression) {
+	if len(args) == 0 {
+		return common
+	}
+	common = commonType(args[:1])
+	switch called {
+	case "coalesce", "greatest", "least", "nullif":
+		common = t.unify(args)
+	case "lag", "lead":
+		if len(args) == 3 {
+			args[2] = t.coerce(args[2], common.OID)
+		}
+	case "date_trunc":
+		common = commonType(args[1:])
+	case "json_agg", "jsonb_agg":
+		args[0] = expression{sql: toJSON(args[0])}
+	case "json_build_object", "jsonb_build_object":
+		for i := 1; i < len(args); i += 2 {
+			args[i].sql = toJSON(args[i])
 		}
 	}
-	switch {
+	if distinct || called == "min" || called == "max" || called == "nullif" {
+		args[0].sql = args[0].collated()
+	}
+	return common
+}
+
+// resultOf chooses the function and the type of the result by the common type of the arguments.
+func resultOf(e expression, function string, common expression) (expression, string) {
+	switch argument := common.OID; {
 	case e.OID == ofArgument:
-		e.OID = argument
-		if function == "abs" && argument == pgtype.NumericOID {
-			function = "numeric_abs"
+		e.OID, e.caseless = argument, common.caseless
+		if argument == pgtype.NumericOID && (function == "abs" || function == "greatest" || function == "least") {
+			function = "numeric_" + function
 		}
+	case function == "array_agg" && argument != pgtype.BoolOID:
+		e.OID = arrayOID(argument)
+	case function == "date_trunc" && argument == pgtype.TimestampOID:
+		e.OID = argument
 	case e.OID == anyNumber:
 		if e.OID = pgtype.Float8OID; argument == pgtype.NumericOID {
 			e.OID, function = argument, "numeric_"+function
 		}
-	case function == "sum" && argument == pgtype.NumericOID:
+	case function == "sum" && (argument == pgtype.NumericOID || argument == pgtype.Int8OID):
 		e.OID, function = pgtype.NumericOID, "numeric_sum"
-	case function == "sum" && (argument == pgtype.Float8OID || argument == pgtype.Float4OID):
+	case function == "sum" && isFloat(argument):
 		e.OID = pgtype.Float8OID
-	case function == "sum" && argument == pgtype.Int8OID:
-		e.OID = pgtype.NumericOID
-	case function == "sum" && argument == pgtype.Int4OID:
+	case function == "sum" && isInteger(argument):
 		e.OID = pgtype.Int8OID
-	case function == "avg" && (argument == pgtype.Float8OID || argument == 0):
+	case function == "avg" && (isFloat(argument) || argument == 0):
 		e.OID = pgtype.Float8OID
 	case function == "avg":
 		e.OID, function = pgtype.NumericOID, "numeric_avg"

@@ -14,6 +14,8 @@ type Attribute struct {
 	NotNull  bool
 	Fallback string // DEFAULT, "" if there is none
 	Serial   string // what PostgreSQL shows as the DEFAULT of a serial column
+	Caseless bool   // compared without regard to case
+	Key      bool   // a part of the key of a virtual table, so never NULL
 }
 
 // ShownDefault returns the DEFAULT as the catalogue has it.

@@ -44,18 +44,7 @@ func (t *Translator) create() ([]string, error) {
 	case t.Accept("index"):
 		return t.createIndex(unique)
 	case t.Accept("view"):
-		view, _, err := t.TablePath()
-		if err != nil {
-			return nil, err
-		}
-		if err := t.Expect("as"); err != nil {
-			return nil, err
-		}
-		query, _, err := t.clauses()
-		if err == nil && len(t.Shapes) > 0 {
-			err = Unsupported("LATERAL subqueries and functions of columns that return rows, in views,")
-		}
-		return []string{"CREATE VIEW " + view + " AS " + query}, err
+		return t.createView()
 	case t.Accept("trigger"):
 		return t.createTrigger(replaces)
 	case t.Accept("function"):
@@ -100,7 +89,7 @@ func (t *Translator) createTable() ([]string, error) {
 		return nil, err
 	}
 	if t.Accept("as") {
-		query, _, err := t.clauses()
+		query, _, err := t.statement()
 		t.Filled = path
 		return []string{"CREATE TABLE " + condition + path + " AS " + query}, err
 	}

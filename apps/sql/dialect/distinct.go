@@ -3,15 +3,8 @@ package dialect
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 )
-
-// A source is a table after FROM.
-type source struct {
-	alias   string
-	columns []Attribute // nil: unknown
-}
 
 // distinctOn translates what follows SELECT DISTINCT. SQLite has no ON there, so it numbers the
 // rows of each group:
@@ -48,9 +41,7 @@ func (t *Translator) distinctOn() (sql string, items []expression, err error) {
 		return "", nil, Unsupported("SELECT DISTINCT ON clauses with " + strings.ToUpper(next.Text))
 	}
 	for k, key := range keys {
-		if i := slices.IndexFunc(items, func(e expression) bool { return key.sql == QuoteName(e.Name) }); i >= 0 {
-			keys[k].sql = plain(items[i])
-		}
+		keys[k] = resultFor(key, items)
 	}
 	terms, directions, err := t.distinctOrder(items, keys)
 	if err != nil {
@@ -58,11 +49,11 @@ func (t *Translator) distinctOn() (sql string, items []expression, err error) {
 	}
 	var inner, outside, partition, order []string
 	for i, e := range items {
-		inner = append(inner, fmt.Sprintf(`%s AS "%d"`, plain(e), i+1))
+		inner = append(inner, fmt.Sprintf(`%s AS "%d"`, e.collated(), i+1))
 		outside = append(outside, fmt.Sprintf(`"%d" AS %s`, i+1, QuoteName(e.Name)))
 	}
 	for i, e := range keys {
-		inner = append(inner, fmt.Sprintf(`%s AS "key %d"`, e.sql, i+1))
+		inner = append(inner, fmt.Sprintf(`%s AS "key %d"`, e.collated(), i+1))
 		partition = append(partition, fmt.Sprintf(`"key %d"`, i+1))
 	}
 	for i, e := range terms {
@@ -76,9 +67,6 @@ func (t *Translator) distinctOn() (sql string, items []expression, err error) {
 	return fmt.Sprintf(`SELECT %s FROM (SELECT *, row_number() OVER (PARTITION BY %s%s) AS "place" FROM (SELECT %s %s)) WHERE "place" = 1%s`,
 		strings.Join(outside, ", "), strings.Join(partition, ", "), by, strings.Join(inner, ", "), body, by), items, nil
 }
-
-// plain returns the expression of a result without its name.
-func plain(e expression) string { return strings.TrimSuffix(e.sql, " AS "+QuoteName(e.Name)) }
 
 // expandStars replaces each * by the columns of the tables. where says in what, for errors.
 func (t *Translator) expandStars(items []expression, where string) (all []expression, err error) {
@@ -95,7 +83,7 @@ func (t *Translator) expandStars(items []expression, where string) (all []expres
 				return nil, Unsupported(where + " with * and a subquery")
 			}
 			for _, a := range s.columns {
-				all = append(all, expression{sql: quotePath([]string{s.alias, a.Name}), Name: a.Name, OID: a.OID, column: true})
+				all = append(all, a.reference(s.alias, a.Name))
 			}
 		}
 	}
@@ -116,26 +104,19 @@ func (t *Translator) distinctOrder(items, keys []expression) (terms, directions 
 		if err != nil {
 			return nil, nil, err
 		}
-		term := e.sql
-		if place, err := strconv.Atoi(e.literal); err == nil && place > 0 && place <= len(items) {
-			term = plain(items[place-1])
-		} else if i := slices.IndexFunc(items, func(o expression) bool { return e.sql == QuoteName(o.Name) }); i >= 0 {
-			term = plain(items[i])
-		}
-		if len(terms) < len(keys) && !slices.ContainsFunc(keys, func(k expression) bool { return k.sql == term || lastPart(k.sql) == lastPart(term) }) {
+		e = resultFor(e, items)
+		if len(terms) < len(keys) && !slices.ContainsFunc(keys, func(k expression) bool { return lastPart(k.sql) == lastPart(e.sql) }) {
 			return nil, nil, Errorf("42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions")
 		}
-		terms, directions = append(terms, term), append(directions, t.direction())
+		terms, directions = append(terms, e.collated()), append(directions, t.direction())
 		if !t.Accept(",") {
 			return terms, directions, nil
 		}
 	}
 }
 
-// lastPart returns the name of a column without that of its table, and without the collation that
-// resultList adds.
+// lastPart returns the name of a column without that of its table.
 func lastPart(path string) string {
-	path = strings.TrimSuffix(path, " COLLATE numeric")
 	if i := strings.LastIndex(path, `"."`); i >= 0 {
 		return path[i+2:]
 	}

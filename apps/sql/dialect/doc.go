@@ -6,6 +6,8 @@
 //	            │                                                                   calls.go, distinct.go
 //	            └─────► Translator.Define            CREATE, ALTER and DROP         define.go
 //
+// scope.go finds the type of each column, and coerce.go converts between types.
+//
 // The methods Take, Accept and Expect of a Translator also parse the commands that a session
 // performs by itself. What SQLite cannot do is refused with an Error, which has a SQLSTATE.
 package dialect

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -82,11 +83,8 @@ func (t *Translator) postfix(e expression) (expression, error) {
 	for {
 		switch {
 		case t.Accept("::"):
-			target, err := t.typeName()
-			if err != nil {
-				return e, err
-			}
-			if e, err = t.cast(e, target); err != nil {
+			var err error
+			if e, err = t.castToNext(e); err != nil {
 				return e, err
 			}
 		case t.Peek().Is("at") && t.ahead(1).Is("time"):
@@ -147,7 +145,9 @@ func (t *Translator) operator(left expression, op string, precedence int) (expre
 	case "in":
 		return t.in(left, negated)
 	case "between":
-		t.Accept("symmetric")
+		if t.Accept("symmetric") {
+			return left, Unsupported("BETWEEN SYMMETRIC conditions")
+		}
 		low, err := t.expression(precOther)
 		if err != nil {
 			return left, err
@@ -156,11 +156,9 @@ func (t *Translator) operator(left expression, op string, precedence int) (expre
 			return left, err
 		}
 		high, err := t.expression(precOther)
-		t.infer(low, left.OID)
-		t.infer(high, left.OID)
-		left, low = comparable(left, low)
-		_, high = comparable(left, high)
-		return truth(fmt.Sprintf("%s %sBETWEEN %s AND %s", left.sql, negated, low.sql, high.sql)), err
+		all := []expression{left, low, high}
+		t.comparable(all)
+		return truth(fmt.Sprintf("%s %sBETWEEN %s AND %s", all[0].sql, negated, all[1].sql, all[2].sql)), err
 	case "similar":
 		return left, Unsupported("SIMILAR TO patterns")
 	case "operator":
@@ -194,10 +192,11 @@ func (t *Translator) combine(left expression, op, negated string, right expressi
 	case "and", "or":
 		return truth("%s %s %s", left.sql, strings.ToUpper(op), right.sql)
 	case "=", "<", ">", "<=", ">=", "<>", "!=":
-		t.infer(left, right.OID)
-		t.infer(right, left.OID)
-		left, right = comparable(left, right)
-		return truth("%s %s %s", left.sql, op, right.sql)
+		if left.OID == pgtype.IntervalOID || right.OID == pgtype.IntervalOID {
+			return left, Unsupported("comparisons of intervals")
+		}
+		a, b := t.compare(left, right)
+		return truth("%s %s %s", a, op, b)
 	case "~", "~*", "!~", "!~*":
 		flag := ""
 		if strings.HasSuffix(op, "*") {
@@ -219,7 +218,7 @@ func (t *Translator) combine(left expression, op, negated string, right expressi
 			}
 			escape = " ESCAPE " + e.sql
 		}
-		if op == "ilike" || strings.HasSuffix(op, "*") {
+		if op == "ilike" || left.caseless || strings.HasSuffix(op, "*") {
 			return truth("lower(%s) %sLIKE lower(%s)%s", left.sql, negated, right.sql, escape)
 		}
 		return truth("%s %sLIKE %s%s", left.sql, negated, right.sql, escape)
@@ -231,6 +230,7 @@ func (t *Translator) combine(left expression, op, negated string, right expressi
 	case "^":
 		return expression{sql: fmt.Sprintf("pow(%s, %s)", left.sql, right.sql), OID: pgtype.Float8OID}, nil
 	case "||":
+		left, right = t.coerce(left, pgtype.TextOID), t.coerce(right, pgtype.TextOID)
 		return expression{sql: inBrackets(left) + " || " + inBrackets(right), OID: pgtype.TextOID, compound: true}, nil
 	case "->>":
 		return expression{sql: left.sql + " ->> " + right.sql, OID: pgtype.TextOID, compound: true}, nil
@@ -253,6 +253,12 @@ var exactFunctions = map[string]string{"+": "numeric_add", "-": "numeric_sub", "
 
 // calculate translates arithmetic. SQLite would turn large numbers into floating-point ones.
 func (t *Translator) calculate(left expression, op string, right expression) (expression, error) {
+	if op == "*" && right.OID == pgtype.IntervalOID {
+		left, right = right, left
+	}
+	if op == "*" && left.OID == pgtype.IntervalOID {
+		return expression{sql: fmt.Sprintf("interval_mul(%s, %s)", left.sql, t.coerce(right, pgtype.Float8OID).sql), OID: left.OID}, nil
+	}
 	t.infer(left, right.OID)
 	if right.param != 0 && isTime(left.OID) {
 		t.infer(right, pgtype.IntervalOID)
@@ -264,57 +270,38 @@ func (t *Translator) calculate(left expression, op string, right expression) (ex
 		return expression{sql: fmt.Sprintf("time_add(%s, %s1, %s)", left.sql, op, right.sql), OID: timeOr(left.OID)}, nil
 	case left.OID == pgtype.IntervalOID && op == "+":
 		return expression{sql: fmt.Sprintf("time_add(%s, 1, %s)", right.sql, left.sql), OID: timeOr(right.OID)}, nil
-	case isTime(left.OID) || isTime(right.OID):
+	case left.OID == pgtype.DateOID && isInteger(right.OID) && (op == "+" || op == "-"):
+		return expression{sql: fmt.Sprintf("to_date(time_add(%s, %s(%s), '1 day'))", left.sql, op, right.sql), OID: left.OID}, nil
+	case isTime(left.OID) || isTime(right.OID) || left.OID == pgtype.IntervalOID || right.OID == pgtype.IntervalOID:
 		return left, Unsupported("calculations with times other than adding an interval")
-	case left.OID == pgtype.Float8OID || right.OID == pgtype.Float8OID:
+	case isFloat(left.OID) || isFloat(right.OID):
+		if op == "/" { // SQLite returns NULL for x / 0
+			return expression{sql: fmt.Sprintf("float_div(%s, %s)", left.sql, right.sql), OID: pgtype.Float8OID}, nil
+		}
 		return expression{sql: fmt.Sprintf("%s %s %s", left.sql, op, right.sql), OID: pgtype.Float8OID, compound: true}, nil
 	case left.OID == pgtype.NumericOID || right.OID == pgtype.NumericOID:
 		return expression{sql: fmt.Sprintf("%s(%s, %s)", exactFunctions[op], left.sql, right.sql), OID: pgtype.NumericOID}, nil
 	}
-	e := expression{sql: fmt.Sprintf("%s %s %s", left.sql, op, right.sql), OID: max(left.OID, right.OID), compound: true}
+	e := expression{sql: fmt.Sprintf("%s %s %s", left.sql, op, right.sql), OID: wider(left.OID, right.OID), compound: true}
 	if divisor, err := strconv.Atoi(right.literal); (op == "/" || op == "%") && e.OID != 0 && (err != nil || divisor == 0) {
 		e.sql, e.compound = fmt.Sprintf("whole_%s(%s, %s)", map[string]string{"/": "div", "%": "mod"}[op], left.sql, right.sql), false // SQLite returns NULL for x / 0
+	}
+	if op == "*" && isInteger(left.OID) && isInteger(right.OID) { // SQLite would overflow into a float
+		e.sql, e.compound = "no_overflow("+e.sql+")", false
 	}
 	return e, nil
 }
 
-func isTime(oid uint32) bool {
-	return oid == pgtype.TimestamptzOID || oid == pgtype.TimestampOID || oid == pgtype.DateOID
-}
-
 func timeOr(oid uint32) uint32 {
-	if isTime(oid) && oid != pgtype.DateOID {
-		return oid
+	if isTime(oid) {
+		return wider(oid, pgtype.TimestampOID)
 	}
 	return pgtype.TimestamptzOID
 }
 
-// comparable prepares two operands of a comparison. An exact number is a text for SQLite, which
-// must compare it by value, and only with texts. A date equals the time of its midnight.
-func comparable(left, right expression) (expression, expression) {
-	if isTime(left.OID) && isTime(right.OID) && (left.OID == pgtype.DateOID) != (right.OID == pgtype.DateOID) {
-		right.sql = inBrackets(right) + " COLLATE timestamptz"
-	}
-	if left.OID != pgtype.NumericOID && right.OID != pgtype.NumericOID || left.OID == pgtype.Float8OID || right.OID == pgtype.Float8OID {
-		return left, right
-	}
-	for _, e := range []*expression{&left, &right} {
-		switch {
-		case e.literal != "":
-			e.sql, e.literal = QuoteText(e.literal), ""
-		case !e.column && e.param == 0:
-			e.sql = "CAST(" + e.sql + " AS TEXT)"
-		}
-	}
-	if !left.column && !right.column {
-		left.sql = inBrackets(left) + " COLLATE numeric"
-	}
-	return left, right
-}
-
 // is translates what follows IS.
 func (t *Translator) is(left expression) (expression, error) {
-	out := left.sql + " IS"
+	out := " IS"
 	if t.Accept("not") {
 		out += " NOT"
 	}
@@ -324,9 +311,8 @@ func (t *Translator) is(left expression) (expression, error) {
 			return left, err
 		}
 		right, err := t.expression(precIs + 1)
-		t.infer(right, left.OID)
-		t.infer(left, right.OID)
-		return expression{sql: out + " DISTINCT FROM " + right.sql, OID: pgtype.BoolOID, compound: true}, err
+		a, b := t.compare(left, right)
+		return expression{sql: a + out + " DISTINCT FROM " + b, OID: pgtype.BoolOID, compound: true}, err
 	case t.Accept("unknown"), t.Accept("null"):
 		out += " NULL"
 	case t.Accept("true"):
@@ -336,7 +322,7 @@ func (t *Translator) is(left expression) (expression, error) {
 	default:
 		return left, t.Unexpected()
 	}
-	return expression{sql: out, OID: pgtype.BoolOID, compound: true}, nil
+	return expression{sql: left.sql + out, OID: pgtype.BoolOID, compound: true}, nil
 }
 
 // in translates what follows IN.
@@ -344,11 +330,31 @@ func (t *Translator) in(left expression, negated string) (expression, error) {
 	if err := t.Expect("("); err != nil {
 		return left, err
 	}
-	inner, items, err := t.subqueryOrList()
-	for _, e := range items {
-		t.infer(e, left.OID)
+	if t.atSubquery() {
+		return t.inSubquery(left, negated)
 	}
-	return expression{sql: fmt.Sprintf("%s %sIN (%s)", left.sql, negated, inner), OID: pgtype.BoolOID, compound: true}, err
+	_, items, err := t.subqueryOrList()
+	all := append([]expression{left}, items...)
+	t.comparable(all)
+	return membership(all[0], negated, join(all[1:])), err
+}
+
+func membership(left expression, negated, inner string) expression {
+	return expression{sql: fmt.Sprintf("%s %sIN (%s)", left.sql, negated, inner), OID: pgtype.BoolOID, compound: true}
+}
+
+// inSubquery translates the rest of IN (SELECT …).
+func (t *Translator) inSubquery(left expression, negated string) (expression, error) {
+	inner, items, err := t.subqueryOrList()
+	if len(items) != 1 || items[0].Name == "*" {
+		return membership(left, negated, inner), err
+	}
+	column := sourceOf("", items).columns[0].reference(items[0].Name)
+	pair := []expression{left, column}
+	if t.comparable(pair); pair[1].sql != column.sql {
+		inner = "SELECT " + pair[1].sql + " FROM (" + inner + ")"
+	}
+	return membership(pair[0], negated, inner), err
 }
 
 // quantified translates = ANY (…) and <> ALL (…), with a subquery or an array.
@@ -363,27 +369,27 @@ func (t *Translator) quantified(left expression, op string) (expression, error) 
 	default:
 		return left, Unsupported("ANY and ALL with the operator " + op)
 	}
-	inner, items, err := t.subqueryOrList()
-	if err != nil {
-		return left, err
+	if t.atSubquery() {
+		return t.inSubquery(left, negated)
 	}
-	if len(items) == 1 && !strings.HasPrefix(strings.ToLower(inner), "select") {
-		if left.OID != 0 {
-			t.infer(items[0], arrayOID(left.OID))
-		}
-		element := "value"
-		switch left.OID {
-		case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.OIDOID:
-			element = "CAST(value AS INTEGER)"
-		}
-		inner = "SELECT " + element + " FROM unnest(" + inner + ")"
+	array, err := t.expression(0)
+	if left.OID != 0 {
+		t.infer(array, arrayOID(left.OID))
 	}
-	return expression{sql: fmt.Sprintf("%s %sIN (%s)", left.sql, negated, inner), OID: pgtype.BoolOID, compound: true}, nil
+	pair := []expression{left, {sql: "value", quoted: true}} // the elements are texts
+	if t.comparable(pair); isInteger(left.OID) || left.OID == pgtype.OIDOID {
+		pair[1].sql = "CAST(value AS NUMERIC)"
+	}
+	return membership(pair[0], negated, "SELECT "+pair[1].sql+" FROM unnest("+array.sql+")"), cmp.Or(err, t.Expect(")"))
+}
+
+func (t *Translator) atSubquery() bool {
+	return t.Peek().Is("select") || t.Peek().Is("with") || t.Peek().Is("values")
 }
 
 // subqueryOrList translates the rest of brackets with a subquery or with expressions.
 func (t *Translator) subqueryOrList() (sql string, items []expression, err error) {
-	if next := t.Peek(); next.Is("select") || next.Is("with") || next.Is("values") {
+	if t.atSubquery() {
 		from := t.from
 		if sql, items, err = t.clauses(); err == nil {
 			err = t.Expect(")")
@@ -415,7 +421,7 @@ func (t *Translator) primary() (expression, error) {
 		if strings.ContainsRune(next.Text, 0) {
 			return expression{}, &Error{Code: "22021", Message: "invalid byte sequence for encoding \"UTF8\": 0x00", Position: next.At + 1}
 		}
-		return expression{sql: QuoteText(next.Text)}, nil
+		return expression{sql: QuoteText(next.Text), quoted: true}, nil
 	case parameter:
 		t.Take()
 		n, err := strconv.Atoi(next.Text)
@@ -439,14 +445,19 @@ func (t *Translator) primary() (expression, error) {
 		return t.path()
 	}
 	if t.Accept("(") {
+		subquery := t.atSubquery()
 		inner, items, err := t.subqueryOrList()
-		e := expression{sql: "(" + inner + ")"}
-		if len(items) == 1 {
-			e.OID, e.Name = items[0].OID, items[0].Name
-			if items[0].literal != "" {
-				e.literal = items[0].literal
-			}
+		var e expression
+		switch {
+		case len(items) != 1 && !subquery:
+			e.fields = items
+		case len(items) != 1 || items[0].Name == "*":
+		case subquery:
+			e.OID, e.Name, e.caseless = items[0].OID, items[0].Name, items[0].caseless
+		default:
+			e = items[0]
 		}
+		e.sql, e.compound = "("+inner+")", false
 		return e, err
 	}
 	return expression{}, t.Unexpected()
@@ -456,10 +467,8 @@ func numberLiteral(s string) expression {
 	s = strings.ReplaceAll(s, "_", "")
 	n, err := strconv.ParseInt(s, 10, 64)
 	switch {
-	case err != nil && !strings.ContainsAny(s, ".eE"):
-		return expression{sql: QuoteText(s), literal: s, OID: pgtype.NumericOID} // too large for SQLite
 	case err != nil:
-		return expression{sql: s, literal: s, OID: pgtype.NumericOID}
+		return expression{sql: exactLiteral(s), literal: s, OID: pgtype.NumericOID}
 	case n != int64(int32(n)):
 		return expression{sql: s, literal: s, OID: pgtype.Int8OID}
 	}
@@ -481,14 +490,14 @@ func (t *Translator) path() (expression, error) {
 		return t.call(last)
 	}
 	t.used++
-	if e, ok := t.scalars[last]; ok && len(parts) == 1 && t.Columns[last] == 0 {
+	if e, ok := t.scalars[last]; ok && len(parts) == 1 && !t.inScope(last) {
 		return e, nil
 	}
 	if len(parts) == 3 { // SQLite has schema.table.column too, but not with every alias
 		parts = parts[1:]
 	}
-	computed := t.computed[last] && t.Columns[last] == pgtype.NumericOID
-	return expression{sql: quotePath(parts), OID: t.Columns[last], Name: last, column: !computed}, nil
+	table := strings.Join(parts[:len(parts)-1], ".")
+	return t.attribute(table, last).reference(parts...), nil
 }
 
 func quotePath(parts []string) string {

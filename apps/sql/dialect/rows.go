@@ -72,7 +72,15 @@ func (t *Translator) callRows(called string, args []expression) (*rowCall, error
 	case called == "unnest":
 		first.OID = pgtype.TextOID
 	case called == "generate_series" && len(args) > 1:
-		first.OID = max(args[0].OID, args[1].OID)
+		first.OID = commonType(args).OID
+		if len(args) == 3 && (isTime(first.OID) || args[2].OID == pgtype.IntervalOID) {
+			if first.OID != pgtype.TimestampOID {
+				first.OID = pgtype.TimestamptzOID
+			}
+			c.from = fmt.Sprintf(" FROM time_series(%s, %s, %s)", t.coerce(args[0], first.OID).sql, t.coerce(args[1], first.OID).sql, args[2].sql)
+		} else if first.OID != 0 && !isInteger(first.OID) {
+			err = Unsupported("series of values other than integers and times")
+		}
 	}
 	return c, err
 }
@@ -85,11 +93,7 @@ type rowCall struct {
 
 // table returns the rows as a table that uses no other ones.
 func (c *rowCall) table(alias string) string {
-	items := make([]string, len(c.columns))
-	for i, e := range c.columns {
-		items[i] = e.sql + " AS " + QuoteName(e.Name)
-	}
-	return "(SELECT " + strings.Join(items, ", ") + c.from + ") AS " + QuoteName(alias)
+	return "(SELECT " + selectList(c.columns) + c.from + ") AS " + QuoteName(alias)
 }
 
 // functionSource translates a call in FROM.
@@ -129,7 +133,7 @@ func (t *Translator) functionSource(called string) (string, error) {
 		}
 		t.learn(c.Name, c.OID)
 	}
-	t.from = append(t.from, sourceOf(alias, call.columns))
+	t.addSource(sourceOf(alias, call.columns))
 	if c := call.columns[0]; len(call.columns) == 1 && c.Name != alias && t.scalars != nil {
 		t.scalars[alias] = expression{sql: quotePath([]string{alias, c.Name}), OID: c.OID, Name: alias, column: true}
 	}
@@ -137,14 +141,6 @@ func (t *Translator) functionSource(called string) (string, error) {
 		return call.table(alias), nil
 	}
 	return t.lateral(call, alias, ""), nil
-}
-
-func sourceOf(alias string, columns []expression) source {
-	s := source{alias: alias}
-	for _, c := range columns {
-		s.columns = append(s.columns, Attribute{Name: c.Name, OID: c.OID})
-	}
-	return s
 }
 
 // lateralSubquery translates what follows LATERAL and a bracket.
@@ -177,7 +173,7 @@ func (t *Translator) lateralSubquery() (string, error) {
 		t.learn(column.Name, column.OID)
 		call.columns = append(call.columns, column)
 	}
-	t.from = append(t.from, sourceOf(alias, call.columns))
+	t.addSource(sourceOf(alias, call.columns))
 	return t.lateral(call, alias, ""), nil
 }
 

@@ -3,10 +3,7 @@ package dialect
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
-
-	"github.com/jackc/pgx/v5/pgtype"
 )
 
 // SQLite understands most of PostgreSQL's SQL. The translator rewrites the rest:
@@ -21,29 +18,32 @@ import (
 //
 // It knows clauses only by their keywords, and leaves it to SQLite to judge their order. It parses
 // expressions in full, because a rewritten operator needs its operands, and because clients want to
-// know the types of parameters and results before a statement runs. Two passes are made: the first
+// know the types of parameters and results before a statement runs. It makes several passes: each
 // one learns the types of the names that later parts of the statement define.
 type Translator struct {
 	Tokens  []Token
 	At      int
 	Columns map[string]uint32 // types by name, of the tables that the statement names, and of its aliases
 	params  []uint32          // types; 0: unknown
-	into    string            // the table of an INSERT
-	targets []string          // its columns
 	Filled  string            // the table of a CREATE TABLE AS
 	Shapes  map[string]int    // see Translation.Shapes
 	Added   []AddedConstraint
 	inFrom  bool // the next function may return rows
 	from    []source
 	// bodyOnly ends the next clauses before ORDER BY and LIMIT, and before another SELECT.
-	bodyOnly bool
-	used     int                   // number of columns in the expressions so far
-	scalars  map[string]expression // the columns of functions whose alias stands for the column, too
-	computed map[string]bool       // the names that the statement gives to exact numbers; see exact
-	list     *rowList              // the current list after SELECT
-	Lookup   func(table string) []Attribute
-	Trigger  func(name, table string) string // the name in SQLite of a trigger
-	inBody   bool                            // of a trigger, where SQLite refuses schemas
+	bodyOnly   bool
+	used       int                   // number of columns in the expressions so far
+	scalars    map[string]expression // the columns of functions whose alias stands for the column, too
+	scope      *scope
+	scopes     map[int]*scope                  // by their first token
+	subqueries map[string][]Attribute          // of WITH, by name
+	common     map[int][]Attribute             // the types of the results of UNION and VALUES, by their first token
+	types      []uint32                        // of all results in this pass
+	wanted     []Attribute                     // the types to which the next clauses convert their results
+	list       *rowList                        // the current list after SELECT
+	Lookup     func(table string) []Attribute  // by "table" or "schema.table"
+	Trigger    func(name, table string) string // the name in SQLite of a trigger
+	inBody     bool                            // of a trigger, where SQLite refuses schemas
 }
 
 // A Translation is a statement for SQLite.
@@ -61,32 +61,56 @@ type Translation struct {
 type expression struct {
 	sql      string
 	OID      uint32
-	Name     string   // that PostgreSQL gives the column
-	param    int      // the expression is this parameter
-	literal  string   // the expression is this number
-	column   bool     // the expression is a column
-	compound bool     // the expression has an operator
-	weak     bool     // name is that of a type, and gives way to another one
-	rows     *rowCall // the expression is a call in FROM that returns rows
+	Name     string       // that PostgreSQL gives the column
+	param    int          // the expression is this parameter
+	literal  string       // the expression is this number
+	column   bool         // the expression is a column
+	quoted   bool         // the expression is a text in quotes, which takes the type of its context
+	caseless bool         // see Attribute.Caseless
+	notNull  bool         // but for outer joins
+	fields   []expression // the expression is a row of these
+	compound bool         // the expression has an operator
+	weak     bool         // name is that of a type, and gives way to another one
+	rows     *rowCall     // the expression is a call in FROM that returns rows
 }
 
 // Translate translates one statement. known are the types of parameters that the client has chosen.
 func Translate(all []Token, known []uint32, lookup func(table string) []Attribute) (Translation, error) {
-	columns := make(map[string]uint32)
-	(&Translator{Tokens: all, Columns: columns, Lookup: lookup}).learnTables()
-	params, scalars := append([]uint32(nil), known...), make(map[string]expression)
-	computed := make(map[string]bool)
-	for pass := 1; ; pass++ {
-		t := Translator{Tokens: all, Columns: columns, params: params, scalars: scalars, computed: computed, Lookup: lookup}
-		sql, results, err := t.clauses()
-		if err == nil && t.Peek().Kind != End {
-			err = t.Unexpected()
-		}
-		if err != nil || pass == 2 {
-			return Translation{sql, t.params, results, columns, t.Shapes}, err
-		}
-		params = t.params
+	t := Translator{Tokens: all, Columns: make(map[string]uint32), params: slices.Clone(known), Lookup: lookup}
+	sql, results, err := t.statement()
+	if err == nil && t.Peek().Kind != End {
+		err = t.Unexpected()
 	}
+	return Translation{sql, t.params, results, t.Columns, t.Shapes}, err
+}
+
+// maxPasses bounds the passes over a statement. A type passes at least one level of subqueries in
+// each.
+const maxPasses = 32
+
+// statement translates a query or a change, until a pass learns nothing new.
+func (t *Translator) statement() (sql string, results []expression, err error) {
+	t.learnTables()
+	t.scalars, t.subqueries = make(map[string]expression), make(map[string][]Attribute)
+	t.scopes, t.common = make(map[int]*scope), make(map[int][]Attribute)
+	start, given := t.At, slices.Clone(t.params)
+	var before []uint32
+	for pass := range maxPasses {
+		t.At, t.from, t.Shapes, t.types = start, nil, nil, nil
+		if pass == 1 && len(t.scopes) > 1 {
+			t.params = given // the first pass has only guessed the types of the subqueries' columns
+		}
+		clear(t.subqueries)
+		if sql, results, err = t.clauses(); err != nil {
+			return "", nil, err
+		}
+		learned := append(t.types, t.params...)
+		if pass > 0 && slices.Equal(learned, before) {
+			return sql, results, nil
+		}
+		before = learned
+	}
+	return "", nil, Errorf(LimitExceeded, "the subqueries are nested too deeply")
 }
 
 // learnTables notes the types of the columns of all tables that the statement names.
@@ -146,12 +170,12 @@ func (t *Translator) Unexpected() error {
 var (
 	reservedWords = WordSet(`all and as asc cross default desc distinct do else end except fetch for from full group having inner intersect into join left limit
 		natural not offset on only or order outer returning right select then union using when where window with`)
-	clauseWords = WordSet(`by conflict current delete exclude first following insert last materialized nothing nulls partition preceding range recursive replace
+	clauseWords = WordSet(`between by conflict current delete exclude first following insert last materialized nothing nulls partition preceding range recursive replace
 		row rows set unbounded update values`)
 )
 
 // beforeExpressions are the keywords that an expression follows.
-var beforeExpressions = WordSet("where having by on set ,")
+var beforeExpressions = WordSet("where having on ,")
 
 // afterBody are the keywords that may follow the body of a SELECT.
 var afterBody = WordSet("order limit offset fetch union intersect except")
@@ -179,7 +203,9 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 	t.bodyOnly = false
 	outer, joined, tables := t.list, "", false // joined: the source of a function in the list after SELECT
 	t.list = nil
-	defer func() { t.list = outer }()
+	enclosing, changed := t.scope, t.scope // changed has the table of a change
+	rows := t.newBranches()
+	defer func() { t.list, t.scope = outer, enclosing }()
 	for err == nil {
 		next := t.Peek()
 		if joined != "" && (afterFrom[next.Text] && next.Kind == Word || next.Kind == End || next.Is(")") || next.Is(";")) {
@@ -193,6 +219,13 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			}
 			joined = ""
 		}
+		if changed == enclosing && (next.Is("insert") || next.Is("update") || next.Is("delete")) && !expects {
+			t.enter(enclosing)
+			changed = t.scope
+		}
+		if next.Is("left") && t.scope != nil {
+			t.scope.optional = true
+		}
 		wants := expects && !reservedWords[next.Text] && !next.Is("conflict")
 		expects = beforeExpressions[next.Text]
 		switch {
@@ -203,6 +236,11 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 		case next.Kind == End, next.Is(")"), next.Is(";"), bodyOnly && afterBody[next.Text] && next.Kind == Word:
 			return strings.Join(out, " "), results, nil
 		case next.Is("select"), next.Is("returning"):
+			if next.Is("select") {
+				t.enter(enclosing)
+			} else {
+				t.scope, results, rows = changed, nil, t.newBranches()
+			}
 			t.Take()
 			var items []expression
 			head := next.Text
@@ -224,21 +262,30 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			if results == nil {
 				results = items
 			}
-			emit(head+" "+join(items), err)
-		case next.Is("from") && t.ahead(1).Is("only"), next.Is("update") && t.ahead(1).Is("only"):
-			t.Take()
-			t.Take()
-			emit(next.Text, nil)
-			emit(t.sources())
+			t.addBranch(rows, items)
+			emit(head+" "+selectList(items), err)
 		case next.Is("into"):
 			t.Take()
-			emit("into", nil)
-			emit(t.target())
-		case next.Is("from"), next.Is("join"), next.Is("update") && len(out) == 0:
+			var target string
+			target, rows.wanted, err = t.target()
+			emit("into "+target, err)
+		case next.Is("from"), next.Is("join"), next.Is("update") && !t.ahead(1).Is("set"):
 			t.Take()
+			t.Accept("only")
 			tables = true
 			emit(next.Text, nil)
 			emit(t.sources())
+		case next.Is("set") && changed != nil && len(changed.sources) > 0:
+			t.Take()
+			t.scope = changed
+			emit(t.assignments(changed.sources[0].columns))
+		case next.Is("window"):
+			t.Take()
+			emit(t.namedWindows())
+		case (next.Is("group") || next.Is("partition")) && t.ahead(1).Is("by"):
+			t.At += 2
+			emit(next.Text+" by", nil)
+			emit(t.groupBy())
 		case next.Is("with") && len(out) == 0:
 			t.Take()
 			emit(t.subqueriesWithNames())
@@ -246,7 +293,7 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			t.Take()
 			var row []expression
 			var list string
-			list, row, err = t.values()
+			list, row, err = t.values(rows)
 			if results == nil {
 				results = row
 			}
@@ -288,6 +335,61 @@ func join(list []expression) string {
 	return strings.Join(parts, ", ")
 }
 
+func joinCollated(list []expression) string {
+	parts := make([]string, len(list))
+	for i, e := range list {
+		parts[i] = e.collated()
+	}
+	return strings.Join(parts, ", ")
+}
+
+// branches are the parts of a UNION, or the rows of VALUES. Their columns get common types.
+type branches struct {
+	start  int         // token
+	wanted []Attribute // by the context, or else by the previous pass
+	found  []Attribute
+}
+
+func (t *Translator) newBranches() *branches {
+	b := &branches{start: t.At, wanted: t.wanted}
+	if t.wanted = nil; b.wanted == nil {
+		b.wanted = t.common[t.At]
+	}
+	return b
+}
+
+// addBranch notes the types of a branch's results, and converts them in place.
+func (t *Translator) addBranch(b *branches, items []expression) {
+	first := b.found == nil
+	for i, e := range items {
+		if e.Name == "*" {
+			break
+		}
+		if i == len(b.found) {
+			b.found = append(b.found, Attribute{})
+		}
+		b.found[i].OID = wider(b.found[i].OID, e.OID)
+		if i < len(b.wanted) {
+			items[i] = t.assign(e, b.wanted[i])
+		}
+		t.types = append(t.types, e.OID, items[i].OID)
+	}
+	if !first && t.common != nil {
+		t.common[b.start] = b.found
+	}
+}
+
+// selectList returns the results with their names.
+func selectList(items []expression) string {
+	parts := make([]string, len(items))
+	for i, e := range items {
+		if parts[i] = e.sql; e.Name != "*" {
+			parts[i] = e.collated() + " AS " + QuoteName(e.Name)
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
 // resultList translates the list after SELECT and gives each column the name that PostgreSQL gives
 // it.
 func (t *Translator) resultList() (items []expression, err error) {
@@ -303,12 +405,7 @@ func (t *Translator) resultList() (items []expression, err error) {
 				return nil, err
 			}
 			if e.Name != "*" {
-				alias := t.alias(&e)
-				if e.OID == pgtype.NumericOID && !e.column {
-					e.sql = inBrackets(e) + " COLLATE numeric"
-					t.exact(e.Name)
-				}
-				e.sql += " AS " + alias
+				t.alias(&e)
 			}
 			items = append(items, e)
 		}
@@ -319,7 +416,7 @@ func (t *Translator) resultList() (items []expression, err error) {
 }
 
 // alias takes the alias of a result, or makes one.
-func (t *Translator) alias(e *expression) string {
+func (t *Translator) alias(e *expression) {
 	next := t.Peek()
 	if t.Accept("as") {
 		next = t.Peek()
@@ -330,24 +427,12 @@ func (t *Translator) alias(e *expression) string {
 		e.Name = "?column?"
 	}
 	t.learn(e.Name, e.OID)
-	return QuoteName(e.Name)
 }
 
 // learn notes the type of a name that the statement defines.
 func (t *Translator) learn(name string, oid uint32) {
 	if _, known := t.Columns[name]; !known && oid != 0 {
 		t.Columns[name] = oid
-		if oid == pgtype.NumericOID {
-			t.exact(name)
-		}
-	}
-}
-
-// exact notes that a name stands for a computed exact number. Unlike the column of a table, such a
-// value may be an integer or a text in SQLite, so comparisons have to convert it.
-func (t *Translator) exact(name string) {
-	if t.computed != nil {
-		t.computed[name] = true
 	}
 }
 
@@ -356,375 +441,3 @@ func QuoteName(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) 
 
 // QuoteText returns a text in SQL.
 func QuoteText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
-
-// schemas are the schemas of PostgreSQL that SQLite knows under another name.
-var schemas = map[string]string{publicSchema: "main"}
-
-const publicSchema = "public"
-
-// sources translates a list of tables.
-func (t *Translator) sources() (string, error) {
-	var out []string
-	for {
-		one, err := t.source()
-		if err != nil {
-			return "", err
-		}
-		out = append(out, one)
-		if !t.Accept(",") {
-			return strings.Join(out, ", "), nil
-		}
-	}
-}
-
-func (t *Translator) source() (string, error) {
-	if t.Accept("lateral") && t.Accept("(") {
-		return t.lateralSubquery()
-	}
-	if t.Accept("(") {
-		outer := t.from
-		t.from = nil
-		inner, results, err := t.sourceInBrackets()
-		if err != nil {
-			return "", err
-		}
-		var named source
-		if columns, err := t.expandStars(results, ""); err == nil {
-			named = sourceOf("", columns)
-		}
-		t.from = outer
-		return t.sourceAlias("("+inner+")", named)
-	}
-	path, last, err := t.TablePath()
-	if err != nil {
-		return "", err
-	}
-	if t.Peek().Is("(") && t.Lookup(last) == nil {
-		return t.functionSource(last)
-	}
-	return t.sourceAlias(path, source{last, t.Lookup(last)})
-}
-
-// TablePath takes the name of a table. last is its last part.
-func (t *Translator) TablePath() (path, last string, err error) {
-	first := t.Take()
-	if first.Kind != Word && first.Kind != Name {
-		t.At--
-		return "", "", t.Unexpected()
-	}
-	path, last = QuoteName(first.Text), first.Text
-	for t.Accept(".") {
-		if s, ok := schemas[first.Text]; ok {
-			path = QuoteName(s)
-		}
-		last = t.Take().Text
-		if path += "." + QuoteName(last); t.inBody && first.Is(publicSchema) {
-			path = QuoteName(last)
-		}
-	}
-	return path, last, nil
-}
-
-// sourceInBrackets translates a subquery or a join.
-func (t *Translator) sourceInBrackets() (string, []expression, error) {
-	var inner string
-	var results []expression
-	var err error
-	used := t.used
-	if next := t.Peek(); next.Is("select") || next.Is("with") || next.Is("values") {
-		inner, results, err = t.clauses()
-		if next.Is("values") && t.used > used {
-			inner = namedValues(results) + inner
-		}
-	} else {
-		var first, rest string
-		if first, err = t.sources(); err == nil {
-			rest, _, err = t.clauses()
-			inner = first + " " + rest
-		}
-	}
-	if err != nil {
-		return "", nil, err
-	}
-	return inner, results, t.Expect(")")
-}
-
-// namedValues begins a VALUES list whose first row has columns. SQLite would name the results after
-// them.
-func namedValues(results []expression) string {
-	items := make([]string, len(results))
-	for i, e := range results {
-		items[i] = "NULL AS " + QuoteName(e.Name)
-	}
-	return "SELECT " + strings.Join(items, ", ") + " WHERE FALSE UNION ALL "
-}
-
-// tableAlias takes the alias of a table, and the names that it gives the columns, if there are any.
-func (t *Translator) tableAlias() (alias string, columns []string, err error) {
-	next := t.Peek()
-	if !t.Accept("as") && next.Kind != Name && (next.Kind != Word || reservedWords[next.Text] || next.Is("set")) {
-		return "", nil, nil
-	}
-	alias = t.Take().Text
-	if t.Peek().Is("(") && !t.ahead(1).Is("select") {
-		columns, err = t.NameList()
-	}
-	return alias, columns, err
-}
-
-// sourceAlias takes the alias of a table or a subquery. from says what is known of its columns.
-func (t *Translator) sourceAlias(sql string, from source) (string, error) {
-	alias, names, err := t.tableAlias()
-	switch {
-	case err != nil:
-		return "", err
-	case alias != "":
-		from.alias = alias
-	}
-	if len(names) > len(from.columns) {
-		return "", Unsupported("column names in the alias of a table")
-	}
-	if len(names) > 0 {
-		from.columns = slices.Clone(from.columns)
-		selected := make([]string, len(from.columns))
-		for i := range selected {
-			c := &from.columns[i]
-			selected[i] = QuoteName(c.Name)
-			if i < len(names) {
-				c.Name = names[i]
-				selected[i] += " AS " + QuoteName(c.Name)
-				t.learn(c.Name, c.OID)
-			}
-		}
-		sql = fmt.Sprintf("(SELECT %s FROM %s)", strings.Join(selected, ", "), sql)
-	}
-	t.from = append(t.from, from)
-	if alias == "" {
-		return sql, nil
-	}
-	return sql + " AS " + QuoteName(alias), nil
-}
-
-// subqueriesWithNames translates what follows WITH.
-func (t *Translator) subqueriesWithNames() (string, error) {
-	out := "WITH "
-	if t.Accept("recursive") {
-		out += "RECURSIVE "
-	}
-	for {
-		defined := t.Take()
-		out += QuoteName(defined.Text)
-		var names []string
-		if t.Accept("(") {
-			for !t.Accept(")") {
-				if t.Peek().Kind == End {
-					return "", t.Unexpected()
-				}
-				if next := t.Take(); !next.Is(",") {
-					names = append(names, next.Text)
-				}
-			}
-			quoted := make([]string, len(names))
-			for i, n := range names {
-				quoted[i] = QuoteName(n)
-			}
-			out += "(" + strings.Join(quoted, ", ") + ")"
-		}
-		out += " AS "
-		if err := t.Expect("as"); err != nil {
-			return "", err
-		}
-		if t.Accept("not") {
-			out += "NOT "
-		}
-		if t.Accept("materialized") {
-			out += "MATERIALIZED "
-		}
-		if err := t.Expect("("); err != nil {
-			return "", err
-		}
-		inner, results, err := t.clauses()
-		if err != nil {
-			return "", err
-		}
-		for i := range min(len(names), len(results)) {
-			t.learn(names[i], results[i].OID)
-		}
-		out += "(" + inner + ")"
-		if err := t.Expect(")"); err != nil {
-			return "", err
-		}
-		if !t.Accept(",") {
-			return out, nil
-		}
-		out += ", "
-	}
-}
-
-// target translates the table and the columns of an INSERT.
-func (t *Translator) target() (string, error) {
-	path, table, err := t.TablePath()
-	if err != nil {
-		return "", err
-	}
-	if t.Accept("as") {
-		path += " AS " + QuoteName(t.Take().Text)
-	}
-	t.into, t.targets = table, t.Ordered(table)
-	if !t.Peek().Is("(") || t.ahead(1).Is("select") {
-		return path, nil
-	}
-	t.Take()
-	t.targets = nil
-	var quoted []string
-	for {
-		column := t.Take()
-		t.targets, quoted = append(t.targets, column.Text), append(quoted, QuoteName(column.Text))
-		if !t.Accept(",") {
-			return path + " (" + strings.Join(quoted, ", ") + ")", t.Expect(")")
-		}
-	}
-}
-
-// Ordered returns the columns of a table.
-func (t *Translator) Ordered(table string) (names []string) {
-	for _, a := range t.Lookup(table) {
-		names = append(names, a.Name)
-	}
-	return names
-}
-
-// values translates the rows of VALUES. The columns of an INSERT have types for their parameters.
-func (t *Translator) values() (sql string, first []expression, err error) {
-	var rows []string
-	for {
-		if err := t.Expect("("); err != nil {
-			return "", nil, err
-		}
-		var row []string
-		for i := 0; ; i++ {
-			if t.Accept("default") {
-				row = append(row, t.defaultOf(i))
-				if !t.Accept(",") {
-					break
-				}
-				continue
-			}
-			e, err := t.expression(0)
-			if err != nil {
-				return "", nil, err
-			}
-			if i < len(t.targets) {
-				t.infer(e, t.Columns[t.targets[i]])
-			}
-			row = append(row, e.sql)
-			if rows == nil {
-				first = append(first, expression{OID: e.OID, Name: fmt.Sprintf("column%d", i+1)})
-			}
-			if !t.Accept(",") {
-				break
-			}
-		}
-		if err := t.Expect(")"); err != nil {
-			return "", nil, err
-		}
-		rows = append(rows, "("+strings.Join(row, ", ")+")")
-		if !t.Accept(",") {
-			return "VALUES " + strings.Join(rows, ", "), first, nil
-		}
-	}
-}
-
-// defaultOf returns the default of a column of an INSERT. SQLite takes NULL for the next number of
-// a serial column.
-func (t *Translator) defaultOf(column int) string {
-	for _, a := range t.Lookup(t.into) {
-		if column < len(t.targets) && a.Name == t.targets[column] && a.Fallback != "" {
-			return "(" + a.Fallback + ")"
-		}
-	}
-	return "NULL"
-}
-
-// orderBy translates the terms of ORDER BY.
-func (t *Translator) orderBy(results []expression) (string, error) {
-	var out []string
-	for {
-		e, err := t.expression(0)
-		if err != nil {
-			return "", err
-		}
-		if place, err := strconv.Atoi(e.literal); err == nil && place > 0 && place <= len(results) {
-			e.OID, e.column = results[place-1].OID, results[place-1].column
-		}
-		term := e.sql
-		if e.OID == pgtype.NumericOID && !e.column {
-			term += " COLLATE numeric"
-		}
-		direction := t.direction()
-		if e.column && neverNull[e.Name] {
-			direction, _, _ = strings.Cut(direction, " NULLS")
-		}
-		out = append(out, term+direction)
-		if !t.Accept(",") {
-			return "ORDER BY " + strings.Join(out, ", "), nil
-		}
-	}
-}
-
-// neverNull are the columns by which the tables of package chain are sorted. SQLite asks a virtual
-// table for a sorted result only if the term says nothing of NULL.
-var neverNull = WordSet("number block_number log_index transaction_index lsn")
-
-// limit translates LIMIT, OFFSET and FETCH, which may come in any order.
-func (t *Translator) limit() (string, error) {
-	limit, offset := "-1", ""
-	for {
-		switch {
-		case t.Accept("limit"):
-			if t.Accept("all") {
-				continue
-			}
-			e, err := t.expression(0)
-			if err != nil {
-				return "", err
-			}
-			t.infer(e, pgtype.Int8OID)
-			limit = e.sql
-		case t.Accept("offset"):
-			e, err := t.expression(0)
-			if err != nil {
-				return "", err
-			}
-			t.infer(e, pgtype.Int8OID)
-			offset = " OFFSET " + e.sql
-			t.Accept("rows", "row")
-		case t.Accept("fetch"):
-			t.Accept("first", "next")
-			limit = "1"
-			if !t.Peek().Is("row") && !t.Peek().Is("rows") {
-				e, err := t.expression(20)
-				if err != nil {
-					return "", err
-				}
-				limit = e.sql
-			}
-			t.Accept("rows", "row")
-			if err := t.Expect("only"); err != nil {
-				return "", err
-			}
-		default:
-			return "LIMIT " + limit + offset, nil
-		}
-	}
-}
-
-// infer notes the type of a parameter.
-func (t *Translator) infer(e expression, oid uint32) {
-	if e.param == 0 || oid == 0 {
-		return
-	}
-	if t.params[e.param-1] == 0 {
-		t.params[e.param-1] = oid
-	}
-}

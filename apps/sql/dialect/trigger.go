@@ -153,7 +153,7 @@ func (t *Translator) triggerStatement() (string, error) {
 	if next := t.Peek(); !next.Is("insert") && !next.Is("update") && !next.Is("delete") && !next.Is("select") {
 		return "", t.Unexpected()
 	}
-	sql, _, err := t.clauses()
+	sql, _, err := t.statement()
 	return sql, err
 }
 

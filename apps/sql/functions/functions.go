@@ -1,10 +1,12 @@
 package functions
 
 import (
+	"bytes"
 	"crypto/md5"
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 	"math/rand/v2"
 	"regexp"
@@ -29,6 +31,10 @@ func Register(db *sqlite3.Conn) error {
 		db.CreateCollation(collationTimestamptz, compareTimes),
 		db.CreateFunction("random_float", 0, sqlite3.INNOCUOUS, func(ctx sqlite3.Context, _ ...sqlite3.Value) { ctx.ResultFloat(rand.Float64()) }),
 		db.CreateFunction("format_text", -1, pure, formatText),
+		db.CreateFunction("greatest", -1, pure, extreme(1, bytes.Compare)),
+		db.CreateFunction("least", -1, pure, extreme(-1, bytes.Compare)),
+		db.CreateFunction("numeric_greatest", -1, pure, extreme(1, compareNumeric)),
+		db.CreateFunction("numeric_least", -1, pure, extreme(-1, compareNumeric)),
 		db.CreateWindowFunction("numeric_sum", 1, pure, func() sqlite3.AggregateFunction { return new(sum) }),
 		db.CreateWindowFunction("numeric_avg", 1, pure, func() sqlite3.AggregateFunction { return &sum{average: true} }),
 		db.CreateWindowFunction("bool_and", 1, pure, func() sqlite3.AggregateFunction { return &allOf{want: true} }),
@@ -93,69 +99,6 @@ func compareTimes(a, b []byte) int {
 		return order(errX != nil, errY != nil, strings.Compare(string(a), string(b)))
 	}
 	return x.Compare(y)
-}
-
-// sum implements sum and avg for exact numbers.
-type sum struct {
-	average bool
-	total   decimal
-	count   int64
-	err     error
-}
-
-// Step implements sqlite3.AggregateFunction.
-func (s *sum) Step(_ sqlite3.Context, arg ...sqlite3.Value) {
-	if arg[0].Type() == sqlite3.NULL || s.err != nil {
-		return
-	}
-	d, err := parseDecimal(arg[0].Text())
-	if err != nil {
-		s.err = err
-		return
-	}
-	if s.count++; s.count == 1 {
-		s.total = decimal{new(big.Int).Set(d.coefficient), d.scale}
-	} else if d.scale == s.total.scale {
-		s.total.coefficient.Add(s.total.coefficient, d.coefficient)
-	} else {
-		s.total, s.err = calculate('+', s.total, d)
-	}
-}
-
-// Value implements sqlite3.AggregateFunction.
-func (s *sum) Value(ctx sqlite3.Context) {
-	total, err := s.total, s.err
-	if err == nil && s.average && s.count > 0 {
-		total, err = calculate('/', total, decimal{big.NewInt(s.count), 0})
-	}
-	switch {
-	case err != nil:
-		ctx.ResultError(err)
-	case s.count == 0:
-		ctx.ResultNull()
-	default:
-		ctx.ResultText(total.String())
-	}
-}
-
-// allOf implements bool_and, and bool_or with the values inverted.
-type allOf struct{ want, some, other bool }
-
-// Step implements sqlite3.AggregateFunction.
-func (a *allOf) Step(_ sqlite3.Context, arg ...sqlite3.Value) {
-	if arg[0].Type() != sqlite3.NULL {
-		a.some = true
-		a.other = a.other || arg[0].Bool() != a.want
-	}
-}
-
-// Value implements sqlite3.AggregateFunction.
-func (a *allOf) Value(ctx sqlite3.Context) {
-	if !a.some {
-		ctx.ResultNull()
-		return
-	}
-	ctx.ResultBool(a.other != a.want)
 }
 
 // A scalar is a function that returns NULL if one of its arguments is NULL.
@@ -223,6 +166,20 @@ var scalars = []scalar{
 		ctx.ResultInt64(arg[0].Int64() % arg[1].Int64())
 		return nil
 	}},
+	{"float_div", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		if arg[1].Float() == 0 {
+			return errDivisionByZero
+		}
+		ctx.ResultFloat(arg[0].Float() / arg[1].Float())
+		return nil
+	}},
+	{"no_overflow", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		if arg[0].Type() == sqlite3.FLOAT && math.Abs(arg[0].Float()) >= 1<<63 {
+			return errors.New("value overflows bigint")
+		}
+		ctx.ResultValue(arg[0])
+		return nil
+	}},
 	{"to_boolean", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
 		if arg[0].Type() != sqlite3.TEXT {
 			ctx.ResultBool(arg[0].Bool())
@@ -255,7 +212,8 @@ var scalars = []scalar{
 	{"numeric_round", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
 		d, err := parseDecimal(arg[0].Text())
 		if err == nil {
-			d = d.rescale(max(0, min(arg[1].Int(), maxScale)))
+			scale := max(-maxDigits, min(arg[1].Int(), maxScale))
+			d = d.rescale(scale).rescale(max(0, scale))
 		}
 		ctx.ResultText(textOf(d, err))
 		return err
@@ -265,8 +223,20 @@ var scalars = []scalar{
 		ctx.ResultText(FormatTime(t))
 		return err
 	}},
+	{"to_local_timestamp", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := parseZoned(arg[0].Text())
+		_, offset := t.Zone()
+		ctx.ResultText(FormatTime(t.Add(time.Duration(offset) * time.Second)))
+		return err
+	}},
+	{"interval_mul", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		i, err := parseInterval(arg[0].Text())
+		i = i.times(arg[1].Float())
+		ctx.ResultText(fmt.Sprintf("%d mons %d days %f seconds", i.months, i.days, i.rest.Seconds()))
+		return err
+	}},
 	{"to_date", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := ParseTime(arg[0].Text())
+		t, err := parseZoned(arg[0].Text())
 		ctx.ResultText(t.Format(time.DateOnly))
 		return err
 	}},

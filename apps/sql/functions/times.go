@@ -2,6 +2,7 @@ package functions
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -16,10 +17,17 @@ var errNotTime = errors.New("invalid input syntax for type timestamp with time z
 // package time reads anyway.
 var timeLayouts = []string{
 	"2006-01-02 15:04:05Z07", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04:05Z0700", "2006-01-02 15:04:05", "2006-01-02 15:04", "2006-01-02",
+	"2006-01-02 15:04Z07", "2006-01-02 15:04Z07:00", "2006-01-02 Z07", "2006-01-02 Z07:00", "2006-1-2", "20060102",
 }
 
 // ParseTime reads a time as PostgreSQL does. A time without a zone is in UTC.
 func ParseTime(text string) (time.Time, error) {
+	t, err := parseZoned(text)
+	return t.UTC(), err
+}
+
+// parseZoned is ParseTime, but keeps the zone.
+func parseZoned(text string) (time.Time, error) {
 	if rest, ok := strings.CutSuffix(text, "+00"); ok && len(rest) > 10 && rest[10] == ' ' { // of FormatTime
 		if t, err := time.Parse(time.RFC3339, rest[:10]+"T"+rest[11:]+"Z"); err == nil {
 			return t, nil
@@ -35,7 +43,7 @@ func ParseTime(text string) (time.Time, error) {
 	}
 	for _, layout := range timeLayouts {
 		if t, err := time.Parse(layout, text); err == nil {
-			return t.UTC(), nil
+			return t, nil
 		}
 	}
 	return time.Time{}, fmt.Errorf("%w: %q", errNotTime, text)
@@ -74,7 +82,7 @@ func parseInterval(text string) (sum interval, err error) {
 	for rest != "" {
 		digits := len(rest) - len(strings.TrimLeft(rest, "+-0123456789."))
 		n, err := strconv.ParseFloat(rest[:digits], 64)
-		if err != nil || math.Abs(n) > 1e9 {
+		if err != nil || math.Abs(n) > 9e9 {
 			return sum, bad
 		}
 		rest = strings.TrimLeft(rest[digits:], " ")
@@ -88,15 +96,45 @@ func parseInterval(text string) (sum interval, err error) {
 			return sum, bad
 		}
 		rest = strings.TrimLeft(rest[letters:], " ")
-		sum.months += int(n * float64(unit.months))
-		sum.days += int(n * float64(unit.days))
-		sum.rest += time.Duration(n * float64(unit.rest))
+		part := unit.times(n)
+		sum = interval{sum.months + part.months, sum.days + part.days, sum.rest + part.rest}
 	}
 	return sum, nil
 }
 
-func (i interval) addTo(t time.Time, sign int) time.Time {
-	return t.AddDate(0, sign*i.months, sign*i.days).Add(time.Duration(sign) * i.rest)
+// times multiplies an interval. Fractions spill into the next part, with 30 days in a month.
+func (i interval) times(n float64) interval {
+	months, spill := math.Modf(n * float64(i.months))
+	days, spill := math.Modf(n*float64(i.days) + 30*spill)
+	rest := time.Duration(n*float64(i.rest) + spill*float64(24*time.Hour))
+	return interval{int(months), int(days), rest.Round(time.Microsecond)}
+}
+
+// addTo adds the interval n times. A day that the new month lacks becomes its last day.
+func (i interval) addTo(t time.Time, n int) time.Time {
+	moved := t.AddDate(0, n*i.months, 0)
+	if moved.Day() != t.Day() {
+		moved = moved.AddDate(0, 0, -moved.Day())
+	}
+	return moved.AddDate(0, 0, n*i.days).Add(time.Duration(n) * i.rest)
+}
+
+// TimeSeries returns the times of generate_series(from, to, step), but at most limit.
+func TimeSeries(from, to, step string, limit int) (all []string, err error) {
+	t, errFrom := ParseTime(from)
+	end, errTo := ParseTime(to)
+	i, errStep := parseInterval(step)
+	if err := cmp.Or(errFrom, errTo, errStep); err != nil {
+		return nil, err
+	}
+	direction := i.addTo(t, 1).Compare(t)
+	if direction == 0 {
+		return nil, errors.New("step size cannot equal zero")
+	}
+	for ; t.Compare(end) != direction && len(all) < limit; t = i.addTo(t, 1) {
+		all = append(all, FormatTime(t))
+	}
+	return all, nil
 }
 
 // truncate implements date_trunc.

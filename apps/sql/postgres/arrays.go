@@ -3,11 +3,13 @@ package postgres
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ncruces/go-sqlite3"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/apps/sql/functions"
 )
 
 // SQLite has no arrays. They are texts in PostgreSQL's format here, such as {1,2}.
@@ -66,6 +68,7 @@ func (c *session) registerArrays(db *sqlite3.Conn) error {
 		db.CreateWindowFunction("array_agg", 1, pure, func() sqlite3.AggregateFunction { return &gathered{session: c} }),
 		registerRows(db, "unnest", 1, func(arg []sqlite3.Value) ([]any, error) { return elementsOf(arg[0]) }),
 		registerRows(db, "generate_series", 3, series),
+		registerRows(db, "time_series", 3, timeSeries),
 		registerRows(db, "expand_array", 1, expandArray),
 		db.CreateFunction("record_field", 2, pure, func(ctx sqlite3.Context, arg ...sqlite3.Value) {
 			fields := strings.Split(strings.Trim(arg[0].Text(), "()"), ",")
@@ -159,6 +162,17 @@ func expandArray(arg []sqlite3.Value) ([]any, error) {
 // maxSeries bounds generate_series, whose rows are in memory.
 const maxSeries = 1_000_000
 
+var errLongSeries = dialect.Errorf(dialect.LimitExceeded, "generate_series returns at most %d rows", maxSeries)
+
+// timeSeries implements generate_series for times.
+func timeSeries(arg []sqlite3.Value) ([]any, error) {
+	all, err := functions.TimeSeries(arg[0].Text(), arg[1].Text(), arg[len(arg)-1].Text(), maxSeries+1)
+	if len(all) > maxSeries {
+		return nil, errLongSeries
+	}
+	return anyOf(all), err
+}
+
 // series implements generate_series for whole numbers.
 func series(arg []sqlite3.Value) (all []any, err error) {
 	from, to, step := arg[0].Int64(), arg[1].Int64(), int64(1)
@@ -170,7 +184,7 @@ func series(arg []sqlite3.Value) (all []any, err error) {
 	}
 	for n := from; step > 0 && n <= to || step < 0 && n >= to; n += step {
 		if len(all) == maxSeries {
-			return nil, dialect.Errorf(dialect.LimitExceeded, "generate_series returns at most %d rows", maxSeries)
+			return nil, errLongSeries
 		}
 		all = append(all, n)
 	}
@@ -225,6 +239,9 @@ func (c *rowCursor) Filter(_ int, _ string, arg ...sqlite3.Value) (err error) {
 	c.at = 0
 	if len(arg) < min(2, c.function.arguments) {
 		return dialect.Errorf(dialect.UndefinedFunction, "the function needs more arguments")
+	}
+	if c.values = nil; slices.ContainsFunc(arg, func(v sqlite3.Value) bool { return v.Type() == sqlite3.NULL }) {
+		return nil
 	}
 	c.values, err = c.function.call(arg)
 	return err

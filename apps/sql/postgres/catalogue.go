@@ -28,6 +28,7 @@ type relation struct {
 	indexes      []index
 	foreign      []foreignKey
 	triggers     []trigger
+	definition   string // in SQLite, of an own table or view
 }
 
 type trigger struct {
@@ -108,7 +109,7 @@ func (c *session) relations() []relation {
 func relationOf(t chain.Table) relation {
 	r := relation{oid: stableOID(t.Schema, t.Name), schema: t.Schema, name: t.Name, kind: "r"}
 	for _, column := range t.Columns {
-		r.columns = append(r.columns, dialect.Attribute{Name: column.Name, OID: dialect.DeclaredType(column.Kind), Modifier: -1})
+		r.columns = append(r.columns, dialect.Attribute{Name: column.Name, OID: dialect.DeclaredType(column.Kind), Modifier: -1, Caseless: column.Caseless(), Key: column.Key})
 	}
 	return r
 }
@@ -127,6 +128,7 @@ func (c *session) readTables() (err error) {
 	c.columns, c.indexed = make(map[string][]dialect.Attribute), version
 	for _, r := range c.relations() {
 		c.columns[r.name] = append(c.columns[r.name], r.columns...)
+		c.columns[r.schema+"."+r.name] = r.columns
 	}
 	return nil
 }

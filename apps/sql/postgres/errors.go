@@ -20,6 +20,7 @@ var sqliteCodes = []struct{ prefix, code string }{
 	{"ambiguous column name", dialect.AmbiguousColumn}, {"wrong number of arguments", dialect.UndefinedFunction}, {"UNIQUE constraint", dialect.UniqueViolation},
 	{"NOT NULL constraint", dialect.NotNullViolation}, {"CHECK constraint", dialect.CheckViolation}, {"FOREIGN KEY constraint", dialect.ForeignKeyViolation},
 	{"attempt to write a readonly database", dialect.ReadOnlyTransaction}, {"unknown database", dialect.UndefinedTable},
+	{"invalid input syntax for type timestamp", "22007"}, {"invalid input syntax for type interval", "22007"},
 	{"invalid input syntax", dialect.InvalidText}, {"division by zero", "22012"}, {"value overflows", "22003"}, {"integer overflow", "22003"},
 	{"datatype mismatch", "42804"}, {"not authorized", dialect.InsufficientRights}, {"string or blob too big", dialect.LimitExceeded},
 	{"too many", dialect.LimitExceeded}, {"Expression tree is too large", dialect.LimitExceeded}, {"out of memory", dialect.OutOfMemory},
@@ -81,6 +82,9 @@ func fromSQLite(err *sqlite3.Error) *dialect.Error {
 	}
 	if strings.Contains(message, "already exists") || strings.Contains(message, "already another table or index") {
 		return &dialect.Error{Code: dialect.DuplicateTable, Message: message}
+	}
+	if strings.Contains(message, "cannot reference objects in database") {
+		return &dialect.Error{Code: dialect.NotSupported, Message: "views and triggers that read other schemas than public are not supported"}
 	}
 	if strings.Contains(message, "may not be modified") {
 		return &dialect.Error{Code: "42809", Message: message}

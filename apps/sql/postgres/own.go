@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -63,8 +64,8 @@ func (o *ownTables) forget() {
 
 // describeTables reads the schema of SQLite's main database.
 func describeTables(db *sqlite3.Conn) (all []relation, err error) {
-	err = eachRow(db, "SELECT name, type FROM main.sqlite_schema WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name", func(q *sqlite3.Stmt) error {
-		r := relation{schema: publicSchema, name: q.ColumnText(0), kind: q.ColumnText(1)[:1]}
+	err = eachRow(db, "SELECT name, type, sql FROM main.sqlite_schema WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\' ORDER BY name", func(q *sqlite3.Stmt) error {
+		r := relation{schema: publicSchema, name: q.ColumnText(0), kind: q.ColumnText(1)[:1], definition: q.ColumnText(2)}
 		if r.kind == "t" {
 			r.kind = "r"
 		}
@@ -87,6 +88,9 @@ func (r *relation) describe(db *sqlite3.Conn) error {
 	var key []int // by the position in the primary key
 	err := eachRow(db, "PRAGMA main.table_xinfo("+sqlite3.QuoteIdentifier(r.name)+")", func(q *sqlite3.Stmt) error {
 		a := dialect.Attribute{Name: q.ColumnText(1), OID: dialect.DeclaredType(q.ColumnText(2)), NotNull: q.ColumnBool(3), Fallback: q.ColumnText(4)}
+		if r.kind == "v" {
+			a.OID = cmp.Or(dialect.ViewType(r.definition, a.Name), a.OID)
+		}
 		a.Modifier = modifierOf(a.OID, q.ColumnText(2))
 		at := q.ColumnInt(5)
 		a.NotNull = a.NotNull || at > 0

@@ -313,7 +313,6 @@ func (c *session) begin(ctx context.Context) error {
 // pin chooses the block that the transaction sees, and opens the tables of other applications that
 // the statement uses.
 func (c *session) pin(ctx context.Context, s *statement) error {
-	c.view.Continue(ctx)
 	if !c.pinned {
 		c.pinned = true
 		if number, err := strconv.ParseUint(c.settings["ledger.at"], 10, 64); err == nil {
@@ -417,6 +416,7 @@ func (c *session) bounded(run func(ctx context.Context) error) (err error) {
 	defer cancel()
 	c.setRunning(cancel)
 	defer c.setRunning(nil)
+	c.view.Continue(ctx)
 	c.db.SQLite().SetInterrupt(ctx)
 	defer func() {
 		c.db.SQLite().SetInterrupt(context.Background())
