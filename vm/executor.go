@@ -141,7 +141,12 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 	if len(run.txs) == 0 && !env.AllowEmpty {
 		return res, nil
 	}
-	requests, _, err := core.PostExecution(ctx, x.config, header.Number, header.Time, run.logs, types.Withdrawals{}, run.evm, uint32(len(run.txs)+1))
+	var requests [][]byte
+	if queuesIdle(st) {
+		err = core.ParseDepositLogs(&requests, run.logs, x.config)
+	} else {
+		requests, _, err = core.PostExecution(ctx, x.config, header.Number, header.Time, run.logs, types.Withdrawals{}, run.evm, uint32(len(run.txs)+1))
+	}
 	if dbErr := st.Error(); dbErr != nil {
 		err = dbErr
 	}
