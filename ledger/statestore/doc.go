@@ -44,7 +44,7 @@
 //  2. Execution alone sees blocks that are not written. Readers of a block only need the disk and
 //     the cache, and take no lock that is held during I/O.
 //  3. The cache has no value that is older than the newest one on disk. Readers fill it only if no
-//     batch was written meanwhile.
+//     batch was written meanwhile. Execution always may: it knows what those batches change.
 //  4. A trie node is compared with its hash. So the tries of a mark cannot be mixed with those of
 //     the next one: the read fails, and Store.Read repeats it.
 //

@@ -116,7 +116,10 @@ func (s *Store) newestAccount(owner common.Hash) (account, error) {
 	if a, ok = s.accounts.get(owner); ok {
 		return a, nil
 	}
-	a, _, err := s.readAccount(owner)
+	a, exact, err := s.readAccount(owner)
+	if err == nil && !exact { // the block that is being written has not changed it
+		s.accounts.set(owner, a)
+	}
 	return a, err
 }
 
@@ -131,7 +134,10 @@ func (s *Store) newestSlot(at place) (slot, error) {
 	if v, ok = s.slots.get(at); ok {
 		return v, nil
 	}
-	v, _, err := s.readSlot(at)
+	v, exact, err := s.readSlot(at)
+	if err == nil && !exact { // as in newestAccount
+		s.slots.set(at, v)
+	}
 	return v, err
 }
 
