@@ -162,3 +162,15 @@ func TestPgbench(t *testing.T) {
 	}
 	require.EqualValues(t, 200, value[int64](t, c, "SELECT count(*) FROM pgbench_history"))
 }
+
+// TestCopyConverts: COPY converts values like INSERT, also for a table with the name of a chain's.
+func TestCopyConverts(t *testing.T) {
+	c := startNode(t).connect(t)
+	_, err := c.Exec(t.Context(), "CREATE TABLE logs (price numeric(6,2), at timestamptz)")
+	require.NoError(t, err)
+	_, err = c.PgConn().CopyFrom(t.Context(), strings.NewReader("1.005,2026-12-25T01:00+01\n\\.\n"), "COPY logs FROM STDIN CSV")
+	require.NoError(t, err)
+	require.Equal(t, "1.01 2026-12-25 00:00:00+00", value[string](t, c, "SELECT price || ' ' || at FROM logs"))
+	_, err = c.PgConn().CopyFrom(t.Context(), strings.NewReader("1,never\n"), "COPY logs FROM STDIN CSV")
+	require.ErrorContains(t, err, "SQLSTATE 22007")
+}

@@ -179,6 +179,7 @@ func (t *Translator) array() (e expression, err error) {
 			return e, t.Unexpected()
 		}
 	}
+	printed(items)
 	e.sql = "make_array(" + join(items) + ")"
 	e.OID = arrayOID(commonType(items).OID)
 	return e, nil
@@ -308,7 +309,7 @@ var calls = map[string]function{
 	"greatest": {"", ofArgument}, "least": {"", ofArgument}, "abs": {"", ofArgument},
 	"row_number": {"", pgtype.Int8OID}, "rank": {"", pgtype.Int8OID}, "dense_rank": {"", pgtype.Int8OID}, "lag": {"", ofArgument}, "lead": {"", ofArgument},
 	"first_value": {"", ofArgument}, "last_value": {"", ofArgument}, "nth_value": {"", ofArgument},
-	"ntile": {"", pgtype.Int4OID}, "percent_rank": {"", pgtype.Float8OID}, "cume_dist": {"", pgtype.Float8OID}, "pow": {"", pgtype.Float8OID}, "log10": {"", pgtype.Float8OID}, "pi": {"", pgtype.Float8OID},
+	"ntile":  {"", pgtype.Int4OID},
 	"length": {"", pgtype.Int4OID}, "char_length": {"length", pgtype.Int4OID}, "character_length": {"length", pgtype.Int4OID}, "octet_length": {"", pgtype.Int4OID},
 	"lower": {"", pgtype.TextOID}, "upper": {"", pgtype.TextOID}, "btrim": {"trim", pgtype.TextOID}, "ltrim": {"", pgtype.TextOID}, "rtrim": {"", pgtype.TextOID},
 	"substr": {"", pgtype.TextOID}, "replace": {"", pgtype.TextOID}, "concat": {"", pgtype.TextOID}, "concat_ws": {"", pgtype.TextOID}, "left": {"", pgtype.TextOID}, "right": {"", pgtype.TextOID},
@@ -316,11 +317,13 @@ var calls = map[string]function{
 	"now": {"", pgtype.TimestamptzOID}, "transaction_timestamp": {"now", pgtype.TimestamptzOID}, "statement_timestamp": {"now", pgtype.TimestamptzOID},
 	"clock_timestamp": {"now", pgtype.TimestamptzOID}, "date_trunc": {"", pgtype.TimestamptzOID}, "to_timestamp": {"", pgtype.TimestamptzOID}, "date_part": {"", pgtype.Float8OID},
 	"to_char": {"", pgtype.TextOID}, "floor": {"", anyNumber}, "ceil": {"", anyNumber}, "ceiling": {"ceil", anyNumber}, "trunc": {"", anyNumber},
-	"sqrt": {"", pgtype.Float8OID}, "ln": {"", pgtype.Float8OID}, "exp": {"", pgtype.Float8OID}, "power": {"pow", pgtype.Float8OID}, "log": {"", pgtype.Float8OID},
 	"random": {"random_float", pgtype.Float8OID}, "bool_and": {"", pgtype.BoolOID}, "bool_or": {"", pgtype.BoolOID}, "every": {"bool_and", pgtype.BoolOID},
 	"json_build_object": {"json_object", pgtype.JSONOID}, "jsonb_build_object": {"json_object", pgtype.JSONBOID}, "json_agg": {"json_group_array", pgtype.JSONOID}, "jsonb_agg": {"json_group_array", pgtype.JSONBOID},
 	"array_agg": {"", pgtype.TextArrayOID}, "starts_with": {"", pgtype.BoolOID}, "md5": {"", pgtype.TextOID}, "format": {"format_text", pgtype.TextOID},
 }
+
+// floatFunctions have the same name in SQLite, and return double precision.
+var floatFunctions = WordSet("sqrt ln exp pow power log log10 pi sin cos tan asin acos atan atan2 radians degrees percent_rank cume_dist")
 
 // call translates the arguments of a function, and what may follow them.
 func (t *Translator) call(called string) (expression, error) {
@@ -334,7 +337,9 @@ func (t *Translator) call(called string) (expression, error) {
 		f.name = called
 	}
 	e := expression{OID: f.result, Name: called}
-	if !known {
+	if floatFunctions[called] {
+		e.OID = pgtype.Float8OID
+	} else if !known {
 		e.OID = catalogueFunctions[called]
 	}
 	head := ""
@@ -350,7 +355,7 @@ func (t *Translator) call(called string) (expression, error) {
 			args = append(args, expression{sql: "*"})
 		case t.Accept("variadic"):
 		case t.Peek().Is("order"):
-			t.At += 2
+			t.Skip(2)
 			by, err := t.orderBy(nil)
 			if err != nil {
 				return e, err
@@ -373,6 +378,9 @@ func (t *Translator) call(called string) (expression, error) {
 			return expression{rows: rows}, err
 		}
 		return t.callInList(called, rows)
+	}
+	if called == "date" && len(args) == 1 {
+		return expression{sql: toTime(args[0], pgtype.DateOID), OID: pgtype.DateOID, Name: called}, nil
 	}
 	if called == "mod" && len(args) == 2 {
 		args[0].sql, args[1].sql = inBrackets(args[0]), inBrackets(args[1])
@@ -401,7 +409,11 @@ func (t *Translator) call(called string) (expression, error) {
 		return expression{sql: QuoteText(title), OID: regtypeOID, Name: called}, nil
 	}
 	e.sql = f.name + "(" + head + join(args) + tail + ")"
-	return t.window(e)
+	e, err := t.window(e)
+	if f.name == "json_group_array" {
+		e.sql = "nullif(" + e.sql + ", '[]')"
+	}
+	return e, err
 }
 
 // aggregates are the functions that turn many rows into one.
@@ -422,8 +434,11 @@ func (t *Translator) convertArguments(called string, distinct bool, args []expre
 		common = t.unify(args)
 	case "lag", "lead":
 		if len(args) == 3 {
-			args[2] = t.coerce(args[2], common.OID)
+			common.OID = wider(common.OID, args[2].OID)
+			args[0], args[2] = t.coerce(args[0], common.OID), t.coerce(args[2], common.OID)
 		}
+	case "concat", "concat_ws", "array_agg":
+		printed(args)
 	case "date_trunc":
 		common = commonType(args[1:])
 	case "json_agg", "jsonb_agg":
@@ -447,7 +462,7 @@ func resultOf(e expression, function string, common expression) (expression, str
 		if argument == pgtype.NumericOID && (function == "abs" || function == "greatest" || function == "least") {
 			function = "numeric_" + function
 		}
-	case function == "array_agg" && argument != pgtype.BoolOID:
+	case function == "array_agg":
 		e.OID = arrayOID(argument)
 	case function == "date_trunc" && argument == pgtype.TimestampOID:
 		e.OID = argument
@@ -473,7 +488,7 @@ func resultOf(e expression, function string, common expression) (expression, str
 func round(e *expression, args []expression) (string, []expression) {
 	if len(args) > 0 && (args[0].OID == pgtype.Float8OID || args[0].OID == 0) && len(args) == 1 {
 		e.OID = pgtype.Float8OID
-		return "round", args
+		return "float_round", args
 	}
 	e.OID = pgtype.NumericOID
 	if len(args) == 1 {
@@ -488,7 +503,7 @@ func (t *Translator) window(e expression) (expression, error) {
 		return e, Unsupported("ordered-set aggregates")
 	}
 	if t.Peek().Is("filter") && t.ahead(1).Is("(") {
-		t.At += 2
+		t.Skip(2)
 		if err := t.Expect("where"); err != nil {
 			return e, err
 		}

@@ -71,7 +71,7 @@ func (t *Translator) castToNext(e expression) (expression, error) {
 	switch e, err = t.cast(e, oid); {
 	case len(modifiers) == 0:
 	case oid == pgtype.NumericOID:
-		e.sql = fmt.Sprintf("numeric_round(%s, %s)", e.sql, append(modifiers, "0")[1])
+		e.sql = fmt.Sprintf("numeric_fit(%s, %s, %s)", e.sql, modifiers[0], append(modifiers, "0")[1])
 	case oid == pgtype.VarcharOID, oid == pgtype.BPCharOID:
 		e.sql = fmt.Sprintf("substr(%s, 1, %s)", e.sql, modifiers[0])
 	}

@@ -2,9 +2,48 @@ package dialect
 
 import (
 	"cmp"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
+
+// insertion translates the target of an INSERT, and its rows.
+func (t *Translator) insertion() (string, error) {
+	target, columns, err := t.target()
+	var rows string
+	switch {
+	case err != nil, t.Peek().Is("default"):
+	case t.Accept("values"):
+		rows, _, err = t.values(&branches{start: t.At, wanted: columns})
+	default:
+		rows, err = t.insertedQuery(columns)
+	}
+	return "into " + target + " " + rows, err
+}
+
+// insertedQuery translates a query, and converts its results after it has grouped and sorted them.
+func (t *Translator) insertedQuery(columns []Attribute) (string, error) {
+	brackets := t.Accept("(")
+	t.next.inserted = true
+	query, results, err := t.clauses()
+	if brackets {
+		err = cmp.Or(err, t.Expect(")"))
+	}
+	if slices.ContainsFunc(results, func(e expression) bool { return e.Name == "*" }) {
+		results = make([]expression, len(columns))
+	}
+	if len(results) != len(columns) {
+		return query, err // SQLite says what is wrong
+	}
+	names, values := make([]string, len(results)), make([]expression, len(results))
+	for i, e := range results {
+		names[i] = QuoteName(strconv.Itoa(i + 1))
+		values[i] = t.assign(expression{sql: names[i], OID: e.OID, quoted: e.quoted, param: e.param}, columns[i])
+	}
+	// Without WHERE, SQLite would take ON CONFLICT for the condition of a join.
+	return fmt.Sprintf(`WITH "new rows"(%s) AS (%s) SELECT %s FROM "new rows" WHERE TRUE`, strings.Join(names, ", "), query, join(values)), err
+}
 
 // target translates the table and the columns of an INSERT.
 func (t *Translator) target() (sql string, columns []Attribute, err error) {
@@ -18,7 +57,7 @@ func (t *Translator) target() (sql string, columns []Attribute, err error) {
 		path += " AS " + QuoteName(alias)
 	}
 	if t.scope != nil {
-		t.scope.sources = []source{{alias, all}, {"excluded", all}}
+		t.scope.sources = []source{{alias, all}, {"excluded", computed(all)}}
 	}
 	if !t.Peek().Is("(") || t.ahead(1).Is("select") {
 		return path, all, nil
@@ -62,7 +101,7 @@ func (t *Translator) assignment(all []Attribute) (string, error) {
 		return "", err
 	}
 	if t.atSubquery() {
-		t.wanted = columns
+		t.next.wanted = columns
 		query, _, err := t.subqueryOrList()
 		return list + " = (" + query + ")", err
 	}
@@ -70,12 +109,22 @@ func (t *Translator) assignment(all []Attribute) (string, error) {
 	return list + " = " + row, err
 }
 
-// Ordered returns the columns of a table.
-func (t *Translator) Ordered(table string) (names []string) {
-	for _, a := range t.Lookup(table) {
-		names = append(names, a.Name)
+// CopyTarget takes the table and the columns of COPY FROM. It returns the statement that inserts a
+// row, and the types of its parameters.
+func (t *Translator) CopyTarget() (insert string, types []uint32, err error) {
+	target, columns, err := t.target()
+	if err == nil && len(columns) == 0 {
+		err = Errorf(UndefinedTable, "relation %s does not exist", target)
 	}
-	return names
+	t.params = make([]uint32, len(columns))
+	values := make([]expression, len(columns))
+	for i, a := range columns {
+		if a.OID == 0 {
+			err = cmp.Or[error](err, Errorf(UndefinedColumn, "column %q does not exist", a.Name))
+		}
+		values[i] = t.assign(expression{sql: "?" + strconv.Itoa(i+1), param: i + 1, OID: a.OID}, a)
+	}
+	return "INSERT INTO " + target + " VALUES (" + join(values) + ")", t.params, err
 }
 
 // values translates the rows of VALUES.

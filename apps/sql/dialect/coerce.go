@@ -3,11 +3,12 @@ package dialect
 import (
 	"cmp"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgtype"
+
+	"ledgerd/apps/sql/functions"
 )
 
 // PostgreSQL converts the operands of an operator, and the branches of CASE, UNION and the like, to
@@ -78,7 +79,7 @@ func (t *Translator) coerce(e expression, oid uint32) expression {
 		return as("to_boolean(" + e.sql + ")")
 	case oid == pgtype.ByteaOID && e.quoted:
 		return as("to_bytea(" + e.sql + ")")
-	case oid == pgtype.TextOID && e.OID == pgtype.BoolOID:
+	case isText(expression{OID: oid}) && (e.OID == pgtype.BoolOID || e.OID == pgtype.TimestampOID || isFloat(e.OID)):
 		return as(toText(e))
 	}
 	e.OID = wider(e.OID, oid)
@@ -89,19 +90,17 @@ func (t *Translator) coerce(e expression, oid uint32) expression {
 func (t *Translator) assign(e expression, to Attribute) expression {
 	const header = 4 // a modifier is precision<<16 | scale, plus this
 	if e = t.coerce(e, to.OID); to.OID == pgtype.NumericOID && to.Modifier >= header {
-		return expression{sql: fmt.Sprintf("numeric_round(%s, %d)", e.sql, (to.Modifier-header)&0xffff), OID: to.OID, Name: e.Name}
+		return expression{sql: fmt.Sprintf("numeric_fit(%s, %d, %d)", e.sql, (to.Modifier-header)>>16, (to.Modifier-header)&0xffff), OID: to.OID, Name: e.Name}
 	}
 	return e
 }
 
-var plainNumber = regexp.MustCompile(`^(-?[1-9]\d*|0)(\.\d+)?$`)
-
 // exactLiteral returns a number as a numeric value.
 func exactLiteral(number string) string {
-	if plainNumber.MatchString(number) {
-		return QuoteText(number)
+	if text, err := functions.Numeric(number); err == nil {
+		return QuoteText(text)
 	}
-	return "to_numeric(" + QuoteText(number) + ")"
+	return "to_numeric(" + QuoteText(number) + ")" // reports the error
 }
 
 func toFloat(e expression) string {
@@ -133,10 +132,23 @@ func toText(e expression) string {
 		return "CASE " + inBrackets(e) + " WHEN TRUE THEN 'true' WHEN FALSE THEN 'false' END"
 	case pgtype.TimestampOID:
 		return "replace(" + e.sql + ", '+00', '')"
+	case pgtype.Float4OID, pgtype.Float8OID:
+		return "float_text(" + e.sql + ")"
 	case pgtype.NumericOID:
 		return "CAST(" + e.sql + " AS TEXT) COLLATE BINARY"
 	}
 	return "CAST(" + e.sql + " AS TEXT)"
+}
+
+// printed converts values in place, if SQLite would print them in another way than PostgreSQL.
+func printed(all []expression) {
+	for i, e := range all {
+		if e.OID == pgtype.BoolOID {
+			all[i].sql = "substr(" + toText(e) + ", 1, 1)"
+		} else if e.OID == pgtype.TimestampOID || isFloat(e.OID) {
+			all[i].sql = toText(e)
+		}
+	}
 }
 
 // toJSON returns an expression that SQLite's JSON functions embed as PostgreSQL's do.
@@ -189,6 +201,19 @@ func (t *Translator) comparable(all []expression) {
 	if common.collation() != "" && (!first.column || first.collation() != common.collation() && !isInteger(first.OID)) {
 		first.sql, first.compound = inBrackets(*first)+common.collation(), false
 	}
+}
+
+// equality translates =. An index of a text column cannot ignore case, so a join with the chain
+// also looks up the spellings that EIP-55 allows.
+func (t *Translator) equality(left, right expression) string {
+	a, b := t.compare(left, right)
+	if left.caseless {
+		left, right = right, left
+	}
+	if left.column && isText(left) && !left.caseless && right.caseless && !strings.Contains(right.sql, "(") {
+		return fmt.Sprintf("(%s = %s AND %s IN (lower(%[4]s), checksummed(%[4]s), upper(%[4]s), replace(upper(%[4]s), 'X', 'x')))", a, b, left.sql, right.sql)
+	}
+	return a + " = " + b
 }
 
 // compare is comparable for two operands.

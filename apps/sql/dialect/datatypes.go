@@ -16,6 +16,7 @@ type Attribute struct {
 	Serial   string // what PostgreSQL shows as the DEFAULT of a serial column
 	Caseless bool   // compared without regard to case
 	Key      bool   // a part of the key of a virtual table, so never NULL
+	Computed bool   // of a view or a subquery, so SQLite converts nothing to its type
 }
 
 // ShownDefault returns the DEFAULT as the catalogue has it.

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -57,10 +58,10 @@ func (t *Translator) create() ([]string, error) {
 func (t *Translator) ifExists() string {
 	switch {
 	case t.Peek().Is("if") && t.ahead(1).Is("not"):
-		t.At += 3
+		t.Skip(3)
 		return "IF NOT EXISTS "
 	case t.Peek().Is("if"):
-		t.At += 2
+		t.Skip(2)
 		return "IF EXISTS "
 	}
 	return ""
@@ -84,18 +85,17 @@ type columnDraft struct {
 
 func (t *Translator) createTable() ([]string, error) {
 	condition := t.ifExists()
-	path, _, err := t.TablePath()
+	path, name, err := t.TablePath()
 	if err != nil {
 		return nil, err
 	}
 	if t.Accept("as") {
-		query, _, err := t.statement()
-		t.Filled = path
-		return []string{"CREATE TABLE " + condition + path + " AS " + query}, err
+		return t.createTableAs(condition, path, name)
 	}
 	if err := t.Expect("("); err != nil {
 		return nil, err
 	}
+	t.scope = new(scope)
 	var draft tableDraft
 	for {
 		if err := t.element(&draft); err != nil {
@@ -117,6 +117,23 @@ func (t *Translator) createTable() ([]string, error) {
 		t.Take()
 	}
 	return []string{"CREATE TABLE " + condition + path + " (" + draft.String() + ")"}, nil
+}
+
+// createTableAs declares the columns itself if it knows their types, because SQLite would drop them.
+func (t *Translator) createTableAs(condition, path, name string) ([]string, error) {
+	query, results, err := t.statement()
+	t.Filled = path
+	var draft tableDraft
+	for _, e := range results {
+		if e.quoted || e.sql == "NULL" {
+			e.OID = cmp.Or(e.OID, pgtype.TextOID)
+		}
+		if TypesByOID[e.OID] == nil || t.Lookup(publicSchema+"."+name) != nil {
+			return []string{"CREATE TABLE " + condition + path + " AS " + query}, err
+		}
+		draft.columns = append(draft.columns, columnDraft{name: e.Name, oid: e.OID})
+	}
+	return []string{"CREATE TABLE " + path + " (" + draft.String() + ")", "INSERT INTO " + path + " " + query}, err
 }
 
 func (t *Translator) skipBrackets() error {
@@ -267,6 +284,7 @@ func (t *Translator) column() (c columnDraft, err error) {
 		c.modifier = "(" + length + "," + scale + ")"
 		c.rest = fmt.Sprintf(" CONSTRAINT %s CHECK (scale(%s) <= %s)", QuoteName("value has more than "+scale+" decimal places; use round()"), QuoteName(c.name), scale)
 	}
+	t.addSource(source{columns: []Attribute{{Name: c.name, OID: c.oid}}})
 	return c, t.columnConstraints(&c)
 }
 
@@ -278,7 +296,7 @@ func (t *Translator) columnConstraints(c *columnDraft) error {
 		}
 		switch {
 		case t.Peek().Is("not") && t.ahead(1).Is("null"):
-			t.At += 2
+			t.Skip(2)
 			c.notNull = true
 		case t.Accept("null"):
 		case t.Accept("primary"):
@@ -292,6 +310,12 @@ func (t *Translator) columnConstraints(c *columnDraft) error {
 			value, err := t.expression(precCompare)
 			if err != nil {
 				return err
+			}
+			switch { // ADD COLUMN needs a constant, and the catalogue shows the text
+			case value.literal != "" && c.oid != pgtype.NumericOID:
+				value.sql = value.literal
+			case c.oid == pgtype.DateOID && !value.quoted, c.oid == pgtype.BoolOID && value.quoted:
+				value = t.coerce(value, c.oid)
 			}
 			c.rest += " DEFAULT (" + value.sql + ")"
 		case t.Accept("check"):
@@ -337,7 +361,7 @@ func (t *Translator) generated(c *columnDraft) error {
 	if err != nil {
 		return err
 	}
-	c.rest += " GENERATED ALWAYS AS (" + value.sql + ") STORED"
+	c.rest += " GENERATED ALWAYS AS (" + t.coerce(value, c.oid).sql + ") STORED"
 	return t.Expect("stored")
 }
 
@@ -426,6 +450,7 @@ func (t *Translator) createIndex(unique string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	t.enterTable(table)
 	if t.Accept("using") && !t.Accept("btree") {
 		return nil, Unsupported("indexes other than btree")
 	}
@@ -445,7 +470,7 @@ func (t *Translator) createIndex(unique string) ([]string, error) {
 		if generated {
 			label += "_" + e.Name
 		}
-		column := e.sql
+		column := e.collated()
 		if t.Accept("desc") {
 			column += " DESC"
 		}
@@ -514,6 +539,7 @@ func (t *Translator) alter() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	t.enterTable(table)
 	var all []string
 	for {
 		one, err := t.alteration(path, table)
@@ -567,7 +593,10 @@ func (t *Translator) alteration(path, table string) (string, error) {
 		t.Accept("column")
 		t.ifExists()
 		c, err := t.column()
-		return head + " ADD COLUMN " + c.definition(false, false), err
+		if err != nil {
+			return "", err
+		}
+		return head + " ADD COLUMN " + c.definition(false, false), nil
 	}
 	return "", Unsupported("ALTER TABLE … " + strings.ToUpper(t.Peek().Text) + " clauses")
 }

@@ -31,7 +31,7 @@ func (t *Translator) distinctOn() (sql string, items []expression, err error) {
 	t.from, t.bodyOnly = nil, true
 	body, _, err := t.clauses()
 	if err == nil {
-		items, err = t.expandStars(items, "SELECT DISTINCT ON clauses")
+		items, err = expandStars(t.from, items, "SELECT DISTINCT ON clauses")
 	}
 	t.from = outer
 	if err != nil {
@@ -69,13 +69,13 @@ func (t *Translator) distinctOn() (sql string, items []expression, err error) {
 }
 
 // expandStars replaces each * by the columns of the tables. where says in what, for errors.
-func (t *Translator) expandStars(items []expression, where string) (all []expression, err error) {
+func expandStars(from []source, items []expression, where string) (all []expression, err error) {
 	for _, e := range items {
 		if e.Name != "*" {
 			all = append(all, e)
 			continue
 		}
-		for _, s := range t.from {
+		for _, s := range from {
 			if e.sql != "*" && e.sql != QuoteName(s.alias)+".*" {
 				continue
 			}

@@ -3,6 +3,7 @@ package dialect
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -88,7 +89,7 @@ func (t *Translator) postfix(e expression) (expression, error) {
 				return e, err
 			}
 		case t.Peek().Is("at") && t.ahead(1).Is("time"):
-			t.At += 3
+			t.Skip(3)
 			zone, err := t.operandOnly()
 			if err != nil {
 				return e, err
@@ -166,7 +167,7 @@ func (t *Translator) operator(left expression, op string, precedence int) (expre
 			return left, err
 		}
 		for t.ahead(1).Is(".") {
-			t.At += 2
+			t.Skip(2)
 		}
 		op = t.Take().Text
 		if err := t.Expect(")"); err != nil {
@@ -194,6 +195,9 @@ func (t *Translator) combine(left expression, op, negated string, right expressi
 	case "=", "<", ">", "<=", ">=", "<>", "!=":
 		if left.OID == pgtype.IntervalOID || right.OID == pgtype.IntervalOID {
 			return left, Unsupported("comparisons of intervals")
+		}
+		if op == "=" {
+			return truth("%s", t.equality(left, right))
 		}
 		a, b := t.compare(left, right)
 		return truth("%s %s %s", a, op, b)
@@ -230,10 +234,13 @@ func (t *Translator) combine(left expression, op, negated string, right expressi
 	case "^":
 		return expression{sql: fmt.Sprintf("pow(%s, %s)", left.sql, right.sql), OID: pgtype.Float8OID}, nil
 	case "||":
+		if joined := TypesByOID[wider(left.OID, right.OID)]; joined != nil && (joined.Category == "A" || joined.OID == pgtype.JSONBOID || joined.OID == pgtype.ByteaOID) {
+			return left, Unsupported("concatenations of " + joined.Title + " values")
+		}
 		left, right = t.coerce(left, pgtype.TextOID), t.coerce(right, pgtype.TextOID)
 		return expression{sql: inBrackets(left) + " || " + inBrackets(right), OID: pgtype.TextOID, compound: true}, nil
 	case "->>":
-		return expression{sql: left.sql + " ->> " + right.sql, OID: pgtype.TextOID, compound: true}, nil
+		return expression{sql: "json_text(" + left.sql + " -> " + right.sql + ")", OID: pgtype.TextOID}, nil
 	case "->":
 		return expression{sql: left.sql + " -> " + right.sql, OID: pgtype.JSONBOID, compound: true}, nil
 	case "&", "|", "<<", ">>":
@@ -334,6 +341,9 @@ func (t *Translator) in(left expression, negated string) (expression, error) {
 		return t.inSubquery(left, negated)
 	}
 	_, items, err := t.subqueryOrList()
+	if left.fields != nil {
+		return t.inRows(left, negated, items), err
+	}
 	all := append([]expression{left}, items...)
 	t.comparable(all)
 	return membership(all[0], negated, join(all[1:])), err
@@ -341,6 +351,28 @@ func (t *Translator) in(left expression, negated string) (expression, error) {
 
 func membership(left expression, negated, inner string) expression {
 	return expression{sql: fmt.Sprintf("%s %sIN (%s)", left.sql, negated, inner), OID: pgtype.BoolOID, compound: true}
+}
+
+// inRows translates (a, b) IN ((1, 2), …).
+func (t *Translator) inRows(left expression, negated string, items []expression) expression {
+	rows := append([]expression{left}, items...)
+	if slices.ContainsFunc(items, func(e expression) bool { return len(e.fields) != len(left.fields) }) {
+		return membership(left, negated, join(items)) // SQLite says what is wrong
+	}
+	column := make([]expression, len(rows))
+	for k := range left.fields {
+		for i, r := range rows {
+			column[i] = r.fields[k]
+		}
+		t.comparable(column)
+		for i, r := range rows {
+			r.fields[k] = column[i]
+		}
+	}
+	for i, r := range rows {
+		rows[i].sql = "(" + join(r.fields) + ")"
+	}
+	return membership(rows[0], negated, join(rows[1:]))
 }
 
 // inSubquery translates the rest of IN (SELECT …).

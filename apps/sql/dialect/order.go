@@ -2,7 +2,6 @@ package dialect
 
 import (
 	"cmp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -46,14 +45,31 @@ func (t *Translator) orderBy(results []expression) (string, error) {
 		}
 		direction := t.direction()
 		// SQLite sorts by an index or a virtual table only if the term says nothing of NULL.
-		if value := resultFor(e, results); value.notNull && !t.addsNulls() {
+		value := resultFor(e, results)
+		if value.notNull && !t.addsNulls() {
 			direction, _, _ = strings.Cut(direction, " NULLS")
 		}
+		if t.Peek().Is("range") && value.collation() != "" && !t.unboundedFrame() {
+			return "", Unsupported("RANGE frames with an offset, over exact numbers or times,")
+		}
+		e.OID, e.caseless = value.OID, value.caseless // an alias precedes a column of that name
+		e.column = value.column
 		out = append(out, e.collated()+direction)
 		if !t.Accept(",") {
 			return "ORDER BY " + strings.Join(out, ", "), nil
 		}
 	}
+}
+
+var frameWords = WordSet("range between and unbounded preceding following current row exclude")
+
+// unboundedFrame reports whether the frame of a window that follows has no offset.
+func (t *Translator) unboundedFrame() bool {
+	n := 0
+	for frameWords[t.ahead(n).Text] {
+		n++
+	}
+	return t.ahead(n).Is(")")
 }
 
 // resultFor returns the result that a term names by its position or alias, or else the term.
@@ -72,7 +88,7 @@ func resultFor(term expression, results []expression) expression {
 // addsNulls reports whether the statement has a clause that may put NULL into any column. addSource
 // deals with LEFT JOIN.
 func (t *Translator) addsNulls() bool {
-	return slices.ContainsFunc(t.Tokens, func(k Token) bool { return k.Is("right") || k.Is("full") || k.Is("union") })
+	return t.has("right", "full", "union")
 }
 
 // limit translates LIMIT, OFFSET and FETCH, which may come in any order.

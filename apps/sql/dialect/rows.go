@@ -110,7 +110,7 @@ func (t *Translator) functionSource(called string) (string, error) {
 		call = &rowCall{columns: []expression{{sql: e.sql, OID: e.OID}}}
 	}
 	if t.Peek().Is("with") && t.ahead(1).Is("ordinality") {
-		t.At += 2
+		t.Skip(2)
 		call.from = " FROM (SELECT *, row_number() OVER () AS ordinality" + call.from + ")"
 		call.columns = append(call.columns, expression{sql: "ordinality", Name: "ordinality", OID: pgtype.Int8OID})
 	}
@@ -149,7 +149,7 @@ func (t *Translator) lateralSubquery() (string, error) {
 	t.from = nil
 	query, results, err := t.sourceInBrackets()
 	if err == nil {
-		results, err = t.expandStars(results, "LATERAL subqueries")
+		results, err = expandStars(t.from, results, "LATERAL subqueries")
 	}
 	t.from = outer
 	if err != nil {

@@ -47,7 +47,7 @@ func (t *Translator) attribute(table, name string) Attribute {
 	if a, ok := t.find(table, name); ok {
 		return a
 	}
-	return Attribute{Name: name, OID: t.Columns[name]}
+	return Attribute{Name: name, OID: t.Columns[name], Computed: isInteger(t.Columns[name])}
 }
 
 func (t *Translator) inScope(name string) bool {
@@ -91,15 +91,47 @@ func (t *Translator) tableColumns() []Attribute {
 	return t.Lookup(name)
 }
 
+// enterTable makes the columns of the table that TablePath has just taken known to a definition.
+func (t *Translator) enterTable(name string) {
+	t.scope = &scope{sources: []source{{name, t.tableColumns()}}}
+}
+
+// computed returns the columns of a row that is not stored, such as NEW.
+func computed(columns []Attribute) []Attribute {
+	columns = slices.Clone(columns)
+	for i := range columns {
+		columns[i].Computed = true
+	}
+	return columns
+}
+
+// withoutStars replaces each * by the columns of the scope, if all of them have paths.
+func (t *Translator) withoutStars(items []expression) []expression {
+	if t.scope == nil || len(t.scope.earlier) == 0 || t.has("using", "natural") {
+		return items
+	}
+	for _, s := range t.scope.earlier {
+		names := make(map[string]bool)
+		for _, a := range s.columns {
+			names[a.Name] = true
+		}
+		if s.alias == "" || len(names) == 0 || len(names) < len(s.columns) {
+			return items
+		}
+	}
+	all, _ := expandStars(t.scope.earlier, items, "") // all columns are known
+	return all
+}
+
 func sourceOf(alias string, columns []expression) source {
 	s := source{alias: alias}
 	for _, c := range columns {
-		s.columns = append(s.columns, Attribute{Name: c.Name, OID: c.OID, Caseless: c.caseless})
+		s.columns = append(s.columns, Attribute{Name: c.Name, OID: c.OID, Caseless: c.caseless, Computed: true})
 	}
 	return s
 }
 
 // reference returns the expression of a column, with the path that a statement has for it.
 func (a Attribute) reference(path ...string) expression {
-	return expression{sql: quotePath(path), Name: a.Name, OID: a.OID, column: true, caseless: a.Caseless, notNull: a.NotNull || a.Key}
+	return expression{sql: quotePath(path), Name: a.Name, OID: a.OID, column: !a.Computed, caseless: a.Caseless, notNull: a.NotNull || a.Key}
 }

@@ -38,7 +38,7 @@ func (t *Translator) source() (string, error) {
 			return "", err
 		}
 		var named source
-		if columns, err := t.expandStars(results, ""); err == nil {
+		if columns, err := expandStars(t.from, results, ""); err == nil {
 			named = sourceOf("", columns)
 		}
 		t.from = outer
@@ -212,14 +212,20 @@ func (t *Translator) namedSubquery(name string, names []string) (string, error) 
 	outer := t.from
 	t.from = nil
 	defer func() { t.from = outer }()
+	define := func(results []expression) {
+		results, _ = expandStars(t.from, results, "") // the columns stay unknown after an error
+		for i := range min(len(names), len(results)) {
+			results[i].Name = names[i]
+			t.learn(names[i], results[i].OID)
+		}
+		if t.subqueries != nil {
+			t.subqueries[name] = sourceOf(name, results).columns
+		}
+	}
+	if t.has("recursive") {
+		t.next.first = define
+	}
 	sql, results, err := t.clauses()
-	results, _ = t.expandStars(results, "") // the columns stay unknown after an error
-	for i := range min(len(names), len(results)) {
-		results[i].Name = names[i]
-		t.learn(names[i], results[i].OID)
-	}
-	if t.subqueries != nil {
-		t.subqueries[name] = sourceOf(name, results).columns
-	}
+	define(results)
 	return sql, err
 }

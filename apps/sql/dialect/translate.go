@@ -39,7 +39,8 @@ type Translator struct {
 	subqueries map[string][]Attribute          // of WITH, by name
 	common     map[int][]Attribute             // the types of the results of UNION and VALUES, by their first token
 	types      []uint32                        // of all results in this pass
-	wanted     []Attribute                     // the types to which the next clauses convert their results
+	next       branches                        // what the context demands of the next clauses
+	words      map[string]bool                 // see has
 	list       *rowList                        // the current list after SELECT
 	Lookup     func(table string) []Attribute  // by "table" or "schema.table"
 	Trigger    func(name, table string) string // the name in SQLite of a trigger
@@ -91,6 +92,7 @@ const maxPasses = 32
 // statement translates a query or a change, until a pass learns nothing new.
 func (t *Translator) statement() (sql string, results []expression, err error) {
 	t.learnTables()
+	t.words = nil
 	t.scalars, t.subqueries = make(map[string]expression), make(map[string][]Attribute)
 	t.scopes, t.common = make(map[int]*scope), make(map[int][]Attribute)
 	start, given := t.At, slices.Clone(t.params)
@@ -136,6 +138,22 @@ func (t *Translator) Take() Token {
 		t.At++
 	}
 	return next
+}
+
+// Skip takes n tokens, or all that remain.
+func (t *Translator) Skip(n int) { t.At = min(t.At+n, len(t.Tokens)-1) }
+
+// has reports whether the statement has one of these keywords.
+func (t *Translator) has(words ...string) bool {
+	if t.words == nil {
+		t.words = make(map[string]bool)
+		for _, k := range t.Tokens {
+			if k.Kind == Word {
+				t.words[k.Text] = true
+			}
+		}
+	}
+	return slices.ContainsFunc(words, func(w string) bool { return t.words[w] })
 }
 
 // Accept takes the next token if it is one of these.
@@ -208,7 +226,8 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 	defer func() { t.list, t.scope = outer, enclosing }()
 	for err == nil {
 		next := t.Peek()
-		if joined != "" && (afterFrom[next.Text] && next.Kind == Word || next.Kind == End || next.Is(")") || next.Is(";")) {
+		ends := next.Kind == End || next.Is(")") || next.Is(";") || rows.inserted && (next.Is("returning") || next.Is("on") && t.ahead(1).Is("conflict"))
+		if joined != "" && (afterFrom[next.Text] && next.Kind == Word || ends) {
 			if next.Is("group") || next.Is("having") {
 				return "", nil, Unsupported("functions that return rows, together with GROUP BY,")
 			}
@@ -233,7 +252,7 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			var e expression
 			e, err = t.expression(0)
 			emit(e.sql, err)
-		case next.Kind == End, next.Is(")"), next.Is(";"), bodyOnly && afterBody[next.Text] && next.Kind == Word:
+		case ends, bodyOnly && afterBody[next.Text] && next.Kind == Word:
 			return strings.Join(out, " "), results, nil
 		case next.Is("select"), next.Is("returning"):
 			if next.Is("select") {
@@ -259,6 +278,9 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			t.Accept("all")
 			items, joined, err = t.resultsWithRows()
 			tables = false
+			if next.Is("select") && t.has("union", "intersect", "except", "insert", "create") {
+				items = t.withoutStars(items)
+			}
 			if results == nil {
 				results = items
 			}
@@ -266,24 +288,21 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			emit(head+" "+selectList(items), err)
 		case next.Is("into"):
 			t.Take()
-			var target string
-			target, rows.wanted, err = t.target()
-			emit("into "+target, err)
+			emit(t.insertion())
 		case next.Is("from"), next.Is("join"), next.Is("update") && !t.ahead(1).Is("set"):
 			t.Take()
 			t.Accept("only")
 			tables = true
 			emit(next.Text, nil)
 			emit(t.sources())
-		case next.Is("set") && changed != nil && len(changed.sources) > 0:
+		case next.Is("set") && changed != enclosing && len(changed.sources) > 0:
 			t.Take()
-			t.scope = changed
 			emit(t.assignments(changed.sources[0].columns))
 		case next.Is("window"):
 			t.Take()
 			emit(t.namedWindows())
 		case (next.Is("group") || next.Is("partition")) && t.ahead(1).Is("by"):
-			t.At += 2
+			t.Skip(2)
 			emit(next.Text+" by", nil)
 			emit(t.groupBy())
 		case next.Is("with") && len(out) == 0:
@@ -345,21 +364,27 @@ func joinCollated(list []expression) string {
 
 // branches are the parts of a UNION, or the rows of VALUES. Their columns get common types.
 type branches struct {
-	start  int         // token
-	wanted []Attribute // by the context, or else by the previous pass
-	found  []Attribute
+	start    int         // token
+	wanted   []Attribute // by the context, or else by the previous pass
+	found    []Attribute
+	first    func([]expression) // learns the results of the first branch; may be nil
+	inserted bool               // the clauses end before ON CONFLICT and RETURNING
 }
 
 func (t *Translator) newBranches() *branches {
-	b := &branches{start: t.At, wanted: t.wanted}
-	if t.wanted = nil; b.wanted == nil {
+	b := t.next
+	if t.next, b.start = (branches{}), t.At; b.wanted == nil {
 		b.wanted = t.common[t.At]
 	}
-	return b
+	return &b
 }
 
 // addBranch notes the types of a branch's results, and converts them in place.
 func (t *Translator) addBranch(b *branches, items []expression) {
+	if b.first != nil {
+		b.first(items)
+		b.first = nil
+	}
 	first := b.found == nil
 	for i, e := range items {
 		if e.Name == "*" {

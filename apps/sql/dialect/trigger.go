@@ -53,6 +53,8 @@ func (t *Translator) createTrigger(replaces bool) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+	row := computed(t.tableColumns())
+	t.scope = &scope{sources: []source{{"new", row}, {"old", row}}}
 	if t.Accept("for") {
 		t.Accept("each")
 		if !t.Accept("row") {

@@ -22,7 +22,7 @@ func (t *Translator) createView() ([]string, error) {
 	if err == nil && len(t.Shapes) > 0 {
 		err = Unsupported("LATERAL subqueries and functions of columns that return rows, in views,")
 	}
-	results, _ = t.expandStars(results, "") // the types stay unknown after an error
+	results, _ = expandStars(t.from, results, "") // the types stay unknown after an error
 	types := make(url.Values)
 	for _, e := range results {
 		types.Add(e.Name, fmt.Sprint(e.OID))

@@ -2,7 +2,9 @@ package functions
 
 import (
 	"errors"
+	"math"
 	"math/big"
+	"strconv"
 	"strings"
 )
 
@@ -58,6 +60,20 @@ func parseDecimal(text string) (d decimal, err error) {
 		d = d.rescale(0)
 	}
 	return d, nil
+}
+
+// Numeric returns a number such as "1e3" as PostgreSQL prints a numeric value.
+func Numeric(text string) (string, error) {
+	d, err := parseDecimal(text)
+	return textOf(d, err), err
+}
+
+// AppendFloat appends a number as PostgreSQL prints a double precision value.
+func AppendFloat(out []byte, f float64) []byte {
+	if size := math.Abs(f); size == 0 || size >= 1e-4 && size < 1e15 {
+		return strconv.AppendFloat(out, f, 'f', -1, 64)
+	}
+	return strconv.AppendFloat(out, f, 'e', -1, 64)
 }
 
 func power10(n int) *big.Int { return new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(n)), nil) }

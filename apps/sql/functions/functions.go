@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/md5"
 	"encoding/hex"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +15,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ncruces/go-sqlite3"
 )
 
@@ -137,6 +139,10 @@ var scalars = []scalar{
 			ctx.ResultInt64(arg[0].Int64())
 			return nil
 		}
+		if arg[0].Type() == sqlite3.FLOAT && math.Abs(arg[0].Float()) < 1<<63 {
+			ctx.ResultInt64(int64(math.RoundToEven(arg[0].Float())))
+			return nil
+		}
 		d, err := parseDecimal(arg[0].Text())
 		if err != nil || arg[0].Type() == sqlite3.TEXT && d.scale > 0 && !strings.Contains(arg[0].Text(), ".") {
 			return fmt.Errorf("invalid input syntax for type integer: %q", arg[0].Text())
@@ -173,6 +179,44 @@ var scalars = []scalar{
 		ctx.ResultFloat(arg[0].Float() / arg[1].Float())
 		return nil
 	}},
+	{"float_round", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		ctx.ResultFloat(math.RoundToEven(arg[0].Float()))
+		return nil
+	}},
+	{"float_text", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		ctx.ResultRawText(AppendFloat(nil, arg[0].Float()))
+		return nil
+	}},
+	{"numeric_fit", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error { // value, precision, scale
+		d, err := parseDecimal(arg[0].Text())
+		if err != nil {
+			return err
+		}
+		if d = d.rescale(max(0, min(arg[2].Int(), maxScale))); d.coefficient.CmpAbs(power10(min(arg[1].Int(), maxDigits))) >= 0 {
+			return errors.New("numeric field overflow")
+		}
+		ctx.ResultText(d.String())
+		return nil
+	}},
+	{"json_text", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) (err error) {
+		text := arg[0].Text()
+		if text == "null" {
+			return nil
+		}
+		if strings.HasPrefix(text, `"`) {
+			err = json.Unmarshal([]byte(text), &text)
+		}
+		ctx.ResultText(text)
+		return err
+	}},
+	{"checksummed", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error { // EIP-55
+		text := arg[0].Text()
+		if common.IsHexAddress(text) {
+			text = common.HexToAddress(text).Hex()
+		}
+		ctx.ResultText(text)
+		return nil
+	}},
 	{"no_overflow", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
 		if arg[0].Type() == sqlite3.FLOAT && math.Abs(arg[0].Float()) >= 1<<63 {
 			return errors.New("value overflows bigint")
@@ -196,9 +240,10 @@ var scalars = []scalar{
 		return nil
 	}},
 	{"to_bytea", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		binary := arg[0].Type() == sqlite3.BLOB
 		text, isHex := strings.CutPrefix(arg[0].Text(), `\x`)
-		if !isHex {
-			ctx.ResultBlob(arg[0].Blob(nil))
+		if !isHex || binary {
+			ctx.ResultBlob(append([]byte{}, arg[0].RawBlob()...)) // nil would be NULL
 			return nil
 		}
 		raw, err := hex.DecodeString(text)

@@ -202,7 +202,7 @@ func (c *session) explain(p *portal) error {
 		for len(rest) > 1 && !rest[0].Is(")") {
 			rest = rest[1:]
 		}
-		rest = rest[1:]
+		rest = rest[min(1, len(rest)-1):]
 	}
 	for rest[0].Is("verbose") || rest[0].Is("analyze") {
 		rest = rest[1:]

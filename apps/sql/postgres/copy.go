@@ -34,7 +34,8 @@ func (c *session) copy(p *portal) (err error) {
 			return dialect.Unsupported("files of the server in COPY statements")
 		}
 		from := dialect.Translator{Tokens: t.Tokens, At: start, Lookup: t.Lookup}
-		target, err := c.copyTarget(&from)
+		var target copyTarget
+		target.insert, target.types, err = from.CopyTarget()
 		if err == nil {
 			target.format, err = copyOptions(&t)
 		}

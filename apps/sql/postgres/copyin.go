@@ -3,7 +3,6 @@ package postgres
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"strconv"
 	"strings"
 
@@ -146,7 +145,7 @@ func (f copyFormat) records(text []byte) (all [][]*string, rest []byte) {
 			return all, text
 		}
 		text = after
-		if !f.csv && line == `\.` {
+		if line == `\.` {
 			continue
 		}
 		all = append(all, f.fields(line))
@@ -220,35 +219,4 @@ func (f copyFormat) fields(line string) (all []*string) {
 		}
 		line = rest
 	}
-}
-
-// copyTarget returns the target of a COPY from the tokens of its table, and of its columns.
-func (c *session) copyTarget(t *dialect.Translator) (target copyTarget, err error) {
-	path, table, err := t.TablePath()
-	if err != nil {
-		return target, err
-	}
-	names := t.Ordered(table)
-	if t.Peek().Is("(") {
-		if names, err = t.NameList(); err != nil {
-			return target, err
-		}
-	}
-	if len(names) == 0 {
-		return target, dialect.Errorf(dialect.UndefinedTable, "relation %q does not exist", table)
-	}
-	marks := make([]string, len(names))
-	for i, n := range names {
-		marks[i] = "?"
-		for _, a := range t.Lookup(table) {
-			if a.Name == n {
-				target.types = append(target.types, a.OID)
-			}
-		}
-		if len(target.types) != i+1 {
-			return target, dialect.Errorf(dialect.UndefinedColumn, "column %q of relation %q does not exist", n, table)
-		}
-	}
-	target.insert = fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", path, strings.Join(dialect.Quoted(names), ", "), strings.Join(marks, ", "))
-	return target, nil
 }

@@ -21,7 +21,7 @@ var sqliteCodes = []struct{ prefix, code string }{
 	{"NOT NULL constraint", dialect.NotNullViolation}, {"CHECK constraint", dialect.CheckViolation}, {"FOREIGN KEY constraint", dialect.ForeignKeyViolation},
 	{"attempt to write a readonly database", dialect.ReadOnlyTransaction}, {"unknown database", dialect.UndefinedTable},
 	{"invalid input syntax for type timestamp", "22007"}, {"invalid input syntax for type interval", "22007"},
-	{"invalid input syntax", dialect.InvalidText}, {"division by zero", "22012"}, {"value overflows", "22003"}, {"integer overflow", "22003"},
+	{"invalid input syntax", dialect.InvalidText}, {"division by zero", "22012"}, {"value overflows", "22003"}, {"numeric field overflow", "22003"}, {"integer overflow", "22003"},
 	{"datatype mismatch", "42804"}, {"not authorized", dialect.InsufficientRights}, {"string or blob too big", dialect.LimitExceeded},
 	{"too many", dialect.LimitExceeded}, {"Expression tree is too large", dialect.LimitExceeded}, {"out of memory", dialect.OutOfMemory},
 }

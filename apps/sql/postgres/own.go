@@ -89,7 +89,7 @@ func (r *relation) describe(db *sqlite3.Conn) error {
 	err := eachRow(db, "PRAGMA main.table_xinfo("+sqlite3.QuoteIdentifier(r.name)+")", func(q *sqlite3.Stmt) error {
 		a := dialect.Attribute{Name: q.ColumnText(1), OID: dialect.DeclaredType(q.ColumnText(2)), NotNull: q.ColumnBool(3), Fallback: q.ColumnText(4)}
 		if r.kind == "v" {
-			a.OID = cmp.Or(dialect.ViewType(r.definition, a.Name), a.OID)
+			a.OID, a.Computed = cmp.Or(dialect.ViewType(r.definition, a.Name), a.OID), true
 		}
 		a.Modifier = modifierOf(a.OID, q.ColumnText(2))
 		at := q.ColumnInt(5)

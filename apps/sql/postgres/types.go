@@ -269,10 +269,10 @@ func appendText(stmt *sqlite3.Stmt, column int, oid uint32, out []byte) []byte {
 }
 
 func appendFloat(out []byte, f float64, oid uint32) []byte {
-	if oid == pgtype.NumericOID || f == float64(int64(f)) && f < 1e15 && f > -1e15 {
+	if oid == pgtype.NumericOID {
 		return strconv.AppendFloat(out, f, 'f', -1, 64)
 	}
-	return strconv.AppendFloat(out, f, 'g', -1, 64)
+	return functions.AppendFloat(out, f)
 }
 
 // toGo returns a value that package pgtype encodes as a type.
