@@ -275,8 +275,8 @@ type Server struct {
 	handler    http.Handler
 	registered []receiver
 	methods    map[string]method // by the name that clients use; without subscriptions
-	requests   *quota             // HTTP requests in progress
-	answers    *quota             // bytes of long answers being sent
+	requests   *quota            // HTTP requests in progress
+	answers    *quota            // bytes of long answers being sent
 }
 
 // New makes a server. log may be nil if the "log" namespace is not exposed.
