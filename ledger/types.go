@@ -7,9 +7,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// Position is the place of a block in the shared log: the last of the entries whose batches became
-// the block, the segment that ordered them, and the time that the engine gave them. Headers hold it
-// in extraData, so the block hash covers it and all replicas agree on it.
+// Position is the place of a block in the shared log: the LSN, epoch and time of the block's last
+// entry. The position is in the header's extraData, so the block hash covers it.
 type Position struct {
 	LSN       consensus.LSN
 	Epoch     consensus.Epoch

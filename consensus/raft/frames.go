@@ -110,16 +110,15 @@ func (d *Driver) message(from uint64, m message) error {
 	return nil
 }
 
-// heeds reports whether this node follows a message. A leader may begin the segment from another
-// log than this node's. This node neither follows nor elects such a leader, because only a quorum
-// can tell which of the two logs is right. The leader's Base is committed only if a quorum has the
-// leader's log. Members with another log then learn that they must stop. Until then they answer the
-// leader, so that it keeps reporting its progress, but they promise nothing.
+// heeds reports whether this node acts on a message. A leader's log before the segment may differ
+// from this node's. Only a quorum can decide which log is right, so this node neither follows nor
+// elects that leader. This node still answers heartbeats and rejects appends, to hear the leader's
+// commit index. If a quorum commits the leader's Base, this node stops.
 func (d *Driver) heeds(p *peer, m *raftpb.Message) bool {
 	var answer *raftpb.Message
 	switch m.GetType() {
 	case raftpb.MsgApp:
-		if !d.compare(p, m) && p.strange { // what comes after the Base; it is to come again with it
+		if !d.compare(p, m) && p.strange { // the leader must send the Base again
 			answer = &raftpb.Message{Type: raftpb.MsgAppResp.Enum(), Index: new(m.GetIndex()), Reject: new(true)}
 		}
 	case raftpb.MsgHeartbeat:
@@ -135,8 +134,8 @@ func (d *Driver) heeds(p *peer, m *raftpb.Message) bool {
 	return !p.strange
 }
 
-// compare looks at the Base in what a leader sends, as long as this node has not applied one. It
-// reports whether there is one, of another log.
+// compare reports whether a message has a Base of another log. After this node has applied a Base,
+// the answer is always false.
 func (d *Driver) compare(p *peer, m *raftpb.Message) (another bool) {
 	if d.log.position.Based {
 		return false

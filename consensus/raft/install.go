@@ -10,22 +10,21 @@ import (
 	"ledgerd/consensus"
 )
 
-// incoming is a snapshot on its way in. Raft does not know of it until its entries are here: it
-// votes, and takes in what leaders send, by the log that it has. Only applying waits, from the
-// moment on in which the entries that are fetched could come first.
+// incoming is a snapshot that this node is fetching. Raft learns of the snapshot only after all
+// entries have arrived. Until then Raft votes and appends with the old log, but applies nothing.
 type incoming struct {
 	pendingSnapshot
-	from     uint64          // who sent it
-	message  *raftpb.Message // to be looked at again afterwards; nil after a restart
-	stored   bool            // it is on the disk that this is under way
+	from     uint64          // the sender
+	message  *raftpb.Message // checked again after the fetch; nil after a restart
+	stored   bool            // pendingSnapshot is on disk
 	fetch    bool            // a Fetch is under way
 	fetched  bool
-	needless bool   // raft's own log has what the snapshot stands for
-	unserved error  // why the last Fetch brought nothing; nil: it brought something, or there was none
+	needless bool   // Raft's own log already has the snapshot's entries
+	unserved error  // why the last Fetch brought no entries; or nil
 	after    uint64 // no Fetch before this tick
 }
 
-// A rebase is a place from which raft's log begins anew: all that stands for is in the log.
+// A rebase is the new start of Raft's log. The shared log has all entries up to there.
 type rebase struct {
 	mark
 	message *raftpb.Message // the snapshot that says so, for raft to look at afterwards; nil after a restart

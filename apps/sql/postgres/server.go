@@ -22,7 +22,7 @@ import (
 
 // A Database has the tables that clients can change.
 type Database interface {
-	// Connect returns a connection. It calls setUp for each SQLite connection that it opens.
+	// Connect returns a connection. setUp prepares each underlying SQLite connection.
 	Connect(ctx context.Context, setUp func(*sqlite3.Conn) error) (Connection, error)
 }
 
