@@ -47,7 +47,7 @@ func (t *Translator) insertedQuery(columns []Attribute) (string, error) {
 
 // target translates the table and the columns of an INSERT.
 func (t *Translator) target() (sql string, columns []Attribute, err error) {
-	path, alias, err := t.TablePath()
+	path, alias, err := t.tablePath()
 	if err != nil {
 		return "", nil, err
 	}
@@ -68,12 +68,12 @@ func (t *Translator) target() (sql string, columns []Attribute, err error) {
 
 // columnList takes some columns of a table, in brackets.
 func (t *Translator) columnList(all []Attribute) (sql string, columns []Attribute, err error) {
-	names, err := t.NameList()
+	names, err := t.nameList()
 	for _, name := range names {
 		a, _ := named(all, name) // SQLite reports an unknown one
 		columns = append(columns, a)
 	}
-	return "(" + strings.Join(Quoted(names), ", ") + ")", columns, err
+	return "(" + strings.Join(quoteNames(names), ", ") + ")", columns, err
 }
 
 // assignments translates what follows SET, for a table with these columns.

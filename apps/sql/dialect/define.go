@@ -85,7 +85,7 @@ type columnDraft struct {
 
 func (t *Translator) createTable() ([]string, error) {
 	condition := t.ifExists()
-	path, name, err := t.TablePath()
+	path, name, err := t.tablePath()
 	if err != nil {
 		return nil, err
 	}
@@ -165,8 +165,8 @@ func (t *Translator) element(draft *tableDraft) error {
 		draft.key = names
 		return err
 	case t.Accept("unique"):
-		names, err := t.NameList()
-		draft.constraints = append(draft.constraints, label+"UNIQUE ("+strings.Join(Quoted(names), ", ")+")")
+		names, err := t.nameList()
+		draft.constraints = append(draft.constraints, label+"UNIQUE ("+strings.Join(quoteNames(names), ", ")+")")
 		return err
 	case t.Accept("check"):
 		condition, err := t.expression(0)
@@ -178,7 +178,7 @@ func (t *Translator) element(draft *tableDraft) error {
 			return err
 		}
 		target, err := t.references()
-		draft.constraints = append(draft.constraints, label+"FOREIGN KEY ("+strings.Join(Quoted(names), ", ")+") "+target)
+		draft.constraints = append(draft.constraints, label+"FOREIGN KEY ("+strings.Join(quoteNames(names), ", ")+") "+target)
 		return err
 	case t.Peek().Is("like"), t.Peek().Is("exclude"):
 		return Unsupported(strings.ToUpper(t.Peek().Text) + " in CREATE TABLE statements")
@@ -188,8 +188,8 @@ func (t *Translator) element(draft *tableDraft) error {
 	return err
 }
 
-// Quoted returns names in quotes.
-func Quoted(names []string) []string {
+// quoteNames returns names in quotes.
+func quoteNames(names []string) []string {
 	all := make([]string, len(names))
 	for i, n := range names {
 		all[i] = QuoteName(n)
@@ -202,11 +202,11 @@ func (t *Translator) keyColumns() ([]string, error) {
 	if err := t.Expect("key"); err != nil {
 		return nil, err
 	}
-	return t.NameList()
+	return t.nameList()
 }
 
-// NameList takes names in brackets.
-func (t *Translator) NameList() (names []string, err error) {
+// nameList takes names in brackets.
+func (t *Translator) nameList() (names []string, err error) {
 	if err := t.Expect("("); err != nil {
 		return nil, err
 	}
@@ -226,17 +226,17 @@ func (t *Translator) references() (string, error) {
 	if err := t.Expect("references"); err != nil {
 		return "", err
 	}
-	_, table, err := t.TablePath() // SQLite allows no schema here
+	_, table, err := t.tablePath() // SQLite allows no schema here
 	if err != nil {
 		return "", err
 	}
 	out := "REFERENCES " + QuoteName(table)
 	if t.Peek().Is("(") {
-		names, err := t.NameList()
+		names, err := t.nameList()
 		if err != nil {
 			return "", err
 		}
-		out += " (" + strings.Join(Quoted(names), ", ") + ")"
+		out += " (" + strings.Join(quoteNames(names), ", ") + ")"
 	}
 	for {
 		switch next := t.Peek(); {
@@ -380,7 +380,7 @@ func (d *tableDraft) String() string {
 		parts = append(parts, c.definition(alone, inKey))
 	}
 	if len(d.key) > 0 {
-		parts = append(parts, "PRIMARY KEY ("+strings.Join(Quoted(d.key), ", ")+")")
+		parts = append(parts, "PRIMARY KEY ("+strings.Join(quoteNames(d.key), ", ")+")")
 	}
 	return strings.Join(append(parts, d.constraints...), ", ")
 }
@@ -446,7 +446,7 @@ func (t *Translator) createIndex(unique string) ([]string, error) {
 		return nil, err
 	}
 	t.Accept("only")
-	_, table, err := t.TablePath()
+	_, table, err := t.tablePath()
 	if err != nil {
 		return nil, err
 	}
@@ -515,7 +515,7 @@ func (t *Translator) drop() ([]string, error) {
 // eachTable makes a statement for each name of a list.
 func (t *Translator) eachTable(format string) (all []string, err error) {
 	for {
-		path, _, err := t.TablePath()
+		path, _, err := t.tablePath()
 		if err != nil {
 			return nil, err
 		}
@@ -535,7 +535,7 @@ func (t *Translator) alter() ([]string, error) {
 	}
 	t.ifExists()
 	t.Accept("only")
-	path, table, err := t.TablePath()
+	path, table, err := t.tablePath()
 	if err != nil {
 		return nil, err
 	}
@@ -581,8 +581,8 @@ func (t *Translator) alteration(path, table string) (string, error) {
 			if primary {
 				t.Accept("key")
 			}
-			names, err := t.NameList()
-			return fmt.Sprintf("CREATE UNIQUE INDEX main.%s ON %s (%s)", QuoteName(label), QuoteName(table), strings.Join(Quoted(names), ", ")), err
+			names, err := t.nameList()
+			return fmt.Sprintf("CREATE UNIQUE INDEX main.%s ON %s (%s)", QuoteName(label), QuoteName(table), strings.Join(quoteNames(names), ", ")), err
 		}
 		if next := t.Peek(); next.Is("foreign") || next.Is("check") {
 			var draft tableDraft

@@ -77,7 +77,7 @@ func named(columns []Attribute, name string) (Attribute, bool) {
 	return Attribute{Name: name}, false
 }
 
-// tableColumns returns the columns of the table that TablePath has just taken.
+// tableColumns returns the columns of the table that tablePath has just taken.
 func (t *Translator) tableColumns() []Attribute {
 	name, schema := t.Tokens[t.At-1].Text, publicSchema
 	if t.At >= 3 && t.Tokens[t.At-2].Is(".") {
@@ -91,7 +91,7 @@ func (t *Translator) tableColumns() []Attribute {
 	return t.Lookup(name)
 }
 
-// enterTable makes the columns of the table that TablePath has just taken known to a definition.
+// enterTable makes the columns of the table that tablePath has just taken known to a definition.
 func (t *Translator) enterTable(name string) {
 	t.scope = &scope{sources: []source{{name, t.tableColumns()}}}
 }

@@ -44,7 +44,7 @@ func (t *Translator) source() (string, error) {
 		t.from = outer
 		return t.sourceAlias("("+inner+")", named)
 	}
-	path, last, err := t.TablePath()
+	path, last, err := t.tablePath()
 	if err != nil {
 		return "", err
 	}
@@ -54,8 +54,8 @@ func (t *Translator) source() (string, error) {
 	return t.sourceAlias(path, source{last, t.tableColumns()})
 }
 
-// TablePath takes the name of a table. last is its last part.
-func (t *Translator) TablePath() (path, last string, err error) {
+// tablePath takes the name of a table. last is its last part.
+func (t *Translator) tablePath() (path, last string, err error) {
 	first := t.Take()
 	if first.Kind != Word && first.Kind != Name {
 		t.At--
@@ -116,7 +116,7 @@ func (t *Translator) tableAlias() (alias string, columns []string, err error) {
 	}
 	alias = t.Take().Text
 	if t.Peek().Is("(") && !t.ahead(1).Is("select") {
-		columns, err = t.NameList()
+		columns, err = t.nameList()
 	}
 	return alias, columns, err
 }

@@ -49,7 +49,7 @@ func (t *Translator) createTrigger(replaces bool) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, table, err := t.TablePath()
+	_, table, err := t.tablePath()
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (t *Translator) triggerEvent() (string, error) {
 		for t.Accept(",") {
 			columns = append(columns, t.Take().Text)
 		}
-		event += " OF " + strings.Join(Quoted(columns), ", ")
+		event += " OF " + strings.Join(quoteNames(columns), ", ")
 	}
 	if t.Peek().Is("or") {
 		return "", &Error{Code: NotSupported, Message: "triggers for several events are not supported", Hint: "Create a trigger for each event."}
@@ -165,7 +165,7 @@ func (t *Translator) dropTrigger() ([]string, error) {
 	if err := t.Expect("on"); err != nil {
 		return nil, err
 	}
-	_, table, err := t.TablePath()
+	_, table, err := t.tablePath()
 	t.Accept("cascade", "restrict")
 	return []string{"DROP TRIGGER " + condition + "main." + QuoteName(t.Trigger(name, table))}, err
 }

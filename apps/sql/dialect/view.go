@@ -14,7 +14,7 @@ const viewTypes = " /* types "
 
 // createView translates what follows CREATE VIEW.
 func (t *Translator) createView() ([]string, error) {
-	view, _, err := t.TablePath()
+	view, _, err := t.tablePath()
 	if err := cmp.Or(err, t.Expect("as")); err != nil {
 		return nil, err
 	}
