@@ -13,8 +13,7 @@ type cursor struct {
 	filter filter
 	rows   rows
 	row    row
-	value  Value  // of the last column
-	text   string // the last one, which repeats within a group
+	value  Value // of the last column
 }
 
 // A plan is the parsed IdxStr of BestIndex.
@@ -97,7 +96,12 @@ func (c *cursor) RowID() (int64, error) { return 0, errNoRowID }
 
 // Column implements sqlite3.VTabCursor.
 func (c *cursor) Column(ctx sqlite3.Context, n int) error {
-	if err := c.value.set(c.row.value(n)); err != nil {
+	value := c.row.value(n)
+	if text, ok := value.(string); ok {
+		ctx.ResultText(text)
+		return nil
+	}
+	if err := c.value.set(value); err != nil {
 		return err
 	}
 	switch c.value.Kind {
@@ -106,10 +110,7 @@ func (c *cursor) Column(ctx sqlite3.Context, n int) error {
 	case Time:
 		ctx.ResultRawText(blockTime(c.value.Int).appendText(c.value.Text[:0]))
 	case Text:
-		if c.text != string(c.value.Text) {
-			c.text = string(c.value.Text)
-		}
-		ctx.ResultText(c.text)
+		ctx.ResultRawText(c.value.Text)
 	default:
 		ctx.ResultNull()
 	}

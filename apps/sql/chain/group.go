@@ -46,9 +46,8 @@ func (v *View) group(from rows, by []sqlite3.IndexOrderBy) (rows, error) {
 		groups = make(map[string]*listed)
 		key    []byte
 		value  Value
-		count  int
 	)
-	for ; ; count++ {
+	for {
 		r, err := from.next()
 		if err != nil {
 			return nil, err
@@ -72,11 +71,48 @@ func (v *View) group(from rows, by []sqlite3.IndexOrderBy) (rows, error) {
 			groups[string(key)] = &listed{r}
 		}
 	}
-	all := make(listed, 0, count)
+	all := &grouped{by: by}
 	for _, key := range slices.Sorted(maps.Keys(groups)) {
-		all = append(all, *groups[key]...)
+		all.later = append(all.later, *groups[key])
 	}
-	return &all, nil
+	return all, nil
+}
+
+// grouped returns the rows of one group after the other, and is itself the current row. It formats
+// the columns of the key once for each group.
+type grouped struct {
+	by    []sqlite3.IndexOrderBy
+	key   []any // a value for each term
+	row   row
+	now   listed
+	later []listed
+}
+
+func (g *grouped) next() (row, error) {
+	if len(g.now) == 0 {
+		if len(g.later) == 0 {
+			return nil, nil
+		}
+		g.now, g.later, g.key = g.later[0], g.later[1:], g.key[:0]
+		for _, term := range g.by {
+			value := g.now[0].value(term.Column)
+			if raw := rawOf(value); raw != nil {
+				value = string(appendHex(nil, raw))
+			}
+			g.key = append(g.key, value)
+		}
+	}
+	g.row, g.now = g.now[0], g.now[1:]
+	return g, nil
+}
+
+func (g *grouped) value(column int) any {
+	for i, term := range g.by {
+		if term.Column == column {
+			return g.key[i]
+		}
+	}
+	return g.row.value(column)
 }
 
 // appendKey appends bytes that sort as SQLite sorts the value. A text must have no zero byte.
