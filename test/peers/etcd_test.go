@@ -119,7 +119,6 @@ var keyOperations = []struct {
 // compareStores measures one round. The stores run side by side and take short turns, because the
 // speed of a shared machine changes within seconds.
 func compareStores(b *testing.B, stores []keyStore, r *report) {
-	const turns, turn = 2, time.Second
 	conns := make([][]*clientv3.Client, len(stores))
 	for i, s := range stores {
 		conns[i] = connect(b, s.start(b, b.TempDir()), 32)
@@ -127,6 +126,10 @@ func compareStores(b *testing.B, stores []keyStore, r *report) {
 	}
 	disk := fsyncs(b, b.TempDir())
 	for _, clients := range []int{1, 64, 256} {
+		turns, turn := 4, 500*time.Millisecond
+		if clients == 1 { // needs no time to fill queues
+			turns, turn = 12, 250*time.Millisecond
+		}
 		for _, op := range keyOperations {
 			times, took := make([][]time.Duration, len(stores)), make([]time.Duration, len(stores))
 			for n := range turns * len(stores) {
