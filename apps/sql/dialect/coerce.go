@@ -16,7 +16,7 @@ import (
 // before every text. So the translator writes each conversion out, and keeps two invariants:
 //
 //  1. The value of a numeric expression is a text.
-//  2. A column of a subquery or a view has the collation of its type, like that of a table.
+//  2. Each result of a SELECT has the collation of its type.
 
 // Within each list, a type converts to the later ones.
 var (

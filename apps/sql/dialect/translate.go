@@ -23,28 +23,33 @@ import (
 type Translator struct {
 	Tokens  []Token
 	At      int
-	Columns map[string]uint32 // types by name, of the tables that the statement names, and of its aliases
-	params  []uint32          // types; 0: unknown
-	Filled  string            // the table of a CREATE TABLE AS
-	Shapes  map[string]int    // see Translation.Shapes
-	Added   []AddedConstraint
-	inFrom  bool // the next function may return rows
-	from    []source
-	// bodyOnly ends the next clauses before ORDER BY and LIMIT, and before another SELECT.
-	bodyOnly   bool
-	used       int                   // number of columns in the expressions so far
-	scalars    map[string]expression // the columns of functions whose alias stands for the column, too
+	Lookup  func(table string) []Attribute  // by "table" or "schema.table"
+	Trigger func(name, table string) string // the name in SQLite of a trigger
+
+	// Results beside the SQL.
+	Filled string         // the table of a CREATE TABLE AS
+	Shapes map[string]int // see Translation.Shapes
+	Added  []AddedConstraint
+
+	// What one pass leaves to the next.
+	Columns map[string]uint32     // types by name alone, for columns that no scope has
+	params  []uint32              // types; 0: unknown
+	scopes  map[int]*scope        // by their first token
+	common  map[int][]Attribute   // the types of the results of UNION and VALUES, by their first token
+	scalars map[string]expression // the columns of functions whose alias stands for the column, too
+	words   map[string]bool       // see has
+
+	// The state of a pass.
 	scope      *scope
-	scopes     map[int]*scope                  // by their first token
-	subqueries map[string][]Attribute          // of WITH, by name
-	common     map[int][]Attribute             // the types of the results of UNION and VALUES, by their first token
-	types      []uint32                        // of all results in this pass
-	next       branches                        // what the context demands of the next clauses
-	words      map[string]bool                 // see has
-	list       *rowList                        // the current list after SELECT
-	Lookup     func(table string) []Attribute  // by "table" or "schema.table"
-	Trigger    func(name, table string) string // the name in SQLite of a trigger
-	inBody     bool                            // of a trigger, where SQLite refuses schemas
+	from       []source               // the tables that a * stands for
+	subqueries map[string][]Attribute // of WITH, by name
+	list       *rowList               // the current list after SELECT
+	types      []uint32               // of all results so far
+	used       int                    // number of columns in the expressions so far
+	next       branches               // what the context demands of the next clauses
+	bodyOnly   bool                   // the next clauses end before ORDER BY, LIMIT or another SELECT
+	inFrom     bool                   // the next function may return rows
+	inBody     bool                   // of a trigger, where SQLite refuses schemas
 }
 
 // A Translation is a statement for SQLite.
@@ -65,7 +70,7 @@ type expression struct {
 	Name     string       // that PostgreSQL gives the column
 	param    int          // the expression is this parameter
 	literal  string       // the expression is this number
-	column   bool         // the expression is a column
+	column   bool         // the expression is a stored column, which has an affinity and a collation
 	quoted   bool         // the expression is a text in quotes, which takes the type of its context
 	caseless bool         // see Attribute.Caseless
 	notNull  bool         // but for outer joins
