@@ -355,7 +355,7 @@ func (t *Translator) call(called string) (expression, error) {
 			args = append(args, expression{sql: "*"})
 		case t.Accept("variadic"):
 		case t.Peek().Is("order"):
-			t.Skip(2)
+			t.Advance(2)
 			by, err := t.orderBy(nil)
 			if err != nil {
 				return e, err
@@ -503,7 +503,7 @@ func (t *Translator) window(e expression) (expression, error) {
 		return e, Unsupported("ordered-set aggregates")
 	}
 	if t.Peek().Is("filter") && t.ahead(1).Is("(") {
-		t.Skip(2)
+		t.Advance(2)
 		if err := t.Expect("where"); err != nil {
 			return e, err
 		}

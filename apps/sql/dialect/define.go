@@ -58,10 +58,10 @@ func (t *Translator) create() ([]string, error) {
 func (t *Translator) ifExists() string {
 	switch {
 	case t.Peek().Is("if") && t.ahead(1).Is("not"):
-		t.Skip(3)
+		t.Advance(3)
 		return "IF NOT EXISTS "
 	case t.Peek().Is("if"):
-		t.Skip(2)
+		t.Advance(2)
 		return "IF EXISTS "
 	}
 	return ""
@@ -296,7 +296,7 @@ func (t *Translator) columnConstraints(c *columnDraft) error {
 		}
 		switch {
 		case t.Peek().Is("not") && t.ahead(1).Is("null"):
-			t.Skip(2)
+			t.Advance(2)
 			c.notNull = true
 		case t.Accept("null"):
 		case t.Accept("primary"):

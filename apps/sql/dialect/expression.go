@@ -89,7 +89,7 @@ func (t *Translator) postfix(e expression) (expression, error) {
 				return e, err
 			}
 		case t.Peek().Is("at") && t.ahead(1).Is("time"):
-			t.Skip(3)
+			t.Advance(3)
 			zone, err := t.operandOnly()
 			if err != nil {
 				return e, err
@@ -167,7 +167,7 @@ func (t *Translator) operator(left expression, op string, precedence int) (expre
 			return left, err
 		}
 		for t.ahead(1).Is(".") {
-			t.Skip(2)
+			t.Advance(2)
 		}
 		op = t.Take().Text
 		if err := t.Expect(")"); err != nil {

@@ -110,7 +110,7 @@ func (t *Translator) functionSource(called string) (string, error) {
 		call = &rowCall{columns: []expression{{sql: e.sql, OID: e.OID}}}
 	}
 	if t.Peek().Is("with") && t.ahead(1).Is("ordinality") {
-		t.Skip(2)
+		t.Advance(2)
 		call.from = " FROM (SELECT *, row_number() OVER () AS ordinality" + call.from + ")"
 		call.columns = append(call.columns, expression{sql: "ordinality", Name: "ordinality", OID: pgtype.Int8OID})
 	}

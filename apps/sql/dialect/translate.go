@@ -145,8 +145,8 @@ func (t *Translator) Take() Token {
 	return next
 }
 
-// Skip takes n tokens, or all that remain.
-func (t *Translator) Skip(n int) { t.At = min(t.At+n, len(t.Tokens)-1) }
+// Advance takes n tokens, or all that remain.
+func (t *Translator) Advance(n int) { t.At = min(t.At+n, len(t.Tokens)-1) }
 
 // has reports whether the statement has one of these keywords.
 func (t *Translator) has(words ...string) bool {
@@ -307,7 +307,7 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			t.Take()
 			emit(t.namedWindows())
 		case (next.Is("group") || next.Is("partition")) && t.ahead(1).Is("by"):
-			t.Skip(2)
+			t.Advance(2)
 			emit(next.Text+" by", nil)
 			emit(t.groupBy())
 		case next.Is("with") && len(out) == 0:

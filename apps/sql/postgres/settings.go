@@ -146,7 +146,7 @@ func (c *session) set(p *portal) error {
 	t.Accept("session", "local")
 	switch {
 	case t.Accept("characteristics"):
-		t.Skip(2) // AS TRANSACTION
+		t.Advance(2) // AS TRANSACTION
 		readOnly, err := transactionModes(&t, c.readOnlyByDefault())
 		if err == nil {
 			err = c.configure("default_transaction_read_only", strconv.FormatBool(readOnly))
