@@ -30,7 +30,7 @@ type plainRequest struct {
 	batch bool
 }
 
-// redirect changes the names of methods that another one answers. It precedes plain.
+// redirect renames rpc.discover and the calls for the upstream of a fork. Call it before plain.
 func (s *Server) redirect(message []byte) []byte { return s.toUpstream(renameDiscover(message)) }
 
 // plain parses a request. ok is false if go-ethereum's server has to answer it.

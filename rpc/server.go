@@ -263,8 +263,7 @@ func (n *node) whileOpen(ctx context.Context) (_ context.Context, done func()) {
 	return ctx, func() { stop(); cancel() }
 }
 
-// Server is the JSON-RPC server of a node. New creates it and Serve runs it, once and on one
-// listener.
+// Server is the JSON-RPC server of a node. Serve may be called only once.
 type Server struct {
 	*node
 	rpc        *gethrpc.Server

@@ -89,8 +89,8 @@ websocket.`,
 	return root
 }
 
-// asUsage turns errors about arguments into usage errors. A command that only groups others prints
-// its help when it is called alone, and refuses unknown names.
+// asUsage turns errors about arguments into usage errors. A command group prints its help if no
+// subcommand is given, and refuses unknown subcommands.
 func asUsage(cmd *cobra.Command) {
 	if cmd.HasSubCommands() && !cmd.Runnable() {
 		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }

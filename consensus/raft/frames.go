@@ -200,8 +200,8 @@ func (d *Driver) lately(tick uint64) bool {
 	return tick != 0 && d.tick+1-tick <= 2*uint64(d.opts.ElectionTicks)
 }
 
-// send makes frames of what goes out, one or few for each member. A node that lags says so to
-// everybody once in a while, also without a leader, and one that has applied the Seal says that.
+// send packs the outgoing messages into frames for each member. A node also reports to all members
+// at each heartbeat if it has applied the Seal, or if it lags and has no leader.
 func (d *Driver) send(ticked bool) {
 	if (d.refused > 0 && d.leader == 0 || d.sealed != 0) && ticked && d.tick%uint64(d.opts.HeartbeatTicks) == 0 {
 		for _, id := range d.voters {

@@ -25,8 +25,8 @@ const (
 type table struct {
 	schema, name string
 	columns      []column
-	// open returns the rows that meet a filter, in the order that it demands. They may include
-	// others, unless the use of a column forbids it.
+	// open returns the rows that meet a filter, in the filter's order. The result may include
+	// rows that do not match, unless a column's use requires an exact match.
 	open func(f *filter) (rows, error)
 	// order are the columns by which open can sort the rows.
 	order []int

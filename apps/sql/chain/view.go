@@ -134,8 +134,8 @@ func (v *View) SetUp(db *sqlite3.Conn) error {
 	return nil
 }
 
-// Use adds the tables of events that a statement mentions. There may be thousands of others. It
-// also adds those of applications that have started after SetUp.
+// Use adds event tables to db. A chain may have thousands, so Use adds only the tables that a
+// statement mentions. It also adds the tables of applications that started after SetUp.
 func (v *View) Use(db *sqlite3.Conn, mentions func(name string) bool) error {
 	for _, app := range v.chain.Applications() {
 		if !mentions(app.Name()) {

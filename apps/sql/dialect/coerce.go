@@ -28,7 +28,7 @@ func isInteger(oid uint32) bool { return slices.Contains(numberTypes[:3], oid) }
 func isFloat(oid uint32) bool   { return oid == pgtype.Float4OID || oid == pgtype.Float8OID }
 func isTime(oid uint32) bool    { return slices.Contains(timeTypes, oid) }
 
-// wider returns the common type of two types. If they have none, it is the first known one.
+// wider returns the common type of a and b. Without a common type it returns a, or b if a is unknown.
 func wider(a, b uint32) uint32 {
 	for _, family := range [][]uint32{numberTypes, timeTypes} {
 		if i, j := slices.Index(family, a), slices.Index(family, b); i >= 0 && j >= 0 {

@@ -123,7 +123,8 @@ func resultArray(ctx sqlite3.Context, elements []any) {
 	ctx.ResultText(text.(string))
 }
 
-// gathered implements array_agg. Its elements are outside SQLite's memory, so it counts them itself.
+// gathered implements array_agg. It counts the bytes of the elements, because SQLite's memory
+// limit does not cover Go's heap.
 type gathered struct {
 	session  *session
 	elements []any

@@ -354,8 +354,8 @@ func (c *session) commit(ctx context.Context) error {
 	return err
 }
 
-// finish ends a statement. If it is the last one of its transaction, the client learns of its
-// success after the commit.
+// finish ends a statement. The last statement of an implicit transaction is acknowledged only
+// after the commit.
 func (c *session) finish(ctx context.Context, tag string) error {
 	if c.last && !c.block {
 		if err := c.commit(ctx); err != nil {
