@@ -9,7 +9,69 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ncruces/go-sqlite3"
 )
+
+var timeFunctions = []scalar{
+	{"to_timestamptz", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := ParseTime(arg[0].Text())
+		ctx.ResultText(FormatTime(t))
+		return err
+	}},
+	{"to_local_timestamp", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := parseZoned(arg[0].Text())
+		_, offset := t.Zone()
+		ctx.ResultText(FormatTime(t.Add(time.Duration(offset) * time.Second)))
+		return err
+	}},
+	{"interval_mul", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		i, err := parseInterval(arg[0].Text())
+		i = i.times(arg[1].Float())
+		ctx.ResultText(fmt.Sprintf("%d mons %d days %f seconds", i.months, i.days, i.rest.Seconds()))
+		return err
+	}},
+	{"to_date", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := parseZoned(arg[0].Text())
+		ctx.ResultText(t.Format(time.DateOnly))
+		return err
+	}},
+	{"to_timestamp", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		ctx.ResultText(FormatTime(time.UnixMicro(int64(arg[0].Float() * 1e6))))
+		return nil
+	}},
+	{"time_add", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := ParseTime(arg[0].Text())
+		if err != nil {
+			return err
+		}
+		i, err := parseInterval(arg[2].Text())
+		ctx.ResultText(FormatTime(i.addTo(t, arg[1].Int())))
+		return err
+	}},
+	{"date_trunc", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := ParseTime(arg[1].Text())
+		if err == nil {
+			t, err = truncate(arg[0].Text(), t)
+		}
+		ctx.ResultText(FormatTime(t))
+		return err
+	}},
+	{"date_part", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := ParseTime(arg[1].Text())
+		if err != nil {
+			return err
+		}
+		v, err := part(arg[0].Text(), t)
+		ctx.ResultFloat(v)
+		return err
+	}},
+	{"to_char", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
+		t, err := ParseTime(arg[0].Text())
+		ctx.ResultText(formatChar(t, arg[1].Text()))
+		return err
+	}},
+}
 
 var errNotTime = errors.New("invalid input syntax for type timestamp with time zone")
 
