@@ -37,6 +37,9 @@
 // again, and the resulting root must be that of the block's header. With Options.Proofs, every
 // block is a mark, and the earlier nodes are kept like earlier values.
 //
+// A large block updates the open tries on all cores (opentrie.go). The leaves that it replaces are
+// encoded from the values that it has read, and so need no disk read (leaves.go).
+//
 // # Invariants
 //
 //  1. The newest values on disk are those after the newest block on disk, because both are written

@@ -25,19 +25,21 @@ type live struct {
 	head  position // of the newest committed block
 	empty bool     // there is no state yet
 	tries openTries
+	read  readKeys
 	skip  func(common.Address, common.Hash) bool // see SkipBase; nil: none
 }
 
 // openTries are the tries of the newest block. They stay open until the next mark.
 type openTries struct {
-	accounts *trie.StateTrie // nil: not open
-	lent     bool            // to a block that is not committed yet
-	since    position        // the mark on which they are based
-	at       time.Time       // when that mark was made
-	changes  int             // since then
+	accounts *accountTrie // nil: not open
+	lent     bool         // to a block that is not committed yet
+	since    position     // the mark on which they are based
+	at       time.Time    // when that mark was made
+	changes  int          // since then
 
-	sync.Mutex // of storage: go-ethereum hashes the contracts of a block in parallel
+	sync.Mutex // of the fields below: go-ethereum hashes the contracts of a block in parallel
 	storage    map[common.Hash]*storageTrie
+	failed     error // of a batch of updates; the tries are then wrong
 }
 
 const (
@@ -46,24 +48,6 @@ const (
 	// Readers of tries postpone a mark by this factor at most, because it replaces nodes.
 	patience = 10
 )
-
-// stateTrie is the account trie. It is not committed with the block but with the mark.
-type stateTrie struct{ *trie.StateTrie }
-
-// Commit implements state.Trie.
-func (t stateTrie) Commit(bool) (common.Hash, *trienode.NodeSet) { return t.Hash(), nil }
-
-// storageTrie is the trie of a contract. It is not committed with the block but with the mark.
-type storageTrie struct {
-	*trie.StateTrie
-	root common.Hash // after the last commit
-}
-
-// Commit implements state.Trie.
-func (t *storageTrie) Commit(bool) (common.Hash, *trienode.NodeSet) {
-	t.root = t.Hash()
-	return t.root, nil
-}
 
 // Type implements state.Database.
 func (s *Store) Type() state.DatabaseType { return state.TypeMPT }
@@ -86,7 +70,9 @@ type liveReader struct {
 
 // Account implements state.StateReader.
 func (r *liveReader) Account(a common.Address) (*types.StateAccount, error) {
-	found, err := r.s.newestAccount(crypto.Keccak256Hash(a[:]))
+	owner := crypto.Keccak256Hash(a[:])
+	r.s.live.read.add(common.Hash{}, owner)
+	found, err := r.s.newestAccount(owner)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +81,9 @@ func (r *liveReader) Account(a common.Address) (*types.StateAccount, error) {
 
 // Storage implements state.StateReader.
 func (r *liveReader) Storage(a common.Address, key common.Hash) (common.Hash, error) {
-	found, err := r.s.newestSlot(place{crypto.Keccak256Hash(a[:]), crypto.Keccak256Hash(key[:])})
+	at := place{crypto.Keccak256Hash(a[:]), crypto.Keccak256Hash(key[:])}
+	r.s.live.read.add(at.owner, at.slot)
+	found, err := r.s.newestSlot(at)
 	if err != nil {
 		return common.Hash{}, err
 	}
@@ -157,13 +145,14 @@ func (s *Store) OpenTrie(root common.Hash) (state.Trie, error) {
 		if err != nil {
 			return nil, err
 		}
-		t.accounts, t.storage, t.since, t.at, t.changes = accounts, make(map[common.Hash]*storageTrie), s.live.head, time.Now(), 0
+		t.accounts, t.storage = &accountTrie{openTrie: openTrie{StateTrie: accounts, s: s}}, make(map[common.Hash]*storageTrie)
+		t.since, t.at, t.changes = s.live.head, time.Now(), 0
 	}
 	t.lent = true
-	return stateTrie{t.accounts}, nil
+	return t.accounts, nil
 }
 
-func (t *openTries) close() { t.accounts, t.storage, t.lent = nil, nil, false }
+func (t *openTries) close() { t.accounts, t.storage, t.lent, t.failed = nil, nil, false, nil }
 
 // markEach reports whether each block is a mark.
 func (s *Store) markEach() bool { return s.opts.Proofs || s.opts.Wipes }
@@ -182,7 +171,7 @@ func (s *Store) OpenStorageTrie(stateRoot common.Hash, a common.Address, root co
 	if err != nil {
 		return nil, err
 	}
-	t = &storageTrie{opened, root}
+	t = &storageTrie{openTrie: openTrie{StateTrie: opened, s: s}, address: a, root: root}
 	tries.Lock()
 	defer tries.Unlock()
 	tries.storage[owner] = t
@@ -193,6 +182,9 @@ func (s *Store) OpenStorageTrie(stateRoot common.Hash, a common.Address, root co
 // with Write.
 func (s *Store) Commit(u *state.StateUpdate) error {
 	head := position{u.BlockNumber, u.Root}
+	if err := s.live.tries.failed; err != nil {
+		return fmt.Errorf("update the tries for block %d: %w", head.number, err)
+	}
 	if next := s.live.head.number + 1; !s.live.empty && head.number != next || s.live.empty && head.number != 0 {
 		return fmt.Errorf("state of block %d cannot follow that of block %d", head.number, s.live.head.number)
 	}
@@ -312,7 +304,7 @@ func (s *Store) markAt(b *changes, deleted *trienode.MergedNodeSet) error {
 		}
 	}
 	if t.accounts != nil {
-		root, set := t.accounts.Commit(false)
+		root, set := t.accounts.StateTrie.Commit(false)
 		if root != b.root {
 			return fmt.Errorf("tries after block %d: the trie has root %v, the state %v", b.number, root, b.root)
 		}

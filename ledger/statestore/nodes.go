@@ -38,12 +38,20 @@ func (r nodeReader) Node(owner common.Hash, path []byte, hash common.Hash) ([]by
 	if kept, ok := r.s.nodes.HasGet(nil, key); ok && common.Hash(kept[:common.HashLength]) == hash {
 		return kept[common.HashLength:], nil
 	}
+	if r.live {
+		leaf, err := r.s.guessLeaf(owner, path)
+		if err != nil || leaf != nil && crypto.Keccak256Hash(leaf) == hash {
+			return leaf, err
+		}
+	}
 	found, err := r.s.get(key)
 	if err != nil {
 		return nil, err
 	}
 	if crypto.Keccak256Hash(found) == hash {
-		r.s.keepNode(key, node{hash: hash, rlp: found})
+		if !r.live { // execution reads a node to replace it
+			r.s.keepNode(key, node{hash: hash, rlp: found})
+		}
 		return found, nil
 	}
 	if r.at != nil {

@@ -1,9 +1,11 @@
 package statestore
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -132,14 +134,14 @@ func Open(kv ethdb.KeyValueStore, opts Options) (*Store, error) {
 		opts.History = max(opts.History, Recent)
 	}
 	// An account takes about 250 bytes in a map, a slot about 170.
-	bytes := opts.CacheMiB << 20
+	size := opts.CacheMiB << 20
 	s := &Store{
 		kv:       kv,
 		codes:    state.NewCodeDB(kv),
 		opts:     opts,
-		accounts: newCache[common.Hash, account](bytes/4/250, func(k common.Hash) byte { return k[0] }),
-		slots:    newCache[place, slot](bytes/4/170, func(k place) byte { return k.slot[0] ^ k.owner[0] }),
-		nodes:    fastcache.New(bytes / 2),
+		accounts: newCache[common.Hash, account](size/4/250, func(k common.Hash) byte { return k[0] }),
+		slots:    newCache[place, slot](size/4/170, func(k place) byte { return k.slot[0] ^ k.owner[0] }),
+		nodes:    fastcache.New(size / 2),
 		recent:   lru.NewCache[uint64, *tries](4),
 	}
 	s.unwritten.blocks = make(map[uint64]*changes)
@@ -282,6 +284,8 @@ func (s *Store) Write(w ethdb.Batch, number uint64) error {
 	for _, c := range b.slots {
 		out.put(slotKey(c.key), c.old.record(), c.next.record())
 	}
+	// Pebble inserts ascending keys faster.
+	slices.SortFunc(b.nodes, func(x, y changedNode) int { return bytes.Compare(x.key, y.key) })
 	for _, c := range b.nodes {
 		if s.opts.Proofs {
 			out.put(c.key, c.old, c.rlp)

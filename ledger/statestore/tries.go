@@ -207,12 +207,14 @@ func changeTrie(id *trie.ID, nodes database.NodeDatabase, leaves map[common.Hash
 	if err != nil {
 		return common.Hash{}, nil, err
 	}
+	var keys, values [][]byte
 	for key, value := range leaves {
 		if value != nil {
-			if err := t.Update(key[:], value); err != nil {
-				return common.Hash{}, nil, err
-			}
+			keys, values = append(keys, key[:]), append(values, value)
 		}
+	}
+	if err := t.UpdateBatch(keys, values); err != nil {
+		return common.Hash{}, nil, err
 	}
 	for key, value := range leaves { // last, since a deletion may need the node beside the leaf
 		if value == nil {
