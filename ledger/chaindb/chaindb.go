@@ -29,7 +29,7 @@ type Options struct {
 }
 
 // maxMemTable bounds a memtable, and so what a start after a crash reads and sorts again.
-const maxMemTable = 16 << 20
+const maxMemTable = 32 << 20
 
 func (o Options) pebble() *pebble.Options {
 	p := &pebble.Options{
@@ -40,18 +40,19 @@ func (o Options) pebble() *pebble.Options {
 		MaxOpenFiles:       o.FileHandles,
 
 		MemTableSize:                min(uint64(o.CacheMiB)<<20/8, maxMemTable),
-		MemTableStopWritesThreshold: 8,
+		MemTableStopWritesThreshold: 4,
 		WALBytesPerSync:             512 << 10,
 
 		// Keys are hashes, so each compaction of level 0 rewrites the whole level below. It waits
-		// for several memtables, and leaves half of the cores to the clients.
-		L0CompactionThreshold:      8,
+		// for eight memtables (pebble counts each twice), and leaves half of the cores to clients.
+		L0CompactionThreshold:      16,
 		L0StopWritesThreshold:      32,
 		LBaseMaxBytes:              128 << 20,
 		CompactionConcurrencyRange: func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
 	}
 	p.TargetFileSizes[0], p.TargetFileSizes[1] = maxMemTable, 4<<20
 	p.Levels[0].FilterPolicy = bloom.FilterPolicy(10) // the other levels inherit it
+	p.Levels[0].IndexBlockSize = 256 << 10            // so that most tables need no second index level
 	p.Experimental.ReadSamplingMultiplier = -1        // reads start no compactions
 	return p
 }
