@@ -32,9 +32,16 @@ func (t *taken) add(e *entry, gasLimit uint64, limits batch.Limits) bool {
 	return true
 }
 
+// longBacklog is the number of executable transactions from which take may leave a sender out.
+const longBacklog = 64
+
 // take returns the next batch, or nil if nothing is executable. The batch's transactions are in
 // flight until release. The first transaction that does not fit ends the batch, so that small
 // transactions cannot overtake a large one for ever.
+//
+// A batch with all senders would be the only one in flight, so ordering, execution and writing
+// could not overlap. If several batches are waiting, take therefore leaves about half of the
+// senders with a long backlog for the next batch.
 func (p *Pool) take(limits batch.Limits) *taken {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -43,8 +50,12 @@ func (p *Pool) take(limits batch.Limits) *taken {
 		t     = new(taken)
 		unfit []*sender
 		open  = true
+		share = max(2*limits.Transactions, p.mu.waiting/2)
 	)
 	for s := p.mu.line.front; s != nil; s = p.mu.line.next(s) {
+		if share <= 0 && s.ready >= longBacklog {
+			continue
+		}
 		e := s.list[0]
 		if e.fits(head) != nil {
 			unfit = append(unfit, s)
@@ -55,6 +66,7 @@ func (p *Pool) take(limits batch.Limits) *taken {
 		}
 		s.flightEnd = e.nonce + 1
 		t.senders = append(t.senders, s)
+		share -= s.ready
 	}
 	rest := slices.Clone(t.senders)
 	for round := 1; open && len(rest) > 0; round++ {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"ledgerd/ledger/batch"
@@ -165,6 +166,27 @@ func TestFullBatch(t *testing.T) {
 			t.Fatalf("%d transactions after %v", len(c.txs), c.at.Sub(start))
 		}
 	})
+}
+
+// Senders with a long backlog are spread over several batches, which can be in flight together. A
+// sender with few transactions is in the first batch all the same.
+func TestLongBacklogs(t *testing.T) {
+	f := newFixture(t, Options{})
+	for i := range 4 {
+		for nonce := range uint64(longBacklog) {
+			f.add(newUser(i).transfer(nonce))
+		}
+	}
+	single := newUser(4).transfer(0)
+	f.add(single)
+	limits := batch.Limits{Transactions: 10, Bytes: batch.MaxBytes}
+	for i, senders := range []int{3, 1, 1} {
+		got := f.take(limits)
+		require.Len(t, got.senders, senders, "batch %d", i)
+		require.Len(t, got.txs, limits.Transactions)
+		require.Equal(t, i == 0, slices.Contains(got.txs, single))
+		checkPool(t, f.Pool)
+	}
 }
 
 // After a failure all transactions are executable again. The batcher retries after a pause that

@@ -28,6 +28,7 @@
 // transactions delays a sender with one by no more than the batches in flight. Within a sender,
 // nonces are consecutive. Higher tips do not buy an earlier place: the base fee is fixed, so there
 // is no fee market, and the members of a consortium expect first come, first served.
+// Senders with a long backlog are spread over the batches in flight; see take.
 //
 // # Cached and current state
 //
@@ -59,7 +60,8 @@
 //     channel.
 //  6. Work under the lock is proportional to the operation: a transaction, a batch, the
 //     transactions of a block, or the queued transactions of one expiring sender, but never the
-//     whole pool. Content and Inspect are the exceptions.
+//     whole pool. Content and Inspect are the exceptions, and take visits every sender with a long
+//     backlog.
 //
 // # Locks
 //
