@@ -69,23 +69,24 @@ func neighbour(t testing.TB, dir string) (stop func()) {
 	return func() { cancel(); wg.Wait() }
 }
 
-// groupCommit returns the latencies of a log that does nothing but sync, for entries that arrive at
-// a fixed rate. Each sync covers all entries that arrived before it began. No node that waits for
-// its disk can be faster.
-func groupCommit(t testing.TB, dir string, perSecond int, lasting time.Duration) (latencies []time.Duration) {
+// groupCommit runs a log that does nothing but sync, for entries that arrive at a fixed rate. Each
+// sync covers all entries that arrived before it began. stop ends the log and returns the latencies
+// of the entries: the share of the disk in the latency of a node that runs at the same time.
+func groupCommit(t testing.TB, dir string, perSecond int) (stop func() []time.Duration) {
 	t.Helper()
 	f, err := vfs.Default.Create(filepath.Join(dir, "commits"), vfs.WriteCategoryUnspecified)
 	require.NoError(t, err)
-	defer f.Close()
-	page, interval := make([]byte, 4096), time.Second/time.Duration(perSecond)
-	for arrival, end := time.Now(), time.Now().Add(lasting); arrival.Before(end); {
-		time.Sleep(time.Until(arrival))
+	t.Cleanup(func() { f.Close() })
+	page, interval, arrival := make([]byte, 4096), time.Second/time.Duration(perSecond), time.Now()
+	var latencies []time.Duration
+	end := sample(t, interval, func() error {
 		begun := time.Now()
 		_, err := f.WriteAt(page, 0)
-		require.NoError(t, errors.Join(err, f.SyncData()))
+		err = errors.Join(err, f.SyncData())
 		for ; !arrival.After(begun); arrival = arrival.Add(interval) {
 			latencies = append(latencies, time.Since(arrival))
 		}
-	}
-	return latencies
+		return err
+	})
+	return func() []time.Duration { end(); return latencies }
 }

@@ -142,12 +142,24 @@ func (l *load) transfers(n int) [][]transfer {
 }
 
 // closed sends n transfers of each sender, size in one request, and the next request after the
-// answer to the last one. It returns the time until all transfers are in the chain.
+// answer to the last one. It returns the time until all transfers are in the chain. A node admits
+// faster than it executes, so the senders wait for the chain before they would fill its pool.
 func (l *load) closed(t testing.TB, n, size int) time.Duration {
 	t.Helper()
-	all := l.transfers(n)
+	const perWave = 500
+	var waves [][][]transfer
+	for ; n > 0; n -= perWave {
+		waves = append(waves, l.transfers(min(n, perWave)))
+	}
 	begun := time.Now()
-	require.NoError(t, l.offer(all, size), l.s.name)
+	for i, wave := range waves {
+		if i >= 2 {
+			for _, sent := range waves[i-2] {
+				l.s.await(t, l.rpc, sent[perWave-1].hash)
+			}
+		}
+		require.NoError(t, l.offer(wave, size), l.s.name)
+	}
 	l.settled(t)
 	return time.Since(begun)
 }

@@ -27,9 +27,9 @@ var scenarios = []scenario{
 	{"busy-disk", []int{1}, true, func(t testing.TB, l *load, r *report) {
 		defer neighbour(t, l.s.dir)()
 		const name = "300 a second, a neighbour writes"
-		disk := fsyncs(t, t.TempDir())
+		disk, log := fsyncs(t, t.TempDir()), groupCommit(t, t.TempDir(), 300)
 		l.steady(t, r, name, 300, time.Minute)
-		floor := slices.Sorted(slices.Values(groupCommit(t, t.TempDir(), 300, 20*time.Second)))
+		floor := slices.Sorted(slices.Values(log()))
 		r.add(l.s.name, name+", a log that only syncs, p50", "ms", milliseconds(quantile(floor, 0.5)))
 		times := slices.Sorted(slices.Values(disk()))
 		r.add(l.s.name, name+", fsync of 4 KiB, p50", "ms", milliseconds(quantile(times, 0.5)))

@@ -52,7 +52,7 @@ func (s size) measure(b *testing.B, binary, dir string, r *report) {
 	l.holders = s.n
 	l.closed(b, 500, 50) // the caches are empty after a start
 	l.throughput(b, r, "single calls", 500, 1)
-	l.throughput(b, r, "batches of 50", 1000, 50)
+	l.throughput(b, r, "batches of 50", 6000, 50) // long enough for several compactions
 	l.check(b)
 
 	all, ended := l.transfers(1500), make(chan error)
