@@ -20,6 +20,20 @@ type taken struct {
 	txs     []*types.Transaction
 	gas     uint64 // sum of the gas limits
 	items   int    // sum of the sizes in a payload
+	weight  int    // from 1 to fullWeight
+}
+
+// fullWeight is the weight of a batch that has reached one of its limits.
+const fullWeight = 8
+
+// weigh sets the weight, by the limit to which the batch is nearest.
+func (t *taken) weigh(gasLimit uint64, limits batch.Limits) {
+	fill := max(
+		float64(len(t.txs))/float64(limits.Transactions),
+		float64(t.items)/float64(limits.Bytes),
+		float64(t.gas)/float64(gasLimit),
+	)
+	t.weight = int(math.Ceil(fill * fullWeight))
 }
 
 // add puts e into the batch, or returns false if the batch is full.
@@ -94,6 +108,7 @@ func (p *Pool) take(limits batch.Limits) *taken {
 	if len(t.txs) == 0 {
 		return nil
 	}
+	t.weigh(head.GasLimit, limits)
 	return t
 }
 
@@ -186,7 +201,8 @@ type ProposeFunc func(ctx context.Context, payload []byte) error
 
 // BatcherOptions configure a Batcher. Zero means the default.
 type BatcherOptions struct {
-	// MaxInFlight bounds the appends in flight. Default 4.
+	// MaxInFlight is the number of full batches in flight at which no further append starts. A
+	// smaller batch counts as a fraction, at least an eighth. Default 4.
 	MaxInFlight int
 	// Linger is the time between the starts of two appends while others are in flight. A full batch
 	// does not wait. Default 5 ms.
@@ -226,7 +242,8 @@ const (
 // delay. While appends are in flight, the next batch gathers. It is appended when the last of them
 // returns, when it is full, or Linger after the last start. So batches grow with the load, and up
 // to MaxInFlight batches hide the latency of a slow engine. A fast engine, and all replicas, are
-// spared a block per transaction.
+// spared a block per transaction. Small batches count less, so that transactions keep reaching the
+// engine during a slow fsync, and the next fsync covers them all.
 type Batcher struct {
 	pool    *Pool
 	propose ProposeFunc
@@ -234,7 +251,7 @@ type Batcher struct {
 
 	// Owned by the goroutine of Run.
 	returned  chan outcome
-	inFlight  int
+	inFlight  int           // sum of the weights
 	last      time.Time     // start of the last append
 	notBefore time.Time     // end of the pause after a failure
 	backoff   time.Duration // the last pause; 0 after a success
@@ -285,7 +302,7 @@ func (b *Batcher) step(ctx context.Context, now time.Time) time.Time {
 		}
 		next = b.recheckAt
 	}
-	for b.inFlight < b.opts.MaxInFlight {
+	for b.inFlight < b.opts.MaxInFlight*fullWeight {
 		waiting := b.pool.await(1)
 		if waiting == 0 {
 			return next
@@ -337,7 +354,7 @@ func earlier(a, b time.Time) time.Time {
 }
 
 func (b *Batcher) start(ctx context.Context, t *taken, now time.Time) {
-	b.inFlight++
+	b.inFlight += t.weight
 	b.last = now
 	b.pool.metrics.batchSize.Observe(float64(len(t.txs)))
 	go func() {
@@ -371,7 +388,7 @@ func (t *taken) payload() []byte {
 // finish releases the batch of an append. After a failure there is a pause, because the cause (a
 // log that is being switched, a lost quorum) usually makes the next append fail too.
 func (b *Batcher) finish(ctx context.Context, out outcome) {
-	b.inFlight--
+	b.inFlight -= out.batch.weight
 	b.pool.release(out.batch, out.err)
 	b.pool.metrics.batchSeconds.Observe(time.Since(out.start).Seconds())
 	if out.err == nil {

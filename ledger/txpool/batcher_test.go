@@ -127,28 +127,43 @@ func TestNaturalBatching(t *testing.T) {
 	})
 }
 
-// With others in flight, an append starts after Linger, and at most MaxInFlight run at a time.
+// With others in flight, an append starts after Linger, until they add up to MaxInFlight full ones.
 func TestMaxInFlight(t *testing.T) {
-	runBatcher(t, BatcherOptions{MaxInFlight: 3, Linger: 5 * time.Millisecond}, func(t *testing.T, f *batcherFixture) {
-		start := time.Now()
-		f.add(newUser(0).transfer(0))
-		calls := []*append1{f.next()}
-		for i := 1; i < 3; i++ {
-			f.add(newUser(i).transfer(0))
-			f.none()
-			time.Sleep(5 * time.Millisecond)
-			c := f.next()
-			if got, want := c.at.Sub(start), time.Duration(i)*5*time.Millisecond; got != want || len(c.txs) != 1 {
-				t.Errorf("append %d of %d after %v", i, len(c.txs), got)
+	for capacity, appends := range map[int]int{2: 6, 4: 12, 1000: 24} {
+		runBatcher(t, BatcherOptions{MaxInFlight: 3, MaxTransactions: capacity, Linger: 5 * time.Millisecond}, func(t *testing.T, f *batcherFixture) {
+			start := time.Now()
+			f.add(newUser(0).transfer(0))
+			calls := []*append1{f.next()}
+			for i := 1; i < appends; i++ {
+				f.add(newUser(i).transfer(0))
+				f.none()
+				time.Sleep(5 * time.Millisecond)
+				c := f.next()
+				if got, want := c.at.Sub(start), time.Duration(i)*5*time.Millisecond; got != want || len(c.txs) != 1 {
+					t.Errorf("append %d of %d after %v", i, len(c.txs), got)
+				}
+				calls = append(calls, c)
 			}
-			calls = append(calls, c)
-		}
-		f.add(newUser(3).transfer(0), newUser(4).transfer(0))
-		time.Sleep(time.Minute)
-		f.none()
-		f.land(calls[1])
-		wantNonces(t, "after one returned", f.next().txs, 0, 0)
-	})
+			f.add(newUser(appends).transfer(0), newUser(appends+1).transfer(0))
+			time.Sleep(time.Minute)
+			f.none()
+			f.land(calls[1])
+			wantNonces(t, "after one returned", f.next().txs, 0, 0)
+		})
+	}
+}
+
+// Costly or large transactions fill a batch as many transactions do.
+func TestWeight(t *testing.T) {
+	one := make([]*types.Transaction, 1)
+	for want, b := range map[int]taken{
+		1: {txs: one, gas: 1, items: 1},
+		4: {txs: one, gas: 500, items: 1},
+		8: {txs: one, gas: 1, items: 900},
+	} {
+		b.weigh(1000, batch.Limits{Transactions: 1000, Bytes: 1000})
+		require.Equal(t, want, b.weight)
+	}
 }
 
 // A full batch does not linger.

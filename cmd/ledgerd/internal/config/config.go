@@ -462,7 +462,7 @@ func (c *Config) keys() []key {
 
 		{"batcher.max_transactions", &c.Batcher.MaxTransactions, "Transactions in one record."},
 		{"batcher.max_bytes", &c.Batcher.MaxBytes, "Bytes in one record."},
-		{"batcher.max_in_flight", &c.Batcher.MaxInFlight, "Records that the node appends at the same time."},
+		{"batcher.max_in_flight", &c.Batcher.MaxInFlight, "Full records that the node appends at the same time. A smaller one counts as a fraction, at least 1/8."},
 
 		{"ledger.cache", &c.Ledger.Cache, "Memory for the caches of blocks and state."},
 		{"ledger.state_history", &c.Ledger.StateHistory, "Number of newest blocks whose state can be queried, at least 128; 0 for all (an archive)."},
