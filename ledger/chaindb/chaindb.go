@@ -40,7 +40,7 @@ func (o Options) pebble() *pebble.Options {
 		MaxOpenFiles:       o.FileHandles,
 
 		MemTableSize:                min(uint64(o.CacheMiB)<<20/8, maxMemTable),
-		MemTableStopWritesThreshold: 4,
+		MemTableStopWritesThreshold: 8,
 		WALBytesPerSync:             512 << 10,
 
 		// Keys are hashes, so each compaction of level 0 rewrites the whole level below. It waits
@@ -49,6 +49,9 @@ func (o Options) pebble() *pebble.Options {
 		L0StopWritesThreshold:      32,
 		LBaseMaxBytes:              128 << 20,
 		CompactionConcurrencyRange: func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
+	}
+	if p.MemTableSize == maxMemTable {
+		p.MemTableStopWritesThreshold = 4 // 128 MiB of memory
 	}
 	p.TargetFileSizes[0], p.TargetFileSizes[1] = maxMemTable, 4<<20
 	p.Levels[0].FilterPolicy = bloom.FilterPolicy(10) // the other levels inherit it
@@ -77,10 +80,13 @@ type DB struct {
 
 // Open opens or creates the store in dir.
 func Open(dir string, opts Options) (*DB, error) {
-	db, err := pebble.Open(dir, opts.pebble())
+	p, compactions := opts.pebble(), newScheduler()
+	p.Experimental.CompactionScheduler = compactions
+	db, err := pebble.Open(dir, p)
 	if err != nil {
 		return nil, err
 	}
+	compactions.start()
 	return &DB{db: db}, nil
 }
 

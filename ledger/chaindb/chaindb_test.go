@@ -1,7 +1,9 @@
 package chaindb
 
 import (
+	"context"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -49,4 +51,54 @@ func TestIterator(t *testing.T) {
 	i = d.Iterate(nil, nil)
 	require.False(t, i.Next())
 	require.ErrorIs(t, i.Error(), pebble.ErrClosed)
+}
+
+// heldCompactions is a file system on which compactions wait until release is closed.
+type heldCompactions struct {
+	vfs.FS
+	begun   func()
+	release <-chan struct{}
+}
+
+func (fs heldCompactions) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == "pebble-compaction" {
+		fs.begun()
+		<-fs.release
+	}
+	return fs.FS.Create(name, category)
+}
+
+// A compaction that is due at the start runs, but Open does not wait for it.
+func TestOpenBeforeCompaction(t *testing.T) {
+	opts := Options{FS: vfs.NewMem()}.pebble()
+	opts.DisableAutomaticCompactions = true
+	db, err := pebble.Open("", opts)
+	require.NoError(t, err)
+	for i := range opts.L0CompactionThreshold {
+		require.NoError(t, db.Flush())
+		require.NoError(t, db.Set([]byte("key"), []byte{byte(i)}, pebble.Sync))
+	}
+	require.NoError(t, db.Close())
+
+	held, release := context.WithTimeout(t.Context(), 20*time.Second)
+	defer release()
+	due, begun := context.WithCancel(held)
+	d := open(t, heldCompactions{opts.FS, begun, held.Done()})
+	require.NoError(t, held.Err(), "Open waited for the compaction")
+	<-due.Done()
+	require.NoError(t, held.Err(), "no compaction began")
+	release()
+	require.NoError(t, d.Close())
+}
+
+// Writes stall for ever if compactions stop.
+func TestCompactionsContinue(t *testing.T) {
+	d := open(t, vfs.NewMem())
+	for range 4 * (Options{}).pebble().L0StopWritesThreshold {
+		require.NoError(t, d.Put([]byte("key"), nil))
+		require.NoError(t, d.db.Flush())
+	}
+	require.NoError(t, d.Compact(nil, nil))
+	require.Zero(t, d.db.Metrics().Levels[0].Sublevels)
+	require.NoError(t, d.Close())
 }

@@ -7,18 +7,21 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts/bindings/token"
+	"ledgerd/test/internal/process"
 )
 
 // A size is the number of blocks of a chain, and of the accounts that hold ether and a token.
@@ -54,22 +57,34 @@ func (s size) measure(b *testing.B, binary, dir string, r *report) {
 	l.throughput(b, r, "single calls", 500, 1)
 	l.throughput(b, r, "batches of 50", 6000, 50) // long enough for several compactions
 	l.check(b)
-
-	all, ended := l.transfers(1500), make(chan error)
-	go func() { ended <- l.offer(all, 50) }()
-	time.Sleep(time.Second + rand.N(time.Second))
-	head, err := node.Client.HeaderByNumber(b.Context(), nil)
-	require.NoError(b, err)
 	r.add(s.name, "most resident memory", "MiB", server.peakMemory(b))
+
+	// A start can be slow only now and then, such as when a compaction is due.
+	var starts []time.Duration
+	for range 6 {
+		head := l.killUnderLoad(b, node)
+		begun := time.Now()
+		server, node = startDev(b, s.name, binary, dir)
+		again, err := node.Client.HeaderByNumber(b.Context(), head.Number)
+		require.NoError(b, err)
+		starts = append(starts, time.Since(begun))
+		require.Equal(b, head.Hash(), again.Hash())
+		l = resumeLoad(b, server)
+		l.holders = s.n
+	}
+	r.add(s.name, "first answer after kill -9 under load, slowest of 6", "ms", milliseconds(slices.Max(starts)))
+}
+
+// killUnderLoad kills a busy node, and returns a head that it had published just before.
+func (l *load) killUnderLoad(t testing.TB, node *process.Node) *types.Header {
+	all, ended := l.transfers(1000), make(chan error)
+	go func() { ended <- l.offer(all, 50) }()
+	time.Sleep(time.Second + rand.N(2*time.Second))
+	head, err := node.Client.HeaderByNumber(t.Context(), nil)
+	require.NoError(t, err)
 	node.Kill()
 	<-ended // with the error of the lost connections
-
-	begun := time.Now()
-	_, node = startDev(b, s.name, binary, dir)
-	again, err := node.Client.HeaderByNumber(b.Context(), head.Number)
-	require.NoError(b, err)
-	r.add(s.name, "first answer after kill -9 under load", "ms", milliseconds(time.Since(begun)))
-	require.Equal(b, head.Hash(), again.Hash())
+	return head
 }
 
 // chain returns the data directory of a chain of this size below dir, and makes it if there is
