@@ -9,7 +9,7 @@ import (
 // which in a large state is seldom cached. This file encodes that leaf without a second disk read.
 
 // readKeys holds the trie keys that execution has read last, one for each value of their first
-// three nibbles.
+// three nibbles. It has no lock: one goroutine reads values, and the tries are updated afterwards.
 type readKeys [1 << 12]struct{ owner, key common.Hash }
 
 func (r *readKeys) add(owner, key common.Hash) {

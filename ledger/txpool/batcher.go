@@ -108,7 +108,9 @@ func (p *Pool) take(limits batch.Limits) *taken {
 	if len(t.txs) == 0 {
 		return nil
 	}
-	t.weigh(head.GasLimit, limits)
+	if t.weight = fullWeight; open {
+		t.weigh(head.GasLimit, limits)
+	}
 	return t
 }
 
