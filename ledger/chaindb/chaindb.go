@@ -8,6 +8,7 @@ package chaindb
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,7 +34,7 @@ const maxMemTable = 32 << 20
 
 func (o Options) pebble() *pebble.Options {
 	p := &pebble.Options{
-		FS:                 o.FS,
+		FS:                 tableFS{cmp.Or(o.FS, vfs.Default)},
 		FormatMajorVersion: pebble.FormatFlushableIngest,
 		Logger:             logger{},
 		CacheSize:          int64(o.CacheMiB) << 20,

@@ -2,6 +2,8 @@ package chaindb
 
 import (
 	"context"
+	"crypto/rand"
+	"errors"
 	"testing"
 	"time"
 
@@ -34,6 +36,19 @@ func TestSyncSurvivesPowerLoss(t *testing.T) {
 	require.Equal(t, []byte{}, value, "nil would mean that it is missing")
 	require.NoError(t, after.Close())
 	require.NoError(t, d.Close())
+}
+
+func TestTableSurvivesPowerLoss(t *testing.T) {
+	fs, value := vfs.NewCrashableMem(), make([]byte, 7*tableBuffer+1)
+	_, _ = rand.Read(value) // cannot fail
+	d := open(t, fs)
+	require.NoError(t, d.Put([]byte("key"), value))
+	require.NoError(t, d.db.Flush())
+	after := open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+	got, err := after.Get([]byte("key"))
+	require.NoError(t, err)
+	require.Equal(t, value, got)
+	require.NoError(t, errors.Join(after.Close(), d.Close()))
 }
 
 func TestIterator(t *testing.T) {
