@@ -39,22 +39,28 @@ func (l *Ledger) commitState(st *state.StateDB, rules params.Rules, number uint6
 	return root, err
 }
 
-// storeNames stores the names of what a block has changed.
-func (l *Ledger) storeNames(u *state.StateUpdate) error {
+// storeNames stores the names of what a block has created. An older value has its name already,
+// unless it comes from another chain.
+func (l *Ledger) storeNames(u *state.StateUpdate) (err error) {
+	foreign := l.forked.Load() != nil || l.genesis.Ledger.Imported
 	batch := l.store.db.NewBatch()
-	for address := range u.AccountsOrigin {
-		if err := batch.Put(nameKey(address), nil); err != nil {
-			return err
+	defer batch.Close()
+	for address, before := range u.AccountsOrigin {
+		if before == nil || foreign {
+			err = errors.Join(err, batch.Put(nameKey(address), nil))
 		}
 	}
 	if u.StorageKeyType == state.StorageKeyPlain {
 		for address, slots := range u.StoragesOrigin {
-			for slot := range slots {
-				if err := batch.Put(nameKey(address, slot[:]...), nil); err != nil {
-					return err
+			for slot, before := range slots {
+				if before == (common.Hash{}) || foreign {
+					err = errors.Join(err, batch.Put(nameKey(address, slot[:]...), nil))
 				}
 			}
 		}
+	}
+	if err != nil || batch.ValueSize() == 0 {
+		return err
 	}
 	return batch.Write()
 }
