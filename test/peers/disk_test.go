@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 )
 
@@ -56,37 +55,17 @@ func sample(t testing.TB, interval time.Duration, do func() error) (stop func() 
 	}
 }
 
-// neighbour is another process that writes 48 MB and syncs them, again and again, until stop.
+// neighbour is another process that writes 48 MB and syncs them, again and again, until stop. A
+// shell runs the loop, so that the client does not start processes while it measures.
 func neighbour(t testing.TB, dir string) (stop func()) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	wg.Go(func() {
-		for ctx.Err() == nil {
-			_ = exec.CommandContext(ctx, "dd", "if=/dev/zero", "of="+filepath.Join(dir, "neighbour"), "bs=1M", "count=48", "conv=fsync", "status=none").Run()
-		}
-	})
-	return func() { cancel(); wg.Wait() }
-}
-
-// groupCommit runs a log that does nothing but sync, for entries that arrive at a fixed rate. Each
-// sync covers all entries that arrived before it began. stop ends the log and returns the latencies
-// of the entries: the share of the disk in the latency of a node that runs at the same time.
-func groupCommit(t testing.TB, dir string, perSecond int) (stop func() []time.Duration) {
-	t.Helper()
-	f, err := vfs.Default.Create(filepath.Join(dir, "commits"), vfs.WriteCategoryUnspecified)
-	require.NoError(t, err)
-	t.Cleanup(func() { f.Close() })
-	page, interval, arrival := make([]byte, 4096), time.Second/time.Duration(perSecond), time.Now()
-	var latencies []time.Duration
-	end := sample(t, interval, func() error {
-		begun := time.Now()
-		_, err := f.WriteAt(page, 0)
-		err = errors.Join(err, f.SyncData())
-		for ; !arrival.After(begun); arrival = arrival.Add(interval) {
-			latencies = append(latencies, time.Since(arrival))
-		}
-		return err
-	})
-	return func() []time.Duration { end(); return latencies }
+	running := filepath.Join(dir, "running")
+	require.NoError(t, os.WriteFile(running, nil, 0o600))
+	loop := exec.Command("sh", "-ec", `while [ -e running ] && kill -0 $PPID; do dd if=/dev/zero of=neighbour bs=1M count=48 conv=fsync status=none; done`)
+	loop.Dir, loop.Stderr = dir, os.Stderr
+	require.NoError(t, loop.Start())
+	return func() {
+		require.NoError(t, os.Remove(running))
+		require.NoError(t, loop.Wait(), "the neighbour")
+	}
 }

@@ -27,10 +27,8 @@ var scenarios = []scenario{
 	{"busy-disk", []int{1}, true, func(t testing.TB, l *load, r *report) {
 		defer neighbour(t, l.s.dir)()
 		const name = "300 a second, a neighbour writes"
-		disk, log := fsyncs(t, t.TempDir()), groupCommit(t, t.TempDir(), 300)
+		disk := fsyncs(t, t.TempDir())
 		l.steady(t, r, name, 300, time.Minute)
-		floor := slices.Sorted(slices.Values(log()))
-		r.add(l.s.name, name+", a log that only syncs, p50", "ms", milliseconds(quantile(floor, 0.5)))
 		times := slices.Sorted(slices.Values(disk()))
 		r.add(l.s.name, name+", fsync of 4 KiB, p50", "ms", milliseconds(quantile(times, 0.5)))
 		r.add(l.s.name, name+", fsync of 4 KiB, longest", "ms", milliseconds(quantile(times, 1)))
