@@ -46,14 +46,15 @@ func (s *Server) answer(ctx context.Context, r plainRequest, send func(answer []
 		ctx, cancel = context.WithCancel(ctx)
 		defer cancel()
 		defer time.AfterFunc(timeout, func() {
+			a.refuse(errTimeout)
 			cancel()
-			a.refuse(&codedError{code: codeTimeout, message: "request timed out"})
 		}).Stop()
 	}
 	size := 0
 	for i, c := range r.calls {
 		if i > 0 && ctx.Err() != nil {
-			break
+			a.refuse(errTimeout)
+			return
 		}
 		if i%callsPerTurn == callsPerTurn-1 {
 			runtime.Gosched()
@@ -70,8 +71,10 @@ func (s *Server) answer(ctx context.Context, r plainRequest, send func(answer []
 			return
 		}
 	}
-	a.end(false)
+	a.finish()
 }
+
+var errTimeout = &codedError{code: codeTimeout, message: "request timed out"}
 
 const resultField, errorField = `,"result":`, `,"error":`
 
@@ -115,20 +118,25 @@ func separator(array []byte) byte {
 	return ','
 }
 
-// refuse answers the calls that are left with an error.
+// refuse answers the calls that are left with an error, and sends the answers.
 func (a *answering) refuse(err error) {
 	a.Lock()
-	for value := encodeError(err); !a.sent && len(a.left) > 0; {
+	defer a.Unlock()
+	for value := encodeError(err); len(a.left) > 0; {
 		a.append(errorField, value)
 	}
-	a.Unlock()
 	a.end(true)
 }
 
-// end sends the answers, the first time.
-func (a *answering) end(early bool) {
+// finish sends the answers after the last call has returned.
+func (a *answering) finish() {
 	a.Lock()
 	defer a.Unlock()
+	a.end(false)
+}
+
+// end sends the answers, the first time. The caller holds the lock.
+func (a *answering) end(early bool) {
 	if a.sent {
 		return
 	}

@@ -4,7 +4,10 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -123,5 +126,25 @@ func TestPlainTimeout(t *testing.T) {
 		s.Handler().ServeHTTP(w, r)
 		require.True(t, w.Flushed)
 		require.Equal(t, want, w.Body.String())
+	}
+}
+
+// TestAnswerAtTheTimeout: a method may return at the moment of the timeout. The request still gets
+// one message, with an answer to each call.
+func TestAnswerAtTheTimeout(t *testing.T) {
+	for range 2000 {
+		calls := slices.Repeat([]plainCall{{id: []byte("1")}}, 100)
+		var sent []string
+		a := &answering{left: calls, batch: true, send: func(answer []byte, _ bool) { sent = append(sent, string(answer)) }}
+		var timer sync.WaitGroup
+		timer.Go(func() { a.refuse(errTimeout) })
+		for range calls {
+			a.add(resultField, []byte("null"))
+			runtime.Gosched()
+		}
+		a.finish()
+		timer.Wait()
+		require.Len(t, sent, 1)
+		require.Equal(t, len(calls), strings.Count(sent[0], `"id"`))
 	}
 }
