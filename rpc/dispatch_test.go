@@ -91,6 +91,40 @@ func TestPlainCalls(t *testing.T) {
 	}
 }
 
+// originAPI tells which server has called its method.
+type originAPI struct{}
+
+func (originAPI) Plain(ctx context.Context, _ string) bool { return ctx.Value(remoteKey{}) != nil }
+
+// TestPlainForms: ethers in Node.js sends its requests in chunks, and web3j names a charset.
+func TestPlainForms(t *testing.T) {
+	chain := newFakeChain(t)
+	s, err := New(chain, fakePool{chain}, fakeLog{chain}, Options{})
+	require.NoError(t, err)
+	require.NoError(t, s.register("origin", originAPI{}))
+	for _, tc := range []struct {
+		contentType string
+		chunked     bool
+		padding     int
+		want        string
+	}{
+		{"application/json", false, 0, `"result":true`},
+		{"application/json; charset=utf-8", false, 0, `"result":true`},
+		{"application/json", true, 0, `"result":true`},
+		{"application/json", true, 2 * maxPlainBytes, `"result":false`},
+		{"application/json", false, 2 * maxPlainBytes, `"result":false`},
+		{"text/plain", true, 0, "invalid content type"},
+	} {
+		body := `{"jsonrpc":"2.0","id":1,"method":"origin_plain","params":["` + strings.Repeat("x", tc.padding) + `"]}`
+		r, w := httptest.NewRequest("POST", "http://localhost/", strings.NewReader(body)), httptest.NewRecorder()
+		if r.Header.Set("Content-Type", tc.contentType); tc.chunked {
+			r.ContentLength = -1
+		}
+		s.Handler().ServeHTTP(w, r)
+		require.Contains(t, w.Body.String(), tc.want, "%+v", tc)
+	}
+}
+
 // TestAllMethodsAreKnown: a call of a method that go-ethereum's server knows is plain.
 func TestAllMethodsAreKnown(t *testing.T) {
 	n := startNode(t, Options{})

@@ -1,7 +1,6 @@
 package rpc
 
 import (
-	"bytes"
 	"io"
 	"net"
 	"net/http"
@@ -111,39 +110,56 @@ func (s *Server) serveJSON(w http.ResponseWriter, r *http.Request) {
 		zipped := newZipWriter(w, r)
 		defer zipped.Close()
 		w := &limitedWriter{ResponseWriter: zipped, server: s, client: client}
-		if 0 < r.ContentLength && r.ContentLength <= min(maxPlainBytes, int64(s.opts.MaxBodyBytes)) {
-			body, err := io.ReadAll(r.Body)
-			body = s.redirect(body)
-			if err == nil && r.Method == http.MethodPost && r.Header.Get("Content-Type") == "application/json" {
-				if request, ok := s.plain(body); ok {
-					s.answerHTTP(w, r, request)
-					return
-				}
+		if body, ok := s.shortBody(r); ok && r.Method == http.MethodPost && isJSON(r) {
+			if request, ok := s.plain(body); ok {
+				s.answerHTTP(w, r, request)
+				return
 			}
-			r.Body = &readBody{bytes.NewReader(body), err, r.Body}
-		} else if r.ContentLength <= int64(s.opts.MaxBodyBytes) {
-			r.ContentLength = -1 // go-ethereum's server would allocate the whole length before the body arrives
 		}
 		s.rpc.ServeHTTP(w, r)
 	})
 }
 
 // maxPlainBytes is the length of the longest request that is read at once. Only these may be plain,
-// and only in these is rpc.discover recognised.
+// and only these are redirected.
 const maxPlainBytes = 256 << 10
 
-// readBody is a request's body that was read already, up to an error.
+// shortBody returns the redirected body of a request; ok is false if the body is too long or cannot
+// be read. In any case, go-ethereum's server can still read the request. The body may come in
+// chunks of an unknown total length, as from ethers in Node.js.
+func (s *Server) shortBody(r *http.Request) (body []byte, ok bool) {
+	limit := min(maxPlainBytes, s.opts.MaxBodyBytes)
+	if r.ContentLength > int64(limit) {
+		if r.ContentLength <= int64(s.opts.MaxBodyBytes) {
+			r.ContentLength = -1 // go-ethereum's server would allocate the whole length before the body arrives
+		}
+		return nil, false
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, int64(limit)+1))
+	if ok = err == nil && len(body) <= limit; ok {
+		body = s.redirect(body)
+	}
+	r.Body = &readBody{body, err, r.Body}
+	return body, ok
+}
+
+// readBody is a request's body whose beginning was read already.
 type readBody struct {
-	*bytes.Reader
-	err error // nil: the body was read to its end
-	io.Closer
+	read []byte
+	err  error // that ended the reading; nil: the rest follows
+	io.ReadCloser
 }
 
 func (b *readBody) Read(p []byte) (int, error) {
-	if b.err != nil && b.Len() == 0 {
+	switch {
+	case len(b.read) > 0:
+		n := copy(p, b.read)
+		b.read = b.read[n:]
+		return n, nil
+	case b.err != nil:
 		return 0, b.err
 	}
-	return b.Reader.Read(p)
+	return b.ReadCloser.Read(p)
 }
 
 // allowOrigin tells the browser whether the requesting page may read the answer, and returns the
