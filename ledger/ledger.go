@@ -71,6 +71,10 @@ type Options struct {
 	Pool    txpool.Options
 	Batcher txpool.BatcherOptions
 
+	// Fatal is called when the store fails to write in the background. It must end the process. nil:
+	// the process panics.
+	Fatal func(error)
+
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 

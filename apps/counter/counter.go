@@ -22,7 +22,7 @@ const App = "counter"
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: App, Rules: 1, Path: "/counters/", Describe: describe,
-		Open: func(s view.AppSite) (view.App, error) { return Open(s.FS, s.Dir) },
+		Open: func(s view.AppSite) (view.App, error) { return Open(s.FS, s.Dir, s.Fatal) },
 	}
 }
 
@@ -60,9 +60,10 @@ type content struct {
 	Fingerprint view.SetHash
 }
 
-// Open opens the counters in a directory, which it creates if there is none.
-func Open(fs vfs.FS, dir string) (*Counter, error) {
-	db, err := pebble.Open(dir, &pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatTableFormatV6, Logger: logger{}})
+// Open opens the counters in a directory, which it creates if there is none. For fatal, see
+// view.PebbleOptions.
+func Open(fs vfs.FS, dir string, fatal func(error)) (*Counter, error) {
+	db, err := pebble.Open(dir, view.PebbleOptions(fs, fatal))
 	if err != nil {
 		return nil, fmt.Errorf("open counters: %w", err)
 	}

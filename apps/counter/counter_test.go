@@ -36,7 +36,7 @@ func (i *instance) Crash(t testing.TB) {
 }
 
 func open(t testing.TB, fs vfs.FS) *Counter {
-	c, err := Open(fs, "counter")
+	c, err := Open(fs, "counter", nil)
 	require.NoError(t, err)
 	return c
 }

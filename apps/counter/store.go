@@ -87,11 +87,3 @@ func read(from pebble.Reader, key string) ([]byte, error) {
 func pairHash(key string, value []byte) consensus.Digest {
 	return sha256.Sum256(slices.Concat([]byte{byte(len(key))}, []byte(key), value))
 }
-
-// logger receives pebble's messages. Pebble calls Fatalf when a write has failed, and expects that
-// it does not return. In Apply, the panic stops this application and not the node.
-type logger struct{}
-
-func (logger) Infof(string, ...any)              {}
-func (logger) Errorf(string, ...any)             {}
-func (logger) Fatalf(format string, args ...any) { panic(fmt.Sprintf("counters: "+format, args...)) }

@@ -29,6 +29,7 @@ const (
 type options struct {
 	functions func(*sqlite3.Conn) error               // see Kind
 	params    func(consensus.Epoch) map[string]string // that of view.AppSite
+	fatal     func(error)                             // that of view.AppSite
 }
 
 // An App is the state machine: it plays the transactions of the log on the tables.
@@ -75,7 +76,7 @@ func parseSize(value string) (int64, error) {
 func open(fs vfs.FS, dir string, opts options) (*App, error) {
 	a := &App{opts: opts, turn: make(chan struct{}, 1)}
 	var err error
-	if a.store, err = openStore(fs, dir); err != nil {
+	if a.store, err = openStore(fs, dir, opts.fatal); err != nil {
 		return nil, fmt.Errorf("open tables: %w", err)
 	}
 	last, err := a.store.read()

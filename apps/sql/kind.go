@@ -18,7 +18,7 @@ func Kind(functions func(*sqlite3.Conn) error) view.AppKind {
 	return view.AppKind{
 		Name: name, Rules: 2, ValidateParams: validateParams, Describe: describe,
 		Open: func(s view.AppSite) (view.App, error) {
-			return open(s.FS, s.Dir, options{functions: functions, params: s.Params})
+			return open(s.FS, s.Dir, options{functions: functions, params: s.Params, fatal: s.Fatal})
 		},
 	}
 }

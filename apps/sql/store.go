@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // A store keeps the pages on disk. One batch writes the changed pages together with their position.
@@ -36,10 +37,10 @@ type state struct {
 	Sums          map[string]*sum
 }
 
-func openStore(fs vfs.FS, dir string) (*store, error) {
-	cache := pebble.NewCache(1 << 20) // the pages are read once, at the start
-	defer cache.Unref()
-	db, err := pebble.Open(dir, &pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatTableFormatV6, Logger: logger{}, Cache: cache})
+func openStore(fs vfs.FS, dir string, fatal func(error)) (*store, error) {
+	opts := view.PebbleOptions(fs, fatal)
+	opts.CacheSize = 1 << 20 // the pages are read once, at the start
+	db, err := pebble.Open(dir, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -100,11 +101,3 @@ func (s *store) write(pages pageTree, next state) (err error) {
 	s.pages = pages
 	return nil
 }
-
-// logger receives pebble's messages. Pebble calls Fatalf when a write has failed, and expects that
-// it does not return.
-type logger struct{}
-
-func (logger) Infof(string, ...any)              {}
-func (logger) Errorf(string, ...any)             {}
-func (logger) Fatalf(format string, args ...any) { panic(fmt.Sprintf("tables: "+format, args...)) }

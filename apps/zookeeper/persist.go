@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -241,14 +240,4 @@ func (s *Store) show(m *image) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.tree, s.mu.state, s.mu.clock, s.mu.fingerprint = m.tree, m.state, m.clock, m.fingerprint
-}
-
-// logger receives pebble's messages. Pebble calls Fatalf when a write has failed, and expects that
-// it does not return. In Apply, the panic stops this application and not the node.
-type logger struct{}
-
-func (logger) Infof(string, ...any)  {}
-func (logger) Errorf(string, ...any) {}
-func (logger) Fatalf(format string, args ...any) {
-	panic(strings.TrimSpace(fmt.Sprintf("ZooKeeper tree: "+format, args...)))
 }

@@ -68,9 +68,10 @@ type content struct {
 	Swept time.Duration // log's clock when the tree was last swept
 }
 
-// Open opens the tree in a directory, which it creates if there is none.
-func Open(fs vfs.FS, dir string) (*Store, error) {
-	db, err := pebble.Open(dir, &pebble.Options{FS: fs, FormatMajorVersion: pebble.FormatTableFormatV6, Logger: logger{}})
+// Open opens the tree in a directory, which it creates if there is none. For fatal, see
+// view.PebbleOptions.
+func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
+	db, err := pebble.Open(dir, view.PebbleOptions(fs, fatal))
 	if err != nil {
 		return nil, fmt.Errorf("open the ZooKeeper tree: %w", err)
 	}

@@ -35,7 +35,7 @@ func (i *instance) Crash(t testing.TB) {
 }
 
 func open(t testing.TB, fs vfs.FS) *Store {
-	s, err := Open(fs, "zookeeper")
+	s, err := Open(fs, "zookeeper", nil)
 	require.NoError(t, err)
 	return s
 }

@@ -106,7 +106,7 @@ func TestStopsAlone(t *testing.T) {
 			log := newLog()
 			host := newHost(t, log, view.Options{})
 			log.Put(consensus.Record{App: "other", ID: consensus.RecordID{Session: 7, Seq: 1}}) // something to Advance over
-			counters, err := counter.Open(vfs.NewMem(), "c")
+			counters, err := counter.Open(vfs.NewMem(), "c", nil)
 			require.NoError(t, err)
 			t.Cleanup(func() { require.NoError(t, counters.Close()) })
 			good := add(t, host, counter.App, counters)
@@ -364,7 +364,7 @@ func TestCancelledProposal(t *testing.T) {
 // TestWrongLog checks that an application does not start if its state comes from another log, or
 // from a longer one.
 func TestWrongLog(t *testing.T) {
-	counters, err := counter.Open(vfs.NewMem(), "c")
+	counters, err := counter.Open(vfs.NewMem(), "c", nil)
 	require.NoError(t, err)
 	defer counters.Close()
 	log := newLog()
@@ -390,7 +390,7 @@ func TestWrongLog(t *testing.T) {
 // TestFingerprint reads past fingerprints of an application that stores none.
 func TestFingerprint(t *testing.T) {
 	log := newLog()
-	counters, err := counter.Open(vfs.NewMem(), "c")
+	counters, err := counter.Open(vfs.NewMem(), "c", nil)
 	require.NoError(t, err)
 	defer counters.Close()
 	p, stop := viewtest.Play(t, log, counter.App, counters, false)
@@ -562,7 +562,7 @@ func TestCapture(t *testing.T) {
 	host := newHost(t, log, view.Options{InboxEntries: 8})
 	var players []*view.Player
 	for _, name := range []string{"a", "b"} {
-		counters, err := counter.Open(vfs.NewMem(), name)
+		counters, err := counter.Open(vfs.NewMem(), name, nil)
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, counters.Close()) })
 		players = append(players, add(t, host, name, counters))
@@ -597,7 +597,7 @@ func TestCapture(t *testing.T) {
 			var written bytes.Buffer
 			require.NoError(t, part.Write(t.Context(), &written))
 			part.Release()
-			restored, err := counter.Open(vfs.NewMem(), "r")
+			restored, err := counter.Open(vfs.NewMem(), "r", nil)
 			require.NoError(t, err)
 			require.NoError(t, restored.Restore(t.Context(), &written))
 			require.Equal(t, at, restored.Applied())
@@ -620,11 +620,11 @@ func TestCapture(t *testing.T) {
 func TestCaptureOfFollower(t *testing.T) {
 	log := newLog()
 	host := newHost(t, log, view.Options{})
-	ledger, err := counter.Open(vfs.NewMem(), "a")
+	ledger, err := counter.Open(vfs.NewMem(), "a", nil)
 	require.NoError(t, err)
 	whole, err := host.Add("a", slow{ledger}, view.AppOptions{Whole: true})
 	require.NoError(t, err)
-	counters, err := counter.Open(vfs.NewMem(), "b")
+	counters, err := counter.Open(vfs.NewMem(), "b", nil)
 	require.NoError(t, err)
 	p := add(t, host, "b", follower{counters, whole})
 	ctx, cancel := context.WithCancel(t.Context())

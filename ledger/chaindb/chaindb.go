@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -20,6 +19,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/ethdb"
+
+	"ledgerd/consensus/view"
 )
 
 // Options configure a DB. Zero means pebble's default.
@@ -27,30 +28,25 @@ type Options struct {
 	FS          vfs.FS
 	CacheMiB    int // for blocks of tables and for memtables
 	FileHandles int
+	Fatal       func(error) // after a failed flush or compaction; see view.PebbleOptions
 }
 
 // maxMemTable bounds a memtable, and so what a start after a crash reads and sorts again.
 const maxMemTable = 32 << 20
 
 func (o Options) pebble() *pebble.Options {
-	p := &pebble.Options{
-		FS:                 tableFS{cmp.Or(o.FS, vfs.Default)},
-		FormatMajorVersion: pebble.FormatFlushableIngest,
-		Logger:             logger{},
-		CacheSize:          int64(o.CacheMiB) << 20,
-		MaxOpenFiles:       o.FileHandles,
+	p := view.PebbleOptions(tableFS{cmp.Or(o.FS, vfs.Default)}, o.Fatal)
+	p.FormatMajorVersion = pebble.FormatFlushableIngest
+	p.CacheSize, p.MaxOpenFiles = int64(o.CacheMiB)<<20, o.FileHandles
+	p.WALBytesPerSync = 512 << 10
 
-		MemTableSize:                min(uint64(o.CacheMiB)<<20/8, maxMemTable),
-		MemTableStopWritesThreshold: 8,
-		WALBytesPerSync:             512 << 10,
+	// Keys are hashes, so each compaction of level 0 rewrites the whole level below. It waits for
+	// eight memtables (pebble counts each twice), and leaves half of the cores to clients.
+	p.L0CompactionThreshold, p.L0StopWritesThreshold = 16, 32
+	p.LBaseMaxBytes = 128 << 20
+	p.CompactionConcurrencyRange = func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) }
 
-		// Keys are hashes, so each compaction of level 0 rewrites the whole level below. It waits
-		// for eight memtables (pebble counts each twice), and leaves half of the cores to clients.
-		L0CompactionThreshold:      16,
-		L0StopWritesThreshold:      32,
-		LBaseMaxBytes:              128 << 20,
-		CompactionConcurrencyRange: func() (int, int) { return 1, max(1, runtime.GOMAXPROCS(0)/2) },
-	}
+	p.MemTableSize, p.MemTableStopWritesThreshold = min(uint64(o.CacheMiB)<<20/8, maxMemTable), 8
 	if p.MemTableSize == maxMemTable {
 		p.MemTableStopWritesThreshold = 4 // 128 MiB of memory
 	}
@@ -60,12 +56,6 @@ func (o Options) pebble() *pebble.Options {
 	p.Experimental.ReadSamplingMultiplier = -1        // reads start no compactions
 	return p
 }
-
-type logger struct{}
-
-func (logger) Infof(string, ...any)              {}
-func (logger) Errorf(string, ...any)             {}
-func (logger) Fatalf(format string, args ...any) { panic(fmt.Errorf(format, args...)) }
 
 // A DB implements ethdb.KeyValueStore. Its methods may be called concurrently. After Close they
 // return pebble.ErrClosed.

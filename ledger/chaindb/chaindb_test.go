@@ -4,14 +4,20 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/ethdb/dbtest"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
 )
 
 func open(t *testing.T, fs vfs.FS) *DB {
@@ -116,4 +122,22 @@ func TestCompactionsContinue(t *testing.T) {
 	require.NoError(t, d.Compact(nil, nil))
 	require.Zero(t, d.db.Metrics().Levels[0].Sublevels)
 	require.NoError(t, d.Close())
+}
+
+// Pebble alone would retry a failed flush for ever, without a word.
+func TestFailedFlush(t *testing.T) {
+	var full atomic.Bool
+	full.Store(true)
+	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst") && full.Swap(false) {
+			return syscall.ENOSPC
+		}
+		return nil
+	}))
+	var fatal error
+	d, err := Open("", Options{FS: disk, Fatal: func(err error) { fatal = err }})
+	require.NoError(t, err)
+	require.NoError(t, errors.Join(d.Put([]byte("key"), nil), d.db.Flush(), d.Close()))
+	require.ErrorIs(t, fatal, consensus.ErrFailed)
+	require.ErrorIs(t, fatal, syscall.ENOSPC)
 }

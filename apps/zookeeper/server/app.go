@@ -60,7 +60,7 @@ func Kind(o Options) view.AppKind {
 			if _, err := o.tlsConfig(); err != nil {
 				return nil, err
 			}
-			store, err := zookeeper.Open(site.FS, site.Dir)
+			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {
 				return nil, err
 			}

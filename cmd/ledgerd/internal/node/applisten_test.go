@@ -43,7 +43,7 @@ func (g *greeter) Serve(ctx context.Context, l net.Listener, _ *view.Player) err
 // TestFailedInterface: the interface of an application that has failed is started again, on the
 // same port. The node goes on meanwhile.
 func TestFailedInterface(t *testing.T) {
-	app, err := counter.Open(vfs.NewMem(), "counter")
+	app, err := counter.Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
 	player, stopHost := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
 	port, err := net.Listen("tcp", "127.0.0.1:0")

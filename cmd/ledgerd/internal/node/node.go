@@ -82,8 +82,8 @@ type Options struct {
 	// Rejoin is the error of the previous Run, if it was a Rejoin. The node then continues from its
 	// snapshot. nil: the node continues with its data.
 	Rejoin *Rejoin
-	// Fatal is called after a storage failure of the log (invariant 4). It should end the process
-	// and must not wait for the node. If it is nil, the node panics.
+	// Fatal is called after a storage failure of the log (invariant 4) or of an application. It
+	// should end the process and must not wait for the node. If it is nil, the node panics.
 	Fatal func(error)
 	// Logger receives the node's messages; nil discards them.
 	Logger *slog.Logger
@@ -318,6 +318,7 @@ func (n *Node) ledgerOptions() ledger.Options {
 			MaxBytes:        int(c.Batcher.MaxBytes),
 			MaxInFlight:     c.Batcher.MaxInFlight,
 		},
+		Fatal:      n.opts.Fatal,
 		Forks:      n.forks,
 		Turn:       n.heartbeatTurn,
 		Logger:     logger.With("part", "ledger"),
