@@ -86,10 +86,14 @@ func (d *devChain) mine() *types.Header {
 func (d *devChain) pay(from int, nonce uint64) common.Hash {
 	d.t.Helper()
 	to := common.HexToAddress("0xbeef")
+	return d.send(from, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: nonce, Gas: 21000, GasFeeCap: big.NewInt(1), To: &to, Value: big.NewInt(7)})
+}
+
+// send gives a transaction to the pool and waits for its block.
+func (d *devChain) send(from int, data types.TxData) common.Hash {
+	d.t.Helper()
 	tx := new(types.Transaction)
-	require.NoError(d.t, tx.UnmarshalBinary(sign(from, &types.DynamicFeeTx{
-		ChainID: big.NewInt(1337), Nonce: nonce, Gas: 21000, GasFeeCap: big.NewInt(1), To: &to, Value: big.NewInt(7),
-	})))
+	require.NoError(d.t, tx.UnmarshalBinary(sign(from, data)))
 	require.NoError(d.t, d.Pool().Add(tx))
 	require.Eventually(d.t, func() bool { return d.TransactionStatus(tx.Hash()).State == ledger.TransactionIncluded }, 5*time.Second, time.Millisecond)
 	return tx.Hash()
@@ -249,6 +253,24 @@ func TestCrashWhileReverting(t *testing.T) {
 	d.pay(0, 1)
 	require.EqualValues(t, 16, d.balance(beef, d.CurrentHeader()))
 	d.stop()
+}
+
+// TestStorageOfEmptyAccount: commands can leave an account with nothing but storage. A transaction
+// that touches this account must not stop the chain.
+func TestStorageOfEmptyAccount(t *testing.T) {
+	d := runDev(t, t.TempDir(), newDevLog(t), ledger.Options{})
+	defer d.stop()
+	bare, emptied := common.Address{0xba}, common.Address{0xe3}
+	storage := map[common.Hash]common.Hash{{1}: {2}}
+	d.do(cheat.Command{Set: map[common.Address]cheat.Account{bare: {Storage: storage}, emptied: {Code: &hexutil.Bytes{0}, Storage: storage}}})
+	d.do(cheat.Command{Set: map[common.Address]cheat.Account{emptied: {Code: &hexutil.Bytes{}}}})
+	for nonce, to := range []common.Address{bare, emptied} {
+		d.send(0, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: uint64(nonce), Gas: 21000, GasFeeCap: big.NewInt(1), To: &to})
+		require.NoError(t, d.WithState(t.Context(), d.CurrentHeader(), func(st *state.StateDB) error {
+			require.Equal(t, common.Hash{2}, st.GetState(to, common.Hash{1}))
+			return nil
+		}))
+	}
 }
 
 // TestRandomCheats: after any commands, a replay and a crashed node have the same blocks and

@@ -377,8 +377,12 @@ func (g *Genesis) Validate() error {
 		bad("alloc: the zero address must not have code, because an invalid EIP-6110 deposit event from it would make every later block fail")
 	}
 	for _, addr := range slices.SortedFunc(maps.Keys(g.Alloc), common.Address.Cmp) {
-		if balance := g.Alloc[addr].Balance; balance != nil && (balance.Sign() < 0 || balance.BitLen() > 256) {
+		a := g.Alloc[addr]
+		if a.Balance != nil && (a.Balance.Sign() < 0 || a.Balance.BitLen() > 256) {
 			bad("alloc %v: balance is not a 256 bit unsigned number", addr)
+		}
+		if len(a.Storage) > 0 && len(a.Code) == 0 && a.Nonce == 0 && (a.Balance == nil || a.Balance.Sign() == 0) {
+			bad("alloc %v: an account with storage needs code, a nonce or a balance, because a transaction to it would stop the chain (EIP-161, EIP-7523)", addr)
 		}
 	}
 	if err := vm.ValidateAlloc(g.Alloc); err != nil {
