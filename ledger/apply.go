@@ -219,6 +219,11 @@ func (l *Ledger) execute(ctx context.Context, done *executed, results []*batchRe
 	idle := l.idleBefore(parent)
 	l.skipRings(idle, env)
 	err := l.patiently(ctx, func() (err error) {
+		if out != nil && out.Block != nil { // the last attempt has changed the open tries
+			if err := l.discard(ctx, before); err != nil {
+				return err
+			}
+		}
 		if st, err = state.New(root, l.store.state); err != nil {
 			return err
 		}

@@ -242,7 +242,7 @@ func (l *Ledger) skipRings(idle []*types.Header, next vm.Env) {
 }
 
 // patiently calls f until the upstream of the fork gives all that f needs. An entry of the log cannot
-// be skipped, because a replay might have the answers. f must change nothing before it has them.
+// be skipped, because a replay might have the answers. f must undo what an earlier call has changed.
 func (l *Ledger) patiently(ctx context.Context, f func() error) error {
 	for {
 		err := l.whole(f)
@@ -256,6 +256,15 @@ func (l *Ledger) patiently(ctx context.Context, f func() error) error {
 		case <-time.After(time.Second):
 		}
 	}
+}
+
+// discard returns to the newest committed state, after the execution of a block that does not count.
+// The caller holds exec.
+func (l *Ledger) discard(ctx context.Context, state uint64) error {
+	if err := l.writer.drain(context.WithoutCancel(ctx)); err != nil {
+		return err
+	}
+	return l.store.state.RollBack(state)
 }
 
 // whole calls f, and returns fork.ErrUpstream if f took the hash of a missing block for zero.

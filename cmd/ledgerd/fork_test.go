@@ -165,6 +165,33 @@ func TestFork(t *testing.T) {
 	p.transfer(1)
 }
 
+// TestForkRepeatsABlock: a block whose BLOCKHASH the upstream fails to answer is executed again.
+func TestForkRepeatsABlock(t *testing.T) {
+	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	up.transfer(4)
+	between := newProxy(t, up.http)
+	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--fork-url", between.URL)
+	var failed atomic.Bool
+	between.distort(func(request, answer string) string {
+		if strings.Contains(request, "eth_getBlockByHash") && !failed.Swap(true) {
+			return `{"jsonrpc":"2.0","id":1,"result":null}`
+		}
+		return answer
+	})
+	// The new contract stores BLOCKHASH(BALANCE(0xaa)) in slot 0. The balance changes after the
+	// node has tried the transaction, so the block is the first to need the headers.
+	someone := common.HexToAddress("0xaa")
+	p.ask("evm_setAutomine", false)
+	p.ask("anvil_setBalance", someone, "0x4")
+	p.ask("eth_sendTransaction", map[string]any{"from": devkeys.Accounts()[0].Address, "data": "0x60aa31405f55", "gas": "0x30000"})
+	p.ask("anvil_setBalance", someone, "0x1")
+	p.ask("evm_mine")
+	require.True(t, failed.Load())
+	var receipt struct{ ContractAddress common.Address }
+	require.NoError(t, json.Unmarshal([]byte(p.ask("eth_getTransactionReceipt", p.lastTransaction())), &receipt))
+	require.Contains(t, up.ask("eth_getBlockByNumber", "0x1", false), `"hash":`+p.ask("eth_getStorageAt", receipt.ContractAddress, "0x0", "latest"))
+}
+
 // lastTransaction returns the hash of the head's first transaction.
 func (p *process) lastTransaction() (hash common.Hash) {
 	p.t.Helper()
