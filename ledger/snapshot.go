@@ -251,8 +251,8 @@ func (l *Ledger) readSnapshot(ctx context.Context, db ethdb.Database, r io.Reade
 		if _, err := io.ReadFull(in, pair); err != nil {
 			return bad("it is cut off: %w", err)
 		}
-		if statestore.Local(pair[:keyLen]) {
-			return bad("it has key %q, which is local to a node", pair[:keyLen])
+		if err := statestore.CheckForeign(pair[:keyLen], pair[keyLen:]); err != nil {
+			return bad("%w", err)
 		}
 		if err := batch.Put(pair[:keyLen], pair[keyLen:]); err != nil {
 			return head, err

@@ -7,7 +7,10 @@ import (
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/trie"
 
@@ -50,7 +53,7 @@ func (s *Store) buildTries(head position) error {
 }
 
 // Verify computes the state root from all values on disk. The error is consensus.ErrCorrupt if the
-// newest block has another one. Blocks may be written meanwhile.
+// newest block has another one, or if a contract lacks its code. Blocks may be written meanwhile.
 func (s *Store) Verify(ctx context.Context) error {
 	for {
 		v, err := s.values()
@@ -72,6 +75,7 @@ func (s *Store) Verify(ctx context.Context) error {
 type allValues struct {
 	head          position
 	owners, slots ethdb.Iterator
+	codes         codeChecker
 }
 
 // values opens the newest values. The caller makes sure that no block is written meanwhile.
@@ -80,7 +84,10 @@ func (s *Store) values() (allValues, error) {
 	if head == nil || err != nil {
 		return allValues{}, errors.Join(fmt.Errorf("%w: the newest block of the state is not known", consensus.ErrCorrupt), err)
 	}
-	return allValues{*head, s.kv.NewIterator([]byte{tableAccount}, nil), s.kv.NewIterator([]byte{tableSlot}, nil)}, nil
+	return allValues{
+		head: *head, owners: s.kv.NewIterator([]byte{tableAccount}, nil), slots: s.kv.NewIterator([]byte{tableSlot}, nil),
+		codes: codeChecker{s.kv, lru.NewBasicLRU[common.Hash, struct{}](1024)},
+	}, nil
 }
 
 func (v *allValues) release() {
@@ -88,7 +95,24 @@ func (v *allValues) release() {
 	v.slots.Release()
 }
 
-// hash computes the tries and gives their nodes to f.
+// A codeChecker checks the code of accounts, which the state root covers only by its hash.
+type codeChecker struct {
+	kv      ethdb.KeyValueReader
+	checked lru.BasicLRU[common.Hash, struct{}] // many accounts have the same code
+}
+
+func (c *codeChecker) check(owner common.Hash, a account) error {
+	if a.code == types.EmptyCodeHash || c.checked.Contains(a.code) {
+		return nil
+	}
+	if crypto.Keccak256Hash(rawdb.ReadCode(c.kv, a.code)) != a.code {
+		return fmt.Errorf("%w: the code of account %x is missing or does not have hash %v", consensus.ErrCorrupt, owner, a.code)
+	}
+	c.checked.Add(a.code, struct{}{})
+	return nil
+}
+
+// hash computes the tries and gives their nodes to f. It also checks the codes.
 func (v *allValues) hash(f func(owner common.Hash, path, rlp []byte) error) error {
 	var failed error
 	trieOf := func(owner common.Hash) *trie.StackTrie {
@@ -132,6 +156,9 @@ func (v *allValues) hash(f func(owner common.Hash, path, rlp []byte) error) erro
 		}
 		if root != a.root {
 			return fmt.Errorf("%w: the slots of account %x have root %v, the account has %v", consensus.ErrCorrupt, owner, root, a.root)
+		}
+		if err := v.codes.check(owner, a); err != nil {
+			return err
 		}
 		leaf, err := a.leaf()
 		if err != nil {

@@ -6,7 +6,9 @@ import (
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/holiman/uint256"
 
@@ -38,6 +40,21 @@ func Local(key []byte) bool {
 		return false
 	}
 	return string(key) != string(keyHead)
+}
+
+// CheckForeign checks a key, which is not empty, and its value from another node. Open checks the
+// rest when it computes the state root.
+func CheckForeign(key, value []byte) error {
+	isCode, hash := rawdb.IsCodeKey(key)
+	switch {
+	case Local(key):
+		return fmt.Errorf("key %q is local to a node", key)
+	case isCode && crypto.Keccak256Hash(value) != common.Hash(hash):
+		return fmt.Errorf("code %x has another hash", hash)
+	case key[0] == tableAccount && len(key) != 1+common.HashLength, key[0] == tableSlot && len(key) != 1+2*common.HashLength:
+		return fmt.Errorf("key %x of the state has a wrong length", key)
+	}
+	return nil
 }
 
 // IsOld reports whether a key is a trie node's or of an old state. Such keys follow each other and
