@@ -44,8 +44,9 @@
 //
 //  1. The newest values on disk are those after the newest block on disk, because both are written
 //     in one batch. The mark on disk is at that block or before it.
-//  2. Execution alone sees blocks that are not written. Readers of a block only need the disk and
-//     the cache, and take no lock that is held during I/O.
+//  2. Execution alone sees blocks that are not written. Readers of values only need the disk and
+//     the cache, and take no lock that is held during I/O. They wait only for a batch of RollBack.
+//     Readers of tries may also wait for a mark, and for other readers of the same block's tries.
 //  3. The cache has no value that is older than the newest one on disk. Readers fill it only if no
 //     batch was written meanwhile. Execution always may: it knows what those batches change.
 //  4. A trie node is compared with its hash. So the tries of a mark cannot be mixed with those of

@@ -85,6 +85,8 @@ func (s *Store) rollBackSome(to uint64) error {
 			return err
 		}
 	}
+	s.rolledBack.Add(1)
+	defer s.rolledBack.Add(1)
 	err := errors.Join(
 		batch.DeleteRange(journalKey(target.number+1), journalKey(blocks[0].number+1)),
 		batch.Put(keyHead, target.encode()),
@@ -94,12 +96,10 @@ func (s *Store) rollBackSome(to uint64) error {
 	if err != nil {
 		return err
 	}
-	s.rolledBack.Add(1)
 	s.setHead(target)
 	s.setMark(mark)
 	s.accounts.clear()
 	s.slots.clear()
-	s.recent.Purge()
 	return nil
 }
 
@@ -148,6 +148,5 @@ func (s *Store) moveMark(batch ethdb.Batch, nodes []changedNode, mark position) 
 		return fmt.Errorf("store the tries after block %d: %w", mark.number, err)
 	}
 	s.setMark(mark)
-	s.recent.Purge()
 	return nil
 }

@@ -64,7 +64,7 @@ type Store struct {
 
 	// The newest block whose batch may have reached the disk, and the newest whose batch has.
 	writing, written atomic.Uint64
-	rolledBack       atomic.Uint64            // counts the batches of RollBack
+	rolledBack       atomic.Uint64            // rises before and after each batch of RollBack: odd during one
 	marking          atomic.Uint64            // the block of the newest mark whose batch may have
 	mark             atomic.Pointer[position] // the one on disk
 	oldest           atomic.Uint64            // the oldest block whose state can be read
@@ -211,10 +211,11 @@ func (s *Store) setHead(head position) {
 	s.written.Store(head.number)
 }
 
-// setMark sets the mark on disk.
+// setMark sets the mark on disk, and drops the tries that were made from the last one.
 func (s *Store) setMark(mark position) {
 	s.marking.Store(mark.number)
 	s.mark.Store(&mark)
+	s.recent.Purge()
 }
 
 // openProofs begins or ends the keeping of trie nodes, if the option has changed.

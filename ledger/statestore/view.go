@@ -34,12 +34,7 @@ func (s *Store) Read(ctx context.Context, number uint64, f func(*View) error) er
 		if err := s.kept(number); err != nil {
 			return err
 		}
-		v := &View{s: s, number: number}
-		err := f(v)
-		moved := v.tries != nil && v.tries.missed.Load()
-		if v.tries != nil {
-			s.proving.Add(-1)
-		}
+		moved, err := s.readOnce(number, f)
 		if err == nil || !moved || attempt == maxAttempts {
 			return err
 		}
@@ -51,6 +46,18 @@ func (s *Store) Read(ctx context.Context, number uint64, f func(*View) error) er
 			return err
 		}
 	}
+}
+
+// readOnce calls f with a new view, and reports whether a trie has disappeared meanwhile.
+func (s *Store) readOnce(number uint64, f func(*View) error) (moved bool, err error) {
+	v := &View{s: s, number: number}
+	defer func() { // f panics if pebble finds a damaged table
+		if v.tries != nil {
+			s.proving.Add(-1)
+		}
+	}()
+	err = f(v)
+	return v.tries != nil && v.tries.missed.Load(), err
 }
 
 // awaitMark returns when no mark is being written.
@@ -108,7 +115,7 @@ type reader struct {
 
 // Account implements state.StateReader.
 func (r *reader) Account(a common.Address) (*types.StateAccount, error) {
-	found, err := r.s.accountAt(crypto.Keccak256Hash(a[:]), r.number)
+	found, err := betweenRollBacks(r, crypto.Keccak256Hash(a[:]), r.s.accountAt)
 	if err != nil {
 		return nil, err
 	}
@@ -117,11 +124,26 @@ func (r *reader) Account(a common.Address) (*types.StateAccount, error) {
 
 // Storage implements state.StateReader.
 func (r *reader) Storage(a common.Address, key common.Hash) (common.Hash, error) {
-	found, err := r.s.slotAt(place{crypto.Keccak256Hash(a[:]), crypto.Keccak256Hash(key[:])}, r.number)
+	found, err := betweenRollBacks(r, place{crypto.Keccak256Hash(a[:]), crypto.Keccak256Hash(key[:])}, r.s.slotAt)
 	if err != nil {
 		return common.Hash{}, err
 	}
 	return r.s.visibleSlot(a, key, found)
+}
+
+// betweenRollBacks repeats a read until no batch of RollBack overlaps it. A read takes the newest
+// value and then the earlier one, and such a batch changes both. The error is ErrPruned if the
+// reader's block was taken back.
+func betweenRollBacks[K, V any](r *reader, key K, read func(K, uint64) (V, error)) (v V, err error) {
+	for ; ; time.Sleep(time.Millisecond) {
+		before := r.s.rolledBack.Load()
+		if r.number > r.s.written.Load() {
+			return v, fmt.Errorf("%w: block %d was taken back", ErrPruned, r.number)
+		}
+		if v, err = read(key, r.number); before%2 == 0 && r.s.rolledBack.Load() == before {
+			return v, err
+		}
+	}
 }
 
 // moment identifies the content of the disk.
@@ -131,7 +153,7 @@ func (s *Store) now() moment { return moment{s.written.Load(), s.rolledBack.Load
 
 // unchanged reports whether nothing has been written since m, and nothing is being written.
 func (s *Store) unchanged(m moment) bool {
-	return s.writing.Load() == m.written && s.rolledBack.Load() == m.rolledBack
+	return s.writing.Load() == m.written && m.rolledBack%2 == 0 && s.rolledBack.Load() == m.rolledBack
 }
 
 // readAccount reads the newest account from disk. If exact is false, a block was being written
