@@ -227,7 +227,7 @@ func TestLedgerIsAView(t *testing.T) {
 }
 
 // TestHeadersDoNotDependOnTheNode checks invariant 1: the block hashes are the same with other
-// cache sizes, pipeline depths and flush intervals, and after a crash.
+// cache sizes, pipeline depths and retention, and after a crash.
 func TestHeadersDoNotDependOnTheNode(t *testing.T) {
 	h := new(history)
 	const records = 300
@@ -237,11 +237,7 @@ func TestHeadersDoNotDependOnTheNode(t *testing.T) {
 	require.Greater(t, len(want), 200)
 	require.NoError(t, reference.Close())
 
-	for name, opts := range map[string]ledger.Options{
-		"tiny cache, no pipeline": {CacheMiB: 16, PipelineDepth: 1},
-		"large cache, deep":       {CacheMiB: 64, PipelineDepth: 64},
-		"proofs of old states":    {ArchiveProofs: true},
-	} {
+	for name, opts := range configurations {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			l := open(t, dir, opts)

@@ -9,7 +9,9 @@ import (
 
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb/pebble"
+	"github.com/ethereum/go-ethereum/trie"
 	"github.com/ethereum/go-ethereum/triedb"
 	"github.com/ethereum/go-ethereum/triedb/pathdb"
 	"github.com/stretchr/testify/require"
@@ -28,15 +30,31 @@ func blocks(t *testing.T, n int) int {
 	return n
 }
 
-// TestAgainstPathDatabase executes every block of a ledger again on the state database of
-// go-ethereum. Replay compares the headers, with the state roots, and the receipts. LEDGERD_BLOCKS
-// sets the number of records (default 500).
-func TestAgainstPathDatabase(t *testing.T) {
-	records := blocks(t, 500)
-	l := open(t, t.TempDir(), ledger.Options{})
-	defer func() { require.NoError(t, l.Close()) }()
-	play(t, l, new(history), records)
+// configurations are the options that must not change a block.
+var configurations = map[string]ledger.Options{
+	"tiny cache, no pipeline": {CacheMiB: 2, PipelineDepth: 1},
+	"large cache, deep":       {CacheMiB: 64, PipelineDepth: 64, Catalog: true},
+	"proofs of old states":    {ArchiveProofs: true},
+	"pruned":                  {StateHistory: 128},
+}
 
+// TestAgainstPathDatabase executes every block of a ledger again on the state database of
+// go-ethereum. Replay compares the headers with their state roots. LEDGERD_BLOCKS sets the number of
+// records (default 300).
+func TestAgainstPathDatabase(t *testing.T) {
+	records, h := blocks(t, 300), new(history)
+	for name, opts := range configurations {
+		t.Run(name, func(t *testing.T) {
+			l := open(t, t.TempDir(), opts)
+			defer func() { require.NoError(t, l.Close()) }()
+			play(t, l, h, records)
+			replayOnPathDatabase(t, l)
+		})
+	}
+}
+
+func replayOnPathDatabase(t *testing.T, l *ledger.Ledger) {
+	t.Helper()
 	db := rawdb.NewMemoryDatabase()
 	tdb := triedb.NewDatabase(db, &triedb.Config{PathDB: pathdb.Defaults})
 	first, err := testGenesis().Commit(db, tdb, nil)
@@ -50,7 +68,8 @@ func TestAgainstPathDatabase(t *testing.T) {
 		require.NoError(t, err)
 		receipts, err := l.Executor().Replay(context.Background(), st, block)
 		require.NoError(t, err, "block %d", n)
-		require.Len(t, l.ReceiptsByHash(block.Hash()), len(receipts))
+		stored := l.ReceiptsByHash(block.Hash())
+		require.Equal(t, types.DeriveSha(receipts, trie.NewStackTrie(nil)), types.DeriveSha(stored, trie.NewStackTrie(nil)), "receipts of block %d", n)
 		root, err := st.Commit(l.ChainConfig().Rules(block.Number(), true, block.Time()), n)
 		require.NoError(t, err)
 		require.Equal(t, block.Root(), root)

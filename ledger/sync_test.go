@@ -1,13 +1,19 @@
 package ledger_test
 
 import (
+	"context"
+	"math/big"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
@@ -41,4 +47,44 @@ func TestBlocksDuringSync(t *testing.T) {
 	require.NoError(t, <-synced)
 	require.False(t, gaveUp.Load(), "the blocks have waited for the sync")
 	require.EqualValues(t, 2, l.Durable())
+}
+
+// TestReadsWhileTheDiskHangs checks invariant 6: while the writer waits inside a batch, the pool
+// admits transactions, and nonces, balances and blocks can be read.
+func TestReadsWhileTheDiskHangs(t *testing.T) {
+	var hung atomic.Bool
+	held, release := context.WithTimeout(t.Context(), time.Minute)
+	defer release()
+	stuck, stick := context.WithCancel(held)
+	// The batch that fills a memtable waits until the write-ahead log is replaced.
+	disk := errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if hung.Load() && (op.Kind == errorfs.OpCreate || op.Kind == errorfs.OpReuseForWrite) && strings.HasSuffix(op.Path, ".log") {
+			stick()
+			<-held.Done()
+		}
+		return nil
+	}))
+	l := open(t, t.TempDir(), ledger.Options{CacheMiB: 2}.OnFS(disk))
+	defer l.Close()
+	hung.Store(true)
+	var writing sync.WaitGroup
+	writing.Go(func() { play(t, l, new(history), 150) })
+	<-stuck.Done()
+
+	head := l.CurrentHeader()
+	require.NotNil(t, l.BlockByNumber(head.Number.Uint64()))
+	require.NoError(t, l.WithState(t.Context(), head, func(st *state.StateDB) error {
+		require.Positive(t, st.GetBalance(address(0)).Sign())
+		require.Equal(t, emitterCode, st.GetCode(emitterAddress))
+		require.False(t, st.Exist(common.Address{0xab}), "this read misses the cache")
+		return nil
+	}))
+	tx := new(types.Transaction)
+	require.NoError(t, tx.UnmarshalBinary(sign(0, &types.DynamicFeeTx{
+		ChainID: big.NewInt(1337), Nonce: l.Pool().Nonce(address(0)), Gas: 21000, GasFeeCap: big.NewInt(1), To: &common.Address{0xab},
+	})))
+	require.NoError(t, l.Pool().Add(tx))
+	require.NoError(t, held.Err(), "the writer never waited, or a reader waited for it")
+	release()
+	writing.Wait()
 }

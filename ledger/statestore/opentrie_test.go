@@ -67,18 +67,31 @@ func coldPair(t *testing.T, node func(rlp []byte) error) *pair {
 	return p
 }
 
-// Blocks with a batch of updates have the roots of the path database, also after restarts.
+// Blocks with a batch of updates have the roots of the path database, also after restarts. The
+// state is three times as large as the small cache.
 func TestLargeBlocks(t *testing.T) {
-	for _, interval := range []time.Duration{time.Nanosecond, time.Hour} {
-		p := newPair(t, newWorld(1, 0), statestore.Options{MarkInterval: interval})
-		for i := range 30 {
-			p.playLarge(t, 1+p.rng.IntN(400))
-			if i%7 == 6 {
-				p.close(t)
-				p.open(t)
+	for name, opts := range map[string]statestore.Options{
+		"each a mark": {MarkInterval: time.Nanosecond},
+		"few marks":   {MarkInterval: time.Hour},
+		"small cache": {CacheMiB: 1, MarkInterval: 5 * time.Millisecond},
+		"proofs":      {Proofs: true},
+		"pruned":      {History: statestore.Recent},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := newPair(t, newWorld(1, 0), opts)
+			if opts.CacheMiB > 0 {
+				p.playLarge(t, crowd)
 			}
-		}
-		require.NoError(t, p.store.Verify(t.Context()))
+			for i := range 30 {
+				p.playLarge(t, 1+p.rng.IntN(400))
+				if i%14 == 13 {
+					p.close(t)
+					p.open(t)
+				}
+			}
+			require.NoError(t, p.store.Verify(t.Context()))
+		})
 	}
 }
 
