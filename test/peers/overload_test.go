@@ -61,6 +61,7 @@ func (l *load) flood(t testing.TB, all [][]transfer) int64 {
 		})
 	}
 	require.NoError(t, sending.Wait())
+	require.Positive(t, refused.Load(), "the load was not above the node's capacity")
 	return refused.Load()
 }
 
