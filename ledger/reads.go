@@ -22,8 +22,8 @@ import (
 	"ledgerd/vm"
 )
 
-// ErrStateUnavailable means that the state of a known block cannot be read: it was pruned, or its
-// index is still being built.
+// ErrStateUnavailable means that the state of a known block cannot be read: it was pruned or
+// taken back, or the disk has failed.
 var ErrStateUnavailable = errors.New("historical state is not available")
 
 // CurrentHeader returns the published head, whose receipts and state can be read. The caller must

@@ -100,14 +100,10 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 	}
 	defer release()
 	var proof *accountProof
-	prove := func(st *state.StateDB) (err error) {
+	err = api.backend.WithState(ctx, h, func(st *state.StateDB) (err error) {
 		proof, err = proveAccount(ctx, st, h, account, keys)
 		return err
-	}
-	err = api.backend.WithState(ctx, h, prove)
-	if errors.Is(err, errNoTrie) { // the state may have moved to disk meanwhile
-		err = api.backend.WithState(ctx, h, prove)
-	}
+	})
 	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) {
 		return nil, &codedError{code: codePruned, message: fmt.Sprintf(
 			"proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.archive_proofs)", h.Number, api.backend.OldestProof())}

@@ -76,8 +76,7 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 	t.Helper()
 	c = newCluster(t, "rejoin.toml", "--engine", engine)
 	c.env = []string{
-		"LEDGERD_SNAPSHOT_EVERY=200", "LEDGERD_SNAPSHOT_KEEP=2", "LEDGERD_LOG_RETAIN=500",
-		"LEDGERD_LEDGER_FLUSH_INTERVAL=1s", "LEDGERD_LEDGER_RESTART_DEBT=100ms", "LEDGERD_BATCHER_MAX_TRANSACTIONS=1",
+		"LEDGERD_SNAPSHOT_EVERY=200", "LEDGERD_SNAPSHOT_KEEP=2", "LEDGERD_LOG_RETAIN=500", "LEDGERD_BATCHER_MAX_TRANSACTIONS=1",
 	}
 	c.start(c.nodes...)
 	b = newBook(c)
