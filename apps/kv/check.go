@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/adt"
@@ -14,6 +15,9 @@ const MaxTxnOps = 128
 
 // errInvalid refuses a command that no client can send.
 var errInvalid = status.Error(codes.InvalidArgument, "ledgerd: invalid command")
+
+// errLongName refuses a name that bbolt cannot store as a key. etcd's server ends on such a name.
+var errLongName = status.Errorf(codes.InvalidArgument, "ledgerd: a name has at most %d bytes", bbolt.MaxKeySize)
 
 // Check returns the error of etcd's server for an invalid request, or nil. etcd's storage relies on
 // these checks and panics without them. So the network interface calls Check before it proposes a
@@ -31,6 +35,8 @@ func Check(r *etcdserverpb.InternalRaftRequest) error {
 		return checkDelete(r.DeleteRange)
 	case r.Txn != nil:
 		return CheckTxn(r.Txn)
+	case len(r.AuthUserAdd.GetName()) > bbolt.MaxKeySize, len(r.AuthRoleAdd.GetName()) > bbolt.MaxKeySize:
+		return errLongName
 	case r.Alarm != nil:
 		if _, known := etcdserverpb.AlarmRequest_AlarmAction_name[int32(r.Alarm.Action)]; !known {
 			return errInvalid

@@ -226,3 +226,25 @@ func TestIdleStoreIsDurable(t *testing.T) {
 	require.EqualValues(t, 7, i.Open(t).Applied())
 	require.NoError(t, i.store.Close())
 }
+
+// A request is a command of the store.
+type request = etcdserverpb.InternalRaftRequest
+
+// record returns the batch of one record with commands, after those that a store has applied.
+func record(t testing.TB, s *Store, requests ...*request) view.Batch {
+	b := view.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}, Clock: s.Clock()}
+	for _, r := range requests {
+		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: encode(t, r)})
+	}
+	return b
+}
+
+// perform applies one record with commands.
+func perform(t testing.TB, s *Store, requests ...*request) (results []*apply.Result) {
+	all, err := s.Apply(t.Context(), record(t, s, requests...))
+	require.NoError(t, err)
+	for _, r := range all {
+		results = append(results, r.(*apply.Result))
+	}
+	return results
+}
