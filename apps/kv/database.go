@@ -54,7 +54,7 @@ var positionKey = []byte("position")
 const lockTime = time.Second
 
 // openDatabase opens the file, or creates it. The leases are written with each commit.
-func openDatabase(path string, leases *lessor, opts Options, logger *zap.Logger) (db *database, err error) {
+func openDatabase(path string, leases *lessor, halted *atomic.Bool, opts Options, logger *zap.Logger) (db *database, err error) {
 	defer func() {
 		if p := recover(); p != nil { // etcd's way to report that it cannot open a file
 			err = fmt.Errorf("%v: %s", p, path)
@@ -65,7 +65,7 @@ func openDatabase(path string, leases *lessor, opts Options, logger *zap.Logger)
 	config.Path, config.BatchInterval, config.Hooks = path, opts.CommitInterval, db
 	config.Timeout = lockTime
 	db.Backend = backend.New(config)
-	db.tx.BatchTx = db.Backend.BatchTx()
+	db.tx.BatchTx, db.tx.halted = db.Backend.BatchTx(), halted
 	db.tx.LockOutsideApply()
 	defer db.tx.Unlock()
 	for _, b := range append([]backend.Bucket{own}, schema.AllBuckets...) { // all, as in a file of etcd
@@ -147,6 +147,7 @@ func (db *database) end(to position) []change {
 // A batchTx is the transaction that etcd's packages write to.
 type batchTx struct {
 	backend.BatchTx
+	halted *atomic.Bool // Store.halted
 
 	moving sync.Mutex // guards at, which only the goroutine of Apply changes
 	at     position   // of the state now
@@ -183,10 +184,21 @@ func (t *batchTx) LockInsideApply() {
 	}
 }
 
-// Unlock implements backend.BatchTx.
+// Unlock implements backend.BatchTx. etcd defers Unlock and Commit, so both also run in the panic
+// after a Fatal. The command then keeps the lock, so that no commit stores half of its changes.
 func (t *batchTx) Unlock() {
+	if t.locked && t.halted.Load() {
+		return
+	}
 	t.locked = false
 	t.BatchTx.Unlock()
+}
+
+// Commit implements backend.BatchTx.
+func (t *batchTx) Commit() {
+	if !t.halted.Load() {
+		t.BatchTx.Commit()
+	}
 }
 
 // UnsafePut implements backend.UnsafeWriter.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
@@ -11,22 +12,36 @@ import (
 	"ledgerd/consensus"
 )
 
-// newLogger returns a logger for etcd's packages. They report a failed write with Fatal.
-func newLogger(to *slog.Logger, fatal func(error)) *zap.Logger {
-	return zap.New(core{to: to}, zap.WithFatalHook(onFatal(fatal)))
+// diskFailures are the messages with which etcd's backend reports a failed operation on the file.
+var diskFailures = []string{
+	"failed to begin tx", "failed to commit tx", "failed to rollback tx",
+	"failed to close database", "failed to open database", "unexpected panic during defrag",
+	"failed to close tmp database", "failed to rename tmp database",
 }
 
-type onFatal func(error)
+// newLogger returns a logger for etcd's packages. Its Fatal calls halt and panics, so a command
+// stops only this application. After a failure of the disk, Fatal calls die first.
+func newLogger(to *slog.Logger, halt func(), die func(error)) *zap.Logger {
+	return zap.New(core{to: to}, zap.WithFatalHook(onFatal{halt, die}))
+}
+
+type onFatal struct {
+	halt func()
+	die  func(error)
+}
 
 // OnWrite implements zapcore.CheckWriteHook.
-func (fatal onFatal) OnWrite(e *zapcore.CheckedEntry, fields []zapcore.Field) {
+func (on onFatal) OnWrite(e *zapcore.CheckedEntry, fields []zapcore.Field) {
 	err := fmt.Errorf("%w: %s", consensus.ErrFailed, e.Message)
 	for _, f := range fields {
 		if cause, ok := f.Interface.(error); ok && f.Type == zapcore.ErrorType {
 			err = fmt.Errorf("%w: %w", err, cause)
 		}
 	}
-	fatal(err)
+	if slices.Contains(diskFailures, e.Message) {
+		on.die(err)
+	}
+	on.halt()
 	panic(err) // the caller must not go on
 }
 

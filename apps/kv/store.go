@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -59,9 +60,10 @@ type Options struct {
 
 // A Store is the state machine: it plays the log's commands on etcd's storage.
 type Store struct {
-	dir  string
-	opts Options
-	log  *zap.Logger
+	dir    string
+	opts   Options
+	log    *zap.Logger
+	halted atomic.Bool // etcd's packages have called Fatal
 
 	etcd                   // replaced by Restore
 	applied  wait.WaitTime // wakes the requests with a token from the LSN that made it
@@ -109,7 +111,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		opts.Logger = slog.New(slog.DiscardHandler)
 	}
 	s := &Store{dir: dir, opts: opts, applied: wait.NewTimeList(), index: cindex.NewFakeConsistentIndex(0)}
-	s.log = newLogger(opts.Logger, opts.Fatal)
+	s.log = newLogger(opts.Logger, func() { s.halted.Store(true) }, opts.Fatal)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the key-value store: %w", err)
 	}
@@ -122,9 +124,14 @@ func Open(dir string, opts Options) (*Store, error) {
 func (s *Store) path(name string) string { return filepath.Join(s.dir, name) }
 
 // load opens the file with all parts of the state.
-func (s *Store) load() error {
+func (s *Store) load() (err error) {
+	defer func() {
+		if p := recover(); p != nil { // etcd cannot decode a record; the file stays locked
+			err = fmt.Errorf("%w: %v", consensus.ErrCorrupt, p)
+		}
+	}()
 	leases := newLessor()
-	db, err := openDatabase(s.path(fileName), leases, s.opts, s.log)
+	db, err := openDatabase(s.path(fileName), leases, &s.halted, s.opts, s.log)
 	if err != nil {
 		return err
 	}
