@@ -1,6 +1,9 @@
 package kv
 
 import (
+	"bytes"
+	"slices"
+
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -97,7 +100,51 @@ func CheckTxn(r *etcdserverpb.TxnRequest) error {
 			return err
 		}
 	}
-	return nil
+	_, err := checkKept(r, nil)
+	return err
+}
+
+// checkKept refuses a put that keeps the value or the lease of a key which an earlier operation may
+// have deleted. etcd panics on such a put. The function changes misses some: like etcd, it finds no
+// key in a range without an end. earlier has the ranges that the enclosing transactions have
+// deleted. checkKept returns the ranges that r may delete.
+func checkKept(r *etcdserverpb.TxnRequest, earlier []adt.IntervalTree) (deleted []adt.Interval, err error) {
+	for _, branch := range [][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
+		here := adt.NewIntervalTree()
+		gone := append(slices.Clip(earlier), here)
+		for _, op := range branch {
+			var ranges []adt.Interval
+			switch put := op.GetRequestPut(); {
+			case put.GetIgnoreValue(), put.GetIgnoreLease():
+				key := adt.NewStringAffinePoint(string(put.Key))
+				if slices.ContainsFunc(gone, func(t adt.IntervalTree) bool { return t.Intersects(key) }) {
+					return nil, rpctypes.ErrGRPCDuplicateKey
+				}
+			case op.GetRequestDeleteRange() != nil:
+				ranges = deletedBy(op.GetRequestDeleteRange())
+			case op.GetRequestTxn() != nil:
+				if ranges, err = checkKept(op.GetRequestTxn(), gone); err != nil {
+					return nil, err
+				}
+			}
+			for _, one := range ranges {
+				here.Insert(one, struct{}{})
+			}
+			deleted = append(deleted, ranges...)
+		}
+	}
+	return deleted, nil
+}
+
+// deletedBy returns the range of a deletion, or none if the range is empty.
+func deletedBy(r *etcdserverpb.DeleteRangeRequest) []adt.Interval {
+	switch {
+	case bytes.Equal(r.RangeEnd, []byte{0}): // no end
+		return []adt.Interval{adt.NewStringAffineInterval(string(r.Key), "")}
+	case len(r.RangeEnd) > 0 && bytes.Compare(r.RangeEnd, r.Key) <= 0:
+		return nil
+	}
+	return []adt.Interval{interval(r.Key, r.RangeEnd)}
 }
 
 // checkOps checks the operations of a transaction, which may contain transactions, one by one.

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -20,6 +21,53 @@ func TestLongNames(t *testing.T) {
 		for _, result := range perform(t, s, &request{AuthRoleAdd: role}, &request{AuthUserAdd: user}) {
 			require.Equal(t, want, status.Code(result.Err))
 		}
+	}
+	require.NoError(t, s.Close())
+}
+
+type ops = []*etcdserverpb.RequestOp
+
+func opPut(r *etcdserverpb.PutRequest) *etcdserverpb.RequestOp {
+	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: r}}
+}
+
+func opDelete(r *etcdserverpb.DeleteRangeRequest) *etcdserverpb.RequestOp {
+	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}
+}
+
+func opTxn(r *etcdserverpb.TxnRequest) *etcdserverpb.RequestOp {
+	return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: r}}
+}
+
+// TestPutAfterDelete: a put cannot keep the value or lease of a key that the transaction has
+// deleted. The other transactions get etcd's answer.
+func TestPutAfterDelete(t *testing.T) {
+	key := []byte("b")
+	from := func(first string) *etcdserverpb.RequestOp {
+		return opDelete(&etcdserverpb.DeleteRangeRequest{Key: []byte(first), RangeEnd: []byte{0}})
+	}
+	either := func(success, failure ops) *etcdserverpb.RequestOp {
+		return opTxn(&etcdserverpb.TxnRequest{Success: success, Failure: failure})
+	}
+	plain := &etcdserverpb.PutRequest{Key: key}
+	keepValue := opPut(&etcdserverpb.PutRequest{Key: key, IgnoreValue: true})
+	keepLease := opPut(&etcdserverpb.PutRequest{Key: key, IgnoreLease: true})
+	s := open(t, t.TempDir())
+	for name, c := range map[string]struct {
+		ops  ops
+		want error
+	}{
+		"value":          {ops{from("b"), keepValue}, rpctypes.ErrGRPCDuplicateKey},
+		"lease":          {ops{from("a"), keepLease}, rpctypes.ErrGRPCDuplicateKey},
+		"inner put":      {ops{from("a"), either(ops{keepValue}, nil)}, rpctypes.ErrGRPCDuplicateKey},
+		"inner delete":   {ops{either(ops{from("a")}, nil), keepValue}, rpctypes.ErrGRPCDuplicateKey},
+		"plain put":      {ops{from("a"), opPut(plain)}, nil},
+		"put first":      {ops{keepValue, from("a")}, nil},
+		"other keys":     {ops{from("c"), keepValue}, nil},
+		"other branches": {ops{either(ops{from("a")}, ops{keepValue})}, nil},
+	} {
+		results := perform(t, s, &request{Put: plain}, &request{Txn: &etcdserverpb.TxnRequest{Success: c.ops}})
+		require.Equal(t, c.want, results[1].Err, name)
 	}
 	require.NoError(t, s.Close())
 }
