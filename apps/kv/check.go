@@ -26,12 +26,13 @@ var errLongName = status.Errorf(codes.InvalidArgument, "ledgerd: a name has at m
 // these checks and panics without them. So the network interface calls Check before it proposes a
 // command, and each replica calls it again.
 func Check(r *etcdserverpb.InternalRaftRequest) error {
-	// The order is that of etcd's applier, which performs the first request that it finds.
+	// etcd's applier performs the first request that it finds. Up to Txn, the order is the
+	// applier's. After Txn, all cases that refuse come before those that accept.
 	switch {
 	case r.ClusterVersionSet != nil, r.ClusterMemberAttrSet != nil, r.DowngradeInfoSet != nil, r.DowngradeVersionTest != nil:
 		return errInvalid
 	case r.Range != nil:
-		return CheckRange(r.Range)
+		return errInvalid // a node reads without the log
 	case r.Put != nil:
 		return checkPut(r.Put)
 	case r.DeleteRange != nil:
@@ -40,13 +41,17 @@ func Check(r *etcdserverpb.InternalRaftRequest) error {
 		return CheckTxn(r.Txn)
 	case len(r.AuthUserAdd.GetName()) > bbolt.MaxKeySize, len(r.AuthRoleAdd.GetName()) > bbolt.MaxKeySize:
 		return errLongName
+	case r.AuthUserAdd.GetPassword() != "", r.AuthUserChangePassword.GetPassword() != "":
+		return errInvalid // each replica would hash the password with another salt
+	case r.LeaseCheckpoint != nil && len(r.LeaseCheckpoint.Checkpoints) != 1:
+		return errInvalid // a commit between two renewals would store half of the command
+	case r.AuthRoleGrantPermission != nil && r.AuthRoleGrantPermission.Perm == nil:
+		return rpctypes.ErrGRPCPermissionNotGiven
 	case r.Alarm != nil:
 		if _, known := etcdserverpb.AlarmRequest_AlarmAction_name[int32(r.Alarm.Action)]; !known {
 			return errInvalid
 		}
 		return nil
-	case r.AuthRoleGrantPermission != nil && r.AuthRoleGrantPermission.Perm == nil:
-		return rpctypes.ErrGRPCPermissionNotGiven
 	case r.Compaction != nil, r.LeaseGrant != nil, r.LeaseRevoke != nil, r.LeaseCheckpoint != nil,
 		r.Authenticate != nil, r.AuthEnable != nil, r.AuthDisable != nil, r.AuthStatus != nil,
 		r.AuthUserAdd != nil, r.AuthUserDelete != nil, r.AuthUserChangePassword != nil, r.AuthUserGrantRole != nil,
@@ -58,7 +63,7 @@ func Check(r *etcdserverpb.InternalRaftRequest) error {
 	return errInvalid
 }
 
-// CheckRange is Check for a read.
+// CheckRange returns the error of etcd's server for an invalid read, or nil.
 func CheckRange(r *etcdserverpb.RangeRequest) error {
 	_, order := etcdserverpb.RangeRequest_SortOrder_name[int32(r.SortOrder)]
 	_, target := etcdserverpb.RangeRequest_SortTarget_name[int32(r.SortTarget)]

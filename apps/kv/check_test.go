@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -69,5 +70,35 @@ func TestPutAfterDelete(t *testing.T) {
 		results := perform(t, s, &request{Put: plain}, &request{Txn: &etcdserverpb.TxnRequest{Success: c.ops}})
 		require.Equal(t, c.want, results[1].Err, name)
 	}
+	require.NoError(t, s.Close())
+}
+
+// TestCommandsOfLiar: commands that no honest member proposes are refused, also behind another
+// request in the same command.
+func TestCommandsOfLiar(t *testing.T) {
+	two := []*etcdserverpb.LeaseCheckpoint{{ID: 1}, {ID: 2}}
+	for name, r := range map[string]*request{
+		"new password":     {AuthUserAdd: &etcdserverpb.AuthUserAddRequest{Name: "u", Password: "p"}},
+		"changed password": {AuthUserChangePassword: &etcdserverpb.AuthUserChangePasswordRequest{Name: "u", Password: "p"}},
+		"two renewals":     {LeaseCheckpoint: &etcdserverpb.LeaseCheckpointRequest{Checkpoints: two}},
+		"read":             {Range: &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}},
+	} {
+		assert.Equal(t, errInvalid, Check(r), name)
+		r.Alarm = new(etcdserverpb.AlarmRequest)
+		assert.Equal(t, errInvalid, Check(r), name)
+	}
+}
+
+// TestSameToken: two logins of one record get different tokens, whatever their member has chosen.
+func TestSameToken(t *testing.T) {
+	s := open(t, t.TempDir())
+	login := &request{Authenticate: &etcdserverpb.InternalAuthenticateRequest{Name: "root", SimpleToken: "same"}}
+	results := perform(t, s,
+		&request{AuthUserAdd: &etcdserverpb.AuthUserAddRequest{Name: "root"}},
+		&request{AuthUserGrantRole: &etcdserverpb.AuthUserGrantRoleRequest{User: "root", Role: "root"}},
+		&request{AuthEnable: new(etcdserverpb.AuthEnableRequest)},
+		login, login)
+	token := func(i int) string { return results[i].Resp.(*etcdserverpb.AuthenticateResponse).Token }
+	require.NotEqual(t, token(3), token(4))
 	require.NoError(t, s.Close())
 }

@@ -280,6 +280,10 @@ func (s *Store) play(c view.Command) *apply.Result {
 	if changesEVM(&r) && s.ownsEVM(c.Entry.LSN) {
 		return &apply.Result{Err: errReadOnly}
 	}
+	if r.Authenticate != nil {
+		// etcd panics if it makes a token twice. The LSN and the command's number are unique.
+		r.Authenticate.SimpleToken += fmt.Sprint("-", s.db.tx.next.Done)
+	}
 	s.index.SetConsistentIndex(uint64(c.Entry.LSN), 0) // a part of new tokens
 	return s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: &r}, membership.ApplyBoth)
 }
