@@ -55,12 +55,20 @@ func changeOf(b backend.Bucket, key, value []byte) (change, bool) {
 	return change{}, false
 }
 
+// present returns the value of a put for changeOf. etcd puts an alarm with the value nil.
+func present(value []byte) []byte {
+	if value == nil {
+		return []byte{}
+	}
+	return value
+}
+
 // load reads everything from a database.
 func (c *contents) load(tx backend.UnsafeReader) error {
 	c.hash, c.elements = view.SetHash{}, make(map[[16]byte]consensus.Digest)
 	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
 		err := tx.UnsafeForEach(b, func(key, value []byte) error {
-			w, counts := changeOf(b, key, value)
+			w, counts := changeOf(b, key, present(value))
 			if counts && w.value != nil {
 				c.elements[w.id()] = w.element()
 			} else if counts {

@@ -203,13 +203,13 @@ func (t *batchTx) Commit() {
 
 // UnsafePut implements backend.UnsafeWriter.
 func (t *batchTx) UnsafePut(b backend.Bucket, key, value []byte) {
-	t.note(b, key, value)
+	t.note(b, key, present(value))
 	t.BatchTx.UnsafePut(b, key, value)
 }
 
 // UnsafeSeqPut implements backend.UnsafeWriter.
 func (t *batchTx) UnsafeSeqPut(b backend.Bucket, key, value []byte) {
-	t.note(b, key, value)
+	t.note(b, key, present(value))
 	t.BatchTx.UnsafeSeqPut(b, key, value)
 }
 

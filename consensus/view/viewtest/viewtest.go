@@ -220,6 +220,7 @@ func (h *Harness) testForeign(t *testing.T, log *Log) {
 	require.NoError(t, v.Close())
 	v = instance.Open(t)
 	require.Equal(t, tail+100, v.Applied(), "after a clean close")
+	require.Equal(t, before, digestOf(t, v), "after a clean close")
 	require.NoError(t, v.Close())
 }
 
@@ -232,11 +233,14 @@ func (h *Harness) testCrashes(t *testing.T, log *Log, want consensus.Digest) {
 			for done, all := 0, log.length(); done < all; {
 				done = min(done+1+rng.IntN(all/3), all)
 				h.play(t, v, log, done)
-				applied, durable := v.Applied(), v.Durable()
+				applied, durable, digest := v.Applied(), v.Durable(), digestOf(t, v)
 				instance.Crash(t)
 				v = instance.Open(t)
 				require.LessOrEqual(t, v.Applied(), applied)
 				require.GreaterOrEqual(t, v.Applied(), durable, "what was durable is gone after the crash")
+				if v.Applied() == applied {
+					require.Equal(t, digest, digestOf(t, v), "a crash at lsn %d changed the digest", applied)
+				}
 			}
 			h.play(t, v, log, log.length())
 			require.Equal(t, want, digestOf(t, v))
@@ -247,13 +251,14 @@ func (h *Harness) testCrashes(t *testing.T, log *Log, want consensus.Digest) {
 
 func (h *Harness) testRestart(t *testing.T, log *Log, want consensus.Digest) {
 	instance := h.New(t)
-	for i := 1; i < log.length(); i += 17 {
+	for i := 1; i < log.length(); i += 7 {
 		v := instance.Open(t)
 		h.play(t, v, log, i)
-		applied := v.Applied()
+		applied, digest := v.Applied(), digestOf(t, v)
 		require.NoError(t, v.Close())
 		v = instance.Open(t)
 		require.Equal(t, applied, v.Applied(), "a clean close loses nothing")
+		require.Equal(t, digest, digestOf(t, v), "a restart at lsn %d changed the digest", applied)
 		require.NoError(t, v.Close())
 	}
 	v := instance.Open(t)
@@ -278,6 +283,7 @@ func (h *Harness) testSnapshot(t *testing.T, log *Log, want consensus.Digest) {
 	v := instance.Open(t)
 	require.NoError(t, v.Restore(context.Background(), bytes.NewReader(snapshot)))
 	require.Equal(t, at, v.Applied())
+	require.Equal(t, h.playStraight(t, log, int(at)), digestOf(t, v), "the restored state has another digest")
 	h.play(t, v, log, log.length()*3/4)
 	require.NoError(t, v.Close())
 	v = instance.Open(t)
