@@ -285,7 +285,9 @@ func (s *Store) play(c view.Command) *apply.Result {
 		r.Authenticate.SimpleToken += fmt.Sprint("-", s.db.tx.next.Done)
 	}
 	s.index.SetConsistentIndex(uint64(c.Entry.LSN), 0) // a part of new tokens
-	return s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: &r}, membership.ApplyBoth)
+	// A small transaction can read all keys thousands of times. Only its client's node does so.
+	wrapped := &apply.InternalRaftRequestWrapper{InternalRaftRequest: &r, SkipRangeExecution: !c.Awaited}
+	return s.applier.Apply(wrapped, membership.ApplyBoth)
 }
 
 // Advance implements view.App. It stops at each block of the ledger that it shows, because the

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
@@ -247,4 +248,50 @@ func perform(t testing.TB, s *Store, requests ...*request) (results []*apply.Res
 		results = append(results, r.(*apply.Result))
 	}
 	return results
+}
+
+// lastResult is a store that keeps the result of its last command.
+type lastResult struct {
+	*Store
+	result *apply.Result
+}
+
+func (s *lastResult) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+	results, err := s.Store.Apply(ctx, b)
+	for _, r := range results {
+		s.result = r.(*apply.Result)
+	}
+	return results, err
+}
+
+// TestRangesOfTxn: only the node with the client reads the ranges of a transaction.
+func TestRangesOfTxn(t *testing.T) {
+	log := viewtest.NewLog(consensus.NetworkID{1})
+	key := []byte("k")
+	txn := &etcdserverpb.TxnRequest{Success: ops{
+		opPut(&etcdserverpb.PutRequest{Key: key}),
+		{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: key}}},
+	}}
+	var digests []consensus.Digest
+	for _, proposes := range []bool{true, false} {
+		s := &lastResult{Store: open(t, t.TempDir())}
+		p, stop := viewtest.Play(t, log, App, s, false)
+		if proposes {
+			_, err := p.Propose(t.Context(), encode(t, &request{Txn: txn}))
+			require.NoError(t, err)
+		}
+		require.NoError(t, p.WaitApplied(t.Context(), 1))
+		stop()
+		read := s.result.Resp.(*etcdserverpb.TxnResponse).Responses[1].GetResponseRange().Kvs
+		require.Equal(t, proposes, len(read) > 0)
+		digests = append(digests, digestOf(t, s.Store))
+		require.NoError(t, s.Close())
+	}
+	require.Equal(t, digests[0], digests[1])
+}
+
+func digestOf(t testing.TB, s *Store) consensus.Digest {
+	digest, err := s.Digest()
+	require.NoError(t, err)
+	return digest
 }

@@ -101,6 +101,10 @@ type Command struct {
 	// Author is the name of the member that accepted the command and answers for it. It is empty
 	// for a Whole application, and in a segment without authors (Spec.HasAuthors).
 	Author string
+	// Awaited is true if a proposer on this node waits for the result. Otherwise nobody reads the
+	// result, and Apply may leave out its costly parts. Awaited differs from replica to replica, so
+	// neither the state nor a refusal may depend on it.
+	Awaited bool
 }
 
 // Outcome is the position of a command in the log, and its result from Apply.

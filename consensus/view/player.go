@@ -357,8 +357,9 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 	b := Batch{Entries: entries, Clock: p.timer.get()}
 	for i := range entries {
 		e := &entries[i]
+		awaited := p.proposer.recognize(e)
 		if p.opts.Whole {
-			b.Commands = append(b.Commands, Command{Entry: e, Payload: e.Record.Payload})
+			b.Commands = append(b.Commands, Command{Entry: e, Payload: e.Record.Payload, Awaited: awaited})
 			continue
 		}
 		b.Clock = b.Clock.follow(*e)
@@ -380,7 +381,7 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 			b.Clock = b.Clock.tick(host)
 		}
 		for _, c := range commands {
-			b.Commands = append(b.Commands, Command{e, c, author})
+			b.Commands = append(b.Commands, Command{e, c, author, awaited})
 		}
 	}
 	return b

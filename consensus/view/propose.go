@@ -299,16 +299,28 @@ func (q *proposer) forget(id consensus.RecordID) {
 	delete(q.mu.sent, id)
 }
 
-// resolve hands the results of an entry to the sender of its record, if this proposer sent it. It
-// compares the key because any node can copy the id of a record.
+// recognize reports whether a sender here waits for the record of an entry, and notes the LSN for
+// resolve. It compares the key because any node can copy the id of a record.
+func (q *proposer) recognize(e *consensus.Entry) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.mu.sent[e.Record.ID]
+	if s == nil || s.lsn != 0 || s.key != e.Record.Key() {
+		return false
+	}
+	s.lsn = e.LSN
+	return true
+}
+
+// resolve hands the results of a recognized entry to the sender of its record.
 func (q *proposer) resolve(e consensus.Entry, results []any) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := q.mu.sent[e.Record.ID]
-	if s == nil || s.key != e.Record.Key() {
+	if s == nil || s.lsn != e.LSN {
 		return
 	}
 	delete(q.mu.sent, e.Record.ID)
-	s.lsn, s.results = e.LSN, results
+	s.results = results
 	close(s.done)
 }
