@@ -31,7 +31,7 @@ type database struct {
 type position struct {
 	Applied   consensus.LSN    // the log has been played up to here
 	Done      uint64           // number of commands of the next batch that are contained too
-	Anchor    consensus.LSN    // the last entry that changed the state
+	Anchor    consensus.LSN    // the last entry that changed the state; above Applied if Done > 0
 	LogDigest consensus.Digest // the log's digest at Anchor
 	Clock     [48]byte         // the encoded view.Clock of the last batch
 	Block     consensus.LSN    // the first LSN whose block is not shown below /evm/; 0: clients own these keys

@@ -238,7 +238,8 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 				return nil, err
 			}
 		}
-		s.db.tx.next.Done = i + 1
+		next := &s.db.tx.next
+		next.Done, next.Anchor, next.LogDigest = i+1, c.Entry.LSN, c.Entry.Digest
 		results[i] = s.play(c)
 	}
 	last := b.Entries[len(b.Entries)-1]
@@ -347,7 +348,7 @@ func (s *Store) Applied() consensus.LSN { return s.now().Applied }
 // Durable implements view.App.
 func (s *Store) Durable() consensus.LSN { return consensus.LSN(s.db.durable.Load()) }
 
-// Anchor implements view.App.
+// Anchor implements view.App. If a part of a batch is stored, it names the last entry of that part.
 func (s *Store) Anchor() (consensus.LSN, consensus.Digest) {
 	at := s.now()
 	return at.Anchor, at.LogDigest

@@ -13,8 +13,8 @@ type App interface {
 	// Apply plays one batch and returns one result per command, for the command's proposer. A
 	// refused command is not an error: it has a result, equal on every replica. An error means that
 	// this replica cannot go on (its disk failed, its state differs), and the application stops for
-	// good. Apply is atomic: after a crash the state holds the whole batch or none of it. Apply may
-	// keep the payloads, and must not change them.
+	// good. After a crash the state holds the whole batch or none of it, or else a part that Anchor
+	// reports and the next Apply completes. Apply may keep the payloads, and must not change them.
 	Apply(ctx context.Context, b Batch) (results []any, err error)
 
 	// Advance says that the log was read up to and including lsn, and that it holds no entries of
@@ -33,6 +33,7 @@ type App interface {
 
 	// Anchor returns the LSN of an applied entry, and the log's digest there (Entry.Digest). The
 	// host compares the digest with the log. LSN 0 means that the state comes from no entry.
+	// A state that holds a part of a batch returns the last entry of this part, above Applied.
 	Anchor() (consensus.LSN, consensus.Digest)
 
 	// Digest returns a fingerprint of the state at Applied. Replicas have the same fingerprint if

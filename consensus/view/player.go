@@ -209,8 +209,10 @@ func (p *Player) begin() error {
 
 func (p *Player) checkLog(ctx context.Context, applied consensus.LSN) error {
 	log := p.host.log
+	anchor, want := p.app.Anchor()
+	last := max(applied, anchor) // the state may hold a part of the next batch
 	tail, err := log.Tail(ctx, consensus.Fast)
-	if err == nil && tail <= applied {
+	if err == nil && tail <= last {
 		// The application may be ahead of the local log: after a power failure, the engine repeats
 		// the entries that the log had not synced. So ask the quorum.
 		tail, err = log.Tail(ctx, consensus.Consistent)
@@ -218,14 +220,13 @@ func (p *Player) checkLog(ctx context.Context, applied consensus.LSN) error {
 	if err != nil {
 		return err
 	}
-	if tail <= applied {
-		return fmt.Errorf("%w: applied up to lsn %d, the log ends before lsn %d", ErrLogBehind, applied, tail)
+	if tail <= last {
+		return fmt.Errorf("%w: applied up to lsn %d, the log ends before lsn %d", ErrLogBehind, last, tail)
 	}
 	trimmed := log.Trimmed()
 	if trimmed > applied {
 		return fmt.Errorf("%w: applied up to lsn %d, the log begins after lsn %d", consensus.ErrTrimmed, applied, trimmed)
 	}
-	anchor, want := p.app.Anchor()
 	if anchor <= trimmed {
 		return nil // nothing left to compare with
 	}

@@ -43,7 +43,8 @@ func (n *Node) adopt(chain []consensus.Segment, name, dir string) error {
 		if err != nil {
 			return err
 		}
-		applied := app.Applied()
+		anchor, _ := app.Anchor()
+		applied := max(app.Applied(), anchor) // the state may hold a part of the next batch
 		if err := app.Close(); err != nil {
 			return err
 		}

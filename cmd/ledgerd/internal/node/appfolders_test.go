@@ -1,0 +1,124 @@
+package node
+
+import (
+	"encoding/binary"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"ledgerd/apps/kv"
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewtest"
+)
+
+// skipping is a log whose administrators have skipped a record of the key-value store.
+type skipping struct {
+	*viewtest.Log
+	lsn consensus.LSN
+}
+
+func (s skipping) Segments() []consensus.Segment {
+	first := s.Log.Segments()[0]
+	first.Spec.Apps = map[string][]byte{kv.App: nil}
+	next := first
+	next.Epoch, next.Base = 2, 100
+	next.Spec.Apps = map[string][]byte{kv.App: view.EncodeParams(map[string]string{view.SkipParam: fmt.Sprint(uint64(s.lsn))})}
+	return []consensus.Segment{first, next}
+}
+
+// kvRecord returns a record with commands of the key-value store.
+func kvRecord(t *testing.T, seq uint64, requests ...*etcdserverpb.InternalRaftRequest) consensus.Record {
+	r := consensus.Record{App: kv.App, ID: consensus.RecordID{Session: 1, Seq: seq}, Payload: []byte{1}}
+	for _, one := range requests {
+		command, err := proto.Marshal(one)
+		require.NoError(t, err)
+		r.Payload = append(binary.AppendUvarint(r.Payload, uint64(len(command))), command...)
+	}
+	return r
+}
+
+// interruptKV leaves in dir the key-value store of a node that crashed after it had added a role.
+// The log's next command must put a key below /evm/, for which the store asks for the segments.
+func interruptKV(t *testing.T, log *viewtest.Log, dir string) {
+	live := t.TempDir()
+	var s *kv.Store
+	s, err := kv.Open(live, kv.Options{CommitInterval: time.Hour, Segments: func() []consensus.Segment {
+		if _, err := os.Stat(dir); err != nil && s.Users().Revision() > 1 {
+			require.NoError(t, os.CopyFS(dir, os.DirFS(live)))
+		}
+		return nil
+	}})
+	require.NoError(t, err)
+	playKV(t, log, s)
+	require.DirExists(t, dir)
+}
+
+// playKV plays a log to its end, closes the application and returns its digest.
+func playKV(t *testing.T, log view.Log, app view.App) consensus.Digest {
+	p, stop := viewtest.Play(t, log, kv.App, app, false)
+	_, err := p.Sync(t.Context())
+	require.NoError(t, err)
+	stop()
+	digest, err := app.Digest()
+	require.NoError(t, err)
+	require.NoError(t, app.Close())
+	return digest
+}
+
+// TestSkipInStoredBatch: the key-value store has committed a part of a batch, and the
+// administrators skip a record of this batch. The node keeps the state only if it has no command of
+// the record. Either way it gets the digest of a new replica.
+func TestSkipInStoredBatch(t *testing.T) {
+	role := &etcdserverpb.InternalRaftRequest{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}}
+	put := func(key string) *etcdserverpb.InternalRaftRequest {
+		return &etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte(key)}}
+	}
+	log := viewtest.NewLog(consensus.NetworkID{1})
+	log.Put(kvRecord(t, 1, put("a")))
+	log.Put(kvRecord(t, 2, role, put("/evm/b")), kvRecord(t, 3, put("c")))
+
+	for lsn, applied := range map[consensus.LSN]consensus.LSN{1: 0, 2: 0, 3: 1} {
+		node, err := Open(t.Context(), countingOptions(t))
+		require.NoError(t, err)
+		stop := run(t, node)
+		interruptKV(t, log, filepath.Join(node.at.apps, appFolder(kv.App, 1, 0)))
+		skipped := skipping{log, lsn}
+		dir := node.appDir(skipped.Segments(), kv.App)
+		require.NoError(t, node.adopt(skipped.Segments(), kv.App, dir))
+		require.NoError(t, stop())
+
+		adopted, err := kv.Open(dir, kv.Options{})
+		require.NoError(t, err)
+		got := adopted.Applied()
+		fresh, err := kv.Open(t.TempDir(), kv.Options{})
+		require.NoError(t, err)
+		require.Equal(t, playKV(t, skipped, fresh), playKV(t, skipped, adopted), "skip of lsn %d", lsn)
+		require.Equal(t, applied, got, "skip of lsn %d", lsn)
+	}
+}
+
+// TestStoredBatchOfOtherLog: a recovery has replaced a batch of which the key-value store has
+// committed a part. The store stops with an error for which the node rebuilds it.
+func TestStoredBatchOfOtherLog(t *testing.T) {
+	role := &etcdserverpb.InternalRaftRequest{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}}
+	put := &etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte("/evm/b")}}
+	log, recovered := viewtest.NewLog(consensus.NetworkID{1}), viewtest.NewLog(consensus.NetworkID{1})
+	log.Put(kvRecord(t, 1, role, put))
+	recovered.Put(kvRecord(t, 2, put))
+	dir := filepath.Join(t.TempDir(), "kv")
+	interruptKV(t, log, dir)
+
+	s, err := kv.Open(dir, kv.Options{})
+	require.NoError(t, err)
+	p, stop := viewtest.Play(t, recovered, kv.App, s, false)
+	require.ErrorIs(t, p.WaitApplied(t.Context(), 1), consensus.ErrDiverged)
+	stop()
+	require.NoError(t, s.Close())
+}
