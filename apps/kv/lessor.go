@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"container/heap"
 	"encoding/binary"
 	"slices"
@@ -321,10 +322,7 @@ func (*lessor) Stop()                                       {}
 type deadlines []*held
 
 func compareDeadlines(a, b *held) int {
-	if a.deadline != b.deadline {
-		return int(min(max(a.deadline-b.deadline, -1), 1))
-	}
-	return int(min(max(a.lease.ID-b.lease.ID, -1), 1))
+	return cmp.Or(cmp.Compare(a.deadline, b.deadline), cmp.Compare(a.lease.ID, b.lease.ID))
 }
 
 func (d deadlines) Len() int           { return len(d) }
