@@ -49,7 +49,7 @@ func changeOf(b backend.Bucket, key, value []byte) (change, bool) {
 		return change{b, key, value}, bytes.Equal(key, schema.ScheduledCompactKeyName)
 	case own.ID():
 		return change{b, key, value}, !bytes.Equal(key, positionKey)
-	case schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
+	case schema.Lease.ID(), schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
 		return change{b, key, value}, true
 	}
 	return change{}, false
@@ -66,7 +66,7 @@ func present(value []byte) []byte {
 // load reads everything from a database.
 func (c *contents) load(tx backend.UnsafeReader) error {
 	c.hash, c.elements = view.SetHash{}, make(map[[16]byte]consensus.Digest)
-	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
+	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, schema.Lease, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
 		err := tx.UnsafeForEach(b, func(key, value []byte) error {
 			w, counts := changeOf(b, key, present(value))
 			if counts && w.value != nil {
@@ -113,11 +113,16 @@ func (w change) element() consensus.Digest {
 	return consensus.Digest(h.Sum(nil))
 }
 
-// digest returns the digest of the state at a revision.
-func (c *contents) digest(revision int64) consensus.Digest {
-	b, err := binary.Append(binary.BigEndian.AppendUint64(nil, uint64(revision)), binary.BigEndian, c.hash[:])
-	if err != nil {
-		panic(err) // all fields have a fixed size
+// digest returns the digest of the state with its revisions and its position. It leaves out the
+// LSNs of the log, which the host compares with the log itself.
+func (c *contents) digest(r revisions, at position) consensus.Digest {
+	b := make([]byte, 0, 4*8+len(at.Clock)+8*len(c.hash))
+	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), at.Done, uint64(at.Block)} {
+		b = binary.BigEndian.AppendUint64(b, n)
+	}
+	b = append(b, at.Clock[:]...)
+	for _, word := range &c.hash {
+		b = binary.BigEndian.AppendUint64(b, word)
 	}
 	return sha256.Sum256(b)
 }

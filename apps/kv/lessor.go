@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -115,11 +116,13 @@ func (l *lessor) change(id lease.LeaseID, f func() error) error {
 // note marks a lease as changed. The caller has locked the database and mu.
 func (l *lessor) note(id lease.LeaseID) {
 	l.changed[id] = struct{}{}
-	var term []byte
+	var term, record []byte // as store will write them
 	if one := l.leases[id]; one != nil {
 		term = one.term()
+		record, _ = proto.Marshal(&leasepb.Lease{ID: int64(id), TTL: one.lease.TTL()}) // two numbers
 	}
 	l.db.tx.note(own, termKey(id), term)
+	l.db.tx.note(schema.Lease, binary.BigEndian.AppendUint64(nil, uint64(id)), record)
 }
 
 // Grant implements lease.Lessor.

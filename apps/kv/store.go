@@ -13,6 +13,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/pkg/v3/wait"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
@@ -166,12 +167,16 @@ func (s *Store) load() (err error) {
 	s.etcd = etcd{db: db, keys: keys, leases: leases, members: members, users: users, alarms: alarms, applier: applier}
 	db.tx.LockOutsideApply()
 	err = s.contents.load(&db.tx)
+	compacted, scheduled := mvcc.UnsafeReadScheduledCompact(&db.tx)
 	db.tx.Unlock()
+	if err == nil && scheduled && compacted > keys.FirstRev() {
+		_, err = keys.Compact(traceutil.TODO(), compacted) // etcd resumes none at revision 0
+	}
 	if err != nil {
 		return errors.Join(err, s.etcd.close())
 	}
-	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.contents.digest(keys.Rev())
 	s.mu.revisions = revisions{keys.FirstRev(), keys.Rev(), at.Applied}
+	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.contents.digest(s.mu.revisions, at)
 	s.history = new(view.History)
 	if at.Done == 0 && at.Block <= at.Applied+1 { // no part of the next batch
 		s.history.Add(at.Applied, s.mu.digest)
@@ -316,10 +321,13 @@ func (s *Store) moveTo(next position, clock view.Clock) {
 		s.contents.apply(w)
 	}
 	s.mu.Lock()
+	before := s.mu.position
 	s.mu.position, s.mu.clock = next, clock
 	if len(changes) > 0 {
 		s.mu.revisions = revisions{s.keys.FirstRev(), s.keys.Rev(), next.Applied}
-		s.mu.digest = s.contents.digest(s.mu.revisions.last)
+	}
+	if before.Applied = next.Applied; len(changes) > 0 || before != next { // else only the log has moved
+		s.mu.digest = s.contents.digest(s.mu.revisions, next)
 	}
 	s.history.Add(next.Applied, s.mu.digest)
 	s.mu.Unlock()

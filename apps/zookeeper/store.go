@@ -161,7 +161,7 @@ func (s *Store) Anchor() (consensus.LSN, consensus.Digest) {
 func (s *Store) Digest() (consensus.Digest, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	b := encode(s.mu.state.Content)
+	b := append(encode(s.mu.state.Content), s.mu.state.Clock[:]...)
 	for _, word := range s.mu.fingerprint {
 		b = binary.BigEndian.AppendUint64(b, word)
 	}

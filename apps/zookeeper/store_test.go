@@ -174,3 +174,21 @@ func TestDiskFails(t *testing.T) {
 	require.ErrorIs(t, s.Close(), consensus.ErrFailed)
 	require.ErrorIs(t, s.Close(), consensus.ErrClosed)
 }
+
+// TestDigestHasClock: sessions expire by the clock, so a snapshot with a forged clock must have
+// another digest.
+func TestDigestHasClock(t *testing.T) {
+	var digests [2]consensus.Digest
+	for i := range digests {
+		s := open(t, vfs.NewMem())
+		b := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}
+		clock := [48]byte{7: byte(i)}
+		require.NoError(t, b.Clock.UnmarshalBinary(clock[:]))
+		_, err := s.Apply(t.Context(), b)
+		require.NoError(t, err)
+		digests[i], err = s.Digest()
+		require.NoError(t, err)
+		require.NoError(t, s.Close())
+	}
+	require.NotEqual(t, digests[0], digests[1])
+}
