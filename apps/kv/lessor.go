@@ -13,14 +13,19 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
+
+	"ledgerd/consensus/view"
 )
 
 const (
 	// minTTL is the least time to live in seconds, as in etcd with its default settings.
 	minTTL = 2
-	// grace is added to each deadline. A client counts from the answer to its keep-alive, which it
-	// gets after the log has ordered the keep-alive.
-	grace = time.Second
+	// AnswerTime is the time in which a node must answer a grant or a keep-alive. The client counts
+	// from the answer, and the lessor from the entry in the log.
+	AnswerTime = 500 * time.Millisecond
+	// grace is added to each deadline, for the answer and for one jump of the log's clock. With the
+	// wait for the next tick, a lease expires less than 2 s late.
+	grace = AnswerTime + view.MaxStep
 )
 
 // A lessor implements lease.Lessor on the clock of the log, so that a lease expires at the same

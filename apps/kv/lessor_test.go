@@ -2,10 +2,16 @@ package kv
 
 import (
 	"math"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view/viewtest"
 )
 
 func grant(id, ttl int64) *request {
@@ -23,4 +29,67 @@ func TestOrderOfLeases(t *testing.T) {
 	}
 	require.Equal(t, []int64{math.MinInt64, -2, 1, math.MaxInt64}, ids)
 	require.NoError(t, s.Close())
+}
+
+// TestLifeOfLease runs in fake time. A lease of 5 s lives 5 to 7 s after the latest answer that its
+// client can get, whenever the log's time jumps, and however far.
+func TestLifeOfLease(t *testing.T) {
+	const latestAnswer = 500 * time.Millisecond
+	for _, jump := range []time.Duration{0, 700 * time.Millisecond, 2 * time.Second, time.Hour} {
+		for _, at := range []time.Duration{10 * time.Millisecond, 2510 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				var ahead atomic.Int64
+				log := viewtest.NewLog(consensus.NetworkID{1})
+				log.Now = func() uint64 { return uint64(time.Now().UnixMilli() + ahead.Load()) }
+				s, err := Open(t.TempDir(), Options{})
+				require.NoError(t, err)
+				p, stop := viewtest.Play(t, log, App, s, false)
+				defer s.Close()
+				defer stop()
+				_, err = p.Propose(t.Context(), encode(t, grant(1, 5)))
+				require.NoError(t, err)
+				ordered := time.Now()
+				time.Sleep(at)
+				ahead.Store(jump.Milliseconds())
+				_, err = p.Propose(t.Context(), nil) // an entry right after a tick gains most
+				require.NoError(t, err)
+				for s.Waiting() {
+					time.Sleep(10 * time.Millisecond)
+				}
+				require.GreaterOrEqual(t, time.Since(ordered)-latestAnswer, 5*time.Second, "jump of %v at %v", jump, at)
+				require.LessOrEqual(t, time.Since(ordered), 7*time.Second, "jump of %v at %v", jump, at)
+			})
+		}
+	}
+}
+
+// TestLeaseInOutage runs in fake time. The only node is down for an hour. Afterwards the client has
+// the whole time of its lease for a keep-alive, and the lease expires soon after that time.
+func TestLeaseInOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := viewtest.NewLog(consensus.NetworkID{1})
+		log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
+		s, err := Open(t.TempDir(), Options{CommitInterval: time.Minute})
+		require.NoError(t, err)
+		defer s.Close()
+		p, stop := viewtest.Play(t, log, App, s, false)
+		_, err = p.Propose(t.Context(), encode(t, grant(1, 60)))
+		require.NoError(t, err)
+		time.Sleep(time.Second) // the node takes the duties
+		_, err = p.Propose(t.Context(), encode(t, grant(2, 5)))
+		require.NoError(t, err)
+		stop()
+		time.Sleep(time.Hour)
+
+		p, stop = viewtest.Play(t, log, App, s, false)
+		defer stop()
+		back := time.Now()
+		_, err = p.Propose(t.Context(), nil)
+		require.NoError(t, err)
+		for s.Leases().Lookup(2) != nil {
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.GreaterOrEqual(t, time.Since(back), 5*time.Second)
+		require.LessOrEqual(t, time.Since(back), 7*time.Second)
+	})
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // A Clock is the time of one application, a function of the application's entries. From entry to
-// entry it advances like the log's clock, but by at most maxStep. It does not advance between two
+// entry it advances like the log's clock, but by at most MaxStep. It does not advance between two
 // epochs. So the Clock stands still while nothing is ordered.
 //
 // The Clock also names the node that has the application's duties. That node appends ticks. If its
@@ -23,10 +23,12 @@ type Clock struct {
 	ticked uint64 // now, at the holder's last tick
 }
 
-const (
-	maxStep  = 2 * time.Second
-	dutyTerm = 3 * time.Second
-)
+// MaxStep is the most that a Clock advances from one entry to the next. An outage or a jump of the
+// log's clock adds no more, so an application adds MaxStep to a deadline that must not pass early.
+// MaxStep is above tickEvery, or the Clock would be slow.
+const MaxStep = 750 * time.Millisecond
+
+const dutyTerm = 3 * time.Second
 
 // Now returns the time since the application's first entry.
 func (c Clock) Now() time.Duration { return time.Duration(c.now) * time.Millisecond }
@@ -38,7 +40,7 @@ func (c Clock) Term() uint64 { return c.term }
 // follow returns the clock after an entry.
 func (c Clock) follow(e consensus.Entry) Clock {
 	if c.epoch == e.Epoch && e.UnixMilli > c.unix {
-		c.now += min(e.UnixMilli-c.unix, uint64(maxStep.Milliseconds()))
+		c.now += min(e.UnixMilli-c.unix, uint64(MaxStep.Milliseconds()))
 	}
 	c.unix, c.epoch = e.UnixMilli, e.Epoch
 	return c

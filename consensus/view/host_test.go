@@ -505,7 +505,7 @@ func TestTicks(t *testing.T) {
 		before := apps[next].Clock().Now()
 		_, err = players[next].Propose(t.Context(), []byte("rest"))
 		require.NoError(t, err)
-		require.LessOrEqual(t, apps[next].Clock().Now()-before, 2*time.Second, "the outage of an hour counted")
+		require.LessOrEqual(t, apps[next].Clock().Now()-before, view.MaxStep, "the outage of an hour counted")
 		stops[next]()
 	})
 }

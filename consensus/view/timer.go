@@ -25,17 +25,18 @@ func (t *timer) get() Clock {
 const (
 	tickPoll    = 100 * time.Millisecond // interval at which the player checks the clock
 	tickEvery   = 500 * time.Millisecond // interval of ticks by the node that has the duties
-	holderQuiet = 2 * time.Second        // how long that node may be silent before the others tick
+	holderQuiet = time.Second            // how long that node may be silent before the others tick
 	tickBound   = 5 * time.Second        // timeout of one append
 )
 
 // keepTime appends ticks while the application waits. Normally the node that has the duties ticks.
 // If its ticks stop, the others begin after a random time between holderQuiet and twice that, so
-// that mostly a single node takes over.
+// that mostly a single node takes over. A node that has begun ticks as often as the holder, because
+// the Clock counts at most MaxStep of each interval.
 func (p *Player) keepTime() {
 	poll := time.NewTicker(tickPoll)
 	defer poll.Stop()
-	last := time.Now() // time of the last tick that was seen, or appended here
+	last := time.Now() // time of the last tick that was seen, or sent from here
 	ticked := p.timer.get().ticked
 	quiet := holderQuiet
 	for {
@@ -47,7 +48,7 @@ func (p *Player) keepTime() {
 		clock := p.timer.get()
 		if clock.ticked != ticked || !p.timer.app.Waiting() {
 			if clock.holder != p.host.session {
-				last = time.Now()
+				last, quiet = time.Now(), holderQuiet+rand.N(holderQuiet)
 			}
 			ticked = clock.ticked
 			continue
@@ -56,16 +57,15 @@ func (p *Player) keepTime() {
 		if clock.holder == p.host.session || clock.holder == 0 {
 			wait = tickEvery
 		}
-		if time.Since(last) < wait {
+		if time.Since(last) < wait-tickPoll/2 { // the nearest poll
 			continue
 		}
+		last, quiet = time.Now(), tickEvery
 		ctx, cancel := context.WithTimeout(p.running, tickBound)
 		if _, err := p.proposer.append(ctx, encodeTick(p.host.session)); err != nil && p.running.Err() == nil {
 			p.host.opts.Logger.Debug("tick", "app", p.name, "err", err)
 		}
 		cancel()
-		last = time.Now()
-		quiet = holderQuiet + rand.N(holderQuiet)
 	}
 }
 
