@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 	"go.etcd.io/etcd/server/v3/storage/backend"
@@ -26,6 +27,8 @@ const (
 	// grace is added to each deadline, for the answer and for one jump of the log's clock. With the
 	// wait for the next tick, a lease expires less than 2 s late.
 	grace = AnswerTime + view.MaxStep
+	// MaxExtra is the most time that a Renewal adds for a slow answer.
+	MaxExtra = 10 * time.Second
 )
 
 // A lessor implements lease.Lessor on the clock of the log, so that a lease expires at the same
@@ -152,14 +155,25 @@ func (l *lessor) Grant(id lease.LeaseID, ttl int64) (granted *lease.Lease, err e
 	return granted, err
 }
 
-// Checkpoint implements lease.Lessor. Here it renews a lease for its whole time to live.
-func (l *lessor) Checkpoint(id lease.LeaseID, _ int64) error {
+// Renewal returns the command that renews a lease for its whole time to live. The node then has
+// AnswerTime and extra, at most MaxExtra, to answer its client.
+func Renewal(id int64, extra time.Duration) *etcdserverpb.InternalRaftRequest {
+	one := &etcdserverpb.LeaseCheckpoint{ID: id, Remaining_TTL: extra.Milliseconds()}
+	return &etcdserverpb.InternalRaftRequest{
+		LeaseCheckpoint: &etcdserverpb.LeaseCheckpointRequest{Checkpoints: []*etcdserverpb.LeaseCheckpoint{one}},
+	}
+}
+
+// Checkpoint implements lease.Lessor. Here it performs a Renewal. A deadline never moves back,
+// because a client may rely on an earlier renewal with extra time.
+func (l *lessor) Checkpoint(id lease.LeaseID, extraMillis int64) error {
+	extra := time.Duration(min(max(extraMillis, 0), MaxExtra.Milliseconds())) * time.Millisecond
 	return l.change(id, func() error {
 		one := l.leases[id]
 		if one == nil {
 			return lease.ErrLeaseNotFound
 		}
-		one.deadline = l.deadline(one)
+		one.deadline = max(one.deadline, l.deadline(one)+extra)
 		heap.Fix(&l.byTime, one.index)
 		return nil
 	})
@@ -221,7 +235,7 @@ func (l *lessor) remaining(id lease.LeaseID) (seconds int64, ok bool) {
 	if one == nil {
 		return 0, false
 	}
-	return max(int64((one.deadline-grace-l.now)/time.Second), 0), true
+	return min(max(int64((one.deadline-grace-l.now)/time.Second), 0), one.lease.TTL()), true
 }
 
 // waiting reports whether there are leases that will expire.

@@ -93,3 +93,22 @@ func TestLeaseInOutage(t *testing.T) {
 		require.LessOrEqual(t, time.Since(back), 7*time.Second)
 	})
 }
+
+// TestExtraTime: a renewal adds the time that its node asks for, within a limit. A later renewal
+// takes none of it away, and clients never see more than the time to live.
+func TestExtraTime(t *testing.T) {
+	s := open(t, t.TempDir())
+	perform(t, s, grant(1, 5))
+	plain := s.leases.leases[1].deadline
+	for _, c := range []struct {
+		millis int64
+		want   time.Duration
+	}{{math.MinInt64, 0}, {1500, 1500 * time.Millisecond}, {0, 1500 * time.Millisecond}, {math.MaxInt64, 10 * time.Second}} {
+		renewal := []*etcdserverpb.LeaseCheckpoint{{ID: 1, Remaining_TTL: c.millis}}
+		perform(t, s, &request{LeaseCheckpoint: &etcdserverpb.LeaseCheckpointRequest{Checkpoints: renewal}})
+		require.Equal(t, c.want, s.leases.leases[1].deadline-plain)
+		left, _ := s.Remaining(1)
+		require.EqualValues(t, 5, left)
+	}
+	require.NoError(t, s.Close())
+}

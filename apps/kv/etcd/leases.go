@@ -5,12 +5,15 @@ import (
 	"errors"
 	"io"
 	"sync"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/lease"
 	"golang.org/x/sync/errgroup"
+
+	"ledgerd/apps/kv"
 )
 
 // leases is the service Lease.
@@ -33,7 +36,33 @@ func (s leases) LeaseGrant(ctx context.Context, r *etcdserverpb.LeaseGrantReques
 	if r.ID == int64(lease.NoLease) {
 		r.ID = randomID()
 	}
-	return respond[*etcdserverpb.LeaseGrantResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{LeaseGrant: r})
+	sent := time.Now()
+	resp, err := respond[*etcdserverpb.LeaseGrantResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{LeaseGrant: r})
+	if err == nil {
+		err = s.makeUp(ctx, r.ID, time.Since(sent))
+	}
+	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+		err = rpctypes.ErrGRPCTimeout // the lease has expired before its client knew it
+	}
+	if err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// makeUp renews a lease again if its grant or renewal took longer than the deadline allows for. The
+// client counts the time to live from the answer. Each renewal asks for as much extra time as the
+// last one took, so a log that is always slow needs only one.
+func (s leases) makeUp(ctx context.Context, id int64, took time.Duration) error {
+	for extra := time.Duration(0); took > kv.AnswerTime+extra; {
+		extra = min(took, kv.MaxExtra).Truncate(time.Millisecond)
+		sent := time.Now()
+		if _, err := s.propose(ctx, kv.Renewal(id, extra)); err != nil {
+			return err
+		}
+		took = time.Since(sent)
+	}
+	return nil
 }
 
 // LeaseRevoke implements etcdserverpb.LeaseServer.
@@ -90,8 +119,10 @@ func (s leases) renew(ctx context.Context, id int64) (*etcdserverpb.LeaseKeepAli
 	if err != nil {
 		return nil, err
 	}
-	renewal := &etcdserverpb.LeaseCheckpointRequest{Checkpoints: []*etcdserverpb.LeaseCheckpoint{{ID: id}}}
-	_, err = s.propose(ctx, &etcdserverpb.InternalRaftRequest{LeaseCheckpoint: renewal})
+	sent := time.Now()
+	if _, err = s.propose(ctx, kv.Renewal(id, 0)); err == nil {
+		err = s.makeUp(ctx, id, time.Since(sent))
+	}
 	if errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
 		return resp, nil
 	}
