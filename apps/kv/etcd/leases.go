@@ -76,7 +76,13 @@ func (s leases) LeaseRevoke(ctx context.Context, r *etcdserverpb.LeaseRevokeRequ
 // LeaseKeepAlive implements etcdserverpb.LeaseServer.
 func (s leases) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) error {
 	ended := make(chan error, 1)
-	go func() { ended <- s.renewAll(stream) }()
+	end := func(err error) { // only the first reason counts
+		select {
+		case ended <- err:
+		default:
+		}
+	}
+	go func() { end(s.renewAll(stream, end)) }()
 	select {
 	case err := <-ended:
 		return err
@@ -86,8 +92,9 @@ func (s leases) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) e
 }
 
 // renewAll answers keep-alives until the client ends the stream. A client sends those of all its
-// leases on one stream, so they wait for the log together.
-func (s leases) renewAll(stream etcdserverpb.Lease_LeaseKeepAliveServer) error {
+// leases on one stream, so they wait for the log together. A failed renewal calls fail, because
+// only the end of the handler interrupts Recv.
+func (s leases) renewAll(stream etcdserverpb.Lease_LeaseKeepAliveServer, fail func(error)) error {
 	renewals, ctx := errgroup.WithContext(stream.Context())
 	renewals.SetLimit(maxRenewals)
 	var sending sync.Mutex
@@ -102,6 +109,7 @@ func (s leases) renewAll(stream etcdserverpb.Lease_LeaseKeepAliveServer) error {
 		renewals.Go(func() error {
 			resp, err := s.renew(ctx, r.ID)
 			if err != nil {
+				fail(err)
 				return err
 			}
 			sending.Lock()

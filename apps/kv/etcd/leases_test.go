@@ -2,12 +2,14 @@ package etcd
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view/viewtest"
@@ -43,3 +45,18 @@ func TestSlowAnswer(t *testing.T) {
 
 // slowLease is an id that no other bytes of a record equal.
 const slowLease = 0x1234_5678_9abc_def0
+
+// TestFailedRenewal: the client gets the error of a renewal without sending anything more.
+func TestFailedRenewal(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	c := node(t, newLog(), Options{})
+	require.NoError(t, second(c.UserAdd(ctx, "root", "secret")))
+	require.NoError(t, second(c.UserGrantRole(ctx, "root", "root")))
+	require.NoError(t, second(c.AuthEnable(ctx)))
+	stream, err := etcdserverpb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
+	require.NoError(t, err)
+	require.NoError(t, stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: 1}))
+	_, err = stream.Recv()
+	require.ErrorIs(t, rpctypes.Error(err), rpctypes.ErrUserEmpty)
+}
