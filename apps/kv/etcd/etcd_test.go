@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
@@ -20,7 +19,6 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 
-	"ledgerd/apps/kv"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
@@ -37,31 +35,11 @@ func nowhere(t *testing.T) view.AppSite {
 // node starts a node with a store of its own on a log, and returns a client of it.
 func node(t *testing.T, log *viewtest.Log, o Options, secure ...*tls.Config) *clientv3.Client {
 	t.Helper()
-	site := nowhere(t)
-	site.Segments = log.Segments
-	opened, err := Kind(o).Open(site)
-	require.NoError(t, err)
-	a := opened.(app)
-	player, stopHost := viewtest.Play(t, log, kv.App, a, false)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	ctx, stop := context.WithCancel(context.Background())
-	served := make(chan error, 1)
-	go func() { served <- a.Serve(ctx, l, player) }()
-	config := clientv3.Config{Endpoints: []string{l.Addr().String()}, DialTimeout: time.Minute, Logger: zap.NewNop()}
+	var config clientv3.Config
 	if len(secure) > 0 {
 		config.TLS = secure[0]
 	}
-	client, err := clientv3.New(config)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		client.Close()
-		stop()
-		require.NoError(t, <-served)
-		stopHost()
-		require.NoError(t, a.Close())
-	})
-	return client
+	return startNode(t, log, o, nowhere(t)).connect(config)
 }
 
 func newLog() *viewtest.Log {

@@ -165,10 +165,13 @@ func (s *server) read(ctx context.Context, permitted func(*auth.AuthInfo) error,
 
 // user returns the user whose token or certificate came with a request. It is empty if there was
 // none, or if there are no users.
-func (s *server) user(ctx context.Context) (*auth.AuthInfo, error) {
-	user, err := s.Users().AuthInfoFromCtx(ctx)
-	if user == nil && err == nil && s.opts.ClientCA != "" && s.Users().IsAuthEnabled() {
-		user = s.Users().AuthInfoFromTLS(ctx)
+func (s *server) user(ctx context.Context) (user *auth.AuthInfo, err error) {
+	if s.Users().IsAuthEnabled() {
+		if token, found := tokenOf(ctx); found {
+			user, err = s.owner(ctx, token)
+		} else if s.opts.ClientCA != "" {
+			user = s.Users().AuthInfoFromTLS(ctx)
+		}
 	}
 	if user == nil {
 		user = new(auth.AuthInfo)

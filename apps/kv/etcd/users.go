@@ -2,14 +2,27 @@ package etcd
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/base64"
+	"encoding/hex"
+	"strconv"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/server/v3/auth"
 	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/grpc/metadata"
+
+	"ledgerd/consensus"
 )
 
-// users is the service Auth. Users, roles and permissions are in the log, and so are the tokens, so
-// that every node accepts them. Passwords are not: the node that gets one hashes it.
+// users is the service Auth. Users, roles and permissions are in the log. Of passwords and tokens
+// the log has only hashes, so every node can check them, and a reader of the log cannot log in.
+//
+// A client's token is SECRET-N.LSN, where the login was the Nth command of a batch, at that LSN. The
+// store knows it as HASH-N.LSN.
 type users struct {
 	*server
 	etcdserverpb.UnsafeAuthServer
@@ -26,20 +39,55 @@ func (s users) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateReq
 		if err != nil {
 			return nil, answer(err)
 		}
-		token, err := s.Users().GenTokenPrefix()
-		if err != nil {
-			return nil, answer(err)
-		}
+		secret := rand.Text()
 		resp, err := respond[*etcdserverpb.AuthenticateResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{
-			Authenticate: &etcdserverpb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: token},
+			Authenticate: &etcdserverpb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: hashSecret(secret)},
 		})
 		if err != nil {
 			return nil, err
 		}
 		if revision == s.Users().Revision() {
-			return resp, nil
+			_, login, _ := strings.Cut(resp.Token, "-")
+			return &etcdserverpb.AuthenticateResponse{Header: resp.Header, Token: secret + "-" + login}, nil
 		}
 	}
+}
+
+// hashSecret returns the form in which the log has the secret of a token.
+func hashSecret(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return hex.EncodeToString(sum[:])
+}
+
+// tokenOf returns the token that came with a request.
+func tokenOf(ctx context.Context) (token string, found bool) {
+	for _, field := range []string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
+		if values := metadata.ValueFromIncomingContext(ctx, field); len(values) > 0 {
+			return strings.TrimPrefix(values[0], "Bearer "), true
+		}
+	}
+	return "", false
+}
+
+// owner returns the user of a token, or nil if the store has no users any more.
+func (s *server) owner(ctx context.Context, token string) (*auth.AuthInfo, error) {
+	secret, login, _ := strings.Cut(token, "-")
+	_, position, _ := strings.Cut(login, ".")
+	lsn, err := strconv.ParseUint(position, 10, 64)
+	if err != nil {
+		return nil, auth.ErrInvalidAuthToken
+	}
+	// etcd's package would wait for any LSN, and keep a channel for it until the log gets there.
+	if consensus.LSN(lsn) > s.Applied() {
+		if err := s.sync(ctx); err != nil {
+			return nil, err
+		}
+		if consensus.LSN(lsn) > s.Applied() {
+			return nil, auth.ErrInvalidAuthToken
+		}
+	}
+	stored := metadata.MD{rpctypes.TokenFieldNameGRPC: {hashSecret(secret) + "-" + login}}
+	return s.Users().AuthInfoFromCtx(metadata.NewIncomingContext(ctx, stored))
 }
 
 // hash returns the form in which the log has a password.

@@ -142,10 +142,10 @@ func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, e
 		key = []byte{0}
 	}
 	user, err := s.user(s.to.Context())
-	if err == nil {
-		err = s.Users().IsRangePermitted(user, key, end)
-	}
 	if err != nil {
+		return 0, answer(err)
+	}
+	if err := s.Users().IsRangePermitted(user, key, end); err != nil {
 		return 0, refusal(err)
 	}
 	switch {
@@ -169,7 +169,7 @@ func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, e
 // refusal returns the reason that etcd gives a client without the permission to watch.
 func refusal(err error) error {
 	switch {
-	case errors.Is(err, auth.ErrInvalidAuthToken), errors.Is(err, auth.ErrAuthOldRevision), errors.Is(err, auth.ErrUserEmpty):
+	case errors.Is(err, auth.ErrAuthOldRevision), errors.Is(err, auth.ErrUserEmpty):
 		return answer(err)
 	}
 	return rpctypes.ErrGRPCPermissionDenied

@@ -1,0 +1,136 @@
+package etcd
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"ledgerd/apps/kv"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewtest"
+)
+
+// A testNode serves a store until the end of a test.
+type testNode struct {
+	app
+	t        *testing.T
+	listener *disguising
+	stop     func() error // ends Serve and returns its result
+	stopHost func()
+}
+
+func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppSite) *testNode {
+	t.Helper()
+	site.Segments = log.Segments
+	opened, err := Kind(o).Open(site)
+	require.NoError(t, err)
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	n := &testNode{app: opened.(app), t: t, listener: &disguising{Listener: l}}
+	player, stopHost := viewtest.Play(t, log, kv.App, n.app, false)
+	ctx, cancel := context.WithCancel(context.Background())
+	served := make(chan error, 1)
+	go func() { served <- n.Serve(ctx, n.listener, player) }()
+	n.stop, n.stopHost = sync.OnceValue(func() error { cancel(); return <-served }), stopHost
+	t.Cleanup(func() {
+		require.NoError(t, n.stop())
+		stopHost()
+		require.NoError(t, n.Close())
+	})
+	return n
+}
+
+func (n *testNode) connect(config clientv3.Config) *clientv3.Client {
+	n.t.Helper()
+	config.Endpoints, config.DialTimeout, config.Logger = []string{n.listener.Addr().String()}, time.Minute, zap.NewNop()
+	client, err := clientv3.New(config)
+	require.NoError(n.t, err)
+	n.t.Cleanup(func() { client.Close() })
+	return client
+}
+
+// post calls the gateway on a new connection. The header is pairs of a name and a value.
+func (n *testNode) post(path string, body io.Reader, header ...string) *http.Response {
+	n.t.Helper()
+	r, err := http.NewRequestWithContext(soon(n.t), http.MethodPost, "http://"+n.listener.Addr().String()+path, body)
+	require.NoError(n.t, err)
+	for i := 0; i < len(header); i += 2 {
+		r.Header.Set(header[i], header[i+1])
+	}
+	resp, err := new(http.Transport).RoundTrip(r)
+	require.NoError(n.t, err)
+	n.t.Cleanup(func() { resp.Body.Close() })
+	return resp
+}
+
+// stream calls a stream of the gateway, and returns a function that reads the next message.
+func (n *testNode) stream(path, body string, header ...string) func(into proto.Message) {
+	messages := json.NewDecoder(n.post(path, strings.NewReader(body), header...).Body)
+	return func(into proto.Message) {
+		n.t.Helper()
+		var message struct{ Result, Error json.RawMessage }
+		require.NoError(n.t, messages.Decode(&message))
+		require.Empty(n.t, string(message.Error))
+		require.NoError(n.t, protojson.Unmarshal(message.Result, into))
+	}
+}
+
+// from makes later connections come from an IP address.
+func (n *testNode) from(ip string) { n.listener.from.Store(&net.TCPAddr{IP: net.ParseIP(ip), Port: 1}) }
+
+// A disguising listener gives its connections another remote address.
+type disguising struct {
+	net.Listener
+	from atomic.Pointer[net.TCPAddr] // nil: the true address
+}
+
+func (d *disguising) Accept() (net.Conn, error) {
+	conn, err := d.Listener.Accept()
+	if from := d.from.Load(); err == nil && from != nil {
+		return disguised{conn, from}, nil
+	}
+	return conn, err
+}
+
+type disguised struct {
+	net.Conn
+	from net.Addr
+}
+
+func (d disguised) RemoteAddr() net.Addr { return d.from }
+
+// soon returns a context that ends the wait for an answer that never comes.
+func soon(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func eventually(t *testing.T, what string, condition func() bool) {
+	t.Helper()
+	require.Eventually(t, condition, 30*time.Second, 5*time.Millisecond, what)
+}
+
+// enableAuth adds the users root and eve, whose passwords are their names. Eve has no rights.
+func enableAuth(t *testing.T, c *clientv3.Client) {
+	ctx := t.Context()
+	for _, err := range []error{
+		second(c.UserAdd(ctx, "root", "root")), second(c.UserGrantRole(ctx, "root", "root")),
+		second(c.UserAdd(ctx, "eve", "eve")), second(c.AuthEnable(ctx)),
+	} {
+		require.NoError(t, err)
+	}
+}
