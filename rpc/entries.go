@@ -75,7 +75,8 @@ type sealSigner struct {
 
 // Entries returns the entries from lo up to, not including, hi, without their payloads: at least
 // one, and at most 100. The caller continues after the last one. An LSN that was trimmed is 4444,
-// an LSN beyond the tail -32001.
+// an LSN beyond the tail -32001. Only authenticated or local clients get the summaries of
+// applications other than the ledger.
 func (api *logAPI) Entries(ctx context.Context, lo, hi gethmath.HexOrDecimal64) ([]entrySummary, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -132,6 +133,9 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (entrySumma
 		return form, nil
 	}
 	lines, commands := api.log.Describe(r.App, r.Payload, maxSummary)
+	if !api.mayRead(ctx, r.App) {
+		lines = nil // they name keys and sessions
+	}
 	for _, line := range lines {
 		form.Summary = append(form.Summary, shorten(line, maxSummaryRunes))
 	}

@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/ledger"
 )
 
 // logAPI is the log_ namespace: the shared log below the ledger. Positions are hexadecimal
@@ -52,8 +54,8 @@ type LogEntry struct {
 	ID             logRecordID    `json:"id"`
 	NotAfter       hexutil.Uint64 `json:"notAfter"`              // last LSN it may take; 0x0: any
 	Recovery       hexutil.Uint64 `json:"recovery"`              // the log's last recovery then; 0x0: none
-	Payload        *hexutil.Bytes `json:"payload"`               // null: this node has dropped it
-	PayloadHash    hexutil.Bytes  `json:"payloadHash,omitempty"` // SHA-256 of a dropped payload
+	Payload        *hexutil.Bytes `json:"payload"`               // null: dropped by this node, or not for this client
+	PayloadHash    hexutil.Bytes  `json:"payloadHash,omitempty"` // SHA-256 of a payload that is null
 	Digest         hexutil.Bytes  `json:"digest"`                // of the log up to and including this entry
 }
 
@@ -68,7 +70,8 @@ const readStep = 8
 
 // Read returns entries from lo up to, not including, hi: at least one, and as many as the limits
 // allow. The caller continues after the last one. An LSN that was trimmed is 4444, an LSN beyond
-// the tail -32001.
+// the tail -32001. Only authenticated or local clients get the payloads of applications other than
+// the ledger; other clients get their hashes.
 func (api *logAPI) Read(ctx context.Context, lo, hi gethmath.HexOrDecimal64) ([]LogEntry, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -89,12 +92,21 @@ func (api *logAPI) Read(ctx context.Context, lo, hi gethmath.HexOrDecimal64) ([]
 			return nil, fmt.Errorf("log read [%d, %d): no entries", next, end)
 		}
 		for _, e := range entries {
-			answer = append(answer, NewLogEntry(e))
 			size += len(e.Record.Payload)
+			if r := &e.Record; r.Dropped == nil && !api.mayRead(ctx, r.App) {
+				r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
+			}
+			answer = append(answer, NewLogEntry(e))
 		}
 		next += uint64(len(entries))
 	}
 	return answer, nil
+}
+
+// mayRead reports whether the client of a request may see the content of an application's entries.
+// The other applications have users of their own, whom this server does not know.
+func (api *logAPI) mayRead(ctx context.Context, app string) bool {
+	return app == ledger.App || app == consensus.AppLog || api.trusted(ctx)
 }
 
 // NewLogEntry returns the JSON form of an entry.

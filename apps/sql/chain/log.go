@@ -12,6 +12,9 @@ import (
 
 var errNeedsAddress = errors.New("this table needs a condition on address, such as WHERE address = '0x…'")
 
+// ledgerApp is the name of the ledger in the log.
+const ledgerApp = "ledger"
+
 // entriesPage bounds the payloads in memory, since an entry may have 1 MiB.
 const entriesPage = 8
 
@@ -64,6 +67,9 @@ func entryRow(e consensus.Entry) row {
 	}
 	if e.Record.Dropped != nil {
 		r[5], r[6] = nil, nil
+	}
+	if app := e.Record.App; app != ledgerApp && app != consensus.AppLog {
+		r[6] = nil // the application decides what SQL clients see of it (view.Tabled)
 	}
 	return r
 }
