@@ -3,6 +3,7 @@ package etcd
 import (
 	"context"
 	"errors"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -55,6 +56,9 @@ func (s watch) Watch(to etcdserverpb.Watch_WatchServer) error {
 	go func() {
 		for {
 			r, err := to.Recv()
+			if errors.Is(err, io.EOF) {
+				return // the client sends no more requests, but still reads events
+			}
 			if err != nil {
 				ended <- err
 				return
@@ -97,8 +101,7 @@ func (s *watchStream) run(requests <-chan *etcdserverpb.WatchRequest, ended <-ch
 			return rpctypes.ErrGRPCStopped
 		case <-s.to.Context().Done():
 			return s.to.Context().Err()
-		case <-ended: // the client has closed its side, or is gone
-			return s.to.Context().Err()
+		case err = <-ended:
 		}
 		if err != nil {
 			return err
@@ -112,10 +115,9 @@ func (s *watchStream) request(r *etcdserverpb.WatchRequest) error {
 		return s.create(r.GetCreateRequest())
 	case r.GetCancelRequest() != nil:
 		id := mvcc.WatchID(r.GetCancelRequest().WatchId)
-		if s.events.Cancel(id) != nil {
+		if !s.cancel(id) {
 			return nil // unknown: etcd does not answer either
 		}
-		s.forget(id)
 		return s.to.Send(&etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: int64(id), Canceled: true})
 	case r.GetProgressRequest() != nil:
 		s.events.RequestProgressAll()
@@ -190,11 +192,14 @@ func filters(r *etcdserverpb.WatchCreateRequest) (all []mvcc.FilterFunc) {
 	return all
 }
 
-func (s *watchStream) forget(id mvcc.WatchID) {
-	if _, there := s.watches[id]; there {
-		delete(s.watches, id)
-		s.counts.add(client(s.to.Context()), -1)
+// cancel ends a watch, and reports whether it existed.
+func (s *watchStream) cancel(id mvcc.WatchID) bool {
+	if s.events.Cancel(id) != nil {
+		return false
 	}
+	delete(s.watches, id)
+	s.counts.add(client(s.to.Context()), -1)
+	return true
 }
 
 // send sends events, or the revision that a compaction has taken from a watch.
@@ -208,7 +213,7 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 		return nil // cancelled meanwhile
 	}
 	if resp.Canceled {
-		s.forget(e.WatchID)
+		s.cancel(e.WatchID)
 	}
 	if w == nil || len(e.Events) == 0 {
 		return s.to.Send(resp)
