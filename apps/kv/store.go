@@ -344,6 +344,10 @@ func (s *Store) usable() error {
 	return s.mu.broken
 }
 
+// Failed reports whether a command has failed half-way. Reads may then wait for its locks for ever,
+// and Close leaves the file open.
+func (s *Store) Failed() bool { return errors.Is(s.usable(), consensus.ErrFailed) }
+
 func (s *Store) now() position {
 	s.mu.Lock()
 	defer s.mu.Unlock()

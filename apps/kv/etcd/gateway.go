@@ -42,7 +42,7 @@ const (
 	workers = 128
 )
 
-// serve serves gRPC and HTTP on l until ctx ends.
+// serve serves gRPC and HTTP on l until ctx ends. The caller may close the store afterwards.
 func (s *server) serve(ctx context.Context, l net.Listener) error {
 	config, err := s.opts.tlsConfig()
 	if err != nil {
@@ -69,27 +69,49 @@ func (s *server) serve(ctx context.Context, l net.Listener) error {
 	web := &http.Server{Handler: handler, ReadHeaderTimeout: handshakeTime, IdleTimeout: 5 * time.Minute}
 	running, ctx := errgroup.WithContext(ctx)
 	running.Go(func() error { split.run(); return nil })
-	running.Go(func() error { return rpc.Serve(split.grpc) })
-	running.Go(func() error {
-		if err := web.Serve(split.http); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
-			return err
-		}
-		return nil
-	})
+	running.Go(func() error { return unlessClosed(rpc.Serve(split.grpc)) })
+	running.Go(func() error { return unlessClosed(web.Serve(split.http)) })
 	running.Go(func() error { s.announce(ctx); return nil })
 	running.Go(func() error { s.keepLooking(ctx); return nil })
 	<-ctx.Done()
-	rpc.Stop()
 	web.Close()
 	l.Close()
-	return running.Wait()
+	return s.unlessFailed(func() error {
+		rpc.Stop()
+		s.helpers.Wait()
+		return running.Wait()
+	})
+}
+
+// unlessClosed returns the error of a server, or nil if the server or its listener was closed.
+func unlessClosed(err error) error {
+	if errors.Is(err, net.ErrClosed) || errors.Is(err, http.ErrServerClosed) || errors.Is(err, grpc.ErrServerStopped) {
+		return nil
+	}
+	return err
+}
+
+// unlessFailed runs stop, and waits for it unless the store has failed. Handlers may wait for the
+// locks of a failed store for ever. They do no harm, because such a store is never closed.
+func (s *server) unlessFailed(stop func() error) error {
+	stopped := make(chan error, 1)
+	go func() { stopped <- stop() }()
+	select {
+	case err := <-stopped:
+		return err
+	case <-s.player.Done():
+	}
+	if s.Failed() {
+		return nil
+	}
+	return <-stopped
 }
 
 // services returns the gRPC server. Locks and elections are clients of the other services, through
 // conn.
 func (s *server) services(conn *grpc.ClientConn, m metrics) *grpc.Server {
 	rpc := grpc.NewServer(
-		grpc.Creds(newFinished()),
+		grpc.Creds(newFinished()), grpc.WaitForHandlers(true),
 		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),

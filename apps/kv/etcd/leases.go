@@ -82,7 +82,7 @@ func (s leases) LeaseKeepAlive(stream etcdserverpb.Lease_LeaseKeepAliveServer) e
 		default:
 		}
 	}
-	go func() { end(s.renewAll(stream, end)) }()
+	s.helpers.Go(func() { end(s.renewAll(stream, end)) })
 	select {
 	case err := <-ended:
 		return err
@@ -104,7 +104,8 @@ func (s leases) renewAll(stream etcdserverpb.Lease_LeaseKeepAliveServer, fail fu
 			break
 		}
 		if err != nil {
-			return err // the context of the renewals has ended
+			_ = renewals.Wait() // their context has ended
+			return err
 		}
 		renewals.Go(func() error {
 			resp, err := s.renew(ctx, r.ID)

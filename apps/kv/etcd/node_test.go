@@ -48,7 +48,9 @@ func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppSite) *t
 	t.Cleanup(func() {
 		require.NoError(t, n.stop())
 		stopHost()
-		require.NoError(t, n.Close())
+		if !n.Failed() {
+			require.NoError(t, n.Close())
+		}
 	})
 	return n
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,7 @@ type server struct {
 	counts   *counts  // of watches, by client
 	quota    storage.Quota
 	standing atomic.Pointer[standing]
+	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
 }
 
 func newServer(a app, p *view.Player, address net.Addr) *server {
