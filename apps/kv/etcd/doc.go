@@ -15,9 +15,10 @@
 //	server.go        what all services need: proposals, users, headers
 //	errors.go        etcd's errors
 //	keys.go, watch.go, leases.go, users.go, cluster.go, maintenance.go    the services
+//	locks.go         locks and elections, on the services above
 //	interceptor.go   clients that need a leader
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd
 //	announce.go      where clients reach this node
-//	gateway.go       JSON over HTTP, and locks and elections on the services above
+//	gateway.go       the gRPC server, and JSON over HTTP
 package etcd

@@ -14,11 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
 	"go.etcd.io/etcd/api/v3/version"
-	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 	"golang.org/x/sync/errgroup"
@@ -61,7 +58,7 @@ func (s *server) serve(ctx context.Context, l net.Listener) error {
 		return errors.Join(err, l.Close())
 	}
 	defer forget()
-	rpc := s.services(conn, observed)
+	rpc := s.services(observed)
 	handler, err := s.handler(ctx, conn)
 	if err != nil {
 		return errors.Join(err, l.Close())
@@ -107,9 +104,8 @@ func (s *server) unlessFailed(stop func() error) error {
 	return <-stopped
 }
 
-// services returns the gRPC server. Locks and elections are clients of the other services, through
-// conn.
-func (s *server) services(conn *grpc.ClientConn, m metrics) *grpc.Server {
+// services returns the gRPC server.
+func (s *server) services(m metrics) *grpc.Server {
 	rpc := grpc.NewServer(
 		grpc.Creds(newFinished()), grpc.WaitForHandlers(true),
 		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
@@ -125,12 +121,8 @@ func (s *server) services(conn *grpc.ClientConn, m metrics) *grpc.Server {
 	etcdserverpb.RegisterAuthServer(rpc, users{server: s})
 	etcdserverpb.RegisterClusterServer(rpc, cluster{server: s})
 	etcdserverpb.RegisterMaintenanceServer(rpc, maintenance{server: s})
-	client := clientv3.NewCtxClient(context.Background(), clientv3.WithZapLogger(quiet))
-	client.KV = clientv3.NewKVFromKVClient(etcdserverpb.NewKVClient(conn), client)
-	client.Lease = clientv3.NewLeaseFromLeaseClient(etcdserverpb.NewLeaseClient(conn), client, time.Second)
-	client.Watcher = clientv3.NewWatchFromWatchClient(etcdserverpb.NewWatchClient(conn), client)
-	v3lockpb.RegisterLockServer(rpc, v3lock.NewLockServer(client))
-	v3electionpb.RegisterElectionServer(rpc, v3election.NewElectionServer(client))
+	v3lockpb.RegisterLockServer(rpc, locks{server: s})
+	v3electionpb.RegisterElectionServer(rpc, locks{server: s})
 	grpc_health_v1.RegisterHealthServer(rpc, health.NewServer())
 	return rpc
 }
