@@ -20,6 +20,7 @@ import (
 // A member is an etcd that can be stopped and started again.
 type member struct {
 	t       testing.TB
+	program string // "": the server in etcd.Programs
 	name    string
 	dir     string
 	address string // for clients
@@ -48,7 +49,10 @@ func newCluster(t testing.TB, n int) []*member {
 
 func (m *member) start() {
 	m.t.Helper()
-	m.cmd = exec.Command(etcd.Program(m.t, "server"), "--name", m.name, "--data-dir", m.dir, "--log-level", "warn",
+	if m.program == "" {
+		m.program = etcd.Program(m.t, "server")
+	}
+	m.cmd = exec.Command(m.program, "--name", m.name, "--data-dir", m.dir, "--log-level", "warn",
 		"--listen-client-urls", "http://"+m.address, "--advertise-client-urls", "http://"+m.address,
 		"--listen-peer-urls", m.peers, "--initial-advertise-peer-urls", m.peers, "--initial-cluster", m.cluster)
 	m.cmd.Stderr = m.log

@@ -34,6 +34,14 @@ func TestMain(m *testing.M) {
 	process.Main(m, &binary)
 }
 
+// needBinary skips a test unless there is a ledgerd.
+func needBinary(t *testing.T) {
+	t.Helper()
+	if binary == "" {
+		t.Skip("neither LEDGERD_BIN nor LEDGERD_ETCD_PROGRAMS is set; `make etcd` runs this test")
+	}
+}
+
 // A server answers etcd's clients.
 type server struct {
 	name      string

@@ -305,6 +305,7 @@ func TestImport(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"reader"}, user.Roles)
 
+	require.NoError(t, second(to.Put(ctx, "other", "v")))
 	_, err = Import(ctx, to, file, func(int, int) {})
 	require.ErrorIs(t, err, errNotEmpty)
 	text[len(text)/2] ^= 1

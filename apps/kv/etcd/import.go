@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -25,7 +26,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// errNotEmpty means that the store of an import has keys already.
+// errNotEmpty means that the store of an import has keys or values that the snapshot has not.
 var errNotEmpty = errors.New("the store has keys already")
 
 // Imported counts what an import has written.
@@ -41,6 +42,8 @@ type Imported struct {
 // (`etcdctl snapshot save`) to an empty store. Keys are written in the order in which they were
 // last changed. Their old revisions stay behind. progress gets the number of written keys.
 //
+// An import can be repeated after a failure: the store may have a part of the snapshot already.
+//
 // Errors: consensus.ErrCorrupt, and those of the store.
 func Import(ctx context.Context, to *clientv3.Client, file string, progress func(done, all int)) (done Imported, err error) {
 	dir, err := os.MkdirTemp("", "ledgerd-kv-")
@@ -48,7 +51,7 @@ func Import(ctx context.Context, to *clientv3.Client, file string, progress func
 		return Imported{}, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := errors.Join(unpack(file, filepath.Join(dir, "db")), checkEmpty(ctx, to)); err != nil {
+	if err := unpack(file, filepath.Join(dir, "db")); err != nil {
 		return Imported{}, err
 	}
 	from, err := kv.Open(dir, kv.Options{})
@@ -58,20 +61,6 @@ func Import(ctx context.Context, to *clientv3.Client, file string, progress func
 	i := importer{from: from, to: to, done: Imported{At: from.Keys().Rev()}}
 	err = errors.Join(i.run(ctx, progress), from.Close())
 	return i.done, err
-}
-
-// checkEmpty returns an errNotEmpty if a store has keys.
-func checkEmpty(ctx context.Context, to *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, patience) // a client would wait for an absent store for ever
-	defer cancel()
-	found, err := to.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithLimit(1))
-	if err != nil {
-		return fmt.Errorf("the store at %s does not answer: %w", to.Endpoints()[0], err)
-	}
-	if len(found.Kvs) > 0 {
-		return fmt.Errorf("%w, such as %q", errNotEmpty, found.Kvs[0].Key)
-	}
-	return nil
 }
 
 // unpack copies the database in a snapshot, and compares the SHA-256 after it.
@@ -110,9 +99,17 @@ type importer struct {
 	from *kv.Store
 	to   *clientv3.Client
 	done Imported
+
+	renewing sync.WaitGroup // a goroutine for each lease
 }
 
 func (i *importer) run(ctx context.Context, progress func(done, all int)) error {
+	if err := i.checkTarget(ctx); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer i.renewing.Wait()
+	defer cancel()
 	if err := i.leases(ctx); err != nil {
 		return err
 	}
@@ -122,16 +119,73 @@ func (i *importer) run(ctx context.Context, progress func(done, all int)) error 
 	return i.users(ctx)
 }
 
-// leases grants the leases with their ids and their whole time to live.
-func (i *importer) leases(ctx context.Context) error {
-	api := etcdserverpb.NewLeaseClient(i.to.ActiveConnection())
-	for _, one := range i.from.Leases().Leases() {
-		if _, err := api.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: int64(one.ID), TTL: one.TTL()}); err != nil {
-			return fmt.Errorf("lease %x: %w", one.ID, err)
+// checkPage is the number of keys that checkTarget reads at a time.
+const checkPage = 4096
+
+// checkTarget returns an errNotEmpty unless the snapshot has each key of the store, with its value.
+func (i *importer) checkTarget(ctx context.Context) error {
+	for next := "\x00"; ; {
+		limited, cancel := context.WithTimeout(ctx, patience) // a client would wait for an absent store for ever
+		page, err := i.to.Get(limited, next, clientv3.WithFromKey(), clientv3.WithLimit(checkPage))
+		cancel()
+		if err != nil {
+			return fmt.Errorf("the store at %s does not answer: %w", i.to.Endpoints()[0], err)
 		}
+		for _, found := range page.Kvs {
+			own, err := i.from.Keys().Range(ctx, found.Key, nil, mvcc.RangeOptions{})
+			if err != nil {
+				return err
+			}
+			if len(own.KVs) == 0 || !bytes.Equal(own.KVs[0].Value, found.Value) {
+				return fmt.Errorf("%w, such as %q", errNotEmpty, found.Key)
+			}
+			next = string(found.Key) + "\x00"
+		}
+		if !page.More {
+			return nil
+		}
+	}
+}
+
+// leases grants the leases with their ids and their whole time to live, and renews them until ctx
+// ends.
+func (i *importer) leases(ctx context.Context) error {
+	for _, one := range i.from.Leases().Leases() {
+		id := clientv3.LeaseID(one.ID)
+		if err := i.grant(ctx, id, one.TTL()); err != nil {
+			return fmt.Errorf("lease %x: %w", id, err)
+		}
+		i.renewing.Go(func() { i.renew(ctx, id) })
 		i.done.Leases++
 	}
 	return nil
+}
+
+// grant grants a lease, or renews the one that an earlier attempt has granted.
+func (i *importer) grant(ctx context.Context, id clientv3.LeaseID, ttl int64) error {
+	api := etcdserverpb.NewLeaseClient(i.to.ActiveConnection())
+	for {
+		_, err := api.LeaseGrant(ctx, &etcdserverpb.LeaseGrantRequest{ID: int64(id), TTL: ttl})
+		if !errors.Is(rpctypes.Error(err), rpctypes.ErrLeaseExist) {
+			return err
+		}
+		if _, err := i.to.KeepAliveOnce(ctx, id); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			return err
+		}
+	}
+}
+
+// renew keeps a lease alive until ctx ends. The client gives up when the log pauses for the lease's
+// time. The lease survives such a pause, so renew starts again.
+func (i *importer) renew(ctx context.Context, id clientv3.LeaseID) {
+	for ctx.Err() == nil {
+		answers, err := i.to.KeepAlive(ctx, id)
+		if err != nil {
+			return // the client is closed, so the next write fails too
+		}
+		for range answers {
+		}
+	}
 }
 
 // keys writes the keys in transactions within the limits of a request.
@@ -162,7 +216,7 @@ func (i *importer) keys(ctx context.Context, progress func(done, all int)) error
 }
 
 // users adds roles and users, with the hashes of their passwords. If clients had to log in, they
-// have to afterwards.
+// have to afterwards. A user that the store has already keeps its password.
 func (i *importer) users(ctx context.Context) error {
 	from := schema.NewAuthBackend(quiet, i.from.Backend())
 	api := etcdserverpb.NewAuthClient(i.to.ActiveConnection())
@@ -174,7 +228,7 @@ func (i *importer) users(ctx context.Context) error {
 	}
 	for _, user := range from.GetAllUsers() {
 		r := &etcdserverpb.AuthUserAddRequest{Name: string(user.Name), HashedPassword: base64.StdEncoding.EncodeToString(user.Password), Options: user.Options}
-		if _, err := api.UserAdd(ctx, r); err != nil {
+		if _, err := api.UserAdd(ctx, r); err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrUserAlreadyExist) {
 			return fmt.Errorf("user %s: %w", user.Name, err)
 		}
 		for _, role := range user.Roles {
@@ -193,7 +247,7 @@ func (i *importer) users(ctx context.Context) error {
 
 func (i *importer) role(ctx context.Context, api etcdserverpb.AuthClient, role *authpb.Role) error {
 	_, err := api.RoleAdd(ctx, &etcdserverpb.AuthRoleAddRequest{Name: string(role.Name)})
-	if err != nil && rpctypes.ErrorDesc(err) != rpctypes.ErrorDesc(rpctypes.ErrGRPCRoleAlreadyExist) {
+	if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrRoleAlreadyExist) {
 		return err
 	}
 	for _, p := range role.KeyPermission {
