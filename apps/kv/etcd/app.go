@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"time"
@@ -23,24 +24,24 @@ type Options struct {
 	Quota int64
 	// CommitInterval is kv.Options.CommitInterval.
 	CommitInterval time.Duration
-	// MaxClientWatches is the number of watches and streams of one client (IP address), except from
-	// this machine. Default 10,000.
-	MaxClientWatches int
+	// The limits of one client (IP address), except from this machine. A stream is a call in
+	// progress. The bytes are those of the requests in progress and of the keys of watches.
+	MaxClientConnections int // default 2,500
+	MaxClientStreams     int // default 50,000
+	MaxClientWatches     int // default 50,000
+	MaxClientBytes       int // default 256 MiB
 	// ProgressInterval is the time without events after which a watch that asks for it gets the
 	// revision up to which it is complete. Default 10 minutes, as in etcd.
 	ProgressInterval time.Duration
 }
 
 func (o *Options) ensureDefaults() {
-	if o.Quota == 0 {
-		o.Quota = 2 << 30
-	}
-	if o.MaxClientWatches == 0 {
-		o.MaxClientWatches = 10_000
-	}
-	if o.ProgressInterval == 0 {
-		o.ProgressInterval = 10 * time.Minute
-	}
+	o.Quota = cmp.Or(o.Quota, 2<<30)
+	o.MaxClientConnections = cmp.Or(o.MaxClientConnections, 2_500)
+	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, 50_000)
+	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, 50_000)
+	o.MaxClientBytes = cmp.Or(o.MaxClientBytes, 256<<20)
+	o.ProgressInterval = cmp.Or(o.ProgressInterval, 10*time.Minute)
 }
 
 // Kind declares the key-value store with this interface to a program.
@@ -72,5 +73,5 @@ type app struct {
 
 // Serve implements view.Listener.
 func (a app) Serve(ctx context.Context, l net.Listener, p *view.Player) error {
-	return newServer(a, p, l.Addr()).serve(ctx, l)
+	return newServer(a, p, l).serve(ctx)
 }

@@ -17,6 +17,7 @@
 //	keys.go, watch.go, leases.go, users.go, cluster.go, maintenance.go    the services
 //	locks.go         locks and elections, on the services above
 //	interceptor.go   clients that need a leader
+//	limits.go        connections, streams, watches and bytes of each client
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd
 //	announce.go      where clients reach this node

@@ -1,9 +1,11 @@
 package etcd
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"math"
 	"net"
 	"net/http"
@@ -30,6 +32,8 @@ import (
 const (
 	// maxStreams is the number of concurrent calls of one connection. Each watch may be one.
 	maxStreams = 1 << 16
+	// maxHeader is the number of bytes of a call's header.
+	maxHeader = 64 << 10
 	// Flow control has fixed windows, in bytes. Otherwise gRPC estimates them with a ping after
 	// almost every small request, which doubles the system calls of both sides.
 	streamWindow = 256 << 10
@@ -39,8 +43,9 @@ const (
 	workers = 128
 )
 
-// serve serves gRPC and HTTP on l until ctx ends. The caller may close the store afterwards.
-func (s *server) serve(ctx context.Context, l net.Listener) error {
+// serve serves gRPC and HTTP until ctx ends. The caller may close the store afterwards.
+func (s *server) serve(ctx context.Context) error {
+	l := s.clients
 	config, err := s.opts.tlsConfig()
 	if err != nil {
 		return errors.Join(err, l.Close())
@@ -63,7 +68,7 @@ func (s *server) serve(ctx context.Context, l net.Listener) error {
 	if err != nil {
 		return errors.Join(err, l.Close())
 	}
-	web := &http.Server{Handler: handler, ReadHeaderTimeout: handshakeTime, IdleTimeout: 5 * time.Minute}
+	web := &http.Server{Handler: handler, MaxHeaderBytes: maxHeader, ReadHeaderTimeout: handshakeTime, IdleTimeout: 5 * time.Minute}
 	running, ctx := errgroup.WithContext(ctx)
 	running.Go(func() error { split.run(); return nil })
 	running.Go(func() error { return unlessClosed(rpc.Serve(split.grpc)) })
@@ -107,7 +112,7 @@ func (s *server) unlessFailed(stop func() error) error {
 // services returns the gRPC server.
 func (s *server) services(m metrics) *grpc.Server {
 	rpc := grpc.NewServer(
-		grpc.Creds(newFinished()), grpc.WaitForHandlers(true),
+		grpc.Creds(newFinished()), grpc.WaitForHandlers(true), grpc.MaxHeaderListSize(maxHeader),
 		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
@@ -115,26 +120,28 @@ func (s *server) services(m metrics) *grpc.Server {
 		grpc.ChainUnaryInterceptor(m.calls.UnaryServerInterceptor(), s.unary),
 		grpc.ChainStreamInterceptor(m.calls.StreamServerInterceptor(), s.streams),
 	)
-	etcdserverpb.RegisterKVServer(rpc, keys{server: s})
-	etcdserverpb.RegisterWatchServer(rpc, watch{server: s})
-	etcdserverpb.RegisterLeaseServer(rpc, leases{server: s})
-	etcdserverpb.RegisterAuthServer(rpc, users{server: s})
-	etcdserverpb.RegisterClusterServer(rpc, cluster{server: s})
-	etcdserverpb.RegisterMaintenanceServer(rpc, maintenance{server: s})
-	v3lockpb.RegisterLockServer(rpc, locks{server: s})
-	v3electionpb.RegisterElectionServer(rpc, locks{server: s})
-	grpc_health_v1.RegisterHealthServer(rpc, health.NewServer())
+	to := limited{rpc, s.clients}
+	etcdserverpb.RegisterKVServer(to, keys{server: s})
+	etcdserverpb.RegisterWatchServer(to, watch{server: s})
+	etcdserverpb.RegisterLeaseServer(to, leases{server: s})
+	etcdserverpb.RegisterAuthServer(to, users{server: s})
+	etcdserverpb.RegisterClusterServer(to, cluster{server: s})
+	etcdserverpb.RegisterMaintenanceServer(to, maintenance{server: s})
+	v3lockpb.RegisterLockServer(to, locks{server: s})
+	v3electionpb.RegisterElectionServer(to, locks{server: s})
+	grpc_health_v1.RegisterHealthServer(to, health.NewServer())
 	return rpc
 }
 
 // handler returns the HTTP interface: the services as JSON below /v3/, and what monitors ask for.
 func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handler, error) {
-	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, &runtime.HTTPBodyMarshaler{
+	codec := &runtime.HTTPBodyMarshaler{
 		Marshaler: &runtime.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		},
-	}))
+	}
+	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, codec), runtime.WithMetadata(nameClient))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
 		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
@@ -143,11 +150,23 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 			return nil, err
 		}
 	}
+	// The body is read first, because net/http discards the rest of it at a stream's first answer.
+	call := func(w http.ResponseWriter, r *http.Request) {
+		b := &body{client: s.clients.named(clientName(r.RemoteAddr))}
+		defer b.close()
+		if err := b.fill(w, r); err != nil {
+			runtime.HTTPError(r.Context(), gateway, codec, w, r, err)
+			return
+		}
+		r = r.WithContext(r.Context()) // a copy: net/http looks at the original's body later
+		r.Body = io.NopCloser(bytes.NewReader(b.text.Bytes()))
+		gateway.ServeHTTP(w, r)
+	}
 	mux := http.NewServeMux()
-	mux.Handle("/v3/", gateway)
+	mux.HandleFunc("/v3/", call)
 	mux.HandleFunc("/v3beta/", func(w http.ResponseWriter, r *http.Request) { // of etcd 3.3
 		r.URL.Path = "/v3/" + strings.TrimPrefix(r.URL.Path, "/v3beta/")
-		gateway.ServeHTTP(w, r)
+		call(w, r)
 	})
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, version.Versions{Server: version.Version, Cluster: storageVersion, Storage: storageVersion})

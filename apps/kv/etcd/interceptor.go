@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
 )
 
 // leaderless is the time without a leader after which the streams of clients that need one end.
@@ -23,6 +24,13 @@ func needsLeader(ctx context.Context) bool {
 func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
 	if needsLeader(ctx) && s.standing.Load().leader == 0 {
 		return nil, rpctypes.ErrGRPCNoLeader
+	}
+	if c := s.clients.of(ctx); c != nil {
+		size := proto.Size(r.(proto.Message))
+		if !c.take(heldBytes, size) {
+			return nil, rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		defer c.give(heldBytes, size)
 	}
 	return next(ctx, r)
 }

@@ -14,7 +14,6 @@ import (
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"go.etcd.io/etcd/server/v3/storage"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps/kv"
@@ -34,14 +33,14 @@ type server struct {
 	app
 	player   *view.Player
 	address  net.Addr // of the listener
-	counts   *counts  // of watches, by client
+	clients  *clients
 	quota    storage.Quota
 	standing atomic.Pointer[standing]
 	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
 }
 
-func newServer(a app, p *view.Player, address net.Addr) *server {
-	s := &server{app: a, player: p, address: address, counts: newCounts(a.opts.MaxClientWatches)}
+func newServer(a app, p *view.Player, l net.Listener) *server {
+	s := &server{app: a, player: p, address: l.Addr(), clients: newClients(l, a.opts)}
 	s.quota = storage.NewBackendQuota(quiet, a.opts.Quota, a.Backend(), kv.App)
 	s.look()
 	return s
@@ -230,17 +229,4 @@ func randomID() int64 {
 	var b [8]byte
 	_, _ = rand.Read(b[:]) // never fails
 	return int64(binary.BigEndian.Uint64(b[:])>>1) | 1
-}
-
-// client returns the IP address of a request, or "" for this machine.
-func client(ctx context.Context) string {
-	from, ok := peer.FromContext(ctx)
-	if !ok {
-		return ""
-	}
-	host, _, err := net.SplitHostPort(from.Addr.String())
-	if err != nil || net.ParseIP(host).IsLoopback() {
-		return ""
-	}
-	return host
 }

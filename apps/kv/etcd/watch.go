@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -30,6 +29,7 @@ type watch struct {
 type watchStream struct {
 	*server
 	to      etcdserverpb.Watch_WatchServer
+	client  *client
 	events  mvcc.WatchStream
 	watches map[mvcc.WatchID]*watching
 }
@@ -40,6 +40,7 @@ type watching struct {
 	fragment bool // split large answers
 	progress bool // tell the revision now and then
 	quiet    bool // no event since the last time
+	bytes    int  // of the keys
 }
 
 // Watch implements etcdserverpb.WatchServer.
@@ -47,9 +48,8 @@ func (s watch) Watch(to etcdserverpb.Watch_WatchServer) error {
 	if err := s.player.Err(); err != nil {
 		return unavailable(to.Context(), err)
 	}
-	stream := &watchStream{server: s.server, to: to, events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
-	defer stream.events.Close()
-	defer func() { s.counts.add(client(to.Context()), -len(stream.watches)) }()
+	stream := &watchStream{server: s.server, to: to, client: s.clients.of(to.Context()), events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
+	defer stream.close()
 	ctx, cancel := context.WithCancel(to.Context())
 	defer cancel()
 	requests, ended := make(chan *etcdserverpb.WatchRequest), make(chan error, 1)
@@ -156,16 +156,41 @@ func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, e
 	case len(end) == 1 && end[0] == 0:
 		end = []byte{} // all keys from key on
 	}
-	if !s.counts.add(client(s.to.Context()), 1) {
+	w := &watching{previous: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, quiet: true, bytes: len(key) + len(end)}
+	if !s.hold(w) {
 		return 0, rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	id, err := s.events.Watch(s.to.Context(), mvcc.WatchID(r.WatchId), key, end, r.StartRevision, filters(r)...)
 	if err != nil {
-		s.counts.add(client(s.to.Context()), -1)
+		s.release(w)
 		return 0, err
 	}
-	s.watches[id] = &watching{previous: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, quiet: true}
+	s.watches[id] = w
 	return id, nil
+}
+
+// hold counts a watch towards the limits of the client, and reports whether they allow it.
+func (s *watchStream) hold(w *watching) bool {
+	if !s.client.take(heldWatches, 1) {
+		return false
+	}
+	if !s.client.take(heldBytes, w.bytes) {
+		s.client.give(heldWatches, 1)
+		return false
+	}
+	return true
+}
+
+func (s *watchStream) release(w *watching) {
+	s.client.give(heldWatches, 1)
+	s.client.give(heldBytes, w.bytes)
+}
+
+func (s *watchStream) close() {
+	s.events.Close()
+	for _, w := range s.watches {
+		s.release(w)
+	}
 }
 
 // refusal returns the reason that etcd gives a client without the permission to watch.
@@ -197,8 +222,8 @@ func (s *watchStream) cancel(id mvcc.WatchID) bool {
 	if s.events.Cancel(id) != nil {
 		return false
 	}
+	s.release(s.watches[id])
 	delete(s.watches, id)
-	s.counts.add(client(s.to.Context()), -1)
 	return true
 }
 
@@ -260,29 +285,4 @@ func (s *watchStream) sendFragments(whole *etcdserverpb.WatchResponse) error {
 		rest = rest[n:]
 	}
 	return nil
-}
-
-// counts limits the watches of each client.
-type counts struct {
-	most int
-	mu   sync.Mutex
-	of   map[string]int
-}
-
-func newCounts(most int) *counts { return &counts{most: most, of: make(map[string]int)} }
-
-// add adds n watches of a client, unless it then had too many. "" is this machine, without a limit.
-func (c *counts) add(client string, n int) bool {
-	if client == "" {
-		return true
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if n > 0 && c.of[client]+n > c.most {
-		return false
-	}
-	if c.of[client] += n; c.of[client] == 0 {
-		delete(c.of, client)
-	}
-	return true
 }

@@ -163,8 +163,12 @@ type KV struct {
 	ClientCA         string // file, relative to the home; "" = clients need no certificate
 	Quota            ByteSize
 	CommitInterval   time.Duration
-	MaxClientWatches int
 	ProgressInterval time.Duration
+
+	MaxClientConnections int
+	MaxClientStreams     int
+	MaxClientWatches     int
+	MaxClientBytes       ByteSize
 }
 
 // SQL is the section of the listener for clients of PostgreSQL.
@@ -277,7 +281,7 @@ func Default() *Config {
 		},
 		Feed:    Feed{MaxClients: 1000, MaxFilters: 32, MaxCriteria: 2000, MaxRequest: 256 << 10, Heartbeat: 15 * time.Second},
 		Metrics: Metrics{Listen: "127.0.0.1:9545"},
-		KV:      KV{Quota: 2 << 30, CommitInterval: 500 * time.Millisecond, MaxClientWatches: 10_000, ProgressInterval: 10 * time.Minute},
+		KV:      KV{Quota: 2 << 30, CommitInterval: 500 * time.Millisecond, ProgressInterval: 10 * time.Minute, MaxClientConnections: 2_500, MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20},
 		SQL:     SQL{MaxConnections: 100, Timeout: time.Minute, MaxMemory: 256 << 20, MaxRows: 10_000_000},
 		ZooKeeper: ZooKeeper{
 			MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second,
@@ -419,7 +423,10 @@ func (c *Config) keys() []key {
 		{"kv.quota", &c.KV.Quota, "Size of the database from which on the store accepts only reads and deletions."},
 		{"kv.commit_interval", &c.KV.CommitInterval, "Time between two commits of the database. The shared log keeps what is not committed."},
 		{"kv.progress_interval", &c.KV.ProgressInterval, "Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."},
-		{"kv.max_client_watches", &c.KV.MaxClientWatches, "Watches of one client (IP address), except from this machine."},
+		{"kv.max_client_connections", &c.KV.MaxClientConnections, "Connections of one client (IP address), except from this machine."},
+		{"kv.max_client_streams", &c.KV.MaxClientStreams, "Streams and other calls in progress of one client, except from this machine."},
+		{"kv.max_client_watches", &c.KV.MaxClientWatches, "Watches of one client, except from this machine."},
+		{"kv.max_client_bytes", &c.KV.MaxClientBytes, "Size of the requests in progress and of the watched keys of one client, except from this machine."},
 
 		{"sql.listen", &c.SQL.Listen, "Address of the listener, such as \"127.0.0.1:5432\"; \"\" turns it off. It needs sql.roles."},
 		{"sql.roles", &c.SQL.Roles, "File in the home with the names that clients log in with, and their passwords; `ledgerd keys sql` adds one."},
@@ -606,7 +613,10 @@ func (c *Config) Validate() error {
 	within("kv.quota", int64(c.KV.Quota), 16<<20, 1<<40, "bytes")
 	lasting("kv.commit_interval", c.KV.CommitInterval, time.Millisecond, time.Minute)
 	lasting("kv.progress_interval", c.KV.ProgressInterval, 100*time.Millisecond, time.Hour)
+	within("kv.max_client_connections", int64(c.KV.MaxClientConnections), 1, 10_000, "")
+	within("kv.max_client_streams", int64(c.KV.MaxClientStreams), 1, 1e6, "")
 	within("kv.max_client_watches", int64(c.KV.MaxClientWatches), 1, 1e6, "")
+	within("kv.max_client_bytes", int64(c.KV.MaxClientBytes), 8<<20, 1<<40, "bytes")
 	c.validateSQL(bad)
 	within("sql.max_connections", int64(c.SQL.MaxConnections), 1, 10_000, "")
 	lasting("sql.timeout", c.SQL.Timeout, 10*time.Millisecond, 24*time.Hour)

@@ -25,8 +25,9 @@ import (
 func Apps(c *config.Config) []view.AppKind {
 	kv := etcd.Options{
 		Listen: c.KV.Listen, Cert: c.KV.Cert, Key: c.KV.Key, ClientCA: c.KV.ClientCA,
-		Quota: int64(c.KV.Quota), CommitInterval: c.KV.CommitInterval,
-		MaxClientWatches: c.KV.MaxClientWatches, ProgressInterval: c.KV.ProgressInterval,
+		Quota: int64(c.KV.Quota), CommitInterval: c.KV.CommitInterval, ProgressInterval: c.KV.ProgressInterval,
+		MaxClientConnections: c.KV.MaxClientConnections, MaxClientStreams: c.KV.MaxClientStreams,
+		MaxClientWatches: c.KV.MaxClientWatches, MaxClientBytes: int(c.KV.MaxClientBytes),
 	}
 	zk := zookeeper.Options{
 		Listen: c.ZooKeeper.Listen, Cert: c.ZooKeeper.Cert, Key: c.ZooKeeper.Key, ClientCA: c.ZooKeeper.ClientCA,

@@ -1,0 +1,176 @@
+package etcd
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/peer"
+)
+
+const (
+	greedy, modest, local = "192.0.2.1", "192.0.2.2", "127.0.0.1"
+
+	rangeA = `{"key":"YQ=="}`
+	watchA = `{"create_request":{"key":"YQ=="}}`
+)
+
+// connectFrom returns a client that has connected from an IP address.
+func (n *testNode) connectFrom(ip string) *clientv3.Client {
+	n.t.Helper()
+	n.from(ip)
+	c := n.connect(clientv3.Config{})
+	require.NoError(n.t, second(c.Get(soon(n.t), "a")))
+	return c
+}
+
+func TestClientName(t *testing.T) {
+	for remote, want := range map[string]string{
+		"127.0.0.2:1": "", "[::1]:1": "", "192.0.2.1:1": "192.0.2.1", "[::ffff:192.0.2.1]:1": "192.0.2.1", "[2001:db8::7]:1": "2001:db8::/64",
+	} {
+		require.Equal(t, want, clientName(remote), remote)
+	}
+}
+
+func TestConnectionLimit(t *testing.T) {
+	n := startNode(t, newLog(), Options{MaxClientConnections: 2}, nowhere(t))
+	served := func() bool {
+		conn, err := net.Dial("tcp", n.listener.Addr().String())
+		require.NoError(t, err)
+		defer conn.Close()
+		fmt.Fprint(conn, "GET /version HTTP/1.0\r\n\r\n")
+		answer, _ := io.ReadAll(conn)
+		return len(answer) > 0
+	}
+	first := n.connectFrom(greedy)
+	n.connectFrom(greedy)
+	require.False(t, served())
+	for _, ip := range []string{modest, local, local, local} {
+		n.connectFrom(ip)
+	}
+	n.from(greedy)
+	first.Close()
+	eventually(t, "a closed connection does not count", served)
+}
+
+// TestStreamLimit: the calls of a client count together, on all its connections and protocols.
+func TestStreamLimit(t *testing.T) {
+	n, ctx := startNode(t, newLog(), Options{MaxClientStreams: 2}, nowhere(t)), soon(t)
+	other, a, b := n.connectFrom(modest), n.connectFrom(greedy), n.connectFrom(greedy)
+	n.stream("/v3/watch", watchA)(new(etcdserverpb.WatchResponse))
+	get := func() error { return second(b.Get(ctx, "a")) }
+	require.NoError(t, get())
+
+	// A unary call counts before its request has arrived.
+	silent, end := context.WithCancel(ctx)
+	defer end()
+	eventually(t, "the silent call counts", func() bool {
+		_, err := a.ActiveConnection().NewStream(silent, &grpc.StreamDesc{ClientStreams: true}, etcdserverpb.KV_Put_FullMethodName)
+		return err == nil && get() != nil
+	})
+	end()
+	eventually(t, "an ended call does not count", func() bool { return get() == nil })
+
+	eventually(t, "a second stream begins", func() bool {
+		w := openWatch(t, a)
+		w.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: &etcdserverpb.WatchCreateRequest{}}})
+		return second(w.Recv()) == nil
+	})
+	require.ErrorIs(t, get(), rpctypes.ErrTooManyRequests)
+	require.ErrorIs(t, second(openWatch(t, b).Recv()), rpctypes.ErrGRPCRequestTooManyRequests)
+	require.Equal(t, http.StatusTooManyRequests, n.post("/v3/kv/range", strings.NewReader(rangeA)).StatusCode)
+	require.NoError(t, second(other.Get(ctx, "a")))
+}
+
+// TestWatchLimit: watches over gRPC and JSON count together, and a client cannot claim another
+// name.
+func TestWatchLimit(t *testing.T) {
+	n := startNode(t, newLog(), Options{MaxClientWatches: 2}, nowhere(t))
+	own := openWatch(t, n.connectFrom(local))
+	for range 3 {
+		require.False(t, own.create(&etcdserverpb.WatchCreateRequest{}).Canceled)
+	}
+	w := openWatch(t, n.connectFrom(greedy))
+	first := w.create(&etcdserverpb.WatchCreateRequest{})
+	next, resp := n.stream("/v3/watch", watchA+watchA, "Grpc-Metadata-"+clientField, ""), new(etcdserverpb.WatchResponse)
+	next(resp)
+	require.False(t, resp.Canceled)
+	next(resp)
+	require.Contains(t, resp.CancelReason, "too many requests")
+	require.Contains(t, w.create(&etcdserverpb.WatchCreateRequest{}).CancelReason, "too many requests")
+
+	cancel := &etcdserverpb.WatchCancelRequest{WatchId: first.WatchId}
+	require.NoError(t, w.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CancelRequest{CancelRequest: cancel}}))
+	require.True(t, w.next().Canceled)
+	require.False(t, w.create(&etcdserverpb.WatchCreateRequest{}).Canceled)
+}
+
+// TestByteLimit: requests count while they are in progress, and keys while they are watched.
+func TestByteLimit(t *testing.T) {
+	log, ctx, large := newLog(), soon(t), string(make([]byte, 600_000))
+	n := startNode(t, log, Options{MaxClientBytes: 1_000_000}, nowhere(t))
+	other, c := n.connectFrom(modest), n.connectFrom(greedy)
+	put := func() error { return second(c.Put(ctx, "k", large)) }
+	post := func() int {
+		return n.post("/v3/kv/range", strings.NewReader(strings.Repeat(" ", 500_000)+rangeA)).StatusCode
+	}
+	for range 3 {
+		require.NoError(t, put())
+	}
+
+	log.Hang = make(chan struct{})
+	done := make(chan error, 1)
+	go func() { done <- put() }()
+	eventually(t, "the put waits for the log", func() bool { return log.Hanging() == 1 })
+	require.ErrorIs(t, put(), rpctypes.ErrTooManyRequests)
+	require.Equal(t, http.StatusTooManyRequests, post())
+	require.NoError(t, second(other.Get(ctx, large, clientv3.WithSerializable())))
+	close(log.Hang)
+	require.NoError(t, <-done)
+
+	watching, end := context.WithCancel(ctx)
+	defer end()
+	eventually(t, "the watch begins", func() bool {
+		return !(<-c.Watch(watching, large, clientv3.WithCreatedNotify())).Canceled
+	})
+	require.ErrorIs(t, put(), rpctypes.ErrTooManyRequests)
+	end()
+	eventually(t, "an ended watch does not count", func() bool { return put() == nil })
+	require.Equal(t, http.StatusOK, post())
+}
+
+// TestBodyLimit: the gateway accepts the largest request, but no endless body.
+func TestBodyLimit(t *testing.T) {
+	n := startNode(t, newLog(), Options{}, nowhere(t))
+	value := base64.StdEncoding.EncodeToString(make([]byte, maxRequest-100))
+	require.Equal(t, http.StatusOK, n.post("/v3/kv/put", strings.NewReader(`{"key":"YQ==","value":"`+value+`"}`)).StatusCode)
+	resp := n.post("/v3/kv/range", strings.NewReader(strings.Repeat(" ", maxBody)+rangeA))
+	require.Equal(t, http.StatusBadRequest, resp.StatusCode)
+	text, err := io.ReadAll(resp.Body)
+	require.NoError(t, err)
+	require.Contains(t, string(text), "etcdserver: request is too large")
+}
+
+// TestLimitsAllocateNothing: puts and gets pass the limits.
+func TestLimitsAllocateNothing(t *testing.T) {
+	o := Options{}
+	o.ensureDefaults()
+	s := &server{clients: newClients(nil, o)}
+	c, _ := s.clients.join(greedy)
+	ctx, r := peer.NewContext(t.Context(), &peer.Peer{Addr: &origin{client: c}}), &etcdserverpb.PutRequest{Key: []byte("k")}
+	call := limited{clients: s.clients}.unary(func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+		return s.unary(ctx, r, nil, func(context.Context, any) (any, error) { return nil, nil })
+	})
+	require.NoError(t, second(call(nil, ctx, nil, nil)))
+	require.Zero(t, testing.AllocsPerRun(100, func() { call(nil, ctx, nil, nil) }))
+}
