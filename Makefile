@@ -94,7 +94,7 @@ screenshots: node-present build web/explorer/node_modules/.ledgerd-installed ## 
 
 # The programs of etcd are built in a module of their own; the first build takes a few minutes. The tests
 # run bin/ledgerd, which the cache of go test does not know, hence -count=1.
-ETCD_TESTS ?= ^(TestEtcdctl|TestImport)$$
+ETCD_TESTS ?= ^(TestEtcdctl|TestImport|TestMetrics)$$
 ETCD_ENV = LEDGERD_BIN=$(CURDIR)/bin/ledgerd LEDGERD_ETCD_PROGRAMS=$(CURDIR)/bin/etcd
 
 .PHONY: etcd

@@ -130,6 +130,7 @@ func (s *server) services(m metrics) *grpc.Server {
 	v3lockpb.RegisterLockServer(to, locks{server: s})
 	v3electionpb.RegisterElectionServer(to, locks{server: s})
 	grpc_health_v1.RegisterHealthServer(to, health.NewServer())
+	m.calls.InitializeMetrics(rpc) // dashboards subtract ended streams from started ones, also before the first end
 	return rpc
 }
 

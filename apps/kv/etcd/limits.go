@@ -69,7 +69,10 @@ func clientName(remote string) string {
 type clients struct {
 	net.Listener
 	opts Options
-	mu   struct {
+
+	received, sent atomic.Int64 // bytes of all connections
+
+	mu struct {
 		sync.Mutex
 		byName map[string]*client
 	}
@@ -175,6 +178,18 @@ type clientConn struct {
 	all     *clients
 	from    origin
 	closing sync.Once
+}
+
+func (c *clientConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	c.all.received.Add(int64(n))
+	return n, err
+}
+
+func (c *clientConn) Write(p []byte) (int, error) {
+	n, err := c.Conn.Write(p)
+	c.all.sent.Add(int64(n))
+	return n, err
 }
 
 // RemoteAddr implements net.Conn.

@@ -31,6 +31,9 @@ func (s *server) newMetrics() metrics {
 	gauge := func(name, help string, value func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, value)
 	}
+	counter := func(name, help string, value func() int64) prometheus.Collector {
+		return prometheus.NewCounterFunc(prometheus.CounterOpts{Name: name, Help: help}, func() float64 { return float64(value()) })
+	}
 	calls := grpcprometheus.NewServerMetrics()
 	return metrics{calls, []prometheus.Collector{
 		calls,
@@ -41,6 +44,11 @@ func (s *server) newMetrics() metrics {
 		}),
 		gauge("etcd_server_proposals_committed_total", "Last LSN of the log.", func() float64 { return float64(s.site.Status().Tail - 1) }),
 		gauge("etcd_server_proposals_applied_total", "Last LSN that the key-value store has applied.", func() float64 { return float64(s.Applied()) }),
+		gauge("etcd_server_proposals_pending", "Commands of clients that wait for the log.", func() float64 { return float64(s.pending.Load()) }),
+		counter("etcd_server_proposals_failed_total", "Commands of clients that the log has refused, or not answered in time.", s.failed.Load),
+		counter("etcd_server_leader_changes_seen_total", "Leaders that this node has seen, except under Byzantine engines.", s.leaderChanges.Load),
+		counter("etcd_network_client_grpc_received_bytes_total", "Bytes from clients, JSON included.", s.clients.received.Load),
+		counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to clients, JSON included.", s.clients.sent.Load),
 	}}
 }
 

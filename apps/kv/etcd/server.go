@@ -37,6 +37,11 @@ type server struct {
 	quota    storage.Quota
 	standing atomic.Pointer[standing]
 	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
+
+	// For the metrics:
+	lastLeader      atomic.Uint64
+	leaderChanges   atomic.Int64
+	pending, failed atomic.Int64 // proposals
 }
 
 func newServer(a app, p *view.Player, l net.Listener) *server {
@@ -82,6 +87,10 @@ func (s *server) look() {
 		now.leader = now.member // some engines have no leader
 	}
 	s.standing.Store(now)
+	// Under Byzantine engines the members take turns, so a new leader is no event.
+	if now.leader != 0 && chain[len(chain)-1].Spec.Faults == consensus.CrashFaults && s.lastLeader.Swap(now.leader) != now.leader {
+		s.leaderChanges.Add(1)
+	}
 }
 
 // propose sends a command through the log, and returns what Apply returned for it. The error is one
@@ -107,8 +116,11 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 	}
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
+	s.pending.Add(1)
 	out, err := s.player.Propose(limited, payload)
+	s.pending.Add(-1)
 	if err != nil {
+		s.failed.Add(1)
 		return nil, unavailable(ctx, err)
 	}
 	result := out.Result.(*apply.Result)
