@@ -31,11 +31,14 @@ type database struct {
 type position struct {
 	Applied   consensus.LSN    // the log has been played up to here
 	Done      uint64           // number of commands of the next batch that are contained too
-	Anchor    consensus.LSN    // the last entry that changed the state; above Applied if Done > 0
+	Anchor    consensus.LSN    // the last entry that changed the state; above Applied within a batch
 	LogDigest consensus.Digest // the log's digest at Anchor
 	Clock     [48]byte         // the encoded view.Clock of the last batch
 	Block     consensus.LSN    // the first LSN whose block is not shown below /evm/; 0: clients own these keys
 }
+
+// whole reports whether the state is that after Applied, without a part of what follows.
+func (p position) whole() bool { return p.Anchor <= p.Applied && p.Block <= p.Applied+1 }
 
 // own is the bucket for what etcd does not store: the position, and the deadlines of the leases.
 // etcd ignores it.

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"encoding/binary"
 	"math"
 	"sync/atomic"
 	"testing"
@@ -9,8 +10,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 )
 
@@ -111,4 +115,54 @@ func TestExtraTime(t *testing.T) {
 		require.EqualValues(t, 5, left)
 	}
 	require.NoError(t, s.Close())
+}
+
+// TestCrashAfterExpiry: a commit may store an expired lease without the position of its batch. Such
+// a state is not that of any LSN, so it must have no fingerprint until the batch is applied again.
+func TestCrashAfterExpiry(t *testing.T) {
+	i := &instance{dir: t.TempDir()}
+	i.Open(t)
+	perform(t, i.store, grant(7, 5))
+	granted := i.store.Applied()
+	var late view.Clock
+	encoded, err := late.MarshalBinary()
+	require.NoError(t, err)
+	binary.BigEndian.PutUint64(encoded, uint64(time.Hour.Milliseconds()))
+	require.NoError(t, late.UnmarshalBinary(encoded))
+	batch := view.Batch{Entries: []consensus.Entry{{LSN: granted + 3}}, Clock: late}
+	batch.Commands = []view.Command{{Entry: &batch.Entries[0], Payload: encode(t, &request{AuthStatus: new(etcdserverpb.AuthStatusRequest)})}}
+
+	// The file gets the position that a commit between the expiry and the command would store.
+	var expired position
+	i.store.applier = peek{i.store.applier, func() { expired = i.store.db.tx.position() }}
+	_, err = i.store.Apply(t.Context(), batch)
+	require.NoError(t, err)
+	require.Empty(t, i.store.Leases().Leases())
+	want := digestOf(t, i.store)
+	i.store.db.tx.move(expired)
+	i.store.db.ForceCommit()
+	i.Crash(t)
+	i.Open(t)
+
+	require.Equal(t, granted, i.store.Applied())
+	require.NoError(t, i.store.Advance(t.Context(), granted+2))
+	for _, lsn := range []consensus.LSN{granted, granted + 2} {
+		_, err = i.store.Fingerprint(lsn)
+		require.Error(t, err)
+	}
+	_, err = i.store.Apply(t.Context(), batch)
+	require.NoError(t, err)
+	require.Equal(t, want, digestOf(t, i.store))
+	require.NoError(t, i.store.Close())
+}
+
+// peek calls a function before each command.
+type peek struct {
+	apply.UberApplier
+	before func()
+}
+
+func (p peek) Apply(r *apply.InternalRaftRequestWrapper, should membership.ShouldApplyV3) *apply.Result {
+	p.before()
+	return p.UberApplier.Apply(r, should)
 }

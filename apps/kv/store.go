@@ -178,7 +178,7 @@ func (s *Store) load() (err error) {
 	s.mu.revisions = revisions{keys.FirstRev(), keys.Rev(), at.Applied}
 	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.contents.digest(s.mu.revisions, at)
 	s.history = new(view.History)
-	if at.Done == 0 && at.Block <= at.Applied+1 { // no part of the next batch
+	if at.whole() {
 		s.history.Add(at.Applied, s.mu.digest)
 	} else {
 		s.mu.revisions.changed++
@@ -231,6 +231,9 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 	done := s.db.begin()
 	if err := s.showBlocks(ctx, b.Entries[0].LSN-1); err != nil {
 		return nil, err
+	}
+	if first, next := b.Entries[0], &s.db.tx.next; next.Anchor < first.LSN { // an expiry is a part of the batch
+		next.Anchor, next.LogDigest = first.LSN, first.Digest
 	}
 	if err := s.leases.expire(b.Clock.Now()); err != nil {
 		return nil, err
@@ -329,7 +332,9 @@ func (s *Store) moveTo(next position, clock view.Clock) {
 	if before.Applied = next.Applied; len(changes) > 0 || before != next { // else only the log has moved
 		s.mu.digest = s.contents.digest(s.mu.revisions, next)
 	}
-	s.history.Add(next.Applied, s.mu.digest)
+	if next.whole() {
+		s.history.Add(next.Applied, s.mu.digest)
+	}
 	s.mu.Unlock()
 	s.applied.Trigger(uint64(next.Applied))
 }
