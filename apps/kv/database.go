@@ -35,10 +35,11 @@ type position struct {
 	LogDigest consensus.Digest // the log's digest at Anchor
 	Clock     [48]byte         // the encoded view.Clock of the last batch
 	Block     consensus.LSN    // the first LSN whose block is not shown below /evm/; 0: clients own these keys
+	Backlog   bool             // the blocks from before the parameter evm are shown in part
 }
 
 // whole reports whether the state is that after Applied, without a part of what follows.
-func (p position) whole() bool { return p.Anchor <= p.Applied && p.Block <= p.Applied+1 }
+func (p position) whole() bool { return p.Anchor <= p.Applied && p.Block <= p.Applied+1 && !p.Backlog }
 
 // own is the bucket for what etcd does not store: the position, and the deadlines of the leases.
 // etcd ignores it.

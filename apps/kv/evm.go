@@ -72,14 +72,14 @@ func (s *Store) ownsEVM(lsn consensus.LSN) bool {
 	return from > 0 && from <= lsn
 }
 
-// showBlocks shows all blocks up to an LSN.
+// showBlocks shows all blocks up to an LSN, if the entry after it has the parameter.
 func (s *Store) showBlocks(ctx context.Context, to consensus.LSN) error {
 	next := &s.db.tx.next
-	if to < next.Block || !s.ownsEVM(to) {
+	if to < next.Block || !s.ownsEVM(to+1) {
 		return nil
 	}
 	if next.Block == 0 {
-		next.Block = 1
+		next.Block, next.Backlog = 1, true
 		txn := s.keys.Write(traceutil.TODO())
 		txn.DeleteRange(evmFirst, evmEnd)
 		txn.End()
@@ -102,9 +102,12 @@ func (s *Store) showNext(ctx context.Context, to consensus.LSN) error {
 		next.Applied = to
 		return nil
 	}
-	if next.Block == 0 {
-		next.Applied = s.evmFrom()
-		return s.showBlocks(ctx, next.Applied)
+	if next.Block == 0 || next.Backlog {
+		if err := s.showBlocks(ctx, s.evmFrom()); err != nil {
+			return err
+		}
+		next.Applied, next.Backlog = s.evmFrom(), false
+		return nil
 	}
 	b, found, err := s.nextBlock(ctx, to)
 	switch {

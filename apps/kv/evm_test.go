@@ -139,7 +139,8 @@ func state(t *testing.T, s *Store) string {
 // TestEVM: however the log is cut, and between whichever two blocks the store crashes, it shows the
 // blocks in the order of the log, and none twice.
 func TestEVM(t *testing.T) {
-	for _, from := range []consensus.LSN{1, 70} {
+	// The parameter begins at an entry of the ledger (65), or at one of the store.
+	for from, step := range map[consensus.LSN]int{1: 29, 65: 61, 66: 61, 70: 61} {
 		c, reads := newChain(t, from), 0
 		whole := c.open(t, &instance{dir: t.TempDir()}, func() error { reads++; return nil })
 		require.NoError(t, c.play(t, whole))
@@ -160,7 +161,7 @@ func TestEVM(t *testing.T) {
 		require.NoError(t, whole.Close())
 
 		crash := errors.New("crash")
-		for at := 1; at < reads; at += 29 {
+		for at := 1; at < reads; at += step {
 			c.MaxRead = at % 5
 			i, left := &instance{dir: t.TempDir()}, at
 			s := c.open(t, i, func() error {
