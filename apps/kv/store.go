@@ -36,7 +36,7 @@ import (
 const App = "kv"
 
 // Rules is the version of what Apply does with a command.
-const Rules = 1
+const Rules = 2
 
 const (
 	fileName = "db"

@@ -21,7 +21,7 @@ import (
 const App = "zookeeper"
 
 // Rules is the version of what Apply does with a command.
-const Rules = 1
+const Rules = 2
 
 const (
 	// syncEvery is the number of LSNs between two syncs of the database. After a power failure, the
