@@ -181,6 +181,9 @@ func (t *batchTx) move(to position) {
 // LockInsideApply implements backend.BatchTx. etcd's packages lock the transaction once for each
 // command, and make all of its changes before they unlock it. So a commit has all or none of them.
 func (t *batchTx) LockInsideApply() {
+	if t.halted.Load() { // the last command may have kept the lock
+		panic(errHalted)
+	}
 	t.BatchTx.LockInsideApply()
 	if t.playing {
 		t.locked = true

@@ -12,6 +12,9 @@ import (
 	"ledgerd/consensus"
 )
 
+// errHalted is the error of a store after a Fatal of etcd's packages, also one during a read.
+var errHalted = fmt.Errorf("%w: etcd's storage has reported a fatal error", consensus.ErrFailed)
+
 // diskFailures are the messages with which etcd's backend reports a failed operation on the file.
 var diskFailures = []string{
 	"failed to begin tx", "failed to commit tx", "failed to rollback tx",

@@ -42,6 +42,15 @@ func TestFatalCommand(t *testing.T) {
 	require.NoError(t, s.Close())
 }
 
+// TestFatalRead: a Fatal during a read, whose panic the reader recovers, stops the store too.
+func TestFatalRead(t *testing.T) {
+	s, err := Open(t.TempDir(), Options{CommitInterval: time.Hour})
+	require.NoError(t, err)
+	require.Panics(t, func() { s.log.Fatal("range failed to find revision pair") })
+	require.ErrorIs(t, s.Advance(t.Context(), 1), consensus.ErrFailed)
+	require.True(t, s.Failed())
+}
+
 // TestFatalDisk: a failed commit ends the process.
 func TestFatalDisk(t *testing.T) {
 	var got error

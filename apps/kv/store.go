@@ -346,6 +346,9 @@ func (s *Store) usable() error {
 	if s.mu.closed {
 		return consensus.ErrClosed
 	}
+	if s.mu.broken == nil && s.halted.Load() {
+		return errHalted
+	}
 	return s.mu.broken
 }
 
