@@ -1,11 +1,13 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock"
@@ -64,11 +66,24 @@ func (s locks) Resign(ctx context.Context, r *v3electionpb.ResignRequest) (*v3el
 	return v3election.NewElectionServer(c).Resign(ctx, r)
 }
 
-// Observe implements v3electionpb.ElectionServer.
+// Observe implements v3electionpb.ElectionServer. Unlike etcd's, it waits for the goroutine that
+// reads the keys, because the store may be closed after the last handler.
 func (s locks) Observe(r *v3electionpb.LeaderRequest, to v3electionpb.Election_ObserveServer) error {
-	c := s.deputy(to.Context())
+	ctx, cancel := context.WithCancel(to.Context())
+	defer cancel()
+	c := s.deputy(ctx)
 	defer c.Close()
-	return v3election.NewElectionServer(c).Observe(r, to)
+	session, err := concurrency.NewSession(c, concurrency.WithLease(-1), concurrency.WithContext(ctx)) // observing needs no lease
+	if err != nil {
+		return err
+	}
+	session.Orphan()
+	for leader := range concurrency.NewElection(session, string(r.Name)).Observe(ctx) {
+		if err = to.Send(&v3electionpb.LeaderResponse{Header: leader.Header, Kv: leader.Kvs[0]}); err != nil {
+			cancel()
+		}
+	}
+	return cmp.Or(err, to.Context().Err())
 }
 
 // deputy returns a client that calls the services directly, with the token or certificate in ctx.

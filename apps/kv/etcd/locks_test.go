@@ -148,6 +148,9 @@ func lockAndElect(t *testing.T, c *clientv3.Client, by caller) {
 	defer giveUp()
 	gone := lock(impatient, new(v3lockpb.LockResponse))
 	queued(3)
+	// As in etcd, the key stays if the caller gives up before its put is answered. Answers come in
+	// the order of the log.
+	lease()
 	giveUp()
 	require.Error(t, <-gone)
 	queued(2) // a caller that gives up leaves the queue
