@@ -15,7 +15,15 @@ TEST_TIMEOUT ?= 10m
 RACE_TIMEOUT ?= 25m
 
 # The packages with goroutines; the race detector costs five to ten times.
-RACE_PACKAGES ?= ./apps/... ./consensus/... ./ledger/... ./rpc/...
+RACE_PACKAGES ?= $(filter-out %/consensus/sim,$(shell $(GO) list ./consensus/... ./ledger/... ./rpc/... ./apps/...))
+
+# Tests that are slow under the race detector, and whose goroutines other tests cover. `make unit`
+# runs them without the detector, and `.ci/long race` with it.
+RACE_SKIP ?= TestCatalog TestPowerCut TestNewestLogsAgainstScan TestVerifyFindsDamage TestRandomCheats/seed_[123] \
+	TestOtherOptions TestRollBack/(few_marks|proofs|pruned|wipes) TestLargeBlocks/(each_a_mark|few_marks|proofs|pruned) \
+	TestTraceFilter TestIdleWebsocketIsSmall TestSameAsSQLite TestDamagedTransactions TestContract/CrashAnywhere \
+	TestExplore TestRecoverCrash TestRestoreCrash TestPlantedFaults TestLoglet/members=5 TestLogletSmall \
+	TestClockJump/members=[35] TestStranded TestByzantineFullPools
 
 # Rounds of kill -9 under load (test/crash).
 export LEDGERD_CRASH_ROUNDS ?= 20
@@ -40,9 +48,10 @@ release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers se
 .PHONY: test
 test: unit clients explorer etcd sql zookeeper ## all tests: Go, then the clients that nobody here wrote
 
+# The longest package comes first, so that it does not run alone at the end.
 .PHONY: unit
 unit: ## the Go tests; those of members that lie are in a build of their own
-	$(GOTEST) -timeout $(TEST_TIMEOUT) ./...
+	$(GOTEST) -timeout $(TEST_TIMEOUT) ./test/testnet ./...
 	$(GOTEST) -timeout $(TEST_TIMEOUT) -tags byzantine -run '^TestByzantine' ./consensus/comet
 
 .PHONY: clients
@@ -176,10 +185,13 @@ race: export LEDGERD_BLOCKS ?= 50
 race: export LEDGERD_BUBBLE_SEEDS ?= 4
 race: export LEDGERD_SIM_SEEDS ?= 10
 
+# One expression of whole names: ^TestA$|^TestB$/^part$
+RACE_FLAGS = -race -timeout $(RACE_TIMEOUT) -skip '$(subst $(eval) ,|,$(foreach test,$(RACE_SKIP),^$(subst /,$$/^,$(test))$$))'
+
 .PHONY: race
 race: ## the packages with goroutines, under the race detector
-	$(GOTEST) -race -timeout $(RACE_TIMEOUT) $(RACE_PACKAGES)
-	$(GOTEST) -race -timeout $(RACE_TIMEOUT) -tags byzantine -run '^TestByzantine' ./consensus/comet
+	$(GOTEST) $(RACE_FLAGS) $(RACE_PACKAGES)
+	$(GOTEST) $(RACE_FLAGS) -tags byzantine -run '^TestByzantine' ./consensus/comet
 
 # govulncheck ends with 3 when it found something. Any other failure that comes from not reaching
 # its database is said and forgiven, since a build machine may have no network.
