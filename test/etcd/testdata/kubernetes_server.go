@@ -46,6 +46,7 @@ func RunEtcd(t testing.TB, cfg *embed.Config) *kubernetes.Client {
 	for lines := bufio.NewScanner(stdout); address == "" && lines.Scan(); {
 		if strings.HasPrefix(lines.Text(), "ready ") {
 			_, address, _ = strings.Cut(lines.Text(), "kv=")
+			address, _, _ = strings.Cut(address, " ")
 		}
 	}
 	if address == "" {
