@@ -18,9 +18,10 @@ import (
 var skipped = []string{
 	"TestAlarm", "TestAlarmlistOnMemberRestart", "TestAuthAlarm", // a quota of 52 KB; the least is 16 MiB
 	"TestAuthMemberAdd", "TestAuthMemberRemove", "TestMemberAdd", "TestMemberRemove", // `ledgerd log reconfigure` does that
-	"TestAuthJWTOnly",                 // tokens that another program signs
-	"TestAuthority",                   // reads the messages of etcd's gRPC library
-	"TestLeaseGrantTimeToLiveExpired", // wants the end of a lease within a second; the log's clock takes up to two
+	"TestAuthJWTOnly", // tokens that another program signs
+	"TestAuthority",   // reads the messages of etcd's gRPC library
+	// These want the end of a lease within a second; the log's clock takes up to two.
+	"TestLeaseGrantTimeToLiveExpired", "TestAuthLeaseTimeToLiveExpired",
 }
 
 // TestCommon runs the tests that etcd runs with every kind of cluster, tests/common. Where they
