@@ -22,11 +22,14 @@ import (
 	lockgw "go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb/gw"
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -134,6 +137,28 @@ func (s *server) services(m metrics) *grpc.Server {
 	return rpc
 }
 
+// checkStream decodes the requests of a call that takes several. The gateway would only log a
+// malformed one, and the client would wait for an answer.
+func checkStream(codec runtime.Marshaler, path string, body []byte) error {
+	var request proto.Message
+	switch path {
+	case "/v3/watch":
+		request = new(etcdserverpb.WatchRequest)
+	case "/v3/lease/keepalive":
+		request = new(etcdserverpb.LeaseKeepAliveRequest)
+	default:
+		return nil
+	}
+	requests := codec.NewDecoder(bytes.NewReader(body))
+	for n := 0; ; n++ {
+		if err := requests.Decode(request); errors.Is(err, io.EOF) && n > 0 {
+			return nil
+		} else if err != nil {
+			return status.Errorf(codes.InvalidArgument, "ledgerd: request %d of the stream: %v", n+1, err)
+		}
+	}
+}
+
 // handler returns the HTTP interface: the services as JSON below /v3/, and what monitors ask for.
 func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handler, error) {
 	codec := &runtime.HTTPBodyMarshaler{
@@ -155,7 +180,11 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 	call := func(w http.ResponseWriter, r *http.Request) {
 		b := &body{client: s.clients.named(clientName(r.RemoteAddr))}
 		defer b.close()
-		if err := b.fill(w, r); err != nil {
+		err := b.fill(w, r)
+		if err == nil {
+			err = checkStream(codec, r.URL.Path, b.text.Bytes())
+		}
+		if err != nil {
 			runtime.HTTPError(r.Context(), gateway, codec, w, r, err)
 			return
 		}

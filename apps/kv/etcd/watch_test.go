@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -65,6 +66,16 @@ func TestHalfClosed(t *testing.T) {
 		var renewed etcdserverpb.LeaseKeepAliveResponse
 		next(&renewed)
 		require.EqualValues(t, 60, renewed.TTL)
+	}
+}
+
+// TestMalformedStream: the gateway refuses a stream whose requests it cannot decode.
+func TestMalformedStream(t *testing.T) {
+	n := startNode(t, newLog(), Options{}, nowhere(t))
+	for _, path := range []string{"/v3/watch", "/v3beta/watch", "/v3/lease/keepalive"} {
+		for _, body := range []string{"", "xx", "{", `{}{"ID":"x","create_request":{"key":"!!"}}`} {
+			require.Equal(t, http.StatusBadRequest, n.post(path, strings.NewReader(body)).StatusCode, "%s %s", path, body)
+		}
 	}
 }
 
