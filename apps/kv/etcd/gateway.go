@@ -44,6 +44,8 @@ const (
 	// workers is the number of goroutines that serve one call after the other, and so keep their
 	// grown stacks. Further calls get new goroutines.
 	workers = 128
+	// stopGrace is the time that handlers have at a stop to remove their callers from locks.
+	stopGrace = time.Second
 )
 
 // serve serves gRPC and HTTP until ctx ends. The caller may close the store afterwards.
@@ -81,6 +83,7 @@ func (s *server) serve(ctx context.Context) error {
 	<-ctx.Done()
 	web.Close()
 	l.Close()
+	defer time.AfterFunc(stopGrace, func() { close(s.overdue) }).Stop()
 	return s.unlessFailed(func() error {
 		rpc.Stop()
 		s.helpers.Wait()

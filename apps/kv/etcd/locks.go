@@ -88,8 +88,17 @@ func (s locks) Observe(r *v3electionpb.LeaderRequest, to v3electionpb.Election_O
 
 // deputy returns a client that calls the services directly, with the token or certificate in ctx.
 // The client outlives ctx, because it removes a caller that gives up from the queue of a lock.
+// Without a quorum that would delay a stop, so the client ends when the stop is overdue.
 func (s locks) deputy(ctx context.Context) *clientv3.Client {
-	c := clientv3.NewCtxClient(context.WithoutCancel(ctx), clientv3.WithZapLogger(quiet))
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	c := clientv3.NewCtxClient(ctx, clientv3.WithZapLogger(quiet))
+	s.helpers.Go(func() {
+		defer cancel()
+		select {
+		case <-s.overdue:
+		case <-c.Ctx().Done():
+		}
+	})
 	c.KV = clientv3.NewKVFromKVClient(adapter.KvServerToKvClient(keys{server: s.server}), c)
 	c.Lease = unrenewed{clientv3.NewLeaseFromLeaseClient(adapter.LeaseServerToLeaseClient(leases{server: s.server}), c, time.Second)}
 	c.Watcher = clientv3.NewWatchFromWatchClient(directWatch{s.server}, c)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -172,4 +173,35 @@ func lockAndElect(t *testing.T, c *clientv3.Client, by caller) {
 	require.Equal(t, won.Leader.Key, leader.Kv.Key)
 	require.NoError(t, by.call(ctx, v3electionpb.Election_Resign_FullMethodName, &v3electionpb.ResignRequest{Leader: won.Leader}, new(v3electionpb.ResignResponse)))
 	queued(0)
+}
+
+// TestStopWithoutQuorum: a caller that waits for a lock cannot leave the queue without a quorum. The
+// node stops without waiting for that proposal's timeout.
+func TestStopWithoutQuorum(t *testing.T) {
+	log := newLog()
+	log.Hang = make(chan struct{})
+	quorum, lose := context.WithCancel(t.Context())
+	defer lose()
+	go func() {
+		for quorum.Err() == nil {
+			select {
+			case log.Hang <- struct{}{}: // lets one append pass
+			case <-quorum.Done():
+			}
+		}
+	}()
+	n, ctx := startNode(t, log, Options{}, nowhere(t)), soon(t)
+	c := n.connect(clientv3.Config{})
+	locks, r := v3lockpb.NewLockClient(c.ActiveConnection()), &v3lockpb.LockRequest{Name: []byte("l")}
+	require.NoError(t, second(locks.Lock(ctx, r)))
+	go locks.Lock(ctx, r)
+	eventually(t, "the second caller waits", func() bool {
+		got, err := c.Get(ctx, "l/", clientv3.WithPrefix())
+		return err == nil && got.Count == 2
+	})
+	require.NoError(t, second(c.Put(ctx, "k", "the caller's put is answered before this one")))
+	lose()
+	begun := time.Now()
+	require.NoError(t, n.stop())
+	require.Less(t, time.Since(begun), patience)
 }

@@ -37,6 +37,7 @@ type server struct {
 	quota    storage.Quota
 	standing atomic.Pointer[standing]
 	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
+	overdue  chan struct{}  // closed stopGrace after the stop has begun
 
 	// For the metrics:
 	lastLeader      atomic.Uint64
@@ -45,7 +46,7 @@ type server struct {
 }
 
 func newServer(a app, p *view.Player, l net.Listener) *server {
-	s := &server{app: a, player: p, address: l.Addr(), clients: newClients(l, a.opts)}
+	s := &server{app: a, player: p, address: l.Addr(), clients: newClients(l, a.opts), overdue: make(chan struct{})}
 	s.quota = storage.NewBackendQuota(quiet, a.opts.Quota, a.Backend(), kv.App)
 	s.look()
 	return s
