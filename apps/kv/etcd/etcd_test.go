@@ -309,7 +309,9 @@ func TestImport(t *testing.T) {
 	_, err = Import(ctx, to, file, func(int, int) {})
 	require.ErrorIs(t, err, errNotEmpty)
 	text[len(text)/2] ^= 1
-	require.NoError(t, os.WriteFile(file, text, 0o600))
-	_, err = Import(ctx, node(t, newLog(), Options{}), file, func(int, int) {})
-	require.ErrorIs(t, err, consensus.ErrCorrupt)
+	for _, damaged := range [][]byte{text, nil} {
+		require.NoError(t, os.WriteFile(file, damaged, 0o600))
+		_, err = Import(ctx, to, file, func(int, int) {})
+		require.ErrorIs(t, err, consensus.ErrCorrupt)
+	}
 }

@@ -88,7 +88,7 @@ func unpack(file, to string) error {
 	if err != nil {
 		return err
 	}
-	if len(want) != 0 && !bytes.Equal(want, sum.Sum(nil)) {
+	if size == 0 || len(want) != 0 && !bytes.Equal(want, sum.Sum(nil)) {
 		return fmt.Errorf("%w: %s is no snapshot of etcd, or is damaged", consensus.ErrCorrupt, file)
 	}
 	return nil
@@ -128,7 +128,9 @@ func (i *importer) checkTarget(ctx context.Context) error {
 		limited, cancel := context.WithTimeout(ctx, patience) // a client would wait for an absent store for ever
 		page, err := i.to.Get(limited, next, clientv3.WithFromKey(), clientv3.WithLimit(checkPage))
 		cancel()
-		if err != nil {
+		if errors.Is(err, rpctypes.ErrUserEmpty) {
+			return fmt.Errorf("the store at %s needs a user with the role root: %w", i.to.Endpoints()[0], err)
+		} else if err != nil {
 			return fmt.Errorf("the store at %s does not answer: %w", i.to.Endpoints()[0], err)
 		}
 		for _, found := range page.Kvs {
