@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // maintenance is the service Maintenance.
@@ -154,5 +156,8 @@ func (s maintenance) MoveLeader(ctx context.Context, _ *etcdserverpb.MoveLeaderR
 
 // Downgrade implements etcdserverpb.MaintenanceServer.
 func (s maintenance) Downgrade(ctx context.Context, _ *etcdserverpb.DowngradeRequest) (*etcdserverpb.DowngradeResponse, error) {
-	return nil, s.instead(ctx, "version")
+	if err := s.administers(ctx); err != nil {
+		return nil, err
+	}
+	return nil, status.Error(codes.Unimplemented, "ledgerd cannot downgrade the store alone, because one binary has all applications")
 }
