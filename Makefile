@@ -48,10 +48,9 @@ release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers se
 .PHONY: test
 test: unit clients explorer etcd sql zookeeper ## all tests: Go, then the clients that nobody here wrote
 
-# The longest package comes first, so that it does not run alone at the end.
 .PHONY: unit
 unit: ## the Go tests; those of members that lie are in a build of their own
-	$(GOTEST) -timeout $(TEST_TIMEOUT) ./test/testnet ./...
+	$(GOTEST) -timeout $(TEST_TIMEOUT) ./...
 	$(GOTEST) -timeout $(TEST_TIMEOUT) -tags byzantine -run '^TestByzantine' ./consensus/comet
 
 .PHONY: clients
