@@ -191,11 +191,13 @@ func TestFeedAfterRevert(t *testing.T) {
 	require.NoError(t, err)
 	defer ws.Close()
 	require.NoError(t, ws.WriteJSON(map[string]any{"type": "subscribe", "filters": []any{map[string]any{"kind": "block"}}, "credit": 100}))
+	deadline := time.Now().Add(patience) // one for all reads, because heartbeats never stop
 	read := func() (m protocol.Message) {
-		require.NoError(t, ws.SetReadDeadline(time.Now().Add(patience)))
+		require.NoError(t, ws.SetReadDeadline(deadline))
 		require.NoError(t, ws.ReadJSON(&m))
 		return m
 	}
+	require.Equal(t, protocol.TypeSubscribed, read().Type) // the subscription begins at the head of this moment
 	p.transfer(2)
 	cursor := ""
 	for blocks := 0; blocks < 2; {
