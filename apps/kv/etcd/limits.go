@@ -246,7 +246,7 @@ func (l limited) stream(next grpc.StreamHandler) grpc.StreamHandler {
 // maxBody is the number of bytes of a request in JSON. Base64 adds a third to keys and values.
 const maxBody = 2 * maxRequest
 
-// A body is a request to the gateway. It counts towards its client's bytes until it is closed.
+// A body is a request to the gateway. Its size counts towards the client's bytes until close.
 type body struct {
 	client *client
 	text   bytes.Buffer
