@@ -33,8 +33,10 @@ func (c console) zookeeperImport() *cobra.Command {
 		Long: `Copies the nodes from FILE, a snapshot.* in the folder version-2 of a ZooKeeper server, to the tree of a running network. The
 tree must be empty. Data, ACLs, versions, times and the numbers of sequential nodes come over; ephemeral nodes stay behind.
 
-ZooKeeper writes a complete snapshot when it starts. So stop its clients, restart one server, and take the newest file.`,
-		Example: "  ledgerd zookeeper import /var/lib/zookeeper/version-2/snapshot.1f --server 127.0.0.1:2181",
+The command reads no transaction log (log.*), so it silently omits all changes after FILE. A server's newest snapshot is
+usually incomplete, also after a restart. Stop the ensemble, start a standalone server on a copy of the leader's snapshots
+and logs, and import the snapshot that this server writes. docs/zookeeper.md has the steps.`,
+		Example: "  ledgerd zookeeper import copy/version-2/snapshot.1f --server 127.0.0.1:2181",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			conn, err := dialZooKeeper(address, secure)
