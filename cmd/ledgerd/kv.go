@@ -41,7 +41,10 @@ func (c console) kvImport() *cobra.Command {
 		Long: `Copies the newest keys, the leases, and the users with their roles from FILE, which ` + "`etcdctl snapshot save`" + ` has made,
 to the key-value store of a running network. The store must be empty, except for keys from an interrupted import of FILE.
 Old revisions stay behind, and the leases are renewed until the import ends. If clients of etcd had to log in, they have
-to afterwards, with the same passwords.`,
+to afterwards, with the same passwords.
+
+Revisions start again at 1, so a resumed watch silently misses changes. Stop all clients before the snapshot, and start them
+anew after the import.`,
 		Example: "  ledgerd kv import snapshot.db --endpoint http://127.0.0.1:2379",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
