@@ -454,7 +454,7 @@ func (c *Config) keys() []key {
 
 		{"log.format", &c.Log.Format, strings.Join(logFormats, " or ") + "."},
 		{"log.level", &c.Log.Level, strings.Join(logLevels, ", ") + "."},
-		{"log.retain", &c.Log.Retain, "Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it."},
+		{"log.retain", &c.Log.Retain, "Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every too."},
 		{"log.hold", &c.Log.Hold, "Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. Beyond that, the application can only continue from a snapshot of another node."},
 		{"log.max_write", &c.Log.MaxWrite, "Time for a write to the shared log, with its fsync. If a write takes longer, the disk hangs, and the process ends with exit code 74."},
 		{"log.reserve", &c.Log.Reserve, "Minimum of free disk space. Below it, the node accepts no transactions, so that the log does not fill the disk; \"0B\" for no limit."},
