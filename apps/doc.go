@@ -30,6 +30,7 @@
 //  1. A state machine with the methods of view.App. Apply is a function of the state and the
 //     commands: it sees no clock, no random numbers and no network, and does not depend on the
 //     order of a Go map. It answers a bad command with a result. An error stops the application.
+//     Apply must bound its own time and memory, because every node runs it in the ledger's process.
 //     Command.Author is the member that accepted the command. No member can forge it, so Apply can
 //     grant rights by it, as counter does.
 //  2. A network interface: HTTP below a path (view.Server), or another protocol with a port of its
@@ -37,9 +38,11 @@
 //     Player.Sync before it reads. After a consensus.ErrUnknownFate it must not say that nothing
 //     happened.
 //  3. A function Kind that declares the application (view.AppKind). Call it in
-//     cmd/ledgerd/internal/specs/apps.go. `ledgerd log reconfigure --apps +NAME` adds the
-//     application to a network. Its function Describe says in a line what a command does, for the
-//     people who read the log. If the Kind has ValidateParams, --app-param NAME.PARAMETER=VALUE
+//     cmd/ledgerd/internal/specs/apps.go, in your own copy of this repository: other modules cannot
+//     import the node. A port of its own also needs settings and wiring in cmd/ledgerd.
+//     `ledgerd log reconfigure --apps +NAME` adds the application to a network. The Kind's
+//     function Describe says in a line what a command does, for the people who read the log.
+//     If the Kind has ValidateParams, --app-param NAME.PARAMETER=VALUE
 //     sets parameters, which Apply reads with AppSite.Params.
 //  4. If the state is worth a question in SQL: tables (view.Tabled), as counter/tables.go has them.
 //     Every client of the node's SQL port can then ask SELECT name, value FROM counter.counters,

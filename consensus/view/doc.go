@@ -17,8 +17,8 @@
 //	      │
 //	      └──► the result of each command ──► its proposer
 //
-// An application that falls behind does not hold up the others. It reads the log by itself until it
-// has caught up with the host's reader.
+// An application that falls behind reads the log by itself until it has caught up with the host's
+// reader. It holds up the others only during Capture, which waits for the slowest application.
 //
 // # Invariants
 //
@@ -29,8 +29,9 @@
 //  3. A proposer learns the result after its command was applied here, so its next read contains
 //     its own write. A command is applied at most once, however often its record was sent.
 //  4. An application that fails (an error or a panic in any of its methods, or a log that does not
-//     match its state) stops alone. Its player names the LSN, answers nothing and appends nothing
-//     more. The log and the other applications go on.
+//     match its state) stops alone. Its player names the last LSN of the batch, answers nothing
+//     and appends nothing more. The log and the other applications go on. The host does not bound
+//     the time or memory of Apply, and does not catch a panic in another goroutine.
 //  5. Durable() never passes Applied(). The log may be trimmed up to the least Durable() of all
 //     applications, and no further.
 //  6. A batch holds all entries of the application that were ordered together. Its borders are the

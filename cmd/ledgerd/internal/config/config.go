@@ -361,7 +361,7 @@ func (c *Config) keys() []key {
 		{"node.name", &c.Node.Name, "Name of this node in its messages and metrics."},
 		{"node.memory", &c.Node.Memory, "Memory budget of the process, including ledger.cache. Near it, the node collects garbage more often. If its live data needs more, it exceeds the budget and warns. The environment variable GOMEMLIMIT overrides it."},
 		{"node.gc_percent", &c.Node.GCPercent, "Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."},
-		{"node.stop_timeout", &c.Node.StopTimeout, "Time for a clean stop. After it, the process ends anyway; nothing acknowledged is lost, and the next start replays the end of the log."},
+		{"node.stop_timeout", &c.Node.StopTimeout, "Time for a clean stop. After it, the process ends anyway; the log loses nothing acknowledged, and the next start replays the end of the log."},
 		{"node.join", &c.Node.Join, "How a node without data starts: \"full\" applies the whole log, \"snapshot\" fetches another node's snapshot and has no earlier history."},
 
 		{"rpc.listen", &c.RPC.Listen, "Address of the listener. An address that other machines can reach needs rpc.jwt_secret."},
