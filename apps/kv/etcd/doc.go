@@ -1,9 +1,9 @@
 // Package etcd is the network interface of the key-value store: etcd's v3 API, as gRPC and as JSON,
 // on one port.
 //
-// Clients of etcd work unchanged. Errors have etcd's codes and texts, because clients compare them.
-// Only the calls that change the members of an etcd cluster, or its leader, fail. Their errors name
-// the ledgerd command to use.
+// Errors have etcd's codes and texts, because clients compare them. The calls that change the
+// members of an etcd cluster, or its leader, fail. Their errors name the ledgerd command to use.
+// docs/kv.md lists the other differences.
 //
 // A write is a command in the log. A read waits until this node has applied what was acknowledged
 // before it, unless it is serializable: then it may be old, and needs no quorum.
