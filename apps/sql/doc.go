@@ -61,7 +61,8 @@
 // # Members that lie
 //
 // A lying member can put any transaction into the log, in its own name. It can break constraints,
-// because only the writer's node checks them. It cannot stop a replica or make replicas differ:
+// because only the writer's node checks them. It can also stop SQL on every replica, with a schema
+// that clients cannot open or an ALTER TABLE that takes very long. It cannot make replicas differ:
 //
 //  1. Apply refuses rows that SQLite would store in another way.
 //  2. Apply runs no triggers, no foreign keys and no queries. SQLite refuses other statements than

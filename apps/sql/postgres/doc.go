@@ -10,13 +10,14 @@
 //	           Connection  SQLite, with the tables of the chain, with pg_catalog (catalogue.go) and
 //	                       information_schema, and with the network's own tables
 //
-// What PostgreSQL has and this package does not is refused with SQLSTATE 0A000 and the name of the
-// feature, so that a client is never answered wrongly.
+// A feature that the dialect knows to be missing is refused with SQLSTATE 0A000 and its name. Other
+// statements go to SQLite, whose answer may differ from PostgreSQL's (docs/sql.md).
 //
 // # Invariants
 //
 //  1. A statement sees the chain at one block. So does a transaction.
 //  2. A statement ends when its client cancels it or disconnects, after the time limit, and when it
-//     needs more memory than its session may have.
+//     needs more memory than its session may have. Parsing, and the memory that functions take
+//     from Go's heap, are outside these limits.
 //  3. Without roles the server only accepts connections from this machine.
 package postgres
