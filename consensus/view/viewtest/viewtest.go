@@ -77,7 +77,7 @@ func Run(t *testing.T, h Harness) {
 }
 
 // history makes a log of the application's records. An entry of another application follows every
-// fifth.
+// fifth. The log refuses further appends.
 func (h *Harness) history(t testing.TB) *Log {
 	log := NewLog(consensus.NetworkID{1})
 	log.Member = "bank-a"
@@ -92,6 +92,7 @@ func (h *Harness) history(t testing.TB) *Log {
 	}
 	stop()
 	log.regroup(rand.New(rand.NewPCG(1, uint64(h.Records))))
+	log.replayed = true
 	return log
 }
 
@@ -364,6 +365,10 @@ type Log struct {
 	// Empty: the log has no members.
 	Member string
 
+	// replayed makes Append fail. A host appends ticks by the real clock, so the entries of a replay
+	// would otherwise depend on the speed of the machine.
+	replayed bool
+
 	network consensus.NetworkID
 	mu      sync.Mutex
 	entries []consensus.Entry
@@ -377,14 +382,17 @@ func NewLog(network consensus.NetworkID) *Log {
 	return &Log{network: network, grown: make(chan struct{})}
 }
 
-// first returns a log of the first n entries, and the rest of the last one's group.
+// first returns a log of the first n entries, and the rest of the last one's group. That log
+// refuses appends.
 func (l *Log) first(n int) *Log {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.entries[n-1].More {
 		n++
 	}
-	return &Log{Member: l.Member, network: l.network, entries: slices.Clone(l.entries[:n]), grown: make(chan struct{})}
+	part := NewLog(l.network)
+	part.Member, part.entries, part.replayed = l.Member, slices.Clone(l.entries[:n]), true
+	return part
 }
 
 func (l *Log) length() int {
@@ -461,6 +469,9 @@ func (l *Log) Sign(r consensus.Record) consensus.Record {
 
 // Append implements view.Log.
 func (l *Log) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	if l.replayed {
+		return 0, errors.New("the log is only replayed")
+	}
 	if l.Hang != nil {
 		l.hanging.Add(1)
 		defer l.hanging.Add(-1)

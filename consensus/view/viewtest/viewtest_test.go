@@ -1,0 +1,37 @@
+package viewtest
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// waiting is an application that always waits for time to pass, so its host appends ticks.
+type waiting struct{ scratch }
+
+func (*waiting) Clock() view.Clock { return view.Clock{} }
+func (*waiting) Waiting() bool     { return true }
+
+// TestReplayGetsNoTicks runs in fake time. However long a replay takes, the application sees only
+// the entries of the history.
+func TestReplayGetsNoTicks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := Harness{App: "waiting", Records: 4, Payload: func(int) []byte { return nil }}
+		appliedAfterAMinute := func(log *Log) int {
+			app := new(waiting)
+			_, stop := Play(t, log, h.App, app, false)
+			time.Sleep(time.Minute)
+			stop()
+			return int(app.Applied())
+		}
+		history := h.history(t)
+		require.Equal(t, 4, appliedAfterAMinute(history))
+		require.Equal(t, 4, appliedAfterAMinute(history.first(4)))
+		require.Positive(t, appliedAfterAMinute(NewLog(consensus.NetworkID{1})), "a live log gets ticks")
+	})
+}
