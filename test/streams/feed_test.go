@@ -4,14 +4,12 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -37,15 +35,22 @@ const (
 	followerEmitter = "LEDGERD_TEST_FOLLOWER_EMITTER"
 )
 
-// follow runs a client that appends a line with event and cursor to a file. It resumes after the
-// last complete line. Each line is one write, so a kill never leaves part of an event.
+// follow runs a client that appends a line with cursor and event to a file. It resumes after the
+// last complete line, and removes the rest: SIGKILL can end a write(2) at the border of a page.
 func follow(path string) int {
 	fail := func(err error) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	lines, err := readLines(path)
+	file, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
+		return fail(err)
+	}
+	lines, size, err := readLines(path)
+	if err != nil {
+		return fail(err)
+	}
+	if err := file.Truncate(size); err != nil {
 		return fail(err)
 	}
 	opts := feedclient.Options{Filters: everything(common.HexToAddress(os.Getenv(followerEmitter))), Start: protocol.StartEarliest}
@@ -57,12 +62,8 @@ func follow(path string) int {
 	if err != nil {
 		return fail(err)
 	}
-	file, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fail(err)
-	}
 	return fail(c.Run(context.Background(), func(_ context.Context, e feedclient.Event) error {
-		_, err := fmt.Fprintf(file, "%s %s %s\n", e.Cursor, e.Kind, identify(e))
+		_, err := fmt.Fprintln(file, e.Cursor, e.Kind, identify(e))
 		return err
 	}))
 }
@@ -76,24 +77,88 @@ func identify(e feedclient.Event) string {
 	return data.Hash + data.TransactionHash + data.LogIndex
 }
 
-func readLines(path string) (lines []string, err error) {
-	file, err := os.Open(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer file.Close()
-	for s := bufio.NewScanner(file); s.Scan(); {
-		lines = append(lines, s.Text())
-	}
-	return lines, nil
+// readLines returns the complete lines of a file, and their size in bytes.
+func readLines(path string) (lines []string, size int64, err error) {
+	data, err := os.ReadFile(path)
+	lines = strings.Split(string(data), "\n")
+	last := len(lines) - 1
+	return lines[:last], int64(len(data) - len(lines[last])), err
 }
 
-// TestKilledClientMissesNothing kills a client process with SIGKILL and restarts it 100 times while
-// the chain grows. Its file must have every event of the chain once and in order, compared with
-// JSON-RPC.
+// A follower starts processes that run follow on one file.
+type follower struct {
+	t       *testing.T
+	node    *process.Node
+	emitter common.Address
+	path    string
+}
+
+func newFollower(t *testing.T, n *process.Node, emitter common.Address) *follower {
+	path := filepath.Join(t.TempDir(), "events")
+	require.NoError(t, os.WriteFile(path, nil, 0o600))
+	return &follower{t, n, emitter, path}
+}
+
+// runUntil starts a process, and kills it once done returns true. It fails the test if the process
+// ends by itself or takes too long.
+func (f *follower) runUntil(done func() bool) {
+	f.t.Helper()
+	self, err := os.Executable()
+	require.NoError(f.t, err)
+	cmd := exec.Command(self)
+	cmd.Env = append(os.Environ(), followerFile+"="+f.path, followerURL+"="+f.node.URL, followerEmitter+"="+f.emitter.Hex())
+	cmd.Stderr = os.Stderr
+	require.NoError(f.t, cmd.Start())
+	ctx, cancel := within(f.t, process.Patience)
+	defer cancel()
+	ended := make(chan error, 1)
+	go func() { ended <- cmd.Wait(); cancel() }()
+	defer cmd.Process.Kill() // done may end the test
+	for ctx.Err() == nil && !done() {
+		time.Sleep(time.Millisecond)
+	}
+	late := ctx.Err() != nil
+	_ = cmd.Process.Kill() // fails if the process has ended
+	if err := <-ended; late || cmd.ProcessState.Exited() {
+		f.t.Fatalf("the follower has ended or stalled: %v", err)
+	}
+}
+
+func (f *follower) lines() []string {
+	lines, _, err := readLines(f.path)
+	require.NoError(f.t, err)
+	return lines
+}
+
+func (f *follower) size() int64 {
+	info, err := os.Stat(f.path)
+	require.NoError(f.t, err)
+	return info.Size()
+}
+
+// catchUp runs a process up to the head. The file must then have every event once and in order.
+func (f *follower) catchUp() {
+	f.t.Helper()
+	want := expected(f.t, f.node, f.emitter)
+	f.runUntil(func() bool { return reached(want, f.lines()) })
+	got := f.lines()
+	cursors := make(map[string]bool)
+	for i, line := range got {
+		cursor, event, _ := strings.Cut(line, " ")
+		require.False(f.t, cursors[cursor], "cursor %s twice", cursor)
+		cursors[cursor], got[i] = true, event
+	}
+	require.Equal(f.t, want, got)
+}
+
+// reached reports whether the last line has the last wanted event.
+func reached(want, lines []string) bool {
+	return len(lines) > 0 && strings.HasSuffix(lines[len(lines)-1], want[len(want)-1])
+}
+
+// TestKilledClientMissesNothing kills a client process with SIGKILL and restarts it many times
+// while the chain grows. Its file must have every event of the chain once and in order, compared
+// with JSON-RPC.
 func TestKilledClientMissesNothing(t *testing.T) {
 	const kills = 100
 	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
@@ -101,62 +166,30 @@ func TestKilledClientMissesNothing(t *testing.T) {
 	s.deploy()
 	stop := s.load(20)
 	defer stop()
-	self, err := os.Executable()
-	require.NoError(t, err)
-	path := filepath.Join(t.TempDir(), "events")
-	begin := time.Now()
-	start := func() *exec.Cmd {
-		cmd := exec.Command(self)
-		cmd.Env = append(os.Environ(), followerFile+"="+path, followerURL+"="+n.URL, followerEmitter+"="+s.emitter.Hex())
-		cmd.Stderr = os.Stderr
-		require.NoError(t, cmd.Start())
-		return cmd
-	}
-	kill := func(cmd *exec.Cmd) {
-		require.NoError(t, cmd.Process.Signal(syscall.SIGKILL))
-		err := cmd.Wait()
-		var exit *exec.ExitError
-		require.ErrorAs(t, err, &exit)
-		require.Equal(t, -1, exit.ExitCode(), "it ended by itself")
-	}
-	size := func() int64 {
-		info, err := os.Stat(path)
-		if err != nil {
-			return 0
-		}
-		return info.Size()
-	}
+	f := newFollower(t, n, s.emitter)
 	for round := range kills {
-		before := size()
-		cmd := start()
-		// The client has started and has not finished.
-		require.Eventually(t, func() bool { return size() > before+int64(round*137%8000) }, process.Patience, time.Millisecond, "round %d: nothing comes", round)
-		kill(cmd)
+		enough := f.size() + int64(round*137%8000)
+		f.runUntil(func() bool { return f.size() > enough })
 	}
 	stop()
-	took := time.Since(begin)
+	f.catchUp()
+	t.Logf("killed %d times, %d events", kills, len(f.lines()))
+	n.Terminate(t)
+}
 
-	want := expected(t, n, s.emitter)
-	cmd := start()
-	require.Eventually(t, func() bool {
-		got, err := readLines(path)
-		return err == nil && len(got) >= len(want)
-	}, process.Patience, 10*time.Millisecond, "not all comes")
-	kill(cmd)
-	got, err := readLines(path)
-	require.NoError(t, err)
-	cursors := make(map[string]bool)
-	for i, line := range got {
-		cursor, event, _ := strings.Cut(line, " ")
-		require.False(t, cursors[cursor], "cursor %s twice", cursor)
-		cursors[cursor] = true
-		got[i] = event
+// TestTornLineIsWrittenAgain cuts the follower's last line as a kill rarely does: in the cursor, in
+// the event, and before the newline.
+func TestTornLineIsWrittenAgain(t *testing.T) {
+	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
+	s := newSender(t, n)
+	s.deploy()
+	f := newFollower(t, n, s.emitter)
+	f.catchUp()
+	for _, cut := range []int64{1, 30, 90} { // bytes; kind and hash of a receipt take 75
+		require.NoError(t, os.Truncate(f.path, f.size()-cut))
+		require.NoError(t, s.batch(t.Context(), 1))
+		f.catchUp()
 	}
-	require.Equal(t, len(want), len(got), "events in the chain, and those that came")
-	for i := range want {
-		require.Equal(t, want[i], got[i], "event %d", i)
-	}
-	t.Logf("killed %d times in %v, %d events, 0 missing, 0 doubled", kills, took.Round(time.Millisecond), len(got))
 	n.Terminate(t)
 }
 
