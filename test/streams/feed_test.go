@@ -16,6 +16,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/feed/feedclient"
@@ -63,18 +64,18 @@ func follow(path string) int {
 		return fail(err)
 	}
 	return fail(c.Run(context.Background(), func(_ context.Context, e feedclient.Event) error {
-		_, err := fmt.Fprintln(file, e.Cursor, e.Kind, identify(e))
+		_, err := fmt.Fprintln(file, lineOf(e))
 		return err
 	}))
 }
 
-// identify returns a unique name of an event.
-func identify(e feedclient.Event) string {
+// lineOf returns the cursor of an event, followed by a unique name of the event.
+func lineOf(e feedclient.Event) string {
 	var data struct{ Hash, TransactionHash, LogIndex string }
 	if err := e.Decode(&data); err != nil {
-		return err.Error()
+		return e.Cursor + " " + err.Error()
 	}
-	return data.Hash + data.TransactionHash + data.LogIndex
+	return fmt.Sprintf("%s %s %s", e.Cursor, e.Kind, data.Hash+data.TransactionHash+data.LogIndex)
 }
 
 // readLines returns the complete lines of a file, and their size in bytes.
@@ -120,7 +121,9 @@ func (f *follower) runUntil(done func() bool) {
 	late := ctx.Err() != nil
 	_ = cmd.Process.Kill() // fails if the process has ended
 	if err := <-ended; late || cmd.ProcessState.Exited() {
-		f.t.Fatalf("the follower has ended or stalled: %v", err)
+		f.t.Errorf("the follower has ended or stalled: %v", err)
+		requireEvents(f.t, expected(f.t, f.node, f.emitter), f.lines())
+		f.t.FailNow()
 	}
 }
 
@@ -141,14 +144,7 @@ func (f *follower) catchUp() {
 	f.t.Helper()
 	want := expected(f.t, f.node, f.emitter)
 	f.runUntil(func() bool { return reached(want, f.lines()) })
-	got := f.lines()
-	cursors := make(map[string]bool)
-	for i, line := range got {
-		cursor, event, _ := strings.Cut(line, " ")
-		require.False(f.t, cursors[cursor], "cursor %s twice", cursor)
-		cursors[cursor], got[i] = true, event
-	}
-	require.Equal(f.t, want, got)
+	requireEvents(f.t, want, f.lines())
 }
 
 // reached reports whether the last line has the last wanted event.
@@ -204,7 +200,7 @@ func expected(t *testing.T, n *process.Node, emitter common.Address) (events []s
 		BlockNumber                     hexutil.Uint64
 	}
 	var logs []entry
-	require.NoError(t, c.Call(&logs, "eth_getLogs", map[string]any{"fromBlock": "0x0", "address": emitter, "topics": []any{[]common.Hash{{31: 3}, {31: 4}}}}))
+	require.NoError(t, c.Call(&logs, "eth_getLogs", map[string]any{"fromBlock": "0x0", "toBlock": head, "address": emitter, "topics": []any{[]common.Hash{{31: 3}, {31: 4}}}}))
 	for number := range head + 1 {
 		var block entry
 		require.NoError(t, c.Call(&block, "eth_getHeaderByNumber", number))
@@ -236,8 +232,9 @@ func TestFeedGoesOnAfterARestart(t *testing.T) {
 	events := make(chan string, 100_000)
 	ended := make(chan error, 1)
 	go func() {
+		defer close(events)
 		ended <- c.Run(ctx, func(_ context.Context, e feedclient.Event) error {
-			events <- fmt.Sprintf("%s %s", e.Kind, identify(e))
+			events <- lineOf(e)
 			return nil
 		})
 	}()
@@ -253,31 +250,30 @@ func TestFeedGoesOnAfterARestart(t *testing.T) {
 		n = process.Dev(t, binary, home, "--http", address)
 		s.client = n.Client.Client()
 	}
-	for i, want := range expected(t, n, s.emitter) {
-		select {
-		case got := <-events:
-			require.Equal(t, want, got, "event %d", i)
-		case <-time.After(process.Patience):
-			t.Fatalf("event %d does not come: %s", i, want)
+	want := expected(t, n, s.emitter)
+	defer time.AfterFunc(process.Patience, cancel).Stop()
+	var got []string
+	for line := range events {
+		if got = append(got, line); reached(want, got) {
+			cancel()
 		}
 	}
-	cancel()
-	require.ErrorIs(t, <-ended, context.Canceled)
-	require.Empty(t, events)
+	assert.ErrorIs(t, <-ended, context.Canceled)
+	requireEvents(t, want, got)
 
-	// The same by server-sent events, from a cursor of the other.
+	// The restarted node also serves server-sent events.
 	response, err := http.Get(n.URL + "/feed/sse?kind=block&start=0x1")
 	require.NoError(t, err)
 	defer response.Body.Close()
 	lines := bufio.NewScanner(response.Body)
-	for lines.Scan() {
+	for {
+		require.True(t, lines.Scan(), "block 1 is missing in the stream: %v", lines.Err())
 		if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok && strings.Contains(data, `"kind":"block"`) {
 			var m protocol.Message
 			require.NoError(t, json.Unmarshal([]byte(data), &m))
 			break
 		}
 	}
-	require.NoError(t, lines.Err())
 	n.Terminate(t) // a stream that is open does not hold it up
 }
 
@@ -293,7 +289,7 @@ func TestRareAccountInThePast(t *testing.T) {
 		require.NoError(t, s.batch(t.Context(), 2))
 	}
 	self := crypto.PubkeyToAddress(s.key.PublicKey)
-	ctx, cancel := context.WithCancel(t.Context())
+	ctx, cancel := within(t, process.Patience)
 	defer cancel()
 	var got []string
 	c, err := feedclient.New([]string{n.URL}, feedclient.Options{
@@ -311,10 +307,10 @@ func TestRareAccountInThePast(t *testing.T) {
 	})
 	require.NoError(t, err)
 	err = c.Run(ctx, func(_ context.Context, e feedclient.Event) error {
-		got = append(got, fmt.Sprintf("%s %s", e.Kind, identify(e)))
+		got = append(got, lineOf(e))
 		return nil
 	})
-	require.ErrorIs(t, err, context.Canceled)
-	require.Equal(t, []string{"transaction " + tx.Hash().Hex(), "receipt " + tx.Hash().Hex()}, got)
+	assert.ErrorIs(t, err, context.Canceled)
+	requireEvents(t, []string{"transaction " + tx.Hash().Hex(), "receipt " + tx.Hash().Hex()}, got)
 	n.Terminate(t)
 }

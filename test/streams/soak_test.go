@@ -68,7 +68,7 @@ func TestTwoHundredSubscribers(t *testing.T) {
 				case err := <-sub.Err():
 					return fmt.Errorf("client %d at head %d: %w", i, next, err)
 				case <-gctx.Done():
-					return fmt.Errorf("client %d waits for head %d: %w", i, next, gctx.Err())
+					return fmt.Errorf("client %d misses heads %d to %d: %w", i, next, last.Load(), gctx.Err())
 				}
 			}
 		})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -46,14 +47,14 @@ func TestFeedOverSegmentsAndNodes(t *testing.T) {
 	// The feed also reports the last segment, which has no block.
 	last := c.reconfigure(c.nodes[3], reverse)
 	c.orderedBy("comet", c.nodes...)
-	follower.until(func() bool { return follower.segments == int(last.Epoch)-1 })
+	follower.untilSegment(int(last.Epoch))
 	head := c.agree()
-	require.EqualValues(t, head, follower.blocks-1, "it is past the last block")
-
 	events := follower.stop()
+	require.Equal(t, int(head), follower.blocks-1, "the last block; %s", follower.progress())
+
 	for _, n := range c.nodes {
 		alone := follow(t, n.url)
-		alone.until(func() bool { return alone.segments == int(last.Epoch)-1 })
+		alone.untilSegment(int(last.Epoch))
 		require.Equal(t, events, alone.stop(), "node %d", n.index)
 	}
 	c.stop(c.nodes...)
@@ -95,7 +96,7 @@ func (f *follower) take(e feedclient.Event) error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.events = append(f.events, fmt.Sprintf("%s %s %d", e.Cursor, e.Kind, data.Number))
+	f.events = append(f.events, fmt.Sprintf("%s %s number=%d epoch=%d", e.Cursor, e.Kind, data.Number, data.Epoch))
 	switch e.Kind {
 	case protocol.KindBlock:
 		if int(data.Number) != f.blocks {
@@ -114,28 +115,37 @@ func (f *follower) take(e feedclient.Event) error {
 	return nil
 }
 
-// until waits until the follower has enough events.
-func (f *follower) until(enough func() bool) {
+// progress describes the end of the events.
+func (f *follower) progress() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return fmt.Sprintf("block %d and segment %d are next; the last events, with their cursors:\n%s",
+		f.blocks, f.segments+2, strings.Join(f.events[max(0, len(f.events)-10):], "\n"))
+}
+
+// untilSegment waits until the follower has the segment of an epoch.
+func (f *follower) untilSegment(epoch int) {
 	f.t.Helper()
-	eventually(f.t, "the feed tells enough", func() error {
+	eventually(f.t, fmt.Sprintf("the feed reports segment %d", epoch), func() error {
 		select {
 		case err := <-f.ended:
 			f.ended <- err
-			f.t.Fatalf("the client ended: %v", err)
+			f.t.Fatalf("the client ended: %v; %s", err, f.progress())
 		default:
 		}
 		f.mu.Lock()
-		defer f.mu.Unlock()
-		if enough() {
+		reached := f.segments+1 == epoch
+		f.mu.Unlock()
+		if reached {
 			return nil
 		}
-		return errors.New("not yet")
+		return errors.New(f.progress())
 	})
 }
 
 func (f *follower) stop() []string {
 	f.t.Helper()
 	f.cancel()
-	require.ErrorIs(f.t, <-f.ended, context.Canceled)
+	require.ErrorIs(f.t, <-f.ended, context.Canceled, f.progress())
 	return slices.Clone(f.events)
 }
