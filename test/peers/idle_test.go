@@ -24,7 +24,7 @@ func BenchmarkIdleApplications(b *testing.B) {
 			const turns, each = 6, 50
 			loads := make([]*load, len(kinds))
 			for i, k := range kinds {
-				loads[i] = newLoad(b, k.start(b, b.TempDir()))
+				loads[i] = newLoad(b, k.start(b, b.TempDir()), fewSenders)
 				loads[i].closed(b, each, 1)
 			}
 			used := make([]time.Duration, len(kinds))
@@ -36,7 +36,7 @@ func BenchmarkIdleApplications(b *testing.B) {
 			}
 			for i, k := range kinds {
 				loads[i].check(b)
-				r.add(k.name, "single calls, CPU", "µs/tx", microseconds(used[i])/(turns*each*senders))
+				r.add(k.name, "single calls, CPU", "µs/tx", microseconds(used[i])/(turns*each*fewSenders))
 				r.add(k.name, "the same, of the ledger's alone in that round", "‰", 1000*float64(used[i])/float64(used[0]))
 			}
 		})

@@ -23,7 +23,10 @@ import (
 )
 
 const (
-	senders   = 32   // each with a connection of its own
+	// Each sender has a connection of its own. Few senders would keep the blocks of a node small.
+	manySenders = 200 // send at the same time, in comparisons with other nodes
+	fewSenders  = 32  // in all other loads
+
 	receivers = 1000 // of the tokens
 	gift      = 1e15 // tokens that each sender starts with
 
@@ -59,11 +62,11 @@ type transfer struct {
 }
 
 // newLoad deploys the token, and gives every sender tokens and ether.
-func newLoad(t testing.TB, s *server) *load {
+func newLoad(t testing.TB, s *server, senders int) *load {
 	t.Helper()
-	l := resumeLoad(t, s)
+	l := resumeLoad(t, s, senders)
 	code := common.FromHex(token.TokenMetaData.Bin)
-	last := l.sign(l.owner, nil, nil, append(code, token.NewToken().PackConstructor("Token", "TOK", big.NewInt((senders+1)*gift))...), 10_000_000)
+	last := l.sign(l.owner, nil, nil, append(code, token.NewToken().PackConstructor("Token", "TOK", big.NewInt(int64(senders+1)*gift))...), 10_000_000)
 	l.send(t, l.owner, last)
 	for _, from := range l.senders {
 		to := crypto.PubkeyToAddress(from.key.PublicKey)
@@ -78,7 +81,7 @@ func newLoad(t testing.TB, s *server) *load {
 }
 
 // resumeLoad returns a load for a chain on which newLoad has run.
-func resumeLoad(t testing.TB, s *server) *load {
+func resumeLoad(t testing.TB, s *server, senders int) *load {
 	t.Helper()
 	c, err := gethrpc.Dial(s.urls[0])
 	require.NoError(t, err)
@@ -127,10 +130,10 @@ func (l *load) send(t testing.TB, from *sender, tx transfer) {
 
 // transfers signs the next n transfers of each sender.
 func (l *load) transfers(n int) [][]transfer {
-	all := make([][]transfer, senders)
+	all := make([][]transfer, len(l.senders))
 	for i, from := range l.senders {
 		for range n {
-			to := receiver((from.nonce*senders + uint64(i)) % receivers)
+			to := receiver((from.nonce*uint64(len(l.senders)) + uint64(i)) % receivers)
 			if l.holders > 0 {
 				to = receiver(rand.N(l.holders))
 			}
@@ -146,7 +149,8 @@ func (l *load) transfers(n int) [][]transfer {
 // faster than it executes, so the senders wait for the chain before they would fill its pool.
 func (l *load) closed(t testing.TB, n, size int) time.Duration {
 	t.Helper()
-	const perWave = 500
+	// The pool holds two waves. A sender's share is a whole number of batches of 50.
+	perWave := (16_000/len(l.senders) + 49) / 50 * 50
 	var waves [][][]transfer
 	for ; n > 0; n -= perWave {
 		waves = append(waves, l.transfers(min(n, perWave)))
@@ -207,6 +211,7 @@ func (l *load) settled(t testing.TB) {
 // the longest time between two heads.
 func (l *load) open(t testing.TB, perSecond int, lasting time.Duration) (latencies []time.Duration, gap time.Duration) {
 	t.Helper()
+	senders := len(l.senders)
 	n := int(lasting.Seconds()*float64(perSecond)) / senders
 	all := l.transfers(n)
 	ctx, cancel := context.WithCancel(t.Context())

@@ -121,7 +121,7 @@ func gethDev(binary string) kind {
 		s := foreign(t, dir, port, binary, "--dev", "--datadir", filepath.Join(dir, "data"), "--port", "0", "--ipcdisable",
 			"--rpc.txfeecap", "0", "--http", "--http.port", port, "--http.api", "eth,net,txpool", "--ws", "--ws.port", port, "--ws.api", "eth",
 			"--txpool.accountslots", "100000", "--txpool.globalslots", "100000", "--txpool.accountqueue", "100000", "--txpool.globalqueue", "100000")
-		s.name, s.feeCap, s.funds = geth, big.NewInt(1e13), 10_000_000 // full blocks raise the base fee
+		s.name, s.feeCap, s.funds = geth, big.NewInt(1e13), 1_000_000 // full blocks raise the base fee
 		s.rich = key("59c6995e998f97a5a0044966f0945389dc9e86dae88c7a8412f4603b6b78690d")
 		// Only geth has the key of its rich account.
 		c, err := gethrpc.Dial(s.urls[0])
@@ -145,7 +145,7 @@ func anvil(binary string) kind {
 	return kind{"anvil (in memory)", 1, false, func(t testing.TB, dir string) *server {
 		port := strconv.Itoa(process.FreePorts(t, 1))
 		s := foreign(t, dir, port, binary, "--port", port, "--silent", "--balance", "1000000000", "--block-base-fee-per-gas", "0")
-		s.name, s.rich, s.feeCap, s.funds = "anvil (in memory)", rich, big.NewInt(1e13), 10_000_000
+		s.name, s.rich, s.feeCap, s.funds = "anvil (in memory)", rich, big.NewInt(1e13), 1_000_000
 		return s
 	}}
 }

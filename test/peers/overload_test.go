@@ -33,7 +33,7 @@ func BenchmarkOverload(b *testing.B) {
 // fill the pool, because a node executes them as fast as it checks their signatures.
 func (l *load) costly(n int) [][]transfer {
 	code := program.New().Op(vm.JUMPDEST).Jump(0).Bytes()
-	all := make([][]transfer, senders)
+	all := make([][]transfer, len(l.senders))
 	for i, from := range l.senders {
 		for range n {
 			all[i] = append(all[i], l.sign(from, nil, nil, code, transferGas))

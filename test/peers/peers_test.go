@@ -21,8 +21,8 @@ type scenario struct {
 }
 
 var scenarios = []scenario{
-	{"single", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "single calls", 250, 1) }},
-	{"batch", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "batches of 50", 500, 50) }},
+	{"single", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "single calls", 100, 1) }},
+	{"batch", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "batches of 50", 200, 50) }},
 	{"rate", []int{1}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "300 a second", 300, 30*time.Second) }},
 	{"busy-disk", []int{1}, true, func(t testing.TB, l *load, r *report) {
 		defer neighbour(t, l.s.dir)()
@@ -53,8 +53,8 @@ var scenarios = []scenario{
 func (l *load) throughput(t testing.TB, r *report, name string, n, size int) {
 	cpu := l.s.cpu(t)
 	took := l.closed(t, n, size)
-	r.add(l.s.name, name, "tx/s", float64(n*senders)/took.Seconds())
-	r.add(l.s.name, name+", CPU", "µs/tx", microseconds(l.s.cpu(t)-cpu)/float64(n*senders))
+	r.add(l.s.name, name, "tx/s", float64(n*len(l.senders))/took.Seconds())
+	r.add(l.s.name, name+", CPU", "µs/tx", microseconds(l.s.cpu(t)-cpu)/float64(n*len(l.senders)))
 }
 
 // steady reports an open loop.
@@ -112,7 +112,11 @@ func (s scenario) measure(b *testing.B, k kind, r *report) {
 	b.Helper()
 	b.ReportMetric(0, "ns/op")
 	server := k.start(b, b.TempDir())
-	l := newLoad(b, server)
+	senders := fewSenders
+	if s.crowd {
+		senders = manySenders
+	}
+	l := newLoad(b, server, senders)
 	disk := fsyncs(b, server.dir)
 	s.run(b, l, r)
 	r.fsyncs = append(r.fsyncs, disk()...)

@@ -58,7 +58,7 @@ func BenchmarkPostgres(b *testing.B) {
 	other := database{"PostgreSQL", startPostgres(b)}
 	server, node := startDev(b, "ledgerd", build(b), b.TempDir())
 	own := database{"ledgerd", node.SQL + "?sslmode=disable&user=tester"}
-	resumeLoad(b, server).emit(b)
+	resumeLoad(b, server, 0).emit(b)
 	copyChain(b, own.connect(b), other.connect(b))
 	own.pgbench(b, "-i")
 	other.pgbench(b, "-i")

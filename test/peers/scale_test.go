@@ -51,7 +51,7 @@ func BenchmarkScale(b *testing.B) {
 
 func (s size) measure(b *testing.B, binary, dir string, r *report) {
 	server, node := startDev(b, s.name, binary, dir)
-	l := resumeLoad(b, server)
+	l := resumeLoad(b, server, fewSenders)
 	l.holders = s.n
 	l.closed(b, 500, 50) // the caches are empty after a start
 	l.throughput(b, r, "single calls", 500, 1)
@@ -69,7 +69,7 @@ func (s size) measure(b *testing.B, binary, dir string, r *report) {
 		require.NoError(b, err)
 		starts = append(starts, time.Since(begun))
 		require.Equal(b, head.Hash(), again.Hash())
-		l = resumeLoad(b, server)
+		l = resumeLoad(b, server, fewSenders)
 		l.holders = s.n
 	}
 	r.add(s.name, "first answer after kill -9 under load, slowest of 6", "ms", milliseconds(slices.Max(starts)))
@@ -95,7 +95,7 @@ func (s size) chain(b *testing.B, binary, dir string) string {
 		return made
 	}
 	server, node := startDev(b, s.name, binary, dir)
-	l := newLoad(b, server)
+	l := newLoad(b, server, fewSenders)
 	const step = 10_000
 	for range s.n / step {
 		require.NoError(b, l.rpc.Call(nil, "anvil_mine", hexutil.Uint64(step), hexutil.Uint64(0)))
