@@ -25,22 +25,24 @@ import (
 // A keyStore is etcd, or ledgerd in its place.
 type keyStore struct {
 	name  string
+	about string // version and settings
 	start func(t testing.TB, dir string) (addresses []string)
 }
 
 // keyStores returns the stores to compare, each followed by its yardstick.
-func keyStores(ledgerd, etcd string) []keyStore {
+func keyStores(t testing.TB, ledgerd, etcd string) []keyStore {
+	aboutEtcd := about(t, etcd, "default settings")
 	return []keyStore{
-		{"ledgerd", func(t testing.TB, dir string) []string {
+		{"ledgerd", aboutLedgerd(t, ledgerd, "dev"), func(t testing.TB, dir string) []string {
 			address := "127.0.0.1:" + strconv.Itoa(process.FreePorts(t, 1))
 			process.Dev(t, ledgerd, filepath.Join(dir, "data"), "--kv", address)
 			return []string{address}
 		}},
-		{"etcd", func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 1) }},
-		{"ledgerd, 3 × raft", func(t testing.TB, dir string) []string {
+		{"etcd", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 1) }},
+		{"ledgerd, 3 × raft", aboutLedgerd(t, ledgerd, "testnet init --nodes 3 --apps kv"), func(t testing.TB, dir string) []string {
 			return startMembers(t, ledgerd, dir, "kv", testnet.PortKV)
 		}},
-		{"etcd, 3 nodes", func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 3) }},
+		{"etcd, 3 nodes", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 3) }},
 	}
 }
 
@@ -90,7 +92,7 @@ func BenchmarkEtcd(b *testing.B) {
 	if err != nil {
 		b.Skip("etcd is not installed: set ETCD to its binary, or install etcd-server")
 	}
-	stores := keyStores(build(b), etcd)
+	stores := keyStores(b, build(b), etcd)
 	var reports []*report
 	for pair := range slices.Chunk(stores, 2) {
 		r := &report{yardstick: pair[1].name, kinds: []string{pair[0].name, pair[1].name}}
@@ -121,6 +123,7 @@ var keyOperations = []struct {
 func compareStores(b *testing.B, stores []keyStore, r *report) {
 	conns := make([][]*clientv3.Client, len(stores))
 	for i, s := range stores {
+		r.describe(s.name, s.about)
 		conns[i] = connect(b, s.start(b, b.TempDir()), 32)
 		repeat(b, conns[i], 64, 2*time.Second, keyOperations[0].do) // keys to read, and a grown heap
 	}

@@ -36,6 +36,7 @@ func BenchmarkIdleApplications(b *testing.B) {
 			}
 			for i, k := range kinds {
 				loads[i].check(b)
+				r.describe(k.name, loads[i].s.about)
 				r.add(k.name, "single calls, CPU", "µs/tx", microseconds(used[i])/(turns*each*fewSenders))
 				r.add(k.name, "the same, of the ledger's alone in that round", "‰", 1000*float64(used[i])/float64(used[0]))
 			}

@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -37,6 +38,7 @@ type kind struct {
 // A server is a running kind.
 type server struct {
 	name   string
+	about  string // version and settings
 	dir    string
 	urls   []string // HTTP, one for each node
 	socket string   // websocket of the first node
@@ -69,7 +71,7 @@ func startDev(t testing.TB, name, binary, dir string) (*server, *process.Node) {
 	t.Helper()
 	n := process.Start(t, exec.Command(binary, "dev", "--datadir", filepath.Join(dir, "data"), "--http", "127.0.0.1:0", "--silent"))
 	return &server{
-		name: name, dir: dir, urls: []string{n.URL}, socket: "ws" + strings.TrimPrefix(n.URL, "http"),
+		name: name, about: aboutLedgerd(t, binary, "dev"), dir: dir, urls: []string{n.URL}, socket: "ws" + strings.TrimPrefix(n.URL, "http"),
 		pids: []int{n.Cmd.Process.Pid}, rich: rich, feeCap: big.NewInt(2 * params.GWei), funds: 10,
 	}, n
 }
@@ -81,10 +83,10 @@ func network(name, engine, binary string) kind {
 
 // members is a network that `ledgerd testnet init` makes with these flags.
 func members(name, binary string, n int, flags ...string) kind {
+	flags = append([]string{"--nodes", strconv.Itoa(n), "--permissioned=false"}, flags...)
 	return kind{name, n, true, func(t testing.TB, dir string) *server {
 		stdout, stderr, code := process.Run(t, binary, append([]string{
-			"testnet", "init", "--dir", filepath.Join(dir, "net"), "--nodes", strconv.Itoa(n),
-			"--base-port", strconv.Itoa(process.FreePorts(t, 10*n)), "--permissioned=false", "--json",
+			"testnet", "init", "--dir", filepath.Join(dir, "net"), "--base-port", strconv.Itoa(process.FreePorts(t, 10*n)), "--json",
 		}, flags...)...)
 		require.Equal(t, 0, code, stderr)
 		var made struct {
@@ -105,6 +107,7 @@ func members(name, binary string, n int, flags ...string) kind {
 		}
 		wg.Wait()
 		s := &server{name: name, dir: dir, rich: key(common.Bytes2Hex(accounts[0].PrivateKey)), feeCap: new(big.Int)}
+		s.about = aboutLedgerd(t, binary, "testnet init "+strings.Join(flags, " "))
 		for i, n := range nodes {
 			require.NoError(t, errs[i])
 			s.urls, s.pids = append(s.urls, n.URL), append(s.pids, n.Cmd.Process.Pid)
@@ -114,13 +117,17 @@ func members(name, binary string, n int, flags ...string) kind {
 	}}
 }
 
-// gethDev is `geth --dev` with a pool that takes the whole load.
+var gethSettings = []string{
+	"--dev", "--rpc.txfeecap=0",
+	"--txpool.accountslots=100000", "--txpool.globalslots=100000", "--txpool.accountqueue=100000", "--txpool.globalqueue=100000",
+}
+
+// gethDev is `geth --dev`.
 func gethDev(binary string) kind {
 	return kind{geth, 1, true, func(t testing.TB, dir string) *server {
 		port := strconv.Itoa(process.FreePorts(t, 1))
-		s := foreign(t, dir, port, binary, "--dev", "--datadir", filepath.Join(dir, "data"), "--port", "0", "--ipcdisable",
-			"--rpc.txfeecap", "0", "--http", "--http.port", port, "--http.api", "eth,net,txpool", "--ws", "--ws.port", port, "--ws.api", "eth",
-			"--txpool.accountslots", "100000", "--txpool.globalslots", "100000", "--txpool.accountqueue", "100000", "--txpool.globalqueue", "100000")
+		s := foreign(t, dir, port, binary, gethSettings, "--datadir", filepath.Join(dir, "data"), "--port", "0", "--ipcdisable",
+			"--http", "--http.port", port, "--http.api", "eth,net,txpool", "--ws", "--ws.port", port, "--ws.api", "eth")
 		s.name, s.feeCap, s.funds = geth, big.NewInt(1e13), 1_000_000 // full blocks raise the base fee
 		s.rich = key("59c6995e998f97a5a0044966f0945389dc9e86dae88c7a8412f4603b6b78690d")
 		// Only geth has the key of its rich account.
@@ -139,23 +146,26 @@ func gethDev(binary string) kind {
 	}}
 }
 
+var anvilSettings = []string{"--silent", "--block-base-fee-per-gas=0"}
+
 // anvil is Anvil, which keeps the chain in memory. Version 1.7.1 stops mining after some 300 blocks
 // if 32 clients send at the same time.
 func anvil(binary string) kind {
 	return kind{"anvil (in memory)", 1, false, func(t testing.TB, dir string) *server {
 		port := strconv.Itoa(process.FreePorts(t, 1))
-		s := foreign(t, dir, port, binary, "--port", port, "--silent", "--balance", "1000000000", "--block-base-fee-per-gas", "0")
+		s := foreign(t, dir, port, binary, anvilSettings, "--port", port, "--balance", "1000000000")
 		s.name, s.rich, s.feeCap, s.funds = "anvil (in memory)", rich, big.NewInt(1e13), 1_000_000
 		return s
 	}}
 }
 
-// foreign starts a node that nobody here wrote, and returns after it has answered.
-func foreign(t testing.TB, dir, port, binary string, args ...string) *server {
+// foreign starts a node that nobody here wrote, and returns after it has answered. The report
+// shows the settings, but not the other arguments.
+func foreign(t testing.TB, dir, port, binary string, settings []string, args ...string) *server {
 	t.Helper()
 	log, err := os.Create(filepath.Join(dir, "log"))
 	require.NoError(t, err)
-	cmd := exec.Command(binary, args...)
+	cmd := exec.Command(binary, slices.Concat(settings, args)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	require.NoError(t, cmd.Start())
 	t.Cleanup(func() {
@@ -168,7 +178,7 @@ func foreign(t testing.TB, dir, port, binary string, args ...string) *server {
 		}
 	})
 	address := net.JoinHostPort("127.0.0.1", port)
-	s := &server{dir: dir, urls: []string{"http://" + address}, socket: "ws://" + address, pids: []int{cmd.Process.Pid}}
+	s := &server{about: about(t, binary, settings...), dir: dir, urls: []string{"http://" + address}, socket: "ws://" + address, pids: []int{cmd.Process.Pid}}
 	c, err := gethrpc.Dial(s.urls[0])
 	require.NoError(t, err)
 	defer c.Close()
@@ -177,6 +187,27 @@ func foreign(t testing.TB, dir, port, binary string, args ...string) *server {
 		return c.Call(&id, "eth_chainId") == nil
 	}, process.Patience, 20*time.Millisecond, "%s does not answer", binary)
 	return s
+}
+
+// about returns a peer's version and the given settings, for the report.
+func about(t testing.TB, binary string, settings ...string) string {
+	t.Helper()
+	return fmt.Sprintf("%s; `%s`", firstLine(t, binary, "--version"), strings.Join(settings, " "))
+}
+
+// aboutLedgerd is about for a ledgerd that this command has set up.
+func aboutLedgerd(t testing.TB, binary, command string) string {
+	t.Helper()
+	return fmt.Sprintf("%s; the defaults of `%s`", firstLine(t, binary, "version"), command)
+}
+
+// firstLine runs a program and returns the first line of its output.
+func firstLine(t testing.TB, binary string, args ...string) string {
+	t.Helper()
+	stdout, stderr, code := process.Run(t, binary, args...)
+	require.Equal(t, 0, code, stderr)
+	line, _, _ := strings.Cut(stdout, "\n")
+	return line
 }
 
 // cpu returns the CPU time that the server's processes have used.

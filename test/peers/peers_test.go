@@ -112,6 +112,7 @@ func (s scenario) measure(b *testing.B, k kind, r *report) {
 	b.Helper()
 	b.ReportMetric(0, "ns/op")
 	server := k.start(b, b.TempDir())
+	r.describe(k.name, server.about)
 	senders := fewSenders
 	if s.crowd {
 		senders = manySenders

@@ -55,7 +55,8 @@ type database struct{ name, url string }
 // BenchmarkPostgres compares SQL with Debian's PostgreSQL in its default settings: queries over
 // 1,000,000 logs, of which PostgreSQL has a copy with indexes, and pgbench.
 func BenchmarkPostgres(b *testing.B) {
-	other := database{"PostgreSQL", startPostgres(b)}
+	url, settings := startPostgres(b)
+	other := database{"PostgreSQL", url}
 	server, node := startDev(b, "ledgerd", build(b), b.TempDir())
 	own := database{"ledgerd", node.SQL + "?sslmode=disable&user=tester"}
 	resumeLoad(b, server, 0).emit(b)
@@ -64,6 +65,8 @@ func BenchmarkPostgres(b *testing.B) {
 	other.pgbench(b, "-i")
 	syscall.Sync()
 	r := report{yardstick: other.name, kinds: []string{own.name, other.name}}
+	r.describe(own.name, server.about)
+	r.describe(other.name, settings)
 	disk := fsyncs(b, server.dir)
 	both := []database{own, other}
 	for range rounds(b) {
@@ -165,8 +168,8 @@ func copyChain(b *testing.B, from, to *pgx.Conn) {
 	}
 }
 
-// startPostgres starts an empty server and returns its URL.
-func startPostgres(b *testing.B) string {
+// startPostgres starts an empty server and returns its URL, and its version and settings.
+func startPostgres(b *testing.B) (url, settings string) {
 	programs, _ := filepath.Glob(env("POSTGRES_BIN", "/usr/lib/postgresql/*/bin"))
 	if len(programs) == 0 {
 		b.Skip("PostgreSQL is not installed: set POSTGRES_BIN to the folder of its programs, or install postgresql")
@@ -193,5 +196,6 @@ func startPostgres(b *testing.B) string {
 	control("init", "-o", "-U tester --locale C")
 	control("start", "-o", fmt.Sprintf("-h 127.0.0.1 -p %d -k %s", port, dir))
 	b.Cleanup(func() { control("stop", "-m", "immediate") })
-	return fmt.Sprintf("postgres://tester@127.0.0.1:%d/postgres?sslmode=disable", port)
+	return fmt.Sprintf("postgres://tester@127.0.0.1:%d/postgres?sslmode=disable", port),
+		about(b, filepath.Join(programs[0], "postgres"), "default settings")
 }

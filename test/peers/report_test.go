@@ -18,7 +18,8 @@ type report struct {
 	yardstick string   // the kind to which the others are compared
 	kinds     []string // in the order of the columns
 	rows      []*row
-	fsyncs    []time.Duration // of the disk, during all runs
+	settings  map[string]string // version and settings, by kind
+	fsyncs    []time.Duration   // of the disk, during all runs
 }
 
 type row struct {
@@ -35,6 +36,14 @@ func (r *report) add(kind, name, unit string, figure float64) {
 		r.rows = append(r.rows, &row{name, unit, map[string][]float64{}})
 	}
 	r.rows[i].figures[kind] = append(r.rows[i].figures[kind], figure)
+}
+
+// describe records the version and the settings of a kind.
+func (r *report) describe(kind, settings string) {
+	if r.settings == nil {
+		r.settings = map[string]string{}
+	}
+	r.settings[kind] = settings
 }
 
 // latencies adds the quantiles of one round.
@@ -74,6 +83,7 @@ func (r *report) order(all []kind) {
 }
 
 // write writes the medians as a Markdown table. In parentheses is their ratio to the yardstick's.
+// The settings of each column follow the table.
 func (r *report) write(w io.Writer) {
 	out := tabwriter.NewWriter(w, 0, 0, 1, ' ', 0)
 	fmt.Fprintf(out, "|\t| unit\t| %s\t|\n", strings.Join(r.kinds, "\t| "))
@@ -94,6 +104,10 @@ func (r *report) write(w io.Writer) {
 		fmt.Fprintln(out, "\t|")
 	}
 	out.Flush()
+	fmt.Fprintln(w)
+	for _, kind := range r.kinds {
+		fmt.Fprintf(w, "- **%s:** %s\n", kind, r.settings[kind])
+	}
 	if len(r.fsyncs) == 0 {
 		return
 	}

@@ -52,6 +52,7 @@ func BenchmarkScale(b *testing.B) {
 func (s size) measure(b *testing.B, binary, dir string, r *report) {
 	server, node := startDev(b, s.name, binary, dir)
 	l := resumeLoad(b, server, fewSenders)
+	r.describe(s.name, server.about)
 	l.holders = s.n
 	l.closed(b, 500, 50) // the caches are empty after a start
 	l.throughput(b, r, "single calls", 500, 1)

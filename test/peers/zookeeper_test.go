@@ -16,6 +16,7 @@ import (
 // An ensemble is three servers of ZooKeeper, or ledgerd in their place.
 type ensemble struct {
 	name  string
+	about string // version and settings
 	start func(t testing.TB, dir string) (addresses []string)
 }
 
@@ -23,13 +24,14 @@ type ensemble struct {
 // bytes, 10,000 nodes. Each client is a session with a connection of its own. The variables are
 // those of BenchmarkPeers.
 func BenchmarkZooKeeper(b *testing.B) {
-	zookeeper.Java(b)
+	java := zookeeper.Java(b)
+	version := firstLine(b, java, "-cp", zookeeper.Jar, "org.apache.zookeeper.version.VersionInfoMain")
 	binary := build(b)
 	ensembles := []ensemble{
-		{"ledgerd, 3 × raft", func(t testing.TB, dir string) []string {
+		{"ledgerd, 3 × raft", aboutLedgerd(b, binary, "testnet init --nodes 3 --apps zookeeper"), func(t testing.TB, dir string) []string {
 			return startMembers(t, binary, dir, "zookeeper", testnet.PortZooKeeper)
 		}},
-		{"ZooKeeper, 3 servers", func(t testing.TB, _ string) (addresses []string) {
+		{"ZooKeeper, 3 servers", version + "; " + about(b, java, "default settings"), func(t testing.TB, _ string) (addresses []string) {
 			for _, m := range zookeeper.Start(t, 3) {
 				addresses = append(addresses, m.Address)
 			}
@@ -40,6 +42,7 @@ func BenchmarkZooKeeper(b *testing.B) {
 	rounds := takeTurns(b, ensembles, func(e ensemble) string { return e.name }, func(b *testing.B, e ensemble) { e.measure(b, r) })
 	for _, e := range ensembles {
 		r.kinds = append(r.kinds, e.name)
+		r.describe(e.name, e.about)
 	}
 	publish(b, rounds, r)
 }
