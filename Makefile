@@ -216,11 +216,12 @@ bench-fixtures: node-present build test/clients/node_modules/.ledgerd-installed 
 	cd test/clients && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm run bench-fixtures
 
 .PHONY: bench-peers
-bench-peers: test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md
+bench-peers: test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
 	$(GO) build -modfile=.ci/tools/geth.mod -o bin/geth github.com/ethereum/go-ethereum/cmd/geth
+	cd test/etcd/programs && $(GO) build -o $(CURDIR)/bin/etcd/ go.etcd.io/etcd/server/v3
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \
-		$(GO) test ./test/peers -run '^$$' -bench . -benchtime 1x -timeout 3h
+		LEDGERD_ETCD_PROGRAMS=$(CURDIR)/bin/etcd $(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
 
 .PHONY: long
 long: ## what takes longer than a landing may: see .ci/long --list

@@ -15,9 +15,11 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/version"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"ledgerd/test/internal/etcd"
 	"ledgerd/test/internal/process"
 	"ledgerd/testnet"
 )
@@ -30,19 +32,19 @@ type keyStore struct {
 }
 
 // keyStores returns the stores to compare, each followed by its yardstick.
-func keyStores(t testing.TB, ledgerd, etcd string) []keyStore {
-	aboutEtcd := about(t, etcd, "default settings")
+func keyStores(t testing.TB, ledgerd, server string) []keyStore {
+	aboutEtcd := about(t, server, "default settings")
 	return []keyStore{
 		{"ledgerd", aboutLedgerd(t, ledgerd, "dev"), func(t testing.TB, dir string) []string {
 			address := "127.0.0.1:" + strconv.Itoa(process.FreePorts(t, 1))
 			process.Dev(t, ledgerd, filepath.Join(dir, "data"), "--kv", address)
 			return []string{address}
 		}},
-		{"etcd", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 1) }},
+		{"etcd", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, server, dir, 1) }},
 		{"ledgerd, 3 × raft", aboutLedgerd(t, ledgerd, "testnet init --nodes 3 --apps kv"), func(t testing.TB, dir string) []string {
 			return startMembers(t, ledgerd, dir, "kv", testnet.PortKV)
 		}},
-		{"etcd, 3 nodes", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, etcd, dir, 3) }},
+		{"etcd, 3 nodes", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, server, dir, 3) }},
 	}
 }
 
@@ -86,13 +88,11 @@ func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 }
 
 // BenchmarkEtcd compares the key-value store with etcd: values of 100 bytes, 10,000 keys. The
-// variables are those of BenchmarkPeers, and ETCD is etcd's binary.
+// variables are those of BenchmarkPeers, and LEDGERD_ETCD_PROGRAMS is the folder with etcd.
 func BenchmarkEtcd(b *testing.B) {
-	etcd, err := exec.LookPath(env("ETCD", "etcd"))
-	if err != nil {
-		b.Skip("etcd is not installed: set ETCD to its binary, or install etcd-server")
-	}
-	stores := keyStores(b, build(b), etcd)
+	server := etcd.Program(b, "server")
+	require.Equal(b, "etcd Version: "+version.Version, firstLine(b, server, "--version"), "not the etcd of go.mod")
+	stores := keyStores(b, build(b), server)
 	var reports []*report
 	for pair := range slices.Chunk(stores, 2) {
 		r := &report{yardstick: pair[1].name, kinds: []string{pair[0].name, pair[1].name}}
