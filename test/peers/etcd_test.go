@@ -33,7 +33,7 @@ type keyStore struct {
 
 // keyStores returns the stores to compare, each followed by its yardstick.
 func keyStores(t testing.TB, ledgerd, server string) []keyStore {
-	aboutEtcd := about(t, server, "default settings")
+	aboutEtcd := about(t, server, etcdSettings...) + ", `" + etcdHeap + "`"
 	return []keyStore{
 		{"ledgerd", aboutLedgerd(t, ledgerd, "dev"), func(t testing.TB, dir string) []string {
 			address := "127.0.0.1:" + strconv.Itoa(process.FreePorts(t, 1))
@@ -66,7 +66,17 @@ func startMembers(t testing.TB, ledgerd, dir, app string, port int) (addresses [
 	return addresses
 }
 
-// startEtcd starts a cluster of etcd with its default settings.
+// etcdSettings suit many writes. etcd still syncs its log before it answers, as ledgerd does.
+var etcdSettings = []string{
+	"--backend-batch-interval=500ms", // commits bbolt as often as ledgerd, instead of every 100 ms
+	"--snapshot-count=100000",        // the default of 10,000 would take a snapshot every second
+	"--log-level=error",              // no warning for each slow request
+}
+
+// etcdHeap lets the heap grow between two garbage collections as far as ledgerd's.
+const etcdHeap = "GOGC=300"
+
+// startEtcd starts a cluster of etcd.
 func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 	t.Helper()
 	base := process.FreePorts(t, 2*n)
@@ -80,6 +90,7 @@ func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 		cmd := exec.Command(binary, "--name", fmt.Sprint("n", i), "--data-dir", filepath.Join(dir, fmt.Sprint("etcd", i)),
 			"--listen-client-urls", "http://"+address, "--advertise-client-urls", "http://"+address,
 			"--listen-peer-urls", peer(i), "--initial-advertise-peer-urls", peer(i), "--initial-cluster", strings.Join(cluster, ","))
+		cmd.Args, cmd.Env = append(cmd.Args, etcdSettings...), append(cmd.Environ(), etcdHeap)
 		require.NoError(t, cmd.Start())
 		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
 		addresses = append(addresses, address)

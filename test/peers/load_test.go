@@ -302,9 +302,13 @@ func (l *load) watch(t testing.TB, ctx context.Context) <-chan block {
 	return blocks
 }
 
-// check compares the balances of all receivers with what was sent to them.
+// check compares the balances of all receivers with what was sent to them. It also checks that the
+// node has kept the common gas limit.
 func (l *load) check(t testing.TB) {
 	t.Helper()
+	var head struct{ GasLimit hexutil.Uint64 }
+	require.NoError(t, l.rpc.Call(&head, "eth_getBlockByNumber", "latest", false))
+	require.EqualValues(t, blockGas, head.GasLimit, "%s: gas limit", l.s.name)
 	for to, want := range l.sent {
 		if l.holders > 0 {
 			want++

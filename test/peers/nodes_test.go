@@ -117,8 +117,21 @@ func members(name, binary string, n int, flags ...string) kind {
 	}}
 }
 
+// blockGas is the gas limit of every node's blocks, and ledgerd's default.
+const blockGas = 150_000_000
+
+// gethSettings suit a private chain under load. geth has no setting to sync each block to disk.
 var gethSettings = []string{
-	"--dev", "--rpc.txfeecap=0",
+	"--dev",
+	// The first flag sets the limit of the genesis block. Without the second, the limit would sink
+	// to 60 million.
+	fmt.Sprint("--dev.gaslimit=", blockGas), fmt.Sprint("--miner.gaslimit=", blockGas),
+	"--gogc=300",        // as ledgerd; the default of 50 saves memory at the cost of CPU time
+	"--cache=4096",      // MiB; holds the whole chain
+	"--verbosity=2",     // warnings only, instead of a line for each transaction
+	"--rpc.txfeecap=0",  // the senders offer high fees, because full blocks raise the base fee
+	"--txpool.nolocals", // no second copy of each transaction, and no journal of the pool
+	// The pool takes the whole load.
 	"--txpool.accountslots=100000", "--txpool.globalslots=100000", "--txpool.accountqueue=100000", "--txpool.globalqueue=100000",
 }
 
@@ -146,7 +159,11 @@ func gethDev(binary string) kind {
 	}}
 }
 
-var anvilSettings = []string{"--silent", "--block-base-fee-per-gas=0"}
+var anvilSettings = []string{
+	fmt.Sprint("--gas-limit=", blockGas),
+	"--silent",                   // no lines for each call
+	"--block-base-fee-per-gas=0", // no transfer waits for the base fee to fall
+}
 
 // anvil is Anvil, which keeps the chain in memory. Version 1.7.1 stops mining after some 300 blocks
 // if 32 clients send at the same time.

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -52,8 +53,8 @@ var queries = []struct {
 // A database is PostgreSQL, or ledgerd in its place.
 type database struct{ name, url string }
 
-// BenchmarkPostgres compares SQL with Debian's PostgreSQL in its default settings: queries over
-// 1,000,000 logs, of which PostgreSQL has a copy with indexes, and pgbench.
+// BenchmarkPostgres compares SQL with Debian's PostgreSQL: queries over 1,000,000 logs, of which
+// PostgreSQL has a copy with indexes, and pgbench.
 func BenchmarkPostgres(b *testing.B) {
 	url, settings := startPostgres(b)
 	other := database{"PostgreSQL", url}
@@ -168,6 +169,16 @@ func copyChain(b *testing.B, from, to *pgx.Conn) {
 	}
 }
 
+// postgresSettings suit a database that fits into memory.
+var postgresSettings = []string{
+	"--shared_buffers=1GB",    // holds the tables and their indexes; the default is 128 MB
+	"--work_mem=64MB",         // no sort or hash spills to disk
+	"--random_page_cost=1.1",  // the default assumes a rotating disk, and avoids indexes
+	"--max_wal_size=4GB",      // the load forces no checkpoint
+	"--jit=off",               // compiling does not pay for queries of milliseconds
+	"--synchronous_commit=on", // the default: a commit is durable, as in ledgerd
+}
+
 // startPostgres starts an empty server and returns its URL, and its version and settings.
 func startPostgres(b *testing.B) (url, settings string) {
 	programs, _ := filepath.Glob(env("POSTGRES_BIN", "/usr/lib/postgresql/*/bin"))
@@ -194,8 +205,8 @@ func startPostgres(b *testing.B) (url, settings string) {
 	}
 	port := process.FreePorts(b, 1)
 	control("init", "-o", "-U tester --locale C")
-	control("start", "-o", fmt.Sprintf("-h 127.0.0.1 -p %d -k %s", port, dir))
+	control("start", "-o", fmt.Sprintf("-h 127.0.0.1 -p %d -k %s %s", port, dir, strings.Join(postgresSettings, " ")))
 	b.Cleanup(func() { control("stop", "-m", "immediate") })
 	return fmt.Sprintf("postgres://tester@127.0.0.1:%d/postgres?sslmode=disable", port),
-		about(b, filepath.Join(programs[0], "postgres"), "default settings")
+		about(b, filepath.Join(programs[0], "postgres"), postgresSettings...)
 }

@@ -20,6 +20,17 @@ type ensemble struct {
 	start func(t testing.TB, dir string) (addresses []string)
 }
 
+// javaSettings fix the heap at ledgerd's memory budget, so that it need not grow under load. The
+// parallel collector leaves more CPU time to the servers than the default, G1.
+const javaSettings = "-Xms1g -Xmx1g -XX:+UseParallelGC"
+
+// zooSettings are lines of zoo.cfg. The servers write no messages, because they have no logger.
+var zooSettings = []string{
+	"maxClientCnxns=0",  // all clients have one address
+	"snapCount=1000000", // the default of 100,000 would take snapshots during the rounds
+	"forceSync=yes",     // the default: a write is durable, as in ledgerd
+}
+
 // BenchmarkZooKeeper compares ledgerd with Debian's ZooKeeper: three servers each, values of 100
 // bytes, 10,000 nodes. Each client is a session with a connection of its own. The variables are
 // those of BenchmarkPeers.
@@ -31,8 +42,9 @@ func BenchmarkZooKeeper(b *testing.B) {
 		{"ledgerd, 3 × raft", aboutLedgerd(b, binary, "testnet init --nodes 3 --apps zookeeper"), func(t testing.TB, dir string) []string {
 			return startMembers(t, binary, dir, "zookeeper", testnet.PortZooKeeper)
 		}},
-		{"ZooKeeper, 3 servers", version + "; " + about(b, java, "default settings"), func(t testing.TB, _ string) (addresses []string) {
-			for _, m := range zookeeper.Start(t, 3) {
+		{"ZooKeeper, 3 servers", version + "; " + about(b, java, append([]string{javaSettings}, zooSettings...)...), func(t testing.TB, _ string) (addresses []string) {
+			t.Setenv("JDK_JAVA_OPTIONS", javaSettings)
+			for _, m := range zookeeper.Start(t, 3, zooSettings...) {
 				addresses = append(addresses, m.Address)
 			}
 			return addresses
