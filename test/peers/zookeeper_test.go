@@ -15,9 +15,10 @@ import (
 
 // An ensemble is three servers of ZooKeeper, or ledgerd in their place.
 type ensemble struct {
-	name  string
-	about string // version and settings
-	start func(t testing.TB, dir string) (addresses []string)
+	name   string
+	about  string // version and settings
+	warmup time.Duration
+	start  func(t testing.TB, dir string) (addresses []string)
 }
 
 // javaSettings fix the heap at ledgerd's memory budget, so that it need not grow under load. The
@@ -39,10 +40,11 @@ func BenchmarkZooKeeper(b *testing.B) {
 	version := firstLine(b, java, "-cp", zookeeper.Jar, "org.apache.zookeeper.version.VersionInfoMain")
 	binary := build(b)
 	ensembles := []ensemble{
-		{"ledgerd, 3 × raft", aboutLedgerd(b, binary, "testnet init --nodes 3 --apps zookeeper"), func(t testing.TB, dir string) []string {
+		{"ledgerd, 3 × raft", aboutLedgerd(b, binary, "testnet init --nodes 3 --apps zookeeper"), 4 * time.Second, func(t testing.TB, dir string) []string {
 			return startMembers(t, binary, dir, "zookeeper", testnet.PortZooKeeper)
 		}},
-		{"ZooKeeper, 3 servers", version + "; " + about(b, java, append([]string{javaSettings}, zooSettings...)...), func(t testing.TB, _ string) (addresses []string) {
+		// Three Java processes on few cores need long to compile their code.
+		{"ZooKeeper, 3 servers", version + "; " + about(b, java, append([]string{javaSettings}, zooSettings...)...), 40 * time.Second, func(t testing.TB, _ string) (addresses []string) {
 			t.Setenv("JDK_JAVA_OPTIONS", javaSettings)
 			for _, m := range zookeeper.Start(t, 3, zooSettings...) {
 				addresses = append(addresses, m.Address)
@@ -51,40 +53,51 @@ func BenchmarkZooKeeper(b *testing.B) {
 		}},
 	}
 	r := &report{yardstick: ensembles[1].name}
-	rounds := takeTurns(b, ensembles, func(e ensemble) string { return e.name }, func(b *testing.B, e ensemble) { e.measure(b, r) })
+	addresses := map[string][]string{}
 	for _, e := range ensembles {
 		r.kinds = append(r.kinds, e.name)
 		r.describe(e.name, e.about)
+		addresses[e.name] = e.start(b, b.TempDir())
+		e.prepare(b, addresses[e.name])
 	}
+	rounds := takeTurns(b, ensembles, func(e ensemble) string { return e.name }, func(b *testing.B, e ensemble) { e.measure(b, addresses[e.name], r) })
 	publish(b, rounds, r)
 }
 
-func (e ensemble) measure(b *testing.B, r *report) {
-	b.ReportMetric(0, "ns/op")
-	dir := b.TempDir()
-	addresses := e.start(b, dir)
-	sessions := make([]*zookeeper.Conn, 256)
+// openSessions opens n sessions, spread over the servers.
+func openSessions(b *testing.B, addresses []string, n int) []*zookeeper.Conn {
+	sessions := make([]*zookeeper.Conn, n)
 	for i := range sessions {
 		c, err := zookeeper.Connect(addresses[i%len(addresses)], zookeeper.Session{Timeout: 40 * time.Second})
 		require.NoError(b, err)
 		b.Cleanup(c.Drop)
 		sessions[i] = c
 	}
-	value := []byte(strings.Repeat("v", 100))
-	createKeys(b, sessions[0], value)
+	return sessions
+}
+
+var value = []byte(strings.Repeat("v", 100))
+
+// prepare creates the nodes and warms the servers up. The servers then run through all rounds.
+func (e ensemble) prepare(b *testing.B, addresses []string) {
+	sessions := openSessions(b, addresses, 64)
+	createKeys(b, sessions[0])
 	for _, c := range sessions[:len(addresses)] {
 		require.NoError(b, c.Sync("/"))
 	}
-	for begun := time.Now(); time.Since(begun) < warmup; { // Java compiles what is used often
-		repeat(b, sessions, 64, 2*time.Second, func(_ context.Context, c *zookeeper.Conn, key string) error {
-			if _, _, err := c.Get("/" + key); err != nil {
-				return err
-			}
-			_, err := c.Set("/"+key, value, -1)
+	repeat(b, sessions, 64, e.warmup, func(_ context.Context, c *zookeeper.Conn, key string) error {
+		if _, _, err := c.Get("/" + key); err != nil {
 			return err
-		})
-	}
-	disk := fsyncs(b, dir)
+		}
+		_, err := c.Set("/"+key, value, -1)
+		return err
+	})
+}
+
+func (e ensemble) measure(b *testing.B, addresses []string, r *report) {
+	b.ReportMetric(0, "ns/op")
+	sessions := openSessions(b, addresses, 256)
+	disk := fsyncs(b, b.TempDir())
 	for _, clients := range []int{1, 64, 256} {
 		for _, op := range []struct {
 			name string
@@ -108,10 +121,8 @@ func (e ensemble) measure(b *testing.B, r *report) {
 	r.fsyncs = append(r.fsyncs, disk()...)
 }
 
-const warmup = 10 * time.Second
-
 // createKeys creates the nodes that repeat uses, 500 at a time.
-func createKeys(b *testing.B, c *zookeeper.Conn, value []byte) {
+func createKeys(b *testing.B, c *zookeeper.Conn) {
 	b.Helper()
 	for from := 0; from < 10_000; from += 500 {
 		var creates zookeeper.Request
