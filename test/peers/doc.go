@@ -6,11 +6,14 @@
 // the clients speak HTTP and websocket. The load is ERC-20 transfers. Clients and nodes share the
 // machine's cores.
 //
+// Each peer has the settings that its own users would choose for the load, and the report prints
+// them with its version. ledgerd has its default settings.
+//
 // The nodes take turns in each round, so that other load on the machine affects all of them alike.
 // The report has the medians over the rounds, their ratio to geth, and the disk's fsync times
 // during the runs: latencies of two runs with different disks must not be compared. After each run
 // the balances of all receivers are checked.
 //
-// Further benchmarks compare with etcd, PostgreSQL and ZooKeeper, and measure a large chain, an
-// overload and idle applications. docs/performance.md has their tables.
+// Further benchmarks compare with etcd, PostgreSQL and ZooKeeper, and measure networks, a large
+// chain, an overload and idle applications. docs/performance.md has their tables.
 package peers

@@ -142,7 +142,7 @@ func compareStores(b *testing.B, stores []keyStore, r *report) {
 	for _, clients := range []int{1, 64, 256} {
 		turns, turn := 4, 500*time.Millisecond
 		if clients == 1 { // needs no time to fill queues
-			turns, turn = 12, 250*time.Millisecond
+			turns, turn = 8, 250*time.Millisecond
 		}
 		for _, op := range keyOperations {
 			times, took := make([][]time.Duration, len(stores)), make([]time.Duration, len(stores))

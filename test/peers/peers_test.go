@@ -28,7 +28,7 @@ var scenarios = []scenario{
 		defer neighbour(t, l.s.dir)()
 		const name = "300 a second, a neighbour writes"
 		disk := fsyncs(t, t.TempDir())
-		l.steady(t, r, name, 300, time.Minute)
+		l.steady(t, r, name, 300, 20*time.Second)
 		times := slices.Sorted(slices.Values(disk()))
 		r.add(l.s.name, name+", fsync of 4 KiB, p50", "ms", milliseconds(quantile(times, 0.5)))
 		r.add(l.s.name, name+", fsync of 4 KiB, longest", "ms", milliseconds(quantile(times, 1)))
@@ -37,7 +37,7 @@ var scenarios = []scenario{
 	{"read", []int{1}, false, func(t testing.TB, l *load, r *report) {
 		for _, call := range l.reads(t) {
 			begun, cpu := time.Now(), l.s.cpu(t)
-			times := l.read(t, call.request, 2*time.Second)
+			times := l.read(t, call.request, time.Second)
 			r.add(l.s.name, call.name, "calls/s", float64(len(times))/time.Since(begun).Seconds())
 			r.add(l.s.name, call.name+", CPU", "µs", microseconds(l.s.cpu(t)-cpu)/float64(len(times)))
 			slices.Sort(times)
@@ -45,7 +45,7 @@ var scenarios = []scenario{
 		}
 	}},
 	{"subscribe", []int{1}, false, func(t testing.TB, l *load, r *report) {
-		r.latencies(l.s.name, "a head to 1,000 subscribers, 20 a second", l.subscribed(t, 1000, 6, 50*time.Millisecond))
+		r.latencies(l.s.name, "a head to 1,000 subscribers, 20 a second", l.subscribed(t, 1000, 4, 50*time.Millisecond))
 	}},
 }
 
@@ -68,8 +68,8 @@ func (l *load) steady(t testing.TB, r *report, name string, perSecond int, lasti
 
 func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
 
-// BenchmarkPeers runs every scenario on every kind of node, in rounds, with -benchtime 1x. See the
-// package's comment.
+// BenchmarkPeers runs every scenario on every kind of single node, in rounds, with -benchtime 1x.
+// See the package's comment.
 //
 //	LEDGERD_ROUNDS     number of rounds; 3
 //	LEDGERD_SCENARIOS  regular expression of the scenarios' names; all
@@ -82,12 +82,22 @@ func BenchmarkPeers(b *testing.B) {
 	if os.Getenv("GETH") == "" && os.Getenv("LEDGERD_OTHER") == "" {
 		b.Skip("there is nothing to compare with: run make bench-peers")
 	}
-	var all []kind
-	for _, k := range kinds(b, build(b)) {
-		if matches(b, "LEDGERD_KINDS", k.name) {
-			all = append(all, k)
-		}
+	compare(b, kinds(b, build(b)))
+}
+
+// BenchmarkNetworks runs the scenarios on networks of four members, with the same variables.
+func BenchmarkNetworks(b *testing.B) {
+	binary := build(b)
+	all := []kind{network("ledgerd", "raft", binary), network("ledgerd", "comet", binary)}
+	if other := os.Getenv("LEDGERD_OTHER"); other != "" {
+		all = append(all, network("ledgerd, other", "raft", other), network("ledgerd, other", "comet", other))
 	}
+	compare(b, all)
+}
+
+// compare lets the kinds take turns in each scenario, and publishes the report.
+func compare(b *testing.B, all []kind) {
+	all = slices.DeleteFunc(all, func(k kind) bool { return !matches(b, "LEDGERD_KINDS", k.name) })
 	rounds := rounds(b)
 	r := report{yardstick: geth}
 	for round := range rounds {
@@ -95,11 +105,10 @@ func BenchmarkPeers(b *testing.B) {
 			if !matches(b, "LEDGERD_SCENARIOS", s.name) {
 				continue
 			}
-			for i := range all {
-				k := all[(i+round)%len(all)] // nobody is always the first
-				if slices.Contains(s.nodes, k.nodes) && (k.crowd || !s.crowd) {
-					b.Run(fmt.Sprintf("%d/%s/%s", round+1, s.name, k.name), func(b *testing.B) { s.measure(b, k, &r) })
-				}
+			fit := slices.DeleteFunc(slices.Clone(all), func(k kind) bool { return !slices.Contains(s.nodes, k.nodes) || s.crowd && !k.crowd })
+			for i := range fit {
+				k := fit[(i+round)%len(fit)] // nobody is always the first
+				b.Run(fmt.Sprintf("%d/%s/%s", round+1, s.name, k.name), func(b *testing.B) { s.measure(b, k, &r) })
 			}
 		}
 	}
@@ -143,10 +152,6 @@ func kinds(b *testing.B, binary string) []kind {
 		path, err = filepath.Abs(path)
 		require.NoError(b, err)
 		all = append(all, peer.kind(path))
-	}
-	all = append(all, network("ledgerd", "raft", binary), network("ledgerd", "comet", binary))
-	if other := os.Getenv("LEDGERD_OTHER"); other != "" {
-		all = append(all, network("ledgerd, other", "raft", other), network("ledgerd, other", "comet", other))
 	}
 	return all
 }
