@@ -24,6 +24,9 @@ import (
 	"ledgerd/test/internal/process"
 )
 
+// kills is how often TestKilledClientMissesNothing kills its client.
+const kills = 100
+
 // everything has the filters of the clients in these tests.
 func everything(emitter common.Address) []protocol.Filter {
 	return []protocol.Filter{{Kind: protocol.KindBlock}, {Kind: protocol.KindReceipt}, {Kind: protocol.KindLog, Address: []common.Address{emitter}, Topics: [][]common.Hash{{{31: 3}, {31: 4}}}}}
@@ -156,7 +159,6 @@ func reached(want, lines []string) bool {
 // while the chain grows. Its file must have every event of the chain once and in order, compared
 // with JSON-RPC.
 func TestKilledClientMissesNothing(t *testing.T) {
-	const kills = 100
 	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()

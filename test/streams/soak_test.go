@@ -16,20 +16,22 @@ import (
 	"ledgerd/test/internal/process"
 )
 
+// The sizes of TestManySubscribers.
+const (
+	clients      = 200
+	transactions = 2000
+)
+
 // head has the fields of a header that the test needs.
 type head struct {
 	Number           hexutil.Uint64
 	Hash, ParentHash common.Hash
 }
 
-// TestTwoHundredSubscribers: 200 websocket clients of eth_subscribe newHeads, while 2,000
-// transactions make blocks. Every client sees every head once, in order.
-func TestTwoHundredSubscribers(t *testing.T) {
-	const (
-		clients      = 200
-		transactions = 2000
-		batch        = 20
-	)
+// TestManySubscribers: websocket clients follow eth_subscribe newHeads while transactions make
+// blocks. Every client sees every head once, in order.
+func TestManySubscribers(t *testing.T) {
+	const batch = 20
 	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()
