@@ -32,6 +32,9 @@ const (
 
 	// applications has a folder for each application. They may not import each other.
 	applications = "apps"
+
+	// testenv is the one room that all tests may import.
+	testenv = "test/testenv"
 )
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
@@ -53,6 +56,7 @@ var rooms = []room{
 	{dir: "consensus/view/viewtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
 	{dir: "consensus/sim", imports: []string{"consensus", local, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
 
+	{dir: testenv, testOnly: true},
 	{dir: "test", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "cmd/ledgerd"}, testOnly: true},
 }
 
@@ -155,7 +159,7 @@ func insideRule(from *room, dir string, test bool) string {
 	switch {
 	case to == nil:
 		return fmt.Sprintf("imports %s, which is outside of every room", dir)
-	case to == from:
+	case to == from, to.dir == testenv && (test || from.testOnly):
 		return ""
 	case test && slices.Contains(from.tests, to.dir), slices.Contains(from.imports, to.dir):
 		return ""

@@ -14,7 +14,7 @@
 //
 //  1. A package imports only rooms that the table allows for its room.
 //  2. Only cmd/ledgerd and tests import an engine. Engines do not import each other.
-//  3. Only tests import test suites such as consensus/logtest.
+//  3. Only tests import test suites such as consensus/logtest. All tests may import test/testenv.
 //  4. No package below consensus imports go-ethereum. Only the engine that is built on a consensus
 //     library imports it.
 //  5. Applications in apps import consensus and consensus/view, but neither the ledger nor each

@@ -1,0 +1,108 @@
+// Package testenv tells a test how much to do, and what the machine offers.
+//
+// There are three tiers (docs/testing.md):
+//
+//	short   go test -short; `make race` uses it, because the race detector is slow
+//	normal  go test; `make test`
+//	long    LEDGERD_LONG=1 go test; .ci/long
+//
+// A test skips only through this package. [RunsIn] leaves a test to another tier. [Missing] reports
+// that the machine lacks something, and fails the test if the variable CI is "true".
+package testenv
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// Long reports whether this is the long tier.
+func Long() bool { return os.Getenv("LEDGERD_LONG") != "" }
+
+// Size returns the value for the current tier.
+func Size[T any](short, normal, long T) T {
+	switch {
+	case Long():
+		return long
+	case testing.Short():
+		return short
+	}
+	return normal
+}
+
+// Number returns the decimal number in an environment variable, or fallback if the variable is
+// empty. Any other text fails the test.
+func Number[T int | uint64](t testing.TB, variable string, fallback T) T {
+	t.Helper()
+	text := os.Getenv(variable)
+	if text == "" {
+		return fallback
+	}
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		t.Fatalf("%s: %v", variable, err)
+	}
+	return T(n)
+}
+
+// RunsIn skips a test that another command runs. The summary of `make test` recognises the words
+// "runs in", and does not count such a skip as a failure.
+func RunsIn(t testing.TB, command string) {
+	t.Helper()
+	t.Skipf("runs in %s", command)
+}
+
+// LongOnly skips the test outside of the long tier.
+func LongOnly(t testing.TB) {
+	t.Helper()
+	if !Long() {
+		RunsIn(t, ".ci/long")
+	}
+}
+
+// NotShort skips the test in the short tier.
+func NotShort(t testing.TB) {
+	t.Helper()
+	if Size(true, false, false) {
+		RunsIn(t, "make unit")
+	}
+}
+
+// Missing ends a test that cannot run on this machine. It skips the test, or fails it if the
+// variable CI is "true". The arguments describe the missing thing, as for [fmt.Sprintf].
+func Missing(t testing.TB, format string, args ...any) {
+	t.Helper()
+	what := fmt.Sprintf(format, args...)
+	if os.Getenv("CI") == "true" {
+		t.Fatalf("missing: %s (with CI=true, a skip is a failure)", what)
+	}
+	t.Skipf("missing: %s", what)
+}
+
+// Need returns the path of a program on PATH, or of a file with an absolute name. If there is none,
+// it calls [Missing]. .ci/install must list the Debian package of everything that tests need.
+func Need(t testing.TB, name string) string {
+	t.Helper()
+	if _, err := os.Stat(name); err == nil && strings.HasPrefix(name, "/") {
+		return name
+	}
+	path, err := exec.LookPath(name)
+	if err != nil {
+		Missing(t, "%s", name)
+	}
+	return path
+}
+
+// Python returns the path of the system's Python, which has Debian's packages. If it cannot import
+// one of the modules, Python calls [Missing].
+func Python(t testing.TB, modules ...string) string {
+	t.Helper()
+	python, list := Need(t, "/usr/bin/python3"), strings.Join(modules, ", ")
+	if exec.CommandContext(t.Context(), python, "-c", "import "+list).Run() != nil {
+		Missing(t, "one of the Python modules %s", list)
+	}
+	return python
+}
