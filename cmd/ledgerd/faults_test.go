@@ -25,6 +25,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/internal/devkeys"
+	"ledgerd/test/testenv"
 )
 
 // startNode makes a home and runs its node, with more settings in the environment.
@@ -64,7 +65,7 @@ func TestDiskAlmostFull(t *testing.T) {
 func TestDiskFull(t *testing.T) {
 	disk := t.TempDir()
 	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=256m", "ledgerd-test", disk).CombinedOutput(); err != nil {
-		t.Skipf("a small disk cannot be mounted here: %v: %s", err, out)
+		testenv.Missing(t, "the right to mount a tmpfs, which root has: %v: %s", err, out)
 	}
 	t.Cleanup(func() { _ = exec.Command("umount", "--lazy", disk).Run() })
 	home := filepath.Join(disk, "node")
@@ -141,10 +142,7 @@ func TestOperatorConnections(t *testing.T) {
 // write-ahead log, so nothing is written to the store. The watchdog still notices the disk and ends
 // the process.
 func TestDiskHangsUnderComet(t *testing.T) {
-	strace, err := exec.LookPath("strace")
-	if err != nil {
-		t.Skip("strace is not installed, which makes the disk of a process hang:", err)
-	}
+	strace := testenv.Need(t, "strace")
 	dir := filepath.Join(t.TempDir(), "net")
 	must(t, "testnet", "init", "--dir", dir, "--nodes", "1", "--engine", "comet", "--permissioned=false", "--base-port", strconv.Itoa(freePorts(t, 10)))
 	text, err := os.ReadFile(filepath.Join(dir, "accounts.json"))
@@ -164,7 +162,7 @@ func TestDiskHangsUnderComet(t *testing.T) {
 	t.Cleanup(func() { _ = hang.Process.Kill(); _ = hang.Wait() })
 	lines := bufio.NewScanner(said)
 	if !lines.Scan() || !strings.Contains(lines.Text(), "attached") {
-		t.Skip("strace may not trace processes here:", lines.Text())
+		testenv.Missing(t, "the right to trace a process, which root has: %s", lines.Text())
 	}
 	go func() {
 		for lines.Scan() { // or strace would wait

@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/logtest"
+	"ledgerd/test/testenv"
 )
 
 // key derives a private key from words.
@@ -173,8 +174,8 @@ func harness(members int) logtest.Harness {
 func TestLoglet(t *testing.T) {
 	for _, members := range []int{1, 4} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
-			if raceDetector && members > 1 {
-				t.Skip("under the race detector the suite runs with one member: four take longer than the others together, and the tests of faults have four")
+			if members > 1 {
+				testenv.NotShort(t) // the tests of faults have four members
 			}
 			logtest.Run(t, harness(members))
 		})

@@ -15,13 +15,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // skipEvidenceUnderRace skips a test in which evidence is found.
 func skipEvidenceUnderRace(t *testing.T) {
 	t.Helper()
 	if raceDetector {
-		t.Skip("CometBFT's evidence reactor copies itself (evidence/reactor.go: prepareEvidenceMessage has a value receiver) while it is being stopped, which the race detector reports")
+		// The race detector reports a bug of CometBFT: prepareEvidenceMessage in evidence/reactor.go
+		// has a value receiver, and so copies the reactor while it stops.
+		testenv.RunsIn(t, "make unit")
 	}
 }
 

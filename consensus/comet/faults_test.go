@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // TestOneDown: three of four members continue to order. The fourth catches up soon after its
@@ -558,7 +559,7 @@ func testLeaks(t *testing.T, members int) {
 	files := func() int {
 		fds, err := os.ReadDir("/proc/self/fd")
 		if err != nil {
-			t.Skipf("no /proc here: %v", err)
+			testenv.Missing(t, "/proc: %v", err)
 		}
 		return len(fds)
 	}

@@ -18,6 +18,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
+	"ledgerd/test/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -62,8 +63,8 @@ func TestPlantedFaults(t *testing.T) {
 				continue // others may see it too, or not
 			}
 			t.Run(strings.ReplaceAll(name, " ", "-")+"/"+c.Name, func(t *testing.T) {
-				if name == "none" && testing.Short() {
-					t.Skip("SKIPPED with -short: the engine's own test runs these")
+				if name == "none" {
+					testenv.NotShort(t) // the tests of consensus/local run these checks too
 				}
 				r := record(t.Name(), func(tb logtest.TB) { c.Run(tb, h) })
 				if r.failed != want {

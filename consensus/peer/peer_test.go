@@ -7,8 +7,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"net"
-	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -567,22 +565,6 @@ func TestConcurrentClose(t *testing.T) {
 		}
 		wait.Wait()
 	}
-}
-
-// TestGeneratedCodeIsFresh makes the Go code from peer.proto again and compares, where protoc is to
-// be had.
-func TestGeneratedCodeIsFresh(t *testing.T) {
-	if _, err := exec.LookPath("protoc"); err != nil {
-		t.Skip("SKIPPED: protoc is not installed, so whether peerpb is fresh is not known")
-	}
-	if testing.Short() {
-		t.Skip("SKIPPED: compiles two plugins")
-	}
-	cmd := exec.Command("./generate.sh", "--check")
-	cmd.Dir = "peerpb"
-	cmd.Env = os.Environ()
-	out, err := cmd.CombinedOutput()
-	require.NoError(t, err, "%s", out)
 }
 
 // A proxy passes bytes on, until it is cut: then it swallows them and keeps the connections open.

@@ -22,11 +22,6 @@ import (
 	"ledgerd/test/internal/process"
 )
 
-// binary is the program under test, built once.
-var binary string
-
-func TestMain(m *testing.M) { process.Main(m, &binary) }
-
 var signer = types.LatestSignerForChainID(big.NewInt(process.ChainID))
 
 // Public keys of `ledgerd dev`: for the canary, and for the transactions of the tests.

@@ -22,7 +22,7 @@ var mark = noise("mark", 96)
 // write-ahead log.
 func history(t *testing.T, stop func(*process.Node)) (home string, c *canary) {
 	home, c = newHome(t), new(canary)
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	for range markedBlock - 1 {
 		c.sing(t, n)
 	}
@@ -57,8 +57,8 @@ func damage(t *testing.T, dir, pattern string) {
 func logDir(home string) string    { return filepath.Join(home, "data", "log") }
 func ledgerDir(home string) string { return filepath.Join(home, "data", "ledger") }
 
-func dev(home string) *exec.Cmd {
-	return exec.Command(binary, "dev", "--datadir", home, "--http", "127.0.0.1:0")
+func dev(t *testing.T, home string) *exec.Cmd {
+	return exec.Command(process.Binary(t), "dev", "--datadir", home, "--http", "127.0.0.1:0")
 }
 
 // TestDamagedLogTable flips one bit of an old entry in a table of the log. The ledger does not need
@@ -68,7 +68,7 @@ func TestDamagedLogTable(t *testing.T) {
 	home, c := history(t, func(n *process.Node) { n.Terminate(t) })
 	damage(t, logDir(home), "*.sst")
 
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
 	lsn := fmt.Sprintf("%#x", markedBlock)
 	a := call(t, n, "log_read", lsn, fmt.Sprintf("%#x", markedBlock+1))
@@ -78,13 +78,13 @@ func TestDamagedLogTable(t *testing.T) {
 	c.sing(t, n)
 	n.Terminate(t)
 
-	_, stderr, code := process.Run(t, binary, "verify", "--home", home)
+	_, stderr, code := process.Run(t, process.Binary(t), "verify", "--home", home)
 	require.Equal(t, exitData, code, stderr)
 	require.Regexp(t, `lsn \d+: corrupt`, stderr)
 
 	require.NoError(t, os.RemoveAll(ledgerDir(home)))
-	require.Regexp(t, `lsn \d+: corrupt`, refusal(t, dev(home), exitData))
-	require.Regexp(t, `lsn \d+: corrupt`, refusal(t, dev(home), exitData), "and again: it does not get better by itself")
+	require.Regexp(t, `lsn \d+: corrupt`, refusal(t, dev(t, home), exitData))
+	require.Regexp(t, `lsn \d+: corrupt`, refusal(t, dev(t, home), exitData), "and again: it does not get better by itself")
 }
 
 // TestDamagedLogWriteAhead flips one bit in the middle of the write-ahead log. This is not the torn
@@ -92,8 +92,8 @@ func TestDamagedLogTable(t *testing.T) {
 func TestDamagedLogWriteAhead(t *testing.T) {
 	home, _ := history(t, (*process.Node).Kill)
 	damage(t, logDir(home), "*.log")
-	require.Contains(t, refusal(t, dev(home), exitData), "corrupt")
-	require.Contains(t, refusal(t, dev(home), exitData), "corrupt", "nothing was cut off by the first try")
+	require.Contains(t, refusal(t, dev(t, home), exitData), "corrupt")
+	require.Contains(t, refusal(t, dev(t, home), exitData), "corrupt", "nothing was cut off by the first try")
 }
 
 // newestLog returns the current write-ahead log, the file with the highest number.
@@ -118,7 +118,7 @@ func endOfData(t *testing.T, file string) int64 {
 // log. The node removes them. If acknowledged entries are missing at the end, the node ends.
 func TestTornLog(t *testing.T) {
 	home := newHome(t)
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	var c canary
 	for range 10 {
 		c.sing(t, n)
@@ -134,7 +134,7 @@ func TestTornLog(t *testing.T) {
 		_, err = file.WriteAt(tail, endOfData(t, file.Name()))
 		require.NoError(t, err)
 		require.NoError(t, file.Close())
-		n, err = process.TryStart(t, dev(home))
+		n, err = process.TryStart(t, dev(t, home))
 		require.NoError(t, err, "after %s at the end of the write-ahead log", name)
 		c.remembers(t, n)
 		c.sing(t, n)
@@ -144,10 +144,10 @@ func TestTornLog(t *testing.T) {
 	require.NoError(t, os.CopyFS(backup, os.DirFS(logDir(home))))
 	file := newestLog(t, home)
 	require.NoError(t, os.Truncate(file, endOfData(t, file)-20))
-	require.Regexp(t, `lsn \d+: corrupt: the log was synced up to lsn`, refusal(t, dev(home), exitData))
+	require.Regexp(t, `lsn \d+: corrupt: the log was synced up to lsn`, refusal(t, dev(t, home), exitData))
 	require.NoError(t, os.RemoveAll(logDir(home)))
 	require.NoError(t, os.CopyFS(logDir(home), os.DirFS(backup)))
-	n = process.Dev(t, binary, home)
+	n = process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
 	c.sing(t, n)
 	n.Terminate(t)
@@ -185,7 +185,7 @@ func answers(t *testing.T, n *process.Node, c *canary) string {
 // tables.
 func TestDamagedLedger(t *testing.T) {
 	home, c := history(t, func(n *process.Node) { n.Terminate(t) })
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	want := answers(t, n, c)
 	n.Terminate(t)
 
@@ -214,7 +214,7 @@ func TestDamagedLedger(t *testing.T) {
 			content[len(content)/3] ^= 0x10
 			require.NoError(t, os.WriteFile(damaged, content, 0o644))
 
-			n, err := process.TryStart(t, dev(work))
+			n, err := process.TryStart(t, dev(t, work))
 			if err != nil {
 				ended := err.(*process.Ended)
 				require.NotZero(t, ended.Code, "it ended as if nothing were wrong:\n%s", ended.Stderr)
@@ -227,7 +227,7 @@ func TestDamagedLedger(t *testing.T) {
 				n.Kill()
 			}
 			require.NoError(t, os.RemoveAll(ledgerDir(work)))
-			n = process.Dev(t, binary, work)
+			n = process.Dev(t, process.Binary(t), work)
 			require.Equal(t, want, answers(t, n, c), "the ledger that was made again from the log")
 			n.Terminate(t)
 		})

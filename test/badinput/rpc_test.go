@@ -28,7 +28,7 @@ const (
 // TestBadBodies: an invalid request gets an HTTP status or a JSON-RPC error. The node never closes
 // the connection or omits the answer.
 func TestBadBodies(t *testing.T) {
-	n := process.Dev(t, binary, newHome(t))
+	n := process.Dev(t, process.Binary(t), newHome(t))
 	var c canary
 	request := func(method, params string) string {
 		return fmt.Sprintf(`{"jsonrpc":"2.0","id":1,"method":%q,"params":%s}`, method, params)
@@ -137,7 +137,7 @@ func dialRaw(t *testing.T, n *process.Node) net.Conn {
 // length, after the read timeout of ten seconds. Meanwhile, it serves other clients.
 func TestSlowClients(t *testing.T) {
 	t.Parallel()
-	n := process.Dev(t, binary, newHome(t))
+	n := process.Dev(t, process.Binary(t), newHome(t))
 	var c canary
 	starts := map[string]string{
 		"says nothing":             "",
@@ -172,7 +172,7 @@ func TestSlowClients(t *testing.T) {
 // TestManyConnections: above the limit, the node closes a connection at once. After other
 // connections have ended, it accepts new ones.
 func TestManyConnections(t *testing.T) {
-	n := process.Dev(t, binary, newHome(t))
+	n := process.Dev(t, process.Binary(t), newHome(t))
 	var c canary
 	c.sing(t, n)
 	var idle []net.Conn
@@ -217,7 +217,7 @@ func isTimeout(err error) bool {
 
 // TestWebsocketGarbage: a bad frame ends only its own connection, with a code for the reason.
 func TestWebsocketGarbage(t *testing.T) {
-	n := process.Dev(t, binary, newHome(t))
+	n := process.Dev(t, process.Binary(t), newHome(t))
 	var c canary
 	url := "ws" + strings.TrimPrefix(n.URL, "http")
 	dial := func() *websocket.Conn {

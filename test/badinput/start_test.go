@@ -24,8 +24,8 @@ const (
 )
 
 // start is `ledgerd start` on free ports.
-func start(home string, env ...string) *exec.Cmd {
-	cmd := exec.Command(binary, "start", "--home", home)
+func start(t *testing.T, home string, env ...string) *exec.Cmd {
+	cmd := exec.Command(process.Binary(t), "start", "--home", home)
 	cmd.Env = append(append(os.Environ(), "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN="), env...)
 	return cmd
 }
@@ -45,9 +45,9 @@ func refusal(t *testing.T, cmd *exec.Cmd, code int) string {
 // The home does not change.
 func TestBadSettings(t *testing.T) {
 	home := newHome(t)
-	_, stderr, code := process.Run(t, binary, "init", "--home", home)
+	_, stderr, code := process.Run(t, process.Binary(t), "init", "--home", home)
 	require.Zero(t, code, stderr)
-	n := process.Start(t, start(home))
+	n := process.Start(t, start(t, home))
 	var c canary
 	c.sing(t, n)
 	n.Terminate(t)
@@ -76,27 +76,27 @@ func TestBadSettings(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			require.NoError(t, os.WriteFile(config, []byte(tc.text), 0o644))
-			cmd := exec.Command(binary, "start", "--home", home)
+			cmd := exec.Command(process.Binary(t), "start", "--home", home)
 			require.Contains(t, refusal(t, cmd, exitUsage), tc.words)
 		})
 	}
 	require.NoError(t, os.WriteFile(config, original, 0o644))
 	t.Run("environment", func(t *testing.T) {
-		require.Contains(t, refusal(t, start(home, "LEDGERD_RPC_MAX_CONNECTIONS=many"), exitUsage), "LEDGERD_RPC_MAX_CONNECTIONS")
+		require.Contains(t, refusal(t, start(t, home, "LEDGERD_RPC_MAX_CONNECTIONS=many"), exitUsage), "LEDGERD_RPC_MAX_CONNECTIONS")
 	})
 	t.Run("key that others can read", func(t *testing.T) {
 		require.NoError(t, os.Chmod(filepath.Join(home, "node.key"), 0o644))
-		require.Contains(t, refusal(t, start(home), exitPermission), "node.key")
+		require.Contains(t, refusal(t, start(t, home), exitPermission), "node.key")
 		require.NoError(t, os.Chmod(filepath.Join(home, "node.key"), 0o600))
 	})
 	t.Run("no home", func(t *testing.T) {
-		refusal(t, start(filepath.Join(home, "nowhere")), exitUsage)
+		refusal(t, start(t, filepath.Join(home, "nowhere")), exitUsage)
 	})
 	t.Run("home is a file", func(t *testing.T) {
-		cmd := exec.Command(binary, "dev", "--datadir", config, "--http", "127.0.0.1:0")
+		cmd := exec.Command(process.Binary(t), "dev", "--datadir", config, "--http", "127.0.0.1:0")
 		require.Contains(t, refusal(t, cmd, exitCannotMake), config)
 	})
-	n = process.Start(t, start(home))
+	n = process.Start(t, start(t, home))
 	c.remembers(t, n)
 	c.sing(t, n)
 	n.Terminate(t)
@@ -121,19 +121,19 @@ func TestBadGenesis(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			file, home := filepath.Join(dir, "genesis.json"), filepath.Join(dir, "home of "+tc.name)
 			require.NoError(t, os.WriteFile(file, []byte(tc.text), 0o644))
-			_, stderr, code := process.Run(t, binary, "init", "--home", home, "--genesis", file)
+			_, stderr, code := process.Run(t, process.Binary(t), "init", "--home", home, "--genesis", file)
 			require.Equal(t, exitUsage, code, stderr)
 			require.Contains(t, stderr, tc.words)
 			require.NoDirExists(t, home)
 		})
 	}
 
-	_, stderr, code := process.Run(t, binary, "init", "--home", filepath.Join(dir, "home"), "--engine", "paxos")
+	_, stderr, code := process.Run(t, process.Binary(t), "init", "--home", filepath.Join(dir, "home"), "--engine", "paxos")
 	require.Equal(t, exitUsage, code, stderr)
 	require.Contains(t, stderr, `unknown engine "paxos"; this program has comet, local`)
 
 	home := newHome(t)
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	var c canary
 	c.sing(t, n)
 	n.Terminate(t)
@@ -143,10 +143,10 @@ func TestBadGenesis(t *testing.T) {
 	other := strings.Replace(string(text), `"0x21e19e0c9bab2400000"`, `"0x21e19e0c9bab2400001"`, 1) // one wei more for one account
 	require.NotEqual(t, string(text), other)
 	require.NoError(t, os.WriteFile(genesis, []byte(other), 0o644))
-	require.Contains(t, refusal(t, exec.Command(binary, "dev", "--datadir", home, "--http", "127.0.0.1:0"), exitMismatch), "network")
-	require.Contains(t, refusal(t, start(home), exitMismatch), "network")
+	require.Contains(t, refusal(t, exec.Command(process.Binary(t), "dev", "--datadir", home, "--http", "127.0.0.1:0"), exitMismatch), "network")
+	require.Contains(t, refusal(t, start(t, home), exitMismatch), "network")
 	require.NoError(t, os.WriteFile(genesis, text, 0o644))
-	n = process.Dev(t, binary, home)
+	n = process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
 	c.sing(t, n)
 	n.Terminate(t)
@@ -156,18 +156,18 @@ func TestBadGenesis(t *testing.T) {
 // continues.
 func TestLockedHome(t *testing.T) {
 	home := newHome(t)
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	var c canary
 	c.sing(t, n)
 	for range 3 {
-		require.Contains(t, refusal(t, exec.Command(binary, "dev", "--datadir", home, "--http", "127.0.0.1:0"), exitInUse), "in use")
-		require.Contains(t, refusal(t, start(home), exitInUse), "in use")
-		_, stderr, code := process.Run(t, binary, "verify", "--home", home)
+		require.Contains(t, refusal(t, exec.Command(process.Binary(t), "dev", "--datadir", home, "--http", "127.0.0.1:0"), exitInUse), "in use")
+		require.Contains(t, refusal(t, start(t, home), exitInUse), "in use")
+		_, stderr, code := process.Run(t, process.Binary(t), "verify", "--home", home)
 		require.Equal(t, exitInUse, code, stderr)
 		c.sing(t, n)
 	}
 	n.Kill() // the lock ends with its process
-	n = process.Dev(t, binary, home)
+	n = process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
 	c.sing(t, n)
 	n.Terminate(t)

@@ -20,7 +20,7 @@ import (
 func TestBadTransactions(t *testing.T) {
 	t.Setenv("LEDGERD_RPC_ALLOW_UNPROTECTED", "false") // as on every node but a development node
 	home := newHome(t)
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	var c canary
 	c.sing(t, n)
 	to := common.HexToAddress("0x70")
@@ -102,7 +102,7 @@ func TestBadTransactions(t *testing.T) {
 	require.Empty(t, call(t, n, "eth_sendRawTransactionSync", good).Error, "the transaction that all of these were made from")
 	c.remembers(t, n)
 	n.Kill()
-	n = process.Dev(t, binary, home)
+	n = process.Dev(t, process.Binary(t), home)
 	c.remembers(t, n)
 	c.sing(t, n)
 	n.Terminate(t)
@@ -111,7 +111,7 @@ func TestBadTransactions(t *testing.T) {
 // TestNonces: a transaction after a gap in the nonces waits until the gap is filled. A replacement
 // must pay more.
 func TestNonces(t *testing.T) {
-	n := process.Dev(t, binary, newHome(t))
+	n := process.Dev(t, process.Binary(t), newHome(t))
 	var c canary
 	to := common.HexToAddress("0x71")
 	price := func(nonce uint64, wei int64) *types.Transaction {

@@ -57,8 +57,7 @@ func TestKillUnderLoad(t *testing.T) {
 	t.Logf("LEDGERD_SEED=%d LEDGERD_CRASH_ROUNDS=%d", seed, rounds)
 	rng := rand.New(rand.NewPCG(seed, 0))
 
-	binary, err := process.Build(t.TempDir())
-	require.NoError(t, err)
+	binary := process.Binary(t)
 	home := filepath.Join(t.TempDir(), "home")
 	w := newWorld()
 	n := process.Dev(t, binary, home)

@@ -4,8 +4,8 @@
 //	                      └─► ledgerd ─► what it prints ─┴─ equal, except for listed differences
 //
 // programs is a module of its own, because etcd's test framework must not enter ours. It builds
-// etcd, etcdctl, etcdutl and the robustness test into the folder LEDGERD_ETCD_PROGRAMS. `make etcd`
-// does that and runs the tests; without the folder, they are skipped.
+// etcd, etcdctl, etcdutl and the robustness test into the folder bin/etcd. `make etcd` does that
+// and runs the tests.
 //
 // LEDGERD_ETCD_TARGETS selects what is judged (targets). A judge that refuses an etcd is wrong:
 //

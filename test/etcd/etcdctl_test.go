@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/testenv"
 )
 
 // TestEtcdctl runs every command of etcdctl against an etcd and against ledgerd. The outputs must
@@ -21,13 +22,7 @@ func TestEtcdctl(t *testing.T) {
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			t.Run("3.7", func(t *testing.T) { judge(t, target, newest) })
-			t.Run("3.4", func(t *testing.T) {
-				debian, err := exec.LookPath("etcdctl")
-				if err != nil {
-					t.Skip("etcdctl of Debian's package etcd-client is not installed")
-				}
-				judge(t, target, debian)
-			})
+			t.Run("3.4", func(t *testing.T) { judge(t, target, testenv.Need(t, "etcdctl")) })
 		})
 	}
 }

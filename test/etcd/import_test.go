@@ -3,7 +3,6 @@ package etcd
 import (
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
@@ -14,19 +13,13 @@ import (
 
 	"ledgerd/test/internal/etcd"
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // TestImport: `ledgerd kv import` copies the keys, leases and users from a snapshot of a real etcd.
 func TestImport(t *testing.T) {
-	needBinary(t)
 	t.Run("3.7", func(t *testing.T) { importFrom(t, etcd.Program(t, "server")) })
-	t.Run("3.4", func(t *testing.T) {
-		debian, err := exec.LookPath("etcd")
-		if err != nil {
-			t.Skip("etcd of Debian's package etcd-server is not installed")
-		}
-		importFrom(t, debian)
-	})
+	t.Run("3.4", func(t *testing.T) { importFrom(t, testenv.Need(t, "etcd")) })
 }
 
 func importFrom(t *testing.T, program string) {
@@ -55,7 +48,7 @@ func importFrom(t *testing.T, program string) {
 	require.NoError(t, os.WriteFile(file, text, 0o600))
 
 	to := start(t, "dev").addresses[0]
-	stdout, stderr, code := process.Run(t, binary, "kv", "import", file, "--endpoint", "http://"+to, "--json")
+	stdout, stderr, code := process.Run(t, process.Binary(t), "kv", "import", file, "--endpoint", "http://"+to, "--json")
 	require.Zero(t, code, stderr)
 	require.JSONEq(t, `{"keys": 2, "leases": 1, "users": 2, "roles": 1, "revision": 6}`, stdout)
 	got, err := connect(t, to, "root").Get(ctx, "", clientv3.WithPrefix())

@@ -23,9 +23,8 @@ var dashboard = []string{
 
 // TestMetrics: a node's /metrics has etcd's names.
 func TestMetrics(t *testing.T) {
-	needBinary(t)
 	address := process.FreeAddress(t)
-	node := process.Dev(t, binary, t.TempDir(), "--kv", address)
+	node := process.Dev(t, process.Binary(t), t.TempDir(), "--kv", address)
 	require.NoError(t, second(connect(t, address, "").Put(t.Context(), "k", "v")))
 	resp, err := http.Get(node.URL + "/metrics")
 	require.NoError(t, err)

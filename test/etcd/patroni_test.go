@@ -4,14 +4,13 @@ import (
 	"testing"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/testenv"
 )
 
 // TestPatroni kills the primary of two PostgreSQL servers. test/testnet does the same while the log
 // moves to another engine.
 func TestPatroni(t *testing.T) {
-	if binary == "" {
-		t.Skip("there is no ledgerd to test; `make etcd ETCD_TESTS=TestPatroni` builds it and runs this test")
-	}
+	testenv.LongOnly(t)
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			pair := etcd.StartPair(t, start(t, target).addresses...)

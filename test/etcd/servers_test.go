@@ -13,7 +13,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/etcd"
 	"ledgerd/test/internal/process"
 )
 
@@ -23,24 +22,6 @@ import (
 //	raft, comet  three members with this engine; each command goes to another member
 //	etcd         a second etcd: a judge that refuses it is wrong
 var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ETCD_TARGETS"), "dev"))
-
-// binary is the ledgerd under test: LEDGERD_BIN, or one that is built from this tree.
-var binary = os.Getenv("LEDGERD_BIN")
-
-func TestMain(m *testing.M) {
-	if etcd.Programs == "" || binary != "" {
-		os.Exit(m.Run())
-	}
-	process.Main(m, &binary)
-}
-
-// needBinary skips a test unless there is a ledgerd.
-func needBinary(t *testing.T) {
-	t.Helper()
-	if binary == "" {
-		t.Skip("neither LEDGERD_BIN nor LEDGERD_ETCD_PROGRAMS is set; `make etcd` runs this test")
-	}
-}
 
 // A server answers etcd's clients.
 type server struct {
@@ -66,7 +47,7 @@ func start(t testing.TB, target string) *server {
 		return startReference(t, "")
 	case "dev":
 		s := &server{"ledgerd", []string{process.FreeAddress(t)}}
-		process.Dev(t, binary, t.TempDir(), "--kv", s.addresses[0])
+		process.Dev(t, process.Binary(t), t.TempDir(), "--kv", s.addresses[0])
 		return s
 	}
 	return startNetwork(t, target)
@@ -75,7 +56,7 @@ func start(t testing.TB, target string) *server {
 // startNetwork starts three members with an engine.
 func startNetwork(t testing.TB, engine string) *server {
 	t.Helper()
-	cmd := exec.Command(binary, "testnet", "up", "--dir", filepath.Join(t.TempDir(), "net"), "--nodes", "3", "--engine", engine, "--base-port", strconv.Itoa(process.FreePorts(t, 30)))
+	cmd := exec.Command(process.Binary(t), "testnet", "up", "--dir", filepath.Join(t.TempDir(), "net"), "--nodes", "3", "--engine", engine, "--base-port", strconv.Itoa(process.FreePorts(t, 30)))
 	stdout, err := cmd.StdoutPipe()
 	require.NoError(t, err)
 	require.NoError(t, cmd.Start())

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the list in docs/testing.md again")
@@ -185,7 +187,8 @@ func chosenMutants(t *testing.T) []mutant {
 	names := os.Getenv("LEDGERD_MUTANTS")
 	switch names {
 	case "":
-		t.Skip("takes minutes; run by .ci/long mutants, or with LEDGERD_MUTANTS=all")
+		testenv.LongOnly(t)
+		return table
 	case "all":
 		return table
 	}

@@ -142,7 +142,7 @@ func TestImportCommand(t *testing.T) {
 	c, dir := makeChain(), t.TempDir()
 	genesisFile, chainFile := c.write(t, dir)
 	home := filepath.Join(dir, "home")
-	p := build(t)
+	p := binary(process.Binary(t))
 	out := p.run(t, 0, "init", "--home", home, "--genesis", genesisFile)
 	require.Contains(t, out, "This is the chain of another network")
 	bad := filepath.Join(dir, "bad.rlp")
@@ -177,13 +177,6 @@ func TestImportCommand(t *testing.T) {
 
 // binary is ledgerd, built.
 type binary string
-
-func build(t *testing.T) binary {
-	t.Helper()
-	path, err := process.Build(t.TempDir())
-	require.NoError(t, err)
-	return binary(path)
-}
 
 // run returns what a command says, on both of its outputs.
 func (b binary) run(t *testing.T, code int, args ...string) string {

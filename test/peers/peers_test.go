@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // A scenario puts a server under load and reports what its users see.
@@ -80,7 +82,7 @@ func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 //	GETH, ANVIL        their binaries; without them these nodes are left out
 func BenchmarkPeers(b *testing.B) {
 	if os.Getenv("GETH") == "" && os.Getenv("LEDGERD_OTHER") == "" {
-		b.Skip("there is nothing to compare with: run make bench-peers")
+		testenv.RunsIn(b, "make bench-peers")
 	}
 	compare(b, kinds(b, build(b)))
 }

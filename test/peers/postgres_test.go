@@ -21,6 +21,7 @@ import (
 
 	"ledgerd/test/internal/emitter"
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // The chain of BenchmarkPostgres.
@@ -183,7 +184,7 @@ var postgresSettings = []string{
 func startPostgres(b *testing.B) (url, settings string) {
 	programs, _ := filepath.Glob(env("POSTGRES_BIN", "/usr/lib/postgresql/*/bin"))
 	if len(programs) == 0 {
-		b.Skip("PostgreSQL is not installed: set POSTGRES_BIN to the folder of its programs, or install postgresql")
+		testenv.Missing(b, "postgres; POSTGRES_BIN can name its folder")
 	}
 	dir, err := os.MkdirTemp("", "postgres-") // another user could not enter b.TempDir
 	require.NoError(b, err)

@@ -21,9 +21,7 @@ func build(b *testing.B) string {
 	if binary := os.Getenv("LEDGERD_BIN"); binary != "" {
 		return binary
 	}
-	binary, err := process.Build(b.TempDir())
-	require.NoError(b, err)
-	return binary
+	return process.Binary(b)
 }
 
 // rounds returns LEDGERD_ROUNDS, 3 by default.

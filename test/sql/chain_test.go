@@ -17,10 +17,6 @@ import (
 	"ledgerd/test/internal/process"
 )
 
-var binary string
-
-func TestMain(m *testing.M) { process.Main(m, &binary) }
-
 // A ledgerNode is a node for development with a token.
 type ledgerNode struct {
 	*process.Node
@@ -31,7 +27,7 @@ type ledgerNode struct {
 func startNode(t testing.TB, more ...string) *ledgerNode {
 	t.Helper()
 	args := append([]string{"--sql", "127.0.0.1:0", "--kv", "", "--artifacts", "../../contracts/artifacts"}, more...)
-	n := &ledgerNode{Node: process.Dev(t, binary, t.TempDir(), args...)}
+	n := &ledgerNode{Node: process.Dev(t, process.Binary(t), t.TempDir(), args...)}
 	require.NoError(t, n.Client.Client().Call(&n.accounts, "eth_accounts"))
 	code := append(common.FromHex(token.TokenMetaData.Bin), token.NewToken().PackConstructor("Token", "TOK", big.NewInt(1e9))...)
 	n.token = n.send(t, 0, nil, nil, code).ContractAddress

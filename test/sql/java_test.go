@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // driverJDBC is where Debian installs the driver.
@@ -14,10 +16,8 @@ const driverJDBC = "/usr/share/java/postgresql.jar"
 
 // TestJDBC runs a program with the driver of Java. Its output was recorded from PostgreSQL 15.
 func TestJDBC(t *testing.T) {
-	java := program(t, "java", "default-jdk-headless")
-	if _, err := os.Stat(driverJDBC); err != nil {
-		t.Skip("the driver is not installed; Debian has it in the package libpostgresql-jdbc-java")
-	}
+	java := testenv.Need(t, "java")
+	testenv.Need(t, driverJDBC)
 	url := os.Getenv("LEDGERD_POSTGRES")
 	if url == "" {
 		url = startNode(t).SQL + "?user=tester"

@@ -15,6 +15,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // maxRecords bounds the records of a script, of which some have tens of thousands.
@@ -26,7 +28,7 @@ const maxRecords = 2000
 func TestLogic(t *testing.T) {
 	dir := os.Getenv("LEDGERD_SQLLOGICTEST")
 	if dir == "" {
-		t.Skip("LEDGERD_SQLLOGICTEST names no folder with scripts of sqllogictest")
+		testenv.RunsIn(t, "`LEDGERD_SQLLOGICTEST=DIR go test`")
 	}
 	scripts, err := filepath.Glob(filepath.Join(dir, "*.test.gz"))
 	require.NoError(t, err)

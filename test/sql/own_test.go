@@ -15,6 +15,8 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestChanges runs the statements in testdata/changes on the network's own tables.
@@ -143,7 +145,7 @@ func TestConflicts(t *testing.T) {
 
 // TestPgbench runs TPC-B. The sums of all balances must be equal.
 func TestPgbench(t *testing.T) {
-	pgbench := program(t, "pgbench", "postgresql-contrib")
+	pgbench := testenv.Need(t, "pgbench")
 	n := startNode(t)
 	run := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), pgbench, append(args, n.SQL+"?sslmode=disable&user=tester")...)

@@ -1,31 +1,19 @@
 package sql
 
 import (
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/cockroachdb/datadriven"
-)
 
-// program returns the path of a program, and skips the test if there is none.
-func program(t testing.TB, name, pkg string) string {
-	t.Helper()
-	if os.Getenv("LEDGERD_SQL_CLIENTS") == "" {
-		t.Skip("`make sql` runs the tests with other programs")
-	}
-	path, err := exec.LookPath(name)
-	if err != nil {
-		t.Skipf("%s is not installed; Debian has it in the package %s", name, pkg)
-	}
-	return path
-}
+	"ledgerd/test/testenv"
+)
 
 // TestPsql runs the commands in testdata/psql with psql. Its commands that begin with a backslash
 // read the catalogue.
 func TestPsql(t *testing.T) {
-	psql := program(t, "psql", "postgresql-client")
+	psql := testenv.Need(t, "psql")
 	n := startNode(t)
 	datadriven.RunTest(t, "testdata/psql", func(t *testing.T, d *datadriven.TestData) string {
 		args := []string{"--no-psqlrc", "--pset=pager=off", n.SQL + "?sslmode=disable&user=tester"}

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestPython runs programs with clients of Python. Their output was recorded from PostgreSQL 15.
@@ -25,10 +27,7 @@ UndefinedColumn
 `},
 	} {
 		t.Run(c.module, func(t *testing.T) {
-			python := program(t, "/usr/bin/python3", "python3") // that of the system, which has Debian's packages
-			if exec.CommandContext(t.Context(), python, "-c", "import psycopg2, "+c.module).Run() != nil {
-				t.Skipf("%s is not installed; Debian has it in the packages python3-%s and python3-psycopg2", c.module, c.module)
-			}
+			python := testenv.Python(t, "psycopg2", c.module)
 			url := os.Getenv("LEDGERD_POSTGRES")
 			if url == "" {
 				url = startNode(t).SQL + "?sslmode=disable&user=tester"

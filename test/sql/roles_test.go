@@ -7,13 +7,15 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/process"
 )
 
 // TestKeysSQL: `ledgerd keys sql` writes the limits of a role. A bad limit leaves the file unchanged.
 func TestKeysSQL(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "roles")
 	keys := func(flags ...string) ([]byte, error) {
-		return exec.CommandContext(t.Context(), binary, append([]string{"keys", "sql", path, "anna"}, flags...)...).CombinedOutput()
+		return exec.CommandContext(t.Context(), process.Binary(t), append([]string{"keys", "sql", path, "anna"}, flags...)...).CombinedOutput()
 	}
 	out, err := keys("--read", "--timeout=5s", "--max-memory=64MiB", "--max-rows=100", "--max-connections=2")
 	require.NoError(t, err, "%s", out)

@@ -159,7 +159,7 @@ func reached(want, lines []string) bool {
 // while the chain grows. Its file must have every event of the chain once and in order, compared
 // with JSON-RPC.
 func TestKilledClientMissesNothing(t *testing.T) {
-	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
+	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()
 	stop := s.load(20)
@@ -178,7 +178,7 @@ func TestKilledClientMissesNothing(t *testing.T) {
 // TestTornLineIsWrittenAgain cuts the follower's last line as a kill rarely does: in the cursor, in
 // the event, and before the newline.
 func TestTornLineIsWrittenAgain(t *testing.T) {
-	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
+	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()
 	f := newFollower(t, n, s.emitter)
@@ -224,7 +224,7 @@ func expected(t *testing.T, n *process.Node, emitter common.Address) (events []s
 // and restarted.
 func TestFeedGoesOnAfterARestart(t *testing.T) {
 	home := filepath.Join(t.TempDir(), "home")
-	n := process.Dev(t, binary, home)
+	n := process.Dev(t, process.Binary(t), home)
 	address := strings.TrimPrefix(n.URL, "http://")
 	s := newSender(t, n)
 	s.deploy()
@@ -249,7 +249,7 @@ func TestFeedGoesOnAfterARestart(t *testing.T) {
 			break
 		}
 		end()
-		n = process.Dev(t, binary, home, "--http", address)
+		n = process.Dev(t, process.Binary(t), home, "--http", address)
 		s.client = n.Client.Client()
 	}
 	want := expected(t, n, s.emitter)
@@ -281,7 +281,7 @@ func TestFeedGoesOnAfterARestart(t *testing.T) {
 
 // TestRareAccountInThePast finds an old transaction and its receipt by sender and recipient.
 func TestRareAccountInThePast(t *testing.T) {
-	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
+	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()
 	rare := common.HexToAddress("0x4a4e")

@@ -32,7 +32,7 @@ type head struct {
 // blocks. Every client sees every head once, in order.
 func TestManySubscribers(t *testing.T) {
 	const batch = 20
-	n := process.Dev(t, binary, filepath.Join(t.TempDir(), "home"))
+	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()
 	ctx, cancel := within(t, 5*process.Patience) // it takes seconds; a loaded machine with the race detector takes minutes

@@ -23,13 +23,11 @@ import (
 	"ledgerd/test/internal/process"
 )
 
-var binary string
-
 func TestMain(m *testing.M) {
 	if path := os.Getenv(followerFile); path != "" {
 		os.Exit(follow(path)) // this is the client that TestKilledClientMissesNothing kills
 	}
-	process.Main(m, &binary)
+	os.Exit(m.Run())
 }
 
 // emitterCode makes a contract that emits the word it is called with as the topic of a log.

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -86,7 +87,7 @@ func TestApplications(t *testing.T) {
 			return err
 		})
 	}
-	stdout, stderr, code := process.Run(t, binary, "log", "status", "--rpc", c.nodes[3].url)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", c.nodes[3].url)
 	require.Equal(t, 0, code, stderr)
 	require.Regexp(t, `(?m)^application +counter, applied [0-9]+$`, stdout)
 
@@ -144,9 +145,7 @@ func TestRestoredApplication(t *testing.T) {
 // TestDroppedPayloads: the nodes keep only the newest payloads of the counters. A new node still
 // replays the whole ledger from the log, and has the counters from a snapshot.
 func TestDroppedPayloads(t *testing.T) {
-	if os.Getenv("LEDGERD_TESTNET_ROUNDS") == "" {
-		t.Skip("takes a minute: played where LEDGERD_TESTNET_ROUNDS is set, as in .ci/long")
-	}
+	testenv.LongOnly(t)
 	c := newCluster(t, "reconfigure.toml")
 	c.env = []string{"LEDGERD_APPS_RETAIN=20", "LEDGERD_SNAPSHOT_EVERY=50", "LEDGERD_SNAPSHOT_KEEP=1"}
 	members, fresh := c.nodes[:4], c.nodes[4]
@@ -162,7 +161,7 @@ func TestDroppedPayloads(t *testing.T) {
 		}
 		last = n
 		for _, n := range members {
-			stdout, stderr, code := process.Run(t, binary, "log", "read", "--rpc", n.url, "--limit", "1000")
+			stdout, stderr, code := process.Run(t, process.Binary(t), "log", "read", "--rpc", n.url, "--limit", "1000")
 			require.Equal(t, 0, code, stderr)
 			if !strings.Contains(stdout, "app=counter bytes=dropped") {
 				return fmt.Errorf("node %d has all payloads", n.index)
@@ -183,7 +182,7 @@ func TestDroppedPayloads(t *testing.T) {
 	require.NoError(t, stop())
 	b.verify()
 	c.stop(c.nodes...)
-	stdout, stderr, code := process.Run(t, binary, "verify", "--home", fresh.home)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "verify", "--home", fresh.home)
 	require.Equal(t, 0, code, stderr)
 	require.Regexp(t, `(?s)application  counter.*not replayed.*application  ledger.*equal`, stdout)
 }
@@ -218,7 +217,7 @@ func TestSkippedRecord(t *testing.T) {
 		_, err := c.next(1)
 		require.NoError(t, err)
 	}
-	stdout, stderr, code := process.Run(t, binary, "log", "read", "--rpc", c.nodes[0].url, "--limit", "0", "--json")
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "read", "--rpc", c.nodes[0].url, "--limit", "0", "--json")
 	require.Equal(t, 0, code, stderr)
 	last := struct{ LSN, App string }{}
 	for lines := json.NewDecoder(strings.NewReader(stdout)); lines.More(); {

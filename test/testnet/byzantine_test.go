@@ -23,10 +23,9 @@ var lies = []string{
 // There is no fork, blocks continue, and no acknowledged transaction is lost. The evidence names
 // the liar, and the administrator removes it.
 func TestByzantine(t *testing.T) {
-	lying, err := process.Build(t.TempDir(), "-tags", "byzantine")
-	require.NoError(t, err)
+	lying := process.Byzantine(t)
 	const variable = "LEDGERD_BYZANTINE"
-	for path, want := range map[string]bool{lying: true, binary: false} {
+	for path, want := range map[string]bool{lying: true, process.Binary(t): false} {
 		program, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.Equal(t, want, bytes.Contains(program, []byte(variable)), "whether a program can lie: %s", path)
@@ -72,7 +71,7 @@ func TestByzantine(t *testing.T) {
 	r := c.reconfigure(c.nodes[0], members(honest...))
 	c.inEpoch(r.Epoch, "orders", honest...)
 	c.inEpoch(r.Epoch, "observes", c.nodes[liar])
-	_, err = b.submit(t.Context(), 0, 0)
+	_, err := b.submit(t.Context(), 0, 0)
 	require.NoError(t, err)
 	b.verify()
 	c.stop(c.nodes...)

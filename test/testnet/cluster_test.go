@@ -15,7 +15,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -27,13 +26,9 @@ import (
 
 	"ledgerd/test/internal/netns"
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
-
-// binary is the ledgerd under test.
-var binary string
-
-func TestMain(m *testing.M) { process.Main(m, &binary) }
 
 // A cluster is a network whose nodes the test starts and stops one by one.
 type cluster struct {
@@ -67,30 +62,8 @@ func (n *node) running() *process.Node {
 	return n.process
 }
 
-// freePorts returns a base port for which all ports of a manifest are free. The ports are below the
-// range of Linux's client ports, so that other processes rarely take one before the node starts.
-func freePorts(t testing.TB, m testnet.Manifest) int {
-	t.Helper()
-	for range 100 {
-		m.BasePort = 12000 + 10*rand.IntN(1800)
-		free := true
-		for i := range m.All() {
-			for _, distance := range []int{0, testnet.PortPeer, testnet.PortComet, testnet.PortComet + 1, testnet.PortMetrics, testnet.PortApps} {
-				l, err := net.Listen("tcp", address(m.Port(i, distance)))
-				if err != nil {
-					free = false
-					continue
-				}
-				l.Close()
-			}
-		}
-		if free {
-			return m.BasePort
-		}
-	}
-	t.Fatal("no free ports")
-	return 0
-}
+// freePorts returns a base port for a manifest. Each node has ten ports.
+func freePorts(t testing.TB, m testnet.Manifest) int { return process.FreePorts(t, 10*m.All()) }
 
 func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
@@ -106,7 +79,7 @@ func newCluster(t testing.TB, name string, flags ...string) *cluster {
 		m.BasePort = freePorts(t, m)
 	}
 	dir := filepath.Join(t.TempDir(), "net")
-	stdout, stderr, code := process.Run(t, binary, append([]string{"testnet", "init", "--dir", dir, "--manifest", file,
+	stdout, stderr, code := process.Run(t, process.Binary(t), append([]string{"testnet", "init", "--dir", dir, "--manifest", file,
 		"--base-port", strconv.Itoa(m.BasePort), "--json"}, flags...)...)
 	require.Equal(t, 0, code, stderr)
 	var made struct {
@@ -134,7 +107,7 @@ func newHosts(t testing.TB, m testnet.Manifest) *netns.Network {
 	}
 	hosts, err := netns.New(m.Hosts, m.All())
 	if errors.Is(err, netns.ErrUnavailable) {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, hosts.Close()) })
@@ -148,7 +121,7 @@ func (c *cluster) start(nodes ...*node) {
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		wg.Go(func() {
-			cmd := exec.Command(cmp.Or(n.binary, binary), "start", "--home", n.home)
+			cmd := exec.Command(cmp.Or(n.binary, process.Binary(c.t)), "start", "--home", n.home)
 			cmd.Env = slices.Concat(os.Environ(), c.env, n.env)
 			p, err := process.TryStartOn(c.t, n.host, cmd, cmp.Or(c.patience, process.Patience))
 			if err == nil && p.URL != n.url {
@@ -347,12 +320,4 @@ func (c *cluster) agree() uint64 {
 }
 
 // rounds is how often a test plays the faults of its manifest.
-func rounds(t *testing.T) int {
-	text := os.Getenv("LEDGERD_TESTNET_ROUNDS")
-	if text == "" {
-		return 1
-	}
-	n, err := strconv.Atoi(strings.TrimSpace(text))
-	require.NoError(t, err, "LEDGERD_TESTNET_ROUNDS")
-	return n
-}
+func rounds(t *testing.T) int { return testenv.Number(t, "LEDGERD_TESTNET_ROUNDS", 1) }

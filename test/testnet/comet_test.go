@@ -81,7 +81,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 	for round := range 6 {
 		engine := []string{"comet", "raft"}[round%2]
 		file := filepath.Join(t.TempDir(), "req.json")
-		_, stderr, code := process.Run(t, binary, "log", "reconfigure", "--engine", engine, "--out", file, "--rpc", c.nodes[3].url)
+		_, stderr, code := process.Run(t, process.Binary(t), "log", "reconfigure", "--engine", engine, "--out", file, "--rpc", c.nodes[3].url)
 		require.Equal(t, 0, code, stderr)
 		before := b.count()
 		stop := b.load()
@@ -92,14 +92,14 @@ func TestCrashDuringSwitch(t *testing.T) {
 		}
 		asked := make(chan string, 1)
 		go func() {
-			out, err := exec.CommandContext(t.Context(), binary, args...).CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), process.Binary(t), args...).CombinedOutput()
 			asked <- fmt.Sprint(string(out), err)
 		}()
 		<-time.After(time.Duration(round) * 40 * time.Millisecond) // where on the way it is then, the machine decides
 		c.do(testnet.Kill, c.nodes[(round+round/4)%4])()
 		t.Logf("to %s, killed after %d ms: %s", engine, 40*round, strings.ReplaceAll(strings.TrimSpace(<-asked), "\n", "; "))
 		eventually(t, "the switch has come true", func() error {
-			if out, err := exec.CommandContext(t.Context(), binary, args...).CombinedOutput(); err != nil {
+			if out, err := exec.CommandContext(t.Context(), process.Binary(t), args...).CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			return nil
@@ -214,7 +214,7 @@ func TestCometMembers(t *testing.T) {
 	c.inEpoch(r.Epoch, "observes", n[:2]...)
 	require.NoError(t, stop())
 	b.verify()
-	stdout, stderr, code := process.Run(t, binary, "log", "members", "--rpc", n[4].url)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", n[4].url)
 	require.Equal(t, 0, code, stderr)
 	require.Equal(t, 2, strings.Count(stdout, "may be turned off"), stdout)
 	c.do(testnet.Kill, n[:2]...)

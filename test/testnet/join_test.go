@@ -76,7 +76,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	c.inEpoch(r.Epoch, "orders", late)
 	b.verify()
 	c.stop(c.nodes...)
-	stdout, stderr, code := process.Run(t, binary, "log", "recover", "status", "--home", late.home)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "recover", "status", "--home", late.home)
 	require.Equal(t, 0, code, errors.New(stderr))
 	require.True(t, strings.Contains(stdout, "epoch"), stdout)
 }
@@ -131,14 +131,14 @@ func catchUp(t *testing.T, engine string, want uint64) {
 func TestCheckpoint(t *testing.T) {
 	c := newCluster(t, "observer.toml", "--engine", "raft")
 	c.start(c.nodes[0])
-	stdout, stderr, code := process.Run(t, binary, "log", "status", "--rpc", c.nodes[0].url)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", c.nodes[0].url)
 	require.Equal(t, 0, code, stderr)
 	found := regexp.MustCompile(`(?m)^checkpoint +(1:[0-9a-f]{64})$`).FindStringSubmatch(stdout)
 	require.Len(t, found, 2, stdout)
 
 	late := c.nodes[1]
 	other := "1:" + strings.Repeat("0", 64)
-	cmd := exec.Command(binary, "start", "--home", late.home)
+	cmd := exec.Command(process.Binary(t), "start", "--home", late.home)
 	cmd.Env = append(os.Environ(), "LEDGERD_PEER_CHECKPOINT="+other)
 	out, err := cmd.CombinedOutput()
 	require.Error(t, err)

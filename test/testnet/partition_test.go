@@ -2,12 +2,12 @@ package testnet
 
 import (
 	"errors"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -17,9 +17,7 @@ func TestPartitions(t *testing.T) { play(t, "partitions.toml") }
 
 // TestPartitionsComet is the same for members that order with CometBFT.
 func TestPartitionsComet(t *testing.T) {
-	if os.Getenv("LEDGERD_TESTNET_ROUNDS") == "" {
-		t.Skip("takes as long as TestPartitions: played where LEDGERD_TESTNET_ROUNDS is set, as in .ci/long")
-	}
+	testenv.LongOnly(t)
 	play(t, "partitions.toml", "--engine", "comet")
 }
 

@@ -6,15 +6,14 @@ import (
 	"time"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
 // TestPatroni kills the primary of two PostgreSQL servers while the log moves to CometBFT. The
 // other server takes over with every acknowledged row, and the first one follows it.
 func TestPatroni(t *testing.T) {
-	if rounds(t) == 1 {
-		t.Skip("takes a minute: played where LEDGERD_TESTNET_ROUNDS is set, as in .ci/long")
-	}
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	var endpoints []string

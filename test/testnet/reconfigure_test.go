@@ -30,7 +30,7 @@ type reconfiguration struct {
 func (c *cluster) reconfigure(by *node, flags ...string) (r reconfiguration) {
 	c.t.Helper()
 	args := append([]string{"log", "reconfigure", "--key", filepath.Join(c.dir, "admin.key"), "--rpc", by.url, "--json"}, flags...)
-	stdout, stderr, code := process.RunOn(c.t, by.host, binary, args...)
+	stdout, stderr, code := process.RunOn(c.t, by.host, process.Binary(c.t), args...)
 	require.Equal(c.t, 0, code, "%s\n%s", stdout, stderr)
 	require.NoError(c.t, json.Unmarshal([]byte(stdout), &r), stdout)
 	require.True(c.t, r.Switched && r.Complete, stdout)
@@ -52,7 +52,7 @@ func (n *node) name() string { return fmt.Sprintf("node%d", n.index) }
 // addition returns the value of --add for a node that is no member yet.
 func (c *cluster) addition(n *node) string {
 	c.t.Helper()
-	line, stderr, code := process.Run(c.t, binary, "keys", "member", "--home", n.home)
+	line, stderr, code := process.Run(c.t, process.Binary(c.t), "keys", "member", "--home", n.home)
 	require.Equal(c.t, 0, code, stderr)
 	return strings.TrimSpace(line)
 }
@@ -115,7 +115,7 @@ func TestReconfigure(t *testing.T) {
 		b.verify()
 		t.Logf("%-30s ready %v, gap %.1f ms, %d acknowledged", step.name, r.Ready, r.GapMilliseconds, b.count()-before)
 	}
-	stdout, stderr, code := process.Run(t, binary, "log", "members", "--rpc", n[0].url)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", n[0].url)
 	require.Equal(t, 0, code, stderr)
 	require.Equal(t, 2, strings.Count(stdout, "may be turned off"), stdout)
 
@@ -152,7 +152,7 @@ func TestOldMembersOff(t *testing.T) {
 	b.verify()
 	n := c.nodes
 	c.reconfigure(n[0], "--add", c.addition(n[4]), "--add", c.addition(n[5]), "--remove", "node0", "--remove", "node1", "--remove", "node2")
-	stdout, stderr, code := process.Run(t, binary, "log", "members", "--rpc", n[4].url)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", n[4].url)
 	require.Equal(t, 0, code, stderr)
 	require.Equal(t, 3, strings.Count(stdout, "may be turned off"), stdout)
 	c.do(testnet.Kill, n[:3]...)
@@ -199,11 +199,11 @@ func wipeDisk(t *testing.T, manifest string) {
 	require.NoError(t, os.RemoveAll(filepath.Join(lost.home, "data")))
 	genesis := filepath.Join(lost.home, "genesis.json")
 	require.NoError(t, os.Rename(genesis, genesis+".old"))
-	_, stderr, code := process.Run(t, binary, "init", "--home", lost.home, "--genesis", genesis+".old")
+	_, stderr, code := process.Run(t, process.Binary(t), "init", "--home", lost.home, "--genesis", genesis+".old")
 	require.Equal(t, 0, code, stderr)
 	undo()
 	c.inEpoch(1, "observes", lost)
-	stdout, stderr, code := process.Run(t, binary, "log", "status", "--rpc", lost.url)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", lost.url)
 	require.Equal(t, 0, code, stderr)
 	require.Contains(t, stdout, "seen this node with another disk")
 	require.Contains(t, stdout, "`ledgerd log reconfigure --replace "+lost.name()+"`")
@@ -239,7 +239,7 @@ func gatherSignatures(t *testing.T, manifest string) {
 	path := func(name string) string { return filepath.Join(dir, name) }
 	run := func(want int, args ...string) string {
 		t.Helper()
-		stdout, stderr, code := process.Run(t, binary, args...)
+		stdout, stderr, code := process.Run(t, process.Binary(t), args...)
 		require.Equal(t, want, code, "%v: %s%s", args, stdout, stderr)
 		return strings.TrimSpace(stdout) + stderr
 	}
@@ -283,7 +283,7 @@ func TestClosedPort(t *testing.T) {
 	require.NoError(t, err)
 	file := filepath.Join(t.TempDir(), "members.json")
 	require.NoError(t, os.WriteFile(file, raw, 0o600))
-	stdout, stderr, code := process.Run(t, binary, "log", "reconfigure", "--engine", "comet", "--members", file,
+	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "reconfigure", "--engine", "comet", "--members", file,
 		"--key", filepath.Join(c.dir, "admin.key"), "--rpc", c.nodes[1].url)
 	require.NotZero(t, code, stdout)
 	for i := range c.nodes {

@@ -2,12 +2,13 @@ package testnet
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestRejoin stops a member and an observer under load, until the others have trimmed their next
@@ -98,9 +99,7 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 // entries are trimmed, so a quorum confirms the snapshot. A snapshot has no votes, so the validator
 // observes until a reconfiguration admits it again.
 func TestRejoinComet(t *testing.T) {
-	if os.Getenv("LEDGERD_TESTNET_ROUNDS") == "" {
-		t.Skip("takes a minute for some thousand blocks: played where LEDGERD_TESTNET_ROUNDS is set, as in .ci/long")
-	}
+	testenv.LongOnly(t)
 	c, b, stop := leaveBehind(t, "comet")
 	staying, away, observer := c.nodes[:3], c.nodes[3], c.nodes[4]
 	c.start(away, observer)

@@ -129,13 +129,13 @@ func loseQuorum(t *testing.T, manifest string) {
 	c.do(testnet.Kill, a)
 	missing := regexp.MustCompile(fmt.Sprintf(`(?m)^quorum +3 of 4; missing: node%d; present: `, a.index))
 	eventually(t, "log status names who is missing", func() error {
-		stdout, stderr, code := process.Run(t, binary, "log", "status", "--rpc", asked.url)
+		stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", asked.url)
 		if code != 0 || !missing.MatchString(stdout) {
 			return fmt.Errorf("code %d\n%s%s", code, stdout, stderr)
 		}
 		return nil
 	})
-	stdout, _, _ := process.Run(t, binary, "log", "status", "--rpc", asked.url)
+	stdout, _, _ := process.Run(t, process.Binary(t), "log", "status", "--rpc", asked.url)
 	require.Regexp(t, fmt.Sprintf(`(?m)^node%d +missing +`, a.index), stdout)
 	if c.manifest.Engine == "raft" {
 		require.Regexp(t, fmt.Sprintf(`(?m)^leader +node%d$`, leader), stdout)
@@ -146,7 +146,7 @@ func loseQuorum(t *testing.T, manifest string) {
 		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +(leads|follows) +[0-9]+ +[0-9]+ +-$`, z.index), stdout)
 		require.Regexp(t, `(?m)^detail +height [0-9]+, .*round [0-9]+$`, stdout)
 	}
-	stdout, _, code := process.Run(t, binary, "log", "members", "--rpc", asked.url)
+	stdout, _, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", asked.url)
 	require.Equal(t, 0, code)
 	require.Equal(t, 5, strings.Count(stdout, "\n"), stdout)
 	_, err = b.submit(t.Context(), 0, asked.index)
@@ -203,12 +203,12 @@ func startNoMember(t *testing.T, manifest string) {
 
 	n := c.nodes[(c.leader()+1)%4]
 	c.stop(n)
-	stdout, stderr, code := process.Run(t, binary, "verify", "--home", n.home)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "verify", "--home", n.home)
 	require.Equal(t, 0, code, stderr)
 	require.Contains(t, stdout, "equal")
 	require.NoError(t, os.RemoveAll(filepath.Join(n.home, "data")))
 	c.start(n)
-	stdout, stderr, code = process.Run(t, binary, "log", "status", "--rpc", n.url)
+	stdout, stderr, code = process.Run(t, process.Binary(t), "log", "status", "--rpc", n.url)
 	require.Equal(t, 0, code, stderr)
 	require.Regexp(t, `(?m)^epoch .*; this node observes$`, stdout)
 	require.Regexp(t, `(?m)^notice .*nothing vouches for it`, stdout)
@@ -219,7 +219,7 @@ func startNoMember(t *testing.T, manifest string) {
 	c.stop(n)
 	key := filepath.Join(n.home, "node.key")
 	require.NoError(t, os.Rename(key, key+".old"))
-	_, stderr, code = process.Run(t, binary, "keys", "new", key)
+	_, stderr, code = process.Run(t, process.Binary(t), "keys", "new", key)
 	require.Equal(t, 0, code, stderr)
 	c.start(n)
 	eventually(t, "a stranger is let in by nobody", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
@@ -261,7 +261,7 @@ var readyLine = regexp.MustCompile(`^ready node=([0-9]+) http=(http://\S+) ws=ws
 // up runs `ledgerd testnet up` and returns when all its nodes are ready.
 func up(t *testing.T, nodes int, args ...string) *supervisor {
 	t.Helper()
-	s := &supervisor{cmd: exec.Command(binary, append([]string{"testnet", "up"}, args...)...), stderr: new(said), urls: map[int]string{}, pids: map[int]int{}}
+	s := &supervisor{cmd: exec.Command(process.Binary(t), append([]string{"testnet", "up"}, args...)...), stderr: new(said), urls: map[int]string{}, pids: map[int]int{}}
 	s.cmd.Stderr = s.stderr
 	out, err := s.cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -330,7 +330,7 @@ func TestUpReports(t *testing.T) {
 	m := testnet.Default()
 	m.BasePort = freePorts(t, m)
 	dir := filepath.Join(t.TempDir(), "net")
-	_, stderr, code := process.Run(t, binary, "testnet", "up", "--dir", dir)
+	_, stderr, code := process.Run(t, process.Binary(t), "testnet", "up", "--dir", dir)
 	require.Equal(t, 2, code, stderr)
 	require.Contains(t, stderr, "has no network")
 
@@ -353,14 +353,14 @@ func TestUpReports(t *testing.T) {
 
 	s = up(t, m.Nodes, "--dir", dir)
 	require.Equal(t, 0, s.end(t, syscall.SIGTERM), "%s", s.stderr)
-	_, stderr, code = process.Run(t, binary, "testnet", "init", "--dir", dir)
+	_, stderr, code = process.Run(t, process.Binary(t), "testnet", "init", "--dir", dir)
 	require.Equal(t, 73, code)
 	require.Contains(t, stderr, "is not empty")
 
 	// If a node cannot start, `testnet up` stops the others and returns the node's exit code.
 	require.NoError(t, os.Remove(filepath.Join(dir, "node3", "genesis.json"))) // three nodes are left of the folder ...
 	require.NoError(t, os.Chmod(filepath.Join(dir, "node1", "node.key"), 0o644))
-	_, stderr, code = process.Run(t, binary, "testnet", "up", "--dir", dir)
+	_, stderr, code = process.Run(t, process.Binary(t), "testnet", "up", "--dir", dir)
 	require.Equal(t, 77, code, stderr)
 	require.Contains(t, stderr, "node1 ended by itself (exit status 77)")
 }

@@ -2,7 +2,6 @@ package testnet
 
 import (
 	"bytes"
-	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
@@ -14,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -57,17 +57,7 @@ func TestZooKeeper(t *testing.T) {
 // TestOnePlatform is the demonstration of the README: one network runs the ledger, SQL and
 // ZooKeeper, and moves from Raft to CometBFT and back under the load of all three.
 func TestOnePlatform(t *testing.T) {
-	if os.Getenv("LEDGERD_ZOOKEEPER_CLIENTS") == "" {
-		t.Skip("`make zookeeper` runs the tests with programs for ZooKeeper")
-	}
-	pgbench, err := exec.LookPath("pgbench")
-	if err != nil {
-		t.Skip("pgbench is not installed; Debian has it in the package postgresql-contrib")
-	}
-	python := "/usr/bin/python3" // that of the system, which has Debian's packages
-	if exec.Command(python, "-c", "import kazoo").Run() != nil {
-		t.Skip("kazoo is not installed; Debian has it in the package python3-kazoo")
-	}
+	pgbench, python := testenv.Need(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "sql,zookeeper")
 	c.start(c.nodes...)
 	db := c.connectSQL(1)

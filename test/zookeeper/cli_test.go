@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/testenv"
 )
 
 // TestCommandLines gives the same commands to ZooKeeper's two command lines, once with a ZooKeeper
@@ -27,10 +28,7 @@ func TestCommandLines(t *testing.T) {
 			return exec.CommandContext(t.Context(), zookeeper.Java(t), "-cp", zookeeper.Jar, "org.apache.zookeeper.ZooKeeperMain", "-waitforconnection", "-server", address)
 		}},
 		{"cli_mt", cCommands, "/tests/end: rc = ", func(t *testing.T, address string) *exec.Cmd {
-			program := "/usr/lib/zookeeper/bin/cli_mt"
-			if _, err := exec.LookPath(program); err != nil {
-				t.Skip("the C client is not installed; Debian has it in the package zookeeper-bin")
-			}
+			program := testenv.Need(t, "/usr/lib/zookeeper/bin/cli_mt")
 			return exec.CommandContext(t.Context(), program, "-h", address)
 		}},
 	} {

@@ -16,14 +16,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // TestClickHouse replicates a table between two servers of ClickHouse, one of which is killed.
 // ClickHouse keeps the table's log of changes in ZooKeeper.
 func TestClickHouse(t *testing.T) {
-	if _, err := exec.LookPath("clickhouse-server"); err != nil {
-		t.Skip("clickhouse-server is not installed; Debian has it in the package of this name")
-	}
+	testenv.LongOnly(t)
+	testenv.Need(t, "clickhouse-server")
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			servers := start(t, target)

@@ -1,26 +1,23 @@
 package zookeeper
 
 import (
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestCurator uses Curator's recipes: locks, counters, queues, elections, caches and groups.
 func TestCurator(t *testing.T) {
+	testenv.LongOnly(t)
 	jars := []string{"curator-recipes", "curator-framework", "curator-client", "zookeeper", "zookeeper-jute", "guava", "slf4j-api"}
 	for i, jar := range jars {
-		jars[i] = "/usr/share/java/" + jar + ".jar"
+		jars[i] = testenv.Need(t, "/usr/share/java/"+jar+".jar")
 	}
-	if _, err := os.Stat(jars[0]); err != nil {
-		t.Skip("Curator is not installed; Debian has it in the package libcurator-recipes-java")
-	}
-	if _, err := exec.LookPath("javac"); err != nil {
-		t.Skip("javac is not installed; Debian has it in the package default-jdk-headless")
-	}
+	testenv.Need(t, "javac")
 	classes := t.TempDir()
 	out, err := exec.CommandContext(t.Context(), "javac", "-cp", strings.Join(jars, ":"), "-d", classes, "testdata/Recipes.java").CombinedOutput()
 	require.NoError(t, err, "%s", out)

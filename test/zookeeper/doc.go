@@ -4,8 +4,7 @@
 //	random scripts ──┬─► ZooKeeper ─► answers ─┐
 //	                 └─► ledgerd   ─► answers ─┴─ equal, except for ids, times and the size of zxids
 //
-// `make zookeeper` runs the tests. A test whose programs are not installed is skipped and names the
-// missing package.
+// `make zookeeper` runs the tests. .ci/install installs the programs that they need.
 //
 // LEDGERD_ZOOKEEPER_TARGETS selects what is judged (targets). A judge that refuses a ZooKeeper is
 // wrong:

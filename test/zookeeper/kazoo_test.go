@@ -14,6 +14,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // kazooTests are the tests of kazoo's suite that run, as an expression for pytest -k, or "all". The
@@ -23,10 +25,7 @@ var kazooTests = cmp.Or(os.Getenv("LEDGERD_KAZOO_TESTS"), "(TestClient or KazooD
 // TestKazoo runs the suite of kazoo, the ZooKeeper client for Python. Debian's package has it. The
 // tests in testdata/kazoo.txt must fail or be skipped, all others must pass.
 func TestKazoo(t *testing.T) {
-	python := "/usr/bin/python3" // that of the system, which has Debian's packages
-	if out, err := exec.Command(python, "-c", "import mock, objgraph, pytest, kazoo.tests").CombinedOutput(); err != nil {
-		t.Skipf("kazoo's suite cannot run; Debian has it in the packages python3-kazoo, python3-mock, python3-objgraph and python3-pytest:\n%s", out)
-	}
+	python := testenv.Python(t, "mock", "objgraph", "pytest", "kazoo.tests")
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			expected := exceptions(t, target)

@@ -25,20 +25,6 @@ import (
 //	zookeeper    an ensemble of Debian's ZooKeeper: a judge that refuses it is wrong
 var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ZOOKEEPER_TARGETS"), "dev"))
 
-// binary is the ledgerd under test: LEDGERD_BIN, or one that is built from this tree.
-var binary = os.Getenv("LEDGERD_BIN")
-
-func TestMain(m *testing.M) {
-	if os.Getenv("LEDGERD_ZOOKEEPER_CLIENTS") == "" {
-		fmt.Println("`make zookeeper` runs these tests")
-		return
-	}
-	if binary != "" {
-		os.Exit(m.Run())
-	}
-	process.Main(m, &binary)
-}
-
 // A server can be killed and started again.
 type server struct {
 	address string       // for clients of ZooKeeper
@@ -86,7 +72,7 @@ func newNode(t testing.TB, address string, args ...string) *server {
 	return &server{
 		address: address,
 		start: func() (err error) {
-			cmd := exec.Command(binary, args...)
+			cmd := exec.Command(process.Binary(t), args...)
 			cmd.Env = append(os.Environ(), "LEDGERD_ZOOKEEPER_SUPER_DIGEST="+zookeeper.SuperDigest)
 			running, err = process.TryStart(t, cmd)
 			return err
@@ -99,7 +85,7 @@ func newNode(t testing.TB, address string, args ...string) *server {
 func newNetwork(t testing.TB, engine string) (members []*server) {
 	t.Helper()
 	dir, base := filepath.Join(t.TempDir(), "net"), process.FreePorts(t, 30)
-	_, stderr, code := process.Run(t, binary, "testnet", "init", "--dir", dir, "--nodes", "3", "--engine", engine,
+	_, stderr, code := process.Run(t, process.Binary(t), "testnet", "init", "--dir", dir, "--nodes", "3", "--engine", engine,
 		"--apps", "zookeeper", "--base-port", strconv.Itoa(base))
 	require.Equal(t, 0, code, stderr)
 	for i := range 3 {

@@ -9,11 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/testenv"
 )
 
 // TestTrafficJudge tests Traffic on ZooKeeper itself. It must accept kills of servers and notice lost
 // data. test/testnet applies Traffic to ledgerd.
 func TestTrafficJudge(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Run("kills", func(t *testing.T) {
 		members := zookeeper.Start(t, 3)
 		var addresses []string

@@ -1,13 +1,11 @@
 #!/usr/bin/env bash
 # Writes the Go code beside peer.proto; with --check it compares instead. The plugins are those of the
-# versions in go.mod. protoc is the machine's own (Debian: protobuf-compiler); where there is none, a
-# check is skipped with a message.
+# versions in go.mod. protoc is the machine's own (Debian: protobuf-compiler).
 set -euo pipefail
 cd "$(dirname "$0")"
 
 if ! command -v protoc >/dev/null; then
-	echo 'protoc is not installed: the code made from peer.proto cannot be made here' >&2
-	[ "${1:-}" = --check ] && { echo 'SKIPPED: is peerpb fresh?'; exit 0; }
+	echo 'error: protoc is not installed; .ci/install installs it' >&2
 	exit 1
 fi
 

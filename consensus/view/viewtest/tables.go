@@ -14,7 +14,7 @@ import (
 func (h *Harness) testTables(t *testing.T, log *Log) {
 	v, ok := h.New(t).Open(t).(view.Tabled)
 	if !ok {
-		t.Skip("the application has no tables")
+		return // nothing to check
 	}
 	other := h.New(t).Open(t).(view.Tabled)
 	h.play(t, v, log, log.length()/2)

@@ -4,30 +4,28 @@ package etcd
 import (
 	"bufio"
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
-// Programs is the folder with the programs of test/etcd/programs. `make etcd` builds them.
-var Programs = os.Getenv("LEDGERD_ETCD_PROGRAMS")
-
-// Program returns the path of one of them, or skips the test.
+// Program returns the path of a program of test/etcd/programs. `make etcd-programs` builds them.
 func Program(t testing.TB, name string) string {
 	t.Helper()
-	if Programs == "" {
-		t.Skip("LEDGERD_ETCD_PROGRAMS names no folder with etcd's programs; `make etcd` builds them and runs this test")
+	path := process.Bin(t, "etcd/"+name)
+	if _, err := os.Stat(path); err != nil {
+		testenv.Missing(t, "bin/etcd/%s, which `make etcd-programs` builds", name)
 	}
-	path, err := filepath.Abs(filepath.Join(Programs, name))
-	require.NoError(t, err)
-	require.FileExists(t, path)
 	return path
 }
 
@@ -80,7 +78,7 @@ func StartRobustness(t testing.TB, settings ...string) *Robustness {
 }
 
 // Finish ends the traffic and returns the verdict: an error if the cluster broke a promise of etcd.
-// The calling test is skipped if the search for an order of the requests took too long.
+// It also returns an error if the search for an order of the requests took too long.
 func (r *Robustness) Finish() error {
 	r.t.Helper()
 	_ = r.stdin.Close() // closed already if the test has ended by itself
@@ -90,7 +88,7 @@ func (r *Robustness) Finish() error {
 			return fmt.Errorf("%w:\n%s", err, tail(r.said.String()))
 		}
 		if said := r.said.String(); strings.Contains(said, "\nno verdict after ") {
-			r.t.Skip(tail(said))
+			return errors.New(tail(said))
 		}
 		r.t.Log(tail(r.said.String()))
 		return nil

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // patience is how long a database may take to start, to follow or to take over.
@@ -80,15 +82,13 @@ func StartPair(t testing.TB, endpoints ...string) *Pair {
 // process is root, because PostgreSQL refuses to run as root.
 func postgres(t testing.TB) (bin string, account *syscall.Credential) {
 	t.Helper()
-	if _, err := exec.LookPath("patroni"); err != nil {
-		t.Skip("Patroni is not installed (Debian's packages patroni, python3-etcd and postgresql)")
-	}
+	testenv.Need(t, "patroni")
 	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
 	if path, err := exec.LookPath("postgres"); err == nil {
 		found = append(found, path)
 	}
 	if len(found) == 0 {
-		t.Skip("PostgreSQL is not installed (Debian's package postgresql)")
+		testenv.Missing(t, "postgres")
 	}
 	if os.Getuid() == 0 {
 		u, err := user.Lookup("postgres")

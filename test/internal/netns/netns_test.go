@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestNetwork has three hosts that reach each other, and then do not, each direction by itself.
@@ -22,7 +24,7 @@ func TestNetwork(t *testing.T) {
 	outside := interfaces(t)
 	n, err := New(netip.MustParsePrefix("198.18.0.0/24"), 3)
 	if errors.Is(err, ErrUnavailable) {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, n.Close()) })
@@ -74,7 +76,7 @@ func TestNetwork(t *testing.T) {
 func TestProcesses(t *testing.T) {
 	n, err := New(netip.MustParsePrefix("198.18.0.0/24"), 1)
 	if errors.Is(err, ErrUnavailable) {
-		t.Skip(err)
+		testenv.Missing(t, "%v", err)
 	}
 	require.NoError(t, err)
 	h := n.Host(0)

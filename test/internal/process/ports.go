@@ -2,37 +2,57 @@ package process
 
 import (
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"net"
 	"testing"
-
-	"github.com/stretchr/testify/require"
 )
 
-// FreePorts returns the first of n ports on which nobody listens.
+// FreePorts returns the first of n TCP ports on which nobody listens. The ports are below the range
+// of Linux's client ports. Until the test ends, FreePorts gives them to no test of any process, so
+// a node that restarts finds its ports free.
 func FreePorts(t testing.TB, n int) int {
 	t.Helper()
 	for range 100 {
-		first, free := 12000+n*rand.IntN(18000/n), true
-		for port := first; port < first+n && free; port++ {
-			l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-			if free = err == nil; free {
-				_ = l.Close()
+		first := 12000 + n*rand.IntN(8000/n) // test/clients has the ports from 20000 on
+		held, err := reserve(first, n)
+		release := func() {
+			for _, c := range held {
+				_ = c.Close()
 			}
 		}
-		if free {
+		if err == nil {
+			t.Cleanup(release)
 			return first
 		}
+		release()
 	}
 	t.Fatal("no free ports")
 	return 0
 }
 
-// FreeAddress returns an address on which nobody listens.
+// reserve checks that TCP ports are free, and marks each by a UDP socket with the same number. It
+// returns these sockets, also after an error.
+func reserve(first, n int) (held []io.Closer, err error) {
+	for port := first; port < first+n; port++ {
+		mark, err := net.ListenPacket("udp", loopback(port))
+		if err != nil {
+			return held, err
+		}
+		held = append(held, mark)
+		l, err := net.Listen("tcp", loopback(port))
+		if err != nil {
+			return held, err
+		}
+		_ = l.Close()
+	}
+	return held, nil
+}
+
+// FreeAddress is FreePorts for one port. It returns host:port.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, l.Close())
-	return l.Addr().String()
+	return loopback(FreePorts(t, 1))
 }
+
+func loopback(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }

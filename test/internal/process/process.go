@@ -28,34 +28,6 @@ const ChainID = 1337
 // Patience is the time limit for operations that take a fraction of a second on an idle machine.
 const Patience = time.Minute
 
-// Build compiles ledgerd into dir and returns the path of the binary.
-func Build(dir string, flags ...string) (string, error) {
-	binary := dir + "/ledgerd"
-	args := append(append([]string{"build", "-o", binary}, flags...), "ledgerd/cmd/ledgerd")
-	out, err := exec.Command("go", args...).CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("build ledgerd: %w\n%s", err, out)
-	}
-	return binary, nil
-}
-
-// Main is a TestMain: it compiles ledgerd, sets *binary to its path, runs the tests, and ends the
-// process.
-func Main(m *testing.M, binary *string) {
-	dir, err := os.MkdirTemp("", "ledgerd-tests-")
-	if err == nil {
-		*binary, err = Build(dir)
-	}
-	code := 1
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-	} else {
-		code = m.Run()
-	}
-	_ = os.RemoveAll(dir)
-	os.Exit(code)
-}
-
 // Node is a running ledgerd that serves.
 type Node struct {
 	URL    string // http://127.0.0.1:...

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // Jar is ZooKeeper in Debian's package libzookeeper-java. It names the jars that it needs.
@@ -24,14 +25,8 @@ const Jar = "/usr/share/java/zookeeper.jar"
 // Java returns the Java runtime, or skips the test if it or ZooKeeper is missing.
 func Java(t testing.TB) string {
 	t.Helper()
-	java, err := exec.LookPath("java")
-	if err != nil {
-		t.Skip("java is not installed; Debian has it in the package default-jre-headless")
-	}
-	if _, err := os.Stat(Jar); err != nil {
-		t.Skip("ZooKeeper is not installed; Debian has it in the package libzookeeper-java")
-	}
-	return java
+	testenv.Need(t, Jar)
+	return testenv.Need(t, "java")
 }
 
 // A Member is a server of an ensemble of Debian's ZooKeeper. It can be killed and started again.
