@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // The model of TestExplore: three members that each run a Switcher, and Attempts at requests that
@@ -626,6 +628,7 @@ func exCompeting() []exRequest {
 //
 //	LEDGERD_EXPLORE=2,2,1,5000000 go test ./consensus -run TestExplore -v -timeout 1h
 func TestExplore(t *testing.T) {
+	testenv.NotShort(t)
 	requests, limit, m := 1, math.MaxInt, &exModel{}
 	if s := os.Getenv("LEDGERD_EXPLORE"); s != "" {
 		n, err := fmt.Sscanf(s, "%d,%d,%d,%d", &requests, &m.crashes, &m.losses, &limit)

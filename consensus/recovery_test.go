@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // recovery is one of a store's last segment with the log up to a base.
@@ -428,6 +430,7 @@ func TestRecoverVouches(t *testing.T) {
 // TestRecoverCrash: a crash at any write, sync or rename of a recovery, whatever of the unsynced is
 // lost, leaves the log as it was or as it is to be, and the recovery can be repeated.
 func TestRecoverCrash(t *testing.T) {
+	testenv.NotShort(t)
 	c := newChain()
 	survivor := storeWith(t, vfs.NewMem(), 10)
 	defer survivor.Close()

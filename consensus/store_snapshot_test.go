@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // twoSegments fills a store: entries 1 to 29, the Seal at 30, entries 31 to 50. The dedup window is
@@ -302,6 +304,7 @@ func TestRestoreIntoUsed(t *testing.T) {
 // TestRestoreCrash cuts the power after each write and sync of a restore: then there is no log, and
 // the restore can be repeated, or the whole one.
 func TestRestoreCrash(t *testing.T) {
+	testenv.NotShort(t)
 	original := twoSegments(t, vfs.NewMem())
 	defer original.Close()
 	state := stateAt(t, original, 45)

@@ -20,6 +20,7 @@ import (
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
 
@@ -191,6 +192,7 @@ func (h *catalogHistory) checkSeries(t testing.TB, l *ledger.Ledger) {
 // TestCatalog compares the catalog with the history: written with the blocks, after a restart,
 // after a time without it, and built from nothing.
 func TestCatalog(t *testing.T) {
+	testenv.NotShort(t)
 	dir, on := t.TempDir(), ledger.Options{Catalog: true}
 	h := newCatalogHistory(t)
 	l := open(t, dir, on)

@@ -22,6 +22,7 @@ import (
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
 
@@ -181,7 +182,7 @@ func TestCheats(t *testing.T) {
 // TestIdleBlocks: many blocks of one command are a chain like others, and contracts read their
 // hashes and beacon roots. That is so as well after a return into the middle of them.
 func TestIdleBlocks(t *testing.T) {
-	many := uint64(blocks(t, 9000)) // more than a ring has slots
+	many := uint64(blocks(t, testenv.Size(50, 9000, 9000))) // more than a ring has slots
 	dir, log := filepath.Join(t.TempDir(), "ledger"), newDevLog(t)
 	d := runDev(t, dir, log, ledger.Options{Catalog: true})
 	heads := make(chan ledger.HeadEvent, 10_000)
@@ -274,9 +275,9 @@ func TestStorageOfEmptyAccount(t *testing.T) {
 }
 
 // TestRandomCheats: after any commands, a replay and a crashed node have the same blocks and
-// accounts, and the blocks verify. LEDGERD_BLOCKS can make it shorter.
+// accounts, and the blocks verify.
 func TestRandomCheats(t *testing.T) {
-	for seed := range uint64(4) {
+	for seed := range testenv.Size[uint64](1, 1, 4) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			dir, log, rng := filepath.Join(t.TempDir(), "ledger"), newDevLog(t), rand.New(rand.NewPCG(seed, 0))
@@ -292,7 +293,7 @@ func TestRandomCheats(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, want, got, what)
 			}
-			for step := range min(200, blocks(t, 200)) {
+			for step := range testenv.Size(50, 200, 200) {
 				account := common.BigToAddress(big.NewInt(int64(0x1000 + rng.IntN(5))))
 				word := func() common.Hash { return common.BigToHash(big.NewInt(int64(rng.IntN(3)))) }
 				switch rng.IntN(10) {

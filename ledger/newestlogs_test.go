@@ -13,10 +13,12 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // TestNewestLogsAgainstScan pages through random queries, and compares with all logs backwards.
 func TestNewestLogsAgainstScan(t *testing.T) {
+	testenv.NotShort(t)
 	l := open(t, t.TempDir(), ledger.Options{})
 	defer l.Close()
 	play(t, l, new(history), 600)

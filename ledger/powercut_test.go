@@ -10,12 +10,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // TestPowerCut cuts the end of what the ledger has written, as a power cut does to data that was
 // not synced. What remains must be an earlier state as a whole: blocks, state, tries and indexes.
 // The ledger goes on from there with the same blocks.
 func TestPowerCut(t *testing.T) {
+	testenv.NotShort(t)
 	const records, rounds = 400, 12
 	h := new(history)
 	reference := open(t, t.TempDir(), ledger.Options{})

@@ -2,9 +2,7 @@ package ledger_test
 
 import (
 	"context"
-	"os"
 	"path/filepath"
-	"strconv"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/core/rawdb"
@@ -17,18 +15,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // blocks returns LEDGERD_BLOCKS, or a default.
-func blocks(t *testing.T, n int) int {
-	t.Helper()
-	if s := os.Getenv("LEDGERD_BLOCKS"); s != "" {
-		var err error
-		n, err = strconv.Atoi(s)
-		require.NoError(t, err, "LEDGERD_BLOCKS")
-	}
-	return n
-}
+func blocks(t *testing.T, n int) int { return testenv.Number(t, "LEDGERD_BLOCKS", n) }
 
 // configurations are the options that must not change a block.
 var configurations = map[string]ledger.Options{
@@ -42,7 +33,7 @@ var configurations = map[string]ledger.Options{
 // go-ethereum. Replay compares the headers with their state roots. LEDGERD_BLOCKS sets the number of
 // records (default 300).
 func TestAgainstPathDatabase(t *testing.T) {
-	records, h := blocks(t, 300), new(history)
+	records, h := blocks(t, testenv.Size(50, 300, 300)), new(history)
 	for name, opts := range configurations {
 		t.Run(name, func(t *testing.T) {
 			l := open(t, t.TempDir(), opts)

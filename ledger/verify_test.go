@@ -18,6 +18,7 @@ import (
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/statestore"
+	"ledgerd/test/testenv"
 )
 
 // entries is the log of a history, without its trimmed part.
@@ -111,6 +112,7 @@ func TestVerify(t *testing.T) {
 // TestVerifyFindsDamage damages the stored data of a block. Verify must name that block and the
 // damage.
 func TestVerifyFindsDamage(t *testing.T) {
+	testenv.NotShort(t)
 	h := new(history)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})

@@ -9,6 +9,8 @@ import (
 
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // longAPI is a namespace with a method that has long arguments and results.
@@ -19,6 +21,7 @@ func (longAPI) Length(s string) (bytes int) { return len(s) }
 
 // TestIdleWebsocketIsSmall: a websocket does not keep the memory of its longest request and answer.
 func TestIdleWebsocketIsSmall(t *testing.T) {
+	testenv.NotShort(t)
 	const size, sockets = 2 << 20, 12
 	n := startNode(t, Options{MaxMessageBytes: size + 1000})
 	require.NoError(t, n.server.rpc.RegisterName("long", longAPI{}))

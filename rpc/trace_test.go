@@ -15,6 +15,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // tracesOf calls a method that returns a list of traces.
@@ -76,6 +78,7 @@ func TestTraceMethodsAgree(t *testing.T) {
 
 // TestTraceFilter compares trace_filter with a scan of all traces.
 func TestTraceFilter(t *testing.T) {
+	testenv.NotShort(t)
 	n := startNode(t, Options{})
 	tracedChain(n.fakeChain)
 	c := n.dial(t, "http")

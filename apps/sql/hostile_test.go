@@ -16,6 +16,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/test/testenv"
 )
 
 // victims are two replicas with the same tables, of which one began with a snapshot. So their
@@ -168,6 +169,7 @@ func TestLiars(t *testing.T) {
 // TestDamagedTransactions plays transactions in which random bytes have changed.
 // LEDGERD_TABLES_ROUNDS sets their number.
 func TestDamagedTransactions(t *testing.T) {
+	testenv.NotShort(t)
 	var whole [][]byte
 	for _, s := range []step{
 		{statement: "CREATE TABLE u (x PRIMARY KEY, y UNIQUE)", tables: []tableChanges{{"u", []change{{values(1), values("a", 2.5)}}}}},

@@ -17,6 +17,7 @@ import (
 	"ledgerd/apps/sql"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 // TestSameAsSQLite runs random transactions on the replicated tables and on plain SQLite. Each
@@ -24,6 +25,7 @@ import (
 // another replica and on one that began with a snapshot too. LEDGERD_TABLES_ROUNDS sets the number
 // of histories.
 func TestSameAsSQLite(t *testing.T) {
+	testenv.NotShort(t)
 	rounds := 10
 	if n, err := strconv.Atoi(os.Getenv("LEDGERD_TABLES_ROUNDS")); err == nil {
 		rounds = n

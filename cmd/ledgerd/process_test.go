@@ -85,7 +85,7 @@ var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=
 
 func program(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asProgram+"=1")
+	cmd.Env = append(os.Environ(), asProgram+"=1", "GORACE=atexit_sleep_ms=0")
 	return cmd
 }
 
@@ -101,6 +101,9 @@ func launch(t *testing.T, env []string, args ...string) *process {
 	t.Cleanup(func() {
 		_ = p.cmd.Process.Kill()
 		<-p.ended
+		if strings.Contains(p.stderr.String(), "WARNING: DATA RACE") { // a killed process has no exit code for it
+			t.Error("the race detector reported a race in the node")
+		}
 		if t.Failed() {
 			t.Logf("stderr of ledgerd %v:\n%s", args, p.stderr)
 		}

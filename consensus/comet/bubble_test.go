@@ -27,6 +27,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
+	"ledgerd/test/testenv"
 )
 
 // TestByzantineBubble simulates whole networks of four nodes. CometBFT orders the last segments,
@@ -65,12 +66,9 @@ func TestByzantineBubble(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
-	sample := uint64(6)
-	if raceDetector {
-		sample = 2
-	}
-	first, seeds := uint64(1), fromEnvironment(t, "LEDGERD_COMET_SEEDS", sample)
-	if one := fromEnvironment(t, "LEDGERD_COMET_SEED", 0); one != 0 {
+	sample := testenv.Size[uint64](1, 3, 6)
+	first, seeds := uint64(1), testenv.Number[uint64](t, "LEDGERD_COMET_SEEDS", sample)
+	if one := testenv.Number[uint64](t, "LEDGERD_COMET_SEED", 0); one != 0 {
 		first, seeds = one, 1
 	}
 	var all bubbleStats
@@ -88,16 +86,6 @@ func TestByzantineBubble(t *testing.T) {
 			require.Positive(t, count, what)
 		}
 	}
-}
-
-func fromEnvironment(t *testing.T, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	require.NoError(t, err, name)
-	return n
 }
 
 type bubbleStats struct {

@@ -86,6 +86,7 @@ func TestFarBehind(t *testing.T) {
 // it needs. It reports this, and leaves the reaction to the node. It catches up once it reaches a
 // member that has the block.
 func TestStranded(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, 4, nil)
 	// Short timeouts, because one of four members is down.
 	c.town.params = map[string]string{"timeout_propose": "5ms", "timeout_propose_delta": "5ms"}
@@ -536,7 +537,7 @@ func TestPrepareWhileOpening(t *testing.T) {
 
 // TestLeaks opens and closes a network repeatedly. Only the known leaks of CometBFT (doc.go) grow.
 func TestLeaks(t *testing.T) {
-	for _, members := range []int{1, 2} {
+	for _, members := range testenv.Size([]int{1}, []int{2}, []int{1, 2}) {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) { testLeaks(t, members) })
 	}
 }

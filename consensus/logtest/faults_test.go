@@ -26,6 +26,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // TestPlantedFaults runs checks against engines that are wrong on purpose. A check that lets its
 // fault pass checks nothing.
 func TestPlantedFaults(t *testing.T) {
+	testenv.NotShort(t)
 	for name, fault := range map[string]struct {
 		plant  func(consensus.Loglet) consensus.Loglet
 		caught []string // by each of these

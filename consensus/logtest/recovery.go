@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 func checkReopen(tb TB, h Harness) {
@@ -90,7 +91,11 @@ func (w *world) load(ctx context.Context, wait *sync.WaitGroup, got *acks, appen
 func checkCrash(tb TB, h Harness) {
 	w := newWorld(tb, h)
 	got := newAcks()
-	for round := range 25 {
+	rounds := 25
+	if h.members() > 1 { // each round then waits for an election
+		rounds = testenv.Size(3, 8, rounds)
+	}
+	for round := range rounds {
 		ctx, cancel := context.WithCancel(w.ctx)
 		var wait sync.WaitGroup
 		w.load(ctx, &wait, got, 6, func(ctx context.Context, a int, r consensus.Record) (consensus.LSN, error) {

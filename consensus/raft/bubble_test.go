@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"strconv"
 	"sync"
 	"testing"
@@ -17,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
 
 // TestBubble is the second layer of the simulation. Package sim plays the step functions in one
@@ -30,8 +30,8 @@ import (
 //	LEDGERD_BUBBLE_SEEDS=1000 go test ./consensus/raft -run TestBubble -timeout 1h
 //	LEDGERD_BUBBLE_SEED=7 go test ./consensus/raft -run TestBubble -v
 func TestBubble(t *testing.T) {
-	first, seeds := uint64(1), fromEnvironment(t, "LEDGERD_BUBBLE_SEEDS", 12)
-	if one := fromEnvironment(t, "LEDGERD_BUBBLE_SEED", 0); one != 0 {
+	first, seeds := uint64(1), testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEEDS", testenv.Size[uint64](2, 6, 12))
+	if one := testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEED", 0); one != 0 {
 		first, seeds = one, 1
 	}
 	var all bubbleStats
@@ -46,16 +46,6 @@ func TestBubble(t *testing.T) {
 			require.Positive(t, count, what)
 		}
 	}
-}
-
-func fromEnvironment(t *testing.T, name string, otherwise uint64) uint64 {
-	text := os.Getenv(name)
-	if text == "" {
-		return otherwise
-	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	require.NoError(t, err, name)
-	return n
 }
 
 type bubbleStats struct {

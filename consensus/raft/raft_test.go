@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -60,7 +61,7 @@ func harness(members int, opts raft.Options, f faults) logtest.Harness {
 }
 
 func TestLoglet(t *testing.T) {
-	for _, members := range []int{1, 3, 5} {
+	for _, members := range testenv.Size([]int{3}, []int{1, 3}, []int{1, 3, 5}) {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			h := harness(members, quick(), faults{})
 			logtest.Run(t, h)
@@ -71,6 +72,7 @@ func TestLoglet(t *testing.T) {
 // TestLogletSmall runs the suite with at most two records in a proposal, write and message, queues
 // that are nearly always full, and no unnecessary data in memory.
 func TestLogletSmall(t *testing.T) {
+	testenv.NotShort(t)
 	opts := quick()
 	opts.MaxBatchBytes, opts.MaxMessageBytes, opts.MaxInflight, opts.CacheBytes = 100, 150, 1, 1
 	opts.MaxQueueBytes, opts.MaxForwardedBytes = consensus.MaxRecordBytes, consensus.MaxRecordBytes

@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
 
 // clocks are the wall clocks of a cluster's members. Tests set them.
@@ -55,7 +56,7 @@ func inTime(t *testing.T, members int, test func(*cluster, *clocks)) {
 // stays right, and the leader continues to lead.
 func TestClockJump(t *testing.T) {
 	const year = 365 * 24 * time.Hour
-	for _, members := range []int{2, 3, 5} {
+	for _, members := range testenv.Size([]int{2}, []int{2, 3}, []int{2, 3, 5}) {
 		for _, jump := range []time.Duration{year, -year} {
 			t.Run(fmt.Sprintf("members=%d/%v", members, jump), func(t *testing.T) {
 				inTime(t, members, func(c *cluster, wall *clocks) {

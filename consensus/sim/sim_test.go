@@ -2,24 +2,13 @@ package sim_test
 
 import (
 	"os"
-	"strconv"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus/sim"
+	"ledgerd/test/testenv"
 )
-
-// number reads a number from the environment.
-func number(t *testing.T, name string, otherwise uint64) uint64 {
-	s := os.Getenv(name)
-	if s == "" {
-		return otherwise
-	}
-	n, err := strconv.ParseUint(s, 10, 64)
-	require.NoError(t, err, name)
-	return n
-}
 
 // TestSeeds plays many seeds, or the one of a failure.
 //
@@ -27,7 +16,7 @@ func number(t *testing.T, name string, otherwise uint64) uint64 {
 //	LEDGERD_SIM_SEED=913 go test ./consensus/sim -run TestSeeds -v      with its whole trace
 func TestSeeds(t *testing.T) {
 	if os.Getenv("LEDGERD_SIM_SEED") != "" {
-		opts := sim.Options{Seed: number(t, "LEDGERD_SIM_SEED", 0), Plant: sim.Fault(number(t, "LEDGERD_SIM_PLANT", 0))}
+		opts := sim.Options{Seed: testenv.Number[uint64](t, "LEDGERD_SIM_SEED", 0), Plant: sim.Fault(testenv.Number[uint64](t, "LEDGERD_SIM_PLANT", 0))}
 		if testing.Verbose() {
 			opts.Trace = os.Stdout
 		}
@@ -36,7 +25,7 @@ func TestSeeds(t *testing.T) {
 		require.NoError(t, got.Err)
 		return
 	}
-	seeds, first := number(t, "LEDGERD_SIM_SEEDS", defaultSeeds), number(t, "LEDGERD_SIM_FIRST", 1)
+	seeds, first := testenv.Number[uint64](t, "LEDGERD_SIM_SEEDS", testenv.Size[uint64](2, 40, 200)), testenv.Number[uint64](t, "LEDGERD_SIM_FIRST", 1)
 	var all sim.Stats
 	for seed := first; seed < first+seeds; seed++ {
 		got := sim.Run(sim.Options{Seed: seed})
@@ -62,6 +51,7 @@ func TestSeeds(t *testing.T) {
 
 // TestSame plays seeds twice: the trace is the same to the byte, so that a seed is a bug report.
 func TestSame(t *testing.T) {
+	testenv.NotShort(t)
 	for seed := range uint64(10) {
 		first, second := sim.Run(sim.Options{Seed: seed + 1}), sim.Run(sim.Options{Seed: seed + 1})
 		require.Equal(t, first, second, "seed %d has two traces", seed+1)
@@ -70,6 +60,7 @@ func TestSame(t *testing.T) {
 
 // TestPlanted checks the checks: each fault that is planted is found.
 func TestPlanted(t *testing.T) {
+	testenv.NotShort(t)
 	for _, fault := range []sim.Fault{
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongBase, sim.WipedVotes, sim.StaleTail, sim.BaseUnchecked,
 		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoClaims, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
@@ -89,6 +80,7 @@ func TestPlanted(t *testing.T) {
 // TestRot makes a node's copy of the log differ. The node notices when it has to order from there
 // on, and stops. The others go on.
 func TestRot(t *testing.T) {
+	testenv.NotShort(t)
 	stopped := 0
 	for seed := range uint64(10) {
 		got := sim.Run(sim.Options{Seed: seed + 1, Plant: sim.Rot})

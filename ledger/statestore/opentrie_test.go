@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger/statestore"
+	"ledgerd/test/testenv"
 )
 
 const (
@@ -78,6 +79,9 @@ func TestLargeBlocks(t *testing.T) {
 		"pruned":      {History: statestore.Recent},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "small cache" {
+				testenv.NotShort(t)
+			}
 			t.Parallel()
 			p := newPair(t, newWorld(1, 0), opts)
 			if opts.CacheMiB > 0 {

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
-	"strconv"
 	"testing"
 	"time"
 
@@ -28,6 +26,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/statestore"
+	"ledgerd/test/testenv"
 )
 
 var (
@@ -329,14 +328,9 @@ func (p *pair) list(t testing.TB, view *statestore.View, number uint64) {
 
 // TestAgainstPathDatabase executes random blocks on a Store and on go-ethereum's path database, and
 // compares every state root, old states, proofs and lists of keys. LEDGERD_BLOCKS sets the number
-// of blocks (default 400).
+// of blocks (default 250).
 func TestAgainstPathDatabase(t *testing.T) {
-	blocks := 400
-	if s := os.Getenv("LEDGERD_BLOCKS"); s != "" {
-		var err error
-		blocks, err = strconv.Atoi(s)
-		require.NoError(t, err, "LEDGERD_BLOCKS")
-	}
+	blocks := testenv.Number(t, "LEDGERD_BLOCKS", testenv.Size(50, 250, 400))
 	for name, opts := range map[string]statestore.Options{
 		"archive":         {MarkInterval: 10 * time.Millisecond},
 		"few marks":       {MarkInterval: time.Hour},
@@ -382,6 +376,7 @@ func TestAgainstPathDatabase(t *testing.T) {
 
 // TestOtherOptions opens a store again and again with other options.
 func TestOtherOptions(t *testing.T) {
+	testenv.NotShort(t)
 	w := newWorld(11, 12)
 	p := newPair(t, w, statestore.Options{})
 	for range 15 {
@@ -441,12 +436,15 @@ func TestRollBack(t *testing.T) {
 		"wipes":     {Wipes: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if name != "archive" {
+				testenv.NotShort(t)
+			}
 			t.Parallel()
 			w := newWorld(7, 12)
 			w.wipes = opts.Wipes
 			p := newPair(t, w, opts)
 			p.play(t, 300, 2)
-			for range 6 {
+			for range testenv.Size(1, 3, 6) {
 				to := uint64(len(p.roots) - 1 - w.rng.IntN(120))
 				require.NoError(t, p.store.RollBack(to))
 				p.roots, w.states = p.roots[:to+1], w.states[:to+1]

@@ -44,7 +44,8 @@ const networks = {
 }
 
 for (const [name, start] of Object.entries(networks)) {
-  describe(`a lock on an idle chain: ${name}`, () => {
+  const skip = name !== 'ledgerd dev' && !process.env.LEDGERD_LONG && 'runs in .ci/long'
+  describe(`a lock on an idle chain: ${name}`, { skip }, () => {
     let network, provider, signer
 
     before(async () => {

@@ -9,9 +9,7 @@ import (
 	"fmt"
 	"math/big"
 	"math/rand/v2"
-	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -24,16 +22,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 const (
 	senders         = 50
-	defaultRounds   = 20
 	loadPerRound    = 5000
 	restartDeadline = 10 * time.Second
 )
 
-// TestKillUnderLoad runs LEDGERD_CRASH_ROUNDS rounds (default 20). Each round sends 5,000
+// TestKillUnderLoad runs LEDGERD_CRASH_ROUNDS rounds (default 3). Each round sends 5,000
 // transactions from 50 accounts, kills the node with SIGKILL meanwhile, restarts it and checks:
 //
 //   - the node serves clients within ten seconds
@@ -42,18 +40,8 @@ const (
 //   - every block has the hash of its header, and refers to its parent
 //   - each balance matches the transactions, and their sum is unchanged
 func TestKillUnderLoad(t *testing.T) {
-	rounds := defaultRounds
-	if s := os.Getenv("LEDGERD_CRASH_ROUNDS"); s != "" {
-		var err error
-		rounds, err = strconv.Atoi(s)
-		require.NoError(t, err, "LEDGERD_CRASH_ROUNDS")
-	}
-	seed := uint64(time.Now().UnixNano())
-	if s := os.Getenv("LEDGERD_SEED"); s != "" {
-		var err error
-		seed, err = strconv.ParseUint(s, 10, 64)
-		require.NoError(t, err, "LEDGERD_SEED")
-	}
+	rounds := testenv.Number(t, "LEDGERD_CRASH_ROUNDS", testenv.Size(1, 3, 20))
+	seed := testenv.Number(t, "LEDGERD_SEED", uint64(time.Now().UnixNano()))
 	t.Logf("LEDGERD_SEED=%d LEDGERD_CRASH_ROUNDS=%d", seed, rounds)
 	rng := rand.New(rand.NewPCG(seed, 0))
 

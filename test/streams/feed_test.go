@@ -22,10 +22,8 @@ import (
 	"ledgerd/rpc/feed/feedclient"
 	"ledgerd/rpc/feed/protocol"
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
-
-// kills is how often TestKilledClientMissesNothing kills its client.
-const kills = 100
 
 // everything has the filters of the clients in these tests.
 func everything(emitter common.Address) []protocol.Filter {
@@ -159,6 +157,7 @@ func reached(want, lines []string) bool {
 // while the chain grows. Its file must have every event of the chain once and in order, compared
 // with JSON-RPC.
 func TestKilledClientMissesNothing(t *testing.T) {
+	kills := testenv.Size(10, 30, 100)
 	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()

@@ -14,12 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/test/internal/process"
-)
-
-// The sizes of TestManySubscribers.
-const (
-	clients      = 200
-	transactions = 2000
+	"ledgerd/test/testenv"
 )
 
 // head has the fields of a header that the test needs.
@@ -31,7 +26,8 @@ type head struct {
 // TestManySubscribers: websocket clients follow eth_subscribe newHeads while transactions make
 // blocks. Every client sees every head once, in order.
 func TestManySubscribers(t *testing.T) {
-	const batch = 20
+	const clients, batch = 200, 20
+	transactions := testenv.Size(100, 400, 2000)
 	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()

@@ -106,6 +106,7 @@ func TestApplications(t *testing.T) {
 // TestRestoredApplication: a node whose counters are damaged serves the ledger, and restores the
 // counters from a snapshot of another node.
 func TestRestoredApplication(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.env = []string{"LEDGERD_SNAPSHOT_EVERY=100", "LEDGERD_SNAPSHOT_KEEP=2"}
 	c.start(c.nodes...)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -23,6 +24,7 @@ var lies = []string{
 // There is no fork, blocks continue, and no acknowledged transaction is lost. The evidence names
 // the liar, and the administrator removes it.
 func TestByzantine(t *testing.T) {
+	testenv.LongOnly(t)
 	lying := process.Byzantine(t)
 	const variable = "LEDGERD_BYZANTINE"
 	for path, want := range map[string]bool{lying: true, process.Binary(t): false} {

@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -118,6 +119,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 // TestTwentySwitches changes the engine of a network twenty times. The numbers of goroutines and
 // open files must not grow, except for the two goroutines that each closed CometBFT leaks.
 func TestTwentySwitches(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

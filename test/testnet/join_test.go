@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // TestJoinBySnapshot starts a node without data from a snapshot of the others, under load. The node
@@ -85,17 +85,14 @@ func joinBySnapshot(t *testing.T, manifest string) {
 // or 500 for CometBFT, which needs more fsyncs for each block). It reports how fast the observer
 // reaches the same head. The observer verifies the proofs of CometBFT.
 func TestObserverCatchesUp(t *testing.T) {
+	testenv.LongOnly(t)
 	for engine, blocks := range map[string]uint64{"raft": 2000, "comet": 500} {
 		t.Run(engine, func(t *testing.T) { catchUp(t, engine, blocks) })
 	}
 }
 
 func catchUp(t *testing.T, engine string, want uint64) {
-	if text := os.Getenv("LEDGERD_BLOCKS"); text != "" {
-		var err error
-		want, err = strconv.ParseUint(text, 10, 64)
-		require.NoError(t, err, "LEDGERD_BLOCKS")
-	}
+	want = testenv.Number(t, "LEDGERD_BLOCKS", want)
 	c := newCluster(t, "observer.toml", "--engine", engine)
 	c.patience = process.Patience + time.Duration(want)*time.Millisecond*5
 	c.start(c.nodes[0])

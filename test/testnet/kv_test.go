@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -126,6 +127,7 @@ func TestKeyValueStore(t *testing.T) {
 // TestLeaseThroughSwitches keeps a lease alive while the engine changes. It expires 5 to 7 seconds
 // after the last answer to a keep-alive, and never before.
 func TestLeaseThroughSwitches(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	client, other := c.etcd(t, 0, 1, 2, 3), c.etcd(t, 3)

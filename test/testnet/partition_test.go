@@ -112,6 +112,7 @@ func (b *book) still(moment time.Time, length time.Duration) {
 // TestReconfigurePartitioned reconfigures the log while a member is cut off: a member that stays, a
 // member that is removed, or the leader. After it is connected again, the member has its new role.
 func TestReconfigurePartitioned(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "partitions.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

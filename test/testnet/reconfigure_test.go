@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -77,6 +78,7 @@ func (c *cluster) inEpoch(epoch hexutil.Uint64, role string, nodes ...*node) {
 // TestReconfigure changes members and engine under load. It restarts nodes after each change, to
 // check that they start the engine of the stored chain.
 func TestReconfigure(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "reconfigure.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -262,6 +264,7 @@ func gatherSignatures(t *testing.T, manifest string) {
 // TestClosedPort requests an epoch in which the members cannot reach each other, as with a closed
 // firewall. Nothing is sealed, the command names the addresses, and the chain continues.
 func TestClosedPort(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	for i, n := range c.nodes { // or a node would listen where the members' list says
 		n.env = []string{"LEDGERD_PEER_ENGINE_LISTEN=comet=" + address(c.manifest.Port(i, testnet.PortComet)) + ",comet=" + address(c.manifest.Port(i, testnet.PortComet+1))}

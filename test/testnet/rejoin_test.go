@@ -15,6 +15,7 @@ import (
 // entries. After a restart, both continue from a snapshot and reach the same head. The member still
 // votes, so the network tolerates the loss of another member.
 func TestRejoin(t *testing.T) {
+	testenv.LongOnly(t)
 	c, b, stop := leaveBehind(t, "raft")
 	staying, away, observer := c.nodes[:3], c.nodes[3], c.nodes[4]
 	// A leader has recent entries in memory. The other nodes must not get them from there.

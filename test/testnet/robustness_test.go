@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -21,6 +22,7 @@ var engines = map[int]string{1: "comet", 3: "raft"}
 // the log moves from Raft to CometBFT and back. Each round has a new network, because the judge
 // needs an empty store, and its time grows faster than the history.
 func TestRobustness(t *testing.T) {
+	testenv.LongOnly(t)
 	etcd.Program(t, "robustness") // or skip before the network starts
 	for round := range rounds(t) {
 		traffic := []string{"leases", "kubernetes"}[round%2]

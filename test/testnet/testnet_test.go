@@ -23,6 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -37,7 +38,8 @@ func TestLocal(t *testing.T) { play(t, "local1.toml") }
 
 // play starts the network of a manifest with a client for every node, and applies the faults one
 // after the other, under load. A fault has ended when every client was served again. Then all nodes
-// must have the same chain with all acknowledged transactions.
+// must have the same chain with all acknowledged transactions. Outside of the long tier, play
+// applies only every second partition.
 func play(t *testing.T, manifest string, flags ...string) {
 	c := newCluster(t, manifest, flags...)
 	c.start(c.nodes...)
@@ -49,7 +51,10 @@ func play(t *testing.T, manifest string, flags ...string) {
 	}
 	b.verify()
 	for range rounds(t) {
-		for _, f := range c.manifest.Faults {
+		for i, f := range c.manifest.Faults {
+			if f.Lines() && i%2 == 1 && !testenv.Long() {
+				continue
+			}
 			b.suffer(f)
 			b.verify()
 		}
@@ -189,6 +194,7 @@ func readyz(c *cluster, n *node, want int) error {
 // TestNoMember: a node orders only with the key and the log of a member. Any other node observes
 // and reports the reason.
 func TestNoMember(t *testing.T) {
+	testenv.LongOnly(t)
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { startNoMember(t, manifest) })
 	}

@@ -28,6 +28,7 @@ func (c *cluster) zookeepers() (addresses []string) {
 // TestZooKeeper judges the sessions of clients while members are killed and the log moves to another
 // engine. test/zookeeper shows that the judge accepts a ZooKeeper.
 func TestZooKeeper(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml", "--apps", "zookeeper")
 	c.start(c.nodes...)
 	traffic := zookeeper.StartTraffic(t, 8, c.zookeepers()...)

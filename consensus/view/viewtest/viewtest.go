@@ -25,6 +25,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/test/testenv"
 )
 
 // An Instance is the storage of one replica: a directory, or a file system in memory.
@@ -226,7 +227,7 @@ func (h *Harness) testForeign(t *testing.T, log *Log) {
 }
 
 func (h *Harness) testCrashes(t *testing.T, log *Log, want consensus.Digest) {
-	for seed := range uint64(4) {
+	for seed := range testenv.Size[uint64](1, 4, 4) {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			instance := h.New(t)
