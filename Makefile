@@ -7,26 +7,34 @@ SHELL := /usr/bin/env bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 
-GO     ?= go
-GOTEST ?= $(GO) test $(GOTESTFLAGS)
+GO ?= go
+
+# Without paths in the compiled code, a clone in another folder finds the build cache.
+export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
+
+# STEPS makes each of the verbs after it, also after a failure, and prints one summary. It gives
+# each step a folder REPORTS for the reports of its tests.
+STEPS := $(GO) run ./test/internal/steps '$(MAKE) --no-print-directory'
 
 # How long one test binary may take before it is ended with all its stacks.
-TEST_TIMEOUT ?= 10m
-RACE_TIMEOUT ?= 25m
+TEST_TIMEOUT ?= 15m
 
-# The packages with goroutines; the race detector costs five to ten times.
-RACE_PACKAGES ?= $(filter-out %/consensus/sim,$(shell $(GO) list ./consensus/... ./ledger/... ./rpc/... ./apps/...))
+# $(call gotest,REPORT) is `go test`. Tests wait much of their time, so more packages run at once
+# than there are cores.
+PACKAGES_AT_ONCE ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
+gotest = $(GO) tool -modfile=.ci/tools/gotestsum.mod gotestsum --format pkgname --format-hide-empty-pkg \
+	$(if $(REPORTS),--hide-summary skipped --junitfile $(REPORTS)/$1.xml --jsonfile $(REPORTS)/$1.json) -- -timeout $(TEST_TIMEOUT) -p $(PACKAGES_AT_ONCE) $(GOTESTFLAGS)
 
-# Tests that are slow under the race detector, and whose goroutines other tests cover. `make unit`
-# runs them without the detector, and `.ci/long race` with it.
-RACE_SKIP ?= TestCatalog TestPowerCut TestNewestLogsAgainstScan TestVerifyFindsDamage TestRandomCheats/seed_[123] \
-	TestOtherOptions TestRollBack/(few_marks|proofs|pruned|wipes) TestLargeBlocks/(each_a_mark|few_marks|proofs|pruned) \
-	TestTraceFilter TestIdleWebsocketIsSmall TestSameAsSQLite TestDamagedTransactions TestContract/CrashAnywhere \
-	TestExplore TestRecoverCrash TestRestoreCrash TestPlantedFaults TestLoglet/members=5 TestLogletSmall \
-	TestClockJump/members=[35] TestStranded TestByzantineFullPools
+# $(call npmtest,REPORT) is `npm run` for a script that starts Node's test runner.
+npmtest = LEDGERD_BIN=$(CURDIR)/bin/ledgerd REPORTERS='--test-reporter=spec $(if $(REPORTS),--test-reporter-destination=stdout \
+	--test-reporter=junit --test-reporter-destination=$(REPORTS)/$1.xml)' npm run
 
-# Rounds of kill -9 under load (test/crash).
-export LEDGERD_CRASH_ROUNDS ?= 20
+UNIT_PACKAGES = $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./...))
+
+# The packages with goroutines. The tests of cmd/ledgerd start their own binary as the node.
+RACE_PACKAGES ?= ./cmd/... ./consensus/... ./ledger/... ./rpc/... ./apps/...
+
+GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' -print0
 
 LINT := $(GO) tool -modfile=.ci/tools/golangci-lint.mod golangci-lint
 VULN := $(GO) tool -modfile=.ci/tools/govulncheck.mod govulncheck
@@ -46,17 +54,34 @@ release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers se
 	CGO_ENABLED=1 CGO_CFLAGS='-O2 $(if $(filter amd64,$(shell $(GO) env GOARCH)),-DUSE_ASM_X86_64=1)' $(GO) build -o bin/ledgerd ./cmd/ledgerd
 
 .PHONY: test
-test: unit clients explorer etcd sql zookeeper ## all tests: Go, then the clients that nobody here wrote
+test: node-present ## the tests of every change, with a summary of times, skips and failures
+	@$(STEPS) syntax unit e2e feed clients explorer
+
+# The compiler sees neither the files of other systems nor those in testdata.
+.PHONY: syntax
+syntax:
+	$(GO_FILES) | xargs -0 gofmt -e -l >/dev/null
 
 .PHONY: unit
-unit: ## the Go tests; those of members that lie are in a build of their own
-	$(GOTEST) -timeout $(TEST_TIMEOUT) ./...
-	$(GOTEST) -timeout $(TEST_TIMEOUT) -tags byzantine -run '^TestByzantine' ./consensus/comet
+unit: ## the Go tests beside the code; those of members that lie are in a build of their own
+	@status=0; \
+	$(call gotest,go) $(UNIT_PACKAGES) || status=1; \
+	$(call gotest,byzantine) -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
+	exit $$status
+
+# Go's test cache does not notice a new version of an installed program, hence -count=1. The
+# networks take longest and start first.
+.PHONY: e2e
+e2e: build etcd-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
+	@$(call gotest,go) -count=1 ./test/testnet ./test/...
+
+.PHONY: feed
+feed: feed-client ## the TypeScript client of the feed
+	@cd web/feed && $(call npmtest,node) test
 
 .PHONY: clients
-clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed test/clients/hardhat2/node_modules/.ledgerd-installed ## the TypeScript client of the feed; acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
-	cd web/feed && npm test
-	cd test/clients && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm test
+clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed test/clients/hardhat2/node_modules/.ledgerd-installed ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
+	@cd test/clients && $(call npmtest,node) test
 
 test/clients/node_modules/.ledgerd-installed: test/clients/package-lock.json
 	cd test/clients && $(NPM_CI) --omit=dev
@@ -94,37 +119,37 @@ web/explorer/node_modules/.ledgerd-installed: web/explorer/package-lock.json
 
 .PHONY: explorer
 explorer: node-present build web/explorer/node_modules/.ledgerd-installed ## the explorer in Chromium, against running nodes
-	cd web/explorer && npm test && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm run browser
+	@cd web/explorer; status=0; \
+	$(call npmtest,unit) test || status=1; \
+	$(call npmtest,browser) browser || status=1; \
+	exit $$status
 
 .PHONY: screenshots
 screenshots: node-present build web/explorer/node_modules/.ledgerd-installed ## draw docs/img anew, in Chromium
 	cd web/explorer && LEDGERD_BIN=$(CURDIR)/bin/ledgerd node screenshots.mjs $(CURDIR)/docs/img
 
-# The programs of etcd are built in a module of their own; the first build takes a few minutes. The tests
-# run bin/ledgerd, which the cache of go test does not know, hence -count=1.
-ETCD_TESTS ?= ^(TestEtcdctl|TestImport|TestMetrics)$$
-ETCD_ENV = LEDGERD_BIN=$(CURDIR)/bin/ledgerd LEDGERD_ETCD_PROGRAMS=$(CURDIR)/bin/etcd
+# The programs of etcd are built in a module of their own; the first build takes a few minutes.
+.PHONY: etcd-programs
+etcd-programs:
+	cd test/etcd/programs && $(GO) build -o $(CURDIR)/bin/etcd/ tool
+ifdef LEDGERD_LONG
+	cd test/etcd/programs && $(GO) test -c -o $(CURDIR)/bin/etcd/robustness ./robustness
+	cd test/etcd/programs && $(GO) test -tags e2e -c -o $(CURDIR)/bin/etcd/common go.etcd.io/etcd/tests/v3/common
+endif
 
+# The parts of e2e for one application.
 .PHONY: etcd
-etcd: build ## the key-value store, judged by etcdctl and by etcd's own robustness test
-	@mkdir -p bin/etcd
-	cd test/etcd/programs && $(GO) build -o $(CURDIR)/bin/etcd/ tool && $(GO) test -c -o $(CURDIR)/bin/etcd/robustness ./robustness && \
-		$(GO) test -tags e2e -c -o $(CURDIR)/bin/etcd/common go.etcd.io/etcd/tests/v3/common
-	$(ETCD_ENV) $(GOTEST) -count=1 -timeout $(TEST_TIMEOUT) -run '$(ETCD_TESTS)' ./test/etcd
-	$(ETCD_ENV) $(GOTEST) -count=1 -timeout $(TEST_TIMEOUT) -run '^(TestRobustness|TestPatroni)$$' ./test/testnet
+etcd: etcd-programs ## the key-value store, judged by etcd's own programs
+	@$(call gotest,go) -count=1 ./test/etcd
 
 .PHONY: sql
 sql: ## the SQL interface, judged by psql and other clients of PostgreSQL
-	LEDGERD_SQL_CLIENTS=1 $(GOTEST) -count=1 -timeout $(TEST_TIMEOUT) ./test/sql
-
-# By default a sample: random scripts, the command lines, and a part of kazoo's suite.
-ZOOKEEPER_TESTS ?= ^(TestScripts|TestCommandLines|TestKazoo)$$
-ZOOKEEPER_ENV = LEDGERD_BIN=$(CURDIR)/bin/ledgerd LEDGERD_ZOOKEEPER_CLIENTS=1
+	@$(call gotest,go) -count=1 ./test/sql
 
 .PHONY: zookeeper
-zookeeper: build ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
-	$(ZOOKEEPER_ENV) $(GOTEST) -count=1 -timeout $(TEST_TIMEOUT) -run '$(ZOOKEEPER_TESTS)' ./test/zookeeper
-	$(ZOOKEEPER_ENV) $(GOTEST) -count=1 -timeout $(TEST_TIMEOUT) -run '^TestOnePlatform$$' ./test/testnet
+zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
+	@$(call gotest,go) -count=1 ./test/zookeeper
+	@$(call gotest,platform) -count=1 -run '^TestOnePlatform$$' ./test/testnet
 
 # A copy of the module, with ledgerd where its tests start an etcd.
 .PHONY: kubernetes
@@ -135,12 +160,13 @@ kubernetes: build ## the storage tests of the Kubernetes API server, with ledger
 	cd "$$copy" && LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GO) test -count=1 -timeout 20m ./pkg/storage/etcd3
 
 .PHONY: check
-check: fmt vet lint direction generated ## format, vet, lint, import direction, freshness of generated files
+check: ## format, vet, lint, freshness of generated files
+	@$(STEPS) fmt vet lint generated
 
 .PHONY: fmt
 fmt:
 	@echo 'gofmt -l (every Go file)'
-	@files=$$($(GO) list -f '{{.Dir}}' ./... | while read -r dir; do gofmt -l "$$dir"/*.go; done); \
+	@files=$$($(GO_FILES) | xargs -0 gofmt -l); \
 	if [ -n "$$files" ]; then echo "not formatted, run gofmt -w on:"; echo "$$files"; exit 1; fi
 
 .PHONY: vet
@@ -153,10 +179,6 @@ vet:
 lint:
 	$(LINT) run ./...
 
-.PHONY: direction
-direction:
-	$(GO) test -timeout $(TEST_TIMEOUT) ./test/architecture
-
 # Generated files are committed, so that go build needs neither Node nor solc. Here they are made
 # again and compared.
 .PHONY: generated
@@ -164,6 +186,7 @@ generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/n
 	$(GO) mod tidy -diff
 	cd test/etcd/programs && $(GO) mod tidy -diff
 	$(GO) run ./rpc/internal/apidoc -check
+	consensus/peer/peerpb/generate.sh --check
 	cd contracts && npm run check
 	cd web/explorer && npm run check
 
@@ -179,18 +202,13 @@ contracts/node_modules/.ledgerd-installed: contracts/package-lock.json
 	cd contracts && $(NPM_CI)
 	touch $@
 
-# A race shows in a few rounds of a random test; the unit tests and .ci/long run many.
-race: export LEDGERD_BLOCKS ?= 50
-race: export LEDGERD_BUBBLE_SEEDS ?= 4
-race: export LEDGERD_SIM_SEEDS ?= 10
-
-# One expression of whole names: ^TestA$|^TestB$/^part$
-RACE_FLAGS = -race -timeout $(RACE_TIMEOUT) -skip '$(subst $(eval) ,|,$(foreach test,$(RACE_SKIP),^$(subst /,$$/^,$(test))$$))'
-
+# A race shows in a few rounds of a random test, so -short is enough; .ci/long runs all rounds.
 .PHONY: race
-race: ## the packages with goroutines, under the race detector
-	$(GOTEST) $(RACE_FLAGS) $(RACE_PACKAGES)
-	$(GOTEST) $(RACE_FLAGS) -tags byzantine -run '^TestByzantine' ./consensus/comet
+race: ## the packages with goroutines, and the node, under the race detector
+	@status=0; \
+	$(call gotest,go) -race -short $(RACE_PACKAGES) || status=1; \
+	$(call gotest,byzantine) -race -short -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
+	exit $$status
 
 # govulncheck ends with 3 when it found something. Any other failure that comes from not reaching
 # its database is said and forgiven, since a build machine may have no network.
@@ -199,7 +217,7 @@ vuln: ## known vulnerabilities in what we call
 	@echo '$(VULN) ./...'; status=0; out=$$($(VULN) ./... 2>&1) || status=$$?; echo "$$out"; \
 	if [ $$status -eq 0 ]; then exit 0; fi; \
 	if [ $$status -ne 3 ] && grep -qE 'no such host|dial tcp|i/o timeout|connection refused|TLS handshake|proxyconnect' <<<"$$out"; then \
-		echo 'SKIPPED: the vulnerability database (GOVULNDB, by default https://vuln.go.dev) cannot be reached from here'; exit 0; fi; \
+		echo 'known vulnerabilities: their database (GOVULNDB) cannot be reached' | tee $(if $(REPORTS),$(REPORTS)/vuln.note); exit 0; fi; \
 	exit $$status
 
 .PHONY: bench
@@ -215,13 +233,15 @@ bench-latency: node-present build ## eth_sendRawTransactionSync on an idle node,
 bench-fixtures: node-present build test/clients/node_modules/.ledgerd-installed test/clients/hardhat2/node_modules/.ledgerd-installed ## snapshots and many blocks of a development chain, against Anvil and Hardhat Network
 	cd test/clients && LEDGERD_BIN=$(CURDIR)/bin/ledgerd npm run bench-fixtures
 
-.PHONY: bench-peers
-bench-peers: test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
-	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
+.PHONY: geth
+geth:
 	$(GO) build -modfile=.ci/tools/geth.mod -o bin/geth github.com/ethereum/go-ethereum/cmd/geth
-	cd test/etcd/programs && $(GO) build -o $(CURDIR)/bin/etcd/ go.etcd.io/etcd/server/v3
+
+.PHONY: bench-peers
+bench-peers: geth etcd-programs test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
+	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \
-		LEDGERD_ETCD_PROGRAMS=$(CURDIR)/bin/etcd $(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
+		$(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
 
 .PHONY: long
 long: ## what takes longer than a landing may: see .ci/long --list

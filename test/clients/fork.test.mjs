@@ -56,7 +56,7 @@ if (geth && existsSync(geth)) {
     return node
   }
 } else {
-  test('a fork of geth', { skip: 'GETH does not name a geth; make bench-peers builds one' }, () => {})
+  test('a fork of geth', { skip: 'runs in .ci/long' }, () => {})
 }
 
 for (const [name, start] of Object.entries(upstreams)) {

@@ -12,7 +12,7 @@ try {
   const bundle = await rolldown({ input: tests.map((name) => join(here, 'src', name)), platform: 'node', external: /^node:/, logLevel: 'silent' })
   const { output } = await bundle.write({ dir: out, entryFileNames: '[name].mjs' })
   const files = output.filter((chunk) => chunk.isEntry).map((chunk) => join(out, chunk.fileName))
-  process.exitCode = spawnSync(process.execPath, ['--test', '--test-reporter=spec', ...files], { stdio: 'inherit' }).status ?? 1
+  process.exitCode = spawnSync(process.execPath, ['--test', ...process.argv.slice(2), ...files], { stdio: 'inherit' }).status ?? 1
 } finally {
   rmSync(out, { recursive: true, force: true })
 }

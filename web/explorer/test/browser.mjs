@@ -28,7 +28,7 @@ function onPath() {
 export const executable = process.env.CHROMIUM ?? onPath()
 
 /** Why the tests of this folder cannot run; false if they can. */
-export const missing = executable === undefined && 'no Chromium on PATH: install it, or give its path in CHROMIUM'
+export const missing = executable === undefined && 'missing: chromium; CHROMIUM can name another browser'
 
 // Without these, Chromium calls its maker at every start.
 const quiet = [
