@@ -1,6 +1,5 @@
 # The verbs of this repository. .ci/run calls the same ones; docs/testing.md explains the layers.
-# Everything prints the commands it runs. Nothing is installed outside of this folder and the
-# caches of go and npm.
+# Nothing is installed outside of this folder and the caches of go and npm.
 
 SHELL := /usr/bin/env bash
 .SHELLFLAGS := -euo pipefail -c
@@ -16,14 +15,7 @@ export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS)) -trimpath
 # each step a folder REPORTS for the reports of its tests.
 STEPS := $(GO) run ./test/internal/steps '$(MAKE) --no-print-directory'
 
-# How long one test binary may take before it is ended with all its stacks.
-TEST_TIMEOUT ?= 15m
-
-# $(call gotest,REPORT) is `go test`. Tests wait much of their time, so more packages run at once
-# than there are cores.
-PACKAGES_AT_ONCE ?= $(shell echo $$(($$(getconf _NPROCESSORS_ONLN) + 1)))
-gotest = $(GO) tool -modfile=.ci/tools/gotestsum.mod gotestsum --format pkgname --format-hide-empty-pkg \
-	$(if $(REPORTS),--hide-summary skipped --junitfile $(REPORTS)/$1.xml --jsonfile $(REPORTS)/$1.json) -- -timeout $(TEST_TIMEOUT) -p $(PACKAGES_AT_ONCE) $(GOTESTFLAGS)
+GOTEST := .ci/gotest
 
 # $(call npmtest,REPORT) is `npm run` for a script that starts Node's test runner.
 npmtest = LEDGERD_BIN=$(CURDIR)/bin/ledgerd REPORTERS='--test-reporter=spec $(if $(REPORTS),--test-reporter-destination=stdout \
@@ -65,15 +57,15 @@ syntax:
 .PHONY: unit
 unit: ## the Go tests beside the code; those of members that lie are in a build of their own
 	@status=0; \
-	$(call gotest,go) $(UNIT_PACKAGES) || status=1; \
-	$(call gotest,byzantine) -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
+	$(GOTEST) $(UNIT_PACKAGES) || status=1; \
+	$(GOTEST) -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
 	exit $$status
 
 # Go's test cache does not notice a new version of an installed program, hence -count=1. The
 # networks take longest and start first.
 .PHONY: e2e
 e2e: build etcd-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
-	@$(call gotest,go) -count=1 ./test/testnet ./test/...
+	$(GOTEST) -count=1 ./test/testnet ./test/...
 
 .PHONY: feed
 feed: feed-client ## the TypeScript client of the feed
@@ -140,16 +132,16 @@ endif
 # The parts of e2e for one application.
 .PHONY: etcd
 etcd: etcd-programs ## the key-value store, judged by etcd's own programs
-	@$(call gotest,go) -count=1 ./test/etcd
+	$(GOTEST) -count=1 ./test/etcd
 
 .PHONY: sql
 sql: ## the SQL interface, judged by psql and other clients of PostgreSQL
-	@$(call gotest,go) -count=1 ./test/sql
+	$(GOTEST) -count=1 ./test/sql
 
 .PHONY: zookeeper
 zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
-	@$(call gotest,go) -count=1 ./test/zookeeper
-	@$(call gotest,platform) -count=1 -run '^TestOnePlatform$$' ./test/testnet
+	$(GOTEST) -count=1 ./test/zookeeper
+	$(GOTEST) -count=1 -run '^TestOnePlatform$$' ./test/testnet
 
 # A copy of the module, with ledgerd where its tests start an etcd.
 .PHONY: kubernetes
@@ -206,8 +198,8 @@ contracts/node_modules/.ledgerd-installed: contracts/package-lock.json
 .PHONY: race
 race: ## the packages with goroutines, and the node, under the race detector
 	@status=0; \
-	$(call gotest,go) -race -short $(RACE_PACKAGES) || status=1; \
-	$(call gotest,byzantine) -race -short -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
+	$(GOTEST) -race -short $(RACE_PACKAGES) || status=1; \
+	$(GOTEST) -race -short -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
 	exit $$status
 
 # govulncheck ends with 3 when it found something. Any other failure that comes from not reaching
