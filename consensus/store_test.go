@@ -14,6 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 const testDir = "a/b/log"
@@ -355,6 +357,7 @@ func TestFailedSync(t *testing.T) {
 
 // TestCheckedAtOpen: what is wrong near the end is found when the log is opened, with its LSN.
 func TestCheckedAtOpen(t *testing.T) {
+	testenv.NotShort(t)
 	const n = 40
 	for name, c := range map[string]struct {
 		damage func(t *testing.T, db *pebble.DB)

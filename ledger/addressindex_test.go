@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/test/testenv"
 )
 
 // forwarder is a contract that calls the address in the first word of its call data.
@@ -167,6 +168,7 @@ func pages(t *testing.T, l *ledger.Ledger, account common.Address, from, to uint
 
 // TestAccountTransactions compares the index with a model.
 func TestAccountTransactions(t *testing.T) {
+	testenv.NotShort(t)
 	h := newAccountHistory(t)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
@@ -236,6 +238,7 @@ func TestAccountTransactions(t *testing.T) {
 // TestAccountIndexOfAnOlderStore opens a store without the index, and a store to which an older
 // version has written since.
 func TestAccountIndexOfAnOlderStore(t *testing.T) {
+	testenv.NotShort(t)
 	h := newAccountHistory(t)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})

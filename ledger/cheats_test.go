@@ -293,7 +293,7 @@ func TestRandomCheats(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, want, got, what)
 			}
-			for step := range testenv.Size(50, 200, 200) {
+			for step := range testenv.Size(20, 200, 200) {
 				account := common.BigToAddress(big.NewInt(int64(0x1000 + rng.IntN(5))))
 				word := func() common.Hash { return common.BigToHash(big.NewInt(int64(rng.IntN(3)))) }
 				switch rng.IntN(10) {

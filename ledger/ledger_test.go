@@ -28,6 +28,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 // emitter is a contract that logs its call data: LOG2 with the first two words as topics and the
@@ -229,6 +230,7 @@ func TestLedgerIsAView(t *testing.T) {
 // TestHeadersDoNotDependOnTheNode checks invariant 1: the block hashes are the same with other
 // cache sizes, pipeline depths and retention, and after a crash.
 func TestHeadersDoNotDependOnTheNode(t *testing.T) {
+	testenv.NotShort(t)
 	h := new(history)
 	const records = 300
 	reference := open(t, t.TempDir(), ledger.Options{})
@@ -254,6 +256,7 @@ func TestHeadersDoNotDependOnTheNode(t *testing.T) {
 
 // TestLogsAgainstScan compares FilterLogs with a scan of all receipts, for random queries.
 func TestLogsAgainstScan(t *testing.T) {
+	testenv.NotShort(t)
 	h := new(history)
 	l := open(t, t.TempDir(), ledger.Options{})
 	play(t, l, h, 250)

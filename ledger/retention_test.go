@@ -8,11 +8,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // TestRetention: the reported oldest state can be read and the oldest proof can be made, and those
 // of the block before cannot.
 func TestRetention(t *testing.T) {
+	testenv.NotShort(t)
 	const records = 420 // more blocks than there are layers in memory
 	for _, tc := range []struct {
 		name           string

@@ -51,6 +51,7 @@ func logOf(t *testing.T, h *history, n int) entries {
 // TestVerify verifies a sound chain. The kept old states determine which blocks can be executed
 // again, and for which the state root can be compared.
 func TestVerify(t *testing.T) {
+	testenv.NotShort(t)
 	for _, tc := range []struct {
 		name    string
 		opts    ledger.Options

@@ -15,10 +15,13 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestDebugAnswersHaveTheSpecifiedShape calls every debug_ method that execution-apis specifies.
 func TestDebugAnswersHaveTheSpecifiedShape(t *testing.T) {
+	testenv.NotShort(t)
 	s := loadSchemasFrom(t, "testdata/openrpc-debug-results.json.gz")
 	n := startNode(t, Options{})
 	blocks := tracedChain(n.fakeChain)

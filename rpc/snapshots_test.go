@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestSnapshots: the answer describes the snapshot's block, concurrent callers share an attempt,
@@ -145,6 +147,7 @@ func TestVerify(t *testing.T) {
 
 // TestVerifyOnDisk is TestVerify with a ledger on disk.
 func TestVerifyOnDisk(t *testing.T) {
+	testenv.NotShort(t)
 	l := newRealLedger(t, Options{})
 	l.grow(t, 150)
 	var v ledgerVerification

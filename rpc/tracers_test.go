@@ -23,6 +23,8 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // oracle is a fakeChain as a backend for go-ethereum's tracers.
@@ -164,6 +166,7 @@ func tracerConfigs() map[string]map[string]any {
 // TestTracesAreThoseOfGoEthereum compares the traces of the same blocks with those of go-ethereum's
 // tracing API, byte by byte.
 func TestTracesAreThoseOfGoEthereum(t *testing.T) {
+	testenv.NotShort(t)
 	n := startNode(t, Options{})
 	blocks := tracedChain(n.fakeChain)
 	ours := n.dial(t, "http")

@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 func open(t testing.TB, fs vfs.FS) *sql.App {
@@ -158,6 +159,7 @@ func (i *instance) Crash(t testing.TB) {
 // TestContract runs the suite that every application must pass. Its history was recorded from
 // clients of a replica.
 func TestContract(t *testing.T) {
+	testenv.NotShort(t)
 	history := recordHistory(t, 300)
 	viewtest.Run(t, viewtest.Harness{
 		App: "sql", Records: len(history),

@@ -63,6 +63,7 @@ func TestDiskAlmostFull(t *testing.T) {
 // TestDiskFull: without a reserve, a node writes until its disk is full. The process then ends, and
 // what it has acknowledged is there once the disk has space again.
 func TestDiskFull(t *testing.T) {
+	testenv.NotShort(t)
 	disk := t.TempDir()
 	if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=256m", "ledgerd-test", disk).CombinedOutput(); err != nil {
 		testenv.Missing(t, "the right to mount a tmpfs, which root has: %v: %s", err, out)

@@ -20,6 +20,7 @@ import (
 
 	"ledgerd/cmd/ledgerd/internal/devkeys"
 	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/test/testenv"
 )
 
 // counting is a contract that has 7 in slot 1. A call without data returns the slot, another one
@@ -202,6 +203,7 @@ func (p *process) lastTransaction() (hash common.Hash) {
 
 // TestForkOfABadUpstream: wrong answers and failures are errors, never values.
 func TestForkOfABadUpstream(t *testing.T) {
+	testenv.NotShort(t)
 	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(2)
 	between := newProxy(t, up.http)

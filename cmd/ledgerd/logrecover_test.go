@@ -16,6 +16,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // freePorts returns the first of n ports that nobody listens on.
@@ -49,6 +51,7 @@ func must(t *testing.T, args ...string) string {
 // shorter than theirs. Then one of the lost nodes returns: the recovery removes its extra entries,
 // and it joins again. The other one has lost the end of its log and joins by itself.
 func TestRecoverCommands(t *testing.T) {
+	testenv.NotShort(t)
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	dir := filepath.Join(t.TempDir(), "net")
 	at := func(name string) string { return filepath.Join(dir, name) }

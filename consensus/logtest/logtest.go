@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // TB is the part of testing.TB that checks use. FailNow must end the goroutine; checks call it from
@@ -126,10 +127,15 @@ func Checks(h Harness) []Check {
 	return checks
 }
 
-// Run runs the suite.
+// Run runs the suite. With -short it omits the checks that reopen the disks many times.
 func Run(t *testing.T, h Harness) {
 	for _, c := range Checks(h) {
-		t.Run(c.Name, func(t *testing.T) { c.Run(t, h) })
+		t.Run(c.Name, func(t *testing.T) {
+			if c.Name == "Crash" || c.Name == "Corruption" || c.Name == "SwitchCrash" {
+				testenv.NotShort(t)
+			}
+			c.Run(t, h)
+		})
 	}
 }
 

@@ -92,8 +92,8 @@ func checkCrash(tb TB, h Harness) {
 	w := newWorld(tb, h)
 	got := newAcks()
 	rounds := 25
-	if h.members() > 1 { // each round then waits for an election
-		rounds = testenv.Size(3, 8, rounds)
+	if h.members() > 1 && !testenv.Long() { // each round waits for an election
+		rounds = 8
 	}
 	for round := range rounds {
 		ctx, cancel := context.WithCancel(w.ctx)

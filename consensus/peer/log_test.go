@@ -18,6 +18,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/test/testenv"
 )
 
 // record returns a record that can take LSN n, or an LSN close to it.
@@ -166,6 +167,7 @@ func TestServerChecks(t *testing.T) {
 
 // TestLargeEntries: what fits the log fits an answer.
 func TestLargeEntries(t *testing.T) {
+	testenv.NotShort(t)
 	_, v, client := logCluster(t, nil)
 	ctx := testContext(t)
 	for n := uint64(1); n <= 12; n++ {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // TestSeeds lets a seed decide every interleaving of three drivers: frames are lost, doubled or
@@ -18,6 +19,7 @@ import (
 // lost, none is there twice, and all members agree. Once the faults end, everything is answered. A
 // seed always gives the same trace, and a failure names its seed.
 func TestSeeds(t *testing.T) {
+	testenv.NotShort(t)
 	reader := crand.Reader
 	defer func() { crand.Reader = reader }()
 	for seed := range uint64(30) {

@@ -402,6 +402,7 @@ func TestOtherOptions(t *testing.T) {
 // TestEndOfArchive: an archive whose old journals are gone keeps no old states when it gets a
 // bound.
 func TestEndOfArchive(t *testing.T) {
+	testenv.NotShort(t)
 	p := newPair(t, newWorld(3, 12), statestore.Options{MarkInterval: time.Millisecond})
 	p.play(t, 300, 0)
 	require.NoError(t, p.kv.DeleteRange([]byte("\xefj"), []byte("\xefj\x00\x00\x00\x00\x00\x00\x00\x40")))
@@ -428,6 +429,7 @@ func TestEndOfArchive(t *testing.T) {
 // TestRollBack goes back and takes another way, which must be that of a store that never went the
 // first one.
 func TestRollBack(t *testing.T) {
+	testenv.NotShort(t)
 	for name, opts := range map[string]statestore.Options{
 		"archive":   {MarkInterval: 10 * time.Millisecond},
 		"few marks": {MarkInterval: time.Hour},
@@ -436,15 +438,12 @@ func TestRollBack(t *testing.T) {
 		"wipes":     {Wipes: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if name != "archive" {
-				testenv.NotShort(t)
-			}
 			t.Parallel()
 			w := newWorld(7, 12)
 			w.wipes = opts.Wipes
 			p := newPair(t, w, opts)
 			p.play(t, 300, 2)
-			for range testenv.Size(1, 3, 6) {
+			for range testenv.Size(3, 3, 6) {
 				to := uint64(len(p.roots) - 1 - w.rng.IntN(120))
 				require.NoError(t, p.store.RollBack(to))
 				p.roots, w.states = p.roots[:to+1], w.states[:to+1]
@@ -551,7 +550,7 @@ func TestReadersWhileWriting(t *testing.T) {
 			failed <- nil
 		}()
 	}
-	for range 600 {
+	for range testenv.Size(100, 600, 600) {
 		p.play(t, 1, 0)
 		number := len(p.roots) - 1 - w.rng.IntN(40)
 		select {

@@ -14,6 +14,7 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/ledger/batch"
+	"ledgerd/test/testenv"
 )
 
 var (
@@ -27,6 +28,7 @@ var (
 // limits, and the passing of time. After each step it recounts every derived number, and every
 // accepted transaction must be in exactly one place.
 func TestModel(t *testing.T) {
+	testenv.NotShort(t)
 	seed := *modelSeed
 	if seed == 0 {
 		seed = uint64(time.Now().UnixNano())

@@ -22,6 +22,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 // nowhere returns a site for a store without a log.
@@ -173,6 +174,7 @@ func TestLock(t *testing.T) {
 
 // TestUsers: with users, each client has the rights of its roles, at every node.
 func TestUsers(t *testing.T) {
+	testenv.NotShort(t)
 	log, ctx := newLog(), t.Context()
 	a, b := node(t, log, Options{}), node(t, log, Options{})
 	for _, err := range []error{

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/test/testenv"
 )
 
 // serveRoles starts a server with roles such as "anna max_rows=5", and returns their URLs by name.
@@ -73,6 +74,7 @@ func TestRoleConnections(t *testing.T) {
 // TestTemporarySpace: intermediate results count towards the memory of a role. They would fit if
 // SQLite wrote them to files.
 func TestTemporarySpace(t *testing.T) {
+	testenv.NotShort(t)
 	const wide = "SELECT repeat(n::text, 1000) AS s FROM generate_series(1000, 6000) AS n" // 20 MB
 	urls := serveRoles(t, func(o *Options) { o.MaxMemory = 128 << 20 }, "small max_memory=16MiB", "plain")
 	small, plain := connect(t, urls["small"]), connect(t, urls["plain"])
