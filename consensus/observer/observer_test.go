@@ -433,7 +433,11 @@ func TestNobodyServes(t *testing.T) {
 	w.eventually(func(s consensus.LogletStatus) bool { return s.Problem != "" }, "it says what is missing")
 	ctx, cancel := context.WithTimeout(w.ctx, 50*time.Millisecond)
 	defer cancel()
-	_, err := w.seen.Append(ctx, record(9))
+	// A call that has timed out may still reach a member later. This record is then a duplicate, and
+	// so does not move the tail.
+	entries, err := w.log.Read(w.ctx, 1, 2)
+	require.NoError(t, err)
+	_, err = w.seen.Append(ctx, entries[0].Record)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	_, err = w.seen.Tail(ctx, consensus.Consistent)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
