@@ -2,6 +2,7 @@ package process
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/gofrs/flock"
 	"github.com/stretchr/testify/require"
@@ -20,17 +22,13 @@ import (
 // Call it from a test and not from TestMain, because the cache sees nothing before M.Run.
 func Binary(t testing.TB) string {
 	t.Helper()
-	path, err := binary()
-	require.NoError(t, err)
-	return path
+	return use(t, honest)
 }
 
 // Byzantine is like [Binary] for a ledgerd that can lie, bin/ledgerd-byzantine.
 func Byzantine(t testing.TB) string {
 	t.Helper()
-	path, err := byzantine()
-	require.NoError(t, err)
-	return path
+	return use(t, byzantine)
 }
 
 // Bin returns the absolute path of a file in the folder bin of the repository.
@@ -41,9 +39,15 @@ func Bin(t testing.TB, name string) string {
 	return filepath.Join(root, "bin", name)
 }
 
+// A program is a binary that was built from this repository.
+type program struct {
+	path    string
+	sources map[string]time.Time // the modification time of each file, read before the build
+}
+
 var (
-	binary    = sync.OnceValues(func() (string, error) { return buildNode("ledgerd") })
-	byzantine = sync.OnceValues(func() (string, error) { return buildNode("ledgerd-byzantine", "-tags=byzantine") })
+	honest    = sync.OnceValues(func() (program, error) { return build("ledgerd") })
+	byzantine = sync.OnceValues(func() (program, error) { return build("ledgerd-byzantine", "-tags=byzantine") })
 
 	repository = sync.OnceValues(func() (string, error) {
 		out, err := goCommand("", "env", "GOMOD")
@@ -51,48 +55,75 @@ var (
 	})
 )
 
-func buildNode(name string, flags ...string) (string, error) {
-	root, err := repository()
-	if err != nil {
-		return "", err
+func use(t testing.TB, built func() (program, error)) string {
+	t.Helper()
+	p, err := built()
+	require.NoError(t, err)
+	// The go command sets this flag if it will cache the result. It reads the inputs after the test,
+	// and so would store the pass of an old binary for sources that were saved meanwhile.
+	if flag.Lookup("test.testlogfile").Value.String() != "" {
+		t.Cleanup(func() {
+			for name, modified := range p.sources {
+				if info, err := os.Stat(name); err != nil || !info.ModTime().Equal(modified) {
+					t.Errorf("%s has changed since %s was built; run the test again, or use -count=1", name, p.path)
+				}
+			}
+		})
 	}
-	path := filepath.Join(root, "bin", name)
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return "", err
-	}
-	// The tests of several packages run at once. Only the first one links the binary.
-	lock := flock.New(path + ".lock")
-	if err := lock.Lock(); err != nil {
-		return "", err
-	}
-	defer lock.Close()
-	args := append(flags, "./cmd/ledgerd")
-	if _, err := goCommand(root, append([]string{"build", "-o", path}, args...)...); err != nil {
-		return "", err
-	}
-	return path, openSources(root, args)
+	return p.path
 }
 
-// sources is a template for `go list`. It prints go.mod, and the folders and embedded files of the
-// module's own packages.
-const sources = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}{{println .Dir}}` +
-	`{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`
-
-// openSources opens the sources of a program. The test cache does not see what the compiler reads.
-// It records the files that the test opens, and for a folder the size and time of each file in it.
-func openSources(root string, args []string) error {
-	out, err := goCommand(root, append([]string{"list", "-deps", "-f", sources}, args...)...)
+func build(name string, flags ...string) (p program, err error) {
+	root, err := repository()
 	if err != nil {
-		return err
+		return p, err
 	}
+	args := append(flags, "./cmd/ledgerd")
+	if p.sources, err = readSources(root, args); err != nil {
+		return p, err
+	}
+	p.path = filepath.Join(root, "bin", name)
+	if err := os.MkdirAll(filepath.Dir(p.path), 0o755); err != nil {
+		return p, err
+	}
+	// The tests of several packages run at once. Only the first one links the binary.
+	lock := flock.New(p.path + ".lock")
+	if err := lock.Lock(); err != nil {
+		return p, err
+	}
+	defer lock.Close()
+	_, err = goCommand(root, append([]string{"build", "-o", p.path}, args...)...)
+	return p, err
+}
+
+// listSources is a template for `go list`. It prints go.mod and the files of the module's own
+// packages.
+const listSources = `{{if and .Module .Module.Main}}{{println .Module.GoMod}}` +
+	`{{range .GoFiles}}{{$.Dir}}/{{println .}}{{end}}{{range .EmbedFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`
+
+// readSources returns the modification times of a program's sources. The test cache does not see
+// what the compiler reads, but it records these calls of the test. Reading each folder makes it
+// notice a new file too.
+func readSources(root string, args []string) (map[string]time.Time, error) {
+	out, err := goCommand(root, append([]string{"list", "-deps", "-f", listSources}, args...)...)
+	if err != nil {
+		return nil, err
+	}
+	sources, folders := map[string]time.Time{}, map[string]bool{root: true} // the root has no Go files
 	for name := range strings.FieldsFuncSeq(out, func(r rune) bool { return r == '\n' }) {
-		f, err := os.Open(name)
+		info, err := os.Stat(name)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		_ = f.Close()
+		sources[name] = info.ModTime()
+		if folder := filepath.Dir(name); !folders[folder] {
+			folders[folder] = true
+			if _, err := os.ReadDir(folder); err != nil {
+				return nil, err
+			}
+		}
 	}
-	return nil
+	return sources, nil
 }
 
 func goCommand(dir string, args ...string) (string, error) {
