@@ -19,7 +19,7 @@ GOTEST := .ci/gotest
 
 # $(call npmtest,REPORT) is `npm run` for a script that starts Node's test runner.
 npmtest = LEDGERD_BIN=$(CURDIR)/bin/ledgerd REPORTERS='--test-reporter=spec $(if $(REPORTS),--test-reporter-destination=stdout \
-	--test-reporter=junit --test-reporter-destination=$(REPORTS)/$1.xml)' npm run
+	--test-reporter=$(CURDIR)/test/internal/steps/reporter.mjs --test-reporter-destination=$(REPORTS)/$1.xml)' npm run
 
 UNIT_PACKAGES = $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./...))
 

@@ -8,18 +8,20 @@
 //
 // Each step gets a folder in the variable REPORTS. There it leaves JUnit reports (*.xml), and
 // remarks for the summary (*.note). A step may run this program again; only the outermost run
-// prints a summary.
+// prints a summary. SIGINT and SIGTERM interrupt the running step and omit the later ones.
 package main
 
 import (
+	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 )
 
@@ -38,7 +40,9 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: steps COMMAND STEP...")
 		os.Exit(2)
 	}
-	passed, err := run(os.Stdout, strings.Fields(os.Args[1]), os.Args[2:])
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	passed, err := run(ctx, os.Stdout, strings.Fields(os.Args[1]), os.Args[2:])
+	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "steps:", err)
 	}
@@ -47,7 +51,7 @@ func main() {
 	}
 }
 
-func run(out io.Writer, command, steps []string) (passed bool, err error) {
+func run(ctx context.Context, out io.Writer, command, steps []string) (passed bool, err error) {
 	dir, nested := os.LookupEnv("REPORTS")
 	if !nested {
 		if dir, err = filepath.Abs("bin/reports"); err != nil {
@@ -59,7 +63,10 @@ func run(out io.Writer, command, steps []string) (passed bool, err error) {
 	}
 	began := time.Now()
 	for _, name := range steps {
-		if err := runStep(out, filepath.Join(dir, name), command, name); err != nil {
+		if ctx.Err() != nil {
+			break
+		}
+		if err := runStep(ctx, out, filepath.Join(dir, name), command, name); err != nil {
 			return false, fmt.Errorf("step %s: %w", name, err)
 		}
 	}
@@ -70,21 +77,22 @@ func run(out io.Writer, command, steps []string) (passed bool, err error) {
 	if !nested {
 		s.print(out, time.Since(began))
 	}
-	return len(s.failed) == 0, nil
+	return len(s.failed) == 0 && ctx.Err() == nil, ctx.Err()
 }
 
 // runStep runs a step and stores its result in dir. A step that fails is not an error.
-func runStep(out io.Writer, dir string, command []string, name string) error {
+func runStep(ctx context.Context, out io.Writer, dir string, command []string, name string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "== %s\n", name)
-	cmd := exec.Command(command[0], append(command[1:], name)...)
+	cmd := exec.CommandContext(ctx, command[0], append(command[1:], name)...)
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // it may have a process group of its own
 	cmd.Env = append(os.Environ(), "REPORTS="+dir)
 	cmd.Stdout, cmd.Stderr = out, out
 	r := result{Began: time.Now()}
 	if err := cmd.Run(); err != nil {
-		if _, ended := errors.AsType[*exec.ExitError](err); !ended {
+		if cmd.ProcessState == nil { // it did not start
 			return err
 		}
 		r.Failure = err.Error()

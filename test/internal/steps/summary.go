@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"encoding/xml"
 	"fmt"
@@ -32,6 +33,7 @@ type step struct {
 
 // A suite is an element testsuites or testsuite of a JUnit report, from gotestsum or from Node.
 type suite struct {
+	Name   string  `xml:"name,attr"`
 	Suites []suite `xml:"testsuite"`
 	Cases  []struct {
 		Name    string    `xml:"name,attr"`
@@ -98,10 +100,8 @@ func (s *summary) addSuite(step string, in suite) {
 		s.addSuite(step, inner)
 	}
 	for _, c := range in.Cases {
-		name := c.Name
-		if pkg, ok := strings.CutPrefix(c.Package, "ledgerd/"); ok {
-			name = pkg + " " + name
-		}
+		// The failure of a whole package, such as a build error, has no class name.
+		name := strings.TrimPrefix(cmp.Or(c.Package, in.Name), "ledgerd/") + " " + c.Name
 		switch {
 		case c.Failure != nil:
 			s.failed = append(s.failed, step+": "+name)
@@ -149,7 +149,7 @@ func (s *summary) print(out io.Writer, took time.Duration) {
 	section("Not checked", s.notes)
 	section("Skipped", s.skipped)
 	if len(s.skipped) > 0 {
-		fmt.Fprintln(out, "To install the missing programs (Debian), run: .ci/install")
+		fmt.Fprintln(out, "Tests of namespaces, mounts and tracing need root. To install missing programs (Debian), run: .ci/install")
 	}
 	section("FAILED", s.failed)
 	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped\n", s.passed, len(s.failed), len(s.skipped))
