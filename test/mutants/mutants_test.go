@@ -208,7 +208,7 @@ func runTest(t *testing.T, binary, folder, test, bug string) (string, error) {
 	defer cancel()
 	run := exec.CommandContext(ctx, binary, "-test.v", "-test.failfast", "-test.timeout="+patience.String(), "-test.run=^"+test+"$")
 	run.Dir = folder
-	run.Env = append(os.Environ(), bugVariable+"="+bug)
+	run.Env = append(os.Environ(), bugVariable+"="+bug, "LEDGERD_LONG=") // `make test` must catch the bug
 	began := time.Now()
 	out, err := run.CombinedOutput()
 	t.Logf("%s with the bug %s: %v after %v", test, bug, err, time.Since(began).Round(time.Millisecond))

@@ -145,7 +145,7 @@ func TestConflicts(t *testing.T) {
 
 // TestPgbench runs TPC-B. The sums of all balances must be equal.
 func TestPgbench(t *testing.T) {
-	pgbench := testenv.Need(t, "pgbench")
+	pgbench := testenv.Postgres(t, "pgbench")
 	n := startNode(t)
 	run := func(args ...string) string {
 		cmd := exec.CommandContext(t.Context(), pgbench, append(args, n.SQL+"?sslmode=disable&user=tester")...)

@@ -13,7 +13,7 @@ import (
 // TestPsql runs the commands in testdata/psql with psql. Its commands that begin with a backslash
 // read the catalogue.
 func TestPsql(t *testing.T) {
-	psql := testenv.Need(t, "psql")
+	psql := testenv.Postgres(t, "psql")
 	n := startNode(t)
 	datadriven.RunTest(t, "testdata/psql", func(t *testing.T, d *datadriven.TestData) string {
 		args := []string{"--no-psqlrc", "--pset=pager=off", n.SQL + "?sslmode=disable&user=tester"}

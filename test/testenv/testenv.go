@@ -96,6 +96,17 @@ func Need(t testing.TB, name string) string {
 	return path
 }
 
+// Postgres is [Need] for a program of PostgreSQL. On Debian, such a program is a wrapper that may
+// exist without its target.
+func Postgres(t testing.TB, name string) string {
+	t.Helper()
+	path := Need(t, name)
+	if exec.CommandContext(t.Context(), path, "--version").Run() != nil {
+		Missing(t, "%s", name)
+	}
+	return path
+}
+
 // Python returns the path of the system's Python, which has Debian's packages. If it cannot import
 // one of the modules, Python calls [Missing].
 func Python(t testing.TB, modules ...string) string {

@@ -58,7 +58,7 @@ func TestZooKeeper(t *testing.T) {
 // TestOnePlatform is the demonstration of the README: one network runs the ledger, SQL and
 // ZooKeeper, and moves from Raft to CometBFT and back under the load of all three.
 func TestOnePlatform(t *testing.T) {
-	pgbench, python := testenv.Need(t, "pgbench"), testenv.Python(t, "kazoo")
+	pgbench, python := testenv.Postgres(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "sql,zookeeper")
 	c.start(c.nodes...)
 	db := c.connectSQL(1)
