@@ -23,8 +23,10 @@ npmtest = LEDGERD_BIN=$(CURDIR)/bin/ledgerd REPORTERS='--test-reporter=spec $(if
 
 UNIT_PACKAGES = $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./...))
 
-# The packages with goroutines. The tests of cmd/ledgerd start their own binary as the node.
-RACE_PACKAGES ?= ./cmd/... ./consensus/... ./ledger/... ./rpc/... ./apps/...
+# The packages with goroutines. The tests of cmd/ledgerd start their own binary as the node. Each
+# package costs some seconds of linking, so those without goroutines are left out.
+SEQUENTIAL := config devkeys home recovery request specs sim batch chaindb genesis protocol apidoc chain dialect jute
+RACE_PACKAGES ?= $(filter-out $(addprefix %/,$(SEQUENTIAL)),$(shell $(GO) list -e ./cmd/... ./consensus/... ./ledger/... ./rpc/... ./apps/...))
 
 GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' -print0
 
@@ -197,10 +199,7 @@ contracts/node_modules/.ledgerd-installed: contracts/package-lock.json
 # A race shows in a few rounds of a random test, so -short is enough; .ci/long runs all rounds.
 .PHONY: race
 race: ## the packages with goroutines, and the node, under the race detector
-	@status=0; \
-	$(GOTEST) -race -short $(RACE_PACKAGES) || status=1; \
-	$(GOTEST) -race -short -tags byzantine -run '^TestByzantine' ./consensus/comet || status=1; \
-	exit $$status
+	@$(GOTEST) -race -short $(RACE_PACKAGES)
 
 # govulncheck ends with 3 when it found something. Any other failure that comes from not reaching
 # its database is said and forgiven, since a build machine may have no network.

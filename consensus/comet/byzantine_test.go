@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/test/testenv"
 )
 
 // villain returns the villain of a member.
@@ -152,7 +151,6 @@ func TestByzantineFlood(t *testing.T) {
 // records. An honest member's append is ordered before most of these records. The liar's own
 // pool has none of them, so the liar's own blocks hardly matter.
 func TestByzantineFullPools(t *testing.T) {
-	testenv.NotShort(t)
 	c := startWithLiar(t, 3, "empty-block", "junk-block", "doubled-block", "future-block", "forked-block")
 	c.append(0, 1)
 	full := int64(c.loglets[0].opts.MaxForeignBytes) * 9 / 10
