@@ -182,7 +182,7 @@ func TestCheats(t *testing.T) {
 // TestIdleBlocks: many blocks of one command are a chain like others, and contracts read their
 // hashes and beacon roots. That is so as well after a return into the middle of them.
 func TestIdleBlocks(t *testing.T) {
-	many := uint64(blocks(t, testenv.Size(50, 9000, 9000))) // more than a ring has slots
+	many := uint64(blocks(t, testenv.Size(50, 500, 9000))) // 9,000 is more than a ring has slots
 	dir, log := filepath.Join(t.TempDir(), "ledger"), newDevLog(t)
 	d := runDev(t, dir, log, ledger.Options{Catalog: true})
 	heads := make(chan ledger.HeadEvent, 10_000)
@@ -293,7 +293,7 @@ func TestRandomCheats(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, want, got, what)
 			}
-			for step := range testenv.Size(20, 200, 200) {
+			for step := range testenv.Size(20, 80, 200) {
 				account := common.BigToAddress(big.NewInt(int64(0x1000 + rng.IntN(5))))
 				word := func() common.Hash { return common.BigToHash(big.NewInt(int64(rng.IntN(3)))) }
 				switch rng.IntN(10) {

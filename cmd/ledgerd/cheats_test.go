@@ -127,7 +127,7 @@ func TestMining(t *testing.T) {
 // TestManyBlocks: one call makes more blocks than a queue of announcements holds elsewhere, and each of them
 // is announced.
 func TestManyBlocks(t *testing.T) {
-	blocks := testenv.Size[uint64](500, 10_000, 10_000)
+	blocks := testenv.Size[uint64](500, 2000, 10_000)
 	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	c, err := ethclient.DialContext(t.Context(), "ws"+p.http[len("http"):])
 	require.NoError(t, err)

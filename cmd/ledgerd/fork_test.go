@@ -203,7 +203,7 @@ func (p *process) lastTransaction() (hash common.Hash) {
 
 // TestForkOfABadUpstream: wrong answers and failures are errors, never values.
 func TestForkOfABadUpstream(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.LongOnly(t)
 	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(2)
 	between := newProxy(t, up.http)

@@ -70,7 +70,7 @@ func TestNoQuorum(t *testing.T) {
 
 // TestFarBehind: a member that has missed many blocks catches up. The test logs the speed.
 func TestFarBehind(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.LongOnly(t)
 	c := startCluster(t, 4, nil)
 	c.append(0, 1)
 	c.stop(3)

@@ -19,10 +19,9 @@ import (
 // lost, none is there twice, and all members agree. Once the faults end, everything is answered. A
 // seed always gives the same trace, and a failure names its seed.
 func TestSeeds(t *testing.T) {
-	testenv.NotShort(t)
 	reader := crand.Reader
 	defer func() { crand.Reader = reader }()
-	for seed := range uint64(30) {
+	for seed := range testenv.Size[uint64](1, 15, 30) {
 		first := playSeed(t, seed)
 		require.Equal(t, first, playSeed(t, seed), "seed %d has two traces", seed)
 	}

@@ -25,7 +25,7 @@ func TestSeeds(t *testing.T) {
 		require.NoError(t, got.Err)
 		return
 	}
-	seeds, first := testenv.Number[uint64](t, "LEDGERD_SIM_SEEDS", testenv.Size[uint64](2, 40, 200)), testenv.Number[uint64](t, "LEDGERD_SIM_FIRST", 1)
+	seeds, first := testenv.Number[uint64](t, "LEDGERD_SIM_SEEDS", testenv.Size[uint64](2, 20, 200)), testenv.Number[uint64](t, "LEDGERD_SIM_FIRST", 1)
 	var all sim.Stats
 	for seed := first; seed < first+seeds; seed++ {
 		got := sim.Run(sim.Options{Seed: seed})
@@ -60,7 +60,7 @@ func TestSame(t *testing.T) {
 
 // TestPlanted checks the checks: each fault that is planted is found.
 func TestPlanted(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.LongOnly(t)
 	for _, fault := range []sim.Fault{
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongBase, sim.WipedVotes, sim.StaleTail, sim.BaseUnchecked,
 		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoClaims, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,

@@ -87,7 +87,7 @@ func TestLargeBlocks(t *testing.T) {
 			if opts.CacheMiB > 0 {
 				p.playLarge(t, crowd)
 			}
-			for i := range testenv.Size(3, 30, 30) {
+			for i := range testenv.Size(3, 15, 30) {
 				p.playLarge(t, 1+p.rng.IntN(400))
 				if i%14 == 13 {
 					p.close(t)

@@ -376,7 +376,7 @@ func TestAgainstPathDatabase(t *testing.T) {
 
 // TestOtherOptions opens a store again and again with other options.
 func TestOtherOptions(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.LongOnly(t)
 	w := newWorld(11, 12)
 	p := newPair(t, w, statestore.Options{})
 	for range 15 {
@@ -443,7 +443,7 @@ func TestRollBack(t *testing.T) {
 			w.wipes = opts.Wipes
 			p := newPair(t, w, opts)
 			p.play(t, 300, 2)
-			for range testenv.Size(3, 3, 6) {
+			for range testenv.Size(2, 2, 6) {
 				to := uint64(len(p.roots) - 1 - w.rng.IntN(120))
 				require.NoError(t, p.store.RollBack(to))
 				p.roots, w.states = p.roots[:to+1], w.states[:to+1]
@@ -550,7 +550,7 @@ func TestReadersWhileWriting(t *testing.T) {
 			failed <- nil
 		}()
 	}
-	for range testenv.Size(100, 600, 600) {
+	for range testenv.Size(100, 200, 600) {
 		p.play(t, 1, 0)
 		number := len(p.roots) - 1 - w.rng.IntN(40)
 		select {

@@ -22,7 +22,10 @@ func TestEtcdctl(t *testing.T) {
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			t.Run("3.7", func(t *testing.T) { judge(t, target, newest) })
-			t.Run("3.4", func(t *testing.T) { judge(t, target, testenv.Need(t, "etcdctl")) })
+			t.Run("3.4", func(t *testing.T) {
+				testenv.LongOnly(t)
+				judge(t, target, testenv.Need(t, "etcdctl"))
+			})
 		})
 	}
 }

@@ -76,6 +76,7 @@ func TestSwitchEngines(t *testing.T) {
 // next members prepare, around the Seal, around the Base, and at the end. It repeats the request
 // until it succeeds. Then all nodes agree, and nothing is lost.
 func TestCrashDuringSwitch(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -205,6 +206,7 @@ func (c *cluster) memberList(nodes ...*node) string {
 // TestCometMembers changes the validators. Two observers become validators, and old validators
 // leave and are turned off. The others continue, also after a restart.
 func TestCometMembers(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "reconfigure-comet.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

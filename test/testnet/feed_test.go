@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/rpc/feed/feedclient"
 	"ledgerd/rpc/feed/protocol"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -22,6 +23,7 @@ import (
 // segments. Meanwhile, members and engine change, and its node is killed. The cursor of one node
 // works at every other node, so the client gets every block and segment once and in order.
 func TestFeedOverSegmentsAndNodes(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

@@ -185,6 +185,7 @@ var observed = []string{"reconfigure.toml", "reconfigure-comet.toml"}
 // The node returns as an observer and names the command that admits it again. After this
 // reconfiguration, it is a member with a new id.
 func TestWipedDisk(t *testing.T) {
+	testenv.LongOnly(t)
 	for _, manifest := range observed {
 		t.Run(manifest, func(t *testing.T) { wipeDisk(t, manifest) })
 	}
