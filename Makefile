@@ -49,7 +49,12 @@ release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers se
 
 .PHONY: test
 test: node-present ## the tests of every change, with a summary of times, skips and failures
-	@$(STEPS) syntax unit e2e feed clients explorer
+	@$(STEPS) syntax unit e2e javascript
+
+# Clients and browser wait much of their time, so they run side by side.
+.PHONY: javascript
+javascript:
+	@$(MAKE) --no-print-directory --keep-going --jobs 2 clients explorer feed
 
 # The compiler sees neither the files of other systems nor those in testdata.
 .PHONY: syntax
@@ -71,11 +76,11 @@ e2e: build etcd-programs ## the Go tests in test/: real processes, and the clien
 
 .PHONY: feed
 feed: feed-client ## the TypeScript client of the feed
-	@cd web/feed && $(call npmtest,node) test
+	@cd web/feed && $(call npmtest,feed) test
 
 .PHONY: clients
 clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed test/clients/hardhat2/node_modules/.ledgerd-installed ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
-	@cd test/clients && $(call npmtest,node) test
+	@cd test/clients && $(call npmtest,clients) test
 
 test/clients/node_modules/.ledgerd-installed: test/clients/package-lock.json
 	cd test/clients && $(NPM_CI) --omit=dev

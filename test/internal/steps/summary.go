@@ -19,7 +19,7 @@ import (
 // A summary is the content of all reports.
 type summary struct {
 	steps  []step
-	passed int // tests
+	passed map[string]bool // by the name of the test
 	// elsewhere has the tests that belong to another tier, by the command that runs them.
 	elsewhere map[string][]string
 	// These have one line for each test, step or remark.
@@ -48,7 +48,7 @@ type suite struct {
 // readSummary reads the reports in dir. If strict is set, a skipped test has failed unless it
 // belongs to another tier.
 func readSummary(dir string, strict bool) (*summary, error) {
-	s, files := &summary{elsewhere: map[string][]string{}}, os.DirFS(dir)
+	s, files := &summary{passed: map[string]bool{}, elsewhere: map[string][]string{}}, os.DirFS(dir)
 	err := fs.WalkDir(files, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
@@ -106,7 +106,7 @@ func (s *summary) addSuite(step string, in suite) {
 		case c.Failure != nil:
 			s.failed = append(s.failed, step+": "+name)
 		case c.Skipped == nil:
-			s.passed++
+			s.passed[name] = true
 		default:
 			why := reason(c.Skipped.Message)
 			if command, ok := strings.CutPrefix(why, "runs in "); ok {
@@ -144,7 +144,8 @@ func (s *summary) print(out io.Writer, took time.Duration) {
 		fmt.Fprintf(out, "  %-6s  %-18s %5.0f s  (CPU %.0f s)\n", verdict, st.name, st.Wall.Seconds(), st.CPU.Seconds())
 	}
 	for _, command := range slices.Sorted(maps.Keys(s.elsewhere)) {
-		section("Left to "+command, slices.Compact(slices.Sorted(slices.Values(s.elsewhere[command]))))
+		names := slices.Compact(slices.Sorted(slices.Values(s.elsewhere[command])))
+		section("Left to "+command, slices.DeleteFunc(names, func(name string) bool { return s.passed[name] }))
 	}
 	section("Not checked", s.notes)
 	section("Skipped", s.skipped)
@@ -152,5 +153,5 @@ func (s *summary) print(out io.Writer, took time.Duration) {
 		fmt.Fprintln(out, "Tests of namespaces, mounts and tracing need root. To install missing programs (Debian), run: .ci/install")
 	}
 	section("FAILED", s.failed)
-	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped\n", s.passed, len(s.failed), len(s.skipped))
+	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped\n", len(s.passed), len(s.failed), len(s.skipped))
 }
