@@ -79,7 +79,7 @@ feed: feed-client ## the TypeScript client of the feed
 	@cd web/feed && $(call npmtest,feed) test
 
 .PHONY: clients
-clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed test/clients/hardhat2/node_modules/.ledgerd-installed ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
+clients: node-present build feed-client test/clients/hardhat/node_modules/.ledgerd-installed $(if $(LEDGERD_LONG),test/clients/hardhat2/node_modules/.ledgerd-installed) ## acceptance with ethers, viem, web3.js, Foundry, Hardhat and others
 	@cd test/clients && $(call npmtest,clients) test
 
 test/clients/node_modules/.ledgerd-installed: test/clients/package-lock.json

@@ -14,6 +14,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 
+/** The option skip of a test that runs only in the long tier (docs/testing.md). */
+export const longOnly = !process.env.LEDGERD_LONG && 'runs in .ci/long'
+
 /** Resolves like promise, but fails after ms, saying what was waited for. */
 export async function within(ms, what, promise) {
   let timer

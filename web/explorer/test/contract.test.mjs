@@ -106,17 +106,16 @@ describe('a contract', { skip: missing }, () => {
       `/tx/${failed.transactionHash}`,
       `/address/${stubborn}`,
     ]
+    const { page, close } = await open(browser, node.http, `/tx/${failed.transactionHash}`)
+    await page.getByText('<img src=x onerror=alert(1)>').first().waitFor()
+    await page.getByText('\\u{202e}').first().waitFor()
     for (const path of paths) {
-      const { page, close } = await open(browser, node.http, path)
+      await page.goto(node.http + path)
       await settled(page)
       const text = await page.locator('body').innerText()
       assert.ok(!text.includes(rightToLeft), `${path} contains a direction mark`)
       assert.equal(await page.locator('main img, main script').count(), 0, path)
-      await close()
     }
-    const { page, close } = await open(browser, node.http, `/tx/${failed.transactionHash}`)
-    await page.getByText('<img src=x onerror=alert(1)>').first().waitFor()
-    await page.getByText('\\u{202e}').first().waitFor()
     await close()
   })
 })

@@ -4,7 +4,7 @@
 
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { startNode } from '../../../test/clients/ledgerd.mjs'
+import { longOnly, startNode } from '../../../test/clients/ledgerd.mjs'
 import { encodeFunctionData, parseAbi } from 'viem'
 import { audit, launch, missing, open, settled } from './browser.mjs'
 import { client, Token } from './chain.mjs'
@@ -241,7 +241,7 @@ describe('the explorer of a development node', { skip: missing }, () => {
     await close()
   })
 
-  test('lists on a long chain', async () => {
+  test('lists on a long chain', { skip: longOnly }, async () => {
     const paths = ['/', '/blocks', '/txs', '/txs?kind=failed', '/contracts', '/tokens', `/address/${accounts[0]}?show=txs`, `/token/${token}`]
     const times = async () => {
       const { page, close } = await open(browser, node.http, '/log')
