@@ -305,6 +305,7 @@ func TestAccountIndexOfAnOlderStore(t *testing.T) {
 
 // TestAccountIndexTravels restores a snapshot, which contains the index and its marks.
 func TestAccountIndexTravels(t *testing.T) {
+	testenv.NotShort(t)
 	h := newAccountHistory(t)
 	l := open(t, t.TempDir(), ledger.Options{})
 	h.grow(t, l, 60)

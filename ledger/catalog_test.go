@@ -238,6 +238,7 @@ func TestCatalog(t *testing.T) {
 
 // TestCatalogRollsBack removes blocks, and plays them again.
 func TestCatalogRollsBack(t *testing.T) {
+	testenv.NotShort(t)
 	dir, on := t.TempDir(), ledger.Options{Catalog: true}
 	h := newCatalogHistory(t)
 	l := open(t, dir, on)

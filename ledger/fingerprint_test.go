@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // fingerprints searches the newest block at or below each LSN up to last, without an index.
@@ -34,6 +35,7 @@ func fingerprints(l *ledger.Ledger, last consensus.LSN) []consensus.Digest {
 }
 
 func TestFingerprint(t *testing.T) {
+	testenv.NotShort(t)
 	const records, foreign = 200, 5
 	h, dir := new(history), t.TempDir()
 	l := open(t, dir, ledger.Options{PipelineDepth: 64})

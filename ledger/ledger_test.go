@@ -350,6 +350,7 @@ func scan(l *ledger.Ledger, q ledger.LogQuery) []*types.Log {
 
 // TestOldStates reads nonces at every seventh block and compares them with the transactions.
 func TestOldStates(t *testing.T) {
+	testenv.NotShort(t)
 	h := new(history)
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})

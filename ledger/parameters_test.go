@@ -25,6 +25,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 func TestDecodeParameterChange(t *testing.T) {
@@ -201,6 +202,7 @@ func inForce(p ledger.Parameters) string {
 // hashes must be the same in a ledger that follows the log, after a crash at any point, in a
 // replay, and after a snapshot.
 func TestParametersBySegment(t *testing.T) {
+	testenv.NotShort(t)
 	s := newSwitching(t)
 	var logged bytes.Buffer
 	watching := s.open(filepath.Join(t.TempDir(), "watching"), ledger.Options{Logger: slog.New(slog.NewTextHandler(&logged, nil))})

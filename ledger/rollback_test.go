@@ -12,6 +12,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // recoveredLog is a log whose first segment was recovered.
@@ -98,6 +99,9 @@ func TestRollBack(t *testing.T) {
 		"the log is empty":          {},
 	} {
 		t.Run(name, func(t *testing.T) {
+			if !tt.crash {
+				testenv.NotShort(t)
+			}
 			t.Parallel()
 			dir := filepath.Join(t.TempDir(), "ledger")
 			l := open(t, dir, tt.opts)
@@ -138,6 +142,7 @@ func TestRollBack(t *testing.T) {
 // TestRollBackWithoutBlock: the entries that a recovery removed had made no block. The ledger must
 // still apply the new entries in their place.
 func TestRollBackWithoutBlock(t *testing.T) {
+	testenv.NotShort(t)
 	const held = 117
 	h := new(history)
 	h.payload(held) // the last one is no batch

@@ -33,6 +33,7 @@ var configurations = map[string]ledger.Options{
 // go-ethereum. Replay compares the headers with their state roots. LEDGERD_BLOCKS sets the number of
 // records (default 300).
 func TestAgainstPathDatabase(t *testing.T) {
+	testenv.NotShort(t)
 	records, h := blocks(t, testenv.Size(50, 300, 300)), new(history)
 	for name, opts := range configurations {
 		t.Run(name, func(t *testing.T) {

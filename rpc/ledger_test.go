@@ -20,6 +20,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 // realLedger is a ledger on disk with a client in its process.
@@ -80,6 +81,7 @@ func (l *realLedger) grow(tb testing.TB, n int) common.Address {
 // TestTracesOfOldBlocks traces every transaction of a chain on disk and compares the traces with
 // the receipts. The first states have left the memory, and new blocks are added meanwhile.
 func TestTracesOfOldBlocks(t *testing.T) {
+	testenv.NotShort(t)
 	l := newRealLedger(t, Options{CallTimeout: 6 * patience, TraceTimeout: 6 * patience})
 	target := l.grow(t, 160)
 	head := l.CurrentHeader().Number.Uint64()

@@ -10,6 +10,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // ownSchemas returns the compiled result schemas of the node's own document, by method.
@@ -88,6 +90,7 @@ func TestDiscover(t *testing.T) {
 
 // TestOwnNamespacesAreAsDescribed checks the answers of methods that no other specification has.
 func TestOwnNamespacesAreAsDescribed(t *testing.T) {
+	testenv.NotShort(t)
 	n := startNode(t, Options{Network: fakeNetwork(2), Snapshots: new(fakeSnapshots)})
 	tx := n.mine(alice.transfer(0)).Transactions()[0]
 	n.mine(alice.transfer(1))
@@ -169,6 +172,7 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 
 // TestEverythingIsDocumented: each method has a comment, and each parameter has a name.
 func TestEverythingIsDocumented(t *testing.T) {
+	testenv.NotShort(t)
 	n := startNode(t, Options{Cheats: struct{ Cheats }{}})
 	for _, m := range n.server.document().Methods {
 		if strings.HasPrefix(m.Name, "test_") {

@@ -17,6 +17,8 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // schemas are the compiled result schemas of testdata.
@@ -88,6 +90,7 @@ func allTypes() []*types.Transaction {
 // TestAnswersHaveTheSpecifiedShape calls every method of this package that execution-apis
 // specifies.
 func TestAnswersHaveTheSpecifiedShape(t *testing.T) {
+	testenv.NotShort(t)
 	s := loadSchemas(t)
 	n := startNode(t, Options{KeyStore: fakeKeys{alice}})
 	n.nextTime = genesisTime + 100

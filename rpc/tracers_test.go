@@ -271,6 +271,7 @@ func TestTracesAgreeWithReceipts(t *testing.T) {
 
 // TestTracesHaveBounds exceeds the limits of the node.
 func TestTracesHaveBounds(t *testing.T) {
+	testenv.NotShort(t)
 	n := startNode(t, Options{CallGas: 1 << 40, TraceTimeout: 200 * time.Millisecond})
 	c := n.dial(t, "http")
 	burn := map[string]any{"to": emitter, "data": "0x01", "gas": "0xffffffffff"}

@@ -168,6 +168,7 @@ func TestFork(t *testing.T) {
 
 // TestForkRepeatsABlock: a block whose BLOCKHASH the upstream fails to answer is executed again.
 func TestForkRepeatsABlock(t *testing.T) {
+	testenv.NotShort(t)
 	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(4)
 	between := newProxy(t, up.http)

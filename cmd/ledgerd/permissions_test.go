@@ -11,10 +11,12 @@ import (
 
 	"ledgerd/cmd/ledgerd/internal/devkeys"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 // TestPermissionsCommands: an administrator lets an account send, and takes the right away again.
 func TestPermissionsCommands(t *testing.T) {
+	testenv.NotShort(t)
 	dir, accounts := t.TempDir(), devkeys.Accounts()
 	admin, user := accounts[0], accounts[1]
 	g := genesis.Dev(1337, devkeys.Addresses())

@@ -36,6 +36,7 @@ import (
 	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/test/testenv"
 )
 
 // asProgram makes this test binary the program itself.
@@ -417,6 +418,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 // TestOtherGenesis replaces the genesis.json of a chain. The node refuses the data of another
 // network.
 func TestOtherGenesis(t *testing.T) {
+	testenv.NotShort(t)
 	dir := filepath.Join(t.TempDir(), "chain")
 	p := launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	p.transfer(1)
@@ -440,6 +442,7 @@ func TestOtherGenesis(t *testing.T) {
 // TestOtherLog replaces the log by that of another chain with the same genesis. Both start and
 // verify notice that the log does not match the ledger.
 func TestOtherLog(t *testing.T) {
+	testenv.NotShort(t)
 	var dirs []string
 	for range 2 {
 		dir := filepath.Join(t.TempDir(), "chain")

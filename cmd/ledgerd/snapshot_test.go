@@ -11,11 +11,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/test/testenv"
 )
 
 // TestSnapshotCommands makes a node from the snapshot of a stopped node. The new node serves the
 // same head and makes further blocks. The test also checks the exit codes of errors.
 func TestSnapshotCommands(t *testing.T) {
+	testenv.NotShort(t)
 	dir := t.TempDir()
 	first, second, other := filepath.Join(dir, "first"), filepath.Join(dir, "second"), filepath.Join(dir, "other")
 	file := filepath.Join(dir, "node.snapshot")

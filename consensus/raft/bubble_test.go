@@ -30,7 +30,7 @@ import (
 //	LEDGERD_BUBBLE_SEEDS=1000 go test ./consensus/raft -run TestBubble -timeout 1h
 //	LEDGERD_BUBBLE_SEED=7 go test ./consensus/raft -run TestBubble -v
 func TestBubble(t *testing.T) {
-	first, seeds := uint64(1), testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEEDS", testenv.Size[uint64](2, 6, 12))
+	first, seeds := uint64(1), testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEEDS", testenv.Size[uint64](1, 4, 12))
 	if one := testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEED", 0); one != 0 {
 		first, seeds = one, 1
 	}

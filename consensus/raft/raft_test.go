@@ -83,6 +83,7 @@ func TestLogletSmall(t *testing.T) {
 // TestLogletLossy runs the suite's tests of order and duplicates over a network that loses, doubles
 // and reorders frames.
 func TestLogletLossy(t *testing.T) {
+	testenv.NotShort(t)
 	h := harness(3, quick(), faults{drop: 0.05, double: 0.05, max: 3 * time.Millisecond})
 	for _, c := range logtest.Checks(h) {
 		switch c.Name {

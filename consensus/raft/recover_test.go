@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
 
 // offline opens the store of a node that is off.
@@ -77,6 +78,7 @@ func (v *village) status(id uint64) consensus.Status {
 // that holds less gets the rest by itself. Members that return with more stay stopped until the
 // surplus is cut off. Later the segment grows again by reconfigurations.
 func TestLostQuorum(t *testing.T) {
+	testenv.NotShort(t)
 	v := newVillage(t, 6, 1, 2, 3, 4, 5)
 	for _, n := range v.nodes {
 		n.start()

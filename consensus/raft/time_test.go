@@ -55,6 +55,7 @@ func inTime(t *testing.T, members int, test func(*cluster, *clocks)) {
 // TestClockJump: under load, the leader's wall clock is a year off for two seconds. The log's clock
 // stays right, and the leader continues to lead.
 func TestClockJump(t *testing.T) {
+	testenv.NotShort(t)
 	const year = 365 * 24 * time.Hour
 	for _, members := range testenv.Size([]int{2}, []int{2, 3}, []int{2, 3, 5}) {
 		for _, jump := range []time.Duration{year, -year} {
@@ -84,6 +85,7 @@ func TestClockJump(t *testing.T) {
 // TestClockQuorum: the log's clock is right under any leader, as long as a quorum of the running
 // members has clocks that agree.
 func TestClockQuorum(t *testing.T) {
+	testenv.NotShort(t)
 	inTime(t, 5, func(c *cluster, wall *clocks) {
 		right := func(by uint64) {
 			t.Helper()
@@ -113,6 +115,7 @@ func TestClockQuorum(t *testing.T) {
 // TestClockOfAll: if the clocks of all members are set forwards, the log's clock follows. If they
 // are set back, it stands still.
 func TestClockOfAll(t *testing.T) {
+	testenv.NotShort(t)
 	for _, members := range []int{1, 2, 3} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			inTime(t, members, func(c *cluster, wall *clocks) {

@@ -101,6 +101,7 @@ func TestLargeBlocks(t *testing.T) {
 
 // A read that fails during a batch of updates must fail the block, whose root is wrong.
 func TestFailedBatch(t *testing.T) {
+	testenv.NotShort(t)
 	for name, change := range map[string]func(*state.StateDB, int){
 		"accounts": func(st *state.StateDB, i int) { st.SetNonce(address(i), 9, tracing.NonceChangeUnspecified) },
 		"slots":    func(st *state.StateDB, i int) { st.SetState(contract, slot(i), slot(9)) },

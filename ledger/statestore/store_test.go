@@ -328,9 +328,10 @@ func (p *pair) list(t testing.TB, view *statestore.View, number uint64) {
 
 // TestAgainstPathDatabase executes random blocks on a Store and on go-ethereum's path database, and
 // compares every state root, old states, proofs and lists of keys. LEDGERD_BLOCKS sets the number
-// of blocks (default 250).
+// of blocks (default 150).
 func TestAgainstPathDatabase(t *testing.T) {
-	blocks := testenv.Number(t, "LEDGERD_BLOCKS", testenv.Size(50, 250, 400))
+	testenv.NotShort(t)
+	blocks := testenv.Number(t, "LEDGERD_BLOCKS", testenv.Size(150, 150, 400))
 	for name, opts := range map[string]statestore.Options{
 		"archive":         {MarkInterval: 10 * time.Millisecond},
 		"few marks":       {MarkInterval: time.Hour},
@@ -483,6 +484,7 @@ func (p *pair) replayPath(t testing.TB) {
 
 // TestCopiedValues: the keys that are not local suffice for another store.
 func TestCopiedValues(t *testing.T) {
+	testenv.NotShort(t)
 	p := newPair(t, newWorld(3, 20), statestore.Options{})
 	p.play(t, 200, 0)
 	copied := newPair(t, p.world, statestore.Options{})
@@ -510,6 +512,7 @@ func TestCopiedValues(t *testing.T) {
 
 // TestDamage: a changed value or a lost table is noticed, at the latest when the tries are made.
 func TestDamage(t *testing.T) {
+	testenv.NotShort(t)
 	p := newPair(t, newWorld(3, 20), statestore.Options{MarkInterval: time.Hour})
 	p.play(t, 200, 0)
 	it := p.kv.NewIterator([]byte{0xe0}, nil)

@@ -54,6 +54,9 @@ func judge(t *testing.T, target, etcdctl string) {
 	passed := t.Run("topics", func(t *testing.T) {
 		for _, script := range scripts {
 			t.Run(script.name, func(t *testing.T) {
+				if script.name == "authentication" { // bcrypt in each command; apps/kv/etcd has TestUsers
+					testenv.LongOnly(t)
+				}
 				t.Parallel()
 				want := &session{t: t, server: startReference(t, ""), etcdctl: etcdctl}
 				got := &session{t: t, server: start(t, target), etcdctl: etcdctl}
@@ -71,7 +74,7 @@ func judge(t *testing.T, target, etcdctl string) {
 			})
 		}
 	})
-	if !passed || topics < len(scripts) { // the flag -run selects topics
+	if !passed || topics < len(scripts) { // the tier and the flag -run select topics
 		return
 	}
 	for _, command := range commands(t, etcdctl) {

@@ -24,7 +24,12 @@ import (
 // member.
 func TestJoinBySnapshot(t *testing.T) {
 	for _, manifest := range observed {
-		t.Run(manifest, func(t *testing.T) { joinBySnapshot(t, manifest) })
+		t.Run(manifest, func(t *testing.T) {
+			if manifest != observed[0] {
+				testenv.LongOnly(t)
+			}
+			joinBySnapshot(t, manifest)
+		})
 	}
 }
 

@@ -144,6 +144,7 @@ func without(nodes, some []*node) []*node {
 // TestOldMembersOff replaces all members and turns the old ones off as soon as that is allowed. The
 // new members continue, also after a restart of all of them.
 func TestOldMembersOff(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "reconfigure.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -230,6 +231,7 @@ func wipeDisk(t *testing.T, manifest string) {
 // TestSeveralAdministrators collects signatures offline. One signature is not enough, and the
 // signature of a stranger does not count.
 func TestSeveralAdministrators(t *testing.T) {
+	testenv.LongOnly(t)
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { gatherSignatures(t, manifest) })
 	}

@@ -31,7 +31,10 @@ import (
 func TestRaft(t *testing.T) { play(t, "raft4.toml") }
 
 // TestOneMember does the same with one member.
-func TestOneMember(t *testing.T) { play(t, "raft1.toml") }
+func TestOneMember(t *testing.T) {
+	testenv.LongOnly(t)
+	play(t, "raft1.toml")
+}
 
 // TestLocal does the same with the local engine.
 func TestLocal(t *testing.T) { play(t, "local1.toml") }
