@@ -103,8 +103,8 @@ func values(all ...any) (r row) {
 	return r
 }
 
-// TestLiars plays transactions that no correct node writes. A member that lies can break the
-// constraints of a table, but it cannot stop a replica or make replicas differ.
+// TestLiars plays transactions that no correct node writes. They may break the constraints of a
+// table, but none of them stops a replica or makes replicas differ.
 func TestLiars(t *testing.T) {
 	rows := func(table string, changes ...change) step { return step{tables: []tableChanges{{table, changes}}} }
 	v := newVictims(t)

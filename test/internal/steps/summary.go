@@ -22,7 +22,7 @@ type summary struct {
 	passed map[string]bool // by the name of the test
 	// elsewhere has the tests that belong to another tier, by the command that runs them.
 	elsewhere map[string][]string
-	// These have one line for each test, step or remark.
+	// Each list has one line for each test, step or remark.
 	skipped, failed, notes []string
 }
 
