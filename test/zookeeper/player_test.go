@@ -33,6 +33,9 @@ func (p *player) play(script []step) ([]string, error) {
 	if _, err := p.conns[0].Create(p.root, nil, 0); err != nil {
 		return nil, fmt.Errorf("create %s: %w", p.root, err)
 	}
+	if _, err := p.settle(); err != nil { // the servers of the other sessions may not have the root yet
+		return nil, err
+	}
 	answers := make([]string, len(script))
 	for i, s := range script {
 		answer, err := p.step(s)

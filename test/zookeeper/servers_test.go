@@ -21,7 +21,7 @@ import (
 // targets are the servers under test:
 //
 //	dev          ledgerd dev
-//	raft, comet  three members with this engine
+//	raft, comet  three members with Raft, or four with CometBFT
 //	zookeeper    an ensemble of Debian's ZooKeeper: a judge that refuses it is wrong
 var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ZOOKEEPER_TARGETS"), "dev"))
 
@@ -81,14 +81,19 @@ func newNode(t testing.TB, address string, args ...string) *server {
 	}
 }
 
-// newNetwork returns three members with an engine. They have not started yet.
+// newNetwork returns the fewest members with which an engine survives the loss of one. They have not
+// started yet.
 func newNetwork(t testing.TB, engine string) (members []*server) {
 	t.Helper()
-	dir, base := filepath.Join(t.TempDir(), "net"), process.FreePorts(t, 30)
-	_, stderr, code := process.Run(t, process.Binary(t), "testnet", "init", "--dir", dir, "--nodes", "3", "--engine", engine,
+	size := 3
+	if engine == "comet" {
+		size = 4
+	}
+	dir, base := filepath.Join(t.TempDir(), "net"), process.FreePorts(t, 10*size)
+	_, stderr, code := process.Run(t, process.Binary(t), "testnet", "init", "--dir", dir, "--nodes", strconv.Itoa(size), "--engine", engine,
 		"--apps", "zookeeper", "--base-port", strconv.Itoa(base))
 	require.Equal(t, 0, code, stderr)
-	for i := range 3 {
+	for i := range size {
 		address := fmt.Sprintf("127.0.0.1:%d", base+10*i+testnet.PortZooKeeper)
 		members = append(members, newNode(t, address, "start", "--home", filepath.Join(dir, fmt.Sprint("node", i))))
 	}

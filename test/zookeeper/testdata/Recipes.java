@@ -81,6 +81,12 @@ class Recipes {
         }
     }
 
+    /** synced returns a client whose next read sees all answered writes. Without sync, a read may be old. */
+    static CuratorFramework synced(int client) throws Exception {
+        clients.get(client).getZookeeperClient().getZooKeeper().sync("/", (code, path, context) -> {}, null);
+        return clients.get(client);
+    }
+
     static void mutex() throws Exception {
         AtomicInteger inside = new AtomicInteger();
         int[] count = {0};
@@ -139,13 +145,13 @@ class Recipes {
                 check(counter.increment().succeeded(), "an increment failed");
             }
         });
-        DistributedAtomicLong counter = new DistributedAtomicLong(clients.get(0), "/recipes/counter", new RetryForever(1));
+        DistributedAtomicLong counter = new DistributedAtomicLong(synced(0), "/recipes/counter", new RetryForever(1));
         check(counter.get().postValue() == CLIENTS * ROUNDS, "the counter is " + counter.get().postValue());
 
         SharedCount shared = new SharedCount(clients.get(0), "/recipes/shared", 3);
         shared.start();
         shared.setCount(5);
-        SharedCount other = new SharedCount(clients.get(1), "/recipes/shared", 0);
+        SharedCount other = new SharedCount(synced(1), "/recipes/shared", 0);
         other.start();
         check(other.getCount() == 5, "the shared count is " + other.getCount());
         shared.close();
