@@ -18,14 +18,11 @@ func BenchmarkCatchUp(b *testing.B) {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
 			entries := consensus.Offset(max(500, min(100_000, 64<<20/size)))
 			w := newWorld(b, 2)
-			appends := make(chan error, entries)
 			for n := range uint64(entries) {
 				r := record(n + 1)
-				r.Payload = make([]byte, size)
-				go func() { _, err := w.log.Append(context.Background(), r); appends <- err }()
-			}
-			for range entries {
-				require.NoError(b, <-appends)
+				r.Payload, r.NotAfter = make([]byte, size), consensus.LSN(n+1)
+				_, err := w.log.Append(b.Context(), r)
+				require.NoError(b, err)
 			}
 			b.SetBytes(int64(entries) * int64(size))
 			for b.Loop() {

@@ -72,14 +72,11 @@ func BenchmarkFollow(b *testing.B) {
 			c, v, _ := logCluster(b, nil)
 			peers, enough := c.nodes[1].Peers(c.members), errors.New("enough")
 			entries := uint64(max(16, min(20000, 32<<20/size)))
-			appends := make(chan error, entries)
 			for n := uint64(1); n <= entries; n++ {
 				r := record(n)
 				r.Payload = make([]byte, size)
-				go func() { _, err := v.Append(context.Background(), r); appends <- err }()
-			}
-			for range entries {
-				require.NoError(b, <-appends)
+				_, err := v.Append(b.Context(), r)
+				require.NoError(b, err)
 			}
 			b.SetBytes(int64(entries) * int64(size))
 			for b.Loop() {
