@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
@@ -35,6 +36,7 @@ func TestIdleWebsocketIsSmall(t *testing.T) {
 	for range sockets {
 		c, _, err := n.websocket(t, nil)
 		require.NoError(t, err)
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(6*patience))) // megabytes of JSON under the race detector
 		require.NoError(t, c.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, `{"jsonrpc":"2.0","id":1,"method":"long_length","params":[%q]}`, strings.Repeat("x", size))))
 		_, answer, err := c.ReadMessage()
 		require.NoError(t, err)

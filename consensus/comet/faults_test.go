@@ -244,10 +244,13 @@ func TestLocked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var shift atomic.Int64
 			var waits atomic.Bool
-			c := startCluster(t, 4, func(_ int, o *Options) {
+			c := newCluster(t, 4, func(_ int, o *Options) {
 				o.Now = func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }
 				o.villain = func(_ *loglet, honest types.PrivValidator) villain { return hesitant{honest, &waits} }
 			})
+			// Without precommits there is no second round, so the first proposal must arrive in time.
+			c.town.params = map[string]string{"timeout_propose": "5s"}
+			c.start(0, 1, 2, 3)
 			c.append(0, 3)
 			waits.Store(true)
 			r := c.record()
