@@ -75,12 +75,15 @@ func TestRetain(t *testing.T) {
 	require.NoError(t, c.stores[0].Trim(101))
 	c.append(0, retainEvery)
 	c.eventually("blocks are dropped", func() bool { return l.blocks.Base() > 90 })
-	require.LessOrEqual(t, l.blocks.Base(), int64(103), "lsn 102 and what follows is still needed")
 	seg := c.stores[0].Segments()[0]
 	_, err := c.engines[0].Attest(c.stores[0], seg, 50)
 	require.Error(t, err)
 	entries, err := c.stores[0].Read(c.ctx, 102, 111)
 	require.NoError(t, err)
+	// Heights and LSNs differ by the number of empty blocks, which depends on the timing.
+	for height := l.blocks.Base(); l.blocks.LoadBlock(height).Txs.Index(encodeRecord(entries[0].Record)) < 0; height++ {
+		require.Less(t, height, l.blocks.Height(), "the block with lsn 102 is still needed")
+	}
 	for _, e := range entries {
 		proof, err := c.engines[0].Attest(c.stores[0], seg, e.LSN)
 		require.NoError(t, err)
