@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"math"
@@ -225,6 +226,7 @@ func TestEstimateGas(t *testing.T) {
 	c := newChain(t, alloc)
 	c.mustBlock(bob.transfer(0, carol.addr))
 	estimate := func(msg CallMsg, opts CallOptions) (uint64, error) {
+		opts.Timeout = cmp.Or(opts.Timeout, time.Minute) // an endless loop takes seconds under the race detector
 		return c.x.EstimateGas(t.Context(), c.state(), c.head, msg, opts)
 	}
 	gas, err := estimate(CallMsg{From: alice.addr, To: &bob.addr, Value: uint256.NewInt(1)}, CallOptions{})
