@@ -176,11 +176,7 @@ func (v View) Rewatch(path string, mode WatchMode, seen bool, zxid int64) {
 		v.Watch(path, mode)
 		return
 	}
-	acl := openACL
-	if n != nil {
-		acl = n.acl
-	}
-	v.client.Notify(kind, path, acl)
+	v.client.Notify(kind, path, openACL) // as in ZooKeeper's DataTree.setWatches, the node's ACL does not apply
 }
 
 // Sizes has numbers for monitoring.

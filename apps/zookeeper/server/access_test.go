@@ -106,6 +106,16 @@ func TestDigest(t *testing.T) {
 		code, _ = c.call(jute.OpGetData, getting("/mine", false))
 		require.Equal(t, want, code)
 	}
+	eve.send(jute.OpSetWatches, func(w *jute.Writer) {
+		w.Long(0)
+		w.Strings(nil)
+		w.Strings([]string{"/mine"}) // a watch for the node's creation
+		w.Strings(nil)
+	})
+	xid, _, _ := eve.receive()
+	require.EqualValues(t, xidEvent, xid, "a restored watch fires despite the ACL, as in ZooKeeper")
+	_, code, _ = eve.receive()
+	require.Equal(t, jute.OK, code)
 	eve.send(jute.OpAuth, func(w *jute.Writer) { w.Int(0); w.String("unknown"); w.String("") })
 	_, code, _ = eve.receive()
 	require.Equal(t, jute.AuthFailed, code)
