@@ -1,12 +1,9 @@
 package zookeeper
 
 import (
-	"cmp"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -15,19 +12,18 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/testenv"
 )
 
 // TestScripts plays random scripts on a ZooKeeper and on each target, and compares the answers. For
 // a difference, it prints the shortest script that it finds. LEDGERD_SEED repeats a run, and
-// LEDGERD_ZOOKEEPER_SCRIPTS sets the number of scripts.
+// LEDGERD_ZOOKEEPER_SCRIPTS sets the number of scripts. Only the long tier tries new seeds.
 func TestScripts(t *testing.T) {
 	reference := zookeeper.Start(t, 1)
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
-			seed, err := strconv.ParseUint(cmp.Or(os.Getenv("LEDGERD_SEED"), fmt.Sprint(time.Now().UnixNano())), 10, 64)
-			require.NoError(t, err)
-			count, err := strconv.Atoi(cmp.Or(os.Getenv("LEDGERD_ZOOKEEPER_SCRIPTS"), "20"))
-			require.NoError(t, err)
+			seed := testenv.Number(t, "LEDGERD_SEED", testenv.Size(1, 1, uint64(time.Now().UnixNano())))
+			count := testenv.Number(t, "LEDGERD_ZOOKEEPER_SCRIPTS", 20)
 			if target == "comet" {
 				count = (count + 9) / 10 // a write takes a block of CometBFT
 			}
