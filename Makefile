@@ -72,7 +72,7 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # networks take longest and start first.
 .PHONY: e2e
 e2e: build etcd-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
-	$(GOTEST) -count=1 ./test/testnet ./test/...
+	$(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: feed
 feed: feed-client ## the TypeScript client of the feed
@@ -159,8 +159,12 @@ kubernetes: build ## the storage tests of the Kubernetes API server, with ledger
 	cd "$$copy" && LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GO) test -count=1 -timeout 20m ./pkg/storage/etcd3
 
 .PHONY: check
-check: ## format, vet, lint, freshness of generated files
-	@$(STEPS) fmt vet lint generated
+check: ## format, vet, lint, imports and exports, freshness of generated files
+	@$(STEPS) fmt vet lint architecture generated
+
+.PHONY: architecture
+architecture:
+	$(GOTEST) -count=1 ./test/architecture
 
 .PHONY: fmt
 fmt:

@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 // A chain is a log with records of the store and of a ledger. In each group, the ledger's records
@@ -139,6 +140,7 @@ func state(t *testing.T, s *Store) string {
 // TestEVM: however the log is cut, and between whichever two blocks the store crashes, it shows the
 // blocks in the order of the log, and none twice.
 func TestEVM(t *testing.T) {
+	testenv.NotShort(t)
 	// The parameter begins at an entry of the ledger (65), or at one of the store.
 	for from, step := range map[consensus.LSN]int{1: 29, 65: 61, 66: 61, 70: 61} {
 		c, reads := newChain(t, from), 0

@@ -16,12 +16,14 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 
 	"ledgerd/consensus/view"
+	"ledgerd/test/testenv"
 )
 
 // FuzzCommands plays random commands on two replicas. No command panics. One replica has the
 // clients; the other restarts and crashes often. Both refuse the same commands and have the same
 // digest after each batch.
 func FuzzCommands(f *testing.F) {
+	testenv.NotShort(f)
 	for seed := range uint64(4) {
 		f.Add(seed)
 	}

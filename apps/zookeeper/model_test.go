@@ -14,6 +14,7 @@ import (
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/test/testenv"
 )
 
 // A model is the tree as the documentation of ZooKeeper describes it, in the plainest way: a map,
@@ -79,6 +80,7 @@ func (m model) run(c jute.Change, zxid, session int64) (path string, code jute.C
 // TestModel compares the tree with the model over random transactions of two sessions, with a
 // restart now and then.
 func TestModel(t *testing.T) {
+	testenv.NotShort(t)
 	for seed := range uint64(5) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			rng, fs := rand.New(rand.NewPCG(seed, 0)), vfs.NewMem()

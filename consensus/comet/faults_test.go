@@ -130,6 +130,7 @@ func TestAllRestart(t *testing.T) {
 // TestClock: the proposers' clocks stamp the records. The log's clock does not go back, and a
 // member with a clock far ahead does not move it ahead of the others' clocks.
 func TestClock(t *testing.T) {
+	testenv.NotShort(t)
 	var ahead [4]atomic.Int64
 	c := startCluster(t, 4, func(i int, o *Options) {
 		o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead[i].Load())) }

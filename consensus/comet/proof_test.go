@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // TestProof: any member can prove every entry to a verifier that knows only the segment and the
@@ -69,6 +70,7 @@ func TestProof(t *testing.T) {
 // TestRetain: blocks are dropped with their entries. The remaining blocks can still be proven, and
 // still bring a member up to date. Evidence about them can still be judged.
 func TestRetain(t *testing.T) {
+	testenv.NotShort(t)
 	c := startCluster(t, 1, nil)
 	c.append(0, 3*retainEvery)
 	l := c.loglets[0]

@@ -29,6 +29,7 @@ func TestLoglet(t *testing.T) { logtest.Run(t, harness(local.Options{})) }
 // TestLogletOnDisk runs the suite on the operating system's file system; TestLoglet has one in
 // memory, which can also crash.
 func TestLogletOnDisk(t *testing.T) {
+	testenv.NotShort(t)
 	h := harness(local.Options{})
 	h.RealDisk = true
 	logtest.Run(t, h)

@@ -127,19 +127,16 @@ func Checks(h Harness) []Check {
 	return checks
 }
 
-// Run runs the suite. It omits the checks that reopen the disks many times with -short. With more
-// than three members, the slowest checks run only in the long tier (package testenv).
+// Run runs the suite. It omits the checks that reopen the disks many times with -short, and for more
+// than three members outside of the long tier (package testenv).
 func Run(t *testing.T, h Harness) {
 	for _, c := range Checks(h) {
 		t.Run(c.Name, func(t *testing.T) {
-			switch c.Name {
-			case "Crash", "Corruption", "SwitchCrash", "Follow", "Tail", "InvalidRecords", "DedupWindow": // the slowest
+			if c.Name == "Crash" || c.Name == "Corruption" || c.Name == "SwitchCrash" {
+				testenv.NotShort(t)
 				if h.members() > 3 {
 					testenv.LongOnly(t)
 				}
-			}
-			if c.Name == "Crash" || c.Name == "Corruption" || c.Name == "SwitchCrash" {
-				testenv.NotShort(t)
 			}
 			c.Run(t, h)
 		})

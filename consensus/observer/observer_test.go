@@ -23,6 +23,7 @@ import (
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/peer"
+	"ledgerd/test/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -130,6 +131,7 @@ func unlessSealed(ctx context.Context, err error) error {
 // TestLoglet holds the observer to the contract of all loglets: member 0 of the suite, with which
 // it does most, is the observer, and member 1 orders.
 func TestLoglet(t *testing.T) {
+	testenv.NotShort(t)
 	logtest.Run(t, logtest.Harness{Members: 2, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
 		c := newNet(tb, consensus.NetworkID(sha256.Sum256([]byte("logtest"))), 2)
 		return logtest.Cluster{

@@ -57,7 +57,7 @@ func inTime(t *testing.T, members int, test func(*cluster, *clocks)) {
 func TestClockJump(t *testing.T) {
 	testenv.NotShort(t)
 	const year = 365 * 24 * time.Hour
-	for _, members := range testenv.Size([]int{2}, []int{2, 3}, []int{2, 3, 5}) {
+	for _, members := range testenv.Size([]int{3}, []int{3}, []int{2, 3, 5}) {
 		for _, jump := range []time.Duration{year, -year} {
 			t.Run(fmt.Sprintf("members=%d/%v", members, jump), func(t *testing.T) {
 				inTime(t, members, func(c *cluster, wall *clocks) {

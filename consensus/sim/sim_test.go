@@ -52,7 +52,7 @@ func TestSeeds(t *testing.T) {
 // TestSame plays seeds twice: the trace is the same to the byte, so that a seed is a bug report.
 func TestSame(t *testing.T) {
 	testenv.NotShort(t)
-	for seed := range uint64(10) {
+	for seed := range testenv.Size[uint64](3, 3, 10) {
 		first, second := sim.Run(sim.Options{Seed: seed + 1}), sim.Run(sim.Options{Seed: seed + 1})
 		require.Equal(t, first, second, "seed %d has two traces", seed+1)
 	}

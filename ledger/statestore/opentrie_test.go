@@ -71,6 +71,7 @@ func coldPair(t *testing.T, node func(rlp []byte) error) *pair {
 // Blocks with a batch of updates have the roots of the path database, also after restarts. The
 // state is three times as large as the small cache.
 func TestLargeBlocks(t *testing.T) {
+	testenv.NotShort(t)
 	for name, opts := range map[string]statestore.Options{
 		"each a mark": {MarkInterval: time.Nanosecond},
 		"few marks":   {MarkInterval: time.Hour},

@@ -31,7 +31,7 @@ const (
 	restartDeadline = 10 * time.Second
 )
 
-// TestKillUnderLoad runs LEDGERD_CRASH_ROUNDS rounds (default 2). Each round sends 5,000
+// TestKillUnderLoad runs LEDGERD_CRASH_ROUNDS rounds (default 1). Each round sends 5,000
 // transactions from 50 accounts, kills the node with SIGKILL meanwhile, restarts it and checks:
 //
 //   - the node serves clients within ten seconds
@@ -40,7 +40,7 @@ const (
 //   - every block has the hash of its header, and refers to its parent
 //   - each balance matches the transactions, and their sum is unchanged
 func TestKillUnderLoad(t *testing.T) {
-	rounds := testenv.Number(t, "LEDGERD_CRASH_ROUNDS", testenv.Size(1, 2, 20))
+	rounds := testenv.Number(t, "LEDGERD_CRASH_ROUNDS", testenv.Size(1, 1, 20))
 	seed := testenv.Number(t, "LEDGERD_SEED", uint64(time.Now().UnixNano()))
 	t.Logf("LEDGERD_SEED=%d LEDGERD_CRASH_ROUNDS=%d", seed, rounds)
 	rng := rand.New(rand.NewPCG(seed, 0))

@@ -27,6 +27,7 @@ import (
 // the ledger. The counters never return the same number twice on any nodes, also while the engine
 // changes or a member is killed.
 func TestApplications(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

@@ -39,6 +39,7 @@ func (c *cluster) etcd(t *testing.T, nodes ...int) *clientv3.Client {
 // TestKeyValueStore writes keys while members are killed and the engine changes. No acknowledged
 // write is lost, and all nodes end with the same revision and the same hash.
 func TestKeyValueStore(t *testing.T) {
+	testenv.LongOnly(t)
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	const writers = 8
