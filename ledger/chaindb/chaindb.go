@@ -14,6 +14,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/bloom"
@@ -67,6 +68,8 @@ type DB struct {
 		sync.RWMutex
 		closed bool
 	}
+	iterators      sync.WaitGroup // not released yet
+	releaseTimeout time.Duration  // how long Close waits for the iterators
 }
 
 // Open opens or creates the store in dir.
@@ -78,7 +81,7 @@ func Open(dir string, opts Options) (*DB, error) {
 		return nil, err
 	}
 	compactions.start()
-	return &DB{db: db}, nil
+	return &DB{db: db, releaseTimeout: 10 * time.Second}, nil
 }
 
 // use calls f unless the store is closed, because pebble would panic.
@@ -151,15 +154,25 @@ func (d *DB) Stat() (text string, err error) {
 	return text, err
 }
 
-// Close syncs and closes the store. Later calls do nothing.
+// Close syncs and closes the store. It first waits for the release of all iterators, because a
+// cancelled request may still be reading, and pebble would panic. If an iterator stays open, Close
+// only syncs, and returns an error. Later calls do nothing.
 func (d *DB) Close() error {
 	d.life.Lock()
-	defer d.life.Unlock()
-	if d.life.closed {
+	closed := d.life.closed
+	d.life.closed = true
+	d.life.Unlock() // the owner of an iterator may call Get before Release
+	if closed {
 		return nil
 	}
-	d.life.closed = true
-	return d.db.Close()
+	released := make(chan struct{})
+	go func() { d.iterators.Wait(); close(released) }()
+	select {
+	case <-released:
+		return d.db.Close()
+	case <-time.After(d.releaseTimeout):
+		return errors.Join(errors.New("close the ledger's store: an iterator is still open"), d.db.LogData(nil, pebble.Sync))
+	}
 }
 
 // NewIterator returns the keys with a prefix, from prefix+start on, as they are now.
@@ -168,8 +181,13 @@ func (d *DB) NewIterator(prefix, start []byte) ethdb.Iterator { return d.Iterate
 // Iterate is NewIterator with a result that can seek.
 func (d *DB) Iterate(prefix, start []byte) *Iterator {
 	bounds := &pebble.IterOptions{LowerBound: slices.Concat(prefix, start), UpperBound: successor(prefix)}
-	i := new(Iterator)
-	i.err = d.use(func() (err error) { i.iter, err = d.db.NewIter(bounds); return err })
+	i := &Iterator{db: d}
+	i.err = d.use(func() (err error) {
+		if i.iter, err = d.db.NewIter(bounds); err == nil {
+			d.iterators.Add(1)
+		}
+		return err
+	})
 	return i
 }
 
@@ -185,6 +203,7 @@ func successor(prefix []byte) []byte {
 
 // An Iterator implements ethdb.Iterator. Key and Value are valid until it moves.
 type Iterator struct {
+	db    *DB
 	iter  *pebble.Iterator // nil if the store was closed, and after Release
 	err   error
 	moved bool
@@ -224,5 +243,6 @@ func (i *Iterator) Error() error {
 func (i *Iterator) Release() {
 	if i.iter != nil {
 		i.iter, i.err = nil, i.iter.Close()
+		i.db.iterators.Done()
 	}
 }

@@ -28,7 +28,11 @@ func open(t *testing.T, fs vfs.FS) *DB {
 
 // TestSuite runs go-ethereum's tests of a key-value store.
 func TestSuite(t *testing.T) {
-	dbtest.TestDatabaseSuite(t, func() ethdb.KeyValueStore { return open(t, vfs.NewMem()) })
+	dbtest.TestDatabaseSuite(t, func() ethdb.KeyValueStore {
+		d := open(t, vfs.NewMem())
+		d.releaseTimeout = time.Millisecond // the suite does not release all its iterators
+		return d
+	})
 }
 
 func TestSyncSurvivesPowerLoss(t *testing.T) {
@@ -140,4 +144,25 @@ func TestFailedFlush(t *testing.T) {
 	require.NoError(t, errors.Join(d.Put([]byte("key"), nil), d.db.Flush(), d.Close()))
 	require.ErrorIs(t, fatal, consensus.ErrFailed)
 	require.ErrorIs(t, fatal, syscall.ENOSPC)
+}
+
+// TestCloseWaitsForIterators: a reader that outlives its request ends before pebble is closed.
+func TestCloseWaitsForIterators(t *testing.T) {
+	db, err := Open(t.TempDir(), Options{})
+	require.NoError(t, err)
+	require.NoError(t, db.Put([]byte("a"), []byte("1")))
+	require.NoError(t, db.Compact(nil, nil)) // so that the iterator holds a table
+	it := db.NewIterator(nil, nil)
+	require.True(t, it.Next())
+
+	closed := make(chan error, 1)
+	go func() { closed <- db.Close() }()
+	require.Eventually(t, func() bool {
+		_, err := db.Get([]byte("a"))
+		return errors.Is(err, pebble.ErrClosed)
+	}, time.Minute, time.Millisecond)
+	require.Equal(t, []byte("1"), it.Value())
+	require.Empty(t, closed)
+	it.Release()
+	require.NoError(t, <-closed)
 }
