@@ -270,7 +270,7 @@ func TestLocked(t *testing.T) {
 						return false
 					}
 					locked = block.Hash()
-					holds = slices.ContainsFunc(block.Txs, func(tx types.Tx) bool { return bytes.Contains(tx, r.Payload) })
+					holds = slices.ContainsFunc(block.Txs, func(tx types.Tx) bool { return bytes.Equal(tx, encodeRecord(r)) })
 				}
 				return true
 			})
