@@ -58,8 +58,8 @@ func (v *victims) copy(t testing.TB) {
 	require.NoError(t, v.apps[1].Restore(t.Context(), &written))
 }
 
-// play applies a transaction that has seen the newest versions, as a liar can write it. It returns
-// the verdict, after it has checked that both replicas have the same one and are still sound.
+// play applies a transaction that has seen the newest versions, as a Byzantine node can write
+// one. It checks that both replicas agree and are intact, and returns their verdict.
 func (v *victims) play(t testing.TB, steps ...step) error {
 	raw := transaction{schema: v.apps[0].mu.moment.schemaVersion, steps: steps}.encode()
 	return v.playRaw(t, encodeCommand([][]byte{raw}))[0]

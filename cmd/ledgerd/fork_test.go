@@ -70,8 +70,8 @@ func (p *proxy) cut() { p.fault.Store(nil) }
 
 func slotOf(value byte) string { return `"` + common.BytesToHash([]byte{value}).Hex() + `"` }
 
-// TestFork: a fork answers questions about the earlier blocks as its upstream does. Later it restarts
-// and replays its log without the upstream, because it has stored what it has read.
+// TestFork: a fork answers requests for earlier blocks like the upstream. The fork stores the
+// upstream's answers, so a restart can replay the log without the upstream.
 func TestFork(t *testing.T) {
 	alice, someone := devkeys.Accounts()[0].Address, common.HexToAddress("0xaa")
 	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--chain-id", "4242")

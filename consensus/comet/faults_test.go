@@ -83,9 +83,9 @@ func TestFarBehind(t *testing.T) {
 	c.agree(3, 0)
 }
 
-// TestStranded: a member returns when all members within its reach have dropped the next block that
-// it needs. It reports this, and leaves the reaction to the node. It catches up once it reaches a
-// member that has the block.
+// TestStranded: a member returns, but all reachable members have dropped its next block. The engine
+// reports the gap and leaves the reaction to the node. The member catches up once a peer with the
+// block is reachable.
 func TestStranded(t *testing.T) {
 	testenv.LongOnly(t)
 	c := newCluster(t, 4, nil)
@@ -386,8 +386,8 @@ func TestNoConnections(t *testing.T) {
 	}
 }
 
-// TestWALFailure: when CometBFT cannot open its write-ahead log, Open reports it, and leaves
-// nothing behind that prevents another attempt. Once the log can be opened, the member continues.
+// TestWALFailure: Open returns an error if CometBFT cannot open the write-ahead log. The failure
+// does not prevent another attempt. Once the log can be opened, the member continues.
 func TestWALFailure(t *testing.T) {
 	directory := func(path string) error { return errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700)) }
 	junk := func(path string) error {

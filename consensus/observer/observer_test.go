@@ -342,8 +342,8 @@ func (l without) Follow(ctx context.Context, from consensus.LSN, limit int) ([]c
 	return entries, err
 }
 
-// TestDroppedPayloads: the observer gets a payload from any node that still has it. It does without
-// if no node has it, unless its own node needs it.
+// TestDroppedPayloads: the observer gets a payload from any node that still has it. If no node has
+// the payload, the observer continues without it, unless a local application needs it.
 func TestDroppedPayloads(t *testing.T) {
 	w := newWorld(t, 3)
 	w.fill(2000)
@@ -376,7 +376,7 @@ func TestDroppedPayloads(t *testing.T) {
 	require.Equal(t, consensus.LSN(1), w.store.Next())
 }
 
-// slow is a log that waits before it sends its first entries.
+// slow is a log that delays the first entries.
 type slow struct {
 	peer.Log
 	delay time.Duration

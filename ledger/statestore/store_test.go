@@ -427,8 +427,8 @@ func TestEndOfArchive(t *testing.T) {
 	}
 }
 
-// TestRollBack goes back and takes another way, which must be that of a store that never went the
-// first one.
+// TestRollBack rolls a store back and applies other blocks. The result must equal a store that has
+// applied only those blocks.
 func TestRollBack(t *testing.T) {
 	testenv.NotShort(t)
 	for name, opts := range map[string]statestore.Options{

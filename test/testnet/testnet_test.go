@@ -116,8 +116,8 @@ func (b *book) suffer(f testnet.Fault) {
 //   - TestUp, TestUpReports: they test the supervisor, which is independent of the engine.
 var four = []string{"raft4.toml", "comet4.toml"}
 
-// TestQuorum stops two of four members. The others report it and order nothing, and continue when
-// one is back.
+// TestQuorum stops two of four members. The others report the lost quorum and order nothing. They
+// continue when one member is back.
 func TestQuorum(t *testing.T) {
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { loseQuorum(t, manifest) })

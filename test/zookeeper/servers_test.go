@@ -32,7 +32,7 @@ type server struct {
 	kill    func()
 }
 
-// kazooSettings are those with which kazoo's suite starts its own servers.
+// kazooSettings are the settings that kazoo's suite gives its own servers.
 var kazooSettings = []string{"reconfigEnabled=true", "4lw.commands.whitelist=*", "initLimit=4", "syncLimit=2"}
 
 // start starts a target.
