@@ -2,6 +2,7 @@ package comet
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -123,7 +124,10 @@ func TestLostVotes(t *testing.T) {
 		replica, err := c.stores[i].Replica(1)
 		require.NoError(t, err)
 		next := int64(replica.Applied()) + 1
-		require.NoError(t, s.SignVote(chain, vote(cmtproto.PrevoteType, next, 0, byte(1+i), 1)))
+		// A member may have voted for an empty block before it was stopped.
+		if err := s.SignVote(chain, vote(cmtproto.PrevoteType, next, 0, byte(1+i), 1)); !errors.Is(err, errConflict) {
+			require.NoError(t, err)
+		}
 	}
 	for i := range c.loglets {
 		c.open(i)

@@ -47,7 +47,8 @@ type villager struct {
 
 	// head is the fingerprint of the node's application after an LSN; nil: it has none.
 	head     func(log *consensus.VirtualLog, lsn consensus.LSN) consensus.Digest
-	diverged chan error // holds the reason if the node must stop
+	sound    func() bool // consensus.Application.Sound
+	diverged chan error  // holds the reason if the node must stop
 	// admits changes the answers to Peers.Admit that the node gets. nil: no change.
 	admits func(consensus.Admission, error) error
 
@@ -145,6 +146,7 @@ func (n *villager) stray(err error) {
 }
 
 func (n *villager) application() (a consensus.Application) {
+	a.Sound = n.sound
 	if n.head != nil {
 		a.Fingerprint = func(lsn consensus.LSN) (consensus.Digest, error) {
 			log, err := n.on()
@@ -711,9 +713,12 @@ func TestLiar(t *testing.T) {
 func TestDivergence(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3, 4)
 	const wrong = 2
+	// The others claim only after the wrong node has, because a node that has stopped claims nothing.
+	var claimed atomic.Bool
 	for _, n := range v.nodes {
-		n.head = honest
+		n.head, n.sound = honest, claimed.Load
 		if n.id == wrong {
+			n.sound = nil
 			n.head = func(log *consensus.VirtualLog, lsn consensus.LSN) consensus.Digest {
 				d := honest(log, lsn)
 				if lsn > 20 { // from some block on
@@ -725,6 +730,18 @@ func TestDivergence(t *testing.T) {
 		n.start()
 	}
 	w := v.write(7, 1, 3, 4)
+	other, err := v.nodes[0].on()
+	require.NoError(t, err)
+	for next := consensus.LSN(1); !claimed.Load(); next++ {
+		entries, err := other.Follow(v.ctx, next, 0)
+		require.NoError(t, err)
+		for _, e := range entries {
+			if c, ok := consensus.ClaimOf(other.Segments()[0], e); ok && c.Claim.At > 20 {
+				claimed.Store(true)
+			}
+			next = e.LSN
+		}
+	}
 	select {
 	case err := <-v.nodes[wrong-1].diverged:
 		require.ErrorIs(t, err, consensus.ErrDiverged)
@@ -738,9 +755,7 @@ func TestDivergence(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrDiverged)
 	v.nodes[wrong-1].stop()
 	v.check(w.stop(), 1, 3, 4)
-	other, err := v.nodes[0].on()
-	require.NoError(t, err)
-	require.Contains(t, other.Status().Dissent, uint64(wrong))
+	require.Eventually(t, func() bool { return other.Status().Dissent[wrong] != 0 }, patience, time.Millisecond, "node 1 names it")
 	for _, n := range v.nodes {
 		require.Empty(t, n.diverged, "node %d", n.id)
 	}
