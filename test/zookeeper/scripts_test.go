@@ -30,6 +30,9 @@ func TestScripts(t *testing.T) {
 			c := comparison{t: t, run: fmt.Sprintf("/%s-%d", target, seed), reference: []string{reference[0].Address}}
 			for _, s := range start(t, target) {
 				c.target = append(c.target, s.address)
+				if target == "zookeeper" {
+					keepAwake(t, s.address)
+				}
 			}
 			for i := range count {
 				script := writer{rand.New(rand.NewPCG(seed, uint64(i)))}.script(60)
@@ -40,6 +43,30 @@ func TestScripts(t *testing.T) {
 			t.Logf("%d equal scripts, seed %d", count, seed)
 		})
 	}
+}
+
+// keepAwake sends a read to a server every second, until the test ends. Without other traffic, an
+// ensemble of ZooKeeper sometimes leaves a request unanswered until the session expires. Real
+// clients send pings, but the sessions of a script do not.
+func keepAwake(t *testing.T, address string) {
+	c, err := zookeeper.Connect(address, zookeeper.Session{Timeout: 40 * time.Second})
+	require.NoError(t, err)
+	var reading sync.WaitGroup
+	t.Cleanup(reading.Wait)
+	reading.Go(func() {
+		defer c.Drop()
+		for tick := time.Tick(time.Second); ; {
+			select {
+			case <-tick:
+			case <-t.Context().Done():
+				return
+			}
+			if _, err := c.Do(zookeeper.OpExists, zookeeper.Request(nil).Text("/").Bool(false)); err != nil {
+				t.Errorf("read at %s: %v", address, err)
+				return
+			}
+		}
+	})
 }
 
 // A comparison plays scripts on two clusters.
