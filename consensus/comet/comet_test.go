@@ -40,7 +40,7 @@ type town struct {
 	engines []*Engine
 }
 
-// A way leads from one member to another, in epochs of one parity.
+// A way is a directed link between two members, for either the even or the odd epochs.
 type way struct{ from, to, parity int }
 
 // newTown makes members, and a line from each of them to each other.

@@ -21,8 +21,8 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestOneDown: three of four members continue to order. The fourth catches up soon after its
-// return, whatever the reason of its absence.
+// TestOneDown: three of four members continue to order. The fourth member catches up soon after
+// returning, whatever the fault was.
 func TestOneDown(t *testing.T) {
 	c := startCluster(t, 4, nil)
 	c.append(0, 3)

@@ -36,14 +36,14 @@ type TB interface {
 type Harness struct {
 	// Members is how many nodes order a segment. 0 means 1.
 	Members int
-	// New makes a network of that many members, with what they share (a transport, keys). It is
-	// called once for each check, and cleans up through tb.Cleanup.
+	// New makes the members' network, including the shared transport and keys. The suite calls New
+	// once for each check. New cleans up through tb.Cleanup.
 	New func(tb TB, env Env) Cluster
 	// Patience is how long a check waits for what must come; an engine that never gets there fails
 	// the check instead of hanging it. 0 means 30 s.
 	Patience time.Duration
-	// Switch says that all of several members order the next segments too, so that switching from
-	// one to the next is checked with them. With one member it is in any case.
+	// Switch enables the checks of segment switches for a network of several members. All members
+	// must then order the later segments too. With a single member, these checks always run.
 	Switch bool
 	// RealDisk keeps the members' logs on the operating system's file system, in temporary folders.
 	// The checks that need a disk which can crash or rot are then left out.

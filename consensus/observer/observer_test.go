@@ -165,7 +165,7 @@ func record(n uint64) consensus.Record {
 	return consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: n}, NotAfter: 1024, Payload: fmt.Append(nil, "payload ", n)}
 }
 
-// A world has members that all serve one log, and an observer of that log.
+// A world is a test network: several members with the same log, and an observer.
 type world struct {
 	testing.TB
 	*net
@@ -459,7 +459,7 @@ func TestNobodyServes(t *testing.T) {
 	}, "it is over")
 }
 
-// A forger changes the entries that it serves.
+// A forger is a peer that serves altered entries.
 type forger struct {
 	peer.Log
 	forge func([]consensus.Entry) []consensus.Entry

@@ -512,8 +512,8 @@ func TestReconfigure(t *testing.T) {
 	v.check(acked, 1, 2, 3, 4, 5, 6)
 }
 
-// TestReconfigureWithoutOne: a member is down, and a reconfiguration leaves it out. It returns when
-// its segment, and the next one, are long over.
+// TestReconfigureWithoutOne: a reconfiguration removes a member that is down. The member restarts
+// after its last segment and the next segment have both ended.
 func TestReconfigureWithoutOne(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3)
 	for _, n := range v.nodes {
@@ -622,8 +622,8 @@ func TestRefusedRequests(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrSuperseded)
 }
 
-// TestRacingRequests: of several requests for one epoch, one is sealed, and the others fail. A
-// repetition of the sealed request succeeds at once.
+// TestRacingRequests: several requests compete for the same epoch. Exactly one request is sealed,
+// and the others fail. A repetition of the sealed request succeeds at once.
 func TestRacingRequests(t *testing.T) {
 	v := newVillage(t, 3, 1, 2, 3)
 	for _, n := range v.nodes {

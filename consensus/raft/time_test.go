@@ -112,8 +112,8 @@ func TestClockQuorum(t *testing.T) {
 	})
 }
 
-// TestClockOfAll: if the clocks of all members are set forwards, the log's clock follows. If they
-// are set back, it stands still.
+// TestClockOfAll: if the clocks of all members are set forwards, the log's clock follows. If the
+// members' clocks are set back, the log's clock stops.
 func TestClockOfAll(t *testing.T) {
 	testenv.NotShort(t)
 	for _, members := range []int{1, 2, 3} {

@@ -15,8 +15,8 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestScripts plays random scripts on a ZooKeeper and on each target, and compares the answers. For
-// a difference, it prints the shortest script that it finds. LEDGERD_SEED repeats a run, and
+// TestScripts plays random scripts on a ZooKeeper and on each target, and compares the answers. On a
+// difference, the test shrinks the script and prints the result. LEDGERD_SEED repeats a run.
 // LEDGERD_ZOOKEEPER_SCRIPTS sets the number of scripts. Only the long tier tries new seeds.
 func TestScripts(t *testing.T) {
 	reference := zookeeper.Start(t, 1)

@@ -20,7 +20,7 @@ import (
 type summary struct {
 	steps  []step
 	passed map[string]bool // by the name of the test
-	// elsewhere maps the command of another tier to the tests that were left to it.
+	// elsewhere has the skipped tests of other tiers. The key is the tier's command.
 	elsewhere map[string][]string
 	// Each list has one line for each test, step or remark.
 	skipped, failed, notes []string
