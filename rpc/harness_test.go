@@ -39,12 +39,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 
 	logconsensus "ledgerd/consensus"
 	"ledgerd/contracts"
 	"ledgerd/ledger"
 	ledgerpool "ledgerd/ledger/txpool"
+	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
 
@@ -863,8 +863,7 @@ func startNode(t *testing.T, opts Options) *testNode {
 
 func startNodeOn(t *testing.T, l net.Listener, opts Options) *testNode {
 	t.Helper()
-	ignore := goleak.IgnoreCurrent()
-	t.Cleanup(func() { goleak.VerifyNone(t, ignore) })
+	testenv.NoLeaks(t)
 	chain := newFakeChain(t)
 	if opts.Logger == nil {
 		opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))

@@ -26,10 +26,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
-	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
 	"ledgerd/rpc/feed/protocol"
+	"ledgerd/test/testenv"
 )
 
 const patience = 10 * time.Second // for expected events
@@ -44,8 +44,7 @@ type testFeed struct {
 
 func startFeed(t testing.TB, opts Options) *testFeed {
 	t.Helper()
-	ignore := goleak.IgnoreCurrent()
-	t.Cleanup(func() { goleak.VerifyNone(t, ignore) })
+	testenv.NoLeaks(t)
 	c := newTestChain()
 	opts.Segments = c.Segments
 	if opts.Logger == nil {
