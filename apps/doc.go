@@ -38,7 +38,7 @@
 //     Player.Sync before it reads. After a consensus.ErrUnknownFate it must not say that nothing
 //     happened.
 //  3. A function Kind that declares the application (view.AppKind). Call it in
-//     cmd/ledgerd/internal/specs/apps.go, in your own copy of this repository: other modules cannot
+//     node/specs/apps.go, in your own copy of this repository: other modules cannot
 //     import the node. A port of its own also needs settings and wiring in cmd/ledgerd.
 //     `ledgerd log reconfigure --apps +NAME` adds the application to a network. The Kind's
 //     function Describe says in a line what a command does, for the people who read the log.

@@ -20,8 +20,8 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/devkeys"
-	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/node"
+	"ledgerd/node/devkeys"
 	"ledgerd/rpc/feed/protocol"
 	"ledgerd/test/testenv"
 )

@@ -8,8 +8,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
-	"ledgerd/cmd/ledgerd/internal/request"
 	"ledgerd/consensus"
+	"ledgerd/node/request"
 )
 
 // Usage of the flags that `log reconfigure` and `log recover propose` have in common.

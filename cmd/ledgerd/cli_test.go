@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/home"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node/home"
 )
 
 // command runs one command line in this process.

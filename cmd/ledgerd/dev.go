@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"ledgerd/cmd/ledgerd/internal/config"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/ledger"
+	"ledgerd/node"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
 )
 
 // Where wallets and clients of etcd and of PostgreSQL look for a local node.

@@ -15,9 +15,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"ledgerd/apps/zookeeper"
-	"ledgerd/cmd/ledgerd/internal/devkeys"
-	"ledgerd/cmd/ledgerd/internal/home"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node/devkeys"
+	"ledgerd/node/home"
 	"ledgerd/rpc"
 )
 

@@ -8,10 +8,10 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/spf13/pflag"
 
-	"ledgerd/cmd/ledgerd/internal/home"
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/fork"
+	"ledgerd/node/home"
 )
 
 // devForkFlags name another chain that a development chain continues.

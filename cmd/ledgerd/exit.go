@@ -11,15 +11,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/config"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/network"
-	"ledgerd/cmd/ledgerd/internal/node"
-	"ledgerd/cmd/ledgerd/internal/snapshot"
-	"ledgerd/cmd/ledgerd/internal/specs"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/ledger"
+	"ledgerd/node"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
+	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
+	"ledgerd/testnet/launch"
 )
 
 // An exitCode tells scripts and supervisors why the process ended. Most numbers are those of BSD's
@@ -76,7 +76,7 @@ var exitCodes = []exitRow{
 		"nothing has changed; solve the problem in the message and ask again", is(errNotReconfigured)},
 	{exitInUse, "another process uses the home", "stop the other process, or wait for it", is(home.ErrInUse, consensus.ErrLocked)},
 	{exitPermission, "other users can read a file with a secret", "chmod 600; make a new secret if somebody may have read it", is(home.ErrTooOpen)},
-	{exitCannotMake, "a file or folder cannot be made, or exists already", "check the path in the message", is(home.ErrCannotCreate, home.ErrExists, network.ErrNotEmpty, snapshot.ErrExists)},
+	{exitCannotMake, "a file or folder cannot be made, or exists already", "check the path in the message", is(home.ErrCannotCreate, home.ErrExists, launch.ErrNotEmpty, snapshot.ErrExists)},
 	{exitUnavailable, "the node cannot listen on an address, or another node does not answer", "check the address in the message", isUnavailable},
 	{exitKilled, "a second signal ended the process during its clean stop", "restart; the node replays the end of the log", nil},
 }
@@ -89,7 +89,7 @@ func codeOf(err error) exitCode {
 	if err == nil {
 		return exitOK
 	}
-	var ended *network.Ended
+	var ended *launch.Ended
 	if errors.As(err, &ended) && ended.Code > 0 {
 		return exitCode(ended.Code) // `testnet up` ends with the code of the node, which is from this table
 	}
@@ -116,7 +116,7 @@ func is(targets ...error) func(error) bool {
 func isUsage(err error) bool {
 	var usage usageError
 	var setting *config.Error
-	return errors.As(err, &usage) || errors.As(err, &setting) || errors.Is(err, home.ErrNotHome) || errors.Is(err, network.ErrNoNetwork)
+	return errors.As(err, &usage) || errors.As(err, &setting) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork)
 }
 
 func isStorage(err error) bool {

@@ -24,7 +24,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/devkeys"
+	"ledgerd/node/devkeys"
 	"ledgerd/test/testenv"
 )
 

@@ -18,8 +18,8 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/devkeys"
-	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/node"
+	"ledgerd/node/devkeys"
 	"ledgerd/test/testenv"
 )
 

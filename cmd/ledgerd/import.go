@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/node"
 )
 
 func (c console) importChain() *cobra.Command {

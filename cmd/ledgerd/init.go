@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/config"
-	"ledgerd/cmd/ledgerd/internal/devkeys"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/node"
-	"ledgerd/cmd/ledgerd/internal/specs"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
+	"ledgerd/node/config"
+	"ledgerd/node/devkeys"
+	"ledgerd/node/home"
+	"ledgerd/node/specs"
 )
 
 // initFlags are the flags of `ledgerd init`.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/config"
-	"ledgerd/cmd/ledgerd/internal/home"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
 )
 
 // TestInitObserver: `init` makes the home of a node that is not in the genesis only with

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/apps/sql/postgres"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/request"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
 	"ledgerd/rpc"
 )
 

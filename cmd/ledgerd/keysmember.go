@@ -14,12 +14,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/config"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/request"
-	"ledgerd/cmd/ledgerd/internal/specs"
 	"ledgerd/consensus"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 // memberPort is the default port for the other members. Engines use the next ones.

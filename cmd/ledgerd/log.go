@@ -21,9 +21,9 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/home"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/node/home"
 	"ledgerd/rpc"
 )
 

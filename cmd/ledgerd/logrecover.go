@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/node"
-	"ledgerd/cmd/ledgerd/internal/recovery"
-	"ledgerd/cmd/ledgerd/internal/request"
 	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/recovery"
+	"ledgerd/node/request"
 	"ledgerd/rpc"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"ledgerd/cmd/ledgerd/internal/config"
+	"ledgerd/node/config"
 )
 
 // tuneCollector sets how far the heap grows between two garbage collections. Execution allocates

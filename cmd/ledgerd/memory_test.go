@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/config"
+	"ledgerd/node/config"
 )
 
 func TestHeapLimit(t *testing.T) {

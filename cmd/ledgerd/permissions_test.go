@@ -9,8 +9,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/devkeys"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node/devkeys"
 	"ledgerd/test/testenv"
 )
 

@@ -31,11 +31,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/kv"
-	"ledgerd/cmd/ledgerd/internal/devkeys"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/node"
+	"ledgerd/node/devkeys"
+	"ledgerd/node/home"
 	"ledgerd/test/testenv"
 )
 

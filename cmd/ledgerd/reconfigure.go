@@ -19,12 +19,12 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/request"
-	"ledgerd/cmd/ledgerd/internal/specs"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 // errNotReconfigured means that a request failed and has changed nothing.

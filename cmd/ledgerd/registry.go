@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/home"
+	"ledgerd/node/home"
 	"ledgerd/rpc"
 	"ledgerd/rpc/registry"
 )

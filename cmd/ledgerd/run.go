@@ -9,8 +9,8 @@ import (
 	"os"
 	"sync"
 
-	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/ledger"
+	"ledgerd/node"
 )
 
 // serve runs a node until ctx ends, for dev and start. It calls opened after the node has opened

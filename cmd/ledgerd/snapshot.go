@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/node"
+	"ledgerd/node/home"
 )
 
 func (c console) snapshot() *cobra.Command {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/cmd/ledgerd/internal/node"
+	"ledgerd/node"
 	"ledgerd/test/testenv"
 )
 

@@ -3,10 +3,10 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/config"
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
 )
 
 func (c console) start() *cobra.Command {

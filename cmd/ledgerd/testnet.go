@@ -12,10 +12,10 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/home"
-	"ledgerd/cmd/ledgerd/internal/network"
-	"ledgerd/cmd/ledgerd/internal/specs"
+	"ledgerd/node/home"
+	"ledgerd/node/specs"
 	"ledgerd/testnet"
+	"ledgerd/testnet/launch"
 )
 
 func (c console) testnet() *cobra.Command {
@@ -101,12 +101,12 @@ func (f *testnetFlags) shaped(cmd *cobra.Command) bool {
 }
 
 // init makes the network.
-func (f *testnetFlags) init(cmd *cobra.Command, dir string) (*network.Network, error) {
+func (f *testnetFlags) init(cmd *cobra.Command, dir string) (*launch.Network, error) {
 	m, err := f.load(cmd)
 	if err != nil {
 		return nil, err
 	}
-	n, err := network.Init(cmd.Context(), dir, m)
+	n, err := launch.Init(cmd.Context(), dir, m)
 	if errors.Is(err, specs.ErrUnknownEngine) {
 		return nil, usageError{err}
 	}
@@ -153,7 +153,7 @@ Run one node with ` + "`ledgerd start --home DIR/nodeI`" + `, or all with ` + "`
 	return cmd
 }
 
-func printNetwork(w io.Writer, n *network.Network) {
+func printNetwork(w io.Writer, n *launch.Network) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "chain id\t%d\nengine\t%s\nnetwork id\t%v\nadministrator\t%s\naccounts\t%s\n", n.ChainID, n.Engine, n.NetworkID, n.AdminKey, n.Accounts)
 	for _, node := range n.Nodes {
@@ -210,7 +210,7 @@ func (c console) runTestnetUp(cmd *cobra.Command, f testnetFlags) (err error) {
 	case exists && f.shaped(cmd):
 		return usagef("%s has a network; --nodes, --engine and similar flags are only for a new one", dir)
 	case !exists && f.dir != "" && !f.shaped(cmd):
-		return fmt.Errorf("%s %w", dir, network.ErrNoNetwork)
+		return fmt.Errorf("%s %w", dir, launch.ErrNoNetwork)
 	case !exists:
 		n, err := f.init(cmd, dir)
 		if err != nil {
@@ -226,5 +226,5 @@ func (c console) runTestnetUp(cmd *cobra.Command, f testnetFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	return network.Up(cmd.Context(), network.Options{Dir: dir, Program: program, Stdout: c.stdout, Stderr: c.stderr})
+	return launch.Up(cmd.Context(), launch.Options{Dir: dir, Program: program, Stdout: c.stdout, Stderr: c.stderr})
 }

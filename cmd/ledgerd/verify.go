@@ -7,8 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/cmd/ledgerd/internal/node"
 	"ledgerd/ledger"
+	"ledgerd/node"
 )
 
 func (c console) verify() *cobra.Command {

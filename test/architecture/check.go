@@ -39,14 +39,15 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
+	{dir: "cmd/ledgerd", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "node", "testnet", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
+	{dir: "node", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
 	{dir: "rpc", imports: []string{"ledger", "vm", "consensus"}, tests: []string{"contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
 	{dir: "web"},
 	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest"}},
-	{dir: "testnet", imports: []string{"ledger", "consensus", "contracts"}},
+	{dir: "testnet", imports: []string{"node", applications, "vm", "ledger", "consensus", "contracts"}},
 
 	{dir: "consensus", tests: []string{applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
@@ -57,11 +58,11 @@ var rooms = []room{
 	{dir: "consensus/sim", imports: []string{"consensus", local, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
-	{dir: "test", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "cmd/ledgerd"}, testOnly: true},
+	{dir: "test", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.
-var topFolders = []string{"apps", "bin", "cmd", "consensus", "contracts", "docs", "ledger", "rpc", "test", "testnet", "vm", "web"}
+var topFolders = []string{"apps", "bin", "cmd", "consensus", "contracts", "docs", "ledger", "node", "rpc", "test", "testnet", "vm", "web"}
 
 // Only the engine that lists a consensus library as foreign may import it. No package below
 // consensus may import goEthereum.

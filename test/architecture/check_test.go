@@ -105,7 +105,7 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"an application names an engine", "apps/kv/kv.go", "m/consensus/raft", "only cmd/ledgerd and tests import an engine"},
 		{"the log knows an application", "consensus/view/host.go", "m/apps/counter", "but consensus imports no other room"},
 		{"the log's test uses an application", "consensus/view/host_test.go", "m/apps/counter", ""},
-		{"the command is imported", "rpc/open.go", "m/cmd/ledgerd/internal/config", "but rpc imports only"},
+		{"the command is imported", "rpc/open.go", "m/node/config", "but rpc imports only"},
 		{"a test room is imported", "ledger/open.go", "m/test/crash", "which only tests may import"},
 		{"consensus knows go-ethereum", "consensus/types.go", geth + "/common", "consensus knows nothing of the EVM"},
 		{"an engine knows go-ethereum", "consensus/comet/types.go", geth + "/rlp", "consensus knows nothing of the EVM"},

@@ -1,9 +1,0 @@
-//go:build unix && !linux
-
-package network
-
-import "syscall"
-
-// childAttributes puts a node into its own process group. So a Ctrl-C at the terminal reaches it
-// only once, through Up.
-func childAttributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

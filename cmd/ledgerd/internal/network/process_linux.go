@@ -1,9 +1,0 @@
-package network
-
-import "syscall"
-
-// childAttributes puts a node into its own process group. So a Ctrl-C at the terminal reaches it
-// only once, through Up. The kernel stops the node when this process ends.
-func childAttributes() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGTERM}
-}

@@ -1,0 +1,226 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/consensus/view"
+	"ledgerd/node/home"
+	"ledgerd/node/specs"
+	"ledgerd/rpc"
+)
+
+// peers has the other nodes of the network, and the listener for them.
+type peers struct {
+	key       ed25519.PrivateKey  // of this node
+	observers []ed25519.PublicKey // keys of non-members that may read and append
+	bootstrap []consensus.Member
+	directory *peer.Directory
+	node      *peer.Node // nil if this node has no peers
+	all       *peer.Peers
+	client    *peer.LogClient
+	chain     atomic.Pointer[[]consensus.Segment]
+}
+
+// openPeers opens the listener for the other nodes, if the genesis has members. Until the log is
+// open, the listener only serves messages of the engines.
+func (n *Node) openPeers(context.Context) error { return n.openPeersAt("") }
+
+// openPeersAt is openPeers with an address for the listener. "" means the configured address.
+func (n *Node) openPeersAt(address string) error {
+	first := n.opts.Genesis.Spec()
+	if n.opts.Home == "" || len(first.Members) == 0 {
+		return nil
+	}
+	key, err := home.ReadKey(n.opts.Home.NodeKey())
+	if err != nil {
+		return err
+	}
+	id, err := n.opts.Genesis.NetworkID()
+	if err != nil {
+		return err
+	}
+	p := &peers{key: key, directory: peer.NewDirectory(), observers: n.opts.Config.Peer.ObserverKeys()}
+	for _, b := range n.opts.Config.Peer.BootstrapPeers() {
+		p.bootstrap = append(p.bootstrap, consensus.Member{NodeKey: b.Key, PeerAddress: b.Address})
+	}
+	// The stored chain is not known yet. Until then, the members of the first segment may connect.
+	begin := consensus.Request{NetworkID: id, Epoch: 1, Spec: first}.Segment()
+	begin.Base = 1
+	p.follow([]consensus.Segment{begin}, nil)
+	self, _ := first.Member(p.publicKey())
+	address = cmp.Or(address, n.opts.Config.Peer.Listen, self.PeerAddress, anyLoopback)
+	p.node, err = peer.Listen(peer.Options{
+		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: verifyEnd,
+		Logger: n.opts.Logger.With("part", "peer"), Registerer: n.registry,
+	})
+	if err != nil {
+		return fmt.Errorf("%w on %s (peer.listen): %w", ErrListen, address, err)
+	}
+	n.peers = p
+	n.onClose(p.node.Close)
+	p.all, p.client = p.node.Peers(p.known), p.node.LogClient(p.known)
+	n.opts.Logger.Info("peers", "listen", p.node.Addr().String(), "nodeKey", fmt.Sprintf("%x", []byte(p.publicKey())))
+	return nil
+}
+
+// anyLoopback is the address of a node without a configured address. Other nodes cannot reach it,
+// but it can connect to them.
+const anyLoopback = "127.0.0.1:0"
+
+func (p *peers) publicKey() ed25519.PublicKey { return p.key.Public().(ed25519.PublicKey) }
+
+// follow updates the list of nodes that may connect, from the current chain.
+func (p *peers) follow(chain, prepared []consensus.Segment) {
+	p.chain.Store(&chain)
+	p.directory.Set(peer.View{Segments: chain, Prepared: prepared, Observers: p.observers, Bootstrap: p.bootstrap})
+}
+
+// prove asks a node for its engine's proof of the log's digest at an LSN, and verifies the proof.
+func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {
+	proof, err := p.all.Attest(ctx, from, lsn)
+	if err != nil {
+		return nil, err
+	}
+	return proof, verify(seg, lsn, digest, proof)
+}
+
+// verify returns what is wrong with a proof, if the segment's engine has proofs.
+func verify(seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest, proof []byte) error {
+	kind, err := specs.Kind(seg.Spec.Engine)
+	if err != nil || kind.Verify == nil {
+		return err
+	}
+	return kind.Verify(seg, lsn, digest, proof)
+}
+
+// verifyEnd verifies the end of a segment from another node. The administrators must have signed
+// it. If the segment's engine has proofs, a proof must also show that a quorum of the members has
+// ordered the Seal. A recovery has only the signatures.
+func verifyEnd(seg consensus.Segment, end consensus.SegmentEnd) error {
+	if err := end.Verify(seg); err != nil || end.Recovery != nil {
+		return err
+	}
+	return verify(seg, end.Seal.LSN, end.Seal.Digest, end.Proof)
+}
+
+// known returns the nodes that this node may ask: the members of all segments, newest first, and
+// the nodes of peer.bootstrap.
+func (p *peers) known() []consensus.Member {
+	var all []consensus.Member
+	seen := make(map[string]bool)
+	add := func(members []consensus.Member) {
+		for _, m := range members {
+			if !seen[string(m.NodeKey)] {
+				seen[string(m.NodeKey)] = true
+				all = append(all, m)
+			}
+		}
+	}
+	for _, seg := range slices.Backward(*p.chain.Load()) {
+		add(seg.Spec.Members)
+	}
+	add(p.bootstrap)
+	return all
+}
+
+// serveLog lets the other nodes read the log and append to it.
+func (n *Node) serveLog() {
+	if n.peers == nil {
+		return
+	}
+	n.peers.node.Serve(n.log)
+	n.onClose(func() error { n.peers.node.Serve(nil); return nil })
+}
+
+// logPeers sets the log's options for the other nodes.
+func (n *Node) logPeers(o *consensus.Options) {
+	if n.peers == nil {
+		return
+	}
+	o.Self, o.Peers, o.OnChain = n.peers.key, n.peers.all, n.peers.follow
+	o.Observe, o.Remedy = n.observer(), takeInAgain
+}
+
+// takeInAgain returns the command that admits a member with a new disk again, under a new id.
+func takeInAgain(_ consensus.Segment, m consensus.Member) string {
+	return fmt.Sprintf("`ledgerd log reconfigure --replace %v` admits it again", m)
+}
+
+// sharedLog adapts the log to rpc.SharedLog.
+type sharedLog struct {
+	*consensus.VirtualLog
+	*reconfigurations
+	peers    *peers
+	host     *view.Host
+	progress *progress
+}
+
+// Applications implements rpc.SharedLog.
+func (l sharedLog) Applications() (all []rpc.AppStatus) {
+	for _, p := range l.host.Players() {
+		all = append(all, rpc.AppStatus{Name: p.Name(), Applied: p.Applied(), Durable: p.Durable(), Err: p.Err()})
+	}
+	return all
+}
+
+// Describe implements rpc.SharedLog.
+func (l sharedLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {
+	kind, err := specs.App(app)
+	if err != nil {
+		return []string{err.Error()}, 0
+	}
+	return kind.DescribeRecord(payload, most)
+}
+
+// askLeader is the time for which Status waits for the leader's status.
+const askLeader = 500 * time.Millisecond
+
+// Status returns the status of this node. A follower hears only from its leader, so Status asks the
+// leader for the state of the other members. If the leader does not answer, their state is
+// MemberUnknown.
+func (l sharedLog) Status() consensus.Status {
+	s := l.VirtualLog.Status()
+	unknown := func(m consensus.MemberStatus) bool { return m.State == consensus.MemberUnknown }
+	leader, ok := l.member(s.Loglet.Leader)
+	if !ok || s.Loglet.Leads || l.peers == nil || !slices.ContainsFunc(s.Loglet.Members, unknown) {
+		return s
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), askLeader)
+	defer cancel()
+	theirs, err := l.peers.all.Status(ctx, leader)
+	if err == nil && theirs.Epoch == s.Epoch && len(theirs.Loglet.Members) == len(s.Loglet.Members) {
+		s.Loglet.Members = theirs.Loglet.Members
+	}
+	return s
+}
+
+// member returns the member of the newest segment with an id.
+func (l sharedLog) member(id uint64) (consensus.Member, bool) {
+	segments := l.Segments()
+	return segments[len(segments)-1].Spec.MemberByID(id)
+}
+
+// lastSpec returns the spec of the newest segment.
+func lastSpec(log interface{ Segments() []consensus.Segment }) consensus.Spec {
+	segments := log.Segments()
+	return segments[len(segments)-1].Spec
+}
+
+// missing returns the names of the missing members, sorted.
+func missing(s consensus.LogletStatus, spec consensus.Spec) (names []string) {
+	for _, m := range s.Members {
+		if m.State == consensus.MemberMissing {
+			names = append(names, spec.NameOf(m.ID))
+		}
+	}
+	slices.Sort(names)
+	return names
+}

@@ -1,0 +1,203 @@
+package recovery
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/ledger/genesis"
+	"ledgerd/node/request"
+)
+
+func key(n int) ed25519.PrivateKey {
+	return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{byte(n)}, ed25519.SeedSize))
+}
+
+func public(n int) ed25519.PublicKey { return key(n).Public().(ed25519.PublicKey) }
+
+var network = consensus.NetworkID{1}
+
+// spec has five members and an administrator.
+func spec() consensus.Spec {
+	s := consensus.Spec{Engine: "raft", Admins: []ed25519.PublicKey{public(100)}, Threshold: 1}
+	for id := range 5 {
+		s.Members = append(s.Members, consensus.Member{ID: uint64(id + 1), Name: fmt.Sprintf("bank-%d", id+1), NodeKey: public(id + 1), PeerAddress: fmt.Sprintf("n%d:1", id+1)})
+	}
+	return s
+}
+
+// node is a store of a node that holds n entries of a session.
+func node(t *testing.T, session, n uint64) *consensus.Store {
+	t.Helper()
+	s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: network, Genesis: spec(), Window: 16})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, s.Close()) })
+	require.NoError(t, s.Vouch(1))
+	fill(t, s, session, 1, n)
+	return s
+}
+
+// fill appends records to the last segment.
+func fill(t *testing.T, s *consensus.Store, session, from, to uint64) {
+	t.Helper()
+	r, err := s.Replica(consensus.Epoch(len(s.Segments())))
+	require.NoError(t, err)
+	defer r.Close()
+	b := consensus.Batch{Applied: to, Sync: true}
+	for seq := from; seq <= to; seq++ {
+		b.Items = append(b.Items, consensus.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
+	}
+	_, err = r.Apply(b)
+	require.NoError(t, err)
+}
+
+// status goes through a file.
+func status(t *testing.T, s *consensus.Store, id int, at ...consensus.LSN) Status {
+	t.Helper()
+	st, err := ReadStatus(s, public(id), at...)
+	require.NoError(t, err)
+	text, err := json.Marshal(st)
+	require.NoError(t, err)
+	again, err := DecodeStatus(text)
+	require.NoError(t, err)
+	require.Equal(t, st, again)
+	return again
+}
+
+func sign(r consensus.Recovery) consensus.SignedRecovery {
+	return consensus.SignedRecovery{Recovery: r, Signatures: []consensus.Signature{r.Sign(key(100))}}
+}
+
+// TestPropose: the proposal has the longest log, can be applied to every survivor, and has all
+// warnings.
+func TestPropose(t *testing.T) {
+	long, short := node(t, 1, 1000), node(t, 1, 990)
+	p, err := Propose([]Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
+	require.NoError(t, err)
+	require.Equal(t, []any{consensus.Epoch(2), uint64(1), consensus.LSN(1001)}, []any{p.Epoch, p.Count, p.Base})
+	require.Equal(t, []uint64{2, 4}, []uint64{p.Spec.Members[0].ID, p.Spec.Members[1].ID})
+	said := strings.Join(p.Warnings, "\n")
+	require.Contains(t, said, "2 of the 5 members of epoch 1 survive: acknowledged entries after lsn 1000 may be lost")
+	for _, id := range []string{"bank-1 ", "bank-3 ", "bank-5 "} {
+		require.Contains(t, said, "fence "+id)
+	}
+	require.Len(t, p.Warnings, 4)
+	for _, s := range []*consensus.Store{long, short} {
+		_, err := s.Recover(sign(p.Recovery))
+		require.NoError(t, err)
+	}
+
+	p, err = Propose([]Status{status(t, node(t, 1, 5), 1), status(t, node(t, 1, 5), 2), status(t, node(t, 1, 5), 3)}, request.Change{})
+	require.NoError(t, err)
+	require.Contains(t, p.Warnings[0], "start them, and nothing is lost")
+
+	// A survivor that was not a member needs --members and --vouch.
+	observer := node(t, 1, 5)
+	_, err = Propose([]Status{status(t, observer, 9)}, request.Change{})
+	require.ErrorContains(t, err, "set --members or --add")
+	st := status(t, observer, 9)
+	st.Vouched = false
+	p, err = Propose([]Status{st}, request.Change{Names: []string{"bank-1"}, Add: []genesis.Member{{Name: "bank-9", NodeKey: genesis.HexKey(public(9)), PeerAddress: "n9:1"}}})
+	require.NoError(t, err)
+	require.Equal(t, uint64(6), p.Spec.Members[1].ID)
+	require.Contains(t, strings.Join(p.Warnings, "\n"), "bank-9 does not vote unless you apply the recovery there with --vouch")
+}
+
+// TestProposeContradiction: if no log is a prefix of the other, there is no proposal. If the
+// digests cannot show it, there is a warning.
+func TestProposeContradiction(t *testing.T) {
+	_, err := Propose([]Status{status(t, node(t, 1, 300), 1), status(t, node(t, 2, 290), 2)}, request.Change{})
+	require.ErrorIs(t, err, errContradiction)
+
+	long, short := node(t, 1, 5000), node(t, 1, 1101)
+	p, err := Propose([]Status{status(t, long, 1), status(t, short, 2)}, request.Change{})
+	require.NoError(t, err)
+	require.Contains(t, p.Warnings[0], "was compared only up to lsn")
+	require.Contains(t, p.Warnings[0], "--at 1101")
+	p, err = Propose([]Status{status(t, long, 1, 1101), status(t, short, 2)}, request.Change{})
+	require.NoError(t, err)
+	require.NotContains(t, p.Warnings[0], "compared")
+
+	other := status(t, short, 2)
+	other.Network[5]++
+	_, err = Propose([]Status{status(t, long, 1), other}, request.Change{})
+	require.Error(t, err)
+	_, err = Propose(nil, request.Change{})
+	require.Error(t, err)
+}
+
+// TestProposeAgain: after a recovery, a longer log turns up. The new recovery has a higher count.
+func TestProposeAgain(t *testing.T) {
+	long, short := node(t, 1, 50), node(t, 1, 20)
+	p, err := Propose([]Status{status(t, short, 2)}, request.Change{})
+	require.NoError(t, err)
+	_, err = short.Recover(sign(p.Recovery))
+	require.NoError(t, err)
+	fill(t, short, 3, 1, 5)
+	p, err = Propose([]Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
+	require.NoError(t, err)
+	require.Equal(t, []any{consensus.Epoch(2), uint64(2), consensus.LSN(51)}, []any{p.Epoch, p.Count, p.Base})
+	plan, err := short.Recover(sign(p.Recovery))
+	require.NoError(t, err)
+	require.True(t, plan.Pending)
+	require.Equal(t, consensus.LSN(21), plan.Cut)
+	p, err = Propose([]Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
+	require.NoError(t, err)
+	require.Equal(t, uint64(3), p.Count, "the second is pending at a survivor")
+}
+
+// promised returns the status of a node with further entries in its raft log that it has not
+// applied.
+func promised(t *testing.T, s *consensus.Store, id int, session, to, term uint64) Status {
+	t.Helper()
+	st := status(t, s, id)
+	r, err := s.Replica(1)
+	require.NoError(t, err)
+	defer r.Close()
+	var items []consensus.Item
+	for seq := uint64(st.Tail); seq <= to; seq++ {
+		items = append(items, consensus.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
+	}
+	verdicts, err := r.Judge(consensus.Batch{Items: items})
+	require.NoError(t, err)
+	st.GoOn(verdicts, term, to)
+	text, err := json.Marshal(st)
+	require.NoError(t, err)
+	again, err := DecodeStatus(text)
+	require.NoError(t, err)
+	require.Equal(t, st, again)
+	return again
+}
+
+// TestProposeSalvage: the proposal appends the unapplied raft entries of the survivor that would
+// win an election.
+func TestProposeSalvage(t *testing.T) {
+	long, short := node(t, 1, 100), node(t, 1, 90)
+	propose := func(all ...Status) Proposal {
+		t.Helper()
+		p, err := Propose(all, request.Change{})
+		require.NoError(t, err)
+		return p
+	}
+	p := propose(promised(t, short, 2, 1, 105, 1), promised(t, long, 4, 1, 103, 1))
+	require.Equal(t, consensus.LSN(106), p.Base, "it is not the one that has applied most")
+	require.Equal(t, []byte(public(2)), []byte(p.From.NodeKey))
+	require.Contains(t, strings.Join(p.Warnings, "\n"), "lsn 101 to 105 are only in the raft log of bank-2")
+	whole := node(t, 1, 105)
+	require.Equal(t, status(t, whole, 1).Digest, p.Digest)
+
+	p = propose(promised(t, short, 2, 1, 105, 1), promised(t, long, 4, 3, 102, 2))
+	require.Equal(t, consensus.LSN(103), p.Base, "a later term goes before a longer log")
+
+	other := promised(t, short, 2, 7, 120, 9) // of a leader that was not followed
+	p = propose(other, status(t, long, 4))
+	require.Equal(t, consensus.LSN(101), p.Base)
+	require.Contains(t, strings.Join(p.Warnings, "\n"), "do not continue the longest log")
+	require.Nil(t, promised(t, short, 2, 1, 90, 1).Unapplied)
+}

@@ -1,0 +1,185 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
+)
+
+// A node was away, and all other nodes have trimmed its next entries. It continues from a snapshot:
+//
+//	Run     fetch a newer snapshot, verify it, and let a quorum confirm it (join.go)
+//	        return a Rejoin; until then, the node serves its old data
+//	Open    make a new log and ledger beside the data        after a crash: the old data
+//	        the new log takes over the votes of the old one
+//	        (consensus.RejoinStore)
+//	        exchange the two directories                     after a crash: the old or the new data
+//	        open the node as usual                           (snapshot.CleanUp)
+//
+// A member of a Raft segment stays a member, if the snapshot ends before the entries that its
+// leader has told it to fetch. Any other node becomes an observer.
+
+// A Rejoin is the error of Run if the node must continue from a snapshot. The caller opens the node
+// again with it (Options.Rejoin).
+type Rejoin struct {
+	path string
+	lsn  consensus.LSN // of the snapshot
+}
+
+func (r *Rejoin) Error() string { return fmt.Sprintf("restart from a snapshot at lsn %d", r.lsn) }
+
+const (
+	// rejoinPatience is how long the next entry must be missing on every peer before the node
+	// rejoins. A briefly absent peer may still have it.
+	rejoinPatience = 5 * time.Second
+	// rejoinPause is the time until the next attempt after a snapshot could not replace the data.
+	rejoinPause = 10 * time.Minute
+)
+
+// watchBehind makes Run return a Rejoin if the node can only continue from a snapshot.
+func (n *Node) watchBehind(ctx context.Context) error {
+	if n.peers == nil || n.snapshots == nil {
+		return nil
+	}
+	patience := rejoinPatience
+	if n.rejoinFailed {
+		patience = rejoinPause
+	}
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for since, told := time.Now(), false; ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker.C:
+		}
+		s := n.log.Status()
+		if s.Loglet.State != consensus.StateTrimmed {
+			since, told = time.Now(), false
+			continue
+		}
+		if time.Since(since) < patience {
+			continue
+		}
+		r, err := n.fetchAhead(ctx, s)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case err == nil:
+			n.opts.Logger.Warn("the other nodes have trimmed the next entries; continuing from a snapshot", "lsn", uint64(s.Tail), "snapshot", uint64(r.lsn))
+			n.fail(r)
+			return nil
+		case !told:
+			n.opts.Logger.Warn("the other nodes have trimmed the next entries, and none has a newer snapshot yet", "lsn", uint64(s.Tail), "err", err)
+			told = true
+		}
+	}
+}
+
+// fetchAhead fetches a snapshot from which the node can continue, and lets the members confirm it.
+func (n *Node) fetchAhead(ctx context.Context, s consensus.Status) (*Rejoin, error) {
+	ahead := func(infos []peer.SnapshotInfo) (peer.SnapshotInfo, bool) {
+		i := slices.IndexFunc(infos, func(i peer.SnapshotInfo) bool {
+			return i.LSN >= s.Tail && (s.Loglet.Awaits == 0 || i.LSN < s.Loglet.Awaits)
+		})
+		if i < 0 {
+			return peer.SnapshotInfo{}, false
+		}
+		return infos[i], true
+	}
+	path := filepath.Join(n.opts.Home.SnapshotsDir(), "rejoining")
+	f, err := n.fetchConfirmed(ctx, path, ahead)
+	if err != nil {
+		return nil, errors.Join(err, removed(path))
+	}
+	return &Rejoin{path: path, lsn: f.LSN}, f.Close()
+}
+
+// rejoin replaces the data by the snapshot of Options.Rejoin, if it is set. If that fails, the node
+// continues with its old data.
+func (n *Node) rejoin(ctx context.Context) error {
+	r := n.opts.Rejoin
+	if r == nil {
+		return nil
+	}
+	err := n.replace(ctx, r)
+	if ctx.Err() == nil && err != nil {
+		n.rejoinFailed = true
+		n.opts.Logger.Error("cannot use the snapshot; continuing with the old data", "lsn", uint64(r.lsn), "err", err)
+		err = nil
+	}
+	return errors.Join(err, removed(r.path))
+}
+
+func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
+	defer guard(&err)
+	f, err := snapshot.OpenFile(ctx, r.path, func(uint64, uint64) {})
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	whole, member := false, false
+	t := n.restoreTarget()
+	t.Keep = func() bool { return whole || n.holdsMore() }
+	t.MakeLog = func(ctx context.Context, opts consensus.StoreOptions, state consensus.LogState) error {
+		old := opts
+		old.Dir = n.at.log
+		store, err := consensus.OpenStore(ctx, old)
+		if err != nil {
+			return err
+		}
+		if member, err = staysMember(store, state); err == nil {
+			whole = store.Trimmed() == 0
+			err = consensus.RejoinStore(ctx, opts, state, store, member)
+		}
+		return errors.Join(err, store.Close())
+	}
+	head, err := f.Restore(ctx, t, func(uint64, uint64) {})
+	if err != nil {
+		return err
+	}
+	n.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "block", head.Number, "head", head.Hash(), "member", member)
+	return nil
+}
+
+// staysMember reports whether a node stays a member of its last segment with a new log in this
+// state.
+func staysMember(store *consensus.Store, state consensus.LogState) (bool, error) {
+	segments := store.Segments()
+	last := segments[len(segments)-1]
+	_, recovered := store.Pending()
+	kind, err := specs.Kind(last.Spec.Engine)
+	if err != nil || kind.Awaited == nil || len(state.Segments) != len(segments) || recovered {
+		return false, err
+	}
+	before, waits, err := kind.Awaited(store, last)
+	if err == nil && waits && state.LSN >= before {
+		err = fmt.Errorf("%w: the snapshot is at lsn %d, but this member needs one before %d", consensus.ErrInvalid, state.LSN, before)
+	}
+	return waits, err
+}
+
+// holdsMore reports whether the data directory has other files than the log, the applications and
+// CometBFT's messages, such as the entries that a recovery has removed.
+func (n *Node) holdsMore() bool {
+	files, err := os.ReadDir(n.opts.Home.DataDir())
+	if err != nil {
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	h := n.opts.Home
+	known := []string{filepath.Base(h.LogDir()), filepath.Base(h.StateDir()), filepath.Base(h.AppsDir())}
+	for _, engine := range specs.Engines() {
+		known = append(known, filepath.Base(h.EngineDir(engine)))
+	}
+	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return !slices.Contains(known, f.Name()) })
+}

@@ -1,0 +1,368 @@
+package request
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
+	"ledgerd/ledger/genesis"
+	"ledgerd/node/config"
+	"ledgerd/node/specs"
+)
+
+// A Change describes the changes for the next segment. A zero field changes nothing. Members have
+// names; Apply assigns their ids.
+type Change struct {
+	Engine string
+	// Names or Members replace the members of the last segment. Then Remove, Replace and Add apply,
+	// in this order.
+	Names   []string         // current or former members
+	Members []genesis.Member // a current member may lack its id and name
+	Remove  []string
+	Replace []genesis.Member // members with a new disk, machine, key or address; missing fields keep their value
+	Add     []genesis.Member
+	// Params has the parameters to set; an empty value removes one.
+	Params map[string]string
+	// Admins, if not empty, replaces all administrators.
+	Admins    []genesis.Administrator
+	Threshold int
+	// Ban and Unban have nodes by their keys, or by their names if they are or were members.
+	Ban, Unban []string
+	// Apps has applications to add, "+NAME", and to remove, "-NAME".
+	Apps []string
+	// AppParams has the parameters to set, by application.
+	AppParams map[string]map[string]string
+}
+
+// Apply applies the change to the last segment of a chain and returns the next spec, which is
+// valid.
+func (c Change) Apply(chain []consensus.Segment) (consensus.Spec, error) {
+	last := chain[len(chain)-1]
+	if last.Spec.Threshold == 0 {
+		return consensus.Spec{}, fmt.Errorf("epoch %d has no administrators, so it can never be changed", last.Epoch)
+	}
+	spec := consensus.Spec{
+		Engine: last.Spec.Engine, Admins: last.Spec.Admins, AdminNames: last.Spec.AdminNames, Threshold: last.Spec.Threshold,
+	}
+	if c.Engine != "" {
+		spec.Engine = c.Engine
+	}
+	kind, err := specs.Kind(spec.Engine)
+	if err != nil {
+		return consensus.Spec{}, err
+	}
+	spec.Faults = kind.Faults
+	if spec.Engine == last.Spec.Engine {
+		spec.Params = maps.Clone(last.Spec.Params)
+	}
+	for name, value := range c.Params {
+		if value == "" {
+			delete(spec.Params, name)
+			continue
+		}
+		if spec.Params == nil {
+			spec.Params = make(map[string]string)
+		}
+		spec.Params[name] = value
+	}
+	if len(spec.Params) == 0 {
+		spec.Params = nil // as after encoding and decoding
+	}
+	if spec.Members, err = c.members(chain); err != nil {
+		return consensus.Spec{}, err
+	}
+	if len(spec.Members) == 0 {
+		return consensus.Spec{}, errors.New("no members are left")
+	}
+	if spec.Banned, err = c.banned(chain, spec); err != nil {
+		return consensus.Spec{}, err
+	}
+	if len(c.Admins) > 0 {
+		genesis.SetAdministrators(&spec, c.Admins)
+	}
+	if c.Threshold > 0 {
+		spec.Threshold = c.Threshold
+	}
+	if spec.Threshold > len(spec.Admins) {
+		return consensus.Spec{}, fmt.Errorf("the threshold is %d, but there are only %d administrators: set --threshold too", spec.Threshold, len(spec.Admins))
+	}
+	if spec.Apps, err = c.applications(last.Spec); err != nil {
+		return consensus.Spec{}, err
+	}
+	return spec, specs.Validate(spec)
+}
+
+// applications returns the applications of the next segment, with the parameters that change.
+func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
+	apps := map[string][]byte{ledger.App: nil}
+	for name := range last.Apps {
+		apps[name] = nil
+	}
+	for _, change := range c.Apps {
+		_, there := apps[change[min(1, len(change)):]]
+		switch name, add := strings.CutPrefix(change, "+"); {
+		case add && there:
+			return nil, fmt.Errorf("the network already has application %s", name)
+		case add:
+			apps[name] = nil
+		case !strings.HasPrefix(change, "-"):
+			return nil, fmt.Errorf("%q: want +NAME to add an application, or -NAME to remove one", change)
+		case !there:
+			return nil, fmt.Errorf("the network has no application %s", change[1:])
+		case change[1:] == ledger.App:
+			return nil, errors.New("the ledger cannot be removed")
+		default:
+			delete(apps, change[1:])
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.AppParams)) {
+		if _, there := apps[name]; !there {
+			return nil, fmt.Errorf("the network has no application %s to set parameters of; add it with --apps +%s", name, name)
+		}
+		apps[name] = view.EncodeParams(c.AppParams[name])
+	}
+	return apps, nil
+}
+
+// members returns the members of the next segment.
+func (c Change) members(chain []consensus.Segment) ([]consensus.Member, error) {
+	ids := newIDs(chain)
+	members, err := c.base(chain, ids)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range c.Remove {
+		i, err := find(members, name)
+		if err != nil {
+			return nil, err
+		}
+		members = slices.Delete(members, i, i+1)
+	}
+	for _, given := range c.Replace {
+		i, err := find(members, given.Name)
+		if err != nil {
+			return nil, fmt.Errorf("%w; use --add for a new member", err)
+		}
+		next := complete(given.Log(), members[i])
+		next.ID = ids.draw()
+		if other, taken := holder(members, next.NodeKey); taken && other.Name != next.Name {
+			return nil, fmt.Errorf("%s cannot have node key %x: %v has it", next.Name, []byte(next.NodeKey), other)
+		}
+		members[i] = next
+	}
+	for _, given := range c.Add {
+		if other, taken := holder(members, ed25519.PublicKey(given.NodeKey)); taken {
+			return nil, fmt.Errorf("%s cannot be added: member %v has the same node key; if that member has a new disk, use --replace %v", given.Name, other, other)
+		}
+		if _, err := find(members, given.Name); err == nil {
+			return nil, fmt.Errorf("%s cannot be added: a member has this name; if it has a new disk or machine, use --replace", given.Name)
+		}
+		next := given.Log()
+		if was, ok := lastSeen(chain, next.NodeKey); ok { // a former member keeps its consensus key and addresses by default
+			next = complete(next, was)
+		}
+		next.ID = ids.draw()
+		members = append(members, next)
+	}
+	return members, nil
+}
+
+// base returns the members before Remove, Replace and Add.
+func (c Change) base(chain []consensus.Segment, ids *memberIDs) (members []consensus.Member, err error) {
+	last := chain[len(chain)-1].Spec
+	for _, name := range c.Names {
+		m, ok := everMember(chain, name)
+		if !ok {
+			return nil, fmt.Errorf("%q was never a member; the members are %s", name, names(last.Members))
+		}
+		members = append(members, m)
+	}
+	for _, given := range c.Members {
+		m := given.Log()
+		if known, ok := last.Member(m.NodeKey); ok {
+			m.ID, m.Name = cmp.Or(m.ID, known.ID), cmp.Or(m.Name, known.Name)
+		}
+		if key, taken := ids.used[m.ID]; taken && !key.Equal(m.NodeKey) {
+			return nil, fmt.Errorf("%v: id %d belongs to node key %x; omit the id to get a new one", m, m.ID, []byte(key))
+		}
+		if m.ID == 0 {
+			m.ID = ids.draw()
+		}
+		ids.next = max(ids.next, m.ID+1)
+		members = append(members, m)
+	}
+	if len(c.Names)+len(c.Members) == 0 {
+		members = slices.Clone(last.Members)
+	}
+	return members, nil
+}
+
+// banned returns the ban list of the next segment. A banned node cannot prepare for its membership,
+// because the other nodes refuse its connections. So it must be unbanned in an earlier request.
+func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed25519.PublicKey, error) {
+	last := chain[len(chain)-1].Spec.Banned
+	at := func(list []ed25519.PublicKey, key ed25519.PublicKey) int {
+		return slices.IndexFunc(list, func(k ed25519.PublicKey) bool { return k.Equal(key) })
+	}
+	list := slices.Clone(last)
+	for _, node := range c.Unban {
+		key, err := nodeKey(chain, node)
+		if err != nil {
+			return nil, err
+		}
+		i := at(list, key)
+		if i < 0 {
+			return nil, fmt.Errorf("node %x is not banned", []byte(key))
+		}
+		list = slices.Delete(list, i, i+1)
+	}
+	for _, node := range c.Ban {
+		key, err := nodeKey(chain, node)
+		if err != nil {
+			return nil, err
+		}
+		if m, ok := next.Member(key); ok {
+			return nil, fmt.Errorf("node %x cannot be banned while it is a member: remove %v too", []byte(key), m)
+		}
+		if at(list, key) < 0 {
+			list = append(list, key)
+		}
+	}
+	for _, m := range next.Members {
+		if at(last, m.NodeKey) >= 0 {
+			return nil, fmt.Errorf("node %x is banned: unban it in a separate request first", []byte(m.NodeKey))
+		}
+	}
+	slices.SortFunc(list, func(a, b ed25519.PublicKey) int { return bytes.Compare(a, b) })
+	if len(list) == 0 {
+		return nil, nil // as after encoding and decoding
+	}
+	return list, nil
+}
+
+// nodeKey returns the key of a node. node is this key, or the name of a current or former member.
+// If several members had the name, the newest one counts.
+func nodeKey(chain []consensus.Segment, node string) (ed25519.PublicKey, error) {
+	for _, seg := range slices.Backward(chain) {
+		if m, ok := seg.Spec.MemberByName(node); ok && len(m.NodeKey) > 0 {
+			return m.NodeKey, nil
+		}
+	}
+	key, err := config.ParseKey(node)
+	if err != nil {
+		return nil, fmt.Errorf("%s is neither the name of a current or former member nor a key: %w", node, err)
+	}
+	return key, nil
+}
+
+// find returns the index of a member in a list.
+func find(members []consensus.Member, name string) (int, error) {
+	i := slices.IndexFunc(members, func(m consensus.Member) bool { return m.Name == name })
+	if i < 0 {
+		return i, fmt.Errorf("%q is not a member; the members are %s", name, names(members))
+	}
+	return i, nil
+}
+
+// names returns the names of members: "bank-a, bank-b".
+func names(members []consensus.Member) string {
+	names := make([]string, len(members))
+	for i, m := range members {
+		names[i] = m.String()
+	}
+	return strings.Join(names, ", ")
+}
+
+// holder returns the member with a node key.
+func holder(members []consensus.Member, key ed25519.PublicKey) (consensus.Member, bool) {
+	return consensus.Spec{Members: members}.Member(key)
+}
+
+// complete fills missing fields of a member with their old values. If the node key is new, it is
+// another node, and complete takes no other old value.
+func complete(given, was consensus.Member) consensus.Member {
+	if len(given.NodeKey) == 0 {
+		given.NodeKey = was.NodeKey
+	}
+	if !given.NodeKey.Equal(was.NodeKey) {
+		return given
+	}
+	given.PeerAddress = cmp.Or(given.PeerAddress, was.PeerAddress)
+	if len(given.ConsensusKey) == 0 {
+		given.ConsensusKey = was.ConsensusKey
+	}
+	if len(was.EngineData) > 0 {
+		data := maps.Clone(was.EngineData)
+		maps.Copy(data, given.EngineData)
+		given.EngineData = data
+	}
+	return given
+}
+
+// memberIDs draws new ids for members (invariant 2).
+type memberIDs struct {
+	used map[uint64]ed25519.PublicKey // all ids in the chain, with their node keys
+	next uint64
+}
+
+func newIDs(chain []consensus.Segment) *memberIDs {
+	ids := &memberIDs{used: make(map[uint64]ed25519.PublicKey), next: 1}
+	for _, seg := range chain {
+		for _, m := range seg.Spec.Members {
+			ids.used[m.ID] = m.NodeKey
+			ids.next = max(ids.next, m.ID+1)
+		}
+	}
+	return ids
+}
+
+func (ids *memberIDs) draw() uint64 {
+	ids.next++
+	return ids.next - 1
+}
+
+// everMember finds a member by name, in the newest segment that has it.
+func everMember(chain []consensus.Segment, name string) (consensus.Member, bool) {
+	for _, seg := range slices.Backward(chain) {
+		if m, ok := seg.Spec.MemberByName(name); ok {
+			return m, true
+		}
+	}
+	return consensus.Member{}, false
+}
+
+// lastSeen finds a member by node key, in the newest segment that has it.
+func lastSeen(chain []consensus.Segment, key ed25519.PublicKey) (consensus.Member, bool) {
+	for _, seg := range slices.Backward(chain) {
+		if m, ok := seg.Spec.Member(key); ok {
+			return m, true
+		}
+	}
+	return consensus.Member{}, false
+}
+
+// DecodeMembers reads a list of members in the format of a genesis file: [{"name": "bank-a",
+// "nodeKey": "…", "peerAddress": "10.0.0.1:9000"}, …].
+func DecodeMembers(text []byte) ([]genesis.Member, error) {
+	var members []genesis.Member
+	if err := decodeStrictly(text, &members); err != nil {
+		return nil, err
+	}
+	if len(members) == 0 {
+		return nil, errors.New("the list is empty")
+	}
+	for i, m := range members {
+		if len(m.NodeKey) == 0 {
+			return nil, fmt.Errorf("member %d of the list has no nodeKey", i+1)
+		}
+	}
+	return members, nil
+}

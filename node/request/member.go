@@ -1,0 +1,75 @@
+package request
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"ledgerd/ledger/genesis"
+	"ledgerd/node/config"
+	"ledgerd/node/specs"
+)
+
+// FormatMember returns a member as one line, the output of `ledgerd keys member` and the input of
+// --add and --replace:
+//
+//	bank-e=NODE-KEY@HOST:PORT,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT
+//
+// The consensus key and the addresses of engines, by the engine's name, are optional.
+func FormatMember(m genesis.Member) string {
+	text := fmt.Sprintf("%s=%x@%s", m.Name, []byte(m.NodeKey), m.PeerAddress)
+	if len(m.ConsensusKey) > 0 {
+		text += fmt.Sprintf(",consensus=%x", []byte(m.ConsensusKey))
+	}
+	addresses, _ := specs.EngineAddresses(m.EngineData) // the member is valid
+	for _, engine := range slices.Sorted(maps.Keys(addresses)) {
+		for _, a := range addresses[engine] {
+			text += "," + engine + "=" + a
+		}
+	}
+	return text
+}
+
+// ParseReplacement reads the value of --replace: NAME if only the disk is new, otherwise the line
+// of FormatMember.
+func ParseReplacement(text string) (genesis.Member, error) {
+	if text != "" && !strings.ContainsAny(text, "=@,") {
+		return genesis.Member{Name: text}, nil
+	}
+	return ParseMember(text)
+}
+
+// ParseMember is the inverse of FormatMember.
+func ParseMember(text string) (genesis.Member, error) {
+	parts := strings.Split(text, ",")
+	name, node, named := strings.Cut(parts[0], "=")
+	if !named || name == "" {
+		return genesis.Member{}, fmt.Errorf("%q is not a member; write NAME=KEY@HOST:PORT, or the output of `ledgerd keys member` on its machine", text)
+	}
+	p, err := config.ParsePeerAddress(node)
+	if err != nil {
+		return genesis.Member{}, fmt.Errorf("%s: %w", name, err)
+	}
+	m := genesis.Member{Name: name, NodeKey: genesis.HexKey(p.Key), PeerAddress: p.Address}
+	addresses := make(map[string][]string) // by engine
+	for _, part := range parts[1:] {
+		what, value, _ := strings.Cut(part, "=")
+		if what == "consensus" {
+			if len(m.ConsensusKey) > 0 {
+				return m, fmt.Errorf("%s: there are two consensus keys", name)
+			}
+			key, err := config.ParseKey(value)
+			if err != nil {
+				return m, fmt.Errorf("%s: consensus key: %w", name, err)
+			}
+			m.ConsensusKey = genesis.HexKey(key)
+			continue
+		}
+		addresses[what] = append(addresses[what], value)
+	}
+	if m.EngineData, err = specs.EngineData(addresses); err != nil {
+		return m, fmt.Errorf("%s: want consensus=KEY or ENGINE=HOST:PORT: %w", name, err)
+	}
+	return m, nil
+}

@@ -1,0 +1,100 @@
+package request
+
+import (
+	"crypto/ed25519"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"ledgerd/consensus"
+	"ledgerd/node/specs"
+)
+
+const recoveryFormat = "ledgerd recovery 2"
+
+// An AskedRecovery is a recovery with the spec of the dead segment. Recovery.Before is the hash of
+// this spec, so administrators without a node can trust the list of administrators.
+type AskedRecovery struct {
+	consensus.Recovery
+	Last consensus.Spec
+}
+
+// recoveryFile is the content of a recovery file.
+type recoveryFile struct {
+	Format    string   `json:"format"`
+	Hash      string   `json:"hash"` // of the recovery
+	Network   string   `json:"network"`
+	Epoch     uint64   `json:"epoch"` // the new epoch
+	Count     uint64   `json:"count"`
+	Base      uint64   `json:"base"` // of the new epoch
+	Digest    string   `json:"digest"`
+	UnixMilli uint64   `json:"unixMilli"`
+	Spec      specForm `json:"spec"`
+	Before    string   `json:"before"`   // the encoded spec of the dead segment
+	Recovery  string   `json:"recovery"` // the signed bytes
+}
+
+// EncodeRecovery returns a recovery as the content of a file.
+func EncodeRecovery(r AskedRecovery) []byte {
+	return mustIndent(recoveryFile{
+		Format: recoveryFormat, Hash: r.Hash().String(), Network: r.NetworkID.String(), Epoch: uint64(r.Epoch), Count: r.Count, Base: uint64(r.Base),
+		Digest: r.Digest.String(), UnixMilli: r.UnixMilli, Spec: newSpec(r.Spec),
+		Before: hex.EncodeToString(r.Last.Encode()), Recovery: hex.EncodeToString(r.Encode()),
+	})
+}
+
+// IsRecovery reports whether a file has the format of a recovery.
+func IsRecovery(text []byte) bool {
+	var f struct {
+		Format string `json:"format"`
+	}
+	return json.Unmarshal(text, &f) == nil && f.Format == recoveryFormat
+}
+
+// DecodeRecovery reads a recovery file, with the checks of Decode.
+func DecodeRecovery(text []byte) (AskedRecovery, error) {
+	var f struct {
+		Before   string `json:"before"`
+		Recovery string `json:"recovery"`
+	}
+	if !IsRecovery(text) {
+		return AskedRecovery{}, fmt.Errorf("not a %q", recoveryFormat)
+	}
+	if err := json.Unmarshal(text, &f); err != nil {
+		return AskedRecovery{}, err
+	}
+	raw, err := hex.DecodeString(f.Recovery)
+	before, beforeErr := hex.DecodeString(f.Before)
+	if err := errors.Join(err, beforeErr); err != nil {
+		return AskedRecovery{}, fmt.Errorf("its bytes are not hexadecimal: %w", err)
+	}
+	var r AskedRecovery
+	if r.Recovery, err = consensus.DecodeRecovery(raw); err != nil {
+		return AskedRecovery{}, err
+	}
+	if r.Last, err = consensus.DecodeSpec(before); err != nil {
+		return AskedRecovery{}, err
+	}
+	if r.Before != r.Last.Hash() {
+		return AskedRecovery{}, errors.New("it does not recover the segment in \"before\"; do not sign")
+	}
+	return r, saysTheSame(text, EncodeRecovery(r))
+}
+
+// Check makes all checks that need no node. Unchecked describes the others.
+func (r AskedRecovery) Check() error {
+	if err := specs.Validate(r.Spec); err != nil {
+		return err
+	}
+	return r.Follows(consensus.Segment{Network: r.NetworkID, Epoch: r.Epoch - 1, Spec: r.Last})
+}
+
+// Unchecked describes the checks that need the surviving nodes.
+func (r AskedRecovery) Unchecked() string {
+	return fmt.Sprintf("that epoch %d is dead, and that no survivor has a longer log", r.Epoch-1)
+}
+
+// Signer returns an error if the key is not an administrator's, so that its signature does not
+// count.
+func (r AskedRecovery) Signer(key ed25519.PublicKey) error { return signs(r.Last, r.Epoch-1, key) }

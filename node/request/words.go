@@ -1,0 +1,348 @@
+package request
+
+import (
+	"crypto/ed25519"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
+	"ledgerd/node/specs"
+)
+
+// A Line is a fact about a request, such as "engine" and "raft". Without a text it is a heading.
+type Line struct{ About, Text string }
+
+// String returns the line in the form of the JSON output.
+func (l Line) String() string { return strings.TrimSuffix(l.About+": "+l.Text, " ") }
+
+// Describe lists the changes of a request, and then the complete next spec.
+func Describe(q Asked) []Line {
+	lines := append(head(q.Request), Compare(q.Last, q.Spec)...)
+	return append(append(lines, Line{"afterwards", ""}), describe(q.Spec)...)
+}
+
+func head(q consensus.Request) []Line {
+	return []Line{
+		{"request", q.Hash().String()},
+		{"network", q.NetworkID.String()},
+		{"asks for", fmt.Sprintf("epoch %d", q.Epoch)},
+		{"expires", Expiry(q)},
+	}
+}
+
+// Expiry says when a request expires.
+func Expiry(q consensus.Request) string {
+	var limits []string
+	if q.Expires != 0 {
+		limits = append(limits, "at "+timeOf(q.Expires)+" by the log's clock")
+	}
+	if q.NotAfter != 0 {
+		limits = append(limits, fmt.Sprintf("after lsn %d", q.NotAfter))
+	}
+	if len(limits) == 0 {
+		return "never"
+	}
+	return strings.Join(limits, ", or ")
+}
+
+// DescribeRecovery describes a recovery.
+func DescribeRecovery(r consensus.Recovery) []Line {
+	return append([]Line{
+		{"recovery", r.Hash().String()},
+		{"network", r.NetworkID.String()},
+		{"ends", fmt.Sprintf("epoch %d after lsn %d; entries after it are removed; recovery %d of this epoch", r.Epoch-1, r.Base-1, r.Count)},
+		{"log", fmt.Sprintf("digest %v, time %d ms", r.Digest, r.UnixMilli)},
+		{"begins", fmt.Sprintf("epoch %d at lsn %d", r.Epoch, r.Base)},
+	}, describe(r.Spec)...)
+}
+
+func describe(s consensus.Spec) []Line {
+	lines := []Line{{"engine", engine(s)}}
+	for _, name := range slices.Sorted(maps.Keys(s.Params)) {
+		lines = append(lines, Line{"parameter", parameter(name, s.Params[name])})
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
+		lines = append(lines, Line{"application", plain(name)})
+	}
+	for _, m := range s.Members {
+		lines = append(lines, Line{"member", member(m)})
+	}
+	if s.Threshold == 0 {
+		lines = append(lines, Line{"administrators", "none: this configuration can never be changed"})
+	} else {
+		lines = append(lines, Line{"administrators", fmt.Sprintf("%d of these must sign the next change", s.Threshold)})
+	}
+	for _, k := range s.Admins {
+		lines = append(lines, Line{"administrator", Administrator(s, k)})
+	}
+	for _, k := range s.Banned {
+		lines = append(lines, Line{"banned", fmt.Sprintf("node %x", []byte(k))})
+	}
+	return append(lines, appLines(s.Apps)...)
+}
+
+// Compare lists the differences between two specs.
+func Compare(last, next consensus.Spec) (lines []Line) {
+	if last.Engine != next.Engine || last.Faults != next.Faults {
+		lines = append(lines, Line{"engine", engine(last) + " -> " + engine(next)})
+	}
+	lines = append(lines, compareParams(last.Params, next.Params)...)
+	lines = append(lines, compareMembers(last, next)...)
+	lines = append(lines, compareAdmins(last, next)...)
+	lines = append(lines, compareKeys("ban", "ban lifted", last.Banned, next.Banned)...)
+	lines = append(lines, compareApps(last, next)...)
+	lines = append(lines, appLines(next.Apps)...)
+	if len(lines) == 0 {
+		lines = append(lines, Line{"no change", "the same engine, members, administrators and parameters again"})
+	}
+	return lines
+}
+
+// compareApps lists the applications that start or end with the next segment.
+func compareApps(last, next consensus.Spec) (lines []Line) {
+	for _, name := range slices.Sorted(maps.Keys(next.Apps)) {
+		if _, was := last.Apps[name]; !was && name != ledger.App {
+			lines = append(lines, Line{"application added", plain(name)})
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(last.Apps)) {
+		if _, stays := next.Apps[name]; !stays {
+			lines = append(lines, Line{"application removed", plain(name) + ": its state is deleted"})
+		}
+	}
+	return lines
+}
+
+// Administrator describes the administrator with a key: "bank-a (key d62f…)", or only the key if
+// the spec has no name.
+func Administrator(s consensus.Spec, key ed25519.PublicKey) string {
+	if name := s.AdminName(key); name != "" {
+		return fmt.Sprintf("%s (key %x)", name, []byte(key))
+	}
+	return fmt.Sprintf("key %x", []byte(key))
+}
+
+func engine(s consensus.Spec) string {
+	return fmt.Sprintf("%s (%d of %d members order; tolerates %s faults)", s.Engine, s.Quorum(), len(s.Members), s.Faults)
+}
+
+func member(m consensus.Member) string {
+	text := fmt.Sprintf("%v at %s, node key %x", m, address(m.PeerAddress), []byte(m.NodeKey))
+	if len(m.ConsensusKey) > 0 {
+		text += fmt.Sprintf(", consensus key %x", []byte(m.ConsensusKey))
+	}
+	for _, engine := range slices.Sorted(maps.Keys(m.EngineData)) {
+		text += ", " + plain(engine) + " at " + engineAt(m, engine)
+	}
+	return text
+}
+
+func address(a string) string {
+	if a == "" {
+		return "no address"
+	}
+	return plain(a)
+}
+
+func parameter(name, value string) string { return plain(name) + "=" + plain(value) }
+
+// plain quotes text with characters that could mislead the reader of a terminal.
+func plain(s string) string {
+	if quoted := strconv.QuoteToASCII(s); quoted != `"`+s+`"` || strings.ContainsAny(s, " =") {
+		return quoted
+	}
+	return s
+}
+
+func compareParams(last, next map[string]string) (lines []Line) {
+	both := maps.Clone(last)
+	if both == nil {
+		both = make(map[string]string)
+	}
+	maps.Copy(both, next)
+	for _, name := range slices.Sorted(maps.Keys(both)) {
+		was, had := last[name]
+		will, has := next[name]
+		switch {
+		case !had:
+			lines = append(lines, Line{"parameter in", parameter(name, will)})
+		case !has:
+			lines = append(lines, Line{"parameter out", parameter(name, was)})
+		case was != will:
+			lines = append(lines, Line{"parameter", parameter(name, was) + " -> " + plain(will)})
+		}
+	}
+	return lines
+}
+
+// compareMembers lists the members that leave or join, and those with a new disk, key, address or
+// name.
+func compareMembers(last, next consensus.Spec) (lines []Line) {
+	for _, was := range last.Members {
+		if _, stays := next.MemberByID(was.ID); !stays {
+			if _, replaced := next.MemberByName(was.Name); !replaced {
+				lines = append(lines, Line{"leaves", member(was)})
+			}
+		}
+	}
+	for _, m := range next.Members {
+		was, stays := last.MemberByID(m.ID)
+		before, replaced := last.MemberByName(m.Name)
+		switch {
+		case stays && member(was) != member(m):
+			lines = append(lines, Line{"changes", was.String() + ": " + strings.Join(differences(was, m), "; ")})
+		case stays:
+		case replaced:
+			lines = append(lines, Line{"replaced", m.String() + ": " + strings.Join(append([]string{"its disk is new"}, differences(before, m)...), "; ")})
+		default:
+			lines = append(lines, Line{"joins", member(m)})
+		}
+	}
+	if len(last.Members) != len(next.Members) && last.Engine == next.Engine { // otherwise the line of the engine has the quorum
+		lines = append(lines, Line{"quorum", fmt.Sprintf("%d of %d -> %d of %d", last.Quorum(), len(last.Members), next.Quorum(), len(next.Members))})
+	}
+	return lines
+}
+
+// differences lists the changed fields of a member.
+func differences(was, is consensus.Member) (all []string) {
+	compare := func(what, a, b string) {
+		if a != b {
+			all = append(all, what+" "+a+" -> "+b)
+		}
+	}
+	compare("name", was.String(), is.String())
+	compare("address", address(was.PeerAddress), address(is.PeerAddress))
+	compare("node key", key(was.NodeKey), key(is.NodeKey))
+	compare("consensus key", key(was.ConsensusKey), key(is.ConsensusKey))
+	engines := maps.Clone(is.EngineData)
+	if engines == nil {
+		engines = make(map[string]string)
+	}
+	maps.Copy(engines, was.EngineData)
+	for _, engine := range slices.Sorted(maps.Keys(engines)) {
+		compare(plain(engine)+" at", engineAt(was, engine), engineAt(is, engine))
+	}
+	return all
+}
+
+func key(k ed25519.PublicKey) string {
+	if len(k) == 0 {
+		return "none"
+	}
+	return fmt.Sprintf("%x", []byte(k))
+}
+
+// engineAt describes a member's data for an engine: its addresses, or if this program cannot read
+// them, the data as they are.
+func engineAt(m consensus.Member, engine string) string {
+	data, there := m.EngineData[engine]
+	if !there {
+		return "no address"
+	}
+	all, err := specs.EngineAddresses(map[string]string{engine: data})
+	if err != nil {
+		return strconv.QuoteToASCII(data)
+	}
+	var addresses []string
+	for _, a := range all[engine] {
+		addresses = append(addresses, plain(a))
+	}
+	return strings.Join(addresses, " and ")
+}
+
+// compareKeys has a line for each added or removed key.
+func compareKeys(in, out string, last, next []ed25519.PublicKey) (lines []Line) {
+	missing := func(from []ed25519.PublicKey, key ed25519.PublicKey) bool {
+		return !slices.ContainsFunc(from, func(k ed25519.PublicKey) bool { return k.Equal(key) })
+	}
+	for _, k := range last {
+		if missing(next, k) {
+			lines = append(lines, Line{out, fmt.Sprintf("%x", []byte(k))})
+		}
+	}
+	for _, k := range next {
+		if missing(last, k) {
+			lines = append(lines, Line{in, fmt.Sprintf("%x", []byte(k))})
+		}
+	}
+	return lines
+}
+
+func compareAdmins(last, next consensus.Spec) (lines []Line) {
+	in := func(s consensus.Spec, key ed25519.PublicKey) bool {
+		return slices.ContainsFunc(s.Admins, func(k ed25519.PublicKey) bool { return k.Equal(key) })
+	}
+	for _, k := range last.Admins {
+		switch {
+		case !in(next, k):
+			lines = append(lines, Line{"administrator out", Administrator(last, k)})
+		case last.AdminName(k) != next.AdminName(k):
+			lines = append(lines, Line{"administrator", Administrator(last, k) + " -> " + Administrator(next, k)})
+		}
+	}
+	for _, k := range next.Admins {
+		if !in(last, k) {
+			lines = append(lines, Line{"administrator in", Administrator(next, k)})
+		}
+	}
+	if last.Threshold != next.Threshold || len(last.Admins) != len(next.Admins) {
+		lines = append(lines, Line{"threshold", fmt.Sprintf("%d of %d -> %d of %d", last.Threshold, len(last.Admins), next.Threshold, len(next.Admins))})
+	}
+	return lines
+}
+
+// appLines lists the changed parameters of all applications.
+func appLines(apps map[string][]byte) (lines []Line) {
+	for _, app := range slices.Sorted(maps.Keys(apps)) {
+		if app == ledger.App {
+			lines = append(lines, ledgerLines(apps[app])...)
+			continue
+		}
+		about := "parameter of " + plain(app)
+		params, err := view.DecodeParams(apps[app])
+		if err != nil {
+			lines = append(lines, Line{about, fmt.Sprintf("invalid parameters %x: %v", apps[app], err)})
+		}
+		for _, name := range slices.Sorted(maps.Keys(params)) {
+			lines = append(lines, Line{about, parameter(name, params[name])})
+		}
+	}
+	return lines
+}
+
+// ledgerLines lists the changed parameters of the ledger.
+func ledgerLines(raw []byte) (lines []Line) {
+	if len(raw) == 0 {
+		return nil
+	}
+	c, err := ledger.DecodeParameterChange(raw)
+	if err != nil {
+		return []Line{{"ledger", fmt.Sprintf("invalid parameters %x: %v", raw, err)}}
+	}
+	if c.GasLimit != nil {
+		lines = append(lines, Line{"gas limit", fmt.Sprint(*c.GasLimit)})
+	}
+	if c.BaseFee != nil {
+		lines = append(lines, Line{"base fee", c.BaseFee.String() + " wei"})
+	}
+	if c.Coinbase != nil {
+		lines = append(lines, Line{"coinbase", c.Coinbase.Hex()})
+	}
+	if c.Heartbeat != nil {
+		lines = append(lines, Line{"heartbeat", heartbeat(*c.Heartbeat)})
+	}
+	return lines
+}
+
+func heartbeat(seconds uint64) string {
+	if seconds == 0 {
+		return "off: no block without a transaction"
+	}
+	return fmt.Sprintf("an empty block after %d s without a block", seconds)
+}

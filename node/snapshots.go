@@ -1,0 +1,258 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
+	"ledgerd/node/home"
+	"ledgerd/node/snapshot"
+	"ledgerd/rpc"
+)
+
+// openSnapshots opens the folder of the snapshots, if the node has a home, and serves them to other
+// nodes.
+func (n *Node) openSnapshots(context.Context) (err error) {
+	if n.opts.Home == "" {
+		return nil
+	}
+	source := snapshot.Source{Log: n.log, Capture: n.capture}
+	n.snapshots, err = snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, n.opts.Logger.With("part", "snapshot"))
+	if err == nil && n.peers != nil {
+		n.peers.node.ServeSnapshots(n.snapshots)
+		n.onClose(func() error { n.peers.node.ServeSnapshots(nil); return nil })
+	}
+	return err
+}
+
+// madeSnapshots adapts a snapshot.Manager to rpc.Snapshots.
+type madeSnapshots struct{ kept *snapshot.Manager }
+
+// Make implements rpc.Snapshots.
+func (s madeSnapshots) Make(ctx context.Context) (rpc.Snapshot, error) {
+	i, err := s.kept.Make(ctx)
+	return s.shown(i), err
+}
+
+// List implements rpc.Snapshots.
+func (s madeSnapshots) List() (all []rpc.Snapshot) {
+	for _, i := range s.kept.List() {
+		all = append(all, s.shown(i))
+	}
+	return all
+}
+
+func (s madeSnapshots) shown(i snapshot.Info) rpc.Snapshot {
+	return rpc.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256}
+}
+
+const (
+	// snapshotTick is the interval of the checks whether a snapshot or a trim is due.
+	snapshotTick = time.Second
+	// snapshotPause is the time until the next attempt after a failure, such as a full disk.
+	snapshotPause = time.Minute
+)
+
+// keepSnapshots makes snapshots and trims the log as configured, until ctx ends. If a snapshot
+// fails, it logs a warning. Only a storage failure ends the node.
+func (n *Node) keepSnapshots(ctx context.Context) error {
+	err := n.snapshotLoop(ctx)
+	if err != nil {
+		n.fail(err)
+	}
+	return err
+}
+
+func (n *Node) snapshotLoop(ctx context.Context) (err error) {
+	defer guard(&err)
+	config := n.opts.Config
+	if n.snapshots == nil || config.Snapshot.Every == 0 && config.Log.Retain == 0 && config.Apps.Retain == 0 {
+		return nil
+	}
+	timer := time.NewTimer(snapshotTick)
+	defer timer.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-timer.C:
+		}
+		pause := snapshotTick
+		switch err := errors.Join(n.makeDue(ctx), n.trim(ctx), n.dropPayloads(ctx)); {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, consensus.ErrFailed):
+			return err
+		case err != nil:
+			n.opts.Logger.Warn("snapshot", "err", err, "again in", snapshotPause)
+			pause = snapshotPause
+		}
+		timer.Reset(pause)
+	}
+}
+
+// makeDue makes a snapshot if the newest one is old enough.
+func (n *Node) makeDue(ctx context.Context) error {
+	every, newest, applied := n.opts.Config.Snapshot.Every, n.snapshots.Newest(), n.applied()
+	if every == 0 || applied < newest || uint64(applied-newest) < every {
+		return nil
+	}
+	_, err := n.snapshots.Make(ctx)
+	return err
+}
+
+// Made describes a new snapshot.
+type Made struct {
+	File   string           `json:"file"`
+	LSN    consensus.LSN    `json:"lsn"`
+	Block  uint64           `json:"block"`
+	Head   common.Hash      `json:"head"`
+	Size   int64            `json:"size"`
+	SHA256 consensus.Digest `json:"sha256"`
+}
+
+// MakeSnapshot writes a snapshot of a stopped node, at the end of its log, to the file out, which
+// must not exist. If out is empty, the snapshot goes to the folder of the node's snapshots.
+// MakeSnapshot calls written with the number of written bytes. Errors: as of Open and of
+// snapshot.Source; snapshot.ErrExists.
+func MakeSnapshot(ctx context.Context, opts Options, out string, written func(bytes uint64)) (m Made, err error) {
+	defer guard(&err)
+	n, err := openStopped(ctx, opts)
+	defer func() { err = errors.Join(err, n.Close()) }()
+	if err != nil {
+		return m, err
+	}
+	err = n.playStopped(ctx, func(ctx context.Context) (err error) {
+		m, err = n.makeSnapshot(ctx, out, written)
+		return err
+	})
+	return m, err
+}
+
+func (n *Node) makeSnapshot(ctx context.Context, out string, written func(bytes uint64)) (m Made, err error) {
+	source := snapshot.Source{Log: n.log, Capture: n.capture, Told: written}
+	var info snapshot.Info
+	if out != "" {
+		info, err = source.CreateFile(ctx, out)
+	} else {
+		var kept *snapshot.Manager
+		if kept, err = snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, n.opts.Logger); err == nil {
+			info, err = kept.Make(ctx)
+			out = kept.Path(info)
+		}
+	}
+	if err != nil {
+		return m, err
+	}
+	if info.LSN > n.ledger.Applied() {
+		return m, fmt.Errorf("%s is at lsn %d, but the ledger has applied only %d: %w", out, info.LSN, n.ledger.Applied(), view.ErrLogBehind)
+	}
+	head := n.ledger.CurrentHeader()
+	return Made{File: out, LSN: info.LSN, Block: head.Number.Uint64(), Head: head.Hash(), Size: info.Size, SHA256: info.SHA256}, nil
+}
+
+// Restored describes a restored node.
+type Restored struct {
+	Network consensus.NetworkID `json:"network"`
+	LSN     consensus.LSN       `json:"lsn"`
+	Epoch   consensus.Epoch     `json:"epoch"` // of the next entry
+	Block   uint64              `json:"block"`
+	Head    common.Hash         `json:"head"`
+	// Observer means that the node does not vote until a reconfiguration makes it a member.
+	Observer bool `json:"observer"`
+}
+
+// Restore makes the data of a home from a snapshot file. If the home has applied an entry, the
+// error is home.ErrExists. Restore calls progress with the current step and its progress. Other
+// errors: as of snapshot.OpenFile, snapshot.File.Restore and home.Home.Open.
+func Restore(ctx context.Context, opts Options, path string, progress func(what string, done, total uint64)) (r Restored, err error) {
+	opts.ensureDefaults()
+	n := newNode(opts)
+	defer func() { err = errors.Join(err, n.Close()) }()
+	if err := n.place(ctx); err != nil {
+		return r, err
+	}
+	return n.restore(ctx, path, progress)
+}
+
+// restore is Restore for a node that has locked its home but not opened its log.
+func (n *Node) restore(ctx context.Context, path string, progress func(what string, done, total uint64)) (r Restored, err error) {
+	defer guard(&err)
+	if err := n.unused(ctx); err != nil {
+		return r, err
+	}
+	f, err := snapshot.OpenFile(ctx, path, func(done, total uint64) { progress("reading", done, total) })
+	if err != nil {
+		return r, err
+	}
+	defer f.Close()
+	head, err := f.Restore(ctx, n.restoreTarget(), func(done, total uint64) { progress("restoring", done, total) })
+	if err != nil {
+		return r, fmt.Errorf("%s: %w", path, err)
+	}
+	last := f.State.Segments[len(f.State.Segments)-1]
+	return Restored{
+		Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Block: head.Number.Uint64(), Head: head.Hash(), Observer: len(last.Spec.Members) > 0,
+	}, nil
+}
+
+// restoreTarget returns this node's data as the target of a restore.
+func (n *Node) restoreTarget() snapshot.Target {
+	h, fresh := n.opts.Home, newNode(n.opts) // with metrics of its own
+	return snapshot.Target{
+		Dir: h.DataDir(), Log: filepath.Base(h.LogDir()), Ledger: filepath.Base(h.StateDir()), Genesis: n.opts.Genesis,
+		LogOptions:    consensus.StoreOptions{Logger: n.opts.Logger.With("part", "log"), OnFatal: func(error) {}}, // the write that failed returns it
+		LedgerOptions: fresh.ledgerOptions(),
+		OpenApp:       n.openRestored,
+	}
+}
+
+// unused returns home.ErrExists if the home has an entry or a block after the genesis. A restore
+// may overwrite the log of Prepare, because the restored log does not vote and needs no mark.
+func (n *Node) unused(ctx context.Context) error {
+	used := func(lsn consensus.LSN, block uint64) error {
+		return fmt.Errorf("%s has lsn %d and block %d; it %w", n.opts.Home.DataDir(), lsn, block, home.ErrExists)
+	}
+	if _, err := os.Stat(n.at.log); err == nil {
+		id, err := n.opts.Genesis.NetworkID()
+		if err != nil {
+			return err
+		}
+		store, err := consensus.OpenStore(ctx, consensus.StoreOptions{
+			FS: n.at.fs, Dir: n.at.log, NetworkID: id, Genesis: n.opts.Genesis.Spec(), Window: int(n.opts.Genesis.Network.DedupWindow), OnFatal: func(error) {},
+		})
+		if err != nil {
+			return err
+		}
+		last := store.Next() - 1
+		if err := store.Close(); err != nil {
+			return err
+		}
+		if last > 0 {
+			return used(last, 0)
+		}
+	}
+	if _, err := os.Stat(n.at.ledger); err == nil {
+		look := newNode(n.opts)
+		l, err := ledger.Open(n.at.ledger, n.opts.Genesis, look.ledgerOptions())
+		if err != nil {
+			return err
+		}
+		lsn, block := l.Applied(), l.CurrentHeader().Number.Uint64()
+		if err := l.Close(); err != nil {
+			return err
+		}
+		if lsn > 0 || block > 0 {
+			return used(lsn, block)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,150 @@
+// Package specs lists the consensus engines and applications of this program, and validates the
+// specs of segments.
+//
+// A node validates a spec before it prepares or seals a request. The commands validate it before
+// they write, show or sign a request. So nobody collects signatures for a request that every node
+// refuses.
+package specs
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/comet"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/raft"
+	"ledgerd/node/config"
+)
+
+// ErrUnknownEngine is returned for an engine that this program does not have.
+var ErrUnknownEngine = errors.New("unknown engine")
+
+// kinds are the engines of this program, by ascending name. This is the only place that names them.
+var kinds = []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()}
+
+// Kinds returns the engines of this program, by ascending name.
+func Kinds() []consensus.EngineKind { return slices.Clone(kinds) }
+
+// Engines returns the names of the engines of this program, sorted.
+func Engines() []string {
+	var names []string
+	for _, k := range kinds {
+		names = append(names, k.Name)
+	}
+	return names
+}
+
+// Kind returns the engine with a name, or ErrUnknownEngine.
+func Kind(engine string) (consensus.EngineKind, error) {
+	for _, k := range kinds {
+		if k.Name == engine {
+			return k, nil
+		}
+	}
+	return consensus.EngineKind{}, fmt.Errorf("%w %q; this program has %s", ErrUnknownEngine, engine, strings.Join(Engines(), ", "))
+}
+
+// A problem is an error whose text omits the prefix "invalid: ", which only repeats itself in a
+// list of errors.
+type problem struct{ error }
+
+func (p problem) Error() string {
+	return strings.TrimPrefix(p.error.Error(), consensus.ErrInvalid.Error()+": ")
+}
+func (p problem) Unwrap() error { return p.error }
+
+// problems splits a joined error and returns each part as a problem.
+func problems(err error) (all []error) {
+	if err == nil {
+		return nil
+	}
+	many, ok := err.(interface{ Unwrap() []error })
+	if !ok || errors.Join(many.Unwrap()...).Error() != err.Error() { // fmt.Errorf makes errors with two causes as well
+		return []error{problem{err}}
+	}
+	for _, e := range many.Unwrap() {
+		all = append(all, problems(e)...)
+	}
+	return all
+}
+
+// Validate returns all reasons, joined, for which nodes of this version cannot order a segment with
+// this spec. It needs no node.
+func Validate(s consensus.Spec) error { return errors.Join(problems(validate(s))...) }
+
+func validate(s consensus.Spec) error {
+	errs := []error{s.Validate(), s.Unnamed(), validateApps(s), validateEngineData(s)}
+	kind, err := Kind(s.Engine)
+	if err != nil {
+		return errors.Join(append(errs, err)...)
+	}
+	if s.Faults != kind.Faults {
+		errs = append(errs, fmt.Errorf("%w: the spec is for %s faults, and engine %s tolerates %s faults", consensus.ErrInvalid, s.Faults, s.Engine, kind.Faults))
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Params)) {
+		if !slices.Contains(kind.Params, name) {
+			errs = append(errs, fmt.Errorf("%w: engine %s has no parameter %q%s", consensus.ErrInvalid, s.Engine, name, among(kind.Params)))
+		}
+	}
+	switch n := len(s.Members); {
+	case kind.Alone && n > 1:
+		errs = append(errs, fmt.Errorf("%w: engine %s supports one member, and there are %d; keep one of them with --members NAME", consensus.ErrInvalid, s.Engine, n))
+	case !kind.Alone && n == 0:
+		errs = append(errs, fmt.Errorf("%w: engine %s needs members, and there are none (`ledgerd testnet init` makes a network with members)", consensus.ErrInvalid, s.Engine))
+	}
+	if kind.Validate != nil {
+		errs = append(errs, kind.Validate(s))
+	}
+	if !kind.Alone {
+		errs = append(errs, incomplete(s, kind), reachable(s))
+	}
+	return errors.Join(errs...)
+}
+
+func among(params []string) string {
+	if len(params) == 0 {
+		return ""
+	}
+	return "; it has " + strings.Join(params, ", ")
+}
+
+// incomplete returns an error if members lack keys or addresses that the engine needs. The error
+// says how to get them.
+func incomplete(s consensus.Spec, kind consensus.EngineKind) error {
+	var names []string
+	for _, m := range s.Members {
+		if kind.Votes && len(m.ConsensusKey) == 0 || kind.Addresses > 0 && m.EngineData[kind.Name] == "" {
+			names = append(names, m.String())
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: run `ledgerd keys member` on the machines of %s, and use its output with --add, or with --replace for current members",
+		consensus.ErrInvalid, strings.Join(names, ", "))
+}
+
+// reachable returns an error for each member without a node key, or that the others cannot dial.
+func reachable(s consensus.Spec) error {
+	var errs []error
+	addresses := make(map[string]consensus.Member)
+	for _, m := range s.Members {
+		if len(m.NodeKey) == 0 {
+			errs = append(errs, fmt.Errorf("%w: %v has no node key; `ledgerd keys show node.key` prints it", consensus.ErrInvalid, m))
+		}
+		if len(s.Members) == 1 {
+			break // nobody dials it
+		}
+		if err := config.ValidDialAddress(m.PeerAddress); err != nil {
+			errs = append(errs, fmt.Errorf("%w: peer address of %v: %w", consensus.ErrInvalid, m, err))
+		} else if other, taken := addresses[m.PeerAddress]; taken {
+			errs = append(errs, fmt.Errorf("%w: %v and %v have the same peer address %s", consensus.ErrInvalid, other, m, m.PeerAddress))
+		}
+		addresses[m.PeerAddress] = m
+	}
+	return errors.Join(errs...)
+}
