@@ -43,8 +43,8 @@
 //     `ledgerd log reconfigure --apps +NAME` adds the application to a network. The Kind's
 //     function Describe says in a line what a command does, for the people who read the log.
 //     If the Kind has ValidateParams, --app-param NAME.PARAMETER=VALUE
-//     sets parameters, which Apply reads with AppSite.Params.
-//  4. If the state is worth a question in SQL: tables (view.Tabled), as counter/tables.go has them.
+//     sets parameters, which Apply reads with AppEnv.Params.
+//  4. If the state is worth a question in SQL: tables (view.TableSource), as counter/tables.go has them.
 //     Every client of the node's SQL port can then ask SELECT name, value FROM counter.counters,
 //     also together with the ledger's blocks and with tables of its own, all at one position of
 //     the log. The interface has two methods. Tables describes the tables. ReadTables returns the

@@ -107,7 +107,7 @@ func (o *AttemptOptions) ensureDefaults() {
 type AttemptInputs struct {
 	Now      time.Time
 	Segments []Segment // the chain
-	Based    bool      // the last of Segments has begun to order
+	Started  bool      // the last of Segments has begun to order
 	Prepared []PrepareAnswer
 	Appended *AppendAnswer
 	Statuses []StatusAnswer
@@ -125,10 +125,10 @@ type AppendAnswer struct{ Err error }
 
 // StatusAnswer is a member's answer to AttemptActions.Ask.
 type StatusAnswer struct {
-	Member uint64
-	Epoch  Epoch
-	Based  bool // Status.Based
-	Err    error
+	Member  uint64
+	Epoch   Epoch
+	Started bool // Status.Started
+	Err     error
 }
 
 // AttemptActions are what the caller must do next.
@@ -220,7 +220,7 @@ func (a *Attempt) followChain(in AttemptInputs) {
 			m.after = time.Time{}
 		}
 	}
-	if a.stage == Switching && (in.Based || a.based || len(in.Segments) > int(a.request.Epoch)) {
+	if a.stage == Switching && (in.Started || a.based || len(in.Segments) > int(a.request.Epoch)) {
 		a.stage, a.ordering = Completing, in.Now
 	}
 }
@@ -256,7 +256,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 			m.asking, m.after = false, in.Now.Add(a.opts.Retry/4)
 			if s.Err == nil && s.Epoch >= a.request.Epoch {
 				m.over = true
-				a.based = a.based || s.Based || s.Epoch > a.request.Epoch
+				a.based = a.based || s.Started || s.Epoch > a.request.Epoch
 			}
 		}
 	}

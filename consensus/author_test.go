@@ -87,7 +87,7 @@ func TestAuthorOfAnotherSegment(t *testing.T) {
 	st := s.State()
 	st.Sealed = false
 	s = newSequencer(*v.Next, st)
-	require.Equal(t, Based, s.Next(1, BaseRecord(*v.Next)).Kind)
+	require.Equal(t, Started, s.Next(1, BaseRecord(*v.Next)).Kind)
 
 	for _, key := range c.keys[2:] {
 		require.ErrorIs(t, s.Next(1, first.Accept(key, plain)).Err, ErrExpired)

@@ -93,7 +93,7 @@ func (v *VirtualLog) askBeginning(ctx context.Context, seg Segment) error {
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			begun = begun || s.Epoch > seg.Epoch || s.Epoch == seg.Epoch && s.Based
+			begun = begun || s.Epoch > seg.Epoch || s.Epoch == seg.Epoch && s.Started
 			if s.Problem != "" {
 				reason = fmt.Sprintf("%v says: %s", m, s.Problem)
 			} else if reason == "no member answers" {
@@ -113,8 +113,8 @@ func (v *VirtualLog) beginningError(seg Segment, why error) error {
 		return fmt.Errorf("the members have not begun to order: %w", why)
 	}
 	err := fmt.Errorf("epoch %d was sealed with lsn %d, and its members have not begun to order: %w", seg.Epoch, seg.Base-1, why)
-	if v.opts.WayOut != "" {
-		err = fmt.Errorf("%w. %s", err, v.opts.WayOut)
+	if v.opts.RecoveryHint != "" {
+		err = fmt.Errorf("%w. %s", err, v.opts.RecoveryHint)
 	}
 	return err
 }

@@ -341,16 +341,16 @@ func (t *tally) add(seg Segment, c Claim, own Digest) (wrong uint64, err error) 
 			agree++
 		}
 	}
-	if enough := convincing(seg.Spec); agree >= enough {
+	if enough := claimQuorum(seg.Spec); agree >= enough {
 		return m.wrong, fmt.Errorf("%w: %d of %d members of epoch %d have head %v after lsn %d, here it is %v",
 			ErrDiverged, agree, len(seg.Spec.Members), seg.Epoch, c.Head, c.At, own)
 	}
 	return m.wrong, nil
 }
 
-// convincing returns how many members cannot all be wrong: a majority where members may only crash,
+// claimQuorum returns how many members cannot all be wrong: a majority where members may only crash,
 // one more than may lie where members may lie.
-func convincing(s Spec) int {
+func claimQuorum(s Spec) int {
 	if s.Faults == ByzantineFaults {
 		return len(s.Members) - s.Quorum() + 1
 	}

@@ -253,7 +253,7 @@ type Position struct {
 	UnixMilli uint64 // of the entry at Next-1
 	Digest    Digest // of the log up to Next-1
 	Sealed    bool
-	Based     bool // see Replica.Based
+	Started   bool // see Replica.Started
 	// Observed: some entries did not come from the segment's engine. The engine must not continue
 	// from Applied.
 	Observed bool
@@ -262,7 +262,7 @@ type Position struct {
 // Position returns the replica's.
 func (r *Replica) Position() Position {
 	m := r.mark()
-	return Position{Applied: m.applied, Next: m.next, UnixMilli: m.unixMilli, Digest: m.digest, Sealed: m.sealed, Based: m.based, Observed: m.observed}
+	return Position{Applied: m.applied, Next: m.next, UnixMilli: m.unixMilli, Digest: m.digest, Sealed: m.sealed, Started: m.based, Observed: m.observed}
 }
 
 // AnswerSealed returns the results of an append to a sealed segment: the offset if the record is in

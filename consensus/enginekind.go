@@ -11,14 +11,14 @@ import (
 // An EngineKind is an engine as a program knows it: what the engine tolerates and needs, and how it
 // is opened on a node. Each engine's package declares its own, and a program has a list of them.
 type EngineKind struct {
-	Name   string     // by which a Spec calls the engine
-	Faults FaultModel // that the engine tolerates
-	Alone  bool       // one node orders alone: a segment has one member, or none
-	Votes  bool       // members need a ConsensusKey
-	Params []string   // that a Spec may set for the engine; their values are for Validate to check
+	Name       string     // by which a Spec calls the engine
+	Faults     FaultModel // that the engine tolerates
+	SingleNode bool       // one node orders alone: a segment has one member, or none
+	Votes      bool       // members need a ConsensusKey
+	Params     []string   // that a Spec may set for the engine; their values are for Validate to check
 
 	// New returns the engine on a node. If it is an io.Closer, it is closed after the log.
-	New func(Site) (Engine, error)
+	New func(EngineEnv) (Engine, error)
 	// Validate returns everything that keeps the engine from ordering a segment with that spec,
 	// joined, each an ErrInvalid. nil: the fields above say all that the engine needs.
 	Validate func(Spec) error
@@ -38,14 +38,14 @@ type EngineKind struct {
 	// Unapplied returns what the engine of a stopped member has promised and not applied. nil: the
 	// engine promises nothing before it applies it.
 	Unapplied func(*Store, Segment) (Unapplied, error)
-	// Awaited returns the LSN before which a stopped member needs entries from the other members,
-	// to go on in the segment. ok is false if it does not need any. nil: a member that has missed
-	// entries cannot go on in the segment from a snapshot.
-	Awaited func(*Store, Segment) (before LSN, ok bool, err error)
+	// MissingBefore returns the end of the gap in a stopped member's log. The member must fetch the
+	// entries below it before it can rejoin the segment. ok is false if there is no gap. nil: a
+	// member that has missed entries cannot rejoin from a snapshot.
+	MissingBefore func(*Store, Segment) (before LSN, ok bool, err error)
 }
 
-// A Site is what a node offers an engine that is opened on it.
-type Site struct {
+// An EngineEnv is what a node offers an engine that is opened on it.
+type EngineEnv struct {
 	NodeKey      ed25519.PrivateKey // nil for an engine that orders alone
 	ConsensusKey ed25519.PrivateKey // nil unless the engine votes
 	Dir          string             // folder for files of the engine's own, which makes it

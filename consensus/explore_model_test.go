@@ -223,7 +223,7 @@ func (w *exWorld) stepAttempt(i int, in AttemptInputs) {
 	n.now = n.now.Add(2 * time.Second)
 	n.attempt = cloned(n.attempt)
 	in.Now, in.Segments = n.now, w.m.chain(w.sealed[:n.applied])
-	in.Based = w.based == 1 && n.epoch() == w.last()
+	in.Started = w.based == 1 && n.epoch() == w.last()
 	act := n.attempt.Step(in)
 	for _, m := range act.Prepare {
 		n.preparing |= 1 << (m.ID - 1)
@@ -523,7 +523,7 @@ func (w *exWorld) polled(i int) {
 	var in AttemptInputs
 	for j, other := range w.nodes {
 		if n.polling&(1<<j) != 0 {
-			answer := StatusAnswer{Member: uint64(j) + 1, Epoch: Epoch(other.epoch()), Based: other.epoch() < w.last() || w.based == 1}
+			answer := StatusAnswer{Member: uint64(j) + 1, Epoch: Epoch(other.epoch()), Started: other.epoch() < w.last() || w.based == 1}
 			if other.up == 0 {
 				answer.Err = errors.New("no answer")
 			}

@@ -17,10 +17,10 @@ func TestJudge(t *testing.T) {
 			batch := history[at:min(at+size, len(history))]
 			r := replicaOf(t, s)
 			before := r.Position()
-			judged, err := r.Judge(Batch{Items: batch, Based: true})
+			judged, err := r.Judge(Batch{Items: batch, Started: true})
 			require.NoError(t, err)
 			require.Equal(t, before, r.Position())
-			again, err := r.Judge(Batch{Items: batch, Based: true})
+			again, err := r.Judge(Batch{Items: batch, Started: true})
 			require.NoError(t, err)
 			require.Equal(t, judged, again)
 			require.Equal(t, judged, apply(t, r, batch), "batches of %d, at %d", size, at)

@@ -114,8 +114,8 @@ type Status struct {
 	Applied   LSN // the last LSN that all applications of this node have applied
 	Trimmed   LSN
 	Loglet    LogletStatus
-	// Based: this node knows that the members of the last segment have begun to order.
-	Based bool
+	// Started: this node knows that the members of the last segment have begun to order.
+	Started bool
 	// Role of this node in the last segment: "orders" or "observes".
 	Role string
 	// Prepared are the identities of the requested epochs that this node has prepared for.

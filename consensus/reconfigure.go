@@ -140,7 +140,7 @@ func (v *VirtualLog) runAttempt(ctx context.Context, a *Attempt, progress func(P
 	event, before := func(*AttemptInputs) {}, Progress{Stage: -1}
 	for {
 		extended := v.store.extended()
-		in := AttemptInputs{Now: time.Now(), Segments: v.store.Segments(), Based: v.store.based()}
+		in := AttemptInputs{Now: time.Now(), Segments: v.store.Segments(), Started: v.store.based()}
 		event(&in)
 		v.attend(ctx, a, a.Step(in), do)
 		now := a.Progress()
@@ -182,7 +182,7 @@ func (v *VirtualLog) attend(ctx context.Context, a *Attempt, act AttemptActions,
 		do(func() func(*AttemptInputs) {
 			s, err := v.statusAt(ctx, m)
 			return func(in *AttemptInputs) {
-				in.Statuses = []StatusAnswer{{Member: m.ID, Epoch: s.Epoch, Based: s.Based, Err: err}}
+				in.Statuses = []StatusAnswer{{Member: m.ID, Epoch: s.Epoch, Started: s.Started, Err: err}}
 			}
 		})
 	}

@@ -30,9 +30,9 @@ type Batch struct {
 	// Sync makes the batch durable before Apply returns. An engine that stores its items itself
 	// does not need it. A batch with the Seal is always synced.
 	Sync bool
-	// Based: the segment's Base was ordered before the items. It is set for entries that were
+	// Started: the segment's Base was ordered before the items. It is set for entries that were
 	// copied from another node, because those never include the Base.
-	Based bool
+	Started bool
 	// Observed: the items do not come from the segment's engine. The engine never orders the
 	// segment on this node again (Position.Observed).
 	Observed bool
@@ -113,7 +113,7 @@ func (r *Replica) Apply(b Batch) ([]Verdict, error) {
 		}
 	}
 	seq := r.sequencer()
-	seq.state.Based = seq.state.Based || b.Based
+	seq.state.Started = seq.state.Started || b.Started
 	entries := make([]Entry, 0, len(b.Items))
 	var end *SegmentEnd
 	recovery := r.recovery()
@@ -149,7 +149,7 @@ func (r *Replica) sequencer() *sequencer {
 
 // Judge returns the verdicts that Apply would return for the batch now, without applying it.
 // Engines use it to refuse records that would be void, and to look up whether a record is in the
-// log. Judge uses only the batch's Items and Based.
+// log. Judge uses only the batch's Items and Started.
 func (r *Replica) Judge(b Batch) ([]Verdict, error) {
 	if err := r.store.enter(); err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func (r *Replica) Judge(b Batch) ([]Verdict, error) {
 	r.store.apply.Lock()
 	defer r.store.apply.Unlock()
 	seq := *r.sequencer()
-	seq.state.Window, seq.state.Based = seq.state.Window.fork(), seq.state.Based || b.Based
+	seq.state.Window, seq.state.Started = seq.state.Window.fork(), seq.state.Started || b.Started
 	return seq.Batch(b.Items), nil
 }
 
@@ -206,7 +206,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		}
 	}
 	m := mark{
-		applied: b.Applied, next: to.Next, unixMilli: to.UnixMilli, digest: to.Digest, sealed: to.Sealed, based: to.Based || r.seg.Epoch == 1,
+		applied: b.Applied, next: to.Next, unixMilli: to.UnixMilli, digest: to.Digest, sealed: to.Sealed, based: to.Started || r.seg.Epoch == 1,
 		observed: b.Observed || r.mark().observed,
 	}
 	err := s.write(b.Sync || next != nil, func(pb *pebble.Batch) error {
@@ -237,7 +237,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		return fmt.Errorf("apply to epoch %d at lsn %d: %w", r.seg.Epoch, to.Next, err)
 	}
 	if next != nil {
-		to.Sealed, to.Based, to.Recovery = false, false, max(to.Recovery, next.Recovery)
+		to.Sealed, to.Started, to.Recovery = false, false, max(to.Recovery, next.Recovery)
 		s.apply.seq = newSequencer(*next, to)
 	}
 	s.publish(func() {
@@ -321,8 +321,8 @@ func (s Segment) Answer(v Verdict) (Offset, error) {
 	return s.Offset(v.LSN), nil
 }
 
-// Based reports whether this node knows that the segment's members have begun to order.
-func (r *Replica) Based() bool { return r.mark().based }
+// Started reports whether this node knows that the segment's members have begun to order.
+func (r *Replica) Started() bool { return r.mark().based }
 
 // Tail returns the first offset that this node does not hold.
 func (r *Replica) Tail() (Tail, error) {

@@ -12,8 +12,8 @@ const (
 	Duplicate
 	// Void: the record is void for another reason, given in Verdict.Err.
 	Void
-	// Based: the record is the segment's Base, which takes no position.
-	Based
+	// Started: the record is the segment's Base, which takes no position.
+	Started
 )
 
 func (k Kind) String() string { return [...]string{"data", "duplicate", "void", "base"}[k] }
@@ -33,7 +33,7 @@ type Verdict struct {
 	bare Record // the record with the hash of its payload instead of the payload; only if Data
 }
 
-// A sequencerState is the position that a log has reached. Except for Based, it is a function of
+// A sequencerState is the position that a log has reached. Except for Started, it is a function of
 // the entries alone: nodes with the same entries have the same state, whichever engine ordered
 // them.
 type sequencerState struct {
@@ -42,7 +42,7 @@ type sequencerState struct {
 	UnixMilli uint64  // of the entry at Next-1; 0 in an empty log
 	Window    *window // keys of the last entries
 	Sealed    bool    // the entry at Next-1 is the segment's Seal
-	Based     bool    // the segment's Base was ordered; unused in epoch 1, which has no Base
+	Started   bool    // the segment's Base was ordered; unused in epoch 1, which has no Base
 	Recovery  uint64  // Count of the log's last recovery, up to this segment; 0: there was none
 }
 
@@ -150,13 +150,13 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 		if err := ValidBase(s.seg, r.Record); err != nil {
 			return Verdict{Kind: Void, Err: err}
 		}
-		s.state.Based = true
-		return Verdict{Kind: Based}
+		s.state.Started = true
+		return Verdict{Kind: Started}
 	}
 	if s.state.Sealed || s.state.Next == s.limit {
 		return Verdict{Kind: Void, Err: fmt.Errorf("epoch %d ends at lsn %d: %w", s.seg.Epoch, s.state.Next-1, ErrSealed)}
 	}
-	if !s.state.Based && s.seg.Epoch > 1 {
+	if !s.state.Started && s.seg.Epoch > 1 {
 		return Verdict{Kind: Void, Err: fmt.Errorf("epoch %d: %w", s.seg.Epoch, errNoBase)}
 	}
 	switch {

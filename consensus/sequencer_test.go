@@ -38,7 +38,7 @@ func TestSequencer(t *testing.T) {
 				return fmt.Sprintf("next=%d millis=%d sealed=%v window=[%d,%d) digest=%v", st.Next, st.UnixMilli, st.Sealed, st.Window.first, st.Window.next, st.Digest)
 			case "segment":
 				st := s.State()
-				st.Sealed, st.Based = false, false
+				st.Sealed, st.Started = false, false
 				s = newSequencer(*opened, st)
 				return fmt.Sprintf("epoch=%d base=%d millis=%d", opened.Epoch, opened.Base, opened.BaseUnixMilli)
 			default:
@@ -87,7 +87,7 @@ func next(t *testing.T, d *datadriven.TestData, c chain, s *sequencer, opened **
 		require.Equal(t, before.Next, v.LSN)
 		require.Equal(t, r, v.Entry.Record)
 	} else {
-		before.Based = before.Based || v.Kind == Based
+		before.Started = before.Started || v.Kind == Started
 		require.Equal(t, before, s.State(), "void items leave no trace")
 	}
 	if v.Next != nil {
@@ -227,5 +227,5 @@ func TestForeignIDs(t *testing.T) {
 	require.Equal(t, Data, v.Kind)
 	s = newSequencer(*v.Next, sequencerState{Next: v.LSN + 1, Digest: v.Entry.Digest, UnixMilli: v.Entry.UnixMilli, Window: s.State().Window})
 	require.Equal(t, BaseRecord(next).ID, BaseRecord(*v.Next).ID, "what will be the Base's id is known before the Seal")
-	kind(Based, 0, BaseRecord(*v.Next))
+	kind(Started, 0, BaseRecord(*v.Next))
 }

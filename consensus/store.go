@@ -414,7 +414,7 @@ func (s *Store) load() error {
 		return err
 	}
 	s.apply.seq = newSequencer(s.mu.segments[len(s.mu.segments)-1], sequencerState{
-		Next: head.next, Digest: head.digest, UnixMilli: head.unixMilli, Window: window, Based: head.based, Recovery: lastRecovery(s.mu.segments),
+		Next: head.next, Digest: head.digest, UnixMilli: head.unixMilli, Window: window, Started: head.based, Recovery: lastRecovery(s.mu.segments),
 	})
 	if err := s.checkWitness(head); err != nil {
 		return err

@@ -311,7 +311,7 @@ func (s *Store) adopt(r SignedRecovery, c cutback, data LSN) {
 		}
 	})
 	s.apply.seq = newSequencer(last, sequencerState{
-		Next: c.mark.next, Digest: c.mark.digest, UnixMilli: c.mark.unixMilli, Window: c.window, Based: c.Pending && c.mark.based, Recovery: lastRecovery(s.Segments()),
+		Next: c.mark.next, Digest: c.mark.digest, UnixMilli: c.mark.unixMilli, Window: c.window, Started: c.Pending && c.mark.based, Recovery: lastRecovery(s.Segments()),
 	})
 	s.opts.onTail(c.mark.next)
 }

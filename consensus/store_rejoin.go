@@ -39,15 +39,15 @@ import (
 // segment, or the engine must not continue in this one. ErrDiverged: old and the state contradict
 // each other; or a recovery ended the segment before the state. Other errors as in RestoreStore.
 func RejoinStore(ctx context.Context, opts StoreOptions, state LogState, old *Store, keepEngine bool) error {
-	kept, err := old.keepsake(state, keepEngine)
+	kept, err := old.retainedState(state, keepEngine)
 	if err != nil {
 		return fmt.Errorf("rejoin at lsn %d: %w", state.LSN, err)
 	}
 	return restoreStore(ctx, opts, state, kept)
 }
 
-// A keepsake is the part of a node's old log that its new log takes over.
-type keepsake struct {
+// A retainedState is the part of a node's old log that its new log takes over.
+type retainedState struct {
 	vouched Epoch           // first epoch that the disk is vouched for (Store.Vouch); 0: none
 	disks   []pair          // names of this node's disk and of the other members' disks
 	pending *SignedRecovery // recovery of the state's last segment; nil: none
@@ -58,7 +58,7 @@ type keepsake struct {
 
 type pair struct{ key, value []byte }
 
-func (s *Store) keepsake(state LogState, engine bool) (k keepsake, err error) {
+func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err error) {
 	if err := s.enter(); err != nil {
 		return k, err
 	}
@@ -142,8 +142,8 @@ func (s *Store) continuedBy(state LogState) error {
 	return nil
 }
 
-// set writes the keepsake over the restored log's own values.
-func (k keepsake) set(b *pebble.Batch, state LogState) error {
+// set writes the retainedState over the restored log's own values.
+func (k retainedState) set(b *pebble.Batch, state LogState) error {
 	var errs []error
 	if k.vouched != 0 {
 		errs = append(errs, b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, uint64(k.vouched)), nil))

@@ -60,7 +60,7 @@ func TestRejoinStore(t *testing.T) {
 	require.Equal(t, []byte{2}, vote(s, 2))
 	require.Equal(t, []bool{false, true}, []bool{vouched(s, 2), vouched(s, 3)})
 	got := replicaOf(t, s).Position()
-	require.Equal(t, Position{Applied: position.Applied, Next: 46, UnixMilli: 45, Digest: stateAt(t, ahead, 45).Digest(), Based: true}, got)
+	require.Equal(t, Position{Applied: position.Applied, Next: 46, UnixMilli: 45, Digest: stateAt(t, ahead, 45).Digest(), Started: true}, got)
 	more := apply(t, replicaOf(t, s), items(46, 50))
 	require.Equal(t, stateAt(t, ahead, 50).Digest(), more[len(more)-1].Entry.Digest)
 

@@ -379,10 +379,10 @@ func (s *Store) unixMilliAt(ctx context.Context, lsn LSN) (uint64, error) {
 // disk that is gone. So the node observes until a reconfiguration makes it a member again. This
 // does not matter to an engine without votes.
 func RestoreStore(ctx context.Context, opts StoreOptions, state LogState) error {
-	return restoreStore(ctx, opts, state, keepsake{})
+	return restoreStore(ctx, opts, state, retainedState{})
 }
 
-func restoreStore(ctx context.Context, opts StoreOptions, state LogState, kept keepsake) error {
+func restoreStore(ctx context.Context, opts StoreOptions, state LogState, kept retainedState) error {
 	opts.ensureDefaults()
 	err := opts.validate()
 	if err == nil {
@@ -408,7 +408,7 @@ func restoreStore(ctx context.Context, opts StoreOptions, state LogState, kept k
 }
 
 // restore writes everything in one batch, as create does.
-func (s *Store) restore(state LogState, kept keepsake) error {
+func (s *Store) restore(state LogState, kept retainedState) error {
 	switch made, err := s.loadFormat(); {
 	case err != nil:
 		return err

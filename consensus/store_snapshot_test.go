@@ -208,7 +208,7 @@ func TestRestoredStore(t *testing.T) {
 
 	last := replicaOf(t, s)
 	require.Equal(t, uint64(45), last.Applied())
-	require.True(t, last.Based())
+	require.True(t, last.Started())
 	_, err = s.Read(context.Background(), 45, 46)
 	require.ErrorIs(t, err, ErrTrimmed)
 	for lsn, known := range map[LSN]bool{0: true, 1: false, 29: false, 30: true, 45: true} {

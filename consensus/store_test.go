@@ -65,7 +65,7 @@ func items(from, to uint64) (list []Item) {
 // apply applies items as if the segment's Base lay before them.
 func apply(t *testing.T, r *Replica, list []Item) []Verdict {
 	t.Helper()
-	v, err := r.Apply(Batch{Based: true, Applied: r.Applied() + uint64(len(list)), Items: list, Sync: true})
+	v, err := r.Apply(Batch{Started: true, Applied: r.Applied() + uint64(len(list)), Items: list, Sync: true})
 	require.NoError(t, err)
 	return v
 }
@@ -651,6 +651,6 @@ func TestApplyOtherBase(t *testing.T) {
 	verdicts, err := r.Apply(Batch{Applied: 10, Items: append(items(4, 6), Item{Record: BaseRecord(stale)}, Item{Record: BaseRecord(r.Segment())})})
 	require.NoError(t, err)
 	require.ErrorIs(t, verdicts[3].Err, ErrInvalid)
-	require.Equal(t, Based, verdicts[4].Kind)
+	require.Equal(t, Started, verdicts[4].Kind)
 	require.Equal(t, before.Next+3, r.Position().Next)
 }

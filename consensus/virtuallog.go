@@ -40,10 +40,10 @@ type Options struct {
 	// After that, this node reports the segment in Status.Problem, and logs an error each minute.
 	// Default 10 s.
 	BeginPatience time.Duration
-	// WayOut is added to that report. It tells operators how to abandon a segment that does not
+	// RecoveryHint is added to that report. It tells operators how to abandon a segment that does not
 	// begin.
-	WayOut string
-	Claims ClaimOptions
+	RecoveryHint string
+	Claims       ClaimOptions
 
 	// OnChain is called with the stored chain and the prepared segments, before this node acts on a
 	// change of either. It decides which nodes may connect. It must not block.
@@ -433,7 +433,7 @@ func (v *VirtualLog) Status() Status {
 		Tail:      v.store.Next(),
 		Trimmed:   v.store.Trimmed(),
 		Loglet:    loglet.Status(),
-		Based:     v.store.based(),
+		Started:   v.store.based(),
 		Role:      role.String(),
 		Dissent:   v.claims.dissenters(),
 	}

@@ -72,7 +72,7 @@ func (h *accountHistory) grow(t testing.TB, l *ledger.Ledger, n int) {
 		entries, err := h.log.Follow(context.Background(), l.Applied()+1, h.records)
 		require.NoError(t, err)
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Whole(e))
+			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
 			require.NoError(t, err)
 		}
 	}
@@ -343,7 +343,7 @@ func BenchmarkApply(b *testing.B) {
 			require.NoError(b, err)
 			b.ResetTimer()
 			for _, e := range entries {
-				if _, err := l.Apply(context.Background(), viewtest.Whole(e)); err != nil {
+				if _, err := l.Apply(context.Background(), viewtest.Unbatched(e)); err != nil {
 					b.Fatal(err)
 				}
 			}

@@ -143,7 +143,7 @@ func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 		}
 		results, first = append(results, of...), i
 		if command {
-			result, err := l.obey(ctx, b.Entries[i], prepared[i])
+			result, err := l.applyCheat(ctx, b.Entries[i], prepared[i])
 			if err != nil {
 				return nil, err
 			}
@@ -218,7 +218,7 @@ func (l *Ledger) execute(ctx context.Context, done *executed, results []*batchRe
 	var out *vm.Result
 	idle := l.idleBefore(parent)
 	l.skipRings(idle, env)
-	err := l.patiently(ctx, func() (err error) {
+	err := l.retryUpstream(ctx, func() (err error) {
 		if out != nil && out.Block != nil { // the last attempt has changed the open tries
 			if err := l.discard(ctx, before); err != nil {
 				return err

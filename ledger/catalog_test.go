@@ -64,7 +64,7 @@ func (h *catalogHistory) play(t testing.TB, l *ledger.Ledger) {
 		entries, err := h.log.Follow(context.Background(), l.Applied()+1, h.blocks)
 		require.NoError(t, err)
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Whole(e))
+			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
 			require.NoError(t, err)
 		}
 	}

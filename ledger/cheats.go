@@ -244,8 +244,8 @@ func (l *Ledger) ImpersonatedAccounts() []common.Address { return l.cheats.Load(
 // HasCheats reports whether this is a development chain, which obeys commands.
 func (l *Ledger) HasCheats() bool { return l.genesis.Ledger.Cheats }
 
-// obey carries out a command. The caller holds exec.
-func (l *Ledger) obey(ctx context.Context, e consensus.Entry, p *preparation) (any, error) {
+// applyCheat carries out a command. The caller holds exec.
+func (l *Ledger) applyCheat(ctx context.Context, e consensus.Entry, p *preparation) (any, error) {
 	if p.command.Mine != nil {
 		results, err := l.apply(ctx, []consensus.Entry{e}, []*preparation{p})
 		if err != nil {
@@ -277,7 +277,7 @@ func (l *Ledger) change(ctx context.Context, c *cheats, e consensus.Entry, comma
 		}
 		return &CheatResult{Found: interval}, errors.Join(l.storeCheats(c, e.LSN), l.useCheats(c))
 	case command.Set != nil:
-		return new(CheatResult), l.patiently(ctx, func() error { return l.setAccounts(c, e.LSN, command.Set) })
+		return new(CheatResult), l.retryUpstream(ctx, func() error { return l.setAccounts(c, e.LSN, command.Set) })
 	case command.Snapshot:
 		state, root := l.stateAfter(l.exec.head)
 		made := chainSnapshot{c.NextID, l.exec.head.Number.Uint64(), state, root, c.Offset, l.exec.parameters}
@@ -505,7 +505,7 @@ func (l *Ledger) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s c
 			return err
 		}
 	}
-	if err := errors.Join(l.patiently(ctx, func() error { return l.pool.Changed() }), l.useCheats(c)); err != nil {
+	if err := errors.Join(l.retryUpstream(ctx, func() error { return l.pool.Changed() }), l.useCheats(c)); err != nil {
 		return err
 	}
 	block := l.BlockByNumber(s.Block)

@@ -190,7 +190,7 @@ func (l *Ledger) enterFork(ctx context.Context, c *cheats, head *types.Header) e
 	}
 	rewinds := slices.Repeat([]uint64{c.Fork.Number}, len(*l.rewinds.Load())+1) // whatever was before is gone
 	l.rewinds.Store(&rewinds)
-	if err := l.patiently(ctx, func() error { return l.pool.Changed() }); err != nil {
+	if err := l.retryUpstream(ctx, func() error { return l.pool.Changed() }); err != nil {
 		return err
 	}
 	if err := l.useCheats(c); err != nil {
@@ -241,9 +241,9 @@ func (l *Ledger) skipRings(idle []*types.Header, next vm.Env) {
 	})
 }
 
-// patiently calls f until the upstream of the fork gives all that f needs. An entry of the log cannot
+// retryUpstream calls f until the upstream of the fork gives all that f needs. An entry of the log cannot
 // be skipped, because a replay might have the answers. f must undo what an earlier call has changed.
-func (l *Ledger) patiently(ctx context.Context, f func() error) error {
+func (l *Ledger) retryUpstream(ctx context.Context, f func() error) error {
 	for {
 		err := l.whole(f)
 		if !errors.Is(err, fork.ErrUpstream) || ctx.Err() != nil {

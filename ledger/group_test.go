@@ -49,7 +49,7 @@ func applyGroups(t *testing.T, l *ledger.Ledger, log entries) (results []*ledger
 		if group = append(group, e); e.More {
 			continue
 		}
-		out, err := l.Apply(t.Context(), viewtest.Whole(group...))
+		out, err := l.Apply(t.Context(), viewtest.Unbatched(group...))
 		require.NoError(t, err)
 		for _, r := range out {
 			results = append(results, r.(*ledger.BatchResult))

@@ -32,7 +32,7 @@ const App = genesis.AppLedger
 // Kind declares the ledger to a program, which calls Open by itself, because a ledger needs a
 // genesis.
 func Kind() view.AppKind {
-	return view.AppKind{Name: App, Rules: rules, ValidateParams: validateParams, Describe: describe, Whole: true}
+	return view.AppKind{Name: App, Rules: rules, ValidateParams: validateParams, Describe: describe, Unbatched: true}
 }
 
 var (
@@ -234,7 +234,7 @@ func (l *Ledger) Play(ctx context.Context, host *view.Host, log Log) (err error)
 	if err := l.attach(ctx, log); err != nil {
 		return ignoreEnd(ctx, err)
 	}
-	player, err := host.Add(App, l, view.AppOptions{Whole: true})
+	player, err := host.Add(App, l, view.AppOptions{Unbatched: true})
 	switch {
 	case ctx.Err() != nil:
 		return nil // the host may have ended first

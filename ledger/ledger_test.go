@@ -150,7 +150,7 @@ func play(t testing.TB, l *ledger.Ledger, h *history, n int) {
 			l.Prefetch(e)
 		}
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Whole(e))
+			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
 			require.NoError(t, err)
 		}
 		from += consensus.LSN(len(entries))
@@ -220,10 +220,10 @@ func copyDir(t testing.TB, from string) string {
 func TestLedgerIsAView(t *testing.T) {
 	h := new(history)
 	viewtest.Run(t, viewtest.Harness{
-		App:     ledger.App,
-		Whole:   true,
-		New:     func(t testing.TB) viewtest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
-		Payload: h.payload,
+		App:       ledger.App,
+		Unbatched: true,
+		New:       func(t testing.TB) viewtest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
+		Payload:   h.payload,
 	})
 }
 
@@ -443,7 +443,7 @@ func TestHeader(t *testing.T) {
 	require.NoError(t, err)
 	parent := l.HeaderByNumber(0)
 	for _, e := range entries {
-		out, err := l.Apply(context.Background(), viewtest.Whole(e))
+		out, err := l.Apply(context.Background(), viewtest.Unbatched(e))
 		require.NoError(t, err)
 		header := out[0].(*ledger.BatchResult).Header
 		position, ok := ledger.PositionOf(header)

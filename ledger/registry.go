@@ -28,7 +28,7 @@ func (l *Ledger) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 	}
 }
 
-// RegistryBlock implements view.AppSite.Registry for an LSN to that the ledger has applied.
+// RegistryBlock implements view.AppEnv.Registry for an LSN to that the ledger has applied.
 // Transactions that failed have no logs, so they change nothing here.
 func (l *Ledger) RegistryBlock(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
 	if l.lsnOf(l.newest.Load()) < from {

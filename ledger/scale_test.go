@@ -94,7 +94,7 @@ func replay(t testing.TB, l *ledger.Ledger, log *viewtest.Log) {
 		entries, err := log.Follow(context.Background(), l.Applied()+1, 256)
 		require.NoError(t, err)
 		for _, e := range entries {
-			_, err = l.Apply(context.Background(), viewtest.Whole(e))
+			_, err = l.Apply(context.Background(), viewtest.Unbatched(e))
 			require.NoError(t, err)
 		}
 	}

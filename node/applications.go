@@ -133,7 +133,7 @@ func (n *Node) openApp(name, dir string) (view.App, error) {
 	if err := n.at.fs.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return nil, err
 	}
-	site := view.AppSite{
+	site := view.AppEnv{
 		FS: n.at.fs, Dir: dir, Name: n.opts.Config.Node.Name,
 		Params:   func(epoch consensus.Epoch) map[string]string { return view.Params(n.log.Segments(), name, epoch) },
 		Registry: n.registryBlock,
@@ -148,7 +148,7 @@ func (n *Node) openApp(name, dir string) (view.App, error) {
 	return kinds[slices.IndexFunc(kinds, func(k view.AppKind) bool { return k.Name == name })].Open(site)
 }
 
-// registryBlock implements view.AppSite.Registry.
+// registryBlock implements view.AppEnv.Registry.
 func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
 	if !n.verifying {
 		if err := n.ledger.WaitApplied(ctx, to); err != nil {

@@ -47,9 +47,9 @@ func (n *Node) engines() (map[string]consensus.Engine, error) {
 }
 
 // site returns what this node offers an engine. lacks is the reason why the engine cannot run here.
-func (n *Node) site(kind consensus.EngineKind) (site consensus.Site, lacks, err error) {
-	site = consensus.Site{Now: n.clock.Now, Applied: n.executed, Logger: n.opts.Logger, Registerer: n.registry}
-	if kind.Alone {
+func (n *Node) site(kind consensus.EngineKind) (site consensus.EngineEnv, lacks, err error) {
+	site = consensus.EngineEnv{Now: n.clock.Now, Applied: n.executed, Logger: n.opts.Logger, Registerer: n.registry}
+	if kind.SingleNode {
 		return site, nil, nil
 	}
 	if n.peers == nil {
@@ -156,7 +156,7 @@ func Prepare(ctx context.Context, h home.Home, g *genesis.Genesis) error {
 	if err := specs.Validate(spec); err != nil {
 		return err
 	}
-	if kind, err := specs.Kind(spec.Engine); err != nil || kind.Alone {
+	if kind, err := specs.Kind(spec.Engine); err != nil || kind.SingleNode {
 		return err
 	}
 	key, err := home.ReadKey(h.NodeKey())

@@ -243,22 +243,22 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 		return err
 	}
 	opts := consensus.Options{
-		FS:          n.at.fs,
-		Dir:         n.at.log,
-		NetworkID:   id,
-		Genesis:     g.Spec(),
-		Window:      int(g.Network.DedupWindow),
-		Engines:     engines,
-		Checkpoint:  n.checkpoint,
-		Chain:       n.chain,
-		Application: n.application(),
-		Logger:      logger.With("part", "log"),
-		Registerer:  n.registry,
-		MaxWrite:    n.opts.Config.Log.MaxWrite,
-		Reserve:     int64(n.opts.Config.Log.Reserve),
-		OnFatal:     n.opts.Fatal,
-		OnHalt:      func(err error) { n.fail(advise(err)) },
-		WayOut:      "If too many of them are lost for good, use `ledgerd log recover`",
+		FS:           n.at.fs,
+		Dir:          n.at.log,
+		NetworkID:    id,
+		Genesis:      g.Spec(),
+		Window:       int(g.Network.DedupWindow),
+		Engines:      engines,
+		Checkpoint:   n.checkpoint,
+		Chain:        n.chain,
+		Application:  n.application(),
+		Logger:       logger.With("part", "log"),
+		Registerer:   n.registry,
+		MaxWrite:     n.opts.Config.Log.MaxWrite,
+		Reserve:      int64(n.opts.Config.Log.Reserve),
+		OnFatal:      n.opts.Fatal,
+		OnHalt:       func(err error) { n.fail(advise(err)) },
+		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",
 	}
 	n.logPeers(&opts)
 	n.log, err = consensus.Open(ctx, opts)

@@ -195,7 +195,7 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 	for i, m := range q.Spec.Members {
 		asking.Go(func() error {
 			_, err := r.statusOf(ctx, m, checkTimeout)
-			check.Members[i] = rpc.NextMember{Member: m, Err: cured(err)}
+			check.Members[i] = rpc.NextMember{Member: m, Err: withHint(err)}
 			return nil
 		})
 	}
@@ -216,8 +216,8 @@ func (r *reconfigurations) orders(ctx context.Context) error {
 	return nil
 }
 
-// cured adds advice to an error of a next member.
-func cured(err error) error {
+// withHint adds advice to an error of a next member.
+func withHint(err error) error {
 	if errors.Is(err, consensus.ErrUnknownNode) {
 		return fmt.Errorf("%w; a new member must first follow the log: add its node key to peer.observers in the members' config.toml", err)
 	}

@@ -159,10 +159,10 @@ func staysMember(store *consensus.Store, state consensus.LogState) (bool, error)
 	last := segments[len(segments)-1]
 	_, recovered := store.Pending()
 	kind, err := specs.Kind(last.Spec.Engine)
-	if err != nil || kind.Awaited == nil || len(state.Segments) != len(segments) || recovered {
+	if err != nil || kind.MissingBefore == nil || len(state.Segments) != len(segments) || recovered {
 		return false, err
 	}
-	before, waits, err := kind.Awaited(store, last)
+	before, waits, err := kind.MissingBefore(store, last)
 	if err == nil && waits && state.LSN >= before {
 		err = fmt.Errorf("%w: the snapshot is at lsn %d, but this member needs one before %d", consensus.ErrInvalid, state.LSN, before)
 	}

@@ -52,7 +52,7 @@ func (l *realLedger) apply(tb testing.TB, txs ...*types.Transaction) {
 		raws = append(raws, raw)
 	}
 	lsn := l.Applied() + 1
-	_, err := l.Apply(context.Background(), viewtest.Whole(logconsensus.Entry{
+	_, err := l.Apply(context.Background(), viewtest.Unbatched(logconsensus.Entry{
 		LSN: lsn, Epoch: 1, UnixMilli: genesisTime*1000 + uint64(lsn),
 		Record: logconsensus.Record{App: ledger.App, ID: logconsensus.RecordID{Session: 1, Seq: uint64(lsn)}, Payload: batch.Encode(raws)},
 	}))

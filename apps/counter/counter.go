@@ -22,7 +22,7 @@ const App = "counter"
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: App, Rules: 1, Path: "/counters/", Describe: describe,
-		Open: func(s view.AppSite) (view.App, error) { return Open(s.FS, s.Dir, s.Fatal) },
+		Open: func(s view.AppEnv) (view.App, error) { return Open(s.FS, s.Dir, s.Fatal) },
 	}
 }
 

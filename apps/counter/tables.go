@@ -12,12 +12,12 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Tables implements view.Tabled.
+// Tables implements view.TableSource.
 func (*Counter) Tables() []view.Table {
 	return []view.Table{{Name: "counters", Columns: []view.Column{{Name: "name", Type: "text"}, {Name: "value", Type: "bigint"}}}}
 }
 
-// ReadTables implements view.Tabled.
+// ReadTables implements view.TableSource.
 func (c *Counter) ReadTables(ctx context.Context) (view.TableReader, error) {
 	s, err := c.Capture(ctx)
 	if err != nil {

@@ -100,7 +100,7 @@ func moreOfBlock(entries []consensus.Entry) bool {
 	return false
 }
 
-// registry implements view.AppSite.Registry.
+// registry implements view.AppEnv.Registry.
 func (c chain) registry(from, to consensus.LSN) (b view.RegistryBlock, found bool) {
 	for _, b := range c.blocks {
 		if b.LSN >= from {

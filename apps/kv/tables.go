@@ -38,10 +38,10 @@ type revisions struct {
 	changed         consensus.LSN // that made them
 }
 
-// Tables implements view.Tabled.
+// Tables implements view.TableSource.
 func (*Store) Tables() []view.Table { return tables }
 
-// ReadTables implements view.Tabled. Once the store has users, only they may read.
+// ReadTables implements view.TableSource. Once the store has users, only they may read.
 func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 	if err := s.usable(); err != nil {
 		return nil, err

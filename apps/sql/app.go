@@ -28,8 +28,8 @@ const (
 
 type options struct {
 	functions func(*sqlite3.Conn) error               // see Kind
-	params    func(consensus.Epoch) map[string]string // that of view.AppSite
-	fatal     func(error)                             // that of view.AppSite
+	params    func(consensus.Epoch) map[string]string // that of view.AppEnv
+	fatal     func(error)                             // that of view.AppEnv
 }
 
 // An App is the state machine: it plays the transactions of the log on the tables.

@@ -20,7 +20,7 @@ import (
 )
 
 func open(t testing.TB, fs vfs.FS) *sql.App {
-	a, err := sql.Kind(nil).Open(view.AppSite{FS: fs, Dir: "sql"})
+	a, err := sql.Kind(nil).Open(view.AppEnv{FS: fs, Dir: "sql"})
 	require.NoError(t, err)
 	return a.(*sql.App)
 }

@@ -16,7 +16,7 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Tables implements view.Tabled.
+// Tables implements view.TableSource.
 func (*Store) Tables() []view.Table {
 	return []view.Table{{Name: "nodes", Columns: []view.Column{
 		{Name: "path", Type: "text"}, {Name: "data", Type: "text"}, {Name: "version", Type: "bigint"},
@@ -25,7 +25,7 @@ func (*Store) Tables() []view.Table {
 	}}}
 }
 
-// ReadTables implements view.Tabled.
+// ReadTables implements view.TableSource.
 func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 	s.reading.RLock()
 	if s.closed {

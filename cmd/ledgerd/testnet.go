@@ -84,7 +84,7 @@ func (f *testnetFlags) load(cmd *cobra.Command) (testnet.Manifest, error) {
 	}
 	if kind, err := specs.Kind(m.Engine); err != nil {
 		return m, usageError{err}
-	} else if kind.Alone && m.All() > 1 {
+	} else if kind.SingleNode && m.All() > 1 {
 		return m, usagef("%d nodes on engine %s, which supports only 1", m.All(), m.Engine)
 	}
 	return m, nil

@@ -75,7 +75,7 @@ func (a *app) PrepareProposal(_ context.Context, req *abci.RequestPrepareProposa
 	at := a.replica.Position()
 	h := head{unixMilli: max(at.UnixMilli, uint64(max(0, a.now().UnixMilli()))), next: at.Next, digest: at.Digest}
 	out := [][]byte{h.encode()}
-	if !at.Based {
+	if !at.Started {
 		out = append(out, encodeRecord(consensus.BaseRecord(a.seg)))
 	}
 	good, bad, err := a.choose(h, req.Txs, min(req.MaxTxBytes, maxProposalBytes)-proposalOverhead)
@@ -114,13 +114,13 @@ func (a *app) choose(h head, txs [][]byte, room int64) (good [][]byte, bad []typ
 		if !consensus.IsSeal(item.Record) {
 			continue
 		}
-		if v, err := a.replica.Judge(consensus.Batch{Items: items[i : i+1], Based: true}); err != nil {
+		if v, err := a.replica.Judge(consensus.Batch{Items: items[i : i+1], Started: true}); err != nil {
 			return nil, nil, err
 		} else if v[0].Next != nil {
 			return [][]byte{of[i]}, bad, nil
 		}
 	}
-	verdicts, err := a.replica.Judge(consensus.Batch{Items: items, Based: true})
+	verdicts, err := a.replica.Judge(consensus.Batch{Items: items, Started: true})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -179,12 +179,12 @@ func (a *app) judge(txs [][]byte) error {
 		return err
 	}
 	for i, v := range verdicts {
-		based := v.Kind == consensus.Based && !at.Based && i == 0 && b.at[0] == 1
+		based := v.Kind == consensus.Started && !at.Started && i == 0 && b.at[0] == 1
 		if !based && v.Kind != consensus.Data {
 			return fmt.Errorf("%w: record %v is void (%v): %v", consensus.ErrInvalid, b.items[i].Record.ID, v.Kind, v.Err)
 		}
 	}
-	if !at.Based && (len(verdicts) == 0 || verdicts[0].Kind != consensus.Based) {
+	if !at.Started && (len(verdicts) == 0 || verdicts[0].Kind != consensus.Started) {
 		return fmt.Errorf("%w: the block lacks the segment's Base", consensus.ErrInvalid)
 	}
 	return nil

@@ -305,7 +305,7 @@ type loglet struct {
 	seg     consensus.Segment // its place in the log is unknown until Open
 	store   *consensus.Store
 	replica *consensus.Replica // nil until Open if the loglet was prepared
-	room    *consensus.Room
+	room    *consensus.ByteLimiter
 	closing chan struct{} // closed by Close
 	begun   bool          // consensus was started
 	wait    sync.WaitGroup
@@ -384,14 +384,14 @@ func (l *loglet) lookup(r consensus.Record) (in bool, offset consensus.Offset, e
 		offset, err = l.replica.AnswerSealed(r)
 		return true, offset, err
 	}
-	verdicts, err := l.replica.Judge(consensus.Batch{Items: []consensus.Item{{Record: r}}, Based: true})
+	verdicts, err := l.replica.Judge(consensus.Batch{Items: []consensus.Item{{Record: r}}, Started: true})
 	if err != nil {
 		return false, 0, err
 	}
 	switch v := verdicts[0]; v.Kind {
 	case consensus.Data:
 		return false, 0, nil
-	case consensus.Based:
+	case consensus.Started:
 		return false, 0, fmt.Errorf("%w: a Base is the engine's to append", consensus.ErrInvalid)
 	default:
 		offset, err = l.replica.Segment().Answer(v)

@@ -14,12 +14,12 @@ import (
 func Kind() consensus.EngineKind {
 	return consensus.EngineKind{
 		Name: Name, Faults: consensus.ByzantineFaults, Votes: true, Params: parameters(),
-		New: newSited, Validate: validate, Verify: Verify,
+		New: newEngine, Validate: validate, Verify: Verify,
 		Addresses: 2, EncodeAddresses: encodeAddresses, DecodeAddresses: decodeAddresses,
 	}
 }
 
-func newSited(s consensus.Site) (consensus.Engine, error) {
+func newEngine(s consensus.EngineEnv) (consensus.Engine, error) {
 	metrics, err := newMetrics(s.Registerer)
 	if err != nil {
 		return nil, err

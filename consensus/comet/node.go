@@ -150,7 +150,7 @@ func (e *Engine) build(ctx context.Context, s *consensus.Store, seg consensus.Se
 		return nil, err
 	}
 	l := &loglet{opts: e.opts, seg: seg, store: s, replica: replica, closing: make(chan struct{}), drained: make(chan struct{})}
-	l.room = consensus.NewRoom(e.opts.MaxQueueBytes, l.closing)
+	l.room = consensus.NewByteLimiter(e.opts.MaxQueueBytes, l.closing)
 	l.mu.waiting, l.mu.barriers = map[consensus.RecordKey][]*appending{}, map[nonce]chan struct{}{}
 	n := &l.node
 	n.chainID, n.self, n.area, n.stopped = chainID(seg), self, s.EngineArea(seg.Epoch), new(atomic.Bool)

@@ -44,7 +44,7 @@ func openHousehold(ctx context.Context, t *testing.T, members int, change func(o
 			Engines:       map[string]consensus.Engine{Name: engine},
 			Attempt:       consensus.AttemptOptions{Connect: 2 * time.Second},
 			BeginPatience: 500 * time.Millisecond,
-			WayOut:        "Give it up",
+			RecoveryHint:  "Give it up",
 		}
 		if change != nil {
 			change(&o)

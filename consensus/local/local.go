@@ -18,8 +18,8 @@ const Name = "local"
 // Kind declares the engine.
 func Kind() consensus.EngineKind {
 	return consensus.EngineKind{
-		Name: Name, Faults: consensus.CrashFaults, Alone: true,
-		New: func(s consensus.Site) (consensus.Engine, error) { return Engine(Options{Now: s.Now}), nil },
+		Name: Name, Faults: consensus.CrashFaults, SingleNode: true,
+		New: func(s consensus.EngineEnv) (consensus.Engine, error) { return Engine(Options{Now: s.Now}), nil },
 	}
 }
 
@@ -74,10 +74,10 @@ func Engine(opts Options) consensus.Engine {
 type Loglet struct {
 	replica *consensus.Replica
 	opts    Options
-	room    *consensus.Room // MaxQueueBytes
-	ready   chan struct{}   // holds a token if the queue may hold something
-	closing chan struct{}   // closed by Close
-	wait    sync.WaitGroup  // for the committer
+	room    *consensus.ByteLimiter // MaxQueueBytes
+	ready   chan struct{}          // holds a token if the queue may hold something
+	closing chan struct{}          // closed by Close
+	wait    sync.WaitGroup         // for the committer
 
 	mu struct {
 		sync.Mutex
@@ -120,7 +120,7 @@ func Open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet,
 	if err != nil {
 		return nil, fmt.Errorf("open local loglet: %w", err)
 	}
-	if !replica.Based() {
+	if !replica.Started() {
 		base := consensus.Batch{Applied: replica.Applied() + 1, Items: []consensus.Item{{Record: consensus.BaseRecord(seg)}}, Sync: true}
 		if _, err := replica.Apply(base); err != nil {
 			return nil, fmt.Errorf("open local loglet: %w", err)
@@ -130,7 +130,7 @@ func Open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet,
 	l := &Loglet{
 		replica: replica,
 		opts:    opts,
-		room:    consensus.NewRoom(opts.MaxQueueBytes, closing),
+		room:    consensus.NewByteLimiter(opts.MaxQueueBytes, closing),
 		ready:   make(chan struct{}, 1),
 		closing: closing,
 	}

@@ -86,7 +86,7 @@ func (w *world) copyGroups() {
 	for at := consensus.Offset(0); at < tail; {
 		entries, err := w.follow(0, at, 0)
 		require.NoError(w, err)
-		batch := consensus.Batch{Based: true, Observed: true}
+		batch := consensus.Batch{Started: true, Observed: true}
 		for _, e := range entries {
 			batch.Items = append(batch.Items, consensus.ItemOf(e))
 		}

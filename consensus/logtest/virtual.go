@@ -135,7 +135,7 @@ func checkBase(tb TB, h Harness) {
 	w.same(entries)
 	require.Equal(tb, want, records(entries))
 	for i, v := range append(w.others, v) {
-		require.True(tb, v.Status().Based, "log %d", i)
+		require.True(tb, v.Status().Started, "log %d", i)
 	}
 }
 

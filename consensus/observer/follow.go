@@ -208,7 +208,7 @@ func (l *loglet) verify(at consensus.Position, entries []consensus.Entry) (good 
 	if len(good) < len(linked) && wrong == nil {
 		sealed, wrong = false, fmt.Errorf("the group at lsn %d has no end", linked[len(good)].LSN)
 	}
-	verdicts, err := l.replica.Judge(consensus.Batch{Items: itemsOf(good), Based: true})
+	verdicts, err := l.replica.Judge(consensus.Batch{Items: itemsOf(good), Started: true})
 	if err != nil {
 		return nil, false, fmt.Errorf("%w: %w", errStop, err)
 	}
@@ -282,7 +282,7 @@ func (l *loglet) apply(entries []consensus.Entry, proof []byte) error {
 	last := entries[len(entries)-1]
 	// An observer uses the LSN as the engine's position. If this disk ordered in the epoch earlier,
 	// its position may be higher and must not decrease.
-	b := consensus.Batch{Applied: max(l.replica.Applied(), uint64(last.LSN)), Items: itemsOf(entries), Sync: true, Based: true, Observed: true, Proof: proof}
+	b := consensus.Batch{Applied: max(l.replica.Applied(), uint64(last.LSN)), Items: itemsOf(entries), Sync: true, Started: true, Observed: true, Proof: proof}
 	verdicts, err := l.replica.Apply(b)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errStop, err)

@@ -353,7 +353,7 @@ func (s logService) Status(ctx context.Context, _ *connect.Request[peerpb.Status
 func encodeStatus(s consensus.Status) *peerpb.StatusResponse {
 	out := &peerpb.StatusResponse{
 		NetworkId: s.NetworkID[:], Epoch: uint64(s.Epoch), Base: uint64(s.Base), Engine: s.Engine,
-		Tail: uint64(s.Tail), Trimmed: uint64(s.Trimmed), Role: s.Role, Problem: s.Problem, Based: s.Based, Notice: s.Notice, Applied: uint64(s.Applied),
+		Tail: uint64(s.Tail), Trimmed: uint64(s.Trimmed), Role: s.Role, Problem: s.Problem, Based: s.Started, Notice: s.Notice, Applied: uint64(s.Applied),
 		Loglet: encodeLogletStatus(s.Loglet),
 	}
 	for _, identity := range s.Prepared {
@@ -398,7 +398,7 @@ func decodeStatus(in *peerpb.StatusResponse) (consensus.Status, error) {
 	s := consensus.Status{
 		NetworkID: consensus.NetworkID(in.GetNetworkId()), Epoch: consensus.Epoch(in.GetEpoch()), Base: consensus.LSN(in.GetBase()), Engine: in.GetEngine(),
 		Tail: consensus.LSN(in.GetTail()), Trimmed: consensus.LSN(in.GetTrimmed()), Role: in.GetRole(), Problem: in.GetProblem(),
-		Based: in.GetBased(), Notice: in.GetNotice(), Applied: consensus.LSN(in.GetApplied()),
+		Started: in.GetBased(), Notice: in.GetNotice(), Applied: consensus.LSN(in.GetApplied()),
 		Loglet: decodeLogletStatus(in.GetLoglet()),
 	}
 	for _, identity := range in.GetPrepared() {

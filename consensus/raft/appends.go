@@ -129,7 +129,7 @@ func (d *Driver) answerSealed() {
 // has not proposed it in this term. It goes before everything else, so that it is the first item of
 // the segment whoever comes to lead.
 func (d *Driver) owesBase() bool {
-	return d.leader == d.self && !d.log.position.Based && d.baseTerm != d.term
+	return d.leader == d.self && !d.log.position.Started && d.baseTerm != d.term
 }
 
 // propose puts as many records into raft's log as one write takes: as one group, or as several if

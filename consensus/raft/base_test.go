@@ -120,7 +120,7 @@ func TestBaseOfAnotherLog(t *testing.T) {
 			}
 			require.Equal(t, minority, stopped)
 			for _, a := range s.actors {
-				require.Equal(t, !minority[a.id], a.replica.Based(), "member %d", a.id)
+				require.Equal(t, !minority[a.id], a.replica.Started(), "member %d", a.id)
 			}
 		})
 	}
@@ -235,7 +235,7 @@ func TestBaseDropped(t *testing.T) {
 	}
 	for _, a := range s.actors[:2] {
 		p := a.replica.Position()
-		require.True(t, p.Based, "member %d", a.id)
+		require.True(t, p.Started, "member %d", a.id)
 		require.Equal(t, consensus.LSN(8), p.Next, "member %d", a.id)
 	}
 	require.Equal(t, map[uint64]bool{3: true}, diverged, "the Base shows member 3 that its log is another one")

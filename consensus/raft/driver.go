@@ -504,7 +504,7 @@ func (w *Write) merge(m *raftpb.Message) {
 func (d *Driver) housekeeping(w *Write) {
 	keep := uint64(d.opts.KeepEntries)
 	applied := min(d.log.position.Applied, d.rn.BasicStatus().Applied)
-	if d.log.position.Based && applied > keep && applied-keep-d.log.compacted.index >= max(1, keep/4) {
+	if d.log.position.Started && applied > keep && applied-keep-d.log.compacted.index >= max(1, keep/4) {
 		at := applied - keep
 		if term, err := d.log.Term(at); err == nil {
 			w.compacted = mark{at, term}

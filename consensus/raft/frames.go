@@ -137,7 +137,7 @@ func (d *Driver) heeds(p *peer, m *raftpb.Message) bool {
 // compare reports whether a message has a Base of another log. After this node has applied a Base,
 // the answer is always false.
 func (d *Driver) compare(p *peer, m *raftpb.Message) (another bool) {
-	if d.log.position.Based {
+	if d.log.position.Started {
 		return false
 	}
 	for _, e := range m.GetEntries() {

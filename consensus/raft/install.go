@@ -213,7 +213,7 @@ func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetche
 			}
 		}
 		next, digest := at.Next, at.Digest
-		b := consensus.Batch{Applied: at.Applied, Based: true}
+		b := consensus.Batch{Applied: at.Applied, Started: true}
 		for _, e := range entries {
 			if e.LSN != next || e.Epoch != r.Segment().Epoch || e.LSN >= f.Next {
 				return at, fmt.Errorf("%w: got lsn %d of epoch %d instead of lsn %d", consensus.ErrInvalid, e.LSN, e.Epoch, next)

@@ -10,16 +10,16 @@ import (
 
 // Kind declares the engine.
 func Kind() consensus.EngineKind {
-	return consensus.EngineKind{Name: Name, Faults: consensus.CrashFaults, New: newSited, Unapplied: Unapplied, Awaited: Awaited}
+	return consensus.EngineKind{Name: Name, Faults: consensus.CrashFaults, New: newEngine, Unapplied: Unapplied, MissingBefore: MissingBefore}
 }
 
 // sited is the engine on a node, whose id is another one in each segment.
 type sited struct {
 	consensus.Engine // Prepare and Reach, which need no id
-	site             consensus.Site
+	site             consensus.EngineEnv
 }
 
-func newSited(s consensus.Site) (consensus.Engine, error) {
+func newEngine(s consensus.EngineEnv) (consensus.Engine, error) {
 	return sited{Engine(Options{Transport: s.Transport}), s}, nil
 }
 

@@ -141,11 +141,11 @@ func (e engine) Reach(seg consensus.Segment) []consensus.Link {
 type loglet struct {
 	replica *consensus.Replica
 	opts    Options
-	peers   consensus.Channel  // nil in a segment with one member
-	begun   time.Time          // origin of Inputs.Elapsed
-	room    *consensus.Room    // MaxQueueBytes
-	closing chan struct{}      // closed by Close
-	cancel  context.CancelFunc // ends fetches
+	peers   consensus.Channel      // nil in a segment with one member
+	begun   time.Time              // origin of Inputs.Elapsed
+	room    *consensus.ByteLimiter // MaxQueueBytes
+	closing chan struct{}          // closed by Close
+	cancel  context.CancelFunc     // ends fetches
 	work    struct {
 		write    chan *Write
 		apply    chan *Apply
@@ -203,7 +203,7 @@ func open(store *consensus.Store, seg consensus.Segment, opts Options) (*loglet,
 	}
 	closing := make(chan struct{})
 	l := &loglet{
-		replica: replica, opts: opts, begun: time.Now(), room: consensus.NewRoom(opts.MaxQueueBytes, closing),
+		replica: replica, opts: opts, begun: time.Now(), room: consensus.NewByteLimiter(opts.MaxQueueBytes, closing),
 		closing: closing, drained: make(chan struct{}), metrics: m,
 	}
 	l.inbox.ready = make(chan struct{}, 1)

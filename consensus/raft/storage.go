@@ -254,12 +254,12 @@ func (s *storage) loadMarks() error {
 	return nil
 }
 
-// Awaited returns the LSN before which a stopped member lacks entries, because it is installing a
+// MissingBefore returns the LSN before which a stopped member lacks entries, because it is installing a
 // snapshot. The member may get some of them from a log state instead of a Fetcher
 // (consensus.RejoinStore): the state's LSN must be below the returned one, and the engine's area
 // must be kept. ok is false if the member waits for nothing, and if this store's node is no member
 // or observes the segment by now.
-func Awaited(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
+func MissingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return 0, false, err
@@ -691,7 +691,7 @@ func (s *storage) Snapshot() (*raftpb.Snapshot, error) {
 	p := s.position
 	// A snapshot stands for the Base, too. While one is pending, the log is ahead of the raft
 	// index.
-	if !p.Based || s.pending != nil {
+	if !p.Started || s.pending != nil {
 		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	term, err := s.Term(p.Applied)

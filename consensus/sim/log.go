@@ -370,7 +370,7 @@ func (t *attempt) step(in consensus.AttemptInputs) {
 	}
 	n := t.n
 	in.Now, in.Segments = n.mono(), n.store.Segments()
-	in.Based = n.status().Based
+	in.Started = n.status().Started
 	before := t.a.Progress().Stage
 	act := t.a.Step(in)
 	for _, m := range act.Prepare {
@@ -440,7 +440,7 @@ func (t *attempt) prepare(m consensus.Member) {
 func (t *attempt) ask(m consensus.Member) {
 	n := t.n
 	take := func(s consensus.Status, err error) {
-		t.step(consensus.AttemptInputs{Statuses: []consensus.StatusAnswer{{Member: m.ID, Epoch: s.Epoch, Based: s.Based, Err: err}}})
+		t.step(consensus.AttemptInputs{Statuses: []consensus.StatusAnswer{{Member: m.ID, Epoch: s.Epoch, Started: s.Started, Err: err}}})
 	}
 	to := n.w.operator.node(m)
 	if to == n {
@@ -458,5 +458,5 @@ func (n *node) status() consensus.Status {
 	epoch := consensus.Epoch(len(n.store.Segments()))
 	replica, err := n.store.Replica(epoch)
 	n.w.must(err, "%v tells its status", n)
-	return consensus.Status{Epoch: epoch, Based: replica.Based()}
+	return consensus.Status{Epoch: epoch, Started: replica.Started()}
 }

@@ -62,7 +62,7 @@ func (o *observer) apply(entries []consensus.Entry) {
 		return
 	}
 	at, limit := o.replica.Position(), o.replica.Limit()
-	b := consensus.Batch{Sync: true, Based: true, Observed: true}
+	b := consensus.Batch{Sync: true, Started: true, Observed: true}
 	next, digest := at.Next, at.Digest
 	for _, e := range entries {
 		if e.LSN != next || e.Epoch != o.seg.Epoch || limit != 0 && next >= limit {

@@ -102,7 +102,7 @@ func (n *node) rejoin() {
 	before, waits := consensus.LSN(0), false
 	if last.Spec.Engine == raft.Name {
 		var err error
-		before, waits, err = raft.Awaited(n.store, last)
+		before, waits, err = raft.MissingBefore(n.store, last)
 		w.must(err, "%v rejoins", n)
 	}
 	s := n.offered(func(log consensus.LogState) bool {

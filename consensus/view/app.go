@@ -100,7 +100,7 @@ type Command struct {
 	Entry   *consensus.Entry // holds the command, alone or with others
 	Payload []byte           // as proposed
 	// Author is the name of the member that accepted the command and answers for it. It is empty
-	// for a Whole application, and in a segment without authors (Spec.HasAuthors).
+	// for an Unbatched application, and in a segment without authors (Spec.HasAuthors).
 	Author string
 	// Awaited is true if a proposer on this node waits for the result. Otherwise nobody reads the
 	// result, and Apply may leave out its costly parts. Awaited differs from replica to replica, so

@@ -26,12 +26,12 @@ type AppKind struct {
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
-	// Whole is that of AppOptions.
-	Whole bool
+	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
+	Unbatched bool
 
 	// Open opens the state, and creates it if there is none. nil: the program opens the application
 	// in a way of its own.
-	Open func(AppSite) (App, error)
+	Open func(AppEnv) (App, error)
 	// Path is the path of the requests to a Server, such as /counters/. No two applications have
 	// the same.
 	Path string
@@ -41,8 +41,8 @@ type AppKind struct {
 	Metrics prometheus.Gatherer
 }
 
-// An AppSite is what a node offers an application that is opened on it.
-type AppSite struct {
+// An AppEnv is what a node offers an application that is opened on it.
+type AppEnv struct {
 	FS  vfs.FS
 	Dir string // of the state
 	// Params returns the parameters that are in force in the epoch of an entry that is applied.

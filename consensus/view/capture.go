@@ -28,9 +28,9 @@ func (h *Host) Capture(ctx context.Context) (at consensus.LSN, parts []Part, err
 			p.gate.open(math.MaxUint64)
 		}
 	}()
-	for _, whole := range []bool{false, true} { // others may wait for a Whole application while they apply
+	for _, whole := range []bool{false, true} { // others may wait for an Unbatched application while they apply
 		for _, p := range players {
-			if p.opts.Whole != whole {
+			if p.opts.Unbatched != whole {
 				continue
 			}
 			if err := p.Err(); err != nil {

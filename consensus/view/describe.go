@@ -7,7 +7,7 @@ import "fmt"
 // client or a faulty node has written.
 func (k AppKind) DescribeRecord(payload []byte, most int) (lines []string, commands int) {
 	all, host := [][]byte{payload}, uint64(0)
-	if !k.Whole {
+	if !k.Unbatched {
 		var err error
 		if all, host, err = decodeRecord(payload); err != nil {
 			return []string{"void: " + err.Error()}, 0

@@ -20,7 +20,7 @@ func TestDescribeRecord(t *testing.T) {
 		"no description": {AppKind{}, several, []string{"1 bytes", "1 bytes"}, 3},
 		"tick":           {AppKind{Describe: upper}, encodeTick(7), []string{"tick of the clock"}, 0},
 		"void":           {AppKind{Describe: upper}, []byte{9}, []string{"void: malformed record: kind 0x9"}, 0},
-		"whole":          {AppKind{Describe: upper, Whole: true}, []byte("abc"), []string{"ABC"}, 1},
+		"whole":          {AppKind{Describe: upper, Unbatched: true}, []byte("abc"), []string{"ABC"}, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			lines, commands := tc.kind.DescribeRecord(tc.payload, 2)

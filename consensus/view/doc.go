@@ -37,7 +37,7 @@
 //  6. A batch holds all entries of the application that were ordered together. Its borders are the
 //     same on all replicas.
 //  7. A command names the member that accepted it (Command.Author), unless the application is
-//     Whole. A record without an author is void, except in a segment without authors. So a lying
+//     Unbatched. A record without an author is void, except in a segment without authors. So a lying
 //     member can propose only in its own name.
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.

@@ -615,14 +615,14 @@ func TestCapture(t *testing.T) {
 	require.NoError(t, err, "everything goes on")
 }
 
-// TestCaptureOfFollower takes snapshots while an application waits, with each entry, until a Whole
+// TestCaptureOfFollower takes snapshots while an application waits, with each entry, until an Unbatched
 // one has applied the log up to there.
 func TestCaptureOfFollower(t *testing.T) {
 	log := newLog()
 	host := newHost(t, log, view.Options{})
 	ledger, err := counter.Open(vfs.NewMem(), "a", nil)
 	require.NoError(t, err)
-	whole, err := host.Add("a", slow{ledger}, view.AppOptions{Whole: true})
+	whole, err := host.Add("a", slow{ledger}, view.AppOptions{Unbatched: true})
 	require.NoError(t, err)
 	counters, err := counter.Open(vfs.NewMem(), "b", nil)
 	require.NoError(t, err)

@@ -13,7 +13,7 @@ import (
 //
 // A commit that the disk refuses panics; in Apply, that stops the application and not the node.
 // Pebble would retry a failed flush or compaction for ever, and writes would stall. So such an error
-// goes to fatal (AppSite.Fatal), as a consensus.ErrFailed. If fatal is nil, the process panics.
+// goes to fatal (AppEnv.Fatal), as a consensus.ErrFailed. If fatal is nil, the process panics.
 func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 	if fatal == nil {
 		fatal = func(err error) { panic(err) }

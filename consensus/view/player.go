@@ -38,10 +38,10 @@ func (e *StopError) Is(target error) bool { return target == ErrStopped }
 
 // AppOptions say how a host plays an application. They never change for an application.
 type AppOptions struct {
-	// Whole makes each proposal a record of its own, unchanged. Otherwise waiting proposals share a
-	// record. Whole is for applications that batch by themselves. A Whole application cannot be
+	// Unbatched makes each proposal a record of its own, unchanged. Otherwise waiting proposals share a
+	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
-	Whole bool
+	Unbatched bool
 }
 
 // A Player plays the log for one application.
@@ -81,7 +81,7 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	p.skipped = Skipped(h.log.Segments(), name)
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
-	if timed, ok := app.(Timed); ok && !opts.Whole {
+	if timed, ok := app.(Timed); ok && !opts.Unbatched {
 		p.timer.app = timed
 		p.timer.set(timed.Clock())
 	}
@@ -359,7 +359,7 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 	for i := range entries {
 		e := &entries[i]
 		awaited := p.proposer.recognize(e)
-		if p.opts.Whole {
+		if p.opts.Unbatched {
 			b.Commands = append(b.Commands, Command{Entry: e, Payload: e.Record.Payload, Awaited: awaited})
 			continue
 		}

@@ -82,7 +82,7 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 	if err := errors.Join(q.player.Err(), ctx.Err()); err != nil {
 		return Outcome{}, err
 	}
-	if q.player.opts.Whole {
+	if q.player.opts.Unbatched {
 		s, err := q.append(ctx, payload)
 		if err != nil {
 			return Outcome{}, err
@@ -262,7 +262,7 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte) (*sent, error
 	id := consensus.RecordID{Session: q.session, Seq: q.mu.seq}
 	q.mu.Unlock()
 	r := consensus.Record{App: p.name, ID: id, Payload: payload}
-	if p.opts.Whole {
+	if p.opts.Unbatched {
 		r = p.host.log.Stamp(r)
 	} else {
 		r = p.host.log.Sign(r)

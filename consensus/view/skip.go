@@ -7,7 +7,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// SkipParam is a parameter that every application has, unless it is Whole: the LSN of a record that
+// SkipParam is a parameter that every application has, unless it is Unbatched: the LSN of a record that
 // the application passes over on all replicas, because it cannot apply it. Administrators sign it
 // with the spec of the next segment, so a replica knows it before it plays the record.
 const SkipParam = "skip"

@@ -19,12 +19,12 @@ var (
 	ErrRestricted = errors.New("the application has users of its own, and SQL knows no users of applications")
 )
 
-// A Tabled application shows its state to SQL clients, as tables in a schema with its name:
+// A TableSource is an application that shows its state to SQL clients, as tables in a schema with its name:
 //
 //	SELECT value FROM counter.counters WHERE name = 'orders'
 //
 // Every client of the node's SQL port can read all rows. So leave out what needs other rights.
-type Tabled interface {
+type TableSource interface {
 	App
 	// Tables describes the tables. The result never changes.
 	Tables() []Table
@@ -60,11 +60,11 @@ type TableReader interface {
 // A KeyRange has values from From to To, with both of them. Nil means that there is no limit.
 type KeyRange struct{ From, To any }
 
-// TablesAt returns the tables of a Tabled application at lsn. It waits until the application has
+// TablesAt returns the tables of a TableSource at lsn. It waits until the application has
 // applied lsn. After ErrPassed, the caller can try again with a later LSN. The reader ends with the
 // application, which can be closed while clients still hold it.
 func (p *Player) TablesAt(ctx context.Context, lsn consensus.LSN) (TableReader, error) {
-	tabled, ok := p.app.(Tabled)
+	tabled, ok := p.app.(TableSource)
 	if !ok {
 		return nil, fmt.Errorf("application %s has no tables: %w", p.name, errors.ErrUnsupported)
 	}
@@ -177,9 +177,9 @@ func (r *playedReader) Release() {
 	r.TableReader.Release()
 }
 
-// Tables returns the tables of the application, nil if it is not Tabled.
+// Tables returns the tables of the application, nil if it is not a TableSource.
 func (p *Player) Tables() []Table {
-	if tabled, ok := p.app.(Tabled); ok {
+	if tabled, ok := p.app.(TableSource); ok {
 		return tabled.Tables()
 	}
 	return nil

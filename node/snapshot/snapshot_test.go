@@ -103,7 +103,7 @@ func (w *twin) play(n uint64) {
 			require.NoError(w.t, w.ledger.Advance(w.t.Context(), e.LSN))
 			continue
 		}
-		_, err := w.ledger.Apply(w.t.Context(), viewtest.Whole(e))
+		_, err := w.ledger.Apply(w.t.Context(), viewtest.Unbatched(e))
 		require.NoError(w.t, err)
 	}
 	require.NoError(w.t, w.ledger.Drain(w.t.Context()))

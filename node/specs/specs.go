@@ -91,15 +91,15 @@ func validate(s consensus.Spec) error {
 		}
 	}
 	switch n := len(s.Members); {
-	case kind.Alone && n > 1:
+	case kind.SingleNode && n > 1:
 		errs = append(errs, fmt.Errorf("%w: engine %s supports one member, and there are %d; keep one of them with --members NAME", consensus.ErrInvalid, s.Engine, n))
-	case !kind.Alone && n == 0:
+	case !kind.SingleNode && n == 0:
 		errs = append(errs, fmt.Errorf("%w: engine %s needs members, and there are none (`ledgerd testnet init` makes a network with members)", consensus.ErrInvalid, s.Engine))
 	}
 	if kind.Validate != nil {
 		errs = append(errs, kind.Validate(s))
 	}
-	if !kind.Alone {
+	if !kind.SingleNode {
 		errs = append(errs, incomplete(s, kind), reachable(s))
 	}
 	return errors.Join(errs...)

@@ -80,7 +80,7 @@ var table = []mutant{
 	{
 		id: "consensus-6b", bug: "a record that is ordered before the Base becomes an entry",
 		file: "consensus/sequencer.go",
-		old:  `if !s.state.Based && s.seg.Epoch > 1 {`,
+		old:  `if !s.state.Started && s.seg.Epoch > 1 {`,
 		new:  `if false {`,
 		test: "TestSequencer",
 	},
@@ -447,8 +447,8 @@ var table = []mutant{
 	{
 		id: "observer-2", bug: "an observer shows entries before they are synced",
 		file: "consensus/observer/follow.go",
-		old:  `Sync: true, Based: true`,
-		new:  `Sync: false, Based: true`,
+		old:  `Sync: true, Started: true`,
+		new:  `Sync: false, Started: true`,
 		test: "TestCrash",
 	},
 	{

@@ -34,7 +34,7 @@ func benchmarkTPCB(b *testing.B, clients int) {
 	})
 	require.NoError(b, err)
 	defer func() { require.NoError(b, log.Close()) }()
-	app, err := sql.Kind(nil).Open(view.AppSite{FS: vfs.Default, Dir: dir + "/sql"})
+	app, err := sql.Kind(nil).Open(view.AppEnv{FS: vfs.Default, Dir: dir + "/sql"})
 	require.NoError(b, err)
 	defer func() { require.NoError(b, app.Close()) }()
 	p, stop := viewtest.Play(b, log, "sql", app, false)

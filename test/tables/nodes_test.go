@@ -23,7 +23,7 @@ type node struct {
 func newNodes(t testing.TB, log view.Log, count int) []*node {
 	nodes := make([]*node, count)
 	for i := range nodes {
-		app, err := sql.Kind(nil).Open(view.AppSite{
+		app, err := sql.Kind(nil).Open(view.AppEnv{
 			FS: vfs.NewMem(), Dir: "sql",
 			Params: func(consensus.Epoch) map[string]string { return map[string]string{"size": "1"} },
 		})

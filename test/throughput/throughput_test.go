@@ -200,7 +200,7 @@ func benchmarkExecution(b *testing.B, load *load) {
 			}
 		}()
 		for _, e := range entries {
-			_, err := l.Apply(context.Background(), viewtest.Whole(e))
+			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))
 			check(b, err)
 		}
 		check(b, l.Drain(context.Background()))

@@ -147,7 +147,7 @@ func write(ctx context.Context, aside, dir string, m testnet.Manifest) (*Network
 	if err != nil {
 		return nil, err
 	}
-	if kind.Alone && m.All() == 1 {
+	if kind.SingleNode && m.All() == 1 {
 		members = nil // it has no peers, and would listen for none
 	}
 	g := newGenesis(m, kind, admin.Public().(ed25519.PublicKey), accounts, members)

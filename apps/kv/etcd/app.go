@@ -49,7 +49,7 @@ func Kind(o Options) view.AppKind {
 	o.ensureDefaults()
 	return view.AppKind{
 		Name: kv.App, Rules: kv.Rules, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Listen: o.Listen, Metrics: etcdMetrics,
-		Open: func(site view.AppSite) (view.App, error) {
+		Open: func(site view.AppEnv) (view.App, error) {
 			if _, err := o.tlsConfig(); err != nil {
 				return nil, err
 			}
@@ -68,7 +68,7 @@ func Kind(o Options) view.AppKind {
 type app struct {
 	*kv.Store
 	opts Options
-	site view.AppSite
+	site view.AppEnv
 }
 
 // Serve implements view.Listener.

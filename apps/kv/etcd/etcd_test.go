@@ -26,8 +26,8 @@ import (
 )
 
 // nowhere returns a site for a store without a log.
-func nowhere(t *testing.T) view.AppSite {
-	return view.AppSite{
+func nowhere(t *testing.T) view.AppEnv {
+	return view.AppEnv{
 		Dir: t.TempDir(), Name: "dev", Metrics: prometheus.NewRegistry(),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	}

@@ -32,7 +32,7 @@ type testNode struct {
 	stopHost func()
 }
 
-func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppSite) *testNode {
+func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppEnv) *testNode {
 	t.Helper()
 	site.Segments = log.Segments
 	opened, err := Kind(o).Open(site)

@@ -16,7 +16,7 @@
 // allows, but never fewer. A query that only selects columns gets their values from a Projection
 // instead of SQLite, and the tables of logs group their rows themselves (View.Grouping).
 //
-// Other applications of the log have tables too (view.Tabled), one schema for each application.
+// Other applications of the log have tables too (view.TableSource), one schema for each application.
 // A transaction reads all schemas at the same LSN; see applications.go.
 //
 // A View is the chain as one client sees it. View.Pin chooses the block at which the next statement

@@ -69,7 +69,7 @@ func entryRow(e consensus.Entry) row {
 		r[5], r[6] = nil, nil
 	}
 	if app := e.Record.App; app != ledgerApp && app != consensus.AppLog {
-		r[6] = nil // the application decides what SQL clients see of it (view.Tabled)
+		r[6] = nil // the application decides what SQL clients see of it (view.TableSource)
 	}
 	return r
 }

@@ -75,7 +75,7 @@ func TestCertificates(t *testing.T) {
 		stranger.Close()
 	}
 	require.Error(t, err)
-	_, err = Kind(Options{Cert: "missing.pem", Key: "missing.key"}).Open(view.AppSite{})
+	_, err = Kind(Options{Cert: "missing.pem", Key: "missing.key"}).Open(view.AppEnv{})
 	require.ErrorContains(t, err, "missing.pem")
 }
 

@@ -56,7 +56,7 @@ func Kind(o Options) view.AppKind {
 	o.ensureDefaults()
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Describe: zookeeper.Describe, Listen: o.Listen, Path: adminPath,
-		Open: func(site view.AppSite) (view.App, error) {
+		Open: func(site view.AppEnv) (view.App, error) {
 			if _, err := o.tlsConfig(); err != nil {
 				return nil, err
 			}
@@ -73,7 +73,7 @@ func Kind(o Options) view.AppKind {
 type app struct {
 	*zookeeper.Store
 	opts    Options
-	site    view.AppSite
+	site    view.AppEnv
 	serving *atomic.Pointer[server] // nil: this node serves no clients now
 }
 

@@ -34,7 +34,7 @@ func node(t *testing.T, log *viewtest.Log, o Options) string {
 
 func start(t *testing.T, log *viewtest.Log, o Options) (app, string) {
 	t.Helper()
-	opened, err := Kind(o).Open(view.AppSite{
+	opened, err := Kind(o).Open(view.AppEnv{
 		FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(slog.DiscardHandler),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	})

@@ -9,14 +9,14 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// testTables checks the tables of a Tabled application. Replicas must have the same rows, and a
+// testTables checks the tables of a TableSource. Replicas must have the same rows, and a
 // reader must not see what is applied later.
 func (h *Harness) testTables(t *testing.T, log *Log) {
-	v, ok := h.New(t).Open(t).(view.Tabled)
+	v, ok := h.New(t).Open(t).(view.TableSource)
 	if !ok {
 		return // nothing to check
 	}
-	other := h.New(t).Open(t).(view.Tabled)
+	other := h.New(t).Open(t).(view.TableSource)
 	h.play(t, v, log, log.length()/2)
 	h.play(t, other, log, log.length()/2)
 	early, same := readTables(t, v), readTables(t, other)
@@ -53,7 +53,7 @@ func (h *Harness) testTables(t *testing.T, log *Log) {
 	require.NoError(t, errors.Join(v.Close(), other.Close()))
 }
 
-func readTables(t *testing.T, v view.Tabled) view.TableReader {
+func readTables(t *testing.T, v view.TableSource) view.TableReader {
 	t.Helper()
 	r, err := v.ReadTables(t.Context())
 	require.NoError(t, err)
@@ -71,8 +71,8 @@ func rowsOf(t *testing.T, r view.TableReader, table string, in view.KeyRange) (a
 }
 
 // testOpenReader demands that an application can be closed while a client reads its tables.
-func (h *Harness) testOpenReader(t *testing.T, log *Log, v view.Tabled) {
-	p, stop := Play(t, log.first(log.length()), h.App, v, h.Whole)
+func (h *Harness) testOpenReader(t *testing.T, log *Log, v view.TableSource) {
+	p, stop := Play(t, log.first(log.length()), h.App, v, h.Unbatched)
 	r, err := p.TablesAt(t.Context(), v.Applied())
 	require.NoError(t, err)
 	defer r.Release()

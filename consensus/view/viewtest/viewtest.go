@@ -40,8 +40,8 @@ type Instance interface {
 // A Harness describes an application to the suite.
 type Harness struct {
 	App string
-	// Whole is view.AppOptions.Whole.
-	Whole bool
+	// Unbatched is view.AppOptions.Unbatched.
+	Unbatched bool
 	// New returns an empty Instance.
 	New func(t testing.TB) Instance
 	// Payload returns the payload of the i-th record. For each history the suite calls it with i
@@ -83,7 +83,7 @@ func (h *Harness) history(t testing.TB) *Log {
 	log := NewLog(consensus.NetworkID{1})
 	log.Member = "bank-a"
 	author := &scratch{}
-	p, stop := Play(t, log, h.App, author, h.Whole)
+	p, stop := Play(t, log, h.App, author, h.Unbatched)
 	for i := range h.Records {
 		_, err := p.Propose(t.Context(), h.Payload(i))
 		require.NoError(t, err)
@@ -122,7 +122,7 @@ func Play(t testing.TB, log view.Log, name string, app view.App, whole bool) (p 
 	t.Helper()
 	host, err := view.NewHost(log, view.Options{})
 	require.NoError(t, err)
-	p, err = host.Add(name, app, view.AppOptions{Whole: whole})
+	p, err = host.Add(name, app, view.AppOptions{Unbatched: whole})
 	require.NoError(t, err)
 	return p, start(t, host)
 }
@@ -147,8 +147,8 @@ func WriteSnapshot(t testing.TB, app view.App, w io.Writer) {
 	require.NoError(t, s.Write(t.Context(), w))
 }
 
-// Whole returns the batch of a group, as a host hands it to an application that is Whole.
-func Whole(group ...consensus.Entry) view.Batch {
+// Unbatched returns the batch of a group, as a host hands it to an application that is Unbatched.
+func Unbatched(group ...consensus.Entry) view.Batch {
 	b := view.Batch{Entries: group}
 	for i := range group {
 		b.Commands = append(b.Commands, view.Command{Entry: &group[i], Payload: group[i].Record.Payload})
@@ -161,7 +161,7 @@ func (h *Harness) play(t testing.TB, v view.App, log *Log, n int) {
 	t.Helper()
 	part := log.first(n)
 	n = part.length()
-	p, stop := Play(t, part, h.App, v, h.Whole)
+	p, stop := Play(t, part, h.App, v, h.Unbatched)
 	defer stop()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -195,7 +195,7 @@ func (h *Harness) testCuts(t *testing.T, log *Log, want consensus.Digest) {
 				v := h.New(t).Open(t)
 				host, err := view.NewHost(part, view.Options{InboxEntries: queue, InboxBytes: 1024})
 				require.NoError(t, err)
-				p, err := host.Add(h.App, v, view.AppOptions{Whole: h.Whole})
+				p, err := host.Add(h.App, v, view.AppOptions{Unbatched: h.Unbatched})
 				require.NoError(t, err)
 				stop := start(t, host)
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -323,7 +323,7 @@ func (h *Harness) testMissing(t *testing.T, log *Log, want consensus.Digest) {
 	part := log.first(all)
 	part.drop(h.App, int(at))
 	v := h.New(t).Open(t)
-	p, stop := Play(t, part, h.App, v, h.Whole)
+	p, stop := Play(t, part, h.App, v, h.Unbatched)
 	<-p.Done()
 	require.ErrorIs(t, p.Err(), consensus.ErrTrimmed)
 	require.Zero(t, v.Applied(), "the application saw an entry without its payload")
@@ -337,7 +337,7 @@ func (h *Harness) testMissing(t *testing.T, log *Log, want consensus.Digest) {
 func (h *Harness) testPropose(t *testing.T) {
 	log := NewLog(consensus.NetworkID{1})
 	v := h.New(t).Open(t)
-	p, stop := Play(t, log, h.App, v, h.Whole)
+	p, stop := Play(t, log, h.App, v, h.Unbatched)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for i := range 10 {
