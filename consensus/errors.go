@@ -93,9 +93,22 @@ var (
 	// ErrWrongNetwork: the directory holds the log of another network.
 	ErrWrongNetwork = errors.New("log of another network")
 
+	// ErrVersion: stored data, a snapshot, a segment or a peer has another version than this
+	// program. Nothing was changed. CheckVersion returns it.
+	ErrVersion = errors.New("other version")
+
 	// ErrLocked: another process (or another log in this one) has the directory open.
 	ErrLocked = errors.New("locked by another process")
 )
+
+// CheckVersion returns an ErrVersion that names both versions, unless they are equal. what names the
+// thing that has the version found, such as "the format of the log in data/log".
+func CheckVersion(what string, found, own uint32) error {
+	if found == own {
+		return nil
+	}
+	return fmt.Errorf("%w: %s has version %d, and this program has version %d", ErrVersion, what, found, own)
+}
 
 // A DuplicateError says that an earlier segment already holds the record, at LSN. A loglet returns
 // it because it has no offset for such a record. VirtualLog returns the LSN instead.

@@ -63,6 +63,11 @@ func (s Spec) validateApps() error {
 		}
 		size += len(params)
 	}
+	for name := range s.Rules {
+		if _, plays := s.Apps[name]; !plays {
+			return fmt.Errorf("%w: spec: it has rules for %.32q, which is not among its applications", ErrInvalid, name)
+		}
+	}
 	if size > maxAppsBytes {
 		return fmt.Errorf("%w: spec: %d bytes of parameters of applications, at most %d", ErrInvalid, size, maxAppsBytes)
 	}
@@ -320,6 +325,7 @@ func (s Spec) encode(w *writer) {
 	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
 		w.str(name)
 		w.bytes(s.Apps[name])
+		w.u32(s.Rules[name])
 	}
 }
 
@@ -361,10 +367,10 @@ func FirstOf(chain []Segment, app string) (first LSN) {
 	return first
 }
 
-func decodeApps(r *reader) map[string][]byte {
-	n := r.count(8)
+func decodeApps(r *reader) (apps map[string][]byte, rules map[string]uint32) {
+	n := r.count(12)
 	if n == 0 {
-		return nil
+		return nil, nil
 	}
 	apps, last := make(map[string][]byte, n), ""
 	for range n {
@@ -374,8 +380,14 @@ func decodeApps(r *reader) map[string][]byte {
 		}
 		last = name
 		apps[name] = r.owned()
+		if version := r.u32(); version != 0 {
+			if rules == nil {
+				rules = make(map[string]uint32, n)
+			}
+			rules[name] = version
+		}
 	}
-	return apps
+	return apps, rules
 }
 
 func decodeSpec(r *reader) (s Spec) {
@@ -403,7 +415,7 @@ func decodeSpec(r *reader) (s Spec) {
 	for range r.count(4 + ed25519.PublicKeySize) {
 		s.Banned = append(s.Banned, r.owned())
 	}
-	s.Apps = decodeApps(r)
+	s.Apps, s.Rules = decodeApps(r)
 	if r.err == nil {
 		if err := s.Validate(); err != nil {
 			r.fail("%v", err)

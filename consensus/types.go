@@ -207,6 +207,9 @@ type Spec struct {
 	// segment's base (nil: none). The log does not interpret them. Records of other applications
 	// are void. A spec without Apps accepts all records.
 	Apps map[string][]byte
+	// Rules has the version of each application's rules (view.AppKind.Rules), by the names in Apps.
+	// Only a program with these versions may play the segment. An absent name has version 0.
+	Rules map[string]uint32
 }
 
 // A FaultModel says which faults of a minority of members the segment tolerates.

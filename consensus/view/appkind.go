@@ -20,6 +20,9 @@ type AppKind struct {
 	// Rules is the version of what Apply does with a command. All replicas must do the same, so a
 	// change to a result or to the Digest needs a higher version.
 	Rules uint32
+	// Format is the version of the application's files and snapshots. A node refuses those of
+	// another version, so a change to their layout needs a higher version.
+	Format uint32
 	// ValidateParams returns an error unless the application can follow its bytes in a Spec, which
 	// DecodeParams reads. nil: the application has no parameters.
 	ValidateParams func(raw []byte) error
