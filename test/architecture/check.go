@@ -33,20 +33,24 @@ const (
 	// applications has a folder for each application. They may not import each other.
 	applications = "apps"
 
+	// listen has the ports. Applications get theirs from the node, so only their tests import it.
+	listen = "rpc/listen"
+
 	// testenv is the one room that all tests may import.
 	testenv = "test/testenv"
 )
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "node", "testnet", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
-	{dir: "node", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
-	{dir: "rpc", imports: []string{"ledger", "vm", "consensus"}, tests: []string{"contracts", local, "consensus/view/viewtest"}},
+	{dir: "cmd/ledgerd", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "node", "testnet", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
+	{dir: "node", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
+	{dir: listen, imports: []string{"consensus"}},
+	{dir: "rpc", imports: []string{"ledger", "vm", "consensus", listen}, tests: []string{"contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
 	{dir: "web"},
-	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest"}},
+	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen}},
 	{dir: "testnet", imports: []string{"node", applications, "vm", "ledger", "consensus", "contracts"}},
 
 	{dir: "consensus", tests: []string{applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
@@ -58,7 +62,7 @@ var rooms = []room{
 	{dir: "consensus/sim", imports: []string{"consensus", local, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
-	{dir: "test", imports: []string{"rpc", "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd"}, testOnly: true},
+	{dir: "test", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.

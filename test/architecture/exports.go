@@ -10,7 +10,7 @@ import (
 )
 
 // published lists packages for code outside of this repository: applications and clients.
-var published = []string{"consensus/view", "rpc/feed/feedclient", "rpc/feed/protocol"}
+var published = []string{"consensus/view", "rpc/feed/feedclient", "rpc/feed/protocol", listen}
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.
 func Exports(dir, path string) ([]Violation, error) {

@@ -1,0 +1,72 @@
+package view
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"net/netip"
+)
+
+// A Port accepts the clients of an application. The node owns it, with its address, its TLS and its
+// limits. Tests get one from package rpc/listen.
+//
+// Only one of the Serve methods may run at a time. When ctx ends, it closes all connections and
+// returns. The port stays open.
+type Port interface {
+	Addr() net.Addr
+	// TLS reports whether the port has a certificate, and whether clients must use TLS.
+	TLS() (offered, required bool)
+
+	// Serve calls handle for each connection in a new goroutine, after the TLS handshake if the
+	// port has a certificate. It closes the connection when handle returns or panics, and it waits
+	// for all calls.
+	Serve(ctx context.Context, handle func(Conn))
+	// ServePlain is Serve without the handshake, for a protocol that negotiates TLS. If TLS is
+	// required, handle must refuse a client that does not ask for Conn.StartTLS.
+	ServePlain(ctx context.Context, handle func(Conn))
+	// ServeWeb runs server, and refuses requests with a foreign Host or Origin. It changes the
+	// server's Handler, Protocols, ConnContext, ConnState and ErrorLog. For a graceful stop, call
+	// server.Shutdown before ctx ends.
+	//
+	// If grpc is not nil, it serves the HTTP/2 connections. Its listener returns each as an idle
+	// Conn.
+	ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error
+}
+
+// A Conn is a connection to a Port. It is a stranger until the first Hold. The port closes a
+// stranger after ten seconds, or earlier to make room for other strangers.
+type Conn interface {
+	net.Conn
+	// Client returns the ClientName of the remote address.
+	Client() string
+	// TLS returns the result of the handshake, or nil for a connection without TLS.
+	TLS() *tls.ConnectionState
+	// StartTLS runs the handshake on a port that offers TLS, and returns the encrypted connection.
+	StartTLS() (Conn, error)
+	// Hold protects the connection from eviction until a matching Release. Call it after a login or
+	// a valid request. It returns an error if the connection is closed, or if it is a stranger and
+	// the port or the client has too many connections.
+	Hold() error
+	// Release undoes one Hold. A connection without holds is idle: at a limit, the port closes it
+	// in favour of a new one.
+	Release()
+}
+
+// ClientName returns the name under which limits count a remote host:port. It is the IPv4 address,
+// or the /64 network of an IPv6 address, because a client usually has a whole network.
+//
+// The name of this machine is "". It has no limits of its own, because a proxy carries many
+// clients, and a local user could do worse anyway.
+func ClientName(remote string) string {
+	at, err := netip.ParseAddrPort(remote)
+	address := at.Addr().Unmap()
+	switch {
+	case err != nil || address.IsLoopback():
+		return ""
+	case address.Is4():
+		return address.String()
+	}
+	network, _ := address.WithZone("").Prefix(64)
+	return network.String()
+}

@@ -1,0 +1,19 @@
+// Package listen is the front of all ports for clients: address, TLS, limits, and the checks of
+// Host and Origin. It knows no protocol above HTTP.
+//
+// A connection is in one of three states:
+//
+//	accept ──► stranger ── Hold ──► held ◄── Hold, Release ──► idle
+//
+// Strangers and established connections (held or idle) are counted apart. Each count has a limit
+// for the client, for the port and for the process. At a limit, the port evicts the oldest stranger
+// or idle connection of the client that has the most.
+//
+// Invariants:
+//
+//  1. A stranger evicts only strangers, and is never refused. So silent connections neither shut
+//     out a new client nor disturb an established one.
+//  2. A held connection is never evicted.
+//  3. All ports of a Front together use at most 5/8 of the process's file descriptors.
+//  4. A port accepts connections until it is closed, whatever errors the system reports.
+package listen

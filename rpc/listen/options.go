@@ -1,0 +1,102 @@
+package listen
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"regexp"
+)
+
+// Options are the settings that the sections of all ports share.
+type Options struct {
+	Listen               string `setting:"listen" doc:"Address for clients, as HOST:PORT; \"\" for none."`
+	Public               bool   `setting:"public" doc:"Allows an address that other machines can reach, although the port does not authenticate its clients."`
+	Cert                 string `setting:"cert,file" doc:"File with the certificate for TLS, in PEM; \"\" for no TLS. A renewed file takes effect without a restart."`
+	Key                  string `setting:"key,file" doc:"File with the certificate's key, in PEM."`
+	ClientCA             string `setting:"client_ca,file" doc:"File with the authorities of the clients' certificates, in PEM. Each client then needs TLS and a certificate. \"\" for clients without certificates."`
+	RequireTLS           bool   `setting:"require_tls" doc:"Refuses clients without TLS. Only protocols that negotiate TLS, such as PostgreSQL's, accept them on a port with a certificate."`
+	MaxConnections       int    `setting:"max_connections" range:"1..100000" doc:"Maximum number of connections that have logged in or sent a request."`
+	MaxClientConnections int    `setting:"max_client_connections" range:"0..1000000" doc:"Connections of one client (IP address), except from this machine; 0 for no limit."`
+
+	// AnyPort takes a free port if the port of Listen is in use, as by a second development node.
+	AnyPort bool
+}
+
+// DefaultOptions returns the settings of a port that is switched off.
+func DefaultOptions() Options { return Options{MaxConnections: 1024} }
+
+// CheckSettings reports the invalid settings of a port without authentication of its own.
+func (o Options) CheckSettings(bad func(key, format string, args ...any)) {
+	o.CheckWithAuth(bad, false, "")
+}
+
+// CheckWithAuth is CheckSettings for a port whose protocol can authenticate clients. enabled says
+// whether it does. Otherwise advice tells the operator how to enable it, as in "set rpc.jwt_secret".
+func (o Options) CheckWithAuth(bad func(key, format string, args ...any), enabled bool, advice string) {
+	switch {
+	case (o.Cert == "") != (o.Key == ""):
+		bad("cert", "cert and key belong together; set both or none")
+	case o.Cert == "" && o.ClientCA != "":
+		bad("client_ca", "clients show certificates only with TLS; set cert and key")
+	case o.Cert == "" && o.RequireTLS:
+		bad("require_tls", "TLS needs a certificate; set cert and key")
+	}
+	if o.Listen == "" {
+		return
+	}
+	if advice != "" {
+		advice += ", "
+	}
+	switch public, err := Reachable(o.Listen); {
+	case err != nil:
+		bad("listen", "%v", err)
+	case public && !enabled && o.ClientCA == "" && !o.Public:
+		bad("listen", "other machines can reach %s without authentication; use a loopback address, %sdemand certificates with client_ca, or set public = true", o.Listen, advice)
+	}
+}
+
+// Reachable reports whether other machines can reach a listener on the address. Loopback addresses
+// and the name "localhost" are private. Any other name counts as public, because its IP address may
+// change.
+func Reachable(address string) (bool, error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return false, fmt.Errorf("%q is not an address; write host:port, such as \"127.0.0.1:8545\"", address)
+	}
+	if _, err := net.LookupPort("tcp", port); err != nil || port == "" {
+		return false, fmt.Errorf("%q has no port between 0 and 65535", address)
+	}
+	if host == "localhost" {
+		return false, nil
+	}
+	ip, err := netip.ParseAddr(host)
+	return err != nil || !ip.IsLoopback(), nil
+}
+
+// HTTPOptions are the further settings of a port that speaks HTTP.
+type HTTPOptions struct {
+	Hosts []string `setting:"hosts" doc:"Host names that a request's Host header may have, besides IP addresses; \"*\" for all."`
+	CORS  []string `setting:"cors" doc:"Origins of web pages that may call this port, such as \"https://app.example.org\"; \"*\" for all."`
+}
+
+// DefaultHTTPOptions allows the name localhost and no foreign pages.
+func DefaultHTTPOptions() HTTPOptions { return HTTPOptions{Hosts: []string{"localhost"}} }
+
+var (
+	originForm = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/\s]+$`)
+	hostForm   = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
+)
+
+// CheckSettings reports malformed hosts and origins.
+func (o HTTPOptions) CheckSettings(bad func(key, format string, args ...any)) {
+	for _, origin := range o.CORS {
+		if origin != "*" && !originForm.MatchString(origin) {
+			bad("cors", "%q is not an origin; write scheme and host, such as \"https://app.example.org\"", origin)
+		}
+	}
+	for _, host := range o.Hosts {
+		if host != "*" && !hostForm.MatchString(host) {
+			bad("hosts", "%q is not a host name; omit scheme and port", host)
+		}
+	}
+}

@@ -1,0 +1,226 @@
+package listen
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"runtime/debug"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promauto"
+
+	"ledgerd/consensus/view"
+)
+
+// ErrListen wraps the reason why an address could not be opened.
+var ErrListen = errors.New("cannot listen")
+
+// A Front opens the ports of a process, which share its file descriptors.
+type Front struct {
+	logger           *slog.Logger
+	connections      *prometheus.GaugeVec
+	refused, evicted *prometheus.CounterVec
+	warnFiles        func()
+
+	mu struct {
+		sync.Mutex // also guards the counts and states in all ports, clients and sockets
+		quota
+		ports map[*Port]struct{}
+	}
+}
+
+// New returns a front without ports. Both arguments may be nil.
+func New(logger *slog.Logger, registerer prometheus.Registerer) *Front {
+	metrics := promauto.With(registerer)
+	f := &Front{
+		logger: cmp.Or(logger, slog.New(slog.DiscardHandler)),
+		connections: metrics.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "ledgerd_port_connections", Help: "Open connections. A stranger has neither logged in nor sent a request.",
+		}, []string{"port", "state"}),
+		refused: metrics.NewCounterVec(prometheus.CounterOpts{
+			Name: "ledgerd_port_refused_total", Help: "Connections and HTTP requests that a port has refused.",
+		}, []string{"port", "reason"}),
+		evicted: metrics.NewCounterVec(prometheus.CounterOpts{
+			Name: "ledgerd_port_evicted_total", Help: "Strangers and idle connections that a port has closed to make room.",
+		}, []string{"port", "state"}),
+	}
+	files := syscall.Rlimit{Cur: 1024}
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // fails only for an unknown resource
+	n := int(min(files.Cur, 1<<30))
+	f.mu.limit, f.mu.ports = counts{stranger: max(n/8, 1), established: n / 2}, make(map[*Port]struct{})
+	f.warnFiles = sync.OnceFunc(func() {
+		f.logger.Warn("too few file descriptors for all clients; raise the limit with `ulimit -n`, or with LimitNOFILE under systemd", "limit", n)
+	})
+	return f
+}
+
+// A Port implements view.Port. It stays open between the calls of its Serve methods; new clients
+// then wait.
+type Port struct {
+	front    *Front
+	name     string
+	opts     Options
+	web      HTTPOptions
+	tls      *certificates // nil: no TLS
+	listener net.Listener
+	accepted chan net.Conn // closed when accept ends
+	closed   chan struct{}
+	close    func() error
+
+	// Guarded by front.mu.
+	quota
+	clients map[string]*client
+	sockets map[*socket]struct{}
+}
+
+// Open listens on opts.Listen. name is the port's section in config.toml; messages and metrics use
+// it. The error wraps ErrListen, unless it concerns the files for TLS.
+func (f *Front) Open(ctx context.Context, name string, opts Options, web HTTPOptions) (*Port, error) {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", opts.Listen)
+	if opts.AnyPort && errors.Is(err, syscall.EADDRINUSE) {
+		host, _, _ := net.SplitHostPort(opts.Listen)
+		if l, err = new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(host, "0")); err == nil {
+			f.logger.Info("the port is taken; using another", "port", name, "wanted", opts.Listen, "listen", l.Addr().String())
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w on %s (%s.listen): %w", ErrListen, opts.Listen, name, err)
+	}
+	return f.Adopt(name, l, opts, web)
+}
+
+// Adopt is Open for an existing listener. The port closes l, also after an error.
+func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions) (*Port, error) {
+	p := &Port{
+		front: f, name: name, opts: opts, web: web, listener: l, accepted: make(chan net.Conn), closed: make(chan struct{}),
+		clients: make(map[string]*client), sockets: make(map[*socket]struct{}),
+	}
+	if opts.Cert != "" {
+		p.tls = &certificates{name: name, opts: opts, logger: f.logger}
+		if err := p.tls.reload(); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
+	}
+	limit := cmp.Or(opts.MaxConnections, DefaultOptions().MaxConnections)
+	p.limit = counts{stranger: max(limit, minStrangers), established: limit}
+	p.close = sync.OnceValue(func() error {
+		close(p.closed)
+		err := l.Close()
+		for raw := range p.accepted {
+			raw.Close()
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		delete(f.mu.ports, p)
+		return err
+	})
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.ports[p] = struct{}{}
+	go p.accept()
+	return p, nil
+}
+
+// Addr implements view.Port.
+func (p *Port) Addr() net.Addr { return p.listener.Addr() }
+
+// TLS implements view.Port.
+func (p *Port) TLS() (offered, required bool) {
+	return p.tls != nil, p.opts.RequireTLS || p.opts.ClientCA != ""
+}
+
+// URL returns the address of a port that speaks HTTP, with http:// or https://.
+func (p *Port) URL() string {
+	if p.tls != nil {
+		return "https://" + p.Addr().String()
+	}
+	return "http://" + p.Addr().String()
+}
+
+// Serve implements view.Port.
+func (p *Port) Serve(ctx context.Context, handle func(view.Conn)) {
+	p.ServePlain(ctx, func(c view.Conn) {
+		if p.tls == nil {
+			handle(c)
+		} else if secure, err := c.StartTLS(); err == nil {
+			defer secure.Close()
+			handle(secure)
+		}
+	})
+}
+
+// ServePlain implements view.Port.
+func (p *Port) ServePlain(ctx context.Context, handle func(view.Conn)) {
+	p.serve(ctx, func(s *socket) {
+		defer s.Close()
+		defer func() { // a client must not end the node
+			if r := recover(); r != nil {
+				p.front.logger.Error("panic in a connection", "port", p.name, "client", s.RemoteAddr().String(), "err", r, "stack", string(debug.Stack()))
+			}
+		}()
+		handle(conn{s, s})
+	})
+}
+
+// Refuse closes new connections until ctx ends. It stands in for an application that does not run.
+func (p *Port) Refuse(ctx context.Context) {
+	p.ServePlain(ctx, func(view.Conn) { p.refuse("not serving") })
+}
+
+// Close closes the port. A running Serve method closes its connections and returns.
+func (p *Port) Close() error { return p.close() }
+
+// serve calls handle for each new socket until ctx ends or the port is closed.
+func (p *Port) serve(ctx context.Context, handle func(*socket)) {
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
+	defer p.closeSockets()
+	for {
+		select {
+		case raw, open := <-p.accepted:
+			if !open {
+				return
+			}
+			s := p.admit(raw)
+			handlers.Go(func() { handle(s) })
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// acceptPause is the time between a failed accept and the next attempt.
+const acceptPause = 20 * time.Millisecond
+
+// accept feeds p.accepted until the listener is closed (invariant 4).
+func (p *Port) accept() {
+	defer close(p.accepted)
+	for {
+		raw, err := p.listener.Accept()
+		switch {
+		case err == nil:
+			p.accepted <- raw
+			continue
+		case errors.Is(err, net.ErrClosed):
+			return
+		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
+			p.front.warnFiles()
+			p.front.evictStranger()
+		default:
+			p.front.logger.Debug("cannot accept a connection", "port", p.name, "err", err)
+		}
+		select {
+		case <-time.After(acceptPause):
+		case <-p.closed:
+			return
+		}
+	}
+}
+
+func (p *Port) refuse(reason string) { p.front.refused.WithLabelValues(p.name, reason).Inc() }
