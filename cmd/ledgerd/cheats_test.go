@@ -59,7 +59,7 @@ func (p *process) send(tx map[string]any) *types.Receipt {
 // log makes the same chain again.
 func TestRevertSurvivesACrash(t *testing.T) {
 	dir, someone := filepath.Join(t.TempDir(), "chain"), common.HexToAddress("0xaa")
-	p := launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	p.transfer(2)
 	first := p.head()
 	require.Equal(t, `"0x0"`, p.ask("evm_snapshot"))
@@ -71,7 +71,7 @@ func TestRevertSurvivesACrash(t *testing.T) {
 	require.Equal(t, `true`, p.ask("evm_revert", "0x0"))
 	require.Equal(t, -1, p.signal(syscall.SIGKILL))
 
-	p = launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, first.Hash(), p.head().Hash())
 	require.Equal(t, `"0x0"`, p.ask("eth_getBalance", someone, "latest"))
 	require.Equal(t, `false`, p.ask("evm_revert", "0x0"))
@@ -82,7 +82,7 @@ func TestRevertSurvivesACrash(t *testing.T) {
 	require.Equal(t, uint64(3), last.Number.Uint64())
 	require.Equal(t, -1, p.signal(syscall.SIGKILL))
 
-	p = launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, last.Hash(), p.head().Hash())
 	require.Equal(t, `"0x6"`, p.ask("eth_getBalance", someone, "latest"))
 	require.Equal(t, `"0x0"`, p.ask("eth_getBalance", someone, "0x1"))
@@ -98,7 +98,7 @@ func TestRevertSurvivesACrash(t *testing.T) {
 
 // TestMining: transactions wait for a block if a client wants to make the blocks itself.
 func TestMining(t *testing.T) {
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	from, to := devkeys.Accounts()[0].Address, devkeys.Accounts()[1].Address
 	p.ask("evm_setAutomine", false)
 	require.Equal(t, `false`, p.ask("hardhat_getAutomine"))
@@ -128,7 +128,7 @@ func TestMining(t *testing.T) {
 // is announced.
 func TestManyBlocks(t *testing.T) {
 	blocks := testenv.Size[uint64](500, 2000, 10_000)
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	c, err := ethclient.DialContext(t.Context(), "ws"+p.http[len("http"):])
 	require.NoError(t, err)
 	defer c.Close()
@@ -155,7 +155,7 @@ func TestManyBlocks(t *testing.T) {
 
 // TestSendWaits: the result of eth_sendTransaction can be read at once.
 func TestSendWaits(t *testing.T) {
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	tx := map[string]any{"from": devkeys.Accounts()[0].Address, "to": common.HexToAddress("0xaa"), "value": "0x1"}
 	for i := range 20 {
 		p.ask("eth_sendTransaction", tx)
@@ -168,7 +168,7 @@ func TestSendWaits(t *testing.T) {
 
 // TestImpersonation: the node sends for a contract, which has no key.
 func TestImpersonation(t *testing.T) {
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	contract, to := common.HexToAddress("0xc0de"), devkeys.Accounts()[1].Address
 	p.ask("anvil_setBalance", contract, "0xde0b6b3a7640000")
 	p.ask("anvil_setCode", contract, "0x00")
@@ -185,7 +185,7 @@ func TestImpersonation(t *testing.T) {
 // TestFeedAfterRevert: a subscription ends if it has sent events that no longer exist, and a cursor
 // from there is refused.
 func TestFeedAfterRevert(t *testing.T) {
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	p.ask("evm_snapshot")
 	filter := p.ask("eth_newBlockFilter")
 	ws, _, err := websocket.DefaultDialer.DialContext(t.Context(), "ws"+p.http[len("http"):]+"/feed", nil)
@@ -240,7 +240,7 @@ func TestFeedAfterRevert(t *testing.T) {
 // too.
 func TestState(t *testing.T) {
 	file, args := filepath.Join(t.TempDir(), "state.json"), []string{"dev", "--http", "127.0.0.1:0", "--kv", "", "--state"}
-	p := launch(t, nil, append(args, file)...)
+	p := spawn(t, nil, append(args, file)...)
 	key, value := common.BigToHash(common.Big3), common.BigToHash(common.Big32)
 	p.transfer(2)
 	created := p.send(map[string]any{"from": devkeys.Accounts()[0].Address, "data": "0x6007600355600160005360016000f3"}).ContractAddress
@@ -248,7 +248,7 @@ func TestState(t *testing.T) {
 	from, to := p.ask("eth_getBalance", devkeys.Accounts()[0].Address, "latest"), p.ask("eth_getBalance", devkeys.Accounts()[1].Address, "latest")
 	require.Equal(t, 0, p.signal(os.Interrupt))
 
-	p = launch(t, nil, append(args, file)...)
+	p = spawn(t, nil, append(args, file)...)
 	require.Equal(t, from, p.ask("eth_getBalance", devkeys.Accounts()[0].Address, "latest"))
 	require.Equal(t, to, p.ask("eth_getBalance", devkeys.Accounts()[1].Address, "latest"))
 	require.Equal(t, `"0x3"`, p.ask("eth_getTransactionCount", devkeys.Accounts()[0].Address, "latest"))

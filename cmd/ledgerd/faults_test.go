@@ -35,7 +35,7 @@ func startNode(t *testing.T, env ...string) *process {
 	_, stderr, code := once(t, "init", "--home", dir)
 	require.Zero(t, code, stderr)
 	env = append(env, "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_LOG_FORMAT=json")
-	return launch(t, env, "start", "--home", dir)
+	return spawn(t, env, "start", "--home", dir)
 }
 
 // TestDiskAlmostFull: below the reserve of free disk space, a node refuses transactions with its
@@ -72,7 +72,7 @@ func TestDiskFull(t *testing.T) {
 	home := filepath.Join(disk, "node")
 	must(t, "init", "--home", home)
 	env := []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_LOG_RESERVE=0MiB"}
-	p := launch(t, env, "start", "--home", home)
+	p := spawn(t, env, "start", "--home", home)
 
 	key, to := devkeys.Accounts()[0].Key, devkeys.Accounts()[1].Address
 	data := make([]byte, 120_000) // random: pebble compresses
@@ -102,7 +102,7 @@ func TestDiskFull(t *testing.T) {
 	require.Contains(t, p.stderr.String(), "no space left on device")
 
 	require.NoError(t, exec.Command("mount", "-o", "remount,size=1g", disk).Run())
-	p = launch(t, env, "start", "--home", home)
+	p = spawn(t, env, "start", "--home", home)
 	for _, hash := range acknowledged {
 		receipt, err := p.client().TransactionReceipt(t.Context(), hash)
 		require.NoError(t, err)
@@ -152,7 +152,7 @@ func TestDiskHangsUnderComet(t *testing.T) {
 	require.NoError(t, json.Unmarshal(text, &accounts))
 	key, err := crypto.ToECDSA(accounts[0].PrivateKey)
 	require.NoError(t, err)
-	p := launch(t, []string{"LEDGERD_LOG_MAX_WRITE=4s"}, "start", "--home", filepath.Join(dir, "node0"))
+	p := spawn(t, []string{"LEDGERD_LOG_MAX_WRITE=4s"}, "start", "--home", filepath.Join(dir, "node0"))
 	p.transferFrom(key, 1)
 
 	hang := exec.Command(strace, "-f", "-e", "trace=fsync,fdatasync,sync_file_range", "-e", "inject=fsync,fdatasync,sync_file_range:delay_enter=600000000",

@@ -74,14 +74,14 @@ func slotOf(value byte) string { return `"` + common.BytesToHash([]byte{value}).
 // upstream's answers, so a restart can replay the log without the upstream.
 func TestFork(t *testing.T) {
 	alice, someone := devkeys.Accounts()[0].Address, common.HexToAddress("0xaa")
-	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--chain-id", "4242")
+	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--chain-id", "4242")
 	contract := up.send(map[string]any{"from": alice, "data": counting}).ContractAddress
 	paid := up.send(map[string]any{"from": alice, "to": someone, "value": "0x5"})
 	forked := up.head()
 	between := newProxy(t, up.http)
 	dir := filepath.Join(t.TempDir(), "chain")
 	args := []string{"dev", "--datadir", dir, "--http", "127.0.0.1:0"}
-	p := launch(t, nil, append(args, "--fork-url", between.URL)...)
+	p := spawn(t, nil, append(args, "--fork-url", between.URL)...)
 	require.Contains(t, strings.Join(p.stdout, "\n"), "Block hash:     "+forked.Hash().Hex())
 	up.transfer(3) // later blocks of the upstream do not exist here
 
@@ -140,7 +140,7 @@ func TestFork(t *testing.T) {
 
 	between.cut()
 	require.Equal(t, 0, up.signal(os.Interrupt))
-	p = launch(t, nil, args...)
+	p = spawn(t, nil, args...)
 	require.Equal(t, last.Hash(), p.head().Hash())
 	require.Equal(t, slotOf(8), p.ask("eth_call", read, "latest"))
 	require.Contains(t, p.refusal("eth_getBalance", common.HexToAddress("0xbb"), "latest"), "the upstream of the fork gave no answer: "+between.URL)
@@ -157,7 +157,7 @@ func TestFork(t *testing.T) {
 	require.Equal(t, last.Hash(), all[1].Replayed)
 
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "data", "ledger")))
-	p = launch(t, nil, args...)
+	p = spawn(t, nil, args...)
 	require.Equal(t, last.Hash(), p.head().Hash(), "the log alone makes the chain again")
 	require.Equal(t, slotOf(9), p.ask("eth_call", read, "latest"))
 	p.ask("hardhat_reset")
@@ -169,10 +169,10 @@ func TestFork(t *testing.T) {
 // TestForkRepeatsABlock: a block whose BLOCKHASH the upstream fails to answer is executed again.
 func TestForkRepeatsABlock(t *testing.T) {
 	testenv.NotShort(t)
-	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(4)
 	between := newProxy(t, up.http)
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--fork-url", between.URL)
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--fork-url", between.URL)
 	var failed atomic.Bool
 	between.distort(func(request, answer string) string {
 		if strings.Contains(request, "eth_getBlockByHash") && !failed.Swap(true) {
@@ -205,7 +205,7 @@ func (p *process) lastTransaction() (hash common.Hash) {
 // TestForkOfABadUpstream: wrong answers and failures are errors, never values.
 func TestForkOfABadUpstream(t *testing.T) {
 	testenv.LongOnly(t)
-	up := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(2)
 	between := newProxy(t, up.http)
 	for name, c := range map[string]struct {
@@ -223,7 +223,7 @@ func TestForkOfABadUpstream(t *testing.T) {
 		require.Contains(t, stderr, c.want, name)
 	}
 
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--chain-id", "31337")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--chain-id", "31337")
 	fork := func(block any) map[string]any {
 		return map[string]any{"forking": map[string]any{"jsonRpcUrl": between.URL, "blockNumber": block}}
 	}
@@ -259,7 +259,7 @@ func TestForkOfABadUpstream(t *testing.T) {
 	between.repair()
 	p.send(map[string]any{"from": devkeys.Accounts()[0].Address, "to": to, "gas": "0x5208"})
 
-	other := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	other := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	other.transfer(2)
 	between.distort(func(request, _ string) string {
 		resp, err := http.Post(other.http, "application/json", strings.NewReader(request))

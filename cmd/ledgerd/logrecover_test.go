@@ -65,7 +65,7 @@ func TestRecoverCommands(t *testing.T) {
 
 	var nodes []*process
 	for i := range 3 {
-		nodes = append(nodes, launch(t, nil, "start", "--home", at(fmt.Sprint("node", i))))
+		nodes = append(nodes, spawn(t, nil, "start", "--home", at(fmt.Sprint("node", i))))
 	}
 	same := func(a, b *process) *types.Header {
 		t.Helper()
@@ -78,7 +78,7 @@ func TestRecoverCommands(t *testing.T) {
 	same(nodes[0], nodes[1])
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
 	require.NoError(t, os.CopyFS(at("log-of-node1"), os.DirFS(filepath.Join(at("node1"), "data", "log"))))
-	nodes[1] = launch(t, nil, "start", "--home", at("node1"))
+	nodes[1] = spawn(t, nil, "start", "--home", at("node1"))
 	same(nodes[0], nodes[1])
 	require.Zero(t, nodes[2].signal(syscall.SIGTERM))
 	nodes[0].transferFrom(key, 2)
@@ -118,7 +118,7 @@ func TestRecoverCommands(t *testing.T) {
 	stdout, _, code = apply("node2", "--sig", sig, "--yes")
 	require.Zero(t, code)
 	require.Contains(t, stdout, "nothing to do")
-	nodes[2] = launch(t, nil, "start", "--home", at("node2"))
+	nodes[2] = spawn(t, nil, "start", "--home", at("node2"))
 	require.Equal(t, kept.Hash(), nodes[2].head().Hash())
 	nodes[2].transferFrom(key, 2)
 
@@ -134,7 +134,7 @@ func TestRecoverCommands(t *testing.T) {
 	require.Len(t, cut, 1, "the log's suffix")
 	require.Regexp(t, `(?m)^lsn=\d+ epoch=1 .* app=ledger `, must(t, "log", "recover", "entries", cut[0]))
 	require.Regexp(t, `(?m)^{"lsn":.*"app":"ledger"`, must(t, "log", "recover", "entries", cut[0], "--json"))
-	nodes[0] = launch(t, nil, "start", "--home", at("node0"))
+	nodes[0] = spawn(t, nil, "start", "--home", at("node0"))
 	same(nodes[2], nodes[0])
 	nodes[2].transferFrom(key, 1) // a former member may read but not append
 	same(nodes[2], nodes[0])
@@ -144,7 +144,7 @@ func TestRecoverCommands(t *testing.T) {
 	log := filepath.Join(at("node1"), "data", "log")
 	require.NoError(t, os.RemoveAll(log))
 	require.NoError(t, os.Rename(at("log-of-node1"), log))
-	nodes[1] = launch(t, nil, "start", "--home", at("node1"))
+	nodes[1] = spawn(t, nil, "start", "--home", at("node1"))
 	same(nodes[2], nodes[1])
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
 	require.Contains(t, must(t, "verify", "--home", at("node1")), "equal")

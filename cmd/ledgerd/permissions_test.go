@@ -29,7 +29,7 @@ func TestPermissionsCommands(t *testing.T) {
 	require.NoError(t, os.WriteFile(key, []byte(admin.Hex()+"\n"), 0o600))
 	_, stderr, code := once(t, "init", "--home", home, "--genesis", file)
 	require.Equal(t, 0, code, stderr)
-	p := launch(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}, "start", "--home", home)
+	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}, "start", "--home", home)
 
 	permissions := func(args ...string) (answer permissionsAnswer) {
 		t.Helper()

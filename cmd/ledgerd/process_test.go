@@ -90,8 +90,8 @@ func program(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// launch starts a process and returns when it has printed its ready line.
-func launch(t *testing.T, env []string, args ...string) *process {
+// spawn starts a process and returns when it has printed its ready line.
+func spawn(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: program(context.Background(), args...), stderr: new(syncBuffer), ended: make(chan struct{})}
 	p.cmd.Env = append(p.cmd.Env, env...)
@@ -246,7 +246,7 @@ func once(t *testing.T, args ...string) (stdout, stderr string, code int) {
 // TestDevKeepsNothing is `ledgerd dev` without arguments, from its ready line to its clean end.
 func TestDevKeepsNothing(t *testing.T) {
 	tmp := t.TempDir()
-	p := launch(t, []string{"TMPDIR=" + tmp}, "dev", "--http", "127.0.0.1:0")
+	p := spawn(t, []string{"TMPDIR=" + tmp}, "dev", "--http", "127.0.0.1:0")
 
 	ready := 0
 	for _, line := range p.stdout {
@@ -306,7 +306,7 @@ func TestDevKeepsNothing(t *testing.T) {
 // TestTranscript: the terminal shows what a developer looks for: the call, console.log, the reason
 // of a failure, also of a call and an estimate.
 func TestTranscript(t *testing.T) {
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0")
 	c, from := p.client().Client(), devkeys.Addresses()[0]
 	send := func(to *common.Address, data string, more map[string]any) (receipt *types.Receipt) {
 		t.Helper()
@@ -340,7 +340,7 @@ func TestDevChain(t *testing.T) {
 	const mnemonic = "legal winner thank year wave sausage worth useful legal winner thank yellow"
 	dir, port := filepath.Join(t.TempDir(), "chain"), fmt.Sprint(freePorts(t, 1))
 	args := []string{"dev", "--datadir", dir, "--port", port, "--accounts", "3", "--balance", "7", "--mnemonic", mnemonic, "--base-fee", "5", "--gas-limit", "20000000", "--block-time", "1"}
-	p := launch(t, nil, append(args, "--silent")...)
+	p := spawn(t, nil, append(args, "--silent")...)
 	require.Len(t, p.stdout, 1, "the ready line")
 	require.Equal(t, "http://127.0.0.1:"+port, p.http)
 	var accounts []common.Address
@@ -356,7 +356,7 @@ func TestDevChain(t *testing.T) {
 	require.Equal(t, big.NewInt(5), p.head().BaseFee)
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 
-	p = launch(t, nil, args...)
+	p = spawn(t, nil, args...)
 	require.Contains(t, strings.Join(p.stdout, "\n"), fmt.Sprintf("(2) %s (7.000000000000000000 ETH)", accounts[2]))
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 	for _, test := range []struct{ flag, value, text string }{
@@ -375,7 +375,7 @@ func TestDevChain(t *testing.T) {
 // TestDevKeepsItsChain stops a chain cleanly and by kill -9, and finds it again both times.
 func TestDevKeepsItsChain(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "chain")
-	p := launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--chain-id", "31337")
+	p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--chain-id", "31337")
 	p.transfer(3)
 	first := p.head()
 	require.Equal(t, uint64(3), first.Number.Uint64())
@@ -385,7 +385,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	require.Contains(t, stderr, "data directory "+dir+" is in use by another ledgerd process (process "+fmt.Sprint(p.cmd.Process.Pid)+")")
 
 	require.Equal(t, 0, p.signal(os.Interrupt))
-	p = launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, first.Hash(), p.head().Hash())
 	id, err := p.client().ChainID(t.Context())
 	require.NoError(t, err)
@@ -394,7 +394,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	p.transfer(2)
 	second := p.head()
 	require.Equal(t, -1, p.signal(syscall.SIGKILL))
-	p = launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, second.Hash(), p.head().Hash())
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 
@@ -420,7 +420,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 func TestOtherGenesis(t *testing.T) {
 	testenv.NotShort(t)
 	dir := filepath.Join(t.TempDir(), "chain")
-	p := launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	p.transfer(1)
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 
@@ -435,7 +435,7 @@ func TestOtherGenesis(t *testing.T) {
 	require.Contains(t, stderr, "network")
 
 	require.NoError(t, os.WriteFile(path, text, 0o644))
-	p = launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, uint64(1), p.head().Number.Uint64(), "nothing was lost")
 }
 
@@ -446,7 +446,7 @@ func TestOtherLog(t *testing.T) {
 	var dirs []string
 	for range 2 {
 		dir := filepath.Join(t.TempDir(), "chain")
-		p := launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--timestamp", "1")
+		p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--timestamp", "1")
 		p.transfer(2)
 		require.Equal(t, 0, p.signal(syscall.SIGTERM))
 		dirs = append(dirs, dir)
@@ -471,7 +471,7 @@ func TestStart(t *testing.T) {
 	_, stderr, code := once(t, "init", "--home", dir)
 	require.Equal(t, 0, code, stderr)
 	env := []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_LOG_FORMAT=json"}
-	p := launch(t, env, "start", "--home", dir)
+	p := spawn(t, env, "start", "--home", dir)
 	p.transfer(5)
 
 	metricsURL := p.operator("metrics")
@@ -548,7 +548,7 @@ func TestAddressInUse(t *testing.T) {
 	_, stderr, unreachable := command(t, "log", "tail", "--rpc", "http://127.0.0.1:1")
 	require.Equal(t, exitUnavailable, unreachable, stderr)
 
-	p := launch(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 }
 
@@ -581,7 +581,7 @@ func TestTokens(t *testing.T) {
 	secret := filepath.Join(dir, "jwt.hex")
 	out, err = run("keys", "jwt", secret)
 	require.NoError(t, err, out)
-	p := launch(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=", "LEDGERD_RPC_JWT_SECRET=jwt.hex"}, "start", "--home", dir)
+	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=", "LEDGERD_RPC_JWT_SECRET=jwt.hex"}, "start", "--home", dir)
 	for _, url := range []string{p.http, strings.Replace(p.http, "http", "ws", 1)} {
 		out, err = run("log", "tail", "--rpc", url)
 		require.Error(t, err)

@@ -10,7 +10,7 @@ import (
 
 // TestRegistryAdd adds the artifacts of this repository to the registry of a node, twice.
 func TestRegistryAdd(t *testing.T) {
-	p := launch(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
+	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	add := func(dir string) (answer uploaded, err error) {
 		out, err := program(t.Context(), "registry", "add", dir, "--rpc", p.http, "--json").Output()
 		if err == nil {

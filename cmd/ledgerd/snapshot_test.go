@@ -26,7 +26,7 @@ func TestSnapshotCommands(t *testing.T) {
 		_, stderr, code := once(t, "init", "--home", home)
 		require.Zero(t, code, stderr)
 	}
-	p := launch(t, ports, "start", "--home", first)
+	p := spawn(t, ports, "start", "--home", first)
 	p.transfer(3)
 	_, stderr, code := once(t, "snapshot", "create", "--home", first, "--out", file)
 	require.Equal(t, int(exitInUse), code, stderr)
@@ -52,7 +52,7 @@ func TestSnapshotCommands(t *testing.T) {
 	_, stderr, code = once(t, "snapshot", "restore", "--home", second, file)
 	require.Equal(t, int(exitCannotMake), code, stderr)
 
-	p = launch(t, ports, "start", "--home", second)
+	p = spawn(t, ports, "start", "--home", second)
 	require.Equal(t, want.Hash(), p.head().Hash())
 	p.transfer(2)
 	require.Equal(t, want.Number.Uint64()+2, p.head().Number.Uint64())
