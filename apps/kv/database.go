@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // A database is etcd's storage backend. Each of its commits also stores the position that the
@@ -29,13 +30,13 @@ type database struct {
 // A position says which commands a state contains. Its fields have a fixed size, as encoding/binary
 // requires.
 type position struct {
-	Applied   consensus.LSN    // the log has been played up to here
-	Done      uint64           // number of commands of the next batch that are contained too
-	Anchor    consensus.LSN    // the last entry that changed the state; above Applied within a batch
-	LogDigest consensus.Digest // the log's digest at Anchor
-	Clock     [48]byte         // the encoded view.Clock of the last batch
-	Block     consensus.LSN    // the first LSN whose block is not shown below /evm/; 0: clients own these keys
-	Backlog   bool             // the blocks from before the parameter evm are shown in part
+	Applied   consensus.LSN         // the log has been played up to here
+	Done      uint64                // number of commands of the next batch that are contained too
+	Anchor    consensus.LSN         // the last entry that changed the state; above Applied within a batch
+	LogDigest consensus.Digest      // the log's digest at Anchor
+	Clock     [view.ClockBytes]byte // the encoded view.Clock of the last batch
+	Block     consensus.LSN         // the first LSN whose block is not shown below /evm/; 0: clients own these keys
+	Backlog   bool                  // the blocks from before the parameter evm are shown in part
 }
 
 // whole reports whether the state is that after Applied, without a part of what follows.

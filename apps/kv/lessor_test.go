@@ -79,7 +79,7 @@ func TestLeaseInOutage(t *testing.T) {
 		p, stop := viewtest.Play(t, log, App, s, false)
 		_, err = p.Propose(t.Context(), encode(t, grant(1, 60)))
 		require.NoError(t, err)
-		time.Sleep(time.Second) // the node takes the duties
+		time.Sleep(time.Second) // the node begins to tick
 		_, err = p.Propose(t.Context(), encode(t, grant(2, 5)))
 		require.NoError(t, err)
 		stop()

@@ -40,7 +40,7 @@ func FuzzCommands(f *testing.F) {
 			}
 			b := record(t, steady, requests...)
 			millis += d.Uint64N(700)
-			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, 40)...)))
+			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, view.ClockBytes-8)...)))
 			batches = append(batches, b)
 			got, err := shaky.store.Apply(t.Context(), b)
 			require.NoError(t, err)

@@ -35,8 +35,11 @@ import (
 // App is the name of the application in the log.
 const App = "kv"
 
-// Rules is the version of what Apply does with a command.
-const Rules = 2
+// The versions of view.AppKind.
+const (
+	Rules  = 3 // of what Apply does with a command
+	Format = 2 // of the file and of snapshots
+)
 
 const (
 	fileName = "db"

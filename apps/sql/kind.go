@@ -16,7 +16,7 @@ import (
 // SQLite's own.
 func Kind(functions func(*sqlite3.Conn) error) view.AppKind {
 	return view.AppKind{
-		Name: name, Rules: 2, ValidateParams: validateParams, Describe: describe,
+		Name: name, Rules: 2, Format: 1, ValidateParams: validateParams, Describe: describe,
 		Open: func(s view.AppEnv) (view.App, error) {
 			return open(s.FS, s.Dir, options{functions: functions, params: s.Params, fatal: s.Fatal})
 		},

@@ -20,8 +20,11 @@ import (
 // App is the name of the application in the log.
 const App = "zookeeper"
 
-// Rules is the version of what Apply does with a command.
-const Rules = 2
+// The versions of view.AppKind.
+const (
+	Rules  = 3 // of what Apply does with a command
+	Format = 2 // of the files and of snapshots
+)
 
 const (
 	// syncEvery is the number of LSNs between two syncs of the database. After a power failure, the
@@ -57,7 +60,7 @@ type state struct {
 	Applied   consensus.LSN    // the log has been played up to here
 	Anchor    consensus.LSN    // the last entry that was for this application
 	LogDigest consensus.Digest // the log's digest at Anchor
-	Clock     [48]byte
+	Clock     [view.ClockBytes]byte
 	Changed   consensus.LSN // the last entry that has changed a node
 	Content   content
 }

@@ -182,7 +182,7 @@ func TestDigestHasClock(t *testing.T) {
 	for i := range digests {
 		s := open(t, vfs.NewMem())
 		b := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}
-		clock := [48]byte{7: byte(i)}
+		clock := [view.ClockBytes]byte{7: byte(i)}
 		require.NoError(t, b.Clock.UnmarshalBinary(clock[:]))
 		_, err := s.Apply(t.Context(), b)
 		require.NoError(t, err)

@@ -12,15 +12,14 @@ import (
 // entry it advances like the log's clock, but by at most MaxStep. It does not advance between two
 // epochs. So the Clock stands still while nothing is ordered.
 //
-// The Clock also names the node that has the application's duties. That node appends ticks. If its
-// ticks stop for dutyTerm, the next node that ticks takes over.
+// The Clock also names one node that appends the ticks, so that the other nodes need not. If its
+// ticks stop for takeoverAfter, the next node that ticks takes over.
 type Clock struct {
 	now    uint64 // milliseconds
 	unix   uint64 // Entry.UnixMilli of the last entry
 	epoch  consensus.Epoch
-	holder uint64 // the host that has the duties; 0: none
-	term   uint64 // how often the duties have changed hands
-	ticked uint64 // now, at the holder's last tick
+	ticker uint64 // the host that appends the ticks; 0: none
+	ticked uint64 // now, at the ticker's last tick
 }
 
 // MaxStep is the most that a Clock advances from one entry to the next. An outage or a jump of the
@@ -28,14 +27,10 @@ type Clock struct {
 // MaxStep is above tickEvery, or the Clock would be slow.
 const MaxStep = 750 * time.Millisecond
 
-const dutyTerm = 3 * time.Second
+const takeoverAfter = 3 * time.Second
 
 // Now returns the time since the application's first entry.
 func (c Clock) Now() time.Duration { return time.Duration(c.now) * time.Millisecond }
-
-// Term returns the number of the current holder's term, from 1; 0 before the first. A command that
-// only the holder may propose carries its term, and Apply refuses it in any other term.
-func (c Clock) Term() uint64 { return c.term }
 
 // follow returns the clock after an entry.
 func (c Clock) follow(e consensus.Entry) Clock {
@@ -48,25 +43,19 @@ func (c Clock) follow(e consensus.Entry) Clock {
 
 // tick returns the clock after a tick by a host.
 func (c Clock) tick(host uint64) Clock {
-	expired := c.now-c.ticked >= uint64(dutyTerm.Milliseconds())
-	switch {
-	case host == c.holder:
-	case c.holder == 0, expired:
-		c.holder, c.term = host, c.term+1
-	default:
-		return c
+	if host == c.ticker || c.ticker == 0 || c.now-c.ticked >= uint64(takeoverAfter.Milliseconds()) {
+		c.ticker, c.ticked = host, c.now
 	}
-	c.ticked = c.now
 	return c
 }
 
-// clockBytes is the length of an encoded Clock.
-const clockBytes = 6 * 8
+// ClockBytes is the length of an encoded Clock.
+const ClockBytes = 5 * 8
 
-// MarshalBinary returns the 48 bytes to store with the state.
+// MarshalBinary returns the ClockBytes bytes to store with the state.
 func (c Clock) MarshalBinary() ([]byte, error) {
-	b := make([]byte, 0, clockBytes)
-	for _, v := range []uint64{c.now, c.unix, uint64(c.epoch), c.holder, c.term, c.ticked} {
+	b := make([]byte, 0, ClockBytes)
+	for _, v := range []uint64{c.now, c.unix, uint64(c.epoch), c.ticker, c.ticked} {
 		b = binary.BigEndian.AppendUint64(b, v)
 	}
 	return b, nil
@@ -74,10 +63,10 @@ func (c Clock) MarshalBinary() ([]byte, error) {
 
 // UnmarshalBinary reads what MarshalBinary returned. The error is a consensus.ErrCorrupt.
 func (c *Clock) UnmarshalBinary(b []byte) error {
-	if len(b) != clockBytes {
-		return fmt.Errorf("%w: a clock of %d bytes, want %d", consensus.ErrCorrupt, len(b), clockBytes)
+	if len(b) != ClockBytes {
+		return fmt.Errorf("%w: a clock of %d bytes, want %d", consensus.ErrCorrupt, len(b), ClockBytes)
 	}
 	at := func(i int) uint64 { return binary.BigEndian.Uint64(b[8*i:]) }
-	*c = Clock{now: at(0), unix: at(1), epoch: consensus.Epoch(at(2)), holder: at(3), term: at(4), ticked: at(5)}
+	*c = Clock{now: at(0), unix: at(1), epoch: consensus.Epoch(at(2)), ticker: at(3), ticked: at(4)}
 	return nil
 }

@@ -47,8 +47,7 @@
 // The time of an application is a function of its own entries (Clock), so a lease expires at the
 // same position of the log on every replica. Time stands still while nothing is ordered, so leases
 // survive an outage and a change of the engine. While an application waits for time to pass, the
-// host appends ticks. The ticks also elect the node that has the application's duties, such as
-// revoking leases.
+// host appends ticks. The ticks also elect the one node that appends them.
 //
 // Package viewtest is the test suite for these rules.
 package view

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -452,45 +453,47 @@ func (w *waiting) Waiting() bool {
 	return w.waits
 }
 
-// TestTicks runs one Timed application on two nodes. One node has the duties. When that node stops,
-// the other takes over with a higher term. The log is idle once the application stops waiting.
+// countingLog counts the appends of one node.
+type countingLog struct {
+	*viewtest.Log
+	appends atomic.Int64
+}
+
+func (l *countingLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	l.appends.Add(1)
+	return l.Log.Append(ctx, r)
+}
+
+// TestTicks runs one Timed application on two nodes. One node appends the ticks. When that node
+// stops, the other takes over. The log is idle once the application stops waiting.
 func TestTicks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := newLog()
 		log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
-		var apps [2]*waiting
+		logs := [2]countingLog{{Log: log}, {Log: log}}
+		var apps [2]waiting
 		var players [2]*view.Player
 		var stops [2]func()
 		for i := range players {
-			apps[i] = new(waiting)
-			players[i], stops[i] = viewtest.Play(t, log, "waiting", apps[i], false)
+			players[i], stops[i] = viewtest.Play(t, &logs[i], "waiting", &apps[i], false)
 		}
-		duty := func() (holder int, term uint64) {
-			holder = -1
-			for i, p := range players {
-				if n, ok := p.Duty(); ok && p.Err() == nil {
-					require.Equal(t, -1, holder, "two nodes have the duties")
-					holder, term = i, n
-				}
-			}
-			return holder, term
+		ticker := func() int { // during the second half of ten seconds
+			time.Sleep(5 * time.Second)
+			before := [2]int64{logs[0].appends.Load(), logs[1].appends.Load()}
+			time.Sleep(5 * time.Second)
+			ticks := []int64{logs[0].appends.Load() - before[0], logs[1].appends.Load() - before[1]}
+			require.Zero(t, slices.Min(ticks), "both nodes tick")
+			require.InDelta(t, 10, slices.Max(ticks), 1)
+			return slices.Index(ticks, slices.Max(ticks))
 		}
 		_, err := players[0].Propose(t.Context(), []byte("wait"))
 		require.NoError(t, err)
-		time.Sleep(10 * time.Second)
-		synctest.Wait()
-		holder, term := duty()
-		require.NotEqual(t, -1, holder)
-		require.Equal(t, uint64(1), term)
-		now := apps[0].Clock().Now()
-		require.InDelta(t, 10, now.Seconds(), 1)
+		first := ticker()
+		require.InDelta(t, 10, apps[0].Clock().Now().Seconds(), 1)
 
-		stops[holder]()
-		time.Sleep(15 * time.Second)
-		synctest.Wait()
-		next, term := duty()
-		require.Equal(t, 1-holder, next)
-		require.Equal(t, uint64(2), term)
+		stops[first]()
+		next := ticker()
+		require.Equal(t, 1-first, next)
 
 		_, err = players[next].Propose(t.Context(), []byte("rest"))
 		require.NoError(t, err)

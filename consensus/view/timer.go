@@ -24,21 +24,21 @@ func (t *timer) get() Clock {
 
 const (
 	tickPoll    = 100 * time.Millisecond // interval at which the player checks the clock
-	tickEvery   = 500 * time.Millisecond // interval of ticks by the node that has the duties
-	holderQuiet = time.Second            // how long that node may be silent before the others tick
+	tickEvery   = 500 * time.Millisecond // interval of ticks by the Clock's ticker
+	tickerQuiet = time.Second            // how long the ticker may be silent before the others tick
 	tickBound   = 5 * time.Second        // timeout of one append
 )
 
-// keepTime appends ticks while the application waits. Normally the node that has the duties ticks.
-// If its ticks stop, the others begin after a random time between holderQuiet and twice that, so
-// that mostly a single node takes over. A node that has begun ticks as often as the holder, because
+// keepTime appends ticks while the application waits. Normally only the Clock's ticker does.
+// If its ticks stop, the others begin after a random time between tickerQuiet and twice that, so
+// that mostly a single node takes over. A node that has begun ticks as often as the ticker, because
 // the Clock counts at most MaxStep of each interval.
 func (p *Player) keepTime() {
 	poll := time.NewTicker(tickPoll)
 	defer poll.Stop()
 	last := time.Now() // time of the last tick that was seen, or sent from here
 	ticked := p.timer.get().ticked
-	quiet := holderQuiet
+	quiet := tickerQuiet
 	for {
 		select {
 		case <-poll.C:
@@ -47,14 +47,14 @@ func (p *Player) keepTime() {
 		}
 		clock := p.timer.get()
 		if clock.ticked != ticked || !p.timer.app.Waiting() {
-			if clock.holder != p.host.session {
-				last, quiet = time.Now(), holderQuiet+rand.N(holderQuiet)
+			if clock.ticker != p.host.session {
+				last, quiet = time.Now(), tickerQuiet+rand.N(tickerQuiet)
 			}
 			ticked = clock.ticked
 			continue
 		}
 		wait := quiet
-		if clock.holder == p.host.session || clock.holder == 0 {
+		if clock.ticker == p.host.session || clock.ticker == 0 {
 			wait = tickEvery
 		}
 		if time.Since(last) < wait-tickPoll/2 { // the nearest poll
@@ -67,13 +67,4 @@ func (p *Player) keepTime() {
 		}
 		cancel()
 	}
-}
-
-// Duty reports whether this node has the application's duties: proposals that a single node has to
-// make, such as revoking expired leases. A partitioned node learns late that another node has taken
-// over. So the proposal carries the term, and Apply refuses it if Clock.Term differs. Only Timed
-// applications have duties, and only while they wait.
-func (p *Player) Duty() (term uint64, ok bool) {
-	clock := p.timer.get()
-	return clock.term, p.timer.app != nil && clock.holder == p.host.session
 }

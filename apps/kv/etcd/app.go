@@ -48,7 +48,7 @@ func (o *Options) ensureDefaults() {
 func Kind(o Options) view.AppKind {
 	o.ensureDefaults()
 	return view.AppKind{
-		Name: kv.App, Rules: kv.Rules, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Listen: o.Listen, Metrics: etcdMetrics,
+		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Listen: o.Listen, Metrics: etcdMetrics,
 		Open: func(site view.AppEnv) (view.App, error) {
 			if _, err := o.tlsConfig(); err != nil {
 				return nil, err

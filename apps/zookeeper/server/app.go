@@ -55,7 +55,7 @@ func (o *Options) ensureDefaults() {
 func Kind(o Options) view.AppKind {
 	o.ensureDefaults()
 	return view.AppKind{
-		Name: zookeeper.App, Rules: zookeeper.Rules, Describe: zookeeper.Describe, Listen: o.Listen, Path: adminPath,
+		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Listen: o.Listen, Path: adminPath,
 		Open: func(site view.AppEnv) (view.App, error) {
 			if _, err := o.tlsConfig(); err != nil {
 				return nil, err
