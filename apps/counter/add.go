@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
 )
 
 const (
@@ -58,18 +59,18 @@ func describe(command []byte) string {
 // play performs one command. The result depends only on the command and the store, so it is the
 // same on all nodes. A faulty node may have put anything into the log, so play checks the command
 // again.
-func (u *update) play(command view.Command) Result {
+func play(tx *viewdb.Tx, command view.Command) Result {
 	var a add
 	if json.Unmarshal(command.Payload, &a) != nil || a.check() != nil {
 		return Result{Refused: "invalid command"}
 	}
 	request := sha256.Sum256(command.Payload)
 	if a.Request != "" {
-		if answer := u.get(requestKey(request[:])); answer != nil {
+		if answer := tx.Get(requestPrefix + string(request[:])); answer != nil {
 			return Result{Value: number(answer)}
 		}
 	}
-	value := number(u.get(counterKey(a.Name)))
+	value := number(tx.Get(counterPrefix + a.Name))
 	_, owner, owned := strings.Cut(a.Name, "@")
 	switch {
 	case owned && owner != command.Author:
@@ -78,26 +79,27 @@ func (u *update) play(command view.Command) Result {
 		return Result{Value: value, Refused: fmt.Sprintf("the last number is %d, not %d", value, *a.If)}
 	case a.Add > maxValue-value:
 		return Result{Value: value, Refused: fmt.Sprintf("the numbers end at %d", uint64(maxValue))}
-	case value == 0 && u.content.Counters == maxCounters:
+	case value == 0 && number(tx.Get(countersKey)) == maxCounters:
 		return Result{Refused: fmt.Sprintf("there are %d counters already", maxCounters)}
 	case value == 0:
-		u.content.Counters++
+		tx.Set(countersKey, bytes8(number(tx.Get(countersKey))+1))
 	}
 	value += a.Add
-	u.set(counterKey(a.Name), bytes8(value))
+	tx.Set(counterPrefix+a.Name, bytes8(value))
 	if a.Request != "" {
-		u.remember(request[:], value)
+		remember(tx, request[:], value)
 	}
 	return Result{Value: value}
 }
 
 // remember stores the answer to a request in the place of the oldest one.
-func (u *update) remember(request []byte, value uint64) {
-	slot := recentKey(u.content.Requests % maxRequests)
-	if oldest := u.get(slot); oldest != nil {
-		u.delete(requestKey(oldest))
+func remember(tx *viewdb.Tx, request []byte, value uint64) {
+	requests := number(tx.Get(requestsKey))
+	slot := recentPrefix + string(bytes8(requests%maxRequests))
+	if oldest := tx.Get(slot); oldest != nil {
+		tx.Set(requestPrefix+string(oldest), nil)
 	}
-	u.set(slot, request)
-	u.set(requestKey(request), bytes8(value))
-	u.content.Requests++
+	tx.Set(slot, request)
+	tx.Set(requestPrefix+string(request), bytes8(value))
+	tx.Set(requestsKey, bytes8(requests+1))
 }

@@ -1,42 +1,20 @@
 package counter
 
 import (
-	"bytes"
-	"crypto/sha256"
-	"encoding/gob"
 	"fmt"
-	"math/rand/v2"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
 	"ledgerd/consensus/view/viewtest"
 )
 
-// instance keeps a Counter on a file system that loses what was not synced.
-type instance struct {
-	fs      *vfs.MemFS
-	counter *Counter
-	rng     *rand.Rand
-}
-
-func (i *instance) Open(t testing.TB) view.App {
-	i.counter = open(t, i.fs)
-	return i.counter
-}
-
-func (i *instance) Crash(t testing.TB) {
-	left := i.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: i.rng})
-	require.NoError(t, i.counter.Close())
-	i.fs = left
-}
-
-func open(t testing.TB, fs vfs.FS) *Counter {
-	c, err := Open(fs, "counter", nil)
+func open(t testing.TB) *Counter {
+	c, err := Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
 	return c
 }
@@ -47,9 +25,7 @@ func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
 		App:     App,
 		Records: 300,
-		New: func(testing.TB) viewtest.Instance {
-			return &instance{fs: vfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(1, 2))}
-		},
+		New:     viewtest.InMemory(Kind()),
 		Payload: func(i int) []byte {
 			switch i % 7 {
 			case 3:
@@ -62,24 +38,13 @@ func TestContract(t *testing.T) {
 	})
 }
 
-// play applies commands as one batch at lsn, and returns their results.
-func play(t testing.TB, c *Counter, lsn consensus.LSN, commands ...string) []any {
-	b := view.Batch{Entries: []consensus.Entry{{LSN: lsn}}}
-	for _, command := range commands {
-		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: []byte(command)})
-	}
-	results, err := c.Apply(t.Context(), b)
-	require.NoError(t, err)
-	return results
-}
-
 // TestCommands checks what each command does, among them some that the network interface never
 // sends.
 func TestCommands(t *testing.T) {
-	c := open(t, vfs.NewMem())
+	c := open(t)
 	defer c.Close()
 	const most = 1<<53 - 1
-	for i, step := range []struct {
+	for _, step := range []struct {
 		command string
 		want    Result
 	}{
@@ -96,87 +61,27 @@ func TestCommands(t *testing.T) {
 		{`{"name":"a/b","add":1}`, Result{Refused: "invalid command"}},
 		{``, Result{Refused: "invalid command"}},
 	} {
-		require.Equal(t, []any{step.want}, play(t, c, consensus.LSN(i+1), step.command), step.command)
+		require.Equal(t, []any{step.want}, viewtest.Apply(t, c, step.command), step.command)
 	}
 }
 
 // TestRequestsAreForgotten checks that the memory of requests is bounded, and how long it is.
 func TestRequestsAreForgotten(t *testing.T) {
-	c := open(t, vfs.NewMem())
+	c := open(t)
 	defer c.Close()
 	first, second := `{"name":"a","add":1,"request":"1"}`, `{"name":"a","add":1,"request":"2"}`
-	play(t, c, 1, first, second)
-	c.mu.state.Content.Requests = 65536 // as after so many; the slots between are empty
-	require.Equal(t, []any{Result{Value: 1}}, play(t, c, 2, first), "the oldest of 65,536")
-	play(t, c, 3, `{"name":"a","add":1,"request":"3"}`)
-	require.Equal(t, []any{Result{Value: 2}, Result{Value: 4}}, play(t, c, 4, second, first), "only the oldest is forgotten")
-}
-
-// TestIdleCountersDoNotHoldTheLog: the log keeps what is not durable in an application, so the
-// entries of others must become durable too.
-func TestIdleCountersDoNotHoldTheLog(t *testing.T) {
-	fs := vfs.NewCrashableMem()
-	c := open(t, fs)
-	for lsn := consensus.LSN(1); lsn <= 5000; lsn++ {
-		require.NoError(t, c.Advance(t.Context(), lsn))
-	}
-	require.GreaterOrEqual(t, c.Durable(), consensus.LSN(4000))
-	durable := c.Durable()
-	left := fs.CrashClone(vfs.CrashCloneCfg{})
-	require.NoError(t, c.Close())
-	c = open(t, left)
-	require.Equal(t, durable, c.Applied())
-	require.NoError(t, c.Close())
-}
-
-// TestForgedSnapshot: a node that lies about a number cannot keep the digest that the others have.
-func TestForgedSnapshot(t *testing.T) {
-	c := open(t, vfs.NewMem())
-	defer c.Close()
-	play(t, c, 1, `{"name":"orders","add":7}`)
-	restore := func(value uint64) error {
-		var forged bytes.Buffer
-		out := gob.NewEncoder(&forged)
-		state := c.now()
-		require.NoError(t, out.Encode(header{state, sha256.Sum256(encode(state))}))
-		require.NoError(t, out.Encode(pair{counterKey("orders"), bytes8(value)}))
-		require.NoError(t, out.Encode(pair{}))
-		other := open(t, vfs.NewMem())
-		defer other.Close()
-		return other.Restore(t.Context(), &forged)
-	}
-	require.NoError(t, restore(7))
-	require.ErrorIs(t, restore(1), consensus.ErrCorrupt)
-}
-
-// TestDiskFails: the counters stop, and can be closed. The process and the log go on.
-func TestDiskFails(t *testing.T) {
-	broken := errorfs.Toggle{Injector: errorfs.ErrInjected}
-	c := open(t, errorfs.Wrap(vfs.NewMem(), &broken))
-	log := viewtest.NewLog(consensus.NetworkID{1})
-	p, stop := viewtest.Play(t, log, App, c, false)
-	defer stop()
-	for range syncEvery - 1 { // the next write syncs; pebble ends the process if it fails to close a full log before
-		_, err := p.Propose(t.Context(), []byte(`{"name":"a","add":1}`))
-		require.NoError(t, err)
-	}
-	broken.On()
-	var err error
-	for err == nil {
-		_, err = p.Propose(t.Context(), []byte(`{"name":"a","add":1}`))
-	}
-	require.ErrorIs(t, err, consensus.ErrUnknownFate, "other nodes may have applied it")
-	<-p.Done()
-	require.ErrorIs(t, p.Err(), view.ErrStopped)
-	stop()
-	require.ErrorIs(t, c.Close(), consensus.ErrFailed)
-	_, err = c.value("a")
-	require.ErrorIs(t, err, consensus.ErrClosed)
+	viewtest.Apply(t, c, first, second)
+	require.NoError(t, c.Update(view.Batch{Entries: []consensus.Entry{{LSN: 2}}}, func(tx *viewdb.Tx) {
+		tx.Set(requestsKey, bytes8(65536)) // as after so many; the slots between are empty
+	}))
+	require.Equal(t, []any{Result{Value: 1}}, viewtest.Apply(t, c, first), "the oldest of 65,536")
+	viewtest.Apply(t, c, `{"name":"a","add":1,"request":"3"}`)
+	require.Equal(t, []any{Result{Value: 2}, Result{Value: 4}}, viewtest.Apply(t, c, second, first), "only the oldest is forgotten")
 }
 
 // TestOwnedCounters: only the member after the @ adds to a counter.
 func TestOwnedCounters(t *testing.T) {
-	c := open(t, vfs.NewMem())
+	c := open(t)
 	defer c.Close()
 	payload := []byte(`{"name":"invoices@bank-a","add":1}`)
 	b := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}

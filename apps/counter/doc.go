@@ -41,8 +41,6 @@
 //
 //	add.go        what a command does
 //	http.go       the network interface
-//	counter.go    the state machine, as the log's host sees it
-//	store.go      the keys in pebble, and their fingerprint
-//	snapshot.go   copies of the state for other nodes
+//	counter.go    the state machine and its keys, on package viewdb
 //	tables.go     the counters as a table, for SQL
 package counter

@@ -1,21 +1,17 @@
 package counter
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
-	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewhttp"
 )
 
-const (
-	maxBody  = 1 << 10          // bytes of a request
-	patience = 10 * time.Second // until a client is told that the log does not answer
-)
+const maxBody = 1 << 10 // bytes of a request
 
 // A server is the network interface of a Counter.
 type server struct {
@@ -34,29 +30,20 @@ func (c *Counter) Handler(p *view.Player) http.Handler {
 }
 
 // value answers with the last number of a counter. Sync makes sure that this node knows every
-// number that was handed out before the request, on any node. With ?local=true the answer may be
-// old.
+// number that was handed out before the request, on any node.
 func (s server) value(w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
-	defer cancel()
-	var err error
-	if r.FormValue("local") == "true" {
-		err = s.player.Err()
-	} else {
-		_, err = s.player.Sync(ctx)
+	var value []byte
+	err := viewhttp.Sync(r, s.player)
+	if err == nil {
+		value, err = s.counter.Get(counterPrefix + r.PathValue("name"))
 	}
-	if err != nil {
-		unavailable(w, err)
-		return
-	}
-	value, err := s.counter.value(r.PathValue("name"))
 	switch {
 	case err != nil:
-		unavailable(w, err)
-	case value == 0:
-		fail(w, http.StatusNotFound, "no such counter; the first add creates it")
+		viewhttp.Unavailable(w, err)
+	case value == nil:
+		viewhttp.Fail(w, http.StatusNotFound, "no such counter; the first add creates it")
 	default:
-		answer(w, http.StatusOK, Result{Value: value})
+		viewhttp.Answer(w, http.StatusOK, Result{Value: number(value)})
 	}
 }
 
@@ -64,31 +51,29 @@ func (s server) value(w http.ResponseWriter, r *http.Request) {
 func (s server) add(w http.ResponseWriter, r *http.Request) {
 	command, err := readAdd(http.MaxBytesReader(w, r.Body, maxBody), r.PathValue("name"))
 	if tooLarge := new(http.MaxBytesError); errors.As(err, &tooLarge) {
-		fail(w, http.StatusRequestEntityTooLarge, err.Error())
+		viewhttp.Fail(w, http.StatusRequestEntityTooLarge, err.Error())
 		return
 	}
 	if err != nil {
-		fail(w, http.StatusBadRequest, err.Error())
+		viewhttp.Fail(w, http.StatusBadRequest, err.Error())
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), patience)
-	defer cancel()
-	outcome, err := s.player.Propose(ctx, command)
+	outcome, err := viewhttp.Propose(r, s.player, command)
 	if errors.Is(err, consensus.ErrUnknownFate) {
-		fail(w, http.StatusGatewayTimeout, "the add may have been applied, or may be applied later; "+
+		viewhttp.Fail(w, http.StatusGatewayTimeout, "the add may have been applied, or may be applied later; "+
 			"if it names a request, it is safe to send it again")
 		return
 	}
 	if err != nil {
-		unavailable(w, err)
+		viewhttp.Unavailable(w, err)
 		return
 	}
-	result := outcome.Result.(Result)
+	result := outcome.(Result)
 	if result.Refused != "" {
-		answer(w, http.StatusConflict, result)
+		viewhttp.Answer(w, http.StatusConflict, result)
 		return
 	}
-	answer(w, http.StatusOK, result)
+	viewhttp.Answer(w, http.StatusOK, result)
 }
 
 // readAdd returns the command in the body of a request. An empty body adds 1.
@@ -109,29 +94,4 @@ func readAdd(body io.Reader, name string) ([]byte, error) {
 		return nil, err
 	}
 	return json.Marshal(command)
-}
-
-// unavailable answers a request that has surely changed nothing.
-func unavailable(w http.ResponseWriter, err error) {
-	w.Header().Set("Retry-After", "1")
-	switch {
-	case errors.Is(err, view.ErrBusy):
-		fail(w, http.StatusTooManyRequests, "too many requests wait for the log; nothing has changed")
-	case errors.Is(err, consensus.ErrNoSpace):
-		fail(w, http.StatusServiceUnavailable, "the disk of this node is almost full; nothing has changed, ask another node")
-	case errors.Is(err, context.DeadlineExceeded):
-		fail(w, http.StatusServiceUnavailable, "the log does not answer, it may have no quorum; nothing has changed")
-	default:
-		fail(w, http.StatusServiceUnavailable, "this node cannot use the log now; nothing has changed, ask another node")
-	}
-}
-
-func fail(w http.ResponseWriter, status int, text string) {
-	answer(w, status, map[string]string{"error": text})
-}
-
-func answer(w http.ResponseWriter, status int, body any) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(body) // the client may have gone
 }

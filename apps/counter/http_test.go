@@ -11,17 +11,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewhttp"
 	"ledgerd/consensus/view/viewtest"
 )
 
 // node starts a node with counters of its own, and returns its network interface.
 func node(t *testing.T, log view.Log) (handler http.Handler, stop func()) {
-	c := open(t, vfs.NewMem())
+	c := open(t)
 	p, stopHost := viewtest.Play(t, log, App, c, false)
 	stop = sync.OnceFunc(func() {
 		stopHost()
@@ -177,7 +177,7 @@ func TestUnknownFate(t *testing.T) {
 		status, answer := ask(handler, "POST", "/counters/a", `{"request":"8d1f0c52"}`)
 		require.Equal(t, 504, status)
 		require.Contains(t, answer, "may have been applied")
-		require.Equal(t, patience, time.Since(begin))
+		require.Equal(t, viewhttp.Timeout, time.Since(begin))
 
 		close(log.Hang)
 		for range 2 {

@@ -38,8 +38,7 @@
 //	acl.go, path.go  ZooKeeper's rules for permissions and names
 //	watch.go         events for the clients of this node
 //	view.go          reads
-//	persist.go       the copy in pebble
-//	snapshot.go      copies of the state for other nodes
+//	persist.go       the copy on disk, in package viewdb
 //	tables.go        the tree for SQL clients
 //	quota.go         how large a part of the tree is
 package zookeeper

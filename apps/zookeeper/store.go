@@ -2,19 +2,15 @@ package zookeeper
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
-	"errors"
-	"fmt"
 	"sync"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
 )
 
 // App is the name of the application in the log.
@@ -26,163 +22,62 @@ const (
 	Format = 2 // of the files and of snapshots
 )
 
-const (
-	// syncEvery is the number of LSNs between two syncs of the database. After a power failure, the
-	// host plays the entries since the last sync again.
-	syncEvery = 256
-	// sweepEvery is the interval at which containers without children are deleted, and nodes whose
-	// time to live is over.
-	sweepEvery = 10 * time.Second
-)
+// sweepEvery is the interval at which containers without children are deleted, and nodes whose time
+// to live is over.
+const sweepEvery = 10 * time.Second
 
 // A Store is the state machine: it plays the log's commands on a tree in memory, and keeps a copy
-// of the tree in pebble.
+// of the tree in the DB.
 type Store struct {
-	db      *pebble.DB
+	*viewdb.DB
 	watches watches
-
-	reading sync.RWMutex // read-locked while snapshots read db; locked before mu
-	closed  bool         // guarded by reading
 
 	mu struct {
 		sync.RWMutex
 		*tree
-		state       state
-		clock       view.Clock
-		fingerprint view.SetHash // of the stored nodes, sessions and servers
-		durable     consensus.LSN
-		failed      bool // the state in memory may hold a part of a batch
+		content content
 	}
 }
 
-// state is stored with the tree. Its fields have a fixed size, as encoding/binary requires.
-type state struct {
-	Applied   consensus.LSN    // the log has been played up to here
-	Anchor    consensus.LSN    // the last entry that was for this application
-	LogDigest consensus.Digest // the log's digest at Anchor
-	Clock     [view.ClockBytes]byte
-	Changed   consensus.LSN // the last entry that has changed a node
-	Content   content
-}
-
-// content is what Digest covers, beside the fingerprint.
+// content is the state beside the tree.
 type content struct {
-	Zxid  int64         // of the last transaction
-	Swept time.Duration // log's clock when the tree was last swept
+	Zxid    int64         // of the last transaction
+	Swept   time.Duration // log's clock when the tree was last swept
+	Changed consensus.LSN // the last entry that has changed a node
 }
 
 // Open opens the tree in a directory, which it creates if there is none. For fatal, see
 // view.PebbleOptions.
 func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
-	db, err := pebble.Open(dir, view.PebbleOptions(fs, fatal))
-	if err != nil {
-		return nil, fmt.Errorf("open the ZooKeeper tree: %w", err)
-	}
-	s := &Store{db: db}
+	s := new(Store)
 	s.watches.init()
-	if err := s.load(); err != nil {
-		return nil, fmt.Errorf("open the ZooKeeper tree: %w", errors.Join(err, db.Close()))
+	db, err := viewdb.Open(dir, viewdb.Options{
+		FS: fs, Fatal: fatal, Seed: seed,
+		NewImage: func() viewdb.Image { return &image{of: s, tree: newTree()} },
+	})
+	if err != nil {
+		return nil, err
 	}
-	s.mu.durable = s.mu.state.Applied
+	s.DB = db
 	return s, nil
 }
 
-// Apply implements view.App. A batch is stored whole or not at all, with its position. Clients see
-// the tree before it or after it.
+// Apply implements view.App. Clients see the tree before a batch or after it.
 func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.failed = true // until write has stored the whole batch
-	p := player{tree: s.mu.tree, content: s.mu.state.Content, now: b.Clock.Now(), watches: &s.watches}
+	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches}
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix = int64(c.Entry.UnixMilli)
 		results[i] = p.play(c.Payload)
 	}
 	p.passTime()
-	last := b.Entries[len(b.Entries)-1]
-	next := state{Applied: last.LSN, Anchor: last.LSN, LogDigest: last.Digest, Changed: s.mu.state.Changed, Content: p.content}
 	if len(p.touched) > 0 {
-		next.Changed = last.LSN
+		p.Changed = b.LSN()
 	}
-	clock, err := b.Clock.MarshalBinary()
-	if err != nil {
-		return nil, err
-	}
-	copy(next.Clock[:], clock)
-	mode := pebble.NoSync
-	if last.LSN >= s.mu.durable+syncEvery {
-		mode = pebble.Sync
-	}
-	s.mu.clock = b.Clock
-	return results, s.write(next, mode)
-}
-
-// Advance implements view.App. It syncs too, because no node trims the log above Durable.
-func (s *Store) Advance(_ context.Context, lsn consensus.LSN) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.state.Applied = lsn
-	if lsn < s.mu.durable+syncEvery {
-		return nil
-	}
-	return s.write(s.mu.state, pebble.Sync)
-}
-
-// write stores what has changed, together with the state after it. The caller holds mu.
-func (s *Store) write(next state, mode *pebble.WriteOptions) error {
-	s.mu.failed = true // stays so if the disk fails, because logger.Fatalf panics
-	batch := s.db.NewBatch()
-	defer batch.Close()
-	err := s.mu.store(batch, &s.mu.fingerprint)
-	if err = errors.Join(err, batch.Set([]byte{keyState}, encode(next), nil), batch.Commit(mode)); err != nil {
-		return fmt.Errorf("write the ZooKeeper tree: %w", err)
-	}
-	s.mu.failed, s.mu.state = false, next
-	if mode.Sync {
-		s.mu.durable = next.Applied
-	}
-	return nil
-}
-
-func (s *Store) now() state {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.mu.state
-}
-
-// Applied implements view.App.
-func (s *Store) Applied() consensus.LSN { return s.now().Applied }
-
-// Anchor implements view.App.
-func (s *Store) Anchor() (consensus.LSN, consensus.Digest) {
-	at := s.now()
-	return at.Anchor, at.LogDigest
-}
-
-// Digest implements view.App.
-func (s *Store) Digest() (consensus.Digest, error) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	b := append(encode(s.mu.state.Content), s.mu.state.Clock[:]...)
-	for _, word := range s.mu.fingerprint {
-		b = binary.BigEndian.AppendUint64(b, word)
-	}
-	return sha256.Sum256(b), nil
-}
-
-// Durable implements view.App.
-func (s *Store) Durable() consensus.LSN {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.mu.durable
-}
-
-// Clock implements view.Timed.
-func (s *Store) Clock() view.Clock {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.mu.clock
+	s.mu.content = p.content
+	return results, s.Update(b, func(tx *viewdb.Tx) { p.store(tx, p.content) })
 }
 
 // Waiting implements view.Timed.
@@ -190,23 +85,6 @@ func (s *Store) Waiting() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return len(s.mu.sessions.all) > 0 || len(s.mu.dying) > 0
-}
-
-// Close implements view.App. It waits for snapshots. After a failed write pebble cannot be closed,
-// and its directory stays locked until the process ends.
-func (s *Store) Close() error {
-	s.reading.Lock()
-	defer s.reading.Unlock()
-	if s.closed {
-		return consensus.ErrClosed
-	}
-	s.closed = true
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.mu.failed {
-		return fmt.Errorf("close the ZooKeeper tree: %w", consensus.ErrFailed)
-	}
-	return errors.Join(s.write(s.mu.state, pebble.Sync), s.db.Close())
 }
 
 // A player plays the commands of a batch.

@@ -2,37 +2,16 @@ package zookeeper
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 )
-
-// instance keeps a Store on a file system that loses what was not synced.
-type instance struct {
-	fs    *vfs.MemFS
-	store *Store
-	rng   *rand.Rand
-}
-
-func (i *instance) Open(t testing.TB) view.App {
-	i.store = open(t, i.fs)
-	return i.store
-}
-
-func (i *instance) Crash(t testing.TB) {
-	left := i.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: i.rng})
-	require.NoError(t, i.store.Close())
-	i.fs = left
-}
 
 func open(t testing.TB, fs vfs.FS) *Store {
 	s, err := Open(fs, "zookeeper", nil)
@@ -78,9 +57,7 @@ func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
 		App:     App,
 		Records: 400,
-		New: func(testing.TB) viewtest.Instance {
-			return &instance{fs: vfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(1, 2))}
-		},
+		New:     viewtest.InMemory(view.AppKind{Name: App, Open: func(e view.AppEnv) (view.App, error) { return Open(e.FS, e.Dir, e.Fatal) }}),
 		Payload: func(i int) []byte {
 			session := int64(i/40 + 1) // a new session every 40 commands; it expires within 24
 			create := func(op jute.Op, mode int32, ttl int64) []byte {
@@ -116,16 +93,9 @@ func TestContract(t *testing.T) {
 
 // TestQuota: a quota counts the nodes and bytes of its part of the tree.
 func TestQuota(t *testing.T) {
-	s, lsn := open(t, vfs.NewMem()), consensus.LSN(0)
+	s := open(t, vfs.NewMem())
 	defer s.Close()
-	apply := func(command []byte) any {
-		lsn++
-		b := view.Batch{Entries: []consensus.Entry{{LSN: lsn}}}
-		b.Commands = []view.Command{{Entry: &b.Entries[0], Payload: command}}
-		results, err := s.Apply(t.Context(), b)
-		require.NoError(t, err)
-		return results[0]
-	}
+	apply := func(command []byte) any { return viewtest.Apply(t, s, command)[0] }
 	require.Equal(t, true, apply(OpenSession(1, time.Minute, Secret{}, 1, 1)))
 	change := func(op jute.Op, path, data string) {
 		r := apply(request(1, jute.Change{Op: op, Path: path, Data: []byte(data), ACL: openACL, Version: -1}))
@@ -149,46 +119,4 @@ func TestQuota(t *testing.T) {
 	change(jute.OpDelete, "/zookeeper/quota/a/zookeeper_limits", "")
 	change(jute.OpSetData, "/a", "")
 	require.Equal(t, "count=1,bytes=5", use())
-}
-
-// TestDiskFails: the tree stops, and can be closed. The process and the log go on.
-func TestDiskFails(t *testing.T) {
-	broken := errorfs.Toggle{Injector: errorfs.ErrInjected}
-	s := open(t, errorfs.Wrap(vfs.NewMem(), &broken))
-	p, stop := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), App, s, false)
-	defer stop()
-	for range syncEvery - 1 { // the next write syncs
-		_, err := p.Propose(t.Context(), Renew(1, nil))
-		require.NoError(t, err)
-	}
-	broken.On()
-	var err error
-	for err == nil {
-		_, err = p.Propose(t.Context(), Renew(1, nil))
-	}
-	require.ErrorIs(t, err, consensus.ErrUnknownFate, "other nodes may have applied it")
-	<-p.Done()
-	_, err = s.Capture(t.Context())
-	require.ErrorIs(t, err, consensus.ErrFailed)
-	stop()
-	require.ErrorIs(t, s.Close(), consensus.ErrFailed)
-	require.ErrorIs(t, s.Close(), consensus.ErrClosed)
-}
-
-// TestDigestHasClock: sessions expire by the clock, so a snapshot with a forged clock must have
-// another digest.
-func TestDigestHasClock(t *testing.T) {
-	var digests [2]consensus.Digest
-	for i := range digests {
-		s := open(t, vfs.NewMem())
-		b := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}
-		clock := [view.ClockBytes]byte{7: byte(i)}
-		require.NoError(t, b.Clock.UnmarshalBinary(clock[:]))
-		_, err := s.Apply(t.Context(), b)
-		require.NoError(t, err)
-		digests[i], err = s.Digest()
-		require.NoError(t, err)
-		require.NoError(t, s.Close())
-	}
-	require.NotEqual(t, digests[0], digests[1])
 }

@@ -3,17 +3,15 @@ package zookeeper
 import (
 	"context"
 	"encoding/hex"
-	"errors"
 	"iter"
 	"strings"
 	"time"
 	"unicode/utf8"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
 )
 
 // Tables implements view.TableSource.
@@ -27,50 +25,30 @@ func (*Store) Tables() []view.Table {
 
 // ReadTables implements view.TableSource.
 func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
-	s.reading.RLock()
-	if s.closed {
-		s.reading.RUnlock()
-		return nil, consensus.ErrClosed
-	}
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return &tableReader{snapshot{s, s.db.NewSnapshot()}, s.mu.state.Changed}, nil
+	r, err := s.Read()
+	if err != nil {
+		return nil, err
+	}
+	return tableReader{r, s.mu.content.Changed}, nil
 }
 
-// A tableReader reads the nodes of a snapshot.
+// A tableReader reads the stored nodes.
 type tableReader struct {
-	snapshot
+	*viewdb.Reader
 	changed consensus.LSN
 }
 
-// Changed implements view.TableReader.
-func (r *tableReader) Changed() consensus.LSN { return r.changed }
+// Changed implements view.TableReader. The renewal of a session changes no row.
+func (r tableReader) Changed() consensus.LSN { return r.changed }
 
 // Rows implements view.TableReader. There is only one table.
-func (r *tableReader) Rows(ctx context.Context, _ string, in view.KeyRange) iter.Seq2[[]any, error] {
-	limits := pebble.IterOptions{LowerBound: nodeKey(""), UpperBound: []byte{keyNode + 1}}
-	if from, ok := in.From.(string); ok {
-		limits.LowerBound = nodeKey(from)
-	}
-	if to, ok := in.To.(string); ok {
-		limits.UpperBound = nodeKey(to + "\x00")
-	}
-	return func(yield func([]any, error) bool) {
-		keys, err := r.db.NewIter(&limits)
-		if err != nil {
-			yield(nil, err)
-			return
-		}
-		for keys.First(); keys.Valid() && ctx.Err() == nil; keys.Next() {
-			n, err := decodeNode(keys.Value())
-			if !yield(n.row(string(keys.Key()[1:])), err) {
-				break
-			}
-		}
-		if err := errors.Join(ctx.Err(), keys.Close()); err != nil {
-			yield(nil, err)
-		}
-	}
+func (r tableReader) Rows(ctx context.Context, _ string, in view.KeyRange) iter.Seq2[[]any, error] {
+	return r.Table(ctx, keyNode, in, func(path string, value []byte) ([]any, error) {
+		n, err := decodeNode(value)
+		return n.row(path), err
+	})
 }
 
 // row returns the row of a node. SQL clients have no ids for ACLs, so data is NULL unless everybody

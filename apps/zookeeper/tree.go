@@ -7,6 +7,7 @@ import (
 
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
+	"ledgerd/consensus/view/viewdb"
 )
 
 // Values of stat.Owner that are no sessions. A TTL node has its time to live in the other bytes.
@@ -90,8 +91,9 @@ func newTree() *tree {
 	}
 }
 
-// seed adds the nodes that every tree has.
-func (t *tree) seed() {
+// seed stores the nodes that every tree has.
+func seed(tx *viewdb.Tx) {
+	t := newTree()
 	for _, path := range []string{root, system, quotas, configNode} {
 		n := &node{data: []byte{}, acl: openACL}
 		if path == configNode {
@@ -100,6 +102,7 @@ func (t *tree) seed() {
 		t.touch(path)
 		t.add(path, n)
 	}
+	t.store(tx, content{})
 }
 
 // get returns a node, or nil. "" is the root, too.

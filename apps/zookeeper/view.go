@@ -22,8 +22,8 @@ func (s *Store) View(client Client, ids []jute.ID, f func(View)) {
 	f(View{s, client, ids})
 }
 
-// Zxid returns that of the last transaction.
-func (v View) Zxid() int64 { return v.store.mu.state.Content.Zxid }
+// Zxid returns the ID of the last transaction.
+func (v View) Zxid() int64 { return v.store.mu.content.Zxid }
 
 func (v View) find(path string, perms int32) (*node, jute.Code) {
 	n := v.store.mu.get(path)

@@ -75,7 +75,8 @@ type Historian interface {
 	Fingerprint(lsn consensus.LSN) (consensus.Digest, error)
 }
 
-// A Timed application needs the Clock. It stores Batch.Clock with the state of each batch.
+// A Timed application needs the Clock. It stores Batch.Clock with the state of each batch. An
+// application with the method Clock alone gets the same clock, but no ticks.
 type Timed interface {
 	// Clock returns the clock of the last batch that the state holds; the zero Clock for an empty
 	// state.

@@ -81,9 +81,11 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	p.skipped = Skipped(h.log.Segments(), name)
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
+	if stored, ok := app.(interface{ Clock() Clock }); ok {
+		p.timer.set(stored.Clock())
+	}
 	if timed, ok := app.(Timed); ok && !opts.Unbatched {
 		p.timer.app = timed
-		p.timer.set(timed.Clock())
 	}
 	if _, ok := app.(Historian); !ok {
 		p.history = new(History)

@@ -10,7 +10,11 @@ import (
 )
 
 // published lists packages for code outside of this repository: applications and clients.
-var published = []string{"consensus/view", "rpc/feed/feedclient", "rpc/feed/protocol", listen}
+var published = []string{
+	"consensus", "consensus/logtest", "consensus/view", "consensus/view/viewdb",
+	"consensus/view/viewhttp", "consensus/view/viewmem", "consensus/view/viewtest",
+	"rpc/feed/feedclient", "rpc/feed/protocol",
+}
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.
 func Exports(dir, path string) ([]Violation, error) {

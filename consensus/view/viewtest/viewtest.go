@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -21,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
@@ -35,6 +37,40 @@ type Instance interface {
 	// Crash ends the open application like a kill -9. It keeps the data that had reached the disk.
 	// Open follows.
 	Crash(t testing.TB)
+}
+
+// InMemory returns a Harness.New for an application that keeps its files in AppEnv.FS. A crash loses
+// half of the data that was not synced.
+func InMemory(kind view.AppKind) func(testing.TB) Instance {
+	return func(testing.TB) Instance {
+		return &inMemory{kind: kind, fs: vfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(1, 2))}
+	}
+}
+
+type inMemory struct {
+	kind view.AppKind
+	fs   *vfs.MemFS
+	rng  *rand.Rand
+	app  view.App
+}
+
+// Open implements Instance.
+func (i *inMemory) Open(t testing.TB) view.App {
+	env := view.AppEnv{
+		FS: i.fs, Dir: "apps/" + i.kind.Name, Params: func(consensus.Epoch) map[string]string { return nil },
+		Fatal: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler),
+	}
+	var err error
+	i.app, err = i.kind.Open(env)
+	require.NoError(t, err)
+	return i.app
+}
+
+// Crash implements Instance.
+func (i *inMemory) Crash(t testing.TB) {
+	left := i.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: i.rng})
+	require.NoError(t, i.app.Close())
+	i.fs = left
 }
 
 // A Harness describes an application to the suite.
@@ -136,6 +172,18 @@ func start(t testing.TB, host *view.Host) (stop func()) {
 		cancel()
 		require.NoError(t, <-ended)
 	})
+}
+
+// Apply applies commands as one batch at the next LSN, without a host, and returns their results.
+func Apply[C string | []byte](t testing.TB, app view.App, commands ...C) []any {
+	t.Helper()
+	b := view.Batch{Entries: []consensus.Entry{{LSN: app.Applied() + 1}}}
+	for _, command := range commands {
+		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: []byte(command), Awaited: true})
+	}
+	results, err := app.Apply(t.Context(), b)
+	require.NoError(t, err)
+	return results
 }
 
 // WriteSnapshot writes a snapshot of an application to w.

@@ -1,0 +1,306 @@
+package viewdb
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+const (
+	// syncEvery is the number of LSNs between two syncs. After a power failure, the host plays the
+	// entries since the last sync again.
+	syncEvery = 256
+	// releaseTimeout is how long Close waits for readers.
+	releaseTimeout = 30 * time.Second
+
+	positionKey    = "a"
+	fingerprintKey = "f"
+	pairPrefix     = "p"
+	pairsEnd       = "q"
+)
+
+// Options configure a DB.
+type Options struct {
+	FS    vfs.FS      // nil: the operating system's
+	Fatal func(error) // see view.PebbleOptions
+	// Seed writes the pairs of a new state. nil: a new state is empty.
+	Seed func(*Tx)
+	// NewImage is for an application that keeps all pairs in memory too. Open and Restore fill a new
+	// Image. Open then computes the fingerprint on the way, so no write has to store its 2 KiB.
+	NewImage func() Image
+}
+
+// An Image is a copy of the whole state in memory, while it is loaded. An error of Put or Finish
+// refuses the state.
+type Image interface {
+	// Put adds a pair. Pairs come by ascending key, and value is valid only during the call. hash is
+	// for Tx.Replace.
+	Put(key string, value []byte, hash consensus.Digest) error
+	// Finish follows the last pair. meta is the last Tx.Meta.
+	Finish(meta []byte) error
+	// Show makes the image the application's state, after the DB has stored the same state.
+	Show()
+}
+
+// A DB is the state of an application. Update, Advance and Restore must not run concurrently with
+// each other; the other methods may be called at any time. After Close, methods that use the files
+// return consensus.ErrClosed.
+type DB struct {
+	db   *pebble.DB
+	dir  string
+	opts Options
+
+	life struct {
+		sync.Mutex
+		closed bool
+		users  sync.WaitGroup // of db; none is added once closed is set
+	}
+	mu struct {
+		sync.Mutex // held while db is written, so that state and db match
+		state
+		durable consensus.LSN
+		failed  bool // a write has failed
+	}
+}
+
+// state is what a DB knows beside the pairs.
+type state struct {
+	position
+	fingerprint view.SetHash // of the pairs
+}
+
+type position struct {
+	applied   consensus.LSN    // the log has been played up to here
+	anchor    consensus.LSN    // the last entry that was for this application
+	logDigest consensus.Digest // the log's digest at anchor
+	clock     view.Clock
+	meta      []byte
+}
+
+const clockOffset = 8 + 8 + sha256.Size // in an encoded position
+
+func (p *position) encode() []byte {
+	clock, _ := p.clock.MarshalBinary() // never fails
+	b := make([]byte, 0, clockOffset+len(clock)+len(p.meta))
+	b = binary.BigEndian.AppendUint64(b, uint64(p.applied))
+	b = binary.BigEndian.AppendUint64(b, uint64(p.anchor))
+	return append(append(append(b, p.logDigest[:]...), clock...), p.meta...)
+}
+
+func (p *position) decode(b []byte) error {
+	if len(b) < clockOffset+view.ClockBytes {
+		return fmt.Errorf("%w: a position of %d bytes", consensus.ErrCorrupt, len(b))
+	}
+	p.applied, p.anchor = consensus.LSN(binary.BigEndian.Uint64(b)), consensus.LSN(binary.BigEndian.Uint64(b[8:]))
+	p.logDigest, p.meta = consensus.Digest(b[16:]), slices.Clone(b[clockOffset+view.ClockBytes:])
+	return p.clock.UnmarshalBinary(b[clockOffset:][:view.ClockBytes])
+}
+
+func (s *state) encodeFingerprint() []byte {
+	b, _ := binary.Append(nil, binary.BigEndian, s.fingerprint[:]) // never fails for numbers
+	return b
+}
+
+// Open opens the state in a directory, and creates it if there is none.
+func Open(dir string, opts Options) (*DB, error) {
+	db, err := pebble.Open(dir, view.PebbleOptions(opts.FS, opts.Fatal))
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", dir, err)
+	}
+	d := &DB{db: db, dir: dir, opts: opts}
+	if err := d.load(); err != nil {
+		return nil, fmt.Errorf("open %s: %w", dir, errors.Join(err, db.Close()))
+	}
+	return d, nil
+}
+
+// load reads the state, and fills the application's image.
+func (d *DB) load() error {
+	stored, err := get(d.db, positionKey)
+	switch {
+	case err != nil:
+	case stored != nil:
+		err = d.mu.decode(stored)
+	case d.opts.Seed != nil:
+		err = d.update(d.opts.Seed)
+	}
+	if err != nil {
+		return err
+	}
+	d.mu.durable = d.mu.applied
+	if d.opts.NewImage == nil {
+		if stored != nil {
+			if stored, err = get(d.db, fingerprintKey); err == nil {
+				_, err = binary.Decode(stored, binary.BigEndian, d.mu.fingerprint[:])
+			}
+		}
+		return err
+	}
+	l := d.newLoader()
+	if err := scan(context.Background(), d.db, "", l.put); err != nil {
+		return err
+	}
+	if err := l.image.Finish(d.mu.meta); err != nil {
+		return err
+	}
+	d.mu.fingerprint = l.fingerprint
+	l.image.Show()
+	return nil
+}
+
+// use keeps pebble open until the caller calls d.life.users.Done.
+func (d *DB) use() error {
+	d.life.Lock()
+	defer d.life.Unlock()
+	if d.life.closed {
+		return consensus.ErrClosed
+	}
+	d.life.users.Add(1)
+	return nil
+}
+
+// Get returns the value of a key after the last Update, or nil if there is no such key.
+func (d *DB) Get(key string) ([]byte, error) {
+	if err := d.use(); err != nil {
+		return nil, err
+	}
+	defer d.life.users.Done()
+	return get(d.db, pairPrefix+key)
+}
+
+// Update calls apply, and stores its changes as the state after a batch. After an error of the Tx or
+// a panic in apply, nothing is stored. The application returns the error from its Apply.
+func (d *DB) Update(b view.Batch, apply func(*Tx)) error {
+	last := b.Entries[len(b.Entries)-1]
+	return d.update(func(tx *Tx) {
+		apply(tx)
+		tx.next.position = position{applied: last.LSN, anchor: last.LSN, logDigest: last.Digest, clock: b.Clock}
+	})
+}
+
+func (d *DB) update(change func(*Tx)) error {
+	if err := d.use(); err != nil {
+		return err
+	}
+	defer d.life.users.Done()
+	tx := &Tx{batch: d.db.NewIndexedBatch(), next: d.now()}
+	defer tx.batch.Close()
+	tx.Meta = tx.next.meta
+	if change(tx); tx.err != nil {
+		return tx.err
+	}
+	tx.next.meta = tx.Meta
+	return d.commit(tx.batch, &tx.next, false)
+}
+
+// commit writes a batch together with the state after it. It syncs if forced to, or if a sync is due.
+func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.mu.failed {
+		return fmt.Errorf("write %s: %w", d.dir, consensus.ErrFailed)
+	}
+	err := batch.Set([]byte(positionKey), next.encode(), nil)
+	if d.opts.NewImage == nil {
+		err = errors.Join(err, batch.Set([]byte(fingerprintKey), next.encodeFingerprint(), nil))
+	}
+	mode := pebble.NoSync
+	if force || next.applied >= d.mu.durable+syncEvery {
+		mode = pebble.Sync
+	}
+	d.mu.failed = true // stays so if the disk fails, because Commit then panics
+	if err == nil {
+		err = batch.Commit(mode)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", d.dir, err)
+	}
+	d.mu.failed, d.mu.state = false, *next
+	if mode.Sync {
+		d.mu.durable = next.applied
+	}
+	return nil
+}
+
+// Advance implements view.App. It syncs too, because no node trims the log above Durable.
+func (d *DB) Advance(_ context.Context, lsn consensus.LSN) error {
+	d.mu.Lock()
+	d.mu.applied = lsn
+	due := lsn >= d.mu.durable+syncEvery
+	d.mu.Unlock()
+	if !due {
+		return nil
+	}
+	return d.update(func(*Tx) {})
+}
+
+func (d *DB) now() state {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.state
+}
+
+// Applied implements view.App.
+func (d *DB) Applied() consensus.LSN { return d.now().applied }
+
+// Clock implements view.Timed.
+func (d *DB) Clock() view.Clock { return d.now().clock }
+
+// Anchor implements view.App.
+func (d *DB) Anchor() (consensus.LSN, consensus.Digest) {
+	s := d.now()
+	return s.anchor, s.logDigest
+}
+
+// Digest implements view.App.
+func (d *DB) Digest() (sum consensus.Digest, err error) {
+	s, h := d.now(), sha256.New()
+	h.Write(s.encodeFingerprint())
+	h.Write(s.encode()[clockOffset:]) // the clock and the metadata
+	h.Sum(sum[:0])
+	return sum, nil
+}
+
+// Durable implements view.App.
+func (d *DB) Durable() consensus.LSN {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mu.durable
+}
+
+// Close implements view.App. It first waits for all readers, because pebble would panic. If a Reader
+// is not released in time, Close only syncs, and returns an error. After a failed write it returns
+// consensus.ErrFailed. In both cases the directory stays locked until the process ends.
+func (d *DB) Close() error {
+	d.life.Lock()
+	closed := d.life.closed
+	d.life.closed = true
+	d.life.Unlock()
+	if closed {
+		return consensus.ErrClosed
+	}
+	released := make(chan struct{})
+	go func() { d.life.users.Wait(); close(released) }()
+	closeFiles := d.db.Close
+	select {
+	case <-released:
+	case <-time.After(releaseTimeout):
+		closeFiles = func() error { return fmt.Errorf("close %s: a reader is still open", d.dir) }
+	}
+	batch, last := d.db.NewBatch(), d.now()
+	if err := errors.Join(d.commit(batch, &last, true), batch.Close()); err != nil {
+		return err
+	}
+	return closeFiles()
+}

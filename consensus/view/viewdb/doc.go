@@ -1,0 +1,29 @@
+// Package viewdb keeps the state of an application in pebble, as pairs of a key and a value.
+//
+// An application embeds a DB and adds one method, Apply, which calls DB.Update. The DB supplies the
+// other methods of view.App: position, digest, syncs, snapshots and restore. With a method Waiting,
+// the application is also view.Timed. Package apps/counter is an example. For a small state,
+// package viewmem is simpler.
+//
+// # Invariants
+//
+//  1. The changes of a batch are stored together with its position, completely or not at all.
+//  2. The digest covers all pairs, the metadata and the clock. Restore computes it from the content
+//     of the snapshot, so a forged snapshot has another digest than the honest replicas.
+//  3. Durable lags Applied by less than 256 LSNs, also if the application gets no commands.
+//  4. Pebble is closed only after its last reader has finished.
+//
+// # Formats
+//
+// Numbers are big-endian. Pebble has these keys:
+//
+//	'a'       position: applied 8 | anchor 8 | the log's digest 32 | view.Clock 40 | metadata
+//	'f'       fingerprint of the pairs, a view.SetHash; absent with Options.NewImage
+//	'p' key   value
+//
+// A snapshot has the position, and then the pairs by ascending key:
+//
+//	length 4 | position
+//	length 4 | 'p' key | length 4 | value     for each pair
+//	0 4 | SHA-256 of all bytes before
+package viewdb
