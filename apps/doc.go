@@ -1,6 +1,6 @@
 // Package apps has the applications that play the shared log, each in a folder of its own. The
-// ledger (package ledger) is one too, and larger. Package counter is the example: read it first,
-// then copy it.
+// ledger (package ledger) is one too, and larger. The smallest application is the example of
+// package consensus/view/viewmem. Package counter is the example with a state on disk.
 //
 // # From a request to its answer
 //
@@ -27,16 +27,19 @@
 //
 // # An application of your own
 //
-//  1. A state machine with the methods of view.App. Apply is a function of the state and the
-//     commands: it sees no clock, no random numbers and no network, and does not depend on the
-//     order of a Go map. It answers a bad command with a result. An error stops the application.
+//  1. A state machine. A small one lives in memory, and supplies Apply, Save and Load to package
+//     viewmem. A larger one keeps its keys in package viewdb and supplies Apply, as counter does.
+//     Both packages add the rest of view.App: position, digest, durability and snapshots.
+//     Apply is a function of the state and the commands: it sees no clock, no random numbers and no
+//     network, and does not depend on the order of a Go map. It answers a bad command with a
+//     result. An error stops the application.
 //     Apply must bound its own time and memory, because every node runs it in the ledger's process.
 //     Command.Author is the member that accepted the command. No member can forge it, so Apply can
 //     grant rights by it, as counter does.
 //  2. A network interface: HTTP below a path (view.Server), or another protocol with a port of its
 //     own (view.Listener), as package kv/etcd. It sends writes through Player.Propose, and calls
 //     Player.Sync before it reads. After a consensus.ErrUnknownFate it must not say that nothing
-//     happened.
+//     happened. For HTTP, viewmem.Replica and package viewhttp follow these rules.
 //  3. A function Kind that declares the application (view.AppKind). Call it in
 //     node/specs/apps.go, in your own copy of this repository: other modules cannot
 //     import the node. A port of its own also needs settings and wiring in cmd/ledgerd.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 
@@ -138,24 +137,6 @@ func TestTrigger(t *testing.T) {
 	require.Equal(t, first, second)
 }
 
-// instance keeps an App on a file system that loses what was not synced.
-type instance struct {
-	fs  *vfs.MemFS
-	app *sql.App
-	rng *rand.Rand
-}
-
-func (i *instance) Open(t testing.TB) view.App {
-	i.app = open(t, i.fs)
-	return i.app
-}
-
-func (i *instance) Crash(t testing.TB) {
-	left := i.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: i.rng})
-	require.NoError(t, i.app.Close())
-	i.fs = left
-}
-
 // TestContract runs the suite that every application must pass. Its history was recorded from
 // clients of a replica.
 func TestContract(t *testing.T) {
@@ -163,9 +144,7 @@ func TestContract(t *testing.T) {
 	history := recordHistory(t, 300)
 	viewtest.Run(t, viewtest.Harness{
 		App: "sql", Records: len(history),
-		New: func(testing.TB) viewtest.Instance {
-			return &instance{fs: vfs.NewCrashableMem(), rng: rand.New(rand.NewPCG(1, 2))}
-		},
+		New:     viewtest.InMemory(sql.Kind(nil)),
 		Payload: func(i int) []byte { return history[i] },
 	})
 }

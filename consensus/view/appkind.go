@@ -32,6 +32,9 @@ type AppKind struct {
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
 
+	// Settings returns a pointer to a new struct with the defaults of a node's settings. nil: the
+	// application has none.
+	Settings func() any
 	// Open opens the state, and creates it if there is none. nil: the program opens the application
 	// in a way of its own.
 	Open func(AppEnv) (App, error)
@@ -59,6 +62,7 @@ type AppEnv struct {
 	// For the network interface. Apply must not use these, because they differ from replica to
 	// replica.
 
+	Settings any                        // from AppKind.Settings, with the values of this node
 	Name     string                     // of the node
 	NodeKey  ed25519.PublicKey          // nil: the network has no members
 	Status   func() consensus.Status    // of the log

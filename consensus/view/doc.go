@@ -49,5 +49,9 @@
 // survive an outage and a change of the engine. While an application waits for time to pass, the
 // host appends ticks. The ticks also elect the one node that appends them.
 //
-// Package viewtest is the test suite for these rules.
+// # Packages below
+//
+// Few applications implement App by themselves. Package viewmem makes an App of a state machine in
+// memory, and package viewdb supplies all methods but Apply for a state in pebble. Package viewhttp
+// has the common parts of HTTP interfaces. Package viewtest is the test suite for the rules above.
 package view

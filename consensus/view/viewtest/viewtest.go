@@ -60,6 +60,9 @@ func (i *inMemory) Open(t testing.TB) view.App {
 		FS: i.fs, Dir: "apps/" + i.kind.Name, Params: func(consensus.Epoch) map[string]string { return nil },
 		Fatal: func(err error) { t.Error(err) }, Logger: slog.New(slog.DiscardHandler),
 	}
+	if i.kind.Settings != nil {
+		env.Settings = i.kind.Settings()
+	}
 	var err error
 	i.app, err = i.kind.Open(env)
 	require.NoError(t, err)

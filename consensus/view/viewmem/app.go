@@ -1,0 +1,131 @@
+package viewmem
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"net/http"
+	"sync"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// An app is a Machine as a view.Server.
+type app[M Machine] struct {
+	env    view.AppEnv
+	create func(view.AppEnv) M
+	routes func(*http.ServeMux, Replica[M])
+
+	writing sync.Mutex // held while a checkpoint is made; locked before mu
+	mu      struct {
+		sync.Mutex
+		machine M
+		at      position
+		durable consensus.LSN
+		saved   int   // bytes of the last checkpoint
+		played  int   // bytes of the commands since the last checkpoint
+		err     error // why the machine must not be used: consensus.ErrFailed or ErrClosed
+	}
+}
+
+// A position is saved with the machine. Its fields have a fixed size, as encoding/binary requires.
+type position struct {
+	Applied   consensus.LSN    // the log has been played up to here
+	Anchor    consensus.LSN    // the last entry that was for this application
+	LogDigest consensus.Digest // the log's digest at Anchor
+	Digest    consensus.Digest // invariant 2
+}
+
+// use calls f under the lock, unless the machine must not be used.
+func (a *app[M]) use(f func() error) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.err != nil {
+		return a.mu.err
+	}
+	return f()
+}
+
+// Apply implements view.App.
+func (a *app[M]) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+	results := make([]any, len(b.Commands))
+	err := a.use(func() error {
+		a.mu.err = consensus.ErrFailed // stays so if the machine panics
+		for i, c := range b.Commands {
+			c.Awaited = true // every replica needs the whole result for its digest
+			r := encodeResult(a.mu.machine.Apply(c), http.StatusConflict)
+			link := fmt.Appendf(a.mu.at.Digest[:], "%d %d %d %s%s%s", r.status, len(c.Author), len(c.Payload), c.Author, c.Payload, r.body)
+			results[i], a.mu.at.Digest = r, sha256.Sum256(link)
+			a.mu.played += len(c.Payload)
+		}
+		last := b.Entries[len(b.Entries)-1]
+		a.mu.at.Applied, a.mu.at.Anchor, a.mu.at.LogDigest, a.mu.err = last.LSN, last.LSN, last.Digest, nil
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return results, a.Advance(ctx, b.LSN())
+}
+
+// The constants of invariant 4.
+const (
+	checkpointEvery = 256 // LSNs, at least
+	entryBytes      = 256
+)
+
+// Advance implements view.App.
+func (a *app[M]) Advance(_ context.Context, lsn consensus.LSN) error {
+	a.mu.Lock()
+	a.mu.at.Applied = lsn
+	entries := int(lsn - a.mu.durable)
+	due := entries >= checkpointEvery && entries*entryBytes+a.mu.played >= a.mu.saved
+	a.mu.Unlock()
+	if !due {
+		return nil
+	}
+	return a.checkpoint()
+}
+
+func (a *app[M]) now() (at position, durable consensus.LSN) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.at, a.mu.durable
+}
+
+// Applied implements view.App.
+func (a *app[M]) Applied() consensus.LSN {
+	at, _ := a.now()
+	return at.Applied
+}
+
+// Durable implements view.App.
+func (a *app[M]) Durable() consensus.LSN {
+	_, durable := a.now()
+	return durable
+}
+
+// Anchor implements view.App.
+func (a *app[M]) Anchor() (consensus.LSN, consensus.Digest) {
+	at, _ := a.now()
+	return at.Anchor, at.LogDigest
+}
+
+// Digest implements view.App.
+func (a *app[M]) Digest() (consensus.Digest, error) {
+	at, _ := a.now()
+	return at.Digest, nil
+}
+
+// Close implements view.App. It writes a checkpoint, unless the last one is current.
+func (a *app[M]) Close() (err error) {
+	if at, durable := a.now(); at.Applied != durable {
+		err = a.checkpoint()
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	err, a.mu.err = cmp.Or(err, a.mu.err), consensus.ErrClosed
+	return err
+}

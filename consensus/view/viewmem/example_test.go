@@ -1,0 +1,69 @@
+package viewmem_test
+
+import (
+	"context"
+	"encoding/gob"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewmem"
+	"ledgerd/consensus/view/viewtest"
+)
+
+// votes counts the votes for each option. A command is the name of an option.
+type votes map[string]int
+
+func (v votes) Apply(c view.Command) any {
+	v[string(c.Payload)]++
+	return v[string(c.Payload)]
+}
+
+func (v votes) Save(w io.Writer) error { return gob.NewEncoder(w).Encode(v) }
+func (v votes) Load(r io.Reader) error { return gob.NewDecoder(r).Decode(&v) }
+
+type settings struct {
+	ReadOnly bool `setting:"read_only" doc:"This node takes no votes."`
+}
+
+func routes(mux *http.ServeMux, n viewmem.Replica[votes]) {
+	mux.HandleFunc("GET /votes/", func(w http.ResponseWriter, r *http.Request) {
+		n.Read(w, r, func(v votes) any { return v })
+	})
+	if !n.Env.Settings.(*settings).ReadOnly {
+		mux.HandleFunc("POST /votes/{option}", func(w http.ResponseWriter, r *http.Request) {
+			n.Propose(w, r, []byte(r.PathValue("option")))
+		})
+	}
+}
+
+func kind() view.AppKind {
+	kind := view.AppKind{Name: "votes", Settings: func() any { return new(settings) }}
+	return viewmem.Kind(kind, func(view.AppEnv) votes { return votes{} }, routes)
+}
+
+// A replicated poll with one setting. A program lists kind() among its applications, and the node
+// then does what this function does.
+func Example() {
+	app, _ := kind().Open(view.AppEnv{FS: vfs.NewMem(), Dir: "votes", Settings: kind().Settings()})
+	host, _ := view.NewHost(viewtest.NewLog(consensus.NetworkID{}), view.Options{})
+	player, _ := host.Add("votes", app, view.AppOptions{})
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	go host.Run(ctx)
+
+	for _, request := range [][2]string{{"POST", "/votes/tea"}, {"POST", "/votes/tea"}, {"GET", "/votes/"}} {
+		w := httptest.NewRecorder()
+		app.(view.Server).Handler(player).ServeHTTP(w, httptest.NewRequest(request[0], request[1], nil))
+		fmt.Print(w.Body)
+	}
+	// Output:
+	// 1
+	// 2
+	// {"tea":2}
+}

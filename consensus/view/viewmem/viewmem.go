@@ -1,0 +1,109 @@
+package viewmem
+
+import (
+	"cmp"
+	"encoding/json"
+	"io"
+	"net/http"
+
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewhttp"
+)
+
+// A Machine is a deterministic state machine in memory. It needs no lock.
+type Machine interface {
+	// Apply performs a command and returns its result, a value for encoding/json. If the result is an
+	// error, the command counts as refused. State and result must depend only on the previous state
+	// and on c. A faulty node can put any bytes into c.Payload, so Apply checks them. A panic stops
+	// the application on all nodes.
+	Apply(c view.Command) any
+	// Save writes the whole state. Equal states need not give equal bytes.
+	Save(w io.Writer) error
+	// Load reads what Save wrote into a new machine, which must then have exactly the saved state.
+	Load(r io.Reader) error
+}
+
+// Kind completes the declaration of an application: it sets kind.Open. Rules and Format default to
+// 1, and Path to /NAME/.
+//
+// create returns a machine with the first state. Of its AppEnv, only Params may influence Apply.
+// routes adds the application's HTTP handlers, with patterns below Path. Browsers cannot send
+// writes to them from a page of another site.
+func Kind[M Machine](kind view.AppKind, create func(view.AppEnv) M, routes func(*http.ServeMux, Replica[M])) view.AppKind {
+	kind.Rules, kind.Format, kind.Path = cmp.Or(kind.Rules, 1), cmp.Or(kind.Format, 1), cmp.Or(kind.Path, "/"+kind.Name+"/")
+	kind.Open = func(env view.AppEnv) (view.App, error) {
+		a := &app[M]{env: env, create: create, routes: routes}
+		if err := a.open(); err != nil {
+			return nil, err
+		}
+		return a, nil
+	}
+	return kind
+}
+
+// Handler implements view.Server.
+func (a *app[M]) Handler(p *view.Player) http.Handler {
+	mux := http.NewServeMux()
+	a.routes(mux, Replica[M]{a.env, a, p})
+	return http.NewCrossOriginProtection().Handler(mux)
+}
+
+// A Replica is the machine of one node, as HTTP handlers see it. Its methods answer a request in
+// JSON: with status 200 and a value, or with another status and {"error": text}. Package viewhttp
+// describes the statuses 429, 503 and 504.
+type Replica[M Machine] struct {
+	Env view.AppEnv
+
+	app    *app[M]
+	player *view.Player
+}
+
+// Propose sends a command through the log, and answers with its result. If the result is an error,
+// the status is 409.
+func (n Replica[M]) Propose(w http.ResponseWriter, r *http.Request, command []byte) {
+	outcome, err := viewhttp.Propose(r, n.player, command)
+	if err != nil {
+		viewhttp.Unavailable(w, err)
+		return
+	}
+	answer := outcome.(result)
+	viewhttp.Answer(w, answer.status, answer.body)
+}
+
+// Read answers with the value that read returns. The read is linearizable, unless the request has
+// ?local=true. If the value is an error, the status is 404. read must not change the machine. It may
+// return a part of the state, because the value is encoded before the next Apply.
+func (n Replica[M]) Read(w http.ResponseWriter, r *http.Request, read func(M) any) {
+	var answer result
+	err := viewhttp.Sync(r, n.player)
+	if err == nil {
+		err = n.app.use(func() error {
+			answer = encodeResult(read(n.app.mu.machine), http.StatusNotFound)
+			return nil
+		})
+	}
+	if err != nil {
+		viewhttp.Unavailable(w, err)
+		return
+	}
+	viewhttp.Answer(w, answer.status, answer.body)
+}
+
+// A result is an encoded answer. It shares no memory with the machine.
+type result struct {
+	status int
+	body   json.RawMessage
+}
+
+// encodeResult encodes a value. refused is the status for a value that is an error.
+func encodeResult(value any, refused int) result {
+	status := http.StatusOK
+	if err, ok := value.(error); ok {
+		status, value = refused, map[string]string{"error": err.Error()}
+	}
+	body, err := json.Marshal(value)
+	if err != nil { // the text is fixed because it enters the digest
+		return result{http.StatusInternalServerError, []byte(`{"error":"the result cannot be encoded in JSON"}`)}
+	}
+	return result{status, body}
+}
