@@ -31,7 +31,7 @@ func countingOptions(t *testing.T) Options {
 // add adds 1 to a counter over HTTP, and returns its value.
 func add(t *testing.T, n *Node, name string) uint64 {
 	t.Helper()
-	resp, err := http.Post(fmt.Sprintf("http://%s/counters/%s", n.clients.Addr(), name), "application/json", nil)
+	resp, err := http.Post(fmt.Sprintf("http://%s/counters/%s", n.ports["apps"].Addr(), name), "application/json", nil)
 	require.NoError(t, err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
@@ -131,7 +131,7 @@ func TestServedApplications(t *testing.T) {
 	node, err := Open(t.Context(), opts)
 	require.NoError(t, err)
 	stop := run(t, node)
-	resp, err := http.Get(fmt.Sprintf("http://%s/counters/orders", node.clients.Addr()))
+	resp, err := http.Get(fmt.Sprintf("http://%s/counters/orders", node.ports["apps"].Addr()))
 	require.NoError(t, err)
 	require.NoError(t, resp.Body.Close())
 	require.Equal(t, http.StatusNotFound, resp.StatusCode)
@@ -238,7 +238,7 @@ func TestStoppedApplication(t *testing.T) {
 		}
 	}
 	require.ErrorIs(t, node.ready(t.Context()), broken)
-	resp, err := http.Get(fmt.Sprintf("http://%s/counters/orders", node.clients.Addr()))
+	resp, err := http.Get(fmt.Sprintf("http://%s/counters/orders", node.ports["apps"].Addr()))
 	require.NoError(t, err)
 	require.NoError(t, resp.Body.Close())
 	require.Equal(t, http.StatusServiceUnavailable, resp.StatusCode)

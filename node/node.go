@@ -41,13 +41,14 @@ import (
 	"ledgerd/node/specs"
 	"ledgerd/rpc"
 	"ledgerd/rpc/feed"
+	"ledgerd/rpc/listen"
 	"ledgerd/rpc/registry"
 	"ledgerd/web"
 )
 
 var (
 	// ErrListen wraps the reason why a listener could not be opened.
-	ErrListen = errors.New("cannot listen")
+	ErrListen = listen.ErrListen
 	// errStopTimeout is returned by Run if a clean stop takes longer than node.stop_timeout.
 	errStopTimeout = errors.New("clean stop took too long; the next start will replay the end of the log")
 )
@@ -128,11 +129,8 @@ type Node struct {
 	snapshots *snapshot.Manager // nil if there is no home
 	clock     *consensus.Clock
 
+	ports    map[string]*listen.Port // the open ports for clients, by section
 	listener net.Listener
-	metrics  net.Listener                // nil if there is no operator's listener
-	clients  net.Listener                // of the applications beside the ledger; nil if there is none
-	appPorts map[string]*net.TCPListener // of the applications with another protocol than HTTP, by name
-	sql      net.Listener                // for clients of PostgreSQL; nil if there is none
 	closers  []func() error
 }
 
@@ -152,7 +150,7 @@ func Open(ctx context.Context, opts Options) (*Node, error) {
 		}
 		return n.openStorage(ctx, engines)
 	}
-	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openServer, n.listen} {
+	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openServer, n.openPorts} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
@@ -363,7 +361,7 @@ func (n *Node) openServer(context.Context) (err error) {
 		JWTSecret:              secret,
 		SessionTime:            c.Session,
 		MaxConnections:         c.MaxConnections,
-		MaxClientConns:         c.MaxClientConns,
+		MaxClientConns:         c.MaxClientConnections,
 		MaxSubscriptions:       c.MaxSubscriptions,
 		MaxClientSubscriptions: c.MaxClientSubscriptions,
 		MaxBodyBytes:           int(c.MaxBody),
@@ -452,67 +450,6 @@ func (n *Node) jwtSecret() ([]byte, error) {
 	return secret, nil
 }
 
-// listen opens the listeners for clients. It is the last step, so that the node can answer the
-// first connection.
-func (n *Node) listen(ctx context.Context) (err error) {
-	if n.listener, err = listenOn(ctx, "rpc.listen", n.opts.Config.RPC.Listen); err != nil {
-		return err
-	}
-	n.onClose(closeListener(n.listener))
-	if address := n.opts.Config.Apps.Listen; address != "" {
-		for _, name := range n.opts.Config.Apps.Serve {
-			if _, err := specs.App(name); err != nil {
-				return fmt.Errorf("apps.serve: %w", err)
-			}
-		}
-		if n.clients, err = listenOn(ctx, "apps.listen", address); err != nil {
-			return err
-		}
-		n.onClose(closeListener(n.clients))
-	}
-	if err := errors.Join(n.listenForApps(ctx), n.listenForSQL(ctx)); err != nil {
-		return err
-	}
-	if n.opts.OnePort || n.opts.Config.Metrics.Listen == "" {
-		return nil
-	}
-	if n.metrics, err = listenOn(ctx, "metrics.listen", n.opts.Config.Metrics.Listen); err != nil {
-		return err
-	}
-	n.onClose(closeListener(n.metrics))
-	return nil
-}
-
-func listenOn(ctx context.Context, key, address string) (net.Listener, error) {
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
-	if err != nil {
-		return nil, fmt.Errorf("%w on %s (%s): %w", ErrListen, address, key, err)
-	}
-	return l, nil
-}
-
-// closeListener returns a function that closes a listener and ignores that its server has closed
-// it.
-func closeListener(l net.Listener) func() error {
-	return func() error {
-		if err := l.Close(); !errors.Is(err, net.ErrClosed) {
-			return err
-		}
-		return nil
-	}
-}
-
-// Addr returns the address of the RPC listener, with its actual port.
-func (n *Node) Addr() net.Addr { return n.listener.Addr() }
-
-// MetricsAddr returns the address of the operator's listener, or nil.
-func (n *Node) MetricsAddr() net.Addr {
-	if n.metrics == nil {
-		return nil
-	}
-	return n.metrics.Addr()
-}
-
 // Ledger returns the ledger, for reading.
 func (n *Node) Ledger() *ledger.Ledger { return n.ledger }
 
@@ -589,17 +526,8 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 		g.Go(func() error { return n.transcript.Run(ctx) })
 	}
 	g.Go(func() error { return n.rpc.Serve(ctx, n.listener) })
-	if n.metrics != nil {
-		g.Go(func() error { return n.serveOn(ctx, "metrics", n.metrics, maxOperators, n.operatorHandler()) })
-	}
-	for name, port := range n.appPorts {
-		g.Go(func() error { n.serveClients(ctx, name, port); return nil })
-	}
-	if n.sql != nil {
-		g.Go(func() error { return n.serveSQL(ctx) })
-	}
-	if n.clients != nil {
-		g.Go(func() error { return n.serveOn(ctx, "applications", n.clients, maxAppClients, n.appsHandler()) })
+	for name, port := range n.ports {
+		g.Go(func() error { return n.servePort(ctx, name, port) })
 	}
 	g.Go(func() error {
 		select {
@@ -749,39 +677,6 @@ func (n *Node) Close() error {
 func closeGuarded(f func() error) (err error) {
 	defer guard(&err)
 	return f()
-}
-
-// Maximum numbers of connections to the operator's listener and to the listener of the
-// applications.
-const (
-	maxOperators  = 64
-	maxAppClients = 1024
-)
-
-// serveOn serves HTTP on a listener until ctx ends.
-func (n *Node) serveOn(ctx context.Context, what string, l net.Listener, connections int, handler http.Handler) error {
-	server := &http.Server{
-		Handler:           handler,
-		ReadHeaderTimeout: 5 * time.Second,
-		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      30 * time.Second,
-		IdleTimeout:       time.Minute,
-		MaxHeaderBytes:    16 << 10,
-		ErrorLog:          slog.NewLogLogger(n.opts.Logger.Handler(), slog.LevelDebug),
-	}
-	bounded := rpc.Bound(server, l, connections, 0)
-	g, gctx := errgroup.WithContext(ctx)
-	g.Go(func() error {
-		if err := server.Serve(bounded); !errors.Is(err, http.ErrServerClosed) {
-			return fmt.Errorf("serve %s: %w", what, err)
-		}
-		return nil
-	})
-	g.Go(func() error {
-		<-gctx.Done()
-		return server.Close()
-	})
-	return g.Wait()
 }
 
 func (n *Node) operatorHandler() http.Handler {

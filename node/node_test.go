@@ -68,7 +68,7 @@ func TestNothingIsLeft(t *testing.T) {
 	n, err := Open(t.Context(), options(t, ""))
 	require.NoError(t, err)
 	stop := run(t, n)
-	resp, err := http.Get("http://" + n.MetricsAddr().String() + "/readyz")
+	resp, err := http.Get(n.Metrics() + "/readyz")
 	require.NoError(t, err)
 	resp.Body.Close()
 	require.Equal(t, http.StatusOK, resp.StatusCode)
@@ -78,7 +78,7 @@ func TestNothingIsLeft(t *testing.T) {
 	left, err := os.ReadDir(os.Getenv("TMPDIR"))
 	require.NoError(t, err)
 	require.Empty(t, left)
-	for _, a := range []net.Addr{n.Addr(), n.MetricsAddr()} {
+	for _, a := range []net.Addr{n.Addr(), n.ports["metrics"].Addr()} {
 		l, err := net.Listen("tcp", a.String())
 		require.NoError(t, err, "the port is free again")
 		l.Close()
@@ -101,7 +101,7 @@ func TestFailedOpenClosesAll(t *testing.T) {
 	opts.Config.Metrics.Listen = ""
 	n, err := Open(t.Context(), opts)
 	require.NoError(t, err)
-	require.Nil(t, n.MetricsAddr())
+	require.Empty(t, n.Metrics())
 	_, err = Open(t.Context(), opts)
 	require.ErrorIs(t, err, home.ErrInUse)
 	require.NoError(t, n.Close())

@@ -13,7 +13,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ncruces/go-sqlite3"
-	"golang.org/x/net/netutil"
 
 	"ledgerd/apps/sql"
 	"ledgerd/apps/sql/chain"
@@ -27,29 +26,13 @@ import (
 // This file serves SQL to clients of PostgreSQL. Applications do not import the ledger, so the node
 // gives the tables of the chain their readers.
 
-// listenForSQL opens the listener of sql.listen.
-func (n *Node) listenForSQL(ctx context.Context) (err error) {
-	if address := n.opts.Config.SQL.Listen; address != "" {
-		n.sql, err = n.listenForClients(ctx, "sql", address)
-	}
-	return err
-}
-
-// SQL returns the URL for clients of PostgreSQL, or "" if this node serves none.
-func (n *Node) SQL() string {
-	if n.sql == nil {
-		return ""
-	}
-	return "postgres://" + n.sql.Addr().String() + "/ledger"
-}
-
-func (n *Node) serveSQL(ctx context.Context) error {
+func (n *Node) serveSQL(ctx context.Context, port view.Port) error {
 	c := n.opts.Config.SQL
 	sources := chain.Sources{Ledger: chainLedger{n.ledger, n.contracts}, Log: n.log, Events: eventsOf(n.contracts), Applications: n.tabled}
 	opts := postgres.Options{
 		Database: n.tables, Chain: chain.New(sources),
 		Sync: n.syncSQL, Version: n.opts.Version,
-		MaxConnections: c.MaxConnections, Timeout: c.Timeout, MaxMemory: int64(c.MaxMemory), MaxRows: int64(c.MaxRows),
+		Timeout: c.Timeout, MaxMemory: int64(c.MaxMemory), MaxRows: int64(c.MaxRows),
 		Logger: n.opts.Logger.With("part", "sql"),
 	}
 	var err error
@@ -58,9 +41,6 @@ func (n *Node) serveSQL(ctx context.Context) error {
 			return fmt.Errorf("sql.roles: %w", err)
 		}
 	}
-	if opts.TLS, err = (view.TLSFiles{Cert: n.inHome(c.Cert), Key: n.inHome(c.Key)}).Config(); err != nil {
-		return fmt.Errorf("sql.cert: %w", err)
-	}
 	heads := newHeads(n.ledger)
 	defer heads.stop()
 	opts.Changed = heads.changed
@@ -68,8 +48,8 @@ func (n *Node) serveSQL(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("sql.roles: %w", err)
 	}
-	// Clients that have not logged in yet, or that cancel a statement, need a connection, too.
-	return server.Serve(ctx, netutil.LimitListener(n.sql, 2*c.MaxConnections+16))
+	server.Serve(ctx, port)
+	return nil
 }
 
 // tables returns the database of the application sql, nil if it does not run.

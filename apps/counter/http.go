@@ -26,7 +26,7 @@ func (c *Counter) Handler(p *view.Player) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /counters/{name}", s.value)
 	mux.HandleFunc("POST /counters/{name}", s.add)
-	return http.NewCrossOriginProtection().Handler(mux) // no web page of another site can add
+	return mux
 }
 
 // value answers with the last number of a counter. Sync makes sure that this node knows every

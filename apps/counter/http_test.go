@@ -130,16 +130,6 @@ func TestAnswers(t *testing.T) {
 	require.Equal(t, 503, status)
 }
 
-// TestWebPagesCannotAdd sends what a browser sends for a form on another site.
-func TestWebPagesCannotAdd(t *testing.T) {
-	handler, _ := node(t, newLog())
-	r := httptest.NewRequest("POST", "/counters/a", nil)
-	r.Header.Set("Sec-Fetch-Site", "cross-site")
-	w := httptest.NewRecorder()
-	handler.ServeHTTP(w, r)
-	require.Equal(t, http.StatusForbidden, w.Code)
-}
-
 // refusingLog takes no records.
 type refusingLog struct {
 	*viewtest.Log

@@ -46,10 +46,13 @@ const (
 	tokenTTL = 5 * time.Minute // of a user's token, as in etcd
 )
 
+// DefaultCommitInterval is the default of Options.CommitInterval.
+const DefaultCommitInterval = 500 * time.Millisecond
+
 // Options are the settings of a Store.
 type Options struct {
 	// CommitInterval is the time between two commits of the file, each with an fsync. The log holds
-	// what is not committed. Default 500 ms.
+	// what is not committed.
 	CommitInterval time.Duration
 	// Fatal is called after a failed write to the file. It must end the process.
 	Fatal func(error)
@@ -106,7 +109,7 @@ type etcd struct {
 // Open opens the store in a directory, which it creates if there is none.
 func Open(dir string, opts Options) (*Store, error) {
 	if opts.CommitInterval == 0 {
-		opts.CommitInterval = 500 * time.Millisecond
+		opts.CommitInterval = DefaultCommitInterval
 	}
 	if opts.Fatal == nil {
 		opts.Fatal = func(err error) { panic(err) }

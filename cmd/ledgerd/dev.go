@@ -15,6 +15,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
+	"ledgerd/rpc/listen"
 )
 
 // Where wallets and clients of etcd and of PostgreSQL look for a local node.
@@ -217,7 +218,7 @@ func (f devFlags) settings(cmd *cobra.Command, h home.Home, getenv func(string) 
 // address in --http, because containers need it and the keys of the chain are public anyway.
 func validateDev(c *config.Config, flags map[string]string) error {
 	checked := *c
-	if public, err := config.Reachable(c.RPC.Listen); err == nil && public && flags["rpc.listen"] != "" {
+	if public, err := listen.Reachable(c.RPC.Listen); err == nil && public && flags["rpc.listen"] != "" {
 		checked.RPC.Listen = "127.0.0.1:0"
 	}
 	problems, ok := checked.Validate().(interface{ Unwrap() []error })
@@ -237,7 +238,7 @@ func validateDev(c *config.Config, flags map[string]string) error {
 
 // warn logs settings that may be a mistake.
 func (f devFlags) warn(logger *slog.Logger, c *config.Config) {
-	if public, _ := config.Reachable(c.RPC.Listen); public {
+	if public, _ := listen.Reachable(c.RPC.Listen); public {
 		logger.Warn("other machines can reach this address, and the keys of this chain are public", "listen", c.RPC.Listen)
 	}
 }

@@ -5,9 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"math/big"
-	"net"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -109,34 +107,6 @@ func TestDiskFull(t *testing.T) {
 		require.Equal(t, types.ReceiptStatusSuccessful, receipt.Status)
 	}
 	p.transfer(1)
-}
-
-// TestOperatorConnections: the number of idle connections to the operator's listener is limited,
-// and a new request still gets an answer.
-func TestOperatorConnections(t *testing.T) {
-	const limit, flood = 64, 100
-	p := startNode(t)
-	at, err := url.Parse(p.operator(""))
-	require.NoError(t, err)
-	closed := make(chan struct{}, flood)
-	for range flood {
-		c, err := net.Dial("tcp", at.Host)
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = c.Close() })
-		go func() {
-			_, _ = c.Read(make([]byte, 1))
-			closed <- struct{}{}
-		}()
-	}
-	for range flood - limit {
-		select {
-		case <-closed:
-		case <-time.After(4 * time.Second): // before ReadHeaderTimeout would close all of them
-			t.Fatalf("more than %d connections are open", limit)
-		}
-	}
-	status, _ := get(t, p.operator("healthz"))
-	require.Equal(t, http.StatusOK, status)
 }
 
 // TestDiskHangsUnderComet: every fsync of a CometBFT node hangs. The engine waits for its

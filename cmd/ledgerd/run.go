@@ -56,8 +56,8 @@ func (c console) serveOnce(ctx context.Context, logger *slog.Logger, opts node.O
 	head := n.Ledger().CurrentHeader()
 	logger.Info("node open", "version", opts.Version, "chainId", opts.Genesis.Config.ChainID, "engine", opts.Genesis.Network.Engine,
 		"block", head.Number, "hash", head.Hash(), "lsn", uint64(n.Ledger().Applied()), "home", string(opts.Home))
-	if a := n.MetricsAddr(); a != nil {
-		logger.Info("metrics", "url", "http://"+a.String()+"/metrics")
+	if url := n.Metrics(); url != "" {
+		logger.Info("metrics", "url", url+"/metrics")
 	}
 	opened()
 	err = n.Run(ctx, func() {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"log/slog"
-	"net"
 	"net/http"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -41,8 +40,6 @@ type AppKind struct {
 	// Path is the path of the requests to a Server, such as /counters/. No two applications have
 	// the same.
 	Path string
-	// Listen is the address for the clients of a Listener. Empty: this node serves none.
-	Listen string
 	// Metrics are those of the application's libraries; nil: none.
 	Metrics prometheus.Gatherer
 }
@@ -94,9 +91,9 @@ type Server interface {
 	Handler(p *Player) http.Handler
 }
 
-// A Listener is an application with another protocol. Its clients connect to AppKind.Listen.
+// A Listener is an application with another protocol. Its clients connect to a port of its own.
 type Listener interface {
 	App
-	// Serve serves clients of the application, which p plays, until ctx ends. It closes l.
-	Serve(ctx context.Context, l net.Listener, p *Player) error
+	// Serve serves clients of the application, which p plays, until ctx ends.
+	Serve(ctx context.Context, port Port, p *Player) error
 }

@@ -17,6 +17,8 @@ type Port interface {
 	Addr() net.Addr
 	// TLS reports whether the port has a certificate, and whether clients must use TLS.
 	TLS() (offered, required bool)
+	// MaxClientConnections returns the limit for one client, or 0 if there is none.
+	MaxClientConnections() int
 
 	// Serve calls handle for each connection in a new goroutine, after the TLS handshake if the
 	// port has a certificate. It closes the connection when handle returns or panics, and it waits

@@ -4,14 +4,13 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/listen"
 )
 
 // Config holds every setting of a node, in the sections of config.toml.
@@ -57,10 +56,9 @@ func (c *Config) HeapBudget() ByteSize {
 
 // RPC is the section of the JSON-RPC, websocket and feed listener.
 type RPC struct {
-	Listen     string
+	listen.Options
+	listen.HTTPOptions
 	Namespaces []string
-	CORS       []string
-	Hosts      []string
 	JWTSecret  string // file, relative to the home; "" = no authentication
 	Session    time.Duration
 	Explorer   bool
@@ -72,8 +70,6 @@ type RPC struct {
 	MaxResponse            ByteSize
 	MaxBatchCalls          int
 	MaxBatchResponse       ByteSize
-	MaxConnections         int
-	MaxClientConns         int // per client; 0 = unlimited
 	MaxSubscriptions       int // per connection
 	MaxClientSubscriptions int // per client
 	MaxFilters             int
@@ -143,60 +139,51 @@ func (p Peer) BootstrapPeers() []PeerAddress {
 
 // Metrics is the section of the operator's listener: /metrics, /healthz and /readyz.
 type Metrics struct {
-	Listen string // "" = off
-	Public bool
+	listen.Options
+	listen.HTTPOptions
 }
 
 // Apps is the section of the listener for clients of the applications beside the ledger.
 type Apps struct {
-	Listen string // "" = off
-	Public bool
+	listen.Options
+	listen.HTTPOptions
 	Serve  []string // names of applications; none = all
 	Retain uint64   // entries with payloads; 0 = all
 }
 
 // KV is the section of the key-value store.
 type KV struct {
-	Listen           string // "" = off
-	Public           bool
-	Cert, Key        string // files, relative to the home; "" = no TLS
-	ClientCA         string // file, relative to the home; "" = clients need no certificate
+	listen.Options
+	listen.HTTPOptions
 	Quota            ByteSize
 	CommitInterval   time.Duration
 	ProgressInterval time.Duration
 
-	MaxClientConnections int
-	MaxClientStreams     int
-	MaxClientWatches     int
-	MaxClientBytes       ByteSize
+	MaxClientStreams int
+	MaxClientWatches int
+	MaxClientBytes   ByteSize
 }
 
 // SQL is the section of the listener for clients of PostgreSQL.
 type SQL struct {
-	Listen         string // "" = off
-	Roles          string // file, relative to the home; "" = none
-	TrustLocal     bool
-	Cert, Key      string // files, relative to the home; "" = no TLS
-	MaxConnections int
-	Timeout        time.Duration
-	MaxMemory      ByteSize
-	MaxRows        int
+	listen.Options
+	Roles      string // file, relative to the home; "" = none
+	TrustLocal bool
+	Timeout    time.Duration
+	MaxMemory  ByteSize
+	MaxRows    int
 }
 
 // ZooKeeper is the section of the listener for clients of ZooKeeper.
 type ZooKeeper struct {
-	Listen               string // "" = off
-	Public               bool
-	Cert, Key            string // files, relative to the home; "" = no TLS
-	ClientCA             string // file, relative to the home; "" = clients need no certificate
-	SuperDigest          string // user:BASE64(SHA1(user:password)); "" = no such user
-	MinTimeout           time.Duration
-	MaxTimeout           time.Duration
-	MaxRequest           ByteSize
-	MaxClientConnections int
-	MaxSessions          int
-	MaxWatches           int // of one connection
-	MaxRate              int // requests of one connection in a second; 0 = no limit
+	listen.Options
+	SuperDigest string // user:BASE64(SHA1(user:password)); "" = no such user
+	MinTimeout  time.Duration
+	MaxTimeout  time.Duration
+	MaxRequest  ByteSize
+	MaxSessions int
+	MaxWatches  int // of one connection
+	MaxRate     int // requests of one connection in a second; 0 = no limit
 }
 
 // Log is the section of the process's messages and of the storage of the shared log.
@@ -251,20 +238,19 @@ type Registry struct {
 // two cores passes its bad-input tests. Some are stricter than go-ethereum's, whose defaults let
 // one request occupy the node.
 func Default() *Config {
+	web := listen.DefaultHTTPOptions()
 	return &Config{
 		Node: Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, StopTimeout: 30 * time.Second, Join: joinFull},
 		RPC: RPC{
-			Listen:                 "127.0.0.1:8545",
+			Options:                listen.Options{Listen: "127.0.0.1:8545", MaxConnections: 2000, MaxClientConnections: 1000},
 			Namespaces:             []string{"eth", "net", "web3", "log", "ledger", "txpool", "debug", "trace", "ots", "erigon"},
-			Hosts:                  []string{"localhost"},
+			HTTPOptions:            web,
 			Session:                12 * time.Hour,
 			Explorer:               true,
 			MaxBody:                5 << 20,
 			MaxResponse:            80 << 20,
 			MaxBatchCalls:          1000,
 			MaxBatchResponse:       25 << 20,
-			MaxConnections:         2000,
-			MaxClientConns:         1000,
 			MaxSubscriptions:       100,
 			MaxClientSubscriptions: 1000,
 			MaxFilters:             4096,
@@ -280,12 +266,14 @@ func Default() *Config {
 			TraceResults:           10_000,
 		},
 		Feed:    Feed{MaxClients: 1000, MaxFilters: 32, MaxCriteria: 2000, MaxRequest: 256 << 10, Heartbeat: 15 * time.Second},
-		Metrics: Metrics{Listen: "127.0.0.1:9545"},
-		KV:      KV{Quota: 2 << 30, CommitInterval: 500 * time.Millisecond, ProgressInterval: 10 * time.Minute, MaxClientConnections: 2_500, MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20},
-		SQL:     SQL{MaxConnections: 100, Timeout: time.Minute, MaxMemory: 256 << 20, MaxRows: 10_000_000},
+		Metrics: Metrics{listen.Options{Listen: "127.0.0.1:9545", MaxConnections: 64}, web},
+		Apps:    Apps{Options: listen.DefaultOptions(), HTTPOptions: web},
+		KV:      KV{Options: listen.Options{MaxConnections: 10_000, MaxClientConnections: 2_500}, HTTPOptions: web, Quota: 2 << 30, CommitInterval: 500 * time.Millisecond, ProgressInterval: 10 * time.Minute, MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20},
+		SQL:     SQL{Options: listen.Options{MaxConnections: 100}, Timeout: time.Minute, MaxMemory: 256 << 20, MaxRows: 10_000_000},
 		ZooKeeper: ZooKeeper{
+			Options:    listen.Options{MaxConnections: 10_000, MaxClientConnections: 60},
 			MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second,
-			MaxRequest: 1<<20 - 1, MaxClientConnections: 60, MaxSessions: 100_000, MaxWatches: 100_000,
+			MaxRequest: 1<<20 - 1, MaxSessions: 100_000, MaxWatches: 100_000,
 		},
 		Log: Log{Format: "text", Level: "info", Hold: 1_000_000, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Pool: Pool{
@@ -357,18 +345,15 @@ var sections = []struct{ name, doc string }{
 
 // keys returns the table. Each row has the address of its field in c.
 func (c *Config) keys() []key {
-	return []key{
+	return append(c.portKeys(), []key{
 		{"node.name", &c.Node.Name, "Name of this node in its messages and metrics."},
 		{"node.memory", &c.Node.Memory, "Memory budget of the process, including ledger.cache. Near it, the node collects garbage more often. If its live data needs more, it exceeds the budget and warns. The environment variable GOMEMLIMIT overrides it."},
 		{"node.gc_percent", &c.Node.GCPercent, "Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."},
 		{"node.stop_timeout", &c.Node.StopTimeout, "Time for a clean stop. After it, the process ends anyway; the log loses nothing acknowledged, and the next start replays the end of the log."},
 		{"node.join", &c.Node.Join, "How a node without data starts: \"full\" applies the whole log, \"snapshot\" fetches another node's snapshot and has no earlier history."},
 
-		{"rpc.listen", &c.RPC.Listen, "Address of the listener. An address that other machines can reach needs rpc.jwt_secret."},
 		{"rpc.namespaces", &c.RPC.Namespaces, "Groups of methods to serve: " + strings.Join(Namespaces, ", ") + "."},
-		{"rpc.cors", &c.RPC.CORS, "Origins of web pages that may call this node, such as \"https://app.example.org\"; \"*\" for all."},
-		{"rpc.hosts", &c.RPC.Hosts, "Host names that a request's Host header may have, besides IP addresses; \"*\" for all."},
-		{"rpc.jwt_secret", &c.RPC.JWTSecret, "File in the home with a secret, made by `ledgerd keys jwt`. Requests then need a token signed with it (JWT, HS256). \"\" for no authentication. Tokens do not encrypt: outside of a private network, put a proxy with TLS in front."},
+		{"rpc.jwt_secret", &c.RPC.JWTSecret, "File in the home with a secret, made by `ledgerd keys jwt`. Requests then need a token signed with it (JWT, HS256). \"\" for no authentication. Tokens do not encrypt: outside of a private network, set rpc.cert."},
 		{"rpc.session", &c.RPC.Session, "Time after which a browser needs another token (`ledgerd keys token`). Without rpc.jwt_secret it needs none."},
 		{"rpc.explorer", &c.RPC.Explorer, "Serve the explorer (docs/explorer.md) to browsers."},
 		{"rpc.allow_unprotected", &c.RPC.AllowUnprotected, "Accept legacy transactions without a chain id (before EIP-155). Deployments by accounts without a key need them, such as ERC-1820 and CreateX. Anybody can send them to other chains again."},
@@ -377,8 +362,6 @@ func (c *Config) keys() []key {
 		{"rpc.max_response", &c.RPC.MaxResponse, "Largest answer to one call."},
 		{"rpc.max_batch_calls", &c.RPC.MaxBatchCalls, "Calls in one batch request."},
 		{"rpc.max_batch_response", &c.RPC.MaxBatchResponse, "Largest answer to a batch request."},
-		{"rpc.max_connections", &c.RPC.MaxConnections, "Maximum number of connections."},
-		{"rpc.max_client_connections", &c.RPC.MaxClientConns, "Connections of one client (IP address), except from this machine; 0 for no limit."},
 		{"rpc.max_subscriptions", &c.RPC.MaxSubscriptions, "Subscriptions on one connection."},
 		{"rpc.max_client_subscriptions", &c.RPC.MaxClientSubscriptions, "Subscriptions of one client (IP address), except from this machine."},
 		{"rpc.max_filters", &c.RPC.MaxFilters, "Filters of all clients (eth_newFilter and similar methods)."},
@@ -407,47 +390,26 @@ func (c *Config) keys() []key {
 		{"peer.bootstrap", &c.Peer.Bootstrap, "Nodes to ask, as \"KEY@HOST:PORT\", when all nodes in this node's log are gone. They may also read the log from this node."},
 		{"peer.checkpoint", &c.Peer.Checkpoint, "A checkpoint from `ledgerd log status` of a node that you trust. This node accepts only a log that contains it. \"\" for none: then a new node starts only if all nodes of peer.bootstrap have the same log."},
 
-		{"metrics.listen", &c.Metrics.Listen, "Address of the listener; \"\" switches it off."},
-		{"metrics.public", &c.Metrics.Public, "Allows metrics.listen to be an address that other machines can reach. The listener has no authentication."},
-
-		{"apps.listen", &c.Apps.Listen, "Address of the listener for clients of the applications beside the ledger, such as http://ADDRESS/counters/; \"\" switches it off."},
-		{"apps.public", &c.Apps.Public, "Allows apps.listen to be an address that other machines can reach. The listener has no authentication."},
 		{"apps.serve", &c.Apps.Serve, "Applications whose clients this node serves; [] for all."},
 		{"apps.retain", &c.Apps.Retain, "Number of newest entries of the shared log whose payloads this node keeps for the applications beside the ledger; 0 for all. Older entries stay in the log without their payloads, after all kept snapshots include them."},
 
-		{"kv.listen", &c.KV.Listen, "Address of the listener for clients of etcd, gRPC and JSON on one port; \"\" switches it off."},
-		{"kv.public", &c.KV.Public, "Allows kv.listen to be an address that other machines can reach, although clients need no certificate. `etcdctl auth enable` then makes them log in."},
-		{"kv.cert", &c.KV.Cert, "File in the home with the certificate for TLS, in PEM; \"\" for no TLS."},
-		{"kv.key", &c.KV.Key, "File in the home with the certificate's key, in PEM."},
-		{"kv.client_ca", &c.KV.ClientCA, "File in the home with the certificates that sign those of clients, in PEM. Clients then need one, and its common name is their user. \"\" for clients without certificates."},
 		{"kv.quota", &c.KV.Quota, "Size of the database from which on the store accepts only reads and deletions."},
 		{"kv.commit_interval", &c.KV.CommitInterval, "Time between two commits of the database. The shared log keeps what is not committed."},
 		{"kv.progress_interval", &c.KV.ProgressInterval, "Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."},
-		{"kv.max_client_connections", &c.KV.MaxClientConnections, "Connections of one client (IP address), except from this machine."},
 		{"kv.max_client_streams", &c.KV.MaxClientStreams, "Streams and other calls in progress of one client, except from this machine."},
 		{"kv.max_client_watches", &c.KV.MaxClientWatches, "Watches of one client, except from this machine."},
 		{"kv.max_client_bytes", &c.KV.MaxClientBytes, "Size of the requests in progress and of the watched keys of one client, except from this machine."},
 
-		{"sql.listen", &c.SQL.Listen, "Address of the listener, such as \"127.0.0.1:5432\"; \"\" turns it off. It needs sql.roles."},
 		{"sql.roles", &c.SQL.Roles, "File in the home with the names that clients log in with, and their passwords; `ledgerd keys sql` adds one."},
 		{"sql.trust_local", &c.SQL.TrustLocal, "Without sql.roles, let everybody on this machine connect, without a password."},
-		{"sql.cert", &c.SQL.Cert, "File in the home with the certificate that the node shows to clients (PEM); \"\" for no TLS."},
-		{"sql.key", &c.SQL.Key, "File in the home with the certificate's key (PEM)."},
-		{"sql.max_connections", &c.SQL.MaxConnections, "Maximum number of clients."},
 		{"sql.timeout", &c.SQL.Timeout, "Time of one statement. A client can lower it with statement_timeout."},
 		{"sql.max_memory", &c.SQL.MaxMemory, "Memory of one client's statements, with everything that they sort or keep for a while."},
 		{"sql.max_rows", &c.SQL.MaxRows, "Rows of one result."},
 
-		{"zookeeper.listen", &c.ZooKeeper.Listen, "Address of the listener, such as \"127.0.0.1:2181\"; \"\" turns it off."},
-		{"zookeeper.public", &c.ZooKeeper.Public, "Allows zookeeper.listen to be an address that other machines can reach, although clients need no certificate."},
-		{"zookeeper.cert", &c.ZooKeeper.Cert, "File in the home with the certificate for TLS, in PEM; \"\" for no TLS."},
-		{"zookeeper.key", &c.ZooKeeper.Key, "File in the home with the certificate's key, in PEM."},
-		{"zookeeper.client_ca", &c.ZooKeeper.ClientCA, "File in the home with the certificates that sign those of clients, in PEM. Clients then need one, and its subject is their id in the scheme x509. \"\" for clients without certificates."},
 		{"zookeeper.super_digest", &c.ZooKeeper.SuperDigest, "User who may do everything, as USER:BASE64(SHA1(USER:PASSWORD)); \"\" for none."},
 		{"zookeeper.min_timeout", &c.ZooKeeper.MinTimeout, "Shortest timeout of a session."},
 		{"zookeeper.max_timeout", &c.ZooKeeper.MaxTimeout, "Longest timeout of a session."},
 		{"zookeeper.max_request", &c.ZooKeeper.MaxRequest, "Largest request, and so the largest node (jute.maxbuffer)."},
-		{"zookeeper.max_client_connections", &c.ZooKeeper.MaxClientConnections, "Connections of one client (IP address), except from this machine."},
 		{"zookeeper.max_sessions", &c.ZooKeeper.MaxSessions, "Sessions of all nodes from which on this node opens none."},
 		{"zookeeper.max_watches", &c.ZooKeeper.MaxWatches, "Watches of one connection."},
 		{"zookeeper.max_rate", &c.ZooKeeper.MaxRate, "Requests of one connection in a second; further ones wait. 0 for no limit."},
@@ -481,7 +443,7 @@ func (c *Config) keys() []key {
 
 		{"snapshot.every", &c.Snapshot.Every, "Number of log entries between two snapshots; 0 for no snapshots."},
 		{"snapshot.keep", &c.Snapshot.Keep, "Number of newest snapshots to keep."},
-	}
+	}...)
 }
 
 // An Error is one problem with one key.
@@ -540,8 +502,6 @@ func (c *Config) Validate() error {
 	within("rpc.max_response", int64(c.RPC.MaxResponse), 64<<10, 4<<30, "bytes")
 	within("rpc.max_batch_calls", int64(c.RPC.MaxBatchCalls), 1, 10_000, "")
 	within("rpc.max_batch_response", int64(c.RPC.MaxBatchResponse), 1<<10, 1<<30, "bytes")
-	within("rpc.max_connections", int64(c.RPC.MaxConnections), 1, 100_000, "")
-	within("rpc.max_client_connections", int64(c.RPC.MaxClientConns), 0, 100_000, "")
 	within("rpc.max_subscriptions", int64(c.RPC.MaxSubscriptions), 1, 10_000, "")
 	within("rpc.max_client_subscriptions", int64(c.RPC.MaxClientSubscriptions), 1, 1e6, "")
 	within("rpc.max_filters", int64(c.RPC.MaxFilters), 1, 1e6, "")
@@ -568,65 +528,32 @@ func (c *Config) Validate() error {
 	lasting("feed.heartbeat", c.Feed.Heartbeat, 100*time.Millisecond, 30*time.Second) // less than half of the time for which a websocket may be silent
 
 	if c.Peer.Listen != "" {
-		if _, err := reachable(c.Peer.Listen); err != nil { // may be public, because it authenticates its peers
+		if _, err := listen.Reachable(c.Peer.Listen); err != nil { // may be public, because it authenticates its peers
 			bad("peer.listen", "%v", err)
-		}
-		if c.Peer.Listen == c.RPC.Listen && !anyPort(c.RPC.Listen) {
-			bad("peer.listen", "%s is already used by rpc.listen; use another port", c.Peer.Listen)
 		}
 	}
 	for _, text := range c.Peer.EngineListen {
 		engine, address, ok := strings.Cut(text, "=")
-		if _, err := reachable(address); !ok || engine == "" {
+		if _, err := listen.Reachable(address); !ok || engine == "" {
 			bad("peer.engine_listen", "%q is not the address of an engine; write ENGINE=HOST:PORT, such as \"comet=0.0.0.0:18547\"", text)
 		} else if err != nil { // it may be public, as peer.listen
 			bad("peer.engine_listen", "%v", err)
 		}
 	}
 	c.validatePeers(bad)
-	if c.Metrics.Listen != "" {
-		public, err := reachable(c.Metrics.Listen)
-		switch {
-		case err != nil:
-			bad("metrics.listen", "%v", err)
-		case public && !c.Metrics.Public:
-			bad("metrics.listen", "other machines can reach %s; use a loopback address, or set metrics.public = true", c.Metrics.Listen)
-		case c.Metrics.Listen == c.RPC.Listen && !anyPort(c.RPC.Listen):
-			bad("metrics.listen", "%s is already used by rpc.listen; use another port", c.Metrics.Listen)
-		case c.Metrics.Listen == c.Peer.Listen && !anyPort(c.Peer.Listen):
-			bad("metrics.listen", "%s is already used by peer.listen; use another port", c.Metrics.Listen)
-		}
-	}
-	if c.Apps.Listen != "" {
-		public, err := reachable(c.Apps.Listen)
-		taken := []string{c.RPC.Listen, c.Peer.Listen, c.Metrics.Listen}
-		switch {
-		case err != nil:
-			bad("apps.listen", "%v", err)
-		case public && !c.Apps.Public:
-			bad("apps.listen", "other machines can reach %s; use a loopback address, or set apps.public = true", c.Apps.Listen)
-		case slices.Contains(taken, c.Apps.Listen) && !anyPort(c.Apps.Listen):
-			bad("apps.listen", "%s is already used by another listener; use another port", c.Apps.Listen)
-		}
-	}
-	c.validateKV(bad)
+	c.validatePorts(bad)
 	within("kv.quota", int64(c.KV.Quota), 16<<20, 1<<40, "bytes")
 	lasting("kv.commit_interval", c.KV.CommitInterval, time.Millisecond, time.Minute)
 	lasting("kv.progress_interval", c.KV.ProgressInterval, 100*time.Millisecond, time.Hour)
-	within("kv.max_client_connections", int64(c.KV.MaxClientConnections), 1, 10_000, "")
 	within("kv.max_client_streams", int64(c.KV.MaxClientStreams), 1, 1e6, "")
 	within("kv.max_client_watches", int64(c.KV.MaxClientWatches), 1, 1e6, "")
 	within("kv.max_client_bytes", int64(c.KV.MaxClientBytes), 8<<20, 1<<40, "bytes")
-	c.validateSQL(bad)
-	within("sql.max_connections", int64(c.SQL.MaxConnections), 1, 10_000, "")
 	lasting("sql.timeout", c.SQL.Timeout, 10*time.Millisecond, 24*time.Hour)
 	within("sql.max_memory", int64(c.SQL.MaxMemory), 8<<20, 2<<30, "bytes")
 	within("sql.max_rows", int64(c.SQL.MaxRows), 1, 1e12, "")
-	c.validateZooKeeper(bad)
 	lasting("zookeeper.min_timeout", c.ZooKeeper.MinTimeout, 4*time.Second, time.Hour)
 	lasting("zookeeper.max_timeout", c.ZooKeeper.MaxTimeout, c.ZooKeeper.MinTimeout, 24*time.Hour)
 	within("zookeeper.max_request", int64(c.ZooKeeper.MaxRequest), 1<<10, 3<<19, "bytes") // a record of the log has 2 MiB
-	within("zookeeper.max_client_connections", int64(c.ZooKeeper.MaxClientConnections), 1, 1e6, "")
 	within("zookeeper.max_sessions", int64(c.ZooKeeper.MaxSessions), 1, 1e7, "")
 	within("zookeeper.max_watches", int64(c.ZooKeeper.MaxWatches), 1, 1e7, "")
 	within("zookeeper.max_rate", int64(c.ZooKeeper.MaxRate), 0, 1e7, "")
@@ -668,15 +595,8 @@ func (c *Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// validateRPC checks the settings that decide who can reach the node (invariant 4).
+// validateRPC checks the namespaces.
 func (c *Config) validateRPC(bad func(key, format string, args ...any)) {
-	public, err := reachable(c.RPC.Listen)
-	switch {
-	case err != nil:
-		bad("rpc.listen", "%v", err)
-	case public && c.RPC.JWTSecret == "":
-		bad("rpc.listen", "other machines can reach %s without authentication; use a loopback address, or make a secret with `ledgerd keys jwt` and set rpc.jwt_secret to its file", c.RPC.Listen)
-	}
 	if len(c.RPC.Namespaces) == 0 {
 		bad("rpc.namespaces", "is empty; the node would serve no methods")
 	}
@@ -689,83 +609,6 @@ func (c *Config) validateRPC(bad func(key, format string, args ...any)) {
 		if slices.Contains(c.RPC.Namespaces[:i], ns) {
 			bad("rpc.namespaces", "%q is listed twice", ns)
 		}
-	}
-	for _, origin := range c.RPC.CORS {
-		if origin != "*" && !originForm.MatchString(origin) {
-			bad("rpc.cors", "%q is not an origin; write scheme and host, such as \"https://app.example.org\"", origin)
-		}
-	}
-	for _, host := range c.RPC.Hosts {
-		if host != "*" && !hostForm.MatchString(host) {
-			bad("rpc.hosts", "%q is not a host name; omit scheme and port", host)
-		}
-	}
-}
-
-// validateKV checks the listener for clients of etcd.
-func (c *Config) validateKV(bad func(key, format string, args ...any)) {
-	if (c.KV.Cert == "") != (c.KV.Key == "") {
-		bad("kv.cert", "kv.cert and kv.key belong together; set both or none")
-	}
-	if c.KV.ClientCA != "" && c.KV.Cert == "" {
-		bad("kv.client_ca", "clients show certificates only with TLS; set kv.cert and kv.key")
-	}
-	if c.KV.Listen == "" {
-		return
-	}
-	public, err := reachable(c.KV.Listen)
-	taken := []string{c.RPC.Listen, c.Peer.Listen, c.Metrics.Listen, c.Apps.Listen}
-	switch {
-	case err != nil:
-		bad("kv.listen", "%v", err)
-	case public && c.KV.ClientCA == "" && !c.KV.Public:
-		bad("kv.listen", "other machines can reach %s; use a loopback address, demand certificates with kv.client_ca, or set kv.public = true", c.KV.Listen)
-	case slices.Contains(taken, c.KV.Listen) && !anyPort(c.KV.Listen):
-		bad("kv.listen", "%s is already used by another listener; use another port", c.KV.Listen)
-	}
-}
-
-// validateSQL checks the listener for clients of PostgreSQL.
-func (c *Config) validateSQL(bad func(key, format string, args ...any)) {
-	if (c.SQL.Cert == "") != (c.SQL.Key == "") {
-		bad("sql.cert", "sql.cert and sql.key belong together; set both or none")
-	}
-	if c.SQL.Listen == "" {
-		return
-	}
-	public, err := reachable(c.SQL.Listen)
-	taken := []string{c.RPC.Listen, c.Peer.Listen, c.Metrics.Listen, c.Apps.Listen, c.KV.Listen}
-	switch {
-	case err != nil:
-		bad("sql.listen", "%v", err)
-	case c.SQL.Roles == "" && (public || !c.SQL.TrustLocal):
-		bad("sql.listen", "%s needs passwords; make a role with `ledgerd keys sql` and set sql.roles to its file", c.SQL.Listen)
-	case slices.Contains(taken, c.SQL.Listen) && !anyPort(c.SQL.Listen):
-		bad("sql.listen", "%s is already used by another listener; use another port", c.SQL.Listen)
-	}
-}
-
-// validateZooKeeper checks the listener for clients of ZooKeeper.
-func (c *Config) validateZooKeeper(bad func(key, format string, args ...any)) {
-	z := c.ZooKeeper
-	if (z.Cert == "") != (z.Key == "") {
-		bad("zookeeper.cert", "zookeeper.cert and zookeeper.key belong together; set both or none")
-	}
-	if z.ClientCA != "" && z.Cert == "" {
-		bad("zookeeper.client_ca", "clients show certificates only with TLS; set zookeeper.cert and zookeeper.key")
-	}
-	if z.Listen == "" {
-		return
-	}
-	public, err := reachable(z.Listen)
-	taken := []string{c.RPC.Listen, c.Peer.Listen, c.Metrics.Listen, c.Apps.Listen, c.KV.Listen, c.SQL.Listen}
-	switch {
-	case err != nil:
-		bad("zookeeper.listen", "%v", err)
-	case public && z.ClientCA == "" && !z.Public:
-		bad("zookeeper.listen", "other machines can reach %s; use a loopback address, demand certificates with zookeeper.client_ca, or set zookeeper.public = true", z.Listen)
-	case slices.Contains(taken, z.Listen) && !anyPort(z.Listen):
-		bad("zookeeper.listen", "%s is already used by another listener; use another port", z.Listen)
 	}
 }
 
@@ -800,37 +643,7 @@ func (c *Config) validatePeers(bad func(key, format string, args ...any)) {
 	}
 }
 
-var (
-	nodeName   = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
-	originForm = regexp.MustCompile(`^[a-z][a-z0-9+.-]*://[^/\s]+$`)
-	hostForm   = regexp.MustCompile(`^[A-Za-z0-9._-]+$`)
-)
-
-// Reachable reports whether other machines can reach a listener on the address. Loopback addresses
-// and the name "localhost" are private. Any other name counts as public, because its IP address may
-// change.
-func Reachable(address string) (bool, error) { return reachable(address) }
-
-func reachable(address string) (bool, error) {
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return false, fmt.Errorf("%q is not an address; write host:port, such as \"127.0.0.1:8545\"", address)
-	}
-	if _, err := net.LookupPort("tcp", port); err != nil || port == "" {
-		return false, fmt.Errorf("%q has no port between 0 and 65535", address)
-	}
-	if host == "localhost" {
-		return false, nil
-	}
-	ip, err := netip.ParseAddr(host)
-	return err != nil || !ip.IsLoopback(), nil
-}
-
-// anyPort reports whether the system chooses the port.
-func anyPort(address string) bool {
-	_, port, _ := net.SplitHostPort(address)
-	return port == "0"
-}
+var nodeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,64}$`)
 
 // clamp makes an unsigned setting comparable with the signed bounds.
 func clamp(v uint64) int64 {

@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"os"
@@ -62,7 +63,7 @@ func TestBadConfigs(t *testing.T) {
 		{"namespace twice", "[rpc]\nnamespaces = [\"eth\", \"eth\"]", []string{"rpc.namespaces", "twice"}},
 		{"no namespace", "[rpc]\nnamespaces = []", []string{"rpc.namespaces", "would serve no methods"}},
 		{"peers without port", "[peer]\nlisten = \"10.0.0.1\"", []string{"peer.listen: \"10.0.0.1\" is not an address"}},
-		{"peers on the RPC port", "[peer]\nlisten = \"127.0.0.1:8545\"", []string{"peer.listen", "used by rpc.listen"}},
+		{"peers on the RPC port", "[peer]\nlisten = \"127.0.0.1:8545\"", []string{"rpc.listen", "used by peer.listen"}},
 		{"peers on the metrics port", "[peer]\nlisten = \"127.0.0.1:9545\"", []string{"metrics.listen", "used by peer.listen"}},
 		{"observer without a key", "[peer]\nobservers = [\"abcd\"]", []string{"peer.observers: \"abcd\" is not a public key of 64"}},
 		{"observer twice", "[peer]\nobservers = [\"" + nodeKey + "\", \"0x" + nodeKey + "\"]", []string{"peer.observers", "twice"}},
@@ -72,7 +73,7 @@ func TestBadConfigs(t *testing.T) {
 		{"peer without a port", "[peer]\nbootstrap = [\"" + nodeKey + "@10.0.0.1\"]", []string{"peer.bootstrap", "not an address"}},
 		{"peer on any port", "[peer]\nbootstrap = [\"" + nodeKey + "@10.0.0.1:0\"]", []string{"peer.bootstrap", "not an address"}},
 		{"peer twice", "[peer]\nbootstrap = [\"" + nodeKey + "@a:1\", \"" + nodeKey + "@b:1\"]", []string{"peer.bootstrap", "twice"}},
-		{"public metrics", "[metrics]\nlisten = \"0.0.0.0:9545\"", []string{"metrics.listen", "metrics.public"}},
+		{"public metrics", "[metrics]\nlisten = \"0.0.0.0:9545\"", []string{"metrics.listen", "public = true"}},
 		{"metrics on the RPC port", "[metrics]\nlisten = \"127.0.0.1:8545\"", []string{"metrics.listen", "used by rpc.listen"}},
 		{"join", "[node]\njoin = \"fast\"", []string{"node.join: must be full or snapshot, is \"fast\""}},
 		{"log format", "[log]\nformat = \"xml\"", []string{"log.format: must be one of text, json, is \"xml\""}},
@@ -145,11 +146,12 @@ func TestTOMLRoundTrip(t *testing.T) {
 			*p = map[string]string{
 				"node.name": "other", "rpc.listen": "127.0.0.1:1", "peer.listen": "0.0.0.0:3", "metrics.listen": "[::1]:2", "apps.listen": "127.0.0.1:4",
 				"rpc.jwt_secret": "jwt.hex", "log.format": "json", "node.join": JoinSnapshot, "log.level": "debug",
-				"peer.checkpoint": "3:" + nodeKey, "kv.listen": "127.0.0.1:5", "kv.cert": "cert.pem", "kv.key": "key.pem", "kv.client_ca": "ca.pem",
-				"zookeeper.listen": "127.0.0.1:7", "zookeeper.cert": "cert.pem", "zookeeper.key": "key.pem", "zookeeper.client_ca": "ca.pem",
+				"peer.checkpoint": "3:" + nodeKey, "kv.listen": "127.0.0.1:5",
+				"zookeeper.listen":       "127.0.0.1:7",
 				"zookeeper.super_digest": "super:x",
-				"sql.listen":             "127.0.0.1:6", "sql.roles": "roles", "sql.cert": "cert.pem", "sql.key": "key.pem",
+				"sql.listen":             "127.0.0.1:6", "sql.roles": "roles",
 			}[k.name]
+			*p = cmp.Or(*p, map[string]string{"cert": "cert.pem", "key": "key.pem", "client_ca": "ca.pem"}[k.leaf()])
 			require.NotEmpty(t, *p, k.name)
 		case *bool:
 			*p = !*p
@@ -163,10 +165,11 @@ func TestTOMLRoundTrip(t *testing.T) {
 			*p += 1
 		case *[]string:
 			*p = map[string][]string{
-				"rpc.namespaces": {"eth"}, "rpc.cors": {"https://a.example", "http://b.example"}, "rpc.hosts": {"*"},
+				"rpc.namespaces":     {"eth"},
 				"peer.engine_listen": {"comet=0.0.0.0:4", "comet=0.0.0.0:5"}, "peer.observers": {nodeKey}, "peer.bootstrap": {nodeKey + "@node.example.org:9000"}, "apps.serve": {"counter"},
 				"registry.solc": {"/usr/bin/solc"},
 			}[k.name]
+			*p = append(*p, map[string][]string{"cors": {"https://a.example", "http://b.example"}, "hosts": {"*"}}[k.leaf()]...)
 			require.NotEmpty(t, *p, k.name)
 		default:
 			t.Fatalf("%s has a type this test does not change: %T", k.name, p)

@@ -24,15 +24,13 @@ import (
 // settings.
 func Apps(c *config.Config) []view.AppKind {
 	kv := etcd.Options{
-		Listen: c.KV.Listen, Cert: c.KV.Cert, Key: c.KV.Key, ClientCA: c.KV.ClientCA,
 		Quota: int64(c.KV.Quota), CommitInterval: c.KV.CommitInterval, ProgressInterval: c.KV.ProgressInterval,
-		MaxClientConnections: c.KV.MaxClientConnections, MaxClientStreams: c.KV.MaxClientStreams,
+		MaxClientStreams: c.KV.MaxClientStreams,
 		MaxClientWatches: c.KV.MaxClientWatches, MaxClientBytes: int(c.KV.MaxClientBytes),
 	}
 	zk := zookeeper.Options{
-		Listen: c.ZooKeeper.Listen, Cert: c.ZooKeeper.Cert, Key: c.ZooKeeper.Key, ClientCA: c.ZooKeeper.ClientCA,
 		SuperDigest: c.ZooKeeper.SuperDigest, MinTimeout: c.ZooKeeper.MinTimeout, MaxTimeout: c.ZooKeeper.MaxTimeout,
-		MaxRequest: int(c.ZooKeeper.MaxRequest), MaxClientConnections: c.ZooKeeper.MaxClientConnections,
+		MaxRequest:  int(c.ZooKeeper.MaxRequest),
 		MaxSessions: c.ZooKeeper.MaxSessions, MaxWatches: c.ZooKeeper.MaxWatches, MaxRate: c.ZooKeeper.MaxRate,
 	}
 	return []view.AppKind{counter.Kind(), etcd.Kind(kv), ledger.Kind(), sql.Kind(functions.Register), zookeeper.Kind(zk)}

@@ -135,6 +135,9 @@ func (p *Port) TLS() (offered, required bool) {
 	return p.tls != nil, p.opts.RequireTLS || p.opts.ClientCA != ""
 }
 
+// MaxClientConnections implements view.Port.
+func (p *Port) MaxClientConnections() int { return p.opts.MaxClientConnections }
+
 // URL returns the address of a port that speaks HTTP, with http:// or https://.
 func (p *Port) URL() string {
 	if p.tls != nil {

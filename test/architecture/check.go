@@ -34,7 +34,8 @@ const (
 	applications = "apps"
 
 	// listen has the ports. Applications get theirs from the node, so only their tests import it.
-	listen = "rpc/listen"
+	listen     = "rpc/listen"
+	listentest = "rpc/listen/listentest"
 
 	// testenv is the one room that all tests may import.
 	testenv = "test/testenv"
@@ -43,14 +44,15 @@ const (
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
 	{dir: "cmd/ledgerd", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "node", "testnet", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
-	{dir: "node", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
+	{dir: "node", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", applications, local, raft, comet}, tests: []string{listentest, "consensus/view/viewtest"}},
 	{dir: listen, imports: []string{"consensus"}},
-	{dir: "rpc", imports: []string{"ledger", "vm", "consensus", listen}, tests: []string{"contracts", local, "consensus/view/viewtest"}},
+	{dir: listentest, imports: []string{listen}, testOnly: true},
+	{dir: "rpc", imports: []string{"ledger", "vm", "consensus", listen}, tests: []string{listentest, "contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
 	{dir: "web"},
-	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen}},
+	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest}},
 	{dir: "testnet", imports: []string{"node", applications, "vm", "ledger", "consensus", "contracts"}},
 
 	{dir: "consensus", tests: []string{applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},

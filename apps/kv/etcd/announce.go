@@ -17,7 +17,7 @@ func (s *server) announce(ctx context.Context) {
 	for {
 		chain := s.site.Segments()
 		if self, isMember := chain[len(chain)-1].Spec.Member(s.site.NodeKey); isMember {
-			urls := []string{s.url(s.address, self.PeerAddress)}
+			urls := []string{s.url(self.PeerAddress)}
 			if slices.Equal(s.Clients(self.String()), urls) {
 				return
 			}
@@ -36,11 +36,11 @@ func (s *server) announce(ctx context.Context) {
 	}
 }
 
-// url returns the URL of a listener. One that listens on all addresses is reached where the other
-// members reach this node.
-func (s *server) url(at net.Addr, peerAddress string) string {
-	scheme := "http://"
-	if s.opts.Cert != "" {
+// url returns the URL of the port. A port on all addresses is reached where the other members
+// reach this node.
+func (s *server) url(peerAddress string) string {
+	at, scheme := s.port.Addr(), "http://"
+	if secure, _ := s.port.TLS(); secure {
 		scheme = "https://"
 	}
 	host, port, err := net.SplitHostPort(at.String())

@@ -3,56 +3,45 @@ package etcd
 import (
 	"cmp"
 	"context"
-	"net"
 	"time"
 
 	"ledgerd/apps/kv"
 	"ledgerd/consensus/view"
 )
 
-// Options are a node's settings of the interface.
+// Options are a node's settings of the interface. Zero means the default.
 type Options struct {
-	// Listen is the address for clients, host:port. Empty: the node serves none.
-	Listen string
-	// Cert and Key are the files of the certificate for TLS, in PEM. Empty: no TLS.
-	Cert, Key string
-	// ClientCA is a file with the certificates that sign those of clients. Empty: clients need
-	// none. The common name of a client's certificate is its user.
-	ClientCA string
-	// Quota is the size of the database in bytes from which on the store accepts only reads and
-	// deletions. Default 2 GiB, as in etcd.
-	Quota int64
-	// CommitInterval is kv.Options.CommitInterval.
-	CommitInterval time.Duration
-	// The limits of one client (IP address), except from this machine. A stream is a call in
-	// progress. The bytes are those of the requests in progress and of the keys of watches.
-	MaxClientConnections int // default 2,500
-	MaxClientStreams     int // default 50,000
-	MaxClientWatches     int // default 50,000
-	MaxClientBytes       int // default 256 MiB
-	// ProgressInterval is the time without events after which a watch that asks for it gets the
-	// revision up to which it is complete. Default 10 minutes, as in etcd.
-	ProgressInterval time.Duration
+	Quota            int64         `setting:"quota,bytes" range:"16MiB..1024GiB" doc:"Size of the database from which on the store accepts only reads and deletions."`
+	CommitInterval   time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
+	ProgressInterval time.Duration `setting:"progress_interval" range:"100ms..1h" doc:"Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."`
+	MaxClientStreams int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
+	MaxClientWatches int           `setting:"max_client_watches" range:"1..1000000" doc:"Watches of one client, except from this machine."`
+	MaxClientBytes   int           `setting:"max_client_bytes,bytes" range:"8MiB..1024GiB" doc:"Size of the requests in progress and of the watched keys of one client, except from this machine."`
+}
+
+// DefaultOptions returns the defaults. Quota and ProgressInterval are etcd's.
+func DefaultOptions() Options {
+	return Options{
+		Quota: 2 << 30, CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
+		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20,
+	}
 }
 
 func (o *Options) ensureDefaults() {
-	o.Quota = cmp.Or(o.Quota, 2<<30)
-	o.MaxClientConnections = cmp.Or(o.MaxClientConnections, 2_500)
-	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, 50_000)
-	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, 50_000)
-	o.MaxClientBytes = cmp.Or(o.MaxClientBytes, 256<<20)
-	o.ProgressInterval = cmp.Or(o.ProgressInterval, 10*time.Minute)
+	d := DefaultOptions()
+	o.Quota = cmp.Or(o.Quota, d.Quota)
+	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
+	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)
+	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, d.MaxClientWatches)
+	o.MaxClientBytes = cmp.Or(o.MaxClientBytes, d.MaxClientBytes)
 }
 
 // Kind declares the key-value store with this interface to a program.
 func Kind(o Options) view.AppKind {
 	o.ensureDefaults()
 	return view.AppKind{
-		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Listen: o.Listen, Metrics: etcdMetrics,
+		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
 		Open: func(site view.AppEnv) (view.App, error) {
-			if _, err := o.tlsConfig(); err != nil {
-				return nil, err
-			}
 			store, err := kv.Open(site.Dir, kv.Options{
 				CommitInterval: o.CommitInterval, Fatal: site.Fatal, Logger: site.Logger, Segments: site.Segments, Registry: site.Registry,
 			})
@@ -72,6 +61,6 @@ type app struct {
 }
 
 // Serve implements view.Listener.
-func (a app) Serve(ctx context.Context, l net.Listener, p *view.Player) error {
-	return newServer(a, p, l).serve(ctx)
+func (a app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
+	return newServer(a, p, port).serve(ctx)
 }

@@ -30,7 +30,7 @@ func (s *server) members() (all []*etcdserverpb.Member) {
 	chain := s.site.Segments()
 	members := chain[len(chain)-1].Spec.Members
 	if len(members) == 0 {
-		return []*etcdserverpb.Member{{ID: s.self(chain).ID, Name: s.site.Name, ClientURLs: []string{s.url(s.address, "")}}}
+		return []*etcdserverpb.Member{{ID: s.self(chain).ID, Name: s.site.Name, ClientURLs: []string{s.url("")}}}
 	}
 	for _, m := range members {
 		one := &etcdserverpb.Member{ID: m.ID, Name: m.String(), ClientURLs: s.Clients(m.String())}

@@ -11,13 +11,13 @@
 // # Files
 //
 //	app.go           the application as a node sees it
-//	listener.go      one port for gRPC and HTTP, with or without TLS
+//	conn.go          what gRPC learns about a connection
 //	server.go        what all services need: proposals, users, headers
 //	errors.go        etcd's errors
 //	keys.go, watch.go, leases.go, users.go, cluster.go, maintenance.go    the services
 //	locks.go         locks and elections, on the services above
 //	interceptor.go   clients that need a leader
-//	limits.go        connections, streams, watches and bytes of each client
+//	limits.go        streams, watches and bytes of each client
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd
 //	announce.go      where clients reach this node

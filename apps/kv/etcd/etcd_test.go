@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -34,13 +33,9 @@ func nowhere(t *testing.T) view.AppEnv {
 }
 
 // node starts a node with a store of its own on a log, and returns a client of it.
-func node(t *testing.T, log *viewtest.Log, o Options, secure ...*tls.Config) *clientv3.Client {
+func node(t *testing.T, log *viewtest.Log, o Options) *clientv3.Client {
 	t.Helper()
-	var config clientv3.Config
-	if len(secure) > 0 {
-		config.TLS = secure[0]
-	}
-	return startNode(t, log, o, nowhere(t)).connect(config)
+	return startNode(t, log, o, nowhere(t)).connect(clientv3.Config{})
 }
 
 func newLog() *viewtest.Log {

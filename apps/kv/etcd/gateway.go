@@ -28,8 +28,11 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"ledgerd/consensus/view"
 )
 
 const (
@@ -50,53 +53,38 @@ const (
 
 // serve serves gRPC and HTTP until ctx ends. The caller may close the store afterwards.
 func (s *server) serve(ctx context.Context) error {
-	l := s.clients
-	config, err := s.opts.tlsConfig()
-	if err != nil {
-		return errors.Join(err, l.Close())
-	}
-	split := &splitter{Listener: l, tls: config, grpc: newQueue(l.Addr()), http: newQueue(l.Addr())}
-	conn, err := grpc.NewClient("passthrough:///", grpc.WithContextDialer(split.grpc.dial),
+	inner := bufconn.Listen(streamWindow) // connects the gateway to the gRPC server
+	conn, err := grpc.NewClient("passthrough:///",
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return inner.DialContext(ctx) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	if err != nil {
-		return errors.Join(err, l.Close())
+		return err
 	}
 	defer conn.Close()
 	observed := s.newMetrics()
 	forget, err := observed.register(s.site.Metrics)
 	if err != nil {
-		return errors.Join(err, l.Close())
+		return err
 	}
 	defer forget()
 	rpc := s.services(observed)
 	handler, err := s.handler(ctx, conn)
 	if err != nil {
-		return errors.Join(err, l.Close())
+		return err
 	}
-	web := &http.Server{Handler: handler, MaxHeaderBytes: maxHeader, ReadHeaderTimeout: handshakeTime, IdleTimeout: 5 * time.Minute}
+	web := &http.Server{Handler: handler, MaxHeaderBytes: maxHeader, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute}
 	running, ctx := errgroup.WithContext(ctx)
-	running.Go(func() error { split.run(); return nil })
-	running.Go(func() error { return unlessClosed(rpc.Serve(split.grpc)) })
-	running.Go(func() error { return unlessClosed(web.Serve(split.http)) })
+	running.Go(func() error { return s.port.ServeWeb(ctx, web, rpc.Serve) })
+	running.Go(func() error { _ = rpc.Serve(inner); return nil }) // only Stop ends it
 	running.Go(func() error { s.announce(ctx); return nil })
 	running.Go(func() error { s.keepLooking(ctx); return nil })
 	<-ctx.Done()
-	web.Close()
-	l.Close()
 	defer time.AfterFunc(stopGrace, func() { close(s.overdue) }).Stop()
 	return s.unlessFailed(func() error {
 		rpc.Stop()
 		s.helpers.Wait()
 		return running.Wait()
 	})
-}
-
-// unlessClosed returns the error of a server, or nil if the server or its listener was closed.
-func unlessClosed(err error) error {
-	if errors.Is(err, net.ErrClosed) || errors.Is(err, http.ErrServerClosed) || errors.Is(err, grpc.ErrServerStopped) {
-		return nil
-	}
-	return err
 }
 
 // unlessFailed runs stop, and waits for it unless the store has failed. Handlers may wait for the
@@ -118,7 +106,7 @@ func (s *server) unlessFailed(stop func() error) error {
 // services returns the gRPC server.
 func (s *server) services(m metrics) *grpc.Server {
 	rpc := grpc.NewServer(
-		grpc.Creds(newFinished()), grpc.WaitForHandlers(true), grpc.MaxHeaderListSize(maxHeader),
+		grpc.Creds(accepted{insecure.NewCredentials(), s}), grpc.WaitForHandlers(true), grpc.MaxHeaderListSize(maxHeader),
 		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
@@ -181,7 +169,7 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 	}
 	// The body is read first, because net/http discards the rest of it at a stream's first answer.
 	call := func(w http.ResponseWriter, r *http.Request) {
-		b := &body{client: s.clients.named(clientName(r.RemoteAddr))}
+		b := &body{client: s.clients.named(view.ClientName(r.RemoteAddr))}
 		defer b.close()
 		err := b.fill(w, r)
 		if err == nil {
@@ -207,7 +195,7 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 	for _, path := range []string{"/health", "/readyz", "/livez"} {
 		mux.HandleFunc("GET "+path, s.health)
 	}
-	return http.NewCrossOriginProtection().Handler(mux), nil
+	return mux, nil
 }
 
 // health answers whether this node serves reads: of the whole log, or with ?serializable=true and

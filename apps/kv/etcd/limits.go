@@ -5,17 +5,15 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
+
+	"ledgerd/consensus/view"
 )
 
 // A resource is what a client may hold only so much of.
@@ -28,177 +26,72 @@ const (
 	resources
 )
 
-// A client is another machine with open connections. Nil is this machine, which has no limits.
-type client struct {
-	name        string
-	connections int // guarded by clients.mu
-	left        [resources]atomic.Int64
-}
-
-// take reports whether the client may hold n more of a resource. If so, give must follow.
-func (c *client) take(r resource, n int) bool {
-	if c != nil && c.left[r].Add(-int64(n)) < 0 {
-		c.give(r, n)
-		return false
-	}
-	return true
-}
-
-func (c *client) give(r resource, n int) {
-	if c != nil {
-		c.left[r].Add(int64(n))
-	}
-}
-
-// clientName returns the IPv4 address in host:port, or the network of an IPv6 address, since a
-// client usually has a whole network. The name of this machine is "".
-func clientName(remote string) string {
-	at, err := netip.ParseAddrPort(remote)
-	address := at.Addr().Unmap()
-	switch {
-	case err != nil || address.IsLoopback():
-		return ""
-	case address.Is4():
-		return address.String()
-	}
-	network, _ := address.WithZone("").Prefix(64)
-	return network.String()
-}
-
-// clients is a listener that knows the client of each connection.
+// clients counts the resources that other machines hold.
 type clients struct {
-	net.Listener
-	opts Options
-
-	received, sent atomic.Int64 // bytes of all connections
+	limits [resources]int
 
 	mu struct {
 		sync.Mutex
-		byName map[string]*client
+		held map[string][resources]int // by view.ClientName; no zeros
 	}
 }
 
-func newClients(l net.Listener, o Options) *clients {
-	all := &clients{Listener: l, opts: o}
-	all.mu.byName = make(map[string]*client)
+func newClients(o Options) *clients {
+	all := &clients{limits: [resources]int{heldStreams: o.MaxClientStreams, heldWatches: o.MaxClientWatches, heldBytes: o.MaxClientBytes}}
+	all.mu.held = make(map[string][resources]int)
 	return all
 }
 
-// Accept implements net.Listener. It closes the connections of a client that has too many.
-func (all *clients) Accept() (net.Conn, error) {
-	for {
-		conn, err := all.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		if c, ok := all.join(clientName(conn.RemoteAddr().String())); ok {
-			return &clientConn{Conn: conn, all: all, from: origin{conn.RemoteAddr(), c}}, nil
-		}
-		conn.Close()
-	}
+// A client is another machine. Nil is this machine, which has no limits.
+type client struct {
+	all  *clients
+	name string
 }
 
-// join counts a connection, unless its client has too many.
-func (all *clients) join(name string) (_ *client, ok bool) {
-	if name == "" {
-		return nil, true
-	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	c := all.mu.byName[name]
-	if c == nil {
-		c = &client{name: name}
-		c.give(heldStreams, all.opts.MaxClientStreams)
-		c.give(heldWatches, all.opts.MaxClientWatches)
-		c.give(heldBytes, all.opts.MaxClientBytes)
-		all.mu.byName[name] = c
-	}
-	if c.connections >= all.opts.MaxClientConnections {
-		return nil, false
-	}
-	c.connections++
-	return c, true
-}
-
-func (all *clients) leave(c *client) {
-	if c == nil {
-		return
-	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if c.connections--; c.connections == 0 {
-		delete(all.mu.byName, c.name)
-	}
-}
-
-// named returns a client by its name. A client that has gone may hold nothing.
 func (all *clients) named(name string) *client {
 	if name == "" {
 		return nil
 	}
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	if c := all.mu.byName[name]; c != nil {
-		return c
-	}
-	return new(client)
+	return &client{all, name}
 }
+
+// take reports whether the client may hold n more of a resource. If so, give must follow.
+func (c *client) take(r resource, n int) bool {
+	if c == nil {
+		return true
+	}
+	c.all.mu.Lock()
+	defer c.all.mu.Unlock()
+	held := c.all.mu.held[c.name]
+	if held[r] += n; held[r] > c.all.limits[r] {
+		return false
+	}
+	if c.all.mu.held[c.name] = held; held == [resources]int{} {
+		delete(c.all.mu.held, c.name)
+	}
+	return true
+}
+
+func (c *client) give(r resource, n int) { c.take(r, -n) }
 
 // clientField is the metadata in which the gateway names its client.
 const clientField = "ledgerd-client"
 
 // nameClient returns the metadata that the gateway adds to a call.
 func nameClient(_ context.Context, r *http.Request) metadata.MD {
-	return metadata.Pairs(clientField, clientName(r.RemoteAddr))
+	return metadata.Pairs(clientField, view.ClientName(r.RemoteAddr))
 }
 
-// of returns the client of a call. Only calls from the gateway need a lock or memory here.
+// of returns the client of a call. Only calls from the gateway allocate here.
 func (all *clients) of(ctx context.Context) *client {
-	if p, ok := peer.FromContext(ctx); ok {
-		if from, ok := p.Addr.(*origin); ok {
-			return from.client
-		}
+	if from := originOf(ctx); from != nil {
+		return from.client
 	}
 	names := metadata.ValueFromIncomingContext(ctx, clientField)
 	if len(names) == 0 {
 		return nil
 	}
 	return all.named(names[len(names)-1]) // earlier values are from the client's own header
-}
-
-// An origin is the remote address of a connection. gRPC hands it to each call.
-type origin struct {
-	net.Addr
-	client *client
-}
-
-// A clientConn counts towards its client's connections until it is closed.
-type clientConn struct {
-	net.Conn
-	all     *clients
-	from    origin
-	closing sync.Once
-}
-
-func (c *clientConn) Read(p []byte) (int, error) {
-	n, err := c.Conn.Read(p)
-	c.all.received.Add(int64(n))
-	return n, err
-}
-
-func (c *clientConn) Write(p []byte) (int, error) {
-	n, err := c.Conn.Write(p)
-	c.all.sent.Add(int64(n))
-	return n, err
-}
-
-// RemoteAddr implements net.Conn.
-func (c *clientConn) RemoteAddr() net.Addr { return &c.from }
-
-// Close implements net.Conn.
-func (c *clientConn) Close() error {
-	c.closing.Do(func() { c.all.leave(c.from.client) })
-	return c.Conn.Close()
 }
 
 // limited registers services whose calls count towards their client's streams. An interceptor would
@@ -222,25 +115,35 @@ func (l limited) RegisterService(original *grpc.ServiceDesc, service any) {
 }
 
 func (l limited) unary(next grpc.MethodHandler) grpc.MethodHandler {
-	return func(service any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
-		c := l.clients.of(ctx)
-		if !c.take(heldStreams, 1) {
-			return nil, rpctypes.ErrGRPCRequestTooManyRequests
-		}
-		defer c.give(heldStreams, 1)
-		return next(service, ctx, decode, intercept)
+	return func(service any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (answer any, err error) {
+		err = l.call(ctx, func() error {
+			answer, err = next(service, ctx, decode, intercept)
+			return err
+		})
+		return answer, err
 	}
 }
 
 func (l limited) stream(next grpc.StreamHandler) grpc.StreamHandler {
 	return func(service any, stream grpc.ServerStream) error {
-		c := l.clients.of(stream.Context())
-		if !c.take(heldStreams, 1) {
-			return rpctypes.ErrGRPCRequestTooManyRequests
-		}
-		defer c.give(heldStreams, 1)
-		return next(service, stream)
+		return l.call(stream.Context(), func() error { return next(service, stream) })
 	}
+}
+
+// call counts a call, and protects its connection from eviction, while serve runs.
+func (l limited) call(ctx context.Context, serve func() error) error {
+	c := l.clients.of(ctx)
+	if !c.take(heldStreams, 1) {
+		return rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	defer c.give(heldStreams, 1)
+	if from := originOf(ctx); from != nil {
+		if err := from.conn.Hold(); err != nil {
+			return err
+		}
+		defer from.conn.Release()
+	}
+	return serve()
 }
 
 // maxBody is the number of bytes of a request in JSON. Base64 adds a third to keys and values.

@@ -3,9 +3,7 @@ package etcd
 import (
 	"context"
 	"encoding/base64"
-	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -16,6 +14,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
+
+	"ledgerd/consensus/view"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
 )
 
 const (
@@ -28,39 +30,20 @@ const (
 // connectFrom returns a client that has connected from an IP address.
 func (n *testNode) connectFrom(ip string) *clientv3.Client {
 	n.t.Helper()
-	n.from(ip)
+	n.port.From(ip)
 	c := n.connect(clientv3.Config{})
 	require.NoError(n.t, second(c.Get(soon(n.t), "a")))
 	return c
 }
 
-func TestClientName(t *testing.T) {
-	for remote, want := range map[string]string{
-		"127.0.0.2:1": "", "[::1]:1": "", "192.0.2.1:1": "192.0.2.1", "[::ffff:192.0.2.1]:1": "192.0.2.1", "[2001:db8::7]:1": "2001:db8::/64",
-	} {
-		require.Equal(t, want, clientName(remote), remote)
-	}
-}
-
-func TestConnectionLimit(t *testing.T) {
-	n := startNode(t, newLog(), Options{MaxClientConnections: 2}, nowhere(t))
-	served := func() bool {
-		conn, err := net.Dial("tcp", n.listener.Addr().String())
-		require.NoError(t, err)
-		defer conn.Close()
-		fmt.Fprint(conn, "GET /version HTTP/1.0\r\n\r\n")
-		answer, _ := io.ReadAll(conn)
-		return len(answer) > 0
-	}
-	first := n.connectFrom(greedy)
-	n.connectFrom(greedy)
-	require.False(t, served())
-	for _, ip := range []string{modest, local, local, local} {
-		n.connectFrom(ip)
-	}
-	n.from(greedy)
-	first.Close()
-	eventually(t, "a closed connection does not count", served)
+// TestEviction: at the limit, a new connection replaces an idle one, and never one with a watch.
+func TestEviction(t *testing.T) {
+	n := startNodeOn(t, listentest.Open(t, listen.Options{MaxConnections: 2}), newLog(), Options{}, nowhere(t))
+	w := openWatch(t, n.connectFrom(local))
+	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("a")})
+	n.connectFrom(local)
+	require.NoError(t, second(n.connectFrom(local).Put(soon(t), "a", "v")))
+	require.Len(t, w.next().Events, 1)
 }
 
 // TestStreamLimit: the calls of a client count together, on all its connections and protocols.
@@ -161,13 +144,15 @@ func TestBodyLimit(t *testing.T) {
 	require.Contains(t, string(text), "etcdserver: request is too large")
 }
 
+type idle struct{ view.Conn }
+
+func (idle) Hold() error { return nil }
+func (idle) Release()    {}
+
 // TestLimitsAllocateNothing: puts and gets pass the limits.
 func TestLimitsAllocateNothing(t *testing.T) {
-	o := Options{}
-	o.ensureDefaults()
-	s := &server{clients: newClients(nil, o)}
-	c, _ := s.clients.join(greedy)
-	ctx, r := peer.NewContext(t.Context(), &peer.Peer{Addr: &origin{client: c}}), &etcdserverpb.PutRequest{Key: []byte("k")}
+	s := &server{clients: newClients(DefaultOptions())}
+	ctx, r := peer.NewContext(t.Context(), &peer.Peer{Addr: &origin{conn: idle{}, client: s.clients.named(greedy)}}), &etcdserverpb.PutRequest{Key: []byte("k")}
 	call := limited{clients: s.clients}.unary(func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		return s.unary(ctx, r, nil, func(context.Context, any) (any, error) { return nil, nil })
 	})

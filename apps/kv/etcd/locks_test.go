@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"ledgerd/test/testenv"
+
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -49,7 +51,7 @@ func overJSON(n *testNode, token string) caller {
 	}
 	return caller{
 		call: func(ctx context.Context, method string, r, resp proto.Message) error {
-			url := "http://" + n.listener.Addr().String() + "/v3/" + paths[method]
+			url := "http://" + n.port.Addr().String() + "/v3/" + paths[method]
 			request, _ := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewBufferString(protojson.Format(r)))
 			request.Header.Set("Authorization", token)
 			answer, err := http.DefaultClient.Do(request)
@@ -100,13 +102,12 @@ func TestLockServices(t *testing.T) {
 		refused(t, overGRPC(t, nobody), "user name is empty")
 	})
 	t.Run("certificates", func(t *testing.T) {
-		ca := newAuthority(t)
-		ca.sign("server", ca)
-		n := startNode(t, newLog(), Options{Cert: ca.path("server.pem"), Key: ca.path("server.key"), ClientCA: ca.path("ca.pem")}, nowhere(t))
-		root := n.connect(clientv3.Config{TLS: ca.client("root")})
+		ca := testenv.NewAuthority(t)
+		n := startSecureNode(t, ca)
+		root := n.connect(clientv3.Config{TLS: ca.Client("root")})
 		enableAuth(t, root)
 		lockAndElect(t, root, overGRPC(t, root))
-		refused(t, overGRPC(t, n.connect(clientv3.Config{TLS: ca.client("eve")})), "permission denied")
+		refused(t, overGRPC(t, n.connect(clientv3.Config{TLS: ca.Client("eve")})), "permission denied")
 	})
 }
 

@@ -47,8 +47,8 @@ func (s *server) newMetrics() metrics {
 		gauge("etcd_server_proposals_pending", "Commands of clients that wait for the log.", func() float64 { return float64(s.pending.Load()) }),
 		counter("etcd_server_proposals_failed_total", "Commands of clients that the log has refused, or not answered in time.", s.failed.Load),
 		counter("etcd_server_leader_changes_seen_total", "Leaders that this node has seen, except under Byzantine engines.", s.leaderChanges.Load),
-		counter("etcd_network_client_grpc_received_bytes_total", "Bytes from clients, JSON included.", s.clients.received.Load),
-		counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to clients, JSON included.", s.clients.sent.Load),
+		counter("etcd_network_client_grpc_received_bytes_total", "Bytes from clients, JSON included.", s.received.Load),
+		counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to clients, JSON included.", s.sent.Load),
 	}}
 }
 

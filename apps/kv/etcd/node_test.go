@@ -4,11 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,29 +19,40 @@ import (
 	"ledgerd/apps/kv"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
+	"ledgerd/test/testenv"
 )
 
 // A testNode serves a store until the end of a test.
 type testNode struct {
 	app
 	t        *testing.T
-	listener *disguising
+	port     listentest.Port
 	stop     func() error // ends Serve and returns its result
 	stopHost func()
 }
 
 func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppEnv) *testNode {
+	return startNodeOn(t, listentest.Open(t, listen.Options{}), log, o, site)
+}
+
+// startSecureNode starts a node whose clients need certificates from ca.
+func startSecureNode(t *testing.T, ca *testenv.Authority) *testNode {
+	cert, key := ca.Issue("server")
+	return startNodeOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), Options{}, nowhere(t))
+}
+
+func startNodeOn(t *testing.T, port listentest.Port, log *viewtest.Log, o Options, site view.AppEnv) *testNode {
 	t.Helper()
 	site.Segments = log.Segments
 	opened, err := Kind(o).Open(site)
 	require.NoError(t, err)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	n := &testNode{app: opened.(app), t: t, listener: &disguising{Listener: l}}
+	n := &testNode{app: opened.(app), t: t, port: port}
 	player, stopHost := viewtest.Play(t, log, kv.App, n.app, false)
 	ctx, cancel := context.WithCancel(context.Background())
 	served := make(chan error, 1)
-	go func() { served <- n.Serve(ctx, n.listener, player) }()
+	go func() { served <- n.Serve(ctx, n.port, player) }()
 	n.stop, n.stopHost = sync.OnceValue(func() error { cancel(); return <-served }), stopHost
 	t.Cleanup(func() {
 		require.NoError(t, n.stop())
@@ -57,7 +66,7 @@ func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppEnv) *te
 
 func (n *testNode) connect(config clientv3.Config) *clientv3.Client {
 	n.t.Helper()
-	config.Endpoints, config.DialTimeout, config.Logger = []string{n.listener.Addr().String()}, time.Minute, zap.NewNop()
+	config.Endpoints, config.DialTimeout, config.Logger = []string{n.port.Addr().String()}, time.Minute, zap.NewNop()
 	client, err := clientv3.New(config)
 	require.NoError(n.t, err)
 	n.t.Cleanup(func() { client.Close() })
@@ -67,7 +76,7 @@ func (n *testNode) connect(config clientv3.Config) *clientv3.Client {
 // post calls the gateway on a new connection. The header is pairs of a name and a value.
 func (n *testNode) post(path string, body io.Reader, header ...string) *http.Response {
 	n.t.Helper()
-	r, err := http.NewRequestWithContext(soon(n.t), http.MethodPost, "http://"+n.listener.Addr().String()+path, body)
+	r, err := http.NewRequestWithContext(soon(n.t), http.MethodPost, "http://"+n.port.Addr().String()+path, body)
 	require.NoError(n.t, err)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
@@ -89,30 +98,6 @@ func (n *testNode) stream(path, body string, header ...string) func(into proto.M
 		require.NoError(n.t, protojson.Unmarshal(message.Result, into))
 	}
 }
-
-// from makes later connections come from an IP address.
-func (n *testNode) from(ip string) { n.listener.from.Store(&net.TCPAddr{IP: net.ParseIP(ip), Port: 1}) }
-
-// A disguising listener gives its connections another remote address.
-type disguising struct {
-	net.Listener
-	from atomic.Pointer[net.TCPAddr] // nil: the true address
-}
-
-func (d *disguising) Accept() (net.Conn, error) {
-	conn, err := d.Listener.Accept()
-	if from := d.from.Load(); err == nil && from != nil {
-		return disguised{conn, from}, nil
-	}
-	return conn, err
-}
-
-type disguised struct {
-	net.Conn
-	from net.Addr
-}
-
-func (d disguised) RemoteAddr() net.Addr { return d.from }
 
 // soon returns a context that ends the wait for an answer that never comes.
 func soon(t *testing.T) context.Context {

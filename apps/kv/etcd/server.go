@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,7 +31,7 @@ const (
 type server struct {
 	app
 	player   *view.Player
-	address  net.Addr // of the listener
+	port     view.Port
 	clients  *clients
 	quota    storage.Quota
 	standing atomic.Pointer[standing]
@@ -43,10 +42,11 @@ type server struct {
 	lastLeader      atomic.Uint64
 	leaderChanges   atomic.Int64
 	pending, failed atomic.Int64 // proposals
+	received, sent  atomic.Int64 // bytes of all calls
 }
 
-func newServer(a app, p *view.Player, l net.Listener) *server {
-	s := &server{app: a, player: p, address: l.Addr(), clients: newClients(l, a.opts), overdue: make(chan struct{})}
+func newServer(a app, p *view.Player, port view.Port) *server {
+	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{})}
 	s.quota = storage.NewBackendQuota(quiet, a.opts.Quota, a.Backend(), kv.App)
 	s.look()
 	return s
@@ -183,8 +183,8 @@ func (s *server) user(ctx context.Context) (user *auth.AuthInfo, err error) {
 	if s.Users().IsAuthEnabled() {
 		if token, found := tokenOf(ctx); found {
 			user, err = s.owner(ctx, token)
-		} else if s.opts.ClientCA != "" {
-			user = s.Users().AuthInfoFromTLS(ctx)
+		} else {
+			user = s.Users().AuthInfoFromTLS(ctx) // nil without a verified certificate
 		}
 	}
 	if user == nil {

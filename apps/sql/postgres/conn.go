@@ -2,24 +2,23 @@ package postgres
 
 import (
 	"errors"
-	"net"
 	"os"
 	"sync"
 	"time"
+
+	"ledgerd/consensus/view"
 )
 
 // A watchedConn notices that the client disconnects while nobody reads: while a statement runs.
 // What the client sends meanwhile is kept for the next Read.
 type watchedConn struct {
-	net.Conn
+	view.Conn
 	early []byte // read, but not yet returned by Read
 	err   error  // returned after early
 }
 
 // maxEarly is the number of bytes that a client may send ahead while it is watched.
 const maxEarly = 64 << 10
-
-func newWatchedConn(c net.Conn) *watchedConn { return &watchedConn{Conn: c} }
 
 // Read implements net.Conn.
 func (c *watchedConn) Read(b []byte) (int, error) {

@@ -9,10 +9,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
 )
 
 // serveRoles starts a server with roles such as "anna max_rows=5", and returns their URLs by name.
+// The server allows three connections.
 func serveRoles(t *testing.T, change func(*Options), roles ...string) map[string]string {
 	var file []byte
 	passwords := make(map[string]string)
@@ -22,7 +24,7 @@ func serveRoles(t *testing.T, change func(*Options), roles ...string) map[string
 		file, passwords[fields[0]], err = AddRole(file, fields[0], fields[1:]...)
 		require.NoError(t, err)
 	}
-	url := serve(t, func(o *Options) { o.Roles = file; change(o) })
+	url := serveOn(t, listen.Options{MaxConnections: 3}, func(o *Options) { o.Roles = file; change(o) })
 	urls := make(map[string]string)
 	for name, password := range passwords {
 		urls[name] = strings.Replace(url, "tester@", name+":"+password+"@", 1)
@@ -54,7 +56,7 @@ func TestRoleTimeout(t *testing.T) {
 }
 
 func TestRoleConnections(t *testing.T) {
-	urls := serveRoles(t, func(o *Options) { o.MaxConnections = 3 }, "one max_connections=1", "many max_connections=9")
+	urls := serveRoles(t, func(*Options) {}, "one max_connections=1", "many max_connections=9")
 	connect(t, urls["many"])
 	c := connect(t, urls["one"])
 	require.Equal(t, "rolconnlimit:int4\n9\n1\n", perform(t, c, "SELECT rolconnlimit FROM pg_roles ORDER BY rolname"))

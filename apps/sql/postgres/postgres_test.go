@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
-	"net"
 	"os"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -21,6 +21,8 @@ import (
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
 )
 
 // emptyLedger has nothing but a genesis block. The methods that it does not have are not called.
@@ -58,26 +60,29 @@ func (emptyLedger) Position(*types.Header) (consensus.LSN, consensus.Epoch, bool
 
 // serve starts a server on a free port, and returns the URL for its clients.
 func serve(t testing.TB, change func(*Options)) string {
+	return serveOn(t, listen.Options{}, change)
+}
+
+func serveOn(t testing.TB, front listen.Options, change func(*Options)) string {
 	t.Helper()
 	opts := Options{
 		Database: func() Database { return nil }, Sync: func(context.Context) error { return nil }, Changed: func() <-chan struct{} { return nil },
 		Chain: chain.New(chain.Sources{
 			Ledger: emptyLedger{}, Events: func() ([]chain.Event, uint64) { return nil, 1 }, Applications: func() []chain.Application { return nil },
 		}),
-		MaxConnections: 10, Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test",
+		Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test",
 	}
 	if change != nil {
 		change(&opts)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	port := listentest.Open(t, front)
 	server, err := New(opts)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(ctx, l) }()
-	t.Cleanup(func() { cancel(); require.NoError(t, <-ended) })
-	return "postgres://tester@" + l.Addr().String() + "/ledger?sslmode=disable"
+	var serving sync.WaitGroup
+	serving.Go(func() { server.Serve(ctx, port) })
+	t.Cleanup(func() { cancel(); serving.Wait() })
+	return "postgres://tester@" + port.Addr().String() + "/ledger?sslmode=disable"
 }
 
 // TestStop stops a server while a client is idle.

@@ -3,12 +3,9 @@ package postgres
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"log/slog"
-	"net"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -18,6 +15,7 @@ import (
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // A Database has the tables that clients can change.
@@ -49,16 +47,19 @@ type Options struct {
 	// Changed returns a channel that is closed when the chain has a new block.
 	Changed func() <-chan struct{}
 
-	Roles   []byte      // a file of roles (AddRole); nil: everybody on this machine may connect
-	TLS     *tls.Config // nil: no TLS
-	Version string      // of the program
+	Roles   []byte // a file of roles (AddRole); nil: everybody on this machine may connect
+	Version string // of the program
+	Logger  *slog.Logger
 
-	// A role may have its own Timeout, MaxMemory and MaxRows.
-	MaxConnections int
-	Timeout        time.Duration // of a statement
-	MaxMemory      int64         // of a session, in bytes, with temporary tables and sorting
-	MaxRows        int64         // of a result
-	Logger         *slog.Logger
+	// A role may have its own limits.
+	Timeout   time.Duration `setting:"timeout" range:"10ms..24h" doc:"Time of one statement. A client can lower it with statement_timeout."`
+	MaxMemory int64         `setting:"max_memory,bytes" range:"8MiB..2GiB" doc:"Memory of one client's statements, with everything that they sort or keep for a while."`
+	MaxRows   int64         `setting:"max_rows" range:"1..1000000000000" doc:"Rows of one result."`
+}
+
+// DefaultOptions returns the default limits.
+func DefaultOptions() Options {
+	return Options{Timeout: time.Minute, MaxMemory: 256 << 20, MaxRows: 10_000_000}
 }
 
 // A Server serves clients. Serve may be called once.
@@ -75,7 +76,7 @@ type Server struct {
 	}
 }
 
-// New returns a server. The error is that of a damaged file of roles.
+// New returns a server. It returns an error if Options.Roles cannot be parsed.
 func New(opts Options) (*Server, error) {
 	if opts.Logger == nil {
 		opts.Logger = slog.New(slog.DiscardHandler)
@@ -90,44 +91,19 @@ func New(opts Options) (*Server, error) {
 	return s, err
 }
 
-// Serve accepts connections until ctx ends, and returns after the last one is closed.
-func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	ctx, cancel := context.WithCancel(ctx)
-	var sessions sync.WaitGroup
-	defer sessions.Wait()
-	defer cancel()
-	stop := context.AfterFunc(ctx, func() { l.Close() })
-	defer stop()
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			if ctx.Err() != nil {
-				return nil
-			}
-			return err
-		}
-		sessions.Go(func() { s.handle(ctx, conn) })
-	}
+// Serve serves the clients of a port until ctx ends, and returns after the last session has ended.
+func (s *Server) Serve(ctx context.Context, port view.Port) {
+	port.ServePlain(ctx, func(conn view.Conn) { s.handle(ctx, port, conn) })
 }
 
-// Limits of a client that has not logged in yet.
-const (
-	startTime          = 30 * time.Second
-	maxStrangerMessage = 16 << 10 // bytes
-)
+// maxStrangerMessage is the size in bytes of the largest message before the login.
+const maxStrangerMessage = 16 << 10
 
-func (s *Server) handle(ctx context.Context, conn net.Conn) {
+func (s *Server) handle(ctx context.Context, port view.Port, conn view.Conn) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })() // an idle session waits for its client
-	defer func() {
-		if p := recover(); p != nil {
-			s.opts.Logger.Error("session failed", "client", conn.RemoteAddr(), "err", p, "stack", string(debug.Stack()))
-		}
-	}()
-	_ = conn.SetDeadline(time.Now().Add(startTime))
-	c, err := s.open(ctx, cancel, conn)
+	c, err := s.open(ctx, cancel, port, conn)
 	if c == nil {
 		if err != nil {
 			s.opts.Logger.Debug("connection refused", "client", conn.RemoteAddr(), "err", err)
@@ -136,48 +112,54 @@ func (s *Server) handle(ctx context.Context, conn net.Conn) {
 	}
 	defer s.remove(c)
 	defer c.close()
-	_ = conn.SetDeadline(time.Time{})
 	if err := c.run(); err != nil {
 		s.opts.Logger.Debug("session ended", "client", conn.RemoteAddr(), "err", err)
 	}
 }
 
 // open does what comes before the first statement. The session is nil if there is none.
-func (s *Server) open(ctx context.Context, cancel context.CancelFunc, raw net.Conn) (*session, error) {
-	watched := newWatchedConn(raw)
-	var conn net.Conn = watched
-	backend := newBackend(conn)
+func (s *Server) open(ctx context.Context, cancel context.CancelFunc, port view.Port, conn view.Conn) (*session, error) {
+	offered, required := port.TLS()
+	watched := &watchedConn{Conn: conn}
+	backend := newBackend(watched)
 	for {
 		message, err := backend.ReceiveStartupMessage()
 		if err != nil {
 			return nil, err
 		}
 		switch m := message.(type) {
-		case *pgproto3.CancelRequest:
+		case *pgproto3.CancelRequest: // older clients send it without TLS
 			s.cancelStatement(m)
 			return nil, nil
+		case *pgproto3.StartupMessage:
+			if required && watched.TLS() == nil {
+				return nil, refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
+			}
+			return s.begin(ctx, cancel, watched, backend, m.Parameters)
 		case *pgproto3.SSLRequest:
-			if s.opts.TLS == nil {
-				if _, err := conn.Write([]byte("N")); err != nil {
+			if offered && watched.TLS() == nil {
+				if _, err := conn.Write([]byte("S")); err != nil {
 					return nil, err
 				}
+				if watched.Conn, err = conn.StartTLS(); err != nil {
+					return nil, err
+				}
+				backend = newBackend(watched) // drops what was sent before the handshake
 				continue
 			}
-			if _, err := conn.Write([]byte("S")); err != nil {
-				return nil, err
-			}
-			conn = tls.Server(watched, s.opts.TLS)
-			backend = newBackend(conn)
-		case *pgproto3.GSSEncRequest:
-			if _, err := conn.Write([]byte("N")); err != nil {
-				return nil, err
-			}
-		case *pgproto3.StartupMessage:
-			return s.begin(ctx, cancel, watched, backend, m.Parameters)
-		default:
-			return nil, errors.New("unexpected first message")
+		}
+		if _, err := watched.Write([]byte("N")); err != nil { // this encryption is not available
+			return nil, err
 		}
 	}
+}
+
+// refuse sends the error that ends a login, and returns it.
+func refuse(backend *backend, err error) error {
+	refusal := asError(err)
+	refusal.Fatal = true
+	backend.Send(messageOf(refusal))
+	return errors.Join(err, backend.Flush())
 }
 
 // begin authenticates a client and opens its session.
@@ -190,13 +172,10 @@ func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *wat
 	}
 	if err == nil {
 		c.end = cancel
-		err = s.add(c)
+		err = s.add(c, conn.Conn)
 	}
 	if err != nil {
-		refusal := asError(err)
-		refusal.Fatal = true
-		backend.Send(messageOf(refusal))
-		err = errors.Join(err, backend.Flush())
+		err = refuse(backend, err)
 		if c != nil {
 			c.close() // which may end the connection
 		}
@@ -206,18 +185,18 @@ func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *wat
 	return c, nil
 }
 
-func (s *Server) add(c *session) error {
+func (s *Server) add(c *session, conn view.Conn) error {
 	var secret [4]byte
 	if _, err := rand.Read(secret[:]); err != nil {
 		return err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.mu.sessions) >= s.opts.MaxConnections {
-		return dialect.Errorf(dialect.TooManyConnections, "sorry, too many clients already")
-	}
 	if most := c.role.limits.connections; most > 0 && s.sessionsOf(c.role) >= most {
 		return dialect.Errorf(dialect.TooManyConnections, "too many connections for role %q", c.role.name)
+	}
+	if conn.Hold() != nil {
+		return dialect.Errorf(dialect.TooManyConnections, "sorry, too many clients already")
 	}
 	s.mu.last++
 	c.id, c.secret = s.mu.last, binary.BigEndian.Uint32(secret[:])

@@ -2,12 +2,7 @@ package postgres
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"math/big"
 	"net"
 	"strings"
 	"testing"
@@ -19,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/rpc/listen"
+	"ledgerd/test/testenv"
 )
 
 // endless runs until it is stopped.
@@ -91,7 +88,7 @@ func TestCancel(t *testing.T) {
 
 // TestDisconnect: the statement of a client that is gone ends, so the only place is free again.
 func TestDisconnect(t *testing.T) {
-	url := serve(t, func(o *Options) { o.MaxConnections = 1 })
+	url := serveOn(t, listen.Options{MaxConnections: 1}, nil)
 	c := connect(t, url)
 	c.Exec(t.Context(), endless)
 	_, err := pgconn.Connect(t.Context(), url)
@@ -168,14 +165,9 @@ func TestVerifier(t *testing.T) {
 }
 
 func TestTLS(t *testing.T) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}
-	raw, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	require.NoError(t, err)
-	url := serve(t, func(o *Options) {
-		o.TLS = &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{raw}, PrivateKey: key}}, MinVersion: tls.VersionTLS12}
-	})
+	cert, key := testenv.NewAuthority(t).Issue("server")
+	url := serveOn(t, listen.Options{Cert: cert, Key: key}, nil)
+	works(t, connect(t, url), "SELECT 1") // TLS is optional
 	c := connect(t, strings.Replace(url, "disable", "require", 1))
 	require.IsType(t, new(tls.Conn), c.Conn())
 	works(t, c, "SELECT 1")

@@ -1,49 +1,19 @@
 package server
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"io"
-	"math/big"
 	"net"
-	"os"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
+	"ledgerd/test/testenv"
 )
-
-// certificate writes a certificate that signs itself, and its key, and returns both for TLS.
-func certificate(t *testing.T) (certFile, keyFile string, config *tls.Config) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	require.NoError(t, err)
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "alice", Organization: []string{"Bank"}}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour), BasicConstraintsValid: true, IsCA: true,
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	require.NoError(t, err)
-	secret, err := x509.MarshalPKCS8PrivateKey(key)
-	require.NoError(t, err)
-	certFile, keyFile = filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "key.pem")
-	require.NoError(t, os.WriteFile(certFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), 0o600))
-	require.NoError(t, os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: secret}), 0o600))
-	cert, err := tls.LoadX509KeyPair(certFile, keyFile)
-	require.NoError(t, err)
-	config = &tls.Config{RootCAs: x509.NewCertPool(), Certificates: []tls.Certificate{cert}}
-	config.RootCAs.AddCert(cert.Leaf)
-	return certFile, keyFile, config
-}
 
 // creatingFor creates a node with an ACL of one id.
 func creatingFor(path string, id jute.ID) func(*jute.Writer) {
@@ -55,28 +25,19 @@ func creatingFor(path string, id jute.ID) func(*jute.Writer) {
 	}
 }
 
-// TestCertificates: the subject of a client's certificate is its id. Without a certificate there is
-// no connection.
+// TestCertificates: the subject of a client's certificate is its id.
 func TestCertificates(t *testing.T) {
-	certFile, keyFile, config := certificate(t)
-	address := node(t, newLog(), Options{Cert: certFile, Key: keyFile, ClientCA: certFile})
-	conn, err := tls.Dial("tcp", address, config)
+	ca := testenv.NewAuthority(t)
+	cert, key := ca.Issue("server")
+	_, address := startOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), Options{})
+	conn, err := tls.Dial("tcp", address, ca.Client("alice"))
 	require.NoError(t, err)
 	c := greet(t, conn, nil)
 	code, _ := c.call(jute.OpCreate, creatingFor("/mine", jute.ID{Scheme: "auth"}))
 	require.Equal(t, jute.OK, code)
 	code, r := c.call(jute.OpGetACL, naming("/mine"))
 	require.Equal(t, jute.OK, code)
-	require.Equal(t, []jute.ACL{{Perms: jute.PermAll, ID: jute.ID{Scheme: "x509", ID: "CN=alice,O=Bank"}}}, r.ACLs())
-
-	stranger, err := tls.Dial("tcp", address, &tls.Config{RootCAs: config.RootCAs})
-	if err == nil { // in TLS 1.3, the refusal comes after the handshake
-		_, err = stranger.Read(make([]byte, 1))
-		stranger.Close()
-	}
-	require.Error(t, err)
-	_, err = Kind(Options{Cert: "missing.pem", Key: "missing.key"}).Open(view.AppEnv{})
-	require.ErrorContains(t, err, "missing.pem")
+	require.Equal(t, []jute.ACL{{Perms: jute.PermAll, ID: jute.ID{Scheme: "x509", ID: "CN=alice"}}}, r.ACLs())
 }
 
 func authenticating(user string) func(*jute.Writer) {

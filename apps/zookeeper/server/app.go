@@ -3,8 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
-	"net"
 	"sync/atomic"
 	"time"
 
@@ -12,54 +10,45 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Options are a node's settings of the interface.
+// Options are a node's settings of the interface. Zero means the default.
 type Options struct {
-	// Listen is the address for clients, host:port. Empty: the node serves none.
-	Listen string
-	// Cert and Key are the files of the certificate for TLS, in PEM. Empty: no TLS.
-	Cert, Key string
-	// ClientCA is a file with the certificates that sign those of clients. Empty: clients need
-	// none. The subject of a client's certificate is its id in the scheme x509.
-	ClientCA string
-	// SuperDigest is the id of a user who may do everything, as user:BASE64(SHA1(user:password)).
-	// Empty: there is none.
-	SuperDigest string
-	// MinTimeout and MaxTimeout bound the timeout of a session. Default 4 s and 40 s.
-	MinTimeout, MaxTimeout time.Duration
-	// MaxRequest is the length of a request, and so of a node's data. Default 1 MiB - 1, as in
-	// ZooKeeper (jute.maxbuffer).
-	MaxRequest int
-	// MaxClientConnections is the number of connections of one client (IP address), except from
-	// this machine. Default 60, as in ZooKeeper.
-	MaxClientConnections int
-	// MaxSessions is the number of sessions of all nodes from which on this node opens none.
-	// Default 100,000.
-	MaxSessions int
-	// MaxWatches is the number of watches of one connection. Default 100,000.
-	MaxWatches int
-	// MaxRate is the number of requests that a connection may send in a second. Further ones wait.
-	// Default: no limit.
-	MaxRate int
+	SuperDigest string        `setting:"super_digest" doc:"User who may do everything, as USER:BASE64(SHA1(USER:PASSWORD)); \"\" for none."`
+	MinTimeout  time.Duration `setting:"min_timeout" range:"4s..1h" doc:"Shortest timeout of a session."`
+	MaxTimeout  time.Duration `setting:"max_timeout" range:"4s..24h" doc:"Longest timeout of a session."`
+	// A request must fit into a record of the log, which has 2 MiB.
+	MaxRequest  int `setting:"max_request,bytes" range:"1KiB..1536KiB" doc:"Largest request, and so the largest node (jute.maxbuffer)."`
+	MaxSessions int `setting:"max_sessions" range:"1..10000000" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
+	MaxWatches  int `setting:"max_watches" range:"1..10000000" doc:"Watches of one connection."`
+	MaxRate     int `setting:"max_rate" range:"0..10000000" doc:"Requests of one connection in a second; further ones wait. 0 for no limit."`
+}
+
+// DefaultOptions returns the defaults. The timeouts and MaxRequest are ZooKeeper's.
+func DefaultOptions() Options {
+	return Options{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000, MaxWatches: 100_000}
+}
+
+// CheckSettings reports timeouts in the wrong order.
+func (o Options) CheckSettings(bad func(key, format string, args ...any)) {
+	if o.MaxTimeout < o.MinTimeout {
+		bad("max_timeout", "%v is less than min_timeout (%v)", o.MaxTimeout, o.MinTimeout)
+	}
 }
 
 func (o *Options) ensureDefaults() {
-	o.MinTimeout = cmp.Or(o.MinTimeout, 4*time.Second)
-	o.MaxTimeout = cmp.Or(o.MaxTimeout, 40*time.Second)
-	o.MaxRequest = cmp.Or(o.MaxRequest, 1<<20-1)
-	o.MaxClientConnections = cmp.Or(o.MaxClientConnections, 60)
-	o.MaxSessions = cmp.Or(o.MaxSessions, 100_000)
-	o.MaxWatches = cmp.Or(o.MaxWatches, 100_000)
+	d := DefaultOptions()
+	o.MinTimeout = cmp.Or(o.MinTimeout, d.MinTimeout)
+	o.MaxTimeout = cmp.Or(o.MaxTimeout, d.MaxTimeout)
+	o.MaxRequest = cmp.Or(o.MaxRequest, d.MaxRequest)
+	o.MaxSessions = cmp.Or(o.MaxSessions, d.MaxSessions)
+	o.MaxWatches = cmp.Or(o.MaxWatches, d.MaxWatches)
 }
 
 // Kind declares the ZooKeeper tree with this interface to a program.
 func Kind(o Options) view.AppKind {
 	o.ensureDefaults()
 	return view.AppKind{
-		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Listen: o.Listen, Path: adminPath,
+		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Open: func(site view.AppEnv) (view.App, error) {
-			if _, err := o.tlsConfig(); err != nil {
-				return nil, err
-			}
 			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {
 				return nil, err
@@ -78,17 +67,9 @@ type app struct {
 }
 
 // Serve implements view.Listener.
-func (a app) Serve(ctx context.Context, l net.Listener, p *view.Player) error {
-	s, err := newServer(a, p)
-	if err != nil {
-		l.Close()
-		return err
-	}
+func (a app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
+	s := newServer(a, p, port)
 	a.serving.Store(s)
 	defer a.serving.Store(nil)
-	return s.serve(ctx, l)
-}
-
-func (o Options) tlsConfig() (*tls.Config, error) {
-	return view.TLSFiles{Cert: o.Cert, Key: o.Key, ClientCA: o.ClientCA}.Config()
+	return s.serve(ctx)
 }

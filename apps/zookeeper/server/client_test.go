@@ -18,6 +18,8 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
 )
 
 func newLog() *viewtest.Log {
@@ -33,6 +35,10 @@ func node(t *testing.T, log *viewtest.Log, o Options) string {
 }
 
 func start(t *testing.T, log *viewtest.Log, o Options) (app, string) {
+	return startOn(t, listentest.Open(t, listen.Options{}), log, o)
+}
+
+func startOn(t *testing.T, port view.Port, log *viewtest.Log, o Options) (app, string) {
 	t.Helper()
 	opened, err := Kind(o).Open(view.AppEnv{
 		FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(slog.DiscardHandler),
@@ -41,18 +47,16 @@ func start(t *testing.T, log *viewtest.Log, o Options) (app, string) {
 	require.NoError(t, err)
 	a := opened.(app)
 	player, stopHost := viewtest.Play(t, log, zookeeper.App, a, false)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
 	ctx, stop := context.WithCancel(context.Background())
 	served := make(chan error, 1)
-	go func() { served <- a.Serve(ctx, l, player) }()
+	go func() { served <- a.Serve(ctx, port, player) }()
 	t.Cleanup(func() {
 		stop()
 		require.NoError(t, <-served)
 		stopHost()
 		require.NoError(t, a.Close())
 	})
-	return a, l.Addr().String()
+	return a, port.Addr().String()
 }
 
 // A client speaks the protocol packet by packet.

@@ -2,16 +2,15 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"net"
-	"runtime/debug"
 	"sync/atomic"
 	"time"
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/view"
 )
 
 // What the other nodes know of a client.
@@ -24,12 +23,10 @@ const (
 // A conn is a connection of a client.
 type conn struct {
 	*server
-	net.Conn
-	id    uint64 // in commands
-	host  string
-	local bool // from this machine
-	in    input
-	out   output
+	view.Conn
+	id  uint64 // in commands
+	in  input
+	out output
 
 	ids   atomic.Pointer[[]jute.ID] // of the client; Notify reads them, too
 	heard atomic.Int64              // server.clock of the last request
@@ -49,42 +46,19 @@ type conn struct {
 // errEnd means that the client has ended its session.
 var errEnd = errors.New("end of the session")
 
-func (s *server) serveConn(ctx context.Context, accepted net.Conn) {
-	defer accepted.Close()
+func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
 	c := &conn{server: s, Conn: accepted, id: random()}
 	c.in = input{conn: accepted, most: s.opts.MaxRequest}
-	c.host, _, _ = net.SplitHostPort(accepted.RemoteAddr().String())
-	ip := net.ParseIP(c.host)
-	c.local = ip.IsLoopback()
+	c.out.init(accepted)
 	c.trace.begin = time.Now()
-	var secure *tls.Conn
-	if s.tls != nil {
-		secure = tls.Server(accepted, s.tls)
-		c.Conn, c.in.conn = secure, secure
-	}
-	if !s.admit(ctx, c) { // from here on, others may close the connection
-		s.stats.rejected.Add(1)
-		return
-	}
-	defer s.forget(c)
-	_ = accepted.SetDeadline(time.Now().Add(handshakeTime))
-	ids := []jute.ID{{Scheme: "ip", ID: c.host}}
-	if secure != nil {
-		if secure.HandshakeContext(ctx) != nil {
-			s.stats.rejected.Add(1)
-			return
-		}
-		if certs := secure.ConnectionState().PeerCertificates; len(certs) > 0 {
-			ids = append(ids, jute.ID{Scheme: "x509", ID: certs[0].Subject.String()})
-		}
+	host, _, _ := net.SplitHostPort(accepted.RemoteAddr().String())
+	ids := []jute.ID{{Scheme: "ip", ID: host}}
+	if secure := accepted.TLS(); secure != nil && len(secure.PeerCertificates) > 0 {
+		ids = append(ids, jute.ID{Scheme: "x509", ID: secure.PeerCertificates[0].Subject.String()})
 	}
 	c.ids.Store(&ids)
-	c.out.init(c.Conn)
-	defer func() { // a client must not end the node, with its other applications
-		if p := recover(); p != nil {
-			s.site.Logger.Error("panic in a connection of a client", "client", c.host, "err", p, "stack", string(debug.Stack()))
-		}
-	}()
+	s.admit(c)
+	defer s.forget(c)
 	err := c.run(ctx)
 	if errors.Is(err, errFrame) || errors.Is(err, jute.ErrMalformed) {
 		s.stats.malformed.Add(1)
@@ -103,7 +77,6 @@ func (c *conn) run(ctx context.Context) error {
 	if err := c.handshake(ctx); err != nil {
 		return errors.Join(err, c.out.finish())
 	}
-	_ = c.SetDeadline(time.Time{})
 	for {
 		if frame, err := c.in.peek(); frame == nil && err == nil {
 			if err := c.out.flush(); err != nil { // nothing more has arrived

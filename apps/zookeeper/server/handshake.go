@@ -43,6 +43,10 @@ func (c *conn) handshake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := c.Hold(); err != nil {
+		c.stats.rejected.Add(1)
+		return err
+	}
 	c.stats.received.Add(1)
 	c.hear()
 	sent := c.clock()

@@ -3,10 +3,7 @@ package server
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/binary"
-	"errors"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,9 +13,7 @@ import (
 )
 
 const (
-	// acceptPause is the time until the next attempt after an error, such as too many open files.
-	acceptPause = 100 * time.Millisecond
-	// handshakeTime bounds the time until a connection has a session.
+	// handshakeTime bounds the wait for the log when a session opens or is renewed.
 	handshakeTime = 10 * time.Second
 	// maxReported is the number of clients in one renewal.
 	maxReported = 10_000
@@ -28,8 +23,8 @@ const (
 type server struct {
 	app
 	player *view.Player
-	tls    *tls.Config // nil: no TLS
-	id     uint64      // in commands
+	port   view.Port
+	id     uint64 // in commands
 	stats  stats
 
 	// confirmed is the time at which the last renewal was sent that succeeded, as a duration since
@@ -39,22 +34,17 @@ type server struct {
 
 	mu struct {
 		sync.Mutex
-		conns   map[*conn]struct{}
-		clients map[string]int // connections by IP address, except this machine
-		gone    []zookeeper.Heard
-		all     bool // the next heartbeat names all clients
+		conns map[*conn]struct{}
+		gone  []zookeeper.Heard
+		all   bool // the next heartbeat names all clients
 	}
-	wait sync.WaitGroup // for connections
+	wait sync.WaitGroup // for renewals
 }
 
-func newServer(a app, p *view.Player) (*server, error) {
-	config, err := a.opts.tlsConfig()
-	if err != nil {
-		return nil, err
-	}
-	s := &server{app: a, player: p, tls: config, id: random(), begin: time.Now()}
-	s.mu.conns, s.mu.clients = make(map[*conn]struct{}), make(map[string]int)
-	return s, nil
+func newServer(a app, p *view.Player, port view.Port) *server {
+	s := &server{app: a, player: p, port: port, id: random(), begin: time.Now()}
+	s.mu.conns = make(map[*conn]struct{})
+	return s
 }
 
 // random returns a number that no other node draws.
@@ -67,56 +57,24 @@ func random() uint64 {
 // clock returns the time since the server began. It does not jump.
 func (s *server) clock() time.Duration { return time.Since(s.begin) }
 
-func (s *server) serve(ctx context.Context, l net.Listener) error {
+func (s *server) serve(ctx context.Context) error {
 	unregister, err := s.register()
 	if err != nil {
-		l.Close()
 		return err
 	}
 	defer unregister()
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.wait.Wait()
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { l.Close(); s.closeAll() })()
 	s.wait.Go(func() { s.keepAlive(ctx) })
-	for {
-		accepted, err := l.Accept()
-		switch {
-		case ctx.Err() != nil:
-			if err == nil {
-				accepted.Close()
-			}
-			return nil
-		case errors.Is(err, net.ErrClosed):
-			return err
-		case err != nil:
-			time.Sleep(acceptPause)
-			continue
-		}
-		s.wait.Go(func() { s.serveConn(ctx, accepted) })
-	}
+	s.port.Serve(ctx, func(accepted view.Conn) { s.serveConn(ctx, accepted) })
+	return nil
 }
 
-func (s *server) closeAll() {
+func (s *server) admit(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for c := range s.mu.conns {
-		c.Close()
-	}
-}
-
-// admit counts a connection. It returns false if the client has too many.
-func (s *server) admit(ctx context.Context, c *conn) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if ctx.Err() != nil || !c.local && s.mu.clients[c.host] >= s.opts.MaxClientConnections {
-		return false
-	}
 	s.mu.conns[c] = struct{}{}
-	if !c.local {
-		s.mu.clients[c.host]++
-	}
-	return true
 }
 
 // forget undoes admit. The next renewal reports the client as gone.
@@ -124,11 +82,6 @@ func (s *server) forget(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.mu.conns, c)
-	if !c.local {
-		if s.mu.clients[c.host]--; s.mu.clients[c.host] == 0 {
-			delete(s.mu.clients, c.host)
-		}
-	}
 	if c.attached {
 		s.mu.gone = append(s.mu.gone, zookeeper.Heard{Session: c.session, Conn: c.id, Ago: s.clock() - c.lastHeard()})
 	}

@@ -170,7 +170,7 @@ func ask(t *testing.T, address, word string) string {
 
 // TestWords: monitoring reads these answers.
 func TestWords(t *testing.T) {
-	address := node(t, newLog(), Options{Listen: "127.0.0.1:2181"})
+	address := node(t, newLog(), Options{})
 	c := connect(t, address, nil)
 	c.call(jute.OpCreate, creating("/n", jute.Ephemeral))
 	c.call(jute.OpGetData, getting("/n", true))
@@ -183,7 +183,7 @@ func TestWords(t *testing.T) {
 	for _, line := range []string{"zk_server_state\tstandalone", "zk_znode_count\t5", "zk_watch_count\t1", "zk_ephemerals_count\t1", "zk_outstanding_requests\t0"} {
 		require.Contains(t, numbers, line+"\n")
 	}
-	require.Contains(t, ask(t, address, "conf"), "clientPort=2181\n")
+	require.Contains(t, ask(t, address, "conf"), "clientPort="+strings.TrimPrefix(address, "127.0.0.1:")+"\n")
 	require.Contains(t, ask(t, address, "envi"), "zookeeper.version=3.8.0-")
 	require.Equal(t, "1 connections watching 1 paths\nTotal watches:1\n", ask(t, address, "wchs"))
 }
@@ -228,8 +228,7 @@ func TestAdminServer(t *testing.T) {
 // or that is back. The other clients cost nothing.
 func TestChanges(t *testing.T) {
 	a, _ := start(t, newLog(), Options{})
-	s, err := newServer(a, nil)
-	require.NoError(t, err)
+	s := newServer(a, nil, nil)
 	s.begin = time.Now().Add(-time.Minute)
 	c := &conn{server: s, id: 2, session: 1, timeout: 4 * time.Second, attached: true, reported: reportedHeard}
 	s.mu.conns[c] = struct{}{}

@@ -148,8 +148,8 @@ func fixed(v float64) string {
 }
 
 func (s *server) writeConf(w io.Writer) {
-	_, port, _ := net.SplitHostPort(s.opts.Listen)
-	fmt.Fprintf(w, "clientPort=%s\ndataDir=%s\ntickTime=2000\nmaxClientCnxns=%d\n", port, s.site.Dir, s.opts.MaxClientConnections)
+	_, port, _ := net.SplitHostPort(s.port.Addr().String())
+	fmt.Fprintf(w, "clientPort=%s\ndataDir=%s\ntickTime=2000\nmaxClientCnxns=%d\n", port, s.site.Dir, s.port.MaxClientConnections())
 	fmt.Fprintf(w, "minSessionTimeout=%d\nmaxSessionTimeout=%d\n", s.opts.MinTimeout.Milliseconds(), s.opts.MaxTimeout.Milliseconds())
 	fmt.Fprintf(w, "serverId=%d\n", s.member())
 }

@@ -45,7 +45,7 @@ func Kind[M Machine](kind view.AppKind, create func(view.AppEnv) M, routes func(
 func (a *app[M]) Handler(p *view.Player) http.Handler {
 	mux := http.NewServeMux()
 	a.routes(mux, Replica[M]{a.env, a, p})
-	return http.NewCrossOriginProtection().Handler(mux)
+	return mux
 }
 
 // A Replica is the machine of one node, as HTTP handlers see it. Its methods answer a request in

@@ -15,6 +15,8 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
 )
 
 // greeter is an application whose interface fails once, and then greets each client.
@@ -23,21 +25,13 @@ type greeter struct {
 	failed bool
 }
 
-func (g *greeter) Serve(ctx context.Context, l net.Listener, _ *view.Player) error {
-	defer l.Close()
+func (g *greeter) Serve(ctx context.Context, port view.Port, _ *view.Player) error {
 	if !g.failed {
 		g.failed = true
-		return errors.New("no certificate")
+		return errors.New("not yet")
 	}
-	defer context.AfterFunc(ctx, func() { l.Close() })()
-	for {
-		conn, err := l.Accept()
-		if err != nil {
-			return nil
-		}
-		_, _ = conn.Write([]byte("hello"))
-		conn.Close()
-	}
+	port.Serve(ctx, func(c view.Conn) { _, _ = c.Write([]byte("hello")) })
+	return nil
 }
 
 // TestFailedInterface: the interface of an application that has failed is started again, on the
@@ -46,15 +40,14 @@ func TestFailedInterface(t *testing.T) {
 	app, err := counter.Open(vfs.NewMem(), "counter", nil)
 	require.NoError(t, err)
 	player, stopHost := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
-	port, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
+	port := listentest.Open(t, listen.Options{})
 	n := &Node{opts: Options{Logger: slog.New(slog.DiscardHandler)}}
 	n.apps.running = map[string]running{"greeter": {app: &greeter{App: app}, player: player}}
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		n.serveClients(ctx, "greeter", port.(*net.TCPListener))
+		n.serveClients(ctx, "greeter", port.Port)
 	}()
 	eventually(t, "a client is greeted", func() bool {
 		conn, err := net.Dial("tcp", port.Addr().String())
@@ -67,7 +60,6 @@ func TestFailedInterface(t *testing.T) {
 	})
 	stop()
 	<-served
-	require.NoError(t, port.Close())
 	stopHost()
 	require.NoError(t, app.Close())
 }

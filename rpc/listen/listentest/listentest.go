@@ -1,0 +1,53 @@
+// Package listentest opens ports for the tests of applications.
+package listentest
+
+import (
+	"net"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/listen"
+)
+
+// A Port is a port on loopback whose clients can pose as other machines.
+type Port struct {
+	*listen.Port
+	from *atomic.Pointer[net.TCPAddr] // nil: the true address
+}
+
+// Open opens a port on a free address until the test ends. It ignores opts.Listen.
+func Open(t testing.TB, opts listen.Options) Port {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	d := &disguising{Listener: l}
+	port, err := listen.New(nil, nil).Adopt("test", d, opts, listen.DefaultHTTPOptions())
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, port.Close()) })
+	return Port{port, &d.from}
+}
+
+// From makes the connections that the port accepts from now on come from an IP address.
+func (p Port) From(ip string) { p.from.Store(&net.TCPAddr{IP: net.ParseIP(ip), Port: 1}) }
+
+type disguising struct {
+	net.Listener
+	from atomic.Pointer[net.TCPAddr]
+}
+
+func (d *disguising) Accept() (net.Conn, error) {
+	conn, err := d.Listener.Accept()
+	if from := d.from.Load(); err == nil && from != nil {
+		return disguised{conn, from}, nil
+	}
+	return conn, err
+}
+
+type disguised struct {
+	net.Conn
+	from net.Addr
+}
+
+func (d disguised) RemoteAddr() net.Addr { return d.from }
