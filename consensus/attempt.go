@@ -410,8 +410,8 @@ func (a *Attempt) unready() error {
 			errs = append(errs, fmt.Errorf("%v does not answer", m.Member))
 			continue
 		case len(a.agreed) > 0 && !m.ready.agrees(*a.agreed[0].ready):
-			errs = append(errs, fmt.Errorf("%v has another history, or other rules: at lsn %d digest %v, head %v, rules %d",
-				m.Member, m.ready.At, m.ready.Digest, m.ready.Head, m.ready.Rules))
+			errs = append(errs, fmt.Errorf("%v has another history: at lsn %d digest %v, head %v",
+				m.Member, m.ready.At, m.ready.Digest, m.ready.Head))
 		}
 		for _, other := range a.members[i+1:] {
 			if other.ready != nil && !reachEachOther(m, other) {

@@ -31,7 +31,7 @@ func TestAttemptUnknown(t *testing.T) {
 		return a.Step(AttemptInputs{Now: now, Segments: []Segment{seg}, Prepared: p})
 	}
 	ready := func(q Request, id uint64) PrepareAnswer {
-		return PrepareAnswer{Member: id, Ready: SignReady(key(id), q.Hash(), 5, Digest{1}, Digest{2}, 1, Everyone())}
+		return PrepareAnswer{Member: id, Ready: SignReady(key(id), q.Hash(), 5, Digest{1}, Digest{2}, Everyone())}
 	}
 	unknown := PrepareAnswer{Member: 2, Err: errors.Join(errors.New("prepare"), ErrUnknownNode)}
 
@@ -95,7 +95,7 @@ func TestAttemptUnreachable(t *testing.T) {
 					r[0] &^= 1 << pair[1]
 				}
 			}
-			answers = append(answers, PrepareAnswer{Member: uint64(i) + 1, Ready: SignReady(c.keys[3+i], q.Hash(), 5, Digest{1}, Digest{2}, 1, r)})
+			answers = append(answers, PrepareAnswer{Member: uint64(i) + 1, Ready: SignReady(c.keys[3+i], q.Hash(), 5, Digest{1}, Digest{2}, r)})
 		}
 		require.Len(t, a.Step(AttemptInputs{Now: now, Segments: []Segment{seg}}).Prepare, tt.members, name)
 		act := a.Step(AttemptInputs{Now: now, Segments: []Segment{seg}, Prepared: answers})

@@ -16,7 +16,7 @@ import (
 // Entries that a Recovery cuts off a node's log are kept in a file for the operator. The log itself
 // never reads the file.
 //
-//	0    1   version = 1
+//	0    1   version = 2
 //	1    32  network id
 //	33   32  identity of the epoch that the recovery began
 //	65   8   first lsn
@@ -27,7 +27,7 @@ import (
 //
 // The file is complete if it exists, because it is written under another name, synced, and renamed.
 const (
-	cutVersion     = 1
+	cutVersion     = 2
 	cutHeaderBytes = 1 + 32 + 32 + 8 + 8 + 32
 	cutChunk       = 1024 // entries read at a time
 )

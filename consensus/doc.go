@@ -350,14 +350,14 @@
 //	spec        engine string | fault model 1
 //	            | parameters: list of (name string, value string), by ascending name
 //	            | members: list of (id 8, name string, node key bytes, consensus key bytes,
-//	              peer address string, 2 CometBFT addresses string)
+//	              peer address string, data for engines: list of (engine string, data string))
 //	            | administrators: list of (key bytes, name string) | threshold 4
 //	            | banned: list of node key bytes, ascending
-//	            | applications: list of (name string, parameters bytes), by ascending name
+//	            | applications: list of (name string, parameters bytes, rules 4), by ascending name
 //
 //	  hash      SHA-256 of "ledgerd/spec/1" 0x00 | spec
 //
-//	request     version = 5 | network id 32 | epoch 8 | last LSN for its Seal 8, 0: none
+//	request     version = 6 | network id 32 | epoch 8 | last LSN for its Seal 8, 0: none
 //	            | last time for its Seal, milliseconds 8, 0: none
 //	            | hash of the spec that it changes 32, or zeros | spec
 //	  hash      SHA-256 of "ledgerd/request/1" 0x00 | request
@@ -365,22 +365,22 @@
 //	  identity  SHA-256 of "ledgerd/epoch/1" 0x00 | network id 32 | epoch 8 | hash 32
 //	            | recovery count 8, of the epoch that the request asks for
 //
-//	ready       key 32 | lsn 8 | digest 32 | head 32 | rules 4 | members reached 32 | signature 64
-//	  signed    "ledgerd/ready/2" 0x00 | hash of the request | lsn | digest | head | rules
+//	ready       key 32 | lsn 8 | digest 32 | head 32 | members reached 32 | signature 64
+//	  signed    "ledgerd/ready/3" 0x00 | hash of the request | lsn | digest | head
 //	            | members reached                           (ed25519, a node key)
 //	            Members reached are bits: bit i%8 of byte i/8, the lowest bit being 0, is that of
 //	            the member at place i of the spec, from 0.
 //
-//	prepare     version = 1 | request bytes
+//	prepare     version = 2 | request bytes
 //	            | signatures: list of (key 32, signature 64), by ascending key | lsn 8
 //
-//	segment     version = 4 | network id 32 | epoch 8 | recovery count 8 | base 8 | base digest 32
+//	segment     version = 5 | network id 32 | epoch 8 | recovery count 8 | base 8 | base digest 32
 //	            | base milliseconds 8 | identity 32 | spec
 //
 //	its end     1 | entry of the Seal, bytes | proof of the engine, bytes
 //	            2 | signed recovery
 //
-//	recovery    version = 4 | network id 32 | epoch 8 | count 8 | base 8 | base digest 32
+//	recovery    version = 5 | network id 32 | epoch 8 | count 8 | base 8 | base digest 32
 //	            | base milliseconds 8 | hash of the dead segment's spec 32, or zeros | spec
 //	  hash      SHA-256 of "ledgerd/recovery/1" 0x00 | recovery
 //	  signed    "ledgerd/recover/1" 0x00 | hash
@@ -398,7 +398,7 @@
 //
 // The first byte of the payload is the kind, the second the version of that kind.
 //
-//	Seal        1, 3 | request bytes | signatures: list of (key 32, signature 64), by ascending key
+//	Seal        1, 4 | request bytes | signatures: list of (key 32, signature 64), by ascending key
 //	            | list of ready, by ascending key
 //	            The id is made of the request's hash: its first eight bytes with the lowest bit set,
 //	            and the next eight.
@@ -414,7 +414,7 @@
 // One pebble instance holds the whole log. A key is one byte, followed by an eight-byte number for
 // the kinds that have one:
 //
-//	'f'            version = 5 | network id 32 | W 8
+//	'f'            version = 6 | network id 32 | W 8
 //	's' epoch      segment
 //	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 based, 4 observed
@@ -448,7 +448,7 @@
 // the original: the same records are duplicates, and new ones get the same LSNs, times and digests.
 // A store that is restored for a lagging node also takes over that node's promises (RejoinStore).
 //
-//	version = 2 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
+//	version = 3 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
 //	| segments: list of segment bytes, up to the one that lsn+1 falls into
 //	| their ends: list of end bytes, one fewer
 //	| list of (record key 16, digest 32), of the last min(W, lsn) entries, ascending

@@ -513,7 +513,7 @@ func (w *exWorld) prepared(i int, ready uint8) {
 func (m *exModel) statement(i, k int, at LSN) Ready {
 	key := [2]uint64{uint64(i)<<8 | uint64(k), uint64(at)}
 	if _, ok := m.ready[key]; !ok {
-		m.ready[key] = SignReady(m.keys[i], m.requests[k].hash, at, Digest{byte(at)}, Digest{}, 1, Everyone())
+		m.ready[key] = SignReady(m.keys[i], m.requests[k].hash, at, Digest{byte(at)}, Digest{}, Everyone())
 	}
 	return m.ready[key]
 }

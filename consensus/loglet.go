@@ -107,8 +107,9 @@ const (
 // Status is the log's state on this node.
 type Status struct {
 	NetworkID NetworkID
-	Epoch     Epoch // of the last segment of the chain
-	Base      LSN   // of that segment
+	Version   string // of the node's program, for people
+	Epoch     Epoch  // of the last segment of the chain
+	Base      LSN    // of that segment
 	Engine    string
 	Tail      LSN // first unwritten LSN on this node
 	Applied   LSN // the last LSN that all applications of this node have applied

@@ -37,12 +37,12 @@ type Application struct {
 	// Sound reports whether all parts of the state are being applied. While it is false, the node
 	// neither claims its history nor compares it with the claims of others. Nil: always true.
 	Sound func() bool
-	// Rules returns the version of the rules by which this program applies the entries of a
-	// segment. Members with different versions must not share the segment.
-	Rules func(Spec) uint32
-	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps), or nil. It is
-	// called before a segment is proposed or prepared, but not after the Seal.
+	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps, Spec.Rules), or nil.
+	// It is called before a segment is proposed or prepared, but not after the Seal.
 	ValidSpec func(Spec) error
+	// CanPlay returns why this program cannot play the stored chain, or nil. Open calls it before
+	// any engine starts, and returns its error.
+	CanPlay func([]Segment) error
 }
 
 func (a Application) validSpec(s Spec) error {
@@ -50,13 +50,6 @@ func (a Application) validSpec(s Spec) error {
 		return nil
 	}
 	return a.ValidSpec(s)
-}
-
-func (a Application) rules(s Spec) uint32 {
-	if a.Rules == nil {
-		return 0
-	}
-	return a.Rules(s)
 }
 
 func (a Application) sound() bool { return a.Sound == nil || a.Sound() }

@@ -369,7 +369,7 @@ func (v *VirtualLog) state(ctx context.Context, q Request, at LSN, reach MemberS
 	if err != nil {
 		return Ready{}, err
 	}
-	return SignReady(v.opts.Self, q.Hash(), at, digest, head, v.opts.Application.rules(q.Spec), reach), nil
+	return SignReady(v.opts.Self, q.Hash(), at, digest, head, reach), nil
 }
 
 // waitFor polls until done returns true.

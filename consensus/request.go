@@ -25,7 +25,7 @@ type Request struct {
 	Before Digest
 }
 
-const requestVersion = 5
+const requestVersion = 6
 
 // Encode returns the canonical encoding of the request.
 func (q Request) Encode() []byte {
@@ -69,7 +69,7 @@ const (
 	requestHashTag  = "ledgerd/request/1\x00"
 	requestSignTag  = "ledgerd/reconfigure/1\x00"
 	identityHashTag = "ledgerd/epoch/1\x00"
-	readySignTag    = "ledgerd/ready/2\x00"
+	readySignTag    = "ledgerd/ready/3\x00"
 	claimSignTag    = "ledgerd/claim/1\x00"
 	recoveryHashTag = "ledgerd/recovery/1\x00"
 	recoverySignTag = "ledgerd/recover/1\x00"

@@ -15,7 +15,7 @@ const (
 	logKindBase  = 2
 	logKindClaim = 3
 
-	sealVersion = 3
+	sealVersion = 4
 )
 
 // A Ready is a next member's signed statement that it is ready to order the requested segment. The
@@ -29,12 +29,11 @@ type Ready struct {
 	At     LSN               // the same for all members
 	Digest Digest            // of the log up to At
 	Head   Digest            // Application.Fingerprint at At
-	Rules  uint32            // Application.Rules
 	Reach  MemberSet         // next members connected to the signer, and the signer itself
 	Bytes  [ed25519.SignatureSize]byte
 }
 
-const readyBytes = ed25519.PublicKeySize + 8 + 32 + 32 + 4 + len(MemberSet{}) + ed25519.SignatureSize
+const readyBytes = ed25519.PublicKeySize + 8 + 32 + 32 + len(MemberSet{}) + ed25519.SignatureSize
 
 // A MemberSet is a set of members of a spec, by their index in Spec.Members.
 type MemberSet [maxMembers / 8]byte
@@ -54,8 +53,8 @@ func (s *MemberSet) Add(place int) { s[place/8] |= 1 << (place % 8) }
 func (s *MemberSet) has(place int) bool { return s[place/8]&(1<<(place%8)) != 0 }
 
 // SignReady signs a statement for a request.
-func SignReady(key ed25519.PrivateKey, request Digest, at LSN, digest, head Digest, rules uint32, reach MemberSet) Ready {
-	r := Ready{Key: bytes.Clone(key.Public().(ed25519.PublicKey)), At: at, Digest: digest, Head: head, Rules: rules, Reach: reach}
+func SignReady(key ed25519.PrivateKey, request Digest, at LSN, digest, head Digest, reach MemberSet) Ready {
+	r := Ready{Key: bytes.Clone(key.Public().(ed25519.PublicKey)), At: at, Digest: digest, Head: head, Reach: reach}
 	r.Bytes = [ed25519.SignatureSize]byte(ed25519.Sign(key, r.message(request)))
 	return r
 }
@@ -65,7 +64,6 @@ func (r Ready) message(request Digest) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(r.At))
 	b = append(b, r.Digest[:]...)
 	b = append(b, r.Head[:]...)
-	b = binary.BigEndian.AppendUint32(b, r.Rules)
 	return append(b, r.Reach[:]...)
 }
 
@@ -74,9 +72,9 @@ func (r Ready) Verify(request Digest) bool {
 	return len(r.Key) == ed25519.PublicKeySize && ed25519.Verify(r.Key, r.message(request), r.Bytes[:])
 }
 
-// agrees reports whether two statements describe the same log, application state and rules.
+// agrees reports whether two statements describe the same log and application state.
 func (r Ready) agrees(other Ready) bool {
-	return r.At == other.At && r.Digest == other.Digest && r.Head == other.Head && r.Rules == other.Rules
+	return r.At == other.At && r.Digest == other.Digest && r.Head == other.Head
 }
 
 // Encode returns the form that is sent to other nodes.
@@ -91,7 +89,6 @@ func (r Ready) encode(w *writer) {
 	w.u64(uint64(r.At))
 	w.fixed(r.Digest[:])
 	w.fixed(r.Head[:])
-	w.u32(r.Rules)
 	w.fixed(r.Reach[:])
 	w.fixed(r.Bytes[:])
 }
@@ -108,7 +105,7 @@ func DecodeReady(b []byte) (Ready, error) {
 }
 
 func decodeReady(r *reader) Ready {
-	s := Ready{Key: bytes.Clone(r.take(ed25519.PublicKeySize)), At: LSN(r.u64()), Digest: r.digest(), Head: r.digest(), Rules: r.u32()}
+	s := Ready{Key: bytes.Clone(r.take(ed25519.PublicKeySize)), At: LSN(r.u64()), Digest: r.digest(), Head: r.digest()}
 	copy(s.Reach[:], r.take(len(s.Reach)))
 	copy(s.Bytes[:], r.take(ed25519.SignatureSize))
 	return s

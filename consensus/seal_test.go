@@ -35,6 +35,7 @@ func newChain() chain {
 		AdminNames: []string{"bank-a", "", "bank-c"},
 		Threshold:  2,
 		Apps:       map[string][]byte{"ap": nil, "app": {1, 2, 3}, "ledger": nil},
+		Rules:      map[string]uint32{"app": 7},
 	}
 	return c
 }
@@ -67,7 +68,7 @@ func (c chain) sign(q Request, keys ...int) Seal {
 
 // ready is the good statement of a node.
 func (c chain) ready(q Request, key int) Ready {
-	return SignReady(c.keys[key], q.Hash(), 0, Digest{1}, Digest{2}, 3, Everyone())
+	return SignReady(c.keys[key], q.Hash(), 0, Digest{1}, Digest{2}, Everyone())
 }
 
 // TestRequestExpires: a request is void once the log has passed its last LSN or its last time.
@@ -168,7 +169,7 @@ func TestReadyQuorum(t *testing.T) {
 	other := func(key int, change func(*Ready)) Ready {
 		r := c.ready(q, key)
 		change(&r)
-		return SignReady(c.keys[key], q.Hash(), r.At, r.Digest, r.Head, r.Rules, r.Reach)
+		return SignReady(c.keys[key], q.Hash(), r.At, r.Digest, r.Head, r.Reach)
 	}
 	only := func(key int, places ...int) Ready { return other(key, func(r *Ready) { r.Reach = reach(places...) }) }
 	all := func(keys ...int) (rs []Ready) {
@@ -198,7 +199,6 @@ func TestReadyQuorum(t *testing.T) {
 		"one with another lsn":            {CrashFaults, append(all(4, 5), other(6, func(r *Ready) { r.At++ })), false},
 		"one with another digest":         {CrashFaults, append(all(4, 5), other(6, func(r *Ready) { r.Digest[0]++ })), false},
 		"one with another head":           {CrashFaults, append(all(4, 5), other(6, func(r *Ready) { r.Head[0]++ })), false},
-		"one with other rules":            {CrashFaults, append(all(4, 5), other(6, func(r *Ready) { r.Rules++ })), false},
 		"a majority, and a dissenter":     {CrashFaults, append(all(4, 5, 7), other(6, func(r *Ready) { r.Head[0]++ })), false},
 		"one that does not reach another": {CrashFaults, append(all(4, 5), other(7, func(r *Ready) { r.Reach = reach(0, 2, 3) })), false},
 		"that do not reach the one left":  {CrashFaults, []Ready{only(4, 0, 1, 3), only(5, 0, 1, 3), only(7, 0, 1, 3)}, true},
@@ -210,7 +210,7 @@ func TestReadyQuorum(t *testing.T) {
 		for _, r := range tc.ready { // the fault model is part of what they sign
 			if r.Verify(c.withFaults(q, CrashFaults).Hash()) {
 				i := slices.IndexFunc(c.keys, func(k ed25519.PrivateKey) bool { return r.Key.Equal(k.Public()) })
-				r = SignReady(c.keys[i], q.Hash(), r.At, r.Digest, r.Head, r.Rules, r.Reach)
+				r = SignReady(c.keys[i], q.Hash(), r.At, r.Digest, r.Head, r.Reach)
 			}
 			s.Ready = append(s.Ready, r)
 		}

@@ -313,7 +313,7 @@ const (
 	keyVouch   = 'v' // -> first epoch in which this disk may begin to vote
 	keySealed  = 'z' // epoch -> SegmentEnd
 
-	storeVersion = 5
+	storeVersion = 6
 	keyBytes     = 1 + 8
 	pastBytes    = recordKeyBytes + len(Digest{})
 )

@@ -36,7 +36,7 @@ func (p PastEntry) put(b []byte) { copy(b[copy(b, p.Key[:]):], p.Digest[:]) }
 // pastEntry is the inverse of put.
 func pastEntry(b []byte) PastEntry { return PastEntry{RecordKey(b), Digest(b[recordKeyBytes:])} }
 
-const logStateVersion = 2
+const logStateVersion = 3
 
 // Digest returns the digest of the log up to and including LSN.
 func (s LogState) Digest() Digest {

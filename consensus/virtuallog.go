@@ -22,6 +22,7 @@ type Options struct {
 	NetworkID NetworkID // hash of the genesis file
 	Genesis   Spec      // of the first segment; used only to create the log
 	Window    int       // W, the dedup window: a constant of the network. Default DefaultWindow
+	Version   string    // of the program, for Status
 
 	// Engines maps the names of engines to the engines, for segments that this node orders.
 	Engines map[string]Engine
@@ -143,8 +144,8 @@ const (
 )
 
 // Open opens the log in opts.Dir, or creates it, and starts the engine of the last segment in the
-// stored chain. The context bounds the opening. ErrLocked, ErrWrongNetwork and ErrCorrupt as in
-// OpenStore; ErrInvalid for invalid options or an engine that opts.Engines lacks.
+// stored chain. The context bounds the opening. ErrLocked, ErrVersion, ErrWrongNetwork and
+// ErrCorrupt as in OpenStore; ErrInvalid for invalid options or an engine that opts.Engines lacks.
 func Open(ctx context.Context, opts Options) (*VirtualLog, error) {
 	if opts.Logger == nil {
 		opts.Logger = slog.New(slog.DiscardHandler)
@@ -165,6 +166,11 @@ func Open(ctx context.Context, opts Options) (*VirtualLog, error) {
 	})
 	if err != nil {
 		return nil, err
+	}
+	if canPlay := opts.Application.CanPlay; canPlay != nil {
+		if err := canPlay(v.store.Segments()); err != nil {
+			return nil, errors.Join(err, v.store.Close())
+		}
 	}
 	m.tail.Set(float64(v.store.Next()))
 	v.reserve = newReserve(opts, v.store)
@@ -427,6 +433,7 @@ func (v *VirtualLog) Status() Status {
 	v.mu.RUnlock()
 	s := Status{
 		NetworkID: v.NetworkID(),
+		Version:   v.opts.Version,
 		Epoch:     last.Epoch,
 		Base:      last.Base,
 		Engine:    last.Spec.Engine,

@@ -115,7 +115,6 @@ func (n *Node) application() consensus.Application {
 			return consensus.Digest{}, fmt.Errorf("the ledger has not been compared with the log yet: %w", consensus.ErrUnwritten)
 		},
 		Sound:     func() bool { return n.opened.Load() != nil && n.stoppedApp() == nil },
-		Rules:     specs.Rules,
 		ValidSpec: specs.Validate,
 	}
 }

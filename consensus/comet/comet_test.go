@@ -103,7 +103,7 @@ func (t *town) seal() consensus.Record {
 	q := consensus.Request{NetworkID: consensus.NetworkID{1}, Epoch: 2, Spec: t.spec(), NotAfter: 1 << 40}
 	s := consensus.Seal{Request: q, Signatures: []consensus.Signature{q.Sign(key("administrator"))}}
 	for i := range t.members {
-		s.Ready = append(s.Ready, consensus.SignReady(key("node", i), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, 0, consensus.Everyone()))
+		s.Ready = append(s.Ready, consensus.SignReady(key("node", i), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, consensus.Everyone()))
 	}
 	return s.Record()
 }

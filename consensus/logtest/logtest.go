@@ -393,7 +393,7 @@ func (w *world) sealRecord(epoch consensus.Epoch, next consensus.Spec, n int, ch
 	}
 	for i, m := range q.Spec.Members {
 		if len(m.NodeKey) > 0 {
-			s.Ready = append(s.Ready, consensus.SignReady(nodeKey(i), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, 0, consensus.Everyone()))
+			s.Ready = append(s.Ready, consensus.SignReady(nodeKey(i), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, consensus.Everyone()))
 		}
 	}
 	return s.Record()

@@ -864,7 +864,7 @@ func (w *world) seal(epoch consensus.Epoch) consensus.Record {
 	q := consensus.Request{NetworkID: network, Epoch: epoch, Spec: w.spec, NotAfter: 1 << 40}
 	s := consensus.Seal{Request: q, Signatures: []consensus.Signature{q.Sign(key(90))}}
 	for _, m := range w.members {
-		s.Ready = append(s.Ready, consensus.SignReady(key(m.ID), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, 1, consensus.Everyone()))
+		s.Ready = append(s.Ready, consensus.SignReady(key(m.ID), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, consensus.Everyone()))
 	}
 	return s.Record()
 }

@@ -353,8 +353,8 @@ func (s logService) Status(ctx context.Context, _ *connect.Request[peerpb.Status
 func encodeStatus(s consensus.Status) *peerpb.StatusResponse {
 	out := &peerpb.StatusResponse{
 		NetworkId: s.NetworkID[:], Epoch: uint64(s.Epoch), Base: uint64(s.Base), Engine: s.Engine,
-		Tail: uint64(s.Tail), Trimmed: uint64(s.Trimmed), Role: s.Role, Problem: s.Problem, Based: s.Started, Notice: s.Notice, Applied: uint64(s.Applied),
-		Loglet: encodeLogletStatus(s.Loglet),
+		Tail: uint64(s.Tail), Trimmed: uint64(s.Trimmed), Role: s.Role, Problem: s.Problem, Started: s.Started, Notice: s.Notice, Applied: uint64(s.Applied),
+		Loglet: encodeLogletStatus(s.Loglet), Version: s.Version,
 	}
 	for _, identity := range s.Prepared {
 		out.Prepared = append(out.Prepared, identity[:])
@@ -398,8 +398,8 @@ func decodeStatus(in *peerpb.StatusResponse) (consensus.Status, error) {
 	s := consensus.Status{
 		NetworkID: consensus.NetworkID(in.GetNetworkId()), Epoch: consensus.Epoch(in.GetEpoch()), Base: consensus.LSN(in.GetBase()), Engine: in.GetEngine(),
 		Tail: consensus.LSN(in.GetTail()), Trimmed: consensus.LSN(in.GetTrimmed()), Role: in.GetRole(), Problem: in.GetProblem(),
-		Started: in.GetBased(), Notice: in.GetNotice(), Applied: consensus.LSN(in.GetApplied()),
-		Loglet: decodeLogletStatus(in.GetLoglet()),
+		Started: in.GetStarted(), Notice: in.GetNotice(), Applied: consensus.LSN(in.GetApplied()),
+		Loglet: decodeLogletStatus(in.GetLoglet()), Version: in.GetVersion(),
 	}
 	for _, identity := range in.GetPrepared() {
 		if len(identity) != len(consensus.Digest{}) {

@@ -59,7 +59,7 @@ func sealedLog(t testing.TB, members []consensus.Member) (*consensus.VirtualLog,
 	q := consensus.Request{NetworkID: testNetwork, Epoch: 2, Spec: spec, NotAfter: 100}
 	seal := consensus.Seal{Request: q, Signatures: []consensus.Signature{q.Sign(testKey(90))}}
 	for _, m := range members {
-		seal.Ready = append(seal.Ready, consensus.SignReady(testKey(m.ID), q.Hash(), 3, consensus.Digest{1}, consensus.Digest{2}, 3, consensus.Everyone()))
+		seal.Ready = append(seal.Ready, consensus.SignReady(testKey(m.ID), q.Hash(), 3, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone()))
 	}
 	lsn, err := v.Append(context.Background(), seal.Record())
 	require.NoError(t, err)
@@ -182,7 +182,7 @@ func TestPrepare(t *testing.T) {
 	m := c.members()[1]
 	asked := consensus.Prepare{Request: q, Signatures: []consensus.Signature{q.Sign(testKey(90))}, At: 3}
 	sign := func(key uint64, p consensus.Prepare) consensus.Ready {
-		return consensus.SignReady(testKey(key), p.Request.Hash(), p.At, consensus.Digest{1}, consensus.Digest{2}, 3, consensus.Everyone())
+		return consensus.SignReady(testKey(key), p.Request.Hash(), p.At, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone())
 	}
 	var got consensus.Prepare
 	answer := func(p consensus.Prepare) (consensus.Ready, error) { got = p; return sign(2, p), nil }

@@ -28,7 +28,7 @@ func successors(t *testing.T, astray ...uint64) []*actor {
 	seal := consensus.Seal{Request: consensus.Request{NetworkID: consensus.NetworkID{1}, Epoch: 2, Spec: spec, NotAfter: 10}}
 	seal.Signatures = []consensus.Signature{seal.Request.Sign(admin)}
 	for _, k := range keys {
-		seal.Ready = append(seal.Ready, consensus.SignReady(k, seal.Request.Hash(), 0, consensus.Digest{1}, consensus.Digest{}, 1, consensus.Everyone()))
+		seal.Ready = append(seal.Ready, consensus.SignReady(k, seal.Request.Hash(), 0, consensus.Digest{1}, consensus.Digest{}, consensus.Everyone()))
 	}
 	var actors []*actor
 	for _, m := range spec.Members {

@@ -81,7 +81,7 @@ func TestRecoverSealedIntoNothing(t *testing.T) {
 	q, signatures := v.request(2, v.specOf(raft.Name, 4, 5))
 	seal := consensus.Seal{Request: q, Signatures: signatures}
 	for _, n := range v.nodes[3:] {
-		seal.Ready = append(seal.Ready, consensus.SignReady(n.key, q.Hash(), 1, consensus.Digest{1}, consensus.Digest{2}, 0, consensus.Everyone()))
+		seal.Ready = append(seal.Ready, consensus.SignReady(n.key, q.Hash(), 1, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone()))
 	}
 	r := v.nodes[0].survive(1, 2)
 	sealed := func(s *consensus.Store) { // the last entry that the members have ordered

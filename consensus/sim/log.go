@@ -329,7 +329,7 @@ func (n *node) state(p consensus.Prepare, reach consensus.MemberSet, done func(c
 			return
 		}
 		n.say("is ready for epoch %d at lsn %d", q.Epoch, p.At)
-		done(consensus.SignReady(n.key, q.Hash(), p.At, digest, n.app.fingerprint(p.At), 1, reach), nil)
+		done(consensus.SignReady(n.key, q.Hash(), p.At, digest, n.app.fingerprint(p.At), reach), nil)
 	})
 }
 

@@ -359,7 +359,7 @@ func (o *operator) forge() {
 	o.w.must(err, "%v forges", n)
 	statements := func(q consensus.Request, at consensus.LSN, digest consensus.Digest) (ready []consensus.Ready) {
 		for _, m := range q.Spec.Members {
-			ready = append(ready, consensus.SignReady(o.node(m).key, q.Hash(), at, digest, consensus.Digest{1}, 1, consensus.Everyone()))
+			ready = append(ready, consensus.SignReady(o.node(m).key, q.Hash(), at, digest, consensus.Digest{1}, consensus.Everyone()))
 		}
 		return ready
 	}
@@ -390,7 +390,7 @@ func (o *operator) forge() {
 	case 9: // too few agree
 		for i := range seal.Ready {
 			m, _ := q.Spec.Member(seal.Ready[i].Key)
-			seal.Ready[i] = consensus.SignReady(o.node(m).key, q.Hash(), at, consensus.Digest{byte(i)}, consensus.Digest{}, 1, consensus.Everyone())
+			seal.Ready[i] = consensus.SignReady(o.node(m).key, q.Hash(), at, consensus.Digest{byte(i)}, consensus.Digest{}, consensus.Everyone())
 		}
 		if len(seal.Ready) == 1 {
 			seal.Ready = nil

@@ -3,7 +3,6 @@ package specs
 import (
 	"errors"
 	"fmt"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -49,18 +48,6 @@ func App(name string) (view.AppKind, error) {
 		names = append(names, k.Name)
 	}
 	return view.AppKind{}, fmt.Errorf("%w: this program has no application %q; it has %s", consensus.ErrInvalid, name, strings.Join(names, ", "))
-}
-
-// Rules returns a number for the rules of all applications that play a segment. Two programs with
-// the same number do the same with every entry of the segment.
-func Rules(s consensus.Spec) uint32 {
-	h := fnv.New32a()
-	for _, k := range apps {
-		if _, plays := s.Apps[k.Name]; plays {
-			fmt.Fprintln(h, k.Name, k.Rules)
-		}
-	}
-	return h.Sum32()
 }
 
 func validateApps(s consensus.Spec) error {

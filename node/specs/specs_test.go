@@ -3,14 +3,11 @@ package specs
 import (
 	"crypto/ed25519"
 	"fmt"
-	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/view"
-	"ledgerd/ledger"
 )
 
 func faults(engine string) consensus.FaultModel {
@@ -108,19 +105,4 @@ func TestEnginePorts(t *testing.T) {
 	require.Equal(t, ports, again)
 	_, err = EngineData(map[string][]string{"comet": {"h:1"}})
 	require.Error(t, err)
-}
-
-// TestRules: the number covers the applications that play the segment, and no others.
-func TestRules(t *testing.T) {
-	both, alone := spec("raft"), spec("comet")
-	delete(alone.Apps, "counter")
-	require.NotEqual(t, Rules(both), Rules(alone))
-	before := Rules(alone)
-	for i, k := range apps {
-		t.Cleanup(func() { apps[i] = k })
-		apps[i].Rules++
-	}
-	require.NotEqual(t, before, Rules(alone))
-	apps[slices.IndexFunc(apps, func(k view.AppKind) bool { return k.Name == ledger.App })].Rules--
-	require.Equal(t, before, Rules(alone), "only the rules of the other applications differ")
 }

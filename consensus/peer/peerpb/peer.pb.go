@@ -14,11 +14,12 @@
 package peerpb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -668,9 +669,10 @@ type StatusResponse struct {
 	Role          string                 `protobuf:"bytes,9,opt,name=role,proto3" json:"role,omitempty"`                                                                                      // "orders" or "observes"
 	Prepared      [][]byte               `protobuf:"bytes,10,rep,name=prepared,proto3" json:"prepared,omitempty"`                                                                             // epoch identities, 32 bytes each
 	Dissent       map[uint64]uint64      `protobuf:"bytes,11,rep,name=dissent,proto3" json:"dissent,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // from member ids to the LSNs of their claims
-	Based         bool                   `protobuf:"varint,12,opt,name=based,proto3" json:"based,omitempty"`                                                                                  // the last segment's members have begun to order
+	Started       bool                   `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`                                                                              // the last segment's members have begun to order
 	Notice        string                 `protobuf:"bytes,13,opt,name=notice,proto3" json:"notice,omitempty"`                                                                                 // why the node observes a segment that names it
 	Applied       uint64                 `protobuf:"fixed64,14,opt,name=applied,proto3" json:"applied,omitempty"`                                                                             // the last LSN that all applications have applied
+	Version       string                 `protobuf:"bytes,15,opt,name=version,proto3" json:"version,omitempty"`                                                                               // of the node's program, for people
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -782,9 +784,9 @@ func (x *StatusResponse) GetDissent() map[uint64]uint64 {
 	return nil
 }
 
-func (x *StatusResponse) GetBased() bool {
+func (x *StatusResponse) GetStarted() bool {
 	if x != nil {
-		return x.Based
+		return x.Started
 	}
 	return false
 }
@@ -801,6 +803,13 @@ func (x *StatusResponse) GetApplied() uint64 {
 		return x.Applied
 	}
 	return 0
+}
+
+func (x *StatusResponse) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
 }
 
 type LogletStatus struct {
@@ -1865,7 +1874,7 @@ const file_peer_proto_rawDesc = "" +
 	"consistent\" \n" +
 	"\fTailResponse\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\"\x0f\n" +
-	"\rStatusRequest\"\xec\x03\n" +
+	"\rStatusRequest\"\x8a\x04\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"network_id\x18\x01 \x01(\fR\tnetworkId\x12\x14\n" +
@@ -1879,10 +1888,11 @@ const file_peer_proto_rawDesc = "" +
 	"\x04role\x18\t \x01(\tR\x04role\x12\x1a\n" +
 	"\bprepared\x18\n" +
 	" \x03(\fR\bprepared\x12F\n" +
-	"\adissent\x18\v \x03(\v2,.ledgerd.peer.v1.StatusResponse.DissentEntryR\adissent\x12\x14\n" +
-	"\x05based\x18\f \x01(\bR\x05based\x12\x16\n" +
+	"\adissent\x18\v \x03(\v2,.ledgerd.peer.v1.StatusResponse.DissentEntryR\adissent\x12\x18\n" +
+	"\astarted\x18\f \x01(\bR\astarted\x12\x16\n" +
 	"\x06notice\x18\r \x01(\tR\x06notice\x12\x18\n" +
-	"\aapplied\x18\x0e \x01(\x06R\aapplied\x1a:\n" +
+	"\aapplied\x18\x0e \x01(\x06R\aapplied\x12\x18\n" +
+	"\aversion\x18\x0f \x01(\tR\aversion\x1a:\n" +
 	"\fDissentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xaf\x03\n" +
