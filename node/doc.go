@@ -2,7 +2,7 @@
 //
 //	Open, from the bottom up           Run                         stop, from the top down
 //
-//	listeners for clients              ┌─► rpc.Server.Serve        1. finish the running requests
+//	listeners for clients              ┌─► jsonrpc.Server.Serve    1. finish the running requests
 //	        ▲                          │
 //	ledger and other applications      ├─► view.Host.Run           2. batcher and host
 //	        ▲                          │   ledger.Play             3. ledger, other applications

@@ -29,7 +29,7 @@ func ask(t *testing.T, n *Node, answer any, method string, args ...any) {
 	client := n.rpc.Client()
 	defer client.Close()
 	var raw json.RawMessage
-	require.NoError(t, client.Call(&raw, method, args...), method)
+	require.NoError(t, client.Call(t.Context(), &raw, method, args...), method)
 	require.NoError(t, json.Unmarshal(raw, answer), "%s: %s", method, raw)
 }
 

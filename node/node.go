@@ -8,7 +8,6 @@ import (
 	"io"
 	"log/slog"
 	"math/big"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -41,6 +40,7 @@ import (
 	"ledgerd/node/specs"
 	"ledgerd/rpc"
 	"ledgerd/rpc/feed"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/registry"
 	"ledgerd/web"
@@ -114,7 +114,8 @@ type Node struct {
 	forks      *fork.Store // nil, except for a development chain
 	ledger     *ledger.Ledger
 	opened     atomic.Pointer[ledger.Ledger] // ledger; the engine reads it and may run before the ledger is open
-	rpc        *rpc.Server
+	rpc        *jsonrpc.Server
+	chainRPC   *rpc.Service
 	contracts  *registry.Registry
 	transcript *transcript.Transcript // nil: none
 	failed     chan error             // has the error that ends Run
@@ -129,9 +130,8 @@ type Node struct {
 	snapshots *snapshot.Manager // nil if there is no home
 	clock     *consensus.Clock
 
-	ports    map[string]*listen.Port // the open ports for clients, by section
-	listener net.Listener
-	closers  []func() error
+	ports   map[string]*listen.Port // the open ports for clients, by section
+	closers []func() error
 }
 
 // Open opens the home, the log, the ledger and the listeners. The node serves clients only after
@@ -349,55 +349,34 @@ func (n *Node) openServer(context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	logger := n.opts.Logger.With("part", "rpc")
+	n.rpc, err = jsonrpc.New(jsonrpc.Options{
+		Namespaces: c.Namespaces, SessionTime: c.Session, JWTSecret: secret, Ready: n.ready, Logger: logger, Registerer: n.registry,
+		MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, MaxClientSubscriptions: c.MaxClientSubscriptions,
+		MaxBodyBytes: int(c.MaxBody), MaxResponseBytes: int(c.MaxResponse), MaxBatchItems: c.MaxBatchCalls, MaxBatchBytes: int(c.MaxBatchResponse),
+		MaxHeavy: c.MaxHeavy, MaxHeavyQueue: c.MaxHeavyQueue, MaxClientHeavy: c.MaxClientHeavy,
+	})
+	if err != nil {
+		return err
+	}
 	opts := rpc.Options{
-		Version:                n.opts.Version,
-		Namespaces:             c.Namespaces,
-		KeyStore:               n.opts.Keys,
-		AllowUnprotected:       c.AllowUnprotected,
-		JSTracers:              c.JSTracers,
-		Ready:                  n.ready,
-		Hosts:                  c.Hosts,
-		CORS:                   c.CORS,
-		JWTSecret:              secret,
-		SessionTime:            c.Session,
-		MaxConnections:         c.MaxConnections,
-		MaxClientConns:         c.MaxClientConnections,
-		MaxSubscriptions:       c.MaxSubscriptions,
-		MaxClientSubscriptions: c.MaxClientSubscriptions,
-		MaxBodyBytes:           int(c.MaxBody),
-		MaxMessageBytes:        int(c.MaxBody),
-		MaxBatchItems:          c.MaxBatchCalls,
-		MaxBatchBytes:          int(c.MaxBatchResponse),
-		CallTimeout:            c.CallTimeout,
-		CallGas:                c.CallGas,
-		MaxFilters:             c.MaxFilters,
-		MaxClientFilters:       c.MaxClientFilters,
-		MaxResponseBytes:       int(c.MaxResponse),
-		LogTimeout:             c.LogTimeout,
-		MaxLogBlocks:           c.LogRange,
-		MaxLogs:                c.LogResults,
-		MaxHeavy:               c.MaxHeavy,
-		MaxHeavyQueue:          c.MaxHeavyQueue,
-		MaxClientHeavy:         c.MaxClientHeavy,
-		TraceTimeout:           c.TraceTimeout,
-		MaxTraceBytes:          int(c.TraceMemory),
-		MaxTraces:              c.TraceResults,
-		WriteTimeout:           c.TraceTimeout + answerTime,
-		Feed:                   n.feedOptions(),
-		Logger:                 n.opts.Logger.With("part", "rpc"),
-		Registerer:             n.registry,
+		Version: n.opts.Version, KeyStore: n.opts.Keys, Feed: n.feedOptions(), Logger: logger, Registerer: n.registry,
+		AllowUnprotected: c.AllowUnprotected, JSTracers: c.JSTracers, MaxFilters: c.MaxFilters, MaxClientFilters: c.MaxClientFilters,
+		CallTimeout: c.CallTimeout, CallGas: c.CallGas, LogTimeout: c.LogTimeout, MaxLogBlocks: c.LogRange, MaxLogs: c.LogResults,
+		TraceTimeout: c.TraceTimeout, MaxTraceBytes: int(c.TraceMemory), MaxTraces: c.TraceResults,
 	}
 	if n.opts.Keys != nil && n.ledger.HasCheats() {
 		opts.Cheats = n.ledger
-		opts.MaxQueueBytes = 256 << 20 // one call can make as many blocks as other chains in a day
 	}
 	if n.opts.OnePort {
-		opts.Metrics = n.metricsHandler()
+		n.rpc.Handle("/metrics", n.metricsHandler())
 	}
 	if c.Explorer {
-		if opts.Fallback, err = web.Explorer(); err != nil {
+		files, err := web.Explorer()
+		if err != nil {
 			return err
 		}
+		n.rpc.Handle("/", files)
 	}
 	if n.peers != nil {
 		opts.Network = n.peers
@@ -405,7 +384,6 @@ func (n *Node) openServer(context.Context) (err error) {
 	if n.snapshots != nil {
 		opts.Snapshots = madeSnapshots{n.snapshots}
 	}
-	opts.Solc = n.opts.Config.Registry.Solc
 	if n.contracts, err = n.openRegistry(); err != nil {
 		return err
 	}
@@ -415,12 +393,9 @@ func (n *Node) openServer(context.Context) (err error) {
 		n.transcript = transcript.New(n.opts.Transcript)
 		opts.Reverted = n.transcript.Reverted
 	}
-	n.rpc, err = rpc.New(n.ledger, spacedPool{n.ledger.Pool(), n.log}, log, opts)
+	n.chainRPC, err = rpc.New(n.rpc, n.ledger, spacedPool{n.ledger.Pool(), n.log}, log, opts)
 	return err
 }
-
-// answerTime is the time to send an answer after the longest execution.
-const answerTime = 30 * time.Second
 
 func (n *Node) feedOptions() feed.Options {
 	c := n.opts.Config.Feed
@@ -525,7 +500,7 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 		}
 		g.Go(func() error { return n.transcript.Run(ctx) })
 	}
-	g.Go(func() error { return n.rpc.Serve(ctx, n.listener) })
+	g.Go(func() error { return n.chainRPC.Run(ctx) })
 	for name, port := range n.ports {
 		g.Go(func() error { return n.servePort(ctx, name, port) })
 	}

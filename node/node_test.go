@@ -183,7 +183,7 @@ func TestEveryNamespaceIsServed(t *testing.T) {
 			args = append(args, "latest")
 		}
 		var answer any
-		require.NoError(t, client.Call(&answer, method, args...), method)
+		require.NoError(t, client.Call(t.Context(), &answer, method, args...), method)
 	}
 }
 

@@ -31,15 +31,6 @@ func (n *Node) openPorts(ctx context.Context) error {
 		if p.Listen == "" || p.Name == "metrics" && n.opts.OnePort {
 			continue
 		}
-		if p.Name == "rpc" {
-			l, err := net.Listen("tcp", p.Listen)
-			if err != nil {
-				return fmt.Errorf("%w on %s (rpc.listen): %w", ErrListen, p.Listen, err)
-			}
-			n.listener = l
-			n.onClose(func() error { l.Close(); return nil })
-			continue
-		}
 		opts, web := *p.Options, listen.HTTPOptions{}
 		if p.HTTP != nil {
 			web = *p.HTTP
@@ -59,6 +50,8 @@ func (n *Node) openPorts(ctx context.Context) error {
 // servePort serves the clients of a port until ctx ends.
 func (n *Node) servePort(ctx context.Context, name string, port *listen.Port) error {
 	switch name {
+	case "rpc":
+		return n.rpc.Serve(ctx, port)
 	case "metrics":
 		return serveHTTP(ctx, port, n.operatorHandler())
 	case "apps":
@@ -141,7 +134,7 @@ func serveWhilePlayed(ctx context.Context, app view.Listener, p *view.Player, po
 }
 
 // Addr returns the address of the port for JSON-RPC.
-func (n *Node) Addr() net.Addr { return n.listener.Addr() }
+func (n *Node) Addr() net.Addr { return n.ports["rpc"].Addr() }
 
 // Metrics returns the URL of the operator's port, or "" if this node has none.
 func (n *Node) Metrics() string {

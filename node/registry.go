@@ -17,7 +17,7 @@ func (n *Node) openRegistry() (*registry.Registry, error) {
 	if n.opts.Home != "" {
 		files, dir = vfs.Default, n.opts.Home.RegistryDir()
 	}
-	r, err := registry.Open(files, dir, registry.Options{MaxBytes: int64(n.opts.Config.Registry.Size), Names: contracts.Names()})
+	r, err := registry.Open(files, dir, registry.Options{MaxBytes: int64(n.opts.Config.Registry.Size), Solc: n.opts.Config.Registry.Solc, Names: contracts.Names()})
 	if err != nil {
 		return nil, err
 	}

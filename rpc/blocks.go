@@ -11,6 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/ethereum/go-ethereum/trie"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 // blockAPI has the eth_ methods that read blocks, transactions and receipts. Unknown ones are null
@@ -308,7 +310,7 @@ func (n *node) nonceUsedIn(ctx context.Context, account common.Address, nonce ui
 		now, err = (&stateAPI{n}).GetTransactionCount(ctx, account, &ref)
 		return uint64(now) > nonce
 	}
-	ctx, release, err := n.acquireFor(ctx)
+	release, err := n.acquire(ctx)
 	if err != nil {
 		return 0, false, err
 	}
@@ -322,7 +324,7 @@ func (n *node) nonceUsedIn(ctx context.Context, account common.Address, nonce ui
 		return 0, false, err
 	}
 	if found == oldest && oldest > 0 {
-		return 0, false, &codedError{code: codePruned, message: fmt.Sprintf("the nonce was used before block %d, where the states of this node begin", oldest+1)}
+		return 0, false, &jsonrpc.Error{Code: codePruned, Message: fmt.Sprintf("the nonce was used before block %d, where the states of this node begin", oldest+1)}
 	}
 	return found, true, nil
 }

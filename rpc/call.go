@@ -226,7 +226,7 @@ func (n *node) execute(ctx context.Context, args *callArgs, ref *gethrpc.BlockNu
 	if err != nil {
 		return err
 	}
-	ctx, release, err := n.acquireFor(ctx)
+	release, err := n.acquire(ctx)
 	if err != nil {
 		return err
 	}

@@ -132,7 +132,7 @@ func (api *catalogAPI) newestLogs(ctx context.Context, queries []ledger.LogQuery
 	if raw != nil {
 		before = ledger.LogPlace{Block: binary.BigEndian.Uint64(raw), Index: uint(binary.BigEndian.Uint64(raw[8:]))}
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -283,7 +283,7 @@ func (api *catalogAPI) Series(ctx context.Context, step string, from, to plainUi
 	case uint64(to-from)/length > maxSamples:
 		return nil, invalidParams("%d steps, at most %d", uint64(to-from)/length, maxSamples)
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/registry"
 )
 
@@ -137,7 +138,7 @@ func (api *registryAPI) Sources(ctx context.Context, account common.Address, blo
 		if errors.Is(err, registry.ErrUnknown) {
 			continue
 		}
-		if size += len(text); err == nil && size > api.opts.MaxResponseBytes/2 {
+		if size += len(text); err == nil && size > api.rpc.MaxResponseBytes()/2 {
 			err = limitExceeded("the sources are longer than an answer may be")
 		}
 		if err != nil {
@@ -165,7 +166,7 @@ func (api *registryAPI) Names(ctx context.Context, accounts []common.Address) (n
 	if len(accounts) > maxNames {
 		return nil, invalidParams("%d accounts, at most %d", len(accounts), maxNames)
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +202,7 @@ func (n *node) contractName(st *state.StateDB, a common.Address) string {
 func (api *registryAPI) SetName(ctx context.Context, account common.Address, name string) (bool, error) {
 	name = strings.TrimSpace(name)
 	switch {
-	case !api.trusted(ctx):
+	case !jsonrpc.CallerOf(ctx).Trusted():
 		return false, errUntrustedWriter
 	case !utf8.ValidString(name) || utf8.RuneCountInString(name) > registry.MaxLabelLength:
 		return false, invalidParams("a name has at most %d characters", registry.MaxLabelLength)
@@ -212,7 +213,7 @@ func (api *registryAPI) SetName(ctx context.Context, account common.Address, nam
 // SetContract gives the code of an account a name and an ABI, for contracts without a build folder.
 // It returns false if the registry knows the code from a compiler.
 func (api *registryAPI) SetContract(ctx context.Context, account common.Address, name string, contractABI json.RawMessage) (bool, error) {
-	if !api.trusted(ctx) {
+	if !jsonrpc.CallerOf(ctx).Trusted() {
 		return false, errUntrustedWriter
 	}
 	if name == "" || len(name) > maxNameLength || !utf8.ValidString(name) {
@@ -234,7 +235,7 @@ func (api *registryAPI) SetContract(ctx context.Context, account common.Address,
 // AddSignature lets the node name the calls, errors and events with a signature, such as
 // "transfer(address,uint256)", for contracts without an ABI.
 func (api *registryAPI) AddSignature(ctx context.Context, signature string) (bool, error) {
-	if !api.trusted(ctx) {
+	if !jsonrpc.CallerOf(ctx).Trusted() {
 		return false, errUntrustedWriter
 	}
 	err := api.opts.Registry.AddSignature(signature)
@@ -268,17 +269,16 @@ type uploaded struct {
 
 // serveRegistry adds a file of a build folder to the registry. JSON-RPC would not take it, because
 // the build-info of a large project is longer than a request may be.
-func (s *Server) serveRegistry(w http.ResponseWriter, r *http.Request) {
+func (s *Service) serveRegistry(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case r.Method != http.MethodPost:
 		w.Header().Set("Allow", "POST")
 		http.Error(w, "method not allowed", http.StatusMethodNotAllowed)
 		return
-	case !fromOwnPage(r):
-		s.metrics.refused.WithLabelValues("origin").Inc()
+	case !s.rpc.CheckOwnPage(r):
 		http.Error(w, "only pages of this node may add to its registry", http.StatusForbidden)
 		return
-	case !s.trusted(context.WithValue(r.Context(), remoteKey{}, r.RemoteAddr)):
+	case !jsonrpc.CallerOf(r.Context()).Trusted():
 		http.Error(w, errUntrustedWriter.Error(), http.StatusForbidden)
 		return
 	}
@@ -294,7 +294,7 @@ func (s *Server) serveRegistry(w http.ResponseWriter, r *http.Request) {
 	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTime)) // not every transport has one
 	limit := int64(registry.MaxFileBytes)
-	if !isJSON(r) {
+	if !jsonrpc.IsJSON(r) {
 		limit = maxSourceBytes
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
@@ -302,10 +302,10 @@ func (s *Server) serveRegistry(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
 		return
 	}
-	answer, err := s.upload(body, isJSON(r))
+	answer, err := s.upload(body, jsonrpc.IsJSON(r))
 	switch {
 	case err == nil:
-		writeJSON(w, http.StatusOK, answer)
+		jsonrpc.WriteJSON(w, http.StatusOK, answer)
 	case errors.Is(err, registry.ErrNoArtifact):
 		http.Error(w, err.Error(), http.StatusUnprocessableEntity)
 	case errors.Is(err, registry.ErrFull):
@@ -317,7 +317,7 @@ func (s *Server) serveRegistry(w http.ResponseWriter, r *http.Request) {
 }
 
 // upload adds a file. One that is not JSON is a source.
-func (s *Server) upload(body []byte, isArtifact bool) (answer uploaded, err error) {
+func (s *Service) upload(body []byte, isArtifact bool) (answer uploaded, err error) {
 	if isArtifact {
 		answer.Added, answer.Known, err = s.opts.Registry.AddFile(body)
 	} else {

@@ -16,6 +16,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
@@ -169,7 +170,7 @@ func (n *node) traceCallOn(ctx context.Context, st *state.StateDB, header *types
 	opts := n.callOptions(config.StateOverrides, config.BlockOverrides)
 	opts.Tracer, opts.Timeout = t.Hooks, timeout
 	_, err = n.backend.Executor().Call(ctx, st, nextIfAsked(header, config.BlockOverrides), args.message(), opts)
-	var refused *codedError
+	var refused *jsonrpc.Error
 	if cause := context.Cause(ctx); errors.As(cause, &refused) {
 		return nil, refused // the trace is too large
 	}
@@ -201,7 +202,7 @@ type blockTraces struct {
 
 // TraceChain subscribes to the traces of the blocks after start up to end. There is one
 // announcement for each block, in order and as fast as the client reads.
-func (api *debugTraceAPI) TraceChain(ctx context.Context, start, end gethrpc.BlockNumber, config *tracers.TraceConfig) (*gethrpc.Subscription, error) {
+func (api *debugTraceAPI) TraceChain(ctx context.Context, start, end gethrpc.BlockNumber, config *tracers.TraceConfig) (jsonrpc.Subscription, error) {
 	from, to := api.number(start), api.number(end)
 	for _, number := range []uint64{from, to} {
 		if api.backend.HeaderByNumber(number) == nil {
@@ -211,62 +212,24 @@ func (api *debugTraceAPI) TraceChain(ctx context.Context, start, end gethrpc.Blo
 	if from >= to {
 		return nil, invalidParams("end block (#%d) needs to come after start block (#%d)", to, from)
 	}
-	notifier, ok := gethrpc.NotifierFromContext(ctx)
-	if !ok {
-		return nil, gethrpc.ErrNotificationsUnsupported
+	client := jsonrpc.CallerOf(ctx).QuotaKey()
+	if api.chains.Acquire(client, 1) != nil {
+		return nil, limitExceeded("too many \"traceChain\" subscriptions, at most %d in total and %d of one client", maxChainTraces, maxChainTraces/2)
 	}
-	sock, leave, err := api.enterChainTrace(ctx)
-	if err != nil {
-		return nil, err
-	}
-	remote := notifier.CreateSubscription()
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // keeps the client of the request
-	stop := func() bool { return true }
-	if sock != nil {
-		stop = context.AfterFunc(sock.open, cancel)
-	}
-	api.sockets.running.Add(2)
-	go func() {
-		defer api.sockets.running.Done()
-		defer cancel()
-		select {
-		case <-remote.Err(): // unsubscribed, or the connection has ended
-		case <-api.hub.done:
-		case <-ctx.Done():
-		}
-	}()
-	go func() {
-		defer api.sockets.running.Done()
-		defer cancel()
-		defer leave()
-		defer stop()
+	return func(ctx context.Context, notify func(json.RawMessage) error) {
+		defer api.chains.Release(client, 1)
 		for number := from + 1; number <= to && ctx.Err() == nil; number++ {
 			result := api.traceForChain(ctx, number, config)
-			if notifier.Notify(remote.ID, result) != nil || result.Error != "" {
+			if notify(encode(result)) != nil || result.Error != "" {
 				return
 			}
 		}
-	}()
-	return remote, nil
+	}, nil
 }
 
 // maxChainTraces bounds the subscriptions "traceChain", because each holds the traces of a block
 // until the client has received them. A remote client may have half of them.
 const maxChainTraces = 16
-
-// enterChainTrace counts a subscription "traceChain", also as a general subscription.
-func (n *node) enterChainTrace(ctx context.Context) (sock *socket, leave func(), err error) {
-	client := shareOf(remoteOf(ctx))
-	if n.chains.take(client, 1) != shareHad {
-		return nil, nil, limitExceeded("too many \"traceChain\" subscriptions, at most %d in total and %d of one client", n.chains.all, n.chains.one)
-	}
-	sock, left, err := n.enterSubscription(ctx)
-	if err != nil {
-		n.chains.give(client, 1)
-		return nil, nil, err
-	}
-	return sock, func() { left(); n.chains.give(client, 1) }, nil
-}
 
 // traceForChain traces a block. It recovers panics itself, because it runs outside a request
 // (invariant 6).

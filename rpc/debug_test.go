@@ -16,6 +16,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
@@ -163,7 +164,7 @@ func TestStorageRangeAt(t *testing.T) {
 	}
 	for _, args := range [][]any{{"latest", 6, contract, "0x", 1}, {"latest", -1, contract, "0x", 1}, {"latest", 0, contract, "0x", -1}, {"latest", 0, contract, hexutil.Bytes(make([]byte, 33)), 1}} {
 		code, _, _ := callError(t, c, "debug_storageRangeAt", args...)
-		require.Equal(t, codeInvalidParams, code)
+		require.Equal(t, jsonrpc.CodeInvalidParams, code)
 	}
 }
 
@@ -173,7 +174,7 @@ func TestAccountRange(t *testing.T) {
 	tracedChain(n.fakeChain)
 	c := n.dial(t, "http")
 	code, _, _ := callError(t, c, "debug_accountRange", "latest", "0x", 3, true, true, false)
-	require.Equal(t, codeInvalidParams, code)
+	require.Equal(t, jsonrpc.CodeInvalidParams, code)
 	found := map[string]bool{}
 	for start := (hexutil.Bytes{}); ; {
 		var page struct {

@@ -1,16 +1,11 @@
 package rpc
 
 import (
-	"bytes"
-	"compress/gzip"
 	"context"
-	"encoding/base64"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -18,225 +13,11 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
-	"github.com/golang-jwt/jwt/v4"
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/jsonrpc"
 )
-
-var testSecret = bytes.Repeat([]byte{7}, minJWTSecret)
-
-// token returns a token with signed claims.
-func token(t *testing.T, method jwt.SigningMethod, key any, claims jwt.MapClaims) string {
-	t.Helper()
-	s, err := jwt.NewWithClaims(method, claims).SignedString(key)
-	require.NoError(t, err)
-	return s
-}
-
-// TestTokens checks which tokens are valid, and when.
-func TestTokens(t *testing.T) {
-	now := time.Unix(1_800_000_000, 0)
-	at := func(d time.Duration) int64 { return now.Add(d).Unix() }
-	hs256 := func(claims jwt.MapClaims) string { return token(t, jwt.SigningMethodHS256, testSecret, claims) }
-	fresh := hs256(jwt.MapClaims{"iat": at(0)})
-	header, rest, _ := strings.Cut(fresh, ".")
-	for _, tc := range []struct {
-		name, token, want string
-	}{
-		{"fresh", fresh, ""},
-		{"clock behind", hs256(jwt.MapClaims{"iat": at(-time.Minute)}), ""},
-		{"clock ahead", hs256(jwt.MapClaims{"iat": at(time.Minute)}), ""},
-		{"stale", hs256(jwt.MapClaims{"iat": at(-61 * time.Second)}), "more than 1m0s from now"},
-		{"from the future", hs256(jwt.MapClaims{"iat": at(61 * time.Second)}), "more than 1m0s from now"},
-		{"with an end", hs256(jwt.MapClaims{"exp": at(time.Hour), "iat": at(-time.Hour)}), ""},
-		{"after its end", hs256(jwt.MapClaims{"exp": at(0), "iat": at(0)}), "token is expired"},
-		{"before its beginning", hs256(jwt.MapClaims{"exp": at(time.Hour), "nbf": at(time.Second)}), "token is not valid yet"},
-		{"no times", hs256(jwt.MapClaims{"sub": "x"}), "token has neither exp nor iat"},
-		{"other key", token(t, jwt.SigningMethodHS256, []byte("another"), jwt.MapClaims{"iat": at(0)}), "signature is invalid"},
-		{"other hash", token(t, jwt.SigningMethodHS512, testSecret, jwt.MapClaims{"iat": at(0)}), "signing method HS512 is invalid"},
-		{"unsigned", token(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, jwt.MapClaims{"iat": at(0)}), "signing method none is invalid"},
-		{"relabelled", base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + rest, "signing method none is invalid"},
-		{"cut off", header, "token contains an invalid number of segments"},
-		{"empty", "", "token contains an invalid number of segments"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			_, err := checkToken(tc.token, testSecret, now)
-			if tc.want == "" {
-				require.NoError(t, err)
-				return
-			}
-			require.ErrorContains(t, err, tc.want)
-		})
-	}
-}
-
-// TestAuthentication: without a token, HTTP and websocket clients only learn whether the node is
-// healthy.
-func TestAuthentication(t *testing.T) {
-	n := startNode(t, Options{
-		JWTSecret: testSecret, CORS: []string{"https://dapp.example"},
-		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "metrics") }),
-		Fallback: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "fallback") }),
-	})
-	good := make(http.Header)
-	require.NoError(t, Bearer(testSecret)(good))
-	bearer := good.Get("Authorization")
-	page := "https://dapp.example"
-	for _, tc := range []struct {
-		name   string
-		in     exchange
-		status int
-	}{
-		{"none", exchange{"POST", "/", chainIDRequest, nil}, 401},
-		{"none for metrics", exchange{"GET", "/metrics", "", nil}, 401},
-		{"none for the feed", exchange{"GET", "/feed", "", nil}, 401},
-		{"other scheme", exchange{"POST", "/", chainIDRequest, map[string]string{"Authorization": "Basic " + bearer[7:]}}, 401},
-		{"of a page", exchange{"POST", "/", chainIDRequest, map[string]string{"Origin": page}}, 401},
-		{"good", exchange{"POST", "/", chainIDRequest, map[string]string{"Authorization": bearer}}, 200},
-		{"lower case", exchange{"POST", "/", chainIDRequest, map[string]string{"Authorization": "bearer " + bearer[7:]}}, 200},
-		{"good for metrics", exchange{"GET", "/metrics", "", map[string]string{"Authorization": bearer}}, 200},
-		{"good for the feed, which is a websocket", exchange{"GET", "/feed", "", map[string]string{"Authorization": bearer}}, 426},
-		{"none for its events", exchange{"GET", "/feed/sse?kind=block", "", nil}, 401},
-		{"good for its schema", exchange{"GET", "/feed/schema.json", "", map[string]string{"Authorization": bearer}}, 200},
-		{"good of a strange host", exchange{"POST", "/", chainIDRequest, map[string]string{"Authorization": bearer, "Host": "evil.example"}}, 403},
-		{"healthz", exchange{"GET", "/healthz", "", nil}, 200},
-		{"readyz", exchange{"GET", "/readyz", "", nil}, 200},
-		{"preflight", exchange{"OPTIONS", "/", "", map[string]string{"Origin": page}}, 204},
-		{"preflight for metrics", exchange{"OPTIONS", "/metrics", "", nil}, 204},
-		{"preflight for the feed", exchange{"OPTIONS", "/feed/sse", "", map[string]string{"Origin": page}}, 204},
-		{"preflight for the rest", exchange{"OPTIONS", "/else", "", nil}, 204},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			status, header, body := n.do(t, tc.in)
-			require.Equal(t, tc.status, status, body)
-			if status == 204 {
-				require.Empty(t, body)
-			}
-			if status == 401 {
-				require.Equal(t, "Bearer", header.Get("WWW-Authenticate"))
-			}
-			if tc.in.header["Origin"] == page {
-				require.Equal(t, page, header.Get("Access-Control-Allow-Origin"))
-			}
-		})
-	}
-	_, answer, err := n.websocket(t, nil)
-	require.Error(t, err)
-	require.Equal(t, 401, answer.StatusCode)
-	for _, scheme := range []string{"http", "ws"} {
-		c, err := gethrpc.DialOptions(t.Context(), scheme+"://"+n.address, gethrpc.WithHTTPAuth(Bearer(testSecret)))
-		require.NoError(t, err)
-		call(t, c, "eth_chainId")
-		c.Close()
-	}
-	_, err = New(n, fakePool{n.fakeChain}, nil, Options{JWTSecret: testSecret[1:]})
-	require.ErrorContains(t, err, "JWTSecret has 31 bytes")
-}
-
-// TestZip: a long answer is compressed if the client accepts that, and a short one never.
-func TestZip(t *testing.T) {
-	n := startNode(t, Options{})
-	n.mine(allTypes()...)
-	long := `{"jsonrpc":"2.0","id":1,"method":"rpc_discover"}`
-	_, _, plain := n.do(t, exchange{"POST", "/", long, map[string]string{"Accept-Encoding": "identity"}})
-	require.Greater(t, len(plain), minZipBytes)
-	for _, tc := range []struct {
-		body, accept string
-		zipped       bool
-	}{
-		{long, "gzip", true},
-		{long, "br;q=1.0, gzip;q=0.5", true},
-		{long, "*", true},
-		{long, "gzip;q=0", false},
-		{long, "br", false},
-		{chainIDRequest, "gzip", false},
-	} {
-		_, header, body := n.do(t, exchange{"POST", "/", tc.body, map[string]string{"Accept-Encoding": tc.accept}})
-		require.Equal(t, tc.zipped, header.Get("Content-Encoding") == "gzip", tc.accept)
-		require.Equal(t, "Accept-Encoding", header.Get("Vary"))
-		if !tc.zipped {
-			continue
-		}
-		require.Less(t, len(body), len(plain))
-		z, err := gzip.NewReader(strings.NewReader(body))
-		require.NoError(t, err)
-		got, err := io.ReadAll(z)
-		require.NoError(t, err)
-		require.Equal(t, plain, string(got))
-	}
-}
-
-// TestHTTP2: clients with prior knowledge can use HTTP/2 without TLS, with many concurrent requests
-// on a connection.
-func TestHTTP2(t *testing.T) {
-	n := startNode(t, Options{MaxConnections: 1})
-	// Otherwise it may open a second connection.
-	transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1}
-	transport.Protocols.SetUnencryptedHTTP2(true)
-	defer transport.CloseIdleConnections()
-	client := &http.Client{Transport: transport, Timeout: patience}
-	answers := make(chan string, 20)
-	for i := range cap(answers) {
-		ask := func() {
-			answer, err := client.Post("http://"+n.address, "application/json", strings.NewReader(chainIDRequest))
-			if err != nil {
-				answers <- err.Error()
-				return
-			}
-			defer answer.Body.Close()
-			b, _ := io.ReadAll(answer.Body)
-			answers <- answer.Proto + " " + strings.TrimSpace(string(b))
-		}
-		if i == 0 {
-			ask() // opens the connection
-		} else {
-			go ask()
-		}
-	}
-	for range cap(answers) {
-		require.Equal(t, "HTTP/2.0 "+chainIDAnswer, receive(t, answers))
-	}
-}
-
-// TestResponseLimit: an answer that is too long is replaced by an error with its id, on every
-// transport, and the connection stays usable.
-func TestResponseLimit(t *testing.T) {
-	n := startNode(t, Options{MaxResponseBytes: 1000})
-	n.mine(allTypes()...)
-	long := `{"jsonrpc":"2.0","id":"\"x","method":"eth_getBlockByNumber","params":["0x1",true]}`
-	check := func(answer string) {
-		t.Helper()
-		require.Regexp(t, `^{"jsonrpc":"2.0","id":"\\"x","error":{"code":-32003,"message":"response too large: \d+ bytes, at most 1000"}}\s*$`, answer)
-	}
-	status, _, body := n.do(t, exchange{"POST", "/", long, nil})
-	require.Equal(t, 200, status)
-	check(body)
-	c, _, err := n.websocket(t, nil)
-	require.NoError(t, err)
-	for range 2 {
-		require.NoError(t, c.WriteMessage(websocket.TextMessage, []byte(long)))
-		_, answer, err := c.ReadMessage()
-		require.NoError(t, err)
-		check(string(answer))
-	}
-}
-
-// TestDeepRequest: deeply nested JSON does not exhaust the stack.
-func TestDeepRequest(t *testing.T) {
-	n := startNode(t, Options{})
-	for _, deep := range []string{"[", `{"a":`} {
-		body := `{"jsonrpc":"2.0","id":1,"method":"eth_call","params":[` + strings.Repeat(deep, 800_000)
-		status, _, answer := n.do(t, exchange{"POST", "/", body, nil})
-		require.Equal(t, 200, status)
-		require.Contains(t, answer, `"code":-32700`)
-		status, _, answer = n.do(t, exchange{"POST", "/", chainIDRequest, nil})
-		require.Equal(t, 200, status)
-		require.Contains(t, answer, `"0x539"`)
-	}
-	body := `{"jsonrpc":"2.0","id":1,"method":"eth_call","params":` + strings.Repeat("[", 20_000) + strings.Repeat("]", 20_000) + "}"
-	_, _, answer := n.do(t, exchange{"POST", "/", body, nil})
-	require.Contains(t, answer, `"error"`)
-}
 
 // TestClientsShareFilters: a client cannot take all filters, and may create new ones after removing
 // others.
@@ -263,50 +44,6 @@ func TestClientsShareFilters(t *testing.T) {
 	require.Equal(t, "-32005 too many filters, at most 5", fmt.Sprint(code, " ", message))
 	require.Equal(t, "true", string(call(t, first, "eth_uninstallFilter", ids[0])))
 	call(t, first, "eth_newBlockFilter")
-
-	for _, tc := range []struct{ remote, want string }{
-		{"10.0.0.1:99", "10.0.0.1"}, {"10.0.0.1:99#7", "10.0.0.1"}, {"[::ffff:10.0.0.1]:99", "10.0.0.1"},
-		{"[2001:db8:1:2:3::4%eth0]:99", "2001:db8:1:2::/64"}, {"", ""}, {"pipe", "pipe"},
-	} {
-		require.Equal(t, tc.want, clientOf(contextOf(tc.remote)), tc.remote)
-	}
-}
-
-// TestSubscribersLimit checks the limit for all websockets together.
-func TestSubscribersLimit(t *testing.T) {
-	n := startNode(t, Options{MaxSubscribers: 2})
-	subscribe := func() error {
-		_, err := n.dial(t, "ws").EthSubscribe(t.Context(), make(chan any), "newHeads")
-		return err
-	}
-	require.NoError(t, subscribe())
-	require.NoError(t, subscribe())
-	require.EqualError(t, subscribe(), "too many subscriptions, at most 2")
-}
-
-// TestClientsShareSubscriptions: a remote client cannot take all subscriptions, and may create new
-// ones after removing others.
-func TestClientsShareSubscriptions(t *testing.T) {
-	n := startNode(t, Options{MaxSubscribers: 4, MaxClientSubscriptions: 2})
-	enter := func(remote string) (leave func(), err error) {
-		_, leave, err = n.server.enterSubscription(contextOf(remote))
-		return leave, err
-	}
-	leave, err := enter("10.0.0.1:1#1")
-	require.NoError(t, err)
-	_, err = enter("10.0.0.1:2#2")
-	require.NoError(t, err)
-	_, err = enter("10.0.0.1:3#3")
-	require.EqualError(t, err, "too many subscriptions of one client, at most 2")
-	leave()
-	_, err = enter("10.0.0.1:3#3")
-	require.NoError(t, err)
-	for range 2 {
-		_, err = enter("127.0.0.1:1#1")
-		require.NoError(t, err)
-	}
-	_, err = enter("10.0.0.2:1#1")
-	require.EqualError(t, err, "too many subscriptions, at most 4")
 }
 
 // TestLogsAreBoundedByTimeAndResults: a query may have any range. If it takes too long or finds too
@@ -325,7 +62,7 @@ func TestLogsAreBoundedByTimeAndResults(t *testing.T) {
 	require.NoError(t, c.Call(&some, "eth_getLogs", object{"fromBlock": "0x0", "toBlock": "0x2"}))
 	require.Len(t, some, 4)
 
-	large := startNode(t, Options{MaxResponseBytes: 3 * 1000})
+	large := startNode(t, Options{}, jsonrpc.Options{MaxResponseBytes: 3 * 1000})
 	for i := range uint64(3) {
 		large.mine(alice.emit(2*i, common.Hash{1}), alice.emit(2*i+1, common.Hash{2}))
 	}
@@ -353,7 +90,7 @@ func TestLogsAreBoundedByTimeAndResults(t *testing.T) {
 // TestHeavyRequestsLeaveRoom: while endless executions use all their slots and more wait, cheap
 // requests are answered.
 func TestHeavyRequestsLeaveRoom(t *testing.T) {
-	n := startNode(t, Options{MaxHeavy: 4, CallTimeout: time.Minute, CallGas: 1 << 60})
+	n := startNode(t, Options{CallTimeout: time.Minute, CallGas: 1 << 60}, jsonrpc.Options{MaxHeavy: 4})
 	ended := make(chan error, 16)
 	heavy := n.dial(t, "ws")
 	for range cap(ended) {
@@ -361,7 +98,7 @@ func TestHeavyRequestsLeaveRoom(t *testing.T) {
 			ended <- heavy.CallContext(context.Background(), new(json.RawMessage), "eth_call", object{"to": emitter, "input": "0x00"}, "latest")
 		}()
 	}
-	eventually(t, "the client has its part of the pool", func() bool { taken, waiting := n.server.heavy.state(); return taken == 2 && waiting == cap(ended)-2 })
+	eventually(t, "the client has its part of the pool", func() bool { taken, waiting := n.server.rpc.HeavyLoad(); return taken == 2 && waiting == cap(ended)-2 })
 	light := n.dial(t, "http")
 	for range 20 {
 		call(t, light, "eth_blockNumber")
@@ -372,26 +109,26 @@ func TestHeavyRequestsLeaveRoom(t *testing.T) {
 	for range cap(ended) {
 		require.Error(t, receive(t, ended))
 	}
-	eventually(t, "who has gone does not use it", func() bool { taken, waiting := n.server.heavy.state(); return taken+waiting == 0 })
+	eventually(t, "who has gone does not use it", func() bool { taken, waiting := n.server.rpc.HeavyLoad(); return taken+waiting == 0 })
 }
 
 // TestPoolContentIsHeavy: the content of a full pool counts as an expensive request.
 func TestPoolContentIsHeavy(t *testing.T) {
-	n := startNode(t, Options{MaxHeavy: 1, CallTimeout: time.Millisecond})
+	n := startNode(t, Options{CallTimeout: time.Millisecond}, jsonrpc.Options{MaxHeavy: 1})
 	c := n.dial(t, "http")
 	requests := map[string][]any{"txpool_content": nil, "txpool_inspect": nil, "txpool_contentFrom": {alice.address}}
 	for method, args := range requests {
 		call(t, c, method, args...)
 	}
-	other := heavyRequest{client: "other"}
-	require.NoError(t, n.server.heavy.enter(t.Context(), other, patience))
+	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
+	require.NoError(t, err)
 	for method, args := range requests {
 		code, message, _ := callError(t, c, method, args...)
-		require.Equal(t, codeLimitExceeded, code, method)
+		require.Equal(t, jsonrpc.CodeLimitExceeded, code, method)
 		require.Contains(t, message, "the node is busy", method)
 	}
 	call(t, c, "txpool_status")
-	n.server.heavy.leave(other)
+	release()
 }
 
 // TestClosedWebsocketEndsItsCalls: a call that waits for a quorum or a receipt does not keep a
@@ -425,7 +162,7 @@ func TestClosedWebsocketEndsItsCalls(t *testing.T) {
 		}
 		eventually(t, "the transaction is waited for", func() bool { return n.Get(alice.transfer(0).Hash()) != nil })
 		require.NoError(t, leave(c))
-		eventually(t, "who "+name+" is let go", func() bool { return valueOf(n.server.metrics.websockets) == 0 })
+		eventually(t, "who "+name+" is let go", func() bool { return n.hasWebsockets(0) })
 	}
 }
 
@@ -438,38 +175,3 @@ func TestTailHasABound(t *testing.T) {
 	require.Equal(t, `no quorum has confirmed the tail of the log within 1ms; use "fast" for the tail known to this node`, message)
 	call(t, n.dial(t, "http"), "log_tail", "fast")
 }
-
-// contextOf returns the context of a request from an address.
-func contextOf(remote string) (ctx context.Context) {
-	server := gethrpc.NewServer()
-	defer server.Stop()
-	probe := &contextProbe{}
-	if err := server.RegisterName("probe", probe); err != nil {
-		panic(err)
-	}
-	a, b := net.Pipe()
-	defer a.Close()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		server.ServeCodec(gethrpc.NewCodec(remoteConn{b, remote}), 0)
-	}()
-	fmt.Fprintln(a, `{"jsonrpc":"2.0","id":1,"method":"probe_keep"}`)
-	if _, err := a.Read(make([]byte, 100)); err != nil {
-		panic(err)
-	}
-	a.Close()
-	<-done
-	return probe.ctx
-}
-
-type remoteConn struct {
-	net.Conn
-	remote string
-}
-
-func (c remoteConn) RemoteAddr() string { return c.remote }
-
-type contextProbe struct{ ctx context.Context }
-
-func (p *contextProbe) Keep(ctx context.Context) bool { p.ctx = ctx; return true }

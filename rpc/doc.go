@@ -1,27 +1,16 @@
-// Package rpc serves the ledger to Ethereum's tools: JSON-RPC over HTTP and websocket on one port,
-// subscriptions, filters, and the HTTP server with its protections. It has no rules of its own. The
-// packages ledger and vm decide what a transaction may do. Their errors reach the client with
-// unchanged text, because tools match it.
+// Package rpc serves the ledger to Ethereum's tools: it adds methods, subscriptions, filters, the
+// feed and the registry to a server of package jsonrpc. It has no rules of its own. The packages
+// ledger and vm decide what a transaction may do. Their errors reach the client with unchanged text,
+// because tools match it.
 //
-//	listener ── connection limit
-//	   │
-//	Host allowlist ──────────────────┬── GET /healthz /readyz, /session
-//	                                 ├── files (Options.Fallback: explorer)
-//	                                 │
-//	tokens, sessions ── CORS, Origin ┼── GET /metrics
-//	                                 ├── POST / ───┬─ plain request (dispatch.go) ───┐
-//	                                 ├── upgrade / ┤                                 ▼
-//	                                 │             └─ other ► go-ethereum's server ► namespaces
-//	                                 └── /feed, /feed/sse ─► package feed ────────────┤
-//	                                                                                  ▼
-//	                                                                               Backend
-//	                                                              heads, transactions │
-//	websocket ◄── bounded queue ◄── one dispatcher (hub) ◄── bounded intake ◄─────────┘
+//	jsonrpc.Server ─┬─► namespaces ─────────────────────────┬─► Backend
+//	      ▲         ├─► /feed, /feed/sse (package feed) ────┤      │
+//	      │         └─► /registry, /sourcify ───────────────┘      │ heads, transactions
+//	      └── bounded queue ◄── one dispatcher (hub) ◄── bounded intake
 //
-// A namespace is one or more receiver types whose exported methods are the RPC methods (blocks.go,
-// state.go, call.go, ...). Each receiver embeds *node, which holds the shared fields and has no
-// exported methods. A new exported method is a new RPC method. Server.Register adds namespaces of
-// other packages.
+// A namespace is one or more receiver types whose exported methods are the RPC methods. Each receiver
+// embeds *node, which holds the shared fields and has no exported methods. A new exported method is a
+// new RPC method.
 //
 // The chain never reorganises, so latest, safe and finalized all mean the head. earliest is block
 // 0. "pending" is the block that would follow if it were ordered now. It has the head's state and
@@ -44,13 +33,8 @@
 //  5. This package assigns the error codes (errors.go), except the code of vm.RevertError. The
 //     texts of lower packages stay unchanged.
 //  6. A panic in a method is a -32603 for that request. The node keeps running.
-//  7. The cost of each request is bounded: bytes, batch items, answer size, gas, time, logs,
-//     traces, subscriptions. Expensive requests share a few slots (acquireFor), so that they cannot
-//     starve cheap ones, and end when their websocket has closed (whileOpen). The work in progress
-//     is bounded too (inflight.go): requests, unanswered messages of a websocket, and long answers
-//     that are being sent.
+//  7. The cost of each request is bounded: gas, time, logs, traces. Expensive requests share a few
+//     slots (acquire), so that they cannot starve cheap ones. Package jsonrpc bounds the rest.
 //  8. The gas and status of a trace equal those of the transaction's receipt; otherwise the trace
 //     is an error (tracers.go).
-//  9. If a secret is set, clients without a token or a session only learn whether the node is
-//     healthy. A session is only good for pages of the node's own origin (session.go).
 package rpc

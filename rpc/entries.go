@@ -81,7 +81,7 @@ func (api *logAPI) Entries(ctx context.Context, lo, hi gethmath.HexOrDecimal64) 
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -195,7 +195,7 @@ func newSealSummary(spec consensus.Spec, payload []byte, valid bool) *sealSummar
 // given one, and the tail if there is none. If the entry was trimmed, it returns the first one that
 // this node still has.
 func (api *logAPI) Seek(ctx context.Context, milliTimestamp gethmath.HexOrDecimal64) (hexutil.Uint64, error) {
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -8,21 +8,14 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 )
 
-// The error codes of this package's methods. vm.RevertError has code 3 for a reverted execution,
-// and errors without a code are -32000. go-ethereum's server adds -32700 (not JSON), -32600 (not a
-// request), -32601 (no such method), -32602 (invalid parameters), -32002 (timeout), -32003 (answer
-// too large) and -32603 (a panic).
+// The error codes of this package's methods, besides the codes of package jsonrpc. vm.RevertError
+// has code 3 for a reverted execution.
 const (
-	codeSyncTimeout   = 4      // EIP-7966: not included in time; data holds the transaction hash
-	codePruned        = 4444   // existed, but this node has deleted it
-	codeNotFound      = -32001 // EIP-1474: resource not found
-	codeLimitExceeded = -32005 // EIP-1474: the request exceeds a limit
-	codeDefault       = -32000 // for an error with data but without a code
-	codeInvalidParams = -32602
-	codeInternal      = -32603
-	codeTimeout       = -32002
+	codeSyncTimeout = 4    // EIP-7966: not included in time; data holds the transaction hash
+	codePruned      = 4444 // existed, but this node has deleted it
 
 	// Block access lists (EIP-7928) do not exist before the fork that introduces them.
 	codeNoBlockAccessList = 4445
@@ -58,38 +51,26 @@ var (
 	errHeaderOfHashNotFound = errors.New("header for hash not found")
 	errUnknownBlock         = errors.New("unknown block")
 	errFilterNotFound       = errors.New("filter not found")
-	errInvalidBlockRange    = &codedError{code: codeInvalidParams, message: "invalid block range params"}
-	errRangeIntoFuture      = &codedError{code: codeInvalidParams, message: "block range extends beyond current head block"}
-	errPendingLogs          = &codedError{code: codeInvalidParams, message: "pending logs are not supported"}
-	errNoBlockAccessList    = &codedError{code: codeNoBlockAccessList, message: "Block access list not available for pre-Amsterdam blocks"}
-	errTooManyCriteria      = &codedError{code: codeInvalidParams, message: "exceed max addresses or topics per search position"}
-	errStopping             = errors.New("the node is stopping")
+	errInvalidBlockRange    = &jsonrpc.Error{Code: jsonrpc.CodeInvalidParams, Message: "invalid block range params"}
+	errRangeIntoFuture      = &jsonrpc.Error{Code: jsonrpc.CodeInvalidParams, Message: "block range extends beyond current head block"}
+	errPendingLogs          = &jsonrpc.Error{Code: jsonrpc.CodeInvalidParams, Message: "pending logs are not supported"}
+	errNoBlockAccessList    = &jsonrpc.Error{Code: codeNoBlockAccessList, Message: "Block access list not available for pre-Amsterdam blocks"}
+	errTooManyCriteria      = &jsonrpc.Error{Code: jsonrpc.CodeInvalidParams, Message: "exceed max addresses or topics per search position"}
 )
 
-// codedError is an error with a code and data for the client.
-type codedError struct {
-	code    int
-	message string
-	data    any
-}
-
-func (e *codedError) Error() string  { return e.message }
-func (e *codedError) ErrorCode() int { return e.code }
-func (e *codedError) ErrorData() any { return e.data }
-
 func invalidParams(format string, args ...any) error {
-	return &codedError{code: codeInvalidParams, message: fmt.Sprintf(format, args...)}
+	return jsonrpc.Errorf(jsonrpc.CodeInvalidParams, format, args...)
 }
 
 func limitExceeded(format string, args ...any) error {
-	return &codedError{code: codeLimitExceeded, message: fmt.Sprintf(format, args...)}
+	return jsonrpc.Errorf(jsonrpc.CodeLimitExceeded, format, args...)
 }
 
 func syncTimeoutError(hash common.Hash, timeout time.Duration) error {
-	return &codedError{
-		code:    codeSyncTimeout,
-		message: fmt.Sprintf("The transaction was added to the transaction pool but wasn't processed in %v", timeout),
-		data:    hash.Hex(),
+	return &jsonrpc.Error{
+		Code:    codeSyncTimeout,
+		Message: fmt.Sprintf("The transaction was added to the transaction pool but wasn't processed in %v", timeout),
+		Data:    hash.Hex(),
 	}
 }
 
@@ -102,11 +83,11 @@ func logError(err error) error {
 	case errors.Is(err, consensus.ErrTrimmed):
 		code = codePruned
 	case errors.Is(err, consensus.ErrUnwritten):
-		code = codeNotFound
+		code = jsonrpc.CodeNotFound
 	case errors.Is(err, consensus.ErrInvalid):
-		code = codeInvalidParams
+		code = jsonrpc.CodeInvalidParams
 	default:
 		return err
 	}
-	return &codedError{code: code, message: err.Error()}
+	return &jsonrpc.Error{Code: code, Message: err.Error()}
 }

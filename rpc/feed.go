@@ -2,25 +2,23 @@ package rpc
 
 import (
 	"net/http"
-	"net/netip"
-	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
 	"ledgerd/rpc/feed"
+	"ledgerd/rpc/jsonrpc"
 )
 
-// newFeed returns the server's feed. The feed shows the same data as eth_, so it is only served
-// together with eth_.
-func (s *Server) newFeed() (*feed.Feed, error) {
-	if s.opts.Namespaces != nil && !slices.Contains(s.opts.Namespaces, "eth") {
-		return nil, nil
+// addFeed serves the feed. The feed shows the same data as eth_, so it is only served together with
+// eth_.
+func (s *Service) addFeed() (err error) {
+	if !s.rpc.Serves("eth") {
+		return nil
 	}
 	opts := s.opts.Feed
-	opts.Signer = s.signer
-	opts.OriginAllowed, opts.Peer = s.checkOrigin, feedPeer
+	opts.Signer, opts.Peer = s.signer, feedPeer
 	opts.Logger, opts.Registerer = s.opts.Logger, s.opts.Registerer
 	if s.opts.Cheats != nil {
 		opts.Rewound = s.opts.Cheats.Rewound
@@ -28,15 +26,18 @@ func (s *Server) newFeed() (*feed.Feed, error) {
 	if s.log != nil {
 		opts.Segments = s.log.Segments
 	}
-	return feed.New(s.backend, feedForms{s.node}, opts)
+	if s.feed, err = feed.New(s.backend, feedForms{s.node}, opts); err != nil {
+		return err
+	}
+	s.rpc.Handle("/feed", s.feed)
+	s.rpc.Handle("/feed/", s.feed)
+	return nil
 }
 
 // feedPeer returns the client's name, which is the same as for the other limits.
 func feedPeer(r *http.Request) (name string, local bool) {
-	if at, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
-		name = clientAt(at.Addr())
-	}
-	return name, shareOf(r.RemoteAddr) == ""
+	caller := jsonrpc.CallerOf(r.Context())
+	return caller.Client(), caller.QuotaKey() == ""
 }
 
 // feedForms are the JSON forms of this package (invariant 3).

@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/feed/protocol"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // feedSchema returns the committed schema, compiled.
@@ -234,7 +235,7 @@ func TestFeedSelectsWhatGetLogsDoes(t *testing.T) {
 // TestFeedIsServedWhereEthIs: a node without eth_ does not serve the feed either.
 func TestFeedIsServedWhereEthIs(t *testing.T) {
 	for namespace, want := range map[string]int{"eth": http.StatusOK, "net": http.StatusNotFound} {
-		n := startNode(t, Options{Namespaces: []string{namespace}})
+		n := startNode(t, Options{}, jsonrpc.Options{Namespaces: []string{namespace}})
 		response, err := http.Get("http://" + n.address + "/feed/schema.json")
 		require.NoError(t, err)
 		response.Body.Close()
@@ -246,7 +247,7 @@ func TestFeedIsServedWhereEthIs(t *testing.T) {
 // TestFeedOutlivesTheServersTimeouts: the server's timeouts for requests do not end a stream.
 func TestFeedOutlivesTheServersTimeouts(t *testing.T) {
 	const timeout = time.Second // for the request too, so not too short
-	n := startNode(t, Options{ReadTimeout: timeout, WriteTimeout: timeout, MaxSyncTimeout: time.Millisecond, TraceTimeout: time.Millisecond, Feed: feed.Options{Heartbeat: 10 * time.Millisecond}})
+	n := startNode(t, Options{MaxSyncTimeout: time.Millisecond, TraceTimeout: time.Millisecond, Feed: feed.Options{Heartbeat: 10 * time.Millisecond}}, jsonrpc.Options{ReadTimeout: timeout, WriteTimeout: timeout})
 	begin := time.Now()
 	response, err := http.Get("http://" + n.address + "/feed/sse?kind=block")
 	require.NoError(t, err)

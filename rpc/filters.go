@@ -3,9 +3,7 @@ package rpc
 import (
 	"context"
 	"maps"
-	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,6 +13,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // filterAPI has eth_getLogs and the filters that clients poll.
@@ -155,38 +154,8 @@ type filter struct {
 	mu   sync.Mutex // one poll at a time
 	next uint64     // cursor: the first block not yet reported
 
-	client string    // see clientOf
+	client string    // see jsonrpc.Caller.Client
 	used   time.Time // guarded by filterTable.mu
-}
-
-// clientOf returns the name under which limits count the client of a request.
-func clientOf(ctx context.Context) string {
-	remote := remoteOf(ctx)
-	if at, err := netip.ParseAddrPort(remote); err == nil {
-		return clientAt(at.Addr())
-	}
-	return remote
-}
-
-// remoteOf returns the address from which a request came, "" if it came from this process.
-func remoteOf(ctx context.Context) string {
-	if remote, ok := ctx.Value(remoteKey{}).(string); ok {
-		return remote
-	}
-	// The id of a websocket follows the address.
-	remote, _, _ := strings.Cut(gethrpc.PeerInfoFromContext(ctx).RemoteAddr, "#")
-	return remote
-}
-
-// clientAt returns an IPv4 address, or the network of an IPv6 address, since a client usually has a
-// whole network.
-func clientAt(address netip.Addr) string {
-	address = address.Unmap()
-	if address.Is4() {
-		return address.String()
-	}
-	network, _ := address.WithZone("").Prefix(64)
-	return network.String()
 }
 
 // filterTable holds the filters of all clients.
@@ -216,7 +185,7 @@ func (t *filterTable) run(ctx context.Context) error {
 }
 
 func (t *filterTable) install(ctx context.Context, f *filter) (gethrpc.ID, error) {
-	f.client = clientOf(ctx)
+	f.client = jsonrpc.CallerOf(ctx).Client()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.filters) >= t.opts.MaxFilters {

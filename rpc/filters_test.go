@@ -9,6 +9,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 func install(t *testing.T, c *gethrpc.Client, method string, args ...any) (id string) {
@@ -107,7 +109,7 @@ func TestFilterLimits(t *testing.T) {
 	installed := func() float64 { return valueOf(n.server.metrics.filters) }
 	idle, polled := install(t, c, "eth_newBlockFilter"), install(t, c, "eth_newBlockFilter")
 	code, message, _ := callError(t, c, "eth_newBlockFilter")
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	require.Equal(t, "too many filters, at most 2", message)
 
 	// An idle filter is removed.

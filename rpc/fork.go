@@ -1,10 +1,10 @@
 package rpc
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"math/big"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -15,17 +15,12 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger/fork"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
-// A development chain may continue another chain, whose blocks it does not have. Requests about them
-// are answered by the upstream:
-//
-//	{"method": "eth_getBlockByNumber", "params": ["0x5", false]}
-//	    ▼ toUpstream, for HTTP and websockets
-//	{"method": "ledger_upstream", "params": ["eth_getBlockByNumber", ["0x5", false]]}
-//
-// toUpstream only looks at the request and at this chain, so it never waits.
+// A development chain may continue another chain, whose blocks it does not have. The hook toUpstream
+// hands requests about these blocks to the upstream.
 
 // A subject says how a method names what it is about.
 type subject int
@@ -100,50 +95,14 @@ func (n *node) first() uint64 {
 	return 0
 }
 
-// toUpstream changes the requests in a message that the upstream has to answer.
-func (n *node) toUpstream(message []byte) []byte {
+// toUpstream is the jsonrpc.Hook of a development chain.
+func (n *node) toUpstream(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
 	chain := n.forked()
-	if chain == nil || !json.Valid(message) {
-		return message
+	about, ok := upstreamMethods[method]
+	if chain == nil || !ok || len(params) <= about.position || !n.isUpstreams(chain, about.subject, params, about.position) {
+		return next(ctx, params)
 	}
-	if batch := items(message, '['); len(batch) > 0 {
-		for i, request := range batch {
-			batch[i] = n.requestToUpstream(chain, request)
-		}
-		changed, err := json.Marshal(batch)
-		if err != nil {
-			return message
-		}
-		return changed
-	}
-	return n.requestToUpstream(chain, message)
-}
-
-func (n *node) requestToUpstream(chain *fork.Chain, message json.RawMessage) json.RawMessage {
-	var request struct {
-		Version json.RawMessage `json:"jsonrpc,omitempty"`
-		ID      json.RawMessage `json:"id,omitempty"`
-		Method  string          `json:"method"`
-		Params  json.RawMessage `json:"params,omitempty"`
-	}
-	if json.Unmarshal(message, &request) != nil {
-		return message
-	}
-	about, ok := upstreamMethods[request.Method]
-	params := items(request.Params, '[')
-	if !ok || len(params) <= about.position || !n.isUpstreams(chain, about.subject, params, about.position) {
-		return message
-	}
-	var err error
-	if request.Params, err = json.Marshal([]any{request.Method, params}); err != nil {
-		return message
-	}
-	request.Method = "ledger_upstream"
-	changed, err := json.Marshal(request)
-	if err != nil {
-		return message
-	}
-	return changed
+	return (&forkAPI{n}).Upstream(ctx, method, params)
 }
 
 // isUpstreams reports whether the upstream has what a parameter names. It replaces a tag by the
@@ -170,7 +129,7 @@ func (n *node) isUpstreams(chain *fork.Chain, about subject, params []json.RawMe
 		return err == nil && from <= last
 	}
 	var ref gethrpc.BlockNumberOrHash
-	if bytes.Equal(params[position], null) || json.Unmarshal(params[position], &ref) != nil || isPending(&ref) {
+	if string(params[position]) == "null" || json.Unmarshal(params[position], &ref) != nil || isPending(&ref) {
 		return false
 	}
 	if hash, ok := ref.Hash(); ok {
@@ -201,8 +160,6 @@ func (api *forkAPI) Upstream(ctx context.Context, method string, params []json.R
 	if chain == nil || !ok || len(params) <= about.position {
 		return nil, invalidParams("the upstream of a fork does not answer %s", method)
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	if about.subject == aboutLogs {
 		return api.logs(ctx, chain, params[0])
 	}
@@ -293,8 +250,12 @@ func (api *forkAPI) logs(ctx context.Context, chain *fork.Chain, filter json.Raw
 	if err != nil {
 		return nil, err
 	}
+	var theirs []json.RawMessage
+	if err := json.Unmarshal(answer, &theirs); err != nil {
+		return nil, fmt.Errorf("logs of the upstream: %w", err)
+	}
 	all := []any{}
-	for _, l := range items(answer, '[') {
+	for _, l := range theirs {
 		all = append(all, l)
 	}
 	for _, l := range own {

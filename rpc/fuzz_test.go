@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 // FuzzRequest: the answer to any request is JSON, and no method panics. Methods that wait are
@@ -29,10 +31,7 @@ func FuzzRequest(f *testing.F) {
 	}
 	chain := newFakeChain(f)
 	chain.mine(alice.emit(0, common.Hash{1}), alice.transfer(1))
-	server, err := New(chain, fakePool{chain}, fakeLog{chain}, Options{KeyStore: fakeKeys{alice}, CallGas: 100_000})
-	if err != nil {
-		f.Fatal(err)
-	}
+	server := newService(f, chain, fakePool{chain}, fakeLog{chain}, Options{KeyStore: fakeKeys{alice}, CallGas: 100_000}, jsonrpc.Options{})
 	f.Fuzz(func(t *testing.T, body string) {
 		if strings.Contains(body, "Sync") {
 			return
@@ -40,7 +39,7 @@ func FuzzRequest(f *testing.F) {
 		r := httptest.NewRequest("POST", "http://localhost/", strings.NewReader(body))
 		r.Header.Set("Content-Type", "application/json")
 		w := httptest.NewRecorder()
-		server.Handler().ServeHTTP(w, r)
+		server.rpc.ServeHTTP(w, r)
 		answer := w.Body.String()
 		if answer != "" && !json.Valid([]byte(answer)) {
 			t.Errorf("%s\nanswer is not JSON: %s", body, answer)

@@ -44,6 +44,8 @@ import (
 	"ledgerd/contracts"
 	"ledgerd/ledger"
 	ledgerpool "ledgerd/ledger/txpool"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
@@ -841,53 +843,80 @@ func (n fakeNetwork) Peers() []PeerInfo {
 	return peers
 }
 
-// faultyAPI is a namespace with a bug.
-type faultyAPI struct{}
-
-func (faultyAPI) Panic() int { panic("a bug") }
-
 // testNode is a running server over a fake chain.
 type testNode struct {
 	*fakeChain
-	server  *Server
-	address string // host:port
-	stop    func() // waits until the server has stopped
+	server  *Service
+	metrics *prometheus.Registry // of the jsonrpc.Server
+	address string               // host:port
+	stop    func()               // waits until the server has stopped
 }
 
-func startNode(t *testing.T, opts Options) *testNode {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	return startNodeOn(t, l, opts)
+// newService returns a service on a new server that does not serve yet.
+func newService(tb testing.TB, backend Backend, pool Pool, log SharedLog, opts Options, serverOpts jsonrpc.Options) *Service {
+	tb.Helper()
+	server, err := jsonrpc.New(serverOpts)
+	require.NoError(tb, err)
+	service, err := New(server, backend, pool, log, opts)
+	require.NoError(tb, err)
+	return service
 }
 
-func startNodeOn(t *testing.T, l net.Listener, opts Options) *testNode {
+// startNode starts a node. more may have a jsonrpc.Options and a net.Listener.
+func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	t.Helper()
 	testenv.NoLeaks(t)
-	chain := newFakeChain(t)
-	if opts.Logger == nil {
-		opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
-	}
-	if kept, ok := opts.Snapshots.(*fakeSnapshots); ok {
-		kept.chain = chain
-	}
-	server, err := New(chain, fakePool{chain}, fakeLog{chain}, opts)
-	require.NoError(t, err)
-	require.NoError(t, server.register("test", faultyAPI{}))
-	ctx, cancel := context.WithCancel(context.Background())
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(ctx, l) }()
-	stop := sync.OnceFunc(func() {
-		cancel()
-		select {
-		case err := <-served:
-			require.NoError(t, err)
-		case <-time.After(patience):
-			t.Error("Serve does not end")
+	n := &testNode{fakeChain: newFakeChain(t), metrics: prometheus.NewRegistry()}
+	var serverOpts jsonrpc.Options
+	var l net.Listener
+	for _, option := range more {
+		switch option := option.(type) {
+		case jsonrpc.Options:
+			serverOpts = option
+		default:
+			l = option.(net.Listener)
 		}
+	}
+	opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	serverOpts.Logger, serverOpts.Registerer = opts.Logger, n.metrics
+	if kept, ok := opts.Snapshots.(*fakeSnapshots); ok {
+		kept.chain = n.fakeChain
+	}
+	n.server = newService(t, n.fakeChain, fakePool{n.fakeChain}, fakeLog{n.fakeChain}, opts, serverOpts)
+	if l == nil {
+		l = loopback(t)
+	}
+	port, err := listen.New(nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan error, 2)
+	go func() { ended <- n.server.Run(ctx) }()
+	go func() { ended <- n.server.rpc.Serve(ctx, port) }()
+	n.address, n.stop = l.Addr().String(), sync.OnceFunc(func() {
+		cancel()
+		require.NoError(t, errors.Join(receive(t, ended), receive(t, ended), port.Close()))
 	})
-	t.Cleanup(stop)
-	return &testNode{fakeChain: chain, server: server, address: l.Addr().String(), stop: stop}
+	t.Cleanup(n.stop)
+	return n
+}
+
+func loopback(t *testing.T) net.Listener {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	return l
+}
+
+// hasWebsockets reports whether this number of websockets is open.
+func (n *testNode) hasWebsockets(want float64) bool {
+	families, _ := n.metrics.Gather()
+	return slices.ContainsFunc(families, func(f *dto.MetricFamily) bool {
+		return f.GetName() == "ledgerd_rpc_websockets" && f.Metric[0].GetGauge().GetValue() == want
+	})
+}
+
+// contextOf returns the context of a request from an address.
+func contextOf(remote string) context.Context {
+	return jsonrpc.WithCaller(context.Background(), jsonrpc.Caller{Addr: remote})
 }
 
 func (n *testNode) dial(t *testing.T, scheme string) *gethrpc.Client {

@@ -10,6 +10,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
@@ -135,7 +136,7 @@ func (api *ledgerAPI) Verify(ctx context.Context, fromBlock, toBlock gethrpc.Blo
 	var bad *ledger.BadBlockError
 	switch {
 	case errors.As(err, &bad):
-		return nil, &codedError{code: codeDefault, message: err.Error(), data: badBlock{hexutil.Uint64(bad.Number), bad.Hash}}
+		return nil, &jsonrpc.Error{Code: jsonrpc.CodeDefault, Message: err.Error(), Data: badBlock{hexutil.Uint64(bad.Number), bad.Hash}}
 	case err != nil && (v.Blocks == 0 || !errors.Is(context.Cause(ctx), errTraceTimeout)):
 		return nil, timedOut(ctx, err)
 	}

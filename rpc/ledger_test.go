@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"math/big"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -20,10 +21,11 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
-// realLedger is a ledger on disk with a client in its process.
+// realLedger is a ledger on disk with a client.
 type realLedger struct {
 	*ledger.Ledger
 	client *gethrpc.Client
@@ -36,10 +38,10 @@ func newRealLedger(tb testing.TB, opts Options) *realLedger {
 	l, err := ledger.Open(tb.TempDir(), g, ledger.Options{CacheMiB: 16})
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, l.Close()) })
-	server, err := New(l, l.Pool(), nil, opts)
+	web := httptest.NewServer(newService(tb, l, l.Pool(), nil, opts, jsonrpc.Options{}).rpc)
+	tb.Cleanup(web.Close)
+	client, err := gethrpc.DialOptions(tb.Context(), web.URL, gethrpc.WithHTTPClient(web.Client()))
 	require.NoError(tb, err)
-	client := server.Client()
-	tb.Cleanup(func() { client.Close(); server.rpc.Stop() })
 	return &realLedger{l, client, make(map[common.Address]uint64)}
 }
 

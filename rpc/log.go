@@ -14,6 +14,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // logAPI is the log_ namespace: the shared log below the ledger. Positions are hexadecimal
@@ -33,8 +34,6 @@ func (api *logAPI) Tail(ctx context.Context, consistency *string) (hexutil.Uint6
 			return 0, invalidParams("consistency is %q, want \"consistent\" or \"fast\"", *consistency)
 		}
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	bounded, cancel := context.WithTimeout(ctx, api.opts.MaxSyncTimeout)
 	defer cancel()
 	tail, err := api.log.Tail(bounded, c)
@@ -80,8 +79,6 @@ func (api *logAPI) Read(ctx context.Context, lo, hi gethmath.HexOrDecimal64) ([]
 	if end < uint64(lo) { // overflow
 		end = uint64(hi)
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	var answer []LogEntry
 	for next, size := uint64(lo), 0; next < end && size < api.opts.MaxLogReadBytes; {
 		entries, err := api.log.Read(ctx, consensus.LSN(next), consensus.LSN(min(end, next+readStep)))
@@ -106,7 +103,7 @@ func (api *logAPI) Read(ctx context.Context, lo, hi gethmath.HexOrDecimal64) ([]
 // mayRead reports whether the client of a request may see the content of an application's entries.
 // The other applications have users of their own, whom this server does not know.
 func (api *logAPI) mayRead(ctx context.Context, app string) bool {
-	return app == ledger.App || app == consensus.AppLog || api.trusted(ctx)
+	return app == ledger.App || app == consensus.AppLog || jsonrpc.CallerOf(ctx).Trusted()
 }
 
 // NewLogEntry returns the JSON form of an entry.

@@ -9,6 +9,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 // logMatches matches a log in the simplest way.
@@ -74,8 +76,7 @@ func TestLogIndex(t *testing.T) {
 // the bytes.
 func TestEncodingsAreShared(t *testing.T) {
 	chain := newFakeChain(t)
-	server, err := New(chain, fakePool{chain}, nil, Options{})
-	require.NoError(t, err)
+	server := newService(t, chain, fakePool{chain}, nil, Options{}, jsonrpc.Options{})
 	full := true
 	var pairs [][2]*subscriber
 	for range 2 {

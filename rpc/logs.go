@@ -11,6 +11,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // maxTopics is the number of topics that a log can have.
@@ -132,20 +133,20 @@ func (n *node) searchLogs(ctx context.Context, q ledger.LogQuery) ([]*types.Log,
 		return nil, tryRange(fmt.Sprintf("query timed out after %v", n.opts.LogTimeout), q.From, next-1)
 	// Report the limit that was reached first.
 	case float64(size)/float64(most) > float64(len(logs))/float64(n.opts.MaxLogs):
-		return nil, tryRange(fmt.Sprintf("query returned more than %d bytes", n.opts.MaxResponseBytes), q.From, next-1)
+		return nil, tryRange(fmt.Sprintf("query returned more than %d bytes", n.rpc.MaxResponseBytes()), q.From, next-1)
 	default:
 		return nil, tryRange(fmt.Sprintf("query returned more than %d results", n.opts.MaxLogs), q.From, next-1)
 	}
 }
 
 // maxLogBytes bounds the logs of an answer, so that the answer stays below MaxResponseBytes.
-func (n *node) maxLogBytes() int { return max(n.opts.MaxResponseBytes/3, 1) }
+func (n *node) maxLogBytes() int { return max(n.rpc.MaxResponseBytes()/3, 1) }
 
 // searchSome returns the logs of the blocks from q.From up to next-1. It ends before q.To if a
 // limit on results or time is reached; late reports the time limit. The first block with logs is
 // always complete, since its gas limit bounds it.
 func (n *node) searchSome(ctx context.Context, q ledger.LogQuery) (logs []*types.Log, next uint64, late bool, err error) {
-	ctx, release, err := n.acquireFor(ctx)
+	release, err := n.acquire(ctx)
 	if err != nil {
 		return nil, 0, false, err
 	}
@@ -176,9 +177,9 @@ func notNil[T any](list []T) []T {
 // tryRange is the error for a query that is too large. Indexers parse this form to find a smaller
 // range.
 func tryRange(message string, from, to uint64) error {
-	return &codedError{
-		code:    codeLimitExceeded,
-		message: fmt.Sprintf("%s. Try with this block range [%#x, %#x].", message, from, to),
-		data:    map[string]string{"from": fmt.Sprintf("%#x", from), "to": fmt.Sprintf("%#x", to)},
+	return &jsonrpc.Error{
+		Code:    jsonrpc.CodeLimitExceeded,
+		Message: fmt.Sprintf("%s. Try with this block range [%#x, %#x].", message, from, to),
+		Data:    map[string]string{"from": fmt.Sprintf("%#x", from), "to": fmt.Sprintf("%#x", to)},
 	}
 }

@@ -7,9 +7,6 @@ import (
 )
 
 type metrics struct {
-	connections   prometheus.Gauge
-	refused       *prometheus.CounterVec // connections and requests, by reason
-	websockets    prometheus.Gauge
 	subscriptions *prometheus.GaugeVec // by kind
 	filters       prometheus.Gauge
 	slow          prometheus.Counter
@@ -25,9 +22,6 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		return prometheus.CounterOpts(gauge(name, help))
 	}
 	m := &metrics{
-		connections:   prometheus.NewGauge(gauge("connections", "Open connections.")),
-		refused:       prometheus.NewCounterVec(counter("refused_total", "Connections and requests that were turned away."), []string{"reason"}),
-		websockets:    prometheus.NewGauge(gauge("websockets", "Open websockets.")),
 		subscriptions: prometheus.NewGaugeVec(gauge("subscriptions", "Subscriptions, by kind."), []string{"kind"}),
 		filters:       prometheus.NewGauge(gauge("filters", "Installed filters.")),
 		slow:          prometheus.NewCounter(counter("slow_consumers_total", "Subscribers that were cut off because their queue was full.")),
@@ -35,7 +29,7 @@ func newMetrics(r prometheus.Registerer) (*metrics, error) {
 		reloaded:      prometheus.NewCounter(counter("reloaded_heads_total", "Heads that were read from the store because the intake was full.")),
 	}
 	var errs []error
-	for _, c := range []prometheus.Collector{m.connections, m.refused, m.websockets, m.subscriptions, m.filters, m.slow, m.droppedTxs, m.reloaded} {
+	for _, c := range []prometheus.Collector{m.subscriptions, m.filters, m.slow, m.droppedTxs, m.reloaded} {
 		errs = append(errs, r.Register(c))
 	}
 	return m, errors.Join(errs...)

@@ -86,7 +86,7 @@ func (api *catalogAPI) Transactions(ctx context.Context, filter *transactionFilt
 	if at.block > head {
 		at = transactionPlace{block: head + 1}
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -93,14 +93,3 @@ func (n *node) behind(ctx context.Context) (uint64, error) {
 	}
 	return 0, nil
 }
-
-func (n *node) caughtUp(ctx context.Context) error {
-	behind, err := n.behind(ctx)
-	if err != nil {
-		return err
-	}
-	if behind > n.opts.SyncingAfter {
-		return fmt.Errorf("catching up: %d log entries behind", behind)
-	}
-	return nil
-}

@@ -1,8 +1,6 @@
 package rpc
 
 import (
-	"bytes"
-	"context"
 	_ "embed"
 	"encoding"
 	"encoding/json"
@@ -21,6 +19,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 // This file implements rpc.discover: an OpenRPC document of all registered methods. It is built
@@ -88,47 +88,38 @@ type openRPCComponents struct {
 	Schemas map[string]schema `json:"schemas"`
 }
 
-// discoverAPI adds to the rpc_ namespace, whose other method (modules) is go-ethereum's.
-type discoverAPI struct{ server *Server } // not embedded, because a Server has exported methods
+// discoverAPI adds to the rpc_ namespace of package jsonrpc.
+type discoverAPI struct{ *node }
 
 // Discover returns this document, which describes the methods that the node serves. OpenRPC calls
 // the method rpc.discover, which also works.
-func (api *discoverAPI) Discover() *openRPC { return api.server.document() }
+func (api *discoverAPI) Discover() *openRPC { return api.document() }
 
 // document describes the registered methods.
-func (s *Server) document() *openRPC {
+func (n *node) document() *openRPC {
 	d := &describer{doc: readAPIDoc(), schemas: make(map[string]schema), names: make(map[use]string)}
 	out := &openRPC{
 		OpenRPC: "1.3.2",
-		Info: openRPCInfo{"ledgerd", s.opts.Version,
+		Info: openRPCInfo{"ledgerd", n.opts.Version,
 			"The JSON-RPC of a ledgerd node. What eth_, net_, web3_ and txpool_ methods do is specified in github.com/ethereum/execution-apis."},
 	}
 	subscriptions := make(map[string][]openRPCMethod)
-	for _, r := range s.registered {
-		t := reflect.TypeOf(r.receiver)
-		for m := range t.Methods() {
-			method, kind := d.method(r.namespace, t, m)
-			switch kind {
-			case isMethod:
-				out.Methods = append(out.Methods, method)
-			case isSubscription:
-				subscriptions[r.namespace] = append(subscriptions[r.namespace], method)
-			}
+	for _, m := range n.rpc.Methods() {
+		if m.Result == reflect.TypeFor[jsonrpc.Subscription]() {
+			subscriptions[m.Namespace] = append(subscriptions[m.Namespace], d.method(m))
+		} else {
+			out.Methods = append(out.Methods, d.method(m))
 		}
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(subscriptions)) {
 		out.Methods = append(out.Methods, subscribeMethods(namespace, subscriptions[namespace])...)
 	}
-	out.Methods = append(out.Methods, openRPCMethod{
-		Name: "rpc_modules", Summary: "Modules returns the namespaces that are served, with their versions.", Tags: []openRPCTag{{"rpc"}},
-		Params: []openRPCArgument{}, Result: openRPCArgument{Name: "result", Schema: d.of(reflect.TypeFor[map[string]string]())},
-	})
 	slices.SortFunc(out.Methods, func(a, b openRPCMethod) int { return strings.Compare(a.Name, b.Name) })
 	out.Components.Schemas = d.schemas
 	return out
 }
 
-// subscribeMethods returns the two methods that go-ethereum makes of all subscriptions of a
+// subscribeMethods returns the two methods that the server makes of all subscriptions of a
 // namespace.
 func subscribeMethods(namespace string, kinds []openRPCMethod) []openRPCMethod {
 	slices.SortFunc(kinds, func(a, b openRPCMethod) int { return strings.Compare(a.Name, b.Name) })
@@ -160,21 +151,6 @@ func subscribeMethods(namespace string, kinds []openRPCMethod) []openRPCMethod {
 	}
 }
 
-// methodKind is go-ethereum's interpretation of a Go method.
-type methodKind int
-
-const (
-	isNothing methodKind = iota
-	isMethod
-	isSubscription
-)
-
-var (
-	contextType      = reflect.TypeFor[context.Context]()
-	errorType        = reflect.TypeFor[error]()
-	subscriptionType = reflect.TypeFor[*gethrpc.Subscription]()
-)
-
 // describer makes schemas of Go types. Structs become components with their Go names.
 type describer struct {
 	doc     apidoc
@@ -189,25 +165,22 @@ type use struct {
 	input bool
 }
 
-func (d *describer) method(namespace string, receiver reflect.Type, m reflect.Method) (openRPCMethod, methodKind) {
-	kind, in, out := signature(m.Type)
-	if kind == isNothing {
-		return openRPCMethod{}, isNothing
-	}
+func (d *describer) method(m jsonrpc.Method) openRPCMethod {
+	receiver, goName := m.Receiver, upperFirst(m.Name)
 	if receiver.Kind() == reflect.Pointer {
 		receiver = receiver.Elem()
 	}
-	about, known := d.doc.Methods[receiver.Name()+"."+m.Name]
+	about, known := d.doc.Methods[receiver.String()+"."+goName]
 	if !known && receiver.Kind() == reflect.Struct && receiver.NumField() > 0 { // the method of an embedded receiver
-		about = d.doc.Methods[receiver.Field(0).Name+"."+m.Name]
+		about = d.doc.Methods["rpc."+receiver.Field(0).Name+"."+goName]
 	}
-	summary, rest, _ := strings.Cut(upperFirst(strings.TrimPrefix(about.Doc, m.Name+" ")), ". ")
+	summary, rest, _ := strings.Cut(upperFirst(strings.TrimPrefix(about.Doc, goName+" ")), ". ")
 	form := openRPCMethod{
-		Name: namespace + "_" + lowerFirst(m.Name), Summary: strings.TrimSuffix(summary, ".") + ".", Description: rest,
-		Tags: []openRPCTag{{namespace}}, Params: []openRPCArgument{}, Result: openRPCArgument{Name: "result", Schema: schema{"type": "null"}},
+		Name: m.Namespace + "_" + m.Name, Summary: strings.TrimSuffix(summary, ".") + ".", Description: rest,
+		Tags: []openRPCTag{{m.Namespace}}, Params: []openRPCArgument{}, Result: openRPCArgument{Name: "result", Schema: schema{"type": "null"}},
 	}
 	d.input = true
-	for i, t := range in {
+	for i, t := range m.Params {
 		p := openRPCArgument{Name: fmt.Sprintf("param%d", i+1), Required: t.Kind() != reflect.Pointer}
 		if i < len(about.Params) && about.Params[i] != "" {
 			p.Name = about.Params[i]
@@ -219,10 +192,10 @@ func (d *describer) method(namespace string, receiver reflect.Type, m reflect.Me
 		form.Params = append(form.Params, p)
 	}
 	d.input = false
-	if out != nil {
-		form.Result.Schema = d.of(out)
+	if m.Result != nil {
+		form.Result.Schema = d.of(m.Result)
 	}
-	return form, kind
+	return form
 }
 
 func upperFirst(s string) string {
@@ -231,33 +204,6 @@ func upperFirst(s string) string {
 	}
 	r := []rune(s)
 	r[0] = unicode.ToUpper(r[0])
-	return string(r)
-}
-
-// signature applies go-ethereum's rules: the context is no parameter, and an error is no result.
-func signature(f reflect.Type) (kind methodKind, in []reflect.Type, out reflect.Type) {
-	for i := 1; i < f.NumIn(); i++ { // 0 is the receiver
-		if i == 1 && f.In(i) == contextType {
-			continue
-		}
-		in = append(in, f.In(i))
-	}
-	switch results := f.NumOut(); {
-	case results > 2 || (results == 2 && f.Out(1) != errorType):
-		return isNothing, nil, nil
-	case results == 2 && f.Out(0) == subscriptionType && f.NumIn() > 1 && f.In(1) == contextType:
-		return isSubscription, in, nil
-	case results > 0 && f.Out(0) != errorType:
-		return isMethod, in, f.Out(0)
-	default:
-		return isMethod, in, nil
-	}
-}
-
-// lowerFirst names a method as go-ethereum does.
-func lowerFirst(name string) string {
-	r := []rune(name)
-	r[0] = unicode.ToLower(r[0])
 	return string(r)
 }
 
@@ -375,7 +321,7 @@ func (d *describer) component(t reflect.Type) schema {
 		if !d.input {
 			s["required"] = required
 		}
-		if about := d.doc.Types[t.Name()].Doc; about != "" && t.PkgPath() == reflect.TypeFor[openRPC]().PkgPath() {
+		if about := d.doc.Types[t.String()].Doc; about != "" {
 			s["description"] = about
 		}
 		d.schemas[name] = s
@@ -415,7 +361,7 @@ func (d *describer) fields(t reflect.Type, properties schema, required *[]any) {
 			d.fields(e, properties, required)
 		}
 	}()
-	comments := d.doc.Types[t.Name()].Fields
+	comments := d.doc.Types[t.String()].Fields
 	for f := range t.Fields() {
 		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
 		inner := f.Type
@@ -448,16 +394,4 @@ func (d *describer) fields(t reflect.Type, properties schema, required *[]any) {
 			*required = append(*required, name)
 		}
 	}
-}
-
-// OpenRPC calls the method rpc.discover, but go-ethereum's server only knows names with an
-// underscore. So the name is replaced in the request. The pattern cannot match inside a JSON
-// string, where the quotes would be escaped. The length stays the same.
-var discoverName = regexp.MustCompile(`("method"\s*:\s*"rpc)\.(discover")`)
-
-func renameDiscover(request []byte) []byte {
-	if !bytes.Contains(request, []byte(`rpc.discover`)) {
-		return request
-	}
-	return discoverName.ReplaceAll(request, []byte("${1}_${2}"))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
@@ -41,7 +42,7 @@ func itoa(i int) string { b, _ := json.Marshal(i); return string(b) }
 // TestDiscover: the document is available under both names and on every transport, and describes
 // exactly the served methods.
 func TestDiscover(t *testing.T) {
-	n := startNode(t, Options{Namespaces: []string{"eth", "net", "log", "ledger"}, Version: "v1.2.3"})
+	n := startNode(t, Options{Version: "v1.2.3"}, jsonrpc.Options{Namespaces: []string{"eth", "net", "log", "ledger"}})
 	var doc openRPC
 	require.NoError(t, json.Unmarshal(call(t, n.dial(t, "http"), "rpc_discover"), &doc))
 	require.Equal(t, "1.3.2", doc.OpenRPC)
@@ -62,8 +63,8 @@ func TestDiscover(t *testing.T) {
 	for _, m := range doc.Methods {
 		require.NotContains(t, described, m.Name)
 		described[m.Name] = m
-		if _, name, _ := strings.Cut(m.Name, "_"); name == "subscribe" || name == "unsubscribe" || m.Name == "test_panic" {
-			// Only by websocket, which go-ethereum's client does not allow; a bug on purpose.
+		if _, name, _ := strings.Cut(m.Name, "_"); name == "subscribe" || name == "unsubscribe" {
+			// Only by websocket, which go-ethereum's client does not allow.
 			continue
 		}
 		err := c.Call(new(json.RawMessage), m.Name, "no argument is like this", "or", "this", "one", "and", "there are never", "so many")
@@ -175,9 +176,6 @@ func TestEverythingIsDocumented(t *testing.T) {
 	testenv.NotShort(t)
 	n := startNode(t, Options{Cheats: struct{ Cheats }{}})
 	for _, m := range n.server.document().Methods {
-		if strings.HasPrefix(m.Name, "test_") {
-			continue // of the test itself
-		}
 		require.Greater(t, len(m.Summary), len("."), "%s has no comment in the source, or `make apidoc` was not run", m.Name)
 		for _, p := range m.Params {
 			require.NotRegexp(t, "^(param[0-9]+|_)$", p.Name, m.Name)

@@ -19,6 +19,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/tracers"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // otsAPI is the ots_ namespace for the explorer Otterscan. The forms follow Otterscan's
@@ -261,7 +262,7 @@ func (api *otsAPI) GetContractCreator(ctx context.Context, contract common.Addre
 	case failed != nil || number == 0:
 		return nil, failed
 	case number == oldest:
-		return nil, &codedError{code: codePruned, message: fmt.Sprintf("the contract was created before block %d, where the states of this node begin", oldest+1)}
+		return nil, &jsonrpc.Error{Code: codePruned, Message: fmt.Sprintf("the contract was created before block %d, where the states of this node begin", oldest+1)}
 	}
 	return api.creatorIn(ctx, api.backend.BlockByNumber(number), contract)
 }

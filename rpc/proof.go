@@ -14,6 +14,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // maxSlots bounds the slots of one eth_getProof or eth_getStorageValues, as in go-ethereum.
@@ -94,7 +95,7 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 	if err != nil {
 		return nil, err
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +106,7 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 		return err
 	})
 	if errors.Is(err, errNoTrie) || errors.Is(err, ledger.ErrStateUnavailable) {
-		return nil, &codedError{code: codePruned, message: fmt.Sprintf(
+		return nil, &jsonrpc.Error{Code: codePruned, Message: fmt.Sprintf(
 			"proofs for block %d are not available: this node keeps the tries from block %d on (see ledger.archive_proofs)", h.Number, api.backend.OldestProof())}
 	}
 	return proof, err
@@ -166,7 +167,7 @@ func (api *stateAPI) GetStorageValues(ctx context.Context, requests map[common.A
 	}
 	switch {
 	case total > maxSlots:
-		return nil, &codedError{code: codeSimulationLimit, message: fmt.Sprintf("too many slots (max %d)", maxSlots)}
+		return nil, &jsonrpc.Error{Code: codeSimulationLimit, Message: fmt.Sprintf("too many slots (max %d)", maxSlots)}
 	case total == 0:
 		return nil, invalidParams("empty request")
 	}

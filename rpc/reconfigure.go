@@ -89,8 +89,6 @@ func (api *logAPI) Reconfigure(ctx context.Context, request hexutil.Bytes, signa
 		}
 		sigs = append(sigs, consensus.Signature{Key: ed25519.PublicKey(s.Key), Bytes: [ed25519.SignatureSize]byte(s.Signature)})
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	r, err := api.log.BeginReconfiguration(ctx, q, sigs)
 	if err != nil {
 		return nil, logError(err)
@@ -120,8 +118,6 @@ func (api *logAPI) CheckRequest(ctx context.Context, request hexutil.Bytes) (*lo
 	if err != nil {
 		return nil, logError(err)
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	now, err := api.log.CheckRequest(ctx, q)
 	if err != nil {
 		return nil, logError(err)
@@ -167,8 +163,6 @@ type logMemberStatus struct {
 
 // Members returns all present and past members with their current status.
 func (api *logAPI) Members(ctx context.Context) []logMemberStatus {
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	members := api.log.Members(ctx)
 	forms := make([]logMemberStatus, len(members))
 	for i, m := range members {

@@ -68,7 +68,7 @@ func (api *catalogAPI) Search(ctx context.Context, text string) ([]searchResult,
 	if text == "" || len(text) > maxSearch {
 		return nil, invalidParams("a search has 1 to %d bytes", maxSearch)
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}

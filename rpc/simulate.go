@@ -18,6 +18,7 @@ import (
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
@@ -114,7 +115,7 @@ func (api *callAPI) SimulateV1(ctx context.Context, sim simulation, ref *gethrpc
 	if err != nil {
 		return nil, err
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -213,8 +214,8 @@ func simulationError(err error) error {
 		err  error
 		code int
 	}{
-		{vm.ErrSimulationEmpty, codeInvalidParams},
-		{vm.ErrSimulatedDifficulty, codeInvalidParams},
+		{vm.ErrSimulationEmpty, jsonrpc.CodeInvalidParams},
+		{vm.ErrSimulatedDifficulty, jsonrpc.CodeInvalidParams},
 		{vm.ErrSimulationTooLarge, codeSimulationLimit},
 		{vm.ErrSimulatedNumberOrder, codeNumberOrder},
 		{vm.ErrSimulatedTimeOrder, codeTimeOrder},
@@ -223,9 +224,9 @@ func simulationError(err error) error {
 		{core.ErrNonceTooHigh, codeNonceTooHigh},
 		{core.ErrNonceTooLow, codeNonceTooLow},
 		{core.ErrSenderNoEOA, codeSenderNotEOA},
-		{core.ErrFeeCapVeryHigh, codeInvalidParams},
-		{core.ErrTipVeryHigh, codeInvalidParams},
-		{core.ErrTipAboveFeeCap, codeInvalidParams},
+		{core.ErrFeeCapVeryHigh, jsonrpc.CodeInvalidParams},
+		{core.ErrTipVeryHigh, jsonrpc.CodeInvalidParams},
+		{core.ErrTipAboveFeeCap, jsonrpc.CodeInvalidParams},
 		{core.ErrFeeCapTooLow, codeFeeCapTooLow},
 		{core.ErrInsufficientFunds, codeInsufficientFunds},
 		{core.ErrInsufficientFundsForTransfer, codeInsufficientFunds},
@@ -235,12 +236,12 @@ func simulationError(err error) error {
 		{vm.ErrDeployNotPermitted, codeTransactionRejected},
 	} {
 		if errors.Is(err, known.err) {
-			return &codedError{code: known.code, message: err.Error()}
+			return &jsonrpc.Error{Code: known.code, Message: err.Error()}
 		}
 	}
 	var invalid *vm.InvalidCallError
 	if errors.As(err, &invalid) {
-		return &codedError{code: codeInternal, message: err.Error()}
+		return &jsonrpc.Error{Code: jsonrpc.CodeInternal, Message: err.Error()}
 	}
 	return err
 }

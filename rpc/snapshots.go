@@ -3,13 +3,13 @@ package rpc
 import (
 	"context"
 	"errors"
-	"net/netip"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Snapshots makes and keeps the snapshots of a node. Its methods may be called concurrently.
@@ -67,11 +67,9 @@ func (api *ledgerAPI) Snapshot(ctx context.Context) (*ledgerSnapshot, error) {
 	switch {
 	case api.opts.Snapshots == nil:
 		return nil, errNoSnapshots
-	case !api.trusted(ctx):
+	case !jsonrpc.CallerOf(ctx).Trusted():
 		return nil, errNotTrusted
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	attempt, err := api.makeSnapshot(ctx)
 	if err != nil {
 		return nil, err
@@ -103,14 +101,6 @@ func (api *ledgerAPI) Snapshots(ctx context.Context) ([]*ledgerSnapshot, error) 
 	return forms, nil
 }
 
-// trusted reports whether the client of a request is authenticated or on this machine. If there is
-// a secret, all served requests are authenticated.
-func (n *node) trusted(ctx context.Context) bool {
-	remote := remoteOf(ctx)
-	at, err := netip.ParseAddrPort(remote)
-	return n.opts.JWTSecret != nil || remote == "" || err == nil && at.Addr().Unmap().IsLoopback()
-}
-
 // makeSnapshot returns the running attempt or starts one, unless ctx has ended or the server is
 // stopping. The attempt ends with the server. It takes no slot for expensive requests, because
 // there is only one attempt at a time and its duration is not bounded.
@@ -124,24 +114,15 @@ func (n *node) makeSnapshot(ctx context.Context) (*snapshotAttempt, error) {
 		return nil, err
 	}
 	attempt := &snapshotAttempt{over: make(chan struct{})}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	untilStop := func() {
-		defer cancel()
-		select {
-		case <-n.hub.done:
-		case <-attempt.over:
-		}
-	}
-	run := func() {
+	err := n.rpc.Go(func(ctx context.Context) {
 		attempt.made, attempt.err = n.opts.Snapshots.Make(ctx)
 		n.making.Lock()
 		n.making.attempt = nil
 		n.making.Unlock()
 		close(attempt.over)
-	}
-	if !n.sockets.begin(untilStop, run) {
-		cancel()
-		return nil, errStopping
+	})
+	if err != nil {
+		return nil, err
 	}
 	n.making.attempt = attempt
 	return attempt, nil

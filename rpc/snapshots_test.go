@@ -3,12 +3,12 @@ package rpc
 import (
 	"context"
 	"encoding/json"
-	"net"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
@@ -30,7 +30,7 @@ func TestSnapshots(t *testing.T) {
 	}
 	go ask()
 	receive(t, kept.making)
-	taken, _ := n.server.heavy.state()
+	taken, _ := n.server.rpc.HeavyLoad()
 	require.Zero(t, taken, "it keeps nobody from what is heavy")
 	gone, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
@@ -68,19 +68,6 @@ func TestSnapshots(t *testing.T) {
 	require.ErrorIs(t, err, errNoSnapshots)
 }
 
-// TestWhoMayMakeSnapshots: only authenticated or local clients may, because a snapshot is expensive
-// for the whole node.
-func TestWhoMayMakeSnapshots(t *testing.T) {
-	open, closed := &node{}, &node{opts: Options{JWTSecret: testSecret}}
-	for _, local := range []string{"127.0.0.1:1", "[::1]:1", "[::ffff:127.0.0.2]:1", "127.0.0.1:1#17", ""} {
-		require.True(t, open.trusted(contextOf(local)), local)
-	}
-	for _, remote := range []string{"192.0.2.1:1", "[2001:db8::1]:1#3", "pipe"} {
-		require.False(t, open.trusted(contextOf(remote)), remote)
-		require.True(t, closed.trusted(contextOf(remote)), "who gets here has shown a token")
-	}
-}
-
 // TestNoSnapshotForNobody: no attempt starts after the client has gone or while the server stops.
 func TestNoSnapshotForNobody(t *testing.T) {
 	kept := &fakeSnapshots{}
@@ -92,16 +79,14 @@ func TestNoSnapshotForNobody(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	n.stop()
 	_, err = api.Snapshot(t.Context())
-	require.ErrorIs(t, err, errStopping)
+	require.ErrorIs(t, err, jsonrpc.ErrStopping)
 	require.Empty(t, kept.List())
 }
 
 // TestSnapshotEndsWithTheServer: Serve returns only after a running attempt has ended.
 func TestSnapshotEndsWithTheServer(t *testing.T) {
 	kept := &fakeSnapshots{making: make(chan struct{})}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	n := startNodeOn(t, l, Options{Snapshots: kept, ShutdownTimeout: 10 * time.Millisecond})
+	n := startNode(t, Options{Snapshots: kept}, jsonrpc.Options{ShutdownTimeout: 10 * time.Millisecond})
 	c := n.dial(t, "http")
 	ended := make(chan error, 1)
 	go func() { ended <- c.CallContext(context.Background(), new(json.RawMessage), "ledger_snapshot") }()
@@ -135,13 +120,13 @@ func TestVerify(t *testing.T) {
 
 	n.badBlock = 2
 	code, message, data := callError(t, c, "ledger_verify", "0x1", "latest")
-	require.Equal(t, codeDefault, code)
+	require.Equal(t, jsonrpc.CodeDefault, code)
 	require.Contains(t, message, "block 2 ("+n.BlockByNumber(2).Hash().Hex()+")")
 	require.Equal(t, map[string]any{"blockNumber": "0x2", "blockHash": n.BlockByNumber(2).Hash().Hex()}, data)
 
 	for _, args := range [][]any{{"0x2", "0x1"}, {"0x1", "0x9"}} {
 		code, _, _ = callError(t, c, "ledger_verify", args...)
-		require.Equal(t, codeInvalidParams, code)
+		require.Equal(t, jsonrpc.CodeInvalidParams, code)
 	}
 }
 

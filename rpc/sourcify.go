@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/registry"
 )
 
@@ -44,7 +45,7 @@ type sourcifyMatch struct {
 	Address       common.Address `json:"address"`
 }
 
-func (s *Server) newMatch(a common.Address, fits, exact bool) sourcifyMatch {
+func (s *Service) newMatch(a common.Address, fits, exact bool) sourcifyMatch {
 	m := sourcifyMatch{ChainID: s.backend.ChainConfig().ChainID.String(), Address: a}
 	if fits {
 		word := "match"
@@ -121,10 +122,10 @@ func (v *verifyJobs) find(id string) (verifyJob, bool) {
 }
 
 func refuseSourcify(w http.ResponseWriter, status int, code, message string) {
-	writeJSON(w, status, sourcifyError{code, message, rand.Text()})
+	jsonrpc.WriteJSON(w, status, sourcifyError{code, message, rand.Text()})
 }
 
-func (s *Server) serveSourcify(w http.ResponseWriter, r *http.Request) {
+func (s *Service) serveSourcify(w http.ResponseWriter, r *http.Request) {
 	path := strings.Split(strings.TrimPrefix(r.URL.Path, sourcifyPath), "/")
 	reads := r.Method == http.MethodGet
 	switch {
@@ -134,7 +135,7 @@ func (s *Server) serveSourcify(w http.ResponseWriter, r *http.Request) {
 			refuseSourcify(w, http.StatusNotFound, "job_not_found", "this node does not know the job")
 			return
 		}
-		writeJSON(w, http.StatusOK, job)
+		jsonrpc.WriteJSON(w, http.StatusOK, job)
 	case len(path) != 3 || path[0] != "contract" && path[0] != "verify" || reads != (path[0] == "contract") || !reads && r.Method != http.MethodPost:
 		refuseSourcify(w, http.StatusNotFound, "route_not_found", "this node has POST v2/verify/CHAIN/ADDRESS, GET v2/verify/ID and GET v2/contract/CHAIN/ADDRESS")
 	case path[1] != s.backend.ChainConfig().ChainID.String():
@@ -149,20 +150,20 @@ func (s *Server) serveSourcify(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveVerified answers 404 for a contract whose source this node has not compiled.
-func (s *Server) serveVerified(w http.ResponseWriter, r *http.Request, a common.Address) {
+func (s *Service) serveVerified(w http.ResponseWriter, r *http.Request, a common.Address) {
 	match, _, err := s.verified(r.Context(), a)
 	switch {
 	case err != nil:
 		refuseSourcify(w, http.StatusInternalServerError, "internal_error", err.Error())
 	case match.Match == nil:
-		writeJSON(w, http.StatusNotFound, match)
+		jsonrpc.WriteJSON(w, http.StatusNotFound, match)
 	default:
-		writeJSON(w, http.StatusOK, match)
+		jsonrpc.WriteJSON(w, http.StatusOK, match)
 	}
 }
 
 // verified returns what the registry knows of a contract, and its code.
-func (s *Server) verified(ctx context.Context, a common.Address) (match sourcifyMatch, code []byte, err error) {
+func (s *Service) verified(ctx context.Context, a common.Address) (match sourcifyMatch, code []byte, err error) {
 	var hash common.Hash
 	if err := s.read(ctx, nil, func(st *state.StateDB) { code, hash = bytes.Clone(st.GetCode(a)), st.GetCodeHash(a) }); err != nil || len(code) == 0 {
 		return s.newMatch(a, false, false), nil, err
@@ -178,12 +179,12 @@ type verifyRequest struct {
 	Contract string          `json:"contractIdentifier"` // FILE:NAME
 }
 
-func (s *Server) beginVerification(w http.ResponseWriter, r *http.Request, a common.Address) {
-	if !fromOwnPage(r) || !s.trusted(context.WithValue(r.Context(), remoteKey{}, r.RemoteAddr)) {
+func (s *Service) beginVerification(w http.ResponseWriter, r *http.Request, a common.Address) {
+	if !s.rpc.CheckOwnPage(r) || !jsonrpc.CallerOf(r.Context()).Trusted() {
 		refuseSourcify(w, http.StatusForbidden, "forbidden", errUntrustedWriter.Error())
 		return
 	}
-	if len(s.opts.Solc) == 0 { // at once, because forge does not wait for the job by default
+	if len(s.opts.Registry.Solc()) == 0 { // at once, because forge does not wait for the job by default
 		refuseSourcify(w, http.StatusNotImplemented, "unsupported_compiler_version", registry.ErrNoCompiler.Error()+": set registry.solc, or add the build folder with `ledgerd registry add`")
 		return
 	}
@@ -213,35 +214,22 @@ func (s *Server) beginVerification(w http.ResponseWriter, r *http.Request, a com
 		refuseSourcify(w, http.StatusTooManyRequests, "too_many_requests", "other contracts are being verified")
 		return
 	}
-	ctx, cancel := context.WithCancel(context.WithoutCancel(r.Context()))
-	over := make(chan struct{})
-	started := s.sockets.begin(func() {
-		defer cancel()
-		select {
-		case <-s.hub.done:
-		case <-over:
-		}
-	}, func() {
-		defer close(over)
-		s.verify(ctx, job, q, code)
-	})
-	if !started {
-		cancel()
-		refuseSourcify(w, http.StatusServiceUnavailable, "internal_error", errStopping.Error())
+	if err := s.rpc.Go(func(ctx context.Context) { s.verify(ctx, job, q, code) }); err != nil {
+		refuseSourcify(w, http.StatusServiceUnavailable, "internal_error", err.Error())
 		return
 	}
-	writeJSON(w, http.StatusAccepted, map[string]string{"verificationId": job.ID})
+	jsonrpc.WriteJSON(w, http.StatusAccepted, map[string]string{"verificationId": job.ID})
 }
 
 // verify compiles the sources and, if the wanted contract has the code, adds all their contracts to
 // the registry.
-func (s *Server) verify(ctx context.Context, job verifyJob, q verifyRequest, code []byte) {
+func (s *Service) verify(ctx context.Context, job verifyJob, q verifyRequest, code []byte) {
 	defer func() { s.verifying.end(job) }()
 	select {
 	case s.verifying.turn <- struct{}{}:
 		defer func() { <-s.verifying.turn }()
 	case <-ctx.Done():
-		job.Error = &sourcifyError{"internal_error", errStopping.Error(), job.ID}
+		job.Error = &sourcifyError{"internal_error", jsonrpc.ErrStopping.Error(), job.ID}
 		return
 	}
 	exact, err := s.recompile(ctx, q, code)
@@ -261,8 +249,8 @@ func (s *Server) verify(ctx context.Context, job verifyJob, q verifyRequest, cod
 
 var errNoMatch = errors.New("the sources do not give the code of the contract")
 
-func (s *Server) recompile(ctx context.Context, q verifyRequest, code []byte) (exact bool, err error) {
-	output, err := s.opts.Solc.Compile(ctx, q.Compiler, q.Input)
+func (s *Service) recompile(ctx context.Context, q verifyRequest, code []byte) (exact bool, err error) {
+	output, err := s.opts.Registry.Solc().Compile(ctx, q.Compiler, q.Input)
 	if err != nil {
 		return false, err
 	}

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/stretchr/testify/require"
 
@@ -24,7 +26,9 @@ func TestSourcify(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "out.json"), []byte(output), 0o600))
 	script := fmt.Sprintf("#!/bin/sh\nif [ \"$1\" = --version ]; then echo %s; exit; fi\ncat > /dev/null\ncat %s\n", version, filepath.Join(dir, "out.json"))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "solc"), []byte(script), 0o700)) //nolint:gosec // a program
-	n := startNode(t, Options{Solc: registry.Solc{filepath.Join(dir, "solc")}})
+	contracts, err := registry.Open(vfs.NewMem(), "registry", registry.Options{Solc: []string{filepath.Join(dir, "solc")}})
+	require.NoError(t, err)
+	n := startNode(t, Options{Registry: contracts})
 
 	at := fmt.Sprintf("%d/%v", testChainID, emitter)
 	body := func(version, contract string) string {

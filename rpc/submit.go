@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
@@ -75,8 +76,6 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 			wait = time.Duration(*timeout) * time.Millisecond
 		}
 	}
-	ctx, done := api.whileOpen(ctx)
-	defer done()
 	included, forget := api.hub.await(tx.Hash())
 	defer forget()
 	hash, err := api.submit(ctx, tx)
@@ -94,7 +93,7 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 		}
 		return nil, syncTimeoutError(hash, wait)
 	case <-api.hub.done:
-		return nil, errStopping
+		return nil, jsonrpc.ErrStopping
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}

@@ -6,8 +6,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/eth/filters"
-	gethrpc "github.com/ethereum/go-ethereum/rpc"
-	"github.com/gorilla/websocket"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 // maxReceiptHashes bounds the transactions of a "transactionReceipts" subscription, as in
@@ -18,7 +18,7 @@ const maxReceiptHashes = 200
 type subscribeAPI struct{ *node }
 
 // NewHeads announces the header of every new block.
-func (api *subscribeAPI) NewHeads(ctx context.Context) (*gethrpc.Subscription, error) {
+func (api *subscribeAPI) NewHeads(ctx context.Context) (jsonrpc.Subscription, error) {
 	return api.subscribe(ctx, &subscriber{
 		kind:   "newHeads",
 		onHead: func(a *announcement) []json.RawMessage { return []json.RawMessage{a.encodedHeader()} },
@@ -26,7 +26,7 @@ func (api *subscribeAPI) NewHeads(ctx context.Context) (*gethrpc.Subscription, e
 }
 
 // Logs announces every new matching log, one by one.
-func (api *subscribeAPI) Logs(ctx context.Context, crit filters.FilterCriteria) (*gethrpc.Subscription, error) {
+func (api *subscribeAPI) Logs(ctx context.Context, crit filters.FilterCriteria) (jsonrpc.Subscription, error) {
 	match, err := api.newLogMatcher(crit)
 	if err != nil {
 		return nil, err
@@ -45,7 +45,7 @@ func (api *subscribeAPI) Logs(ctx context.Context, crit filters.FilterCriteria) 
 
 // NewPendingTransactions announces transactions that become executable in the pool: their hashes
 // or, if full is true, the transactions.
-func (api *subscribeAPI) NewPendingTransactions(ctx context.Context, full *bool) (*gethrpc.Subscription, error) {
+func (api *subscribeAPI) NewPendingTransactions(ctx context.Context, full *bool) (jsonrpc.Subscription, error) {
 	return api.subscribe(ctx, api.newPendingSubscriber(full))
 }
 
@@ -68,7 +68,7 @@ type receiptsQuery struct {
 
 // TransactionReceipts announces the receipts of the given transactions, or of all, grouped by
 // block.
-func (api *subscribeAPI) TransactionReceipts(ctx context.Context, query *receiptsQuery) (*gethrpc.Subscription, error) {
+func (api *subscribeAPI) TransactionReceipts(ctx context.Context, query *receiptsQuery) (jsonrpc.Subscription, error) {
 	wanted := make(map[common.Hash]struct{})
 	if query != nil {
 		if len(query.TransactionHashes) > maxReceiptHashes {
@@ -110,7 +110,7 @@ type syncingNotification struct {
 
 // Syncing announces periodically how far the node has caught up with the log. When the node has
 // caught up, it announces false once, also if that was so from the start.
-func (api *subscribeAPI) Syncing(ctx context.Context) (*gethrpc.Subscription, error) {
+func (api *subscribeAPI) Syncing(ctx context.Context) (jsonrpc.Subscription, error) {
 	caughtUp := false // and announced
 	return api.subscribe(ctx, &subscriber{
 		kind: "syncing",
@@ -128,67 +128,20 @@ func (api *subscribeAPI) Syncing(ctx context.Context) (*gethrpc.Subscription, er
 	})
 }
 
-// enterSubscription counts a subscription for its websocket, its client and in total, until leave
-// is called. sock is nil for a client in this process.
-func (n *node) enterSubscription(ctx context.Context) (sock *socket, leave func(), err error) {
-	client := shareOf(remoteOf(ctx))
-	switch n.subs.take(client, 1) {
-	case shareOfNone:
-		return nil, nil, limitExceeded("too many subscriptions, at most %d", n.opts.MaxSubscribers)
-	case shareOfOne:
-		return nil, nil, limitExceeded("too many subscriptions of one client, at most %d", n.opts.MaxClientSubscriptions)
-	case shareHad:
-	}
-	sock = n.sockets.of(gethrpc.PeerInfoFromContext(ctx))
-	if sock == nil {
-		return nil, func() { n.subs.give(client, 1) }, nil
-	}
-	if sock.subscriptions.Add(1) > int64(n.opts.MaxSubscriptions) {
-		sock.subscriptions.Add(-1)
-		n.subs.give(client, 1)
-		return nil, nil, limitExceeded("too many subscriptions on one connection, at most %d", n.opts.MaxSubscriptions)
-	}
-	return sock, func() {
-		sock.subscriptions.Add(-1)
-		n.subs.give(client, 1)
-	}, nil
-}
-
-// subscribe starts the goroutine that writes sub's queue to the connection of the request.
-func (api *subscribeAPI) subscribe(ctx context.Context, sub *subscriber) (*gethrpc.Subscription, error) {
-	notifier, ok := gethrpc.NotifierFromContext(ctx)
-	if !ok {
-		return nil, gethrpc.ErrNotificationsUnsupported
-	}
-	sock, leave, err := api.enterSubscription(ctx)
-	if err != nil {
-		return nil, err
-	}
+// subscribe begins to fill sub's queue, and returns the subscription that sends it.
+func (api *subscribeAPI) subscribe(ctx context.Context, sub *subscriber) (jsonrpc.Subscription, error) {
 	overflow := make(chan struct{})
 	sub.onOverflow = func() {
 		api.metrics.slow.Inc()
 		api.opts.Logger.Info("slow subscriber cut off", "kind", sub.kind, "limit", sub.limit)
-		if sock != nil {
-			api.sockets.end(sock, websocket.CloseTryAgainLater, "slow consumer: the queue of a subscription is full")
-		}
+		jsonrpc.Disconnect(ctx, "slow consumer: the queue of a subscription is full")
 		close(overflow)
 	}
-	remote := notifier.CreateSubscription()
-	notify := func(result json.RawMessage) error { return notifier.Notify(remote.ID, result) }
-	if sock != nil {
-		notify = sock.notifier(remote.ID)
-	}
 	api.hub.subscribe(sub)
-	api.sockets.running.Add(1)
-	go func() {
-		defer api.sockets.running.Done()
-		defer func() {
-			api.hub.unsubscribe(sub)
-			leave()
-		}()
+	return func(ctx context.Context, notify func(json.RawMessage) error) {
+		defer api.hub.unsubscribe(sub)
 		for {
-			m, ok := sub.take()
-			if ok {
+			if m, ok := sub.take(); ok {
 				if notify(m) != nil {
 					return
 				}
@@ -198,12 +151,9 @@ func (api *subscribeAPI) subscribe(ctx context.Context, sub *subscriber) (*gethr
 			case <-sub.wake:
 			case <-overflow:
 				return
-			case <-remote.Err(): // unsubscribed, or the connection has ended
-				return
-			case <-api.hub.done:
+			case <-ctx.Done():
 				return
 			}
 		}
-	}()
-	return remote, nil
+	}, nil
 }

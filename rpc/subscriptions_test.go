@@ -17,6 +17,7 @@ import (
 
 	logconsensus "ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // TestSubscriptionsInOrderExactlyOnce checks invariant 1: on each of several connections, every
@@ -87,14 +88,14 @@ func TestPendingTransactionSubscriptions(t *testing.T) {
 }
 
 func TestUnsubscribe(t *testing.T) {
-	n := startNode(t, Options{MaxSubscriptions: 2})
+	n := startNode(t, Options{}, jsonrpc.Options{MaxSubscriptions: 2})
 	c := n.dial(t, "ws")
 	var ids [2]string
 	for i := range ids {
 		require.NoError(t, c.Call(&ids[i], "eth_subscribe", "newHeads"))
 	}
 	code, message, _ := callError(t, c, "eth_subscribe", "newHeads")
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	require.Equal(t, "too many subscriptions on one connection, at most 2", message)
 	for _, method := range []string{"logs", "syncing"} {
 		code, _, _ = callError(t, c, "eth_subscribe", method)
@@ -136,40 +137,6 @@ func (size smallReader) dial(address string) (*websocket.Conn, error) {
 	return conn, err
 }
 
-// TestIDComesFirst: a client learns the id of a subscription before the first notification, also if
-// blocks arrive before the answer.
-func TestIDComesFirst(t *testing.T) {
-	n := startNode(t, Options{})
-	w := n.registerWaiting(t)
-	conn, _, err := n.websocket(t, nil)
-	require.NoError(t, err)
-	defer conn.Close()
-	require.NoError(t, conn.SetReadDeadline(time.Now().Add(patience)))
-	const subscribe, wait = `{"jsonrpc":"2.0","id":1,"method":"eth_subscribe","params":["newHeads"]}`, `{"jsonrpc":"2.0","id":2,"method":"waiting_wait"}`
-	require.NoError(t, conn.WriteMessage(websocket.TextMessage, []byte("["+subscribe+","+wait+"]")))
-	eventually(t, "the second call runs", func() bool { return w.inside.Load() == 1 })
-	for nonce := range uint64(3) {
-		n.mine(alice.transfer(nonce))
-	}
-	time.Sleep(50 * time.Millisecond) // time for a notification that must not leave yet
-	close(w.leave)
-	var answers []struct{ Result any }
-	require.NoError(t, conn.ReadJSON(&answers))
-	for number := range int64(3) {
-		var notification struct {
-			Method string
-			Params struct {
-				Subscription string
-				Result       types.Header
-			}
-		}
-		require.NoError(t, conn.ReadJSON(&notification))
-		require.Equal(t, "eth_subscription", notification.Method)
-		require.Equal(t, answers[0].Result, notification.Params.Subscription)
-		require.Equal(t, number+1, notification.Params.Result.Number.Int64())
-	}
-}
-
 // TestReasonReachesATalker: a client that keeps sending learns why its connection ends, even if
 // more unread data precedes the reason than fits into its buffer, and announcements continue.
 // Closing a connection on which the client still sends would reset it, and unread data would be
@@ -190,11 +157,11 @@ func TestReasonReachesATalker(t *testing.T) {
 		// Notifications have no answer.
 		return conn.WriteMessage(websocket.TextMessage, []byte(`{"jsonrpc":"2.0","method":"eth_chainId"}`))
 	}
-	n.server.sockets.mu.Lock()
-	for _, sock := range n.server.sockets.mu.open {
-		go n.server.sockets.end(sock, websocket.CloseTryAgainLater, "slow consumer")
+	n.server.hub.mu.Lock()
+	for sub := range n.server.hub.mu.subscribers {
+		sub.onOverflow()
 	}
-	n.server.sockets.mu.Unlock()
+	n.server.hub.mu.Unlock()
 	for said := 0; said < 5000 && talk() == nil; said++ {
 	}
 	n.mine(alice.transfer(backlog)) // a failed announcement must not close the connection
@@ -208,9 +175,7 @@ func TestReasonReachesATalker(t *testing.T) {
 // TestSlowConsumer checks invariant 2: a client that stops reading delays no other client. It is
 // disconnected with code 1013 and counted, and the messages it received have no gap.
 func TestSlowConsumer(t *testing.T) {
-	inner, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	n := startNodeOn(t, smallBuffers{inner}, Options{MaxQueueBytes: 20_000})
+	n := startNode(t, Options{MaxQueueBytes: 20_000}, smallBuffers{loopback(t)})
 	slow, err := smallReader(4096).dial(n.address)
 	require.NoError(t, err)
 	defer slow.Close()
@@ -243,7 +208,7 @@ func TestSlowConsumer(t *testing.T) {
 		require.Contains(t, string(message), fmt.Sprintf(`"number":"%#x"`, number))
 	}
 	eventually(t, "only the other one is left", func() bool {
-		return valueOf(n.server.metrics.websockets) == 1
+		return n.hasWebsockets(1)
 	})
 }
 
@@ -251,8 +216,7 @@ func TestSlowConsumer(t *testing.T) {
 func TestIntakeOverflow(t *testing.T) {
 	const blocks = maxIntakeHeads + 20
 	chain := newFakeChain(t)
-	server, err := New(chain, fakePool{chain}, nil, Options{})
-	require.NoError(t, err)
+	server := newService(t, chain, fakePool{chain}, nil, Options{}, jsonrpc.Options{})
 	hub := server.hub
 	var got []string
 	sub := &subscriber{kind: "test", onHead: func(a *announcement) []json.RawMessage {

@@ -271,7 +271,7 @@ func (api *catalogAPI) TokenDays(ctx context.Context, account common.Address, da
 	if err != nil || !ok {
 		return nil, err
 	}
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -294,7 +294,7 @@ func (api *catalogAPI) TokenDays(ctx context.Context, account common.Address, da
 }
 
 func (api *catalogAPI) describeTokens(ctx context.Context, places []ledger.TokenPlace) ([]tokenInfo, error) {
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -371,7 +371,7 @@ func (api *catalogAPI) Holders(ctx context.Context, token common.Address, cursor
 
 // balances returns the accounts with a balance after a block, largest first.
 func (api *catalogAPI) balances(ctx context.Context, token common.Address, h *types.Header, accounts []common.Address) (all []tokenHolder, err error) {
-	ctx, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
@@ -127,7 +128,7 @@ func TestTraceFilterHasBounds(t *testing.T) {
 	tracedChain(n.fakeChain)
 	c := n.dial(t, "http")
 	code, message, data := callError(t, c, "trace_filter", map[string]any{})
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	require.Equal(t, "query returned more than 20 results. Try with this block range [0x1, 0x1].", message)
 	require.Equal(t, map[string]any{"from": "0x1", "to": "0x1"}, data)
 	require.NotEmpty(t, tracesOf(t, c, "trace_filter", map[string]any{"toBlock": "0x1"}))
@@ -135,7 +136,7 @@ func TestTraceFilterHasBounds(t *testing.T) {
 	require.Equal(t, "query returned more than 20 results from one block; use after and count", message)
 	require.Len(t, tracesOf(t, c, "trace_filter", map[string]any{"fromBlock": "0x2", "after": 10, "count": 10}), 10)
 	code, _, _ = callError(t, c, "trace_filter", map[string]any{"toAddress": []common.Address{{1}, {2}, {3}}})
-	require.Equal(t, codeInvalidParams, code)
+	require.Equal(t, jsonrpc.CodeInvalidParams, code)
 
 	slow := startNode(t, Options{TraceTimeout: time.Nanosecond})
 	tracedChain(slow.fakeChain)
@@ -152,7 +153,7 @@ func TestTraceFilterIsBoundedInBytes(t *testing.T) {
 	}
 	c := n.dial(t, "http")
 	code, message, _ := callError(t, c, "trace_filter", object{})
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	require.Equal(t, "query returned more than 1500 bytes. Try with this block range [0x1, 0x2].", message)
 	require.Len(t, tracesOf(t, c, "trace_filter", object{"toBlock": "0x2"}), 2)
 }
@@ -160,7 +161,7 @@ func TestTraceFilterIsBoundedInBytes(t *testing.T) {
 // TestTraceFilterHoldsOnePlaceAtATime: reading the index takes a slot, which is released before a
 // block takes one.
 func TestTraceFilterHoldsOnePlaceAtATime(t *testing.T) {
-	n := startNode(t, Options{MaxHeavy: 1, CallTimeout: time.Second})
+	n := startNode(t, Options{CallTimeout: time.Second}, jsonrpc.Options{MaxHeavy: 1})
 	const blocks = 2*maxCandidates + 10
 	for i := range uint64(blocks) {
 		n.mine(alice.transfer(i))
@@ -173,9 +174,9 @@ func TestTraceFilterHoldsOnePlaceAtATime(t *testing.T) {
 	}
 	require.Len(t, tracesOf(t, c, "trace_filter", object{"fromBlock": "0x2", "toBlock": hexutil.Uint64(maxCandidates + 1)}), maxCandidates, "a full window")
 
-	other := heavyRequest{client: "other"}
-	require.NoError(t, n.server.heavy.enter(t.Context(), other, patience))
-	defer n.server.heavy.leave(other)
+	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
+	require.NoError(t, err)
+	defer release()
 	_, message, _ := callError(t, c, "trace_filter", object{"fromAddress": []any{pauper.address}})
 	require.Contains(t, message, "the node is busy")
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
@@ -286,7 +287,7 @@ func TestTracesHaveBounds(t *testing.T) {
 	// Struct logs of an endless loop stop at the limit with an error. Reaching the client's own
 	// limit is not an error.
 	code, message, _ := callError(t, c, "debug_traceTransaction", blocks[1].Transactions()[2].Hash())
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	require.Contains(t, message, "trace is larger than 200000 bytes")
 	require.Less(t, len(call(t, c, "debug_traceTransaction", blocks[1].Transactions()[2].Hash(), map[string]any{"limit": 1000})), 2000)
 
@@ -300,7 +301,7 @@ func TestTracesHaveBounds(t *testing.T) {
 		for _, config := range []map[string]any{{"tracer": name}, {"tracer": "muxTracer", "tracerConfig": map[string]any{name: nil}}} {
 			config["stateOverrides"] = overrides
 			code, message, _ := callError(t, c, "debug_traceCall", map[string]any{"to": emitter}, "latest", config)
-			require.Equal(t, codeLimitExceeded, code, "%v", config)
+			require.Equal(t, jsonrpc.CodeLimitExceeded, code, "%v", config)
 			require.Contains(t, message, "trace is larger")
 		}
 	}
@@ -320,10 +321,10 @@ func TestTracesHaveBounds(t *testing.T) {
 	call(t, c, "debug_traceCall", map[string]any{"to": emitter}, "latest", mux("callTracer"))
 	call(t, c, "debug_traceCall", map[string]any{"to": emitter}, "latest", mux("callTracer", "prestateTracer", "noopTracer"))
 	code, _, _ = callError(t, c, "debug_traceCall", map[string]any{"to": emitter}, "latest", mux("callTracer", "flatCallTracer"))
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 	// The limit applies to a whole block too.
 	code, _, _ = callError(t, c, "debug_traceBlockByNumber", "0x2", map[string]any{"enableMemory": true, "limit": 120_000})
-	require.Equal(t, codeLimitExceeded, code)
+	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
 }
 
 // TestTracesOfBadRequests: errors name the client's mistake.
@@ -385,7 +386,7 @@ func TestTracesOfBadRequests(t *testing.T) {
 // TestJSTracer: bundlers and older explorers send a tracer as a program. One that does not end is
 // stopped.
 func TestJSTracer(t *testing.T) {
-	n := startNode(t, Options{JSTracers: true, MaxHeavy: 1})
+	n := startNode(t, Options{JSTracers: true}, jsonrpc.Options{MaxHeavy: 1})
 	blocks := tracedChain(n.fakeChain)
 	c := n.dial(t, "http")
 	program := "{count: 0, step: function() { this.count++ }, fault: function() {}, result: function(ctx) { return [this.count, ctx.type] }}"
@@ -426,7 +427,7 @@ func TestTracersStop(t *testing.T) {
 
 // TestTracingEndsWithItsClient cancels a request that would otherwise run for a minute.
 func TestTracingEndsWithItsClient(t *testing.T) {
-	n := startNode(t, Options{CallGas: 1 << 50, MaxHeavy: 1, CallTimeout: time.Minute})
+	n := startNode(t, Options{CallGas: 1 << 50, CallTimeout: time.Minute}, jsonrpc.Options{MaxHeavy: 1})
 	tracedChain(n.fakeChain)
 	c := n.dial(t, "http")
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -437,7 +438,7 @@ func TestTracingEndsWithItsClient(t *testing.T) {
 
 // TestTraceChain subscribes to the traces of a range of blocks.
 func TestTraceChain(t *testing.T) {
-	n := startNode(t, Options{MaxSubscriptions: 2})
+	n := startNode(t, Options{}, jsonrpc.Options{MaxSubscriptions: 2})
 	blocks := tracedChain(n.fakeChain)
 	c := n.dial(t, "ws")
 	results := make(chan json.RawMessage, 10)
@@ -467,34 +468,25 @@ func TestTraceChain(t *testing.T) {
 	require.Contains(t, message, "notifications not supported")
 }
 
-// TestTraceChainsAreFew: the number of these subscriptions is bounded, they take slots as their
-// client, and they end with their websocket, even during a call.
+// TestTraceChainsAreFew: the number of these subscriptions is bounded, they wait for slots,
+// and they end with their websocket.
 func TestTraceChainsAreFew(t *testing.T) {
-	n := startNode(t, Options{MaxHeavy: 1, CallTimeout: time.Minute})
+	n := startNode(t, Options{CallTimeout: time.Minute}, jsonrpc.Options{MaxHeavy: 1})
 	tracedChain(n.fakeChain)
-	n.server.chains = newQuota(1, 1)
-	w := n.registerWaiting(t)
-	_, release, err := n.server.acquireFor(contextOf("10.0.0.1:1#1"))
+	require.NoError(t, n.server.chains.Acquire("", maxChainTraces-1))
+	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
 	require.NoError(t, err)
 	defer release()
 	c := n.dial(t, "ws")
 	_, err = c.Subscribe(t.Context(), "debug", make(chan json.RawMessage), "traceChain", "0x0", "latest")
 	require.NoError(t, err)
 	_, err = c.Subscribe(t.Context(), "debug", make(chan json.RawMessage), "traceChain", "0x0", "latest")
-	require.EqualError(t, err, `too many "traceChain" subscriptions, at most 1 in total and 1 of one client`)
-	eventually(t, "it waits as its client", func() bool {
-		n.server.heavy.mu.Lock()
-		defer n.server.heavy.mu.Unlock()
-		return len(n.server.heavy.mu.queues["127.0.0.1"]) == 1
-	})
-	go c.Call(nil, "waiting_wait")
-	eventually(t, "a call that does not end", func() bool { return w.inside.Load() == 1 })
+	require.EqualError(t, err, `too many "traceChain" subscriptions, at most 16 in total and 8 of one client`)
+	eventually(t, "it waits", func() bool { _, waiting := n.server.rpc.HeavyLoad(); return waiting == 1 })
 	c.Close()
-	eventually(t, "it has ended", func() bool { return n.server.chains.take("", 1) == shareHad })
-	_, waiting := n.server.heavy.state()
+	eventually(t, "it has ended", func() bool { return n.server.chains.Acquire("", 1) == nil })
+	_, waiting := n.server.rpc.HeavyLoad()
 	require.Zero(t, waiting)
-	require.Zero(t, n.server.subs.mu.taken)
-	close(w.leave)
 }
 
 // brokenChain lacks block 1 and panics for block 2.
@@ -514,8 +506,7 @@ func (c brokenChain) BlockByNumber(number uint64) *types.Block {
 func TestTraceChainFails(t *testing.T) {
 	chain := newFakeChain(t)
 	blocks := tracedChain(chain)
-	server, err := New(brokenChain{chain}, fakePool{chain}, nil, Options{})
-	require.NoError(t, err)
+	server := newService(t, brokenChain{chain}, fakePool{chain}, nil, Options{}, jsonrpc.Options{})
 	require.Equal(t, blockTraces{Block: 1, Traces: []transactionTrace{}, Error: "block #1 not found"}, server.traceForChain(t.Context(), 1, nil))
 	require.Equal(t, blockTraces{Block: 2, Traces: []transactionTrace{}, Error: "method handler crashed"}, server.traceForChain(t.Context(), 2, nil))
 	result := server.traceForChain(t.Context(), 3, nil)

@@ -41,7 +41,7 @@ func (api *txpoolAPI) Status() poolStatus {
 
 // Content returns the pool's transactions by sender and nonce.
 func (api *txpoolAPI) Content(ctx context.Context) (content poolContent[*transaction], err error) {
-	_, release, err := api.acquireFor(ctx) // expensive for a full pool
+	release, err := api.acquire(ctx) // expensive for a full pool
 	if err != nil {
 		return content, err
 	}
@@ -67,7 +67,7 @@ func (n *node) pooled(txs []*types.Transaction) byNonce[*transaction] {
 
 // ContentFrom returns one sender's transactions by nonce.
 func (api *txpoolAPI) ContentFrom(ctx context.Context, account common.Address) (content accountContent, err error) {
-	_, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return content, err
 	}
@@ -78,7 +78,7 @@ func (api *txpoolAPI) ContentFrom(ctx context.Context, account common.Address) (
 
 // Inspect returns a line of text for each transaction.
 func (api *txpoolAPI) Inspect(ctx context.Context) (content poolContent[string], err error) {
-	_, release, err := api.acquireFor(ctx)
+	release, err := api.acquire(ctx)
 	if err != nil {
 		return content, err
 	}

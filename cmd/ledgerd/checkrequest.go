@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
-	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/consensus"
 	"ledgerd/node/request"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Usage of the flags that `log reconfigure` and `log recover propose` have in common.
@@ -33,9 +33,9 @@ type requestCheck struct {
 // error is errNotReconfigured.
 func (f *reconfigureFlags) inspect(ctx context.Context, q consensus.Request) (check requestCheck, err error) {
 	var refused error
-	err = f.ask(ctx, func(client *logClient) error {
-		err := client.call(ctx, &check, "log_checkRequest", hexutil.Bytes(q.Encode()))
-		if said := gethrpc.Error(nil); errors.As(err, &said) && refuses(said) {
+	err = f.ask(func(client *logClient) error {
+		err := client.Call(ctx, &check, "log_checkRequest", hexutil.Bytes(q.Encode()))
+		if said, ok := errors.AsType[*jsonrpc.Error](err); ok && refuses(said) {
 			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, said)
 			return nil
 		}

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
-	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/consensus"
 	"ledgerd/rpc"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // How often a node is asked, and when the command gives up.
@@ -124,7 +124,7 @@ func (c console) follow(ctx context.Context, f reconfigureFlags, q consensus.Req
 func (l *follower) run(ctx context.Context) (json.RawMessage, error) {
 	for i := 0; ; i++ {
 		raw, err := l.at(ctx, l.f.urls[i%len(l.f.urls)])
-		var said gethrpc.Error
+		var said *jsonrpc.Error
 		switch {
 		case err == nil && !l.last.Running:
 			if done, err := l.ended(); done {
@@ -149,9 +149,8 @@ func (l *follower) run(ctx context.Context) (json.RawMessage, error) {
 }
 
 // refuses reports whether an error means that the node refuses the request.
-func refuses(err gethrpc.Error) bool {
-	const methodNotFound, invalidParams = -32601, -32602
-	return err.ErrorCode() == methodNotFound || err.ErrorCode() == invalidParams || strings.HasPrefix(err.Error(), rpc.ErrReconfiguring.Error())
+func refuses(err *jsonrpc.Error) bool {
+	return err.Code == jsonrpc.CodeMethodNotFound || err.Code == jsonrpc.CodeInvalidParams || strings.HasPrefix(err.Message, rpc.ErrReconfiguring.Error())
 }
 
 // ended returns the result of an attempt that has ended. If done is false, the node gave up, and
@@ -186,18 +185,15 @@ func (l *follower) fate() string {
 
 // at sends the request to a node and follows it there until it ends or the node stops answering.
 func (l *follower) at(ctx context.Context, url string) (raw json.RawMessage, err error) {
-	client, err := dialLog(ctx, url, l.f.secret, l.f.timeout)
-	if err != nil {
-		return nil, err
-	}
-	defer client.rpc.Close()
+	client := &logClient{jsonrpc.NewClient(url, l.f.client)}
+	defer client.Close()
 	begin := true
 	for {
 		var raw json.RawMessage
 		if begin {
-			err = client.call(ctx, &raw, "log_reconfigure", l.request, l.signatures)
+			err = client.Call(ctx, &raw, "log_reconfigure", l.request, l.signatures)
 		} else {
-			err = client.call(ctx, &raw, "log_reconfiguration", hexutil.Uint64(l.epoch))
+			err = client.Call(ctx, &raw, "log_reconfiguration", hexutil.Uint64(l.epoch))
 		}
 		if err != nil {
 			l.sent = l.sent || begin && mayHaveArrived(err)
@@ -227,7 +223,7 @@ func (l *follower) at(ctx context.Context, url string) (raw json.RawMessage, err
 
 // mayHaveArrived reports whether a failed call may have reached its node.
 func mayHaveArrived(err error) bool {
-	var said gethrpc.Error
+	var said *jsonrpc.Error
 	var network *net.OpError
 	return !errors.As(err, &said) && !(errors.As(err, &network) && network.Op == "dial")
 }

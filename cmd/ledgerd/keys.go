@@ -17,7 +17,7 @@ import (
 	"ledgerd/apps/sql/postgres"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
-	"ledgerd/rpc"
+	"ledgerd/rpc/jsonrpc"
 )
 
 func (c console) keys() *cobra.Command {
@@ -91,7 +91,7 @@ holder all rights of a client until it expires, and only another secret revokes 
 			if err != nil {
 				return err
 			}
-			token, err := rpc.Token(secret, time.Now().Add(lifetime))
+			token, err := jsonrpc.Token(secret, time.Now().Add(lifetime))
 			if err != nil {
 				return err
 			}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -11,6 +13,7 @@ import (
 	"io"
 	"maps"
 	"math"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,87 +21,92 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
-	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/node/home"
-	"ledgerd/rpc"
+	"ledgerd/rpc/jsonrpc"
 )
 
-// logFlags are the common flags of the `ledgerd log` commands.
+// clientFlags say how a command connects to nodes.
+type clientFlags struct {
+	secret                 string // file; "": none
+	tlsCA, tlsCert, tlsKey string // files; "": none
+	timeout                time.Duration
+}
+
+func (f *clientFlags) addTo(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.secret, "jwt-secret", "", "`FILE` with the node's rpc.jwt_secret, if it has one")
+	flags.StringVar(&f.tlsCA, "tls-ca", "", "`FILE` with the authorities of the node's certificate, in PEM; default: the system's")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "`FILE` with a certificate, in PEM, if the node has rpc.client_ca")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "`FILE` with the key of --tls-cert, in PEM")
+	flags.DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of the node")
+}
+
+// options reads the files that the flags name, for requests to urls.
+func (f *clientFlags) options(urls ...string) (opts jsonrpc.ClientOptions, err error) {
+	for _, url := range urls {
+		switch url := jsonrpc.HTTPURL(url); {
+		case strings.HasPrefix(url, "https://"):
+		case !strings.HasPrefix(url, "http://"):
+			return opts, usagef("--rpc %q: want a URL, such as http://127.0.0.1:8545", url)
+		case f.tlsCA != "" || f.tlsCert != "":
+			return opts, usagef("--rpc %q: --tls-ca and --tls-cert need a URL that begins with https://", url)
+		}
+	}
+	opts = jsonrpc.ClientOptions{Timeout: f.timeout, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
+	if f.tlsCA != "" {
+		pem, err := os.ReadFile(f.tlsCA)
+		if err != nil {
+			return opts, usagef("--tls-ca: %w", err)
+		}
+		if opts.TLS.RootCAs = x509.NewCertPool(); !opts.TLS.RootCAs.AppendCertsFromPEM(pem) {
+			return opts, usagef("--tls-ca: %s has no certificate", f.tlsCA)
+		}
+	}
+	if f.tlsCert != "" || f.tlsKey != "" {
+		pair, err := tls.LoadX509KeyPair(f.tlsCert, f.tlsKey)
+		if err != nil {
+			return opts, usagef("--tls-cert and --tls-key: %w", err)
+		}
+		opts.TLS.Certificates = []tls.Certificate{pair}
+	}
+	if f.secret != "" {
+		opts.JWTSecret, err = home.ReadJWTSecret(f.secret)
+	}
+	return opts, err
+}
+
+// logFlags are the common flags of the commands that ask one node.
 type logFlags struct {
-	url     string
-	secret  string // file; "": none
-	json    bool
-	timeout time.Duration
+	clientFlags
+	url  string
+	json bool
 }
 
 func (f *logFlags) add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.url, "rpc", "http://127.0.0.1:8545", "`URL` of the node, http or ws")
-	secretFlag(cmd, &f.secret)
+	cmd.Flags().StringVar(&f.url, "rpc", "http://127.0.0.1:8545", "`URL` of the node")
 	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON")
-	cmd.Flags().DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of the node")
-}
-
-// secretFlag adds --jwt-secret, for nodes that require tokens.
-func secretFlag(cmd *cobra.Command, file *string) {
-	cmd.Flags().StringVar(file, "jwt-secret", "", "`FILE` with the node's rpc.jwt_secret, if it has one")
+	f.addTo(cmd)
 }
 
 // logClient asks a node.
-type logClient struct {
-	rpc     *gethrpc.Client
-	timeout time.Duration
-}
+type logClient struct{ *jsonrpc.Client }
 
-func (f *logFlags) dial(ctx context.Context) (*logClient, error) {
-	if err := validURL(f.url); err != nil {
+func (f *logFlags) dial() (*logClient, error) {
+	opts, err := f.options(f.url)
+	if err != nil {
 		return nil, err
 	}
-	return dialLog(ctx, f.url, f.secret, f.timeout)
-}
-
-func validURL(url string) error {
-	if !strings.Contains(url, "://") {
-		return usagef("--rpc %q: want a URL, such as http://127.0.0.1:8545", url)
-	}
-	return nil
-}
-
-func dialLog(ctx context.Context, url, secretFile string, timeout time.Duration) (*logClient, error) {
-	var opts []gethrpc.ClientOption
-	if secretFile != "" {
-		secret, err := home.ReadJWTSecret(secretFile)
-		if err != nil {
-			return nil, err
-		}
-		opts = append(opts, gethrpc.WithHTTPAuth(rpc.Bearer(secret)))
-	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	client, err := gethrpc.DialOptions(ctx, url, opts...)
-	if err != nil {
-		return nil, fmt.Errorf("ask %s: %w", url, err)
-	}
-	return &logClient{client, timeout}, nil
-}
-
-// call calls a method and decodes the answer into result.
-func (c *logClient) call(ctx context.Context, result any, method string, args ...any) error {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout)
-	defer cancel()
-	if err := c.rpc.CallContext(ctx, result, method, args...); err != nil {
-		return fmt.Errorf("%s: %w", method, err)
-	}
-	return nil
+	return &logClient{jsonrpc.NewClient(f.url, opts)}, nil
 }
 
 // chain returns the chain of segments, which a request for the next segment builds on.
 func (c *logClient) chain(ctx context.Context) ([]consensus.Segment, error) {
 	var answers []logSegmentAnswer
-	if err := c.call(ctx, &answers, "log_segments"); err != nil {
+	if err := c.Call(ctx, &answers, "log_segments"); err != nil {
 		return nil, err
 	}
 	var chain []consensus.Segment
@@ -118,11 +126,11 @@ func (c *logClient) chain(ctx context.Context) ([]consensus.Segment, error) {
 // clock returns the time of the newest entry, or 0 if the node has no entry.
 func (c *logClient) clock(ctx context.Context, tail hexutil.Uint64) (uint64, error) {
 	var status struct{ Trimmed hexutil.Uint64 }
-	if err := c.call(ctx, &status, "log_status"); err != nil || tail <= status.Trimmed+1 {
+	if err := c.Call(ctx, &status, "log_status"); err != nil || tail <= status.Trimmed+1 {
 		return 0, err
 	}
 	var entries []logEntryAnswer
-	if err := c.call(ctx, &entries, "log_read", tail-1, tail); err != nil || len(entries) == 0 {
+	if err := c.Call(ctx, &entries, "log_read", tail-1, tail); err != nil || len(entries) == 0 {
 		return 0, err
 	}
 	return uint64(entries[0].MilliTimestamp), nil
@@ -131,13 +139,13 @@ func (c *logClient) clock(ctx context.Context, tail hexutil.Uint64) (uint64, err
 // answer calls a method and prints the answer. With --json it prints the answer unchanged,
 // otherwise it decodes the answer and calls text.
 func answer[T any](c console, cmd *cobra.Command, f *logFlags, method string, text func(io.Writer, T)) error {
-	client, err := f.dial(cmd.Context())
+	client, err := f.dial()
 	if err != nil {
 		return err
 	}
-	defer client.rpc.Close()
+	defer client.Close()
 	var raw json.RawMessage
-	if err := client.call(cmd.Context(), &raw, method); err != nil {
+	if err := client.Call(cmd.Context(), &raw, method); err != nil {
 		return err
 	}
 	var v T
@@ -522,15 +530,15 @@ func (c console) runLogRead(ctx context.Context, f readFlags) error {
 	if f.from == 0 || f.to != 0 && f.to < f.from {
 		return usagef("--from %d --to %d: LSNs start at 1, and --to must not be below --from", f.from, f.to)
 	}
-	client, err := f.dial(ctx)
+	client, err := f.dial()
 	if err != nil {
 		return err
 	}
-	defer client.rpc.Close()
+	defer client.Close()
 	end := f.to
 	if end == 0 {
 		var tail hexutil.Uint64
-		if err := client.call(ctx, &tail, "log_tail"); err != nil {
+		if err := client.Call(ctx, &tail, "log_tail"); err != nil {
 			return err
 		}
 		end = uint64(tail)
@@ -540,7 +548,7 @@ func (c console) runLogRead(ctx context.Context, f readFlags) error {
 	}
 	for next := f.from; next < end; {
 		var entries []json.RawMessage
-		if err := client.call(ctx, &entries, "log_read", hexutil.Uint64(next), hexutil.Uint64(end)); err != nil {
+		if err := client.Call(ctx, &entries, "log_read", hexutil.Uint64(next), hexutil.Uint64(end)); err != nil {
 			return err
 		}
 		if len(entries) == 0 {

@@ -25,6 +25,7 @@ import (
 
 	"ledgerd/contracts"
 	"ledgerd/contracts/bindings/permissions"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // rights are the flags of an account, by the names that the commands take.
@@ -214,11 +215,15 @@ type permissionsClient struct {
 }
 
 func (f *logFlags) permissions(ctx context.Context) (*permissionsClient, error) {
-	node, err := f.dial(ctx)
+	opts, err := f.options(f.url)
 	if err != nil {
 		return nil, err
 	}
-	client, contract := ethclient.NewClient(node.rpc), permissions.NewPermissions()
+	node, err := gethrpc.DialOptions(ctx, jsonrpc.HTTPURL(f.url), gethrpc.WithHTTPClient(opts.HTTPClient()))
+	if err != nil {
+		return nil, err
+	}
+	client, contract := ethclient.NewClient(node), permissions.NewPermissions()
 	return &permissionsClient{client, ctx, contract, contract.Instance(client, contracts.PermissionsAddress)}, nil
 }
 

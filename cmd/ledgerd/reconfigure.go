@@ -25,6 +25,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // errNotReconfigured means that a request failed and has changed nothing.
@@ -32,11 +33,11 @@ var errNotReconfigured = errors.New("not reconfigured")
 
 // reconfigureFlags are those of `ledgerd log reconfigure`.
 type reconfigureFlags struct {
-	urls    []string
-	secret  string // file; "": none
-	json    bool
-	timeout time.Duration
-	wait    time.Duration
+	clientFlags
+	client jsonrpc.ClientOptions // from clientFlags; set by check
+	urls   []string
+	json   bool
+	wait   time.Duration
 
 	engine                        string
 	members                       string
@@ -104,9 +105,8 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.urls, "rpc", []string{"http://127.0.0.1:8545"}, "`URL` of a node; repeat the flag for nodes to ask if the first does not answer")
-	secretFlag(cmd, &f.secret)
+	f.addTo(cmd)
 	flags.BoolVar(&f.json, "json", false, "print one JSON object at the end")
-	flags.DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of a node")
 	flags.DurationVar(&f.wait, "wait", 5*time.Minute, "time to wait for the end")
 
 	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(specs.Engines(), ", "))
@@ -136,8 +136,8 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	return cmd
 }
 
-// check refuses flags that do not go together.
-func (f *reconfigureFlags) check() error {
+// check refuses flags that do not go together, and reads the credentials.
+func (f *reconfigureFlags) check() (err error) {
 	switch {
 	case f.file != "" && (f.shaped || f.expiresGiven):
 		return usagef("--request cannot be changed by other flags; make a new request with --out")
@@ -154,12 +154,8 @@ func (f *reconfigureFlags) check() error {
 	case len(f.urls) == 0:
 		return usagef("--rpc is missing")
 	}
-	for _, url := range f.urls {
-		if err := validURL(url); err != nil {
-			return err
-		}
-	}
-	return nil
+	f.client, err = f.options(f.urls...)
+	return err
 }
 
 func (c console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
@@ -205,9 +201,9 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	var chain []consensus.Segment
 	var tail hexutil.Uint64
 	var clock uint64
-	err = f.ask(ctx, func(client *logClient) (err error) {
+	err = f.ask(func(client *logClient) (err error) {
 		if chain, err = client.chain(ctx); err == nil {
-			if err = client.call(ctx, &tail, "log_tail", "fast"); err == nil {
+			if err = client.Call(ctx, &tail, "log_tail", "fast"); err == nil {
 				clock, err = client.clock(ctx, tail)
 			}
 		}
@@ -245,14 +241,12 @@ func readRequest(path string) (request.Asked, error) {
 }
 
 // ask asks one node after the other until one answers.
-func (f *reconfigureFlags) ask(ctx context.Context, question func(*logClient) error) error {
+func (f *reconfigureFlags) ask(question func(*logClient) error) error {
 	var errs []error
 	for _, url := range f.urls {
-		client, err := dialLog(ctx, url, f.secret, f.timeout)
-		if err == nil {
-			err = question(client)
-			client.rpc.Close()
-		}
+		client := &logClient{jsonrpc.NewClient(url, f.client)}
+		err := question(client)
+		client.Close()
 		if err == nil {
 			return nil
 		}

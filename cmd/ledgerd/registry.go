@@ -11,8 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/node/home"
-	"ledgerd/rpc"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/registry"
 )
 
@@ -62,32 +61,21 @@ type uploaded struct {
 
 // upload sends the files of a build folder to a node.
 func (f *logFlags) upload(ctx context.Context, dir string) (*uploaded, error) {
-	if !strings.HasPrefix(f.url, "http") {
-		return nil, usagef("--rpc %q: want a URL that begins with http", f.url)
+	opts, err := f.options(f.url)
+	if err != nil {
+		return nil, err
 	}
-	var secret []byte
-	if f.secret != "" {
-		var err error
-		if secret, err = home.ReadJWTSecret(f.secret); err != nil {
-			return nil, err
-		}
-	}
+	client := opts.HTTPClient()
+	defer client.CloseIdleConnections()
 	all := &uploaded{Added: []string{}, Known: []string{}}
 	send := func(kind string) func([]byte) error {
 		return func(raw []byte) error {
-			ctx, cancel := context.WithTimeout(ctx, f.timeout)
-			defer cancel()
-			r, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(f.url, "/")+"/registry", bytes.NewReader(raw))
+			r, err := http.NewRequestWithContext(ctx, http.MethodPost, strings.TrimSuffix(jsonrpc.HTTPURL(f.url), "/")+"/registry", bytes.NewReader(raw))
 			if err != nil {
 				return usagef("--rpc: %v", err)
 			}
 			r.Header.Set("Content-Type", kind)
-			if secret != nil {
-				if err := rpc.Bearer(secret)(r.Header); err != nil {
-					return err
-				}
-			}
-			return all.take(r)
+			return all.take(client, r)
 		}
 	}
 	if err := registry.ReadFolder(dir, send("application/json"), send("text/plain; charset=utf-8")); err != nil {
@@ -100,8 +88,8 @@ func (f *logFlags) upload(ctx context.Context, dir string) (*uploaded, error) {
 }
 
 // take sends a request and adds its answer.
-func (u *uploaded) take(r *http.Request) error {
-	answer, err := http.DefaultClient.Do(r)
+func (u *uploaded) take(client *http.Client, r *http.Request) error {
+	answer, err := client.Do(r)
 	if err != nil {
 		return fmt.Errorf("registry: %w", err)
 	}

@@ -64,7 +64,8 @@ type Forms interface {
 	Segment(s consensus.Segment) any
 }
 
-// Options are the limits of a feed. Zero means the default.
+// Options are the limits of a feed. Zero means the default. The tagged fields are the settings of the
+// section [feed].
 type Options struct {
 	// Segments returns the log's chain of segments, by epoch from 1. Nil: there are no segment
 	// events.
@@ -74,20 +75,19 @@ type Options struct {
 	// Rewound returns how often the chain has returned to an earlier block. If that is more than
 	// since, lowest is the lowest of these blocks after the first since ones. Nil: it never does.
 	Rewound func(since int) (times int, lowest uint64)
-	// OriginAllowed reports whether the web page that makes a request may read the feed. Nil: every
-	// page may.
-	OriginAllowed func(*http.Request) bool
 	// Peer returns the name under which limits count the client of a request, and whether the
 	// client is on this machine. Nil: all clients have one name and are local.
 	Peer func(*http.Request) (name string, local bool)
 
-	MaxClients      int           // half of them for one remote peer. Default 1000
-	MaxRequestBytes int           // of a request. Default 256 KiB
-	MaxFilters      int           // of a subscription. Default 32
-	MaxCriteria     int           // addresses and topics of all filters. Default 2000
+	MaxClients      int `setting:"max_clients" range:"1..100000" doc:"Maximum number of clients of the feed (websockets and streams). One remote address may have half of them."`
+	MaxFilters      int `setting:"max_filters" range:"1..1000" doc:"Filters of one subscription."`
+	MaxCriteria     int `setting:"max_criteria" range:"1..1000000" doc:"Addresses and topics in all filters of a subscription together."`
+	MaxRequestBytes int `setting:"max_request,bytes" range:"1KiB..16MiB" doc:"Largest request."`
+	// Heartbeat is also the interval of pings, so its range ends at half of ReadTimeout.
+	Heartbeat time.Duration `setting:"heartbeat" range:"100ms..30s" doc:"Interval at which a client without new events gets a cursor."`
+
 	MaxCredit       uint64        // larger credits are cut to this. Default 1<<20
 	RequestTimeout  time.Duration // between the upgrade and the request. Default 10 s
-	Heartbeat       time.Duration // between cursors, and pings, for an idle client. Default 15 s
 	Progress        time.Duration // between cursors during a search of the past. Default 1 s
 	ReadTimeout     time.Duration // after which a silent websocket is closed. Default 60 s
 	WriteTimeout    time.Duration // for sending one message. Default 60 s
@@ -96,24 +96,27 @@ type Options struct {
 	Registerer      prometheus.Registerer
 }
 
+// DefaultOptions returns the defaults of the settings.
+func DefaultOptions() Options {
+	return Options{MaxClients: 1000, MaxFilters: 32, MaxCriteria: 2000, MaxRequestBytes: 256 << 10, Heartbeat: 15 * time.Second}
+}
+
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
-	o.MaxClients = cmp.Or(o.MaxClients, 1000)
-	o.MaxRequestBytes = cmp.Or(o.MaxRequestBytes, 256<<10)
-	o.MaxFilters = cmp.Or(o.MaxFilters, 32)
-	o.MaxCriteria = cmp.Or(o.MaxCriteria, 2000)
+	d := DefaultOptions()
+	o.MaxClients = cmp.Or(o.MaxClients, d.MaxClients)
+	o.MaxRequestBytes = cmp.Or(o.MaxRequestBytes, d.MaxRequestBytes)
+	o.MaxFilters = cmp.Or(o.MaxFilters, d.MaxFilters)
+	o.MaxCriteria = cmp.Or(o.MaxCriteria, d.MaxCriteria)
 	o.MaxCredit = cmp.Or(o.MaxCredit, 1<<20)
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, 10*time.Second)
-	o.Heartbeat = cmp.Or(o.Heartbeat, 15*time.Second)
+	o.Heartbeat = cmp.Or(o.Heartbeat, d.Heartbeat)
 	o.Progress = cmp.Or(o.Progress, time.Second)
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, time.Minute)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, time.Minute)
 	o.SegmentInterval = cmp.Or(o.SegmentInterval, 500*time.Millisecond)
 	if o.Segments == nil {
 		o.Segments = func() []consensus.Segment { return nil }
-	}
-	if o.OriginAllowed == nil {
-		o.OriginAllowed = func(*http.Request) bool { return true }
 	}
 	if o.Rewound == nil {
 		o.Rewound = func(int) (int, uint64) { return 0, 0 }

@@ -38,14 +38,6 @@ func (f *Feed) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serveEvents serves server-sent events (WHATWG HTML, §9.2). The id of each event is its cursor, so
 // a browser that reconnects resumes there.
 func (f *Feed) serveEvents(w http.ResponseWriter, r *http.Request) {
-	if !f.opts.OriginAllowed(r) {
-		http.Error(w, "origin not allowed", http.StatusForbidden)
-		return
-	}
-	if origin := r.Header.Get("Origin"); origin != "" {
-		w.Header().Set("Access-Control-Allow-Origin", origin)
-		w.Header().Add("Vary", "Origin")
-	}
 	if r.Method != http.MethodGet {
 		w.Header().Set("Allow", http.MethodGet)
 		http.Error(w, "the feed is read with GET", http.StatusMethodNotAllowed)

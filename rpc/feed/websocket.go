@@ -28,7 +28,7 @@ func (f *Feed) newUpgrader() websocket.Upgrader {
 		ReadBufferSize:  1 << 10,
 		WriteBufferSize: 4 << 10,
 		WriteBufferPool: new(sync.Pool),
-		CheckOrigin:     f.opts.OriginAllowed,
+		CheckOrigin:     func(*http.Request) bool { return true }, // the port has checked it
 	}
 }
 
@@ -52,7 +52,7 @@ func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	}
 	s := socket{conn, f, peer}
 	defer s.Close()
-	ctx, cancel := f.untilStop(context.WithoutCancel(r.Context()))
+	ctx, cancel := f.untilStop(r.Context())
 	defer cancel()
 	// Reads and writes do not notice the end of ctx.
 	stop := context.AfterFunc(ctx, func() {

@@ -73,12 +73,17 @@ type Range struct {
 	Length int `json:"length"`
 }
 
-// Options of Open.
+// Options of Open. Zero means the default. The tagged fields are the settings of the section
+// [registry].
 type Options struct {
-	MaxBytes int64 // of all files. Default 1 GiB
+	MaxBytes int64    `setting:"size,bytes" range:"1MiB..1024GiB" doc:"Size of all its files."`
+	Solc     []string `setting:"solc" doc:"Solidity compilers with which clients may verify contracts (forge verify-contract), such as \"/usr/bin/solc\". They compile what clients send, with limits on time and memory. [] for none."`
 	// Names are the default names of accounts.
 	Names map[common.Address]string
 }
+
+// DefaultOptions returns the defaults of the settings.
+func DefaultOptions() Options { return Options{MaxBytes: 1 << 30} }
 
 // A Registry keeps contracts. Its methods may be called concurrently.
 type Registry struct {
@@ -114,7 +119,7 @@ type entry struct {
 
 // Open opens or creates a registry in a folder.
 func Open(files vfs.FS, dir string, opts Options) (*Registry, error) {
-	opts.MaxBytes = cmp.Or(opts.MaxBytes, 1<<30)
+	opts.MaxBytes = cmp.Or(opts.MaxBytes, DefaultOptions().MaxBytes)
 	r := &Registry{fs: files, dir: dir, opts: opts, found: lru.NewCache[common.Hash, Found](10_000)}
 	r.mu.contracts, r.mu.lengths = make(map[string]*entry), make(map[int][]*entry)
 	r.mu.names, r.mu.texts, r.mu.labels = make(map[string]int), make(map[string]textSet), make(map[common.Address]string)
@@ -541,3 +546,6 @@ func (r *Registry) Labels(prefix string, most int) (accounts []common.Address) {
 	slices.SortFunc(accounts, func(a, b common.Address) int { return cmp.Or(cmp.Compare(all[a], all[b]), a.Cmp(b)) })
 	return accounts[:min(len(accounts), most)]
 }
+
+// Solc returns the compilers of Options.Solc.
+func (r *Registry) Solc() Solc { return r.opts.Solc }

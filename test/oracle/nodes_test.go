@@ -22,6 +22,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
 	"ledgerd/rpc"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // startGeth runs go-ethereum with a chain, whose last block is also safe and final. It listens on
@@ -34,7 +35,7 @@ func startGeth(t testing.TB, g *core.Genesis, blocks []*types.Block) (url string
 	config := ethconfig.Defaults
 	config.Genesis, config.NetworkId, config.SyncMode = g, g.Config.ChainID.Uint64(), ethconfig.FullSync
 	config.NoPruning, config.StateScheme, config.TransactionHistory, config.LogHistory = true, "hash", 0, 0
-	config.RPCEVMTimeout = rpcOptions().CallTimeout
+	config.RPCEVMTimeout = rpc.DefaultOptions().CallTimeout
 	backend, err := eth.New(stack, &config)
 	require.NoError(t, err)
 	system := filters.NewFilterSystem(backend.APIBackend, filters.Config{LogCacheSize: 32, LogQueryLimit: 1000})
@@ -83,14 +84,6 @@ func freePort(t testing.TB) int {
 	return l.Addr().(*net.TCPAddr).Port
 }
 
-// rpcOptions are ours, with go-ethereum's limits where the two have other defaults.
-func rpcOptions() rpc.Options {
-	o := rpc.Options{AllowUnprotected: false}
-	o.EnsureDefaults()
-	o.Registerer = nil
-	return o
-}
-
 // startLedgerd serves an imported chain.
 func startLedgerd(t testing.TB, g *core.Genesis, blocks []*types.Block) (url string) {
 	t.Helper()
@@ -105,9 +98,11 @@ func startLedgerd(t testing.TB, g *core.Genesis, blocks []*types.Block) (url str
 	n, err := l.Import(context.Background(), sequence(blocks))
 	require.NoError(t, err)
 	require.Equal(t, len(blocks), n)
-	server, err := rpc.New(l, l.Pool(), nil, rpcOptions())
+	server, err := jsonrpc.New(jsonrpc.Options{})
 	require.NoError(t, err)
-	web := httptest.NewServer(server.Handler())
+	_, err = rpc.New(server, l, l.Pool(), nil, rpc.Options{})
+	require.NoError(t, err)
+	web := httptest.NewServer(server)
 	t.Cleanup(web.Close)
 	return web.URL
 }

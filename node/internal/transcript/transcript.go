@@ -21,7 +21,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/params"
-	gethrpc "github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 const (
@@ -32,7 +33,7 @@ const (
 // A Transcript writes to one terminal.
 type Transcript struct {
 	// Client asks the node. It must be set before the node serves anybody.
-	Client *gethrpc.Client
+	Client *jsonrpc.Client
 	// Head returns the number of the newest block, and a channel that is closed when there is another
 	// one. Run needs it.
 	Head func() (uint64, <-chan struct{})
@@ -111,11 +112,10 @@ type frame struct {
 func (t *Transcript) block(ctx context.Context, number hexutil.Uint64, limit int) (int, error) {
 	var block struct{ Transactions []transaction }
 	var receipts []receipt
-	batch := []gethrpc.BatchElem{
-		{Method: "eth_getBlockByNumber", Args: []any{number, true}, Result: &block},
-		{Method: "eth_getBlockReceipts", Args: []any{number}, Result: &receipts},
+	if err := t.Client.Call(ctx, &block, "eth_getBlockByNumber", number, true); err != nil {
+		return 0, err
 	}
-	if err := t.batch(ctx, batch); err != nil {
+	if err := t.Client.Call(ctx, &receipts, "eth_getBlockReceipts", number); err != nil {
 		return 0, err
 	}
 	n := len(block.Transactions)
@@ -125,24 +125,12 @@ func (t *Transcript) block(ctx context.Context, number hexutil.Uint64, limit int
 	}
 	for i, tx := range block.Transactions {
 		var root frame
-		if err := t.Client.CallContext(ctx, &root, "debug_traceTransaction", tx.Hash, map[string]any{"tracer": "callTracer"}); err != nil {
+		if err := t.Client.Call(ctx, &root, "debug_traceTransaction", tx.Hash, map[string]any{"tracer": "callTracer"}); err != nil {
 			return i, err
 		}
 		t.print("%s", t.describe(ctx, number, tx, receipts[i], root))
 	}
 	return n, nil
-}
-
-func (t *Transcript) batch(ctx context.Context, batch []gethrpc.BatchElem) error {
-	if err := t.Client.BatchCallContext(ctx, batch); err != nil {
-		return err
-	}
-	for _, b := range batch {
-		if b.Error != nil {
-			return b.Error
-		}
-	}
-	return nil
 }
 
 // describe returns the lines for a transaction.
@@ -208,7 +196,7 @@ func (t *Transcript) Reverted(method string, to *common.Address, input, output [
 // name returns the name of a contract with a space, or nothing.
 func (t *Transcript) name(ctx context.Context, account common.Address) string {
 	var names map[string]struct{ Label, Contract string }
-	if err := t.Client.CallContext(ctx, &names, "ledger_names", []common.Address{account}); err != nil {
+	if err := t.Client.Call(ctx, &names, "ledger_names", []common.Address{account}); err != nil {
 		return ""
 	}
 	for _, n := range names {
@@ -249,7 +237,7 @@ func (t *Transcript) decode(ctx context.Context, data []byte) (string, bool) {
 		return "", false
 	}
 	var signatures map[string][]string
-	if err := t.Client.CallContext(ctx, &signatures, "ledger_signatures", []hexutil.Bytes{data[:4]}); err != nil {
+	if err := t.Client.Call(ctx, &signatures, "ledger_signatures", []hexutil.Bytes{data[:4]}); err != nil {
 		return "", false
 	}
 	for _, text := range signatures[hexutil.Encode(data[:4])] {

@@ -1,5 +1,6 @@
 // Command apidoc extracts comments and parameter names of the RPC methods from the source of
-// package rpc. The running program uses them to describe itself (rpc.discover).
+// the packages rpc, jsonrpc and logapi. The running program uses them to describe
+// itself (rpc.discover).
 //
 //	go run ./rpc/internal/apidoc           writes rpc/apidoc.json
 //	go run ./rpc/internal/apidoc -check    exits with status 1 if that file is stale
@@ -36,8 +37,8 @@ type Type struct {
 
 // A Document is the content of the file.
 type Document struct {
-	Methods map[string]Method `json:"methods"` // by "receiver.Method"
-	Types   map[string]Type   `json:"types"`   // by name
+	Methods map[string]Method `json:"methods"` // by "package.receiver.Method"
+	Types   map[string]Type   `json:"types"`   // by "package.name"
 }
 
 func main() {
@@ -69,11 +70,15 @@ func run(dir string, check bool) error {
 	return nil
 }
 
-// Extract returns the document for the Go files of a folder, except tests.
+// Extract returns the document for the packages with methods in and below a folder, without tests.
 func Extract(dir string) ([]byte, error) {
-	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
-	if err != nil {
-		return nil, err
+	var files []string
+	for _, pattern := range []string{"*.go", "jsonrpc/*.go", "logapi/*.go"} {
+		found, err := filepath.Glob(filepath.Join(dir, pattern))
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, found...)
 	}
 	doc := Document{Methods: make(map[string]Method), Types: make(map[string]Type)}
 	for _, name := range files {
@@ -87,9 +92,9 @@ func Extract(dir string) ([]byte, error) {
 		for _, decl := range file.Decls {
 			switch d := decl.(type) {
 			case *ast.FuncDecl:
-				doc.addMethod(d)
+				doc.addMethod(file.Name.Name, d)
 			case *ast.GenDecl:
-				doc.addTypes(d)
+				doc.addTypes(file.Name.Name, d)
 			}
 		}
 	}
@@ -97,11 +102,11 @@ func Extract(dir string) ([]byte, error) {
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", " ")
-	err = enc.Encode(doc) // sorts the keys of maps
+	err := enc.Encode(doc) // sorts the keys of maps
 	return out.Bytes(), err
 }
 
-func (doc *Document) addMethod(f *ast.FuncDecl) {
+func (doc *Document) addMethod(pkg string, f *ast.FuncDecl) {
 	if f.Recv == nil || !f.Name.IsExported() {
 		return
 	}
@@ -125,10 +130,10 @@ func (doc *Document) addMethod(f *ast.FuncDecl) {
 			m.Params = append(m.Params, n.Name)
 		}
 	}
-	doc.Methods[name.Name+"."+f.Name.Name] = m
+	doc.Methods[pkg+"."+name.Name+"."+f.Name.Name] = m
 }
 
-func (doc *Document) addTypes(d *ast.GenDecl) {
+func (doc *Document) addTypes(pkg string, d *ast.GenDecl) {
 	for _, spec := range d.Specs {
 		t, ok := spec.(*ast.TypeSpec)
 		if !ok {
@@ -152,7 +157,7 @@ func (doc *Document) addTypes(d *ast.GenDecl) {
 			}
 		}
 		if tagged {
-			doc.Types[t.Name.Name] = entry
+			doc.Types[pkg+"."+t.Name.Name] = entry
 		}
 	}
 }

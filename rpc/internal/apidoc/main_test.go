@@ -54,10 +54,10 @@ type other struct{ D int } // without tags
 	require.NoError(t, json.Unmarshal(text, &doc))
 	require.Equal(t, Document{
 		Methods: map[string]Method{
-			"thingAPI.GetThing": {Doc: "GetThing returns a thing.\n\nSlowly.", Params: []string{"a", "b", "_"}},
-			"thingAPI.Bare":     {Params: []string{""}},
+			"p.thingAPI.GetThing": {Doc: "GetThing returns a thing.\n\nSlowly.", Params: []string{"a", "b", "_"}},
+			"p.thingAPI.Bare":     {Params: []string{""}},
 		},
-		Types: map[string]Type{"form": {Doc: "form is an answer.", Fields: map[string]string{"A": "A is above.", "B": "behind"}}},
+		Types: map[string]Type{"p.form": {Doc: "form is an answer.", Fields: map[string]string{"A": "A is above.", "B": "behind"}}},
 	}, doc)
 
 	require.ErrorIs(t, run(dir, true), os.ErrNotExist)

@@ -1,4 +1,4 @@
-package rpc
+package jsonrpc
 
 import (
 	"context"
@@ -6,6 +6,20 @@ import (
 	"sync"
 	"time"
 )
+
+// AcquireHeavy waits for one of the slots for expensive calls, at most for timeout. The slots keep a
+// flood of such calls from starving the node, cheap calls and other clients. long marks a call that
+// may hold its slot much longer than timeout. The error has the code CodeLimitExceeded, or is ctx's.
+func (s *Server) AcquireHeavy(ctx context.Context, long bool, timeout time.Duration) (release func(), err error) {
+	r := heavyRequest{client: CallerOf(ctx).Client(), long: long}
+	if err := s.heavy.enter(ctx, r, timeout); err != nil {
+		return nil, err
+	}
+	return func() { s.heavy.leave(r) }, nil
+}
+
+// HeavyLoad returns the numbers of expensive calls that run and that wait.
+func (s *Server) HeavyLoad() (running, waiting int) { return s.heavy.state() }
 
 // heavyPool gives a few slots to expensive requests. Requests without a slot queue per client, and
 // clients take turns, so a burst from one client delays the others by one request. Long requests,
@@ -32,7 +46,7 @@ type heavyPool struct {
 // heavyRequest is the pool's view of a request.
 type heavyRequest struct {
 	client string // "": this process, whose requests have no limit of their own
-	long   bool   // the request may take up to TraceTimeout
+	long   bool   // see Server.AcquireHeavy
 }
 
 // heavyTicket is a waiting request.
@@ -49,13 +63,13 @@ func newHeavyPool(places, maxQueue, maxClient int) *heavyPool {
 }
 
 // enter waits for a slot, which leave returns. Errors: -32005 if too many requests wait already or
-// no slot became free within patience; ctx's.
-func (p *heavyPool) enter(ctx context.Context, r heavyRequest, patience time.Duration) error {
+// no slot became free within timeout; ctx's.
+func (p *heavyPool) enter(ctx context.Context, r heavyRequest, timeout time.Duration) error {
 	t, err := p.queue(r)
 	if t == nil || err != nil {
 		return err
 	}
-	timer := time.NewTimer(patience)
+	timer := time.NewTimer(timeout)
 	defer timer.Stop()
 	select {
 	case <-t.called:
@@ -63,7 +77,7 @@ func (p *heavyPool) enter(ctx context.Context, r heavyRequest, patience time.Dur
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-timer.C:
-		err = limitExceeded("the node is busy: none of the %d slots for calls and searches became free in %v; traces, and a single client, may use %d of them", p.places, patience, p.half)
+		err = Errorf(CodeLimitExceeded, "the node is busy: none of the %d slots for calls and searches became free in %v; traces, and a single client, may use %d of them", p.places, timeout, p.half)
 	}
 	if !p.giveUp(r.client, t) { // called meanwhile
 		p.leave(r)
@@ -81,9 +95,9 @@ func (p *heavyPool) queue(r heavyRequest) (*heavyTicket, error) {
 		p.take(r)
 		return nil, nil
 	case p.mu.waiting >= p.maxQueue:
-		return nil, limitExceeded("the node is busy: %d calls and searches are waiting, at most %d may", p.mu.waiting, p.maxQueue)
+		return nil, Errorf(CodeLimitExceeded, "the node is busy: %d calls and searches are waiting, at most %d may", p.mu.waiting, p.maxQueue)
 	case len(queue) >= p.maxClient:
-		return nil, limitExceeded("too many calls and searches of one client are waiting, at most %d may", p.maxClient)
+		return nil, Errorf(CodeLimitExceeded, "too many calls and searches of one client are waiting, at most %d may", p.maxClient)
 	}
 	if len(queue) == 0 {
 		p.mu.turns = append(p.mu.turns, r.client)

@@ -1,9 +1,7 @@
-package rpc
+package jsonrpc
 
 import (
-	"bufio"
 	"encoding/json"
-	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -28,15 +26,11 @@ func (n *testNode) login(t *testing.T, token string, header map[string]string) (
 // TestSession: a browser exchanges a token for a cookie, which is as good as a token for the pages
 // of this node, and for no others.
 func TestSession(t *testing.T) {
-	n := startNode(t, Options{
-		JWTSecret: testSecret, CORS: []string{"https://dapp.example"},
-		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "metrics") }),
-		Fallback: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, "file") }),
-	})
+	n := startNode(t, Options{JWTSecret: testSecret})
 	for _, path := range []string{"/", "/tx/0x12", "/assets/index.js"} {
 		status, _, body := n.do(t, exchange{"GET", path, "", nil})
 		require.Equal(t, 200, status)
-		require.Equal(t, "file", body)
+		require.Equal(t, "/", body)
 	}
 	status, _, body := n.do(t, exchange{"GET", "/session", "", nil})
 	require.Equal(t, 200, status)
@@ -84,16 +78,16 @@ func TestSession(t *testing.T) {
 		in     exchange
 		status int
 	}{
-		{"call", exchange{"POST", "/", chainIDRequest, with("Origin", own, "Sec-Fetch-Site", "same-origin")}, 200},
+		{"call", exchange{"POST", "/", pingRequest, with("Origin", own, "Sec-Fetch-Site", "same-origin")}, 200},
 		{"metrics", exchange{"GET", "/metrics", "", with("Sec-Fetch-Site", "none")}, 200},
 		{"feed", exchange{"GET", "/feed/schema.json", "", with("Sec-Fetch-Site", "same-origin")}, 200},
-		{"allowed page", exchange{"POST", "/", chainIDRequest, with("Origin", "https://dapp.example")}, 401},
-		{"other port", exchange{"POST", "/", chainIDRequest, with("Origin", "http://127.0.0.1:1")}, 401},
-		{"no origin", exchange{"POST", "/", chainIDRequest, with("Origin", "null")}, 401},
+		{"allowed page", exchange{"POST", "/", pingRequest, with("Origin", "https://dapp.example")}, 401},
+		{"other port", exchange{"POST", "/", pingRequest, with("Origin", "http://127.0.0.1:1")}, 403},
+		{"no origin", exchange{"POST", "/", pingRequest, with("Origin", "null")}, 403},
 		{"other port without an origin", exchange{"GET", "/feed/schema.json", "", with("Sec-Fetch-Site", "same-site")}, 401},
-		{"rebound name", exchange{"POST", "/", chainIDRequest, with("Host", "evil.example")}, 403},
-		{"other id", exchange{"POST", "/", chainIDRequest, map[string]string{"Cookie": cookie.Name + "=x"}}, 401},
-		{"other node's cookie", exchange{"POST", "/", chainIDRequest, map[string]string{"Cookie": "ledgerd-1=" + cookie.Value}}, 401},
+		{"rebound name", exchange{"POST", "/", pingRequest, with("Host", "evil.example")}, 403},
+		{"other id", exchange{"POST", "/", pingRequest, map[string]string{"Cookie": cookie.Name + "=x"}}, 401},
+		{"other node's cookie", exchange{"POST", "/", pingRequest, map[string]string{"Cookie": "ledgerd-1=" + cookie.Value}}, 401},
 	} {
 		status, _, body := n.do(t, tc.in)
 		require.Equal(t, tc.status, status, "%s: %s", tc.name, body)
@@ -103,15 +97,6 @@ func TestSession(t *testing.T) {
 	header := http.Header{"Cookie": {cookie.Name + "=" + cookie.Value}, "Origin": {own}}
 	socket, _, err := n.websocket(t, header)
 	require.NoError(t, err)
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, own+"/feed/sse?kind=block", nil)
-	require.NoError(t, err)
-	request.Header = http.Header{"Cookie": header["Cookie"]}
-	events, err := http.DefaultClient.Do(request)
-	require.NoError(t, err)
-	defer events.Body.Close()
-	require.Equal(t, 200, events.StatusCode)
-	_, err = bufio.NewReader(events.Body).ReadString('\n')
-	require.NoError(t, err)
 
 	status, answer, _ := n.do(t, exchange{"DELETE", "/session", "", with("Origin", own)})
 	require.Equal(t, 204, status)
@@ -120,10 +105,8 @@ func TestSession(t *testing.T) {
 	_, _, err = socket.ReadMessage()
 	require.Error(t, err)
 	require.NotContains(t, err.Error(), "timeout")
-	_, _ = io.ReadAll(events.Body) // returns only after the end of the stream
-	status, _, _ = n.do(t, exchange{"POST", "/", chainIDRequest, with("Origin", own)})
+	status, _, _ = n.do(t, exchange{"POST", "/", pingRequest, with("Origin", own)})
 	require.Equal(t, 401, status)
-	http.DefaultClient.CloseIdleConnections()
 }
 
 // TestSessionExpires: a session ends with its token, and the table is bounded.

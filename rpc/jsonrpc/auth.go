@@ -1,4 +1,4 @@
-package rpc
+package jsonrpc
 
 import (
 	"errors"
@@ -41,14 +41,17 @@ func checkToken(token string, secret []byte, now time.Time) (ends time.Time, err
 	return ends, nil
 }
 
-// authenticate calls serve for a request with a valid token or session, and refuses others.
-func (s *Server) authenticate(serve http.HandlerFunc, w http.ResponseWriter, r *http.Request) {
-	if s.opts.JWTSecret == nil {
-		serve(w, r)
+// authenticate calls h for a request with a valid token or session, and refuses others. The context
+// of the request gets the Caller.
+func (s *Server) authenticate(h http.Handler, w http.ResponseWriter, r *http.Request) {
+	secured, certified := s.opts.JWTSecret != nil, r.TLS != nil && len(r.TLS.VerifiedChains) > 0
+	r = r.WithContext(WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Authenticated: secured || certified}))
+	if !secured {
+		h.ServeHTTP(w, r)
 		return
 	}
 	if session, _ := s.sessionOf(r); session != nil {
-		session.serve(serve, w, r)
+		session.serve(h, w, r)
 		return
 	}
 	err := errors.New("missing token")
@@ -56,11 +59,10 @@ func (s *Server) authenticate(serve http.HandlerFunc, w http.ResponseWriter, r *
 		_, err = checkToken(strings.TrimSpace(token), s.opts.JWTSecret, time.Now())
 	}
 	if err == nil {
-		serve(w, r)
+		h.ServeHTTP(w, r)
 		return
 	}
-	s.metrics.refused.WithLabelValues("token").Inc()
-	s.allowOrigin(w, r) // so that a web page can read the error
+	s.refused("token")
 	w.Header().Set("WWW-Authenticate", "Bearer")
 	http.Error(w, err.Error(), http.StatusUnauthorized)
 }
@@ -77,17 +79,4 @@ func Token(secret []byte, expires time.Time) (string, error) {
 		return "", fmt.Errorf("sign token: %w", err)
 	}
 	return token, nil
-}
-
-// Bearer returns a function that sets a fresh token in the header of a client's request
-// (go-ethereum's rpc.HTTPAuth).
-func Bearer(secret []byte) func(http.Header) error {
-	return func(h http.Header) error {
-		token, err := Token(secret, time.Time{})
-		if err != nil {
-			return err
-		}
-		h.Set("Authorization", "Bearer "+token)
-		return nil
-	}
 }

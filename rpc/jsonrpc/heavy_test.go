@@ -1,4 +1,4 @@
-package rpc
+package jsonrpc
 
 import (
 	"context"
@@ -113,9 +113,9 @@ func TestHeavyQueueIsBounded(t *testing.T) {
 		t.Helper()
 		err := p.enter(t.Context(), heavyRequest{client: client}, time.Minute)
 		require.ErrorContains(t, err, why)
-		var coded *codedError
+		var coded *Error
 		require.ErrorAs(t, err, &coded)
-		require.Equal(t, codeLimitExceeded, coded.code)
+		require.Equal(t, CodeLimitExceeded, coded.Code)
 	}
 	refused("a", "too many calls and searches of one client are waiting, at most 2 may")
 	third := waits(t, p, t.Context(), heavyRequest{client: "b"}, entered)

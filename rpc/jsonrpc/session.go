@@ -1,4 +1,4 @@
-package rpc
+package jsonrpc
 
 import (
 	"context"
@@ -9,8 +9,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/gorilla/websocket"
 )
 
 // Browsers cannot send a token with a page, a websocket or an EventSource. So a page of this node
@@ -96,18 +94,12 @@ func (t *sessionTable) endAll() {
 	}
 }
 
-// serve serves a request until the session ends.
-func (s *session) serve(h http.HandlerFunc, w http.ResponseWriter, r *http.Request) {
+// serve serves a request. The request's context ends with the session.
+func (s *session) serve(h http.Handler, w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	defer context.AfterFunc(s.open, func() {
-		cancel()
-		// A websocket outlives the context of its request.
-		if conn, ok := r.Context().Value(connKey{}).(net.Conn); ok && websocket.IsWebSocketUpgrade(r) {
-			_ = conn.Close()
-		}
-	})()
-	h(w, r.WithContext(ctx))
+	defer context.AfterFunc(s.open, cancel)()
+	h.ServeHTTP(w, r.WithContext(ctx))
 }
 
 // sessionCookie returns the name of the cookie. It has the port, because browsers share cookies
@@ -140,6 +132,16 @@ func fromOwnPage(r *http.Request) bool {
 	return site == "" || site == "same-origin" || site == "none"
 }
 
+// CheckOwnPage reports whether a request comes from a page that this node serves, or from no page.
+// It counts other requests as refused.
+func (s *Server) CheckOwnPage(r *http.Request) bool {
+	own := fromOwnPage(r)
+	if !own {
+		s.refused("origin")
+	}
+	return own
+}
+
 // sessionStatus is the answer to GET and POST.
 type sessionStatus struct {
 	Required bool  `json:"required"` // the node only serves clients with a token or a session
@@ -149,8 +151,7 @@ type sessionStatus struct {
 
 func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	if !fromOwnPage(r) {
-		s.metrics.refused.WithLabelValues("origin").Inc()
+	if !s.CheckOwnPage(r) {
 		http.Error(w, "sessions are only for pages of this node", http.StatusForbidden)
 		return
 	}
@@ -160,7 +161,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 		if session, _ := s.sessionOf(r); session != nil {
 			status.SignedIn, status.Expires = true, session.expires.Unix()
 		}
-		writeJSON(w, http.StatusOK, status)
+		WriteJSON(w, http.StatusOK, status)
 	case http.MethodPost:
 		s.beginSession(w, r)
 	case http.MethodDelete:
@@ -177,10 +178,10 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 // beginSession requires JSON, which a form of another site cannot send.
 func (s *Server) beginSession(w http.ResponseWriter, r *http.Request) {
 	if s.opts.JWTSecret == nil {
-		writeJSON(w, http.StatusOK, sessionStatus{})
+		WriteJSON(w, http.StatusOK, sessionStatus{})
 		return
 	}
-	if !isJSON(r) {
+	if !IsJSON(r) {
 		http.Error(w, "want Content-Type application/json", http.StatusUnsupportedMediaType)
 		return
 	}
@@ -194,7 +195,7 @@ func (s *Server) beginSession(w http.ResponseWriter, r *http.Request) {
 	now := time.Now()
 	ends, err := checkToken(strings.TrimSpace(login.Token), s.opts.JWTSecret, now)
 	if err != nil {
-		s.metrics.refused.WithLabelValues("token").Inc()
+		s.refused("token")
 		http.Error(w, err.Error(), http.StatusUnauthorized)
 		return
 	}
@@ -206,7 +207,7 @@ func (s *Server) beginSession(w http.ResponseWriter, r *http.Request) {
 		s.sessions.end(old)
 	}
 	setSession(w, r, s.sessions.begin(expires), expires)
-	writeJSON(w, http.StatusOK, sessionStatus{Required: true, SignedIn: true, Expires: expires.Unix()})
+	WriteJSON(w, http.StatusOK, sessionStatus{Required: true, SignedIn: true, Expires: expires.Unix()})
 }
 
 // setSession sends the cookie. A proxy with TLS in front of the node sets X-Forwarded-Proto.
@@ -217,12 +218,8 @@ func setSession(w http.ResponseWriter, r *http.Request, id string, expires time.
 	})
 }
 
-func isJSON(r *http.Request) bool {
-	kind, _, _ := strings.Cut(r.Header.Get("Content-Type"), ";")
-	return strings.EqualFold(strings.TrimSpace(kind), "application/json")
-}
-
-func writeJSON(w http.ResponseWriter, status int, value any) {
+// WriteJSON answers a request of a handler with a status and a value.
+func WriteJSON(w http.ResponseWriter, status int, value any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 	w.WriteHeader(status)

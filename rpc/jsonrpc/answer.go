@@ -1,0 +1,131 @@
+package jsonrpc
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+)
+
+// callsPerTurn is the number of calls of a batch after which other goroutines get the core. Go would
+// let each batch run for 10 ms, and a short request would wait for all of them.
+const callsPerTurn = 2
+
+const resultField, errorField = `,"result":`, `,"error":`
+
+var (
+	errTimeout       = &Error{Code: CodeTimeout, Message: "request timed out"}
+	errBatchResponse = &Error{Code: CodeResponseTooLarge, Message: "response too large"}
+)
+
+// answer runs the calls of a request one after the other, and calls send once with all answers. The
+// answer is empty if the request has only notifications. If the timeout (0: none) or the space runs
+// out, the remaining calls get an error. Such an answer is early: a method may still be running.
+func (s *Server) answer(ctx context.Context, r *request, timeout time.Duration, send func(answer []byte, early bool)) {
+	a := &answering{left: r.calls, batch: r.batch, send: send}
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		defer time.AfterFunc(timeout, func() {
+			a.refuse(errTimeout)
+			cancel()
+		}).Stop()
+	}
+	size := 0
+	for i, c := range r.calls {
+		if i > 0 && ctx.Err() != nil {
+			a.refuse(errTimeout)
+			return
+		}
+		if i%callsPerTurn == callsPerTurn-1 {
+			runtime.Gosched()
+		}
+		field := resultField
+		result, err := s.call(ctx, r, c)
+		if err != nil {
+			s.opts.Logger.Debug("refused a call", "method", c.method, "err", err)
+			field, result = errorField, encodeError(err)
+		}
+		a.add(field, result)
+		if c.id == nil {
+			continue
+		}
+		if size += len(result); r.batch && size > s.opts.MaxBatchBytes {
+			a.refuse(errBatchResponse)
+			return
+		}
+	}
+	a.finish()
+}
+
+// answering collects the answers of a request.
+type answering struct {
+	batch bool
+	send  func(answer []byte, early bool)
+
+	sync.Mutex
+	left   []call // have no answer yet
+	answer []byte
+	sent   bool
+}
+
+// add adds the answer to the next call.
+func (a *answering) add(field string, value []byte) {
+	a.Lock()
+	defer a.Unlock()
+	if !a.sent {
+		a.append(field, value)
+	}
+}
+
+func (a *answering) append(field string, value []byte) {
+	id := a.left[0].id
+	a.left = a.left[1:]
+	switch {
+	case id == nil:
+		return
+	case a.batch && a.answer == nil:
+		a.answer = append(a.answer, '[')
+	case a.batch:
+		a.answer = append(a.answer, ',')
+	}
+	a.answer = appendAnswer(a.answer, id, field, value)
+}
+
+func appendAnswer(to, id []byte, field string, value []byte) []byte {
+	const begin = `{"jsonrpc":"2.0","id":`
+	to = slices.Grow(to, len(begin)+len(id)+len(field)+len(value)+len("}]"))
+	to = append(append(to, begin...), id...)
+	return append(append(append(to, field...), value...), '}')
+}
+
+// refuse answers the remaining calls with an error, and sends the answers.
+func (a *answering) refuse(err error) {
+	a.Lock()
+	defer a.Unlock()
+	for value := encodeError(err); len(a.left) > 0; {
+		a.append(errorField, value)
+	}
+	a.end(true)
+}
+
+// finish sends the answers after the last call has returned.
+func (a *answering) finish() {
+	a.Lock()
+	defer a.Unlock()
+	a.end(false)
+}
+
+// end sends the answers, the first time. The caller holds the lock.
+func (a *answering) end(early bool) {
+	if a.sent {
+		return
+	}
+	a.sent = true
+	if a.batch && a.answer != nil {
+		a.answer = append(a.answer, ']')
+	}
+	a.send(a.answer, early)
+}

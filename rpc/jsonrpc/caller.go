@@ -1,0 +1,50 @@
+package jsonrpc
+
+import (
+	"context"
+	"net/netip"
+
+	"ledgerd/consensus/view"
+)
+
+// A Caller is the origin of a request. The zero Caller is this process.
+type Caller struct {
+	Addr          string // host:port
+	Authenticated bool   // by a token, a session or a certificate
+
+	socket *socket // nil: not a websocket
+}
+
+type callerKey struct{}
+
+// WithCaller returns a context whose calls count as calls of c.
+func WithCaller(ctx context.Context, c Caller) context.Context {
+	return context.WithValue(ctx, callerKey{}, c)
+}
+
+// CallerOf returns the caller of a method, or of a handler that needs authentication.
+func CallerOf(ctx context.Context) Caller {
+	c, _ := ctx.Value(callerKey{}).(Caller)
+	return c
+}
+
+// Trusted reports whether the caller is authenticated or on this machine.
+func (c Caller) Trusted() bool {
+	at, err := netip.ParseAddrPort(c.Addr)
+	return c.Authenticated || c.Addr == "" || err == nil && at.Addr().Unmap().IsLoopback()
+}
+
+// QuotaKey returns the caller's name in limits that exempt this machine; see view.ClientName.
+func (c Caller) QuotaKey() string { return view.ClientName(c.Addr) }
+
+// Client returns the caller's name in limits that also apply to this machine. It is "" only for this
+// process.
+func (c Caller) Client() string {
+	if name := c.QuotaKey(); name != "" {
+		return name
+	}
+	if at, err := netip.ParseAddrPort(c.Addr); err == nil {
+		return at.Addr().Unmap().String()
+	}
+	return c.Addr
+}

@@ -1,0 +1,129 @@
+package jsonrpc
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+)
+
+// ClientOptions are the credentials and the timeout of a client.
+type ClientOptions struct {
+	// JWTSecret is the server's secret. Each request gets a fresh bearer token. Nil: no token.
+	JWTSecret []byte
+	// TLS is the configuration for https URLs. Nil: the system's authorities, and no certificate.
+	TLS *tls.Config
+	// Timeout bounds each request, including its answer. 0: no limit.
+	Timeout time.Duration
+}
+
+// HTTPClient returns an HTTP client with these options, for the other paths of a server and for
+// other libraries. It follows no redirects, because they would carry the token to another server.
+func (o ClientOptions) HTTPClient() *http.Client {
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: o.TLS, IdleConnTimeout: time.Minute}
+	return &http.Client{
+		Transport:     bearerTransport{transport, o.JWTSecret},
+		Timeout:       o.Timeout,
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+}
+
+// bearerTransport adds a token to each request, unless secret is nil.
+type bearerTransport struct {
+	*http.Transport
+	secret []byte
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t bearerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if t.secret != nil {
+		token, err := Token(t.secret, time.Time{})
+		if err != nil {
+			return nil, err
+		}
+		r = r.Clone(r.Context())
+		r.Header.Set("Authorization", "Bearer "+token)
+	}
+	return t.Transport.RoundTrip(r)
+}
+
+// HTTPURL returns the URL for HTTP requests to a server. A server speaks both protocols on one port,
+// so ws becomes http, and wss becomes https.
+func HTTPURL(url string) string {
+	if rest, ok := strings.CutPrefix(url, "ws"); ok {
+		return "http" + rest
+	}
+	return url
+}
+
+// A Client calls the methods of one server. Its methods may be called concurrently.
+type Client struct {
+	exchange func(ctx context.Context, request []byte) (answer []byte, err error)
+	close    func()
+}
+
+// NewClient returns a client that posts to HTTPURL(url). It connects at the first call.
+func NewClient(url string, opts ClientOptions) *Client {
+	client := opts.HTTPClient()
+	return &Client{close: client.CloseIdleConnections, exchange: func(ctx context.Context, request []byte) ([]byte, error) {
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, HTTPURL(url), bytes.NewReader(request))
+		if err != nil {
+			return nil, err
+		}
+		r.Header.Set("Content-Type", "application/json")
+		response, err := client.Do(r)
+		if err != nil {
+			return nil, err
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
+			return nil, fmt.Errorf("%s: %s", response.Status, bytes.TrimSpace(reason))
+		}
+		return io.ReadAll(response.Body)
+	}}
+}
+
+// Client returns a client within this process. It needs no token and no running Serve, and the sizes
+// of its requests and answers are not limited.
+func (s *Server) Client() *Client {
+	return &Client{close: func() {}, exchange: func(ctx context.Context, request []byte) (answer []byte, _ error) {
+		s.answer(ctx, s.parse(request), 0, func(all []byte, _ bool) { answer = all })
+		return answer, nil
+	}}
+}
+
+// Call calls a method and decodes its result into result, unless result is nil. If the server has
+// refused the call, the error wraps an *Error. After other errors the method may or may not have run.
+func (c *Client) Call(ctx context.Context, result any, method string, params ...any) error {
+	request, err := json.Marshal(map[string]any{"jsonrpc": "2.0", "id": 1, "method": method, "params": append([]any{}, params...)})
+	if err != nil {
+		return fmt.Errorf("%s: %w", method, err)
+	}
+	body, err := c.exchange(ctx, request)
+	if err != nil {
+		return fmt.Errorf("%s: %w", method, err)
+	}
+	var answer struct {
+		Result json.RawMessage
+		Error  *Error
+	}
+	switch err = json.Unmarshal(body, &answer); {
+	case err == nil && answer.Error != nil:
+		return fmt.Errorf("%s: %w", method, answer.Error)
+	case err == nil && result != nil:
+		err = json.Unmarshal(answer.Result, result)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: this version does not understand the answer of the node: %w", method, err)
+	}
+	return nil
+}
+
+// Close closes the client's idle connections.
+func (c *Client) Close() { c.close() }

@@ -1,0 +1,163 @@
+package jsonrpc
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"sync/atomic"
+)
+
+// Bounds for the work in progress. HTTP/1.1 has one request per connection, so the limit on
+// connections is enough. An HTTP/2 connection has up to maxStreams requests, and a websocket has no
+// limit of its own.
+const (
+	minRequests     = 4096    // lower bound for the limit on concurrent HTTP requests
+	maxUnanswered   = 64      // messages of a websocket without an answer yet
+	minUnanswered   = 4       // the same, if answers are long
+	unansweredBytes = 4 << 20 // approximate total size of the answers of a websocket in progress
+	longAnswer      = 1 << 20 // smallest size of an answer that counts as long
+	longAnswers     = 8       // largest answers being sent at a time; half of them to one client
+)
+
+// Errors of Quota.Acquire.
+var (
+	ErrLimit       = errors.New("limit reached")
+	ErrClientLimit = errors.New("limit of one client reached")
+)
+
+// A Quota is a limited amount, of which a single client may take a part. Its methods may be called
+// concurrently.
+type Quota struct {
+	limit, clientLimit int
+
+	mu struct {
+		sync.Mutex
+		taken   int
+		clients map[string]int // parts of taken, only of named clients; no zeros
+	}
+}
+
+// NewQuota returns a quota with a limit for all clients together and a limit for each client.
+func NewQuota(limit, clientLimit int) *Quota {
+	q := &Quota{limit: limit, clientLimit: clientLimit}
+	q.mu.clients = make(map[string]int)
+	return q
+}
+
+// Acquire reserves n for a client until Release. It does not wait, but returns ErrLimit or
+// ErrClientLimit. The client "" has no limit of its own; see Caller.QuotaKey.
+func (q *Quota) Acquire(client string, n int) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case q.mu.taken+n > q.limit:
+		return ErrLimit
+	case client != "" && q.mu.clients[client]+n > q.clientLimit:
+		return ErrClientLimit
+	}
+	q.mu.taken += n
+	if client != "" {
+		q.mu.clients[client] += n
+	}
+	return nil
+}
+
+// Release returns n that a client has acquired.
+func (q *Quota) Release(client string, n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.taken -= n
+	if client == "" {
+		return
+	}
+	if q.mu.clients[client] -= n; q.mu.clients[client] == 0 {
+		delete(q.mu.clients, client)
+	}
+}
+
+var errLongAnswers = &Error{Code: CodeLimitExceeded, Message: "the node is busy: too many long answers are waiting to be read"}
+
+// limitAnswer returns the bytes to write for the answer to r: the answer, or an error if the answer
+// is too long. Long answers occupy memory until their client has read them, so their total size is
+// bounded too. The caller must call releaseAnswer after writing.
+func (s *Server) limitAnswer(client string, r *request, answer []byte) (limited []byte, reserved int) {
+	id := null
+	if !r.batch && len(r.calls) > 0 {
+		id = r.calls[0].id
+	}
+	switch n := len(answer); {
+	case !r.batch && n > s.opts.MaxResponseBytes: // a batch has its own limit
+		return errorAnswer(id, Errorf(CodeResponseTooLarge, "response too large: %d bytes, at most %d", n, s.opts.MaxResponseBytes)), 0
+	case n < longAnswer:
+		return answer, 0
+	case s.answers.Acquire(client, n) == nil:
+		return answer, n
+	}
+	s.refused("answers")
+	return errorAnswer(id, errLongAnswers), 0
+}
+
+func (s *Server) releaseAnswer(client string, reserved int) {
+	if reserved > 0 {
+		s.answers.Release(client, reserved)
+	}
+}
+
+func errorAnswer(id json.RawMessage, err error) []byte {
+	return appendAnswer(nil, id, errorField, encodeError(err))
+}
+
+// window bounds the unanswered messages of a websocket: many, or few if the answers are long. One
+// goroutine calls wait and begin; any may call end.
+type window struct {
+	opened chan struct{} // capacity 1: signals that a message was answered
+	mu     struct {
+		sync.Mutex
+		begun   int // messages without an answer yet
+		longest int // length of the longest recent answer, in bytes
+	}
+}
+
+func newWindow() *window { return &window{opened: make(chan struct{}, 1)} }
+
+// wait returns when another message may begin, or when the socket is ending, or with ctx's error.
+func (w *window) wait(ctx context.Context, ending *atomic.Bool) error {
+	for w.full() && !ending.Load() {
+		select {
+		case <-w.opened:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+func (w *window) full() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.begun >= min(maxUnanswered, max(minUnanswered, unansweredBytes/max(w.mu.longest, 1)))
+}
+
+func (w *window) begin() {
+	w.mu.Lock()
+	w.mu.begun++
+	w.mu.Unlock()
+}
+
+// end records that a message was answered with an answer of this length.
+func (w *window) end(bytes int) {
+	w.mu.Lock()
+	w.mu.begun--
+	w.mu.longest = max(bytes, w.mu.longest-w.mu.longest/8)
+	w.mu.Unlock()
+	w.wake()
+}
+
+// wake makes wait check its conditions again.
+func (w *window) wake() {
+	select {
+	case w.opened <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,123 @@
+package rpc
+
+import (
+	"cmp"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/rpc/feed"
+	"ledgerd/rpc/registry"
+)
+
+// Options select what a Service exposes, and its limits. Zero means the default. The tagged fields
+// are settings of the section [rpc].
+type Options struct {
+	AllowUnprotected bool `setting:"allow_unprotected" doc:"Accept legacy transactions without a chain id (before EIP-155). Deployments by accounts without a key need them, such as ERC-1820 and CreateX. Anybody can send them to other chains again."`
+	JSTracers        bool `setting:"js_tracers" doc:"Let clients of the namespace debug run tracers in JavaScript. Some bundlers and explorers need them. A tracer can use up the node's memory, so the clients must be trusted."`
+
+	MaxFilters       int           `setting:"max_filters" range:"1..1000000" doc:"Filters of all clients (eth_newFilter and similar methods)."`
+	MaxClientFilters int           `setting:"max_client_filters" range:"1..1000000" doc:"Filters of one client (IP address)."`
+	CallGas          uint64        `setting:"call_gas" range:"21000..1000000000000" doc:"Gas of one eth_call, eth_estimateGas or eth_simulateV1."`
+	CallTimeout      time.Duration `setting:"call_timeout" range:"10ms..10m" doc:"Time of one eth_call, eth_estimateGas, eth_createAccessList or eth_simulateV1."`
+	LogTimeout       time.Duration `setting:"log_timeout" range:"10ms..10m" doc:"Time of one eth_getLogs. The error for a longer one has a smaller range to try."`
+	MaxLogBlocks     uint64        `setting:"log_range" range:"0..1000000000000" doc:"Blocks in the range of one eth_getLogs; 0 for no limit (rpc.log_timeout and rpc.log_results still apply)."`
+	MaxLogs          int           `setting:"log_results" range:"1..10000000" doc:"Logs that one eth_getLogs may return."`
+	TraceTimeout     time.Duration `setting:"trace_timeout" range:"10ms..1h" doc:"Execution time of one request of debug_, trace_ or ots_, and time of one ledger_verify."`
+	MaxTraceBytes    int           `setting:"trace_memory,bytes" range:"1KiB..2GiB" doc:"Memory for the traces in one answer; less than rpc.max_response."`
+	MaxTraces        int           `setting:"trace_results" range:"1..10000000" doc:"Traces that one trace_filter may return."`
+
+	// Version is the middle part of web3_clientVersion: "ledgerd/<Version>/linux-amd64/go1.26".
+	Version string
+	// KeyStore has the accounts for which the node signs. Nil: none.
+	KeyStore KeyStore
+	// Cheats is the chain, if it is a development chain whose clients may change it. Nil: they may
+	// not.
+	Cheats Cheats
+	// Reverted is told of each eth_call and eth_estimateGas that reverted with output. It must not
+	// wait for the node. Nil: nobody is told.
+	Reverted func(method string, to *common.Address, input, output []byte)
+	// Network describes this node and its connections to others. Nil: the node has no peers.
+	Network Network
+	// Snapshots makes and keeps snapshots of the node. Nil: none.
+	Snapshots Snapshots
+	// Registry names contracts. Nil: an empty one in memory.
+	Registry *registry.Registry
+	// Feed has the limits of the feed.
+	Feed feed.Options
+
+	MaxQueueBytes     int           // unsent, per subscription. Default 4 MiB; with Cheats 256 MiB
+	FilterTimeout     time.Duration // after which an unpolled filter is removed. Default 5 min
+	SyncTimeout       time.Duration // default for eth_sendRawTransactionSync. Default 20 s
+	MaxSyncTimeout    time.Duration // default 1 min
+	MaxLogCriteria    int           // addresses, or topics of one position. Default 1000
+	MaxFeeHistory     uint64        // blocks. Default 1024
+	MaxLogReadEntries int           // of log_read. Default 1000
+	MaxLogReadBytes   int           // of payload in one log_read. Default 4 MiB
+	SyncingAfter      uint64        // entries until eth_syncing is true. Default 64
+	SyncingInterval   time.Duration // between notifications of "syncing". Default 1 s
+	Logger            *slog.Logger  // nil discards
+	Registerer        prometheus.Registerer
+}
+
+// DefaultOptions returns the defaults of the settings.
+func DefaultOptions() Options {
+	return Options{
+		MaxFilters:       4096,
+		MaxClientFilters: 1024,
+		CallGas:          50_000_000,
+		CallTimeout:      5 * time.Second,
+		LogTimeout:       5 * time.Second,
+		MaxLogs:          20_000,
+		TraceTimeout:     time.Minute,
+		MaxTraceBytes:    64 << 20,
+		MaxTraces:        10_000,
+	}
+}
+
+// ensureDefaults replaces zero values by the defaults.
+func (o *Options) ensureDefaults() {
+	d := DefaultOptions()
+	o.MaxFilters = cmp.Or(o.MaxFilters, d.MaxFilters)
+	o.MaxClientFilters = cmp.Or(o.MaxClientFilters, d.MaxClientFilters)
+	o.CallGas = cmp.Or(o.CallGas, d.CallGas)
+	o.CallTimeout = cmp.Or(o.CallTimeout, d.CallTimeout)
+	o.LogTimeout = cmp.Or(o.LogTimeout, d.LogTimeout)
+	o.MaxLogs = cmp.Or(o.MaxLogs, d.MaxLogs)
+	o.TraceTimeout = cmp.Or(o.TraceTimeout, d.TraceTimeout)
+	o.MaxTraceBytes = cmp.Or(o.MaxTraceBytes, d.MaxTraceBytes)
+	o.MaxTraces = cmp.Or(o.MaxTraces, d.MaxTraces)
+	if o.Cheats != nil { // one call can make as many blocks as other chains in a day
+		o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 256<<20)
+	}
+	o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 4<<20)
+	o.Version = cmp.Or(o.Version, "dev")
+	o.FilterTimeout = cmp.Or(o.FilterTimeout, 5*time.Minute)
+	o.SyncTimeout = cmp.Or(o.SyncTimeout, 20*time.Second)
+	o.MaxSyncTimeout = cmp.Or(o.MaxSyncTimeout, time.Minute)
+	o.MaxLogCriteria = cmp.Or(o.MaxLogCriteria, 1000)
+	o.MaxFeeHistory = cmp.Or(o.MaxFeeHistory, 1024)
+	o.MaxLogReadEntries = cmp.Or(o.MaxLogReadEntries, 1000)
+	o.MaxLogReadBytes = cmp.Or(o.MaxLogReadBytes, 4<<20)
+	o.SyncingAfter = cmp.Or(o.SyncingAfter, 64)
+	o.SyncingInterval = cmp.Or(o.SyncingInterval, time.Second)
+	if o.Network == nil {
+		o.Network = noNetwork{}
+	}
+	if o.Logger == nil {
+		o.Logger = slog.New(slog.DiscardHandler)
+	}
+	if o.Registerer == nil {
+		o.Registerer = prometheus.NewRegistry()
+	}
+}
+
+func (o *Options) validate() error {
+	if min(o.MaxFilters, o.MaxClientFilters, o.MaxQueueBytes, o.MaxLogs, o.MaxLogCriteria, o.MaxTraceBytes, o.MaxTraces) < 0 {
+		return errors.New("a limit is negative")
+	}
+	return nil
+}
