@@ -42,6 +42,7 @@ import (
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
+	"ledgerd/rpc/logapi"
 	"ledgerd/rpc/registry"
 	"ledgerd/web"
 )
@@ -381,8 +382,9 @@ func (n *Node) openServer(context.Context) (err error) {
 	if n.peers != nil {
 		opts.Network = n.peers
 	}
+	var logOpts logapi.Options
 	if n.snapshots != nil {
-		opts.Snapshots = madeSnapshots{n.snapshots}
+		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
 	if n.contracts, err = n.openRegistry(); err != nil {
 		return err
@@ -393,8 +395,11 @@ func (n *Node) openServer(context.Context) (err error) {
 		n.transcript = transcript.New(n.opts.Transcript)
 		opts.Reverted = n.transcript.Reverted
 	}
-	n.chainRPC, err = rpc.New(n.rpc, n.ledger, spacedPool{n.ledger.Pool(), n.log}, log, opts)
-	return err
+	if n.chainRPC, err = rpc.New(n.rpc, n.ledger, spacedPool{n.ledger.Pool(), n.log}, log, opts); err != nil {
+		return err
+	}
+	logapi.Register(n.rpc, log, logOpts).SetChain(n.chainRPC.Chain())
+	return nil
 }
 
 func (n *Node) feedOptions() feed.Options {

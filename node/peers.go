@@ -14,7 +14,7 @@ import (
 	"ledgerd/consensus/view"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
-	"ledgerd/rpc"
+	"ledgerd/rpc/logapi"
 )
 
 // peers has the other nodes of the network, and the listener for them.
@@ -154,7 +154,7 @@ func takeInAgain(_ consensus.Segment, m consensus.Member) string {
 	return fmt.Sprintf("`ledgerd log reconfigure --replace %v` admits it again", m)
 }
 
-// sharedLog adapts the log to rpc.SharedLog.
+// sharedLog adapts the log to logapi.SharedLog.
 type sharedLog struct {
 	*consensus.VirtualLog
 	*reconfigurations
@@ -163,15 +163,15 @@ type sharedLog struct {
 	progress *progress
 }
 
-// Applications implements rpc.SharedLog.
-func (l sharedLog) Applications() (all []rpc.AppStatus) {
+// Applications implements logapi.SharedLog.
+func (l sharedLog) Applications() (all []logapi.AppStatus) {
 	for _, p := range l.host.Players() {
-		all = append(all, rpc.AppStatus{Name: p.Name(), Applied: p.Applied(), Durable: p.Durable(), Err: p.Err()})
+		all = append(all, logapi.AppStatus{Name: p.Name(), Applied: p.Applied(), Durable: p.Durable(), Err: p.Err()})
 	}
 	return all
 }
 
-// Describe implements rpc.SharedLog.
+// Describe implements logapi.SharedLog.
 func (l sharedLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {
 	kind, err := specs.App(app)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/singleflight"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc"
+	"ledgerd/rpc/logapi"
 )
 
 // progressAge is the time for which the members are not asked again, however many clients want to
@@ -27,17 +27,17 @@ type progress struct {
 
 type progressAt struct {
 	time.Time
-	rpc.Progress
+	logapi.Progress
 }
 
-// Progress implements rpc.SharedLog.
-func (l sharedLog) Progress() rpc.Progress {
+// Progress implements logapi.SharedLog.
+func (l sharedLog) Progress() logapi.Progress {
 	found, _, _ := l.progress.group.Do("", func() (any, error) {
 		last := l.progress.last.Load()
 		if last != nil && time.Since(last.Time) < progressAge {
 			return last.Progress, nil
 		}
-		var before []rpc.MemberProgress
+		var before []logapi.MemberProgress
 		if last != nil {
 			before = last.Members
 		}
@@ -45,12 +45,12 @@ func (l sharedLog) Progress() rpc.Progress {
 		l.progress.last.Store(&progressAt{time.Now(), now})
 		return now, nil
 	})
-	return found.(rpc.Progress)
+	return found.(logapi.Progress)
 }
 
 // askProgress asks the members of the last segment. A member that does not answer keeps its
 // position from before.
-func (l sharedLog) askProgress(before []rpc.MemberProgress) rpc.Progress {
+func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 	here := l.VirtualLog.Status()
 	segments := l.Segments()
 	last := segments[len(segments)-1]
@@ -58,7 +58,7 @@ func (l sharedLog) askProgress(before []rpc.MemberProgress) rpc.Progress {
 	if len(members) == 0 {
 		members = []consensus.Member{{Name: l.progress.name}} // a node without peers
 	}
-	p := rpc.Progress{Epoch: last.Epoch, Engine: last.Spec.Engine, Tail: here.Tail, Members: make([]rpc.MemberProgress, len(members))}
+	p := logapi.Progress{Epoch: last.Epoch, Engine: last.Spec.Engine, Tail: here.Tail, Members: make([]logapi.MemberProgress, len(members))}
 	var asking sync.WaitGroup
 	for i, m := range members {
 		asking.Go(func() { p.Members[i] = l.progressOf(m, here) })
@@ -76,8 +76,8 @@ func (l sharedLog) askProgress(before []rpc.MemberProgress) rpc.Progress {
 	return p
 }
 
-func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) rpc.MemberProgress {
-	at := rpc.MemberProgress{Member: m}
+func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) logapi.MemberProgress {
+	at := logapi.MemberProgress{Member: m}
 	s, err := l.statusOf(context.Background(), m, memberTimeout)
 	switch {
 	case err != nil:

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc"
+	"ledgerd/rpc/logapi"
 )
 
 // The time limit of an attempt, and the number of attempts that are remembered for later questions.
@@ -37,7 +37,7 @@ type reconfigurable interface {
 	Status() consensus.Status
 }
 
-// reconfigurations implements rpc.Reconfigurer. It runs this node's attempts to change the chain of
+// reconfigurations implements logapi.Reconfigurer. It runs this node's attempts to change the chain of
 // segments. An attempt continues after the RPC request that started it. Attempts are not stored: if
 // the node ends before the Seal, nothing has changed, and after the Seal the members complete the
 // change.
@@ -59,7 +59,7 @@ type reconfigurations struct {
 // attempt is one call of Reconfigure. reconfigurations.mu guards all its fields except begun.
 type attempt struct {
 	hash  consensus.Digest
-	state rpc.Reconfiguration
+	state logapi.Reconfiguration
 	// begun is closed when the log has accepted or refused the request.
 	begun   chan struct{}
 	waiting bool  // begun is not closed
@@ -94,16 +94,16 @@ func (r *reconfigurations) Close() error {
 	return nil
 }
 
-// BeginReconfiguration implements rpc.Reconfigurer.
-func (r *reconfigurations) BeginReconfiguration(ctx context.Context, q consensus.Request, signatures []consensus.Signature) (rpc.Reconfiguration, error) {
+// BeginReconfiguration implements logapi.Reconfigurer.
+func (r *reconfigurations) BeginReconfiguration(ctx context.Context, q consensus.Request, signatures []consensus.Signature) (logapi.Reconfiguration, error) {
 	a, err := r.take(q, signatures)
 	if err != nil {
-		return rpc.Reconfiguration{}, err
+		return logapi.Reconfiguration{}, err
 	}
 	select {
 	case <-a.begun:
 	case <-ctx.Done():
-		return rpc.Reconfiguration{}, ctx.Err()
+		return logapi.Reconfiguration{}, ctx.Err()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -125,10 +125,10 @@ func (r *reconfigurations) take(q consensus.Request, signatures []consensus.Sign
 	}
 	for _, a := range r.mu.attempts { // after the switch, an attempt only watches the new members catch up
 		if a.state.Running && a.state.Progress.Stage < consensus.Completing {
-			return nil, fmt.Errorf("%w, to epoch %d", rpc.ErrReconfiguring, a.state.Request.Epoch)
+			return nil, fmt.Errorf("%w, to epoch %d", logapi.ErrReconfiguring, a.state.Request.Epoch)
 		}
 	}
-	a := &attempt{hash: hash, state: rpc.Reconfiguration{Request: q, Running: true}, begun: make(chan struct{}), waiting: true}
+	a := &attempt{hash: hash, state: logapi.Reconfiguration{Request: q, Running: true}, begun: make(chan struct{}), waiting: true}
 	r.forget(func(other *attempt) bool { return other.hash == hash })
 	r.mu.attempts = append(r.mu.attempts, a)
 	if n := len(r.mu.attempts) - attemptsKept; n > 0 {
@@ -180,12 +180,12 @@ func (r *reconfigurations) forget(which func(*attempt) bool) {
 	r.mu.attempts = slices.DeleteFunc(r.mu.attempts, which)
 }
 
-// CheckRequest implements rpc.Reconfigurer.
-func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request) (rpc.RequestCheck, error) {
+// CheckRequest implements logapi.Reconfigurer.
+func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request) (logapi.RequestCheck, error) {
 	if err := r.log.Check(q); err != nil {
-		return rpc.RequestCheck{}, err
+		return logapi.RequestCheck{}, err
 	}
-	check := rpc.RequestCheck{Members: make([]rpc.NextMember, len(q.Spec.Members))}
+	check := logapi.RequestCheck{Members: make([]logapi.NextMember, len(q.Spec.Members))}
 	var asking errgroup.Group
 	asking.SetLimit(membersAsked)
 	asking.Go(func() error {
@@ -195,7 +195,7 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 	for i, m := range q.Spec.Members {
 		asking.Go(func() error {
 			_, err := r.statusOf(ctx, m, checkTimeout)
-			check.Members[i] = rpc.NextMember{Member: m, Err: withHint(err)}
+			check.Members[i] = logapi.NextMember{Member: m, Err: withHint(err)}
 			return nil
 		})
 	}
@@ -224,8 +224,8 @@ func withHint(err error) error {
 	return err
 }
 
-// Reconfiguration implements rpc.Reconfigurer.
-func (r *reconfigurations) Reconfiguration(epoch consensus.Epoch) (rpc.Reconfiguration, bool) {
+// Reconfiguration implements logapi.Reconfigurer.
+func (r *reconfigurations) Reconfiguration(epoch consensus.Epoch) (logapi.Reconfiguration, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, a := range slices.Backward(r.mu.attempts) {
@@ -233,11 +233,11 @@ func (r *reconfigurations) Reconfiguration(epoch consensus.Epoch) (rpc.Reconfigu
 			return a.state, true
 		}
 	}
-	return rpc.Reconfiguration{}, false
+	return logapi.Reconfiguration{}, false
 }
 
-// Members implements rpc.Reconfigurer.
-func (r *reconfigurations) Members(ctx context.Context) []rpc.MemberStatus {
+// Members implements logapi.Reconfigurer.
+func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 	segments := r.log.Segments()
 	last := segments[len(segments)-1]
 	members := everMembers(segments)
@@ -264,22 +264,22 @@ func (r *reconfigurations) Members(ctx context.Context) []rpc.MemberStatus {
 
 // everMembers returns all current and former members, each from the newest segment that has it, and
 // all banned nodes.
-func everMembers(segments []consensus.Segment) (all []rpc.MemberStatus) {
+func everMembers(segments []consensus.Segment) (all []logapi.MemberStatus) {
 	for i, seg := range slices.Backward(segments) {
 		for _, m := range seg.Spec.Members {
-			same := func(other rpc.MemberStatus) bool {
+			same := func(other logapi.MemberStatus) bool {
 				return other.NodeKey.Equal(m.NodeKey) && (len(m.NodeKey) > 0 || other.ID == m.ID)
 			}
 			if !slices.ContainsFunc(all, same) {
-				all = append(all, rpc.MemberStatus{Member: m, InSegment: i == len(segments)-1})
+				all = append(all, logapi.MemberStatus{Member: m, InSegment: i == len(segments)-1})
 			}
 		}
 	}
 	last := segments[len(segments)-1].Spec
 	for _, key := range last.Banned {
-		i := slices.IndexFunc(all, func(m rpc.MemberStatus) bool { return m.NodeKey.Equal(key) })
+		i := slices.IndexFunc(all, func(m logapi.MemberStatus) bool { return m.NodeKey.Equal(key) })
 		if i < 0 {
-			i, all = len(all), append(all, rpc.MemberStatus{Member: consensus.Member{NodeKey: key}})
+			i, all = len(all), append(all, logapi.MemberStatus{Member: consensus.Member{NodeKey: key}})
 		}
 		all[i].Banned = true
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc"
+	"ledgerd/rpc/logapi"
 )
 
 // scriptedLog lets a test say how each attempt goes.
@@ -61,7 +61,7 @@ func (l *scriptedLog) Tail(ctx context.Context, _ consensus.Consistency) (consen
 
 // begun is the answer of a BeginReconfiguration.
 type begun struct {
-	rpc.Reconfiguration
+	logapi.Reconfiguration
 	err error
 }
 
@@ -104,11 +104,11 @@ func TestReconfigurations(t *testing.T) {
 		for _, c := range []chan begun{first, second} {
 			got := <-c
 			require.NoError(t, got.err)
-			require.Equal(t, rpc.Reconfiguration{Request: q, Running: true, Progress: consensus.Progress{Ready: []uint64{1}}}, got.Reconfiguration)
+			require.Equal(t, logapi.Reconfiguration{Request: q, Running: true, Progress: consensus.Progress{Ready: []uint64{1}}}, got.Reconfiguration)
 		}
 		// Another request is refused until the first one has switched.
 		_, answer = begin(t, r, 2, 3)
-		require.ErrorIs(t, (<-answer).err, rpc.ErrReconfiguring)
+		require.ErrorIs(t, (<-answer).err, logapi.ErrReconfiguring)
 		call.progress(consensus.Progress{Stage: consensus.Completing, Base: 9})
 		_, answer = begin(t, r, 3, 4)
 		third := <-log.calls
@@ -276,7 +276,7 @@ func TestCheckRequest(t *testing.T) {
 	q := consensus.Request{Epoch: 2, Spec: spec}
 	orders := consensus.Status{Loglet: consensus.LogletStatus{State: consensus.StateOrdering}}
 	synctest.Test(t, func(t *testing.T) {
-		check := func(log *scriptedLog, peers consensus.Peers) (rpc.RequestCheck, error) {
+		check := func(log *scriptedLog, peers consensus.Peers) (logapi.RequestCheck, error) {
 			log.segments = []consensus.Segment{{Epoch: 1, Spec: spec}}
 			r := newReconfigurations(log, spec.Members[0].NodeKey, peers)
 			defer r.Close()

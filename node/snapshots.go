@@ -15,7 +15,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
-	"ledgerd/rpc"
+	"ledgerd/rpc/logapi"
 )
 
 // openSnapshots opens the folder of the snapshots, if the node has a home, and serves them to other
@@ -33,25 +33,25 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 	return err
 }
 
-// madeSnapshots adapts a snapshot.Manager to rpc.Snapshots.
+// madeSnapshots adapts a snapshot.Manager to logapi.Snapshots.
 type madeSnapshots struct{ kept *snapshot.Manager }
 
-// Make implements rpc.Snapshots.
-func (s madeSnapshots) Make(ctx context.Context) (rpc.Snapshot, error) {
+// Make implements logapi.Snapshots.
+func (s madeSnapshots) Make(ctx context.Context) (logapi.Snapshot, error) {
 	i, err := s.kept.Make(ctx)
 	return s.shown(i), err
 }
 
-// List implements rpc.Snapshots.
-func (s madeSnapshots) List() (all []rpc.Snapshot) {
+// List implements logapi.Snapshots.
+func (s madeSnapshots) List() (all []logapi.Snapshot) {
 	for _, i := range s.kept.List() {
 		all = append(all, s.shown(i))
 	}
 	return all
 }
 
-func (s madeSnapshots) shown(i snapshot.Info) rpc.Snapshot {
-	return rpc.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256}
+func (s madeSnapshots) shown(i snapshot.Info) logapi.Snapshot {
+	return logapi.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256}
 }
 
 const (

@@ -312,7 +312,7 @@ func TestSnapshotsByThemselves(t *testing.T) {
 	extend(t, opts, 95, nil)
 }
 
-// TestVerifyAndSnapshotOverRPC calls ledger_verify and ledger_snapshot on a running node.
+// TestVerifyAndSnapshotOverRPC calls ledger_verify and log_snapshot on a running node.
 func TestVerifyAndSnapshotOverRPC(t *testing.T) {
 	opts := snapshotOptions(t, nil)
 	extend(t, opts, 10, func(n *Node) {
@@ -328,8 +328,8 @@ func TestVerifyAndSnapshotOverRPC(t *testing.T) {
 		}
 
 		var made, kept any
-		require.NoError(t, c.Call(&made, "ledger_snapshot"))
-		require.NoError(t, c.Call(&kept, "ledger_snapshots"))
+		require.NoError(t, c.Call(&made, "log_snapshot"))
+		require.NoError(t, c.Call(&kept, "log_snapshots"))
 		require.Equal(t, []any{made}, kept)
 		s, list := made.(map[string]any), n.snapshots.List()
 		require.Len(t, list, 1)

@@ -133,7 +133,8 @@ func (api *adminAPI) Peers() []peerInfo {
 			Protocols: peerInfoProtocol{peerMember{hexutil.Uint64(p.Member)}},
 		}
 		if p.Member > 0 {
-			infos[i].Name = lastSpec(api.log).NameOf(p.Member)
+			segments := api.log.Segments()
+			infos[i].Name = segments[len(segments)-1].Spec.NameOf(p.Member)
 		}
 	}
 	return infos

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	logconsensus "ledgerd/consensus"
+	"ledgerd/rpc/logapi"
 )
 
 // TestClientLibrary calls the server with go-ethereum's client. The client checks a block's hash
@@ -177,7 +178,7 @@ func TestAnswers(t *testing.T) {
 
 // TestErrors has requests with their exact errors, because tools match codes and texts.
 func TestErrors(t *testing.T) {
-	n := startNode(t, Options{MaxLogBlocks: 3, MaxLogs: 2, MaxLogReadEntries: 10, CallTimeout: time.Minute})
+	n := startNode(t, Options{MaxLogBlocks: 3, MaxLogs: 2, CallTimeout: time.Minute}, logapi.Options{MaxReadEntries: 10})
 	c := n.dial(t, "http")
 	for i := range 5 {
 		n.mine(alice.emit(uint64(2*i), common.Hash{1}), alice.emit(uint64(2*i+1), common.Hash{2}))
@@ -448,7 +449,7 @@ func TestDroppedPayload(t *testing.T) {
 		`"payload":"0x",`: {},
 		`"payload":null,"payloadHash":"0x01` + strings.Repeat("00", 31) + `",`: {Dropped: &[32]byte{1}},
 	} {
-		text, err := json.Marshal(NewLogEntry(logconsensus.Entry{Record: r}))
+		text, err := json.Marshal(logapi.NewEntry(logconsensus.Entry{Record: r}))
 		require.NoError(t, err)
 		require.Contains(t, string(text), want)
 	}
@@ -456,12 +457,12 @@ func TestDroppedPayload(t *testing.T) {
 
 // TestLogNamespace reads the shared log through RPC.
 func TestLogNamespace(t *testing.T) {
-	n := startNode(t, Options{MaxLogReadEntries: 20, MaxLogReadBytes: 10_000})
+	n := startNode(t, Options{}, logapi.Options{MaxReadBytes: 10_000})
 	c := n.dial(t, "http")
 	for i := range 30 {
 		n.mine(alice.transfer(uint64(i)))
 	}
-	var entries []LogEntry
+	var entries []logapi.Entry
 	require.NoError(t, c.Call(&entries, "log_read", 3, "0x6"))
 	require.Len(t, entries, 3)
 	require.EqualValues(t, 3, entries[0].LSN)
@@ -470,9 +471,6 @@ func TestLogNamespace(t *testing.T) {
 	// As many entries as the limit on bytes allows; the next read continues.
 	require.NoError(t, c.Call(&entries, "log_read", 3, 60))
 	require.Len(t, entries, 16)
-	n.server.opts.MaxLogReadBytes = 1 << 20
-	require.NoError(t, c.Call(&entries, "log_read", 3, 60))
-	require.Len(t, entries, 20)
 
 	var segments []map[string]any
 	require.NoError(t, c.Call(&segments, "log_segments"))
@@ -514,7 +512,7 @@ func TestReconfigure(t *testing.T) {
 	q, err := logconsensus.DecodeRequest(logRequest(3))
 	require.NoError(t, err)
 	sig := q.Sign(key)
-	signatures := []logSignature{{Key: hexutil.Bytes(sig.Key), Signature: sig.Bytes[:]}}
+	signatures := []logapi.Signature{{Key: logapi.Bytes(sig.Key), Signature: sig.Bytes[:]}}
 	require.NoError(t, c.Call(&r, "log_reconfigure", logRequest(3), signatures))
 	hash, identity := q.Hash(), q.Segment().Identity
 	want := map[string]any{
@@ -525,7 +523,7 @@ func TestReconfigure(t *testing.T) {
 	require.Equal(t, want, r)
 	code, message, _ := callError(t, c, "log_reconfigure", logRequest(3), signatures)
 	require.Equal(t, -32000, code)
-	require.Equal(t, ErrReconfiguring.Error(), message)
+	require.Equal(t, logapi.ErrReconfiguring.Error(), message)
 
 	n.mu.Lock()
 	n.attempt.Progress = logconsensus.Progress{Stage: logconsensus.Completing, Ready: []uint64{1}, Base: 17, Gap: 12_345_678}

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // TestClientsShareFilters: a client cannot take all filters, and may create new ones after removing
@@ -168,7 +169,7 @@ func TestClosedWebsocketEndsItsCalls(t *testing.T) {
 
 // TestTailHasABound: log_tail has a time limit, also while the connection is open.
 func TestTailHasABound(t *testing.T) {
-	n := startNode(t, Options{MaxSyncTimeout: time.Millisecond, SyncTimeout: time.Millisecond})
+	n := startNode(t, Options{}, logapi.Options{TailTimeout: time.Millisecond})
 	hangs := n.loseQuorum()
 	go func() { <-hangs }()
 	_, message, _ := callError(t, n.dial(t, "http"), "log_tail")

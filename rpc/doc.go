@@ -10,7 +10,7 @@
 //
 // A namespace is one or more receiver types whose exported methods are the RPC methods. Each receiver
 // embeds *node, which holds the shared fields and has no exported methods. A new exported method is a
-// new RPC method.
+// new RPC method. Package logapi has the namespace log_.
 //
 // The chain never reorganises, so latest, safe and finalized all mean the head. earliest is block
 // 0. "pending" is the block that would follow if it were ordered now. It has the head's state and

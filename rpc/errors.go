@@ -7,7 +7,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
-	"ledgerd/consensus"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -42,9 +41,6 @@ const (
 // ErrUnknownAccount: the node has no key for the account. The text is go-ethereum's.
 var ErrUnknownAccount = errors.New("unknown account")
 
-// ErrReconfiguring: this node is carrying out another request. It handles one at a time.
-var ErrReconfiguring = errors.New("another reconfiguration is under way on this node")
-
 // The texts are go-ethereum's, because tools compare them.
 var (
 	errHeaderNotFound       = errors.New("header not found")
@@ -72,22 +68,4 @@ func syncTimeoutError(hash common.Hash, timeout time.Duration) error {
 		Message: fmt.Sprintf("The transaction was added to the transaction pool but wasn't processed in %v", timeout),
 		Data:    hash.Hex(),
 	}
-}
-
-// logError adds the codes to errors of the shared log.
-func logError(err error) error {
-	code := 0
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, consensus.ErrTrimmed):
-		code = codePruned
-	case errors.Is(err, consensus.ErrUnwritten):
-		code = jsonrpc.CodeNotFound
-	case errors.Is(err, consensus.ErrInvalid):
-		code = jsonrpc.CodeInvalidParams
-	default:
-		return err
-	}
-	return &jsonrpc.Error{Code: code, Message: err.Error()}
 }

@@ -9,6 +9,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // addFeed serves the feed. The feed shows the same data as eth_, so it is only served together with
@@ -57,8 +58,8 @@ func (f feedForms) Receipt(r *types.Receipt, tx *types.Transaction) any {
 // segment.
 func (f feedForms) Segment(s consensus.Segment) any {
 	return struct {
-		logSegment
+		logapi.Segment
 		End   *struct{} `json:"end,omitempty"`
 		Proof *struct{} `json:"proof,omitempty"`
-	}{logSegment: newLogSegment(s)}
+	}{Segment: logapi.NewSegment(s)}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // FuzzRequest: the answer to any request is JSON, and no method panics. Methods that wait are
@@ -32,6 +33,7 @@ func FuzzRequest(f *testing.F) {
 	chain := newFakeChain(f)
 	chain.mine(alice.emit(0, common.Hash{1}), alice.transfer(1))
 	server := newService(f, chain, fakePool{chain}, fakeLog{chain}, Options{KeyStore: fakeKeys{alice}, CallGas: 100_000}, jsonrpc.Options{})
+	logapi.Register(server.rpc, fakeLog{chain}, logapi.Options{}).SetChain(server.Chain())
 	f.Fuzz(func(t *testing.T, body string) {
 		if strings.Contains(body, "Sync") {
 			return

@@ -46,6 +46,7 @@ import (
 	ledgerpool "ledgerd/ledger/txpool"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
@@ -123,9 +124,9 @@ var revertData = slices.Concat(common.FromHex("0x08c379a0"), common.LeftPadBytes
 
 // hosted replaces the host of the applications.
 type hosted interface {
-	Applications() []AppStatus
+	Applications() []logapi.AppStatus
 	Describe(app string, payload []byte, most int) (lines []string, commands int)
-	Progress() Progress
+	Progress() logapi.Progress
 }
 
 // The interfaces that cmd implements.
@@ -134,7 +135,7 @@ var (
 	_ Pool      = (*ledgerpool.Pool)(nil)
 	_ SharedLog = struct {
 		*logconsensus.VirtualLog
-		Reconfigurer
+		logapi.Reconfigurer
 		hosted
 	}{}
 )
@@ -165,7 +166,7 @@ type fakeChain struct {
 	indexing             bool             // the account index is being built
 	badBlock, verifyUpTo uint64           // for Verify
 	oldest               uint64           // block whose state is kept
-	attempt              *Reconfiguration
+	attempt              *logapi.Reconfiguration
 	searched             func(ctx context.Context, block uint64) // after each searched block
 }
 
@@ -617,16 +618,16 @@ func (l fakeLog) SegmentEnd(_ context.Context, epoch logconsensus.Epoch) (logcon
 	return logconsensus.SegmentEnd{Proof: []byte{0xab}}, epoch == 1, nil
 }
 
-func (l fakeLog) Applications() []AppStatus {
-	return []AppStatus{{Name: "counter", Applied: 7, Durable: 5, Err: errors.New("disk gone")}, {Name: "ledger", Applied: 9, Durable: 8}}
+func (l fakeLog) Applications() []logapi.AppStatus {
+	return []logapi.AppStatus{{Name: "counter", Applied: 7, Durable: 5, Err: errors.New("disk gone")}, {Name: "ledger", Applied: 9, Durable: 8}}
 }
 
 func (l fakeLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {
 	return []string{app + "\xff" + strings.Repeat("x", 300)}, 1
 }
 
-func (l fakeLog) Progress() Progress {
-	return Progress{Epoch: 2, Engine: "raft", Tail: 9, Members: []MemberProgress{
+func (l fakeLog) Progress() logapi.Progress {
+	return logapi.Progress{Epoch: 2, Engine: "raft", Tail: 9, Members: []logapi.MemberProgress{
 		{Member: logconsensus.Member{ID: 1, Name: "bank-a"}, Self: true, Reachable: true, Leads: true, Tail: 9, Applied: 8},
 		{Member: logconsensus.Member{ID: 2, Name: "bank-b"}, Tail: 7, Applied: 4, Problem: "does not answer"},
 		{Member: logconsensus.Member{ID: 3, Name: "bank-c"}, Problem: "does not answer"},
@@ -731,82 +732,64 @@ func (l fakeLog) Status() logconsensus.Status {
 }
 
 // BeginReconfiguration accepts a request for epoch 3 with a signature, once.
-func (l fakeLog) BeginReconfiguration(ctx context.Context, q logconsensus.Request, sigs []logconsensus.Signature) (Reconfiguration, error) {
+func (l fakeLog) BeginReconfiguration(ctx context.Context, q logconsensus.Request, sigs []logconsensus.Signature) (logapi.Reconfiguration, error) {
 	if err := l.quorum(ctx); err != nil {
-		return Reconfiguration{}, err
+		return logapi.Reconfiguration{}, err
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case l.attempt != nil:
-		return Reconfiguration{}, ErrReconfiguring
+		return logapi.Reconfiguration{}, logapi.ErrReconfiguring
 	case q.Epoch != 3 || len(sigs) != 1 || !ed25519.Verify(sigs[0].Key, q.SigningMessage(), sigs[0].Bytes[:]):
-		return Reconfiguration{}, fmt.Errorf("epoch %d: %w: not signed", q.Epoch, logconsensus.ErrInvalid)
+		return logapi.Reconfiguration{}, fmt.Errorf("epoch %d: %w: not signed", q.Epoch, logconsensus.ErrInvalid)
 	}
-	l.attempt = &Reconfiguration{Request: q, Running: true, Progress: logconsensus.Progress{Ready: []uint64{1}}}
+	l.attempt = &logapi.Reconfiguration{Request: q, Running: true, Progress: logconsensus.Progress{Ready: []uint64{1}}}
 	return *l.attempt, nil
 }
 
 // CheckRequest accepts requests for epoch 3. The second member does not answer.
-func (l fakeLog) CheckRequest(_ context.Context, q logconsensus.Request) (RequestCheck, error) {
+func (l fakeLog) CheckRequest(_ context.Context, q logconsensus.Request) (logapi.RequestCheck, error) {
 	if q.Epoch != 3 {
-		return RequestCheck{}, fmt.Errorf("epoch %d: %w: it has begun", q.Epoch, logconsensus.ErrInvalid)
+		return logapi.RequestCheck{}, fmt.Errorf("epoch %d: %w: it has begun", q.Epoch, logconsensus.ErrInvalid)
 	}
-	return RequestCheck{Members: []NextMember{
+	return logapi.RequestCheck{Members: []logapi.NextMember{
 		{Member: logconsensus.Member{ID: 1, Name: "bank-a"}}, {Member: logconsensus.Member{ID: 2, Name: "bank-b"}, Err: errors.New("no answer")},
 	}}, nil
 }
 
-func (l fakeLog) Reconfiguration(epoch logconsensus.Epoch) (Reconfiguration, bool) {
+func (l fakeLog) Reconfiguration(epoch logconsensus.Epoch) (logapi.Reconfiguration, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.attempt == nil || l.attempt.Request.Epoch != epoch {
-		return Reconfiguration{}, false
+		return logapi.Reconfiguration{}, false
 	}
 	return *l.attempt, true
 }
 
-func (l fakeLog) Members(ctx context.Context) []MemberStatus {
+func (l fakeLog) Members(ctx context.Context) []logapi.MemberStatus {
 	if l.quorum(ctx) != nil {
 		return nil
 	}
 	s := l.Segments()[1].Spec.Members
-	return []MemberStatus{
+	return []logapi.MemberStatus{
 		{Member: s[0], Epoch: 2, InSegment: true}, {Member: logconsensus.Member{ID: 2, Name: "bank-b", NodeKey: make([]byte, 32)}, MayStop: true},
 	}
 }
 
-// fakeSnapshots makes snapshots of a chain. If making is not nil, each attempt sends on it at its
-// start and waits for a value before its end.
+// fakeSnapshots makes snapshots of a chain.
 type fakeSnapshots struct {
-	chain  *fakeChain
-	making chan struct{}
-	mu     sync.Mutex
-	list   []Snapshot
+	chain *fakeChain
+	list  []logapi.Snapshot
 }
 
-func (s *fakeSnapshots) Make(ctx context.Context) (Snapshot, error) {
-	if s.making != nil {
-		s.making <- struct{}{}
-		select {
-		case <-s.making:
-		case <-ctx.Done():
-			return Snapshot{}, ctx.Err()
-		}
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if lsn := s.chain.Applied(); len(s.list) == 0 || s.list[0].LSN < lsn {
-		s.list = append([]Snapshot{{LSN: lsn, File: fmt.Sprintf("%020d-00.snapshot", lsn), Size: 4711, SHA256: logconsensus.Digest{7}}}, s.list...)
-	}
+func (s *fakeSnapshots) Make(context.Context) (logapi.Snapshot, error) {
+	lsn := s.chain.Applied()
+	s.list = []logapi.Snapshot{{LSN: lsn, File: fmt.Sprintf("%020d-00.snapshot", lsn), Size: 4711, SHA256: logconsensus.Digest{7}}}
 	return s.list[0], nil
 }
 
-func (s *fakeSnapshots) List() []Snapshot {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return slices.Clone(s.list)
-}
+func (s *fakeSnapshots) List() []logapi.Snapshot { return s.list }
 
 // fakeKeys is a KeyStore.
 type fakeKeys []account
@@ -862,27 +845,28 @@ func newService(tb testing.TB, backend Backend, pool Pool, log SharedLog, opts O
 	return service
 }
 
-// startNode starts a node. more may have a jsonrpc.Options and a net.Listener.
+// startNode starts a node. more may have a jsonrpc.Options, a logapi.Options and a net.Listener.
 func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	t.Helper()
 	testenv.NoLeaks(t)
 	n := &testNode{fakeChain: newFakeChain(t), metrics: prometheus.NewRegistry()}
 	var serverOpts jsonrpc.Options
+	logOpts := logapi.Options{Snapshots: &fakeSnapshots{chain: n.fakeChain}}
 	var l net.Listener
 	for _, option := range more {
 		switch option := option.(type) {
 		case jsonrpc.Options:
 			serverOpts = option
+		case logapi.Options:
+			logOpts = option
 		default:
 			l = option.(net.Listener)
 		}
 	}
 	opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	serverOpts.Logger, serverOpts.Registerer = opts.Logger, n.metrics
-	if kept, ok := opts.Snapshots.(*fakeSnapshots); ok {
-		kept.chain = n.fakeChain
-	}
 	n.server = newService(t, n.fakeChain, fakePool{n.fakeChain}, fakeLog{n.fakeChain}, opts, serverOpts)
+	logapi.Register(n.server.rpc, fakeLog{n.fakeChain}, logOpts).SetChain(n.server.Chain())
 	if l == nil {
 		l = loopback(t)
 	}

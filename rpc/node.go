@@ -86,7 +86,7 @@ func (n *node) behind(ctx context.Context) (uint64, error) {
 	}
 	tail, err := n.log.Tail(ctx, consensus.Fast)
 	if err != nil {
-		return 0, logError(err)
+		return 0, err
 	}
 	if applied := n.backend.Applied(); tail > applied+1 {
 		return uint64(tail - 1 - applied), nil

@@ -21,6 +21,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // This file implements rpc.discover: an OpenRPC document of all registered methods. It is built
@@ -229,6 +230,8 @@ var wellKnown = map[reflect.Type]schema{
 	reflect.TypeFor[hexutil.Uint64]():          quantity,
 	reflect.TypeFor[hexutil.Uint]():            quantity,
 	reflect.TypeFor[hexutil.Bytes]():           data,
+	reflect.TypeFor[logapi.Quantity]():         quantity,
+	reflect.TypeFor[logapi.Bytes]():            data,
 	reflect.TypeFor[common.Hash]():             hash,
 	reflect.TypeFor[common.Address]():          address,
 	reflect.TypeFor[types.Bloom]():             pattern("logs bloom", "^0x[0-9a-f]{512}$"),
@@ -263,6 +266,9 @@ var wellKnown = map[reflect.Type]schema{
 
 // of returns the schema of a type's JSON.
 func (d *describer) of(t reflect.Type) schema {
+	if d.input && t == reflect.TypeFor[logapi.Quantity]() { // an argument may be a plain number
+		t = reflect.TypeFor[gethmath.HexOrDecimal64]()
+	}
 	if s := wellKnown[t]; s != nil {
 		return s
 	}
@@ -339,6 +345,9 @@ func (d *describer) newName(t reflect.Type) string {
 	base = upperFirst(strings.Trim(base, "_"))
 	if base == "" {
 		base = "Object"
+	}
+	if strings.HasPrefix(t.String(), "logapi.") {
+		base = "Log" + base
 	}
 	if d.input {
 		base += "Argument"

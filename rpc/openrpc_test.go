@@ -92,7 +92,7 @@ func TestDiscover(t *testing.T) {
 // TestOwnNamespacesAreAsDescribed checks the answers of methods that no other specification has.
 func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	testenv.NotShort(t)
-	n := startNode(t, Options{Network: fakeNetwork(2), Snapshots: new(fakeSnapshots)})
+	n := startNode(t, Options{Network: fakeNetwork(2)})
 	tx := n.mine(alice.transfer(0)).Transactions()[0]
 	n.mine(alice.transfer(1))
 	own, c, recorded := n.ownSchemas(t), n.dial(t, "http"), newExchanges(n)
@@ -108,9 +108,9 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 		{"ledger_permissions", []any{alice.address}},
 		{"ledger_permissions", []any{alice.address, "0x1"}},
 		{"ledger_parameters", nil},
-		{"ledger_snapshots", nil},
-		{"ledger_snapshot", nil},
-		{"ledger_snapshots", nil},
+		{"log_snapshots", nil},
+		{"log_snapshot", nil},
+		{"log_snapshots", nil},
 		{"ledger_contract", []any{alice.address}},
 		{"ledger_contract", []any{emitter}},
 		{"ledger_sources", []any{emitter}},

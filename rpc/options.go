@@ -42,25 +42,21 @@ type Options struct {
 	Reverted func(method string, to *common.Address, input, output []byte)
 	// Network describes this node and its connections to others. Nil: the node has no peers.
 	Network Network
-	// Snapshots makes and keeps snapshots of the node. Nil: none.
-	Snapshots Snapshots
 	// Registry names contracts. Nil: an empty one in memory.
 	Registry *registry.Registry
 	// Feed has the limits of the feed.
 	Feed feed.Options
 
-	MaxQueueBytes     int           // unsent, per subscription. Default 4 MiB; with Cheats 256 MiB
-	FilterTimeout     time.Duration // after which an unpolled filter is removed. Default 5 min
-	SyncTimeout       time.Duration // default for eth_sendRawTransactionSync. Default 20 s
-	MaxSyncTimeout    time.Duration // default 1 min
-	MaxLogCriteria    int           // addresses, or topics of one position. Default 1000
-	MaxFeeHistory     uint64        // blocks. Default 1024
-	MaxLogReadEntries int           // of log_read. Default 1000
-	MaxLogReadBytes   int           // of payload in one log_read. Default 4 MiB
-	SyncingAfter      uint64        // entries until eth_syncing is true. Default 64
-	SyncingInterval   time.Duration // between notifications of "syncing". Default 1 s
-	Logger            *slog.Logger  // nil discards
-	Registerer        prometheus.Registerer
+	MaxQueueBytes   int           // unsent, per subscription. Default 4 MiB; with Cheats 256 MiB
+	FilterTimeout   time.Duration // after which an unpolled filter is removed. Default 5 min
+	SyncTimeout     time.Duration // default for eth_sendRawTransactionSync. Default 20 s
+	MaxSyncTimeout  time.Duration // default 1 min
+	MaxLogCriteria  int           // addresses, or topics of one position. Default 1000
+	MaxFeeHistory   uint64        // blocks. Default 1024
+	SyncingAfter    uint64        // entries until eth_syncing is true. Default 64
+	SyncingInterval time.Duration // between notifications of "syncing". Default 1 s
+	Logger          *slog.Logger  // nil discards
+	Registerer      prometheus.Registerer
 }
 
 // DefaultOptions returns the defaults of the settings.
@@ -100,8 +96,6 @@ func (o *Options) ensureDefaults() {
 	o.MaxSyncTimeout = cmp.Or(o.MaxSyncTimeout, time.Minute)
 	o.MaxLogCriteria = cmp.Or(o.MaxLogCriteria, 1000)
 	o.MaxFeeHistory = cmp.Or(o.MaxFeeHistory, 1024)
-	o.MaxLogReadEntries = cmp.Or(o.MaxLogReadEntries, 1000)
-	o.MaxLogReadBytes = cmp.Or(o.MaxLogReadBytes, 4<<20)
 	o.SyncingAfter = cmp.Or(o.SyncingAfter, 64)
 	o.SyncingInterval = cmp.Or(o.SyncingInterval, time.Second)
 	if o.Network == nil {

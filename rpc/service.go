@@ -36,7 +36,6 @@ type node struct {
 	hub     *hub
 	filters *filterTable
 	tokens  *tokenTable
-	making  snapshotInMaking
 	chains  *jsonrpc.Quota // subscriptions "traceChain"
 	metrics *metrics
 	started uint64 // head when the service was made, for eth_syncing
@@ -124,9 +123,6 @@ func (n *node) register() {
 	add("admin", &adminAPI{n})
 	add("rpc", &discoverAPI{n})
 	n.rpc.RegisterFunc("rpc.discover", jsonrpc.Getter0(n.document))
-	if n.log != nil {
-		add("log", &logAPI{n})
-	}
 	if n.opts.KeyStore != nil {
 		add("personal", &personalAPI{newSubmitAPI(n)})
 	}

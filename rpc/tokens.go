@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -404,4 +405,13 @@ func (api *catalogAPI) balances(ctx context.Context, token common.Address, h *ty
 	defer api.tokens.mu.Unlock()
 	api.tokens.holders.Add(key, all)
 	return all, nil
+}
+
+// shorten cuts a text of unknown origin to a number of characters.
+func shorten(text string, most int) string {
+	text = strings.ToValidUTF8(text, string(utf8.RuneError))
+	if utf8.RuneCountInString(text) <= most {
+		return text
+	}
+	return string([]rune(text)[:most-1]) + "…"
 }

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
-
 	"ledgerd/consensus"
 	"ledgerd/node/request"
-	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // Usage of the flags that `log reconfigure` and `log recover propose` have in common.
@@ -20,23 +18,16 @@ const (
 )
 
 // requestCheck is the answer of log_checkRequest: whether the request would succeed now.
-type requestCheck struct {
-	Log     *string
-	Members []struct {
-		Name  string
-		Error *string
-	}
-	Answer, Quorum int
-}
+type requestCheck logapi.Check
 
 // inspect asks a node to check a request without sending it. If the request cannot succeed, the
 // error is errNotReconfigured.
 func (f *reconfigureFlags) inspect(ctx context.Context, q consensus.Request) (check requestCheck, err error) {
 	var refused error
-	err = f.ask(func(client *logClient) error {
-		err := client.Call(ctx, &check, "log_checkRequest", hexutil.Bytes(q.Encode()))
-		if said, ok := errors.AsType[*jsonrpc.Error](err); ok && refuses(said) {
-			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, said)
+	err = f.ask(func(client logapi.Client) error {
+		answer, err := client.CheckRequest(ctx, q)
+		if check = requestCheck(answer); logapi.Refused(err) {
+			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
 			return nil
 		}
 		return err

@@ -3,7 +3,6 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -11,11 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
-
 	"ledgerd/consensus"
-	"ledgerd/rpc"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // How often a node is asked, and when the command gives up.
@@ -25,24 +22,11 @@ const (
 	silence     = 30 * time.Second
 )
 
-// reconfigurationAnswer is that of log_reconfigure and log_reconfiguration.
-type reconfigurationAnswer struct {
-	Epoch           hexutil.Uint64
-	Request         hexutil.Bytes
-	Engine          string
-	Stage           string
-	Ready, CaughtUp []string // names
-	Base            *hexutil.Uint64
-	GapMilliseconds *float64
-	Running         bool
-	Switched        bool
-	Complete        bool
-	Superseded      bool
-	Error           *string
-}
+// attempt adds text for people to the state of a reconfiguration.
+type attempt logapi.Attempt
 
 // String is the line for the stage.
-func (a reconfigurationAnswer) String() string {
+func (a attempt) String() string {
 	switch {
 	case a.Complete:
 		return fmt.Sprintf("epoch=%d base=%s gap=%s switched complete", a.Epoch, a.base(), a.gap())
@@ -56,7 +40,7 @@ func (a reconfigurationAnswer) String() string {
 	return fmt.Sprintf("%s epoch=%d engine=%s", a.Stage, a.Epoch, a.Engine)
 }
 
-func (a reconfigurationAnswer) base() string {
+func (a attempt) base() string {
 	if a.Base == nil {
 		return "unknown"
 	}
@@ -64,14 +48,14 @@ func (a reconfigurationAnswer) base() string {
 }
 
 // gap is the gap in milliseconds. A node that was asked too late does not know it.
-func (a reconfigurationAnswer) gap() string {
+func (a attempt) gap() string {
 	if a.GapMilliseconds == nil {
 		return "unknown"
 	}
 	return strconv.FormatFloat(*a.GapMilliseconds, 'f', 1, 64) + "ms"
 }
 
-func (a reconfigurationAnswer) reason() string {
+func (a attempt) reason() string {
 	if a.Error == nil {
 		return "the node gives no reason"
 	}
@@ -81,27 +65,22 @@ func (a reconfigurationAnswer) reason() string {
 // follower sends a request and follows it to its end. If a node stops answering, it asks the next.
 type follower struct {
 	f          reconfigureFlags
-	request    hexutil.Bytes
-	hash       consensus.Digest
-	epoch      consensus.Epoch
-	signatures []map[string]hexutil.Bytes
-	report     func(reconfigurationAnswer)
+	request    consensus.Request
+	signatures []consensus.Signature
+	report     func(attempt)
 
-	last  reconfigurationAnswer // the newest answer
-	heard time.Time             // when it arrived
-	taken bool                  // a node has accepted the request
-	sent  bool                  // a node may have received the request
+	last  attempt   // the newest answer
+	heard time.Time // when it arrived
+	taken bool      // a node has accepted the request
+	sent  bool      // a node may have received the request
 }
 
 // follow sends a request and prints its progress.
 func (c console) follow(ctx context.Context, f reconfigureFlags, q consensus.Request, signatures []consensus.Signature) error {
-	l := follower{f: f, request: q.Encode(), hash: q.Hash(), epoch: q.Epoch, heard: time.Now(), report: func(reconfigurationAnswer) {}}
-	for _, s := range signatures {
-		l.signatures = append(l.signatures, map[string]hexutil.Bytes{"key": hexutil.Bytes(s.Key), "signature": s.Bytes[:]})
-	}
+	l := follower{f: f, request: q, signatures: signatures, heard: time.Now(), report: func(attempt) {}}
 	stage := ""
 	if !f.json {
-		l.report = func(a reconfigurationAnswer) {
+		l.report = func(a attempt) {
 			if a.Stage != stage && a.Error == nil {
 				stage = a.Stage
 				fmt.Fprintln(c.stdout, a)
@@ -110,47 +89,41 @@ func (c console) follow(ctx context.Context, f reconfigureFlags, q consensus.Req
 	}
 	waiting, cancel := context.WithTimeout(ctx, f.wait)
 	defer cancel()
-	raw, err := l.run(waiting)
+	err := l.run(waiting)
 	if errors.Is(err, context.DeadlineExceeded) && waiting.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("no result after %v: %s", f.wait, l.fate())
 	}
 	if err != nil || !f.json {
 		return err
 	}
-	return c.print(true, raw, nil)
+	return c.print(true, l.last, nil)
 }
 
 // run asks one node after the other until the result is known.
-func (l *follower) run(ctx context.Context) (json.RawMessage, error) {
+func (l *follower) run(ctx context.Context) error {
 	for i := 0; ; i++ {
-		raw, err := l.at(ctx, l.f.urls[i%len(l.f.urls)])
-		var said *jsonrpc.Error
+		err := l.at(ctx, l.f.urls[i%len(l.f.urls)])
 		switch {
 		case err == nil && !l.last.Running:
 			if done, err := l.ended(); done {
-				return raw, err
+				return err
 			}
 		case ctx.Err() != nil:
-			return nil, ctx.Err()
-		case errors.As(err, &said) && refuses(said):
+			return ctx.Err()
+		case logapi.Refused(err):
 			if l.taken || l.sent {
-				return nil, fmt.Errorf("%w; before that %s", err, l.fate())
+				return fmt.Errorf("%w; before that %s", err, l.fate())
 			}
-			return nil, fmt.Errorf("%w: %w", errNotReconfigured, err)
+			return fmt.Errorf("%w: %w", errNotReconfigured, err)
 		case time.Since(l.heard) > silence:
-			return nil, fmt.Errorf("no node has answered for %v: %s: %w", silence, l.fate(), err)
+			return fmt.Errorf("no node has answered for %v: %s: %w", silence, l.fate(), err)
 		}
 		if (i+1)%len(l.f.urls) == 0 {
 			if err := pause(ctx, followPause); err != nil {
-				return nil, err
+				return err
 			}
 		}
 	}
-}
-
-// refuses reports whether an error means that the node refuses the request.
-func refuses(err *jsonrpc.Error) bool {
-	return err.Code == jsonrpc.CodeMethodNotFound || err.Code == jsonrpc.CodeInvalidParams || strings.HasPrefix(err.Message, rpc.ErrReconfiguring.Error())
 }
 
 // ended returns the result of an attempt that has ended. If done is false, the node gave up, and
@@ -184,39 +157,35 @@ func (l *follower) fate() string {
 }
 
 // at sends the request to a node and follows it there until it ends or the node stops answering.
-func (l *follower) at(ctx context.Context, url string) (raw json.RawMessage, err error) {
-	client := &logClient{jsonrpc.NewClient(url, l.f.client)}
+func (l *follower) at(ctx context.Context, url string) (err error) {
+	client := logapi.NewClient(url, l.f.client)
 	defer client.Close()
-	begin := true
+	hash, begin := l.request.Hash(), true
 	for {
-		var raw json.RawMessage
+		var a logapi.Attempt
 		if begin {
-			err = client.Call(ctx, &raw, "log_reconfigure", l.request, l.signatures)
+			a, err = client.Reconfigure(ctx, l.request, l.signatures)
 		} else {
-			err = client.Call(ctx, &raw, "log_reconfiguration", hexutil.Uint64(l.epoch))
+			a, err = client.Reconfiguration(ctx, l.request.Epoch)
 		}
 		if err != nil {
 			l.sent = l.sent || begin && mayHaveArrived(err)
-			return nil, err
-		}
-		var a reconfigurationAnswer
-		if err := json.Unmarshal(raw, &a); err != nil {
-			return nil, fmt.Errorf("log_reconfiguration: this version does not understand the answer of the node: %w", err)
+			return err
 		}
 		l.heard = time.Now()
-		if begin = string(a.Request) != string(l.hash[:]); begin { // the node has restarted, or has tried another request since
+		if begin = string(a.Request) != string(hash[:]); begin { // the node has restarted, or has tried another request since
 			if err := pause(ctx, followTick); err != nil {
-				return nil, err
+				return err
 			}
 			continue
 		}
-		l.last, l.taken = a, true
-		l.report(a)
+		l.last, l.taken = attempt(a), true
+		l.report(l.last)
 		if !a.Running {
-			return raw, nil
+			return nil
 		}
 		if err := pause(ctx, followTick); err != nil {
-			return nil, err
+			return err
 		}
 	}
 }

@@ -3,12 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -20,13 +18,13 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // clientFlags say how a command connects to nodes.
@@ -92,67 +90,36 @@ func (f *logFlags) add(cmd *cobra.Command) {
 	f.addTo(cmd)
 }
 
-// logClient asks a node.
-type logClient struct{ *jsonrpc.Client }
-
-func (f *logFlags) dial() (*logClient, error) {
+func (f *logFlags) dial() (logapi.Client, error) {
 	opts, err := f.options(f.url)
-	if err != nil {
-		return nil, err
-	}
-	return &logClient{jsonrpc.NewClient(f.url, opts)}, nil
+	return logapi.NewClient(f.url, opts), err
 }
 
-// chain returns the chain of segments, which a request for the next segment builds on.
-func (c *logClient) chain(ctx context.Context) ([]consensus.Segment, error) {
-	var answers []logSegmentAnswer
-	if err := c.Call(ctx, &answers, "log_segments"); err != nil {
-		return nil, err
-	}
-	var chain []consensus.Segment
-	for _, a := range answers {
-		seg, err := a.segment()
-		if err != nil {
-			return nil, fmt.Errorf("log_segments: this version does not understand the answer of the node: %w", err)
-		}
-		chain = append(chain, seg)
-	}
-	if len(chain) == 0 {
-		return nil, errors.New("log_segments: the node returned no segment")
-	}
-	return chain, nil
-}
-
-// clock returns the time of the newest entry, or 0 if the node has no entry.
-func (c *logClient) clock(ctx context.Context, tail hexutil.Uint64) (uint64, error) {
-	var status struct{ Trimmed hexutil.Uint64 }
-	if err := c.Call(ctx, &status, "log_status"); err != nil || tail <= status.Trimmed+1 {
+// logClock returns the time of the newest entry, or 0 if the node has no entry.
+func logClock(ctx context.Context, c logapi.Client, tail consensus.LSN) (uint64, error) {
+	status, err := c.Status(ctx)
+	if err != nil || tail <= consensus.LSN(status.Trimmed)+1 {
 		return 0, err
 	}
-	var entries []logEntryAnswer
-	if err := c.Call(ctx, &entries, "log_read", tail-1, tail); err != nil || len(entries) == 0 {
+	entries, err := c.Read(ctx, tail-1, tail)
+	if err != nil {
 		return 0, err
 	}
 	return uint64(entries[0].MilliTimestamp), nil
 }
 
-// answer calls a method and prints the answer. With --json it prints the answer unchanged,
-// otherwise it decodes the answer and calls text.
-func answer[T any](c console, cmd *cobra.Command, f *logFlags, method string, text func(io.Writer, T)) error {
+// answer asks the node and prints the answer, as JSON or with text.
+func answer[T any](c console, cmd *cobra.Command, f *logFlags, ask func(logapi.Client, context.Context) (T, error), text func(io.Writer, T)) error {
 	client, err := f.dial()
 	if err != nil {
 		return err
 	}
 	defer client.Close()
-	var raw json.RawMessage
-	if err := client.Call(cmd.Context(), &raw, method); err != nil {
+	v, err := ask(client, cmd.Context())
+	if err != nil {
 		return err
 	}
-	var v T
-	if err := json.Unmarshal(raw, &v); err != nil {
-		return fmt.Errorf("%s: this version does not understand the answer of the node: %w", method, err)
-	}
-	return c.print(f.json, raw, func(w io.Writer) { text(w, v) })
+	return c.print(f.json, v, func(w io.Writer) { text(w, v) })
 }
 
 func (c console) log() *cobra.Command {
@@ -167,128 +134,6 @@ func (c console) log() *cobra.Command {
 	return cmd
 }
 
-// The answers of the log_ namespace, with the fields that the commands use. Positions are
-// quantities.
-type (
-	logStatusAnswer struct {
-		Network hexutil.Bytes
-		Epoch   hexutil.Uint64
-		Base    hexutil.Uint64
-		Engine  string
-		Role    string
-		Tail    hexutil.Uint64
-		Trimmed hexutil.Uint64
-		Applied hexutil.Uint64
-		Apps    []struct {
-			Name    string
-			Applied hexutil.Uint64
-			Problem string
-			Params  map[string]string
-		}
-		HeadBlock  hexutil.Uint64
-		HeadHash   hexutil.Bytes
-		Checkpoint string
-		Loglet     logletAnswer
-		Prepared   []hexutil.Bytes
-		Dissent    []struct {
-			Name string
-			LSN  hexutil.Uint64
-		}
-		Notice  string
-		Problem string
-	}
-	logletAnswer struct {
-		State   string
-		Leads   bool
-		Leader  string
-		Quorum  hexutil.Uint64
-		Members []struct {
-			Name    string
-			State   string
-			Applied hexutil.Uint64
-			Detail  string
-		}
-		Problem string
-		Warning string
-		Detail  map[string]string
-	}
-	logSegmentAnswer struct {
-		Network    hexutil.Bytes
-		Epoch      hexutil.Uint64
-		Base       hexutil.Uint64
-		End        *hexutil.Uint64
-		Engine     string
-		Faults     consensus.FaultModel
-		Params     map[string]string
-		Members    []logMemberAnswer
-		Admins     []hexutil.Bytes
-		AdminNames []string
-		Threshold  int
-		Banned     []hexutil.Bytes
-		Apps       map[string]hexutil.Bytes
-	}
-	logMemberAnswer struct {
-		ID           hexutil.Uint64
-		Name         string
-		NodeKey      hexutil.Bytes
-		ConsensusKey hexutil.Bytes
-		PeerAddress  string
-		EngineData   map[string]string
-	}
-	logMemberStatusAnswer struct {
-		logMemberAnswer
-		Epoch     *hexutil.Uint64
-		InSegment bool
-		Reachable bool
-		MayStop   bool
-		Banned    bool
-	}
-	logEntryAnswer struct {
-		LSN            hexutil.Uint64
-		Epoch          hexutil.Uint64
-		MilliTimestamp hexutil.Uint64
-		App            string
-		Payload        *hexutil.Bytes
-		PayloadHash    hexutil.Bytes
-		Digest         hexutil.Bytes
-	}
-)
-
-// segment converts the answer into a segment. It validates the spec, because administrators will
-// sign a request that builds on it.
-func (a logSegmentAnswer) segment() (consensus.Segment, error) {
-	seg := consensus.Segment{
-		Epoch: consensus.Epoch(a.Epoch), Base: consensus.LSN(a.Base),
-		Spec: consensus.Spec{Engine: a.Engine, Faults: a.Faults, Params: a.Params, Threshold: a.Threshold},
-	}
-	for name, params := range a.Apps {
-		if seg.Spec.Apps == nil {
-			seg.Spec.Apps = make(map[string][]byte)
-		}
-		seg.Spec.Apps[name] = params
-	}
-	if len(a.Network) != len(seg.Network) {
-		return seg, fmt.Errorf("a network id of %d bytes", len(a.Network))
-	}
-	copy(seg.Network[:], a.Network)
-	for _, m := range a.Members {
-		seg.Spec.Members = append(seg.Spec.Members, consensus.Member{
-			ID: uint64(m.ID), Name: m.Name, NodeKey: ed25519.PublicKey(m.NodeKey), ConsensusKey: ed25519.PublicKey(m.ConsensusKey),
-			PeerAddress: m.PeerAddress, EngineData: m.EngineData,
-		})
-	}
-	for _, k := range a.Admins {
-		seg.Spec.Admins = append(seg.Spec.Admins, ed25519.PublicKey(k))
-	}
-	for _, k := range a.Banned {
-		seg.Spec.Banned = append(seg.Spec.Banned, ed25519.PublicKey(k))
-	}
-	if slices.ContainsFunc(a.AdminNames, func(name string) bool { return name != "" }) {
-		seg.Spec.AdminNames = a.AdminNames
-	}
-	return seg, seg.Spec.Validate()
-}
-
 func (c console) logStatus() *cobra.Command {
 	var f logFlags
 	cmd := &cobra.Command{
@@ -299,7 +144,7 @@ and the missing members. For each member, BEHIND is the number of entries that i
 member.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, "log_status", func(w io.Writer, s logStatusAnswer) {
+			return answer(c, cmd, &f, logapi.Client.Status, func(w io.Writer, s logapi.Status) {
 				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 				fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
 				fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
@@ -321,7 +166,9 @@ member.`,
 						fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, app.Params[name])
 					}
 				}
-				fmt.Fprintf(t, "head\tblock %d %s\n", s.HeadBlock, s.HeadHash)
+				if s.HeadBlock != nil {
+					fmt.Fprintf(t, "head\tblock %d %s\n", *s.HeadBlock, s.HeadHash)
+				}
 				if s.Notice != "" {
 					fmt.Fprintf(t, "notice\t%s\n", s.Notice)
 				}
@@ -331,9 +178,9 @@ member.`,
 				if s.Problem != "" {
 					fmt.Fprintf(t, "problem\t%s\n", s.Problem)
 				}
-				s.Loglet.print(t)
+				printLoglet(t, s.Loglet)
 				t.Flush()
-				s.Loglet.printMembers(w)
+				printMembers(w, s.Loglet)
 			})
 		},
 	}
@@ -341,8 +188,8 @@ member.`,
 	return cmd
 }
 
-// print prints the leader, the size of a quorum, the members' states and the engine's details.
-func (a logletAnswer) print(w io.Writer) {
+// printLoglet prints the leader, the size of a quorum, the members' states and the engine's details.
+func printLoglet(w io.Writer, a logapi.Loglet) {
 	if a.Problem != "" {
 		fmt.Fprintf(w, "problem\t%s\n", a.Problem)
 	}
@@ -375,11 +222,11 @@ func (a logletAnswer) print(w io.Writer) {
 }
 
 // printMembers prints how many entries each member is behind.
-func (a logletAnswer) printMembers(w io.Writer) {
+func printMembers(w io.Writer, a logapi.Loglet) {
 	if len(a.Members) == 0 {
 		return
 	}
-	var first hexutil.Uint64 // the most that any member has applied
+	var first logapi.Quantity // the most that any member has applied
 	for _, m := range a.Members {
 		first = max(first, m.Applied)
 	}
@@ -407,7 +254,7 @@ func (c console) logSegments() *cobra.Command {
 		Short:   "Show the chain of segments, oldest first",
 		Example: "  ledgerd log segments --rpc http://127.0.0.1:8545",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, "log_segments", func(w io.Writer, segments []logSegmentAnswer) {
+			return answer(c, cmd, &f, logapi.Client.Segments, func(w io.Writer, segments []logapi.Segment) {
 				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 				fmt.Fprintf(t, "EPOCH\tENGINE\tFIRST LSN\tLAST LSN\tMEMBERS\n")
 				for _, s := range segments {
@@ -415,7 +262,7 @@ func (c console) logSegments() *cobra.Command {
 					if s.End != nil {
 						last = fmt.Sprint(uint64(*s.End) - 1)
 					}
-					fmt.Fprintf(t, "%d\t%s\t%d\t%s\t%s\n", s.Epoch, s.Engine, s.Base, last, s.members())
+					fmt.Fprintf(t, "%d\t%s\t%d\t%s\t%s\n", s.Epoch, s.Engine, s.Base, last, memberNames(s))
 				}
 				t.Flush()
 			})
@@ -441,7 +288,7 @@ alone with the local engine may have no members.
 EPOCH is the last epoch that the node knows. "-" means that it does not answer.`,
 		Example: "  ledgerd log members --rpc http://127.0.0.1:8545 --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, "log_members", func(w io.Writer, members []logMemberStatusAnswer) {
+			return answer(c, cmd, &f, logapi.Client.Members, func(w io.Writer, members []logapi.MemberInfo) {
 				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 				fmt.Fprintf(t, "MEMBER\tEPOCH\tSTATE\tADDRESS\tNODE KEY\n")
 				for _, m := range members {
@@ -449,7 +296,7 @@ EPOCH is the last epoch that the node knows. "-" means that it does not answer.`
 					if m.Epoch != nil {
 						epoch = fmt.Sprint(uint64(*m.Epoch))
 					}
-					fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\n", m.Name, epoch, m.state(), m.PeerAddress, []byte(m.NodeKey))
+					fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\n", m.Name, epoch, memberState(m), m.PeerAddress, []byte(m.NodeKey))
 				}
 				t.Flush()
 			})
@@ -459,8 +306,8 @@ EPOCH is the last epoch that the node knows. "-" means that it does not answer.`
 	return cmd
 }
 
-// members lists the members' names.
-func (a logSegmentAnswer) members() string {
+// memberNames lists the members' names.
+func memberNames(a logapi.Segment) string {
 	if len(a.Members) == 0 {
 		return "-" // the local engine's node orders alone
 	}
@@ -471,7 +318,7 @@ func (a logSegmentAnswer) members() string {
 	return strings.Join(names, ", ")
 }
 
-func (m logMemberStatusAnswer) state() string {
+func memberState(m logapi.MemberInfo) string {
 	switch {
 	case m.Banned:
 		return "banned"
@@ -491,7 +338,11 @@ func (c console) logTail() *cobra.Command {
 		Long:    "Prints the first unwritten LSN. All entries that were acknowledged before, on any node, are below it.",
 		Example: "  ledgerd log tail --rpc http://127.0.0.1:8545",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, "log_tail", func(w io.Writer, tail hexutil.Uint64) { fmt.Fprintf(w, "%d\n", tail) })
+			tail := func(client logapi.Client, ctx context.Context) (logapi.Quantity, error) {
+				lsn, err := client.Tail(ctx, consensus.Consistent)
+				return logapi.Quantity(lsn), err
+			}
+			return answer(c, cmd, &f, tail, func(w io.Writer, tail logapi.Quantity) { fmt.Fprintf(w, "%d\n", tail) })
 		},
 	}
 	f.add(cmd)
@@ -535,44 +386,34 @@ func (c console) runLogRead(ctx context.Context, f readFlags) error {
 		return err
 	}
 	defer client.Close()
-	end := f.to
+	end := consensus.LSN(f.to)
 	if end == 0 {
-		var tail hexutil.Uint64
-		if err := client.Call(ctx, &tail, "log_tail"); err != nil {
+		if end, err = client.Tail(ctx, consensus.Consistent); err != nil {
 			return err
 		}
-		end = uint64(tail)
 	}
 	if f.limit > 0 && f.limit < math.MaxUint64-f.from {
-		end = min(end, f.from+f.limit)
+		end = min(end, consensus.LSN(f.from+f.limit))
 	}
-	for next := f.from; next < end; {
-		var entries []json.RawMessage
-		if err := client.Call(ctx, &entries, "log_read", hexutil.Uint64(next), hexutil.Uint64(end)); err != nil {
+	for next := consensus.LSN(f.from); next < end; {
+		entries, err := client.Read(ctx, next, end)
+		if err != nil {
 			return err
 		}
-		if len(entries) == 0 {
-			return fmt.Errorf("log_read: the node returned no entry at lsn %d", next)
-		}
-		for _, raw := range entries {
-			if err := c.printEntry(f, raw); err != nil {
+		for _, e := range entries {
+			if err := c.printEntry(f, e); err != nil {
 				return err
 			}
 		}
-		next += uint64(len(entries))
+		next += consensus.LSN(len(entries))
 	}
 	return nil
 }
 
 // printEntry writes one entry as a line.
-func (c console) printEntry(f readFlags, raw json.RawMessage) error {
+func (c console) printEntry(f readFlags, e logapi.Entry) error {
 	if f.json {
-		_, err := fmt.Fprintf(c.stdout, "%s\n", raw)
-		return err
-	}
-	var e logEntryAnswer
-	if err := json.Unmarshal(raw, &e); err != nil {
-		return fmt.Errorf("log_read: this version does not understand the answer of the node: %w", err)
+		return json.NewEncoder(c.stdout).Encode(e)
 	}
 	at := time.UnixMilli(int64(e.MilliTimestamp)).UTC().Format("2006-01-02T15:04:05.000Z")
 	size := "dropped"

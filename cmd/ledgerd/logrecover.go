@@ -2,7 +2,6 @@ package main
 
 import (
 	"bufio"
-	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -14,7 +13,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/recovery"
 	"ledgerd/node/request"
-	"ledgerd/rpc"
+	"ledgerd/rpc/logapi"
 )
 
 func (c console) logRecover() *cobra.Command {
@@ -235,13 +234,7 @@ find out which acknowledged writes were lost.`,
 				return usageError{err}
 			}
 			defer file.Close()
-			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error {
-				raw, err := json.Marshal(rpc.NewLogEntry(e))
-				if err != nil {
-					return err
-				}
-				return c.printEntry(f, raw)
-			})
+			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, logapi.NewEntry(e)) })
 		},
 	}
 	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON, one entry per line")

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/holiman/uint256"
 	"github.com/spf13/cobra"
 
@@ -26,6 +25,7 @@ import (
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 )
 
 // errNotReconfigured means that a request failed and has changed nothing.
@@ -199,12 +199,12 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 		return q, usagef("--expires-entries %d: want a number of entries", f.expiresEntries)
 	}
 	var chain []consensus.Segment
-	var tail hexutil.Uint64
+	var tail consensus.LSN
 	var clock uint64
-	err = f.ask(func(client *logClient) (err error) {
-		if chain, err = client.chain(ctx); err == nil {
-			if err = client.Call(ctx, &tail, "log_tail", "fast"); err == nil {
-				clock, err = client.clock(ctx, tail)
+	err = f.ask(func(client logapi.Client) (err error) {
+		if chain, err = client.Chain(ctx); err == nil {
+			if tail, err = client.Tail(ctx, consensus.Fast); err == nil {
+				clock, err = logClock(ctx, client, tail)
 			}
 		}
 		return err
@@ -219,7 +219,7 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 		Expires: max(clock, uint64(time.Now().UnixMilli())) + uint64(f.expires.Milliseconds()),
 	}
 	if f.expiresEntries > 0 {
-		q.NotAfter = consensus.LSN(tail) + consensus.LSN(f.expiresEntries)
+		q.NotAfter = tail + consensus.LSN(f.expiresEntries)
 	}
 	if q.Spec, err = change.Apply(chain); err != nil {
 		return q, usageError{err}
@@ -241,10 +241,10 @@ func readRequest(path string) (request.Asked, error) {
 }
 
 // ask asks one node after the other until one answers.
-func (f *reconfigureFlags) ask(question func(*logClient) error) error {
+func (f *reconfigureFlags) ask(question func(logapi.Client) error) error {
 	var errs []error
 	for _, url := range f.urls {
-		client := &logClient{jsonrpc.NewClient(url, f.client)}
+		client := logapi.NewClient(url, f.client)
 		err := question(client)
 		client.Close()
 		if err == nil {

@@ -7,12 +7,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"time"
 )
 
-// ClientOptions are the credentials and the timeout of a client.
+// ClientOptions are the credentials and the transport of a client.
 type ClientOptions struct {
 	// JWTSecret is the server's secret. Each request gets a fresh bearer token. Nil: no token.
 	JWTSecret []byte
@@ -20,12 +21,14 @@ type ClientOptions struct {
 	TLS *tls.Config
 	// Timeout bounds each request, including its answer. 0: no limit.
 	Timeout time.Duration
+	// Dial opens the connections. Nil: package net.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
 // HTTPClient returns an HTTP client with these options, for the other paths of a server and for
 // other libraries. It follows no redirects, because they would carry the token to another server.
 func (o ClientOptions) HTTPClient() *http.Client {
-	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: o.TLS, IdleConnTimeout: time.Minute}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: o.Dial, TLSClientConfig: o.TLS, IdleConnTimeout: time.Minute}
 	return &http.Client{
 		Transport:     bearerTransport{transport, o.JWTSecret},
 		Timeout:       o.Timeout,

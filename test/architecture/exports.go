@@ -13,7 +13,7 @@ import (
 var published = []string{
 	"consensus", "consensus/logtest", "consensus/view", "consensus/view/viewdb",
 	"consensus/view/viewhttp", "consensus/view/viewmem", "consensus/view/viewtest",
-	"rpc/feed/feedclient", "rpc/feed/protocol", "rpc/jsonrpc", listen,
+	"rpc/feed/feedclient", "rpc/feed/protocol", "rpc/jsonrpc", "rpc/logapi", listen,
 }
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.

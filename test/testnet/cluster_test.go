@@ -21,9 +21,10 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/netns"
 	"ledgerd/test/internal/process"
 	"ledgerd/test/testenv"
@@ -209,40 +210,27 @@ func (c *cluster) target(who string) []*node {
 	return c.nodes[i : i+1]
 }
 
-// logStatus has the used fields of log_status.
-type logStatus struct {
-	Network, HeadHash string
-	Engine, Role      string
-	Epoch             hexutil.Uint64
-	Loglet            struct {
-		State   string
-		Leads   bool
-		Warning string
+// log returns a client of the node's log, which the caller must close.
+func (n *node) log(timeout time.Duration) logapi.Client {
+	opts := jsonrpc.ClientOptions{Timeout: timeout}
+	if n.host != nil {
+		opts.Dial = n.host.DialContext
 	}
+	return logapi.NewClient(n.url, opts)
 }
 
-func (n *node) status(ctx context.Context) (s logStatus, err error) {
-	p := n.running()
-	if p == nil {
-		return s, errors.New("not running")
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	return s, p.Client.Client().CallContext(ctx, &s, "log_status")
+func (n *node) status(ctx context.Context) (logapi.Status, error) {
+	log := n.log(2 * time.Second)
+	defer log.Close()
+	return log.Status(ctx)
 }
 
 // seesProgress returns an error unless log_progress has the positions of all members.
 func (n *node) seesProgress(engine string, members int) error {
-	var p struct {
-		Engine  string
-		Tail    hexutil.Uint64
-		Members []struct {
-			Name                   string
-			Self, Leads, Reachable bool
-			Applied, Lag           *hexutil.Uint64
-		}
-	}
-	if err := n.running().Client.Client().Call(&p, "log_progress"); err != nil {
+	log := n.log(process.Patience)
+	defer log.Close()
+	p, err := log.Progress(context.Background())
+	if err != nil {
 		return err
 	}
 	if p.Engine != engine || len(p.Members) != members {

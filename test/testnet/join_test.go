@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/process"
@@ -65,8 +64,8 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	b.c = c
 	b.verify()
 	require.Contains(t, late.running().Stderr(), "joined by a snapshot")
-	var status struct{ Trimmed hexutil.Uint64 }
-	require.NoError(t, late.running().Client.Client().CallContext(t.Context(), &status, "log_status"))
+	status, err := late.status(t.Context())
+	require.NoError(t, err)
 	require.GreaterOrEqual(t, uint64(status.Trimmed), uint64(100), "the log begins at the snapshot")
 	var made string
 	require.NoError(t, c.connectSQL(late.index).QueryRow(t.Context(), "SELECT k.value FROM notes n JOIN kv.current k ON k.key = n.key").Scan(&made))

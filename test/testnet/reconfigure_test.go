@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -67,7 +68,7 @@ func (c *cluster) inEpoch(epoch hexutil.Uint64, role string, nodes ...*node) {
 			if err != nil {
 				return err
 			}
-			if s.Epoch != epoch || s.Role != role {
+			if s.Epoch != logapi.Quantity(epoch) || s.Role != role {
 				return fmt.Errorf("epoch %d, %s", s.Epoch, s.Role)
 			}
 			return nil

@@ -1,4 +1,4 @@
-package rpc
+package logapi
 
 import (
 	"context"
@@ -6,29 +6,26 @@ import (
 	"errors"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
-	gethmath "github.com/ethereum/go-ethereum/common/math"
-
 	"ledgerd/consensus"
 )
 
-// logSignature is an administrator's signature over a request.
-type logSignature struct {
-	Key       hexutil.Bytes `json:"key"`
-	Signature hexutil.Bytes `json:"signature"`
+// Signature is an administrator's signature over a request.
+type Signature struct {
+	Key       Bytes `json:"key"`
+	Signature Bytes `json:"signature"`
 }
 
-// logReconfiguration is the JSON form of a Reconfiguration.
-type logReconfiguration struct {
-	Epoch    hexutil.Uint64 `json:"epoch"`
-	Request  hexutil.Bytes  `json:"request"`  // hash of the request
-	Identity hexutil.Bytes  `json:"identity"` // of the epoch
-	Engine   string         `json:"engine"`
+// Attempt is the JSON form of a Reconfiguration.
+type Attempt struct {
+	Epoch    Quantity `json:"epoch"`
+	Request  Bytes    `json:"request"`  // hash of the request
+	Identity Bytes    `json:"identity"` // of the epoch
+	Engine   string   `json:"engine"`
 	// One of preparing, sealing, switching, completing, complete or abandoned.
-	Stage    string          `json:"stage"`
-	Ready    []string        `json:"ready"`    // names of the next members that are ready
-	CaughtUp []string        `json:"caughtUp"` // next members that hold everything below base
-	Base     *hexutil.Uint64 `json:"base"`     // null before the Seal
+	Stage    string    `json:"stage"`
+	Ready    []string  `json:"ready"`    // names of the next members that are ready
+	CaughtUp []string  `json:"caughtUp"` // next members that hold everything below base
+	Base     *Quantity `json:"base"`     // null before the Seal
 	// GapMilliseconds is the time from the Seal to the first item of the new segment on this node;
 	// null if it is unknown.
 	GapMilliseconds *float64 `json:"gapMilliseconds"`
@@ -39,10 +36,10 @@ type logReconfiguration struct {
 	Error           *string  `json:"error"`      // why the attempt ended before completion
 }
 
-func newLogReconfiguration(r Reconfiguration) *logReconfiguration {
+func newAttempt(r Reconfiguration) *Attempt {
 	hash, next, p := r.Request.Hash(), r.Request.Segment(), r.Progress
-	form := &logReconfiguration{
-		Epoch:      hexutil.Uint64(next.Epoch),
+	form := &Attempt{
+		Epoch:      Quantity(next.Epoch),
 		Request:    hash[:],
 		Identity:   next.Identity[:],
 		Engine:     next.Spec.Engine,
@@ -55,7 +52,7 @@ func newLogReconfiguration(r Reconfiguration) *logReconfiguration {
 		Superseded: errors.Is(r.Err, consensus.ErrSuperseded),
 	}
 	if p.Base > 0 {
-		form.Base = (*hexutil.Uint64)(&p.Base)
+		form.Base = (*Quantity)(&p.Base)
 	}
 	if p.Gap > 0 {
 		ms := float64(p.Gap.Round(time.Microsecond)) / float64(time.Millisecond)
@@ -76,7 +73,7 @@ func memberNames(spec consensus.Spec, ids []uint64) []string {
 // Reconfigure starts to carry out a signed request and returns its state. The work continues after
 // the call; repeat the call, on any node, to follow it. A request that cannot succeed is -32602
 // with the reason. Any client may call this method, because the signatures decide.
-func (api *logAPI) Reconfigure(ctx context.Context, request hexutil.Bytes, signatures []logSignature) (*logReconfiguration, error) {
+func (api *logAPI) Reconfigure(ctx context.Context, request Bytes, signatures []Signature) (*Attempt, error) {
 	q, err := consensus.DecodeRequest(request)
 	if err != nil {
 		return nil, logError(err)
@@ -93,27 +90,28 @@ func (api *logAPI) Reconfigure(ctx context.Context, request hexutil.Bytes, signa
 	if err != nil {
 		return nil, logError(err)
 	}
-	return newLogReconfiguration(r), nil
+	return newAttempt(r), nil
 }
 
-// logRequestCheck is the answer of log_checkRequest.
-type logRequestCheck struct {
+// Check is the answer of log_checkRequest.
+type Check struct {
 	Log     *string         `json:"log"`     // why the log cannot order it now; null if it can
-	Members []logNextMember `json:"members"` // of the next segment
+	Members []CheckedMember `json:"members"` // of the next segment
 	Answer  int             `json:"answer"`  // number of members that could get ready now
 	Quorum  int             `json:"quorum"`  // number of members that must get ready
 }
 
-type logNextMember struct {
-	ID    hexutil.Uint64 `json:"id"`
-	Name  string         `json:"name"`
-	Error *string        `json:"error"` // why it could not get ready now; null: it answers
+// CheckedMember is a member of the requested segment.
+type CheckedMember struct {
+	ID    Quantity `json:"id"`
+	Name  string   `json:"name"`
+	Error *string  `json:"error"` // why it could not get ready now; null: it answers
 }
 
 // CheckRequest makes the same checks as log_reconfigure, except for signatures, so that
 // administrators do not sign a request that cannot succeed. Such a request is -32602 with the
 // reason. It also checks whether the next members answer.
-func (api *logAPI) CheckRequest(ctx context.Context, request hexutil.Bytes) (*logRequestCheck, error) {
+func (api *logAPI) CheckRequest(ctx context.Context, request Bytes) (*Check, error) {
 	q, err := consensus.DecodeRequest(request)
 	if err != nil {
 		return nil, logError(err)
@@ -122,9 +120,9 @@ func (api *logAPI) CheckRequest(ctx context.Context, request hexutil.Bytes) (*lo
 	if err != nil {
 		return nil, logError(err)
 	}
-	check := &logRequestCheck{Log: reason(now.Log), Members: make([]logNextMember, len(now.Members)), Quorum: q.Spec.Quorum()}
+	check := &Check{Log: reason(now.Log), Members: make([]CheckedMember, len(now.Members)), Quorum: q.Spec.Quorum()}
 	for i, m := range now.Members {
-		check.Members[i] = logNextMember{hexutil.Uint64(m.ID), m.Name, reason(m.Err)}
+		check.Members[i] = CheckedMember{Quantity(m.ID), m.Name, reason(m.Err)}
 		if m.Err == nil {
 			check.Answer++
 		}
@@ -143,32 +141,32 @@ func reason(err error) *string {
 
 // Reconfiguration returns the state of this node's newest attempt at an epoch; null if there is
 // none.
-func (api *logAPI) Reconfiguration(epoch gethmath.HexOrDecimal64) *logReconfiguration {
+func (api *logAPI) Reconfiguration(epoch Quantity) *Attempt {
 	r, ok := api.log.Reconfiguration(consensus.Epoch(epoch))
 	if !ok {
 		return nil
 	}
-	return newLogReconfiguration(r)
+	return newAttempt(r)
 }
 
-// logMemberStatus is the JSON form of a MemberStatus.
-type logMemberStatus struct {
-	logMember
-	Epoch     *hexutil.Uint64 `json:"epoch"` // the last epoch it knows; null: it does not answer
-	InSegment bool            `json:"inSegment"`
-	Reachable bool            `json:"reachable"`
-	MayStop   bool            `json:"mayStop"`
-	Banned    bool            `json:"banned"`
+// MemberInfo is the JSON form of a MemberStatus.
+type MemberInfo struct {
+	Member
+	Epoch     *Quantity `json:"epoch"` // the last epoch it knows; null: it does not answer
+	InSegment bool      `json:"inSegment"`
+	Reachable bool      `json:"reachable"`
+	MayStop   bool      `json:"mayStop"`
+	Banned    bool      `json:"banned"`
 }
 
 // Members returns all present and past members with their current status.
-func (api *logAPI) Members(ctx context.Context) []logMemberStatus {
+func (api *logAPI) Members(ctx context.Context) []MemberInfo {
 	members := api.log.Members(ctx)
-	forms := make([]logMemberStatus, len(members))
+	forms := make([]MemberInfo, len(members))
 	for i, m := range members {
-		forms[i] = logMemberStatus{logMember: newLogMember(m.Member), InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
+		forms[i] = MemberInfo{Member: newMember(m.Member), InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
 		if m.Epoch > 0 {
-			forms[i].Epoch = (*hexutil.Uint64)(&members[i].Epoch)
+			forms[i].Epoch = (*Quantity)(&members[i].Epoch)
 		}
 	}
 	return forms

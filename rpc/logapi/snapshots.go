@@ -1,12 +1,9 @@
-package rpc
+package logapi
 
 import (
 	"context"
 	"errors"
 	"sync"
-
-	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"ledgerd/consensus"
 	"ledgerd/rpc/jsonrpc"
@@ -14,7 +11,7 @@ import (
 
 // Snapshots makes and keeps the snapshots of a node. Its methods may be called concurrently.
 type Snapshots interface {
-	// Make returns a snapshot of everything that the ledger has applied. It returns the newest
+	// Make returns a snapshot of everything that the node has applied. It returns the newest
 	// existing snapshot if that is up to date.
 	Make(ctx context.Context) (Snapshot, error)
 	// List returns the kept snapshots, newest first.
@@ -34,16 +31,16 @@ var (
 	errNotTrusted  = errors.New("only authenticated or local clients may request a snapshot")
 )
 
-// ledgerSnapshot is the answer of ledger_snapshot, and an element of that of ledger_snapshots.
-type ledgerSnapshot struct {
-	LSN         hexutil.Uint64  `json:"lsn"`    // the last entry that the snapshot covers
-	Digest      *hexutil.Bytes  `json:"digest"` // of the log up to lsn; null if trimmed
-	BlockNumber *hexutil.Uint64 `json:"blockNumber"`
-	BlockHash   *common.Hash    `json:"blockHash"` // newest block, whose state is included
-	StateRoot   *common.Hash    `json:"stateRoot"`
-	File        string          `json:"file"` // name in the folder snapshots of the node's home
-	Size        hexutil.Uint64  `json:"size"` // bytes
-	SHA256      hexutil.Bytes   `json:"sha256"`
+// SnapshotInfo is the answer of log_snapshot, and an element of the answer of log_snapshots.
+type SnapshotInfo struct {
+	LSN         Quantity  `json:"lsn"`         // the last entry that the snapshot covers
+	Digest      *Bytes    `json:"digest"`      // of the log up to lsn; null if trimmed
+	BlockNumber *Quantity `json:"blockNumber"` // null without a chain, like blockHash and stateRoot
+	BlockHash   *Bytes    `json:"blockHash"`   // newest block, whose state is included
+	StateRoot   *Bytes    `json:"stateRoot"`
+	File        string    `json:"file"` // name in the folder snapshots of the node's home
+	Size        Quantity  `json:"size"` // bytes
+	SHA256      Bytes     `json:"sha256"`
 }
 
 // snapshotInMaking is the current attempt, which all concurrent callers share.
@@ -61,9 +58,9 @@ type snapshotAttempt struct {
 // Snapshot makes a snapshot of the node: a file in its home that serves as a backup and as the
 // start of another node. If the newest snapshot is up to date, it is returned instead. Concurrent
 // callers share one snapshot. If the snapshot takes longer than an answer may, it continues after
-// the request, and ledger_snapshots returns it later. Only authenticated or local clients may call
+// the request, and log_snapshots returns it later. Only authenticated or local clients may call
 // this method.
-func (api *ledgerAPI) Snapshot(ctx context.Context) (*ledgerSnapshot, error) {
+func (api *logAPI) Snapshot(ctx context.Context) (*SnapshotInfo, error) {
 	switch {
 	case api.opts.Snapshots == nil:
 		return nil, errNoSnapshots
@@ -86,11 +83,11 @@ func (api *ledgerAPI) Snapshot(ctx context.Context) (*ledgerSnapshot, error) {
 }
 
 // Snapshots returns the snapshots that the node keeps, newest first.
-func (api *ledgerAPI) Snapshots(ctx context.Context) ([]*ledgerSnapshot, error) {
+func (api *logAPI) Snapshots(ctx context.Context) ([]*SnapshotInfo, error) {
 	if api.opts.Snapshots == nil {
 		return nil, errNoSnapshots
 	}
-	forms := []*ledgerSnapshot{}
+	forms := []*SnapshotInfo{}
 	for _, s := range api.opts.Snapshots.List() {
 		form, err := api.snapshotForm(ctx, s)
 		if err != nil {
@@ -104,47 +101,43 @@ func (api *ledgerAPI) Snapshots(ctx context.Context) ([]*ledgerSnapshot, error) 
 // makeSnapshot returns the running attempt or starts one, unless ctx has ended or the server is
 // stopping. The attempt ends with the server. It takes no slot for expensive requests, because
 // there is only one attempt at a time and its duration is not bounded.
-func (n *node) makeSnapshot(ctx context.Context) (*snapshotAttempt, error) {
-	n.making.Lock()
-	defer n.making.Unlock()
-	if n.making.attempt != nil {
-		return n.making.attempt, nil
+func (api *logAPI) makeSnapshot(ctx context.Context) (*snapshotAttempt, error) {
+	api.making.Lock()
+	defer api.making.Unlock()
+	if api.making.attempt != nil {
+		return api.making.attempt, nil
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	attempt := &snapshotAttempt{over: make(chan struct{})}
-	err := n.rpc.Go(func(ctx context.Context) {
-		attempt.made, attempt.err = n.opts.Snapshots.Make(ctx)
-		n.making.Lock()
-		n.making.attempt = nil
-		n.making.Unlock()
+	err := api.server.Go(func(ctx context.Context) {
+		attempt.made, attempt.err = api.opts.Snapshots.Make(ctx)
+		api.making.Lock()
+		api.making.attempt = nil
+		api.making.Unlock()
 		close(attempt.over)
 	})
 	if err != nil {
 		return nil, err
 	}
-	n.making.attempt = attempt
+	api.making.attempt = attempt
 	return attempt, nil
 }
 
-func (n *node) snapshotForm(ctx context.Context, s Snapshot) (*ledgerSnapshot, error) {
-	form := &ledgerSnapshot{LSN: hexutil.Uint64(s.LSN), File: s.File, Size: hexutil.Uint64(s.Size), SHA256: s.SHA256[:]}
-	if head, err := n.backend.Fingerprint(s.LSN); err == nil {
-		if h := n.backend.HeaderByHash(common.Hash(head)); h != nil {
-			hash, root := h.Hash(), h.Root
-			form.BlockNumber, form.BlockHash, form.StateRoot = (*hexutil.Uint64)(new(h.Number.Uint64())), &hash, &root
+func (api *logAPI) snapshotForm(ctx context.Context, s Snapshot) (*SnapshotInfo, error) {
+	form := &SnapshotInfo{LSN: Quantity(s.LSN), File: s.File, Size: Quantity(s.Size), SHA256: s.SHA256[:]}
+	if api.chain != nil {
+		if b, ok := api.chain.BlockAt(s.LSN); ok {
+			form.BlockNumber, form.BlockHash, form.StateRoot = new(Quantity(b.Number)), new(Bytes(b.Hash[:])), new(Bytes(b.StateRoot[:]))
 		}
 	}
-	if n.log == nil {
-		return form, nil
-	}
-	switch entries, err := n.log.Read(ctx, s.LSN, s.LSN+1); {
+	switch entries, err := api.log.Read(ctx, s.LSN, s.LSN+1); {
 	case errors.Is(err, consensus.ErrTrimmed):
 	case err != nil:
 		return nil, logError(err)
 	case len(entries) > 0:
-		digest := hexutil.Bytes(entries[0].Digest[:])
+		digest := Bytes(entries[0].Digest[:])
 		form.Digest = &digest
 	}
 	return form, nil

@@ -1,4 +1,4 @@
-package rpc
+package logapi
 
 import (
 	"bytes"
@@ -9,12 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
-	gethmath "github.com/ethereum/go-ethereum/common/math"
-
 	"ledgerd/consensus"
-	"ledgerd/ledger"
 )
 
 // Bounds of log_entries.
@@ -23,71 +18,72 @@ const (
 	maxEntriesBytes = 16 << 20 // of payload that is read for one answer
 	maxSummary      = 8        // described commands of an entry
 	maxSummaryRunes = 200      // of a description
-	maxSkipped      = 100      // skipped transactions of an entry
 )
 
-// entrySummary is an entry of the log without its payload.
-type entrySummary struct {
-	LSN            hexutil.Uint64  `json:"lsn"`
-	Epoch          hexutil.Uint64  `json:"epoch"`
-	MilliTimestamp hexutil.Uint64  `json:"milliTimestamp"`
-	More           bool            `json:"more"` // the next entry is of the same group
-	App            string          `json:"app"`
-	Author         string          `json:"author,omitempty"` // the member that answers for it
-	Size           *hexutil.Uint64 `json:"size"`             // of the payload; null if this node has dropped it
+// EntrySummary is an entry of the log without its payload.
+type EntrySummary struct {
+	LSN            Quantity  `json:"lsn"`
+	Epoch          Quantity  `json:"epoch"`
+	MilliTimestamp Quantity  `json:"milliTimestamp"`
+	More           bool      `json:"more"` // the next entry is of the same group
+	App            string    `json:"app"`
+	Author         string    `json:"author,omitempty"` // the member that answers for it
+	Size           *Quantity `json:"size"`             // of the payload; null if this node has dropped it
 	// A line for people about each of the first commands, as its application describes them. The
 	// text may be anything that a client has written.
-	Summary  []string       `json:"summary"`
-	Commands hexutil.Uint64 `json:"commands"` // number of commands
+	Summary  []string `json:"summary"`
+	Commands Quantity `json:"commands"` // number of commands
 
 	// The rest is null for other applications. For entries of the ledger:
-	Ledger *ledgerOutcome `json:"ledger"`
-	Seal   *sealSummary   `json:"seal"`
+	Ledger *Outcome     `json:"ledger"`
+	Seal   *SealSummary `json:"seal"`
 }
 
-// ledgerOutcome is what an entry did to the ledger.
-type ledgerOutcome struct {
-	Block        *hexutil.Uint64      `json:"block"`        // with the entry's transactions; null if there is none
-	Transactions hexutil.Uint64       `json:"transactions"` // of the entry in the block
-	SkippedCount hexutil.Uint64       `json:"skippedCount"`
-	Skipped      []skippedTransaction `json:"skipped"` // the first hundred
+// Outcome is what an entry did to the ledger.
+type Outcome struct {
+	Block        *Quantity            `json:"block"`        // with the entry's transactions; null if there is none
+	Transactions Quantity             `json:"transactions"` // of the entry in the block
+	SkippedCount Quantity             `json:"skippedCount"`
+	Skipped      []SkippedTransaction `json:"skipped"` // the first hundred
 }
 
-type skippedTransaction struct {
-	Hash   common.Hash `json:"hash"`
-	Reason string      `json:"reason"` // "" if this node has not executed the entry
+// SkippedTransaction is a transaction of an entry that is in no block.
+type SkippedTransaction struct {
+	Hash   Bytes  `json:"hash"`
+	Reason string `json:"reason"` // "" if this node has not executed the entry
 }
 
-// sealSummary is the content of a Seal.
-type sealSummary struct {
-	Valid     bool           `json:"valid"` // it ended its segment; others are void
-	Epoch     hexutil.Uint64 `json:"epoch"` // of the next segment
-	Engine    string         `json:"engine"`
-	Signers   []sealSigner   `json:"signers"`   // administrators who signed the request
-	Threshold int            `json:"threshold"` // number of administrators who had to sign
-	Ready     []string       `json:"ready"`     // next members that were ready
+// SealSummary is the content of a Seal.
+type SealSummary struct {
+	Valid     bool         `json:"valid"` // it ended its segment; others are void
+	Epoch     Quantity     `json:"epoch"` // of the next segment
+	Engine    string       `json:"engine"`
+	Signers   []SealSigner `json:"signers"`   // administrators who signed the request
+	Threshold int          `json:"threshold"` // number of administrators who had to sign
+	Ready     []string     `json:"ready"`     // next members that were ready
 }
 
-type sealSigner struct {
-	Key  hexutil.Bytes `json:"key"`
-	Name string        `json:"name"` // "" if unnamed
+// SealSigner is an administrator who has signed a request.
+type SealSigner struct {
+	Key  Bytes  `json:"key"`
+	Name string `json:"name"` // "" if unnamed
 }
 
 // Entries returns the entries from lo up to, not including, hi, without their payloads: at least
 // one, and at most 100. The caller continues after the last one. An LSN that was trimmed is 4444,
 // an LSN beyond the tail -32001. Only authenticated or local clients get the summaries of
 // applications other than the ledger.
-func (api *logAPI) Entries(ctx context.Context, lo, hi gethmath.HexOrDecimal64) ([]entrySummary, error) {
+func (api *logAPI) Entries(ctx context.Context, lo, hi Quantity) ([]EntrySummary, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
 	}
-	release, err := api.acquire(ctx)
+	release, err := api.server.AcquireHeavy(ctx, false, heavyTimeout)
 	if err != nil {
 		return nil, err
 	}
 	defer release()
 	end := uint64(lo) + min(uint64(hi-lo), maxEntries)
-	var answer []entrySummary
+	var answer []EntrySummary
 	for next, size := uint64(lo), 0; next < end && size < maxEntriesBytes; {
 		entries, err := api.log.Read(ctx, consensus.LSN(next), consensus.LSN(min(end, next+readStep)))
 		if err != nil {
@@ -106,10 +102,10 @@ func (api *logAPI) Entries(ctx context.Context, lo, hi gethmath.HexOrDecimal64) 
 	return answer, nil
 }
 
-func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (entrySummary, error) {
+func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySummary, error) {
 	r := e.Record
-	form := entrySummary{
-		LSN: hexutil.Uint64(e.LSN), Epoch: hexutil.Uint64(e.Epoch), MilliTimestamp: hexutil.Uint64(e.UnixMilli), More: e.More, App: r.App, Summary: []string{},
+	form := EntrySummary{
+		LSN: Quantity(e.LSN), Epoch: Quantity(e.Epoch), MilliTimestamp: Quantity(e.UnixMilli), More: e.More, App: r.App, Summary: []string{},
 	}
 	seg := api.log.Segments()[e.Epoch-1]
 	if r.Author != 0 {
@@ -118,7 +114,7 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (entrySumma
 	if r.Dropped != nil {
 		return form, nil
 	}
-	size := hexutil.Uint64(len(r.Payload))
+	size := Quantity(len(r.Payload))
 	form.Size = &size
 	if r.App == consensus.AppLog {
 		form.Summary, form.Commands = []string{consensus.Describe(seg, r)}, 1
@@ -139,9 +135,9 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (entrySumma
 	for _, line := range lines {
 		form.Summary = append(form.Summary, shorten(line, maxSummaryRunes))
 	}
-	form.Commands = hexutil.Uint64(commands)
-	if r.App == ledger.App {
-		form.Ledger = newLedgerOutcome(api.backend.Outcome(e))
+	form.Commands = Quantity(commands)
+	if api.isChain(r.App) {
+		form.Ledger = api.chain.Outcome(e)
 	}
 	return form, nil
 }
@@ -155,31 +151,19 @@ func shorten(text string, most int) string {
 	return string([]rune(text)[:most-1]) + "…"
 }
 
-func newLedgerOutcome(out ledger.Outcome) *ledgerOutcome {
-	form := &ledgerOutcome{Transactions: hexutil.Uint64(out.Transactions), SkippedCount: hexutil.Uint64(len(out.Skipped)), Skipped: []skippedTransaction{}}
-	if out.Block != nil {
-		number := hexutil.Uint64(out.Block.Number.Uint64())
-		form.Block = &number
-	}
-	for _, s := range out.Skipped[:min(len(out.Skipped), maxSkipped)] {
-		form.Skipped = append(form.Skipped, skippedTransaction(s))
-	}
-	return form
-}
-
-// newSealSummary returns nil for a payload that is no Seal. spec is that of the sealed segment.
-func newSealSummary(spec consensus.Spec, payload []byte, valid bool) *sealSummary {
+// newSealSummary returns nil for a payload that is no Seal. spec belongs to the sealed segment.
+func newSealSummary(spec consensus.Spec, payload []byte, valid bool) *SealSummary {
 	s, err := consensus.DecodeSeal(payload)
 	if err != nil {
 		return nil
 	}
 	next := s.Request.Spec
-	form := &sealSummary{Valid: valid, Epoch: hexutil.Uint64(s.Request.Epoch), Engine: next.Engine, Signers: []sealSigner{}, Threshold: spec.Threshold, Ready: []string{}}
+	form := &SealSummary{Valid: valid, Epoch: Quantity(s.Request.Epoch), Engine: next.Engine, Signers: []SealSigner{}, Threshold: spec.Threshold, Ready: []string{}}
 	message := s.Request.SigningMessage()
 	for _, key := range spec.Admins {
 		for _, signature := range s.Signatures {
 			if bytes.Equal(key, signature.Key) && ed25519.Verify(key, message, signature.Bytes[:]) {
-				form.Signers = append(form.Signers, sealSigner{keyBytes(key), spec.AdminName(key)})
+				form.Signers = append(form.Signers, SealSigner{Bytes(key), spec.AdminName(key)})
 			}
 		}
 	}
@@ -194,8 +178,8 @@ func newSealSummary(spec consensus.Spec, payload []byte, valid bool) *sealSummar
 // Seek returns the LSN of the first entry whose time, in milliseconds since 1970, is at least the
 // given one, and the tail if there is none. If the entry was trimmed, it returns the first one that
 // this node still has.
-func (api *logAPI) Seek(ctx context.Context, milliTimestamp gethmath.HexOrDecimal64) (hexutil.Uint64, error) {
-	release, err := api.acquire(ctx)
+func (api *logAPI) Seek(ctx context.Context, milliTimestamp Quantity) (Quantity, error) {
+	release, err := api.server.AcquireHeavy(ctx, false, heavyTimeout)
 	if err != nil {
 		return 0, err
 	}
@@ -217,5 +201,5 @@ func (api *logAPI) Seek(ctx context.Context, milliTimestamp gethmath.HexOrDecima
 		}
 		return entries[0].UnixMilli >= uint64(milliTimestamp)
 	})
-	return hexutil.Uint64(found) + 1, logError(failed)
+	return Quantity(found) + 1, logError(failed)
 }

@@ -1,2 +1,2 @@
->> {"id":1,"jsonrpc":"2.0","method":"ledger_snapshot","params":[]}
+>> {"id":1,"jsonrpc":"2.0","method":"log_snapshot","params":[]}
 << {"jsonrpc":"2.0","id":1,"result":{"lsn":"0x4","digest":"0x0400000000000000000000000000000000000000000000000000000000000000","blockNumber":"0x2","blockHash":"0x6185ef208e74b474286e97cccf9c69443fc37e55c4bd52f15f21afe5e57c7416","stateRoot":"0x298b040879635beab89fd8fef0b2087837f5e9d523e14ac40cd51155efc67926","file":"00000000000000000004-00.snapshot","size":"0x1267","sha256":"0x0700000000000000000000000000000000000000000000000000000000000000"}}

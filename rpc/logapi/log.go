@@ -1,0 +1,351 @@
+package logapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/rpc/jsonrpc"
+)
+
+// Tail returns the first unwritten LSN. With "consistent", the default, it covers everything
+// acknowledged before the call. With "fast" it is the tail known to this node.
+func (api *logAPI) Tail(ctx context.Context, consistency *string) (Quantity, error) {
+	c := consensus.Consistent
+	if consistency != nil {
+		switch *consistency {
+		case "consistent":
+		case "fast":
+			c = consensus.Fast
+		default:
+			return 0, invalidParams("consistency is %q, want \"consistent\" or \"fast\"", *consistency)
+		}
+	}
+	bounded, cancel := context.WithTimeout(ctx, api.opts.TailTimeout)
+	defer cancel()
+	tail, err := api.log.Tail(bounded, c)
+	if err != nil && ctx.Err() == nil && bounded.Err() != nil {
+		return 0, fmt.Errorf("no quorum has confirmed the tail of the log within %v; use \"fast\" for the tail known to this node", api.opts.TailTimeout)
+	}
+	return Quantity(tail), logError(err)
+}
+
+// Entry is the JSON form of an entry of the log.
+type Entry struct {
+	LSN            Quantity `json:"lsn"`
+	Epoch          Quantity `json:"epoch"`
+	MilliTimestamp Quantity `json:"milliTimestamp"`
+	More           bool     `json:"more"` // the next entry is of the same group
+	App            string   `json:"app"`
+	ID             RecordID `json:"id"`
+	NotAfter       Quantity `json:"notAfter"`              // last LSN it may take; 0x0: any
+	Recovery       Quantity `json:"recovery"`              // the log's last recovery then; 0x0: none
+	Payload        *Bytes   `json:"payload"`               // null: dropped by this node, or not for this client
+	PayloadHash    Bytes    `json:"payloadHash,omitempty"` // SHA-256 of a payload that is null
+	Digest         Bytes    `json:"digest"`                // of the log up to and including this entry
+}
+
+// RecordID identifies a record among the retries of its author.
+type RecordID struct {
+	Session Quantity `json:"session"`
+	Seq     Quantity `json:"seq"`
+}
+
+// readStep is the number of entries per read of the log. It bounds the memory above the limit to as
+// many MiB.
+const readStep = 8
+
+// Read returns entries from lo up to, not including, hi: at least one, and as many as the limits
+// allow. The caller continues after the last one. An LSN that was trimmed is 4444, an LSN beyond
+// the tail -32001. Only authenticated or local clients get the payloads of applications other than
+// the ledger; other clients get their hashes.
+func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
+	if lo == 0 || lo >= hi {
+		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
+	}
+	end := min(uint64(hi), uint64(lo)+uint64(api.opts.MaxReadEntries))
+	if end < uint64(lo) { // overflow
+		end = uint64(hi)
+	}
+	var answer []Entry
+	for next, size := uint64(lo), 0; next < end && size < api.opts.MaxReadBytes; {
+		entries, err := api.log.Read(ctx, consensus.LSN(next), consensus.LSN(min(end, next+readStep)))
+		if err != nil {
+			return nil, logError(err)
+		}
+		if len(entries) == 0 {
+			return nil, fmt.Errorf("log read [%d, %d): no entries", next, end)
+		}
+		for _, e := range entries {
+			size += len(e.Record.Payload)
+			if r := &e.Record; r.Dropped == nil && !api.mayRead(ctx, r.App) {
+				r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
+			}
+			answer = append(answer, NewEntry(e))
+		}
+		next += uint64(len(entries))
+	}
+	return answer, nil
+}
+
+// mayRead reports whether the client of a request may see the content of an application's entries.
+// The other applications have users of their own, whom this server does not know.
+func (api *logAPI) mayRead(ctx context.Context, app string) bool {
+	return api.isChain(app) || app == consensus.AppLog || jsonrpc.CallerOf(ctx).Trusted()
+}
+
+func (api *logAPI) isChain(app string) bool { return api.chain != nil && app == api.chain.App() }
+
+// NewEntry returns the JSON form of an entry.
+func NewEntry(e consensus.Entry) Entry {
+	entry := Entry{
+		LSN:            Quantity(e.LSN),
+		Epoch:          Quantity(e.Epoch),
+		MilliTimestamp: Quantity(e.UnixMilli),
+		More:           e.More,
+		App:            e.Record.App,
+		ID:             RecordID{Quantity(e.Record.ID.Session), Quantity(e.Record.ID.Seq)},
+		NotAfter:       Quantity(e.Record.NotAfter),
+		Recovery:       Quantity(e.Record.Recovery),
+		Digest:         e.Digest[:],
+	}
+	if hash := e.Record.Dropped; hash != nil {
+		entry.PayloadHash = hash[:]
+	} else {
+		entry.Payload = (*Bytes)(&e.Record.Payload)
+	}
+	return entry
+}
+
+// Segment is the JSON form of a segment.
+type Segment struct {
+	Network  Bytes    `json:"network"`
+	Epoch    Quantity `json:"epoch"`
+	Recovery Quantity `json:"recovery"`
+	Base     Quantity `json:"base"` // LSN of the first entry
+	// LSN after the last entry, the Seal; null for the current segment.
+	End                *Quantity `json:"end"`
+	BaseDigest         Bytes     `json:"baseDigest"`
+	BaseMilliTimestamp Quantity  `json:"baseMilliTimestamp"`
+	Identity           Bytes     `json:"identity"`
+	Engine             string    `json:"engine"`
+	// Faults that the engine tolerates: "crash" or "byzantine".
+	Faults  string            `json:"faults"`
+	Params  map[string]string `json:"params"`
+	Members []Member          `json:"members"`
+	Admins  []Bytes           `json:"admins"`
+	// In the order of admins; "" if unnamed.
+	AdminNames []string `json:"adminNames"`
+	Threshold  int      `json:"threshold"`
+	// Node keys without rights from this segment on.
+	Banned []Bytes `json:"banned"`
+	// Applications of the segment, with their parameter changes.
+	Apps map[string]Bytes `json:"apps"`
+	// Version of each application's rules; an absent application has version 0.
+	Rules map[string]uint32 `json:"rules"`
+	// The engine's proof that the members ordered the Seal; null if there is none.
+	Proof *Bytes `json:"proof"`
+}
+
+// Member is the JSON form of a member.
+type Member struct {
+	ID           Quantity          `json:"id"`
+	Name         string            `json:"name"`
+	NodeKey      Bytes             `json:"nodeKey"`
+	ConsensusKey Bytes             `json:"consensusKey"`
+	PeerAddress  string            `json:"peerAddress"`
+	EngineData   map[string]string `json:"engineData,omitempty"` // for an engine, by its name
+}
+
+// Segments returns the chain of segments, oldest first.
+func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
+	segments := api.log.Segments()
+	forms := make([]Segment, len(segments))
+	for i, s := range segments {
+		forms[i] = NewSegment(s)
+		if i == 0 {
+			continue
+		}
+		last, lsn := &forms[i-1], forms[i].Base
+		last.End = &lsn
+		end, ended, err := api.log.SegmentEnd(ctx, s.Epoch-1)
+		if err != nil {
+			return nil, logError(err)
+		}
+		if ended && len(end.Proof) > 0 {
+			last.Proof = (*Bytes)(&end.Proof)
+		}
+	}
+	return forms, nil
+}
+
+// NewSegment returns the JSON form of a segment, without End and Proof.
+func NewSegment(s consensus.Segment) Segment {
+	form := Segment{
+		Network:            s.Network[:],
+		Epoch:              Quantity(s.Epoch),
+		Recovery:           Quantity(s.Recovery),
+		Base:               Quantity(s.Base),
+		BaseDigest:         s.BaseDigest[:],
+		BaseMilliTimestamp: Quantity(s.BaseUnixMilli),
+		Identity:           s.Identity[:],
+		Engine:             s.Spec.Engine,
+		Faults:             s.Spec.Faults.String(),
+		Params:             s.Spec.Params,
+		Members:            make([]Member, len(s.Spec.Members)),
+		Admins:             make([]Bytes, len(s.Spec.Admins)),
+		AdminNames:         make([]string, len(s.Spec.Admins)),
+		Threshold:          s.Spec.Threshold,
+		Banned:             make([]Bytes, len(s.Spec.Banned)),
+		Apps:               make(map[string]Bytes, len(s.Spec.Apps)),
+		Rules:              make(map[string]uint32, len(s.Spec.Rules)),
+	}
+	maps.Copy(form.Rules, s.Spec.Rules)
+	if form.Params == nil {
+		form.Params = map[string]string{}
+	}
+	for name, params := range s.Spec.Apps {
+		form.Apps[name] = params
+	}
+	for i, m := range s.Spec.Members {
+		form.Members[i] = newMember(m)
+	}
+	for i, k := range s.Spec.Admins {
+		form.Admins[i], form.AdminNames[i] = Bytes(k), s.Spec.AdminName(k)
+	}
+	for i, k := range s.Spec.Banned {
+		form.Banned[i] = Bytes(k)
+	}
+	return form
+}
+
+func newMember(m consensus.Member) Member {
+	return Member{Quantity(m.ID), m.Name, Bytes(m.NodeKey), Bytes(m.ConsensusKey), m.PeerAddress, m.EngineData}
+}
+
+// Status is the answer of log_status.
+type Status struct {
+	Network   Bytes     `json:"network"`
+	Epoch     Quantity  `json:"epoch"`
+	Base      Quantity  `json:"base"`
+	Engine    string    `json:"engine"`
+	Role      string    `json:"role"` // of this node: "orders" or "observes"
+	Tail      Quantity  `json:"tail"`
+	Trimmed   Quantity  `json:"trimmed"` // the last trimmed LSN; 0x0: none
+	Applied   Quantity  `json:"applied"` // the last LSN that the chain has applied; without a chain, all applications
+	Apps      []App     `json:"apps"`
+	HeadBlock *Quantity `json:"headBlock,omitempty"` // absent without a chain, like headHash
+	HeadHash  Bytes     `json:"headHash,omitempty"`
+	// Checkpoint identifies the chain of segments up to epoch. A new node with this checkpoint
+	// cannot be deceived about the history.
+	Checkpoint string `json:"checkpoint"`
+	Loglet     Loglet `json:"loglet"`
+	// Prepared are the identities of possible next epochs for which this node is ready.
+	Prepared []Bytes `json:"prepared,omitempty"`
+	// Dissent are the members that claim a different history than this node, with the LSN of their
+	// last claim.
+	Dissent []Dissent `json:"dissent,omitempty"`
+	// Why this node only observes a segment of which it is a member.
+	Notice  string `json:"notice,omitempty"`
+	Problem string `json:"problem,omitempty"`
+}
+
+// App is an application on this node.
+type App struct {
+	Name    string            `json:"name"`
+	Applied Quantity          `json:"applied"`           // the last LSN that it has applied
+	Durable Quantity          `json:"durable"`           // last LSN safe from a power failure
+	Problem string            `json:"problem,omitempty"` // why it has stopped
+	Params  map[string]string `json:"params,omitempty"`  // that segments of the log have set
+}
+
+// Dissent is a member that claims another history.
+type Dissent struct {
+	Member Quantity `json:"member"` // id
+	Name   string   `json:"name"`
+	LSN    Quantity `json:"lsn"`
+}
+
+// Loglet is the state of the engine on this node.
+type Loglet struct {
+	Engine  string            `json:"engine"`
+	Epoch   Quantity          `json:"epoch"`
+	State   string            `json:"state"`
+	Tail    Quantity          `json:"tail"` // an offset
+	Sealed  bool              `json:"sealed"`
+	Leads   bool              `json:"leads"`            // this node proposes what is ordered next
+	Leader  string            `json:"leader,omitempty"` // name of the member that does, as far as this node knows
+	Quorum  Quantity          `json:"quorum"`           // how many of the members it takes to order; 0x0: the node orders alone
+	Members []LogletMember    `json:"members,omitempty"`
+	Problem string            `json:"problem,omitempty"` // why the engine does not order, or the node does not follow
+	Warning string            `json:"warning,omitempty"` // what an operator should look into, such as evidence that a member lies
+	Detail  map[string]string `json:"detail,omitempty"`  // whatever else the engine tells people
+}
+
+// LogletMember is what the asked node knows of a member.
+type LogletMember struct {
+	Member  Quantity `json:"member"` // id
+	Name    string   `json:"name"`
+	State   string   `json:"state"`            // "present", "disk hangs", "missing" or "unknown"
+	Applied Quantity `json:"applied"`          // its position, as the engine counts it
+	Detail  string   `json:"detail,omitempty"` // for people
+}
+
+func newLoglet(s consensus.LogletStatus, spec consensus.Spec) Loglet {
+	form := Loglet{
+		Engine: s.Engine, Epoch: Quantity(s.Epoch), State: s.State, Tail: Quantity(s.Tail), Sealed: s.Sealed,
+		Leads: s.Leads, Quorum: Quantity(spec.Quorum()), Problem: s.Problem, Warning: s.Warning, Detail: s.Detail,
+	}
+	if s.Leader != 0 {
+		form.Leader = spec.NameOf(s.Leader)
+	}
+	for _, m := range s.Members {
+		form.Members = append(form.Members, LogletMember{Quantity(m.ID), spec.NameOf(m.ID), m.State, Quantity(m.Applied), m.Detail})
+	}
+	return form
+}
+
+// Status returns the state of the log on this node, for people and for `ledgerd log status`.
+func (api *logAPI) Status() Status {
+	s, segments := api.log.Status(), api.log.Segments()
+	spec := segments[len(segments)-1].Spec
+	form := Status{
+		Network:    s.NetworkID[:],
+		Epoch:      Quantity(s.Epoch),
+		Base:       Quantity(s.Base),
+		Engine:     s.Engine,
+		Role:       s.Role,
+		Tail:       Quantity(s.Tail),
+		Trimmed:    Quantity(s.Trimmed),
+		Applied:    Quantity(s.Tail - 1),
+		Checkpoint: consensus.CheckpointOf(segments).String(),
+		Loglet:     newLoglet(s.Loglet, spec),
+		Notice:     s.Notice,
+		Problem:    s.Problem,
+	}
+	for _, app := range api.log.Applications() {
+		one := App{
+			Name: app.Name, Applied: Quantity(app.Applied), Durable: Quantity(app.Durable),
+			Params: view.Params(segments, app.Name, s.Epoch),
+		}
+		if app.Err != nil {
+			one.Problem = app.Err.Error()
+		}
+		form.Apps, form.Applied = append(form.Apps, one), min(form.Applied, one.Applied)
+	}
+	if api.chain != nil {
+		head := api.chain.Head()
+		form.Applied, form.HeadBlock, form.HeadHash = Quantity(api.chain.Applied()), new(Quantity(head.Number)), head.Hash[:]
+	}
+	for _, id := range s.Prepared {
+		form.Prepared = append(form.Prepared, id[:])
+	}
+	for _, id := range slices.Sorted(maps.Keys(s.Dissent)) {
+		form.Dissent = append(form.Dissent, Dissent{Quantity(id), spec.NameOf(id), Quantity(s.Dissent[id])})
+	}
+	return form
+}

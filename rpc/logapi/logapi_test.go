@@ -1,0 +1,169 @@
+package logapi
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/json"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/listen"
+)
+
+// The tests of package rpc record the answers of all methods on a node with a chain.
+
+// fakeLog has one segment, and nine entries of one application.
+type fakeLog struct {
+	SharedLog
+	app string
+}
+
+var testSpec = consensus.Spec{
+	Engine: "local", Params: map[string]string{"a": "b"}, Apps: map[string][]byte{"kv": []byte("{}")}, Rules: map[string]uint32{"kv": 2},
+	Admins: []ed25519.PublicKey{ed25519.NewKeyFromSeed(make([]byte, 32)).Public().(ed25519.PublicKey)}, AdminNames: []string{"anna"}, Threshold: 1,
+}
+
+func (fakeLog) Segments() []consensus.Segment {
+	return []consensus.Segment{{Epoch: 1, Base: 1, Spec: testSpec}}
+}
+func (fakeLog) Status() consensus.Status { return consensus.Status{Epoch: 1, Tail: 10} }
+func (fakeLog) Applications() []AppStatus {
+	return []AppStatus{{Name: "a", Applied: 7}, {Name: "b", Applied: 9}}
+}
+func (fakeLog) Describe(string, []byte, int) ([]string, int) { return []string{"put"}, 1 }
+
+func (l fakeLog) Read(_ context.Context, lo, hi consensus.LSN) (entries []consensus.Entry, _ error) {
+	for lsn := lo; lsn < hi; lsn++ {
+		entries = append(entries, consensus.Entry{LSN: lsn, Epoch: 1, Record: consensus.Record{App: l.app, Payload: []byte("secret")}})
+	}
+	return entries, nil
+}
+
+// fakeChain is the application "ledger".
+type fakeChain struct{ Chain }
+
+func (fakeChain) App() string                      { return "ledger" }
+func (fakeChain) Outcome(consensus.Entry) *Outcome { return nil }
+
+// fakeSnapshots makes a snapshot for each LSN that it receives.
+type fakeSnapshots chan consensus.LSN
+
+func (s fakeSnapshots) List() []Snapshot { return []Snapshot{{LSN: 2}} }
+
+func (s fakeSnapshots) Make(ctx context.Context) (Snapshot, error) {
+	select {
+	case lsn := <-s:
+		return Snapshot{LSN: lsn}, nil
+	case <-ctx.Done():
+		return Snapshot{}, ctx.Err()
+	}
+}
+
+func newService(t *testing.T, app string, opts Options) (*Service, Client) {
+	server, err := jsonrpc.New(jsonrpc.Options{})
+	require.NoError(t, err)
+	return Register(server, fakeLog{app: app}, opts), Client{server.Client()}
+}
+
+func from(t *testing.T, addr string) context.Context {
+	return jsonrpc.WithCaller(t.Context(), jsonrpc.Caller{Addr: addr})
+}
+
+func TestWithoutAChain(t *testing.T) {
+	_, c := newService(t, "kv", Options{MaxReadEntries: 3, Snapshots: make(fakeSnapshots)})
+	var status map[string]any
+	require.NoError(t, c.Call(t.Context(), &status, "log_status"))
+	require.Equal(t, "0x7", status["applied"])
+	require.NotContains(t, status, "headBlock")
+	require.NotContains(t, status, "headHash")
+	chain, err := c.Chain(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, fakeLog{}.Segments(), chain)
+	entries, err := c.Read(t.Context(), 2, 9)
+	require.NoError(t, err)
+	require.Len(t, entries, 3)
+	kept, err := c.Snapshots(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []SnapshotInfo{{LSN: 2, Digest: new(make(Bytes, 32)), SHA256: make(Bytes, 32)}}, kept)
+}
+
+// TestWhoMayReadPayloads: strangers see the content of the chain's entries and of the log's own, and
+// the hashes of the others.
+func TestWhoMayReadPayloads(t *testing.T) {
+	for _, tc := range []struct {
+		app, remote string
+		shown       bool
+	}{
+		{"kv", "192.0.2.1:1", false},
+		{"kv", "127.0.0.1:1", true},
+		{"ledger", "192.0.2.1:1", true},
+		{consensus.AppLog, "192.0.2.1:1", true},
+	} {
+		s, c := newService(t, tc.app, Options{})
+		s.SetChain(fakeChain{})
+		entries, err := c.Read(from(t, tc.remote), 3, 4)
+		require.NoError(t, err)
+		require.Equal(t, tc.shown, entries[0].Payload != nil, tc)
+		if hash := sha256.Sum256([]byte("secret")); !tc.shown {
+			require.EqualValues(t, hash[:], entries[0].PayloadHash)
+		}
+		summaries, err := c.Entries(from(t, tc.remote), 3, 4)
+		require.NoError(t, err)
+		require.Equal(t, tc.shown, len(summaries[0].Summary) > 0, tc)
+	}
+}
+
+// TestCallersShareASnapshot: concurrent callers share an attempt, which outlives its first caller.
+// Strangers and callers that have gone start none.
+func TestCallersShareASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		snapshots := make(fakeSnapshots)
+		s, c := newService(t, "kv", Options{Snapshots: snapshots})
+		_, err := c.Snapshot(from(t, "192.0.2.1:1"))
+		require.ErrorContains(t, err, errNotTrusted.Error())
+		first, leave := context.WithCancel(t.Context())
+		made := make(chan Quantity)
+		for _, ctx := range []context.Context{first, t.Context(), t.Context()} {
+			go func() { info, _ := c.Snapshot(ctx); made <- info.LSN }()
+			synctest.Wait()
+		}
+		leave()
+		require.Zero(t, <-made)
+		snapshots <- 4
+		require.Equal(t, []Quantity{4, 4}, []Quantity{<-made, <-made})
+		_, err = s.api.Snapshot(first)
+		require.ErrorIs(t, err, context.Canceled)
+		require.Nil(t, s.api.making.attempt)
+	})
+}
+
+// TestSnapshotEndsWithTheServer: Serve ends a running attempt and waits for it, and no other starts.
+func TestSnapshotEndsWithTheServer(t *testing.T) {
+	s, _ := newService(t, "kv", Options{Snapshots: make(fakeSnapshots)})
+	attempt, err := s.api.makeSnapshot(t.Context())
+	require.NoError(t, err)
+	port, err := listen.New(nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0"}, listen.HTTPOptions{})
+	require.NoError(t, err)
+	require.NoError(t, port.Close())
+	require.NoError(t, s.api.server.Serve(t.Context(), port))
+	require.ErrorIs(t, attempt.err, context.Canceled)
+	_, err = s.api.Snapshot(t.Context())
+	require.ErrorIs(t, err, jsonrpc.ErrStopping)
+	s, _ = newService(t, "kv", Options{})
+	_, err = s.api.Snapshot(t.Context())
+	require.ErrorIs(t, err, errNoSnapshots)
+}
+
+func TestInvalidHex(t *testing.T) {
+	for _, text := range []string{`"0x"`, `"0xg"`, `"0x10000000000000000"`, `-1`, `1.5`, `"2a"`} {
+		require.Error(t, json.Unmarshal([]byte(text), new(Quantity)), text)
+	}
+	for _, text := range []string{`"00"`, `"0x0"`, `"0xgg"`, `1`} {
+		require.Error(t, json.Unmarshal([]byte(text), new(Bytes)), text)
+	}
+}

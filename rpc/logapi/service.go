@@ -1,0 +1,95 @@
+package logapi
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
+)
+
+// Options of Register. Zero means the default.
+type Options struct {
+	// Snapshots makes and keeps snapshots of the node. Nil: none.
+	Snapshots Snapshots
+
+	MaxReadEntries int           // of one log_read. Default 1000
+	MaxReadBytes   int           // of payload in one log_read. Default 4 MiB
+	TailTimeout    time.Duration // for a quorum to confirm log_tail. Default 1 min
+}
+
+// A Service is the namespace log_ on one server.
+type Service struct{ api logAPI }
+
+// logAPI has the methods of log_.
+type logAPI struct {
+	server *jsonrpc.Server
+	log    SharedLog
+	opts   Options
+	chain  Chain // nil: none
+	making snapshotInMaking
+}
+
+// Register adds the namespace to a server that does not serve yet.
+func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
+	opts.MaxReadEntries = cmp.Or(opts.MaxReadEntries, 1000)
+	opts.MaxReadBytes = cmp.Or(opts.MaxReadBytes, 4<<20)
+	opts.TailTimeout = cmp.Or(opts.TailTimeout, time.Minute)
+	s := &Service{logAPI{server: server, log: log, opts: opts}}
+	server.Register("log", &s.api)
+	server.ExtendTimeout(opts.TailTimeout)
+	return s
+}
+
+// SetChain adds a chain's blocks to the answers. It must be called before the server serves.
+func (s *Service) SetChain(c Chain) { s.api.chain = c }
+
+// A Chain is the application that makes blocks of the log's entries. Its methods may be called
+// concurrently.
+type Chain interface {
+	// App returns the application's name. Every client may read its entries.
+	App() string
+	// Applied returns the LSN of the newest executed entry.
+	Applied() consensus.LSN
+	Head() Block
+	// BlockAt returns the newest block from lsn or an earlier entry, if the node has it.
+	BlockAt(lsn consensus.LSN) (block Block, ok bool)
+	// Outcome returns what an entry of the application did to the chain.
+	Outcome(e consensus.Entry) *Outcome
+}
+
+// A Block identifies a block of a Chain.
+type Block struct {
+	Number          uint64
+	Hash, StateRoot [32]byte
+}
+
+// CodeTrimmed is the error code for an entry that this node has deleted. Ethereum's nodes use it for
+// pruned history.
+const CodeTrimmed = 4444
+
+// heavyTimeout is the time that log_entries and log_seek wait for a slot of the server.
+const heavyTimeout = 5 * time.Second
+
+func invalidParams(format string, args ...any) error {
+	return jsonrpc.Errorf(jsonrpc.CodeInvalidParams, format, args...)
+}
+
+// logError adds the codes to errors of the shared log.
+func logError(err error) error {
+	code := 0
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, consensus.ErrTrimmed):
+		code = CodeTrimmed
+	case errors.Is(err, consensus.ErrUnwritten):
+		code = jsonrpc.CodeNotFound
+	case errors.Is(err, consensus.ErrInvalid):
+		code = jsonrpc.CodeInvalidParams
+	default:
+		return err
+	}
+	return &jsonrpc.Error{Code: code, Message: err.Error()}
+}

@@ -1,0 +1,51 @@
+package rpc
+
+import (
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/consensus"
+	"ledgerd/ledger"
+	"ledgerd/rpc/logapi"
+)
+
+// maxSkipped bounds the skipped transactions that log_entries lists for an entry.
+const maxSkipped = 100
+
+// Chain returns the ledger's part of the answers of log_, for logapi.Service.SetChain.
+func (s *Service) Chain() logapi.Chain { return logChain{s.backend} }
+
+// logChain implements logapi.Chain.
+type logChain struct{ Backend }
+
+func (logChain) App() string { return ledger.App }
+
+func (c logChain) Head() logapi.Block { return newLogBlock(c.CurrentHeader()) }
+
+func (c logChain) BlockAt(lsn consensus.LSN) (block logapi.Block, ok bool) {
+	hash, err := c.Fingerprint(lsn)
+	if err != nil {
+		return block, false
+	}
+	h := c.HeaderByHash(common.Hash(hash))
+	if h == nil {
+		return block, false
+	}
+	return newLogBlock(h), true
+}
+
+func newLogBlock(h *types.Header) logapi.Block {
+	return logapi.Block{Number: h.Number.Uint64(), Hash: h.Hash(), StateRoot: h.Root}
+}
+
+func (c logChain) Outcome(e consensus.Entry) *logapi.Outcome {
+	out := c.Backend.Outcome(e)
+	form := &logapi.Outcome{Transactions: logapi.Quantity(out.Transactions), SkippedCount: logapi.Quantity(len(out.Skipped)), Skipped: []logapi.SkippedTransaction{}}
+	if out.Block != nil {
+		form.Block = new(logapi.Quantity(out.Block.Number.Uint64()))
+	}
+	for _, s := range out.Skipped[:min(len(out.Skipped), maxSkipped)] {
+		form.Skipped = append(form.Skipped, logapi.SkippedTransaction{Hash: s.Hash.Bytes(), Reason: s.Reason})
+	}
+	return form
+}
