@@ -10,7 +10,8 @@
 //
 // A namespace is one or more receiver types whose exported methods are the RPC methods. Each receiver
 // embeds *node, which holds the shared fields and has no exported methods. A new exported method is a
-// new RPC method. Package logapi has the namespace log_.
+// new RPC method. A file with methods is named after their namespace; dev_ files hold the methods
+// of development chains. Package logapi has the namespace log_.
 //
 // The chain never reorganises, so latest, safe and finalized all mean the head. earliest is block
 // 0. "pending" is the block that would follow if it were ordered now. It has the head's state and
@@ -36,5 +37,5 @@
 //  7. The cost of each request is bounded: gas, time, logs, traces. Expensive requests share a few
 //     slots (acquire), so that they cannot starve cheap ones. Package jsonrpc bounds the rest.
 //  8. The gas and status of a trace equal those of the transaction's receipt; otherwise the trace
-//     is an error (tracers.go).
+//     is an error (debug_tracers.go).
 package rpc
