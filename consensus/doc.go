@@ -462,11 +462,11 @@
 // acknowledged, and is dropped. Synced data that has rotted must not be taken for such a torn
 // write. Pebble tells the two apart by the synced offsets in later chunks, but it looks for them
 // only from the next block of 32 KiB on. So it drops everything after a damaged place in the last
-// block. The store therefore keeps a witness of its own: a file that says how far the log was
+// block. The store therefore keeps a SyncMarker: a file that says how far the log was
 // synced. It is overwritten after each synced commit and never synced itself. If the log ends
-// before the witness, the error is ErrCorrupt and names the first missing LSN.
+// before the marker, the error is ErrCorrupt and names the first missing LSN.
 //
-// One gap remains. After a power failure the witness is as old as the kernel's last write-back
+// One gap remains. After a power failure the marker is as old as the kernel's last write-back
 // (half a minute, by Linux's defaults). Rot in the last block goes unnoticed if the data is younger
 // than that. With several members, the others still have the entries. A clean Close leaves no such
 // gap, because it moves everything into tables, whose blocks have checksums.

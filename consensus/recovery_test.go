@@ -448,7 +448,7 @@ func TestRecoverCrash(t *testing.T) {
 			return nil
 		}))
 		s := storeWith(t, fs, n)
-		require.NoError(t, s.witness.file.Sync()) // as the kernel does after a while
+		require.NoError(t, s.synced.file.Sync()) // as the kernel does after a while
 		watching = true
 		_, err := s.Recover(r)
 		require.NoError(t, err)

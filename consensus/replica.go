@@ -227,7 +227,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 	})
 	if err == nil && (b.Sync || next != nil) {
 		stop := s.Watch()
-		err = s.witness.write(to.Next, to.Digest)
+		err = s.synced.Write(uint64(to.Next), to.Digest)
 		if stop(); err != nil {
 			s.fatal(err)
 			err = s.failure()

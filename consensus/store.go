@@ -110,9 +110,9 @@ func (o *StoreOptions) validate() error {
 // Methods may be called concurrently. Locks are taken in the order life, apply, trim, admission,
 // mu.
 type Store struct {
-	opts    StoreOptions
-	db      *pebble.DB
-	witness *witness // written under apply
+	opts   StoreOptions
+	db     *pebble.DB
+	synced *SyncMarker // written under apply
 
 	// life keeps db open: users of db hold it shared, and Close holds it exclusively. pebble panics
 	// if it is used after its Close. I/O under this lock is intended.
@@ -183,11 +183,11 @@ func (s *Store) open() error {
 		return openError(err)
 	}
 	s.db = db
-	if s.witness, err = openWitness(s.opts.FS, s.opts.Dir); err != nil {
+	if s.synced, err = OpenSyncMarker(s.opts.FS, s.opts.FS.PathJoin(s.opts.Dir, syncMarkerName)); err != nil {
 		return errors.Join(err, db.Close())
 	}
 	if err := s.load(); err != nil {
-		return errors.Join(err, s.witness.file.Close(), db.Close())
+		return errors.Join(err, s.synced.Close(), db.Close())
 	}
 	return nil
 }
@@ -416,7 +416,7 @@ func (s *Store) load() error {
 	s.apply.seq = newSequencer(s.mu.segments[len(s.mu.segments)-1], sequencerState{
 		Next: head.next, Digest: head.digest, UnixMilli: head.unixMilli, Window: window, Started: head.based, Recovery: lastRecovery(s.mu.segments),
 	})
-	if err := s.checkWitness(head); err != nil {
+	if err := s.checkSynced(head); err != nil {
 		return err
 	}
 	return s.checkEnd(head, trimmed)
@@ -720,7 +720,7 @@ func (s *Store) Close() error {
 		err = s.db.Flush()
 		stop()
 	}
-	if err = errors.Join(err, s.witness.file.Close(), s.db.Close()); err != nil && s.failure() == nil {
+	if err = errors.Join(err, s.synced.Close(), s.db.Close()); err != nil && s.failure() == nil {
 		return fmt.Errorf("close log store %s: %w", s.opts.Dir, err)
 	}
 	return nil // a failed store has already reported its error

@@ -249,9 +249,9 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 		if err := s.keepCut(r.Recovery, c); err != nil {
 			return err
 		}
-		// Move the witness back to the cut first, and sync it: after a power failure it must not
+		// Move the marker back to the cut first, and sync it: after a power failure it must not
 		// claim more entries than the log has.
-		if err := errors.Join(s.witness.write(c.mark.next, c.mark.digest), s.witness.file.Sync()); err != nil {
+		if err := errors.Join(s.synced.Write(uint64(c.mark.next), c.mark.digest), s.synced.file.Sync()); err != nil {
 			s.fatal(err)
 			return s.failure()
 		}

@@ -496,7 +496,7 @@ func TestRotInTable(t *testing.T) {
 }
 
 // TestRotInWAL: after a crash, rot in the write-ahead log is told from a torn tail as long as
-// something bears witness that it was synced: a later block of the file, or the witness.
+// something shows that it was synced: a later block of the file, or the sync marker.
 func TestRotInWAL(t *testing.T) {
 	const n = 300 // in several blocks of 32 KiB
 	run := func() (fs *vfs.MemFS, kill, power *vfs.MemFS) {
@@ -535,7 +535,7 @@ func TestRotInWAL(t *testing.T) {
 		require.Equal(t, LSN(bad), at.LSN)
 	}
 
-	// When power fails, the last one may have no witness. It is gone, and nothing else is.
+	// When power fails, the last one may have no marker. It is gone, and nothing else is.
 	_, _, power = run()
 	damage(power, n)
 	s := openStore(t, power)

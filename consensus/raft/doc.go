@@ -135,7 +135,9 @@
 //	            | lsn 8                                   the next lsn when that began
 //	'l' index   term 8 | kind 1 | .                       raft entry; kind 0: data, 1: lsn 8 | count 4
 //
-// The witness is the file synced-raft-EPOCH, beside the store's.
+// The file synced-raft-EPOCH is a consensus.SyncMarker with the number of the last synced write and
+// the epoch's identity. A member whose stored number is lower has forgotten votes or
+// acknowledgements, and does not take part.
 //
 // An engine's data is removed when the engine of a sealed segment is closed, or, after a crash,
 // when the engine of a later segment is opened. Several engines may have data at the same time,

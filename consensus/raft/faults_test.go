@@ -442,7 +442,7 @@ func TestFailedSync(t *testing.T) {
 	require.NoError(t, store.Close())
 }
 
-// TestLostWrites: a member whose disk has lost synced data, but not the witness, does not take
+// TestLostWrites: a member whose disk has lost synced data, but not the marker, does not take
 // part.
 func TestLostWrites(t *testing.T) {
 	c := startCluster(t, 3, nil)
@@ -453,13 +453,13 @@ func TestLostWrites(t *testing.T) {
 	c.start(victim)
 	c.append(victim, 20)
 	c.stop(victim)
-	const witness = "log/synced-raft-1"
-	last, err := c.nodes[victim].disk.Open(witness)
+	const marker = "log/synced-raft-1"
+	last, err := c.nodes[victim].disk.Open(marker)
 	require.NoError(t, err)
 	content, err := io.ReadAll(last)
 	require.NoError(t, err)
 	require.NoError(t, last.Close())
-	file, err := old.OpenReadWrite(witness, vfs.WriteCategoryUnspecified)
+	file, err := old.OpenReadWrite(marker, vfs.WriteCategoryUnspecified)
 	require.NoError(t, err)
 	_, err = file.WriteAt(content, 0)
 	require.NoError(t, err)

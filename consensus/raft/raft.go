@@ -442,7 +442,7 @@ func (l *loglet) stop(d *Driver, err error) {
 		_ = w.Persist() // only saves space; the store reports a failure
 	}
 	if e := d.Close(); e != nil {
-		d.logger.Warn("close raft's witness", "err", e)
+		d.logger.Warn("close raft's sync marker", "err", e)
 	}
 	d.end(late, err)
 }

@@ -65,8 +65,9 @@ type storage struct {
 	self    uint64
 	members []uint64
 
-	release   func() // releases the area
-	witness   *witness
+	release   func()           // releases the area
+	identity  consensus.Digest // of the epoch
+	synced    *consensus.SyncMarker
 	writes    uint64 // number of the last persisted write
 	hard      hardState
 	compacted mark
@@ -100,8 +101,7 @@ func openStorage(store *consensus.Store, replica *consensus.Replica, self uint64
 	if err := s.enter(store, seg); err != nil {
 		return nil, err
 	}
-	var err error
-	if s.witness, err = openWitness(store.Options(), seg); err != nil {
+	if err := s.openMarker(store, seg); err != nil {
 		return nil, err
 	}
 	s.release = s.area.Hold()
@@ -114,11 +114,21 @@ func openStorage(store *consensus.Store, replica *consensus.Replica, self uint64
 	return s, nil
 }
 
+func markerPath(o consensus.StoreOptions, epoch consensus.Epoch) string {
+	return o.FS.PathJoin(o.Dir, fmt.Sprintf("synced-raft-%d", epoch))
+}
+
+func (s *storage) openMarker(store *consensus.Store, seg consensus.Segment) (err error) {
+	s.identity = seg.Identity
+	s.synced, err = consensus.OpenSyncMarker(store.Options().FS, markerPath(store.Options(), seg.Epoch))
+	return err
+}
+
 // close releases the store. It removes the data of a sealed segment, whose engine is not opened
 // again.
 func (s *storage) close() error {
 	s.release()
-	err := s.witness.file.Close()
+	err := s.synced.Close()
 	if s.position.Sealed {
 		err = errors.Join(err, drop(s.store, s.replica.Segment().Epoch))
 	}
@@ -151,8 +161,8 @@ func forget(store *consensus.Store, upTo consensus.Epoch) error {
 
 // drop removes the stored data of an engine.
 func drop(store *consensus.Store, epoch consensus.Epoch) error {
-	// A witness that remains is harmless, because the writes that it is about are gone.
-	_ = store.Options().FS.Remove(witnessPath(store.Options(), epoch))
+	// A marker that remains is harmless, because the writes that it is about are gone.
+	_ = store.Options().FS.Remove(markerPath(store.Options(), epoch))
 	return store.EngineArea(epoch).Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
 }
 
@@ -214,9 +224,9 @@ func (s *storage) load() error {
 	if err != nil {
 		return err
 	}
-	if synced, err := s.witness.read(); err != nil {
+	if synced, identity, err := s.synced.Read(); err != nil {
 		return err
-	} else if synced > s.writes {
+	} else if identity == s.identity && synced > s.writes {
 		return fmt.Errorf("%w: write %d was synced, but the last stored write is %d: the end of the write-ahead log is damaged", consensus.ErrCorrupt, synced, s.writes)
 	}
 	applied := s.position.Applied
@@ -294,10 +304,10 @@ func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 	if err != nil || !isMember(member, seg.Identity) || s.position.Observed {
 		return tail, err
 	}
-	if s.witness, err = openWitness(store.Options(), seg); err != nil {
+	if err := s.openMarker(store, seg); err != nil {
 		return tail, err
 	}
-	defer s.witness.file.Close()
+	defer s.synced.Close()
 	if err := s.load(); err != nil || s.pending != nil || s.last <= s.position.Applied {
 		return tail, err
 	}
@@ -412,7 +422,7 @@ func (w *Write) Persist() error {
 		return err
 	}
 	defer w.store.store.Watch()()
-	if err := w.store.witness.write(w.number); err != nil {
+	if err := w.store.synced.Write(w.number, w.store.identity); err != nil {
 		return w.store.area.Fail(err)
 	}
 	return nil
