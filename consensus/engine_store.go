@@ -20,6 +20,9 @@ import (
 // documents its keys and values.
 const keyEngine = 'x'
 
+// keyMember is the one key of an EngineArea that the engine must not use: see Replica.Enter.
+const keyMember = 'm'
+
 // An EngineArea is the part of a node's log store that belongs to the engine of one epoch. Its
 // methods may be called concurrently.
 type EngineArea struct {
@@ -150,9 +153,65 @@ func (b *EngineBatch) DeleteRange(lo, hi []byte) error {
 }
 
 // Enter records that this disk has entered the engine's epoch. The disk is vouched for from the
-// next epoch on. The engine calls Enter in the batch that stores its membership.
+// next epoch on. Replica.Enter calls it; so does an engine that stores its membership itself.
 func (b *EngineBatch) Enter() error {
 	return b.b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, uint64(b.area.epoch())+1), nil)
+}
+
+// Enter checks that this disk may vote in the segment as the member with an id (invariants 12 and
+// 13). An engine with votes calls it before it reads its area. version covers everything that the
+// engine stores. ErrVersion if the area has another one, ErrNotMember if the disk must not vote.
+//
+// The first call in an epoch returns true. In one synced batch it uses up the vouching, empties the
+// area unless keep is set, and stores under the key "m": version 1 | epoch identity 32 | member 8.
+func (r *Replica) Enter(member uint64, version byte, keep bool) (first bool, err error) {
+	seg, area, at := r.seg, r.store.EngineArea(r.seg.Epoch), r.Position()
+	entered, err := area.Entered(seg.Identity, version)
+	_, named := seg.Spec.MemberByID(member)
+	switch {
+	case err != nil:
+		return false, err
+	case !named:
+		return false, fmt.Errorf("%w: the spec of epoch %d has no member with id %d", ErrNotMember, seg.Epoch, member)
+	case at.Observed:
+		return false, fmt.Errorf("%w: this node has observed epoch %d, so its engine cannot continue the epoch", ErrNotMember, seg.Epoch)
+	case entered == member:
+		return false, nil
+	case entered != 0:
+		return false, fmt.Errorf("%w: this disk belongs to %s in epoch %d, not to %s", ErrNotMember, seg.Spec.NameOf(entered), seg.Epoch, seg.Spec.NameOf(member))
+	}
+	switch vouched, err := r.store.Vouched(seg.Epoch); {
+	case err != nil:
+		return false, err
+	case !vouched:
+		return false, fmt.Errorf("%w: the disk has no identity for epoch %d, and nothing vouches for it; it may have replaced a lost disk", ErrNotMember, seg.Epoch)
+	case at.Applied > 0 || at.Next > seg.Base:
+		return false, fmt.Errorf("%w: the disk has entries of epoch %d, but not the epoch's identity", ErrNotMember, seg.Epoch)
+	}
+	return true, area.Write(true, func(b *EngineBatch) (err error) {
+		if !keep {
+			err = b.DeleteRange([]byte{0}, []byte{0xff}) // left by an abandoned preparation
+		}
+		id := binary.BigEndian.AppendUint64(nil, member)
+		return errors.Join(err, b.Set([]byte{keyMember}, []byte{version}, seg.Identity[:], id), b.Enter())
+	})
+}
+
+// Entered returns the id with which this disk has entered the epoch with an identity, or 0 if it has
+// not. ErrVersion if Replica.Enter has stored another version.
+func (a *EngineArea) Entered(identity Digest, version byte) (member uint64, err error) {
+	v, err := a.Get([]byte{keyMember})
+	if err != nil || len(v) == 0 {
+		return 0, err
+	}
+	if err := CheckVersion(fmt.Sprintf("the format of the engine's data of epoch %d", a.epoch()), uint32(v[0]), uint32(version)); err != nil {
+		return 0, err
+	}
+	r := &reader{b: v[1:]}
+	if stored, member := r.digest(), r.u64(); r.end() == nil && stored == identity {
+		return member, nil
+	}
+	return 0, nil
 }
 
 // Vouch records, synced, that this disk has been the node's only one since before an epoch began.

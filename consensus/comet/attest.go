@@ -26,6 +26,9 @@ var errFound = errors.New("found")
 
 func (*Engine) attest(s *consensus.Store, seg consensus.Segment, lsn consensus.LSN) ([]byte, error) {
 	area := s.EngineArea(seg.Epoch)
+	if _, err := area.Entered(seg.Identity, storageVersion); err != nil {
+		return nil, err
+	}
 	height := int64(0)
 	err := area.Scan(heightKey(lsn+1), []byte{keyHeight + 1}, func(_, v []byte) error {
 		height = int64(binary.BigEndian.Uint64(v))

@@ -156,7 +156,10 @@ func (e *Engine) admit(store *consensus.Store, seg consensus.Segment, replica *c
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	prepared = e.take(seg)
-	fresh, err = e.enter(store, seg, replica, prepared != nil)
+	self, err := e.memberOf(seg)
+	if err == nil {
+		fresh, err = replica.Enter(self.ID, storageVersion, prepared != nil)
+	}
 	if err != nil && prepared != nil {
 		prepared.discard()
 	}

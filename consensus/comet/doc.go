@@ -105,7 +105,7 @@
 //
 // In the engine's area of the node's log store (package consensus, EngineArea):
 //
-//	'm'          version = 1 | identity 32 | member 8       this disk is that member of this epoch
+//	'm'          version = 1 | identity 32 | member 8       see consensus.Replica.Enter
 //	'v'          version = 1 | height 8 | round 4 | step 1 | signature 64 | the signed message
 //	'n' lsn      height 8       the log's next LSN after the block at that height
 //	'o'          version = 1 | pieces of evidence 8 | height of the last block with evidence 8
@@ -117,7 +117,7 @@
 // Blocks are dropped when their entries are trimmed, and the whole area when the segment is.
 // CometBFT's own write-ahead log holds the messages of the current height. It consists of files in
 // Options.Dir: one folder for each epoch, named by the epoch's number and the beginning of its
-// identity.
+// identity. The version in 'm' covers the folder too.
 //
 // # Leaks in CometBFT
 //

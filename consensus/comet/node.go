@@ -3,7 +3,6 @@ package comet
 import (
 	"context"
 	"crypto/ed25519"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -63,7 +62,6 @@ type node struct {
 
 // Keys in the engine's area.
 const (
-	keyMember   = 'm'
 	keySigned   = 'v'
 	keyHeight   = 'n'
 	keyBlocks   = 'b'
@@ -72,55 +70,13 @@ const (
 	keyOffences = 'o'
 )
 
-const memberVersion = 1
-
-// enter checks that this disk may take part in the epoch: it holds the epoch's identity, or is
-// vouched for. The first time, enter uses up the vouching and returns true.
-func (e *Engine) enter(s *consensus.Store, seg consensus.Segment, replica *consensus.Replica, prepared bool) (fresh bool, err error) {
-	self, err := e.memberOf(seg)
-	if err != nil {
-		return false, err
-	}
-	at := replica.Position()
-	if at.Observed {
-		return false, fmt.Errorf("%w: this node has observed epoch %d, so its engine cannot continue the epoch", consensus.ErrNotMember, seg.Epoch)
-	}
-	area := s.EngineArea(seg.Epoch)
-	stored, err := area.Get([]byte{keyMember})
-	if err != nil {
-		return false, err
-	}
-	if len(stored) == 1+32+8 && stored[0] == memberVersion && consensus.Digest(stored[1:33]) == seg.Identity {
-		if id := binary.BigEndian.Uint64(stored[33:]); id != self.ID {
-			return false, fmt.Errorf("%w: this disk belongs to %s in epoch %d, not to %v", consensus.ErrNotMember, seg.Spec.NameOf(id), seg.Epoch, self)
-		}
-		return false, nil
-	}
-	vouched, err := s.Vouched(seg.Epoch)
-	if err != nil {
-		return false, err
-	}
-	if !vouched {
-		return false, fmt.Errorf("%w: the disk has no identity for epoch %d, and nothing vouches for it; it may have replaced a lost disk",
-			consensus.ErrNotMember, seg.Epoch)
-	}
-	if at.Applied > 0 || at.Next > seg.Base {
-		return false, fmt.Errorf("%w: the disk has entries of epoch %d, but not the epoch's identity", consensus.ErrNotMember, seg.Epoch)
-	}
-	return true, area.Write(true, func(b *consensus.EngineBatch) error {
-		var errs []error
-		if !prepared {
-			errs = append(errs, b.DeleteRange([]byte{0}, []byte{0xff}))
-		}
-		id := binary.BigEndian.AppendUint64(nil, self.ID)
-		return errors.Join(append(errs, b.Set([]byte{keyMember}, []byte{memberVersion}, seg.Identity[:], id), b.Enter())...)
-	})
-}
+// storageVersion is the version of all values in the area, and of the files in Options.Dir.
+const storageVersion = 1
 
 // clean removes the data of an abandoned preparation, which has signed nothing.
 func (e *Engine) clean(s *consensus.Store, next consensus.Segment) error {
 	area := s.EngineArea(next.Epoch)
-	if v, err := area.Get([]byte{keyMember}); err != nil || v != nil {
+	if member, err := area.Entered(next.Identity, storageVersion); err != nil || member != 0 {
 		return errors.Join(err, fmt.Errorf("%w: epoch %d has begun on this disk", consensus.ErrInvalid, next.Epoch))
 	}
 	err := area.Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })

@@ -128,7 +128,7 @@
 // In the engine's area of the node's log store (package consensus, EngineArea), so in the same
 // write-ahead log as the entries:
 //
-//	'm'         version = 1 | identity 32 | member 8      this disk is that member of this segment
+//	'm'         version = 2 | identity 32 | member 8      see consensus.Replica.Enter
 //	'h'         term 8 | vote 8 | commit 8 | number 8     hard state, and the number of its write
 //	'c'         index 8 | term 8                          raft entries up to this index are removed
 //	'p'         index 8 | term 8 | snapshot's data        a snapshot that is being installed, and

@@ -19,10 +19,9 @@ const (
 	keyCompacted = 'c'
 	keyHard      = 'h'
 	keyLog       = 'l'
-	keyMember    = 'm'
 	keyPending   = 'p'
 
-	memberVersion = 1
+	storageVersion = 2 // of all values in the area
 
 	slotData = 0
 	slotRef  = 1
@@ -33,10 +32,6 @@ func slotKey(index uint64) []byte {
 }
 
 var slotEnd = []byte{keyLog + 1}
-
-func isMember(stored []byte, identity consensus.Digest) bool {
-	return len(stored) == 1+32+8 && stored[0] == memberVersion && consensus.Digest(stored[1:33]) == identity
-}
 
 // A ref says which entries of the log replace a raft entry.
 type ref struct {
@@ -98,7 +93,7 @@ func openStorage(store *consensus.Store, replica *consensus.Replica, self uint64
 		s.members = append(s.members, m.ID)
 	}
 	slices.Sort(s.members)
-	if err := s.enter(store, seg); err != nil {
+	if _, err := replica.Enter(self, storageVersion, false); err != nil {
 		return nil, err
 	}
 	if err := s.openMarker(store, seg); err != nil {
@@ -145,11 +140,11 @@ func forget(store *consensus.Store, upTo consensus.Epoch) error {
 		if chain[epoch-1].Spec.Engine != Name || area.Held() {
 			continue
 		}
-		member, err := area.Get([]byte{keyMember})
+		entered, err := area.Entered(chain[epoch-1].Identity, storageVersion)
 		if err != nil {
 			return err
 		}
-		if member == nil {
+		if entered == 0 {
 			break
 		}
 		if err := drop(store, epoch); err != nil {
@@ -164,44 +159,6 @@ func drop(store *consensus.Store, epoch consensus.Epoch) error {
 	// A marker that remains is harmless, because the writes that it is about are gone.
 	_ = store.Options().FS.Remove(markerPath(store.Options(), epoch))
 	return store.EngineArea(epoch).Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
-}
-
-// enter checks the identity of the segment on this disk. If the disk has none and is vouched for,
-// enter writes it. The same synced batch uses up the vouching.
-func (s *storage) enter(store *consensus.Store, seg consensus.Segment) error {
-	if !slices.Contains(s.members, s.self) {
-		return fmt.Errorf("%w: the spec of epoch %d has no member with id %d", consensus.ErrNotMember, seg.Epoch, s.self)
-	}
-	if s.position.Observed {
-		return fmt.Errorf("%w: this node has observed epoch %d, so its engine cannot continue the epoch", consensus.ErrNotMember, seg.Epoch)
-	}
-	stored, err := s.area.Get([]byte{keyMember})
-	if err != nil {
-		return err
-	}
-	if isMember(stored, seg.Identity) {
-		if id := binary.BigEndian.Uint64(stored[33:]); id != s.self {
-			return fmt.Errorf("%w: this disk belongs to %s in epoch %d, not to %s", consensus.ErrNotMember, seg.Spec.NameOf(id), seg.Epoch, seg.Spec.NameOf(s.self))
-		}
-		return nil
-	}
-	vouched, err := store.Vouched(seg.Epoch)
-	if err != nil {
-		return err
-	}
-	if !vouched {
-		return fmt.Errorf("%w: the disk has no identity for epoch %d, and nothing vouches for it; it may have replaced a lost disk", consensus.ErrNotMember, seg.Epoch)
-	}
-	if s.position.Applied > 0 || s.position.Next > seg.Base {
-		return fmt.Errorf("%w: the disk has entries of epoch %d, but not the epoch's identity", consensus.ErrNotMember, seg.Epoch)
-	}
-	return s.area.Write(true, func(b *consensus.EngineBatch) error {
-		id := binary.BigEndian.AppendUint64(nil, s.self)
-		return errors.Join(
-			b.DeleteRange([]byte{0}, []byte{0xff}), // left by an abandoned preparation
-			b.Set([]byte{keyMember}, []byte{memberVersion}, seg.Identity[:], id),
-			b.Enter())
-	})
 }
 
 func (s *storage) load() error {
@@ -279,8 +236,8 @@ func MissingBefore(store *consensus.Store, seg consensus.Segment) (before consen
 		return 0, false, nil
 	}
 	s := &storage{area: store.EngineArea(seg.Epoch)}
-	member, err := s.area.Get([]byte{keyMember})
-	if err != nil || !isMember(member, seg.Identity) {
+	member, err := s.area.Entered(seg.Identity, storageVersion)
+	if err != nil || member == 0 {
 		return 0, false, err
 	}
 	if err := s.loadMarks(); err != nil || s.pending == nil {
@@ -300,8 +257,8 @@ func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 	}
 	defer replica.Close()
 	s := &storage{area: store.EngineArea(seg.Epoch), position: replica.Position()}
-	member, err := s.area.Get([]byte{keyMember})
-	if err != nil || !isMember(member, seg.Identity) || s.position.Observed {
+	member, err := s.area.Entered(seg.Identity, storageVersion)
+	if err != nil || member == 0 || s.position.Observed {
 		return tail, err
 	}
 	if err := s.openMarker(store, seg); err != nil {

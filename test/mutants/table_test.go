@@ -229,16 +229,16 @@ var table = []mutant{
 	},
 	{
 		id: "raft-2", bug: "a disk that nobody vouched for takes on the identity of the segment",
-		file: "consensus/raft/storage.go",
-		old:  `if !vouched {`,
-		new:  `if !vouched && false {`,
+		file: "consensus/engine_store.go", in: "consensus/raft",
+		old:  `case !vouched:`,
+		new:  `case !vouched && false:`,
 		test: "TestNotMember",
 	},
 	{
 		id: "raft-2b", bug: "a member that followed the segment as an observer orders in it again",
-		file: "consensus/raft/storage.go",
-		old:  `if s.position.Observed {`,
-		new:  `if false {`,
+		file: "consensus/engine_store.go", in: "consensus/raft",
+		old:  `case at.Observed:`,
+		new:  `case false:`,
 		test: "TestObserved",
 	},
 	{
@@ -355,9 +355,9 @@ var table = []mutant{
 	},
 	{
 		id: "comet-2", bug: "a disk that nobody vouched for takes on the identity of the epoch",
-		file: "consensus/comet/node.go",
-		old:  `if !vouched {`,
-		new:  `if !vouched && false {`,
+		file: "consensus/engine_store.go", in: "consensus/comet",
+		old:  `case !vouched:`,
+		new:  `case !vouched && false:`,
 		test: "TestNotVouched",
 	},
 	{
