@@ -360,7 +360,7 @@ func (v *VirtualLog) watchEngine() (lost bool) {
 			s.explaining = true
 			v.wait.Go(func() { v.explain(err, seg) })
 		case err == nil || errors.Is(err, ErrDiverged):
-		case errors.Is(err, ErrEngineFailed) || errors.Is(err, ErrCorrupt) || errors.Is(err, ErrFailed):
+		case errors.Is(err, ErrEngineFailed), errors.Is(err, ErrCorrupt), errors.Is(err, ErrFailed), errors.Is(err, ErrVersion):
 			v.halt(err)
 		default:
 			v.halt(fmt.Errorf("%w: %w", ErrEngineFailed, err))

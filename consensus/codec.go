@@ -304,6 +304,13 @@ func (r *reader) fail(format string, args ...any) {
 	r.b = nil
 }
 
+// version reads the first byte of a format. Another version than own is an ErrVersion too.
+func (r *reader) version(own byte) {
+	if err := CheckVersion("its format", uint32(r.u8()), uint32(own)); err != nil {
+		r.fail("%w", err)
+	}
+}
+
 func (r *reader) take(n int) []byte {
 	if r.err != nil || n > len(r.b) {
 		r.fail("%d bytes wanted, %d left", n, len(r.b))

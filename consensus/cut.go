@@ -111,19 +111,18 @@ func (s *Store) writeCut(f io.Writer, c cutHeader) error {
 }
 
 // ReadCut reads a file that Store.Recover wrote. It verifies each entry against its predecessor's
-// digest and calls take with it. ErrCorrupt if the file is damaged. ReadCut stops at the first
-// error of take, and returns it.
+// digest and calls take with it. ErrVersion if the file has another format, ErrCorrupt if it is
+// damaged. ReadCut stops at the first error of take, and returns it.
 func ReadCut(r io.Reader, take func(Entry) error) error {
 	sum := sha256.New()
 	in := io.TeeReader(r, sum)
 	var head [cutHeaderBytes]byte
-	if _, err := io.ReadFull(in, head[:]); err != nil {
+	if n, err := io.ReadFull(in, head[:]); n > 0 && head[0] != cutVersion {
+		return CheckVersion("the format of the cut file", uint32(head[0]), cutVersion)
+	} else if err != nil {
 		return cutError(err)
 	}
-	h := &reader{b: head[:]}
-	if v := h.u8(); v != cutVersion {
-		return fmt.Errorf("%w: cut file of version %d, want %d", ErrCorrupt, v, cutVersion)
-	}
+	h := &reader{b: head[1:]}
 	_, _ = h.digest(), h.digest() // network and epoch
 	next, end, digest := LSN(h.u64()), LSN(h.u64()), h.digest()
 	for ; next < end; next++ {

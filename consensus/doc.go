@@ -290,6 +290,14 @@
 // (Store.MarkNew), so that a volume which is not mounted does not begin an empty log. A member
 // without others votes by the word of `init` alone (Store.Vouch).
 //
+// # Versions
+//
+// No format is ever converted. The first byte of each format is its version, which the reader checks
+// before anything else. Data of another version is refused with an ErrVersion, and stays as it is.
+// The store's version covers all of its values, and the version of an engine (Replica.Enter) all of
+// the engine's. The protocol version of package peer covers everything that nodes exchange. So a
+// change to a format also raises the version of each format that contains it.
+//
 // # Digest
 //
 // The digest covers the payload's hash, so an entry can be verified without its payload.

@@ -26,9 +26,7 @@ func (p Prepare) Encode() []byte {
 // ErrInvalid.
 func DecodePrepare(b []byte) (Prepare, error) {
 	r := &reader{b: b}
-	if v := r.u8(); v != prepareVersion {
-		r.fail("prepare of version %d, want %d", v, prepareVersion)
-	}
+	r.version(prepareVersion)
 	raw := r.bytes()
 	p := Prepare{Signatures: decodeSignatures(r), At: LSN(r.u64())}
 	err := r.end()

@@ -56,9 +56,7 @@ func (r Recovery) Encode() []byte {
 // ErrInvalid.
 func DecodeRecovery(b []byte) (Recovery, error) {
 	r := &reader{b: b}
-	if v := r.u8(); v != recoveryVersion {
-		r.fail("recovery of version %d, want %d", v, recoveryVersion)
-	}
+	r.version(recoveryVersion)
 	c := Recovery{
 		NetworkID: NetworkID(r.digest()),
 		Epoch:     Epoch(r.u64()),

@@ -496,10 +496,8 @@ func TestReadCut(t *testing.T) {
 	good := readFile(t, fs, plan.File)
 	read := func(b []byte) error { return ReadCut(bytes.NewReader(b), func(Entry) error { return nil }) }
 	require.NoError(t, read(good))
-	for i := range good {
-		bad := bytes.Clone(good)
-		bad[i] ^= 1
-		require.ErrorIs(t, read(bad), ErrCorrupt, "byte %d", i)
+	for i := range len(good) - 1 { // the first byte is the version
+		require.ErrorIs(t, read(setByte(bytes.Clone(good), i+1, good[i+1]^1)), ErrCorrupt, "byte %d", i+1)
 		require.ErrorIs(t, read(good[:i]), ErrCorrupt, "%d bytes", i)
 	}
 	require.ErrorIs(t, read(append(good, 0)), ErrCorrupt)

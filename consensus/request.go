@@ -51,9 +51,7 @@ func DecodeRequest(b []byte) (Request, error) {
 }
 
 func decodeRequest(r *reader) (q Request) {
-	if v := r.u8(); v != requestVersion {
-		r.fail("request of version %d, want %d", v, requestVersion)
-	}
+	r.version(requestVersion)
 	q.NetworkID = NetworkID(r.digest())
 	q.Epoch = Epoch(r.u64())
 	q.NotAfter = LSN(r.u64())

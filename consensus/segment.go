@@ -50,9 +50,7 @@ func (s Segment) Encode() []byte {
 // DecodeSegment is the strict inverse of Encode. The error is ErrInvalid.
 func DecodeSegment(b []byte) (Segment, error) {
 	r := &reader{b: b}
-	if v := r.u8(); v != segmentVersion {
-		r.fail("segment of version %d, want %d", v, segmentVersion)
-	}
+	r.version(segmentVersion)
 	s := Segment{
 		Network:       NetworkID(r.digest()),
 		Epoch:         Epoch(r.u64()),

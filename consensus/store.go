@@ -160,8 +160,8 @@ type mark struct {
 }
 
 // OpenStore opens the log in the directory, or creates it. ErrLocked if the directory is already
-// open, ErrWrongNetwork if the log is another network's, ErrCorrupt if the stored data is
-// inconsistent.
+// open, ErrVersion if the log has another format, ErrWrongNetwork if it is another network's,
+// ErrCorrupt if the stored data is inconsistent.
 func OpenStore(ctx context.Context, opts StoreOptions) (*Store, error) {
 	opts.ensureDefaults()
 	if err := opts.validate(); err != nil {
@@ -177,17 +177,33 @@ func OpenStore(ctx context.Context, opts StoreOptions) (*Store, error) {
 	return s, nil
 }
 
-func (s *Store) open() error {
-	db, err := pebble.Open(s.opts.Dir, s.pebbleOptions())
-	if err != nil {
-		return openError(err)
+func (s *Store) open() (err error) {
+	if err := s.openDB(); err != nil {
+		return err
 	}
-	s.db = db
 	if s.synced, err = OpenSyncMarker(s.opts.FS, s.opts.FS.PathJoin(s.opts.Dir, syncMarkerName)); err != nil {
-		return errors.Join(err, db.Close())
+		return errors.Join(err, s.db.Close())
 	}
 	if err := s.load(); err != nil {
-		return errors.Join(err, s.synced.Close(), db.Close())
+		return errors.Join(err, s.synced.Close(), s.db.Close())
+	}
+	return nil
+}
+
+// openDB opens pebble, unless the log has another version. It looks at the version in read-only mode
+// first, because pebble rewrites files when it opens them for writing, and may raise their format.
+// Other errors of that look are ignored: they come again, or the directory is new.
+func (s *Store) openDB() (err error) {
+	readOnly := s.pebbleOptions()
+	readOnly.ReadOnly = true
+	if s.db, err = pebble.Open(s.opts.Dir, readOnly); err == nil {
+		_, err = s.loadFormat()
+		if err = errors.Join(err, s.db.Close()); errors.Is(err, ErrVersion) {
+			return err
+		}
+	}
+	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); err != nil {
+		return openError(err)
 	}
 	return nil
 }
@@ -364,9 +380,7 @@ const (
 
 func decodeMark(b []byte) (mark, error) {
 	r := &reader{b: b}
-	if v := r.u8(); v != markVersion {
-		r.fail("mark of version %d, want %d", v, markVersion)
-	}
+	r.version(markVersion)
 	m := mark{applied: r.u64(), next: LSN(r.u64()), unixMilli: r.u64(), digest: r.digest()}
 	flags := r.u8()
 	if flags&^(markSealed|markBased|markObserved) != 0 {
@@ -424,12 +438,9 @@ func (s *Store) load() error {
 
 func (s *Store) create() error {
 	seg := genesisSegment(s.opts.NetworkID, s.opts.Genesis)
-	format := &writer{b: []byte{storeVersion}}
-	format.fixed(s.opts.NetworkID[:])
-	format.u64(uint64(s.opts.Window))
 	err := s.write(true, func(b *pebble.Batch) error {
 		return errors.Join(
-			b.Set([]byte{keyFormat}, format.b, nil),
+			b.Set([]byte{keyFormat}, s.format(), nil),
 			b.Set(key(keySegment, seg.Epoch), seg.Encode(), nil),
 			b.Set(key(keyApplied, seg.Epoch), firstMark(seg).encode(), nil))
 	})
@@ -439,6 +450,11 @@ func (s *Store) create() error {
 	// Pebble raises the format of a new database only after it has begun the write-ahead log, which
 	// therefore lacks the synced offsets. Flush begins another.
 	return s.db.Flush()
+}
+
+// format returns the value of keyFormat.
+func (s *Store) format() []byte {
+	return binary.BigEndian.AppendUint64(append([]byte{storeVersion}, s.opts.NetworkID[:]...), uint64(s.opts.Window))
 }
 
 // loadFormat reports whether the directory holds a log. It fails if the log has another version,
@@ -462,12 +478,11 @@ func (s *Store) loadFormat() (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if len(v) == 0 || v[0] != storeVersion {
-		return false, fmt.Errorf("log format %x is not known to this ledgerd, which reads %d", v[:min(1, len(v))], storeVersion)
-	}
-	r := &reader{b: v[1:]}
-	network, window := NetworkID(r.digest()), r.u64()
+	r := &reader{b: v}
+	version, network, window := r.u8(), NetworkID(r.digest()), r.u64()
 	switch {
+	case len(v) > 0 && version != storeVersion:
+		return false, CheckVersion("the format of the log", uint32(version), storeVersion)
 	case r.end() != nil:
 		return false, fmt.Errorf("%w: format record: %v", ErrCorrupt, r.err)
 	case network != s.opts.NetworkID:

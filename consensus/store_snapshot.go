@@ -90,12 +90,10 @@ func (s LogState) Encode() []byte {
 }
 
 // DecodeLogState is the strict inverse of Encode. It does not verify the content: see Verify. The
-// error is ErrInvalid.
+// error is ErrInvalid, and also ErrVersion if the state has another format.
 func DecodeLogState(b []byte) (LogState, error) {
 	r := &reader{b: b}
-	if v := r.u8(); v != logStateVersion {
-		r.fail("log state of version %d, want %d", v, logStateVersion)
-	}
+	r.version(logStateVersion)
 	s := LogState{Network: NetworkID(r.digest())}
 	window := r.u64()
 	s.Window, s.LSN, s.UnixMilli = int(window), LSN(r.u64()), r.u64()
@@ -395,8 +393,8 @@ func restoreStore(ctx context.Context, opts StoreOptions, state LogState, kept r
 		return fmt.Errorf("restore log store %s: %w", opts.Dir, err)
 	}
 	s := &Store{opts: opts}
-	if s.db, err = pebble.Open(opts.Dir, s.pebbleOptions()); err != nil {
-		return fmt.Errorf("restore log store %s: %w", opts.Dir, openError(err))
+	if err = s.openDB(); err != nil {
+		return fmt.Errorf("restore log store %s: %w", opts.Dir, err)
 	}
 	if err = s.restore(state, kept); err != nil {
 		return errors.Join(fmt.Errorf("restore log store %s: %w", opts.Dir, err), s.db.Close())
@@ -437,13 +435,10 @@ func (s *Store) restore(state LogState, kept retainedState) error {
 
 // setStart writes everything but the record keys.
 func (s *Store) setStart(b *pebble.Batch, state LogState) error {
-	format := &writer{b: []byte{storeVersion}}
-	format.fixed(s.opts.NetworkID[:])
-	format.u64(uint64(s.opts.Window))
 	point, digest := &writer{}, state.Digest()
 	point.u64(uint64(state.LSN))
 	point.fixed(digest[:])
-	errs := []error{b.Set([]byte{keyFormat}, format.b, nil), b.Set([]byte{keyTrim}, point.b, nil)}
+	errs := []error{b.Set([]byte{keyFormat}, s.format(), nil), b.Set([]byte{keyTrim}, point.b, nil)}
 	for i, seg := range state.Segments {
 		m := state.mark()
 		if i < len(state.Ends) {

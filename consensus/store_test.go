@@ -137,10 +137,6 @@ func TestStoreForeignDirectory(t *testing.T) {
 	change(t, fs, func(db *pebble.DB) { require.NoError(t, db.Set([]byte("x"), nil, pebble.Sync)) })
 	_, err := OpenStore(context.Background(), storeOptions(fs))
 	require.ErrorIs(t, err, ErrCorrupt)
-	fs = vfs.NewMem()
-	change(t, fs, func(db *pebble.DB) { require.NoError(t, db.Set([]byte{keyFormat}, []byte{9}, pebble.Sync)) })
-	_, err = OpenStore(context.Background(), storeOptions(fs))
-	require.ErrorContains(t, err, "format 09")
 }
 
 // change opens the database of a closed store.

@@ -88,22 +88,30 @@ type position struct {
 	meta      []byte
 }
 
-const clockOffset = 8 + 8 + sha256.Size // in an encoded position
+const (
+	// version is the first byte of an encoded position. It covers the store and the snapshots, but
+	// not the content of the pairs (AppKind.Format).
+	version     = 1
+	clockOffset = 1 + 8 + 8 + sha256.Size // in an encoded position
+)
 
 func (p *position) encode() []byte {
 	clock, _ := p.clock.MarshalBinary() // never fails
 	b := make([]byte, 0, clockOffset+len(clock)+len(p.meta))
-	b = binary.BigEndian.AppendUint64(b, uint64(p.applied))
+	b = binary.BigEndian.AppendUint64(append(b, version), uint64(p.applied))
 	b = binary.BigEndian.AppendUint64(b, uint64(p.anchor))
 	return append(append(append(b, p.logDigest[:]...), clock...), p.meta...)
 }
 
 func (p *position) decode(b []byte) error {
+	if len(b) > 0 && b[0] != version {
+		return consensus.CheckVersion("the format of the state", uint32(b[0]), version)
+	}
 	if len(b) < clockOffset+view.ClockBytes {
 		return fmt.Errorf("%w: a position of %d bytes", consensus.ErrCorrupt, len(b))
 	}
-	p.applied, p.anchor = consensus.LSN(binary.BigEndian.Uint64(b)), consensus.LSN(binary.BigEndian.Uint64(b[8:]))
-	p.logDigest, p.meta = consensus.Digest(b[16:]), slices.Clone(b[clockOffset+view.ClockBytes:])
+	p.applied, p.anchor = consensus.LSN(binary.BigEndian.Uint64(b[1:])), consensus.LSN(binary.BigEndian.Uint64(b[9:]))
+	p.logDigest, p.meta = consensus.Digest(b[17:]), slices.Clone(b[clockOffset+view.ClockBytes:])
 	return p.clock.UnmarshalBinary(b[clockOffset:][:view.ClockBytes])
 }
 

@@ -79,7 +79,11 @@ func TestRestore(t *testing.T) {
 	}
 	for i := range good {
 		require.ErrorIs(t, restore(good[:i]), consensus.ErrCorrupt, "cut at %d", i)
-		require.ErrorIs(t, restore(flip(i)), consensus.ErrCorrupt, "flipped at %d", i)
+		want := consensus.ErrCorrupt
+		if i == 4 { // the first byte of the position
+			want = consensus.ErrVersion
+		}
+		require.ErrorIs(t, restore(flip(i)), want, "flipped at %d", i)
 		require.Equal(t, before, digest(t, w))
 	}
 	at := func(text string) int { return bytes.Index(good, []byte(text)) }

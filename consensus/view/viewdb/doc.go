@@ -17,7 +17,8 @@
 //
 // Numbers are big-endian. Pebble has these keys:
 //
-//	'a'       position: applied 8 | anchor 8 | the log's digest 32 | view.Clock 40 | metadata
+//	'a'       position: version = 1 | applied 8 | anchor 8 | the log's digest 32 | view.Clock 40
+//	          | metadata
 //	'f'       fingerprint of the pairs, a view.SetHash; absent with Options.NewImage
 //	'p' key   value
 //

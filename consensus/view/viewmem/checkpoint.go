@@ -17,6 +17,9 @@ import (
 	"ledgerd/consensus/view"
 )
 
+// version is the first byte of a checkpoint. AppKind.Format covers only what the machine saves.
+const version = 1
+
 func (a *app[M]) path() string { return a.env.FS.PathJoin(a.env.Dir, "checkpoint") }
 
 // open loads the checkpoint, if there is one.
@@ -55,21 +58,24 @@ func (a *app[M]) load(r io.Reader) (machine M, at position, b []byte, err error)
 	if b, err = io.ReadAll(r); err != nil {
 		return machine, at, nil, err
 	}
+	if len(b) > 0 && b[0] != version {
+		return machine, at, nil, consensus.CheckVersion("the format of the checkpoint", uint32(b[0]), version)
+	}
 	end := len(b) - sha256.Size
-	if end < binary.Size(at) || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
+	if end <= binary.Size(at) || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
 		return machine, at, nil, fmt.Errorf("%w: the state does not match its hash", consensus.ErrCorrupt)
 	}
-	in, machine := bytes.NewReader(b[:end]), a.create(a.env)
+	in, machine := bytes.NewReader(b[1:end]), a.create(a.env)
 	err = errors.Join(binary.Read(in, binary.BigEndian, &at), machine.Load(in))
 	return machine, at, b, err
 }
 
 // save returns a checkpoint and its position.
 func (a *app[M]) save() (b []byte, at position, err error) {
-	var out bytes.Buffer
+	out := bytes.NewBuffer([]byte{version})
 	err = a.use(func() error {
 		at = a.mu.at
-		return errors.Join(binary.Write(&out, binary.BigEndian, at), a.mu.machine.Save(&out))
+		return errors.Join(binary.Write(out, binary.BigEndian, at), a.mu.machine.Save(out))
 	})
 	if err != nil {
 		return nil, at, fmt.Errorf("save the machine: %w", err)

@@ -20,5 +20,6 @@
 //
 // The file "checkpoint" and a snapshot have the same bytes. Numbers are big-endian.
 //
-//	applied 8 | anchor 8 | the log's digest 32 | digest 32 | what Save wrote | SHA-256 of all bytes before
+//	version = 1 | applied 8 | anchor 8 | the log's digest 32 | digest 32 | what Save wrote
+//	| SHA-256 of all bytes before
 package viewmem

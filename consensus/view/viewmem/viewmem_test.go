@@ -171,4 +171,8 @@ func TestDamagedCheckpoint(t *testing.T) {
 	require.NoError(t, err)
 	_, err = kind().Open(env)
 	require.ErrorIs(t, err, consensus.ErrCorrupt)
+	_, err = f.WriteAt([]byte{9}, 0)
+	require.NoError(t, err)
+	_, err = kind().Open(env)
+	require.ErrorIs(t, err, consensus.ErrVersion)
 }
