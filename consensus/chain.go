@@ -283,11 +283,14 @@ func (v *VirtualLog) ask(ctx context.Context, seg Segment) {
 }
 
 // askOne asks peers whether a segment has ended. If a recovery ended it, askOne accepts the
-// recovery or halts the node.
+// recovery or halts the node. It also halts a node that the members refuse for its version.
 func (v *VirtualLog) askOne(ctx context.Context, seg Segment) (ended bool, err error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	told, err := v.opts.Peers.SegmentEnds(asking, seg)
+	if errors.Is(err, ErrVersion) && int(seg.Epoch) == len(v.store.Segments()) { // not for former members
+		v.halt(err)
+	}
 	if err != nil {
 		return false, err
 	}

@@ -11,7 +11,8 @@ type Peers interface {
 	// SegmentEnds asks the members of seg and all other known nodes how seg has ended. It returns
 	// at most one Seal and one recovery, that with the highest count, both verified
 	// (SegmentEnd.Verify). The result is empty if no node that answered knows an end. It is an
-	// error if no node answered.
+	// error if no node answered. Only if a quorum of seg's members has another version is the error
+	// an ErrVersion; this node then stops.
 	SegmentEnds(ctx context.Context, seg Segment) ([]SegmentEnd, error)
 	// Begun calls VirtualLog.Begun on a member of seg: its statement that the segment has begun.
 	Begun(ctx context.Context, m Member, seg Segment) (Begun, error)

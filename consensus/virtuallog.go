@@ -53,9 +53,9 @@ type Options struct {
 	// member again. The text is added to the reason. nil: no text.
 	Remedy func(Segment, Member) string
 	// OnHalt is called once when this node must stop: its history contradicts the members'
-	// (ErrDiverged), a recovery has excluded some of its entries (ErrCutOff), or its engine has
-	// failed (ErrEngineFailed). The process should then end. If it does not, all calls return the
-	// error.
+	// (ErrDiverged), a recovery has excluded some of its entries (ErrCutOff), a quorum of the
+	// members has another version (ErrVersion), or its engine has failed (ErrEngineFailed). The
+	// process should then end. If it does not, all calls return the error.
 	OnHalt func(error)
 
 	// Reserve is how many bytes must stay free on the disk of Dir. With less free space, Append

@@ -2,6 +2,7 @@ package consensus_test
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"strings"
@@ -217,6 +218,23 @@ func TestOpenErrors(t *testing.T) {
 	_, err = consensus.Open(context.Background(), consensus.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}})
 	require.ErrorIs(t, err, consensus.ErrInvalid)
 	require.ErrorContains(t, err, `"none"`)
+
+	opts := consensus.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}}
+	opts.Application.CanPlay = func(chain []consensus.Segment) error { return consensus.CheckVersion(chain[0].Spec.Engine, 1, 2) }
+	_, err = consensus.Open(context.Background(), opts)
+	require.ErrorIs(t, err, consensus.ErrVersion, "before the engine is opened")
+
+	opts.Application.CanPlay, opts.Self = nil, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	opts.Genesis.Members = []consensus.Member{{ID: 1, NodeKey: opts.Self.Public().(ed25519.PublicKey)}}
+	opts.Peers, opts.Observe = refusing{}, local.Engine(local.Options{})
+	_, err = consensus.Open(context.Background(), opts)
+	require.ErrorIs(t, err, consensus.ErrVersion, "the members refuse the node")
+}
+
+type refusing struct{ consensus.Peers }
+
+func (refusing) SegmentEnds(context.Context, consensus.Segment) ([]consensus.SegmentEnd, error) {
+	return nil, consensus.ErrVersion
 }
 
 // Example appends two records to a log in memory and reads them back.

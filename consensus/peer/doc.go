@@ -35,6 +35,9 @@
 //
 //	the key        TLS 1.3's CertificateVerify proves it. A dialler accepts only the key of the
 //	               member that it dials, a listener only keys that the Roster knows.
+//	the version    Both certificates have the protocol version as their subject's serial number.
+//	               Nodes of different versions refuse each other, and log both versions once. A
+//	               node stops only if a quorum of the members refuses it (Peers.SegmentEnds).
 //	the network    Both certificates contain it, and the dialler asks for it, in a name:
 //	               <key>.<network id>.ledgerd, in base32.
 //	TLS            1.3, without session tickets: each connection proves its key anew.

@@ -10,11 +10,21 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"strconv"
 	"strings"
 	"time"
 
 	"ledgerd/consensus"
 )
+
+// protocolVersion covers everything that nodes exchange, also the frames and proofs of the engines.
+// Nodes of different versions refuse each other. To say why, all versions must share the handshake:
+// the names of the protocols, and the version's place in the greeting and in the certificate.
+const protocolVersion = 2
+
+// A versionError says that a peer has another protocol version. It hides its consensus.ErrVersion,
+// which would stop this node: the word of one peer is no reason for that.
+type versionError struct{ error }
 
 // base32 fits 32 bytes into the 63 characters of a DNS label; hexadecimal does not.
 var label = base32.StdEncoding.WithPadding(base32.NoPadding)
@@ -28,11 +38,11 @@ func serverName(network consensus.NetworkID, key publicKey) string {
 
 // newCertificate makes the certificate that carries a node key through TLS. It is self-signed and
 // does not expire, because the key is pinned and the Roster says how long it is valid.
-func newCertificate(network consensus.NetworkID, key ed25519.PrivateKey) (tls.Certificate, error) {
+func newCertificate(network consensus.NetworkID, key ed25519.PrivateKey, version uint32) (tls.Certificate, error) {
 	public := publicKey(key.Public().(ed25519.PublicKey))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1),
-		Subject:      pkix.Name{CommonName: "ledgerd"},
+		Subject:      pkix.Name{CommonName: "ledgerd", SerialNumber: fmt.Sprint(version)},
 		DNSNames:     []string{serverName(network, public)},
 		NotBefore:    time.Unix(0, 0),
 		// "No well-defined expiration date" (RFC 5280 §4.1.2.5).
@@ -48,9 +58,10 @@ func newCertificate(network consensus.NetworkID, key ed25519.PrivateKey) (tls.Ce
 }
 
 // peerKey returns the other side's key after a handshake. TLS 1.3's CertificateVerify message
-// proves it, by a signature over the whole handshake. The certificate must also name this network
-// and be within its dates. Its own signature and issuer are ignored.
-func peerKey(network consensus.NetworkID, state tls.ConnectionState) (publicKey, error) {
+// proves it, by a signature over the whole handshake. The certificate must also name this version
+// and network, and be within its dates. Its own signature and issuer are ignored. A versionError
+// comes with the key.
+func (n *Node) peerKey(state tls.ConnectionState) (publicKey, error) {
 	if p := state.NegotiatedProtocol; state.Version != tls.VersionTLS13 || p != "h2" && p != streamProtocol {
 		return publicKey{}, fmt.Errorf("speaks %s and %q, want TLS 1.3 and h2 or %s", tls.VersionName(state.Version), p, streamProtocol)
 	}
@@ -66,7 +77,12 @@ func peerKey(network consensus.NetworkID, state tls.ConnectionState) (publicKey,
 	if !ok {
 		return publicKey{}, errors.New("has a malformed key")
 	}
-	if err := cert.VerifyHostname(serverName(network, key)); err != nil {
+	// Before the network, whose id may depend on the version.
+	version, _ := strconv.ParseUint(cert.Subject.SerialNumber, 10, 32) // 0 if there is none
+	if err := consensus.CheckVersion("the peer's protocol", uint32(version), n.opts.version); err != nil {
+		return key, versionError{err}
+	}
+	if err := cert.VerifyHostname(serverName(n.opts.Network, key)); err != nil {
 		return publicKey{}, fmt.Errorf("certificate of another network or key: %w", err)
 	}
 	if now := time.Now(); now.Before(cert.NotBefore) || now.After(cert.NotAfter) {

@@ -58,6 +58,8 @@ type Options struct {
 
 	Logger     *slog.Logger          // nil: discards
 	Registerer prometheus.Registerer // nil: no metrics; nodes may share one
+
+	version uint32 // default protocolVersion; only tests set it
 }
 
 // ensureDefaults fills in what is zero.
@@ -71,6 +73,7 @@ func (o *Options) ensureDefaults() {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+	o.version = cmp.Or(o.version, protocolVersion)
 	o.MaxFrameBytes = cmp.Or(o.MaxFrameBytes, 8<<20)
 	o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 64<<20)
 	o.MaxQueueAge = cmp.Or(o.MaxQueueAge, 2*time.Second)
@@ -151,7 +154,8 @@ type Node struct {
 	log       slot[Log]            // served by the log service
 	snapshots slot[SnapshotSource] // served by the log service
 
-	warned atomic.Int64 // Unix nanoseconds of the last warning about a stranger
+	warned       atomic.Int64 // Unix nanoseconds of the last warning about a stranger
+	otherVersion sync.Map     // has the keys of the peers whose other version was logged
 
 	mu struct {
 		sync.RWMutex
@@ -176,7 +180,7 @@ func Listen(opts Options) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers: %w", err)
 	}
-	cert, err := newCertificate(opts.Network, opts.Key)
+	cert, err := newCertificate(opts.Network, opts.Key, opts.version)
 	if err != nil {
 		return nil, fmt.Errorf("listen for peers: %w", err)
 	}
@@ -274,7 +278,8 @@ func (n *Node) newServer() *http.Server {
 }
 
 // serverTLS refuses strangers in the handshake. It checks first whether the dialler wanted this
-// node, before it looks at any key.
+// node, before it looks at any key. A dialler of another version gets as far as the certificates,
+// so that both sides learn the reason.
 func (n *Node) serverTLS() *tls.Config {
 	base := &tls.Config{
 		MinVersion:             tls.VersionTLS13,
@@ -291,16 +296,21 @@ func (n *Node) serverTLS() *tls.Config {
 		if !ok {
 			panic(fmt.Sprintf("peer: handshake on a %T", hello.Conn))
 		}
-		if key, ok := n.greeter(hello); ok {
-			c.visit.Greeted(key)
-		}
+		otherVersion := n.readGreeting(c, hello)
+		var misdirected error
 		if hello.ServerName != n.name {
-			return nil, n.refuse(c, fmt.Errorf("asks for another node or network: %.80q", hello.ServerName))
+			misdirected = fmt.Errorf("asks for another node or network: %.80q", hello.ServerName)
+			if !otherVersion {
+				return nil, n.refuse(c, misdirected)
+			}
 		}
 		own := base.Clone()
 		own.VerifyConnection = func(state tls.ConnectionState) error {
-			key, err := peerKey(n.opts.Network, state)
-			if err == nil {
+			key, err := n.peerKey(state)
+			if errors.As(err, new(versionError)) && !n.opts.Roster.Rights(key[:]).stranger() {
+				return n.refuseVersion(key, c, err)
+			}
+			if err = cmp.Or(err, misdirected); err == nil {
 				err = n.admit(c, key)
 			}
 			if err != nil {
@@ -314,21 +324,25 @@ func (n *Node) serverTLS() *tls.Config {
 }
 
 // greetingPrefix begins the name of a protocol that a dialler offers besides the one that it wants.
-// The rest of the name is its greeting (package gate). The first message of TLS has no other place
-// for a client's own data.
-const greetingPrefix = "ledgerd-greeting/1:"
+// The rest of the name is its protocol version, a colon, and its greeting (package gate). The first
+// message of TLS has no other place for a client's own data.
+const greetingPrefix = "ledgerd-greeting/"
 
-// greeter returns the known node that greets in the first message of TLS, or false. A connection
-// without a greeting is served too, but until its handshake has ended it makes way for others.
-func (n *Node) greeter(hello *tls.ClientHelloInfo) (ed25519.PublicKey, bool) {
+// readGreeting tells the gate which known node greets in the first message of TLS, and reports
+// whether the greeting has another version. A connection without a greeting is served too, but until
+// its handshake has ended it makes way for others.
+func (n *Node) readGreeting(c *conn, hello *tls.ClientHelloInfo) (otherVersion bool) {
 	for _, protocol := range hello.SupportedProtos {
-		if greeting, ok := strings.CutPrefix(protocol, greetingPrefix); ok {
-			return gate.Greeter([]byte(greeting), n.opts.Network, n.key[:], func(key ed25519.PublicKey) bool {
-				return !n.opts.Roster.Rights(key).stranger()
-			})
+		if rest, ok := strings.CutPrefix(protocol, greetingPrefix); ok {
+			version, greeting, _ := strings.Cut(rest, ":")
+			known := func(key ed25519.PublicKey) bool { return !n.opts.Roster.Rights(key).stranger() }
+			if key, ok := gate.Greeter([]byte(greeting), n.opts.Network, n.key[:], known); ok {
+				c.visit.Greeted(key)
+			}
+			return version != fmt.Sprint(n.opts.version)
 		}
 	}
-	return nil, false
+	return false
 }
 
 // clientTLS accepts only the node with the key want.
@@ -339,13 +353,13 @@ func (n *Node) clientTLS(want publicKey, protocol string) *tls.Config {
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			return &n.cert, nil
 		},
-		NextProtos:         []string{protocol, greetingPrefix + string(gate.Greet(n.opts.Key, n.opts.Network, want[:]))},
+		NextProtos:         []string{protocol, fmt.Sprintf("%s%d:%s", greetingPrefix, n.opts.version, gate.Greet(n.opts.Key, n.opts.Network, want[:]))},
 		InsecureSkipVerify: true, // VerifyConnection pins the key instead
 
 		DynamicRecordSizingDisabled: true,
 		VerifyConnection: func(state tls.ConnectionState) error {
-			key, err := peerKey(n.opts.Network, state)
-			if err != nil {
+			key, err := n.peerKey(state)
+			if err != nil && !errors.As(err, new(versionError)) { // see dialTLS
 				return fmt.Errorf("peer %w", err)
 			}
 			if key != want {
@@ -383,16 +397,24 @@ func (n *Node) refuse(c *conn, err error) error {
 	return err
 }
 
+// refuseVersion counts a known peer of another version. It logs the peer once, and again only after
+// a dial to the peer has succeeded.
+func (n *Node) refuseVersion(key publicKey, c net.Conn, err error) error {
+	n.metrics.refused.Inc()
+	if _, logged := n.otherVersion.LoadOrStore(key, nil); !logged {
+		n.opts.Logger.Error("peer refused: run the same version on all nodes", "peer", fmt.Sprintf("%x", key), "remote", c.RemoteAddr().String(), "err", err)
+	}
+	return err
+}
+
 // newTransport returns the HTTP transport for connections to one node.
 func (n *Node) newTransport(key publicKey, address func() string, ping, dead time.Duration) *http.Transport {
 	only2 := new(http.Protocols)
 	only2.SetHTTP2(true)
 	t := &http.Transport{
-		TLSClientConfig:     n.clientTLS(key, "h2"),
-		TLSHandshakeTimeout: n.opts.DialTimeout,
-		DisableCompression:  true,
-		Protocols:           only2,
-		IdleConnTimeout:     90 * time.Second,
+		DisableCompression: true,
+		Protocols:          only2,
+		IdleConnTimeout:    90 * time.Second,
 		HTTP2: &http.HTTP2Config{
 			MaxReadFrameSize:              256 << 10,
 			MaxReceiveBufferPerConnection: 3 << 20,
@@ -401,13 +423,39 @@ func (n *Node) newTransport(key publicKey, address func() string, ping, dead tim
 			PingTimeout:                   dead,
 		},
 	}
-	t.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return n.dial(ctx, network, address(), key)
+	t.DialTLSContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		c, err := n.dialTLS(ctx, address(), key, "h2")
+		if err != nil {
+			return nil, err
+		}
+		return c, nil
 	}
 	return t
 }
 
-func (n *Node) dial(ctx context.Context, network, address string, key publicKey) (net.Conn, error) {
+// dialTLS connects to the node with a key. It believes that the node has another version only after
+// the handshake, which proves the key.
+func (n *Node) dialTLS(ctx context.Context, address string, key publicKey, protocol string) (*tls.Conn, error) {
+	raw, err := n.dial(ctx, address, key)
+	if err != nil {
+		return nil, err
+	}
+	c := tls.Client(raw, n.clientTLS(key, protocol))
+	_ = c.SetDeadline(time.Now().Add(n.opts.DialTimeout))
+	if err = c.HandshakeContext(ctx); err == nil {
+		if _, err = n.peerKey(c.ConnectionState()); errors.As(err, new(versionError)) {
+			err = n.refuseVersion(key, c, err)
+		}
+	}
+	if err != nil {
+		_ = raw.Close()
+		return nil, fmt.Errorf("%w: %w", ErrNotServing, err)
+	}
+	n.otherVersion.Delete(key)
+	return c, c.SetDeadline(time.Time{})
+}
+
+func (n *Node) dial(ctx context.Context, address string, key publicKey) (net.Conn, error) {
 	if !n.begin() {
 		return nil, fmt.Errorf("dial peer: %w", consensus.ErrClosed)
 	}
@@ -415,7 +463,7 @@ func (n *Node) dial(ctx context.Context, network, address string, key publicKey)
 	ctx, cancel := context.WithTimeout(ctx, n.opts.DialTimeout)
 	defer cancel()
 	defer until(n.closing, cancel)()
-	raw, err := new(net.Dialer).DialContext(ctx, network, address)
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotServing, err)
 	}
@@ -525,7 +573,7 @@ type sessionKey struct{}
 func (n *Node) guard(next http.Handler) http.Handler {
 	errorWriter := connect.NewErrorWriter()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		key, err := peerKey(n.opts.Network, *r.TLS)
+		key, err := n.peerKey(*r.TLS)
 		if err != nil {
 			panic(fmt.Sprintf("peer: a call on a connection that should not be: %v", err))
 		}

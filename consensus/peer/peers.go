@@ -45,12 +45,14 @@ const (
 // SegmentEnds asks the members of a segment and all known nodes at once how the segment has ended.
 // It ignores ends that fail Options.VerifyEnd. It returns the first Seal and the recovery with the
 // highest count that arrive within the grace after the first end, or until ctx ends. The result is
-// empty if no node that answered knows an end. ErrNotServing if no node answered.
+// empty if no node that answered knows an end. ErrNotServing if no node answered. ErrVersion if
+// no end is known and a quorum of the members has another protocol version.
 func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]consensus.SegmentEnd, error) {
 	asking, enough := context.WithCancel(ctx)
 	defer enough()
 	var mu sync.Mutex
 	answers := 0
+	var refusals []error // of members with another version
 	var seal, recovery *consensus.SegmentEnd
 	var grace *time.Timer
 	defer func() {
@@ -58,8 +60,14 @@ func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]conse
 			grace.Stop()
 		}
 	}()
-	errs := p.client.askAll(asking, p.among(seg.Spec.Members), func(ctx context.Context, _ consensus.Member, log peerpbconnect.LogClient) error {
+	errs := p.client.askAll(asking, p.among(seg.Spec.Members), func(ctx context.Context, m consensus.Member, log peerpbconnect.LogClient) error {
 		resp, err := log.SegmentEnd(ctx, connect.NewRequest(&peerpb.SegmentEndRequest{Epoch: uint64(seg.Epoch)}))
+		var other versionError
+		if _, member := seg.Spec.Member(m.NodeKey); member && errors.As(err, &other) {
+			mu.Lock()
+			defer mu.Unlock()
+			refusals = append(refusals, other.error)
+		}
 		if err != nil {
 			return err
 		}
@@ -92,6 +100,9 @@ func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]conse
 		}
 		return nil
 	})
+	if n := len(refusals); seal == nil && recovery == nil && n > 0 && n >= seg.Spec.Quorum() {
+		return nil, fmt.Errorf("%d of the %d members of epoch %d refuse this node: %w", n, len(seg.Spec.Members), seg.Epoch, refusals[0])
+	}
 	if answers == 0 {
 		return nil, fmt.Errorf("end of epoch %d: %w", seg.Epoch, errors.Join(append(errs, ctx.Err())...))
 	}

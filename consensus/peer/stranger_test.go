@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -8,11 +9,16 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"errors"
+	"fmt"
 	"io"
+	"log/slog"
 	"math/big"
 	"net"
 	"net/http"
+	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -30,7 +36,7 @@ func certificate(t *testing.T, public, signer any, change func(*x509.Certificate
 	t.Helper()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
-		DNSNames: []string{serverName(testNetwork, publicKey(publicOf(1)))},
+		DNSNames: []string{serverName(testNetwork, publicKey(publicOf(1)))}, Subject: pkix.Name{SerialNumber: fmt.Sprint(protocolVersion)},
 	}
 	if change != nil {
 		change(template)
@@ -46,7 +52,7 @@ func TestStrangers(t *testing.T) {
 	c := newCluster(t, 2, nil)
 	target := c.nodes[2]
 	own := func(n uint64, network consensus.NetworkID) tls.Certificate {
-		cert, err := newCertificate(network, testKey(n))
+		cert, err := newCertificate(network, testKey(n), protocolVersion)
 		require.NoError(t, err)
 		return cert
 	}
@@ -114,6 +120,33 @@ func TestStrangers(t *testing.T) {
 	}
 	require.Positive(t, value(target.metrics.refused))
 	require.Zero(t, sessions(target))
+}
+
+// TestOtherVersion: nodes of two versions refuse each other before they compare their networks, and
+// each logs this once. Only a quorum of members makes the refusal an ErrVersion.
+func TestOtherVersion(t *testing.T) {
+	var logs [3]bytes.Buffer
+	c := newCluster(t, 3, func(o *Options) {
+		i := slices.IndexFunc([]uint64{1, 2, 3}, func(id uint64) bool { return o.Key.Equal(testKey(id)) })
+		if o.Logger = slog.New(slog.NewTextHandler(&logs[i], nil)); i == 0 {
+			o.version, o.Network = 99, consensus.NetworkID{9}
+		}
+	})
+	both := fmt.Sprintf("has version %d, and this program has version 99", protocolVersion)
+	c.join(t, 1, c.seg)
+	eventually(t, func() bool { return strings.Contains(c.nodes[1].Reach(c.seg)[1].Err, both) }, "the link's status")
+	eventually(t, func() bool { return value(c.nodes[2].metrics.refused) > 2 }, "refused several times")
+	_, err := c.nodes[1].Peers(c.members).SegmentEnds(t.Context(), c.seg)
+	require.ErrorIs(t, err, consensus.ErrVersion)
+	require.ErrorContains(t, err, both)
+	require.NoError(t, errors.Join(c.nodes[1].Close(), c.nodes[2].Close()))
+	require.Equal(t, 2, strings.Count(logs[0].String(), both), "once for each peer")
+	require.Equal(t, 1, strings.Count(logs[1].String(), "has version 99"))
+
+	c.listen(t, 1, c.members()[0].PeerAddress)
+	_, err = c.nodes[3].Peers(c.members).SegmentEnds(t.Context(), c.seg)
+	require.ErrorContains(t, err, "has version 99")
+	require.NotErrorIs(t, err, consensus.ErrVersion, "one member of three")
 }
 
 // greet says hello in HTTP/2, and waits for its answer: in TLS 1.3 a client is done before the

@@ -86,15 +86,14 @@ func (s *stream) receive(most int) ([]byte, error) {
 
 // openStream connects to a node and returns after its first answer.
 func (n *Node) openStream(ctx context.Context, address string, key publicKey) (*stream, error) {
-	raw, err := n.dial(ctx, "tcp", address, key)
+	c, err := n.dialTLS(ctx, address, key, streamProtocol)
 	if err != nil {
 		return nil, err
 	}
+	s, raw := newStream(c), c.NetConn()
 	defer context.AfterFunc(ctx, func() { _ = raw.Close() })()
-	s := newStream(tls.Client(raw, n.clientTLS(key, streamProtocol)))
 	_ = raw.SetDeadline(time.Now().Add(n.opts.DialTimeout))
-	err = s.HandshakeContext(ctx)
-	if err == nil && s.ConnectionState().NegotiatedProtocol != streamProtocol {
+	if s.ConnectionState().NegotiatedProtocol != streamProtocol {
 		err = errors.New("the peer carries no frames")
 	}
 	if err == nil {
@@ -128,7 +127,7 @@ const maxEndedBytes = 64 << 10
 
 // serveStream receives a peer's frames until either side ends the connection.
 func (n *Node) serveStream(_ *http.Server, c *tls.Conn, _ http.Handler) {
-	key, err := peerKey(n.opts.Network, c.ConnectionState())
+	key, err := n.peerKey(c.ConnectionState())
 	if err != nil {
 		panic(fmt.Sprintf("peer: frames on a connection that should not be: %v", err))
 	}

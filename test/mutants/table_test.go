@@ -482,8 +482,8 @@ var table = []mutant{
 	{
 		id: "peer-1b", bug: "a certificate for another network is accepted",
 		file: "consensus/peer/identity.go",
-		old:  `cert.VerifyHostname(serverName(network, key)); err != nil {`,
-		new:  `cert.VerifyHostname(serverName(network, key)); false {`,
+		old:  `cert.VerifyHostname(serverName(n.opts.Network, key)); err != nil {`,
+		new:  `cert.VerifyHostname(serverName(n.opts.Network, key)); false {`,
 		test: "TestStrangers",
 	},
 	{
