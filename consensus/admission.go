@@ -104,11 +104,11 @@ func (v *VirtualLog) apply(ctx context.Context) {
 	if v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
 		return
 	}
-	disk, is, err := v.store.stands()
-	if err == nil && is == standsNew {
+	disk, is, err := v.store.Disk()
+	if err == nil && is == DiskNew {
 		is, err = v.applyFor(ctx, seg, disk)
 	}
-	if err == nil && is == standsAdmitted {
+	if err == nil && is == DiskAdmitted {
 		err = v.tellOthers(ctx, seg, disk)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -117,7 +117,7 @@ func (v *VirtualLog) apply(ctx context.Context) {
 }
 
 // applyFor asks the other members until enough have stored the disk's name or refused it.
-func (v *VirtualLog) applyFor(ctx context.Context, seg Segment, disk Disk) (standing, error) {
+func (v *VirtualLog) applyFor(ctx context.Context, seg Segment, disk Disk) (DiskState, error) {
 	others, want := v.others(seg), seg.Spec.Witnesses()
 	told := false
 	for pause := minBackoff; ; {
@@ -127,14 +127,14 @@ func (v *VirtualLog) applyFor(ctx context.Context, seg Segment, disk Disk) (stan
 		if got.granted >= want {
 			got = v.askAdmission(ctx, others, want, Admission{Disk: disk, Bind: true})
 		}
-		switch _, is, err := v.store.stands(); {
-		case err != nil || is != standsNew: // the segment has ended, and this node follows the log
+		switch _, is, err := v.store.Disk(); {
+		case err != nil || is != DiskNew: // the segment has ended, and this node follows the log
 			return is, err
 		case got.granted >= want:
-			return standsAdmitted, v.decideDisk(seg, standsAdmitted)
+			return DiskAdmitted, v.decideDisk(seg, DiskAdmitted)
 		case got.refused > seg.Spec.liars():
 			v.logger.Error("the other members know this node with another disk; this one must not vote", "disk", disk, "err", errors.Join(got.errs...))
-			return standsRefused, v.decideDisk(seg, standsRefused)
+			return DiskRefused, v.decideDisk(seg, DiskRefused)
 		}
 		waits := fmt.Sprintf("the disk is new: before it votes, %d of the other members must confirm that they have not seen this node with another one; %d have confirmed it (%s)",
 			want, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
@@ -144,15 +144,15 @@ func (v *VirtualLog) applyFor(ctx context.Context, seg Segment, disk Disk) (stan
 			v.logger.Warn("waiting to be admitted", "segment", seg.Epoch, "err", waits)
 		}
 		if !v.applicant.next(ctx, &pause, maxApplyPause) {
-			return standsNew, ctx.Err()
+			return DiskNew, ctx.Err()
 		}
 	}
 }
 
 // decideDisk stores the result of an application, and reopens the segment's loglet: the engine, if
 // the disk was admitted.
-func (v *VirtualLog) decideDisk(seg Segment, is standing) error {
-	if err := v.store.setStanding(is); err != nil {
+func (v *VirtualLog) decideDisk(seg Segment, is DiskState) error {
+	if err := v.store.SetDiskState(is); err != nil {
 		return err
 	}
 	v.tell(func(in *SwitchInputs) {
@@ -171,7 +171,7 @@ func (v *VirtualLog) tellOthers(ctx context.Context, seg Segment, disk Disk) err
 		got := v.askAdmission(ctx, others, len(others), Admission{Disk: disk, Bind: true})
 		others = slices.DeleteFunc(others, func(m Member) bool { return slices.Contains(got.by, m.ID) })
 		if len(others) == 0 {
-			return v.store.setStanding(standsKnown)
+			return v.store.SetDiskState(DiskKnown)
 		}
 		if len(v.store.Segments()) > 1 || !v.applicant.next(ctx, &pause, maxTellPause) {
 			return nil
@@ -233,12 +233,12 @@ func (v *VirtualLog) openLobby(seg Segment) (Loglet, error) {
 	if seg.Epoch != 1 || v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
 		return nil, nil
 	}
-	switch _, is, err := v.store.stands(); {
+	switch _, is, err := v.store.Disk(); {
 	case err != nil:
 		return nil, err
-	case is == standsRefused:
+	case is == DiskRefused:
 		return nil, fmt.Errorf("%w: the other members have seen this node with another disk; this disk must not vote, because it lacks the node's earlier votes", ErrNotMember)
-	case is != standsNew:
+	case is != DiskNew:
 		return nil, nil
 	}
 	r, err := v.store.Replica(seg.Epoch)

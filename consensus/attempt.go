@@ -41,7 +41,7 @@ type Attempt struct {
 	sealed   time.Time // when this node saw the Seal
 	ordering time.Time // when this node saw the new segment order
 	base     LSN
-	based    bool // a member reports that the new segment orders
+	started  bool // a member reports that the new segment orders
 	result   error
 }
 
@@ -80,9 +80,9 @@ type nextMember struct {
 
 // AttemptOptions of an Attempt. Zero means the default.
 type AttemptOptions struct {
-	Patience time.Duration // how long a quorum may take to get ready. Default 30 s
-	Grace    time.Duration // for the other members, after a quorum is ready. Default 2 s
-	Retry    time.Duration // pause between questions to a member. Default 100 ms
+	Timeout time.Duration // how long a quorum may take to get ready. Default 30 s
+	Grace   time.Duration // for the other members, after a quorum is ready. Default 2 s
+	Retry   time.Duration // pause between questions to a member. Default 100 ms
 
 	// Connect is how long a next member waits for connections to a quorum, before it answers that
 	// it is not ready. After a quorum it waits half of Grace for the other members. Default 5 s.
@@ -94,7 +94,7 @@ type AttemptOptions struct {
 
 // ensureDefaults fills in what is zero.
 func (o *AttemptOptions) ensureDefaults() {
-	o.Patience = cmp.Or(o.Patience, 30*time.Second)
+	o.Timeout = cmp.Or(o.Timeout, 30*time.Second)
 	o.Grace = cmp.Or(o.Grace, 2*time.Second)
 	o.Retry = cmp.Or(o.Retry, 100*time.Millisecond)
 	o.Connect = cmp.Or(o.Connect, 5*time.Second)
@@ -220,7 +220,7 @@ func (a *Attempt) followChain(in AttemptInputs) {
 			m.after = time.Time{}
 		}
 	}
-	if a.stage == Switching && (in.Started || a.based || len(in.Segments) > int(a.request.Epoch)) {
+	if a.stage == Switching && (in.Started || a.started || len(in.Segments) > int(a.request.Epoch)) {
 		a.stage, a.ordering = Completing, in.Now
 	}
 }
@@ -256,7 +256,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 			m.asking, m.after = false, in.Now.Add(a.opts.Retry/4)
 			if s.Err == nil && s.Epoch >= a.request.Epoch {
 				m.over = true
-				a.based = a.based || s.Started || s.Epoch > a.request.Epoch
+				a.started = a.started || s.Started || s.Epoch > a.request.Epoch
 			}
 		}
 	}
@@ -323,7 +323,7 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 		return
 	}
 	a.enough = time.Time{}
-	if possible < want || now.Sub(a.begun) >= a.opts.Patience {
+	if possible < want || now.Sub(a.begun) >= a.opts.Timeout {
 		a.abandon(a.unready())
 	}
 }

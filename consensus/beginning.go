@@ -17,7 +17,7 @@ const (
 )
 
 // watchBeginning reports the last segment if its members have not begun to order within
-// Options.BeginPatience. The switching goroutine calls it.
+// Options.BeginTimeout. The switching goroutine calls it.
 func (v *VirtualLog) watchBeginning(ctx context.Context) {
 	s, now := &v.switching, time.Now()
 	segments := v.store.Segments()
@@ -29,11 +29,11 @@ func (v *VirtualLog) watchBeginning(ctx context.Context) {
 		return
 	case s.begun:
 		return
-	case v.store.based():
+	case v.store.Started():
 		s.begun = true
 		v.reportBeginning(seg, nil)
 		return
-	case now.Sub(s.since) < v.opts.BeginPatience:
+	case now.Sub(s.since) < v.opts.BeginTimeout:
 		return
 	}
 	engine, pause := v.opts.Engines[seg.Spec.Engine], beginningCheck

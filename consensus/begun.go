@@ -79,7 +79,7 @@ func (s *Store) begun(epoch Epoch) (Segment, bool) {
 	if epoch < 1 || int(epoch) > len(s.mu.segments) {
 		return Segment{}, false
 	}
-	return s.mu.segments[epoch-1], s.mu.marks[epoch-1].based
+	return s.mu.segments[epoch-1], s.mu.marks[epoch-1].started
 }
 
 // Begun returns the last epoch whose committed Base this node holds. It may be called after Close.
@@ -87,7 +87,7 @@ func (s *Store) Begun() Epoch {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for i, m := range slices.Backward(s.mu.marks) {
-		if m.based {
+		if m.started {
 			return Epoch(i + 1)
 		}
 	}

@@ -140,7 +140,7 @@
 // entries up to the Seal are verified against its digest when they arrive.
 //
 // The network can still fail between the statements and the new segment's first item. Then the
-// segment does not begin. After Options.BeginPatience, every member and observer reports this, with
+// segment does not begin. After Options.BeginTimeout, every member and observer reports this, with
 // the addresses that cannot be reached. The segment begins as soon as a quorum of its members reach
 // each other. A Recovery abandons it.
 //
@@ -425,7 +425,7 @@
 //	'f'            version = 6 | network id 32 | W 8
 //	's' epoch      segment
 //	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
-//	               | flags 1: 1 sealed, 2 based, 4 observed
+//	               | flags 1: 1 sealed, 2 started, 4 observed
 //	'e' lsn        entry
 //	'j' lsn        payload, if it has at least 1 KiB; the entry then has its hash and the flag 4
 //	'i' lsn        record key 16 | digest 32
@@ -435,7 +435,7 @@
 //	'r'            signed recovery that ends the last segment at an LSN which this node has not
 //	               reached yet; absent if there is none
 //	'd'            name of this disk 16
-//	               | standing 1: 1 new, 2 admitted, 3 known to all members, 4 refused
+//	               | state 1: 1 new, 2 admitted, 3 known to all members, 4 refused
 //	'k' member     name of the disk 16 with which that member takes part in the first segment
 //	'v'            epoch 8: the first in which this disk may begin to vote (Vouch); absent if none
 //	'z' epoch      the segment's end

@@ -321,7 +321,7 @@ type Position struct {
 // Position returns the replica's.
 func (r *Replica) Position() Position {
 	m := r.mark()
-	return Position{Applied: m.applied, Next: m.next, UnixMilli: m.unixMilli, Digest: m.digest, Sealed: m.sealed, Started: m.based, Observed: m.observed}
+	return Position{Applied: m.applied, Next: m.next, UnixMilli: m.unixMilli, Digest: m.digest, Sealed: m.sealed, Started: m.started, Observed: m.observed}
 }
 
 // AnswerSealed returns the results of an append to a sealed segment: the offset if the record is in

@@ -473,7 +473,7 @@ func (w *exWorld) attempt(i, k int) {
 	n, r := &w.nodes[i], w.m.requests[k]
 	w.started[k] = 1
 	chain := w.m.chain(w.sealed[:n.applied])
-	a, err := NewAttempt(AttemptOptions{Patience: 2 * recently, Grace: time.Second, Retry: time.Second}, chain, r.Request, r.sigs, LSN(n.applied), n.now)
+	a, err := NewAttempt(AttemptOptions{Timeout: 2 * recently, Grace: time.Second, Retry: time.Second}, chain, r.Request, r.sigs, LSN(n.applied), n.now)
 	if err == nil {
 		n.attempt, n.request = a, uint8(k)
 		w.stepAttempt(i, AttemptInputs{})

@@ -140,7 +140,7 @@ func (v *VirtualLog) runAttempt(ctx context.Context, a *Attempt, progress func(P
 	event, before := func(*AttemptInputs) {}, Progress{Stage: -1}
 	for {
 		extended := v.store.extended()
-		in := AttemptInputs{Now: time.Now(), Segments: v.store.Segments(), Started: v.store.based()}
+		in := AttemptInputs{Now: time.Now(), Segments: v.store.Segments(), Started: v.store.Started()}
 		event(&in)
 		v.attend(ctx, a, a.Step(in), do)
 		now := a.Progress()

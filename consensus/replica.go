@@ -206,7 +206,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		}
 	}
 	m := mark{
-		applied: b.Applied, next: to.Next, unixMilli: to.UnixMilli, digest: to.Digest, sealed: to.Sealed, based: to.Started || r.seg.Epoch == 1,
+		applied: b.Applied, next: to.Next, unixMilli: to.UnixMilli, digest: to.Digest, sealed: to.Sealed, started: to.Started || r.seg.Epoch == 1,
 		observed: b.Observed || r.mark().observed,
 	}
 	err := s.write(b.Sync || next != nil, func(pb *pebble.Batch) error {
@@ -322,7 +322,7 @@ func (s Segment) Answer(v Verdict) (Offset, error) {
 }
 
 // Started reports whether this node knows that the segment's members have begun to order.
-func (r *Replica) Started() bool { return r.mark().based }
+func (r *Replica) Started() bool { return r.mark().started }
 
 // Tail returns the first offset that this node does not hold.
 func (r *Replica) Tail() (Tail, error) {

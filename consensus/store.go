@@ -156,7 +156,7 @@ type mark struct {
 	digest    Digest
 	sealed    bool
 	observed  bool // some entries did not come from the segment's engine
-	based     bool // the members have ordered the Base; always true in the first segment
+	started   bool // the members have ordered the Base; always true in the first segment
 }
 
 // OpenStore opens the log in the directory, or creates it. ErrLocked if the directory is already
@@ -316,7 +316,7 @@ func (s *Store) failure() error {
 // values.
 const (
 	keyApplied = 'a' // epoch -> mark
-	keyDisk    = 'd' // -> name of the disk, standing
+	keyDisk    = 'd' // -> name of the disk, state
 	keyEntry   = 'e' // lsn -> entry
 	keyFormat  = 'f' // -> version, network id, window
 	keyRecord  = 'i' // lsn -> record key, digest
@@ -362,8 +362,8 @@ func (m mark) encode() []byte {
 	if m.sealed {
 		flags |= markSealed
 	}
-	if m.based {
-		flags |= markBased
+	if m.started {
+		flags |= markStarted
 	}
 	if m.observed {
 		flags |= markObserved
@@ -374,7 +374,7 @@ func (m mark) encode() []byte {
 
 const (
 	markSealed = 1 << iota
-	markBased
+	markStarted
 	markObserved
 )
 
@@ -383,15 +383,15 @@ func decodeMark(b []byte) (mark, error) {
 	r.version(markVersion)
 	m := mark{applied: r.u64(), next: LSN(r.u64()), unixMilli: r.u64(), digest: r.digest()}
 	flags := r.u8()
-	if flags&^(markSealed|markBased|markObserved) != 0 {
+	if flags&^(markSealed|markStarted|markObserved) != 0 {
 		r.fail("mark with the flags %x", flags)
 	}
-	m.sealed, m.based, m.observed = flags&markSealed != 0, flags&markBased != 0, flags&markObserved != 0
+	m.sealed, m.started, m.observed = flags&markSealed != 0, flags&markStarted != 0, flags&markObserved != 0
 	return m, r.end()
 }
 
 func firstMark(seg Segment) mark {
-	return mark{next: seg.Base, unixMilli: seg.BaseUnixMilli, digest: seg.BaseDigest, based: seg.Epoch == 1}
+	return mark{next: seg.Base, unixMilli: seg.BaseUnixMilli, digest: seg.BaseDigest, started: seg.Epoch == 1}
 }
 
 // load creates the log if the directory is new. It reads everything except the entries into memory,
@@ -428,7 +428,7 @@ func (s *Store) load() error {
 		return err
 	}
 	s.apply.seq = newSequencer(s.mu.segments[len(s.mu.segments)-1], sequencerState{
-		Next: head.next, Digest: head.digest, UnixMilli: head.unixMilli, Window: window, Started: head.based, Recovery: lastRecovery(s.mu.segments),
+		Next: head.next, Digest: head.digest, UnixMilli: head.unixMilli, Window: window, Started: head.started, Recovery: lastRecovery(s.mu.segments),
 	})
 	if err := s.checkSynced(head); err != nil {
 		return err
@@ -791,11 +791,11 @@ func (s *Store) lastData() LSN {
 	return s.mu.data
 }
 
-// based reports whether this node knows that the last segment's members have begun to order.
-func (s *Store) based() bool {
+// Started reports whether this node knows that the last segment's members have begun to order.
+func (s *Store) Started() bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.mu.marks[len(s.mu.marks)-1].based
+	return s.mu.marks[len(s.mu.marks)-1].started
 }
 
 // Next returns the first LSN that this node does not hold.

@@ -10,23 +10,24 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// This file stores the state of admission.go: this disk's name and standing, and the name of each
-// other member's disk in the first segment.
+// This file stores the state of the admission of new disks (package virtual):
+// this disk's name and state, and the name of each other member's disk in the first segment.
 
 // A Disk is the random name of a node's log store. After losing its disk, a node has another name.
 type Disk [16]byte
 
 func (d Disk) String() string { return fmt.Sprintf("%x", d[:4]) }
 
-// A standing says how far the admission of a new disk has come.
-type standing byte
+// A DiskState says how far the admission of a new disk has come.
+type DiskState byte
 
+// States of a disk.
 const (
-	standsOutside  standing = iota // not new, as far as is known: it may have been refilled
-	standsNew                      // created by `init`; the others have not confirmed it yet
-	standsAdmitted                 // enough of them have stored this disk's name
-	standsKnown                    // all other members have stored it
-	standsRefused                  // the other members know the node with another disk
+	DiskUnmarked DiskState = iota // not new, as far as is known: it may have been refilled
+	DiskNew                       // created by `init`; the others have not confirmed it yet
+	DiskAdmitted                  // enough of them have stored this disk's name
+	DiskKnown                     // all other members have stored it
+	DiskRefused                   // the other members know the node with another disk
 )
 
 // MarkNew marks, synced, that `init` created this store for a member of the first segment. The
@@ -40,40 +41,40 @@ func (s *Store) MarkNew() error {
 	s.admission.Lock()
 	defer s.admission.Unlock()
 	_, is, err := s.disk()
-	if err != nil || is != standsOutside {
+	if err != nil || is != DiskUnmarked {
 		return err
 	}
 	var d Disk
 	if _, err := rand.Read(d[:]); err != nil {
 		return fmt.Errorf("name the disk: %w", err)
 	}
-	return s.write(true, func(b *pebble.Batch) error { return b.Set([]byte{keyDisk}, append(d[:], byte(standsNew)), nil) })
+	return s.write(true, func(b *pebble.Batch) error { return b.Set([]byte{keyDisk}, append(d[:], byte(DiskNew)), nil) })
 }
 
-// disk returns the store's name and standing.
-func (s *Store) disk() (d Disk, is standing, err error) {
+// disk returns the store's name and state.
+func (s *Store) disk() (d Disk, is DiskState, err error) {
 	v, err := s.get([]byte{keyDisk})
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
-		return d, standsOutside, nil
+		return d, DiskUnmarked, nil
 	case err != nil:
-		return d, standsOutside, openError(err)
-	case len(v) != len(d)+1 || v[len(d)] == byte(standsOutside) || v[len(d)] > byte(standsRefused):
-		return d, standsOutside, fmt.Errorf("%w: name of the disk, %x", ErrCorrupt, v)
+		return d, DiskUnmarked, openError(err)
+	case len(v) != len(d)+1 || v[len(d)] == byte(DiskUnmarked) || v[len(d)] > byte(DiskRefused):
+		return d, DiskUnmarked, fmt.Errorf("%w: name of the disk, %x", ErrCorrupt, v)
 	}
-	return Disk(v[:len(d)]), standing(v[len(d)]), nil
+	return Disk(v[:len(d)]), DiskState(v[len(d)]), nil
 }
 
-// stands returns the disk's name and standing. A new disk that has followed the log before its
-// admission counts as standsOutside.
-func (s *Store) stands() (d Disk, is standing, err error) {
+// Disk returns the disk's name and state. A new disk that has followed the log before its
+// admission counts as DiskUnmarked.
+func (s *Store) Disk() (d Disk, is DiskState, err error) {
 	if err := s.enter(); err != nil {
 		return d, is, err
 	}
 	defer s.leave()
 	d, is, err = s.disk()
-	if err == nil && is == standsNew && !s.untouched() {
-		is = standsOutside
+	if err == nil && is == DiskNew && !s.untouched() {
+		is = DiskUnmarked
 	}
 	return d, is, err
 }
@@ -85,9 +86,9 @@ func (s *Store) untouched() bool {
 	return len(s.mu.segments) == 1 && s.mu.next == 1 && s.mu.pending == nil && !s.mu.marks[0].observed
 }
 
-// setStanding stores, synced, the disk's standing. For standsAdmitted, the same batch vouches for
+// SetDiskState stores, synced, the disk's state. For DiskAdmitted, the same batch vouches for
 // the disk.
-func (s *Store) setStanding(is standing) error {
+func (s *Store) SetDiskState(is DiskState) error {
 	if err := s.enter(); err != nil {
 		return err
 	}
@@ -100,7 +101,7 @@ func (s *Store) setStanding(is standing) error {
 	}
 	return s.write(true, func(b *pebble.Batch) error {
 		errs := []error{b.Set([]byte{keyDisk}, append(d[:], byte(is)), nil)}
-		if is == standsAdmitted {
+		if is == DiskAdmitted {
 			errs = append(errs, b.Set([]byte{keyVouch}, binary.BigEndian.AppendUint64(nil, 1), nil))
 		}
 		return errors.Join(errs...)
@@ -121,7 +122,7 @@ func (s *Store) admit(member uint64, d Disk, bind bool) error {
 	switch _, is, err := s.disk(); {
 	case err != nil:
 		return err
-	case is != standsAdmitted && is != standsKnown && !(is == standsNew && s.untouched()):
+	case is != DiskAdmitted && is != DiskKnown && !(is == DiskNew && s.untouched()):
 		return fmt.Errorf("%w: this disk has not taken part since the beginning", ErrNotMember)
 	}
 	seen, err := s.get(key(keySeen, member))

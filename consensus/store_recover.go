@@ -188,7 +188,7 @@ func (s *Store) final(from Epoch) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for i := int(from) - 1; i < len(s.mu.segments); i++ {
-		if seg := s.mu.segments[i]; seg.Recovery == 0 && s.mu.marks[i].based {
+		if seg := s.mu.segments[i]; seg.Recovery == 0 && s.mu.marks[i].started {
 			return fmt.Errorf("%w: epoch %d was sealed, and epoch %d has begun: its members have committed its Base; if the log has no quorum now, the segment to recover is epoch %d",
 				ErrInvalid, seg.Epoch-1, seg.Epoch, len(s.mu.segments))
 		}
@@ -311,7 +311,7 @@ func (s *Store) adopt(r SignedRecovery, c cutback, data LSN) {
 		}
 	})
 	s.apply.seq = newSequencer(last, sequencerState{
-		Next: c.mark.next, Digest: c.mark.digest, UnixMilli: c.mark.unixMilli, Window: c.window, Started: c.Pending && c.mark.based, Recovery: lastRecovery(s.Segments()),
+		Next: c.mark.next, Digest: c.mark.digest, UnixMilli: c.mark.unixMilli, Window: c.window, Started: c.Pending && c.mark.started, Recovery: lastRecovery(s.Segments()),
 	})
 	s.opts.onTail(c.mark.next)
 }

@@ -240,7 +240,7 @@ func (s LogState) mark() mark {
 	seg := s.Segments[len(s.Segments)-1]
 	m := firstMark(seg)
 	if s.LSN >= seg.Base {
-		m = mark{applied: uint64(s.LSN), next: s.LSN + 1, unixMilli: s.UnixMilli, digest: s.Digest(), based: true}
+		m = mark{applied: uint64(s.LSN), next: s.LSN + 1, unixMilli: s.UnixMilli, digest: s.Digest(), started: true}
 	}
 	return m
 }
@@ -443,7 +443,7 @@ func (s *Store) setStart(b *pebble.Batch, state LogState) error {
 		m := state.mark()
 		if i < len(state.Ends) {
 			next := state.Segments[i+1]
-			m = mark{applied: uint64(next.Base - 1), next: next.Base, unixMilli: next.BaseUnixMilli, digest: next.BaseDigest, sealed: true, based: true}
+			m = mark{applied: uint64(next.Base - 1), next: next.Base, unixMilli: next.BaseUnixMilli, digest: next.BaseDigest, sealed: true, started: true}
 			errs = append(errs, b.Set(key(keySealed, seg.Epoch), state.Ends[i].Encode(), nil))
 		}
 		errs = append(errs, b.Set(key(keySegment, seg.Epoch), seg.Encode(), nil), b.Set(key(keyApplied, seg.Epoch), m.encode(), nil))

@@ -37,10 +37,10 @@ type Options struct {
 	Application Application     // that plays the log
 	Switcher    SwitcherOptions // Open sets its Self and Alone
 	Attempt     AttemptOptions  // of Reconfigure and Prepare
-	// BeginPatience is how long the members of the last segment may take to order their first item.
+	// BeginTimeout is how long the members of the last segment may take to order their first item.
 	// After that, this node reports the segment in Status.Problem, and logs an error each minute.
 	// Default 10 s.
-	BeginPatience time.Duration
+	BeginTimeout time.Duration
 	// RecoveryHint is added to that report. It tells operators how to abandon a segment that does not
 	// begin.
 	RecoveryHint string
@@ -150,7 +150,7 @@ func Open(ctx context.Context, opts Options) (*VirtualLog, error) {
 	if opts.Logger == nil {
 		opts.Logger = slog.New(slog.DiscardHandler)
 	}
-	opts.BeginPatience = cmp.Or(opts.BeginPatience, 10*time.Second)
+	opts.BeginTimeout = cmp.Or(opts.BeginTimeout, 10*time.Second)
 	m, err := newMetrics(opts.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
@@ -440,7 +440,7 @@ func (v *VirtualLog) Status() Status {
 		Tail:      v.store.Next(),
 		Trimmed:   v.store.Trimmed(),
 		Loglet:    loglet.Status(),
-		Started:   v.store.based(),
+		Started:   v.store.Started(),
 		Role:      role.String(),
 		Dissent:   v.claims.dissenters(),
 	}

@@ -107,7 +107,7 @@ func (n *bubbleNode) start() {
 		FS: n.disk.FS, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: n.genesis, Window: n.window, Self: key("node", n.index),
 		Peers: self, Observe: consensus.EngineFunc(self.observe),
 		Engines: map[string]consensus.Engine{Name: n.engine, local.Name: local.Engine(local.Options{})},
-		Attempt: consensus.AttemptOptions{Patience: 10 * time.Second, Grace: 2 * time.Second, Connect: time.Second},
+		Attempt: consensus.AttemptOptions{Timeout: 10 * time.Second, Grace: 2 * time.Second, Connect: time.Second},
 		OnHalt:  func(err error) { n.Errorf("node %d must not go on: %v", n.index, err) },
 		OnFatal: func(err error) { n.Errorf("node %d: %v", n.index, err) },
 		Logger:  n.logger(n.index),

@@ -145,7 +145,7 @@ func (t *town) closePorts(parity int, closed bool) {
 // harness is the suite's. The suite seals with a spec whose members have no keys, so the engine
 // gets the town's members.
 func harness(members int) logtest.Harness {
-	return logtest.Harness{Members: members, Patience: 2 * time.Minute, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
+	return logtest.Harness{Members: members, Timeout: 2 * time.Minute, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
 		t := newTown(tb, members)
 		spec := consensus.Spec{Engine: Name, Faults: consensus.ByzantineFaults}
 		for i := range members {

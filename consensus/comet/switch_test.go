@@ -41,10 +41,10 @@ func openHousehold(ctx context.Context, t *testing.T, members int, change func(o
 		h.engines = append(h.engines, engine)
 		o := consensus.Options{
 			FS: disk, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: h.spec(), Self: key("node", i), Peers: resident{h, i},
-			Engines:       map[string]consensus.Engine{Name: engine},
-			Attempt:       consensus.AttemptOptions{Connect: 2 * time.Second},
-			BeginPatience: 500 * time.Millisecond,
-			RecoveryHint:  "Give it up",
+			Engines:      map[string]consensus.Engine{Name: engine},
+			Attempt:      consensus.AttemptOptions{Connect: 2 * time.Second},
+			BeginTimeout: 500 * time.Millisecond,
+			RecoveryHint: "Give it up",
 		}
 		if change != nil {
 			change(&o)

@@ -79,7 +79,7 @@ func TestPlantedFaults(t *testing.T) {
 // TestForgottenBase: the suite catches an engine that begins a segment without its Base.
 func TestForgottenBase(t *testing.T) {
 	testenv.NotShort(t)
-	h := logtest.Harness{Patience: 2 * time.Second, New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
+	h := logtest.Harness{Timeout: 2 * time.Second, New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
 		engine := local.Engine(local.Options{Now: env.Now})
 		return logtest.Cluster{
 			Spec: consensus.Spec{Engine: local.Name},

@@ -39,9 +39,9 @@ type Harness struct {
 	// New makes the members' network, including the shared transport and keys. The suite calls New
 	// once for each check. New cleans up through tb.Cleanup.
 	New func(tb TB, env Env) Cluster
-	// Patience is how long a check waits for what must come; an engine that never gets there fails
+	// Timeout is how long a check waits for what must come; an engine that never gets there fails
 	// the check instead of hanging it. 0 means 30 s.
-	Patience time.Duration
+	Timeout time.Duration
 	// Switch enables the checks of segment switches for a network of several members. All members
 	// must then order the later segments too. With a single member, these checks always run.
 	Switch bool
@@ -145,7 +145,7 @@ func Run(t *testing.T, h Harness) {
 
 func (h Harness) members() int { return max(1, h.Members) }
 
-func (h Harness) patience() time.Duration { return cmp.Or(h.Patience, 2*time.Minute) }
+func (h Harness) timeout() time.Duration { return cmp.Or(h.Timeout, 2*time.Minute) }
 
 // dir is the log's directory on each member's disk.
 const dir = "node/log"
@@ -181,7 +181,7 @@ type world struct {
 // newDisks makes a world whose members are not open yet.
 func newDisks(tb TB, h Harness, window int) *world {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), h.patience())
+	ctx, cancel := context.WithTimeout(context.Background(), h.timeout())
 	tb.Cleanup(cancel)
 	w := &world{TB: tb, ctx: ctx, h: h, window: window}
 	w.rng = rand.New(rand.NewPCG(1, uint64(len(tb.Name()))))

@@ -475,9 +475,9 @@ func checkUnknownEngine(tb TB, h Harness) {
 	// more time until it was waiting.
 	r := w.record()
 	err := consensus.ErrUnknownFate
-	for patience := 20 * time.Millisecond; errors.Is(err, consensus.ErrUnknownFate); patience *= 2 {
+	for timeout := 20 * time.Millisecond; errors.Is(err, consensus.ErrUnknownFate); timeout *= 2 {
 		require.NoError(tb, w.ctx.Err(), "the fate of an append behind the Seal stays unknown")
-		ctx, cancel := context.WithTimeout(w.ctx, patience)
+		ctx, cancel := context.WithTimeout(w.ctx, timeout)
 		_, err = v.Append(ctx, r)
 		cancel()
 	}

@@ -345,9 +345,9 @@ func (l *loglet) lookNow() {
 	}
 }
 
-// maxPatience is the highest number of checks for which the follower stays with a node that sends
+// maxSilentChecks is the highest number of checks for which the follower stays with a node that sends
 // nothing, while another node is ahead.
-const maxPatience = 32
+const maxSilentChecks = 32
 
 // watch asks the other nodes for their tails, and makes the follower leave a node that sends
 // nothing. If the next node sends nothing either, watch waits twice as long, because the first
@@ -356,14 +356,14 @@ func (l *loglet) watch(ctx context.Context) {
 	t := time.NewTicker(l.opts.CheckInterval)
 	defer t.Stop()
 	last := consensus.LSN(0)
-	for still, patience := 0, 1; ; {
+	for still, limit := 0, 1; ; {
 		next := l.replica.Position().Next
 		if still++; next != last {
-			last, still, patience = next, 0, 1
+			last, still, limit = next, 0, 1
 		}
 		told := l.askAll(ctx)
-		if l.replica.Position().Next == next && l.judge(next, told, still >= patience) {
-			still, patience = 0, min(2*patience, maxPatience)
+		if l.replica.Position().Next == next && l.judge(next, told, still >= limit) {
+			still, limit = 0, min(2*limit, maxSilentChecks)
 		}
 		select {
 		case <-t.C:

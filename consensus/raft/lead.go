@@ -80,8 +80,8 @@ func (d *Driver) fitter() uint64 {
 	return slices.MaxFunc(current, func(a, b uint64) int { return cmp.Compare(progress[a].Match, progress[b].Match) })
 }
 
-// patience is how many campaigns in a row a lagging node leaves to others.
-const patience = 3
+// maxSkipped is how many campaigns in a row a lagging node leaves to others.
+const maxSkipped = 3
 
 // fit reports whether this node may campaign.
 //
@@ -94,7 +94,7 @@ func (d *Driver) fit() bool {
 	if d.install != nil || d.hangs() {
 		return false
 	}
-	if len(d.voters) == 1 || !d.lags() || d.refused >= patience {
+	if len(d.voters) == 1 || !d.lags() || d.refused >= maxSkipped {
 		return true
 	}
 	d.refused++

@@ -125,7 +125,7 @@ func (n *villager) open() error {
 		Self:     n.key,
 		Peers:    n,
 		Switcher: consensus.SwitcherOptions{AskAfter: 200 * time.Millisecond, AskEvery: 200 * time.Millisecond},
-		Attempt:  consensus.AttemptOptions{Grace: v.grace, Patience: 2 * time.Second, Connect: 200 * time.Millisecond},
+		Attempt:  consensus.AttemptOptions{Grace: v.grace, Timeout: 2 * time.Second, Connect: 200 * time.Millisecond},
 		OnFatal:  func(err error) { v.Errorf("node %d: %v", n.id, err) },
 	})
 	if err != nil {

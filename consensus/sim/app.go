@@ -76,7 +76,7 @@ func (a *app) askTail() {
 		return
 	}
 	a.asking = true
-	a.n.tail(patience, func(tail consensus.LSN, err error) {
+	a.n.tail(callTimeout, func(tail consensus.LSN, err error) {
 		a.asking = false
 		if err == nil && tail <= a.applied && a.n.store.Next() == tail {
 			a.reattach(tail - 1)
@@ -144,5 +144,5 @@ func (a *app) fingerprint(lsn consensus.LSN) consensus.Digest {
 	return a.heads[lsn]
 }
 
-// patience is the timeout of an append or a read at a node.
-const patience = 2 * time.Second
+// callTimeout is the timeout of an append or a read at a node.
+const callTimeout = 2 * time.Second

@@ -72,7 +72,7 @@ func (n *node) claim(seg consensus.Segment, member uint64, at consensus.LSN) {
 	record := consensus.SignClaim(n.key, seg, member, at, head).Record()
 	w.stats.Claims++
 	w.check.offered(record.ID)
-	n.append(record, patience, func(lsn consensus.LSN, err error) {
+	n.append(record, callTimeout, func(lsn consensus.LSN, err error) {
 		if err == nil {
 			w.check.acked(n, record.ID, lsn)
 		}

@@ -80,7 +80,7 @@ func (c *client) append() {
 		c.rec = n.store.Sign(n.key, c.rec)
 	}
 	rec := c.rec
-	n.append(rec, c.w.between(patience/4, patience), func(lsn consensus.LSN, err error) {
+	n.append(rec, c.w.between(callTimeout/4, callTimeout), func(lsn consensus.LSN, err error) {
 		switch {
 		case err == nil:
 			c.w.say("client %d: %v is in at lsn %d, says %v", c.id, rec.ID, lsn, n)
@@ -118,7 +118,7 @@ func (c *client) read() {
 	if !n.up || n.missed || n.rotten != 0 {
 		return
 	}
-	n.read(patience, func(tail consensus.LSN, digest consensus.Digest, err error) {
+	n.read(callTimeout, func(tail consensus.LSN, digest consensus.Digest, err error) {
 		if err == nil && n.rotten == 0 {
 			c.w.say("client %d reads up to lsn %d at %v", c.id, tail-1, n)
 			c.w.stats.Reads++

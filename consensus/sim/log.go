@@ -23,8 +23,8 @@ type call struct {
 	end    func(error)
 }
 
-// begin starts a call, which ends by itself after patience.
-func (n *node) begin(patience time.Duration, end func(error)) *call {
+// begin starts a call, which ends by itself after timeout.
+func (n *node) begin(timeout time.Duration, end func(error)) *call {
 	c := &call{n: n, end: end}
 	kept := n.calls[:0]
 	for _, old := range n.calls {
@@ -33,7 +33,7 @@ func (n *node) begin(patience time.Duration, end func(error)) *call {
 		}
 	}
 	n.calls = append(kept, c)
-	n.after(patience, func() {
+	n.after(timeout, func() {
 		if c.over = true; c.cancel != nil {
 			c.cancel()
 		} else {
@@ -71,10 +71,10 @@ func (c *call) again(pause time.Duration, tried link) {
 }
 
 // append does the work of VirtualLog.Append.
-func (n *node) append(r consensus.Record, patience time.Duration, done func(consensus.LSN, error)) {
+func (n *node) append(r consensus.Record, timeout time.Duration, done func(consensus.LSN, error)) {
 	var state consensus.Appending
 	accepts := r.Forwarded && r.Author == 0
-	c := n.begin(patience, func(err error) {
+	c := n.begin(timeout, func(err error) {
 		if errors.Is(err, errCrashed) {
 			done(0, unknown(err)) // the node can report nothing any more
 			return
@@ -120,8 +120,8 @@ func (n *node) append(r consensus.Record, patience time.Duration, done func(cons
 }
 
 // tail does the work of VirtualLog.Tail, with Consistent.
-func (n *node) tail(patience time.Duration, done func(consensus.LSN, error)) {
-	c := n.begin(patience, func(err error) { done(0, err) })
+func (n *node) tail(timeout time.Duration, done func(consensus.LSN, error)) {
+	c := n.begin(timeout, func(err error) { done(0, err) })
 	c.try = func() {
 		l := n.link
 		if l.loglet == nil {
@@ -144,28 +144,28 @@ func (n *node) tail(patience time.Duration, done func(consensus.LSN, error)) {
 	c.try()
 }
 
-// poll waits until ready returns true, for at most patience.
-func (n *node) poll(patience time.Duration, ready func() bool, then func(error)) {
+// poll waits until ready returns true, for at most timeout.
+func (n *node) poll(timeout time.Duration, ready func() bool, then func(error)) {
 	if ready() {
 		then(nil)
 		return
 	}
-	if patience <= 0 {
+	if timeout <= 0 {
 		then(context.DeadlineExceeded)
 		return
 	}
 	pause := n.w.between(5*time.Millisecond, 40*time.Millisecond)
-	n.after(pause, func() { n.poll(patience-pause, ready, then) })
+	n.after(pause, func() { n.poll(timeout-pause, ready, then) })
 }
 
 // read returns a consistent tail, and this node's digest of the log before it.
-func (n *node) read(patience time.Duration, done func(consensus.LSN, consensus.Digest, error)) {
-	n.tail(patience, func(tail consensus.LSN, err error) {
+func (n *node) read(timeout time.Duration, done func(consensus.LSN, consensus.Digest, error)) {
+	n.tail(timeout, func(tail consensus.LSN, err error) {
 		if err != nil {
 			done(0, consensus.Digest{}, err)
 			return
 		}
-		n.poll(patience, func() bool { return n.store.Next() >= tail }, func(err error) {
+		n.poll(timeout, func() bool { return n.store.Next() >= tail }, func(err error) {
 			if err != nil {
 				done(0, consensus.Digest{}, err)
 				return
@@ -280,7 +280,7 @@ func (n *node) vouch(p consensus.Prepare, done func(consensus.Ready, error)) {
 
 // connect finds out which of the next members have prepared the epoch too, and answer. That takes
 // both directions of the network. It repeats the question until they are a quorum.
-func (n *node) connect(next consensus.Segment, patience time.Duration, done func(consensus.MemberSet, error)) {
+func (n *node) connect(next consensus.Segment, timeout time.Duration, done func(consensus.MemberSet, error)) {
 	const round = 200 * time.Millisecond
 	var reach consensus.MemberSet
 	up, left := 0, len(next.Spec.Members)
@@ -295,10 +295,10 @@ func (n *node) connect(next consensus.Segment, patience time.Duration, done func
 		switch {
 		case up >= next.Spec.Quorum():
 			done(reach, nil)
-		case patience <= round:
+		case timeout <= round:
 			done(reach, consensus.ErrUnreachable)
 		default:
-			n.after(n.w.about(5*time.Millisecond), func() { n.connect(next, patience-round, done) })
+			n.after(n.w.about(5*time.Millisecond), func() { n.connect(next, timeout-round, done) })
 		}
 	}
 	for place, m := range next.Spec.Members {
@@ -342,7 +342,7 @@ type attempt struct {
 }
 
 func (n *node) reconfigure(q consensus.Request, signatures []consensus.Signature) {
-	a, err := consensus.NewAttempt(consensus.AttemptOptions{Patience: 3 * time.Second, Grace: 200 * time.Millisecond}, n.store.Segments(), q, signatures, n.applied(), n.mono())
+	a, err := consensus.NewAttempt(consensus.AttemptOptions{Timeout: 3 * time.Second, Grace: 200 * time.Millisecond}, n.store.Segments(), q, signatures, n.applied(), n.mono())
 	n.say("attempts epoch %d with %s: %v", q.Epoch, n.w.operator.names(q.Spec), err)
 	if err != nil {
 		return
@@ -382,7 +382,7 @@ func (t *attempt) step(in consensus.AttemptInputs) {
 	if r := act.Append; r != nil {
 		n.w.operator.sealing(t.request)
 		n.w.check.offered(r.ID)
-		n.append(*r, patience, func(lsn consensus.LSN, err error) {
+		n.append(*r, callTimeout, func(lsn consensus.LSN, err error) {
 			if err == nil {
 				n.w.check.acked(n, r.ID, lsn)
 			}

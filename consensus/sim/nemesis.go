@@ -402,7 +402,7 @@ func (o *operator) forge() {
 	o.w.stats.Forged++
 	record := seal.Record()
 	n.say("is handed a forged seal of kind %d for epoch %d", kind, q.Epoch)
-	n.append(record, patience, func(lsn consensus.LSN, err error) {
+	n.append(record, callTimeout, func(lsn consensus.LSN, err error) {
 		if err == nil {
 			o.w.fail("%v took a forged seal of kind %d at lsn %d", n, kind, lsn)
 		}

@@ -114,12 +114,12 @@ func (o *observer) append(r consensus.Record, done func(consensus.Offset, error)
 		lsn consensus.LSN
 		err error
 	}
-	o.n.call(to, patience, func(reply func(any)) {
+	o.n.call(to, callTimeout, func(reply func(any)) {
 		if !to.orders() {
 			reply(answered{0, errNotOrdering})
 			return
 		}
-		to.append(r, patience, func(lsn consensus.LSN, err error) { reply(answered{lsn, err}) })
+		to.append(r, callTimeout, func(lsn consensus.LSN, err error) { reply(answered{lsn, err}) })
 	}, func(v any, err error) {
 		got, _ := v.(answered)
 		switch err = errors.Join(err, got.err); {
@@ -184,12 +184,12 @@ func (o *observer) tail(done func(consensus.Tail, error)) func() {
 		o.n.after(time.Millisecond, func() { answer(consensus.Tail{}, o.end(errNotOrdering)) })
 		return func() {}
 	}
-	o.n.call(to, patience, func(reply func(any)) {
+	o.n.call(to, callTimeout, func(reply func(any)) {
 		if !to.orders() {
 			reply(consensus.LSN(0))
 			return
 		}
-		to.tail(patience, func(lsn consensus.LSN, _ error) { reply(lsn) })
+		to.tail(callTimeout, func(lsn consensus.LSN, _ error) { reply(lsn) })
 	}, func(v any, err error) {
 		lsn, _ := v.(consensus.LSN)
 		if err == nil && lsn < o.seg.Base {

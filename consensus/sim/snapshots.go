@@ -63,11 +63,11 @@ type handed struct {
 	trimmed bool
 }
 
-// behindPatience is how long a node's next entry must be unavailable, and trimmed on some nodes,
+// rejoinDelay is how long a node's next entry must be unavailable, and trimmed on some nodes,
 // before the node rejoins.
-const behindPatience = time.Second
+const rejoinDelay = time.Second
 
-// watchBehind handles the answer to a request for entries. It rejoins after behindPatience.
+// watchBehind handles the answer to a request for entries. It rejoins after rejoinDelay.
 func (n *node) watchBehind(trimmed, served bool) {
 	switch {
 	case served:
@@ -75,7 +75,7 @@ func (n *node) watchBehind(trimmed, served bool) {
 	case !trimmed:
 	case n.behind == 0:
 		n.behind = n.w.now
-	case n.w.now-n.behind > behindPatience:
+	case n.w.now-n.behind > rejoinDelay:
 		n.behind = 0
 		n.after(0, n.rejoin)
 	}
