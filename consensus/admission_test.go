@@ -20,8 +20,8 @@ func TestWitnesses(t *testing.T) {
 				continue
 			}
 			require.LessOrEqual(t, want, others)
-			require.Greater(t, 2*want-others, s.liars(), "%v, %d members: two sets of %d", faults, n, want)
-			require.LessOrEqual(t, 2*(want-1)-others, s.liars(), "%v, %d members: fewer would do", faults, n)
+			require.Greater(t, 2*want-others, s.MaxByzantine(), "%v, %d members: two sets of %d", faults, n, want)
+			require.LessOrEqual(t, 2*(want-1)-others, s.MaxByzantine(), "%v, %d members: fewer would do", faults, n)
 			require.LessOrEqual(t, want, s.Quorum(), "%v, %d members: a quorum without the new one is enough", faults, n)
 		}
 	}
@@ -33,12 +33,12 @@ func TestAdmit(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openStore(t, fs)
 	first, second := Disk{1}, Disk{2}
-	require.ErrorIs(t, s.admit(2, first, true), ErrNotMember, "nothing says that this disk is new")
+	require.ErrorIs(t, s.Admit(2, first, true), ErrNotMember, "nothing says that this disk is new")
 	require.NoError(t, s.MarkNew())
-	require.NoError(t, s.admit(2, first, false))
-	require.NoError(t, s.admit(2, second, false), "a question binds nobody")
-	require.NoError(t, s.admit(2, second, true))
-	require.NoError(t, s.admit(3, first, true))
+	require.NoError(t, s.Admit(2, first, false))
+	require.NoError(t, s.Admit(2, second, false), "a question binds nobody")
+	require.NoError(t, s.Admit(2, second, true))
+	require.NoError(t, s.Admit(3, first, true))
 	own, is, err := s.Disk()
 	require.NoError(t, err)
 	require.Equal(t, DiskNew, is)
@@ -52,8 +52,8 @@ func TestAdmit(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, own, again, "the same disk")
 	for _, bind := range []bool{false, true} {
-		require.ErrorIs(t, s.admit(2, first, bind), ErrOtherDisk)
-		require.NoError(t, s.admit(2, second, bind))
+		require.ErrorIs(t, s.Admit(2, first, bind), ErrOtherDisk)
+		require.NoError(t, s.Admit(2, second, bind))
 	}
 
 	vouched, err := s.Vouched(1)
@@ -64,7 +64,7 @@ func TestAdmit(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, vouched)
 	apply(t, replicaOf(t, s), items(1, 3))
-	require.NoError(t, s.admit(4, first, true), "a member goes on answering")
+	require.NoError(t, s.Admit(4, first, true), "a member goes on answering")
 }
 
 // TestAdmitAfterFollowing: a new disk that has followed the log does not know who has ordered
@@ -78,5 +78,5 @@ func TestAdmitAfterFollowing(t *testing.T) {
 	_, is, err := s.Disk()
 	require.NoError(t, err)
 	require.Equal(t, DiskUnmarked, is)
-	require.ErrorIs(t, s.admit(2, Disk{1}, true), ErrNotMember)
+	require.ErrorIs(t, s.Admit(2, Disk{1}, true), ErrNotMember)
 }

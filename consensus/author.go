@@ -84,3 +84,5 @@ func (s Segment) verifyAuthor(r Record, valid *signatureCache) error {
 	}
 	return nil
 }
+
+func publicOf(key ed25519.PrivateKey) ed25519.PublicKey { return key.Public().(ed25519.PublicKey) }

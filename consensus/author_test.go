@@ -119,7 +119,7 @@ func TestOwnSignatures(t *testing.T) {
 	c, s := authored()
 	store := &Store{}
 	s.signatures = &store.signatures
-	r := store.accept(s.seg, c.keys[3], Record{App: "app", ID: RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")})
+	r := store.Accept(s.seg, c.keys[3], Record{App: "app", ID: RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")})
 	require.Equal(t, s.seg.Accept(c.keys[3], r), r)
 	r.Signature = make([]byte, len(r.Signature)) // wrong, so verifying it would fail
 	require.ErrorIs(t, s.Next(1, r).Err, ErrInvalid)

@@ -2,13 +2,10 @@ package consensus
 
 import (
 	"bytes"
-	"context"
 	"crypto/ed25519"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
-	"sync"
 )
 
 // This file distinguishes a finished segment from a dead one, by the rules in "Recoveries of
@@ -43,10 +40,10 @@ func DecodeBegun(b []byte) (Begun, error) {
 	return Begun{key: bytes.Clone(b[:ed25519.PublicKeySize]), bytes: [ed25519.SignatureSize]byte(b[ed25519.PublicKeySize:])}, nil
 }
 
-// hasBegun reports whether the statements prove that the members have committed the segment's Base.
+// HasBegun reports whether the statements prove that the members have committed the segment's Base.
 // It takes more signers than may be faulty. So a faulty minority cannot forge the proof, and any
 // quorum can provide it.
-func (s Segment) hasBegun(statements []Begun) bool {
+func (s Segment) HasBegun(statements []Begun) bool {
 	signed := make(map[uint64]bool)
 	for _, b := range statements {
 		if m, ok := s.Spec.Member(b.key); ok && ed25519.Verify(b.key, s.begunMessage(), b.bytes[:]) {
@@ -56,30 +53,15 @@ func (s Segment) hasBegun(statements []Begun) bool {
 	return len(signed) > len(s.Spec.Members)-s.Spec.Quorum()
 }
 
-// Begun returns this node's statement that a segment of its chain has begun. ErrUnwritten if the
-// node does not hold the segment's committed Base.
-func (v *VirtualLog) Begun(_ context.Context, epoch Epoch) (Begun, error) {
-	if err := v.live(); err != nil {
-		return Begun{}, err
-	}
-	if v.opts.Self == nil {
-		return Begun{}, fmt.Errorf("%w: this node has no key", ErrInvalid)
-	}
-	seg, begun := v.store.begun(epoch)
-	if !begun {
-		return Begun{}, fmt.Errorf("epoch %d has not begun, as far as this node knows: %w", epoch, ErrUnwritten)
-	}
-	return signBegun(v.opts.Self, seg), nil
-}
-
-// begun returns a segment of the chain, and whether this node holds its committed Base.
-func (s *Store) begun(epoch Epoch) (Segment, bool) {
+// SignBegun returns this node's statement that a segment of its chain has begun. ErrUnwritten if
+// the node does not hold the segment's committed Base.
+func (s *Store) SignBegun(key ed25519.PrivateKey, epoch Epoch) (Begun, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if epoch < 1 || int(epoch) > len(s.mu.segments) {
-		return Segment{}, false
+	if epoch < 1 || int(epoch) > len(s.mu.segments) || !s.mu.marks[epoch-1].started {
+		return Begun{}, fmt.Errorf("epoch %d has not begun, as far as this node knows: %w", epoch, ErrUnwritten)
 	}
-	return s.mu.segments[epoch-1], s.mu.marks[epoch-1].started
+	return signBegun(key, s.mu.segments[epoch-1]), nil
 }
 
 // Begun returns the last epoch whose committed Base this node holds. It may be called after Close.
@@ -92,61 +74,4 @@ func (s *Store) Begun() Epoch {
 		}
 	}
 	panic("consensus: the first segment has begun")
-}
-
-// membersBegan reports whether the members of a segment prove that it has begun.
-func (v *VirtualLog) membersBegan(ctx context.Context, seg Segment) bool {
-	v.introduce(&seg)
-	defer v.introduce(nil)
-	begun, err := AskBegun(ctx, seg, func(ctx context.Context, m Member) (Begun, error) {
-		if v.isSelf(m) {
-			return v.Begun(ctx, seg.Epoch)
-		}
-		return v.opts.Peers.Begun(ctx, m, seg)
-	})
-	if !begun {
-		v.logger.Debug("not proven that the segment has begun", "segment", seg.Epoch, "err", err)
-	}
-	return begun
-}
-
-// AskBegun asks all members of a segment at the same time whether the segment has begun. It returns
-// when this is proven, when all members have answered, or after two seconds. The error holds the
-// members' errors.
-func AskBegun(ctx context.Context, seg Segment, ask func(context.Context, Member) (Begun, error)) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	type answer struct {
-		begun Begun
-		err   error
-	}
-	answers := make(chan answer, len(seg.Spec.Members))
-	var asking sync.WaitGroup
-	defer asking.Wait()
-	defer cancel()
-	for _, m := range seg.Spec.Members {
-		asking.Go(func() {
-			begun, err := ask(ctx, m)
-			answers <- answer{begun, err}
-		})
-	}
-	var statements []Begun
-	var errs []error
-	for range seg.Spec.Members {
-		if a := <-answers; a.err != nil {
-			errs = append(errs, a.err)
-		} else if statements = append(statements, a.begun); seg.hasBegun(statements) {
-			return true, nil
-		}
-	}
-	return false, errors.Join(errs...)
-}
-
-// introduce makes the members of a segment outside this node's chain known, so that this node can
-// ask them. nil ends this.
-func (v *VirtualLog) introduce(next *Segment) {
-	v.mu.Lock()
-	v.mu.successor = next
-	v.mu.Unlock()
-	v.announce()
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// ErrCheckpoint: the log contradicts Options.Checkpoint or Options.Chain.
+// ErrCheckpoint: the log contradicts StoreOptions.Checkpoint or StoreOptions.Chain.
 var ErrCheckpoint = errors.New("not the chain of the checkpoint")
 
 // A Checkpoint is a hash of the chain of segments up to an epoch. It covers the members, the

@@ -1,13 +1,15 @@
-// Package consensus is the shared log: one sequence of records that all nodes of a network agree
-// on, whichever consensus engine orders them.
+// Package consensus defines the shared log: one sequence of records that all nodes of a network
+// agree on, whichever consensus engine orders them. It has everything that an engine needs:
+// records, segments, the Store, and the Loglet interface. Package virtual joins the segments to one
+// log.
 //
 // # Model
 //
-// Applications see a VirtualLog. Below it, the log is a chain of segments, each ordered by a
+// Applications see a virtual.Log. Below it, the log is a chain of segments, each ordered by a
 // loglet: one engine under one fixed configuration (after Delos, OSDI '20). A segment ends with a
 // Seal, which names the next segment.
 //
-//	VirtualLog   lsn 1 . . . . . 7 8 . . . . . . . . 17 18 . . . . . ─► tail
+//	virtual.Log  lsn 1 . . . . . 7 8 . . . . . . . . 17 18 . . . . . ─► tail
 //	             ┌───────────────┐ ┌───────────────────┐ ┌────────────
 //	chain        │ epoch 1     S │ │ epoch 2         S │ │ epoch 3        S: the Seal,
 //	             └───────────────┘ └───────────────────┘ └────────────    a segment's last entry
@@ -85,8 +87,8 @@
 // rules of invariant 2 together leave no gap: a copy at LSN m of an entry at LSN n has
 // m <= NotAfter <= n + W.
 //
-//	VirtualLog.Stamp     NotAfter = last LSN that this node holds + W
-//	VirtualLog.Append    Once this node holds NotAfter, the record's fate is final: the record is an
+//	virtual.Log.Stamp    NotAfter = last LSN that this node holds + W
+//	virtual.Log.Append   Once this node holds NotAfter, the record's fate is final: the record is an
 //	                     entry that this node holds, or it will never be in the log (ErrExpired).
 //	                     After ErrExpired, Append tries again with a new stamp, unless the caller
 //	                     stamped the record.
@@ -104,52 +106,15 @@
 // the last W entries. Application records without a NotAfter come only from callers that use a
 // loglet directly, such as tests. Such a caller must not repeat a record after W other entries.
 //
-// # Reconfiguration
+// # Members
 //
-// VirtualLog.Reconfigure ends the last segment and begins the next. It runs on any node, and takes
-// a Request signed by enough administrators of the last segment (Spec.Threshold). These are its
-// steps, and what a crash after each of them leaves:
-//
-//	1 prepare    Each next member learns from a quorum that the epoch has not begun, and catches up.
-//	             It connects to the other next members, at their addresses of the next epoch. Its
-//	             disk is vouched for. It signs a Ready: its log and its application's state at one
-//	             LSN, the same LSN for all members, and the members that it is connected to.
-//	             After a crash: nothing has changed, except that the disk stays vouched for, which
-//	             is harmless if the epoch never comes.
-//	2 seal       The Seal is appended. It holds the request, the signatures, and the statements of a
-//	             quorum of the next members (Spec.Quorum) that all reach each other. Without such a
-//	             quorum nothing is sealed (ErrUnreachable). The first valid Seal wins. The record's
-//	             key is made of the request, so any node may append the Seal again.
-//	             After a crash: either nothing has changed, or the segment has ended on every
-//	             replica that reaches the Seal.
-//	3 base       Each member that has applied the Seal opens the next engine, which orders the Base
-//	             first. A replica whose log differs from the Base stops (ErrDiverged). The new
-//	             segment then orders records ("switched").
-//	4 complete   A quorum of the next members is known to have stored the Seal, and so everything
-//	             before it.
-//
-// An Attempt performs these steps as a step function. A second Attempt for the same request, on any
-// node, continues where the first one stopped.
-//
-// On each node, the Switcher decides what serves the last segment: the engine, or the observer
-// (Options.Observe). A sealed engine keeps running until all its members have reported the Seal, or
-// for 30 s. Unless a member has just ordered the previous segment, it asks its peers whether the
-// segment has ended (SegmentEnd) before it starts the engine. It asks again while the engine finds
-// no leader. If the segment has ended, the member follows the log service up to the Seal instead. A
-// Seal reported by a peer must verify as the next entry of this node's log, or lie after it. The
-// entries up to the Seal are verified against its digest when they arrive.
-//
-// The network can still fail between the statements and the new segment's first item. Then the
-// segment does not begin. After Options.BeginTimeout, every member and observer reports this, with
-// the addresses that cannot be reached. The segment begins as soon as a quorum of its members reach
-// each other. A Recovery abandons it.
-//
-// Beyond the invariants above:
+// Package virtual changes the members of the log, and admits their disks. Beyond the invariants
+// above:
 //
 //  12. A node orders in an epoch only if the segment's spec names its key, and its disk either
 //     holds the epoch's identity or is vouched for (Store.Vouch) since that epoch or an earlier
 //     one. A disk that has entered an epoch is vouched for from the next epoch on. A disk that was
-//     lost and filled again is not vouched for: see "New disks".
+//     lost and filled again is not vouched for: see "New disks" in package virtual.
 //  13. Once an observer has added entries to a segment, this node never resumes the segment's
 //     engine (Position.Observed).
 //  14. Each member has one vote on the log's history (Claim). A node stops only if enough members
@@ -185,7 +150,7 @@
 //
 // Transactions carry the signatures of their senders. The operations of other applications carry
 // none, so their records name the member that answers for them, the author. The author signs the
-// whole record with its node key. VirtualLog.Sign prepares such a record:
+// whole record with its node key. virtual.Log.Sign prepares such a record:
 //
 //	on a member       the member signs it
 //	on another node   the record is marked as forwarded, and the member that accepts it from that
@@ -247,56 +212,21 @@
 //
 // A new node, or a node that was away for long, learns the chain from other nodes. The chain's
 // signatures prove little, because former members and administrators can sign another chain.
-// Options.Checkpoint therefore pins the chain up to an epoch, from a source that the operator
-// trusts (weak subjectivity, as in Ethereum's proof of stake). Options.Chain holds the segments
-// that the node knows from elsewhere. A store rejects a segment that contradicts either.
+// StoreOptions.Checkpoint therefore pins the chain up to an epoch, from a source that the operator
+// trusts (weak subjectivity, as in Ethereum's proof of stake). StoreOptions.Chain holds the
+// segments that the node knows from elsewhere. A store rejects a segment that contradicts either.
 //
 //	checkpoint(0) = 32 zero bytes
 //	checkpoint(n) = SHA-256 of "ledgerd/checkpoint/1" 0x00 | checkpoint(n-1) | segment n
 //	as text       = n in decimal, ":", checkpoint(n) in hexadecimal
 //
-// # New disks
-//
-// A member that lost its disk does not know its earlier votes, so it must not vote with a new disk.
-// Before a later segment, a quorum confirms during the preparation that the segment has not begun.
-// The first segment has no preparation. Its members ask each other instead (admission.go). Each log
-// store has a random name, its Disk.
-//
-//	member with a new disk D                each other member
-//
-//	question D         ───────────────►     Have I stored another disk of this member?
-//	w others say no?   ◄───────────────
-//	bind D             ───────────────►     Store and sync the name D for this member,
-//	                                        unless another name is stored.
-//	w others have?     ◄───────────────
-//	vote
-//	bind D             ───────────────►     Members that were away do the same when they return.
-//
-// Let n be the number of members, f how many of them may lie, and w = ⌊(n-1+f)/2⌋ + 1. So w is
-// ⌊(n-1)/2⌋ + 1 where members only crash, and 2f+1 of n = 3f+1 members of which f may lie.
-//
-// At most one disk of a member ever votes in the first segment. Before the first vote with D, w of
-// the n-1 others have stored D. A second disk E would need w others that store E. The two sets
-// share at least 2w-(n-1) > f members. At least one of these is honest, and stores only one name.
-//
-// A member that answers must remember the whole segment. A member that lost its own disk has
-// forgotten the segment. But its answers count until another member knows its old disk and refuses
-// the new one. So an admitted member keeps asking until all others have stored its disk.
-// After that, a second disk could be admitted only if w of the others lost their disks together
-// with this member.
-//
-// A question stores nothing. So until enough members are up for the network to begin, a member's
-// disk can be made anew without harm. Only a disk that `init` has marked as new is admitted
-// (Store.MarkNew), so that a volume which is not mounted does not begin an empty log. A member
-// without others votes by the word of `init` alone (Store.Vouch).
-//
 // # Versions
 //
-// No format is ever converted. The first byte of each format is its version, which the reader checks
-// before anything else. Data of another version is refused with an ErrVersion, and stays as it is.
-// The store's version covers all of its values, and the version of an engine (Replica.Enter) all of
-// the engine's. The protocol version of package peer covers everything that nodes exchange. So a
-// change to a format also raises the version of each format that contains it.
+// No format is ever converted. The first byte of each format is its version, which the reader
+// checks before anything else. Data of another version is refused with an ErrVersion, and stays as
+// it is. The store's version covers all of its values, and the version of an engine (Replica.Enter)
+// all of the engine's. The protocol version of package peer covers everything that nodes exchange.
+// So a change to a format also raises the version of each format that contains it.
 //
 // # Digest
 //

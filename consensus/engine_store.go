@@ -197,8 +197,8 @@ func (r *Replica) Enter(member uint64, version byte, keep bool) (first bool, err
 	})
 }
 
-// Entered returns the id with which this disk has entered the epoch with an identity, or 0 if it has
-// not. ErrVersion if Replica.Enter has stored another version.
+// Entered returns the id with which this disk has entered the epoch with an identity, or 0 if it
+// has not. ErrVersion if Replica.Enter has stored another version.
 func (a *EngineArea) Entered(identity Digest, version byte) (member uint64, err error) {
 	v, err := a.Get([]byte{keyMember})
 	if err != nil || len(v) == 0 {
@@ -217,9 +217,10 @@ func (a *EngineArea) Entered(identity Digest, version byte) (member uint64, err 
 // Vouch records, synced, that this disk has been the node's only one since before an epoch began.
 // So the node cannot have voted in that epoch, or a later one, with a disk that is gone.
 //
-// For the first epoch, the other members confirm this ("New disks" in doc.go), or `init` if there
-// are none. For a later epoch, the preparation of a reconfiguration calls Vouch after a quorum has
-// confirmed that the epoch has not begun. The record stays true if the preparation is abandoned.
+// For the first epoch, the other members confirm this ("New disks" in package virtual), or `init`
+// if there are none. For a later epoch, the preparation of a reconfiguration calls Vouch after a
+// quorum has confirmed that the epoch has not begun. The record stays true if the preparation is
+// abandoned.
 func (s *Store) Vouch(epoch Epoch) error {
 	if err := s.enter(); err != nil {
 		return err
@@ -282,6 +283,15 @@ func (s *Store) segmentEnd(epoch Epoch) (SegmentEnd, bool, error) {
 		return SegmentEnd{}, false, fmt.Errorf("%w: end of epoch %d: %v", ErrCorrupt, epoch, err)
 	}
 	return end, true, nil
+}
+
+// VerifyEnd returns an error if a Seal that another node reports for a segment of the chain does
+// not fit this node's log, its Checkpoint or its Chain. The end must have passed SegmentEnd.Verify.
+func (s *Store) VerifyEnd(seg Segment, end SegmentEnd) error {
+	if _, known, err := s.SegmentEnd(seg.Epoch); err != nil || known { // this node holds the Seal by now
+		return err
+	}
+	return errors.Join(s.continuedByEnd(end), s.opts.expected(append(s.Segments()[:seg.Epoch], *end.Next(seg))))
 }
 
 // continuedByEnd returns an error if a Seal cannot follow the entries that this node holds of its

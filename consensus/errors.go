@@ -7,12 +7,12 @@ import (
 
 // Errors that callers must tell apart, with errors.Is. They are returned wrapped in their context.
 var (
-	// ErrSealed: the loglet accepts no more appends, and the call's record is not in it. VirtualLog
-	// continues in the next segment, so its callers never see this error.
+	// ErrSealed: the loglet accepts no more appends, and the call's record is not in it.
+	// virtual.Log continues in the next segment, so its callers never see this error.
 	ErrSealed = errors.New("sealed")
 
 	// errNoBase: the engine ordered the record before the segment's Base, so this copy is void on
-	// every replica. VirtualLog appends the record again.
+	// every replica. virtual.Log appends the record again.
 	errNoBase = errors.New("ordered before the segment's Base")
 
 	// ErrRefused: the other nodes refuse a request because this node has no right to it. A former
@@ -22,12 +22,12 @@ var (
 
 	// ErrExpired: the log has passed the record's NotAfter, or was recovered after the record was
 	// stamped, or the segment has ended in which the record's author signed it. From
-	// VirtualLog.Append: the record is not in the log and never will be, so its payload may be
+	// virtual.Log.Append: the record is not in the log and never will be, so its payload may be
 	// appended in a new record. From a loglet: later copies are void, but an earlier copy may be in
 	// the log.
 	ErrExpired = errors.New("expired")
 
-	// ErrNoSpace: the disk has less free space than Options.Reserve, so this node accepts no
+	// ErrNoSpace: the disk has less free space than the log reserves, so this node accepts no
 	// records from applications. The call's record is not in the log. Another node may accept it.
 	ErrNoSpace = errors.New("disk almost full")
 
@@ -111,7 +111,7 @@ func CheckVersion(what string, found, own uint32) error {
 }
 
 // A DuplicateError says that an earlier segment already holds the record, at LSN. A loglet returns
-// it because it has no offset for such a record. VirtualLog returns the LSN instead.
+// it because it has no offset for such a record. virtual.Log returns the LSN instead.
 type DuplicateError struct{ LSN LSN }
 
 func (e DuplicateError) Error() string { return fmt.Sprintf("already ordered as lsn %d", e.LSN) }

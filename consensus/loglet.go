@@ -104,6 +104,18 @@ const (
 	StateClosed   = "closed"
 )
 
+// A Role is a node's role in a segment.
+type Role int
+
+const (
+	// Orders: the node runs the segment's engine.
+	Orders Role = iota
+	// Observes: the node follows the members' log, and sends them its appends.
+	Observes
+)
+
+func (r Role) String() string { return [...]string{"orders", "observes"}[r] }
+
 // Status is the log's state on this node.
 type Status struct {
 	NetworkID NetworkID

@@ -152,7 +152,7 @@ func (r Recovery) Follows(dead Segment) error {
 		return fmt.Errorf("%w: the recovery is for an epoch %d with another configuration", ErrInvalid, dead.Epoch)
 	case dead.Spec.Threshold == 0:
 		return fmt.Errorf("%w: epoch %d has no administrators and cannot be recovered", ErrInvalid, dead.Epoch)
-	case dead.Spec.keyed() && !r.Spec.keyed():
+	case dead.Spec.HasNodeKeys() && !r.Spec.HasNodeKeys():
 		return fmt.Errorf("%w: the next segment has no members, or members without node keys", ErrInvalid)
 	}
 	return nil

@@ -326,13 +326,13 @@ func TestHasBegun(t *testing.T) {
 			want := n - seg.Spec.Quorum() + 1
 			var told []Begun
 			for i, key := range keys {
-				require.Equal(t, i >= want, seg.hasBegun(told), "%v, %d of %d members", faults, i, n)
+				require.Equal(t, i >= want, seg.HasBegun(told), "%v, %d of %d members", faults, i, n)
 				begun, err := DecodeBegun(signBegun(key, seg).Encode())
 				require.NoError(t, err)
 				told = append(told, signBegun(c.keys[0], seg), signBegun(key, other), begun, begun)
 			}
-			require.True(t, seg.hasBegun(told))
-			require.False(t, other.hasBegun(told[:4*(want-1)]))
+			require.True(t, seg.HasBegun(told))
+			require.False(t, other.HasBegun(told[:4*(want-1)]))
 		}
 	}
 }
@@ -641,4 +641,22 @@ func TestExpiryByRecovery(t *testing.T) {
 	again.Count = 2
 	_, err = s.PlanRecovery(c.recover(again.Recovery))
 	require.NoError(t, err)
+}
+
+// TestLastDataAfterRestart: a node finds the newest application entry after a restart and after a
+// recovery. Members of a quiet log claim this entry, which may not be the log's last.
+func TestLastDataAfterRestart(t *testing.T) {
+	c, fs := newChain(), vfs.NewMem()
+	s := openStore(t, fs)
+	require.Zero(t, s.LastData())
+	apply(t, replicaOf(t, s), append(items(1, 20), Item{UnixMilli: 21, Record: c.seal(2).Record()}))
+	require.Equal(t, LSN(20), s.LastData())
+	s = reopened(t, s, fs)
+	require.Equal(t, LSN(20), s.LastData())
+
+	survivor := storeWith(t, vfs.NewMem(), 10)
+	defer survivor.Close()
+	_, err := s.Recover(c.recovery(t, survivor, 11, 1))
+	require.NoError(t, err)
+	require.Equal(t, LSN(10), s.LastData())
 }

@@ -249,25 +249,25 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 		}
 		if len(entries) > 0 {
 			s.mu.next = to.Next
-			if last := lastData(entries); last >= 0 {
+			if last := LastData(entries); last >= 0 {
 				s.mu.data = entries[last].LSN
 			}
 			s.mu.recent.add(entries, s.opts.CacheBytes)
 		}
 	})
 	if len(entries) > 0 {
-		s.opts.onTail(to.Next)
+		s.opts.OnTail(to.Next)
 	}
 	for _, e := range entries {
 		if isClaim(e.Record) {
-			s.opts.onClaim(r.seg, e)
+			s.opts.OnClaim(r.seg, e)
 		}
 	}
 	return nil
 }
 
-// lastData returns the index of the last application entry; -1 if there is none.
-func lastData(entries []Entry) int {
+// LastData returns the index of the last application entry; -1 if there is none.
+func LastData(entries []Entry) int {
 	for i, e := range slices.Backward(entries) {
 		if e.Record.App != AppLog {
 			return i
@@ -358,6 +358,9 @@ func (r *Replica) live() error {
 		return nil
 	}
 }
+
+// Done returns a channel that is closed by Close.
+func (r *Replica) Done() <-chan struct{} { return r.done }
 
 // Close makes Tail and AnswerSealed return ErrClosed. The store stays open.
 func (r *Replica) Close() { r.close.Do(func() { close(r.done) }) }

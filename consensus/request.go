@@ -122,15 +122,15 @@ func (q Request) Follows(seg Segment) error {
 		return fmt.Errorf("%w: epoch %d has no administrators and cannot be sealed", ErrInvalid, seg.Epoch)
 	case q.Before != Digest{} && q.Before != seg.Spec.Hash():
 		return fmt.Errorf("%w: request changes another configuration than that of epoch %d; make a new request", ErrInvalid, seg.Epoch)
-	case seg.Spec.keyed() && !q.Spec.keyed():
+	case seg.Spec.HasNodeKeys() && !q.Spec.HasNodeKeys():
 		return fmt.Errorf("%w: the next segment has no members, or members without node keys", ErrInvalid)
 	}
 	return nil
 }
 
-// check returns an ErrInvalid with all reasons why the request cannot end seg, whoever signs. at is
+// Check returns an ErrInvalid with all reasons why the request cannot end seg, whoever signs. at is
 // the last LSN of the log.
-func (q Request) check(seg Segment, at LSN, now time.Time) error {
+func (q Request) Check(seg Segment, at LSN, now time.Time) error {
 	return errors.Join(q.Spec.Validate(), q.Follows(seg), q.inTime(at+1, uint64(max(0, now.UnixMilli()))))
 }
 
@@ -157,8 +157,8 @@ func (s Spec) approvals(message []byte, signatures []Signature) int {
 	return len(good)
 }
 
-// keyed reports whether every member, of at least one, has a node key.
-func (s Spec) keyed() bool {
+// HasNodeKeys reports whether every member, of at least one, has a node key.
+func (s Spec) HasNodeKeys() bool {
 	return len(s.Members) > 0 && !slices.ContainsFunc(s.Members, func(m Member) bool { return len(m.NodeKey) == 0 })
 }
 

@@ -49,8 +49,8 @@ func Everyone() (s MemberSet) {
 // Add adds the member at an index of Spec.Members.
 func (s *MemberSet) Add(place int) { s[place/8] |= 1 << (place % 8) }
 
-// has reports whether the set has the member at an index of Spec.Members.
-func (s *MemberSet) has(place int) bool { return s[place/8]&(1<<(place%8)) != 0 }
+// Has reports whether the set has the member at an index of Spec.Members.
+func (s *MemberSet) Has(place int) bool { return s[place/8]&(1<<(place%8)) != 0 }
 
 // SignReady signs a statement for a request.
 func SignReady(key ed25519.PrivateKey, request Digest, at LSN, digest, head Digest, reach MemberSet) Ready {
@@ -72,8 +72,8 @@ func (r Ready) Verify(request Digest) bool {
 	return len(r.Key) == ed25519.PublicKeySize && ed25519.Verify(r.Key, r.message(request), r.Bytes[:])
 }
 
-// agrees reports whether two statements describe the same log and application state.
-func (r Ready) agrees(other Ready) bool {
+// Agrees reports whether two statements describe the same log and application state.
+func (r Ready) Agrees(other Ready) bool {
 	return r.At == other.At && r.Digest == other.Digest && r.Head == other.Head
 }
 
@@ -211,19 +211,19 @@ func (s Seal) valid(seg Segment, lsn LSN, unixMilli uint64) error {
 	if err := s.Request.inTime(lsn, unixMilli); err != nil {
 		return err
 	}
-	if want := readyQuorum(s.Request.Spec); len(s.Ready) < want {
+	if want := s.Request.Spec.ReadyQuorum(); len(s.Ready) < want {
 		return fmt.Errorf("%w: %d members of epoch %d say that they are ready, want %d", ErrInvalid, len(s.Ready), s.Request.Epoch, want)
 	}
 	return s.ready(lsn)
 }
 
-// readyQuorum returns how many statements a Seal needs: a quorum, or none for a single member
-// without a node key, which cannot sign.
-func readyQuorum(next Spec) int {
-	if len(next.Members) == 1 && len(next.Members[0].NodeKey) == 0 {
+// ReadyQuorum returns how many statements a Seal needs to begin a segment with this spec: a quorum,
+// or none for a single member without a node key, which cannot sign.
+func (s Spec) ReadyQuorum() int {
+	if len(s.Members) == 1 && len(s.Members[0].NodeKey) == 0 {
 		return 0
 	}
-	return next.Quorum()
+	return s.Quorum()
 }
 
 // ready returns what is wrong with the statements. Their signers must be next members that are
@@ -233,14 +233,14 @@ func (s Seal) ready(lsn LSN) error {
 	places := make([]int, len(s.Ready))
 	for i, r := range s.Ready { // the keys are distinct: DecodeSeal
 		places[i] = s.Request.Spec.place(r.Key)
-		if places[i] < 0 || r.At >= lsn || !r.agrees(s.Ready[0]) || !r.Verify(request) {
+		if places[i] < 0 || r.At >= lsn || !r.Agrees(s.Ready[0]) || !r.Verify(request) {
 			return fmt.Errorf("%w: the statement of node %x about lsn %d does not come from a next member, is not about an entry before the Seal, or contradicts the others",
 				ErrInvalid, []byte(r.Key), r.At)
 		}
 	}
 	for i, r := range s.Ready {
 		for _, place := range places {
-			if !r.Reach.has(place) {
+			if !r.Reach.Has(place) {
 				return fmt.Errorf("%w: %v and %v of epoch %d do not reach each other",
 					ErrInvalid, s.Request.Spec.Members[places[i]], s.Request.Spec.Members[place], s.Request.Epoch)
 			}
@@ -378,4 +378,23 @@ func validClaim(seg Segment, lsn LSN, window int, r Record) error {
 		return fmt.Errorf("%w: claim that %s did not sign", ErrInvalid, seg.Spec.NameOf(c.Member))
 	}
 	return nil
+}
+
+// An OrderedClaim is a claim in the log of a segment.
+type OrderedClaim struct {
+	Segment Segment
+	LSN     LSN
+	Claim   Claim
+}
+
+// ClaimOf returns the claim in an entry of a segment; false if the entry holds none.
+func ClaimOf(seg Segment, e Entry) (OrderedClaim, bool) {
+	if !isClaim(e.Record) {
+		return OrderedClaim{}, false
+	}
+	claim, err := decodeClaim(e.Record.Payload)
+	if err != nil {
+		panic(fmt.Sprintf("consensus: the claim at lsn %d was valid and does not decode: %v", e.LSN, err))
+	}
+	return OrderedClaim{seg, e.LSN, claim}, true
 }

@@ -98,14 +98,6 @@ func (e SegmentEnd) tail() LSN {
 	return e.Seal.LSN + 1
 }
 
-// successor returns the segment after a Seal that peers report; nil without a Seal.
-func (e *SegmentEnd) successor(seg Segment) *Segment {
-	if e == nil {
-		return nil
-	}
-	return e.Next(seg)
-}
-
 // Next returns the segment that follows seg. e must be the valid end of seg.
 func (e SegmentEnd) Next(seg Segment) *Segment {
 	if e.Recovery != nil {

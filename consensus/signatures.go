@@ -57,8 +57,8 @@ func (c *signatureCache) has(id string) bool {
 	return ok
 }
 
-// accept is Segment.Accept, with the store's memory of the signature.
-func (s *Store) accept(seg Segment, key ed25519.PrivateKey, r Record) Record {
+// Accept is Segment.Accept, with the store's memory of the signature.
+func (s *Store) Accept(seg Segment, key ed25519.PrivateKey, r Record) Record {
 	signed := seg.Accept(key, r.bare())
 	if r.Author, r.Signature = signed.Author, signed.Signature; r.Author != 0 {
 		s.signatures.add(signatureID(seg.Network, publicOf(key), signed))

@@ -221,6 +221,24 @@ func (s Spec) Quorum() int {
 	}
 }
 
+// MaxByzantine returns how many members may lie.
+func (s Spec) MaxByzantine() int {
+	if s.Faults != ByzantineFaults {
+		return 0
+	}
+	return len(s.Members) - s.Quorum()
+}
+
+// Witnesses returns how many of the other members must have stored the name of a new disk before it
+// may vote. Any two sets of that many members share an honest member.
+func (s Spec) Witnesses() int {
+	others := len(s.Members) - 1
+	if others < 1 {
+		return 0
+	}
+	return (others+s.MaxByzantine())/2 + 1
+}
+
 // Member returns the member with a node key.
 func (s Spec) Member(nodeKey ed25519.PublicKey) (Member, bool) {
 	for _, m := range s.Members {

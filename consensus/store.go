@@ -56,8 +56,8 @@ type StoreOptions struct {
 	// return ErrFailed. nil: end the process with exit code 74.
 	OnFatal func(error)
 
-	onTail  func(LSN)            // called after each commit, in order
-	onClaim func(Segment, Entry) // called with each claim, in order; must not block
+	OnTail  func(LSN)            // called with the tail after each commit, in order; may be nil
+	OnClaim func(Segment, Entry) // called with each claim, in order; must not block; may be nil
 }
 
 // ensureDefaults fills in what is zero.
@@ -77,11 +77,11 @@ func (o *StoreOptions) ensureDefaults() {
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) { os.Exit(fatalExit) }
 	}
-	if o.onTail == nil {
-		o.onTail = func(LSN) {}
+	if o.OnTail == nil {
+		o.OnTail = func(LSN) {}
 	}
-	if o.onClaim == nil {
-		o.onClaim = func(Segment, Entry) {}
+	if o.OnClaim == nil {
+		o.OnClaim = func(Segment, Entry) {}
 	}
 }
 
@@ -190,9 +190,9 @@ func (s *Store) open() (err error) {
 	return nil
 }
 
-// openDB opens pebble, unless the log has another version. It looks at the version in read-only mode
-// first, because pebble rewrites files when it opens them for writing, and may raise their format.
-// Other errors of that look are ignored: they come again, or the directory is new.
+// openDB opens pebble, unless the log has another version. It looks at the version in read-only
+// mode first, because pebble rewrites files when it opens them for writing, and may raise their
+// format. Other errors of that look are ignored: they come again, or the directory is new.
 func (s *Store) openDB() (err error) {
 	readOnly := s.pebbleOptions()
 	readOnly.ReadOnly = true
@@ -777,15 +777,15 @@ func (s *Store) Segments() []Segment {
 	return slices.Clone(s.mu.segments)
 }
 
-// extended returns a channel that is closed when the chain gets another segment after the call.
-func (s *Store) extended() <-chan struct{} {
+// Extended returns a channel that is closed when the chain gets another segment after the call.
+func (s *Store) Extended() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return waitOn(&s.mu.extended)
 }
 
-// lastData returns the LSN of the newest application entry that is not trimmed; 0 if there is none.
-func (s *Store) lastData() LSN {
+// LastData returns the LSN of the newest application entry that is not trimmed; 0 if there is none.
+func (s *Store) LastData() LSN {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.mu.data

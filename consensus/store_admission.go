@@ -18,6 +18,15 @@ type Disk [16]byte
 
 func (d Disk) String() string { return fmt.Sprintf("%x", d[:4]) }
 
+// An Admission is the question of a member with a new disk to the other members of the first
+// segment.
+type Admission struct {
+	Disk Disk
+	// Bind: store, synced, that the member takes part with this disk, so that no other disk of the
+	// member is admitted. Without Bind, nothing is stored.
+	Bind bool
+}
+
 // A DiskState says how far the admission of a new disk has come.
 type DiskState byte
 
@@ -108,11 +117,11 @@ func (s *Store) SetDiskState(is DiskState) error {
 	})
 }
 
-// admit returns nil if this node has not seen another member of the first segment with another disk
+// Admit returns nil if this node has not seen another member of the first segment with another disk
 // than d. With bind, it also stores, synced, that the member takes part with d. ErrOtherDisk: this
 // node has seen another disk. ErrNotMember: this node cannot know, because it has not taken part
 // from the beginning.
-func (s *Store) admit(member uint64, d Disk, bind bool) error {
+func (s *Store) Admit(member uint64, d Disk, bind bool) error {
 	if err := s.enter(); err != nil {
 		return err
 	}

@@ -93,7 +93,7 @@ const (
 	dropBytes   = 16 << 20
 )
 
-// DropPayloads is VirtualLog.DropPayloads.
+// DropPayloads is virtual.Log.DropPayloads.
 func (s *Store) DropPayloads(ctx context.Context, app string, upTo LSN) error {
 	if next := s.Next(); upTo >= next {
 		return fmt.Errorf("drop payloads of %s up to lsn %d: tail is %d: %w", app, upTo, next, ErrUnwritten)

@@ -62,7 +62,7 @@ func TestFollowApp(t *testing.T) {
 	apply(t, replicaOf(t, s), list)
 	s = reopened(t, s, fs) // the cache of the last entries is empty
 	for _, app := range []string{"", "app", "ledger"} {
-		entries, err := s.follow(t.Context(), app, 1, 0, nil)
+		entries, err := s.FollowApp(t.Context(), app, 1, 0, nil)
 		require.NoError(t, err)
 		require.Len(t, entries, len(list))
 		for i, e := range entries {
@@ -80,7 +80,7 @@ func TestFollowApp(t *testing.T) {
 	_, err := s.Read(t.Context(), 1, 13)
 	require.ErrorIs(t, err, ErrCorrupt)
 	require.ErrorContains(t, err, "lsn 3")
-	_, err = s.follow(t.Context(), "ledger", 1, 0, nil)
+	_, err = s.FollowApp(t.Context(), "ledger", 1, 0, nil)
 	require.NoError(t, err)
 
 	require.NoError(t, s.DropPayloads(t.Context(), "ledger", 8))

@@ -83,7 +83,7 @@ func bounded(entries []Entry, limit, maxBytes int) int {
 	return len(entries)
 }
 
-// Read is VirtualLog.Read.
+// Read is virtual.Log.Read.
 func (s *Store) Read(ctx context.Context, lo, hi LSN) ([]Entry, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -95,9 +95,9 @@ func (s *Store) Read(ctx context.Context, lo, hi LSN) ([]Entry, error) {
 	return s.read(ctx, lo, hi, int(hi-lo), 0, "")
 }
 
-// Follow is VirtualLog.Follow.
+// Follow is virtual.Log.Follow.
 func (s *Store) Follow(ctx context.Context, from LSN, limit int) ([]Entry, error) {
-	return s.follow(ctx, "", from, limit, func(ctx context.Context, changed <-chan struct{}) error {
+	return s.FollowApp(ctx, "", from, limit, func(ctx context.Context, changed <-chan struct{}) error {
 		select {
 		case <-changed:
 			return nil
@@ -107,9 +107,9 @@ func (s *Store) Follow(ctx context.Context, from LSN, limit int) ([]Entry, error
 	})
 }
 
-// follow is VirtualLog.FollowApp, or Follow if app is "". wait returns when changed is closed, or
-// an error that ends follow.
-func (s *Store) follow(ctx context.Context, app string, from LSN, limit int, wait func(ctx context.Context, changed <-chan struct{}) error) ([]Entry, error) {
+// FollowApp is virtual.Log.FollowApp. While there is no entry, it calls wait, which returns nil
+// when changed is closed, or an error that ends the call.
+func (s *Store) FollowApp(ctx context.Context, app string, from LSN, limit int, wait func(ctx context.Context, changed <-chan struct{}) error) ([]Entry, error) {
 	for {
 		entries, changed, err := s.followed(ctx, app, from, limit)
 		if err == nil && entries == nil {
@@ -308,7 +308,7 @@ func (s *Store) digestAt(lsn LSN) (Digest, error) {
 	return Digest{}, corrupt(lsn, "its record key is missing")
 }
 
-// Trim is VirtualLog.Trim. It syncs the trim point, so that a crash does not move it back.
+// Trim is virtual.Log.Trim. It syncs the trim point, so that a crash does not move it back.
 func (s *Store) Trim(upTo LSN) error {
 	if err := s.enter(); err != nil {
 		return err
@@ -368,7 +368,7 @@ func (s *Store) dropAreas(b *pebble.Batch, upTo LSN) error {
 	return b.DeleteRange(key(keyEngine, Epoch(0)), key(keyEngine, end+1), nil)
 }
 
-// Stamp is VirtualLog.Stamp.
+// Stamp is virtual.Log.Stamp.
 func (s *Store) Stamp(r Record) Record {
 	r, _ = s.stamp(r)
 	return r
@@ -384,7 +384,7 @@ func (s *Store) stamp(r Record) (Record, Segment) {
 	return r, s.mu.segments[len(s.mu.segments)-1]
 }
 
-// Sign is VirtualLog.Sign, with the node key.
+// Sign is virtual.Log.Sign, with the node key.
 func (s *Store) Sign(key ed25519.PrivateKey, r Record) Record {
 	if r.NotAfter != 0 || r.App == AppLog {
 		return r
@@ -395,7 +395,7 @@ func (s *Store) Sign(key ed25519.PrivateKey, r Record) Record {
 	}
 	_, member := seg.memberWith(key)
 	r.Forwarded = !member
-	return s.accept(seg, key, r)
+	return s.Accept(seg, key, r)
 }
 
 // Expired reports whether no copy of a record can get into the log any more: this node's log has

@@ -313,7 +313,7 @@ func (s *Store) adopt(r SignedRecovery, c cutback, data LSN) {
 	s.apply.seq = newSequencer(last, sequencerState{
 		Next: c.mark.next, Digest: c.mark.digest, UnixMilli: c.mark.unixMilli, Window: c.window, Started: c.Pending && c.mark.started, Recovery: lastRecovery(s.Segments()),
 	})
-	s.opts.onTail(c.mark.next)
+	s.opts.OnTail(c.mark.next)
 }
 
 // loadPending reads the pending recovery.

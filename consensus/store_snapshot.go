@@ -450,11 +450,3 @@ func (s *Store) setStart(b *pebble.Batch, state LogState) error {
 	}
 	return errors.Join(errs...)
 }
-
-// Snapshot is Store.Snapshot.
-func (v *VirtualLog) Snapshot(ctx context.Context, lsn LSN) (LogState, error) {
-	if err := errors.Join(v.live(), ctx.Err()); err != nil {
-		return LogState{}, fmt.Errorf("log state at lsn %d: %w", lsn, err)
-	}
-	return v.store.Snapshot(ctx, lsn)
-}

@@ -155,7 +155,7 @@ func TestApply(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openStore(t, fs)
 	r := replicaOf(t, s)
-	extended := s.extended()
+	extended := s.Extended()
 	c := newChain()
 	seal, second := c.seal(2).Record(), c.sign(c.other(2), 0, 1).Record()
 	bad := c.sign(c.request(2), 0).Record()

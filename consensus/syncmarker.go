@@ -11,9 +11,10 @@ import (
 )
 
 // A SyncMarker remembers, outside the write-ahead log, the last write that was synced. After a
-// crash, pebble takes a damaged end of the write-ahead log for a torn write and drops it. If the log
-// then ends before the marker, the damage was rot. See "The end of the write-ahead log" in doc.go.
-// The store has a marker for its entries. An engine needs one for the votes in its EngineArea.
+// crash, pebble takes a damaged end of the write-ahead log for a torn write and drops it. If the
+// log then ends before the marker, the damage was rot. See "The end of the write-ahead log" in
+// doc.go. The store has a marker for its entries. An engine needs one for the votes in its
+// EngineArea.
 //
 // The marker is a small file, overwritten after each synced commit but never synced itself, which
 // costs a microsecond. Its content is always true, but may be old: after a power failure it is as
@@ -40,8 +41,8 @@ func OpenSyncMarker(fs vfs.FS, path string) (*SyncMarker, error) {
 	return &SyncMarker{f, path}, nil
 }
 
-// Read returns the arguments of the last Write, or zeros if the marker is new or torn. ErrVersion if
-// the file has another format.
+// Read returns the arguments of the last Write, or zeros if the marker is new or torn. ErrVersion
+// if the file has another format.
 func (m *SyncMarker) Read() (position uint64, digest Digest, err error) {
 	b := make([]byte, 512) // a marker of any version fits a sector
 	n, err := m.file.ReadAt(b, 0)

@@ -9,7 +9,7 @@ import (
 	"fmt"
 )
 
-// An LSN is a position in the VirtualLog. LSNs are dense and start at 1; 0 stands for "before the
+// An LSN is a position in the virtual.Log. LSNs are dense and start at 1; 0 stands for "before the
 // first entry".
 type LSN uint64
 
@@ -95,7 +95,7 @@ const (
 type Record struct {
 	App string // name of the application: 1 to 64 bytes of [a-z0-9-]
 	ID  RecordID
-	// NotAfter is the last LSN that the record may take; 0: no limit. VirtualLog.Stamp sets it. An
+	// NotAfter is the last LSN that the record may take; 0: no limit. virtual.Log.Stamp sets it. An
 	// entry satisfies LSN <= NotAfter <= LSN + W. So every copy either falls into the dedup window
 	// or has expired, and the record is in the log at most once.
 	NotAfter LSN
@@ -104,7 +104,7 @@ type Record struct {
 	// NotAfter refers.
 	Recovery uint64
 	// Author is the id of the member that answers for the record, and has signed it with its node
-	// key; 0: nobody does. VirtualLog.Sign sets it. Applications whose operations carry signatures
+	// key; 0: nobody does. virtual.Log.Sign sets it. Applications whose operations carry signatures
 	// of their own need no author.
 	Author uint64
 	// Forwarded: the record comes from a node that is not a member. The first member that receives

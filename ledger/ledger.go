@@ -283,7 +283,7 @@ func ignoreEnd(ctx context.Context, err error) error {
 	return err
 }
 
-// Log is the part of the shared log that the ledger uses. *consensus.VirtualLog implements it.
+// Log is the part of the shared log that the ledger uses. *virtual.Log implements it.
 type Log = view.Log
 
 // attach checks that the ledger was made from log.

@@ -22,6 +22,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -107,7 +108,7 @@ func FuzzDecodeParameterChange(f *testing.F) {
 type switching struct {
 	t       testing.TB
 	genesis *genesis.Genesis
-	log     *consensus.VirtualLog
+	log     *virtual.Log
 	admin   ed25519.PrivateKey
 	nonces  [accounts]uint64
 	records uint64
@@ -121,7 +122,7 @@ func newSwitching(t testing.TB) *switching {
 	require.NoError(t, g.Validate())
 	id, err := g.NetworkID()
 	require.NoError(t, err)
-	log, err := consensus.Open(context.Background(), consensus.Options{
+	log, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: id, Genesis: g.Spec(), Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(t, err)
@@ -282,7 +283,7 @@ func testCrashAfter(t *testing.T, s *switching, entries []consensus.Entry, want 
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "ledger")
 	l := s.open(dir, ledger.Options{SyncInterval: time.Millisecond})
-	part := &prefix{VirtualLog: s.log, end: entries[len(entries)-1].LSN + 1}
+	part := &prefix{Log: s.log, end: entries[len(entries)-1].LSN + 1}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx, part) }()
@@ -302,7 +303,7 @@ func testCrashAfter(t *testing.T, s *switching, entries []consensus.Entry, want 
 
 // prefix is a log as it was before the entry at end.
 type prefix struct {
-	*consensus.VirtualLog
+	*virtual.Log
 	end consensus.LSN
 }
 
@@ -311,7 +312,7 @@ func (p *prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, 
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return p.VirtualLog.FollowApp(ctx, app, from, min(limit, int(p.end-from)))
+	return p.Log.FollowApp(ctx, app, from, min(limit, int(p.end-from)))
 }
 
 // TestPoolFollowsSegments: once the Seal has been played, pool and fees use the parameters of the

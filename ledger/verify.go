@@ -40,7 +40,7 @@ type VerifyQuery struct {
 	Execute  bool      // execute the blocks again
 }
 
-// LogReader is the read method of the shared log. *consensus.VirtualLog implements it.
+// LogReader is the read method of the shared log. *virtual.Log implements it.
 type LogReader interface {
 	// Read returns at least one entry of [lo, hi), beginning with lo. consensus.ErrTrimmed if lo is
 	// trimmed.

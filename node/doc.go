@@ -6,7 +6,7 @@
 //	        ▲                          │
 //	ledger and other applications      ├─► view.Host.Run           2. batcher and host
 //	        ▲                          │   ledger.Play             3. ledger, other applications
-//	consensus.Open: log and engine     │
+//	virtual.Open: log and engine     │
 //	        ▲                          └─► operator's server       4. log service for the peers
 //	listener for the peers                                         5. log and engine
 //	        ▲                                                      6. listener for the peers

@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/home"
@@ -105,8 +106,8 @@ func (l lacking) Reach(seg consensus.Segment) []consensus.Link {
 }
 
 // application returns the callbacks of the log to the applications, which open after the log.
-func (n *Node) application() consensus.Application {
-	return consensus.Application{
+func (n *Node) application() virtual.Application {
+	return virtual.Application{
 		Applied: n.applied,
 		Fingerprint: func(lsn consensus.LSN) (consensus.Digest, error) {
 			if l := n.opened.Load(); l != nil && l.Attached() {

@@ -29,6 +29,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
@@ -109,7 +110,7 @@ type Node struct {
 	registry   *prometheus.Registry
 	at         places
 	peers      *peers // nil if the genesis has no members
-	log        *consensus.VirtualLog
+	log        *virtual.Log
 	host       *view.Host // plays the log for the applications
 	apps       applications
 	forks      *fork.Store // nil, except for a development chain
@@ -241,7 +242,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	if err != nil {
 		return err
 	}
-	opts := consensus.Options{
+	opts := virtual.Options{
 		FS:           n.at.fs,
 		Dir:          n.at.log,
 		NetworkID:    id,
@@ -260,7 +261,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",
 	}
 	n.logPeers(&opts)
-	n.log, err = consensus.Open(ctx, opts)
+	n.log, err = virtual.Open(ctx, opts)
 	if err != nil {
 		return fmt.Errorf("open the log: %w", advise(err))
 	}
@@ -629,7 +630,7 @@ func ordering(log interface {
 // them.
 type spacedPool struct {
 	*txpool.Pool
-	log *consensus.VirtualLog
+	log *virtual.Log
 }
 
 // Add implements rpc.Pool.

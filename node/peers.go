@@ -12,6 +12,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/logapi"
@@ -141,7 +142,7 @@ func (n *Node) serveLog() {
 }
 
 // logPeers sets the log's options for the other nodes.
-func (n *Node) logPeers(o *consensus.Options) {
+func (n *Node) logPeers(o *virtual.Options) {
 	if n.peers == nil {
 		return
 	}
@@ -156,7 +157,7 @@ func takeInAgain(_ consensus.Segment, m consensus.Member) string {
 
 // sharedLog adapts the log to logapi.SharedLog.
 type sharedLog struct {
-	*consensus.VirtualLog
+	*virtual.Log
 	*reconfigurations
 	peers    *peers
 	host     *view.Host
@@ -187,7 +188,7 @@ const askLeader = 500 * time.Millisecond
 // leader for the state of the other members. If the leader does not answer, their state is
 // MemberUnknown.
 func (l sharedLog) Status() consensus.Status {
-	s := l.VirtualLog.Status()
+	s := l.Log.Status()
 	unknown := func(m consensus.MemberStatus) bool { return m.State == consensus.MemberUnknown }
 	leader, ok := l.member(s.Loglet.Leader)
 	if !ok || s.Loglet.Leads || l.peers == nil || !slices.ContainsFunc(s.Loglet.Members, unknown) {

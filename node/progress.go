@@ -51,7 +51,7 @@ func (l sharedLog) Progress() logapi.Progress {
 // askProgress asks the members of the last segment. A member that does not answer keeps its
 // position from before.
 func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
-	here := l.VirtualLog.Status()
+	here := l.Log.Status()
 	segments := l.Segments()
 	last := segments[len(segments)-1]
 	members := last.Spec.Members

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/rpc/logapi"
 )
 
@@ -28,9 +29,9 @@ const (
 	membersAsked  = 16              // in parallel
 )
 
-// reconfigurable has the methods of *consensus.VirtualLog that reconfigurations use.
+// reconfigurable has the methods of *virtual.Log that reconfigurations use.
 type reconfigurable interface {
-	Reconfigure(ctx context.Context, q consensus.Request, signatures []consensus.Signature, progress func(consensus.Progress)) (consensus.Progress, error)
+	Reconfigure(ctx context.Context, q consensus.Request, signatures []consensus.Signature, progress func(virtual.Progress)) (virtual.Progress, error)
 	Segments() []consensus.Segment
 	Check(q consensus.Request) error
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
@@ -44,7 +45,7 @@ type reconfigurable interface {
 type reconfigurations struct {
 	log   reconfigurable
 	self  ed25519.PublicKey // nil: this node has no key
-	peers consensus.Peers   // nil: this node has no peers
+	peers virtual.Peers     // nil: this node has no peers
 	ctx   context.Context   // of all attempts
 	stop  context.CancelFunc
 	over  sync.WaitGroup // running attempts
@@ -66,7 +67,7 @@ type attempt struct {
 	refused error // why the log has refused the request
 }
 
-func newReconfigurations(log reconfigurable, self ed25519.PublicKey, peers consensus.Peers) *reconfigurations {
+func newReconfigurations(log reconfigurable, self ed25519.PublicKey, peers virtual.Peers) *reconfigurations {
 	r := &reconfigurations{log: log, self: self, peers: peers}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
@@ -75,7 +76,7 @@ func newReconfigurations(log reconfigurable, self ed25519.PublicKey, peers conse
 // openReconfigurations makes the reconfigurations of this node. Close ends them.
 func (n *Node) openReconfigurations() *reconfigurations {
 	var self ed25519.PublicKey
-	var peers consensus.Peers
+	var peers virtual.Peers
 	if n.peers != nil {
 		self, peers = n.peers.publicKey(), n.peers.all
 	}
@@ -119,12 +120,12 @@ func (r *reconfigurations) take(q consensus.Request, signatures []consensus.Sign
 	}
 	hash := q.Hash()
 	for _, a := range r.mu.attempts {
-		if a.hash == hash && (a.state.Running || a.state.Progress.Stage == consensus.Complete) {
+		if a.hash == hash && (a.state.Running || a.state.Progress.Stage == virtual.Complete) {
 			return a, nil
 		}
 	}
 	for _, a := range r.mu.attempts { // after the switch, an attempt only watches the new members catch up
-		if a.state.Running && a.state.Progress.Stage < consensus.Completing {
+		if a.state.Running && a.state.Progress.Stage < virtual.Completing {
 			return nil, fmt.Errorf("%w, to epoch %d", logapi.ErrReconfiguring, a.state.Request.Epoch)
 		}
 	}
@@ -142,7 +143,7 @@ func (r *reconfigurations) take(q consensus.Request, signatures []consensus.Sign
 func (r *reconfigurations) run(a *attempt, q consensus.Request, signatures []consensus.Signature) {
 	ctx, cancel := context.WithTimeout(r.ctx, attemptTimeout)
 	defer cancel()
-	last, err := r.log.Reconfigure(ctx, q, signatures, func(p consensus.Progress) {
+	last, err := r.log.Reconfigure(ctx, q, signatures, func(p virtual.Progress) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		a.state.Progress = p
@@ -155,13 +156,13 @@ func (r *reconfigurations) run(a *attempt, q consensus.Request, signatures []con
 		err = fmt.Errorf("no result after %v: %w", attemptTimeout, err)
 	}
 	if errors.Is(err, consensus.ErrUnknownFate) {
-		last.Stage = consensus.Sealing // the request may still be sealed, so it is not abandoned
+		last.Stage = virtual.Sealing // the request may still be sealed, so it is not abandoned
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	a.state.Progress, a.state.Running, a.state.Err = last, false, err
 	// If another request was sealed first, this one has ended, even if it was never accepted.
-	if a.waiting && err != nil && !errors.Is(err, consensus.ErrSuperseded) {
+	if a.waiting && err != nil && !errors.Is(err, virtual.ErrSuperseded) {
 		a.refused = err
 		r.forget(func(other *attempt) bool { return other == a })
 	}

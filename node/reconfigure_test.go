@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/rpc/logapi"
 )
 
@@ -28,23 +29,23 @@ type scriptedLog struct {
 type scriptedAttempt struct {
 	ctx      context.Context
 	request  consensus.Request
-	progress func(consensus.Progress)
+	progress func(virtual.Progress)
 	result   chan result
 }
 
 type result struct {
-	last consensus.Progress
+	last virtual.Progress
 	err  error
 }
 
-func (l *scriptedLog) Reconfigure(ctx context.Context, q consensus.Request, _ []consensus.Signature, progress func(consensus.Progress)) (consensus.Progress, error) {
+func (l *scriptedLog) Reconfigure(ctx context.Context, q consensus.Request, _ []consensus.Signature, progress func(virtual.Progress)) (virtual.Progress, error) {
 	a := &scriptedAttempt{ctx, q, progress, make(chan result)}
 	l.calls <- a
 	select {
 	case r := <-a.result:
 		return r.last, r.err
 	case <-ctx.Done():
-		return consensus.Progress{Stage: consensus.Sealing}, ctx.Err()
+		return virtual.Progress{Stage: virtual.Sealing}, ctx.Err()
 	}
 }
 
@@ -88,7 +89,7 @@ func TestReconfigurations(t *testing.T) {
 		// A request that is refused at once returns an error and is forgotten.
 		_, answer := begin(t, r, 2, 1)
 		call := <-log.calls
-		call.result <- result{consensus.Progress{Stage: consensus.Abandoned}, fmt.Errorf("reconfigure: %w", consensus.ErrInvalid)}
+		call.result <- result{virtual.Progress{Stage: virtual.Abandoned}, fmt.Errorf("reconfigure: %w", consensus.ErrInvalid)}
 		require.ErrorIs(t, (<-answer).err, consensus.ErrInvalid)
 		_, known = r.Reconfiguration(2)
 		require.False(t, known)
@@ -100,56 +101,56 @@ func TestReconfigurations(t *testing.T) {
 		synctest.Wait()
 		require.Empty(t, first)
 		require.Empty(t, second)
-		call.progress(consensus.Progress{Stage: consensus.Preparing, Ready: []uint64{1}})
+		call.progress(virtual.Progress{Stage: virtual.Preparing, Ready: []uint64{1}})
 		for _, c := range []chan begun{first, second} {
 			got := <-c
 			require.NoError(t, got.err)
-			require.Equal(t, logapi.Reconfiguration{Request: q, Running: true, Progress: consensus.Progress{Ready: []uint64{1}}}, got.Reconfiguration)
+			require.Equal(t, logapi.Reconfiguration{Request: q, Running: true, Progress: virtual.Progress{Ready: []uint64{1}}}, got.Reconfiguration)
 		}
 		// Another request is refused until the first one has switched.
 		_, answer = begin(t, r, 2, 3)
 		require.ErrorIs(t, (<-answer).err, logapi.ErrReconfiguring)
-		call.progress(consensus.Progress{Stage: consensus.Completing, Base: 9})
+		call.progress(virtual.Progress{Stage: virtual.Completing, Base: 9})
 		_, answer = begin(t, r, 3, 4)
 		third := <-log.calls
-		third.progress(consensus.Progress{})
+		third.progress(virtual.Progress{})
 		require.True(t, (<-answer).Running)
 		state, known := r.Reconfiguration(2)
 		require.True(t, known)
 		require.Equal(t, consensus.LSN(9), state.Progress.Base)
 
 		// A completed request is not started again.
-		call.result <- result{consensus.Progress{Stage: consensus.Complete, Base: 9}, nil}
+		call.result <- result{virtual.Progress{Stage: virtual.Complete, Base: 9}, nil}
 		synctest.Wait()
 		_, answer = begin(t, r, 2, 2)
 		got := <-answer
 		require.NoError(t, got.err)
 		require.False(t, got.Running)
-		require.Equal(t, consensus.Complete, got.Progress.Stage)
+		require.Equal(t, virtual.Complete, got.Progress.Stage)
 
 		// A failed request is started again, because the members may be ready now.
 		unready := errors.New("1 of the next members is ready, it takes 2")
-		third.result <- result{consensus.Progress{Stage: consensus.Abandoned, Err: unready}, fmt.Errorf("epoch 3: %w", unready)}
+		third.result <- result{virtual.Progress{Stage: virtual.Abandoned, Err: unready}, fmt.Errorf("epoch 3: %w", unready)}
 		synctest.Wait()
 		state, _ = r.Reconfiguration(3)
 		require.False(t, state.Running)
 		require.Equal(t, unready, state.Err)
 		_, answer = begin(t, r, 3, 4)
-		(<-log.calls).result <- result{consensus.Progress{Stage: consensus.Abandoned}, consensus.ErrSuperseded}
+		(<-log.calls).result <- result{virtual.Progress{Stage: virtual.Abandoned}, virtual.ErrSuperseded}
 		got = <-answer
 		require.NoError(t, got.err, "that it was superseded is how it ended")
-		require.ErrorIs(t, got.Err, consensus.ErrSuperseded)
+		require.ErrorIs(t, got.Err, virtual.ErrSuperseded)
 
 		// No attempt lasts for ever.
 		_, answer = begin(t, r, 4, 5)
-		(<-log.calls).progress(consensus.Progress{Stage: consensus.Sealing})
+		(<-log.calls).progress(virtual.Progress{Stage: virtual.Sealing})
 		require.True(t, (<-answer).Running)
 		time.Sleep(attemptTimeout)
 		synctest.Wait()
 		state, _ = r.Reconfiguration(4)
 		require.False(t, state.Running)
 		require.ErrorIs(t, state.Err, context.DeadlineExceeded)
-		require.Equal(t, consensus.Sealing, state.Progress.Stage)
+		require.Equal(t, virtual.Sealing, state.Progress.Stage)
 	})
 }
 
@@ -160,7 +161,7 @@ func TestReconfigurationsClose(t *testing.T) {
 		r := newReconfigurations(log, nil, nil)
 		_, answer := begin(t, r, 2, 1)
 		call := <-log.calls
-		call.progress(consensus.Progress{})
+		call.progress(virtual.Progress{})
 		require.NoError(t, (<-answer).err)
 		require.NoError(t, r.Close())
 		require.ErrorIs(t, call.ctx.Err(), context.Canceled)
@@ -178,8 +179,8 @@ func TestReconfigurationsForget(t *testing.T) {
 		for epoch := consensus.Epoch(2); epoch < 2+attemptsKept+1; epoch++ {
 			_, answer := begin(t, r, epoch, 1)
 			call := <-log.calls
-			call.progress(consensus.Progress{})
-			call.result <- result{consensus.Progress{Stage: consensus.Complete}, nil}
+			call.progress(virtual.Progress{})
+			call.result <- result{virtual.Progress{Stage: virtual.Complete}, nil}
 			<-answer
 			synctest.Wait()
 		}
@@ -234,7 +235,7 @@ func TestMembers(t *testing.T) {
 	const in, out, mayGo = "in", "out", "may go"
 	for name, tc := range map[string]struct {
 		segments []consensus.Segment
-		answers  consensus.Peers
+		answers  virtual.Peers
 		want     string
 	}{
 		"a quorum is over":     {segments, answers{4: 2, 5: 2, 1: 1}, "[3:2 in][4:2 in][5:2 in][6:0 in][1:1 may go]"},
@@ -276,7 +277,7 @@ func TestCheckRequest(t *testing.T) {
 	q := consensus.Request{Epoch: 2, Spec: spec}
 	orders := consensus.Status{Loglet: consensus.LogletStatus{State: consensus.StateOrdering}}
 	synctest.Test(t, func(t *testing.T) {
-		check := func(log *scriptedLog, peers consensus.Peers) (logapi.RequestCheck, error) {
+		check := func(log *scriptedLog, peers virtual.Peers) (logapi.RequestCheck, error) {
 			log.segments = []consensus.Segment{{Epoch: 1, Spec: spec}}
 			r := newReconfigurations(log, spec.Members[0].NodeKey, peers)
 			defer r.Close()

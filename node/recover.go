@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/node/home"
 	"ledgerd/node/recovery"
@@ -224,7 +225,7 @@ func (n *Node) askFinished(ctx context.Context, store *consensus.Store, dead con
 		return true, nil
 	}
 	n.peers.follow(append(chain[:dead.Epoch:dead.Epoch], *next), nil)
-	begun, _ := consensus.AskBegun(ctx, *next, func(ctx context.Context, m consensus.Member) (consensus.Begun, error) {
+	begun, _ := virtual.AskBegun(ctx, *next, func(ctx context.Context, m consensus.Member) (consensus.Begun, error) {
 		return n.peers.all.Begun(ctx, m, *next)
 	})
 	if begun {

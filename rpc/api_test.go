@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	logconsensus "ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/rpc/logapi"
 )
 
@@ -526,7 +527,7 @@ func TestReconfigure(t *testing.T) {
 	require.Equal(t, logapi.ErrReconfiguring.Error(), message)
 
 	n.mu.Lock()
-	n.attempt.Progress = logconsensus.Progress{Stage: logconsensus.Completing, Ready: []uint64{1}, Base: 17, Gap: 12_345_678}
+	n.attempt.Progress = virtual.Progress{Stage: virtual.Completing, Ready: []uint64{1}, Base: 17, Gap: 12_345_678}
 	n.mu.Unlock()
 	r = nil
 	require.NoError(t, c.Call(&r, "log_reconfiguration", 3))
@@ -534,8 +535,8 @@ func TestReconfigure(t *testing.T) {
 	require.Equal(t, want, r)
 
 	n.mu.Lock()
-	n.attempt.Progress, n.attempt.Running = logconsensus.Progress{Stage: logconsensus.Abandoned}, false
-	n.attempt.Err = fmt.Errorf("epoch 3: %w", logconsensus.ErrSuperseded)
+	n.attempt.Progress, n.attempt.Running = virtual.Progress{Stage: virtual.Abandoned}, false
+	n.attempt.Err = fmt.Errorf("epoch 3: %w", virtual.ErrSuperseded)
 	n.mu.Unlock()
 	r = nil
 	require.NoError(t, c.Call(&r, "log_reconfiguration", "0x3"))

@@ -101,7 +101,7 @@ type Pool interface {
 	SubscribeTransactions(ch chan<- []*types.Transaction) event.Subscription
 }
 
-// SharedLog is the part of the shared log that this package uses; *consensus.VirtualLog implements
+// SharedLog is the part of the shared log that this package uses; *virtual.Log implements
 // it. Its methods may be called concurrently.
 type SharedLog interface {
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)

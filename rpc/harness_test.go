@@ -41,6 +41,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	logconsensus "ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/contracts"
 	"ledgerd/ledger"
 	ledgerpool "ledgerd/ledger/txpool"
@@ -134,7 +135,7 @@ var (
 	_ Backend   = (*ledger.Ledger)(nil)
 	_ Pool      = (*ledgerpool.Pool)(nil)
 	_ SharedLog = struct {
-		*logconsensus.VirtualLog
+		*virtual.Log
 		logapi.Reconfigurer
 		hosted
 	}{}
@@ -744,7 +745,7 @@ func (l fakeLog) BeginReconfiguration(ctx context.Context, q logconsensus.Reques
 	case q.Epoch != 3 || len(sigs) != 1 || !ed25519.Verify(sigs[0].Key, q.SigningMessage(), sigs[0].Bytes[:]):
 		return logapi.Reconfiguration{}, fmt.Errorf("epoch %d: %w: not signed", q.Epoch, logconsensus.ErrInvalid)
 	}
-	l.attempt = &logapi.Reconfiguration{Request: q, Running: true, Progress: logconsensus.Progress{Ready: []uint64{1}}}
+	l.attempt = &logapi.Reconfiguration{Request: q, Running: true, Progress: virtual.Progress{Ready: []uint64{1}}}
 	return *l.attempt, nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
@@ -132,7 +133,7 @@ func (l *follower) ended() (done bool, err error) {
 	switch a := l.last; {
 	case a.Complete:
 		return true, nil
-	case a.Superseded || a.Stage == consensus.Abandoned.String():
+	case a.Superseded || a.Stage == virtual.Abandoned.String():
 		return true, fmt.Errorf("%w: %s", errNotReconfigured, a.reason())
 	case a.Switched:
 		return true, fmt.Errorf("switched, but too few of the new members have confirmed that they store all earlier entries: %s; "+

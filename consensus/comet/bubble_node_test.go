@@ -24,6 +24,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/virtual"
 )
 
 // A bubbleNode is a simulated node, which may crash and start again.
@@ -39,7 +40,7 @@ type bubbleNode struct {
 	loglets []*loglet // all loglets that the engine has made
 
 	mu  sync.Mutex
-	log *consensus.VirtualLog // nil while the node is off
+	log *virtual.Log // nil while the node is off
 }
 
 // An honest member is a villain that never lies.
@@ -103,11 +104,11 @@ func (n *bubbleNode) start() {
 	var err error
 	n.engine, err = New(n.options())
 	require.NoError(n, err)
-	log, err := consensus.Open(n.ctx, consensus.Options{
+	log, err := virtual.Open(n.ctx, virtual.Options{
 		FS: n.disk.FS, Dir: "log", NetworkID: consensus.NetworkID{1}, Genesis: n.genesis, Window: n.window, Self: key("node", n.index),
 		Peers: self, Observe: consensus.EngineFunc(self.observe),
 		Engines: map[string]consensus.Engine{Name: n.engine, local.Name: local.Engine(local.Options{})},
-		Attempt: consensus.AttemptOptions{Timeout: 10 * time.Second, Grace: 2 * time.Second, Connect: time.Second},
+		Attempt: virtual.AttemptOptions{Timeout: 10 * time.Second, Grace: 2 * time.Second, Connect: time.Second},
 		OnHalt:  func(err error) { n.Errorf("node %d must not go on: %v", n.index, err) },
 		OnFatal: func(err error) { n.Errorf("node %d: %v", n.index, err) },
 		Logger:  n.logger(n.index),
@@ -142,7 +143,7 @@ func (n *bubbleNode) crash(writes int) (caught bool, bury func()) {
 }
 
 // off returns the log of the node, and marks the node as off.
-func (n *bubbleNode) off() *consensus.VirtualLog {
+func (n *bubbleNode) off() *virtual.Log {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	log := n.log
@@ -159,7 +160,7 @@ func (n *bubbleNode) stop() {
 
 // end closes the log, if start could open it, the engine, and the files that CometBFT leaves open
 // (doc.go). A bubble ends only when all its goroutines have ended.
-func (n *bubbleNode) end(log *consensus.VirtualLog) {
+func (n *bubbleNode) end(log *virtual.Log) {
 	if log != nil {
 		require.NoError(n, log.Close())
 	}
@@ -207,7 +208,7 @@ func copyWALs(t require.TestingT, from, to string) {
 }
 
 // on returns the node's log, if the node is on.
-func (n *bubbleNode) on() (*consensus.VirtualLog, error) {
+func (n *bubbleNode) on() (*virtual.Log, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.log == nil {
@@ -217,7 +218,7 @@ func (n *bubbleNode) on() (*consensus.VirtualLog, error) {
 }
 
 // still reports whether log is the node's current log. Nobody hears a node that has crashed.
-func (n *bubbleNode) still(log *consensus.VirtualLog) error {
+func (n *bubbleNode) still(log *virtual.Log) error {
 	if now, err := n.on(); err != nil || now != log {
 		return errors.New("the node went off meanwhile")
 	}
@@ -241,7 +242,7 @@ func (n process) observe(ctx context.Context, s *consensus.Store, seg consensus.
 }
 
 func (n process) prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) (proof []byte, err error) {
-	err = n.ask(from, func(log *consensus.VirtualLog) (err error) {
+	err = n.ask(from, func(log *virtual.Log) (err error) {
 		proof, err = log.Attest(ctx, lsn)
 		return err
 	})
@@ -256,7 +257,7 @@ func (n process) deceives(m consensus.Member) bool { return m.ID == n.members[n.
 
 // forge changes the last of some entries, as a liar would. Everything then fits except the proof.
 // Segments whose members may only crash have no proofs, and their observers trust the sender.
-func forge(of *consensus.VirtualLog, entries []consensus.Entry) []consensus.Entry {
+func forge(of *virtual.Log, entries []consensus.Entry) []consensus.Entry {
 	last := len(entries) - 1
 	if last < 1 || of.Segments()[entries[last].Epoch-1].Spec.Engine != Name {
 		return entries
@@ -269,7 +270,7 @@ func forge(of *consensus.VirtualLog, entries []consensus.Entry) []consensus.Entr
 }
 
 // ask has a member answer this node, if they are connected and both stay on.
-func (n process) ask(m consensus.Member, question func(*consensus.VirtualLog) error) error {
+func (n process) ask(m consensus.Member, question func(*virtual.Log) error) error {
 	i := slices.IndexFunc(n.nodes, func(o *bubbleNode) bool { return publicKey(key("node", o.index)).Equal(m.NodeKey) })
 	if i < 0 {
 		return errors.New("no such node")
@@ -292,13 +293,13 @@ func (n process) Known([]consensus.Member) (all []consensus.Member) {
 	return all
 }
 
-// SegmentEnds is consensus.Peers'.
+// SegmentEnds is virtual.Peers'.
 func (n process) SegmentEnds(ctx context.Context, seg consensus.Segment) (ends []consensus.SegmentEnd, err error) {
 	err = errors.New("nobody answers")
 	for _, m := range n.Known(nil) {
 		var end consensus.SegmentEnd
 		var ended bool
-		failed := n.ask(m, func(log *consensus.VirtualLog) (err error) {
+		failed := n.ask(m, func(log *virtual.Log) (err error) {
 			end, ended, err = log.SegmentEnd(ctx, seg.Epoch)
 			return err
 		})
@@ -311,32 +312,32 @@ func (n process) SegmentEnds(ctx context.Context, seg consensus.Segment) (ends [
 	return ends, err
 }
 
-// Begun is consensus.Peers'.
+// Begun is virtual.Peers'.
 func (n process) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (begun consensus.Begun, err error) {
-	err = n.ask(m, func(log *consensus.VirtualLog) (err error) {
+	err = n.ask(m, func(log *virtual.Log) (err error) {
 		begun, err = log.Begun(ctx, seg.Epoch)
 		return err
 	})
 	return begun, err
 }
 
-// Prepare is consensus.Peers'.
+// Prepare is virtual.Peers'.
 func (n process) Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (ready consensus.Ready, err error) {
-	err = n.ask(m, func(log *consensus.VirtualLog) (err error) {
+	err = n.ask(m, func(log *virtual.Log) (err error) {
 		ready, err = log.Prepare(ctx, p)
 		return err
 	})
 	return ready, err
 }
 
-// Admit is consensus.Peers'.
+// Admit is virtual.Peers'.
 func (n process) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
-	return n.ask(m, func(log *consensus.VirtualLog) error { return log.Admit(ctx, n.members[n.index].NodeKey, a) })
+	return n.ask(m, func(log *virtual.Log) error { return log.Admit(ctx, n.members[n.index].NodeKey, a) })
 }
 
-// Status is consensus.Peers', and observer.Peers'.
+// Status is virtual.Peers', and observer.Peers'.
 func (n process) Status(_ context.Context, m consensus.Member) (status consensus.Status, err error) {
-	err = n.ask(m, func(log *consensus.VirtualLog) error {
+	err = n.ask(m, func(log *virtual.Log) error {
 		if status = log.Status(); n.deceives(m) {
 			status.Tail += 1000
 		}
@@ -349,7 +350,7 @@ func (n process) Status(_ context.Context, m consensus.Member) (status consensus
 func (n process) Follow(ctx context.Context, m consensus.Member, from consensus.LSN, take func([]consensus.Entry) error) (err error) {
 	for err == nil {
 		var entries []consensus.Entry
-		err = n.ask(m, func(log *consensus.VirtualLog) (err error) {
+		err = n.ask(m, func(log *virtual.Log) (err error) {
 			if entries, err = log.Follow(ctx, from, 0); n.deceives(m) {
 				entries = forge(log, entries)
 			}
@@ -368,7 +369,7 @@ func (n process) Append(ctx context.Context, among []consensus.Member, r consens
 	err = errors.New("nobody is there")
 	for _, m := range among {
 		asked := false
-		err = n.ask(m, func(log *consensus.VirtualLog) (err error) {
+		err = n.ask(m, func(log *virtual.Log) (err error) {
 			if log.Status().Role == consensus.Observes.String() {
 				return errors.New("it takes nothing from others")
 			}
@@ -390,7 +391,7 @@ func (n process) Append(ctx context.Context, among []consensus.Member, r consens
 func (n process) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (lsn consensus.LSN, err error) {
 	err = errors.New("nobody is there")
 	for _, m := range among {
-		err = n.ask(m, func(log *consensus.VirtualLog) (err error) {
+		err = n.ask(m, func(log *virtual.Log) (err error) {
 			if log.Status().Role == consensus.Observes.String() {
 				return errors.New("it does not order")
 			}

@@ -27,6 +27,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/logtest"
+	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
 
@@ -34,7 +35,7 @@ import (
 // and one of the nodes lies. Each run takes place in a bubble of testing/synctest, whose clock
 // moves only when all goroutines wait.
 //
-// Real are the VirtualLog, its Store on pebble, this engine, the observer, and all the parts of
+// Real are the virtual.Log, its Store on pebble, this engine, the observer, and all the parts of
 // CometBFT that a node runs: consensus, reactors, switch, encrypted connections and write-ahead
 // log. In memory are the network below the connections (memNet), the disks (logtest.Disk), and the
 // questions between nodes (process), which package peer would carry.
@@ -332,7 +333,7 @@ func (b *bubble) reconfigure(by *bubbleNode) {
 		p, err := log.Reconfigure(ctx, q, []consensus.Signature{q.Sign(key("administrator"))}, nil)
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		if b.refused = err; err == nil && p.Stage == consensus.Complete {
+		if b.refused = err; err == nil && p.Stage == virtual.Complete {
 			b.stats.switches++
 		}
 	})

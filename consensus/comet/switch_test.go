@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
 // A household is a town whose members have whole logs, and call each other without a network. Only
@@ -19,11 +20,11 @@ import (
 type household struct {
 	*town
 	mu   sync.Mutex
-	logs []*consensus.VirtualLog // only grows, while it is opened
+	logs []*virtual.Log // only grows, while it is opened
 }
 
 // openHousehold opens the members' logs. change may change a member's options.
-func openHousehold(ctx context.Context, t *testing.T, members int, change func(o *consensus.Options)) *household {
+func openHousehold(ctx context.Context, t *testing.T, members int, change func(o *virtual.Options)) *household {
 	h := &household{town: newTown(t, members)}
 	t.Cleanup(func() {
 		for _, log := range h.logs {
@@ -39,17 +40,17 @@ func openHousehold(ctx context.Context, t *testing.T, members int, change func(o
 		engine, err := New(h.options(i))
 		require.NoError(t, err)
 		h.engines = append(h.engines, engine)
-		o := consensus.Options{
+		o := virtual.Options{
 			FS: disk, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: h.spec(), Self: key("node", i), Peers: resident{h, i},
 			Engines:      map[string]consensus.Engine{Name: engine},
-			Attempt:      consensus.AttemptOptions{Connect: 2 * time.Second},
+			Attempt:      virtual.AttemptOptions{Connect: 2 * time.Second},
 			BeginTimeout: 500 * time.Millisecond,
 			RecoveryHint: "Give it up",
 		}
 		if change != nil {
 			change(&o)
 		}
-		log, err := consensus.Open(ctx, o)
+		log, err := virtual.Open(ctx, o)
 		require.NoError(t, err)
 		h.mu.Lock()
 		h.logs = append(h.logs, log)
@@ -65,7 +66,7 @@ type resident struct {
 }
 
 // of returns the log of a member, once it is open.
-func (h *household) of(m consensus.Member) (*consensus.VirtualLog, error) {
+func (h *household) of(m consensus.Member) (*virtual.Log, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if int(m.ID) > len(h.logs) {
@@ -74,12 +75,12 @@ func (h *household) of(m consensus.Member) (*consensus.VirtualLog, error) {
 	return h.logs[m.ID-1], nil
 }
 
-// SegmentEnds implements consensus.Peers. Nobody is away here.
+// SegmentEnds implements virtual.Peers. Nobody is away here.
 func (resident) SegmentEnds(context.Context, consensus.Segment) ([]consensus.SegmentEnd, error) {
 	return nil, errors.New("nobody is asked")
 }
 
-// Begun is consensus.Peers'.
+// Begun is virtual.Peers'.
 func (r resident) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error) {
 	log, err := r.of(m)
 	if err != nil {
@@ -88,7 +89,7 @@ func (r resident) Begun(ctx context.Context, m consensus.Member, seg consensus.S
 	return log.Begun(ctx, seg.Epoch)
 }
 
-// Prepare is consensus.Peers'.
+// Prepare is virtual.Peers'.
 func (r resident) Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error) {
 	log, err := r.of(m)
 	if err != nil {
@@ -97,7 +98,7 @@ func (r resident) Prepare(ctx context.Context, m consensus.Member, p consensus.P
 	return log.Prepare(ctx, p)
 }
 
-// Admit is consensus.Peers'.
+// Admit is virtual.Peers'.
 func (r resident) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
 	log, err := r.of(m)
 	if err != nil {
@@ -106,7 +107,7 @@ func (r resident) Admit(ctx context.Context, m consensus.Member, a consensus.Adm
 	return log.Admit(ctx, publicKey(key("node", r.member)), a)
 }
 
-// Status is consensus.Peers'.
+// Status is virtual.Peers'.
 func (r resident) Status(_ context.Context, m consensus.Member) (consensus.Status, error) {
 	log, err := r.of(m)
 	if err != nil {
@@ -177,7 +178,7 @@ func TestSealedAndClosed(t *testing.T) {
 	defer cancel()
 	var h *household
 	closed := sync.OnceFunc(func() { h.closePorts(0, true) })
-	h = openHousehold(ctx, t, 4, func(o *consensus.Options) { o.Engines[Name] = lateEngine{o.Engines[Name], closed} })
+	h = openHousehold(ctx, t, 4, func(o *virtual.Options) { o.Engines[Name] = lateEngine{o.Engines[Name], closed} })
 	_, err := h.logs[0].Append(ctx, record(1))
 	require.NoError(t, err)
 	q, signatures := h.request()

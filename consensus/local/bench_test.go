@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/virtual"
 )
 
 // The baseline and the log are measured in one run, on one disk: what the log costs is the
@@ -39,7 +40,7 @@ func BenchmarkBarePebble(b *testing.B) {
 	}
 }
 
-// BenchmarkAppend is durable appends to the log, through VirtualLog, by a number of appenders that
+// BenchmarkAppend is durable appends to the log, through virtual.Log, by a number of appenders that
 // each wait for their acknowledgement.
 func BenchmarkAppend(b *testing.B) {
 	for _, size := range sizes {
@@ -61,7 +62,7 @@ func BenchmarkAppendMemory(b *testing.B) {
 }
 
 func benchmarkAppend(b *testing.B, dir string, size, appenders int) {
-	v, err := consensus.Open(context.Background(), consensus.Options{
+	v, err := virtual.Open(context.Background(), virtual.Options{
 		Dir:       dir,
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
@@ -96,7 +97,7 @@ func benchmarkAppend(b *testing.B, dir string, size, appenders int) {
 
 // BenchmarkFollow is reading what is in memory, in steps as a player takes them.
 func BenchmarkFollow(b *testing.B) {
-	v, err := consensus.Open(context.Background(), consensus.Options{
+	v, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
 		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},

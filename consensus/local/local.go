@@ -59,7 +59,7 @@ func (o *Options) validate() error {
 	return errors.Join(errs...)
 }
 
-// Engine returns the engine with these options, for consensus.Options.Engines.
+// Engine returns the engine with these options, for virtual.Options.Engines.
 func Engine(opts Options) consensus.Engine {
 	return consensus.EngineFunc(func(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
 		l, err := Open(store, seg, opts)

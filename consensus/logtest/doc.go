@@ -1,5 +1,5 @@
 // Package logtest is the contract of consensus.Loglet as a test suite, which every engine must
-// pass, together with the promises of a VirtualLog that rest on it.
+// pass, together with the promises of a virtual.Log that rest on it.
 //
 // An engine's test supplies a Harness and calls Run:
 //

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
 
@@ -172,7 +173,7 @@ type world struct {
 	folders []string // of members on a real disk; their disks are not used
 	stores  []*consensus.Store
 	loglets []consensus.Loglet
-	others  []*consensus.VirtualLog // of the members from 1 on, where segments are switched
+	others  []*virtual.Log // of the members from 1 on, where segments are switched
 	admins  []ed25519.PrivateKey
 	rng     *rand.Rand
 	seq     atomic.Uint64
@@ -360,7 +361,7 @@ func (w *world) read(member int, lo, hi consensus.Offset) ([]consensus.Entry, er
 	return w.stores[member].Read(w.ctx, 1+consensus.LSN(lo), 1+consensus.LSN(hi))
 }
 
-// follow waits for a member's entry at from. See VirtualLog.Follow.
+// follow waits for a member's entry at from. See virtual.Log.Follow.
 func (w *world) follow(member int, from consensus.Offset, limit int) ([]consensus.Entry, error) {
 	return w.stores[member].Follow(w.ctx, 1+consensus.LSN(from), limit)
 }

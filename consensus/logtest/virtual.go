@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
 // newLogs makes a world of VirtualLogs, of which those of the members from 1 on are open.
@@ -37,14 +38,14 @@ func newLogs(tb TB, h Harness, window int) *world {
 	return w
 }
 
-// openLog opens the VirtualLog of the first member. change may alter the options.
-func (w *world) openLog(change func(*consensus.Options)) (*consensus.VirtualLog, error) {
+// openLog opens the virtual.Log of the first member. change may alter the options.
+func (w *world) openLog(change func(*virtual.Options)) (*virtual.Log, error) {
 	return w.openLogOf(0, change)
 }
 
-func (w *world) openLogOf(member int, change func(*consensus.Options)) (*consensus.VirtualLog, error) {
+func (w *world) openLogOf(member int, change func(*virtual.Options)) (*virtual.Log, error) {
 	fs, dir := w.place(member)
-	opts := consensus.Options{
+	opts := virtual.Options{
 		FS: fs, Dir: dir, NetworkID: network, Genesis: w.cluster.Spec, Window: w.window,
 		Engines: map[string]consensus.Engine{w.cluster.Spec.Engine: w.cluster.Engine(member)},
 		OnFatal: func(err error) { w.Errorf("fatal: %v", err) },
@@ -52,10 +53,10 @@ func (w *world) openLogOf(member int, change func(*consensus.Options)) (*consens
 	if change != nil {
 		change(&opts)
 	}
-	return consensus.Open(w.ctx, opts)
+	return virtual.Open(w.ctx, opts)
 }
 
-func (w *world) mustOpenLog() *consensus.VirtualLog {
+func (w *world) mustOpenLog() *virtual.Log {
 	w.Helper()
 	v, err := w.openLog(nil)
 	require.NoError(w, err)
@@ -68,7 +69,7 @@ func (w *world) mustOpenLog() *consensus.VirtualLog {
 }
 
 // appendTo appends n records and returns them.
-func (w *world) appendTo(v *consensus.VirtualLog, n int) []consensus.Record {
+func (w *world) appendTo(v *virtual.Log, n int) []consensus.Record {
 	w.Helper()
 	var rs []consensus.Record
 	for range n {
@@ -93,7 +94,7 @@ func (w *world) same(entries []consensus.Entry) {
 }
 
 // switchTo seals the last segment and returns its Seal.
-func (w *world) switchTo(v *consensus.VirtualLog, next consensus.Spec) consensus.Record {
+func (w *world) switchTo(v *virtual.Log, next consensus.Spec) consensus.Record {
 	w.Helper()
 	segments := v.Segments()
 	r := w.sealRecord(segments[len(segments)-1].Epoch+1, next, 2, nil)
@@ -103,7 +104,7 @@ func (w *world) switchTo(v *consensus.VirtualLog, next consensus.Spec) consensus
 }
 
 // entries returns the whole log, read in two ways.
-func (w *world) entries(v *consensus.VirtualLog) []consensus.Entry {
+func (w *world) entries(v *virtual.Log) []consensus.Entry {
 	w.Helper()
 	tail, err := v.Tail(w.ctx, consensus.Consistent)
 	require.NoError(w, err)
@@ -191,7 +192,7 @@ func checkSwitch(tb TB, h Harness) {
 	want = append(want, w.appendTo(v, 6)...)
 	wait.Wait()
 
-	check := func(v *consensus.VirtualLog) {
+	check := func(v *virtual.Log) {
 		entries := w.entries(v)
 		w.verifyFirst(entries)
 		w.same(entries)
@@ -240,12 +241,12 @@ func checkSwitch(tb TB, h Harness) {
 	require.ErrorIs(tb, err, consensus.ErrInvalid, "a Seal for an epoch that has begun")
 	require.NoError(tb, v.Close())
 
-	other, err := w.openLog(func(o *consensus.Options) { o.Genesis = consensus.Spec{Engine: "another"} })
+	other, err := w.openLog(func(o *virtual.Options) { o.Genesis = consensus.Spec{Engine: "another"} })
 	require.NoError(tb, err, "the stored chain decides")
 	check(other)
 	require.NoError(tb, other.Close())
 
-	_, err = w.openLog(func(o *consensus.Options) { o.NetworkID[0]++ })
+	_, err = w.openLog(func(o *virtual.Options) { o.NetworkID[0]++ })
 	require.ErrorIs(tb, err, consensus.ErrWrongNetwork)
 }
 
@@ -284,9 +285,9 @@ func checkSwitchTrim(tb TB, h Harness) {
 	require.Equal(tb, consensus.LSN(12), lsn)
 }
 
-// loadLog appends through a VirtualLog, and the other members', until ctx ends.
-func (w *world) loadLog(ctx context.Context, wait *sync.WaitGroup, got *acks, v *consensus.VirtualLog) {
-	logs := append([]*consensus.VirtualLog{v}, w.others...)
+// loadLog appends through a virtual.Log, and the other members', until ctx ends.
+func (w *world) loadLog(ctx context.Context, wait *sync.WaitGroup, got *acks, v *virtual.Log) {
+	logs := append([]*virtual.Log{v}, w.others...)
 	w.load(ctx, wait, got, 6, func(ctx context.Context, a int, r consensus.Record) (consensus.LSN, error) {
 		return logs[a%len(logs)].Append(ctx, r)
 	})
@@ -491,7 +492,7 @@ func checkUnknownEngine(tb TB, h Harness) {
 	_, err = w.openLog(nil)
 	require.ErrorIs(tb, err, consensus.ErrInvalid)
 	require.ErrorContains(tb, err, "from-the-future")
-	v, err = w.openLog(func(o *consensus.Options) { o.Engines["from-the-future"] = w.cluster.Engine(0) })
+	v, err = w.openLog(func(o *virtual.Options) { o.Engines["from-the-future"] = w.cluster.Engine(0) })
 	require.NoError(tb, err)
 	lsn, err := v.Append(w.ctx, r)
 	require.NoError(tb, err)

@@ -67,7 +67,7 @@
 // A recovered segment ends where the recovery says (consensus.Replica.Limit). Entries from there on
 // are ignored.
 //
-// After the Seal the loglet has done its work, and the VirtualLog opens the next segment. There it
+// After the Seal the loglet has done its work, and the virtual.Log opens the next segment. There it
 // repeats appends that were under way, with the same record, whether or not a member has ordered
 // them already. This is safe however far this node is behind: the record's NotAfter voids every
 // copy that the dedup window has forgotten (package consensus, "Expiry of records").

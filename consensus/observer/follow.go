@@ -345,8 +345,8 @@ func (l *loglet) lookNow() {
 	}
 }
 
-// maxSilentChecks is the highest number of checks for which the follower stays with a node that sends
-// nothing, while another node is ahead.
+// maxSilentChecks is the highest number of checks for which the follower stays with a node that
+// sends nothing, while another node is ahead.
 const maxSilentChecks = 32
 
 // watch asks the other nodes for their tails, and makes the follower leave a node that sends

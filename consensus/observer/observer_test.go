@@ -23,6 +23,7 @@ import (
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
 
@@ -92,7 +93,7 @@ func (c *net) listen(tb logtest.TB, id uint64, address string) {
 // peers are the others, seen from the observer.
 func (c *net) peers() *peer.Peers { return c.nodes[0].Peers(func() []consensus.Member { return nil }) }
 
-// ordering is a bare loglet of the first segment, served as a VirtualLog serves it.
+// ordering is a bare loglet of the first segment, served as a virtual.Log serves it.
 type ordering struct {
 	consensus.Loglet
 	store *consensus.Store
@@ -171,8 +172,8 @@ type world struct {
 	*net
 	ctx   context.Context
 	spec  consensus.Spec
-	log   *consensus.VirtualLog // of the members
-	disk  *vfs.MemFS            // of the observer
+	log   *virtual.Log // of the members
+	disk  *vfs.MemFS   // of the observer
 	store *consensus.Store
 	seen  *observer.Loglet
 	stuck chan error
@@ -197,13 +198,13 @@ func newWorld(t testing.TB, members uint64) *world {
 	return w
 }
 
-func (w *world) open(disk vfs.FS, engine consensus.Engine) *consensus.VirtualLog {
+func (w *world) open(disk vfs.FS, engine consensus.Engine) *virtual.Log {
 	w.Helper()
-	opts := consensus.Options{NetworkID: network, Genesis: w.spec, Window: 1024, Engines: map[string]consensus.Engine{local.Name: engine}}
+	opts := virtual.Options{NetworkID: network, Genesis: w.spec, Window: 1024, Engines: map[string]consensus.Engine{local.Name: engine}}
 	if disk != nil {
 		opts.FS, opts.Dir = disk, "log"
 	}
-	v, err := consensus.Open(w.ctx, opts)
+	v, err := virtual.Open(w.ctx, opts)
 	require.NoError(w, err)
 	w.Cleanup(func() { require.NoError(w, v.Close()) })
 	return v
@@ -486,7 +487,7 @@ func at(lsn consensus.LSN, change func(*consensus.Entry)) func([]consensus.Entry
 }
 
 // forgeries of an entry, each with the digest that would make it fit.
-func forgeries(v *consensus.VirtualLog, lsn consensus.LSN) map[string]func([]consensus.Entry) []consensus.Entry {
+func forgeries(v *virtual.Log, lsn consensus.LSN) map[string]func([]consensus.Entry) []consensus.Entry {
 	fitting := func(change func(*consensus.Entry)) func([]consensus.Entry) []consensus.Entry {
 		return at(lsn, func(e *consensus.Entry) {
 			change(e)
@@ -817,7 +818,7 @@ func TestSwitches(t *testing.T) {
 	for a := range acked {
 		acked[a] = map[consensus.LSN]consensus.RecordID{}
 		wait.Go(func() {
-			log := []*consensus.VirtualLog{v, w.log}[a%2]
+			log := []*virtual.Log{v, w.log}[a%2]
 			for n := uint64(1); ctx.Err() == nil; n++ {
 				r := consensus.Record{App: "test", ID: consensus.RecordID{Session: 100 + uint64(a), Seq: n}, Payload: []byte{1}}
 				lsn, err := log.Append(ctx, r)
@@ -836,7 +837,7 @@ func TestSwitches(t *testing.T) {
 			require.True(t, waitFor(w.ctx, func() bool { return counts[a].Load() > before+1 }), "%v", v.Status())
 		}
 		// The two logs take turns at sealing.
-		log := []*consensus.VirtualLog{v, w.log}[epoch%2]
+		log := []*virtual.Log{v, w.log}[epoch%2]
 		_, err := log.Append(w.ctx, w.seal(epoch))
 		require.NoError(t, err)
 		require.True(t, waitFor(w.ctx, func() bool { return len(v.Segments()) == int(epoch) }))
@@ -900,7 +901,7 @@ func TestBootstrap(t *testing.T) {
 func TestForwardedOnce(t *testing.T) {
 	w := newWorld(t, 1)
 	w.observe()
-	log := &forgetful{VirtualLog: w.log, lost: make(chan struct{}), proceed: make(chan struct{})}
+	log := &forgetful{Log: w.log, lost: make(chan struct{}), proceed: make(chan struct{})}
 	w.nodes[1].Serve(log)
 	type answer struct {
 		o   consensus.Offset
@@ -925,14 +926,14 @@ func TestForwardedOnce(t *testing.T) {
 
 // forgetful loses the answer to the first append, and takes no other one until it may.
 type forgetful struct {
-	*consensus.VirtualLog
+	*virtual.Log
 	once          sync.Once
 	lost, proceed chan struct{}
 }
 
 func (f *forgetful) Append(ctx context.Context, r consensus.Record) (lsn consensus.LSN, err error) {
 	f.once.Do(func() {
-		_, err = f.VirtualLog.Append(ctx, r)
+		_, err = f.Log.Append(ctx, r)
 		err = errors.Join(err, fmt.Errorf("%w: the connection is gone", consensus.ErrUnknownFate))
 		close(f.lost)
 	})
@@ -940,5 +941,5 @@ func (f *forgetful) Append(ctx context.Context, r consensus.Record) (lsn consens
 		return 0, err
 	}
 	<-f.proceed
-	return f.VirtualLog.Append(ctx, r)
+	return f.Log.Append(ctx, r)
 }

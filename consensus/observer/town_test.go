@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/virtual"
 )
 
 // A town is a network as `cmd` assembles it: raft orders the logs, nodes connect over TLS, and each
@@ -31,7 +32,7 @@ type townsman struct {
 	disk      *vfs.MemFS
 	directory *peer.Directory
 	node      *peer.Node
-	log       *consensus.VirtualLog // nil: off
+	log       *virtual.Log // nil: off
 }
 
 // newTown makes a town of n nodes, of which the first members order. grace is how long a
@@ -87,12 +88,12 @@ func (w *town) open(id uint64) {
 	n := w.nodes[id]
 	peers := n.node.Peers(func() []consensus.Member { return w.places })
 	var err error
-	n.log, err = consensus.Open(w.ctx, consensus.Options{
+	n.log, err = virtual.Open(w.ctx, virtual.Options{
 		FS: n.disk, Dir: "log", NetworkID: network, Genesis: w.spec, Self: key(id), Peers: peers,
 		Engines:  map[string]consensus.Engine{raft.Name: consensus.EngineFunc(n.raft)},
 		Observe:  observer.Engine(observer.Options{Peers: peers, CheckInterval: quick}),
-		Switcher: consensus.SwitcherOptions{AskAfter: 200 * time.Millisecond},
-		Attempt:  consensus.AttemptOptions{Grace: w.grace},
+		Switcher: virtual.SwitcherOptions{AskAfter: 200 * time.Millisecond},
+		Attempt:  virtual.AttemptOptions{Grace: w.grace},
 		OnChain: func(chain, prepared []consensus.Segment) {
 			n.directory.Set(peer.View{Segments: chain, Prepared: prepared, Observers: w.keys(), Bootstrap: w.places})
 		},
@@ -156,7 +157,7 @@ func (w *town) reconfigure(at uint64, epoch consensus.Epoch, first, last uint64)
 	q := consensus.Request{NetworkID: network, Epoch: epoch, Spec: w.specOf(first, last), NotAfter: 1 << 30}
 	done, err := w.nodes[at].log.Reconfigure(w.ctx, q, []consensus.Signature{q.Sign(key(90))}, nil)
 	require.NoError(w, err)
-	require.Equal(w, consensus.Complete, done.Stage)
+	require.Equal(w, virtual.Complete, done.Stage)
 }
 
 // same compares the logs of two nodes up to an LSN.

@@ -13,7 +13,7 @@
 //	   ▼                                                      │
 //	link ════════ one stream of frames, all epochs ═══════► guard
 //
-//	LogClient ═══ Log.Append, Read, Follow, Tail, … ══════► guard ───► Log (consensus.VirtualLog)
+//	LogClient ═══ Log.Append, Read, Follow, Tail, … ══════► guard ───► Log (virtual.Log)
 //	and Peers                                                          SnapshotSource
 //
 // The guard checks the rights of the caller's key, again after each change of the Roster. All

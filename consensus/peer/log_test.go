@@ -18,6 +18,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
 
@@ -26,9 +27,9 @@ func record(n uint64) consensus.Record {
 	return consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: n}, NotAfter: consensus.LSN(n + 8), Payload: fmt.Append(nil, "payload ", n)}
 }
 
-func openLog(t testing.TB) *consensus.VirtualLog {
+func openLog(t testing.TB) *virtual.Log {
 	t.Helper()
-	v, err := consensus.Open(context.Background(), consensus.Options{
+	v, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: testNetwork, Genesis: consensus.Spec{Engine: local.Name}, Window: 16,
 		Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
 	})
@@ -37,7 +38,7 @@ func openLog(t testing.TB) *consensus.VirtualLog {
 	return v
 }
 
-func appendAll(t testing.TB, v *consensus.VirtualLog, from, to uint64) {
+func appendAll(t testing.TB, v *virtual.Log, from, to uint64) {
 	t.Helper()
 	for n := from; n <= to; n++ {
 		lsn, err := v.Append(context.Background(), record(n))
@@ -47,7 +48,7 @@ func appendAll(t testing.TB, v *consensus.VirtualLog, from, to uint64) {
 }
 
 // logCluster is a cluster in which nodes 2 and 3 serve one log, and node 1 asks.
-func logCluster(t testing.TB, change func(*Options)) (*cluster, *consensus.VirtualLog, *LogClient) {
+func logCluster(t testing.TB, change func(*Options)) (*cluster, *virtual.Log, *LogClient) {
 	v := openLog(t)
 	c := newCluster(t, 3, change)
 	c.nodes[2].Serve(v)

@@ -189,7 +189,7 @@ func (c *LogClient) pause(ctx context.Context, pause *time.Duration) {
 }
 
 // append has a member order r, and returns the LSN once r is durable at a quorum. Unlike after
-// consensus.VirtualLog.Append, the entry may not be readable on this node yet.
+// virtual.Log.Append, the entry may not be readable on this node yet.
 //
 // Append tries one member after the other, with the same record, until the record's fate is known
 // or ctx ends. ErrRefused or ErrNoSpace if no member that answers accepts r. After these errors,

@@ -13,7 +13,7 @@ import (
 	"ledgerd/consensus/peer/peerpb"
 )
 
-// A Log is a log that the log service serves, such as a consensus.VirtualLog, which documents the
+// A Log is a log that the log service serves, such as a virtual.Log, which documents the
 // methods.
 //
 // These methods are optional. Without a method, its calls get ErrNotServing:

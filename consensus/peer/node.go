@@ -329,8 +329,8 @@ func (n *Node) serverTLS() *tls.Config {
 const greetingPrefix = "ledgerd-greeting/"
 
 // readGreeting tells the gate which known node greets in the first message of TLS, and reports
-// whether the greeting has another version. A connection without a greeting is served too, but until
-// its handshake has ended it makes way for others.
+// whether the greeting has another version. A connection without a greeting is served too, but
+// until its handshake has ended it makes way for others.
 func (n *Node) readGreeting(c *conn, hello *tls.ClientHelloInfo) (otherVersion bool) {
 	for _, protocol := range hello.SupportedProtos {
 		if rest, ok := strings.CutPrefix(protocol, greetingPrefix); ok {

@@ -189,7 +189,7 @@ func (p *Peers) Segments(ctx context.Context, m consensus.Member) (segments []co
 }
 
 // Admit asks a member of the first segment whether it has seen this node with another disk
-// (consensus.VirtualLog.Admit). ErrOtherDisk if so; other errors leave it open.
+// (virtual.Log.Admit). ErrOtherDisk if so; other errors leave it open.
 func (p *Peers) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
 	err := p.other(m)
 	if err == nil {

@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/consensus/virtual"
 )
 
 // A taking log has what a log that takes part in reconfigurations has.
@@ -43,14 +44,14 @@ func (l *taking) Status() consensus.Status {
 }
 
 // sealedLog is the log of some members, whose first segment has ended, and how.
-func sealedLog(t testing.TB, members []consensus.Member) (*consensus.VirtualLog, consensus.Request, consensus.SegmentEnd) {
+func sealedLog(t testing.TB, members []consensus.Member) (*virtual.Log, consensus.Request, consensus.SegmentEnd) {
 	t.Helper()
 	spec := consensus.Spec{Engine: local.Name, Members: members, Admins: []ed25519.PublicKey{publicOf(90)}, Threshold: 1}
 	alone := consensus.EngineFunc(func(_ context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
 		seg.Spec.Members = nil // it is one disk that orders, whoever serves it
 		return local.Open(store, seg, local.Options{})
 	})
-	v, err := consensus.Open(context.Background(), consensus.Options{
+	v, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: testNetwork, Genesis: spec, Engines: map[string]consensus.Engine{local.Name: alone},
 	})
 	require.NoError(t, err)

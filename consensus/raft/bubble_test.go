@@ -16,13 +16,14 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/virtual"
 	"ledgerd/test/testenv"
 )
 
 // TestBubble is the second layer of the simulation. Package sim plays the step functions in one
-// goroutine, and replaces VirtualLog, raft.Loglet and the observer by callbacks. Here the real ones
-// run, with all their goroutines and pebble's, in a bubble of synctest, whose clock moves only when
-// all goroutines wait. A seed decides the faults: which node stops right before which write or
+// goroutine, and replaces virtual.Log, raft.Loglet and the observer by callbacks. Here the real
+// ones run, with all their goroutines and pebble's, in a bubble of synctest, whose clock moves only
+// when all goroutines wait. A seed decides the faults: which node stops right before which write or
 // fsync, the remaining content of its disk, the messages that the network loses, doubles, delays or
 // cuts off, and the requests for new members. A seed does not decide how the goroutines interleave.
 // So a seed that has failed once may pass, but the checks hold each time.
@@ -184,7 +185,7 @@ func (b *bubble) ask(by int) {
 	b.asked.Go(func() {
 		ctx, cancel := context.WithTimeout(b.ctx, 5*time.Second)
 		defer cancel()
-		if p, err := log.Reconfigure(ctx, q, signatures, nil); err == nil && p.Stage == consensus.Complete {
+		if p, err := log.Reconfigure(ctx, q, signatures, nil); err == nil && p.Stage == virtual.Complete {
 			b.mu.Lock()
 			b.switches++
 			b.mu.Unlock()

@@ -107,7 +107,7 @@ func (o *Options) validate() error {
 	return errors.Join(errs...)
 }
 
-// Engine returns the engine with these options, for consensus.Options.Engines.
+// Engine returns the engine with these options, for virtual.Options.Engines.
 func Engine(opts Options) consensus.Engine { return engine{opts} }
 
 type engine struct{ opts Options }

@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/virtual"
 )
 
 // A village is a network of nodes with whole logs, and reconfigures it.
@@ -46,14 +47,14 @@ type villager struct {
 	disk    vfs.FS
 
 	// head is the fingerprint of the node's application after an LSN; nil: it has none.
-	head     func(log *consensus.VirtualLog, lsn consensus.LSN) consensus.Digest
-	sound    func() bool // consensus.Application.Sound
+	head     func(log *virtual.Log, lsn consensus.LSN) consensus.Digest
+	sound    func() bool // virtual.Application.Sound
 	diverged chan error  // holds the reason if the node must stop
 	// admits changes the answers to Peers.Admit that the node gets. nil: no change.
 	admits func(consensus.Admission, error) error
 
 	mu  sync.Mutex
-	log *consensus.VirtualLog // nil while the node is off
+	log *virtual.Log // nil while the node is off
 }
 
 func key(name string, n int) ed25519.PrivateKey {
@@ -110,9 +111,9 @@ func (n *villager) start() {
 
 func (n *villager) open() error {
 	v := n.village
-	log, err := consensus.Open(v.ctx, consensus.Options{
+	log, err := virtual.Open(v.ctx, virtual.Options{
 		Application: n.application(),
-		Claims:      consensus.ClaimOptions{Every: 16, Idle: 100 * time.Millisecond},
+		Claims:      virtual.ClaimOptions{Every: 16, Idle: 100 * time.Millisecond},
 		OnHalt:      n.stray,
 		Remedy:      func(consensus.Segment, consensus.Member) string { return v.remedy },
 
@@ -124,8 +125,8 @@ func (n *villager) open() error {
 		Observe:  observer.Engine(observer.Options{Peers: n, CheckInterval: 100 * time.Millisecond}),
 		Self:     n.key,
 		Peers:    n,
-		Switcher: consensus.SwitcherOptions{AskAfter: 200 * time.Millisecond, AskEvery: 200 * time.Millisecond},
-		Attempt:  consensus.AttemptOptions{Grace: v.grace, Timeout: 2 * time.Second, Connect: 200 * time.Millisecond},
+		Switcher: virtual.SwitcherOptions{AskAfter: 200 * time.Millisecond, AskEvery: 200 * time.Millisecond},
+		Attempt:  virtual.AttemptOptions{Grace: v.grace, Timeout: 2 * time.Second, Connect: 200 * time.Millisecond},
 		OnFatal:  func(err error) { v.Errorf("node %d: %v", n.id, err) },
 	})
 	if err != nil {
@@ -145,7 +146,7 @@ func (n *villager) stray(err error) {
 	}
 }
 
-func (n *villager) application() (a consensus.Application) {
+func (n *villager) application() (a virtual.Application) {
 	a.Sound = n.sound
 	if n.head != nil {
 		a.Fingerprint = func(lsn consensus.LSN) (consensus.Digest, error) {
@@ -169,7 +170,7 @@ func (n *villager) stop() {
 	}
 }
 
-func (n *villager) on() (*consensus.VirtualLog, error) {
+func (n *villager) on() (*virtual.Log, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.log == nil {
@@ -215,7 +216,7 @@ func (e memberEngine) Reach(seg consensus.Segment) []consensus.Link {
 }
 
 // by returns the node of a member, which is on.
-func (v *village) by(m consensus.Member) (*villager, *consensus.VirtualLog, error) {
+func (v *village) by(m consensus.Member) (*villager, *virtual.Log, error) {
 	for _, n := range v.nodes {
 		if n.is(m) {
 			log, err := n.on()
@@ -226,14 +227,14 @@ func (v *village) by(m consensus.Member) (*villager, *consensus.VirtualLog, erro
 }
 
 // still reports whether log is the node's current log. Nobody hears a node that has crashed.
-func (n *villager) still(log *consensus.VirtualLog) error {
+func (n *villager) still(log *virtual.Log) error {
 	if now, err := n.on(); err != nil || now != log {
 		return errors.New("the node went off meanwhile")
 	}
 	return nil
 }
 
-// SegmentEnds implements consensus.Peers.
+// SegmentEnds implements virtual.Peers.
 func (n *villager) SegmentEnds(ctx context.Context, seg consensus.Segment) (ends []consensus.SegmentEnd, err error) {
 	err = errors.New("nobody answers")
 	for _, other := range n.village.nodes {
@@ -256,7 +257,7 @@ func (n *villager) SegmentEnds(ctx context.Context, seg consensus.Segment) (ends
 	return ends, err
 }
 
-// Begun implements consensus.Peers.
+// Begun implements virtual.Peers.
 func (n *villager) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error) {
 	other, log, err := n.village.by(m)
 	if err != nil {
@@ -266,7 +267,7 @@ func (n *villager) Begun(ctx context.Context, m consensus.Member, seg consensus.
 	return begun, errors.Join(err, other.still(log))
 }
 
-// Prepare implements consensus.Peers.
+// Prepare implements virtual.Peers.
 func (n *villager) Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error) {
 	other, log, err := n.village.by(m)
 	if err != nil {
@@ -276,7 +277,7 @@ func (n *villager) Prepare(ctx context.Context, m consensus.Member, p consensus.
 	return ready, errors.Join(err, other.still(log))
 }
 
-// Admit implements consensus.Peers.
+// Admit implements virtual.Peers.
 func (n *villager) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
 	other, log, err := n.village.by(m)
 	if err != nil {
@@ -289,7 +290,7 @@ func (n *villager) Admit(ctx context.Context, m consensus.Member, a consensus.Ad
 	return err
 }
 
-// Status implements consensus.Peers.
+// Status implements virtual.Peers.
 func (n *villager) Status(_ context.Context, m consensus.Member) (consensus.Status, error) {
 	other, log, err := n.village.by(m)
 	if err != nil {
@@ -456,7 +457,7 @@ func (v *village) check(acked []consensus.RecordID, nodes ...uint64) {
 }
 
 // reconfigure completes a request for the next epoch through a node.
-func (v *village) reconfigure(by uint64, spec consensus.Spec) consensus.Progress {
+func (v *village) reconfigure(by uint64, spec consensus.Spec) virtual.Progress {
 	v.Helper()
 	log, err := v.nodes[by-1].on()
 	require.NoError(v, err)
@@ -465,7 +466,7 @@ func (v *village) reconfigure(by uint64, spec consensus.Spec) consensus.Progress
 	q, sigs := v.request(v.epoch, spec)
 	p, err := log.Reconfigure(v.ctx, q, sigs, nil)
 	require.NoError(v, err)
-	require.Equal(v, consensus.Complete, p.Stage)
+	require.Equal(v, virtual.Complete, p.Stage)
 	v.Logf("epoch %d, %s of %d: base %d, ready %v, gap %v", q.Epoch, spec.Engine, len(spec.Members), p.Base, p.Ready, p.Gap)
 	return p
 }
@@ -619,7 +620,7 @@ func TestRefusedRequests(t *testing.T) {
 	// An abandoned preparation prevents nothing.
 	v.reconfigure(2, good)
 	_, err = log.Reconfigure(v.ctx, q, sigs, nil)
-	require.ErrorIs(t, err, consensus.ErrSuperseded)
+	require.ErrorIs(t, err, virtual.ErrSuperseded)
 }
 
 // TestRacingRequests: several requests compete for the same epoch. Exactly one request is sealed,
@@ -647,7 +648,7 @@ func TestRacingRequests(t *testing.T) {
 			if err == nil {
 				won++
 			} else {
-				require.ErrorIs(t, err, consensus.ErrSuperseded, "request %d", i)
+				require.ErrorIs(t, err, virtual.ErrSuperseded, "request %d", i)
 			}
 		}
 		require.Equal(t, 2, won, "%v", errs)
@@ -656,7 +657,7 @@ func TestRacingRequests(t *testing.T) {
 }
 
 // honest returns the state of an application that agrees with the log.
-func honest(log *consensus.VirtualLog, lsn consensus.LSN) consensus.Digest {
+func honest(log *virtual.Log, lsn consensus.LSN) consensus.Digest {
 	d, err := log.DigestAt(context.Background(), lsn)
 	if err != nil {
 		return consensus.Digest{}
@@ -719,7 +720,7 @@ func TestDivergence(t *testing.T) {
 		n.head, n.sound = honest, claimed.Load
 		if n.id == wrong {
 			n.sound = nil
-			n.head = func(log *consensus.VirtualLog, lsn consensus.LSN) consensus.Digest {
+			n.head = func(log *virtual.Log, lsn consensus.LSN) consensus.Digest {
 				d := honest(log, lsn)
 				if lsn > 20 { // from some block on
 					d[0]++

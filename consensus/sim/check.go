@@ -9,6 +9,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
 // checker sees all nodes at once. It learns of every entry that a store takes and of every answer
@@ -327,8 +328,8 @@ func (c *checker) read(n *node, since time.Duration, tail consensus.LSN, digest 
 
 // attempted checks how an attempt ended. After a disaster, members may have lost entries that they
 // had confirmed.
-func (c *checker) attempted(q consensus.Request, p consensus.Progress) {
-	if p.Stage != consensus.Complete || c.w.operator.recovering {
+func (c *checker) attempted(q consensus.Request, p virtual.Progress) {
+	if p.Stage != virtual.Complete || c.w.operator.recovering {
 		return
 	}
 	hold := 0

@@ -6,7 +6,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// This file performs a consensus.Claimant, as VirtualLog does. It also has the two faults that
+// This file performs a virtual.Claimant, as virtual.Log does. It also has the two faults that
 // claims detect: a member that lies about its state, and a member whose application has diverged.
 
 const (

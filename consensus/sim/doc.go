@@ -31,7 +31,7 @@
 //
 // Real are the Store on pebble, Replica and sequencer, raft.Driver with its storage and frames,
 // Switcher, Attempt, Appending and Claimant, the encodings of messages between nodes, and all
-// signatures. VirtualLog, raft.Loglet and package observer run these with goroutines and channels.
+// signatures. virtual.Log, raft.Loglet and package observer run these with goroutines and channels.
 // Here callbacks do the same, under the same names. (TestBubble in package raft runs the real ones
 // with all their goroutines; there a seed decides the faults, but not every order of events.)
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
 // A Fault is planted in the simulation's own code, to test that the checks find it.
@@ -39,11 +40,11 @@ func (f Fault) String() string {
 }
 
 // answered plants faults in the reaction to a loglet's answer to an append.
-func (f Fault) answered(next consensus.AppendNext, err error) consensus.AppendNext {
+func (f Fault) answered(next virtual.AppendNext, err error) virtual.AppendNext {
 	switch {
 	case f == AcceptSealed && errors.Is(err, consensus.ErrSealed):
-		return consensus.AppendDone
-	case f == LoseReappend && next == consensus.AppendElsewhere:
+		return virtual.AppendDone
+	case f == LoseReappend && next == virtual.AppendElsewhere:
 		return -1
 	}
 	return next

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
-// This file does the work of VirtualLog: appends and reads that continue across segments, the
+// This file does the work of virtual.Log: appends and reads that continue across segments, the
 // preparation of the next segment, and attempts. Package consensus makes the decisions (Appending,
-// Switcher, Attempt). Where VirtualLog waits, this file uses callbacks.
+// Switcher, Attempt). Where virtual.Log waits, this file uses callbacks.
 
 // call is an append or a read in progress.
 type call struct {
@@ -70,9 +71,9 @@ func (c *call) again(pause time.Duration, tried link) {
 	}
 }
 
-// append does the work of VirtualLog.Append.
+// append does the work of virtual.Log.Append.
 func (n *node) append(r consensus.Record, timeout time.Duration, done func(consensus.LSN, error)) {
-	var state consensus.Appending
+	var state virtual.Appending
 	accepts := r.Forwarded && r.Author == 0
 	c := n.begin(timeout, func(err error) {
 		if errors.Is(err, errCrashed) {
@@ -103,14 +104,14 @@ func (n *node) append(r consensus.Record, timeout time.Duration, done func(conse
 			}
 			lsn, next := state.Answered(l.seg, o, err, c.over)
 			switch next = n.w.opts.Plant.answered(next, err); next {
-			case consensus.AppendDone:
+			case virtual.AppendDone:
 				c.done = true
 				done(n.w.opts.Plant.lsn(n, l.seg, lsn), nil)
-			case consensus.AppendEnd:
+			case virtual.AppendEnd:
 				c.fail(err)
-			case consensus.AppendElsewhere:
+			case virtual.AppendElsewhere:
 				c.again(0, l)
-			case consensus.AppendAgain:
+			case virtual.AppendAgain:
 				c.again(pause, l)
 				pause = min(2*pause, 200*time.Millisecond)
 			}
@@ -119,7 +120,7 @@ func (n *node) append(r consensus.Record, timeout time.Duration, done func(conse
 	c.try()
 }
 
-// tail does the work of VirtualLog.Tail, with Consistent.
+// tail does the work of virtual.Log.Tail, with Consistent.
 func (n *node) tail(timeout time.Duration, done func(consensus.LSN, error)) {
 	c := n.begin(timeout, func(err error) { done(0, err) })
 	c.try = func() {
@@ -215,7 +216,7 @@ func (n *node) applies(do func() error) error {
 	n.scan(before, n.store.Next())
 	n.durable = max(n.durable, consensus.Epoch(len(n.store.Segments()))) // a Seal is synced
 	if n.epoch < consensus.Epoch(len(n.store.Segments())) {
-		n.after(n.w.about(time.Millisecond), func() { n.step(consensus.SwitchInputs{}) })
+		n.after(n.w.about(time.Millisecond), func() { n.step(virtual.SwitchInputs{}) })
 	}
 	return err
 }
@@ -228,7 +229,7 @@ func (n *node) orders() bool {
 // applied returns the LSN up to which the application has played the stored log.
 func (n *node) applied() consensus.LSN { return min(n.store.Next()-1, n.app.applied) }
 
-// prepare does the work of VirtualLog.Prepare.
+// prepare does the work of virtual.Log.Prepare.
 func (n *node) prepare(p consensus.Prepare, done func(consensus.Ready, error)) {
 	q := p.Request
 	refuse := func(err error) { done(consensus.Ready{}, err) }
@@ -333,16 +334,16 @@ func (n *node) state(p consensus.Prepare, reach consensus.MemberSet, done func(c
 	})
 }
 
-// attempt performs a consensus.Attempt, as VirtualLog.Reconfigure does. It ends with its node.
+// attempt performs a virtual.Attempt, as virtual.Log.Reconfigure does. It ends with its node.
 type attempt struct {
 	n       *node
-	a       *consensus.Attempt
+	a       *virtual.Attempt
 	request consensus.Request
 	ended   bool
 }
 
 func (n *node) reconfigure(q consensus.Request, signatures []consensus.Signature) {
-	a, err := consensus.NewAttempt(consensus.AttemptOptions{Timeout: 3 * time.Second, Grace: 200 * time.Millisecond}, n.store.Segments(), q, signatures, n.applied(), n.mono())
+	a, err := virtual.NewAttempt(virtual.AttemptOptions{Timeout: 3 * time.Second, Grace: 200 * time.Millisecond}, n.store.Segments(), q, signatures, n.applied(), n.mono())
 	n.say("attempts epoch %d with %s: %v", q.Epoch, n.w.operator.names(q.Spec), err)
 	if err != nil {
 		return
@@ -351,7 +352,7 @@ func (n *node) reconfigure(q consensus.Request, signatures []consensus.Signature
 	n.w.stats.Attempts++
 	t := &attempt{n: n, a: a, request: q}
 	n.attempts = append(n.attempts, t)
-	t.step(consensus.AttemptInputs{})
+	t.step(virtual.AttemptInputs{})
 }
 
 func (n *node) dropEnded() {
@@ -364,7 +365,7 @@ func (n *node) dropEnded() {
 	n.attempts = kept
 }
 
-func (t *attempt) step(in consensus.AttemptInputs) {
+func (t *attempt) step(in virtual.AttemptInputs) {
 	if t.ended {
 		return
 	}
@@ -387,13 +388,13 @@ func (t *attempt) step(in consensus.AttemptInputs) {
 				n.w.check.acked(n, r.ID, lsn)
 			}
 			if n.up {
-				t.step(consensus.AttemptInputs{Appended: &consensus.AppendAnswer{Err: err}})
+				t.step(virtual.AttemptInputs{Appended: &virtual.AppendAnswer{Err: err}})
 			}
 		})
 	}
-	if now := t.a.Progress(); now.Stage != before || now.Stage == consensus.Complete || now.Stage == consensus.Abandoned {
+	if now := t.a.Progress(); now.Stage != before || now.Stage == virtual.Complete || now.Stage == virtual.Abandoned {
 		n.say("attempt at epoch %d: %v, %v", t.request.Epoch, now.Stage, now.Err)
-		if t.ended = now.Stage == consensus.Complete || now.Stage == consensus.Abandoned; t.ended {
+		if t.ended = now.Stage == virtual.Complete || now.Stage == virtual.Abandoned; t.ended {
 			n.w.check.attempted(t.request, now)
 		}
 	}
@@ -406,7 +407,7 @@ func (t *attempt) prepare(m consensus.Member) {
 		err   error
 	}
 	take := func(r consensus.Ready, err error) {
-		t.step(consensus.AttemptInputs{Prepared: []consensus.PrepareAnswer{{Member: m.ID, Ready: r, Err: err}}})
+		t.step(virtual.AttemptInputs{Prepared: []virtual.PrepareAnswer{{Member: m.ID, Ready: r, Err: err}}})
 	}
 	to := n.w.operator.node(m)
 	if to == n {
@@ -440,7 +441,7 @@ func (t *attempt) prepare(m consensus.Member) {
 func (t *attempt) ask(m consensus.Member) {
 	n := t.n
 	take := func(s consensus.Status, err error) {
-		t.step(consensus.AttemptInputs{Statuses: []consensus.StatusAnswer{{Member: m.ID, Epoch: s.Epoch, Started: s.Started, Err: err}}})
+		t.step(virtual.AttemptInputs{Statuses: []virtual.StatusAnswer{{Member: m.ID, Epoch: s.Epoch, Started: s.Started, Err: err}}})
 	}
 	to := n.w.operator.node(m)
 	if to == n {
@@ -453,7 +454,7 @@ func (t *attempt) ask(m consensus.Member) {
 	})
 }
 
-// status returns the part of VirtualLog.Status that an attempt needs.
+// status returns the part of virtual.Log.Status that an attempt needs.
 func (n *node) status() consensus.Status {
 	epoch := consensus.Epoch(len(n.store.Segments()))
 	replica, err := n.store.Replica(epoch)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
 // Interval at which a node checks what no event reports, and timeouts of its questions to peers.
@@ -19,7 +20,7 @@ const (
 	statusTimeout  = 500 * time.Millisecond
 )
 
-// node is a member or observer of the network. It works like VirtualLog, and its methods have the
+// node is a member or observer of the network. It works like virtual.Log, and its methods have the
 // same names.
 type node struct {
 	w     *world
@@ -35,7 +36,7 @@ type node struct {
 	gone    error           // why it will never start again
 	rotten  consensus.Epoch // first epoch in which its copy differs (Rot); 0: none
 
-	claimant *consensus.Claimant
+	claimant *virtual.Claimant
 	claimed  consensus.LSN // its last claim since the start
 	data     consensus.LSN // last entry of an application that it has seen since the start
 	fenced   bool          // the operator prevents its start until the log is recovered
@@ -57,7 +58,7 @@ type node struct {
 	app      *app
 	seen     consensus.LSN // the first one that the checker has not seen
 	looked   int           // number of its segments that the checker has seen
-	switcher *consensus.Switcher
+	switcher *virtual.Switcher
 	epoch    consensus.Epoch // of the last segment
 	engines  map[consensus.Epoch]loglet
 	link     link
@@ -183,16 +184,16 @@ func (n *node) storeOptions() consensus.StoreOptions {
 }
 
 func (n *node) start() {
-	n.switcher = consensus.NewSwitcher(consensus.SwitcherOptions{Self: n.public(), Linger: 3 * time.Second, AskAfter: 500 * time.Millisecond})
+	n.switcher = virtual.NewSwitcher(virtual.SwitcherOptions{Self: n.public(), Linger: 3 * time.Second, AskAfter: 500 * time.Millisecond})
 	n.epoch, n.link = 0, link{}
 	n.engines, n.drained = map[consensus.Epoch]loglet{}, map[consensus.Epoch]bool{}
 	n.waiting, n.calls, n.attempts, n.behind = nil, nil, nil, 0
-	n.claimant = consensus.NewClaimant(consensus.ClaimOptions{Every: claimEvery, Idle: claimIdle})
+	n.claimant = virtual.NewClaimant(virtual.ClaimOptions{Every: claimEvery, Idle: claimIdle})
 	n.claimed, n.data = 0, n.newestData()
 	n.prepared = map[consensus.Digest]bool{}
 	n.app.start()
 	n.every(claimTick, n.claims)
-	n.step(consensus.SwitchInputs{})
+	n.step(virtual.SwitchInputs{})
 	n.every(nodeTick, n.tick)
 }
 
@@ -279,18 +280,18 @@ func (n *node) tick() {
 	for epoch := consensus.Epoch(1); epoch <= n.epoch; epoch++ {
 		if l := n.engines[epoch]; l != nil && !n.drained[epoch] && l.drained() {
 			n.drained[epoch] = true
-			n.step(consensus.SwitchInputs{Drained: []consensus.Epoch{epoch}})
+			n.step(virtual.SwitchInputs{Drained: []consensus.Epoch{epoch}})
 		}
 	}
 	l := n.engines[n.epoch]
-	n.step(consensus.SwitchInputs{Lost: l != nil && n.switcher.Running() && l.lost()})
+	n.step(virtual.SwitchInputs{Lost: l != nil && n.switcher.Running() && l.lost()})
 	for _, t := range n.attempts {
-		t.step(consensus.AttemptInputs{})
+		t.step(virtual.AttemptInputs{})
 	}
 }
 
 // step steps the Switcher, and performs its requests.
-func (n *node) step(in consensus.SwitchInputs) {
+func (n *node) step(in virtual.SwitchInputs) {
 	segments := n.store.Segments()
 	last := segments[len(segments)-1]
 	in.Now, in.Last = n.mono(), &last
@@ -335,7 +336,7 @@ func (n *node) changed() {
 }
 
 // serve opens a loglet for the last segment.
-func (n *node) serve(o consensus.Opening) {
+func (n *node) serve(o virtual.Opening) {
 	var l loglet
 	var err error
 	open := func() error { l, err = n.openLoglet(o); return nil }
@@ -355,11 +356,11 @@ func (n *node) serve(o consensus.Opening) {
 		}
 	}
 	n.after(n.w.about(time.Millisecond), func() {
-		n.step(consensus.SwitchInputs{Opened: &consensus.OpenAnswer{Epoch: o.Segment.Epoch, Err: err}})
+		n.step(virtual.SwitchInputs{Opened: &virtual.OpenAnswer{Epoch: o.Segment.Epoch, Err: err}})
 	})
 }
 
-func (n *node) openLoglet(o consensus.Opening) (loglet, error) {
+func (n *node) openLoglet(o virtual.Opening) (loglet, error) {
 	if o.Role == consensus.Observes {
 		return newObserver(n, o.Segment), nil
 	}
@@ -378,7 +379,7 @@ func (n *node) retire(epoch consensus.Epoch) {
 	}
 	n.say("closes epoch %d", epoch)
 	delete(n.engines, epoch)
-	l.close(func() { n.step(consensus.SwitchInputs{Closed: epoch}) })
+	l.close(func() { n.step(virtual.SwitchInputs{Closed: epoch}) })
 }
 
 // ask asks the other nodes whether a segment has ended. It also asks about the previous segment,
@@ -391,7 +392,7 @@ func (n *node) ask(seg consensus.Segment) {
 		if !told {
 			told = true
 			n.say("hears that epoch %d has ended: %v", seg.Epoch, ended)
-			n.step(consensus.SwitchInputs{Ended: &consensus.EndedAnswer{Epoch: seg.Epoch, Ended: ended}})
+			n.step(virtual.SwitchInputs{Ended: &virtual.EndedAnswer{Epoch: seg.Epoch, Ended: ended}})
 		}
 	}
 	about := []consensus.Segment{seg}

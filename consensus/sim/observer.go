@@ -213,7 +213,7 @@ func (o *observer) close(done func()) {
 func (o *observer) lost() bool    { return o.outdated }
 func (o *observer) drained() bool { return false }
 
-// copied serves an ended segment from this node's copy, as VirtualLog's stored loglet does.
+// copied serves an ended segment from this node's copy, as virtual.Log's stored loglet does.
 type copied struct {
 	n       *node
 	replica *consensus.Replica

@@ -278,7 +278,7 @@ func (n *node) cutOff(err error) {
 	n.w.restart(n)
 }
 
-// ended does the work of VirtualLog.askOne: it handles a peer's answer about the end of a segment,
+// ended does the work of virtual.Log.askOne: it handles a peer's answer about the end of a segment,
 // and reports whether the segment has ended. down means that this has ended the process.
 func (n *node) ended(seg consensus.Segment, end consensus.SegmentEnd) (ended, down bool) {
 	w := n.w

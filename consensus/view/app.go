@@ -115,7 +115,7 @@ type Outcome struct {
 	Result any
 }
 
-// Log is what a host needs of the shared log. *consensus.VirtualLog is one.
+// Log is what a host needs of the shared log. *virtual.Log is one.
 type Log interface {
 	Stamp(r consensus.Record) consensus.Record
 	Sign(r consensus.Record) consensus.Record

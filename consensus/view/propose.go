@@ -69,7 +69,7 @@ func (q *proposer) init(p *Player, session uint64) {
 //
 // Unless the error is a consensus.ErrUnknownFate, the command is surely not in the log, and never
 // will be. Other errors are ErrStopped, ErrBusy, the context's error, and those of
-// consensus.VirtualLog.Append.
+// virtual.Log.Append.
 func (p *Player) Propose(ctx context.Context, payload []byte) (Outcome, error) {
 	out, err := p.proposer.propose(ctx, payload)
 	if err != nil {

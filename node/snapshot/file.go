@@ -45,7 +45,7 @@ const lengthBytes = len(magic) + 4
 // Info describes a snapshot file: the LSN of its last entry, its size, and its hash.
 type Info = peer.SnapshotInfo
 
-// Log returns the state of the log for a snapshot. *consensus.VirtualLog and *consensus.Store
+// Log returns the state of the log for a snapshot. *virtual.Log and *consensus.Store
 // implement it.
 type Log interface {
 	Snapshot(ctx context.Context, lsn consensus.LSN) (consensus.LogState, error)

@@ -5,9 +5,10 @@ import (
 	"errors"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
-// SharedLog is the part of the shared log that the log_ namespace uses. *consensus.VirtualLog
+// SharedLog is the part of the shared log that the log_ namespace uses. *virtual.Log
 // implements the methods for reading. All methods may be called concurrently.
 type SharedLog interface {
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
@@ -57,7 +58,7 @@ type Reconfigurer interface {
 // A Reconfiguration is an attempt to carry out a request.
 type Reconfiguration struct {
 	Request  consensus.Request
-	Progress consensus.Progress
+	Progress virtual.Progress
 	Running  bool
 	Err      error // why the attempt ended before completion, or nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/virtual"
 )
 
 // Signature is an administrator's signature over a request.
@@ -47,9 +48,9 @@ func newAttempt(r Reconfiguration) *Attempt {
 		Ready:      memberNames(next.Spec, p.Ready),
 		CaughtUp:   memberNames(next.Spec, p.CaughtUp),
 		Running:    r.Running,
-		Switched:   p.Stage == consensus.Completing || p.Stage == consensus.Complete,
-		Complete:   p.Stage == consensus.Complete,
-		Superseded: errors.Is(r.Err, consensus.ErrSuperseded),
+		Switched:   p.Stage == virtual.Completing || p.Stage == virtual.Complete,
+		Complete:   p.Stage == virtual.Complete,
+		Superseded: errors.Is(r.Err, virtual.ErrSuperseded),
 	}
 	if p.Base > 0 {
 		form.Base = (*Quantity)(&p.Base)

@@ -30,6 +30,9 @@ const (
 	raft  = "consensus/raft"
 	comet = "consensus/comet"
 
+	// virtual lies between the engines and the applications, and neither may depend on it.
+	virtual = "consensus/virtual"
+
 	// applications has a folder for each application. They may not import each other.
 	applications = "apps"
 
@@ -149,6 +152,9 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 			rule = insideRule(from, dir, strings.HasSuffix(name, "_test.go"))
 			if from.dir == applications && within(dir, applications) && application(dir) != application(path.Dir(name)) {
 				rule = fmt.Sprintf("imports %s: no application imports another", dir)
+			}
+			if dir == virtual && (from.engine() || from.dir == applications) && !strings.HasSuffix(name, "_test.go") {
+				rule = fmt.Sprintf("imports %s: engines and applications import it only in tests", dir)
 			}
 		} else {
 			rule = foreignRule(from, imported)

@@ -102,6 +102,8 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"an application knows another one", "apps/kv/kv.go", "m/apps/counter", "no application imports another"},
 		{"an application's test knows another one", "apps/kv/kv_test.go", "m/apps/counter", "no application imports another"},
 		{"an application knows the ledger", "apps/kv/kv.go", "m/ledger", "but apps imports only consensus"},
+		{"an application opens the log", "apps/kv/kv.go", "m/consensus/virtual", "only in tests"},
+		{"an engine opens the log", "consensus/raft/raft.go", "m/consensus/virtual", "only in tests"},
 		{"an application names an engine", "apps/kv/kv.go", "m/consensus/raft", "only cmd/ledgerd and tests import an engine"},
 		{"the log knows an application", "consensus/view/host.go", "m/apps/counter", "but consensus imports no other room"},
 		{"the log's test uses an application", "consensus/view/host_test.go", "m/apps/counter", ""},

@@ -11,6 +11,7 @@ import (
 
 // published lists packages for code outside of this repository: applications and clients.
 var published = []string{
+	virtual,
 	"consensus", "consensus/logtest", "consensus/view", "consensus/view/viewdb",
 	"consensus/view/viewhttp", "consensus/view/viewmem", "consensus/view/viewtest",
 	"rpc/feed/feedclient", "rpc/feed/protocol", "rpc/jsonrpc", "rpc/logapi", listen,

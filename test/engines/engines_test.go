@@ -20,6 +20,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/raft"
+	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/txpool"
 )
@@ -92,7 +93,7 @@ func freeAddresses(t testing.TB) (found []string) {
 }
 
 // open opens the log, or opens it again.
-func (s *site) open() (log *consensus.VirtualLog, closeLog func()) {
+func (s *site) open() (log *virtual.Log, closeLog func()) {
 	s.t.Helper()
 	opts := s.options(nodeKey, s.disk)
 	ended := func() error { return nil }
@@ -110,7 +111,7 @@ func (s *site) open() (log *consensus.VirtualLog, closeLog func()) {
 }
 
 // observe opens the log of a node that follows the site's member and orders nothing.
-func (s *site) observe(member *consensus.VirtualLog) (log *consensus.VirtualLog, closeLog func()) {
+func (s *site) observe(member *virtual.Log) (log *virtual.Log, closeLog func()) {
 	s.t.Helper()
 	source := orderer{s.spec.Members[0], member}
 	from := observer.Options{Peers: source}
@@ -122,19 +123,19 @@ func (s *site) observe(member *consensus.VirtualLog) (log *consensus.VirtualLog,
 	return s.start(opts, func() error { return nil })
 }
 
-func (s *site) options(self ed25519.PrivateKey, disk vfs.FS) consensus.Options {
-	return consensus.Options{
+func (s *site) options(self ed25519.PrivateKey, disk vfs.FS) virtual.Options {
+	return virtual.Options{
 		FS: disk, Dir: "log", NetworkID: s.network, Genesis: s.spec, Self: self, Engines: map[string]consensus.Engine{},
 		OnFatal: func(err error) { s.t.Errorf("%s: %v", s.engine, err) },
 		OnHalt:  func(err error) { s.t.Errorf("%s: %v", s.engine, err) },
 	}
 }
 
-func (s *site) start(opts consensus.Options, ended func() error) (*consensus.VirtualLog, func()) {
+func (s *site) start(opts virtual.Options, ended func() error) (*virtual.Log, func()) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
-	log, err := consensus.Open(ctx, opts)
+	log, err := virtual.Open(ctx, opts)
 	require.NoError(s.t, err)
 	return log, func() {
 		s.t.Helper()
@@ -146,12 +147,12 @@ func (s *site) start(opts consensus.Options, ended func() error) (*consensus.Vir
 // An orderer is the node that the observer follows.
 type orderer struct {
 	member consensus.Member
-	log    *consensus.VirtualLog
+	log    *virtual.Log
 }
 
 var (
-	_ observer.Peers  = orderer{}
-	_ consensus.Peers = orderer{}
+	_ observer.Peers = orderer{}
+	_ virtual.Peers  = orderer{}
 )
 
 func (o orderer) Known([]consensus.Member) []consensus.Member { return []consensus.Member{o.member} }

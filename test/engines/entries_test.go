@@ -16,6 +16,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/txpool"
@@ -124,7 +125,7 @@ type block struct {
 }
 
 // entriesOf reads a whole log by the engine's read path.
-func entriesOf(t testing.TB, log *consensus.VirtualLog) []consensus.Entry {
+func entriesOf(t testing.TB, log *virtual.Log) []consensus.Entry {
 	t.Helper()
 	tail, err := log.Tail(t.Context(), consensus.Consistent)
 	require.NoError(t, err)
@@ -210,7 +211,7 @@ func (p *player) await(lsn consensus.LSN) {
 }
 
 // replay plays a log from its first entry on into a new ledger.
-func replay(t testing.TB, log *consensus.VirtualLog) history {
+func replay(t testing.TB, log *virtual.Log) history {
 	t.Helper()
 	p := openLedger(t, filepath.Join(t.TempDir(), "ledger"), txpool.BatcherOptions{})
 	defer p.close()

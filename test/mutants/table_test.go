@@ -170,9 +170,9 @@ var table = []mutant{
 	},
 	{
 		id: "consensus-14", bug: "a node stops though no more members contradict it than may lie",
-		file: "consensus/claims.go",
-		old:  `return len(s.Members) - s.Quorum() + 1`,
-		new:  `return len(s.Members) - s.Quorum()`,
+		file: "consensus/virtual/claims.go",
+		old:  `return s.MaxByzantine() + 1`,
+		new:  `return s.MaxByzantine()`,
 		test: "TestTally",
 	},
 

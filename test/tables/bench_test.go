@@ -14,6 +14,7 @@ import (
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/consensus/virtual"
 )
 
 // BenchmarkTPCB runs the transactions of pgbench on one node, whose log is on disk.
@@ -28,7 +29,7 @@ func BenchmarkTPCB(b *testing.B) {
 func benchmarkTPCB(b *testing.B, clients int) {
 	const accounts = 100_000
 	dir := b.TempDir()
-	log, err := consensus.Open(b.Context(), consensus.Options{
+	log, err := virtual.Open(b.Context(), virtual.Options{
 		Dir: dir + "/log", FS: vfs.Default, NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: local.Name},
 		Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
 	})

@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"context"
@@ -9,43 +9,18 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // This file admits new disks to the first segment of the log. "New disks" in doc.go has the
 // protocol and its proof.
 
-// An Admission is the question of a member with a new disk to the other members of the first
-// segment.
-type Admission struct {
-	Disk Disk
-	// Bind: store, synced, that the member takes part with this disk, so that no other disk of the
-	// member is admitted. Without Bind, nothing is stored.
-	Bind bool
-}
-
-// Witnesses returns how many of the other members must have stored the name of a new disk before it
-// may vote. Any two sets of that many members share an honest member.
-func (s Spec) Witnesses() int {
-	others := len(s.Members) - 1
-	if others < 1 {
-		return 0
-	}
-	return (others+s.liars())/2 + 1
-}
-
-// liars returns how many members may lie.
-func (s Spec) liars() int {
-	if s.Faults != ByzantineFaults {
-		return 0
-	}
-	return len(s.Members) - s.Quorum()
-}
-
 // Admit answers another member of the first segment that has a new disk. The caller has
 // authenticated the member's key. nil: this node has not seen the member with another disk.
 // ErrOtherDisk: this node has. ErrNotMember: this node cannot know. ErrSealed: the first segment
 // has ended.
-func (v *VirtualLog) Admit(_ context.Context, member ed25519.PublicKey, a Admission) error {
+func (v *Log) Admit(_ context.Context, member ed25519.PublicKey, a consensus.Admission) error {
 	if err := v.live(); err != nil {
 		return err
 	}
@@ -53,11 +28,11 @@ func (v *VirtualLog) Admit(_ context.Context, member ed25519.PublicKey, a Admiss
 	m, ok := segments[0].Spec.Member(member)
 	switch {
 	case !ok:
-		return fmt.Errorf("admit %x: %w: the first segment does not name it", []byte(member), ErrInvalid)
+		return fmt.Errorf("admit %x: %w: the first segment does not name it", []byte(member), consensus.ErrInvalid)
 	case len(segments) > 1:
-		return fmt.Errorf("admit %v: the first segment: %w", m, ErrSealed)
+		return fmt.Errorf("admit %v: the first segment: %w", m, consensus.ErrSealed)
 	}
-	if err := v.store.admit(m.ID, a.Disk, a.Bind); err != nil {
+	if err := v.store.Admit(m.ID, a.Disk, a.Bind); err != nil {
 		return fmt.Errorf("admit %v: %w", m, err)
 	}
 	v.applicant.hurry()
@@ -99,16 +74,16 @@ const (
 
 // apply applies for the admission of a new disk to the first segment, and then tells the remaining
 // members about the disk. It returns when all members know the disk, or the segment has ended.
-func (v *VirtualLog) apply(ctx context.Context) {
+func (v *Log) apply(ctx context.Context) {
 	seg := v.store.Segments()[0]
 	if v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
 		return
 	}
 	disk, is, err := v.store.Disk()
-	if err == nil && is == DiskNew {
+	if err == nil && is == consensus.DiskNew {
 		is, err = v.applyFor(ctx, seg, disk)
 	}
-	if err == nil && is == DiskAdmitted {
+	if err == nil && is == consensus.DiskAdmitted {
 		err = v.tellOthers(ctx, seg, disk)
 	}
 	if err != nil && ctx.Err() == nil {
@@ -117,24 +92,24 @@ func (v *VirtualLog) apply(ctx context.Context) {
 }
 
 // applyFor asks the other members until enough have stored the disk's name or refused it.
-func (v *VirtualLog) applyFor(ctx context.Context, seg Segment, disk Disk) (DiskState, error) {
+func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk consensus.Disk) (consensus.DiskState, error) {
 	others, want := v.others(seg), seg.Spec.Witnesses()
 	told := false
 	for pause := minBackoff; ; {
 		// Ask without Bind until enough members are up. So a disk that is abandoned before the
 		// network begins leaves no trace.
-		got := v.askAdmission(ctx, others, want, Admission{Disk: disk})
+		got := v.askAdmission(ctx, others, want, consensus.Admission{Disk: disk})
 		if got.granted >= want {
-			got = v.askAdmission(ctx, others, want, Admission{Disk: disk, Bind: true})
+			got = v.askAdmission(ctx, others, want, consensus.Admission{Disk: disk, Bind: true})
 		}
 		switch _, is, err := v.store.Disk(); {
-		case err != nil || is != DiskNew: // the segment has ended, and this node follows the log
+		case err != nil || is != consensus.DiskNew: // the segment has ended, and this node follows the log
 			return is, err
 		case got.granted >= want:
-			return DiskAdmitted, v.decideDisk(seg, DiskAdmitted)
-		case got.refused > seg.Spec.liars():
+			return consensus.DiskAdmitted, v.decideDisk(seg, consensus.DiskAdmitted)
+		case got.refused > seg.Spec.MaxByzantine():
 			v.logger.Error("the other members know this node with another disk; this one must not vote", "disk", disk, "err", errors.Join(got.errs...))
-			return DiskRefused, v.decideDisk(seg, DiskRefused)
+			return consensus.DiskRefused, v.decideDisk(seg, consensus.DiskRefused)
 		}
 		waits := fmt.Sprintf("the disk is new: before it votes, %d of the other members must confirm that they have not seen this node with another one; %d have confirmed it (%s)",
 			want, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
@@ -144,14 +119,14 @@ func (v *VirtualLog) applyFor(ctx context.Context, seg Segment, disk Disk) (Disk
 			v.logger.Warn("waiting to be admitted", "segment", seg.Epoch, "err", waits)
 		}
 		if !v.applicant.next(ctx, &pause, maxApplyPause) {
-			return DiskNew, ctx.Err()
+			return consensus.DiskNew, ctx.Err()
 		}
 	}
 }
 
 // decideDisk stores the result of an application, and reopens the segment's loglet: the engine, if
 // the disk was admitted.
-func (v *VirtualLog) decideDisk(seg Segment, is DiskState) error {
+func (v *Log) decideDisk(seg consensus.Segment, is consensus.DiskState) error {
 	if err := v.store.SetDiskState(is); err != nil {
 		return err
 	}
@@ -165,13 +140,13 @@ func (v *VirtualLog) decideDisk(seg Segment, is DiskState) error {
 
 // tellOthers asks the other members to store the disk's name, until all have. Each member that has
 // stored it helps to keep out another disk of this node.
-func (v *VirtualLog) tellOthers(ctx context.Context, seg Segment, disk Disk) error {
+func (v *Log) tellOthers(ctx context.Context, seg consensus.Segment, disk consensus.Disk) error {
 	others := v.others(seg)
 	for pause := minBackoff; ; {
-		got := v.askAdmission(ctx, others, len(others), Admission{Disk: disk, Bind: true})
-		others = slices.DeleteFunc(others, func(m Member) bool { return slices.Contains(got.by, m.ID) })
+		got := v.askAdmission(ctx, others, len(others), consensus.Admission{Disk: disk, Bind: true})
+		others = slices.DeleteFunc(others, func(m consensus.Member) bool { return slices.Contains(got.by, m.ID) })
 		if len(others) == 0 {
-			return v.store.SetDiskState(DiskKnown)
+			return v.store.SetDiskState(consensus.DiskKnown)
 		}
 		if len(v.store.Segments()) > 1 || !v.applicant.next(ctx, &pause, maxTellPause) {
 			return nil
@@ -179,7 +154,7 @@ func (v *VirtualLog) tellOthers(ctx context.Context, seg Segment, disk Disk) err
 	}
 }
 
-func (v *VirtualLog) others(seg Segment) []Member {
+func (v *Log) others(seg consensus.Segment) []consensus.Member {
 	return slices.DeleteFunc(slices.Clone(seg.Spec.Members), v.isSelf)
 }
 
@@ -192,11 +167,11 @@ type admissionAnswers struct {
 
 // askAdmission asks members at the same time. It returns when enough members have granted, all have
 // answered, or askTimeout has passed.
-func (v *VirtualLog) askAdmission(ctx context.Context, members []Member, enough int, a Admission) (got admissionAnswers) {
+func (v *Log) askAdmission(ctx context.Context, members []consensus.Member, enough int, a consensus.Admission) (got admissionAnswers) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	type answer struct {
-		member Member
+		member consensus.Member
 		err    error
 	}
 	answers := make(chan answer, len(members))
@@ -211,7 +186,7 @@ func (v *VirtualLog) askAdmission(ctx context.Context, members []Member, enough 
 				return got
 			}
 		default:
-			if errors.Is(from.err, ErrOtherDisk) {
+			if errors.Is(from.err, consensus.ErrOtherDisk) {
 				got.refused++
 			}
 			got.errs = append(got.errs, fmt.Errorf("%v: %w", from.member, from.err))
@@ -223,22 +198,22 @@ func (v *VirtualLog) askAdmission(ctx context.Context, members []Member, enough 
 // A lobby serves the first segment while this node's disk waits to be admitted. Appends wait too,
 // until the engine replaces the lobby.
 type lobby struct {
-	*Replica
+	*consensus.Replica
 	applicant *applicant
 }
 
 // openLobby returns a lobby if this node's disk must be admitted before it may order in the
 // segment, otherwise nil. ErrNotMember if the disk was refused.
-func (v *VirtualLog) openLobby(seg Segment) (Loglet, error) {
+func (v *Log) openLobby(seg consensus.Segment) (consensus.Loglet, error) {
 	if seg.Epoch != 1 || v.opts.Self == nil || v.opts.Peers == nil || seg.Spec.Witnesses() == 0 {
 		return nil, nil
 	}
 	switch _, is, err := v.store.Disk(); {
 	case err != nil:
 		return nil, err
-	case is == DiskRefused:
-		return nil, fmt.Errorf("%w: the other members have seen this node with another disk; this disk must not vote, because it lacks the node's earlier votes", ErrNotMember)
-	case is != DiskNew:
+	case is == consensus.DiskRefused:
+		return nil, fmt.Errorf("%w: the other members have seen this node with another disk; this disk must not vote, because it lacks the node's earlier votes", consensus.ErrNotMember)
+	case is != consensus.DiskNew:
 		return nil, nil
 	}
 	r, err := v.store.Replica(seg.Epoch)
@@ -250,31 +225,31 @@ func (v *VirtualLog) openLobby(seg Segment) (Loglet, error) {
 
 func (l lobby) wait(ctx context.Context) error {
 	select {
-	case <-l.done:
-		return ErrClosed
+	case <-l.Done():
+		return consensus.ErrClosed
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 }
 
-func (l lobby) Append(ctx context.Context, r Record) (Offset, error) {
+func (l lobby) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
 	if err := r.Validate(); err != nil {
 		return 0, err
 	}
 	return 0, l.wait(ctx)
 }
 
-func (l lobby) Tail(ctx context.Context, c Consistency) (Tail, error) {
-	if c == Consistent {
-		return Tail{}, l.wait(ctx)
+func (l lobby) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tail, error) {
+	if c == consensus.Consistent {
+		return consensus.Tail{}, l.wait(ctx)
 	}
 	return l.Replica.Tail()
 }
 
-func (l lobby) Status() LogletStatus {
-	s := l.Replica.Status(l.seg.Spec.Engine, nil)
-	if s.State == StateOrdering {
-		s.State = StateJoining
+func (l lobby) Status() consensus.LogletStatus {
+	s := l.Replica.Status(l.Segment().Spec.Engine, nil)
+	if s.State == consensus.StateOrdering {
+		s.State = consensus.StateJoining
 	}
 	if waits := l.applicant.waits.Load(); waits != nil {
 		s.Problem = *waits

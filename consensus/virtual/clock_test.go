@@ -1,4 +1,4 @@
-package consensus_test
+package virtual_test
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/virtual"
 )
 
 // TestClock: a node that orders alone does not take its log a year ahead, or back, when its wall
@@ -23,7 +24,7 @@ func TestClock(t *testing.T) {
 				// All is done in one goroutine, except Watch, which begins and ends in between.
 				var ahead time.Duration
 				clock := consensus.NewClock(func() time.Time { return time.Now().Add(ahead) }, slog.New(slog.DiscardHandler))
-				v := open(t, func(o *consensus.Options) {
+				v := open(t, func(o *virtual.Options) {
 					o.Engines[local.Name] = local.Engine(local.Options{Now: clock.Now})
 				})
 				n := uint64(0)

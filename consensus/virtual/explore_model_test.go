@@ -1,7 +1,6 @@
-package consensus
+package virtual
 
 import (
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"math"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
 	"ledgerd/test/testenv"
 )
 
@@ -36,19 +36,18 @@ type exModel struct {
 
 	forgetDisks bool // plants a fault: a disk that was lost may vote as if it had not been
 
-	keys     []ed25519.PrivateKey
-	genesis  Segment
-	segments map[string]Segment // by the requests whose Seals lead to it
-	seals    map[string]error   // verdicts of validSeal
-	ready    map[[2]uint64]Ready
+	genesis  consensus.Segment
+	segments map[string]consensus.Segment // by the requests whose Seals lead to it
+	seals    map[string]error             // verdicts of SegmentEnd.Verify
+	ready    map[[2]uint64]consensus.Ready
 }
 
 // An exRequest is an attempt that is to be made at a node.
 type exRequest struct {
-	Request
-	sigs []Signature
+	consensus.Request
+	sigs []consensus.Signature
 	home int
-	hash Digest
+	hash consensus.Digest
 }
 
 // An exNode is a node. Its machines are shared by states, and copied before they are stepped.
@@ -66,7 +65,7 @@ type exNode struct {
 	switcher  *Switcher
 	engines   [exEpochs]uint8 // open loglets: 1 + Role
 	opening   uint8           // epoch of the loglet that is to be opened; only during a step
-	role      Role            // of that
+	role      consensus.Role  // of that
 	asking    uint8           // epoch that peers are asked about; 0: none
 	closing   uint8           // epoch of the engine that closes before observing; or 0
 	attempt   *Attempt
@@ -83,10 +82,10 @@ type exWorld struct {
 	m       *exModel
 	id      int32
 	nodes   [exMembers]exNode
-	sealed  string            // the requests whose Seals the log has, as digits
-	based   uint8             // 1: the last segment has its Base
-	offered [exEpochs]*Record // Seals that were handed to the log, by request
-	refused [exEpochs]uint8   // 1: the Seal was ordered and is void
+	sealed  string                      // the requests whose Seals the log has, as digits
+	based   uint8                       // 1: the last segment has its Base
+	offered [exEpochs]*consensus.Record // Seals that were handed to the log, by request
+	refused [exEpochs]uint8             // 1: the Seal was ordered and is void
 	started [exEpochs]uint8
 	votes   [exMembers][exEpochs]uint8 // 1 + the disk with which a member ordered in an epoch
 	crashes uint8
@@ -95,20 +94,15 @@ type exWorld struct {
 }
 
 func (m *exModel) first() *exWorld {
-	m.segments, m.seals, m.ready = map[string]Segment{}, map[string]error{}, map[[2]uint64]Ready{}
-	spec := Spec{Engine: "raft", Threshold: 1}
-	for i := range exMembers {
-		key := ed25519.NewKeyFromSeed([]byte(fmt.Sprintf("%032d", i)))
-		m.keys = append(m.keys, key)
-		spec.Members = append(spec.Members, Member{ID: uint64(i) + 1, NodeKey: publicOf(key)})
-	}
-	spec.Admins = []ed25519.PublicKey{publicOf(m.keys[0])}
-	m.genesis = genesisSegment(NetworkID{1}, spec)
+	m.segments, m.seals, m.ready = map[string]consensus.Segment{}, map[string]error{}, map[[2]uint64]consensus.Ready{}
+	m.genesis = request(1, exMembers).Segment()
+	m.genesis.Base = 1
+	spec := m.genesis.Spec
 	for i := range m.requests {
 		r := &m.requests[i]
 		r.NetworkID, r.NotAfter, r.Spec = m.genesis.Network, 100, spec
 		r.Spec.Params = map[string]string{"request": fmt.Sprint(i)}
-		r.sigs, r.hash = []Signature{r.Sign(m.keys[0])}, r.Hash()
+		r.sigs, r.hash = []consensus.Signature{r.Sign(testKey(0))}, r.Hash()
 	}
 	w := &exWorld{m: m, based: 1, crashes: m.crashes, losses: m.losses}
 	for i := range w.nodes {
@@ -122,7 +116,7 @@ func (m *exModel) first() *exWorld {
 }
 
 // segment returns the last segment of a log with these Seals.
-func (m *exModel) segment(sealed string) Segment {
+func (m *exModel) segment(sealed string) consensus.Segment {
 	if sealed == "" {
 		return m.genesis
 	}
@@ -130,17 +124,14 @@ func (m *exModel) segment(sealed string) Segment {
 		return seg
 	}
 	before, r := m.segment(sealed[:len(sealed)-1]), m.requests[sealed[len(sealed)-1]-'0']
-	e := Entry{LSN: before.Base, Epoch: before.Epoch, Record: Seal{Request: r.Request, Signatures: r.sigs}.Record()}
-	e.Digest = NextDigest(before.BaseDigest, e)
-	seg, err := nextSegment(before, e)
-	if err != nil {
-		panic(err)
-	}
+	e := consensus.Entry{LSN: before.Base, Epoch: before.Epoch, Record: consensus.Seal{Request: r.Request, Signatures: r.sigs}.Record()}
+	e.Digest = consensus.NextDigest(before.BaseDigest, e)
+	seg := *consensus.SegmentEnd{Seal: e}.Next(before)
 	m.segments[sealed] = seg
 	return seg
 }
 
-func (m *exModel) chain(sealed string) (chain []Segment) {
+func (m *exModel) chain(sealed string) (chain []consensus.Segment) {
 	for i := range len(sealed) + 1 {
 		chain = append(chain, m.segment(sealed[:i]))
 	}
@@ -157,7 +148,7 @@ func exName(i int) string { return string(rune('A' + i)) }
 func (w *exWorld) runs(epoch uint8) bool {
 	count := 0
 	for _, n := range w.nodes {
-		if n.up == 1 && n.engines[epoch] == 1+uint8(Orders) {
+		if n.up == 1 && n.engines[epoch] == 1+uint8(consensus.Orders) {
 			count++
 		}
 	}
@@ -175,7 +166,7 @@ func (w *exWorld) move(what string, change func(*exWorld)) move {
 func (w *exWorld) start(i int) {
 	n := &w.nodes[i]
 	n.up = 1
-	n.switcher = NewSwitcher(SwitcherOptions{Self: publicOf(w.m.keys[i]), Linger: 2 * recently, AskAfter: time.Second, AskEvery: time.Second})
+	n.switcher = NewSwitcher(SwitcherOptions{Self: w.m.genesis.Spec.Members[i].NodeKey, Linger: 2 * recently, AskAfter: time.Second, AskEvery: time.Second})
 	w.step(i, SwitchInputs{})
 }
 
@@ -195,7 +186,7 @@ func (w *exWorld) step(i int, in SwitchInputs) {
 	n.note()
 }
 
-// act records a Switcher's actions. It reports whether a loglet must be opened, which VirtualLog
+// act records a Switcher's actions. It reports whether a loglet must be opened, which Log
 // does first.
 func (w *exWorld) act(i int, act SwitchActions) bool {
 	n := &w.nodes[i]
@@ -278,7 +269,7 @@ func (w *exWorld) order(k int) {
 	key := fmt.Sprintf("%s %v", w.sealed, w.offered[k].Key())
 	err, known := w.m.seals[key]
 	if !known {
-		err = validSeal(seg, seg.Base, 0, *w.offered[k])
+		err = consensus.SegmentEnd{Seal: consensus.Entry{LSN: seg.Base, Epoch: seg.Epoch, Record: *w.offered[k]}}.Verify(seg)
 		w.m.seals[key] = err
 	}
 	if w.offered[k] = nil; err != nil {
@@ -298,7 +289,7 @@ func (w *exWorld) nodeMoves(i int, add func(string, func(*exWorld))) {
 	if epoch := n.closing; epoch != 0 {
 		add(fmt.Sprintf("%s has closed epoch %d", name, epoch), func(w *exWorld) {
 			w.nodes[i].closing = 0
-			w.step(i, SwitchInputs{Closed: Epoch(epoch)})
+			w.step(i, SwitchInputs{Closed: consensus.Epoch(epoch)})
 		})
 	}
 	if n.asking != 0 {
@@ -354,14 +345,14 @@ func (w *exWorld) open(i int) *OpenAnswer {
 	n := &w.nodes[i]
 	epoch, role := n.opening, n.role
 	n.opening = 0
-	answer := OpenAnswer{Epoch: Epoch(epoch)}
+	answer := OpenAnswer{Epoch: consensus.Epoch(epoch)}
 	switch {
-	case role == Observes:
-		n.engines[epoch] = 1 + uint8(Observes)
+	case role == consensus.Observes:
+		n.engines[epoch] = 1 + uint8(consensus.Observes)
 	case n.observed[epoch] == 1 || n.entered[epoch] == 0 && (n.vouched == 0 || n.vouched > epoch):
-		answer.Err = ErrNotMember
+		answer.Err = consensus.ErrNotMember
 	default:
-		n.engines[epoch], n.entered[epoch], n.vouched = 1+uint8(Orders), 1, max(n.vouched, epoch+1)
+		n.engines[epoch], n.entered[epoch], n.vouched = 1+uint8(consensus.Orders), 1, max(n.vouched, epoch+1)
 		if was := w.votes[i][epoch]; was != 0 && was != n.disk+1 {
 			w.wrong = fmt.Sprintf("%s orders in epoch %d with its disk %d, and did with disk %d", exName(i), epoch, n.disk, was-1)
 		}
@@ -377,7 +368,7 @@ func (w *exWorld) answers(i int, add func(string, func(*exWorld))) {
 	answer := func(ended bool) {
 		add(fmt.Sprintf("%s hears that epoch %d has ended: %v", exName(i), epoch, ended), func(w *exWorld) {
 			w.nodes[i].asking = 0
-			w.step(i, SwitchInputs{Ended: &EndedAnswer{Epoch: Epoch(epoch), Ended: ended}})
+			w.step(i, SwitchInputs{Ended: &EndedAnswer{Epoch: consensus.Epoch(epoch), Ended: ended}})
 		})
 	}
 	if !w.nodes[i].switcher.Running() { // else it asks again: as if the answer were still to come
@@ -396,11 +387,11 @@ func (w *exWorld) answers(i int, add func(string, func(*exWorld))) {
 func (w *exWorld) reaches(i int) bool {
 	n := &w.nodes[i]
 	switch n.engines[n.epoch()] {
-	case 1 + uint8(Orders):
+	case 1 + uint8(consensus.Orders):
 		return w.runs(n.epoch())
-	case 1 + uint8(Observes):
+	case 1 + uint8(consensus.Observes):
 		for j, other := range w.nodes {
-			if j != i && other.up == 1 && (other.applied > n.applied || other.engines[n.epoch()] == 1+uint8(Orders) && w.runs(n.epoch())) {
+			if j != i && other.up == 1 && (other.applied > n.applied || other.engines[n.epoch()] == 1+uint8(consensus.Orders) && w.runs(n.epoch())) {
 				return true
 			}
 		}
@@ -410,7 +401,7 @@ func (w *exWorld) reaches(i int) bool {
 
 func (w *exWorld) apply(i int) {
 	n := &w.nodes[i]
-	if n.engines[n.epoch()] == 1+uint8(Observes) {
+	if n.engines[n.epoch()] == 1+uint8(consensus.Observes) {
 		n.observed[n.epoch()] = 1
 	}
 	n.applied++
@@ -425,7 +416,7 @@ func (w *exWorld) attemptMoves(i int, add func(string, func(*exWorld))) {
 	n, name := &w.nodes[i], exName(i)
 	if n.attempt == nil {
 		for k, r := range w.m.requests {
-			if r.home == i && w.started[k] == 0 && Epoch(n.epoch())+1 >= r.Epoch {
+			if r.home == i && w.started[k] == 0 && consensus.Epoch(n.epoch())+1 >= r.Epoch {
 				add(fmt.Sprintf("%s attempts request %d, for epoch %d", name, k, r.Epoch), func(w *exWorld) { w.attempt(i, k) })
 			}
 		}
@@ -473,7 +464,7 @@ func (w *exWorld) attempt(i, k int) {
 	n, r := &w.nodes[i], w.m.requests[k]
 	w.started[k] = 1
 	chain := w.m.chain(w.sealed[:n.applied])
-	a, err := NewAttempt(AttemptOptions{Timeout: 2 * recently, Grace: time.Second, Retry: time.Second}, chain, r.Request, r.sigs, LSN(n.applied), n.now)
+	a, err := NewAttempt(AttemptOptions{Timeout: 2 * recently, Grace: time.Second, Retry: time.Second}, chain, r.Request, r.sigs, consensus.LSN(n.applied), n.now)
 	if err == nil {
 		n.attempt, n.request = a, uint8(k)
 		w.stepAttempt(i, AttemptInputs{})
@@ -484,7 +475,7 @@ func (w *exWorld) attempt(i, k int) {
 // has not begun, and the member has the whole log.
 func (w *exWorld) prepares(i int, r exRequest) bool {
 	n := &w.nodes[i]
-	return n.up == 1 && w.based == 1 && w.runs(w.last()) && n.epoch() == w.last() && r.Epoch == Epoch(w.last())+1
+	return n.up == 1 && w.based == 1 && w.runs(w.last()) && n.epoch() == w.last() && r.Epoch == consensus.Epoch(w.last())+1
 }
 
 // prepared answers for all members that were asked: some are ready, and vouched for from the next
@@ -510,10 +501,10 @@ func (w *exWorld) prepared(i int, ready uint8) {
 	w.stepAttempt(i, in)
 }
 
-func (m *exModel) statement(i, k int, at LSN) Ready {
+func (m *exModel) statement(i, k int, at consensus.LSN) consensus.Ready {
 	key := [2]uint64{uint64(i)<<8 | uint64(k), uint64(at)}
 	if _, ok := m.ready[key]; !ok {
-		m.ready[key] = SignReady(m.keys[i], m.requests[k].hash, at, Digest{byte(at)}, Digest{}, Everyone())
+		m.ready[key] = consensus.SignReady(testKey(i+1), m.requests[k].hash, at, consensus.Digest{byte(at)}, consensus.Digest{}, consensus.Everyone())
 	}
 	return m.ready[key]
 }
@@ -523,7 +514,7 @@ func (w *exWorld) polled(i int) {
 	var in AttemptInputs
 	for j, other := range w.nodes {
 		if n.polling&(1<<j) != 0 {
-			answer := StatusAnswer{Member: uint64(j) + 1, Epoch: Epoch(other.epoch()), Started: other.epoch() < w.last() || w.based == 1}
+			answer := StatusAnswer{Member: uint64(j) + 1, Epoch: consensus.Epoch(other.epoch()), Started: other.epoch() < w.last() || w.based == 1}
 			if other.up == 0 {
 				answer.Err = errors.New("no answer")
 			}
@@ -543,11 +534,11 @@ func (w *exWorld) appended(i int, add func(string, func(*exWorld))) {
 			w.stepAttempt(i, AttemptInputs{Appended: &AppendAnswer{Err: err}})
 		})
 	}
-	answer("may be in the log", ErrUnknownFate)
+	answer("may be in the log", consensus.ErrUnknownFate)
 	if strings.Contains(w.sealed, fmt.Sprint(k)) {
 		answer("is in the log", nil)
 	} else if w.refused[k] == 1 {
-		answer("is void", ErrInvalid)
+		answer("is void", consensus.ErrInvalid)
 	}
 }
 
@@ -619,7 +610,7 @@ func (w *exWorld) String() string {
 
 // exCompeting are two requests for the same epoch, attempted at different members.
 func exCompeting() []exRequest {
-	return []exRequest{{Request: Request{Epoch: 2}, home: 0}, {Request: Request{Epoch: 2}, home: 1}}
+	return []exRequest{{Request: consensus.Request{Epoch: 2}, home: 0}, {Request: consensus.Request{Epoch: 2}, home: 1}}
 }
 
 // TestExplore reaches every state of a small network and checks the invariants in each. The small

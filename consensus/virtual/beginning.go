@@ -1,10 +1,12 @@
-package consensus
+package virtual
 
 import (
 	"context"
 	"fmt"
 	"sync"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // This file reports a new segment whose members do not begin to order. They reached each other when
@@ -18,7 +20,7 @@ const (
 
 // watchBeginning reports the last segment if its members have not begun to order within
 // Options.BeginTimeout. The switching goroutine calls it.
-func (v *VirtualLog) watchBeginning(ctx context.Context) {
+func (v *Log) watchBeginning(ctx context.Context) {
 	s, now := &v.switching, time.Now()
 	segments := v.store.Segments()
 	seg := segments[len(segments)-1]
@@ -37,7 +39,7 @@ func (v *VirtualLog) watchBeginning(ctx context.Context) {
 		return
 	}
 	engine, pause := v.opts.Engines[seg.Spec.Engine], beginningCheck
-	observes := s.switcher.Role() == Observes && v.opts.Peers != nil
+	observes := s.switcher.Role() == consensus.Observes && v.opts.Peers != nil
 	if observes {
 		pause = beginningAsk
 	}
@@ -62,7 +64,7 @@ func (v *VirtualLog) watchBeginning(ctx context.Context) {
 }
 
 // notBegun returns why a segment does not begin, as this member sees it.
-func (v *VirtualLog) notBegun(seg Segment, links []Link) error {
+func (v *Log) notBegun(seg consensus.Segment, links []consensus.Link) error {
 	up := 0
 	for _, l := range links {
 		if l.Up {
@@ -78,7 +80,7 @@ func (v *VirtualLog) notBegun(seg Segment, links []Link) error {
 
 // askBeginning asks the members of a segment why it does not begin. It returns nil if a member says
 // that it has begun. An observer learns this otherwise only with the next entry.
-func (v *VirtualLog) askBeginning(ctx context.Context, seg Segment) error {
+func (v *Log) askBeginning(ctx context.Context, seg consensus.Segment) error {
 	var mu sync.Mutex
 	var asking sync.WaitGroup
 	begun, reason := false, "no member answers"
@@ -108,7 +110,7 @@ func (v *VirtualLog) askBeginning(ctx context.Context, seg Segment) error {
 	return v.beginningError(seg, fmt.Errorf("this node observes; %s", reason))
 }
 
-func (v *VirtualLog) beginningError(seg Segment, why error) error {
+func (v *Log) beginningError(seg consensus.Segment, why error) error {
 	if seg.Epoch == 1 {
 		return fmt.Errorf("the members have not begun to order: %w", why)
 	}
@@ -120,7 +122,7 @@ func (v *VirtualLog) beginningError(seg Segment, why error) error {
 }
 
 // reportBeginning reports why the last segment does not begin; nil: it has begun.
-func (v *VirtualLog) reportBeginning(seg Segment, err error) {
+func (v *Log) reportBeginning(seg consensus.Segment, err error) {
 	v.mu.Lock()
 	was := v.mu.idle
 	v.mu.idle = err

@@ -1,52 +1,53 @@
-package consensus
+package virtual
 
 import (
 	"context"
-	"crypto/ed25519"
+
+	"ledgerd/consensus"
 )
 
-// Peers is how a VirtualLog calls the other nodes of the network. Package peer implements it. The
-// VirtualLog verifies the answers, except where the segment's fault model rules out lies.
+// Peers is how a Log calls the other nodes of the network. Package peer implements it. The
+// Log verifies the answers, except where the segment's fault model rules out lies.
 type Peers interface {
 	// SegmentEnds asks the members of seg and all other known nodes how seg has ended. It returns
 	// at most one Seal and one recovery, that with the highest count, both verified
 	// (SegmentEnd.Verify). The result is empty if no node that answered knows an end. It is an
 	// error if no node answered. Only if a quorum of seg's members has another version is the error
 	// an ErrVersion; this node then stops.
-	SegmentEnds(ctx context.Context, seg Segment) ([]SegmentEnd, error)
-	// Begun calls VirtualLog.Begun on a member of seg: its statement that the segment has begun.
-	Begun(ctx context.Context, m Member, seg Segment) (Begun, error)
-	// Prepare calls VirtualLog.Prepare on a member of the next segment. ErrUnknownNode if this node
+	SegmentEnds(ctx context.Context, seg consensus.Segment) ([]consensus.SegmentEnd, error)
+	// Begun calls Log.Begun on a member of seg: its statement that the segment has begun.
+	Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error)
+	// Prepare calls Log.Prepare on a member of the next segment. ErrUnknownNode if this node
 	// has no right to call that member.
-	Prepare(ctx context.Context, m Member, p Prepare) (Ready, error)
-	// Admit calls VirtualLog.Admit on a member of the first segment, with this node's key: has the
+	Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error)
+	// Admit calls Log.Admit on a member of the first segment, with this node's key: has the
 	// member seen this node with another disk?
-	Admit(ctx context.Context, m Member, a Admission) error
-	// Status calls VirtualLog.Status on a member.
-	Status(ctx context.Context, m Member) (Status, error)
+	Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error
+	// Status calls Log.Status on a member.
+	Status(ctx context.Context, m consensus.Member) (consensus.Status, error)
 }
 
 // An Application describes the application above the log. Nil functions stand for an application
 // without state that applies every entry at once.
 type Application struct {
 	// Applied returns the LSN up to which the application has played the log.
-	Applied func() LSN
+	Applied func() consensus.LSN
 	// Fingerprint returns a hash of the application's state after an LSN. Replicas with equal
 	// fingerprints have the same history. ErrUnwritten if the application has not applied the LSN;
 	// ErrTrimmed if the application has forgotten the state.
-	Fingerprint func(LSN) (Digest, error)
+	Fingerprint func(consensus.LSN) (consensus.Digest, error)
 	// Sound reports whether all parts of the state are being applied. While it is false, the node
 	// neither claims its history nor compares it with the claims of others. Nil: always true.
 	Sound func() bool
 	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps, Spec.Rules), or nil.
 	// It is called before a segment is proposed or prepared, but not after the Seal.
-	ValidSpec func(Spec) error
+	ValidSpec func(consensus.Spec) error
 	// CanPlay returns why this program cannot play the stored chain, or nil. Open calls it before
 	// any engine starts, and returns its error.
-	CanPlay func([]Segment) error
+	CanPlay func([]consensus.Segment) error
 }
 
-func (a Application) validSpec(s Spec) error {
+func (a Application) validSpec(s consensus.Spec) error {
 	if a.ValidSpec == nil {
 		return nil
 	}
@@ -55,11 +56,9 @@ func (a Application) validSpec(s Spec) error {
 
 func (a Application) sound() bool { return a.Sound == nil || a.Sound() }
 
-func (a Application) fingerprint(lsn LSN) (Digest, error) {
+func (a Application) fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 	if a.Fingerprint == nil {
-		return Digest{}, nil
+		return consensus.Digest{}, nil
 	}
 	return a.Fingerprint(lsn)
 }
-
-func publicOf(key ed25519.PrivateKey) ed25519.PublicKey { return key.Public().(ed25519.PublicKey) }

@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"ledgerd/consensus"
 )
 
 // A reserve is disk space that appends leave free. Members' disks fill up at about the same time,
@@ -23,11 +25,11 @@ type reserve struct {
 
 const reserveTick = time.Second
 
-func newReserve(o Options, s *Store) *reserve {
+func newReserve(o Options, s *consensus.Store) *reserve {
 	r := &reserve{min: uint64(max(0, o.Reserve)), free: o.FreeSpace}
 	if r.free == nil {
 		r.free = func() (uint64, error) {
-			usage, err := s.opts.FS.GetDiskUsage(s.opts.Dir)
+			usage, err := s.Options().FS.GetDiskUsage(s.Options().Dir)
 			return usage.AvailBytes, err
 		}
 	}
@@ -46,7 +48,7 @@ func (r *reserve) check() (free uint64, changed bool, err error) {
 		now = true
 	}
 	if now {
-		why := fmt.Errorf("%w: %d MiB are free, %d MiB are reserved", ErrNoSpace, free>>20, r.min>>20)
+		why := fmt.Errorf("%w: %d MiB are free, %d MiB are reserved", consensus.ErrNoSpace, free>>20, r.min>>20)
 		r.full.Store(&why)
 	} else {
 		r.full.Store(nil)
@@ -55,7 +57,7 @@ func (r *reserve) check() (free uint64, changed bool, err error) {
 }
 
 // watchReserve checks the free space until ctx ends or a measurement fails.
-func (v *VirtualLog) watchReserve(ctx context.Context) {
+func (v *Log) watchReserve(ctx context.Context) {
 	ticker := time.NewTicker(reserveTick)
 	defer ticker.Stop()
 	for {
@@ -82,7 +84,7 @@ func (v *VirtualLog) watchReserve(ctx context.Context) {
 
 // Space returns an ErrNoSpace while the disk is too full for records from applications, otherwise
 // nil.
-func (v *VirtualLog) Space() error {
+func (v *Log) Space() error {
 	if why := v.reserve.full.Load(); why != nil {
 		return *why
 	}

@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"cmp"
@@ -10,13 +10,15 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // ClaimOptions say how often a member claims its history. Zero means the default.
 type ClaimOptions struct {
 	// Every is a power of two. Members claim multiples of it, so that they claim the same LSNs, at
 	// most one a tick. Default 1,024.
-	Every LSN
+	Every consensus.LSN
 	// Idle is how long the application's last entry must be the newest before a member claims it
 	// too. Default 5 s.
 	Idle time.Duration
@@ -29,7 +31,7 @@ func (o *ClaimOptions) ensureDefaults() {
 }
 
 // A Claimant decides which LSNs a member claims, and compares other members' claims with this
-// node's history. Like the Switcher it has no clock, goroutine or I/O. VirtualLog and package sim
+// node's history. Like the Switcher it has no clock, goroutine or I/O. Log and package sim
 // drive it. Not safe for concurrent use.
 type Claimant struct {
 	opts  ClaimOptions
@@ -44,32 +46,13 @@ func NewClaimant(opts ClaimOptions) *Claimant {
 	return &Claimant{opts: opts, inbox: inbox{}}
 }
 
-// An OrderedClaim is a claim in the log of a segment.
-type OrderedClaim struct {
-	Segment Segment
-	LSN     LSN
-	Claim   Claim
-}
-
-// ClaimOf returns the claim in an entry of a segment; false if the entry holds none.
-func ClaimOf(seg Segment, e Entry) (OrderedClaim, bool) {
-	if !isClaim(e.Record) {
-		return OrderedClaim{}, false
-	}
-	claim, err := decodeClaim(e.Record.Payload)
-	if err != nil {
-		panic(fmt.Sprintf("consensus: the claim at lsn %d was valid and does not decode: %v", e.LSN, err))
-	}
-	return OrderedClaim{seg, e.LSN, claim}, true
-}
-
 // Ordered adds a claim from the log. The claim waits until the application has reached its LSN.
-func (c *Claimant) Ordered(o OrderedClaim) { c.inbox.add(o) }
+func (c *Claimant) Ordered(o consensus.OrderedClaim) { c.inbox.add(o) }
 
 // Due returns the next LSN that the member with the node key self should claim, and the member's
 // id; 0 if none is due. made is its last claimed LSN, applied the last LSN that its application has
 // applied, and data the application's last entry in the log.
-func (c *Claimant) Due(seg Segment, self ed25519.PublicKey, made, applied, data LSN, now time.Time) (LSN, uint64) {
+func (c *Claimant) Due(seg consensus.Segment, self ed25519.PublicKey, made, applied, data consensus.LSN, now time.Time) (consensus.LSN, uint64) {
 	quiet := c.quiet.since(data, now)
 	m, ok := seg.Spec.Member(self)
 	if !ok || len(seg.Spec.Members) < 2 {
@@ -90,18 +73,20 @@ func (c *Claimant) Due(seg Segment, self ed25519.PublicKey, made, applied, data 
 
 // Ready removes and returns the claims about LSNs up to applied, in the order of the log. The
 // caller hands each to Compare, or back to Ordered.
-func (c *Claimant) Ready(applied LSN) []OrderedClaim { return c.inbox.take(applied) }
+func (c *Claimant) Ready(applied consensus.LSN) []consensus.OrderedClaim {
+	return c.inbox.take(applied)
+}
 
 // Compare compares a claim with own, this node's fingerprint at the claim's LSN. If they differ,
 // wrong is the number of that member's claims that have contradicted this node; otherwise 0.
 // ErrDiverged: enough members agree on another history to prove this node's wrong.
-func (c *Claimant) Compare(o OrderedClaim, own Digest) (wrong uint64, err error) {
+func (c *Claimant) Compare(o consensus.OrderedClaim, own consensus.Digest) (wrong uint64, err error) {
 	return c.tally.add(o.Segment, o.Claim, own)
 }
 
 // claims drives a Claimant.
 type claims struct {
-	log *VirtualLog
+	log *Log
 
 	mu struct {
 		sync.Mutex
@@ -115,15 +100,15 @@ const (
 	claimBound = 10 * time.Second // of one append
 )
 
-func newClaims(v *VirtualLog) *claims {
+func newClaims(v *Log) *claims {
 	c := &claims{log: v}
 	c.mu.claimant = NewClaimant(v.opts.Claims)
 	return c
 }
 
 // ordered takes in a claim from the log.
-func (c *claims) ordered(seg Segment, e Entry) {
-	if claim, ok := ClaimOf(seg, e); ok {
+func (c *claims) ordered(seg consensus.Segment, e consensus.Entry) {
+	if claim, ok := consensus.ClaimOf(seg, e); ok {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.mu.claimant.Ordered(claim)
@@ -132,17 +117,17 @@ func (c *claims) ordered(seg Segment, e Entry) {
 
 // An inbox holds each member's claims that wait to be compared, in the order of the log. When a
 // member has too many, its oldest claim is dropped, because a newer claim covers the whole history.
-type inbox map[uint64][]OrderedClaim
+type inbox map[uint64][]consensus.OrderedClaim
 
-func (b inbox) add(o OrderedClaim) {
+func (b inbox) add(o consensus.OrderedClaim) {
 	list := append(b[o.Claim.Member], o)
 	b[o.Claim.Member] = list[max(0, len(list)-maxClaims):]
 }
 
 // take removes the claims about applied LSNs, and returns them in the order of the log.
-func (b inbox) take(applied LSN) (ready []OrderedClaim) {
+func (b inbox) take(applied consensus.LSN) (ready []consensus.OrderedClaim) {
 	for member, list := range b {
-		var rest []OrderedClaim
+		var rest []consensus.OrderedClaim
 		for _, o := range list {
 			if o.Claim.At > applied {
 				rest = append(rest, o)
@@ -154,7 +139,7 @@ func (b inbox) take(applied LSN) (ready []OrderedClaim) {
 			delete(b, member)
 		}
 	}
-	slices.SortFunc(ready, func(a, b OrderedClaim) int { return cmp.Compare(a.LSN, b.LSN) })
+	slices.SortFunc(ready, func(a, b consensus.OrderedClaim) int { return cmp.Compare(a.LSN, b.LSN) })
 	return ready
 }
 
@@ -165,7 +150,7 @@ func (c *claims) run(ctx context.Context) {
 	}
 	ticker := time.NewTicker(claimTick)
 	defer ticker.Stop()
-	var made LSN
+	var made consensus.LSN
 	var busy chan struct{}
 	for {
 		select {
@@ -191,11 +176,11 @@ func (c *claims) run(ctx context.Context) {
 
 // quietness measures how long an LSN has not changed.
 type quietness struct {
-	lsn LSN
+	lsn consensus.LSN
 	at  time.Time
 }
 
-func (q *quietness) since(lsn LSN, now time.Time) time.Duration {
+func (q *quietness) since(lsn consensus.LSN, now time.Time) time.Duration {
 	if lsn != q.lsn || q.at.IsZero() {
 		q.lsn, q.at = lsn, now
 	}
@@ -204,7 +189,7 @@ func (q *quietness) since(lsn LSN, now time.Time) time.Duration {
 
 // landmark returns the LSN in (lo, hi] that the largest power of two divides. So members that look
 // at a fast growing log at different moments still choose the same LSNs.
-func landmark(lo, hi LSN) LSN {
+func landmark(lo, hi consensus.LSN) consensus.LSN {
 	for hi > lo {
 		rounder := hi & (hi - 1)
 		if rounder <= lo {
@@ -216,7 +201,7 @@ func landmark(lo, hi LSN) LSN {
 }
 
 // due returns the next LSN that this node should claim, and its member id; 0 if none is due.
-func (c *claims) due(made LSN) (LSN, uint64) {
+func (c *claims) due(made consensus.LSN) (consensus.LSN, uint64) {
 	v := c.log
 	if v.opts.Self == nil {
 		return 0, 0
@@ -224,11 +209,11 @@ func (c *claims) due(made LSN) (LSN, uint64) {
 	segments := v.store.Segments()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.claimant.Due(segments[len(segments)-1], publicOf(v.opts.Self), made, v.applied(), v.store.lastData(), time.Now())
+	return c.mu.claimant.Due(segments[len(segments)-1], v.self, made, v.applied(), v.store.LastData(), time.Now())
 }
 
 // claim appends a claim. A failed claim is not repeated: the next one replaces it.
-func (c *claims) claim(ctx context.Context, member uint64, at LSN, done chan<- struct{}) {
+func (c *claims) claim(ctx context.Context, member uint64, at consensus.LSN, done chan<- struct{}) {
 	defer close(done)
 	ctx, cancel := context.WithTimeout(ctx, claimBound)
 	defer cancel()
@@ -236,7 +221,7 @@ func (c *claims) claim(ctx context.Context, member uint64, at LSN, done chan<- s
 	if err == nil {
 		segments := c.log.store.Segments()
 		seg := segments[len(segments)-1]
-		_, err = c.log.Append(ctx, SignClaim(c.log.opts.Self, seg, member, at, head).Record())
+		_, err = c.log.Append(ctx, consensus.SignClaim(c.log.opts.Self, seg, member, at, head).Record())
 	}
 	if err != nil && ctx.Err() == nil {
 		c.log.logger.Debug("claim", "lsn", at, "err", err)
@@ -255,10 +240,10 @@ func (c *claims) compareAll() {
 }
 
 // compare compares a claim with this node's history.
-func (c *claims) compare(o OrderedClaim) {
+func (c *claims) compare(o consensus.OrderedClaim) {
 	own, err := c.log.opts.Application.Fingerprint(o.Claim.At)
 	switch {
-	case errors.Is(err, ErrUnwritten): // the application is being opened
+	case errors.Is(err, consensus.ErrUnwritten): // the application is being opened
 		c.mu.Lock()
 		c.mu.claimant.Ordered(o)
 		c.mu.Unlock()
@@ -283,7 +268,7 @@ func (c *claims) compare(o OrderedClaim) {
 
 // dissenters returns the members whose last claim contradicts this node's history, with the claimed
 // LSN.
-func (c *claims) dissenters() map[uint64]LSN {
+func (c *claims) dissenters() map[uint64]consensus.LSN {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.mu.claimant.tally.dissent)
@@ -292,23 +277,23 @@ func (c *claims) dissenters() map[uint64]LSN {
 // A tally counts the claims of one segment's members. Each member has one vote. A history is
 // believed once more members claim it than may be faulty.
 type tally struct {
-	epoch   Epoch
+	epoch   consensus.Epoch
 	claimed map[uint64]*claimed // by member
-	dissent map[uint64]LSN
+	dissent map[uint64]consensus.LSN
 }
 
 // claimed holds a member's claims.
 type claimed struct {
-	heads map[LSN]Digest
-	lsns  []LSN  // in the order of the claims
-	wrong uint64 // claims that contradicted this node's history
+	heads map[consensus.LSN]consensus.Digest
+	lsns  []consensus.LSN // in the order of the claims
+	wrong uint64          // claims that contradicted this node's history
 }
 
 // maxTally bounds the claims kept of each member. It is enough, because members claim the same LSN
 // within seconds of each other.
 const maxTally = 64
 
-func (m *claimed) add(at LSN, head Digest) {
+func (m *claimed) add(at consensus.LSN, head consensus.Digest) {
 	if _, again := m.heads[at]; !again {
 		if m.lsns = append(m.lsns, at); len(m.lsns) > maxTally {
 			delete(m.heads, m.lsns[0])
@@ -319,13 +304,13 @@ func (m *claimed) add(at LSN, head Digest) {
 }
 
 // add is Claimant.Compare.
-func (t *tally) add(seg Segment, c Claim, own Digest) (wrong uint64, err error) {
+func (t *tally) add(seg consensus.Segment, c consensus.Claim, own consensus.Digest) (wrong uint64, err error) {
 	if t.epoch != seg.Epoch || t.claimed == nil {
-		*t = tally{epoch: seg.Epoch, claimed: map[uint64]*claimed{}, dissent: map[uint64]LSN{}}
+		*t = tally{epoch: seg.Epoch, claimed: map[uint64]*claimed{}, dissent: map[uint64]consensus.LSN{}}
 	}
 	m := t.claimed[c.Member]
 	if m == nil {
-		m = &claimed{heads: map[LSN]Digest{}}
+		m = &claimed{heads: map[consensus.LSN]consensus.Digest{}}
 		t.claimed[c.Member] = m
 	}
 	m.add(c.At, c.Head)
@@ -343,16 +328,16 @@ func (t *tally) add(seg Segment, c Claim, own Digest) (wrong uint64, err error) 
 	}
 	if enough := claimQuorum(seg.Spec); agree >= enough {
 		return m.wrong, fmt.Errorf("%w: %d of %d members of epoch %d have head %v after lsn %d, here it is %v",
-			ErrDiverged, agree, len(seg.Spec.Members), seg.Epoch, c.Head, c.At, own)
+			consensus.ErrDiverged, agree, len(seg.Spec.Members), seg.Epoch, c.Head, c.At, own)
 	}
 	return m.wrong, nil
 }
 
 // claimQuorum returns how many members cannot all be wrong: a majority where members may only crash,
 // one more than may lie where members may lie.
-func claimQuorum(s Spec) int {
-	if s.Faults == ByzantineFaults {
-		return len(s.Members) - s.Quorum() + 1
+func claimQuorum(s consensus.Spec) int {
+	if s.Faults == consensus.ByzantineFaults {
+		return s.MaxByzantine() + 1
 	}
 	return s.Quorum()
 }

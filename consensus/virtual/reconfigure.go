@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"context"
@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // Bounds of Reconfigure and Prepare: the poll interval, and the time for a question to a peer.
@@ -30,7 +32,7 @@ const (
 // ErrInvalid: the request is not for the next epoch, not authorised, expired, or refused by the
 // application. ErrSuperseded: another request was sealed. Other errors before the Seal say why too
 // few members got ready; then nothing has happened.
-func (v *VirtualLog) Reconfigure(ctx context.Context, q Request, signatures []Signature, progress func(Progress)) (Progress, error) {
+func (v *Log) Reconfigure(ctx context.Context, q consensus.Request, signatures []consensus.Signature, progress func(Progress)) (Progress, error) {
 	a, err := v.attempt(q, signatures)
 	if err != nil {
 		return Progress{Stage: Abandoned, Err: err}, fmt.Errorf("reconfigure: %w", err)
@@ -50,7 +52,7 @@ func (v *VirtualLog) Reconfigure(ctx context.Context, q Request, signatures []Si
 	return last, nil
 }
 
-func (v *VirtualLog) attempt(q Request, signatures []Signature) (*Attempt, error) {
+func (v *Log) attempt(q consensus.Request, signatures []consensus.Signature) (*Attempt, error) {
 	if err := v.live(); err != nil {
 		return nil, err
 	}
@@ -66,9 +68,9 @@ func (v *VirtualLog) attempt(q Request, signatures []Signature) (*Attempt, error
 }
 
 // addresses returns a function for AttemptOptions.Address.
-func addresses(links []Link) func(Member) string {
-	return func(m Member) string {
-		if i := slices.IndexFunc(links, func(l Link) bool { return l.Member.ID == m.ID }); i >= 0 {
+func addresses(links []consensus.Link) func(consensus.Member) string {
+	return func(m consensus.Member) string {
+		if i := slices.IndexFunc(links, func(l consensus.Link) bool { return l.Member.ID == m.ID }); i >= 0 {
 			return links[i].Address
 		}
 		return m.PeerAddress
@@ -77,34 +79,34 @@ func addresses(links []Link) func(Member) string {
 
 // Check returns an ErrInvalid if Reconfigure would refuse the request on this node, whoever signs
 // it. It does not ask the next members.
-func (v *VirtualLog) Check(q Request) error {
+func (v *Log) Check(q consensus.Request) error {
 	if err := v.live(); err != nil {
 		return err
 	}
 	segments := v.store.Segments()
-	if err := q.check(segments[len(segments)-1], v.applied(), time.Now()); err != nil {
+	if err := q.Check(segments[len(segments)-1], v.applied(), time.Now()); err != nil {
 		return err
 	}
 	return v.acceptable(q.Spec)
 }
 
 // acceptable returns an ErrInvalid if this node or its application cannot accept a spec.
-func (v *VirtualLog) acceptable(spec Spec) error {
+func (v *Log) acceptable(spec consensus.Spec) error {
 	if v.opts.Engines[spec.Engine] == nil {
-		return fmt.Errorf("%w: engine %q is not known to this ledgerd", ErrInvalid, spec.Engine)
+		return fmt.Errorf("%w: engine %q is not known to this ledgerd", consensus.ErrInvalid, spec.Engine)
 	}
-	if spec.keyed() && v.opts.Peers == nil {
-		return fmt.Errorf("%w: this node cannot reach the members: it has no peers", ErrInvalid)
+	if spec.HasNodeKeys() && v.opts.Peers == nil {
+		return fmt.Errorf("%w: this node cannot reach the members: it has no peers", consensus.ErrInvalid)
 	}
 	err := v.opts.Application.validSpec(spec)
-	if err != nil && !errors.Is(err, ErrInvalid) {
-		err = fmt.Errorf("%w: %w", ErrInvalid, err)
+	if err != nil && !errors.Is(err, consensus.ErrInvalid) {
+		err = fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
 	}
 	return err
 }
 
 // applied returns the LSN up to which the application has applied the log.
-func (v *VirtualLog) applied() LSN {
+func (v *Log) applied() consensus.LSN {
 	held := v.store.Next() - 1
 	if v.opts.Application.Applied == nil {
 		return held
@@ -114,13 +116,13 @@ func (v *VirtualLog) applied() LSN {
 
 // attached reports whether the application can return its fingerprint. After opening, it may first
 // have to compare its state with the log.
-func (v *VirtualLog) attached() bool {
+func (v *Log) attached() bool {
 	_, err := v.opts.Application.fingerprint(v.applied())
-	return !errors.Is(err, ErrUnwritten)
+	return !errors.Is(err, consensus.ErrUnwritten)
 }
 
 // runAttempt drives an Attempt until it is complete, abandoned, or ctx ends.
-func (v *VirtualLog) runAttempt(ctx context.Context, a *Attempt, progress func(Progress)) (Progress, error) {
+func (v *Log) runAttempt(ctx context.Context, a *Attempt, progress func(Progress)) (Progress, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	events := make(chan func(*AttemptInputs), 16)
 	var asking sync.WaitGroup
@@ -139,7 +141,7 @@ func (v *VirtualLog) runAttempt(ctx context.Context, a *Attempt, progress func(P
 	defer ticker.Stop()
 	event, before := func(*AttemptInputs) {}, Progress{Stage: -1}
 	for {
-		extended := v.store.extended()
+		extended := v.store.Extended()
 		in := AttemptInputs{Now: time.Now(), Segments: v.store.Segments(), Started: v.store.Started()}
 		event(&in)
 		v.attend(ctx, a, a.Step(in), do)
@@ -156,7 +158,7 @@ func (v *VirtualLog) runAttempt(ctx context.Context, a *Attempt, progress func(P
 		case <-extended:
 		case <-ticker.C:
 		case <-v.closing:
-			return now, ErrClosed
+			return now, consensus.ErrClosed
 		case <-ctx.Done():
 			return now, ctx.Err()
 		}
@@ -167,7 +169,7 @@ func (v *VirtualLog) runAttempt(ctx context.Context, a *Attempt, progress func(P
 }
 
 // attend performs an Attempt's actions.
-func (v *VirtualLog) attend(ctx context.Context, a *Attempt, act AttemptActions, do func(func() func(*AttemptInputs))) {
+func (v *Log) attend(ctx context.Context, a *Attempt, act AttemptActions, do func(func() func(*AttemptInputs))) {
 	for _, m := range act.Prepare {
 		do(func() func(*AttemptInputs) {
 			begun := time.Now()
@@ -200,7 +202,7 @@ func (v *VirtualLog) attend(ctx context.Context, a *Attempt, act AttemptActions,
 }
 
 // prepareAt calls Prepare on a member, which may be this node.
-func (v *VirtualLog) prepareAt(ctx context.Context, m Member, p Prepare) (Ready, error) {
+func (v *Log) prepareAt(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error) {
 	if v.isSelf(m) {
 		return v.Prepare(ctx, p)
 	}
@@ -209,7 +211,7 @@ func (v *VirtualLog) prepareAt(ctx context.Context, m Member, p Prepare) (Ready,
 	return v.opts.Peers.Prepare(ctx, m, p)
 }
 
-func (v *VirtualLog) statusAt(ctx context.Context, m Member) (Status, error) {
+func (v *Log) statusAt(ctx context.Context, m consensus.Member) (consensus.Status, error) {
 	if v.isSelf(m) {
 		return v.Status(), nil
 	}
@@ -218,8 +220,8 @@ func (v *VirtualLog) statusAt(ctx context.Context, m Member) (Status, error) {
 	return v.opts.Peers.Status(ctx, m)
 }
 
-func (v *VirtualLog) isSelf(m Member) bool {
-	return v.opts.Self != nil && publicOf(v.opts.Self).Equal(m.NodeKey)
+func (v *Log) isSelf(m consensus.Member) bool {
+	return v.opts.Self != nil && v.self.Equal(m.NodeKey)
 }
 
 // Prepare prepares this node to order the requested epoch as one of its members, and returns its
@@ -234,48 +236,48 @@ func (v *VirtualLog) isSelf(m Member) bool {
 // ErrInvalid: the request is not for the next epoch, not authorised, does not name this node, or is
 // refused by the application or this program. ErrUnreachable: no quorum was connected within
 // AttemptOptions.Connect.
-func (v *VirtualLog) Prepare(ctx context.Context, p Prepare) (Ready, error) {
+func (v *Log) Prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready, error) {
 	r, err := v.prepare(ctx, p)
 	if err != nil {
-		return Ready{}, fmt.Errorf("prepare epoch %d: %w", p.Request.Epoch, err)
+		return consensus.Ready{}, fmt.Errorf("prepare epoch %d: %w", p.Request.Epoch, err)
 	}
 	return r, nil
 }
 
-func (v *VirtualLog) prepare(ctx context.Context, p Prepare) (Ready, error) {
+func (v *Log) prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready, error) {
 	q := p.Request
 	if v.opts.Self == nil {
-		return Ready{}, fmt.Errorf("%w: this node has no key", ErrInvalid)
+		return consensus.Ready{}, fmt.Errorf("%w: this node has no key", consensus.ErrInvalid)
 	}
-	if _, ok := q.Spec.Member(publicOf(v.opts.Self)); !ok {
-		return Ready{}, fmt.Errorf("%w: this node is not among the members", ErrInvalid)
+	if _, ok := q.Spec.Member(v.self); !ok {
+		return consensus.Ready{}, fmt.Errorf("%w: this node is not among the members", consensus.ErrInvalid)
 	}
 	if err := errors.Join(q.Spec.Validate(), v.acceptable(q.Spec)); err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
-	tail, err := v.Tail(ctx, Consistent)
+	tail, err := v.Tail(ctx, consensus.Consistent)
 	if err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
 	if err := v.waitFor(ctx, func() bool { return v.store.Next() >= tail }); err != nil {
-		return Ready{}, fmt.Errorf("catch up to lsn %d: %w", tail-1, err)
+		return consensus.Ready{}, fmt.Errorf("catch up to lsn %d: %w", tail-1, err)
 	}
 	segments := v.store.Segments()
 	if err := q.Authorised(segments[len(segments)-1], p.Signatures); err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
-	if err := q.inTime(tail, uint64(time.Now().UnixMilli())); err != nil {
-		return Ready{}, err
+	if err := q.Check(segments[len(segments)-1], tail-1, time.Now()); err != nil {
+		return consensus.Ready{}, err
 	}
 	if err := v.enlist(ctx, q.Segment()); err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
 	if err := v.store.Vouch(q.Epoch); err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
 	reach, err := v.connect(ctx, q.Segment())
 	if err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
 	return v.state(ctx, q, p.At, reach)
 }
@@ -283,11 +285,11 @@ func (v *VirtualLog) prepare(ctx context.Context, p Prepare) (Ready, error) {
 // connect waits for connections to a quorum of the next members, and then for half of
 // AttemptOptions.Grace to give the other members time to connect. It returns the connected members.
 // ErrUnreachable if there is no quorum after AttemptOptions.Connect.
-func (v *VirtualLog) connect(ctx context.Context, next Segment) (reach MemberSet, err error) {
+func (v *Log) connect(ctx context.Context, next consensus.Segment) (reach consensus.MemberSet, err error) {
 	opts := v.opts.Attempt
 	opts.ensureDefaults()
 	engine, quorum := v.opts.Engines[next.Spec.Engine], next.Spec.Quorum()
-	var links []Link
+	var links []consensus.Link
 	up, begun, enough := 0, time.Now(), time.Time{}
 	err = v.waitFor(ctx, func() bool {
 		links, up = engine.Reach(next), 0
@@ -322,7 +324,7 @@ func (v *VirtualLog) connect(ctx context.Context, next Segment) (reach MemberSet
 
 // unreachable returns an ErrUnreachable that names the members without a connection to this node,
 // and their addresses.
-func unreachable(links []Link, quorum int) error {
+func unreachable(links []consensus.Link, quorum int) error {
 	var missing []string
 	for _, l := range links {
 		if l.Up {
@@ -335,13 +337,13 @@ func unreachable(links []Link, quorum int) error {
 		missing = append(missing, text)
 	}
 	return fmt.Errorf("%w: this node is connected to %d of %d, itself included, but needs %d; missing: %s",
-		ErrUnreachable, len(links)-len(missing), len(links), quorum, strings.Join(missing, ", "))
+		consensus.ErrUnreachable, len(links)-len(missing), len(links), quorum, strings.Join(missing, ", "))
 }
 
 // enlist adds an epoch to the prepared ones, and has its engine prepare.
-func (v *VirtualLog) enlist(ctx context.Context, next Segment) error {
+func (v *Log) enlist(ctx context.Context, next consensus.Segment) error {
 	v.mu.Lock()
-	known := slices.ContainsFunc(v.mu.prepared, func(s Segment) bool { return s.Identity == next.Identity })
+	known := slices.ContainsFunc(v.mu.prepared, func(s consensus.Segment) bool { return s.Identity == next.Identity })
 	if !known {
 		v.mu.prepared = append(slices.Clone(v.mu.prepared), next)
 		if n := len(v.mu.prepared) - maxPrepared; n > 0 {
@@ -357,30 +359,30 @@ func (v *VirtualLog) enlist(ctx context.Context, next Segment) error {
 }
 
 // state waits until the application has reached an LSN, and signs the statement.
-func (v *VirtualLog) state(ctx context.Context, q Request, at LSN, reach MemberSet) (Ready, error) {
+func (v *Log) state(ctx context.Context, q consensus.Request, at consensus.LSN, reach consensus.MemberSet) (consensus.Ready, error) {
 	if err := v.waitFor(ctx, func() bool { return v.applied() >= at && v.attached() }); err != nil {
-		return Ready{}, fmt.Errorf("apply up to lsn %d, now at %d: %w", at, v.applied(), err)
+		return consensus.Ready{}, fmt.Errorf("apply up to lsn %d, now at %d: %w", at, v.applied(), err)
 	}
 	digest, err := v.store.DigestAt(at)
 	if err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
 	head, err := v.opts.Application.fingerprint(at)
 	if err != nil {
-		return Ready{}, err
+		return consensus.Ready{}, err
 	}
-	return SignReady(v.opts.Self, q.Hash(), at, digest, head, reach), nil
+	return consensus.SignReady(v.opts.Self, q.Hash(), at, digest, head, reach), nil
 }
 
 // waitFor polls until done returns true.
-func (v *VirtualLog) waitFor(ctx context.Context, done func() bool) error {
+func (v *Log) waitFor(ctx context.Context, done func() bool) error {
 	ticker := time.NewTicker(attemptTick)
 	defer ticker.Stop()
 	for !done() {
 		select {
 		case <-ticker.C:
 		case <-v.closing:
-			return ErrClosed
+			return consensus.ErrClosed
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -392,31 +394,31 @@ func (v *VirtualLog) waitFor(ctx context.Context, done func() bool) error {
 // one. The package of the segment's engine verifies it (Attester). ErrUnwritten if this node has no
 // proof of that LSN, ErrTrimmed if it has dropped the proof, ErrInvalid if the engine has no
 // proofs.
-func (v *VirtualLog) Attest(_ context.Context, lsn LSN) ([]byte, error) {
+func (v *Log) Attest(_ context.Context, lsn consensus.LSN) ([]byte, error) {
 	if err := v.live(); err != nil {
 		return nil, err
 	}
 	if lsn == 0 || lsn >= v.store.Next() {
-		return nil, fmt.Errorf("attest lsn %d: tail is %d: %w", lsn, v.store.Next(), ErrUnwritten)
+		return nil, fmt.Errorf("attest lsn %d: tail is %d: %w", lsn, v.store.Next(), consensus.ErrUnwritten)
 	}
-	segments := slices.DeleteFunc(v.store.Segments(), func(s Segment) bool { return s.Base > lsn })
+	segments := slices.DeleteFunc(v.store.Segments(), func(s consensus.Segment) bool { return s.Base > lsn })
 	seg := segments[len(segments)-1]
 	if end, ended, err := v.store.SegmentEnd(seg.Epoch); err != nil {
 		return nil, err
 	} else if ended && end.Seal.LSN == lsn && len(end.Proof) > 0 {
 		return end.Proof, nil
 	}
-	a, ok := v.opts.Engines[seg.Spec.Engine].(Attester)
+	a, ok := v.opts.Engines[seg.Spec.Engine].(consensus.Attester)
 	if !ok {
-		return nil, fmt.Errorf("attest lsn %d: %w: engine %q has no proofs", lsn, ErrInvalid, seg.Spec.Engine)
+		return nil, fmt.Errorf("attest lsn %d: %w: engine %q has no proofs", lsn, consensus.ErrInvalid, seg.Spec.Engine)
 	}
 	return a.Attest(v.store, seg, lsn)
 }
 
 // SegmentEnd returns how a segment of the chain ended; false if this node knows no end.
-func (v *VirtualLog) SegmentEnd(_ context.Context, epoch Epoch) (SegmentEnd, bool, error) {
+func (v *Log) SegmentEnd(_ context.Context, epoch consensus.Epoch) (consensus.SegmentEnd, bool, error) {
 	if err := v.live(); err != nil {
-		return SegmentEnd{}, false, err
+		return consensus.SegmentEnd{}, false, err
 	}
 	return v.store.SegmentEnd(epoch)
 }

@@ -1,25 +1,16 @@
-package consensus
+package virtual
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"time"
+
+	"ledgerd/consensus"
 )
-
-// A Role is a node's role in a segment.
-type Role int
-
-const (
-	// Orders: the node runs the segment's engine.
-	Orders Role = iota
-	// Observes: the node follows the members' log, and sends them its appends.
-	Observes
-)
-
-func (r Role) String() string { return [...]string{"orders", "observes"}[r] }
 
 // A Switcher decides what serves the last segment of a node's chain. It is a step function from
-// events to actions, without clock, goroutines or I/O. VirtualLog and package sim drive it.
+// events to actions, without clock, goroutines or I/O. Log and package sim drive it.
 //
 //	          the chain has a new last segment
 //	                      │
@@ -45,9 +36,9 @@ func (r Role) String() string { return [...]string{"orders", "observes"}[r] }
 // Not safe for concurrent use.
 type Switcher struct {
 	opts  SwitcherOptions
-	seg   Segment // the last one; Epoch 0 before the first step
+	seg   consensus.Segment // the last one; Epoch 0 before the first step
 	phase phase
-	role  Role // that is being opened, or runs
+	role  consensus.Role // that is being opened, or runs
 
 	fresh  bool // this node ordered up to the base, so the segment has not ended yet
 	denied bool // the engine returned ErrNotMember
@@ -58,7 +49,7 @@ type Switcher struct {
 	asked  time.Time // time of the last answer
 	until  time.Time // end of a pause
 	pause  time.Duration
-	linger map[Epoch]time.Time // sealed engines that still run, with the time to close them
+	linger map[consensus.Epoch]time.Time // sealed engines that still run, with the time to close them
 }
 
 type phase int
@@ -86,66 +77,55 @@ type SwitcherOptions struct {
 	AskEvery time.Duration // pause between questions while observing. Default 10 s
 }
 
-// ensureDefaults fills in what is zero.
-func (o *SwitcherOptions) ensureDefaults() {
-	if o.Linger == 0 {
-		o.Linger = 30 * time.Second
-	}
-	if o.AskAfter == 0 {
-		o.AskAfter = time.Second
-	}
-	if o.AskEvery == 0 {
-		o.AskEvery = 10 * time.Second
-	}
-}
-
 // NewSwitcher returns a Switcher that has decided nothing yet.
 func NewSwitcher(opts SwitcherOptions) *Switcher {
-	opts.ensureDefaults()
-	return &Switcher{opts: opts, linger: map[Epoch]time.Time{}}
+	opts.Linger = cmp.Or(opts.Linger, 30*time.Second)
+	opts.AskAfter = cmp.Or(opts.AskAfter, time.Second)
+	opts.AskEvery = cmp.Or(opts.AskEvery, 10*time.Second)
+	return &Switcher{opts: opts, linger: map[consensus.Epoch]time.Time{}}
 }
 
 // SwitchInputs are the events since the last step. All fields but Now may be empty.
 type SwitchInputs struct {
 	Now    time.Time
-	Last   *Segment     // the chain's last segment, if it has changed
-	Opened *OpenAnswer  // answer to SwitchActions.Open
-	Ended  *EndedAnswer // answer to SwitchActions.Ask
-	Closed Epoch        // epoch of a loglet that has closed; 0: none
+	Last   *consensus.Segment // the chain's last segment, if it has changed
+	Opened *OpenAnswer        // answer to SwitchActions.Open
+	Ended  *EndedAnswer       // answer to SwitchActions.Ask
+	Closed consensus.Epoch    // epoch of a loglet that has closed; 0: none
 	// Reopen is the last segment's epoch if its loglet must be opened again, because the disk was
 	// admitted or refused; otherwise 0.
-	Reopen  Epoch
-	Drained []Epoch // epochs of sealed engines whose members all know the Seal
+	Reopen  consensus.Epoch
+	Drained []consensus.Epoch // epochs of sealed engines whose members all know the Seal
 	// Lost: the last segment's loglet knows no leader or quorum, or knows of a later segment.
 	Lost bool
 	// Pending is the last segment's epoch if a recovery ends it at an LSN which this node has not
 	// reached; otherwise 0.
-	Pending Epoch
+	Pending consensus.Epoch
 }
 
 // OpenAnswer is the result of SwitchActions.Open.
 type OpenAnswer struct {
-	Epoch Epoch
+	Epoch consensus.Epoch
 	Err   error
 }
 
 // EndedAnswer is the result of SwitchActions.Ask. Ended is false if no peer has answered.
 type EndedAnswer struct {
-	Epoch Epoch
+	Epoch consensus.Epoch
 	Ended bool
 }
 
 // SwitchActions are what the caller must do next.
 type SwitchActions struct {
-	Ask   *Segment // ask peers whether the segment has ended
+	Ask   *consensus.Segment // ask peers whether the segment has ended
 	Open  *Opening
-	Close []Epoch // close these epochs' loglets; report it in SwitchInputs.Closed
+	Close []consensus.Epoch // close these epochs' loglets; report it in SwitchInputs.Closed
 }
 
 // An Opening is a loglet to be opened for the last segment.
 type Opening struct {
-	Segment Segment
-	Role    Role
+	Segment consensus.Segment
+	Role    consensus.Role
 }
 
 // Step processes events and returns the next actions.
@@ -162,15 +142,15 @@ func (s *Switcher) Step(in SwitchInputs) (act SwitchActions) {
 	if a := in.Ended; a != nil && a.Epoch == s.seg.Epoch {
 		s.ended(*a, in.Now, &act)
 	}
-	if in.Reopen != 0 && in.Reopen == s.seg.Epoch && s.phase == running && s.role == Orders {
+	if in.Reopen != 0 && in.Reopen == s.seg.Epoch && s.phase == running && s.role == consensus.Orders {
 		s.phase, s.reopen = closing, true
 		act.Close = append(act.Close, s.seg.Epoch)
 	}
 	if in.Closed != 0 && in.Closed == s.seg.Epoch && s.phase == closing {
 		if s.reopen && !s.dead {
-			s.open(Orders, &act)
+			s.open(consensus.Orders, &act)
 		} else {
-			s.open(Observes, &act)
+			s.open(consensus.Observes, &act)
 		}
 		s.reopen = false
 	}
@@ -186,7 +166,7 @@ func (s *Switcher) Step(in SwitchInputs) (act SwitchActions) {
 }
 
 // Role returns this node's present or coming role in the last segment.
-func (s *Switcher) Role() Role { return s.role }
+func (s *Switcher) Role() consensus.Role { return s.role }
 
 // Running reports whether a loglet serves the last segment.
 func (s *Switcher) Running() bool { return s.phase == running }
@@ -198,7 +178,7 @@ func (s *Switcher) extend(in SwitchInputs, act *SwitchActions) {
 	switch {
 	// No loglet runs. The method opened retires a loglet that is being opened.
 	case s.seg.Epoch == 0, s.phase == deciding, s.phase == pausing, s.phase == opening:
-	case s.role == Orders && s.phase == running && in.Last.Recovery == 0:
+	case s.role == consensus.Orders && s.phase == running && in.Last.Recovery == 0:
 		s.fresh = in.Last.Epoch == s.seg.Epoch+1
 		s.linger[s.seg.Epoch] = in.Now.Add(s.opts.Linger)
 	case s.phase == running:
@@ -212,19 +192,19 @@ func (s *Switcher) decide(act *SwitchActions) {
 	_, member := s.seg.Spec.Member(s.opts.Self)
 	switch {
 	case s.dead:
-		s.open(Observes, act)
+		s.open(consensus.Observes, act)
 	case s.opts.Alone, s.opts.Self == nil, len(s.seg.Spec.Members) == 0:
-		s.open(Orders, act)
+		s.open(consensus.Orders, act)
 	case !member || s.denied:
-		s.open(Observes, act)
+		s.open(consensus.Observes, act)
 	case s.fresh:
-		s.open(Orders, act)
+		s.open(consensus.Orders, act)
 	default:
 		s.ask(act)
 	}
 }
 
-func (s *Switcher) open(role Role, act *SwitchActions) {
+func (s *Switcher) open(role consensus.Role, act *SwitchActions) {
 	s.phase, s.role = opening, role
 	act.Open = &Opening{Segment: s.seg, Role: role}
 }
@@ -244,7 +224,7 @@ func (s *Switcher) opened(a OpenAnswer, now time.Time, act *SwitchActions) {
 		}
 	case a.Err == nil:
 		s.phase, s.pause = running, 0
-	case errors.Is(a.Err, ErrNotMember) && s.role == Orders && !s.opts.Alone:
+	case errors.Is(a.Err, consensus.ErrNotMember) && s.role == consensus.Orders && !s.opts.Alone:
 		s.denied, s.phase = true, deciding
 	default:
 		s.phase = pausing
@@ -257,10 +237,10 @@ func (s *Switcher) ended(a EndedAnswer, now time.Time, act *SwitchActions) {
 	s.asking, s.asked = false, now
 	switch {
 	case s.phase == deciding && a.Ended:
-		s.open(Observes, act)
+		s.open(consensus.Observes, act)
 	case s.phase == deciding:
-		s.open(Orders, act)
-	case s.phase == running && s.role == Orders && a.Ended:
+		s.open(consensus.Orders, act)
+	case s.phase == running && s.role == consensus.Orders && a.Ended:
 		s.phase = closing
 		act.Close = append(act.Close, s.seg.Epoch)
 	}
@@ -275,7 +255,7 @@ func (s *Switcher) watch(in SwitchInputs, act *SwitchActions) {
 	}
 	since := in.Now.Sub(s.asked)
 	switch {
-	case s.role == Observes:
+	case s.role == consensus.Observes:
 		if !s.dead && (since >= s.opts.AskEvery || in.Lost && since >= s.opts.AskAfter) {
 			s.ask(act)
 		}
@@ -296,7 +276,7 @@ func (s *Switcher) retire(in SwitchInputs, act *SwitchActions) {
 		}
 	}
 	// In ascending order, to be deterministic.
-	for epoch := Epoch(1); epoch < s.seg.Epoch && len(s.linger) > 0; epoch++ {
+	for epoch := consensus.Epoch(1); epoch < s.seg.Epoch && len(s.linger) > 0; epoch++ {
 		if end, ok := s.linger[epoch]; ok && !in.Now.Before(end) {
 			delete(s.linger, epoch)
 			act.Close = append(act.Close, epoch)

@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"cmp"
@@ -13,22 +13,24 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus"
 )
 
 // Options of Open. Zero means the default.
 type Options struct {
-	FS        vfs.FS    // nil: the operating system's, or memory if Dir is empty
-	Dir       string    // the log's own directory
-	NetworkID NetworkID // hash of the genesis file
-	Genesis   Spec      // of the first segment; used only to create the log
-	Window    int       // W, the dedup window: a constant of the network. Default DefaultWindow
-	Version   string    // of the program, for Status
+	FS        vfs.FS              // nil: the operating system's, or memory if Dir is empty
+	Dir       string              // the log's own directory
+	NetworkID consensus.NetworkID // hash of the genesis file
+	Genesis   consensus.Spec      // of the first segment; used only to create the log
+	Window    int                 // W, the dedup window: a constant of the network. Default DefaultWindow
+	Version   string              // of the program, for Status
 
 	// Engines maps the names of engines to the engines, for segments that this node orders.
-	Engines map[string]Engine
+	Engines map[string]consensus.Engine
 	// Observe opens the loglets of segments that this node does not order. nil: only members can
 	// open the log (ErrNotMember).
-	Observe Engine
+	Observe consensus.Engine
 
 	// Self is the node key. nil: this node orders every segment, and can neither prepare for an
 	// epoch nor sign records.
@@ -48,10 +50,10 @@ type Options struct {
 
 	// OnChain is called with the stored chain and the prepared segments, before this node acts on a
 	// change of either. It decides which nodes may connect. It must not block.
-	OnChain func(chain, prepared []Segment)
+	OnChain func(chain, prepared []consensus.Segment)
 	// Remedy tells the operator of a member that must not order in a segment how to make it a
 	// member again. The text is added to the reason. nil: no text.
-	Remedy func(Segment, Member) string
+	Remedy func(consensus.Segment, consensus.Member) string
 	// OnHalt is called once when this node must stop: its history contradicts the members'
 	// (ErrDiverged), a recovery has excluded some of its entries (ErrCutOff), a quorum of the
 	// members has another version (ErrVersion), or its engine has failed (ErrEngineFailed). The
@@ -64,23 +66,24 @@ type Options struct {
 	Reserve   int64
 	FreeSpace func() (uint64, error)
 
-	Checkpoint Checkpoint    // see StoreOptions
-	Chain      []Segment     // see StoreOptions
-	CacheBytes int64         // see StoreOptions
-	MaxWrite   time.Duration // see StoreOptions
-	Logger     *slog.Logger  // nil: discards
+	Checkpoint consensus.Checkpoint // see StoreOptions
+	Chain      []consensus.Segment  // see StoreOptions
+	CacheBytes int64                // see StoreOptions
+	MaxWrite   time.Duration        // see StoreOptions
+	Logger     *slog.Logger         // nil: discards
 	// Registerer receives the metrics; nil: none. Logs with the same Registerer share their
 	// metrics, unless it is wrapped with labels.
 	Registerer prometheus.Registerer
 	OnFatal    func(error) // see StoreOptions
 }
 
-// A VirtualLog is the log that applications use: one sequence of entries over a chain of segments.
+// A Log is the log that applications use: one sequence of entries over a chain of segments.
 // Its methods may be called concurrently. A blocked call returns the context's error when its
 // context ends. After Close, every call that can fail returns ErrClosed, and so do blocked calls.
-type VirtualLog struct {
+type Log struct {
 	opts    Options
-	store   *Store
+	self    ed25519.PublicKey // of opts.Self; nil without one
+	store   *consensus.Store
 	logger  *slog.Logger
 	metrics *metrics
 	claims  *claims
@@ -92,24 +95,25 @@ type VirtualLog struct {
 	once    sync.Once
 	err     error // of Close
 
-	halted atomic.Pointer[error] // set once: why this node must stop (Options.OnHalt)
+	halted  atomic.Pointer[error] // set once: why this node must stop (Options.OnHalt)
+	halting chan struct{}         // closed after halted is set
 
 	applicant applicant // used while this node's disk is new
 
 	// switching belongs to Open, and then to the switching goroutine.
 	switching struct {
 		switcher *Switcher
-		engines  map[Epoch]Loglet // open loglets, except the stored copies
+		engines  map[consensus.Epoch]consensus.Loglet // open loglets, except the stored copies
 		events   chan func(*SwitchInputs)
 
 		explaining bool // an engine stopped with ErrDiverged
 
 		// State of watchBeginning.
-		awaited  Epoch     // epoch whose Base this node waits for
-		begun    bool      // this node knows that the epoch has begun
-		since    time.Time // when the wait began
-		looked   time.Time // when the epoch was last checked
-		reported time.Time // when the wait was last logged
+		awaited  consensus.Epoch // epoch whose Base this node waits for
+		begun    bool            // this node knows that the epoch has begun
+		since    time.Time       // when the wait began
+		looked   time.Time       // when the epoch was last checked
+		reported time.Time       // when the wait was last logged
 	}
 
 	mu struct {
@@ -117,24 +121,24 @@ type VirtualLog struct {
 		// last serves appends: the last segment, or the sealed one before it while the last
 		// segment's engine opens.
 		last     link
-		role     Role          // in the last segment
-		changed  chan struct{} // closed when last changes; nil if nobody waits
-		problem  error         // why the last segment has no loglet
-		idle     error         // why the last segment does not begin
-		denied   error         // why this member does not order in the last segment
-		prepared []Segment     // next epochs for which this node has prepared
+		role     consensus.Role      // in the last segment
+		changed  chan struct{}       // closed and replaced when last changes
+		problem  error               // why the last segment has no loglet
+		idle     error               // why the last segment does not begin
+		denied   error               // why this member does not order in the last segment
+		prepared []consensus.Segment // next epochs for which this node has prepared
 
 		// successor is a segment outside this node's chain whose members are being asked
 		// (introduce), or nil.
-		successor *Segment
+		successor *consensus.Segment
 	}
 }
 
 // A link is a segment with its loglet: an engine, the observer, or the stored copy of a sealed
 // segment.
 type link struct {
-	seg    Segment
-	loglet Loglet
+	seg    consensus.Segment
+	loglet consensus.Loglet
 }
 
 // Bounds of the pause before an append is repeated or an engine is opened again.
@@ -146,7 +150,7 @@ const (
 // Open opens the log in opts.Dir, or creates it, and starts the engine of the last segment in the
 // stored chain. The context bounds the opening. ErrLocked, ErrVersion, ErrWrongNetwork and
 // ErrCorrupt as in OpenStore; ErrInvalid for invalid options or an engine that opts.Engines lacks.
-func Open(ctx context.Context, opts Options) (*VirtualLog, error) {
+func Open(ctx context.Context, opts Options) (*Log, error) {
 	if opts.Logger == nil {
 		opts.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -155,14 +159,18 @@ func Open(ctx context.Context, opts Options) (*VirtualLog, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
 	}
-	v := &VirtualLog{opts: opts, logger: opts.Logger, metrics: m, closing: make(chan struct{}), applicant: applicant{visited: make(chan struct{}, 1)}}
+	v := &Log{opts: opts, logger: opts.Logger, metrics: m, closing: make(chan struct{}), applicant: applicant{visited: make(chan struct{}, 1)}}
+	v.halting, v.mu.changed = make(chan struct{}), make(chan struct{})
+	if opts.Self != nil {
+		v.self = opts.Self.Public().(ed25519.PublicKey)
+	}
 	v.claims = newClaims(v)
-	v.store, err = OpenStore(ctx, StoreOptions{
+	v.store, err = consensus.OpenStore(ctx, consensus.StoreOptions{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
 		Checkpoint: opts.Checkpoint, Chain: opts.Chain,
 		Logger: opts.Logger, OnFatal: opts.OnFatal,
-		onTail:  func(lsn LSN) { m.tail.Set(float64(lsn)) },
-		onClaim: v.claims.ordered,
+		OnTail:  func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
+		OnClaim: v.claims.ordered,
 	})
 	if err != nil {
 		return nil, err
@@ -191,16 +199,22 @@ func Open(ctx context.Context, opts Options) (*VirtualLog, error) {
 }
 
 // current returns the last link, and a channel that is closed when it changes.
-func (v *VirtualLog) current() (link, <-chan struct{}) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	return v.mu.last, waitOn(&v.mu.changed)
+func (v *Log) current() (link, <-chan struct{}) {
+	v.mu.RLock()
+	defer v.mu.RUnlock()
+	return v.mu.last, v.mu.changed
 }
 
-func (v *VirtualLog) live() error {
+// setLast replaces the last link. The caller holds mu.
+func (v *Log) setLast(last link) {
+	close(v.mu.changed)
+	v.mu.last, v.mu.changed = last, make(chan struct{})
+}
+
+func (v *Log) live() error {
 	select {
 	case <-v.closing:
-		return ErrClosed
+		return consensus.ErrClosed
 	default:
 	}
 	if err := v.halted.Load(); err != nil {
@@ -222,15 +236,17 @@ func sleep(ctx context.Context, closing <-chan struct{}, pause *time.Duration) {
 }
 
 // awaitChange waits until changed is closed. nil: the caller should try again.
-func (v *VirtualLog) awaitChange(ctx context.Context, changed <-chan struct{}) error {
+func (v *Log) awaitChange(ctx context.Context, changed <-chan struct{}) error {
 	if err := v.live(); err != nil {
 		return err
 	}
 	select {
 	case <-changed:
 		return v.live()
+	case <-v.halting:
+		return v.live()
 	case <-v.closing:
-		return ErrClosed
+		return consensus.ErrClosed
 	case <-ctx.Done():
 		v.mu.RLock()
 		defer v.mu.RUnlock()
@@ -249,11 +265,11 @@ func (v *VirtualLog) awaitChange(ctx context.Context, changed <-chan struct{}) e
 // If an application's record has no NotAfter, Append stamps it, and stamps it anew when it expires.
 // The caller must not append such a record again after ErrUnknownFate, because the new stamp would
 // make it another record. A caller that wants to repeat appends calls Stamp first.
-func (v *VirtualLog) Append(ctx context.Context, r Record) (LSN, error) {
+func (v *Log) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
 	start := time.Now()
-	stamped := r.NotAfter != 0 || r.App == AppLog
+	stamped := r.NotAfter != 0 || r.App == consensus.AppLog
 	lsn, err := v.append(ctx, v.Stamp(r))
-	for !stamped && errors.Is(err, ErrExpired) && !errors.Is(err, ErrUnknownFate) {
+	for !stamped && errors.Is(err, consensus.ErrExpired) && !errors.Is(err, consensus.ErrUnknownFate) {
 		lsn, err = v.append(ctx, v.Stamp(r))
 	}
 	v.metrics.appended(r, err, time.Since(start))
@@ -267,19 +283,19 @@ func (v *VirtualLog) Append(ctx context.Context, r Record) (LSN, error) {
 // the next W LSNs after this node's last entry. A node that is more than W entries behind stamps
 // records that have already expired. They succeed only after a new stamp, once the node has caught
 // up.
-func (v *VirtualLog) Stamp(r Record) Record { return v.store.Stamp(r) }
+func (v *Log) Stamp(r consensus.Record) consensus.Record { return v.store.Stamp(r) }
 
 // Sign is Stamp for applications whose operations carry no signatures of their own. If this node is
 // a member of the last segment, it also signs r as its author. Otherwise r is marked as forwarded,
 // and the member that accepts it from this node signs it. In a segment without
 // authors (Spec.HasAuthors), r has none. Sign returns a stamped record unchanged.
-func (v *VirtualLog) Sign(r Record) Record { return v.store.Sign(v.opts.Self, r) }
+func (v *Log) Sign(r consensus.Record) consensus.Record { return v.store.Sign(v.opts.Self, r) }
 
-func (v *VirtualLog) append(ctx context.Context, r Record) (LSN, error) {
+func (v *Log) append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
 	if err := r.Validate(); err != nil {
 		return 0, err
 	}
-	if err := v.Space(); err != nil && r.App != AppLog {
+	if err := v.Space(); err != nil && r.App != consensus.AppLog {
 		return 0, err
 	}
 	accepts := r.Forwarded && r.Author == 0 // this node answers for r wherever it is a member
@@ -293,7 +309,7 @@ func (v *VirtualLog) append(ctx context.Context, r Record) (LSN, error) {
 		}
 		cur, changed := v.current()
 		if accepts {
-			r = v.store.accept(cur.seg, v.opts.Self, r)
+			r = v.store.Accept(cur.seg, v.opts.Self, r)
 		}
 		offset, err := cur.loglet.Append(ctx, r)
 		lsn, next := a.Answered(cur.seg, offset, err, ctx.Err() != nil)
@@ -301,7 +317,7 @@ func (v *VirtualLog) append(ctx context.Context, r Record) (LSN, error) {
 		case AppendDone:
 			return lsn, nil
 		case AppendEnd:
-			if errors.Is(err, ErrUnknownFate) {
+			if errors.Is(err, consensus.ErrUnknownFate) {
 				err = errors.Join(err, ctx.Err()) // the engine answered just before the context ended
 			}
 			return 0, a.Err(err)
@@ -320,12 +336,12 @@ func (v *VirtualLog) append(ctx context.Context, r Record) (LSN, error) {
 // Tail returns the first unwritten LSN: 1 on an empty log. With Consistent it lies after every
 // append that was acknowledged on any node before the call. With Fast it is the first LSN that this
 // node does not hold.
-func (v *VirtualLog) Tail(ctx context.Context, c Consistency) (LSN, error) {
+func (v *Log) Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error) {
 	for {
 		if err := errors.Join(v.live(), ctx.Err()); err != nil {
 			return 0, fmt.Errorf("tail: %w", err)
 		}
-		if c == Fast {
+		if c == consensus.Fast {
 			return v.store.Next(), nil
 		}
 		cur, changed := v.current()
@@ -333,7 +349,7 @@ func (v *VirtualLog) Tail(ctx context.Context, c Consistency) (LSN, error) {
 		if err == nil && !tail.Sealed {
 			return cur.seg.LSN(tail.Offset), nil
 		}
-		if err != nil && !errors.Is(err, ErrClosed) {
+		if err != nil && !errors.Is(err, consensus.ErrClosed) {
 			return 0, fmt.Errorf("tail: %w", err)
 		}
 		// If the segment is sealed, the next one may already hold appends.
@@ -348,7 +364,7 @@ func (v *VirtualLog) Tail(ctx context.Context, c Consistency) (LSN, error) {
 // If lo == hi, Read returns nothing, without an error. ErrTrimmed if lo was trimmed, ErrUnwritten
 // if hi lies past this node's tail, ErrInvalid if lo > hi or lo is 0, a CorruptError if a stored
 // entry fails verification. The payload of an entry may have been dropped (Record.Dropped).
-func (v *VirtualLog) Read(ctx context.Context, lo, hi LSN) ([]Entry, error) {
+func (v *Log) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
 	if err := v.live(); err != nil {
 		return nil, fmt.Errorf("read lsn %d to %d: %w", lo, hi, err)
 	}
@@ -359,26 +375,23 @@ func (v *VirtualLog) Read(ctx context.Context, lo, hi LSN) ([]Entry, error) {
 // one, at most limit (<= 0: DefaultFollowLimit), and at most MaxFollowBytes after the first. The
 // last one is the end of a group, if a whole group fits. ErrInvalid if from is 0; ErrTrimmed and
 // ErrCorrupt as in Read.
-func (v *VirtualLog) Follow(ctx context.Context, from LSN, limit int) ([]Entry, error) {
-	if err := v.live(); err != nil {
-		return nil, fmt.Errorf("follow from lsn %d: %w", from, err)
-	}
-	return v.store.follow(ctx, "", from, limit, v.awaitChange)
+func (v *Log) Follow(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	return v.FollowApp(ctx, "", from, limit)
 }
 
 // FollowApp is Follow for a reader that plays one application; all of them if app is "". The
 // payloads of the others may be missing (Record.Dropped): large ones are not read from the disk.
-func (v *VirtualLog) FollowApp(ctx context.Context, app string, from LSN, limit int) ([]Entry, error) {
+func (v *Log) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
 	if err := v.live(); err != nil {
 		return nil, fmt.Errorf("follow from lsn %d: %w", from, err)
 	}
-	return v.store.follow(ctx, app, from, limit, v.awaitChange)
+	return v.store.FollowApp(ctx, app, from, limit, v.awaitChange)
 }
 
 // Trim drops the entries up to and including upTo from this node only. It does nothing if upTo lies
 // below the trim point. The dedup window keeps its record keys. ErrUnwritten if upTo is not below
 // the tail.
-func (v *VirtualLog) Trim(ctx context.Context, upTo LSN) error {
+func (v *Log) Trim(ctx context.Context, upTo consensus.LSN) error {
 	if err := errors.Join(v.live(), ctx.Err()); err != nil {
 		return fmt.Errorf("trim up to lsn %d: %w", upTo, err)
 	}
@@ -390,7 +403,7 @@ func (v *VirtualLog) Trim(ctx context.Context, upTo LSN) error {
 // read, verify and copy the log, but the application cannot play these entries. Another call
 // continues after the last one. ErrUnwritten if upTo is not below the tail; ErrInvalid for the
 // log's own records.
-func (v *VirtualLog) DropPayloads(ctx context.Context, app string, upTo LSN) error {
+func (v *Log) DropPayloads(ctx context.Context, app string, upTo consensus.LSN) error {
 	if err := v.live(); err != nil {
 		return fmt.Errorf("drop payloads of %s up to lsn %d: %w", app, upTo, err)
 	}
@@ -398,30 +411,38 @@ func (v *VirtualLog) DropPayloads(ctx context.Context, app string, upTo LSN) err
 }
 
 // Trimmed returns the last trimmed LSN, or 0.
-func (v *VirtualLog) Trimmed() LSN { return v.store.Trimmed() }
+func (v *Log) Trimmed() consensus.LSN { return v.store.Trimmed() }
 
 // DigestAt returns the digest of the log up to and including an LSN; for 0, the network id.
 // ErrUnwritten at or past this node's tail; ErrTrimmed if the LSN lies below both the trim point
 // and the dedup window.
-func (v *VirtualLog) DigestAt(ctx context.Context, lsn LSN) (Digest, error) {
+func (v *Log) DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Digest, error) {
 	if err := errors.Join(v.live(), ctx.Err()); err != nil {
-		return Digest{}, fmt.Errorf("digest at lsn %d: %w", lsn, err)
+		return consensus.Digest{}, fmt.Errorf("digest at lsn %d: %w", lsn, err)
 	}
 	return v.store.DigestAt(lsn)
 }
 
 // Segments returns the chain as this node has stored it. The slice is the caller's; what its Specs
 // point to is not.
-func (v *VirtualLog) Segments() []Segment { return v.store.Segments() }
+func (v *Log) Segments() []consensus.Segment { return v.store.Segments() }
+
+// Snapshot is Store.Snapshot.
+func (v *Log) Snapshot(ctx context.Context, lsn consensus.LSN) (consensus.LogState, error) {
+	if err := errors.Join(v.live(), ctx.Err()); err != nil {
+		return consensus.LogState{}, fmt.Errorf("log state at lsn %d: %w", lsn, err)
+	}
+	return v.store.Snapshot(ctx, lsn)
+}
 
 // Pending is Store.Pending.
-func (v *VirtualLog) Pending() (SignedRecovery, bool) { return v.store.Pending() }
+func (v *Log) Pending() (consensus.SignedRecovery, bool) { return v.store.Pending() }
 
 // NetworkID returns the network's id.
-func (v *VirtualLog) NetworkID() NetworkID { return v.store.opts.NetworkID }
+func (v *Log) NetworkID() consensus.NetworkID { return v.opts.NetworkID }
 
 // Status describes the log for people and dashboards. It never blocks on I/O.
-func (v *VirtualLog) Status() Status {
+func (v *Log) Status() consensus.Status {
 	segments := v.store.Segments()
 	last := segments[len(segments)-1]
 	v.mu.RLock()
@@ -431,7 +452,7 @@ func (v *VirtualLog) Status() Status {
 		problem = v.mu.idle
 	}
 	v.mu.RUnlock()
-	s := Status{
+	s := consensus.Status{
 		NetworkID: v.NetworkID(),
 		Version:   v.opts.Version,
 		Epoch:     last.Epoch,
@@ -461,7 +482,7 @@ func (v *VirtualLog) Status() Status {
 
 // Close closes the engine and the store, and returns after the last goroutine has ended. Later
 // calls return the same error.
-func (v *VirtualLog) Close() error {
+func (v *Log) Close() error {
 	v.once.Do(func() {
 		close(v.closing)
 		v.cancel()

@@ -1,13 +1,15 @@
-package consensus
+package virtual
 
 import (
 	"context"
 	"errors"
 	"fmt"
+
+	"ledgerd/consensus"
 )
 
 // An Appending tracks the fate of one record over all attempts to append it, across segments. It
-// interprets the loglets' answers. VirtualLog.Append and package sim use it. The zero value is for
+// interprets the loglets' answers. Log.Append and package sim use it. The zero value is for
 // a record that no loglet has received yet.
 type Appending struct {
 	unknown bool // the record may be in the log, or may still get in
@@ -33,17 +35,17 @@ func (n AppendNext) String() string {
 }
 
 // Answered interprets the results of Loglet.Append. over: the caller's context has ended.
-func (a *Appending) Answered(seg Segment, o Offset, err error, over bool) (LSN, AppendNext) {
-	var duplicate DuplicateError
+func (a *Appending) Answered(seg consensus.Segment, o consensus.Offset, err error, over bool) (consensus.LSN, AppendNext) {
+	var duplicate consensus.DuplicateError
 	switch {
 	case err == nil:
 		return seg.LSN(o), AppendDone
 	case errors.As(err, &duplicate):
 		return duplicate.LSN, AppendDone
-	case errors.Is(err, ErrInvalid), errors.Is(err, ErrTooLarge), errors.Is(err, ErrRefused), errors.Is(err, ErrNoSpace), errors.Is(err, ErrFailed), errors.Is(err, ErrCorrupt), errors.Is(err, ErrDiverged):
+	case errors.Is(err, consensus.ErrInvalid), errors.Is(err, consensus.ErrTooLarge), errors.Is(err, consensus.ErrRefused), errors.Is(err, consensus.ErrNoSpace), errors.Is(err, consensus.ErrFailed), errors.Is(err, consensus.ErrCorrupt), errors.Is(err, consensus.ErrDiverged):
 		return 0, AppendEnd
-	case errors.Is(err, ErrSealed), errors.Is(err, ErrClosed):
-		a.unknown = a.unknown || errors.Is(err, ErrUnknownFate)
+	case errors.Is(err, consensus.ErrSealed), errors.Is(err, consensus.ErrClosed):
+		a.unknown = a.unknown || errors.Is(err, consensus.ErrUnknownFate)
 		return 0, AppendElsewhere
 	case over:
 		a.unknown = a.unknown || !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded)
@@ -55,8 +57,8 @@ func (a *Appending) Answered(seg Segment, o Offset, err error, over bool) (LSN, 
 
 // Err returns the append's final error. It adds ErrUnknownFate if the record may be in the log.
 func (a *Appending) Err(err error) error {
-	if a.unknown && !errors.Is(err, ErrUnknownFate) {
-		return fmt.Errorf("%w: %w", ErrUnknownFate, err)
+	if a.unknown && !errors.Is(err, consensus.ErrUnknownFate) {
+		return fmt.Errorf("%w: %w", consensus.ErrUnknownFate, err)
 	}
 	return err
 }

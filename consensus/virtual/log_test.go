@@ -1,4 +1,4 @@
-package consensus_test
+package virtual_test
 
 import (
 	"context"
@@ -18,11 +18,12 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/virtual"
 )
 
-func open(t *testing.T, change func(*consensus.Options)) *consensus.VirtualLog {
+func open(t *testing.T, change func(*virtual.Options)) *virtual.Log {
 	t.Helper()
-	opts := consensus.Options{
+	opts := virtual.Options{
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
 		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
@@ -30,7 +31,7 @@ func open(t *testing.T, change func(*consensus.Options)) *consensus.VirtualLog {
 	if change != nil {
 		change(&opts)
 	}
-	v, err := consensus.Open(context.Background(), opts)
+	v, err := virtual.Open(context.Background(), opts)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, v.Close()) })
 	return v
@@ -66,10 +67,10 @@ func flakyEngine(ctx context.Context, s *consensus.Store, seg consensus.Segment)
 	return &flaky{Loglet: l}, err
 }
 
-// TestAppendUnknownFate: VirtualLog appends again until it knows, and the record is in once.
+// TestAppendUnknownFate: Log appends again until it knows, and the record is in once.
 func TestAppendUnknownFate(t *testing.T) {
 	reg := prometheus.NewRegistry()
-	v := open(t, func(o *consensus.Options) {
+	v := open(t, func(o *virtual.Options) {
 		o.Engines[local.Name] = consensus.EngineFunc(flakyEngine)
 		o.Registerer = reg
 	})
@@ -131,7 +132,7 @@ func (l lost) Append(context.Context, consensus.Record) (consensus.Offset, error
 // after Close.
 func TestAppendEnds(t *testing.T) {
 	tried := make(chan struct{})
-	v := open(t, func(o *consensus.Options) {
+	v := open(t, func(o *virtual.Options) {
 		o.Engines[local.Name] = consensus.EngineFunc(func(_ context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
 			l, err := local.Open(s, seg, local.Options{})
 			return lost{l, tried}, err
@@ -172,7 +173,7 @@ func TestAppendAfterFailure(t *testing.T) {
 		return nil
 	}))
 	told := make(chan error, 1)
-	v := open(t, func(o *consensus.Options) {
+	v := open(t, func(o *virtual.Options) {
 		o.FS, o.Dir = disk, "log"
 		o.OnFatal = func(err error) { told <- err }
 	})
@@ -196,7 +197,7 @@ func TestAppendAfterFailure(t *testing.T) {
 func TestSharedRegisterer(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	for i := range 2 {
-		v := open(t, func(o *consensus.Options) { o.Registerer = reg })
+		v := open(t, func(o *virtual.Options) { o.Registerer = reg })
 		_, err := v.Append(context.Background(), newRecord(uint64(i)+1))
 		require.NoError(t, err)
 	}
@@ -206,32 +207,32 @@ func TestSharedRegisterer(t *testing.T) {
 	reg.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{
 		Name: "ledgerd_log_append_bytes_total", Help: "Payload bytes of acknowledged appends.",
 	}))
-	_, err := consensus.Open(context.Background(), consensus.Options{
+	_, err := virtual.Open(context.Background(), virtual.Options{
 		NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: local.Name}, Registerer: reg,
 	})
 	require.Error(t, err, "somebody else's metric of the same name")
 }
 
 func TestOpenErrors(t *testing.T) {
-	_, err := consensus.Open(context.Background(), consensus.Options{})
+	_, err := virtual.Open(context.Background(), virtual.Options{})
 	require.ErrorIs(t, err, consensus.ErrInvalid)
-	_, err = consensus.Open(context.Background(), consensus.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}})
+	_, err = virtual.Open(context.Background(), virtual.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}})
 	require.ErrorIs(t, err, consensus.ErrInvalid)
 	require.ErrorContains(t, err, `"none"`)
 
-	opts := consensus.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}}
+	opts := virtual.Options{NetworkID: consensus.NetworkID{1}, Genesis: consensus.Spec{Engine: "none"}}
 	opts.Application.CanPlay = func(chain []consensus.Segment) error { return consensus.CheckVersion(chain[0].Spec.Engine, 1, 2) }
-	_, err = consensus.Open(context.Background(), opts)
+	_, err = virtual.Open(context.Background(), opts)
 	require.ErrorIs(t, err, consensus.ErrVersion, "before the engine is opened")
 
 	opts.Application.CanPlay, opts.Self = nil, ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	opts.Genesis.Members = []consensus.Member{{ID: 1, NodeKey: opts.Self.Public().(ed25519.PublicKey)}}
 	opts.Peers, opts.Observe = refusing{}, local.Engine(local.Options{})
-	_, err = consensus.Open(context.Background(), opts)
+	_, err = virtual.Open(context.Background(), opts)
 	require.ErrorIs(t, err, consensus.ErrVersion, "the members refuse the node")
 }
 
-type refusing struct{ consensus.Peers }
+type refusing struct{ virtual.Peers }
 
 func (refusing) SegmentEnds(context.Context, consensus.Segment) ([]consensus.SegmentEnd, error) {
 	return nil, consensus.ErrVersion
@@ -240,7 +241,7 @@ func (refusing) SegmentEnds(context.Context, consensus.Segment) ([]consensus.Seg
 // Example appends two records to a log in memory and reads them back.
 func Example() {
 	ctx := context.Background()
-	log, err := consensus.Open(ctx, consensus.Options{ // no Dir: in memory
+	log, err := virtual.Open(ctx, virtual.Options{ // no Dir: in memory
 		NetworkID: consensus.NetworkID{1},
 		Genesis:   consensus.Spec{Engine: local.Name},
 		Engines:   map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
@@ -289,7 +290,7 @@ func (s *stopping) Stopped() error {
 func TestEngineFailed(t *testing.T) {
 	var loglet stopping
 	halts := make(chan error, 8)
-	v := open(t, func(o *consensus.Options) {
+	v := open(t, func(o *virtual.Options) {
 		o.Engines[local.Name] = consensus.EngineFunc(func(_ context.Context, s *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
 			l, err := local.Open(s, seg, local.Options{})
 			loglet.Loglet = l
@@ -315,7 +316,7 @@ func TestReserve(t *testing.T) {
 	var free atomic.Uint64
 	free.Store(200 * mib)
 	reg := prometheus.NewRegistry()
-	v := open(t, func(o *consensus.Options) {
+	v := open(t, func(o *virtual.Options) {
 		o.Reserve, o.FreeSpace = 100*mib, func() (uint64, error) { return free.Load(), nil }
 		o.Registerer = reg
 	})

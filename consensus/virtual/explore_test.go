@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"encoding/binary"
@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 	"unsafe"
+
+	"ledgerd/consensus"
 )
 
 // This file enumerates the states of a small network (explore_model_test.go), breadth first. Two
@@ -56,19 +58,19 @@ func (c *canon) value(v reflect.Value) {
 		c.b = append(c.b, c.age(*at))
 		return
 	// Options, and values that the request's hash covers.
-	case *time.Duration, *SwitcherOptions, *AttemptOptions, *Request, *[]Signature:
+	case *time.Duration, *SwitcherOptions, *AttemptOptions, *consensus.Request, *[]consensus.Signature:
 		return
-	case *Segment:
+	case *consensus.Segment:
 		c.u64(uint64(at.Epoch))
 		c.b = append(c.b, at.Identity[:4]...)
 		return
-	case *Member:
+	case *consensus.Member:
 		c.u64(at.ID)
 		return
-	case *Record: // the Seals of one request differ only in whose statements they hold
+	case *consensus.Record: // the Seals of one request differ only in whose statements they hold
 		c.b = append(c.b, 'r')
 		return
-	case *Ready:
+	case *consensus.Ready:
 		c.u64(uint64(at.At))
 		return
 	case *error:
@@ -166,7 +168,7 @@ func cloned[T any](p *T) *T {
 // separate replaces pointers, slices and maps in v by copies, but for those that no step changes.
 func separate(v reflect.Value) {
 	switch reachable(v).(type) {
-	case *time.Time, *SwitcherOptions, *AttemptOptions, *Request, *[]Signature, *Segment, *Member, *Record, *error, **Record, **Ready:
+	case *time.Time, *SwitcherOptions, *AttemptOptions, *consensus.Request, *[]consensus.Signature, *consensus.Segment, *consensus.Member, *consensus.Record, *error, **consensus.Record, **consensus.Ready:
 		return
 	}
 	v = open(v)

@@ -1,13 +1,14 @@
-package consensus
+package virtual
 
 import (
 	"context"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // This file carries out the Switcher's decisions.
@@ -20,14 +21,12 @@ const (
 
 // openLast opens the engine or the observer for the last segment of the stored chain. The
 // goroutines that it starts end with running.
-func (v *VirtualLog) openLast(ctx, running context.Context) error {
+func (v *Log) openLast(ctx, running context.Context) error {
 	opts := v.opts.Switcher
 	opts.Alone = v.opts.Peers == nil || v.opts.Observe == nil
-	if v.opts.Self != nil {
-		opts.Self = v.opts.Self.Public().(ed25519.PublicKey)
-	}
+	opts.Self = v.self
 	s := &v.switching
-	s.switcher, s.engines, s.events = NewSwitcher(opts), map[Epoch]Loglet{}, make(chan func(*SwitchInputs), 16)
+	s.switcher, s.engines, s.events = NewSwitcher(opts), map[consensus.Epoch]consensus.Loglet{}, make(chan func(*SwitchInputs), 16)
 	v.announce()
 	v.wait.Go(func() { v.apply(running) })
 	for event := func(*SwitchInputs) {}; ; {
@@ -49,13 +48,13 @@ func (v *VirtualLog) openLast(ctx, running context.Context) error {
 }
 
 // switchSegments steps the Switcher until the log closes.
-func (v *VirtualLog) switchSegments(ctx context.Context) {
+func (v *Log) switchSegments(ctx context.Context) {
 	ticker := time.NewTicker(switchTick)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
-		extended := v.store.extended() // before reading the chain, to miss no change
+		extended := v.store.Extended() // before reading the chain, to miss no change
 		event := func(*SwitchInputs) {}
-		if !v.behind() {
+		if consensus.Epoch(len(v.store.Segments())) <= v.switching.switcher.seg.Epoch { // the Switcher is up to date
 			select {
 			case <-extended:
 			case <-ticker.C:
@@ -65,7 +64,9 @@ func (v *VirtualLog) switchSegments(ctx context.Context) {
 			}
 		}
 		if v.halted.Load() != nil {
-			v.stopEngines()
+			for epoch := range v.switching.engines {
+				v.retire(epoch)
+			}
 			return
 		}
 		if err := v.step(ctx, event); err != nil && ctx.Err() == nil {
@@ -75,28 +76,9 @@ func (v *VirtualLog) switchSegments(ctx context.Context) {
 	}
 }
 
-// stopEngines closes all engines of a node that must stop, and wakes the callers that wait for the
-// next segment or entry.
-func (v *VirtualLog) stopEngines() {
-	for epoch := range v.switching.engines {
-		v.retire(epoch)
-	}
-	v.store.publish(func() {})
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	wake(&v.mu.changed)
-}
-
-// behind reports whether the stored chain has a newer segment than the Switcher.
-func (v *VirtualLog) behind() bool {
-	v.store.mu.RLock()
-	defer v.store.mu.RUnlock()
-	return Epoch(len(v.store.mu.segments)) > v.switching.switcher.seg.Epoch
-}
-
 // step steps the Switcher and performs its actions, until there are none. It returns the error of
 // an opening that failed.
-func (v *VirtualLog) step(ctx context.Context, event func(*SwitchInputs)) error {
+func (v *Log) step(ctx context.Context, event func(*SwitchInputs)) error {
 	s := &v.switching
 	in := SwitchInputs{Lost: v.watchEngine()}
 	event(&in)
@@ -124,7 +106,7 @@ func (v *VirtualLog) step(ctx context.Context, event func(*SwitchInputs)) error 
 		}
 		err := v.open(ctx, *act.Open)
 		in = SwitchInputs{Opened: &OpenAnswer{Epoch: act.Open.Segment.Epoch, Err: err}}
-		if err != nil && !(errors.Is(err, ErrNotMember) && act.Open.Role == Orders && !s.switcher.opts.Alone) {
+		if err != nil && !(errors.Is(err, consensus.ErrNotMember) && act.Open.Role == consensus.Orders && !s.switcher.opts.Alone) {
 			in.Now = time.Now()
 			s.switcher.Step(in)
 			return err
@@ -140,11 +122,11 @@ func (v *VirtualLog) step(ctx context.Context, event func(*SwitchInputs)) error 
 }
 
 // withRemedy adds the operator's remedy to the reason why a member does not order.
-func (v *VirtualLog) withRemedy(seg Segment, err error) error {
+func (v *Log) withRemedy(seg consensus.Segment, err error) error {
 	if v.opts.Remedy == nil || v.opts.Self == nil {
 		return err
 	}
-	m, ok := seg.Spec.Member(publicOf(v.opts.Self))
+	m, ok := seg.Spec.Member(v.self)
 	if !ok {
 		return err
 	}
@@ -152,7 +134,7 @@ func (v *VirtualLog) withRemedy(seg Segment, err error) error {
 }
 
 // tell passes an event to the switching goroutine, unless the log is closing.
-func (v *VirtualLog) tell(event func(*SwitchInputs)) {
+func (v *Log) tell(event func(*SwitchInputs)) {
 	select {
 	case v.switching.events <- event:
 	case <-v.closing:
@@ -161,7 +143,7 @@ func (v *VirtualLog) tell(event func(*SwitchInputs)) {
 
 // announce passes the chain to Options.OnChain, and drops preparations for epochs that are in the
 // chain.
-func (v *VirtualLog) announce() {
+func (v *Log) announce() {
 	segments := v.store.Segments()
 	last := segments[len(segments)-1].Epoch
 	v.mu.Lock()
@@ -182,7 +164,7 @@ func (v *VirtualLog) announce() {
 }
 
 // shelve answers appends from the stored copy of the sealed segment until the last segment is open.
-func (v *VirtualLog) shelve(segments []Segment) error {
+func (v *Log) shelve(segments []consensus.Segment) error {
 	var last link
 	if n := len(segments); n > 1 {
 		sealed, err := v.store.Replica(segments[n-2].Epoch)
@@ -193,13 +175,13 @@ func (v *VirtualLog) shelve(segments []Segment) error {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.mu.last, v.mu.denied = last, nil
-	wake(&v.mu.changed)
+	v.mu.denied = nil
+	v.setLast(last)
 	return nil
 }
 
 // open opens a loglet for the last segment, in place of the present loglet if there is one.
-func (v *VirtualLog) open(ctx context.Context, o Opening) error {
+func (v *Log) open(ctx context.Context, o Opening) error {
 	loglet, err := v.openLoglet(ctx, o)
 	if err != nil {
 		err = fmt.Errorf("epoch %d: %w", o.Segment.Epoch, err)
@@ -210,30 +192,30 @@ func (v *VirtualLog) open(ctx context.Context, o Opening) error {
 		return err
 	}
 	v.switching.engines[o.Segment.Epoch] = loglet
-	if d, ok := loglet.(Drainer); ok && o.Role == Orders {
+	if d, ok := loglet.(consensus.Drainer); ok && o.Role == consensus.Orders {
 		v.wait.Go(func() { v.watchDrained(o.Segment.Epoch, d.Drained()) })
 	}
 	v.metrics.epoch.Set(float64(o.Segment.Epoch))
-	v.metrics.orders.Set(map[Role]float64{Orders: 1}[o.Role])
-	v.mu.last, v.mu.role = link{o.Segment, loglet}, o.Role
-	wake(&v.mu.changed)
+	v.metrics.orders.Set(map[consensus.Role]float64{consensus.Orders: 1}[o.Role])
+	v.mu.role = o.Role
+	v.setLast(link{o.Segment, loglet})
 	v.logger.Info("log segment", "segment", o.Segment.Epoch, "lsn", o.Segment.Base, "engine", o.Segment.Spec.Engine, "role", o.Role.String())
 	return nil
 }
 
-func (v *VirtualLog) openLoglet(ctx context.Context, o Opening) (Loglet, error) {
+func (v *Log) openLoglet(ctx context.Context, o Opening) (consensus.Loglet, error) {
 	engine, name := v.opts.Observe, "observer"
-	if o.Role == Orders {
+	if o.Role == consensus.Orders {
 		if waits, err := v.openLobby(o.Segment); err != nil || waits != nil {
 			return waits, err
 		}
 		name = o.Segment.Spec.Engine
 		if engine = v.opts.Engines[name]; engine == nil {
-			return nil, fmt.Errorf("%w: engine %q is not known to this ledgerd", ErrInvalid, name)
+			return nil, fmt.Errorf("%w: engine %q is not known to this ledgerd", consensus.ErrInvalid, name)
 		}
 	}
 	if engine == nil {
-		return nil, fmt.Errorf("%w: the segment was recovered; this node lacks some of its entries, and has no peers to get them from", ErrNotMember)
+		return nil, fmt.Errorf("%w: the segment was recovered; this node lacks some of its entries, and has no peers to get them from", consensus.ErrNotMember)
 	}
 	loglet, err := engine.Open(ctx, v.store, o.Segment)
 	if err != nil {
@@ -242,19 +224,19 @@ func (v *VirtualLog) openLoglet(ctx context.Context, o Opening) (Loglet, error) 
 	return loglet, nil
 }
 
-func (v *VirtualLog) watchDrained(epoch Epoch, drained <-chan struct{}) {
+func (v *Log) watchDrained(epoch consensus.Epoch, drained <-chan struct{}) {
 	select {
 	case <-drained:
-		v.tell(func(in *SwitchInputs) { in.Drained = []Epoch{epoch} })
+		v.tell(func(in *SwitchInputs) { in.Drained = []consensus.Epoch{epoch} })
 	case <-v.closing:
 	}
 }
 
 // retire closes a loglet that is no longer needed.
-func (v *VirtualLog) retire(epoch Epoch) {
+func (v *Log) retire(epoch consensus.Epoch) {
 	loglet := v.switching.engines[epoch]
 	if loglet == nil {
-		panic(fmt.Sprintf("consensus: epoch %d is to be closed and is not open", epoch))
+		panic(fmt.Sprintf("virtual: epoch %d is to be closed and is not open", epoch))
 	}
 	delete(v.switching.engines, epoch)
 	v.wait.Go(func() {
@@ -267,7 +249,7 @@ func (v *VirtualLog) retire(epoch Epoch) {
 
 // ask asks peers whether a segment has ended. It also asks about the segment before: if that was
 // recovered although this node holds its Seal, then seg is not part of the log.
-func (v *VirtualLog) ask(ctx context.Context, seg Segment) {
+func (v *Log) ask(ctx context.Context, seg consensus.Segment) {
 	v.wait.Go(func() {
 		var before sync.WaitGroup
 		if seg.Epoch > 1 {
@@ -284,19 +266,24 @@ func (v *VirtualLog) ask(ctx context.Context, seg Segment) {
 
 // askOne asks peers whether a segment has ended. If a recovery ended it, askOne accepts the
 // recovery or halts the node. It also halts a node that the members refuse for its version.
-func (v *VirtualLog) askOne(ctx context.Context, seg Segment) (ended bool, err error) {
+func (v *Log) askOne(ctx context.Context, seg consensus.Segment) (ended bool, err error) {
 	asking, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	told, err := v.opts.Peers.SegmentEnds(asking, seg)
-	if errors.Is(err, ErrVersion) && int(seg.Epoch) == len(v.store.Segments()) { // not for former members
+	if errors.Is(err, consensus.ErrVersion) && int(seg.Epoch) == len(v.store.Segments()) { // not for former members
 		v.halt(err)
 	}
 	if err != nil {
 		return false, err
 	}
-	var seal *SegmentEnd
+	var seal *consensus.SegmentEnd
 	for _, end := range told {
-		if end.Recovery == nil && v.plausible(seg, end) {
+		if end.Recovery != nil {
+			continue
+		}
+		if err := v.store.VerifyEnd(seg, end); err != nil {
+			v.logger.Warn("a peer reports an end that does not fit this node's log", "segment", seg.Epoch, "lsn", uint64(end.Seal.LSN), "err", err)
+		} else {
 			seal = &end
 		}
 	}
@@ -308,38 +295,28 @@ func (v *VirtualLog) askOne(ctx context.Context, seg Segment) (ended bool, err e
 	return seal != nil, nil
 }
 
-// plausible reports whether a Seal that peers report can belong to this node's log.
-func (v *VirtualLog) plausible(seg Segment, end SegmentEnd) bool {
-	_, known, err := v.store.SegmentEnd(seg.Epoch)
-	if err == nil && !known { // otherwise this node holds the verified Seal by now
-		err = errors.Join(v.store.continuedByEnd(end), v.store.opts.expected(append(v.store.Segments()[:seg.Epoch], *end.Next(seg))))
-	}
-	if err != nil {
-		v.logger.Warn("a peer reports an end that does not fit this node's log", "segment", seg.Epoch, "lsn", uint64(end.Seal.LSN), "err", err)
-	}
-	return err == nil
-}
-
 // takeRecovery accepts a recovery that peers report, unless the segment's successor has begun. The
 // successor is the next segment in this node's chain, or else the one named by the reported Seal.
 // takeRecovery reports whether the recovery has ended the segment.
-func (v *VirtualLog) takeRecovery(ctx context.Context, seg Segment, r SignedRecovery, seal *SegmentEnd) bool {
+func (v *Log) takeRecovery(ctx context.Context, seg consensus.Segment, r consensus.SignedRecovery, seal *consensus.SegmentEnd) bool {
 	plan, err := v.store.PlanRecovery(r)
 	if plan.Done && err == nil {
 		return true
 	}
-	next := seal.successor(seg)
+	var next *consensus.Segment
 	if segments := v.store.Segments(); int(seg.Epoch) < len(segments) {
 		next = &segments[seg.Epoch]
+	} else if seal != nil {
+		next = seal.Next(seg)
 	}
-	if !errors.Is(err, ErrInvalid) && next != nil && v.membersBegan(ctx, *next) {
-		err = fmt.Errorf("%w: its members say that epoch %d has begun", ErrInvalid, next.Epoch)
+	if !errors.Is(err, consensus.ErrInvalid) && next != nil && v.membersBegan(ctx, *next) {
+		err = fmt.Errorf("%w: its members say that epoch %d has begun", consensus.ErrInvalid, next.Epoch)
 	}
-	if !errors.Is(err, ErrInvalid) {
+	if !errors.Is(err, consensus.ErrInvalid) {
 		err = v.store.AcceptRecovery(r)
 	}
 	switch {
-	case errors.Is(err, ErrCutOff), errors.Is(err, ErrDiverged):
+	case errors.Is(err, consensus.ErrCutOff), errors.Is(err, consensus.ErrDiverged):
 		v.halt(err)
 	case err != nil:
 		v.logger.Warn("refused a recovery that a peer reports", "segment", seg.Epoch, "count", r.Count, "lsn", uint64(r.Base), "err", err)
@@ -350,32 +327,32 @@ func (v *VirtualLog) takeRecovery(ctx context.Context, seg Segment, r SignedReco
 
 // watchEngine halts the node if the last segment's loglet has stopped. It reports whether the
 // loglet knows no leader or quorum, or knows of a later segment.
-func (v *VirtualLog) watchEngine() (lost bool) {
+func (v *Log) watchEngine() (lost bool) {
 	s := &v.switching
 	loglet := s.engines[s.switcher.seg.Epoch]
 	if loglet == nil || !s.switcher.Running() {
 		return false
 	}
-	if stopper, ok := loglet.(Stopper); ok {
+	if stopper, ok := loglet.(consensus.Stopper); ok {
 		switch err := stopper.Stopped(); {
-		case errors.Is(err, ErrDiverged) && !s.explaining:
+		case errors.Is(err, consensus.ErrDiverged) && !s.explaining:
 			seg := s.switcher.seg
 			s.explaining = true
 			v.wait.Go(func() { v.explain(err, seg) })
-		case err == nil || errors.Is(err, ErrDiverged):
-		case errors.Is(err, ErrEngineFailed), errors.Is(err, ErrCorrupt), errors.Is(err, ErrFailed), errors.Is(err, ErrVersion):
+		case err == nil || errors.Is(err, consensus.ErrDiverged):
+		case errors.Is(err, consensus.ErrEngineFailed), errors.Is(err, consensus.ErrCorrupt), errors.Is(err, consensus.ErrFailed), errors.Is(err, consensus.ErrVersion):
 			v.halt(err)
 		default:
-			v.halt(fmt.Errorf("%w: %w", ErrEngineFailed, err))
+			v.halt(fmt.Errorf("%w: %w", consensus.ErrEngineFailed, err))
 		}
 	}
 	state := loglet.Status().State
-	return state == StateElecting || state == StateJoining || state == StateOutdated
+	return state == consensus.StateElecting || state == consensus.StateJoining || state == consensus.StateOutdated
 }
 
 // explain halts the node after an ErrDiverged. It first asks peers for a recovery, because a
 // recovery would be the better reason: the operator can then apply it.
-func (v *VirtualLog) explain(err error, seg Segment) {
+func (v *Log) explain(err error, seg consensus.Segment) {
 	if v.opts.Peers != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*askTimeout)
 		defer cancel()
@@ -385,17 +362,18 @@ func (v *VirtualLog) explain(err error, seg Segment) {
 }
 
 // halt stops the log on this node for good, because its answers could be wrong from now on.
-func (v *VirtualLog) halt(err error) {
+func (v *Log) halt(err error) {
 	if !v.halted.CompareAndSwap(nil, &err) {
 		return
 	}
+	close(v.halting)
 	v.logger.Error("this node must stop", "err", err)
 	if v.opts.OnHalt != nil {
 		v.opts.OnHalt(err)
 	}
 }
 
-func (v *VirtualLog) closeLoglets() error {
+func (v *Log) closeLoglets() error {
 	var errs []error
 	for _, l := range v.switching.engines {
 		errs = append(errs, l.Close())

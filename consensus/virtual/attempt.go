@@ -1,4 +1,4 @@
-package consensus
+package virtual
 
 import (
 	"bytes"
@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // ErrSuperseded: another request was sealed for the requested epoch, so this request has failed for
@@ -22,17 +24,17 @@ var ErrSuperseded = errors.New("another request was sealed first")
 // Not safe for concurrent use.
 type Attempt struct {
 	opts    AttemptOptions
-	seg     Segment // that the request ends
-	request Request
-	sigs    []Signature
-	hash    Digest
-	next    Segment // without its place in the log
-	at      LSN
+	seg     consensus.Segment // that the request ends
+	request consensus.Request
+	sigs    []consensus.Signature
+	hash    consensus.Digest
+	next    consensus.Segment // without its place in the log
+	at      consensus.LSN
 
 	stage    Stage
-	seal     *Record   // the Seal, once it is appended
-	unsealed bool      // the last append of seal has failed; the Seal may still be in the log
-	again    time.Time // when seal may be appended again
+	seal     *consensus.Record // the Seal, once it is appended
+	unsealed bool              // the last append of seal has failed; the Seal may still be in the log
+	again    time.Time         // when seal may be appended again
 	members  []*nextMember
 	agreed   []*nextMember // the largest set of members that agree and reach each other
 	begun    time.Time
@@ -40,7 +42,7 @@ type Attempt struct {
 	enough   time.Time // when a quorum was ready
 	sealed   time.Time // when this node saw the Seal
 	ordering time.Time // when this node saw the new segment order
-	base     LSN
+	base     consensus.LSN
 	started  bool // a member reports that the new segment orders
 	result   error
 }
@@ -66,13 +68,13 @@ func (s Stage) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // nextMember is a member of the next segment, with its answers.
 type nextMember struct {
-	Member
+	consensus.Member
 	place  int // in the spec
 	asking bool
 	asked  time.Time // when the member was last asked
 	after  time.Time // when the member may be asked again
 	tried  bool      // the member has answered once, with or without an error
-	ready  *Ready
+	ready  *consensus.Ready
 	err    error
 	lost   bool // the member cannot get ready in this attempt
 	over   bool // the member has the new segment in its chain
@@ -89,7 +91,7 @@ type AttemptOptions struct {
 	Connect time.Duration
 	// Address returns the address at which the next members reach a member, for errors. Default:
 	// its PeerAddress.
-	Address func(Member) string
+	Address func(consensus.Member) string
 }
 
 // ensureDefaults fills in what is zero.
@@ -99,15 +101,15 @@ func (o *AttemptOptions) ensureDefaults() {
 	o.Retry = cmp.Or(o.Retry, 100*time.Millisecond)
 	o.Connect = cmp.Or(o.Connect, 5*time.Second)
 	if o.Address == nil {
-		o.Address = func(m Member) string { return m.PeerAddress }
+		o.Address = func(m consensus.Member) string { return m.PeerAddress }
 	}
 }
 
 // AttemptInputs are the events since the last step. All fields but Now and Segments may be empty.
 type AttemptInputs struct {
 	Now      time.Time
-	Segments []Segment // the chain
-	Started  bool      // the last of Segments has begun to order
+	Segments []consensus.Segment // the chain
+	Started  bool                // the last of Segments has begun to order
 	Prepared []PrepareAnswer
 	Appended *AppendAnswer
 	Statuses []StatusAnswer
@@ -116,7 +118,7 @@ type AttemptInputs struct {
 // PrepareAnswer is a member's answer to AttemptActions.Prepare.
 type PrepareAnswer struct {
 	Member uint64
-	Ready  Ready
+	Ready  consensus.Ready
 	Err    error
 }
 
@@ -126,22 +128,22 @@ type AppendAnswer struct{ Err error }
 // StatusAnswer is a member's answer to AttemptActions.Ask.
 type StatusAnswer struct {
 	Member  uint64
-	Epoch   Epoch
+	Epoch   consensus.Epoch
 	Started bool // Status.Started
 	Err     error
 }
 
 // AttemptActions are what the caller must do next.
 type AttemptActions struct {
-	Prepare []Member // members to ask, with Attempt.Prepare
-	Append  *Record
-	Ask     []Member // members whose Status is needed
+	Prepare []consensus.Member // members to ask, with Attempt.Prepare
+	Append  *consensus.Record
+	Ask     []consensus.Member // members whose Status is needed
 }
 
 // NewAttempt returns an Attempt that begins now. chain is this node's chain. at is the LSN at which
 // the next members compare their logs; this node's application has reached it. ErrInvalid if the
 // request is invalid, ErrSuperseded if it comes too late.
-func NewAttempt(opts AttemptOptions, chain []Segment, q Request, sigs []Signature, at LSN, now time.Time) (*Attempt, error) {
+func NewAttempt(opts AttemptOptions, chain []consensus.Segment, q consensus.Request, sigs []consensus.Signature, at consensus.LSN, now time.Time) (*Attempt, error) {
 	opts.ensureDefaults()
 	a := &Attempt{opts: opts, request: q, sigs: sigs, hash: q.Hash(), next: q.Segment(), at: at, begun: now}
 	for i, m := range q.Spec.Members {
@@ -149,7 +151,7 @@ func NewAttempt(opts AttemptOptions, chain []Segment, q Request, sigs []Signatur
 	}
 	last := chain[len(chain)-1]
 	if q.Epoch < 2 || q.Epoch > last.Epoch+1 || q.NetworkID != last.Network {
-		return nil, fmt.Errorf("%w: request for epoch %d of network %v; the next is %d of %v", ErrInvalid, q.Epoch, q.NetworkID, last.Epoch+1, last.Network)
+		return nil, fmt.Errorf("%w: request for epoch %d of network %v; the next is %d of %v", consensus.ErrInvalid, q.Epoch, q.NetworkID, last.Epoch+1, last.Network)
 	}
 	a.seg = chain[q.Epoch-2]
 	if q.Epoch <= last.Epoch { // the chain already has that epoch
@@ -159,15 +161,15 @@ func NewAttempt(opts AttemptOptions, chain []Segment, q Request, sigs []Signatur
 		a.stage = Switching
 		return a, nil
 	}
-	if err := q.check(a.seg, at, now); err != nil {
+	if err := q.Check(a.seg, at, now); err != nil {
 		return nil, err
 	}
 	return a, q.Authorised(a.seg, sigs)
 }
 
 // Prepare returns the question to the next members.
-func (a *Attempt) Prepare() Prepare {
-	return Prepare{Request: a.request, Signatures: a.sigs, At: a.at}
+func (a *Attempt) Prepare() consensus.Prepare {
+	return consensus.Prepare{Request: a.request, Signatures: a.sigs, At: a.at}
 }
 
 // Step processes events and returns the next actions.
@@ -179,7 +181,7 @@ func (a *Attempt) Step(in AttemptInputs) (act AttemptActions) {
 		a.prepare(in.Now, &act)
 	case Sealing:
 		if a.unsealed && a.request.Expires != 0 && in.Now.After(a.expired()) {
-			a.abandon(a.request.inTime(a.at, uint64(in.Now.UnixMilli())))
+			a.abandon(a.request.Check(a.seg, a.at, in.Now))
 			break
 		}
 		if a.unsealed && !in.Now.Before(a.again) {
@@ -238,7 +240,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 			if m.err = p.Err; m.err == nil {
 				m.err = a.good(m.Member, p.Ready)
 			}
-			m.lost = errors.Is(m.err, ErrUnknownNode) || errors.Is(m.err, ErrUnreachable) && a.allHadTried(m.asked)
+			m.lost = errors.Is(m.err, consensus.ErrUnknownNode) || errors.Is(m.err, consensus.ErrUnreachable) && a.allHadTried(m.asked)
 			m.ready = nil
 			if m.err == nil {
 				m.ready = &p.Ready
@@ -261,7 +263,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 		}
 	}
 	if in.Appended != nil && in.Appended.Err != nil && a.stage == Sealing {
-		if errors.Is(in.Appended.Err, ErrInvalid) { // the Seal is not in the log and never will be
+		if errors.Is(in.Appended.Err, consensus.ErrInvalid) { // the Seal is not in the log and never will be
 			a.abandon(in.Appended.Err)
 		} else { // the Seal may be in the log: appending it again is harmless
 			a.unsealed, a.again = true, in.Now.Add(a.opts.Retry)
@@ -276,12 +278,12 @@ func (a *Attempt) allHadTried(before time.Time) bool {
 	return !a.tried.IsZero() && !before.Before(a.tried)
 }
 
-func (a *Attempt) good(m Member, r Ready) error {
+func (a *Attempt) good(m consensus.Member, r consensus.Ready) error {
 	switch {
 	case !bytes.Equal(r.Key, m.NodeKey) || !r.Verify(a.hash):
-		return fmt.Errorf("%w: the statement is not the member's", ErrInvalid)
+		return fmt.Errorf("%w: the statement is not the member's", consensus.ErrInvalid)
 	case r.At != a.at:
-		return fmt.Errorf("%w: the statement is about lsn %d, asked for %d", ErrInvalid, r.At, a.at)
+		return fmt.Errorf("%w: the statement is about lsn %d, asked for %d", consensus.ErrInvalid, r.At, a.at)
 	}
 	return nil
 }
@@ -295,7 +297,7 @@ func (a *Attempt) member(id uint64) *nextMember {
 
 // prepare asks members until a quorum is ready, and then waits up to Grace for the others.
 func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
-	want, possible := readyQuorum(a.request.Spec), 0
+	want, possible := a.request.Spec.ReadyQuorum(), 0
 	enough := len(a.agreed) >= want
 	for _, m := range a.members {
 		if !m.lost {
@@ -313,7 +315,7 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 			a.enough = now
 		}
 		if want == 0 || !a.tried.IsZero() || len(a.agreed) == len(a.members) || now.Sub(a.enough) >= a.opts.Grace {
-			seal := Seal{Request: a.request, Signatures: a.sigs}
+			seal := consensus.Seal{Request: a.request, Signatures: a.sigs}
 			for _, m := range a.agreed {
 				seal.Ready = append(seal.Ready, *m.ready)
 			}
@@ -329,18 +331,18 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 }
 
 func (a *Attempt) reachesAll(m *nextMember) bool {
-	return !slices.ContainsFunc(a.members, func(other *nextMember) bool { return !m.ready.Reach.has(other.place) })
+	return !slices.ContainsFunc(a.members, func(other *nextMember) bool { return !m.ready.Reach.Has(other.place) })
 }
 
 // agree returns the largest set of members whose statements agree and that reach each other.
 func (a *Attempt) agree() (most []*nextMember) {
 	for i, m := range a.members {
-		if m.ready == nil || slices.ContainsFunc(a.members[:i], func(b *nextMember) bool { return b.ready != nil && b.ready.agrees(*m.ready) }) {
+		if m.ready == nil || slices.ContainsFunc(a.members[:i], func(b *nextMember) bool { return b.ready != nil && b.ready.Agrees(*m.ready) }) {
 			continue
 		}
 		var same []*nextMember
 		for _, other := range a.members[i:] {
-			if other.ready != nil && other.ready.agrees(*m.ready) && other.ready.Reach.has(other.place) {
+			if other.ready != nil && other.ready.Agrees(*m.ready) && other.ready.Reach.Has(other.place) {
 				same = append(same, other)
 			}
 		}
@@ -395,12 +397,12 @@ func meshed(members []*nextMember, steps *int) []*nextMember {
 }
 
 func reachEachOther(a, b *nextMember) bool {
-	return a.ready.Reach.has(b.place) && b.ready.Reach.has(a.place)
+	return a.ready.Reach.Has(b.place) && b.ready.Reach.Has(a.place)
 }
 
 // unready returns an error that explains why no quorum is ready.
 func (a *Attempt) unready() error {
-	errs := []error{fmt.Errorf("%d of the next members are ready and reach each other, %d are needed", len(a.agreed), readyQuorum(a.request.Spec))}
+	errs := []error{fmt.Errorf("%d of the next members are ready and reach each other, %d are needed", len(a.agreed), a.request.Spec.ReadyQuorum())}
 	for i, m := range a.members {
 		switch {
 		case m.err != nil:
@@ -409,14 +411,14 @@ func (a *Attempt) unready() error {
 		case m.ready == nil:
 			errs = append(errs, fmt.Errorf("%v does not answer", m.Member))
 			continue
-		case len(a.agreed) > 0 && !m.ready.agrees(*a.agreed[0].ready):
+		case len(a.agreed) > 0 && !m.ready.Agrees(*a.agreed[0].ready):
 			errs = append(errs, fmt.Errorf("%v has another history: at lsn %d digest %v, head %v",
 				m.Member, m.ready.At, m.ready.Digest, m.ready.Head))
 		}
 		for _, other := range a.members[i+1:] {
 			if other.ready != nil && !reachEachOther(m, other) {
 				errs = append(errs, fmt.Errorf("%w: %v at %s and %v at %s",
-					ErrUnreachable, m.Member, a.opts.Address(m.Member), other.Member, a.opts.Address(other.Member)))
+					consensus.ErrUnreachable, m.Member, a.opts.Address(m.Member), other.Member, a.opts.Address(other.Member)))
 			}
 		}
 	}
@@ -432,7 +434,7 @@ func (a *Attempt) complete(now time.Time, act *AttemptActions) {
 			over++
 		}
 	}
-	if over >= readyQuorum(a.request.Spec) {
+	if over >= a.request.Spec.ReadyQuorum() {
 		a.stage = Complete
 		return
 	}
@@ -452,9 +454,9 @@ func (a *Attempt) ask(now time.Time, act *AttemptActions) {
 // Progress describes the state of an attempt.
 type Progress struct {
 	Stage    Stage
-	Ready    []uint64 // ids of the members that are ready
-	CaughtUp []uint64 // ids of the members known to hold everything before the base
-	Base     LSN      // of the new segment; 0 before it is sealed
+	Ready    []uint64      // ids of the members that are ready
+	CaughtUp []uint64      // ids of the members known to hold everything before the base
+	Base     consensus.LSN // of the new segment; 0 before it is sealed
 	// Gap is the time from the Seal to the new segment's first item, as this node saw them; 0 if it
 	// has not seen both.
 	Gap time.Duration
