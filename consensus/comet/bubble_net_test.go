@@ -332,7 +332,7 @@ type memTransport struct {
 type memNetwork[C any] struct{ *memTransport }
 
 // network implements newNetwork for the node.
-func (h *memHost) network(self p2p.DefaultNodeInfo, key p2p.NodeKey, conf conn.MConnConfig, filter p2p.ConnFilterFunc) network {
+func (h *memHost) network(self p2p.DefaultNodeInfo, key p2p.NodeKey, conf conn.MConnConfig, filter p2p.ConnFilterFunc, _ int) network {
 	t := &memTransport{
 		host: h, self: self, key: key, conf: conf, filter: filter,
 		accepted: make(chan *upgraded), closed: make(chan struct{}),

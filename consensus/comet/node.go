@@ -255,8 +255,12 @@ func (l *loglet) makeSwitch(conf *config.P2PConfig, log logger) error {
 	mconn := p2p.MConnConfig(conf)
 	mconn.PingInterval, mconn.PongTimeout = pingInterval, pongTimeout
 	n.lobby = newLobby(l.seg.Identity, l.opts.NodeKey, n.members)
-	n.network = l.opts.network(info, key, mconn, n.lobby.filter)
-	n.peers = p2p.NewSwitch(conf, newTransport(n.network, n.leaving, l.noConnections, n.lobby), p2p.SwitchPeerFilters(func(_ p2p.IPeerSet, p p2p.Peer) error {
+	// The lobby sees a connection only some time after it was accepted, so a flood needs a bound of
+	// its own. The bound leaves room above the lobby's, because the lobby evicts for newcomers.
+	maxAccepted := n.lobby.gate.Capacity(len(n.members)) + 2*len(n.members) + 8
+	open := func() network { return l.opts.network(info, key, mconn, n.lobby.filter, maxAccepted) }
+	n.network = newTransport(open, n.leaving, l.noConnections, n.lobby)
+	n.peers = p2p.NewSwitch(conf, n.network, p2p.SwitchPeerFilters(func(_ p2p.IPeerSet, p p2p.Peer) error {
 		if !allowed[p.ID()] {
 			return fmt.Errorf("node %s is not a member of epoch %d", p.ID(), l.seg.Epoch)
 		}
@@ -471,8 +475,7 @@ func (l *loglet) followRounds() error {
 	return nil
 }
 
-// noConnections ends the consensus because the other members can no longer connect: this process
-// has no file descriptors left, or the network is gone.
+// noConnections ends the consensus because the other members can no longer connect.
 func (l *loglet) noConnections(err error) {
 	reason := fmt.Sprintf("no connections are accepted any more: %v", err)
 	l.node.failure.CompareAndSwap(nil, &reason)

@@ -2,6 +2,7 @@ package comet
 
 import (
 	"errors"
+	"syscall"
 	"testing"
 
 	"github.com/cometbft/cometbft/p2p"
@@ -19,6 +20,10 @@ type fakeTransport struct {
 
 func (fakeTransport) NetAddress() p2p.NetAddress { return p2p.NetAddress{} }
 
+func (fakeTransport) Listen(p2p.NetAddress) error { return nil }
+
+func (fakeTransport) Close() error { return nil }
+
 func (t fakeTransport) Accept(struct{}) (p2p.Peer, error) { return nil, <-t.errs }
 
 func (t fakeTransport) Dial(p2p.NetAddress, struct{}) (p2p.Peer, error) { return <-t.peers, nil }
@@ -28,10 +33,11 @@ func (t fakeTransport) Cleanup(p p2p.Peer) { t.cleaned <- p }
 // TestTransport: Dial returns from a hanging dial when the node leaves, and its late connection is
 // closed. A failed listener is reported once, and does not cause a panic.
 func TestTransport(t *testing.T) {
-	fake := fakeTransport{make(chan p2p.Peer), make(chan error, 1), make(chan p2p.Peer)}
+	fake := fakeTransport{make(chan p2p.Peer), make(chan error, 2), make(chan p2p.Peer)}
 	leaving := make(chan struct{})
 	var broken error
-	wrapped := newTransport(fake, leaving, func(err error) { broken = err }, newLobby(consensus.Digest{}, key("node", 0), nil))
+	opened := 0
+	wrapped := newTransport(func() fakeTransport { opened++; return fake }, leaving, func(err error) { broken = err }, newLobby(consensus.Digest{}, key("node", 0), nil))
 
 	peer := struct{ p2p.Peer }{}
 	go func() { fake.peers <- peer }()
@@ -51,9 +57,11 @@ func TestTransport(t *testing.T) {
 		require.Equal(t, harmless, err)
 		require.NoError(t, broken)
 	}
-	full := errors.New("too many open files")
-	fake.errs <- full
+	down := errors.New("network is down")
+	fake.errs <- syscall.EMFILE
+	fake.errs <- down
 	_, err = wrapped.Accept(struct{}{})
 	require.Equal(t, p2p.ErrTransportClosed{}, err)
-	require.Equal(t, full, broken)
+	require.Equal(t, down, broken)
+	require.Equal(t, 2, opened, "a new transport after EMFILE")
 }

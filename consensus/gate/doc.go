@@ -17,6 +17,8 @@
 // decides which connections make way for others. It does not replace the handshake, which proves
 // the key again.
 //
+// A process with fewer than 8,192 file descriptors has a lower MaxAnonymous (New).
+//
 // # Invariants
 //
 //  1. A listener never waits for an anonymous connection before it accepts the next one.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"syscall"
 )
 
 // Limits of a Gate.
@@ -17,6 +18,8 @@ const (
 // A Gate knows the accepted connections of one listener whose handshake has not ended. Its methods
 // may be called concurrently.
 type Gate struct {
+	room int // for anonymous connections
+
 	mu struct {
 		sync.Mutex
 		anonymous int
@@ -26,12 +29,18 @@ type Gate struct {
 	}
 }
 
-// New returns a gate that nobody has come to yet.
+// New returns an empty gate. Anonymous connections get at most 1/32 of the process's file
+// descriptors, because the stores and the clients need the rest.
 func New() *Gate {
-	g := new(Gate)
+	files := syscall.Rlimit{Cur: 1024}
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // fails only for an unknown resource
+	g := &Gate{room: int(min(max(files.Cur/32, 1), maxAnonymous))}
 	g.mu.addresses, g.mu.greeted = make(map[netip.Prefix][]*Visit), make(map[string][]*Visit)
 	return g
 }
+
+// Capacity returns the most connections that the gate keeps open, given the number of known keys.
+func (g *Gate) Capacity(keys int) int { return g.room + keys*maxGreeted }
 
 // A Visit is one accepted connection until its handshake has ended.
 type Visit struct {
@@ -56,7 +65,7 @@ func (g *Gate) Enter(c net.Conn) *Visit {
 	switch {
 	case len(g.mu.addresses[v.address]) >= maxPerAddress:
 		old = g.mu.addresses[v.address][0]
-	case g.mu.anonymous >= maxAnonymous:
+	case g.mu.anonymous >= g.room:
 		old = g.heaviest()
 	}
 	if old != nil {
