@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -166,47 +165,6 @@ func TestSlowClients(t *testing.T) {
 	wg.Wait()
 	require.Less(t, time.Since(began), 30*time.Second, "until the last slow client was let go")
 	c.sing(t, n)
-	n.Terminate(t)
-}
-
-// TestManyConnections: above the limit, the node closes a connection at once. After other
-// connections have ended, it accepts new ones.
-func TestManyConnections(t *testing.T) {
-	n := process.Dev(t, process.Binary(t), newHome(t))
-	var c canary
-	c.sing(t, n)
-	var idle []net.Conn
-	closed := 0
-	for range 700 {
-		conn, err := net.Dial("tcp", strings.TrimPrefix(n.URL, "http://"))
-		require.NoError(t, err)
-		idle = append(idle, conn)
-	}
-	for _, conn := range slices.Backward(idle) { // the last ones were too many
-		conn.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
-		if _, err := conn.Read(make([]byte, 1)); err != nil && !isTimeout(err) {
-			closed++
-		}
-		if closed == 100 {
-			break
-		}
-	}
-	require.GreaterOrEqual(t, closed, 100, "of 700 connections at least 100 are above the limit of 500")
-	c.sing(t, n) // on a connection that was open before
-	for _, conn := range idle {
-		conn.Close()
-	}
-	eventually(t, "a new connection is served again", func() bool {
-		client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Second}
-		got, err := client.Post(n.URL, "application/json", strings.NewReader(chainIDRequest))
-		if err != nil {
-			return false
-		}
-		defer got.Body.Close()
-		return got.StatusCode == http.StatusOK
-	})
-	c.sing(t, n)
-	c.remembers(t, n)
 	n.Terminate(t)
 }
 

@@ -101,8 +101,10 @@ func TryStartOn(t testing.TB, host Host, cmd *exec.Cmd, patience time.Duration) 
 	}
 	n.Client, err = dial(host, n.URL)
 	require.NoError(t, err)
-	_, err = n.Client.ChainID(t.Context())
-	require.NoError(t, err, "it said that it serves")
+	if !strings.HasPrefix(n.URL, "https:") { // only the test knows the authority
+		_, err = n.Client.ChainID(t.Context())
+		require.NoError(t, err, "it said that it serves")
+	}
 	return n, nil
 }
 
