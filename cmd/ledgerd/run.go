@@ -71,7 +71,11 @@ func (c console) serveOnce(ctx context.Context, logger *slog.Logger, opts node.O
 		if address := n.ZooKeeper(); address != "" {
 			others += " zookeeper=" + address
 		}
-		line.Do(func() { fmt.Fprintf(c.stdout, "ready http=http://%s ws=ws://%s%s\n", address, address, others) })
+		rest := "://" + address
+		if opts.Config.RPC.Cert != "" {
+			rest = "s" + rest
+		}
+		line.Do(func() { fmt.Fprintf(c.stdout, "ready http=http%s ws=ws%s%s\n", rest, rest, others) })
 	})
 	if err != nil {
 		return err
