@@ -499,7 +499,7 @@ func (s *Store) loadChain() error {
 	err := s.scan(keySegment, 0, func(n uint64, v []byte) error {
 		seg, err := DecodeSegment(v)
 		if err != nil {
-			return fmt.Errorf("%w: segment %d: %v", ErrCorrupt, n, err)
+			return unreadable("segment", n, err)
 		}
 		raw, err := s.get(key(keyApplied, n))
 		if err != nil {
@@ -507,7 +507,7 @@ func (s *Store) loadChain() error {
 		}
 		m, err := decodeMark(raw)
 		if err != nil {
-			return fmt.Errorf("%w: applied mark of epoch %d: %v", ErrCorrupt, n, err)
+			return unreadable("applied mark", n, err)
 		}
 		i := len(s.mu.segments)
 		if n != uint64(i+1) || seg.Epoch != Epoch(n) || seg.Network != s.opts.NetworkID {
@@ -529,6 +529,14 @@ func (s *Store) loadChain() error {
 		return fmt.Errorf("%w: the last of %d segments has ended, and has no successor", ErrCorrupt, n)
 	}
 	return s.opts.expected(s.mu.segments)
+}
+
+// unreadable returns the error for a stored value that does not decode: ErrVersion or ErrCorrupt.
+func unreadable(what string, epoch uint64, err error) error {
+	if errors.Is(err, ErrVersion) {
+		return fmt.Errorf("%s of epoch %d: %w", what, epoch, err)
+	}
+	return fmt.Errorf("%w: %s of epoch %d: %v", ErrCorrupt, what, epoch, err)
 }
 
 // loadTrim returns the trim point and the digest at it.

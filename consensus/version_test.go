@@ -24,10 +24,13 @@ func TestOtherVersion(t *testing.T) {
 		damage(fs)
 		return errorOf(OpenStore(t.Context(), storeOptions(fs)))
 	}
+	stored := func(k []byte) func(vfs.FS) {
+		return func(fs vfs.FS) { change(t, fs, func(db *pebble.DB) { set(k, other)(t, db) }) }
+	}
 	var disk vfs.FS
 	var before string
 	store := refusal(func(fs vfs.FS) {
-		change(t, fs, func(db *pebble.DB) { set([]byte{keyFormat}, other)(t, db) })
+		stored([]byte{keyFormat})(fs)
 		disk, before = fs, fmt.Sprint(fs)
 	})
 	require.Equal(t, before, fmt.Sprint(disk), "the names and sizes of the files")
@@ -49,7 +52,8 @@ func TestOtherVersion(t *testing.T) {
 		"engine area": {7, errorOf(replicaOf(t, s).Enter(2, 7, false))},
 		"cut file":    {cutVersion, ReadCut(bytes.NewReader(other), nil)},
 		"log state":   {logStateVersion, errorOf(DecodeLogState(other))},
-		"segment":     {segmentVersion, errorOf(DecodeSegment(other))},
+		"segment":     {segmentVersion, refusal(stored(key(keySegment, Epoch(1))))},
+		"mark":        {markVersion, refusal(stored(key(keyApplied, Epoch(1))))},
 		"request":     {requestVersion, errorOf(DecodeRequest(other))},
 		"recovery":    {recoveryVersion, errorOf(DecodeRecovery(other))},
 		"prepare":     {prepareVersion, errorOf(DecodePrepare(other))},

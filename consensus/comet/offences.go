@@ -34,7 +34,10 @@ func openOffences(area *consensus.EngineArea, name func([]byte) string, logger *
 	if err != nil || v == nil {
 		return o, err
 	}
-	if len(v) < 1+8+8 || v[0] != offencesVersion {
+	if len(v) > 0 && v[0] != offencesVersion {
+		return nil, consensus.CheckVersion("the format of the register of offences", uint32(v[0]), offencesVersion)
+	}
+	if len(v) < 1+8+8 {
 		return nil, fmt.Errorf("%w: register of offences, %d bytes", consensus.ErrCorrupt, len(v))
 	}
 	o.mu.pieces, o.mu.height, o.mu.last = binary.BigEndian.Uint64(v[1:]), int64(binary.BigEndian.Uint64(v[9:])), string(v[17:])

@@ -65,8 +65,10 @@ func TestOffencesFormat(t *testing.T) {
 	require.NoError(t, o.add(5, misbehavior(4)))
 	pieces, _ = o.sum()
 	require.EqualValues(t, 8, pieces)
-	for _, bad := range [][]byte{{}, {1, 2}, {1, 0, 0, 0, 0, 0, 0, 0, 1}, {2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1}} {
+	for _, bad := range [][]byte{{}, {1, 2}, {1, 0, 0, 0, 0, 0, 0, 0, 1}} {
 		_, err := open(bad)
 		require.ErrorIs(t, err, consensus.ErrCorrupt, "%v", bad)
 	}
+	_, err = open([]byte{2})
+	require.ErrorIs(t, err, consensus.ErrVersion)
 }

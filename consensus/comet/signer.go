@@ -70,7 +70,10 @@ func openSigner(area *consensus.EngineArea, key ed25519.PrivateKey) (*signer, er
 	if err != nil || v == nil {
 		return s, err
 	}
-	if len(v) < signedHeaderBytes || v[0] != signedVersion {
+	if len(v) > 0 && v[0] != signedVersion {
+		return nil, consensus.CheckVersion("the format of the last signature", uint32(v[0]), signedVersion)
+	}
+	if len(v) < signedHeaderBytes {
 		return nil, fmt.Errorf("%w: last signature of %d bytes", consensus.ErrCorrupt, len(v))
 	}
 	s.mu.last = signed{

@@ -95,10 +95,10 @@ func TestSigner(t *testing.T) {
 func TestSignerCorrupt(t *testing.T) {
 	store := newStore(t, vfs.NewMem(), consensus.Spec{Engine: Name})
 	area := store.EngineArea(1)
-	for _, v := range [][]byte{{}, {1, 2, 3}, append([]byte{2}, make([]byte, signedHeaderBytes)...)} {
-		require.NoError(t, area.Write(true, func(b *consensus.EngineBatch) error { return b.Set([]byte{keySigned}, v) }))
+	for v, want := range map[string]error{"": consensus.ErrCorrupt, "\x01\x02\x03": consensus.ErrCorrupt, "\x02": consensus.ErrVersion} {
+		require.NoError(t, area.Write(true, func(b *consensus.EngineBatch) error { return b.Set([]byte{keySigned}, []byte(v)) }))
 		_, err := openSigner(area, key("votes"))
-		require.ErrorIs(t, err, consensus.ErrCorrupt)
+		require.ErrorIs(t, err, want)
 	}
 	require.NoError(t, store.Close())
 }
