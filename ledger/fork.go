@@ -35,7 +35,7 @@ import (
 //
 // State 0 is that of the genesis, and below it lies the other chain's. State 1 is after the command,
 // which gives the accounts of the genesis the nonces that they have there. The earlier blocks are not
-// in the store. Clients read them from the upstream (rpc/fork.go).
+// in the store. Clients read them from the upstream (rpc/dev_fork.go).
 
 // forkPoint is the last block of the other chain.
 type forkPoint struct {
