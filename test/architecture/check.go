@@ -159,11 +159,21 @@ func checkFile(repo fs.FS, module, name string) ([]Violation, error) {
 		} else {
 			rule = foreignRule(from, imported)
 		}
+		if slices.Contains(chainless, path.Dir(name)) && !strings.HasSuffix(name, "_test.go") && knowsChain(module, imported) {
+			rule = fmt.Sprintf("imports %s, but %s also serves nodes without a chain", imported, path.Dir(name))
+		}
 		if rule != "" {
 			found = append(found, Violation{File: name, Line: files.Position(spec.Pos()).Line, Rule: rule})
 		}
 	}
 	return found, nil
+}
+
+// chainless lists the packages in the room rpc that a node without a chain uses.
+var chainless = []string{"rpc/jsonrpc", "rpc/logapi"}
+
+func knowsChain(module, imported string) bool {
+	return imported == module+"/rpc" || slices.ContainsFunc([]string{goEthereum, module + "/ledger", module + "/vm"}, func(dir string) bool { return within(imported, dir) })
 }
 
 // insideRule returns the rule that an import of our own package in dir breaks, or "".

@@ -76,6 +76,8 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		imports string
 		want    string // "" = allowed
 	}{
+		{"the server uses go-ethereum", "rpc/jsonrpc/server.go", "github.com/ethereum/go-ethereum/common/hexutil", "also serves nodes without a chain"},
+		{"log_ uses the ledger", "rpc/logapi/log.go", "m/ledger", "also serves nodes without a chain"},
 		{"rpc uses the ledger", "rpc/eth.go", "m/ledger", ""},
 		{"rpc uses a package inside the ledger", "rpc/eth.go", "m/ledger/txpool", ""},
 		{"ledger knows rpc", "ledger/apply.go", "m/rpc", "imports rpc, but ledger imports only vm, consensus, contracts"},
