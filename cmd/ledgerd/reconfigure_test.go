@@ -20,6 +20,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/listen"
+	"ledgerd/test/testenv"
 )
 
 // privateKey is the key of whoever has a number.
@@ -249,4 +252,23 @@ func TestReconfigureCommand(t *testing.T) {
 			return ""
 		})
 	})
+}
+
+// TestTLSFlags: a command reaches a port that has a private authority and demands certificates.
+func TestTLSFlags(t *testing.T) {
+	ca := testenv.NewAuthority(t)
+	cert, key := ca.Issue("node")
+	port, err := listen.New(nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0", Cert: cert, Key: key, ClientCA: ca.File}, listen.HTTPOptions{})
+	require.NoError(t, err)
+	defer port.Close()
+	server, err := jsonrpc.New(jsonrpc.Options{})
+	require.NoError(t, err)
+	server.RegisterFunc("log_tail", jsonrpc.Getter0(func() string { return "0x7" }))
+	go server.Serve(t.Context(), port)
+	stdout, stderr, _ := command(t, "log", "tail", "--rpc", port.URL(), "--tls-ca", ca.File, "--tls-cert", cert, "--tls-key", key)
+	require.Equal(t, "7\n", stdout, stderr)
+	_, stderr, _ = command(t, "log", "tail", "--rpc", port.URL())
+	require.Contains(t, stderr, "unknown authority")
+	_, stderr, _ = command(t, "log", "tail", "--tls-ca", ca.File)
+	require.Contains(t, stderr, "need a URL that begins with https://")
 }
