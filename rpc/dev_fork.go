@@ -19,8 +19,8 @@ import (
 	"ledgerd/vm"
 )
 
-// A development chain may continue another chain, whose blocks it does not have. The hook toUpstream
-// hands requests about these blocks to the upstream.
+// A development chain may continue another chain, whose blocks it does not have. The hook
+// toUpstream hands requests about these blocks to the upstream.
 
 // A subject says how a method names what it is about.
 type subject int

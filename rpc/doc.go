@@ -1,17 +1,17 @@
 // Package rpc serves the ledger to Ethereum's tools: it adds methods, subscriptions, filters, the
 // feed and the registry to a server of package jsonrpc. It has no rules of its own. The packages
-// ledger and vm decide what a transaction may do. Their errors reach the client with unchanged text,
-// because tools match it.
+// ledger and vm decide what a transaction may do. Their errors reach the client with unchanged
+// text, because tools match it.
 //
 //	jsonrpc.Server ─┬─► namespaces ─────────────────────────┬─► Backend
 //	      ▲         ├─► /feed, /feed/sse (package feed) ────┤      │
 //	      │         └─► /registry, /sourcify ───────────────┘      │ heads, transactions
 //	      └── bounded queue ◄── one dispatcher (hub) ◄── bounded intake
 //
-// A namespace is one or more receiver types whose exported methods are the RPC methods. Each receiver
-// embeds *node, which holds the shared fields and has no exported methods. A new exported method is a
-// new RPC method. A file with methods is named after their namespace; dev_ files hold the methods
-// of development chains. Package logapi has the namespace log_.
+// A namespace is one or more receiver types whose exported methods are the RPC methods. Each
+// receiver embeds *node, which holds the shared fields and has no exported methods. A new exported
+// method is a new RPC method. A file with methods is named after their namespace; dev_ files hold
+// the methods of development chains. Package logapi has the namespace log_.
 //
 // The chain never reorganises, so latest, safe and finalized all mean the head. earliest is block
 // 0. "pending" is the block that would follow if it were ordered now. It has the head's state and

@@ -92,8 +92,8 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 }
 
 // Run delivers new blocks and transactions to subscriptions, filters, the feed and
-// eth_sendRawTransactionSync until ctx ends. Run it beside the server's Serve, with the same context.
-// It may be called only once.
+// eth_sendRawTransactionSync until ctx ends. Run it beside the server's Serve, with the same
+// context. It may be called only once.
 func (s *Service) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.hub.run(ctx) })

@@ -64,8 +64,8 @@ type Forms interface {
 	Segment(s consensus.Segment) any
 }
 
-// Options are the limits of a feed. Zero means the default. The tagged fields are the settings of the
-// section [feed].
+// Options are the limits of a feed. Zero means the default. The tagged fields are the settings of
+// the section [feed].
 type Options struct {
 	// Segments returns the log's chain of segments, by epoch from 1. Nil: there are no segment
 	// events.

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// callsPerTurn is the number of calls of a batch after which other goroutines get the core. Go would
-// let each batch run for 10 ms, and a short request would wait for all of them.
+// callsPerTurn is the number of calls of a batch after which other goroutines get the core. Go
+// would let each batch run for 10 ms, and a short request would wait for all of them.
 const callsPerTurn = 2
 
 const resultField, errorField = `,"result":`, `,"error":`

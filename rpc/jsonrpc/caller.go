@@ -37,8 +37,8 @@ func (c Caller) Trusted() bool {
 // QuotaKey returns the caller's name in limits that exempt this machine; see view.ClientName.
 func (c Caller) QuotaKey() string { return view.ClientName(c.Addr) }
 
-// Client returns the caller's name in limits that also apply to this machine. It is "" only for this
-// process.
+// Client returns the caller's name in limits that also apply to this machine. It is "" only for
+// this process.
 func (c Caller) Client() string {
 	if name := c.QuotaKey(); name != "" {
 		return name

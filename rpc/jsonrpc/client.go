@@ -55,8 +55,8 @@ func (t bearerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return t.Transport.RoundTrip(r)
 }
 
-// HTTPURL returns the URL for HTTP requests to a server. A server speaks both protocols on one port,
-// so ws becomes http, and wss becomes https.
+// HTTPURL returns the URL for HTTP requests to a server. A server speaks both protocols on one
+// port, so ws becomes http, and wss becomes https.
 func HTTPURL(url string) string {
 	if rest, ok := strings.CutPrefix(url, "ws"); ok {
 		return "http" + rest
@@ -92,8 +92,8 @@ func NewClient(url string, opts ClientOptions) *Client {
 	}}
 }
 
-// Client returns a client within this process. It needs no token and no running Serve, and the sizes
-// of its requests and answers are not limited.
+// Client returns a client within this process. It needs no token and no running Serve, and the
+// sizes of its requests and answers are not limited.
 func (s *Server) Client() *Client {
 	return &Client{close: func() {}, exchange: func(ctx context.Context, request []byte) (answer []byte, _ error) {
 		s.answer(ctx, s.parse(request), 0, func(all []byte, _ bool) { answer = all })
@@ -102,7 +102,8 @@ func (s *Server) Client() *Client {
 }
 
 // Call calls a method and decodes its result into result, unless result is nil. If the server has
-// refused the call, the error wraps an *Error. After other errors the method may or may not have run.
+// refused the call, the error wraps an *Error. After other errors the method may or may not have
+// run.
 func (c *Client) Call(ctx context.Context, result any, method string, params ...any) error {
 	request, err := json.Marshal(map[string]any{"jsonrpc": "2.0", "id": 1, "method": method, "params": append([]any{}, params...)})
 	if err != nil {

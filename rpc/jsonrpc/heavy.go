@@ -7,9 +7,10 @@ import (
 	"time"
 )
 
-// AcquireHeavy waits for one of the slots for expensive calls, at most for timeout. The slots keep a
-// flood of such calls from starving the node, cheap calls and other clients. long marks a call that
-// may hold its slot much longer than timeout. The error has the code CodeLimitExceeded, or is ctx's.
+// AcquireHeavy waits for one of the slots for expensive calls, at most for timeout. The slots keep
+// a flood of such calls from starving the node, cheap calls and other clients. long marks a call
+// that may hold its slot much longer than timeout. The error has the code CodeLimitExceeded, or is
+// ctx's.
 func (s *Server) AcquireHeavy(ctx context.Context, long bool, timeout time.Duration) (release func(), err error) {
 	r := heavyRequest{client: CallerOf(ctx).Client(), long: long}
 	if err := s.heavy.enter(ctx, r, timeout); err != nil {

@@ -8,8 +8,8 @@ import (
 )
 
 // Handle adds or replaces the handler of a path, or of all paths below a pattern that ends with a
-// slash. Its clients need a token or a session, as for JSON-RPC. The request's context has the Caller,
-// and ends with the session.
+// slash. Its clients need a token or a session, as for JSON-RPC. The request's context has the
+// Caller, and ends with the session.
 //
 // The pattern "/" is the exception. It gets all other paths, also from clients without a token,
 // because a browser must load the files of a page before its user can sign in.

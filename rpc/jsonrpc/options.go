@@ -14,8 +14,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Options select what a Server serves, and its limits. Zero means the default. The tagged fields are
-// settings of the section [rpc].
+// Options select what a Server serves, and its limits. Zero means the default. The tagged fields
+// are settings of the section [rpc].
 type Options struct {
 	// Namespaces selects among the namespaces in its doc tag. Other namespaces are always served.
 	// Nil: all.

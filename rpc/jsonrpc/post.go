@@ -84,9 +84,9 @@ func IsJSON(r *http.Request) bool {
 	return false
 }
 
-// writeAnswer writes an answer, compressed if it is long and the client accepts that. An early answer
-// leaves at once and with its length, because the handler may not return before the connection closes.
-// Errors are ignored: a client that is gone misses nothing.
+// writeAnswer writes an answer, compressed if it is long and the client accepts that. An early
+// answer leaves at once and with its length, because the handler may not return before the
+// connection closes. Errors are ignored: a client that is gone misses nothing.
 func writeAnswer(w http.ResponseWriter, r *http.Request, answer []byte, early bool) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")

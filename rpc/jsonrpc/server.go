@@ -102,8 +102,8 @@ func (s *Server) Go(f func(context.Context)) error {
 }
 
 // Serve serves the clients of a port until ctx ends. Then it gives requests in progress up to
-// ShutdownTimeout, closes all connections, and waits for websockets and for the functions of Go. The
-// port stays open. Serve may be called only once.
+// ShutdownTimeout, closes all connections, and waits for websockets and for the functions of Go.
+// The port stays open. Serve may be called only once.
 func (s *Server) Serve(ctx context.Context, port view.Port) error {
 	serving, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()

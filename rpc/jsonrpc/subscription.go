@@ -14,9 +14,10 @@ import (
 // A Subscription sends notifications to a websocket. A method NewFoo that returns a Subscription is
 // called by <namespace>_subscribe with "newFoo" as the first parameter.
 //
-// The server runs the Subscription exactly once, on its own goroutine, after the client has received
-// the subscription's id or has disconnected. ctx ends when the client unsubscribes or disconnects.
-// notify blocks until the notification is written; after an error the Subscription must return.
+// The server runs the Subscription exactly once, on its own goroutine, after the client has
+// received the subscription's id or has disconnected. ctx ends when the client unsubscribes or
+// disconnects. notify blocks until the notification is written; after an error the Subscription
+// must return.
 type Subscription func(ctx context.Context, notify func(result json.RawMessage) error)
 
 // Disconnect closes the websocket of a call with a reason and the code 1013, "try again later". It
@@ -84,8 +85,8 @@ func newSubscriptionID() string {
 	return fmt.Sprintf("%#x", new(big.Int).SetBytes(id[:]))
 }
 
-// unsubscribe answers <namespace>_unsubscribe. It also succeeds for a subscription that has ended by
-// itself, because the client cannot know that.
+// unsubscribe answers <namespace>_unsubscribe. It also succeeds for a subscription that has ended
+// by itself, because the client cannot know that.
 func unsubscribe(ctx context.Context, id string) (bool, error) {
 	if sock := CallerOf(ctx).socket; sock != nil {
 		if cancel, ok := sock.cancels.LoadAndDelete(id); ok {

@@ -145,9 +145,9 @@ func (s *socket) watch(ctx context.Context) {
 	}
 }
 
-// end tells the peer the reason and gives it time to close. Closing while the peer still sends would
-// reset the connection, and unread data such as the reason would be lost. read continues meanwhile
-// and notices when the peer closes.
+// end tells the peer the reason and gives it time to close. Closing while the peer still sends
+// would reset the connection, and unread data such as the reason would be lost. read continues
+// meanwhile and notices when the peer closes.
 func (s *socket) end(ctx context.Context, code int, reason string, linger time.Duration) {
 	s.ending.Store(true)
 	s.window.wake()

@@ -69,7 +69,8 @@ func subscribeRequest(params string) string {
 	return `{"jsonrpc":"2.0","id":1,"method":"test_subscribe","params":` + params + `}`
 }
 
-// TestSubscription checks invariant 1: the id precedes the notifications, also if the answer is late.
+// TestSubscription checks invariant 1: the id precedes the notifications, also if the answer is
+// late.
 func TestSubscription(t *testing.T) {
 	n := startNode(t, Options{})
 	c, _, err := n.websocket(t, nil)

@@ -41,7 +41,8 @@ func (c Client) Tail(ctx context.Context, consistency consensus.Consistency) (co
 	return consensus.LSN(tail), err
 }
 
-// Read returns entries of [lo, hi), from lo on: at least one, and as many as the node's limits allow.
+// Read returns entries of [lo, hi), from lo on: at least one, and as many as the node's limits
+// allow.
 func (c Client) Read(ctx context.Context, lo, hi consensus.LSN) ([]Entry, error) {
 	entries, err := call[[]Entry](ctx, c, "log_read", Quantity(lo), Quantity(hi))
 	if err == nil && len(entries) == 0 {
@@ -67,7 +68,8 @@ func (c Client) Segments(ctx context.Context) ([]Segment, error) {
 }
 
 // Chain returns the segments as the base of a request for the next one: at least one, each with its
-// network, epoch, base and spec. It validates the specs, because administrators will sign the request.
+// network, epoch, base and spec. It validates the specs, because administrators will sign the
+// request.
 func (c Client) Chain(ctx context.Context) ([]consensus.Segment, error) {
 	forms, err := c.Segments(ctx)
 	if err != nil {
@@ -95,8 +97,8 @@ func (c Client) Progress(ctx context.Context) (Positions, error) {
 	return call[Positions](ctx, c, "log_progress")
 }
 
-// CheckRequest returns the obstacles that a request would meet now. A request that cannot succeed is
-// an error; see Refused.
+// CheckRequest returns the obstacles that a request would meet now. A request that cannot succeed
+// is an error; see Refused.
 func (c Client) CheckRequest(ctx context.Context, q consensus.Request) (Check, error) {
 	return call[Check](ctx, c, "log_checkRequest", Bytes(q.Encode()))
 }

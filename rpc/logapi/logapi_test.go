@@ -92,8 +92,8 @@ func TestWithoutAChain(t *testing.T) {
 	require.Equal(t, []SnapshotInfo{{LSN: 2, Digest: new(make(Bytes, 32)), SHA256: make(Bytes, 32)}}, kept)
 }
 
-// TestWhoMayReadPayloads: strangers see the content of the chain's entries and of the log's own, and
-// the hashes of the others.
+// TestWhoMayReadPayloads: strangers see the content of the chain's entries and of the log's own,
+// and the hashes of the others.
 func TestWhoMayReadPayloads(t *testing.T) {
 	for _, tc := range []struct {
 		app, remote string
@@ -142,7 +142,8 @@ func TestCallersShareASnapshot(t *testing.T) {
 	})
 }
 
-// TestSnapshotEndsWithTheServer: Serve ends a running attempt and waits for it, and no other starts.
+// TestSnapshotEndsWithTheServer: Serve ends a running attempt and waits for it, and no other
+// starts.
 func TestSnapshotEndsWithTheServer(t *testing.T) {
 	s, _ := newService(t, "kv", Options{Snapshots: make(fakeSnapshots)})
 	attempt, err := s.api.makeSnapshot(t.Context())

@@ -65,8 +65,8 @@ type Block struct {
 	Hash, StateRoot [32]byte
 }
 
-// CodeTrimmed is the error code for an entry that this node has deleted. Ethereum's nodes use it for
-// pruned history.
+// CodeTrimmed is the error code for an entry that this node has deleted. Ethereum's nodes use it
+// for pruned history.
 const CodeTrimmed = 4444
 
 // heavyTimeout is the time that log_entries and log_seek wait for a slot of the server.
