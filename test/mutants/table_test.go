@@ -179,8 +179,8 @@ var table = []mutant{
 	{
 		id: "consensus-15", bug: "a Seal is valid though the next members do not reach each other",
 		file: "consensus/seal.go",
-		old:  `if !r.Reach.has(place) {`,
-		new:  `if !r.Reach.has(place) && false {`,
+		old:  `if !r.Reach.Has(place) {`,
+		new:  `if !r.Reach.Has(place) && false {`,
 		test: "TestReadyQuorum",
 	},
 	{
