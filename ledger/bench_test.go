@@ -69,7 +69,7 @@ func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i in
 		}
 		log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(block + 1)}, Payload: batch.Encode(raws)})
 	}
-	opts.CacheMiB = 128
+	opts.CacheBytes = 128 << 20
 	l := open(b, b.TempDir(), opts)
 	b.ResetTimer()
 	before := cpu(b)

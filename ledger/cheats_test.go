@@ -43,7 +43,7 @@ type devChain struct {
 // runDev runs the development chain in dir on a log, which has what is not applied yet.
 func runDev(t testing.TB, dir string, log *viewtest.Log, opts ledger.Options) *devChain {
 	t.Helper()
-	opts.CacheMiB = 16
+	opts.CacheBytes = 16 << 20
 	l, err := ledger.Open(dir, cheatGenesis(), opts)
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())

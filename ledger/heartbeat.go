@@ -62,7 +62,7 @@ func (l *Ledger) beat(ctx context.Context, log Log) error {
 		wait, turn := l.untilHeartbeat(time.Now())
 		if turn && wait <= 0 {
 			if err := l.reachTail(ctx, log); err != nil {
-				timer.Reset(heartbeatWait) // Play reports a failure of the log or the ledger
+				timer.Reset(heartbeatWait) // the host reports a failure of the log or the ledger
 				continue
 			}
 			wait, turn = l.untilHeartbeat(time.Now())

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,32 +30,19 @@ import (
 // App is the ledger's name in the records of the log.
 const App = genesis.AppLedger
 
-// Kind declares the ledger to a program, which calls Open by itself, because a ledger needs a
-// genesis.
-func Kind() view.AppKind {
-	return view.AppKind{Name: App, Rules: rules, ValidateParams: validateParams, Describe: describe, Unbatched: true}
-}
-
-var (
-	// ErrDivergence means that a block got a different hash when it was executed again: the store,
-	// the log or the program has changed. Such a ledger must not serve anything.
-	ErrDivergence = errors.New("divergence")
-)
+// ErrDivergence means that a block got a different hash when it was executed again: the store, the
+// log or the program has changed. Such a ledger must not serve anything.
+var ErrDivergence = view.ErrDivergence
 
 // Options configure a ledger. The zero value is usable.
 type Options struct {
-	// CacheMiB is memory for pebble's blocks, and half as much again for the state. Default 256.
-	CacheMiB int
+	CacheBytes    int    `setting:"cache,bytes" range:"16MiB..1024GiB" doc:"Memory for the caches of blocks and state."`
+	StateHistory  uint64 `setting:"state_history" range:"0..1000000000000" doc:"Number of newest blocks whose state can be queried, at least 128; 0 for all (an archive)."`
+	ArchiveProofs bool   `setting:"archive_proofs" doc:"Keeps the tries of these states, for eth_getProof on old blocks (about 3 KB per transaction)."`
+	Catalog       bool   `setting:"catalog" doc:"Keeps lists of contracts, tokens and their holders, and sums for time series, for the explorer. Switched on later, the node adds the older blocks in the background."`
+
 	// FileHandles is how many files pebble may hold open. Default 1024.
 	FileHandles int
-	// StateHistory is the number of recent blocks whose state can be read. 0: all, an archive.
-	StateHistory uint64
-	// ArchiveProofs also keeps the trie nodes of every block, for proofs on old states (about 3 KB
-	// per transaction).
-	ArchiveProofs bool
-	// Catalog keeps lists of contracts, tokens and their holders, and sums for time series
-	// (catalog.go).
-	Catalog bool
 	// PipelineDepth is the number of executed blocks that may wait to be written. Default 4.
 	PipelineDepth int
 	// SyncInterval is the time between syncs of the store, which advance Durable(). Default 3 s.
@@ -67,9 +55,11 @@ type Options struct {
 	// Forks has what was read from other chains, which a development chain can continue. nil: it
 	// cannot.
 	Forks *fork.Store
+	// ForkURL is the upstream of the Forks that Kind opens; "": the upstream of the last run.
+	ForkURL string
 
-	Pool    txpool.Options
-	Batcher txpool.BatcherOptions
+	Pool    txpool.Options        `section:"pool" doc:"Transactions that wait to be ordered. Each node has its own pool."`
+	Batcher txpool.BatcherOptions `section:"batcher" doc:"How the node combines waiting transactions into records of the shared log."`
 
 	// Fatal is called when the store fails to write in the background. It must end the process. nil:
 	// the process panics.
@@ -83,30 +73,14 @@ type Options struct {
 
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
-	def := func(v *int, d int) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	defTime := func(v *time.Duration, d time.Duration) {
-		if *v == 0 {
-			*v = d
-		}
-	}
-	def(&o.CacheMiB, 256)
-	def(&o.FileHandles, 1024)
-	def(&o.PipelineDepth, 4)
-	defTime(&o.SyncInterval, 3*time.Second)
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.Pool.Logger == nil {
-		o.Pool.Logger = o.Logger
-	}
-	if o.Pool.Registerer == nil {
-		o.Pool.Registerer = o.Registerer
-	}
+	o.CacheBytes, o.FileHandles = cmp.Or(o.CacheBytes, 256<<20), cmp.Or(o.FileHandles, 1024)
+	o.PipelineDepth, o.SyncInterval = cmp.Or(o.PipelineDepth, 4), cmp.Or(o.SyncInterval, 3*time.Second)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.Pool.Logger, o.Pool.Registerer = cmp.Or(o.Pool.Logger, o.Logger), cmp.Or(o.Pool.Registerer, o.Registerer)
 }
+
+// OffHeap returns the bytes of pebble's blocks and of trie nodes, which Go's collector does not see.
+func (o *Options) OffHeap() int64 { return int64(o.CacheBytes + o.CacheBytes/4) }
 
 // Ledger is the EVM ledger. Open returns an application for a view.Host; Run plays a log into it
 // and accepts transactions. The read methods may be called concurrently and see the published head.
@@ -180,7 +154,7 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		store:     s,
 		engine:    beacon.New(ethash.NewFaker()),
 		preparing: make(chan struct{}, 2),
-		recent:    newRecentBlocks(opts.CacheMiB << 20 / 8),
+		recent:    newRecentBlocks(opts.CacheBytes / 8),
 	}
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, s.close())
@@ -211,55 +185,38 @@ func (l *Ledger) open() (err error) {
 	return nil
 }
 
-// Run plays log into the ledger with a host of its own. See Play.
+// Run plays log into the ledger with a host of its own, and appends the pool's transactions to the
+// log. It returns when ctx ends or after a permanent failure of the log, the store or this replica
+// (a *view.StopError, possibly caused by ErrDivergence). It returns a *RollBack if the log was
+// recovered without the newest blocks.
 func (l *Ledger) Run(ctx context.Context, log Log) error {
 	host, err := view.NewHost(log, view.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})
 	if err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
 	defer l.player.Store(nil) // the next Run may be on another log
-	hosting, stop := context.WithCancel(ctx)
-	defer stop()
-	g := new(errgroup.Group)
-	g.Go(func() error { defer stop(); return l.Play(hosting, host, log) })
-	g.Go(func() error { return host.Run(hosting) })
-	return g.Wait()
-}
-
-// Play lets host, which plays log, play the ledger, and appends the pool's transactions to the log.
-// It returns when ctx ends or after a permanent failure of the log, the store or this replica (a
-// *view.StopError, possibly caused by ErrDivergence). It returns a *RollBack if the log was
-// recovered without the newest blocks. When Play returns, the host no longer plays the ledger.
-func (l *Ledger) Play(ctx context.Context, host *view.Host, log Log) (err error) {
-	if err := l.attach(ctx, log); err != nil {
-		return ignoreEnd(ctx, err)
-	}
-	player, err := host.Add(App, l, view.AppOptions{Unbatched: true})
-	switch {
-	case ctx.Err() != nil:
-		return nil // the host may have ended first
-	case err != nil:
+	player, err := host.Add(App, &app{Ledger: l}, view.AppOptions{Unbatched: true})
+	if err != nil {
 		return err
 	}
-	defer func() { player.Stop(err) }()
+	hosting, stop := context.WithCancel(ctx)
+	defer stop()
+	go func() { <-player.Done(); stop() }()
+	if err := host.Run(hosting); err != nil || ctx.Err() != nil {
+		return err
+	}
+	return player.Err()
+}
+
+// work appends the pool's transactions to the log, and runs the other background tasks.
+func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 	l.player.Store(player)
 	batching := l.opts.Batcher
 	if l.genesis.Ledger.StrictTimestamps {
 		// Otherwise timestamps would run ahead of the clock.
 		batching.MinInterval = max(batching.MinInterval, time.Second)
 	}
-	whole := ctx
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error {
-		select {
-		case <-player.Done():
-			if whole.Err() == nil {
-				return player.Err()
-			}
-		case <-ctx.Done():
-		}
-		return nil
-	})
 	// An imported chain orders nothing: transactions stay in the pool.
 	if !l.genesis.Ledger.Imported {
 		batcher := txpool.NewBatcher(l.pool, l.propose, batching)
@@ -285,14 +242,6 @@ func ignoreEnd(ctx context.Context, err error) error {
 
 // Log is the part of the shared log that the ledger uses. *virtual.Log implements it.
 type Log = view.Log
-
-// attach checks that the ledger was made from log.
-func (l *Ledger) attach(ctx context.Context, log Log) error {
-	if err := l.compare(ctx, log); err != nil {
-		return err
-	}
-	return l.enterChain(ctx, log, l.Applied())
-}
 
 // enterChain applies the parameters in the log's chain of segments, from the entry after applied
 // on.

@@ -125,8 +125,8 @@ func sign(from int, data types.TxData) []byte {
 
 func open(t testing.TB, dir string, opts ledger.Options) *ledger.Ledger {
 	t.Helper()
-	if opts.CacheMiB == 0 {
-		opts.CacheMiB = 16
+	if opts.CacheBytes == 0 {
+		opts.CacheBytes = 16 << 20
 	}
 	l, err := ledger.Open(dir, testGenesis(), opts)
 	require.NoError(t, err)
@@ -409,7 +409,7 @@ func TestDivergenceStops(t *testing.T) {
 	rawdb.WriteHeadBlockHash(db, header.Hash())
 	require.NoError(t, kv.Close())
 
-	_, err = ledger.Open(crashed, testGenesis(), ledger.Options{CacheMiB: 16})
+	_, err = ledger.Open(crashed, testGenesis(), ledger.Options{CacheBytes: 16 << 20})
 	require.ErrorIs(t, err, ledger.ErrDivergence)
 	require.ErrorContains(t, err, "stateRoot")
 }
@@ -419,14 +419,14 @@ func TestOtherGenesisIsRefused(t *testing.T) {
 	require.NoError(t, open(t, dir, ledger.Options{}).Close())
 	other := testGenesis()
 	other.Network.DedupWindow++
-	_, err := ledger.Open(dir, other, ledger.Options{CacheMiB: 16})
+	_, err := ledger.Open(dir, other, ledger.Options{CacheBytes: 16 << 20})
 	require.ErrorIs(t, err, consensus.ErrWrongNetwork)
 }
 
 func TestSecondProcessIsRefused(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
-	_, err := ledger.Open(dir, testGenesis(), ledger.Options{CacheMiB: 16})
+	_, err := ledger.Open(dir, testGenesis(), ledger.Options{CacheBytes: 16 << 20})
 	require.ErrorIs(t, err, consensus.ErrLocked)
 	require.NoError(t, l.Close())
 }
@@ -465,7 +465,7 @@ func TestHeader(t *testing.T) {
 func TestStrictTimestamps(t *testing.T) {
 	g := testGenesis()
 	g.Ledger.StrictTimestamps = true
-	l, err := ledger.Open(t.TempDir(), g, ledger.Options{CacheMiB: 16})
+	l, err := ledger.Open(t.TempDir(), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	play(t, l, new(history), 30)
 	for n := uint64(1); n <= l.CurrentHeader().Number.Uint64(); n++ {
@@ -577,7 +577,7 @@ func TestSnapshotOfAnotherNetworkIsRefused(t *testing.T) {
 
 	g := testGenesis()
 	g.Network.DedupWindow++
-	other, err := ledger.Open(filepath.Join(t.TempDir(), "other"), g, ledger.Options{CacheMiB: 16})
+	other, err := ledger.Open(filepath.Join(t.TempDir(), "other"), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	require.ErrorIs(t, other.Restore(context.Background(), &snapshot), consensus.ErrWrongNetwork)
 	require.NoError(t, other.Close())
@@ -610,21 +610,6 @@ func TestSnapshotTwice(t *testing.T) {
 	require.NoError(t, restored.Restore(context.Background(), &last))
 	require.Equal(t, want, headers(restored))
 	require.NoError(t, restored.Close())
-}
-
-func TestSnapshotHeader(t *testing.T) {
-	l := open(t, t.TempDir(), ledger.Options{})
-	play(t, l, &history{}, 10)
-	var b bytes.Buffer
-	viewtest.WriteSnapshot(t, l, &b)
-	header, err := ledger.DecodeSnapshotHeader(b.Bytes()[:ledger.SnapshotHeaderBytes])
-	require.NoError(t, err)
-	require.Equal(t, ledger.SnapshotHeader{Network: networkID(t), Head: l.CurrentHeader().Hash(), Applied: 10}, header)
-	require.NoError(t, l.Close())
-	for _, bad := range [][]byte{nil, b.Bytes()[:ledger.SnapshotHeaderBytes-1], b.Bytes()[1 : ledger.SnapshotHeaderBytes+1]} {
-		_, err := ledger.DecodeSnapshotHeader(bad)
-		require.ErrorIs(t, err, ledger.ErrBadSnapshot)
-	}
 }
 
 // TestRunEndedAtOnce: ending Run early is not an error.

@@ -20,6 +20,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/consensus/virtual"
@@ -117,13 +118,13 @@ type switching struct {
 func newSwitching(t testing.TB) *switching {
 	admin := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{7}, ed25519.SeedSize))
 	g := testGenesis()
-	g.Network.Administrators = []genesis.Administrator{{Key: genesis.HexKey(admin.Public().(ed25519.PublicKey))}}
+	g.Network.Administrators = []network.Administrator{{Key: network.HexKey(admin.Public().(ed25519.PublicKey))}}
 	g.Network.Threshold = 1
 	require.NoError(t, g.Validate())
 	id, err := g.NetworkID()
 	require.NoError(t, err)
 	log, err := virtual.Open(context.Background(), virtual.Options{
-		NetworkID: id, Genesis: g.Spec(), Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+		NetworkID: id, Genesis: g.Network.Spec(), Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, log.Close()) })
@@ -134,7 +135,7 @@ func newSwitching(t testing.TB) *switching {
 func (s *switching) seal(params string) {
 	id, err := s.genesis.NetworkID()
 	require.NoError(s.t, err)
-	q := consensus.Request{NetworkID: id, Epoch: consensus.Epoch(len(s.log.Segments()) + 1), Spec: s.genesis.Spec(), NotAfter: 1 << 40}
+	q := consensus.Request{NetworkID: id, Epoch: consensus.Epoch(len(s.log.Segments()) + 1), Spec: s.genesis.Network.Spec(), NotAfter: 1 << 40}
 	q.Spec.Apps = map[string][]byte{ledger.App: []byte(params), "another": nil}
 	seal := consensus.Seal{Request: q, Signatures: []consensus.Signature{q.Sign(s.admin)}}
 	_, err = s.log.Append(context.Background(), seal.Record())
@@ -158,7 +159,7 @@ func (s *switching) append(app string, payload []byte) {
 
 func (s *switching) open(dir string, opts ledger.Options) *ledger.Ledger {
 	s.t.Helper()
-	opts.CacheMiB = 16
+	opts.CacheBytes = 16 << 20
 	l, err := ledger.Open(dir, s.genesis, opts)
 	require.NoError(s.t, err)
 	return l

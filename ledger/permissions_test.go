@@ -53,7 +53,7 @@ func TestRevokedWhilePooled(t *testing.T) {
 	require.NoError(t, g.Validate())
 	id, err := g.NetworkID()
 	require.NoError(t, err)
-	l, err := ledger.Open(filepath.Join(t.TempDir(), "ledger"), g, ledger.Options{CacheMiB: 16})
+	l, err := ledger.Open(filepath.Join(t.TempDir(), "ledger"), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	log := &heldLog{Log: viewtest.NewLog(id), arrived: make(chan struct{}), release: make(chan struct{})}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

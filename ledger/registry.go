@@ -13,7 +13,7 @@ import (
 	"ledgerd/contracts"
 )
 
-// WaitApplied waits until the ledger has applied the log up to an LSN. Before Play has compared the
+// WaitApplied waits until the ledger has applied the log up to an LSN. Before Run has compared the
 // ledger with the log, some blocks may not be from that log, so WaitApplied waits for that too.
 func (l *Ledger) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 	for {

@@ -24,7 +24,7 @@ import (
 func TestLongChain(t *testing.T) {
 	blocks := blocks(t, testenv.Size(50, 500, 2000))
 	dir := filepath.Join(t.TempDir(), "ledger")
-	l := open(t, dir, ledger.Options{CacheMiB: 128})
+	l := open(t, dir, ledger.Options{CacheBytes: 128 << 20})
 	start := time.Now()
 	const rareEvery = 1000
 	log := extend(t, l, blocks, func(i int) uint64 {
@@ -41,7 +41,7 @@ func TestLongChain(t *testing.T) {
 	t.Logf("clean stop %v", time.Since(start).Round(time.Millisecond))
 
 	start = time.Now()
-	l = open(t, dir, ledger.Options{CacheMiB: 128})
+	l = open(t, dir, ledger.Options{CacheBytes: 128 << 20})
 	t.Logf("clean start %v", time.Since(start).Round(time.Millisecond))
 	require.Equal(t, uint64(blocks), l.CurrentHeader().Number.Uint64())
 	head := l.CurrentHeader().Hash()
@@ -58,7 +58,7 @@ func TestLongChain(t *testing.T) {
 
 	// Data that had not reached the operating system comes from the log.
 	start = time.Now()
-	l = open(t, crashed, ledger.Options{CacheMiB: 128})
+	l = open(t, crashed, ledger.Options{CacheBytes: 128 << 20})
 	recovered := l.CurrentHeader().Number
 	replay(t, l, log)
 	t.Logf("start after a crash %v, %d blocks of it from the log", time.Since(start).Round(time.Millisecond), uint64(blocks)-recovered.Uint64())

@@ -45,7 +45,7 @@ const (
 )
 
 // ErrBadSnapshot means that a snapshot is damaged or from another network.
-var ErrBadSnapshot = errors.New("bad snapshot")
+var ErrBadSnapshot = fmt.Errorf("%w: bad snapshot", consensus.ErrCorrupt)
 
 // capture is the state of a ledger at one moment. It implements view.Snapshot.
 type capture struct {
@@ -85,6 +85,9 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 // Capture implements view.App. It waits until the executed blocks are written, and opens an
 // iterator over the store at that moment.
 func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
+	if l.genesis.Ledger.Imported {
+		return nil, errImported
+	}
 	if l.genesis.Ledger.Cheats {
 		return nil, errors.New("ledger: a development chain has no snapshots for other nodes, because they would lack its earlier states; copy its folder")
 	}

@@ -23,8 +23,8 @@ func blocks(t *testing.T, n int) int { return testenv.Number(t, "LEDGERD_BLOCKS"
 
 // configurations are the options that must not change a block.
 var configurations = map[string]ledger.Options{
-	"tiny cache, no pipeline": {CacheMiB: 2, PipelineDepth: 1},
-	"large cache, deep":       {CacheMiB: 64, PipelineDepth: 64, Catalog: true},
+	"tiny cache, no pipeline": {CacheBytes: 2 << 20, PipelineDepth: 1},
+	"large cache, deep":       {CacheBytes: 64 << 20, PipelineDepth: 64, Catalog: true},
 	"proofs of old states":    {ArchiveProofs: true},
 	"pruned":                  {StateHistory: 128},
 }
@@ -80,6 +80,6 @@ func TestOldFormat(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, kv.DeleteRange([]byte{0xe0}, []byte{0xf0})) // the keys of package statestore
 	require.NoError(t, kv.Close())
-	_, err = ledger.Open(dir, testGenesis(), ledger.Options{CacheMiB: 16})
+	_, err = ledger.Open(dir, testGenesis(), ledger.Options{CacheBytes: 16 << 20})
 	require.ErrorContains(t, err, "Move the ledger's directory away")
 }

@@ -62,7 +62,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	if frozen, err := os.Stat(filepath.Join(dir, "chaindata", "ancient", "chain", "hashes.0000.rdat")); err == nil && frozen.Size() > 0 {
 		return nil, errOldFormat // its old blocks are in go-ethereum's freezer
 	}
-	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheMiB, FileHandles: opts.FileHandles, Fatal: opts.Fatal})
+	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, FileHandles: opts.FileHandles, Fatal: opts.Fatal})
 	if err != nil {
 		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock") {
 			return nil, fmt.Errorf("ledger: %s: %w", dir, consensus.ErrLocked)
@@ -75,7 +75,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 // openState opens the state. It must be that of the newest block.
 func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
 	s.state, err = statestore.Open(s.db, statestore.Options{
-		CacheMiB: opts.CacheMiB / 2,
+		CacheMiB: opts.CacheBytes >> 21,
 		History:  opts.StateHistory,
 		Proofs:   opts.ArchiveProofs,
 		Wipes:    g.Ledger.Imported, // by blocks from before Cancun

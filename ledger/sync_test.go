@@ -64,7 +64,7 @@ func TestReadsWhileTheDiskHangs(t *testing.T) {
 		}
 		return nil
 	}))
-	l := open(t, t.TempDir(), ledger.Options{CacheMiB: 2}.OnFS(disk))
+	l := open(t, t.TempDir(), ledger.Options{CacheBytes: 2 << 20}.OnFS(disk))
 	defer l.Close()
 	hung.Store(true)
 	var writing sync.WaitGroup

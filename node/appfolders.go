@@ -1,16 +1,22 @@
 package node
 
 import (
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"ledgerd/node/specs"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
 // This file chooses the folder of an application's state. Its name says which log the state comes
-// from, so a state of another one is never continued.
+// from, so a state of another one is never continued. The folder has the file VERSION, with the
+// application's view.AppKind.Format, and the application's own files below "state".
 
 // appDir returns the directory of an application's state.
 func (n *Node) appDir(chain []consensus.Segment, name string) string {
@@ -39,7 +45,7 @@ func (n *Node) adopt(chain []consensus.Segment, name, dir string) error {
 		if _, err := n.at.fs.Stat(old); err != nil {
 			continue
 		}
-		app, err := n.openApp(name, old)
+		app, err := n.openAside(name, old)
 		if err != nil {
 			return err
 		}
@@ -57,8 +63,60 @@ func (n *Node) adopt(chain []consensus.Segment, name, dir string) error {
 	return nil
 }
 
-// openRestored opens a new application for the restore of a snapshot. data is the directory that
-// will replace the node's data, chain the log's at the snapshot.
-func (n *Node) openRestored(data, name string, chain []consensus.Segment) (view.App, error) {
-	return n.openApp(name, filepath.Join(data, filepath.Base(n.at.apps), filepath.Base(n.appDir(chain, name))))
+// checkFormat returns a consensus.ErrVersion if dir has a state of another format. exists is false
+// if dir has no state.
+func (n *Node) checkFormat(kind view.AppKind, dir string) (exists bool, err error) {
+	if _, err := n.at.fs.Stat(filepath.Join(dir, "state")); err != nil {
+		return false, nil
+	}
+	var version uint32
+	f, err := n.at.fs.Open(filepath.Join(dir, "VERSION"))
+	if err == nil {
+		_, err = fmt.Fscanln(f, &version)
+		err = errors.Join(err, f.Close())
+	}
+	if err != nil {
+		return true, fmt.Errorf("%w: the version of %s: %w", consensus.ErrCorrupt, dir, err)
+	}
+	return true, consensus.CheckVersion("the format of "+dir, version, kind.Format)
+}
+
+// prepareDir checks the format of the state in dir, or makes dir for a new state.
+func (n *Node) prepareDir(kind view.AppKind, dir string) error {
+	if exists, err := n.checkFormat(kind, dir); exists {
+		return err
+	}
+	if err := n.at.fs.MkdirAll(dir, 0o755); err != nil {
+		return err
+	}
+	f, err := n.at.fs.Create(filepath.Join(dir, "VERSION"), vfs.WriteCategoryUnspecified)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(f, kind.Format)
+	parent := filepath.Dir(dir)
+	return errors.Join(err, f.Sync(), f.Close(),
+		consensus.SyncDir(n.at.fs, dir), consensus.SyncDir(n.at.fs, parent), consensus.SyncDir(n.at.fs, filepath.Dir(parent)))
+}
+
+// canPlay implements virtual.Application.CanPlay (invariant 8).
+func (n *Node) canPlay(chain []consensus.Segment) error {
+	last := chain[len(chain)-1]
+	if err := n.catalog.Supports(last.Spec); errors.Is(err, specs.ErrUnknown) {
+		return fmt.Errorf("epoch %d: %w\nstart the node with a program that has it", last.Epoch, err)
+	} else if err != nil {
+		return fmt.Errorf("epoch %d: %w", last.Epoch, err)
+	}
+	if last.Epoch == 1 { // the members have validated later specs
+		if err := n.catalog.Validate(last.Spec); err != nil {
+			return fmt.Errorf("genesis: %w", err)
+		}
+	}
+	for name := range last.Spec.Apps {
+		kind, _ := n.catalog.App(name)
+		if _, err := n.checkFormat(kind, n.appDir(chain, name)); errors.Is(err, consensus.ErrVersion) {
+			return err
+		}
+	}
+	return nil
 }

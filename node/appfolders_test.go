@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps/kv"
+	"ledgerd/apps/kv/etcd"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
@@ -88,13 +89,15 @@ func TestSkipInStoredBatch(t *testing.T) {
 		node, err := Open(t.Context(), countingOptions(t))
 		require.NoError(t, err)
 		stop := run(t, node)
-		interruptKV(t, log, filepath.Join(node.at.apps, appFolder(kv.App, 1, 0)))
+		old := filepath.Join(node.at.apps, appFolder(kv.App, 1, 0))
+		require.NoError(t, node.prepareDir(etcd.Kind(), old))
+		interruptKV(t, log, filepath.Join(old, "state"))
 		skipped := skipping{log, lsn}
 		dir := node.appDir(skipped.Segments(), kv.App)
 		require.NoError(t, node.adopt(skipped.Segments(), kv.App, dir))
 		require.NoError(t, stop())
 
-		adopted, err := kv.Open(dir, kv.Options{})
+		adopted, err := kv.Open(filepath.Join(dir, "state"), kv.Options{})
 		require.NoError(t, err)
 		got := adopted.Applied()
 		fresh, err := kv.Open(t.TempDir(), kv.Options{})

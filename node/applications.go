@@ -1,45 +1,76 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
+	"math"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/node/snapshot"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
-	"ledgerd/node/specs"
 )
 
-// This file runs the applications beside the ledger. The spec of each segment lists the
+// This file runs the applications. The spec of each segment lists the
 // applications. So every node starts a new one at the same LSN, the base of the segment that added
 // it. When a segment omits an application, the node deletes its state.
 
-// applications has the state of the applications beside the ledger.
+// applications has the state of the applications.
 type applications struct {
 	mu      sync.Mutex
 	running map[string]running
 	failed  map[string]failure // applications that could not be opened; the next start of the node tries again
+
+	// pace has the applications that say how far this node is: the essential ones, or all in a
+	// network without any. It is nil while they open.
+	pace atomic.Pointer[[]running]
 }
 
 // A failure is the reason why an application could not be opened.
 type failure struct {
 	err error
-	at  consensus.LSN // the ledger's at that time
+	at  consensus.LSN // the log's tail when durable first saw the failure
 }
 
 type running struct {
+	kind   view.AppKind
 	app    view.App
 	player *view.Player
 	from   consensus.LSN // the first LSN of the application
 	dir    string
 }
+
+// applied returns the LSN up to which the application has applied the log. It does not block.
+func (r running) applied() consensus.LSN {
+	if r.player.Checked() {
+		return r.player.Applied()
+	}
+	return r.app.Applied()
+}
+
+// App returns a running application and its player, or nil. Unless the application is essential,
+// the node may close it at any time after the player has stopped.
+func (n *Node) App(name string) (view.App, *view.Player) {
+	n.apps.mu.Lock()
+	defer n.apps.mu.Unlock()
+	return n.apps.running[name].app, n.apps.running[name].player
+}
+
+// Players returns the players of the open applications, by ascending name.
+func (n *Node) Players() []*view.Player { return n.host.Players() }
 
 // followChain starts and ends applications when the last segment of the log changes, until ctx
 // ends.
@@ -63,6 +94,7 @@ func (n *Node) matchChain() {
 	last := chain[len(chain)-1].Spec
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
+	defer n.setPace()
 	for name, r := range n.apps.running {
 		if _, stays := last.Apps[name]; stays && consensus.FirstOf(chain, name) == r.from {
 			if r.dir != n.appDir(chain, name) {
@@ -83,18 +115,31 @@ func (n *Node) matchChain() {
 	for name := range last.Apps {
 		_, runs := n.apps.running[name]
 		_, failed := n.apps.failed[name]
-		if runs || failed || name == ledger.App {
+		if runs || failed {
 			continue
 		}
 		n.start(name, consensus.FirstOf(chain, name))
 	}
 }
 
-// start opens an application and adds it to the host. If that fails, start records the error. The
-// caller holds apps.mu.
+// setPace updates apps.pace. The caller holds apps.mu.
+func (n *Node) setPace() {
+	all := slices.Collect(maps.Values(n.apps.running))
+	if slices.ContainsFunc(all, func(r running) bool { return r.kind.Essential }) {
+		all = slices.DeleteFunc(all, func(r running) bool { return !r.kind.Essential })
+	}
+	n.apps.pace.Store(&all)
+}
+
+// start opens an application and adds it to the host. If that fails, start records the error. It
+// ends the node for an essential application, or for another version. The caller holds apps.mu.
 func (n *Node) start(name string, from consensus.LSN) {
 	if err := n.open(name, from); err != nil {
-		n.apps.failed[name] = failure{fmt.Errorf("application %s cannot be opened: %w", name, err), n.ledger.Applied()}
+		n.apps.failed[name] = failure{fmt.Errorf("application %s cannot be opened: %w", name, err), 0}
+		if kind, _ := n.catalog.App(name); kind.Essential || errors.Is(err, consensus.ErrVersion) {
+			n.fail(n.apps.failed[name].err)
+			return
+		}
 		n.opts.Logger.Error("application cannot be opened", "app", name, "err", err)
 		return
 	}
@@ -103,11 +148,15 @@ func (n *Node) start(name string, from consensus.LSN) {
 
 func (n *Node) open(name string, from consensus.LSN) error {
 	chain := n.log.Segments()
+	kind, err := n.catalog.Plays(chain[len(chain)-1].Spec, name)
+	if err != nil {
+		return err
+	}
 	dir := n.appDir(chain, name)
 	if err := n.adopt(chain, name, dir); err != nil {
 		return err
 	}
-	app, err := n.openApp(name, dir)
+	app, err := n.openApp(kind, dir, n.registry)
 	if err != nil {
 		return err
 	}
@@ -116,57 +165,70 @@ func (n *Node) open(name string, from consensus.LSN) error {
 			return errors.Join(err, app.Close())
 		}
 	}
-	player, err := n.host.Add(name, app, view.AppOptions{})
+	player, err := n.host.Add(name, app, view.AppOptions{Unbatched: kind.Unbatched})
 	if err != nil {
 		return errors.Join(err, app.Close())
 	}
-	n.apps.running[name] = running{app, player, from, dir}
+	n.apps.running[name] = running{kind, app, player, from, dir}
 	return nil
 }
 
-// openApp opens the state of an application beside the ledger. It makes the directory if there is
-// none.
-func (n *Node) openApp(name, dir string) (view.App, error) {
-	if _, err := specs.App(name); err != nil {
+// openApp opens the state of an application, and makes it if there is none.
+func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registerer) (view.App, error) {
+	if err := n.prepareDir(kind, dir); err != nil {
 		return nil, err
 	}
-	if err := n.at.fs.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
-		return nil, err
-	}
-	site := view.AppEnv{
-		FS: n.at.fs, Dir: dir, Name: n.opts.Config.Node.Name,
-		Params:   func(epoch consensus.Epoch) map[string]string { return view.Params(n.log.Segments(), name, epoch) },
+	env := view.AppEnv{
+		FS: n.at.fs, Dir: filepath.Join(dir, "state"), Genesis: n.opts.Genesis.Text,
+		Settings: n.opts.Config.Settings(kind.Name), Offline: n.stopped, Name: n.opts.Config.Node.Name,
+		Params:   func(epoch consensus.Epoch) map[string]string { return view.Params(n.log.Segments(), kind.Name, epoch) },
 		Registry: n.registryBlock,
 		Status:   func() consensus.Status { return n.log.Status() },
 		Segments: func() []consensus.Segment { return n.log.Segments() },
-		Fatal:    n.opts.Fatal, Metrics: n.registry, Logger: n.opts.Logger.With("part", name),
+		Fatal:    n.opts.Fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
 	}
 	if n.peers != nil {
-		site.NodeKey = n.peers.publicKey()
+		env.NodeKey = n.peers.publicKey()
 	}
-	kinds := n.appKinds()
-	return kinds[slices.IndexFunc(kinds, func(k view.AppKind) bool { return k.Name == name })].Open(site)
+	return kind.Open(env)
 }
 
-// registryBlock implements view.AppEnv.Registry.
-func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
-	if !n.verifying {
-		if err := n.ledger.WaitApplied(ctx, to); err != nil {
-			return b, false, err
+// openAside opens a state that the node does not serve, with metrics of its own.
+func (n *Node) openAside(name, dir string) (view.App, error) {
+	kind, err := n.catalog.App(name)
+	if err != nil {
+		return nil, err
+	}
+	return n.openApp(kind, dir, prometheus.NewRegistry())
+}
+
+// essential returns the essential application that is a T.
+func essential[T any](n *Node) (app T, r running, ok bool) {
+	if pace := n.apps.pace.Load(); pace != nil {
+		for _, r := range *pace {
+			if app, ok := r.app.(T); ok && r.kind.Essential {
+				return app, r, true
+			}
 		}
-	} else if applied := n.ledger.Applied(); applied < to {
-		return b, false, fmt.Errorf("the ledger has applied the log only up to lsn %d; start the node once, so that it catches up", applied)
 	}
-	return n.ledger.RegistryBlock(ctx, from, to)
+	return app, r, false
 }
 
-// appKinds returns the applications of this program with the settings of this node.
-func (n *Node) appKinds() []view.AppKind {
-	c := *n.opts.Config
-	for _, file := range []*string{&c.KV.Cert, &c.KV.Key, &c.KV.ClientCA, &c.ZooKeeper.Cert, &c.ZooKeeper.Key, &c.ZooKeeper.ClientCA} {
-		*file = n.inHome(*file)
+// registryBlock implements view.AppEnv.Registry. A network without a chain has no such blocks.
+func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error) {
+	source, r, ok := essential[view.RegistrySource](n)
+	switch {
+	case !ok:
+		return b, false, nil
+	case !n.verifying:
+		err = r.player.WaitApplied(ctx, to)
+	case r.applied() < to:
+		err = fmt.Errorf("application %s has applied the log only up to lsn %d; start the node once, so that it catches up", r.kind.Name, r.applied())
 	}
-	return specs.Apps(&c)
+	if err != nil {
+		return b, false, err
+	}
+	return source.RegistryBlock(ctx, from, to)
 }
 
 // reopen starts an application again, because the administrators have skipped one of its records.
@@ -194,7 +256,7 @@ func (n *Node) end(name string, r running) {
 // apps.mu.
 func (n *Node) rebuild(name string, r running) {
 	err := r.player.Err()
-	if !errors.Is(err, view.ErrLogBehind) && !errors.Is(err, consensus.ErrDiverged) || n.log.Trimmed() >= r.from {
+	if r.kind.Essential || !errors.Is(err, view.ErrLogBehind) && !errors.Is(err, consensus.ErrDiverged) || n.log.Trimmed() >= r.from {
 		return
 	}
 	n.opts.Logger.Warn("the application has applied another log; rebuilding its state", "app", name, "err", err)
@@ -214,54 +276,76 @@ func (n *Node) closeApps() error {
 	return errors.Join(errs...)
 }
 
-// least returns the minimum of the LSN of and the LSNs of the other applications of the last
-// segment. It returns 0 if one of them has not started.
-func (n *Node) least(of consensus.LSN, other func(*view.Player) consensus.LSN) consensus.LSN {
-	chain := n.log.Segments()
+// executed returns the last LSN that the applications of apps.pace have applied, without stopped
+// ones. While they open, it is 0, so that this node does not become the leader. Engines call it
+// often, so it must not block.
+func (n *Node) executed() consensus.LSN {
+	pace := n.apps.pace.Load()
+	if pace == nil {
+		return 0
+	}
+	least := consensus.LSN(math.MaxInt64)
+	for _, r := range *pace {
+		if r.kind.Essential || r.player.Err() == nil {
+			least = min(least, r.applied())
+		}
+	}
+	return least
+}
+
+// applied returns the last LSN that all applications of the last segment have applied. It is 0 if one
+// of them is not open.
+func (n *Node) applied() consensus.LSN {
+	if n.apps.pace.Load() == nil {
+		return 0
+	}
+	least, last := consensus.LSN(math.MaxInt64), lastSpec(n.log)
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
-	for name := range chain[len(chain)-1].Spec.Apps {
-		if name == ledger.App {
-			continue
-		}
+	for name := range last.Apps {
 		r, runs := n.apps.running[name]
 		if !runs {
 			return 0
 		}
-		of = min(of, other(r.player))
+		least = min(least, r.applied())
 	}
-	return of
+	return least
 }
 
-// durable returns the LSN up to which no application needs the log any more. A stopped application
-// still needs the entries that it has not applied.
-func (n *Node) durable() consensus.LSN {
-	of := n.ledger.Durable()
-	chain := n.log.Segments()
+// checked reports whether the host has compared the essential applications with the log. Before that,
+// one of them may have to go back after a recovery.
+func (n *Node) checked() bool {
+	pace := n.apps.pace.Load()
+	return pace != nil && !slices.ContainsFunc(*pace, func(r running) bool { return r.kind.Essential && !r.player.Checked() })
+}
+
+// durable returns the LSN up to which no application needs a log that ends before tail. A stopped
+// application still needs the entries that it has not applied, up to log.hold of them.
+func (n *Node) durable(tail consensus.LSN) consensus.LSN {
+	hold := n.opts.Config.Log.Hold
+	holds := func(lsn consensus.LSN) bool { return hold == 0 || uint64(tail-1) <= uint64(lsn)+hold }
+	least, last := tail-1, lastSpec(n.log)
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
-	for name := range chain[len(chain)-1].Spec.Apps {
+	for name := range last.Apps {
 		r, runs := n.apps.running[name]
 		f, failed := n.apps.failed[name]
+		if failed && f.at == 0 {
+			f.at = tail
+			n.apps.failed[name] = f
+		}
 		switch {
-		case name == ledger.App:
-		case runs && (r.player.Err() == nil || n.holds(r.player.Durable())):
-			of = min(of, r.player.Durable())
-		case runs || failed && !n.holds(f.at):
+		case runs && (r.player.Err() == nil || r.kind.Essential || holds(r.player.Durable())):
+			least = min(least, r.player.Durable())
+		case runs || failed && !holds(f.at):
 		default: // nobody knows which entries it needs
 			return 0
 		}
 	}
-	return of
+	return least
 }
 
-// holds reports whether the log keeps the entries after lsn for a stopped application (log.hold).
-func (n *Node) holds(lsn consensus.LSN) bool {
-	hold := n.opts.Config.Log.Hold
-	return hold == 0 || uint64(n.ledger.Applied()) <= uint64(lsn)+hold
-}
-
-// stoppedApp returns the error of a stopped application beside the ledger, or nil.
+// stoppedApp returns the error of a stopped application, or nil.
 func (n *Node) stoppedApp() error {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
@@ -276,13 +360,14 @@ func (n *Node) stoppedApp() error {
 	return nil
 }
 
-// fingerprint combines the fingerprints of all applications after lsn. If there is only the ledger,
-// it is the ledger's. A stopped application has the fingerprint of its last state. So replicas on
-// which it has stopped at the same entry still agree, and the log can be reconfigured.
-func (n *Node) fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
-	all, err := n.ledger.Fingerprint(lsn)
-	if err != nil {
-		return all, err
+var errUnchecked = errors.New("the applications have not been compared with the log yet")
+
+// fingerprint combines the fingerprints of all applications after lsn. A stopped application has
+// the fingerprint of its last state. So replicas on which it has stopped at the same entry still
+// agree, and the log can be reconfigured.
+func (n *Node) fingerprint(lsn consensus.LSN) (all consensus.Digest, _ error) {
+	if !n.checked() {
+		return all, fmt.Errorf("%w: %w", errUnchecked, consensus.ErrUnwritten)
 	}
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
@@ -315,11 +400,47 @@ func (n *Node) fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 // capture returns snapshots of all applications at one LSN, as view.Host.Capture does. The host is
 // running.
 func (n *Node) capture(ctx context.Context) (consensus.LSN, []view.Part, error) {
-	if !n.ledger.Attached() {
-		return 0, nil, errors.New("the ledger has not been compared with the log yet")
+	if !n.checked() {
+		return 0, nil, errUnchecked
 	}
 	if err := n.stoppedApp(); err != nil {
 		return 0, nil, err
 	}
 	return n.host.Capture(ctx)
+}
+
+// watchEssential returns the error with which an essential application stops, or nil when ctx ends.
+// After a view.Rollback, it prepares the application's return, and the caller opens the node again.
+func (n *Node) watchEssential(ctx context.Context, r running) error {
+	select {
+	case <-r.player.Done():
+	case <-ctx.Done():
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	back, ok := errors.AsType[*view.Rollback](r.player.Err())
+	if !ok {
+		return r.player.Err()
+	}
+	n.opts.Logger.Warn("the application returns to the end of the recovered log", "app", r.kind.Name, "lsn", uint64(back.LSN))
+	if n.opts.Home != "" {
+		names, err := snapshot.After(n.opts.Home.SnapshotsDir(), back.LSN+1)
+		if err = errors.Join(err, n.setAside(names)); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(back.Store(), error(back))
+}
+
+// play runs the host until ctx ends or an essential application stops.
+func (n *Node) play(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return n.host.Run(ctx) })
+	for _, r := range *n.apps.pace.Load() {
+		if r.kind.Essential {
+			g.Go(func() error { return n.watchEssential(ctx, r) })
+		}
+	}
+	return g.Wait()
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -17,12 +16,11 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
-	"ledgerd/node/home"
 )
 
 // countingOptions are those of a node with the counters, which trims its log early.
 func countingOptions(t *testing.T) Options {
-	opts := snapshotOptions(t, func(g *genesis.Genesis) { g.Network.Applications = map[string]map[string]string{counter.App: {}} })
+	opts := snapshotOptions(t, func(g *genesis.Genesis) { g.Network.Add(counter.App) })
 	opts.Config.Apps.Listen = "127.0.0.1:0"
 	opts.Config.Snapshot.Every, opts.Config.Snapshot.Keep, opts.Config.Log.Retain = 10, 1, 20
 	return opts
@@ -55,7 +53,7 @@ func TestSecondApplication(t *testing.T) {
 		require.NoError(t, err)
 	}
 	eventually(t, "the log is trimmed", func() bool { return node.log.Trimmed() > 50 })
-	require.LessOrEqual(t, node.log.Trimmed(), node.durable())
+	require.LessOrEqual(t, node.log.Trimmed(), node.durable(node.log.Status().Tail))
 	require.NoError(t, stop())
 
 	node, err = Open(t.Context(), opts)
@@ -125,7 +123,7 @@ func TestServedApplications(t *testing.T) {
 	opts := countingOptions(t)
 	opts.Config.Apps.Serve = []string{"counters"}
 	_, err := Open(t.Context(), opts)
-	require.ErrorContains(t, err, `apps.serve: invalid: this program has no application "counters"; it has counter, kv, ledger`)
+	require.ErrorContains(t, err, `apps.serve: this program has no application "counters"; it has counter, kv, ledger`)
 
 	opts.Config.Apps.Serve = []string{ledger.App}
 	node, err := Open(t.Context(), opts)
@@ -141,11 +139,12 @@ func TestServedApplications(t *testing.T) {
 // TestSnapshotOfUnequalApplications: after a crash, each application may have lost its newest
 // entries. A snapshot of the stopped node has all of them up to the end of the log.
 func TestSnapshotOfUnequalApplications(t *testing.T) {
-	for _, behind := range []func(home.Home) string{home.Home.AppsDir, home.Home.StateDir} {
-		opts := countingOptions(t)
-		opts.Config.Snapshot.Every, opts.Config.Log.Retain = 0, 0
-		opts.Genesis.Ledger.Heartbeat = 1 // a stopped node appends none
-		opts = withHome(t, opts)
+	for _, behind := range []string{counter.App, ledger.App} {
+		opts := snapshotOptions(t, func(g *genesis.Genesis) {
+			g.Network.Add(counter.App)
+			g.Ledger.Heartbeat = 1 // a stopped node appends none
+		})
+		opts.Config.Apps.Listen = "127.0.0.1:0"
 		var last consensus.LSN
 		play := func(first uint64) {
 			node, err := Open(t.Context(), opts)
@@ -162,7 +161,7 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 			require.NoError(t, stop())
 		}
 		play(1)
-		dir := behind(opts.Home)
+		dir := filepath.Join(opts.Home.AppsDir(), appFolder(behind, 1, 0))
 		old := filepath.Join(t.TempDir(), "old")
 		require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
 		play(6)
@@ -203,8 +202,9 @@ func TestVerifyApplications(t *testing.T) {
 		add(t, node, name)
 		require.NoError(t, stop())
 	}
-	require.NoError(t, os.RemoveAll(homes[0].Home.AppsDir()))
-	require.NoError(t, os.Rename(homes[1].Home.AppsDir(), homes[0].Home.AppsDir()))
+	dir := filepath.Join(homes[0].Home.AppsDir(), appFolder(counter.App, 1, 0))
+	require.NoError(t, os.RemoveAll(dir))
+	require.NoError(t, os.Rename(filepath.Join(homes[1].Home.AppsDir(), filepath.Base(dir)), dir))
 	all, err := Verify(t.Context(), homes[0], noProgress)
 	require.NoError(t, err)
 	require.Len(t, all, 2)
@@ -213,7 +213,6 @@ func TestVerifyApplications(t *testing.T) {
 	require.Equal(t, ledger.App, all[1].App)
 	require.True(t, all[1].Equal)
 
-	dir := filepath.Join(homes[0].Home.AppsDir(), appFolder(counter.App, 1, 0))
 	require.NoError(t, os.RemoveAll(dir))
 	require.NoError(t, os.WriteFile(dir, []byte("no directory"), 0o600))
 	_, err = Verify(t.Context(), homes[0], noProgress)
@@ -244,7 +243,7 @@ func TestStoppedApplication(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, resp.StatusCode)
 	_, err = node.log.Append(t.Context(), transferRecord(t, 1))
 	require.NoError(t, err)
-	eventually(t, "the ledger goes on", func() bool { return node.Ledger().CurrentHeader().Number.Uint64() == 1 })
+	eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
 	require.NoError(t, stop())
 }
 
@@ -260,16 +259,15 @@ func TestApplicationCannotBeOpened(t *testing.T) {
 	stop := run(t, node)
 	_, err = node.log.Append(t.Context(), transferRecord(t, 1))
 	require.NoError(t, err)
-	eventually(t, "the ledger goes on", func() bool { return node.Ledger().CurrentHeader().Number.Uint64() == 1 })
+	eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
 	require.ErrorContains(t, node.ready(t.Context()), "application counter cannot be opened")
 	_, err = node.snapshots.Make(t.Context())
 	require.ErrorContains(t, err, "application counter cannot be opened")
-	require.Zero(t, node.durable(), "the log keeps what the application needs")
+	require.Zero(t, node.durable(node.log.Status().Tail), "the log keeps what the application needs")
 	require.NoError(t, stop())
 }
 
-// TestFingerprintOfAll: the fingerprint is the ledger's if there is no other application. Otherwise
-// it includes the counters.
+// TestFingerprintOfAll: the fingerprint includes the counters.
 func TestFingerprintOfAll(t *testing.T) {
 	var digests []consensus.Digest
 	for _, adds := range []int{1, 2} {
@@ -285,9 +283,6 @@ func TestFingerprintOfAll(t *testing.T) {
 		eventually(t, "the ledger has applied the adds, too", func() bool { return node.applied() >= at })
 		digest, err := node.fingerprint(at)
 		require.NoError(t, err)
-		alone, err := node.Ledger().Fingerprint(at)
-		require.NoError(t, err)
-		require.False(t, bytes.Equal(alone[:], digest[:]))
 		digests = append(digests, digest)
 		require.NoError(t, stop())
 	}

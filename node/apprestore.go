@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"slices"
 	"time"
@@ -23,7 +22,7 @@ import (
 //
 // If the application fails on every node, no node has a snapshot beyond the entry. Then the
 // administrators skip it (view.SkipParam). The log keeps at most log.hold entries for a stopped
-// application (holds).
+// application (durable).
 
 // restoreAppsEvery is the time between two attempts to restore the stopped applications.
 const restoreAppsEvery = 10 * time.Second
@@ -55,15 +54,15 @@ func (n *Node) restoreApps(ctx context.Context) error {
 	}
 }
 
-// stoppedApps returns the stopped applications beside the ledger, each with the LSN at which it
-// needs a snapshot at least.
+// stoppedApps returns the stopped applications, each with the lowest LSN of a snapshot that can
+// restore it.
 func (n *Node) stoppedApps() map[string]consensus.LSN {
 	chain := n.log.Segments()
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
 	stopped := map[string]consensus.LSN{}
 	for name, r := range n.apps.running {
-		if r.player.Err() != nil {
+		if r.player.Err() != nil && !r.kind.Essential {
 			stopped[name] = max(r.player.Applied()+1, n.log.Trimmed(), skippedSince(chain, name))
 		}
 	}
@@ -87,9 +86,13 @@ func skippedSince(chain []consensus.Segment, name string) consensus.LSN {
 // restoreApp replaces the state of a stopped application by that of another node's snapshot at LSN
 // least or later. peer.ErrNoSnapshot if no node has one that this node's log continues.
 func (n *Node) restoreApp(ctx context.Context, name string, least consensus.LSN) (err error) {
+	tail, err := n.log.Tail(ctx, consensus.Fast)
+	if err != nil {
+		return err
+	}
 	newest := func(infos []peer.SnapshotInfo) (best peer.SnapshotInfo, ok bool) {
 		for _, i := range infos {
-			if i.LSN >= max(least, best.LSN) && i.LSN <= n.ledger.Applied() {
+			if i.LSN >= max(least, best.LSN) && i.LSN < tail {
 				best, ok = i, true
 			}
 		}
@@ -104,7 +107,7 @@ func (n *Node) restoreApp(ctx context.Context, name string, least consensus.LSN)
 	defer f.Close()
 	from := consensus.FirstOf(f.State.Segments, name)
 	fresh := n.appDir(f.State.Segments, name) + restoringSuffix
-	if err := n.restoreAppIn(ctx, f, name, from, fresh); err != nil {
+	if err := n.restoreAppIn(ctx, f, name, fresh); err != nil {
 		return errors.Join(err, n.at.fs.RemoveAll(fresh))
 	}
 	return n.replaceApp(name, from, fresh, f.LSN)
@@ -114,18 +117,16 @@ func (n *Node) restoreApp(ctx context.Context, name string, least consensus.LSN)
 const restoringSuffix = ".restoring"
 
 // restoreAppIn makes the state of an application in the directory dir.
-func (n *Node) restoreAppIn(ctx context.Context, f *snapshot.File, name string, from consensus.LSN, dir string) error {
-	if !slices.Contains(f.Apps(), name) {
-		return fmt.Errorf("%w: the snapshot at lsn %d does not have application %s", consensus.ErrInvalid, f.LSN, name)
-	}
-	if err := n.at.fs.RemoveAll(dir); err != nil {
+func (n *Node) restoreAppIn(ctx context.Context, f *snapshot.File, name, dir string) error {
+	kind, err := n.catalog.Plays(f.State.Segments[len(f.State.Segments)-1].Spec, name)
+	if err := errors.Join(err, n.at.fs.RemoveAll(dir)); err != nil {
 		return err
 	}
-	app, err := n.openApp(name, dir)
+	app, err := n.openAside(name, dir)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.RestoreApp(ctx, name, app), app.Close())
+	return errors.Join(f.RestoreApp(ctx, kind, app, func(uint64, uint64) {}), app.Close())
 }
 
 // replaceApp starts a stopped application with the state in the directory fresh. If the process

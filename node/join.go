@@ -26,7 +26,7 @@ const joinPause = 2 * time.Second
 //	the bytes have the advertised checksum and the checksum in the file
 //	the chain of segments starts at this node's genesis, and administrators signed each Seal
 //	a quorum of the last segment's members confirms the digest at the end of the snapshot
-//	the state has the state root of the head, and the head has the digest of the log
+//	each application accepts its part, and its anchor has the digest of the log
 //
 // The node is then an observer, because nothing vouches for its disk. join waits until a node has a
 // snapshot and enough members answer.
@@ -68,7 +68,7 @@ func (n *Node) joinOnce(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	n.opts.Logger.Info("joined by a snapshot", "lsn", uint64(r.LSN), "epoch", uint64(r.Epoch), "block", r.Block, "head", r.Head.Hex(), "bytes", f.Size)
+	n.opts.Logger.Info("joined by a snapshot", "lsn", uint64(r.LSN), "epoch", uint64(r.Epoch), "bytes", f.Size)
 	return nil
 }
 
@@ -135,11 +135,7 @@ var errUnconfirmed = errors.New("the members do not confirm the snapshot")
 // state. A quorum must have the same digest. The signatures of administrators in the state prove
 // who the members are.
 func (n *Node) confirm(ctx context.Context, state consensus.LogState) error {
-	id, err := n.opts.Genesis.NetworkID()
-	if err != nil {
-		return err
-	}
-	if err := state.Verify(id, n.opts.Genesis.Spec()); err != nil {
+	if err := state.Verify(n.opts.Genesis.ID, n.opts.Genesis.Spec()); err != nil {
 		return err
 	}
 	chain := n.goesOn(state)

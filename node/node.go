@@ -5,21 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
-	"math/big"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -27,60 +23,36 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
-	"ledgerd/ledger"
-	"ledgerd/ledger/fork"
-	"ledgerd/ledger/genesis"
-	"ledgerd/ledger/txpool"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
-	"ledgerd/node/internal/transcript"
 	"ledgerd/node/snapshot"
 	"ledgerd/node/specs"
-	"ledgerd/rpc"
-	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
-	"ledgerd/rpc/registry"
-	"ledgerd/web"
 )
 
-var (
-	// ErrListen wraps the reason why a listener could not be opened.
-	ErrListen = listen.ErrListen
-	// errStopTimeout is returned by Run if a clean stop takes longer than node.stop_timeout.
-	errStopTimeout = errors.New("clean stop took too long; the next start will replay the end of the log")
-)
+// errStopTimeout is returned by Run if a clean stop takes longer than node.stop_timeout.
+var errStopTimeout = errors.New("clean stop took too long; the next start will replay the end of the log")
 
-// Options of Open. Config and Genesis are required.
+// Options of Open. Program, Config and Genesis are required.
 type Options struct {
-	Config  *config.Config
-	Genesis *genesis.Genesis
+	Program Program
+	Config  *config.Config // made by Program.Config
+	Genesis *network.Genesis
 	// Home is the node's home directory. If it is empty, the log is in memory and the rest in a
 	// temporary folder, which Close deletes.
 	Home home.Home
-	// Keys has the accounts that the node signs for (eth_sendTransaction). It must be nil except
-	// for development.
-	Keys rpc.KeyStore
-	// Artifacts are build folders for the registry of contracts.
-	Artifacts []string
-	// Transcript receives a description of each transaction, for people. Nil: nothing is described.
-	Transcript io.Writer
-	// ForkURL is the upstream of a development chain that continues another one; "": the one that
-	// it had before.
-	ForkURL string
 	// Prepare runs after the node has caught up with the log, before Run reports that it has
 	// started. Finish runs after the last request. Nil: nothing is to be done.
-	Prepare, Finish func(context.Context, *ledger.Ledger) error
+	Prepare, Finish func(context.Context, *Node) error
 	// OnePort serves the operator's endpoints on the RPC port instead of their own listener.
 	OnePort bool
-	// AnyPort names the applications that take a free port if their own is taken, as by a second
-	// node for development.
-	AnyPort []string
-	// Version is the version in web3_clientVersion and in the metric ledgerd_build_info.
+	// Version is the version of the program, for its status and the metric ledgerd_build_info.
 	Version string
 	// Rejoin is the error of the previous Run, if it was a Rejoin. The node then continues from its
 	// snapshot. nil: the node continues with its data.
@@ -92,58 +64,92 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-func (o *Options) ensureDefaults() {
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.Fatal == nil {
-		o.Fatal = func(err error) { panic(err) }
-	}
-	if o.Version == "" {
-		o.Version = "dev"
-	}
-}
-
 // Node is an open node. Open returns it. Run serves it, and closes it at the end.
 type Node struct {
-	opts       Options
-	registry   *prometheus.Registry
-	at         places
-	peers      *peers // nil if the genesis has no members
-	log        *virtual.Log
-	host       *view.Host // plays the log for the applications
-	apps       applications
-	forks      *fork.Store // nil, except for a development chain
-	ledger     *ledger.Ledger
-	opened     atomic.Pointer[ledger.Ledger] // ledger; the engine reads it and may run before the ledger is open
-	rpc        *jsonrpc.Server
-	chainRPC   *rpc.Service
-	contracts  *registry.Registry
-	transcript *transcript.Transcript // nil: none
-	failed     chan error             // has the error that ends Run
+	opts     Options
+	catalog  specs.Catalog
+	registry *prometheus.Registry
+	at       places
+	peers    *peers // nil if the genesis has no members
+	log      *virtual.Log
+	host     *view.Host // plays the log for the applications
+	apps     applications
+	failed   chan error // has the error that ends Run
 
 	checkpoint consensus.Checkpoint // the log must contain it; zero: none
 	chain      []consensus.Segment  // a node without data must follow it; nil: any chain
 
 	rejoinFailed bool // the last snapshot could not replace the data
 	stopped      bool // the node only reads its log (openStopped)
-	verifying    bool // the ledger is not played (Verify)
+	verifying    bool // the applications are not played (Verify)
 
 	snapshots *snapshot.Manager // nil if there is no home
 	clock     *consensus.Clock
 
 	ports   map[string]*listen.Port // the open ports for clients, by section
+	rpc     *jsonrpc.Server
+	logAPI  *logapi.Service
+	runners map[string]Runner // the open services, by name
 	closers []func() error
 }
 
-// Open opens the home, the log, the ledger and the listeners. The node serves clients only after
-// Run.
+// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin or a view.Rollback.
+// It calls opened once before the node serves, and started once when the node has caught up. Both may
+// be nil. Errors: as of Open and Run.
+func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)) error {
+	for {
+		n, err := Open(ctx, opts)
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		n.logOpen()
+		if opened != nil {
+			opened()
+			opened = nil
+		}
+		err = n.Run(ctx, func() {
+			if started != nil {
+				started(n)
+				started = nil
+			}
+		})
+		if err == nil {
+			n.opts.Logger.Info("stopped")
+		}
+		opts.Rejoin = nil
+		if _, back := errors.AsType[*view.Rollback](err); !back && !errors.As(err, &opts.Rejoin) {
+			return err
+		}
+		if ctx.Err() != nil {
+			return nil // the next start continues from here
+		}
+	}
+}
+
+func (n *Node) logOpen() {
+	attributes := []any{"version", n.opts.Version, "engine", lastSpec(n.log).Engine, "lsn", uint64(n.applied()), "home", string(n.opts.Home)}
+	if head := n.Head(); head != nil {
+		attributes = append(attributes, "block", head.Block, "hash", head.Hash)
+	}
+	n.opts.Logger.Info("node open", attributes...)
+	if url := n.URL("metrics"); url != "" {
+		n.opts.Logger.Info("metrics", "url", url+"/metrics")
+	}
+}
+
+// Open opens the home, the log, the applications, the ports and the services. The node serves
+// clients only after Run.
 //
 // Errors: home.ErrInUse, home.ErrNotHome, consensus.ErrNotMember, consensus.ErrWrongNetwork (the
-// data belong to another genesis), consensus.ErrCheckpoint, consensus.ErrCorrupt,
-// consensus.ErrLocked, ledger.ErrDivergence, ErrListen, specs.ErrUnknownEngine.
+// data belong to another genesis), consensus.ErrVersion, consensus.ErrCheckpoint,
+// consensus.ErrCorrupt, consensus.ErrLocked, listen.ErrListen, specs.ErrUnknown, and those of an
+// essential application.
 func Open(ctx context.Context, opts Options) (*Node, error) {
-	opts.ensureDefaults()
+	if err := opts.Program.Validate(); err != nil {
+		return nil, err
+	}
 	n := newNode(opts)
 	openStorage := func(ctx context.Context) error {
 		engines, err := n.engines()
@@ -152,7 +158,7 @@ func Open(ctx context.Context, opts Options) (*Node, error) {
 		}
 		return n.openStorage(ctx, engines)
 	}
-	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openServer, n.openPorts} {
+	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openPorts, n.openServer, n.openServices} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
@@ -161,7 +167,13 @@ func Open(ctx context.Context, opts Options) (*Node, error) {
 }
 
 func newNode(opts Options) *Node {
-	return &Node{opts: opts, registry: newRegistry(opts), failed: make(chan error, 1), clock: consensus.NewClock(nil, opts.Logger)}
+	opts.Logger, opts.Version = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler)), cmp.Or(opts.Version, "dev")
+	if opts.Fatal == nil {
+		opts.Fatal = func(err error) { panic(err) }
+	}
+	return &Node{
+		opts: opts, catalog: opts.Program.Catalog(), registry: newRegistry(opts), failed: make(chan error, 1), clock: consensus.NewClock(nil, opts.Logger),
+	}
 }
 
 // fail makes Run return err.
@@ -174,13 +186,12 @@ func (n *Node) fail(err error) {
 
 // places has the locations of the node's data.
 type places struct {
-	fs                vfs.FS
-	log, ledger, apps string
-	forks             string // data of other chains
+	fs        vfs.FS
+	log, apps string
 }
 
 // place locks the home, or makes a temporary folder.
-func (n *Node) place(context.Context) (err error) {
+func (n *Node) place(context.Context) error {
 	if h := n.opts.Home; h != "" {
 		lock, err := h.Open()
 		if err != nil {
@@ -190,25 +201,20 @@ func (n *Node) place(context.Context) (err error) {
 		if err := snapshot.CleanUp(h.DataDir()); err != nil {
 			return err
 		}
-		n.at, err = placeAt(h)
-		return err
+		n.at = placeAt(h)
+		return h.MakeDataDir()
 	}
 	dir, err := os.MkdirTemp("", "ledgerd-dev-")
 	if err != nil {
 		return fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
 	}
 	n.onClose(func() error { return os.RemoveAll(dir) })
-	n.at = places{vfs.NewMem(), "log", filepath.Join(dir, "ledger"), filepath.Join(dir, "apps"), filepath.Join(dir, "forks")}
+	n.at = places{vfs.NewMem(), "log", filepath.Join(dir, "apps")}
 	return nil
 }
 
-// placeAt returns the places in a home that this process has locked.
-func placeAt(h home.Home) (places, error) {
-	if err := h.MakeDataDir(); err != nil {
-		return places{}, err
-	}
-	return places{vfs.Default, h.LogDir(), h.StateDir(), h.AppsDir(), h.ForksDir()}, nil
-}
+// placeAt returns the places in a home.
+func placeAt(h home.Home) places { return places{vfs.Default, h.LogDir(), h.AppsDir()} }
 
 // guard recovers from a panic of pebble or go-ethereum after a failed write or sync, and returns it
 // as consensus.ErrFailed. A panic in another goroutine ends the process with the runtime's exit
@@ -231,31 +237,25 @@ func storageFailed(err error) bool {
 	return errors.Is(err, consensus.ErrFailed) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// openStorage opens the log with these engines, then the ledger and the other applications.
+// openStorage opens the log with these engines, then the applications.
 func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Engine) (err error) {
 	defer guard(&err)
 	g, logger := n.opts.Genesis, n.opts.Logger
-	if err := specs.Validate(g.Spec()); err != nil {
-		return fmt.Errorf("genesis: %w", err)
-	}
-	id, err := g.NetworkID()
-	if err != nil {
-		return err
-	}
 	opts := virtual.Options{
 		FS:           n.at.fs,
 		Dir:          n.at.log,
-		NetworkID:    id,
+		NetworkID:    g.ID,
 		Genesis:      g.Spec(),
-		Window:       int(g.Network.DedupWindow),
+		Window:       int(g.DedupWindow),
 		Engines:      engines,
 		Checkpoint:   n.checkpoint,
+		Version:      n.opts.Version,
 		Chain:        n.chain,
 		Application:  n.application(),
 		Logger:       logger.With("part", "log"),
 		Registerer:   n.registry,
 		MaxWrite:     n.opts.Config.Log.MaxWrite,
-		Reserve:      int64(n.opts.Config.Log.Reserve),
+		Reserve:      n.opts.Config.Log.Reserve,
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",
@@ -271,19 +271,6 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
 	n.serveLog()
-	if g.Ledger.Imported {
-		logger.Warn("this chain was imported: the node serves it but includes no transactions")
-	}
-	if g.Ledger.Cheats {
-		n.forks = fork.NewStore(n.at.forks, n.opts.ForkURL, logger.With("part", "fork"))
-		n.onClose(n.forks.Close)
-	}
-	n.ledger, err = ledger.Open(n.at.ledger, g, n.ledgerOptions())
-	if err != nil {
-		return fmt.Errorf("open the ledger: %w", err)
-	}
-	n.opened.Store(n.ledger)
-	n.onClose(n.ledger.Close)
 	n.host, err = view.NewHost(n.log, view.Options{Logger: logger.With("part", "host"), Registerer: n.registry})
 	if err != nil {
 		return err
@@ -291,152 +278,17 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	n.apps.running, n.apps.failed = make(map[string]running), make(map[string]failure)
 	n.onClose(n.closeApps)
 	n.matchChain()
-	return nil
-}
-
-// ledgerOptions returns the ledger's options from the configuration.
-func (n *Node) ledgerOptions() ledger.Options {
-	c, logger := n.opts.Config, n.opts.Logger
-	return ledger.Options{
-		CacheMiB:      int(c.Ledger.Cache >> 20),
-		StateHistory:  c.Ledger.StateHistory,
-		ArchiveProofs: c.Ledger.ArchiveProofs,
-		Catalog:       c.Ledger.Catalog,
-		Pool: txpool.Options{
-			MaxTransactions:   c.Pool.MaxTransactions,
-			MaxBytes:          int(c.Pool.MaxBytes),
-			MaxPerSender:      c.Pool.MaxPerSender,
-			MaxBytesPerSender: int(c.Pool.MaxBytesPerSender),
-			QueueTTL:          c.Pool.QueueTTL,
-			PriceBump:         c.Pool.PriceBump,
-			MinTip:            new(big.Int).SetUint64(c.Pool.MinTip),
-			Logger:            logger.With("part", "pool"),
-			Registerer:        n.registry,
-		},
-		Batcher: txpool.BatcherOptions{
-			MaxTransactions: c.Batcher.MaxTransactions,
-			MaxBytes:        int(c.Batcher.MaxBytes),
-			MaxInFlight:     c.Batcher.MaxInFlight,
-		},
-		Fatal:      n.opts.Fatal,
-		Forks:      n.forks,
-		Turn:       n.heartbeatTurn,
-		Logger:     logger.With("part", "ledger"),
-		Registerer: n.registry,
-	}
-}
-
-// heartbeatTurn implements ledger.Options.Turn. The members of the last segment take turns in the
-// order of its spec, one for each block. Observers and stopped nodes append no heartbeats.
-func (n *Node) heartbeatTurn(block uint64) (others int, ok bool) {
-	if n.stopped {
-		return 0, false
-	}
-	segments := n.log.Segments()
-	members := segments[len(segments)-1].Spec.Members
-	if n.peers == nil || len(members) == 0 {
-		return 0, true // this node orders alone
-	}
-	self := slices.IndexFunc(members, func(m consensus.Member) bool { return m.NodeKey.Equal(n.peers.publicKey()) })
-	if self < 0 {
-		return 0, false
-	}
-	return (self + len(members) - int(block%uint64(len(members)))) % len(members), true
-}
-
-// openServer makes the RPC server. Run starts it.
-func (n *Node) openServer(context.Context) (err error) {
-	c := n.opts.Config.RPC
-	secret, err := n.jwtSecret()
-	if err != nil {
+	select {
+	case err := <-n.failed: // an essential application cannot be opened
 		return err
-	}
-	logger := n.opts.Logger.With("part", "rpc")
-	n.rpc, err = jsonrpc.New(jsonrpc.Options{
-		Namespaces: c.Namespaces, SessionTime: c.Session, JWTSecret: secret, Ready: n.ready, Logger: logger, Registerer: n.registry,
-		MaxConnections: c.MaxConnections, MaxSubscriptions: c.MaxSubscriptions, MaxClientSubscriptions: c.MaxClientSubscriptions,
-		MaxBodyBytes: int(c.MaxBody), MaxResponseBytes: int(c.MaxResponse), MaxBatchItems: c.MaxBatchCalls, MaxBatchBytes: int(c.MaxBatchResponse),
-		MaxHeavy: c.MaxHeavy, MaxHeavyQueue: c.MaxHeavyQueue, MaxClientHeavy: c.MaxClientHeavy,
-	})
-	if err != nil {
-		return err
-	}
-	opts := rpc.Options{
-		Version: n.opts.Version, KeyStore: n.opts.Keys, Feed: n.feedOptions(), Logger: logger, Registerer: n.registry,
-		AllowUnprotected: c.AllowUnprotected, JSTracers: c.JSTracers, MaxFilters: c.MaxFilters, MaxClientFilters: c.MaxClientFilters,
-		CallTimeout: c.CallTimeout, CallGas: c.CallGas, LogTimeout: c.LogTimeout, MaxLogBlocks: c.LogRange, MaxLogs: c.LogResults,
-		TraceTimeout: c.TraceTimeout, MaxTraceBytes: int(c.TraceMemory), MaxTraces: c.TraceResults,
-	}
-	if n.opts.Keys != nil && n.ledger.HasCheats() {
-		opts.Cheats = n.ledger
-	}
-	if n.opts.OnePort {
-		n.rpc.Handle("/metrics", n.metricsHandler())
-	}
-	if c.Explorer {
-		files, err := web.Explorer()
-		if err != nil {
-			return err
-		}
-		n.rpc.Handle("/", files)
-	}
-	if n.peers != nil {
-		opts.Network = n.peers
-	}
-	var logOpts logapi.Options
-	if n.snapshots != nil {
-		logOpts.Snapshots = madeSnapshots{n.snapshots}
-	}
-	if n.contracts, err = n.openRegistry(); err != nil {
-		return err
-	}
-	opts.Registry = n.contracts
-	log := sharedLog{n.log, n.openReconfigurations(), n.peers, n.host, &progress{name: n.opts.Config.Node.Name}}
-	if n.opts.Transcript != nil {
-		n.transcript = transcript.New(n.opts.Transcript)
-		opts.Reverted = n.transcript.Reverted
-	}
-	if n.chainRPC, err = rpc.New(n.rpc, n.ledger, spacedPool{n.ledger.Pool(), n.log}, log, opts); err != nil {
-		return err
-	}
-	logapi.Register(n.rpc, log, logOpts).SetChain(n.chainRPC.Chain())
-	return nil
-}
-
-func (n *Node) feedOptions() feed.Options {
-	c := n.opts.Config.Feed
-	return feed.Options{
-		MaxClients: c.MaxClients, MaxFilters: c.MaxFilters, MaxCriteria: c.MaxCriteria, MaxRequestBytes: int(c.MaxRequest), Heartbeat: c.Heartbeat,
+	default:
+		return nil
 	}
 }
-
-// inHome returns the path of a file in the configuration. "" stays empty.
-func (n *Node) inHome(file string) string {
-	if file == "" || n.opts.Home == "" || filepath.IsAbs(file) {
-		return file
-	}
-	return filepath.Join(string(n.opts.Home), file)
-}
-
-// jwtSecret reads the secret of rpc.jwt_secret, if it is set.
-func (n *Node) jwtSecret() ([]byte, error) {
-	file := n.opts.Config.RPC.JWTSecret
-	if file == "" {
-		return nil, nil
-	}
-	secret, err := home.ReadJWTSecret(n.inHome(file))
-	if err != nil {
-		return nil, fmt.Errorf("rpc.jwt_secret: %w", err)
-	}
-	return secret, nil
-}
-
-// Ledger returns the ledger, for reading.
-func (n *Node) Ledger() *ledger.Ledger { return n.ledger }
 
 // Run serves clients until ctx ends or a part fails, and closes the node. It returns nil after a
-// clean stop, or the cause of the failure (invariant 3). After a Rejoin or a ledger.RollBack, the
-// caller must open the node again. If started is not nil, Run calls it once, when the ledger has
+// clean stop, or the cause of the failure (invariant 3). After a Rejoin or a view.Rollback, the
+// caller must open the node again. If started is not nil, Run calls it once, when the node has
 // applied the entries that the log had at the start.
 func (n *Node) Run(ctx context.Context, started func()) error {
 	stopped := make(chan error, 1)
@@ -462,53 +314,34 @@ func (n *Node) Run(ctx context.Context, started func()) error {
 	}
 }
 
-// serve runs the applications and the listeners. The applications have their own context, so that
-// they stop after the last request.
+// serve runs the applications, the ports and the services. The applications have their own context,
+// so that they stop after the last request.
 func (n *Node) serve(ctx context.Context, started func()) error {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	if n.forks != nil {
-		defer context.AfterFunc(ctx, n.forks.Interrupt)()
-	}
 	below, stopBelow := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopBelow()
 
 	var applications errgroup.Group
-	applications.Go(func() error { defer stop(); return n.host.Run(below) })
+	applications.Go(func() error { defer stop(); return n.play(below) })
 	applications.Go(func() error { defer stop(); return n.followChain(below) })
-	applications.Go(func() (err error) {
-		defer stop() // the node cannot serve clients without a ledger
-		defer guard(&err)
-		return n.rolledBack(n.ledger.Play(below, n.host, n.log))
-	})
 	applications.Go(func() error { return n.keepSnapshots(below) })
 	applications.Go(func() error { return n.restoreApps(below) })
 	applications.Go(func() error { return n.watchBehind(below) })
 	err := n.serveRequests(ctx, started)
 	if n.opts.Finish != nil && err == nil {
-		err = n.opts.Finish(below, n.ledger)
+		err = n.opts.Finish(below, n)
 	}
 	stopBelow()
 	return errors.Join(applications.Wait(), err)
 }
 
-// serveRequests runs the listeners for clients.
+// serveRequests runs the ports and the services.
 func (n *Node) serveRequests(ctx context.Context, started func()) error {
 	g, ctx := errgroup.WithContext(ctx)
-	if n.transcript != nil {
-		n.transcript.Client = n.rpc.Client()
-		defer n.transcript.Client.Close()
-		heads := newHeads(n.ledger)
-		defer heads.stop()
-		n.transcript.Head = func() (uint64, <-chan struct{}) {
-			changed := heads.changed()
-			return n.ledger.CurrentHeader().Number.Uint64(), changed
-		}
-		g.Go(func() error { return n.transcript.Run(ctx) })
-	}
-	g.Go(func() error { return n.chainRPC.Run(ctx) })
-	for name, port := range n.ports {
-		g.Go(func() error { return n.servePort(ctx, name, port) })
+	n.servePorts(ctx, g)
+	for _, r := range n.runners {
+		g.Go(func() error { return r.Run(ctx) })
 	}
 	g.Go(func() error {
 		select {
@@ -519,21 +352,17 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 		}
 	})
 	g.Go(func() error {
-		if err := n.catchUp(ctx); err != nil {
-			if ctx.Err() != nil {
-				return nil // the node was stopped before it had caught up
-			}
-			return err
+		err := n.catchUp(ctx)
+		if err != nil && ctx.Err() != nil {
+			return nil // the node was stopped before it had caught up
 		}
-		if n.opts.Prepare != nil {
-			if err := n.opts.Prepare(ctx, n.ledger); err != nil {
-				return err
-			}
+		if err == nil && n.opts.Prepare != nil {
+			err = n.opts.Prepare(ctx, n)
 		}
-		if started != nil {
+		if err == nil && started != nil {
 			started()
 		}
-		return nil
+		return err
 	})
 	return g.Wait()
 }
@@ -542,17 +371,17 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 // log. After it, the node serves the entries that it has, and /readyz reports the missing quorum.
 const leaderWait = 5 * time.Second
 
-// catchUp waits until the ledger has applied all entries up to the current tail. If a quorum
+// catchUp waits until the applications of apps.pace have applied all entries up to the current tail. If a quorum
 // answers, these are all entries that were acknowledged before the call.
 func (n *Node) catchUp(ctx context.Context) error {
 	begin := time.Now()
-	from := n.ledger.Applied()
+	from := n.executed()
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	tail, err := n.log.Tail(asking, consensus.Consistent)
 	cancel()
-	attached := n.ledger.Attached
+	checked := n.checked
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		attached = func() bool { return true } // without a quorum, the ledger may never be compared with the log
+		checked = func() bool { return true } // without a quorum, an application may never be compared with the log
 		n.opts.Logger.Warn("no quorum; serving the entries that this node has", "engine", n.log.Status().Loglet.State)
 		tail, err = n.log.Tail(ctx, consensus.Fast)
 	}
@@ -561,15 +390,17 @@ func (n *Node) catchUp(ctx context.Context) error {
 	}
 	ticker := time.NewTicker(2 * time.Millisecond)
 	defer ticker.Stop()
-	for !attached() || n.ledger.Applied()+1 < tail {
+	for !checked() || n.executed()+1 < tail {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-ticker.C:
 		}
 	}
-	if err := n.ledger.Drain(ctx); err != nil { // applied is not yet published
-		return fmt.Errorf("catch up: %w", err)
+	if chain, _, ok := essential[view.Blockchain](n); ok {
+		if err := chain.Drain(ctx); err != nil { // applied is not yet published
+			return fmt.Errorf("catch up: %w", err)
+		}
 	}
 	if tail > from+1 {
 		n.opts.Logger.Info("caught up with the log", "from", from+1, "tail", tail, "took", time.Since(begin).Round(time.Millisecond))
@@ -577,8 +408,8 @@ func (n *Node) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// readyLag is the number of entries that the ledger of a ready node may be behind the log. The
-// ledger of a busy node is always a few entries behind.
+// readyLag is the number of entries that a ready node may be behind the log. A
+// busy node is always a few entries behind.
 const readyLag = 64
 
 // ready returns the reason why this node should get no requests, or nil.
@@ -587,7 +418,7 @@ func (n *Node) ready(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("the log does not answer: %w", err)
 	}
-	if applied := n.ledger.Applied(); applied+1+readyLag < tail {
+	if applied := n.executed(); applied+1+readyLag < tail {
 		return fmt.Errorf("applied lsn %d, the log ends before lsn %d", applied, tail)
 	}
 	if err := errors.Join(n.stoppedApp(), n.log.Space()); err != nil {
@@ -624,21 +455,6 @@ func ordering(log interface {
 		return fmt.Errorf("the log does not order: its engine is %s", s.Loglet.State)
 	}
 	return nil
-}
-
-// A spacedPool refuses transactions while the disk is almost full, because the log would not accept
-// them.
-type spacedPool struct {
-	*txpool.Pool
-	log *virtual.Log
-}
-
-// Add implements rpc.Pool.
-func (p spacedPool) Add(tx *types.Transaction) error {
-	if err := p.log.Space(); err != nil {
-		return err
-	}
-	return p.Pool.Add(tx)
 }
 
 // onClose adds a function that Close calls, in reverse order.
@@ -685,9 +501,9 @@ func (n *Node) gatherers() prometheus.Gatherers {
 	all := prometheus.Gatherers{n.registry}
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
-	for _, kind := range specs.Apps(n.opts.Config) {
-		if _, runs := n.apps.running[kind.Name]; runs && kind.Metrics != nil {
-			all = append(all, kind.Metrics)
+	for _, r := range n.apps.running {
+		if r.kind.Metrics != nil {
+			all = append(all, r.kind.Metrics)
 		}
 	}
 	return all

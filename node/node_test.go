@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -15,25 +14,48 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"ledgerd/apps/counter"
+	"ledgerd/apps/kv/etcd"
 	"ledgerd/consensus"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/raft"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
-	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
+	"ledgerd/rpc/listen"
 )
+
+var testProgram = Program{
+	Engines: []consensus.EngineKind{local.Kind(), raft.Kind()},
+	Apps:    []view.AppKind{counter.Kind(), etcd.Kind(), ledger.Kind()},
+}
+
+// fileOf completes a genesis as `init` does, but allows a small window.
+func fileOf(t *testing.T, g *genesis.Genesis) *network.Genesis {
+	t.Helper()
+	require.NoError(t, testProgram.Catalog().Complete(&g.Network))
+	file, err := g.File()
+	require.NoError(t, err)
+	return file
+}
+
+func ledgerOf(n *Node) *ledger.Ledger {
+	app, _ := n.App(ledger.App)
+	return ledger.Of(app)
+}
 
 // options are those of a node on free ports, at h or, if that is empty, nowhere.
 func options(t *testing.T, h home.Home) Options {
 	t.Helper()
-	c := config.Default()
+	c, g := testProgram.Config(), fileOf(t, genesis.Dev(1337, nil))
 	c.RPC.Listen, c.Metrics.Listen = "127.0.0.1:0", "127.0.0.1:0"
-	g := genesis.Dev(1337, nil)
 	if h != "" && !h.Exists() {
-		text, err := g.JSON()
-		require.NoError(t, err)
-		require.NoError(t, h.Create(c.TOML(), text, nil))
+		require.NoError(t, h.Create(c.TOML(), g.Text, nil))
 	}
-	return Options{Config: c, Genesis: g, Home: h}
+	return Options{Program: testProgram, Config: c, Genesis: g, Home: h}
 }
 
 // run runs a node until the test calls stop, which returns what Run returned.
@@ -68,7 +90,7 @@ func TestNothingIsLeft(t *testing.T) {
 	n, err := Open(t.Context(), options(t, ""))
 	require.NoError(t, err)
 	stop := run(t, n)
-	resp, err := http.Get(n.Metrics() + "/readyz")
+	resp, err := http.Get(n.URL("metrics") + "/readyz")
 	require.NoError(t, err)
 	resp.Body.Close()
 	require.Equal(t, http.StatusOK, resp.StatusCode)
@@ -78,7 +100,7 @@ func TestNothingIsLeft(t *testing.T) {
 	left, err := os.ReadDir(os.Getenv("TMPDIR"))
 	require.NoError(t, err)
 	require.Empty(t, left)
-	for _, a := range []net.Addr{n.Addr(), n.ports["metrics"].Addr()} {
+	for _, a := range []net.Addr{n.ports["rpc"].Addr(), n.ports["metrics"].Addr()} {
 		l, err := net.Listen("tcp", a.String())
 		require.NoError(t, err, "the port is free again")
 		l.Close()
@@ -95,13 +117,13 @@ func TestFailedOpenClosesAll(t *testing.T) {
 	opts := options(t, home.Home(filepath.Join(t.TempDir(), "node")))
 	opts.Config.Metrics.Listen = taken.Addr().String()
 	_, err = Open(t.Context(), opts)
-	require.ErrorIs(t, err, ErrListen)
+	require.ErrorIs(t, err, listen.ErrListen)
 	require.ErrorContains(t, err, "metrics.listen")
 
 	opts.Config.Metrics.Listen = ""
 	n, err := Open(t.Context(), opts)
 	require.NoError(t, err)
-	require.Empty(t, n.Metrics())
+	require.Empty(t, n.URL("metrics"))
 	_, err = Open(t.Context(), opts)
 	require.ErrorIs(t, err, home.ErrInUse)
 	require.NoError(t, n.Close())
@@ -123,7 +145,7 @@ func TestPartFails(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("still serving")
 	}
-	_, err = net.DialTimeout("tcp", n.Addr().String(), time.Second)
+	_, err = net.DialTimeout("tcp", n.ports["rpc"].Addr().String(), time.Second)
 	require.Error(t, err, "still listening")
 }
 
@@ -142,9 +164,9 @@ func TestStopTimeout(t *testing.T) {
 
 func TestUnknownEngine(t *testing.T) {
 	opts := options(t, "")
-	opts.Genesis.Network.Engine = "paxos"
+	opts.Genesis.Engine = "paxos"
 	_, err := Open(t.Context(), opts)
-	require.ErrorIs(t, err, specs.ErrUnknownEngine)
+	require.ErrorIs(t, err, specs.ErrUnknown)
 	require.ErrorContains(t, err, "local")
 }
 
@@ -154,37 +176,9 @@ func TestOtherNetwork(t *testing.T) {
 	n, err := Open(t.Context(), opts)
 	require.NoError(t, err)
 	require.NoError(t, n.Close())
-	opts.Genesis = genesis.Dev(7, nil)
+	opts.Genesis = fileOf(t, genesis.Dev(7, nil))
 	_, err = Open(t.Context(), opts)
 	require.ErrorIs(t, err, consensus.ErrWrongNetwork)
-}
-
-// TestEveryNamespaceIsServed: the server knows every namespace that the configuration allows.
-func TestEveryNamespaceIsServed(t *testing.T) {
-	opts := options(t, "")
-	opts.Config.RPC.Namespaces = config.Namespaces
-	n, err := Open(t.Context(), opts)
-	require.NoError(t, err)
-	defer n.Close()
-	client := n.rpc.Client()
-	defer client.Close()
-	for _, ns := range config.Namespaces {
-		method := map[string]string{
-			"eth": "eth_chainId", "net": "net_version", "web3": "web3_clientVersion", "txpool": "txpool_status", "log": "log_segments",
-			"ledger": "ledger_transactionStatus", "debug": "debug_getBadBlocks", "trace": "trace_block", "ots": "ots_getApiLevel",
-			"erigon": "erigon_getHeaderByNumber", "admin": "admin_nodeInfo",
-		}[ns]
-		require.NotEmpty(t, method, ns)
-		var args []any
-		switch ns {
-		case "ledger":
-			args = append(args, fmt.Sprintf("0x%064x", 1))
-		case "trace", "erigon":
-			args = append(args, "latest")
-		}
-		var answer any
-		require.NoError(t, client.Call(t.Context(), &answer, method, args...), method)
-	}
 }
 
 func TestGuard(t *testing.T) {

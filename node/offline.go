@@ -3,31 +3,54 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"path/filepath"
+
+	"ledgerd/consensus/view"
 
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
-	"ledgerd/node/specs"
 )
 
 // openStopped opens the log and the applications of a stopped node. It starts no engine and calls
 // no other node. The caller must close the node, also after an error.
 func openStopped(ctx context.Context, opts Options) (*Node, error) {
-	opts.ensureDefaults()
 	n := newNode(opts)
 	n.stopped = true
 	engines := make(map[string]consensus.Engine)
-	for _, name := range specs.Engines() {
+	for _, name := range n.catalog.EngineNames() {
 		engines[name] = consensus.EngineFunc(openOffline)
-	}
-	if opts.Genesis.Ledger.Imported {
-		return n, fmt.Errorf("%s: %w", opts.Home, errImported)
 	}
 	if err := n.place(ctx); err != nil {
 		return n, err
 	}
 	return n, n.openStorage(ctx, engines)
+}
+
+// WithApp calls use with the state of an essential application of a stopped node. It does not open
+// the log. Errors: as of Open, and those of use.
+func WithApp(ctx context.Context, opts Options, name string, use func(view.App) error) (err error) {
+	defer guard(&err)
+	n := newNode(opts)
+	n.stopped = true
+	defer func() { err = errors.Join(err, n.Close()) }()
+	if !opts.Genesis.Spec().Plays(name) {
+		return fmt.Errorf("%w: the genesis does not have application %s", consensus.ErrInvalid, name)
+	}
+	if _, err := n.catalog.Plays(opts.Genesis.Spec(), name); err != nil {
+		return err
+	}
+	if err := n.place(ctx); err != nil {
+		return err
+	}
+	app, err := n.openAside(name, filepath.Join(n.at.apps, appFolder(name, 1, 0)))
+	if err != nil {
+		return err
+	}
+	n.onClose(app.Close)
+	return use(app)
 }
 
 // playStopped plays the log of a stopped node to its end, and then calls do. After a crash, the
@@ -36,12 +59,7 @@ func (n *Node) playStopped(ctx context.Context, do func(context.Context) error) 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	var g errgroup.Group
-	g.Go(func() error { defer stop(); return n.host.Run(ctx) })
-	g.Go(func() (err error) {
-		defer stop()
-		defer guard(&err)
-		return n.ledger.Play(ctx, n.host, n.log)
-	})
+	g.Go(func() error { defer stop(); return n.play(ctx) })
 	err := n.catchUp(ctx)
 	if err == nil {
 		err = do(ctx)

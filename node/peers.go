@@ -15,11 +15,13 @@ import (
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
+	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
 )
 
 // peers has the other nodes of the network, and the listener for them.
 type peers struct {
+	catalog   specs.Catalog
 	key       ed25519.PrivateKey  // of this node
 	observers []ed25519.PublicKey // keys of non-members that may read and append
 	bootstrap []consensus.Member
@@ -44,11 +46,8 @@ func (n *Node) openPeersAt(address string) error {
 	if err != nil {
 		return err
 	}
-	id, err := n.opts.Genesis.NetworkID()
-	if err != nil {
-		return err
-	}
-	p := &peers{key: key, directory: peer.NewDirectory(), observers: n.opts.Config.Peer.ObserverKeys()}
+	id := n.opts.Genesis.ID
+	p := &peers{key: key, catalog: n.catalog, directory: peer.NewDirectory(), observers: n.opts.Config.Peer.ObserverKeys()}
 	for _, b := range n.opts.Config.Peer.BootstrapPeers() {
 		p.bootstrap = append(p.bootstrap, consensus.Member{NodeKey: b.Key, PeerAddress: b.Address})
 	}
@@ -59,11 +58,11 @@ func (n *Node) openPeersAt(address string) error {
 	self, _ := first.Member(p.publicKey())
 	address = cmp.Or(address, n.opts.Config.Peer.Listen, self.PeerAddress, anyLoopback)
 	p.node, err = peer.Listen(peer.Options{
-		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: verifyEnd,
+		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: p.verifyEnd,
 		Logger: n.opts.Logger.With("part", "peer"), Registerer: n.registry,
 	})
 	if err != nil {
-		return fmt.Errorf("%w on %s (peer.listen): %w", ErrListen, address, err)
+		return fmt.Errorf("%w on %s (peer.listen): %w", listen.ErrListen, address, err)
 	}
 	n.peers = p
 	n.onClose(p.node.Close)
@@ -90,12 +89,12 @@ func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.
 	if err != nil {
 		return nil, err
 	}
-	return proof, verify(seg, lsn, digest, proof)
+	return proof, p.verify(seg, lsn, digest, proof)
 }
 
 // verify returns what is wrong with a proof, if the segment's engine has proofs.
-func verify(seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest, proof []byte) error {
-	kind, err := specs.Kind(seg.Spec.Engine)
+func (p *peers) verify(seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest, proof []byte) error {
+	kind, err := p.catalog.Engine(seg.Spec.Engine)
 	if err != nil || kind.Verify == nil {
 		return err
 	}
@@ -105,11 +104,11 @@ func verify(seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest, p
 // verifyEnd verifies the end of a segment from another node. The administrators must have signed
 // it. If the segment's engine has proofs, a proof must also show that a quorum of the members has
 // ordered the Seal. A recovery has only the signatures.
-func verifyEnd(seg consensus.Segment, end consensus.SegmentEnd) error {
+func (p *peers) verifyEnd(seg consensus.Segment, end consensus.SegmentEnd) error {
 	if err := end.Verify(seg); err != nil || end.Recovery != nil {
 		return err
 	}
-	return verify(seg, end.Seal.LSN, end.Seal.Digest, end.Proof)
+	return p.verify(seg, end.Seal.LSN, end.Seal.Digest, end.Proof)
 }
 
 // known returns the nodes that this node may ask: the members of all segments, newest first, and
@@ -159,6 +158,7 @@ func takeInAgain(_ consensus.Segment, m consensus.Member) string {
 type sharedLog struct {
 	*virtual.Log
 	*reconfigurations
+	catalog  specs.Catalog
 	peers    *peers
 	host     *view.Host
 	progress *progress
@@ -174,7 +174,7 @@ func (l sharedLog) Applications() (all []logapi.AppStatus) {
 
 // Describe implements logapi.SharedLog.
 func (l sharedLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {
-	kind, err := specs.App(app)
+	kind, err := l.catalog.App(app)
 	if err != nil {
 		return []string{err.Error()}, 0
 	}

@@ -8,59 +8,84 @@ import (
 	"slices"
 	"time"
 
-	"ledgerd/apps/kv"
-	"ledgerd/apps/zookeeper"
+	"golang.org/x/sync/errgroup"
+
 	"ledgerd/consensus/view"
-	"ledgerd/node/specs"
+	"ledgerd/node/config"
 	"ledgerd/rpc/listen"
 )
 
 // This file has the ports for clients. Applications that speak HTTP share the port "apps". Others
 // have a port each, which stays open while the application is added, rebuilt or removed.
 
-// openPorts is the last step of Open, so that the node can answer the first connection.
+// openPorts opens all ports that have an address.
 func (n *Node) openPorts(ctx context.Context) error {
-	for _, name := range n.opts.Config.Apps.Serve {
-		if _, err := specs.App(name); err != nil {
-			return fmt.Errorf("apps.serve: %w", err)
+	c := n.opts.Config
+	for _, name := range c.Apps.Serve {
+		if _, err := n.catalog.App(name); err != nil {
+			return &config.Error{Key: "apps.serve", Reason: err.Error()}
 		}
 	}
 	front := listen.New(n.opts.Logger.With("part", "ports"), n.registry)
 	n.ports = make(map[string]*listen.Port)
-	for _, p := range n.opts.Config.Ports() {
-		if p.Listen == "" || p.Name == "metrics" && n.opts.OnePort {
+	for _, name := range c.Ports() {
+		p := c.Port(name)
+		if p.Listen == "" || name == "metrics" && n.opts.OnePort {
 			continue
 		}
-		opts, web := *p.Options, listen.HTTPOptions{}
-		if p.HTTP != nil {
-			web = *p.HTTP
-		}
-		opts.Cert, opts.Key, opts.ClientCA = n.inHome(opts.Cert), n.inHome(opts.Key), n.inHome(opts.ClientCA)
-		opts.AnyPort = slices.Contains(n.opts.AnyPort, p.Name)
-		port, err := front.Open(ctx, p.Name, opts, web)
+		port, err := front.Open(ctx, name, p.Options, p.HTTPOptions)
 		if err != nil {
 			return err
 		}
-		n.ports[p.Name] = port
+		n.ports[name] = port
 		n.onClose(port.Close)
+		if n.idlePort(name) {
+			n.opts.Logger.Warn(name + ".listen is set, but " + absent(name))
+		}
 	}
 	return nil
 }
 
-// servePort serves the clients of a port until ctx ends.
-func (n *Node) servePort(ctx context.Context, name string, port *listen.Port) error {
-	switch name {
-	case "rpc":
-		return n.rpc.Serve(ctx, port)
-	case "metrics":
-		return serveHTTP(ctx, port, n.operatorHandler())
-	case "apps":
-		return serveHTTP(ctx, port, n.appsHandler())
-	case "sql":
-		return n.serveSQL(ctx, port)
+// idlePort reports whether a port belongs to an application that the network does not have.
+func (n *Node) idlePort(port string) bool {
+	kind, _ := n.catalog.App(port)
+	return kind.Port != nil && !lastSpec(n.log).Plays(port)
+}
+
+func absent(app string) string {
+	return fmt.Sprintf("the network does not have the application %s; `ledgerd log reconfigure --apps +%[1]s` adds it", app)
+}
+
+// URL returns where clients reach the port of a section, such as "rpc", or "" if this node serves
+// nothing there. For a port on all interfaces, it has the loopback address.
+func (n *Node) URL(name string) string {
+	port := n.ports[name]
+	if port == nil || n.idlePort(name) {
+		return ""
 	}
-	n.serveClients(ctx, name, port)
-	return nil
+	address := *port.Addr().(*net.TCPAddr)
+	if address.IP.IsUnspecified() {
+		address.IP = net.IPv4(127, 0, 0, 1)
+	}
+	kind, declared := n.opts.Program.Ports()[name]
+	kind.HTTP = kind.HTTP || !declared
+	secure, _ := port.TLS()
+	return kind.Format(address.String(), secure)
+}
+
+// servePorts starts the servers of all ports that belong to no service.
+func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
+	g.Go(func() error { return n.rpc.Serve(ctx, n.ports["rpc"]) })
+	for name, handler := range map[string]http.Handler{"metrics": n.operatorHandler(), "apps": n.appsHandler()} {
+		if port := n.ports[name]; port != nil {
+			g.Go(func() error { return serveHTTP(ctx, port, handler) })
+		}
+	}
+	for _, kind := range n.catalog.Apps {
+		if port := n.ports[kind.Name]; port != nil && kind.Port != nil {
+			g.Go(func() error { n.serveClients(ctx, kind.Name, port); return nil })
+		}
+	}
 }
 
 func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) error {
@@ -77,20 +102,18 @@ func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) err
 // appsHandler serves the clients of the applications in apps.serve, each under its path.
 func (n *Node) appsHandler() http.Handler {
 	mux, serve := http.NewServeMux(), n.opts.Config.Apps.Serve
-	for _, kind := range n.appKinds() {
+	for _, kind := range n.catalog.Apps {
 		if kind.Path == "" || len(serve) > 0 && !slices.Contains(serve, kind.Name) {
 			continue
 		}
-		name := kind.Name
 		mux.HandleFunc(kind.Path, func(w http.ResponseWriter, r *http.Request) {
-			n.apps.mu.Lock()
-			a, runs := n.apps.running[name]
-			n.apps.mu.Unlock()
-			if !runs {
-				http.Error(w, fmt.Sprintf("the network does not have the application %s; `ledgerd log reconfigure --apps +%s` adds it", name, name), http.StatusNotFound)
-				return
+			if app, player := n.App(kind.Name); app != nil {
+				app.(view.Server).Handler(player).ServeHTTP(w, r)
+			} else if lastSpec(n.log).Plays(kind.Name) {
+				http.Error(w, "the application "+kind.Name+" does not run on this node", http.StatusServiceUnavailable)
+			} else {
+				http.Error(w, absent(kind.Name), http.StatusNotFound)
 			}
-			a.app.(view.Server).Handler(a.player).ServeHTTP(w, r)
 		})
 	}
 	return mux
@@ -105,15 +128,13 @@ func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port)
 		port.Refuse(ctx)
 	}
 	for ctx.Err() == nil {
-		n.apps.mu.Lock()
-		r, runs := n.apps.running[name]
-		n.apps.mu.Unlock()
-		app, ok := r.app.(view.Listener)
-		if !runs || !ok || r.player.Err() != nil {
+		running, player := n.App(name)
+		app, ok := running.(view.Listener)
+		if !ok || player.Err() != nil {
 			refuse(100 * time.Millisecond)
 			continue
 		}
-		if err := serveWhilePlayed(ctx, app, r.player, port); err != nil && ctx.Err() == nil {
+		if err := serveWhilePlayed(ctx, app, player, port); err != nil && ctx.Err() == nil {
 			n.opts.Logger.Error("cannot serve the clients of an application; trying again", "app", name, "err", err)
 			refuse(time.Second)
 		}
@@ -131,48 +152,4 @@ func serveWhilePlayed(ctx context.Context, app view.Listener, p *view.Player, po
 		}
 	}()
 	return app.Serve(ctx, port, p)
-}
-
-// Addr returns the address of the port for JSON-RPC.
-func (n *Node) Addr() net.Addr { return n.ports["rpc"].Addr() }
-
-// Metrics returns the URL of the operator's port, or "" if this node has none.
-func (n *Node) Metrics() string {
-	if port := n.ports["metrics"]; port != nil {
-		return port.URL()
-	}
-	return ""
-}
-
-// SQL returns the URL for clients of PostgreSQL, or "" if this node serves none.
-func (n *Node) SQL() string {
-	if port := n.ports["sql"]; port != nil {
-		return "postgres://" + port.Addr().String() + "/ledger"
-	}
-	return ""
-}
-
-// KV returns the URL of the key-value store for clients of etcd, or "" if this node serves none.
-func (n *Node) KV() string {
-	if port := n.appPort(kv.App); port != nil {
-		return port.URL()
-	}
-	return ""
-}
-
-// ZooKeeper returns the address for clients of ZooKeeper, or "" if this node serves none.
-func (n *Node) ZooKeeper() string {
-	if port := n.appPort(zookeeper.App); port != nil {
-		return port.Addr().String()
-	}
-	return ""
-}
-
-// appPort returns the port of an application, or nil if the network does not have the application
-// or this node does not serve it.
-func (n *Node) appPort(app string) *listen.Port {
-	if !lastSpec(n.log).Plays(app) {
-		return nil
-	}
-	return n.ports[app]
 }

@@ -246,7 +246,12 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 	asking.SetLimit(membersAsked)
 	for i := range members {
 		asking.Go(func() error {
-			members[i].Epoch = r.epochOf(ctx, members[i].Member, last.Epoch)
+			s, err := r.statusOf(ctx, members[i].Member, memberTimeout)
+			if err == nil && s.Epoch == 0 { // this node
+				s = r.log.Status()
+				s.Epoch = last.Epoch
+			}
+			members[i].Epoch, members[i].Version = s.Epoch, s.Version
 			return nil
 		})
 	}
@@ -285,18 +290,6 @@ func everMembers(segments []consensus.Segment) (all []logapi.MemberStatus) {
 		all[i].Banned = true
 	}
 	return all
-}
-
-// epochOf returns the last epoch that a member knows, or 0 if the member does not answer.
-func (r *reconfigurations) epochOf(ctx context.Context, m consensus.Member, here consensus.Epoch) consensus.Epoch {
-	s, err := r.statusOf(ctx, m, memberTimeout)
-	switch {
-	case err != nil:
-		return 0
-	case s.Epoch == 0: // this node
-		return here
-	}
-	return s.Epoch
 }
 
 // statusOf asks a member for its status. For this node, it returns the zero value. A member without

@@ -10,11 +10,9 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
-	"ledgerd/ledger"
 	"ledgerd/node/home"
 	"ledgerd/node/recovery"
 	"ledgerd/node/snapshot"
-	"ledgerd/node/specs"
 )
 
 // advise adds the command that helps a node with entries outside of the recovered log.
@@ -30,15 +28,9 @@ func (n *Node) openStore(ctx context.Context) (*consensus.Store, error) {
 	if err := n.place(ctx); err != nil {
 		return nil, err
 	}
-	g := n.opts.Genesis
-	id, err := g.NetworkID()
-	if err != nil {
-		return nil, err
-	}
-	store, err := consensus.OpenStore(ctx, consensus.StoreOptions{
-		FS: n.at.fs, Dir: n.at.log, NetworkID: id, Genesis: g.Spec(), Window: int(g.Network.DedupWindow), Logger: n.opts.Logger.With("part", "log"),
-		OnFatal: n.opts.Fatal,
-	})
+	opts := storeOptions(n.opts.Genesis, n.at)
+	opts.Logger, opts.OnFatal = n.opts.Logger.With("part", "log"), n.opts.Fatal
+	store, err := consensus.OpenStore(ctx, opts)
 	if err != nil {
 		return nil, fmt.Errorf("open the log: %w", err)
 	}
@@ -50,7 +42,6 @@ func (n *Node) openStore(ctx context.Context) (*consensus.Store, error) {
 // includes.
 func RecoveryStatus(ctx context.Context, opts Options, at []consensus.LSN) (s recovery.Status, err error) {
 	defer guard(&err)
-	opts.ensureDefaults()
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	key, err := home.ReadKey(opts.Home.NodeKey())
@@ -68,7 +59,7 @@ func RecoveryStatus(ctx context.Context, opts Options, at []consensus.LSN) (s re
 		return s, nil // a recovery has already set the end of this segment
 	}
 	chain := store.Segments()
-	tail, verdicts, err := unapplied(store, chain[len(chain)-1])
+	tail, verdicts, err := n.unapplied(store, chain[len(chain)-1])
 	if err == nil {
 		s.GoOn(verdicts, tail.Term, tail.Index)
 	}
@@ -77,8 +68,8 @@ func RecoveryStatus(ctx context.Context, opts Options, at []consensus.LSN) (s re
 
 // unapplied returns what a stopped member's engine has promised but not applied, with the
 // sequencer's verdicts on it.
-func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, verdicts []consensus.Verdict, err error) {
-	kind, err := specs.Kind(seg.Spec.Engine)
+func (n *Node) unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, verdicts []consensus.Verdict, err error) {
+	kind, err := n.catalog.Engine(seg.Spec.Engine)
 	if err != nil || kind.Unapplied == nil {
 		return tail, nil, err
 	}
@@ -97,11 +88,11 @@ func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 // salvageable returns the batch of unapplied raft entries with which a stopped member reaches the
 // base of a recovery. ok is false if these entries differ from the recovered log, or if the member
 // needs none.
-func salvageable(store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (b consensus.Batch, ok bool, err error) {
+func (n *Node) salvageable(store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (b consensus.Batch, ok bool, err error) {
 	if !plan.Pending || plan.Cuts() {
 		return b, false, nil
 	}
-	tail, verdicts, err := unapplied(store, plan.Dead)
+	tail, verdicts, err := n.unapplied(store, plan.Dead)
 	for i, v := range verdicts {
 		if v.Kind == consensus.Data && v.LSN+1 == r.Base {
 			same := v.Next == nil && v.Entry.Digest == r.Digest && v.Entry.UnixMilli == r.UnixMilli
@@ -142,12 +133,10 @@ type RecoverOptions struct {
 // errAlone means that no other node has answered whether the segment to recover has a successor.
 var errAlone = errors.New("no other node answers")
 
-// Recover applies a recovery to a stopped node. It can be repeated, also after a crash. If the
-// ledger has applied removed entries, it returns to its earlier state when the node starts
-// (ledger.RollBack). Errors: as of consensus.Store.Recover; errAlone.
+// Recover applies a recovery to a stopped node. It can be repeated, also after a crash. An
+// application that has applied removed entries returns to an earlier state when the node starts. Errors: as of consensus.Store.Recover; errAlone.
 func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say RecoverOptions) (done Recovered, err error) {
 	defer guard(&err)
-	opts.ensureDefaults()
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	store, err := n.openStore(ctx)
@@ -169,7 +158,7 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 		return done, err
 	}
 	var rest consensus.Batch
-	if rest, done.Salvaged, err = salvageable(store, r.Recovery, done.RecoveryPlan); err != nil {
+	if rest, done.Salvaged, err = n.salvageable(store, r.Recovery, done.RecoveryPlan); err != nil {
 		return done, err
 	}
 	done.Pending = done.Pending && !done.Salvaged
@@ -251,24 +240,4 @@ func (n *Node) setAside(snapshots []string) error {
 		}
 	}
 	return nil
-}
-
-// rolledBack handles the error of the ledger. If it is a ledger.RollBack, rolledBack rolls the
-// ledger back, and the caller opens the node again.
-func (n *Node) rolledBack(err error) error {
-	var back *ledger.RollBack
-	if !errors.As(err, &back) {
-		return err
-	}
-	n.opts.Logger.Warn("the ledger returns to the end of the recovered log", "block", back.Head, "to", back.Block, "lsn", uint64(back.LSN))
-	if n.opts.Home != "" {
-		names, failed := snapshot.After(n.opts.Home.SnapshotsDir(), back.LSN+1)
-		if failed = errors.Join(failed, n.setAside(names)); failed != nil {
-			return failed
-		}
-	}
-	if failed := n.ledger.RollBack(back); failed != nil {
-		return failed
-	}
-	return back
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/recovery"
@@ -23,12 +24,12 @@ func TestRecoverSalvages(t *testing.T) {
 	key := func(n byte) ed25519.PrivateKey {
 		return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n}, ed25519.SeedSize))
 	}
-	public := func(n byte) genesis.HexKey { return genesis.HexKey(key(n).Public().(ed25519.PublicKey)) }
+	public := func(n byte) network.HexKey { return network.HexKey(key(n).Public().(ed25519.PublicKey)) }
 	opts := snapshotOptions(t, func(g *genesis.Genesis) {
 		g.Network.Engine = raft.Name
-		g.Network.Administrators, g.Network.Threshold = []genesis.Administrator{{Key: public(100)}}, 1
+		g.Network.Administrators, g.Network.Threshold = []network.Administrator{{Key: public(100)}}, 1
 		for id := byte(1); id <= 3; id++ {
-			g.Network.Members = append(g.Network.Members, genesis.Member{ID: uint64(id), Name: fmt.Sprint("node", id), NodeKey: public(id), PeerAddress: fmt.Sprint("127.0.0.1:", id)})
+			g.Network.Members = append(g.Network.Members, network.Member{ID: uint64(id), Name: fmt.Sprint("node", id), NodeKey: public(id), PeerAddress: fmt.Sprint("127.0.0.1:", id)})
 		}
 	})
 	behind := withHome(t, opts)
@@ -47,7 +48,7 @@ func TestRecoverSalvages(t *testing.T) {
 	// leader's and three records.
 	require.NoError(t, store.EngineArea(1).Write(true, func(b *consensus.EngineBatch) error {
 		require.NoError(t, b.Enter())
-		require.NoError(t, b.Set([]byte("m"), []byte{1}, identity[:], numbers(1)))
+		require.NoError(t, b.Set([]byte("m"), []byte{2}, identity[:], numbers(1)))
 		require.NoError(t, b.Set([]byte("h"), numbers(1, 2, 2, 5)))
 		require.NoError(t, b.Set(append([]byte("l"), numbers(1)...), numbers(1), []byte{0}))
 		for i, group := range [][]consensus.Record{records[:1], records[1:]} {
@@ -67,7 +68,7 @@ func TestRecoverSalvages(t *testing.T) {
 	status, err := RecoveryStatus(t.Context(), opts, nil)
 	require.NoError(t, err)
 	require.Equal(t, []consensus.LSN{2, 4}, []consensus.LSN{status.Tail, status.Unapplied.Tail})
-	p, err := recovery.Propose([]recovery.Status{status}, request.Change{Names: []string{"node1"}})
+	p, err := recovery.Propose(testProgram.Catalog(), []recovery.Status{status}, request.Change{Names: []string{"node1"}})
 	require.NoError(t, err)
 	require.Equal(t, consensus.LSN(4), p.Base)
 	signed := consensus.SignedRecovery{Recovery: p.Recovery, Signatures: []consensus.Signature{p.Sign(key(100))}}

@@ -13,14 +13,13 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/node/snapshot"
-	"ledgerd/node/specs"
 )
 
 // A node was away, and all other nodes have trimmed its next entries. It continues from a snapshot:
 //
 //	Run     fetch a newer snapshot, verify it, and let a quorum confirm it (join.go)
 //	        return a Rejoin; until then, the node serves its old data
-//	Open    make a new log and ledger beside the data        after a crash: the old data
+//	Open    make a new log and applications beside the data  after a crash: the old data
 //	        the new log takes over the votes of the old one
 //	        (consensus.RejoinStore)
 //	        exchange the two directories                     after a crash: the old or the new data
@@ -39,9 +38,9 @@ type Rejoin struct {
 func (r *Rejoin) Error() string { return fmt.Sprintf("restart from a snapshot at lsn %d", r.lsn) }
 
 const (
-	// rejoinPatience is how long the next entry must be missing on every peer before the node
+	// rejoinDelay is how long the next entry must be missing on every peer before the node
 	// rejoins. A briefly absent peer may still have it.
-	rejoinPatience = 5 * time.Second
+	rejoinDelay = 5 * time.Second
 	// rejoinPause is the time until the next attempt after a snapshot could not replace the data.
 	rejoinPause = 10 * time.Minute
 )
@@ -51,9 +50,9 @@ func (n *Node) watchBehind(ctx context.Context) error {
 	if n.peers == nil || n.snapshots == nil {
 		return nil
 	}
-	patience := rejoinPatience
+	delay := rejoinDelay
 	if n.rejoinFailed {
-		patience = rejoinPause
+		delay = rejoinPause
 	}
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
@@ -68,7 +67,7 @@ func (n *Node) watchBehind(ctx context.Context) error {
 			since, told = time.Now(), false
 			continue
 		}
-		if time.Since(since) < patience {
+		if time.Since(since) < delay {
 			continue
 		}
 		r, err := n.fetchAhead(ctx, s)
@@ -138,27 +137,26 @@ func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
 		if err != nil {
 			return err
 		}
-		if member, err = staysMember(store, state); err == nil {
+		if member, err = n.staysMember(store, state); err == nil {
 			whole = store.Trimmed() == 0
 			err = consensus.RejoinStore(ctx, opts, state, store, member)
 		}
 		return errors.Join(err, store.Close())
 	}
-	head, err := f.Restore(ctx, t, func(uint64, uint64) {})
-	if err != nil {
+	if _, err := f.Restore(ctx, t, func(uint64, uint64) {}); err != nil {
 		return err
 	}
-	n.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "block", head.Number, "head", head.Hash(), "member", member)
+	n.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "member", member)
 	return nil
 }
 
 // staysMember reports whether a node stays a member of its last segment with a new log in this
 // state.
-func staysMember(store *consensus.Store, state consensus.LogState) (bool, error) {
+func (n *Node) staysMember(store *consensus.Store, state consensus.LogState) (bool, error) {
 	segments := store.Segments()
 	last := segments[len(segments)-1]
 	_, recovered := store.Pending()
-	kind, err := specs.Kind(last.Spec.Engine)
+	kind, err := n.catalog.Engine(last.Spec.Engine)
 	if err != nil || kind.MissingBefore == nil || len(state.Segments) != len(segments) || recovered {
 		return false, err
 	}
@@ -170,15 +168,15 @@ func staysMember(store *consensus.Store, state consensus.LogState) (bool, error)
 }
 
 // holdsMore reports whether the data directory has other files than the log, the applications and
-// CometBFT's messages, such as the entries that a recovery has removed.
+// the engines' files, such as the entries that a recovery has removed.
 func (n *Node) holdsMore() bool {
 	files, err := os.ReadDir(n.opts.Home.DataDir())
 	if err != nil {
 		return !errors.Is(err, fs.ErrNotExist)
 	}
 	h := n.opts.Home
-	known := []string{filepath.Base(h.LogDir()), filepath.Base(h.StateDir()), filepath.Base(h.AppsDir())}
-	for _, engine := range specs.Engines() {
+	known := []string{filepath.Base(h.LogDir()), filepath.Base(h.AppsDir())}
+	for _, engine := range n.catalog.EngineNames() {
 		known = append(known, filepath.Base(h.EngineDir(engine)))
 	}
 	return slices.ContainsFunc(files, func(f os.DirEntry) bool { return !slices.Contains(known, f.Name()) })

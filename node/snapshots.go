@@ -8,11 +8,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common"
-
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 	"ledgerd/rpc/logapi"
@@ -24,7 +21,7 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 	if n.opts.Home == "" {
 		return nil
 	}
-	source := snapshot.Source{Log: n.log, Capture: n.capture}
+	source := snapshot.Source{Log: n.log, Capture: n.capture, Catalog: n.catalog}
 	n.snapshots, err = snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, n.opts.Logger.With("part", "snapshot"))
 	if err == nil && n.peers != nil {
 		n.peers.node.ServeSnapshots(n.snapshots)
@@ -109,12 +106,27 @@ func (n *Node) makeDue(ctx context.Context) error {
 	return err
 }
 
+// A Head is the newest block of a network with a chain.
+type Head struct {
+	Block uint64 `json:"block"`
+	Hash  string `json:"head"` // with 0x
+}
+
+func newHead(h view.Head) *Head { return &Head{h.Block, "0x" + h.Hash.String()} }
+
+// Head returns the newest block, or nil in a network without a chain.
+func (n *Node) Head() *Head {
+	if chain, _, ok := essential[view.Blockchain](n); ok {
+		return newHead(chain.Head())
+	}
+	return nil
+}
+
 // Made describes a new snapshot.
 type Made struct {
-	File   string           `json:"file"`
-	LSN    consensus.LSN    `json:"lsn"`
-	Block  uint64           `json:"block"`
-	Head   common.Hash      `json:"head"`
+	File string        `json:"file"`
+	LSN  consensus.LSN `json:"lsn"`
+	*Head
 	Size   int64            `json:"size"`
 	SHA256 consensus.Digest `json:"sha256"`
 }
@@ -138,7 +150,7 @@ func MakeSnapshot(ctx context.Context, opts Options, out string, written func(by
 }
 
 func (n *Node) makeSnapshot(ctx context.Context, out string, written func(bytes uint64)) (m Made, err error) {
-	source := snapshot.Source{Log: n.log, Capture: n.capture, Told: written}
+	source := snapshot.Source{Log: n.log, Capture: n.capture, Catalog: n.catalog, Told: written}
 	var info snapshot.Info
 	if out != "" {
 		info, err = source.CreateFile(ctx, out)
@@ -152,11 +164,10 @@ func (n *Node) makeSnapshot(ctx context.Context, out string, written func(bytes 
 	if err != nil {
 		return m, err
 	}
-	if info.LSN > n.ledger.Applied() {
-		return m, fmt.Errorf("%s is at lsn %d, but the ledger has applied only %d: %w", out, info.LSN, n.ledger.Applied(), view.ErrLogBehind)
+	if applied := n.applied(); info.LSN > applied {
+		return m, fmt.Errorf("%s is at lsn %d, but the node has applied only %d: %w", out, info.LSN, applied, view.ErrLogBehind)
 	}
-	head := n.ledger.CurrentHeader()
-	return Made{File: out, LSN: info.LSN, Block: head.Number.Uint64(), Head: head.Hash(), Size: info.Size, SHA256: info.SHA256}, nil
+	return Made{File: out, LSN: info.LSN, Head: n.Head(), Size: info.Size, SHA256: info.SHA256}, nil
 }
 
 // Restored describes a restored node.
@@ -164,8 +175,7 @@ type Restored struct {
 	Network consensus.NetworkID `json:"network"`
 	LSN     consensus.LSN       `json:"lsn"`
 	Epoch   consensus.Epoch     `json:"epoch"` // of the next entry
-	Block   uint64              `json:"block"`
-	Head    common.Hash         `json:"head"`
+	*Head
 	// Observer means that the node does not vote until a reconfiguration makes it a member.
 	Observer bool `json:"observer"`
 }
@@ -174,7 +184,6 @@ type Restored struct {
 // error is home.ErrExists. Restore calls progress with the current step and its progress. Other
 // errors: as of snapshot.OpenFile, snapshot.File.Restore and home.Home.Open.
 func Restore(ctx context.Context, opts Options, path string, progress func(what string, done, total uint64)) (r Restored, err error) {
-	opts.ensureDefaults()
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err := n.place(ctx); err != nil {
@@ -199,59 +208,56 @@ func (n *Node) restore(ctx context.Context, path string, progress func(what stri
 		return r, fmt.Errorf("%s: %w", path, err)
 	}
 	last := f.State.Segments[len(f.State.Segments)-1]
-	return Restored{
-		Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Block: head.Number.Uint64(), Head: head.Hash(), Observer: len(last.Spec.Members) > 0,
-	}, nil
+	r = Restored{Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Observer: len(last.Spec.Members) > 0}
+	if head != nil {
+		r.Head = newHead(*head)
+	}
+	return r, nil
 }
 
 // restoreTarget returns this node's data as the target of a restore.
 func (n *Node) restoreTarget() snapshot.Target {
-	h, fresh := n.opts.Home, newNode(n.opts) // with metrics of its own
-	return snapshot.Target{
-		Dir: h.DataDir(), Log: filepath.Base(h.LogDir()), Ledger: filepath.Base(h.StateDir()), Genesis: n.opts.Genesis,
-		LogOptions:    consensus.StoreOptions{Logger: n.opts.Logger.With("part", "log"), OnFatal: func(error) {}}, // the write that failed returns it
-		LedgerOptions: fresh.ledgerOptions(),
-		OpenApp:       n.openRestored,
+	t := snapshot.Target{Dir: n.opts.Home.DataDir(), Log: storeOptions(n.opts.Genesis, n.at), Catalog: n.catalog}
+	t.Log.Logger = n.opts.Logger.With("part", "log")
+	t.OpenApp = func(data, name string, chain []consensus.Segment) (view.App, error) {
+		return n.openAside(name, filepath.Join(data, filepath.Base(n.at.apps), filepath.Base(n.appDir(chain, name))))
 	}
+	return t
 }
 
 // unused returns home.ErrExists if the home has an entry or a block after the genesis. A restore
 // may overwrite the log of Prepare, because the restored log does not vote and needs no mark.
 func (n *Node) unused(ctx context.Context) error {
-	used := func(lsn consensus.LSN, block uint64) error {
-		return fmt.Errorf("%s has lsn %d and block %d; it %w", n.opts.Home.DataDir(), lsn, block, home.ErrExists)
+	used := func(what string, number uint64, err error) error {
+		if err == nil && number > 0 {
+			return fmt.Errorf("%s has %s %d; it %w", n.opts.Home.DataDir(), what, number, home.ErrExists)
+		}
+		return err
 	}
 	if _, err := os.Stat(n.at.log); err == nil {
-		id, err := n.opts.Genesis.NetworkID()
+		store, err := consensus.OpenStore(ctx, storeOptions(n.opts.Genesis, n.at))
 		if err != nil {
 			return err
 		}
-		store, err := consensus.OpenStore(ctx, consensus.StoreOptions{
-			FS: n.at.fs, Dir: n.at.log, NetworkID: id, Genesis: n.opts.Genesis.Spec(), Window: int(n.opts.Genesis.Network.DedupWindow), OnFatal: func(error) {},
-		})
-		if err != nil {
+		if err := used("lsn", uint64(store.Next()-1), store.Close()); err != nil {
 			return err
-		}
-		last := store.Next() - 1
-		if err := store.Close(); err != nil {
-			return err
-		}
-		if last > 0 {
-			return used(last, 0)
 		}
 	}
-	if _, err := os.Stat(n.at.ledger); err == nil {
-		look := newNode(n.opts)
-		l, err := ledger.Open(n.at.ledger, n.opts.Genesis, look.ledgerOptions())
+	for name := range n.opts.Genesis.Applications {
+		dir := filepath.Join(n.at.apps, appFolder(name, 1, 0))
+		if _, err := os.Stat(dir); err != nil {
+			continue
+		}
+		app, err := n.openAside(name, dir)
 		if err != nil {
 			return err
 		}
-		lsn, block := l.Applied(), l.CurrentHeader().Number.Uint64()
-		if err := l.Close(); err != nil {
-			return err
+		what, number := "lsn", uint64(app.Applied())
+		if chain, ok := app.(view.Blockchain); ok && number == 0 {
+			what, number = "block", chain.Head().Block
 		}
-		if lsn > 0 || block > 0 {
-			return used(lsn, block)
+		if err := used(what, number, app.Close()); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -12,12 +12,11 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/raft"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
@@ -56,21 +55,20 @@ const smallWindow = 16
 func snapshotOptions(t *testing.T, change func(*genesis.Genesis)) Options {
 	t.Helper()
 	opts := options(t, "")
-	opts.Genesis = genesis.Dev(1337, devkeys.Addresses())
-	opts.Genesis.Network.DedupWindow = smallWindow
+	g := genesis.Dev(1337, devkeys.Addresses())
+	g.Network.DedupWindow = smallWindow
 	if change != nil {
-		change(opts.Genesis)
+		change(g)
 	}
+	opts.Genesis = fileOf(t, g)
 	return withHome(t, opts)
 }
 
 // withHome gives the options a home of their own.
 func withHome(t *testing.T, opts Options) Options {
 	t.Helper()
-	text, err := opts.Genesis.JSON()
-	require.NoError(t, err)
 	opts.Home = home.Home(filepath.Join(t.TempDir(), "node"))
-	require.NoError(t, opts.Home.Create(opts.Config.TOML(), text, nil))
+	require.NoError(t, opts.Home.Create(opts.Config.TOML(), opts.Genesis.Text, nil))
 	return opts
 }
 
@@ -93,14 +91,14 @@ func extend(t *testing.T, opts Options, n uint64, then func(*Node)) (head common
 	require.NoError(t, err)
 	stop := sync.OnceValue(run(t, node))
 	defer stop() // before the home goes, if the test fails
-	for next := uint64(node.Ledger().Applied()) + 1; next <= n; next++ {
+	for next := uint64(ledgerOf(node).Applied()) + 1; next <= n; next++ {
 		lsn, err := node.log.Append(t.Context(), transferRecord(t, next))
 		require.NoError(t, err)
 		require.EqualValues(t, next, lsn)
 	}
-	eventually(t, "the ledger applies", func() bool { return uint64(node.Ledger().Applied()) >= n })
-	require.NoError(t, node.Ledger().Drain(t.Context()))
-	head = node.Ledger().CurrentHeader().Hash()
+	eventually(t, "the ledger applies", func() bool { return uint64(ledgerOf(node).Applied()) >= n })
+	require.NoError(t, ledgerOf(node).Drain(t.Context()))
+	head = ledgerOf(node).CurrentHeader().Hash()
 	if then != nil {
 		then(node)
 	}
@@ -127,11 +125,7 @@ func follow(t *testing.T, from, to Options) {
 // openStore opens the log of a stopped node.
 func openStore(t *testing.T, o Options) (*consensus.Store, *consensus.Replica) {
 	t.Helper()
-	id, err := o.Genesis.NetworkID()
-	require.NoError(t, err)
-	s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{
-		Dir: o.Home.LogDir(), NetworkID: id, Genesis: o.Genesis.Spec(), Window: int(o.Genesis.Network.DedupWindow),
-	})
+	s, err := consensus.OpenStore(t.Context(), storeOptions(o.Genesis, placeAt(o.Home)))
 	require.NoError(t, err)
 	r, err := s.Replica(1)
 	require.NoError(t, err)
@@ -164,7 +158,7 @@ func TestNodeFromSnapshot(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "half.snapshot")
 	made, err := MakeSnapshot(t.Context(), opts, file, func(uint64) {})
 	require.NoError(t, err)
-	require.Equal(t, []any{file, consensus.LSN(half), uint64(half), middle}, []any{made.File, made.LSN, made.Block, made.Head})
+	require.Equal(t, []any{file, consensus.LSN(half), uint64(half), middle.Hex()}, []any{made.File, made.LSN, made.Block, made.Hash})
 	want := extend(t, opts, end, nil)
 
 	to := withHome(t, opts)
@@ -177,9 +171,7 @@ func TestNodeFromSnapshot(t *testing.T) {
 	})
 	require.NoError(t, err)
 	require.Equal(t, []string{"reading", "restoring"}, steps)
-	id, err := opts.Genesis.NetworkID()
-	require.NoError(t, err)
-	require.Equal(t, Restored{Network: id, LSN: half, Epoch: 1, Block: half, Head: middle}, restored)
+	require.Equal(t, Restored{Network: opts.Genesis.ID, LSN: half, Epoch: 1, Head: &Head{half, middle.Hex()}}, restored)
 	require.Equal(t, middle, extend(t, to, half, func(n *Node) {
 		require.EqualValues(t, half, n.log.Trimmed())
 		again, err := n.log.Append(t.Context(), transferRecord(t, half)) // in the dedup window, and before the snapshot
@@ -259,18 +251,17 @@ func TestRestoredMemberDoesNotVote(t *testing.T) {
 	opts.Home = home.Home(filepath.Join(t.TempDir(), "member"))
 	key, err := home.NewKey(makeDir(t, opts.Home))
 	require.NoError(t, err)
-	opts.Genesis = genesis.Dev(1337, devkeys.Addresses())
-	opts.Genesis.Network.Engine = raft.Name
-	opts.Genesis.Network.Members = []genesis.Member{{ID: 1, Name: "a", NodeKey: genesis.HexKey(key.Public().(ed25519.PublicKey)), PeerAddress: "127.0.0.1:0"}}
-	text, err := opts.Genesis.JSON()
-	require.NoError(t, err)
-	require.NoError(t, opts.Home.Create(opts.Config.TOML(), text, func() error { return Prepare(t.Context(), opts.Home, opts.Genesis) }))
+	g := genesis.Dev(1337, devkeys.Addresses())
+	g.Network.Engine = raft.Name
+	g.Network.Members = []network.Member{{ID: 1, Name: "a", NodeKey: network.HexKey(key.Public().(ed25519.PublicKey)), PeerAddress: "127.0.0.1:0"}}
+	opts.Genesis = fileOf(t, g)
+	require.NoError(t, opts.Home.Create(opts.Config.TOML(), opts.Genesis.Text, func() error { return Prepare(t.Context(), testProgram, opts.Home, opts.Genesis) }))
 	extend(t, opts, 3, nil)
 	made, err := MakeSnapshot(t.Context(), opts, "", func(uint64) {})
 	require.NoError(t, err)
 
 	require.NoError(t, os.RemoveAll(opts.Home.DataDir()))
-	require.NoError(t, Prepare(t.Context(), opts.Home, opts.Genesis))
+	require.NoError(t, Prepare(t.Context(), testProgram, opts.Home, opts.Genesis))
 	r, err := Restore(t.Context(), opts, made.File, noProgress)
 	require.NoError(t, err)
 	require.True(t, r.Observer)
@@ -310,37 +301,6 @@ func TestSnapshotsByThemselves(t *testing.T) {
 		require.ErrorIs(t, err, consensus.ErrTrimmed)
 	})
 	extend(t, opts, 95, nil)
-}
-
-// TestVerifyAndSnapshotOverRPC calls ledger_verify and log_snapshot on a running node.
-func TestVerifyAndSnapshotOverRPC(t *testing.T) {
-	opts := snapshotOptions(t, nil)
-	extend(t, opts, 10, func(n *Node) {
-		c, err := rpc.Dial("http://" + n.Addr().String())
-		require.NoError(t, err)
-		defer c.Close()
-		head := n.ledger.CurrentHeader()
-		var verified map[string]any
-		require.NoError(t, c.Call(&verified, "ledger_verify", "0x1", "latest"))
-		blocks := hexutil.EncodeUint64(head.Number.Uint64())
-		for _, count := range []string{"toBlock", "logEntries", "executed", "stateRoots"} {
-			require.Equal(t, blocks, verified[count], count)
-		}
-
-		var made, kept any
-		require.NoError(t, c.Call(&made, "log_snapshot"))
-		require.NoError(t, c.Call(&kept, "log_snapshots"))
-		require.Equal(t, []any{made}, kept)
-		s, list := made.(map[string]any), n.snapshots.List()
-		require.Len(t, list, 1)
-		require.Equal(t, filepath.Base(n.snapshots.Path(list[0])), s["file"])
-		require.Equal(t, hexutil.EncodeUint64(uint64(n.ledger.Applied())), s["lsn"])
-		require.Equal(t, head.Hash().Hex(), s["blockHash"])
-		require.Equal(t, head.Root.Hex(), s["stateRoot"])
-		digest, err := n.log.DigestAt(t.Context(), list[0].LSN)
-		require.NoError(t, err)
-		require.Equal(t, hexutil.Encode(digest[:]), s["digest"])
-	})
 }
 
 // TestRejoin: a node continues from a newer snapshot and keeps its old history in another folder.

@@ -38,14 +38,14 @@ func before(lsn consensus.LSN, n uint64) consensus.LSN {
 
 // trim trims the log as trimPolicy allows.
 func (n *Node) trim(ctx context.Context) error {
-	if !n.ledger.Attached() {
-		return nil // after a recovery, the ledger may have to go back, and needs the log from there
+	if !n.checked() {
+		return nil // an application that goes back needs the log from there
 	}
 	tail, err := n.log.Tail(ctx, consensus.Fast)
 	if err != nil {
 		return err
 	}
-	durable, oldest := n.durable(), n.snapshots.Oldest()
+	durable, oldest := n.durable(tail), n.snapshots.Oldest()
 	if hold := n.opts.Config.Log.Hold; hold > 0 && n.stoppedApp() != nil { // no new snapshots come
 		oldest = max(oldest, before(durable, hold))
 	}
@@ -54,7 +54,7 @@ func (n *Node) trim(ctx context.Context) error {
 		snapshot: oldest,
 		tail:     tail,
 		retain:   n.opts.Config.Log.Retain,
-		window:   n.opts.Genesis.Network.DedupWindow,
+		window:   n.opts.Genesis.DedupWindow,
 	}.point()
 	trimmed := n.log.Trimmed()
 	if point < trimmed+trimStep(n.opts.Config.Log.Retain) {
@@ -67,11 +67,10 @@ func (n *Node) trim(ctx context.Context) error {
 	return nil
 }
 
-// dropPayloads drops old payloads of the applications beside the ledger (apps.retain). The entries
-// stay, so a new node can still replay the ledger from the genesis. It gets the other applications
-// from a snapshot.
+// dropPayloads drops old payloads (apps.retain). The entries stay, so a new node can still replay
+// the essential applications from the genesis. It gets the others from a snapshot.
 func (n *Node) dropPayloads(ctx context.Context) error {
-	if n.opts.Config.Apps.Retain == 0 || !n.ledger.Attached() {
+	if n.opts.Config.Apps.Retain == 0 || !n.checked() {
 		return nil
 	}
 	tail, err := n.log.Tail(ctx, consensus.Fast)
@@ -87,13 +86,15 @@ func (n *Node) dropPayloads(ctx context.Context) error {
 	return nil
 }
 
-// durableApps returns the durable position of each open application beside the ledger.
+// durableApps returns the durable position of each open application that is not essential.
 func (n *Node) durableApps() map[string]consensus.LSN {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
 	all := map[string]consensus.LSN{}
 	for name, r := range n.apps.running {
-		all[name] = r.player.Durable()
+		if !r.kind.Essential {
+			all[name] = r.player.Durable()
+		}
 	}
 	return all
 }

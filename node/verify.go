@@ -9,15 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sort"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
 	"ledgerd/node/home"
 )
 
@@ -25,13 +22,13 @@ import (
 type Verification struct {
 	App      string        `json:"app"`
 	LSN      consensus.LSN `json:"lsn"`    // up to which the node has applied the log
-	Stored   common.Hash   `json:"stored"` // fingerprint of the state there: for the ledger, the hash of its head
-	Replayed common.Hash   `json:"replayed"`
+	Stored   string        `json:"stored"` // fingerprint of the state there, with 0x: for a chain, the hash of its head
+	Replayed string        `json:"replayed"`
 	Equal    bool          `json:"equal"`
 	// Dropped: the log no longer has the payloads of the application, so they were not replayed.
 	Dropped bool `json:"dropped,omitempty"`
 
-	Block uint64 `json:"block,omitempty"` // number of the ledger's head
+	Block *uint64 `json:"block,omitempty"` // number of the head; nil if the application is no chain
 	// The first different block, and its position in the log.
 	FirstDifferent    uint64        `json:"firstDifferent,omitempty"`
 	FirstDifferentLSN consensus.LSN `json:"firstDifferentLsn,omitempty"`
@@ -57,27 +54,15 @@ func Verify(ctx context.Context, opts Options, progress func(app string, done, t
 		return nil, fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
 	}
 	n.onClose(func() error { return os.RemoveAll(dir) })
-	for _, name := range slices.Sorted(maps.Keys(n.stored())) {
-		verify := n.verifyApp
-		if name == ledger.App {
-			verify = n.verifyLedger
-		}
-		v, err := verify(ctx, name, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
-		if v.Dropped = name != ledger.App && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
+	for _, name := range slices.Sorted(maps.Keys(n.apps.running)) {
+		stored := n.apps.running[name]
+		v, err := n.verifyApp(ctx, stored, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
+		if v.Dropped = !stored.kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
 			return nil, fmt.Errorf("verify application %s: %w", name, err)
 		}
 		all = append(all, v)
 	}
 	return all, nil
-}
-
-// stored returns the applications of a stopped node.
-func (n *Node) stored() map[string]view.App {
-	apps := map[string]view.App{ledger.App: n.ledger}
-	for name, r := range n.apps.running {
-		apps[name] = r.app
-	}
-	return apps
 }
 
 // wholeLog returns an error unless all applications are open, and the log has all entries that they
@@ -93,151 +78,86 @@ func (n *Node) wholeLog(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for name, app := range n.stored() {
-		if applied := app.Applied(); applied >= tail {
+	for name, r := range n.apps.running {
+		if applied := r.app.Applied(); applied >= tail {
 			return fmt.Errorf("application %s: %w: applied up to lsn %d, the log ends before lsn %d", name, view.ErrLogBehind, applied, tail)
 		}
 	}
 	return nil
 }
 
-// verifyLedger replays the ledger in the directory dir. Before, it compares the stored accounts and
-// slots with the head, whose hash covers them.
-func (n *Node) verifyLedger(ctx context.Context, name, dir string, progress func(done, total uint64)) (v Verification, err error) {
-	if err := n.ledger.VerifyState(ctx); err != nil {
-		return v, err
+// verifyApp replays an application in the directory dir.
+func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progress func(done, total uint64)) (v Verification, err error) {
+	v = Verification{App: stored.kind.Name, LSN: stored.app.Applied()} // the log may have further entries
+	var replica view.App
+	chain, isChain := stored.app.(view.Blockchain)
+	if isChain {
+		replica, err = chain.Replica(ctx, dir)
+	} else {
+		replica, err = n.openAside(v.App, dir)
 	}
-	fresh := newNode(n.opts) // with metrics of its own
-	fresh.stopped, fresh.forks = true, n.forks
-	replayed, err := ledger.Open(dir, n.opts.Genesis, fresh.ledgerOptions())
 	if err != nil {
 		return v, err
 	}
-	defer func() { err = errors.Join(err, replayed.Close()) }()
-	v = Verification{App: name, LSN: n.ledger.Applied()} // the log may have further entries
-	if err := replay(ctx, replayed, n.log, uint64(v.LSN), progress); err != nil {
+	defer func() { err = errors.Join(err, replica.Close()) }()
+	if err := replica.Advance(ctx, stored.from-1); err != nil {
 		return v, err
 	}
-	if err := replayed.Drain(ctx); err != nil { // the last block is applied but may not be published
-		return v, err
-	}
-	return compare(v, n.ledger, replayed), nil
-}
-
-// verifyApp replays an application beside the ledger in the directory dir.
-func (n *Node) verifyApp(ctx context.Context, name, dir string, progress func(done, total uint64)) (v Verification, err error) {
-	replayed, err := n.openApp(name, dir)
-	if err != nil {
-		return v, err
-	}
-	defer func() { err = errors.Join(err, replayed.Close()) }()
-	stored := n.apps.running[name]
-	v = Verification{App: name, LSN: stored.app.Applied()}
-	if err := replayed.Advance(ctx, stored.from-1); err != nil {
-		return v, err
-	}
-	host, err := view.NewHost(n.log, view.Options{})
-	if err != nil {
-		return v, err
-	}
-	player, err := host.Add(name, limited{replayed, v.LSN}, view.AppOptions{})
-	if err != nil {
-		return v, err
-	}
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
-	var g errgroup.Group
-	g.Go(func() error { return host.Run(ctx) })
-	err = waitApplied(ctx, player.Applied, uint64(v.LSN), player.Done(), progress)
-	if player.Applied() < v.LSN {
-		err = cmp.Or(err, player.Err())
-	}
-	stop()
-	if err := cmp.Or(g.Wait(), err); err != nil {
+	if err := replay(ctx, stored.kind, replica, prefix{n.log, v.LSN}, progress); err != nil {
 		return v, err
 	}
 	was, err := stored.app.Digest()
-	is, failed := replayed.Digest()
-	v.Stored, v.Replayed, v.Equal = common.Hash(was), common.Hash(is), was == is
+	is, failed := replica.Digest()
+	v.Stored, v.Replayed, v.Equal = "0x"+was.String(), "0x"+is.String(), was == is
+	if isChain {
+		v.Block, err = new(chain.Head().Block), errors.Join(err, replica.(view.Blockchain).Drain(ctx))
+	}
+	if isChain && !v.Equal {
+		first := chain.FirstDifference(replica)
+		v.FirstDifferent, v.FirstDifferentLSN = first.Block, first.LSN
+	}
 	return v, errors.Join(err, failed)
 }
 
-// A limited application applies no batch after an LSN, so its state stays the one there. It stops
-// instead.
-type limited struct {
-	view.App
+// A prefix is a log whose readers get no entries after an LSN.
+type prefix struct {
+	view.Log
 	last consensus.LSN
 }
 
-// Advance implements view.App.
-func (l limited) Advance(ctx context.Context, lsn consensus.LSN) error {
-	return l.App.Advance(ctx, min(lsn, l.last))
-}
-
-// Apply implements view.App.
-func (l limited) Apply(ctx context.Context, b view.Batch) ([]any, error) {
-	if b.Entries[0].LSN > l.last {
-		return nil, fmt.Errorf("the state is wanted at lsn %d", l.last)
+// FollowApp implements view.Log.
+func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	if from > p.last {
+		<-ctx.Done()
+		return nil, ctx.Err()
 	}
-	return l.App.Apply(ctx, b)
+	entries, err := p.Log.FollowApp(ctx, app, from, limit)
+	if count := int(p.last - from + 1); len(entries) >= count {
+		entries = slices.Clone(entries[:count])
+		entries[count-1].More = false
+	}
+	return entries, err
 }
 
-// replay plays log into l up to the LSN last.
-func replay(ctx context.Context, l *ledger.Ledger, log ledger.Log, last uint64, progress func(done, total uint64)) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+// replay plays a whole prefix into an application.
+func replay(ctx context.Context, kind view.AppKind, app view.App, log prefix, progress func(done, total uint64)) error {
+	host, err := view.NewHost(log, view.Options{})
+	if err != nil {
+		return err
+	}
+	player, err := host.Add(kind.Name, app, view.AppOptions{Unbatched: kind.Unbatched})
+	if err != nil {
+		return err
+	}
+	playing, stop := context.WithCancel(ctx)
+	defer stop()
 	var g errgroup.Group
-	failed := make(chan struct{})
-	g.Go(func() error {
-		defer close(failed)
-		return l.Run(ctx, log)
-	})
-	err := waitApplied(ctx, l.Applied, last, failed, progress)
-	cancel()
-	return errors.Join(g.Wait(), err)
-}
-
-// waitApplied waits until an application has applied the log up to last, or failed is closed.
-func waitApplied(ctx context.Context, of func() consensus.LSN, last uint64, failed <-chan struct{}, progress func(done, total uint64)) error {
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		applied := uint64(of())
-		progress(min(applied, last), last)
-		if applied >= last {
-			return nil
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-failed:
-			return nil // who closed it has the error
-		case <-ticker.C:
-		}
+	g.Go(func() error { return host.Run(playing) })
+	for tick := time.Tick(10 * time.Millisecond); player.Applied() < log.last && player.Err() == nil; <-tick {
+		progress(uint64(player.Applied()), uint64(log.last))
 	}
-}
-
-// compare finds the first different block. Because each block contains the hash of its parent, all
-// later blocks differ too, so a binary search finds it.
-func compare(v Verification, stored, replayed *ledger.Ledger) Verification {
-	hash := func(l *ledger.Ledger, number uint64) common.Hash {
-		if h := l.HeaderByNumber(number); h != nil {
-			return h.Hash()
-		}
-		return common.Hash{}
-	}
-	v.Block = stored.CurrentHeader().Number.Uint64()
-	v.Stored, v.Replayed = stored.CurrentHeader().Hash(), hash(replayed, v.Block)
-	if v.Equal = v.Stored == v.Replayed; v.Equal {
-		return v
-	}
-	v.FirstDifferent = uint64(sort.Search(int(v.Block), func(i int) bool {
-		return hash(stored, uint64(i)) != hash(replayed, uint64(i))
-	}))
-	if h := stored.HeaderByNumber(v.FirstDifferent); h != nil {
-		if p, ok := ledger.PositionOf(h); ok {
-			v.FirstDifferentLSN = p.LSN
-		}
-	}
-	return v
+	progress(uint64(player.Applied()), uint64(log.last))
+	err = player.Err()
+	stop()
+	return cmp.Or(g.Wait(), ctx.Err(), err)
 }

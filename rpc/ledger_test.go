@@ -35,7 +35,7 @@ type realLedger struct {
 func newRealLedger(tb testing.TB, opts Options) *realLedger {
 	g := genesis.Dev(testChainID, []common.Address{alice.address, bob.address})
 	g.Alloc[emitter] = types.Account{Code: emitterCode, Balance: new(big.Int)}
-	l, err := ledger.Open(tb.TempDir(), g, ledger.Options{CacheMiB: 16})
+	l, err := ledger.Open(tb.TempDir(), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(tb, err)
 	tb.Cleanup(func() { require.NoError(tb, l.Close()) })
 	web := httptest.NewServer(newService(tb, l, l.Pool(), nil, opts, jsonrpc.Options{}).rpc)

@@ -7,6 +7,8 @@
 //	nodes        = 4       # members
 //	observers    = 0       # further nodes, which read the log and serve clients
 //	engine       = "raft"
+//	apps         = ["kv"]  # beside the ledger
+//	chain        = true    # false: a network without the ledger
 //	chain_id     = 1337
 //	base_port    = 18545   # node i has the 10 ports from base_port + 10 i on: HTTP, + 1 peers,
 //	                       # + 2 and + 3 CometBFT, + 4 metrics, + 5 applications

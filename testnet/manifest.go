@@ -19,6 +19,7 @@ type Manifest struct {
 	Nodes        int           `toml:"nodes"`     // members
 	Observers    int           `toml:"observers"` // nodes that order nothing, numbered after the members
 	Engine       string        `toml:"engine"`
+	Chain        bool          `toml:"chain"` // the network has the ledger; false: only Apps
 	ChainID      uint64        `toml:"chain_id"`
 	Hosts        netip.Prefix  `toml:"hosts"` // network of the nodes' hosts; zero: all nodes share loopback
 	BasePort     int           `toml:"base_port"`
@@ -62,14 +63,11 @@ var (
 
 // The offsets of a node's ports from its first port, which serves HTTP and websocket.
 const (
-	portsPerNode  = 10
-	PortPeer      = 1
-	PortComet     = 2 // and the one after it: even and odd epochs
-	PortMetrics   = 4
-	PortApps      = 5 // of the applications beside the ledger
-	PortKV        = 6 // of the key-value store, for clients of etcd
-	PortSQL       = 7 // for clients of PostgreSQL, if the network has SQL tables
-	PortZooKeeper = 8 // for clients of ZooKeeper, if the network has it
+	PortsPerNode = 10
+	PortPeer     = 1
+	PortComet    = 2 // and the one after it: even and odd epochs
+	PortMetrics  = 4
+	PortApps     = 5 // of the applications with an HTTP interface; the ports of the others follow
 )
 
 const (
@@ -81,16 +79,16 @@ const (
 
 // Default returns the network of an empty manifest.
 func Default() Manifest {
-	return Manifest{Nodes: 4, Engine: "raft", ChainID: 1337, BasePort: 18545, Accounts: 10, Permissioned: true, Apps: []string{"kv"}}
+	return Manifest{Nodes: 4, Engine: "raft", Chain: true, ChainID: 1337, BasePort: 18545, Accounts: 10, Permissioned: true, Apps: []string{"kv"}}
 }
 
-// Load reads a manifest from a file.
-func Load(path string) (Manifest, error) {
+// Load reads a manifest from a file. Absent keys have the values of defaults.
+func Load(path string, defaults Manifest) (Manifest, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return Manifest{}, err
 	}
-	m, err := parse(text)
+	m, err := parse(text, defaults)
 	if err != nil {
 		return Manifest{}, fmt.Errorf("%s: %w", path, err)
 	}
@@ -98,8 +96,7 @@ func Load(path string) (Manifest, error) {
 }
 
 // parse reads a manifest and validates it.
-func parse(text []byte) (Manifest, error) {
-	m := Default()
+func parse(text []byte, m Manifest) (Manifest, error) {
 	meta, err := toml.Decode(string(text), &m)
 	if err != nil {
 		return Manifest{}, fmt.Errorf("manifest: %w", err)
@@ -154,7 +151,7 @@ func (m Manifest) Validate() error {
 func (m Manifest) All() int { return m.Nodes + m.Observers }
 
 // Port returns a port of a node.
-func (m Manifest) Port(node, distance int) int { return m.BasePort + portsPerNode*node + distance }
+func (m Manifest) Port(node, distance int) int { return m.BasePort + PortsPerNode*node + distance }
 
 // host returns the address of a node's host: one of Hosts after the network's own address, or
 // loopback.

@@ -14,20 +14,20 @@ func TestManifests(t *testing.T) {
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
 	for _, file := range files {
-		_, err := Load(file)
+		_, err := Load(file, Default())
 		require.NoError(t, err)
 	}
 }
 
 func TestEmptyManifestIsTheDefault(t *testing.T) {
-	m, err := parse(nil)
+	m, err := parse(nil, Default())
 	require.NoError(t, err)
 	require.Equal(t, Default(), m)
 	require.Equal(t, 18545+30+PortPeer, m.Port(3, PortPeer))
 }
 
 func TestParse(t *testing.T) {
-	m, err := parse([]byte("nodes = 2\nengine = \"local\"\npermissioned = false\n[[fault]]\ndo = \"pause\"\nnode = \"1\"\nfor = \"1500ms\""))
+	m, err := parse([]byte("nodes = 2\nengine = \"local\"\npermissioned = false\n[[fault]]\ndo = \"pause\"\nnode = \"1\"\nfor = \"1500ms\""), Default())
 	require.NoError(t, err)
 	want := Default()
 	want.Nodes, want.Engine, want.Permissioned = 2, "local", false
@@ -40,7 +40,7 @@ func TestParse(t *testing.T) {
 func TestHosts(t *testing.T) {
 	m := Default()
 	require.Equal(t, "127.0.0.1:18576", m.Address(3, PortPeer))
-	m, err := parse([]byte("observers = 1\nhosts = \"198.18.0.0/24\"\n[[fault]]\ndo=\"cut\"\nnode=\"observer\"\nfor=\"1s\""))
+	m, err := parse([]byte("observers = 1\nhosts = \"198.18.0.0/24\"\n[[fault]]\ndo=\"cut\"\nnode=\"observer\"\nfor=\"1s\""), Default())
 	require.NoError(t, err)
 	require.Equal(t, "198.18.0.5:18586", m.Address(4, PortPeer))
 	require.True(t, m.Faults[0].Lines())
@@ -72,12 +72,12 @@ func TestRefusals(t *testing.T) {
 		"observers = 1\n[[fault]]\ndo=\"kill\"\nnode=\"5\"":                      {`fault 1: node: "5"`, "below 5"},
 		"[[fault]]\ndo=\"explode\"\nnode=\"all\"\nfor=\"2m\"":                    {`fault 1: do: "explode"`, "for: 2m0s"},
 	} {
-		_, err := parse([]byte(text))
+		_, err := parse([]byte(text), Default())
 		require.Error(t, err, text)
 		for _, w := range want {
 			require.ErrorContains(t, err, w)
 		}
 	}
-	_, err := Load("none.toml")
+	_, err := Load("none.toml", Default())
 	require.Error(t, err)
 }

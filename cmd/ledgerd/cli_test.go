@@ -2,9 +2,9 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,15 +15,21 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 	"ledgerd/node/home"
 )
 
+func console(stdout, stderr io.Writer) cli.Console {
+	return cli.Console{Program: program(), Extensions: extensions(), Stdout: stdout, Stderr: stderr, Getenv: func(string) string { return "" }}
+}
+
 // command runs one command line in this process.
-func command(t *testing.T, args ...string) (stdout, stderr string, code exitCode) {
+func command(t *testing.T, args ...string) (stdout, stderr string, code cli.ExitCode) {
 	t.Helper()
 	var out, errs bytes.Buffer
-	code = run(t.Context(), console{&out, &errs, func(string) string { return "" }}, args)
+	code = console(&out, &errs).Run(t.Context(), args)
 	return out.String(), errs.String(), code
 }
 
@@ -72,7 +78,7 @@ func TestCommandLines(t *testing.T) {
 // TestEveryCommandIsDocumented: each has a one-line description, an example, and --json where it
 // prints data.
 func TestEveryCommandIsDocumented(t *testing.T) {
-	root := console{&bytes.Buffer{}, &bytes.Buffer{}, os.Getenv}.root()
+	root := console(nil, nil).Root()
 	printsData := map[string]bool{
 		"ledgerd version": true, "ledgerd init": true, "ledgerd testnet init": true, "ledgerd verify": true, "ledgerd snapshot create": true, "ledgerd snapshot restore": true,
 		"ledgerd keys new": true, "ledgerd keys show": true, "ledgerd keys sign": true,
@@ -102,7 +108,7 @@ func TestEveryCommandIsDocumented(t *testing.T) {
 func TestExamplesParse(t *testing.T) {
 	var visit func(path []string)
 	visit = func(path []string) {
-		root := console{&bytes.Buffer{}, &bytes.Buffer{}, os.Getenv}.root()
+		root := console(nil, nil).Root()
 		cmd, _, err := root.Find(path)
 		require.NoError(t, err)
 		for line := range strings.Lines(cmd.Example) {
@@ -112,7 +118,7 @@ func TestExamplesParse(t *testing.T) {
 			for _, end := range []string{"|", ">", "2>"} {
 				line, _, _ = strings.Cut(line, " "+end)
 			}
-			found, rest, err := console{&bytes.Buffer{}, &bytes.Buffer{}, os.Getenv}.root().Find(strings.Fields(line))
+			found, rest, err := console(nil, nil).Root().Find(strings.Fields(line))
 			require.NoError(t, err, line)
 			require.NoError(t, found.ParseFlags(rest), line)
 			require.NoError(t, found.ValidateArgs(found.Flags().Args()), line)
@@ -124,24 +130,12 @@ func TestExamplesParse(t *testing.T) {
 	visit(nil)
 }
 
-func TestExitCodes(t *testing.T) {
-	seen := map[exitCode]bool{}
-	for _, row := range exitCodes {
-		require.False(t, seen[row.code], "code %d is there twice", row.code)
-		seen[row.code] = true
-	}
-	require.Equal(t, exitOK, codeOf(nil))
-	require.Equal(t, exitError, codeOf(context.Canceled))
-	require.Equal(t, exitUsage, codeOf(fmt.Errorf("a: %w", usagef("b"))))
-	require.Equal(t, exitInUse, codeOf(fmt.Errorf("a: %w", home.ErrInUse)))
-}
-
 func TestVersionJSON(t *testing.T) {
 	out, _, code := command(t, "version", "--json")
-	require.Equal(t, exitOK, code)
-	var v versionInfo
+	require.Equal(t, cli.ExitOK, code)
+	var v cli.VersionInfo
 	require.NoError(t, json.Unmarshal([]byte(out), &v))
-	require.True(t, strings.HasPrefix(v.Version, "v"+release), v.Version)
+	require.True(t, strings.HasPrefix(v.Version, "v0."), v.Version)
 	require.NotEmpty(t, v.Go)
 	require.True(t, v.Cgo, "releases are built with cgo; install a C compiler, or set CGO_ENABLED=1")
 }
@@ -151,27 +145,29 @@ func TestVersionJSON(t *testing.T) {
 func TestInitMakesAStartableHome(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	out, errs, code := command(t, "init", "--home", dir, "--chain-id", "4242", "--json")
-	require.Equal(t, exitOK, code, errs)
+	require.Equal(t, cli.ExitOK, code, errs)
 	var answer struct{ NetworkID string }
 	require.NoError(t, json.Unmarshal([]byte(out), &answer))
 
-	settings, g, err := loadHome(home.Home(dir), nil)
-	require.NoError(t, err)
-	require.Equal(t, "127.0.0.1:8545", settings.RPC.Listen)
+	opts, g := loadHome(t, dir)
+	require.Equal(t, "127.0.0.1:8545", opts.Config.RPC.Listen)
 	require.Equal(t, uint64(4242), g.Config.ChainID.Uint64())
-	id, err := g.NetworkID()
-	require.NoError(t, err)
-	require.Equal(t, answer.NetworkID, id.String())
+	require.Equal(t, answer.NetworkID, opts.Genesis.ID.String())
 
 	// A genesis file that init has written makes the same network again.
 	again := filepath.Join(t.TempDir(), "node")
 	_, errs, code = command(t, "init", "--home", again, "--genesis", home.Home(dir).Genesis())
-	require.Equal(t, exitOK, code, errs)
-	text, err := os.ReadFile(home.Home(again).Genesis())
+	require.Equal(t, cli.ExitOK, code, errs)
+	second, _ := loadHome(t, again)
+	require.Equal(t, opts.Genesis.ID, second.Genesis.ID)
+}
+
+// loadHome reads the files of a home with a chain.
+func loadHome(t *testing.T, dir string) (node.Options, *genesis.Genesis) {
+	t.Helper()
+	opts, err := console(nil, nil).LoadHome(home.Home(dir))
 	require.NoError(t, err)
-	g, err = genesis.Parse(text)
+	g, err := genesis.Parse(opts.Genesis.Text)
 	require.NoError(t, err)
-	second, err := g.NetworkID()
-	require.NoError(t, err)
-	require.Equal(t, id, second)
+	return opts, g
 }

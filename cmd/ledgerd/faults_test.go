@@ -22,6 +22,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/node/devkeys"
 	"ledgerd/test/testenv"
 )
@@ -96,7 +97,7 @@ func TestDiskFull(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatalf("the node still runs:\n%s", p.stderr)
 	}
-	require.Equal(t, int(exitStorage), p.cmd.ProcessState.ExitCode())
+	require.Equal(t, int(cli.ExitStorage), p.cmd.ProcessState.ExitCode())
 	require.Contains(t, p.stderr.String(), "no space left on device")
 
 	require.NoError(t, exec.Command("mount", "-o", "remount,size=1g", disk).Run())
@@ -147,6 +148,6 @@ func TestDiskHangsUnderComet(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatalf("the node still runs:\n%s", p.stderr)
 	}
-	require.Equal(t, int(exitStorage), p.cmd.ProcessState.ExitCode())
+	require.Equal(t, int(cli.ExitStorage), p.cmd.ProcessState.ExitCode())
 	require.Contains(t, p.stderr.String(), "the disk hangs")
 }

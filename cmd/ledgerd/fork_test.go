@@ -156,7 +156,7 @@ func TestFork(t *testing.T) {
 	require.True(t, all[1].Equal)
 	require.Equal(t, last.Hash(), all[1].Replayed)
 
-	require.NoError(t, os.RemoveAll(filepath.Join(dir, "data", "ledger")))
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, "data", "apps", "ledger-1", "state")))
 	p = spawn(t, nil, args...)
 	require.Equal(t, last.Hash(), p.head().Hash(), "the log alone makes the chain again")
 	require.Equal(t, slotOf(9), p.ask("eth_call", read, "latest"))

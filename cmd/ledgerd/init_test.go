@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/node/config"
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/node/home"
 )
 
@@ -19,21 +19,20 @@ func TestInitObserver(t *testing.T) {
 	must(t, "testnet", "init", "--dir", net, "--nodes", "2", "--engine", "raft")
 	genesis := filepath.Join(net, "node0", "genesis.json")
 	_, stderr, code := command(t, "init", "--home", string(h), "--genesis", genesis)
-	require.Equal(t, exitNotMember, code, stderr)
+	require.Equal(t, cli.ExitNotMember, code, stderr)
 	require.False(t, h.Exists())
 	must(t, "init", "--home", string(h), "--genesis", genesis, "--observer")
 	require.True(t, h.Exists())
 	require.NoDirExists(t, h.LogDir())
 	_, stderr, code = command(t, "init", "--home", filepath.Join(dir, "alone"), "--observer")
-	require.Equal(t, exitUsage, code, stderr)
+	require.Equal(t, cli.ExitUsage, code, stderr)
 
 	pinned := home.Home(filepath.Join(dir, "pinned"))
 	_, stderr, code = command(t, "init", "--home", string(pinned), "--genesis", genesis, "--observer", "--checkpoint", "3")
-	require.Equal(t, exitUsage, code, stderr)
+	require.Equal(t, cli.ExitUsage, code, stderr)
 	require.Contains(t, stderr, "peer.checkpoint")
 	checkpoint := "3:" + strings.Repeat("5", 64)
 	must(t, "init", "--home", string(pinned), "--genesis", genesis, "--observer", "--checkpoint", checkpoint)
-	settings, err := config.Load(pinned.Config(), func(string) string { return "" })
-	require.NoError(t, err)
-	require.Equal(t, checkpoint, settings.Peer.Checkpoint)
+	opts, _ := loadHome(t, string(pinned))
+	require.Equal(t, checkpoint, opts.Config.Peer.Checkpoint)
 }

@@ -13,9 +13,10 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/apps/kv/etcd"
+	"ledgerd/cmd/ledgerd/cli"
 )
 
-func (c console) kv() *cobra.Command {
+func (c commands) kv() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "kv",
 		Short:   "Move data into the key-value store",
@@ -32,7 +33,7 @@ type kvFlags struct {
 	tls      transport.TLSInfo
 }
 
-func (c console) kvImport() *cobra.Command {
+func (c commands) kvImport() *cobra.Command {
 	var f kvFlags
 	var asJSON bool
 	cmd := &cobra.Command{
@@ -53,19 +54,19 @@ anew after the import.`,
 				return err
 			}
 			defer client.Close()
-			bar := newProgress(c.stderr, "importing")
-			done, err := etcd.Import(cmd.Context(), client, args[0], func(done, all int) { bar.set(uint64(done), uint64(all)) })
-			bar.end()
+			bar := cli.NewProgress(c.Stderr, "importing")
+			done, err := etcd.Import(cmd.Context(), client, args[0], func(done, all int) { bar.Set(uint64(done), uint64(all)) })
+			bar.End()
 			if err != nil {
 				return err
 			}
-			return c.print(asJSON, done, func(w io.Writer) {
+			return c.Print(asJSON, done, func(w io.Writer) {
 				fmt.Fprintf(w, "keys    %d\nleases  %d\nusers   %d\nroles   %d\n", done.Keys, done.Leases, done.Users, done.Roles)
 			})
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.endpoint, "endpoint", "http://"+defaultDevKV, "`URL` of the store")
+	flags.StringVar(&f.endpoint, "endpoint", "http://"+etcd.Kind().Port.Address, "`URL` of the store")
 	flags.StringVar(&f.user, "user", "", "`NAME:PASSWORD`, if clients of the store have to log in")
 	flags.StringVar(&f.tls.TrustedCAFile, "cacert", "", "`FILE` with the certificates that sign the store's")
 	flags.StringVar(&f.tls.CertFile, "cert", "", "`FILE` with the client's certificate")
@@ -79,14 +80,14 @@ func (f kvFlags) connect() (*clientv3.Client, error) {
 	if f.user != "" {
 		name, password, ok := strings.Cut(f.user, ":")
 		if !ok {
-			return nil, usageError{errors.New("--user: want NAME:PASSWORD")}
+			return nil, cli.UsageError(errors.New("--user: want NAME:PASSWORD"))
 		}
 		config.Username, config.Password = name, password
 	}
 	if strings.HasPrefix(f.endpoint, "https://") {
 		var err error
 		if config.TLS, err = f.tls.ClientConfig(); err != nil {
-			return nil, usageError{err}
+			return nil, cli.UsageError(err)
 		}
 	}
 	client, err := clientv3.New(config)

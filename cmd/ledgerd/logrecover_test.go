@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/test/testenv"
 )
 
@@ -95,7 +96,7 @@ func TestRecoverCommands(t *testing.T) {
 	require.Contains(t, said, "fence node1 ")
 	must(t, "keys", "new", at("other.key"))
 	_, stderr, code := once(t, "keys", "sign", recovery, "--key", at("other.key"), "--out", sig)
-	require.Equal(t, int(exitUsage), code)
+	require.Equal(t, int(cli.ExitUsage), code)
 	require.Contains(t, stderr, "does not count: the administrators of epoch 1 are")
 	require.Contains(t, must(t, "keys", "sign", recovery, "--key", at("admin.key"), "--out", sig), "ends")
 
@@ -103,14 +104,14 @@ func TestRecoverCommands(t *testing.T) {
 		return once(t, append([]string{"log", "recover", "apply", "--home", at(node), recovery}, more...)...)
 	}
 	_, stderr, code = apply("node2", "--yes")
-	require.Equal(t, int(exitError), code)
+	require.Equal(t, int(cli.ExitError), code)
 	require.Contains(t, stderr, "0 good signatures")
 	stdout, _, code := apply("node2", "--sig", sig)
 	require.Zero(t, code)
 	require.Contains(t, stdout, "add --yes")
 	require.Contains(t, stdout, "no other node answers")
 	_, stderr, code = apply("node2", "--sig", sig, "--yes")
-	require.Equal(t, int(exitError), code)
+	require.Equal(t, int(cli.ExitError), code)
 	require.Contains(t, stderr, "--alone")
 	stdout, _, code = apply("node2", "--sig", sig, "--yes", "--alone")
 	require.Zero(t, code)
@@ -123,7 +124,7 @@ func TestRecoverCommands(t *testing.T) {
 	nodes[2].transferFrom(key, 2)
 
 	_, stderr, code = once(t, "start", "--home", at("node0"))
-	require.Equal(t, int(exitCutOff), code, stderr)
+	require.Equal(t, int(cli.ExitCutOff), code, stderr)
 	require.Contains(t, stderr, "ledgerd log recover apply")
 	stdout, stderr, code = apply("node0", "--sig", sig, "--yes")
 	require.Zero(t, code, stderr)
@@ -159,7 +160,7 @@ func TestRecoverCommands(t *testing.T) {
 	must(t, "log", "recover", "propose", "--status", at("status0.json"), "--members", "node0", "--out", late)
 	must(t, "keys", "sign", late, "--key", at("admin.key"), "--out", lateSig)
 	_, stderr, code = once(t, "log", "recover", "apply", "--home", at("node0"), late, "--sig", lateSig, "--yes", "--alone")
-	require.Equal(t, int(exitError), code)
+	require.Equal(t, int(cli.ExitError), code)
 	require.Contains(t, stderr, "the members of epoch 3 say that it has begun")
 	require.Zero(t, nodes[2].signal(syscall.SIGTERM))
 	require.Contains(t, must(t, "verify", "--home", at("node0")), "equal")

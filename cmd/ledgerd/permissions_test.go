@@ -14,6 +14,17 @@ import (
 	"ledgerd/test/testenv"
 )
 
+type permissionsAnswer struct {
+	RestrictSend, RestrictDeploy bool
+	Administrators               uint64
+	Accounts                     []accountRight
+}
+
+type accountRight struct {
+	Address common.Address
+	Rights  []string
+}
+
 // TestPermissionsCommands: an administrator lets an account send, and takes the right away again.
 func TestPermissionsCommands(t *testing.T) {
 	testenv.NotShort(t)
@@ -22,10 +33,10 @@ func TestPermissionsCommands(t *testing.T) {
 	g := genesis.Dev(1337, devkeys.Addresses())
 	g.Ledger.Permissions = &genesis.Permissions{RestrictSend: true, Administrators: []common.Address{admin.Address}}
 	g.Complete()
-	text, err := genesisText(g)
+	written, err := g.File()
 	require.NoError(t, err)
 	file, home, key := filepath.Join(dir, "genesis.json"), filepath.Join(dir, "node"), filepath.Join(dir, "key")
-	require.NoError(t, os.WriteFile(file, text, 0o600))
+	require.NoError(t, os.WriteFile(file, written.Text, 0o600))
 	require.NoError(t, os.WriteFile(key, []byte(admin.Hex()+"\n"), 0o600))
 	_, stderr, code := once(t, "init", "--home", home, "--genesis", file)
 	require.Equal(t, 0, code, stderr)

@@ -31,6 +31,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/kv"
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/node"
@@ -84,7 +85,7 @@ func (b *syncBuffer) String() string {
 
 var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=(ws://127\.0\.0\.1:[0-9]+)( kv=(http://\S+))?( sql=postgres://\S+)?$`)
 
-func program(ctx context.Context, args ...string) *exec.Cmd {
+func processOf(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)
 	cmd.Env = append(os.Environ(), asProgram+"=1", "GORACE=atexit_sleep_ms=0")
 	return cmd
@@ -93,7 +94,7 @@ func program(ctx context.Context, args ...string) *exec.Cmd {
 // spawn starts a process and returns when it has printed its ready line.
 func spawn(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
-	p := &process{t: t, cmd: program(context.Background(), args...), stderr: new(syncBuffer), ended: make(chan struct{})}
+	p := &process{t: t, cmd: processOf(context.Background(), args...), stderr: new(syncBuffer), ended: make(chan struct{})}
 	p.cmd.Env = append(p.cmd.Env, env...)
 	p.cmd.Stderr = p.stderr
 	out, err := p.cmd.StdoutPipe()
@@ -235,7 +236,7 @@ func once(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	cmd := program(ctx, args...)
+	cmd := processOf(ctx, args...)
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	_ = cmd.Run() // the code tells
@@ -275,7 +276,7 @@ func TestDevKeepsNothing(t *testing.T) {
 
 	var version string
 	require.NoError(t, c.Client().CallContext(t.Context(), &version, "web3_clientVersion"))
-	require.True(t, strings.HasPrefix(version, "anvil-compatible-ledgerd/v"+release), version)
+	require.True(t, strings.HasPrefix(version, "anvil-compatible-ledgerd/v"+strings.TrimPrefix(cli.ReadVersion().Version, "v")), version)
 	var hash common.Hash
 	require.NoError(t, c.Client().CallContext(t.Context(), &hash, "eth_sendTransaction", map[string]any{
 		"from": devkeys.Addresses()[3], "to": devkeys.Addresses()[4], "value": "0x1",
@@ -367,7 +368,7 @@ func TestDevChain(t *testing.T) {
 		{"--block-time", "2s", "has 1s for --block-time, not 2s"},
 	} {
 		_, stderr, code := once(t, append(args, test.flag, test.value)...)
-		require.Equal(t, int(exitMismatch), code, stderr)
+		require.Equal(t, int(cli.ExitMismatch), code, stderr)
 		require.Contains(t, stderr, test.text)
 	}
 }
@@ -381,7 +382,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	require.Equal(t, uint64(3), first.Number.Uint64())
 
 	_, stderr, code := once(t, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
-	require.Equal(t, int(exitInUse), code, "a second process is refused")
+	require.Equal(t, int(cli.ExitInUse), code, "a second process is refused")
 	require.Contains(t, stderr, "data directory "+dir+" is in use by another ledgerd process (process "+fmt.Sprint(p.cmd.Process.Pid)+")")
 
 	require.Equal(t, 0, p.signal(os.Interrupt))
@@ -399,7 +400,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 
 	_, stderr, code = once(t, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--chain-id", "1")
-	require.Equal(t, int(exitMismatch), code)
+	require.Equal(t, int(cli.ExitMismatch), code)
 	require.Contains(t, stderr, "its genesis.json has 31337 for --chain-id, not 1")
 
 	stdout, stderr, code := once(t, "verify", "--home", dir, "--json")
@@ -411,7 +412,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	require.True(t, all[0].Equal)
 	require.GreaterOrEqual(t, all[1].LSN, consensus.LSN(5))
 	require.Equal(t, node.Verification{
-		App: ledger.App, LSN: all[1].LSN, Stored: second.Hash(), Replayed: second.Hash(), Equal: true, Block: 5,
+		App: ledger.App, LSN: all[1].LSN, Stored: second.Hash().Hex(), Replayed: second.Hash().Hex(), Equal: true, Block: new(uint64(5)),
 	}, all[1])
 }
 
@@ -431,7 +432,7 @@ func TestOtherGenesis(t *testing.T) {
 	require.NotEqual(t, string(text), changed)
 	require.NoError(t, os.WriteFile(path, []byte(changed), 0o644))
 	_, stderr, code := once(t, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
-	require.Equal(t, int(exitMismatch), code, stderr)
+	require.Equal(t, int(cli.ExitMismatch), code, stderr)
 	require.Contains(t, stderr, "network")
 
 	require.NoError(t, os.WriteFile(path, text, 0o644))
@@ -456,11 +457,11 @@ func TestOtherLog(t *testing.T) {
 	require.NoError(t, os.Rename(b.LogDir(), a.LogDir()))
 
 	stdout, stderr, code := once(t, "verify", "--home", dirs[0])
-	require.Equal(t, int(exitDivergence), code, stderr)
+	require.Equal(t, int(cli.ExitDivergence), code, stderr)
 	require.Contains(t, stdout, "first different block: 1 (lsn 1)")
 
 	_, stderr, code = once(t, "dev", "--datadir", dirs[0], "--http", "127.0.0.1:0")
-	require.Equal(t, int(exitDivergence), code, stderr)
+	require.Equal(t, int(cli.ExitDivergence), code, stderr)
 	require.Contains(t, stderr, "at lsn 2 the log has digest")
 }
 
@@ -496,30 +497,30 @@ func TestStart(t *testing.T) {
 
 func testLogCommands(t *testing.T, p *process) {
 	out, stderr, code := command(t, "log", "tail", "--rpc", p.http)
-	require.Equal(t, exitOK, code, stderr)
+	require.Equal(t, cli.ExitOK, code, stderr)
 	require.Equal(t, "6\n", out)
 	out, _, _ = command(t, "log", "tail", "--rpc", p.http, "--json")
 	require.Equal(t, "\"0x6\"\n", out)
 
 	out, _, code = command(t, "log", "status", "--rpc", p.http)
-	require.Equal(t, exitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	require.Regexp(t, `(?m)^engine +local \(ordering\)$`, out)
 	require.Regexp(t, `(?m)^tail +6$`, out)
 	require.Regexp(t, `(?m)^applied +5$`, out)
 	require.Regexp(t, `(?m)^head +block 5 `+p.head().Hash().Hex()+`$`, out)
 
 	out, _, code = command(t, "log", "segments", "--rpc", p.http)
-	require.Equal(t, exitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	require.Regexp(t, `(?m)^1 +local +1 +- +-$`, out)
 	out, _, code = command(t, "log", "members", "--rpc", p.http, "--json")
-	require.Equal(t, exitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	require.JSONEq(t, "[]", out)
 
 	out, _, code = command(t, "log", "read", "--rpc", p.http)
-	require.Equal(t, exitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	require.Equal(t, 5, strings.Count(out, "app=ledger"))
 	out, _, code = command(t, "log", "read", "--rpc", p.http, "--from", "2", "--limit", "2", "--json")
-	require.Equal(t, exitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	var lsns []string
 	for line := range strings.Lines(out) {
 		var e struct{ LSN string }
@@ -528,10 +529,10 @@ func testLogCommands(t *testing.T, p *process) {
 	}
 	require.Equal(t, []string{"0x2", "0x3"}, lsns)
 	out, _, code = command(t, "log", "read", "--rpc", p.http, "--from", "6")
-	require.Equal(t, exitOK, code)
+	require.Equal(t, cli.ExitOK, code)
 	require.Empty(t, out, "nothing is at the tail yet")
 	_, stderr, code = command(t, "log", "read", "--rpc", p.http, "--from", "5", "--to", "9")
-	require.Equal(t, exitError, code)
+	require.Equal(t, cli.ExitError, code)
 	require.Contains(t, stderr, "log_read")
 }
 
@@ -542,11 +543,11 @@ func TestAddressInUse(t *testing.T) {
 	defer l.Close()
 	dir := filepath.Join(t.TempDir(), "chain")
 	_, stderr, code := once(t, "dev", "--datadir", dir, "--http", l.Addr().String())
-	require.Equal(t, int(exitUnavailable), code, stderr)
+	require.Equal(t, int(cli.ExitUnavailable), code, stderr)
 	require.Contains(t, stderr, l.Addr().String())
 
 	_, stderr, unreachable := command(t, "log", "tail", "--rpc", "http://127.0.0.1:1")
-	require.Equal(t, exitUnavailable, unreachable, stderr)
+	require.Equal(t, cli.ExitUnavailable, unreachable, stderr)
 
 	p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
@@ -557,8 +558,8 @@ func TestSignalBeforeReady(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	var out, errs bytes.Buffer
-	code := run(ctx, console{&out, &errs, func(string) string { return "" }}, []string{"dev", "--http", "127.0.0.1:0"})
-	require.Equal(t, exitOK, code, errs.String())
+	code := console(&out, &errs).Run(ctx, []string{"dev", "--http", "127.0.0.1:0"})
+	require.Equal(t, cli.ExitOK, code, errs.String())
 }
 
 // TestTokens: with a secret, a node serves clients with a token on a public address. Without a
@@ -566,13 +567,13 @@ func TestSignalBeforeReady(t *testing.T) {
 func TestTokens(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	run := func(args ...string) (string, error) {
-		out, err := program(t.Context(), args...).CombinedOutput()
+		out, err := processOf(t.Context(), args...).CombinedOutput()
 		return string(out), err
 	}
 	out, err := run("init", "--home", dir)
 	require.NoError(t, err, out)
 	env := []string{"LEDGERD_RPC_LISTEN=0.0.0.0:0", "LEDGERD_METRICS_LISTEN="}
-	refused := program(t.Context(), "start", "--home", dir)
+	refused := processOf(t.Context(), "start", "--home", dir)
 	refused.Env = append(refused.Env, env...)
 	text, err := refused.CombinedOutput()
 	require.Error(t, err)
@@ -590,7 +591,7 @@ func TestTokens(t *testing.T) {
 		require.NoError(t, err, out)
 		require.Contains(t, out, "local")
 	}
-	token, err := program(t.Context(), "keys", "token", secret, "--valid", "1h").Output()
+	token, err := processOf(t.Context(), "keys", "token", secret, "--valid", "1h").Output()
 	require.NoError(t, err)
 	answer, err := http.Post(p.http+"/session", "application/json", strings.NewReader(`{"token":"`+strings.TrimSpace(string(token))+`"}`))
 	require.NoError(t, err)

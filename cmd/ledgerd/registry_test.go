@@ -11,8 +11,8 @@ import (
 // TestRegistryAdd adds the artifacts of this repository to the registry of a node, twice.
 func TestRegistryAdd(t *testing.T) {
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
-	add := func(dir string) (answer uploaded, err error) {
-		out, err := program(t.Context(), "registry", "add", dir, "--rpc", p.http, "--json").Output()
+	add := func(dir string) (answer struct{ Added, Known []string }, err error) {
+		out, err := processOf(t.Context(), "registry", "add", dir, "--rpc", p.http, "--json").Output()
 		if err == nil {
 			require.NoError(t, json.Unmarshal(out, &answer))
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/node"
 	"ledgerd/test/testenv"
 )
@@ -29,7 +30,7 @@ func TestSnapshotCommands(t *testing.T) {
 	p := spawn(t, ports, "start", "--home", first)
 	p.transfer(3)
 	_, stderr, code := once(t, "snapshot", "create", "--home", first, "--out", file)
-	require.Equal(t, int(exitInUse), code, stderr)
+	require.Equal(t, int(cli.ExitInUse), code, stderr)
 	want := p.head()
 	require.Zero(t, p.signal(syscall.SIGTERM))
 
@@ -42,7 +43,7 @@ func TestSnapshotCommands(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, made.Size, info.Size())
 	_, stderr, code = once(t, "snapshot", "create", "--home", first, "--out", file)
-	require.Equal(t, int(exitCannotMake), code, stderr)
+	require.Equal(t, int(cli.ExitCannotMake), code, stderr)
 
 	stdout, stderr, code = once(t, "snapshot", "restore", "--home", second, file, "--json")
 	require.Zero(t, code, stderr)
@@ -50,7 +51,7 @@ func TestSnapshotCommands(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(stdout), &restored))
 	require.Equal(t, []any{made.LSN, made.Block, made.Head, false}, []any{restored.LSN, restored.Block, restored.Head, restored.Observer})
 	_, stderr, code = once(t, "snapshot", "restore", "--home", second, file)
-	require.Equal(t, int(exitCannotMake), code, stderr)
+	require.Equal(t, int(cli.ExitCannotMake), code, stderr)
 
 	p = spawn(t, ports, "start", "--home", second)
 	require.Equal(t, want.Hash(), p.head().Hash())
@@ -62,10 +63,10 @@ func TestSnapshotCommands(t *testing.T) {
 	_, stderr, code = once(t, "init", "--home", other, "--chain-id", "4242")
 	require.Zero(t, code, stderr)
 	_, stderr, code = once(t, "snapshot", "restore", "--home", other, file)
-	require.Equal(t, int(exitMismatch), code, stderr)
+	require.Equal(t, int(cli.ExitMismatch), code, stderr)
 	data, err := os.ReadFile(file)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(file, data[:len(data)-1], 0o600))
 	_, stderr, code = once(t, "snapshot", "restore", "--home", other, file)
-	require.Equal(t, int(exitData), code, stderr)
+	require.Equal(t, int(cli.ExitData), code, stderr)
 }

@@ -11,9 +11,10 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 
 	"ledgerd/apps/zookeeper/server"
+	"ledgerd/cmd/ledgerd/cli"
 )
 
-func (c console) zookeeper() *cobra.Command {
+func (c commands) zookeeper() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "zookeeper",
 		Short:   "Move data into the ZooKeeper tree",
@@ -23,7 +24,7 @@ func (c console) zookeeper() *cobra.Command {
 	return cmd
 }
 
-func (c console) zookeeperImport() *cobra.Command {
+func (c commands) zookeeperImport() *cobra.Command {
 	var address string
 	var secure transport.TLSInfo
 	var asJSON bool
@@ -44,13 +45,13 @@ and logs, and import the snapshot that this server writes. docs/zookeeper.md has
 				return err
 			}
 			defer conn.Close()
-			bar := newProgress(c.stderr, "importing")
-			done, err := server.Import(cmd.Context(), conn, args[0], func(done, all int) { bar.set(uint64(done), uint64(all)) })
-			bar.end()
+			bar := cli.NewProgress(c.Stderr, "importing")
+			done, err := server.Import(cmd.Context(), conn, args[0], func(done, all int) { bar.Set(uint64(done), uint64(all)) })
+			bar.End()
 			if err != nil {
 				return err
 			}
-			return c.print(asJSON, done, func(w io.Writer) {
+			return c.Print(asJSON, done, func(w io.Writer) {
 				fmt.Fprintf(w, "nodes              %d\nskipped ephemerals %d\n", done.Nodes, done.Skipped)
 			})
 		},
@@ -71,7 +72,7 @@ func dialZooKeeper(address string, secure transport.TLSInfo) (net.Conn, error) {
 	}
 	config, err := secure.ClientConfig()
 	if err != nil {
-		return nil, usageError{err}
+		return nil, cli.UsageError(err)
 	}
 	return tls.Dial("tcp", address, config)
 }

@@ -86,6 +86,52 @@ type Timed interface {
 	Waiting() bool
 }
 
+// A Worker is an App with work of its own, such as a pool that proposes batches.
+type Worker interface {
+	// Attach is called once, before the host reads the log for the application. It may wait for the
+	// log, and may lower Applied. An error stops the application.
+	Attach(ctx context.Context, log Log) error
+	// Work runs after Attach until ctx ends. An error stops the application.
+	Work(ctx context.Context, p *Player) error
+}
+
+// A Rollback is the error of an Essential Worker's Attach if a recovery has removed applied entries
+// from the log. The node calls Store, and opens the application again.
+type Rollback struct {
+	error
+	LSN   consensus.LSN // the last entry that stays applied
+	Store func() error  // makes the next Open return to LSN
+}
+
+// NewRollback returns a Rollback with a cause.
+func NewRollback(cause error, lsn consensus.LSN, store func() error) *Rollback {
+	return &Rollback{cause, lsn, store}
+}
+
+// Unwrap returns the cause.
+func (r *Rollback) Unwrap() error { return r.error }
+
+// A Blockchain is an App that makes a chain of blocks of its entries, and publishes each block after
+// Apply has returned. A node shows the head in its status and in the results of its commands.
+type Blockchain interface {
+	// Head returns the newest published block.
+	Head() Head
+	// Drain returns once every applied block is published.
+	Drain(ctx context.Context) error
+	// Replica checks the stored state against the head, and opens an empty replica in dir.
+	Replica(ctx context.Context, dir string) (App, error)
+	// FirstDifference returns the first block that a replica has with another hash.
+	FirstDifference(replica App) Head
+}
+
+// A Head describes a block.
+type Head struct {
+	Block     uint64
+	Hash      consensus.Digest
+	LSN       consensus.LSN // of the block's last entry; 0 for a block that is not from the log
+	UnixMilli uint64        // the time of that entry
+}
+
 // A Batch is the unit of Apply: entries of one application that were ordered together.
 type Batch struct {
 	Entries  []consensus.Entry // at least one

@@ -1,8 +1,10 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
+	"fmt"
 	"log/slog"
 	"net/http"
 
@@ -25,29 +27,64 @@ type AppKind struct {
 	// ValidateParams returns an error unless the application can follow its bytes in a Spec, which
 	// DecodeParams reads. nil: the application has no parameters.
 	ValidateParams func(raw []byte) error
+	// DescribeParams returns the parameters in words, as pairs of a subject and a text, for the
+	// administrators who sign a request. nil: they see NAME=VALUE.
+	DescribeParams func(raw []byte) [][2]string
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
 
-	// Settings returns a pointer to a new struct with the defaults of a node's settings. nil: the
-	// application has none.
+	// Essential means that a node cannot serve without the application, and ends if it stops. Only
+	// a genesis adds it, nobody removes it, and the log keeps its payloads.
+	Essential bool
+
+	// Doc is the comment of the application's section in config.toml, which has its Name.
+	Doc string
+	// Settings returns a pointer to a new struct with the defaults of a node's settings. Package
+	// node/config describes the tags of its fields. nil: there are none.
 	Settings func() any
-	// Open opens the state, and creates it if there is none. nil: the program opens the application
-	// in a way of its own.
+
+	// Open opens the state, and creates it if there is none.
 	Open func(AppEnv) (App, error)
 	// Path is the path of the requests to a Server, such as /counters/. No two applications have
 	// the same.
 	Path string
+	// Port declares the port of a Listener. Its keys are in the application's section.
+	Port *PortKind
 	// Metrics are those of the application's libraries; nil: none.
 	Metrics prometheus.Gatherer
+}
+
+// A PortKind declares a port for clients. It is closed unless the operator sets its address.
+type PortKind struct {
+	Address string // the usual one, such as 127.0.0.1:2379
+	HTTP    bool   // the port checks Host and Origin, and its URL begins with http or https
+	URL     string // for another protocol, a format with %s for the address; "": the address alone
+	// The defaults of max_connections and max_client_connections. 0: 1024, and no limit.
+	MaxConnections, MaxClientConnections int
+	// Authenticates means that the application's settings check whether the address may be public.
+	Authenticates bool
+}
+
+// Format returns the URL of the port at an address, with or without TLS.
+func (k PortKind) Format(address string, tls bool) string {
+	switch {
+	case k.HTTP && tls:
+		return "https://" + address
+	case k.HTTP:
+		return "http://" + address
+	}
+	return fmt.Sprintf(cmp.Or(k.URL, "%s"), address)
 }
 
 // An AppEnv is what a node offers an application that is opened on it.
 type AppEnv struct {
 	FS  vfs.FS
-	Dir string // of the state
+	Dir string // of the state; names that begin with Dir and a dot are the application's too
+	// Genesis is the network's genesis file. Keys other than "network" belong to applications.
+	Genesis []byte
 	// Params returns the parameters that are in force in the epoch of an entry that is applied.
 	// They are the same on every replica.
 	Params func(consensus.Epoch) map[string]string
@@ -59,7 +96,8 @@ type AppEnv struct {
 	// For the network interface. Apply must not use these, because they differ from replica to
 	// replica.
 
-	Settings any                        // from AppKind.Settings, with the values of this node
+	Settings any                        // the result of AppKind.Settings, with the values of config.toml
+	Offline  bool                       // a command has opened a stopped node, so the log accepts no appends
 	Name     string                     // of the node
 	NodeKey  ed25519.PublicKey          // nil: the network has no members
 	Status   func() consensus.Status    // of the log
@@ -67,6 +105,11 @@ type AppEnv struct {
 	Fatal    func(error)                // ends the process, after a failed write
 	Metrics  prometheus.Registerer      // of the node
 	Logger   *slog.Logger
+}
+
+// A RegistrySource is the App that answers AppEnv.Registry, after it has applied the log up to to.
+type RegistrySource interface {
+	RegistryBlock(ctx context.Context, from, to consensus.LSN) (b RegistryBlock, found bool, err error)
 }
 
 // A RegistryBlock has the changes that a block of the ledger made to the Registry contract.
@@ -91,7 +134,7 @@ type Server interface {
 	Handler(p *Player) http.Handler
 }
 
-// A Listener is an application with another protocol. Its clients connect to a port of its own.
+// A Listener is an application with another protocol. Its clients connect to AppKind.Port.
 type Listener interface {
 	App
 	// Serve serves clients of the application, which p plays, until ctx ends.

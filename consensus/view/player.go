@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"ledgerd/consensus"
@@ -14,6 +15,8 @@ import (
 var (
 	// ErrStopped is wrapped by every error that a player returns after its application stopped.
 	ErrStopped = errors.New("application stopped")
+	// ErrDivergence means that an application got another state when it played entries again.
+	ErrDivergence = errors.New("divergence")
 	// ErrLogBehind means that the log ends below the application's applied LSN. Either the log lost
 	// its end, or the application comes from another log.
 	ErrLogBehind = errors.New("the log ends before the last applied entry")
@@ -59,6 +62,8 @@ type Player struct {
 	authors  authors
 	skipped  []consensus.LSN // see SkipParam
 	applied  atomic.Uint64
+	checked  atomic.Bool    // begin has succeeded
+	working  sync.WaitGroup // Worker.Work
 
 	readers readers // of its tables
 
@@ -76,7 +81,10 @@ type Player struct {
 func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *Player {
 	p := &Player{host: h, name: name, app: app, opts: opts, failed: make(chan error, 1), done: make(chan struct{})}
 	p.running, p.cancel = context.WithCancel(h.running)
-	applied := app.Applied()
+	var applied consensus.LSN // a Worker's position is known after Attach
+	if _, ok := app.(Worker); !ok {
+		applied = app.Applied()
+	}
 	p.applied.Store(uint64(applied))
 	p.skipped = Skipped(h.log.Segments(), name)
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
@@ -99,6 +107,10 @@ func (p *Player) Name() string { return p.name }
 // Applied returns the LSN up to which the log has been played. It follows the entries of other
 // applications after some milliseconds, or at once for WaitApplied and CatchUp.
 func (p *Player) Applied() consensus.LSN { return consensus.LSN(p.applied.Load()) }
+
+// Checked reports whether the host has compared the state with the log. Before that, the state may
+// hold entries that are not in the log.
+func (p *Player) Checked() bool { return p.checked.Load() }
 
 // Durable returns App.Durable, also after the application stopped.
 func (p *Player) Durable() consensus.LSN { return p.app.Durable() }
@@ -144,6 +156,7 @@ func (p *Player) Stop(err error) {
 func (p *Player) run() {
 	err := p.play()
 	p.cancel()
+	p.working.Wait()
 	select {
 	case err = <-p.failed: // the cause, if play only noticed that it has to end
 	default:
@@ -170,6 +183,13 @@ func (p *Player) play() error {
 	}
 	if p.timer.app != nil {
 		p.host.spawn(p.keepTime)
+	}
+	if w, ok := p.app.(Worker); ok {
+		p.working.Go(func() {
+			if err := p.guard(p.Applied(), func() error { return w.Work(p.running, p) }); err != nil {
+				p.fail(err)
+			}
+		})
 	}
 	p.host.spawn(p.feed)
 	for {
@@ -198,6 +218,13 @@ func (p *Player) play() error {
 
 // begin checks that the application's state comes from this log.
 func (p *Player) begin() error {
+	if w, ok := p.app.(Worker); ok {
+		if err := p.guard(p.app.Applied(), func() error { return w.Attach(p.running, p.host.log) }); err != nil {
+			return err
+		}
+		p.inbox.put(group{last: p.app.Applied()})
+		p.reached(p.app.Applied())
+	}
 	at := p.Applied()
 	err := p.checkLog(p.running, at)
 	if err == nil && p.history != nil {
@@ -206,6 +233,7 @@ func (p *Player) begin() error {
 	if err != nil && p.running.Err() == nil {
 		return &StopError{App: p.name, LSN: at, Err: err}
 	}
+	p.checked.Store(err == nil)
 	return err
 }
 

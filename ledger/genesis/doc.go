@@ -1,4 +1,4 @@
-// Package genesis reads and writes the file that starts a network.
+// Package genesis reads and writes the file that starts a network with a chain.
 //
 // The file is the JSON that `geth init` and Hardhat use (config, alloc, gasLimit, coinbase, …),
 // plus two sections of our own, which other tools ignore. "network" describes the shared log.
@@ -10,24 +10,7 @@
 //	  "baseFeePerGas": "0x0",                  the same for every block
 //	  "coinbase": "0x…",                       receives the tips
 //	  "alloc":    {"0x…": {"balance": "0x…"}},
-//	  "network":  {
-//	    "engine": "raft",                      the engine of the log's first segment; default: local
-//	    "faults": "crash",                     the faults that the engine tolerates;
-//	                                           `ledgerd init` fills them in
-//	    "members": [{                          order the first segment
-//	      "name": "bank-a",                    for people: [a-z0-9-], at most 64 bytes
-//	      "nodeKey": "<ed25519 hex>",          public half of the member's node.key
-//	      "consensusKey": "<ed25519 hex>",     public half of its consensus.key, for votes
-//	      "peerAddress": "10.0.0.1:9000",      where the other members dial it
-//	      "engineData": {"comet": "…"}         what else an engine needs, by the engine's name
-//	    }, …],
-//	    "administrators": [                    may sign a reconfiguration; the name is optional
-//	      "bank-a=<ed25519 hex>", …],
-//	    "threshold": 1,                        how many administrators must sign
-//	    "applications": {"counter": {}},       play the log besides the ledger, each with its
-//	                                           parameters, such as {"name": "value"}
-//	    "dedupWindow": 65536                   W: for how many LSNs record ids are remembered
-//	  },
+//	  "network":  {…},                         see package consensus/network
 //	  "ledger": {
 //	    "permissions": {                       who may send and deploy; default: everybody
 //	      "restrictSend": true, …},
@@ -37,13 +20,10 @@
 //	  }
 //	}
 //
-// `ledgerd keys member --json` prints a node as an element of "members".
-//
-// The section "ledger" of an imported chain is {"imported": true}, and it has no "network". Its
+// The section "ledger" of an imported chain is {"imported": true}, and it has no members. Its
 // rules may be any that go-ethereum knows, up to Osaka.
 //
-// Later segments of the log may change the engine, members, administrators and applications, and
-// the gas limit, base fee, coinbase and heartbeat.
+// Later segments of the log may change the gas limit, base fee, coinbase and heartbeat.
 //
 // Invariants:
 //

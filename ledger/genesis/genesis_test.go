@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 	"ledgerd/contracts"
 	"ledgerd/ledger/genesis"
@@ -21,8 +22,7 @@ import (
 
 func dev(t *testing.T) (*genesis.Genesis, []byte) {
 	g := genesis.Dev(1337, []common.Address{{1}, {2}})
-	file, err := g.JSON()
-	require.NoError(t, err)
+	file := textOf(t, g)
 	return g, file
 }
 
@@ -31,8 +31,7 @@ func TestDevIsValidAndRoundTrips(t *testing.T) {
 	require.NoError(t, g.Validate())
 	parsed, err := genesis.Parse(file)
 	require.NoError(t, err)
-	again, err := parsed.JSON()
-	require.NoError(t, err)
+	again := textOf(t, parsed)
 	require.Equal(t, string(file), string(again))
 	require.Equal(t, g.ToBlock().Hash(), parsed.ToBlock().Hash())
 }
@@ -85,13 +84,12 @@ func TestGethFile(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, uint64(0x8f0d180), g.GasLimit)
 	require.Zero(t, g.BaseFee.Sign())
-	require.Equal(t, genesis.DefaultEngine, g.Network.Engine)
+	require.Equal(t, network.DefaultEngine, g.Network.Engine)
 	require.NotEmpty(t, g.Alloc[params.BeaconRootsAddress].Code)
 	require.NotEmpty(t, g.Alloc[contracts.PermissionsAddress].Code)
 	require.Equal(t, "1000000000000000000", g.Alloc[common.HexToAddress("0xf39fd6e51aad88f6f4ce6ab8827279cfffb92266")].Balance.String())
 
-	completed, err := g.JSON()
-	require.NoError(t, err)
+	completed := textOf(t, g)
 	_, err = genesis.Parse(completed)
 	require.NoError(t, err)
 }
@@ -138,7 +136,7 @@ func TestMembers(t *testing.T) {
 	require.Equal(t, consensus.Spec{Engine: "raft", Members: []consensus.Member{
 		{ID: 1, Name: "m0", NodeKey: key(10), PeerAddress: "10.0.0.1:9000"},
 		{ID: 7, Name: "m1", NodeKey: key(11), ConsensusKey: key(12), PeerAddress: "[::1]:9001", EngineData: map[string]string{"comet": "h:1,h:2"}},
-	}, Apps: map[string][]byte{"ledger": nil}}, g.Spec())
+	}, Apps: map[string][]byte{"ledger": nil}}, g.Network.Spec())
 
 	// A file without ids gets them.
 	members("raft", "0:a:10.0.0.1:9000", "7:b:[::1]:9001", "0:c:[::1]:9002")(file)
@@ -147,13 +145,12 @@ func TestMembers(t *testing.T) {
 	numbered, err := genesis.Parse(changed)
 	require.NoError(t, err)
 	var ids []uint64
-	for _, m := range numbered.Spec().Members {
+	for _, m := range numbered.Network.Spec().Members {
 		ids = append(ids, m.ID)
 	}
 	require.Equal(t, []uint64{8, 7, 9}, ids)
 
-	canonical, err := g.JSON()
-	require.NoError(t, err)
+	canonical := textOf(t, g)
 	again, err := genesis.Parse(canonical)
 	require.NoError(t, err)
 	require.Equal(t, g.Network, again.Network)
@@ -169,13 +166,12 @@ func TestMembers(t *testing.T) {
 // TestApplications: the first segment has the applications of the file, with their parameters.
 func TestApplications(t *testing.T) {
 	g, _ := dev(t)
-	g.Network.Applications = map[string]map[string]string{"counter": {}, "kv": {"b": "<2>", "a": "1"}}
-	text, err := g.JSON()
-	require.NoError(t, err)
+	g.Network.Applications = map[string]map[string]string{"ledger": {}, "counter": {}, "kv": {"b": "<2>", "a": "1"}}
+	text := textOf(t, g)
 	again, err := genesis.Parse(text)
 	require.NoError(t, err)
 	require.Equal(t, g.Network, again.Network)
-	require.Equal(t, map[string][]byte{"ledger": nil, "counter": nil, "kv": view.EncodeParams(map[string]string{"a": "1", "b": "<2>"})}, again.Spec().Apps)
+	require.Equal(t, map[string][]byte{"ledger": nil, "counter": nil, "kv": view.EncodeParams(map[string]string{"a": "1", "b": "<2>"})}, again.Network.Spec().Apps)
 }
 
 // TestRefusals checks that the error names every mistake.
@@ -213,7 +209,7 @@ func TestRefusals(t *testing.T) {
 		}, "1 wei"},
 		{"ledger twice", func(f map[string]any) {
 			f["network"].(map[string]any)["applications"] = map[string]any{"ledger": map[string]string{"gasLimit": "0x1000000"}}
-		}, "network.applications: the ledger always plays the log"},
+		}, "network.applications: the ledger's parameters have other keys"},
 		{"small window", func(f map[string]any) { f["network"].(map[string]any)["dedupWindow"] = 3 }, "dedupWindow"},
 		{"no name", func(f map[string]any) {
 			members("raft", "1:a:h:1")(f)
@@ -258,7 +254,10 @@ func TestRefusals(t *testing.T) {
 			c.edit(file)
 			changed, err := json.Marshal(file)
 			require.NoError(t, err)
-			_, err = genesis.Parse(changed)
+			g, err := genesis.Parse(changed)
+			if err == nil {
+				err = g.Validate()
+			}
 			require.ErrorContains(t, err, c.want)
 		})
 	}
@@ -269,11 +268,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	file, err := genesis.Dev(1, nil).JSON()
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add(file)
+	f.Add(textOf(f, genesis.Dev(1, nil)))
 	f.Add([]byte(`{"config":{"chainId":1},"alloc":{}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		g, _, err := genesis.ParseForInit(data)
@@ -284,4 +279,11 @@ func FuzzParse(f *testing.F) {
 			t.Fatal(err)
 		}
 	})
+}
+
+func textOf(t testing.TB, g *genesis.Genesis) []byte {
+	t.Helper()
+	file, err := g.File()
+	require.NoError(t, err)
+	return file.Text
 }

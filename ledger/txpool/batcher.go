@@ -203,21 +203,25 @@ type ProposeFunc func(ctx context.Context, payload []byte) error
 
 // BatcherOptions configure a Batcher. Zero means the default.
 type BatcherOptions struct {
-	// MaxInFlight is the number of full batches in flight at which no further append starts. A
-	// smaller batch counts as a fraction, at least an eighth. Default 4.
-	MaxInFlight int
+	MaxTransactions int `setting:"max_transactions" range:"1..100000" doc:"Transactions in one record."`
+	MaxBytes        int `setting:"max_bytes,bytes" range:"132KiB..1020KiB" doc:"Bytes in one record."`
+	MaxInFlight     int `setting:"max_in_flight" range:"1..256" doc:"Full records that the node appends at the same time. A smaller one counts as a fraction, at least 1/8."`
+
 	// Linger is the time between the starts of two appends while others are in flight. A full batch
 	// does not wait. Default 5 ms.
 	Linger time.Duration
 	// MinInterval is the shortest time between the starts of two appends, for chains whose
 	// timestamps must increase. Default 0.
 	MinInterval time.Duration
-	// MaxTransactions and MaxBytes bound a batch. The defaults are the limits of package batch.
-	MaxTransactions int
-	MaxBytes        int
 	// MinBackoff and MaxBackoff bound the pause after a failed append, which doubles with each
 	// failure. Defaults 20 ms and 5 s.
 	MinBackoff, MaxBackoff time.Duration
+}
+
+// DefaultBatcherOptions returns the values that zero fields stand for.
+func DefaultBatcherOptions() (o BatcherOptions) {
+	o.ensureDefaults()
+	return o
 }
 
 // ensureDefaults replaces zero values by the defaults, and adjusts the limits so that every valid

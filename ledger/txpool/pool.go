@@ -44,23 +44,14 @@ type Chain interface {
 
 // Options configure a Pool. Zero means the default.
 type Options struct {
-	// MaxTransactions is the capacity of the pool. Default 65,536.
-	MaxTransactions int
-	// MaxBytes bounds the total size of the transactions' encodings. Default 128 MiB.
-	MaxBytes int
-	// MaxPerSender bounds a sender's transactions, pending and queued. Default a quarter of
-	// MaxTransactions.
-	MaxPerSender int
-	// MaxBytesPerSender bounds the total size of a sender's encodings. Default a quarter of
-	// MaxBytes.
-	MaxBytesPerSender int
-	// QueueTTL is the longest time that a transaction may be queued. Default 3 h.
-	QueueTTL time.Duration
-	// PriceBump is the percentage by which a replacement must raise both caps, and by at least 1
-	// wei. Default 10.
-	PriceBump int
-	// MinTip is the smallest accepted tip cap, in wei. Default 0.
-	MinTip *big.Int
+	MaxTransactions   int           `setting:"max_transactions" range:"1..10000000" doc:"Transactions in the pool."`
+	MaxBytes          int           `setting:"max_bytes,bytes" range:"1MiB..64GiB" doc:"Bytes of all transactions in the pool."`
+	MaxPerSender      int           `setting:"max_per_sender" range:"1..10000000" doc:"Transactions of one sender in the pool."`
+	MaxBytesPerSender int           `setting:"max_bytes_per_sender,bytes" range:"128KiB..64GiB" doc:"Bytes of the transactions of one sender in the pool."`
+	QueueTTL          time.Duration `setting:"queue_ttl" range:"1s..720h" doc:"Time after which the pool drops a transaction that waits for a missing nonce."`
+	PriceBump         int           `setting:"price_bump" range:"1..1000" doc:"Percent by which a replacement must raise the fees of the transaction with the same nonce."`
+	MinTip            uint64        `setting:"min_tip" doc:"Minimum tip in wei."`
+
 	// DropHistory is the number of dropped transactions whose reason is kept. Default 16,384.
 	DropHistory int
 
@@ -72,6 +63,22 @@ type Options struct {
 	Registerer prometheus.Registerer // nil: the metrics are not exported
 }
 
+// DefaultOptions returns the values that zero fields stand for.
+func DefaultOptions() (o Options) {
+	o.ensureDefaults()
+	return o
+}
+
+// CheckSettings reports limits of a sender that exceed the limits of the pool.
+func (o *Options) CheckSettings(bad func(key, format string, args ...any)) {
+	if o.MaxPerSender > o.MaxTransactions {
+		bad("max_per_sender", "%d is more than pool.max_transactions (%d)", o.MaxPerSender, o.MaxTransactions)
+	}
+	if o.MaxBytesPerSender > o.MaxBytes {
+		bad("max_bytes_per_sender", "%d bytes are more than pool.max_bytes (%d)", o.MaxBytesPerSender, o.MaxBytes)
+	}
+}
+
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
 	o.MaxTransactions = cmp.Or(o.MaxTransactions, 1<<16)
@@ -81,9 +88,6 @@ func (o *Options) ensureDefaults() {
 	o.QueueTTL = cmp.Or(o.QueueTTL, 3*time.Hour)
 	o.PriceBump = cmp.Or(o.PriceBump, 10)
 	o.DropHistory = cmp.Or(o.DropHistory, 1<<14)
-	if o.MinTip == nil {
-		o.MinTip = new(big.Int)
-	}
 	if o.Now == nil {
 		o.Now = time.Now
 	}
@@ -108,9 +112,6 @@ func (o *Options) Validate() error {
 	positive("DropHistory", o.DropHistory)
 	if o.QueueTTL < 0 {
 		errs = append(errs, fmt.Errorf("txpool: QueueTTL is %v, must not be negative", o.QueueTTL))
-	}
-	if o.MinTip != nil && o.MinTip.Sign() < 0 {
-		errs = append(errs, fmt.Errorf("txpool: MinTip is %v, must not be negative", o.MinTip))
 	}
 	return errors.Join(errs...)
 }
@@ -166,7 +167,7 @@ func New(chain Chain, opts Options) *Pool {
 			Config:  chain.Config(),
 			Accept:  acceptedTypes,
 			MaxSize: maxTransactionBytes,
-			MinTip:  opts.MinTip,
+			MinTip:  new(big.Int).SetUint64(opts.MinTip),
 		},
 		wake: make(chan struct{}, 1),
 	}

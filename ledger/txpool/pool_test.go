@@ -63,7 +63,7 @@ func TestAddErrors(t *testing.T) {
 			is: core.ErrNonceMax, want: "nonce has max value"},
 		{name: "no authorizations", tx: alice.sign(&types.SetCodeTx{ChainID: uint256.NewInt(1337), Gas: 50_000, AuthList: nil}),
 			want: "set code tx must have at least one authorization tuple"},
-		{name: "tip", opts: Options{MinTip: big.NewInt(2)}, tx: alice.transfer(0, fee(9, 1)),
+		{name: "tip", opts: Options{MinTip: 2}, tx: alice.transfer(0, fee(9, 1)),
 			is: txpool.ErrTxGasPriceTooLow, want: "transaction gas price below minimum: gas tip cap 1, minimum needed 2"},
 		{name: "base fee", setup: func(f *fixture) { f.chain.header.BaseFee = big.NewInt(7) }, tx: alice.transfer(0, fee(6, 0)),
 			is: core.ErrFeeCapTooLow, want: "max fee per gas less than block base fee: address " + alice.address.Hex() + ", maxFeePerGas: 6, baseFee: 7"},
@@ -738,12 +738,12 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestOptions(t *testing.T) {
-	bad := Options{MaxTransactions: -1, QueueTTL: -1, MinTip: big.NewInt(-1)}
+	bad := Options{MaxTransactions: -1, QueueTTL: -1}
 	err := bad.Validate()
 	if err == nil {
 		t.Fatal("valid")
 	}
-	for _, name := range []string{"MaxTransactions", "QueueTTL", "MinTip"} {
+	for _, name := range []string{"MaxTransactions", "QueueTTL"} {
 		if !strings.Contains(err.Error(), name) {
 			t.Errorf("%s is missing in: %v", name, err)
 		}

@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -12,19 +14,23 @@ import (
 )
 
 // Load reads a config.toml, applies the overrides from the environment and validates the result.
-// getenv may be nil. The error joins one *Error per problem, or is the error of reading the file.
-// Load validates even after a parse error. A field that could not be parsed has its valid default,
-// so validation only adds errors of other keys.
-func Load(path string, getenv func(string) string) (*Config, error) {
+// getenv may be nil. Relative names of files get the folder of path. The error joins one *Error per
+// problem, or is the error of reading the file. Load validates even after a parse error. A field
+// that could not be parsed has its valid default, so validation only adds errors of other keys.
+func (c *Config) Load(path string, getenv func(string) string) error {
 	data, err := os.ReadFile(path)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	c := Default()
 	if err := errors.Join(c.parse(data), c.override(getenv), c.Validate()); err != nil {
-		return nil, inFile(path, err)
+		return inFile(path, err)
 	}
-	return c, nil
+	for _, k := range c.keys {
+		if file := k.field.String(); k.file && file != "" && !filepath.IsAbs(file) {
+			k.field.SetString(filepath.Join(filepath.Dir(path), file))
+		}
+	}
+	return nil
 }
 
 // inFile puts the file's name in front of the errors, with one error per line if there are several.
@@ -58,13 +64,16 @@ func (c *Config) parse(data []byte) error {
 	bad := func(name, reason string) {
 		errs = append(errs, &Error{Key: name, Line: lines[name], Reason: reason})
 	}
-	table := c.keys()
-	for _, section := range sortedKeys(file) {
+	var sections, keys []string
+	for _, k := range c.keys {
+		sections, keys = append(sections, k.section), append(keys, k.name())
+	}
+	for _, section := range slices.Sorted(maps.Keys(file)) {
 		values, isTable := file[section].(map[string]any)
-		known := slices.ContainsFunc(table, func(k key) bool { return k.section() == section })
+		known := slices.Contains(sections, section)
 		switch {
 		case !known && isTable:
-			bad(section, "unknown section"+suggest(section, sectionNames()))
+			bad(section, "unknown section"+suggest(section, sections))
 			continue
 		case !known:
 			bad(section, "unknown key; every key belongs to a section, such as [rpc]")
@@ -73,14 +82,11 @@ func (c *Config) parse(data []byte) error {
 			bad(section, "is a section, not a key")
 			continue
 		}
-		for _, leaf := range sortedKeys(values) {
+		for _, leaf := range slices.Sorted(maps.Keys(values)) {
 			name := section + "." + leaf
-			i := slices.IndexFunc(table, func(k key) bool { return k.name == name })
-			if i < 0 {
-				bad(name, "unknown key"+suggest(name, keyNames(table)))
-				continue
-			}
-			if err := setValue(table[i].ptr, values[leaf]); err != nil {
+			if k, ok := c.key(name); !ok {
+				bad(name, "unknown key"+suggest(name, keys))
+			} else if err := k.set(values[leaf]); err != nil {
 				bad(name, err.Error())
 			}
 		}
@@ -104,36 +110,35 @@ func (c *Config) override(getenv func(string) string) error {
 		return nil
 	}
 	var errs []error
-	for _, k := range c.keys() {
+	for _, k := range c.keys {
 		text := getenv(k.env())
 		if text == "" {
 			continue
 		}
-		if err := setText(k.ptr, text); err != nil {
+		if err := k.setText(text); err != nil {
 			errs = append(errs, &Error{Key: k.env(), Reason: err.Error()})
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// TOML returns c as a commented config.toml. Parse reads it back to an equal Config. A key with its
+// TOML returns c as a commented config.toml. Load reads it back to an equal Config. A key with its
 // default value is commented out, so the node uses the default of the running version.
 func (c *Config) TOML() []byte {
 	var b bytes.Buffer
 	b.WriteString(comment(`Settings of one ledgerd node. The settings of the whole network are in genesis.json and in the log. Keys that are
 		commented out have their default values. An unknown key is an error. Environment variables override this file: LEDGERD_RPC_LISTEN is rpc.listen.`))
-	table, defaults := c.keys(), Default().keys()
-	for _, s := range sections {
+	for _, s := range c.sections {
 		fmt.Fprintf(&b, "\n%s[%s]\n", comment(s.doc), s.name)
-		for i, k := range table {
-			if k.section() != s.name {
+		for _, k := range c.keys {
+			if k.section != s.name {
 				continue
 			}
 			off := ""
-			if literal(k.ptr) == literal(defaults[i].ptr) {
+			if k.literal() == k.initial {
 				off = "# "
 			}
-			fmt.Fprintf(&b, "\n%s%s%s = %s\n", comment(k.doc), off, k.leaf(), literal(k.ptr))
+			fmt.Fprintf(&b, "\n%s%s%s = %s\n", comment(k.doc), off, k.leaf, k.literal())
 		}
 	}
 	return b.Bytes()
@@ -219,29 +224,4 @@ func editDistance(a, b string) int {
 		}
 	}
 	return row[len(b)]
-}
-
-func sectionNames() []string {
-	var names []string
-	for _, s := range sections {
-		names = append(names, s.name)
-	}
-	return names
-}
-
-func keyNames(table []key) []string {
-	var names []string
-	for _, k := range table {
-		names = append(names, k.name)
-	}
-	return names
-}
-
-func sortedKeys(m map[string]any) []string {
-	var names []string
-	for name := range m {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
 }

@@ -91,127 +91,12 @@ func ValidDialAddress(address string) error {
 	return nil
 }
 
-// setValue stores a value from the TOML parser (string, int64, float64, bool, []any, time, map) in
-// the field behind ptr. It does not convert between types, such as a number to a string.
-func setValue(ptr, v any) error {
-	switch p := ptr.(type) {
-	case *string:
-		s, ok := v.(string)
-		if !ok {
-			return wanted("a string", v)
-		}
-		*p = s
-	case *bool:
-		b, ok := v.(bool)
-		if !ok {
-			return wanted("true or false", v)
-		}
-		*p = b
-	case *int:
-		n, ok := v.(int64)
-		if !ok || n < math.MinInt32 || n > math.MaxInt32 {
-			return wanted("a whole number", v)
-		}
-		*p = int(n)
-	case *uint64:
-		n, ok := v.(int64)
-		if !ok || n < 0 {
-			return wanted("a whole number, not negative", v)
-		}
-		*p = uint64(n)
-	case *time.Duration:
-		s, ok := v.(string)
-		d, err := time.ParseDuration(s)
-		if !ok || err != nil {
-			return wanted("a duration such as \"500ms\", \"5s\" or \"1h30m\"", v)
-		}
-		*p = d
-	case *ByteSize:
-		s, ok := v.(string)
-		b, err := parseByteSize(s)
-		if !ok || err != nil {
-			return wanted("a size such as \"512KiB\" or \"5MiB\"", v)
-		}
-		*p = b
-	case *[]string:
-		list, ok := v.([]any)
-		if !ok {
-			return wanted("a list of strings", v)
-		}
-		out := make([]string, 0, len(list))
-		for _, item := range list {
-			s, ok := item.(string)
-			if !ok {
-				return wanted("a list of strings", v)
-			}
-			out = append(out, s)
-		}
-		*p = out
-	default:
-		panic(fmt.Sprintf("config: no way to set a %T", ptr))
-	}
-	return nil
-}
-
-// setText stores the value of an environment variable. Values are written as in the file but
-// without quotes, and lists with commas.
-func setText(ptr any, text string) error {
-	switch ptr.(type) {
-	case *bool:
-		b, err := strconv.ParseBool(text)
-		if err != nil {
-			return wanted("true or false", text)
-		}
-		return setValue(ptr, b)
-	case *int, *uint64:
-		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			return wanted("a whole number", text)
-		}
-		return setValue(ptr, n)
-	case *[]string:
-		list := []any{}
-		for s := range strings.SplitSeq(text, ",") {
-			if s = strings.TrimSpace(s); s != "" {
-				list = append(list, s)
-			}
-		}
-		return setValue(ptr, list)
-	}
-	return setValue(ptr, text)
-}
-
 // wanted returns an error with the expected and the actual value.
 func wanted(what string, have any) error {
 	if s, ok := have.(string); ok {
 		return fmt.Errorf("want %s, have %q", what, s)
 	}
 	return fmt.Errorf("want %s, have %v", what, have)
-}
-
-// literal writes the field behind ptr as TOML.
-func literal(ptr any) string {
-	switch p := ptr.(type) {
-	case *string:
-		return quote(*p)
-	case *time.Duration:
-		return quote(shortDuration(*p))
-	case *ByteSize:
-		return quote(p.String())
-	case *bool:
-		return fmt.Sprint(*p)
-	case *int:
-		return fmt.Sprint(*p)
-	case *uint64:
-		return fmt.Sprint(*p)
-	case *[]string:
-		quoted := make([]string, len(*p))
-		for i, s := range *p {
-			quoted[i] = quote(s)
-		}
-		return "[" + strings.Join(quoted, ", ") + "]"
-	}
-	panic(fmt.Sprintf("config: no way to write a %T", ptr))
 }
 
 // quote writes a TOML basic string. strconv.Quote uses \a, \v and \x, which are not TOML.

@@ -5,8 +5,7 @@
 //	H/node.key        ed25519 key that identifies the node           0600
 //	H/consensus.key   ed25519 key for its votes under CometBFT       0600
 //	H/data/log        store of the shared log
-//	H/data/ledger     store of the ledger
-//	H/data/apps       stores of the other applications
+//	H/data/apps       a folder NAME-LSN for each application, with VERSION and state
 //	H/data/comet      CometBFT's write-ahead logs
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id

@@ -35,9 +35,7 @@ func (h Home) NodeKey() string      { return filepath.Join(string(h), "node.key"
 func (h Home) ConsensusKey() string { return filepath.Join(string(h), "consensus.key") }
 func (h Home) DataDir() string      { return filepath.Join(string(h), "data") }
 func (h Home) LogDir() string       { return filepath.Join(h.DataDir(), "log") }
-func (h Home) StateDir() string     { return filepath.Join(h.DataDir(), "ledger") }
 func (h Home) AppsDir() string      { return filepath.Join(h.DataDir(), "apps") }
-func (h Home) ForksDir() string     { return filepath.Join(h.DataDir(), "forks") }
 func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots") }
 func (h Home) RegistryDir() string  { return filepath.Join(string(h), "registry") }
 

@@ -9,6 +9,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 // errContradiction means that two survivors have different logs, and neither is a prefix of the
@@ -26,7 +27,7 @@ type Proposal struct {
 // Propose makes a recovery from the longest log of the survivors. The surviving members become the
 // next members, unless the change has others. Errors: errContradiction, and those of invalid
 // arguments.
-func Propose(survivors []Status, change request.Change) (Proposal, error) {
+func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (Proposal, error) {
 	if len(survivors) == 0 {
 		return Proposal{}, errors.New("no status file given")
 	}
@@ -50,7 +51,7 @@ func Propose(survivors []Status, change request.Change) (Proposal, error) {
 			return Proposal{}, fmt.Errorf("no survivor is a member of epoch %d: set --members or --add", p.Dead.Epoch)
 		}
 	}
-	spec, err := change.Apply(chain)
+	spec, err := change.Apply(catalog, chain)
 	if err != nil {
 		return Proposal{}, err
 	}

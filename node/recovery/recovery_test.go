@@ -11,8 +11,12 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/ledger/genesis"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/raft"
+	"ledgerd/consensus/view"
 	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 func key(n int) ed25519.PrivateKey {
@@ -21,11 +25,13 @@ func key(n int) ed25519.PrivateKey {
 
 func public(n int) ed25519.PublicKey { return key(n).Public().(ed25519.PublicKey) }
 
-var network = consensus.NetworkID{1}
+var catalog = specs.Catalog{Engines: []consensus.EngineKind{local.Kind(), raft.Kind()}, Apps: []view.AppKind{{Name: "test"}}}
+
+var networkID = consensus.NetworkID{1}
 
 // spec has five members and an administrator.
 func spec() consensus.Spec {
-	s := consensus.Spec{Engine: "raft", Admins: []ed25519.PublicKey{public(100)}, Threshold: 1}
+	s := consensus.Spec{Engine: "raft", Admins: []ed25519.PublicKey{public(100)}, Threshold: 1, Apps: map[string][]byte{"test": nil}}
 	for id := range 5 {
 		s.Members = append(s.Members, consensus.Member{ID: uint64(id + 1), Name: fmt.Sprintf("bank-%d", id+1), NodeKey: public(id + 1), PeerAddress: fmt.Sprintf("n%d:1", id+1)})
 	}
@@ -35,7 +41,7 @@ func spec() consensus.Spec {
 // node is a store of a node that holds n entries of a session.
 func node(t *testing.T, session, n uint64) *consensus.Store {
 	t.Helper()
-	s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: network, Genesis: spec(), Window: 16})
+	s, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{NetworkID: networkID, Genesis: spec(), Window: 16})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.Close()) })
 	require.NoError(t, s.Vouch(1))
@@ -78,7 +84,7 @@ func sign(r consensus.Recovery) consensus.SignedRecovery {
 // warnings.
 func TestPropose(t *testing.T) {
 	long, short := node(t, 1, 1000), node(t, 1, 990)
-	p, err := Propose([]Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
+	p, err := Propose(catalog, []Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
 	require.NoError(t, err)
 	require.Equal(t, []any{consensus.Epoch(2), uint64(1), consensus.LSN(1001)}, []any{p.Epoch, p.Count, p.Base})
 	require.Equal(t, []uint64{2, 4}, []uint64{p.Spec.Members[0].ID, p.Spec.Members[1].ID})
@@ -93,17 +99,17 @@ func TestPropose(t *testing.T) {
 		require.NoError(t, err)
 	}
 
-	p, err = Propose([]Status{status(t, node(t, 1, 5), 1), status(t, node(t, 1, 5), 2), status(t, node(t, 1, 5), 3)}, request.Change{})
+	p, err = Propose(catalog, []Status{status(t, node(t, 1, 5), 1), status(t, node(t, 1, 5), 2), status(t, node(t, 1, 5), 3)}, request.Change{})
 	require.NoError(t, err)
 	require.Contains(t, p.Warnings[0], "start them, and nothing is lost")
 
 	// A survivor that was not a member needs --members and --vouch.
 	observer := node(t, 1, 5)
-	_, err = Propose([]Status{status(t, observer, 9)}, request.Change{})
+	_, err = Propose(catalog, []Status{status(t, observer, 9)}, request.Change{})
 	require.ErrorContains(t, err, "set --members or --add")
 	st := status(t, observer, 9)
 	st.Vouched = false
-	p, err = Propose([]Status{st}, request.Change{Names: []string{"bank-1"}, Add: []genesis.Member{{Name: "bank-9", NodeKey: genesis.HexKey(public(9)), PeerAddress: "n9:1"}}})
+	p, err = Propose(catalog, []Status{st}, request.Change{Names: []string{"bank-1"}, Add: []network.Member{{Name: "bank-9", NodeKey: network.HexKey(public(9)), PeerAddress: "n9:1"}}})
 	require.NoError(t, err)
 	require.Equal(t, uint64(6), p.Spec.Members[1].ID)
 	require.Contains(t, strings.Join(p.Warnings, "\n"), "bank-9 does not vote unless you apply the recovery there with --vouch")
@@ -112,42 +118,42 @@ func TestPropose(t *testing.T) {
 // TestProposeContradiction: if no log is a prefix of the other, there is no proposal. If the
 // digests cannot show it, there is a warning.
 func TestProposeContradiction(t *testing.T) {
-	_, err := Propose([]Status{status(t, node(t, 1, 300), 1), status(t, node(t, 2, 290), 2)}, request.Change{})
+	_, err := Propose(catalog, []Status{status(t, node(t, 1, 300), 1), status(t, node(t, 2, 290), 2)}, request.Change{})
 	require.ErrorIs(t, err, errContradiction)
 
 	long, short := node(t, 1, 5000), node(t, 1, 1101)
-	p, err := Propose([]Status{status(t, long, 1), status(t, short, 2)}, request.Change{})
+	p, err := Propose(catalog, []Status{status(t, long, 1), status(t, short, 2)}, request.Change{})
 	require.NoError(t, err)
 	require.Contains(t, p.Warnings[0], "was compared only up to lsn")
 	require.Contains(t, p.Warnings[0], "--at 1101")
-	p, err = Propose([]Status{status(t, long, 1, 1101), status(t, short, 2)}, request.Change{})
+	p, err = Propose(catalog, []Status{status(t, long, 1, 1101), status(t, short, 2)}, request.Change{})
 	require.NoError(t, err)
 	require.NotContains(t, p.Warnings[0], "compared")
 
 	other := status(t, short, 2)
 	other.Network[5]++
-	_, err = Propose([]Status{status(t, long, 1), other}, request.Change{})
+	_, err = Propose(catalog, []Status{status(t, long, 1), other}, request.Change{})
 	require.Error(t, err)
-	_, err = Propose(nil, request.Change{})
+	_, err = Propose(catalog, nil, request.Change{})
 	require.Error(t, err)
 }
 
 // TestProposeAgain: after a recovery, a longer log turns up. The new recovery has a higher count.
 func TestProposeAgain(t *testing.T) {
 	long, short := node(t, 1, 50), node(t, 1, 20)
-	p, err := Propose([]Status{status(t, short, 2)}, request.Change{})
+	p, err := Propose(catalog, []Status{status(t, short, 2)}, request.Change{})
 	require.NoError(t, err)
 	_, err = short.Recover(sign(p.Recovery))
 	require.NoError(t, err)
 	fill(t, short, 3, 1, 5)
-	p, err = Propose([]Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
+	p, err = Propose(catalog, []Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
 	require.NoError(t, err)
 	require.Equal(t, []any{consensus.Epoch(2), uint64(2), consensus.LSN(51)}, []any{p.Epoch, p.Count, p.Base})
 	plan, err := short.Recover(sign(p.Recovery))
 	require.NoError(t, err)
 	require.True(t, plan.Pending)
 	require.Equal(t, consensus.LSN(21), plan.Cut)
-	p, err = Propose([]Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
+	p, err = Propose(catalog, []Status{status(t, short, 2), status(t, long, 4)}, request.Change{})
 	require.NoError(t, err)
 	require.Equal(t, uint64(3), p.Count, "the second is pending at a survivor")
 }
@@ -181,7 +187,7 @@ func TestProposeSalvage(t *testing.T) {
 	long, short := node(t, 1, 100), node(t, 1, 90)
 	propose := func(all ...Status) Proposal {
 		t.Helper()
-		p, err := Propose(all, request.Change{})
+		p, err := Propose(catalog, all, request.Change{})
 		require.NoError(t, err)
 		return p
 	}

@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
-	"ledgerd/ledger/genesis"
+	"ledgerd/consensus/network"
 )
 
 const statusFormat = "ledgerd recovery status 2"
@@ -22,7 +22,7 @@ const nearDigests = 128
 type Status struct {
 	Format    string              `json:"format"`
 	Network   consensus.NetworkID `json:"network"`
-	NodeKey   genesis.HexKey      `json:"nodeKey"`
+	NodeKey   network.HexKey      `json:"nodeKey"`
 	Tail      consensus.LSN       `json:"tail"` // the first LSN that the node does not have
 	Digest    consensus.Digest    `json:"digest"`
 	UnixMilli uint64              `json:"unixMilli"`
@@ -72,7 +72,7 @@ func ReadStatus(store *consensus.Store, node ed25519.PublicKey, at ...consensus.
 	defer replica.Close()
 	p := replica.Position()
 	s := Status{
-		Format: statusFormat, Network: last.Network, NodeKey: genesis.HexKey(node), Tail: p.Next, Digest: p.Digest, UnixMilli: p.UnixMilli, Trimmed: store.Trimmed(),
+		Format: statusFormat, Network: last.Network, NodeKey: network.HexKey(node), Tail: p.Next, Digest: p.Digest, UnixMilli: p.UnixMilli, Trimmed: store.Trimmed(),
 	}
 	if s.Vouched, err = store.Vouched(last.Epoch + 1); err != nil {
 		return Status{}, err

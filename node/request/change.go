@@ -11,9 +11,8 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
-	"ledgerd/ledger/genesis"
 	"ledgerd/node/config"
 	"ledgerd/node/specs"
 )
@@ -25,14 +24,14 @@ type Change struct {
 	// Names or Members replace the members of the last segment. Then Remove, Replace and Add apply,
 	// in this order.
 	Names   []string         // current or former members
-	Members []genesis.Member // a current member may lack its id and name
+	Members []network.Member // a current member may lack its id and name
 	Remove  []string
-	Replace []genesis.Member // members with a new disk, machine, key or address; missing fields keep their value
-	Add     []genesis.Member
+	Replace []network.Member // members with a new disk, machine, key or address; missing fields keep their value
+	Add     []network.Member
 	// Params has the parameters to set; an empty value removes one.
 	Params map[string]string
 	// Admins, if not empty, replaces all administrators.
-	Admins    []genesis.Administrator
+	Admins    []network.Administrator
 	Threshold int
 	// Ban and Unban have nodes by their keys, or by their names if they are or were members.
 	Ban, Unban []string
@@ -44,7 +43,7 @@ type Change struct {
 
 // Apply applies the change to the last segment of a chain and returns the next spec, which is
 // valid.
-func (c Change) Apply(chain []consensus.Segment) (consensus.Spec, error) {
+func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consensus.Spec, error) {
 	last := chain[len(chain)-1]
 	if last.Spec.Threshold == 0 {
 		return consensus.Spec{}, fmt.Errorf("epoch %d has no administrators, so it can never be changed", last.Epoch)
@@ -55,7 +54,7 @@ func (c Change) Apply(chain []consensus.Segment) (consensus.Spec, error) {
 	if c.Engine != "" {
 		spec.Engine = c.Engine
 	}
-	kind, err := specs.Kind(spec.Engine)
+	kind, err := catalog.Engine(spec.Engine)
 	if err != nil {
 		return consensus.Spec{}, err
 	}
@@ -86,7 +85,7 @@ func (c Change) Apply(chain []consensus.Segment) (consensus.Spec, error) {
 		return consensus.Spec{}, err
 	}
 	if len(c.Admins) > 0 {
-		genesis.SetAdministrators(&spec, c.Admins)
+		network.SetAdministrators(&spec, c.Admins)
 	}
 	if c.Threshold > 0 {
 		spec.Threshold = c.Threshold
@@ -97,12 +96,23 @@ func (c Change) Apply(chain []consensus.Segment) (consensus.Spec, error) {
 	if spec.Apps, err = c.applications(last.Spec); err != nil {
 		return consensus.Spec{}, err
 	}
-	return spec, specs.Validate(spec)
+	for name := range spec.Apps {
+		version := last.Spec.Rules[name]
+		if _, stays := last.Spec.Apps[name]; !stays {
+			kind, _ := catalog.App(name) // ValidateNext reports an unknown one
+			version = kind.Rules
+		}
+		if spec.Rules == nil {
+			spec.Rules = make(map[string]uint32)
+		}
+		spec.Rules[name] = version
+	}
+	return spec, catalog.ValidateNext(last.Spec, spec)
 }
 
 // applications returns the applications of the next segment, with the parameters that change.
 func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
-	apps := map[string][]byte{ledger.App: nil}
+	apps := make(map[string][]byte)
 	for name := range last.Apps {
 		apps[name] = nil
 	}
@@ -117,8 +127,6 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 			return nil, fmt.Errorf("%q: want +NAME to add an application, or -NAME to remove one", change)
 		case !there:
 			return nil, fmt.Errorf("the network has no application %s", change[1:])
-		case change[1:] == ledger.App:
-			return nil, errors.New("the ledger cannot be removed")
 		default:
 			delete(apps, change[1:])
 		}
@@ -351,8 +359,8 @@ func lastSeen(chain []consensus.Segment, key ed25519.PublicKey) (consensus.Membe
 
 // DecodeMembers reads a list of members in the format of a genesis file: [{"name": "bank-a",
 // "nodeKey": "…", "peerAddress": "10.0.0.1:9000"}, …].
-func DecodeMembers(text []byte) ([]genesis.Member, error) {
-	var members []genesis.Member
+func DecodeMembers(text []byte) ([]network.Member, error) {
+	var members []network.Member
 	if err := decodeStrictly(text, &members); err != nil {
 		return nil, err
 	}

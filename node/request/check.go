@@ -11,8 +11,8 @@ import (
 
 // Check makes all checks of a node that need only the request and the spec that it changes.
 // Unchecked describes the others.
-func (q Asked) Check() error {
-	if err := specs.Validate(q.Spec); err != nil {
+func (q Asked) Check(catalog specs.Catalog) error {
+	if err := catalog.ValidateNext(q.Last, q.Spec); err != nil {
 		return err
 	}
 	return q.Follows(consensus.Segment{Network: q.NetworkID, Epoch: q.Epoch - 1, Spec: q.Last})

@@ -11,15 +11,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
-
 	"ledgerd/consensus"
-	"ledgerd/ledger/genesis"
+	"ledgerd/consensus/network"
+	"ledgerd/node/specs"
 )
 
 // Names of the formats, with their versions.
 const (
-	fileFormat      = "ledgerd request 2"
+	fileFormat      = "ledgerd request 3"
 	signatureFormat = "ledgerd signature 1"
 )
 
@@ -48,19 +47,20 @@ type specForm struct {
 	Engine         string                  `json:"engine"`
 	Faults         string                  `json:"faults"`
 	Params         map[string]string       `json:"params,omitempty"`
-	Members        []genesis.Member        `json:"members"`
-	Administrators []genesis.Administrator `json:"administrators"`
+	Members        []network.Member        `json:"members"`
+	Administrators []network.Administrator `json:"administrators"`
 	Threshold      int                     `json:"threshold"`
-	Banned         []genesis.HexKey        `json:"banned,omitempty"`
+	Banned         []network.HexKey        `json:"banned,omitempty"`
 	Applications   map[string]paramsForm   `json:"applications,omitempty"`
+	Rules          map[string]uint32       `json:"rules,omitempty"`
 }
 
-func newFile(q Asked) file {
+func newFile(catalog specs.Catalog, q Asked) file {
 	f := file{
 		Format: fileFormat, Hash: q.Hash().String(), Network: q.NetworkID.String(), Epoch: uint64(q.Epoch), NotAfter: uint64(q.NotAfter), Expires: timeOf(q.Expires),
 		Spec: newSpec(q.Spec), Before: hex.EncodeToString(q.Last.Encode()), Request: hex.EncodeToString(q.Encode()),
 	}
-	for _, l := range Compare(q.Last, q.Spec) {
+	for _, l := range Compare(catalog, q.Last, q.Spec) {
 		f.Changes = append(f.Changes, l.String())
 	}
 	return f
@@ -76,14 +76,14 @@ func timeOf(unixMilli uint64) string {
 
 func newSpec(s consensus.Spec) specForm {
 	spec := specForm{
-		Engine: s.Engine, Faults: s.Faults.String(), Params: s.Params, Threshold: s.Threshold,
-		Members: []genesis.Member{}, Administrators: genesis.Administrators(s),
+		Engine: s.Engine, Faults: s.Faults.String(), Params: s.Params, Rules: s.Rules, Threshold: s.Threshold,
+		Members: []network.Member{}, Administrators: network.Administrators(s),
 	}
 	for _, m := range s.Members {
-		spec.Members = append(spec.Members, genesis.NewMember(m))
+		spec.Members = append(spec.Members, network.NewMember(m))
 	}
 	for _, k := range s.Banned {
-		spec.Banned = append(spec.Banned, genesis.HexKey(k))
+		spec.Banned = append(spec.Banned, network.HexKey(k))
 	}
 	for name, params := range s.Apps {
 		if spec.Applications == nil {
@@ -106,11 +106,11 @@ func (p paramsForm) MarshalJSON() ([]byte, error) {
 	case json.Valid(p):
 		return p, nil
 	}
-	return json.Marshal(hexutil.Encode(p))
+	return json.Marshal(fmt.Sprintf("%#x", []byte(p)))
 }
 
 // Encode returns a request as the content of a file.
-func Encode(q Asked) []byte { return mustIndent(newFile(q)) }
+func Encode(catalog specs.Catalog, q Asked) []byte { return mustIndent(newFile(catalog, q)) }
 
 func mustIndent(v any) []byte {
 	var text bytes.Buffer
@@ -125,7 +125,7 @@ func mustIndent(v any) []byte {
 
 // Decode reads a request file. Except for its indentation, the file must be exactly as Encode
 // writes it. The error has the first line that differs from the signed bytes (invariant 1).
-func Decode(text []byte) (Asked, error) {
+func Decode(catalog specs.Catalog, text []byte) (Asked, error) {
 	var f struct {
 		Format  string `json:"format"`
 		Before  string `json:"before"`
@@ -149,7 +149,7 @@ func Decode(text []byte) (Asked, error) {
 	if q.Before != q.Last.Hash() {
 		return Asked{}, errors.New("the request does not change the configuration in \"before\"; do not sign")
 	}
-	return q, saysTheSame(text, Encode(q))
+	return q, saysTheSame(text, Encode(catalog, q))
 }
 
 // saysTheSame compares the text of a file with the encoding of its signed bytes. It ignores
@@ -179,7 +179,7 @@ func line(lines []string, i int) string {
 type signatureFile struct {
 	Format    string         `json:"format"`
 	Request   string         `json:"request"` // its hash
-	Key       genesis.HexKey `json:"key"`
+	Key       network.HexKey `json:"key"`
 	Signature string         `json:"signature"`
 }
 
@@ -193,7 +193,7 @@ type Signable interface {
 // EncodeSignature returns a signature as the content of a file.
 func EncodeSignature(q Signable, s consensus.Signature) []byte {
 	return mustIndent(signatureFile{
-		Format: signatureFormat, Request: q.Hash().String(), Key: genesis.HexKey(s.Key), Signature: hex.EncodeToString(s.Bytes[:]),
+		Format: signatureFormat, Request: q.Hash().String(), Key: network.HexKey(s.Key), Signature: hex.EncodeToString(s.Bytes[:]),
 	})
 }
 

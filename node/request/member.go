@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"ledgerd/ledger/genesis"
+	"ledgerd/consensus/network"
 	"ledgerd/node/config"
 	"ledgerd/node/specs"
 )
@@ -17,12 +17,12 @@ import (
 //	bank-e=NODE-KEY@HOST:PORT,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT
 //
 // The consensus key and the addresses of engines, by the engine's name, are optional.
-func FormatMember(m genesis.Member) string {
+func FormatMember(catalog specs.Catalog, m network.Member) string {
 	text := fmt.Sprintf("%s=%x@%s", m.Name, []byte(m.NodeKey), m.PeerAddress)
 	if len(m.ConsensusKey) > 0 {
 		text += fmt.Sprintf(",consensus=%x", []byte(m.ConsensusKey))
 	}
-	addresses, _ := specs.EngineAddresses(m.EngineData) // the member is valid
+	addresses, _ := catalog.EngineAddresses(m.EngineData) // the member is valid
 	for _, engine := range slices.Sorted(maps.Keys(addresses)) {
 		for _, a := range addresses[engine] {
 			text += "," + engine + "=" + a
@@ -33,25 +33,25 @@ func FormatMember(m genesis.Member) string {
 
 // ParseReplacement reads the value of --replace: NAME if only the disk is new, otherwise the line
 // of FormatMember.
-func ParseReplacement(text string) (genesis.Member, error) {
+func ParseReplacement(catalog specs.Catalog, text string) (network.Member, error) {
 	if text != "" && !strings.ContainsAny(text, "=@,") {
-		return genesis.Member{Name: text}, nil
+		return network.Member{Name: text}, nil
 	}
-	return ParseMember(text)
+	return ParseMember(catalog, text)
 }
 
 // ParseMember is the inverse of FormatMember.
-func ParseMember(text string) (genesis.Member, error) {
+func ParseMember(catalog specs.Catalog, text string) (network.Member, error) {
 	parts := strings.Split(text, ",")
 	name, node, named := strings.Cut(parts[0], "=")
 	if !named || name == "" {
-		return genesis.Member{}, fmt.Errorf("%q is not a member; write NAME=KEY@HOST:PORT, or the output of `ledgerd keys member` on its machine", text)
+		return network.Member{}, fmt.Errorf("%q is not a member; write NAME=KEY@HOST:PORT, or the output of `ledgerd keys member` on its machine", text)
 	}
 	p, err := config.ParsePeerAddress(node)
 	if err != nil {
-		return genesis.Member{}, fmt.Errorf("%s: %w", name, err)
+		return network.Member{}, fmt.Errorf("%s: %w", name, err)
 	}
-	m := genesis.Member{Name: name, NodeKey: genesis.HexKey(p.Key), PeerAddress: p.Address}
+	m := network.Member{Name: name, NodeKey: network.HexKey(p.Key), PeerAddress: p.Address}
 	addresses := make(map[string][]string) // by engine
 	for _, part := range parts[1:] {
 		what, value, _ := strings.Cut(part, "=")
@@ -63,12 +63,12 @@ func ParseMember(text string) (genesis.Member, error) {
 			if err != nil {
 				return m, fmt.Errorf("%s: consensus key: %w", name, err)
 			}
-			m.ConsensusKey = genesis.HexKey(key)
+			m.ConsensusKey = network.HexKey(key)
 			continue
 		}
 		addresses[what] = append(addresses[what], value)
 	}
-	if m.EngineData, err = specs.EngineData(addresses); err != nil {
+	if m.EngineData, err = catalog.EngineData(addresses); err != nil {
 		return m, fmt.Errorf("%s: want consensus=KEY or ENGINE=HOST:PORT: %w", name, err)
 	}
 	return m, nil

@@ -11,7 +11,7 @@ import (
 	"ledgerd/node/specs"
 )
 
-const recoveryFormat = "ledgerd recovery 2"
+const recoveryFormat = "ledgerd recovery 3"
 
 // An AskedRecovery is a recovery with the spec of the dead segment. Recovery.Before is the hash of
 // this spec, so administrators without a node can trust the list of administrators.
@@ -83,8 +83,8 @@ func DecodeRecovery(text []byte) (AskedRecovery, error) {
 }
 
 // Check makes all checks that need no node. Unchecked describes the others.
-func (r AskedRecovery) Check() error {
-	if err := specs.Validate(r.Spec); err != nil {
+func (r AskedRecovery) Check(catalog specs.Catalog) error {
+	if err := catalog.ValidateNext(r.Last, r.Spec); err != nil {
 		return err
 	}
 	return r.Follows(consensus.Segment{Network: r.NetworkID, Epoch: r.Epoch - 1, Spec: r.Last})

@@ -11,9 +11,23 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/counter"
 	"ledgerd/consensus"
-	"ledgerd/ledger/genesis"
+	"ledgerd/consensus/comet"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/raft"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
+	"ledgerd/node/specs"
 )
+
+var catalog = specs.Catalog{
+	Engines: []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
+	Apps:    []view.AppKind{counter.Kind(), ledger.Kind()},
+}
+
+var rules = map[string]uint32{ledger.App: ledger.Kind().Rules}
 
 // private is the key of whoever has a number.
 func private(n byte) ed25519.PrivateKey {
@@ -39,25 +53,25 @@ func chain() []consensus.Segment {
 		{Epoch: 2, Base: 10, Spec: consensus.Spec{
 			Engine:  "raft",
 			Members: []consensus.Member{node(1, 1, "a:1"), node(2, 2, "b:2"), node(5, 5, "e:1")}, Admins: admins, Threshold: 2,
-			Apps: map[string][]byte{"ledger": []byte(`{"gasLimit":"0x8f0d180"}`)},
+			Rules: rules, Apps: map[string][]byte{"ledger": []byte(`{"gasLimit":"0x8f0d180"}`)},
 		}},
 	}
 }
 
-func peerAt(name string, key byte, address string) genesis.Member {
-	return genesis.Member{Name: name, NodeKey: genesis.HexKey(public(key)), PeerAddress: address}
+func peerAt(name string, key byte, address string) network.Member {
+	return network.Member{Name: name, NodeKey: network.HexKey(public(key)), PeerAddress: address}
 }
 
 // voter is a member with all that CometBFT needs.
-func voter(name string, key byte) genesis.Member {
+func voter(name string, key byte) network.Member {
 	m := peerAt(name, key, name+":1")
-	m.ConsensusKey, m.EngineData = genesis.HexKey(public(key+50)), map[string]string{"comet": name + ":2," + name + ":3"}
+	m.ConsensusKey, m.EngineData = network.HexKey(public(key+50)), map[string]string{"comet": name + ":2," + name + ":3"}
 	return m
 }
 
-func admins(keys ...byte) (all []genesis.Administrator) {
+func admins(keys ...byte) (all []network.Administrator) {
 	for _, k := range keys {
-		all = append(all, genesis.Administrator{Key: genesis.HexKey(public(k))})
+		all = append(all, network.Administrator{Key: network.HexKey(public(k))})
 	}
 	return all
 }
@@ -65,7 +79,7 @@ func admins(keys ...byte) (all []genesis.Administrator) {
 // TestApply applies changes and compares the description of the result, or the error.
 func TestApply(t *testing.T) {
 	fresh := peerAt("fresh", 7, "g:1")
-	voters := []genesis.Member{voter("w", 11), voter("x", 12), voter("y", 13), voter("z", 14)}
+	voters := []network.Member{voter("w", 11), voter("x", 12), voter("y", 13), voter("z", 14)}
 	for name, tc := range map[string]struct {
 		change Change
 		want   []string // About and the beginning of Text
@@ -77,32 +91,32 @@ func TestApply(t *testing.T) {
 			[]string{"engine: raft (2 of 3", "parameter in: timeout_max=3s", "leaves", "leaves", "leaves", "joins: w", "joins: x", "joins: y", "joins: z"}, ""},
 		"names of any segment":  {Change{Names: []string{"bank-b", "bank-c"}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: bank-c at c:1", "quorum: 2 of 3 -> 2 of 2"}, ""},
 		"remove":                {Change{Remove: []string{"bank-a"}}, []string{"leaves: bank-a ", "quorum"}, ""},
-		"add":                   {Change{Add: []genesis.Member{fresh, peerAt("h", 8, "h:1")}}, []string{"joins: fresh at g:1", "joins: h at h:1", "quorum: 2 of 3 -> 3 of 5"}, ""},
-		"add one of the past":   {Change{Add: []genesis.Member{peerAt("bank-c", 3, "c:1")}}, []string{"joins: bank-c at c:1", "quorum"}, ""},
-		"a new disk":            {Change{Replace: []genesis.Member{{Name: "bank-b"}}}, []string{"replaced: bank-b: its disk is new"}, ""},
-		"a new machine":         {Change{Replace: []genesis.Member{peerAt("bank-b", 7, "g:1")}}, []string{"replaced: bank-b: its disk is new; address b:2 -> g:1; node key " + hex.EncodeToString(public(2)) + " -> " + hex.EncodeToString(public(7))}, ""},
+		"add":                   {Change{Add: []network.Member{fresh, peerAt("h", 8, "h:1")}}, []string{"joins: fresh at g:1", "joins: h at h:1", "quorum: 2 of 3 -> 3 of 5"}, ""},
+		"add one of the past":   {Change{Add: []network.Member{peerAt("bank-c", 3, "c:1")}}, []string{"joins: bank-c at c:1", "quorum"}, ""},
+		"a new disk":            {Change{Replace: []network.Member{{Name: "bank-b"}}}, []string{"replaced: bank-b: its disk is new"}, ""},
+		"a new machine":         {Change{Replace: []network.Member{peerAt("bank-b", 7, "g:1")}}, []string{"replaced: bank-b: its disk is new; address b:2 -> g:1; node key " + hex.EncodeToString(public(2)) + " -> " + hex.EncodeToString(public(7))}, ""},
 		"one alone":             {Change{Engine: "local", Names: []string{"bank-e"}}, []string{"engine: raft (2 of 3 members order; tolerates crash faults) -> local (1 of 1", "leaves: bank-a ", "leaves: bank-b "}, ""},
-		"a list":                {Change{Members: []genesis.Member{fresh, peerAt("bank-b", 2, "b:3")}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: fresh at g:1", "changes: bank-b: address b:2 -> b:3", "quorum"}, ""},
-		"a list with known key": {Change{Members: []genesis.Member{{NodeKey: genesis.HexKey(public(5)), PeerAddress: "e:1"}}}, []string{"leaves: bank-a ", "leaves: bank-b ", "quorum"}, ""},
-		"administrators": {Change{Admins: append(admins(102, 104), genesis.Administrator{Name: "bank-c", Key: genesis.HexKey(public(103))}), Threshold: 3},
+		"a list":                {Change{Members: []network.Member{fresh, peerAt("bank-b", 2, "b:3")}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: fresh at g:1", "changes: bank-b: address b:2 -> b:3", "quorum"}, ""},
+		"a list with known key": {Change{Members: []network.Member{{NodeKey: network.HexKey(public(5)), PeerAddress: "e:1"}}}, []string{"leaves: bank-a ", "leaves: bank-b ", "quorum"}, ""},
+		"administrators": {Change{Admins: append(admins(102, 104), network.Administrator{Name: "bank-c", Key: network.HexKey(public(103))}), Threshold: 3},
 			[]string{"administrator out: key " + hex.EncodeToString(public(101)), "administrator in: key", "administrator in: bank-c (key ", "threshold: 2 of 2 -> 3 of 3"}, ""},
 		"ledger": {Change{AppParams: map[string]map[string]string{"ledger": {"baseFee": "0x7"}}}, []string{"base fee: 7 wei"}, ""},
 
-		"unknown engine":      {Change{Engine: "paxos"}, nil, "unknown engine"},
+		"unknown engine":      {Change{Engine: "paxos"}, nil, "has no engine"},
 		"unknown name":        {Change{Names: []string{"bank-x"}}, nil, `"bank-x" was never a member; the members are bank-a, bank-b, bank-e`},
 		"member twice":        {Change{Names: []string{"bank-a", "bank-a"}}, nil, "two members have the name bank-a"},
-		"id of another":       {Change{Members: []genesis.Member{{ID: 3, Name: "x", NodeKey: genesis.HexKey(public(7)), PeerAddress: "g:1"}}}, nil, "omit the id"},
+		"id of another":       {Change{Members: []network.Member{{ID: 3, Name: "x", NodeKey: network.HexKey(public(7)), PeerAddress: "g:1"}}}, nil, "omit the id"},
 		"remove a stranger":   {Change{Remove: []string{"bank-c"}}, nil, `"bank-c" is not a member; the members are bank-a, bank-b, bank-e`},
 		"remove an id":        {Change{Remove: []string{"2"}}, nil, `"2" is not a member; the members are bank-a`},
-		"replace a stranger":  {Change{Replace: []genesis.Member{fresh}}, nil, "use --add for a new member"},
-		"replace by another":  {Change{Replace: []genesis.Member{peerAt("bank-b", 1, "g:1")}}, nil, "bank-a has it"},
-		"add a member":        {Change{Add: []genesis.Member{peerAt("new", 5, "e:1")}}, nil, "member bank-e has the same node key"},
-		"add a name":          {Change{Add: []genesis.Member{peerAt("bank-a", 7, "g:1")}}, nil, "use --replace"},
-		"add without a name":  {Change{Add: []genesis.Member{peerAt("", 7, "g:1")}}, nil, "has no name"},
+		"replace a stranger":  {Change{Replace: []network.Member{fresh}}, nil, "use --add for a new member"},
+		"replace by another":  {Change{Replace: []network.Member{peerAt("bank-b", 1, "g:1")}}, nil, "bank-a has it"},
+		"add a member":        {Change{Add: []network.Member{peerAt("new", 5, "e:1")}}, nil, "member bank-e has the same node key"},
+		"add a name":          {Change{Add: []network.Member{peerAt("bank-a", 7, "g:1")}}, nil, "use --replace"},
+		"add without a name":  {Change{Add: []network.Member{peerAt("", 7, "g:1")}}, nil, "has no name"},
 		"nobody":              {Change{Remove: []string{"bank-a", "bank-b", "bank-e"}}, nil, "no members are left"},
 		"several on local":    {Change{Engine: "local"}, nil, "supports one member"},
-		"no address":          {Change{Members: []genesis.Member{{Name: "x", NodeKey: genesis.HexKey(public(8))}, fresh}}, nil, `peer address of x: "" is not an address`},
-		"address twice":       {Change{Add: []genesis.Member{peerAt("x", 7, "a:1")}}, nil, "bank-a and x have the same peer address a:1"},
+		"no address":          {Change{Members: []network.Member{{Name: "x", NodeKey: network.HexKey(public(8))}, fresh}}, nil, `peer address of x: "" is not an address`},
+		"address twice":       {Change{Add: []network.Member{peerAt("x", 7, "a:1")}}, nil, "bank-a and x have the same peer address a:1"},
 		"comet without keys":  {Change{Engine: "comet"}, nil, "bank-a has no consensus key"},
 		"a param of nothing":  {Change{Params: map[string]string{"tick": "2"}}, nil, `engine raft has no parameter "tick"`},
 		"too few to sign":     {Change{Admins: admins(103)}, nil, "the threshold is 2, but there are only 1 administrators"},
@@ -121,7 +135,7 @@ func TestApply(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			before := chain()
-			spec, err := tc.change.Apply(before)
+			spec, err := tc.change.Apply(catalog, before)
 			require.Equal(t, chain(), before, "the chain is not changed")
 			if tc.err != "" {
 				require.ErrorContains(t, err, tc.err)
@@ -132,7 +146,7 @@ func TestApply(t *testing.T) {
 			again, err := consensus.DecodeRequest(q.Encode())
 			require.NoError(t, err)
 			require.Equal(t, q, again, "the spec is as it comes out of the bytes")
-			lines := Compare(before[1].Spec, q.Spec)
+			lines := Compare(catalog, before[1].Spec, q.Spec)
 			require.Len(t, lines, len(tc.want), "%v", lines)
 			for i, want := range tc.want {
 				require.True(t, strings.HasPrefix(lines[i].String(), want), "%q, want %q", lines[i], want)
@@ -143,19 +157,19 @@ func TestApply(t *testing.T) {
 	// A ban stays until it is lifted, and a node can be added only afterwards.
 	banned := chain()
 	banned[1].Spec.Banned = []ed25519.PublicKey{public(8)}
-	spec, err := Change{Engine: "raft"}.Apply(banned)
+	spec, err := Change{Engine: "raft"}.Apply(catalog, banned)
 	require.NoError(t, err)
 	require.Equal(t, banned[1].Spec.Banned, spec.Banned)
-	spec, err = Change{Unban: []string{hex.EncodeToString(public(8))}}.Apply(banned)
+	spec, err = Change{Unban: []string{hex.EncodeToString(public(8))}}.Apply(catalog, banned)
 	require.NoError(t, err)
 	require.Nil(t, spec.Banned)
-	require.Contains(t, fmt.Sprint(Compare(banned[1].Spec, spec)), "ban lifted")
-	_, err = Change{Unban: []string{hex.EncodeToString(public(8))}, Add: []genesis.Member{peerAt("h", 8, "h:1")}}.Apply(banned)
+	require.Contains(t, fmt.Sprint(Compare(catalog, banned[1].Spec, spec)), "ban lifted")
+	_, err = Change{Unban: []string{hex.EncodeToString(public(8))}, Add: []network.Member{peerAt("h", 8, "h:1")}}.Apply(catalog, banned)
 	require.ErrorContains(t, err, "unban it in a separate request first")
 
 	sealed := chain()
 	sealed[1].Spec.Admins, sealed[1].Spec.Threshold = nil, 0
-	_, err = Change{}.Apply(sealed)
+	_, err = Change{}.Apply(catalog, sealed)
 	require.ErrorContains(t, err, "no administrators")
 }
 
@@ -163,7 +177,7 @@ func TestDecodeMembers(t *testing.T) {
 	key := hex.EncodeToString(public(7))
 	members, err := DecodeMembers([]byte(`[{"nodeKey":"` + key + `","peerAddress":"g:1","engineData":{"comet":"g:2,g:3"}}]`))
 	require.NoError(t, err)
-	require.Equal(t, []genesis.Member{{NodeKey: genesis.HexKey(public(7)), PeerAddress: "g:1", EngineData: map[string]string{"comet": "g:2,g:3"}}}, members)
+	require.Equal(t, []network.Member{{NodeKey: network.HexKey(public(7)), PeerAddress: "g:1", EngineData: map[string]string{"comet": "g:2,g:3"}}}, members)
 	for text, want := range map[string]string{
 		``:                                     "EOF",
 		`[]`:                                   "the list is empty",
@@ -180,8 +194,8 @@ func TestDecodeMembers(t *testing.T) {
 func ask(t *testing.T) Asked {
 	last := chain()[1].Spec
 	spec, err := Change{
-		Engine: "comet", Members: []genesis.Member{voter("a", 1), voter("b", 2), voter("e", 5), voter("g", 7)}, AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x8f0d180"}},
-	}.Apply(chain())
+		Engine: "comet", Members: []network.Member{voter("a", 1), voter("b", 2), voter("e", 5), voter("g", 7)}, AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x8f0d180"}},
+	}.Apply(catalog, chain())
 	require.NoError(t, err)
 	spec.Params = map[string]string{"a": "1", "b": "<2>"}
 	return Asked{consensus.Request{NetworkID: consensus.NetworkID{1, 2}, Epoch: 3, NotAfter: 100_123, Expires: 1_700_000_000_123, Before: last.Hash(), Spec: spec}, last}
@@ -193,20 +207,20 @@ func TestParametersInWords(t *testing.T) {
 	next := consensus.Spec{Apps: map[string][]byte{"kv": []byte(`{"b":"2","a":"1"}`), "sql": []byte("x")}}
 	require.Equal(t, []Line{
 		{"parameter of kv", "a=1"}, {"parameter of kv", "b=2"}, {"parameter of sql", "invalid parameters 78: not a JSON object"},
-	}, Compare(last, next))
+	}, Compare(catalog, last, next))
 }
 
 // TestRequestFile: what is written is read back, however it is indented.
 func TestRequestFile(t *testing.T) {
 	local := consensus.Spec{Engine: "local", Apps: map[string][]byte{"ledger": []byte("no JSON")}}
 	for _, q := range []Asked{ask(t), {consensus.Request{Epoch: 2, Spec: local, Before: local.Hash()}, local}} {
-		text := Encode(q)
-		got, err := Decode(text)
+		text := Encode(catalog, q)
+		got, err := Decode(catalog, text)
 		require.NoError(t, err)
 		require.Equal(t, q, got)
 		var compact bytes.Buffer
 		require.NoError(t, json.Compact(&compact, text))
-		got, err = Decode(compact.Bytes())
+		got, err = Decode(catalog, compact.Bytes())
 		require.NoError(t, err)
 		require.Equal(t, q, got)
 	}
@@ -214,7 +228,7 @@ func TestRequestFile(t *testing.T) {
 
 // TestTampering is invariant 1: Decode finds each change of the readable part, and names the line.
 func TestTampering(t *testing.T) {
-	text := string(Encode(ask(t)))
+	text := string(Encode(catalog, ask(t)))
 	for _, c := range []struct{ old, new, want string }{
 		{`"epoch": 3`, `"epoch": 4`, `it says "epoch": 4, but the signed bytes say "epoch": 3`},
 		{`"notAfter": 100123`, `"notAfter": 200123`, "notAfter"},
@@ -232,17 +246,17 @@ func TestTampering(t *testing.T) {
 		{`"hash": "`, `"hash": "00`, "hash"},
 		{`joins: `, `stays: `, "stays"},
 		{`"before": "` + hex.EncodeToString(ask(t).Last.Encode()), `"before": "` + hex.EncodeToString(ask(t).Spec.Encode()), "does not change the configuration in"},
-		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 2\""},
+		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 3\""},
 		{`"request": "`, `"request": "zz`, "not hexadecimal"},
-		{`"request": "05`, `"request": "99`, "version 153"},
+		{`"request": "06`, `"request": "99`, "version 153"},
 		{"\n}\n", "\n}\n{}", "not a"},
 	} {
 		changed := strings.Replace(text, c.old, c.new, 1)
 		require.NotEqual(t, text, changed, c.old)
-		_, err := Decode([]byte(changed))
+		_, err := Decode(catalog, []byte(changed))
 		require.ErrorContains(t, err, c.want, "%s for %s", c.new, c.old)
 	}
-	_, err := Decode([]byte(strings.TrimSuffix(text, "}\n")))
+	_, err := Decode(catalog, []byte(strings.TrimSuffix(text, "}\n")))
 	require.Error(t, err)
 }
 
@@ -279,7 +293,7 @@ func TestDescribe(t *testing.T) {
 	q.Spec.Params["b"] = "1\x1b[2K\radministrator: none"
 	q.Spec.Members[1].PeerAddress = "b:2\nmember: 9"
 	var all strings.Builder
-	for _, l := range Describe(q) {
+	for _, l := range Describe(catalog, q) {
 		require.NotContains(t, l.String(), "\n")
 		require.NotContains(t, l.String(), "\x1b")
 		all.WriteString(l.String() + "\n")
@@ -296,21 +310,21 @@ func TestDescribe(t *testing.T) {
 		require.Contains(t, all.String(), w)
 	}
 	q.Spec.Admins, q.Spec.Threshold, q.Spec.Apps = nil, 0, map[string][]byte{"ledger": []byte("?")}
-	lines := Describe(q)
+	lines := Describe(catalog, q)
 	require.Contains(t, lines[len(lines)-2].Text, "can never be changed")
 	require.Contains(t, lines[len(lines)-1].Text, "invalid parameters")
 }
 
 func FuzzDecode(f *testing.F) {
 	spec := consensus.Spec{Engine: "local", Apps: map[string][]byte{"ledger": []byte(`{"gasLimit":"0x8f0d180"}`)}}
-	f.Add(Encode(Asked{consensus.Request{Epoch: 2, Spec: spec, Before: spec.Hash()}, spec}))
-	f.Add([]byte(`{"format":"ledgerd request 2","request":"02"}`))
+	f.Add(Encode(catalog, Asked{consensus.Request{Epoch: 2, Spec: spec, Before: spec.Hash()}, spec}))
+	f.Add([]byte(`{"format":"ledgerd request 3","request":"02"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		q, err := Decode(text)
+		q, err := Decode(catalog, text)
 		if err != nil {
 			return
 		}
-		again, err := Decode(Encode(q))
+		again, err := Decode(catalog, Encode(catalog, q))
 		if err != nil || again.Hash() != q.Hash() {
 			t.Fatalf("what was read is not read when it is written again: %v", err)
 		}
@@ -325,7 +339,7 @@ func TestRecoveryFile(t *testing.T) {
 	public := key.Public().(ed25519.PublicKey)
 	spec := consensus.Spec{
 		Engine: "raft", Members: []consensus.Member{{ID: 2, Name: "bank-b", NodeKey: public, PeerAddress: "a:1"}}, Admins: []ed25519.PublicKey{public}, Threshold: 1,
-		Apps: map[string][]byte{"ledger": nil},
+		Apps: map[string][]byte{"ledger": nil}, Rules: rules,
 	}
 	r := AskedRecovery{Last: spec, Recovery: consensus.Recovery{
 		NetworkID: consensus.NetworkID{1}, Epoch: 3, Count: 1, Base: 77, Digest: consensus.Digest{2}, UnixMilli: 5, Before: spec.Hash(), Spec: spec,
@@ -344,7 +358,7 @@ func TestRecoveryFile(t *testing.T) {
 	_, err = DecodeRecovery([]byte(`{}`))
 	require.Error(t, err)
 
-	require.NoError(t, r.Check())
+	require.NoError(t, r.Check(catalog))
 	require.NoError(t, r.Signer(public))
 	stranger := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{8}, ed25519.SeedSize)).Public().(ed25519.PublicKey)
 	require.ErrorContains(t, r.Signer(stranger), "does not count: the administrators of epoch 2 are")
@@ -354,7 +368,7 @@ func TestRecoveryFile(t *testing.T) {
 	require.ErrorContains(t, err, "do not sign")
 	without := r
 	without.Spec.Members = nil
-	require.ErrorIs(t, without.Check(), consensus.ErrInvalid)
+	require.ErrorIs(t, without.Check(catalog), consensus.ErrInvalid)
 
 	sig := EncodeSignature(r, r.Sign(key))
 	_, err = DecodeSignature(r, sig)
@@ -365,5 +379,5 @@ func TestRecoveryFile(t *testing.T) {
 	require.Error(t, err)
 	_, err = DecodeSignature(consensus.Request{NetworkID: r.NetworkID, Epoch: 3, Spec: r.Spec}, sig)
 	require.Error(t, err)
-	require.Contains(t, fmt.Sprint(DescribeRecovery(r.Recovery)), "epoch 2 after lsn 76")
+	require.Contains(t, fmt.Sprint(DescribeRecovery(catalog, r.Recovery)), "epoch 2 after lsn 76")
 }

@@ -10,7 +10,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
 	"ledgerd/node/specs"
 )
 
@@ -21,9 +20,9 @@ type Line struct{ About, Text string }
 func (l Line) String() string { return strings.TrimSuffix(l.About+": "+l.Text, " ") }
 
 // Describe lists the changes of a request, and then the complete next spec.
-func Describe(q Asked) []Line {
-	lines := append(head(q.Request), Compare(q.Last, q.Spec)...)
-	return append(append(lines, Line{"afterwards", ""}), describe(q.Spec)...)
+func Describe(catalog specs.Catalog, q Asked) []Line {
+	lines := append(head(q.Request), Compare(catalog, q.Last, q.Spec)...)
+	return append(append(lines, Line{"afterwards", ""}), describe(catalog, q.Spec)...)
 }
 
 func head(q consensus.Request) []Line {
@@ -51,17 +50,17 @@ func Expiry(q consensus.Request) string {
 }
 
 // DescribeRecovery describes a recovery.
-func DescribeRecovery(r consensus.Recovery) []Line {
+func DescribeRecovery(catalog specs.Catalog, r consensus.Recovery) []Line {
 	return append([]Line{
 		{"recovery", r.Hash().String()},
 		{"network", r.NetworkID.String()},
 		{"ends", fmt.Sprintf("epoch %d after lsn %d; entries after it are removed; recovery %d of this epoch", r.Epoch-1, r.Base-1, r.Count)},
 		{"log", fmt.Sprintf("digest %v, time %d ms", r.Digest, r.UnixMilli)},
 		{"begins", fmt.Sprintf("epoch %d at lsn %d", r.Epoch, r.Base)},
-	}, describe(r.Spec)...)
+	}, describe(catalog, r.Spec)...)
 }
 
-func describe(s consensus.Spec) []Line {
+func describe(catalog specs.Catalog, s consensus.Spec) []Line {
 	lines := []Line{{"engine", engine(s)}}
 	for _, name := range slices.Sorted(maps.Keys(s.Params)) {
 		lines = append(lines, Line{"parameter", parameter(name, s.Params[name])})
@@ -70,7 +69,7 @@ func describe(s consensus.Spec) []Line {
 		lines = append(lines, Line{"application", plain(name)})
 	}
 	for _, m := range s.Members {
-		lines = append(lines, Line{"member", member(m)})
+		lines = append(lines, Line{"member", member(catalog, m)})
 	}
 	if s.Threshold == 0 {
 		lines = append(lines, Line{"administrators", "none: this configuration can never be changed"})
@@ -83,20 +82,20 @@ func describe(s consensus.Spec) []Line {
 	for _, k := range s.Banned {
 		lines = append(lines, Line{"banned", fmt.Sprintf("node %x", []byte(k))})
 	}
-	return append(lines, appLines(s.Apps)...)
+	return append(lines, appLines(catalog, s.Apps)...)
 }
 
 // Compare lists the differences between two specs.
-func Compare(last, next consensus.Spec) (lines []Line) {
+func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	if last.Engine != next.Engine || last.Faults != next.Faults {
 		lines = append(lines, Line{"engine", engine(last) + " -> " + engine(next)})
 	}
 	lines = append(lines, compareParams(last.Params, next.Params)...)
-	lines = append(lines, compareMembers(last, next)...)
+	lines = append(lines, compareMembers(catalog, last, next)...)
 	lines = append(lines, compareAdmins(last, next)...)
 	lines = append(lines, compareKeys("ban", "ban lifted", last.Banned, next.Banned)...)
 	lines = append(lines, compareApps(last, next)...)
-	lines = append(lines, appLines(next.Apps)...)
+	lines = append(lines, appLines(catalog, next.Apps)...)
 	if len(lines) == 0 {
 		lines = append(lines, Line{"no change", "the same engine, members, administrators and parameters again"})
 	}
@@ -106,7 +105,7 @@ func Compare(last, next consensus.Spec) (lines []Line) {
 // compareApps lists the applications that start or end with the next segment.
 func compareApps(last, next consensus.Spec) (lines []Line) {
 	for _, name := range slices.Sorted(maps.Keys(next.Apps)) {
-		if _, was := last.Apps[name]; !was && name != ledger.App {
+		if _, was := last.Apps[name]; !was {
 			lines = append(lines, Line{"application added", plain(name)})
 		}
 	}
@@ -131,13 +130,13 @@ func engine(s consensus.Spec) string {
 	return fmt.Sprintf("%s (%d of %d members order; tolerates %s faults)", s.Engine, s.Quorum(), len(s.Members), s.Faults)
 }
 
-func member(m consensus.Member) string {
+func member(catalog specs.Catalog, m consensus.Member) string {
 	text := fmt.Sprintf("%v at %s, node key %x", m, address(m.PeerAddress), []byte(m.NodeKey))
 	if len(m.ConsensusKey) > 0 {
 		text += fmt.Sprintf(", consensus key %x", []byte(m.ConsensusKey))
 	}
 	for _, engine := range slices.Sorted(maps.Keys(m.EngineData)) {
-		text += ", " + plain(engine) + " at " + engineAt(m, engine)
+		text += ", " + plain(engine) + " at " + engineAt(catalog, m, engine)
 	}
 	return text
 }
@@ -182,11 +181,11 @@ func compareParams(last, next map[string]string) (lines []Line) {
 
 // compareMembers lists the members that leave or join, and those with a new disk, key, address or
 // name.
-func compareMembers(last, next consensus.Spec) (lines []Line) {
+func compareMembers(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	for _, was := range last.Members {
 		if _, stays := next.MemberByID(was.ID); !stays {
 			if _, replaced := next.MemberByName(was.Name); !replaced {
-				lines = append(lines, Line{"leaves", member(was)})
+				lines = append(lines, Line{"leaves", member(catalog, was)})
 			}
 		}
 	}
@@ -194,13 +193,13 @@ func compareMembers(last, next consensus.Spec) (lines []Line) {
 		was, stays := last.MemberByID(m.ID)
 		before, replaced := last.MemberByName(m.Name)
 		switch {
-		case stays && member(was) != member(m):
-			lines = append(lines, Line{"changes", was.String() + ": " + strings.Join(differences(was, m), "; ")})
+		case stays && member(catalog, was) != member(catalog, m):
+			lines = append(lines, Line{"changes", was.String() + ": " + strings.Join(differences(catalog, was, m), "; ")})
 		case stays:
 		case replaced:
-			lines = append(lines, Line{"replaced", m.String() + ": " + strings.Join(append([]string{"its disk is new"}, differences(before, m)...), "; ")})
+			lines = append(lines, Line{"replaced", m.String() + ": " + strings.Join(append([]string{"its disk is new"}, differences(catalog, before, m)...), "; ")})
 		default:
-			lines = append(lines, Line{"joins", member(m)})
+			lines = append(lines, Line{"joins", member(catalog, m)})
 		}
 	}
 	if len(last.Members) != len(next.Members) && last.Engine == next.Engine { // otherwise the line of the engine has the quorum
@@ -210,7 +209,7 @@ func compareMembers(last, next consensus.Spec) (lines []Line) {
 }
 
 // differences lists the changed fields of a member.
-func differences(was, is consensus.Member) (all []string) {
+func differences(catalog specs.Catalog, was, is consensus.Member) (all []string) {
 	compare := func(what, a, b string) {
 		if a != b {
 			all = append(all, what+" "+a+" -> "+b)
@@ -226,7 +225,7 @@ func differences(was, is consensus.Member) (all []string) {
 	}
 	maps.Copy(engines, was.EngineData)
 	for _, engine := range slices.Sorted(maps.Keys(engines)) {
-		compare(plain(engine)+" at", engineAt(was, engine), engineAt(is, engine))
+		compare(plain(engine)+" at", engineAt(catalog, was, engine), engineAt(catalog, is, engine))
 	}
 	return all
 }
@@ -240,12 +239,12 @@ func key(k ed25519.PublicKey) string {
 
 // engineAt describes a member's data for an engine: its addresses, or if this program cannot read
 // them, the data as they are.
-func engineAt(m consensus.Member, engine string) string {
+func engineAt(catalog specs.Catalog, m consensus.Member, engine string) string {
 	data, there := m.EngineData[engine]
 	if !there {
 		return "no address"
 	}
-	all, err := specs.EngineAddresses(map[string]string{engine: data})
+	all, err := catalog.EngineAddresses(map[string]string{engine: data})
 	if err != nil {
 		return strconv.QuoteToASCII(data)
 	}
@@ -298,10 +297,12 @@ func compareAdmins(last, next consensus.Spec) (lines []Line) {
 }
 
 // appLines lists the changed parameters of all applications.
-func appLines(apps map[string][]byte) (lines []Line) {
+func appLines(catalog specs.Catalog, apps map[string][]byte) (lines []Line) {
 	for _, app := range slices.Sorted(maps.Keys(apps)) {
-		if app == ledger.App {
-			lines = append(lines, ledgerLines(apps[app])...)
+		if kind, _ := catalog.App(app); kind.DescribeParams != nil {
+			for _, l := range kind.DescribeParams(apps[app]) {
+				lines = append(lines, Line{l[0], l[1]})
+			}
 			continue
 		}
 		about := "parameter of " + plain(app)
@@ -314,35 +315,4 @@ func appLines(apps map[string][]byte) (lines []Line) {
 		}
 	}
 	return lines
-}
-
-// ledgerLines lists the changed parameters of the ledger.
-func ledgerLines(raw []byte) (lines []Line) {
-	if len(raw) == 0 {
-		return nil
-	}
-	c, err := ledger.DecodeParameterChange(raw)
-	if err != nil {
-		return []Line{{"ledger", fmt.Sprintf("invalid parameters %x: %v", raw, err)}}
-	}
-	if c.GasLimit != nil {
-		lines = append(lines, Line{"gas limit", fmt.Sprint(*c.GasLimit)})
-	}
-	if c.BaseFee != nil {
-		lines = append(lines, Line{"base fee", c.BaseFee.String() + " wei"})
-	}
-	if c.Coinbase != nil {
-		lines = append(lines, Line{"coinbase", c.Coinbase.Hex()})
-	}
-	if c.Heartbeat != nil {
-		lines = append(lines, Line{"heartbeat", heartbeat(*c.Heartbeat)})
-	}
-	return lines
-}
-
-func heartbeat(seconds uint64) string {
-	if seconds == 0 {
-		return "off: no block without a transaction"
-	}
-	return fmt.Sprintf("an empty block after %d s without a block", seconds)
 }

@@ -12,11 +12,11 @@
 //
 // # File
 //
-//	0     24  "ledgerd node snapshot 2\n"     name and version
+//	0     24  "ledgerd node snapshot 3\n"     name and version
 //	24    4   n
 //	28    n   state of the log at the LSN     see package consensus, Log state
-//	28+n  .   snapshots of the applications   see package ledger for the ledger's
-//	      t   for each: length of its name (1), name, length of its snapshot (8)
+//	28+n  .   snapshots of the applications   each in a format of its own
+//	      t   for each: length of its name (1), name, version of its format (4), length (8)
 //	      4   t
 //	end   32  SHA-256 of all that precedes
 //
@@ -28,10 +28,10 @@
 //     another name, synced and renamed.
 //  2. A file is used only after its checksum has been verified. The restored data are used only
 //     after all parts have been verified and belong to one network, genesis and LSN. The
-//     administrators' signatures verify the chain of segments from the genesis on. The state root
-//     of the head block verifies the accounts. The digest in the head block must match the log's
-//     state, if its position is within the dedup window.
-//  3. These checks do not prove that the head belongs to the network, because the author of the
+//     administrators' signatures verify the chain of segments from the genesis on. Each application
+//     verifies its own part. Its anchor must match the log's state, if it is within the dedup
+//     window.
+//  3. These checks do not prove that the state belongs to the network, because the author of the
 //     file could have invented a history with its state. A joining node notices this at the next
 //     entry of the members, which does not match an invented digest.
 //  4. A failed or interrupted restore leaves the old data (CleanUp). A restored node does not vote,

@@ -17,13 +17,12 @@ import (
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/ethereum/go-ethereum/common"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
 	"ledgerd/node/home"
+	"ledgerd/node/specs"
 )
 
 var (
@@ -37,7 +36,12 @@ var (
 	errUnchanged = errors.New("no application has applied anything since the newest snapshot")
 )
 
-const magic = "ledgerd node snapshot 2\n"
+// A file begins with its name and the version of its format.
+const (
+	magicPrefix = "ledgerd node snapshot "
+	format      = 3
+	magic       = magicPrefix + "3\n"
+)
 
 // lengthBytes is the number of bytes before the state of the log.
 const lengthBytes = len(magic) + 4
@@ -56,6 +60,7 @@ type Source struct {
 	Log Log
 	// Capture returns snapshots of all applications at one LSN, as view.Host.Capture does.
 	Capture func(ctx context.Context) (consensus.LSN, []view.Part, error)
+	Catalog specs.Catalog      // has the applications, with the versions of their formats
 	Told    func(bytes uint64) // is called with the number of written bytes; may be nil
 
 	newest consensus.LSN // of an existing snapshot; Write returns errUnchanged unless it captures more
@@ -88,25 +93,29 @@ func (s Source) write(ctx context.Context, w io.Writer) (Info, error) {
 		return Info{}, err
 	}
 	out := newSumWriter(w)
-	if err := write(ctx, out, state.Encode(), parts); err != nil {
+	if err := s.writeParts(ctx, out, state.Encode(), parts); err != nil {
 		return Info{}, err
 	}
 	return Info{LSN: lsn, Size: out.size, SHA256: consensus.Digest(out.sum.Sum(nil))}, nil
 }
 
-func write(ctx context.Context, out *sumWriter, state []byte, parts []view.Part) error {
+func (s Source) writeParts(ctx context.Context, out *sumWriter, state []byte, parts []view.Part) error {
 	_, err := out.Write(append(binary.BigEndian.AppendUint32([]byte(magic), uint32(len(state))), state...))
 	if err != nil {
 		return err
 	}
 	var table []byte
 	for _, part := range parts {
+		kind, err := s.Catalog.App(part.App)
+		if err != nil {
+			return err
+		}
 		from := out.size
 		if err := part.Write(ctx, out); err != nil {
 			return err
 		}
 		table = append(append(table, byte(len(part.App))), part.App...)
-		table = binary.BigEndian.AppendUint64(table, uint64(out.size-from))
+		table = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(table, kind.Format), uint64(out.size-from))
 	}
 	if _, err = out.Write(binary.BigEndian.AppendUint32(table, uint32(len(table)))); err != nil {
 		return err
@@ -201,17 +210,19 @@ func (w *countingWriter) Write(p []byte) (int, error) {
 type File struct {
 	Info
 	State consensus.LogState // of the log at LSN
-	Head  common.Hash        // of the ledger's newest block
 
 	file  *os.File
 	parts map[string]extent // by application
 }
 
-// An extent is the position of a part in the file.
-type extent struct{ at, size int64 }
+// An extent is the position of a part in the file, with the version of its format.
+type extent struct {
+	at, size int64
+	format   uint32
+}
 
 // OpenFile reads a whole file and checks its checksum and format. It calls progress with the number
-// of bytes read. The error is ErrBad, or that of reading.
+// of bytes read. Errors: ErrBad, consensus.ErrVersion, and those of reading.
 func OpenFile(ctx context.Context, path string, progress func(done, total uint64)) (*File, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -236,10 +247,11 @@ func (f *File) open(ctx context.Context, progress func(done, total uint64)) erro
 	if _, err := f.file.ReadAt(start, 0); err != nil {
 		return err
 	}
-	if !bytes.HasPrefix(start, []byte(magic)) {
-		return fmt.Errorf("%w: its first bytes are not those of a snapshot", ErrBad)
+	var version uint32
+	if _, err := fmt.Sscanf(string(start), magicPrefix+"%d\n", &version); err != nil {
+		return fmt.Errorf("%w: it does not begin like a snapshot", ErrBad)
 	}
-	if err := f.checkSum(ctx, progress); err != nil {
+	if err := errors.Join(consensus.CheckVersion("the snapshot", version, format), f.checkSum(ctx, progress)); err != nil {
 		return err
 	}
 	n := int64(binary.BigEndian.Uint32(start[len(magic):]))
@@ -273,15 +285,15 @@ func (f *File) locate(at int64) error {
 	f.parts = make(map[string]extent)
 	for len(table) > 0 {
 		name := 1 + int(table[0])
-		if len(table) < name+8 {
+		if len(table) < name+12 {
 			return fmt.Errorf("%w: its table is incomplete", ErrBad)
 		}
-		part := extent{at, int64(binary.BigEndian.Uint64(table[name:]))}
+		part := extent{at, int64(binary.BigEndian.Uint64(table[name+4:])), binary.BigEndian.Uint32(table[name:])}
 		if part.size < 0 || part.size > end-size-at {
 			return fmt.Errorf("%w: the part of %q has %d bytes, the file %d", ErrBad, table[1:name], part.size, f.Size)
 		}
 		f.parts[string(table[1:name])] = part
-		at, table = at+part.size, table[name+8:]
+		at, table = at+part.size, table[name+12:]
 	}
 	if at != end-size {
 		return fmt.Errorf("%w: %d bytes belong to no application", ErrBad, end-size-at)
@@ -317,26 +329,16 @@ func (f *File) checkSum(ctx context.Context, progress func(done, total uint64)) 
 	return nil
 }
 
-// decode reads the state of the log, which has n bytes, and the header of the ledger's snapshot.
-func (f *File) decode(n int64) error {
-	state, header := make([]byte, n), make([]byte, ledger.SnapshotHeaderBytes)
+// decode reads the state of the log, which has n bytes.
+func (f *File) decode(n int64) (err error) {
+	state := make([]byte, n)
 	if _, err := f.file.ReadAt(state, int64(lengthBytes)); err != nil {
 		return err
-	}
-	if _, err := io.ReadFull(f.part(ledger.App), header); err != nil {
-		return fmt.Errorf("%w: it has no ledger: %w", ErrBad, err)
-	}
-	h, err := ledger.DecodeSnapshotHeader(header)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrBad, err)
 	}
 	if f.State, err = consensus.DecodeLogState(state); err != nil {
 		return fmt.Errorf("%w: %w", ErrBad, err)
 	}
-	if h.Applied != f.State.LSN || h.Network != f.State.Network {
-		return fmt.Errorf("%w: its ledger is at lsn %d of network %v, but its log is at lsn %d of network %v", ErrBad, h.Applied, h.Network, f.State.LSN, f.State.Network)
-	}
-	f.LSN, f.Head = h.Applied, h.Head
+	f.LSN = f.State.LSN
 	return nil
 }
 

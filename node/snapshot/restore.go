@@ -6,31 +6,25 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-
 	"os"
 	"path/filepath"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
-	"ledgerd/ledger/genesis"
+	"ledgerd/node/specs"
 )
 
 // Target describes the node to which a snapshot is restored.
 type Target struct {
-	Dir         string // of a node's data
-	Log, Ledger string // names of the two directories in it
-
-	Genesis       *genesis.Genesis
-	LogOptions    consensus.StoreOptions // Restore sets directory, network, genesis and window
-	LedgerOptions ledger.Options
-	// OpenApp opens a new application other than the ledger, in the directory that will replace
-	// Dir. from is the base of the segment that added the application. nil: there are no such
-	// applications.
+	Dir string // of a node's data
+	// Log opens the node's log. Restore puts the last element of its Dir into the new directory.
+	Log consensus.StoreOptions
+	// Catalog has the applications of the node's program.
+	Catalog specs.Catalog
+	// OpenApp opens a new application in the directory that will replace Dir.
 	OpenApp func(dir, name string, chain []consensus.Segment) (view.App, error)
 
 	// MakeLog makes the log. nil: consensus.RestoreStore.
@@ -40,13 +34,14 @@ type Target struct {
 	Keep func() bool
 }
 
-// Restore replaces the target's directory by the log and the applications of the file, and returns
-// the ledger's head. It calls progress with the number of bytes of the ledger's snapshot that it
-// has read. Errors: consensus.ErrWrongNetwork; ErrBad; those of MakeLog and of the disk.
+// Restore replaces the target's directory by the log and the applications of the file. It returns
+// the head of the view.Blockchain among them, or nil. It calls progress with the position in the
+// file. Errors: consensus.ErrWrongNetwork, consensus.ErrVersion, specs.ErrUnknown, ErrBad; those of
+// MakeLog, of the applications and of the disk.
 //
 // Restore makes and verifies everything in another directory and then exchanges the two. After an
 // error or a crash, the old directory is unchanged once CleanUp has returned.
-func (f *File) Restore(ctx context.Context, t Target, progress func(done, total uint64)) (*types.Header, error) {
+func (f *File) Restore(ctx context.Context, t Target, progress func(done, total uint64)) (*view.Head, error) {
 	fresh := t.Dir + restoringSuffix
 	err := os.RemoveAll(fresh)
 	if err == nil {
@@ -66,95 +61,69 @@ func (f *File) Restore(ctx context.Context, t Target, progress func(done, total 
 }
 
 // restore makes the log and the applications in the directory fresh.
-func (f *File) restore(ctx context.Context, t Target, fresh string, progress func(done, total uint64)) (*types.Header, error) {
-	id, err := t.Genesis.NetworkID()
-	if err != nil {
-		return nil, err
+func (f *File) restore(ctx context.Context, t Target, fresh string, progress func(done, total uint64)) (head *view.Head, err error) {
+	t.Log.Dir = filepath.Join(fresh, filepath.Base(t.Log.Dir))
+	if t.MakeLog == nil {
+		t.MakeLog = consensus.RestoreStore
 	}
-	t.LogOptions.FS, t.LogOptions.Dir = vfs.Default, filepath.Join(fresh, t.Log)
-	t.LogOptions.NetworkID, t.LogOptions.Genesis, t.LogOptions.Window = id, t.Genesis.Spec(), int(t.Genesis.Network.DedupWindow)
-	makeLog := t.MakeLog
-	if makeLog == nil {
-		makeLog = consensus.RestoreStore
-	}
-	if err := makeLog(ctx, t.LogOptions, f.State); errors.Is(err, consensus.ErrInvalid) {
+	if err := t.MakeLog(ctx, t.Log, f.State); errors.Is(err, consensus.ErrInvalid) {
 		return nil, fmt.Errorf("%w: %w", ErrBad, err)
 	} else if err != nil {
 		return nil, err
 	}
-	l, err := ledger.Open(filepath.Join(fresh, t.Ledger), t.Genesis, t.LedgerOptions)
-	if err != nil {
+	last := f.State.Segments[len(f.State.Segments)-1].Spec
+	if err := t.Catalog.Supports(last); err != nil {
 		return nil, err
 	}
-	part := f.part(ledger.App)
-	in := &countingReader{r: part, told: func(n uint64) { progress(n, uint64(part.Size())) }}
-	if err = l.Restore(ctx, in); err == nil {
-		err = f.agrees(l)
-	}
-	head := l.CurrentHeader()
-	if err = errors.Join(err, l.Close()); err != nil {
-		return nil, err
-	}
-	return head, f.restoreApps(ctx, t, fresh)
-}
-
-// restoreApps restores the applications beside the ledger.
-func (f *File) restoreApps(ctx context.Context, t Target, fresh string) error {
-	for _, name := range f.Apps() {
-		if name == ledger.App {
-			continue
+	for _, kind := range t.Catalog.Apps {
+		if _, has := f.parts[kind.Name]; kind.Essential && last.Plays(kind.Name) && !has {
+			return nil, fmt.Errorf("%w: it lacks application %s", ErrBad, kind.Name)
 		}
-		if t.OpenApp == nil {
-			return fmt.Errorf("%w: it has application %q, which cannot be opened here", ErrBad, name)
+	}
+	for _, name := range f.Apps() {
+		kind, err := t.Catalog.App(name)
+		if err != nil {
+			return nil, err
 		}
 		app, err := t.OpenApp(fresh, name, f.State.Segments)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if err := errors.Join(f.RestoreApp(ctx, name, app), app.Close()); err != nil {
-			return err
+		err = f.RestoreApp(ctx, kind, app, progress)
+		if chain, ok := app.(view.Blockchain); ok && err == nil {
+			head = new(chain.Head())
+		}
+		if err := errors.Join(err, app.Close()); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	if head != nil && head.UnixMilli > f.State.UnixMilli {
+		return nil, fmt.Errorf("%w: block %d has time %d ms, but the log ends at %d ms", ErrBad, head.Block, head.UnixMilli, f.State.UnixMilli)
+	}
+	return head, nil
 }
 
-// RestoreApp restores one application beside the ledger, and compares it with the state of the log.
-// app is new. The error is ErrBad, or the application's.
-func (f *File) RestoreApp(ctx context.Context, name string, app view.App) error {
-	if err := app.Restore(ctx, f.part(name)); err != nil {
+// RestoreApp restores one application, and compares it with the state of the log. app is new.
+// Errors: ErrBad, consensus.ErrVersion, and the application's.
+func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, progress func(done, total uint64)) error {
+	name := kind.Name
+	part, has := f.parts[name]
+	if !has {
+		return fmt.Errorf("%w: it lacks application %s", ErrBad, name)
+	}
+	if err := consensus.CheckVersion("the snapshot of application "+name, part.format, kind.Format); err != nil {
+		return err
+	}
+	in := &countingReader{r: f.part(name), n: uint64(part.at), told: func(n uint64) { progress(n, uint64(f.Size)) }}
+	if err := app.Restore(ctx, in); err != nil {
 		return fmt.Errorf("application %s: %w", name, err)
 	}
-	if at := app.Applied(); at != f.LSN {
-		return fmt.Errorf("%w: its application %s is at lsn %d, the log at %d", ErrBad, name, at, f.LSN)
-	}
 	anchor, digest := app.Anchor()
+	if at := app.Applied(); at != f.LSN || anchor > f.LSN {
+		return fmt.Errorf("%w: its application %s is at lsn %d, the log at %d", ErrBad, name, max(at, anchor), f.LSN)
+	}
 	if known, ok := f.State.DigestAt(anchor); ok && known != digest {
 		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, anchor, digest, known)
-	}
-	return nil
-}
-
-// agrees checks the restored ledger against the state of the log.
-func (f *File) agrees(l *ledger.Ledger) error {
-	head := l.CurrentHeader()
-	if l.Applied() != f.LSN || head.Hash() != f.Head {
-		return fmt.Errorf("%w: its ledger has lsn %d and head %v, but its header has lsn %d and head %v", ErrBad, l.Applied(), head.Hash(), f.LSN, f.Head)
-	}
-	return agreesAt(head, f.State)
-}
-
-// agreesAt checks that a head can be the newest block of a log with this state.
-func agreesAt(head *types.Header, state consensus.LogState) error {
-	position, ok := ledger.PositionOf(head)
-	if !ok {
-		return nil // no entry has made a block yet
-	}
-	if position.LSN > state.LSN || position.UnixMilli > state.UnixMilli {
-		return fmt.Errorf("%w: block %d has lsn %d and time %d ms, but the log ends at lsn %d and time %d ms", ErrBad, head.Number, position.LSN, position.UnixMilli, state.LSN, state.UnixMilli)
-	}
-	digest, known := state.DigestAt(position.LSN)
-	if known && (head.ParentBeaconRoot == nil || consensus.Digest(*head.ParentBeaconRoot) != digest) {
-		return fmt.Errorf("%w: at lsn %d the log has digest %v, but block %d has another digest", ErrBad, position.LSN, digest, head.Number)
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/local"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
@@ -28,16 +29,20 @@ import (
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
+	"ledgerd/node/specs"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 const window = 16
 
+var catalog = specs.Catalog{Engines: []consensus.EngineKind{local.Kind()}, Apps: []view.AppKind{ledger.Kind(), {Name: "other"}}}
+
 func testGenesis() *genesis.Genesis {
 	g := genesis.Dev(1337, devkeys.Addresses())
 	g.Network.DedupWindow = window
-	g.Network.Applications = map[string]map[string]string{"other": {}}
+	g.Network.Add("other")
+	g.Network.Rules = map[string]uint32{ledger.App: ledger.Kind().Rules}
 	return g
 }
 
@@ -71,9 +76,9 @@ func openTwin(t testing.TB, dir string) *twin {
 	g := testGenesis()
 	id, err := g.NetworkID()
 	require.NoError(t, err)
-	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{Dir: filepath.Join(dir, "log"), NetworkID: id, Genesis: g.Spec(), Window: window})
+	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{Dir: filepath.Join(dir, "log"), NetworkID: id, Genesis: g.Network.Spec(), Window: window})
 	require.NoError(t, err)
-	l, err := ledger.Open(filepath.Join(dir, "ledger"), g, ledger.Options{CacheMiB: 16})
+	l, err := ledger.Open(filepath.Join(dir, "ledger"), g, ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	w := &twin{t, store, l}
 	t.Cleanup(w.close)
@@ -113,7 +118,7 @@ func (w *twin) source() Source { return w.with(w.store) }
 
 // with returns a source of the ledger with another log.
 func (w *twin) with(log Log) Source {
-	return Source{Log: log, Capture: func(ctx context.Context) (consensus.LSN, []view.Part, error) {
+	return Source{Log: log, Catalog: catalog, Capture: func(ctx context.Context) (consensus.LSN, []view.Part, error) {
 		s, err := w.ledger.Capture(ctx)
 		if err != nil {
 			return 0, nil, err
@@ -136,8 +141,19 @@ func created(t testing.TB, w *twin, n uint64) (string, Info) {
 	return path, c
 }
 
-func target(dir string) Target {
-	return Target{Dir: dir, Log: "log", Ledger: "ledger", Genesis: testGenesis(), LedgerOptions: ledger.Options{CacheMiB: 16}}
+// ledgerHeader is the length of the header of the ledger's part, which ends with its LSN.
+const ledgerHeader = 92
+
+func target(t testing.TB, dir string, g *genesis.Genesis) Target {
+	file, err := g.File()
+	require.NoError(t, err)
+	return Target{
+		Dir: dir, Catalog: catalog,
+		Log: consensus.StoreOptions{Dir: "log", NetworkID: file.ID, Genesis: file.Spec(), Window: int(file.DedupWindow)},
+		OpenApp: func(dir, name string, _ []consensus.Segment) (view.App, error) {
+			return ledger.Kind().Open(view.AppEnv{Dir: filepath.Join(dir, name), Genesis: file.Text, Settings: &ledger.Options{CacheBytes: 16 << 20}})
+		},
+	}
 }
 
 // TestRestoredNode restores snapshots and applies the rest of the log, which gives the same head.
@@ -157,18 +173,17 @@ func TestRestoredNode(t *testing.T) {
 		f, err := OpenFile(t.Context(), path, noProgress)
 		require.NoError(t, err)
 		require.Equal(t, made, f.Info)
-		require.Equal(t, original.head().Hash(), f.Head)
 		dir := filepath.Join(t.TempDir(), "data")
 		require.NoError(t, os.MkdirAll(filepath.Join(dir, "old"), 0o755))
 		var last uint64
-		head, err := f.Restore(t.Context(), target(dir), func(done, total uint64) {
+		head, err := f.Restore(t.Context(), target(t, dir, testGenesis()), func(done, total uint64) {
 			require.True(t, last < done && done <= total, "%d, then %d of %d", last, done, total)
 			last = done
 		})
 		require.NoError(t, err)
 		require.NoError(t, f.Close())
-		require.Equal(t, original.head().Hash(), head.Hash())
-		require.EqualValues(t, f.part(ledger.App).Size(), last)
+		require.Equal(t, original.head().Hash(), common.Hash(head.Hash))
+		require.EqualValues(t, f.parts[ledger.App].at+f.parts[ledger.App].size, last)
 		require.Equal(t, []string{"data"}, names(t, filepath.Dir(dir)), "nothing is left beside it")
 		require.Equal(t, []string{"ledger", "log"}, names(t, dir), "what was there is gone")
 
@@ -179,10 +194,10 @@ func TestRestoredNode(t *testing.T) {
 			f, err := OpenFile(t.Context(), again, noProgress)
 			require.NoError(t, err)
 			dir := filepath.Join(t.TempDir(), "data")
-			head, err := f.Restore(t.Context(), target(dir), noProgress)
+			head, err := f.Restore(t.Context(), target(t, dir, testGenesis()), noProgress)
 			require.NoError(t, err)
 			require.NoError(t, f.Close())
-			require.Equal(t, restored.head().Hash(), head.Hash())
+			require.Equal(t, restored.head().Hash(), common.Hash(head.Hash))
 			restored = openTwin(t, dir)
 		}
 		restored.play(end)
@@ -259,7 +274,7 @@ func TestDamagedFile(t *testing.T) {
 	}
 	step := max(len(good)/300, 1)
 	for at := 0; at < len(good); at++ {
-		begin := at < lengthBytes+80 || at >= lengthBytes+state && at < lengthBytes+state+ledger.SnapshotHeaderBytes
+		begin := at < lengthBytes+80 || at >= lengthBytes+state && at < lengthBytes+state+ledgerHeader
 		if !begin && at < len(good)-sha256.Size && at%step != 0 {
 			continue
 		}
@@ -293,7 +308,8 @@ func forge(t testing.TB, path string, change func(state *consensus.LogState, led
 	b := f.State.Encode()
 	b = append(binary.BigEndian.AppendUint32([]byte(magic), uint32(len(b))), b...)
 	b = append(b, part...)
-	table := binary.BigEndian.AppendUint64(append([]byte{byte(len(ledger.App))}, ledger.App...), uint64(len(part)))
+	table := binary.BigEndian.AppendUint32(append([]byte{byte(len(ledger.App))}, ledger.App...), ledger.Kind().Format)
+	table = binary.BigEndian.AppendUint64(table, uint64(len(part)))
 	b = binary.BigEndian.AppendUint32(append(b, table...), uint32(len(table)))
 	sum := sha256.Sum256(b)
 	forged := filepath.Join(t.TempDir(), "forged")
@@ -321,7 +337,7 @@ func TestForgedFile(t *testing.T) {
 		"the ledger of another lsn": {func(_ *consensus.LogState, _ []byte) []byte { return otherLedger }, nil, ErrBad},
 		"a ledger that lies about its lsn": {func(s *consensus.LogState, _ []byte) []byte {
 			l := slices.Clone(otherLedger)
-			binary.BigEndian.PutUint64(l[ledger.SnapshotHeaderBytes-8:], uint64(s.LSN))
+			binary.BigEndian.PutUint64(l[ledgerHeader-8:], uint64(s.LSN))
 			sum := sha256.Sum256(l[:len(l)-sha256.Size])
 			return append(l[:len(l)-sha256.Size], sum[:]...)
 		}, nil, ErrBad},
@@ -341,10 +357,11 @@ func TestForgedFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
-			to := target(dir)
+			g := testGenesis()
 			if tc.genesis != nil {
-				tc.genesis(to.Genesis)
+				tc.genesis(g)
 			}
+			to := target(t, dir, g)
 			f, err := OpenFile(t.Context(), forge(t, path, tc.change), noProgress)
 			if err == nil {
 				_, err = f.Restore(t.Context(), to, noProgress)

@@ -13,28 +13,28 @@ import (
 
 // EngineData returns a member's data (consensus.Member.EngineData) from the addresses of its
 // engines, by the engine's name. nil without any. The error says what is wrong with the addresses.
-func EngineData(addresses map[string][]string) (map[string]string, error) {
+func (c Catalog) EngineData(addresses map[string][]string) (map[string]string, error) {
 	if len(addresses) == 0 {
 		return nil, nil
 	}
 	data := make(map[string]string)
 	for engine, list := range addresses {
-		k, err := withAddresses(engine)
+		k, err := c.withAddresses(engine)
 		if err != nil {
 			return nil, err
 		}
 		data[engine] = k.EncodeAddresses(list)
 	}
-	_, err := EngineAddresses(data)
+	_, err := c.EngineAddresses(data)
 	return data, err
 }
 
 // EngineAddresses is the inverse of EngineData. The error says what is wrong with the data.
-func EngineAddresses(data map[string]string) (map[string][]string, error) {
+func (c Catalog) EngineAddresses(data map[string]string) (map[string][]string, error) {
 	addresses := make(map[string][]string)
 	var errs []error
 	for _, engine := range slices.Sorted(maps.Keys(data)) {
-		k, err := withAddresses(engine)
+		k, err := c.withAddresses(engine)
 		if err == nil {
 			addresses[engine], err = k.DecodeAddresses(data[engine])
 		}
@@ -44,8 +44,8 @@ func EngineAddresses(data map[string]string) (map[string][]string, error) {
 }
 
 // withAddresses returns an engine whose members need addresses for it.
-func withAddresses(engine string) (consensus.EngineKind, error) {
-	k, err := Kind(engine)
+func (c Catalog) withAddresses(engine string) (consensus.EngineKind, error) {
+	k, err := c.Engine(engine)
 	if err == nil && k.Addresses == 0 {
 		err = fmt.Errorf("engine %s needs no addresses of its own", engine)
 	}
@@ -54,11 +54,11 @@ func withAddresses(engine string) (consensus.EngineKind, error) {
 
 // EnginePorts returns the usual addresses of a member's engines, by the engine's name: the ports
 // after that of its peer address, which must be a valid one.
-func EnginePorts(peerAddress string) map[string][]string {
+func (c Catalog) EnginePorts(peerAddress string) map[string][]string {
 	host, port, _ := net.SplitHostPort(peerAddress)
 	next, _ := strconv.Atoi(port)
 	addresses := make(map[string][]string)
-	for _, k := range kinds {
+	for _, k := range c.Engines {
 		for range k.Addresses {
 			next++
 			addresses[k.Name] = append(addresses[k.Name], net.JoinHostPort(host, strconv.Itoa(next)))
@@ -69,14 +69,14 @@ func EnginePorts(peerAddress string) map[string][]string {
 
 // validateEngineData checks the members' data for engines that may order a later segment. The
 // engine of this segment checks its own.
-func validateEngineData(s consensus.Spec) error {
+func (c Catalog) validateEngineData(s consensus.Spec) error {
 	var errs []error
 	for _, m := range s.Members {
 		others := maps.Clone(m.EngineData)
-		if _, err := withAddresses(s.Engine); err == nil {
+		if _, err := c.withAddresses(s.Engine); err == nil {
 			delete(others, s.Engine)
 		}
-		if _, err := EngineAddresses(others); err != nil {
+		if _, err := c.EngineAddresses(others); err != nil {
 			errs = append(errs, fmt.Errorf("%w: %v: %w", consensus.ErrInvalid, m, err))
 		}
 	}

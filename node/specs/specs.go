@@ -1,5 +1,5 @@
-// Package specs lists the consensus engines and applications of this program, and validates the
-// specs of segments.
+// Package specs holds the consensus engines and applications of a program, and validates the specs
+// of segments against them.
 //
 // A node validates a spec before it prepares or seals a request. The commands validate it before
 // they write, show or sign a request. So nobody collects signatures for a request that every node
@@ -14,39 +14,8 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/comet"
-	"ledgerd/consensus/local"
-	"ledgerd/consensus/raft"
 	"ledgerd/node/config"
 )
-
-// ErrUnknownEngine is returned for an engine that this program does not have.
-var ErrUnknownEngine = errors.New("unknown engine")
-
-// kinds are the engines of this program, by ascending name. This is the only place that names them.
-var kinds = []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()}
-
-// Kinds returns the engines of this program, by ascending name.
-func Kinds() []consensus.EngineKind { return slices.Clone(kinds) }
-
-// Engines returns the names of the engines of this program, sorted.
-func Engines() []string {
-	var names []string
-	for _, k := range kinds {
-		names = append(names, k.Name)
-	}
-	return names
-}
-
-// Kind returns the engine with a name, or ErrUnknownEngine.
-func Kind(engine string) (consensus.EngineKind, error) {
-	for _, k := range kinds {
-		if k.Name == engine {
-			return k, nil
-		}
-	}
-	return consensus.EngineKind{}, fmt.Errorf("%w %q; this program has %s", ErrUnknownEngine, engine, strings.Join(Engines(), ", "))
-}
 
 // A problem is an error whose text omits the prefix "invalid: ", which only repeats itself in a
 // list of errors.
@@ -72,13 +41,13 @@ func problems(err error) (all []error) {
 	return all
 }
 
-// Validate returns all reasons, joined, for which nodes of this version cannot order a segment with
+// Validate returns all reasons, joined, for which nodes of this program cannot order a segment with
 // this spec. It needs no node.
-func Validate(s consensus.Spec) error { return errors.Join(problems(validate(s))...) }
+func (c Catalog) Validate(s consensus.Spec) error { return errors.Join(problems(c.validate(s))...) }
 
-func validate(s consensus.Spec) error {
-	errs := []error{s.Validate(), s.Unnamed(), validateApps(s), validateEngineData(s)}
-	kind, err := Kind(s.Engine)
+func (c Catalog) validate(s consensus.Spec) error {
+	errs := []error{s.Validate(), s.Unnamed(), c.validateApps(s), c.validateEngineData(s)}
+	kind, err := c.Engine(s.Engine)
 	if err != nil {
 		return errors.Join(append(errs, err)...)
 	}

@@ -7,17 +7,31 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/counter"
 	"ledgerd/consensus"
+	"ledgerd/consensus/comet"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/raft"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
 )
 
+var catalog = Catalog{
+	Engines: []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
+	Apps:    []view.AppKind{counter.Kind(), ledger.Kind()},
+}
+
+var rules = map[string]uint32{ledger.App: ledger.Kind().Rules}
+
 func faults(engine string) consensus.FaultModel {
-	k, _ := Kind(engine)
+	k, _ := catalog.Engine(engine)
 	return k.Faults
 }
 
 // spec has four members with everything that any engine needs.
 func spec(engine string) consensus.Spec {
 	s := consensus.Spec{Engine: engine, Faults: faults(engine), Apps: map[string][]byte{"ledger": nil, "counter": nil}}
+	s.Rules = map[string]uint32{"ledger": ledger.Kind().Rules, "counter": counter.Kind().Rules}
 	for i := range 4 {
 		key := func(n int) ed25519.PublicKey {
 			k := make(ed25519.PublicKey, ed25519.PublicKeySize)
@@ -36,15 +50,15 @@ func spec(engine string) consensus.Spec {
 func TestValidate(t *testing.T) {
 	alone := spec("local")
 	alone.Members = alone.Members[:1]
-	for _, s := range []consensus.Spec{spec("raft"), spec("comet"), alone, {Engine: "local", Apps: map[string][]byte{"ledger": nil}}} {
-		require.NoError(t, Validate(s), s.Engine)
+	for _, s := range []consensus.Spec{spec("raft"), spec("comet"), alone, {Engine: "local", Rules: rules, Apps: map[string][]byte{"ledger": nil}}} {
+		require.NoError(t, catalog.Validate(s), s.Engine)
 	}
 	for name, tc := range map[string]struct {
 		engine string
 		change func(*consensus.Spec)
 		want   string
 	}{
-		"unknown engine":         {"raft", func(s *consensus.Spec) { s.Engine = "paxos" }, `unknown engine "paxos"; this program has comet, local, raft`},
+		"unknown engine":         {"raft", func(s *consensus.Spec) { s.Engine = "paxos" }, `has no engine "paxos"; it has comet, local, raft`},
 		"another fault model":    {"raft", func(s *consensus.Spec) { s.Faults = consensus.ByzantineFaults }, "engine raft tolerates crash faults"},
 		"several on local":       {"local", func(*consensus.Spec) {}, "keep one of them with --members NAME"},
 		"no name":                {"raft", func(s *consensus.Spec) { s.Members[1].Name = "" }, "member 2 has no name"},
@@ -69,7 +83,7 @@ func TestValidate(t *testing.T) {
 	} {
 		s := spec(tc.engine)
 		tc.change(&s)
-		err := Validate(s)
+		err := catalog.Validate(s)
 		require.ErrorContains(t, err, tc.want, name)
 		require.NotContains(t, err.Error(), "invalid:", name)
 	}
@@ -79,30 +93,30 @@ func TestValidate(t *testing.T) {
 func TestSentinels(t *testing.T) {
 	s := spec("comet")
 	s.Members[1].ConsensusKey = nil
-	require.ErrorIs(t, Validate(s), consensus.ErrInvalid)
+	require.ErrorIs(t, catalog.Validate(s), consensus.ErrInvalid)
 	s.Engine = "paxos"
-	require.ErrorIs(t, Validate(s), ErrUnknownEngine)
-}
-
-func TestKind(t *testing.T) {
-	for _, engine := range Engines() {
-		k, err := Kind(engine)
-		require.NoError(t, err)
-		require.Equal(t, engine, k.Name)
-	}
-	_, err := Kind("paxos")
-	require.ErrorIs(t, err, ErrUnknownEngine)
+	require.ErrorIs(t, catalog.Validate(s), ErrUnknown)
 }
 
 // TestEnginePorts: engines have the ports after that for peers, and their data are the addresses.
 func TestEnginePorts(t *testing.T) {
-	ports := EnginePorts("[::1]:9000")
+	ports := catalog.EnginePorts("[::1]:9000")
 	require.Equal(t, map[string][]string{"comet": {"[::1]:9001", "[::1]:9002"}}, ports)
-	data, err := EngineData(ports)
+	data, err := catalog.EngineData(ports)
 	require.NoError(t, err)
-	again, err := EngineAddresses(data)
+	again, err := catalog.EngineAddresses(data)
 	require.NoError(t, err)
 	require.Equal(t, ports, again)
-	_, err = EngineData(map[string][]string{"comet": {"h:1"}})
+	_, err = catalog.EngineData(map[string][]string{"comet": {"h:1"}})
 	require.Error(t, err)
+}
+
+// TestRules: a spec is valid only with this program's version of each application's rules.
+func TestRules(t *testing.T) {
+	s := spec("raft")
+	s.Rules["counter"] = 77
+	for _, err := range []error{catalog.Validate(s), catalog.Supports(s)} {
+		require.ErrorIs(t, err, consensus.ErrVersion)
+		require.ErrorContains(t, err, fmt.Sprint("counter has version 77, and this program has version ", counter.Kind().Rules))
+	}
 }

@@ -79,6 +79,7 @@ type NextMember struct {
 type MemberStatus struct {
 	consensus.Member
 	Epoch     consensus.Epoch // the last epoch it knows; 0: it does not answer
+	Version   string          // of its program; "": it does not answer
 	InSegment bool            // it is a member of the last segment
 	// It is no member, and a quorum of the members holds all earlier entries.
 	MayStop bool

@@ -153,7 +153,8 @@ func (api *logAPI) Reconfiguration(epoch Quantity) *Attempt {
 // MemberInfo is the JSON form of a MemberStatus.
 type MemberInfo struct {
 	Member
-	Epoch     *Quantity `json:"epoch"` // the last epoch it knows; null: it does not answer
+	Epoch     *Quantity `json:"epoch"`             // the last epoch it knows; null: it does not answer
+	Version   string    `json:"version,omitempty"` // of its program
 	InSegment bool      `json:"inSegment"`
 	Reachable bool      `json:"reachable"`
 	MayStop   bool      `json:"mayStop"`
@@ -165,7 +166,7 @@ func (api *logAPI) Members(ctx context.Context) []MemberInfo {
 	members := api.log.Members(ctx)
 	forms := make([]MemberInfo, len(members))
 	for i, m := range members {
-		forms[i] = MemberInfo{Member: newMember(m.Member), InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
+		forms[i] = MemberInfo{Member: newMember(m.Member), Version: m.Version, InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
 		if m.Epoch > 0 {
 			forms[i].Epoch = (*Quantity)(&members[i].Epoch)
 		}

@@ -40,23 +40,37 @@ const (
 	listen     = "rpc/listen"
 	listentest = "rpc/listen/listentest"
 
+	// These work without a chain.
+	cli     = "cmd/ledgerd/cli"
+	jsonrpc = "rpc/jsonrpc"
+	logapi  = "rpc/logapi"
+
+	// These services are the only parts of node that know applications.
+	ethrpc  = "node/ethrpc"
+	sqlport = "node/sqlport"
+
 	// testenv is the one room that all tests may import.
 	testenv = "test/testenv"
 )
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "node", "testnet", applications, local, raft, comet}, tests: []string{"consensus/view/viewtest"}},
-	{dir: "node", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", applications, local, raft, comet}, tests: []string{listentest, "consensus/view/viewtest"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, raft, comet}, tests: []string{"vm", "consensus/view/viewtest"}},
+	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus"}},
+	{dir: "testnet", imports: []string{"node", "consensus"}},
+	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", listen, "ledger", "consensus", applications}},
+	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", "contracts", "web"}},
+	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, raft, comet, listentest, "consensus/view/viewtest"}},
+	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest}},
+	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest}},
 	{dir: listen, imports: []string{"consensus"}},
 	{dir: listentest, imports: []string{listen}, testOnly: true},
-	{dir: "rpc", imports: []string{"ledger", "vm", "consensus", listen}, tests: []string{listentest, "contracts", local, "consensus/view/viewtest"}},
+	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", listen}, tests: []string{listentest, "contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
 	{dir: "web"},
 	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest}},
-	{dir: "testnet", imports: []string{"node", applications, "vm", "ledger", "consensus", "contracts"}},
 
 	{dir: "consensus", tests: []string{applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
@@ -67,7 +81,7 @@ var rooms = []room{
 	{dir: "consensus/sim", imports: []string{"consensus", local, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
-	{dir: "test", imports: []string{"rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.

@@ -2,11 +2,15 @@ package architecture
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
+
+	"github.com/stretchr/testify/require"
 )
 
 // TestImportDirection holds this repository to the rules of doc.go.
@@ -84,7 +88,7 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		{"ledger's test knows rpc", "ledger/apply_test.go", "m/rpc", "imports rpc, but ledger imports only vm, consensus, contracts"},
 		{"vm knows the ledger", "vm/run.go", "m/ledger", "but vm imports only contracts"},
 		{"vm knows the log", "vm/run.go", "m/consensus", "but vm imports only contracts"},
-		{"rpc reaches past the ledger", "rpc/eth.go", "m/contracts/bindings/token", "but rpc imports only ledger, vm, consensus"},
+		{"rpc reaches past the ledger", "rpc/eth.go", "m/contracts/bindings/token", "but rpc imports only rpc/logapi, rpc/jsonrpc, ledger, vm, consensus"},
 		{"contracts know the vm", "contracts/genesis.go", "m/vm", "but contracts imports no other room"},
 		{"consensus knows the ledger", "consensus/log.go", "m/ledger", "but consensus imports no other room"},
 		{"a room inside consensus knows the ledger", "consensus/view/player.go", "m/ledger", "but consensus imports no other room"},
@@ -179,4 +183,13 @@ func repository(t *testing.T) (root, module string) {
 		}
 		dir = filepath.Dir(dir)
 	}
+}
+
+// TestNodeStandsAlone: a program without our applications and engines links none of their libraries.
+func TestNodeStandsAlone(t *testing.T) {
+	out, err := exec.Command("go", "list", "-deps", "ledgerd/node", "ledgerd/cmd/ledgerd/cli").Output()
+	require.NoError(t, err)
+	require.Contains(t, string(out), "ledgerd/consensus/view\n")
+	foreign := regexp.MustCompile(`(?m)^(ledgerd/(apps|ledger|vm|consensus/(local|raft|comet))\b|.*(go-ethereum|etcd|sqlite|cometbft)).*`)
+	require.Empty(t, foreign.FindAllString(string(out), -1))
 }

@@ -4,16 +4,16 @@
 // the engines and the test suites. The table rooms in check.go lists the allowed imports between
 // them:
 //
-//	cmd/ledgerd ─┬─> rpc ──> ledger ──> vm ──> contracts
-//	             ├─> web      │
-//	             │            └─> consensus
+//	cmd/ledgerd ─┬─> cli ──> testnet ──> node ──> logapi ──> jsonrpc ──> listen ──> consensus
+//	             ├─> node/ethrpc ──> rpc ──> ledger ──> vm ──> contracts
 //	             ├─> apps ──> consensus
 //	             └─> consensus/<engine> ──> consensus
 //
 // The rules:
 //
 //  1. A package imports only rooms that the table allows for its room.
-//  2. Only cmd/ledgerd and tests import an engine. Engines do not import each other.
+//  2. Only cmd/ledgerd and tests import an engine. Engines do not import each other. cli and node
+//     depend on no application, and on none of their libraries.
 //  3. Only tests import test suites such as consensus/logtest. All tests may import test/testenv.
 //  4. No package below consensus imports go-ethereum. Only the engine that is built on a consensus
 //     library imports it.

@@ -14,7 +14,8 @@ var published = []string{
 	virtual,
 	"consensus", "consensus/logtest", "consensus/view", "consensus/view/viewdb",
 	"consensus/view/viewhttp", "consensus/view/viewmem", "consensus/view/viewtest",
-	"rpc/feed/feedclient", "rpc/feed/protocol", "rpc/jsonrpc", "rpc/logapi", listen,
+	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
+	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, cli, "cmd/ledgerd/ledgercli",
 }
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.

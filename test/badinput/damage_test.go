@@ -55,7 +55,7 @@ func damage(t *testing.T, dir, pattern string) {
 }
 
 func logDir(home string) string    { return filepath.Join(home, "data", "log") }
-func ledgerDir(home string) string { return filepath.Join(home, "data", "ledger") }
+func ledgerDir(home string) string { return filepath.Join(home, "data", "apps", "ledger-1", "state") }
 
 func dev(t *testing.T, home string) *exec.Cmd {
 	return exec.Command(process.Binary(t), "dev", "--datadir", home, "--http", "127.0.0.1:0")

@@ -219,7 +219,7 @@ type player struct {
 // openLedger opens the ledger in a folder. Nothing is played yet.
 func openLedger(t testing.TB, dir string, batcher txpool.BatcherOptions) *player {
 	t.Helper()
-	l, err := ledger.Open(dir, newGenesis(), ledger.Options{CacheMiB: 16, Batcher: batcher})
+	l, err := ledger.Open(dir, newGenesis(), ledger.Options{CacheBytes: 16 << 20, Batcher: batcher})
 	require.NoError(t, err)
 	p := &player{t: t, ledger: l, heads: make(chan ledger.HeadEvent, 64), ended: make(chan error, 1)}
 	p.sub = l.SubscribeHeads(p.heads)

@@ -26,9 +26,9 @@ func importedGenesis(t *testing.T) *genesis.Genesis {
 	g, _, err := genesis.ParseForInit(text)
 	require.NoError(t, err)
 	require.Equal(t, makeChain().genesis.ToBlock().Hash(), g.ToBlock().Hash(), "nothing is added to it")
-	canonical, err := g.JSON()
+	canonical, err := g.File()
 	require.NoError(t, err)
-	again, err := genesis.Parse(canonical)
+	again, err := genesis.Parse(canonical.Text)
 	require.NoError(t, err)
 	require.True(t, again.Ledger.Imported)
 	require.Equal(t, g.ToBlock().Hash(), again.ToBlock().Hash())
@@ -37,7 +37,7 @@ func importedGenesis(t *testing.T) *genesis.Genesis {
 
 func openImported(t *testing.T, dir string) *ledger.Ledger {
 	t.Helper()
-	l, err := ledger.Open(dir, importedGenesis(t), ledger.Options{CacheMiB: 16})
+	l, err := ledger.Open(dir, importedGenesis(t), ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	return l
 }
@@ -130,7 +130,7 @@ func TestImportRefuses(t *testing.T) {
 	require.ErrorIs(t, err, broken)
 	require.Equal(t, 1, n)
 
-	own, err := ledger.Open(t.TempDir(), genesis.Dev(1337, nil), ledger.Options{CacheMiB: 16})
+	own, err := ledger.Open(t.TempDir(), genesis.Dev(1337, nil), ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	defer own.Close()
 	_, err = own.Import(context.Background(), sequence(c.blocks))

@@ -92,7 +92,7 @@ func startLedgerd(t testing.TB, g *core.Genesis, blocks []*types.Block) (url str
 	ours, _, err := genesis.ParseForInit(text)
 	require.NoError(t, err)
 	require.True(t, ours.Ledger.Imported)
-	l, err := ledger.Open(t.TempDir(), ours, ledger.Options{CacheMiB: 16, ArchiveProofs: true})
+	l, err := ledger.Open(t.TempDir(), ours, ledger.Options{CacheBytes: 16 << 20, ArchiveProofs: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	n, err := l.Import(context.Background(), sequence(blocks))

@@ -21,7 +21,6 @@ import (
 
 	"ledgerd/test/internal/etcd"
 	"ledgerd/test/internal/process"
-	"ledgerd/testnet"
 )
 
 // A keyStore is etcd, or ledgerd in its place.
@@ -42,7 +41,7 @@ func keyStores(t testing.TB, ledgerd, server string) []keyStore {
 		}},
 		{"etcd", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, server, dir, 1) }},
 		{"ledgerd, 3 × raft", aboutLedgerd(t, ledgerd, "testnet init --nodes 3 --apps kv"), func(t testing.TB, dir string) []string {
-			return startMembers(t, ledgerd, dir, "kv", testnet.PortKV)
+			return startMembers(t, ledgerd, dir, "kv", process.PortKV)
 		}},
 		{"etcd, 3 nodes", aboutEtcd, func(t testing.TB, dir string) []string { return startEtcd(t, server, dir, 3) }},
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
-	"ledgerd/testnet"
 )
 
 // An ensemble is three servers of ZooKeeper, or ledgerd in their place.
@@ -41,7 +41,7 @@ func BenchmarkZooKeeper(b *testing.B) {
 	binary := build(b)
 	ensembles := []ensemble{
 		{"ledgerd, 3 × raft", aboutLedgerd(b, binary, "testnet init --nodes 3 --apps zookeeper"), 4 * time.Second, func(t testing.TB, dir string) []string {
-			return startMembers(t, binary, dir, "zookeeper", testnet.PortZooKeeper)
+			return startMembers(t, binary, dir, "zookeeper", process.PortZooKeeper)
 		}},
 		// Three Java processes on few cores need long to compile their code.
 		{"ZooKeeper, 3 servers", version + "; " + about(b, java, append([]string{javaSettings}, zooSettings...)...), 40 * time.Second, func(t testing.TB, _ string) (addresses []string) {

@@ -41,10 +41,10 @@ var ports = []port{
 	{"rpc", "http", 0, "/healthz"},
 	{"metrics", "http", testnet.PortMetrics, "/healthz"},
 	{"apps", "http", testnet.PortApps, "/commands/ruok"},
-	{"kv", "http", testnet.PortKV, "/version"},
-	{"kv", "grpc", testnet.PortKV, ""},
-	{"sql", "postgres", testnet.PortSQL, ""},
-	{"zookeeper", "zookeeper", testnet.PortZooKeeper, ""},
+	{"kv", "http", process.PortKV, "/version"},
+	{"kv", "grpc", process.PortKV, ""},
+	{"sql", "postgres", process.PortSQL, ""},
+	{"zookeeper", "zookeeper", process.PortZooKeeper, ""},
 }
 
 func eachPort(t *testing.T, test func(*testing.T, port)) {

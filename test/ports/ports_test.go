@@ -176,7 +176,7 @@ func TestFewDescriptors(t *testing.T) {
 				for range 400 {
 					require.NoError(t, n.connect(t, ports[0], nil, nil).ping())
 				}
-				for offset := range testnet.PortZooKeeper + 1 {
+				for offset := range process.PortZooKeeper + 1 {
 					for range 500 {
 						if conn, err := net.Dial("tcp", n.address(offset)); err == nil { // not all are in use
 							defer conn.Close()

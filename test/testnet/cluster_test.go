@@ -73,7 +73,7 @@ func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Ito
 func newCluster(t testing.TB, name string, flags ...string) *cluster {
 	t.Helper()
 	file := filepath.Join("..", "..", "testnet", name)
-	m, err := testnet.Load(file)
+	m, err := testnet.Load(file, testnet.Default())
 	require.NoError(t, err)
 	hosts := newHosts(t, m)
 	if hosts == nil {

@@ -25,7 +25,7 @@ import (
 func (c *cluster) etcd(t *testing.T, nodes ...int) *clientv3.Client {
 	var endpoints []string
 	for _, i := range nodes {
-		endpoints = append(endpoints, address(c.manifest.Port(i, testnet.PortKV)))
+		endpoints = append(endpoints, address(c.manifest.Port(i, process.PortKV)))
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, Logger: zap.NewNop(),
@@ -105,7 +105,7 @@ func TestKeyValueStore(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, members.Members, len(c.nodes))
 		for j, m := range members.Members {
-			require.Equal(t, []string{"http://" + address(c.manifest.Port(j, testnet.PortKV))}, m.ClientURLs)
+			require.Equal(t, []string{"http://" + address(c.manifest.Port(j, process.PortKV))}, m.ClientURLs)
 		}
 	}
 

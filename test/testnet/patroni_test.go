@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/internal/process"
 	"ledgerd/test/testenv"
-	"ledgerd/testnet"
 )
 
 // TestPatroni kills the primary of two PostgreSQL servers while the log moves to CometBFT. The
@@ -18,7 +18,7 @@ func TestPatroni(t *testing.T) {
 	c.start(c.nodes...)
 	var endpoints []string
 	for _, n := range c.nodes {
-		endpoints = append(endpoints, address(c.manifest.Port(n.index, testnet.PortKV)))
+		endpoints = append(endpoints, address(c.manifest.Port(n.index, process.PortKV)))
 	}
 	pair := etcd.StartPair(t, endpoints...)
 	for _, engine := range []string{"comet", "raft"} {

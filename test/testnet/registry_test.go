@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/contracts"
 	"ledgerd/contracts/bindings/registry"
+	"ledgerd/test/internal/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -105,7 +106,7 @@ func TestRegistry(t *testing.T) {
 
 // store returns a client of a node's key-value store.
 func (c *cluster) store(node int) *clientv3.Client {
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{address(c.manifest.Port(node, testnet.PortKV))}, Logger: zap.NewNop()})
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{address(c.manifest.Port(node, process.PortKV))}, Logger: zap.NewNop()})
 	require.NoError(c.t, err)
 	c.t.Cleanup(func() { client.Close() })
 	return client

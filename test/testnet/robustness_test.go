@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/internal/process"
 	"ledgerd/test/testenv"
-	"ledgerd/testnet"
 )
 
 // engines has the engine to which the log moves after a fault of kv.toml.
@@ -35,7 +35,7 @@ func judge(t *testing.T, traffic string) {
 	c.start(c.nodes...)
 	var endpoints []string
 	for _, n := range c.nodes {
-		endpoints = append(endpoints, c.relay(n, address(c.manifest.Port(n.index, testnet.PortKV))))
+		endpoints = append(endpoints, c.relay(n, address(c.manifest.Port(n.index, process.PortKV))))
 	}
 	rpc, err := url.Parse(c.nodes[0].url)
 	require.NoError(t, err)

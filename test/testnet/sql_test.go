@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/process"
 	"ledgerd/testnet"
 )
 
@@ -74,7 +75,7 @@ func (c *cluster) connectSQL(node int) (db *pgx.Conn) {
 }
 
 func (c *cluster) trySQL(ctx context.Context, node int) (*pgx.Conn, error) {
-	return pgx.Connect(ctx, fmt.Sprintf("postgres://tester@%s/ledger?sslmode=disable", address(c.manifest.Port(node, testnet.PortSQL))))
+	return pgx.Connect(ctx, fmt.Sprintf("postgres://tester@%s/ledger?sslmode=disable", address(c.manifest.Port(node, process.PortSQL))))
 }
 
 // transfer moves money with a client of one node until ctx ends. It returns the acknowledged

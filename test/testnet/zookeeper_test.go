@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -20,7 +21,7 @@ import (
 // zookeepers returns the addresses for clients of ZooKeeper.
 func (c *cluster) zookeepers() (addresses []string) {
 	for _, n := range c.nodes {
-		addresses = append(addresses, address(c.manifest.Port(n.index, testnet.PortZooKeeper)))
+		addresses = append(addresses, address(c.manifest.Port(n.index, process.PortZooKeeper)))
 	}
 	return addresses
 }

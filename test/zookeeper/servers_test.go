@@ -15,7 +15,6 @@ import (
 
 	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
-	"ledgerd/testnet"
 )
 
 // targets are the servers under test:
@@ -94,7 +93,7 @@ func newNetwork(t testing.TB, engine string) (members []*server) {
 		"--apps", "zookeeper", "--base-port", strconv.Itoa(base))
 	require.Equal(t, 0, code, stderr)
 	for i := range size {
-		address := fmt.Sprintf("127.0.0.1:%d", base+10*i+testnet.PortZooKeeper)
+		address := fmt.Sprintf("127.0.0.1:%d", base+10*i+process.PortZooKeeper)
 		members = append(members, newNode(t, address, "start", "--home", filepath.Join(dir, fmt.Sprint("node", i))))
 	}
 	return members

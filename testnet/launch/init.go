@@ -1,10 +1,7 @@
 package launch
 
 import (
-	"bytes"
-	"cmp"
 	"context"
-	"crypto/ecdsa"
 	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
@@ -12,29 +9,18 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"math/big"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"time"
 
-	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
-	"github.com/ethereum/go-ethereum/core"
-	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/crypto"
-
-	"ledgerd/apps/zookeeper"
 	"ledgerd/consensus"
-	"ledgerd/ledger/genesis"
+	"ledgerd/consensus/network"
 	"ledgerd/node"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
-	"ledgerd/node/specs"
 	"ledgerd/testnet"
-	"ledgerd/vm"
 )
 
 // ErrNotEmpty is returned by Init for a folder with content.
@@ -43,36 +29,35 @@ var ErrNotEmpty = errors.New("is not empty; nothing was overwritten")
 // A Network describes the result of Init.
 type Network struct {
 	Dir       string              `json:"dir"`
-	ChainID   uint64              `json:"chainId"`
+	ChainID   uint64              `json:"chainId,omitempty"` // 0 without a chain
 	Engine    string              `json:"engine"`
 	NetworkID consensus.NetworkID `json:"networkId"`
-	AdminKey  string              `json:"adminKey"` // file
-	Accounts  string              `json:"accounts"` // file
+	AdminKey  string              `json:"adminKey"`           // file
+	Accounts  string              `json:"accounts,omitempty"` // file; "" without a chain
 	Nodes     []Node              `json:"nodes"`
 }
 
 // A Node is a node of a Network.
 type Node struct {
-	Index    int    `json:"index"`
-	Home     string `json:"home"`
-	HTTP     string `json:"http"`     // URL; websocket is on the same port
-	Peer     string `json:"peer"`     // address for the other nodes; "" if there are none
-	NodeKey  string `json:"nodeKey"`  // public key, in hexadecimal
-	Observer bool   `json:"observer"` // not a member of the first segment
-	Metrics  string `json:"metrics"`
-	Apps     string `json:"apps"` // URL of the applications beside the ledger
-	KV       string `json:"kv"`   // URL for clients of etcd
+	Index    int               `json:"index"`
+	Home     string            `json:"home"`
+	HTTP     string            `json:"http"`     // URL; websocket is on the same port
+	Peer     string            `json:"peer"`     // address for the other nodes; "" if there are none
+	NodeKey  string            `json:"nodeKey"`  // public key, in hexadecimal
+	Observer bool              `json:"observer"` // not a member of the first segment
+	Metrics  string            `json:"metrics"`
+	Apps     string            `json:"apps"`  // URL of the applications with an HTTP interface
+	Ports    map[string]string `json:"ports"` // URLs of other applications, by name
 }
 
-// An account is an element of accounts.json.
-type account struct {
-	Address    common.Address `json:"address"`
-	PrivateKey hexutil.Bytes  `json:"privateKey"`
-}
+// A Chain writes the keys of the funded accounts of a manifest to a file, and returns a genesis file
+// with these accounts. Init completes its section "network".
+type Chain func(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
 
-// Init makes a network in dir, which must be empty or not exist. Errors: ErrNotEmpty,
-// home.ErrCannotCreate, specs.ErrUnknownEngine, and those of an invalid genesis or manifest.
-func Init(ctx context.Context, dir string, m testnet.Manifest) (*Network, error) {
+// Init makes a network of a program in dir, which must be empty or not exist. chain is needed if the
+// manifest has a chain. Errors: ErrNotEmpty, home.ErrCannotCreate, specs.ErrUnknown, and those of an
+// invalid genesis or manifest.
+func Init(ctx context.Context, p node.Program, chain Chain, dir string, m testnet.Manifest) (*Network, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
@@ -88,7 +73,7 @@ func Init(ctx context.Context, dir string, m testnet.Manifest) (*Network, error)
 		return nil, fmt.Errorf("%w %s: %w", home.ErrCannotCreate, dir, err)
 	}
 	defer func() { _ = os.RemoveAll(aside) }() // does nothing after the rename
-	network, err := write(ctx, aside, dir, m)
+	made, err := write(ctx, p, chain, aside, dir, m)
 	if err != nil {
 		return nil, err
 	}
@@ -98,21 +83,25 @@ func Init(ctx context.Context, dir string, m testnet.Manifest) (*Network, error)
 	if err := errors.Join(os.Chmod(aside, 0o755), os.Rename(aside, dir)); err != nil {
 		return nil, fmt.Errorf("%w %s: %w", home.ErrCannotCreate, dir, err)
 	}
-	return network, nil
+	return made, nil
 }
 
 // write makes the files in the folder aside, which Init renames to dir.
-func write(ctx context.Context, aside, dir string, m testnet.Manifest) (*Network, error) {
+func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, m testnet.Manifest) (*Network, error) {
 	admin, err := home.NewKey(filepath.Join(aside, "admin.key"))
 	if err != nil {
 		return nil, err
 	}
-	accounts, err := writeAccounts(filepath.Join(aside, "accounts.json"), m.Accounts)
-	if err != nil {
-		return nil, err
+	catalog, file := p.Catalog(), []byte("{}")
+	result := &Network{Dir: dir, Engine: m.Engine, AdminKey: filepath.Join(dir, "admin.key")}
+	if m.Chain {
+		if file, err = chain(m, filepath.Join(aside, "accounts.json")); err != nil {
+			return nil, err
+		}
+		result.ChainID, result.Accounts = m.ChainID, filepath.Join(dir, "accounts.json")
 	}
 	nodes := make([]made, m.All())
-	var members []genesis.Member
+	var members []network.Member
 	for i := range nodes {
 		n := made{home: home.Home(filepath.Join(aside, name(i))), observer: i >= m.Nodes}
 		if err := os.Mkdir(string(n.home), 0o755); err != nil {
@@ -127,10 +116,10 @@ func write(ctx context.Context, aside, dir string, m testnet.Manifest) (*Network
 			return nil, err
 		}
 		n.peer = config.PeerAddress{Key: key.Public().(ed25519.PublicKey), Address: m.Address(i, testnet.PortPeer)}
-		n.member = genesis.Member{
-			Name: name(i), NodeKey: genesis.HexKey(n.peer.Key), ConsensusKey: genesis.HexKey(votes.Public().(ed25519.PublicKey)), PeerAddress: n.peer.Address,
+		n.member = network.Member{
+			Name: name(i), NodeKey: network.HexKey(n.peer.Key), ConsensusKey: network.HexKey(votes.Public().(ed25519.PublicKey)), PeerAddress: n.peer.Address,
 		}
-		if n.member.EngineData, err = specs.EngineData(specs.EnginePorts(n.peer.Address)); err != nil {
+		if n.member.EngineData, err = catalog.EngineData(catalog.EnginePorts(n.peer.Address)); err != nil {
 			return nil, err
 		}
 		if !n.observer {
@@ -143,18 +132,21 @@ func write(ctx context.Context, aside, dir string, m testnet.Manifest) (*Network
 	if err := writeMembers(filepath.Join(aside, "members.json"), nodes); err != nil {
 		return nil, err
 	}
-	kind, err := specs.Kind(m.Engine)
+	kind, err := catalog.Engine(m.Engine)
 	if err != nil {
 		return nil, err
 	}
 	if kind.SingleNode && m.All() == 1 {
 		members = nil // it has no peers, and would listen for none
 	}
-	g := newGenesis(m, kind, admin.Public().(ed25519.PublicKey), accounts, members)
-	network := &Network{
-		Dir: dir, ChainID: m.ChainID, Engine: m.Engine, AdminKey: filepath.Join(dir, "admin.key"), Accounts: filepath.Join(dir, "accounts.json"),
+	c, err := network.Decode(file)
+	if err != nil {
+		return nil, err
 	}
-	if network.NetworkID, err = create(ctx, nodes, m, g); err != nil {
+	c.Engine, c.Members, c.DedupWindow, c.Threshold = m.Engine, members, m.DedupWindow, 1
+	c.Administrators = []network.Administrator{{Name: "admin", Key: network.HexKey(admin.Public().(ed25519.PublicKey))}}
+	c.Add(m.Apps...)
+	if result.NetworkID, err = create(ctx, p, nodes, m, c, file); err != nil {
 		return nil, err
 	}
 	for i, of := range nodes {
@@ -162,64 +154,71 @@ func write(ctx context.Context, aside, dir string, m testnet.Manifest) (*Network
 			Index: i, Home: filepath.Join(dir, name(i)), HTTP: "http://" + address(m.Port(i, 0)), NodeKey: hex.EncodeToString(of.peer.Key), Observer: of.observer,
 			Metrics: "http://" + address(m.Port(i, testnet.PortMetrics)) + "/metrics",
 			Apps:    "http://" + address(m.Port(i, testnet.PortApps)),
-			KV:      "http://" + address(m.Port(i, testnet.PortKV)),
+			Ports:   make(map[string]string),
+		}
+		for app, at := range appPorts(p, m, i) {
+			n.Ports[app] = p.Ports()[app].Format(at, false)
 		}
 		if members != nil {
 			n.Peer = of.peer.Address
 		}
-		network.Nodes = append(network.Nodes, n)
+		result.Nodes = append(result.Nodes, n)
 	}
-	return network, nil
+	return result, nil
 }
 
 // made is a node with its key.
 type made struct {
 	home     home.Home
 	peer     config.PeerAddress
-	member   genesis.Member // its entry as a member, without an id
+	member   network.Member // its entry as a member, without an id
 	observer bool
 }
 
 // create validates the genesis and finishes the homes.
-func create(ctx context.Context, nodes []made, m testnet.Manifest, g *genesis.Genesis) (consensus.NetworkID, error) {
-	if err := errors.Join(g.Validate(), specs.Validate(g.Spec())); err != nil {
-		return consensus.NetworkID{}, err
-	}
-	canonical, err := g.JSON()
+func create(ctx context.Context, p node.Program, nodes []made, m testnet.Manifest, c network.Config, file []byte) (id consensus.NetworkID, err error) {
+	g, err := p.Genesis(c, file)
 	if err != nil {
-		return consensus.NetworkID{}, err
+		return id, err
 	}
-	var text bytes.Buffer
-	if err := json.Indent(&text, canonical, "", "  "); err != nil {
-		return consensus.NetworkID{}, err
-	}
-	text.WriteByte('\n')
 	for i, n := range nodes {
-		prepare := func() error { return node.Prepare(ctx, n.home, g) }
+		prepare := func() error { return node.Prepare(ctx, p, n.home, g) }
 		if n.observer {
 			prepare = nil // an observer does not vote
 		}
-		if err := n.home.Create(settings(m, nodes, i).TOML(), text.Bytes(), prepare); err != nil {
-			return consensus.NetworkID{}, err
+		if err := n.home.Create(settings(p, m, nodes, i).TOML(), g.Text, prepare); err != nil {
+			return id, err
 		}
 	}
-	return g.NetworkID()
+	return g.ID, nil
+}
+
+// appPorts returns the addresses of a node for the manifest's applications with a port. A program's
+// ports follow each other in the order of their names. Those beyond the node's ten are any free port.
+func appPorts(p node.Program, m testnet.Manifest, i int) map[string]string {
+	addresses := make(map[string]string)
+	for n, app := range slices.Sorted(maps.Keys(p.Ports())) {
+		switch offset := testnet.PortApps + 1 + n; {
+		case !slices.Contains(m.Apps, app):
+		case offset < testnet.PortsPerNode:
+			addresses[app] = address(m.Port(i, offset))
+		default:
+			addresses[app] = address(0)
+		}
+	}
+	return addresses
 }
 
 // settings returns the configuration of a node. It lists all observers, because they may ask any
 // node for the log, and because they may later be the only members.
-func settings(m testnet.Manifest, nodes []made, i int) *config.Config {
-	c := config.Default()
+func settings(p node.Program, m testnet.Manifest, nodes []made, i int) *config.Config {
+	c := p.Config()
 	c.Node.Name = name(i)
 	c.RPC.Listen = address(m.Port(i, 0))
 	c.Metrics.Listen = address(m.Port(i, testnet.PortMetrics))
 	c.Apps.Listen = address(m.Port(i, testnet.PortApps))
-	c.KV.Listen = address(m.Port(i, testnet.PortKV))
-	if slices.Contains(m.Apps, "sql") {
-		c.SQL.Listen, c.SQL.TrustLocal = address(m.Port(i, testnet.PortSQL)), true
-	}
-	if slices.Contains(m.Apps, zookeeper.App) {
-		c.ZooKeeper.Listen = address(m.Port(i, testnet.PortZooKeeper))
+	for app, at := range appPorts(p, m, i) {
+		c.Develop(app, at)
 	}
 	for j, other := range nodes {
 		if other.observer && j != i {
@@ -229,7 +228,7 @@ func settings(m testnet.Manifest, nodes []made, i int) *config.Config {
 	}
 	if nodes[i].observer {
 		c.Peer.Listen = nodes[i].peer.Address
-		ports := specs.EnginePorts(c.Peer.Listen)
+		ports := p.Catalog().EnginePorts(c.Peer.Listen)
 		for _, engine := range slices.Sorted(maps.Keys(ports)) {
 			for _, address := range ports[engine] {
 				c.Peer.EngineListen = append(c.Peer.EngineListen, engine+"="+address)
@@ -239,40 +238,10 @@ func settings(m testnet.Manifest, nodes []made, i int) *config.Config {
 	return c
 }
 
-// newGenesis returns the genesis of a consortium, with one administrator of the log. All accounts
-// are funded, and the first one administers the permissions.
-func newGenesis(m testnet.Manifest, engine consensus.EngineKind, admin ed25519.PublicKey, accounts []common.Address, members []genesis.Member) *genesis.Genesis {
-	g := &genesis.Genesis{
-		Genesis: core.Genesis{Config: vm.OsakaConfig(m.ChainID), GasLimit: genesis.DefaultGasLimit, BaseFee: new(big.Int), Difficulty: new(big.Int), Alloc: types.GenesisAlloc{}},
-		Network: genesis.Network{
-			Engine: engine.Name, Faults: engine.Faults, Members: members,
-			Administrators: []genesis.Administrator{{Name: "admin", Key: genesis.HexKey(admin)}}, Threshold: 1,
-			DedupWindow: cmp.Or(m.DedupWindow, genesis.DefaultDedupWindow),
-		},
-		Ledger: genesis.Ledger{Heartbeat: uint64(m.Heartbeat / time.Second)},
-	}
-	for _, app := range m.Apps {
-		if g.Network.Applications == nil {
-			g.Network.Applications = make(map[string]map[string]string)
-		}
-		g.Network.Applications[app] = map[string]string{}
-	}
-	for _, a := range accounts {
-		g.Alloc[a] = types.Account{Balance: new(big.Int).Mul(big.NewInt(10_000), big.NewInt(1e18))}
-	}
-	if m.Permissioned {
-		g.Ledger.Permissions = &genesis.Permissions{
-			RestrictSend: true, RestrictDeploy: true, Administrators: accounts[:1], Senders: accounts, Deployers: accounts,
-		}
-	}
-	g.Complete()
-	return g
-}
-
 // writeMembers writes all nodes in the format of `log reconfigure --members`. Users copy the next
 // members from there.
 func writeMembers(path string, nodes []made) error {
-	var all []genesis.Member
+	var all []network.Member
 	for _, n := range nodes {
 		all = append(all, n.member)
 	}
@@ -281,29 +250,6 @@ func writeMembers(path string, nodes []made) error {
 		return err
 	}
 	return home.WriteFile(path, append(text, '\n'), 0o644)
-}
-
-// writeAccounts makes accounts and the file with their keys.
-func writeAccounts(path string, n int) ([]common.Address, error) {
-	var addresses []common.Address
-	var lines []account
-	for range n {
-		key, err := crypto.GenerateKey()
-		if err != nil {
-			return nil, err
-		}
-		a := newAccount(key)
-		addresses, lines = append(addresses, a.Address), append(lines, a)
-	}
-	text, err := json.MarshalIndent(lines, "", "  ")
-	if err != nil {
-		return nil, err
-	}
-	return addresses, home.WriteFile(path, append(text, '\n'), 0o600)
-}
-
-func newAccount(key *ecdsa.PrivateKey) account {
-	return account{Address: crypto.PubkeyToAddress(key.PublicKey), PrivateKey: crypto.FromECDSA(key)}
 }
 
 // name is the folder of a node.

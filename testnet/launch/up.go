@@ -161,7 +161,7 @@ func lastWords(path string) string {
 	}
 	text, _ := io.ReadAll(f) // an incomplete text is good enough
 	lines := bytes.Split(bytes.TrimSpace(text), []byte("\n"))
-	if said, ok := bytes.CutPrefix(lines[len(lines)-1], []byte("ledgerd: ")); ok {
+	if program, said, ok := bytes.Cut(lines[len(lines)-1], []byte(": ")); ok && !bytes.ContainsAny(program, ` "`) {
 		return string(said)
 	}
 	return ""
@@ -182,7 +182,7 @@ func (u *up) run(ctx context.Context) error {
 				return errors.Join(append(errs, u.stop())...)
 			}
 			if left > 1 {
-				fmt.Fprintf(u.opts.Stderr, "ledgerd: %v\n", c.err)
+				fmt.Fprintf(u.opts.Stderr, "%s: %v\n", filepath.Base(u.opts.Program), c.err)
 			}
 		case <-ctx.Done():
 			return errors.Join(append(errs, u.stop())...)

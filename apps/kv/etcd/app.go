@@ -1,7 +1,6 @@
 package etcd
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -9,7 +8,7 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Options are a node's settings of the interface. Zero means the default.
+// Options are a node's settings of the interface.
 type Options struct {
 	Quota            int64         `setting:"quota,bytes" range:"16MiB..1024GiB" doc:"Size of the database from which on the store accepts only reads and deletions."`
 	CommitInterval   time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
@@ -27,21 +26,15 @@ func DefaultOptions() Options {
 	}
 }
 
-func (o *Options) ensureDefaults() {
-	d := DefaultOptions()
-	o.Quota = cmp.Or(o.Quota, d.Quota)
-	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
-	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)
-	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, d.MaxClientWatches)
-	o.MaxClientBytes = cmp.Or(o.MaxClientBytes, d.MaxClientBytes)
-}
-
-// Kind declares the key-value store with this interface to a program.
-func Kind(o Options) view.AppKind {
-	o.ensureDefaults()
+// Kind declares the key-value store with this interface to a program. Its settings are an *Options.
+func Kind() view.AppKind {
 	return view.AppKind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
+		Doc:      "The key-value store, for clients of etcd (docs/kv.md): gRPC and JSON on one port.",
+		Settings: func() any { return new(DefaultOptions()) },
+		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, MaxConnections: 10_000, MaxClientConnections: 2_500},
 		Open: func(site view.AppEnv) (view.App, error) {
+			o := *site.Settings.(*Options)
 			store, err := kv.Open(site.Dir, kv.Options{
 				CommitInterval: o.CommitInterval, Fatal: site.Fatal, Logger: site.Logger, Segments: site.Segments, Registry: site.Registry,
 			})

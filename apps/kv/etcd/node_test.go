@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"io"
@@ -45,8 +46,9 @@ func startSecureNode(t *testing.T, ca *testenv.Authority) *testNode {
 
 func startNodeOn(t *testing.T, port listentest.Port, log *viewtest.Log, o Options, site view.AppEnv) *testNode {
 	t.Helper()
-	site.Segments = log.Segments
-	opened, err := Kind(o).Open(site)
+	o.fillDefaults()
+	site.Segments, site.Settings = log.Segments, &o
+	opened, err := Kind().Open(site)
 	require.NoError(t, err)
 	n := &testNode{app: opened.(app), t: t, port: port}
 	player, stopHost := viewtest.Play(t, log, kv.App, n.app, false)
@@ -120,4 +122,14 @@ func enableAuth(t *testing.T, c *clientv3.Client) {
 	} {
 		require.NoError(t, err)
 	}
+}
+
+// fillDefaults lets a test set only the options that it is about.
+func (o *Options) fillDefaults() {
+	d := DefaultOptions()
+	o.Quota = cmp.Or(o.Quota, d.Quota)
+	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
+	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)
+	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, d.MaxClientWatches)
+	o.MaxClientBytes = cmp.Or(o.MaxClientBytes, d.MaxClientBytes)
 }

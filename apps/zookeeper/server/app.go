@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -10,7 +9,7 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Options are a node's settings of the interface. Zero means the default.
+// Options are a node's settings of the interface.
 type Options struct {
 	SuperDigest string        `setting:"super_digest" doc:"User who may do everything, as USER:BASE64(SHA1(USER:PASSWORD)); \"\" for none."`
 	MinTimeout  time.Duration `setting:"min_timeout" range:"4s..1h" doc:"Shortest timeout of a session."`
@@ -34,26 +33,19 @@ func (o Options) CheckSettings(bad func(key, format string, args ...any)) {
 	}
 }
 
-func (o *Options) ensureDefaults() {
-	d := DefaultOptions()
-	o.MinTimeout = cmp.Or(o.MinTimeout, d.MinTimeout)
-	o.MaxTimeout = cmp.Or(o.MaxTimeout, d.MaxTimeout)
-	o.MaxRequest = cmp.Or(o.MaxRequest, d.MaxRequest)
-	o.MaxSessions = cmp.Or(o.MaxSessions, d.MaxSessions)
-	o.MaxWatches = cmp.Or(o.MaxWatches, d.MaxWatches)
-}
-
-// Kind declares the ZooKeeper tree with this interface to a program.
-func Kind(o Options) view.AppKind {
-	o.ensureDefaults()
+// Kind declares the ZooKeeper tree with this interface to a program. Its settings are an *Options.
+func Kind() view.AppKind {
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
+		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
+		Settings: func() any { return new(DefaultOptions()) },
+		Port:     &view.PortKind{Address: "127.0.0.1:2181", MaxConnections: 10_000, MaxClientConnections: 60},
 		Open: func(site view.AppEnv) (view.App, error) {
 			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {
 				return nil, err
 			}
-			return app{store, o, site, new(atomic.Pointer[server])}, nil
+			return app{store, *site.Settings.(*Options), site, new(atomic.Pointer[server])}, nil
 		},
 	}
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"io"
@@ -40,8 +41,9 @@ func start(t *testing.T, log *viewtest.Log, o Options) (app, string) {
 
 func startOn(t *testing.T, port view.Port, log *viewtest.Log, o Options) (app, string) {
 	t.Helper()
-	opened, err := Kind(o).Open(view.AppEnv{
-		FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(slog.DiscardHandler),
+	o.fillDefaults()
+	opened, err := Kind().Open(view.AppEnv{
+		Settings: &o, FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(slog.DiscardHandler),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	})
 	require.NoError(t, err)
@@ -174,3 +176,13 @@ func getting(path string, watch bool) func(*jute.Writer) {
 }
 
 func naming(path string) func(*jute.Writer) { return func(w *jute.Writer) { w.String(path) } }
+
+// fillDefaults lets a test set only the options that it is about.
+func (o *Options) fillDefaults() {
+	d := DefaultOptions()
+	o.MinTimeout = cmp.Or(o.MinTimeout, d.MinTimeout)
+	o.MaxTimeout = cmp.Or(o.MaxTimeout, d.MaxTimeout)
+	o.MaxRequest = cmp.Or(o.MaxRequest, d.MaxRequest)
+	o.MaxSessions = cmp.Or(o.MaxSessions, d.MaxSessions)
+	o.MaxWatches = cmp.Or(o.MaxWatches, d.MaxWatches)
+}

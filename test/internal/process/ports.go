@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"testing"
+
+	"ledgerd/testnet"
 )
 
 // FreePorts returns the first of n TCP ports on which nobody listens. The ports are below the range
@@ -56,3 +58,10 @@ func FreeAddress(t testing.TB) string {
 }
 
 func loopback(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
+
+// The offsets of the ports that `ledgerd testnet` gives to applications with a protocol of their own.
+const (
+	PortKV = testnet.PortApps + 1 + iota
+	PortSQL
+	PortZooKeeper
+)

@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"ledgerd/consensus"
+	"ledgerd/node/request"
+	"ledgerd/rpc/logapi"
+)
+
+// Usage of the flags that `log reconfigure` and `log recover propose` have in common.
+const (
+	membersUsage = "`NAMES` of current or former members, such as bank-a,bank-c; or a JSON file: [{\"name\": …, \"nodeKey\": …, \"peerAddress\": …}, …]"
+	addUsage     = "new `MEMBER`, as printed by \"ledgerd keys member\": NAME=KEY@HOST:PORT[,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT]; may be repeated"
+	adminUsage   = "public `KEY` of an administrator, or NAME=KEY; replaces all earlier administrators; may be repeated"
+)
+
+// requestCheck is the answer of log_checkRequest: whether the request would succeed now.
+type requestCheck logapi.Check
+
+// inspect asks a node to check a request without sending it. If the request cannot succeed, the
+// error is errNotReconfigured.
+func (f *reconfigureFlags) inspect(ctx context.Context, q consensus.Request) (check requestCheck, err error) {
+	var refused error
+	err = f.ask(func(client logapi.Client) error {
+		answer, err := client.CheckRequest(ctx, q)
+		if check = requestCheck(answer); logapi.Refused(err) {
+			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
+			return nil
+		}
+		return err
+	})
+	return check, errors.Join(refused, err)
+}
+
+// problems lists the reasons for which the request would fail now.
+func (r requestCheck) problems() []string {
+	problems := []string{}
+	if r.Log != nil {
+		problems = append(problems, "the log cannot order the request: "+*r.Log)
+	}
+	if r.Answer < r.Quorum {
+		problems = append(problems, fmt.Sprintf("%d of the %d next members answer, but %d must", r.Answer, len(r.Members), r.Quorum))
+	}
+	return problems
+}
+
+// lines describes the check, including members that do not answer.
+func (r requestCheck) lines() (lines []request.Line) {
+	if r.Log != nil {
+		lines = append(lines, request.Line{About: "no quorum", Text: *r.Log})
+	}
+	for _, m := range r.Members {
+		if m.Error != nil {
+			lines = append(lines, request.Line{About: "not ready", Text: m.Name + ": " + *m.Error})
+		}
+	}
+	return append(lines, request.Line{About: "next members", Text: fmt.Sprintf("%d of %d answer now; %d must", r.Answer, len(r.Members), r.Quorum)})
+}

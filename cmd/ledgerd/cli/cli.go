@@ -1,0 +1,199 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"runtime"
+	"strings"
+	"syscall"
+
+	"math/big"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/testnet"
+)
+
+// signals ends the context at the first SIGINT or SIGTERM and the process at the second.
+func signals(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	received := make(chan os.Signal, 2)
+	signal.Notify(received, os.Interrupt, syscall.SIGTERM)
+	go func() {
+		select {
+		case <-received:
+			cancel()
+		case <-ctx.Done():
+			return
+		}
+		<-received
+		os.Exit(int(ExitKilled))
+	}()
+	return ctx, func() { signal.Stop(received); cancel() }
+}
+
+// A Console is the environment of a command.
+type Console struct {
+	Program        node.Program
+	Extensions     []Extension
+	Stdout, Stderr io.Writer
+	Getenv         func(string) string
+}
+
+// An Extension adds to the commands of a program. All fields are optional.
+type Extension struct {
+	// Commands adds commands or flags to the tree, or changes its texts.
+	Commands func(c Console, root *cobra.Command)
+	// Chain lets `init` and `testnet` make networks with a chain.
+	Chain Chain
+	// OnLogger gets the logger of a node before the node opens, for the messages of libraries.
+	OnLogger func(*slog.Logger)
+}
+
+// A Chain makes the part of a genesis file that belongs to a blockchain. Package ledgercli has one.
+type Chain interface {
+	// Adopt completes a user's genesis file. If file is nil, it makes one with the chain id.
+	Adopt(file []byte, chainID uint64) (Adopted, error)
+	// Testnet is a launch.Chain.
+	Testnet(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
+	// Validate returns the problems of a whole genesis file.
+	Validate(genesis []byte) error
+}
+
+// Adopted is the result of Chain.Adopt.
+type Adopted struct {
+	Genesis  []byte
+	ChainID  *big.Int
+	Imported bool     // the file describes another network's chain, for `import`
+	Notes    []string // what was changed
+}
+
+// chain returns the Chain of the extensions, or nil.
+func (c Console) chain() Chain {
+	for _, e := range c.Extensions {
+		if e.Chain != nil {
+			return e.Chain
+		}
+	}
+	return nil
+}
+
+// Main runs the command line of this process, and ends the process with its exit code.
+func Main(p node.Program, extensions ...Extension) {
+	runtime.MemProfileRate = 0 // a dependency links the heap profiler, whose samples nobody reads
+	ctx, stop := signals(context.Background())
+	code := Console{p, extensions, os.Stdout, os.Stderr, os.Getenv}.Run(ctx, os.Args[1:])
+	stop()
+	os.Exit(int(code))
+}
+
+// Run executes one command line and returns its exit code. It prints an error once.
+func (c Console) Run(ctx context.Context, args []string) ExitCode {
+	err := c.Program.Validate()
+	if err == nil {
+		root := c.Root()
+		root.SetArgs(append([]string{}, args...)) // cobra takes nil for "look at os.Args"
+		root.SetOut(c.Stdout)
+		root.SetErr(c.Stderr)
+		err = root.ExecuteContext(ctx)
+	}
+	if errors.Is(err, consensus.ErrVersion) {
+		err = fmt.Errorf("%w; nothing was changed: use the version of the program that the network runs", err)
+	}
+	if err != nil {
+		fmt.Fprintf(c.Stderr, "%s: %s\n", c.Program.Name, strings.ReplaceAll(err.Error(), "`ledgerd ", "`"+c.Program.Name+" "))
+	}
+	return CodeOf(err)
+}
+
+// Root returns the tree of commands.
+func (c Console) Root() *cobra.Command {
+	root := &cobra.Command{
+		Use:   c.Program.Name,
+		Short: "A node of a shared log, with the applications " + strings.Join(c.Program.Catalog().AppNames(), ", "),
+		Example: `  ledgerd init --home ./node           # make the files of a node ...
+  ledgerd start --home ./node          # ... and run it
+  ledgerd testnet up --nodes 4         # run four nodes on this machine`,
+		Args:          cobra.NoArgs,
+		SilenceUsage:  true, // an error is one line, not a page of flags
+		SilenceErrors: true, // Run prints it
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return cmd.Help()
+		},
+	}
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
+	})
+	root.CompletionOptions.HiddenDefaultCmd = true
+	root.AddCommand(c.start(), c.init(), c.log(), c.verify(), c.snapshot(), c.testnet(), c.keys(), c.version(), exitCodesTopic())
+	for _, e := range c.Extensions {
+		if e.Commands != nil {
+			e.Commands(c, root)
+		}
+	}
+	asUsage(root)
+	rename(root, strings.NewReplacer("ledgerd ", c.Program.Name+" "))
+	return root
+}
+
+// rename puts the name of the program into the help texts.
+func rename(cmd *cobra.Command, r *strings.Replacer) {
+	cmd.Long, cmd.Example = r.Replace(cmd.Long), r.Replace(cmd.Example)
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Usage = r.Replace(f.Usage) })
+	for _, sub := range cmd.Commands() {
+		rename(sub, r)
+	}
+}
+
+// asUsage turns errors about arguments into usage errors. A command group prints its help if no
+// subcommand is given, and refuses unknown subcommands.
+func asUsage(cmd *cobra.Command) {
+	if cmd.HasSubCommands() && !cmd.Runnable() {
+		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+	}
+	check := cmd.Args
+	if check == nil {
+		check = cobra.NoArgs
+	}
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := check(cmd, args); err != nil {
+			return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
+		}
+		return nil
+	}
+	for _, sub := range cmd.Commands() {
+		asUsage(sub)
+	}
+}
+
+// usageError is a mistake in the command line.
+type usageError struct{ error }
+
+func (e usageError) Unwrap() error { return e.error }
+
+// UsageError marks err as a mistake in the command line (ExitUsage).
+func UsageError(err error) error { return usageError{err} }
+
+// Usagef returns a UsageError with a formatted text.
+func Usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
+
+// Print writes v to stdout as indented JSON, or calls text.
+func (c Console) Print(asJSON bool, v any, text func(io.Writer)) error {
+	if !asJSON {
+		text(c.Stdout)
+		return nil
+	}
+	encoder := json.NewEncoder(c.Stdout)
+	encoder.SetIndent("", "  ")
+	encoder.SetEscapeHTML(false)
+	return encoder.Encode(v)
+}

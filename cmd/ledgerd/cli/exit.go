@@ -1,0 +1,156 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
+	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
+	"ledgerd/rpc/listen"
+	"ledgerd/testnet/launch"
+)
+
+// An ExitCode tells scripts and supervisors why the process ended. Most numbers are those of BSD's
+// sysexits.h, which differ from the codes of the shell and of the Go runtime.
+type ExitCode int
+
+// The exit codes. `ledgerd help exit-codes` explains them.
+const (
+	ExitOK          ExitCode = 0
+	ExitError       ExitCode = 1
+	ExitUsage       ExitCode = 2
+	ExitData        ExitCode = 65
+	ExitNotMember   ExitCode = 67
+	ExitUnavailable ExitCode = 69
+	ExitUnchanged   ExitCode = 70
+	ExitCannotMake  ExitCode = 73
+	ExitStorage     ExitCode = 74
+	ExitInUse       ExitCode = 75
+	ExitDivergence  ExitCode = 76
+	ExitPermission  ExitCode = 77
+	ExitMismatch    ExitCode = 78
+	ExitCutOff      ExitCode = 79
+	ExitEngine      ExitCode = 80
+	ExitVersion     ExitCode = 81
+	ExitKilled      ExitCode = 130
+)
+
+type exitRow struct {
+	code    ExitCode
+	meaning string
+	advice  string
+	is      func(error) bool // nil: no error has this code
+}
+
+// exitCodes is the table of exit codes. The first row with a matching error wins, so more serious
+// errors come first.
+var exitCodes = []exitRow{
+	{ExitOK, "success; a node stopped cleanly", "", nil},
+	{ExitError, "any other error", "read the message", nil},
+	{ExitVersion, "the data, a snapshot or the network have another version than this program; nothing was changed",
+		"use the version of the program that the network runs; the message names both versions", is(consensus.ErrVersion)},
+	{ExitUsage, "a mistake in the command line or in config.toml; also a Go panic, with a stack on stderr", "correct it; a restart does not help", isUsage},
+	{ExitCutOff, "the log was recovered without this node, and the node has entries that are no longer part of it",
+		"run `ledgerd log recover apply` with the recovery's files; it moves these entries to a file, and the node joins again", is(consensus.ErrCutOff)},
+	{ExitDivergence, "an application got another state when it played the log again, or the members agree on another history than this node's",
+		"do not restart; keep the home, compare with other nodes, rebuild from the log", is(view.ErrDivergence, consensus.ErrDiverged)},
+	{ExitStorage, "a write or sync failed, or did not return in time (log.max_write)", "repair the disk (full, broken or hanging), then restart", isStorage},
+	{ExitEngine, "the engine that orders the log has failed; the message has the reason", "restart; if it fails again, keep the home and compare with other nodes",
+		is(consensus.ErrEngineFailed)},
+	{ExitData, "stored data or a snapshot are corrupt; the message names the position", "do not restart; restore the home, or rebuild it from the log",
+		is(consensus.ErrCorrupt, view.ErrLogBehind, snapshot.ErrBad)},
+	{ExitMismatch, "the data or the other nodes belong to another chain than the genesis, the checkpoint or the flags; or this program lacks an engine or application of the network",
+		"use the home of this genesis; compare peer.checkpoint with `ledgerd log status` of a node that you trust",
+		is(consensus.ErrWrongNetwork, consensus.ErrCheckpoint, ErrOtherChain, specs.ErrUnknown)},
+	{ExitNotMember, "the node should order the log but is not a member: no member has its key, or its log is not the one that this member had",
+		"use the member's own home; after the loss of the log, a reconfiguration admits the node under a new id", is(consensus.ErrNotMember)},
+	{ExitUnchanged, "the log was not reconfigured: the request was refused, another one was sealed first, or too few of the next members got ready",
+		"nothing has changed; solve the problem in the message and ask again", is(errNotReconfigured)},
+	{ExitInUse, "another process uses the home", "stop the other process, or wait for it", is(home.ErrInUse, consensus.ErrLocked)},
+	{ExitPermission, "other users can read a file with a secret", "chmod 600; make a new secret if somebody may have read it", is(home.ErrTooOpen)},
+	{ExitCannotMake, "a file or folder cannot be made, or exists already", "check the path in the message", is(home.ErrCannotCreate, home.ErrExists, launch.ErrNotEmpty, snapshot.ErrExists)},
+	{ExitUnavailable, "the node cannot listen on an address, or another node does not answer", "check the address in the message", isUnavailable},
+	{ExitKilled, "a second signal ended the process during its clean stop", "restart; the node replays the end of the log", nil},
+}
+
+// ErrOtherChain means that a flag asks for another chain than the data directory holds.
+var ErrOtherChain = errors.New("holds another chain")
+
+// CodeOf finds the exit code of an error.
+func CodeOf(err error) ExitCode {
+	if err == nil {
+		return ExitOK
+	}
+	var ended *launch.Ended
+	if errors.As(err, &ended) && ended.Code > 0 {
+		return ExitCode(ended.Code) // `testnet up` ends with the code of the node, which is from this table
+	}
+	for _, row := range exitCodes {
+		if row.is != nil && row.is(err) {
+			return row.code
+		}
+	}
+	return ExitError
+}
+
+// is matches errors that wrap one of the targets.
+func is(targets ...error) func(error) bool {
+	return func(err error) bool {
+		for _, target := range targets {
+			if errors.Is(err, target) {
+				return true
+			}
+		}
+		return false
+	}
+}
+
+func isUsage(err error) bool {
+	var usage usageError
+	var setting *config.Error
+	return errors.As(err, &usage) || errors.As(err, &setting) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork)
+}
+
+func isStorage(err error) bool {
+	for _, target := range []error{consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT} {
+		if errors.Is(err, target) {
+			return true
+		}
+	}
+	return false
+}
+
+func isUnavailable(err error) bool {
+	var operation *net.OpError
+	return errors.Is(err, listen.ErrListen) || errors.As(err, &operation) || os.IsTimeout(err)
+}
+
+// exitCodesTopic prints the table. It is a help topic, not a command.
+func exitCodesTopic() *cobra.Command {
+	var b strings.Builder
+	b.WriteString("The exit codes, and what to do:\n\n")
+	rows := slices.SortedFunc(slices.Values(exitCodes), func(a, b exitRow) int { return int(a.code - b.code) })
+	for _, row := range rows {
+		fmt.Fprintf(&b, "  %3d  %s\n", row.code, row.meaning)
+		if row.advice != "" {
+			fmt.Fprintf(&b, "       %s\n", row.advice)
+		}
+	}
+	return &cobra.Command{
+		Use:     "exit-codes",
+		Short:   "What each exit code means, and what to do",
+		Long:    b.String(),
+		Example: "  ledgerd start --home ./node || echo \"ended with $?\"",
+	}
+}

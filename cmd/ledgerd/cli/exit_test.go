@@ -1,0 +1,23 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/node/home"
+)
+
+func TestExitCodes(t *testing.T) {
+	seen := map[ExitCode]bool{}
+	for _, row := range exitCodes {
+		require.False(t, seen[row.code], "code %d is there twice", row.code)
+		seen[row.code] = true
+	}
+	require.Equal(t, ExitOK, CodeOf(nil))
+	require.Equal(t, ExitError, CodeOf(context.Canceled))
+	require.Equal(t, ExitUsage, CodeOf(fmt.Errorf("a: %w", Usagef("b"))))
+	require.Equal(t, ExitInUse, CodeOf(fmt.Errorf("a: %w", home.ErrInUse)))
+}

@@ -1,0 +1,203 @@
+package cli
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus/network"
+	"ledgerd/node"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
+)
+
+// initFlags are the flags of `ledgerd init`.
+type initFlags struct {
+	dir, genesis, engine, checkpoint string
+	apps, members, admins            []string
+	threshold                        int
+	chainID                          uint64
+	chain, observe, json             bool
+}
+
+// DefaultChainID is the chain id of `geth --dev` and ganache. Wallets know it as a local chain.
+const DefaultChainID = 1337
+
+// defaultAppsAddress is where `init` lets a node serve the applications with an HTTP interface.
+const defaultAppsAddress = "127.0.0.1:8550"
+
+func (c Console) init() *cobra.Command {
+	var f initFlags
+	cmd := &cobra.Command{
+		Use:   "init --home DIR",
+		Short: "Make the home of a node: config.toml, genesis.json and keys",
+		Long: `Makes DIR with a commented config.toml, the genesis.json of the network and new keys. It overwrites nothing.
+
+--genesis names the genesis file of an existing network. For a new network, the flags --apps, --member and --admin are
+enough: run the same command on each host. The node serves the applications of --apps at their usual local addresses.
+
+If the genesis has members, one of them must have the key of this node. So make the key first, with
+` + "`ledgerd keys new DIR/node.key`" + `. With --observer, the node is not a member: it follows the log, and
+` + "`ledgerd log reconfigure`" + ` can make it a member later.`,
+		Example: `  ledgerd init --home ./node --genesis genesis.json
+  ledgerd init --home ./node --engine raft --apps kv --admin "$ADMIN" --member "$A" --member "$B" --member "$C"`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runInit(cmd, f) },
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.genesis, "genesis", "", "genesis `FILE`; - means stdin")
+	flags.StringVar(&f.engine, "engine", "", "engine of the log's first segment ("+strings.Join(c.Program.Catalog().EngineNames(), ", ")+"); default: as in the genesis file, or local")
+	flags.StringSliceVar(&f.apps, "apps", nil, "`NAMES` of applications to add: "+strings.Join(c.optionalApps(), ", "))
+	flags.StringArrayVar(&f.members, "member", nil, "a `MEMBER`, as printed by \"ledgerd keys member\"; may be repeated, in any order")
+	flags.StringArrayVar(&f.admins, "admin", nil, "public `KEY` of an administrator, or NAME=KEY; may be repeated, in any order")
+	flags.IntVar(&f.threshold, "threshold", 1, "how many administrators of --admin must sign a reconfiguration")
+	if c.chain() != nil {
+		flags.BoolVar(&f.chain, "chain", true, "the network has the ledger; =false needs no Ethereum genesis")
+		flags.Uint64Var(&f.chainID, "chain-id", DefaultChainID, "chain id; only without --genesis")
+	}
+	flags.BoolVar(&f.observe, "observer", false, "the node is not a member in the genesis, but follows the members")
+	flags.StringVar(&f.checkpoint, "checkpoint", "", "`EPOCH:DIGEST` from \"ledgerd log status\" of a node that you trust; the node joins only a log that contains it")
+	flags.BoolVar(&f.json, "json", false, "print JSON")
+	HomeFlag(cmd, &f.dir)
+	return cmd
+}
+
+// optionalApps returns the names of the applications that are not essential.
+func (c Console) optionalApps() []string {
+	catalog := c.Program.Catalog()
+	return slices.DeleteFunc(catalog.AppNames(), func(name string) bool {
+		kind, _ := catalog.App(name)
+		return kind.Essential
+	})
+}
+
+func (c Console) runInit(cmd *cobra.Command, f initFlags) error {
+	h := home.Home(f.dir)
+	if h.Exists() {
+		return fmt.Errorf("%s %w", h, home.ErrExists)
+	}
+	if c.chain() == nil && f.genesis == "" && f.apps == nil {
+		f.apps = c.optionalApps()
+	}
+	g, chain, err := c.initGenesis(cmd, f)
+	if err != nil {
+		return usageError{err}
+	}
+	prepare := func() error { return node.Prepare(cmd.Context(), c.Program, h, g) }
+	if f.observe {
+		if len(g.Members) == 0 {
+			return Usagef("--observer: the genesis has no members to follow")
+		}
+		prepare = nil // only the disk of a member is vouched for
+	}
+	settings := c.Program.Config()
+	settings.Peer.Checkpoint = f.checkpoint
+	for _, name := range f.apps {
+		if kind, _ := c.Program.Catalog().App(name); kind.Port != nil {
+			settings.Port(name).Listen = kind.Port.Address
+		} else if kind.Path != "" {
+			settings.Apps.Listen = defaultAppsAddress
+		}
+	}
+	if err := settings.Validate(); err != nil {
+		return err
+	}
+	if err := h.Create(settings.TOML(), g.Text, prepare); err != nil {
+		return err
+	}
+	return c.Print(f.json, map[string]any{
+		"home": string(h), "chainId": chain.ChainID, "engine": g.Engine, "networkId": g.ID, "imported": chain.Imported, "notes": append([]string{}, chain.Notes...),
+	}, func(w io.Writer) {
+		fmt.Fprintf(w, "home        %s\n", h)
+		if chain.ChainID != nil {
+			fmt.Fprintf(w, "chain id    %v\n", chain.ChainID)
+		}
+		if chain.Imported {
+			fmt.Fprintf(w, "network id  %v\nThis is the chain of another network: add its blocks with `ledgerd import`. The node cannot include new transactions.\n", g.ID)
+			return
+		}
+		fmt.Fprintf(w, "engine      %s\nnetwork id  %v\n", g.Engine, g.ID)
+		for _, note := range chain.Notes {
+			fmt.Fprintln(w, note)
+		}
+	})
+}
+
+// initGenesis returns the genesis of the file and the flags. chain is zero for a network without one.
+func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesis, chain Adopted, err error) {
+	text, err := f.read(cmd)
+	if err != nil {
+		return nil, chain, err
+	}
+	var keys map[string]json.RawMessage
+	if json.Unmarshal(text, &keys) == nil && len(keys) == 1 && keys["network"] != nil {
+		f.chain = false // the file has no chain
+	}
+	switch {
+	case cmd.Flags().Changed("chain-id") && (text != nil || !f.chain):
+		return nil, chain, errors.New("--chain-id is only for a new chain without --genesis")
+	case f.chain:
+		if chain, err = c.chain().Adopt(text, f.chainID); err != nil {
+			return nil, chain, fmt.Errorf("%s: %w", cmp.Or(f.genesis, "--chain-id"), err)
+		}
+		text = chain.Genesis
+	case text == nil:
+		text = []byte("{}")
+	}
+	section, err := network.Decode(text)
+	if err != nil {
+		return nil, chain, fmt.Errorf("%s: %w", f.genesis, err)
+	}
+	if err := f.apply(c.Program.Catalog(), &section); err != nil {
+		return nil, chain, err
+	}
+	for _, kind := range c.Program.Apps {
+		if kind.Essential && c.chain() != nil && !f.chain && section.Spec().Plays(kind.Name) && len(section.Applications) > 0 {
+			return nil, chain, fmt.Errorf("application %s needs a genesis with a chain; omit it, or omit --chain=false", kind.Name)
+		}
+	}
+	if g, err = c.Program.Genesis(section, text); err == nil && f.chain {
+		err = c.chain().Validate(g.Text)
+	}
+	return g, chain, err
+}
+
+// read returns the file of --genesis, or nil.
+func (f initFlags) read(cmd *cobra.Command) ([]byte, error) {
+	switch f.genesis {
+	case "":
+		return nil, nil
+	case "-":
+		return io.ReadAll(cmd.InOrStdin())
+	}
+	return os.ReadFile(f.genesis)
+}
+
+// apply adds the flags to the section. It sorts them, so that all hosts get the same genesis.
+func (f initFlags) apply(catalog specs.Catalog, section *network.Config) error {
+	section.Engine = cmp.Or(f.engine, section.Engine)
+	section.Add(f.apps...)
+	for _, text := range slices.Sorted(slices.Values(f.members)) {
+		m, err := request.ParseMember(catalog, text)
+		if err != nil {
+			return fmt.Errorf("--member: %w", err)
+		}
+		section.Members = append(section.Members, m)
+	}
+	for _, text := range slices.Sorted(slices.Values(f.admins)) {
+		var admin network.Administrator
+		if err := admin.UnmarshalText([]byte(text)); err != nil {
+			return fmt.Errorf("--admin: %w", err)
+		}
+		section.Administrators, section.Threshold = append(section.Administrators, admin), f.threshold
+	}
+	return nil
+}

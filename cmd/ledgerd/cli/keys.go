@@ -1,0 +1,232 @@
+package cli
+
+import (
+	"crypto/ed25519"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
+	"ledgerd/rpc/jsonrpc"
+)
+
+func (c Console) keys() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "keys",
+		Short: "Make and show the keys of nodes and administrators",
+		Long: `Keys are ed25519 keys in PKCS #8 PEM files. Only their owner may read them (mode 0600); ledgerd refuses a file with a
+wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.`,
+		Example: `  ledgerd keys new admin.key
+  ledgerd keys show ./node/node.key --json
+  ledgerd keys member --home ./node --name bank-e --host 10.0.0.5
+  ledgerd keys sign req.json --key admin.key
+  ledgerd keys jwt ./node/jwt.hex
+  ledgerd keys token ./node/jwt.hex`,
+	}
+	cmd.AddCommand(c.keysNew(), c.keysShow(), c.keysMember(), c.keysSign(), c.keysJWT(), c.keysToken())
+	return cmd
+}
+
+func (c Console) keysNew() *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:     "new FILE",
+		Short:   "Make a key in a new file and print its public key",
+		Example: "  ledgerd keys new admin.key",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if err := makeParent(filepath.Dir(args[0])); err != nil {
+				return err
+			}
+			key, err := home.NewKey(args[0])
+			if err != nil {
+				return err
+			}
+			return c.printKey(asJSON, args[0], key)
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return cmd
+}
+
+func (c Console) keysJWT() *cobra.Command {
+	return &cobra.Command{
+		Use:   "jwt FILE",
+		Short: "Make a secret for the tokens of clients (rpc.jwt_secret) in a new file",
+		Long: `Writes 32 random bytes in hexadecimal, as geth does, to a file that only its owner can read. Set rpc.jwt_secret to
+this file. Then the node answers only clients with a token signed with the secret (HS256), and it may listen on
+addresses that other machines can reach.`,
+		Example: `  ledgerd keys jwt ./node/jwt.hex
+  ledgerd log status --rpc http://10.0.0.1:8545 --jwt-secret ./node/jwt.hex`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error { return home.NewJWTSecret(args[0]) },
+	}
+}
+
+func (c Console) keysToken() *cobra.Command {
+	var lifetime time.Duration
+	cmd := &cobra.Command{
+		Use:   "token FILE",
+		Short: "Print a token for a person who opens a node in a browser",
+		Long: `Prints a token, signed with a secret of ` + "`ledgerd keys jwt`" + `. The first page of the node asks for it. The token gives its
+holder all rights of a client until it expires, and only another secret revokes it.`,
+		Example: `  ledgerd keys token ./node/jwt.hex
+  ledgerd keys token ./node/jwt.hex --valid 720h`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if lifetime <= 0 {
+				return Usagef("--valid %v: want a positive time, such as 12h", lifetime)
+			}
+			secret, err := home.ReadJWTSecret(args[0])
+			if err != nil {
+				return err
+			}
+			token, err := jsonrpc.Token(secret, time.Now().Add(lifetime))
+			if err != nil {
+				return err
+			}
+			fmt.Fprintln(c.Stdout, token)
+			return nil
+		},
+	}
+	cmd.Flags().DurationVar(&lifetime, "valid", 12*time.Hour, "`TIME` until the token expires")
+	return cmd
+}
+
+func (c Console) keysShow() *cobra.Command {
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:     "show FILE",
+		Short:   "Print the public key of a key file",
+		Example: "  ledgerd keys show ./node/node.key",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			key, err := home.ReadKey(args[0])
+			if err != nil {
+				return err
+			}
+			return c.printKey(asJSON, args[0], key)
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return cmd
+}
+
+func (c Console) keysSign() *cobra.Command {
+	var keyFile, out string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "sign REQUEST",
+		Short: "Sign a reconfiguration or a recovery of the log as an administrator",
+		Long: `Describes a file from ` + "`ledgerd log reconfigure --out`" + ` or ` + "`ledgerd log recover propose`" + ` in words, signs it, and
+writes the signature to a file. The command needs no node, so you can run it on the machine with the key. The
+description comes from the signed bytes. If the readable part of the file differs from them, the command refuses it.
+
+The command does not sign a request that cannot succeed, or with a key whose signature does not count. It lists what only
+a node can check. To let a node check a request, run ` + "`ledgerd log reconfigure --request FILE --dry-run`" + `.`,
+		Example: `  ledgerd keys sign req.json --key admin.key
+  ledgerd keys sign req.json --key admin.key --out sig-a.json --json`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if keyFile == "" {
+				return Usagef("--key is missing; see `%s --help`", cmd.CommandPath())
+			}
+			return c.runSign(args[0], keyFile, out, asJSON)
+		},
+	}
+	cmd.Flags().StringVar(&keyFile, "key", "", "`FILE` with the administrator's key (required)")
+	cmd.Flags().StringVar(&out, "out", "", "`FILE` for the signature; default: REQUEST's name with the beginning of the key")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	return cmd
+}
+
+func (c Console) runSign(file, keyFile, out string, asJSON bool) error {
+	key, err := home.ReadKey(keyFile)
+	if err != nil {
+		return err
+	}
+	q, err := c.readSignable(file, key.Public().(ed25519.PublicKey))
+	if err != nil {
+		return err
+	}
+	signature := q.Sign(key)
+	public := hex.EncodeToString(signature.Key)
+	if out == "" {
+		out = strings.TrimSuffix(file, ".json") + "-" + public[:8] + ".sig.json"
+	}
+	if err := writeNew(out, request.EncodeSignature(q, signature)); err != nil {
+		return err
+	}
+	form := struct {
+		Request   string   `json:"request"`
+		Key       string   `json:"key"`
+		File      string   `json:"file"`
+		Asks      []string `json:"asks"`
+		Unchecked string   `json:"unchecked"` // what only a node can check
+	}{q.Hash().String(), public, out, nil, q.unchecked}
+	for _, l := range q.asks {
+		form.Asks = append(form.Asks, l.String())
+	}
+	return c.Print(asJSON, form, func(w io.Writer) {
+		printLines(w, append(q.asks,
+			request.Line{About: "signed by", Text: q.signer},
+			request.Line{About: "signature", Text: "in " + out},
+			request.Line{About: "not checked", Text: q.unchecked},
+		))
+	})
+}
+
+// signable is a request or a recovery that an administrator is about to sign.
+type signable struct {
+	request.Signable
+	asks      []request.Line // its description
+	signer    string
+	unchecked string // what only a node can check
+}
+
+// readSignable reads a file to sign. It returns an error if the request cannot succeed, or if the
+// signature would not count.
+func (c Console) readSignable(path string, signer ed25519.PublicKey) (signable, error) {
+	if text, err := os.ReadFile(path); err == nil && request.IsRecovery(text) {
+		r, err := readRecovery(path)
+		if err != nil {
+			return signable{}, err
+		}
+		return signable{r, request.DescribeRecovery(c.Program.Catalog(), r.Recovery), request.Administrator(r.Last, signer), r.Unchecked()}, c.mayBeSigned(r, signer)
+	}
+	q, err := readRequest(c.Program.Catalog(), path)
+	if err != nil {
+		return signable{}, err
+	}
+	return signable{q, request.Describe(c.Program.Catalog(), q), request.Administrator(q.Last, signer), q.Unchecked()}, c.mayBeSigned(q, signer)
+}
+
+// mayBeSigned returns an error if the request cannot succeed, or if the signature would not count.
+func (c Console) mayBeSigned(what interface {
+	Check(specs.Catalog) error
+	Signer(ed25519.PublicKey) error
+}, signer ed25519.PublicKey) error {
+	if err := what.Check(c.Program.Catalog()); err != nil {
+		return Usagef("not signed, because the request cannot succeed: %w", err)
+	}
+	if err := what.Signer(signer); err != nil {
+		return Usagef("not signed: %w", err)
+	}
+	return nil
+}
+
+// printKey prints the public key. No command prints a private key.
+func (c Console) printKey(asJSON bool, file string, key ed25519.PrivateKey) error {
+	public := hex.EncodeToString(key.Public().(ed25519.PublicKey))
+	return c.Print(asJSON, map[string]string{"file": file, "publicKey": public}, func(w io.Writer) {
+		fmt.Fprintln(w, public)
+	})
+}

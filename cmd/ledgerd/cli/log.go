@@ -1,0 +1,436 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/node/home"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
+)
+
+// clientFlags say how a command connects to nodes.
+type clientFlags struct {
+	secret                 string // file; "": none
+	tlsCA, tlsCert, tlsKey string // files; "": none
+	timeout                time.Duration
+}
+
+func (f *clientFlags) addTo(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.secret, "jwt-secret", "", "`FILE` with the node's rpc.jwt_secret, if it has one")
+	flags.StringVar(&f.tlsCA, "tls-ca", "", "`FILE` with the authorities of the node's certificate, in PEM; default: the system's")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "`FILE` with a certificate, in PEM, if the node has rpc.client_ca")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "`FILE` with the key of --tls-cert, in PEM")
+	flags.DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of the node")
+}
+
+// options reads the files that the flags name, for requests to urls.
+func (f *clientFlags) options(urls ...string) (opts jsonrpc.ClientOptions, err error) {
+	for _, url := range urls {
+		switch url := jsonrpc.HTTPURL(url); {
+		case strings.HasPrefix(url, "https://"):
+		case !strings.HasPrefix(url, "http://"):
+			return opts, Usagef("--rpc %q: want a URL, such as http://127.0.0.1:8545", url)
+		case f.tlsCA != "" || f.tlsCert != "":
+			return opts, Usagef("--rpc %q: --tls-ca and --tls-cert need a URL that begins with https://", url)
+		}
+	}
+	opts = jsonrpc.ClientOptions{Timeout: f.timeout, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
+	if f.tlsCA != "" {
+		pem, err := os.ReadFile(f.tlsCA)
+		if err != nil {
+			return opts, Usagef("--tls-ca: %w", err)
+		}
+		if opts.TLS.RootCAs = x509.NewCertPool(); !opts.TLS.RootCAs.AppendCertsFromPEM(pem) {
+			return opts, Usagef("--tls-ca: %s has no certificate", f.tlsCA)
+		}
+	}
+	if f.tlsCert != "" || f.tlsKey != "" {
+		pair, err := tls.LoadX509KeyPair(f.tlsCert, f.tlsKey)
+		if err != nil {
+			return opts, Usagef("--tls-cert and --tls-key: %w", err)
+		}
+		opts.TLS.Certificates = []tls.Certificate{pair}
+	}
+	if f.secret != "" {
+		opts.JWTSecret, err = home.ReadJWTSecret(f.secret)
+	}
+	return opts, err
+}
+
+// RPCFlags are the common flags of the commands that ask one node.
+type RPCFlags struct {
+	clientFlags
+	URL  string
+	JSON bool
+}
+
+// Add adds the flags to a command.
+func (f *RPCFlags) Add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.URL, "rpc", "http://127.0.0.1:8545", "`URL` of the node")
+	cmd.Flags().BoolVar(&f.JSON, "json", false, "print JSON")
+	f.addTo(cmd)
+}
+
+// HTTPClient returns a client with the token and the certificates of the flags, and the node's URL.
+func (f *RPCFlags) HTTPClient() (_ *http.Client, url string, err error) {
+	opts, err := f.options(f.URL)
+	return opts.HTTPClient(), jsonrpc.HTTPURL(f.URL), err
+}
+
+func (f *RPCFlags) dial() (logapi.Client, error) {
+	opts, err := f.options(f.URL)
+	return logapi.NewClient(f.URL, opts), err
+}
+
+// logClock returns the time of the newest entry, or 0 if the node has no entry.
+func logClock(ctx context.Context, c logapi.Client, tail consensus.LSN) (uint64, error) {
+	status, err := c.Status(ctx)
+	if err != nil || tail <= consensus.LSN(status.Trimmed)+1 {
+		return 0, err
+	}
+	entries, err := c.Read(ctx, tail-1, tail)
+	if err != nil {
+		return 0, err
+	}
+	return uint64(entries[0].MilliTimestamp), nil
+}
+
+// answer asks the node and prints the answer, as JSON or with text.
+func answer[T any](c Console, cmd *cobra.Command, f *RPCFlags, ask func(logapi.Client, context.Context) (T, error), text func(io.Writer, T)) error {
+	client, err := f.dial()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	v, err := ask(client, cmd.Context())
+	if err != nil {
+		return err
+	}
+	return c.Print(f.JSON, v, func(w io.Writer) { text(w, v) })
+}
+
+func (c Console) log() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "log",
+		Short: "Show and reconfigure the shared log of a running network",
+		Example: `  ledgerd log status --rpc http://127.0.0.1:8545
+  ledgerd log reconfigure --remove bank-b --key admin.key
+  ledgerd log read --from 1 --limit 10 --json`,
+	}
+	cmd.AddCommand(c.logStatus(), c.logSegments(), c.logMembers(), c.logTail(), c.logRead(), c.logReconfigure(), c.logRecover())
+	return cmd
+}
+
+func (c Console) logStatus() *cobra.Command {
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of the log, its engine and the ledger",
+		Long: `Shows the state of the log on the asked node. If the engine has members, it also shows the leader, the size of a quorum
+and the missing members. For each member, BEHIND is the number of entries that it lacks compared with the most advanced
+member.`,
+		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return answer(c, cmd, &f, logapi.Client.Status, func(w io.Writer, s logapi.Status) {
+				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+				fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
+				fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
+				fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
+				fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
+				for _, identity := range s.Prepared {
+					fmt.Fprintf(t, "prepared\t%x\n", []byte(identity))
+				}
+				fmt.Fprintf(t, "tail\t%d\n", s.Tail)
+				fmt.Fprintf(t, "trimmed\t%d\n", s.Trimmed)
+				fmt.Fprintf(t, "applied\t%d\n", s.Applied)
+				for _, app := range s.Apps {
+					if app.Problem != "" {
+						fmt.Fprintf(t, "application\t%s has stopped at lsn %d: %s\n", app.Name, app.Applied, app.Problem)
+					} else {
+						fmt.Fprintf(t, "application\t%s, applied %d\n", app.Name, app.Applied)
+					}
+					for _, name := range slices.Sorted(maps.Keys(app.Params)) {
+						fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, app.Params[name])
+					}
+				}
+				if s.HeadBlock != nil {
+					fmt.Fprintf(t, "head\tblock %d %s\n", *s.HeadBlock, s.HeadHash)
+				}
+				if s.Notice != "" {
+					fmt.Fprintf(t, "notice\t%s\n", s.Notice)
+				}
+				for _, d := range s.Dissent {
+					fmt.Fprintf(t, "dissent\t%s claims another history at lsn %d\n", d.Name, d.LSN)
+				}
+				if s.Problem != "" {
+					fmt.Fprintf(t, "problem\t%s\n", s.Problem)
+				}
+				printLoglet(t, s.Loglet)
+				t.Flush()
+				printMembers(w, s.Loglet)
+			})
+		},
+	}
+	f.Add(cmd)
+	return cmd
+}
+
+// printLoglet prints the leader, the size of a quorum, the members' states and the engine's details.
+func printLoglet(w io.Writer, a logapi.Loglet) {
+	if a.Problem != "" {
+		fmt.Fprintf(w, "problem\t%s\n", a.Problem)
+	}
+	if a.Warning != "" {
+		fmt.Fprintf(w, "warning\t%s\n", a.Warning)
+	}
+	if len(a.Members) > 0 {
+		leader := cmp.Or(a.Leader, "unknown")
+		if a.Leads {
+			leader += " (this node)"
+		}
+		fmt.Fprintf(w, "leader\t%s\n", leader)
+		states := make(map[string][]string)
+		for _, m := range a.Members {
+			states[m.State] = append(states[m.State], m.Name)
+		}
+		fmt.Fprintf(w, "quorum\t%d of %d", a.Quorum, len(a.Members))
+		for _, state := range slices.Sorted(maps.Keys(states)) { // disk hangs, missing, present, unknown
+			fmt.Fprintf(w, "; %s: %s", state, strings.Join(states[state], ", "))
+		}
+		fmt.Fprintln(w)
+	}
+	var details []string
+	for _, about := range slices.Sorted(maps.Keys(a.Detail)) {
+		details = append(details, about+" "+a.Detail[about])
+	}
+	if len(details) > 0 {
+		fmt.Fprintf(w, "detail\t%s\n", strings.Join(details, ", "))
+	}
+}
+
+// printMembers prints how many entries each member is behind.
+func printMembers(w io.Writer, a logapi.Loglet) {
+	if len(a.Members) == 0 {
+		return
+	}
+	var first logapi.Quantity // the most that any member has applied
+	for _, m := range a.Members {
+		first = max(first, m.Applied)
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "\nMEMBER\tSTATE\tAPPLIED\tBEHIND\tDETAIL\n")
+	for _, m := range a.Members {
+		switch {
+		case m.State != consensus.MemberPresent:
+			fmt.Fprintf(t, "%s\t%s\t-\t-\t-\n", m.Name, m.State)
+			continue
+		case m.Name == a.Leader:
+			m.State = "leads"
+		default:
+			m.State = "follows"
+		}
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\n", m.Name, m.State, m.Applied, first-m.Applied, cmp.Or(m.Detail, "-"))
+	}
+	t.Flush()
+}
+
+func (c Console) logSegments() *cobra.Command {
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:     "segments",
+		Short:   "Show the chain of segments, oldest first",
+		Example: "  ledgerd log segments --rpc http://127.0.0.1:8545",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return answer(c, cmd, &f, logapi.Client.Segments, func(w io.Writer, segments []logapi.Segment) {
+				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+				fmt.Fprintf(t, "EPOCH\tENGINE\tFIRST LSN\tLAST LSN\tMEMBERS\n")
+				for _, s := range segments {
+					last := "-"
+					if s.End != nil {
+						last = fmt.Sprint(uint64(*s.End) - 1)
+					}
+					fmt.Fprintf(t, "%d\t%s\t%d\t%s\t%s\n", s.Epoch, s.Engine, s.Base, last, memberNames(s))
+				}
+				t.Flush()
+			})
+		},
+	}
+	f.Add(cmd)
+	return cmd
+}
+
+func (c Console) logMembers() *cobra.Command {
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:   "members",
+		Short: "Show the members of the log, and which former members may be turned off",
+		Long: `Shows the members of the last segment and of earlier segments. The asked node contacts all of them. A node that orders
+alone with the local engine may have no members.
+
+  orders             the node is a member of the last segment
+  may be turned off  a former member; a quorum of the current members has all earlier entries
+  still needed       a former member; the current members lack entries or do not answer: do not turn it off
+  banned             the node may not connect to the others; includes nodes that never were members
+
+EPOCH is the last epoch that the node knows. "-" means that it does not answer.`,
+		Example: "  ledgerd log members --rpc http://127.0.0.1:8545 --json",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return answer(c, cmd, &f, logapi.Client.Members, func(w io.Writer, members []logapi.MemberInfo) {
+				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+				fmt.Fprintf(t, "MEMBER\tEPOCH\tSTATE\tADDRESS\tNODE KEY\tVERSION\n")
+				for _, m := range members {
+					epoch, version := "-", strings.Trim(strconv.QuoteToASCII(cmp.Or(m.Version, "-")), `"`)
+					if m.Epoch != nil {
+						epoch = fmt.Sprint(uint64(*m.Epoch))
+					}
+					fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\t%.40s\n", m.Name, epoch, memberState(m), m.PeerAddress, []byte(m.NodeKey), version)
+				}
+				t.Flush()
+			})
+		},
+	}
+	f.Add(cmd)
+	return cmd
+}
+
+// memberNames lists the members' names.
+func memberNames(a logapi.Segment) string {
+	if len(a.Members) == 0 {
+		return "-" // the local engine's node orders alone
+	}
+	names := make([]string, len(a.Members))
+	for i, m := range a.Members {
+		names[i] = m.Name
+	}
+	return strings.Join(names, ", ")
+}
+
+func memberState(m logapi.MemberInfo) string {
+	switch {
+	case m.Banned:
+		return "banned"
+	case m.InSegment:
+		return "orders"
+	case m.MayStop:
+		return "may be turned off"
+	}
+	return "still needed"
+}
+
+func (c Console) logTail() *cobra.Command {
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:     "tail",
+		Short:   "Print the first unwritten LSN",
+		Long:    "Prints the first unwritten LSN. All entries that were acknowledged before, on any node, are below it.",
+		Example: "  ledgerd log tail --rpc http://127.0.0.1:8545",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			tail := func(client logapi.Client, ctx context.Context) (logapi.Quantity, error) {
+				lsn, err := client.Tail(ctx, consensus.Consistent)
+				return logapi.Quantity(lsn), err
+			}
+			return answer(c, cmd, &f, tail, func(w io.Writer, tail logapi.Quantity) { fmt.Fprintf(w, "%d\n", tail) })
+		},
+	}
+	f.Add(cmd)
+	return cmd
+}
+
+// readFlags are those of `ledgerd log read`.
+type readFlags struct {
+	RPCFlags
+	from, to uint64
+	limit    uint64
+	payload  bool
+}
+
+func (c Console) logRead() *cobra.Command {
+	var f readFlags
+	cmd := &cobra.Command{
+		Use:   "read",
+		Short: "Print entries of the log",
+		Long: `Prints the entries from --from to --to, without --to itself (default: the tail), at most --limit of them. With --json
+it prints one entry per line, with its payload.`,
+		Example: `  ledgerd log read --from 1 --limit 10
+  ledgerd log read --from 100 --to 200 --json | jq .digest`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runLogRead(cmd.Context(), f) },
+	}
+	f.Add(cmd)
+	cmd.Flags().Uint64Var(&f.from, "from", 1, "first LSN")
+	cmd.Flags().Uint64Var(&f.to, "to", 0, "LSN after the last; 0 is the tail")
+	cmd.Flags().Uint64Var(&f.limit, "limit", 100, "maximum number of entries; 0: no limit")
+	cmd.Flags().BoolVar(&f.payload, "payload", false, "also print payloads in text output")
+	return cmd
+}
+
+// runLogRead reads the entries. The limits of the node may require several requests.
+func (c Console) runLogRead(ctx context.Context, f readFlags) error {
+	if f.from == 0 || f.to != 0 && f.to < f.from {
+		return Usagef("--from %d --to %d: LSNs start at 1, and --to must not be below --from", f.from, f.to)
+	}
+	client, err := f.dial()
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	end := consensus.LSN(f.to)
+	if end == 0 {
+		if end, err = client.Tail(ctx, consensus.Consistent); err != nil {
+			return err
+		}
+	}
+	if f.limit > 0 && f.limit < math.MaxUint64-f.from {
+		end = min(end, consensus.LSN(f.from+f.limit))
+	}
+	for next := consensus.LSN(f.from); next < end; {
+		entries, err := client.Read(ctx, next, end)
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			if err := c.printEntry(f, e); err != nil {
+				return err
+			}
+		}
+		next += consensus.LSN(len(entries))
+	}
+	return nil
+}
+
+// printEntry writes one entry as a line.
+func (c Console) printEntry(f readFlags, e logapi.Entry) error {
+	if f.JSON {
+		return json.NewEncoder(c.Stdout).Encode(e)
+	}
+	at := time.UnixMilli(int64(e.MilliTimestamp)).UTC().Format("2006-01-02T15:04:05.000Z")
+	size := "dropped"
+	if e.Payload != nil {
+		size = strconv.Itoa(len(*e.Payload))
+	}
+	_, err := fmt.Fprintf(c.Stdout, "lsn=%d epoch=%d time=%s app=%s bytes=%s digest=%x", e.LSN, e.Epoch, at, e.App, size, []byte(e.Digest))
+	if f.payload && e.Payload != nil {
+		_, err = fmt.Fprintf(c.Stdout, " payload=%s", hex.EncodeToString(*e.Payload))
+	}
+	fmt.Fprintln(c.Stdout)
+	return err
+}

@@ -1,0 +1,297 @@
+package cli
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/recovery"
+	"ledgerd/node/request"
+	"ledgerd/rpc/logapi"
+)
+
+func (c Console) logRecover() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "recover",
+		Short: "Recover a log whose members have lost their quorum for good",
+		Long: `This is the last resort: so many members of the last segment are lost for good that the log can order nothing, not even
+its own end. The administrators sign where the segment ended (at the end of the longest surviving log) and who the next
+members are. Acknowledged entries that no survivor has are lost.
+
+Stop all nodes. Then:
+
+  status     on each survivor, writes the state of its log to a file
+  propose    makes a recovery from these files; administrators sign it with ` + "`ledgerd keys sign`" + `
+  apply      on each survivor, applies the recovery; without --yes it only shows what it would do
+  entries    prints the entries that ` + "`apply`" + ` has removed from a log
+
+A node with fewer entries than the recovery needs no ` + "`apply`" + `: start it after another node has applied the recovery.
+A node with more entries refuses to run (exit code 79) until you apply the recovery there. This moves the extra entries
+to a file.
+
+docs/operations.md has the runbook.`,
+		Example: `  ledgerd log recover status --home ./node3 --json > node3.json
+  ledgerd log recover propose --status node3.json --out recovery.json
+  ledgerd keys sign recovery.json --key admin.key --out admin.sig.json
+  ledgerd log recover apply --home ./node3 recovery.json --sig admin.sig.json --alone --yes`,
+	}
+	cmd.AddCommand(c.recoverStatus(), c.recoverPropose(), c.recoverApply(), c.recoverEntries())
+	return cmd
+}
+
+func (c Console) recoverStatus() *cobra.Command {
+	var dir string
+	var asJSON bool
+	var at []uint
+	cmd := &cobra.Command{
+		Use:   "status --home DIR",
+		Short: "Show the state of a stopped node's log",
+		Long: `Shows which part of the log a stopped node has. With --json it prints the input of ` + "`propose`" + `: the chain of segments, and
+digests of the log at its last LSNs and at increasing distances before them.`,
+		Example: "  ledgerd log recover status --home ./node --json > node.json",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			opts, err := c.StoppedNode(dir)
+			if err != nil {
+				return err
+			}
+			var lsns []consensus.LSN
+			for _, n := range at {
+				lsns = append(lsns, consensus.LSN(n))
+			}
+			s, err := node.RecoveryStatus(cmd.Context(), opts, lsns)
+			if err != nil {
+				return err
+			}
+			last := s.Segments[len(s.Segments)-1]
+			return c.Print(asJSON, s, func(w io.Writer) {
+				fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
+					s.Network, []byte(s.NodeKey), last.Epoch, last.Engine, strings.Join(last.Members, ", "), last.Base, s.Tail, s.Trimmed, s.Digest, s.Vouched, s.Pending != "")
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON, for `propose`")
+	cmd.Flags().UintSliceVar(&at, "at", nil, "also print the digest at this LSN; may be repeated")
+	HomeFlag(cmd, &dir)
+	return cmd
+}
+
+// recoverFlags are those of `ledgerd log recover propose`.
+type recoverFlags struct {
+	reconfigureFlags
+	statuses []string
+}
+
+func (c Console) recoverPropose() *cobra.Command {
+	f := recoverFlags{reconfigureFlags: reconfigureFlags{catalog: c.Program.Catalog()}}
+	cmd := &cobra.Command{
+		Use:   "propose --status FILE",
+		Short: "Make a recovery from the survivors' logs",
+		Long: `Makes a recovery file from the status files of all survivors. It takes the longest log; every other log must be a prefix
+of it. By default, the new segment has the surviving members of the dead segment and the same engine. The command changes
+nothing. It prints what may be lost and which old members you must fence first.`,
+		Example: `  ledgerd log recover propose --status node3.json --out recovery.json
+  ledgerd log recover propose --status a.json --status b.json --members bank-b,bank-c --out recovery.json`,
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error { return c.runPropose(f) },
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.statuses, "status", nil, "`FILE` with the output of \"ledgerd log recover status --json\"; repeat the flag for each survivor (required)")
+	flags.StringVar(&f.out, "out", "", "write the recovery to this `FILE`; administrators sign it")
+	flags.BoolVar(&f.json, "json", false, "print JSON")
+	flags.StringVar(&f.engine, "engine", "", "engine of the next segment")
+	flags.StringVar(&f.members, "members", "", membersUsage)
+	flags.StringArrayVar(&f.add, "add", nil, addUsage)
+	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; may be repeated")
+	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
+	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
+	return cmd
+}
+
+func (c Console) runPropose(f recoverFlags) error {
+	if len(f.statuses) == 0 {
+		return Usagef("--status is missing; see `ledgerd log recover propose --help`")
+	}
+	change, err := f.change()
+	if err != nil {
+		return usageError{err}
+	}
+	var survivors []recovery.Status
+	for _, path := range f.statuses {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return usageError{err}
+		}
+		s, err := recovery.DecodeStatus(text)
+		if err != nil {
+			return Usagef("status file %s: %w", path, err)
+		}
+		survivors = append(survivors, s)
+	}
+	p, err := recovery.Propose(c.Program.Catalog(), survivors, change)
+	if err != nil {
+		return err
+	}
+	if f.out != "" {
+		if err := writeNew(f.out, request.EncodeRecovery(request.AskedRecovery{Recovery: p.Recovery, Last: p.Dead.Spec})); err != nil {
+			return err
+		}
+	}
+	lines := request.DescribeRecovery(c.Program.Catalog(), p.Recovery)
+	for _, text := range p.Warnings {
+		lines = append(lines, request.Line{About: "warning", Text: text})
+	}
+	form := struct {
+		Recovery string   `json:"recovery"`
+		File     string   `json:"file,omitempty"`
+		Asks     []string `json:"asks"`
+		Warnings []string `json:"warnings"`
+	}{p.Hash().String(), f.out, nil, p.Warnings}
+	for _, l := range request.DescribeRecovery(c.Program.Catalog(), p.Recovery) {
+		form.Asks = append(form.Asks, l.String())
+	}
+	return c.Print(f.json, form, func(w io.Writer) { printLines(w, lines) })
+}
+
+// readRecovery reads a recovery file. Its errors are usage errors.
+func readRecovery(path string) (request.AskedRecovery, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return request.AskedRecovery{}, usageError{err}
+	}
+	r, err := request.DecodeRecovery(text)
+	if err != nil {
+		return request.AskedRecovery{}, Usagef("recovery file %s: %w", path, err)
+	}
+	return r, nil
+}
+
+func (c Console) recoverApply() *cobra.Command {
+	var dir string
+	var signatures []string
+	var yes, asJSON bool
+	var say node.RecoverOptions
+	cmd := &cobra.Command{
+		Use:   "apply --home DIR RECOVERY --sig FILE",
+		Short: "Apply a signed recovery to a stopped node",
+		Long: `Shows what a recovery changes on a stopped node. With --yes, it applies the recovery. It moves entries that are no longer
+part of the log to a file beside the log. An application that has applied these entries returns to an earlier state when the
+node starts. You may repeat the command.
+
+A segment that already has a successor must not be recovered, so the command asks the other nodes. If all of them are
+stopped, confirm with --alone that there is no successor.`,
+		Example: `  ledgerd log recover apply --home ./node recovery.json --sig a.sig.json --sig b.sig.json
+  ledgerd log recover apply --home ./node recovery.json --sig a.sig.json --sig b.sig.json --alone --yes`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			asked, err := readRecovery(args[0])
+			if err != nil {
+				return err
+			}
+			r := consensus.SignedRecovery{Recovery: asked.Recovery}
+			if r.Signatures, err = readSignatures(r.Recovery, signatures); err != nil {
+				return err
+			}
+			opts, err := c.StoppedNode(dir)
+			if err != nil {
+				return err
+			}
+			say.Dry = !yes
+			done, err := node.Recover(cmd.Context(), opts, r, say)
+			if err != nil {
+				return err
+			}
+			return c.printRecovered(asJSON, done, r.Recovery, yes)
+		},
+	}
+	cmd.Flags().StringArrayVar(&signatures, "sig", nil, "`FILE` with a signature over the recovery; may be repeated")
+	cmd.Flags().BoolVar(&yes, "yes", false, "apply the recovery")
+	cmd.Flags().BoolVar(&say.Alone, "alone", false, "confirm that no other node can answer, and that no node has ordered anything in a later segment")
+	cmd.Flags().BoolVar(&say.Vouch, "vouch", false, "let this disk vote, for a node that was not a member or has a new disk; confirms that the node has not applied this recovery with another disk")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	HomeFlag(cmd, &dir)
+	return cmd
+}
+
+func (c Console) recoverEntries() *cobra.Command {
+	var f readFlags
+	cmd := &cobra.Command{
+		Use:   "entries FILE",
+		Short: "Print the entries that a recovery has removed from a log",
+		Long: `Prints the entries in a file that ` + "`apply`" + ` has made, like ` + "`ledgerd log read`" + `. They are no longer part of the log. Use them to
+find out which acknowledged writes were lost.`,
+		Example: "  ledgerd log recover entries node/data/cut-epoch-2-recovery-1-lsn-100-104 --json",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error {
+			file, err := os.Open(args[0])
+			if err != nil {
+				return usageError{err}
+			}
+			defer file.Close()
+			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, logapi.NewEntry(e)) })
+		},
+	}
+	cmd.Flags().BoolVar(&f.JSON, "json", false, "print JSON, one entry per line")
+	cmd.Flags().BoolVar(&f.payload, "payload", false, "also print payloads in text output")
+	return cmd
+}
+
+func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Recovery, yes bool) error {
+	form := struct {
+		Done      bool            `json:"done"`
+		Epoch     consensus.Epoch `json:"epoch"` // that begins
+		Base      consensus.LSN   `json:"base"`
+		Held      consensus.LSN   `json:"held"` // the first LSN that was not held
+		Cut       uint64          `json:"cut"`  // entries
+		File      string          `json:"file,omitempty"`
+		Segments  int             `json:"segments"` // that leave the chain
+		Pending   bool            `json:"pending"`  // the node has to fetch entries first
+		Salvaged  bool            `json:"salvaged,omitempty"`
+		Snapshots []string        `json:"snapshots,omitempty"`
+		Vouched   bool            `json:"vouched"`
+		Asked     bool            `json:"asked"` // whether another node knows that the segment is finished
+	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.Vouched, done.Asked}
+	return c.Print(asJSON, form, func(w io.Writer) {
+		lines := []request.Line{{About: "log", Text: fmt.Sprintf("this node has entries up to lsn %d; epoch %d ends after lsn %d, then epoch %d begins", done.Held-1, r.Epoch-1, r.Base-1, r.Epoch)}}
+		add := func(about, format string, args ...any) {
+			lines = append(lines, request.Line{About: about, Text: fmt.Sprintf(format, args...)})
+		}
+		switch {
+		case done.Done && !done.Salvaged:
+			add("nothing to do", "the recovery has been applied")
+		case form.Cut > 0:
+			add("cut off", "%d entries, lsn %d to %d; they are kept in %s", form.Cut, done.Cut, done.Held-1, done.File)
+		}
+		for _, seg := range done.Segments {
+			add("leaves", "epoch %d (%s), which began at lsn %d", seg.Epoch, seg.Spec.Engine, seg.Base)
+		}
+		if done.Salvaged {
+			add("salvaged", "the entries up to lsn %d come from this node's raft log", r.Base-1)
+		}
+		if done.Pending {
+			add("fetch", "`ledgerd start` fetches the entries up to lsn %d from the other nodes", r.Base-1)
+		}
+		if form.Cut > 0 {
+			add("applications", "return to lsn %d or before at the next `ledgerd start`", done.Cut-1)
+		}
+		for _, name := range done.Snapshots {
+			add("snapshot", "%s contains removed entries and gets the ending .cut", name)
+		}
+		if !done.Done && !done.Asked {
+			add("not asked", "no other node answers whether epoch %d already has a successor; confirm with --alone that it has none", r.Epoch-1)
+		}
+		if !done.Vouched {
+			add("observer", "this disk does not vote in epoch %d; see --vouch", r.Epoch)
+		}
+		if !yes && (!done.Done || done.Salvaged) {
+			add("nothing done", "add --yes to apply the recovery")
+		}
+		printLines(w, lines)
+	})
+}

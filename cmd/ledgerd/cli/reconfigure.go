@@ -1,0 +1,449 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/network"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
+)
+
+// errNotReconfigured means that a request failed and has changed nothing.
+var errNotReconfigured = errors.New("not reconfigured")
+
+// reconfigureFlags are those of `ledgerd log reconfigure`.
+type reconfigureFlags struct {
+	catalog specs.Catalog
+	clientFlags
+	client jsonrpc.ClientOptions // from clientFlags; set by check
+	urls   []string
+	json   bool
+	wait   time.Duration
+
+	engine                        string
+	members                       string
+	remove, replace, add          []string
+	params                        []string
+	admins, apps, appParams       []string
+	threshold                     int
+	ban, unban                    []string
+	expires                       time.Duration
+	expiresEntries                uint64
+	file, out                     string
+	keys, signatures              []string
+	dryRun                        bool
+	shaped, signing, expiresGiven bool // whether flags of this kind were given
+}
+
+// shapingFlags describe the change. signingFlags are about its signatures.
+var (
+	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "param", "apps", "app-param", "admin", "threshold", "ban", "unban"}
+	signingFlags = []string{"key", "sig"}
+)
+
+func (c Console) logReconfigure() *cobra.Command {
+	f := reconfigureFlags{catalog: c.Program.Catalog()}
+	cmd := &cobra.Command{
+		Use:   "reconfigure",
+		Short: "Change the engine, the members or the parameters of the log while it runs",
+		Long: `Ends the last segment of the log and begins the next one. The flags say what changes; everything else stays. The log
+accepts appends all the time. The command prints a line for each stage:
+
+  preparing    the next members catch up and compare their histories
+  sealing      a quorum is ready; the log orders the end of the old segment
+  switching    the old segment has ended; the next one starts
+  completing   the next segment orders ("switched")
+
+The last line is: epoch=2 base=1042 gap=12.3ms switched complete. The gap is the time without ordering. After this line,
+you may turn off members that have left; ` + "`ledgerd log members`" + ` lists them.
+
+Use the names of members from ` + "`ledgerd log status`" + `. For --add, run ` + "`ledgerd keys member`" + ` on the new member's machine and
+copy its output. If a member has lost its disk, admit it again with --replace NAME.
+
+Administrators of the last segment must sign. If one signature is enough, sign with --key. Otherwise write the request to
+a file with --out. Each administrator signs it with ` + "`ledgerd keys sign`" + `, and one of them sends it with --request and
+--sig.
+
+If you interrupt this command, the asked node continues. After the log has ordered the end of the old segment, all nodes
+continue. If you give several --rpc, the command asks the next node when one stops answering. You may send the same
+--request again. A request that was not sealed has changed nothing.`,
+		Example: `  ledgerd log reconfigure --add bank-e=3f0c…@10.0.0.5:9000 --key admin.key
+  ledgerd log reconfigure --remove bank-b --key admin.key --rpc http://10.0.0.1:8545 --rpc http://10.0.0.3:8545
+  ledgerd log reconfigure --remove bank-b --ban bank-b --key admin.key
+  ledgerd log reconfigure --replace bank-c --key admin.key
+  ledgerd log reconfigure --engine local --members bank-a --key admin.key --dry-run
+  ledgerd log reconfigure --apps +kv --out req.json
+  ledgerd log reconfigure --request req.json --sig a.json --sig b.json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			f.shaped = slices.ContainsFunc(shapingFlags, cmd.Flags().Changed)
+			f.signing = slices.ContainsFunc(signingFlags, cmd.Flags().Changed)
+			f.expiresGiven = cmd.Flags().Changed("expires") || cmd.Flags().Changed("expires-entries")
+			return c.runReconfigure(cmd.Context(), f)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.urls, "rpc", []string{"http://127.0.0.1:8545"}, "`URL` of a node; repeat the flag for nodes to ask if the first does not answer")
+	f.addTo(cmd)
+	flags.BoolVar(&f.json, "json", false, "print one JSON object at the end")
+	flags.DurationVar(&f.wait, "wait", 5*time.Minute, "time to wait for the end")
+
+	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
+	flags.StringVar(&f.members, "members", "", membersUsage)
+	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member to remove; may be repeated")
+	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine, key or address, the output of \"ledgerd keys member\"; may be repeated")
+	flags.StringArrayVar(&f.add, "add", nil, addUsage)
+	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
+	flags.StringSliceVar(&f.apps, "apps", nil, "applications to add and remove, such as `+NAME,-NAME`")
+	flags.StringArrayVar(&f.appParams, "app-param", nil, "parameter of an application, `APP.NAME=VALUE`, such as ledger.gasLimit=0x3938700; may be repeated")
+	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
+	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
+	flags.StringArrayVar(&f.ban, "ban", nil, "key or name of a `NODE` that may no longer connect, not even to read; may be repeated")
+	flags.StringArrayVar(&f.unban, "unban", nil, "key or name of a `NODE` to unban; may be repeated")
+	flags.DurationVar(&f.expires, "expires", 7*24*time.Hour, "time after which the request is void, by the log's clock")
+	flags.Uint64Var(&f.expiresEntries, "expires-entries", 0, "number of further entries after which the request is void; 0: no limit")
+
+	flags.StringArrayVar(&f.keys, "key", nil, "`FILE` with an administrator's key, to sign with; may be repeated")
+	flags.StringVar(&f.out, "out", "", "write the request to this `FILE` and do not send it")
+	flags.StringVar(&f.file, "request", "", "`FILE` with the request to send")
+	flags.StringArrayVar(&f.signatures, "sig", nil, "`FILE` with a signature over --request; may be repeated")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would change and send nothing")
+	return cmd
+}
+
+// check refuses flags that do not go together, and reads the credentials.
+func (f *reconfigureFlags) check() (err error) {
+	switch {
+	case f.file != "" && (f.shaped || f.expiresGiven):
+		return Usagef("--request cannot be changed by other flags; make a new request with --out")
+	case f.file != "" && f.out != "":
+		return Usagef("--request and --out cannot be used together")
+	case f.file == "" && len(f.signatures) > 0:
+		return Usagef("--sig needs --request with the file that was signed")
+	case f.file == "" && !f.shaped:
+		return Usagef("no changes given: use a flag such as --add or --engine, or --request FILE")
+	case f.out != "" && (f.signing || f.dryRun):
+		return Usagef("--out only writes the request; sign the file with `ledgerd keys sign`")
+	case f.out == "" && !f.dryRun && !f.signing:
+		return Usagef("no signature: use --key, or write the request to a file with --out and sign it with `ledgerd keys sign`")
+	case len(f.urls) == 0:
+		return Usagef("--rpc is missing")
+	}
+	f.client, err = f.options(f.urls...)
+	return err
+}
+
+func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
+	if err := f.check(); err != nil {
+		return err
+	}
+	q, err := f.load(ctx)
+	if err != nil {
+		return err
+	}
+	signatures, err := f.sign(q)
+	if err != nil {
+		return err
+	}
+	if f.out == "" && !f.dryRun {
+		return c.follow(ctx, f, q.Request, signatures) // the node checks the request
+	}
+	now, err := f.inspect(ctx, q.Request)
+	switch {
+	case err != nil:
+		return err
+	case f.out != "":
+		return c.writeRequest(f, q, now)
+	}
+	return c.printDryRun(f, q, signatures, now)
+}
+
+// load reads the request, or makes it from the node's chain and the flags.
+func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error) {
+	if f.file != "" {
+		return readRequest(f.catalog, f.file)
+	}
+	change, err := f.change()
+	if err != nil {
+		return q, usageError{err}
+	}
+	if f.expires <= 0 {
+		return q, Usagef("--expires %v: want a duration, such as 168h", f.expires)
+	}
+	if f.expiresEntries > math.MaxInt64 {
+		return q, Usagef("--expires-entries %d: want a number of entries", f.expiresEntries)
+	}
+	var chain []consensus.Segment
+	var tail consensus.LSN
+	var clock uint64
+	err = f.ask(func(client logapi.Client) (err error) {
+		if chain, err = client.Chain(ctx); err == nil {
+			if tail, err = client.Tail(ctx, consensus.Fast); err == nil {
+				clock, err = logClock(ctx, client, tail)
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return q, err
+	}
+	last := chain[len(chain)-1]
+	q.Last = last.Spec
+	q.Request = consensus.Request{
+		NetworkID: last.Network, Epoch: last.Epoch + 1, Before: last.Spec.Hash(),
+		Expires: max(clock, uint64(time.Now().UnixMilli())) + uint64(f.expires.Milliseconds()),
+	}
+	if f.expiresEntries > 0 {
+		q.NotAfter = tail + consensus.LSN(f.expiresEntries)
+	}
+	if q.Spec, err = change.Apply(f.catalog, chain); err != nil {
+		return q, usageError{err}
+	}
+	return q, nil
+}
+
+// readRequest reads a request file. Its errors are usage errors.
+func readRequest(catalog specs.Catalog, path string) (request.Asked, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return request.Asked{}, usageError{err}
+	}
+	q, err := request.Decode(catalog, text)
+	if err != nil {
+		return request.Asked{}, Usagef("request file %s: %w", path, err)
+	}
+	return q, nil
+}
+
+// ask asks one node after the other until one answers.
+func (f *reconfigureFlags) ask(question func(logapi.Client) error) error {
+	var errs []error
+	for _, url := range f.urls {
+		client := logapi.NewClient(url, f.client)
+		err := question(client)
+		client.Close()
+		if err == nil {
+			return nil
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// change is what the flags ask for.
+func (f *reconfigureFlags) change() (request.Change, error) {
+	c := request.Change{Engine: f.engine, Threshold: f.threshold, Ban: f.ban, Unban: f.unban}
+	if f.threshold < 0 {
+		return c, fmt.Errorf("--threshold %d: want at least 1", f.threshold)
+	}
+	var err error
+	if c.Names, c.Members, err = membersFlag(f.members); err != nil {
+		return c, fmt.Errorf("--members %s: %w", f.members, err)
+	}
+	c.Remove = f.remove
+	for _, text := range f.replace {
+		m, err := request.ParseReplacement(f.catalog, text)
+		if err != nil {
+			return c, fmt.Errorf("--replace: %w", err)
+		}
+		c.Replace = append(c.Replace, m)
+	}
+	for _, text := range f.add {
+		m, err := request.ParseMember(f.catalog, text)
+		if err != nil {
+			return c, fmt.Errorf("--add: %w", err)
+		}
+		c.Add = append(c.Add, m)
+	}
+	for _, text := range f.params {
+		name, value, ok := strings.Cut(text, "=")
+		if !ok || name == "" {
+			return c, fmt.Errorf("--param %q: want NAME=VALUE", text)
+		}
+		if c.Params == nil {
+			c.Params = make(map[string]string)
+		}
+		c.Params[name] = value
+	}
+	for _, text := range f.admins {
+		var admin network.Administrator
+		if err := admin.UnmarshalText([]byte(text)); err != nil {
+			return c, fmt.Errorf("--admin: %w", err)
+		}
+		c.Admins = append(c.Admins, admin)
+	}
+	c.Apps = f.apps
+	c.AppParams, err = f.appParameters()
+	return c, err
+}
+
+// appParameters returns the parameters to set, by application.
+func (f *reconfigureFlags) appParameters() (map[string]map[string]string, error) {
+	all := make(map[string]map[string]string)
+	for _, text := range f.appParams {
+		path, value, assigned := strings.Cut(text, "=")
+		app, name, ok := strings.Cut(path, ".")
+		if !assigned || !ok || app == "" || name == "" {
+			return nil, fmt.Errorf("--app-param %q: want APP.NAME=VALUE", text)
+		}
+		if all[app] == nil {
+			all[app] = make(map[string]string)
+		}
+		if _, there := all[app][name]; there {
+			return nil, fmt.Errorf("--app-param %q: another flag sets this parameter too", text)
+		}
+		all[app][name] = value
+	}
+	return all, nil
+}
+
+// membersFlag reads the value of --members. Text with a dot or a slash is the name of a file, other
+// text is a list of member names.
+func membersFlag(text string) (names []string, members []network.Member, err error) {
+	if text == "" {
+		return nil, nil, nil
+	}
+	if strings.ContainsAny(text, `./\`) {
+		content, err := os.ReadFile(text)
+		if err != nil {
+			return nil, nil, err
+		}
+		members, err = request.DecodeMembers(content)
+		return nil, members, err
+	}
+	for name := range strings.SplitSeq(text, ",") {
+		if name = strings.TrimSpace(name); name == "" {
+			return nil, nil, errors.New("a name is empty")
+		}
+		names = append(names, name)
+	}
+	return names, nil, nil
+}
+
+// sign returns the signatures from files, and new ones by the keys of --key.
+func (f *reconfigureFlags) sign(q request.Asked) (signatures []consensus.Signature, err error) {
+	if signatures, err = readSignatures(q, f.signatures); err != nil {
+		return nil, err
+	}
+	for _, path := range f.keys {
+		key, err := home.ReadKey(path)
+		if err != nil {
+			return nil, err
+		}
+		s := q.Sign(key)
+		if err := q.Signer(s.Key); err != nil {
+			return nil, Usagef("--key %s: %w", path, err)
+		}
+		signatures = append(signatures, s)
+	}
+	return signatures, nil
+}
+
+// readSignatures reads signature files.
+func readSignatures(q request.Signable, paths []string) (signatures []consensus.Signature, err error) {
+	for _, path := range paths {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			return nil, usageError{err}
+		}
+		s, err := request.DecodeSignature(q, text)
+		if err != nil {
+			return nil, Usagef("signature file %s: %w", path, err)
+		}
+		signatures = append(signatures, s)
+	}
+	return signatures, nil
+}
+
+// writeRequest writes the request for others to sign.
+func (c Console) writeRequest(f reconfigureFlags, q request.Asked, now requestCheck) error {
+	if err := writeNew(f.out, request.Encode(f.catalog, q)); err != nil {
+		return err
+	}
+	form := map[string]any{"file": f.out, "request": q.Hash().String(), "problems": now.problems()}
+	return c.Print(f.json, form, func(w io.Writer) {
+		printLines(w, append(request.Compare(f.catalog, q.Last, q.Spec), now.lines()...))
+		fmt.Fprintf(w, "wrote request %v to %s\n", q.Hash(), f.out)
+		fmt.Fprintf(w, "sign it:  ledgerd keys sign %s --key KEY\n", f.out)
+		fmt.Fprintf(w, "send it:  ledgerd log reconfigure --request %s --sig SIGNATURE\n", f.out)
+	})
+}
+
+// writeNew makes a file. It does not replace a file with other content.
+func writeNew(path string, content []byte) error {
+	switch there, err := os.ReadFile(path); {
+	case err == nil && string(there) != string(content):
+		return fmt.Errorf("%w %s: the file exists and has other content", home.ErrCannotCreate, path)
+	case err == nil:
+		return nil
+	}
+	return home.WriteFile(path, content, 0o644)
+}
+
+// printDryRun says what a request would change, and whether it would succeed now.
+func (c Console) printDryRun(f reconfigureFlags, q request.Asked, signatures []consensus.Signature, now requestCheck) error {
+	form := struct {
+		Request  string   `json:"request"`
+		Epoch    uint64   `json:"epoch"`
+		NotAfter uint64   `json:"notAfter,omitempty"`
+		Expires  uint64   `json:"expires,omitempty"` // milliseconds since 1970
+		Changes  []string `json:"changes"`
+		Signed   string   `json:"signed"`
+		Problems []string `json:"problems"`
+	}{q.Hash().String(), uint64(q.Epoch), uint64(q.NotAfter), q.Expires, nil, signedBy(q.Last, signatures), now.problems()}
+	lines := request.Compare(f.catalog, q.Last, q.Spec)
+	for _, l := range lines {
+		form.Changes = append(form.Changes, l.String())
+	}
+	lines = append(lines, request.Line{About: "signed", Text: form.Signed})
+	err := c.Print(f.json, form, func(w io.Writer) {
+		printLines(w, append(append([]request.Line{{About: "expires", Text: request.Expiry(q.Request)}}, lines...), now.lines()...))
+	})
+	if err == nil && len(form.Problems) > 0 {
+		err = fmt.Errorf("%w: the request would fail now: %s", errNotReconfigured, strings.Join(form.Problems, "\n"))
+	}
+	return err
+}
+
+// signedBy says which administrators have signed.
+func signedBy(last consensus.Spec, signatures []consensus.Signature) string {
+	var who []string
+	for _, key := range last.Admins {
+		if slices.ContainsFunc(signatures, func(s consensus.Signature) bool { return key.Equal(s.Key) }) {
+			who = append(who, request.Administrator(last, key))
+		}
+	}
+	by := "nobody yet"
+	if len(who) > 0 {
+		by = strings.Join(who, ", ")
+	}
+	return fmt.Sprintf("by %s; %d of the %d administrators must sign", by, last.Threshold, len(last.Admins))
+}
+
+func printLines(w io.Writer, lines []request.Line) {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, l := range lines {
+		if l.Text == "" { // a heading
+			t.Flush()
+			fmt.Fprintf(w, "%s:\n", l.About)
+			continue
+		}
+		fmt.Fprintf(t, "%s\t%s\n", l.About, l.Text)
+	}
+	t.Flush()
+}

@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"ledgerd/node"
+)
+
+// Serve runs a node of the program until ctx ends. It calls opened after the node has opened and
+// before it serves requests. When the node has caught up, Serve prints one line to stdout.
+func (c Console) Serve(ctx context.Context, opts node.Options, opened func()) error {
+	opts, err := c.complete(opts, opts.Config.Log.Level)
+	if err != nil {
+		return err
+	}
+	if c.Getenv("GOMEMLIMIT") == "" {
+		defer keepBudget(opts.Config, opts.Logger)()
+	}
+	return node.Serve(ctx, opts, opened, func(n *node.Node) {
+		line := fmt.Sprintf("ready http=%s ws=ws%s", n.URL("rpc"), strings.TrimPrefix(n.URL("rpc"), "http"))
+		for _, name := range opts.Config.Ports() {
+			if url := n.URL(name); url != "" && name != "rpc" && name != "metrics" {
+				line += " " + name + "=" + url
+			}
+		}
+		fmt.Fprintln(c.Stdout, line)
+	})
+}
+
+// complete adds the program, its version and a logger to the options, and prepares the process.
+func (c Console) complete(opts node.Options, level string) (_ node.Options, err error) {
+	if opts.Logger, err = NewLogger(c.Stderr, opts.Config.Log.Format, level); err != nil {
+		return opts, err
+	}
+	opts.Program, opts.Version, opts.Fatal = c.Program, ReadVersion().Version, c.die(opts.Logger)
+	tuneCollector(opts.Config, c.Getenv)
+	for _, e := range c.Extensions {
+		if e.OnLogger != nil {
+			e.OnLogger(opts.Logger)
+		}
+	}
+	return opts, nil
+}

@@ -1,0 +1,121 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/node"
+)
+
+func (c Console) snapshot() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "snapshot",
+		Short: "Make a snapshot of a stopped node, or restore a node from one",
+		Long: `A snapshot is a file with all applications at one entry of the log. A new node can start from a snapshot instead of the
+whole log. Of a ledger it has all blocks and the newest states, so the new node cannot answer queries for older states.`,
+		Example: `  ledgerd snapshot create --home ./node --out node.snapshot
+  ledgerd snapshot restore --home ./other node.snapshot`,
+	}
+	cmd.AddCommand(c.snapshotCreate(), c.snapshotRestore())
+	return cmd
+}
+
+func (c Console) snapshotCreate() *cobra.Command {
+	var dir, out string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "create --home DIR",
+		Short: "Make a snapshot of a stopped node",
+		Long: `Writes a snapshot to a new file. The default is a file in DIR/snapshots; there, only the newest snapshot.keep
+(config.toml) snapshots remain. If a crash has left applications behind the end of the log, the command first plays the
+log to its end.
+
+To let a running node make snapshots, set snapshot.every.`,
+		Example: `  ledgerd snapshot create --home ./node
+  ledgerd snapshot create --home ./node --out /backup/node.snapshot --json`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			opts, err := c.StoppedNode(dir)
+			if err != nil {
+				return err
+			}
+			bar := NewProgress(c.Stderr, "writing")
+			made, err := node.MakeSnapshot(cmd.Context(), opts, out, bar.count)
+			bar.End()
+			if err != nil {
+				return err
+			}
+			return c.Print(asJSON, made, func(w io.Writer) {
+				fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
+				if made.Head != nil {
+					fmt.Fprintf(w, "block   %d\nhead    %s\n", made.Block, made.Hash)
+				}
+				fmt.Fprintf(w, "bytes   %d\nsha256  %v\n", made.Size, made.SHA256)
+			})
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in DIR/snapshots")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	HomeFlag(cmd, &dir)
+	return cmd
+}
+
+func (c Console) snapshotRestore() *cobra.Command {
+	var dir string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "restore --home DIR FILE",
+		Short: "Restore a node from a snapshot",
+		Long: `Fills a home from a snapshot. The home must have a config.toml, a genesis.json and a node.key but no data, as after
+` + "`ledgerd init`" + `. The command verifies the whole file before it uses it:
+
+  - the checksum
+  - the chain of the log's segments since the genesis, by the signatures of the administrators
+  - the state of a ledger, by the state root of its head block
+  - that the log and the applications match
+
+It cannot know whether the state belongs to the network. It prints the position and the head, so compare them with the output of
+` + "`ledgerd snapshot create`" + ` or with another node.
+
+In a network with members, the restored node does not vote. It observes until a reconfiguration makes it a member. A node
+that orders alone continues from the snapshot and lacks later entries.`,
+		Example: "  ledgerd snapshot restore --home ./node /backup/node.snapshot",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			opts, err := c.StoppedNode(dir)
+			if err != nil {
+				return err
+			}
+			if _, err := os.Stat(args[0]); err != nil {
+				return usageError{err}
+			}
+			bar, doing := &Progress{}, ""
+			restored, err := node.Restore(cmd.Context(), opts, args[0], func(what string, done, total uint64) {
+				if what != doing {
+					bar.End()
+					bar, doing = NewProgress(c.Stderr, what), what
+				}
+				bar.Set(done, total)
+			})
+			bar.End()
+			if err != nil {
+				return err
+			}
+			return c.Print(asJSON, restored, func(w io.Writer) {
+				fmt.Fprintf(w, "network id  %v\nlsn         %d\nepoch       %d\n", restored.Network, restored.LSN, restored.Epoch)
+				if restored.Head != nil {
+					fmt.Fprintf(w, "block       %d\nhead        %s\n", restored.Block, restored.Hash)
+				}
+				if restored.Observer {
+					fmt.Fprintln(w, "observer    the node does not vote until a reconfiguration makes it a member")
+				}
+			})
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	HomeFlag(cmd, &dir)
+	return cmd
+}

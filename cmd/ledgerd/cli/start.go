@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"log/slog"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus/network"
+	"ledgerd/node"
+	"ledgerd/node/home"
+)
+
+func (c Console) start() *cobra.Command {
+	var dir string
+	cmd := &cobra.Command{
+		Use:   "start --home DIR",
+		Short: "Run a node in the foreground",
+		Long: `Runs the node in DIR with its config.toml and genesis.json. Environment variables override config.toml:
+LEDGERD_RPC_LISTEN is rpc.listen.
+
+When the node has applied its log and serves clients, it prints one line on stdout: ready http=… ws=…
+SIGTERM stops it cleanly. A second SIGTERM ends it at once.`,
+		Example: `  ledgerd start --home ./node
+  LEDGERD_LOG_LEVEL=debug ledgerd start --home ./node`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			opts, err := c.LoadHome(home.Home(dir))
+			if err != nil {
+				return err
+			}
+			return c.Serve(cmd.Context(), opts, func() {})
+		},
+	}
+	HomeFlag(cmd, &dir)
+	return cmd
+}
+
+// HomeFlag adds the required flag --home. It has no default, because a node in the wrong folder
+// would make a new chain there.
+func HomeFlag(cmd *cobra.Command, dir *string) {
+	cmd.Flags().StringVar(dir, "home", "", "home `DIR` of the node (required)")
+	inner := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if *dir == "" {
+			return Usagef("--home is missing; see `%s --help`", cmd.CommandPath())
+		}
+		return inner(cmd, args)
+	}
+}
+
+// LoadHome returns options with the configuration and the genesis of a home.
+func (c Console) LoadHome(h home.Home) (opts node.Options, err error) {
+	if !h.Exists() {
+		return opts, Usagef("%s %w", h, home.ErrNotHome)
+	}
+	text, err := os.ReadFile(h.Genesis())
+	if err != nil {
+		return opts, err
+	}
+	opts = node.Options{Home: h, Config: c.Program.Config()}
+	if opts.Genesis, err = network.Parse(text); err == nil {
+		err = opts.Genesis.Validate()
+	}
+	if err != nil {
+		return opts, Usagef("%s: %w", h.Genesis(), err)
+	}
+	if err := opts.Config.Load(h.Config(), c.Getenv); err != nil {
+		return opts, err
+	}
+	// A node without peers does not use this key. Reading it anyway finds a file with wrong
+	// permissions before the node gets peers.
+	_, err = home.ReadKey(h.NodeKey())
+	return opts, err
+}
+
+// StoppedNode returns the options to open the home of a stopped node.
+func (c Console) StoppedNode(dir string) (node.Options, error) {
+	opts, err := c.LoadHome(home.Home(dir))
+	if err != nil {
+		return opts, err
+	}
+	return c.complete(opts, slog.LevelWarn.String())
+}

@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus/view"
+	"ledgerd/node"
+)
+
+func (c Console) verify() *cobra.Command {
+	var dir string
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "verify --home DIR",
+		Short: "Replay a node's log from the beginning and compare the result",
+		Long: `Replays the stored log of a stopped node from the genesis into new applications in a temporary folder (TMPDIR), and
+compares the fingerprint of each application's state with the stored one. The fingerprint of the ledger is the hash of its
+head, which covers the transactions, receipts and state of all blocks. If an application differs, the command names it, and
+the first different block of the ledger, and exits with code 76.
+
+It also checks every entry of the log against the digest of the previous entry.`,
+		Example: "  ledgerd verify --home ./node",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			opts, err := c.StoppedNode(dir)
+			if err != nil {
+				return err
+			}
+			bar, doing := &Progress{}, ""
+			all, err := node.Verify(cmd.Context(), opts, func(app string, done, total uint64) {
+				if app != doing {
+					bar.End()
+					bar, doing = NewProgress(c.Stderr, "replaying "+app), app
+				}
+				bar.Set(done, total)
+			})
+			bar.End()
+			if err != nil {
+				return err
+			}
+			if err := c.Print(asJSON, all, func(w io.Writer) { printVerifications(w, all) }); err != nil {
+				return err
+			}
+			var different []error
+			for _, v := range all {
+				switch {
+				case v.Equal, v.Dropped:
+				case v.Block != nil:
+					different = append(different, fmt.Errorf("verify: application %s: %w at block %d", v.App, view.ErrDivergence, v.FirstDifferent))
+				default:
+					different = append(different, fmt.Errorf("verify: application %s: %w at lsn %d or before", v.App, view.ErrDivergence, v.LSN))
+				}
+			}
+			return errors.Join(different...)
+		},
+	}
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	HomeFlag(cmd, &dir)
+	return cmd
+}
+
+func printVerifications(w io.Writer, all []node.Verification) {
+	for i, v := range all {
+		if i > 0 {
+			fmt.Fprintln(w)
+		}
+		fmt.Fprintf(w, "application  %s\nlsn          %d\n", v.App, v.LSN)
+		if v.Block != nil {
+			fmt.Fprintf(w, "block        %d\n", *v.Block)
+		}
+		if v.Dropped {
+			fmt.Fprintln(w, "not replayed: its payloads were dropped from the log (apps.retain)")
+			continue
+		}
+		fmt.Fprintf(w, "stored       %v\nreplayed     %v\n", v.Stored, v.Replayed)
+		switch {
+		case v.Equal:
+			fmt.Fprintln(w, "equal")
+		case v.Block != nil:
+			fmt.Fprintf(w, "first different block: %d (lsn %d)\n", v.FirstDifferent, v.FirstDifferentLSN)
+		default:
+			fmt.Fprintln(w, "different")
+		}
+	}
+}

@@ -1,0 +1,328 @@
+package ledgercli
+
+import (
+	"bytes"
+	"context"
+	"crypto/ecdsa"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"os"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/ethereum/go-ethereum/accounts/abi/bind/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/ethclient"
+	gethrpc "github.com/ethereum/go-ethereum/rpc"
+	"github.com/spf13/cobra"
+
+	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/contracts"
+	"ledgerd/contracts/bindings/permissions"
+)
+
+// rights are the flags of an account, by the names that the commands take.
+var rights = []struct {
+	name string
+	flag uint64
+}{{"send", contracts.FlagSend}, {"deploy", contracts.FlagDeploy}, {"administer", contracts.FlagAdmin}}
+
+func (c commands) permissions() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "permissions",
+		Short: "Show and change who may send transactions and create contracts",
+		Long: fmt.Sprintf(`On a permissioned network, only listed accounts may send transactions (send) and create contracts (deploy).
+Administrators (administer) change the list. It is a contract at %v, which any wallet can call;
+contracts/README.md describes it.`, contracts.PermissionsAddress),
+		Example: `  ledgerd permissions show
+  ledgerd permissions grant 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json
+  ledgerd permissions revoke 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 deploy --key ./net/accounts.json`,
+	}
+	cmd.AddCommand(c.permissionsShow(), c.permissionsChange("grant", "Give rights to an account"), c.permissionsChange("revoke", "Take rights from an account"))
+	return cmd
+}
+
+// permissionsAnswer is what `permissions show` prints.
+type permissionsAnswer struct {
+	RestrictSend   bool           `json:"restrictSend"`
+	RestrictDeploy bool           `json:"restrictDeploy"`
+	Administrators uint64         `json:"administrators"`
+	Accounts       []accountRight `json:"accounts"`
+}
+
+type accountRight struct {
+	Address common.Address `json:"address"`
+	Rights  []string       `json:"rights"`
+}
+
+func (c commands) permissionsShow() *cobra.Command {
+	var f cli.RPCFlags
+	cmd := &cobra.Command{
+		Use:   "show [ADDRESS...]",
+		Short: "Print the restrictions, and the rights of accounts",
+		Long: `Prints whether sending and deploying are restricted, and the rights of the given accounts. Without an address it prints
+the accounts whose rights have changed since the first block. Those of the genesis file are in its section ledger.permissions.`,
+		Example: "  ledgerd permissions show --rpc http://127.0.0.1:18545",
+		Args:    cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			asked, err := parseAddresses(args)
+			if err != nil {
+				return err
+			}
+			p, err := dialPermissions(cmd.Context(), &f)
+			if err != nil {
+				return err
+			}
+			defer p.Close()
+			answer, err := p.show(asked)
+			if err != nil {
+				return err
+			}
+			return c.Print(f.JSON, answer, func(w io.Writer) { printPermissions(w, answer) })
+		},
+	}
+	f.Add(cmd)
+	return cmd
+}
+
+func printPermissions(w io.Writer, a *permissionsAnswer) {
+	who := func(restricted bool) string {
+		if restricted {
+			return "listed accounts"
+		}
+		return "everybody"
+	}
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "may send\t%s\nmay create contracts\t%s\nadministrators\t%d\n", who(a.RestrictSend), who(a.RestrictDeploy), a.Administrators)
+	for _, account := range a.Accounts {
+		text := strings.Join(account.Rights, ", ")
+		if text == "" {
+			text = "none"
+		}
+		fmt.Fprintf(t, "%v\t%s\n", account.Address, text)
+	}
+	_ = t.Flush() // as fmt.Fprintf
+}
+
+func (c commands) permissionsChange(verb, short string) *cobra.Command {
+	var f cli.RPCFlags
+	var keyFile string
+	cmd := &cobra.Command{
+		Use:   verb + " ADDRESS RIGHT...",
+		Short: short,
+		Long: `The rights are send, deploy and administer; an administrator also needs send. The command returns when the change is in
+a block. It takes effect with the next transaction.`,
+		Example: "  ledgerd permissions " + verb + " 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json",
+		Args:    cobra.MinimumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			account, flags, err := parseRights(args)
+			if err != nil {
+				return err
+			}
+			key, err := readAccountKey(keyFile)
+			if err != nil {
+				return err
+			}
+			p, err := dialPermissions(cmd.Context(), &f)
+			if err != nil {
+				return err
+			}
+			defer p.Close()
+			pack := p.contract.TryPackGrant
+			if verb == "revoke" {
+				pack = p.contract.TryPackRevoke
+			}
+			data, err := pack(account, new(big.Int).SetUint64(flags))
+			if err != nil {
+				return err
+			}
+			if err := p.send(key, data); err != nil {
+				return err
+			}
+			answer, err := p.show([]common.Address{account})
+			if err != nil {
+				return err
+			}
+			return c.Print(f.JSON, answer, func(w io.Writer) { printPermissions(w, answer) })
+		},
+	}
+	f.Add(cmd)
+	cmd.Flags().StringVar(&keyFile, "key", "", "`FILE` with the private key of an administrator's account, in hexadecimal; or the accounts.json of a testnet")
+	_ = cmd.MarkFlagRequired("key")
+	return cmd
+}
+
+func parseAddresses(args []string) (all []common.Address, err error) {
+	for _, arg := range args {
+		if !common.IsHexAddress(arg) {
+			return nil, cli.Usagef("%q is not an address", arg)
+		}
+		all = append(all, common.HexToAddress(arg))
+	}
+	return all, nil
+}
+
+// parseRights parses an address and the names of rights.
+func parseRights(args []string) (account common.Address, flags uint64, err error) {
+	all, err := parseAddresses(args[:1])
+	if err != nil {
+		return account, 0, err
+	}
+next:
+	for _, arg := range args[1:] {
+		for _, r := range rights {
+			if arg == r.name {
+				flags |= r.flag
+				continue next
+			}
+		}
+		return account, 0, cli.Usagef("%q is not a right; want send, deploy or administer", arg)
+	}
+	return all[0], flags, nil
+}
+
+// readAccountKey reads the key of an Ethereum account. Of a testnet's accounts it returns the
+// first, which administers the permissions.
+func readAccountKey(path string) (*ecdsa.PrivateKey, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	var accounts []struct{ PrivateKey hexutil.Bytes }
+	if json.Unmarshal(text, &accounts) == nil && len(accounts) > 0 {
+		return crypto.ToECDSA(accounts[0].PrivateKey)
+	}
+	key, err := crypto.HexToECDSA(string(bytes.TrimPrefix(bytes.TrimSpace(text), []byte("0x"))))
+	if err != nil {
+		return nil, cli.Usagef("--key %s: %w", path, err)
+	}
+	return key, nil
+}
+
+// A permissionsClient calls the Permissions contract of a running network.
+type permissionsClient struct {
+	*ethclient.Client
+	ctx      context.Context
+	contract *permissions.Permissions
+	instance *bind.BoundContract
+}
+
+func dialPermissions(ctx context.Context, f *cli.RPCFlags) (*permissionsClient, error) {
+	web, url, err := f.HTTPClient()
+	if err != nil {
+		return nil, err
+	}
+	node, err := gethrpc.DialOptions(ctx, url, gethrpc.WithHTTPClient(web))
+	if err != nil {
+		return nil, err
+	}
+	client, contract := ethclient.NewClient(node), permissions.NewPermissions()
+	return &permissionsClient{client, ctx, contract, contract.Instance(client, contracts.PermissionsAddress)}, nil
+}
+
+// show returns the restrictions and the rights of accounts; of those that ever changed if none is
+// given.
+func (p *permissionsClient) show(accounts []common.Address) (*permissionsAnswer, error) {
+	if len(accounts) == 0 {
+		var err error
+		if accounts, err = p.changed(); err != nil {
+			return nil, err
+		}
+	}
+	restrictions, err := bind.Call(p.instance, p.callOpts(), p.contract.PackRestrictions(), p.contract.UnpackRestrictions)
+	if err != nil {
+		return nil, fmt.Errorf("ask the Permissions contract: %w", err)
+	}
+	administrators, err := bind.Call(p.instance, p.callOpts(), p.contract.PackAdministrators(), p.contract.UnpackAdministrators)
+	if err != nil {
+		return nil, fmt.Errorf("ask the Permissions contract: %w", err)
+	}
+	answer := &permissionsAnswer{
+		RestrictSend: restrictions.Uint64()&contracts.RestrictSend != 0, RestrictDeploy: restrictions.Uint64()&contracts.RestrictDeploy != 0,
+		Administrators: administrators.Uint64(), Accounts: []accountRight{},
+	}
+	for _, a := range accounts {
+		flags, err := bind.Call(p.instance, p.callOpts(), p.contract.PackPermissionsOf(a), p.contract.UnpackPermissionsOf)
+		if err != nil {
+			return nil, fmt.Errorf("ask the Permissions contract: %w", err)
+		}
+		account := accountRight{Address: a, Rights: []string{}}
+		for _, r := range rights {
+			if flags.Uint64()&r.flag != 0 {
+				account.Rights = append(account.Rights, r.name)
+			}
+		}
+		answer.Accounts = append(answer.Accounts, account)
+	}
+	return answer, nil
+}
+
+func (p *permissionsClient) callOpts() *bind.CallOpts { return &bind.CallOpts{Context: p.ctx} }
+
+// changed returns the accounts whose rights have changed since the first block, in the order of
+// their addresses.
+func (p *permissionsClient) changed() ([]common.Address, error) {
+	events, err := bind.FilterEvents(p.instance, &bind.FilterOpts{Context: p.ctx}, p.contract.UnpackPermissionsChangedEvent)
+	if err != nil {
+		return nil, fmt.Errorf("search the changes of permissions: %w", err)
+	}
+	defer events.Close()
+	var accounts []common.Address
+	for events.Next() {
+		accounts = append(accounts, events.Value().Account)
+	}
+	slices.SortFunc(accounts, common.Address.Cmp)
+	return slices.Compact(accounts), events.Error()
+}
+
+// send sends a transaction to the contract and waits for its receipt.
+func (p *permissionsClient) send(key *ecdsa.PrivateKey, data []byte) error {
+	id, err := p.ChainID(p.ctx)
+	if err != nil {
+		return err
+	}
+	opts := bind.NewKeyedTransactor(key, id)
+	opts.Context = p.ctx
+	tx, err := bind.Transact(p.instance, opts, data)
+	if err != nil {
+		return p.explain(err)
+	}
+	receipt, err := bind.WaitMined(p.ctx, p, tx.Hash())
+	if err != nil {
+		return err
+	}
+	if receipt.Status != types.ReceiptStatusSuccessful {
+		return fmt.Errorf("the transaction %v failed in block %v", tx.Hash(), receipt.BlockNumber)
+	}
+	return nil
+}
+
+// explain returns the contract's own reason for a refused call.
+func (p *permissionsClient) explain(err error) error {
+	var refused gethrpc.DataError
+	if !errors.As(err, &refused) {
+		return err
+	}
+	text, _ := refused.ErrorData().(string)
+	data := common.FromHex(text)
+	if len(data) < 4 {
+		return err
+	}
+	code := p.contract.GetABI()
+	reason, unknown := code.ErrorByID([4]byte(data))
+	if unknown != nil {
+		return err
+	}
+	values, unknown := reason.Inputs.Unpack(data[4:])
+	if unknown != nil {
+		return err
+	}
+	return fmt.Errorf("the Permissions contract refuses: %s%v", reason.Name, values)
+}

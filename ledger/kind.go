@@ -1,0 +1,190 @@
+package ledger
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sort"
+
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger/fork"
+	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/txpool"
+)
+
+// format is the version of the ledger's store and snapshots.
+const format = 1
+
+// errImported is returned by functions that need a log, if the chain was imported.
+var errImported = errors.New("ledger: the chain was imported, so there is no log to read; the import has verified the blocks")
+
+// Kind declares the ledger to a program. Its settings are an *Options.
+func Kind() view.AppKind {
+	return view.AppKind{
+		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true,
+		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe,
+		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",
+		Settings: func() any {
+			o := &Options{Catalog: true, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
+			o.ensureDefaults()
+			return o
+		},
+		Open: openApp,
+	}
+}
+
+// app is a ledger as a node plays it.
+type app struct {
+	*Ledger
+	log       Log
+	ownsForks bool
+}
+
+var _ interface {
+	view.Worker
+	view.Blockchain
+	view.RegistrySource
+} = (*app)(nil)
+
+// Of returns the ledger of an application that Kind has opened.
+func Of(a view.App) *Ledger { return a.(*app).Ledger }
+
+func openApp(env view.AppEnv) (view.App, error) {
+	g, err := genesis.Parse(env.Genesis)
+	if err != nil {
+		return nil, err
+	}
+	if file, err := g.File(); err != nil || !bytes.Equal(file.Text, env.Genesis) {
+		return nil, fmt.Errorf("%w: genesis.json is not as `ledgerd init` writes it; make the home with `ledgerd init --genesis`", consensus.ErrWrongNetwork)
+	}
+	opts := *env.Settings.(*Options)
+	opts.Fatal, opts.Logger, opts.Pool.Logger, opts.Registerer = env.Fatal, env.Logger, env.Logger, env.Metrics
+	opts.Turn = func(block uint64) (int, bool) { return heartbeatTurn(env, block) }
+	if g.Ledger.Imported && !env.Offline {
+		env.Logger.Warn("this chain was imported: the node serves it but includes no transactions")
+	}
+	if g.Ledger.Cheats {
+		opts.Forks = fork.NewStore(env.Dir+".forks", opts.ForkURL, env.Logger)
+	}
+	l, err := Open(env.Dir, g, opts)
+	if err != nil && opts.Forks != nil {
+		err = errors.Join(err, opts.Forks.Close())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &app{Ledger: l, ownsForks: opts.Forks != nil}, nil
+}
+
+// heartbeatTurn implements Options.Turn. The members of the last segment take turns in the order of
+// its spec, one for each block. Observers and stopped nodes append no heartbeats.
+func heartbeatTurn(env view.AppEnv, block uint64) (others int, ok bool) {
+	if env.Offline {
+		return 0, false
+	}
+	segments := env.Segments()
+	members := segments[len(segments)-1].Spec.Members
+	if env.NodeKey == nil || len(members) == 0 {
+		return 0, true // this node orders alone
+	}
+	self := slices.IndexFunc(members, func(m consensus.Member) bool { return m.NodeKey.Equal(env.NodeKey) })
+	return (self + len(members) - int(block%uint64(len(members)))) % len(members), self >= 0
+}
+
+// Attach implements view.Worker. It checks that the ledger was made from log.
+func (a *app) Attach(ctx context.Context, log Log) error {
+	err := a.compare(ctx, log)
+	if back := (*RollBack)(nil); errors.As(err, &back) {
+		return view.NewRollback(back, back.LSN, func() error { return a.RollBack(back) })
+	} else if err != nil {
+		return err
+	}
+	a.log = log
+	return a.enterChain(ctx, log, a.Applied())
+}
+
+// Work implements view.Worker.
+func (a *app) Work(ctx context.Context, p *view.Player) error { return a.work(ctx, p, a.log) }
+
+// Close implements view.App.
+func (a *app) Close() error {
+	err := a.Ledger.Close()
+	if a.ownsForks {
+		err = errors.Join(err, a.opts.Forks.Close())
+	}
+	return err
+}
+
+// InterruptFork ends all requests to the upstream of a development chain, for good.
+func (l *Ledger) InterruptFork() {
+	if l.opts.Forks != nil {
+		l.opts.Forks.Interrupt()
+	}
+}
+
+// Head implements view.Blockchain.
+func (a *app) Head() view.Head { return headOf(a.CurrentHeader()) }
+
+func headOf(h *types.Header) view.Head {
+	p, _ := PositionOf(h)
+	return view.Head{Block: h.Number.Uint64(), Hash: consensus.Digest(h.Hash()), LSN: p.LSN, UnixMilli: p.UnixMilli}
+}
+
+// Replica implements view.Blockchain. It compares the stored accounts and slots with the head, whose
+// hash covers them.
+func (a *app) Replica(ctx context.Context, dir string) (view.App, error) {
+	if a.genesis.Ledger.Imported {
+		return nil, errImported
+	}
+	if err := a.VerifyState(ctx); err != nil {
+		return nil, err
+	}
+	opts := a.opts
+	opts.Registerer, opts.Pool.Registerer = nil, nil
+	l, err := Open(dir, a.genesis, opts)
+	if err != nil {
+		return nil, err
+	}
+	return &app{Ledger: l}, nil
+}
+
+// FirstDifference implements view.Blockchain. Each block contains the hash of its parent, so all
+// later blocks differ too, and a binary search finds the first.
+func (a *app) FirstDifference(replica view.App) view.Head {
+	first := uint64(sort.Search(int(a.Head().Block), func(i int) bool {
+		stored, replayed := a.HeaderByNumber(uint64(i)), Of(replica).HeaderByNumber(uint64(i))
+		return (stored == nil) != (replayed == nil) || stored != nil && stored.Hash() != replayed.Hash()
+	}))
+	if h := a.HeaderByNumber(first); h != nil {
+		return headOf(h)
+	}
+	return view.Head{Block: first}
+}
+
+// describeParams implements view.AppKind.DescribeParams.
+func describeParams(raw []byte) (lines [][2]string) {
+	c, err := DecodeParameterChange(raw)
+	if err != nil {
+		return [][2]string{{App, fmt.Sprintf("invalid parameters %x: %v", raw, err)}}
+	}
+	if c.GasLimit != nil {
+		lines = append(lines, [2]string{"gas limit", fmt.Sprint(*c.GasLimit)})
+	}
+	if c.BaseFee != nil {
+		lines = append(lines, [2]string{"base fee", c.BaseFee.String() + " wei"})
+	}
+	if c.Coinbase != nil {
+		lines = append(lines, [2]string{"coinbase", c.Coinbase.Hex()})
+	}
+	if c.Heartbeat != nil && *c.Heartbeat == 0 {
+		lines = append(lines, [2]string{"heartbeat", "off: no block without a transaction"})
+	} else if c.Heartbeat != nil {
+		lines = append(lines, [2]string{"heartbeat", fmt.Sprintf("an empty block after %d s without a block", *c.Heartbeat)})
+	}
+	return lines
+}

@@ -1,0 +1,154 @@
+// Package ethrpc is the service that puts the ledger on a node's JSON-RPC port: Ethereum's methods,
+// the feed, the registry of contracts and the explorer. In a network without a chain it does nothing.
+package ethrpc
+
+import (
+	"context"
+	"io"
+	"sync/atomic"
+
+	"github.com/ethereum/go-ethereum/core/types"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
+	"ledgerd/ledger"
+	"ledgerd/ledger/txpool"
+	"ledgerd/node"
+	"ledgerd/node/config"
+	"ledgerd/node/ethrpc/transcript"
+	"ledgerd/rpc"
+	"ledgerd/rpc/feed"
+	"ledgerd/rpc/registry"
+	"ledgerd/web"
+)
+
+// name is the name of the service. It extends the node's section of this name.
+const name = "rpc"
+
+// Options are the settings of the service.
+type Options struct {
+	rpc.Options
+	Explorer        bool             `setting:"explorer" doc:"Serve the explorer (docs/explorer.md) to browsers."`
+	FeedOptions     feed.Options     `section:"feed" doc:"The resumable feed (docs/feed.md), on the port of the JSON-RPC."`
+	RegistryOptions registry.Options `section:"registry" doc:"Names, ABIs and sources of contracts, which 'ledgerd registry add' and the explorer take from build folders. Each node has its own."`
+
+	// Artifacts are build folders for the registry of contracts.
+	Artifacts []string
+	// Transcript receives a description of each transaction, for people. Nil: nothing is described.
+	Transcript io.Writer
+}
+
+// CheckConfig refuses traces that are larger than an answer.
+func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, args ...any)) {
+	if most := c.RPC.Server.MaxResponseBytes; o.MaxTraceBytes >= most {
+		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", config.ByteSize(o.MaxTraceBytes), config.ByteSize(most))
+	}
+}
+
+// Settings returns the options of the service in a configuration.
+func Settings(c *config.Config) *Options { return c.Settings(name).(*Options) }
+
+// Service declares the service to a program.
+func Service() node.Service {
+	return node.Service{Name: name, Open: open, Settings: func() any {
+		return &Options{Options: rpc.DefaultOptions(), Explorer: true, FeedOptions: feed.DefaultOptions(), RegistryOptions: registry.DefaultOptions()}
+	}}
+}
+
+// A Server is the open service.
+type Server struct {
+	Ledger    *ledger.Ledger
+	Contracts *registry.Registry
+
+	methods    *rpc.Service
+	transcript *transcript.Transcript        // nil: none
+	next       atomic.Pointer[chan struct{}] // closed with the next block
+}
+
+// Of returns the service of a node, or nil in a network without a chain.
+func Of(n *node.Node) *Server {
+	s, _ := n.Service(name).(*Server)
+	return s
+}
+
+func open(n *node.Node, _ view.Port) (_ node.Runner, err error) {
+	app, _ := n.App(ledger.App)
+	if app == nil {
+		return nil, nil
+	}
+	settings, s := Settings(n.Options().Config), &Server{Ledger: ledger.Of(app)}
+	s.next.Store(new(make(chan struct{})))
+	if s.Contracts, err = openRegistry(n.Options(), settings); err != nil {
+		return nil, err
+	}
+	server, logAPI := n.RPC()
+	opts := settings.Options
+	opts.Feed, opts.Registry = settings.FeedOptions, s.Contracts
+	opts.Version, opts.Logger, opts.Registerer = n.Options().Version, n.Options().Logger.With("part", "rpc"), n.Metrics()
+	if opts.KeyStore != nil && s.Ledger.HasCheats() {
+		opts.Cheats = s.Ledger
+	}
+	if listener, key := n.Peer(); listener != nil {
+		opts.Network = peers{listener, key, n.Log()}
+	}
+	if settings.Explorer {
+		files, err := web.Explorer()
+		if err != nil {
+			return nil, err
+		}
+		server.Handle("/", files)
+	}
+	if settings.Transcript != nil {
+		s.transcript = transcript.New(settings.Transcript)
+		s.transcript.Client, opts.Reverted = server.Client(), s.transcript.Reverted
+		s.transcript.Head = func() (uint64, <-chan struct{}) {
+			changed := s.Changed()
+			return s.Ledger.CurrentHeader().Number.Uint64(), changed
+		}
+	}
+	if s.methods, err = rpc.New(server, s.Ledger, spacedPool{s.Ledger.Pool(), n.Log()}, n.Log(), opts); err != nil {
+		return nil, err
+	}
+	logAPI.SetChain(s.methods.Chain())
+	return s, nil
+}
+
+// Changed returns a channel that is closed when the chain has a new block.
+func (s *Server) Changed() <-chan struct{} { return *s.next.Load() }
+
+// Run implements node.Runner.
+func (s *Server) Run(ctx context.Context) error {
+	heads := make(chan ledger.HeadEvent, 16)
+	subscription := s.Ledger.SubscribeHeads(heads)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return s.methods.Run(ctx) })
+	if s.transcript != nil {
+		g.Go(func() error { return s.transcript.Run(ctx) })
+	}
+	for {
+		select {
+		case <-heads:
+			close(*s.next.Swap(new(make(chan struct{}))))
+		case <-ctx.Done():
+			subscription.Unsubscribe()
+			s.Ledger.InterruptFork() // or a request could wait for the upstream
+			return g.Wait()
+		}
+	}
+}
+
+// A spacedPool refuses transactions while the disk is almost full, because the log would not accept
+// them.
+type spacedPool struct {
+	*txpool.Pool
+	log *virtual.Log
+}
+
+// Add implements rpc.Pool.
+func (p spacedPool) Add(tx *types.Transaction) error {
+	if err := p.log.Space(); err != nil {
+		return err
+	}
+	return p.Pool.Add(tx)
+}

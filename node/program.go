@@ -1,0 +1,121 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/view"
+	"ledgerd/node/config"
+	"ledgerd/node/specs"
+)
+
+// A Program lists what one binary can do. A network uses one engine at a time, and any of the
+// applications.
+type Program struct {
+	Name     string // of the binary, for messages
+	Engines  []consensus.EngineKind
+	Apps     []view.AppKind
+	Services []Service // opened in this order
+}
+
+// A Service is a part of a node that belongs to no single application.
+type Service struct {
+	// Name is its section in config.toml. It may extend the section of an application or of the node.
+	Name string
+	// Doc, Settings and Port are as in view.AppKind. A service with a port is opened only if the
+	// port has an address.
+	Doc      string
+	Settings func() any
+	Port     *view.PortKind
+	// Open is called after the applications and ports are open. port is nil without Port. Open may
+	// return a nil Runner if the service has nothing to do in this network.
+	Open func(n *Node, port view.Port) (Runner, error)
+}
+
+// A Runner is an open Service. If it is an io.Closer, it is closed before the applications.
+type Runner interface {
+	// Run serves until ctx ends. An error ends the node.
+	Run(ctx context.Context) error
+}
+
+// Catalog returns the engines and applications.
+func (p Program) Catalog() specs.Catalog { return specs.Catalog{Engines: p.Engines, Apps: p.Apps} }
+
+// Validate returns all mistakes in the lists, joined, such as two applications of one name.
+func (p Program) Validate() error {
+	var errs []error
+	taken := make(map[[2]string]bool)
+	claim := func(what, name string) {
+		if taken[[2]string{what, name}] {
+			errs = append(errs, fmt.Errorf("node.Program has the %s %q twice, or the node uses it; choose another one", what, name))
+		}
+		taken[[2]string{what, name}] = true
+	}
+	for _, name := range []string{"node", "rpc", "peer", "metrics", "apps", "log", "snapshot"} {
+		claim("application name", name) // these are sections of config.toml
+	}
+	for _, k := range p.Engines {
+		claim("engine name", k.Name)
+	}
+	for _, k := range p.Apps {
+		claim("application name", k.Name)
+		if k.Path != "" {
+			claim("path", k.Path)
+		}
+		if k.Settings != nil || k.Port != nil {
+			claim("section", k.Name)
+		}
+		errs = append(errs, consensus.Spec{Engine: "any", Apps: map[string][]byte{k.Name: nil}}.Validate())
+	}
+	for _, s := range p.Services {
+		claim("section", s.Name)
+	}
+	return errors.Join(errs...)
+}
+
+// Genesis returns the genesis of a new network with the section c, which it completes, and the other
+// keys of rest, a JSON object or nil. The error joins all problems of the section.
+func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error) {
+	if err := errors.Join(p.Catalog().Complete(&c), c.Validate()); err != nil {
+		return nil, err
+	}
+	return network.New(c, rest)
+}
+
+// Ports returns the ports of the applications and services, by name.
+func (p Program) Ports() map[string]view.PortKind {
+	ports := make(map[string]view.PortKind)
+	for _, s := range p.sections() {
+		if s.Port != nil {
+			ports[s.Name] = *s.Port
+		}
+	}
+	return ports
+}
+
+// Config returns the default settings of a node of this program, which must be valid.
+func (p Program) Config() *config.Config {
+	c := config.Default()
+	for _, s := range p.sections() {
+		if s.Port != nil {
+			c.AddPort(s.Name, s.Doc, *s.Port)
+		}
+		if s.Settings != nil {
+			c.Add(s.Name, s.Doc, s.Settings())
+		}
+	}
+	return c
+}
+
+// sections returns the services, and the applications in the same form.
+func (p Program) sections() []Service {
+	all := slices.Clone(p.Services)
+	for _, k := range p.Apps {
+		all = append(all, Service{Name: k.Name, Doc: k.Doc, Settings: k.Settings, Port: k.Port})
+	}
+	return all
+}

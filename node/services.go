@@ -1,0 +1,93 @@
+package node
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"io"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus/peer"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
+	"ledgerd/node/home"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
+)
+
+// This file opens the JSON-RPC server and the services, and has what services need of a node.
+
+// openServer makes the JSON-RPC server with the namespace log_. Services add other namespaces.
+func (n *Node) openServer(context.Context) (err error) {
+	c := &n.opts.Config.RPC
+	opts := c.Server
+	opts.Ready, opts.MaxConnections, opts.Logger, opts.Registerer = n.ready, c.MaxConnections, n.opts.Logger.With("part", "rpc"), n.registry
+	if c.JWTSecret != "" {
+		if opts.JWTSecret, err = home.ReadJWTSecret(c.JWTSecret); err != nil {
+			return fmt.Errorf("rpc.jwt_secret: %w", err)
+		}
+	}
+	if n.rpc, err = jsonrpc.New(opts); err != nil {
+		return err
+	}
+	if n.opts.OnePort {
+		n.rpc.Handle("/metrics", n.metricsHandler())
+	}
+	var logOpts logapi.Options
+	if n.snapshots != nil {
+		logOpts.Snapshots = madeSnapshots{n.snapshots}
+	}
+	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.host, &progress{name: n.opts.Config.Node.Name}}
+	n.logAPI = logapi.Register(n.rpc, log, logOpts)
+	return nil
+}
+
+func (n *Node) openServices(context.Context) error {
+	n.runners = make(map[string]Runner)
+	for _, s := range n.opts.Program.Services {
+		var port view.Port
+		if s.Port != nil {
+			if n.ports[s.Name] == nil {
+				continue
+			}
+			port = n.ports[s.Name]
+		}
+		r, err := s.Open(n, port)
+		if err != nil {
+			return err
+		}
+		if c, ok := r.(io.Closer); ok {
+			n.onClose(c.Close)
+		}
+		if r != nil {
+			n.runners[s.Name] = r
+		}
+	}
+	return nil
+}
+
+// Options returns the options of Open, with their defaults.
+func (n *Node) Options() Options { return n.opts }
+
+// Log returns the shared log.
+func (n *Node) Log() *virtual.Log { return n.log }
+
+// RPC returns the JSON-RPC server, to which a service may add methods while it opens, and the
+// server's namespace log_.
+func (n *Node) RPC() (*jsonrpc.Server, *logapi.Service) { return n.rpc, n.logAPI }
+
+// Metrics returns the registry of the node's metrics.
+func (n *Node) Metrics() prometheus.Registerer { return n.registry }
+
+// Service returns an open service, or nil.
+func (n *Node) Service(name string) Runner { return n.runners[name] }
+
+// Peer returns the listener for the other nodes, with this node's key; nil in a network without
+// members.
+func (n *Node) Peer() (*peer.Node, ed25519.PublicKey) {
+	if n.peers == nil {
+		return nil, nil
+	}
+	return n.peers.node, n.peers.publicKey()
+}

@@ -1,0 +1,126 @@
+package specs
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/view"
+)
+
+// ErrUnknown is returned for an engine or application that a program lacks.
+var ErrUnknown = errors.New("this program has no")
+
+// A Catalog has the engines and applications of a program.
+type Catalog struct {
+	Engines []consensus.EngineKind
+	Apps    []view.AppKind
+}
+
+// EngineNames returns the names of the engines, sorted.
+func (c Catalog) EngineNames() (names []string) {
+	for _, k := range c.Engines {
+		names = append(names, k.Name)
+	}
+	return slices.Sorted(slices.Values(names))
+}
+
+// AppNames returns the names of the applications, sorted.
+func (c Catalog) AppNames() (names []string) {
+	for _, k := range c.Apps {
+		names = append(names, k.Name)
+	}
+	return slices.Sorted(slices.Values(names))
+}
+
+// Engine returns the engine with a name, or ErrUnknown.
+func (c Catalog) Engine(name string) (consensus.EngineKind, error) {
+	if i := slices.IndexFunc(c.Engines, func(k consensus.EngineKind) bool { return k.Name == name }); i >= 0 {
+		return c.Engines[i], nil
+	}
+	return consensus.EngineKind{}, fmt.Errorf("%w engine %q; it has %s", ErrUnknown, name, strings.Join(c.EngineNames(), ", "))
+}
+
+// App returns the application with a name, or ErrUnknown.
+func (c Catalog) App(name string) (view.AppKind, error) {
+	if i := slices.IndexFunc(c.Apps, func(k view.AppKind) bool { return k.Name == name }); i >= 0 {
+		return c.Apps[i], nil
+	}
+	return view.AppKind{}, fmt.Errorf("%w application %q; it has %s", ErrUnknown, name, strings.Join(c.AppNames(), ", "))
+}
+
+// Plays returns the application with a name if this program follows the rules that a spec has for
+// it. Errors: ErrUnknown, consensus.ErrVersion.
+func (c Catalog) Plays(s consensus.Spec, name string) (view.AppKind, error) {
+	kind, err := c.App(name)
+	if err != nil {
+		return kind, err
+	}
+	return kind, consensus.CheckVersion("the network's rule set for application "+name, s.Rules[name], kind.Rules)
+}
+
+// Supports returns an error unless this program has the engine of a spec, and Plays all of its
+// applications.
+func (c Catalog) Supports(s consensus.Spec) error {
+	_, err := c.Engine(s.Engine)
+	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
+		_, unplayed := c.Plays(s, name)
+		err = errors.Join(err, unplayed)
+	}
+	return err
+}
+
+// Complete fills in what a new network takes from this program: the faults that the engine
+// tolerates, and the missing versions of rules. It returns all problems of the result, joined.
+func (c Catalog) Complete(n *network.Config) error {
+	n.EnsureDefaults()
+	engine, err := c.Engine(n.Engine)
+	if err != nil {
+		return err
+	}
+	n.Faults = engine.Faults
+	for name := range n.Applications {
+		if kind, err := c.App(name); err == nil && n.Rules[name] == 0 {
+			if n.Rules == nil {
+				n.Rules = make(map[string]uint32)
+			}
+			n.Rules[name] = kind.Rules
+		}
+	}
+	return c.Validate(n.Spec())
+}
+
+func (c Catalog) validateApps(s consensus.Spec) error {
+	if len(s.Apps) == 0 {
+		return fmt.Errorf("%w: a network needs an application; this program has %s", consensus.ErrInvalid, strings.Join(c.AppNames(), ", "))
+	}
+	var errs []error
+	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
+		switch kind, err := c.Plays(s, name); {
+		case err != nil:
+			errs = append(errs, fmt.Errorf("%w: %w", consensus.ErrInvalid, err))
+		case kind.ValidateParams != nil:
+			errs = append(errs, kind.ValidateParams(s.Apps[name]))
+		default:
+			errs = append(errs, view.CheckParams(name, s.Apps[name], nil))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// ValidateNext is Validate for the spec that follows last. Essential applications must stay as they
+// are.
+func (c Catalog) ValidateNext(last, next consensus.Spec) error {
+	errs := []error{c.Validate(next)}
+	for _, k := range c.Apps {
+		_, was := last.Apps[k.Name]
+		if _, is := next.Apps[k.Name]; k.Essential && was != is {
+			errs = append(errs, fmt.Errorf("%w: application %s cannot be added or removed, because it begins with the genesis", consensus.ErrInvalid, k.Name))
+		}
+	}
+	return errors.Join(errs...)
+}

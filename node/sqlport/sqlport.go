@@ -1,0 +1,232 @@
+// Package sqlport is a node's port for clients of PostgreSQL. Applications do not import the ledger,
+// so this service joins the tables of the chain with those of the applications.
+package sqlport
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+
+	"github.com/ethereum/go-ethereum/accounts/abi"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ncruces/go-sqlite3"
+
+	"ledgerd/apps/sql"
+	"ledgerd/apps/sql/chain"
+	"ledgerd/apps/sql/postgres"
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/ledger"
+	"ledgerd/node"
+	"ledgerd/node/config"
+	"ledgerd/node/ethrpc"
+	"ledgerd/rpc/listen"
+	"ledgerd/rpc/registry"
+)
+
+// Options are the settings of the section [sql], beside those of the port.
+type Options struct {
+	RolesFile  string `setting:"roles,file" doc:"File with the names that clients log in with, and their passwords; 'ledgerd keys sql' adds one."`
+	TrustLocal bool   `setting:"trust_local" doc:"Without sql.roles, let everybody on this machine connect, without a password."`
+	postgres.Options
+}
+
+// CheckConfig refuses a port without passwords, unless it is local and trusted.
+func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, args ...any)) {
+	address := c.Port(name).Listen
+	if public, err := listen.Reachable(address); err == nil && o.RolesFile == "" && (public || !o.TrustLocal) {
+		bad("listen", "%s needs passwords; make a role with `ledgerd keys sql` and set sql.roles to its file", address)
+	}
+}
+
+// Develop lets local clients of a development network connect without a password.
+func (o *Options) Develop() { o.TrustLocal = true }
+
+// name is the name of the service, and of the application with the network's own tables.
+const name = "sql"
+
+// Service declares the port to a program, which must list ethrpc.Service before it.
+func Service() node.Service {
+	return node.Service{
+		Name: name, Doc: "SQL for clients of PostgreSQL (docs/sql.md): the chain and the applications as tables.",
+		Settings: func() any { return &Options{Options: postgres.DefaultOptions()} },
+		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true},
+		Open:     open,
+	}
+}
+
+type service struct {
+	node   *node.Node
+	ledger chainLedger
+	server *postgres.Server
+	port   view.Port
+}
+
+func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
+	eth := ethrpc.Of(n)
+	if eth == nil {
+		return nil, &config.Error{Key: "sql.listen", Reason: "the SQL port needs a network with a chain; remove the key"}
+	}
+	s := &service{node: n, ledger: chainLedger{eth.Ledger, eth.Contracts}, port: port}
+	settings := n.Options().Config.Settings(name).(*Options)
+	opts := settings.Options
+	opts.Chain = chain.New(chain.Sources{Ledger: s.ledger, Log: n.Log(), Events: eventsOf(eth.Contracts), Applications: s.tableSources})
+	opts.Database, opts.Sync, opts.Changed = s.tables, s.sync, eth.Changed
+	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
+	if settings.RolesFile != "" {
+		opts.Roles, err = os.ReadFile(settings.RolesFile)
+	}
+	if err == nil {
+		s.server, err = postgres.New(opts)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("sql.roles: %w", err)
+	}
+	return s, nil
+}
+
+// Run implements node.Runner.
+func (s *service) Run(ctx context.Context) error {
+	s.server.Serve(ctx, s.port)
+	return nil
+}
+
+// tables returns the database of the application sql, nil if it does not run.
+func (s *service) tables() postgres.Database {
+	if app, player := s.node.App(name); app != nil {
+		return ownTables{app.(*sql.App), player}
+	}
+	return nil
+}
+
+// tableSources returns the applications that show tables, by ascending name.
+func (s *service) tableSources() (all []chain.Application) {
+	for _, p := range s.node.Players() {
+		if p.Tables() != nil {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// sync waits until the ledger has published, and the network's own tables have, everything that any
+// node has acknowledged.
+func (s *service) sync(ctx context.Context) error {
+	tail, err := s.node.Log().Tail(ctx, consensus.Consistent)
+	if err != nil {
+		return err
+	}
+	if _, player := s.node.App(name); player != nil {
+		if err := player.WaitApplied(ctx, tail-1); err != nil {
+			return err
+		}
+	}
+	return s.ledger.Wait(ctx, tail-1)
+}
+
+// ownTables adapts the application sql to postgres.Database.
+type ownTables struct {
+	app    *sql.App
+	player *view.Player
+}
+
+// Connect implements postgres.Database.
+func (t ownTables) Connect(ctx context.Context, setUp func(*sqlite3.Conn) error) (postgres.Connection, error) {
+	return t.app.Connect(ctx, t.player, setUp)
+}
+
+// chainLedger adapts the ledger to chain.Ledger.
+type chainLedger struct {
+	*ledger.Ledger
+	contracts *registry.Registry
+}
+
+// omitted returns the parts of logs that a query does not need.
+func omitted(q chain.LogQuery) (parts ledger.LogParts) {
+	if !q.Content {
+		parts |= ledger.LogContent
+	}
+	if !q.TxHash {
+		parts |= ledger.LogTxHash
+	}
+	if !q.Time {
+		parts |= ledger.LogTime
+	}
+	return parts
+}
+
+// Logs implements chain.Ledger.
+func (l chainLedger) Logs(ctx context.Context, q chain.LogQuery, limit int) ([]*types.Log, uint64, error) {
+	return l.SearchLogs(ctx, ledger.LogQuery{From: q.From, To: q.To, Addresses: q.Addresses, Topics: q.Topics, Limit: limit, Omit: omitted(q)})
+}
+
+// NewestLogs implements chain.Ledger.
+func (l chainLedger) NewestLogs(ctx context.Context, q chain.LogQuery, before chain.Place, limit int) ([]*types.Log, bool, error) {
+	found, next, err := l.Ledger.NewestLogs(ctx, []ledger.LogQuery{{Addresses: q.Addresses, Topics: q.Topics, Omit: omitted(q)}}, ledger.LogPlace{Block: before.Block, Index: uint(before.Index)}, limit)
+	return found, next != nil, err
+}
+
+// AccountTransactions implements chain.Ledger.
+func (l chainLedger) AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) ([]chain.Place, bool, error) {
+	found, more, err := l.Ledger.AccountTransactions(ctx, account, from, to, newestFirst, limit)
+	places := make([]chain.Place, len(found))
+	for i, p := range found {
+		places[i] = chain.Place(p)
+	}
+	return places, more, err
+}
+
+// Wait implements chain.Ledger.
+func (l chainLedger) Wait(ctx context.Context, lsn consensus.LSN) error {
+	if err := l.WaitApplied(ctx, lsn); err != nil {
+		return err
+	}
+	return l.Drain(ctx)
+}
+
+// Position implements chain.Ledger.
+func (l chainLedger) Position(h *types.Header) (consensus.LSN, consensus.Epoch, bool) {
+	p, ok := ledger.PositionOf(h)
+	return p.LSN, p.Epoch, ok
+}
+
+// Contract implements chain.Ledger.
+func (l chainLedger) Contract(codeHash common.Hash, code []byte) string {
+	found, _ := l.contracts.Find(codeHash, func() []byte { return code })
+	return found.Name
+}
+
+// eventsOf returns a function for the events of all contracts in a registry.
+func eventsOf(r *registry.Registry) func() ([]chain.Event, uint64) {
+	var mu sync.Mutex
+	var events []chain.Event
+	var version uint64
+	return func() ([]chain.Event, uint64) {
+		mu.Lock()
+		defer mu.Unlock()
+		now := r.Version()
+		if now == version {
+			return events, version
+		}
+		contracts, err := r.Contracts()
+		if err != nil {
+			return events, version // the next call tries again
+		}
+		events, version = nil, now
+		for _, c := range contracts {
+			parsed, err := abi.JSON(bytes.NewReader(c.ABI))
+			if err != nil {
+				continue // the ABI of a newer compiler
+			}
+			for _, name := range slices.Sorted(maps.Keys(parsed.Events)) {
+				events = append(events, chain.Event{Contract: c.Name, Event: parsed.Events[name]})
+			}
+		}
+		return events, version
+	}
+}
