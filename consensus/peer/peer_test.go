@@ -369,8 +369,10 @@ func TestOversizeFrames(t *testing.T) {
 	for range 4 {
 		many.Frames = append(many.Frames, raw.frame(1, 2, []byte(largest)))
 	}
-	raw.send(t, many)
+	var sending sync.WaitGroup
+	sending.Go(func() { _ = raw.stream.send(many) }) // the receiver may close the stream before the end
 	require.ErrorIs(t, raw.end(t), consensus.ErrTooLarge)
+	sending.Wait()
 	reach(t, sender, 2, in, "others are unhurt")
 }
 
