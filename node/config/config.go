@@ -172,8 +172,8 @@ func Default() *Config {
 	c := &Config{
 		Node:     Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, StopTimeout: 30 * time.Second, Join: "full"},
 		RPC:      RPC{Port: newPort("127.0.0.1:8545", 2000, 1000), Server: jsonrpc.DefaultOptions()},
-		Metrics:  newPort("127.0.0.1:9545", 64, 0),
-		Apps:     Apps{Port: newPort("", 0, 0)},
+		Metrics:  newPort("127.0.0.1:9545", 64, 16),
+		Apps:     Apps{Port: newPort("", 0, 512)},
 		Log:      Log{Format: "text", Level: "info", Hold: 1_000_000, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Snapshot: Snapshot{Keep: 2},
 		added:    make(map[string]any),
