@@ -93,7 +93,7 @@ func TestRevertSurvivesACrash(t *testing.T) {
 	var all []node.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.True(t, all[1].Equal)
-	require.Equal(t, last.Hash(), all[1].Replayed)
+	require.Equal(t, last.Hash().Hex(), all[1].Replayed)
 }
 
 // TestMining: transactions wait for a block if a client wants to make the blocks itself.

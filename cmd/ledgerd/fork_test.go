@@ -154,7 +154,7 @@ func TestFork(t *testing.T) {
 	var all []node.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.True(t, all[1].Equal)
-	require.Equal(t, last.Hash(), all[1].Replayed)
+	require.Equal(t, last.Hash().Hex(), all[1].Replayed)
 
 	require.NoError(t, os.RemoveAll(filepath.Join(dir, "data", "apps", "ledger-1", "state")))
 	p = spawn(t, nil, args...)

@@ -129,7 +129,7 @@ func TestRecoverCommands(t *testing.T) {
 	stdout, stderr, code = apply("node0", "--sig", sig, "--yes")
 	require.Zero(t, code, stderr)
 	require.Contains(t, stdout, "cut off")
-	require.Contains(t, stdout, "returns to lsn")
+	require.Contains(t, stdout, "return to lsn")
 	cut, err := filepath.Glob(filepath.Join(at("node0"), "data", "*cut-epoch-2-recovery-1*"))
 	require.NoError(t, err)
 	require.Len(t, cut, 1, "the log's suffix")

@@ -83,7 +83,7 @@ func (b *syncBuffer) String() string {
 	return b.b.String()
 }
 
-var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=(ws://127\.0\.0\.1:[0-9]+)( kv=(http://\S+))?( sql=postgres://\S+)?$`)
+var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=(ws://127\.0\.0\.1:[0-9]+)( kv=(http://\S+))?( sql=postgres://\S+)?( apps=\S+)?$`)
 
 func processOf(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, os.Args[0], args...)

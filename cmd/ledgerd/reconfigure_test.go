@@ -20,6 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
@@ -71,7 +72,7 @@ func (n *fakeNode) Segments() []map[string]any {
 		return map[string]any{
 			"network": hexutil.Bytes(bytes.Repeat([]byte{0xee}, 32)), "epoch": hexutil.Uint64(epoch), "base": hexutil.Uint64(base), "engine": "raft", "faults": "crash",
 			"params": map[string]string{}, "members": members, "admins": []hexutil.Bytes{hexutil.Bytes(publicKey(101)), hexutil.Bytes(publicKey(102))},
-			"threshold": 1, "ledger": "0x",
+			"threshold": 1, "apps": map[string]string{ledger.App: "0x"}, "rules": map[string]any{ledger.App: ledger.Kind().Rules},
 		}
 	}
 	return []map[string]any{
@@ -84,7 +85,7 @@ func (n *fakeNode) Tail(*string) hexutil.Uint64 { return 90 }
 
 func (n *fakeNode) Members() []map[string]any {
 	return []map[string]any{
-		{"id": "0x1", "name": bank(1), "nodeKey": hexutil.Bytes(publicKey(1)), "peerAddress": "a:1", "epoch": "0x2", "inSegment": true, "reachable": true, "mayStop": false},
+		{"id": "0x1", "name": bank(1), "nodeKey": hexutil.Bytes(publicKey(1)), "peerAddress": "a:1", "epoch": "0x2", "version": "v1.2.3", "inSegment": true, "reachable": true, "mayStop": false},
 		{"id": "0x3", "name": bank(3), "nodeKey": hexutil.Bytes(publicKey(3)), "peerAddress": "c:1", "epoch": nil, "inSegment": true, "reachable": false, "mayStop": false},
 		{"id": "0x2", "name": bank(2), "nodeKey": hexutil.Bytes(publicKey(2)), "peerAddress": "b:1", "epoch": "0x1", "inSegment": false, "reachable": true, "mayStop": n.mode != "needed"},
 	}

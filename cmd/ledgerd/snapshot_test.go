@@ -38,7 +38,7 @@ func TestSnapshotCommands(t *testing.T) {
 	require.Zero(t, code, stderr)
 	var made node.Made
 	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
-	require.Equal(t, want.Hash(), made.Head)
+	require.Equal(t, want.Hash().Hex(), made.Hash)
 	info, err := os.Stat(file)
 	require.NoError(t, err)
 	require.Equal(t, made.Size, info.Size())

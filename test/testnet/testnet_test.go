@@ -265,7 +265,7 @@ func (s *said) String() string {
 	return s.b.String()
 }
 
-var readyLine = regexp.MustCompile(`^ready node=([0-9]+) http=(http://\S+) ws=ws://\S+ kv=http://\S+ pid=([0-9]+)$`)
+var readyLine = regexp.MustCompile(`^ready node=([0-9]+) http=(http://\S+) ws=ws://\S+ kv=http://\S+ apps=http://\S+ pid=([0-9]+)$`)
 
 // up runs `ledgerd testnet up` and returns when all its nodes are ready.
 func up(t *testing.T, nodes int, args ...string) *supervisor {

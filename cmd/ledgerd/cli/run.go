@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"ledgerd/node"
@@ -20,8 +22,8 @@ func (c Console) Serve(ctx context.Context, opts node.Options, opened func()) er
 	}
 	return node.Serve(ctx, opts, opened, func(n *node.Node) {
 		line := fmt.Sprintf("ready http=%s ws=ws%s", n.URL("rpc"), strings.TrimPrefix(n.URL("rpc"), "http"))
-		for _, name := range opts.Config.Ports() {
-			if url := n.URL(name); url != "" && name != "rpc" && name != "metrics" {
+		for _, name := range append(slices.Sorted(maps.Keys(c.Program.Ports())), "apps") {
+			if url := n.URL(name); url != "" {
 				line += " " + name + "=" + url
 			}
 		}
