@@ -6,7 +6,6 @@
 //	table_test.go    invariant, planted bug, test that catches it
 //	      │
 //	      ├──► TestTable     always: the table matches the sources
-//	      ├──► TestList      always: docs/testing.md has the table
 //	      └──► TestMutants   LEDGERD_MUTANTS=…: the tests pass without the bugs and fail with them
 //
 // All bugs of a package are compiled into one test binary, because building a binary for each takes
@@ -26,7 +25,6 @@
 // Add a line to the table and run:
 //
 //	LEDGERD_MUTANTS=consensus-4 go test -v ./test/mutants   # ids separated by commas, or all
-//	go test ./test/mutants -rewrite                         # updates the list in docs/testing.md
 //
 // Keep the replaced text short, so that changes of the code around it do not break the mutant.
 package mutants

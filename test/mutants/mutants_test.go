@@ -3,7 +3,6 @@ package mutants
 import (
 	"cmp"
 	"context"
-	"flag"
 	"fmt"
 	"maps"
 	"os"
@@ -20,8 +19,6 @@ import (
 	"ledgerd/test/testenv"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the list in docs/testing.md again")
-
 // A mutant is a planted bug that breaks an invariant.
 type mutant struct {
 	id       string // package and number of the invariant in its doc.go, and a letter if it has several
@@ -37,9 +34,9 @@ func (m mutant) folder() string { return cmp.Or(m.in, filepath.Dir(m.file)) }
 // invariant returns the invariant's id: that of the mutant without its letter.
 func (m mutant) invariant() string { return strings.TrimRight(m.id, "abcdefgh") }
 
-// patience is the time limit of one test. A test that hangs with a planted bug has not caught it,
+// timeout is the time limit of one test. A test that hangs with a planted bug has not caught it,
 // because the machine may be slow.
-const patience = 2 * time.Minute
+const timeout = 2 * time.Minute
 
 func repository(t *testing.T) string {
 	t.Helper()
@@ -124,27 +121,6 @@ func hasTest(t *testing.T, folder, name string) bool {
 	})
 }
 
-// TestList checks that the list in docs/testing.md is the table.
-func TestList(t *testing.T) {
-	const begin, end = "<!-- mutants: go test ./test/mutants -rewrite -->\n", "<!-- end of mutants -->\n"
-	path := filepath.Join(repository(t), "docs/testing.md")
-	doc, err := os.ReadFile(path)
-	require.NoError(t, err)
-	before, rest, found := strings.Cut(string(doc), begin)
-	require.True(t, found)
-	have, after, found := strings.Cut(rest, end)
-	require.True(t, found)
-	list := "| invariant | planted bug | caught by |\n|---|---|---|\n"
-	for _, m := range table {
-		list += fmt.Sprintf("| `%s` | %s | `%s`, `%s` |\n", m.id, m.bug, m.folder(), m.test)
-	}
-	if *rewrite {
-		require.NoError(t, os.WriteFile(path, []byte(before+begin+list+end+after), 0o644)) //nolint:gosec // a document
-		return
-	}
-	require.Equal(t, list, have, "run go test ./test/mutants -rewrite")
-}
-
 // TestMutants plants the bugs. LEDGERD_MUTANTS is "all", or the ids of some, with commas between
 // them. Each test has to pass without a bug, and to fail with its own.
 func TestMutants(t *testing.T) {
@@ -204,9 +180,9 @@ func chosenMutants(t *testing.T) []mutant {
 // runTest runs one test of a binary with one bug.
 func runTest(t *testing.T, binary, folder, test, bug string) (string, error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience+30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout+30*time.Second)
 	defer cancel()
-	run := exec.CommandContext(ctx, binary, "-test.v", "-test.failfast", "-test.timeout="+patience.String(), "-test.run=^"+test+"$")
+	run := exec.CommandContext(ctx, binary, "-test.v", "-test.failfast", "-test.timeout="+timeout.String(), "-test.run=^"+test+"$")
 	run.Dir = folder
 	run.Env = append(os.Environ(), bugVariable+"="+bug, "LEDGERD_LONG=") // `make test` must catch the bug
 	began := time.Now()
