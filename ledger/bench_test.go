@@ -71,25 +71,25 @@ func catchUp(b *testing.B, opts ledger.Options, transactions int, data func(i in
 	}
 	opts.CacheBytes = 128 << 20
 	l := open(b, b.TempDir(), opts)
-	b.ResetTimer()
-	before := cpu(b)
-	player, stop := viewtest.Play(b, log, ledger.App, l, true)
-	require.NoError(b, player.WaitApplied(b.Context(), consensus.LSN(b.N)))
-	require.NoError(b, l.Drain(b.Context()))
-	used := cpu(b) - before
-	b.StopTimer()
-	stop()
-	require.EqualValues(b, b.N, l.CurrentHeader().Number.Uint64())
+	used := timePlay(b, l, log)
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "blocks/s")
 	b.ReportMetric(used.Seconds()*1000/float64(b.N), "cpu-ms/block")
 	require.NoError(b, l.Close())
 }
 
-// cpu returns the processor time of this process on all cores.
-func cpu(b *testing.B) time.Duration {
-	var u syscall.Rusage
-	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
-	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+// timePlay times how a ledger plays a log of b.N blocks, and returns the processor time of all cores.
+func timePlay(b *testing.B, l *ledger.Ledger, log *viewtest.Log) time.Duration {
+	var before, after syscall.Rusage
+	b.ResetTimer()
+	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &before))
+	player, stop := viewtest.Play(b, log, ledger.App, l, true)
+	require.NoError(b, player.WaitApplied(b.Context(), consensus.LSN(b.N)))
+	require.NoError(b, l.Drain(b.Context()))
+	require.NoError(b, syscall.Getrusage(syscall.RUSAGE_SELF, &after))
+	b.StopTimer()
+	stop()
+	require.EqualValues(b, b.N, l.CurrentHeader().Number.Uint64())
+	return time.Duration(after.Utime.Nano() + after.Stime.Nano() - before.Utime.Nano() - before.Stime.Nano())
 }
 
 // BenchmarkGrowth measures blocks of 200 transfers to random accounts, in a state of 10,000 and of
@@ -125,15 +125,7 @@ func BenchmarkGrowth(b *testing.B) {
 				}
 				log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(n + 1)}, Payload: batch.Encode(raws)})
 			}
-			b.ResetTimer()
-			before := cpu(b)
-			player, stop := viewtest.Play(b, log, ledger.App, l, true)
-			require.NoError(b, player.WaitApplied(b.Context(), consensus.LSN(b.N)))
-			require.NoError(b, l.Drain(b.Context()))
-			used := cpu(b) - before
-			b.StopTimer()
-			stop()
-			require.EqualValues(b, b.N, l.CurrentHeader().Number.Uint64())
+			used := timePlay(b, l, log)
 			b.ReportMetric(float64(b.N*transfers)/b.Elapsed().Seconds(), "tx/s")
 			b.ReportMetric(used.Seconds()*1e6/float64(b.N*transfers), "cpu-µs/tx")
 		})

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/test/testenv"
 )
 
 // TestHeartbeat turns the heartbeat of an idle chain on and off by new segments. Two ledgers
@@ -34,7 +35,7 @@ func TestHeartbeat(t *testing.T) {
 	require.Equal(t, uint64(1), number(), "the heartbeat is off")
 
 	s.seal(`{"heartbeat": "0x1"}`)
-	s.eventually("three heartbeats", func() bool { flood(); return number() >= 4 })
+	testenv.Eventually(s.t, "three heartbeats", func() bool { flood(); return number() >= 4 })
 	require.Equal(t, uint64(1), l.NextParameters().Heartbeat)
 	stop()
 	require.NoError(t, l.Close())
@@ -42,7 +43,7 @@ func TestHeartbeat(t *testing.T) {
 	stop = s.start(l) // the heartbeat is not in the headers, but is known again
 	require.Equal(t, uint64(1), l.NextParameters().Heartbeat)
 	before := number()
-	s.eventually("a heartbeat after a restart", func() bool { return number() > before })
+	testenv.Eventually(s.t, "a heartbeat after a restart", func() bool { return number() > before })
 
 	s.seal(`{"heartbeat": "0x0"}`)
 	flood()

@@ -44,11 +44,7 @@ var (
 const accounts = 8
 
 func key(i int) *ecdsa.PrivateKey {
-	k, err := crypto.ToECDSA(crypto.Keccak256(fmt.Appendf(nil, "account %d", i)))
-	if err != nil {
-		panic(err)
-	}
-	return k
+	return crypto.ToECDSAUnsafe(crypto.Keccak256(fmt.Appendf(nil, "account %d", i)))
 }
 
 func address(i int) common.Address { return crypto.PubkeyToAddress(key(i).PublicKey) }

@@ -173,7 +173,7 @@ func (s *switching) start(l *ledger.Ledger) (stop func()) {
 	var once sync.Once
 	stop = func() { once.Do(func() { cancel(); require.NoError(s.t, <-ended) }) }
 	s.t.Cleanup(stop)
-	s.eventually("run", func() bool { return l.Sync(ctx) == nil })
+	testenv.Eventually(s.t, "run", func() bool { return l.Sync(ctx) == nil })
 	return stop
 }
 
@@ -181,13 +181,6 @@ func (s *switching) start(l *ledger.Ledger) (stop func()) {
 func (s *switching) catchUp(l *ledger.Ledger) {
 	s.t.Helper()
 	s.start(l)()
-}
-
-func (s *switching) eventually(what string, f func() bool) {
-	s.t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !f(); time.Sleep(time.Millisecond) {
-		require.True(s.t, time.Now().Before(deadline), what)
-	}
 }
 
 // parameters returns the parameters in a header.
@@ -288,7 +281,7 @@ func testCrashAfter(t *testing.T, s *switching, entries []consensus.Entry, want 
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- l.Run(ctx, part) }()
-	s.eventually("play and sync", func() bool { return l.Durable()+1 == part.end })
+	testenv.Eventually(s.t, "play and sync", func() bool { return l.Durable()+1 == part.end })
 	played := headers(l)
 	cancel()
 	require.NoError(t, <-ended)
@@ -331,7 +324,7 @@ func TestPoolFollowsSegments(t *testing.T) {
 		return tx.Hash(), l.Pool().Add(tx)
 	}
 	included := func(hash common.Hash) *types.Header {
-		s.eventually("include", func() bool { return l.TransactionStatus(hash).State == ledger.TransactionIncluded })
+		testenv.Eventually(s.t, "include", func() bool { return l.TransactionStatus(hash).State == ledger.TransactionIncluded })
 		_, block, _, _, _ := l.Transaction(hash)
 		return l.HeaderByHash(block)
 	}
@@ -379,7 +372,7 @@ func TestPoolFollowsSegments(t *testing.T) {
 	hash, err = send(5, 21_000, 101)
 	require.NoError(t, err)
 	require.Equal(t, "16777216 101 0000", parameters(included(hash)))
-	s.eventually("drop", func() bool { return l.TransactionStatus(tx.Hash()).State == ledger.TransactionDropped })
+	testenv.Eventually(s.t, "drop", func() bool { return l.TransactionStatus(tx.Hash()).State == ledger.TransactionDropped })
 	require.Contains(t, l.TransactionStatus(tx.Hash()).Reason, core.ErrFeeCapTooLow.Error())
 	stop()
 	require.NoError(t, l.Close())

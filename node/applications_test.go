@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 // countingOptions are those of a node with the counters, which trims its log early.
@@ -52,7 +53,7 @@ func TestSecondApplication(t *testing.T) {
 		_, err := node.log.Append(t.Context(), transferRecord(t, n))
 		require.NoError(t, err)
 	}
-	eventually(t, "the log is trimmed", func() bool { return node.log.Trimmed() > 50 })
+	testenv.Eventually(t, "the log is trimmed", func() bool { return node.log.Trimmed() > 50 })
 	require.LessOrEqual(t, node.log.Trimmed(), node.durable(node.log.Status().Tail))
 	require.NoError(t, stop())
 
@@ -107,7 +108,7 @@ func TestRetainedPayloads(t *testing.T) {
 		}
 		return n
 	}
-	eventually(t, "payloads are dropped", func() bool { return dropped() > 100 })
+	testenv.Eventually(t, "payloads are dropped", func() bool { return dropped() > 100 })
 	require.LessOrEqual(t, dropped(), 190)
 	require.Zero(t, node.log.Trimmed())
 	require.NoError(t, stop())
@@ -157,7 +158,7 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 				last, err = node.log.Append(t.Context(), r)
 				require.NoError(t, err)
 			}
-			eventually(t, "all is applied", func() bool { return node.applied() >= last })
+			testenv.Eventually(t, "all is applied", func() bool { return node.applied() >= last })
 			require.NoError(t, stop())
 		}
 		play(1)
@@ -225,7 +226,7 @@ func TestStoppedApplication(t *testing.T) {
 	node, err := Open(t.Context(), countingOptions(t))
 	require.NoError(t, err)
 	stop := run(t, node)
-	eventually(t, "ready", func() bool { return node.ready(t.Context()) == nil })
+	testenv.Eventually(t, "ready", func() bool { return node.ready(t.Context()) == nil })
 	require.EqualValues(t, 1, add(t, node, "orders"))
 	_, err = node.log.Append(t.Context(), consensus.Record{App: "kv", ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: []byte("x")})
 	require.ErrorIs(t, err, consensus.ErrInvalid)
@@ -243,7 +244,7 @@ func TestStoppedApplication(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, resp.StatusCode)
 	_, err = node.log.Append(t.Context(), transferRecord(t, 1))
 	require.NoError(t, err)
-	eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
+	testenv.Eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
 	require.NoError(t, stop())
 }
 
@@ -259,7 +260,7 @@ func TestApplicationCannotBeOpened(t *testing.T) {
 	stop := run(t, node)
 	_, err = node.log.Append(t.Context(), transferRecord(t, 1))
 	require.NoError(t, err)
-	eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
+	testenv.Eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
 	require.ErrorContains(t, node.ready(t.Context()), "application counter cannot be opened")
 	_, err = node.snapshots.Make(t.Context())
 	require.ErrorContains(t, err, "application counter cannot be opened")
@@ -280,7 +281,7 @@ func TestFingerprintOfAll(t *testing.T) {
 		tail, err := node.log.Tail(t.Context(), consensus.Consistent)
 		require.NoError(t, err)
 		at := tail - 1
-		eventually(t, "the ledger has applied the adds, too", func() bool { return node.applied() >= at })
+		testenv.Eventually(t, "the ledger has applied the adds, too", func() bool { return node.applied() >= at })
 		digest, err := node.fingerprint(at)
 		require.NoError(t, err)
 		digests = append(digests, digest)

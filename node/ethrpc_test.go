@@ -17,9 +17,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/stretchr/testify/require"
-
 	"github.com/ethereum/go-ethereum/rpc"
+	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/counter"
 	"ledgerd/consensus"
@@ -28,6 +27,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/ethrpc"
+	"ledgerd/test/testenv"
 )
 
 // ethOptions are those of a node with the service.
@@ -76,7 +76,7 @@ func TestLogPage(t *testing.T) {
 	require.NoError(t, err)
 	tail, err := n.Log().Tail(t.Context(), consensus.Consistent)
 	require.NoError(t, err)
-	node.Eventually(t, "everything is applied", func() bool { return ethrpc.Of(n).Ledger.Applied() == tail-1 })
+	testenv.Eventually(t, "everything is applied", func() bool { return ethrpc.Of(n).Ledger.Applied() == tail-1 })
 
 	var entries []struct {
 		LSN, Size, Commands string

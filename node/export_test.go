@@ -7,5 +7,4 @@ var (
 	Extend          = extend
 	AddToCounter    = add
 	TransferRecord  = transferRecord
-	Eventually      = eventually
 )

@@ -26,6 +26,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
+	"ledgerd/test/testenv"
 )
 
 var testProgram = Program{
@@ -73,12 +74,7 @@ func run(t *testing.T, n *Node) (stop func() error) {
 	}
 	return func() error {
 		cancel()
-		select {
-		case err := <-ended:
-			return err
-		case <-time.After(time.Minute):
-			return errors.New("not stopped after a minute")
-		}
+		return testenv.Receive(t, ended)
 	}
 }
 
@@ -139,12 +135,7 @@ func TestPartFails(t *testing.T) {
 	go func() { ended <- n.Run(t.Context(), func() { close(started) }) }()
 	<-started
 	require.NoError(t, n.log.Close())
-	select {
-	case err := <-ended:
-		require.ErrorIs(t, err, consensus.ErrClosed)
-	case <-time.After(time.Minute):
-		t.Fatal("still serving")
-	}
+	require.ErrorIs(t, testenv.Receive(t, ended), consensus.ErrClosed)
 	_, err = net.DialTimeout("tcp", n.ports["rpc"].Addr().String(), time.Second)
 	require.Error(t, err, "still listening")
 }

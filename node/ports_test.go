@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
+	"ledgerd/test/testenv"
 )
 
 // greeter is an application whose interface fails once, and then greets each client.
@@ -49,7 +50,7 @@ func TestFailedInterface(t *testing.T) {
 		defer close(served)
 		n.serveClients(ctx, "greeter", port.Port)
 	}()
-	eventually(t, "a client is greeted", func() bool {
+	testenv.Eventually(t, "a client is greeted", func() bool {
 		conn, err := net.Dial("tcp", port.Addr().String())
 		if err != nil {
 			return false

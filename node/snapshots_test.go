@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -24,6 +23,7 @@ import (
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
+	"ledgerd/test/testenv"
 )
 
 func TestTrimPoint(t *testing.T) {
@@ -96,7 +96,7 @@ func extend(t *testing.T, opts Options, n uint64, then func(*Node)) (head common
 		require.NoError(t, err)
 		require.EqualValues(t, next, lsn)
 	}
-	eventually(t, "the ledger applies", func() bool { return uint64(ledgerOf(node).Applied()) >= n })
+	testenv.Eventually(t, "the ledger applies", func() bool { return uint64(ledgerOf(node).Applied()) >= n })
 	require.NoError(t, ledgerOf(node).Drain(t.Context()))
 	head = ledgerOf(node).CurrentHeader().Hash()
 	if then != nil {
@@ -130,21 +130,6 @@ func openStore(t *testing.T, o Options) (*consensus.Store, *consensus.Replica) {
 	r, err := s.Replica(1)
 	require.NoError(t, err)
 	return s, r
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	ticker := time.NewTicker(5 * time.Millisecond)
-	defer ticker.Stop()
-	for !ok() {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
 }
 
 func noProgress(string, uint64, uint64) {}
@@ -285,10 +270,10 @@ func TestSnapshotsByThemselves(t *testing.T) {
 	opts := snapshotOptions(t, nil)
 	opts.Config.Snapshot.Every, opts.Config.Log.Retain = 20, 25
 	extend(t, opts, 30, func(n *Node) {
-		eventually(t, "a snapshot is made", func() bool { return n.snapshots.Newest() >= 20 })
+		testenv.Eventually(t, "a snapshot is made", func() bool { return n.snapshots.Newest() >= 20 })
 	})
 	extend(t, opts, 90, func(n *Node) {
-		eventually(t, "another one, and the log is trimmed", func() bool { return n.snapshots.Newest() > 30 && n.log.Trimmed() > 0 })
+		testenv.Eventually(t, "another one, and the log is trimmed", func() bool { return n.snapshots.Newest() > 30 && n.log.Trimmed() > 0 })
 		list := n.snapshots.List()
 		oldest := n.snapshots.Oldest()
 		require.Len(t, list, 2)

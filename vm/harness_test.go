@@ -36,10 +36,7 @@ type account struct {
 }
 
 func newAccount(name string) account {
-	key, err := crypto.ToECDSA(crypto.Keccak256([]byte(name)))
-	if err != nil {
-		panic(err)
-	}
+	key := crypto.ToECDSAUnsafe(crypto.Keccak256([]byte(name)))
 	return account{key, crypto.PubkeyToAddress(key.PublicKey)}
 }
 

@@ -27,31 +27,31 @@ import (
 )
 
 // ask returns the result of a call, as JSON.
-func (p *process) ask(method string, args ...any) string {
+func (p *daemon) ask(method string, args ...any) string {
 	p.t.Helper()
 	var result json.RawMessage
-	require.NoError(p.t, p.client().Client().CallContext(p.t.Context(), &result, method, args...), method)
+	require.NoError(p.t, p.Client.Client().CallContext(p.t.Context(), &result, method, args...), method)
 	return string(result)
 }
 
 // refusal returns the message of a call's error.
-func (p *process) refusal(method string, args ...any) string {
+func (p *daemon) refusal(method string, args ...any) string {
 	p.t.Helper()
-	err := p.client().Client().CallContext(p.t.Context(), nil, method, args...)
+	err := p.Client.Client().CallContext(p.t.Context(), nil, method, args...)
 	var coded gethrpc.Error
 	require.ErrorAs(p.t, err, &coded, method)
 	return coded.Error()
 }
 
 // send sends a transaction without a signature, and waits for its receipt.
-func (p *process) send(tx map[string]any) *types.Receipt {
+func (p *daemon) send(tx map[string]any) *types.Receipt {
 	p.t.Helper()
 	var hash common.Hash
 	require.NoError(p.t, json.Unmarshal([]byte(p.ask("eth_sendTransaction", tx)), &hash))
 	var receipt *types.Receipt
 	require.Eventually(p.t, func() bool {
-		return p.client().Client().Call(&receipt, "eth_getTransactionReceipt", hash) == nil && receipt != nil
-	}, patience, time.Millisecond)
+		return p.Client.Client().Call(&receipt, "eth_getTransactionReceipt", hash) == nil && receipt != nil
+	}, testenv.Timeout, time.Millisecond)
 	return receipt
 }
 
@@ -88,8 +88,7 @@ func TestRevertSurvivesACrash(t *testing.T) {
 	require.Equal(t, `"0x0"`, p.ask("eth_getBalance", someone, "0x1"))
 	require.Equal(t, 0, p.signal(os.Interrupt))
 
-	stdout, stderr, code := once(t, "verify", "--home", dir, "--json")
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "verify", "--home", dir, "--json")
 	var all []node.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.True(t, all[1].Equal)
@@ -129,7 +128,7 @@ func TestMining(t *testing.T) {
 func TestManyBlocks(t *testing.T) {
 	blocks := testenv.Size[uint64](500, 2000, 10_000)
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
-	c, err := ethclient.DialContext(t.Context(), "ws"+p.http[len("http"):])
+	c, err := ethclient.DialContext(t.Context(), "ws"+p.URL[len("http"):])
 	require.NoError(t, err)
 	defer c.Close()
 	heads := make(chan *types.Header, blocks)
@@ -147,7 +146,7 @@ func TestManyBlocks(t *testing.T) {
 			}
 		case err := <-subscription.Err():
 			t.Fatal(err)
-		case <-time.After(patience):
+		case <-time.After(testenv.Timeout):
 			t.Fatal("no further head")
 		}
 	}
@@ -188,11 +187,11 @@ func TestFeedAfterRevert(t *testing.T) {
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	p.ask("evm_snapshot")
 	filter := p.ask("eth_newBlockFilter")
-	ws, _, err := websocket.DefaultDialer.DialContext(t.Context(), "ws"+p.http[len("http"):]+"/feed", nil)
+	ws, _, err := websocket.DefaultDialer.DialContext(t.Context(), "ws"+p.URL[len("http"):]+"/feed", nil)
 	require.NoError(t, err)
 	defer ws.Close()
 	require.NoError(t, ws.WriteJSON(map[string]any{"type": "subscribe", "filters": []any{map[string]any{"kind": "block"}}, "credit": 100}))
-	deadline := time.Now().Add(patience) // one for all reads, because heartbeats never stop
+	deadline := time.Now().Add(testenv.Timeout) // one for all reads, because heartbeats never stop
 	read := func() (m protocol.Message) {
 		require.NoError(t, ws.SetReadDeadline(deadline))
 		require.NoError(t, ws.ReadJSON(&m))
@@ -219,11 +218,11 @@ func TestFeedAfterRevert(t *testing.T) {
 			break
 		}
 	}
-	resp, err := http.Get(p.http + "/feed/sse?kind=block&cursor=" + cursor)
+	resp, err := http.Get(p.URL + "/feed/sse?kind=block&cursor=" + cursor)
 	require.NoError(t, errors.Join(err, resp.Body.Close()))
 	require.Equal(t, http.StatusConflict, resp.StatusCode)
 
-	ws, _, err = websocket.DefaultDialer.DialContext(t.Context(), "ws"+p.http[len("http"):]+"/feed", nil)
+	ws, _, err = websocket.DefaultDialer.DialContext(t.Context(), "ws"+p.URL[len("http"):]+"/feed", nil)
 	require.NoError(t, err)
 	defer ws.Close()
 	require.NoError(t, ws.WriteJSON(map[string]any{"type": "subscribe", "filters": []any{map[string]any{"kind": "block"}}, "credit": 100}))

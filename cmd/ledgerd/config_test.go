@@ -91,7 +91,7 @@ func TestBadConfigs(t *testing.T) {
 		{"sender's bytes above pool", "[pool]\nmax_bytes = \"16MiB\"", []string{"pool.max_bytes_per_sender: 33554432 bytes are more than pool.max_bytes"}},
 		{"no time at all", "[rpc]\ncall_timeout = \"0s\"", []string{"rpc.call_timeout: must be between"}},
 		{"traces beyond an answer", "[rpc]\ntrace_memory = \"80MiB\"", []string{"rpc.trace_memory: 80MiB of traces do not fit into rpc.max_response, 80MiB"}},
-		{"heartbeat beyond patience", "[feed]\nheartbeat = \"1m\"", []string{"feed.heartbeat: must be between 100ms and 30s, is 1m0s"}},
+		{"heartbeat beyond testenv.Timeout", "[feed]\nheartbeat = \"1m\"", []string{"feed.heartbeat: must be between 100ms and 30s, is 1m0s"}},
 		{"feed for nobody", "[feed]\nmax_clients = 0", []string{"feed.max_clients: must be between 1 and 100000, is 0"}},
 		{"gas beyond reason", "[rpc]\ncall_gas = 9223372036854775807", []string{"rpc.call_gas"}},
 		{"several at once", "[rpc]\nlisten = \"0.0.0.0:1\"\nfoo = 1\n[log]\nlevel = \"loud\"\n[pool]\nqueue_ttl = 3", []string{

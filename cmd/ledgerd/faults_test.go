@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"crypto/rand"
-	"encoding/json"
 	"math/big"
 	"net/http"
 	"os"
@@ -17,22 +16,21 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/node/devkeys"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
 // startNode makes a home and runs its node, with more settings in the environment.
-func startNode(t *testing.T, env ...string) *process {
+func startNode(t *testing.T, env ...string) *daemon {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "node")
-	_, stderr, code := once(t, "init", "--home", dir)
-	require.Zero(t, code, stderr)
+	must(t, "init", "--home", dir)
 	env = append(env, "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_LOG_FORMAT=json")
 	return spawn(t, env, "start", "--home", dir)
 }
@@ -45,9 +43,9 @@ func TestDiskAlmostFull(t *testing.T) {
 	require.Eventually(t, func() bool {
 		status, body := get(t, readyz)
 		return status == http.StatusServiceUnavailable && strings.Contains(body, "disk almost full")
-	}, patience, 10*time.Millisecond)
+	}, testenv.Timeout, 10*time.Millisecond)
 
-	client := p.client().Client()
+	client := p.Client.Client()
 	err := client.CallContext(t.Context(), new(common.Hash), "eth_sendRawTransaction",
 		signTransfer(t, devkeys.Accounts()[0].Key, big.NewInt(1337), 0, common.Address{1}))
 	var refused gethrpc.Error
@@ -86,24 +84,19 @@ func TestDiskFull(t *testing.T) {
 		raw, err := tx.MarshalBinary()
 		require.NoError(t, err)
 		var receipt *types.Receipt
-		if err := p.client().Client().CallContext(t.Context(), &receipt, "eth_sendRawTransactionSync", hexutil.Bytes(raw)); err != nil {
+		if err := p.Client.Client().CallContext(t.Context(), &receipt, "eth_sendRawTransactionSync", hexutil.Bytes(raw)); err != nil {
 			break
 		}
 		acknowledged = append(acknowledged, tx.Hash())
 	}
 	require.Greater(t, len(acknowledged), 10)
-	select {
-	case <-p.ended:
-	case <-time.After(patience):
-		t.Fatalf("the node still runs:\n%s", p.stderr)
-	}
-	require.Equal(t, int(cli.ExitStorage), p.cmd.ProcessState.ExitCode())
-	require.Contains(t, p.stderr.String(), "no space left on device")
+	require.Equal(t, int(cli.ExitStorage), p.Wait(t, testenv.Timeout))
+	require.Contains(t, p.Stderr(), "no space left on device")
 
 	require.NoError(t, exec.Command("mount", "-o", "remount,size=1g", disk).Run())
 	p = spawn(t, env, "start", "--home", home)
 	for _, hash := range acknowledged {
-		receipt, err := p.client().TransactionReceipt(t.Context(), hash)
+		receipt, err := p.Client.TransactionReceipt(t.Context(), hash)
 		require.NoError(t, err)
 		require.Equal(t, types.ReceiptStatusSuccessful, receipt.Status)
 	}
@@ -116,18 +109,12 @@ func TestDiskFull(t *testing.T) {
 func TestDiskHangsUnderComet(t *testing.T) {
 	strace := testenv.Need(t, "strace")
 	dir := filepath.Join(t.TempDir(), "net")
-	must(t, "testnet", "init", "--dir", dir, "--nodes", "1", "--engine", "comet", "--permissioned=false", "--base-port", strconv.Itoa(freePorts(t, 10)))
-	text, err := os.ReadFile(filepath.Join(dir, "accounts.json"))
-	require.NoError(t, err)
-	var accounts []struct{ PrivateKey hexutil.Bytes }
-	require.NoError(t, json.Unmarshal(text, &accounts))
-	key, err := crypto.ToECDSA(accounts[0].PrivateKey)
-	require.NoError(t, err)
+	key := process.Init(t, os.Args[0], dir, 1, "--engine", "comet", "--permissioned=false").Keys(t)[0]
 	p := spawn(t, []string{"LEDGERD_LOG_MAX_WRITE=4s"}, "start", "--home", filepath.Join(dir, "node0"))
 	p.transferFrom(key, 1)
 
 	hang := exec.Command(strace, "-f", "-e", "trace=fsync,fdatasync,sync_file_range", "-e", "inject=fsync,fdatasync,sync_file_range:delay_enter=600000000",
-		"-p", strconv.Itoa(p.cmd.Process.Pid))
+		"-p", strconv.Itoa(p.Cmd.Process.Pid))
 	said, err := hang.StderrPipe()
 	require.NoError(t, err)
 	require.NoError(t, hang.Start())
@@ -140,14 +127,9 @@ func TestDiskHangsUnderComet(t *testing.T) {
 		for lines.Scan() { // or strace would wait
 		}
 	}()
-	_ = p.client().Client().CallContext(t.Context(), new(common.Hash), "eth_sendRawTransaction", signTransfer(t, key, big.NewInt(1337), 1, common.Address{1}))
-	require.Eventually(t, func() bool { return strings.Contains(p.stderr.String(), "the process ends") }, patience, 10*time.Millisecond)
+	_ = p.Client.Client().CallContext(t.Context(), new(common.Hash), "eth_sendRawTransaction", signTransfer(t, key, big.NewInt(1337), 1, common.Address{1}))
+	require.Eventually(t, func() bool { return strings.Contains(p.Stderr(), "the process ends") }, testenv.Timeout, 10*time.Millisecond)
 	require.NoError(t, hang.Process.Kill()) // or it holds the threads of a process that has ended
-	select {
-	case <-p.ended:
-	case <-time.After(patience):
-		t.Fatalf("the node still runs:\n%s", p.stderr)
-	}
-	require.Equal(t, int(cli.ExitStorage), p.cmd.ProcessState.ExitCode())
-	require.Contains(t, p.stderr.String(), "the disk hangs")
+	require.Equal(t, int(cli.ExitStorage), p.Wait(t, testenv.Timeout))
+	require.Contains(t, p.Stderr(), "the disk hangs")
 }

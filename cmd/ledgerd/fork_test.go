@@ -78,11 +78,11 @@ func TestFork(t *testing.T) {
 	contract := up.send(map[string]any{"from": alice, "data": counting}).ContractAddress
 	paid := up.send(map[string]any{"from": alice, "to": someone, "value": "0x5"})
 	forked := up.head()
-	between := newProxy(t, up.http)
+	between := newProxy(t, up.URL)
 	dir := filepath.Join(t.TempDir(), "chain")
 	args := []string{"dev", "--datadir", dir, "--http", "127.0.0.1:0"}
 	p := spawn(t, nil, append(args, "--fork-url", between.URL)...)
-	require.Contains(t, strings.Join(p.stdout, "\n"), "Block hash:     "+forked.Hash().Hex())
+	require.Contains(t, strings.Join(p.Banner, "\n"), "Block hash:     "+forked.Hash().Hex())
 	up.transfer(3) // later blocks of the upstream do not exist here
 
 	read := map[string]any{"to": contract}
@@ -90,7 +90,7 @@ func TestFork(t *testing.T) {
 	require.Equal(t, forked.Hash(), p.head().Hash())
 	require.Equal(t, slotOf(7), p.ask("eth_call", read, "latest"))
 	require.Equal(t, `"0x2"`, p.ask("eth_getTransactionCount", alice, "latest"))
-	socket, err := rpc.Dial(strings.Replace(p.http, "http", "ws", 1))
+	socket, err := rpc.Dial(strings.Replace(p.URL, "http", "ws", 1))
 	require.NoError(t, err)
 	defer socket.Close()
 	for _, question := range [][]any{
@@ -149,8 +149,7 @@ func TestFork(t *testing.T) {
 	last = p.head()
 	require.Equal(t, 0, p.signal(os.Interrupt))
 
-	stdout, stderr, code := once(t, "verify", "--home", dir, "--json")
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "verify", "--home", dir, "--json")
 	var all []node.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.True(t, all[1].Equal)
@@ -171,7 +170,7 @@ func TestForkRepeatsABlock(t *testing.T) {
 	testenv.NotShort(t)
 	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(4)
-	between := newProxy(t, up.http)
+	between := newProxy(t, up.URL)
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--fork-url", between.URL)
 	var failed atomic.Bool
 	between.distort(func(request, answer string) string {
@@ -195,7 +194,7 @@ func TestForkRepeatsABlock(t *testing.T) {
 }
 
 // lastTransaction returns the hash of the head's first transaction.
-func (p *process) lastTransaction() (hash common.Hash) {
+func (p *daemon) lastTransaction() (hash common.Hash) {
 	p.t.Helper()
 	var block struct{ Transactions []common.Hash }
 	require.NoError(p.t, json.Unmarshal([]byte(p.ask("eth_getBlockByNumber", "latest", false)), &block))
@@ -207,15 +206,15 @@ func TestForkOfABadUpstream(t *testing.T) {
 	testenv.LongOnly(t)
 	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(2)
-	between := newProxy(t, up.http)
+	between := newProxy(t, up.URL)
 	for name, c := range map[string]struct {
 		args []string
 		want string
 	}{
 		"no URL":        {[]string{"--fork-url", "upstream"}, "the URL has no form such as"},
 		"nobody there":  {[]string{"--fork-url", "http://127.0.0.1:1"}, "the upstream of the fork gave no answer: http://127.0.0.1:1: eth_chainId"},
-		"no RPC":        {[]string{"--fork-url", up.http + "/healthz"}, "gave no answer"},
-		"missing block": {[]string{"--fork-url", up.http, "--fork-block-number", "9"}, "has no such block"},
+		"no RPC":        {[]string{"--fork-url", up.URL + "/healthz"}, "gave no answer"},
+		"missing block": {[]string{"--fork-url", up.URL, "--fork-block-number", "9"}, "has no such block"},
 		"no fork":       {[]string{"--fork-block-number", "9"}, "--fork-block-number needs --fork-url"},
 	} {
 		_, stderr, code := once(t, append([]string{"dev", "--http", "127.0.0.1:0", "--kv", ""}, c.args...)...)
@@ -262,7 +261,7 @@ func TestForkOfABadUpstream(t *testing.T) {
 	other := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	other.transfer(2)
 	between.distort(func(request, _ string) string {
-		resp, err := http.Post(other.http, "application/json", strings.NewReader(request))
+		resp, err := http.Post(other.URL, "application/json", strings.NewReader(request))
 		if err != nil {
 			return err.Error()
 		}

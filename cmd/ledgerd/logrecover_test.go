@@ -1,44 +1,21 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
-	"strconv"
 	"syscall"
 	"testing"
 	"time"
 
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
-
-// freePorts returns the first of n ports that nobody listens on.
-func freePorts(t *testing.T, n int) int {
-	t.Helper()
-	for base := 21000 + os.Getpid()%2000*10; base < 60000; base += n {
-		free := true
-		for i := 0; i < n && free; i++ {
-			l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(base+i)))
-			if free = err == nil; free {
-				require.NoError(t, l.Close())
-			}
-		}
-		if free {
-			return base
-		}
-	}
-	t.Fatal("no free ports")
-	return 0
-}
 
 // must runs a command that succeeds.
 func must(t *testing.T, args ...string) string {
@@ -56,22 +33,16 @@ func TestRecoverCommands(t *testing.T) {
 	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	dir := filepath.Join(t.TempDir(), "net")
 	at := func(name string) string { return filepath.Join(dir, name) }
-	must(t, "testnet", "init", "--dir", dir, "--nodes", "3", "--engine", "raft", "--permissioned=false", "--base-port", strconv.Itoa(freePorts(t, 30)))
-	text, err := os.ReadFile(at("accounts.json"))
-	require.NoError(t, err)
-	var accounts []struct{ PrivateKey hexutil.Bytes }
-	require.NoError(t, json.Unmarshal(text, &accounts))
-	key, err := crypto.ToECDSA(accounts[0].PrivateKey)
-	require.NoError(t, err)
+	key := process.Init(t, os.Args[0], dir, 3, "--engine", "raft", "--permissioned=false").Keys(t)[0]
 
-	var nodes []*process
+	var nodes []*daemon
 	for i := range 3 {
 		nodes = append(nodes, spawn(t, nil, "start", "--home", at(fmt.Sprint("node", i))))
 	}
-	same := func(a, b *process) *types.Header {
+	same := func(a, b *daemon) *types.Header {
 		t.Helper()
 		want := a.head()
-		require.Eventually(t, func() bool { return b.head().Hash() == want.Hash() }, patience, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return b.head().Hash() == want.Hash() }, testenv.Timeout, 10*time.Millisecond)
 		return want
 	}
 	nodes[0].transferFrom(key, 3)
@@ -153,8 +124,8 @@ func TestRecoverCommands(t *testing.T) {
 
 	// While node0 is stopped, epoch 2 is sealed and epoch 3 begins. node0 then refuses a recovery
 	// of epoch 2.
-	must(t, "log", "reconfigure", "--app-param", "ledger.gasLimit=0x2faf080", "--key", at("admin.key"), "--rpc", nodes[2].http)
-	require.Regexp(t, `(?m)^parameter +ledger\.gasLimit=0x2faf080$`, must(t, "log", "status", "--rpc", nodes[2].http))
+	must(t, "log", "reconfigure", "--app-param", "ledger.gasLimit=0x2faf080", "--key", at("admin.key"), "--rpc", nodes[2].URL)
+	require.Regexp(t, `(?m)^parameter +ledger\.gasLimit=0x2faf080$`, must(t, "log", "status", "--rpc", nodes[2].URL))
 	late, lateSig := at("late.json"), at("late.sig.json")
 	require.NoError(t, os.WriteFile(at("status0.json"), []byte(must(t, "log", "recover", "status", "--home", at("node0"), "--json")), 0o600))
 	must(t, "log", "recover", "propose", "--status", at("status0.json"), "--members", "node0", "--out", late)

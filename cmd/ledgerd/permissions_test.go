@@ -44,7 +44,7 @@ func TestPermissionsCommands(t *testing.T) {
 
 	permissions := func(args ...string) (answer permissionsAnswer) {
 		t.Helper()
-		stdout, stderr, code := once(t, append(append([]string{"permissions"}, args...), "--rpc", p.http, "--json")...)
+		stdout, stderr, code := once(t, append(append([]string{"permissions"}, args...), "--rpc", p.URL, "--json")...)
 		require.Equal(t, 0, code, stderr)
 		require.NoError(t, json.Unmarshal([]byte(stdout), &answer))
 		return answer
@@ -66,7 +66,7 @@ func TestPermissionsCommands(t *testing.T) {
 		{[]string{"grant", "bob", "send", "--key", key}, `"bob" is not an address`},
 		{[]string{"grant", user.Address.Hex(), "send", "--key", file}, "--key " + file},
 	} {
-		_, stderr, code := once(t, append(append([]string{"permissions"}, test.args...), "--rpc", p.http)...)
+		_, stderr, code := once(t, append(append([]string{"permissions"}, test.args...), "--rpc", p.URL)...)
 		require.NotEqual(t, 0, code)
 		require.Contains(t, stderr, test.text)
 	}

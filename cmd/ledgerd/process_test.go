@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"crypto/ecdsa"
@@ -17,7 +16,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -25,7 +23,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/ethclient"
 	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
@@ -37,6 +34,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -48,119 +46,46 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	// The tests start this binary, so that the race detector covers the node.
+	os.Setenv(asProgram, "1")
+	os.Setenv("GORACE", "atexit_sleep_ms=0")
 	os.Exit(m.Run())
 }
 
-// patience is how long a test waits for what takes a fraction of a second on an idle machine.
-const patience = time.Minute
-
-// process is a ledgerd in a process of its own.
-type process struct {
-	t      *testing.T
-	cmd    *exec.Cmd
-	stdout []string // up to and including the ready line
-	stderr *syncBuffer
-	later  syncBuffer // stdout after the ready line
-	http   string
-	ended  chan struct{}
-}
-
-// syncBuffer collects what a process writes while a test reads it.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.b.String()
+// daemon is a ledgerd in a process of its own.
+type daemon struct {
+	*process.Node
+	t     *testing.T
+	later *testenv.Buffer // stdout after the ready line
 }
 
 var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=(ws://127\.0\.0\.1:[0-9]+)( kv=(http://\S+))?( sql=postgres://\S+)?( apps=\S+)?$`)
 
-func processOf(ctx context.Context, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, os.Args[0], args...)
-	cmd.Env = append(os.Environ(), asProgram+"=1", "GORACE=atexit_sleep_ms=0")
-	return cmd
-}
-
 // spawn starts a process and returns when it has printed its ready line.
-func spawn(t *testing.T, env []string, args ...string) *process {
+func spawn(t *testing.T, env []string, args ...string) *daemon {
 	t.Helper()
-	p := &process{t: t, cmd: processOf(context.Background(), args...), stderr: new(syncBuffer), ended: make(chan struct{})}
-	p.cmd.Env = append(p.cmd.Env, env...)
-	p.cmd.Stderr = p.stderr
-	out, err := p.cmd.StdoutPipe()
+	cmd, later := exec.Command(os.Args[0], args...), new(testenv.Buffer)
+	cmd.Env, cmd.Stdout = append(os.Environ(), env...), later
+	n, err := process.Spawn(t, nil, cmd, testenv.Timeout)
 	require.NoError(t, err)
-	require.NoError(t, p.cmd.Start())
-	t.Cleanup(func() {
-		_ = p.cmd.Process.Kill()
-		<-p.ended
-		if strings.Contains(p.stderr.String(), "WARNING: DATA RACE") { // a killed process has no exit code for it
-			t.Error("the race detector reported a race in the node")
-		}
-		if t.Failed() {
-			t.Logf("stderr of ledgerd %v:\n%s", args, p.stderr)
-		}
-	})
-	ready := make(chan bool, 1)
-	go func() {
-		defer close(p.ended)
-		lines := bufio.NewScanner(out)
-		for lines.Scan() {
-			p.stdout = append(p.stdout, lines.Text())
-			if m := readyLine.FindStringSubmatch(lines.Text()); m != nil {
-				p.http = m[1]
-				break
-			}
-		}
-		ready <- p.http != ""
-		_, _ = io.Copy(&p.later, out)
-		_ = p.cmd.Wait()
-	}()
-	select {
-	case ok := <-ready:
-		require.True(t, ok, "it ended before it was ready:\n%s", p.stderr)
-	case <-time.After(patience):
-		t.Fatalf("not ready after %v:\n%s", patience, p.stderr)
-	}
-	return p
+	t.Cleanup(n.Client.Close)
+	require.Regexp(t, readyLine, n.Banner[len(n.Banner)-1])
+	return &daemon{n, t, later}
 }
 
 // signal sends a signal and returns the exit code; -1 if the signal itself ended the process.
-func (p *process) signal(s os.Signal) int {
+func (p *daemon) signal(s os.Signal) int {
 	p.t.Helper()
-	require.NoError(p.t, p.cmd.Process.Signal(s))
-	select {
-	case <-p.ended:
-	case <-time.After(patience):
-		p.t.Fatalf("still running %v after %v:\n%s", patience, s, p.stderr)
-	}
-	return p.cmd.ProcessState.ExitCode()
-}
-
-// client connects to the node.
-func (p *process) client() *ethclient.Client {
-	p.t.Helper()
-	c, err := ethclient.DialContext(p.t.Context(), p.http)
-	require.NoError(p.t, err)
-	p.t.Cleanup(c.Close)
-	return c
+	require.NoError(p.t, p.Cmd.Process.Signal(s))
+	return p.Wait(p.t, testenv.Timeout)
 }
 
 // operator returns the URL of a path on the operator's listener. The node's messages must be JSON.
-func (p *process) operator(path string) string {
+func (p *daemon) operator(path string) string {
 	p.t.Helper()
 	// The ready line comes from another pipe, so the message may arrive after it.
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		for line := range strings.Lines(p.stderr.String()) {
+	for deadline := time.Now().Add(testenv.Timeout); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+		for line := range strings.Lines(p.Stderr()) {
 			if !strings.HasSuffix(line, "\n") {
 				break // the rest of the line has not arrived
 			}
@@ -176,9 +101,9 @@ func (p *process) operator(path string) string {
 }
 
 // head returns the newest block's header.
-func (p *process) head() *types.Header {
+func (p *daemon) head() *types.Header {
 	p.t.Helper()
-	h, err := p.client().HeaderByNumber(p.t.Context(), nil)
+	h, err := p.Client.HeaderByNumber(p.t.Context(), nil)
 	require.NoError(p.t, err)
 	return h
 }
@@ -195,17 +120,17 @@ func get(t *testing.T, url string) (int, string) {
 }
 
 // transfer moves wei between two development accounts and waits for the receipts.
-func (p *process) transfer(n int) {
+func (p *daemon) transfer(n int) {
 	p.t.Helper()
 	p.transferFrom(devkeys.Accounts()[0].Key, n)
 }
 
 // transferFrom moves wei from an account to a development account.
-func (p *process) transferFrom(key *ecdsa.PrivateKey, n int) {
+func (p *daemon) transferFrom(key *ecdsa.PrivateKey, n int) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(p.t.Context(), testenv.Timeout)
 	defer cancel()
-	to, c := devkeys.Accounts()[1].Address, p.client()
+	to, c := devkeys.Accounts()[1].Address, p.Client
 	id, err := c.ChainID(ctx)
 	require.NoError(p.t, err)
 	nonce, err := c.PendingNonceAt(ctx, crypto.PubkeyToAddress(key.PublicKey))
@@ -234,14 +159,7 @@ func signTransfer(t *testing.T, key *ecdsa.PrivateKey, chain *big.Int, nonce uin
 // once runs a command that is expected to end by itself.
 func once(t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	cmd := processOf(ctx, args...)
-	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
-	_ = cmd.Run() // the code tells
-	require.NoError(t, ctx.Err(), "did not end:\n%s", &errs)
-	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+	return process.Run(t, os.Args[0], args...)
 }
 
 // TestDevKeepsNothing is `ledgerd dev` without arguments, from its ready line to its clean end.
@@ -250,19 +168,19 @@ func TestDevKeepsNothing(t *testing.T) {
 	p := spawn(t, []string{"TMPDIR=" + tmp}, "dev", "--http", "127.0.0.1:0")
 
 	ready := 0
-	for _, line := range p.stdout {
+	for _, line := range p.Banner {
 		if strings.HasPrefix(line, "ready") {
 			ready++
 		}
 	}
 	require.Equal(t, 1, ready)
-	banner := strings.Join(p.stdout, "\n")
+	banner := strings.Join(p.Banner, "\n")
 	for i, a := range devkeys.Accounts() {
 		require.Contains(t, banner, fmt.Sprintf("(%d) %s", i, a.Address))
 		require.Contains(t, banner, fmt.Sprintf("(%d) %s", i, a.Hex()))
 	}
 
-	c := p.client()
+	c := p.Client
 	id, err := c.ChainID(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, uint64(1337), id.Uint64())
@@ -282,16 +200,16 @@ func TestDevKeepsNothing(t *testing.T) {
 		"from": devkeys.Addresses()[3], "to": devkeys.Addresses()[4], "value": "0x1",
 	}), "the node signs for the accounts")
 
-	ws, err := gethrpc.DialContext(t.Context(), "ws"+strings.TrimPrefix(p.http, "http"))
+	ws, err := gethrpc.DialContext(t.Context(), "ws"+strings.TrimPrefix(p.URL, "http"))
 	require.NoError(t, err, "the websocket is on the same port")
 	ws.Close()
 
 	for path, want := range map[string]string{"/healthz": "ok", "/readyz": "ready", "/metrics": "ledgerd_build_info{"} {
-		status, body := get(t, p.http+path)
+		status, body := get(t, p.URL+path)
 		require.Equal(t, http.StatusOK, status, path)
 		require.Contains(t, body, want)
 	}
-	_, metrics := get(t, p.http+"/metrics")
+	_, metrics := get(t, p.URL+"/metrics")
 	for _, name := range []string{"go_goroutines", "process_open_fds", "ledgerd_ledger_head_block 2", "ledgerd_app_applied_lsn"} {
 		require.Contains(t, metrics, name)
 	}
@@ -300,22 +218,22 @@ func TestDevKeepsNothing(t *testing.T) {
 	left, err := os.ReadDir(tmp)
 	require.NoError(t, err)
 	require.Empty(t, left, "something was kept")
-	require.NotContains(t, p.stderr.String(), "level=WARN")
-	require.NotContains(t, p.stderr.String(), "level=ERROR")
+	require.NotContains(t, p.Stderr(), "level=WARN")
+	require.NotContains(t, p.Stderr(), "level=ERROR")
 }
 
 // TestTranscript: the terminal shows what a developer looks for: the call, console.log, the reason
 // of a failure, also of a call and an estimate.
 func TestTranscript(t *testing.T) {
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0")
-	c, from := p.client().Client(), devkeys.Addresses()[0]
+	c, from := p.Client.Client(), devkeys.Addresses()[0]
 	send := func(to *common.Address, data string, more map[string]any) (receipt *types.Receipt) {
 		t.Helper()
 		args := map[string]any{"from": from, "to": to, "data": data}
 		maps.Copy(args, more)
 		var hash common.Hash
 		require.NoError(t, c.Call(&hash, "eth_sendTransaction", args))
-		require.Eventually(t, func() bool { return c.Call(&receipt, "eth_getTransactionReceipt", hash) == nil && receipt != nil }, patience, 5*time.Millisecond)
+		require.Eventually(t, func() bool { return c.Call(&receipt, "eth_getTransactionReceipt", hash) == nil && receipt != nil }, testenv.Timeout, 5*time.Millisecond)
 		return receipt
 	}
 	// It passes its input to the console, and reverts with the input if it gets ether.
@@ -332,33 +250,33 @@ func TestTranscript(t *testing.T) {
 		"  failed: you shall not",
 		"eth_call failed: you shall not",
 	} {
-		require.Eventually(t, func() bool { return strings.Contains(p.later.String(), line) }, patience, 5*time.Millisecond, line)
+		require.Eventually(t, func() bool { return strings.Contains(p.later.String(), line) }, testenv.Timeout, 5*time.Millisecond, line)
 	}
 }
 
 // TestDevChain: the flags that describe a new chain also describe it at later starts.
 func TestDevChain(t *testing.T) {
 	const mnemonic = "legal winner thank year wave sausage worth useful legal winner thank yellow"
-	dir, port := filepath.Join(t.TempDir(), "chain"), fmt.Sprint(freePorts(t, 1))
+	dir, port := filepath.Join(t.TempDir(), "chain"), fmt.Sprint(testenv.FreePorts(t, 1))
 	args := []string{"dev", "--datadir", dir, "--port", port, "--accounts", "3", "--balance", "7", "--mnemonic", mnemonic, "--base-fee", "5", "--gas-limit", "20000000", "--block-time", "1"}
 	p := spawn(t, nil, append(args, "--silent")...)
-	require.Len(t, p.stdout, 1, "the ready line")
-	require.Equal(t, "http://127.0.0.1:"+port, p.http)
+	require.Len(t, p.Banner, 1, "the ready line")
+	require.Equal(t, "http://127.0.0.1:"+port, p.URL)
 	var accounts []common.Address
-	require.NoError(t, p.client().Client().CallContext(t.Context(), &accounts, "eth_accounts"))
+	require.NoError(t, p.Client.Client().CallContext(t.Context(), &accounts, "eth_accounts"))
 	want, err := devkeys.Derive(mnemonic, devkeys.Path, 3)
 	require.NoError(t, err)
 	require.Equal(t, devkeys.AddressesOf(want), accounts)
-	balance, err := p.client().BalanceAt(t.Context(), accounts[2], common.Big0)
+	balance, err := p.Client.BalanceAt(t.Context(), accounts[2], common.Big0)
 	require.NoError(t, err)
 	require.Equal(t, big.NewInt(7*params.Ether), balance)
-	require.Eventually(t, func() bool { return p.head().Number.Sign() > 0 }, patience, 50*time.Millisecond, "an empty block")
+	require.Eventually(t, func() bool { return p.head().Number.Sign() > 0 }, testenv.Timeout, 50*time.Millisecond, "an empty block")
 	require.Equal(t, uint64(20_000_000), p.head().GasLimit)
 	require.Equal(t, big.NewInt(5), p.head().BaseFee)
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 
 	p = spawn(t, nil, args...)
-	require.Contains(t, strings.Join(p.stdout, "\n"), fmt.Sprintf("(2) %s (7.000000000000000000 ETH)", accounts[2]))
+	require.Contains(t, strings.Join(p.Banner, "\n"), fmt.Sprintf("(2) %s (7.000000000000000000 ETH)", accounts[2]))
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 	for _, test := range []struct{ flag, value, text string }{
 		{"--mnemonic", devkeys.Mnemonic, "its accounts have another --mnemonic"},
@@ -383,12 +301,12 @@ func TestDevKeepsItsChain(t *testing.T) {
 
 	_, stderr, code := once(t, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, int(cli.ExitInUse), code, "a second process is refused")
-	require.Contains(t, stderr, "data directory "+dir+" is in use by another ledgerd process (process "+fmt.Sprint(p.cmd.Process.Pid)+")")
+	require.Contains(t, stderr, "data directory "+dir+" is in use by another ledgerd process (process "+fmt.Sprint(p.Cmd.Process.Pid)+")")
 
 	require.Equal(t, 0, p.signal(os.Interrupt))
 	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
 	require.Equal(t, first.Hash(), p.head().Hash())
-	id, err := p.client().ChainID(t.Context())
+	id, err := p.Client.ChainID(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, uint64(31337), id.Uint64(), "the stored genesis decides")
 
@@ -403,8 +321,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	require.Equal(t, int(cli.ExitMismatch), code)
 	require.Contains(t, stderr, "its genesis.json has 31337 for --chain-id, not 1")
 
-	stdout, stderr, code := once(t, "verify", "--home", dir, "--json")
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "verify", "--home", dir, "--json")
 	var all []node.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
 	require.Len(t, all, 3)
@@ -469,8 +386,7 @@ func TestOtherLog(t *testing.T) {
 // it.
 func TestStart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
-	_, stderr, code := once(t, "init", "--home", dir)
-	require.Equal(t, 0, code, stderr)
+	must(t, "init", "--home", dir)
 	env := []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_LOG_FORMAT=json"}
 	p := spawn(t, env, "start", "--home", dir)
 	p.transfer(5)
@@ -483,10 +399,10 @@ func TestStart(t *testing.T) {
 		require.Equal(t, http.StatusOK, status)
 		require.Equal(t, want, body)
 	}
-	status, _ := get(t, p.http+"/metrics")
+	status, _ := get(t, p.URL+"/metrics")
 	require.Equal(t, http.StatusNotFound, status, "not on the port that clients reach")
 	var hash common.Hash
-	err := p.client().Client().CallContext(t.Context(), &hash, "eth_sendTransaction", map[string]any{
+	err := p.Client.Client().CallContext(t.Context(), &hash, "eth_sendTransaction", map[string]any{
 		"from": devkeys.Addresses()[3], "to": devkeys.Addresses()[4], "value": "0x1",
 	})
 	require.Error(t, err, "a node holds no accounts")
@@ -495,31 +411,31 @@ func TestStart(t *testing.T) {
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 }
 
-func testLogCommands(t *testing.T, p *process) {
-	out, stderr, code := command(t, "log", "tail", "--rpc", p.http)
+func testLogCommands(t *testing.T, p *daemon) {
+	out, stderr, code := command(t, "log", "tail", "--rpc", p.URL)
 	require.Equal(t, cli.ExitOK, code, stderr)
 	require.Equal(t, "6\n", out)
-	out, _, _ = command(t, "log", "tail", "--rpc", p.http, "--json")
+	out, _, _ = command(t, "log", "tail", "--rpc", p.URL, "--json")
 	require.Equal(t, "\"0x6\"\n", out)
 
-	out, _, code = command(t, "log", "status", "--rpc", p.http)
+	out, _, code = command(t, "log", "status", "--rpc", p.URL)
 	require.Equal(t, cli.ExitOK, code)
 	require.Regexp(t, `(?m)^engine +local \(ordering\)$`, out)
 	require.Regexp(t, `(?m)^tail +6$`, out)
 	require.Regexp(t, `(?m)^applied +5$`, out)
 	require.Regexp(t, `(?m)^head +block 5 `+p.head().Hash().Hex()+`$`, out)
 
-	out, _, code = command(t, "log", "segments", "--rpc", p.http)
+	out, _, code = command(t, "log", "segments", "--rpc", p.URL)
 	require.Equal(t, cli.ExitOK, code)
 	require.Regexp(t, `(?m)^1 +local +1 +- +-$`, out)
-	out, _, code = command(t, "log", "members", "--rpc", p.http, "--json")
+	out, _, code = command(t, "log", "members", "--rpc", p.URL, "--json")
 	require.Equal(t, cli.ExitOK, code)
 	require.JSONEq(t, "[]", out)
 
-	out, _, code = command(t, "log", "read", "--rpc", p.http)
+	out, _, code = command(t, "log", "read", "--rpc", p.URL)
 	require.Equal(t, cli.ExitOK, code)
 	require.Equal(t, 5, strings.Count(out, "app=ledger"))
-	out, _, code = command(t, "log", "read", "--rpc", p.http, "--from", "2", "--limit", "2", "--json")
+	out, _, code = command(t, "log", "read", "--rpc", p.URL, "--from", "2", "--limit", "2", "--json")
 	require.Equal(t, cli.ExitOK, code)
 	var lsns []string
 	for line := range strings.Lines(out) {
@@ -528,10 +444,10 @@ func testLogCommands(t *testing.T, p *process) {
 		lsns = append(lsns, e.LSN)
 	}
 	require.Equal(t, []string{"0x2", "0x3"}, lsns)
-	out, _, code = command(t, "log", "read", "--rpc", p.http, "--from", "6")
+	out, _, code = command(t, "log", "read", "--rpc", p.URL, "--from", "6")
 	require.Equal(t, cli.ExitOK, code)
 	require.Empty(t, out, "nothing is at the tail yet")
-	_, stderr, code = command(t, "log", "read", "--rpc", p.http, "--from", "5", "--to", "9")
+	_, stderr, code = command(t, "log", "read", "--rpc", p.URL, "--from", "5", "--to", "9")
 	require.Equal(t, cli.ExitError, code)
 	require.Contains(t, stderr, "log_read")
 }
@@ -567,14 +483,14 @@ func TestSignalBeforeReady(t *testing.T) {
 func TestTokens(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node")
 	run := func(args ...string) (string, error) {
-		out, err := processOf(t.Context(), args...).CombinedOutput()
+		out, err := exec.CommandContext(t.Context(), os.Args[0], args...).CombinedOutput()
 		return string(out), err
 	}
 	out, err := run("init", "--home", dir)
 	require.NoError(t, err, out)
 	env := []string{"LEDGERD_RPC_LISTEN=0.0.0.0:0", "LEDGERD_METRICS_LISTEN="}
-	refused := processOf(t.Context(), "start", "--home", dir)
-	refused.Env = append(refused.Env, env...)
+	refused := exec.CommandContext(t.Context(), os.Args[0], "start", "--home", dir)
+	refused.Env = append(os.Environ(), env...)
 	text, err := refused.CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(text), "rpc.listen: other machines can reach 0.0.0.0:0 without authentication")
@@ -583,7 +499,7 @@ func TestTokens(t *testing.T) {
 	out, err = run("keys", "jwt", secret)
 	require.NoError(t, err, out)
 	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=", "LEDGERD_RPC_JWT_SECRET=jwt.hex"}, "start", "--home", dir)
-	for _, url := range []string{p.http, strings.Replace(p.http, "http", "ws", 1)} {
+	for _, url := range []string{p.URL, strings.Replace(p.URL, "http", "ws", 1)} {
 		out, err = run("log", "tail", "--rpc", url)
 		require.Error(t, err)
 		require.Regexp(t, "401|bad handshake", out)
@@ -591,9 +507,9 @@ func TestTokens(t *testing.T) {
 		require.NoError(t, err, out)
 		require.Contains(t, out, "local")
 	}
-	token, err := processOf(t.Context(), "keys", "token", secret, "--valid", "1h").Output()
+	token, err := exec.CommandContext(t.Context(), os.Args[0], "keys", "token", secret, "--valid", "1h").Output()
 	require.NoError(t, err)
-	answer, err := http.Post(p.http+"/session", "application/json", strings.NewReader(`{"token":"`+strings.TrimSpace(string(token))+`"}`))
+	answer, err := http.Post(p.URL+"/session", "application/json", strings.NewReader(`{"token":"`+strings.TrimSpace(string(token))+`"}`))
 	require.NoError(t, err)
 	defer answer.Body.Close()
 	require.Equal(t, http.StatusOK, answer.StatusCode)

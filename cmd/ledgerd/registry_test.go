@@ -2,6 +2,8 @@ package main
 
 import (
 	"encoding/json"
+	"os"
+	"os/exec"
 	"syscall"
 	"testing"
 
@@ -12,7 +14,7 @@ import (
 func TestRegistryAdd(t *testing.T) {
 	p := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	add := func(dir string) (answer struct{ Added, Known []string }, err error) {
-		out, err := processOf(t.Context(), "registry", "add", dir, "--rpc", p.http, "--json").Output()
+		out, err := exec.CommandContext(t.Context(), os.Args[0], "registry", "add", dir, "--rpc", p.URL, "--json").Output()
 		if err == nil {
 			require.NoError(t, json.Unmarshal(out, &answer))
 		}

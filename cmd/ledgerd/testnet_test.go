@@ -10,10 +10,9 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
-
-	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"ledgerd/contracts"
 	"ledgerd/node/home"

@@ -5,11 +5,8 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"path/filepath"
-	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -58,7 +55,10 @@ func newTown(tb logtest.TB, members int) *town {
 		}
 		_ = os.RemoveAll(dir)
 	})
-	addresses := freeAddresses(tb, 2*members)
+	addresses := make([]string, 2*members)
+	for i := range addresses {
+		addresses[i] = testenv.FreeAddress(tb)
+	}
 	for i := range members {
 		t.members = append(t.members, consensus.Member{
 			ID: uint64(i) + 1, NodeKey: publicKey(key("node", i)), ConsensusKey: publicKey(key("votes", i)),
@@ -71,24 +71,6 @@ func newTown(tb logtest.TB, members int) *town {
 		}
 	}
 	return t
-}
-
-// freeAddresses returns free loopback addresses, below the range from which Linux takes the ports
-// of clients, because the addresses may be used much later.
-func freeAddresses(tb logtest.TB, n int) (addresses []string) {
-	tb.Helper()
-	for range 100 + n {
-		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(12000+rand.IntN(20000))))
-		if err != nil {
-			continue
-		}
-		defer l.Close()
-		if addresses = append(addresses, l.Addr().String()); len(addresses) == n {
-			return addresses
-		}
-	}
-	require.FailNow(tb, "no free ports")
-	return nil
 }
 
 func (t *town) spec() consensus.Spec {

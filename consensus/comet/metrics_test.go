@@ -5,6 +5,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestMetrics: the gauges are those of the running loglet. A sealed or closed loglet has none.
@@ -12,15 +14,7 @@ func TestMetrics(t *testing.T) {
 	registry := prometheus.NewPedanticRegistry()
 	m, err := newMetrics(registry)
 	require.NoError(t, err)
-	gauges := func() map[string]float64 {
-		families, err := registry.Gather()
-		require.NoError(t, err)
-		values := map[string]float64{}
-		for _, f := range families {
-			values[f.GetName()] = f.GetMetric()[0].GetGauge().GetValue()
-		}
-		return values
-	}
+	gauges := func() map[string]float64 { return testenv.Metrics(t, registry) }
 	require.Empty(t, gauges())
 	c := startCluster(t, 1, func(_ int, o *Options) { o.Metrics = m })
 	c.append(0, 3)

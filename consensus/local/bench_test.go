@@ -78,11 +78,7 @@ func benchmarkAppend(b *testing.B, dir string, size, appenders int) {
 	var wait sync.WaitGroup
 	for range appenders {
 		wait.Go(func() {
-			for {
-				n := taken.Add(1)
-				if n > int64(b.N) {
-					return
-				}
+			for n := taken.Add(1); n <= int64(b.N); n = taken.Add(1) {
 				_, err := v.Append(context.Background(), consensus.Record{App: "bench", ID: consensus.RecordID{Session: 1, Seq: uint64(n)}, Payload: payload})
 				if err != nil {
 					b.Error(err)

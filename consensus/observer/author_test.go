@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // signedAt returns a new record, signed at a node for its applications.
@@ -32,7 +33,7 @@ func (w *town) author(id uint64, r consensus.Record) (consensus.LSN, uint64) {
 // TestAuthors: a member signs its own records and the records of observers. The same record through
 // another member is a duplicate. A member refuses to sign the record of another member.
 func TestAuthors(t *testing.T) {
-	w := newTown(t, 5, 3, patience)
+	w := newTown(t, 5, 3, testenv.Timeout)
 	own := w.signedAt(1, 1)
 	first, author := w.author(1, own)
 	require.Equal(t, uint64(1), author)
@@ -57,12 +58,12 @@ func TestAuthors(t *testing.T) {
 		_, err := other.Append(ctx, w.places[1:2], w.signedAt(4, 3))
 		require.ErrorContains(t, err, "signs its records itself")
 		require.NotErrorIs(t, err, consensus.ErrUnknownFate) // as after a call that did not end in time
-	}, patience, time.Millisecond)
+	}, testenv.Timeout, time.Millisecond)
 }
 
 // TestAuthorLeaves: members change between the signature of a record and its append.
 func TestAuthorLeaves(t *testing.T) {
-	w := newTown(t, 4, 3, patience)
+	w := newTown(t, 4, 3, testenv.Timeout)
 	old, late, forwarded := w.signedAt(1, 1), w.signedAt(1, 2), w.signedAt(4, 3)
 	lsn, _ := w.author(1, old)
 	w.reconfigure(2, 2, 2, 4)

@@ -35,8 +35,7 @@ var (
 )
 
 const (
-	patience = 2 * time.Minute
-	quick    = 10 * time.Millisecond // CheckInterval
+	quick = 10 * time.Millisecond // CheckInterval
 )
 
 func key(n uint64) ed25519.PrivateKey {
@@ -187,8 +186,7 @@ var oneDisk = consensus.EngineFunc(func(ctx context.Context, store *consensus.St
 
 func newWorld(t testing.TB, members uint64) *world {
 	w := &world{TB: t, net: newNet(t, network, members+1), disk: vfs.NewCrashableMem(), stuck: make(chan error, 16)}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	t.Cleanup(cancel)
+	ctx := testenv.Context(t)
 	w.ctx = ctx
 	w.spec = consensus.Spec{Engine: local.Name, Members: w.members, Admins: []ed25519.PublicKey{public(90)}, Threshold: 1}
 	w.log = w.open(nil, oneDisk)
@@ -279,22 +277,7 @@ func (w *world) same() {
 
 func (w *world) eventually(condition func(consensus.LogletStatus) bool, what string) {
 	w.Helper()
-	if !waitFor(w.ctx, func() bool { return condition(w.seen.Status()) }) {
-		require.Fail(w, what, "%v", w.seen.Status())
-	}
-}
-
-func waitFor(ctx context.Context, condition func() bool) bool {
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
+	testenv.Eventually(w, what, func() bool { return condition(w.seen.Status()) })
 }
 
 // source returns the id of the member that is followed.
@@ -398,9 +381,9 @@ func (l slow) Follow(ctx context.Context, from consensus.LSN, limit int) ([]cons
 // wait for a node that is behind, and not for ever for a node that sends nothing.
 func TestSearchForPayloads(t *testing.T) {
 	for _, c := range []struct {
-		name            string
-		delay, patience time.Duration
-		found           bool
+		name           string
+		delay, timeout time.Duration
+		found          bool
 	}{
 		{"slow", 50 * quick, time.Hour, true},
 		{"silent", time.Hour, 10 * quick, false},
@@ -413,7 +396,7 @@ func TestSearchForPayloads(t *testing.T) {
 			w.nodes[3].Serve(slow{w.log, c.delay})
 			w.openStore()
 			opts := w.options()
-			opts.PayloadTimeout = c.patience
+			opts.PayloadTimeout = c.timeout
 			l, err := observer.Open(w.store, w.store.Segments()[0], opts)
 			require.NoError(t, err)
 			defer l.Close()
@@ -762,10 +745,10 @@ func TestFarBehind(t *testing.T) {
 		lsn, err := v.Append(w.ctx, r)
 		answers <- answer{lsn, err}
 	}()
-	require.True(t, waitFor(w.ctx, func() bool {
+	testenv.Eventually(t, "the log grows after the Seal", func() bool {
 		tail, err := w.log.Tail(w.ctx, consensus.Fast)
 		return err == nil && tail > seal+1
-	}))
+	})
 	w.fill(1500) // W is 1,024
 	close(gate)
 	got := <-answers
@@ -834,13 +817,13 @@ func TestSwitches(t *testing.T) {
 	for epoch := consensus.Epoch(2); epoch <= 5; epoch++ {
 		for a := range counts { // each of them gets something into each segment
 			before := counts[a].Load()
-			require.True(t, waitFor(w.ctx, func() bool { return counts[a].Load() > before+1 }), "%v", v.Status())
+			testenv.Eventually(t, "the appender continues", func() bool { return counts[a].Load() > before+1 })
 		}
 		// The two logs take turns at sealing.
 		log := []*virtual.Log{v, w.log}[epoch%2]
 		_, err := log.Append(w.ctx, w.seal(epoch))
 		require.NoError(t, err)
-		require.True(t, waitFor(w.ctx, func() bool { return len(v.Segments()) == int(epoch) }))
+		testenv.Eventually(t, "the observer has the segment", func() bool { return len(v.Segments()) == int(epoch) })
 	}
 	cancel()
 	wait.Wait()

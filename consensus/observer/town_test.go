@@ -3,6 +3,7 @@ package observer_test
 import (
 	"context"
 	"crypto/ed25519"
+	"fmt"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/virtual"
+	"ledgerd/test/testenv"
 )
 
 // A town is a network as `cmd` assembles it: raft orders the logs, nodes connect over TLS, and each
@@ -39,7 +41,7 @@ type townsman struct {
 // reconfiguration waits for the other next members after a quorum is ready. A member that comes
 // later observes.
 func newTown(t testing.TB, n, members uint64, grace time.Duration) *town {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*testenv.Timeout)
 	t.Cleanup(cancel)
 	w := &town{TB: t, ctx: ctx, grace: grace, nodes: map[uint64]*townsman{}}
 	for id := uint64(1); id <= n; id++ {
@@ -148,7 +150,7 @@ func (w *town) appendAt(from uint64, ids ...uint64) (last consensus.LSN) {
 
 func (w *town) role(id uint64, role consensus.Role) {
 	w.Helper()
-	require.True(w, waitFor(w.ctx, func() bool { return w.nodes[id].log.Status().Role == role.String() }), "node %d: %+v", id, w.nodes[id].log.Status())
+	testenv.Eventually(w, fmt.Sprint("node ", id, " ", role), func() bool { return w.nodes[id].log.Status().Role == role.String() })
 }
 
 // reconfigure moves the log, by a request made at a node, to the nodes from a first to a last.
@@ -177,7 +179,7 @@ func (w *town) same(a, b uint64, last consensus.LSN) {
 // TestPromotion: observers follow a raft segment, outlive a member, take over from all of its
 // members, and are followed by these.
 func TestPromotion(t *testing.T) {
-	w := newTown(t, 6, 3, patience)
+	w := newTown(t, 6, 3, testenv.Timeout)
 	w.role(4, consensus.Observes)
 	w.appendAt(1, 1, 4, 5, 2, 6, 4)
 	tail, err := w.nodes[5].log.Tail(w.ctx, consensus.Consistent)

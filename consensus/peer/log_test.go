@@ -57,8 +57,7 @@ func logCluster(t testing.TB, change func(*Options)) (*cluster, *virtual.Log, *L
 }
 
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	t.Cleanup(cancel)
+	ctx := testenv.Context(t)
 	return ctx
 }
 
@@ -203,11 +202,11 @@ func TestFollowWaits(t *testing.T) {
 			})
 		}()
 		if n%2 == 0 { // half of them have to wait
-			eventually(t, func() bool { return sessions(c.nodes[2]) > 0 }, "the call is there")
+			testenv.Eventually(t, "the call is there", func() bool { return sessions(c.nodes[2]) > 0 })
 		}
 		appendAll(t, v, n, n)
 		require.Equal(t, enough, <-done)
-		eventually(t, func() bool { return sessions(c.nodes[2]) == 0 }, "the call is gone")
+		testenv.Eventually(t, "the call is gone", func() bool { return sessions(c.nodes[2]) == 0 })
 	}
 }
 
@@ -232,7 +231,7 @@ func TestLostRightEndsFollow(t *testing.T) {
 	require.Equal(t, consensus.LSN(1), <-got)
 	c.directory.Set(View{Segments: []consensus.Segment{without(c.seg, 1)}})
 	require.Error(t, <-done)
-	eventually(t, func() bool { return sessions(c.nodes[2]) == 0 }, "nobody follows any more")
+	testenv.Eventually(t, "nobody follows any more", func() bool { return sessions(c.nodes[2]) == 0 })
 	appendAll(t, v, 2, 2)
 	require.Empty(t, got)
 }

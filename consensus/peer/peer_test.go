@@ -14,12 +14,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/test/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -36,14 +37,6 @@ func publicOf(n uint64) ed25519.PublicKey { return testKey(n).Public().(ed25519.
 
 func identity(epoch consensus.Epoch) consensus.Digest {
 	return consensus.EpochIdentity(testNetwork, epoch, consensus.Digest{}, 0)
-}
-
-// within is how long a test waits for what must come.
-const within = 10 * time.Second
-
-func eventually(t testing.TB, condition func() bool, what string) {
-	t.Helper()
-	require.Eventually(t, condition, within, time.Millisecond, what)
 }
 
 // A cluster is nodes 1 to n, that are the members of one epoch, on loopback sockets.
@@ -79,7 +72,7 @@ func (c *cluster) listen(t testing.TB, id uint64, address string) *Node {
 	opts := Options{
 		Key: testKey(id), Network: testNetwork, Roster: c.directory, Address: address, Registerer: c.metrics[id],
 		// A loaded machine must not look dead.
-		LinkPingInterval: 50 * time.Millisecond, LinkPingTimeout: within,
+		LinkPingInterval: 50 * time.Millisecond, LinkPingTimeout: testenv.Timeout,
 	}
 	if c.change != nil {
 		c.change(&opts)
@@ -135,14 +128,14 @@ func (c *cluster) join(t testing.TB, id uint64, seg consensus.Segment) (consensu
 // may be lost.
 func reach(t testing.TB, from consensus.Channel, to uint64, in *inbox, text string) {
 	t.Helper()
-	eventually(t, func() bool {
+	testenv.Eventually(t, "reach member with "+text, func() bool {
 		from.Send(to, []byte(text))
 		return in.has(text)()
-	}, "reach member with "+text)
+	})
 }
 
 func (c *cluster) dropped(id uint64, reason string) float64 {
-	return value(c.nodes[id].metrics.drops.WithLabelValues(reason))
+	return testutil.ToFloat64(c.nodes[id].metrics.drops.WithLabelValues(reason))
 }
 
 func TestFramesBothDirections(t *testing.T) {
@@ -155,7 +148,7 @@ func TestFramesBothDirections(t *testing.T) {
 		for to := uint64(1); to <= 3; to++ {
 			if from != to {
 				channels[from].Send(to, fmt.Appendf(nil, "%d to %d", from, to))
-				eventually(t, inboxes[to].has(fmt.Sprintf("%d to %d", from, to)), "frame sent before the connection stood")
+				testenv.Eventually(t, "frame sent before the connection stood", inboxes[to].has(fmt.Sprintf("%d to %d", from, to)))
 			}
 		}
 	}
@@ -163,7 +156,7 @@ func TestFramesBothDirections(t *testing.T) {
 	for i := range 5000 {
 		channels[1].Send(2, fmt.Append(nil, i))
 	}
-	eventually(t, inboxes[2].has("4999"), "last frame")
+	testenv.Eventually(t, "last frame", inboxes[2].has("4999"))
 	got := inboxes[2].all()[2:]
 	require.Len(t, got, 5000)
 	for i, frame := range got {
@@ -176,8 +169,8 @@ func TestFramesBothDirections(t *testing.T) {
 		require.Empty(t, l.Err)
 		require.Zero(t, l.Dropped)
 	}
-	require.Equal(t, 2.0, value(c.nodes[1].metrics.connected))
-	require.GreaterOrEqual(t, value(c.nodes[2].metrics.receivedFrames), 5000.0)
+	require.Equal(t, 2.0, testutil.ToFloat64(c.nodes[1].metrics.connected))
+	require.GreaterOrEqual(t, testutil.ToFloat64(c.nodes[2].metrics.receivedFrames), 5000.0)
 }
 
 func TestSeveralEpochsShareALink(t *testing.T) {
@@ -228,12 +221,12 @@ func TestNothingIsDeliveredAfterClose(t *testing.T) {
 			}
 		}
 	})
-	eventually(t, func() bool { mu.Lock(); defer mu.Unlock(); return n > 1000 }, "frames")
+	testenv.Eventually(t, "frames", func() bool { mu.Lock(); defer mu.Unlock(); return n > 1000 })
 	require.NoError(t, receiver.Close())
 	mu.Lock()
 	closed = true
 	mu.Unlock()
-	eventually(t, func() bool { return c.dropped(2, dropEpoch) > 0 }, "frames after the end of the channel")
+	testenv.Eventually(t, "frames after the end of the channel", func() bool { return c.dropped(2, dropEpoch) > 0 })
 	close(stop)
 	wait.Wait()
 	require.False(t, late)
@@ -280,7 +273,7 @@ func TestReconnectAfterRestart(t *testing.T) {
 
 	address := c.nodes[2].Addr().String()
 	require.NoError(t, c.nodes[2].Close())
-	eventually(t, func() bool { return !c.nodes[1].Links()[0].Connected }, "link notices")
+	testenv.Eventually(t, "link notices", func() bool { return !c.nodes[1].Links()[0].Connected })
 	c.listen(t, 2, address)
 	again, in := c.join(t, 2, c.seg)
 	reach(t, sender, 2, in, "after")
@@ -302,7 +295,7 @@ func TestDeadPeerIsNoticed(t *testing.T) {
 	reach(t, sender, 2, in, "before")
 	p := proxies[c.members()[1].PeerAddress]
 	p.cut(true)
-	eventually(t, func() bool { return !c.nodes[1].Links()[0].Connected }, "a silent connection is given up")
+	testenv.Eventually(t, "a silent connection is given up", func() bool { return !c.nodes[1].Links()[0].Connected })
 	p.cut(false)
 	reach(t, sender, 2, in, "after")
 }
@@ -314,10 +307,10 @@ func TestQueuedFramesAgeOut(t *testing.T) {
 	require.NoError(t, c.nodes[2].Close())
 	sender, _ := c.join(t, 1, c.seg)
 	sender.Send(2, []byte("old"))
-	eventually(t, func() bool {
+	testenv.Eventually(t, "the old frame gives way", func() bool {
 		sender.Send(2, []byte("filler"))
 		return c.dropped(1, dropAge) > 0
-	}, "the old frame gives way")
+	})
 	c.listen(t, 2, address)
 	_, in := c.join(t, 2, c.seg)
 	reach(t, sender, 2, in, "new")
@@ -338,16 +331,16 @@ func TestSlowReceiver(t *testing.T) {
 	})
 	require.NoError(t, err)
 	frame := make([]byte, 64<<10)
-	eventually(t, func() bool {
+	testenv.Eventually(t, "the queue is full", func() bool {
 		sender.Send(2, frame)
 		return c.dropped(1, dropQueue) >= 100
-	}, "the queue is full")
+	})
 	link := c.nodes[1].Links()[0]
 	require.LessOrEqual(t, link.QueuedBytes, queue)
 	require.GreaterOrEqual(t, link.Dropped, uint64(100))
 	open()
 	reach(t, sender, 2, in, "through")
-	eventually(t, func() bool { return c.nodes[1].Links()[0].QueuedBytes == 0 }, "the queue drains")
+	testenv.Eventually(t, "the queue drains", func() bool { return c.nodes[1].Links()[0].QueuedBytes == 0 })
 }
 
 func TestOversizeFrames(t *testing.T) {
@@ -363,7 +356,7 @@ func TestOversizeFrames(t *testing.T) {
 	// ends the stream before it is decoded.
 	raw := c.raw(t, 1, 2)
 	raw.send(t, &peerpb.Frames{Frames: []*peerpb.Frame{raw.frame(1, 2, make([]byte, 1<<20+1)), raw.frame(1, 2, []byte("small"))}})
-	eventually(t, in.has("small"), "the frame after it")
+	testenv.Eventually(t, "the frame after it", in.has("small"))
 	require.Equal(t, 1.0, c.dropped(2, dropOversize))
 	many := &peerpb.Frames{}
 	for range 4 {
@@ -402,7 +395,7 @@ func (r raw) send(t *testing.T, frames *peerpb.Frames) {
 
 func (r raw) end(t *testing.T) error {
 	t.Helper()
-	require.NoError(t, r.stream.SetReadDeadline(time.Now().Add(within)))
+	require.NoError(t, r.stream.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	err := r.stream.await()
 	require.Error(t, err)
 	return err
@@ -442,7 +435,7 @@ func TestForeignFrames(t *testing.T) {
 			before := c.dropped(2, test.reason)
 			mark := fmt.Sprint("honest after ", test.name)
 			r.send(t, &peerpb.Frames{Frames: []*peerpb.Frame{test.frame, r.frame(1, 2, []byte(mark))}})
-			eventually(t, in.has(mark), "honest frame in the same message")
+			testenv.Eventually(t, "honest frame in the same message", in.has(mark))
 			require.Equal(t, before+1, c.dropped(2, test.reason))
 		})
 	}
@@ -451,13 +444,13 @@ func TestForeignFrames(t *testing.T) {
 	// A member with the right to order in another epoch only.
 	c.directory.Set(View{Prepared: []consensus.Segment{old}})
 	before := c.dropped(2, dropRight)
-	eventually(t, func() bool { // the change reaches a session a moment later
+	testenv.Eventually(t, "no right in this epoch", func() bool { // the change reaches a session a moment later
 		r.send(t, &peerpb.Frames{Frames: []*peerpb.Frame{r.frame(1, 2, []byte("late"))}})
 		return c.dropped(2, dropRight) > before
-	}, "no right in this epoch")
+	})
 	before = c.dropped(2, dropRight)
 	r.send(t, &peerpb.Frames{Frames: []*peerpb.Frame{r.frame(1, 2, []byte("forged"))}})
-	eventually(t, func() bool { return c.dropped(2, dropRight) > before }, "no right in this epoch")
+	testenv.Eventually(t, "no right in this epoch", func() bool { return c.dropped(2, dropRight) > before })
 	require.NotContains(t, in.all(), "forged")
 
 	// No epoch at all: no honest node sends that.
@@ -486,13 +479,13 @@ func TestMesh(t *testing.T) {
 		require.NoError(t, c.nodes[id].Mesh(next), "twice is fine")
 	}
 	linked := func() bool {
-		return value(c.nodes[1].metrics.connected) == 1 && value(c.nodes[2].metrics.connected) == 1
+		return testutil.ToFloat64(c.nodes[1].metrics.connected) == 1 && testutil.ToFloat64(c.nodes[2].metrics.connected) == 1
 	}
-	eventually(t, linked, "both are connected")
+	testenv.Eventually(t, "both are connected", linked)
 	a, _ := c.join(t, 1, next)
 	_, in := c.join(t, 2, next)
 	a.Send(2, []byte("the first frame is not lost"))
-	eventually(t, in.has("the first frame is not lost"), "over the connection that is there")
+	testenv.Eventually(t, "over the connection that is there", in.has("the first frame is not lost"))
 	l, users, meshes := links(1)
 	require.Equal(t, [3]int{1, 1, 0}, [3]int{l, users, meshes}, "the channel has the link")
 	require.NoError(t, a.Close())
@@ -521,10 +514,10 @@ func TestReach(t *testing.T) {
 	first := func(seg consensus.Segment) consensus.Link { return c.nodes[1].Reach(seg)[1] }
 	require.Equal(t, "it was not dialled", first(next).Err)
 	require.NoError(t, c.nodes[1].Mesh(next))
-	eventually(t, func() bool { return first(next).Err == "it has no connection to this node" }, "one direction is not enough")
+	testenv.Eventually(t, "one direction is not enough", func() bool { return first(next).Err == "it has no connection to this node" })
 	require.False(t, first(next).Up)
 	require.NoError(t, c.nodes[2].Mesh(next))
-	eventually(t, func() bool { return first(next).Up }, "both have dialled")
+	testenv.Eventually(t, "both have dialled", func() bool { return first(next).Up })
 	require.True(t, c.nodes[1].Reach(next)[0].Up, "itself")
 
 	// A connection in one epoch does not prove that a new address in the next epoch works.
@@ -538,7 +531,7 @@ func TestReach(t *testing.T) {
 	for _, n := range c.nodes {
 		require.NoError(t, n.Mesh(moved))
 	}
-	eventually(t, func() bool { return strings.Contains(first(moved).Err, "refused") }, "it is dialled there")
+	testenv.Eventually(t, "it is dialled there", func() bool { return strings.Contains(first(moved).Err, "refused") })
 	require.False(t, first(moved).Up)
 	require.Equal(t, moved.Spec.Members[1].PeerAddress, first(moved).Address)
 	require.True(t, first(next).Up)
@@ -642,16 +635,4 @@ func (p *proxy) pump(dst, src net.Conn) {
 			}
 		}
 	}
-}
-
-// value reads a counter or a gauge.
-func value(m prometheus.Metric) float64 {
-	var out dto.Metric
-	if err := m.Write(&out); err != nil {
-		panic(err)
-	}
-	if out.Gauge != nil {
-		return out.Gauge.GetValue()
-	}
-	return out.Counter.GetValue()
 }

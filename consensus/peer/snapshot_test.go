@@ -16,6 +16,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/test/testenv"
 )
 
 // shelf is a SnapshotSource in memory.
@@ -344,7 +345,7 @@ func TestServeSnapshotsWaits(t *testing.T) {
 	go func() { defer close(fetched); _, _ = client.FetchSnapshot(testContext(t), &file{}, FetchOptions{}) }()
 	<-entered
 	go func() { defer close(stopped); c.nodes[2].ServeSnapshots(nil) }()
-	eventually(t, func() bool { return c.nodes[2].snapshots.serving() == nil }, "nothing is served any more")
+	testenv.Eventually(t, "nothing is served any more", func() bool { return c.nodes[2].snapshots.serving() == nil })
 	select {
 	case <-stopped:
 		t.Error("it did not wait")

@@ -24,11 +24,13 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/test/testenv"
 )
 
 // certificate makes one with something wrong.
@@ -108,17 +110,17 @@ func TestStrangers(t *testing.T) {
 				Certificates: []tls.Certificate{member},
 			}
 			test.change(config)
-			before := value(target.metrics.refused)
+			before := testutil.ToFloat64(target.metrics.refused)
 			err := greet(t, target.Addr().String(), config)
 			if test.ok {
 				require.NoError(t, err)
-				require.Equal(t, before, value(target.metrics.refused))
+				require.Equal(t, before, testutil.ToFloat64(target.metrics.refused))
 				return
 			}
 			require.Error(t, err)
 		})
 	}
-	require.Positive(t, value(target.metrics.refused))
+	require.Positive(t, testutil.ToFloat64(target.metrics.refused))
 	require.Zero(t, sessions(target))
 }
 
@@ -134,8 +136,8 @@ func TestOtherVersion(t *testing.T) {
 	})
 	both := fmt.Sprintf("has version %d, and this program has version 99", protocolVersion)
 	c.join(t, 1, c.seg)
-	eventually(t, func() bool { return strings.Contains(c.nodes[1].Reach(c.seg)[1].Err, both) }, "the link's status")
-	eventually(t, func() bool { return value(c.nodes[2].metrics.refused) > 2 }, "refused several times")
+	testenv.Eventually(t, "the link's status", func() bool { return strings.Contains(c.nodes[1].Reach(c.seg)[1].Err, both) })
+	testenv.Eventually(t, "refused several times", func() bool { return testutil.ToFloat64(c.nodes[2].metrics.refused) > 2 })
 	_, err := c.nodes[1].Peers(c.members).SegmentEnds(t.Context(), c.seg)
 	require.ErrorIs(t, err, consensus.ErrVersion)
 	require.ErrorContains(t, err, both)
@@ -156,7 +158,7 @@ func greet(t *testing.T, address string, config *tls.Config) error {
 	raw, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	defer func() { _ = raw.Close() }()
-	require.NoError(t, raw.SetDeadline(time.Now().Add(within)))
+	require.NoError(t, raw.SetDeadline(time.Now().Add(testenv.Timeout)))
 	conn := tls.Client(raw, config)
 	if err := conn.Handshake(); err != nil {
 		return err
@@ -179,7 +181,7 @@ func TestPlainTCPIsNoAnswer(t *testing.T) {
 	conn, err := net.Dial("tcp", c.nodes[1].Addr().String())
 	require.NoError(t, err)
 	defer func() { _ = conn.Close() }()
-	require.NoError(t, conn.SetDeadline(time.Now().Add(within)))
+	require.NoError(t, conn.SetDeadline(time.Now().Add(testenv.Timeout)))
 	_, err = conn.Write([]byte("GET /ledgerd.peer.v1.Log/Status HTTP/1.1\r\nHost: x\r\n\r\n"))
 	require.NoError(t, err)
 	answer, _ := io.ReadAll(conn)
@@ -205,7 +207,7 @@ func TestDialFindsAnotherNode(t *testing.T) {
 		}
 		return s
 	}
-	eventually(t, func() bool { return status().Err != "" }, "the link says why not")
+	testenv.Eventually(t, "the link says why not", func() bool { return status().Err != "" })
 	require.False(t, status().Connected)
 	require.NotContains(t, wrong.all(), "for member 2 only")
 
@@ -251,7 +253,7 @@ func TestRosterChanges(t *testing.T) {
 
 	// Removed: in both directions, and for good.
 	c.directory.Set(views["without"])
-	eventually(t, func() bool {
+	testenv.Eventually(t, "the links of the removed member are down", func() bool {
 		for _, n := range []uint64{1, 2} {
 			for _, l := range c.nodes[n].Links() {
 				if l.Connected && (n == 1 || publicKey(l.Key).is(publicOf(1))) {
@@ -260,26 +262,26 @@ func TestRosterChanges(t *testing.T) {
 			}
 		}
 		return true
-	}, "the links of the removed member are down")
-	refused := value(c.nodes[2].metrics.refused)
+	})
+	refused := testutil.ToFloat64(c.nodes[2].metrics.refused)
 	before := len(in2.all())
-	eventually(t, func() bool {
+	testenv.Eventually(t, "it is refused now", func() bool {
 		m1.Send(2, []byte("late"))
-		return greetAs(t, c, 1, 2) != nil && value(c.nodes[2].metrics.refused) > refused
-	}, "it is refused now")
+		return greetAs(t, c, 1, 2) != nil && testutil.ToFloat64(c.nodes[2].metrics.refused) > refused
+	})
 	require.Len(t, in2.all(), before)
 
 	// An observer may read, not order.
 	c.directory.Set(views["observer"])
 	require.NoError(t, greetAs(t, c, 1, 2))
-	eventually(t, func() bool {
+	testenv.Eventually(t, "the stream for frames is refused by name", func() bool {
 		for _, l := range c.nodes[1].Links() {
 			if publicKey(l.Key).is(publicOf(2)) {
 				return !l.Connected && l.Err != "" && errors.Is(linkErr(c.nodes[1], 2), consensus.ErrRefused)
 			}
 		}
 		return false
-	}, "the stream for frames is refused by name")
+	})
 	_, err = client.tail(context.Background(), consensus.Fast)
 	require.ErrorIs(t, err, ErrNotServing)
 	require.NotErrorIs(t, err, consensus.ErrRefused)
@@ -292,7 +294,7 @@ func TestRosterChanges(t *testing.T) {
 
 	// Only the right to order goes: the stream ends, the connection may stay.
 	c.directory.Set(views["observer"])
-	eventually(t, func() bool { return errors.Is(linkErr(c.nodes[1], 2), consensus.ErrRefused) }, "the running stream is ended")
+	testenv.Eventually(t, "the running stream is ended", func() bool { return errors.Is(linkErr(c.nodes[1], 2), consensus.ErrRefused) })
 }
 
 func linkErr(n *Node, id uint64) error {
@@ -346,9 +348,9 @@ func TestRights(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			roster.set(test.rights)
-			transport := c.nodes[1].newTransport(publicKey(publicOf(2)), c.nodes[2].Addr().String, time.Second, within)
+			transport := c.nodes[1].newTransport(publicKey(publicOf(2)), c.nodes[2].Addr().String, time.Second, testenv.Timeout)
 			defer transport.CloseIdleConnections()
-			ctx, cancel := context.WithTimeout(context.Background(), within)
+			ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
 			defer cancel()
 			log := peerpbconnect.NewLogClient(&http.Client{Transport: transport}, "https://"+c.nodes[2].name)
 			verdict := func(may bool, err error) {
@@ -465,7 +467,7 @@ func TestIdleStrangers(t *testing.T) {
 	handshake := tls.Client(slow, c.nodes[1].clientTLS(publicKey(publicOf(2)), "h2"))
 	defer func() { _ = handshake.Close() }()
 	go func() { shaken <- handshake.Handshake() }()
-	eventually(t, func() bool { return c.nodes[2].gate.Greeted(publicOf(1)) > 0 }, "its first message has come")
+	testenv.Eventually(t, "its first message has come", func() bool { return c.nodes[2].gate.Greeted(publicOf(1)) > 0 })
 
 	var idle []net.Conn
 	defer func() {
@@ -478,7 +480,7 @@ func TestIdleStrangers(t *testing.T) {
 		require.NoError(t, err)
 		idle = append(idle, conn)
 	}
-	require.NoError(t, idle[0].SetReadDeadline(time.Now().Add(within)))
+	require.NoError(t, idle[0].SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	_, err = idle[0].Read(make([]byte, 1))
 	var timeout net.Error
 	require.Error(t, err)

@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
 
 // renew gives a node that is off an empty disk, initialised as by `ledgerd init`.
@@ -35,7 +36,7 @@ func (v *village) role(id uint64, want consensus.Role) {
 	require.Eventually(v, func() bool {
 		s := v.status(id)
 		return s.Role == want.String() && s.Loglet.State != consensus.StateJoining
-	}, patience, time.Millisecond, "node %d %v", id, want)
+	}, testenv.Timeout, time.Millisecond, "node %d %v", id, want)
 }
 
 // TestFreshNetwork: members without any history begin together, in any order, as soon as enough of
@@ -50,7 +51,7 @@ func TestFreshNetwork(t *testing.T) {
 			n.start()
 		}
 		for _, n := range v.nodes[:tt.enough-1] {
-			require.Eventually(t, func() bool { return v.status(n.id).Loglet.Problem != "" }, patience, time.Millisecond)
+			require.Eventually(t, func() bool { return v.status(n.id).Loglet.Problem != "" }, testenv.Timeout, time.Millisecond)
 			s := v.status(n.id).Loglet
 			require.Equal(t, consensus.StateJoining, s.State)
 			require.Contains(t, s.Problem, "the other members must confirm that they have not seen this node")
@@ -101,7 +102,7 @@ func TestLostDiskAfterInit(t *testing.T) {
 	lost.renew()
 	v.nodes[1].start()
 	lost.start()
-	require.Eventually(t, func() bool { return v.status(lost.id).Notice != "" }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(lost.id).Notice != "" }, testenv.Timeout, time.Millisecond)
 	require.Contains(t, v.status(lost.id).Notice, "seen this node with another disk")
 	require.Contains(t, v.status(lost.id).Notice, v.remedy)
 	ctx, cancel := context.WithTimeout(v.ctx, 500*time.Millisecond) // many election timeouts
@@ -116,7 +117,7 @@ func TestLostDiskAfterInit(t *testing.T) {
 	lost.stop()
 	lost.start() // it remembers
 	require.Contains(t, v.status(lost.id).Notice, "seen this node with another disk")
-	v.grace = patience
+	v.grace = testenv.Timeout
 	v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3))
 	v.role(lost.id, consensus.Orders)
 	v.check(acked, 1, 2, 3)
@@ -161,7 +162,7 @@ func TestLostDiskInFirstElection(t *testing.T) {
 		first.renew()
 		first.start()
 		if tt.bind {
-			require.Eventually(t, func() bool { return v.status(1).Notice != "" }, patience, time.Millisecond)
+			require.Eventually(t, func() bool { return v.status(1).Notice != "" }, testenv.Timeout, time.Millisecond)
 		} else {
 			v.role(1, consensus.Orders)
 		}

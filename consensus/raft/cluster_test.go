@@ -16,9 +16,8 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
-
-const patience = 2 * time.Minute
 
 // A cluster is members with disks of their own and a network between them.
 type cluster struct {
@@ -42,7 +41,7 @@ type node struct {
 
 // newCluster makes a cluster, not open yet.
 func newCluster(t *testing.T, members int, options func(uint64, *raft.Options)) *cluster {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
 	c := &cluster{T: t, ctx: ctx, net: newNetwork(7), rng: rand.New(rand.NewPCG(7, 7)), spec: spec(members), options: options, nodes: map[uint64]*node{}}
 	for _, m := range c.spec.Members {
 		c.nodes[m.ID] = &node{disk: vfs.NewCrashableMem()}
@@ -170,23 +169,17 @@ func (c *cluster) Fetch(ctx context.Context, hint uint64, from, end consensus.LS
 	return nil, consensus.ErrUnwritten
 }
 
-// eventually polls a condition that no event announces.
+// eventually polls a condition that no event announces, and logs the members' status if it fails.
 func (c *cluster) eventually(what string, ok func() bool) {
 	c.Helper()
-	ticker := time.NewTicker(time.Millisecond)
-	defer ticker.Stop()
-	for !ok() {
-		select {
-		case <-ticker.C:
-		case <-c.ctx.Done():
-			for _, id := range c.ids() {
-				if l := c.loglet(id); l != nil {
-					c.Logf("member %d: %+v", id, l.Status())
-				}
+	defer func() {
+		for _, id := range c.ids() {
+			if l := c.loglet(id); l != nil && c.Failed() {
+				c.Logf("member %d: %+v", id, l.Status())
 			}
-			require.FailNow(c, "never: "+what)
 		}
-	}
+	}()
+	testenv.Eventually(c, what, ok)
 }
 
 // leader waits until a member other than these knows that it leads.

@@ -8,32 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus/raft"
+	"ledgerd/test/testenv"
 )
-
-// gathered returns the values of all metrics of a registry, by name and member.
-func gathered(t *testing.T, reg *prometheus.Registry) map[string]float64 {
-	t.Helper()
-	families, err := reg.Gather()
-	require.NoError(t, err)
-	values := map[string]float64{}
-	for _, f := range families {
-		for _, m := range f.GetMetric() {
-			name := f.GetName()
-			for _, l := range m.GetLabel() {
-				name += " " + l.GetName() + "=" + l.GetValue()
-			}
-			switch {
-			case m.GetGauge() != nil:
-				values[name] = m.GetGauge().GetValue()
-			case m.GetCounter() != nil:
-				values[name] = m.GetCounter().GetValue()
-			case m.GetHistogram() != nil:
-				values[name] = float64(m.GetHistogram().GetSampleCount())
-			}
-		}
-	}
-	return values
-}
 
 // TestMetrics: the metrics report the leader, the members' progress and the counts. The gauges are
 // those of an open loglet.
@@ -46,11 +22,11 @@ func TestMetrics(t *testing.T) {
 	c.stop(away)
 	c.append(leader, 10)
 	c.eventually("the leader sees who is behind", func() bool {
-		m := gathered(t, registries[leader])
+		m := testenv.Metrics(t, registries[leader])
 		return m["ledgerd_raft_peer_lag member="+name(away)] >= 10 && m["ledgerd_raft_peer_recent member="+name(away)] == 0 &&
 			m["ledgerd_raft_peer_lag member="+name(c.others(leader, away)[0])] == 0 && m["ledgerd_raft_applied_index"] >= 21
 	})
-	m := gathered(t, registries[leader])
+	m := testenv.Metrics(t, registries[leader])
 	require.Equal(t, []float64{1, 1, 0, 0, 0}, []float64{
 		m["ledgerd_raft_is_leader"], m["ledgerd_raft_leader member="+name(leader)], m["ledgerd_raft_leader member="+name(away)],
 		m["ledgerd_raft_queued_appends"], m["ledgerd_raft_installing"],
@@ -60,16 +36,16 @@ func TestMetrics(t *testing.T) {
 	require.Positive(t, m["ledgerd_raft_elections_total"])
 	require.Positive(t, m["ledgerd_raft_leader_changes_total"])
 	require.Positive(t, m["ledgerd_raft_sync_seconds"])
-	other := gathered(t, registries[c.others(leader, away)[0]])
+	other := testenv.Metrics(t, registries[c.others(leader, away)[0]])
 	require.Equal(t, []float64{0, 1}, []float64{other["ledgerd_raft_is_leader"], other["ledgerd_raft_leader member="+name(leader)]})
 	require.NotContains(t, other, "ledgerd_raft_peer_lag member="+name(away), "that only the leader knows")
 
-	off := gathered(t, registries[away])
+	off := testenv.Metrics(t, registries[away])
 	require.NotContains(t, off, "ledgerd_raft_term")
 	syncs := off["ledgerd_raft_sync_seconds"]
 	c.start(away) // with the same registry
 	c.append(away, 1)
-	on := gathered(t, registries[away])
+	on := testenv.Metrics(t, registries[away])
 	require.Contains(t, on, "ledgerd_raft_term")
 	require.Greater(t, on["ledgerd_raft_sync_seconds"], syncs)
 }

@@ -65,7 +65,7 @@ func (v *village) level(nodes ...uint64) {
 			}
 		}
 		return true
-	}, patience, time.Millisecond)
+	}, testenv.Timeout, time.Millisecond)
 }
 
 func (v *village) status(id uint64) consensus.Status {
@@ -84,16 +84,16 @@ func TestLostQuorum(t *testing.T) {
 		n.start()
 	}
 	w := v.write(7, 1, 2)
-	require.Eventually(t, func() bool { return v.status(5).Tail > 20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(5).Tail > 20 }, testenv.Timeout, time.Millisecond)
 	v.nodes[4].stop() // it will hold less
-	require.Eventually(t, func() bool { return v.status(4).Tail > 40 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(4).Tail > 40 }, testenv.Timeout, time.Millisecond)
 	acked := w.finish()
 	v.level(1, 2, 3, 4, 6)
 	v.nodes[3].stop() // the survivor
 	v.nodes[5].stop() // an observer with as much
 	w = v.write(8, 1, 2)
 	tail := v.status(3).Tail
-	require.Eventually(t, func() bool { return v.status(3).Tail > tail+10 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(3).Tail > tail+10 }, testenv.Timeout, time.Millisecond)
 	require.NotEmpty(t, w.finish()) // acknowledged, but lost, because no survivor has them
 	for _, n := range v.nodes[:3] {
 		n.stop()
@@ -107,7 +107,7 @@ func TestLostQuorum(t *testing.T) {
 	w = v.write(9, 4)
 	v.nodes[4].start() // was a member of the dead segment, and holds less
 	v.nodes[5].start() // was an observer, and holds everything
-	require.Eventually(t, func() bool { return v.status(5).Epoch == 2 && v.status(6).Epoch == 2 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(5).Epoch == 2 && v.status(6).Epoch == 2 }, testenv.Timeout, time.Millisecond)
 
 	for i, n := range v.nodes[:3] {
 		require.ErrorIs(t, n.open(), consensus.ErrCutOff)
@@ -136,19 +136,19 @@ func TestRecoverUnderRunningNodes(t *testing.T) {
 		n.start()
 	}
 	w := v.write(7, 1, 2)
-	require.Eventually(t, func() bool { return v.status(4).Tail > 20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(4).Tail > 20 }, testenv.Timeout, time.Millisecond)
 	acked := w.finish()
 	v.level(1, 2, 3, 4, 5)
 	v.nodes[3].stop()
 	v.nodes[0].stop()
 	w, tail := v.write(8, 2), v.status(2).Tail
-	require.Eventually(t, func() bool { return min(v.status(3).Tail, v.status(5).Tail) > tail+10 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return min(v.status(3).Tail, v.status(5).Tail) > tail+10 }, testenv.Timeout, time.Millisecond)
 	w.finish()
 	v.nodes[1].stop()
 
 	// The remaining member and one observer hold more than was recovered. Only node 1 and the other
 	// observer hold exactly that.
-	require.Eventually(t, func() bool { return v.status(3).Loglet.State == consensus.StateElecting }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(3).Loglet.State == consensus.StateElecting }, testenv.Timeout, time.Millisecond)
 	blocked := make(chan error, 1)
 	log, err := v.nodes[2].on()
 	require.NoError(t, err)
@@ -169,7 +169,7 @@ func TestRecoverUnderRunningNodes(t *testing.T) {
 		require.Eventually(t, func() bool {
 			_, err := log.Tail(v.ctx, consensus.Fast)
 			return err != nil
-		}, patience, time.Millisecond)
+		}, testenv.Timeout, time.Millisecond)
 		_, err = log.Tail(v.ctx, consensus.Fast)
 		require.ErrorIs(t, err, consensus.ErrCutOff, "node %d", id)
 		_, err = log.Append(v.ctx, consensus.Record{App: "test", ID: consensus.RecordID{Session: 9, Seq: 9}})
@@ -195,7 +195,7 @@ func TestRecoverLevelMember(t *testing.T) {
 		n.start()
 	}
 	w := v.write(7, 1, 2, 3)
-	require.Eventually(t, func() bool { return v.status(4).Tail > 20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(4).Tail > 20 }, testenv.Timeout, time.Millisecond)
 	acked := w.finish()
 	v.level(1, 2, 3, 4)
 	v.nodes[0].stop()
@@ -208,9 +208,9 @@ func TestRecoverLevelMember(t *testing.T) {
 	v.nodes[0].start()
 	w = v.write(8, 1, 3, 4)
 	for _, id := range []uint64{1, 3} {
-		require.Eventually(t, func() bool { s := v.status(id); return s.Epoch == 2 && s.Role == "orders" }, patience, time.Millisecond)
+		require.Eventually(t, func() bool { s := v.status(id); return s.Epoch == 2 && s.Role == "orders" }, testenv.Timeout, time.Millisecond)
 	}
-	require.Eventually(t, func() bool { return v.status(4).Tail > r.Base+20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(4).Tail > r.Base+20 }, testenv.Timeout, time.Millisecond)
 	v.check(append(acked, w.stop()...), 1, 3, 4)
 }
 
@@ -223,7 +223,7 @@ func TestPendingNeverOrders(t *testing.T) {
 	}
 	v.nodes[2].stop()
 	w := v.write(7, 1, 2)
-	require.Eventually(t, func() bool { return v.status(1).Tail > 20 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(1).Tail > 20 }, testenv.Timeout, time.Millisecond)
 	acked := w.finish()
 	v.level(1, 2)
 	v.nodes[0].stop()
@@ -243,5 +243,5 @@ func TestPendingNeverOrders(t *testing.T) {
 	v.nodes[0].apply(r)
 	v.nodes[0].start()
 	v.check(acked, 1, 3)
-	require.Eventually(t, func() bool { return v.status(3).Epoch == 2 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return v.status(3).Epoch == 2 }, testenv.Timeout, time.Millisecond)
 }

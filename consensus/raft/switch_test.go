@@ -20,6 +20,7 @@ import (
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/virtual"
+	"ledgerd/test/testenv"
 )
 
 // A village is a network of nodes with whole logs, and reconfigures it.
@@ -68,7 +69,7 @@ func newVillage(t testing.TB, nodes int, members ...uint64) *village {
 }
 
 func newVillageWindow(t testing.TB, window, nodes int, members ...uint64) *village {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*testenv.Timeout)
 	t.Cleanup(cancel)
 	v := &village{TB: t, ctx: ctx, net: newNetwork(1), admin: key("administrator", 0), epoch: 1, window: window, grace: 100 * time.Millisecond, remedy: "ask an administrator"}
 	t.Cleanup(v.net.close)
@@ -449,7 +450,7 @@ func (v *village) check(acked []consensus.RecordID, nodes ...uint64) {
 	for _, id := range nodes[1:] {
 		log, err := v.nodes[id-1].on()
 		require.NoError(v, err)
-		require.Eventually(v, func() bool { return log.Status().Tail >= tail }, patience, time.Millisecond, "node %d catches up", id)
+		require.Eventually(v, func() bool { return log.Status().Tail >= tail }, testenv.Timeout, time.Millisecond, "node %d catches up", id)
 		got, err := log.Read(v.ctx, 1, tail)
 		require.NoError(v, err)
 		require.Equal(v, want, got, "node %d", id)
@@ -461,7 +462,7 @@ func (v *village) reconfigure(by uint64, spec consensus.Spec) virtual.Progress {
 	v.Helper()
 	log, err := v.nodes[by-1].on()
 	require.NoError(v, err)
-	require.Eventually(v, func() bool { return log.Status().Epoch == v.epoch }, patience, time.Millisecond, "node %d learns of epoch %d", by, v.epoch)
+	require.Eventually(v, func() bool { return log.Status().Epoch == v.epoch }, testenv.Timeout, time.Millisecond, "node %d learns of epoch %d", by, v.epoch)
 	v.epoch++
 	q, sigs := v.request(v.epoch, spec)
 	p, err := log.Reconfigure(v.ctx, q, sigs, nil)
@@ -502,7 +503,7 @@ func TestReconfigure(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, log.Segments(), 9)
 		role := map[bool]string{true: "orders", false: "observes"}[n.id <= 3]
-		require.Eventually(t, func() bool { return log.Status().Role == role }, patience, time.Millisecond, "node %d", n.id)
+		require.Eventually(t, func() bool { return log.Status().Role == role }, testenv.Timeout, time.Millisecond, "node %d", n.id)
 	}
 	for _, n := range v.nodes { // everything is stored, too
 		n.stop()
@@ -535,14 +536,14 @@ func TestReconfigureWithoutOne(t *testing.T) {
 	log, err := v.nodes[2].on()
 	require.NoError(t, err)
 	// A request completes with a quorum, so this member may still be behind.
-	require.Eventually(t, func() bool { return log.Status().Role == "orders" }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return log.Status().Role == "orders" }, testenv.Timeout, time.Millisecond)
 }
 
 // TestWipedDisk: a member whose disk was lost does not vote. It observes until a reconfiguration
 // makes it a member again.
 func TestWipedDisk(t *testing.T) {
 	v := newVillage(t, 3, 1, 2, 3)
-	v.grace = patience
+	v.grace = testenv.Timeout
 	for _, n := range v.nodes {
 		n.start()
 	}
@@ -553,10 +554,10 @@ func TestWipedDisk(t *testing.T) {
 	v.nodes[2].start()
 	log, err := v.nodes[2].on()
 	require.NoError(t, err)
-	require.Eventually(t, func() bool { return log.Status().Epoch == 2 }, patience, time.Millisecond)
-	require.Eventually(t, func() bool { return log.Status().Role == "observes" }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return log.Status().Epoch == 2 }, testenv.Timeout, time.Millisecond)
+	require.Eventually(t, func() bool { return log.Status().Role == "observes" }, testenv.Timeout, time.Millisecond)
 	v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3))
-	require.Eventually(t, func() bool { return log.Status().Role == "orders" }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return log.Status().Role == "orders" }, testenv.Timeout, time.Millisecond)
 	v.check(w.stop(), 1, 2, 3)
 }
 
@@ -690,14 +691,14 @@ func TestLiar(t *testing.T) {
 		if seq == 10 { // a claim about the past is not held against the others
 			v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3, 4))
 			// A request completes with a quorum, so the liar may still be behind.
-			require.Eventually(t, func() bool { return len(log.Segments()) == 2 }, patience, time.Millisecond)
+			require.Eventually(t, func() bool { return len(log.Segments()) == 2 }, testenv.Timeout, time.Millisecond)
 			claim = consensus.SignClaim(v.nodes[liar-1].key, log.Segments()[1], liar, at, consensus.Digest{0xee})
 			_, err = log.Append(v.ctx, claim.Record())
 			require.NoError(t, err)
 			for _, n := range v.nodes[:2] {
 				log, err := n.on()
 				require.NoError(t, err)
-				require.Eventually(t, func() bool { return log.Status().Dissent[liar] != 0 }, patience, time.Millisecond, "node %d names the liar", n.id)
+				require.Eventually(t, func() bool { return log.Status().Dissent[liar] != 0 }, testenv.Timeout, time.Millisecond, "node %d names the liar", n.id)
 				require.Len(t, log.Status().Dissent, 1)
 			}
 			break
@@ -756,7 +757,7 @@ func TestDivergence(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrDiverged)
 	v.nodes[wrong-1].stop()
 	v.check(w.stop(), 1, 3, 4)
-	require.Eventually(t, func() bool { return other.Status().Dissent[wrong] != 0 }, patience, time.Millisecond, "node 1 names it")
+	require.Eventually(t, func() bool { return other.Status().Dissent[wrong] != 0 }, testenv.Timeout, time.Millisecond, "node 1 names it")
 	for _, n := range v.nodes {
 		require.Empty(t, n.diverged, "node %d", n.id)
 	}
@@ -809,7 +810,7 @@ func TestAppendedOnce(t *testing.T) {
 		_, err := other.log.Append(v.ctx, record(100+n))
 		require.NoError(t, err)
 	}
-	require.Eventually(t, func() bool { return lone.log.Status().Loglet.State == consensus.StateElecting }, patience, time.Millisecond,
+	require.Eventually(t, func() bool { return lone.log.Status().Loglet.State == consensus.StateElecting }, testenv.Timeout, time.Millisecond,
 		"the lone member gives its leader up, so that it hands the record to the next one")
 	v.net.mend()
 	got := <-answers

@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -87,12 +88,6 @@ func add(t *testing.T, h *view.Host, name string, app view.App) *view.Player {
 
 func newLog() *viewtest.Log { return viewtest.NewLog(consensus.NetworkID{1}) }
 
-func within(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
 // TestStopsAlone checks invariant 4: any fault of an application stops that application alone, at a
 // named LSN. The application then appends nothing more, and the others go on.
 func TestStopsAlone(t *testing.T) {
@@ -113,19 +108,19 @@ func TestStopsAlone(t *testing.T) {
 			good := add(t, host, counter.App, counters)
 			stopped := add(t, host, "bad", bad)
 
-			_, _ = stopped.Propose(within(t), []byte("poison"))
+			_, _ = stopped.Propose(testenv.Context(t), []byte("poison"))
 			log.Put(consensus.Record{App: "other", ID: consensus.RecordID{Session: 7, Seq: 2}})
 			<-stopped.Done()
 			var stop *view.StopError
 			require.ErrorAs(t, stopped.Err(), &stop)
 			require.Equal(t, "bad", stop.App)
 			require.Contains(t, []consensus.LSN{1, 2, 3}, stop.LSN)
-			require.ErrorIs(t, stopped.WaitApplied(within(t), 100), view.ErrStopped)
+			require.ErrorIs(t, stopped.WaitApplied(testenv.Context(t), 100), view.ErrStopped)
 
 			before, err := log.Tail(t.Context(), consensus.Fast)
 			require.NoError(t, err)
 			for range 10 {
-				_, err = stopped.Propose(within(t), []byte("again"))
+				_, err = stopped.Propose(testenv.Context(t), []byte("again"))
 				require.ErrorIs(t, err, view.ErrStopped)
 				require.NotErrorIs(t, err, consensus.ErrUnknownFate)
 			}
@@ -133,7 +128,7 @@ func TestStopsAlone(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, before, after, "a stopped application appended something")
 
-			out, err := good.Propose(within(t), []byte(`{"name":"x","add":5}`))
+			out, err := good.Propose(testenv.Context(t), []byte(`{"name":"x","add":5}`))
 			require.NoError(t, err)
 			require.Equal(t, counter.Result{Value: 5}, out.Result)
 		})
@@ -154,12 +149,12 @@ func TestRestartStopped(t *testing.T) {
 	p := add(t, host, "app", app)
 	_, err := host.Add("app", &fragile{}, view.AppOptions{})
 	require.ErrorIs(t, err, consensus.ErrInvalid, "it is being played")
-	_, err = p.Propose(within(t), []byte("x"))
+	_, err = p.Propose(testenv.Context(t), []byte("x"))
 	require.ErrorIs(t, err, consensus.ErrUnknownFate, "it is in the log, and another replica may have applied it")
 	<-p.Done()
 	broken = false
 	p = add(t, host, "app", app)
-	out, err := p.Propose(within(t), []byte("y"))
+	out, err := p.Propose(testenv.Context(t), []byte("y"))
 	require.NoError(t, err)
 	require.Equal(t, view.Outcome{LSN: 2, Result: "y"}, out)
 	host.Remove("app")
@@ -188,13 +183,13 @@ func TestSlowApplication(t *testing.T) {
 		wg.Go(func() {
 			defer func() { recover() }()
 			close(sent)
-			_, err := slow.Propose(within(t), []byte(fmt.Sprint(i)))
+			_, err := slow.Propose(testenv.Context(t), []byte(fmt.Sprint(i)))
 			if err != nil {
 				t.Errorf("slow %d: %v", i, err)
 			}
 		})
 		<-sent
-		_, err := fast.Propose(within(t), []byte("x"))
+		_, err := fast.Propose(testenv.Context(t), []byte("x"))
 		require.NoError(t, err)
 	}
 	close(release)
@@ -213,7 +208,7 @@ func TestProposeConcurrently(t *testing.T) {
 	for i := range n {
 		wg.Go(func() {
 			want := fmt.Sprint(i)
-			out, err := p.Propose(within(t), []byte(want))
+			out, err := p.Propose(testenv.Context(t), []byte(want))
 			if err != nil || out.Result != want {
 				t.Errorf("proposal %s: %v, %v", want, out, err)
 			}
@@ -233,7 +228,7 @@ func TestSync(t *testing.T) {
 	release := make(chan struct{})
 	p := add(t, newHost(t, log, view.Options{}), "slow", &fragile{apply: func(string) (any, error) { <-release; return nil, nil }})
 	proposed := make(chan error, 1)
-	go func() { _, err := p.Propose(within(t), []byte("x")); proposed <- err }()
+	go func() { _, err := p.Propose(testenv.Context(t), []byte("x")); proposed <- err }()
 	for tail := consensus.LSN(0); tail < 2; {
 		tail, _ = log.Tail(t.Context(), consensus.Fast)
 	}
@@ -243,7 +238,7 @@ func TestSync(t *testing.T) {
 	early.Store(true)
 	for range 1000 {
 		wg.Go(func() {
-			at, err := p.Sync(within(t))
+			at, err := p.Sync(testenv.Context(t))
 			if err != nil || at < 1 || early.Load() {
 				t.Errorf("Sync returned lsn %d, %v; before the entry was applied: %v", at, err, early.Load())
 			}
@@ -261,12 +256,12 @@ func TestSync(t *testing.T) {
 // when its state differs from the other members'. The application must not serve reads.
 func TestStoppedAnswersNothing(t *testing.T) {
 	p := add(t, newHost(t, newLog(), view.Options{}), "echo", &fragile{apply: echo})
-	_, err := p.Propose(within(t), []byte("x"))
+	_, err := p.Propose(testenv.Context(t), []byte("x"))
 	require.NoError(t, err)
-	_, err = p.Sync(within(t))
+	_, err = p.Sync(testenv.Context(t))
 	require.NoError(t, err)
 	p.Stop(consensus.ErrDiverged)
-	_, err = p.Sync(within(t))
+	_, err = p.Sync(testenv.Context(t))
 	require.ErrorIs(t, err, view.ErrStopped)
 	require.ErrorIs(t, err, consensus.ErrDiverged)
 }
@@ -282,9 +277,9 @@ func (l failingLog) Append(context.Context, consensus.Record) (consensus.LSN, er
 func TestProposeReturnsTheLogsError(t *testing.T) {
 	for _, want := range []error{consensus.ErrNoSpace, consensus.ErrUnknownFate} {
 		p := add(t, newHost(t, failingLog{newLog(), want}, view.Options{}), "x", &fragile{})
-		_, err := p.Propose(within(t), nil)
+		_, err := p.Propose(testenv.Context(t), nil)
 		require.ErrorIs(t, err, want)
-		_, err = p.Propose(within(t), make([]byte, view.MaxCommandBytes+1))
+		_, err = p.Propose(testenv.Context(t), make([]byte, view.MaxCommandBytes+1))
 		require.ErrorIs(t, err, consensus.ErrTooLarge)
 	}
 }
@@ -311,7 +306,7 @@ func TestLogFails(t *testing.T) {
 			require.NoError(t, err)
 			players = append(players, p)
 		}
-		require.ErrorIs(t, h.Run(within(t)), consensus.ErrCorrupt)
+		require.ErrorIs(t, h.Run(testenv.Context(t)), consensus.ErrCorrupt)
 		for _, p := range players {
 			require.ErrorIs(t, p.Err(), consensus.ErrCorrupt)
 		}
@@ -353,7 +348,7 @@ func TestCancelledProposal(t *testing.T) {
 	cancel()
 	wg.Wait()
 	close(log.Hang)
-	_, err := p.Propose(within(t), []byte("last"))
+	_, err := p.Propose(testenv.Context(t), []byte("last"))
 	require.NoError(t, err)
 	tail, err := log.Tail(t.Context(), consensus.Fast)
 	require.NoError(t, err)
@@ -370,7 +365,7 @@ func TestWrongLog(t *testing.T) {
 	defer counters.Close()
 	log := newLog()
 	p, stop := viewtest.Play(t, log, counter.App, counters, false)
-	_, err = p.Propose(within(t), []byte(`{"name":"x","add":5}`))
+	_, err = p.Propose(testenv.Context(t), []byte(`{"name":"x","add":5}`))
 	require.NoError(t, err)
 	stop()
 
@@ -398,12 +393,12 @@ func TestFingerprint(t *testing.T) {
 	defer stop()
 	digests := map[consensus.LSN]consensus.Digest{}
 	for i := range 20 {
-		out, err := p.Propose(within(t), fmt.Appendf(nil, `{"name":"x","add":%d}`, i+1))
+		out, err := p.Propose(testenv.Context(t), fmt.Appendf(nil, `{"name":"x","add":%d}`, i+1))
 		require.NoError(t, err)
 		digests[out.LSN], err = counters.Digest()
 		require.NoError(t, err)
 		lsn := log.Put(consensus.Record{App: "other", ID: consensus.RecordID{Session: 9, Seq: uint64(i + 1)}})
-		require.NoError(t, p.WaitApplied(within(t), lsn))
+		require.NoError(t, p.WaitApplied(testenv.Context(t), lsn))
 		digests[lsn] = digests[out.LSN]
 	}
 	for lsn, want := range digests {
@@ -546,13 +541,13 @@ func TestGroups(t *testing.T) {
 		host := newHost(t, log, view.Options{InboxEntries: 1})
 		for name, want := range map[string][][]string{"a": {{"1"}, {"2", "4"}}, "b": {{"3"}, {"7"}}} {
 			app := &batching{fragile: fragile{apply: echo}}
-			require.NoError(t, add(t, host, name, app).WaitApplied(within(t), 7))
+			require.NoError(t, add(t, host, name, app).WaitApplied(testenv.Context(t), 7))
 			host.Remove(name)
 			require.Equal(t, want, app.batches)
 		}
 		opened := &batching{fragile: fragile{apply: echo}}
 		opened.applied.Store(2)
-		require.NoError(t, add(t, host, "a", opened).WaitApplied(within(t), 7))
+		require.NoError(t, add(t, host, "a", opened).WaitApplied(testenv.Context(t), 7))
 		host.Remove("a")
 		require.Equal(t, [][]string{{"4"}}, opened.batches)
 	}
@@ -571,7 +566,7 @@ func TestCapture(t *testing.T) {
 		players = append(players, add(t, host, name, counters))
 	}
 	for _, p := range players {
-		_, err := p.Propose(within(t), []byte(`{"name":"n","add":1}`)) // it is played from now on
+		_, err := p.Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`)) // it is played from now on
 		require.NoError(t, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -579,7 +574,7 @@ func TestCapture(t *testing.T) {
 	for i, p := range players {
 		load.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
-				_, err := p.Propose(within(t), []byte(`{"name":"n","add":1}`))
+				_, err := p.Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`))
 				require.NoError(t, err)
 				if i == 1 && n%10 == 0 {
 					const command = `{"name":"n","add":1}`
@@ -589,7 +584,7 @@ func TestCapture(t *testing.T) {
 		})
 	}
 	for range 20 {
-		at, parts, err := host.Capture(within(t))
+		at, parts, err := host.Capture(testenv.Context(t))
 		require.NoError(t, err)
 		require.Len(t, parts, 2)
 		last, err := log.Follow(t.Context(), at, 1)
@@ -614,7 +609,7 @@ func TestCapture(t *testing.T) {
 	}
 	cancel()
 	load.Wait()
-	_, err := players[0].Propose(within(t), []byte(`{"name":"n","add":1}`))
+	_, err := players[0].Propose(testenv.Context(t), []byte(`{"name":"n","add":1}`))
 	require.NoError(t, err, "everything goes on")
 }
 
@@ -640,7 +635,7 @@ func TestCaptureOfFollower(t *testing.T) {
 	})
 	for range 50 {
 		time.Sleep(time.Millisecond)
-		_, parts, err := host.Capture(within(t))
+		_, parts, err := host.Capture(testenv.Context(t))
 		require.NoError(t, err)
 		for _, part := range parts {
 			part.Release()
@@ -648,7 +643,7 @@ func TestCaptureOfFollower(t *testing.T) {
 	}
 	cancel()
 	load.Wait()
-	_, err = p.Sync(within(t))
+	_, err = p.Sync(testenv.Context(t))
 	require.NoError(t, err)
 	host.Remove("b")
 	host.Remove("a")
@@ -695,7 +690,7 @@ func TestAuthors(t *testing.T) {
 	log.Put(log.Sign(recordOf("a", 3, "bank-a's")))
 	r := &recorder{}
 	p := add(t, newHost(t, log, view.Options{}), "a", r)
-	_, err := p.Propose(within(t), []byte("another"))
+	_, err := p.Propose(testenv.Context(t), []byte("another"))
 	require.NoError(t, err)
 	require.Equal(t, []string{"bank-a: bank-a's", "bank-a: another"}, r.commands)
 }
@@ -707,7 +702,7 @@ func TestAuthorMissing(t *testing.T) {
 	log.Member = "bank-a"
 	r := &recorder{}
 	p := add(t, newHost(t, &switching{Log: log}, view.Options{}), "a", r)
-	_, err := p.Propose(within(t), []byte("late"))
+	_, err := p.Propose(testenv.Context(t), []byte("late"))
 	require.NoError(t, err)
 	require.Equal(t, []string{"bank-a: late"}, r.commands)
 }

@@ -8,6 +8,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 // skipping is a log whose administrators have skipped records of the application.
@@ -50,7 +51,7 @@ func TestSkippedRecords(t *testing.T) {
 			return nil, nil
 		}}
 		p := add(t, newHost(t, skipping{log, skipped}, view.Options{}), "fragile", app)
-		err := p.WaitApplied(within(t), 3)
+		err := p.WaitApplied(testenv.Context(t), 3)
 		if len(skipped) == 2 {
 			require.NoError(t, err)
 			require.Equal(t, []string{"good"}, seen)

@@ -19,6 +19,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/virtual"
+	"ledgerd/test/testenv"
 )
 
 func open(t *testing.T, change func(*virtual.Options)) *virtual.Log {
@@ -102,16 +103,9 @@ func TestAppendUnknownFate(t *testing.T) {
 
 func metric(t *testing.T, reg *prometheus.Registry, name string) float64 {
 	t.Helper()
-	families, err := reg.Gather()
-	require.NoError(t, err)
-	for _, f := range families {
-		if f.GetName() == name {
-			m := f.GetMetric()[0]
-			return m.GetCounter().GetValue() + m.GetGauge().GetValue()
-		}
-	}
-	t.Fatalf("no metric %s", name)
-	return 0
+	all := testenv.Metrics(t, reg)
+	require.Contains(t, all, name)
+	return all[name]
 }
 
 // lost loses every append, as an engine without a quorum does.

@@ -33,10 +33,7 @@ var (
 
 func keys(n int) (all []*ecdsa.PrivateKey) {
 	for i := range n {
-		key, err := crypto.ToECDSA(crypto.Keccak256([]byte{byte(i)}))
-		if err != nil {
-			panic(err)
-		}
+		key := crypto.ToECDSAUnsafe(crypto.Keccak256([]byte{byte(i)}))
 		all = append(all, key)
 	}
 	return all

@@ -23,16 +23,13 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/gorilla/websocket"
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	"ledgerd/rpc/feed/protocol"
 	"ledgerd/test/testenv"
 )
-
-const patience = 10 * time.Second // for expected events
 
 // testFeed is a feed that serves a test chain.
 type testFeed struct {
@@ -58,12 +55,7 @@ func startFeed(t testing.TB, opts Options) *testFeed {
 	go func() { ended <- f.Run(ctx) }()
 	stop := sync.OnceFunc(func() {
 		cancel()
-		select {
-		case err := <-ended:
-			require.NoError(t, err)
-		case <-time.After(patience):
-			t.Error("Run does not end")
-		}
+		require.NoError(t, testenv.Receive(t, ended))
 	})
 	t.Cleanup(func() {
 		stop()
@@ -98,7 +90,7 @@ func (c *client) send(v any) {
 
 func (c *client) receive() protocol.Message {
 	c.t.Helper()
-	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	var m protocol.Message
 	require.NoError(c.t, c.ReadJSON(&m))
 	return m
@@ -131,7 +123,7 @@ func (c *client) event() protocol.Message {
 // closed reads to the end of the connection and returns the close code and the last message.
 func (c *client) closed() (code int, last protocol.Message) {
 	c.t.Helper()
-	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(c.t, c.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	for {
 		var m protocol.Message
 		err := c.ReadJSON(&m)
@@ -505,7 +497,7 @@ func TestQueriesThatAreRefused(t *testing.T) {
 	_, response, err := websocket.DefaultDialer.Dial("ws://"+f.address+"/feed", nil)
 	require.ErrorIs(t, err, websocket.ErrBadHandshake)
 	require.Equal(t, http.StatusServiceUnavailable, response.StatusCode)
-	require.EqualValues(t, 2, counter(t, f.feed.metrics.refused.WithLabelValues("overloaded")))
+	require.EqualValues(t, 2, testutil.ToFloat64(f.feed.metrics.refused.WithLabelValues("overloaded")))
 
 	for path, want := range map[string]int{"/feed": http.StatusUpgradeRequired, "/feed/": 404, "/feed/schema.json": 200} {
 		response, err := http.Get("http://" + f.address + path)
@@ -526,13 +518,6 @@ func (f *testFeed) get(t *testing.T, query string) (status int, m protocol.Messa
 	defer response.Body.Close()
 	require.NoError(t, json.NewDecoder(response.Body).Decode(&m))
 	return response.StatusCode, m
-}
-
-func counter(t testing.TB, m prometheus.Metric) float64 {
-	t.Helper()
-	var out dto.Metric
-	require.NoError(t, m.Write(&out))
-	return out.GetCounter().GetValue() + out.GetGauge().GetValue()
 }
 
 // TestSimpleQuery checks filters in a URL written by hand.
@@ -750,7 +735,7 @@ func TestDeadClient(t *testing.T) {
 	code, last := dead.closed()
 	require.Equal(t, websocket.ClosePolicyViolation, code)
 	require.Contains(t, last.Text, "no message arrived")
-	require.Eventually(t, func() bool { return counter(t, f.feed.metrics.clients.WithLabelValues("websocket")) == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return testutil.ToFloat64(f.feed.metrics.clients.WithLabelValues("websocket")) == 1 }, testenv.Timeout, time.Millisecond)
 	require.NoError(t, alive.Close())
 }
 
@@ -808,7 +793,7 @@ func TestStopWithAFullConnection(t *testing.T) {
 		}
 		f.mine(1, call{big.tx, logs})
 	}
-	sent := func() float64 { return counter(t, f.feed.metrics.events.WithLabelValues("log")) }
+	sent := func() float64 { return testutil.ToFloat64(f.feed.metrics.events.WithLabelValues("log")) }
 	last, same := 0.0, 0
 	require.Eventually(t, func() bool { // until the connection is full
 		now := sent()
@@ -816,7 +801,7 @@ func TestStopWithAFullConnection(t *testing.T) {
 			last, same = now, 0
 		}
 		return same == 5
-	}, patience, 100*time.Millisecond)
+	}, testenv.Timeout, 100*time.Millisecond)
 	require.Less(t, last, 640.0)
 	f.stop() // fails if the feed does not stop
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/feed/protocol"
@@ -52,7 +53,7 @@ func TestPeersShareTheFeed(t *testing.T) {
 		l()
 	}
 	require.Empty(t, f.feed.clients.peers)
-	require.EqualValues(t, 2, counter(t, f.feed.metrics.refused.WithLabelValues("overloaded")))
+	require.EqualValues(t, 2, testutil.ToFloat64(f.feed.metrics.refused.WithLabelValues("overloaded")))
 }
 
 // TestPeersTakeTurns: a peer with many searches does not delay another peer by all of them.

@@ -14,15 +14,11 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
-	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
 )
-
-const patience = 10 * time.Second
 
 // testAPI is the namespace test_.
 type testAPI struct {
@@ -94,7 +90,7 @@ func startNode(t *testing.T, opts Options) *testNode {
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(t.Context(), port) }()
-	t.Cleanup(func() { require.NoError(t, errors.Join(receive(t, served), port.Close())) })
+	t.Cleanup(func() { require.NoError(t, errors.Join(testenv.Receive(t, served), port.Close())) })
 	return &testNode{api, server, port.Addr().String()}
 }
 
@@ -117,7 +113,7 @@ func (n *testNode) do(t *testing.T, e exchange) (status int, header http.Header,
 			r.Host = v
 		}
 	}
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testenv.Timeout}
 	answer, err := client.Do(r)
 	require.NoError(t, err)
 	defer answer.Body.Close()
@@ -134,7 +130,7 @@ func (n *testNode) websocket(t *testing.T, header http.Header) (*websocket.Conn,
 	c, answer, err := websocket.DefaultDialer.Dial("ws://"+n.address, header)
 	if err == nil {
 		t.Cleanup(func() { c.Close() })
-		require.NoError(t, c.SetReadDeadline(time.Now().Add(patience)))
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	}
 	return c, answer, err
 }
@@ -146,31 +142,4 @@ func ask(t *testing.T, c *websocket.Conn, message string) string {
 	_, answer, err := c.ReadMessage()
 	require.NoError(t, err, message)
 	return string(answer)
-}
-
-// valueOf returns the value of a counter or a gauge.
-func valueOf(m prometheus.Metric) float64 {
-	var out dto.Metric
-	if err := m.Write(&out); err != nil {
-		panic(err)
-	}
-	return out.GetCounter().GetValue() + out.GetGauge().GetValue()
-}
-
-// receive returns the next value from ch.
-func receive[T any](t *testing.T, ch <-chan T) T {
-	t.Helper()
-	select {
-	case v := <-ch:
-		return v
-	case <-time.After(patience):
-		t.Fatal("nothing comes")
-		panic("unreachable")
-	}
-}
-
-// eventually polls until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	require.Eventually(t, ok, patience, time.Millisecond, what)
 }

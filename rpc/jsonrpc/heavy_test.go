@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // waits makes a request wait in the pool, and returns a channel with its result.
@@ -24,7 +26,7 @@ func waits(t *testing.T, p *heavyPool, ctx context.Context, r heavyRequest, ente
 		}
 		ended <- err
 	}()
-	eventually(t, "it waits", func() bool { _, waiting := p.state(); return waiting == before+1 })
+	testenv.Eventually(t, "it waits", func() bool { _, waiting := p.state(); return waiting == before+1 })
 	return ended
 }
 
@@ -44,7 +46,7 @@ func TestClientsTakeTurns(t *testing.T) {
 	last := "greedy"
 	for range 9 {
 		p.leave(heavyRequest{client: last})
-		last = receive(t, entered)
+		last = testenv.Receive(t, entered)
 		order = append(order, last)
 	}
 	require.Equal(t, []string{"greedy", "modest", "third", "greedy", "third", "greedy", "greedy", "greedy", "greedy"}, order)
@@ -76,16 +78,16 @@ func TestHalfOfThePlaces(t *testing.T) {
 	now(short("c"))
 	ofC := waits(t, p, t.Context(), short("c"), entered)
 	p.leave(short("b")) // a has its half, and b has a long request
-	require.NoError(t, receive(t, ofC))
+	require.NoError(t, testenv.Receive(t, ofC))
 	p.leave(short("c"))
-	require.Equal(t, "c", receive(t, entered))
+	require.Equal(t, "c", testenv.Receive(t, entered))
 	taken, waiting := p.state()
 	require.Equal(t, []int{3, 2}, []int{taken, waiting})
 
 	// Two requests wait although a slot is free, and a single release admits both.
 	p.leave(long("a"))
-	require.NoError(t, receive(t, ofA))
-	require.NoError(t, receive(t, ofB))
+	require.NoError(t, testenv.Receive(t, ofA))
+	require.NoError(t, testenv.Receive(t, ofB))
 	taken, waiting = p.state()
 	require.Equal(t, []int{4, 0}, []int{taken, waiting})
 
@@ -122,12 +124,12 @@ func TestHeavyQueueIsBounded(t *testing.T) {
 	refused("c", "3 calls and searches are waiting, at most 3 may")
 
 	cancel()
-	require.ErrorIs(t, receive(t, first), context.Canceled)
+	require.ErrorIs(t, testenv.Receive(t, first), context.Canceled)
 	require.ErrorContains(t, p.enter(t.Context(), heavyRequest{client: "c"}, time.Nanosecond), "none of the 1 slots for calls and searches became free in 1ns")
 	p.leave(heavyRequest{client: "a"})
-	require.NoError(t, receive(t, second))
+	require.NoError(t, testenv.Receive(t, second))
 	p.leave(heavyRequest{client: "a"})
-	require.NoError(t, receive(t, third))
+	require.NoError(t, testenv.Receive(t, third))
 	p.leave(heavyRequest{client: "b"})
 	require.NoError(t, p.enter(t.Context(), heavyRequest{client: "c"}, time.Minute))
 	p.leave(heavyRequest{client: "c"})
@@ -150,13 +152,13 @@ func TestHeavyPoolUnderLoad(t *testing.T) {
 	for client := range 8 {
 		rng := rand.New(rand.NewPCG(1, uint64(client)))
 		for range 20 {
-			patience := time.Duration(rng.IntN(200)) * time.Microsecond
+			wait := time.Duration(rng.IntN(200)) * time.Microsecond
 			r := heavyRequest{client: fmt.Sprint(client), long: rng.IntN(2) == 0}
 			all.Go(func() {
-				ctx, cancel := context.WithTimeout(t.Context(), patience*2)
+				ctx, cancel := context.WithTimeout(t.Context(), testenv.Timeout*2)
 				defer cancel()
 				for range 50 {
-					if p.enter(ctx, r, patience) != nil {
+					if p.enter(ctx, r, wait) != nil {
 						continue
 					}
 					count(&running, &most)

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 func TestHTTP(t *testing.T) {
@@ -129,7 +131,7 @@ func TestHTTP2(t *testing.T) {
 	transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
-	client := &http.Client{Transport: transport, Timeout: patience}
+	client := &http.Client{Transport: transport, Timeout: testenv.Timeout}
 	answers := make(chan string, 20)
 	for i := range cap(answers) {
 		ask := func() {
@@ -149,7 +151,7 @@ func TestHTTP2(t *testing.T) {
 		}
 	}
 	for range cap(answers) {
-		require.Equal(t, "HTTP/2.0 "+pingAnswer, receive(t, answers))
+		require.Equal(t, "HTTP/2.0 "+pingAnswer, testenv.Receive(t, answers))
 	}
 }
 

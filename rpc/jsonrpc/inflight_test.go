@@ -8,7 +8,10 @@ import (
 	"testing"
 
 	"github.com/gorilla/websocket"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // TestUnansweredMessages: the server stops reading a websocket while too many messages are
@@ -33,7 +36,7 @@ func TestUnansweredMessages(t *testing.T) {
 			for range messages {
 				require.NoError(t, c.WriteMessage(websocket.TextMessage, []byte(tc.message)))
 			}
-			eventually(t, "as many as may be are under way", func() bool { return n.inside.Load() >= maxUnanswered })
+			testenv.Eventually(t, "as many as may be are under way", func() bool { return n.inside.Load() >= maxUnanswered })
 			close(n.leave)
 			if tc.answers {
 				for range messages {
@@ -135,7 +138,7 @@ func TestRequestsInFlight(t *testing.T) {
 	occupy := func(from string) {
 		before := n.inside.Load()
 		go func() { answers <- send(from, "test_wait") }()
-		eventually(t, "it is being served", func() bool { return n.inside.Load() == before+1 })
+		testenv.Eventually(t, "it is being served", func() bool { return n.inside.Load() == before+1 })
 	}
 	occupy("10.0.0.1:1")
 	occupy("10.0.0.1:2")
@@ -146,11 +149,11 @@ func TestRequestsInFlight(t *testing.T) {
 	occupy("10.0.0.2:1")
 	occupy("127.0.0.1:1")
 	require.Equal(t, http.StatusServiceUnavailable, send("10.0.0.3:1", "test_ping").Code)
-	require.EqualValues(t, 1, valueOf(n.server.metrics.refused.WithLabelValues("client requests")))
-	require.EqualValues(t, 1, valueOf(n.server.metrics.refused.WithLabelValues("requests")))
+	require.EqualValues(t, 1, testutil.ToFloat64(n.server.metrics.refused.WithLabelValues("client requests")))
+	require.EqualValues(t, 1, testutil.ToFloat64(n.server.metrics.refused.WithLabelValues("requests")))
 	close(n.leave)
 	for range cap(answers) {
-		require.Equal(t, http.StatusOK, receive(t, answers).Code)
+		require.Equal(t, http.StatusOK, testenv.Receive(t, answers).Code)
 	}
 	require.Equal(t, http.StatusOK, send("10.0.0.1:4", "test_ping").Code)
 }
@@ -170,5 +173,5 @@ func TestLongAnswers(t *testing.T) {
 	require.Greater(t, post(s, "10.0.0.2:1", answer("1", longAnswer)).Body.Len(), longAnswer)
 	require.Greater(t, post(s, "10.0.0.1:1", answer("1", 1000)).Body.Len(), 1000)
 	require.Equal(t, longAnswer, s.answers.mu.taken)
-	require.EqualValues(t, 2, valueOf(s.metrics.refused.WithLabelValues("answers")))
+	require.EqualValues(t, 2, testutil.ToFloat64(s.metrics.refused.WithLabelValues("answers")))
 }

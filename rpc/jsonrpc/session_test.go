@@ -9,6 +9,8 @@ import (
 
 	"github.com/golang-jwt/jwt/v4"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // login begins a session and returns its cookie.
@@ -101,7 +103,7 @@ func TestSession(t *testing.T) {
 	status, answer, _ := n.do(t, exchange{"DELETE", "/session", "", with("Origin", own)})
 	require.Equal(t, 204, status)
 	require.Contains(t, answer.Get("Set-Cookie"), "1970")
-	require.NoError(t, socket.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, socket.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	_, _, err = socket.ReadMessage()
 	require.Error(t, err)
 	require.NotContains(t, err.Error(), "timeout")
@@ -119,7 +121,7 @@ func TestSessionExpires(t *testing.T) {
 	var table sessionTable
 	t.Cleanup(table.endAll)
 	soon := table.begin(time.Now().Add(time.Millisecond))
-	require.Eventually(t, func() bool { return table.find(soon) == nil }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return table.find(soon) == nil }, testenv.Timeout, time.Millisecond)
 	first := table.begin(time.Now().Add(time.Hour))
 	for range maxSessions {
 		table.begin(time.Now().Add(2 * time.Hour))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/testenv"
@@ -31,7 +32,7 @@ func TestIdleWebsocketIsSmall(t *testing.T) {
 	for range sockets {
 		c, _, err := n.websocket(t, nil)
 		require.NoError(t, err)
-		require.NoError(t, c.SetReadDeadline(time.Now().Add(6*patience))) // megabytes of JSON under the race detector
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(6*testenv.Timeout))) // megabytes of JSON under the race detector
 		require.NoError(t, c.WriteMessage(websocket.TextMessage, fmt.Appendf(nil, `{"jsonrpc":"2.0","id":1,"method":"test_length","params":[%q]}`, strings.Repeat("x", size))))
 		_, answer, err := c.ReadMessage()
 		require.NoError(t, err)
@@ -43,8 +44,8 @@ func TestIdleWebsocketIsSmall(t *testing.T) {
 		require.NoError(t, err)
 		require.Greater(t, read, int64(size))
 	}
-	eventually(t, "the memory comes back", func() bool { return heap() < before+size*sockets/2 })
-	require.EqualValues(t, sockets, valueOf(n.server.metrics.websockets))
+	testenv.Eventually(t, "the memory comes back", func() bool { return heap() < before+size*sockets/2 })
+	require.EqualValues(t, sockets, testutil.ToFloat64(n.server.metrics.websockets))
 }
 
 func TestWebsocket(t *testing.T) {
@@ -82,7 +83,7 @@ func TestSubscription(t *testing.T) {
 		require.Contains(t, ask(t, c, subscribeRequest(params)), want)
 	}
 	require.NoError(t, c.WriteMessage(websocket.TextMessage, []byte("["+subscribeRequest(`["ticks",1]`)+`,{"jsonrpc":"2.0","id":2,"method":"test_wait"}]`)))
-	eventually(t, "the second call runs", func() bool { return n.inside.Load() == 1 })
+	testenv.Eventually(t, "the second call runs", func() bool { return n.inside.Load() == 1 })
 	require.Equal(t, pingAnswer, ask(t, c, pingRequest))
 	close(n.leave)
 	var answers []struct{ Result any }
@@ -93,7 +94,7 @@ func TestSubscription(t *testing.T) {
 	unsubscribe := fmt.Sprintf(`{"jsonrpc":"2.0","id":1,"method":"test_unsubscribe","params":[%q]}`, answers[0].Result)
 	require.Contains(t, ask(t, c, unsubscribe), `"result":true`)
 	require.Contains(t, ask(t, c, unsubscribe), "subscription not found")
-	eventually(t, "no subscription is counted", func() bool { return n.server.subscribers.Acquire("", 10_000) == nil })
+	testenv.Eventually(t, "no subscription is counted", func() bool { return n.server.subscribers.Acquire("", 10_000) == nil })
 }
 
 // TestSubscriptionLimits: neither a websocket nor a remote client can take all subscriptions.

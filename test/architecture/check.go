@@ -55,7 +55,7 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, raft, comet}, tests: []string{"vm", "consensus/view/viewtest"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, raft, comet}, tests: []string{"vm", "consensus/view/viewtest", "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus"}},
 	{dir: "testnet", imports: []string{"node", "consensus"}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", listen, "ledger", "consensus", applications}},
@@ -81,7 +81,8 @@ var rooms = []room{
 	{dir: "consensus/sim", imports: []string{"consensus", local, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd"}, testOnly: true},
+	{dir: "test/process", imports: []string{"testnet"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd", "test/process"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.

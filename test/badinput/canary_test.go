@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -19,34 +18,24 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/node/devkeys"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 var signer = types.LatestSignerForChainID(big.NewInt(process.ChainID))
 
 // Public keys of `ledgerd dev`: for the canary, and for the transactions of the tests.
 var (
-	canaryKey = key("2a871d0798f97d79848a013d4936a73bf4cc922c825d33c1cf7073dff6d409c6")
-	senderKey = key("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80")
+	canaryKey = devkeys.Accounts()[9].Key
+	senderKey = devkeys.Accounts()[0].Key
 )
-
-func key(hex string) *ecdsa.PrivateKey {
-	k, err := crypto.HexToECDSA(hex)
-	if err != nil {
-		panic(err)
-	}
-	return k
-}
 
 func addressOf(k *ecdsa.PrivateKey) common.Address { return crypto.PubkeyToAddress(k.PublicKey) }
 
 // poor makes the key of an account that owns nothing.
 func poor(name string) *ecdsa.PrivateKey {
-	k, err := crypto.ToECDSA(crypto.Keccak256([]byte(name)))
-	if err != nil {
-		panic(err)
-	}
-	return k
+	return crypto.ToECDSAUnsafe(crypto.Keccak256([]byte(name)))
 }
 
 // newHome returns the path of a home that does not exist yet.
@@ -69,7 +58,7 @@ func transfer(from *ecdsa.PrivateKey, nonce uint64, to common.Address, data ...b
 
 // submit sends a transaction and waits for its receipt.
 func submit(n *process.Node, tx *types.Transaction) (*types.Receipt, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), process.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
 	defer cancel()
 	var receipt *types.Receipt
 	err := n.Client.Client().CallContext(ctx, &receipt, "eth_sendRawTransactionSync", encode(tx))
@@ -125,7 +114,7 @@ type answer struct {
 // post sends a body and returns the status and the body of the answer.
 func post(t *testing.T, n *process.Node, contentType, body string) (int, string) {
 	t.Helper()
-	client := http.Client{Timeout: process.Patience}
+	client := http.Client{Timeout: testenv.Timeout}
 	got, err := client.Post(n.URL, contentType, strings.NewReader(body))
 	require.NoError(t, err, "POST of %d bytes", len(body))
 	defer got.Body.Close()
@@ -155,16 +144,6 @@ func (a answer) refused(t *testing.T, code int, words string) {
 	require.NotNil(t, a.Error, "no error but %s; wanted %d %q", a.Result, code, words)
 	require.Equal(t, code, a.Error.Code, a.Error.Message)
 	require.Contains(t, a.Error.Message, words)
-}
-
-// eventually waits for a condition that another process brings about.
-func eventually(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(process.Patience); !condition(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within %v: %s", process.Patience, what)
-		}
-	}
 }
 
 // noise is n bytes that no compression makes shorter, always the same for a seed.

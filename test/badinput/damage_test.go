@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 )
 
 // mark is the data of a transaction that a test searches for in files. It cannot be compressed.

@@ -16,7 +16,8 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 const (
@@ -151,7 +152,7 @@ func TestSlowClients(t *testing.T) {
 		_, err := io.WriteString(conn, start)
 		require.NoError(t, err)
 		wg.Go(func() {
-			conn.SetReadDeadline(time.Now().Add(process.Patience))
+			conn.SetReadDeadline(time.Now().Add(testenv.Timeout))
 			text, err := io.ReadAll(conn) // up to the end that the node makes
 			if err != nil && !strings.Contains(err.Error(), "reset by peer") {
 				t.Errorf("%s: after %v: %q, %v", name, time.Since(began), text, err)
@@ -182,7 +183,7 @@ func TestWebsocketGarbage(t *testing.T) {
 		conn, _, err := websocket.DefaultDialer.Dial(url, nil)
 		require.NoError(t, err)
 		t.Cleanup(func() { conn.Close() })
-		require.NoError(t, conn.SetReadDeadline(time.Now().Add(process.Patience)))
+		require.NoError(t, conn.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 		return conn
 	}
 	bystander := dial()

@@ -12,7 +12,8 @@ import (
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // TestBadTransactions: both methods for sending refuse each transaction with its reason, and the
@@ -145,7 +146,7 @@ func TestNonces(t *testing.T) {
 	receipt, err := submit(n, price(0, 100))
 	require.NoError(t, err)
 	require.Equal(t, types.ReceiptStatusSuccessful, receipt.Status)
-	eventually(t, "the queued transactions are executed once the gap is filled", func() bool {
+	testenv.Eventually(t, "the queued transactions are executed once the gap is filled", func() bool {
 		nonce, err := n.Client.NonceAt(t.Context(), addressOf(senderKey), nil)
 		require.NoError(t, err)
 		return nonce == 6
@@ -154,7 +155,7 @@ func TestNonces(t *testing.T) {
 		require.Contains(t, status(tx), `"status":"included"`)
 	}
 	require.Nil(t, call(t, n, "eth_sendRawTransaction", encode(price(6, 100))).Error)
-	eventually(t, "the one after the second gap too", func() bool {
+	testenv.Eventually(t, "the one after the second gap too", func() bool {
 		return strings.Contains(status(price(7, 100)), "included")
 	})
 	call(t, n, "eth_sendRawTransaction", encode(price(7, 200))).refused(t, -32000, "nonce too low: next nonce 8, tx nonce 7")

@@ -21,7 +21,8 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/node/devkeys"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -102,8 +103,7 @@ func (w *world) address(i int) common.Address { return crypto.PubkeyToAddress(w.
 
 // fund gives every sender one ether from the first development account.
 func (w *world) fund(t *testing.T, n *process.Node) {
-	rich, err := crypto.HexToECDSA("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80")
-	require.NoError(t, err)
+	rich := devkeys.Accounts()[0].Key
 	for i := range w.keys {
 		to := w.address(i)
 		tx := types.MustSignNewTx(rich, w.signer, &types.LegacyTx{Nonce: uint64(i), To: &to, Value: big.NewInt(1e18), Gas: 21000, GasPrice: new(big.Int)})

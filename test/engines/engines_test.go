@@ -5,9 +5,6 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
-	"math/rand/v2"
-	"net"
-	"strconv"
 	"testing"
 	"time"
 
@@ -23,10 +20,8 @@ import (
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
 	"ledgerd/ledger/txpool"
+	"ledgerd/test/testenv"
 )
-
-// patience is how long what takes a fraction of a second on an idle machine may take.
-const patience = time.Minute
 
 // engineNames has the compared engines. The first one is compared with all others.
 var engineNames = []string{local.Name, raft.Name, comet.Name}
@@ -65,31 +60,13 @@ func newSite(t testing.TB, engine string, now func() time.Time) *site {
 	if engine == comet.Name {
 		s.spec.Faults = consensus.ByzantineFaults
 		s.spec.Members[0].ConsensusKey = public(consensusKey)
-		s.spec.Members[0].EngineData = map[string]string{comet.Name: comet.Kind().EncodeAddresses(freeAddresses(t))}
+		s.spec.Members[0].EngineData = map[string]string{comet.Name: comet.Kind().EncodeAddresses([]string{testenv.FreeAddress(t), testenv.FreeAddress(t)})}
 	}
 	store, err := consensus.OpenStore(t.Context(), consensus.StoreOptions{FS: s.disk, Dir: "log", NetworkID: s.network, Genesis: s.spec})
 	require.NoError(t, err)
 	require.NoError(t, store.Vouch(1))
 	require.NoError(t, store.Close())
 	return s
-}
-
-// freeAddresses returns two free loopback addresses. They are below the range of Linux's client
-// ports, so that they are still free later.
-func freeAddresses(t testing.TB) (found []string) {
-	t.Helper()
-	for range 100 {
-		l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(12000+rand.IntN(20000))))
-		if err != nil {
-			continue
-		}
-		defer l.Close() // when there are two, or they might be one
-		if found = append(found, l.Addr().String()); len(found) == 2 {
-			return found
-		}
-	}
-	require.FailNow(t, "no free ports")
-	return found
 }
 
 // open opens the log, or opens it again.
@@ -133,7 +110,7 @@ func (s *site) options(self ed25519.PrivateKey, disk vfs.FS) virtual.Options {
 
 func (s *site) start(opts virtual.Options, ended func() error) (*virtual.Log, func()) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), testenv.Timeout)
 	defer cancel()
 	log, err := virtual.Open(ctx, opts)
 	require.NoError(s.t, err)
@@ -236,7 +213,7 @@ func (p *player) run(log ledger.Log) {
 // until hands every new head to f, until f has seen enough.
 func (p *player) until(f func(ledger.HeadEvent) (enough bool)) {
 	p.t.Helper()
-	deadline := time.After(patience)
+	deadline := time.After(testenv.Timeout)
 	for {
 		select {
 		case h := <-p.heads:

@@ -29,10 +29,7 @@ type account struct {
 }
 
 func newAccount(name ...any) account {
-	key, err := crypto.ToECDSA(crypto.Keccak256(fmt.Append(nil, name...)))
-	if err != nil {
-		panic(err)
-	}
+	key := crypto.ToECDSAUnsafe(crypto.Keccak256(fmt.Append(nil, name...)))
 	return account{key, crypto.PubkeyToAddress(key.PublicKey)}
 }
 

@@ -3,22 +3,18 @@ package etcd
 import (
 	"fmt"
 	"net/http"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
-	"time"
-
-	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // A member is an etcd that can be stopped and started again.
 type member struct {
+	*process.Process
 	t       testing.TB
 	program string // "": the server in etcd.Programs
 	name    string
@@ -26,8 +22,6 @@ type member struct {
 	address string // for clients
 	peers   string // URL
 	cluster string // the names and URLs of all members
-	cmd     *exec.Cmd
-	log     *os.File
 }
 
 // newCluster returns n members that have not started yet.
@@ -35,10 +29,7 @@ func newCluster(t testing.TB, n int) []*member {
 	t.Helper()
 	members, all := make([]*member, n), make([]string, n)
 	for i := range members {
-		m := &member{t: t, name: fmt.Sprintf("m%d", i), dir: t.TempDir(), address: process.FreeAddress(t), peers: "http://" + process.FreeAddress(t)}
-		log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-		require.NoError(t, err)
-		m.log = log
+		m := &member{t: t, name: fmt.Sprintf("m%d", i), dir: t.TempDir(), address: testenv.FreeAddress(t), peers: "http://" + testenv.FreeAddress(t)}
 		members[i], all[i] = m, m.name+"="+m.peers
 	}
 	for _, m := range members {
@@ -52,40 +43,21 @@ func (m *member) start() {
 	if m.program == "" {
 		m.program = etcd.Program(m.t, "server")
 	}
-	m.cmd = exec.Command(m.program, "--name", m.name, "--data-dir", m.dir, "--log-level", "warn",
+	cmd := exec.Command(m.program, "--name", m.name, "--data-dir", m.dir, "--log-level", "warn",
 		"--listen-client-urls", "http://"+m.address, "--advertise-client-urls", "http://"+m.address,
 		"--listen-peer-urls", m.peers, "--initial-advertise-peer-urls", m.peers, "--initial-cluster", m.cluster)
-	m.cmd.Stderr = m.log
-	require.NoError(m.t, m.cmd.Start())
-	m.t.Cleanup(m.kill)
+	m.Process = process.Launch(m.t, nil, cmd)
 }
 
 // ready waits until the member serves.
 func (m *member) ready() {
 	m.t.Helper()
-	healthy := func() bool {
+	testenv.Eventually(m.t, "etcd is ready", func() bool {
 		resp, err := http.Get("http://" + m.address + "/health")
 		if err != nil {
 			return false
 		}
 		defer resp.Body.Close()
 		return resp.StatusCode == http.StatusOK
-	}
-	for deadline := time.Now().Add(process.Patience); !healthy(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			said, _ := os.ReadFile(m.log.Name())
-			m.t.Fatalf("etcd is not ready after %v:\n%s", process.Patience, said)
-		}
-	}
-}
-
-func (m *member) signal(s syscall.Signal) {
-	m.t.Helper()
-	require.NoError(m.t, m.cmd.Process.Signal(s))
-}
-
-// kill ends the member with SIGKILL, if it still runs.
-func (m *member) kill() {
-	_ = m.cmd.Process.Kill()
-	_ = m.cmd.Wait()
+	})
 }

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/test/internal/etcd"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -65,7 +65,7 @@ func importFrom(t *testing.T, program string) {
 // connect returns a client. A user's password is its name.
 func connect(t *testing.T, address, user string) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, Username: user, Password: user, DialTimeout: process.Patience, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{address}, Username: user, Password: user, DialTimeout: testenv.Timeout, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c

@@ -8,7 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // dashboard has the metrics that etcd's dashboard and alerts use (contrib/mixin), except for those
@@ -23,7 +24,7 @@ var dashboard = []string{
 
 // TestMetrics: a node's /metrics has etcd's names.
 func TestMetrics(t *testing.T) {
-	address := process.FreeAddress(t)
+	address := testenv.FreeAddress(t)
 	node := process.Dev(t, process.Binary(t), t.TempDir(), "--kv", address)
 	require.NoError(t, second(connect(t, address, "").Put(t.Context(), "k", "v")))
 	resp, err := http.Get(node.URL + "/metrics")

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
+	"ledgerd/test/testenv"
 )
 
 func keys(s *session) {
@@ -166,7 +167,7 @@ func watches(s *session) {
 	copying := s.start("make-mirror " + mirror.addresses[0])
 	copied := &session{t: s.t, server: mirror, etcdctl: s.etcdctl}
 	s.run("put mirrored yes")
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(testenv.Timeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		if strings.Contains(copied.run("get mirrored"), "yes") {
 			break
 		}

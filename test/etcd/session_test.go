@@ -9,14 +9,13 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // A session runs commands of etcdctl against one server and records what they print.
@@ -58,7 +57,7 @@ func (s *session) input(stdin, command string) string {
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	require.NoError(s.t, cmd.Start())
-	timer := time.AfterFunc(process.Patience, func() { _ = cmd.Process.Kill() })
+	timer := time.AfterFunc(testenv.Timeout, func() { _ = cmd.Process.Kill() })
 	_ = cmd.Wait() // the code is recorded
 	timer.Stop()
 	s.record(command, fmt.Sprintf("%s(code %d)", out.String(), cmd.ProcessState.ExitCode()))
@@ -142,13 +141,11 @@ func (s *session) post(path, body string) {
 
 // A stream is a command that runs until it is interrupted.
 type stream struct {
-	s    *session
-	step *step
-	cmd  *exec.Cmd
-	in   io.WriteCloser
-
-	mu  sync.Mutex
-	out bytes.Buffer
+	s              *session
+	step           *step
+	cmd            *exec.Cmd
+	in             io.WriteCloser
+	testenv.Buffer // its output
 }
 
 // start starts a command that does not end by itself.
@@ -164,24 +161,12 @@ func (s *session) start(command string) *stream {
 	return st
 }
 
-func (st *stream) Write(p []byte) (int, error) {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	return st.out.Write(p)
-}
-
-func (st *stream) String() string {
-	st.mu.Lock()
-	defer st.mu.Unlock()
-	return st.out.String()
-}
-
 // until waits until the command has printed a text.
 func (st *stream) until(text string) *stream {
 	st.s.t.Helper()
-	for deadline := time.Now().Add(patience); !strings.Contains(st.String(), text); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(testenv.Timeout); !strings.Contains(st.String(), text); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			st.s.t.Errorf("etcdctl %s, from %s: no %q after %v:\n%s", st.step.command, st.s.server.name, text, patience, st)
+			st.s.t.Errorf("etcdctl %s, from %s: no %q after %v:\n%s", st.step.command, st.s.server.name, text, testenv.Timeout, st)
 			break
 		}
 	}
@@ -192,12 +177,9 @@ func (st *stream) until(text string) *stream {
 func (st *stream) interrupt() string {
 	st.s.t.Helper()
 	_ = st.cmd.Process.Signal(syscall.SIGINT)
-	timer := time.AfterFunc(process.Patience, func() { _ = st.cmd.Process.Kill() })
+	timer := time.AfterFunc(testenv.Timeout, func() { _ = st.cmd.Process.Kill() })
 	_ = st.cmd.Wait() // the code is recorded
 	timer.Stop()
 	st.step.output = st.s.mask(fmt.Sprintf("%s(code %d)", st.String(), st.cmd.ProcessState.ExitCode()))
 	return st.String()
 }
-
-// patience is how long a stream may take to print what it must.
-const patience = 20 * time.Second

@@ -55,10 +55,7 @@ type account struct {
 }
 
 func newAccount(name string) account {
-	key, err := crypto.ToECDSA(crypto.Keccak256([]byte("oracle " + name)))
-	if err != nil {
-		panic(err)
-	}
+	key := crypto.ToECDSAUnsafe(crypto.Keccak256([]byte("oracle " + name)))
 	return account{key, crypto.PubkeyToAddress(key.PublicKey)}
 }
 

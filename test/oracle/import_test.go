@@ -16,7 +16,7 @@ import (
 
 	"ledgerd/ledger"
 	"ledgerd/ledger/genesis"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 )
 
 func importedGenesis(t *testing.T) *genesis.Genesis {

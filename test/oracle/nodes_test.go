@@ -3,7 +3,6 @@ package oracle
 import (
 	"context"
 	"iter"
-	"net"
 	"net/http/httptest"
 	"os"
 	"strings"
@@ -23,13 +22,14 @@ import (
 	"ledgerd/ledger/genesis"
 	"ledgerd/rpc"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/test/testenv"
 )
 
 // startGeth runs go-ethereum with a chain, whose last block is also safe and final. It listens on
 // HTTP, on a free port of loopback.
 func startGeth(t testing.TB, g *core.Genesis, blocks []*types.Block) (url string) {
 	t.Helper()
-	stack, err := node.New(&node.Config{Name: "oracle", HTTPHost: "127.0.0.1", HTTPModules: []string{"eth", "net", "web3", "txpool", "debug"}, HTTPPort: freePort(t)})
+	stack, err := node.New(&node.Config{Name: "oracle", HTTPHost: "127.0.0.1", HTTPModules: []string{"eth", "net", "web3", "txpool", "debug"}, HTTPPort: testenv.FreePorts(t, 1)})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, stack.Close()) })
 	config := ethconfig.Defaults
@@ -73,15 +73,6 @@ func awaitLogIndex(t testing.TB, backend *eth.Ethereum, head uint64) {
 			require.FailNow(t, "geth's log index", "has blocks %v of %d", r.IndexedBlocks, head)
 		}
 	}
-}
-
-// freePort returns a port that was free a moment ago: go-ethereum takes 0 for its default.
-func freePort(t testing.TB) int {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
 }
 
 // startLedgerd serves an imported chain.

@@ -15,7 +15,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/testenv"
 )
 
 // A client has one connection that it keeps open. It does little besides HTTP, because it shares
@@ -26,7 +26,7 @@ type client struct {
 }
 
 func newClient(url string) *client {
-	return &client{url: url, http: http.Client{Transport: &http.Transport{DisableCompression: true}, Timeout: process.Patience}}
+	return &client{url: url, http: http.Client{Transport: &http.Transport{DisableCompression: true}, Timeout: testenv.Timeout}}
 }
 
 // post sends a request, or a batch of requests, and returns the answer.
@@ -64,7 +64,7 @@ func (s *server) await(t testing.TB, c *gethrpc.Client, hash common.Hash) {
 	require.Eventually(t, func() bool {
 		_ = c.Call(&receipt, "eth_getTransactionReceipt", hash)
 		return receipt != nil
-	}, process.Patience, 5*time.Millisecond, "%s: no receipt of %v", s.name, hash)
+	}, testenv.Timeout, 5*time.Millisecond, "%s: no receipt of %v", s.name, hash)
 	require.Equal(t, types.ReceiptStatusSuccessful, receipt.Status, "%s: transaction %v failed", s.name, hash)
 }
 

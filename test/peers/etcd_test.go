@@ -20,7 +20,8 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/test/internal/etcd"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // A keyStore is etcd, or ledgerd in its place.
@@ -35,7 +36,7 @@ func keyStores(t testing.TB, ledgerd, server string) []keyStore {
 	aboutEtcd := about(t, server, etcdSettings...) + ", `" + etcdHeap + "`"
 	return []keyStore{
 		{"ledgerd", aboutLedgerd(t, ledgerd, "dev"), func(t testing.TB, dir string) []string {
-			address := "127.0.0.1:" + strconv.Itoa(process.FreePorts(t, 1))
+			address := testenv.FreeAddress(t)
 			process.Dev(t, ledgerd, filepath.Join(dir, "data"), "--kv", address)
 			return []string{address}
 		}},
@@ -51,18 +52,9 @@ func keyStores(t testing.TB, ledgerd, server string) []keyStore {
 // addresses of the application.
 func startMembers(t testing.TB, ledgerd, dir, app string, port int) (addresses []string) {
 	t.Helper()
-	base := process.FreePorts(t, 30)
-	_, stderr, code := process.Run(t, ledgerd, "testnet", "init", "--dir", filepath.Join(dir, "net"), "--nodes", "3", "--apps", app, "--base-port", strconv.Itoa(base))
-	require.Equal(t, 0, code, stderr)
-	var starting sync.WaitGroup
-	for i := range 3 {
-		starting.Go(func() {
-			process.Start(t, exec.Command(ledgerd, "start", "--home", filepath.Join(dir, "net", fmt.Sprint("node", i))))
-		})
-		addresses = append(addresses, "127.0.0.1:"+strconv.Itoa(base+10*i+port))
-	}
-	starting.Wait()
-	return addresses
+	network := process.Init(t, ledgerd, filepath.Join(dir, "net"), 3, "--apps", app)
+	network.Start(t)
+	return network.Addresses(port)
 }
 
 // etcdSettings suit many writes. etcd still syncs its log before it answers, as ledgerd does.
@@ -78,7 +70,7 @@ const etcdHeap = "GOGC=300"
 // startEtcd starts a cluster of etcd.
 func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 	t.Helper()
-	base := process.FreePorts(t, 2*n)
+	base := testenv.FreePorts(t, 2*n)
 	peer := func(i int) string { return "http://127.0.0.1:" + strconv.Itoa(base+2*i+1) }
 	var cluster []string
 	for i := range n {
@@ -90,8 +82,7 @@ func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 			"--listen-client-urls", "http://"+address, "--advertise-client-urls", "http://"+address,
 			"--listen-peer-urls", peer(i), "--initial-advertise-peer-urls", peer(i), "--initial-cluster", strings.Join(cluster, ","))
 		cmd.Args, cmd.Env = append(cmd.Args, etcdSettings...), append(cmd.Environ(), etcdHeap)
-		require.NoError(t, cmd.Start())
-		t.Cleanup(func() { _ = cmd.Process.Kill(); _ = cmd.Wait() })
+		process.Launch(t, nil, cmd)
 		addresses = append(addresses, address)
 	}
 	return addresses
@@ -218,7 +209,7 @@ func watched(b *testing.B, conns []*clientv3.Client, n, changes int) []time.Dura
 func connect(b *testing.B, addresses []string, n int) (all []*clientv3.Client) {
 	b.Helper()
 	for range n {
-		c, err := clientv3.New(clientv3.Config{Endpoints: addresses, DialTimeout: process.Patience, Logger: zap.NewNop()})
+		c, err := clientv3.New(clientv3.Config{Endpoints: addresses, DialTimeout: testenv.Timeout, Logger: zap.NewNop()})
 		require.NoError(b, err)
 		b.Cleanup(func() { c.Close() })
 		require.Eventually(b, func() bool {
@@ -226,7 +217,7 @@ func connect(b *testing.B, addresses []string, n int) (all []*clientv3.Client) {
 			defer cancel()
 			_, err := c.Get(ctx, "x")
 			return err == nil
-		}, process.Patience, 50*time.Millisecond)
+		}, testenv.Timeout, 50*time.Millisecond)
 		all = append(all, c)
 	}
 	return all

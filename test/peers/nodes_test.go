@@ -2,7 +2,6 @@ package peers
 
 import (
 	"crypto/ecdsa"
-	"encoding/json"
 	"fmt"
 	"math/big"
 	"net"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -24,7 +22,9 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/node/devkeys"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // A kind is a node, or a network of nodes, that can be put under load.
@@ -49,15 +49,7 @@ type server struct {
 }
 
 // rich is the first account that `ledgerd dev` and Anvil fund.
-var rich = key("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80")
-
-func key(hex string) *ecdsa.PrivateKey {
-	k, err := crypto.HexToECDSA(hex)
-	if err != nil {
-		panic(err)
-	}
-	return k
-}
+var rich = devkeys.Accounts()[0].Key
 
 // ledgerd is `ledgerd dev` of one binary.
 func ledgerd(name, binary string) kind {
@@ -85,31 +77,10 @@ func network(name, engine, binary string) kind {
 func members(name, binary string, n int, flags ...string) kind {
 	flags = append([]string{"--nodes", strconv.Itoa(n), "--permissioned=false"}, flags...)
 	return kind{name, n, true, func(t testing.TB, dir string) *server {
-		stdout, stderr, code := process.Run(t, binary, append([]string{
-			"testnet", "init", "--dir", filepath.Join(dir, "net"), "--base-port", strconv.Itoa(process.FreePorts(t, 10*n)), "--json",
-		}, flags...)...)
-		require.Equal(t, 0, code, stderr)
-		var made struct {
-			Accounts string
-			Nodes    []struct{ Home string }
-		}
-		require.NoError(t, json.Unmarshal([]byte(stdout), &made))
-		text, err := os.ReadFile(made.Accounts)
-		require.NoError(t, err)
-		var accounts []struct{ PrivateKey hexutil.Bytes }
-		require.NoError(t, json.Unmarshal(text, &accounts))
-
-		// A member is ready only after a quorum has started.
-		nodes, errs := make([]*process.Node, len(made.Nodes)), make([]error, len(made.Nodes))
-		var wg sync.WaitGroup
-		for i, n := range made.Nodes {
-			wg.Go(func() { nodes[i], errs[i] = process.TryStart(t, exec.Command(binary, "start", "--home", n.Home)) })
-		}
-		wg.Wait()
-		s := &server{name: name, dir: dir, rich: key(common.Bytes2Hex(accounts[0].PrivateKey)), feeCap: new(big.Int)}
+		made := process.Init(t, binary, filepath.Join(dir, "net"), n, flags...)
+		s := &server{name: name, dir: dir, rich: made.Keys(t)[0], feeCap: new(big.Int)}
 		s.about = aboutLedgerd(t, binary, "testnet init "+strings.Join(flags, " "))
-		for i, n := range nodes {
-			require.NoError(t, errs[i])
+		for _, n := range made.Start(t) {
 			s.urls, s.pids = append(s.urls, n.URL), append(s.pids, n.Cmd.Process.Pid)
 		}
 		s.socket = "ws" + strings.TrimPrefix(s.urls[0], "http")
@@ -138,11 +109,11 @@ var gethSettings = []string{
 // gethDev is `geth --dev`.
 func gethDev(binary string) kind {
 	return kind{geth, 1, true, func(t testing.TB, dir string) *server {
-		port := strconv.Itoa(process.FreePorts(t, 1))
+		port := strconv.Itoa(testenv.FreePorts(t, 1))
 		s := foreign(t, dir, port, binary, gethSettings, "--datadir", filepath.Join(dir, "data"), "--port", "0", "--ipcdisable",
 			"--http", "--http.port", port, "--http.api", "eth,net,txpool", "--ws", "--ws.port", port, "--ws.api", "eth")
 		s.name, s.feeCap, s.funds = geth, big.NewInt(1e13), 1_000_000 // full blocks raise the base fee
-		s.rich = key("59c6995e998f97a5a0044966f0945389dc9e86dae88c7a8412f4603b6b78690d")
+		s.rich = devkeys.Accounts()[1].Key
 		// Only geth has the key of its rich account.
 		c, err := gethrpc.Dial(s.urls[0])
 		require.NoError(t, err)
@@ -169,7 +140,7 @@ var anvilSettings = []string{
 // if 32 clients send at the same time.
 func anvil(binary string) kind {
 	return kind{"anvil (in memory)", 1, false, func(t testing.TB, dir string) *server {
-		port := strconv.Itoa(process.FreePorts(t, 1))
+		port := strconv.Itoa(testenv.FreePorts(t, 1))
 		s := foreign(t, dir, port, binary, anvilSettings, "--port", port, "--balance", "1000000000")
 		s.name, s.rich, s.feeCap, s.funds = "anvil (in memory)", rich, big.NewInt(1e13), 1_000_000
 		return s
@@ -180,20 +151,8 @@ func anvil(binary string) kind {
 // shows the settings, but not the other arguments.
 func foreign(t testing.TB, dir, port, binary string, settings []string, args ...string) *server {
 	t.Helper()
-	log, err := os.Create(filepath.Join(dir, "log"))
-	require.NoError(t, err)
 	cmd := exec.Command(binary, slices.Concat(settings, args)...)
-	cmd.Stdout, cmd.Stderr = log, log
-	require.NoError(t, cmd.Start())
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-		log.Close()
-		if t.Failed() {
-			text, _ := os.ReadFile(log.Name())
-			t.Logf("%s:\n%s", binary, text[max(0, len(text)-4000):])
-		}
-	})
+	process.Launch(t, nil, cmd)
 	address := net.JoinHostPort("127.0.0.1", port)
 	s := &server{about: about(t, binary, settings...), dir: dir, urls: []string{"http://" + address}, socket: "ws://" + address, pids: []int{cmd.Process.Pid}}
 	c, err := gethrpc.Dial(s.urls[0])
@@ -202,7 +161,7 @@ func foreign(t testing.TB, dir, port, binary string, settings []string, args ...
 	require.Eventually(t, func() bool {
 		var id hexutil.Uint64
 		return c.Call(&id, "eth_chainId") == nil
-	}, process.Patience, 20*time.Millisecond, "%s does not answer", binary)
+	}, testenv.Timeout, 20*time.Millisecond, "%s does not answer", binary)
 	return s
 }
 

@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/emitter"
-	"ledgerd/test/internal/process"
 	"ledgerd/test/testenv"
 )
 
@@ -204,7 +203,7 @@ func startPostgres(b *testing.B) (url, settings string) {
 		out, err := cmd.CombinedOutput()
 		require.NoError(b, err, "%s", out)
 	}
-	port := process.FreePorts(b, 1)
+	port := testenv.FreePorts(b, 1)
 	control("init", "-o", "-U tester --locale C")
 	control("start", "-o", fmt.Sprintf("-h 127.0.0.1 -p %d -k %s %s", port, dir, strings.Join(postgresSettings, " ")))
 	b.Cleanup(func() { control("stop", "-m", "immediate") })

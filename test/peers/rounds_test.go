@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 )
 
 // build returns the binary to measure: LEDGERD_BIN, or one of this source.

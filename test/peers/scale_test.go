@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts/bindings/token"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 )
 
 // A size is the number of blocks of a chain, and of the accounts that hold ether and a token.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/process"
 )
 
 // An ensemble is three servers of ZooKeeper, or ledgerd in their place.

@@ -11,11 +11,8 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -26,7 +23,8 @@ import (
 	"google.golang.org/grpc/health/grpc_health_v1"
 
 	"ledgerd/apps/sql/postgres"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -56,7 +54,7 @@ func eachPort(t *testing.T, test func(*testing.T, port)) {
 // A node is the first member of a network with all applications.
 type node struct {
 	*process.Node
-	base     int    // its first port
+	network  *process.Network
 	password string // of the SQL role "tester"
 }
 
@@ -68,18 +66,15 @@ type setup struct {
 }
 
 func start(t *testing.T, s setup) *node {
-	dir, binary, members := t.TempDir(), process.Binary(t), 2
+	dir, members := t.TempDir(), 2
 	if s.engine == "" {
 		s.engine, members = "raft", 1
 	}
-	n := &node{base: process.FreePorts(t, 20)}
-	_, stderr, code := process.Run(t, binary, "testnet", "init", "--dir", filepath.Join(dir, "net"), "--nodes", strconv.Itoa(members),
-		"--engine", s.engine, "--apps", "kv,sql,zookeeper", "--base-port", strconv.Itoa(n.base))
-	require.Zero(t, code, stderr)
+	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", "kv,sql,zookeeper")
 	roles, password, err := postgres.AddRole(nil, "tester")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "roles"), roles, 0o600))
-	env := append(os.Environ(), "LEDGERD_SQL_ROLES="+filepath.Join(dir, "roles"))
+	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles")}
 	for key, value := range s.settings {
 		for _, p := range ports {
 			if p.path != "" || key != "hosts" && key != "cors" {
@@ -87,20 +82,10 @@ func start(t *testing.T, s setup) *node {
 			}
 		}
 	}
-	nodes, errs := make([]*process.Node, members), make([]error, members)
-	var starting sync.WaitGroup
-	for i := range members {
-		cmd := exec.Command(binary, "start", "--home", filepath.Join(dir, "net", fmt.Sprint("node", i)))
-		if s.files > 0 {
-			cmd = exec.Command("prlimit", append([]string{fmt.Sprint("--nofile=", s.files)}, cmd.Args...)...)
-		}
-		cmd.Env = env
-		starting.Go(func() { nodes[i], errs[i] = process.TryStart(t, cmd) })
+	if s.files > 0 {
+		env = append(env, "prlimit", fmt.Sprint("--nofile=", s.files))
 	}
-	starting.Wait()
-	require.NoError(t, errors.Join(errs...))
-	n.Node, n.password = nodes[0], password
-	return n
+	return &node{network.Start(t, env...)[0], network, password}
 }
 
 // await waits until every port serves a client, because applications start after the ready line.
@@ -110,18 +95,18 @@ func (n *node) await(t *testing.T, config *tls.Config) {
 			c := n.connect(t, p, config, nil)
 			defer c.Close()
 			return c.ping() == nil
-		}, process.Patience, 20*time.Millisecond, p.section)
+		}, testenv.Timeout, 20*time.Millisecond, p.section)
 	}
 }
 
-func (n *node) address(offset int) string { return fmt.Sprint("127.0.0.1:", n.base+offset) }
+func (n *node) address(offset int) string { return n.network.Addresses(offset)[0] }
 
 // dial opens a TCP connection until the test ends. from may be nil.
 func (n *node) dial(t *testing.T, offset int, from net.Addr) net.Conn {
 	conn, err := (&net.Dialer{LocalAddr: from}).Dial("tcp", n.address(offset))
 	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
-	require.NoError(t, conn.SetDeadline(time.Now().Add(process.Patience)))
+	require.NoError(t, conn.SetDeadline(time.Now().Add(testenv.Timeout)))
 	return conn
 }
 

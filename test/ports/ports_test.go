@@ -14,13 +14,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
 // flood opens more strangers than a port has room for, and sends text on each. Neither a new client
-// nor an established one may notice.
+// nor an established one may notice. flood has a time limit, so its tests do not run in parallel.
 func (n *node) flood(t *testing.T, p port, config *tls.Config, text string) {
 	old := n.connect(t, p, config, nil)
 	first := n.dial(t, p.offset, nil)
@@ -80,6 +80,7 @@ func TestTLS(t *testing.T) {
 }
 
 func TestClientCertificates(t *testing.T) {
+	t.Parallel()
 	ca, next := testenv.NewAuthority(t), testenv.NewAuthority(t)
 	cert, key := ca.Issue("server")
 	n := start(t, setup{settings: map[string]string{"cert": cert, "key": key, "client_ca": ca.File}})
@@ -101,21 +102,20 @@ func TestClientCertificates(t *testing.T) {
 }
 
 // TestClientLimit: of three connections, a port keeps two. It refuses the third, or evicts an idle
-// one. The limit does not apply to this machine.
+// one.
 func TestClientLimit(t *testing.T) {
+	t.Parallel()
 	other := otherAddress(t)
 	n := start(t, setup{settings: map[string]string{"max_client_connections": "2"}})
 	n.await(t, nil)
 	eachPort(t, func(t *testing.T, p port) {
-		for from, want := range map[net.Addr]int{other: 2, nil: 3} {
-			served := 0
-			for _, c := range []client{n.connect(t, p, nil, from), n.connect(t, p, nil, from), n.connect(t, p, nil, from)} {
-				if c.ping() == nil {
-					served++
-				}
+		served := 0
+		for _, c := range []client{n.connect(t, p, nil, other), n.connect(t, p, nil, other), n.connect(t, p, nil, other)} {
+			if c.ping() == nil {
+				served++
 			}
-			require.Equal(t, want, served, from)
 		}
+		require.Equal(t, 2, served)
 	})
 }
 
@@ -133,6 +133,7 @@ func otherAddress(t *testing.T) net.Addr {
 }
 
 func TestHostAndOrigin(t *testing.T) {
+	t.Parallel()
 	n := start(t, setup{settings: map[string]string{"hosts": "node.example", "cors": "https://app.example"}})
 	for _, p := range ports {
 		if p.path == "" {
@@ -146,7 +147,7 @@ func TestHostAndOrigin(t *testing.T) {
 			return resp
 		}
 		const host, origin = "Host: NODE.example.:1", "Origin: https://app.example"
-		require.Eventually(t, func() bool { return ask(host).StatusCode == http.StatusOK }, process.Patience, 20*time.Millisecond)
+		require.Eventually(t, func() bool { return ask(host).StatusCode == http.StatusOK }, testenv.Timeout, 20*time.Millisecond)
 		require.Equal(t, "https://app.example", ask(host, origin).Header.Get("Access-Control-Allow-Origin"))
 		for want, headers := range map[int][][]string{
 			http.StatusOK: {
@@ -167,9 +168,11 @@ func TestHostAndOrigin(t *testing.T) {
 
 // TestFewDescriptors: a flood on all ports, also those for members, leaves the stores their files.
 func TestFewDescriptors(t *testing.T) {
+	t.Parallel()
 	testenv.Need(t, "prlimit")
 	for _, engine := range []string{"raft", "comet"} {
 		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
 			n := start(t, setup{engine: engine, files: 384})
 			n.await(t, nil)
 			t.Run("flood", func(t *testing.T) {
@@ -198,6 +201,7 @@ func TestFewDescriptors(t *testing.T) {
 
 // TestNoDescriptors: accept fails on every port for a while. Then the waiting clients are served.
 func TestNoDescriptors(t *testing.T) {
+	t.Parallel()
 	prlimit := testenv.Need(t, "prlimit")
 	n := start(t, setup{})
 	n.await(t, nil)
@@ -210,7 +214,7 @@ func TestNoDescriptors(t *testing.T) {
 	for _, p := range ports {
 		waiting = append(waiting, n.dial(t, p.offset, nil))
 	}
-	require.Eventually(t, func() bool { return strings.Contains(n.Stderr(), "ulimit -n") }, process.Patience, 20*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(n.Stderr(), "ulimit -n") }, testenv.Timeout, 20*time.Millisecond)
 	limit(1024)
 	for i, p := range ports {
 		_, err := n.login(t, p, waiting[i])

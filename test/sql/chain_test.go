@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts/bindings/token"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 )
 
 // A ledgerNode is a node for development with a token.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 )
 
 // TestKeysSQL: `ledgerd keys sql` writes the limits of a role. A bad limit leaves the file unchanged.

@@ -21,7 +21,7 @@ import (
 
 	"ledgerd/rpc/feed/feedclient"
 	"ledgerd/rpc/feed/protocol"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -111,7 +111,7 @@ func (f *follower) runUntil(done func() bool) {
 	cmd.Env = append(os.Environ(), followerFile+"="+f.path, followerURL+"="+f.node.URL, followerEmitter+"="+f.emitter.Hex())
 	cmd.Stderr = os.Stderr
 	require.NoError(f.t, cmd.Start())
-	ctx, cancel := within(f.t, process.Patience)
+	ctx, cancel := context.WithTimeout(f.t.Context(), testenv.Timeout)
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait(); cancel() }()
@@ -252,7 +252,7 @@ func TestFeedGoesOnAfterARestart(t *testing.T) {
 		s.client = n.Client.Client()
 	}
 	want := expected(t, n, s.emitter)
-	defer time.AfterFunc(process.Patience, cancel).Stop()
+	defer time.AfterFunc(testenv.Timeout, cancel).Stop()
 	var got []string
 	for line := range events {
 		if got = append(got, line); reached(want, got) {
@@ -290,7 +290,7 @@ func TestRareAccountInThePast(t *testing.T) {
 		require.NoError(t, s.batch(t.Context(), 2))
 	}
 	self := crypto.PubkeyToAddress(s.key.PublicKey)
-	ctx, cancel := within(t, process.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Timeout)
 	defer cancel()
 	var got []string
 	c, err := feedclient.New([]string{n.URL}, feedclient.Options{

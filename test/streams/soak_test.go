@@ -1,6 +1,7 @@
 package streams
 
 import (
+	"context"
 	"fmt"
 	"path/filepath"
 	"sync/atomic"
@@ -13,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -31,7 +32,7 @@ func TestManySubscribers(t *testing.T) {
 	n := process.Dev(t, process.Binary(t), filepath.Join(t.TempDir(), "home"))
 	s := newSender(t, n)
 	s.deploy()
-	ctx, cancel := within(t, 5*process.Patience) // it takes seconds; a loaded machine with the race detector takes minutes
+	ctx, cancel := context.WithTimeout(t.Context(), 5*testenv.Timeout) // it takes seconds; a loaded machine with the race detector takes minutes
 	defer cancel()
 	g, gctx := errgroup.WithContext(ctx)
 	var last atomic.Uint64 // number of the last head; 0: not known yet

@@ -11,7 +11,6 @@ import (
 	"os"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -20,7 +19,8 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/node/devkeys"
+	"ledgerd/test/process"
 )
 
 func TestMain(m *testing.M) {
@@ -45,8 +45,7 @@ type sender struct {
 
 func newSender(t *testing.T, n *process.Node) *sender {
 	t.Helper()
-	key, err := crypto.HexToECDSA("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80")
-	require.NoError(t, err)
+	key := devkeys.Accounts()[0].Key
 	return &sender{t: t, client: n.Client.Client(), key: key, signer: types.LatestSignerForChainID(big.NewInt(process.ChainID))}
 }
 
@@ -114,10 +113,4 @@ func (s *sender) load(n int) (stop func()) {
 		}
 	})
 	return sync.OnceFunc(func() { cancel(); wg.Wait() })
-}
-
-// within returns a context with a time limit.
-func within(t *testing.T, d time.Duration) (context.Context, context.CancelFunc) {
-	t.Helper()
-	return context.WithTimeout(t.Context(), d)
 }

@@ -1,4 +1,5 @@
-// Package testenv tells a test how much to do, and what the machine offers.
+// Package testenv has the helpers that all tests share: polling, ports, certificates and metrics.
+// It also tells a test how much to do, and what the machine offers.
 //
 // There are three tiers (docs/testing.md):
 //

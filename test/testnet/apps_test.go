@@ -18,7 +18,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -56,7 +56,7 @@ func TestApplications(t *testing.T) {
 		})
 	}
 	more := func(than int) {
-		eventually(t, "numbers are handed out", func() error {
+		testenv.Retry(t, "numbers are handed out", func() error {
 			if n := len(numbers); n < than {
 				return fmt.Errorf("%d", n)
 			}
@@ -79,7 +79,7 @@ func TestApplications(t *testing.T) {
 	last := slices.Max(slices.Collect(maps.Keys(seen)))
 	c.do(testnet.Kill, c.nodes...)()
 	for i := range c.nodes {
-		eventually(t, "the counters go on where they were", func() error {
+		testenv.Retry(t, "the counters go on where they were", func() error {
 			n, err := c.next(i)
 			if err == nil && n <= last {
 				return fmt.Errorf("%d after %d", n, last)
@@ -93,7 +93,7 @@ func TestApplications(t *testing.T) {
 	require.Regexp(t, `(?m)^application +counter, applied [0-9]+$`, stdout)
 
 	c.reconfigure(c.nodes[3], "--apps", "-counter")
-	eventually(t, "the counters are gone", func() error {
+	testenv.Retry(t, "the counters are gone", func() error {
 		if _, err := c.next(3); err == nil {
 			return errors.New("they still answer")
 		}
@@ -123,7 +123,7 @@ func TestRestoredApplication(t *testing.T) {
 			return err
 		}
 	}
-	eventually(t, "there are counters", number(3))
+	testenv.Retry(t, "there are counters", number(3))
 
 	damaged := c.nodes[3]
 	c.stop(damaged)
@@ -136,7 +136,7 @@ func TestRestoredApplication(t *testing.T) {
 
 	b := newBook(c)
 	stop := b.load()
-	eventually(t, "the counters are restored", number(3))
+	testenv.Retry(t, "the counters are restored", number(3))
 	require.Contains(t, damaged.running().Stderr(), "application cannot be opened")
 	require.Contains(t, damaged.running().Stderr(), "application restored from a snapshot")
 	require.NoError(t, stop())
@@ -156,7 +156,7 @@ func TestDroppedPayloads(t *testing.T) {
 	b := newBook(c)
 	stop := b.load()
 	last := uint64(0)
-	eventually(t, "all nodes have dropped payloads", func() error {
+	testenv.Retry(t, "all nodes have dropped payloads", func() error {
 		n, err := c.next(0)
 		if err != nil {
 			return err
@@ -173,7 +173,7 @@ func TestDroppedPayloads(t *testing.T) {
 		return nil
 	})
 	c.start(c.nodes[4:]...)
-	eventually(t, "the new node has the counters", func() error {
+	testenv.Retry(t, "the new node has the counters", func() error {
 		n, err := c.value(fresh.index)
 		if err == nil && n < last {
 			err = fmt.Errorf("%d, want %d", n, last)
@@ -214,7 +214,7 @@ func TestSkippedRecord(t *testing.T) {
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	c.reconfigure(c.nodes[0], "--apps", "+counter")
-	eventually(t, "there are counters", func() error { _, err := c.next(0); return err })
+	testenv.Retry(t, "there are counters", func() error { _, err := c.next(0); return err })
 	for range 4 {
 		_, err := c.next(1)
 		require.NoError(t, err)
@@ -236,11 +236,11 @@ func TestSkippedRecord(t *testing.T) {
 	c.reconfigure(c.nodes[0], "--app-param", fmt.Sprintf("counter.skip=%d", lsn))
 	c.start(away) // it had applied the record, and learns later that it is to be skipped
 	for i, want := range []uint64{5, 6, 7, 8} {
-		eventually(t, "the counters are rebuilt", func() error {
+		testenv.Retry(t, "the counters are rebuilt", func() error {
 			_, err := c.value(i)
 			return err
 		})
-		eventually(t, "the counter is as without the record", func() error {
+		testenv.Retry(t, "the counter is as without the record", func() error {
 			if n, err := c.value(i); err != nil || n != want-1 {
 				return fmt.Errorf("%d, want %d: %w", n, want-1, err)
 			}

@@ -16,6 +16,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
 )
 
 // BenchmarkReconfigure repeatedly switches a network of four Raft members to a new segment, under a
@@ -29,7 +31,7 @@ func BenchmarkReconfigure(b *testing.B) {
 	c := newCluster(b, "raft4.toml")
 	c.start(c.nodes...)
 	l := c.flood(1250)
-	eventually(b, "the load runs", func() error {
+	testenv.Retry(b, "the load runs", func() error {
 		if l.included.Load() < 1000 {
 			return fmt.Errorf("%d included", l.included.Load())
 		}
@@ -59,7 +61,7 @@ func BenchmarkSwitchEngines(b *testing.B) {
 	c := newCluster(b, "raft4.toml")
 	c.start(c.nodes...)
 	l := c.flood(600)
-	eventually(b, "the load runs", func() error {
+	testenv.Retry(b, "the load runs", func() error {
 		if l.included.Load() < 1000 {
 			return fmt.Errorf("%d included", l.included.Load())
 		}

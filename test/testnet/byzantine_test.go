@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -40,7 +40,7 @@ func TestByzantine(t *testing.T) {
 	b := newBook(c)
 	stop := b.load()
 	for range 2 {
-		eventually(t, "it has told every lie", func() error {
+		testenv.Retry(t, "it has told every lie", func() error {
 			said := c.nodes[liar].running().Stderr()
 			for _, lie := range lies {
 				if !strings.Contains(said, "lie="+lie) {
@@ -50,11 +50,11 @@ func TestByzantine(t *testing.T) {
 			return nil
 		})
 		before := b.count()
-		eventually(t, "the load goes on", func() error { return b.more(before, 2*len(c.accounts)) })
+		testenv.Retry(t, "the load goes on", func() error { return b.more(before, 2*len(c.accounts)) })
 		c.do(testnet.Kill, c.nodes[liar])()
 	}
 	for _, n := range honest {
-		eventually(t, "the evidence is found", func() error {
+		testenv.Retry(t, "the evidence is found", func() error {
 			s, err := n.status(t.Context())
 			if err != nil {
 				return err

@@ -5,7 +5,6 @@ package testnet
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -26,7 +25,7 @@ import (
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/netns"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -40,7 +39,7 @@ type cluster struct {
 	accounts []account
 	nodes    []*node
 	env      []string      // of every node, beside the test's own
-	patience time.Duration // for a start; 0: process.Patience
+	timeout  time.Duration // for a start; 0: testenv.Timeout
 }
 
 // A node is one member, running or not.
@@ -64,7 +63,7 @@ func (n *node) running() *process.Node {
 }
 
 // freePorts returns a base port for a manifest. Each node has ten ports.
-func freePorts(t testing.TB, m testnet.Manifest) int { return process.FreePorts(t, 10*m.All()) }
+func freePorts(t testing.TB, m testnet.Manifest) int { return testenv.FreePorts(t, 10*m.All()) }
 
 func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
@@ -80,14 +79,7 @@ func newCluster(t testing.TB, name string, flags ...string) *cluster {
 		m.BasePort = freePorts(t, m)
 	}
 	dir := filepath.Join(t.TempDir(), "net")
-	stdout, stderr, code := process.Run(t, process.Binary(t), append([]string{"testnet", "init", "--dir", dir, "--manifest", file,
-		"--base-port", strconv.Itoa(m.BasePort), "--json"}, flags...)...)
-	require.Equal(t, 0, code, stderr)
-	var made struct {
-		Accounts string
-		Nodes    []struct{ Home, HTTP string }
-	}
-	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
+	made := process.Init(t, process.Binary(t), dir, m.Nodes, append([]string{"--manifest", file, "--base-port", strconv.Itoa(m.BasePort)}, flags...)...)
 	require.Len(t, made.Nodes, m.All())
 	c := &cluster{t: t, dir: dir, manifest: m, hosts: hosts, accounts: readAccounts(t, made.Accounts)}
 	for i, n := range made.Nodes {
@@ -124,7 +116,7 @@ func (c *cluster) start(nodes ...*node) {
 		wg.Go(func() {
 			cmd := exec.Command(cmp.Or(n.binary, process.Binary(c.t)), "start", "--home", n.home)
 			cmd.Env = slices.Concat(os.Environ(), c.env, n.env)
-			p, err := process.TryStartOn(c.t, n.host, cmd, cmp.Or(c.patience, process.Patience))
+			p, err := process.TryStartOn(c.t, n.host, cmd, cmp.Or(c.timeout, testenv.Timeout))
 			if err == nil && p.URL != n.url {
 				err = fmt.Errorf("node %d serves at %s, not at %s", n.index, p.URL, n.url)
 			}
@@ -146,7 +138,7 @@ func (c *cluster) stop(nodes ...*node) {
 		require.NoError(c.t, n.running().Cmd.Process.Signal(syscall.SIGTERM))
 	}
 	for _, n := range nodes {
-		require.Equal(c.t, 0, n.running().Wait(c.t, process.Patience), "node %d: a clean stop ends with code 0:\n%s", n.index, n.running().Stderr())
+		require.Equal(c.t, 0, n.running().Wait(c.t, testenv.Timeout), "node %d: a clean stop ends with code 0:\n%s", n.index, n.running().Stderr())
 	}
 }
 
@@ -227,7 +219,7 @@ func (n *node) status(ctx context.Context) (logapi.Status, error) {
 
 // seesProgress returns an error unless log_progress has the positions of all members.
 func (n *node) seesProgress(engine string, members int) error {
-	log := n.log(process.Patience)
+	log := n.log(testenv.Timeout)
 	defer log.Close()
 	p, err := log.Progress(context.Background())
 	if err != nil {
@@ -249,7 +241,7 @@ func (n *node) seesProgress(engine string, members int) error {
 func (c *cluster) leader() int {
 	c.t.Helper()
 	leader := -1
-	eventually(c.t, "somebody leads", func() error {
+	testenv.Retry(c.t, "somebody leads", func() error {
 		for _, n := range c.nodes {
 			s, err := n.status(c.t.Context())
 			if err != nil {
@@ -268,27 +260,11 @@ func (c *cluster) leader() int {
 	return leader
 }
 
-// eventually polls until f returns nil.
-func eventually(t testing.TB, what string, f func() error) {
-	t.Helper()
-	deadline := time.Now().Add(process.Patience)
-	for tick := time.NewTicker(10 * time.Millisecond); ; <-tick.C {
-		err := f()
-		if err == nil {
-			tick.Stop()
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not after %v: %v", what, process.Patience, err)
-		}
-	}
-}
-
 // agree waits until all nodes have one and the same head, and returns its number.
 func (c *cluster) agree() uint64 {
 	c.t.Helper()
 	var head uint64
-	eventually(c.t, "all nodes have the same head", func() error {
+	testenv.Retry(c.t, "all nodes have the same head", func() error {
 		var hash common.Hash
 		for i, n := range c.nodes {
 			h, err := n.running().Client.HeaderByNumber(c.t.Context(), nil)

@@ -18,7 +18,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -37,19 +37,19 @@ func TestSwitchEngines(t *testing.T) {
 	for i, engine := range []string{"comet", "raft", "comet", "raft"} {
 		before := b.count()
 		stop := b.load()
-		eventually(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
+		testenv.Retry(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
 		r := c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
 		require.EqualValues(t, i+2, r.Epoch)
-		eventually(t, "the load goes on", func() error { return b.more(before, 4*len(c.accounts)) })
+		testenv.Retry(t, "the load goes on", func() error { return b.more(before, 4*len(c.accounts)) })
 		c.orderedBy(engine, c.nodes...)
 		c.inEpoch(r.Epoch, "orders", orders...)
 		c.inEpoch(r.Epoch, "observes", observes...)
 		for _, n := range c.nodes {
-			eventually(t, "every node sees the progress of all members", func() error { return n.seesProgress(engine, len(orders)) })
+			testenv.Retry(t, "every node sees the progress of all members", func() error { return n.seesProgress(engine, len(orders)) })
 		}
 		c.do(testnet.Kill, c.nodes[(i+1)%4])()
 		moment := time.Now()
-		eventually(t, "every client is served again", func() error {
+		testenv.Retry(t, "every client is served again", func() error {
 			if _, _, all := b.after(moment); !all {
 				return errors.New("not all are")
 			}
@@ -87,7 +87,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 		require.Equal(t, 0, code, stderr)
 		before := b.count()
 		stop := b.load()
-		eventually(t, "the load runs", func() error { return b.more(before, len(c.accounts)) })
+		testenv.Retry(t, "the load runs", func() error { return b.more(before, len(c.accounts)) })
 		args := []string{"log", "reconfigure", "--request", file, "--key", filepath.Join(c.dir, "admin.key"), "--timeout", "2s"}
 		for i := range c.nodes {
 			args = append(args, "--rpc", c.nodes[(round+i)%4].url)
@@ -100,7 +100,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 		<-time.After(time.Duration(round) * 40 * time.Millisecond) // where on the way it is then, the machine decides
 		c.do(testnet.Kill, c.nodes[(round+round/4)%4])()
 		t.Logf("to %s, killed after %d ms: %s", engine, 40*round, strings.ReplaceAll(strings.TrimSpace(<-asked), "\n", "; "))
-		eventually(t, "the switch has come true", func() error {
+		testenv.Retry(t, "the switch has come true", func() error {
 			if out, err := exec.CommandContext(t.Context(), process.Binary(t), args...).CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
@@ -109,7 +109,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 		c.orderedBy(engine, c.nodes...)
 		c.inEpoch(hexutil.Uint64(round+2), "orders", c.nodes...)
 		after := b.count()
-		eventually(t, "the load goes on", func() error { return b.more(after, len(c.accounts)) })
+		testenv.Retry(t, "the load goes on", func() error { return b.more(after, len(c.accounts)) })
 		require.NoError(t, stop())
 		b.verify()
 	}
@@ -212,7 +212,7 @@ func TestCometMembers(t *testing.T) {
 	b := newBook(c)
 	n := c.nodes
 	stop := b.load()
-	eventually(t, "the load runs", func() error { return b.more(0, 2*len(c.accounts)) })
+	testenv.Retry(t, "the load runs", func() error { return b.more(0, 2*len(c.accounts)) })
 	r := c.reconfigure(n[5], "--members", c.memberList(n[2:]...))
 	c.inEpoch(r.Epoch, "orders", n[2:]...)
 	c.inEpoch(r.Epoch, "observes", n[:2]...)
@@ -249,7 +249,7 @@ func TestCometMembers(t *testing.T) {
 func (c *cluster) orderedBy(engine string, nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
-		eventually(c.t, fmt.Sprintf("node %d has engine %s", n.index, engine), func() error {
+		testenv.Retry(c.t, fmt.Sprintf("node %d has engine %s", n.index, engine), func() error {
 			s, err := n.status(c.t.Context())
 			if err == nil && s.Engine != engine {
 				err = fmt.Errorf("engine %s", s.Engine)

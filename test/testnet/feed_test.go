@@ -33,7 +33,7 @@ func TestFeedOverSegmentsAndNodes(t *testing.T) {
 	}
 	follower := follow(t, urls...)
 	stop := b.load()
-	eventually(t, "the load runs", func() error { return b.more(0, len(c.accounts)) })
+	testenv.Retry(t, "the load runs", func() error { return b.more(0, len(c.accounts)) })
 	reverse := members(c.nodes[3], c.nodes[2], c.nodes[1], c.nodes[0])
 	for i, flags := range [][]string{
 		{reverse}, {"--engine", "comet"}, {members(c.nodes...)}, {"--engine", "raft"}, {"--engine", "comet"},
@@ -41,7 +41,7 @@ func TestFeedOverSegmentsAndNodes(t *testing.T) {
 		before := b.count()
 		c.reconfigure(c.nodes[3], flags...)
 		undo := c.do(testnet.Kill, c.nodes[i%3])
-		eventually(t, "the load goes on", func() error { return b.more(before, len(c.accounts)) })
+		testenv.Retry(t, "the load goes on", func() error { return b.more(before, len(c.accounts)) })
 		undo()
 	}
 	require.NoError(t, stop())
@@ -128,7 +128,7 @@ func (f *follower) progress() string {
 // untilSegment waits until the follower has the segment of an epoch.
 func (f *follower) untilSegment(epoch int) {
 	f.t.Helper()
-	eventually(f.t, fmt.Sprintf("the feed reports segment %d", epoch), func() error {
+	testenv.Retry(f.t, fmt.Sprintf("the feed reports segment %d", epoch), func() error {
 		select {
 		case err := <-f.ended:
 			f.ended <- err

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -46,7 +46,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	require.NoError(t, err)
 	b := newBook(&early)
 	stop := b.load()
-	eventually(t, "every member has made a snapshot", func() error {
+	testenv.Retry(t, "every member has made a snapshot", func() error {
 		for _, n := range c.nodes[:4] {
 			if files, _ := filepath.Glob(filepath.Join(n.home, "data", "snapshots", "*")); len(files) == 0 {
 				files, _ = filepath.Glob(filepath.Join(n.home, "snapshots", "*"))
@@ -98,7 +98,7 @@ func TestObserverCatchesUp(t *testing.T) {
 func catchUp(t *testing.T, engine string, want uint64) {
 	want = testenv.Number(t, "LEDGERD_BLOCKS", want)
 	c := newCluster(t, "observer.toml", "--engine", engine)
-	c.patience = process.Patience + time.Duration(want)*time.Millisecond*5
+	c.timeout = testenv.Timeout + time.Duration(want)*time.Millisecond*5
 	c.start(c.nodes[0])
 	c.orderedBy(engine, c.nodes[0])
 	alone := *c

@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -63,7 +63,7 @@ func TestKeyValueStore(t *testing.T) {
 	}
 	kill := func(n *node) {
 		before := count.Load()
-		require.Eventually(t, func() bool { return count.Load() > before+2*writers }, process.Patience, time.Millisecond, "the writers stand still")
+		require.Eventually(t, func() bool { return count.Load() > before+2*writers }, testenv.Timeout, time.Millisecond, "the writers stand still")
 		c.do(testnet.Kill, n)()
 	}
 	for round := range rounds(t) {
@@ -113,7 +113,7 @@ func TestKeyValueStore(t *testing.T) {
 	c.reconfigure(c.nodes[0], "--apps", "-kv")
 	c.reconfigure(c.nodes[0], "--apps", "+kv")
 	client := c.etcd(t, 1)
-	eventually(t, "the new store is empty", func() error {
+	testenv.Retry(t, "the new store is empty", func() error {
 		limited, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		got, err := client.Get(limited, "", clientv3.WithPrefix())

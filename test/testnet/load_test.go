@@ -3,11 +3,9 @@ package testnet
 import (
 	"context"
 	"crypto/ecdsa"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math/big"
-	"os"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +16,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/process"
 )
 
 // account is one of the network's.
@@ -28,19 +28,8 @@ type account struct {
 
 // readAccounts reads an accounts.json.
 func readAccounts(t testing.TB, path string) (accounts []account) {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	require.NoError(t, err)
-	var lines []struct {
-		Address    common.Address
-		PrivateKey hexutil.Bytes
-	}
-	require.NoError(t, json.Unmarshal(text, &lines))
-	for _, l := range lines {
-		key, err := crypto.ToECDSA(l.PrivateKey)
-		require.NoError(t, err)
-		require.Equal(t, crypto.PubkeyToAddress(key.PublicKey), l.Address)
-		accounts = append(accounts, account{l.Address, key})
+	for _, key := range (&process.Network{Accounts: path}).Keys(t) {
+		accounts = append(accounts, account{crypto.PubkeyToAddress(key.PublicKey), key})
 	}
 	return accounts
 }

@@ -84,7 +84,7 @@ func (b *book) meanwhile(f testnet.Fault, moment time.Time) {
 	case f.Do == testnet.Flap && f.Node == testnet.Leader:
 	default:
 		var first, last time.Duration
-		eventually(t, "those who are connected serve every client", func() (err error) {
+		testenv.Retry(t, "those who are connected serve every client", func() (err error) {
 			var all bool
 			if first, last, all = b.after(moment); !all {
 				err = errors.New("not all are served")
@@ -129,7 +129,7 @@ func TestReconfigurePartitioned(t *testing.T) {
 	} {
 		before := b.count()
 		stop := b.load()
-		eventually(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
+		testenv.Retry(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
 		away := c.target(step.who)[0]
 		heal := c.do(testnet.Cut, away)
 		others := without(members, []*node{away})
@@ -139,7 +139,7 @@ func TestReconfigurePartitioned(t *testing.T) {
 		require.EqualValues(t, i+2, r.Epoch)
 		c.inEpoch(r.Epoch, "orders", others...)
 		moment := time.Now()
-		eventually(t, "every client is served in the new segment", func() error {
+		testenv.Retry(t, "every client is served in the new segment", func() error {
 			if _, _, all := b.after(moment); !all {
 				return errors.New("not all are")
 			}

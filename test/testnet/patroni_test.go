@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"ledgerd/test/internal/etcd"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 

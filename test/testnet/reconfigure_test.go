@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/logapi"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -63,7 +63,7 @@ func (c *cluster) addition(n *node) string {
 func (c *cluster) inEpoch(epoch hexutil.Uint64, role string, nodes ...*node) {
 	c.t.Helper()
 	for _, n := range nodes {
-		eventually(c.t, fmt.Sprintf("node %d %s in epoch %d", n.index, role, epoch), func() error {
+		testenv.Retry(c.t, fmt.Sprintf("node %d %s in epoch %d", n.index, role, epoch), func() error {
 			s, err := n.status(c.t.Context())
 			if err != nil {
 				return err
@@ -99,15 +99,15 @@ func TestReconfigure(t *testing.T) {
 	} {
 		before := b.count()
 		stop := b.load()
-		eventually(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
+		testenv.Retry(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
 		r := c.reconfigure(n[(i*2)%len(n)], step.flags...)
 		require.EqualValues(t, i+2, r.Epoch)
-		eventually(t, "the load goes on", func() error { return b.more(before, 4*len(c.accounts)) })
+		testenv.Retry(t, "the load goes on", func() error { return b.more(before, 4*len(c.accounts)) })
 		c.inEpoch(r.Epoch, "orders", step.orders...)
 		c.inEpoch(r.Epoch, "observes", without(n, step.orders)...)
 		c.do(testnet.Kill, step.restart...)()
 		moment := time.Now()
-		eventually(t, "every client is served again", func() error {
+		testenv.Retry(t, "every client is served again", func() error {
 			if _, _, all := b.after(moment); !all {
 				return errors.New("not all are")
 			}
@@ -198,7 +198,7 @@ func wipeDisk(t *testing.T, manifest string) {
 	c.start(c.nodes...)
 	b := newBook(c)
 	stop := b.load()
-	eventually(t, "the load runs", func() error { return b.more(0, 2*len(c.accounts)) })
+	testenv.Retry(t, "the load runs", func() error { return b.more(0, 2*len(c.accounts)) })
 	lost := c.nodes[(c.leader()+1)%4]
 	undo := c.do(testnet.Kill, lost)
 	require.NoError(t, os.RemoveAll(filepath.Join(lost.home, "data")))

@@ -15,7 +15,7 @@ import (
 
 	"ledgerd/contracts"
 	"ledgerd/contracts/bindings/registry"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -44,7 +44,7 @@ func TestRegistry(t *testing.T) {
 	require.NoError(t, err)
 
 	c.reconfigure(c.nodes[0], "--app-param", "kv.evm=true")
-	eventually(t, "the entry of an earlier block appears", func() error {
+	testenv.Retry(t, "the entry of an earlier block appears", func() error {
 		got, err := stores[2].Get(ctx, "/evm/", clientv3.WithPrefix())
 		if err == nil && (len(got.Kvs) != 1 || string(got.Kvs[0].Key) != owner+"early") {
 			return fmt.Errorf("%v", got.Kvs)
@@ -71,7 +71,7 @@ func TestRegistry(t *testing.T) {
 		}
 		value := fmt.Sprint(i)
 		b.set(last, i%2, "n", value)
-		eventually(t, "the store accepts a write", func() error {
+		testenv.Retry(t, "the store accepts a write", func() error {
 			_, err := stores[(i+1)%2].Put(ctx, "n", value)
 			return err
 		})

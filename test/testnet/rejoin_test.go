@@ -25,7 +25,7 @@ func TestRejoin(t *testing.T) {
 	}
 	c.start(away, observer)
 	for _, n := range []*node{away, observer} {
-		eventually(t, fmt.Sprintf("node %d goes on from a snapshot", n.index), func() error { return trimmed(t, n, 300) })
+		testenv.Retry(t, fmt.Sprintf("node %d goes on from a snapshot", n.index), func() error { return trimmed(t, n, 300) })
 	}
 	require.NoError(t, stop())
 	b.verify()
@@ -83,9 +83,9 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 	c.start(c.nodes...)
 	b = newBook(c)
 	stop = b.load()
-	eventually(t, "the log has begun", func() error { return held(t, c.nodes[3], 20) })
+	testenv.Retry(t, "the log has begun", func() error { return held(t, c.nodes[3], 20) })
 	c.stop(c.nodes[3], c.nodes[4])
-	eventually(t, "everybody has trimmed", func() error {
+	testenv.Retry(t, "everybody has trimmed", func() error {
 		for _, n := range c.nodes[:3] {
 			if err := trimmed(t, n, 300); err != nil {
 				return err
@@ -105,7 +105,7 @@ func TestRejoinComet(t *testing.T) {
 	staying, away, observer := c.nodes[:3], c.nodes[3], c.nodes[4]
 	c.start(away, observer)
 	for _, n := range []*node{away, observer} {
-		eventually(t, fmt.Sprintf("node %d goes on from a snapshot", n.index), func() error { return trimmed(t, n, 300) })
+		testenv.Retry(t, fmt.Sprintf("node %d goes on from a snapshot", n.index), func() error { return trimmed(t, n, 300) })
 		c.inEpoch(1, "observes", n)
 	}
 	require.NoError(t, stop())

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 

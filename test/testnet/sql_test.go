@@ -13,7 +13,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
 
@@ -66,7 +67,7 @@ func TestSQL(t *testing.T) {
 // connectSQL connects to a node, as soon as it answers.
 func (c *cluster) connectSQL(node int) (db *pgx.Conn) {
 	c.t.Helper()
-	eventually(c.t, "a node serves SQL", func() (err error) {
+	testenv.Retry(c.t, "a node serves SQL", func() (err error) {
 		db, err = c.trySQL(c.t.Context(), node)
 		return err
 	})

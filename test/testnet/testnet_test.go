@@ -2,7 +2,6 @@ package testnet
 
 import (
 	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -22,7 +20,7 @@ import (
 	"github.com/ethereum/go-ethereum/ethclient"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -73,7 +71,7 @@ func (b *book) suffer(f testnet.Fault) {
 	t.Helper()
 	before := b.count()
 	stop := b.load()
-	eventually(t, "the load runs", func() error {
+	testenv.Retry(t, "the load runs", func() error {
 		if n := b.count() - before; n < 5*len(b.c.accounts) {
 			return fmt.Errorf("%d acknowledged", n)
 		}
@@ -93,7 +91,7 @@ func (b *book) suffer(f testnet.Fault) {
 	undo()
 	back := time.Since(undone)
 	var first, last time.Duration
-	eventually(t, "every client is served again", func() error {
+	testenv.Retry(t, "every client is served again", func() error {
 		var all bool
 		if first, last, all = b.after(moment); !all {
 			return fmt.Errorf("%d acknowledged since", b.count()-before)
@@ -136,7 +134,7 @@ func loseQuorum(t *testing.T, manifest string) {
 	asked := c.nodes[(leader+3)%4]
 	c.do(testnet.Kill, a)
 	missing := regexp.MustCompile(fmt.Sprintf(`(?m)^quorum +3 of 4; missing: node%d; present: `, a.index))
-	eventually(t, "log status names who is missing", func() error {
+	testenv.Retry(t, "log status names who is missing", func() error {
 		stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", asked.url)
 		if code != 0 || !missing.MatchString(stdout) {
 			return fmt.Errorf("code %d\n%s%s", code, stdout, stderr)
@@ -162,7 +160,7 @@ func loseQuorum(t *testing.T, manifest string) {
 
 	c.do(testnet.Kill, z)
 	for _, n := range []*node{c.nodes[leader], asked} {
-		eventually(t, "a member without quorum is not ready", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
+		testenv.Retry(t, "a member without quorum is not ready", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
 		_, err := n.running().Client.BlockNumber(t.Context())
 		require.NoError(t, err, "it can still be read")
 	}
@@ -172,7 +170,7 @@ func loseQuorum(t *testing.T, manifest string) {
 	require.Error(t, err, "two of four have ordered")
 
 	c.start(a)
-	eventually(t, "ready again", func() error { return readyz(c, asked, http.StatusOK) })
+	testenv.Retry(t, "ready again", func() error { return readyz(c, asked, http.StatusOK) })
 	_, err = b.submit(t.Context(), 1, asked.index)
 	require.NoError(t, err)
 	c.start(z)
@@ -231,7 +229,7 @@ func startNoMember(t *testing.T, manifest string) {
 	_, stderr, code = process.Run(t, process.Binary(t), "keys", "new", key)
 	require.Equal(t, 0, code, stderr)
 	c.start(n)
-	eventually(t, "a stranger is let in by nobody", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
+	testenv.Retry(t, "a stranger is let in by nobody", func() error { return readyz(c, n, http.StatusServiceUnavailable) })
 	_, err = n.running().Client.BlockNumber(t.Context())
 	require.NoError(t, err, "what it has can be read")
 	c.stop(c.nodes...)
@@ -241,28 +239,10 @@ func startNoMember(t *testing.T, manifest string) {
 type supervisor struct {
 	cmd    *exec.Cmd
 	stdout *bufio.Scanner
-	stderr *said
+	stderr *testenv.Buffer
 	urls   map[int]string
 	pids   map[int]int
 	file   string // accounts.json
-}
-
-// said is what a process has written so far.
-type said struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *said) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *said) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
 }
 
 var readyLine = regexp.MustCompile(`^ready node=([0-9]+) http=(http://\S+) ws=ws://\S+ kv=http://\S+ apps=http://\S+ pid=([0-9]+)$`)
@@ -270,7 +250,7 @@ var readyLine = regexp.MustCompile(`^ready node=([0-9]+) http=(http://\S+) ws=ws
 // up runs `ledgerd testnet up` and returns when all its nodes are ready.
 func up(t *testing.T, nodes int, args ...string) *supervisor {
 	t.Helper()
-	s := &supervisor{cmd: exec.Command(process.Binary(t), append([]string{"testnet", "up"}, args...)...), stderr: new(said), urls: map[int]string{}, pids: map[int]int{}}
+	s := &supervisor{cmd: exec.Command(process.Binary(t), append([]string{"testnet", "up"}, args...)...), stderr: new(testenv.Buffer), urls: map[int]string{}, pids: map[int]int{}}
 	s.cmd.Stderr = s.stderr
 	out, err := s.cmd.StdoutPipe()
 	require.NoError(t, err)
@@ -346,7 +326,7 @@ func TestUpReports(t *testing.T) {
 	s := up(t, m.Nodes, "--dir", dir, "--nodes", "4", "--base-port", strconv.Itoa(m.BasePort))
 	require.NoError(t, syscall.Kill(s.pids[2], syscall.SIGKILL))
 	require.NoError(t, syscall.Kill(s.pids[1], syscall.SIGSTOP))
-	eventually(t, "the death is reported", func() error {
+	testenv.Retry(t, "the death is reported", func() error {
 		if text := s.stderr.String(); !strings.Contains(text, "node2 ended by itself (signal: killed)") {
 			return errors.New(text)
 		}

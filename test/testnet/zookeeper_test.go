@@ -12,8 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )

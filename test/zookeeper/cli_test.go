@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -60,7 +59,7 @@ func command(t *testing.T, program *exec.Cmd, commands, last string) string {
 	t.Helper()
 	in, err := program.StdinPipe()
 	require.NoError(t, err)
-	var out output
+	var out testenv.Buffer
 	program.Stdout, program.Stderr = &out, &out
 	require.NoError(t, program.Start())
 	_, err = io.WriteString(in, commands)
@@ -70,24 +69,6 @@ func command(t *testing.T, program *exec.Cmd, commands, last string) string {
 	require.NoError(t, err)
 	require.NoError(t, program.Wait(), "%v", &out)
 	return out.String()
-}
-
-// output collects what a program prints.
-type output struct {
-	sync.Mutex
-	text strings.Builder
-}
-
-func (o *output) Write(p []byte) (int, error) {
-	o.Lock()
-	defer o.Unlock()
-	return o.text.Write(p)
-}
-
-func (o *output) String() string {
-	o.Lock()
-	defer o.Unlock()
-	return o.text.String()
 }
 
 // masks has what differs between two ZooKeepers: ids, times and the sizes of zxids.

@@ -11,11 +11,10 @@ import (
 	"strings"
 	"testing"
 	"text/template"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -38,11 +37,11 @@ func TestClickHouse(t *testing.T) {
 			}
 			insert(a, 0, 1000)
 			b.await("SELECT count(), sum(id) FROM events", "1000\t499500")
-			b.kill()
+			b.Kill()
 			insert(a, 1000, 2000)
 			b.start()
 			b.await("SELECT count(), sum(id) FROM events", "2000\t1999000")
-			a.kill()
+			a.Kill()
 			insert(b, 2000, 3000)
 			insert(b, 2000, 3000) // the same rows again are a repeated request
 			a.start()
@@ -56,10 +55,10 @@ func TestClickHouse(t *testing.T) {
 
 // A replica is a server of ClickHouse.
 type replica struct {
+	*process.Process
 	t    *testing.T
 	dir  string
 	http int
-	cmd  *exec.Cmd
 }
 
 func newReplica(t *testing.T, name string, servers []*server) *replica {
@@ -69,7 +68,7 @@ func newReplica(t *testing.T, name string, servers []*server) *replica {
 		Name, Dir              string
 		HTTP, TCP, Interserver int
 		ZooKeeper              []node
-	}{name, t.TempDir(), process.FreePorts(t, 1), process.FreePorts(t, 1), process.FreePorts(t, 1), nil}
+	}{name, t.TempDir(), testenv.FreePorts(t, 1), testenv.FreePorts(t, 1), testenv.FreePorts(t, 1), nil}
 	for _, s := range servers {
 		host, port, err := net.SplitHostPort(s.address)
 		require.NoError(t, err)
@@ -87,19 +86,10 @@ func newReplica(t *testing.T, name string, servers []*server) *replica {
 
 func (r *replica) start() {
 	r.t.Helper()
-	log, err := os.OpenFile(filepath.Join(r.dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	require.NoError(r.t, err)
-	defer log.Close()
-	r.cmd = exec.Command("clickhouse-server", "--config-file="+filepath.Join(r.dir, "config.xml"))
-	r.cmd.Dir, r.cmd.Stdout, r.cmd.Stderr = r.dir, log, log
-	require.NoError(r.t, r.cmd.Start())
-	r.t.Cleanup(r.kill)
+	cmd := exec.Command("clickhouse-server", "--config-file="+filepath.Join(r.dir, "config.xml"))
+	cmd.Dir = r.dir
+	r.Process = process.Launch(r.t, nil, cmd)
 	r.await("SELECT 1", "1")
-}
-
-func (r *replica) kill() {
-	_ = r.cmd.Process.Kill()
-	_ = r.cmd.Wait()
 }
 
 func (r *replica) query(query string) (string, error) {
@@ -129,14 +119,11 @@ func (r *replica) await(query, want string) {
 
 func (r *replica) until(query string, good func(string) bool) {
 	r.t.Helper()
-	for deadline := time.Now().Add(process.Patience); ; time.Sleep(50 * time.Millisecond) {
+	testenv.Retry(r.t, query, func() error {
 		answer, err := r.query(query)
-		if err == nil && good(answer) {
-			return
+		if err == nil && !good(answer) {
+			return fmt.Errorf("the answer is %q", answer)
 		}
-		if time.Now().After(deadline) {
-			log, _ := os.ReadFile(filepath.Join(r.dir, "log"))
-			r.t.Fatalf("%s: %s %v\n%s", query, answer, err, log[max(0, len(log)-4000):])
-		}
-	}
+		return err
+	})
 }

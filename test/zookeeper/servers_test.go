@@ -2,19 +2,17 @@ package zookeeper
 
 import (
 	"cmp"
-	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
-	"ledgerd/test/internal/process"
 	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // targets are the servers under test:
@@ -43,25 +41,26 @@ func start(t testing.TB, target string) []*server {
 		for _, m := range zookeeper.Start(t, 3, kazooSettings...) {
 			servers = append(servers, &server{m.Address, func() error {
 				m.Start()
-				return zookeeper.Await(m.Address)
-			}, m.Kill})
+				zookeeper.Await(t, m.Address)
+				return nil
+			}, func() { m.Kill() }})
 		}
 		return servers
 	case "dev":
-		address, dir := fmt.Sprintf("127.0.0.1:%d", process.FreePorts(t, 1)), t.TempDir()
+		address, dir := testenv.FreeAddress(t), t.TempDir()
 		servers = append(servers, newNode(t, address, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--zookeeper", address))
 	default:
-		servers = newNetwork(t, target)
+		size := map[string]int{"raft": 3, "comet": 4}[target] // the fewest that tolerate the loss of one
+		network := process.Init(t, process.Binary(t), t.TempDir(), size, "--engine", target, "--apps", "zookeeper")
+		for i, address := range network.Addresses(process.PortZooKeeper) {
+			servers = append(servers, newNode(t, address, "start", "--home", network.Nodes[i].Home))
+		}
 	}
-	errs := make([]error, len(servers))
-	var starting sync.WaitGroup
-	for i, s := range servers {
-		starting.Go(func() { errs[i] = s.start() })
+	var starting errgroup.Group
+	for _, s := range servers {
+		starting.Go(s.start)
 	}
-	starting.Wait()
-	for _, err := range errs {
-		require.NoError(t, err)
-	}
+	require.NoError(t, starting.Wait())
 	return servers
 }
 
@@ -78,25 +77,6 @@ func newNode(t testing.TB, address string, args ...string) *server {
 		},
 		kill: func() { running.Kill() },
 	}
-}
-
-// newNetwork returns the fewest members with which an engine survives the loss of one. They have not
-// started yet.
-func newNetwork(t testing.TB, engine string) (members []*server) {
-	t.Helper()
-	size := 3
-	if engine == "comet" {
-		size = 4
-	}
-	dir, base := filepath.Join(t.TempDir(), "net"), process.FreePorts(t, 10*size)
-	_, stderr, code := process.Run(t, process.Binary(t), "testnet", "init", "--dir", dir, "--nodes", strconv.Itoa(size), "--engine", engine,
-		"--apps", "zookeeper", "--base-port", strconv.Itoa(base))
-	require.Equal(t, 0, code, stderr)
-	for i := range size {
-		address := fmt.Sprintf("127.0.0.1:%d", base+10*i+process.PortZooKeeper)
-		members = append(members, newNode(t, address, "start", "--home", filepath.Join(dir, fmt.Sprint("node", i))))
-	}
-	return members
 }
 
 // connectString returns the addresses as ZooKeeper's clients take them.

@@ -33,7 +33,7 @@ func TestTrafficJudge(t *testing.T) {
 				m.Start()
 			}
 			for _, m := range killed {
-				require.NoError(t, zookeeper.Await(m.Address))
+				zookeeper.Await(t, m.Address)
 			}
 		}
 		time.Sleep(time.Second)
@@ -48,7 +48,7 @@ func TestTrafficJudge(t *testing.T) {
 			m.Kill()
 			change()
 			m.Start()
-			require.NoError(t, zookeeper.Await(m.Address))
+			zookeeper.Await(t, m.Address)
 		}
 		again(func() { require.NoError(t, os.CopyFS(old, os.DirFS(data))) })
 		again(func() {

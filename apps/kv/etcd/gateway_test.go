@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -11,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/consensus/view"
+	"ledgerd/test/testenv"
 )
 
 // blockHandler starts a call whose handler waits for the lock of the database until release.
@@ -20,7 +22,7 @@ func blockHandler(t *testing.T, n *testNode) (release func()) {
 	release = sync.OnceFunc(n.Backend().BatchTx().Unlock)
 	t.Cleanup(release)
 	go etcdserverpb.NewMaintenanceClient(c.ActiveConnection()).Hash(t.Context(), new(etcdserverpb.HashRequest))
-	eventually(t, "the handler runs", func() bool {
+	testenv.Eventually(t, "the handler runs", func() bool {
 		return sums(t, n.site.Metrics.(prometheus.Gatherer))["grpc_server_started_total/Hash"] == 1
 	})
 	return release
@@ -28,18 +30,12 @@ func blockHandler(t *testing.T, n *testNode) (release func()) {
 
 // sums returns the sum of each metric by its name, and by name/method for calls.
 func sums(t *testing.T, from prometheus.Gatherer) map[string]float64 {
-	families, err := from.Gather()
-	require.NoError(t, err)
 	all := make(map[string]float64)
-	for _, family := range families {
-		for _, m := range family.Metric {
-			value := m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			all[family.GetName()] += value
-			for _, label := range m.Label {
-				if label.GetName() == "grpc_method" {
-					all[family.GetName()+"/"+label.GetValue()] += value
-				}
-			}
+	for key, value := range testenv.Metrics(t, from) {
+		name, _, _ := strings.Cut(key, " ")
+		all[name] += value
+		if _, labels, ok := strings.Cut(key, " grpc_method="); ok {
+			all[name+"/"+strings.Fields(labels)[0]] += value
 		}
 	}
 	return all

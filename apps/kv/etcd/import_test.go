@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/apps/kv"
+	"ledgerd/test/testenv"
 )
 
 // leasedSnapshot returns a snapshot with a user, and with two transactions' worth of keys on one
@@ -39,7 +40,7 @@ func leasedSnapshot(t *testing.T, ttl int64) (file string) {
 func TestImportOutlastsLease(t *testing.T) {
 	t.Parallel()
 	const ttl = 3
-	to, ctx := node(t, newLog(), Options{}), soon(t)
+	to, ctx := node(t, newLog(), Options{}), testenv.Context(t)
 	done, err := Import(ctx, to, leasedSnapshot(t, ttl), func(done, all int) {
 		if done == all {
 			return

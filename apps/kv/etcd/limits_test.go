@@ -18,6 +18,7 @@ import (
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
+	"ledgerd/test/testenv"
 )
 
 const (
@@ -32,7 +33,7 @@ func (n *testNode) connectFrom(ip string) *clientv3.Client {
 	n.t.Helper()
 	n.port.From(ip)
 	c := n.connect(clientv3.Config{})
-	require.NoError(n.t, second(c.Get(soon(n.t), "a")))
+	require.NoError(n.t, second(c.Get(testenv.Context(n.t), "a")))
 	return c
 }
 
@@ -42,13 +43,13 @@ func TestEviction(t *testing.T) {
 	w := openWatch(t, n.connectFrom(local))
 	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("a")})
 	n.connectFrom(local)
-	require.NoError(t, second(n.connectFrom(local).Put(soon(t), "a", "v")))
+	require.NoError(t, second(n.connectFrom(local).Put(testenv.Context(t), "a", "v")))
 	require.Len(t, w.next().Events, 1)
 }
 
 // TestStreamLimit: the calls of a client count together, on all its connections and protocols.
 func TestStreamLimit(t *testing.T) {
-	n, ctx := startNode(t, newLog(), Options{MaxClientStreams: 2}, nowhere(t)), soon(t)
+	n, ctx := startNode(t, newLog(), Options{MaxClientStreams: 2}, nowhere(t)), testenv.Context(t)
 	other, a, b := n.connectFrom(modest), n.connectFrom(greedy), n.connectFrom(greedy)
 	n.stream("/v3/watch", watchA)(new(etcdserverpb.WatchResponse))
 	get := func() error { return second(b.Get(ctx, "a")) }
@@ -57,14 +58,14 @@ func TestStreamLimit(t *testing.T) {
 	// A unary call counts before its request has arrived.
 	silent, end := context.WithCancel(ctx)
 	defer end()
-	eventually(t, "the silent call counts", func() bool {
+	testenv.Eventually(t, "the silent call counts", func() bool {
 		_, err := a.ActiveConnection().NewStream(silent, &grpc.StreamDesc{ClientStreams: true}, etcdserverpb.KV_Put_FullMethodName)
 		return err == nil && get() != nil
 	})
 	end()
-	eventually(t, "an ended call does not count", func() bool { return get() == nil })
+	testenv.Eventually(t, "an ended call does not count", func() bool { return get() == nil })
 
-	eventually(t, "a second stream begins", func() bool {
+	testenv.Eventually(t, "a second stream begins", func() bool {
 		w := openWatch(t, a)
 		w.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CreateRequest{CreateRequest: &etcdserverpb.WatchCreateRequest{}}})
 		return second(w.Recv()) == nil
@@ -100,7 +101,7 @@ func TestWatchLimit(t *testing.T) {
 
 // TestByteLimit: requests count while they are in progress, and keys while they are watched.
 func TestByteLimit(t *testing.T) {
-	log, ctx, large := newLog(), soon(t), string(make([]byte, 600_000))
+	log, ctx, large := newLog(), testenv.Context(t), string(make([]byte, 600_000))
 	n := startNode(t, log, Options{MaxClientBytes: 1_000_000}, nowhere(t))
 	other, c := n.connectFrom(modest), n.connectFrom(greedy)
 	put := func() error { return second(c.Put(ctx, "k", large)) }
@@ -114,7 +115,7 @@ func TestByteLimit(t *testing.T) {
 	log.Hang = make(chan struct{})
 	done := make(chan error, 1)
 	go func() { done <- put() }()
-	eventually(t, "the put waits for the log", func() bool { return log.Hanging() == 1 })
+	testenv.Eventually(t, "the put waits for the log", func() bool { return log.Hanging() == 1 })
 	require.ErrorIs(t, put(), rpctypes.ErrTooManyRequests)
 	require.Equal(t, http.StatusTooManyRequests, post())
 	require.NoError(t, second(other.Get(ctx, large, clientv3.WithSerializable())))
@@ -123,12 +124,12 @@ func TestByteLimit(t *testing.T) {
 
 	watching, end := context.WithCancel(ctx)
 	defer end()
-	eventually(t, "the watch begins", func() bool {
+	testenv.Eventually(t, "the watch begins", func() bool {
 		return !(<-c.Watch(watching, large, clientv3.WithCreatedNotify())).Canceled
 	})
 	require.ErrorIs(t, put(), rpctypes.ErrTooManyRequests)
 	end()
-	eventually(t, "an ended watch does not count", func() bool { return put() == nil })
+	testenv.Eventually(t, "an ended watch does not count", func() bool { return put() == nil })
 	require.Equal(t, http.StatusOK, post())
 }
 

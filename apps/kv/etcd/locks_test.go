@@ -32,7 +32,7 @@ func overGRPC(t *testing.T, c *clientv3.Client) caller {
 			return c.ActiveConnection().Invoke(ctx, method, r, resp)
 		},
 		observe: func(name string) func() string {
-			stream, err := v3electionpb.NewElectionClient(c.ActiveConnection()).Observe(soon(t), &v3electionpb.LeaderRequest{Name: []byte(name)})
+			stream, err := v3electionpb.NewElectionClient(c.ActiveConnection()).Observe(testenv.Context(t), &v3electionpb.LeaderRequest{Name: []byte(name)})
 			require.NoError(t, err)
 			return func() string {
 				resp, err := stream.Recv()
@@ -121,7 +121,7 @@ func refused(t *testing.T, by caller, why string) {
 
 // lockAndElect calls every method of both services. c grants the leases and looks at the keys.
 func lockAndElect(t *testing.T, c *clientv3.Client, by caller) {
-	ctx, name := soon(t), t.Name()
+	ctx, name := testenv.Context(t), t.Name()
 	lease := func() int64 {
 		granted, err := c.Grant(ctx, 60)
 		require.NoError(t, err)
@@ -129,7 +129,7 @@ func lockAndElect(t *testing.T, c *clientv3.Client, by caller) {
 	}
 	queued := func(want int64) {
 		t.Helper()
-		eventually(t, "the length of the queue", func() bool {
+		testenv.Eventually(t, "the length of the queue", func() bool {
 			got, err := c.Get(ctx, name+"/", clientv3.WithPrefix())
 			return err == nil && got.Count == want
 		})
@@ -191,12 +191,12 @@ func TestStopWithoutQuorum(t *testing.T) {
 			}
 		}
 	}()
-	n, ctx := startNode(t, log, Options{}, nowhere(t)), soon(t)
+	n, ctx := startNode(t, log, Options{}, nowhere(t)), testenv.Context(t)
 	c := n.connect(clientv3.Config{})
 	locks, r := v3lockpb.NewLockClient(c.ActiveConnection()), &v3lockpb.LockRequest{Name: []byte("l")}
 	require.NoError(t, second(locks.Lock(ctx, r)))
 	go locks.Lock(ctx, r)
-	eventually(t, "the second caller waits", func() bool {
+	testenv.Eventually(t, "the second caller waits", func() bool {
 		got, err := c.Get(ctx, "l/", clientv3.WithPrefix())
 		return err == nil && got.Count == 2
 	})

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/consensus"
+	"ledgerd/test/testenv"
 )
 
 // TestMetrics: the metrics of etcd's server follow proposals, traffic and leaders.
@@ -30,12 +31,12 @@ func TestMetrics(t *testing.T) {
 	require.NoError(t, second(c.Put(t.Context(), "k", string(make([]byte, 10_000)))))
 	require.Greater(t, value("etcd_network_client_grpc_received_bytes_total"), 10_000.0)
 	require.NoError(t, second(c.Get(t.Context(), "k")))
-	eventually(t, "the answer counts", func() bool { return value("etcd_network_client_grpc_sent_bytes_total") > 10_000 })
+	testenv.Eventually(t, "the answer counts", func() bool { return value("etcd_network_client_grpc_sent_bytes_total") > 10_000 })
 
 	for _, id := range []uint64{0, 1, 2, 0, 3} {
 		leader.Store(id)
 		looks.Store(0)
-		eventually(t, "the node has looked at the log", func() bool { return looks.Load() >= 2 })
+		testenv.Eventually(t, "the node has looked at the log", func() bool { return looks.Load() >= 2 })
 		require.Equal(t, one(id != 0), value("etcd_server_has_leader"))
 	}
 	require.EqualValues(t, 3, value("etcd_server_leader_changes_seen_total"), "the first leader counts, as in etcd")
@@ -45,9 +46,9 @@ func TestMetrics(t *testing.T) {
 	ctx, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
 	go c.Put(ctx, "k", "v")
-	eventually(t, "the put is pending", func() bool { return value("etcd_server_proposals_pending") == 1 })
+	testenv.Eventually(t, "the put is pending", func() bool { return value("etcd_server_proposals_pending") == 1 })
 	giveUp()
-	eventually(t, "the put has failed", func() bool {
+	testenv.Eventually(t, "the put has failed", func() bool {
 		return value("etcd_server_proposals_pending") == 0 && value("etcd_server_proposals_failed_total") == 1
 	})
 }

@@ -78,7 +78,7 @@ func (n *testNode) connect(config clientv3.Config) *clientv3.Client {
 // post calls the gateway on a new connection. The header is pairs of a name and a value.
 func (n *testNode) post(path string, body io.Reader, header ...string) *http.Response {
 	n.t.Helper()
-	r, err := http.NewRequestWithContext(soon(n.t), http.MethodPost, "http://"+n.port.Addr().String()+path, body)
+	r, err := http.NewRequestWithContext(testenv.Context(n.t), http.MethodPost, "http://"+n.port.Addr().String()+path, body)
 	require.NoError(n.t, err)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
@@ -99,18 +99,6 @@ func (n *testNode) stream(path, body string, header ...string) func(into proto.M
 		require.Empty(n.t, string(message.Error))
 		require.NoError(n.t, protojson.Unmarshal(message.Result, into))
 	}
-}
-
-// soon returns a context that ends the wait for an answer that never comes.
-func soon(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func eventually(t *testing.T, what string, condition func() bool) {
-	t.Helper()
-	require.Eventually(t, condition, 30*time.Second, 5*time.Millisecond, what)
 }
 
 // enableAuth adds the users root and eve, whose passwords are their names. Eve has no rights.

@@ -13,11 +13,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+
+	"ledgerd/test/testenv"
 )
 
 // TestTokens: a token works at every node, and a reader of the log cannot make one.
 func TestTokens(t *testing.T) {
-	log, ctx := newLog(), soon(t)
+	log, ctx := newLog(), testenv.Context(t)
 	a, b := node(t, log, Options{}), node(t, log, Options{})
 	enableAuth(t, a)
 	login, err := a.Authenticate(ctx, "root", "root")

@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/protobuf/proto"
+
+	"ledgerd/test/testenv"
 )
 
 // A rawWatch is a stream of watches. Unlike clientv3, it shows every answer.
@@ -23,7 +25,7 @@ type rawWatch struct {
 
 func openWatch(t *testing.T, c *clientv3.Client) rawWatch {
 	t.Helper()
-	stream, err := etcdserverpb.NewWatchClient(c.ActiveConnection()).Watch(soon(t))
+	stream, err := etcdserverpb.NewWatchClient(c.ActiveConnection()).Watch(testenv.Context(t))
 	require.NoError(t, err)
 	return rawWatch{stream, t}
 }
@@ -95,7 +97,7 @@ func TestCompactedWatch(t *testing.T) {
 }
 
 func TestWatchFilters(t *testing.T) {
-	c, ctx := node(t, newLog(), Options{}), soon(t)
+	c, ctx := node(t, newLog(), Options{}), testenv.Context(t)
 	for range 2 {
 		require.NoError(t, second(c.Put(ctx, "k", "v")))
 		require.NoError(t, second(c.Delete(ctx, "k")))
@@ -157,7 +159,7 @@ func TestWatchProgress(t *testing.T) {
 
 // TestNestedTxn: the chosen branches of nested transactions make one revision.
 func TestNestedTxn(t *testing.T) {
-	log, ctx := newLog(), soon(t)
+	log, ctx := newLog(), testenv.Context(t)
 	a, b := node(t, log, Options{}), node(t, log, Options{})
 	require.NoError(t, second(a.Put(ctx, "flag", "off")))
 	inner := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value("flag"), "=", "on")},

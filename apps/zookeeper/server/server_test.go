@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/test/testenv"
 )
 
 // TestOrder: a client sends many requests at once. They take effect in their order, and so do the
@@ -213,15 +214,7 @@ func TestAdminServer(t *testing.T) {
 	status, _ := get("shutdown")
 	require.Equal(t, http.StatusNotFound, status)
 
-	families, err := a.site.Metrics.(*prometheus.Registry).Gather()
-	require.NoError(t, err)
-	for _, family := range families {
-		if family.GetName() == "ephemerals_count" {
-			require.EqualValues(t, 1, family.Metric[0].Gauge.GetValue())
-			return
-		}
-	}
-	require.Fail(t, "the metric is missing")
+	require.EqualValues(t, 1, testenv.Metrics(t, a.site.Metrics.(*prometheus.Registry))["ephemerals_count"])
 }
 
 // TestChanges: a renewal has each client that has become quiet, that was heard of again meanwhile,

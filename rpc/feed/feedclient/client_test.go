@@ -17,9 +17,8 @@ import (
 
 	"ledgerd/rpc/feed/feedclient"
 	"ledgerd/rpc/feed/protocol"
+	"ledgerd/test/testenv"
 )
-
-const patience = 10 * time.Second
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
@@ -74,7 +73,7 @@ var blocks = []protocol.Filter{{Kind: protocol.KindBlock}}
 
 func run(t *testing.T, c *feedclient.Client, until int) (got []string, err error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Timeout)
 	defer cancel()
 	enough := errors.New("enough")
 	err = c.Run(ctx, func(_ context.Context, e feedclient.Event) error {
@@ -147,7 +146,7 @@ func TestCredit(t *testing.T) {
 	})
 	c, err := feedclient.New([]string{s.URL}, feedclient.Options{Filters: blocks, Window: 10})
 	require.NoError(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), testenv.Timeout)
 	defer cancel()
 	handled := 0
 	err = c.Run(ctx, func(context.Context, feedclient.Event) error {

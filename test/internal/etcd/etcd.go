@@ -2,9 +2,6 @@
 package etcd
 
 import (
-	"bufio"
-	"bytes"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -15,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -33,10 +30,8 @@ func Program(t testing.TB, name string) string {
 // answers, while the caller applies faults.
 type Robustness struct {
 	t     testing.TB
-	cmd   *exec.Cmd
+	test  *process.Process
 	stdin io.Closer
-	said  bytes.Buffer
-	ended chan error
 }
 
 // verdict is how long the validation may take after the traffic has ended.
@@ -46,35 +41,13 @@ const verdict = 6 * time.Minute
 // robustness explains the settings.
 func StartRobustness(t testing.TB, settings ...string) *Robustness {
 	t.Helper()
-	r := &Robustness{t: t, cmd: exec.Command(Program(t, "robustness"), "-test.run", "TestRobustness"), ended: make(chan error, 1)}
-	r.cmd.Env = append(os.Environ(), settings...)
-	r.cmd.Dir = t.TempDir()
-	var err error
-	r.stdin, err = r.cmd.StdinPipe()
+	cmd := exec.Command(Program(t, "robustness"), "-test.run", "TestRobustness")
+	cmd.Env, cmd.Dir = append(os.Environ(), settings...), t.TempDir()
+	stdin, err := cmd.StdinPipe()
 	require.NoError(t, err)
-	out, err := r.cmd.StdoutPipe()
-	require.NoError(t, err)
-	r.cmd.Stderr = r.cmd.Stdout
-	require.NoError(t, r.cmd.Start())
-	t.Cleanup(func() { _ = r.cmd.Process.Kill() })
-	recording := make(chan struct{})
-	go func() {
-		lines := bufio.NewScanner(out)
-		lines.Buffer(nil, 64<<20)
-		for lines.Scan() {
-			if lines.Text() == "recording" {
-				close(recording)
-			}
-			fmt.Fprintln(&r.said, lines.Text())
-		}
-		r.ended <- r.cmd.Wait()
-	}()
-	select {
-	case <-recording:
-	case err := <-r.ended:
-		t.Fatalf("etcd's robustness test ended before it began: %v\n%s", err, &r.said)
-	}
-	return r
+	test := process.Launch(t, nil, cmd)
+	testenv.Eventually(t, "etcd's robustness test records", func() bool { return strings.Contains("\n"+test.Stderr(), "\nrecording\n") })
+	return &Robustness{t, test, stdin}
 }
 
 // Finish ends the traffic and returns the verdict: an error if the cluster broke a promise of etcd.
@@ -82,20 +55,12 @@ func StartRobustness(t testing.TB, settings ...string) *Robustness {
 func (r *Robustness) Finish() error {
 	r.t.Helper()
 	_ = r.stdin.Close() // closed already if the test has ended by itself
-	select {
-	case err := <-r.ended:
-		if err != nil {
-			return fmt.Errorf("%w:\n%s", err, tail(r.said.String()))
-		}
-		if said := r.said.String(); strings.Contains(said, "\nno verdict after ") {
-			return errors.New(tail(said))
-		}
-		r.t.Log(tail(r.said.String()))
-		return nil
-	case <-time.After(verdict):
-		_ = r.cmd.Process.Kill()
-		return fmt.Errorf("no verdict after %v: %w:\n%s", verdict, <-r.ended, tail(r.said.String()))
+	code, said := r.test.Wait(r.t, verdict), r.test.Stderr()
+	if code != 0 || strings.Contains(said, "\nno verdict after ") {
+		return fmt.Errorf("exit code %d:\n%s", code, tail(said))
 	}
+	r.t.Log(tail(said))
+	return nil
 }
 
 // tail returns the last part of a text.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -21,8 +20,8 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// patience is how long a database may take to start, to follow or to take over.
-const patience = 3 * time.Minute
+// timeout is how long a database may take to start, to follow or to take over.
+const timeout = 3 * time.Minute
 
 // A Pair has two PostgreSQL servers. Patroni decides which one is the primary, with a lease in the
 // key-value store.
@@ -62,7 +61,7 @@ func StartPair(t testing.TB, endpoints ...string) *Pair {
 		_ = os.RemoveAll(base)
 	})
 	for i := range p.servers {
-		d := &database{name: fmt.Sprintf("pg%d", i), dir: filepath.Join(base, strconv.Itoa(i)), port: freePort(t), api: freePort(t)}
+		d := &database{name: fmt.Sprintf("pg%d", i), dir: filepath.Join(base, strconv.Itoa(i)), port: testenv.FreePorts(t, 1), api: testenv.FreePorts(t, 1)}
 		require.NoError(t, os.Mkdir(d.dir, 0o700))
 		p.servers[i] = d
 		require.NoError(t, os.WriteFile(filepath.Join(d.dir, "patroni.yml"), []byte(d.config(bin, endpoints)), 0o600))
@@ -100,14 +99,6 @@ func postgres(t testing.TB) (bin string, account *syscall.Credential) {
 		account = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	}
 	return filepath.Dir(found[0]), account
-}
-
-func freePort(t testing.TB) int {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
 }
 
 // config returns Patroni's configuration. The primary acknowledges what its replica has, so a new
@@ -209,7 +200,7 @@ func (p *Pair) Primary(other string) string {
 
 func (p *Pair) wait(what string, right func(*database) bool) *database {
 	p.t.Helper()
-	for deadline := time.Now().Add(patience); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		for _, d := range p.servers {
 			if right(d) {
 				return d
@@ -221,7 +212,7 @@ func (p *Pair) wait(what string, right func(*database) bool) *database {
 			}
 		}
 	}
-	p.t.Fatalf("%s: not after %v", what, patience)
+	p.t.Fatalf("%s: not after %v", what, timeout)
 	return nil
 }
 

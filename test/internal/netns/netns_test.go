@@ -46,11 +46,11 @@ func TestNetwork(t *testing.T) {
 				}
 				_, err := sockets[from].WriteTo([]byte("hello"), &net.UDPAddr{IP: n.Host(to).Addr.AsSlice(), Port: 5000})
 				require.NoError(t, err, "what is lost is lost without a word")
-				patience := 10 * time.Second
+				timeout := 10 * time.Second
 				if !heard {
-					patience = 20 * time.Millisecond
+					timeout = 20 * time.Millisecond
 				}
-				require.NoError(t, sockets[to].SetReadDeadline(time.Now().Add(patience)))
+				require.NoError(t, sockets[to].SetReadDeadline(time.Now().Add(timeout)))
 				_, sender, err := sockets[to].ReadFrom(make([]byte, 100))
 				if !heard {
 					require.ErrorIs(t, err, os.ErrDeadlineExceeded, "host %d hears host %d", to, from)

@@ -97,20 +97,20 @@ type Conn struct {
 	frame   []byte
 }
 
-// patience is the time limit of a call.
-const patience = 30 * time.Second
+// callTimeout is the time limit of a call.
+const callTimeout = 30 * time.Second
 
 // Connect begins a session, or continues it if it has an ID. The error is Expired if the server no
 // longer has the session.
-func Connect(address string, s Session) (*Conn, error) { return connect(address, s, patience) }
+func Connect(address string, s Session) (*Conn, error) { return connect(address, s, callTimeout) }
 
-func connect(address string, s Session, patience time.Duration) (*Conn, error) {
-	conn, err := net.DialTimeout("tcp", address, patience)
+func connect(address string, s Session, timeout time.Duration) (*Conn, error) {
+	conn, err := net.DialTimeout("tcp", address, callTimeout)
 	if err != nil {
 		return nil, err
 	}
 	c := &Conn{Session: s, conn: conn}
-	_ = conn.SetDeadline(time.Now().Add(patience))
+	_ = conn.SetDeadline(time.Now().Add(timeout))
 	if err := c.greet(); err != nil {
 		_ = conn.Close()
 		return nil, err
@@ -188,7 +188,7 @@ func (c *Conn) Send(op Op, body Request) (xid int32, err error) {
 		c.xid++
 		xid = c.xid
 	}
-	_ = c.conn.SetDeadline(time.Now().Add(patience))
+	_ = c.conn.SetDeadline(time.Now().Add(callTimeout))
 	return xid, c.send(append(Request(make([]byte, 4, 12+len(body))).Int(xid).Int(int32(op)), body...))
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/test/internal/process"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -31,12 +31,12 @@ func Java(t testing.TB) string {
 
 // A Member is a server of an ensemble of Debian's ZooKeeper. It can be killed and started again.
 type Member struct {
+	*process.Process
 	Address string // host:port for clients
 
 	t    testing.TB
 	java string
-	Dir  string // with zoo.cfg, the log of the process, and data
-	cmd  *exec.Cmd
+	Dir  string // with zoo.cfg and data
 }
 
 // Start starts an ensemble of n servers with ZooKeeper's defaults, and returns when each of them
@@ -44,7 +44,7 @@ type Member struct {
 func Start(t testing.TB, n int, more ...string) []*Member {
 	t.Helper()
 	java := Java(t)
-	members, peers, base := make([]*Member, n), make([]string, n), process.FreePorts(t, 3*n)
+	members, peers, base := make([]*Member, n), make([]string, n), testenv.FreePorts(t, 3*n)
 	for i := range members {
 		first := base + 3*i
 		members[i] = &Member{Address: fmt.Sprintf("127.0.0.1:%d", first), t: t, java: java, Dir: t.TempDir()}
@@ -65,7 +65,7 @@ func Start(t testing.TB, n int, more ...string) []*Member {
 		m.Start()
 	}
 	for _, m := range members {
-		require.NoError(t, Await(m.Address))
+		Await(t, m.Address)
 	}
 	return members
 }
@@ -76,35 +76,19 @@ const SuperDigest = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 // Start starts the server, and returns before it serves.
 func (m *Member) Start() {
 	m.t.Helper()
-	log, err := os.OpenFile(filepath.Join(m.Dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
-	require.NoError(m.t, err)
-	defer log.Close()
-	m.cmd = exec.Command(m.java, "-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.DigestAuthenticationProvider.superDigest="+SuperDigest,
+	cmd := exec.Command(m.java, "-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.DigestAuthenticationProvider.superDigest="+SuperDigest,
 		"-cp", Jar, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"))
-	m.cmd.Stdout, m.cmd.Stderr = log, log
-	require.NoError(m.t, m.cmd.Start())
-	m.t.Cleanup(m.Kill)
-}
-
-// Kill ends the server with SIGKILL, if it still runs.
-func (m *Member) Kill() {
-	_ = m.cmd.Process.Kill()
-	_ = m.cmd.Wait()
+	m.Process = process.Launch(m.t, nil, cmd)
 }
 
 // Await waits until a server at an address begins sessions.
-func Await(address string) error {
-	for deadline := time.Now().Add(process.Patience); ; time.Sleep(20 * time.Millisecond) {
+func Await(t testing.TB, address string) {
+	testenv.Retry(t, address+" serves clients of ZooKeeper", func() error {
 		// A ZooKeeper that is still starting may accept a connection and never answer.
 		c, err := connect(address, Session{Timeout: 10 * time.Second}, time.Second)
-		if err == nil {
-			err = c.End()
+		if err != nil {
+			return err
 		}
-		if err == nil {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("%s does not serve clients of ZooKeeper after %v: %w", address, process.Patience, err)
-		}
-	}
+		return c.End()
+	})
 }

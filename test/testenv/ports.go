@@ -1,20 +1,24 @@
-package process
+package testenv
 
 import (
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
-	"testing"
 
-	"ledgerd/testnet"
+	"github.com/stretchr/testify/require"
 )
+
+// tb is the part of testing.TB that logtest.TB has too.
+type tb interface {
+	require.TestingT
+	Cleanup(func())
+}
 
 // FreePorts returns the first of n TCP ports on which nobody listens. The ports are below the range
 // of Linux's client ports. Until the test ends, FreePorts gives them to no test of any process, so
 // a node that restarts finds its ports free.
-func FreePorts(t testing.TB, n int) int {
-	t.Helper()
+func FreePorts(t tb, n int) int {
 	for range 100 {
 		first := 12000 + n*rand.IntN(8000/n) // test/clients has the ports from 20000 on
 		held, err := reserve(first, n)
@@ -29,7 +33,7 @@ func FreePorts(t testing.TB, n int) int {
 		}
 		release()
 	}
-	t.Fatal("no free ports")
+	require.FailNow(t, "no free ports")
 	return 0
 }
 
@@ -52,16 +56,8 @@ func reserve(first, n int) (held []io.Closer, err error) {
 }
 
 // FreeAddress is FreePorts for one port. It returns host:port.
-func FreeAddress(t testing.TB) string {
-	t.Helper()
+func FreeAddress(t tb) string {
 	return loopback(FreePorts(t, 1))
 }
 
 func loopback(port int) string { return fmt.Sprintf("127.0.0.1:%d", port) }
-
-// The offsets of the ports that `ledgerd testnet` gives to applications with a protocol of their own.
-const (
-	PortKV = testnet.PortApps + 1 + iota
-	PortSQL
-	PortZooKeeper
-)

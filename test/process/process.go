@@ -1,0 +1,239 @@
+// Package process runs real processes for tests: ledgerd, networks of it, and other servers.
+package process
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/ethclient"
+	"github.com/ethereum/go-ethereum/rpc"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
+)
+
+// A Host runs processes and has its own loopback. *netns.Host implements it.
+type Host interface {
+	Start(cmd *exec.Cmd) error
+	DialContext(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// A Process is a program that runs at most until the test ends.
+type Process struct {
+	Cmd *exec.Cmd
+
+	stderr testenv.Buffer
+	ended  chan struct{} // closed when the process has ended and Cmd.ProcessState is set
+}
+
+// Launch starts a program on a host (nil: this machine). If the test fails, it logs the program's
+// messages, which include the standard output unless cmd.Stdout is set.
+func Launch(t testing.TB, host Host, cmd *exec.Cmd) *Process {
+	t.Helper()
+	p := &Process{Cmd: cmd, ended: make(chan struct{})}
+	if cmd.Stderr = &p.stderr; cmd.Stdout == nil {
+		cmd.Stdout = cmd.Stderr
+	}
+	require.NoError(t, start(host, cmd))
+	go func() {
+		defer close(p.ended)
+		_ = cmd.Wait() // the code tells
+	}()
+	t.Cleanup(func() {
+		p.Kill()
+		if strings.Contains(p.Stderr(), "WARNING: DATA RACE") { // a killed process has no exit code for it
+			t.Error("the race detector reported a race in the process")
+		}
+		if t.Failed() {
+			t.Logf("messages of %v:\n%s", cmd.Args, p.Stderr())
+		}
+	})
+	return p
+}
+
+// Stderr returns the messages of the process so far.
+func (p *Process) Stderr() string { return p.stderr.String() }
+
+// Kill ends the process with SIGKILL, if it still runs, and waits for its end.
+func (p *Process) Kill() {
+	_ = p.Cmd.Process.Kill()
+	<-p.ended
+}
+
+// Wait waits for the end of the process and returns its exit code, or -1 if a signal ended it.
+func (p *Process) Wait(t testing.TB, within time.Duration) int {
+	t.Helper()
+	select {
+	case <-p.ended:
+	case <-time.After(within):
+		t.Fatalf("%v still runs after %v", p.Cmd.Args, within)
+	}
+	return p.Cmd.ProcessState.ExitCode()
+}
+
+// Resident returns the resident memory of the process in bytes on Linux, and 0 on other systems.
+func (p *Process) Resident() int64 {
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.Cmd.Process.Pid))
+	var size, resident int64
+	if err != nil {
+		return 0
+	}
+	if _, err := fmt.Sscan(string(text), &size, &resident); err != nil {
+		return 0
+	}
+	return resident * int64(os.Getpagesize())
+}
+
+// Run runs a command that ends by itself.
+func Run(t testing.TB, binary string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	return RunOn(t, nil, binary, args...)
+}
+
+// RunOn is Run on a host (nil: this machine).
+func RunOn(t testing.TB, host Host, binary string, args ...string) (stdout, stderr string, code int) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, binary, args...)
+	var out, errs bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &errs
+	require.NoError(t, start(host, cmd))
+	_ = cmd.Wait() // the code tells
+	require.NoError(t, ctx.Err(), "%v did not end by itself:\n%s", args, &errs)
+	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+}
+
+func start(host Host, cmd *exec.Cmd) error {
+	if host == nil {
+		return cmd.Start()
+	}
+	return host.Start(cmd)
+}
+
+// ChainID is the chain id of `ledgerd dev`.
+const ChainID = 1337
+
+// A Node is a running ledgerd that serves.
+type Node struct {
+	*Process
+	Banner []string // the standard output up to and including the ready line
+	URL    string   // http://127.0.0.1:...
+	KV     string   // http://127.0.0.1:..., "" if the node serves no clients of etcd
+	SQL    string   // postgres://127.0.0.1:.../ledger, "" if the node serves no SQL
+	Client *ethclient.Client
+}
+
+// Dev starts `ledgerd dev --datadir home` on a free port. Gas is free.
+func Dev(t testing.TB, binary, home string, more ...string) *Node {
+	t.Helper()
+	return Start(t, exec.Command(binary, append([]string{"dev", "--datadir", home, "--http", "127.0.0.1:0", "--base-fee", "0"}, more...)...))
+}
+
+// Start starts a node and returns after its ready line. If there is no ready line, it fails the
+// test with the process's messages. At the end of the test, it kills the process.
+func Start(t testing.TB, cmd *exec.Cmd) *Node {
+	t.Helper()
+	n, err := TryStart(t, cmd)
+	require.NoError(t, err)
+	return n
+}
+
+// TryStart is Start for a command that may end before it is ready. The error is then an *Ended.
+func TryStart(t testing.TB, cmd *exec.Cmd) (*Node, error) {
+	t.Helper()
+	return TryStartOn(t, nil, cmd, testenv.Timeout)
+}
+
+// TryStartOn is TryStart on a host (nil: this machine) with another time limit.
+func TryStartOn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (*Node, error) {
+	t.Helper()
+	n, err := Spawn(t, host, cmd, timeout)
+	if err == nil && !strings.HasPrefix(n.URL, "https:") { // only the test knows the authority
+		_, err = n.Client.ChainID(t.Context())
+		require.NoError(t, err, "it said that it serves")
+	}
+	return n, err
+}
+
+// Spawn is TryStartOn without a first request. cmd.Stdout gets the output after the ready line.
+func Spawn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (*Node, error) {
+	t.Helper()
+	later := cmp.Or(cmd.Stdout, io.Discard)
+	r, w := io.Pipe()
+	cmd.Stdout = w
+	n, stdout := &Node{Process: Launch(t, host, cmd)}, bufio.NewReader(r)
+	go func() { <-n.ended; _ = w.Close() }()
+	late := time.AfterFunc(timeout, n.Kill)
+	urls := n.readReady(stdout)
+	go io.Copy(later, stdout) //nolint:errcheck // it ends with the process
+	require.True(t, late.Stop(), "not ready after %v", timeout)
+	if n.URL, n.KV, n.SQL = urls["http"], urls["kv"], urls["sql"]; n.URL == "" {
+		return nil, &Ended{Code: n.Wait(t, timeout), Stderr: n.Stderr()}
+	}
+	var err error
+	n.Client, err = dial(host, n.URL)
+	require.NoError(t, err)
+	return n, nil
+}
+
+// readReady reads up to the ready line and returns the line's URLs by name. There are none if the
+// output ends before.
+func (n *Node) readReady(stdout *bufio.Reader) map[string]string {
+	urls := make(map[string]string)
+	for len(urls) == 0 {
+		line, err := stdout.ReadString('\n')
+		if err != nil {
+			break
+		}
+		n.Banner = append(n.Banner, strings.TrimSuffix(line, "\n"))
+		if rest, ok := strings.CutPrefix(line, "ready "); ok {
+			for field := range strings.FieldsSeq(rest) {
+				name, url, _ := strings.Cut(field, "=")
+				urls[name] = url
+			}
+		}
+	}
+	return urls
+}
+
+func dial(host Host, url string) (*ethclient.Client, error) {
+	if host == nil {
+		return ethclient.Dial(url)
+	}
+	client, err := rpc.DialOptions(context.Background(), url, rpc.WithHTTPClient(&http.Client{Transport: &http.Transport{
+		DialContext: host.DialContext, MaxIdleConnsPerHost: 100,
+	}}))
+	if err != nil {
+		return nil, err
+	}
+	return ethclient.NewClient(client), nil
+}
+
+// Ended is the error of a process that ended before it was ready.
+type Ended struct {
+	Code   int // -1: by a signal
+	Stderr string
+}
+
+func (e *Ended) Error() string { return fmt.Sprintf("ended with code %d:\n%s", e.Code, e.Stderr) }
+
+// Terminate asks the process to stop and demands that it does so cleanly.
+func (n *Node) Terminate(t testing.TB) {
+	t.Helper()
+	n.Client.Close()
+	require.NoError(t, n.Cmd.Process.Signal(syscall.SIGTERM))
+	require.Equal(t, 0, n.Wait(t, testenv.Timeout), "a clean stop ends with code 0:\n%s", n.Stderr())
+}
