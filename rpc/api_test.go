@@ -24,6 +24,7 @@ import (
 	logconsensus "ledgerd/consensus"
 	"ledgerd/consensus/virtual"
 	"ledgerd/rpc/logapi"
+	"ledgerd/test/testenv"
 )
 
 // TestClientLibrary calls the server with go-ethereum's client. The client checks a block's hash
@@ -84,7 +85,7 @@ func TestClientLibrary(t *testing.T) {
 func TestAnswers(t *testing.T) {
 	n := startNode(t, Options{Version: "v1.2.3"})
 	c := n.dial(t, "http")
-	pool := fakePool{n.fakeChain}
+	pool := n.Pool()
 	topic := common.HexToHash("0x11")
 	block := n.mine(alice.emit(0, topic))
 	n.mine(alice.transfer(1))
@@ -155,7 +156,7 @@ func TestAnswers(t *testing.T) {
 			pauper.address.Hex(): map[string]any{"code": "0x445f5260205ff3"}}, // returns PREVRANDAO
 			map[string]any{"prevRandao": topic}}, fmt.Sprintf("%q", topic)},
 		{"txpool_status", nil, `{"pending":"0x2","queued":"0x1"}`},
-		{"txpool_inspect", nil, fmt.Sprintf(`{"pending":{%q:{"2":"nonce 2","3":"nonce 3"}},"queued":{%q:{"5":"nonce 5"}}}`, alice.address, alice.address)},
+		{"txpool_inspect", nil, fmt.Sprintf(`{"pending":{%q:{"2":%q,"3":%[2]q}},"queued":{%[1]q:{"5":%[2]q}}}`, alice.address, bob.address.Hex()+": 1 wei + 21000 gas × 1000000000 wei")},
 
 		{"log_tail", nil, `"0x5"`},
 		{"log_tail", []any{"fast"}, `"0x5"`},
@@ -183,11 +184,6 @@ func TestErrors(t *testing.T) {
 	c := n.dial(t, "http")
 	for i := range 5 {
 		n.mine(alice.emit(uint64(2*i), common.Hash{1}), alice.emit(uint64(2*i+1), common.Hash{2}))
-	}
-	raw := func(tx *types.Transaction) hexutil.Bytes {
-		b, err := tx.MarshalBinary()
-		require.NoError(t, err)
-		return b
 	}
 	unprotected, err := types.SignTx(types.NewTx(&types.LegacyTx{Gas: 21000, To: &bob.address, GasPrice: big.NewInt(9)}), types.HomesteadSigner{}, alice.key)
 	require.NoError(t, err)
@@ -244,10 +240,10 @@ func TestErrors(t *testing.T) {
 		{"eth_feeHistory", []any{1, "latest", []float64{101}}, -32000, "invalid reward percentile: 101.000000", nil},
 		{"eth_feeHistory", []any{1, "latest", []float64{5, 5}}, -32000, "invalid reward percentile: #0:5.000000 >= #1:5.000000", nil},
 
-		{"eth_sendRawTransaction", []any{raw(alice.transfer(0))}, -32000, core.ErrNonceTooLow.Error(), nil},
-		{"eth_sendRawTransaction", []any{raw(unprotected)}, -32000, "only replay-protected (EIP-155) transactions allowed over RPC", nil},
+		{"eth_sendRawTransaction", []any{rawOf(alice.transfer(0))}, -32000, "nonce too low: next nonce 10, tx nonce 0", nil},
+		{"eth_sendRawTransaction", []any{rawOf(unprotected)}, -32000, "only replay-protected (EIP-155) transactions allowed over RPC", nil},
 		{"eth_sendRawTransaction", []any{"0x03"}, -32000, "blob transactions are not supported", nil},
-		{"eth_sendRawTransactionSync", []any{raw(alice.transfer(0))}, -32000, core.ErrNonceTooLow.Error(), nil},
+		{"eth_sendRawTransactionSync", []any{rawOf(alice.transfer(0))}, -32000, "nonce too low: next nonce 10, tx nonce 0", nil},
 		{"eth_sendTransaction", []any{map[string]any{"from": alice.address, "to": bob.address}}, -32000, "unknown account", nil},
 		{"eth_sign", []any{alice.address, "0x00"}, -32000, "unknown account", nil},
 		{"eth_signTransaction", []any{map[string]any{"from": alice.address}}, -32000, "gas not specified", nil},
@@ -277,15 +273,14 @@ func TestErrors(t *testing.T) {
 func TestPoolErrorsReachTheClient(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.ethclient(t)
-	for _, refuse := range []error{
-		txpool.ErrAlreadyKnown, txpool.ErrReplaceUnderpriced, core.ErrInsufficientFunds,
-		fmt.Errorf("%w: balance 0, tx cost 1, overshot 1", core.ErrInsufficientFunds),
+	require.NoError(t, c.SendTransaction(t.Context(), alice.transfer(0)))
+	for want, tx := range map[error]*types.Transaction{
+		txpool.ErrAlreadyKnown: alice.transfer(0), txpool.ErrReplaceUnderpriced: alice.emit(0, common.Hash{}), core.ErrInsufficientFunds: pauper.transfer(0),
 	} {
-		n.mu.Lock()
-		n.refuse = refuse
-		n.mu.Unlock()
-		err := c.SendTransaction(t.Context(), alice.transfer(0))
-		require.EqualError(t, err, refuse.Error())
+		refusal := n.Pool().Add(tx)
+		require.ErrorIs(t, refusal, want)
+		err := c.SendTransaction(t.Context(), tx)
+		require.EqualError(t, err, refusal.Error())
 		require.Equal(t, -32000, err.(gethrpc.Error).ErrorCode())
 	}
 }
@@ -293,24 +288,19 @@ func TestPoolErrorsReachTheClient(t *testing.T) {
 func TestSendRawTransactionSync(t *testing.T) {
 	n := startNode(t, Options{MaxSyncTimeout: 30 * time.Millisecond})
 	c := n.dial(t, "http")
-	raw := func(nonce uint64) hexutil.Bytes {
-		b, err := alice.transfer(nonce).MarshalBinary()
-		require.NoError(t, err)
-		return b
-	}
 
 	// If the transaction is not included within the client's or the server's limit, whichever is
 	// lower, the error has the hash, and the transaction stays in the pool.
 	hash := alice.transfer(0).Hash()
-	code, message, data := callError(t, c, "eth_sendRawTransactionSync", raw(0), 1)
+	code, message, data := callError(t, c, "eth_sendRawTransactionSync", rawOf(alice.transfer(0)), 1)
 	require.Equal(t, 4, code)
 	require.Equal(t, "The transaction was added to the transaction pool but wasn't processed in 1ms", message)
 	require.Equal(t, hash.Hex(), data)
-	_, message, _ = callError(t, c, "eth_sendRawTransactionSync", raw(1), "0xffffffffffffffff")
+	_, message, _ = callError(t, c, "eth_sendRawTransactionSync", rawOf(alice.transfer(1)), "0xffffffffffffffff")
 	require.Equal(t, "The transaction was added to the transaction pool but wasn't processed in 30ms", message)
-	require.NotNil(t, n.Get(hash))
+	require.NotNil(t, n.Pool().Get(hash))
 
-	n.server.opts.MaxSyncTimeout = patience
+	n.server.opts.MaxSyncTimeout = testenv.Timeout
 	type answer struct {
 		receipt *types.Receipt
 		err     error
@@ -318,16 +308,16 @@ func TestSendRawTransactionSync(t *testing.T) {
 	answers := make(chan answer, 1)
 	go func() {
 		var r *types.Receipt
-		err := c.Call(&r, "eth_sendRawTransactionSync", raw(2), patience.Milliseconds())
+		err := c.Call(&r, "eth_sendRawTransactionSync", rawOf(alice.transfer(2)), testenv.Timeout.Milliseconds())
 		answers <- answer{r, err}
 	}()
-	eventually(t, "the transaction is in the pool", func() bool { return n.Get(alice.transfer(2).Hash()) != nil })
+	testenv.Eventually(t, "the transaction is in the pool", func() bool { return n.Pool().Get(alice.transfer(2).Hash()) != nil })
 	b := n.mine(alice.transfer(0), alice.transfer(1), alice.transfer(2))
-	a := receive(t, answers)
+	a := testenv.Receive(t, answers)
 	require.NoError(t, a.err)
 	require.Equal(t, b.Hash(), a.receipt.BlockHash)
 	require.EqualValues(t, 2, a.receipt.TransactionIndex)
-	eventually(t, "nobody is waited for", func() bool {
+	testenv.Eventually(t, "nobody is waited for", func() bool {
 		n.server.hub.mu.Lock()
 		defer n.server.hub.mu.Unlock()
 		return len(n.server.hub.mu.waiters) == 0
@@ -364,7 +354,7 @@ func TestAccounts(t *testing.T) {
 		t.Helper()
 		var hash common.Hash
 		require.NoError(t, c.Call(&hash, "eth_sendTransaction", args))
-		tx := n.Get(hash)
+		tx := n.Pool().Get(hash)
 		require.NotNil(t, tx)
 		return tx
 	}
@@ -420,9 +410,7 @@ func TestBaseFeeChanges(t *testing.T) {
 	c := n.ethclient(t)
 	n.mine(alice.transfer(0))
 	for i, fee := range []int64{testBaseFee - 2, testBaseFee + 2} {
-		n.mu.Lock()
-		n.nextFee = fee
-		n.mu.Unlock()
+		n.setBaseFee(fee)
 		price, err := c.SuggestGasPrice(t.Context())
 		require.NoError(t, err)
 		require.EqualValues(t, fee, price.Int64())
@@ -467,11 +455,13 @@ func TestLogNamespace(t *testing.T) {
 	require.NoError(t, c.Call(&entries, "log_read", 3, "0x6"))
 	require.Len(t, entries, 3)
 	require.EqualValues(t, 3, entries[0].LSN)
-	require.EqualValues(t, 3, entries[0].Digest[0])
+	stored, err := n.log.Follow(t.Context(), 3, 1)
+	require.NoError(t, err)
+	require.EqualValues(t, stored[0].Digest[:], entries[0].Digest)
 	require.Len(t, *entries[0].Payload, 1000)
 	// As many entries as the limit on bytes allows; the next read continues.
 	require.NoError(t, c.Call(&entries, "log_read", 3, 60))
-	require.Len(t, entries, 16)
+	require.Len(t, entries, 24)
 
 	var segments []map[string]any
 	require.NoError(t, c.Call(&segments, "log_segments"))
@@ -564,19 +554,14 @@ func TestRawAndBySender(t *testing.T) {
 	first, second := n.mine(alice.transfer(0), alice.transfer(1)), n.mine(alice.transfer(2))
 	n.mine(bob.transfer(0))
 	pending := alice.transfer(4)
-	require.NoError(t, fakePool{n.fakeChain}.Add(pending))
-	raw := func(tx *types.Transaction) string {
-		b, err := tx.MarshalBinary()
-		require.NoError(t, err)
-		return hexutil.Encode(b)
-	}
+	require.NoError(t, n.Pool().Add(pending))
 	for _, tc := range []struct {
 		method string
 		args   []any
 		want   string
 	}{
-		{"eth_getRawTransactionByBlockNumberAndIndex", []any{"0x1", "0x1"}, raw(first.Transactions()[1])},
-		{"eth_getRawTransactionByBlockHashAndIndex", []any{second.Hash(), "0x0"}, raw(second.Transactions()[0])},
+		{"eth_getRawTransactionByBlockNumberAndIndex", []any{"0x1", "0x1"}, rawOf(first.Transactions()[1]).String()},
+		{"eth_getRawTransactionByBlockHashAndIndex", []any{second.Hash(), "0x0"}, rawOf(second.Transactions()[0]).String()},
 		{"eth_getRawTransactionByBlockNumberAndIndex", []any{"0x1", "0x2"}, "0x"},
 		{"eth_getRawTransactionByBlockNumberAndIndex", []any{"0x99", "0x0"}, "0x"},
 		{"eth_getRawTransactionByBlockHashAndIndex", []any{common.Hash{9}, "0x0"}, "0x"},

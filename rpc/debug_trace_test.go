@@ -25,7 +25,7 @@ func TestDebugAnswersHaveTheSpecifiedShape(t *testing.T) {
 	testenv.NotShort(t)
 	s := loadSchemasFrom(t, "testdata/openrpc-debug-results.json.gz")
 	n := startNode(t, Options{})
-	blocks := tracedChain(n.fakeChain)
+	blocks := tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	checked := make(map[string]bool)
 	check := func(method string, args ...any) {
@@ -60,7 +60,7 @@ func TestDebugAnswersHaveTheSpecifiedShape(t *testing.T) {
 // TestRawForms decodes the results of debug_getRaw….
 func TestRawForms(t *testing.T) {
 	n := startNode(t, Options{})
-	b := tracedChain(n.fakeChain)[1]
+	b := tracedChain(n.testChain)[1]
 	c := n.dial(t, "http")
 	raw := func(method string, arg any) (out hexutil.Bytes) {
 		t.Helper()
@@ -171,7 +171,7 @@ func TestStorageRangeAt(t *testing.T) {
 // TestAccountRange pages through all accounts.
 func TestAccountRange(t *testing.T) {
 	n := startNode(t, Options{})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	code, _, _ := callError(t, c, "debug_accountRange", "latest", "0x", 3, true, true, false)
 	require.Equal(t, jsonrpc.CodeInvalidParams, code)

@@ -28,15 +28,15 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// oracle is a fakeChain as a backend for go-ethereum's tracers.
-type oracle struct{ *fakeChain }
+// oracle is a testChain as a backend for go-ethereum's tracers.
+type oracle struct{ *testChain }
 
 func (o oracle) HeaderByHash(_ context.Context, hash common.Hash) (*types.Header, error) {
-	return o.fakeChain.HeaderByHash(hash), nil
+	return o.testChain.HeaderByHash(hash), nil
 }
 
 func (o oracle) HeaderByNumber(_ context.Context, number gethrpc.BlockNumber) (*types.Header, error) {
-	return o.fakeChain.HeaderByNumber(o.number(number)), nil
+	return o.testChain.HeaderByNumber(o.number(number)), nil
 }
 
 func (o oracle) number(number gethrpc.BlockNumber) uint64 {
@@ -47,11 +47,11 @@ func (o oracle) number(number gethrpc.BlockNumber) uint64 {
 }
 
 func (o oracle) BlockByHash(_ context.Context, hash common.Hash) (*types.Block, error) {
-	return o.fakeChain.BlockByHash(hash), nil
+	return o.testChain.BlockByHash(hash), nil
 }
 
 func (o oracle) BlockByNumber(_ context.Context, number gethrpc.BlockNumber) (*types.Block, error) {
-	return o.fakeChain.BlockByNumber(o.number(number)), nil
+	return o.testChain.BlockByNumber(o.number(number)), nil
 }
 
 func (o oracle) GetCanonicalTransaction(hash common.Hash) (bool, *types.Transaction, common.Hash, uint64, uint64) {
@@ -63,22 +63,23 @@ func (o oracle) TxIndexDone() bool       { return true }
 func (o oracle) RPCGasCap() uint64       { return 50_000_000 }
 func (o oracle) ChainDb() ethdb.Database { return nil }
 
-func (o oracle) StateAtBlock(_ context.Context, b *types.Block, _ *state.StateDB, _, _ bool) (*state.StateDB, tracers.StateReleaseFunc, error) {
-	st, err := state.New(b.Root(), o.sdb)
+func (o oracle) StateAtBlock(ctx context.Context, b *types.Block, _ *state.StateDB, _, _ bool) (*state.StateDB, tracers.StateReleaseFunc, error) {
+	var st *state.StateDB
+	err := o.WithState(ctx, b.Header(), func(s *state.StateDB) error { st = s.Copy(); return nil })
 	return st, func() {}, err
 }
 
 func (o oracle) StateAtTransaction(ctx context.Context, b *types.Block, index int) (*types.Transaction, gethvm.BlockContext, *state.StateDB, tracers.StateReleaseFunc, error) {
-	parent := o.fakeChain.BlockByHash(b.ParentHash())
+	parent := o.testChain.BlockByHash(b.ParentHash())
 	st, release, err := o.StateAtBlock(ctx, parent, nil, true, false)
 	if err != nil {
 		return nil, gethvm.BlockContext{}, nil, nil, err
 	}
 	blockCtx := core.NewEVMBlockContext(b.Header(), o, nil)
-	evm := gethvm.NewEVM(blockCtx, st, o.config, gethvm.Config{})
-	core.PreExecution(ctx, b.BeaconRoot(), parent.Header(), o.config, evm, b.Number(), b.Time())
+	evm := gethvm.NewEVM(blockCtx, st, o.Config(), gethvm.Config{})
+	core.PreExecution(ctx, b.BeaconRoot(), parent.Header(), o.Config(), evm, b.Number(), b.Time())
 	for i, tx := range b.Transactions()[:index] {
-		msg, err := core.TransactionToMessage(tx, types.LatestSigner(o.config), b.BaseFee())
+		msg, err := core.TransactionToMessage(tx, types.LatestSigner(o.Config()), b.BaseFee())
 		if err != nil {
 			return nil, gethvm.BlockContext{}, nil, nil, err
 		}
@@ -89,10 +90,6 @@ func (o oracle) StateAtTransaction(ctx context.Context, b *types.Block, index in
 		st.Finalise(evm.GetRules())
 	}
 	return b.Transactions()[index], blockCtx, st, release, nil
-}
-
-func (o oracle) GetHeaderByNumber(number uint64) *types.Header {
-	return o.fakeChain.HeaderByNumber(number)
 }
 
 // everything returns a contract that makes all kinds of calls. It calls the emitter plainly and by
@@ -119,7 +116,7 @@ func everything() []byte {
 }
 
 // tracedChain mines blocks with all cases that tracers distinguish, and returns them, oldest first.
-func tracedChain(c *fakeChain) []*types.Block {
+func tracedChain(c *testChain) []*types.Block {
 	fee, id := big.NewInt(params.GWei), big.NewInt(testChainID)
 	call := func(from account, nonce uint64, to *common.Address, gas uint64, value int64, data []byte) *types.Transaction {
 		return from.sign(&types.DynamicFeeTx{ChainID: id, Nonce: nonce, To: to, Gas: gas, Value: big.NewInt(value), Data: data, GasFeeCap: fee, GasTipCap: big.NewInt(1)})
@@ -169,11 +166,11 @@ func tracerConfigs() map[string]map[string]any {
 func TestTracesAreThoseOfGoEthereum(t *testing.T) {
 	testenv.NotShort(t)
 	n := startNode(t, Options{})
-	blocks := tracedChain(n.fakeChain)
+	blocks := tracedChain(n.testChain)
 	ours := n.dial(t, "http")
 	server := gethrpc.NewServer()
 	defer server.Stop()
-	require.NoError(t, server.RegisterName("debug", tracers.NewAPI(oracle{n.fakeChain})))
+	require.NoError(t, server.RegisterName("debug", tracers.NewAPI(oracle{n.testChain})))
 	theirs := gethrpc.DialInProc(server)
 	defer theirs.Close()
 	same := func(method string, args ...any) json.RawMessage {
@@ -240,7 +237,7 @@ func TestTracesAgreeWithReceipts(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
 	failed := 0
-	for _, b := range tracedChain(n.fakeChain) {
+	for _, b := range tracedChain(n.testChain) {
 		for i, r := range n.ReceiptsByHash(b.Hash()) {
 			var structs struct {
 				Gas    uint64
@@ -265,7 +262,7 @@ func TestTracesAgreeWithReceipts(t *testing.T) {
 
 	// A different receipt is detected.
 	tx := n.BlockByNumber(2).Transactions()[3].Hash()
-	n.receipts[n.BlockByNumber(2).Hash()][1].GasUsed++
+	n.ReceiptsByHash(n.BlockByNumber(2).Hash())[1].GasUsed++ // in the ledger's cache
 	_, message, _ := callError(t, c, "debug_traceTransaction", tx)
 	require.Contains(t, message, "its receipt has status 1")
 }
@@ -281,8 +278,8 @@ func TestTracesHaveBounds(t *testing.T) {
 		require.Regexp(t, "execution timeout|execution aborted", message)
 	}
 
-	n = startNode(t, Options{MaxTraceBytes: 200_000, CallTimeout: patience})
-	blocks := tracedChain(n.fakeChain)
+	n = startNode(t, Options{MaxTraceBytes: 200_000, CallTimeout: testenv.Timeout})
+	blocks := tracedChain(n.testChain)
 	c = n.dial(t, "http")
 	// Struct logs of an endless loop stop at the limit with an error. Reaching the client's own
 	// limit is not an error.
@@ -330,7 +327,7 @@ func TestTracesHaveBounds(t *testing.T) {
 // TestTracesOfBadRequests: errors name the client's mistake.
 func TestTracesOfBadRequests(t *testing.T) {
 	n := startNode(t, Options{})
-	blocks := tracedChain(n.fakeChain)
+	blocks := tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	tx := blocks[0].Transactions()[0].Hash()
 	orphan := types.NewBlockWithHeader(&types.Header{Number: big.NewInt(5), Difficulty: new(big.Int), ParentHash: common.Hash{1}})
@@ -387,7 +384,7 @@ func TestTracesOfBadRequests(t *testing.T) {
 // stopped.
 func TestJSTracer(t *testing.T) {
 	n := startNode(t, Options{JSTracers: true}, jsonrpc.Options{MaxHeavy: 1})
-	blocks := tracedChain(n.fakeChain)
+	blocks := tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	program := "{count: 0, step: function() { this.count++ }, fault: function() {}, result: function(ctx) { return [this.count, ctx.type] }}"
 	tx := blocks[1].Transactions()[0].Hash()
@@ -428,7 +425,7 @@ func TestTracersStop(t *testing.T) {
 // TestTracingEndsWithItsClient cancels a request that would otherwise run for a minute.
 func TestTracingEndsWithItsClient(t *testing.T) {
 	n := startNode(t, Options{CallGas: 1 << 50, CallTimeout: time.Minute}, jsonrpc.Options{MaxHeavy: 1})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
@@ -439,14 +436,14 @@ func TestTracingEndsWithItsClient(t *testing.T) {
 // TestTraceChain subscribes to the traces of a range of blocks.
 func TestTraceChain(t *testing.T) {
 	n := startNode(t, Options{}, jsonrpc.Options{MaxSubscriptions: 2})
-	blocks := tracedChain(n.fakeChain)
+	blocks := tracedChain(n.testChain)
 	c := n.dial(t, "ws")
 	results := make(chan json.RawMessage, 10)
 	sub, err := c.Subscribe(t.Context(), "debug", results, "traceChain", "0x0", "latest", map[string]any{"tracer": "callTracer"})
 	require.NoError(t, err)
 	for i, b := range blocks {
 		var got blockTraces
-		require.NoError(t, json.Unmarshal(receive(t, results), &got))
+		require.NoError(t, json.Unmarshal(testenv.Receive(t, results), &got))
 		require.EqualValues(t, i+1, got.Block)
 		require.Equal(t, b.Hash(), got.Hash)
 		want, err := json.Marshal(got.Traces)
@@ -458,7 +455,7 @@ func TestTraceChain(t *testing.T) {
 	sub, err = c.Subscribe(t.Context(), "debug", results, "traceChain", "0x1", "0x3", map[string]any{"tracer": "fooTracer"})
 	require.NoError(t, err)
 	defer sub.Unsubscribe()
-	require.Contains(t, string(receive(t, results)), "no native tracer")
+	require.Contains(t, string(testenv.Receive(t, results)), "no native tracer")
 
 	for _, ends := range [][2]string{{"0x3", "0x1"}, {"0x1", "0x1"}, {"0x1", "0x99"}} {
 		_, err = c.Subscribe(t.Context(), "debug", results, "traceChain", ends[0], ends[1])
@@ -472,7 +469,7 @@ func TestTraceChain(t *testing.T) {
 // and they end with their websocket.
 func TestTraceChainsAreFew(t *testing.T) {
 	n := startNode(t, Options{CallTimeout: time.Minute}, jsonrpc.Options{MaxHeavy: 1})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	require.NoError(t, n.server.chains.Acquire("", maxChainTraces-1))
 	release, err := n.server.acquire(contextOf("10.0.0.1:1"))
 	require.NoError(t, err)
@@ -482,15 +479,15 @@ func TestTraceChainsAreFew(t *testing.T) {
 	require.NoError(t, err)
 	_, err = c.Subscribe(t.Context(), "debug", make(chan json.RawMessage), "traceChain", "0x0", "latest")
 	require.EqualError(t, err, `too many "traceChain" subscriptions, at most 16 in total and 8 of one client`)
-	eventually(t, "it waits", func() bool { _, waiting := n.server.rpc.HeavyLoad(); return waiting == 1 })
+	testenv.Eventually(t, "it waits", func() bool { _, waiting := n.server.rpc.HeavyLoad(); return waiting == 1 })
 	c.Close()
-	eventually(t, "it has ended", func() bool { return n.server.chains.Acquire("", 1) == nil })
+	testenv.Eventually(t, "it has ended", func() bool { return n.server.chains.Acquire("", 1) == nil })
 	_, waiting := n.server.rpc.HeavyLoad()
 	require.Zero(t, waiting)
 }
 
 // brokenChain lacks block 1 and panics for block 2.
-type brokenChain struct{ *fakeChain }
+type brokenChain struct{ *testChain }
 
 func (c brokenChain) BlockByNumber(number uint64) *types.Block {
 	switch number {
@@ -499,14 +496,14 @@ func (c brokenChain) BlockByNumber(number uint64) *types.Block {
 	case 2:
 		panic("a bug")
 	}
-	return c.fakeChain.BlockByNumber(number)
+	return c.testChain.BlockByNumber(number)
 }
 
 // TestTraceChainFails: a missing block or a panic ends the subscription, but not the node.
 func TestTraceChainFails(t *testing.T) {
-	chain := newFakeChain(t)
+	chain := newChain(t, true)
 	blocks := tracedChain(chain)
-	server := newService(t, brokenChain{chain}, fakePool{chain}, nil, Options{}, jsonrpc.Options{})
+	server := newService(t, brokenChain{chain}, chain.Pool(), nil, Options{}, jsonrpc.Options{})
 	require.Equal(t, blockTraces{Block: 1, Traces: []transactionTrace{}, Error: "block #1 not found"}, server.traceForChain(t.Context(), 1, nil))
 	require.Equal(t, blockTraces{Block: 2, Traces: []transactionTrace{}, Error: "method handler crashed"}, server.traceForChain(t.Context(), 2, nil))
 	result := server.traceForChain(t.Context(), 3, nil)

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/gorilla/websocket"
@@ -18,6 +17,7 @@ import (
 
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
+	"ledgerd/test/testenv"
 )
 
 // TestClientsShareFilters: a client cannot take all filters, and may create new ones after removing
@@ -72,20 +72,14 @@ func TestLogsAreBoundedByTimeAndResults(t *testing.T) {
 	_, _, answer := large.do(t, exchange{"POST", "/", `{"jsonrpc":"2.0","id":1,"method":"eth_getLogs","params":[{"fromBlock":"0x0","toBlock":"0x1"}]}`, nil})
 	require.Contains(t, answer, `"result":[{`)
 
-	slow := startNode(t, Options{LogTimeout: 500 * time.Millisecond})
+	slow := startNode(t, Options{LogTimeout: 5 * time.Millisecond})
 	c = slow.dial(t, "http")
 	for i := range uint64(3) {
 		slow.mine(alice.emit(i, common.Hash{1}))
 	}
-	slow.mu.Lock()
-	slow.searched = func(ctx context.Context, block uint64) {
-		if block == 2 {
-			<-ctx.Done()
-		}
-	}
-	slow.mu.Unlock()
+	slow.stallAfter = 2
 	code, message, _ = callError(t, c, "eth_getLogs", all)
-	require.Equal(t, "-32005 query timed out after 500ms. Try with this block range [0x0, 0x2].", fmt.Sprint(code, " ", message))
+	require.Equal(t, "-32005 query timed out after 5ms. Try with this block range [0x0, 0x2].", fmt.Sprint(code, " ", message))
 }
 
 // TestHeavyRequestsLeaveRoom: while endless executions use all their slots and more wait, cheap
@@ -99,7 +93,7 @@ func TestHeavyRequestsLeaveRoom(t *testing.T) {
 			ended <- heavy.CallContext(context.Background(), new(json.RawMessage), "eth_call", object{"to": emitter, "input": "0x00"}, "latest")
 		}()
 	}
-	eventually(t, "the client has its part of the pool", func() bool { taken, waiting := n.server.rpc.HeavyLoad(); return taken == 2 && waiting == cap(ended)-2 })
+	testenv.Eventually(t, "the client has its part of the pool", func() bool { taken, waiting := n.server.rpc.HeavyLoad(); return taken == 2 && waiting == cap(ended)-2 })
 	light := n.dial(t, "http")
 	for range 20 {
 		call(t, light, "eth_blockNumber")
@@ -108,9 +102,9 @@ func TestHeavyRequestsLeaveRoom(t *testing.T) {
 	require.Empty(t, ended, "they are still at it")
 	heavy.Close()
 	for range cap(ended) {
-		require.Error(t, receive(t, ended))
+		require.Error(t, testenv.Receive(t, ended))
 	}
-	eventually(t, "who has gone does not use it", func() bool { taken, waiting := n.server.rpc.HeavyLoad(); return taken+waiting == 0 })
+	testenv.Eventually(t, "who has gone does not use it", func() bool { taken, waiting := n.server.rpc.HeavyLoad(); return taken+waiting == 0 })
 }
 
 // TestPoolContentIsHeavy: the content of a full pool counts as an expensive request.
@@ -137,8 +131,7 @@ func TestPoolContentIsHeavy(t *testing.T) {
 func TestClosedWebsocketEndsItsCalls(t *testing.T) {
 	n := startNode(t, Options{})
 	hangs := n.loseQuorum()
-	raw, err := alice.transfer(0).MarshalBinary()
-	require.NoError(t, err)
+	raw := rawOf(alice.transfer(0))
 	request := func(id int, method string, params ...any) json.RawMessage {
 		b, err := json.Marshal(object{"jsonrpc": "2.0", "id": id, "method": method, "params": params})
 		require.NoError(t, err)
@@ -154,16 +147,16 @@ func TestClosedWebsocketEndsItsCalls(t *testing.T) {
 		require.NoError(t, err)
 		for _, message := range [][]byte{
 			request(1, "log_tail"), request(2, "log_members"), request(3, "log_reconfigure", logRequest(3), []any{}), batch,
-			request(6, "eth_sendRawTransactionSync", hexutil.Bytes(raw), 60_000),
+			request(6, "eth_sendRawTransactionSync", raw, 60_000),
 		} {
 			require.NoError(t, c.WriteMessage(websocket.TextMessage, message))
 		}
 		for range 4 {
-			receive(t, hangs)
+			testenv.Receive(t, hangs)
 		}
-		eventually(t, "the transaction is waited for", func() bool { return n.Get(alice.transfer(0).Hash()) != nil })
+		testenv.Eventually(t, "the transaction is waited for", func() bool { return n.Pool().Get(alice.transfer(0).Hash()) != nil })
 		require.NoError(t, leave(c))
-		eventually(t, "who "+name+" is let go", func() bool { return n.hasWebsockets(0) })
+		testenv.Eventually(t, "who "+name+" is let go", func() bool { return n.hasWebsockets(t, 0) })
 	}
 }
 

@@ -8,9 +8,11 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/test/testenv"
 )
 
 func install(t *testing.T, c *gethrpc.Client, method string, args ...any) (id string) {
@@ -56,14 +58,14 @@ func TestFilters(t *testing.T) {
 	require.Len(t, all, 4, "with those from before the filter")
 
 	tx := alice.transfer(5)
-	require.NoError(t, fakePool{n.fakeChain}.Add(tx))
-	eventually(t, "it is announced", func() bool {
+	require.NoError(t, n.Pool().Add(tx))
+	testenv.Eventually(t, "it is announced", func() bool {
 		hashes := changes[common.Hash](t, c, pending)
 		return len(hashes) == 1 && hashes[0] == tx.Hash()
 	})
 	require.Empty(t, changes[common.Hash](t, c, pending))
 	var objects []map[string]any
-	eventually(t, "it is announced in full", func() bool {
+	testenv.Eventually(t, "it is announced in full", func() bool {
 		objects = changes[map[string]any](t, c, full)
 		return len(objects) == 1
 	})
@@ -106,7 +108,7 @@ func TestFilterOfManyLogs(t *testing.T) {
 func TestFilterLimits(t *testing.T) {
 	n := startNode(t, Options{MaxFilters: 2, MaxQueueBytes: 100})
 	c := n.dial(t, "http")
-	installed := func() float64 { return valueOf(n.server.metrics.filters) }
+	installed := func() float64 { return testutil.ToFloat64(n.server.metrics.filters) }
 	idle, polled := install(t, c, "eth_newBlockFilter"), install(t, c, "eth_newBlockFilter")
 	code, message, _ := callError(t, c, "eth_newBlockFilter")
 	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
@@ -132,10 +134,10 @@ func TestFilterLimits(t *testing.T) {
 		defer queue.mu.Unlock()
 		return queue.mu.bytes > 0
 	}
-	require.NoError(t, fakePool{n.fakeChain}.Add(alice.transfer(0)))
-	eventually(t, "the first is queued", queued)
-	require.NoError(t, fakePool{n.fakeChain}.Add(alice.transfer(1)))
-	eventually(t, "the queue is full", func() bool { return valueOf(n.server.metrics.slow) == 1 })
+	require.NoError(t, n.Pool().Add(alice.transfer(0)))
+	testenv.Eventually(t, "the first is queued", queued)
+	require.NoError(t, n.Pool().Add(alice.transfer(1)))
+	testenv.Eventually(t, "the queue is full", func() bool { return testutil.ToFloat64(n.server.metrics.slow) == 1 })
 	_, message, _ = callError(t, c, "eth_getFilterChanges", pending)
 	require.Equal(t, "filter not found", message)
 	require.EqualValues(t, 1, installed())

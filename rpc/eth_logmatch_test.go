@@ -75,8 +75,8 @@ func TestLogIndex(t *testing.T) {
 // TestEncodingsAreShared: a message for many subscribers is encoded once, and their queues share
 // the bytes.
 func TestEncodingsAreShared(t *testing.T) {
-	chain := newFakeChain(t)
-	server := newService(t, chain, fakePool{chain}, nil, Options{}, jsonrpc.Options{})
+	chain := newChain(t, true)
+	server := newService(t, chain, chain.Pool(), nil, Options{}, jsonrpc.Options{})
 	full := true
 	var pairs [][2]*subscriber
 	for range 2 {

@@ -129,9 +129,7 @@ func TestSimulateEnvironment(t *testing.T) {
 		})
 	}
 	// A fee changed by a reconfiguration applies from the next block on.
-	n.mu.Lock()
-	n.nextFee = 3
-	n.mu.Unlock()
+	n.setBaseFee(3)
 	two := n.simulate(t, object{"validation": true, "blockStateCalls": []object{{}, {}}}, "latest")
 	require.EqualValues(t, 3, two[0].BaseFeePerGas.ToInt().Int64())
 	require.EqualValues(t, 3, two[1].BaseFeePerGas.ToInt().Int64())

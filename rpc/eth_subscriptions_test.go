@@ -13,11 +13,13 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethclient"
 	"github.com/gorilla/websocket"
+	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
 	logconsensus "ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/test/testenv"
 )
 
 // TestSubscriptionsInOrderExactlyOnce checks invariant 1: on each of several connections, every
@@ -49,7 +51,7 @@ func TestSubscriptionsInOrderExactlyOnce(t *testing.T) {
 	}()
 	for _, s := range subscribers {
 		for number := uint64(1); number <= blocks; number++ {
-			h := receive(t, s.heads)
+			h := testenv.Receive(t, s.heads)
 			require.Equal(t, number, h.Number.Uint64())
 			if number%50 == 0 {
 				_, err := s.c.BlockByHash(t.Context(), h.Hash())
@@ -57,7 +59,7 @@ func TestSubscriptionsInOrderExactlyOnce(t *testing.T) {
 			}
 		}
 		for number := uint64(3); number <= blocks; number += 3 {
-			l := receive(t, s.logs)
+			l := testenv.Receive(t, s.logs)
 			require.Equal(t, number, l.BlockNumber)
 			require.Equal(t, wanted, l.Topics[0])
 		}
@@ -79,8 +81,8 @@ func TestPendingTransactionSubscriptions(t *testing.T) {
 	for nonce := range uint64(5) {
 		tx := alice.transfer(nonce)
 		require.NoError(t, ethclient.NewClient(c).SendTransaction(t.Context(), tx))
-		require.Equal(t, tx.Hash(), receive(t, hashes))
-		object := receive(t, objects)
+		require.Equal(t, tx.Hash(), testenv.Receive(t, hashes))
+		object := testenv.Receive(t, objects)
 		require.Equal(t, tx.Hash().Hex(), object["hash"])
 		require.Nil(t, object["blockHash"])
 		require.Contains(t, object, "transactionIndex")
@@ -102,13 +104,13 @@ func TestUnsubscribe(t *testing.T) {
 		require.Less(t, code, 0, method)
 	}
 	count := func() float64 {
-		return valueOf(n.server.metrics.subscriptions.WithLabelValues("newHeads"))
+		return testutil.ToFloat64(n.server.metrics.subscriptions.WithLabelValues("newHeads"))
 	}
 	require.EqualValues(t, 2, count())
 	require.Equal(t, "true", string(call(t, c, "eth_unsubscribe", ids[0])))
-	eventually(t, "one is left", func() bool { return count() == 1 })
+	testenv.Eventually(t, "one is left", func() bool { return count() == 1 })
 	c.Close()
-	eventually(t, "a closed connection leaves none", func() bool { return count() == 0 })
+	testenv.Eventually(t, "a closed connection leaves none", func() bool { return count() == 0 })
 }
 
 // smallBuffers is a listener whose connections buffer little before a write blocks.
@@ -165,7 +167,7 @@ func TestReasonReachesATalker(t *testing.T) {
 	for said := 0; said < 5000 && talk() == nil; said++ {
 	}
 	n.mine(alice.transfer(backlog)) // a failed announcement must not close the connection
-	require.NoError(t, conn.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, conn.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	for err == nil {
 		_, _, err = conn.ReadMessage()
 	}
@@ -188,14 +190,14 @@ func TestSlowConsumer(t *testing.T) {
 	require.NoError(t, err)
 	defer sub.Unsubscribe()
 	mined := uint64(0)
-	for valueOf(n.server.metrics.slow) == 0 {
+	for testutil.ToFloat64(n.server.metrics.slow) == 0 {
 		require.Less(t, mined, uint64(10_000))
 		n.mine(alice.transfer(mined))
 		mined++
-		require.Equal(t, mined, receive(t, heads).Number.Uint64(), "another client goes on")
+		require.Equal(t, mined, testenv.Receive(t, heads).Number.Uint64(), "another client goes on")
 	}
 
-	require.NoError(t, slow.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, slow.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	for number := uint64(1); ; number++ {
 		_, message, err := slow.ReadMessage()
 		if err != nil {
@@ -207,16 +209,16 @@ func TestSlowConsumer(t *testing.T) {
 		}
 		require.Contains(t, string(message), fmt.Sprintf(`"number":"%#x"`, number))
 	}
-	eventually(t, "only the other one is left", func() bool {
-		return n.hasWebsockets(1)
+	testenv.Eventually(t, "only the other one is left", func() bool {
+		return n.hasWebsockets(t, 1)
 	})
 }
 
 // TestIntakeOverflow: heads that the intake dropped are still announced, from the store.
 func TestIntakeOverflow(t *testing.T) {
 	const blocks = maxIntakeHeads + 20
-	chain := newFakeChain(t)
-	server := newService(t, chain, fakePool{chain}, nil, Options{}, jsonrpc.Options{})
+	chain := newChain(t, true)
+	server := newService(t, chain, chain.Pool(), nil, Options{}, jsonrpc.Options{})
 	hub := server.hub
 	var got []string
 	sub := &subscriber{kind: "test", onHead: func(a *announcement) []json.RawMessage {
@@ -238,7 +240,7 @@ func TestIntakeOverflow(t *testing.T) {
 	}
 	require.EqualValues(t, blocks+1, next)
 	require.Equal(t, next, hub.dispatchFrom(next, heads[0]), "an old head is not announced again")
-	require.EqualValues(t, 20, valueOf(server.metrics.reloaded))
+	require.EqualValues(t, 20, testutil.ToFloat64(server.metrics.reloaded))
 	for _, m := range sub.takeAll() {
 		got = append(got, string(m))
 	}
@@ -283,10 +285,10 @@ func TestSyncingSubscription(t *testing.T) {
 	sub, err := n.dial(t, "ws").EthSubscribe(t.Context(), states, "syncing")
 	require.NoError(t, err)
 	defer sub.Unsubscribe()
-	require.Equal(t, "false", string(receive(t, states)))
+	require.Equal(t, "false", string(testenv.Receive(t, states)))
 	behind(65)
-	require.JSONEq(t, `{"syncing":true,"status":{"startingBlock":"0x0","currentBlock":"0x0","highestBlock":"0x41"}}`, string(receive(t, states)))
+	require.JSONEq(t, `{"syncing":true,"status":{"startingBlock":"0x0","currentBlock":"0x0","highestBlock":"0x41"}}`, string(testenv.Receive(t, states)))
 	behind(64)
-	for string(receive(t, states)) != "false" {
+	for string(testenv.Receive(t, states)) != "false" {
 	}
 }

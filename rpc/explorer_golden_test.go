@@ -20,7 +20,7 @@ import (
 // readable.
 func TestExplorerDialogue(t *testing.T) {
 	n := startNode(t, Options{})
-	blocks := tracedChain(n.fakeChain)
+	blocks := tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	var names []string // name, value, name, value …
 	name := func(name string, value fmt.Stringer) {

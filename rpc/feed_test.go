@@ -19,6 +19,7 @@ import (
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/feed/protocol"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/test/testenv"
 )
 
 // feedSchema returns the committed schema, compiled.
@@ -48,7 +49,7 @@ func (n *testNode) readFeed(t *testing.T, q protocol.Request) (messages []json.R
 	defer conn.Close()
 	q.Type, q.Credit = protocol.TypeSubscribe, 1<<20
 	require.NoError(t, conn.WriteJSON(q))
-	require.NoError(t, conn.SetReadDeadline(time.Now().Add(patience)))
+	require.NoError(t, conn.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	for {
 		_, text, err := conn.ReadMessage()
 		require.NoError(t, err)
@@ -100,7 +101,7 @@ func TestFeedMessagesKeepTheSchema(t *testing.T) {
 		clear(seen)
 		check(n.readFeed(t, protocol.Request{Filters: all, Start: protocol.StartEarliest}))
 		return seen["event segment"] == 1
-	}, patience, time.Millisecond)
+	}, testenv.Timeout, time.Millisecond)
 	require.Equal(t, map[string]int{
 		"subscribed ": 1, "progress ": 1, "event segment": 1, "event block": 4, "event transaction": 8, "event receipt": 8, "event log": 3,
 	}, seen)
@@ -164,7 +165,7 @@ func TestFeedHasTheFormsOfTheMethods(t *testing.T) {
 	want, err := json.Marshal(segments[1])
 	require.NoError(t, err)
 	var found []protocol.Message
-	require.Eventually(t, func() bool { found = read(protocol.KindSegment); return len(found) > 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { found = read(protocol.KindSegment); return len(found) > 0 }, testenv.Timeout, time.Millisecond)
 	same(found[0], want)
 }
 

@@ -30,9 +30,9 @@ func FuzzRequest(f *testing.F) {
 	} {
 		f.Add(seed)
 	}
-	chain := newFakeChain(f)
+	chain := newChain(f, true)
 	chain.mine(alice.emit(0, common.Hash{1}), alice.transfer(1))
-	server := newService(f, chain, fakePool{chain}, fakeLog{chain}, Options{KeyStore: fakeKeys{alice}, CallGas: 100_000}, jsonrpc.Options{})
+	server := newService(f, chain, chain.Pool(), fakeLog{chain}, Options{KeyStore: fakeKeys{alice}, CallGas: 100_000}, jsonrpc.Options{})
 	logapi.Register(server.rpc, fakeLog{chain}, logapi.Options{}).SetChain(server.Chain())
 	f.Fuzz(func(t *testing.T, body string) {
 		if strings.Contains(body, "Sync") {

@@ -4,47 +4,37 @@ import (
 	"context"
 	"crypto/ecdsa"
 	"crypto/ed25519"
-	"encoding/binary"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"math/big"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/consensus"
-	"github.com/ethereum/go-ethereum/consensus/beacon"
-	"github.com/ethereum/go-ethereum/consensus/ethash"
-	"github.com/ethereum/go-ethereum/core"
-	"github.com/ethereum/go-ethereum/core/rawdb"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
-	"github.com/ethereum/go-ethereum/core/txpool"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/ethclient"
-	"github.com/ethereum/go-ethereum/ethdb"
-	"github.com/ethereum/go-ethereum/event"
 	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
-	"github.com/ethereum/go-ethereum/triedb"
-	"github.com/holiman/uint256"
 	"github.com/prometheus/client_golang/prometheus"
-	dto "github.com/prometheus/client_model/go"
 	"github.com/stretchr/testify/require"
 
 	logconsensus "ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewtest"
 	"ledgerd/consensus/virtual"
-	"ledgerd/contracts"
 	"ledgerd/ledger"
-	ledgerpool "ledgerd/ledger/txpool"
+	"ledgerd/ledger/batch"
+	"ledgerd/ledger/genesis"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/logapi"
@@ -57,7 +47,6 @@ const (
 	testGasLimit = 150_000_000
 	testBaseFee  = 7
 	genesisTime  = 1_700_000_000
-	patience     = 10 * time.Second // for expected events
 )
 
 // account is a key, the same in every run.
@@ -67,10 +56,7 @@ type account struct {
 }
 
 func newAccount(name string) account {
-	key, err := crypto.ToECDSA(crypto.Keccak256([]byte(name)))
-	if err != nil {
-		panic(err)
-	}
+	key := crypto.ToECDSAUnsafe(crypto.Keccak256([]byte(name)))
 	return account{key, crypto.PubkeyToAddress(key.PublicKey)}
 }
 
@@ -101,6 +87,15 @@ func (a account) emit(nonce uint64, topic common.Hash) *types.Transaction {
 	})
 }
 
+// rawOf returns the wire form of a transaction.
+func rawOf(tx *types.Transaction) hexutil.Bytes {
+	raw, err := tx.MarshalBinary()
+	if err != nil {
+		panic(err)
+	}
+	return raw
+}
+
 // The emitter. Called with a word, it stores the word in slot 0, logs it as topic and data, and
 // returns it. Without calldata it reverts with the reason "no topic". With one byte it loops until
 // the gas is used up.
@@ -123,436 +118,178 @@ var emitterCode = append([]byte{
 var revertData = slices.Concat(common.FromHex("0x08c379a0"), common.LeftPadBytes([]byte{32}, 32),
 	common.LeftPadBytes([]byte{8}, 32), common.RightPadBytes([]byte("no topic"), 32))
 
-// hosted replaces the host of the applications.
-type hosted interface {
-	Applications() []logapi.AppStatus
-	Describe(app string, payload []byte, most int) (lines []string, commands int)
-	Progress() logapi.Progress
+// testChain is the real ledger, whose blocks the test orders. Its fields inject faults.
+type testChain struct {
+	*ledger.Ledger
+	tb  testing.TB
+	log *epochLog
+
+	indexing   atomic.Bool // the account index is being built
+	oldest     uint64      // the oldest block that has a state
+	stallAfter uint64      // searches and verifications reach their time limit after this block; 0: never
+	badBlock   uint64      // fails its verification; 0: none
+	nextTime   int64       // of the next block, in seconds; 0: now
+
+	mu       sync.Mutex
+	behind   logconsensus.LSN // entries ordered but not applied
+	noQuorum chan struct{}    // signals calls that wait for a quorum; nil: it is there
+	attempt  *logapi.Reconfiguration
 }
 
-// The interfaces that cmd implements.
-var (
-	_ Backend   = (*ledger.Ledger)(nil)
-	_ Pool      = (*ledgerpool.Pool)(nil)
-	_ SharedLog = struct {
-		*virtual.Log
-		logapi.Reconfigurer
-		hosted
-	}{}
-)
-
-// fakeChain is a Backend, a Pool and a SharedLog in memory. The real executor makes its blocks;
-// mine orders the transactions.
-type fakeChain struct {
-	tb       testing.TB
-	config   *params.ChainConfig
-	executor *vm.Executor
-	db       ethdb.Database
-	sdb      state.Database
-	heads    event.FeedOf[ledger.HeadEvent]
-	pendings event.FeedOf[[]*types.Transaction]
-
-	mu                   sync.Mutex
-	blocks               []*types.Block
-	numbers              map[common.Hash]uint64 // of blocks
-	receipts             map[common.Hash]types.Receipts
-	touched              [][][]common.Address   // by block and transaction
-	included             map[common.Hash]uint64 // block numbers of transactions
-	pool                 map[common.Address]map[uint64]*types.Transaction
-	refuse               error            // error of Add
-	nextFee              int64            // base fee of the next block
-	nextTime             uint64           // its time, in seconds; 0: now
-	behind               logconsensus.LSN // entries ordered but not applied
-	noQuorum             chan struct{}    // signals calls that wait for a quorum; nil: it is there
-	indexing             bool             // the account index is being built
-	badBlock, verifyUpTo uint64           // for Verify
-	oldest               uint64           // block whose state is kept
-	attempt              *logapi.Reconfiguration
-	searched             func(ctx context.Context, block uint64) // after each searched block
+// epochLog is a log whose segments change the ledger's parameters.
+type epochLog struct {
+	*viewtest.Log
+	segments []logconsensus.Segment
 }
 
-func newFakeChain(tb testing.TB) *fakeChain {
-	genesis := &core.Genesis{
-		Config: vm.OsakaConfig(testChainID), GasLimit: testGasLimit, Timestamp: genesisTime,
-		Difficulty: new(big.Int), BaseFee: big.NewInt(testBaseFee), Alloc: contracts.Predeploys(),
-	}
-	genesis.Alloc[emitter] = types.Account{Code: emitterCode, Balance: new(big.Int)}
+func (l *epochLog) Segments() []logconsensus.Segment { return l.segments }
+
+// newChain opens a ledger that keeps the tries of all states, or only of the newest ones.
+func newChain(tb testing.TB, archive bool) *testChain {
+	g := genesis.Dev(testChainID, nil)
+	g.GasLimit, g.Timestamp, g.BaseFee, g.Coinbase = testGasLimit, genesisTime, big.NewInt(testBaseFee), coinbase
+	g.Alloc[emitter] = types.Account{Code: emitterCode, Balance: new(big.Int)}
 	for _, a := range []account{alice, bob} {
-		genesis.Alloc[a.address] = types.Account{Balance: big.NewInt(params.Ether)}
+		g.Alloc[a.address] = types.Account{Balance: big.NewInt(params.Ether)}
 	}
-	db := rawdb.NewMemoryDatabase()
-	tdb := triedb.NewDatabase(db, triedb.HashDefaults)
-	tb.Cleanup(func() { tdb.Close() })
-	block, err := genesis.Commit(db, tdb, nil)
+	file, err := g.File()
 	require.NoError(tb, err)
-	c := &fakeChain{
-		tb:       tb,
-		config:   genesis.Config,
-		db:       db,
-		sdb:      state.NewDatabase(tdb, nil),
-		blocks:   []*types.Block{block},
-		touched:  [][][]common.Address{nil},
-		numbers:  map[common.Hash]uint64{block.Hash(): 0},
-		receipts: map[common.Hash]types.Receipts{block.Hash(): {}},
-		included: make(map[common.Hash]uint64),
-		pool:     make(map[common.Address]map[uint64]*types.Transaction),
-		nextFee:  testBaseFee,
-	}
-	c.executor = vm.NewExecutor(c.config, c)
-	return c
+	app, err := ledger.Kind().Open(view.AppEnv{
+		Dir: tb.TempDir(), Genesis: file.Text, Settings: &ledger.Options{CacheBytes: 16 << 20, ArchiveProofs: archive, Catalog: true},
+	})
+	require.NoError(tb, err)
+	tb.Cleanup(func() { require.NoError(tb, app.Close()) })
+	log := &epochLog{viewtest.NewLog(logconsensus.NetworkID{}), []logconsensus.Segment{{Epoch: 1, Base: 1}}}
+	require.NoError(tb, app.(view.Worker).Attach(tb.Context(), log))
+	return &testChain{Ledger: ledger.Of(app), tb: tb, log: log}
 }
 
-// mine makes a block of txs, all of which must be valid, and announces it.
-func (c *fakeChain) mine(txs ...*types.Transaction) *types.Block {
-	c.tb.Helper()
-	parent := c.CurrentHeader()
-	number := parent.Number.Uint64() + 1
-	millis := (genesisTime+number)*1000 + 123
-	extra := []byte{1}
-	for _, v := range []uint64{1, 2 * number, millis} { // epoch, LSN, time
-		extra = binary.BigEndian.AppendUint64(extra, v)
-	}
-	st, err := state.New(parent.Root, c.sdb)
-	require.NoError(c.tb, err)
-	result, err := c.executor.Execute(st, parent, vm.Env{
-		Number: number, Time: millis / 1000, ParentHash: parent.Hash(), GasLimit: testGasLimit,
-		BaseFee: uint256.MustFromBig(c.BaseFee()), Coinbase: coinbase, Extra: extra,
-	}, txs)
-	require.NoError(c.tb, err)
-	require.Empty(c.tb, result.Skipped)
-	_, err = st.Commit(c.config.Rules(result.Block.Number(), true, result.Block.Time()), number)
-	require.NoError(c.tb, err)
-
-	c.mu.Lock()
-	hash := result.Block.Hash()
-	c.blocks = append(c.blocks, result.Block)
-	c.touched = append(c.touched, result.Touched)
-	c.numbers[hash], c.receipts[hash] = number, result.Receipts
-	signer := c.executor.Signer()
+// apply appends an entry of another application and a batch, and applies the batch. So block n has
+// LSN 2n. apply does not wait until the block can be read.
+func (c *testChain) apply(txs ...*types.Transaction) {
+	var raws [][]byte
 	for _, tx := range txs {
-		c.included[tx.Hash()] = number
-		from, _ := types.Sender(signer, tx)
-		delete(c.pool[from], tx.Nonce())
+		raws = append(raws, rawOf(tx))
 	}
-	c.mu.Unlock()
-	position, ok := ledger.PositionOf(result.Block.Header())
-	require.True(c.tb, ok)
-	c.heads.Send(ledger.HeadEvent{Block: result.Block, Receipts: result.Receipts, Logs: result.Logs, Position: position})
-	return result.Block
+	last := uint64(c.Applied())
+	c.log.Now = func() uint64 { return (genesisTime+last/2+1)*1000 + 123 }
+	c.log.Put(logconsensus.Record{App: "other", ID: logconsensus.RecordID{Session: 9, Seq: last + 1}, Payload: make([]byte, 1000)})
+	lsn := c.log.Put(logconsensus.Record{App: ledger.App, ID: logconsensus.RecordID{Session: 9, Seq: last + 2}, Payload: batch.Encode(raws)})
+	entries, err := c.log.Follow(context.Background(), lsn, 1)
+	require.NoError(c.tb, err)
+	entries[0].Epoch = logconsensus.Epoch(len(c.log.segments))
+	_, err = c.Apply(context.Background(), viewtest.Unbatched(entries[0]))
+	require.NoError(c.tb, err)
 }
 
-func (c *fakeChain) ChainConfig() *params.ChainConfig { return c.config }
-func (c *fakeChain) Executor() *vm.Executor           { return c.executor }
-
-func (c *fakeChain) BaseFee() *big.Int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return big.NewInt(c.nextFee)
+// mine makes a block of txs, all of which must be valid.
+func (c *testChain) mine(txs ...*types.Transaction) *types.Block {
+	c.tb.Helper()
+	number := c.CurrentHeader().Number.Uint64() + 1
+	c.apply(txs...)
+	require.NoError(c.tb, c.Drain(context.Background()))
+	block := c.BlockByNumber(number)
+	require.NotNil(c.tb, block)
+	require.Len(c.tb, block.Transactions(), len(txs))
+	return block
 }
 
-func (c *fakeChain) CurrentHeader() *types.Header {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.blocks[len(c.blocks)-1].Header()
+// setBaseFee begins a segment with another base fee, and makes no block.
+func (c *testChain) setBaseFee(wei int64) {
+	c.log.segments = append(c.log.segments, logconsensus.Segment{
+		Epoch: logconsensus.Epoch(len(c.log.segments) + 1), Base: c.Applied() + 1,
+		Spec: logconsensus.Spec{Apps: map[string][]byte{ledger.App: fmt.Appendf(nil, `{"baseFee":"%#x"}`, wei)}},
+	})
+	c.apply()
+	require.NoError(c.tb, c.Drain(context.Background()))
 }
 
-func (c *fakeChain) BlockByNumber(number uint64) *types.Block {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if number >= uint64(len(c.blocks)) {
-		return nil
-	}
-	return c.blocks[number]
-}
+func (c *testChain) OldestState() uint64 { return c.oldest }
 
-func (c *fakeChain) BlockByHash(hash common.Hash) *types.Block {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	number, ok := c.numbers[hash]
-	if !ok {
-		return nil
-	}
-	return c.blocks[number]
-}
-
-func (c *fakeChain) HeaderByNumber(number uint64) *types.Header {
-	return headerOf(c.BlockByNumber(number))
-}
-
-func (c *fakeChain) HeaderByHash(hash common.Hash) *types.Header {
-	return headerOf(c.BlockByHash(hash))
-}
-
-func headerOf(b *types.Block) *types.Header {
-	if b == nil {
-		return nil
-	}
-	return b.Header()
-}
-
-func (c *fakeChain) ReceiptsByHash(hash common.Hash) types.Receipts {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.receipts[hash]
-}
-
-func (c *fakeChain) Transaction(hash common.Hash) (*types.Transaction, common.Hash, uint64, uint64, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	number, ok := c.included[hash]
-	if !ok {
-		return nil, common.Hash{}, 0, 0, false
-	}
-	b := c.blocks[number]
-	index := slices.IndexFunc(b.Transactions(), func(tx *types.Transaction) bool { return tx.Hash() == hash })
-	return b.Transactions()[index], b.Hash(), number, uint64(index), true
-}
-
-func (c *fakeChain) SearchLogs(ctx context.Context, q ledger.LogQuery) (found []*types.Log, next uint64, err error) {
-	for next = q.From; next <= min(q.To, c.CurrentHeader().Number.Uint64()); next++ {
-		if err := ctx.Err(); err != nil {
-			return found, next, err
-		}
-		var logs []*types.Log
-		for _, r := range c.ReceiptsByHash(c.BlockByNumber(next).Hash()) {
-			for _, l := range r.Logs {
-				if logMatches(l, q.Addresses, q.Topics) {
-					logs = append(logs, l)
-				}
-			}
-		}
-		if len(found) > 0 && (q.Limit > 0 && len(found)+len(logs) > q.Limit || q.MaxBytes > 0 && ledger.SizeOfLogs(found)+ledger.SizeOfLogs(logs) > q.MaxBytes) {
-			return found, next, nil
-		}
-		found = append(found, logs...)
-		if c.searched != nil {
-			c.searched(ctx, next)
-		}
-	}
-	return found, next, nil
-}
-
-func (c *fakeChain) WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error {
+func (c *testChain) WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error {
 	if h.Number.Uint64() < c.oldest {
 		return fmt.Errorf("state of block %d: pruned", h.Number)
 	}
-	st, err := state.New(h.Root, c.sdb)
-	if err != nil {
-		return err
-	}
-	return f(st)
+	return c.Ledger.WithState(ctx, h, f)
 }
 
-func (c *fakeChain) OldestState() uint64                     { return c.oldest }
-func (c *fakeChain) OldestProof() uint64                     { return 0 }
-func (c *fakeChain) StateRetention() (states, proofs uint64) { return 0, 0 }
-
-func (c *fakeChain) SubscribeHeads(ch chan<- ledger.HeadEvent) event.Subscription {
-	return c.heads.Subscribe(ch)
+func (c *testChain) NextHeader(head *types.Header, now time.Time) *types.Header {
+	if c.nextTime != 0 {
+		now = time.Unix(c.nextTime, 0)
+	}
+	return c.Ledger.NextHeader(head, now)
 }
 
-func (c *fakeChain) BaseFeeAfter(parent *types.Header) *big.Int {
-	if parent.Hash() == c.CurrentHeader().Hash() {
-		return c.BaseFee()
+func (c *testChain) AccountTransactions(ctx context.Context, a common.Address, from, to uint64, newestFirst bool, limit int) ([]ledger.TransactionPlace, bool, error) {
+	if c.indexing.Load() {
+		return nil, false, ledger.ErrIndexing
 	}
-	return parent.BaseFee
+	return c.Ledger.AccountTransactions(ctx, a, from, to, newestFirst, limit)
 }
 
-func (c *fakeChain) NextHeader(head *types.Header, now time.Time) *types.Header {
-	seconds := c.nextTime
-	if seconds == 0 {
-		seconds = max(head.Time, uint64(now.Unix()))
+func (c *testChain) SearchLogs(ctx context.Context, q ledger.LogQuery) ([]*types.Log, uint64, error) {
+	if c.stallAfter == 0 {
+		return c.Ledger.SearchLogs(ctx, q)
 	}
-	return vm.HeaderOf(vm.Env{
-		Number: head.Number.Uint64() + 1, Time: seconds, ParentHash: head.Hash(), GasLimit: testGasLimit,
-		BaseFee: uint256.MustFromBig(c.BaseFee()), Coinbase: coinbase,
-	})
+	<-ctx.Done()
+	return nil, c.stallAfter + 1, ctx.Err()
 }
 
-func (c *fakeChain) NextParameters() ledger.Parameters {
-	return ledger.Parameters{GasLimit: testGasLimit, BaseFee: uint256.MustFromBig(c.BaseFee()), Coinbase: coinbase}
+// Verify reaches its time limit only by stallAfter, because the machine may be slow.
+func (c *testChain) Verify(ctx context.Context, q ledger.VerifyQuery) (ledger.Verified, error) {
+	switch {
+	case c.badBlock != 0:
+		return ledger.Verified{}, &ledger.BadBlockError{Number: c.badBlock, Hash: c.HeaderByNumber(c.badBlock).Hash(), Err: logconsensus.ErrCorrupt}
+	case c.stallAfter == 0:
+		return c.Ledger.Verify(context.WithoutCancel(ctx), q)
+	}
+	<-ctx.Done()
+	return ledger.Verified{Blocks: c.stallAfter + 1 - q.From, Hash: c.HeaderByNumber(c.stallAfter).Hash()}, ctx.Err()
 }
 
-func (c *fakeChain) Applied() logconsensus.LSN {
-	return logconsensus.LSN(2 * c.CurrentHeader().Number.Uint64())
+// The catalog lists the emitter as a contract of alice and as a token, and has fixed latencies, so
+// that the recorded answers have all fields.
+
+func (c *testChain) Contracts([]byte, int) (found []ledger.ContractPlace, next []byte, err error) {
+	return []ledger.ContractPlace{{Creation: vm.Creation{Contract: emitter, Creator: alice.address}, Block: 1}}, make([]byte, 12), nil
 }
 
-func (c *fakeChain) Drain(context.Context) error { return nil }
-
-func (c *fakeChain) TransactionStatus(hash common.Hash) ledger.TransactionStatus {
-	if _, blockHash, _, _, ok := c.Transaction(hash); ok {
-		return ledger.TransactionStatus{State: ledger.TransactionIncluded, BlockHash: blockHash}
-	}
-	if c.Get(hash) != nil {
-		return ledger.TransactionStatus{State: ledger.TransactionPending}
-	}
-	return ledger.TransactionStatus{}
+func (c *testChain) Tokens([]byte, int) (found []ledger.TokenPlace, next []byte, err error) {
+	token, _, _ := c.Token(emitter)
+	return []ledger.TokenPlace{token}, nil, nil
 }
 
-func (c *fakeChain) Fingerprint(lsn logconsensus.LSN) (logconsensus.Digest, error) {
-	return logconsensus.Digest(c.BlockByNumber(uint64(lsn / 2)).Hash()), nil
+func (c *testChain) Token(a common.Address) (t ledger.TokenPlace, ok bool, err error) {
+	return ledger.TokenPlace{Address: emitter, Kind: ledger.ERC20, Block: 1}, a == emitter, nil
 }
 
-// Verify reports that block badBlock is bad, or reaches its time limit after block verifyUpTo. 0:
-// neither.
-func (c *fakeChain) Verify(ctx context.Context, q ledger.VerifyQuery) (v ledger.Verified, err error) {
-	for n := q.From; n <= q.To; n++ {
-		hash := c.BlockByNumber(n).Hash()
-		if c.verifyUpTo != 0 && n > c.verifyUpTo {
-			<-ctx.Done()
-			return v, ctx.Err()
-		}
-		if c.badBlock != 0 && n == c.badBlock {
-			return v, &ledger.BadBlockError{Number: n, Hash: hash, Err: logconsensus.ErrCorrupt}
-		}
-		v.Blocks++
-		v.Hash = hash
-		if q.Execute {
-			v.Executed++
-		}
+func (c *testChain) Transfers(_ context.Context, _ common.Address, times []uint64) (counts []uint64, _ error) {
+	for i := range times {
+		counts = append(counts, uint64(i*i))
 	}
-	return v, nil
+	return counts, nil
 }
 
-// core.ChainContext, for the executor.
-
-func (c *fakeChain) Config() *params.ChainConfig { return c.config }
-func (c *fakeChain) Engine() consensus.Engine    { return beacon.New(ethash.NewFaker()) }
-func (c *fakeChain) GetHeader(hash common.Hash, _ uint64) *types.Header {
-	return c.HeaderByHash(hash)
-}
-func (c *fakeChain) GetHeaderByNumber(number uint64) *types.Header  { return c.HeaderByNumber(number) }
-func (c *fakeChain) GetHeaderByHash(hash common.Hash) *types.Header { return c.HeaderByHash(hash) }
-
-// fakePool is the chain as a Pool. It keeps transactions until they are mined. Only the first gap
-// in the nonces makes a transaction queued.
-type fakePool struct{ *fakeChain }
-
-func (c *fakeChain) Get(hash common.Hash) *types.Transaction {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, txs := range c.pool {
-		for _, tx := range txs {
-			if tx.Hash() == hash {
-				return tx
-			}
-		}
-	}
-	return nil
+func (c *testChain) Holders(common.Address, int) ([]common.Address, error) {
+	return []common.Address{alice.address, bob.address}, nil
 }
 
-func (p fakePool) stateNonce(account common.Address) (nonce uint64) {
-	err := p.WithState(context.Background(), p.CurrentHeader(), func(st *state.StateDB) error {
-		nonce = st.GetNonce(account)
-		return nil
-	})
-	if err != nil {
-		panic(err)
+func (c *testChain) ContractsWith(p ledger.Prefix, most int) (found []common.Address, err error) {
+	if p.Matches(emitter[:]) {
+		found = append(found, emitter)
 	}
-	return nonce
+	return found, nil
 }
 
-func (p fakePool) Add(tx *types.Transaction) error {
-	from, err := types.Sender(p.executor.Signer(), tx)
-	if err != nil {
-		return txpool.ErrInvalidSender
-	}
-	nonce := p.stateNonce(from)
-	p.mu.Lock()
-	if p.refuse != nil {
-		defer p.mu.Unlock()
-		return p.refuse
-	}
-	if old := p.pool[from][tx.Nonce()]; old != nil && old.Hash() == tx.Hash() {
-		defer p.mu.Unlock()
-		return txpool.ErrAlreadyKnown
-	}
-	if tx.Nonce() < nonce {
-		defer p.mu.Unlock()
-		return core.ErrNonceTooLow
-	}
-	if p.pool[from] == nil {
-		p.pool[from] = make(map[uint64]*types.Transaction)
-	}
-	p.pool[from][tx.Nonce()] = tx
-	p.mu.Unlock()
-	p.pendings.Send([]*types.Transaction{tx})
-	return nil
+func (c *testChain) Series(context.Context, uint64, uint64, uint64) ([]ledger.Sample, error) {
+	return []ledger.Sample{
+		{Time: genesisTime, Blocks: 1, Transactions: 2, Gas: 42_000},
+		{Time: genesisTime + 60, Blocks: 1, Transactions: 1, Gas: 21_000, Latencies: [3]time.Duration{time.Millisecond, 2 * time.Millisecond, 2500 * time.Microsecond}},
+	}, nil
 }
 
-func (p fakePool) Nonce(account common.Address) uint64 {
-	nonce := p.stateNonce(account)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for p.pool[account][nonce] != nil {
-		nonce++
-	}
-	return nonce
-}
-
-func (p fakePool) Drop(common.Hash) bool { return false }
-
-func (p fakePool) ContentFrom(account common.Address) (pending, queued []*types.Transaction) {
-	end := p.Nonce(account)
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, nonce := range slices.Sorted(maps.Keys(p.pool[account])) {
-		if nonce < end {
-			pending = append(pending, p.pool[account][nonce])
-		} else {
-			queued = append(queued, p.pool[account][nonce])
-		}
-	}
-	return pending, queued
-}
-
-func (p fakePool) Content() (pending, queued map[common.Address][]*types.Transaction) {
-	pending, queued = make(map[common.Address][]*types.Transaction), make(map[common.Address][]*types.Transaction)
-	for _, a := range []account{alice, bob} {
-		executable, waiting := p.ContentFrom(a.address)
-		if executable != nil {
-			pending[a.address] = executable
-		}
-		if waiting != nil {
-			queued[a.address] = waiting
-		}
-	}
-	return pending, queued
-}
-
-func (p fakePool) Inspect() (pending, queued map[common.Address]map[uint64]string) {
-	lines := func(content map[common.Address][]*types.Transaction) map[common.Address]map[uint64]string {
-		out := make(map[common.Address]map[uint64]string)
-		for account, txs := range content {
-			out[account] = make(map[uint64]string)
-			for _, tx := range txs {
-				out[account][tx.Nonce()] = "nonce " + strconv.FormatUint(tx.Nonce(), 10)
-			}
-		}
-		return out
-	}
-	p1, q1 := p.Content()
-	return lines(p1), lines(q1)
-}
-
-func (p fakePool) Stats() (pending, queued int) {
-	p1, q1 := p.Content()
-	for _, txs := range p1 {
-		pending += len(txs)
-	}
-	for _, txs := range q1 {
-		queued += len(txs)
-	}
-	return pending, queued
-}
-
-func (p fakePool) SubscribeTransactions(ch chan<- []*types.Transaction) event.Subscription {
-	return p.pendings.Subscribe(ch)
-}
-
-// fakeLog is the chain as a SharedLog. LSN 2n is block n, and odd LSNs belong to another
-// application.
-type fakeLog struct{ *fakeChain }
+// fakeLog is the chain's log as a member of a network would report it.
+type fakeLog struct{ *testChain }
 
 func (l fakeLog) Tail(ctx context.Context, c logconsensus.Consistency) (logconsensus.LSN, error) {
 	if c == logconsensus.Consistent {
@@ -562,7 +299,7 @@ func (l fakeLog) Tail(ctx context.Context, c logconsensus.Consistency) (logconse
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return logconsensus.LSN(2*(len(l.blocks)-1)) + 1 + l.behind, nil
+	return l.Applied() + 1 + l.behind, nil
 }
 
 // quorum waits for a quorum.
@@ -582,7 +319,7 @@ func (l fakeLog) quorum(ctx context.Context) error {
 }
 
 // loseQuorum makes all calls that need a quorum hang. Each sends on the channel first.
-func (c *fakeChain) loseQuorum() <-chan struct{} {
+func (c *testChain) loseQuorum() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.noQuorum = make(chan struct{})
@@ -599,12 +336,7 @@ func (l fakeLog) Read(ctx context.Context, lo, hi logconsensus.LSN) ([]logconsen
 	case hi > tail:
 		return nil, logconsensus.ErrUnwritten
 	}
-	var entries []logconsensus.Entry
-	for lsn := lo; lsn < hi; lsn++ {
-		record := logconsensus.Record{App: "evm", ID: logconsensus.RecordID{Session: 9, Seq: uint64(lsn)}, Payload: make([]byte, 1000)}
-		entries = append(entries, logconsensus.Entry{LSN: lsn, Epoch: 1, UnixMilli: genesisTime * 1000, Record: record, Digest: [32]byte{byte(lsn)}})
-	}
-	return entries, nil
+	return l.log.Follow(ctx, lo, int(hi-lo))
 }
 
 func (l fakeLog) Segments() []logconsensus.Segment {
@@ -633,95 +365,6 @@ func (l fakeLog) Progress() logapi.Progress {
 		{Member: logconsensus.Member{ID: 2, Name: "bank-b"}, Tail: 7, Applied: 4, Problem: "does not answer"},
 		{Member: logconsensus.Member{ID: 3, Name: "bank-c"}, Problem: "does not answer"},
 	}}
-}
-
-func (c *fakeChain) Outcome(e logconsensus.Entry) ledger.Outcome {
-	return ledger.Outcome{Block: c.HeaderByNumber(uint64(e.LSN / 2)), Transactions: 1, Skipped: []ledger.SkippedTransaction{{Hash: common.Hash{1}, Reason: "nonce too low"}}}
-}
-
-// NewestLogs reads the whole chain.
-func (c *fakeChain) NewestLogs(ctx context.Context, queries []ledger.LogQuery, before ledger.LogPlace, limit int) (found []*types.Log, next *ledger.LogPlace, err error) {
-	for number := range slices.Values([]uint64{3, 2, 1}) {
-		b := c.BlockByNumber(number)
-		if b == nil || number > before.Block {
-			continue
-		}
-		for _, r := range slices.Backward(c.ReceiptsByHash(b.Hash())) {
-			for _, l := range slices.Backward(r.Logs) {
-				if number == before.Block && l.Index >= before.Index || !slices.ContainsFunc(queries, func(q ledger.LogQuery) bool { return q.Matches(l) }) {
-					continue
-				}
-				if len(found) == limit {
-					return found, &ledger.LogPlace{Block: found[limit-1].BlockNumber, Index: found[limit-1].Index}, nil
-				}
-				found = append(found, l)
-			}
-		}
-	}
-	return found, nil, nil
-}
-
-func (c *fakeChain) LastWithTransactions(_ context.Context, number uint64) (uint64, error) {
-	for number > 0 && len(c.BlockByNumber(number).Transactions()) == 0 {
-		number--
-	}
-	return number, nil
-}
-
-func (c *fakeChain) Hashes(p ledger.Prefix, most int) (blocks, txs []common.Hash, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, b := range c.blocks {
-		if p.Matches(b.Hash().Bytes()) {
-			blocks = append(blocks, b.Hash())
-		}
-		for _, tx := range b.Transactions() {
-			if p.Matches(tx.Hash().Bytes()) {
-				txs = append(txs, tx.Hash())
-			}
-		}
-	}
-	return blocks, txs, nil
-}
-
-// The catalog has the emitter, as a contract of alice and as a token.
-
-func (c *fakeChain) Contracts([]byte, int) (found []ledger.ContractPlace, next []byte, err error) {
-	return []ledger.ContractPlace{{Creation: vm.Creation{Contract: emitter, Creator: alice.address}, Block: 1}}, make([]byte, 12), nil
-}
-
-func (c *fakeChain) Tokens([]byte, int) (found []ledger.TokenPlace, next []byte, err error) {
-	token, _, _ := c.Token(emitter)
-	return []ledger.TokenPlace{token}, nil, nil
-}
-
-func (c *fakeChain) Token(a common.Address) (t ledger.TokenPlace, ok bool, err error) {
-	return ledger.TokenPlace{Address: emitter, Kind: ledger.ERC20, Block: 1}, a == emitter, nil
-}
-
-func (c *fakeChain) Transfers(_ context.Context, _ common.Address, times []uint64) (counts []uint64, _ error) {
-	for i := range times {
-		counts = append(counts, uint64(i*i))
-	}
-	return counts, nil
-}
-
-func (c *fakeChain) Holders(common.Address, int) ([]common.Address, error) {
-	return []common.Address{alice.address, bob.address}, nil
-}
-
-func (c *fakeChain) ContractsWith(p ledger.Prefix, most int) (found []common.Address, err error) {
-	if p.Matches(emitter[:]) {
-		found = append(found, emitter)
-	}
-	return found, nil
-}
-
-func (c *fakeChain) Series(context.Context, uint64, uint64, uint64) ([]ledger.Sample, error) {
-	return []ledger.Sample{
-		{Time: genesisTime, Blocks: 1, Transactions: 2, Gas: 42_000},
-		{Time: genesisTime + 60, Blocks: 1, Transactions: 1, Gas: 21_000, Latencies: [3]time.Duration{time.Millisecond, 2 * time.Millisecond, 2500 * time.Microsecond}},
-	}, nil
 }
 
 func (l fakeLog) Status() logconsensus.Status {
@@ -780,7 +423,7 @@ func (l fakeLog) Members(ctx context.Context) []logapi.MemberStatus {
 
 // fakeSnapshots makes snapshots of a chain.
 type fakeSnapshots struct {
-	chain *fakeChain
+	chain *testChain
 	list  []logapi.Snapshot
 }
 
@@ -827,9 +470,9 @@ func (n fakeNetwork) Peers() []PeerInfo {
 	return peers
 }
 
-// testNode is a running server over a fake chain.
+// testNode is a running server over a chain.
 type testNode struct {
-	*fakeChain
+	*testChain
 	server  *Service
 	metrics *prometheus.Registry // of the jsonrpc.Server
 	address string               // host:port
@@ -850,9 +493,9 @@ func newService(tb testing.TB, backend Backend, pool Pool, log SharedLog, opts O
 func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	t.Helper()
 	testenv.NoLeaks(t)
-	n := &testNode{fakeChain: newFakeChain(t), metrics: prometheus.NewRegistry()}
+	n := &testNode{testChain: newChain(t, true), metrics: prometheus.NewRegistry()}
 	var serverOpts jsonrpc.Options
-	logOpts := logapi.Options{Snapshots: &fakeSnapshots{chain: n.fakeChain}}
+	logOpts := logapi.Options{Snapshots: &fakeSnapshots{chain: n.testChain}}
 	var l net.Listener
 	for _, option := range more {
 		switch option := option.(type) {
@@ -866,8 +509,8 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	}
 	opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	serverOpts.Logger, serverOpts.Registerer = opts.Logger, n.metrics
-	n.server = newService(t, n.fakeChain, fakePool{n.fakeChain}, fakeLog{n.fakeChain}, opts, serverOpts)
-	logapi.Register(n.server.rpc, fakeLog{n.fakeChain}, logOpts).SetChain(n.server.Chain())
+	n.server = newService(t, n.testChain, n.Pool(), fakeLog{n.testChain}, opts, serverOpts)
+	logapi.Register(n.server.rpc, fakeLog{n.testChain}, logOpts).SetChain(n.server.Chain())
 	if l == nil {
 		l = loopback(t)
 	}
@@ -879,7 +522,7 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	go func() { ended <- n.server.rpc.Serve(ctx, port) }()
 	n.address, n.stop = l.Addr().String(), sync.OnceFunc(func() {
 		cancel()
-		require.NoError(t, errors.Join(receive(t, ended), receive(t, ended), port.Close()))
+		require.NoError(t, errors.Join(testenv.Receive(t, ended), testenv.Receive(t, ended), port.Close()))
 	})
 	t.Cleanup(n.stop)
 	return n
@@ -889,14 +532,6 @@ func loopback(t *testing.T) net.Listener {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	return l
-}
-
-// hasWebsockets reports whether this number of websockets is open.
-func (n *testNode) hasWebsockets(want float64) bool {
-	families, _ := n.metrics.Gather()
-	return slices.ContainsFunc(families, func(f *dto.MetricFamily) bool {
-		return f.GetName() == "ledgerd_rpc_websockets" && f.Metric[0].GetGauge().GetValue() == want
-	})
 }
 
 // contextOf returns the context of a request from an address.
@@ -938,29 +573,8 @@ func callError(t *testing.T, c *gethrpc.Client, method string, args ...any) (cod
 	return withCode.ErrorCode(), err.Error(), data
 }
 
-// valueOf returns the value of a counter or a gauge.
-func valueOf(m prometheus.Metric) float64 {
-	var out dto.Metric
-	if err := m.Write(&out); err != nil {
-		panic(err)
-	}
-	return out.GetCounter().GetValue() + out.GetGauge().GetValue()
-}
-
-// receive returns the next value from ch.
-func receive[T any](t *testing.T, ch <-chan T) T {
-	t.Helper()
-	select {
-	case v := <-ch:
-		return v
-	case <-time.After(patience):
-		t.Fatal("nothing comes")
-		panic("unreachable")
-	}
-}
-
-// eventually polls until ok returns true.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	require.Eventually(t, ok, patience, time.Millisecond, what)
+// hasWebsockets reports whether this number of websockets is open.
+func (n *testNode) hasWebsockets(t *testing.T, want float64) bool {
+	got, ok := testenv.Metrics(t, n.metrics)["ledgerd_rpc_websockets"]
+	return ok && got == want
 }

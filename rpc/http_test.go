@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/test/testenv"
 )
 
 type exchange struct {
@@ -30,11 +30,8 @@ func (n *testNode) do(t *testing.T, e exchange) (status int, header http.Header,
 	}
 	for k, v := range e.header {
 		r.Header.Set(k, v)
-		if k == "Host" {
-			r.Host = v
-		}
 	}
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: testenv.Timeout}
 	answer, err := client.Do(r)
 	require.NoError(t, err)
 	defer answer.Body.Close()
@@ -48,24 +45,23 @@ const chainIDRequest = `{"jsonrpc":"2.0","id":1,"method":"eth_chainId"}`
 // TestStop: Serve ends although clients hold connections. Subscribers learn the reason, and a
 // waiting request gets an answer.
 func TestStop(t *testing.T) {
-	n := startNode(t, Options{}, jsonrpc.Options{ShutdownTimeout: patience})
+	n := startNode(t, Options{}, jsonrpc.Options{ShutdownTimeout: testenv.Timeout})
 	c, _, err := n.websocket(t, nil)
 	require.NoError(t, err)
 	require.NoError(t, c.WriteMessage(websocket.TextMessage, []byte(`{"jsonrpc":"2.0","id":1,"method":"eth_subscribe","params":["newHeads"]}`)))
 	_, _, err = c.ReadMessage()
 	require.NoError(t, err)
 	client := n.dial(t, "http")
-	raw, err := alice.transfer(0).MarshalBinary()
-	require.NoError(t, err)
+	raw := rawOf(alice.transfer(0))
 	waiting := make(chan error, 1)
 	go func() {
-		waiting <- client.Call(new(json.RawMessage), "eth_sendRawTransactionSync", fmt.Sprintf("%#x", raw))
+		waiting <- client.Call(new(json.RawMessage), "eth_sendRawTransactionSync", raw)
 	}()
-	eventually(t, "it waits", func() bool { return n.Get(alice.transfer(0).Hash()) != nil })
+	testenv.Eventually(t, "it waits", func() bool { return n.Pool().Get(alice.transfer(0).Hash()) != nil })
 	n.stop()
 	_, _, err = c.ReadMessage()
 	require.True(t, websocket.IsCloseError(err, websocket.CloseGoingAway), "%v", err)
-	require.EqualError(t, receive(t, waiting), "the node is stopping")
+	require.EqualError(t, testenv.Receive(t, waiting), "the node is stopping")
 }
 
 func (n *testNode) websocket(t *testing.T, header http.Header) (*websocket.Conn, *http.Response, error) {
@@ -73,7 +69,7 @@ func (n *testNode) websocket(t *testing.T, header http.Header) (*websocket.Conn,
 	c, answer, err := websocket.DefaultDialer.Dial("ws://"+n.address, header)
 	if err == nil {
 		t.Cleanup(func() { c.Close() })
-		require.NoError(t, c.SetReadDeadline(time.Now().Add(patience)))
+		require.NoError(t, c.SetReadDeadline(time.Now().Add(testenv.Timeout)))
 	}
 	return c, answer, err
 }

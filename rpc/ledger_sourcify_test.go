@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
-
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/registry"
+	"ledgerd/test/testenv"
 )
 
 // TestSourcify makes the requests of `forge verify-contract`. A script stands for the compiler; the
@@ -45,7 +45,7 @@ func TestSourcify(t *testing.T) {
 			require.Equal(t, 200, status)
 			require.NoError(t, json.Unmarshal([]byte(answer), &job))
 			return job.Done
-		}, patience, 10*time.Millisecond)
+		}, testenv.Timeout, 10*time.Millisecond)
 		return job
 	}
 	status, _, answer := n.do(t, exchange{"GET", sourcifyPath + "contract/" + at, "", nil})

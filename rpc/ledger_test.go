@@ -16,65 +16,40 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	logconsensus "ledgerd/consensus"
-	"ledgerd/consensus/view/viewtest"
-	"ledgerd/ledger"
-	"ledgerd/ledger/batch"
-	"ledgerd/ledger/genesis"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
 
-// realLedger is a ledger on disk with a client.
-type realLedger struct {
-	*ledger.Ledger
+// longChain is a chain that drops the tries of old states, with a client.
+type longChain struct {
+	*testChain
 	client *gethrpc.Client
 	nonces map[common.Address]uint64
 }
 
-func newRealLedger(tb testing.TB, opts Options) *realLedger {
-	g := genesis.Dev(testChainID, []common.Address{alice.address, bob.address})
-	g.Alloc[emitter] = types.Account{Code: emitterCode, Balance: new(big.Int)}
-	l, err := ledger.Open(tb.TempDir(), g, ledger.Options{CacheBytes: 16 << 20})
-	require.NoError(tb, err)
-	tb.Cleanup(func() { require.NoError(tb, l.Close()) })
-	web := httptest.NewServer(newService(tb, l, l.Pool(), nil, opts, jsonrpc.Options{}).rpc)
+func newLongChain(tb testing.TB, opts Options) *longChain {
+	l := newChain(tb, false)
+	web := httptest.NewServer(newService(tb, l.Ledger, l.Pool(), nil, opts, jsonrpc.Options{}).rpc)
 	tb.Cleanup(web.Close)
 	client, err := gethrpc.DialOptions(tb.Context(), web.URL, gethrpc.WithHTTPClient(web.Client()))
 	require.NoError(tb, err)
-	return &realLedger{l, client, make(map[common.Address]uint64)}
+	return &longChain{l, client, make(map[common.Address]uint64)}
 }
 
-// apply applies a batch of transactions, which becomes a block.
-func (l *realLedger) apply(tb testing.TB, txs ...*types.Transaction) {
-	var raws [][]byte
-	for _, tx := range txs {
-		raw, err := tx.MarshalBinary()
-		require.NoError(tb, err)
-		raws = append(raws, raw)
-	}
-	lsn := l.Applied() + 1
-	_, err := l.Apply(context.Background(), viewtest.Unbatched(logconsensus.Entry{
-		LSN: lsn, Epoch: 1, UnixMilli: genesisTime*1000 + uint64(lsn),
-		Record: logconsensus.Record{App: ledger.App, ID: logconsensus.RecordID{Session: 1, Seq: uint64(lsn)}, Payload: batch.Encode(raws)},
-	}))
-	require.NoError(tb, err)
-}
-
-func (l *realLedger) tx(from account, to *common.Address, gas uint64, data []byte) *types.Transaction {
+func (l *longChain) tx(from account, to *common.Address, gas uint64, data []byte) *types.Transaction {
 	nonce := l.nonces[from.address]
 	l.nonces[from.address]++
 	return from.sign(&types.DynamicFeeTx{ChainID: big.NewInt(testChainID), Nonce: nonce, To: to, Gas: gas, Data: data, GasFeeCap: big.NewInt(params.GWei), GasTipCap: big.NewInt(1)})
 }
 
 // grow adds n blocks that call the contract everything, and returns its address.
-func (l *realLedger) grow(tb testing.TB, n int) common.Address {
+func (l *longChain) grow(tb testing.TB, n int) common.Address {
 	target := crypto.CreateAddress(alice.address, 0)
 	if l.Applied() == 0 {
-		l.apply(tb, l.tx(alice, nil, 3_000_000, program.New().ReturnViaCodeCopy(everything()).Bytes()))
+		l.apply(l.tx(alice, nil, 3_000_000, program.New().ReturnViaCodeCopy(everything()).Bytes()))
 	}
 	for i := range n {
-		l.apply(tb, l.tx(alice, &target, 500_000, nil), l.tx(bob, &emitter, 100_000, common.Hash{byte(i)}.Bytes()), l.tx(alice, &emitter, 50_000, nil))
+		l.apply(l.tx(alice, &target, 500_000, nil), l.tx(bob, &emitter, 100_000, common.Hash{byte(i)}.Bytes()), l.tx(alice, &emitter, 50_000, nil))
 	}
 	require.NoError(tb, l.Drain(context.Background()))
 	return target
@@ -84,7 +59,7 @@ func (l *realLedger) grow(tb testing.TB, n int) common.Address {
 // the receipts. The first states have left the memory, and new blocks are added meanwhile.
 func TestTracesOfOldBlocks(t *testing.T) {
 	testenv.NotShort(t)
-	l := newRealLedger(t, Options{CallTimeout: 6 * patience, TraceTimeout: 6 * patience})
+	l := newLongChain(t, Options{CallTimeout: testenv.Timeout, TraceTimeout: testenv.Timeout})
 	target := l.grow(t, 160)
 	head := l.CurrentHeader().Number.Uint64()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -92,7 +67,7 @@ func TestTracesOfOldBlocks(t *testing.T) {
 	go func() {
 		defer close(grown)
 		for ctx.Err() == nil && l.CurrentHeader().Number.Uint64() < head+100 {
-			l.apply(t, l.tx(bob, &emitter, 100_000, common.Hash{1}.Bytes()))
+			l.apply(l.tx(bob, &emitter, 100_000, common.Hash{1}.Bytes()))
 		}
 	}()
 	defer func() { cancel(); <-grown }()
@@ -152,7 +127,7 @@ func TestTracesOfOldBlocks(t *testing.T) {
 
 // BenchmarkExplorer measures the requests of explorers on a chain on disk.
 func BenchmarkExplorer(b *testing.B) {
-	l := newRealLedger(b, Options{})
+	l := newLongChain(b, Options{})
 	target := l.grow(b, 2000)
 	head := l.CurrentHeader().Number.Uint64()
 	for name, request := range map[string][]any{

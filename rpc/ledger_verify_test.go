@@ -28,7 +28,7 @@ func TestVerify(t *testing.T) {
 	require.Equal(t, n.CurrentHeader().Hash(), v.BlockHash)
 	require.Zero(t, verify("earliest", "0x2", false).Executed)
 
-	n.verifyUpTo = 2
+	n.stallAfter = 2
 	require.EqualValues(t, 2, verify("0x1", "latest").ToBlock)
 	_, message, _ := callError(t, c, "ledger_verify", "0x3", "latest")
 	require.Equal(t, errTraceTimeout.Error(), message)
@@ -48,7 +48,7 @@ func TestVerify(t *testing.T) {
 // TestVerifyOnDisk is TestVerify with a ledger on disk.
 func TestVerifyOnDisk(t *testing.T) {
 	testenv.NotShort(t)
-	l := newRealLedger(t, Options{})
+	l := newLongChain(t, Options{})
 	l.grow(t, 150)
 	var v ledgerVerification
 	require.NoError(t, json.Unmarshal(call(t, l.client, "ledger_verify", "earliest", "latest"), &v))

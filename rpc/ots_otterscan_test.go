@@ -18,7 +18,7 @@ import (
 // directions.
 func TestAccountSearchPages(t *testing.T) {
 	n := startNode(t, Options{})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	for i := range uint64(10) {
 		n.mine(alice.transfer(11+2*i), alice.transfer(12+2*i))
 		n.mine(bob.emit(3+i, common.Hash{}))
@@ -80,9 +80,7 @@ func TestAccountSearchPages(t *testing.T) {
 			require.Equal(t, all, got, "%v by %d, from the beginning", account, size)
 		}
 	}
-	n.mu.Lock()
-	n.indexing = true
-	n.mu.Unlock()
+	n.indexing.Store(true)
 	for _, method := range []string{"ots_searchTransactionsBefore", "ots_searchTransactionsAfter"} {
 		_, message, _ := callError(t, c, method, alice.address, 0, 5)
 		require.Contains(t, message, "the index of accounts is being built")
@@ -93,7 +91,7 @@ func TestAccountSearchPages(t *testing.T) {
 func TestBlockPagesAreTheBlock(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
-	for _, b := range tracedChain(n.fakeChain) {
+	for _, b := range tracedChain(n.testChain) {
 		fees := uint64(0)
 		for _, r := range n.ReceiptsByHash(b.Hash()) {
 			fees += r.GasUsed * r.EffectiveGasPrice.Uint64()
@@ -147,7 +145,7 @@ func TestFramesAreThoseOfTheCallTracer(t *testing.T) {
 		Type, From, To, Input, Output, Value string
 		Calls                                []frame
 	}
-	for _, b := range tracedChain(n.fakeChain) {
+	for _, b := range tracedChain(n.testChain) {
 		for i, tx := range b.Transactions() {
 			var root frame
 			require.NoError(t, json.Unmarshal(call(t, c, "debug_traceTransaction", tx.Hash(), map[string]any{"tracer": "callTracer"}), &root))
@@ -190,9 +188,9 @@ func TestFramesAreThoseOfTheCallTracer(t *testing.T) {
 func TestEveryTransactionByItsNonce(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
-	for _, b := range tracedChain(n.fakeChain) {
+	for _, b := range tracedChain(n.testChain) {
 		for _, tx := range b.Transactions() {
-			from, err := types.Sender(n.signerOf(), tx)
+			from, err := types.Sender(n.Executor().Signer(), tx)
 			require.NoError(t, err)
 			require.Equal(t, fmt.Sprintf("%q", tx.Hash().Hex()), string(call(t, c, "ots_getTransactionBySenderAndNonce", from, tx.Nonce())))
 		}
@@ -203,7 +201,7 @@ func TestEveryTransactionByItsNonce(t *testing.T) {
 // an error, and a missing one is null.
 func TestCreatorWhereStatesBegin(t *testing.T) {
 	n := startNode(t, Options{})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	target := crypto.CreateAddress(alice.address, 6)
 	var want otsCreator

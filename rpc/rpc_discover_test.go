@@ -94,7 +94,8 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	testenv.NotShort(t)
 	n := startNode(t, Options{Network: fakeNetwork(2)})
 	tx := n.mine(alice.transfer(0)).Transactions()[0]
-	n.mine(alice.transfer(1))
+	n.apply(alice.transfer(1), tx) // the ledger skips the duplicate
+	require.NoError(t, n.Drain(t.Context()))
 	own, c, recorded := n.ownSchemas(t), n.dial(t, "http"), newExchanges(n)
 	checked := map[string]bool{"log_reconfigure": true} // needs a request; see TestReconfiguration
 	for _, tc := range []struct {

@@ -99,8 +99,8 @@ func TestAnswersHaveTheSpecifiedShape(t *testing.T) {
 	block := n.mine(allTypes()...)
 	txs := block.Transactions()
 	n.mine(alice.transfer(6))
-	require.NoError(t, fakePool{n.fakeChain}.Add(alice.transfer(7)))
-	require.NoError(t, fakePool{n.fakeChain}.Add(alice.transfer(9)))
+	require.NoError(t, n.Pool().Add(alice.transfer(7)))
+	require.NoError(t, n.Pool().Add(alice.transfer(9)))
 	logFilter := call(t, c, "eth_newFilter", map[string]any{"fromBlock": "earliest"})
 	blockFilter := call(t, c, "eth_newBlockFilter")
 	n.mine(alice.emit(7, common.Hash{2}))
@@ -173,9 +173,8 @@ func TestAnswersHaveTheSpecifiedShape(t *testing.T) {
 	check("eth_signTransaction", full)
 	check("eth_fillTransaction", object)
 	check("eth_sendTransaction", object)
-	raw, err := alice.transfer(11).MarshalBinary()
-	require.NoError(t, err)
-	check("eth_sendRawTransaction", hexutil.Bytes(raw))
+	raw := rawOf(alice.transfer(11))
+	check("eth_sendRawTransaction", raw)
 	check("eth_capabilities")
 	check("eth_coinbase")
 	check("eth_config")
@@ -224,7 +223,7 @@ func TestOneFormForEachThing(t *testing.T) {
 	get(&byHash, "eth_getBlockByHash", b.Hash(), true)
 	get(&header, "eth_getHeaderByHash", b.Hash())
 	require.Equal(t, byNumber, byHash)
-	require.Equal(t, header, receive(t, heads))
+	require.Equal(t, header, testenv.Receive(t, heads))
 	for field, value := range header {
 		require.Equal(t, value, byNumber[field], field)
 	}
@@ -238,7 +237,7 @@ func TestOneFormForEachThing(t *testing.T) {
 
 	var ofBlock []map[string]any
 	get(&ofBlock, "eth_getBlockReceipts", "0x1")
-	require.Equal(t, ofBlock, receive(t, receipts))
+	require.Equal(t, ofBlock, testenv.Receive(t, receipts))
 	var found []map[string]any
 	get(&found, "eth_getLogs", map[string]any{"fromBlock": "0x1"})
 	for i, tr := range b.Transactions() {
@@ -251,7 +250,7 @@ func TestOneFormForEachThing(t *testing.T) {
 		require.Equal(t, tx["gasPrice"], receipt["effectiveGasPrice"])
 		for _, l := range receipt["logs"].([]any) {
 			require.Equal(t, l, any(found[0]))
-			require.Equal(t, l, any(receive(t, logs)))
+			require.Equal(t, l, any(testenv.Receive(t, logs)))
 			require.Equal(t, byNumber["timestamp"], found[0]["blockTimestamp"])
 			found = found[1:]
 		}

@@ -14,7 +14,10 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
+	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/vm"
 
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
@@ -32,7 +35,7 @@ func TestTraceMethodsAgree(t *testing.T) {
 	n := startNode(t, Options{})
 	c := n.dial(t, "http")
 	var whole []*parityTrace
-	for _, b := range tracedChain(n.fakeChain) {
+	for _, b := range tracedChain(n.testChain) {
 		var ofBlock []*parityTrace
 		for i, tx := range b.Transactions() {
 			traces := tracesOf(t, c, "trace_transaction", tx.Hash())
@@ -81,7 +84,7 @@ func TestTraceMethodsAgree(t *testing.T) {
 func TestTraceFilter(t *testing.T) {
 	testenv.NotShort(t)
 	n := startNode(t, Options{})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	all := tracesOf(t, c, "trace_filter", map[string]any{"fromBlock": "earliest", "toBlock": "latest"})
 	target := crypto.CreateAddress(alice.address, 6)
@@ -125,7 +128,7 @@ func TestTraceFilter(t *testing.T) {
 // TestTraceFilterHasBounds exceeds the limits of the node.
 func TestTraceFilterHasBounds(t *testing.T) {
 	n := startNode(t, Options{MaxTraces: 20, MaxLogCriteria: 2})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	code, message, data := callError(t, c, "trace_filter", map[string]any{})
 	require.Equal(t, jsonrpc.CodeLimitExceeded, code)
@@ -139,7 +142,7 @@ func TestTraceFilterHasBounds(t *testing.T) {
 	require.Equal(t, jsonrpc.CodeInvalidParams, code)
 
 	slow := startNode(t, Options{TraceTimeout: time.Nanosecond})
-	tracedChain(slow.fakeChain)
+	tracedChain(slow.testChain)
 	_, message, _ = callError(t, slow.dial(t, "http"), "trace_filter", map[string]any{})
 	require.Equal(t, "execution timeout", message)
 }
@@ -188,8 +191,11 @@ func TestStateDiffIsTheDifference(t *testing.T) {
 	c := n.dial(t, "http")
 	type change struct{ Balance, Code, Nonce any }
 	differences := 0
-	for _, b := range tracedChain(n.fakeChain) {
+	for _, b := range tracedChain(n.testChain) {
 		require.NoError(t, n.WithState(t.Context(), n.HeaderByHash(b.ParentHash()), func(st *state.StateDB) error {
+			env := vm.Env{Number: b.NumberU64(), Time: b.Time(), ParentHash: b.ParentHash(), GasLimit: b.GasLimit(), BaseFee: uint256.NewInt(testBaseFee), Coinbase: coinbase}
+			executed, err := n.Executor().Execute(st.Copy(), n.HeaderByHash(b.ParentHash()), env, b.Transactions())
+			require.NoError(t, err)
 			run, err := n.Executor().Rerun(context.Background(), st, b)
 			require.NoError(t, err)
 			for i, tx := range b.Transactions() {
@@ -203,9 +209,9 @@ func TestStateDiffIsTheDifference(t *testing.T) {
 					}
 				}
 				require.NoError(t, json.Unmarshal(call(t, c, "trace_replayTransaction", tx.Hash(), []string{"stateDiff"}), &replay))
-				sender, err := types.Sender(n.signerOf(), tx)
+				sender, err := types.Sender(n.Executor().Signer(), tx)
 				require.NoError(t, err)
-				for _, a := range append(slices.Clone(n.touched[b.NumberU64()][i]), sender, coinbase) {
+				for _, a := range append(slices.Clone(executed.Touched[i]), sender, coinbase) {
 					existed, exists := before.Exist(a), st.Exist(a)
 					part := func(from, to any) any {
 						switch {
@@ -247,18 +253,15 @@ func TestStateDiffIsTheDifference(t *testing.T) {
 	require.Greater(t, differences, 25)
 }
 
-func (c *fakeChain) signerOf() types.Signer { return c.executor.Signer() }
-
 // TestRawTransactionTrace traces a transaction without sending it.
 func TestRawTransactionTrace(t *testing.T) {
 	n := startNode(t, Options{})
-	tracedChain(n.fakeChain)
+	tracedChain(n.testChain)
 	c := n.dial(t, "http")
 	for i, tx := range allTypes() { // their nonces are used, which is ignored
-		raw, err := tx.MarshalBinary()
-		require.NoError(t, err)
+		raw := rawOf(tx)
 		var got parityReplay
-		require.NoError(t, json.Unmarshal(call(t, c, "trace_rawTransaction", hexutil.Bytes(raw), []string{"trace"}), &got))
+		require.NoError(t, json.Unmarshal(call(t, c, "trace_rawTransaction", raw, []string{"trace"}), &got))
 		require.Equal(t, alice.address, *got.Trace[0].Action.From, "%d", i)
 		require.EqualValues(t, tx.Gas(), *got.Trace[0].Action.Gas)
 	}
