@@ -6,16 +6,16 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
-	"strings"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func get(t *testing.T, method, target string, header ...string) *http.Response {
 	t.Helper()
 	handler, err := Explorer()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	r := httptest.NewRequest(method, target, nil)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
@@ -28,9 +28,7 @@ func get(t *testing.T, method, target string, header ...string) *http.Response {
 func text(t *testing.T, r io.Reader) string {
 	t.Helper()
 	body, err := io.ReadAll(r)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return string(body)
 }
 
@@ -41,16 +39,10 @@ func TestPages(t *testing.T) {
 		if got.StatusCode != 200 || got.Header.Get("Content-Type") != "text/html; charset=utf-8" || got.Header.Get("Cache-Control") != "no-cache" {
 			t.Errorf("GET %s: %s, %v", target, got.Status, got.Header)
 		}
-		if got.Header.Get("Content-Security-Policy") != policy {
-			t.Errorf("GET %s: policy %q", target, got.Header.Get("Content-Security-Policy"))
-		}
-		if !strings.Contains(text(t, got.Body), "<!doctype html>") {
-			t.Errorf("GET %s: no HTML", target)
-		}
+		assert.Equal(t, policy, got.Header.Get("Content-Security-Policy"), "%v", target)
+		assert.Contains(t, text(t, got.Body), "<!doctype html>", "GET %s: no HTML", target)
 		again := get(t, "GET", target, "If-None-Match", got.Header.Get("ETag"))
-		if again.StatusCode != http.StatusNotModified {
-			t.Errorf("GET %s with its ETag: %s", target, again.Status)
-		}
+		assert.Equal(t, http.StatusNotModified, again.StatusCode, "%v", target)
 	}
 }
 
@@ -62,19 +54,14 @@ func TestAssets(t *testing.T) {
 	}
 	for _, link := range links {
 		plain, zipped := get(t, "GET", link[1]), get(t, "GET", link[1], "Accept-Encoding", "br, gzip")
-		if plain.StatusCode != 200 || !strings.Contains(plain.Header.Get("Cache-Control"), "immutable") {
-			t.Errorf("%s: %s, %v", link[1], plain.Status, plain.Header)
-		}
+		assert.EqualValues(t, 200, plain.StatusCode, "%v", link[1])
+		assert.Contains(t, plain.Header.Get("Cache-Control"), "immutable", "%v", link[1])
 		if zipped.Header.Get("Content-Encoding") != "gzip" {
 			continue
 		}
 		unzip, err := gzip.NewReader(zipped.Body)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if text(t, unzip) != text(t, plain.Body) {
-			t.Errorf("%s: the compressed form has another content", link[1])
-		}
+		require.NoError(t, err)
+		assert.Equal(t, text(t, plain.Body), text(t, unzip), "%s: the compressed form has another content", link[1])
 	}
 }
 
@@ -96,8 +83,6 @@ func TestOtherRequests(t *testing.T) {
 
 func TestAcceptsGzip(t *testing.T) {
 	for header, want := range map[string]bool{"": false, "gzip": true, "br;q=1.0, GZIP;q=0.5": true, "gzip;q=0": false, "gzip; q=0, br": false, "identity": false} {
-		if got := acceptsGzip(header); got != want {
-			t.Errorf("%q: %v", header, got)
-		}
+		assert.Equal(t, want, acceptsGzip(header), "%v", header)
 	}
 }

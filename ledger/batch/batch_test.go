@@ -6,14 +6,15 @@ import (
 	"errors"
 	"slices"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 func unhex(t testing.TB, s string) []byte {
 	t.Helper()
 	b, err := hex.DecodeString(s)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	return b
 }
 
@@ -29,9 +30,7 @@ func fill(n int, size int) [][]byte {
 func TestExample(t *testing.T) {
 	txs := [][]byte{{0xaa, 0xbb}, {0x02, 0xcc}}
 	want := unhex(t, "01c7c682aabb8202cc")
-	if got := Encode(txs); !bytes.Equal(got, want) {
-		t.Fatalf("Encode = %x, want %x", got, want)
-	}
+	require.Equal(t, want, Encode(txs))
 	got, err := Decode(want, Limits{})
 	if err != nil || !slices.EqualFunc(got, txs, bytes.Equal) {
 		t.Fatalf("Decode = %x, %v", got, err)
@@ -47,9 +46,7 @@ func TestSize(t *testing.T) {
 			}
 		}
 	}
-	if got := Encode([][]byte{{0x05}}); !bytes.Equal(got, unhex(t, "01c2c105")) {
-		t.Errorf("one byte: %x", got)
-	}
+	assert.Equal(t, unhex(t, "01c2c105"), Encode([][]byte{{0x05}}))
 }
 
 func TestDecodeFaults(t *testing.T) {
@@ -82,9 +79,8 @@ func TestDecodeFaults(t *testing.T) {
 		{"more bytes than asked for", Encode(fill(3, 2)), Limits{Bytes: 10}, errTooLarge},
 	} {
 		txs, err := Decode(tt.payload, tt.limits)
-		if !errors.Is(err, tt.want) || txs != nil {
-			t.Errorf("%s: %x, %v; want %v", tt.name, txs, err, tt.want)
-		}
+		assert.ErrorIs(t, err, tt.want, tt.name)
+		assert.Nil(t, txs, tt.name)
 	}
 	heartbeat := Encode(nil)
 	if txs, err := Decode(heartbeat, Limits{}); !bytes.Equal(heartbeat, unhex(t, "01c1c0")) || len(txs) != 0 || err != nil {
@@ -115,9 +111,7 @@ func FuzzDecode(f *testing.F) {
 		if len(txs) > limits.Transactions || len(payload) > limits.Bytes {
 			t.Fatalf("%d transactions in %d bytes pass the limits", len(txs), len(payload))
 		}
-		if again := Encode(txs); !bytes.Equal(again, payload) {
-			t.Fatalf("%x decodes, but encodes as %x", payload, again)
-		}
+		require.Equal(t, payload, Encode(txs))
 	})
 }
 

@@ -14,6 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
+	"github.com/stretchr/testify/assert"
+
 	"ledgerd/ledger/batch"
 )
 
@@ -59,9 +61,7 @@ func (l *blockingLog) next() *append1 {
 func (l *blockingLog) none() {
 	l.t.Helper()
 	synctest.Wait()
-	if len(l.calls) != 0 {
-		l.t.Fatal("an append was started")
-	}
+	require.Empty(l.t, l.calls, "an append was started")
 }
 
 // batcherFixture runs a batcher on a blocking log, in the fake time of synctest.
@@ -85,13 +85,9 @@ func runBatcher(t *testing.T, opts BatcherOptions, body func(t *testing.T, f *ba
 		})
 		defer f.stop() // also if body fails
 		body(t, f)
-		if err := f.stop(); !errors.Is(err, context.Canceled) {
-			t.Errorf("Run: %v", err)
-		}
+		assert.ErrorIs(t, f.stop(), context.Canceled, "Run")
 		checkPool(t, f.Pool)
-		if f.mu.counts.inFlight != 0 {
-			t.Errorf("%d in flight after Run", f.mu.counts.inFlight)
-		}
+		assert.Zero(t, f.mu.counts.inFlight, "in flight after Run")
 	})
 }
 
@@ -269,9 +265,7 @@ func TestRunEnds(t *testing.T) {
 		f.add(newUser(2).transfer(0))
 		time.Sleep(time.Millisecond)
 		f.next()
-		if err := f.stop(); !errors.Is(err, context.Canceled) {
-			t.Fatal(err)
-		}
+		require.ErrorIs(t, f.stop(), context.Canceled)
 		f.wantStatus(newUser(1).transfer(0), StatePending, "")
 		f.add(newUser(3).transfer(0))
 		f.none()
@@ -369,9 +363,7 @@ func TestTogether(t *testing.T) {
 		}
 		adders.Go(func() {
 			for _, tx := range txs {
-				if err := p.Add(tx); err != nil {
-					t.Errorf("add: %v", err)
-				}
+				assert.NoError(t, p.Add(tx), "add")
 				p.Status(tx.Hash())
 				p.Content()
 			}
@@ -394,17 +386,13 @@ func TestTogether(t *testing.T) {
 	g.Wait()
 	checkPool(t, p)
 	for i := range clients {
-		if n := chain.nonces[newUser(i).address]; n != each {
-			t.Errorf("client %d: %d of %d included", i, n, each)
-		}
+		assert.EqualValues(t, each, chain.nonces[newUser(i).address], "%v", i)
 	}
 	heard := 0
 	for len(announced) > 0 {
 		heard += len(<-announced)
 	}
-	if heard != clients*each {
-		t.Errorf("%d announced, want %d", heard, clients*each)
-	}
+	assert.EqualValues(t, clients*each, heard)
 }
 
 func TestBatcherOptions(t *testing.T) {
@@ -412,7 +400,5 @@ func TestBatcherOptions(t *testing.T) {
 	o.ensureDefaults()
 	want := BatcherOptions{MaxInFlight: 1, Linger: 5 * time.Millisecond, MaxTransactions: batch.MaxTransactions,
 		MaxBytes: batch.Size(batch.ItemSize(maxTransactionBytes)), MinBackoff: time.Minute, MaxBackoff: time.Minute}
-	if o != want {
-		t.Fatalf("%+v, want %+v", o, want)
-	}
+	require.Equal(t, want, o)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"math/big"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -19,8 +18,11 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts"
+	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
 
@@ -118,9 +120,7 @@ func TestAddErrors(t *testing.T) {
 			}
 			pending, queued := f.Stats()
 			err := f.Add(tt.tx)
-			if err == nil || err.Error() != tt.want {
-				t.Fatalf("got  %v\nwant %v", err, tt.want)
-			}
+			require.EqualError(t, err, tt.want)
 			if tt.is != nil && !errors.Is(err, tt.is) {
 				t.Fatalf("%v is not %v", err, tt.is)
 			}
@@ -135,9 +135,7 @@ func TestAddErrors(t *testing.T) {
 func TestTypes(t *testing.T) {
 	f, u, friend := newFixture(t, Options{}), newUser(1), newUser(2)
 	auth, err := types.SignSetCode(friend.key, types.SetCodeAuthorization{ChainID: *uint256.NewInt(1337), Address: common.Address{1}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	f.add(
 		types.MustSignNewTx(u.key, types.HomesteadSigner{}, &types.LegacyTx{Nonce: 0, Gas: 21_000, GasPrice: new(big.Int), To: &common.Address{}}),
 		u.sign(&types.LegacyTx{Nonce: 1, Gas: 21_000, GasPrice: new(big.Int), To: &common.Address{}}),
@@ -160,9 +158,7 @@ func TestGaps(t *testing.T) {
 	f.add(u.transfer(9), u.transfer(11))
 	f.wantStats(0, 2)
 	f.wantNonce(u, 7)
-	if len(ch) != 0 {
-		t.Fatal("queued transactions were announced")
-	}
+	require.Empty(t, ch, "queued transactions were announced")
 	f.add(u.transfer(7))
 	f.wantNonce(u, 8)
 	f.add(u.transfer(8))
@@ -223,16 +219,12 @@ func TestReplacement(t *testing.T) {
 			sub.Unsubscribe()
 			continue
 		}
-		if err != nil {
-			t.Fatalf("%+v: %v", tt, err)
-		}
+		require.NoError(t, err, "%v", tt)
 		f.wantStatus(old, StateDropped, fmt.Sprintf("replaced by %v", tx.Hash()))
 		f.wantStatus(tx, StatePending, "")
 		wantNonces(t, "announcement", <-ch, 0)
 		sub.Unsubscribe()
-		if got := f.takeAll().txs[0].Hash(); got != tx.Hash() {
-			t.Fatalf("%+v: the old one is in the batch", tt)
-		}
+		require.Equal(t, tx.Hash(), f.takeAll().txs[0].Hash(), "%+v: the old one is in the batch", tt)
 	}
 }
 
@@ -250,12 +242,8 @@ func TestInFlight(t *testing.T) {
 	f.wantNonce(u, 3)
 	f.wantStatus(u.transfer(1), StateInFlight, "")
 	f.wantStatus(u.transfer(2, fee(1, 1)), StatePending, "")
-	if t2 := f.takeAll(); t2 != nil {
-		t.Fatalf("sender in a second append: nonces %v", nonces(t2.txs))
-	}
-	if err := f.Add(u.transfer(1, fee(1, 1))); !errors.Is(err, errReplaceInFlight) {
-		t.Fatal(err)
-	}
+	require.Nil(t, f.takeAll())
+	require.ErrorIs(t, f.Add(u.transfer(1, fee(1, 1))), errReplaceInFlight)
 
 	// A failed append may have been ordered. Here it was, except for its last transaction.
 	f.apply(u.transfer(0))
@@ -274,9 +262,7 @@ func TestEmptiedInFlight(t *testing.T) {
 	first := f.takeAll()
 	f.apply(u.transfer(0))
 	f.add(u.transfer(1))
-	if f.takeAll() != nil {
-		t.Fatal("in a second append before the first returned")
-	}
+	require.Nil(t, f.takeAll(), "in a second append before the first returned")
 	f.release(first, nil)
 	wantNonces(t, "batch", f.takeAll().txs, 1)
 }
@@ -295,21 +281,15 @@ func TestEviction(t *testing.T) {
 	// A queued transaction does so only while the other sender still has more queued ones.
 	f.add(small.transfer(7)) // crowd 5 -> 4, small 3
 	f.wantStatus(crowd.transfer(9), StateDropped, "evicted from the full pool")
-	if err := f.Add(small.transfer(8)); !errors.Is(err, errPoolFull) {
-		t.Fatalf("crowd of 4 gave way to the fourth of another: %v", err)
-	}
+	require.ErrorIs(t, f.Add(small.transfer(8)), errPoolFull, "crowd of 4 gave way to the fourth of another")
 	// Closing the gap makes the transactions executable and safe, even if that evicts the sender's
 	// own highest nonces.
 	f.add(crowd.transfers(0, 5)...)
 	f.wantStats(9, 1) // runner 3, crowd 0..5, small 1
 	f.add(runner.transfer(3))
-	if err := f.Add(runner.transfer(4)); !errors.Is(err, errPoolFull) {
-		t.Fatalf("an executable one was displaced: %v", err)
-	}
+	require.ErrorIs(t, f.Add(runner.transfer(4)), errPoolFull, "an executable one was displaced")
 	f.wantStats(10, 0)
-	if err := f.Add(newUser(4).transfer(1)); !errors.Is(err, errPoolFull) {
-		t.Fatal(err)
-	}
+	require.ErrorIs(t, f.Add(newUser(4).transfer(1)), errPoolFull)
 	// Evicted transactions may be added again.
 	f.apply(f.takeAll().txs...)
 	f.add(crowd.transfer(9))
@@ -333,12 +313,8 @@ func TestByteLimit(t *testing.T) {
 	f.add(b.transfer(0, data(1700), gas(100_000)))
 	f.wantStats(1, 1)
 	f.wantStatus(a.transfer(2, data(1000), gas(100_000)), StateDropped, "evicted from the full pool")
-	if err := f.Add(b.transfer(0, data(2000), gas(200_000), fee(1, 1))); !errors.Is(err, errPoolFull) {
-		t.Fatalf("a replacement that does not fit: %v", err)
-	}
-	if err := f.Add(b.transfer(1, data(2900), gas(200_000))); !errors.Is(err, txpool.ErrAccountLimitExceeded) {
-		t.Fatal(err)
-	}
+	require.ErrorIs(t, f.Add(b.transfer(0, data(2000), gas(200_000), fee(1, 1))), errPoolFull, "a replacement that does not fit")
+	require.ErrorIs(t, f.Add(b.transfer(1, data(2900), gas(200_000))), txpool.ErrAccountLimitExceeded)
 }
 
 func TestExpiry(t *testing.T) {
@@ -449,9 +425,7 @@ func TestHeldForFunds(t *testing.T) {
 		f.apply(rich.transfer(f.chain.nonces[rich.address], value(0)))
 		f.recheck()
 		checkPool(t, f.Pool)
-		if f.takeAll() != nil {
-			t.Fatal("without funds in a batch")
-		}
+		require.Nil(t, f.takeAll(), "without funds in a batch")
 	}
 	reads := f.chain.reads
 	if f.recheck() || f.chain.reads != reads {
@@ -519,16 +493,12 @@ func TestRefusalsReadTheState(t *testing.T) {
 	f, u := newFixture(t, Options{}), newUser(1)
 	f.chain.fund(u, 5)
 	f.add(u.transfer(0, value(5)))
-	if err := f.Add(u.transfer(1, value(1))); !errors.Is(err, core.ErrInsufficientFunds) {
-		t.Fatal(err)
-	}
+	require.ErrorIs(t, f.Add(u.transfer(1, value(1))), core.ErrInsufficientFunds)
 	f.chain.fund(u, 6) // by a transfer that the pool does not know about
 	f.add(u.transfer(1, value(1)))
 	reads := f.chain.reads
 	f.add(u.transfers(2, 5)...)
-	if f.chain.reads != reads {
-		t.Fatalf("%d reads for a sender whose state is known", f.chain.reads-reads)
-	}
+	require.Equal(t, reads, f.chain.reads, "reads for a sender whose state is known")
 }
 
 // An entry that is applied while Add reads the state must not be lost.
@@ -551,16 +521,13 @@ func TestReadOvertaken(t *testing.T) {
 		}
 	}
 	overtakes = 1
-	if err := f.Add(u.transfer(0)); !errors.Is(err, core.ErrNonceTooLow) {
-		t.Fatalf("added on a state that had passed: %v", err)
-	}
+	require.ErrorIs(t, f.Add(u.transfer(0)), core.ErrNonceTooLow, "added on a state that had passed")
 	overtakes = maxReads // more than Add tries: accepted, but held until a read succeeds
 	f.add(u.transfer(5))
 	f.wantStats(0, 2)
 	f.chain.onRead = nil
-	if !f.tidy() || !f.recheck() {
-		t.Fatal("the doubt is forgotten")
-	}
+	require.True(t, f.tidy(), "the doubt is forgotten")
+	require.True(t, f.recheck(), "the doubt is forgotten")
 	checkPool(t, f.Pool)
 	f.wantNonce(u, 4)
 	f.add(u.transfer(4))
@@ -587,13 +554,9 @@ func TestOrder(t *testing.T) {
 	}
 	checkBatch(t, first.txs, testGasLimit)
 	f.add(a.transfer(1))
-	if f.takeAll() != nil {
-		t.Fatal("all senders are in flight")
-	}
+	require.Nil(t, f.takeAll(), "all senders are in flight")
 	f.release(first, errors.New("failed")) // back to their place
-	if got := senders(f.takeAll().txs); got != "fabfab"+strings.Repeat("f", 41) {
-		t.Fatalf("order after a failure %s", got)
-	}
+	require.Equal(t, "fabfab"+strings.Repeat("f", 41), senders(f.takeAll().txs))
 }
 
 // The first transaction that does not fit ends a batch, which never exceeds a limit (invariant 4).
@@ -605,9 +568,8 @@ func TestBatchLimits(t *testing.T) {
 		}
 		f.add(newUser(3).transfer(0))
 		got := f.takeAll()
-		if len(got.txs) != 1 || got.gas != 600_000 {
-			t.Fatalf("%d transactions of %d gas: the small one overtook", len(got.txs), got.gas)
-		}
+		require.Len(t, got.txs, 1)
+		require.EqualValues(t, 600_000, got.gas)
 	})
 	t.Run("bytes", func(t *testing.T) {
 		f := newFixture(t, Options{})
@@ -617,12 +579,8 @@ func TestBatchLimits(t *testing.T) {
 			f.add(newUser(i).transfer(0, data(120<<10), gas(6_000_000)))
 		}
 		got := f.takeAll()
-		if len(got.txs) != 4 {
-			t.Fatalf("%d transactions of 120 KiB in a batch", len(got.txs))
-		}
-		if txs := decode(t, got.payload()); len(txs) != 4 {
-			t.Fatal("lost on the way")
-		}
+		require.Len(t, got.txs, 4, "transactions of 120 KiB in a batch")
+		require.Len(t, decode(t, got.payload()), 4, "lost on the way")
 	})
 	t.Run("lowered by a reconfiguration", func(t *testing.T) {
 		f, u := newFixture(t, Options{}), newUser(1)
@@ -631,9 +589,7 @@ func TestBatchLimits(t *testing.T) {
 		h.GasLimit = 400_000
 		f.chain.header = h
 		f.apply(newUser(2).transfer(0))
-		if f.takeAll() != nil {
-			t.Fatal("does not fit any block")
-		}
+		require.Nil(t, f.takeAll(), "does not fit any block")
 		f.wantStatus(u.transfer(0, gas(500_000)), StateDropped, "exceeds block gas limit")
 		f.wantStats(0, 1)
 	})
@@ -645,15 +601,9 @@ func TestBatchLimits(t *testing.T) {
 		h.GasLimit, h.BaseFee = 400_000, big.NewInt(7)
 		f.Applied(Applied{Header: h})
 		checkPool(t, f.Pool)
-		if err := f.Add(newUser(2).transfer(0, gas(400_001), fee(7, 0))); !errors.Is(err, txpool.ErrGasLimit) {
-			t.Fatalf("above the new gas limit: %v", err)
-		}
-		if err := f.Add(newUser(2).transfer(0, fee(6, 0))); !errors.Is(err, core.ErrFeeCapTooLow) {
-			t.Fatalf("below the new base fee: %v", err)
-		}
-		if f.takeAll() != nil {
-			t.Fatal("pays less than the next block asks")
-		}
+		require.ErrorIs(t, f.Add(newUser(2).transfer(0, gas(400_001), fee(7, 0))), txpool.ErrGasLimit, "above the new gas limit")
+		require.ErrorIs(t, f.Add(newUser(2).transfer(0, fee(6, 0))), core.ErrFeeCapTooLow, "below the new base fee")
+		require.Nil(t, f.takeAll(), "pays less than the next block asks")
 		f.add(u.transfer(0, gas(400_000), fee(7, 0)))
 		wantNonces(t, "batch", f.takeAll().txs, 0)
 	})
@@ -674,9 +624,8 @@ func TestFeed(t *testing.T) {
 	slow, fast := make(chan []*types.Transaction, 1), make(chan []*types.Transaction, 10)
 	s1, s2 := f.SubscribeTransactions(slow), f.SubscribeTransactions(fast)
 	f.add(u.transfers(0, 3)...) // must not wait for the slow subscriber
-	if len(slow) != 1 || len(fast) != 3 {
-		t.Fatalf("%d and %d announcements", len(slow), len(fast))
-	}
+	require.Len(t, slow, 1)
+	require.Len(t, fast, 3)
 	s1.Unsubscribe()
 	s1.Unsubscribe()
 	if _, open := <-s1.Err(); open {
@@ -684,9 +633,8 @@ func TestFeed(t *testing.T) {
 	}
 	<-slow
 	f.add(u.transfer(3))
-	if len(slow) != 0 || len(fast) != 4 {
-		t.Fatal("sent after Unsubscribe")
-	}
+	require.Empty(t, slow, "sent after Unsubscribe")
+	require.Len(t, fast, 4, "sent after Unsubscribe")
 	f.Close()
 	f.Close()
 	<-s2.Err()
@@ -703,9 +651,7 @@ func TestDropHistory(t *testing.T) {
 	}
 	f.wantStatus(u.transfer(0, fee(0, 0)), StateUnknown, "")
 	f.wantStatus(u.transfer(0, fee(4, 4)), StateDropped, fmt.Sprintf("replaced by %v", u.transfer(0, fee(6, 6)).Hash()))
-	if n := f.mu.dropped.Len(); n != 2 {
-		t.Fatalf("%d in the history", n)
-	}
+	require.EqualValues(t, 2, f.mu.dropped.Len())
 }
 
 func TestMetrics(t *testing.T) {
@@ -715,23 +661,10 @@ func TestMetrics(t *testing.T) {
 	f.Add(u.transfer(0))
 	f.Add(u.transfer(2, gas(30_000)))
 	f.takeAll()
-	families, err := reg.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := make(map[string]float64)
-	for _, family := range families {
-		for _, m := range family.Metric {
-			name := strings.TrimPrefix(family.GetName(), "ledgerd_txpool_")
-			for _, l := range m.Label {
-				name += "/" + l.GetValue()
-			}
-			got[name] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
-		}
-	}
+	got := testenv.Metrics(t, reg)
 	for name, want := range map[string]float64{"pending": 1, "queued": 1, "inflight": 1, "senders": 1, "added_total": 2,
-		"rejected_total/already_known": 1, "rejected_total/replace_underpriced": 1} {
-		if v, ok := got[name]; !ok || v != want {
+		"rejected_total reason=already_known": 1, "rejected_total reason=replace_underpriced": 1} {
+		if v, ok := got["ledgerd_txpool_"+name]; !ok || v != want {
 			t.Errorf("%s is %v, want %v; all: %v", name, v, want, got)
 		}
 	}
@@ -740,22 +673,16 @@ func TestMetrics(t *testing.T) {
 func TestOptions(t *testing.T) {
 	bad := Options{MaxTransactions: -1, QueueTTL: -1}
 	err := bad.Validate()
-	if err == nil {
-		t.Fatal("valid")
-	}
+	require.Error(t, err)
 	for _, name := range []string{"MaxTransactions", "QueueTTL"} {
-		if !strings.Contains(err.Error(), name) {
-			t.Errorf("%s is missing in: %v", name, err)
-		}
+		assert.ErrorContains(t, err, name)
 	}
 }
 
 // A real state, with accounts and the slots of the Permissions contract as in genesis.
 func TestRealState(t *testing.T) {
 	st, err := state.New(types.EmptyRootHash, state.NewDatabaseForTesting())
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	sender, deployer, stranger := newUser(1), newUser(2), newUser(3)
 	account := contracts.Permissions{RestrictSend: true, RestrictDeploy: true,
 		Senders: []common.Address{sender.address, deployer.address}, Deployers: []common.Address{deployer.address},
@@ -777,13 +704,9 @@ func TestRealState(t *testing.T) {
 		{deployer.transfer(0, creates()), nil},
 		{stranger.transfer(0), vm.ErrSendNotPermitted},
 	} {
-		if err := p.Add(tt.tx); !errors.Is(err, tt.want) {
-			t.Errorf("%d: %v, want %v", i, err, tt.want)
-		}
+		assert.ErrorIs(t, p.Add(tt.tx), tt.want, "%v", i)
 	}
-	if n := p.Nonce(sender.address); n != 5 {
-		t.Errorf("nonce %d", n)
-	}
+	assert.EqualValues(t, 5, p.Nonce(sender.address))
 }
 
 type realChain struct {
@@ -795,7 +718,5 @@ func (c realChain) ReadState(f func(StateReader) error) error { return f(c.st) }
 
 func TestLabels(t *testing.T) {
 	wrapped := fmt.Errorf("%w: more", errReplaceInFlight)
-	if got := []string{label(wrapped), label(txpool.ErrReplaceUnderpriced), label(errors.New("x"))}; !slices.Equal(got, []string{"replace_in_flight", "replace_underpriced", "other"}) {
-		t.Fatal(got)
-	}
+	require.Equal(t, []string{"replace_in_flight", "replace_underpriced", "other"}, []string{label(wrapped), label(txpool.ErrReplaceUnderpriced), label(errors.New("x"))})
 }

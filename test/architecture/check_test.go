@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -17,9 +18,7 @@ import (
 func TestImportDirection(t *testing.T) {
 	root, module := repository(t)
 	violations, err := Check(os.DirFS(root), module)
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, v := range violations {
 		t.Error(v)
 	}
@@ -30,13 +29,9 @@ func TestImportDirection(t *testing.T) {
 func TestBinaryStandsAlone(t *testing.T) {
 	root, _ := repository(t)
 	entries, err := os.ReadDir(filepath.Join(root, "cmd"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, e := range entries {
-		if e.Name() != "ledgerd" {
-			t.Errorf("cmd/%s: there is one binary, cmd/ledgerd", e.Name())
-		}
+		assert.Equal(t, "ledgerd", e.Name(), "cmd/%s: there is one binary, cmd/ledgerd", e.Name())
 	}
 }
 
@@ -52,9 +47,7 @@ func TestRulesHaveNoCycle(t *testing.T) {
 			return
 		}
 		r := roomOf(dir)
-		if r == nil || r.dir != dir {
-			t.Fatalf("%s is granted to %s and is no room", dir, above[len(above)-1])
-		}
+		require.True(t, r != nil && r.dir == dir, "%s is granted by %v and is no room", dir, above)
 		for _, next := range r.imports {
 			visit(next, append(slices.Clone(above), dir))
 		}
@@ -135,18 +128,12 @@ func TestCheckFindsPlantedBreaches(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			source := "//go:build plan9\n\npackage p\n\nimport (\n\t\"errors\"\n\tx \"" + c.imports + "\"\n)\n"
 			got, err := Check(fstest.MapFS{c.file: {Data: []byte(source)}}, "m")
-			if err != nil {
-				t.Fatal(err)
-			}
+			require.NoError(t, err)
 			if c.want == "" {
-				if len(got) != 0 {
-					t.Fatalf("allowed, but reported: %v", got)
-				}
+				require.Empty(t, got)
 				return
 			}
-			if len(got) != 1 {
-				t.Fatalf("%d violations reported, want 1: %v", len(got), got)
-			}
+			require.Len(t, got, 1)
 			if !strings.HasPrefix(c.file, got[0].File) || !strings.Contains(got[0].String(), c.want) {
 				t.Fatalf("reported %q, want it to name %s and to say %q", got[0], c.file, c.want)
 			}
@@ -165,9 +152,7 @@ func TestCheckDoesNotPassWhatItCannotRead(t *testing.T) {
 func repository(t *testing.T) (root, module string) {
 	t.Helper()
 	dir, err := os.Getwd()
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for {
 		text, err := os.ReadFile(filepath.Join(dir, "go.mod"))
 		if err == nil {

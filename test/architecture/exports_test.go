@@ -12,9 +12,7 @@ import (
 // TestExports holds this repository to rule 8.
 func TestExports(t *testing.T) {
 	violations, err := Exports(repository(t))
-	if err != nil {
-		t.Fatal(err)
-	}
+	require.NoError(t, err)
 	for _, v := range violations {
 		t.Error(v)
 	}

@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"os"
 	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 )
 
 // Invariant 5, second half: the committed bindings match the committed artifacts.
@@ -11,15 +14,9 @@ func TestBindingsAreFresh(t *testing.T) {
 	const dir = "../.."
 	for _, contract := range bound {
 		want, err := generate(dir, contract)
-		if err != nil {
-			t.Fatal(err)
-		}
+		require.NoError(t, err)
 		have, err := os.ReadFile(bindingFile(dir, contract))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !bytes.Equal(have, want) {
-			t.Errorf("%s is stale: run `go generate ./contracts/...`", bindingFile("contracts", contract))
-		}
+		require.NoError(t, err)
+		assert.True(t, bytes.Equal(want, have), "%s is stale: run `go generate ./contracts/...`", bindingFile("contracts", contract))
 	}
 }
