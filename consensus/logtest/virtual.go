@@ -14,7 +14,7 @@ import (
 	"ledgerd/consensus/virtual"
 )
 
-// newLogs makes a world of VirtualLogs, of which those of the members from 1 on are open.
+// newLogs makes a world of virtual logs, of which those of the members from 1 on are open.
 func newLogs(tb TB, h Harness, window int) *world {
 	tb.Helper()
 	w := newDisks(tb, h, window)
