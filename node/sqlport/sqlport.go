@@ -62,21 +62,21 @@ func Service() node.Service {
 
 type service struct {
 	node   *node.Node
-	ledger chainLedger
+	ledger chain.Ledger // nil without a chain
 	server *postgres.Server
 	port   view.Port
 }
 
 func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
-	eth := ethrpc.Of(n)
-	if eth == nil {
-		return nil, &config.Error{Key: "sql.listen", Reason: "the SQL port needs a network with a chain; remove the key"}
-	}
-	s := &service{node: n, ledger: chainLedger{eth.Ledger, eth.Contracts}, port: port}
+	s := &service{node: n, port: port}
 	settings := n.Options().Config.Settings(name).(*Options)
 	opts := settings.Options
-	opts.Chain = chain.New(chain.Sources{Ledger: s.ledger, Log: n.Log(), Events: eventsOf(eth.Contracts), Applications: s.tableSources})
-	opts.Database, opts.Sync, opts.Changed = s.tables, s.sync, eth.Changed
+	sources := chain.Sources{Log: n.Log(), Applications: s.tableSources}
+	if eth := ethrpc.Of(n); eth != nil {
+		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
+		sources.Ledger, sources.Events, opts.Changed = s.ledger, eventsOf(eth.Contracts), eth.Changed
+	}
+	opts.Chain, opts.Database, opts.Sync = chain.New(sources), s.tables, s.sync
 	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
 	if settings.RolesFile != "" {
 		opts.Roles, err = os.ReadFile(settings.RolesFile)
@@ -125,6 +125,9 @@ func (s *service) sync(ctx context.Context) error {
 		if err := player.WaitApplied(ctx, tail-1); err != nil {
 			return err
 		}
+	}
+	if s.ledger == nil {
+		return nil
 	}
 	return s.ledger.Wait(ctx, tail-1)
 }

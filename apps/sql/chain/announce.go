@@ -10,7 +10,7 @@ import (
 
 // Announces reports whether a channel of notifications has rows: "blocks", "logs",
 // "token_transfers", or the name of an event's table.
-func (c *Chain) Announces(channel string) bool { return c.announced(channel) != nil }
+func (c *Chain) Announces(channel string) bool { return c.Ledger != nil && c.announced(channel) != nil }
 
 func (c *Chain) announced(channel string) *table {
 	events, _ := c.eventTables()

@@ -12,8 +12,8 @@ import (
 	"ledgerd/apps/sql/functions"
 )
 
-// tables are the tables that every connection has.
-var tables = []*table{blocksTable, transactionsTable, receiptsTable, logsTable, transfersTable, accountsTable, codeTable, entriesTable, segmentsTable, membersTable}
+// chainTables are the tables of the schema chain.
+var chainTables = []*table{blocksTable, transactionsTable, receiptsTable, logsTable, transfersTable, accountsTable, codeTable}
 
 // noRows is empty.
 type noRows struct{}

@@ -28,11 +28,15 @@ type filter struct {
 }
 
 func newFilter(v *View) (filter, error) {
-	h, err := v.header()
-	if err != nil {
-		return filter{}, err
+	f := filter{View: v, to: math.MaxInt64, used: math.MaxUint64}
+	if v.chain.Ledger == nil {
+		return f, nil
 	}
-	return filter{View: v, newest: h.Number.Uint64(), to: math.MaxInt64, used: math.MaxUint64}, nil
+	h, err := v.header()
+	if err == nil {
+		f.newest = h.Number.Uint64()
+	}
+	return f, err
 }
 
 // add adds a condition. It ignores a time that cannot be parsed.

@@ -76,7 +76,7 @@ type Event struct {
 
 // Sources are the readers of the tables.
 type Sources struct {
-	Ledger Ledger
+	Ledger Ledger // nil if the network has no chain; then Events is not used
 	Log    Log
 	// Events returns the known events. version changes when they do.
 	Events func() (events []Event, version uint64)
@@ -87,6 +87,8 @@ type Sources struct {
 // A Chain has the tables. Its methods may be called concurrently.
 type Chain struct {
 	Sources
+	fixed []*table // of the schemas chain and log
+
 	mu      sync.Mutex
 	events  []*table
 	version uint64 // of events
@@ -96,7 +98,15 @@ type Chain struct {
 }
 
 // New returns the tables of these sources.
-func New(s Sources) *Chain { return &Chain{Sources: s} }
+func New(s Sources) *Chain {
+	c := &Chain{Sources: s, fixed: []*table{entriesTable, segmentsTable, membersTable}}
+	if s.Ledger != nil {
+		c.fixed = slices.Concat(chainTables, c.fixed)
+	} else {
+		c.Events = func() ([]Event, uint64) { return nil, 0 }
+	}
+	return c
+}
 
 // eventTables returns the tables of the schema events, and their version.
 func (c *Chain) eventTables() ([]*table, uint64) {
@@ -121,7 +131,7 @@ func (c *Chain) refresh() {
 	if c.all == nil || version != c.version {
 		c.events, c.version = eventTables(events), version
 	}
-	c.all, c.shown = describe(append(tables[:len(tables):len(tables)], c.events...)), names
+	c.all, c.shown = describe(slices.Concat(c.fixed, c.events)), names
 	for _, a := range applications {
 		for _, t := range a.Tables() {
 			one := Table{Schema: a.Name(), Name: t.Name}

@@ -121,7 +121,7 @@ func (v *View) SetUp(db *sqlite3.Conn) error {
 			return fmt.Errorf("schema %s: %w", schema, err)
 		}
 	}
-	for _, t := range tables {
+	for _, t := range v.chain.fixed {
 		if err := v.create(db, t, 0); err != nil {
 			return err
 		}

@@ -37,7 +37,7 @@ func (l *listening) all() []string {
 func (c *session) listen(p *portal) error {
 	channel := lastWord(p.statement)
 	if !c.server.opts.Chain.Announces(channel) {
-		return dialect.Errorf(dialect.UndefinedObject, "there is no channel %q; there are blocks, logs, token_transfers and the tables of the schema events", channel)
+		return dialect.Errorf(dialect.UndefinedObject, "there is no channel %q; a chain has blocks, logs, token_transfers and the tables of the schema events", channel)
 	}
 	l := &c.listening
 	l.mu.Lock()
