@@ -46,6 +46,14 @@ func (n *Node) openPorts(ctx context.Context) error {
 	return nil
 }
 
+// port returns the port of a section, or nil if it has no address.
+func (n *Node) port(name string) view.Port {
+	if p := n.ports[name]; p != nil {
+		return p
+	}
+	return nil
+}
+
 // idlePort reports whether a port belongs to an application that the network does not have.
 func (n *Node) idlePort(port string) bool {
 	kind, _ := n.catalog.App(port)
@@ -75,7 +83,7 @@ func (n *Node) URL(name string) string {
 
 // servePorts starts the servers of all ports that belong to no service.
 func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
-	g.Go(func() error { return n.rpc.Serve(ctx, n.ports["rpc"]) })
+	g.Go(func() error { return n.rpc.Serve(ctx, n.port("rpc")) })
 	for name, handler := range map[string]http.Handler{"metrics": n.operatorHandler(), "apps": n.appsHandler()} {
 		if port := n.ports[name]; port != nil {
 			g.Go(func() error { return serveHTTP(ctx, port, handler) })

@@ -48,10 +48,9 @@ func (n *Node) openServices(context.Context) error {
 	for _, s := range n.opts.Program.Services {
 		var port view.Port
 		if s.Port != nil {
-			if n.ports[s.Name] == nil {
+			if port = n.port(s.Name); port == nil {
 				continue
 			}
-			port = n.ports[s.Name]
 		}
 		r, err := s.Open(n, port)
 		if err != nil {

@@ -22,7 +22,7 @@ import (
 // AddPort add those of applications and services. A Config must not be copied.
 type Config struct {
 	Node     Node     `section:"node" doc:"The process itself."`
-	RPC      RPC      `section:"rpc" doc:"JSON-RPC over HTTP and websocket, on one port."`
+	RPC      RPC      `section:"rpc" doc:"JSON-RPC over HTTP and websocket, on one port. The commands that show and reconfigure the log need it on at least one node."`
 	Peer     Peer     `section:"peer" doc:"The listener for the other nodes of the network, with mutual TLS and node.key. A node that orders alone has none."`
 	Metrics  Port     `section:"metrics" doc:"The operator's port: /metrics (Prometheus), /healthz and /readyz."`
 	Apps     Apps     `section:"apps" doc:"The port for applications with an HTTP interface, such as http://ADDRESS/counters/."`
@@ -65,9 +65,6 @@ type RPC struct {
 
 // CheckSettings implements invariant 4.
 func (r *RPC) CheckSettings(bad func(key, format string, args ...any)) {
-	if r.Listen == "" {
-		bad("listen", "is empty; the commands need this port to show and reconfigure the log")
-	}
 	r.CheckWithAuth(bad, r.JWTSecret != "", "make a secret with `ledgerd keys jwt` and set rpc.jwt_secret to its file")
 }
 

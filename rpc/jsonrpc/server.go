@@ -11,6 +11,7 @@ import (
 
 	"github.com/gorilla/websocket"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus/view"
 )
@@ -103,7 +104,7 @@ func (s *Server) Go(f func(context.Context)) error {
 
 // Serve serves the clients of a port until ctx ends. Then it gives requests in progress up to
 // ShutdownTimeout, closes all connections, and waits for websockets and for the functions of Go.
-// The port stays open. Serve may be called only once.
+// The port stays open; nil means that there are no clients. Serve may be called only once.
 func (s *Server) Serve(ctx context.Context, port view.Port) error {
 	serving, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
@@ -119,11 +120,13 @@ func (s *Server) Serve(ctx context.Context, port view.Port) error {
 	}
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
-	served := make(chan error, 1)
-	go func() {
-		defer stop()
-		served <- port.ServeWeb(serving, server, nil)
-	}()
+	var served errgroup.Group
+	if port != nil {
+		served.Go(func() error {
+			defer stop()
+			return port.ServeWeb(serving, server, nil)
+		})
+	}
 	<-ctx.Done()
 	defer s.sessions.endAll()
 	defer time.AfterFunc(s.opts.ShutdownTimeout, abort).Stop()
@@ -131,7 +134,7 @@ func (s *Server) Serve(ctx context.Context, port view.Port) error {
 	_ = server.Shutdown(serving) // after the timeout, the port closes the connections
 	s.tasks.Wait()
 	abort()
-	return <-served
+	return served.Wait()
 }
 
 func (s *Server) refused(reason string) { s.metrics.refused.WithLabelValues(reason).Inc() }

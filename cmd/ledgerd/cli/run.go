@@ -21,7 +21,10 @@ func (c Console) Serve(ctx context.Context, opts node.Options, opened func()) er
 		defer keepBudget(opts.Config, opts.Logger)()
 	}
 	return node.Serve(ctx, opts, opened, func(n *node.Node) {
-		line := fmt.Sprintf("ready http=%s ws=ws%s", n.URL("rpc"), strings.TrimPrefix(n.URL("rpc"), "http"))
+		line := "ready"
+		if url := n.URL("rpc"); url != "" {
+			line += " http=" + url + " ws=ws" + strings.TrimPrefix(url, "http")
+		}
 		for _, name := range append(slices.Sorted(maps.Keys(c.Program.Ports())), "apps") {
 			if url := n.URL(name); url != "" {
 				line += " " + name + "=" + url
