@@ -160,7 +160,7 @@ func TestImportCommand(t *testing.T) {
 	require.Equal(t, 1, done.Blocks, "the last one: the others came before the bad file's end")
 	require.Equal(t, c.blocks[headBlock-1].Hash(), done.Head)
 
-	require.Contains(t, p.run(t, 1, "verify", "--home", home), "its chain was imported")
+	require.Contains(t, p.run(t, 1, "verify", "--home", home), "the chain was imported")
 	url := p.start(t, home)
 	for _, tag := range []string{"latest", "safe", "finalized"} {
 		answer := ask(t, url, request{method: "eth_getBlockByNumber", params: args(tag, false)}.body(t))
