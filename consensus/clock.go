@@ -5,6 +5,8 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+
+	"ledgerd/consensus/wait"
 )
 
 // A Clock is a wall clock that follows a jump only if the jump lasts. The log's time never goes
@@ -70,14 +72,7 @@ func (c *Clock) Now() time.Time {
 // Watch reads the wall clock regularly until ctx ends, so that a jump is seen soon after it
 // happens, and not at the next call of Now.
 func (c *Clock) Watch(ctx context.Context) {
-	t := time.NewTicker(jumpLasts / 12)
-	defer t.Stop()
-	for {
-		select {
-		case <-t.C:
-			c.Now()
-		case <-ctx.Done():
-			return
-		}
+	for range wait.Ticks(ctx, jumpLasts/12) {
+		c.Now()
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/vm"
 )
 
@@ -329,10 +330,7 @@ func (l *Ledger) buildCatalog(ctx context.Context) error {
 		if err := l.extendCatalog(ctx, min(missing, buildBatch)); err != nil {
 			return ignoreEnd(ctx, fmt.Errorf("ledger: catalog: %w", err))
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Since(start)):
-		}
+		_ = wait.Sleep(ctx, time.Since(start)) // the loop checks ctx
 	}
 	return nil
 }

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/fork"
 	"ledgerd/vm"
@@ -250,10 +251,8 @@ func (l *Ledger) retryUpstream(ctx context.Context, f func() error) error {
 			return err
 		}
 		l.opts.Logger.Error("the chain waits for the upstream of the fork", "err", err)
-		select {
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Second) != nil {
 			return err
-		case <-time.After(time.Second):
 		}
 	}
 }

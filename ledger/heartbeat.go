@@ -7,6 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger/batch"
 )
 
@@ -50,30 +51,22 @@ func milliOf(h *types.Header) uint64 {
 
 // beat appends heartbeats at this node's turn, until ctx ends. It first applies the log, because
 // a lagging node does not know the age of the head.
-func (l *Ledger) beat(ctx context.Context, log Log) error {
-	timer := time.NewTimer(0)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-timer.C:
+func (l *Ledger) beat(ctx context.Context, log Log) {
+	for pause, turn := time.Duration(0), false; wait.Sleep(ctx, pause) == nil; {
+		if pause, turn = l.untilHeartbeat(time.Now()); !turn || pause > 0 {
+			continue
 		}
-		wait, turn := l.untilHeartbeat(time.Now())
-		if turn && wait <= 0 {
-			if err := l.reachTail(ctx, log); err != nil {
-				timer.Reset(heartbeatWait) // the host reports a failure of the log or the ledger
-				continue
-			}
-			wait, turn = l.untilHeartbeat(time.Now())
+		if err := l.reachTail(ctx, log); err != nil {
+			pause = heartbeatWait // the host reports a failure of the log or the ledger
+			continue
 		}
-		if turn && wait <= 0 {
-			wait = heartbeatWait
-			if err := l.propose(ctx, batch.Encode(nil)); err != nil && ctx.Err() == nil {
-				l.opts.Logger.Warn("heartbeat was not appended", "err", err)
-			}
+		if pause, turn = l.untilHeartbeat(time.Now()); !turn || pause > 0 {
+			continue
 		}
-		timer.Reset(wait)
+		pause = heartbeatWait
+		if err := l.propose(ctx, batch.Encode(nil)); err != nil && ctx.Err() == nil {
+			l.opts.Logger.Warn("heartbeat was not appended", "err", err)
+		}
 	}
 }
 
@@ -91,7 +84,7 @@ func (l *Ledger) reachTail(ctx context.Context, log Log) error {
 
 // untilHeartbeat returns the time until the next look, and whether this node then appends a
 // heartbeat.
-func (l *Ledger) untilHeartbeat(now time.Time) (wait time.Duration, turn bool) {
+func (l *Ledger) untilHeartbeat(now time.Time) (pause time.Duration, turn bool) {
 	interval := time.Duration(l.NextParameters().Heartbeat) * time.Second
 	if interval == 0 {
 		return heartbeatWait, false

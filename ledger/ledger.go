@@ -21,6 +21,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
 	"ledgerd/ledger/txpool"
@@ -221,7 +222,7 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 	if !l.genesis.Ledger.Imported {
 		batcher := txpool.NewBatcher(l.pool, l.propose, batching)
 		g.Go(func() error { return ignoreEnd(ctx, batcher.Run(ctx)) })
-		g.Go(func() error { return ignoreEnd(ctx, l.beat(ctx, log)) })
+		g.Go(func() error { l.beat(ctx, log); return nil })
 	}
 	if l.genesis.Ledger.Cheats {
 		g.Go(func() error { return ignoreEnd(ctx, l.mineOften(ctx)) })
@@ -287,18 +288,12 @@ func (l *Ledger) Drain(ctx context.Context) error { return l.writer.drain(ctx) }
 
 // keepDurable syncs the store periodically, so that even an idle node can trim its log.
 func (l *Ledger) keepDurable(ctx context.Context) error {
-	ticker := time.NewTicker(l.opts.SyncInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	for range wait.Ticks(ctx, l.opts.SyncInterval) {
 		if err := l.sync(ctx); err != nil {
 			return err
 		}
 	}
+	return nil
 }
 
 // sync makes everything applied durable. Blocks are executed while it waits for the disk.

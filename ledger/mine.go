@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger/cheat"
 	"ledgerd/vm"
 )
@@ -115,9 +116,9 @@ func (l *Ledger) catchUp(st *state.StateDB, idle []*types.Header) {
 // mineOften makes blocks at the interval that a command has set.
 func (l *Ledger) mineOften(ctx context.Context) error {
 	for last := time.Now(); ; {
-		wait := heartbeatWait / 10 // until the next look
+		pause := heartbeatWait / 10 // until the next look
 		if every := time.Duration(l.cheats.Load().MineEvery) * time.Millisecond; every > 0 {
-			if wait = min(wait, time.Until(last.Add(every))); wait <= 0 {
+			if pause = min(pause, time.Until(last.Add(every))); pause <= 0 {
 				if _, err := l.Mine(ctx, 1, 0, 0); err != nil && ctx.Err() == nil {
 					l.opts.Logger.Warn("block was not ordered", "err", err)
 				}
@@ -126,10 +127,8 @@ func (l *Ledger) mineOften(ctx context.Context) error {
 		} else {
 			last = time.Now()
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(max(wait, time.Millisecond)):
+		if err := wait.Sleep(ctx, max(pause, time.Millisecond)); err != nil {
+			return err
 		}
 	}
 }

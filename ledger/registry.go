@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/contracts"
 )
 
@@ -20,10 +21,8 @@ func (l *Ledger) WaitApplied(ctx context.Context, lsn consensus.LSN) error {
 		if player := l.player.Load(); player != nil {
 			return player.WaitApplied(ctx, lsn)
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := wait.Sleep(ctx, 10*time.Millisecond); err != nil {
+			return err
 		}
 	}
 }

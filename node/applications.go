@@ -18,10 +18,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/node/snapshot"
-
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/snapshot"
 )
 
 // This file runs the applications. The spec of each segment lists the
@@ -75,16 +75,10 @@ func (n *Node) Players() []*view.Player { return n.host.Players() }
 // followChain starts and ends applications when the last segment of the log changes, until ctx
 // ends.
 func (n *Node) followChain(ctx context.Context) error {
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			n.matchChain()
-		case <-ctx.Done():
-			return nil
-		}
+	for range wait.Ticks(ctx, 100*time.Millisecond) {
+		n.matchChain()
 	}
+	return nil
 }
 
 // matchChain starts and ends applications so that those of the last segment run. The failure of one

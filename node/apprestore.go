@@ -10,6 +10,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )
 
@@ -32,14 +33,7 @@ func (n *Node) restoreApps(ctx context.Context) error {
 	if n.peers == nil || n.snapshots == nil {
 		return nil
 	}
-	ticker := time.NewTicker(restoreAppsEvery)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	for range wait.Ticks(ctx, restoreAppsEvery) {
 		for name, at := range n.stoppedApps() {
 			err := n.restoreApp(ctx, name, at)
 			switch {
@@ -52,6 +46,7 @@ func (n *Node) restoreApps(ctx context.Context) error {
 			}
 		}
 	}
+	return nil
 }
 
 // stoppedApps returns the stopped applications, each with the lowest LSN of a snapshot that can

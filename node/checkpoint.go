@@ -8,9 +8,9 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A toldChain is another node's answer to the question for its chain of segments.
@@ -46,7 +46,7 @@ func (n *Node) learnChain(ctx context.Context) error {
 	}
 	for {
 		told := n.askChains(ctx, ask)
-		chain, wait, err := agreedChain(told, n.checkpoint)
+		chain, again, err := agreedChain(told, n.checkpoint)
 		for _, t := range told {
 			if t.err != nil {
 				n.opts.Logger.Warn("a bootstrap node does not answer", "node", t.name(), "err", t.err)
@@ -54,14 +54,12 @@ func (n *Node) learnChain(ctx context.Context) error {
 				n.opts.Logger.Error("a bootstrap node has another chain than the checkpoint", "node", t.name())
 			}
 		}
-		if !wait || err != nil {
+		if !again || err != nil {
 			n.chain = chain
 			return err
 		}
-		select {
-		case <-time.After(joinPause):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := wait.Sleep(ctx, joinPause); err != nil {
+			return err
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -46,10 +47,8 @@ func (n *Node) join(ctx context.Context) error {
 			return err
 		}
 		n.opts.Logger.Warn("join: no usable snapshot yet; set snapshot.every on a member, or node.join = \"full\" here", "err", err)
-		select {
-		case <-time.After(joinPause):
-		case <-ctx.Done():
-			return ctx.Err()
+		if err := wait.Sleep(ctx, joinPause); err != nil {
+			return err
 		}
 	}
 }

@@ -27,6 +27,7 @@ import (
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -388,13 +389,9 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("catch up: %w", err)
 	}
-	ticker := time.NewTicker(2 * time.Millisecond)
-	defer ticker.Stop()
 	for !checked() || n.executed()+1 < tail {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-ticker.C:
+		if err := wait.Sleep(ctx, 2*time.Millisecond); err != nil {
+			return err
 		}
 	}
 	if chain, _, ok := essential[view.Blockchain](n); ok {

@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )
 
@@ -54,14 +55,8 @@ func (n *Node) watchBehind(ctx context.Context) error {
 	if n.rejoinFailed {
 		delay = rejoinPause
 	}
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for since, told := time.Now(), false; ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	since, told := time.Now(), false
+	for range wait.Ticks(ctx, time.Second) {
 		s := n.log.Status()
 		if s.Loglet.State != consensus.StateTrimmed {
 			since, told = time.Now(), false
@@ -83,6 +78,7 @@ func (n *Node) watchBehind(ctx context.Context) error {
 			told = true
 		}
 	}
+	return nil
 }
 
 // fetchAhead fetches a snapshot from which the node can continue, and lets the members confirm it.

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 	"ledgerd/rpc/logapi"
@@ -74,15 +75,8 @@ func (n *Node) snapshotLoop(ctx context.Context) (err error) {
 	if n.snapshots == nil || config.Snapshot.Every == 0 && config.Log.Retain == 0 && config.Apps.Retain == 0 {
 		return nil
 	}
-	timer := time.NewTimer(snapshotTick)
-	defer timer.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-timer.C:
-		}
-		pause := snapshotTick
+	for pause := snapshotTick; wait.Sleep(ctx, pause) == nil; {
+		pause = snapshotTick
 		switch err := errors.Join(n.makeDue(ctx), n.trim(ctx), n.dropPayloads(ctx)); {
 		case ctx.Err() != nil:
 			return nil
@@ -92,8 +86,8 @@ func (n *Node) snapshotLoop(ctx context.Context) (err error) {
 			n.opts.Logger.Warn("snapshot", "err", err, "again in", snapshotPause)
 			pause = snapshotPause
 		}
-		timer.Reset(pause)
 	}
+	return nil
 }
 
 // makeDue makes a snapshot if the newest one is old enough.

@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/filters"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -172,16 +173,10 @@ func newFilterTable(n *node) *filterTable {
 
 // run removes idle filters until ctx ends.
 func (t *filterTable) run(ctx context.Context) error {
-	tick := time.NewTicker(t.opts.FilterTimeout / 4)
-	defer tick.Stop()
-	for {
-		select {
-		case now := <-tick.C:
-			t.expire(now)
-		case <-ctx.Done():
-			return nil
-		}
+	for now := range wait.Ticks(ctx, t.opts.FilterTimeout/4) {
+		t.expire(now)
 	}
+	return nil
 }
 
 func (t *filterTable) install(ctx context.Context, f *filter) (gethrpc.ID, error) {

@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 )
 
@@ -101,16 +101,10 @@ func (h *hub) run(ctx context.Context) error {
 		}
 	})
 	g.Go(func() error {
-		tick := time.NewTicker(h.opts.SyncingInterval)
-		defer tick.Stop()
-		for {
-			select {
-			case <-tick.C:
-				h.dispatchSyncing(ctx)
-			case <-ctx.Done():
-				return nil
-			}
+		for range wait.Ticks(ctx, h.opts.SyncingInterval) {
+			h.dispatchSyncing(ctx)
 		}
+		return nil
 	})
 	return g.Wait()
 }
@@ -164,12 +158,7 @@ func (h *hub) takeTransactions(batch []*types.Transaction) {
 	h.wakeUp()
 }
 
-func (h *hub) wakeUp() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
-}
+func (h *hub) wakeUp() { wait.Notify(h.wake) }
 
 func (h *hub) takeIntake() (heads []ledger.HeadEvent, txs []*types.Transaction) {
 	h.intake.Lock()
@@ -349,10 +338,7 @@ func (s *subscriber) offer(messages []json.RawMessage) {
 		s.onOverflow()
 		return
 	}
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(s.wake)
 }
 
 // take removes the first message of the queue.

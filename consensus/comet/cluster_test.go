@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A cluster is a town whose members a test starts and stops one by one. Their logs are in memory,
@@ -161,7 +162,7 @@ func (c *cluster) agree(members ...int) []consensus.Entry {
 func (c *cluster) eventually(what string, ok func() bool) {
 	c.Helper()
 	for !ok() {
-		if !rest(c.ctx, 5*time.Millisecond) {
+		if wait.Sleep(c.ctx, 5*time.Millisecond) != nil {
 			for i, l := range c.loglets {
 				if l != nil {
 					c.Logf("member %d: %+v", i, l.Status())

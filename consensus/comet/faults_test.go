@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/test/testenv"
 )
 
@@ -553,7 +554,7 @@ func testLeaks(t *testing.T, members int) {
 	goroutines := func() int {
 		n := runtime.NumGoroutine()
 		for still := 0; still < 40; still++ { // gossip may outlive its peers by up to a second
-			if !rest(c.ctx, 50*time.Millisecond) {
+			if wait.Sleep(c.ctx, 50*time.Millisecond) != nil {
 				return n
 			}
 			if now := runtime.NumGoroutine(); now != n {

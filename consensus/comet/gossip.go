@@ -12,6 +12,7 @@ import (
 	protomem "github.com/cometbft/cometbft/proto/tendermint/mempool"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A gossip is our part of the connections between members. Each member sends its own appends
@@ -137,15 +138,11 @@ func (g *gossip) talk(ctx context.Context, peer p2p.Peer) {
 // send sends a message, and waits while the peer's queue is full. It returns false when the peer is
 // gone.
 func (g *gossip) send(ctx context.Context, peer p2p.Peer, txs [][]byte) bool {
-	retry := time.NewTicker(sendRetry)
-	defer retry.Stop()
 	for peer.IsRunning() {
 		if peer.TrySend(p2p.Envelope{ChannelID: gossipChannel, Message: &protomem.Txs{Txs: txs}}) {
 			return true
 		}
-		select {
-		case <-retry.C:
-		case <-ctx.Done():
+		if wait.Sleep(ctx, sendRetry) != nil {
 			return false
 		}
 	}

@@ -31,7 +31,7 @@ func besiege(ctx context.Context, t *testing.T, wait *sync.WaitGroup, address st
 					stop()
 					_ = c.Close()
 				}
-				rest(ctx, 20*time.Millisecond)
+				time.Sleep(20 * time.Millisecond)
 			}
 		})
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/cometbft/cometbft/version"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A node is CometBFT for one epoch, assembled from its parts. CometBFT's own node.Node adds block
@@ -338,11 +339,11 @@ const (
 // both dialled at the same time, both dials could fail.
 func (l *loglet) dial(ctx context.Context, m consensus.Member) {
 	n := &l.node
-	id, shortest, wait := peerID(m), dialPause, time.Duration(0)
+	id, shortest, delay := peerID(m), dialPause, time.Duration(0)
 	if m.ID < n.self.ID {
-		shortest, wait = dialCourtesy, dialCourtesy
+		shortest, delay = dialCourtesy, dialCourtesy
 	}
-	for pause := shortest; rest(ctx, wait); wait = pause {
+	for pause := shortest; wait.Sleep(ctx, delay) == nil; delay = pause {
 		if n.peers.Peers().Has(id) {
 			pause = shortest
 			continue
@@ -359,21 +360,9 @@ func (l *loglet) dial(ctx context.Context, m consensus.Member) {
 	}
 }
 
-// rest waits. It returns false if ctx ends first.
-func rest(ctx context.Context, pause time.Duration) bool {
-	t := time.NewTimer(pause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // tend wakes the chain regularly, in case it sleeps while transactions wait.
 func (l *loglet) tend(ctx context.Context) {
-	for rest(ctx, resendAfter) {
+	for wait.Sleep(ctx, resendAfter) == nil {
 		l.pool.nudge(time.Now())
 	}
 }
@@ -381,7 +370,7 @@ func (l *loglet) tend(ctx context.Context) {
 // probe tests the disk regularly. CometBFT syncs its own write-ahead log. If that hangs, the node
 // stops voting and writes nothing to the store, so the store's watchdog would not notice the hang.
 func (l *loglet) probe(ctx context.Context) {
-	for rest(ctx, l.store.Options().MaxWrite/2) {
+	for wait.Sleep(ctx, l.store.Options().MaxWrite/2) == nil {
 		if l.store.Probe() != nil {
 			return // the store has reported it, or is closed
 		}

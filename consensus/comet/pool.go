@@ -10,6 +10,8 @@ import (
 	"github.com/cometbft/cometbft/mempool"
 	"github.com/cometbft/cometbft/p2p"
 	"github.com/cometbft/cometbft/types"
+
+	"ledgerd/consensus/wait"
 )
 
 // A pool holds the transactions that wait for a block. This node's own stay until they are in a
@@ -201,10 +203,7 @@ func (p *pool) notify() {
 		return
 	}
 	p.mu.notified = true
-	select {
-	case p.available <- struct{}{}:
-	default:
-	}
+	wait.Notify(p.available)
 }
 
 // nudge fires TxsAvailable again if transactions wait. If CometBFT has missed the signal, nothing

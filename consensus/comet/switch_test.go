@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
+	"ledgerd/consensus/wait"
 )
 
 // A household is a town whose members have whole logs, and call each other without a network. Only
@@ -193,7 +194,7 @@ func TestSealedAndClosed(t *testing.T) {
 	}()
 	for i, log := range h.logs {
 		for log.Status().Problem == "" {
-			require.True(t, rest(ctx, 5*time.Millisecond), "member %d says nothing: %+v", i+1, log.Status())
+			require.NoError(t, wait.Sleep(ctx, 5*time.Millisecond), "member %d says nothing: %+v", i+1, log.Status())
 		}
 		problem := log.Status().Problem
 		require.Contains(t, problem, "epoch 2 was sealed with lsn 2")
@@ -206,7 +207,7 @@ func TestSealedAndClosed(t *testing.T) {
 		_, err = log.Append(ctx, record(uint64(i)+10))
 		require.NoError(t, err)
 		for log.Status().Problem != "" {
-			require.True(t, rest(ctx, 5*time.Millisecond), "member %d: %+v", i+1, log.Status())
+			require.NoError(t, wait.Sleep(ctx, 5*time.Millisecond), "member %d: %+v", i+1, log.Status())
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // Name is the engine's name in a consensus.Spec.
@@ -182,12 +183,7 @@ func (l *Loglet) enqueue(p *pending) error {
 	return nil
 }
 
-func (l *Loglet) wake() {
-	select {
-	case l.ready <- struct{}{}:
-	default:
-	}
-}
+func (l *Loglet) wake() { wait.Notify(l.ready) }
 
 // withdraw takes p back, if the committer has not taken it.
 func (l *Loglet) withdraw(p *pending) bool {

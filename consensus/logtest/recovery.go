@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/test/testenv"
 )
 
@@ -47,10 +48,7 @@ func (a *acks) add(id consensus.RecordID, lsn consensus.LSN) {
 	a.Lock()
 	defer a.Unlock()
 	a.at[id] = lsn
-	select {
-	case a.count <- struct{}{}:
-	default:
-	}
+	wait.Notify(a.count)
 }
 
 // snapshot returns what is acknowledged by now.

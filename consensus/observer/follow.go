@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // Errors with which take ends the following of a node.
@@ -42,18 +43,6 @@ const (
 	maxPause = time.Second
 )
 
-// rest waits for the pause, or until ctx ends or now is ready, and doubles the pause.
-func rest(ctx context.Context, now <-chan struct{}, pause *time.Duration) {
-	t := time.NewTimer(*pause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-now:
-	case <-ctx.Done():
-	}
-	*pause = min(2**pause, maxPause)
-}
-
 // follow follows one node after the other. It returns nil at the Seal or the end of ctx. An error
 // ends the loglet.
 func (l *loglet) follow(ctx context.Context) error {
@@ -76,7 +65,7 @@ func (l *loglet) follow(ctx context.Context) error {
 		l.mu.Unlock()
 		l.lookNow()
 		l.logger.Debug("nobody to follow", "lsn", uint64(next), "err", err)
-		rest(ctx, nil, &pause)
+		wait.Backoff(ctx, nil, &pause, maxPause)
 	}
 	return nil
 }
@@ -338,12 +327,7 @@ func faulty(s consensus.Spec) int {
 	return n / 2
 }
 
-func (l *loglet) lookNow() {
-	select {
-	case l.look <- struct{}{}:
-	default:
-	}
-}
+func (l *loglet) lookNow() { wait.Notify(l.look) }
 
 // maxSilentChecks is the highest number of checks for which the follower stays with a node that
 // sends nothing, while another node is ahead.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // errNeedsSnapshot: the other nodes have trimmed this node's next entries. It can continue from a
@@ -334,7 +335,7 @@ func (l *loglet) Tail(ctx context.Context, c consensus.Consistency) (consensus.T
 		case bounded.Err() != nil:
 			return consensus.Tail{}, l.reason(ctx, err)
 		}
-		rest(bounded, nil, &pause)
+		wait.Backoff(bounded, nil, &pause, maxPause)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/consensus/wait"
 )
 
 // A channel carries an engine's frames between this node and the other members of one epoch.
@@ -342,15 +343,7 @@ func (n *Node) pokeLink(key publicKey) {
 	}
 }
 
-func (l *link) poke() { signal(l.again) }
-
-// signal puts a token into a channel of capacity 1.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (l *link) poke() { wait.Notify(l.again) }
 
 func (l *link) send(o outgoing) {
 	o.since = time.Now()
@@ -373,7 +366,7 @@ func (l *link) send(o outgoing) {
 		l.mu.bytes += o.cost()
 	}
 	l.mu.Unlock()
-	signal(l.wake)
+	wait.Notify(l.wake)
 	if old > 0 {
 		l.lost(dropAge, old)
 	}

@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/consensus/wait"
 )
 
 // A LogClient is a client for the log on the other nodes. It asks one node, and if that fails the
@@ -176,18 +177,6 @@ const (
 	maxPause = time.Second
 )
 
-// pause waits, and doubles the pause.
-func (c *LogClient) pause(ctx context.Context, pause *time.Duration) {
-	t := time.NewTimer(*pause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	case <-c.node.closing:
-	}
-	*pause = min(2**pause, maxPause)
-}
-
 // append has a member order r, and returns the LSN once r is durable at a quorum. Unlike after
 // virtual.Log.Append, the entry may not be readable on this node yet.
 //
@@ -208,7 +197,7 @@ func (c *LogClient) append(ctx context.Context, r consensus.Record) (consensus.L
 		return 0, fmt.Errorf("append %s record %v: %w", r.App, r.ID, err)
 	}
 	var last error
-	for pause := minPause; ; c.pause(ctx, &pause) {
+	for pause := minPause; ; wait.Backoff(ctx, c.node.closing, &pause, maxPause) {
 		refused, others := error(nil), 0
 		for _, m := range c.candidates(0) {
 			if ctx.Err() != nil || c.node.closed() {

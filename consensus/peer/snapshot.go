@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/consensus/wait"
 )
 
 // A SnapshotInfo identifies a snapshot: a file from which a node can continue after an LSN without
@@ -169,7 +170,7 @@ func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts Fetch
 	}
 	f := fetch{client: c, to: w, opts: opts}
 	var last error
-	for pause := minPause; ; c.pause(ctx, &pause) {
+	for pause := minPause; ; wait.Backoff(ctx, c.node.closing, &pause, maxPause) {
 		before := f.written
 		done, err := f.round(ctx)
 		err, last = errors.Join(err, last), err

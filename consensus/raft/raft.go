@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // Name is the engine's name in a consensus.Spec.
@@ -236,12 +237,7 @@ func (l *loglet) put(add func(*Inputs)) error {
 	return nil
 }
 
-func (l *loglet) wake() {
-	select {
-	case l.inbox.ready <- struct{}{}:
-	default:
-	}
-}
+func (l *loglet) wake() { wait.Notify(l.inbox.ready) }
 
 // deliver takes a frame from the transport. It drops frames beyond MaxInboxBytes, as any network
 // may.

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // Options configure a host. The zero value is usable.
@@ -270,7 +271,7 @@ func (h *Host) attach(p *Player, from consensus.LSN) bool {
 	}
 	p.attached = true
 	h.mu.attached++
-	signal(h.mu.changed)
+	wait.Notify(h.mu.changed)
 	return true
 }
 

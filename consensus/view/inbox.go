@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A group is what one application has to play of a group of the log.
@@ -64,7 +65,7 @@ func (i *inbox) put(g group) bool {
 	}
 	i.mu.Unlock()
 	if urgent {
-		signal(i.filled)
+		wait.Notify(i.filled)
 	}
 	return true
 }
@@ -81,7 +82,7 @@ func (i *inbox) remind() {
 	i.mu.Lock()
 	i.mu.later = false
 	i.mu.Unlock()
-	signal(i.filled)
+	wait.Notify(i.filled)
 }
 
 // want makes the application advance up to lsn without delay.
@@ -91,7 +92,7 @@ func (i *inbox) want(lsn consensus.LSN) {
 	delayed := i.mu.later
 	i.mu.Unlock()
 	if delayed {
-		signal(i.filled)
+		wait.Notify(i.filled)
 	}
 }
 
@@ -144,7 +145,7 @@ func (i *inbox) give(g group) {
 	i.mu.entries -= len(g.entries)
 	i.mu.bytes -= payloadBytes(g.entries)
 	i.mu.Unlock()
-	signal(i.drained)
+	wait.Notify(i.drained)
 }
 
 func payloadBytes(entries []consensus.Entry) (n int) {
@@ -152,12 +153,4 @@ func payloadBytes(entries []consensus.Entry) (n int) {
 		n += len(e.Record.Payload)
 	}
 	return n
-}
-
-// signal puts a token into a channel with room for one.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

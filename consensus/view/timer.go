@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"time"
+
+	"ledgerd/consensus/wait"
 )
 
 // A timer holds the clock of an application. It ticks while the application waits for time to pass.
@@ -34,17 +36,10 @@ const (
 // that mostly a single node takes over. A node that has begun ticks as often as the ticker, because
 // the Clock counts at most MaxStep of each interval.
 func (p *Player) keepTime() {
-	poll := time.NewTicker(tickPoll)
-	defer poll.Stop()
 	last := time.Now() // time of the last tick that was seen, or sent from here
 	ticked := p.timer.get().ticked
 	quiet := tickerQuiet
-	for {
-		select {
-		case <-poll.C:
-		case <-p.running.Done():
-			return
-		}
+	for range wait.Ticks(p.running, tickPoll) {
 		clock := p.timer.get()
 		if clock.ticked != ticked || !p.timer.app.Waiting() {
 			if clock.ticker != p.host.session {
@@ -53,11 +48,11 @@ func (p *Player) keepTime() {
 			ticked = clock.ticked
 			continue
 		}
-		wait := quiet
+		due := quiet
 		if clock.ticker == p.host.session || clock.ticker == 0 {
-			wait = tickEvery
+			due = tickEvery
 		}
-		if time.Since(last) < wait-tickPoll/2 { // the nearest poll
+		if time.Since(last) < due-tickPoll/2 { // the nearest poll
 			continue
 		}
 		last, quiet = time.Now(), tickEvery

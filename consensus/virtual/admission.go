@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // This file admits new disks to the first segment of the log. "New disks" in doc.go has the
@@ -45,12 +46,7 @@ type applicant struct {
 	waits   atomic.Pointer[string] // why this node still waits; nil: not yet known
 }
 
-func (a *applicant) hurry() {
-	select {
-	case a.visited <- struct{}{}:
-	default:
-	}
-}
+func (a *applicant) hurry() { wait.Notify(a.visited) }
 
 // next waits until the members should be asked again. It returns false if ctx has ended.
 func (a *applicant) next(ctx context.Context, pause *time.Duration, limit time.Duration) bool {

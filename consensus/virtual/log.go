@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // Options of Open. Zero means the default.
@@ -223,18 +224,6 @@ func (v *Log) live() error {
 	return nil
 }
 
-// sleep waits for the pause, or until ctx or closing ends, and doubles the pause.
-func sleep(ctx context.Context, closing <-chan struct{}, pause *time.Duration) {
-	t := time.NewTimer(*pause)
-	defer t.Stop()
-	select {
-	case <-t.C:
-	case <-ctx.Done():
-	case <-closing:
-	}
-	*pause = min(2**pause, maxBackoff)
-}
-
 // awaitChange waits until changed is closed. nil: the caller should try again.
 func (v *Log) awaitChange(ctx context.Context, changed <-chan struct{}) error {
 	if err := v.live(); err != nil {
@@ -328,7 +317,7 @@ func (v *Log) append(ctx context.Context, r consensus.Record) (consensus.LSN, er
 		case AppendAgain:
 			v.metrics.retries.Inc()
 			v.logger.Debug("append again", "segment", cur.seg.Epoch, "err", err)
-			sleep(ctx, v.closing, &pause)
+			wait.Backoff(ctx, v.closing, &pause, maxBackoff)
 		}
 	}
 }

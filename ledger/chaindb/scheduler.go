@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+
+	"ledgerd/consensus/wait"
 )
 
 // A scheduler starts as many compactions as pebble allows, but none before start is called. With
@@ -47,12 +49,7 @@ func (s *scheduler) grant() {
 	}
 }
 
-func (s *scheduler) wake() {
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
-}
+func (s *scheduler) wake() { wait.Notify(s.changed) }
 
 // Register implements pebble.CompactionScheduler.
 func (s *scheduler) Register(_ int, db pebble.DBForCompaction) { s.db = db }

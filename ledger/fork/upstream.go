@@ -15,6 +15,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/consensus/wait"
 )
 
 var (
@@ -95,11 +97,7 @@ func (u *upstream) ask(ctx context.Context, calls []rpc.BatchElem) error {
 		if attempt == attempts || ctx.Err() != nil {
 			return fmt.Errorf("%w: %s: %s: %w", ErrUpstream, u.name, calls[0].Method, hide(err, u.address))
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pause):
-			pause *= 2
-		}
+		wait.Backoff(ctx, nil, &pause, time.Hour)
 	}
 }
 

@@ -11,6 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/triedb"
+
+	"ledgerd/consensus/wait"
 )
 
 // A View is the state after a written block, for reading. It implements state.Database. Its values
@@ -63,10 +65,8 @@ func (s *Store) readOnce(number uint64, f func(*View) error) (moved bool, err er
 // awaitMark returns when no mark is being written.
 func (s *Store) awaitMark(ctx context.Context) error {
 	for s.marking.Load() != s.mark.Load().number {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Millisecond):
+		if err := wait.Sleep(ctx, time.Millisecond); err != nil {
+			return err
 		}
 	}
 	return nil

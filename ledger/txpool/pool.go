@@ -20,6 +20,8 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus/wait"
 )
 
 // StateReader is the part of a state that the pool reads. *state.StateDB implements it.
@@ -197,10 +199,7 @@ func (p *Pool) Pause(paused bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.paused = paused
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(p.wake)
 }
 
 // errStale means that the cached state of the sender does not suffice for a decision.
@@ -415,10 +414,7 @@ func (p *Pool) expire(now time.Time) {
 // be read.
 func (p *Pool) signal(held bool) {
 	if p.mu.waiting >= p.mu.wakeAt || held && p.unchecked() {
-		select {
-		case p.wake <- struct{}{}:
-		default:
-		}
+		wait.Notify(p.wake)
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/rpc/feed/protocol"
 )
@@ -243,16 +244,12 @@ func (f *Feed) wakeAll() { close(*f.wake.Swap(new(make(chan struct{})))) }
 
 // watchSegments checks for new segments of the log, which may not have a block yet.
 func (f *Feed) watchSegments(ctx context.Context) error {
-	tick := time.NewTicker(f.opts.SegmentInterval)
-	defer tick.Stop()
 	for {
 		if err := f.checkSegments(ctx); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("feed: %w", err)
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return nil
+		if wait.Sleep(ctx, f.opts.SegmentInterval) != nil {
+			return nil //nolint:nilerr // ctx has ended
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
+	"ledgerd/consensus/wait"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -54,10 +55,7 @@ func (c *credit) grant(n uint64) {
 			break
 		}
 	}
-	select {
-	case c.granted <- struct{}{}:
-	default:
-	}
+	wait.Notify(c.granted)
 }
 
 func (s *subscription) hasCredit() bool { return s.credit == nil || s.credit.left.Load() > 0 }

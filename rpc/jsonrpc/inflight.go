@@ -6,6 +6,8 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+
+	"ledgerd/consensus/wait"
 )
 
 // Bounds for the work in progress. HTTP/1.1 has one request per connection, so the limit on
@@ -155,9 +157,4 @@ func (w *window) end(bytes int) {
 }
 
 // wake makes wait check its conditions again.
-func (w *window) wake() {
-	select {
-	case w.opened <- struct{}{}:
-	default:
-	}
-}
+func (w *window) wake() { wait.Notify(w.opened) }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/gorilla/websocket"
+
+	"ledgerd/consensus/wait"
 )
 
 // Timing of a websocket. The server pings every pingInterval and closes the connection if nothing
@@ -155,8 +157,5 @@ func (s *socket) end(ctx context.Context, code int, reason string, linger time.D
 	if err != nil && !errors.Is(err, websocket.ErrCloseSent) {
 		return
 	}
-	select {
-	case <-ctx.Done():
-	case <-time.After(linger):
-	}
+	_ = wait.Sleep(ctx, linger)
 }

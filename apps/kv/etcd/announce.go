@@ -7,13 +7,12 @@ import (
 	"time"
 
 	"ledgerd/apps/kv"
+	"ledgerd/consensus/wait"
 )
 
 // announce tells the other nodes where clients reach this member, unless they know. Only members
 // announce themselves.
 func (s *server) announce(ctx context.Context) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
 	for {
 		chain := s.site.Segments()
 		if self, isMember := chain[len(chain)-1].Spec.Member(s.site.NodeKey); isMember {
@@ -28,9 +27,7 @@ func (s *server) announce(ctx context.Context) {
 				return
 			}
 		}
-		select {
-		case <-ticker.C: // no quorum yet, or not a member yet
-		case <-ctx.Done():
+		if wait.Sleep(ctx, time.Second) != nil { // no quorum yet, or not a member yet
 			return
 		}
 	}

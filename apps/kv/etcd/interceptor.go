@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
+
+	"ledgerd/consensus/wait"
 )
 
 // leaderless is the time without a leader after which the streams of clients that need one end.
@@ -54,14 +56,8 @@ func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamSe
 
 // watchLeader cancels a stream when the log has had no leader for some time.
 func (s *server) watchLeader(ctx context.Context, cancel context.CancelCauseFunc) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for last := time.Now(); ; {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
+	last := time.Now()
+	for range wait.Ticks(ctx, time.Second) {
 		if s.standing.Load().leader != 0 {
 			last = time.Now()
 		} else if time.Since(last) >= leaderless {

@@ -18,6 +18,7 @@ import (
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 )
 
 const (
@@ -66,15 +67,8 @@ const lookEvery = 100 * time.Millisecond
 
 // keepLooking renews the standing until ctx ends.
 func (s *server) keepLooking(ctx context.Context) {
-	ticker := time.NewTicker(lookEvery)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-			s.look()
-		case <-ctx.Done():
-			return
-		}
+	for range wait.Ticks(ctx, lookEvery) {
+		s.look()
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A session serves one client. One goroutine runs it; another one sends notifications.
@@ -385,12 +386,7 @@ func (c *session) restart(ctx context.Context) error {
 	c.view.Release()
 	c.begun = false
 	c.db.Rollback()
-	select {
-	case <-time.After(restartPause):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return wait.Sleep(ctx, restartPause)
 }
 
 // restartPause lets this node apply more of the log.

@@ -11,6 +11,7 @@ import (
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 )
 
 // What the other nodes know of a client.
@@ -158,10 +159,5 @@ func (b *budget) spend(ctx context.Context, rate int) {
 	if b.tokens--; b.tokens >= 0 {
 		return
 	}
-	timer := time.NewTimer(time.Duration(-b.tokens / float64(rate) * float64(time.Second)))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	_ = wait.Sleep(ctx, time.Duration(-b.tokens/float64(rate)*float64(time.Second)))
 }

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 )
 
 const (
@@ -89,15 +90,8 @@ func (s *server) forget(c *conn) {
 
 // keepAlive tells the other nodes which clients this node has heard of, until ctx ends.
 func (s *server) keepAlive(ctx context.Context) {
-	ticker := time.NewTicker(zookeeper.RenewEvery)
-	defer ticker.Stop()
 	var busy atomic.Bool
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
+	for range wait.Ticks(ctx, zookeeper.RenewEvery) {
 		s.dropUnconfirmed()
 		if busy.CompareAndSwap(false, true) {
 			s.wait.Go(func() {

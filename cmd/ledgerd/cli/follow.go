@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
+	"ledgerd/consensus/wait"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
@@ -120,7 +121,7 @@ func (l *follower) run(ctx context.Context) error {
 			return fmt.Errorf("no node has answered for %v: %s: %w", silence, l.fate(), err)
 		}
 		if (i+1)%len(l.f.urls) == 0 {
-			if err := pause(ctx, followPause); err != nil {
+			if err := wait.Sleep(ctx, followPause); err != nil {
 				return err
 			}
 		}
@@ -175,7 +176,7 @@ func (l *follower) at(ctx context.Context, url string) (err error) {
 		}
 		l.heard = time.Now()
 		if begin = string(a.Request) != string(hash[:]); begin { // the node has restarted, or has tried another request since
-			if err := pause(ctx, followTick); err != nil {
+			if err := wait.Sleep(ctx, followTick); err != nil {
 				return err
 			}
 			continue
@@ -185,7 +186,7 @@ func (l *follower) at(ctx context.Context, url string) (err error) {
 		if !a.Running {
 			return nil
 		}
-		if err := pause(ctx, followTick); err != nil {
+		if err := wait.Sleep(ctx, followTick); err != nil {
 			return err
 		}
 	}
@@ -196,15 +197,4 @@ func mayHaveArrived(err error) bool {
 	var said *jsonrpc.Error
 	var network *net.OpError
 	return !errors.As(err, &said) && !(errors.As(err, &network) && network.Op == "dial")
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
