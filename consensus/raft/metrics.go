@@ -5,7 +5,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 )
 
 // metrics are the engine's metrics for all epochs: gauges of the newest loglet, as of its driver's
@@ -44,26 +44,13 @@ func gauge(name, help string, labels ...string) *prometheus.Desc {
 // newMetrics registers the metrics. If an earlier loglet has registered them with reg, newMetrics
 // returns the registered ones.
 func newMetrics(reg prometheus.Registerer) (*metrics, error) {
-	m := &metrics{
-		elections: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ledgerd_raft_elections_total", Help: "Elections in which this node was a candidate.",
-		}),
-		leaderChanges: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ledgerd_raft_leader_changes_total", Help: "Changes of the leader, as far as this node knows.",
-		}),
-		refused: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ledgerd_raft_refused_frames_total", Help: "Invalid frames from members.",
-		}),
-		sync: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "ledgerd_raft_sync_seconds", Help: "Time for a write of raft's log, with its fsync.",
-			Buckets: prometheus.ExponentialBuckets(100e-6, 2, 16), // 100 us to 3.3 s
-		}),
-	}
-	if reg == nil {
-		return m, nil
-	}
-	err := consensus.RegisterMetric(reg, &m)
-	return m, err
+	set := metric.NewSet(reg, "raft")
+	return metric.Add(set, &metrics{
+		elections:     set.Counter("elections_total", "Elections in which this node was a candidate."),
+		leaderChanges: set.Counter("leader_changes_total", "Changes of the leader, as far as this node knows."),
+		refused:       set.Counter("refused_frames_total", "Invalid frames from members."),
+		sync:          set.Histogram("sync_seconds", "Time for a write of raft's log, with its fsync.", prometheus.ExponentialBuckets(100e-6, 2, 16)), // to 3.3 s
+	}), set.Err()
 }
 
 // Describe implements prometheus.Collector.
@@ -71,20 +58,10 @@ func (m *metrics) Describe(to chan<- *prometheus.Desc) {
 	for _, d := range descs {
 		to <- d
 	}
-	for _, c := range m.counts() {
-		c.Describe(to)
-	}
-}
-
-func (m *metrics) counts() []prometheus.Collector {
-	return []prometheus.Collector{m.elections, m.leaderChanges, m.refused, m.sync}
 }
 
 // Collect implements prometheus.Collector.
 func (m *metrics) Collect(to chan<- prometheus.Metric) {
-	for _, c := range m.counts() {
-		c.Collect(to)
-	}
 	l := m.current.Load()
 	if l == nil {
 		return
@@ -95,31 +72,24 @@ func (m *metrics) Collect(to chan<- prometheus.Metric) {
 	s := l.status.Load()
 	leads := s.Role == roleLeader
 	set(descTerm, float64(s.Term))
-	set(descIsLeader, number(leads))
+	set(descIsLeader, metric.Bool(leads))
 	set(descCommit, float64(s.Committed))
 	set(descApplied, float64(s.Applied))
-	set(descInstalling, number(s.Installing))
+	set(descInstalling, metric.Bool(s.Installing))
 	set(descQueued, float64(s.Queued))
 	set(descProposals, float64(s.Proposed))
 	spec := l.replica.Segment().Spec
 	for _, p := range s.Members {
 		member := spec.NameOf(p.id)
-		set(descLeader, number(p.id == s.Leader), member)
+		set(descLeader, metric.Bool(p.id == s.Leader), member)
 		if p.id == l.opts.Self {
 			continue
 		}
-		set(descPeerRecent, number(p.recent), member)
+		set(descPeerRecent, metric.Bool(p.recent), member)
 		if leads {
 			set(descPeerLag, float64(s.Last-min(s.Last, p.match)), member)
 		}
 	}
-}
-
-func number(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
 }
 
 // begin makes the gauges read l.

@@ -40,7 +40,6 @@ type Host struct {
 	opts    Options
 	session uint64 // names this host in records and ticks
 	barrier barrier
-	metrics *metrics
 
 	capturing sync.Mutex // held by Capture
 
@@ -68,8 +67,10 @@ func NewHost(log Log, opts Options) (*Host, error) {
 		return nil, fmt.Errorf("host: %w", err)
 	}
 	h := &Host{log: log, opts: opts, session: session}
-	if h.metrics, err = newMetrics(opts.Registerer, h); err != nil {
-		return nil, fmt.Errorf("host: register metrics: %w", err)
+	if opts.Registerer != nil {
+		if err := opts.Registerer.Register(collector{h}); err != nil {
+			return nil, fmt.Errorf("host: register metrics: %w", err)
+		}
 	}
 	h.running, h.stop = context.WithCancel(context.Background())
 	h.barrier.log, h.barrier.running, h.barrier.spawn = log, h.running, h.spawn

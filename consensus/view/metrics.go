@@ -2,41 +2,29 @@ package view
 
 import (
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus/metric"
 )
 
-// metrics reports the progress of each application. It is a collector because applications come and
-// go.
-type metrics struct {
-	host             *Host
-	applied, running *prometheus.Desc
-}
+// collector reports the progress of each application. Plain gauges would not do, because
+// applications come and go.
+type collector struct{ host *Host }
 
-func newMetrics(r prometheus.Registerer, h *Host) (*metrics, error) {
-	m := &metrics{
-		host:    h,
-		applied: prometheus.NewDesc("ledgerd_app_applied_lsn", "LSN up to which the application has played the log.", []string{"app"}, nil),
-		running: prometheus.NewDesc("ledgerd_app_running", "1 while the application is played, 0 after it has stopped.", []string{"app"}, nil),
-	}
-	if r == nil {
-		return m, nil
-	}
-	return m, r.Register(m)
-}
+var (
+	descApplied = prometheus.NewDesc("ledgerd_app_applied_lsn", "LSN up to which the application has played the log.", []string{"app"}, nil)
+	descRunning = prometheus.NewDesc("ledgerd_app_running", "1 while the application is played, 0 after it has stopped.", []string{"app"}, nil)
+)
 
 // Describe implements prometheus.Collector.
-func (m *metrics) Describe(c chan<- *prometheus.Desc) {
-	c <- m.applied
-	c <- m.running
+func (collector) Describe(to chan<- *prometheus.Desc) {
+	to <- descApplied
+	to <- descRunning
 }
 
 // Collect implements prometheus.Collector.
-func (m *metrics) Collect(c chan<- prometheus.Metric) {
-	for _, p := range m.host.Players() {
-		running := 1.0
-		if p.Err() != nil {
-			running = 0
-		}
-		c <- prometheus.MustNewConstMetric(m.applied, prometheus.GaugeValue, float64(p.Applied()), p.name)
-		c <- prometheus.MustNewConstMetric(m.running, prometheus.GaugeValue, running, p.name)
+func (c collector) Collect(to chan<- prometheus.Metric) {
+	for _, p := range c.host.Players() {
+		to <- prometheus.MustNewConstMetric(descApplied, prometheus.GaugeValue, float64(p.Applied()), p.name)
+		to <- prometheus.MustNewConstMetric(descRunning, prometheus.GaugeValue, metric.Bool(p.Err() == nil), p.name)
 	}
 }

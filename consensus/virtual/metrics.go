@@ -7,63 +7,36 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 )
 
 type metrics struct {
-	appends *prometheus.CounterVec
-	bytes   prometheus.Counter
-	retries prometheus.Counter
-	latency prometheus.Histogram
-	tail    prometheus.Gauge
-	dissent prometheus.Counter
-	epoch   prometheus.Gauge
-	orders  prometheus.Gauge
-	free    prometheus.Gauge
-	full    prometheus.Gauge
+	appends                         *prometheus.CounterVec
+	latency                         prometheus.Histogram
+	bytes, retries, dissent         prometheus.Counter
+	tail, epoch, orders, free, full prometheus.Gauge
 }
 
 // newMetrics registers the log's collectors. Logs with the same registerer share their collectors.
 func newMetrics(reg prometheus.Registerer) (*metrics, error) {
-	m := &metrics{
-		appends: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "ledgerd_log_appends_total", Help: "Appends by their end: ok, unknown (fate unknown), refused.",
-		}, []string{"result"}),
-		bytes: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ledgerd_log_append_bytes_total", Help: "Payload bytes of acknowledged appends.",
-		}),
-		retries: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ledgerd_log_append_retries_total", Help: "Appends that were repeated because the fate of the attempt before was unknown.",
-		}),
-		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "ledgerd_log_append_seconds", Help: "Time from the call of an append to its acknowledgement.",
-			Buckets: prometheus.ExponentialBuckets(100e-6, 2, 16), // 100 us to 3.3 s
-		}),
-		tail: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "ledgerd_log_tail_lsn", Help: "First unwritten LSN on this node.",
-		}),
-		dissent: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "ledgerd_log_dissent_total", Help: "Claims of members that contradict this node's history.",
-		}),
-	}
-	m.epoch = prometheus.NewGauge(prometheus.GaugeOpts{Name: "ledgerd_log_epoch", Help: "Epoch of the last segment that this node knows."})
-	m.orders = prometheus.NewGauge(prometheus.GaugeOpts{Name: "ledgerd_log_orders", Help: "1 if this node orders in the last segment, 0 if it observes."})
-	m.free = prometheus.NewGauge(prometheus.GaugeOpts{Name: "ledgerd_log_disk_free_bytes", Help: "Free space on the log's disk; not measured without a reserve (log.reserve)."})
-	m.full = prometheus.NewGauge(prometheus.GaugeOpts{Name: "ledgerd_log_disk_full", Help: "1 while this node takes no records because less than log.reserve is free."})
-	if reg == nil {
-		return m, nil
-	}
-	err := errors.Join(
-		consensus.RegisterMetric(reg, &m.appends), consensus.RegisterMetric(reg, &m.bytes), consensus.RegisterMetric(reg, &m.retries), consensus.RegisterMetric(reg, &m.latency), consensus.RegisterMetric(reg, &m.tail),
-		consensus.RegisterMetric(reg, &m.dissent), consensus.RegisterMetric(reg, &m.epoch), consensus.RegisterMetric(reg, &m.orders), consensus.RegisterMetric(reg, &m.free), consensus.RegisterMetric(reg, &m.full))
-	return m, err
+	set := metric.NewSet(reg, "log")
+	return &metrics{
+		appends: set.Counters("appends_total", "Appends by their end: ok, unknown (fate unknown), refused.", "result"),
+		bytes:   set.Counter("append_bytes_total", "Payload bytes of acknowledged appends."),
+		retries: set.Counter("append_retries_total", "Appends that were repeated because the fate of the attempt before was unknown."),
+		latency: set.Histogram("append_seconds", "Time from the call of an append to its acknowledgement.", prometheus.ExponentialBuckets(100e-6, 2, 16)), // to 3.3 s
+		tail:    set.Gauge("tail_lsn", "First unwritten LSN on this node."),
+		dissent: set.Counter("dissent_total", "Claims of members that contradict this node's history."),
+		epoch:   set.Gauge("epoch", "Epoch of the last segment that this node knows."),
+		orders:  set.Gauge("orders", "1 if this node orders in the last segment, 0 if it observes."),
+		free:    set.Gauge("disk_free_bytes", "Free space on the log's disk; not measured without a reserve (log.reserve)."),
+		full:    set.Gauge("disk_full", "1 while this node takes no records because less than log.reserve is free."),
+	}, set.Err()
 }
 
 func (m *metrics) space(free uint64, full bool) {
 	m.free.Set(float64(free))
-	m.full.Set(0)
-	if full {
-		m.full.Set(1)
-	}
+	m.full.Set(metric.Bool(full))
 }
 
 func (m *metrics) appended(r consensus.Record, err error, took time.Duration) {

@@ -1,9 +1,9 @@
 package feed
 
 import (
-	"errors"
-
 	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus/metric"
 )
 
 type metrics struct {
@@ -13,17 +13,10 @@ type metrics struct {
 }
 
 func newMetrics(r prometheus.Registerer) (*metrics, error) {
-	gauge := func(name, help string) prometheus.GaugeOpts {
-		return prometheus.GaugeOpts{Namespace: "ledgerd", Subsystem: "feed", Name: name, Help: help}
-	}
-	m := &metrics{
-		clients: prometheus.NewGaugeVec(gauge("clients", "Clients of the feed, by transport."), []string{"transport"}),
-		events:  prometheus.NewCounterVec(prometheus.CounterOpts(gauge("events_total", "Events sent, by kind.")), []string{"kind"}),
-		refused: prometheus.NewCounterVec(prometheus.CounterOpts(gauge("refused_total", "Subscriptions that were refused, by code.")), []string{"code"}),
-	}
-	var errs []error
-	for _, c := range []prometheus.Collector{m.clients, m.events, m.refused} {
-		errs = append(errs, r.Register(c))
-	}
-	return m, errors.Join(errs...)
+	set := metric.NewSet(r, "feed")
+	return &metrics{
+		clients: set.Gauges("clients", "Clients of the feed, by transport.", "transport"),
+		events:  set.Counters("events_total", "Events sent, by kind.", "kind"),
+		refused: set.Counters("refused_total", "Subscriptions that were refused, by code.", "code"),
+	}, set.Err()
 }

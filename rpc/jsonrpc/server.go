@@ -2,7 +2,6 @@ package jsonrpc
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -13,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 )
 
@@ -70,9 +70,10 @@ func New(opts Options) (*Server, error) {
 		},
 	}
 	s.tasks.stopping, s.tasks.cancel = context.WithCancel(context.Background())
-	s.metrics.refused = prometheus.NewCounterVec(prometheus.CounterOpts{Name: "ledgerd_rpc_refused_total", Help: "Requests that were turned away."}, []string{"reason"})
-	s.metrics.websockets = prometheus.NewGauge(prometheus.GaugeOpts{Name: "ledgerd_rpc_websockets", Help: "Open websockets."})
-	if err := errors.Join(opts.Registerer.Register(s.metrics.refused), opts.Registerer.Register(s.metrics.websockets)); err != nil {
+	set := metric.NewSet(opts.Registerer, "rpc")
+	s.metrics.refused = set.Counters("refused_total", "Requests that were turned away.", "reason")
+	s.metrics.websockets = set.Gauge("websockets", "Open websockets.")
+	if err := set.Err(); err != nil {
 		return nil, fmt.Errorf("rpc metrics: %w", err)
 	}
 	s.Register("rpc", rpcAPI{s})

@@ -6,6 +6,8 @@ import (
 	grpcprometheus "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+
+	"ledgerd/consensus/metric"
 )
 
 // etcdMetrics gathers the metrics of etcd's packages. They register them with Prometheus' default
@@ -37,10 +39,10 @@ func (s *server) newMetrics() metrics {
 	calls := grpcprometheus.NewServerMetrics()
 	return metrics{calls, []prometheus.Collector{
 		calls,
-		gauge("etcd_server_has_leader", "1 if a member orders the log, as far as this node knows.", func() float64 { return one(s.standing.Load().leader != 0) }),
+		gauge("etcd_server_has_leader", "1 if a member orders the log, as far as this node knows.", func() float64 { return metric.Bool(s.standing.Load().leader != 0) }),
 		gauge("etcd_server_is_leader", "1 if this node orders the log.", func() float64 {
 			now := s.standing.Load()
-			return one(now.leader == now.member)
+			return metric.Bool(now.leader == now.member)
 		}),
 		gauge("etcd_server_proposals_committed_total", "Last LSN of the log.", func() float64 { return float64(s.site.Status().Tail - 1) }),
 		gauge("etcd_server_proposals_applied_total", "Last LSN that the key-value store has applied.", func() float64 { return float64(s.Applied()) }),
@@ -50,13 +52,6 @@ func (s *server) newMetrics() metrics {
 		counter("etcd_network_client_grpc_received_bytes_total", "Bytes from clients, JSON included.", s.received.Load),
 		counter("etcd_network_client_grpc_sent_bytes_total", "Bytes to clients, JSON included.", s.sent.Load),
 	}}
-}
-
-func one(condition bool) float64 {
-	if condition {
-		return 1
-	}
-	return 0
 }
 
 // register adds the metrics to those of the node, until the application stops.

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 	"ledgerd/test/testenv"
 )
 
@@ -37,7 +38,7 @@ func TestMetrics(t *testing.T) {
 		leader.Store(id)
 		looks.Store(0)
 		testenv.Eventually(t, "the node has looked at the log", func() bool { return looks.Load() >= 2 })
-		require.Equal(t, one(id != 0), value("etcd_server_has_leader"))
+		require.Equal(t, metric.Bool(id != 0), value("etcd_server_has_leader"))
 	}
 	require.EqualValues(t, 3, value("etcd_server_leader_changes_seen_total"), "the first leader counts, as in etcd")
 
