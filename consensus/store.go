@@ -71,9 +71,7 @@ func (o *StoreOptions) ensureDefaults() {
 	o.Window = cmp.Or(o.Window, DefaultWindow)
 	o.CacheBytes = cmp.Or(o.CacheBytes, 16<<20)
 	o.MaxWrite = cmp.Or(o.MaxWrite, 20*time.Second)
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) { os.Exit(fatalExit) }
 	}

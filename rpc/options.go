@@ -61,31 +61,26 @@ type Options struct {
 
 // DefaultOptions returns the defaults of the settings.
 func DefaultOptions() Options {
-	return Options{
-		MaxFilters:       4096,
-		MaxClientFilters: 1024,
-		CallGas:          50_000_000,
-		CallTimeout:      5 * time.Second,
-		LogTimeout:       5 * time.Second,
-		MaxLogs:          20_000,
-		TraceTimeout:     time.Minute,
-		MaxTraceBytes:    64 << 20,
-		MaxTraces:        10_000,
-	}
+	var o Options
+	o.defaultSettings()
+	return o
+}
+
+func (o *Options) defaultSettings() {
+	o.MaxFilters = cmp.Or(o.MaxFilters, 4096)
+	o.MaxClientFilters = cmp.Or(o.MaxClientFilters, 1024)
+	o.CallGas = cmp.Or(o.CallGas, 50_000_000)
+	o.CallTimeout = cmp.Or(o.CallTimeout, 5*time.Second)
+	o.LogTimeout = cmp.Or(o.LogTimeout, 5*time.Second)
+	o.MaxLogs = cmp.Or(o.MaxLogs, 20_000)
+	o.TraceTimeout = cmp.Or(o.TraceTimeout, time.Minute)
+	o.MaxTraceBytes = cmp.Or(o.MaxTraceBytes, 64<<20)
+	o.MaxTraces = cmp.Or(o.MaxTraces, 10_000)
 }
 
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
-	d := DefaultOptions()
-	o.MaxFilters = cmp.Or(o.MaxFilters, d.MaxFilters)
-	o.MaxClientFilters = cmp.Or(o.MaxClientFilters, d.MaxClientFilters)
-	o.CallGas = cmp.Or(o.CallGas, d.CallGas)
-	o.CallTimeout = cmp.Or(o.CallTimeout, d.CallTimeout)
-	o.LogTimeout = cmp.Or(o.LogTimeout, d.LogTimeout)
-	o.MaxLogs = cmp.Or(o.MaxLogs, d.MaxLogs)
-	o.TraceTimeout = cmp.Or(o.TraceTimeout, d.TraceTimeout)
-	o.MaxTraceBytes = cmp.Or(o.MaxTraceBytes, d.MaxTraceBytes)
-	o.MaxTraces = cmp.Or(o.MaxTraces, d.MaxTraces)
+	o.defaultSettings()
 	if o.Cheats != nil { // one call can make as many blocks as other chains in a day
 		o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 256<<20)
 	}
@@ -101,9 +96,7 @@ func (o *Options) ensureDefaults() {
 	if o.Network == nil {
 		o.Network = noNetwork{}
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
 func (o *Options) validate() error {

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	_ "embed"
 	"encoding"
 	"encoding/json"
@@ -343,9 +344,7 @@ func (d *describer) newName(t reflect.Type) string {
 	short := regexp.MustCompile(`[a-zA-Z0-9.-]+/`).ReplaceAllString(t.Name(), "")
 	base := notInName.ReplaceAllString(short, "_")
 	base = upperFirst(strings.Trim(base, "_"))
-	if base == "" {
-		base = "Object"
-	}
+	base = cmp.Or(base, "Object")
 	if strings.HasPrefix(t.String(), "logapi.") {
 		base = "Log" + base
 	}

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,12 +64,8 @@ type CallOptions struct {
 }
 
 func (o CallOptions) withDefaults() CallOptions {
-	if o.GasCap == 0 {
-		o.GasCap = defaultCallGasCap
-	}
-	if o.Timeout == 0 {
-		o.Timeout = defaultCallTimeout
-	}
+	o.GasCap = cmp.Or(o.GasCap, defaultCallGasCap)
+	o.Timeout = cmp.Or(o.Timeout, defaultCallTimeout)
 	return o
 }
 

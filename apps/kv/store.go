@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -108,15 +109,11 @@ type etcd struct {
 
 // Open opens the store in a directory, which it creates if there is none.
 func Open(dir string, opts Options) (*Store, error) {
-	if opts.CommitInterval == 0 {
-		opts.CommitInterval = DefaultCommitInterval
-	}
+	opts.CommitInterval = cmp.Or(opts.CommitInterval, DefaultCommitInterval)
 	if opts.Fatal == nil {
 		opts.Fatal = func(err error) { panic(err) }
 	}
-	if opts.Logger == nil {
-		opts.Logger = slog.New(slog.DiscardHandler)
-	}
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	s := &Store{dir: dir, opts: opts, applied: wait.NewTimeList(), index: cindex.NewFakeConsistentIndex(0)}
 	s.log = newLogger(opts.Logger, func() { s.halted.Store(true) }, opts.Fatal)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -74,9 +75,7 @@ func failureOf(err error) (*peerpb.Failure, connect.Code) {
 	for _, w := range wire {
 		if errors.Is(err, w.sentinel) {
 			failure.Kinds = append(failure.Kinds, w.kind)
-			if code == 0 {
-				code = w.code
-			}
+			code = cmp.Or(code, w.code)
 		}
 	}
 	var corrupt *consensus.CorruptError

@@ -70,9 +70,7 @@ func (o *Options) ensureDefaults() {
 	if o.VerifyEnd == nil {
 		o.VerifyEnd = func(seg consensus.Segment, end consensus.SegmentEnd) error { return end.Verify(seg) }
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.version = cmp.Or(o.version, protocolVersion)
 	o.MaxFrameBytes = cmp.Or(o.MaxFrameBytes, 8<<20)
 	o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 64<<20)

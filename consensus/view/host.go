@@ -28,9 +28,7 @@ type Options struct {
 func (o *Options) ensureDefaults() {
 	o.InboxEntries = cmp.Or(o.InboxEntries, 256)
 	o.InboxBytes = cmp.Or(o.InboxBytes, 32<<20)
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
 // A Host plays the log for the applications of one node. Applications may be added and removed

@@ -152,9 +152,7 @@ const (
 // stored chain. The context bounds the opening. ErrLocked, ErrVersion, ErrWrongNetwork and
 // ErrCorrupt as in OpenStore; ErrInvalid for invalid options or an engine that opts.Engines lacks.
 func Open(ctx context.Context, opts Options) (*Log, error) {
-	if opts.Logger == nil {
-		opts.Logger = slog.New(slog.DiscardHandler)
-	}
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	opts.BeginTimeout = cmp.Or(opts.BeginTimeout, 10*time.Second)
 	m, err := newMetrics(opts.Registerer)
 	if err != nil {

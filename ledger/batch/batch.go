@@ -1,6 +1,7 @@
 package batch
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -33,12 +34,8 @@ type Limits struct {
 }
 
 func (l Limits) ensureDefaults() Limits {
-	if l.Bytes == 0 {
-		l.Bytes = MaxBytes
-	}
-	if l.Transactions == 0 {
-		l.Transactions = MaxTransactions
-	}
+	l.Bytes = cmp.Or(l.Bytes, MaxBytes)
+	l.Transactions = cmp.Or(l.Transactions, MaxTransactions)
 	return l
 }
 

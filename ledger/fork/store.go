@@ -1,6 +1,7 @@
 package fork
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -46,9 +47,7 @@ type Store struct {
 // NewStore returns a store in a directory. url takes the place of the upstreams that Dial has been
 // given earlier, unless it is empty.
 func NewStore(dir, url string, logger *slog.Logger) *Store {
-	if logger == nil {
-		logger = slog.New(slog.DiscardHandler)
-	}
+	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	s := &Store{dir: dir, url: url, logger: logger}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.mu.chains = make(map[common.Hash]*Chain)

@@ -2,6 +2,7 @@ package genesis
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -145,9 +146,7 @@ func decode(data []byte) (g *Genesis, ours bool, err error) {
 
 func (g *Genesis) ensureDefaults() {
 	if !g.Ledger.Imported { // an imported chain keeps its first block
-		if g.GasLimit == 0 {
-			g.GasLimit = DefaultGasLimit
-		}
+		g.GasLimit = cmp.Or(g.GasLimit, DefaultGasLimit)
 		if g.BaseFee == nil {
 			g.BaseFee = new(big.Int)
 		}

@@ -2,6 +2,7 @@ package statestore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -124,12 +125,8 @@ type changedNode struct {
 // restored one, gets them. If kv holds no state, the first Commit is that of the genesis. Errors:
 // consensus.ErrCorrupt.
 func Open(kv ethdb.KeyValueStore, opts Options) (*Store, error) {
-	if opts.CacheMiB == 0 {
-		opts.CacheMiB = 64
-	}
-	if opts.MarkInterval == 0 {
-		opts.MarkInterval = time.Second
-	}
+	opts.CacheMiB = cmp.Or(opts.CacheMiB, 64)
+	opts.MarkInterval = cmp.Or(opts.MarkInterval, time.Second)
 	if opts.History > 0 {
 		opts.History = max(opts.History, Recent)
 	}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -181,9 +182,7 @@ func keyLines(data []byte) map[string]int {
 		if section != "" {
 			name = section + "." + name
 		}
-		if lines[name] == 0 {
-			lines[name] = n
-		}
+		lines[name] = cmp.Or(lines[name], n)
 	}
 	return lines
 }

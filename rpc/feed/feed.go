@@ -125,9 +125,7 @@ func (o *Options) ensureDefaults() {
 	if o.Peer == nil {
 		o.Peer = func(*http.Request) (string, bool) { return "", true }
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
 // validate reports all problems.

@@ -54,18 +54,21 @@ var optionalNamespaces = []string{"admin", "debug", "erigon", "eth", "ledger", "
 
 // DefaultOptions returns the defaults of the settings.
 func DefaultOptions() Options {
-	return Options{
-		Namespaces:             []string{"eth", "net", "web3", "log", "ledger", "txpool", "debug", "trace", "ots", "erigon"},
-		SessionTime:            12 * time.Hour,
-		MaxBodyBytes:           5 << 20,
-		MaxResponseBytes:       80 << 20,
-		MaxBatchItems:          1000,
-		MaxBatchBytes:          25 << 20,
-		MaxSubscriptions:       100,
-		MaxClientSubscriptions: 1000,
-		MaxHeavyQueue:          4096,
-		MaxClientHeavy:         1024,
-	}
+	o := Options{Namespaces: []string{"eth", "net", "web3", "log", "ledger", "txpool", "debug", "trace", "ots", "erigon"}}
+	o.defaultSettings()
+	return o
+}
+
+func (o *Options) defaultSettings() {
+	o.SessionTime = cmp.Or(o.SessionTime, 12*time.Hour)
+	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, 5<<20)
+	o.MaxResponseBytes = cmp.Or(o.MaxResponseBytes, 80<<20)
+	o.MaxBatchItems = cmp.Or(o.MaxBatchItems, 1000)
+	o.MaxBatchBytes = cmp.Or(o.MaxBatchBytes, 25<<20)
+	o.MaxSubscriptions = cmp.Or(o.MaxSubscriptions, 100)
+	o.MaxClientSubscriptions = cmp.Or(o.MaxClientSubscriptions, 1000)
+	o.MaxHeavyQueue = cmp.Or(o.MaxHeavyQueue, 4096)
+	o.MaxClientHeavy = cmp.Or(o.MaxClientHeavy, 1024)
 }
 
 // CheckSettings calls bad for each problem that the tags cannot express.
@@ -87,17 +90,8 @@ func (o *Options) CheckSettings(bad func(key, format string, args ...any)) {
 
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
-	d := DefaultOptions()
-	o.SessionTime = cmp.Or(o.SessionTime, d.SessionTime)
-	o.MaxBodyBytes = cmp.Or(o.MaxBodyBytes, d.MaxBodyBytes)
-	o.MaxResponseBytes = cmp.Or(o.MaxResponseBytes, d.MaxResponseBytes)
-	o.MaxBatchItems = cmp.Or(o.MaxBatchItems, d.MaxBatchItems)
-	o.MaxBatchBytes = cmp.Or(o.MaxBatchBytes, d.MaxBatchBytes)
-	o.MaxSubscriptions = cmp.Or(o.MaxSubscriptions, d.MaxSubscriptions)
-	o.MaxClientSubscriptions = cmp.Or(o.MaxClientSubscriptions, d.MaxClientSubscriptions)
+	o.defaultSettings()
 	o.MaxHeavy = cmp.Or(o.MaxHeavy, 2*runtime.GOMAXPROCS(0))
-	o.MaxHeavyQueue = cmp.Or(o.MaxHeavyQueue, d.MaxHeavyQueue)
-	o.MaxClientHeavy = cmp.Or(o.MaxClientHeavy, d.MaxClientHeavy)
 	o.MaxSubscribers = cmp.Or(o.MaxSubscribers, 10_000)
 	o.ReadTimeout = cmp.Or(o.ReadTimeout, 10*time.Second)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 90*time.Second)
@@ -106,9 +100,7 @@ func (o *Options) ensureDefaults() {
 	if o.Ready == nil {
 		o.Ready = func(context.Context) error { return nil }
 	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
 // validate reports all problems.

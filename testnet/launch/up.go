@@ -3,6 +3,7 @@ package launch
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,9 +58,7 @@ type Options struct {
 // all nodes. If a node ends later, Up reports it, and the others continue. The error joins an
 // *Ended for each node that ended by itself.
 func Up(ctx context.Context, opts Options) error {
-	if opts.Grace == 0 {
-		opts.Grace = 40 * time.Second
-	}
+	opts.Grace = cmp.Or(opts.Grace, 40*time.Second)
 	u := &up{opts: opts, ended: make(chan *child)}
 	if err := u.start(); err != nil {
 		return errors.Join(err, u.stop())

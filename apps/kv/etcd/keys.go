@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"math"
 
@@ -83,9 +84,7 @@ func (s keys) stream(r *etcdserverpb.RangeRequest, to etcdserverpb.KV_RangeStrea
 		}
 		if now == 0 {
 			now, count = part.Header.Revision, part.Count
-			if next.Revision == 0 {
-				next.Revision = now
-			}
+			next.Revision = cmp.Or(next.Revision, now)
 		}
 		left -= int64(len(part.Kvs))
 		last := !part.More || left == 0

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -78,9 +79,7 @@ type Server struct {
 
 // New returns a server. It returns an error if Options.Roles cannot be parsed.
 func New(opts Options) (*Server, error) {
-	if opts.Logger == nil {
-		opts.Logger = slog.New(slog.DiscardHandler)
-	}
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{opts: opts, secret: []byte(rand.Text())}
 	s.mu.sessions = make(map[uint32]*session)
 	if opts.Roles == nil {

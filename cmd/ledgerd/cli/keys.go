@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"encoding/hex"
 	"fmt"
@@ -159,9 +160,7 @@ func (c Console) runSign(file, keyFile, out string, asJSON bool) error {
 	}
 	signature := q.Sign(key)
 	public := hex.EncodeToString(signature.Key)
-	if out == "" {
-		out = strings.TrimSuffix(file, ".json") + "-" + public[:8] + ".sig.json"
-	}
+	out = cmp.Or(out, strings.TrimSuffix(file, ".json")+"-"+public[:8]+".sig.json")
 	if err := writeNew(out, request.EncodeSignature(q, signature)); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -183,10 +184,7 @@ func printNetwork(w io.Writer, n *launch.Network) {
 		fmt.Fprintf(t, "chain id\t%d\naccounts\t%s\n", n.ChainID, n.Accounts)
 	}
 	for _, node := range n.Nodes {
-		peer := node.Peer
-		if peer == "" {
-			peer = "-"
-		}
+		peer := cmp.Or(node.Peer, "-")
 		if node.Observer {
 			peer += "  observer"
 		}

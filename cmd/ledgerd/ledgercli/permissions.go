@@ -2,6 +2,7 @@ package ledgercli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"encoding/json"
@@ -102,11 +103,7 @@ func printPermissions(w io.Writer, a *permissionsAnswer) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "may send\t%s\nmay create contracts\t%s\nadministrators\t%d\n", who(a.RestrictSend), who(a.RestrictDeploy), a.Administrators)
 	for _, account := range a.Accounts {
-		text := strings.Join(account.Rights, ", ")
-		if text == "" {
-			text = "none"
-		}
-		fmt.Fprintf(t, "%v\t%s\n", account.Address, text)
+		fmt.Fprintf(t, "%v\t%s\n", account.Address, cmp.Or(strings.Join(account.Rights, ", "), "none"))
 	}
 	_ = t.Flush() // as fmt.Fprintf
 }

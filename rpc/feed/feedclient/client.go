@@ -7,6 +7,7 @@
 package feedclient
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -69,12 +70,8 @@ func (o *Options) ensureDefaults() {
 			*v = d
 		}
 	}
-	if o.Dialer == nil {
-		o.Dialer = websocket.DefaultDialer
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
+	o.Dialer = cmp.Or(o.Dialer, websocket.DefaultDialer)
+	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
 // An Event is an event that matches a filter.

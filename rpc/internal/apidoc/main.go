@@ -11,6 +11,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -147,9 +148,7 @@ func (doc *Document) addTypes(pkg string, d *ast.GenDecl) {
 		for _, f := range s.Fields.List {
 			tagged = tagged || (f.Tag != nil && strings.Contains(f.Tag.Value, "json:"))
 			comment := text(f.Doc)
-			if comment == "" {
-				comment = text(f.Comment)
-			}
+			comment = cmp.Or(comment, text(f.Comment))
 			for _, n := range f.Names {
 				if comment != "" {
 					entry.Fields[n.Name] = comment
