@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus/view"
 )
 
 var nodeKey = strings.Repeat("ab", 32)
@@ -63,16 +65,16 @@ func TestPeers(t *testing.T) {
 }
 
 func TestByteSize(t *testing.T) {
-	for text, want := range map[string]ByteSize{"0B": 0, "1B": 1, "1023B": 1023, "1KiB": 1024, "5 MiB": 5 << 20, "3GiB": 3 << 30} {
-		got, err := parseByteSize(text)
+	for text, want := range map[string]view.ByteSize{"0B": 0, "1B": 1, "1023B": 1023, "1KiB": 1024, "5 MiB": 5 << 20, "3GiB": 3 << 30} {
+		got, err := view.ParseByteSize(text)
 		require.NoError(t, err, text)
 		require.Equal(t, want, got)
-		again, err := parseByteSize(got.String())
+		again, err := view.ParseByteSize(got.String())
 		require.NoError(t, err)
 		require.Equal(t, want, again)
 	}
 	for _, text := range []string{"", "5", "MiB", "-1MiB", "1.5MiB", "5mib", "5 MB", "9223372036854775807KiB"} {
-		_, err := parseByteSize(text)
+		_, err := view.ParseByteSize(text)
 		require.Error(t, err, text)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"ledgerd/consensus/view"
 )
 
 // A section is a table of config.toml.
@@ -130,7 +132,7 @@ func (k key) outOfRange() string {
 // quantity returns a number in the unit of the key.
 func (k key) quantity(v reflect.Value) any {
 	if k.bytes {
-		return ByteSize(v.Int())
+		return view.ByteSize(v.Int())
 	}
 	return v.Interface()
 }
@@ -156,7 +158,7 @@ func (k key) set(v any) error {
 		}
 		v = d
 	case int, int64:
-		if size, err := parseByteSize(text); k.bytes && err == nil {
+		if size, err := view.ParseByteSize(text); k.bytes && err == nil {
 			v = size
 		} else if k.bytes {
 			return wanted(`a size such as "512KiB" or "5MiB"`, v)
@@ -216,7 +218,7 @@ func (k key) literal() string {
 		return quote(shortDuration(v))
 	case bool, int, int64, uint64:
 		if k.bytes {
-			return quote(ByteSize(k.field.Int()).String())
+			return quote(view.ByteSize(k.field.Int()).String())
 		}
 		return fmt.Sprint(v)
 	case []string:

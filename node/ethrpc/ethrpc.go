@@ -42,7 +42,7 @@ type Options struct {
 // CheckConfig refuses traces that are larger than an answer.
 func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, args ...any)) {
 	if most := c.RPC.Server.MaxResponseBytes; o.MaxTraceBytes >= most {
-		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", config.ByteSize(o.MaxTraceBytes), config.ByteSize(most))
+		bad("trace_memory", "%v of traces do not fit into rpc.max_response, %v", view.ByteSize(o.MaxTraceBytes), view.ByteSize(most))
 	}
 }
 

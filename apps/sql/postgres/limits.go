@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
+
+	"ledgerd/consensus/view"
 )
 
 // limits are the limits of a role. A zero field leaves the server's limit in force.
@@ -25,7 +26,9 @@ func (l *limits) set(name, value string) (err error) {
 		l.timeout, err = time.ParseDuration(value)
 		want, within = "a time from 10ms to 24h", l.timeout >= 10*time.Millisecond && l.timeout <= 24*time.Hour
 	case "max_memory":
-		l.memory, err = parseSize(value)
+		var size view.ByteSize
+		size, err = view.ParseByteSize(value)
+		l.memory = int64(size)
 		want, within = "a size from 8MiB to 2GiB", l.memory >= 8<<20 && l.memory <= 2<<30
 	case "max_rows":
 		l.rows, err = strconv.ParseInt(value, 10, 64)
@@ -40,17 +43,6 @@ func (l *limits) set(name, value string) (err error) {
 		return fmt.Errorf("%s: want %s, have %q", name, want, value)
 	}
 	return nil
-}
-
-// parseSize returns the bytes of a size such as "64MiB".
-func parseSize(text string) (int64, error) {
-	digits := strings.TrimRight(text, "KMGiB")
-	unit, known := map[string]int64{"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}[text[len(digits):]]
-	if !known {
-		return 0, strconv.ErrSyntax
-	}
-	n, err := strconv.ParseUint(digits, 10, 32) // so that the product cannot overflow
-	return int64(n) * unit, err
 }
 
 // A roleServer is the server as the sessions of one role see it. Its opts hide Server.opts, so that
