@@ -2,10 +2,8 @@ package postgres
 
 import (
 	"crypto/hmac"
-	"crypto/pbkdf2"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/subtle"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -14,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/xdg-go/scram"
 
 	"ledgerd/apps/sql/dialect"
 )
@@ -28,11 +27,7 @@ type role struct {
 
 // A verifier checks passwords, but cannot be used to log in (RFC 5802). Its text has PostgreSQL's
 // format: SCRAM-SHA-256$ITERATIONS:SALT$STOREDKEY:SERVERKEY.
-type verifier struct {
-	iterations        int
-	salt              []byte
-	storedKey, server []byte
-}
+type verifier scram.StoredCredentials
 
 const (
 	mechanism         = "SCRAM-SHA-256"
@@ -42,19 +37,17 @@ const (
 // makeVerifier returns the verifier of a password.
 func makeVerifier(password string) (verifier, error) {
 	salt := make([]byte, 16)
-	if _, err := rand.Read(salt); err != nil {
-		return verifier{}, err
-	}
-	return newVerifier(password, salt, defaultIterations)
+	rand.Read(salt) // never fails
+	return newVerifier(password, scram.KeyFactors{Salt: string(salt), Iters: defaultIterations})
 }
 
-func newVerifier(password string, salt []byte, iterations int) (verifier, error) {
-	salted, err := pbkdf2.Key(sha256.New, password, salt, iterations, sha256.Size)
+func newVerifier(password string, factors scram.KeyFactors) (verifier, error) {
+	client, err := scram.SHA256.NewClientUnprepped("", password, "")
 	if err != nil {
-		return verifier{}, fmt.Errorf("password: %w", err)
+		return verifier{}, err
 	}
-	stored := sha256.Sum256(sign(salted, "Client Key"))
-	return verifier{iterations, salt, stored[:], sign(salted, "Server Key")}, nil
+	stored, err := client.GetStoredCredentialsWithError(factors)
+	return verifier(stored), err
 }
 
 func sign(key []byte, text string) []byte {
@@ -71,15 +64,16 @@ func parseVerifier(text string) (v verifier, err error) {
 	if !ok || len(parts) != 4 {
 		return v, bad
 	}
-	if v.iterations, err = strconv.Atoi(parts[0]); err != nil || v.iterations < 1 {
+	if v.Iters, err = strconv.Atoi(parts[0]); err != nil || v.Iters < 1 {
 		return v, bad
 	}
-	for i, to := range []*[]byte{&v.salt, &v.storedKey, &v.server} {
+	var salt []byte
+	for i, to := range []*[]byte{&salt, &v.StoredKey, &v.ServerKey} {
 		if *to, err = base64.StdEncoding.DecodeString(parts[i+1]); err != nil {
 			return v, bad
 		}
 	}
-	if len(v.storedKey) != sha256.Size || len(v.server) != sha256.Size {
+	if v.Salt = string(salt); len(v.StoredKey) != sha256.Size || len(v.ServerKey) != sha256.Size {
 		return v, bad
 	}
 	return v, nil
@@ -87,7 +81,7 @@ func parseVerifier(text string) (v verifier, err error) {
 
 func (v verifier) String() string {
 	encode := base64.StdEncoding.EncodeToString
-	return fmt.Sprintf("%s$%d:%s$%s:%s", mechanism, v.iterations, encode(v.salt), encode(v.storedKey), encode(v.server))
+	return fmt.Sprintf("%s$%d:%s$%s:%s", mechanism, v.Iters, encode([]byte(v.Salt)), encode(v.StoredKey), encode(v.ServerKey))
 }
 
 // authenticate returns the role of a client that proves to know its password. Without roles,
@@ -100,13 +94,6 @@ func (s *Server) authenticate(b *backend, client net.Addr, user string) (*role, 
 		return &role{name: user}, nil
 	}
 	r := s.role(user)
-	if err := b.SetAuthType(pgproto3.AuthTypeSASL); err != nil {
-		return nil, err
-	}
-	b.Send(&pgproto3.AuthenticationSASL{AuthMechanisms: []string{mechanism}})
-	if err := b.Flush(); err != nil {
-		return nil, err
-	}
 	return r, exchange(b, r.verifier, user)
 }
 
@@ -118,12 +105,19 @@ func (s *Server) role(name string) *role {
 			return &s.roles[i]
 		}
 	}
-	return &role{name: name, verifier: verifier{defaultIterations, sign(s.secret, name)[:16], sign(s.secret, "stored"), sign(s.secret, "server")}}
+	factors := scram.KeyFactors{Salt: string(sign(s.secret, name)[:16]), Iters: defaultIterations}
+	return &role{name: name, verifier: verifier{KeyFactors: factors, StoredKey: sign(s.secret, "stored"), ServerKey: sign(s.secret, "server")}}
 }
 
-// exchange performs the messages of RFC 5802, section 3, without channel binding.
+// exchange performs the messages of RFC 5802, section 3, without channel binding. As in PostgreSQL,
+// the name in these messages does not count.
 func exchange(b *backend, v verifier, user string) error {
-	message, err := b.Receive()
+	server, err := scram.SHA256.NewServer(func(string) (scram.StoredCredentials, error) { return scram.StoredCredentials(v), nil })
+	if err != nil {
+		return err
+	}
+	conversation := server.NewConversation()
+	message, err := challenge(b, pgproto3.AuthTypeSASL, &pgproto3.AuthenticationSASL{AuthMechanisms: []string{mechanism}})
 	if err != nil {
 		return err
 	}
@@ -131,57 +125,32 @@ func exchange(b *backend, v verifier, user string) error {
 	if !ok || first.AuthMechanism != mechanism {
 		return dialect.Errorf(dialect.ProtocolViolation, "expected a SASL response for %s", mechanism)
 	}
-	bare := string(first.Data)
-	header := "n,,"
-	if strings.HasPrefix(bare, "y,,") {
-		header = "y,,"
-	}
-	bare, ok = strings.CutPrefix(bare, header)
-	_, clientNonce, found := strings.Cut(bare, ",r=")
-	if !ok || !found {
+	answer, err := conversation.Step(string(first.Data))
+	if err != nil || conversation.AuthzID() != "" {
 		return dialect.Errorf(dialect.ProtocolViolation, "malformed SCRAM message")
 	}
-	clientNonce, _, _ = strings.Cut(clientNonce, ",")
-	random := make([]byte, 18)
-	if _, err := rand.Read(random); err != nil {
-		return err
-	}
-	nonce := clientNonce + base64.StdEncoding.EncodeToString(random)
-	challenge := fmt.Sprintf("r=%s,s=%s,i=%d", nonce, base64.StdEncoding.EncodeToString(v.salt), v.iterations)
-	if err := b.SetAuthType(pgproto3.AuthTypeSASLContinue); err != nil {
-		return err
-	}
-	b.Send(&pgproto3.AuthenticationSASLContinue{Data: []byte(challenge)})
-	if err := b.Flush(); err != nil {
-		return err
-	}
-	if message, err = b.Receive(); err != nil {
+	if message, err = challenge(b, pgproto3.AuthTypeSASLContinue, &pgproto3.AuthenticationSASLContinue{Data: []byte(answer)}); err != nil {
 		return err
 	}
 	last, ok := message.(*pgproto3.SASLResponse)
 	if !ok {
 		return dialect.Errorf(dialect.ProtocolViolation, "expected a SASL response")
 	}
-	unproved, encoded, _ := strings.Cut(string(last.Data), ",p=")
-	if unproved != "c="+base64.StdEncoding.EncodeToString([]byte(header))+",r="+nonce {
+	switch answer, _ = conversation.Step(string(last.Data)); {
+	case answer == scram.ErrInvalidProof:
+		return dialect.Errorf(dialect.InvalidPassword, "password authentication failed for user %q", user)
+	case !conversation.Valid():
 		return dialect.Errorf(dialect.ProtocolViolation, "malformed SCRAM message")
 	}
-	signed := bare + "," + challenge + "," + unproved
-	if !v.proves(encoded, signed) {
-		return dialect.Errorf(dialect.InvalidPassword, "password authentication failed for user %q", user)
-	}
-	b.Send(&pgproto3.AuthenticationSASLFinal{Data: []byte("v=" + base64.StdEncoding.EncodeToString(sign(v.server, signed)))})
+	b.Send(&pgproto3.AuthenticationSASLFinal{Data: []byte(answer)})
 	return nil
 }
 
-// proves reports whether a client's proof was made with the password.
-func (v verifier) proves(encoded, signed string) bool {
-	proof, err := base64.StdEncoding.DecodeString(encoded)
-	if err != nil || len(proof) != sha256.Size {
-		return false
+// challenge sends a step of the exchange, and returns the client's answer.
+func challenge(b *backend, step uint32, m pgproto3.BackendMessage) (pgproto3.FrontendMessage, error) {
+	b.Send(m)
+	if err := errors.Join(b.SetAuthType(step), b.Flush()); err != nil {
+		return nil, err
 	}
-	key := make([]byte, sha256.Size)
-	subtle.XORBytes(key, proof, sign(v.storedKey, signed))
-	stored := sha256.Sum256(key)
-	return subtle.ConstantTimeCompare(stored[:], v.storedKey) == 1
+	return b.Receive()
 }

@@ -155,7 +155,7 @@ func TestVerifier(t *testing.T) {
 	v, err := parseVerifier(text)
 	require.NoError(t, err)
 	require.Equal(t, text, v.String())
-	made, err := newVerifier("pencil", v.salt, v.iterations)
+	made, err := newVerifier("pencil", v.KeyFactors)
 	require.NoError(t, err)
 	require.Equal(t, v, made)
 	for _, bad := range []string{"", "md5abc", "SCRAM-SHA-256$0:YQ==$YQ==:YQ==", text[:60]} {
