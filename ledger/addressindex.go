@@ -8,11 +8,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync/atomic"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb"
 
@@ -29,63 +26,24 @@ import (
 // A touched account was called, created, paid or delegated to at any depth, even if that was
 // reverted; or the access list names it; or the transaction read its code or balance.
 //
-// Only execution shows all touched accounts. For a block that was not executed here, or that an
-// older version without this index stored, the postings come from the block and its receipts:
-// sender, recipient, created contract, access list, delegating accounts, and emitters of logs. So
-// there are two marks:
-//
-//	since   the first block from which on all postings are complete
-//	built   the first block from which on all blocks have postings; built <= since
-//
-// The built mark moves down to block 1 while Run builds the index. Both marks are stored with the
-// number of the newest indexed block. If that is not the head, a version without the index wrote to
-// the store, and the index is built again. A changed format uses other keys, with the same effect.
-var (
-	keyAddressSince = []byte("\xf0address-index-1-since") // each 8 bytes, big endian
-	keyAddressBuilt = []byte("\xf0address-index-1-built")
-	keyAddressHead  = []byte("\xf0address-index-1-head")
-)
+// Only execution shows all touched accounts. For an imported block, the postings come from the block
+// and its receipts: sender, recipient, created contract, access list, delegating accounts, and
+// emitters of logs. This key has the first block from which on all postings are complete, in 8 bytes,
+// big endian. Without the key, that is block 1.
+var keyAddressSince = []byte("\xf0address-index-1-since")
 
 const (
 	postingSender  = 's'
 	postingTouched = 't'
 )
 
-// ErrIndexing means that the answer needs blocks that are not in the account index yet. The index
-// is being built.
-var ErrIndexing = errors.New("the index of accounts is being built")
-
-// addressMarks are the marks described above.
-type addressMarks struct {
-	since, built atomic.Uint64
-}
-
-// openAddressIndex reads the marks. If the store has none, or has newer blocks than the index, the
-// index is built again from the head down.
-func (l *Ledger) openAddressIndex(head uint64) error {
-	db := l.store.db
-	since, known := readUint64(db, keyAddressSince)
-	built, _ := readUint64(db, keyAddressBuilt)
-	newest, _ := readUint64(db, keyAddressHead)
-	if !known || newest != head {
-		since, built = head+1, head+1
-		batch := db.NewBatch()
-		err := errors.Join(putUint64(batch, keyAddressSince, since), putUint64(batch, keyAddressBuilt, built), putUint64(batch, keyAddressHead, head), batch.Write())
-		if err != nil {
-			return fmt.Errorf("ledger: index of accounts: %w", err)
-		}
-	}
-	l.addresses.since.Store(since)
-	l.addresses.built.Store(built)
-	return nil
-}
-
-func readUint64(db ethdb.KeyValueReader, key []byte) (uint64, bool) {
+// readUint64 returns 0 for a missing key.
+func readUint64(db ethdb.KeyValueReader, key []byte) uint64 {
 	raw, err := db.Get(key)
 	if err != nil || len(raw) != 8 {
-		return 0, false
+		return 0
 	}
-	return binary.BigEndian.Uint64(raw), true
+	return binary.BigEndian.Uint64(raw)
 }
 
 func putUint64(w ethdb.KeyValueWriter, key []byte, v uint64) error {
@@ -159,71 +117,7 @@ func (s *store) writeAddressIndex(w ethdb.KeyValueWriter, signer types.Signer, b
 		}
 	}
 	if b.touched == nil {
-		if err := putUint64(w, keyAddressSince, number+1); err != nil {
-			return err
-		}
-	}
-	return putUint64(w, keyAddressHead, number)
-}
-
-// buildBatch is the number of blocks that are indexed in one batch.
-const buildBatch = 100
-
-// buildAddressIndex indexes the blocks that were stored without postings. It uses at most half of
-// one core.
-func (l *Ledger) buildAddressIndex(ctx context.Context) error {
-	built, first := l.addresses.built.Load(), l.firstBlock()
-	if built <= first {
-		return nil
-	}
-	l.opts.Logger.Info("building the index of accounts", "blocks", built-first)
-	for begin := time.Now(); built > first; {
-		start := time.Now()
-		next := max(built, buildBatch+first) - buildBatch
-		if err := l.buildAddresses(next, built); err != nil {
-			return err
-		}
-		built = next
-		l.addresses.built.Store(built)
-		if built == first {
-			l.opts.Logger.Info("the index of accounts is built", "took", time.Since(begin))
-		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(time.Since(start)):
-		}
-	}
-	return nil
-}
-
-// buildAddresses writes the postings of the blocks in [from, to), and the new mark, in one batch.
-func (l *Ledger) buildAddresses(from, to uint64) error {
-	batch := l.store.db.NewBatch()
-	for number := from; number < to; number++ {
-		// Bypass the caches, which are for clients' requests.
-		hash := rawdb.ReadCanonicalHash(l.store.db, number)
-		block := rawdb.ReadBlock(l.store.db, hash, number)
-		if block == nil {
-			return fmt.Errorf("ledger: index of accounts: %w: block %d is missing", consensus.ErrCorrupt, number)
-		}
-		receipts := rawdb.ReadReceipts(l.store.db, hash, number, block.Time(), l.genesis.Config)
-		if len(receipts) != len(block.Transactions()) {
-			return fmt.Errorf("ledger: index of accounts: %w: the receipts of block %d are missing", consensus.ErrCorrupt, number)
-		}
-		signer := l.executor.SignerOf(block.Number(), block.Time())
-		for p, positions := range postingsOf(signer, block, receipts, nil) {
-			key := binary.BigEndian.AppendUint64(p[:], number)
-			if known, err := l.store.db.Has(key); err == nil && known {
-				continue // made by execution: more complete
-			}
-			if err := batch.Put(key, positions); err != nil {
-				return fmt.Errorf("ledger: index of accounts: %w", err)
-			}
-		}
-	}
-	if err := errors.Join(putUint64(batch, keyAddressBuilt, from), batch.Write()); err != nil {
-		return fmt.Errorf("ledger: index of accounts: %w: %w", consensus.ErrFailed, err)
+		return putUint64(w, keyAddressSince, number+1)
 	}
 	return nil
 }
@@ -237,28 +131,13 @@ type TransactionPlace struct {
 // AccountTransactions returns the transactions in the blocks [from, to] that involve an account
 // (see the top of this file), oldest or newest first. It returns whole blocks, until it has at
 // least limit transactions; more reports whether further ones follow.
-//
-// Errors: ErrIndexing if the answer needs blocks that are not in the index yet; ctx's.
 func (l *Ledger) AccountTransactions(ctx context.Context, account common.Address, from, to uint64, newestFirst bool, limit int) (found []TransactionPlace, more bool, err error) {
-	to = min(to, l.CurrentHeader().Number.Uint64())
-	built, own := l.addresses.built.Load(), l.firstBlock()
-	first := max(from, built, own)
+	from, to = max(from, l.firstBlock()), min(to, l.CurrentHeader().Number.Uint64())
 	s := accountScan{ctx: ctx, db: l.store.db, account: account, limit: limit}
 	if newestFirst {
-		found, more, err = s.backwards(first, to)
-	} else {
-		if max(from, own) < built {
-			return nil, false, fmt.Errorf("%w: it begins with block %d so far", ErrIndexing, built)
-		}
-		found, more, err = s.forwards(first, to)
+		return s.backwards(from, to)
 	}
-	if err == nil && !more && len(found) < limit && max(from, own) < built {
-		err = fmt.Errorf("%w: it begins with block %d so far", ErrIndexing, built)
-	}
-	if err != nil {
-		return nil, false, err
-	}
-	return found, more, nil
+	return s.forwards(from, to)
 }
 
 // accountScan reads the postings of one account.
@@ -375,12 +254,9 @@ func appendPositions(positions []int, encoded []byte) ([]int, error) {
 // TransactionBySenderAndNonce returns the place of the transaction with this sender and nonce; ok
 // is false if there is none. It reads one or two dozen of the sender's blocks in a binary search,
 // since nonces ascend.
-//
-// Errors: ErrIndexing if the transaction may be in a block that is not in the index yet; ctx's.
 func (l *Ledger) TransactionBySenderAndNonce(ctx context.Context, sender common.Address, nonce uint64) (place TransactionPlace, ok bool, err error) {
-	built := l.addresses.built.Load()
 	value := newPosting(postingSender, sender[:])
-	for lo, hi := max(built, l.firstBlock()), l.CurrentHeader().Number.Uint64(); lo <= hi; {
+	for lo, hi := l.firstBlock(), l.CurrentHeader().Number.Uint64(); lo <= hi; {
 		if err := ctx.Err(); err != nil {
 			return place, false, err
 		}
@@ -402,9 +278,6 @@ func (l *Ledger) TransactionBySenderAndNonce(ctx context.Context, sender common.
 		default:
 			lo = number + 1
 		}
-	}
-	if built > l.firstBlock() {
-		return place, false, fmt.Errorf("%w: it begins with block %d so far", ErrIndexing, built)
 	}
 	return place, false, nil
 }
@@ -442,7 +315,7 @@ func (l *Ledger) AccountBlocks(ctx context.Context, lists [][]common.Address, fr
 	to = min(to, l.CurrentHeader().Number.Uint64())
 	from = max(from, 1)
 	criteria := accountCriteria(lists)
-	all := min(to+1, l.addresses.since.Load())
+	all := min(to+1, readUint64(l.store.db, keyAddressSince))
 	if len(criteria) == 0 {
 		all = to + 1
 	}

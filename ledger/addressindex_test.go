@@ -38,8 +38,8 @@ type accountHistory struct {
 
 	// By account, in order: all transactions that involve the account, and those visible without
 	// execution.
-	within, shown map[common.Address][]ledger.TransactionPlace
-	sent          map[common.Address][]ledger.TransactionPlace // by nonce
+	within map[common.Address][]ledger.TransactionPlace
+	sent   map[common.Address][]ledger.TransactionPlace // by nonce
 }
 
 func newAccountHistory(t testing.TB) *accountHistory {
@@ -48,7 +48,6 @@ func newAccountHistory(t testing.TB) *accountHistory {
 		log:       viewtest.NewLog(networkID(t)),
 		rng:       rand.New(rand.NewPCG(11, 12)),
 		within:    map[common.Address][]ledger.TransactionPlace{},
-		shown:     map[common.Address][]ledger.TransactionPlace{},
 		sent:      map[common.Address][]ledger.TransactionPlace{},
 	}
 }
@@ -117,7 +116,6 @@ func (h *accountHistory) transaction(at ledger.TransactionPlace) []byte {
 			}
 		}
 	}
-	note(h.shown, shown)
 	note(h.within, append(shown, within...))
 	return sign(from, data)
 }
@@ -177,10 +175,6 @@ func TestAccountTransactions(t *testing.T) {
 	require.NoError(t, l.Close())
 	l = open(t, left, ledger.Options{}) // as a crash leaves it
 	h.grow(t, l, 200)
-	since, built := l.AddressMarks()
-	require.EqualValues(t, 1, since)
-	require.EqualValues(t, 1, built)
-	require.NoError(t, l.BuildAddressIndex(t.Context())) // nothing to do
 	requireAccounts(t, l, h.within)
 	require.Empty(t, pages(t, l, common.Address{0x99}, 0, 400, true, 5))
 
@@ -235,75 +229,7 @@ func TestAccountTransactions(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// TestAccountIndexOfAnOlderStore opens a store without the index, and a store to which an older
-// version has written since.
-func TestAccountIndexOfAnOlderStore(t *testing.T) {
-	testenv.NotShort(t)
-	h := newAccountHistory(t)
-	dir := t.TempDir()
-	l := open(t, dir, ledger.Options{})
-	h.grow(t, l, 250)
-	require.NoError(t, l.ForgetAddressIndex())
-	require.NoError(t, l.Close())
-
-	l = open(t, dir, ledger.Options{})
-	since, built := l.AddressMarks()
-	require.EqualValues(t, 251, since)
-	require.EqualValues(t, 251, built)
-	want := map[common.Address][]ledger.TransactionPlace{}
-	for a, places := range h.shown {
-		want[a] = slices.Clone(places)
-	}
-	before := len(h.within)
-	h.grow(t, l, 50)
-	require.GreaterOrEqual(t, len(h.within), before)
-	for a, places := range h.within {
-		for _, p := range places {
-			if p.Block > 250 {
-				want[a] = append(want[a], p)
-			}
-		}
-	}
-	// Transactions in new blocks are found; older ones are an error.
-	busy := address(2)
-	page, more, err := l.AccountTransactions(t.Context(), busy, 0, 300, true, 5)
-	require.NoError(t, err)
-	require.True(t, more || len(page) >= 5)
-	for _, newestFirst := range []bool{true, false} {
-		_, _, err = l.AccountTransactions(t.Context(), busy, 0, 300, newestFirst, 10_000)
-		require.ErrorIs(t, err, ledger.ErrIndexing)
-		require.ErrorContains(t, err, "it begins with block 251 so far")
-	}
-	_, _, err = l.TransactionBySenderAndNonce(t.Context(), address(0), 0)
-	require.ErrorIs(t, err, ledger.ErrIndexing)
-
-	// The index is built across a restart, while new blocks arrive.
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // ends after the first hundred
-	require.NoError(t, l.BuildAddressIndex(ctx))
-	_, built = l.AddressMarks()
-	require.EqualValues(t, 151, built)
-	require.NoError(t, l.Close())
-	l = open(t, dir, ledger.Options{})
-	since, built = l.AddressMarks()
-	require.EqualValues(t, 251, since)
-	require.EqualValues(t, 151, built)
-	require.NoError(t, l.BuildAddressIndex(t.Context()))
-	requireAccounts(t, l, want)
-	for nonce, place := range h.sent[address(0)] {
-		got, ok, err := l.TransactionBySenderAndNonce(t.Context(), address(0), uint64(nonce))
-		require.NoError(t, err)
-		require.True(t, ok)
-		require.Equal(t, place, got)
-	}
-	// Every block before the mark may have transactions that are not in the index.
-	var blocks []uint64
-	require.NoError(t, l.AccountBlocks(t.Context(), [][]common.Address{{{0x99}}}, 240, 300, func(n uint64) (bool, error) { blocks = append(blocks, n); return true, nil }))
-	require.Equal(t, []uint64{240, 241, 242, 243, 244, 245, 246, 247, 248, 249, 250}, blocks)
-	require.NoError(t, l.Close())
-}
-
-// TestAccountIndexTravels restores a snapshot, which contains the index and its marks.
+// TestAccountIndexTravels restores a snapshot, which contains the index.
 func TestAccountIndexTravels(t *testing.T) {
 	testenv.NotShort(t)
 	h := newAccountHistory(t)
@@ -315,9 +241,6 @@ func TestAccountIndexTravels(t *testing.T) {
 	l = open(t, t.TempDir(), ledger.Options{})
 	require.NoError(t, l.Restore(t.Context(), &snapshot))
 	h.grow(t, l, 20)
-	since, built := l.AddressMarks()
-	require.EqualValues(t, 1, since)
-	require.EqualValues(t, 1, built)
 	requireAccounts(t, l, h.within)
 	require.NoError(t, l.Close())
 }

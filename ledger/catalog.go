@@ -138,11 +138,6 @@ func newHolderKey(token, holder common.Address) (k holderKey) {
 	return k
 }
 
-func openCatalog(db ethdb.Database, base, head uint64) (*catalog, error) {
-	c := &catalog{db: db}
-	return c, c.open(base, head)
-}
-
 // open finds the first block after base and up to head that is not in the catalog.
 func (c *catalog) open(base, head uint64) error {
 	c.mu.Lock()
@@ -309,6 +304,9 @@ func forgetCatalog(db ethdb.Database, to uint64) error {
 	}
 	return errors.Join(batch.Write(), db.DeleteRange(catalogKey(catalogTotals, number8(to+1)), catalogKey(catalogTotals+1)))
 }
+
+// buildBatch is the number of blocks that buildCatalog adds between two pauses.
+const buildBatch = 100
 
 // buildCatalog adds the blocks that were stored without the catalog. It uses at most half of one
 // core.

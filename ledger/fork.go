@@ -178,7 +178,7 @@ func (s *store) writeForkPoint(batch ethdb.Batch, head *types.Header) error {
 	rawdb.WriteReceipts(batch, hash, number, nil)
 	writeHead(batch, hash)
 	none := new(totals) // the catalog begins here
-	return batch.Put(catalogKey(catalogTotals, number8(number)), none.encode())
+	return errors.Join(batch.Put(catalogKey(catalogTotals, number8(number)), none.encode()), putUint64(batch, keyAddressSince, number+1))
 }
 
 // enterFork makes the fork's block the head.
@@ -186,7 +186,7 @@ func (l *Ledger) enterFork(ctx context.Context, c *cheats, head *types.Header) e
 	l.cheats.Store(c)
 	l.head.Store(head)
 	l.setNewest(head)
-	if err := l.openIndexes(c.Fork.Number); err != nil {
+	if err := l.openCatalog(c.Fork.Number); err != nil {
 		return err
 	}
 	rewinds := slices.Repeat([]uint64{c.Fork.Number}, len(*l.rewinds.Load())+1) // whatever was before is gone

@@ -109,8 +109,6 @@ type Ledger struct {
 	heads   event.FeedOf[HeadEvent]
 	recent  recentBlocks
 
-	addresses addressMarks
-
 	prepared  sync.Map      // consensus.LSN -> *preparation
 	preparing chan struct{} // bounds how many batches are prepared at once
 	unwritten sync.Map      // common.Hash -> *types.Header, executed and not yet in the store
@@ -228,7 +226,6 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 		g.Go(func() error { return ignoreEnd(ctx, l.mineOften(ctx)) })
 	}
 	g.Go(func() error { return l.keepDurable(ctx) })
-	g.Go(func() error { return l.buildAddressIndex(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
 	return g.Wait()
 }

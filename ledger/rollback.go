@@ -302,12 +302,10 @@ func (l *Ledger) removePostings(to uint64) error {
 			batch.Reset()
 		}
 	}
-	for _, key := range [][]byte{keyAddressSince, keyAddressBuilt} {
-		if from, ok := readUint64(db, key); ok {
-			if err := putUint64(batch, key, min(from, to+1)); err != nil {
-				return err
-			}
+	if readUint64(db, keyAddressSince) > to+1 {
+		if err := putUint64(batch, keyAddressSince, to+1); err != nil {
+			return err
 		}
 	}
-	return errors.Join(it.Error(), putUint64(batch, keyAddressHead, to), batch.Write())
+	return errors.Join(it.Error(), batch.Write())
 }

@@ -59,9 +59,6 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
-	if frozen, err := os.Stat(filepath.Join(dir, "chaindata", "ancient", "chain", "hashes.0000.rdat")); err == nil && frozen.Size() > 0 {
-		return nil, errOldFormat // its old blocks are in go-ethereum's freezer
-	}
 	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, FileHandles: opts.FileHandles, Fatal: opts.Fatal})
 	if err != nil {
 		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock") {
@@ -198,13 +195,7 @@ func (s *store) checkChain(first, number uint64) error {
 }
 
 // applied returns the LSN that was stored with the newest block.
-func (s *store) applied() consensus.LSN {
-	raw, err := s.db.Get(keyApplied)
-	if err != nil || len(raw) != 8 {
-		return 0
-	}
-	return consensus.LSN(binary.BigEndian.Uint64(raw))
-}
+func (s *store) applied() consensus.LSN { return consensus.LSN(readUint64(s.db, keyApplied)) }
 
 func putApplied(w ethdb.KeyValueWriter, lsn consensus.LSN) error {
 	return w.Put(keyApplied, binary.BigEndian.AppendUint64(nil, uint64(lsn)))

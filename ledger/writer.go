@@ -13,7 +13,6 @@ import (
 // writer is the last stage. It stores executed blocks in order, informs the pool, and publishes.
 type writer struct {
 	queue  chan *executed
-	idle   chan chan struct{} // a drain request
 	done   chan struct{}
 	failed chan struct{} // closed after err is set
 	err    error
@@ -22,7 +21,6 @@ type writer struct {
 
 func (w *writer) start(l *Ledger, depth int) {
 	w.queue = make(chan *executed, depth)
-	w.idle = make(chan chan struct{})
 	w.done = make(chan struct{})
 	w.failed = make(chan struct{})
 	go func() {
@@ -50,9 +48,6 @@ func (w *writer) run(l *Ledger) (err error) {
 		if b.block != nil {
 			if err := l.store.writeBlocks(append(b.before, b), l.executor.Signer()); err != nil {
 				return err
-			}
-			if b.touched == nil {
-				l.addresses.since.Store(b.block.NumberU64() + 1)
 			}
 		}
 		for _, before := range b.before {

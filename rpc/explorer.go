@@ -14,8 +14,7 @@ import (
 )
 
 // Explorer is the part of the ledger that only the namespaces debug, trace and ots use. Its methods
-// may be called concurrently. Methods with an error return ledger.ErrIndexing if they need blocks
-// that are not indexed yet.
+// may be called concurrently.
 type Explorer interface {
 	// Code returns the contract code with this hash, nil if there is none.
 	Code(hash common.Hash) []byte

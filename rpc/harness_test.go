@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -124,11 +123,10 @@ type testChain struct {
 	tb  testing.TB
 	log *epochLog
 
-	indexing   atomic.Bool // the account index is being built
-	oldest     uint64      // the oldest block that has a state
-	stallAfter uint64      // searches and verifications reach their time limit after this block; 0: never
-	badBlock   uint64      // fails its verification; 0: none
-	nextTime   int64       // of the next block, in seconds; 0: now
+	oldest     uint64 // the oldest block that has a state
+	stallAfter uint64 // searches and verifications reach their time limit after this block; 0: never
+	badBlock   uint64 // fails its verification; 0: none
+	nextTime   int64  // of the next block, in seconds; 0: now
 
 	mu       sync.Mutex
 	behind   logconsensus.LSN // entries ordered but not applied
@@ -218,13 +216,6 @@ func (c *testChain) NextHeader(head *types.Header, now time.Time) *types.Header 
 		now = time.Unix(c.nextTime, 0)
 	}
 	return c.Ledger.NextHeader(head, now)
-}
-
-func (c *testChain) AccountTransactions(ctx context.Context, a common.Address, from, to uint64, newestFirst bool, limit int) ([]ledger.TransactionPlace, bool, error) {
-	if c.indexing.Load() {
-		return nil, false, ledger.ErrIndexing
-	}
-	return c.Ledger.AccountTransactions(ctx, a, from, to, newestFirst, limit)
 }
 
 func (c *testChain) SearchLogs(ctx context.Context, q ledger.LogQuery) ([]*types.Log, uint64, error) {

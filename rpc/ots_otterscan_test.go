@@ -80,11 +80,6 @@ func TestAccountSearchPages(t *testing.T) {
 			require.Equal(t, all, got, "%v by %d, from the beginning", account, size)
 		}
 	}
-	n.indexing.Store(true)
-	for _, method := range []string{"ots_searchTransactionsBefore", "ots_searchTransactionsAfter"} {
-		_, message, _ := callError(t, c, method, alice.address, 0, 5)
-		require.Contains(t, message, "the index of accounts is being built")
-	}
 }
 
 // TestBlockPagesAreTheBlock joins the pages of a block and compares them with the block.
