@@ -10,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
@@ -34,10 +35,10 @@ type batchResult struct {
 // block, skipped transactions, new parameters, or nothing.
 type executed struct {
 	before    []*executed   // earlier blocks of the same entry, which a development chain's command made
-	idle      bool          // block is idle (mine.go)
+	idle      bool          // block is idle (dev_mine.go)
 	lsn       consensus.LSN // of the last entry
 	block     *types.Block  // nil if nothing was included
-	state     uint64        // the number of the state after block; see cheats.go
+	state     uint64        // the number of the state after block; see dev_cheats.go
 	cheats    *cheats       // after block; nil, except in a development chain
 	receipts  types.Receipts
 	logs      []*types.Log
@@ -101,7 +102,7 @@ func (l *Ledger) prepare(p *preparation, payload []byte) {
 
 // decode returns the transactions of a record.
 func (l *Ledger) decode(p *preparation, payload []byte) (raws [][]byte, err error) {
-	if !l.genesis.Ledger.Cheats || !cheat.Is(payload) {
+	if l.dev == nil || !cheat.Is(payload) {
 		return batch.Decode(payload, batch.Limits{})
 	}
 	if p.command, err = cheat.Decode(payload); err != nil {
@@ -143,7 +144,7 @@ func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 		}
 		results, first = append(results, of...), i
 		if command {
-			result, err := l.applyCheat(ctx, b.Entries[i], prepared[i])
+			result, err := l.dev.applyCheat(ctx, b.Entries[i], prepared[i])
 			if err != nil {
 				return nil, err
 			}
@@ -172,11 +173,16 @@ func (l *Ledger) apply(ctx context.Context, entries []consensus.Entry, prepared 
 			l.opts.Logger.Warn("record is not a batch", "lsn", uint64(entries[i].LSN), "err", p.err)
 		}
 	}
-	execute := l.execute
-	if prepared[0].command != nil {
-		execute = l.executeMine
+	var err error
+	switch {
+	case l.dev == nil:
+		err = l.execute(done, batches, last, prepared, l.run)
+	case prepared[0].command != nil:
+		err = l.dev.executeMine(ctx, done, batches, last, prepared)
+	default:
+		err = l.dev.executeBlock(ctx, done, batches, last, prepared)
 	}
-	if err := execute(ctx, done, batches, last, prepared); err != nil {
+	if err != nil {
 		return nil, err
 	}
 	done.refused = refusalsOf(entries, prepared, batches)
@@ -200,7 +206,7 @@ func (l *Ledger) takePreparation(e consensus.Entry) *preparation {
 
 // execute makes the block of the batches up to an entry, if there is one, and commits its state.
 // The caller holds exec.
-func (l *Ledger) execute(ctx context.Context, done *executed, results []*batchResult, last consensus.Entry, prepared []*preparation) error {
+func (l *Ledger) execute(done *executed, results []*batchResult, last consensus.Entry, prepared []*preparation, run runner) error {
 	start := time.Now()
 	parent := l.exec.head
 	env := l.envOf(parent, last)
@@ -213,27 +219,7 @@ func (l *Ledger) execute(ctx context.Context, done *executed, results []*batchRe
 	if len(txs) == 0 && !env.AllowEmpty {
 		return nil
 	}
-	before, root := l.stateAfter(parent)
-	var st *state.StateDB
-	var out *vm.Result
-	idle := l.idleBefore(parent)
-	l.skipRings(idle, env)
-	err := l.retryUpstream(ctx, func() (err error) {
-		if out != nil && out.Block != nil { // the last attempt has changed the open tries
-			if err := l.discard(ctx, before); err != nil {
-				return err
-			}
-		}
-		if st, err = state.New(root, l.store.state); err != nil {
-			return err
-		}
-		l.catchUp(st, idle)
-		out, err = l.executor.Execute(st, parent, env, txs)
-		return err
-	})
-	if chain := l.forked.Load(); err == nil && chain != nil {
-		err = chain.Sync()
-	}
+	out, number, err := run(env, txs)
 	if err != nil {
 		return fmt.Errorf("execute on block %d: %w", parent.Number, err)
 	}
@@ -247,29 +233,39 @@ func (l *Ledger) execute(ctx context.Context, done *executed, results []*batchRe
 	if out.Block == nil {
 		return nil
 	}
-	done.state = before + 1
-	if err := l.commit(st, out.Block, done.state); err != nil {
-		return err
-	}
+	done.state = number
 	done.block, done.receipts, done.logs, done.touched, done.created = out.Block, out.Receipts, out.Logs, out.Touched, out.Created
 	done.latencies = latenciesOf(prepared)
 	header := out.Block.Header()
 	for _, result := range results {
 		result.Header = header
 	}
-	l.take(done, last)
+	l.take(done)
 	l.metrics.execution.Observe(time.Since(start).Seconds())
 	return nil
 }
 
-// take makes the block of an entry the newest one.
-func (l *Ledger) take(done *executed, e consensus.Entry) {
+// A runner executes transactions on the newest block. If they make a block, it commits the state
+// after the block and returns that state's number.
+type runner func(vm.Env, []*types.Transaction) (out *vm.Result, number uint64, err error)
+
+// run is the runner of a chain without commands.
+func (l *Ledger) run(env vm.Env, txs []*types.Transaction) (*vm.Result, uint64, error) {
+	st, err := state.New(l.exec.head.Root, l.store.state)
+	if err != nil {
+		return nil, 0, err
+	}
+	out, err := l.executor.Execute(st, l.exec.head, env, txs)
+	if err != nil || out.Block == nil {
+		return out, 0, err
+	}
+	return out, env.Number, l.commit(out.Block, env.Number, st.Commit)
+}
+
+// take makes an executed block the newest one.
+func (l *Ledger) take(done *executed) {
 	header := done.block.Header()
 	l.unwritten.Store(done.block.Hash(), header)
-	if c := l.cheats.Load(); c != nil {
-		done.cheats = c.after(header, l.exec.parameters, e.UnixMilli/1000)
-		l.cheats.Store(done.cheats)
-	}
 	l.setNewest(header)
 }
 
@@ -281,9 +277,9 @@ func (l *Ledger) setNewest(h *types.Header) {
 }
 
 // commit commits the state after block, under its number. The writer stores it with the block.
-func (l *Ledger) commit(st *state.StateDB, block *types.Block, number uint64) error {
+func (l *Ledger) commit(block *types.Block, number uint64, commitState func(params.Rules, uint64) (common.Hash, error)) error {
 	rules := l.genesis.Config.Rules(block.Number(), block.Difficulty().Sign() == 0, block.Time())
-	root, err := l.commitState(st, rules, number)
+	root, err := commitState(rules, number)
 	if err != nil {
 		return fmt.Errorf("commit state of block %d: %w", block.NumberU64(), err)
 	}

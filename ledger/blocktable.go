@@ -35,7 +35,7 @@ type blockTable struct {
 }
 
 func (l *Ledger) table(prefix byte) blockTable {
-	return blockTable{kv: l.store.kv, prefix: prefix, rewinds: l.genesis.Ledger.Cheats}
+	return blockTable{kv: l.store.kv, prefix: prefix, rewinds: l.dev != nil}
 }
 
 // read returns the hash of a published block and its value, which is valid until the next call. The

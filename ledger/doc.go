@@ -42,6 +42,6 @@
 //  9. Only a heartbeat makes an empty block, and only if it is due by the log's clock
 //     (heartbeat.go).
 //
-// The log of a development chain also has commands (cheats.go). They may make empty blocks, change
-// the state without a block, and remove the newest blocks.
+// The log of a development chain also has commands. They may make empty blocks, change the state
+// without a block, and remove the newest blocks. Their code is in dev_*.go, behind Ledger.dev.
 package ledger

@@ -58,7 +58,7 @@ var (
 // OrderRevert stores the order to return to a snapshot, as a node has it on disk that was killed
 // while it carried out the command at an LSN.
 func (l *Ledger) OrderRevert(id int, lsn consensus.LSN) error {
-	c := *l.cheats.Load()
+	c := *l.dev.cheats.Load()
 	s := c.Snapshots[id]
 	c.returnTo(s, l.HeaderByNumber(s.Block), 0)
 	back := RollBack{Block: s.Block, LSN: lsn, state: s.State, cheats: &c}

@@ -88,8 +88,8 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 		BeaconRoot: common.Hash(digest),
 		Extra:      encodeExtra(position),
 	}
-	if c := l.cheats.Load(); c != nil {
-		c.adjust(&env, parent, position.UnixMilli/1000)
+	if l.dev != nil {
+		l.dev.cheats.Load().adjust(&env, parent, position.UnixMilli/1000)
 	}
 	return env
 }

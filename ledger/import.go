@@ -96,7 +96,7 @@ func (l *Ledger) importBlock(ctx context.Context, block *types.Block) (isNew boo
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", ErrBadBlock, err)
 	}
-	if err := l.commit(st, block, block.NumberU64()); err != nil {
+	if err := l.commit(block, block.NumberU64(), st.Commit); err != nil {
 		return false, err
 	}
 	return true, l.takeImported(block, receipts, start)
@@ -108,10 +108,8 @@ func (l *Ledger) takeImported(block *types.Block, receipts types.Receipts, start
 	for _, r := range receipts {
 		done.logs = append(done.logs, r.Logs...)
 	}
-	header := block.Header()
-	l.unwritten.Store(block.Hash(), header)
-	l.setNewest(header)
-	next, _ := l.parametersOf(header)
+	l.take(done)
+	next, _ := l.parametersOf(l.exec.head)
 	l.exec.parameters, done.next = next, &next
 	if err := l.writer.hand(done); err != nil {
 		return err

@@ -120,13 +120,6 @@ func (a *app) Close() error {
 	return err
 }
 
-// InterruptFork ends all requests to the upstream of a development chain, for good.
-func (l *Ledger) InterruptFork() {
-	if l.opts.Forks != nil {
-		l.opts.Forks.Interrupt()
-	}
-}
-
 // Head implements view.Blockchain.
 func (a *app) Head() view.Head { return headOf(a.CurrentHeader()) }
 

@@ -95,6 +95,7 @@ type Ledger struct {
 	engine   *beacon.Beacon
 	pool     *txpool.Pool
 	metrics  *metrics
+	dev      *devChain // nil, except in a development chain
 
 	player atomic.Pointer[view.Player]  // set while Run runs
 	head   atomic.Pointer[types.Header] // the published head
@@ -103,9 +104,6 @@ type Ledger struct {
 	applied atomic.Uint64              // LSN; written under exec, after newest
 	durable atomic.Uint64              // LSN
 	next    atomic.Pointer[Parameters] // of the block after head; set by the writer
-	cheats  atomic.Pointer[cheats]     // nil, except in a development chain; written under exec
-	forked  atomic.Pointer[fork.Chain] // the chain that this one continues; nil: none
-	rewinds atomic.Pointer[[]uint64]   // the blocks to which commands have returned since Open
 	heads   event.FeedOf[HeadEvent]
 	recent  recentBlocks
 
@@ -170,15 +168,14 @@ func (l *Ledger) open() (err error) {
 	}
 	l.executor = vm.NewExecutor(l.genesis.Config, l)
 	if l.genesis.Ledger.Cheats {
-		l.executor.AllowImpersonation()
-		l.opts.Pool.Signer = l.executor.Signer()
+		l.dev = newDevChain(l)
 	}
 	if err := l.recover(); err != nil {
 		return err
 	}
 	l.pool = txpool.New(poolChain{l}, l.opts.Pool)
-	if c := l.cheats.Load(); c != nil {
-		l.pool.Pause(c.Manual)
+	if l.dev != nil {
+		l.pool.Pause(l.dev.cheats.Load().Manual)
 	}
 	l.writer.start(l, l.opts.PipelineDepth)
 	return nil
@@ -222,8 +219,8 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 		g.Go(func() error { return ignoreEnd(ctx, batcher.Run(ctx)) })
 		g.Go(func() error { l.beat(ctx, log); return nil })
 	}
-	if l.genesis.Ledger.Cheats {
-		g.Go(func() error { return ignoreEnd(ctx, l.mineOften(ctx)) })
+	if l.dev != nil {
+		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
 	}
 	g.Go(func() error { return l.keepDurable(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
@@ -252,8 +249,7 @@ func (l *Ledger) enterChain(ctx context.Context, log Log, applied consensus.LSN)
 		return err
 	}
 	// Handed over even if unchanged: after a Restore the pool does not know the parameters.
-	next := l.exec.parameters
-	if err := l.writer.hand(&executed{next: &next, published: make(chan struct{})}); err != nil {
+	if err := l.announceParameters(); err != nil {
 		return err
 	}
 	return l.writer.drain(ctx)

@@ -214,7 +214,13 @@ func (l *Ledger) enter(epoch consensus.Epoch) error {
 		next = l.follow(next, seg)
 	}
 	l.exec.parameters, l.exec.epoch = next, epoch
-	return l.writer.hand(&executed{next: &next, published: make(chan struct{})})
+	return l.announceParameters()
+}
+
+// announceParameters hands the parameters of the next block to the writer, which publishes them. The
+// caller holds exec.
+func (l *Ledger) announceParameters() error {
+	return l.writer.hand(&executed{next: new(l.exec.parameters), published: make(chan struct{})})
 }
 
 // follow returns p after seg's change. Invalid parameters change nothing, on every replica.

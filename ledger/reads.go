@@ -12,14 +12,12 @@ import (
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/event"
 	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/statestore"
 	"ledgerd/ledger/txpool"
-	"ledgerd/vm"
 )
 
 // ErrStateUnavailable means that the state of a known block cannot be read: it was pruned or
@@ -67,11 +65,11 @@ func (l *Ledger) canonicalHash(number uint64) common.Hash {
 	case number > head.Number.Uint64():
 		return common.Hash{} // perhaps written, but not published
 	}
-	if c := l.cheats.Load(); c != nil && c.Fork != nil && number <= c.Fork.Number {
-		if number < c.Fork.Number {
+	if last := l.forkPoint(); last != nil && number <= last.Number {
+		if number < last.Number {
 			return common.Hash{}
 		}
-		return c.Fork.Hash
+		return last.Hash
 	}
 	return rawdb.ReadCanonicalHash(l.store.db, number)
 }
@@ -161,26 +159,13 @@ func (l *Ledger) ReceiptsByHash(hash common.Hash) types.Receipts {
 		return r
 	}
 	r := rawdb.ReadReceipts(l.store.db, hash, header.Number.Uint64(), header.Time, l.genesis.Config)
-	if l.genesis.Ledger.Cheats && r != nil {
-		l.correct(r, l.BlockByHash(hash))
+	if l.dev != nil && r != nil {
+		setCreated(r, l.BlockByHash(hash))
 	}
 	if r != nil {
 		l.recent.receipts.Add(hash, r)
 	}
 	return r
-}
-
-// correct sets the contracts that impersonated senders have created. go-ethereum does not know
-// these senders.
-func (l *Ledger) correct(receipts types.Receipts, block *types.Block) {
-	if block == nil {
-		return
-	}
-	for i, tx := range block.Transactions() {
-		if from, ok := vm.Impersonated(tx); ok && tx.To() == nil {
-			receipts[i].ContractAddress = crypto.CreateAddress(from, tx.Nonce())
-		}
-	}
 }
 
 // Transaction returns an included transaction and its place. ok is false if no published block
@@ -236,7 +221,7 @@ func (l *Ledger) WithState(ctx context.Context, h *types.Header, f func(*state.S
 		if err != nil {
 			return err
 		}
-		err = l.whole(func() error { return f(st) })
+		err = withAncestors(l.Fork(), func() error { return f(st) })
 		if unreadable = st.Error(); unreadable != nil {
 			return unreadable // what f made of it does not count
 		}
@@ -317,7 +302,7 @@ func (l *Ledger) GetHeader(hash common.Hash, number uint64) *types.Header {
 		return h.(*types.Header)
 	}
 	h := l.readHeader(hash, number)
-	if chain := l.forked.Load(); h == nil && chain != nil && number < l.base() {
+	if chain := l.Fork(); h == nil && chain != nil && number < l.base() {
 		return chain.Ancestor(hash)
 	}
 	return h

@@ -23,8 +23,10 @@ func (l *Ledger) recover() error {
 	if err := l.rollBack(); err != nil {
 		return err
 	}
-	if err := l.openCheats(); err != nil {
-		return err
+	if l.dev != nil {
+		if err := l.dev.openCheats(); err != nil {
+			return err
+		}
 	}
 	head := l.storedHead()
 	if head == nil {
@@ -34,8 +36,8 @@ func (l *Ledger) recover() error {
 		return err
 	}
 	next, epoch := l.parametersOf(head)
-	if c := l.cheats.Load(); c != nil {
-		next = c.Parameters
+	if l.dev != nil {
+		next = l.dev.cheats.Load().Parameters
 	}
 	after, wanted := l.stateAfter(head)
 	if number, root := l.store.state.Head(); number != after {

@@ -78,7 +78,7 @@ func (l *Ledger) compare(ctx context.Context, log Log) error {
 	if err != nil {
 		return err
 	}
-	if same && l.genesis.Ledger.Cheats && tail <= applied {
+	if same && l.dev != nil && tail <= applied {
 		return fmt.Errorf("ledger: %w: applied up to lsn %d, the log ends before lsn %d. Commands cannot be repeated: move %s away, and the node rebuilds the ledger from the log",
 			view.ErrLogBehind, applied, tail, l.dir)
 	}
@@ -189,7 +189,7 @@ func (l *Ledger) rollBack() error {
 		return err
 	}
 	order, err := db.Get(keyRollBack)
-	if err != nil || len(order) != 16 && len(order) < 24 {
+	if err != nil || len(order) != 16 && (l.dev == nil || len(order) < 24) {
 		return fmt.Errorf("ledger: roll back: %w: %x: %w", consensus.ErrCorrupt, order, err)
 	}
 	to, lsn := binary.BigEndian.Uint64(order), consensus.LSN(binary.BigEndian.Uint64(order[8:]))
@@ -206,7 +206,7 @@ func (l *Ledger) rollBack() error {
 	var g errgroup.Group // in any order, since each step can be repeated
 	g.Go(func() error {
 		if len(order) > 16 {
-			return l.dropBlocks(to, c.Fork)
+			return l.dev.dropBlocks(to, c.Fork)
 		}
 		return l.removeBlocks(to)
 	})
@@ -259,27 +259,6 @@ func (l *Ledger) removeBlocks(to uint64) error {
 	}
 	l.recent.purge()
 	return nil
-}
-
-// dropBlocks is removeBlocks for a development chain, which returns often and over many blocks. It keeps
-// the lookup entries, which lead nowhere then or to a block without the transaction.
-func (l *Ledger) dropBlocks(to uint64, fork *forkPoint) error {
-	batch := l.store.db.NewBatch()
-	switch {
-	case fork != nil && to == fork.Number:
-		writeHead(batch, fork.Hash)
-	case to == 0:
-		writeHead(batch, l.first.Hash())
-	default:
-		writeHead(batch, rawdb.ReadCanonicalHash(l.store.db, to))
-	}
-	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts} {
-		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
-			return err
-		}
-	}
-	l.recent.purge()
-	return batch.Write()
 }
 
 // removePostings removes the postings of the blocks with a number above to. It reads the whole

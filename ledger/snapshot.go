@@ -88,7 +88,7 @@ func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
 	if l.genesis.Ledger.Imported {
 		return nil, errImported
 	}
-	if l.genesis.Ledger.Cheats {
+	if l.dev != nil {
 		return nil, errors.New("ledger: a development chain has no snapshots for other nodes, because they would lack its earlier states; copy its folder")
 	}
 	id, err := l.genesis.NetworkID()

@@ -80,7 +80,7 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		return v, fmt.Errorf("verify blocks %d to %d: the head is block %d", q.From, q.To, head)
 	}
 	check := verification{Ledger: l, query: &q}
-	if c := l.cheats.Load(); c != nil && c.Fork != nil { // earlier blocks are another chain's
+	if l.forkPoint() != nil { // earlier blocks are another chain's
 		q.From = max(q.From, l.firstBlock())
 		if check.parent = l.HeaderByNumber(q.From - 1); q.From > q.To {
 			return v, nil
@@ -182,11 +182,11 @@ func (c *verification) header(h *types.Header, number uint64, hash common.Hash) 
 		return corrupt("its extraData is not a position in the log")
 	}
 	before, _ := c.positionOf(c.parent)
-	follows := at.LSN > before.LSN || at.LSN == before.LSN && c.genesis.Ledger.Cheats // see further
+	follows := at.LSN > before.LSN || at.LSN == before.LSN && c.dev != nil // see further
 	switch {
 	case !follows || at.Epoch < before.Epoch || at.UnixMilli < before.UnixMilli:
 		return corrupt("it has lsn %d, epoch %d, millisecond %d, which do not follow its parent's %d, %d, %d", at.LSN, at.Epoch, at.UnixMilli, before.LSN, before.Epoch, before.UnixMilli)
-	case h.MixDigest != prevRandao(h.ParentHash, at.LSN) && !c.genesis.Ledger.Cheats:
+	case h.MixDigest != prevRandao(h.ParentHash, at.LSN) && c.dev == nil:
 		return corrupt("its prevRandao does not match lsn %d", at.LSN)
 	}
 	return nil
@@ -282,7 +282,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 			if digest, next = e.Digest, next+1; e.LSN == at.LSN {
 				return true, sameEntries(b, at, e, raws, heartbeat)
 			}
-			if !e.More || c.genesis.Ledger.Cheats && cheat.Is(e.Record.Payload) {
+			if !e.More || c.dev != nil && cheat.Is(e.Record.Payload) {
 				room, raws, heartbeat = space{limit: b.GasLimit()}, nil, false
 			}
 		}
@@ -357,7 +357,7 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 	if !c.query.Execute {
 		return false, false, nil
 	}
-	if c.genesis.Ledger.Cheats && isIdle(b.Header(), c.parent) {
+	if c.dev != nil && isIdle(b.Header(), c.parent) {
 		if len(b.Transactions()) > 0 {
 			return false, false, fmt.Errorf("%w: it has transactions and changes nothing", ErrDivergence)
 		}
@@ -365,7 +365,9 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 	}
 	err = c.WithState(ctx, c.parent, func(st *state.StateDB) error {
 		_, root := c.stateAfter(c.parent)
-		c.catchUp(st, c.idleBefore(c.parent))
+		if c.dev != nil {
+			c.dev.catchUp(st, c.dev.idleBefore(c.parent))
+		}
 		_, err := st.Database().OpenTrie(root)
 		// go-ethereum executes no transactions of impersonated senders, but this package's
 		// executor.

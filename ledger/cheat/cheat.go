@@ -53,7 +53,7 @@ func (f *Fork) Block() (*types.Header, error) {
 const MaxBlocks = 50_000
 
 // Mine makes blocks. Only the first one has transactions, and most of the others are idle (ledger's
-// mine.go).
+// dev_mine.go).
 type Mine struct {
 	Blocks       uint64   `json:"blocks,omitempty"` // 0: one
 	Later        uint64   `json:"later,omitempty"`  // seconds by which the clock is advanced before each block

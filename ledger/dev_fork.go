@@ -12,7 +12,6 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/consensus/misc/eip1559"
 	"github.com/ethereum/go-ethereum/core/rawdb"
-	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/params"
@@ -44,19 +43,13 @@ type forkPoint struct {
 	Hash   common.Hash `json:"hash"`
 }
 
-// base returns the number of the newest block that is not this chain's own: 0 for the genesis, or
-// the fork's.
-func (l *Ledger) base() uint64 { return l.cheats.Load().base() }
-
-func (c *cheats) base() uint64 {
-	if c == nil || c.Fork == nil {
+// number returns 0 if there is no fork.
+func (p *forkPoint) number() uint64 {
+	if p == nil {
 		return 0
 	}
-	return c.Fork.Number
+	return p.Number
 }
-
-// Fork returns the chain that this one continues, nil if there is none.
-func (l *Ledger) Fork() *fork.Chain { return l.forked.Load() }
 
 // StartFork returns to the genesis, and then continues the chain behind a URL after a block; nil:
 // after its newest one.
@@ -68,7 +61,7 @@ func (l *Ledger) StartFork(ctx context.Context, url string, number *uint64) erro
 	if err != nil {
 		return err
 	}
-	accounts, err := l.accountsOn(chain)
+	accounts, err := l.dev.accountsOn(chain)
 	if err := errors.Join(err, chain.Sync()); err != nil {
 		return err
 	}
@@ -88,12 +81,12 @@ func (l *Ledger) StartFork(ctx context.Context, url string, number *uint64) erro
 // accountsOn returns what the accounts of the genesis have on another chain. Funded accounts keep
 // their balance, and have no code, because others know their keys and may have delegated them. The
 // predeployed contracts are the other chain's if they exist there.
-func (l *Ledger) accountsOn(chain *fork.Chain) (map[common.Address]cheat.Account, error) {
+func (d *devChain) accountsOn(chain *fork.Chain) (map[common.Address]cheat.Account, error) {
 	var mu sync.Mutex
 	accounts := make(map[common.Address]cheat.Account)
 	var g errgroup.Group
 	g.SetLimit(8)
-	for address, own := range l.genesis.Alloc {
+	for address, own := range d.genesis.Alloc {
 		g.Go(func() error {
 			a, err := chain.Read(address)
 			if err != nil {
@@ -122,52 +115,37 @@ func (l *Ledger) accountsOn(chain *fork.Chain) (map[common.Address]cheat.Account
 }
 
 // fork carries out a command that continues another chain. If it is interrupted, it is repeated.
-func (l *Ledger) fork(ctx context.Context, c *cheats, e consensus.Entry, command *cheat.Fork) error {
+func (d *devChain) fork(ctx context.Context, c *cheats, e consensus.Entry, command *cheat.Fork) error {
 	head, err := command.Block()
 	if err != nil {
 		return err
 	}
-	if l.opts.Forks == nil {
+	if d.opts.Forks == nil {
 		return errors.New("this node keeps no data of other chains")
 	}
-	chain, err := l.opts.Forks.At(head)
+	chain, err := d.opts.Forks.At(head)
 	if err != nil {
 		return err
 	}
 	before := e
 	before.LSN--
-	if err := l.returnToGenesis(ctx, c, before); err != nil {
+	if err := d.returnToGenesis(ctx, c, before); err != nil {
 		return err
 	}
 	next := *c
 	next.Fork = &forkPoint{head.Number.Uint64(), head.Hash()}
 	next.Offset = int64(head.Time) - int64(e.UnixMilli/1000)
 	next.Parameters = next.Parameters.with(ParameterChange{BaseFee: uint256.MustFromBig(command.BaseFee.ToInt())})
-	l.store.state.SetBase(chain)
-	l.forked.Store(chain)
-	st, err := state.New(l.first.Root, l.store.state)
-	if err != nil {
+	d.store.state.SetBase(chain)
+	d.forked.Store(chain)
+	batch := d.store.db.NewBatch()
+	if err := d.store.writeForkPoint(batch, head); err != nil {
 		return err
 	}
-	for address, a := range command.Accounts {
-		setAccount(st, address, a)
-	}
-	if err := st.Error(); err != nil {
+	if err := d.amend(batch, &next, e.LSN, chainSnapshot{Block: next.Fork.Number, Root: d.first.Root}, command.Accounts); err != nil {
 		return err
 	}
-	root, err := st.Commit(params.Rules{}, 1)
-	if err != nil {
-		return err
-	}
-	made := amendment{next.Fork.Number, 1, root}
-	next.amended = []amendment{made}
-	batch := l.store.db.NewBatch()
-	err = errors.Join(l.store.writeForkPoint(batch, head), l.store.state.Write(batch, 1), putAmendment(batch, made), putNames(batch, command.Accounts), batch.Put(keyCheats, next.encode()), putApplied(batch, e.LSN), batch.Write())
-	if err != nil {
-		return err
-	}
-	l.store.state.Written(1)
-	return l.enterFork(ctx, &next, head)
+	return d.enterFork(ctx, &next, head)
 }
 
 // writeForkPoint stores a block of another chain as the head, without its body.
@@ -182,48 +160,48 @@ func (s *store) writeForkPoint(batch ethdb.Batch, head *types.Header) error {
 }
 
 // enterFork makes the fork's block the head.
-func (l *Ledger) enterFork(ctx context.Context, c *cheats, head *types.Header) error {
-	l.cheats.Store(c)
-	l.head.Store(head)
-	l.setNewest(head)
-	if err := l.openCatalog(c.Fork.Number); err != nil {
+func (d *devChain) enterFork(ctx context.Context, c *cheats, head *types.Header) error {
+	d.cheats.Store(c)
+	d.head.Store(head)
+	d.setNewest(head)
+	if err := d.openCatalog(c.Fork.Number); err != nil {
 		return err
 	}
-	rewinds := slices.Repeat([]uint64{c.Fork.Number}, len(*l.rewinds.Load())+1) // whatever was before is gone
-	l.rewinds.Store(&rewinds)
-	if err := l.retryUpstream(ctx, func() error { return l.pool.Changed() }); err != nil {
+	rewinds := slices.Repeat([]uint64{c.Fork.Number}, len(*d.rewinds.Load())+1) // whatever was before is gone
+	d.rewinds.Store(&rewinds)
+	if err := d.retryUpstream(ctx, func() error { return d.pool.Changed() }); err != nil {
 		return err
 	}
-	if err := l.useCheats(c); err != nil {
+	if err := d.useCheats(c); err != nil {
 		return err
 	}
-	l.heads.Send(HeadEvent{Block: l.BlockByNumber(c.Fork.Number), Rewound: true})
+	d.heads.Send(HeadEvent{Block: d.BlockByNumber(c.Fork.Number), Rewound: true})
 	return nil
 }
 
 // openFork connects the state with the chain that it continues, when the ledger is opened.
-func (l *Ledger) openFork() error {
-	c := l.cheats.Load()
-	if c == nil || c.Fork == nil {
+func (d *devChain) openFork() error {
+	c := d.cheats.Load()
+	if c.Fork == nil {
 		return nil
 	}
-	head := rawdb.ReadHeader(l.store.db, c.Fork.Hash, c.Fork.Number)
-	if head == nil || l.opts.Forks == nil {
+	head := rawdb.ReadHeader(d.store.db, c.Fork.Hash, c.Fork.Number)
+	if head == nil || d.opts.Forks == nil {
 		return fmt.Errorf("ledger: %w: the chain continues block %v of another one, which is missing", consensus.ErrCorrupt, c.Fork.Hash)
 	}
-	chain, err := l.opts.Forks.At(head)
+	chain, err := d.opts.Forks.At(head)
 	if err != nil {
 		return err
 	}
-	l.store.state.SetBase(chain)
-	l.forked.Store(chain)
+	d.store.state.SetBase(chain)
+	d.forked.Store(chain)
 	return nil
 }
 
 // skipRings tells the state which slots the next block sets without a look at them, so that a fork does
 // not ask the upstream for three slots in each block.
-func (l *Ledger) skipRings(idle []*types.Header, next vm.Env) {
-	if l.forked.Load() == nil {
+func (d *devChain) skipRings(idle []*types.Header, next vm.Env) {
+	if d.forked.Load() == nil {
 		return
 	}
 	set := make(map[vm.RingSlot]struct{}, 3*len(idle)+3)
@@ -236,7 +214,7 @@ func (l *Ledger) skipRings(idle []*types.Header, next vm.Env) {
 		add(h.Number.Uint64(), h.Time)
 	}
 	add(next.Number, next.Time)
-	l.store.state.SkipBase(func(contract common.Address, key common.Hash) bool {
+	d.store.state.SkipBase(func(contract common.Address, key common.Hash) bool {
 		_, ok := set[vm.RingSlot{Contract: contract, Key: key}]
 		return ok
 	})
@@ -244,31 +222,22 @@ func (l *Ledger) skipRings(idle []*types.Header, next vm.Env) {
 
 // retryUpstream calls f until the upstream of the fork gives all that f needs. An entry of the log cannot
 // be skipped, because a replay might have the answers. f must undo what an earlier call has changed.
-func (l *Ledger) retryUpstream(ctx context.Context, f func() error) error {
+func (d *devChain) retryUpstream(ctx context.Context, f func() error) error {
 	for {
-		err := l.whole(f)
+		err := withAncestors(d.forked.Load(), f)
 		if !errors.Is(err, fork.ErrUpstream) || ctx.Err() != nil {
 			return err
 		}
-		l.opts.Logger.Error("the chain waits for the upstream of the fork", "err", err)
+		d.opts.Logger.Error("the chain waits for the upstream of the fork", "err", err)
 		if wait.Sleep(ctx, time.Second) != nil {
 			return err
 		}
 	}
 }
 
-// discard returns to the newest committed state, after the execution of a block that does not count.
-// The caller holds exec.
-func (l *Ledger) discard(ctx context.Context, state uint64) error {
-	if err := l.writer.drain(context.WithoutCancel(ctx)); err != nil {
-		return err
-	}
-	return l.store.state.RollBack(state)
-}
-
-// whole calls f, and returns fork.ErrUpstream if f took the hash of a missing block for zero.
-func (l *Ledger) whole(f func() error) error {
-	chain := l.forked.Load()
+// withAncestors calls f. It returns fork.ErrUpstream if f took the hash of a missing block of the
+// other chain for zero. chain may be nil.
+func withAncestors(chain *fork.Chain, f func() error) error {
 	if chain == nil {
 		return f()
 	}
@@ -278,4 +247,11 @@ func (l *Ledger) whole(f func() error) error {
 		return fmt.Errorf("%w: the header of an earlier block", fork.ErrUpstream)
 	}
 	return err
+}
+
+// InterruptFork ends all requests to the upstream of a development chain, for good.
+func (l *Ledger) InterruptFork() {
+	if l.opts.Forks != nil {
+		l.opts.Forks.Interrupt()
+	}
 }

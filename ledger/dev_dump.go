@@ -9,7 +9,6 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/ethdb"
-	"github.com/ethereum/go-ethereum/params"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/cheat"
@@ -27,23 +26,11 @@ func nameKey(address common.Address, slot ...byte) []byte {
 	return append(append([]byte{namePrefix}, address[:]...), slot...)
 }
 
-// commitState commits a state, and in a development chain stores the names.
-func (l *Ledger) commitState(st *state.StateDB, rules params.Rules, number uint64) (common.Hash, error) {
-	if !l.genesis.Ledger.Cheats {
-		return st.Commit(rules, number)
-	}
-	root, update, err := st.CommitWithUpdate(rules, number)
-	if err == nil {
-		err = l.storeNames(update)
-	}
-	return root, err
-}
-
 // storeNames stores the names of what a block has created. An older value has its name already,
 // unless it comes from another chain.
-func (l *Ledger) storeNames(u *state.StateUpdate) (err error) {
-	foreign := l.forked.Load() != nil || l.genesis.Ledger.Imported
-	batch := l.store.db.NewBatch()
+func (d *devChain) storeNames(u *state.StateUpdate) (err error) {
+	foreign := d.forked.Load() != nil || d.genesis.Ledger.Imported
+	batch := d.store.db.NewBatch()
 	defer batch.Close()
 	for address, before := range u.AccountsOrigin {
 		if before == nil || foreign {

@@ -24,7 +24,7 @@ func (l *Ledger) Mine(ctx context.Context, blocks, later, at uint64) (first *typ
 		return nil, nil
 	}
 	m := cheat.Mine{Later: later, Time: at}
-	if l.cheats.Load().Manual {
+	if l.dev.cheats.Load().Manual {
 		m.Transactions = l.pool.Best()
 	}
 	for ; blocks > 0; blocks -= m.Blocks {
@@ -44,22 +44,22 @@ func (l *Ledger) Mine(ctx context.Context, blocks, later, at uint64) (first *typ
 // busyBlocks is the number of blocks that a command makes before the others are idle.
 const busyBlocks = 64
 
-// executeMine is execute for a command, which may make many blocks. After the first ones, all but
+// executeMine is executeBlock for a command, which may make many blocks. After the first ones, all but
 // the last one are idle (vm.IdleBlock).
-func (l *Ledger) executeMine(ctx context.Context, done *executed, results []*batchResult, e consensus.Entry, prepared []*preparation) error {
+func (d *devChain) executeMine(ctx context.Context, done *executed, results []*batchResult, e consensus.Entry, prepared []*preparation) error {
 	mine := prepared[0].command.Mine
 	for n := uint64(1); ; n++ {
-		c := *l.cheats.Load()
+		c := *d.cheats.Load()
 		c.Offset += int64(mine.Later)
 		if n == 1 && mine.Time > 0 {
 			c.NextTime = mine.Time
 		}
-		l.cheats.Store(&c)
+		d.cheats.Store(&c)
 		var err error
 		if busyBlocks < n && n < mine.Blocks {
-			err = l.idle(done, e)
+			err = d.idle(done, e)
 		} else {
-			err = l.execute(ctx, done, results, e, prepared)
+			err = d.executeBlock(ctx, done, results, e, prepared)
 		}
 		if err != nil || n >= mine.Blocks {
 			return err
@@ -73,14 +73,15 @@ func (l *Ledger) executeMine(ctx context.Context, done *executed, results []*bat
 }
 
 // idle makes an idle block. The state store counts it, but nothing changes there.
-func (l *Ledger) idle(done *executed, e consensus.Entry) error {
-	parent := l.exec.head
-	before, root := l.stateAfter(parent)
-	done.idle, done.block, done.state = true, vm.IdleBlock(l.envOf(parent, e), root), before+1
-	if err := l.store.state.Commit(&state.StateUpdate{OriginRoot: root, Root: root, BlockNumber: done.state}); err != nil {
+func (d *devChain) idle(done *executed, e consensus.Entry) error {
+	parent := d.exec.head
+	before, root := d.stateAfter(parent)
+	done.idle, done.block, done.state = true, vm.IdleBlock(d.envOf(parent, e), root), before+1
+	if err := d.store.state.Commit(&state.StateUpdate{OriginRoot: root, Root: root, BlockNumber: done.state}); err != nil {
 		return err
 	}
-	l.take(done, e)
+	d.take(done)
+	d.useUp(done, e)
 	return nil
 }
 
@@ -89,12 +90,9 @@ func (l *Ledger) idle(done *executed, e consensus.Entry) error {
 func isIdle(h, parent *types.Header) bool { return parent != nil && h.Root == parent.Root }
 
 // idleBefore returns the idle blocks directly before the next block on parent, the oldest first.
-func (l *Ledger) idleBefore(parent *types.Header) (idle []*types.Header) {
-	if !l.genesis.Ledger.Cheats {
-		return nil
-	}
-	for h := parent; len(idle) < vm.RingLength && h.Number.Uint64() > l.base(); {
-		before := l.GetHeader(h.ParentHash, h.Number.Uint64()-1)
+func (d *devChain) idleBefore(parent *types.Header) (idle []*types.Header) {
+	for h := parent; len(idle) < vm.RingLength && h.Number.Uint64() > d.base(); {
+		before := d.GetHeader(h.ParentHash, h.Number.Uint64()-1)
 		if !isIdle(h, before) {
 			break
 		}
@@ -105,22 +103,22 @@ func (l *Ledger) idleBefore(parent *types.Header) (idle []*types.Header) {
 }
 
 // catchUp lets the next block do what idle blocks before it have left out.
-func (l *Ledger) catchUp(st *state.StateDB, idle []*types.Header) {
+func (d *devChain) catchUp(st *state.StateDB, idle []*types.Header) {
 	if len(idle) > 0 {
 		vm.CatchUp(st, idle)
 		last := idle[len(idle)-1]
-		st.Finalise(l.genesis.Config.Rules(last.Number, true, last.Time))
+		st.Finalise(d.genesis.Config.Rules(last.Number, true, last.Time))
 	}
 }
 
 // mineOften makes blocks at the interval that a command has set.
-func (l *Ledger) mineOften(ctx context.Context) error {
+func (d *devChain) mineOften(ctx context.Context) error {
 	for last := time.Now(); ; {
 		pause := heartbeatWait / 10 // until the next look
-		if every := time.Duration(l.cheats.Load().MineEvery) * time.Millisecond; every > 0 {
+		if every := time.Duration(d.cheats.Load().MineEvery) * time.Millisecond; every > 0 {
 			if pause = min(pause, time.Until(last.Add(every))); pause <= 0 {
-				if _, err := l.Mine(ctx, 1, 0, 0); err != nil && ctx.Err() == nil {
-					l.opts.Logger.Warn("block was not ordered", "err", err)
+				if _, err := d.Mine(ctx, 1, 0, 0); err != nil && ctx.Err() == nil {
+					d.opts.Logger.Warn("block was not ordered", "err", err)
 				}
 				last = time.Now()
 			}
@@ -136,6 +134,6 @@ func (l *Ledger) mineOften(ctx context.Context) error {
 // Mining returns when a development chain makes blocks: at once for each transaction, at an
 // interval, or, if neither, only when a client asks.
 func (l *Ledger) Mining() (automatic bool, every time.Duration) {
-	c := l.cheats.Load()
+	c := l.dev.cheats.Load()
 	return !c.Manual, time.Duration(c.MineEvery) * time.Millisecond
 }

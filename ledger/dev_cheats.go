@@ -8,11 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/big"
 	"slices"
-	"sort"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -96,13 +95,10 @@ func amendmentKey(block uint64) []byte {
 }
 
 // openCheats reads the cheats of a development chain.
-func (l *Ledger) openCheats() error {
-	if !l.genesis.Ledger.Cheats {
-		return nil
-	}
-	first, _ := l.parametersOf(l.first)
+func (d *devChain) openCheats() error {
+	first, _ := d.parametersOf(d.first)
 	c := &cheats{Parameters: first}
-	db := l.store.db
+	db := d.store.db
 	if known, err := db.Has(keyCheats); err != nil {
 		return fmt.Errorf("ledger: cheats: %w", err)
 	} else if known {
@@ -120,39 +116,8 @@ func (l *Ledger) openCheats() error {
 		k, v := it.Key()[len(keyAmendment):], it.Value()
 		c.amended = append(c.amended, amendment{binary.BigEndian.Uint64(k), binary.BigEndian.Uint64(v), common.Hash(v[8:])})
 	}
-	l.cheats.Store(c)
-	return errors.Join(it.Error(), l.openFork())
-}
-
-// stateAfter returns the number and the root of the state after h's block.
-func (l *Ledger) stateAfter(h *types.Header) (number uint64, root common.Hash) {
-	number = h.Number.Uint64()
-	c := l.cheats.Load()
-	if c == nil {
-		return number, h.Root
-	}
-	number -= c.base()
-	i := sort.Search(len(c.amended), func(i int) bool { return c.amended[i].block > h.Number.Uint64() })
-	if i == 0 {
-		return number, h.Root
-	}
-	a := c.amended[i-1]
-	if a.block == h.Number.Uint64() {
-		return number + a.extra, a.root
-	}
-	return number + a.extra, h.Root
-}
-
-// blockOfState returns the first block whose state has at least a number.
-func (l *Ledger) blockOfState(number uint64) uint64 {
-	if l.cheats.Load() == nil {
-		return number
-	}
-	base := l.base()
-	return base + uint64(sort.Search(int(number), func(i int) bool {
-		after, _ := l.stateAfter(&types.Header{Number: new(big.Int).SetUint64(base + uint64(i))})
-		return after >= number
-	}))
+	d.cheats.Store(c)
+	return errors.Join(it.Error(), d.openFork())
 }
 
 // timeOf returns the time of the next block, if its entry is ordered at a time of the log. Both are
@@ -233,89 +198,86 @@ func (l *Ledger) Cheat(ctx context.Context, c *cheat.Command) (CheatResult, erro
 
 // Impersonated reports whether the node may send transactions of an account without its key.
 func (l *Ledger) Impersonated(account common.Address) bool {
-	c := l.cheats.Load()
+	c := l.dev.cheats.Load()
 	return c.ImpersonateAll || slices.Contains(c.Impersonated, account)
 }
 
 // ImpersonatedAccounts returns the accounts for which clients have asked that. The caller must not
 // change the list.
-func (l *Ledger) ImpersonatedAccounts() []common.Address { return l.cheats.Load().Impersonated }
-
-// HasCheats reports whether this is a development chain, which obeys commands.
-func (l *Ledger) HasCheats() bool { return l.genesis.Ledger.Cheats }
+func (l *Ledger) ImpersonatedAccounts() []common.Address { return l.dev.cheats.Load().Impersonated }
 
 // applyCheat carries out a command. The caller holds exec.
-func (l *Ledger) applyCheat(ctx context.Context, e consensus.Entry, p *preparation) (any, error) {
+func (d *devChain) applyCheat(ctx context.Context, e consensus.Entry, p *preparation) (any, error) {
 	if p.command.Mine != nil {
-		results, err := l.apply(ctx, []consensus.Entry{e}, []*preparation{p})
+		results, err := d.apply(ctx, []consensus.Entry{e}, []*preparation{p})
 		if err != nil {
 			return nil, err
 		}
 		return results[0], nil
 	}
-	c := *l.cheats.Load()
+	c := *d.cheats.Load()
 	// The other commands change what the writer uses.
-	if err := l.writer.drain(context.WithoutCancel(ctx)); err != nil {
+	if err := d.writer.drain(context.WithoutCancel(ctx)); err != nil {
 		return nil, err
 	}
-	result, err := l.change(ctx, &c, e, p.command)
+	result, err := d.change(ctx, &c, e, p.command)
 	if err != nil {
 		return nil, fmt.Errorf("ledger: %v: %w", p.command, err)
 	}
 	result.Clock = c.Offset
-	l.applied.Store(uint64(e.LSN))
+	d.applied.Store(uint64(e.LSN))
 	return result, nil
 }
 
 // change carries out a command that makes no block. The error is that of the store.
-func (l *Ledger) change(ctx context.Context, c *cheats, e consensus.Entry, command *cheat.Command) (*CheatResult, error) {
+func (d *devChain) change(ctx context.Context, c *cheats, e consensus.Entry, command *cheat.Command) (*CheatResult, error) {
 	switch {
 	case command.Change != nil:
 		interval := c.Interval > 0
-		if err := c.set(command.Change, l.exec.head, int64(e.UnixMilli/1000)); err != nil {
+		if err := c.set(command.Change, d.exec.head, int64(e.UnixMilli/1000)); err != nil {
 			return &CheatResult{Err: err}, nil
 		}
-		return &CheatResult{Found: interval}, errors.Join(l.storeCheats(c, e.LSN), l.useCheats(c))
+		return &CheatResult{Found: interval}, errors.Join(d.storeCheats(c, e.LSN), d.useCheats(c))
 	case command.Set != nil:
-		return new(CheatResult), l.retryUpstream(ctx, func() error { return l.setAccounts(c, e.LSN, command.Set) })
+		return new(CheatResult), d.retryUpstream(ctx, func() error { return d.setAccounts(c, e.LSN, command.Set) })
 	case command.Snapshot:
-		state, root := l.stateAfter(l.exec.head)
-		made := chainSnapshot{c.NextID, l.exec.head.Number.Uint64(), state, root, c.Offset, l.exec.parameters}
+		state, root := d.stateAfter(d.exec.head)
+		made := chainSnapshot{c.NextID, d.exec.head.Number.Uint64(), state, root, c.Offset, d.exec.parameters}
 		c.Snapshots, c.NextID = append(slices.Clip(c.Snapshots), made), c.NextID+1
-		return &CheatResult{Snapshot: made.ID}, errors.Join(l.storeCheats(c, e.LSN), l.useCheats(c))
+		return &CheatResult{Snapshot: made.ID}, errors.Join(d.storeCheats(c, e.LSN), d.useCheats(c))
 	case command.Revert != nil:
 		i := slices.IndexFunc(c.Snapshots, func(s chainSnapshot) bool { return s.ID == *command.Revert })
 		if i < 0 {
 			return new(CheatResult), nil
 		}
-		if c.Snapshots[i].State < l.store.state.Oldest() {
+		if c.Snapshots[i].State < d.store.state.Oldest() {
 			return &CheatResult{Err: fmt.Errorf("%w: the snapshot's", ErrStateUnavailable)}, nil
 		}
-		return &CheatResult{Found: true}, l.returnTo(ctx, c, e, c.Snapshots[i])
+		return &CheatResult{Found: true}, d.returnTo(ctx, c, e, c.Snapshots[i])
 	case command.RollBack != nil:
-		h := l.HeaderByNumber(*command.RollBack)
+		h := d.HeaderByNumber(*command.RollBack)
 		if h == nil {
 			return &CheatResult{Err: fmt.Errorf("block %d does not exist", *command.RollBack)}, nil
 		}
-		state, root := l.stateAfter(h)
-		if state < l.store.state.Oldest() {
+		state, root := d.stateAfter(h)
+		if state < d.store.state.Oldest() {
 			return &CheatResult{Err: fmt.Errorf("%w: that of block %d", ErrStateUnavailable, h.Number)}, nil
 		}
-		return new(CheatResult), l.returnTo(ctx, c, e, chainSnapshot{c.NextID, h.Number.Uint64(), state, root, c.Offset, l.exec.parameters})
+		return new(CheatResult), d.returnTo(ctx, c, e, chainSnapshot{c.NextID, h.Number.Uint64(), state, root, c.Offset, d.exec.parameters})
 	}
-	if l.store.state.Oldest() > 0 {
+	if d.store.state.Oldest() > 0 {
 		return &CheatResult{Err: fmt.Errorf("%w: that of the genesis", ErrStateUnavailable)}, nil
 	}
 	if command.Fork != nil {
-		return new(CheatResult), l.fork(ctx, c, e, command.Fork)
+		return new(CheatResult), d.fork(ctx, c, e, command.Fork)
 	}
-	return new(CheatResult), l.returnToGenesis(ctx, c, e)
+	return new(CheatResult), d.returnToGenesis(ctx, c, e)
 }
 
-func (l *Ledger) returnToGenesis(ctx context.Context, c *cheats, e consensus.Entry) error {
+func (d *devChain) returnToGenesis(ctx context.Context, c *cheats, e consensus.Entry) error {
 	c.Fork = nil
-	p, _ := l.parametersOf(l.first)
-	return l.returnTo(ctx, c, e, chainSnapshot{Root: l.first.Root, Parameters: p})
+	p, _ := d.parametersOf(d.first)
+	return d.returnTo(ctx, c, e, chainSnapshot{Root: d.first.Root, Parameters: p})
 }
 
 // set changes the settings.
@@ -360,25 +322,33 @@ func (c *cheats) set(s *cheat.Settings, head *types.Header, now int64) error {
 }
 
 // storeCheats stores the cheats after the command at lsn.
-func (l *Ledger) storeCheats(c *cheats, lsn consensus.LSN) error {
-	batch := l.store.db.NewBatch()
+func (d *devChain) storeCheats(c *cheats, lsn consensus.LSN) error {
+	batch := d.store.db.NewBatch()
 	return errors.Join(batch.Put(keyCheats, c.encode()), putApplied(batch, lsn), batch.Write())
 }
 
 // useCheats applies stored cheats to the next blocks. The writer must be idle.
-func (l *Ledger) useCheats(c *cheats) error {
-	l.cheats.Store(c)
-	l.exec.parameters = c.Parameters
-	l.pool.Pause(c.Manual)
-	next := c.Parameters
-	return l.writer.hand(&executed{next: &next, published: make(chan struct{})})
+func (d *devChain) useCheats(c *cheats) error {
+	d.cheats.Store(c)
+	d.exec.parameters = c.Parameters
+	d.pool.Pause(c.Manual)
+	return d.announceParameters()
 }
 
 // setAccounts changes the state after the head.
-func (l *Ledger) setAccounts(c *cheats, lsn consensus.LSN, accounts map[common.Address]cheat.Account) error {
-	head := l.exec.head
-	number, root := l.stateAfter(head)
-	st, err := state.New(root, l.store.state)
+func (d *devChain) setAccounts(c *cheats, lsn consensus.LSN, accounts map[common.Address]cheat.Account) error {
+	number, root := d.stateAfter(d.exec.head)
+	if err := d.amend(d.store.db.NewBatch(), c, lsn, chainSnapshot{Block: d.exec.head.Number.Uint64(), State: number, Root: root}, accounts); err != nil {
+		return err
+	}
+	d.cheats.Store(c)
+	return d.pool.Changed(slices.Collect(maps.Keys(accounts))...)
+}
+
+// amend sets accounts in the newest state, which is on. It adds the new state to c, and writes both
+// with the batch as the outcome of the command at lsn.
+func (d *devChain) amend(batch ethdb.Batch, c *cheats, lsn consensus.LSN, on chainSnapshot, accounts map[common.Address]cheat.Account) error {
+	st, err := state.New(on.Root, d.store.state)
 	if err != nil {
 		return err
 	}
@@ -388,23 +358,21 @@ func (l *Ledger) setAccounts(c *cheats, lsn consensus.LSN, accounts map[common.A
 	if err := st.Error(); err != nil {
 		return err
 	}
-	number++
-	if root, err = st.Commit(params.Rules{}, number); err != nil {
+	number := on.State + 1
+	root, err := st.Commit(params.Rules{}, number)
+	if err != nil {
 		return err
 	}
-	made := amendment{head.Number.Uint64(), number - (head.Number.Uint64() - c.base()), root}
+	made := amendment{on.Block, number - (on.Block - c.Fork.number()), root}
 	if last := len(c.amended) - 1; last >= 0 && c.amended[last].block == made.block {
 		c.amended = c.amended[:last]
 	}
 	c.amended = append(slices.Clip(c.amended), made)
-	batch := l.store.db.NewBatch()
-	err = errors.Join(l.store.state.Write(batch, number), putAmendment(batch, made), putNames(batch, accounts), batch.Put(keyCheats, c.encode()), putApplied(batch, lsn), batch.Write())
-	if err != nil {
-		return err
+	err = errors.Join(d.store.state.Write(batch, number), putAmendment(batch, made), putNames(batch, accounts), batch.Put(keyCheats, c.encode()), putApplied(batch, lsn), batch.Write())
+	if err == nil {
+		d.store.state.Written(number)
 	}
-	l.store.state.Written(number)
-	l.cheats.Store(c)
-	return l.pool.Changed(slices.Collect(maps.Keys(accounts))...)
+	return err
 }
 
 func setAccount(st *state.StateDB, address common.Address, a cheat.Account) {
@@ -437,7 +405,7 @@ func (s *store) rollBackCheats(batch ethdb.Batch, block, state uint64, text []by
 		return c, fmt.Errorf("%w: cheats: %w", consensus.ErrCorrupt, err)
 	}
 	err = errors.Join(batch.DeleteRange(amendmentKey(block), append(slices.Clone(keyAmendment), bytes.Repeat([]byte{0xff}, 9)...)), batch.Put(keyCheats, text))
-	if extra := state - (block - c.base()); extra > 0 {
+	if extra := state - (block - c.Fork.number()); extra > 0 {
 		err = errors.Join(err, putAmendment(batch, amendment{block, extra, c.Root}))
 	}
 	return c, err
@@ -446,11 +414,11 @@ func (s *store) rollBackCheats(batch ethdb.Batch, block, state uint64, text []by
 // Rewound returns how often a development chain has returned to an earlier block since Open. If
 // that is more than since, lowest is the lowest of these blocks after the first since ones.
 func (l *Ledger) Rewound(since int) (times int, lowest uint64) {
-	rewinds := l.rewinds.Load()
-	if rewinds == nil || len(*rewinds) <= since {
+	rewinds := *l.dev.rewinds.Load()
+	if len(rewinds) <= since {
 		return since, 0
 	}
-	return len(*rewinds), slices.Min((*rewinds)[since:])
+	return len(rewinds), slices.Min(rewinds[since:])
 }
 
 // returnTo makes c what it is after a return to a snapshot, whose block is h. now is the log's
@@ -464,52 +432,69 @@ func (c *cheats) returnTo(s chainSnapshot, h *types.Header, now int64) {
 		return other.ID >= s.ID || other.Block > s.Block || other.State > s.State
 	})
 	c.amended = slices.DeleteFunc(slices.Clone(c.amended), func(a amendment) bool { return a.block >= s.Block })
-	if extra := s.State - (s.Block - c.base()); extra > 0 {
+	if extra := s.State - (s.Block - c.Fork.number()); extra > 0 {
 		c.amended = append(c.amended, amendment{s.Block, extra, s.Root})
 	}
 }
 
 // returnTo removes the blocks and states after a snapshot, with all later snapshots. The command at
 // e stays the last one that was applied, so the log is not played again from there.
-func (l *Ledger) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s chainSnapshot) error {
-	target := l.HeaderByNumber(s.Block)
+func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s chainSnapshot) error {
+	target := d.HeaderByNumber(s.Block)
 	if c.Fork == nil && s.Block == 0 {
-		target = l.first // block 0 may be that of a fork, which ends here
+		target = d.first // block 0 may be that of a fork, which ends here
 	}
 	if target == nil {
 		return fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, s.Block)
 	}
 	c.returnTo(s, target, int64(e.UnixMilli/1000))
 	back := RollBack{Block: s.Block, LSN: e.LSN, state: s.State, cheats: c}
-	if err := l.store.db.Put(keyRollBack, back.encode()); err != nil { // from here on, Open does the rest after a crash
+	if err := d.store.db.Put(keyRollBack, back.encode()); err != nil { // from here on, Open does the rest after a crash
 		return err
 	}
-	rewinds := []uint64{s.Block}
-	if before := l.rewinds.Load(); before != nil {
-		rewinds = append(slices.Clip(*before), s.Block)
-	}
-	l.rewinds.Store(&rewinds)
+	d.rewinds.Store(new(append(slices.Clip(*d.rewinds.Load()), s.Block)))
 	// From here on, readers see neither blocks nor states that are going to be removed.
-	l.cheats.Store(c)
-	l.head.Store(target)
-	if err := l.rollBack(); err != nil {
+	d.cheats.Store(c)
+	d.head.Store(target)
+	if err := d.rollBack(); err != nil {
 		return err
 	}
 	if c.Fork == nil {
-		l.store.state.SetBase(nil)
-		l.forked.Store(nil)
+		d.store.state.SetBase(nil)
+		d.forked.Store(nil)
 	}
-	l.setNewest(target)
-	if l.store.catalog != nil {
-		if err := l.store.catalog.open(c.base(), s.Block); err != nil {
+	d.setNewest(target)
+	if d.store.catalog != nil {
+		if err := d.store.catalog.open(c.Fork.number(), s.Block); err != nil {
 			return err
 		}
 	}
-	if err := errors.Join(l.retryUpstream(ctx, func() error { return l.pool.Changed() }), l.useCheats(c)); err != nil {
+	if err := errors.Join(d.retryUpstream(ctx, func() error { return d.pool.Changed() }), d.useCheats(c)); err != nil {
 		return err
 	}
-	block := l.BlockByNumber(s.Block)
-	position, _ := l.positionOf(target)
-	l.heads.Send(HeadEvent{Block: block, Position: position, Rewound: true})
+	block := d.BlockByNumber(s.Block)
+	position, _ := d.positionOf(target)
+	d.heads.Send(HeadEvent{Block: block, Position: position, Rewound: true})
 	return nil
+}
+
+// dropBlocks is removeBlocks for a development chain, which returns often and over many blocks. It keeps
+// the lookup entries, which lead nowhere then or to a block without the transaction.
+func (d *devChain) dropBlocks(to uint64, fork *forkPoint) error {
+	batch := d.store.db.NewBatch()
+	switch {
+	case fork != nil && to == fork.Number:
+		writeHead(batch, fork.Hash)
+	case to == 0:
+		writeHead(batch, d.first.Hash())
+	default:
+		writeHead(batch, rawdb.ReadCanonicalHash(d.store.db, to))
+	}
+	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts} {
+		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
+			return err
+		}
+	}
+	d.recent.purge()
+	return batch.Write()
 }

@@ -1,0 +1,161 @@
+package ledger
+
+import (
+	"context"
+	"math/big"
+	"sort"
+	"sync/atomic"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/params"
+
+	"ledgerd/consensus"
+	"ledgerd/ledger/fork"
+	"ledgerd/vm"
+)
+
+// devChain is what a development chain adds to its ledger. The files dev_*.go have its methods, and
+// the exported methods of Ledger that only such a chain supports.
+type devChain struct {
+	*Ledger
+	cheats  atomic.Pointer[cheats]     // written under exec
+	forked  atomic.Pointer[fork.Chain] // the chain that this one continues; nil: none
+	rewinds atomic.Pointer[[]uint64]   // the blocks to which commands have returned since Open
+}
+
+func newDevChain(l *Ledger) *devChain {
+	l.executor.AllowImpersonation()
+	l.opts.Pool.Signer = l.executor.Signer()
+	d := &devChain{Ledger: l}
+	d.cheats.Store(new(cheats)) // until openCheats
+	d.rewinds.Store(new([]uint64))
+	return d
+}
+
+// executeBlock wraps Ledger.execute for a development chain. The caller holds exec.
+func (d *devChain) executeBlock(ctx context.Context, done *executed, results []*batchResult, last consensus.Entry, prepared []*preparation) error {
+	err := d.execute(done, results, last, prepared, func(env vm.Env, txs []*types.Transaction) (*vm.Result, uint64, error) {
+		return d.runOnAmended(ctx, env, txs)
+	})
+	if err == nil && done.block != nil {
+		d.useUp(done, last)
+	}
+	return err
+}
+
+// runOnAmended is the runner of a development chain. It begins with the state that commands have
+// left, and repeats the execution until the upstream of a fork has answered.
+func (d *devChain) runOnAmended(ctx context.Context, env vm.Env, txs []*types.Transaction) (out *vm.Result, number uint64, err error) {
+	parent := d.exec.head
+	before, root := d.stateAfter(parent)
+	idle := d.idleBefore(parent)
+	d.skipRings(idle, env)
+	var st *state.StateDB
+	err = d.retryUpstream(ctx, func() (err error) {
+		if out != nil && out.Block != nil { // the last attempt has changed the open tries
+			if err := d.writer.drain(context.WithoutCancel(ctx)); err != nil {
+				return err
+			}
+			if err := d.store.state.RollBack(before); err != nil {
+				return err
+			}
+		}
+		if st, err = state.New(root, d.store.state); err != nil {
+			return err
+		}
+		d.catchUp(st, idle)
+		out, err = d.executor.Execute(st, parent, env, txs)
+		return err
+	})
+	if chain := d.forked.Load(); err == nil && chain != nil {
+		err = chain.Sync()
+	}
+	if err != nil || out.Block == nil {
+		return out, 0, err
+	}
+	return out, before + 1, d.commit(out.Block, before+1, func(rules params.Rules, number uint64) (common.Hash, error) {
+		root, update, err := st.CommitWithUpdate(rules, number)
+		if err == nil {
+			err = d.storeNames(update)
+		}
+		return root, err
+	})
+}
+
+// useUp removes the cheats that were meant for the new block alone.
+func (d *devChain) useUp(done *executed, e consensus.Entry) {
+	done.cheats = d.cheats.Load().after(d.exec.head, d.exec.parameters, e.UnixMilli/1000)
+	d.cheats.Store(done.cheats)
+}
+
+// setCreated sets the contracts that impersonated senders have created. go-ethereum does not know
+// these senders.
+func setCreated(receipts types.Receipts, block *types.Block) {
+	if block == nil {
+		return
+	}
+	for i, tx := range block.Transactions() {
+		if from, ok := vm.Impersonated(tx); ok && tx.To() == nil {
+			receipts[i].ContractAddress = crypto.CreateAddress(from, tx.Nonce())
+		}
+	}
+}
+
+// Every chain has the following methods.
+
+// HasCheats reports whether this is a development chain, which obeys commands.
+func (l *Ledger) HasCheats() bool { return l.dev != nil }
+
+// Fork returns the chain that this one continues, nil if there is none.
+func (l *Ledger) Fork() *fork.Chain {
+	if l.dev == nil {
+		return nil
+	}
+	return l.dev.forked.Load()
+}
+
+// forkPoint returns the last block of the chain that this one continues, nil if there is none.
+func (l *Ledger) forkPoint() *forkPoint {
+	if l.dev == nil {
+		return nil
+	}
+	return l.dev.cheats.Load().Fork
+}
+
+// base returns the number of the newest block that is not this chain's own: 0 for the genesis, or
+// the fork's.
+func (l *Ledger) base() uint64 { return l.forkPoint().number() }
+
+// stateAfter returns the number and the root of the state after h's block.
+func (l *Ledger) stateAfter(h *types.Header) (number uint64, root common.Hash) {
+	number = h.Number.Uint64()
+	if l.dev == nil {
+		return number, h.Root
+	}
+	c := l.dev.cheats.Load()
+	number -= c.Fork.number()
+	i := sort.Search(len(c.amended), func(i int) bool { return c.amended[i].block > h.Number.Uint64() })
+	if i == 0 {
+		return number, h.Root
+	}
+	a := c.amended[i-1]
+	if a.block == h.Number.Uint64() {
+		return number + a.extra, a.root
+	}
+	return number + a.extra, h.Root
+}
+
+// blockOfState returns the first block whose state has at least a number.
+func (l *Ledger) blockOfState(number uint64) uint64 {
+	if l.dev == nil {
+		return number
+	}
+	base := l.base()
+	return base + uint64(sort.Search(int(number), func(i int) bool {
+		after, _ := l.stateAfter(&types.Header{Number: new(big.Int).SetUint64(base + uint64(i))})
+		return after >= number
+	}))
+}
