@@ -7,7 +7,7 @@
 // compiler is pinned by the lock file, sources are named by their path below this folder (never an absolute one), keys
 // are sorted, and the bytecode has no metadata, so a changed comment does not change the hash of a genesis block.
 
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
@@ -87,7 +87,7 @@ function format(value) {
 function committed() {
   const files = new Map();
   for (const file of readdirSync(artifactsDir).sort()) {
-    files.set(file, readFileSync(path.join(artifactsDir, file), "utf8"));
+    if (file.endsWith(".json")) files.set(file, readFileSync(path.join(artifactsDir, file), "utf8"));
   }
   return files;
 }
@@ -105,8 +105,7 @@ function check(built) {
 }
 
 function write(built) {
-  rmSync(artifactsDir, { force: true, recursive: true });
-  mkdirSync(artifactsDir);
+  for (const file of committed().keys()) rmSync(path.join(artifactsDir, file));
   for (const [file, text] of built) writeFileSync(path.join(artifactsDir, file), text);
 }
 

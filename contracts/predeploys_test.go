@@ -18,8 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts"
-	"ledgerd/contracts/bindings/box"
-	"ledgerd/contracts/bindings/token"
+	"ledgerd/contracts/artifacts"
 )
 
 // The code of contracts from other projects equals that on the mainnet: the hashes are the codeHash
@@ -103,7 +102,7 @@ func TestPredeploysOwnedByCaller(t *testing.T) {
 
 func TestDeterministicProxy(t *testing.T) {
 	c := newChain(t, contracts.Predeploys())
-	initCode := append(common.FromHex(box.BoxMetaData.Bin), box.NewBox().PackConstructor(big.NewInt(7))...)
+	initCode := artifacts.Box.Create(big.NewInt(7))
 	salt := common.Hash{31: 1}
 	input := append(salt.Bytes(), initCode...)
 
@@ -111,8 +110,7 @@ func TestDeterministicProxy(t *testing.T) {
 	require.NoError(t, err)
 	want := crypto.CreateAddress2(contracts.DeterministicProxyAddress, salt, crypto.Keccak256(initCode))
 	require.Equal(t, want, common.BytesToAddress(ret))
-	value, err := box.NewBox().UnpackValue(c.view(want, box.NewBox().PackValue()))
-	require.NoError(t, err)
+	value := artifacts.Box.Result("value", c.view(want, artifacts.Box.Call("value"))).(*big.Int)
 	require.EqualValues(t, 7, value.Int64())
 
 	_, _, err = c.transact(account("b"), contracts.DeterministicProxyAddress, input)
@@ -137,12 +135,12 @@ func TestMulticall3(t *testing.T) {
 		Success    bool
 		ReturnData []byte
 	}
-	erc20 := token.NewToken()
-	failing := call{tok, true, erc20.PackTransfer(account("b"), big.NewInt(1))} // it owns no tokens
+	erc20 := artifacts.Token
+	failing := call{tok, true, erc20.Call("transfer", account("b"), big.NewInt(1))} // it owns no tokens
 	input, err := multicall.Pack("aggregate3", []call{
-		{tok, false, erc20.PackBalanceOf(account("a"))},
+		{tok, false, erc20.Call("balanceOf", account("a"))},
 		failing,
-		{tok, false, erc20.PackTotalSupply()},
+		{tok, false, erc20.Call("totalSupply")},
 	})
 	require.NoError(t, err)
 	var results []result
@@ -151,7 +149,7 @@ func TestMulticall3(t *testing.T) {
 	require.Len(t, results, 3)
 	require.Equal(t, result{true, word(1000)}, results[0])
 	require.False(t, results[1].Success)
-	require.True(t, bytes.HasPrefix(results[1].ReturnData, token.TokenERC20InsufficientBalanceErrorID().Bytes()[:4]))
+	require.True(t, bytes.HasPrefix(results[1].ReturnData, erc20.ABI.Errors["ERC20InsufficientBalance"].ID.Bytes()[:4]))
 	require.Equal(t, result{true, word(1000)}, results[2])
 
 	failing.AllowFailure = false

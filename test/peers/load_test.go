@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/contracts/bindings/token"
+	"ledgerd/contracts/artifacts"
 )
 
 const (
@@ -65,15 +65,14 @@ type transfer struct {
 func newLoad(t testing.TB, s *server, senders int) *load {
 	t.Helper()
 	l := resumeLoad(t, s, senders)
-	code := common.FromHex(token.TokenMetaData.Bin)
-	last := l.sign(l.owner, nil, nil, append(code, token.NewToken().PackConstructor("Token", "TOK", big.NewInt(int64(senders+1)*gift))...), 10_000_000)
+	last := l.sign(l.owner, nil, nil, artifacts.Token.Create("Token", "TOK", big.NewInt(int64(senders+1)*gift)), 10_000_000)
 	l.send(t, l.owner, last)
 	for _, from := range l.senders {
 		to := crypto.PubkeyToAddress(from.key.PublicKey)
 		if s.feeCap.Sign() > 0 {
 			l.send(t, l.owner, l.sign(l.owner, &to, ether(s.funds), nil, 21_000))
 		}
-		last = l.sign(l.owner, &l.token, nil, token.NewToken().PackTransfer(to, big.NewInt(gift)), transferGas)
+		last = l.sign(l.owner, &l.token, nil, artifacts.Token.Call("transfer", to, big.NewInt(gift)), transferGas)
 		l.send(t, l.owner, last)
 	}
 	s.await(t, l.rpc, last.hash)
@@ -138,7 +137,7 @@ func (l *load) transfers(n int) [][]transfer {
 				to = receiver(rand.N(l.holders))
 			}
 			l.sent[to]++
-			all[i] = append(all[i], l.sign(from, &l.token, nil, token.NewToken().PackTransfer(to, big.NewInt(1)), transferGas))
+			all[i] = append(all[i], l.sign(from, &l.token, nil, artifacts.Token.Call("transfer", to, big.NewInt(1)), transferGas))
 		}
 	}
 	return all
@@ -314,7 +313,7 @@ func (l *load) check(t testing.TB) {
 			want++
 		}
 		var balance hexutil.Bytes
-		require.NoError(t, l.rpc.Call(&balance, "eth_call", map[string]any{"to": l.token, "data": hexutil.Bytes(token.NewToken().PackBalanceOf(to))}, "latest"))
+		require.NoError(t, l.rpc.Call(&balance, "eth_call", map[string]any{"to": l.token, "data": hexutil.Bytes(artifacts.Token.Call("balanceOf", to))}, "latest"))
 		require.Equal(t, want, new(big.Int).SetBytes(balance).Int64(), "%s: tokens of %v", l.s.name, to)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/contracts/bindings/token"
+	"ledgerd/contracts/artifacts"
 )
 
 // readers is the number of connections that read at a time.
@@ -33,7 +33,7 @@ func (l *load) reads(t testing.TB) []struct {
 	l.s.await(t, l.rpc, last[0][0].hash)
 	var head hexutil.Uint64
 	require.NoError(t, l.rpc.Call(&head, "eth_blockNumber"))
-	balance := map[string]any{"to": l.token, "data": hexutil.Bytes(token.NewToken().PackBalanceOf(holder))}
+	balance := map[string]any{"to": l.token, "data": hexutil.Bytes(artifacts.Token.Call("balanceOf", holder))}
 	// The transfers of one sender in the last blocks.
 	logs := map[string]any{"address": l.token, "fromBlock": max(head, 100) - 100, "toBlock": head, "topics": []any{nil, common.BytesToHash(holder[:])}}
 	return []struct {

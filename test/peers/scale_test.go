@@ -20,7 +20,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/contracts/bindings/token"
+	"ledgerd/contracts/artifacts"
 	"ledgerd/test/process"
 )
 
@@ -111,7 +111,7 @@ func (s size) chain(b *testing.B, binary, dir string) string {
 func (l *load) airdrop(t testing.TB, n uint64) {
 	const each = 200 // receivers of one transaction
 	// The contract serves the addresses from the first word of its input on.
-	code := program.New().Mstore(token.NewToken().PackTransfer(common.Address{}, common.Big1), 0).Push(each)
+	code := program.New().Mstore(artifacts.Token.Call("transfer", common.Address{}, common.Big1), 0).Push(each)
 	_, loop := code.Jumpdest()
 	code.Push(1).Op(vm.SWAP1, vm.SUB, vm.DUP1).Push(0).Op(vm.CALLDATALOAD, vm.ADD).Push(4).Op(vm.MSTORE)
 	code.Call(nil, l.token, 0, 0, 68, 0, 0).Op(vm.POP)
@@ -120,7 +120,7 @@ func (l *load) airdrop(t testing.TB, n uint64) {
 
 	contract := crypto.CreateAddress(crypto.PubkeyToAddress(l.owner.key.PublicKey), l.owner.nonce)
 	l.send(t, l.owner, l.sign(l.owner, nil, ether(1), program.New().ReturnViaCodeCopy(code.Bytes()).Bytes(), 1_000_000))
-	l.send(t, l.owner, l.sign(l.owner, &l.token, nil, token.NewToken().PackTransfer(contract, big.NewInt(gift)), transferGas))
+	l.send(t, l.owner, l.sign(l.owner, &l.token, nil, artifacts.Token.Call("transfer", contract, big.NewInt(gift)), transferGas))
 	for first := uint64(0); first < n; first += each {
 		tx := l.sign(l.owner, &contract, nil, common.LeftPadBytes(receiver(first).Bytes(), 32), 16_000_000)
 		l.send(t, l.owner, tx)

@@ -3,7 +3,6 @@ package sql
 import (
 	"context"
 	"math/big"
-
 	"testing"
 	"time"
 
@@ -13,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/contracts/bindings/token"
+	"ledgerd/contracts/artifacts"
 	"ledgerd/test/process"
 )
 
@@ -29,7 +28,7 @@ func startNode(t testing.TB, more ...string) *ledgerNode {
 	args := append([]string{"--sql", "127.0.0.1:0", "--kv", "", "--artifacts", "../../contracts/artifacts"}, more...)
 	n := &ledgerNode{Node: process.Dev(t, process.Binary(t), t.TempDir(), args...)}
 	require.NoError(t, n.Client.Client().Call(&n.accounts, "eth_accounts"))
-	code := append(common.FromHex(token.TokenMetaData.Bin), token.NewToken().PackConstructor("Token", "TOK", big.NewInt(1e9))...)
+	code := artifacts.Token.Create("Token", "TOK", big.NewInt(1e9))
 	n.token = n.send(t, 0, nil, nil, code).ContractAddress
 	return n
 }
@@ -73,7 +72,7 @@ func TestChainTables(t *testing.T) {
 	ether, _ := new(big.Int).SetString("123456789012345678901", 10)
 	paid := n.send(t, 1, &n.accounts[2], ether, nil)
 	for i := range 3 {
-		n.send(t, 0, &n.token, nil, token.NewToken().PackTransfer(n.accounts[i+3], big.NewInt(int64(100+i))))
+		n.send(t, 0, &n.token, nil, artifacts.Token.Call("transfer", n.accounts[i+3], big.NewInt(int64(100+i))))
 	}
 	c := n.connect(t)
 	head, err := n.Client.BlockNumber(t.Context())
@@ -156,7 +155,7 @@ func TestNotifications(t *testing.T) {
 	_, err := c.Exec(t.Context(), "LISTEN token_transfer")
 	require.NoError(t, err)
 	for i := range 3 {
-		n.send(t, 0, &n.token, nil, token.NewToken().PackTransfer(n.accounts[1], big.NewInt(int64(7+i))))
+		n.send(t, 0, &n.token, nil, artifacts.Token.Call("transfer", n.accounts[1], big.NewInt(int64(7+i))))
 	}
 	for i := range 3 {
 		note, err := c.WaitForNotification(t.Context())

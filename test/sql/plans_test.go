@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"ledgerd/contracts/bindings/token"
+	"ledgerd/contracts/artifacts"
 	"ledgerd/test/internal/emitter"
 )
 
@@ -93,7 +93,7 @@ func startBusyNode(t *testing.T) *ledgerNode {
 	require.NoError(t, err)
 	defer store.Close()
 	for i := range 12 {
-		n.send(t, i%4, &n.token, nil, token.NewToken().PackTransfer(n.accounts[(i+1)%4], big.NewInt(int64(100-i))))
+		n.send(t, i%4, &n.token, nil, artifacts.Token.Call("transfer", n.accounts[(i+1)%4], big.NewInt(int64(100-i))))
 		n.send(t, i%3, &n.accounts[i%5], common.Big1, nil)
 		require.NoError(t, n.Client.Client().Call(nil, "evm_increaseTime", i%2*10))
 		_, err := store.Txn(t.Context()).Then(clientv3.OpPut(fmt.Sprint("a", i%5), "1"), clientv3.OpPut("b", "2")).Commit()

@@ -12,8 +12,8 @@ import (
 	"github.com/ethereum/go-ethereum/accounts/abi/abigen"
 )
 
-// bound lists the contracts that Go code uses.
-var bound = []string{"Box", "Factory", "Permissions", "Registry", "Token"}
+// bound lists the contracts that the node uses.
+var bound = []string{"Permissions", "Registry"}
 
 func main() {
 	if err := run("."); err != nil {
