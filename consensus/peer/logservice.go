@@ -191,20 +191,25 @@ func mayForward(log Log, caller ed25519.PublicKey, r consensus.Record) error {
 // logService serves this node's log to its peers.
 type logService struct{ node *Node }
 
+// respond answers a call with the message that fill makes from the value in a slot.
+func respond[V, M any](ctx context.Context, n *Node, from *slot[V], fill func(context.Context, V, *M) error) (*connect.Response[M], error) {
+	out := new(M)
+	if err := from.use(ctx, func(ctx context.Context, v V) error { return fill(ctx, v, out) }); err != nil {
+		return nil, n.outcome(err)
+	}
+	return connect.NewResponse(out), nil
+}
+
 // Append implements peerpbconnect.LogHandler. A caller that may only read can still append a Seal
 // that the administrators have signed. So a removed node can still reconfigure the log.
 func (s logService) Append(ctx context.Context, req *connect.Request[peerpb.AppendRequest]) (*connect.Response[peerpb.AppendResponse], error) {
-	caller, ok := ctx.Value(sessionKey{}).(*session)
-	if !ok {
-		panic("peer: a call without a session")
-	}
+	caller := ctx.Value(sessionKey{}).(*session) // set by guard
 	mayAppend := caller.rights.Load().append
 	r, err := consensus.DecodeRecord(req.Msg.GetRecord())
 	if !mayAppend && (err != nil || !consensus.IsSeal(r)) {
 		return nil, toWire(fmt.Errorf("append: %w", consensus.ErrRefused))
 	}
-	var lsn consensus.LSN
-	err = s.node.use(ctx, func(ctx context.Context, log Log) error {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.AppendResponse) error {
 		if err := errors.Join(err, orders(log)); err != nil {
 			return err
 		}
@@ -216,19 +221,15 @@ func (s logService) Append(ctx context.Context, req *connect.Request[peerpb.Appe
 		if err := mayForward(log, caller.key[:], r); err != nil {
 			return err
 		}
-		lsn, err = log.Append(ctx, r)
+		lsn, err := log.Append(ctx, r)
+		out.Lsn = uint64(lsn)
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(&peerpb.AppendResponse{Lsn: uint64(lsn)}), nil
 }
 
 // Read implements peerpbconnect.LogHandler.
 func (s logService) Read(ctx context.Context, req *connect.Request[peerpb.ReadRequest]) (*connect.Response[peerpb.Entries], error) {
-	var out *peerpb.Entries
-	err := s.node.use(ctx, func(ctx context.Context, log Log) error {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.Entries) error {
 		from, end := consensus.LSN(req.Msg.GetFrom()), consensus.LSN(req.Msg.GetEnd())
 		if from == 0 || from >= end {
 			return fmt.Errorf("read lsn %d to %d: %w", from, end, consensus.ErrInvalid)
@@ -241,13 +242,9 @@ func (s logService) Read(ctx context.Context, req *connect.Request[peerpb.ReadRe
 			return fmt.Errorf("read lsn %d: tail is %d: %w", from, tail, consensus.ErrUnwritten)
 		}
 		entries, err := log.Follow(ctx, from, chunk(from, end))
-		out = encodeEntries(entries)
+		out.Entries = encodeEntries(entries).Entries
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(out), nil
 }
 
 // Follow implements peerpbconnect.LogHandler. It holds one chunk in memory, and reads the next
@@ -317,24 +314,18 @@ func decodeEntries(in *peerpb.Entries, from, end consensus.LSN) ([]consensus.Ent
 
 // Tail implements peerpbconnect.LogHandler.
 func (s logService) Tail(ctx context.Context, req *connect.Request[peerpb.TailRequest]) (*connect.Response[peerpb.TailResponse], error) {
-	consistency := consensus.Fast
-	if req.Msg.GetConsistent() {
-		consistency = consensus.Consistent
-	}
-	var tail consensus.LSN
-	err := s.node.use(ctx, func(ctx context.Context, log Log) (err error) {
-		if consistency == consensus.Consistent {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.TailResponse) error {
+		consistency := consensus.Fast
+		if req.Msg.GetConsistent() {
+			consistency = consensus.Consistent
 			if err := orders(log); err != nil {
 				return err
 			}
 		}
-		tail, err = log.Tail(ctx, consistency)
+		tail, err := log.Tail(ctx, consistency)
+		out.Lsn = uint64(tail)
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(&peerpb.TailResponse{Lsn: uint64(tail)}), nil
 }
 
 // Status implements peerpbconnect.LogHandler.
@@ -418,23 +409,17 @@ func decodeStatus(in *peerpb.StatusResponse) (consensus.Status, error) {
 
 // Segments implements peerpbconnect.LogHandler.
 func (s logService) Segments(ctx context.Context, _ *connect.Request[peerpb.SegmentsRequest]) (*connect.Response[peerpb.SegmentsResponse], error) {
-	out := &peerpb.SegmentsResponse{}
-	err := s.node.use(ctx, func(_ context.Context, log Log) error {
+	return respond(ctx, s.node, &s.node.log, func(_ context.Context, log Log, out *peerpb.SegmentsResponse) error {
 		for _, seg := range log.Segments() {
 			out.Segments = append(out.Segments, seg.Encode())
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(out), nil
 }
 
 // SegmentEnd implements peerpbconnect.LogHandler.
 func (s logService) SegmentEnd(ctx context.Context, req *connect.Request[peerpb.SegmentEndRequest]) (*connect.Response[peerpb.SegmentEndResponse], error) {
-	out := &peerpb.SegmentEndResponse{}
-	err := s.node.use(ctx, func(ctx context.Context, log Log) error {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.SegmentEndResponse) error {
 		e, ok := log.(ender)
 		if !ok {
 			return fmt.Errorf("%w: this node does not tell the ends of segments", ErrNotServing)
@@ -445,16 +430,11 @@ func (s logService) SegmentEnd(ctx context.Context, req *connect.Request[peerpb.
 		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(out), nil
 }
 
 // Begun implements peerpbconnect.LogHandler.
 func (s logService) Begun(ctx context.Context, req *connect.Request[peerpb.BegunRequest]) (*connect.Response[peerpb.BegunResponse], error) {
-	out := &peerpb.BegunResponse{}
-	err := s.node.use(ctx, func(ctx context.Context, log Log) error {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.BegunResponse) error {
 		l, ok := log.(beginner)
 		if !ok {
 			return fmt.Errorf("%w: this node states nothing about segments", ErrNotServing)
@@ -465,16 +445,11 @@ func (s logService) Begun(ctx context.Context, req *connect.Request[peerpb.Begun
 		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(out), nil
 }
 
 // Attest implements peerpbconnect.LogHandler.
 func (s logService) Attest(ctx context.Context, req *connect.Request[peerpb.AttestRequest]) (*connect.Response[peerpb.AttestResponse], error) {
-	out := &peerpb.AttestResponse{}
-	err := s.node.use(ctx, func(ctx context.Context, log Log) (err error) {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.AttestResponse) (err error) {
 		a, ok := log.(attester)
 		if !ok {
 			return fmt.Errorf("%w: this node proves nothing", ErrNotServing)
@@ -482,17 +457,12 @@ func (s logService) Attest(ctx context.Context, req *connect.Request[peerpb.Atte
 		out.Proof, err = a.Attest(ctx, consensus.LSN(req.Msg.GetLsn()))
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(out), nil
 }
 
 // Prepare implements peerpbconnect.LogHandler. The right to read suffices, because the log checks
 // the administrators' signatures.
 func (s logService) Prepare(ctx context.Context, req *connect.Request[peerpb.PrepareRequest]) (*connect.Response[peerpb.PrepareResponse], error) {
-	out := &peerpb.PrepareResponse{}
-	err := s.node.use(ctx, func(ctx context.Context, log Log) error {
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, out *peerpb.PrepareResponse) error {
 		l, ok := log.(preparer)
 		if !ok {
 			return fmt.Errorf("%w: this node takes part in no reconfiguration", ErrNotServing)
@@ -507,20 +477,13 @@ func (s logService) Prepare(ctx context.Context, req *connect.Request[peerpb.Pre
 		}
 		return err
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(out), nil
 }
 
 // Admit implements peerpbconnect.LogHandler. It answers about the caller, identified by the
 // connection's key.
 func (s logService) Admit(ctx context.Context, req *connect.Request[peerpb.AdmitRequest]) (*connect.Response[peerpb.AdmitResponse], error) {
-	caller, ok := ctx.Value(sessionKey{}).(*session)
-	if !ok {
-		panic("peer: a call without a session")
-	}
-	err := s.node.use(ctx, func(ctx context.Context, log Log) error {
+	caller := ctx.Value(sessionKey{}).(*session) // set by guard
+	return respond(ctx, s.node, &s.node.log, func(ctx context.Context, log Log, _ *peerpb.AdmitResponse) error {
 		l, ok := log.(admitter)
 		if !ok {
 			return fmt.Errorf("%w: this node admits nobody", ErrNotServing)
@@ -532,8 +495,4 @@ func (s logService) Admit(ctx context.Context, req *connect.Request[peerpb.Admit
 		copy(a.Disk[:], req.Msg.GetDisk())
 		return l.Admit(ctx, caller.key[:], a)
 	})
-	if err != nil {
-		return nil, err
-	}
-	return connect.NewResponse(&peerpb.AdmitResponse{}), nil
 }

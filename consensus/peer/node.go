@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -217,10 +219,7 @@ func (n *Node) Close() error {
 	n.once.Do(func() {
 		n.mu.Lock()
 		n.mu.closed = true
-		channels := make([]*channel, 0, len(n.mu.joined))
-		for _, m := range n.mu.joined {
-			channels = append(channels, m)
-		}
+		channels := slices.Collect(maps.Values(n.mu.joined))
 		logs := n.mu.logs
 		n.mu.logs = nil
 		meshes := n.mu.meshes

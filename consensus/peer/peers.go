@@ -118,17 +118,15 @@ func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]conse
 // Begun asks a member of a segment for its statement that the segment has begun. The caller must
 // verify the signature (consensus.Segment.HasBegun).
 func (p *Peers) Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (begun consensus.Begun, err error) {
-	if err = p.other(m); err == nil {
-		err = p.client.attempt(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
-			resp, err := log.Begun(ctx, connect.NewRequest(&peerpb.BegunRequest{Epoch: uint64(seg.Epoch)}))
-			if err == nil {
-				if begun, err = consensus.DecodeBegun(resp.Msg.GetBegun()); err != nil {
-					err = nonsense(err)
-				}
+	err = p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
+		resp, err := log.Begun(ctx, connect.NewRequest(&peerpb.BegunRequest{Epoch: uint64(seg.Epoch)}))
+		if err == nil {
+			if begun, err = consensus.DecodeBegun(resp.Msg.GetBegun()); err != nil {
+				err = nonsense(err)
 			}
-			return err
-		})
-	}
+		}
+		return err
+	})
 	if err != nil {
 		return begun, fmt.Errorf("has epoch %d begun: %w", seg.Epoch, err)
 	}
@@ -138,15 +136,13 @@ func (p *Peers) Begun(ctx context.Context, m consensus.Member, seg consensus.Seg
 // Attest asks a node for a proof of the log up to an LSN (consensus.Attester). The caller must
 // verify the proof.
 func (p *Peers) Attest(ctx context.Context, m consensus.Member, lsn consensus.LSN) (proof []byte, err error) {
-	if err = p.other(m); err == nil {
-		err = p.client.attempt(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
-			resp, err := log.Attest(ctx, connect.NewRequest(&peerpb.AttestRequest{Lsn: uint64(lsn)}))
-			if err == nil {
-				proof = resp.Msg.GetProof()
-			}
-			return err
-		})
-	}
+	err = p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
+		resp, err := log.Attest(ctx, connect.NewRequest(&peerpb.AttestRequest{Lsn: uint64(lsn)}))
+		if err == nil {
+			proof = resp.Msg.GetProof()
+		}
+		return err
+	})
 	if err != nil {
 		return nil, fmt.Errorf("proof of lsn %d: %w", lsn, err)
 	}
@@ -157,10 +153,7 @@ func (p *Peers) Attest(ctx context.Context, m consensus.Member, lsn consensus.LS
 // ctx bounds the call. Sentinels of package consensus in the error describe the member's log, not
 // this node's.
 func (p *Peers) Prepare(ctx context.Context, m consensus.Member, prepare consensus.Prepare) (ready consensus.Ready, err error) {
-	if err := p.other(m); err != nil {
-		return ready, fmt.Errorf("prepare epoch %d: %w", prepare.Request.Epoch, err)
-	}
-	err = p.client.attempt(ctx, m, 0, func(ctx context.Context, log peerpbconnect.LogClient) error {
+	err = p.call(ctx, m, 0, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Prepare(ctx, connect.NewRequest(&peerpb.PrepareRequest{Prepare: prepare.Encode()}))
 		if err != nil {
 			return err
@@ -191,13 +184,10 @@ func (p *Peers) Segments(ctx context.Context, m consensus.Member) (segments []co
 // Admit asks a member of the first segment whether it has seen this node with another disk
 // (virtual.Log.Admit). ErrOtherDisk if so; other errors leave it open.
 func (p *Peers) Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error {
-	err := p.other(m)
-	if err == nil {
-		err = p.client.attempt(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
-			_, err := log.Admit(ctx, connect.NewRequest(&peerpb.AdmitRequest{Disk: a.Disk[:], Bind: a.Bind}))
-			return err
-		})
-	}
+	err := p.call(ctx, m, p.client.node.opts.CallTimeout, func(ctx context.Context, log peerpbconnect.LogClient) error {
+		_, err := log.Admit(ctx, connect.NewRequest(&peerpb.AdmitRequest{Disk: a.Disk[:], Bind: a.Bind}))
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("ask to be admitted: %w", err)
 	}
@@ -301,4 +291,12 @@ func (c *LogClient) askAll(ctx context.Context, members []consensus.Member, call
 	}
 	_ = asking.Wait() // errs has the errors
 	return errs
+}
+
+// call makes one call to another node, as LogClient.attempt does.
+func (p *Peers) call(ctx context.Context, m consensus.Member, bound time.Duration, call func(context.Context, peerpbconnect.LogClient) error) error {
+	if err := p.other(m); err != nil {
+		return err
+	}
+	return p.client.attempt(ctx, m, bound, call)
 }

@@ -9,6 +9,7 @@ import (
 	"hash"
 	"io"
 	"io/fs"
+	"maps"
 	"slices"
 	"sync"
 
@@ -47,30 +48,20 @@ func (n *Node) ServeSnapshots(source SnapshotSource) { n.snapshots.set(source, s
 
 // Snapshots implements peerpbconnect.LogHandler.
 func (s logService) Snapshots(ctx context.Context, _ *connect.Request[peerpb.SnapshotsRequest]) (*connect.Response[peerpb.SnapshotsResponse], error) {
-	out := &peerpb.SnapshotsResponse{}
-	err := s.node.snapshots.use(ctx, func(_ context.Context, source SnapshotSource) error {
+	return respond(ctx, s.node, &s.node.snapshots, func(_ context.Context, source SnapshotSource, out *peerpb.SnapshotsResponse) error {
 		for _, i := range source.List() {
 			out.Snapshots = append(out.Snapshots, &peerpb.Snapshot{Lsn: uint64(i.LSN), Size: uint64(i.Size), Sha256: i.SHA256[:]})
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, s.node.outcome(err)
-	}
-	return connect.NewResponse(out), nil
 }
 
 // SnapshotChunk implements peerpbconnect.LogHandler.
 func (s logService) SnapshotChunk(ctx context.Context, req *connect.Request[peerpb.SnapshotChunkRequest]) (*connect.Response[peerpb.SnapshotChunkResponse], error) {
-	out := &peerpb.SnapshotChunkResponse{}
-	err := s.node.snapshots.use(ctx, func(_ context.Context, source SnapshotSource) (err error) {
+	return respond(ctx, s.node, &s.node.snapshots, func(_ context.Context, source SnapshotSource, out *peerpb.SnapshotChunkResponse) (err error) {
 		out.Data, err = readChunk(source, req.Msg)
 		return err
 	})
-	if err != nil {
-		return nil, s.node.outcome(err)
-	}
-	return connect.NewResponse(out), nil
 }
 
 func readChunk(source SnapshotSource, req *peerpb.SnapshotChunkRequest) ([]byte, error) {
@@ -100,14 +91,9 @@ func readChunk(source SnapshotSource, req *peerpb.SnapshotChunkRequest) ([]byte,
 type offers map[SnapshotInfo][]consensus.Member
 
 func (o offers) infos() []SnapshotInfo {
-	infos := make([]SnapshotInfo, 0, len(o))
-	for i := range o {
-		infos = append(infos, i)
-	}
-	slices.SortFunc(infos, func(a, b SnapshotInfo) int {
+	return slices.SortedFunc(maps.Keys(o), func(a, b SnapshotInfo) int {
 		return cmp.Or(cmp.Compare(b.LSN, a.LSN), slices.Compare(a.SHA256[:], b.SHA256[:]), cmp.Compare(a.Size, b.Size))
 	})
-	return infos
 }
 
 // offers asks all nodes at once for their snapshots.
