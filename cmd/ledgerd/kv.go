@@ -17,13 +17,11 @@ import (
 )
 
 func (c commands) kv() *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.Group(&cobra.Command{
 		Use:     "kv",
 		Short:   "Move data into the key-value store",
 		Example: "  ledgerd kv import snapshot.db --endpoint http://127.0.0.1:2379",
-	}
-	cmd.AddCommand(c.kvImport())
-	return cmd
+	}, c.kvImport())
 }
 
 // kvFlags say how to connect to the store, with the names that etcdctl has.

@@ -15,13 +15,11 @@ import (
 )
 
 func (c commands) zookeeper() *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.Group(&cobra.Command{
 		Use:     "zookeeper",
 		Short:   "Move data into the ZooKeeper tree",
 		Example: "  ledgerd zookeeper import snapshot.1f --server 127.0.0.1:2181",
-	}
-	cmd.AddCommand(c.zookeeperImport())
-	return cmd
+	}, c.zookeeperImport())
 }
 
 func (c commands) zookeeperImport() *cobra.Command {

@@ -7,13 +7,12 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math/big"
 	"os"
 	"os/signal"
 	"runtime"
 	"strings"
 	"syscall"
-
-	"math/big"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -123,7 +122,6 @@ func (c Console) Root() *cobra.Command {
 		Example: `  ledgerd init --home ./node           # make the files of a node ...
   ledgerd start --home ./node          # ... and run it
   ledgerd testnet up --nodes 4         # run four nodes on this machine`,
-		Args:          cobra.NoArgs,
 		SilenceUsage:  true, // an error is one line, not a page of flags
 		SilenceErrors: true, // Run prints it
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -196,4 +194,10 @@ func (c Console) Print(asJSON bool, v any, text func(io.Writer)) error {
 	encoder.SetIndent("", "  ")
 	encoder.SetEscapeHTML(false)
 	return encoder.Encode(v)
+}
+
+// Group returns cmd with its subcommands.
+func Group(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
+	cmd.AddCommand(subcommands...)
+	return cmd
 }

@@ -65,7 +65,8 @@ var exitCodes = []exitRow{
 		"run `ledgerd log recover apply` with the recovery's files; it moves these entries to a file, and the node joins again", is(consensus.ErrCutOff)},
 	{ExitDivergence, "an application got another state when it played the log again, or the members agree on another history than this node's",
 		"do not restart; keep the home, compare with other nodes, rebuild from the log", is(view.ErrDivergence, consensus.ErrDiverged)},
-	{ExitStorage, "a write or sync failed, or did not return in time (log.max_write)", "repair the disk (full, broken or hanging), then restart", isStorage},
+	{ExitStorage, "a write or sync failed, or did not return in time (log.max_write)", "repair the disk (full, broken or hanging), then restart",
+		is(consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT)},
 	{ExitEngine, "the engine that orders the log has failed; the message has the reason", "restart; if it fails again, keep the home and compare with other nodes",
 		is(consensus.ErrEngineFailed)},
 	{ExitData, "stored data or a snapshot are corrupt; the message names the position", "do not restart; restore the home, or rebuild it from the log",
@@ -107,33 +108,16 @@ func CodeOf(err error) ExitCode {
 // is matches errors that wrap one of the targets.
 func is(targets ...error) func(error) bool {
 	return func(err error) bool {
-		for _, target := range targets {
-			if errors.Is(err, target) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
 }
 
 func isUsage(err error) bool {
-	var usage usageError
-	var setting *config.Error
-	return errors.As(err, &usage) || errors.As(err, &setting) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork)
-}
-
-func isStorage(err error) bool {
-	for _, target := range []error{consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT} {
-		if errors.Is(err, target) {
-			return true
-		}
-	}
-	return false
+	return errors.As(err, new(usageError)) || errors.As(err, new(*config.Error)) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork)
 }
 
 func isUnavailable(err error) bool {
-	var operation *net.OpError
-	return errors.Is(err, listen.ErrListen) || errors.As(err, &operation) || os.IsTimeout(err)
+	return errors.Is(err, listen.ErrListen) || errors.As(err, new(*net.OpError)) || os.IsTimeout(err)
 }
 
 // exitCodesTopic prints the table. It is a help topic, not a command.

@@ -175,16 +175,13 @@ func (l *follower) at(ctx context.Context, url string) (err error) {
 			return err
 		}
 		l.heard = time.Now()
-		if begin = string(a.Request) != string(hash[:]); begin { // the node has restarted, or has tried another request since
-			if err := wait.Sleep(ctx, followTick); err != nil {
-				return err
+		// Another request means that the node has restarted, or has tried that request since.
+		if begin = string(a.Request) != string(hash[:]); !begin {
+			l.last, l.taken = attempt(a), true
+			l.report(l.last)
+			if !a.Running {
+				return nil
 			}
-			continue
-		}
-		l.last, l.taken = attempt(a), true
-		l.report(l.last)
-		if !a.Running {
-			return nil
 		}
 		if err := wait.Sleep(ctx, followTick); err != nil {
 			return err

@@ -49,7 +49,6 @@ If the genesis has members, one of them must have the key of this node. So make 
 ` + "`ledgerd log reconfigure`" + ` can make it a member later.`,
 		Example: `  ledgerd init --home ./node --genesis genesis.json
   ledgerd init --home ./node --engine raft --apps kv --admin "$ADMIN" --member "$A" --member "$B" --member "$C"`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runInit(cmd, f) },
 	}
 	flags := cmd.Flags()

@@ -20,7 +20,7 @@ import (
 )
 
 func (c Console) keys() *cobra.Command {
-	cmd := &cobra.Command{
+	return Group(&cobra.Command{
 		Use:   "keys",
 		Short: "Make and show the keys of nodes and administrators",
 		Long: `Keys are ed25519 keys in PKCS #8 PEM files. Only their owner may read them (mode 0600); ledgerd refuses a file with a
@@ -31,9 +31,7 @@ wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.`,
   ledgerd keys sign req.json --key admin.key
   ledgerd keys jwt ./node/jwt.hex
   ledgerd keys token ./node/jwt.hex`,
-	}
-	cmd.AddCommand(c.keysNew(), c.keysShow(), c.keysMember(), c.keysSign(), c.keysJWT(), c.keysToken())
-	return cmd
+	}, c.keysNew(), c.keysShow(), c.keysMember(), c.keysSign(), c.keysJWT(), c.keysToken())
 }
 
 func (c Console) keysNew() *cobra.Command {
@@ -195,7 +193,7 @@ type signable struct {
 // signature would not count.
 func (c Console) readSignable(path string, signer ed25519.PublicKey) (signable, error) {
 	if text, err := os.ReadFile(path); err == nil && request.IsRecovery(text) {
-		r, err := readRecovery(path)
+		r, err := readAs("recovery", path, request.DecodeRecovery)
 		if err != nil {
 			return signable{}, err
 		}

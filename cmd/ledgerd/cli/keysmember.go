@@ -44,7 +44,6 @@ peer.engine_listen. --host and --port override them. Before there is a genesis f
 consensus.key.`,
 		Example: `  ledgerd keys member --home ./node --name bank-e --host 10.0.0.5
   ledgerd keys member --home ./node --name bank-e --host 10.0.0.5 --port 9000 --json`,
-		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			m, err := f.member(c)
 			if err != nil {

@@ -130,15 +130,13 @@ func answer[T any](c Console, cmd *cobra.Command, f *RPCFlags, ask func(logapi.C
 }
 
 func (c Console) log() *cobra.Command {
-	cmd := &cobra.Command{
+	return Group(&cobra.Command{
 		Use:   "log",
 		Short: "Show and reconfigure the shared log of a running network",
 		Example: `  ledgerd log status --rpc http://127.0.0.1:8545
   ledgerd log reconfigure --remove bank-b --key admin.key
   ledgerd log read --from 1 --limit 10 --json`,
-	}
-	cmd.AddCommand(c.logStatus(), c.logSegments(), c.logMembers(), c.logTail(), c.logRead(), c.logReconfigure(), c.logRecover())
-	return cmd
+	}, c.logStatus(), c.logSegments(), c.logMembers(), c.logTail(), c.logRead(), c.logReconfigure(), c.logRecover())
 }
 
 func (c Console) logStatus() *cobra.Command {

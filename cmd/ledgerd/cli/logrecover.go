@@ -17,7 +17,7 @@ import (
 )
 
 func (c Console) logRecover() *cobra.Command {
-	cmd := &cobra.Command{
+	return Group(&cobra.Command{
 		Use:   "recover",
 		Short: "Recover a log whose members have lost their quorum for good",
 		Long: `This is the last resort: so many members of the last segment are lost for good that the log can order nothing, not even
@@ -40,9 +40,7 @@ docs/operations.md has the runbook.`,
   ledgerd log recover propose --status node3.json --out recovery.json
   ledgerd keys sign recovery.json --key admin.key --out admin.sig.json
   ledgerd log recover apply --home ./node3 recovery.json --sig admin.sig.json --alone --yes`,
-	}
-	cmd.AddCommand(c.recoverStatus(), c.recoverPropose(), c.recoverApply(), c.recoverEntries())
-	return cmd
+	}, c.recoverStatus(), c.recoverPropose(), c.recoverApply(), c.recoverEntries())
 }
 
 func (c Console) recoverStatus() *cobra.Command {
@@ -55,7 +53,6 @@ func (c Console) recoverStatus() *cobra.Command {
 		Long: `Shows which part of the log a stopped node has. With --json it prints the input of ` + "`propose`" + `: the chain of segments, and
 digests of the log at its last LSNs and at increasing distances before them.`,
 		Example: "  ledgerd log recover status --home ./node --json > node.json",
-		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.StoppedNode(dir)
 			if err != nil {
@@ -98,7 +95,6 @@ of it. By default, the new segment has the surviving members of the dead segment
 nothing. It prints what may be lost and which old members you must fence first.`,
 		Example: `  ledgerd log recover propose --status node3.json --out recovery.json
   ledgerd log recover propose --status a.json --status b.json --members bank-b,bank-c --out recovery.json`,
-		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error { return c.runPropose(f) },
 	}
 	flags := cmd.Flags()
@@ -124,13 +120,9 @@ func (c Console) runPropose(f recoverFlags) error {
 	}
 	var survivors []recovery.Status
 	for _, path := range f.statuses {
-		text, err := os.ReadFile(path)
+		s, err := readAs("status", path, recovery.DecodeStatus)
 		if err != nil {
-			return usageError{err}
-		}
-		s, err := recovery.DecodeStatus(text)
-		if err != nil {
-			return Usagef("status file %s: %w", path, err)
+			return err
 		}
 		survivors = append(survivors, s)
 	}
@@ -159,19 +151,6 @@ func (c Console) runPropose(f recoverFlags) error {
 	return c.Print(f.json, form, func(w io.Writer) { printLines(w, lines) })
 }
 
-// readRecovery reads a recovery file. Its errors are usage errors.
-func readRecovery(path string) (request.AskedRecovery, error) {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return request.AskedRecovery{}, usageError{err}
-	}
-	r, err := request.DecodeRecovery(text)
-	if err != nil {
-		return request.AskedRecovery{}, Usagef("recovery file %s: %w", path, err)
-	}
-	return r, nil
-}
-
 func (c Console) recoverApply() *cobra.Command {
 	var dir string
 	var signatures []string
@@ -190,7 +169,7 @@ stopped, confirm with --alone that there is no successor.`,
   ledgerd log recover apply --home ./node recovery.json --sig a.sig.json --sig b.sig.json --alone --yes`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			asked, err := readRecovery(args[0])
+			asked, err := readAs("recovery", args[0], request.DecodeRecovery)
 			if err != nil {
 				return err
 			}

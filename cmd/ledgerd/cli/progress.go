@@ -29,11 +29,9 @@ func NewProgress(w io.Writer, what string) *Progress {
 
 // Set draws, at most ten times a second.
 func (p *Progress) Set(done, total uint64) {
-	now := time.Now()
-	if p.w == nil || total == 0 || now.Sub(p.begin) < 2*time.Second || now.Sub(p.drawn) < 100*time.Millisecond {
+	if total == 0 || !p.due() {
 		return
 	}
-	p.drawn, p.active = now, true
 	const width = 30
 	filled := int(min(done, total) * width / total)
 	fmt.Fprintf(p.w, "\r%s [%s%s] %d of %d", p.what, strings.Repeat("=", filled), strings.Repeat(" ", width-filled), done, total)
@@ -48,10 +46,25 @@ func (p *Progress) End() {
 
 // count draws the number of bytes of a command that does not know the total.
 func (p *Progress) count(bytes uint64) {
-	now := time.Now()
-	if p.w == nil || now.Sub(p.begin) < 2*time.Second || now.Sub(p.drawn) < 100*time.Millisecond {
-		return
+	if p.due() {
+		fmt.Fprintf(p.w, "\r%s %d MiB", p.what, bytes>>20)
 	}
-	p.drawn, p.active = now, true
-	fmt.Fprintf(p.w, "\r%s %d MiB", p.what, bytes>>20)
+}
+
+// stage is Set for work in several stages, each with a bar of its own.
+func (p *Progress) stage(what string, done, total uint64) {
+	if what != p.what {
+		p.End()
+		*p = Progress{w: p.w, what: what, begin: time.Now()}
+	}
+	p.Set(done, total)
+}
+
+// due reports whether to draw now.
+func (p *Progress) due() bool {
+	if p.w == nil || time.Since(p.begin) < 2*time.Second || time.Since(p.drawn) < 100*time.Millisecond {
+		return false
+	}
+	p.drawn, p.active = time.Now(), true
+	return true
 }

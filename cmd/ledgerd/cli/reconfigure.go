@@ -89,7 +89,6 @@ continue. If you give several --rpc, the command asks the next node when one sto
   ledgerd log reconfigure --engine local --members bank-a --key admin.key --dry-run
   ledgerd log reconfigure --apps +kv --out req.json
   ledgerd log reconfigure --request req.json --sig a.json --sig b.json`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f.shaped = slices.ContainsFunc(shapingFlags, cmd.Flags().Changed)
 			f.signing = slices.ContainsFunc(signingFlags, cmd.Flags().Changed)
@@ -217,17 +216,20 @@ func (f *reconfigureFlags) load(ctx context.Context) (q request.Asked, err error
 	return q, nil
 }
 
-// readRequest reads a request file. Its errors are usage errors.
-func readRequest(catalog specs.Catalog, path string) (request.Asked, error) {
+// readAs reads a file that the user has named. kind is its name in errors.
+func readAs[T any](kind, path string, decode func([]byte) (T, error)) (v T, err error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return request.Asked{}, usageError{err}
+		return v, usageError{err}
 	}
-	q, err := request.Decode(catalog, text)
-	if err != nil {
-		return request.Asked{}, Usagef("request file %s: %w", path, err)
+	if v, err = decode(text); err != nil {
+		return v, Usagef("%s file %s: %w", kind, path, err)
 	}
-	return q, nil
+	return v, nil
+}
+
+func readRequest(catalog specs.Catalog, path string) (request.Asked, error) {
+	return readAs("request", path, func(text []byte) (request.Asked, error) { return request.Decode(catalog, text) })
 }
 
 // ask asks one node after the other until one answers.
@@ -357,13 +359,9 @@ func (f *reconfigureFlags) sign(q request.Asked) (signatures []consensus.Signatu
 // readSignatures reads signature files.
 func readSignatures(q request.Signable, paths []string) (signatures []consensus.Signature, err error) {
 	for _, path := range paths {
-		text, err := os.ReadFile(path)
+		s, err := readAs("signature", path, func(text []byte) (consensus.Signature, error) { return request.DecodeSignature(q, text) })
 		if err != nil {
-			return nil, usageError{err}
-		}
-		s, err := request.DecodeSignature(q, text)
-		if err != nil {
-			return nil, Usagef("signature file %s: %w", path, err)
+			return nil, err
 		}
 		signatures = append(signatures, s)
 	}

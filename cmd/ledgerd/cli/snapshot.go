@@ -11,16 +11,14 @@ import (
 )
 
 func (c Console) snapshot() *cobra.Command {
-	cmd := &cobra.Command{
+	return Group(&cobra.Command{
 		Use:   "snapshot",
 		Short: "Make a snapshot of a stopped node, or restore a node from one",
 		Long: `A snapshot is a file with all applications at one entry of the log. A new node can start from a snapshot instead of the
 whole log. Of a ledger it has all blocks and the newest states, so the new node cannot answer queries for older states.`,
 		Example: `  ledgerd snapshot create --home ./node --out node.snapshot
   ledgerd snapshot restore --home ./other node.snapshot`,
-	}
-	cmd.AddCommand(c.snapshotCreate(), c.snapshotRestore())
-	return cmd
+	}, c.snapshotCreate(), c.snapshotRestore())
 }
 
 func (c Console) snapshotCreate() *cobra.Command {
@@ -36,7 +34,6 @@ log to its end.
 To let a running node make snapshots, set snapshot.every.`,
 		Example: `  ledgerd snapshot create --home ./node
   ledgerd snapshot create --home ./node --out /backup/node.snapshot --json`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.StoppedNode(dir)
 			if err != nil {
@@ -92,14 +89,8 @@ that orders alone continues from the snapshot and lacks later entries.`,
 			if _, err := os.Stat(args[0]); err != nil {
 				return usageError{err}
 			}
-			bar, doing := &Progress{}, ""
-			restored, err := node.Restore(cmd.Context(), opts, args[0], func(what string, done, total uint64) {
-				if what != doing {
-					bar.End()
-					bar, doing = NewProgress(c.Stderr, what), what
-				}
-				bar.Set(done, total)
-			})
+			bar := NewProgress(c.Stderr, "")
+			restored, err := node.Restore(cmd.Context(), opts, args[0], bar.stage)
 			bar.End()
 			if err != nil {
 				return err

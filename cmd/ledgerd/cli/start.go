@@ -23,7 +23,6 @@ When the node has applied its log and serves clients, it prints one line on stdo
 SIGTERM stops it cleanly. A second SIGTERM ends it at once.`,
 		Example: `  ledgerd start --home ./node
   LEDGERD_LOG_LEVEL=debug ledgerd start --home ./node`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.LoadHome(home.Home(dir))
 			if err != nil {

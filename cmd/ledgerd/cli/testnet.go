@@ -22,15 +22,13 @@ import (
 )
 
 func (c Console) testnet() *cobra.Command {
-	cmd := &cobra.Command{
+	return Group(&cobra.Command{
 		Use:   "testnet",
 		Short: "Make and run a whole network on this machine",
 		Example: `  ledgerd testnet up --nodes 4 --engine raft               # a temporary network
   ledgerd testnet init --dir ./net --nodes 4 --engine raft # make a network that stays on disk ...
   ledgerd testnet up --dir ./net                           # ... and run it`,
-	}
-	cmd.AddCommand(c.testnetInit(), c.testnetUp())
-	return cmd
+	}, c.testnetInit(), c.testnetUp())
 }
 
 // testnetFlags are the flags that describe a network.
@@ -159,7 +157,6 @@ Run one node with ` + "`ledgerd start --home DIR/nodeI`" + `, or all with ` + "`
 		Example: `  ledgerd testnet init --dir ./net --nodes 4 --engine raft --base-port 18545
   ledgerd testnet init --dir ./net --nodes 3 --observers 2
   ledgerd testnet init --dir ./net --manifest testnet/raft4.toml --permissioned=false --json`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.dir == "" {
 				return Usagef("--dir is missing; see `%s --help`", cmd.CommandPath())
@@ -212,7 +209,6 @@ SIGINT and SIGTERM stop all nodes cleanly. If a node ends by itself, the command
 Restart it with ` + "`ledgerd start --home DIR/nodeI`" + `. When all nodes have ended, the exit code is that of the first.`,
 		Example: `  ledgerd testnet up --dir ./net
   ledgerd testnet up --nodes 4 --engine raft --base-port 20000`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runTestnetUp(cmd, f) },
 	}
 	cmd.Flags().StringVar(&f.dir, "dir", "", "`DIR` of the network; without it, the network is temporary")

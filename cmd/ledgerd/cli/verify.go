@@ -24,20 +24,13 @@ the first different block of the ledger, and exits with code 76.
 
 It also checks every entry of the log against the digest of the previous entry.`,
 		Example: "  ledgerd verify --home ./node",
-		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.StoppedNode(dir)
 			if err != nil {
 				return err
 			}
-			bar, doing := &Progress{}, ""
-			all, err := node.Verify(cmd.Context(), opts, func(app string, done, total uint64) {
-				if app != doing {
-					bar.End()
-					bar, doing = NewProgress(c.Stderr, "replaying "+app), app
-				}
-				bar.Set(done, total)
-			})
+			bar := NewProgress(c.Stderr, "")
+			all, err := node.Verify(cmd.Context(), opts, func(app string, done, total uint64) { bar.stage("replaying "+app, done, total) })
 			bar.End()
 			if err != nil {
 				return err

@@ -57,7 +57,6 @@ func (c Console) version() *cobra.Command {
 		Use:     "version",
 		Short:   "Print the version",
 		Example: "  ledgerd version --json",
-		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			v := ReadVersion()
 			return c.Print(asJSON, v, func(w io.Writer) {

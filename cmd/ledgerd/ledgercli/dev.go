@@ -59,7 +59,6 @@ The keys are public: never use them on a chain that matters.`,
   ledgerd dev --artifacts out
   ledgerd dev --fork-url https://rpc.example.org --fork-block-number 23000000
   ledgerd dev --cors http://localhost:5173 --log-format json 2> dev.log`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return c.runDev(cmd, f)
 		},

@@ -213,13 +213,7 @@ type signer []devkeys.Account
 var _ rpc.KeyStore = signer(nil)
 
 // Accounts implements rpc.KeyStore.
-func (s signer) Accounts() []common.Address {
-	addresses := make([]common.Address, len(s))
-	for i, a := range s {
-		addresses[i] = a.Address
-	}
-	return addresses
-}
+func (s signer) Accounts() []common.Address { return devkeys.AddressesOf(s) }
 
 // Sign implements rpc.KeyStore.
 func (s signer) Sign(account common.Address, hash []byte) ([]byte, error) {

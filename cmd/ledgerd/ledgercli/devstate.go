@@ -14,6 +14,7 @@ import (
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
+	"ledgerd/node/home"
 )
 
 // devStateFlags name files with the accounts of a development chain: one to load at the start, one
@@ -88,9 +89,5 @@ func (f *devStateFlags) dumpFrom(ctx context.Context, l *ledger.Ledger) error {
 	if err != nil {
 		return err
 	}
-	name := stateFile(f.dump)
-	if err := os.WriteFile(name+".new", text, 0o600); err != nil {
-		return err
-	}
-	return os.Rename(name+".new", name)
+	return home.WriteFile(stateFile(f.dump), text, 0o600)
 }

@@ -36,7 +36,7 @@ var rights = []struct {
 }{{"send", contracts.FlagSend}, {"deploy", contracts.FlagDeploy}, {"administer", contracts.FlagAdmin}}
 
 func (c commands) permissions() *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.Group(&cobra.Command{
 		Use:   "permissions",
 		Short: "Show and change who may send transactions and create contracts",
 		Long: fmt.Sprintf(`On a permissioned network, only listed accounts may send transactions (send) and create contracts (deploy).
@@ -45,9 +45,7 @@ contracts/README.md describes it.`, contracts.PermissionsAddress),
 		Example: `  ledgerd permissions show
   ledgerd permissions grant 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json
   ledgerd permissions revoke 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 deploy --key ./net/accounts.json`,
-	}
-	cmd.AddCommand(c.permissionsShow(), c.permissionsChange("grant", "Give rights to an account"), c.permissionsChange("revoke", "Take rights from an account"))
-	return cmd
+	}, c.permissionsShow(), c.permissionsChange("grant", "Give rights to an account"), c.permissionsChange("revoke", "Take rights from an account"))
 }
 
 // permissionsAnswer is what `permissions show` prints.

@@ -16,13 +16,11 @@ import (
 )
 
 func (c commands) registry() *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.Group(&cobra.Command{
 		Use:     "registry",
 		Short:   "Tell a node the names and ABIs of contracts",
 		Example: "  ledgerd registry add ./out",
-	}
-	cmd.AddCommand(c.registryAdd())
-	return cmd
+	}, c.registryAdd())
 }
 
 func (c commands) registryAdd() *cobra.Command {
