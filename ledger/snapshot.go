@@ -8,7 +8,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"os"
 	"path/filepath"
@@ -64,19 +63,31 @@ func (c *capture) Release() {
 
 // Write implements view.Snapshot.
 func (c *capture) Write(ctx context.Context, w io.Writer) error {
-	out := newSnapshotWriter(w)
-	out.bytes([]byte(snapshotMagic), c.network[:], c.head[:], binary.BigEndian.AppendUint64(nil, uint64(c.applied)))
+	sum := sha256.New()
+	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<20)
+	var err error
+	write := func(parts ...[]byte) {
+		for _, p := range parts {
+			_, err = out.Write(p) // out keeps its first error
+		}
+	}
+	write([]byte(snapshotMagic), c.network[:], c.head[:], number8(uint64(c.applied)))
+	var lengths [8]byte
 	for _, iter := range c.iters {
-		for iter.Next() && out.err == nil && ctx.Err() == nil && !statestore.IsOld(iter.Key()) {
-			if !statestore.Local(iter.Key()) {
-				out.err = out.Put(iter.Key(), iter.Value())
+		for err == nil && ctx.Err() == nil && iter.Next() && !statestore.IsOld(iter.Key()) {
+			if key, value := iter.Key(), iter.Value(); !statestore.Local(key) {
+				write(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(lengths[:0], uint32(len(key))), uint32(len(value))), key, value)
 			}
 		}
-		if err := errors.Join(iter.Error(), ctx.Err(), out.err); err != nil {
+		if err := errors.Join(iter.Error(), ctx.Err(), err); err != nil {
 			return fmt.Errorf("ledger: snapshot: %w", err)
 		}
 	}
-	if err := out.finish(); err != nil {
+	write(binary.BigEndian.AppendUint32(nil, snapshotEnd))
+	if err = out.Flush(); err == nil {
+		_, err = w.Write(sum.Sum(nil))
+	}
+	if err != nil {
 		return fmt.Errorf("ledger: snapshot: %w", err)
 	}
 	return nil
@@ -108,45 +119,6 @@ func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
 	}
 	iters := [2]ethdb.Iterator{l.store.db.NewIterator(nil, nil), l.store.db.NewIterator(nil, statestore.AfterOld())}
 	return &capture{iters, id, l.exec.head.Hash(), l.Applied()}, nil
-}
-
-// snapshotWriter writes key-value pairs and hashes everything written.
-type snapshotWriter struct {
-	buf *bufio.Writer
-	sum hash.Hash
-	err error
-}
-
-func newSnapshotWriter(w io.Writer) *snapshotWriter {
-	return &snapshotWriter{buf: bufio.NewWriterSize(w, 1<<20), sum: sha256.New()}
-}
-
-func (w *snapshotWriter) bytes(parts ...[]byte) {
-	for _, p := range parts {
-		if w.err != nil {
-			return
-		}
-		w.sum.Write(p)
-		_, w.err = w.buf.Write(p)
-	}
-}
-
-func (w *snapshotWriter) Put(key, value []byte) error {
-	lengths := binary.BigEndian.AppendUint32(nil, uint32(len(key)))
-	lengths = binary.BigEndian.AppendUint32(lengths, uint32(len(value)))
-	w.bytes(lengths, key, value)
-	return w.err
-}
-
-func (w *snapshotWriter) finish() error {
-	w.bytes(binary.BigEndian.AppendUint32(nil, snapshotEnd))
-	if w.err == nil {
-		_, w.err = w.buf.Write(w.sum.Sum(nil))
-	}
-	if w.err == nil {
-		w.err = w.buf.Flush()
-	}
-	return w.err
 }
 
 // Restore implements view.App. The ledger must be at its genesis. Restore writes the snapshot

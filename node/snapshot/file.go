@@ -92,7 +92,7 @@ func (s Source) write(ctx context.Context, w io.Writer) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
-	out := newSumWriter(w)
+	out := &sumWriter{buf: bufio.NewWriterSize(w, 1<<18), sum: sha256.New(), told: s.Told}
 	if err := s.writeParts(ctx, out, state.Encode(), parts); err != nil {
 		return Info{}, err
 	}
@@ -131,16 +131,15 @@ type sumWriter struct {
 	buf  *bufio.Writer
 	sum  hash.Hash
 	size int64
-}
-
-func newSumWriter(w io.Writer) *sumWriter {
-	return &sumWriter{buf: bufio.NewWriterSize(w, 1<<18), sum: sha256.New()}
+	told func(size uint64) // may be nil
 }
 
 func (w *sumWriter) Write(p []byte) (int, error) {
 	n, err := w.buf.Write(p)
 	w.sum.Write(p[:n])
-	w.size += int64(n)
+	if w.size += int64(n); w.told != nil {
+		w.told(uint64(w.size))
+	}
 	return n, err
 }
 
@@ -167,7 +166,7 @@ func (s Source) create(ctx context.Context, dir string, name func(Info) string) 
 			err = errors.Join(fmt.Errorf("make a snapshot: %w", err), ignoreMissing(os.Remove(f.Name())))
 		}
 	}()
-	c, err = s.write(ctx, &countingWriter{w: f, told: s.Told})
+	c, err = s.write(ctx, f)
 	if err == nil {
 		err = f.Chmod(0o644)
 	}
@@ -188,21 +187,6 @@ func ignoreMissing(err error) error {
 		return nil
 	}
 	return err
-}
-
-// A countingWriter reports the number of written bytes.
-type countingWriter struct {
-	w    io.Writer
-	n    uint64
-	told func(uint64)
-}
-
-func (w *countingWriter) Write(p []byte) (int, error) {
-	n, err := w.w.Write(p)
-	if w.n += uint64(n); w.told != nil {
-		w.told(w.n)
-	}
-	return n, err
 }
 
 // A File is an open snapshot with a correct checksum and readable headers. Its content is not
