@@ -134,22 +134,27 @@ func Decode(catalog specs.Catalog, text []byte) (Asked, error) {
 	if err := json.Unmarshal(text, &f); err != nil || f.Format != fileFormat {
 		return Asked{}, fmt.Errorf("not a %q", fileFormat)
 	}
-	raw, err := hex.DecodeString(f.Request)
-	before, beforeErr := hex.DecodeString(f.Before)
-	if err := errors.Join(err, beforeErr); err != nil {
-		return Asked{}, fmt.Errorf("its bytes are not hexadecimal: %w", err)
-	}
-	var q Asked
-	if q.Request, err = consensus.DecodeRequest(raw); err != nil {
+	q, last, err := decodeSigned(f.Request, f.Before, consensus.DecodeRequest)
+	if err != nil {
 		return Asked{}, err
 	}
-	if q.Last, err = consensus.DecodeSpec(before); err != nil {
-		return Asked{}, err
-	}
-	if q.Before != q.Last.Hash() {
+	if q.Before != last.Hash() {
 		return Asked{}, errors.New("the request does not change the configuration in \"before\"; do not sign")
 	}
-	return q, saysTheSame(text, Encode(catalog, q))
+	return Asked{q, last}, saysTheSame(text, Encode(catalog, Asked{q, last}))
+}
+
+// decodeSigned decodes the signed bytes of a file and the spec before them, both in hexadecimal.
+func decodeSigned[T any](signed, before string, decode func([]byte) (T, error)) (v T, last consensus.Spec, err error) {
+	raw, err := hex.DecodeString(signed)
+	spec, specErr := hex.DecodeString(before)
+	if err := errors.Join(err, specErr); err != nil {
+		return v, last, fmt.Errorf("its bytes are not hexadecimal: %w", err)
+	}
+	if v, err = decode(raw); err == nil {
+		last, err = consensus.DecodeSpec(spec)
+	}
+	return v, last, err
 }
 
 // saysTheSame compares the text of a file with the encoding of its signed bytes. It ignores

@@ -64,22 +64,14 @@ func DecodeRecovery(text []byte) (AskedRecovery, error) {
 	if err := json.Unmarshal(text, &f); err != nil {
 		return AskedRecovery{}, err
 	}
-	raw, err := hex.DecodeString(f.Recovery)
-	before, beforeErr := hex.DecodeString(f.Before)
-	if err := errors.Join(err, beforeErr); err != nil {
-		return AskedRecovery{}, fmt.Errorf("its bytes are not hexadecimal: %w", err)
-	}
-	var r AskedRecovery
-	if r.Recovery, err = consensus.DecodeRecovery(raw); err != nil {
+	r, last, err := decodeSigned(f.Recovery, f.Before, consensus.DecodeRecovery)
+	if err != nil {
 		return AskedRecovery{}, err
 	}
-	if r.Last, err = consensus.DecodeSpec(before); err != nil {
-		return AskedRecovery{}, err
-	}
-	if r.Before != r.Last.Hash() {
+	if r.Before != last.Hash() {
 		return AskedRecovery{}, errors.New("it does not recover the segment in \"before\"; do not sign")
 	}
-	return r, saysTheSame(text, EncodeRecovery(r))
+	return AskedRecovery{r, last}, saysTheSame(text, EncodeRecovery(AskedRecovery{r, last}))
 }
 
 // Check makes all checks that need no node. Unchecked describes the others.

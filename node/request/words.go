@@ -159,12 +159,7 @@ func plain(s string) string {
 }
 
 func compareParams(last, next map[string]string) (lines []Line) {
-	both := maps.Clone(last)
-	if both == nil {
-		both = make(map[string]string)
-	}
-	maps.Copy(both, next)
-	for _, name := range slices.Sorted(maps.Keys(both)) {
+	for _, name := range keysOfBoth(last, next) {
 		was, had := last[name]
 		will, has := next[name]
 		switch {
@@ -219,12 +214,7 @@ func differences(catalog specs.Catalog, was, is consensus.Member) (all []string)
 	compare("address", address(was.PeerAddress), address(is.PeerAddress))
 	compare("node key", key(was.NodeKey), key(is.NodeKey))
 	compare("consensus key", key(was.ConsensusKey), key(is.ConsensusKey))
-	engines := maps.Clone(is.EngineData)
-	if engines == nil {
-		engines = make(map[string]string)
-	}
-	maps.Copy(engines, was.EngineData)
-	for _, engine := range slices.Sorted(maps.Keys(engines)) {
+	for _, engine := range keysOfBoth(was.EngineData, is.EngineData) {
 		compare(plain(engine)+" at", engineAt(catalog, was, engine), engineAt(catalog, is, engine))
 	}
 	return all
@@ -315,4 +305,11 @@ func appLines(catalog specs.Catalog, apps map[string][]byte) (lines []Line) {
 		}
 	}
 	return lines
+}
+
+// keysOfBoth returns the keys of two maps, sorted.
+func keysOfBoth(a, b map[string]string) []string {
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(a)), maps.Keys(b))
+	slices.Sort(keys)
+	return slices.Compact(keys)
 }
