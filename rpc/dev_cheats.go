@@ -95,7 +95,7 @@ func (api *cheatAPI) rewind(ctx context.Context, c cheat.Command) (ledger.CheatR
 	before, _ := api.cheats.Rewound(0)
 	r, err := api.cheats.Cheat(ctx, &c)
 	if times, lowest := api.cheats.Rewound(before); times > before {
-		api.filters.rewind(lowest)
+		api.filters.moveCursors(func(next uint64) uint64 { return min(next, lowest+1) })
 	}
 	return r, err
 }
@@ -138,7 +138,8 @@ func (api *cheatAPI) Reset(ctx context.Context, options *forking) error {
 	}
 	err := api.cheats.StartFork(ctx, options.URL, (*uint64)(options.Block))
 	if err == nil {
-		api.filters.restart(api.backend.CurrentHeader().Number.Uint64())
+		first := api.backend.CurrentHeader().Number.Uint64() + 1
+		api.filters.moveCursors(func(uint64) uint64 { return first })
 	}
 	return err
 }

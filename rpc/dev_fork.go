@@ -254,14 +254,10 @@ func (api *forkAPI) logs(ctx context.Context, chain *fork.Chain, filter json.Raw
 	if err := json.Unmarshal(answer, &theirs); err != nil {
 		return nil, fmt.Errorf("logs of the upstream: %w", err)
 	}
-	all := []any{}
-	for _, l := range theirs {
-		all = append(all, l)
-	}
 	for _, l := range own {
-		all = append(all, l)
+		theirs = append(theirs, encode(l))
 	}
-	return all, nil
+	return notNil(theirs), nil
 }
 
 // warm executes a transaction on the head of a fork, so that the node has the state that it needs

@@ -119,26 +119,15 @@ func (n *node) newBlocks(f *filter) []common.Hash {
 	return hashes
 }
 
-// rewind moves the cursors that lie beyond a block, to which the chain has returned, behind it.
-func (t *filterTable) rewind(block uint64) {
+// moveCursors replaces the first unreported block of each filter, after a development chain has
+// returned to an earlier block or has begun a fork.
+func (t *filterTable) moveCursors(move func(next uint64) uint64) {
 	t.mu.Lock()
 	all := slices.Collect(maps.Values(t.filters))
 	t.mu.Unlock()
 	for _, f := range all {
 		f.mu.Lock()
-		f.next = min(f.next, block+1)
-		f.mu.Unlock()
-	}
-}
-
-// restart lets all cursors begin after a block of another chain, which this one now continues.
-func (t *filterTable) restart(block uint64) {
-	t.mu.Lock()
-	all := slices.Collect(maps.Values(t.filters))
-	t.mu.Unlock()
-	for _, f := range all {
-		f.mu.Lock()
-		f.next = block + 1
+		f.next = move(f.next)
 		f.mu.Unlock()
 	}
 }

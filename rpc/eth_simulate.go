@@ -196,11 +196,10 @@ func newSimulatedBlock(b *vm.SimulatedBlock, full bool, signer types.Signer) sim
 }
 
 func newSimulatedError(err error) *simulatedError {
-	var revert *vm.RevertError
-	switch {
+	switch revert, reverted := errors.AsType[*vm.RevertError](err); {
 	case err == nil:
 		return nil
-	case errors.As(err, &revert):
+	case reverted:
 		data, _ := revert.ErrorData().(string)
 		return &simulatedError{Message: err.Error(), Code: revert.ErrorCode(), Data: data}
 	default:

@@ -69,10 +69,8 @@ func storageKey(s string) (common.Hash, error) {
 // GetTransactionCount returns an account's nonce. For "pending" it is the next nonce after the
 // transactions in this node's pool.
 func (api *stateAPI) GetTransactionCount(ctx context.Context, account common.Address, ref *gethrpc.BlockNumberOrHash) (nonce hexutil.Uint64, err error) {
-	if ref != nil {
-		if bn, ok := ref.Number(); ok && bn == gethrpc.PendingBlockNumber {
-			return hexutil.Uint64(api.pool.Nonce(account)), nil
-		}
+	if isPending(ref) {
+		return hexutil.Uint64(api.pool.Nonce(account)), nil
 	}
 	err = api.read(ctx, ref, func(st *state.StateDB) { nonce = hexutil.Uint64(st.GetNonce(account)) })
 	return nonce, err

@@ -264,12 +264,7 @@ func (h *hub) await(hash common.Hash) (ch <-chan *receipt, forget func()) {
 	return w, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		left := h.mu.waiters[hash][:0]
-		for _, other := range h.mu.waiters[hash] {
-			if other != w {
-				left = append(left, other)
-			}
-		}
+		left := slices.DeleteFunc(h.mu.waiters[hash], func(other chan<- *receipt) bool { return other == w })
 		if h.mu.waiters[hash] = left; len(left) == 0 {
 			delete(h.mu.waiters, hash)
 		}

@@ -219,10 +219,7 @@ func newTransaction(tx *types.Transaction, signer types.Signer, at *place) *tran
 func wholeAccessList(l types.AccessList) types.AccessList {
 	list := make(types.AccessList, len(l))
 	for i, tuple := range l {
-		if tuple.StorageKeys == nil {
-			tuple.StorageKeys = []common.Hash{}
-		}
-		list[i] = tuple
+		list[i] = types.AccessTuple{Address: tuple.Address, StorageKeys: notNil(tuple.StorageKeys)}
 	}
 	return list
 }
@@ -269,13 +266,10 @@ func newReceipt(r *types.Receipt, tx *types.Transaction, signer types.Signer) *r
 		To:                tx.To(),
 		GasUsed:           hexutil.Uint64(r.GasUsed),
 		CumulativeGasUsed: hexutil.Uint64(r.CumulativeGasUsed),
-		Logs:              r.Logs,
+		Logs:              notNil(r.Logs),
 		LogsBloom:         r.Bloom,
 		Type:              hexutil.Uint64(tx.Type()),
 		EffectiveGasPrice: (*hexutil.Big)(r.EffectiveGasPrice),
-	}
-	if j.Logs == nil {
-		j.Logs = []*types.Log{}
 	}
 	if len(r.PostState) > 0 {
 		j.Root = r.PostState

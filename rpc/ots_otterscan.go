@@ -46,14 +46,8 @@ func (api *otsAPI) GetApiLevel() uint8 { return otsLevel }
 
 // HasCode returns whether an account has code after a block, including a delegation (EIP-7702).
 func (api *otsAPI) HasCode(ctx context.Context, account common.Address, ref *plainRef) (has bool, err error) {
-	h, err := api.header(ref.rpc())
-	if err != nil {
-		return false, err
-	}
-	return has, api.backend.WithState(ctx, h, func(st *state.StateDB) error {
-		has = st.GetCodeSize(account) > 0
-		return nil
-	})
+	err = api.read(ctx, ref.rpc(), func(st *state.StateDB) { has = st.GetCodeSize(account) > 0 })
+	return has, err
 }
 
 // otsBlock is a block without its bloom, and optionally without its transactions.

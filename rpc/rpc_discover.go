@@ -273,20 +273,21 @@ func (d *describer) of(t reflect.Type) schema {
 	if s := wellKnown[t]; s != nil {
 		return s
 	}
+	own := reflect.PointerTo(t).Implements(reflect.TypeFor[json.Marshaler]())
 	switch t.Kind() {
 	case reflect.Pointer:
 		return schema{"anyOf": []any{d.of(t.Elem()), schema{"type": "null"}}}
 	case reflect.Interface:
 		return schema{}
 	case reflect.Struct:
-		if !opaque(t) {
+		if !own {
 			return d.component(t)
 		}
 	}
-	switch text, own := reflect.TypeFor[encoding.TextMarshaler](), reflect.TypeFor[json.Marshaler](); {
-	case t.Implements(own) || reflect.PointerTo(t).Implements(own), t.Kind() == reflect.Struct, t == reflect.TypeFor[json.RawMessage]():
+	switch {
+	case own:
 		return schema{"title": t.Name()} // unknown: the type encodes itself
-	case t.Implements(text) || reflect.PointerTo(t).Implements(text):
+	case reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextMarshaler]()):
 		return schema{"title": t.Name(), "type": "string"}
 	}
 	switch t.Kind() {
@@ -307,12 +308,6 @@ func (d *describer) of(t reflect.Type) schema {
 	default:
 		return schema{"type": "integer"}
 	}
-}
-
-// opaque reports whether a struct encodes itself.
-func opaque(t reflect.Type) bool {
-	own := reflect.TypeFor[json.Marshaler]()
-	return t.Implements(own) || reflect.PointerTo(t).Implements(own)
 }
 
 // component returns a reference to the schema of a struct.

@@ -62,9 +62,7 @@ type parityResult struct {
 }
 
 // parityCalls is the tracer for all call frames of trace_.
-var parityCalls = &tracers.TraceConfig{Tracer: stringOf("flatCallTracer"), TracerConfig: json.RawMessage(`{"convertParityErrors":true}`)}
-
-func stringOf(s string) *string { return &s }
+var parityCalls = &tracers.TraceConfig{Tracer: new("flatCallTracer"), TracerConfig: json.RawMessage(`{"convertParityErrors":true}`)}
 
 // parseTraces decodes the result of flatCallTracer.
 func parseTraces(raw json.RawMessage) (traces []*parityTrace, output hexutil.Bytes, err error) {
@@ -369,7 +367,7 @@ func replayConfig(parts []string) (*tracers.TraceConfig, error) {
 		}
 	}
 	encoded, err := json.Marshal(config)
-	return &tracers.TraceConfig{Tracer: stringOf(muxTracer), TracerConfig: encoded}, err
+	return &tracers.TraceConfig{Tracer: new(muxTracer), TracerConfig: encoded}, err
 }
 
 // parseReplay decodes the result of replayConfig's tracer.
