@@ -80,8 +80,7 @@ func hashRecord(r Record) hashed {
 
 // bare returns r with the hash of its payload instead of the payload.
 func (r Record) bare() Record {
-	payload := r.payloadHash()
-	r.Payload, r.Dropped = nil, &payload
+	r.Payload, r.Dropped = nil, new(r.payloadHash())
 	return r
 }
 

@@ -54,9 +54,7 @@ func (s *Store) MarkNew() error {
 		return err
 	}
 	var d Disk
-	if _, err := rand.Read(d[:]); err != nil {
-		return fmt.Errorf("name the disk: %w", err)
-	}
+	rand.Read(d[:]) // never fails
 	return s.write(true, func(b *pebble.Batch) error { return b.Set([]byte{keyDisk}, append(d[:], byte(DiskNew)), nil) })
 }
 

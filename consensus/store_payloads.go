@@ -196,8 +196,7 @@ func (s *Store) readDropped(app string, from, upTo LSN) (found []Entry, last LSN
 		if len(past) != pastBytes || pastEntry(past) != (PastEntry{e.Record.Key(), e.Digest}) {
 			return nil, last, corrupt(last, "the payload is not that of the record's key")
 		}
-		hash := e.Record.payloadHash()
-		e.Record.Payload, e.Record.Dropped = nil, &hash
+		e.Record.Payload, e.Record.Dropped = nil, new(e.Record.payloadHash())
 		found = append(found, e)
 	}
 	if err := it.Error(); err != nil {

@@ -164,11 +164,7 @@ func leapfrog(ctx context.Context, db ethdb.Iteratee, criteria [][]postingValue,
 		}
 	}()
 	for _, any := range criteria {
-		u, err := newUnion(db, any, from, to)
-		if err != nil {
-			return err
-		}
-		all = append(all, u)
+		all = append(all, newUnion(db, any, from, to))
 	}
 	// Leapfrog: each list seeks to the highest block number so far. A number that all lists have is
 	// a candidate.
@@ -209,12 +205,12 @@ type union struct {
 	lists []*postingList
 }
 
-func newUnion(db ethdb.Iteratee, values []postingValue, from, to uint64) (*union, error) {
+func newUnion(db ethdb.Iteratee, values []postingValue, from, to uint64) *union {
 	u := new(union)
 	for _, v := range values {
 		u.lists = append(u.lists, newPostingList(db, v, from, to))
 	}
-	return u, nil
+	return u
 }
 
 func (u *union) release() {

@@ -109,8 +109,7 @@ func (c *ParameterChange) set(key, text string) error {
 		if len(v) != common.AddressLength {
 			return fmt.Errorf("%d bytes are not an address", len(v))
 		}
-		address := common.BytesToAddress(v)
-		c.Coinbase = &address
+		c.Coinbase = new(common.BytesToAddress(v))
 	case keyHeartbeat:
 		v, err := hexutil.DecodeUint64(text)
 		if err != nil {

@@ -85,8 +85,7 @@ func (api *cheatAPI) Snapshot(ctx context.Context) (hexutil.Uint64, error) {
 // Revert returns the chain to a snapshot, and removes this snapshot and the later ones. It returns
 // false if there is no such snapshot. Transactions that wait in the pool stay there.
 func (api *cheatAPI) Revert(ctx context.Context, id number) (bool, error) {
-	at := uint64(id)
-	r, err := api.rewind(ctx, cheat.Command{Revert: &at})
+	r, err := api.rewind(ctx, cheat.Command{Revert: new(uint64(id))})
 	return r.Found, err
 }
 
@@ -106,8 +105,7 @@ func (api *cheatAPI) Rollback(ctx context.Context, depth *number) error {
 	if n > head {
 		return invalidParams("Rollback depth must not exceed current chain height: current height %d, depth %d", head, n)
 	}
-	to := head - n
-	_, err := api.rewind(ctx, cheat.Command{RollBack: &to})
+	_, err := api.rewind(ctx, cheat.Command{RollBack: new(head - n)})
 	return err
 }
 
@@ -216,8 +214,7 @@ func (api *cheatAPI) SetTime(ctx context.Context, seconds number) (uint64, error
 
 // SetBlockTimestampInterval sets the seconds between two blocks, whatever the clock says.
 func (api *cheatAPI) SetBlockTimestampInterval(ctx context.Context, seconds number) error {
-	every := uint64(seconds)
-	return api.change(ctx, cheat.Settings{Interval: &every})
+	return api.change(ctx, cheat.Settings{Interval: new(uint64(seconds))})
 }
 
 // RemoveBlockTimestampInterval lets the clock decide again. It returns whether there was an
@@ -251,14 +248,12 @@ func (api *cheatAPI) GetIntervalMining() *uint64 {
 	if every == 0 {
 		return nil
 	}
-	seconds := uint64(every / time.Second)
-	return &seconds
+	return new(uint64(every / time.Second))
 }
 
 // SetBlockGasLimit sets the gas limit of the next blocks.
 func (api *cheatAPI) SetBlockGasLimit(ctx context.Context, gas number) (bool, error) {
-	limit := uint64(gas)
-	return true, api.change(ctx, cheat.Settings{GasLimit: &limit})
+	return true, api.change(ctx, cheat.Settings{GasLimit: new(uint64(gas))})
 }
 
 // SetNextBlockBaseFeePerGas sets the base fee of the next blocks.
@@ -300,8 +295,7 @@ func (api *cheatAPI) AddBalance(ctx context.Context, account common.Address, wei
 
 // SetNonce sets the nonce of an account.
 func (api *cheatAPI) SetNonce(ctx context.Context, account common.Address, nonce number) error {
-	next := uint64(nonce)
-	return api.set(ctx, account, cheat.Account{Nonce: &next})
+	return api.set(ctx, account, cheat.Account{Nonce: new(uint64(nonce))})
 }
 
 // SetCode sets the code of an account.

@@ -229,8 +229,7 @@ func (n *node) fill(ctx context.Context, args *callArgs) (*types.Transaction, er
 		args.Value = new(hexutil.Big)
 	}
 	if args.Nonce == nil {
-		nonce := hexutil.Uint64(n.pool.Nonce(args.from()))
-		args.Nonce = &nonce
+		args.Nonce = new(hexutil.Uint64(n.pool.Nonce(args.from())))
 	}
 	if args.Gas == nil {
 		gas, err := n.estimate(ctx, args, nil, nil, nil)

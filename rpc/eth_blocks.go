@@ -122,8 +122,7 @@ func transactionCount(b *types.Block) *hexutil.Uint {
 	if b == nil {
 		return nil
 	}
-	n := hexutil.Uint(len(b.Transactions()))
-	return &n
+	return new(hexutil.Uint(len(b.Transactions())))
 }
 
 // GetUncleCountByBlockNumber counts a block's uncles. Only blocks of an imported chain from before
@@ -141,8 +140,7 @@ func uncleCount(b *types.Block) *hexutil.Uint {
 	if b == nil {
 		return nil
 	}
-	n := hexutil.Uint(len(b.Uncles()))
-	return &n
+	return new(hexutil.Uint(len(b.Uncles())))
 }
 
 // GetUncleByBlockNumberAndIndex returns an uncle as a block without a list of transactions.
@@ -306,8 +304,7 @@ func (n *node) nonceUsedIn(ctx context.Context, account common.Address, nonce ui
 			return true
 		}
 		var now hexutil.Uint64
-		ref := gethrpc.BlockNumberOrHashWithNumber(gethrpc.BlockNumber(number))
-		now, err = (&stateAPI{n}).GetTransactionCount(ctx, account, &ref)
+		now, err = (&stateAPI{n}).GetTransactionCount(ctx, account, new(gethrpc.BlockNumberOrHashWithNumber(gethrpc.BlockNumber(number))))
 		return uint64(now) > nonce
 	}
 	release, err := n.acquire(ctx)

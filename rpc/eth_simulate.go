@@ -238,8 +238,7 @@ func simulationError(err error) error {
 			return &jsonrpc.Error{Code: known.code, Message: err.Error()}
 		}
 	}
-	var invalid *vm.InvalidCallError
-	if errors.As(err, &invalid) {
+	if errors.As(err, new(*vm.InvalidCallError)) {
 		return &jsonrpc.Error{Code: jsonrpc.CodeInternal, Message: err.Error()}
 	}
 	return err

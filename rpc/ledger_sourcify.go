@@ -99,8 +99,7 @@ func (v *verifyJobs) begin(contract sourcifyMatch) (verifyJob, bool) {
 }
 
 func (v *verifyJobs) end(job verifyJob) {
-	now := time.Now().UTC()
-	job.Done, job.Finished = true, &now
+	job.Done, job.Finished = true, new(time.Now().UTC())
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.waiting--

@@ -195,11 +195,9 @@ func newTransaction(tx *types.Transaction, signer types.Signer, at *place) *tran
 		}
 		return j
 	}
-	parity := hexutil.Uint64(v.Uint64())
-	j.YParity = &parity
+	j.YParity = new(hexutil.Uint64(v.Uint64()))
 	j.ChainID = (*hexutil.Big)(tx.ChainId())
-	list := wholeAccessList(tx.AccessList())
-	j.AccessList = &list
+	j.AccessList = new(wholeAccessList(tx.AccessList()))
 	if tx.Type() == types.AccessListTxType {
 		return j
 	}
@@ -274,16 +272,13 @@ func newReceipt(r *types.Receipt, tx *types.Transaction, signer types.Signer) *r
 	if len(r.PostState) > 0 {
 		j.Root = r.PostState
 	} else {
-		status := hexutil.Uint64(r.Status)
-		j.Status = &status
+		j.Status = new(hexutil.Uint64(r.Status))
 	}
 	if tx.Type() == types.BlobTxType {
-		used := hexutil.Uint64(r.BlobGasUsed)
-		j.BlobGasUsed, j.BlobGasPrice = &used, (*hexutil.Big)(r.BlobGasPrice)
+		j.BlobGasUsed, j.BlobGasPrice = new(hexutil.Uint64(r.BlobGasUsed)), (*hexutil.Big)(r.BlobGasPrice)
 	}
 	if tx.To() == nil {
-		address := r.ContractAddress
-		j.ContractAddress = &address
+		j.ContractAddress = new(r.ContractAddress)
 	}
 	return j
 }

@@ -35,8 +35,7 @@ func (x *Executor) AccessList(ctx context.Context, st *state.StateDB, header *ty
 		return nil, err
 	}
 	if nonce == nil {
-		n := st.GetNonce(msg.From)
-		nonce = &n
+		nonce = new(st.GetNonce(msg.From))
 	}
 	if header.BaseFee == nil && msg.GasPrice == nil && msg.GasFeeCap == nil && msg.GasTipCap == nil {
 		msg.GasPrice = new(uint256.Int) // before London a transaction always has a gas price

@@ -153,8 +153,7 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 	if err != nil {
 		return nil, fmt.Errorf("block %d: post-execution: %w", env.Number, err)
 	}
-	requestsHash := types.CalcRequestsHash(requests)
-	header.RequestsHash = &requestsHash
+	header.RequestsHash = new(types.CalcRequestsHash(requests))
 	header.GasUsed = run.gas.Used()
 	header.Root = st.IntermediateRoot(run.rules)
 	if err := st.Error(); err != nil {

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	abcicli "github.com/cometbft/cometbft/abci/client"
@@ -266,12 +267,7 @@ func (a *app) fail(err error) error {
 }
 
 func bringsSeal(b block) bool {
-	for _, item := range b.items {
-		if consensus.IsSeal(item.Record) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(b.items, func(item consensus.Item) bool { return consensus.IsSeal(item.Record) })
 }
 
 // heightKey is the key of a block's height. next is the log's next LSN after the block.

@@ -70,8 +70,7 @@ func decodeTransaction(tx []byte) (t transaction, err error) {
 		t.record, err = consensus.DecodeRecord(tx[1:])
 		return t, err
 	case len(tx) == barrierBytes && tx[0] == kindBarrier:
-		n := nonce(tx[1:])
-		return transaction{barrier: &n}, nil
+		return transaction{barrier: new(nonce(tx[1:]))}, nil
 	}
 	return t, fmt.Errorf("%w: %d bytes are neither record nor barrier", consensus.ErrInvalid, len(tx))
 }

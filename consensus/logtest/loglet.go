@@ -185,8 +185,7 @@ func checkDropPayloads(tb TB, h Harness) {
 		for i, e := range entries {
 			r, digest := want[i], before[i].Digest
 			if i < n {
-				hash := sha256.Sum256(r.Payload)
-				r.Payload, r.Dropped = nil, &hash
+				r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
 			}
 			require.Equal(tb, r, e.Record)
 			require.Equal(tb, digest, e.Digest)

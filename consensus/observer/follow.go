@@ -88,8 +88,7 @@ func (l *loglet) round(ctx context.Context) (left bool, err error) {
 		}
 		searching = searching || errors.Is(err, errDropped)
 		errs = append(errs, fmt.Errorf("%v: %w", m, err))
-		var c *contradiction
-		if errors.As(err, &c) {
+		if c, ok := errors.AsType[*contradiction](err); ok {
 			if err := l.contradicted(m, c); err != nil {
 				return false, err
 			}

@@ -78,8 +78,7 @@ func failureOf(err error) (*peerpb.Failure, connect.Code) {
 			code = cmp.Or(code, w.code)
 		}
 	}
-	var corrupt *consensus.CorruptError
-	if errors.As(err, &corrupt) {
+	if corrupt, ok := errors.AsType[*consensus.CorruptError](err); ok {
 		failure.Lsn = uint64(corrupt.LSN)
 	}
 	return failure, code

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -125,8 +126,7 @@ func (c *LogClient) attempt(ctx context.Context, m consensus.Member, bound time.
 }
 
 func (c *LogClient) answered(m consensus.Member) {
-	key := publicKey(m.NodeKey)
-	c.last.Store(&key)
+	c.last.Store(new(publicKey(m.NodeKey)))
 }
 
 // ask calls one member after the other, once each, until one answers. It joins their errors.
@@ -155,8 +155,7 @@ func (c *LogClient) askThese(ctx context.Context, members []consensus.Member, ca
 // asNotServing converts an error about the connection to an ErrNotServing. It is for calls without
 // effects, where it does not matter whether the call has arrived.
 func asNotServing(err error) error {
-	var remote *remoteError
-	if errors.As(err, &remote) || errors.Is(err, ErrNotServing) {
+	if errors.As(err, new(*remoteError)) || errors.Is(err, ErrNotServing) {
 		return err
 	}
 	return fmt.Errorf("%w: %w", ErrNotServing, err)
@@ -250,16 +249,11 @@ func surelyNot(err error) bool {
 	if errors.Is(err, ErrNotServing) {
 		return true
 	}
-	var remote *remoteError
-	if !errors.As(err, &remote) {
+	if !errors.As(err, new(*remoteError)) {
 		return false
 	}
-	for _, kind := range []error{consensus.ErrRefused, consensus.ErrNoSpace, consensus.ErrInvalid, consensus.ErrTooLarge, consensus.ErrClosed, consensus.ErrSealed} {
-		if errors.Is(err, kind) {
-			return true
-		}
-	}
-	return false
+	refusals := []error{consensus.ErrRefused, consensus.ErrNoSpace, consensus.ErrInvalid, consensus.ErrTooLarge, consensus.ErrClosed, consensus.ErrSealed}
+	return slices.ContainsFunc(refusals, func(kind error) bool { return errors.Is(err, kind) })
 }
 
 // tail returns the first unwritten LSN: with Fast that of the member that answers, with Consistent

@@ -78,8 +78,7 @@ func (n *Node) outcome(err error) error {
 	if err == nil {
 		return nil
 	}
-	var ce *connect.Error
-	if errors.As(err, &ce) {
+	if ce, ok := errors.AsType[*connect.Error](err); ok {
 		return ce // an error of the answer stream
 	}
 	out := toWire(err)

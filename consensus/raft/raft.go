@@ -195,9 +195,7 @@ func open(store *consensus.Store, seg consensus.Segment, opts Options) (*loglet,
 		return nil, fmt.Errorf("open raft loglet: %w", err)
 	}
 	var nonce [8]byte
-	if _, err := rand.Read(nonce[:]); err != nil {
-		return nil, fmt.Errorf("open raft loglet: %w", err)
-	}
+	rand.Read(nonce[:]) // never fails
 	driver, err := NewDriver(store, replica, opts, binary.BigEndian.Uint64(nonce[:]))
 	if err != nil {
 		return nil, fmt.Errorf("open raft loglet: epoch %d: %w", seg.Epoch, err)

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"sync"
@@ -59,15 +60,7 @@ func (h *History) Fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 	case len(h.marks) == 0 || lsn < h.first:
 		return consensus.Digest{}, fmt.Errorf("fingerprint at lsn %d: known from lsn %d on: %w", lsn, h.first, consensus.ErrTrimmed)
 	}
-	i, found := slices.BinarySearchFunc(h.marks, lsn, func(m mark, lsn consensus.LSN) int {
-		switch {
-		case m.from < lsn:
-			return -1
-		case m.from > lsn:
-			return 1
-		}
-		return 0
-	})
+	i, found := slices.BinarySearchFunc(h.marks, lsn, func(m mark, lsn consensus.LSN) int { return cmp.Compare(m.from, lsn) })
 	if !found {
 		i--
 	}

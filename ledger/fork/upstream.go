@@ -78,8 +78,7 @@ func (u *upstream) chainID(ctx context.Context) (uint64, error) {
 
 // hide removes the URL from the text of an error.
 func hide(err error, address string) error {
-	var failed *url.Error
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*url.Error](err); ok {
 		return failed.Err
 	}
 	return errors.New(strings.ReplaceAll(err.Error(), address, "the URL"))

@@ -54,8 +54,7 @@ func (e *fileError) Unwrap() error { return e.err }
 func (c *Config) parse(data []byte) error {
 	var file map[string]any
 	if _, err := toml.Decode(string(data), &file); err != nil {
-		var perr toml.ParseError
-		if errors.As(err, &perr) {
+		if perr, ok := errors.AsType[toml.ParseError](err); ok {
 			return &Error{Line: perr.Position.Line, Reason: "not TOML: " + perr.Message}
 		}
 		return &Error{Reason: "not TOML: " + err.Error()}
@@ -97,8 +96,7 @@ func (c *Config) parse(data []byte) error {
 }
 
 func lineOf(err error) int {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Line
 	}
 	return 0

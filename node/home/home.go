@@ -177,8 +177,7 @@ func WriteFile(path string, data []byte, mode fs.FileMode) (err error) {
 
 // unwrapPath removes the path from an *fs.PathError, because the messages here already contain it.
 func unwrapPath(err error) error {
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err
 	}
 	return err

@@ -114,8 +114,7 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySumma
 	if r.Dropped != nil {
 		return form, nil
 	}
-	size := Quantity(len(r.Payload))
-	form.Size = &size
+	form.Size = new(Quantity(len(r.Payload)))
 	if r.App == consensus.AppLog {
 		form.Summary, form.Commands = []string{consensus.Describe(seg, r)}, 1
 		if !consensus.IsSeal(r) {

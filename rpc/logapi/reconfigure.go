@@ -56,8 +56,7 @@ func newAttempt(r Reconfiguration) *Attempt {
 		form.Base = (*Quantity)(&p.Base)
 	}
 	if p.Gap > 0 {
-		ms := float64(p.Gap.Round(time.Microsecond)) / float64(time.Millisecond)
-		form.GapMilliseconds = &ms
+		form.GapMilliseconds = new(float64(p.Gap.Round(time.Microsecond)) / float64(time.Millisecond))
 	}
 	form.Error = reason(r.Err)
 	return form
@@ -136,8 +135,7 @@ func reason(err error) *string {
 	if err == nil {
 		return nil
 	}
-	text := err.Error()
-	return &text
+	return new(err.Error())
 }
 
 // Reconfiguration returns the state of this node's newest attempt at an epoch; null if there is

@@ -137,8 +137,7 @@ func (api *logAPI) snapshotForm(ctx context.Context, s Snapshot) (*SnapshotInfo,
 	case err != nil:
 		return nil, logError(err)
 	case len(entries) > 0:
-		digest := Bytes(entries[0].Digest[:])
-		form.Digest = &digest
+		form.Digest = new(Bytes(entries[0].Digest[:]))
 	}
 	return form, nil
 }

@@ -545,8 +545,8 @@ var table = []mutant{
 	{
 		id: "peer-6b", bug: "a broken connection is taken as proof that the record did not arrive",
 		file: "consensus/peer/logclient.go",
-		old:  `if !errors.As(err, &remote) {`,
-		new:  `if !errors.As(err, &remote) { return true`,
+		old:  `if !errors.As(err, new(*remoteError)) {`,
+		new:  `if !errors.As(err, new(*remoteError)) { return true`,
 		test: "TestErrorsOnTheWire",
 	},
 	{

@@ -186,9 +186,7 @@ func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *wat
 
 func (s *Server) add(c *session, conn view.Conn) error {
 	var secret [4]byte
-	if _, err := rand.Read(secret[:]); err != nil {
-		return err
-	}
+	rand.Read(secret[:]) // never fails
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if most := c.role.limits.connections; most > 0 && s.sessionsOf(c.role) >= most {

@@ -93,8 +93,7 @@ func CodeOf(err error) ExitCode {
 	if err == nil {
 		return ExitOK
 	}
-	var ended *launch.Ended
-	if errors.As(err, &ended) && ended.Code > 0 {
+	if ended, ok := errors.AsType[*launch.Ended](err); ok && ended.Code > 0 {
 		return ExitCode(ended.Code) // `testnet up` ends with the code of the node, which is from this table
 	}
 	for _, row := range exitCodes {

@@ -502,8 +502,7 @@ func (l *Log) drop(app string, n int) {
 	defer l.mu.Unlock()
 	for i := range l.entries[:n] {
 		if r := &l.entries[i].Record; r.App == app {
-			hash := sha256.Sum256(r.Payload)
-			r.Payload, r.Dropped = nil, &hash
+			r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
 		}
 	}
 }
@@ -582,8 +581,7 @@ func (l *Log) FollowApp(ctx context.Context, app string, from consensus.LSN, lim
 	entries = slices.Clone(entries)
 	for i := range entries {
 		if r := &entries[i].Record; app != "" && r.App != app && r.Dropped == nil {
-			hash := sha256.Sum256(r.Payload)
-			r.Payload, r.Dropped = nil, &hash
+			r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
 		}
 	}
 	return entries, err
