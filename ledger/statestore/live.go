@@ -46,7 +46,7 @@ const (
 	// A mark is due after this many changed values, because its nodes are written in one batch.
 	maxUnmarked = 1 << 13
 	// Readers of tries postpone a mark by this factor at most, because it replaces nodes.
-	patience = 10
+	maxPostponement = 10
 )
 
 // Type implements state.Database.
@@ -269,12 +269,12 @@ func (s *Store) markDue() bool {
 		return true
 	case t.accounts == nil: // nothing has changed since the last mark
 		return false
-	case t.changes >= maxUnmarked*patience, blocks >= undo/2:
+	case t.changes >= maxUnmarked*maxPostponement, blocks >= undo/2:
 		return true
 	case s.holding.Load() > 0:
 		return false
 	case s.proving.Load() > 0:
-		return age >= patience*s.opts.MarkInterval
+		return age >= maxPostponement*s.opts.MarkInterval
 	}
 	// Old states are kept up to the mark, whatever Options.History says.
 	return age >= s.opts.MarkInterval || t.changes >= maxUnmarked || s.opts.History > 0 && blocks >= s.opts.History/4

@@ -20,7 +20,7 @@ func (s *server) announce(ctx context.Context) {
 			if slices.Equal(s.Clients(self.String()), urls) {
 				return
 			}
-			limited, cancel := context.WithTimeout(ctx, patience)
+			limited, cancel := context.WithTimeout(ctx, requestTimeout)
 			_, err := s.player.Propose(limited, kv.Announce(urls))
 			cancel()
 			if err == nil {

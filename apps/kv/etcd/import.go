@@ -125,7 +125,7 @@ const checkPage = 4096
 // checkTarget returns an errNotEmpty unless the snapshot has each key of the store, with its value.
 func (i *importer) checkTarget(ctx context.Context) error {
 	for next := "\x00"; ; {
-		limited, cancel := context.WithTimeout(ctx, patience) // a client would wait for an absent store for ever
+		limited, cancel := context.WithTimeout(ctx, requestTimeout) // a client would wait for an absent store for ever
 		page, err := i.to.Get(limited, next, clientv3.WithFromKey(), clientv3.WithLimit(checkPage))
 		cancel()
 		if errors.Is(err, rpctypes.ErrUserEmpty) {

@@ -10,14 +10,14 @@ import (
 	"testing"
 	"time"
 
-	"ledgerd/test/testenv"
-
 	"github.com/stretchr/testify/require"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"ledgerd/test/testenv"
 )
 
 // A caller calls the services Lock and Election over one protocol, as one user.
@@ -204,5 +204,5 @@ func TestStopWithoutQuorum(t *testing.T) {
 	lose()
 	begun := time.Now()
 	require.NoError(t, n.stop())
-	require.Less(t, time.Since(begun), patience)
+	require.Less(t, time.Since(begun), requestTimeout)
 }

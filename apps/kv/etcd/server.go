@@ -22,8 +22,8 @@ import (
 )
 
 const (
-	// patience is the time until a client is told that the log does not answer, as in etcd.
-	patience = 7 * time.Second
+	// requestTimeout is the time until a client is told that the log does not answer, as in etcd.
+	requestTimeout = 7 * time.Second
 	// maxRequest is the number of bytes of a request, as in etcd with its default settings.
 	maxRequest = 3 << 19
 )
@@ -109,7 +109,7 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 	if len(payload) > maxRequest {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s.pending.Add(1)
 	out, err := s.player.Propose(limited, payload)
@@ -144,7 +144,7 @@ func respond[R response](ctx context.Context, s *server, r *etcdserverpb.Interna
 
 // sync waits until this node has applied everything that was acknowledged before the call.
 func (s *server) sync(ctx context.Context) error {
-	limited, cancel := context.WithTimeout(ctx, patience)
+	limited, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if _, err := s.player.Sync(limited); err != nil {
 		return unavailable(ctx, err)
