@@ -2,7 +2,6 @@ package kv
 
 import (
 	"cmp"
-	"container/heap"
 	"encoding/binary"
 	"slices"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"google.golang.org/protobuf/proto"
 
+	"ledgerd/consensus/queue"
 	"ledgerd/consensus/view"
 )
 
@@ -45,16 +45,21 @@ type lessor struct {
 	now     time.Duration // view.Clock.Now of the last batch
 	leases  map[lease.LeaseID]*held
 	keys    map[string]lease.LeaseID // attached keys
-	byTime  deadlines
+	byTime  queue.Queue[*held]
 	changed map[lease.LeaseID]struct{} // since the last commit
 }
 
 // held is a lease that has not expired.
 type held struct {
-	lease    *lease.Lease
-	deadline time.Duration       // on the lessor's clock
-	detached map[string]struct{} // keys that lease still lists; it cannot remove them
-	index    int                 // in lessor.byTime
+	lease       *lease.Lease
+	deadline    time.Duration       // on the lessor's clock
+	detached    map[string]struct{} // keys that lease still lists; it cannot remove them
+	queue.Place                     // in lessor.byTime
+}
+
+// Compare implements queue.Item. The first lease to expire is the least.
+func (h *held) Compare(other *held) int {
+	return cmp.Or(cmp.Compare(h.deadline, other.deadline), cmp.Compare(h.lease.ID, other.lease.ID))
 }
 
 func newLessor() *lessor {
@@ -78,7 +83,7 @@ func (l *lessor) load(db *database) {
 			one.deadline = time.Duration(binary.BigEndian.Uint64(values[0][8:]))
 		}
 		l.leases[id] = one
-		heap.Push(&l.byTime, one)
+		l.byTime.Put(one)
 	}
 }
 
@@ -148,7 +153,7 @@ func (l *lessor) Grant(id lease.LeaseID, ttl int64) (granted *lease.Lease, err e
 		one := &held{lease: lease.NewLease(id, max(ttl, minTTL))}
 		one.deadline = l.deadline(one)
 		l.leases[id] = one
-		heap.Push(&l.byTime, one)
+		l.byTime.Put(one)
 		granted = one.lease
 		return nil
 	})
@@ -174,7 +179,7 @@ func (l *lessor) Checkpoint(id lease.LeaseID, extraMillis int64) error {
 			return lease.ErrLeaseNotFound
 		}
 		one.deadline = max(one.deadline, l.deadline(one)+extra)
-		heap.Fix(&l.byTime, one.index)
+		l.byTime.Put(one)
 		return nil
 	})
 }
@@ -200,7 +205,7 @@ func (l *lessor) Revoke(id lease.LeaseID) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	heap.Remove(&l.byTime, one.index)
+	l.byTime.Remove(one)
 	delete(l.leases, id)
 	l.note(id)
 	return nil
@@ -319,7 +324,7 @@ func (l *lessor) Leases() []*lease.Lease {
 	l.mu.RLock()
 	sorted := slices.Clone(l.byTime)
 	l.mu.RUnlock()
-	slices.SortFunc(sorted, compareDeadlines)
+	slices.SortFunc(sorted, (*held).Compare)
 	all := make([]*lease.Lease, len(sorted))
 	for i, one := range sorted {
 		all[i] = l.current(one)
@@ -339,34 +344,5 @@ func (*lessor) Renew(lease.LeaseID) (int64, error)          { return 0, lease.Er
 func (*lessor) ExpiredLeasesC() <-chan []*lease.Lease       { return nil }
 func (*lessor) Recover(backend.Backend, lease.RangeDeleter) {}
 func (*lessor) Stop()                                       {}
-
-// deadlines implements heap.Interface. The first lease to expire is at the top.
-type deadlines []*held
-
-func compareDeadlines(a, b *held) int {
-	return cmp.Or(cmp.Compare(a.deadline, b.deadline), cmp.Compare(a.lease.ID, b.lease.ID))
-}
-
-func (d deadlines) Len() int           { return len(d) }
-func (d deadlines) Less(i, j int) bool { return compareDeadlines(d[i], d[j]) < 0 }
-func (d deadlines) Swap(i, j int) {
-	d[i], d[j] = d[j], d[i]
-	d[i].index, d[j].index = i, j
-}
-
-// Push implements heap.Interface.
-func (d *deadlines) Push(x any) {
-	one := x.(*held)
-	one.index = len(*d)
-	*d = append(*d, one)
-}
-
-// Pop implements heap.Interface.
-func (d *deadlines) Pop() any {
-	last := len(*d) - 1
-	one := (*d)[last]
-	(*d)[last], *d = nil, (*d)[:last]
-	return one
-}
 
 var _ lease.Lessor = (*lessor)(nil)

@@ -1,10 +1,11 @@
 package zookeeper
 
 import (
-	"container/heap"
+	"cmp"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/queue"
 )
 
 const (
@@ -24,7 +25,7 @@ const (
 type sessions struct {
 	all     map[int64]*session
 	servers map[uint64]*server
-	quiet   deadlines
+	quiet   queue.Queue[*session]
 
 	touched        map[int64]consensus.Digest // as tree.touched
 	touchedServers map[uint64]consensus.Digest
@@ -34,9 +35,9 @@ type sessions struct {
 type session struct {
 	id int64
 	sessionState
-	nodes   map[string]struct{} // ephemeral nodes
-	index   int                 // in sessions.quiet; -1: not quiet
-	element consensus.Digest
+	nodes       map[string]struct{} // ephemeral nodes
+	queue.Place                     // in sessions.quiet
+	element     consensus.Digest
 }
 
 // sessionState is the stored part of a session.
@@ -103,17 +104,15 @@ func (s *sessions) touchServer(id uint64) {
 
 // load adds a stored session.
 func (s *sessions) load(one *session) {
-	s.all[one.id], one.index = one, -1
+	s.all[one.id] = one
 	s.place(one)
 }
 
 // place adds a session to the quiet ones or to its server, by its state.
 func (s *sessions) place(one *session) {
-	if one.index >= 0 {
-		heap.Remove(&s.quiet, one.index)
-	}
+	s.quiet.Remove(one)
 	if one.Heard != notQuiet {
-		heap.Push(&s.quiet, one)
+		s.quiet.Put(one)
 	} else if server := s.servers[one.Server]; server != nil {
 		server.sessions[one.id] = struct{}{}
 	}
@@ -167,9 +166,7 @@ func (s *sessions) hear(id int64, conn uint64, heard time.Duration) {
 func (s *sessions) end(one *session) {
 	s.touch(one.id)
 	s.leave(one)
-	if one.index >= 0 {
-		heap.Remove(&s.quiet, one.index)
-	}
+	s.quiet.Remove(one)
 	delete(s.all, one.id)
 }
 
@@ -195,30 +192,7 @@ func (s *sessions) expired(now time.Duration) *session {
 	return s.quiet[0]
 }
 
-// deadlines implements heap.Interface. The first session to expire is at the top.
-type deadlines []*session
-
-func (d deadlines) Len() int { return len(d) }
-func (d deadlines) Less(i, j int) bool {
-	a, b := d[i], d[j]
-	return a.deadline() < b.deadline() || a.deadline() == b.deadline() && a.id < b.id
-}
-func (d deadlines) Swap(i, j int) {
-	d[i], d[j] = d[j], d[i]
-	d[i].index, d[j].index = i, j
-}
-
-// Push implements heap.Interface.
-func (d *deadlines) Push(x any) {
-	one := x.(*session)
-	one.index = len(*d)
-	*d = append(*d, one)
-}
-
-// Pop implements heap.Interface.
-func (d *deadlines) Pop() any {
-	last := len(*d) - 1
-	one := (*d)[last]
-	(*d)[last], *d, one.index = nil, (*d)[:last], -1
-	return one
+// Compare implements queue.Item. The first session to expire is the least.
+func (s *session) Compare(other *session) int {
+	return cmp.Or(cmp.Compare(s.deadline(), other.deadline()), cmp.Compare(s.id, other.id))
 }

@@ -119,7 +119,7 @@ func (p *player) play(command []byte) any {
 
 func (p *player) open(r *jute.Reader) any {
 	id := r.Long()
-	one := &session{id: id, index: -1, sessionState: sessionState{
+	one := &session{id: id, sessionState: sessionState{
 		Timeout: time.Duration(r.Int()) * time.Millisecond, Secret: readSecret(r), Heard: notQuiet,
 	}}
 	server, conn := uint64(r.Long()), uint64(r.Long())

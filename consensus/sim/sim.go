@@ -1,7 +1,7 @@
 package sim
 
 import (
-	"container/heap"
+	"cmp"
 	crand "crypto/rand"
 	"crypto/sha256"
 	"errors"
@@ -11,6 +11,8 @@ import (
 	"math/rand/v2"
 	"runtime/debug"
 	"time"
+
+	"ledgerd/consensus/queue"
 )
 
 // Options of a run.
@@ -171,7 +173,7 @@ type world struct {
 	opts  Options
 	rng   *rand.Rand
 	now   time.Duration
-	queue events
+	queue queue.Queue[*event]
 	seq   uint64
 	mix   mix
 	calm  bool // the faults have ended
@@ -238,7 +240,8 @@ func (w *world) play() {
 func (w *world) run(d time.Duration, stop func() bool) bool {
 	end, look := w.now+d, w.now
 	for len(w.queue) > 0 && w.queue[0].at <= end {
-		e := heap.Pop(&w.queue).(event)
+		e := w.queue[0]
+		w.queue.Remove(e)
 		w.now = e.at
 		w.stats.Events++
 		e.f()
@@ -320,7 +323,7 @@ func (w *world) date() time.Time { return start.Add(w.now) }
 // after schedules f.
 func (w *world) after(d time.Duration, f func()) {
 	w.seq++
-	heap.Push(&w.queue, event{w.now + max(0, d), w.seq, f})
+	w.queue.Put(&event{at: w.now + max(0, d), seq: w.seq, f: f})
 }
 
 // Dice.
@@ -338,27 +341,16 @@ func (w *world) about(mean time.Duration) time.Duration {
 
 func pick[T any](w *world, from []T) T { return from[w.rng.IntN(len(from))] }
 
-// events is a heap, ordered by time.
-type events []event
-
 type event struct {
+	queue.Place
 	at  time.Duration
 	seq uint64 // events of the same time happen in the order of their scheduling
 	f   func()
 }
 
-func (q events) Len() int { return len(q) }
-func (q events) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
-}
-func (q events) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
-func (q *events) Push(x any)   { *q = append(*q, x.(event)) }
-func (q *events) Pop() any {
-	old := *q
-	e := old[len(old)-1]
-	old[len(old)-1] = event{}
-	*q = old[:len(old)-1]
-	return e
+// Compare implements queue.Item.
+func (e *event) Compare(other *event) int {
+	return cmp.Or(cmp.Compare(e.at, other.at), cmp.Compare(e.seq, other.seq))
 }
 
 // errCrashed is the error of calls whose node goes down.

@@ -1,33 +1,37 @@
 package view
 
 import (
-	"container/heap"
+	"cmp"
 	"context"
 	"runtime"
 	"sync"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/queue"
 )
 
 // waiters are the calls that wait until an LSN is applied, the lowest first. An entry without
 // waiters costs O(1).
 type waiters struct {
-	mu   sync.Mutex
-	heap waiterHeap
+	mu    sync.Mutex
+	queue queue.Queue[*waiter]
 }
 
 type waiter struct {
-	lsn   consensus.LSN
-	done  chan struct{} // closed once lsn is applied
-	index int           // in the heap; -1 outside of it
+	queue.Place
+	lsn  consensus.LSN
+	done chan struct{} // closed once lsn is applied
 }
+
+// Compare implements queue.Item.
+func (w *waiter) Compare(other *waiter) int { return cmp.Compare(w.lsn, other.lsn) }
 
 // add returns a waiter for lsn. reached closes its done.
 func (w *waiters) add(lsn consensus.LSN) *waiter {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	one := &waiter{lsn: lsn, done: make(chan struct{})}
-	heap.Push(&w.heap, one)
+	w.queue.Put(one)
 	return one
 }
 
@@ -35,43 +39,17 @@ func (w *waiters) add(lsn consensus.LSN) *waiter {
 func (w *waiters) drop(one *waiter) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if one.index >= 0 {
-		heap.Remove(&w.heap, one.index)
-	}
+	w.queue.Remove(one)
 }
 
 // reached wakes the waiters for LSNs up to applied.
 func (w *waiters) reached(applied consensus.LSN) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for len(w.heap) > 0 && w.heap[0].lsn <= applied {
-		close(heap.Pop(&w.heap).(*waiter).done)
+	for len(w.queue) > 0 && w.queue[0].lsn <= applied {
+		close(w.queue[0].done)
+		w.queue.Remove(w.queue[0])
 	}
-}
-
-// waiterHeap implements heap.Interface by LSN.
-type waiterHeap []*waiter
-
-func (h waiterHeap) Len() int           { return len(h) }
-func (h waiterHeap) Less(i, j int) bool { return h[i].lsn < h[j].lsn }
-func (h waiterHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
-}
-
-// Push implements heap.Interface.
-func (h *waiterHeap) Push(x any) {
-	one := x.(*waiter)
-	one.index = len(*h)
-	*h = append(*h, one)
-}
-
-// Pop implements heap.Interface.
-func (h *waiterHeap) Pop() any {
-	last := len(*h) - 1
-	one := (*h)[last]
-	(*h)[last], *h, one.index = nil, (*h)[:last], -1
-	return one
 }
 
 // A barrier asks the log for its consistent tail on behalf of all waiting calls. A call that
