@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/rpc/listen"
 )
@@ -150,14 +151,7 @@ func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port)
 }
 
 func serveWhilePlayed(ctx context.Context, app view.Listener, p *view.Player, port view.Port) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := wait.Until(ctx, p.Done())
 	defer cancel()
-	go func() {
-		select {
-		case <-p.Done():
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
 	return app.Serve(ctx, port, p)
 }

@@ -103,13 +103,12 @@ func (c *LogClient) attempt(ctx context.Context, m consensus.Member, bound time.
 	if err != nil {
 		return err
 	}
-	bounded, cancel := context.WithCancel(ctx)
+	bounded, cancel := wait.Until(ctx, c.node.closing)
 	defer cancel()
 	if bound > 0 {
-		bounded, cancel = context.WithTimeout(ctx, bound)
+		bounded, cancel = context.WithTimeout(bounded, bound)
 		defer cancel()
 	}
-	defer until(c.node.closing, cancel)()
 	err = fromWire(call(bounded, peer.client))
 	switch {
 	case err == nil:

@@ -11,6 +11,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer/peerpb"
+	"ledgerd/consensus/wait"
 )
 
 // A Log is a log that the log service serves, such as a virtual.Log, which documents the
@@ -145,9 +146,8 @@ func (s *slot[T]) use(ctx context.Context, f func(context.Context, T) error) err
 		return ErrNotServing
 	}
 	defer now.calls.Done()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := wait.Until(ctx, now.ended)
 	defer cancel()
-	defer until(now.ended, cancel)()
 	err := f(ctx, now.what)
 	if err == nil {
 		return nil

@@ -23,6 +23,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/gate"
 	"ledgerd/consensus/peer/peerpb/peerpbconnect"
+	"ledgerd/consensus/wait"
 )
 
 // Options of Listen. Zero means the default, if there is one.
@@ -459,7 +460,8 @@ func (n *Node) dial(ctx context.Context, address string, key publicKey) (net.Con
 	defer n.wait.Done()
 	ctx, cancel := context.WithTimeout(ctx, n.opts.DialTimeout)
 	defer cancel()
-	defer until(n.closing, cancel)()
+	ctx, stop := wait.Until(ctx, n.closing)
+	defer stop()
 	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotServing, err)
@@ -482,24 +484,6 @@ func (n *Node) begin() bool {
 	}
 	n.wait.Add(1)
 	return true
-}
-
-// until calls cancel when a channel is closed, unless stop is called first.
-func until(closed <-chan struct{}, cancel func()) (stop func()) {
-	done := make(chan struct{})
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		select {
-		case <-closed:
-			cancel()
-		case <-done:
-		}
-	}()
-	return func() {
-		close(done)
-		<-ended
-	}
 }
 
 // watchRoster applies each change of the roster to open connections.

@@ -4,6 +4,7 @@ package wait
 import (
 	"context"
 	"iter"
+	"sync"
 	"time"
 )
 
@@ -53,5 +54,23 @@ func Notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default:
+	}
+}
+
+// Until returns a context that also ends when closed is closed. The caller must call its cancel,
+// after which no goroutine is left.
+func Until(parent context.Context, closed <-chan struct{}) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	var watch sync.WaitGroup
+	watch.Go(func() {
+		select {
+		case <-closed:
+			cancel()
+		case <-ctx.Done():
+		}
+	})
+	return ctx, func() {
+		cancel()
+		watch.Wait()
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/gorilla/websocket"
 
+	"ledgerd/consensus/wait"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -68,7 +69,7 @@ func (f *Feed) serveEvents(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	s.begin()
-	ctx, cancel := f.untilStop(r.Context())
+	ctx, cancel := wait.Until(r.Context(), f.stopping)
 	defer cancel()
 	if s.message(hello) != nil {
 		return

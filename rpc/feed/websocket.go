@@ -11,6 +11,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"ledgerd/consensus/wait"
 	"ledgerd/rpc/feed/protocol"
 )
 
@@ -52,7 +53,7 @@ func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	}
 	s := socket{conn, f, peer}
 	defer s.Close()
-	ctx, cancel := f.untilStop(r.Context())
+	ctx, cancel := wait.Until(r.Context(), f.stopping)
 	defer cancel()
 	// Reads and writes do not notice the end of ctx.
 	stop := context.AfterFunc(ctx, func() {
@@ -71,19 +72,6 @@ func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 		s.end(websocket.CloseGoingAway, "the node is stopping")
 	default:
 	}
-}
-
-// untilStop returns a context that ends when the feed stops.
-func (f *Feed) untilStop(parent context.Context) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(parent)
-	go func() {
-		select {
-		case <-f.stopping:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, cancel
 }
 
 // serve reads the client's request and answers it. Then it sends events and receives credit until
