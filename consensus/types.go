@@ -63,14 +63,12 @@ type RecordID struct {
 func (id RecordID) String() string { return fmt.Sprintf("%016x-%d", id.Session, id.Seq) }
 
 // NewSession draws a session number, never 0.
-func NewSession() (uint64, error) {
+func NewSession() uint64 {
 	var b [8]byte
 	for {
-		if _, err := rand.Read(b[:]); err != nil {
-			return 0, fmt.Errorf("draw a session: %w", err)
-		}
+		rand.Read(b[:])
 		if s := binary.BigEndian.Uint64(b[:]); s != 0 {
-			return s, nil
+			return s
 		}
 	}
 }

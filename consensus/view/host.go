@@ -60,11 +60,7 @@ type Host struct {
 // NewHost returns a host on a log. Nothing happens until Run.
 func NewHost(log Log, opts Options) (*Host, error) {
 	opts.ensureDefaults()
-	session, err := consensus.NewSession()
-	if err != nil {
-		return nil, fmt.Errorf("host: %w", err)
-	}
-	h := &Host{log: log, opts: opts, session: session}
+	h := &Host{log: log, opts: opts, session: consensus.NewSession()}
 	if opts.Registerer != nil {
 		if err := opts.Registerer.Register(collector{h}); err != nil {
 			return nil, fmt.Errorf("host: register metrics: %w", err)
@@ -80,11 +76,7 @@ func NewHost(log Log, opts Options) (*Host, error) {
 // Add makes the host play an application, from App.Applied()+1 on. It replaces a stopped
 // application of the same name. If that application is still running, Add returns ErrInvalid.
 func (h *Host) Add(name string, app App, opts AppOptions) (*Player, error) {
-	session, err := consensus.NewSession() // a new one for each player, since sequences start at 1
-	if err != nil {
-		return nil, fmt.Errorf("add %s: %w", name, err)
-	}
-	p := newPlayer(h, name, app, opts, session)
+	p := newPlayer(h, name, app, opts, consensus.NewSession()) // a session for each player, since sequences start at 1
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	at, known := h.find(name)

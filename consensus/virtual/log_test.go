@@ -244,10 +244,7 @@ func Example() {
 		panic(err)
 	}
 	defer log.Close()
-	session, err := consensus.NewSession()
-	if err != nil {
-		panic(err)
-	}
+	session := consensus.NewSession()
 	for i, word := range []string{"hello", "world"} {
 		r := consensus.Record{App: "example", ID: consensus.RecordID{Session: session, Seq: uint64(i)}, Payload: []byte(word)}
 		if _, err := log.Append(ctx, r); err != nil {
