@@ -78,3 +78,6 @@ func (l *Ledger) MakeDurable(ctx context.Context) error { return l.sync(ctx) }
 func (l *Ledger) LoseTable(prefix byte) error {
 	return l.store.db.DeleteRange([]byte{prefix}, []byte{prefix + 1})
 }
+
+// Attached reports whether Run has compared the ledger with its log.
+func (l *Ledger) Attached() bool { return l.player.Load() != nil }

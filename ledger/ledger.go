@@ -272,10 +272,6 @@ func (l *Ledger) propose(ctx context.Context, payload []byte) error {
 	return nil
 }
 
-// Attached reports whether Run has compared the ledger with its log. Before that, some blocks may
-// not be from that log.
-func (l *Ledger) Attached() bool { return l.player.Load() != nil }
-
 // Drain returns once every executed block is published.
 func (l *Ledger) Drain(ctx context.Context) error { return l.writer.drain(ctx) }
 

@@ -459,3 +459,17 @@ func (p inProcess) Do(r *http.Request) (*http.Response, error) {
 	p.ServeHTTP(w, r)
 	return w.Result(), nil
 }
+
+// Read fetches all entries in [lo, hi).
+func (c *LogClient) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
+	var all []consensus.Entry
+	for lo < hi {
+		entries, err := c.Fetch(ctx, 0, lo, hi)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, entries...)
+		lo += consensus.LSN(len(entries))
+	}
+	return all, nil
+}

@@ -293,24 +293,6 @@ func (c *LogClient) Fetch(ctx context.Context, hint uint64, from, end consensus.
 	return entries, nil
 }
 
-// Read returns the entries in [lo, hi). It holds all of them in memory; use Peers.Follow for long
-// ranges. Errors as in Fetch.
-func (c *LogClient) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
-	if lo == 0 || lo > hi {
-		return nil, fmt.Errorf("read lsn %d to %d: %w", lo, hi, consensus.ErrInvalid)
-	}
-	var all []consensus.Entry
-	for lo < hi {
-		entries, err := c.Fetch(ctx, 0, lo, hi)
-		if err != nil {
-			return nil, err
-		}
-		all = append(all, entries...)
-		lo += consensus.LSN(len(entries))
-	}
-	return all, nil
-}
-
 // followOne follows one member until the member fails or the reader has enough. In the second case
 // it returns nil.
 func (c *LogClient) followOne(ctx context.Context, m consensus.Member, next *consensus.LSN, yield func([]consensus.Entry) bool) error {

@@ -20,7 +20,6 @@ type DriverStatus struct {
 	Term      uint64
 	Committed uint64 // raft index
 	Applied   uint64 // raft index
-	Quorum    int    // size of a quorum
 	Queued    int    // unanswered own appends
 	Proposed  int    // records that this node has proposed as a leader, and not applied
 	Last      uint64 // raft index of the last entry here
@@ -57,7 +56,7 @@ var roles = map[raft.StateType]string{
 func (d *Driver) Status() *DriverStatus {
 	s := &DriverStatus{
 		Leader: d.leader, Role: roles[d.role], Term: d.term, Committed: d.commit, Applied: d.log.position.Applied,
-		Quorum: len(d.voters)/2 + 1, Queued: len(d.own), Refused: d.wrong, Installing: d.install != nil, Drained: d.sealed != 0,
+		Queued: len(d.own), Refused: d.wrong, Installing: d.install != nil, Drained: d.sealed != 0,
 		Proposed: len(d.proposed), Last: d.log.last, Elections: d.elections, LeaderChanges: d.leaderChanges,
 	}
 	match := map[uint64]uint64{}

@@ -57,7 +57,6 @@ type storage struct {
 	area    *consensus.EngineArea
 	replica *consensus.Replica
 	logger  *slog.Logger
-	self    uint64
 	members []uint64
 
 	release   func()           // releases the area
@@ -86,7 +85,7 @@ type pendingSnapshot struct {
 func openStorage(store *consensus.Store, replica *consensus.Replica, self uint64, cacheBytes int) (*storage, error) {
 	seg := replica.Segment()
 	s := &storage{
-		store: store, area: store.EngineArea(seg.Epoch), replica: replica, logger: store.Options().Logger, self: self, maxBytes: cacheBytes,
+		store: store, area: store.EngineArea(seg.Epoch), replica: replica, logger: store.Options().Logger, maxBytes: cacheBytes,
 		position: replica.Position(),
 	}
 	for _, m := range seg.Spec.Members {

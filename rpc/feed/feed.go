@@ -153,7 +153,6 @@ type Feed struct {
 	forms    Forms
 	opts     Options
 	chain    string // chain id, in decimal
-	signer   types.Signer
 	metrics  *metrics
 	upgrader websocket.Upgrader
 
@@ -191,7 +190,6 @@ func New(backend Backend, forms Forms, opts Options) (*Feed, error) {
 		forms:     forms,
 		opts:      opts,
 		chain:     backend.ChainConfig().ChainID.String(),
-		signer:    opts.Signer,
 		metrics:   m,
 		recent:    lru.NewCache[common.Hash, *block](2 * near),
 		window:    defaultWindow,

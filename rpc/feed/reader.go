@@ -33,7 +33,7 @@ type reader struct {
 }
 
 func newReader(f *Feed, p *peer, filters []protocol.Filter, at protocol.Position) *reader {
-	m := newMatcher(f.signer, filters)
+	m := newMatcher(f.opts.Signer, filters)
 	rewinds, _ := f.opts.Rewound(0)
 	return &reader{feed: f, peer: p, match: m, search: newSearch(f, m), at: at, rewinds: rewinds}
 }
