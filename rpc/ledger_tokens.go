@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"unicode/utf8"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -19,6 +18,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
@@ -197,7 +197,7 @@ func (c *tokenCaller) names(token common.Address) tokenName {
 // textOf decodes a string, or the 32 bytes that old tokens return instead.
 func textOf(result []byte) string {
 	if len(result) == 32 {
-		return shorten(string(bytes.TrimRight(result, "\x00")), maxTokenText)
+		return jsonrpc.Shorten(string(bytes.TrimRight(result, "\x00")), maxTokenText)
 	}
 	if len(result) < 64 {
 		return ""
@@ -206,7 +206,7 @@ func textOf(result []byte) string {
 	if !length.IsInt64() || length.Int64() > int64(len(result)-64) {
 		return ""
 	}
-	return shorten(string(result[64:64+length.Int64()]), maxTokenText)
+	return jsonrpc.Shorten(string(result[64:64+length.Int64()]), maxTokenText)
 }
 
 // tokenInfo is a token in a list. All texts come from its contract.
@@ -405,13 +405,4 @@ func (api *catalogAPI) balances(ctx context.Context, token common.Address, h *ty
 	defer api.tokens.mu.Unlock()
 	api.tokens.holders.Add(key, all)
 	return all, nil
-}
-
-// shorten cuts a text of unknown origin to a number of characters.
-func shorten(text string, most int) string {
-	text = strings.ToValidUTF8(text, string(utf8.RuneError))
-	if utf8.RuneCountInString(text) <= most {
-		return text
-	}
-	return string([]rune(text)[:most-1]) + "…"
 }

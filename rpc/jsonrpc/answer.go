@@ -4,8 +4,10 @@ import (
 	"context"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 )
 
 // callsPerTurn is the number of calls of a batch after which other goroutines get the core. Go
@@ -128,4 +130,13 @@ func (a *answering) end(early bool) {
 		a.answer = append(a.answer, ']')
 	}
 	a.send(a.answer, early)
+}
+
+// Shorten cuts a text of unknown origin to a number of characters.
+func Shorten(text string, most int) string {
+	text = strings.ToValidUTF8(text, string(utf8.RuneError))
+	if utf8.RuneCountInString(text) <= most {
+		return text
+	}
+	return string([]rune(text)[:most-1]) + "…"
 }

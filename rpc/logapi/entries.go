@@ -6,10 +6,9 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"sort"
-	"strings"
-	"unicode/utf8"
 
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Bounds of log_entries.
@@ -132,22 +131,13 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySumma
 		lines = nil // they name keys and sessions
 	}
 	for _, line := range lines {
-		form.Summary = append(form.Summary, shorten(line, maxSummaryRunes))
+		form.Summary = append(form.Summary, jsonrpc.Shorten(line, maxSummaryRunes))
 	}
 	form.Commands = Quantity(commands)
 	if api.isChain(r.App) {
 		form.Ledger = api.chain.Outcome(e)
 	}
 	return form, nil
-}
-
-// shorten cuts a text of unknown origin to a number of characters.
-func shorten(text string, most int) string {
-	text = strings.ToValidUTF8(text, string(utf8.RuneError))
-	if utf8.RuneCountInString(text) <= most {
-		return text
-	}
-	return string([]rune(text)[:most-1]) + "…"
 }
 
 // newSealSummary returns nil for a payload that is no Seal. spec belongs to the sealed segment.
