@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -93,7 +94,7 @@ func (s *server) writeConns(w io.Writer) {
 	for _, c := range s.connections() {
 		fmt.Fprintf(w, " /%s[1](queued=0,recved=%d,sent=%d", c.RemoteAddr(), c.trace.received.Load(), c.trace.sent.Load())
 		if one := c.trace.last.Load(); one != nil {
-			fmt.Fprintf(w, ",sid=%#x,lop=%s,est=%d,to=%d,lcxid=%#x,lzxid=%#x", c.session, nameOf(one.op),
+			fmt.Fprintf(w, ",sid=%#x,lop=%s,est=%d,to=%d,lcxid=%#x,lzxid=%#x", c.session, cmp.Or(opNames[one.op], "NA"),
 				c.trace.begin.UnixMilli(), c.timeout.Milliseconds(), one.xid, one.zxid)
 		}
 		fmt.Fprintln(w, ")")
@@ -101,35 +102,20 @@ func (s *server) writeConns(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
-// nameOf returns ZooKeeper's name for a type of request in `cons`.
-func nameOf(op jute.Op) string {
-	switch op {
-	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL:
-		return "CREA"
-	case jute.OpDelete:
-		return "DELE"
-	case jute.OpExists:
-		return "EXIS"
-	case jute.OpGetData:
-		return "GETD"
-	case jute.OpSetData:
-		return "SETD"
-	case jute.OpGetACL:
-		return "GETA"
-	case jute.OpSetACL:
-		return "SETA"
-	case jute.OpGetChildren, jute.OpGetChildren2:
-		return "GETC"
-	case jute.OpSync:
-		return "SYNC"
-	case jute.OpPing:
-		return "PING"
-	case jute.OpMulti:
-		return "MULT"
-	case jute.OpSetWatches, jute.OpSetWatches2:
-		return "SETW"
-	}
-	return "NA"
+// opNames has ZooKeeper's names for the types of requests in `cons`.
+var opNames = map[jute.Op]string{
+	jute.OpCreate: "CREA", jute.OpCreate2: "CREA", jute.OpCreateContainer: "CREA", jute.OpCreateTTL: "CREA",
+	jute.OpDelete:      "DELE",
+	jute.OpExists:      "EXIS",
+	jute.OpGetData:     "GETD",
+	jute.OpSetData:     "SETD",
+	jute.OpGetACL:      "GETA",
+	jute.OpSetACL:      "SETA",
+	jute.OpGetChildren: "GETC", jute.OpGetChildren2: "GETC",
+	jute.OpSync:       "SYNC",
+	jute.OpPing:       "PING",
+	jute.OpMulti:      "MULT",
+	jute.OpSetWatches: "SETW", jute.OpSetWatches2: "SETW",
 }
 
 func (s *server) writeNumbers(w io.Writer) {
