@@ -13,6 +13,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rlp"
+
+	"ledgerd/consensus/metric"
 )
 
 // Imported is the result of an import.
@@ -35,7 +37,7 @@ func (l *Ledger) ImportFile(ctx context.Context, file string, progress func(done
 	if err != nil {
 		return done, err
 	}
-	stream, err := plain(&countingReader{r: f, report: func(count uint64) { progress(count, uint64(info.Size())) }})
+	stream, err := plain(&metric.CountingReader{R: f, Report: func(count uint64) { progress(count, uint64(info.Size())) }})
 	if err != nil {
 		return done, fmt.Errorf("%s: %w", file, err)
 	}
@@ -45,20 +47,6 @@ func (l *Ledger) ImportFile(ctx context.Context, file string, progress func(done
 		return done, fmt.Errorf("import %s: %w", file, err)
 	}
 	return done, nil
-}
-
-// countingReader reports the number of read bytes.
-type countingReader struct {
-	r      io.Reader
-	count  uint64
-	report func(count uint64)
-}
-
-func (c *countingReader) Read(p []byte) (int, error) {
-	n, err := c.r.Read(p)
-	c.count += uint64(n)
-	c.report(c.count)
-	return n, err
 }
 
 // plain decompresses r if it is compressed with gzip.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,6 +12,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 	"ledgerd/node/specs"
 )
@@ -114,7 +114,7 @@ func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, 
 	if err := consensus.CheckVersion("the snapshot of application "+name, part.format, kind.Format); err != nil {
 		return err
 	}
-	in := &countingReader{r: f.part(name), n: uint64(part.at), told: func(n uint64) { progress(n, uint64(f.Size)) }}
+	in := &metric.CountingReader{R: f.part(name), Count: uint64(part.at), Report: func(n uint64) { progress(n, uint64(f.Size)) }}
 	if err := app.Restore(ctx, in); err != nil {
 		return fmt.Errorf("application %s: %w", name, err)
 	}
@@ -203,19 +203,4 @@ func keep(dir, name string) error {
 			return err
 		}
 	}
-}
-
-// A countingReader reports the number of read bytes.
-type countingReader struct {
-	r    io.Reader
-	n    uint64
-	told func(uint64)
-}
-
-func (r *countingReader) Read(p []byte) (int, error) {
-	n, err := r.r.Read(p)
-	if r.n += uint64(n); n > 0 {
-		r.told(r.n)
-	}
-	return n, err
 }
