@@ -49,6 +49,9 @@ type Harness struct {
 	// RealDisk keeps the members' logs on the operating system's file system, in temporary folders.
 	// The checks that need a disk which can crash or rot are then left out.
 	RealDisk bool
+	// Ungrouped means that the engine orders each record by itself, and never sets Item.More. The
+	// check of groups is then left out.
+	Ungrouped bool
 }
 
 // Env is what the suite gives a network.
@@ -84,7 +87,6 @@ func Checks(h Harness) []Check {
 	checks := []Check{
 		{"AppendAndRead", checkAppendAndRead},
 		{"ConcurrentAppends", checkConcurrentAppends},
-		{"Groups", checkGroups},
 		{"Follow", checkFollow},
 		{"Tail", checkTail},
 		{"Trim", checkTrim},
@@ -105,6 +107,9 @@ func Checks(h Harness) []Check {
 		{"Time", checkTime},
 		{"Corruption", checkCorruption},
 		{"Status", checkStatus},
+	}
+	if !h.Ungrouped {
+		checks = append(checks, Check{"Groups", checkGroups})
 	}
 	if h.members() == 1 || h.Switch {
 		checks = append(checks,
