@@ -122,7 +122,7 @@ func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, 
 	if at := app.Applied(); at != f.LSN || anchor > f.LSN {
 		return fmt.Errorf("%w: its application %s is at lsn %d, the log at %d", ErrBad, name, max(at, anchor), f.LSN)
 	}
-	if known, ok := f.State.DigestAt(anchor); ok && known != digest {
+	if known, ok := f.State.DigestAt(anchor); anchor > 0 && ok && known != digest { // 0: it has had no entry
 		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, anchor, digest, known)
 	}
 	return nil
