@@ -73,7 +73,9 @@ func (c *Config) parse(data []byte) error {
 		known := slices.Contains(sections, section)
 		switch {
 		case !known && isTable:
-			bad(section, "unknown section"+suggest(section, sections))
+			if len(values) > 0 { // `init` of a program with more applications writes empty sections
+				bad(section, "unknown section"+suggest(section, sections)+"; remove it, or use a program that has it")
+			}
 			continue
 		case !known:
 			bad(section, "unknown key; every key belongs to a section, such as [rpc]")
