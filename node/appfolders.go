@@ -8,8 +8,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"ledgerd/node/specs"
-
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
@@ -102,9 +100,7 @@ func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 // canPlay implements virtual.Application.CanPlay (invariant 8).
 func (n *Node) canPlay(chain []consensus.Segment) error {
 	last := chain[len(chain)-1]
-	if err := n.catalog.Supports(last.Spec); errors.Is(err, specs.ErrUnknown) {
-		return fmt.Errorf("epoch %d: %w\nstart the node with a program that has it", last.Epoch, err)
-	} else if err != nil {
+	if err := n.catalog.Supports(last.Spec); err != nil {
 		return fmt.Errorf("epoch %d: %w", last.Epoch, err)
 	}
 	if last.Epoch == 1 { // the members have validated later specs

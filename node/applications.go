@@ -82,10 +82,14 @@ func (n *Node) followChain(ctx context.Context) error {
 }
 
 // matchChain starts and ends applications so that those of the last segment run. The failure of one
-// does not affect the node or the others.
+// does not affect the node or the others. A segment that this program does not support ends the node.
 func (n *Node) matchChain() {
 	chain := n.log.Segments()
 	last := chain[len(chain)-1].Spec
+	if err := n.catalog.Supports(last); err != nil {
+		n.fail(fmt.Errorf("epoch %d: %w", len(chain), err))
+		return
+	}
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
 	defer n.setPace()

@@ -41,7 +41,7 @@ func (n *Node) openPorts(ctx context.Context) error {
 		n.ports[name] = port
 		n.onClose(port.Close)
 		if n.idlePort(name) {
-			n.opts.Logger.Warn(name + ".listen is set, but " + absent(name))
+			n.opts.Logger.Warn(name + ".listen is set, but " + n.absent(name))
 		}
 	}
 	return nil
@@ -61,8 +61,8 @@ func (n *Node) idlePort(port string) bool {
 	return kind.Port != nil && !lastSpec(n.log).Plays(port)
 }
 
-func absent(app string) string {
-	return fmt.Sprintf("the network does not have the application %s; `ledgerd log reconfigure --apps +%[1]s` adds it", app)
+func (n *Node) absent(app string) string {
+	return fmt.Sprintf("the network does not have the application %s; `%s log reconfigure --apps +%[1]s` adds it", app, n.opts.Program.Name)
 }
 
 // URL returns where clients reach the port of a section, such as "rpc", or "" if this node serves
@@ -121,7 +121,7 @@ func (n *Node) appsHandler() http.Handler {
 			} else if lastSpec(n.log).Plays(kind.Name) {
 				http.Error(w, "the application "+kind.Name+" does not run on this node", http.StatusServiceUnavailable)
 			} else {
-				http.Error(w, absent(kind.Name), http.StatusNotFound)
+				http.Error(w, n.absent(kind.Name), http.StatusNotFound)
 			}
 		})
 	}

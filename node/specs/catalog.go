@@ -71,6 +71,9 @@ func (c Catalog) Supports(s consensus.Spec) error {
 		_, unplayed := c.Plays(s, name)
 		err = errors.Join(err, unplayed)
 	}
+	if errors.Is(err, ErrUnknown) {
+		return fmt.Errorf("%w\nuse a program with the engine and all applications of the network", err)
+	}
 	return err
 }
 
