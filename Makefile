@@ -49,7 +49,7 @@ release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers se
 
 .PHONY: test
 test: node-present ## the tests of every change, with a summary of times, skips and failures
-	@$(STEPS) syntax unit e2e javascript
+	@$(STEPS) syntax unit e2e outside javascript
 
 # Clients and browser wait much of their time, so they run side by side.
 .PHONY: javascript
@@ -73,6 +73,10 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 .PHONY: e2e
 e2e: build etcd-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
 	$(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
+
+.PHONY: outside
+outside: ## test/outside: another module's application and engine, and the refusals of other versions
+	MODULE=test/outside $(GOTEST) -count=1 .
 
 .PHONY: feed
 feed: feed-client ## the TypeScript client of the feed
@@ -175,6 +179,7 @@ fmt:
 .PHONY: vet
 vet:
 	$(GO) vet ./...
+	cd test/outside && $(GO) vet .
 
 # A linter of its own module; the first run compiles it (about two minutes), later ones find it in
 # the cache of go.
@@ -188,6 +193,7 @@ lint:
 generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/node_modules/.ledgerd-installed
 	$(GO) mod tidy -diff
 	cd test/etcd/programs && $(GO) mod tidy -diff
+	cd test/outside && $(GO) mod tidy -diff
 	$(GO) run ./rpc/internal/apidoc -check
 	consensus/peer/peerpb/generate.sh --check
 	cd contracts && npm run check

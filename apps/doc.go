@@ -1,6 +1,6 @@
 // Package apps has the applications that play the shared log, each in a folder of its own. The
-// ledger (package ledger) is one too, and larger. The smallest application is the example of
-// package consensus/view/viewmem. Package counter is the example with a state on disk.
+// ledger (package ledger) is one too, and larger. The guide docs/applications.md shows a whole
+// program with an application in memory. Package counter is the example with a state on disk.
 //
 // # From a request to its answer
 //
@@ -33,18 +33,16 @@
 //     Apply is a function of the state and the commands: it sees no clock, no random numbers and no
 //     network, and does not depend on the order of a Go map. It answers a bad command with a
 //     result. An error stops the application.
-//     Apply must bound its own time and memory, because every node runs it in the ledger's process.
+//     Apply must bound its own time and memory, because it shares the node's process.
 //     Command.Author is the member that accepted the command. No member can forge it, so Apply can
 //     grant rights by it, as counter does.
 //  2. A network interface: HTTP below a path (view.Server), or another protocol with a port of its
 //     own (view.Listener), as package kv/etcd. It sends writes through Player.Propose, and calls
 //     Player.Sync before it reads. After a consensus.ErrUnknownFate it must not say that nothing
 //     happened. For HTTP, viewmem.Replica and package viewhttp follow these rules.
-//  3. A function Kind that declares the application (view.AppKind). Call it in
-//     node/specs/apps.go, in your own copy of this repository: other modules cannot
-//     import the node. A port of its own also needs settings and wiring in cmd/ledgerd.
-//     `ledgerd log reconfigure --apps +NAME` adds the application to a network. The Kind's
-//     function Describe says in a line what a command does, for the people who read the log.
+//  3. A declaration (view.AppKind) in the list of a node.Program. The program may be a module of your
+//     own, which edits no file here. `log reconfigure --apps +NAME` adds the application to a network.
+//     The Kind's function Describe says in a line what a command does, for the people who read the log.
 //     If the Kind has ValidateParams, --app-param NAME.PARAMETER=VALUE
 //     sets parameters, which Apply reads with AppEnv.Params.
 //  4. If the state is worth a question in SQL: tables (view.TableSource), as counter/tables.go has them.

@@ -1,0 +1,75 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+)
+
+// soloKind declares the simplest engine: one node orders records by a lock, and syncs each of them.
+func soloKind() consensus.EngineKind {
+	return consensus.EngineKind{
+		Name: "solo", Faults: consensus.CrashFaults, SingleNode: true,
+		New: func(env consensus.EngineEnv) (consensus.Engine, error) { return soloEngine(env.Now), nil },
+	}
+}
+
+func soloEngine(now func() time.Time) consensus.EngineFunc {
+	return func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+		replica, err := store.Replica(seg.Epoch)
+		if err != nil {
+			return nil, err
+		}
+		if !replica.Started() { // an engine begins its segment with the Base
+			base := []consensus.Item{{Record: consensus.BaseRecord(seg)}}
+			if _, err := replica.Apply(consensus.Batch{Applied: replica.Applied() + 1, Items: base, Sync: true}); err != nil {
+				return nil, err
+			}
+		}
+		return &solo{replica: replica, now: now}, nil
+	}
+}
+
+// solo is a consensus.Loglet. The Replica gives records their positions, drops duplicates, and seals.
+type solo struct {
+	replica *consensus.Replica
+	now     func() time.Time
+	turn    sync.Mutex // held during an append
+}
+
+func (s *solo) Append(ctx context.Context, r consensus.Record) (consensus.Offset, error) {
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	_, err := s.Tail(ctx, consensus.Fast) // fails after Close, and after the end of ctx
+	if err := cmp.Or(r.Validate(), err); err != nil {
+		return 0, err
+	}
+	items := []consensus.Item{{UnixMilli: uint64(max(0, s.now().UnixMilli())), Record: r}}
+	verdicts, err := s.replica.Apply(consensus.Batch{Applied: s.replica.Applied() + 1, Items: items, Sync: true})
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", consensus.ErrUnknownFate, err)
+	}
+	return s.replica.Segment().Answer(verdicts[0])
+}
+
+func (s *solo) Tail(ctx context.Context, _ consensus.Consistency) (consensus.Tail, error) {
+	tail, err := s.replica.Tail()
+	return tail, cmp.Or(ctx.Err(), err)
+}
+
+func (s *solo) Status() consensus.LogletStatus {
+	status := s.replica.Status("solo", nil)
+	status.Leads = true
+	return status
+}
+
+func (s *solo) Close() error {
+	s.turn.Lock()
+	defer s.turn.Unlock()
+	s.replica.Close()
+	return nil
+}
