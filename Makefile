@@ -199,6 +199,10 @@ generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/n
 	cd contracts && npm run check
 	cd web/explorer && npm run check
 
+.PHONY: module
+module: ## rename the Go module: NAME=host/path
+	.ci/module '$(NAME)'
+
 .PHONY: apidoc
 apidoc: ## rpc/apidoc.json: what rpc.discover says of methods, from their comments
 	$(GO) run ./rpc/internal/apidoc

@@ -175,6 +175,6 @@ func TestNodeStandsAlone(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", "ledgerd/node", "ledgerd/cmd/ledgerd/cli").Output()
 	require.NoError(t, err)
 	require.Contains(t, string(out), "ledgerd/consensus/view\n")
-	foreign := regexp.MustCompile(`(?m)^(ledgerd/(apps|ledger|vm|consensus/(local|raft|comet))\b|.*(go-ethereum|etcd|sqlite|cometbft)).*`)
+	foreign := regexp.MustCompile(`(?m)^((ledgerd/apps|ledgerd/ledger|ledgerd/vm|ledgerd/consensus/(local|raft|comet))\b|.*(go-ethereum|etcd|sqlite|cometbft)).*`)
 	require.Empty(t, foreign.FindAllString(string(out), -1))
 }

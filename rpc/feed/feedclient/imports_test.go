@@ -2,6 +2,7 @@ package feedclient
 
 import (
 	"os/exec"
+	"path"
 	"strings"
 	"testing"
 
@@ -13,8 +14,7 @@ func TestNothingOfTheNode(t *testing.T) {
 	out, err := exec.Command("go", "list", "-deps", ".").Output()
 	require.NoError(t, err)
 	for _, name := range strings.Fields(string(out)) {
-		require.False(t, strings.HasPrefix(name, "ledgerd/") && !strings.HasPrefix(name, "ledgerd/rpc/feed/"), "imports %s", name)
-		require.NotEqual(t, "ledgerd/rpc/feed", name)
+		require.False(t, strings.HasPrefix(name, path.Dir("ledgerd/rpc")+"/") && !strings.HasPrefix(name, "ledgerd/rpc/feed/"), "imports %s", name)
 		require.NotContains(t, name, "pebble")
 		require.NotContains(t, name, "go-ethereum/core")
 	}

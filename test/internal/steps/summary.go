@@ -16,6 +16,9 @@ import (
 	"time"
 )
 
+// module is the path of our module. `make module` replaces only the paths of packages.
+var module = path.Dir("ledgerd/test")
+
 // A summary is the content of all reports.
 type summary struct {
 	steps  []step
@@ -101,7 +104,7 @@ func (s *summary) addSuite(step string, in suite) {
 	}
 	for _, c := range in.Cases {
 		// The failure of a whole package, such as a build error, has no class name.
-		name := strings.TrimPrefix(cmp.Or(c.Package, in.Name), "ledgerd/") + " " + c.Name
+		name := strings.TrimPrefix(cmp.Or(c.Package, in.Name), module+"/") + " " + c.Name
 		switch {
 		case c.Failure != nil:
 			s.failed = append(s.failed, step+": "+name)
