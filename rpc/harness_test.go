@@ -429,10 +429,9 @@ func (s *fakeSnapshots) List() []logapi.Snapshot { return s.list }
 // fakeKeys is a KeyStore.
 type fakeKeys []account
 
-func (k fakeKeys) Accounts() []common.Address {
-	addresses := make([]common.Address, len(k))
-	for i, a := range k {
-		addresses[i] = a.address
+func (k fakeKeys) Accounts() (addresses []common.Address) {
+	for _, a := range k {
+		addresses = append(addresses, a.address)
 	}
 	return addresses
 }

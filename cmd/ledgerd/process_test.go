@@ -83,21 +83,17 @@ func (p *daemon) signal(s os.Signal) int {
 // operator returns the URL of a path on the operator's listener. The node's messages must be JSON.
 func (p *daemon) operator(path string) string {
 	p.t.Helper()
+	var m struct{ Msg, URL string }
 	// The ready line comes from another pipe, so the message may arrive after it.
-	for deadline := time.Now().Add(testenv.Timeout); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
+	testenv.Eventually(p.t, "the node logs the address of its metrics", func() bool {
 		for line := range strings.Lines(p.Stderr()) {
-			if !strings.HasSuffix(line, "\n") {
-				break // the rest of the line has not arrived
-			}
-			var m struct{ Msg, URL string }
-			require.NoError(p.t, json.Unmarshal([]byte(line), &m), "messages are JSON: %s", line)
-			if m.Msg == "metrics" {
-				return strings.TrimSuffix(m.URL, "metrics") + path
+			if strings.HasSuffix(line, "\n") && m.Msg != "metrics" { // the last line may be incomplete
+				require.NoError(p.t, json.Unmarshal([]byte(line), &m), "messages are JSON: %s", line)
 			}
 		}
-	}
-	p.t.Fatal("the node does not log the address of its metrics")
-	return ""
+		return m.Msg == "metrics"
+	})
+	return strings.TrimSuffix(m.URL, "metrics") + path
 }
 
 // head returns the newest block's header.

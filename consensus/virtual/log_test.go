@@ -96,7 +96,7 @@ func TestAppendUnknownFate(t *testing.T) {
 	for i, lsn := range lsns {
 		require.Equal(t, newRecord(uint64(i)+1).ID, entries[lsn-1].Record.ID)
 	}
-	require.Equal(t, float64(n), metric(t, reg, "ledgerd_log_appends_total"))
+	require.Equal(t, float64(n), metric(t, reg, "ledgerd_log_appends_total result=ok"))
 	require.Equal(t, float64(n+1), metric(t, reg, "ledgerd_log_tail_lsn"))
 	require.Positive(t, metric(t, reg, "ledgerd_log_append_retries_total"))
 }
@@ -195,7 +195,7 @@ func TestSharedRegisterer(t *testing.T) {
 		_, err := v.Append(context.Background(), newRecord(uint64(i)+1))
 		require.NoError(t, err)
 	}
-	require.Equal(t, 2.0, metric(t, reg, "ledgerd_log_appends_total"))
+	require.Equal(t, 2.0, metric(t, reg, "ledgerd_log_appends_total result=ok"))
 
 	reg = prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{

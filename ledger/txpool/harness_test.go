@@ -17,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
+	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts"
 	"ledgerd/ledger/batch"
@@ -221,15 +222,11 @@ func (c *fakeChain) run(tx *types.Transaction, left *uint64) error {
 func decode(t testing.TB, payload []byte) []*types.Transaction {
 	t.Helper()
 	raw, err := batch.Decode(payload, batch.Limits{})
-	if err != nil {
-		t.Fatalf("batch does not decode: %v", err)
-	}
+	require.NoError(t, err)
 	txs := make([]*types.Transaction, len(raw))
 	for i := range raw {
 		txs[i] = new(types.Transaction)
-		if err := txs[i].UnmarshalBinary(raw[i]); err != nil {
-			t.Fatalf("transaction %d does not decode: %v", i, err)
-		}
+		require.NoError(t, txs[i].UnmarshalBinary(raw[i]), "transaction %d", i)
 	}
 	return txs
 }
@@ -252,9 +249,7 @@ func newFixture(t testing.TB, opts Options) *fixture {
 func (f *fixture) add(txs ...*types.Transaction) {
 	f.t.Helper()
 	for _, tx := range txs {
-		if err := f.Add(tx); err != nil {
-			f.t.Fatalf("add nonce %d: %v", tx.Nonce(), err)
-		}
+		require.NoError(f.t, f.Add(tx), "nonce %d", tx.Nonce())
 	}
 	checkPool(f.t, f.Pool)
 }
@@ -277,23 +272,18 @@ func (f *fixture) takeAll() *taken {
 
 func (f *fixture) wantStats(pending, queued int) {
 	f.t.Helper()
-	if p, q := f.Stats(); p != pending || q != queued {
-		f.t.Fatalf("%d pending, %d queued; want %d, %d", p, q, pending, queued)
-	}
+	p, q := f.Stats()
+	require.Equal(f.t, []int{pending, queued}, []int{p, q}, "pending and queued")
 }
 
 func (f *fixture) wantStatus(tx *types.Transaction, state State, reason string) {
 	f.t.Helper()
-	if got := f.Status(tx.Hash()); got != (Status{State: state, Reason: reason}) {
-		f.t.Fatalf("nonce %d is %v %q; want %v %q", tx.Nonce(), got.State, got.Reason, state, reason)
-	}
+	require.Equal(f.t, Status{State: state, Reason: reason}, f.Status(tx.Hash()), "nonce %d", tx.Nonce())
 }
 
 func (f *fixture) wantNonce(u user, want uint64) {
 	f.t.Helper()
-	if got := f.Nonce(u.address); got != want {
-		f.t.Fatalf("pending nonce is %d, want %d", got, want)
-	}
+	require.Equal(f.t, want, f.Nonce(u.address), "the pending nonce")
 }
 
 // checkPool recounts all derived values of the pool.

@@ -5,7 +5,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -167,11 +166,7 @@ func watches(s *session) {
 	copying := s.start("make-mirror " + mirror.addresses[0])
 	copied := &session{t: s.t, server: mirror, etcdctl: s.etcdctl}
 	s.run("put mirrored yes")
-	for deadline := time.Now().Add(testenv.Timeout); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if strings.Contains(copied.run("get mirrored"), "yes") {
-			break
-		}
-	}
+	testenv.Eventually(s.t, "the mirror has the key", func() bool { return strings.Contains(copied.run("get mirrored"), "yes") })
 	copying.interrupt()
 	s.record("make-mirror", copied.run("get '' --prefix"))
 }

@@ -60,18 +60,13 @@ func awaitLogIndex(t testing.TB, backend *eth.Ethereum, head uint64) {
 	defer cancel()
 	matcher := backend.APIBackend.NewMatcherBackend()
 	defer matcher.Close()
-	for tick := time.NewTicker(10 * time.Millisecond); ; {
+	for ; ; time.Sleep(10 * time.Millisecond) {
 		r, err := matcher.SyncLogIndex(ctx)
 		require.NoError(t, err)
 		if !r.IndexedBlocks.IsEmpty() && r.IndexedBlocks.First() == 0 && r.IndexedBlocks.Last() == head {
-			tick.Stop()
 			return
 		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			require.FailNow(t, "geth's log index", "has blocks %v of %d", r.IndexedBlocks, head)
-		}
+		require.NoError(t, ctx.Err(), "geth's log index has blocks %v of %d", r.IndexedBlocks, head)
 	}
 }
 

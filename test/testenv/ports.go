@@ -2,7 +2,6 @@ package testenv
 
 import (
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 
@@ -21,38 +20,29 @@ type tb interface {
 func FreePorts(t tb, n int) int {
 	for range 100 {
 		first := 12000 + n*rand.IntN(8000/n) // test/clients has the ports from 20000 on
-		held, err := reserve(first, n)
-		release := func() {
-			for _, c := range held {
-				_ = c.Close()
-			}
-		}
-		if err == nil {
-			t.Cleanup(release)
+		if reserve(t, first, n) {
 			return first
 		}
-		release()
 	}
 	require.FailNow(t, "no free ports")
 	return 0
 }
 
-// reserve checks that TCP ports are free, and marks each by a UDP socket with the same number. It
-// returns these sockets, also after an error.
-func reserve(first, n int) (held []io.Closer, err error) {
+// reserve reports whether TCP ports are free, and marks each by a UDP socket with the same number.
+func reserve(t tb, first, n int) bool {
 	for port := first; port < first+n; port++ {
 		mark, err := net.ListenPacket("udp", loopback(port))
 		if err != nil {
-			return held, err
+			return false
 		}
-		held = append(held, mark)
+		t.Cleanup(func() { _ = mark.Close() })
 		l, err := net.Listen("tcp", loopback(port))
 		if err != nil {
-			return held, err
+			return false
 		}
 		_ = l.Close()
 	}
-	return held, nil
+	return true
 }
 
 // FreeAddress is FreePorts for one port. It returns host:port.

@@ -2,9 +2,11 @@ package testenv
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"runtime"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 )
@@ -51,4 +53,15 @@ func TestLongOnly(t *testing.T) {
 	t.Setenv("LEDGERD_LONG", "1")
 	require.Equal(t, "pass", outcome(t, LongOnly))
 	require.Equal(t, "pass", outcome(t, NotShort))
+}
+
+func TestWaitsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		answers := []error{io.EOF, io.EOF, nil}
+		Retry(t, "x", func() (err error) { err, answers = answers[0], answers[1:]; return err })
+		require.Empty(t, answers)
+		require.Equal(t, "fail x: not within 2m0s: EOF", outcome(t, func(t testing.TB) { Retry(t, "x", func() error { return io.EOF }) }))
+		require.Contains(t, outcome(t, func(t testing.TB) { Eventually(t, "x", func() bool { return false }) }), "fail x")
+		require.Contains(t, outcome(t, func(t testing.TB) { Receive(t, make(chan int)) }), "fail nothing received")
+	})
 }

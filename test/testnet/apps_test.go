@@ -88,8 +88,7 @@ func TestApplications(t *testing.T) {
 			return err
 		})
 	}
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", c.nodes[3].url)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "status", "--rpc", c.nodes[3].url)
 	require.Regexp(t, `(?m)^application +counter, applied [0-9]+$`, stdout)
 
 	c.reconfigure(c.nodes[3], "--apps", "-counter")
@@ -184,8 +183,7 @@ func TestDroppedPayloads(t *testing.T) {
 	require.NoError(t, stop())
 	b.verify()
 	c.stop(c.nodes...)
-	stdout, stderr, code := process.Run(t, process.Binary(t), "verify", "--home", fresh.home)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "verify", "--home", fresh.home)
 	require.Regexp(t, `(?s)application  counter.*not replayed.*application  ledger.*equal`, stdout)
 }
 
@@ -219,8 +217,7 @@ func TestSkippedRecord(t *testing.T) {
 		_, err := c.next(1)
 		require.NoError(t, err)
 	}
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "read", "--rpc", c.nodes[0].url, "--limit", "0", "--json")
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "read", "--rpc", c.nodes[0].url, "--limit", "0", "--json")
 	last := struct{ LSN, App string }{}
 	for lines := json.NewDecoder(strings.NewReader(stdout)); lines.More(); {
 		entry := last

@@ -65,6 +65,14 @@ func (n *node) running() *process.Node {
 // freePorts returns a base port for a manifest. Each node has ten ports.
 func freePorts(t testing.TB, m testnet.Manifest) int { return testenv.FreePorts(t, 10*m.All()) }
 
+// must runs a command of ledgerd that succeeds, and returns its output.
+func must(t testing.TB, args ...string) string {
+	t.Helper()
+	stdout, stderr, code := process.Run(t, process.Binary(t), args...)
+	require.Zero(t, code, stderr)
+	return stdout
+}
+
 func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
 // newCluster makes the network of a manifest. Flags of `testnet init` override the manifest. It

@@ -83,8 +83,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 	for round := range 6 {
 		engine := []string{"comet", "raft"}[round%2]
 		file := filepath.Join(t.TempDir(), "req.json")
-		_, stderr, code := process.Run(t, process.Binary(t), "log", "reconfigure", "--engine", engine, "--out", file, "--rpc", c.nodes[3].url)
-		require.Equal(t, 0, code, stderr)
+		must(t, "log", "reconfigure", "--engine", engine, "--out", file, "--rpc", c.nodes[3].url)
 		before := b.count()
 		stop := b.load()
 		testenv.Retry(t, "the load runs", func() error { return b.more(before, len(c.accounts)) })
@@ -218,8 +217,7 @@ func TestCometMembers(t *testing.T) {
 	c.inEpoch(r.Epoch, "observes", n[:2]...)
 	require.NoError(t, stop())
 	b.verify()
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", n[4].url)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "members", "--rpc", n[4].url)
 	require.Equal(t, 2, strings.Count(stdout, "may be turned off"), stdout)
 	c.do(testnet.Kill, n[:2]...)
 	rest := *c

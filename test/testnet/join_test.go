@@ -132,8 +132,7 @@ func catchUp(t *testing.T, engine string, want uint64) {
 func TestCheckpoint(t *testing.T) {
 	c := newCluster(t, "observer.toml", "--engine", "raft")
 	c.start(c.nodes[0])
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", c.nodes[0].url)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "status", "--rpc", c.nodes[0].url)
 	found := regexp.MustCompile(`(?m)^checkpoint +(1:[0-9a-f]{64})$`).FindStringSubmatch(stdout)
 	require.Len(t, found, 2, stdout)
 

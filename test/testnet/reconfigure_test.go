@@ -54,8 +54,7 @@ func (n *node) name() string { return fmt.Sprintf("node%d", n.index) }
 // addition returns the value of --add for a node that is no member yet.
 func (c *cluster) addition(n *node) string {
 	c.t.Helper()
-	line, stderr, code := process.Run(c.t, process.Binary(c.t), "keys", "member", "--home", n.home)
-	require.Equal(c.t, 0, code, stderr)
+	line := must(c.t, "keys", "member", "--home", n.home)
 	return strings.TrimSpace(line)
 }
 
@@ -118,8 +117,7 @@ func TestReconfigure(t *testing.T) {
 		b.verify()
 		t.Logf("%-30s ready %v, gap %.1f ms, %d acknowledged", step.name, r.Ready, r.GapMilliseconds, b.count()-before)
 	}
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", n[0].url)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "members", "--rpc", n[0].url)
 	require.Equal(t, 2, strings.Count(stdout, "may be turned off"), stdout)
 
 	c.do(testnet.Kill, n...)() // all of it is stored
@@ -156,8 +154,7 @@ func TestOldMembersOff(t *testing.T) {
 	b.verify()
 	n := c.nodes
 	c.reconfigure(n[0], "--add", c.addition(n[4]), "--add", c.addition(n[5]), "--remove", "node0", "--remove", "node1", "--remove", "node2")
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", n[4].url)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "members", "--rpc", n[4].url)
 	require.Equal(t, 3, strings.Count(stdout, "may be turned off"), stdout)
 	c.do(testnet.Kill, n[:3]...)
 	rest := *c
@@ -208,8 +205,7 @@ func wipeDisk(t *testing.T, manifest string) {
 	require.Equal(t, 0, code, stderr)
 	undo()
 	c.inEpoch(1, "observes", lost)
-	stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", lost.url)
-	require.Equal(t, 0, code, stderr)
+	stdout := must(t, "log", "status", "--rpc", lost.url)
 	require.Contains(t, stdout, "seen this node with another disk")
 	require.Contains(t, stdout, "`ledgerd log reconfigure --replace "+lost.name()+"`")
 	r := c.reconfigure(lost, "--replace", lost.name())

@@ -105,7 +105,7 @@ const callTimeout = 30 * time.Second
 func Connect(address string, s Session) (*Conn, error) { return connect(address, s, callTimeout) }
 
 func connect(address string, s Session, timeout time.Duration) (*Conn, error) {
-	conn, err := net.DialTimeout("tcp", address, callTimeout)
+	conn, err := net.DialTimeout("tcp", address, timeout)
 	if err != nil {
 		return nil, err
 	}
