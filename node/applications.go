@@ -76,22 +76,22 @@ func (n *Node) Players() []*view.Player { return n.host.Players() }
 // ends.
 func (n *Node) followChain(ctx context.Context) error {
 	for range wait.Ticks(ctx, 100*time.Millisecond) {
-		n.matchChain()
+		_ = n.matchChain() // the node ends
 	}
 	return nil
 }
 
 // matchChain starts and ends applications so that those of the last segment run. The failure of one
 // does not affect the node or the others. A segment that this program does not support ends the node.
-func (n *Node) matchChain() {
+func (n *Node) matchChain() error {
+	n.apps.mu.Lock()
+	defer n.apps.mu.Unlock()
 	chain := n.log.Segments()
 	last := chain[len(chain)-1].Spec
 	if err := n.catalog.Supports(last); err != nil {
 		n.fail(fmt.Errorf("epoch %d: %w", len(chain), err))
-		return
+		return err
 	}
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
 	defer n.setPace()
 	for name, r := range n.apps.running {
 		if _, stays := last.Apps[name]; stays && consensus.FirstOf(chain, name) == r.from {
@@ -118,6 +118,7 @@ func (n *Node) matchChain() {
 		}
 		n.start(name, consensus.FirstOf(chain, name))
 	}
+	return nil
 }
 
 // setPace updates apps.pace. The caller holds apps.mu.
@@ -401,10 +402,19 @@ func (n *Node) capture(ctx context.Context) (consensus.LSN, []view.Part, error) 
 	if !n.checked() {
 		return 0, nil, errUnchecked
 	}
-	if err := n.stoppedApp(); err != nil {
-		return 0, nil, err
+	for {
+		epochs := len(n.log.Segments())
+		if err := cmp.Or(n.matchChain(), n.stoppedApp()); err != nil {
+			return 0, nil, err
+		}
+		lsn, parts, err := n.host.Capture(ctx)
+		if err != nil || len(n.log.Segments()) == epochs {
+			return lsn, parts, err
+		}
+		for _, part := range parts { // the new segment may have other applications
+			part.Release()
+		}
 	}
-	return n.host.Capture(ctx)
 }
 
 // watchEssential returns the error with which an essential application stops, or nil when ctx ends.

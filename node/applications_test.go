@@ -63,6 +63,13 @@ func TestSecondApplication(t *testing.T) {
 	var made peer.SnapshotInfo
 	for n := uint64(2); n <= 20; n++ {
 		require.Equal(t, n, add(t, node, "orders"))
+		if n == 20 { // as if a segment had just added the counters
+			node.apps.mu.Lock()
+			node.host.Remove(counter.App)
+			require.NoError(t, node.apps.running[counter.App].app.Close())
+			delete(node.apps.running, counter.App)
+			node.apps.mu.Unlock()
+		}
 		last := made
 		made, err = node.snapshots.Make(t.Context())
 		require.NoError(t, err)
@@ -72,6 +79,7 @@ func TestSecondApplication(t *testing.T) {
 	require.NoError(t, stop())
 
 	other := withHome(t, opts)
+	other.Config.RPC.Listen = "" // the counters need no JSON-RPC
 	restored, err := Restore(t.Context(), other, path, noProgress)
 	require.NoError(t, err)
 	require.Equal(t, made.LSN, restored.LSN)

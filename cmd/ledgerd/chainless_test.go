@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/rpc/jsonrpc"
@@ -27,19 +28,20 @@ func TestNetworkWithoutChain(t *testing.T) {
 	}
 	admin, port := filepath.Join(t.TempDir(), "admin.key"), testenv.FreePorts(t, 9)
 	homes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
-	flags := []string{"init", "--chain=false", "--engine=raft", "--apps=kv", "--admin", ledgerd("keys", "new", admin)}
+	flags := []string{"init", "--chain=false", "--engine=raft", "--apps=kv,sql", "--admin", ledgerd("keys", "new", admin)}
 	for i, home := range homes {
 		ledgerd("keys", "new", filepath.Join(home, "node.key"))
 		ledgerd("keys", "new", filepath.Join(home, "consensus.key"))
 		flags = append(flags, "--member", ledgerd("keys", "member", "--home", home, fmt.Sprint("--name=host", i), "--host=127.0.0.1", fmt.Sprint("--port=", port+3*i)))
 	}
-	nodes, kv := make([]*daemon, len(homes)), testenv.FreePorts(t, len(homes))
+	nodes, kv := make([]*daemon, len(homes)), testenv.FreePorts(t, 2*len(homes))
 	var starting sync.WaitGroup
 	for i, home := range homes {
 		ledgerd(append(flags, "--home", home)...)
 		env := []string{
 			fmt.Sprint("LEDGERD_KV_LISTEN=127.0.0.1:", kv+i),
 			"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_ZOOKEEPER_LISTEN=127.0.0.1:0",
+			fmt.Sprint("LEDGERD_SQL_LISTEN=127.0.0.1:", kv+3+i), "LEDGERD_SQL_TRUST_LOCAL=true",
 		}
 		starting.Go(func() { nodes[i] = spawn(t, env, "start", "--home", home) })
 	}
@@ -59,13 +61,25 @@ func TestNetworkWithoutChain(t *testing.T) {
 	ledgerd("log", "reconfigure", "--rpc", nodes[0].URL, "--key", admin, "--apps=+zookeeper", "--engine=comet")
 	require.Regexp(t, `engine +comet`, ledgerd("log", "status", "--rpc", nodes[0].URL))
 	require.Contains(t, etcd(1, "range", `{"key":"a2V5"}`), "dGVh")
+	db, err := pgx.Connect(t.Context(), fmt.Sprintf("postgres://anna@127.0.0.1:%d/ledger?ledger.read=linearizable", kv+5))
+	require.NoError(t, err)
+	defer db.Close(t.Context())
+	_, err = db.Exec(t.Context(), "CREATE TABLE t (n bigint); INSERT INTO t SELECT count(*) FROM kv.current, log.segments")
+	require.NoError(t, err)
+	var rows int
+	require.NoError(t, db.QueryRow(t.Context(), "SELECT n FROM t").Scan(&rows))
+	require.Equal(t, 2, rows)
+	for _, query := range []string{"SELECT * FROM chain.blocks", "LISTEN blocks"} {
+		_, err = db.Exec(t.Context(), query)
+		require.ErrorContains(t, err, "SQLSTATE 42", query)
+	}
 	client := logapi.NewClient(nodes[1].URL, jsonrpc.ClientOptions{})
 	defer client.Close()
-	_, err := client.Snapshot(t.Context())
+	_, err = client.Snapshot(t.Context())
 	require.NoError(t, err)
 
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
-	require.Equal(t, 2, strings.Count(ledgerd("verify", "--home", homes[1]), "\nequal"))
+	require.Equal(t, 3, strings.Count(ledgerd("verify", "--home", homes[1]), "\nequal"))
 	snapshot, restored := filepath.Join(t.TempDir(), "snapshot"), t.TempDir()
 	ledgerd("snapshot", "create", "--home", homes[1], "--out", snapshot)
 	ledgerd("init", "--home", restored, "--observer", "--genesis", filepath.Join(homes[1], "genesis.json"))

@@ -78,7 +78,7 @@ func TestValidate(t *testing.T) {
 		"one CometBFT address":     {"comet", func(s *consensus.Spec) { s.Members[1].EngineData["comet"] = "h:1" }, "comet: bank-b: there are 1 CometBFT addresses"},
 		"no port for later":        {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["comet"] = "h:1,h:0" }, `bank-b: the CometBFT address is "h:0"`},
 		"data of nothing":          {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["raft"] = "h:1" }, "bank-b: engine raft needs no addresses of its own"},
-		"data of the unknown":      {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["paxos"] = "h:1" }, `bank-b: unknown engine "paxos"`},
+		"data of the unknown":      {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["paxos"] = "h:1" }, `bank-b: this program has no engine "paxos"`},
 		"what is missing is named": {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey = nil }, "`ledgerd keys member`"},
 	} {
 		s := spec(tc.engine)
