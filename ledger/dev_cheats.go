@@ -448,7 +448,7 @@ func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s
 		return fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, s.Block)
 	}
 	c.returnTo(s, target, int64(e.UnixMilli/1000))
-	back := RollBack{Block: s.Block, LSN: e.LSN, state: s.State, cheats: c}
+	back := rollbackTarget{Block: s.Block, LSN: e.LSN, state: s.State, cheats: c}
 	if err := d.store.db.Put(keyRollBack, back.encode()); err != nil { // from here on, Open does the rest after a crash
 		return err
 	}

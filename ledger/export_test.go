@@ -61,7 +61,7 @@ func (l *Ledger) OrderRevert(id int, lsn consensus.LSN) error {
 	c := *l.dev.cheats.Load()
 	s := c.Snapshots[id]
 	c.returnTo(s, l.HeaderByNumber(s.Block), 0)
-	back := RollBack{Block: s.Block, LSN: lsn, state: s.State, cheats: &c}
+	back := rollbackTarget{Block: s.Block, LSN: lsn, state: s.State, cheats: &c}
 	return errors.Join(l.store.db.Put(keyRollBack, back.encode()), l.store.db.SyncKeyValue())
 }
 
@@ -81,3 +81,11 @@ func (l *Ledger) LoseTable(prefix byte) error {
 
 // Attached reports whether Run has compared the ledger with its log.
 func (l *Ledger) Attached() bool { return l.player.Load() != nil }
+
+type RollBack = rollbackTarget
+
+var DecodeParameterChange = decodeParameterChange
+
+func (l *Ledger) RollBack(r *RollBack) error { return l.prepareRollback(r) }
+
+func (l *Ledger) VerifyState(ctx context.Context) error { return l.verifyState(ctx) }

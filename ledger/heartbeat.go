@@ -34,7 +34,7 @@ func (l *Ledger) heartbeatIn(segments []consensus.Segment, epoch consensus.Epoch
 	p := Parameters{Heartbeat: l.genesis.Ledger.Heartbeat}
 	for _, seg := range segments[:min(uint64(len(segments)), uint64(epoch))] {
 		// follow logs the error of an invalid change.
-		if change, err := DecodeParameterChange(seg.Spec.Apps[App]); err == nil {
+		if change, err := decodeParameterChange(seg.Spec.Apps[App]); err == nil {
 			p = p.with(change)
 		}
 	}

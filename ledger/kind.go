@@ -99,8 +99,8 @@ func heartbeatTurn(env view.AppEnv, block uint64) (others int, ok bool) {
 // Attach implements view.Worker. It checks that the ledger was made from log.
 func (a *app) Attach(ctx context.Context, log Log) error {
 	err := a.compare(ctx, log)
-	if back := (*RollBack)(nil); errors.As(err, &back) {
-		return view.NewRollback(back, back.LSN, func() error { return a.RollBack(back) })
+	if back := (*rollbackTarget)(nil); errors.As(err, &back) {
+		return view.NewRollback(back, back.LSN, func() error { return a.prepareRollback(back) })
 	} else if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (a *app) Replica(ctx context.Context, dir string) (view.App, error) {
 	if a.genesis.Ledger.Imported {
 		return nil, errImported
 	}
-	if err := a.VerifyState(ctx); err != nil {
+	if err := a.verifyState(ctx); err != nil {
 		return nil, err
 	}
 	opts := a.opts
@@ -161,7 +161,7 @@ func (a *app) FirstDifference(replica view.App) view.Head {
 
 // describeParams implements view.AppKind.DescribeParams.
 func describeParams(raw []byte) (lines [][2]string) {
-	c, err := DecodeParameterChange(raw)
+	c, err := decodeParameterChange(raw)
 	if err != nil {
 		return [][2]string{{App, fmt.Sprintf("invalid parameters %x: %v", raw, err)}}
 	}

@@ -31,10 +31,6 @@ import (
 // App is the ledger's name in the records of the log.
 const App = genesis.AppLedger
 
-// ErrDivergence means that a block got a different hash when it was executed again: the store, the
-// log or the program has changed. Such a ledger must not serve anything.
-var ErrDivergence = view.ErrDivergence
-
 // Options configure a ledger. The zero value is usable.
 type Options struct {
 	CacheBytes    int    `setting:"cache,bytes" range:"16MiB..1024GiB" doc:"Memory for the caches of blocks and state."`
@@ -134,7 +130,7 @@ var _ interface {
 
 // Open opens or creates the ledger in dir, at the newest stored block. Errors:
 // consensus.ErrWrongNetwork if dir holds another genesis, consensus.ErrLocked if another process
-// has it open, ErrDivergence if the state is not that of the newest block.
+// has it open, view.ErrDivergence if the state is not that of the newest block.
 func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 	opts.ensureDefaults()
 	if err := opts.Pool.Validate(); err != nil {
@@ -183,7 +179,7 @@ func (l *Ledger) open() (err error) {
 
 // Run plays log into the ledger with a host of its own, and appends the pool's transactions to the
 // log. It returns when ctx ends or after a permanent failure of the log, the store or this replica
-// (a *view.StopError, possibly caused by ErrDivergence). It returns a *RollBack if the log was
+// (a *view.StopError, possibly caused by view.ErrDivergence). It returns a *rollbackTarget if the log was
 // recovered without the newest blocks.
 func (l *Ledger) Run(ctx context.Context, log Log) error {
 	host, err := view.NewHost(log, view.Options{Logger: l.opts.Logger, Registerer: l.opts.Registerer})

@@ -406,7 +406,7 @@ func TestDivergenceStops(t *testing.T) {
 	require.NoError(t, kv.Close())
 
 	_, err = ledger.Open(crashed, testGenesis(), ledger.Options{CacheBytes: 16 << 20})
-	require.ErrorIs(t, err, ledger.ErrDivergence)
+	require.ErrorIs(t, err, view.ErrDivergence)
 	require.ErrorContains(t, err, "stateRoot")
 }
 
@@ -523,7 +523,7 @@ func TestRunRefusesAnotherLog(t *testing.T) {
 	for i := range 30 {
 		other.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: h.payload(i)})
 	}
-	require.ErrorIs(t, l.Run(context.Background(), other), ledger.ErrDivergence)
+	require.ErrorIs(t, l.Run(context.Background(), other), view.ErrDivergence)
 	require.NoError(t, l.Close())
 }
 

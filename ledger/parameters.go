@@ -52,19 +52,19 @@ var errBadParameters = errors.New("bad ledger parameters")
 // It must be called before a spec is proposed: a valid Seal can no longer be refused, and replicas
 // ignore invalid parameters in it.
 func validateParams(raw []byte) error {
-	_, err := DecodeParameterChange(raw)
+	_, err := decodeParameterChange(raw)
 	return err
 }
 
-// DecodeParameterChange decodes and validates the ledger's part of a spec. Empty bytes change
+// decodeParameterChange decodes and validates the ledger's part of a spec. Empty bytes change
 // nothing. Otherwise raw is a JSON object with any of these keys:
 //
 //	{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x…", "heartbeat": "0xa"}
 //
 // Each key may occur once, in this spelling, and numbers have no leading zeros, as everywhere in
 // JSON-RPC. The error is errBadParameters.
-func DecodeParameterChange(raw []byte) (ParameterChange, error) {
-	c, err := decodeParameterChange(raw)
+func decodeParameterChange(raw []byte) (ParameterChange, error) {
+	c, err := parseParameters(raw)
 	if err == nil {
 		err = c.validate()
 	}
@@ -74,7 +74,7 @@ func DecodeParameterChange(raw []byte) (ParameterChange, error) {
 	return c, nil
 }
 
-func decodeParameterChange(raw []byte) (c ParameterChange, err error) {
+func parseParameters(raw []byte) (c ParameterChange, err error) {
 	params, err := view.DecodeParams(raw)
 	if err != nil {
 		return c, err
@@ -224,7 +224,7 @@ func (l *Ledger) announceParameters() error {
 
 // follow returns p after seg's change. Invalid parameters change nothing, on every replica.
 func (l *Ledger) follow(p Parameters, seg consensus.Segment) Parameters {
-	change, err := DecodeParameterChange(seg.Spec.Apps[App])
+	change, err := decodeParameterChange(seg.Spec.Apps[App])
 	if err != nil {
 		l.opts.Logger.Error("segment has invalid ledger parameters, the old ones stay in force", "segment", uint64(seg.Epoch), "err", err)
 		return p

@@ -24,16 +24,16 @@ import (
 // ledger. Usually the log receives the same entries again. But if the segment was recovered
 // meanwhile (consensus.Recovery), the log may continue with other entries.
 //
-//	Run        compares the ledger with the log, and returns a RollBack if blocks are not from it
-//	RollBack   stores the block to go back to
+//	Run        compares the ledger with the log, and returns a rollbackTarget if blocks are not from it
+//	prepare    stores the block to go back to
 //	Open       removes the later blocks and restores the earlier state
 //
 // Each step can be repeated after a crash. The state must be kept that far back
 // (Options.StateHistory).
 
-// A RollBack is the error of Run if the log was recovered and no longer holds the newest blocks.
-// The caller passes it to Ledger.RollBack and opens the ledger again.
-type RollBack struct {
+// A rollbackTarget is the error of Run if the log was recovered and no longer holds the newest blocks.
+// The caller passes it to prepareRollback and opens the ledger again.
+type rollbackTarget struct {
 	Block uint64        // the newest block that stays
 	LSN   consensus.LSN // the applied LSN after the roll back
 	Head  uint64        // the newest block now
@@ -45,7 +45,7 @@ type RollBack struct {
 
 // encode returns the stored form: block, LSN, and for a development chain the state, 8 bytes each,
 // and the cheats.
-func (r *RollBack) encode() []byte {
+func (r *rollbackTarget) encode() []byte {
 	order := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.Block), uint64(r.LSN))
 	if r.cheats == nil {
 		return order
@@ -53,13 +53,13 @@ func (r *RollBack) encode() []byte {
 	return append(binary.BigEndian.AppendUint64(order, r.state), r.cheats.encode()...)
 }
 
-func (r *RollBack) Error() string {
+func (r *rollbackTarget) Error() string {
 	return fmt.Sprintf("ledger: the log was recovered without the entries of blocks %d to %d", r.Block+1, r.Head)
 }
 
-// compare checks that the log still holds everything applied. It returns a RollBack if the log was
+// compare checks that the log still holds everything applied. It returns a rollbackTarget if the log was
 // recovered and some blocks are not from it. A difference without a recovery is view.ErrLogBehind
-// or ErrDivergence.
+// or view.ErrDivergence.
 func (l *Ledger) compare(ctx context.Context, log Log) error {
 	head, applied := l.CurrentHeader(), l.Applied()
 	tail, err := log.Tail(ctx, consensus.Fast)
@@ -93,7 +93,7 @@ func (l *Ledger) compare(ctx context.Context, log Log) error {
 	if !recoveredAfter(log.Segments(), l.lsnOf(newest)) {
 		return l.unexplained(ctx, log, tail, head)
 	}
-	return &RollBack{Block: newest.Number.Uint64(), LSN: max(l.lsnOf(newest), log.Trimmed()), Head: head.Number.Uint64()}
+	return &rollbackTarget{Block: newest.Number.Uint64(), LSN: max(l.lsnOf(newest), log.Trimmed()), Head: head.Number.Uint64()}
 }
 
 // unexplained returns the error for a head that is not from the log although the log was never
@@ -109,7 +109,7 @@ func (l *Ledger) unexplained(ctx context.Context, log Log, tail consensus.LSN, h
 		return fmt.Errorf("ledger: %w", err)
 	}
 	return fmt.Errorf("ledger: %w: at lsn %d the log has digest %v, block %d was made from %x",
-		ErrDivergence, position.LSN, digest, head.Number, *head.ParentBeaconRoot)
+		view.ErrDivergence, position.LSN, digest, head.Number, *head.ParentBeaconRoot)
 }
 
 // recoveredAfter reports whether a recovery may have changed the log's entries after an LSN.
@@ -174,15 +174,15 @@ func (l *Ledger) repeatFrom(lsn, tail consensus.LSN, chain []consensus.Segment) 
 	l.durable.Store(min(l.durable.Load(), uint64(lsn)))
 }
 
-// RollBack stores the result of Run. The ledger must then be closed; the next Open rolls back.
-func (l *Ledger) RollBack(r *RollBack) error {
+// prepareRollback stores the result of Run. The ledger must then be closed; the next Open rolls back.
+func (l *Ledger) prepareRollback(r *rollbackTarget) error {
 	if err := errors.Join(l.store.db.Put(keyRollBack, r.encode()), l.store.db.SyncKeyValue()); err != nil {
 		return fmt.Errorf("ledger: roll back: %w: %w", consensus.ErrFailed, err)
 	}
 	return nil
 }
 
-// rollBack carries out a stored RollBack, if there is one.
+// rollBack carries out a stored rollbackTarget, if there is one.
 func (l *Ledger) rollBack() error {
 	db := l.store.db
 	if ordered, err := db.Has(keyRollBack); err != nil || !ordered {

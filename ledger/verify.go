@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/trie"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm"
@@ -23,7 +24,7 @@ import (
 type BadBlockError struct {
 	Number uint64
 	Hash   common.Hash // the chain's hash for this number; zero if the chain has none
-	// consensus.ErrCorrupt: the stored data is inconsistent; ErrDivergence: execution gives another
+	// consensus.ErrCorrupt: the stored data is inconsistent; view.ErrDivergence: execution gives another
 	// result.
 	Err error
 }
@@ -97,7 +98,7 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		hash := rawdb.ReadCanonicalHash(l.store.db, n)
 		header, err := check.block(ctx, &v, n, hash)
 		switch {
-		case errors.Is(err, consensus.ErrCorrupt) || errors.Is(err, ErrDivergence):
+		case errors.Is(err, consensus.ErrCorrupt) || errors.Is(err, view.ErrDivergence):
 			return v, &BadBlockError{n, hash, err}
 		case err != nil:
 			return v, fmt.Errorf("verify block %d: %w", n, err)
@@ -108,9 +109,9 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 	return v, nil
 }
 
-// VerifyState computes the state root from all stored accounts and slots. The error is
+// verifyState computes the state root from all stored accounts and slots. The error is
 // consensus.ErrCorrupt if the head has another one.
-func (l *Ledger) VerifyState(ctx context.Context) error {
+func (l *Ledger) verifyState(ctx context.Context) error {
 	if err := l.store.state.Verify(ctx); err != nil {
 		return fmt.Errorf("ledger: %w", err)
 	}
@@ -359,7 +360,7 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 	}
 	if c.dev != nil && isIdle(b.Header(), c.parent) {
 		if len(b.Transactions()) > 0 {
-			return false, false, fmt.Errorf("%w: it has transactions and changes nothing", ErrDivergence)
+			return false, false, fmt.Errorf("%w: it has transactions and changes nothing", view.ErrDivergence)
 		}
 		return true, true, nil
 	}
@@ -388,7 +389,7 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 	case ctx.Err() != nil:
 		return false, false, ctx.Err()
 	}
-	return false, false, fmt.Errorf("%w: %w", ErrDivergence, err)
+	return false, false, fmt.Errorf("%w: %w", view.ErrDivergence, err)
 }
 
 // receipts executes a block on a state without its trie, and checks the receipts.

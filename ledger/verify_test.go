@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/statestore"
@@ -166,7 +167,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 			rawdb.WriteBody(db, header.Hash(), 40, block.Body())
 			rawdb.WriteReceipts(db, header.Hash(), 40, receipts)
 			rawdb.WriteCanonicalHash(db, header.Hash(), 40)
-		}, "stateRoot", ledger.ErrDivergence},
+		}, "stateRoot", view.ErrDivergence},
 		{"entry", func(_ ethdb.Database, log *entries) {
 			at, _ := ledger.PositionOf(block.Header())
 			log.list[at.LSN-1].Record.Payload = []byte("something else")

@@ -11,10 +11,8 @@ import (
 	"hash"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -325,9 +323,6 @@ func (f *File) decode(n int64) (err error) {
 	f.LSN = f.State.LSN
 	return nil
 }
-
-// Apps returns the names of the applications in the snapshot, sorted.
-func (f *File) Apps() []string { return slices.Sorted(maps.Keys(f.parts)) }
 
 // part returns a reader of an application's snapshot, which is empty if the file has none.
 func (f *File) part(app string) *io.SectionReader {

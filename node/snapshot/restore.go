@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -80,7 +81,7 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 			return nil, fmt.Errorf("%w: it lacks application %s", ErrBad, kind.Name)
 		}
 	}
-	for _, name := range f.Apps() {
+	for _, name := range slices.Sorted(maps.Keys(f.parts)) {
 		kind, err := t.Catalog.App(name)
 		if err != nil {
 			return nil, err

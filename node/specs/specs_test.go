@@ -70,7 +70,7 @@ func TestValidate(t *testing.T) {
 		"a parameter of nothing": {"raft", func(s *consensus.Spec) { s.Params = map[string]string{"tick": "1"} }, `engine raft has no parameter "tick"`},
 		"ledger parameters":      {"raft", func(s *consensus.Spec) { s.Apps = map[string][]byte{"ledger": []byte(`{"gasLimit":"0x1"}`)} }, "gasLimit"},
 		"counter parameters":     {"raft", func(s *consensus.Spec) { s.Apps["counter"] = []byte(`{"a":"1"}`) }, `application counter has no parameter "a"`},
-		"unknown application":    {"raft", func(s *consensus.Spec) { s.Apps["zk"] = nil }, `this program has no application "zk"; it has counter, kv, ledger`},
+		"unknown application":    {"raft", func(s *consensus.Spec) { s.Apps["zk"] = nil }, `this program has no application "zk"; it has counter, ledger`},
 		"no consensus key":       {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey = nil }, "bank-b has no consensus key"},
 		"no CometBFT address":    {"comet", func(s *consensus.Spec) { s.Members[1].EngineData = nil }, "bank-b has no CometBFT addresses"},
 		"nothing but the node key": {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey, s.Members[1].EngineData = nil, nil },

@@ -8,8 +8,8 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Options are a node's settings of the interface.
-type Options struct {
+// settings is the section of config.toml.
+type settings struct {
 	Quota            int64         `setting:"quota,bytes" range:"16MiB..1024GiB" doc:"Size of the database from which on the store accepts only reads and deletions."`
 	CommitInterval   time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
 	ProgressInterval time.Duration `setting:"progress_interval" range:"100ms..1h" doc:"Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."`
@@ -18,23 +18,23 @@ type Options struct {
 	MaxClientBytes   int           `setting:"max_client_bytes,bytes" range:"8MiB..1024GiB" doc:"Size of the requests in progress and of the watched keys of one client, except from this machine."`
 }
 
-// DefaultOptions returns the defaults. Quota and ProgressInterval are etcd's.
-func DefaultOptions() Options {
-	return Options{
+// defaultSettings returns the defaults. Quota and ProgressInterval are etcd's.
+func defaultSettings() settings {
+	return settings{
 		Quota: 2 << 30, CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
 		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20,
 	}
 }
 
-// Kind declares the key-value store with this interface to a program. Its settings are an *Options.
+// Kind declares the key-value store with this interface to a program.
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
 		Doc:      "The key-value store, for clients of etcd (docs/kv.md): gRPC and JSON on one port.",
-		Settings: func() any { return new(DefaultOptions()) },
+		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, MaxConnections: 10_000, MaxClientConnections: 2_500},
 		Open: func(site view.AppEnv) (view.App, error) {
-			o := *site.Settings.(*Options)
+			o := *site.Settings.(*settings)
 			store, err := kv.Open(site.Dir, kv.Options{
 				CommitInterval: o.CommitInterval, Fatal: site.Fatal, Logger: site.Logger, Segments: site.Segments, Registry: site.Registry,
 			})
@@ -49,7 +49,7 @@ func Kind() view.AppKind {
 // An app is the store with its network interface.
 type app struct {
 	*kv.Store
-	opts Options
+	opts settings
 	site view.AppEnv
 }
 

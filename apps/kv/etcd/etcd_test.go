@@ -33,7 +33,7 @@ func nowhere(t *testing.T) view.AppEnv {
 }
 
 // node starts a node with a store of its own on a log, and returns a client of it.
-func node(t *testing.T, log *viewtest.Log, o Options) *clientv3.Client {
+func node(t *testing.T, log *viewtest.Log, o settings) *clientv3.Client {
 	t.Helper()
 	return startNode(t, log, o, nowhere(t)).connect(clientv3.Config{})
 }
@@ -48,7 +48,7 @@ func newLog() *viewtest.Log {
 // before.
 func TestKeys(t *testing.T) {
 	log, ctx := newLog(), t.Context()
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	for i := range 20 {
 		key := fmt.Sprint("key-", i%5)
 		put, err := a.Put(ctx, key, fmt.Sprint(i))
@@ -93,7 +93,7 @@ func TestKeys(t *testing.T) {
 // in the past on.
 func TestWatch(t *testing.T) {
 	log, ctx := newLog(), t.Context()
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	const changes = 300
 	for i := range changes / 2 {
 		_, err := a.Put(ctx, "k", fmt.Sprint(i))
@@ -128,7 +128,7 @@ func TestWatch(t *testing.T) {
 // its time, not earlier.
 func TestLeases(t *testing.T) {
 	log, ctx := newLog(), t.Context()
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	granted, err := a.Grant(ctx, 2)
 	require.NoError(t, err)
 	_, err = a.Put(ctx, "alive", "yes", clientv3.WithLease(granted.ID))
@@ -153,7 +153,7 @@ func TestLeases(t *testing.T) {
 // TestLock: the lock service and the client's own mutex exclude each other across nodes.
 func TestLock(t *testing.T) {
 	log := newLog()
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	mutex := func(c *clientv3.Client) *concurrency.Mutex {
 		session, err := concurrency.NewSession(c, concurrency.WithTTL(5))
 		require.NoError(t, err)
@@ -171,7 +171,7 @@ func TestLock(t *testing.T) {
 func TestUsers(t *testing.T) {
 	testenv.NotShort(t)
 	log, ctx := newLog(), t.Context()
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	for _, err := range []error{
 		second(a.UserAdd(ctx, "root", "secret")), second(a.UserGrantRole(ctx, "root", "root")),
 		second(a.RoleAdd(ctx, "reader")), second(a.UserAdd(ctx, "eve", "pass")), second(a.UserGrantRole(ctx, "eve", "reader")),
@@ -214,7 +214,7 @@ func second[T any](_ T, err error) error { return err }
 // TestQuota: above the quota, all nodes refuse writes until the alarm is switched off.
 func TestQuota(t *testing.T) {
 	log, ctx := newLog(), t.Context()
-	a, b := node(t, log, Options{Quota: 1 << 20, CommitInterval: time.Millisecond}), node(t, log, Options{Quota: 1 << 30})
+	a, b := node(t, log, settings{Quota: 1 << 20, CommitInterval: time.Millisecond}), node(t, log, settings{Quota: 1 << 30})
 	var err error
 	for i := 0; err == nil && i < 1000; i++ {
 		_, err = a.Put(ctx, fmt.Sprint(i), string(make([]byte, 100_000)))
@@ -237,7 +237,7 @@ func TestQuota(t *testing.T) {
 // open, and a serializable read still works.
 func TestWithoutLog(t *testing.T) {
 	log := newLog()
-	c := node(t, log, Options{})
+	c := node(t, log, settings{})
 	_, err := c.Put(t.Context(), "k", "v")
 	require.NoError(t, err)
 	log.Hang = make(chan struct{})
@@ -254,7 +254,7 @@ func TestWithoutLog(t *testing.T) {
 
 // TestLargeRequests: the limit is etcd's, and so is the error above it.
 func TestLargeRequests(t *testing.T) {
-	c := node(t, newLog(), Options{})
+	c := node(t, newLog(), settings{})
 	_, err := c.Put(t.Context(), "k", string(make([]byte, 1<<20+400<<10)))
 	require.NoError(t, err)
 	_, err = c.Put(t.Context(), "k", string(make([]byte, 3<<19)))
@@ -263,7 +263,7 @@ func TestLargeRequests(t *testing.T) {
 
 // TestImport: a snapshot that a client saves has the keys, leases and users of the store.
 func TestImport(t *testing.T) {
-	ctx, from, to := t.Context(), node(t, newLog(), Options{}), node(t, newLog(), Options{})
+	ctx, from, to := t.Context(), node(t, newLog(), settings{}), node(t, newLog(), settings{})
 	granted, err := from.Grant(ctx, 60)
 	require.NoError(t, err)
 	for i := range 300 {

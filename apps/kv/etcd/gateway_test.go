@@ -43,7 +43,7 @@ func sums(t *testing.T, from prometheus.Gatherer) map[string]float64 {
 
 // TestServeWaitsForHandlers: the node closes the store after Serve, so no handler may outlive it.
 func TestServeWaitsForHandlers(t *testing.T) {
-	n := startNode(t, newLog(), Options{}, nowhere(t))
+	n := startNode(t, newLog(), settings{}, nowhere(t))
 	release := blockHandler(t, n)
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.stop() }()
@@ -58,7 +58,7 @@ func TestServeWaitsForHandlers(t *testing.T) {
 // TestServeEndsAfterFailure: a handler that waits for a lock of a failed store does not keep the
 // node from stopping.
 func TestServeEndsAfterFailure(t *testing.T) {
-	n := startNode(t, newLog(), Options{}, nowhere(t))
+	n := startNode(t, newLog(), settings{}, nowhere(t))
 	n.stopHost()
 	require.Panics(t, func() { n.Apply(t.Context(), view.Batch{}) })
 	blockHandler(t, n)

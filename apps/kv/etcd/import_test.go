@@ -20,7 +20,7 @@ import (
 func leasedSnapshot(t *testing.T, ttl int64) (file string) {
 	log, ctx := newLog(), t.Context()
 	log.Now = func() uint64 { return 1 } // the lease does not expire here
-	from := node(t, log, Options{})
+	from := node(t, log, settings{})
 	require.NoError(t, second(from.UserAddWithOptions(ctx, "eve", "", &clientv3.UserAddOptions{NoPassword: true})))
 	granted, err := from.Grant(ctx, ttl)
 	require.NoError(t, err)
@@ -40,7 +40,7 @@ func leasedSnapshot(t *testing.T, ttl int64) (file string) {
 func TestImportOutlastsLease(t *testing.T) {
 	t.Parallel()
 	const ttl = 3
-	to, ctx := node(t, newLog(), Options{}), testenv.Context(t)
+	to, ctx := node(t, newLog(), settings{}), testenv.Context(t)
 	done, err := Import(ctx, to, leasedSnapshot(t, ttl), func(done, all int) {
 		if done == all {
 			return
@@ -57,7 +57,7 @@ func TestImportOutlastsLease(t *testing.T) {
 
 // TestImportAgain: an import can be repeated until a client has written to the store.
 func TestImportAgain(t *testing.T) {
-	to, file, ctx := node(t, newLog(), Options{}), leasedSnapshot(t, 60), t.Context()
+	to, file, ctx := node(t, newLog(), settings{}), leasedSnapshot(t, 60), t.Context()
 	interrupted, interrupt := context.WithCancel(ctx)
 	defer interrupt()
 	_, err := Import(interrupted, to, file, func(int, int) { interrupt() })

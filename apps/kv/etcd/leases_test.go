@@ -31,7 +31,7 @@ func TestSlowAnswer(t *testing.T) {
 		}
 		return n
 	}
-	c := node(t, log, Options{})
+	c := node(t, log, settings{})
 	granted, err := etcdserverpb.NewLeaseClient(c.ActiveConnection()).LeaseGrant(t.Context(), &etcdserverpb.LeaseGrantRequest{ID: slowLease, TTL: 5})
 	require.NoError(t, err)
 	require.EqualValues(t, 5, granted.TTL)
@@ -50,7 +50,7 @@ const slowLease = 0x1234_5678_9abc_def0
 func TestFailedRenewal(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	c := node(t, newLog(), Options{})
+	c := node(t, newLog(), settings{})
 	require.NoError(t, second(c.UserAdd(ctx, "root", "secret")))
 	require.NoError(t, second(c.UserGrantRole(ctx, "root", "root")))
 	require.NoError(t, second(c.AuthEnable(ctx)))

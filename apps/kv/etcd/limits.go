@@ -36,7 +36,7 @@ type clients struct {
 	}
 }
 
-func newClients(o Options) *clients {
+func newClients(o settings) *clients {
 	all := &clients{limits: [resources]int{heldStreams: o.MaxClientStreams, heldWatches: o.MaxClientWatches, heldBytes: o.MaxClientBytes}}
 	all.mu.held = make(map[string][resources]int)
 	return all

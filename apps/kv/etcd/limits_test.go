@@ -39,7 +39,7 @@ func (n *testNode) connectFrom(ip string) *clientv3.Client {
 
 // TestEviction: at the limit, a new connection replaces an idle one, and never one with a watch.
 func TestEviction(t *testing.T) {
-	n := startNodeOn(t, listentest.Open(t, listen.Options{MaxConnections: 2}), newLog(), Options{}, nowhere(t))
+	n := startNodeOn(t, listentest.Open(t, listen.Options{MaxConnections: 2}), newLog(), settings{}, nowhere(t))
 	w := openWatch(t, n.connectFrom(local))
 	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("a")})
 	n.connectFrom(local)
@@ -49,7 +49,7 @@ func TestEviction(t *testing.T) {
 
 // TestStreamLimit: the calls of a client count together, on all its connections and protocols.
 func TestStreamLimit(t *testing.T) {
-	n, ctx := startNode(t, newLog(), Options{MaxClientStreams: 2}, nowhere(t)), testenv.Context(t)
+	n, ctx := startNode(t, newLog(), settings{MaxClientStreams: 2}, nowhere(t)), testenv.Context(t)
 	other, a, b := n.connectFrom(modest), n.connectFrom(greedy), n.connectFrom(greedy)
 	n.stream("/v3/watch", watchA)(new(etcdserverpb.WatchResponse))
 	get := func() error { return second(b.Get(ctx, "a")) }
@@ -79,7 +79,7 @@ func TestStreamLimit(t *testing.T) {
 // TestWatchLimit: watches over gRPC and JSON count together, and a client cannot claim another
 // name.
 func TestWatchLimit(t *testing.T) {
-	n := startNode(t, newLog(), Options{MaxClientWatches: 2}, nowhere(t))
+	n := startNode(t, newLog(), settings{MaxClientWatches: 2}, nowhere(t))
 	own := openWatch(t, n.connectFrom(local))
 	for range 3 {
 		require.False(t, own.create(&etcdserverpb.WatchCreateRequest{}).Canceled)
@@ -102,7 +102,7 @@ func TestWatchLimit(t *testing.T) {
 // TestByteLimit: requests count while they are in progress, and keys while they are watched.
 func TestByteLimit(t *testing.T) {
 	log, ctx, large := newLog(), testenv.Context(t), string(make([]byte, 600_000))
-	n := startNode(t, log, Options{MaxClientBytes: 1_000_000}, nowhere(t))
+	n := startNode(t, log, settings{MaxClientBytes: 1_000_000}, nowhere(t))
 	other, c := n.connectFrom(modest), n.connectFrom(greedy)
 	put := func() error { return second(c.Put(ctx, "k", large)) }
 	post := func() int {
@@ -135,7 +135,7 @@ func TestByteLimit(t *testing.T) {
 
 // TestBodyLimit: the gateway accepts the largest request, but no endless body.
 func TestBodyLimit(t *testing.T) {
-	n := startNode(t, newLog(), Options{}, nowhere(t))
+	n := startNode(t, newLog(), settings{}, nowhere(t))
 	value := base64.StdEncoding.EncodeToString(make([]byte, maxRequest-100))
 	require.Equal(t, http.StatusOK, n.post("/v3/kv/put", strings.NewReader(`{"key":"YQ==","value":"`+value+`"}`)).StatusCode)
 	resp := n.post("/v3/kv/range", strings.NewReader(strings.Repeat(" ", maxBody)+rangeA))
@@ -152,7 +152,7 @@ func (idle) Release()    {}
 
 // TestLimitsAllocateNothing: puts and gets pass the limits.
 func TestLimitsAllocateNothing(t *testing.T) {
-	s := &server{clients: newClients(DefaultOptions())}
+	s := &server{clients: newClients(defaultSettings())}
 	ctx, r := peer.NewContext(t.Context(), &peer.Peer{Addr: &origin{conn: idle{}, client: s.clients.named(greedy)}}), &etcdserverpb.PutRequest{Key: []byte("k")}
 	call := limited{clients: s.clients}.unary(func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		return s.unary(ctx, r, nil, func(context.Context, any) (any, error) { return nil, nil })

@@ -80,13 +80,13 @@ func overJSON(n *testNode, token string) caller {
 // TestLockServices: the services Lock and Election act with the rights of their caller.
 func TestLockServices(t *testing.T) {
 	t.Run("no users", func(t *testing.T) {
-		n := startNode(t, newLog(), Options{}, nowhere(t))
+		n := startNode(t, newLog(), settings{}, nowhere(t))
 		c := n.connect(clientv3.Config{})
 		t.Run("gRPC", func(t *testing.T) { lockAndElect(t, c, overGRPC(t, c)) })
 		t.Run("JSON", func(t *testing.T) { lockAndElect(t, c, overJSON(n, "")) })
 	})
 	t.Run("tokens", func(t *testing.T) {
-		n := startNode(t, newLog(), Options{}, nowhere(t))
+		n := startNode(t, newLog(), settings{}, nowhere(t))
 		nobody := n.connect(clientv3.Config{})
 		enableAuth(t, nobody)
 		token := func(user string) string {
@@ -191,7 +191,7 @@ func TestStopWithoutQuorum(t *testing.T) {
 			}
 		}
 	}()
-	n, ctx := startNode(t, log, Options{}, nowhere(t)), testenv.Context(t)
+	n, ctx := startNode(t, log, settings{}, nowhere(t)), testenv.Context(t)
 	c := n.connect(clientv3.Config{})
 	locks, r := v3lockpb.NewLockClient(c.ActiveConnection()), &v3lockpb.LockRequest{Name: []byte("l")}
 	require.NoError(t, second(locks.Lock(ctx, r)))

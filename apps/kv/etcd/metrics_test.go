@@ -26,7 +26,7 @@ func TestMetrics(t *testing.T) {
 		}
 		return consensus.Status{Epoch: 1, Tail: 1, Problem: "no quorum"}
 	}
-	c := startNode(t, log, Options{}, site).connect(clientv3.Config{})
+	c := startNode(t, log, settings{}, site).connect(clientv3.Config{})
 	value := func(name string) float64 { return sums(t, site.Metrics.(prometheus.Gatherer))[name] }
 
 	require.NoError(t, second(c.Put(t.Context(), "k", string(make([]byte, 10_000)))))

@@ -34,17 +34,17 @@ type testNode struct {
 	stopHost func()
 }
 
-func startNode(t *testing.T, log *viewtest.Log, o Options, site view.AppEnv) *testNode {
+func startNode(t *testing.T, log *viewtest.Log, o settings, site view.AppEnv) *testNode {
 	return startNodeOn(t, listentest.Open(t, listen.Options{}), log, o, site)
 }
 
 // startSecureNode starts a node whose clients need certificates from ca.
 func startSecureNode(t *testing.T, ca *testenv.Authority) *testNode {
 	cert, key := ca.Issue("server")
-	return startNodeOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), Options{}, nowhere(t))
+	return startNodeOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), settings{}, nowhere(t))
 }
 
-func startNodeOn(t *testing.T, port listentest.Port, log *viewtest.Log, o Options, site view.AppEnv) *testNode {
+func startNodeOn(t *testing.T, port listentest.Port, log *viewtest.Log, o settings, site view.AppEnv) *testNode {
 	t.Helper()
 	o.fillDefaults()
 	site.Segments, site.Settings = log.Segments, &o
@@ -113,8 +113,8 @@ func enableAuth(t *testing.T, c *clientv3.Client) {
 }
 
 // fillDefaults lets a test set only the options that it is about.
-func (o *Options) fillDefaults() {
-	d := DefaultOptions()
+func (o *settings) fillDefaults() {
+	d := defaultSettings()
 	o.Quota = cmp.Or(o.Quota, d.Quota)
 	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
 	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)

@@ -20,7 +20,7 @@ import (
 // TestTokens: a token works at every node, and a reader of the log cannot make one.
 func TestTokens(t *testing.T) {
 	log, ctx := newLog(), testenv.Context(t)
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	enableAuth(t, a)
 	login, err := a.Authenticate(ctx, "root", "root")
 	require.NoError(t, err)

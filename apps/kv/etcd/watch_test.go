@@ -46,7 +46,7 @@ func (w rawWatch) next() *etcdserverpb.WatchResponse {
 // TestHalfClosed: streams go on after the client's last request. The gateway closes its side at the
 // end of the body.
 func TestHalfClosed(t *testing.T) {
-	n, ctx := startNode(t, newLog(), Options{}, nowhere(t)), t.Context()
+	n, ctx := startNode(t, newLog(), settings{}, nowhere(t)), t.Context()
 	c := n.connect(clientv3.Config{})
 	next, resp := n.stream("/v3/watch", `{"create_request":{"key":"YQ=="}}`), new(etcdserverpb.WatchResponse)
 	next(resp)
@@ -73,7 +73,7 @@ func TestHalfClosed(t *testing.T) {
 
 // TestMalformedStream: the gateway refuses a stream whose requests it cannot decode.
 func TestMalformedStream(t *testing.T) {
-	n := startNode(t, newLog(), Options{}, nowhere(t))
+	n := startNode(t, newLog(), settings{}, nowhere(t))
 	for _, path := range []string{"/v3/watch", "/v3beta/watch", "/v3/lease/keepalive"} {
 		for _, body := range []string{"", "xx", "{", `{}{"ID":"x","create_request":{"key":"!!"}}`} {
 			require.Equal(t, http.StatusBadRequest, n.post(path, strings.NewReader(body)).StatusCode, "%s %s", path, body)
@@ -83,7 +83,7 @@ func TestMalformedStream(t *testing.T) {
 
 // TestCompactedWatch: a watch that a compaction has ended leaves nothing behind, so its id is free.
 func TestCompactedWatch(t *testing.T) {
-	c, ctx := node(t, newLog(), Options{}), t.Context()
+	c, ctx := node(t, newLog(), settings{}), t.Context()
 	for range 3 {
 		require.NoError(t, second(c.Put(ctx, "k", "v")))
 	}
@@ -97,7 +97,7 @@ func TestCompactedWatch(t *testing.T) {
 }
 
 func TestWatchFilters(t *testing.T) {
-	c, ctx := node(t, newLog(), Options{}), testenv.Context(t)
+	c, ctx := node(t, newLog(), settings{}), testenv.Context(t)
 	for range 2 {
 		require.NoError(t, second(c.Put(ctx, "k", "v")))
 		require.NoError(t, second(c.Delete(ctx, "k")))
@@ -115,7 +115,7 @@ func TestWatchFilters(t *testing.T) {
 
 // TestWatchFragments: a large answer comes in parts if the client asks for that.
 func TestWatchFragments(t *testing.T) {
-	c := node(t, newLog(), Options{})
+	c := node(t, newLog(), settings{})
 	for i := range 5 {
 		require.NoError(t, second(c.Put(t.Context(), fmt.Sprint(i), string(make([]byte, 600<<10)))))
 	}
@@ -137,7 +137,7 @@ func TestWatchFragments(t *testing.T) {
 
 // TestWatchProgress: a quiet watch gets the revision at intervals, and a stream gets it on request.
 func TestWatchProgress(t *testing.T) {
-	c := node(t, newLog(), Options{ProgressInterval: 10 * time.Millisecond})
+	c := node(t, newLog(), settings{ProgressInterval: 10 * time.Millisecond})
 	notified, asking := openWatch(t, c), openWatch(t, c)
 	asking.create(&etcdserverpb.WatchCreateRequest{Key: []byte("k")})
 	put, err := c.Put(t.Context(), "other", "v")
@@ -160,7 +160,7 @@ func TestWatchProgress(t *testing.T) {
 // TestNestedTxn: the chosen branches of nested transactions make one revision.
 func TestNestedTxn(t *testing.T) {
 	log, ctx := newLog(), testenv.Context(t)
-	a, b := node(t, log, Options{}), node(t, log, Options{})
+	a, b := node(t, log, settings{}), node(t, log, settings{})
 	require.NoError(t, second(a.Put(ctx, "flag", "off")))
 	inner := clientv3.OpTxn([]clientv3.Cmp{clientv3.Compare(clientv3.Value("flag"), "=", "on")},
 		[]clientv3.Op{clientv3.OpPut("x/2", "then")}, []clientv3.Op{clientv3.OpPut("x/2", "else")})

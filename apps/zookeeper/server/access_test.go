@@ -29,7 +29,7 @@ func creatingFor(path string, id jute.ID) func(*jute.Writer) {
 func TestCertificates(t *testing.T) {
 	ca := testenv.NewAuthority(t)
 	cert, key := ca.Issue("server")
-	_, address := startOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), Options{})
+	_, address := startOn(t, listentest.Open(t, listen.Options{Cert: cert, Key: key, ClientCA: ca.File}), newLog(), settings{})
 	conn, err := tls.Dial("tcp", address, ca.Client("alice"))
 	require.NoError(t, err)
 	c := greet(t, conn, nil)
@@ -51,7 +51,7 @@ func authenticating(user string) func(*jute.Writer) {
 // TestDigest: a node with an ACL of a user is closed to others, except to the super user.
 func TestDigest(t *testing.T) {
 	// From ZooKeeper's DigestAuthenticationProvider.generateDigest("super:secret").
-	address := node(t, newLog(), Options{SuperDigest: "super:lK75jTNcA+U9vtVEw5vB51mj/w4="})
+	address := node(t, newLog(), settings{SuperDigest: "super:lK75jTNcA+U9vtVEw5vB51mj/w4="})
 	alice, eve, super := connect(t, address, nil), connect(t, address, nil), connect(t, address, nil)
 	code, _ := alice.call(jute.OpCreate, creatingFor("/early", jute.ID{Scheme: "auth"}))
 	require.Equal(t, jute.InvalidACL, code, "she has not authenticated yet")
@@ -87,7 +87,7 @@ func TestDigest(t *testing.T) {
 // TestUnsupported: clients know these answers from a ZooKeeper without SASL and without an
 // ensemble.
 func TestUnsupported(t *testing.T) {
-	address := node(t, newLog(), Options{})
+	address := node(t, newLog(), settings{})
 	c := connect(t, address, nil)
 	code, _ := c.call(jute.OpReconfig, func(w *jute.Writer) { w.Strings(nil) })
 	require.Equal(t, jute.Unimplemented, code)
@@ -101,7 +101,7 @@ func TestUnsupported(t *testing.T) {
 // TestLimits: a node refuses sessions and watches beyond its limits, and requests beyond the rate
 // wait.
 func TestLimits(t *testing.T) {
-	address := node(t, newLog(), Options{MaxSessions: 2, MaxWatches: 2, MaxRate: 20})
+	address := node(t, newLog(), settings{MaxSessions: 2, MaxWatches: 2, MaxRate: 20})
 	c := connect(t, address, nil)
 	begin := time.Now()
 	for range 40 {

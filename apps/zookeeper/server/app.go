@@ -9,8 +9,8 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Options are a node's settings of the interface.
-type Options struct {
+// settings is the section of config.toml.
+type settings struct {
 	SuperDigest string        `setting:"super_digest" doc:"User who may do everything, as USER:BASE64(SHA1(USER:PASSWORD)); \"\" for none."`
 	MinTimeout  time.Duration `setting:"min_timeout" range:"4s..1h" doc:"Shortest timeout of a session."`
 	MaxTimeout  time.Duration `setting:"max_timeout" range:"4s..24h" doc:"Longest timeout of a session."`
@@ -21,31 +21,31 @@ type Options struct {
 	MaxRate     int `setting:"max_rate" range:"0..10000000" doc:"Requests of one connection in a second; further ones wait. 0 for no limit."`
 }
 
-// DefaultOptions returns the defaults. The timeouts and MaxRequest are ZooKeeper's.
-func DefaultOptions() Options {
-	return Options{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000, MaxWatches: 100_000}
+// defaultSettings returns the defaults. The timeouts and MaxRequest are ZooKeeper's.
+func defaultSettings() settings {
+	return settings{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000, MaxWatches: 100_000}
 }
 
 // CheckSettings reports timeouts in the wrong order.
-func (o Options) CheckSettings(bad func(key, format string, args ...any)) {
+func (o settings) CheckSettings(bad func(key, format string, args ...any)) {
 	if o.MaxTimeout < o.MinTimeout {
 		bad("max_timeout", "%v is less than min_timeout (%v)", o.MaxTimeout, o.MinTimeout)
 	}
 }
 
-// Kind declares the ZooKeeper tree with this interface to a program. Its settings are an *Options.
+// Kind declares the ZooKeeper tree with this interface to a program.
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
-		Settings: func() any { return new(DefaultOptions()) },
+		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2181", MaxConnections: 10_000, MaxClientConnections: 60},
 		Open: func(site view.AppEnv) (view.App, error) {
 			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {
 				return nil, err
 			}
-			return app{store, *site.Settings.(*Options), site, new(atomic.Pointer[server])}, nil
+			return app{store, *site.Settings.(*settings), site, new(atomic.Pointer[server])}, nil
 		},
 	}
 }
@@ -53,7 +53,7 @@ func Kind() view.AppKind {
 // An app is the tree with its network interface.
 type app struct {
 	*zookeeper.Store
-	opts    Options
+	opts    settings
 	site    view.AppEnv
 	serving *atomic.Pointer[server] // nil: this node serves no clients now
 }

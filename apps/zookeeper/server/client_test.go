@@ -30,16 +30,16 @@ func newLog() *viewtest.Log {
 }
 
 // node starts a node with a tree of its own on a log, and returns its address.
-func node(t *testing.T, log *viewtest.Log, o Options) string {
+func node(t *testing.T, log *viewtest.Log, o settings) string {
 	_, address := start(t, log, o)
 	return address
 }
 
-func start(t *testing.T, log *viewtest.Log, o Options) (app, string) {
+func start(t *testing.T, log *viewtest.Log, o settings) (app, string) {
 	return startOn(t, listentest.Open(t, listen.Options{}), log, o)
 }
 
-func startOn(t *testing.T, port view.Port, log *viewtest.Log, o Options) (app, string) {
+func startOn(t *testing.T, port view.Port, log *viewtest.Log, o settings) (app, string) {
 	t.Helper()
 	o.fillDefaults()
 	opened, err := Kind().Open(view.AppEnv{
@@ -178,8 +178,8 @@ func getting(path string, watch bool) func(*jute.Writer) {
 func naming(path string) func(*jute.Writer) { return func(w *jute.Writer) { w.String(path) } }
 
 // fillDefaults lets a test set only the options that it is about.
-func (o *Options) fillDefaults() {
-	d := DefaultOptions()
+func (o *settings) fillDefaults() {
+	d := defaultSettings()
 	o.MinTimeout = cmp.Or(o.MinTimeout, d.MinTimeout)
 	o.MaxTimeout = cmp.Or(o.MaxTimeout, d.MaxTimeout)
 	o.MaxRequest = cmp.Or(o.MaxRequest, d.MaxRequest)

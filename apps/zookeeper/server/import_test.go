@@ -30,7 +30,7 @@ func importInto(t *testing.T, address, file string) (Imported, error) {
 // TestImport: the nodes of a ZooKeeper come over with data, versions, times, ACLs and the numbers
 // of sequential nodes. Only ephemeral nodes stay behind.
 func TestImport(t *testing.T) {
-	address := node(t, newLog(), Options{})
+	address := node(t, newLog(), settings{})
 	done, err := importInto(t, address, snapshotFile)
 	require.NoError(t, err)
 	require.Equal(t, Imported{Nodes: 7, Skipped: 1}, done)
@@ -61,7 +61,7 @@ func TestImport(t *testing.T) {
 
 // TestImportDamaged: a file that is no snapshot, or not as ZooKeeper wrote it, changes nothing.
 func TestImportDamaged(t *testing.T) {
-	address := node(t, newLog(), Options{})
+	address := node(t, newLog(), settings{})
 	text, err := os.ReadFile(snapshotFile)
 	require.NoError(t, err)
 	flipped := append([]byte(nil), text...)

@@ -21,7 +21,7 @@ import (
 // TestOrder: a client sends many requests at once. They take effect in their order, and so do the
 // answers come; each read sees all writes before it.
 func TestOrder(t *testing.T) {
-	c := connect(t, node(t, newLog(), Options{}), nil)
+	c := connect(t, node(t, newLog(), settings{}), nil)
 	code, _ := c.call(jute.OpCreate, creating("/n", jute.Persistent))
 	require.Equal(t, jute.OK, code)
 	const rounds = 300
@@ -53,7 +53,7 @@ func TestOrder(t *testing.T) {
 // whichever node made it.
 func TestEventComesFirst(t *testing.T) {
 	log := newLog()
-	a, b := connect(t, node(t, log, Options{}), nil), connect(t, node(t, log, Options{}), nil)
+	a, b := connect(t, node(t, log, settings{}), nil), connect(t, node(t, log, settings{}), nil)
 	a.call(jute.OpCreate, creating("/n", jute.Persistent))
 	for i := range 50 {
 		code, _ := b.call(jute.OpSync, naming("/"))
@@ -86,7 +86,7 @@ func TestEventComesFirst(t *testing.T) {
 // its last writes are refused.
 func TestSessionMoves(t *testing.T) {
 	log := newLog()
-	first, second := node(t, log, Options{}), node(t, log, Options{})
+	first, second := node(t, log, settings{}), node(t, log, settings{})
 	a := connect(t, first, nil)
 	code, _ := a.call(jute.OpCreate, creating("/mine", jute.Ephemeral))
 	require.Equal(t, jute.OK, code)
@@ -114,7 +114,7 @@ func TestSessionMoves(t *testing.T) {
 // before. Those of a silent client with a connection do so, too. A client that sends pings stays.
 func TestExpiry(t *testing.T) {
 	log := newLog()
-	address := node(t, log, Options{})
+	address := node(t, log, settings{})
 	gone, silent, alive := connect(t, address, nil), connect(t, address, nil), connect(t, address, nil)
 	gone.call(jute.OpCreate, creating("/gone", jute.Ephemeral))
 	silent.call(jute.OpCreate, creating("/silent", jute.Ephemeral))
@@ -141,7 +141,7 @@ func TestExpiry(t *testing.T) {
 
 // TestMalformed: bytes that are no request end the connection, and are counted.
 func TestMalformed(t *testing.T) {
-	address := node(t, newLog(), Options{})
+	address := node(t, newLog(), settings{})
 	for _, bad := range []string{"\xff\xff\xff\xff", "\x00\x00\x00\x00", "\x00\x00\x00\x01x", "GET / HTTP/1.1\r\n\r\n", "\x00\x00\x00\x10" + strings.Repeat("\xff", 16)} {
 		conn, err := net.Dial("tcp", address)
 		require.NoError(t, err)
@@ -171,7 +171,7 @@ func ask(t *testing.T, address, word string) string {
 
 // TestWords: monitoring reads these answers.
 func TestWords(t *testing.T) {
-	address := node(t, newLog(), Options{})
+	address := node(t, newLog(), settings{})
 	c := connect(t, address, nil)
 	c.call(jute.OpCreate, creating("/n", jute.Ephemeral))
 	c.call(jute.OpGetData, getting("/n", true))
@@ -191,7 +191,7 @@ func TestWords(t *testing.T) {
 
 // TestAdminServer: the commands over HTTP and the metrics have the numbers of `mntr`.
 func TestAdminServer(t *testing.T) {
-	a, address := start(t, newLog(), Options{})
+	a, address := start(t, newLog(), settings{})
 	connect(t, address, nil).call(jute.OpCreate, creating("/n", jute.Ephemeral))
 	get := func(command string) (status int, answer map[string]any) {
 		w := httptest.NewRecorder()
@@ -220,7 +220,7 @@ func TestAdminServer(t *testing.T) {
 // TestChanges: a renewal has each client that has become quiet, that was heard of again meanwhile,
 // or that is back. The other clients cost nothing.
 func TestChanges(t *testing.T) {
-	a, _ := start(t, newLog(), Options{})
+	a, _ := start(t, newLog(), settings{})
 	s := newServer(a, nil, nil)
 	s.begin = time.Now().Add(-time.Minute)
 	c := &conn{server: s, id: 2, session: 1, timeout: 4 * time.Second, attached: true, reported: reportedHeard}
