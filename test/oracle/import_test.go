@@ -1,6 +1,7 @@
 package oracle
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -68,7 +69,19 @@ func TestImport(t *testing.T) {
 	for _, b := range c.blocks {
 		require.Equal(t, b.Hash(), l.HeaderByNumber(b.NumberU64()).Hash())
 		require.Len(t, l.ReceiptsByHash(b.Hash()), len(b.Transactions()))
+		for i, tx := range b.Transactions() {
+			sender, err := types.Sender(types.LatestSigner(l.ChainConfig()), tx)
+			require.NoError(t, err)
+			for _, account := range []common.Address{sender, *cmp.Or(tx.To(), &sender)} {
+				found, _, err := l.AccountTransactions(t.Context(), account, b.NumberU64(), b.NumberU64(), false, 1)
+				require.NoError(t, err)
+				require.Contains(t, found, ledger.TransactionPlace{Block: b.NumberU64(), Index: i})
+			}
+		}
 	}
+	candidates := 0
+	require.NoError(t, l.AccountBlocks(t.Context(), [][]common.Address{{{0xee, 1}}}, 1, headBlock, func(uint64) (bool, error) { candidates++; return true, nil }))
+	require.Equal(t, headBlock, candidates, "the index lacks the inner calls of imported blocks")
 }
 
 // TestImportRefuses: the error names the first block that does not match its header or its parent.
