@@ -96,7 +96,7 @@ func TestGethFile(t *testing.T) {
 
 func TestCompleteKeepsBalances(t *testing.T) {
 	_, file := dev(t)
-	text := strings.Replace(string(file), `"alloc":{`, `"alloc":{"`+contracts.PermissionsAddress.Hex()[2:]+`x":{},`, 1)
+	text := strings.Replace(string(file), `"alloc": {`, `"alloc":{"`+contracts.PermissionsAddress.Hex()[2:]+`x":{},`, 1)
 	_, err := genesis.Parse([]byte(text))
 	require.Error(t, err, "an address that is none")
 }
