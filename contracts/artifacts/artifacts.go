@@ -14,7 +14,11 @@ import (
 var files embed.FS
 
 // The samples in ../src.
-var Box, Factory, Token = load("Box.json"), load("Factory.json"), load("Token.json")
+var (
+	Box     = load("Box.json")
+	Factory = load("Factory.json")
+	Token   = load("Token.json")
+)
 
 // A Contract is the compiler's output for a contract. Its methods panic if their arguments do not
 // fit the ABI.

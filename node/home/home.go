@@ -29,15 +29,32 @@ var (
 // Home is the path of a home directory. Its methods name the files.
 type Home string
 
-func (h Home) Config() string       { return filepath.Join(string(h), "config.toml") }
-func (h Home) Genesis() string      { return filepath.Join(string(h), "genesis.json") }
-func (h Home) NodeKey() string      { return filepath.Join(string(h), "node.key") }
+// Config is the file with the settings.
+func (h Home) Config() string { return filepath.Join(string(h), "config.toml") }
+
+// Genesis is the genesis file.
+func (h Home) Genesis() string { return filepath.Join(string(h), "genesis.json") }
+
+// NodeKey is the file with the key that identifies the node.
+func (h Home) NodeKey() string { return filepath.Join(string(h), "node.key") }
+
+// ConsensusKey is the file with the key for votes under CometBFT.
 func (h Home) ConsensusKey() string { return filepath.Join(string(h), "consensus.key") }
-func (h Home) DataDir() string      { return filepath.Join(string(h), "data") }
-func (h Home) LogDir() string       { return filepath.Join(h.DataDir(), "log") }
-func (h Home) AppsDir() string      { return filepath.Join(h.DataDir(), "apps") }
+
+// DataDir is the folder that a restore replaces.
+func (h Home) DataDir() string { return filepath.Join(string(h), "data") }
+
+// LogDir is the store of the log.
+func (h Home) LogDir() string { return filepath.Join(h.DataDir(), "log") }
+
+// AppsDir is the folder with the state of the applications.
+func (h Home) AppsDir() string { return filepath.Join(h.DataDir(), "apps") }
+
+// SnapshotsDir is the folder of the node's snapshots.
 func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots") }
-func (h Home) RegistryDir() string  { return filepath.Join(string(h), "registry") }
+
+// RegistryDir is the folder with the names and ABIs of contracts.
+func (h Home) RegistryDir() string { return filepath.Join(string(h), "registry") }
 
 // EngineDir is the folder for an engine's own files.
 func (h Home) EngineDir(engine string) string { return filepath.Join(h.DataDir(), engine) }
