@@ -36,7 +36,7 @@ const (
 type cutHeader struct {
 	NetworkID NetworkID
 	Identity  Digest // of the epoch that the recovery began
-	From, To  LSN    // the entries are those of [From, To)
+	From, To  LSN    // the entries are [From, To)
 	Digest    Digest // of the log before From
 }
 

@@ -59,7 +59,7 @@ type EngineEnv struct {
 }
 
 // Unapplied is what a stopped member's engine has promised but not applied. It may be committed.
-// Term and Index are those of the last promise. They tell which of two members has the longer log
+// Term and Index identify the last promise. They tell which of two members has the longer log
 // (Raft thesis §3.6.1).
 type Unapplied struct {
 	Items   []Item   // as they would be applied

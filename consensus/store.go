@@ -31,7 +31,7 @@ const fatalExit = 74
 type StoreOptions struct {
 	FS        vfs.FS    // nil: the operating system's, or memory if Dir is empty
 	Dir       string    // of the pebble instance; created if missing
-	NetworkID NetworkID // must be that of the directory's log
+	NetworkID NetworkID // must match the directory's log
 	Genesis   Spec      // of the first segment; used only to create the log
 	Window    int       // W, a constant of the network; 0: DefaultWindow
 

@@ -229,7 +229,7 @@ func (d *devChain) applyCheat(ctx context.Context, e consensus.Entry, p *prepara
 	return result, nil
 }
 
-// change carries out a command that makes no block. The error is that of the store.
+// change carries out a command that makes no block. It returns the store's error.
 func (d *devChain) change(ctx context.Context, c *cheats, e consensus.Entry, command *cheat.Command) (*CheatResult, error) {
 	switch {
 	case command.Change != nil:

@@ -130,7 +130,7 @@ var _ interface {
 
 // Open opens or creates the ledger in dir, at the newest stored block. Errors:
 // consensus.ErrWrongNetwork if dir holds another genesis, consensus.ErrLocked if another process
-// has it open, view.ErrDivergence if the state is not that of the newest block.
+// has it open, view.ErrDivergence if the state does not match the newest block.
 func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 	opts.ensureDefaults()
 	if err := opts.Pool.Validate(); err != nil {

@@ -69,7 +69,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	return &store{kv: kv, db: rawdb.NewDatabase(kv)}, nil
 }
 
-// openState opens the state. It must be that of the newest block.
+// openState opens the state. It must match the newest block.
 func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
 	s.state, err = statestore.Open(s.db, statestore.Options{
 		CacheMiB: opts.CacheBytes >> 21,

@@ -81,7 +81,7 @@ func (n *Node) followChain(ctx context.Context) error {
 	return nil
 }
 
-// matchChain starts and ends applications so that those of the last segment run. The failure of one
+// matchChain starts and ends applications to match the last segment's list. The failure of one
 // does not affect the node or the others. A segment that this program does not support ends the node.
 func (n *Node) matchChain() error {
 	n.apps.mu.Lock()

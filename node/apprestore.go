@@ -78,7 +78,7 @@ func skippedSince(chain []consensus.Segment, name string) consensus.LSN {
 	return 0
 }
 
-// restoreApp replaces the state of a stopped application by that of another node's snapshot at LSN
+// restoreApp replaces the state of a stopped application from another node's snapshot at LSN
 // least or later. peer.ErrNoSnapshot if no node has one that this node's log continues.
 func (n *Node) restoreApp(ctx context.Context, name string, least consensus.LSN) (err error) {
 	tail, err := n.log.Tail(ctx, consensus.Fast)
@@ -108,7 +108,7 @@ func (n *Node) restoreApp(ctx context.Context, name string, least consensus.LSN)
 	return n.replaceApp(name, from, fresh, f.LSN)
 }
 
-// restoringSuffix is that of an application's directory until its state is complete.
+// restoringSuffix marks an application's directory until its state is complete.
 const restoringSuffix = ".restoring"
 
 // restoreAppIn makes the state of an application in the directory dir.

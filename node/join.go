@@ -72,7 +72,7 @@ func (n *Node) joinOnce(ctx context.Context) (err error) {
 }
 
 // fetchConfirmed fetches a snapshot of another node into a file, and opens it after a quorum of the
-// members has confirmed its digest. choose is that of peer.FetchOptions.
+// members has confirmed its digest. choose is as in peer.FetchOptions.
 func (n *Node) fetchConfirmed(ctx context.Context, path string, choose func([]peer.SnapshotInfo) (peer.SnapshotInfo, bool)) (*snapshot.File, error) {
 	if err := n.fetchSnapshot(ctx, path, choose); err != nil {
 		return nil, err

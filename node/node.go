@@ -493,7 +493,7 @@ func (n *Node) metricsHandler() http.Handler {
 	return promhttp.HandlerFor(all, promhttp.HandlerOpts{Registry: n.registry, EnableOpenMetrics: true})
 }
 
-// gatherers returns the node's own metrics and those of the applications that it plays.
+// gatherers returns the node's own metrics and the metrics of its applications.
 func (n *Node) gatherers() prometheus.Gatherers {
 	all := prometheus.Gatherers{n.registry}
 	n.apps.mu.Lock()

@@ -30,7 +30,7 @@ func openStopped(ctx context.Context, opts Options) (*Node, error) {
 }
 
 // WithApp calls use with the state of an essential application of a stopped node. It does not open
-// the log. Errors: as of Open, and those of use.
+// the log. Errors: as of Open and of use.
 func WithApp(ctx context.Context, opts Options, name string, use func(view.App) error) (err error) {
 	defer guard(&err)
 	n := newNode(opts)

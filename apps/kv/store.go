@@ -60,7 +60,7 @@ type Options struct {
 	// Logger receives the messages of etcd's packages. Nil discards them.
 	Logger *slog.Logger
 
-	// Segments returns the chain of the log, and Registry is that of view.AppEnv. Without them,
+	// Segments returns the chain of the log, and Registry is view.AppEnv.Registry. Without them,
 	// the parameter evm has no effect.
 	Segments func() []consensus.Segment
 	Registry func(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error)

@@ -28,8 +28,8 @@ const (
 
 type options struct {
 	functions func(*sqlite3.Conn) error               // see Kind
-	params    func(consensus.Epoch) map[string]string // that of view.AppEnv
-	fatal     func(error)                             // that of view.AppEnv
+	params    func(consensus.Epoch) map[string]string // as in view.AppEnv
+	fatal     func(error)                             // as in view.AppEnv
 }
 
 // An App is the state machine: it plays the transactions of the log on the tables.
@@ -142,7 +142,7 @@ func (a *App) Advance(_ context.Context, lsn consensus.LSN) error {
 }
 
 // sync begins to write to the disk now and then, because no node trims the log above Durable. Apply
-// does not wait for the disk. The caller holds mu. The error is that of the last write.
+// does not wait for the disk. The caller holds mu. It returns the last write's error.
 func (a *App) sync() error {
 	if a.mu.failed != nil || a.mu.writing || a.mu.state.Applied < a.mu.durable+syncEvery {
 		return a.mu.failed

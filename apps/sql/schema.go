@@ -27,7 +27,7 @@ type object struct{ Kind, Name, Table, SQL string }
 type table struct {
 	name    string
 	sql     string // that created it
-	indexes int64  // also those of constraints
+	indexes int64  // including the constraints' indexes
 	serial  bool   // has AUTOINCREMENT, and so a row in sqlite_sequence
 
 	root       int64 // page of the database, from 1

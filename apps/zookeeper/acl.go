@@ -49,7 +49,7 @@ func Permits(acl []jute.ACL, perms int32, ids []jute.ID) bool {
 	return false
 }
 
-// matches reports whether an id of an ACL is that of a client, in the same scheme.
+// matches reports whether an ACL's id matches a client's id of the same scheme.
 func matches(id jute.ID, client string) bool {
 	if id.Scheme != schemeIP {
 		return id.ID == client

@@ -8,7 +8,7 @@ import (
 	"ledgerd/apps/zookeeper/jute"
 )
 
-// The commands in the log. Their fields are encoded as those of ZooKeeper's protocol.
+// The commands in the log. Their fields are encoded as in ZooKeeper's protocol.
 //
 //	open     1 | session | timeout, milliseconds int | secret 16 | server | connection
 //	attach   2 | session | secret 16 | server | connection
@@ -55,7 +55,7 @@ type Batch struct {
 	n     uint32
 }
 
-// NewBatch returns an empty Batch. ids are those of the client.
+// NewBatch returns an empty Batch. ids identify the client.
 func NewBatch(session int64, conn uint64, ids []jute.ID) *Batch {
 	w := jute.Writer{commandRequest}
 	w.Long(session)
@@ -112,7 +112,7 @@ func Renew(server uint64, changes []Heard) []byte {
 	return w
 }
 
-// Check returns a jute.ErrMalformed unless record is that of a request that changes the tree.
+// Check returns a jute.ErrMalformed unless record encodes a request that changes the tree.
 func Check(op jute.Op, record []byte) error {
 	r := jute.NewReader(record)
 	switch op {

@@ -19,7 +19,7 @@ const (
 	grace = 2 * RenewEvery
 )
 
-// sessions are those of all clients. A session with a living server does not expire: the server
+// sessions holds all clients' sessions. A session with a living server does not expire: the server
 // reports when a client has become quiet. So ten thousand idle sessions cost no more commands than
 // one. If the server dies, all its sessions are quiet since its last renewal.
 type sessions struct {

@@ -138,7 +138,7 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	return path, n.Stat(), jute.OK
 }
 
-// restore creates a node with given versions and times, or changes those of an existing node.
+// restore creates a node with given versions and times, or sets them on an existing node.
 // Stat.Cversion is the number of children that the node has ever had, from which the names of
 // sequential nodes come.
 func (t *transaction) restore(c jute.Change) jute.Code {

@@ -15,7 +15,7 @@ type View struct {
 }
 
 // View lets f read the tree, which does not change meanwhile. If f sends an answer, all events that
-// precede it have been sent. ids are those of the client. f must not block.
+// precede it have been sent. ids identify the client. f must not block.
 func (s *Store) View(client Client, ids []jute.ID, f func(View)) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

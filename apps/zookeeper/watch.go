@@ -27,7 +27,7 @@ type event struct {
 // A Client is a connection to this node. The store calls its methods while the tree changes, so
 // they must not block, or call the store.
 type Client interface {
-	// Notify sends an event before any answer that shows the change. acl is that of the node.
+	// Notify sends an event before any answer that shows the change. acl is the node's ACL.
 	Notify(kind EventType, path string, acl []jute.ACL)
 	// Lose ends the connection. The session has expired, or has another connection now.
 	Lose()
@@ -36,7 +36,7 @@ type Client interface {
 // A WatchMode says which events a watch gets.
 type WatchMode int
 
-// The modes of watches. Those of the first two are gone after an event.
+// The modes of watches. In the first two, a watch fires once.
 const (
 	WatchData       WatchMode = iota // created, deleted, changed
 	WatchChildren                    // deleted, and children created or deleted
@@ -44,7 +44,7 @@ const (
 	WatchRecursive                   // created, deleted, changed; also of all nodes below
 )
 
-// watches are those of the clients of this node. Other nodes do not know them.
+// watches holds the watches of this node's clients. Other nodes do not know them.
 type watches struct {
 	mu        sync.Mutex
 	all       map[watch]map[Client]struct{}

@@ -54,7 +54,7 @@
 // for CometBFT, for even and for odd epochs. A sealed epoch may linger until the epoch after the
 // next is prepared.
 //
-// # Invariants, beyond those of package consensus
+// # Invariants, in addition to package consensus
 //
 //  1. A member signs nothing that contradicts its earlier signatures, across restarts too: each
 //     signed message is stored and synced before the signature leaves the signer. Each epoch has

@@ -1,4 +1,4 @@
-// Package gate keeps connections of strangers from competing with those of known nodes.
+// Package gate keeps strangers from competing with known nodes for connections.
 //
 // # Model
 //

@@ -23,7 +23,7 @@
 //
 // In memory, the same code runs over a vfs.MemFS, whose sync does nothing.
 //
-// Invariants, beyond those of package consensus:
+// Invariants, in addition to package consensus:
 //
 //  1. An append is either in the queue, or taken by the committer, or answered. Only one in the
 //     queue can be withdrawn, and then it is surely not in.

@@ -30,7 +30,7 @@
 // gather, and the next proposal takes them all. So one fsync, one message to each follower and one
 // batch serve all appends that arrived during the last fsync.
 //
-// # Invariants, beyond those of package consensus
+// # Invariants, in addition to package consensus
 //
 //  1. A vote, or the acknowledgement of an entry, leaves a node only after the promised state has
 //     been synced. (Messages wait for their Write.)

@@ -143,7 +143,7 @@ func (a *Apply) Perform(r *consensus.Replica) error {
 
 // NewDriver returns the driver of a member of the replica's segment, which goes on where its store
 // stands. consensus.ErrNotMember if that does not hold the segment's identity and is not vouched
-// for. nonce must differ from that of any earlier driver of this member.
+// for. nonce must differ from every earlier driver's nonce on this member.
 func NewDriver(store *consensus.Store, replica *consensus.Replica, opts Options, nonce uint64) (*Driver, error) {
 	opts.ensureDefaults()
 	log, err := openStorage(store, replica, opts.Self, opts.CacheBytes)

@@ -148,7 +148,7 @@ func (n *node) join() {
 	n.app.restore(s)
 }
 
-// restore sets the application's state to that of a snapshot.
+// restore sets the application's state from a snapshot.
 func (a *app) restore(s *snapshot) {
 	a.heads, a.digests = slices.Clone(s.app.heads), slices.Clone(s.app.digests)
 	a.applied, a.saved, a.n.strayed = s.log.LSN, s.log.LSN, 0

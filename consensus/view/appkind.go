@@ -56,7 +56,7 @@ type AppKind struct {
 	Path string
 	// Port declares the port of a Listener. Its keys are in the application's section.
 	Port *PortKind
-	// Metrics are those of the application's libraries; nil: none.
+	// Metrics gathers the metrics of the application's libraries; nil: none.
 	Metrics prometheus.Gatherer
 }
 

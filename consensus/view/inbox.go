@@ -12,7 +12,7 @@ import (
 // A group is what one application has to play of a group of the log.
 type group struct {
 	first, last consensus.LSN     // of the whole group
-	entries     []consensus.Entry // those of the application; at least one
+	entries     []consensus.Entry // the application's entries; at least one
 	seals       bool              // the group ends a segment, so new parameters apply after it
 }
 

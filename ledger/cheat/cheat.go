@@ -36,7 +36,7 @@ type Command struct {
 type Fork struct {
 	Header  hexutil.Bytes `json:"header"` // of that block, as RLP
 	BaseFee *hexutil.Big  `json:"baseFee"`
-	// Accounts are those of the genesis that differ on the other chain.
+	// Accounts are the genesis accounts that differ on the other chain.
 	Accounts map[common.Address]Account `json:"accounts,omitempty"`
 }
 

@@ -34,7 +34,7 @@ func (s *Store) SkipBase(slots func(account common.Address, key common.Hash) boo
 	s.live.skip = slots
 }
 
-// visible returns the account that a has set, or that of the base.
+// visible returns the account that a has set, or else the base's.
 func (s *Store) visible(address common.Address, a account) (*types.StateAccount, error) {
 	base := s.base.Load()
 	if base == nil || a.exists() || a.removed {
@@ -51,7 +51,7 @@ func (s *Store) visible(address common.Address, a account) (*types.StateAccount,
 	return below, nil
 }
 
-// visibleSlot returns the value that v has set, or that of the base.
+// visibleSlot returns the value that v has set, or else the base's.
 func (s *Store) visibleSlot(address common.Address, key common.Hash, v slot) (common.Hash, error) {
 	base := s.base.Load()
 	if base == nil || v.value != (common.Hash{}) || v.removed {

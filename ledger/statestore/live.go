@@ -218,7 +218,7 @@ func (s *Store) storeCodes(u *state.StateUpdate) error {
 	return batch.Commit()
 }
 
-// compare fills in the values that differ from those of the newest block.
+// compare fills in the values that differ from the newest block's values.
 func (s *Store) compare(b *changes, u *state.StateUpdate) error {
 	based := s.base.Load() != nil
 	for owner, data := range u.Accounts {

@@ -100,7 +100,7 @@ type changes struct {
 	accounts []changed[common.Hash, account]
 	slots    []changed[place, slot]
 	nodes    []changedNode
-	marked   bool // nodes are those of a mark
+	marked   bool // the nodes belong to a mark
 }
 
 type changed[K comparable, V any] struct {
@@ -236,7 +236,7 @@ func (s *Store) openProofs() error {
 // Close frees memory that is not the garbage collector's. The store must not be used any more.
 func (s *Store) Close() { s.nodes.Reset() }
 
-// Empty reports whether there is no state yet, not even that of a genesis.
+// Empty reports whether there is no state yet, not even a genesis state.
 func (s *Store) Empty() bool { return s.live.empty }
 
 // Head returns the newest committed block and its state root. Only execution may ask.

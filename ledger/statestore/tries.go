@@ -16,7 +16,7 @@ import (
 	"ledgerd/consensus"
 )
 
-// tries are those of a block near the mark. They are made from the mark's tries and the values that
+// tries holds the tries of a block near the mark. They are made from the mark's tries and the values that
 // differ between the two blocks.
 type tries struct {
 	s      *Store

@@ -30,7 +30,7 @@ var _ state.Database = (*View)(nil)
 const maxAttempts = 10
 
 // Read calls f with the state after a block. It repeats f if f returns an error and a trie has
-// disappeared meanwhile. The error is ErrPruned if the state is not kept, or that of f.
+// disappeared meanwhile. The error is ErrPruned if the state is not kept, or f's error.
 func (s *Store) Read(ctx context.Context, number uint64, f func(*View) error) error {
 	for attempt := 1; ; attempt++ {
 		if err := s.kept(number); err != nil {

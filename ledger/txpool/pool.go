@@ -57,7 +57,7 @@ type Options struct {
 	// DropHistory is the number of dropped transactions whose reason is kept. Default 16,384.
 	DropHistory int
 
-	// Signer recovers the senders. Default: that of the chain's rules.
+	// Signer recovers the senders. Default: the signer for the chain's rules.
 	Signer types.Signer
 	// Now is the clock, used only for the TTL. Default time.Now.
 	Now        func() time.Time

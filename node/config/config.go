@@ -19,7 +19,7 @@ import (
 )
 
 // Config holds every setting of a node. Its fields are the sections that all programs have. Add and
-// AddPort add those of applications and services. A Config must not be copied.
+// AddPort add sections for applications and services. A Config must not be copied.
 type Config struct {
 	Node     Node     `section:"node" doc:"The process itself."`
 	RPC      RPC      `section:"rpc" doc:"JSON-RPC over HTTP and websocket, on one port. The commands that show and reconfigure the log need it on at least one node."`

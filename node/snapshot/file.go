@@ -204,7 +204,7 @@ type extent struct {
 }
 
 // OpenFile reads a whole file and checks its checksum and format. It calls progress with the number
-// of bytes read. Errors: ErrBad, consensus.ErrVersion, and those of reading.
+// of bytes read. Errors: ErrBad, consensus.ErrVersion, and read errors.
 func OpenFile(ctx context.Context, path string, progress func(done, total uint64)) (*File, error) {
 	file, err := os.Open(path)
 	if err != nil {

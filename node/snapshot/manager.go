@@ -99,7 +99,7 @@ func OpenManager(dir string, keep int, source Source, logger *slog.Logger) (*Man
 
 // Make makes a snapshot and removes the oldest ones above the limit. If no application has applied
 // anything since the newest snapshot, it returns that one. Concurrent calls take turns.
-// Errors: those of Source.Write, and home.ErrCannotCreate.
+// Errors: as of Source.Write, and home.ErrCannotCreate.
 func (m *Manager) Make(ctx context.Context) (Info, error) {
 	select {
 	case m.making <- struct{}{}:

@@ -1,5 +1,5 @@
 // Package sqlport is a node's port for clients of PostgreSQL. Applications do not import the ledger,
-// so this service joins the tables of the chain with those of the applications.
+// so this service joins the chain's tables with the applications' tables.
 package sqlport
 
 import (
@@ -29,7 +29,7 @@ import (
 	"ledgerd/rpc/registry"
 )
 
-// Options are the settings of the section [sql], beside those of the port.
+// Options are the settings of the section [sql], beside the port's settings.
 type Options struct {
 	RolesFile  string `setting:"roles,file" doc:"File with the names that clients log in with, and their passwords; 'ledgerd keys sql' adds one."`
 	TrustLocal bool   `setting:"trust_local" doc:"Without sql.roles, let everybody on this machine connect, without a password."`

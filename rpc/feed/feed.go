@@ -71,7 +71,7 @@ type Options struct {
 	// Segments returns the log's chain of segments, by epoch from 1. Nil: there are no segment
 	// events.
 	Segments func() []consensus.Segment
-	// Signer recovers the senders of transactions. Default: that of the chain's rules.
+	// Signer recovers the senders of transactions. Default: the signer for the chain's rules.
 	Signer types.Signer
 	// Rewound returns how often the chain has returned to an earlier block. If that is more than
 	// since, lowest is the lowest of these blocks after the first since ones. Nil: it never does.

@@ -10,7 +10,7 @@ import (
 	"github.com/golang-jwt/jwt/v4"
 )
 
-// minJWTSecret is the shortest length of a secret in bytes: that of the hash (RFC 7518 §3.2).
+// minJWTSecret is the shortest length of a secret in bytes: the hash's size (RFC 7518 §3.2).
 const minJWTSecret = 32
 
 // tokenWindow is the largest accepted age of a token without exp, and the largest difference

@@ -42,7 +42,7 @@ func metadataLength(code []byte) int {
 // signature is the text that a selector or topic is the hash of.
 type signature struct{ id, text string }
 
-// signatures returns those of all functions, errors and events of an ABI. An invalid ABI has none.
+// signatures returns the signature of all functions, errors and events of an ABI. An invalid ABI has none.
 func signatures(raw json.RawMessage) (all []signature) {
 	parsed, err := abi.JSON(bytes.NewReader(raw))
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// cluster is the service Cluster. Its members are those of the log's last segment.
+// cluster is the service Cluster. It lists the members of the log's last segment.
 type cluster struct {
 	*server
 	etcdserverpb.UnsafeClusterServer

@@ -44,7 +44,7 @@ type Imported struct {
 //
 // An import can be repeated after a failure: the store may have a part of the snapshot already.
 //
-// Errors: consensus.ErrCorrupt, and those of the store.
+// Errors: consensus.ErrCorrupt, and the store's.
 func Import(ctx context.Context, to *clientv3.Client, file string, progress func(done, all int)) (done Imported, err error) {
 	dir, err := os.MkdirTemp("", "ledgerd-kv-")
 	if err != nil {

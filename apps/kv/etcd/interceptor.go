@@ -24,7 +24,7 @@ func needsLeader(ctx context.Context) bool {
 }
 
 func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if needsLeader(ctx) && s.standing.Load().leader == 0 {
+	if needsLeader(ctx) && s.info.Load().leader == 0 {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
 	if c := s.clients.of(ctx); c != nil {
@@ -41,7 +41,7 @@ func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamSe
 	if !needsLeader(stream.Context()) {
 		return next(service, stream)
 	}
-	if s.standing.Load().leader == 0 {
+	if s.info.Load().leader == 0 {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	ctx, cancel := context.WithCancelCause(stream.Context())
@@ -58,7 +58,7 @@ func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamSe
 func (s *server) watchLeader(ctx context.Context, cancel context.CancelCauseFunc) {
 	last := time.Now()
 	for range wait.Ticks(ctx, time.Second) {
-		if s.standing.Load().leader != 0 {
+		if s.info.Load().leader != 0 {
 			last = time.Now()
 		} else if time.Since(last) >= leaderless {
 			cancel(rpctypes.ErrGRPCNoLeader)

@@ -27,7 +27,7 @@ func (s *server) room(ctx context.Context, r any) error {
 	if s.quota.Available(r) {
 		return nil
 	}
-	alarm := &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, Alarm: etcdserverpb.AlarmType_NOSPACE, MemberID: s.standing.Load().member}
+	alarm := &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, Alarm: etcdserverpb.AlarmType_NOSPACE, MemberID: s.info.Load().member}
 	if _, err := s.propose(ctx, &etcdserverpb.InternalRaftRequest{Alarm: alarm}); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func (s maintenance) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) 
 	log := s.site.Status()
 	resp := &etcdserverpb.StatusResponse{
 		Header: s.header(nil), Version: version.Version, StorageVersion: storageVersion,
-		Leader: s.standing.Load().leader, RaftIndex: uint64(log.Tail) - 1, RaftAppliedIndex: uint64(s.Applied()), RaftTerm: uint64(log.Epoch),
+		Leader: s.info.Load().leader, RaftIndex: uint64(log.Tail) - 1, RaftAppliedIndex: uint64(s.Applied()), RaftTerm: uint64(log.Epoch),
 		DbSize: s.Backend().Size(), DbSizeInUse: s.Backend().SizeInUse(), DbSizeQuota: s.opts.Quota,
 		DowngradeInfo: &etcdserverpb.DowngradeInfo{},
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // etcdMetrics gathers the metrics of etcd's packages. They register them with Prometheus' default
-// registry, where those of other libraries are too.
+// registry, which other libraries use too.
 var etcdMetrics = prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 	all, err := prometheus.DefaultGatherer.Gather()
 	var own []*dto.MetricFamily
@@ -23,7 +23,7 @@ var etcdMetrics = prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 	return own, err
 })
 
-// metrics are those of etcd's server that dashboards show, under the same names.
+// metrics are the metrics of etcd's server that dashboards show, under the same names.
 type metrics struct {
 	calls *grpcprometheus.ServerMetrics
 	all   []prometheus.Collector
@@ -39,9 +39,9 @@ func (s *server) newMetrics() metrics {
 	calls := grpcprometheus.NewServerMetrics()
 	return metrics{calls, []prometheus.Collector{
 		calls,
-		gauge("etcd_server_has_leader", "1 if a member orders the log, as far as this node knows.", func() float64 { return metric.Bool(s.standing.Load().leader != 0) }),
+		gauge("etcd_server_has_leader", "1 if a member orders the log, as far as this node knows.", func() float64 { return metric.Bool(s.info.Load().leader != 0) }),
 		gauge("etcd_server_is_leader", "1 if this node orders the log.", func() float64 {
-			now := s.standing.Load()
+			now := s.info.Load()
 			return metric.Bool(now.leader == now.member)
 		}),
 		gauge("etcd_server_proposals_committed_total", "Last LSN of the log.", func() float64 { return float64(s.site.Status().Tail - 1) }),
@@ -54,7 +54,7 @@ func (s *server) newMetrics() metrics {
 	}}
 }
 
-// register adds the metrics to those of the node, until the application stops.
+// register adds the metrics to the node's registry, until the application stops.
 func (m metrics) register(to prometheus.Registerer) (unregister func(), err error) {
 	unregister = func() {
 		for _, c := range m.all {

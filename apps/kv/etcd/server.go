@@ -31,13 +31,13 @@ const (
 // A server has what all services need.
 type server struct {
 	app
-	player   *view.Player
-	port     view.Port
-	clients  *clients
-	quota    storage.Quota
-	standing atomic.Pointer[standing]
-	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
-	overdue  chan struct{}  // closed stopGrace after the stop has begun
+	player  *view.Player
+	port    view.Port
+	clients *clients
+	quota   storage.Quota
+	info    atomic.Pointer[clusterInfo]
+	helpers sync.WaitGroup // goroutines that use the store and may outlive their handler
+	overdue chan struct{}  // closed stopGrace after the stop has begun
 
 	// For the metrics:
 	lastLeader      atomic.Uint64
@@ -53,19 +53,19 @@ func newServer(a app, p *view.Player, port view.Port) *server {
 	return s
 }
 
-// A standing is what answers say about the log and this node in it.
-type standing struct {
+// clusterInfo holds the cluster ID, member ID, term and leader for response headers.
+type clusterInfo struct {
 	cluster uint64 // the first bytes of the network's id
 	member  uint64
 	term    uint64 // the epoch
 	leader  uint64 // the id of the member that orders; 0: the log has a problem
 }
 
-// lookEvery is the interval at which the standing is renewed. Each answer has it, and a long chain
+// lookEvery is the interval at which the clusterInfo is renewed. Each answer has it, and a long chain
 // of segments takes time to copy.
 const lookEvery = 100 * time.Millisecond
 
-// keepLooking renews the standing until ctx ends.
+// keepLooking renews the clusterInfo until ctx ends.
 func (s *server) keepLooking(ctx context.Context) {
 	for range wait.Ticks(ctx, lookEvery) {
 		s.look()
@@ -74,14 +74,14 @@ func (s *server) keepLooking(ctx context.Context) {
 
 func (s *server) look() {
 	chain, log := s.site.Segments(), s.site.Status()
-	now := &standing{
+	now := &clusterInfo{
 		cluster: binary.BigEndian.Uint64(chain[0].Network[:]), member: s.self(chain).ID,
 		term: uint64(chain[len(chain)-1].Epoch), leader: log.Loglet.Leader,
 	}
 	if now.leader == 0 && log.Problem == "" && log.Loglet.Problem == "" {
 		now.leader = now.member // some engines have no leader
 	}
-	s.standing.Store(now)
+	s.info.Store(now)
 	// Under Byzantine engines the members take turns, so a new leader is no event.
 	if now.leader != 0 && chain[len(chain)-1].Spec.Faults == consensus.CrashFaults && s.lastLeader.Swap(now.leader) != now.leader {
 		s.leaderChanges.Add(1)
@@ -211,7 +211,7 @@ func (s *server) header(h *etcdserverpb.ResponseHeader) *etcdserverpb.ResponseHe
 	if h == nil {
 		h = new(etcdserverpb.ResponseHeader)
 	}
-	now := s.standing.Load()
+	now := s.info.Load()
 	h.ClusterId, h.MemberId, h.RaftTerm = now.cluster, now.member, now.term
 	if h.Revision == 0 {
 		h.Revision = s.Keys().Rev()

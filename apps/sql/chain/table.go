@@ -30,7 +30,7 @@ type table struct {
 	open func(f *filter) (rows, error)
 	// order are the columns by which open can sort the rows.
 	order []int
-	// key are the columns that identify a row; nil: those of order.
+	// key are the columns that identify a row; nil: the same as order.
 	key  []int
 	rows float64 // estimated
 }

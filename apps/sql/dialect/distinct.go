@@ -115,7 +115,7 @@ func (t *Translator) distinctOrder(items, keys []expression) (terms, directions 
 	}
 }
 
-// lastPart returns the name of a column without that of its table.
+// lastPart returns the name of a column without its table's name.
 func lastPart(path string) string {
 	if i := strings.LastIndex(path, `"."`); i >= 0 {
 		return path[i+2:]

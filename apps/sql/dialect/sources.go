@@ -207,7 +207,7 @@ func (t *Translator) subqueriesWithNames() (string, error) {
 	}
 }
 
-// namedSubquery translates a subquery of WITH. names replace those of its first columns.
+// namedSubquery translates a subquery of WITH. names rename its first columns.
 func (t *Translator) namedSubquery(name string, names []string) (string, error) {
 	outer := t.from
 	t.from = nil

@@ -76,7 +76,7 @@ type expression struct {
 	notNull  bool         // but for outer joins
 	fields   []expression // the expression is a row of these
 	compound bool         // the expression has an operator
-	weak     bool         // name is that of a type, and gives way to another one
+	weak     bool         // name is a type's name, and gives way to another one
 	rows     *rowCall     // the expression is a call in FROM that returns rows
 }
 

@@ -33,7 +33,7 @@ func Register(db *sqlite3.Conn) error {
 	return errors.Join(errs...)
 }
 
-// SetClock replaces the time that the function now returns: in PostgreSQL, that of the transaction.
+// SetClock replaces the time that the function now returns: in PostgreSQL, the transaction's start.
 func SetClock(db *sqlite3.Conn, now func() time.Time) error {
 	return db.CreateFunction("now", 0, sqlite3.INNOCUOUS, func(ctx sqlite3.Context, _ ...sqlite3.Value) { ctx.ResultText(FormatTime(now())) })
 }

@@ -17,7 +17,7 @@ type limits struct {
 	connections int64         // of the role; Options.MaxConnections applies as well
 }
 
-// set reads one limit. The names and the ranges are those of the node's configuration.
+// set reads one limit. It has the same name and range as in the node's configuration.
 func (l *limits) set(name, value string) (err error) {
 	var want string
 	var within bool

@@ -54,7 +54,7 @@ type session struct {
 	ahead     pgproto3.FrontendMessage // received before its turn; nil: none
 	listening listening
 	known     []relation                     // the tables of the chain and of the catalogue
-	own       []relation                     // those of the network, when the statement was parsed
+	own       []relation                     // the network's tables, when the statement was parsed
 	version   uint64                         // of the tables of the chain in known
 	columns   map[string][]dialect.Attribute // of both, by the names of the tables
 	indexed   uint64                         // of the tables of the chain in columns

@@ -13,7 +13,7 @@ import (
 // adminPath begins the paths of ZooKeeper's admin server.
 const adminPath = "/commands/"
 
-// commands are those of ZooKeeper's admin server that monitoring uses.
+// commands are the commands of ZooKeeper's admin server that monitoring uses.
 var commands = map[string]func(*server) map[string]any{
 	"ruok":         func(*server) map[string]any { return nil },
 	"is_read_only": func(*server) map[string]any { return map[string]any{"read_only": false} },

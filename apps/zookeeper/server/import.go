@@ -33,7 +33,7 @@ type Imported struct {
 // their ACLs, versions and times. conn is a new connection to a node. progress gets the number of
 // written nodes.
 //
-// Errors: consensus.ErrCorrupt, errNotEmpty, and those of the connection.
+// Errors: consensus.ErrCorrupt, errNotEmpty, and the connection's.
 func Import(ctx context.Context, conn net.Conn, file string, progress func(done, all int)) (done Imported, err error) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	text, err := os.ReadFile(file)

@@ -186,7 +186,7 @@ func (c *conn) sync(ctx context.Context, h header, record []byte) error {
 	return nil
 }
 
-// authenticate adds an id to those of the client.
+// authenticate adds an id to the client's ids.
 func (c *conn) authenticate(h header, record []byte) error {
 	r := jute.NewReader(record)
 	_, scheme, secret := r.Int(), r.String(), r.String()

@@ -129,7 +129,7 @@ func descriptors() (open int, limit uint64) {
 // collector implements prometheus.Collector.
 type collector struct{ *server }
 
-// register adds the metrics to those of the node, until unregister is called.
+// register adds the metrics to the node's registry, until unregister is called.
 func (s *server) register() (unregister func(), err error) {
 	if s.site.Metrics == nil {
 		return func() {}, nil

@@ -24,7 +24,7 @@ import (
 // memberPort is the default port for the other members. Engines use the next ones.
 const memberPort = 9000
 
-// memberFlags are those of `ledgerd keys member`.
+// memberFlags are the flags of `ledgerd keys member`.
 type memberFlags struct {
 	home, name, host string
 	port             uint16

@@ -354,7 +354,7 @@ func (c Console) logTail() *cobra.Command {
 	return cmd
 }
 
-// readFlags are those of `ledgerd log read`.
+// readFlags are the flags of `ledgerd log read`.
 type readFlags struct {
 	RPCFlags
 	from, to uint64

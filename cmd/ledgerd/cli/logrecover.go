@@ -79,7 +79,7 @@ digests of the log at its last LSNs and at increasing distances before them.`,
 	return cmd
 }
 
-// recoverFlags are those of `ledgerd log recover propose`.
+// recoverFlags are the flags of `ledgerd log recover propose`.
 type recoverFlags struct {
 	reconfigureFlags
 	statuses []string

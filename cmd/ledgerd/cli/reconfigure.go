@@ -26,7 +26,7 @@ import (
 // errNotReconfigured means that a request failed and has changed nothing.
 var errNotReconfigured = errors.New("not reconfigured")
 
-// reconfigureFlags are those of `ledgerd log reconfigure`.
+// reconfigureFlags are the flags of `ledgerd log reconfigure`.
 type reconfigureFlags struct {
 	catalog specs.Catalog
 	clientFlags

@@ -27,7 +27,7 @@ const timeout = 3 * time.Minute
 // key-value store.
 type Pair struct {
 	t       testing.TB
-	account *syscall.Credential // of the servers; nil: that of this process
+	account *syscall.Credential // of the servers; nil: this process's account
 	servers [2]*database
 	rows    int // acknowledged
 }
