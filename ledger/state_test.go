@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/triedb/pathdb"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
 	"ledgerd/ledger"
 	"ledgerd/test/testenv"
 )
@@ -69,9 +70,8 @@ func replayOnPathDatabase(t *testing.T, l *ledger.Ledger) {
 	}
 }
 
-// TestOldFormat: a store whose state is in the format of an earlier version is refused, with
-// advice.
-func TestOldFormat(t *testing.T) {
+// TestMissingState: a store with blocks but without a state is refused.
+func TestMissingState(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
 	play(t, l, new(history), 10)
@@ -81,5 +81,5 @@ func TestOldFormat(t *testing.T) {
 	require.NoError(t, kv.DeleteRange([]byte{0xe0}, []byte{0xf0})) // the keys of package statestore
 	require.NoError(t, kv.Close())
 	_, err = ledger.Open(dir, testGenesis(), ledger.Options{CacheBytes: 16 << 20})
-	require.ErrorContains(t, err, "Move the ledger's directory away")
+	require.ErrorIs(t, err, consensus.ErrCorrupt)
 }

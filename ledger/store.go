@@ -104,7 +104,7 @@ func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
 			return nil, fmt.Errorf("ledger: %w: the genesis block is missing from the store", consensus.ErrCorrupt)
 		}
 		if s.state.Empty() {
-			return nil, errOldFormat
+			return nil, fmt.Errorf("ledger: %w: the state is missing from the store", consensus.ErrCorrupt)
 		}
 		return header, nil
 	}
@@ -130,10 +130,6 @@ func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
 	s.state.Written(0)
 	return block.Header(), nil
 }
-
-// errOldFormat: the data was stored by an earlier version, which did it in another way.
-var errOldFormat = errors.New("ledger: the data is in the format of an earlier version. Move the ledger's directory away, and the node rebuilds the ledger from the log; " +
-	"if the log was trimmed, restore a snapshot that this version has made")
 
 // initState commits the state of the genesis file.
 func (s *store) initState(g *genesis.Genesis, root common.Hash) error {
