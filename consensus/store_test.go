@@ -373,7 +373,7 @@ func TestCheckedAtOpen(t *testing.T) {
 		"mark cut off":       {set(key(keyApplied, Epoch(1)), []byte{markVersion}), 0},
 		"mark's digest":      {flip(key(keyApplied, Epoch(1)), -2), n},
 		"segment lost":       {del(key(keySegment, Epoch(1))), 0},
-		"segment changed":    {flip(key(keySegment, Epoch(1)), 0), 0},
+		"segment changed":    {flip(key(keySegment, Epoch(1)), 1), 0},
 		"a segment too many": {set(key(keySegment, Epoch(2)), newChain().segment().Encode()), 0},
 		"trim point":         {set([]byte{keyTrim}, []byte{1}), 0},
 		"trimmed too far":    {set([]byte{keyTrim}, append(key(0, LSN(n+1))[1:], make([]byte, 32)...)), 0},
