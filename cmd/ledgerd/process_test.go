@@ -484,7 +484,7 @@ func TestTokens(t *testing.T) {
 	}
 	out, err := run("init", "--home", dir)
 	require.NoError(t, err, out)
-	env := []string{"LEDGERD_RPC_LISTEN=0.0.0.0:0", "LEDGERD_METRICS_LISTEN="}
+	env := []string{"LEDGERD_RPC_LISTEN=0.0.0.0:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}
 	refused := exec.CommandContext(t.Context(), os.Args[0], "start", "--home", dir)
 	refused.Env = append(os.Environ(), env...)
 	text, err := refused.CombinedOutput()
@@ -494,7 +494,7 @@ func TestTokens(t *testing.T) {
 	secret := filepath.Join(dir, "jwt.hex")
 	out, err = run("keys", "jwt", secret)
 	require.NoError(t, err, out)
-	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=", "LEDGERD_RPC_JWT_SECRET=jwt.hex"}, "start", "--home", dir)
+	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_RPC_JWT_SECRET=jwt.hex"}, "start", "--home", dir)
 	for _, url := range []string{p.URL, strings.Replace(p.URL, "http", "ws", 1)} {
 		out, err = run("log", "tail", "--rpc", url)
 		require.Error(t, err)

@@ -26,7 +26,7 @@ const (
 // start is `ledgerd start` on free ports.
 func start(t *testing.T, home string, env ...string) *exec.Cmd {
 	cmd := exec.Command(process.Binary(t), "start", "--home", home)
-	cmd.Env = append(append(os.Environ(), "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN="), env...)
+	cmd.Env = append(append(os.Environ(), "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"), env...)
 	return cmd
 }
 

@@ -203,7 +203,7 @@ func (b binary) run(t *testing.T, code int, args ...string) string {
 func (b binary) start(t *testing.T, home string) (url string) {
 	t.Helper()
 	cmd := exec.Command(string(b), "start", "--home", home)
-	cmd.Env = append(os.Environ(), "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=")
+	cmd.Env = append(os.Environ(), "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0")
 	n := process.Start(t, cmd)
 	require.Contains(t, n.Stderr(), "this chain was imported")
 	t.Cleanup(func() { n.Terminate(t) })
