@@ -215,6 +215,7 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		CacheSize:          32 << 20,
 		MemTableSize:       16 << 20,
+		MaxOpenFiles:       StoreFiles(),
 		Logger:             storeLogger{s},
 	}
 	// By default pebble ends the process when a read finds corruption. Here the reader gets the

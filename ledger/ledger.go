@@ -38,8 +38,6 @@ type Options struct {
 	ArchiveProofs bool   `setting:"archive_proofs" doc:"Keeps the tries of these states, for eth_getProof on old blocks (about 3 KB per transaction)."`
 	Catalog       bool   `setting:"catalog" doc:"Keeps lists of contracts, tokens and their holders, and sums for time series, for the explorer. Switched on later, the node adds the older blocks in the background."`
 
-	// FileHandles is how many files pebble may hold open. Default 1024.
-	FileHandles int
 	// PipelineDepth is the number of executed blocks that may wait to be written. Default 4.
 	PipelineDepth int
 	// SyncInterval is the time between syncs of the store, which advance Durable(). Default 3 s.
@@ -70,7 +68,7 @@ type Options struct {
 
 // ensureDefaults replaces zero values by the defaults.
 func (o *Options) ensureDefaults() {
-	o.CacheBytes, o.FileHandles = cmp.Or(o.CacheBytes, 256<<20), cmp.Or(o.FileHandles, 1024)
+	o.CacheBytes = cmp.Or(o.CacheBytes, 256<<20)
 	o.PipelineDepth, o.SyncInterval = cmp.Or(o.PipelineDepth, 4), cmp.Or(o.SyncInterval, 3*time.Second)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	o.Pool.Logger, o.Pool.Registerer = cmp.Or(o.Pool.Logger, o.Logger), cmp.Or(o.Pool.Registerer, o.Registerer)

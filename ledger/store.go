@@ -59,7 +59,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
-	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, FileHandles: opts.FileHandles, Fatal: opts.Fatal})
+	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, Fatal: opts.Fatal})
 	if err != nil {
 		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock") {
 			return nil, fmt.Errorf("ledger: %s: %w", dir, consensus.ErrLocked)

@@ -5,7 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"sync"
-	"syscall"
+
+	"ledgerd/consensus"
 )
 
 // Limits of a Gate.
@@ -32,9 +33,7 @@ type Gate struct {
 // New returns an empty gate. Anonymous connections get at most 1/32 of the process's file
 // descriptors, because the stores and the clients need the rest.
 func New() *Gate {
-	files := syscall.Rlimit{Cur: 1024}
-	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // fails only for an unknown resource
-	g := &Gate{room: int(min(max(files.Cur/32, 1), maxAnonymous))}
+	g := &Gate{room: min(max(consensus.FileLimit()/32, 1), maxAnonymous)}
 	g.mu.addresses, g.mu.greeted = make(map[netip.Prefix][]*Visit), make(map[string][]*Visit)
 	return g
 }

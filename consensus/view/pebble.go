@@ -19,6 +19,7 @@ func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
 		fatal = func(err error) { panic(err) }
 	}
 	return &pebble.Options{
+		MaxOpenFiles:       consensus.StoreFiles(),
 		FS:                 fs,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		Logger:             pebbleLogger{},

@@ -26,10 +26,9 @@ import (
 
 // Options configure a DB. Zero means pebble's default.
 type Options struct {
-	FS          vfs.FS
-	CacheMiB    int // for blocks of tables and for memtables
-	FileHandles int
-	Fatal       func(error) // after a failed flush or compaction; see view.PebbleOptions
+	FS       vfs.FS
+	CacheMiB int         // for blocks of tables and for memtables
+	Fatal    func(error) // after a failed flush or compaction; see view.PebbleOptions
 }
 
 // maxMemTable bounds a memtable, and so what a start after a crash reads and sorts again.
@@ -38,7 +37,7 @@ const maxMemTable = 32 << 20
 func (o Options) pebble() *pebble.Options {
 	p := view.PebbleOptions(tableFS{cmp.Or(o.FS, vfs.Default)}, o.Fatal)
 	p.FormatMajorVersion = pebble.FormatFlushableIngest
-	p.CacheSize, p.MaxOpenFiles = int64(o.CacheMiB)<<20, o.FileHandles
+	p.CacheSize = int64(o.CacheMiB) << 20
 	p.WALBytesPerSync = 512 << 10
 
 	// Keys are hashes, so each compaction of level 0 rewrites the whole level below. It waits for

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
@@ -35,6 +36,9 @@ type Front struct {
 	}
 }
 
+// reservedFiles is the number of file descriptors that the stores and the engine need at most.
+const reservedFiles = 512
+
 // New returns a front without ports. Both arguments may be nil.
 func New(logger *slog.Logger, registerer prometheus.Registerer) *Front {
 	metrics := promauto.With(registerer)
@@ -50,10 +54,9 @@ func New(logger *slog.Logger, registerer prometheus.Registerer) *Front {
 			Name: "ledgerd_port_evicted_total", Help: "Strangers and idle connections that a port has closed to make room.",
 		}, []string{"port", "state"}),
 	}
-	files := syscall.Rlimit{Cur: 1024}
-	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // fails only for an unknown resource
-	n := int(min(files.Cur, 1<<30))
-	f.mu.limit, f.mu.ports = counts{stranger: max(n/8, 1), established: n / 2}, make(map[*Port]struct{})
+	n := consensus.FileLimit()
+	share := max(min(n/8*5, n-reservedFiles), n/4)
+	f.mu.limit, f.mu.ports = counts{stranger: max(share/5, 1), established: share / 5 * 4}, make(map[*Port]struct{})
 	f.warnFiles = sync.OnceFunc(func() {
 		f.logger.Warn("too few file descriptors for all clients; raise the limit with `ulimit -n`, or with LimitNOFILE under systemd", "limit", n)
 	})

@@ -190,7 +190,7 @@ func TestFewDescriptors(t *testing.T) {
 				open, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", n.Cmd.Process.Pid))
 				require.NoError(t, err)
 				t.Logf("%d of 384 descriptors are in use", len(open))
-				require.Less(t, len(open), 384-32)
+				require.Less(t, len(open), 384/2+32)
 			})
 			n.await(t, nil)
 			require.Equal(t, 1, strings.Count(n.Stderr(), "ulimit -n"))

@@ -1,0 +1,13 @@
+package consensus
+
+import "syscall"
+
+// FileLimit returns how many files and sockets the process may have open (RLIMIT_NOFILE).
+func FileLimit() int {
+	files := syscall.Rlimit{Cur: 1024}
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) // fails only for an unknown resource
+	return int(min(files.Cur, 1<<30))
+}
+
+// StoreFiles returns how many files one store may keep open. Pebble raises it to at least 74.
+func StoreFiles() int { return min(max(FileLimit()/32, 1), 1024) }
