@@ -99,12 +99,10 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 
 func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) error {
 	return port.ServeWeb(ctx, &http.Server{
-		Handler:           handler,
-		ReadHeaderTimeout: 5 * time.Second,
-		ReadTimeout:       10 * time.Second,
-		WriteTimeout:      30 * time.Second,
-		IdleTimeout:       time.Minute,
-		MaxHeaderBytes:    16 << 10,
+		Handler:        handler,
+		WriteTimeout:   30 * time.Second,
+		IdleTimeout:    time.Minute,
+		MaxHeaderBytes: 16 << 10,
 	}, nil)
 }
 

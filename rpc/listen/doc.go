@@ -13,7 +13,7 @@
 //
 //  1. A stranger evicts only strangers, and is never refused. So silent connections neither shut
 //     out a new client nor disturb an established one.
-//  2. A held connection is never evicted.
+//  2. A held connection is never evicted. An HTTP request holds it only after its body has arrived.
 //  3. All ports of a Front together use at most 5/8 of the process's file descriptors. They leave
 //     512 to the rest of the process, or 3/4 if that is less.
 //  4. A port accepts connections until it is closed, whatever errors the system reports.

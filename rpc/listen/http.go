@@ -1,6 +1,7 @@
 package listen
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -18,7 +20,7 @@ import (
 
 // ServeWeb implements view.Port.
 func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error {
-	server.Handler = p.guard(server.Handler)
+	server.Handler, server.ReadTimeout = p.guard(server.Handler), cmp.Or(server.ReadTimeout, strangerTimeout)
 	server.ErrorLog = slog.NewLogLogger(p.front.logger.With("port", p.name).Handler(), slog.LevelDebug)
 	server.Protocols = new(http.Protocols)
 	server.Protocols.SetHTTP1(true)
@@ -29,7 +31,7 @@ func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		s := socketOf(c)
-		s.update(func() { s.active = state == http.StateActive || state == http.StateHijacked })
+		s.update(func() { s.active, s.unread = state == http.StateActive || state == http.StateHijacked, 0 })
 	}
 
 	g, ctx := errgroup.WithContext(ctx)
@@ -153,7 +155,17 @@ func (p *Port) guard(next http.Handler) http.Handler {
 			return
 		}
 		defer c.Release()
+		if r.ContentLength != 0 {
+			b := &body{ReadCloser: r.Body, socket: c.socket, left: r.ContentLength}
+			c.socket.update(func() { c.socket.unread++ })
+			if r.ProtoMajor > 1 { // with HTTP/1, net/http waits for the rest of the body
+				defer b.arrived()
+			}
+			r = r.WithContext(r.Context()) // a copy: net/http looks at the original's body later
+			r.Body = b
+		}
 		if r.Method != http.MethodOptions {
+			defer p.answerPanic(w, r)
 			next.ServeHTTP(w, r)
 			return
 		}
@@ -163,6 +175,38 @@ func (p *Port) guard(next http.Handler) http.Handler {
 		w.Header().Set("Access-Control-Max-Age", "600")
 		w.WriteHeader(http.StatusNoContent)
 	})
+}
+
+// answerPanic reports the panic of a handler. net/http would only close the connection.
+func (p *Port) answerPanic(w http.ResponseWriter, r *http.Request) {
+	switch cause := recover(); cause {
+	case nil:
+	case http.ErrAbortHandler:
+		panic(cause)
+	default:
+		p.front.logger.Error("panic in a request", "port", p.name, "path", r.URL.Path, "err", cause, "stack", string(debug.Stack()))
+		http.Error(w, "internal error; the node's log has the details", http.StatusInternalServerError)
+	}
+}
+
+// A body counts in socket.unread until it has arrived.
+type body struct {
+	io.ReadCloser
+	socket *socket
+	left   int64 // bytes; negative: unknown
+	once   sync.Once
+}
+
+func (b *body) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.left -= int64(n); b.left == 0 || errors.Is(err, io.EOF) {
+		b.arrived()
+	}
+	return n, err
+}
+
+func (b *body) arrived() {
+	b.once.Do(func() { b.socket.update(func() { b.socket.unread = max(b.socket.unread-1, 0) }) })
 }
 
 // allowsHost reports whether a Host header names this node. IP addresses are always allowed,

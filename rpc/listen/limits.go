@@ -56,6 +56,7 @@ type socket struct {
 	// Guarded by Front.mu.
 	class  class
 	holds  int
+	unread int           // requests whose body has not arrived
 	active bool          // net/http has a request or an unsent answer, or the socket is hijacked
 	place  *list.Element // in client.evictable; nil: not evictable
 	closed bool          // no longer counted
@@ -230,7 +231,8 @@ func (s *socket) count(n int) {
 
 // requeue makes client.evictable agree with the state of the socket (invariant 2).
 func (s *socket) requeue() {
-	if s.closed || s.class == established && (s.holds > 0 || s.active) {
+	stalled := s.unread > 0 && s.unread >= s.holds
+	if s.closed || s.class == established && (s.holds > 0 || s.active) && !stalled {
 		s.dequeue()
 	} else if s.place == nil {
 		s.place = s.client.evictable[s.class].PushBack(s)

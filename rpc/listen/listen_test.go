@@ -2,8 +2,10 @@ package listen_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"sync"
 	"syscall"
@@ -15,6 +17,8 @@ import (
 
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
+	"ledgerd/test/testenv"
 )
 
 // A pipes listener accepts connections in memory. test/ports has the tests with real protocols.
@@ -124,4 +128,35 @@ func TestStrangers(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, "+--+", states(idle, first, second, held))
 	})
+}
+
+// TestWeb: a request without its whole body makes room for a new client, and a whole request does
+// not (invariant 2). A handler's panic gets an answer.
+func TestWeb(t *testing.T) {
+	port, entered := listentest.Open(t, listen.Options{MaxConnections: 1}), make(chan struct{})
+	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/panic" {
+			panic("a bug")
+		}
+		_, _ = r.Body.Read(make([]byte, 1))
+		entered <- struct{}{}
+		<-t.Context().Done()
+	})}
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = port.ServeWeb(t.Context(), server, nil) })
+	t.Cleanup(serving.Wait)
+	for _, want := range []struct{ length, status int }{{2, http.StatusInternalServerError}, {1, http.StatusServiceUnavailable}} {
+		c, err := net.Dial("tcp", port.Addr().String())
+		require.NoError(t, err)
+		defer c.Close()
+		fmt.Fprintf(c, "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\nx", want.length)
+		testenv.Receive(t, entered)
+		other, err := net.Dial("tcp", port.Addr().String())
+		require.NoError(t, err)
+		defer other.Close()
+		fmt.Fprint(other, "GET /panic HTTP/1.0\r\n\r\n")
+		answer, err := io.ReadAll(other) // until the port has room again
+		require.NoError(t, err)
+		require.Contains(t, string(answer), fmt.Sprint("HTTP/1.0 ", want.status))
+	}
 }

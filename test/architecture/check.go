@@ -63,7 +63,7 @@ var rooms = []room{
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, raft, comet, listentest, "consensus/view/viewtest"}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest}},
 	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest}},
-	{dir: listen, imports: []string{"consensus"}},
+	{dir: listen, imports: []string{"consensus"}, tests: []string{listentest}},
 	{dir: listentest, imports: []string{listen}, testOnly: true},
 	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", listen}, tests: []string{listentest, "contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},

@@ -72,7 +72,7 @@ func (s *server) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	web := &http.Server{Handler: handler, MaxHeaderBytes: maxHeader, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 5 * time.Minute}
+	web := &http.Server{Handler: handler, MaxHeaderBytes: maxHeader, IdleTimeout: 5 * time.Minute}
 	running, ctx := errgroup.WithContext(ctx)
 	running.Go(func() error { return s.port.ServeWeb(ctx, web, rpc.Serve) })
 	running.Go(func() error { _ = rpc.Serve(inner); return nil }) // only Stop ends it
@@ -179,7 +179,6 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 			runtime.HTTPError(r.Context(), gateway, codec, w, r, err)
 			return
 		}
-		r = r.WithContext(r.Context()) // a copy: net/http looks at the original's body later
 		r.Body = io.NopCloser(bytes.NewReader(b.text.Bytes()))
 		gateway.ServeHTTP(w, r)
 	}
