@@ -100,10 +100,11 @@ func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 // canPlay implements virtual.Application.CanPlay (invariant 8).
 func (n *Node) canPlay(chain []consensus.Segment) error {
 	last := chain[len(chain)-1]
-	if err := n.catalog.Supports(last.Spec); err != nil {
-		return fmt.Errorf("epoch %d: %w", last.Epoch, err)
+	unsupported := n.supports(chain)
+	if unsupported != nil && !n.mayPass(chain) {
+		return unsupported
 	}
-	if last.Epoch == 1 { // the members have validated later specs
+	if last.Epoch == 1 && unsupported == nil { // the members have validated later specs
 		if err := n.catalog.Validate(last.Spec); err != nil {
 			return fmt.Errorf("genesis: %w", err)
 		}
@@ -111,8 +112,35 @@ func (n *Node) canPlay(chain []consensus.Segment) error {
 	for name := range last.Spec.Apps {
 		kind, _ := n.catalog.App(name)
 		if _, err := n.checkFormat(kind, n.appDir(chain, name)); errors.Is(err, consensus.ErrVersion) {
-			return err
+			return fmt.Errorf("%w (without this folder, the node would rebuild it from the log)", err)
 		}
 	}
 	return nil
+}
+
+// supports returns an error unless this program can play the last segment of chain.
+func (n *Node) supports(chain []consensus.Segment) error {
+	if err := n.catalog.Supports(chain[len(chain)-1].Spec); err != nil {
+		return fmt.Errorf("epoch %d: %w", len(chain), err)
+	}
+	return nil
+}
+
+// mayPass reports whether this node may follow the last segment of chain without the applications
+// that it cannot play. A later segment may remove them, and a new node has to get there. So the node
+// must observe, and have no state of them.
+func (n *Node) mayPass(chain []consensus.Segment) bool {
+	spec := chain[len(chain)-1].Spec
+	if _, err := n.catalog.Engine(spec.Engine); err != nil || n.stopped || n.peers == nil {
+		return false
+	}
+	for name := range spec.Apps {
+		if kind, err := n.catalog.Plays(spec, name); err != nil {
+			if _, err := n.at.fs.Stat(n.appDir(chain, name)); err == nil || kind.Essential {
+				return false
+			}
+		}
+	}
+	_, member := spec.Member(n.peers.publicKey())
+	return !member
 }

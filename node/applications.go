@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net/http"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -41,16 +42,18 @@ type applications struct {
 
 // A failure is the reason why an application could not be opened.
 type failure struct {
-	err error
-	at  consensus.LSN // the log's tail when durable first saw the failure
+	err  error
+	from consensus.LSN // the first LSN of the application
+	at   consensus.LSN // the log's tail when durable first saw the failure
 }
 
 type running struct {
-	kind   view.AppKind
-	app    view.App
-	player *view.Player
-	from   consensus.LSN // the first LSN of the application
-	dir    string
+	kind    view.AppKind
+	app     view.App
+	player  *view.Player
+	from    consensus.LSN // the first LSN of the application
+	dir     string
+	handler func() http.Handler // of a view.Server; made at the first call
 }
 
 // applied returns the LSN up to which the application has applied the log. It does not block.
@@ -73,24 +76,42 @@ func (n *Node) App(name string) (view.App, *view.Player) {
 func (n *Node) Players() []*view.Player { return n.host.Players() }
 
 // followChain starts and ends applications when the last segment of the log changes, until ctx
-// ends.
+// ends. It ends the node if this program cannot play the network's newest segment.
 func (n *Node) followChain(ctx context.Context) error {
 	for range wait.Ticks(ctx, 100*time.Millisecond) {
-		_ = n.matchChain() // the node ends
+		chain := n.matchChain()
+		if err := n.supports(chain); err != nil && (!n.mayPass(chain) || n.isNewest(ctx, chain)) {
+			n.fail(err)
+		}
 	}
 	return nil
 }
 
-// matchChain starts and ends applications to match the last segment's list. The failure of one
-// does not affect the node or the others. A segment that this program does not support ends the node.
-func (n *Node) matchChain() error {
+// isNewest reports whether the network had no segment after the last of chain when it was called. It
+// waits until this node has caught up, or has a later segment. Without a quorum it returns false.
+func (n *Node) isNewest(ctx context.Context, chain []consensus.Segment) bool {
+	asking, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	tail, err := n.log.Tail(asking, consensus.Consistent)
+	for ; err == nil; err = wait.Sleep(ctx, 10*time.Millisecond) {
+		caughtUp := n.log.Status().Tail >= tail
+		if newest := len(n.log.Segments()) == len(chain); caughtUp || !newest {
+			return newest
+		}
+	}
+	return false
+}
+
+// matchChain starts and ends applications to match the last segment's list, and returns the chain.
+// The failure of one does not affect the others. If this program cannot play the segment, matchChain
+// changes nothing, unless the node mayPass it.
+func (n *Node) matchChain() []consensus.Segment {
 	n.apps.mu.Lock()
 	defer n.apps.mu.Unlock()
 	chain := n.log.Segments()
 	last := chain[len(chain)-1].Spec
-	if err := n.catalog.Supports(last); err != nil {
-		n.fail(fmt.Errorf("epoch %d: %w", len(chain), err))
-		return err
+	if n.supports(chain) != nil && !n.mayPass(chain) {
+		return chain
 	}
 	defer n.setPace()
 	for name, r := range n.apps.running {
@@ -105,8 +126,8 @@ func (n *Node) matchChain() error {
 		n.end(name, r)
 		n.opts.Logger.Info("application removed", "app", name)
 	}
-	for name := range n.apps.failed {
-		if _, stays := last.Apps[name]; !stays {
+	for name, f := range n.apps.failed {
+		if !last.Plays(name) || consensus.FirstOf(chain, name) != f.from {
 			delete(n.apps.failed, name)
 		}
 	}
@@ -116,9 +137,9 @@ func (n *Node) matchChain() error {
 		if runs || failed {
 			continue
 		}
-		n.start(name, consensus.FirstOf(chain, name))
+		n.start(name)
 	}
-	return nil
+	return chain
 }
 
 // setPace updates apps.pace. The caller holds apps.mu.
@@ -131,33 +152,43 @@ func (n *Node) setPace() {
 }
 
 // start opens an application and adds it to the host. If that fails, start records the error. It
-// ends the node for an essential application, or for another version. The caller holds apps.mu.
-func (n *Node) start(name string, from consensus.LSN) {
-	if err := n.open(name, from); err != nil {
-		n.apps.failed[name] = failure{fmt.Errorf("application %s cannot be opened: %w", name, err), 0}
-		if kind, _ := n.catalog.App(name); kind.Essential || errors.Is(err, consensus.ErrVersion) {
-			n.fail(n.apps.failed[name].err)
-			return
-		}
-		n.opts.Logger.Error("application cannot be opened", "app", name, "err", err)
+// ends the node for an essential application, or for a state of another version. The caller holds
+// apps.mu.
+func (n *Node) start(name string) {
+	chain := n.log.Segments()
+	last, from := chain[len(chain)-1].Spec, consensus.FirstOf(chain, name)
+	if !last.Plays(name) {
+		return // a new segment has just removed it
+	}
+	kind, unplayed := n.catalog.Plays(last, name) // followChain decides whether that ends the node
+	err := unplayed
+	if err == nil {
+		err = n.open(kind, chain, from)
+	}
+	if err == nil {
+		n.opts.Logger.Info("application", "app", name, "lsn", uint64(from))
 		return
 	}
-	n.opts.Logger.Info("application", "app", name, "lsn", uint64(from))
+	n.apps.failed[name] = failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), from: from}
+	if unplayed == nil && (kind.Essential || errors.Is(err, consensus.ErrVersion)) {
+		n.fail(n.apps.failed[name].err)
+	} else {
+		n.opts.Logger.Error("application cannot be opened", "app", name, "err", err)
+	}
 }
 
-func (n *Node) open(name string, from consensus.LSN) error {
-	chain := n.log.Segments()
-	kind, err := n.catalog.Plays(chain[len(chain)-1].Spec, name)
-	if err != nil {
-		return err
-	}
-	dir := n.appDir(chain, name)
+func (n *Node) open(kind view.AppKind, chain []consensus.Segment, from consensus.LSN) error {
+	name, dir := kind.Name, n.appDir(chain, kind.Name)
 	if err := n.adopt(chain, name, dir); err != nil {
 		return err
 	}
 	app, err := n.openApp(kind, dir, n.registry)
 	if err != nil {
 		return err
+	}
+	server, serves := app.(view.Server)
+	if _, listens := app.(view.Listener); serves != (kind.Path != "") || listens != (kind.Port != nil) {
+		return errors.Join(errors.New("set AppKind.Path exactly for a view.Server, and AppKind.Port exactly for a view.Listener"), app.Close())
 	}
 	if app.Applied() < from-1 {
 		if err := app.Advance(context.Background(), from-1); err != nil {
@@ -168,7 +199,7 @@ func (n *Node) open(name string, from consensus.LSN) error {
 	if err != nil {
 		return errors.Join(err, app.Close())
 	}
-	n.apps.running[name] = running{kind, app, player, from, dir}
+	n.apps.running[name] = running{kind, app, player, from, dir, sync.OnceValue(func() http.Handler { return server.Handler(player) })}
 	return nil
 }
 
@@ -238,7 +269,7 @@ func (n *Node) reopen(name string, r running) {
 	if err := r.app.Close(); err != nil {
 		n.opts.Logger.Warn("restart this node, so that the application can continue", "app", name, "err", err)
 	}
-	n.start(name, r.from)
+	n.start(name)
 }
 
 // end stops an application and deletes its state. The caller holds apps.mu.
@@ -260,7 +291,7 @@ func (n *Node) rebuild(name string, r running) {
 	}
 	n.opts.Logger.Warn("the application has applied another log; rebuilding its state", "app", name, "err", err)
 	n.end(name, r)
-	n.start(name, r.from)
+	n.start(name)
 }
 
 // closeApps closes the applications after the host has ended.
@@ -403,12 +434,12 @@ func (n *Node) capture(ctx context.Context) (consensus.LSN, []view.Part, error) 
 		return 0, nil, errUnchecked
 	}
 	for {
-		epochs := len(n.log.Segments())
-		if err := cmp.Or(n.matchChain(), n.stoppedApp()); err != nil {
+		chain := n.matchChain()
+		if err := cmp.Or(n.supports(chain), n.stoppedApp()); err != nil {
 			return 0, nil, err
 		}
 		lsn, parts, err := n.host.Capture(ctx)
-		if err != nil || len(n.log.Segments()) == epochs {
+		if err != nil || len(n.log.Segments()) == len(chain) {
 			return lsn, parts, err
 		}
 		for _, part := range parts { // the new segment may have other applications

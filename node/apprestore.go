@@ -140,7 +140,7 @@ func (n *Node) replaceApp(name string, from consensus.LSN, fresh string, lsn con
 	if err := errors.Join(n.at.fs.RemoveAll(dir), n.at.fs.Rename(fresh, dir)); err != nil {
 		return err
 	}
-	n.start(name, from)
+	n.start(name)
 	if f, failed := n.apps.failed[name]; failed {
 		return f.err
 	}

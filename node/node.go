@@ -278,9 +278,9 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	}
 	n.apps.running, n.apps.failed = make(map[string]running), make(map[string]failure)
 	n.onClose(n.closeApps)
-	_ = n.matchChain() // it reports to n.failed
+	n.matchChain()
 	select {
-	case err := <-n.failed: // an application or the engine is missing, or cannot be opened
+	case err := <-n.failed: // an essential application cannot be opened
 		return err
 	default:
 		return nil

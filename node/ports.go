@@ -25,6 +25,8 @@ func (n *Node) openPorts(ctx context.Context) error {
 	for _, name := range c.Apps.Serve {
 		if _, err := n.catalog.App(name); err != nil {
 			return &config.Error{Key: "apps.serve", Reason: err.Error()}
+		} else if !lastSpec(n.log).Plays(name) {
+			n.opts.Logger.Warn("apps.serve is set, but " + n.absent(name))
 		}
 	}
 	front := listen.New(n.opts.Logger.With("part", "ports"), n.registry)
@@ -114,8 +116,11 @@ func (n *Node) appsHandler() http.Handler {
 			continue
 		}
 		mux.HandleFunc(kind.Path, func(w http.ResponseWriter, r *http.Request) {
-			if app, player := n.App(kind.Name); app != nil {
-				app.(view.Server).Handler(player).ServeHTTP(w, r)
+			n.apps.mu.Lock()
+			app, runs := n.apps.running[kind.Name]
+			n.apps.mu.Unlock()
+			if runs {
+				app.handler().ServeHTTP(w, r)
 			} else if lastSpec(n.log).Plays(kind.Name) {
 				http.Error(w, "the application "+kind.Name+" does not run on this node", http.StatusServiceUnavailable)
 			} else {

@@ -130,6 +130,26 @@ func TestLaterSegment(t *testing.T) {
 	}
 }
 
+// TestRemovedApplication: a new node passes the segments of an application that it cannot play, once
+// the network has removed it. So an application can return with new rules.
+func TestRemovedApplication(t *testing.T) {
+	t.Parallel()
+	n := newNetwork(t, "old", "--nodes=1", "--observers=1", "--apps=votes,counter")
+	member := n.start("old", 0)
+	n.expect(0, "POST /votes/tea", "200 1")
+	older.ends(t, n.start("rules", 1))
+	n.reconfigure("--apps=-votes")
+	require.Zero(t, member.end(os.Interrupt))
+	n.program = "rules"
+	n.start("rules", 0)
+	n.expect(0, "POST /counters/orders", `200 {"value":1}`)
+	n.reconfigure("--apps=+votes")
+	n.expect(0, "POST /votes/coffee", "200 1")
+	n.start("rules", 1)
+	n.expect(1, "GET /votes/", `200 {"coffee":1}`)
+	succeed(t, "rules", "init", "--observer", "--home", t.TempDir(), "--genesis", filepath.Join(n.home(0), "genesis.json"))
+}
+
 // TestPreviousHome: the genesis files of the first format have no key "format".
 func TestPreviousHome(t *testing.T) {
 	n := newNetwork(t, "old", "--nodes=1")

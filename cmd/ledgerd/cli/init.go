@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/node"
 	"ledgerd/node/home"
@@ -165,6 +166,8 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 	}
 	if g, err = c.Program.Genesis(section, text); err == nil && f.chain {
 		err = c.chain().Validate(g.Text)
+	} else if f.observe && is(consensus.ErrVersion, specs.ErrUnknown)(err) {
+		g, err = network.Parse(text) // a later segment may have removed the application
 	}
 	return g, chain, err
 }
