@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
@@ -65,6 +66,9 @@ func (p Program) Validate() error {
 		claim("application name", k.Name)
 		if k.Path != "" {
 			claim("path", k.Path)
+		}
+		if k.Open == nil || k.Path != "" && (k.Path[0] != '/' || !strings.HasSuffix(k.Path, "/")) {
+			errs = append(errs, fmt.Errorf("application %s needs Open, and a Path that is empty or like /%[1]s/", k.Name))
 		}
 		if k.Settings != nil || k.Port != nil {
 			claim("section", k.Name)

@@ -190,6 +190,9 @@ func newPort(address string, connections, perClient int) Port {
 // Add adds the tagged fields of the struct behind settings to a section, with their present values
 // as the defaults. It panics if a tag is malformed or a key exists.
 func (c *Config) Add(name, doc string, settings any) {
+	if v := reflect.ValueOf(settings); v.Kind() != reflect.Pointer || v.Elem().Kind() != reflect.Struct {
+		panic(fmt.Sprintf("config: the settings of %s must be a pointer to a struct, not %T", name, settings))
+	}
 	c.added[name] = settings
 	c.declare(c.section(name, doc), reflect.ValueOf(settings).Elem())
 }

@@ -72,6 +72,9 @@ func (c *Config) declare(section string, v reflect.Value) {
 func newKey(section string, tag reflect.StructTag, field reflect.Value) (key, error) {
 	leaf, option, _ := strings.Cut(tag.Get("setting"), ",")
 	k := key{section: section, leaf: leaf, field: field, bytes: option == "bytes", file: option == "file", doc: tag.Get("doc")}
+	if !field.CanSet() {
+		return k, errors.New("its field is not exported")
+	}
 	k.initial = k.literal()
 	if low, high, ok := strings.Cut(tag.Get("range"), ".."); ok {
 		for _, text := range []string{low, high} {
@@ -82,6 +85,8 @@ func newKey(section string, tag reflect.StructTag, field reflect.Value) (key, er
 			}
 			k.bounds = append(k.bounds, bound.field)
 		}
+	} else if low != "" && field.Kind() != reflect.String && field.Kind() != reflect.Slice {
+		return k, errors.New("range: want LOW..HIGH")
 	} else if low != "" {
 		k.choices = strings.Split(low, "|")
 	}

@@ -133,7 +133,7 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(c.AppParams)) {
 		if _, there := apps[name]; !there {
-			return nil, fmt.Errorf("the network has no application %s to set parameters of; add it with --apps +%s", name, name)
+			return nil, fmt.Errorf("the network has no application %s to set parameters of", name)
 		}
 		apps[name] = view.EncodeParams(c.AppParams[name])
 	}

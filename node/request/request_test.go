@@ -123,7 +123,7 @@ func TestApply(t *testing.T) {
 		"threshold too high":  {Change{Threshold: 3}, nil, "the threshold is 3, but there are only 2 administrators"},
 		"bad ledger":          {Change{AppParams: map[string]map[string]string{"ledger": {"gasLimit": "0x1"}}}, nil, "bad ledger parameters"},
 		"params of counters":  {Change{Apps: []string{"+counter"}, AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, `application counter has no parameter "a"`},
-		"params of nothing":   {Change{AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, "the network has no application counter to set parameters of; add it with --apps +counter"},
+		"params of nothing":   {Change{AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, "the network has no application counter to set parameters of"},
 		"unknown ledger":      {Change{AppParams: map[string]map[string]string{"ledger": {"gas": "1"}}}, nil, "gas: unknown parameter; the ledger has baseFee, coinbase, gasLimit, heartbeat"},
 		"ban":                 {Change{Ban: []string{hex.EncodeToString(public(8)), hex.EncodeToString(public(7))}}, []string{"ban: ", "ban: "}, ""},
 		"ban and remove":      {Change{Remove: []string{"bank-a"}, Ban: []string{hex.EncodeToString(public(1))}}, []string{"leaves: ", "quorum: ", "ban: "}, ""},
