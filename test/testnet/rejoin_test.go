@@ -87,7 +87,8 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 	c.stop(c.nodes[3], c.nodes[4])
 	testenv.Retry(t, "everybody has trimmed", func() error {
 		for _, n := range c.nodes[:3] {
-			if err := trimmed(t, n, 300); err != nil {
+			// CometBFT drops its blocks up to 64 heights after their entries.
+			if err := trimmed(t, n, map[string]uint64{"raft": 300, "comet": 2500}[engine]); err != nil {
 				return err
 			}
 		}
