@@ -10,4 +10,4 @@ func FileLimit() int {
 }
 
 // StoreFiles returns how many files one store may keep open. Pebble raises it to at least 74.
-func StoreFiles() int { return min(max(FileLimit()/32, 1), 1024) }
+func StoreFiles() int { return min(max(FileLimit()/20, 1), 1024) }
