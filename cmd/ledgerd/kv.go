@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -33,8 +34,7 @@ type kvFlags struct {
 
 func (c commands) kvImport() *cobra.Command {
 	var f kvFlags
-	var asJSON bool
-	cmd := &cobra.Command{
+	cmd := cli.Printing(c.Console, &cobra.Command{
 		Use:   "import FILE",
 		Short: "Copy a snapshot of etcd into an empty key-value store",
 		Long: `Copies the newest keys, the leases, and the users with their roles from FILE, which ` + "`etcdctl snapshot save`" + ` has made,
@@ -46,30 +46,24 @@ Revisions start again at 1, so a resumed watch silently misses changes. Stop all
 anew after the import.`,
 		Example: "  ledgerd kv import snapshot.db --endpoint http://127.0.0.1:2379",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			client, err := f.connect()
-			if err != nil {
-				return err
-			}
-			defer client.Close()
-			bar := cli.NewProgress(c.Stderr, "importing")
-			done, err := etcd.Import(cmd.Context(), client, args[0], func(done, all int) { bar.Set(uint64(done), uint64(all)) })
-			bar.End()
-			if err != nil {
-				return err
-			}
-			return c.Print(asJSON, done, func(w io.Writer) {
-				fmt.Fprintf(w, "keys    %d\nleases  %d\nusers   %d\nroles   %d\n", done.Keys, done.Leases, done.Users, done.Roles)
-			})
-		},
-	}
+	}, func(ctx context.Context, args []string) (done etcd.Imported, err error) {
+		client, err := f.connect()
+		if err != nil {
+			return done, err
+		}
+		defer client.Close()
+		bar := cli.NewProgress(c.Stderr, "importing")
+		defer bar.End()
+		return etcd.Import(ctx, client, args[0], func(done, all int) { bar.Set(uint64(done), uint64(all)) })
+	}, func(w io.Writer, done etcd.Imported) {
+		fmt.Fprintf(w, "keys    %d\nleases  %d\nusers   %d\nroles   %d\n", done.Keys, done.Leases, done.Users, done.Roles)
+	})
 	flags := cmd.Flags()
 	flags.StringVar(&f.endpoint, "endpoint", "http://"+etcd.Kind().Port.Address, "`URL` of the store")
 	flags.StringVar(&f.user, "user", "", "`NAME:PASSWORD`, if clients of the store have to log in")
 	flags.StringVar(&f.tls.TrustedCAFile, "cacert", "", "`FILE` with the certificates that sign the store's")
 	flags.StringVar(&f.tls.CertFile, "cert", "", "`FILE` with the client's certificate")
 	flags.StringVar(&f.tls.KeyFile, "key", "", "`FILE` with the certificate's key")
-	flags.BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
 

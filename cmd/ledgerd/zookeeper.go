@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"crypto/tls"
 	"fmt"
 	"io"
@@ -25,8 +26,7 @@ func (c commands) zookeeper() *cobra.Command {
 func (c commands) zookeeperImport() *cobra.Command {
 	var address string
 	var secure transport.TLSInfo
-	var asJSON bool
-	cmd := &cobra.Command{
+	cmd := cli.Printing(c.Console, &cobra.Command{
 		Use:   "import FILE",
 		Short: "Copy a snapshot of ZooKeeper into an empty tree",
 		Long: `Copies the nodes from FILE, a snapshot.* in the folder version-2 of a ZooKeeper server, to the tree of a running network. The
@@ -37,29 +37,23 @@ usually incomplete, also after a restart. Stop the ensemble, start a standalone 
 and logs, and import the snapshot that this server writes. docs/zookeeper.md has the steps.`,
 		Example: "  ledgerd zookeeper import copy/version-2/snapshot.1f --server 127.0.0.1:2181",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			conn, err := dialZooKeeper(address, secure)
-			if err != nil {
-				return err
-			}
-			defer conn.Close()
-			bar := cli.NewProgress(c.Stderr, "importing")
-			done, err := server.Import(cmd.Context(), conn, args[0], func(done, all int) { bar.Set(uint64(done), uint64(all)) })
-			bar.End()
-			if err != nil {
-				return err
-			}
-			return c.Print(asJSON, done, func(w io.Writer) {
-				fmt.Fprintf(w, "nodes              %d\nskipped ephemerals %d\n", done.Nodes, done.Skipped)
-			})
-		},
-	}
+	}, func(ctx context.Context, args []string) (done server.Imported, err error) {
+		conn, err := dialZooKeeper(address, secure)
+		if err != nil {
+			return done, err
+		}
+		defer conn.Close()
+		bar := cli.NewProgress(c.Stderr, "importing")
+		defer bar.End()
+		return server.Import(ctx, conn, args[0], func(done, all int) { bar.Set(uint64(done), uint64(all)) })
+	}, func(w io.Writer, done server.Imported) {
+		fmt.Fprintf(w, "nodes              %d\nskipped ephemerals %d\n", done.Nodes, done.Skipped)
+	})
 	flags := cmd.Flags()
 	flags.StringVar(&address, "server", "127.0.0.1:2181", "`ADDRESS` of a node for clients of ZooKeeper")
 	flags.StringVar(&secure.TrustedCAFile, "cacert", "", "`FILE` with the certificates that sign the node's, for TLS")
 	flags.StringVar(&secure.CertFile, "cert", "", "`FILE` with the client's certificate")
 	flags.StringVar(&secure.KeyFile, "key", "", "`FILE` with the certificate's key")
-	flags.BoolVar(&asJSON, "json", false, "print JSON")
 	return cmd
 }
 

@@ -196,6 +196,33 @@ func (c Console) Print(asJSON bool, v any, text func(io.Writer)) error {
 	return encoder.Encode(v)
 }
 
+// Printing makes cmd call run, and print its result with text. It adds the flag --json, which prints
+// the result as JSON instead.
+func Printing[T any](c Console, cmd *cobra.Command, run func(ctx context.Context, args []string) (T, error), text func(io.Writer, T)) *cobra.Command {
+	asJSON := cmd.Flags().Bool("json", false, "print JSON")
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		v, err := run(cmd.Context(), args)
+		if err != nil {
+			return err
+		}
+		return c.Print(*asJSON, v, func(w io.Writer) { text(w, v) })
+	}
+	return cmd
+}
+
+// Offline is Printing for a command that works on the home of a stopped node. It adds the flag --home.
+func Offline[T any](c Console, cmd *cobra.Command, run func(ctx context.Context, opts node.Options, args []string) (T, error), text func(io.Writer, T)) *cobra.Command {
+	var dir string
+	homeFlag(Printing(c, cmd, func(ctx context.Context, args []string) (v T, err error) {
+		opts, err := c.stoppedNode(dir)
+		if err != nil {
+			return v, err
+		}
+		return run(ctx, opts, args)
+	}, text), &dir)
+	return cmd
+}
+
 // Group returns cmd with its subcommands.
 func Group(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
 	cmd.AddCommand(subcommands...)

@@ -66,7 +66,7 @@ If the genesis has members, one of them must have the key of this node. So make 
 	flags.BoolVar(&f.observe, "observer", false, "the node is not a member in the genesis, but follows the members")
 	flags.StringVar(&f.checkpoint, "checkpoint", "", "`EPOCH:DIGEST` from \"ledgerd log status\" of a node that you trust; the node joins only a log that contains it")
 	flags.BoolVar(&f.json, "json", false, "print JSON")
-	HomeFlag(cmd, &f.dir)
+	homeFlag(cmd, &f.dir)
 	return cmd
 }
 

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"crypto/ed25519"
 	"encoding/hex"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/consensus/network"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
@@ -35,25 +37,17 @@ wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.`,
 }
 
 func (c Console) keysNew() *cobra.Command {
-	var asJSON bool
-	cmd := &cobra.Command{
+	return Printing(c, &cobra.Command{
 		Use:     "new FILE",
 		Short:   "Make a key in a new file and print its public key",
 		Example: "  ledgerd keys new admin.key",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			if err := makeParent(filepath.Dir(args[0])); err != nil {
-				return err
-			}
-			key, err := home.NewKey(args[0])
-			if err != nil {
-				return err
-			}
-			return c.printKey(asJSON, args[0], key)
-		},
-	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	return cmd
+	}, func(_ context.Context, args []string) (publicKey, error) {
+		if err := makeParent(filepath.Dir(args[0])); err != nil {
+			return publicKey{}, err
+		}
+		return publicKeyOf(args[0], home.NewKey)
+	}, printKey)
 }
 
 func (c Console) keysJWT() *cobra.Command {
@@ -101,22 +95,12 @@ holder all rights of a client until it expires, and only another secret revokes 
 }
 
 func (c Console) keysShow() *cobra.Command {
-	var asJSON bool
-	cmd := &cobra.Command{
+	return Printing(c, &cobra.Command{
 		Use:     "show FILE",
 		Short:   "Print the public key of a key file",
 		Example: "  ledgerd keys show ./node/node.key",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			key, err := home.ReadKey(args[0])
-			if err != nil {
-				return err
-			}
-			return c.printKey(asJSON, args[0], key)
-		},
-	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	return cmd
+	}, func(_ context.Context, args []string) (publicKey, error) { return publicKeyOf(args[0], home.ReadKey) }, printKey)
 }
 
 func (c Console) keysSign() *cobra.Command {
@@ -220,10 +204,18 @@ func (c Console) mayBeSigned(what interface {
 	return nil
 }
 
-// printKey prints the public key. No command prints a private key.
-func (c Console) printKey(asJSON bool, file string, key ed25519.PrivateKey) error {
-	public := hex.EncodeToString(key.Public().(ed25519.PublicKey))
-	return c.Print(asJSON, map[string]string{"file": file, "publicKey": public}, func(w io.Writer) {
-		fmt.Fprintln(w, public)
-	})
+// A publicKey is what the commands print of a key file. No command prints a private key.
+type publicKey struct {
+	File string         `json:"file"`
+	Key  network.HexKey `json:"publicKey"`
 }
+
+func publicKeyOf(file string, open func(string) (ed25519.PrivateKey, error)) (publicKey, error) {
+	key, err := open(file)
+	if err != nil {
+		return publicKey{}, err
+	}
+	return publicKey{file, network.HexKey(key.Public().(ed25519.PublicKey))}, nil
+}
+
+func printKey(w io.Writer, k publicKey) { fmt.Fprintf(w, "%x\n", []byte(k.Key)) }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -28,12 +29,11 @@ const memberPort = 9000
 type memberFlags struct {
 	home, name, host string
 	port             uint16
-	json             bool
 }
 
 func (c Console) keysMember() *cobra.Command {
 	var f memberFlags
-	cmd := &cobra.Command{
+	cmd := Printing(c, &cobra.Command{
 		Use:   "member --home DIR",
 		Short: "Print a node's name, public keys and addresses in one line",
 		Long: `Prints the node's name, its public keys and the addresses where the other members reach it. Use the line with --add
@@ -44,20 +44,13 @@ peer.engine_listen. --host and --port override them. Before there is a genesis f
 consensus.key.`,
 		Example: `  ledgerd keys member --home ./node --name bank-e --host 10.0.0.5
   ledgerd keys member --home ./node --name bank-e --host 10.0.0.5 --port 9000 --json`,
-		RunE: func(*cobra.Command, []string) error {
-			m, err := f.member(c)
-			if err != nil {
-				return err
-			}
-			return c.Print(f.json, m, func(w io.Writer) { fmt.Fprintln(w, request.FormatMember(c.Program.Catalog(), m)) })
-		},
-	}
+	}, func(context.Context, []string) (network.Member, error) { return f.member(c) },
+		func(w io.Writer, m network.Member) { fmt.Fprintln(w, request.FormatMember(c.Program.Catalog(), m)) })
 	flags := cmd.Flags()
 	flags.StringVar(&f.name, "name", "", "`NAME` of the member: [a-z0-9-]; default: its name in the genesis, or node.name")
 	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members reach the node")
 	flags.Uint16Var(&f.port, "port", 0, "port for the other members; CometBFT uses the next two")
-	flags.BoolVar(&f.json, "json", false, "print JSON")
-	HomeFlag(cmd, &f.home)
+	homeFlag(cmd, &f.home)
 	return cmd
 }
 
@@ -149,14 +142,11 @@ func (f memberFlags) configured(c Console, h home.Home, m *network.Member) (map[
 
 // publicHalf reads the public key of a key file.
 func publicHalf(path string) (network.HexKey, error) {
-	key, err := home.ReadKey(path)
+	k, err := publicKeyOf(path, home.ReadKey)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, Usagef("%s is missing; `ledgerd keys new %s` makes it", path, path)
 	}
-	if err != nil {
-		return nil, err
-	}
-	return network.HexKey(key.Public().(ed25519.PublicKey)), nil
+	return k.Key, err
 }
 
 // makeParent makes the folder of a new key: for a node, its home, before `ledgerd init` fills it.

@@ -80,14 +80,12 @@ func (f *clientFlags) options(urls ...string) (opts jsonrpc.ClientOptions, err e
 // RPCFlags are the common flags of the commands that ask one node.
 type RPCFlags struct {
 	clientFlags
-	URL  string
-	JSON bool
+	URL string
 }
 
 // Add adds the flags to a command.
 func (f *RPCFlags) Add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.URL, "rpc", "http://127.0.0.1:8545", "`URL` of the node")
-	cmd.Flags().BoolVar(&f.JSON, "json", false, "print JSON")
 	f.addTo(cmd)
 }
 
@@ -115,18 +113,18 @@ func logClock(ctx context.Context, c logapi.Client, tail consensus.LSN) (uint64,
 	return uint64(entries[0].MilliTimestamp), nil
 }
 
-// answer asks the node and prints the answer, as JSON or with text.
-func answer[T any](c Console, cmd *cobra.Command, f *RPCFlags, ask func(logapi.Client, context.Context) (T, error), text func(io.Writer, T)) error {
-	client, err := f.dial()
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	v, err := ask(client, cmd.Context())
-	if err != nil {
-		return err
-	}
-	return c.Print(f.JSON, v, func(w io.Writer) { text(w, v) })
+// asking is Printing for a command that prints one answer of a node.
+func asking[T any](c Console, cmd *cobra.Command, ask func(logapi.Client, context.Context) (T, error), text func(io.Writer, T)) *cobra.Command {
+	var f RPCFlags
+	f.Add(cmd)
+	return Printing(c, cmd, func(ctx context.Context, _ []string) (v T, err error) {
+		client, err := f.dial()
+		if err != nil {
+			return v, err
+		}
+		defer client.Close()
+		return ask(client, ctx)
+	}, text)
 }
 
 func (c Console) log() *cobra.Command {
@@ -140,57 +138,51 @@ func (c Console) log() *cobra.Command {
 }
 
 func (c Console) logStatus() *cobra.Command {
-	var f RPCFlags
-	cmd := &cobra.Command{
+	return asking(c, &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of the log, its engine and the ledger",
 		Long: `Shows the state of the log on the asked node. If the engine has members, it also shows the leader, the size of a quorum
 and the missing members. For each member, BEHIND is the number of entries that it lacks compared with the most advanced
 member.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, logapi.Client.Status, func(w io.Writer, s logapi.Status) {
-				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-				fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
-				fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
-				fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
-				fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
-				for _, identity := range s.Prepared {
-					fmt.Fprintf(t, "prepared\t%x\n", []byte(identity))
-				}
-				fmt.Fprintf(t, "tail\t%d\n", s.Tail)
-				fmt.Fprintf(t, "trimmed\t%d\n", s.Trimmed)
-				fmt.Fprintf(t, "applied\t%d\n", s.Applied)
-				for _, app := range s.Apps {
-					if app.Problem != "" {
-						fmt.Fprintf(t, "application\t%s has stopped at lsn %d: %s\n", app.Name, app.Applied, app.Problem)
-					} else {
-						fmt.Fprintf(t, "application\t%s, applied %d\n", app.Name, app.Applied)
-					}
-					for _, name := range slices.Sorted(maps.Keys(app.Params)) {
-						fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, app.Params[name])
-					}
-				}
-				if s.HeadBlock != nil {
-					fmt.Fprintf(t, "head\tblock %d %s\n", *s.HeadBlock, s.HeadHash)
-				}
-				if s.Notice != "" {
-					fmt.Fprintf(t, "notice\t%s\n", s.Notice)
-				}
-				for _, d := range s.Dissent {
-					fmt.Fprintf(t, "dissent\t%s claims another history at lsn %d\n", d.Name, d.LSN)
-				}
-				if s.Problem != "" {
-					fmt.Fprintf(t, "problem\t%s\n", s.Problem)
-				}
-				printLoglet(t, s.Loglet)
-				t.Flush()
-				printMembers(w, s.Loglet)
-			})
-		},
-	}
-	f.Add(cmd)
-	return cmd
+	}, logapi.Client.Status, func(w io.Writer, s logapi.Status) {
+		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
+		fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
+		fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
+		fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
+		for _, identity := range s.Prepared {
+			fmt.Fprintf(t, "prepared\t%x\n", []byte(identity))
+		}
+		fmt.Fprintf(t, "tail\t%d\n", s.Tail)
+		fmt.Fprintf(t, "trimmed\t%d\n", s.Trimmed)
+		fmt.Fprintf(t, "applied\t%d\n", s.Applied)
+		for _, app := range s.Apps {
+			if app.Problem != "" {
+				fmt.Fprintf(t, "application\t%s has stopped at lsn %d: %s\n", app.Name, app.Applied, app.Problem)
+			} else {
+				fmt.Fprintf(t, "application\t%s, applied %d\n", app.Name, app.Applied)
+			}
+			for _, name := range slices.Sorted(maps.Keys(app.Params)) {
+				fmt.Fprintf(t, "parameter\t%s.%s=%s\n", app.Name, name, app.Params[name])
+			}
+		}
+		if s.HeadBlock != nil {
+			fmt.Fprintf(t, "head\tblock %d %s\n", *s.HeadBlock, s.HeadHash)
+		}
+		if s.Notice != "" {
+			fmt.Fprintf(t, "notice\t%s\n", s.Notice)
+		}
+		for _, d := range s.Dissent {
+			fmt.Fprintf(t, "dissent\t%s claims another history at lsn %d\n", d.Name, d.LSN)
+		}
+		if s.Problem != "" {
+			fmt.Fprintf(t, "problem\t%s\n", s.Problem)
+		}
+		printLoglet(t, s.Loglet)
+		t.Flush()
+		printMembers(w, s.Loglet)
+	})
 }
 
 // printLoglet prints the leader, the size of a quorum, the members' states and the engine's details.
@@ -253,33 +245,26 @@ func printMembers(w io.Writer, a logapi.Loglet) {
 }
 
 func (c Console) logSegments() *cobra.Command {
-	var f RPCFlags
-	cmd := &cobra.Command{
+	return asking(c, &cobra.Command{
 		Use:     "segments",
 		Short:   "Show the chain of segments, oldest first",
 		Example: "  ledgerd log segments --rpc http://127.0.0.1:8545",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, logapi.Client.Segments, func(w io.Writer, segments []logapi.Segment) {
-				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-				fmt.Fprintf(t, "EPOCH\tENGINE\tFIRST LSN\tLAST LSN\tMEMBERS\n")
-				for _, s := range segments {
-					last := "-"
-					if s.End != nil {
-						last = fmt.Sprint(uint64(*s.End) - 1)
-					}
-					fmt.Fprintf(t, "%d\t%s\t%d\t%s\t%s\n", s.Epoch, s.Engine, s.Base, last, memberNames(s))
-				}
-				t.Flush()
-			})
-		},
-	}
-	f.Add(cmd)
-	return cmd
+	}, logapi.Client.Segments, func(w io.Writer, segments []logapi.Segment) {
+		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		fmt.Fprintf(t, "EPOCH\tENGINE\tFIRST LSN\tLAST LSN\tMEMBERS\n")
+		for _, s := range segments {
+			last := "-"
+			if s.End != nil {
+				last = fmt.Sprint(uint64(*s.End) - 1)
+			}
+			fmt.Fprintf(t, "%d\t%s\t%d\t%s\t%s\n", s.Epoch, s.Engine, s.Base, last, memberNames(s))
+		}
+		t.Flush()
+	})
 }
 
 func (c Console) logMembers() *cobra.Command {
-	var f RPCFlags
-	cmd := &cobra.Command{
+	return asking(c, &cobra.Command{
 		Use:   "members",
 		Short: "Show the members of the log, and which former members may be turned off",
 		Long: `Shows the members of the last segment and of earlier segments. The asked node contacts all of them. A node that orders
@@ -292,23 +277,18 @@ alone with the local engine may have no members.
 
 EPOCH is the last epoch that the node knows. "-" means that it does not answer.`,
 		Example: "  ledgerd log members --rpc http://127.0.0.1:8545 --json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return answer(c, cmd, &f, logapi.Client.Members, func(w io.Writer, members []logapi.MemberInfo) {
-				t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-				fmt.Fprintf(t, "MEMBER\tEPOCH\tSTATE\tADDRESS\tNODE KEY\tVERSION\n")
-				for _, m := range members {
-					epoch, version := "-", strings.Trim(strconv.QuoteToASCII(cmp.Or(m.Version, "-")), `"`)
-					if m.Epoch != nil {
-						epoch = fmt.Sprint(uint64(*m.Epoch))
-					}
-					fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\t%.40s\n", m.Name, epoch, memberState(m), m.PeerAddress, []byte(m.NodeKey), version)
-				}
-				t.Flush()
-			})
-		},
-	}
-	f.Add(cmd)
-	return cmd
+	}, logapi.Client.Members, func(w io.Writer, members []logapi.MemberInfo) {
+		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		fmt.Fprintf(t, "MEMBER\tEPOCH\tSTATE\tADDRESS\tNODE KEY\tVERSION\n")
+		for _, m := range members {
+			epoch, version := "-", strings.Trim(strconv.QuoteToASCII(cmp.Or(m.Version, "-")), `"`)
+			if m.Epoch != nil {
+				epoch = fmt.Sprint(uint64(*m.Epoch))
+			}
+			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\t%.40s\n", m.Name, epoch, memberState(m), m.PeerAddress, []byte(m.NodeKey), version)
+		}
+		t.Flush()
+	})
 }
 
 // memberNames lists the members' names.
@@ -336,30 +316,23 @@ func memberState(m logapi.MemberInfo) string {
 }
 
 func (c Console) logTail() *cobra.Command {
-	var f RPCFlags
-	cmd := &cobra.Command{
+	return asking(c, &cobra.Command{
 		Use:     "tail",
 		Short:   "Print the first unwritten LSN",
 		Long:    "Prints the first unwritten LSN. All entries that were acknowledged before, on any node, are below it.",
 		Example: "  ledgerd log tail --rpc http://127.0.0.1:8545",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			tail := func(client logapi.Client, ctx context.Context) (logapi.Quantity, error) {
-				lsn, err := client.Tail(ctx, consensus.Consistent)
-				return logapi.Quantity(lsn), err
-			}
-			return answer(c, cmd, &f, tail, func(w io.Writer, tail logapi.Quantity) { fmt.Fprintf(w, "%d\n", tail) })
-		},
-	}
-	f.Add(cmd)
-	return cmd
+	}, func(client logapi.Client, ctx context.Context) (logapi.Quantity, error) {
+		lsn, err := client.Tail(ctx, consensus.Consistent)
+		return logapi.Quantity(lsn), err
+	}, func(w io.Writer, tail logapi.Quantity) { fmt.Fprintf(w, "%d\n", tail) })
 }
 
 // readFlags are the flags of `ledgerd log read`.
 type readFlags struct {
 	RPCFlags
-	from, to uint64
-	limit    uint64
-	payload  bool
+	from, to      uint64
+	limit         uint64
+	json, payload bool
 }
 
 func (c Console) logRead() *cobra.Command {
@@ -374,6 +347,7 @@ it prints one entry per line, with its payload.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runLogRead(cmd.Context(), f) },
 	}
 	f.Add(cmd)
+	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON")
 	cmd.Flags().Uint64Var(&f.from, "from", 1, "first LSN")
 	cmd.Flags().Uint64Var(&f.to, "to", 0, "LSN after the last; 0 is the tail")
 	cmd.Flags().Uint64Var(&f.limit, "limit", 100, "maximum number of entries; 0: no limit")
@@ -417,7 +391,7 @@ func (c Console) runLogRead(ctx context.Context, f readFlags) error {
 
 // printEntry writes one entry as a line.
 func (c Console) printEntry(f readFlags, e logapi.Entry) error {
-	if f.JSON {
+	if f.json {
 		return json.NewEncoder(c.Stdout).Encode(e)
 	}
 	at := time.UnixMilli(int64(e.MilliTimestamp)).UTC().Format("2006-01-02T15:04:05.000Z")

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -44,38 +45,25 @@ docs/operations.md has the runbook.`,
 }
 
 func (c Console) recoverStatus() *cobra.Command {
-	var dir string
-	var asJSON bool
 	var at []uint
-	cmd := &cobra.Command{
+	cmd := Offline(c, &cobra.Command{
 		Use:   "status --home DIR",
 		Short: "Show the state of a stopped node's log",
 		Long: `Shows which part of the log a stopped node has. With --json it prints the input of ` + "`propose`" + `: the chain of segments, and
 digests of the log at its last LSNs and at increasing distances before them.`,
 		Example: "  ledgerd log recover status --home ./node --json > node.json",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts, err := c.StoppedNode(dir)
-			if err != nil {
-				return err
-			}
-			var lsns []consensus.LSN
-			for _, n := range at {
-				lsns = append(lsns, consensus.LSN(n))
-			}
-			s, err := node.RecoveryStatus(cmd.Context(), opts, lsns)
-			if err != nil {
-				return err
-			}
-			last := s.Segments[len(s.Segments)-1]
-			return c.Print(asJSON, s, func(w io.Writer) {
-				fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
-					s.Network, []byte(s.NodeKey), last.Epoch, last.Engine, strings.Join(last.Members, ", "), last.Base, s.Tail, s.Trimmed, s.Digest, s.Vouched, s.Pending != "")
-			})
-		},
-	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON, for `propose`")
+	}, func(ctx context.Context, opts node.Options, _ []string) (recovery.Status, error) {
+		var lsns []consensus.LSN
+		for _, n := range at {
+			lsns = append(lsns, consensus.LSN(n))
+		}
+		return node.RecoveryStatus(ctx, opts, lsns)
+	}, func(w io.Writer, s recovery.Status) {
+		last := s.Segments[len(s.Segments)-1]
+		fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
+			s.Network, []byte(s.NodeKey), last.Epoch, last.Engine, strings.Join(last.Members, ", "), last.Base, s.Tail, s.Trimmed, s.Digest, s.Vouched, s.Pending != "")
+	})
 	cmd.Flags().UintSliceVar(&at, "at", nil, "also print the digest at this LSN; may be repeated")
-	HomeFlag(cmd, &dir)
 	return cmd
 }
 
@@ -177,7 +165,7 @@ stopped, confirm with --alone that there is no successor.`,
 			if r.Signatures, err = readSignatures(r.Recovery, signatures); err != nil {
 				return err
 			}
-			opts, err := c.StoppedNode(dir)
+			opts, err := c.stoppedNode(dir)
 			if err != nil {
 				return err
 			}
@@ -194,7 +182,7 @@ stopped, confirm with --alone that there is no successor.`,
 	cmd.Flags().BoolVar(&say.Alone, "alone", false, "confirm that no other node can answer, and that no node has ordered anything in a later segment")
 	cmd.Flags().BoolVar(&say.Vouch, "vouch", false, "let this disk vote, for a node that was not a member or has a new disk; confirms that the node has not applied this recovery with another disk")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	HomeFlag(cmd, &dir)
+	homeFlag(cmd, &dir)
 	return cmd
 }
 
@@ -216,7 +204,7 @@ find out which acknowledged writes were lost.`,
 			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, logapi.NewEntry(e)) })
 		},
 	}
-	cmd.Flags().BoolVar(&f.JSON, "json", false, "print JSON, one entry per line")
+	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON, one entry per line")
 	cmd.Flags().BoolVar(&f.payload, "payload", false, "also print payloads in text output")
 	return cmd
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -22,9 +23,8 @@ whole log. Of a ledger it has all blocks and the newest states, so the new node 
 }
 
 func (c Console) snapshotCreate() *cobra.Command {
-	var dir, out string
-	var asJSON bool
-	cmd := &cobra.Command{
+	var out string
+	cmd := Offline(c, &cobra.Command{
 		Use:   "create --home DIR",
 		Short: "Make a snapshot of a stopped node",
 		Long: `Writes a snapshot to a new file. The default is a file in DIR/snapshots; there, only the newest snapshot.keep
@@ -34,36 +34,23 @@ log to its end.
 To let a running node make snapshots, set snapshot.every.`,
 		Example: `  ledgerd snapshot create --home ./node
   ledgerd snapshot create --home ./node --out /backup/node.snapshot --json`,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts, err := c.StoppedNode(dir)
-			if err != nil {
-				return err
-			}
-			bar := NewProgress(c.Stderr, "writing")
-			made, err := node.MakeSnapshot(cmd.Context(), opts, out, bar.count)
-			bar.End()
-			if err != nil {
-				return err
-			}
-			return c.Print(asJSON, made, func(w io.Writer) {
-				fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
-				if made.Head != nil {
-					fmt.Fprintf(w, "block   %d\nhead    %s\n", made.Block, made.Hash)
-				}
-				fmt.Fprintf(w, "bytes   %d\nsha256  %v\n", made.Size, made.SHA256)
-			})
-		},
-	}
+	}, func(ctx context.Context, opts node.Options, _ []string) (node.Made, error) {
+		bar := NewProgress(c.Stderr, "writing")
+		defer bar.End()
+		return node.MakeSnapshot(ctx, opts, out, bar.count)
+	}, func(w io.Writer, made node.Made) {
+		fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
+		if made.Head != nil {
+			fmt.Fprintf(w, "block   %d\nhead    %s\n", made.Block, made.Hash)
+		}
+		fmt.Fprintf(w, "bytes   %d\nsha256  %v\n", made.Size, made.SHA256)
+	})
 	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in DIR/snapshots")
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	HomeFlag(cmd, &dir)
 	return cmd
 }
 
 func (c Console) snapshotRestore() *cobra.Command {
-	var dir string
-	var asJSON bool
-	cmd := &cobra.Command{
+	return Offline(c, &cobra.Command{
 		Use:   "restore --home DIR FILE",
 		Short: "Restore a node from a snapshot",
 		Long: `Fills a home from a snapshot. The home must have a config.toml, a genesis.json and a node.key but no data, as after
@@ -81,32 +68,20 @@ In a network with members, the restored node does not vote. It observes until a 
 that orders alone continues from the snapshot and lacks later entries.`,
 		Example: "  ledgerd snapshot restore --home ./node /backup/node.snapshot",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			opts, err := c.StoppedNode(dir)
-			if err != nil {
-				return err
-			}
-			if _, err := os.Stat(args[0]); err != nil {
-				return usageError{err}
-			}
-			bar := NewProgress(c.Stderr, "")
-			restored, err := node.Restore(cmd.Context(), opts, args[0], bar.stage)
-			bar.End()
-			if err != nil {
-				return err
-			}
-			return c.Print(asJSON, restored, func(w io.Writer) {
-				fmt.Fprintf(w, "network id  %v\nlsn         %d\nepoch       %d\n", restored.Network, restored.LSN, restored.Epoch)
-				if restored.Head != nil {
-					fmt.Fprintf(w, "block       %d\nhead        %s\n", restored.Block, restored.Hash)
-				}
-				if restored.Observer {
-					fmt.Fprintln(w, "observer    the node does not vote until a reconfiguration makes it a member")
-				}
-			})
-		},
-	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	HomeFlag(cmd, &dir)
-	return cmd
+	}, func(ctx context.Context, opts node.Options, args []string) (node.Restored, error) {
+		if _, err := os.Stat(args[0]); err != nil {
+			return node.Restored{}, usageError{err}
+		}
+		bar := NewProgress(c.Stderr, "")
+		defer bar.End()
+		return node.Restore(ctx, opts, args[0], bar.stage)
+	}, func(w io.Writer, restored node.Restored) {
+		fmt.Fprintf(w, "network id  %v\nlsn         %d\nepoch       %d\n", restored.Network, restored.LSN, restored.Epoch)
+		if restored.Head != nil {
+			fmt.Fprintf(w, "block       %d\nhead        %s\n", restored.Block, restored.Hash)
+		}
+		if restored.Observer {
+			fmt.Fprintln(w, "observer    the node does not vote until a reconfiguration makes it a member")
+		}
+	})
 }

@@ -31,13 +31,13 @@ SIGTERM stops it cleanly. A second SIGTERM ends it at once.`,
 			return c.Serve(cmd.Context(), opts, func() {})
 		},
 	}
-	HomeFlag(cmd, &dir)
+	homeFlag(cmd, &dir)
 	return cmd
 }
 
-// HomeFlag adds the required flag --home. It has no default, because a node in the wrong folder
+// homeFlag adds the required flag --home. It has no default, because a node in the wrong folder
 // would make a new chain there.
-func HomeFlag(cmd *cobra.Command, dir *string) {
+func homeFlag(cmd *cobra.Command, dir *string) {
 	cmd.Flags().StringVar(dir, "home", "", "home `DIR` of the node (required)")
 	inner := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -73,8 +73,8 @@ func (c Console) LoadHome(h home.Home) (opts node.Options, err error) {
 	return opts, err
 }
 
-// StoppedNode returns the options to open the home of a stopped node.
-func (c Console) StoppedNode(dir string) (node.Options, error) {
+// stoppedNode returns the options to open the home of a stopped node.
+func (c Console) stoppedNode(dir string) (node.Options, error) {
 	opts, err := c.LoadHome(home.Home(dir))
 	if err != nil {
 		return opts, err

@@ -25,7 +25,7 @@ the first different block of the ledger, and exits with code 76.
 It also checks every entry of the log against the digest of the previous entry.`,
 		Example: "  ledgerd verify --home ./node",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts, err := c.StoppedNode(dir)
+			opts, err := c.stoppedNode(dir)
 			if err != nil {
 				return err
 			}
@@ -52,7 +52,7 @@ It also checks every entry of the log against the digest of the previous entry.`
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	HomeFlag(cmd, &dir)
+	homeFlag(cmd, &dir)
 	return cmd
 }
 

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"runtime"
@@ -52,22 +53,15 @@ func ReadVersion() VersionInfo {
 }
 
 func (c Console) version() *cobra.Command {
-	var asJSON bool
-	cmd := &cobra.Command{
+	return Printing(c, &cobra.Command{
 		Use:     "version",
 		Short:   "Print the version",
 		Example: "  ledgerd version --json",
-		RunE: func(*cobra.Command, []string) error {
-			v := ReadVersion()
-			return c.Print(asJSON, v, func(w io.Writer) {
-				library := ""
-				if v.GoEthereum != "" {
-					library = ", go-ethereum " + v.GoEthereum
-				}
-				fmt.Fprintf(w, "%s %s (%s, %s%s)\n", c.Program.Name, v.Version, v.Go, v.Platform, library)
-			})
-		},
-	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	return cmd
+	}, func(context.Context, []string) (VersionInfo, error) { return ReadVersion(), nil }, func(w io.Writer, v VersionInfo) {
+		library := ""
+		if v.GoEthereum != "" {
+			library = ", go-ethereum " + v.GoEthereum
+		}
+		fmt.Fprintf(w, "%s %s (%s, %s%s)\n", c.Program.Name, v.Version, v.Go, v.Platform, library)
+	})
 }

@@ -1,6 +1,7 @@
 package ledgercli
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -14,9 +15,7 @@ import (
 )
 
 func (c commands) importChain() *cobra.Command {
-	var dir string
-	var asJSON bool
-	cmd := &cobra.Command{
+	return cli.Offline(c.Console, &cobra.Command{
 		Use:   "import --home DIR FILE",
 		Short: "Import the blocks of another chain, to serve them",
 		Long: `Adds the blocks of FILE, which is in the format of geth's export, to the chain in DIR. First make DIR with
@@ -30,30 +29,18 @@ transactions.`,
   ledgerd import --home ./copy chain.rlp
   ledgerd start --home ./copy`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			opts, err := c.StoppedNode(dir)
-			if err != nil {
-				return err
-			}
-			bar := cli.NewProgress(c.Stderr, "importing")
-			var done ledger.Imported
-			err = node.WithApp(cmd.Context(), opts, ledger.App, func(app view.App) (err error) {
-				done, err = ledger.Of(app).ImportFile(cmd.Context(), args[0], bar.Set)
-				return err
-			})
-			bar.End()
-			if errors.Is(err, ledger.ErrNotImported) {
-				return fmt.Errorf("%s: %w; `ledgerd init --genesis` makes a home for the chain of another network", dir, ledger.ErrNotImported)
-			}
-			if err != nil {
-				return err
-			}
-			return c.Print(asJSON, done, func(w io.Writer) {
-				fmt.Fprintf(w, "blocks  %d\nblock   %d\nhead    %v\n", done.Blocks, done.Block, done.Head)
-			})
-		},
-	}
-	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
-	cli.HomeFlag(cmd, &dir)
-	return cmd
+	}, func(ctx context.Context, opts node.Options, args []string) (done ledger.Imported, err error) {
+		bar := cli.NewProgress(c.Stderr, "importing")
+		defer bar.End()
+		err = node.WithApp(ctx, opts, ledger.App, func(app view.App) (err error) {
+			done, err = ledger.Of(app).ImportFile(ctx, args[0], bar.Set)
+			return err
+		})
+		if errors.Is(err, ledger.ErrNotImported) {
+			err = fmt.Errorf("%s: %w; `ledgerd init --genesis` makes a home for the chain of another network", opts.Home, ledger.ErrNotImported)
+		}
+		return done, err
+	}, func(w io.Writer, done ledger.Imported) {
+		fmt.Fprintf(w, "blocks  %d\nblock   %d\nhead    %v\n", done.Blocks, done.Block, done.Head)
+	})
 }

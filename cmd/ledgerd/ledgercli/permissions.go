@@ -63,30 +63,25 @@ type accountRight struct {
 
 func (c commands) permissionsShow() *cobra.Command {
 	var f cli.RPCFlags
-	cmd := &cobra.Command{
+	cmd := cli.Printing(c.Console, &cobra.Command{
 		Use:   "show [ADDRESS...]",
 		Short: "Print the restrictions, and the rights of accounts",
 		Long: `Prints whether sending and deploying are restricted, and the rights of the given accounts. Without an address it prints
 the accounts whose rights have changed since the first block. Those of the genesis file are in its section ledger.permissions.`,
 		Example: "  ledgerd permissions show --rpc http://127.0.0.1:18545",
 		Args:    cobra.ArbitraryArgs,
-		RunE: func(cmd *cobra.Command, args []string) error {
-			asked, err := parseAddresses(args)
-			if err != nil {
-				return err
-			}
-			p, err := dialPermissions(cmd.Context(), &f)
-			if err != nil {
-				return err
-			}
-			defer p.Close()
-			answer, err := p.show(asked)
-			if err != nil {
-				return err
-			}
-			return c.Print(f.JSON, answer, func(w io.Writer) { printPermissions(w, answer) })
-		},
-	}
+	}, func(ctx context.Context, args []string) (*permissionsAnswer, error) {
+		asked, err := parseAddresses(args)
+		if err != nil {
+			return nil, err
+		}
+		p, err := dialPermissions(ctx, &f)
+		if err != nil {
+			return nil, err
+		}
+		defer p.Close()
+		return p.show(asked)
+	}, printPermissions)
 	f.Add(cmd)
 	return cmd
 }
@@ -109,45 +104,40 @@ func printPermissions(w io.Writer, a *permissionsAnswer) {
 func (c commands) permissionsChange(verb, short string) *cobra.Command {
 	var f cli.RPCFlags
 	var keyFile string
-	cmd := &cobra.Command{
+	cmd := cli.Printing(c.Console, &cobra.Command{
 		Use:   verb + " ADDRESS RIGHT...",
 		Short: short,
 		Long: `The rights are send, deploy and administer; an administrator also needs send. The command returns when the change is in
 a block. It takes effect with the next transaction.`,
 		Example: "  ledgerd permissions " + verb + " 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 send deploy --key ./net/accounts.json",
 		Args:    cobra.MinimumNArgs(2),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			account, flags, err := parseRights(args)
-			if err != nil {
-				return err
-			}
-			key, err := readAccountKey(keyFile)
-			if err != nil {
-				return err
-			}
-			p, err := dialPermissions(cmd.Context(), &f)
-			if err != nil {
-				return err
-			}
-			defer p.Close()
-			pack := p.contract.TryPackGrant
-			if verb == "revoke" {
-				pack = p.contract.TryPackRevoke
-			}
-			data, err := pack(account, new(big.Int).SetUint64(flags))
-			if err != nil {
-				return err
-			}
-			if err := p.send(key, data); err != nil {
-				return err
-			}
-			answer, err := p.show([]common.Address{account})
-			if err != nil {
-				return err
-			}
-			return c.Print(f.JSON, answer, func(w io.Writer) { printPermissions(w, answer) })
-		},
-	}
+	}, func(ctx context.Context, args []string) (*permissionsAnswer, error) {
+		account, flags, err := parseRights(args)
+		if err != nil {
+			return nil, err
+		}
+		key, err := readAccountKey(keyFile)
+		if err != nil {
+			return nil, err
+		}
+		p, err := dialPermissions(ctx, &f)
+		if err != nil {
+			return nil, err
+		}
+		defer p.Close()
+		pack := p.contract.TryPackGrant
+		if verb == "revoke" {
+			pack = p.contract.TryPackRevoke
+		}
+		data, err := pack(account, new(big.Int).SetUint64(flags))
+		if err != nil {
+			return nil, err
+		}
+		if err := p.send(key, data); err != nil {
+			return nil, err
+		}
+		return p.show([]common.Address{account})
+	}, printPermissions)
 	f.Add(cmd)
 	cmd.Flags().StringVar(&keyFile, "key", "", "`FILE` with the private key of an administrator's account, in hexadecimal; or the accounts.json of a testnet")
 	_ = cmd.MarkFlagRequired("key")

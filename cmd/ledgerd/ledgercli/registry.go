@@ -25,7 +25,7 @@ func (c commands) registry() *cobra.Command {
 
 func (c commands) registryAdd() *cobra.Command {
 	var f cli.RPCFlags
-	cmd := &cobra.Command{
+	cmd := cli.Printing(c.Console, &cobra.Command{
 		Use:   "add DIR",
 		Short: "Add a build folder of Foundry or Hardhat to the registry of a node",
 		Long: `Adds the names, ABIs, sources and storage layouts of all contracts in DIR, such as Foundry's out or Hardhat's artifacts,
@@ -34,19 +34,12 @@ contract, whoever has deployed it, and also later copies. Each node has a regist
 		Example: `  ledgerd registry add ./out
   ledgerd registry add ./artifacts --rpc http://10.0.0.1:8545 --jwt-secret ./node/jwt.hex`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			added, err := upload(cmd.Context(), &f, args[0])
-			if err != nil {
-				return err
-			}
-			return c.Print(f.JSON, added, func(w io.Writer) {
-				fmt.Fprintf(w, "%d contracts added, %d were known\n", len(added.Added), len(added.Known))
-				for _, name := range added.Added {
-					fmt.Fprintln(w, name)
-				}
-			})
-		},
-	}
+	}, func(ctx context.Context, args []string) (*uploaded, error) { return upload(ctx, &f, args[0]) }, func(w io.Writer, added *uploaded) {
+		fmt.Fprintf(w, "%d contracts added, %d were known\n", len(added.Added), len(added.Known))
+		for _, name := range added.Added {
+			fmt.Fprintln(w, name)
+		}
+	})
 	f.Add(cmd)
 	return cmd
 }
