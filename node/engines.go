@@ -8,11 +8,10 @@ import (
 	"io"
 	"io/fs"
 
-	"ledgerd/consensus/network"
-	"ledgerd/consensus/virtual"
-
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/virtual"
 	"ledgerd/node/home"
 )
 

@@ -7,11 +7,10 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"ledgerd/consensus/view"
-
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // openStopped opens the log and the applications of a stopped node. It starts no engine and calls

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"math/big"
 	"os"
 	"strconv"
 	"time"
@@ -15,8 +16,6 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/holiman/uint256"
 	"github.com/spf13/cobra"
-
-	"math/big"
 
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/ledger"

@@ -3,7 +3,6 @@ package ledgercli
 import (
 	"context"
 	"log/slog"
-	"strings"
 
 	gethlog "github.com/ethereum/go-ethereum/log"
 
@@ -42,9 +41,6 @@ func (h libraryHandler) Enabled(ctx context.Context, l slog.Level) bool {
 func (h libraryHandler) Handle(ctx context.Context, r slog.Record) error {
 	crit := r.Level >= gethlog.LevelCrit
 	r.Level = h.level(r.Level)
-	if strings.HasPrefix(r.Message, "Served ") {
-		r.Level = slog.LevelDebug // a refused request: clients can cause any number of them, and get the error anyway
-	}
 	if !h.Handler.Enabled(ctx, r.Level) {
 		return nil
 	}
