@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -33,9 +34,7 @@ func (l *Ledger) Mine(ctx context.Context, blocks, later, at uint64) (first *typ
 		if err != nil {
 			return first, err
 		}
-		if first == nil {
-			first = made.Header
-		}
+		first = cmp.Or(first, made.Header)
 		m.Time, m.Transactions = 0, nil
 	}
 	return first, nil

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -110,9 +111,7 @@ type traceCallConfig struct {
 // TraceCall traces a message on the state after a block, or before one of its transactions. On
 // "pending" the message runs in the context of the next block.
 func (api *debugTraceAPI) TraceCall(ctx context.Context, args callArgs, ref *gethrpc.BlockNumberOrHash, config *traceCallConfig) (result json.RawMessage, err error) {
-	if config == nil {
-		config = new(traceCallConfig)
-	}
+	config = cmp.Or(config, new(traceCallConfig))
 	if err := args.check((*hexutil.Big)(api.backend.ChainConfig().ChainID)); err != nil {
 		return nil, err
 	}

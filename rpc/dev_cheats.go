@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -170,9 +171,7 @@ type evmAPI struct{ *cheatAPI }
 // Mine makes blocks, by default one. The first one has the time in options, if there is one. The
 // answer is always 0x0, as Ganache's.
 func (api *evmAPI) Mine(ctx context.Context, options *mineOptions) (hexutil.Uint64, error) {
-	if options == nil {
-		options = new(mineOptions)
-	}
+	options = cmp.Or(options, new(mineOptions))
 	at := or(options.Timestamp, 0)
 	if options.Timestamp != nil {
 		if err := api.checkTime(at); err != nil {

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -225,9 +226,7 @@ func (n *node) fill(ctx context.Context, args *callArgs) (*types.Transaction, er
 			return nil, err
 		}
 	}
-	if args.Value == nil {
-		args.Value = new(hexutil.Big)
-	}
+	args.Value = cmp.Or(args.Value, new(hexutil.Big))
 	if args.Nonce == nil {
 		args.Nonce = new(hexutil.Uint64(n.pool.Nonce(args.from())))
 	}
@@ -244,9 +243,7 @@ func (n *node) fill(ctx context.Context, args *callArgs) (*types.Transaction, er
 
 // fillFees sets the missing fees of args, which have no gas price.
 func (n *node) fillFees(args *callArgs) error {
-	if args.MaxPriorityFeePerGas == nil {
-		args.MaxPriorityFeePerGas = new(hexutil.Big)
-	}
+	args.MaxPriorityFeePerGas = cmp.Or(args.MaxPriorityFeePerGas, new(hexutil.Big))
 	if args.MaxFeePerGas == nil {
 		twice := new(big.Int).Lsh(n.backend.BaseFee(), 1)
 		args.MaxFeePerGas = (*hexutil.Big)(twice.Add(twice, args.MaxPriorityFeePerGas.ToInt()))

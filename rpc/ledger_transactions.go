@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -64,9 +65,7 @@ func (p transactionPlace) bytes() []byte {
 // shorter if the search takes long; it continues at the cursor. The cursor is a block's number in 8
 // bytes and an index in 4, and the page begins with the transaction before it.
 func (api *catalogAPI) Transactions(ctx context.Context, filter *transactionFilter, cursor *hexutil.Bytes, limit *plainUint) (*listPage[listedTransaction], error) {
-	if filter == nil {
-		filter = new(transactionFilter)
-	}
+	filter = cmp.Or(filter, new(transactionFilter))
 	size, err := pageSize(limit)
 	if err != nil {
 		return nil, err

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -210,9 +211,7 @@ func simulatedTime(before uint64, override *hexutil.Uint64) (uint64, error) {
 
 func emptySimulated(o BlockOverrides, number *big.Int, seconds uint64) SimulateBlock {
 	o.Number, o.Time = (*hexutil.Big)(number), (*hexutil.Uint64)(&seconds)
-	if o.Withdrawals == nil {
-		o.Withdrawals = &types.Withdrawals{}
-	}
+	o.Withdrawals = cmp.Or(o.Withdrawals, &types.Withdrawals{})
 	return SimulateBlock{Block: &o}
 }
 

@@ -2,6 +2,7 @@ package comet
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -260,9 +261,7 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 }
 
 func (a *app) fail(err error) error {
-	if a.failed == nil {
-		a.failed = err
-	}
+	a.failed = cmp.Or(a.failed, err)
 	return err
 }
 

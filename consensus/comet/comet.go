@@ -593,9 +593,7 @@ func (l *loglet) Stopped() error {
 func (l *loglet) stop(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.err == nil {
-		l.mu.err = err
-	}
+	l.mu.err = cmp.Or(l.mu.err, err)
 	for key := range l.mu.waiting {
 		l.answer(key, answer{err: fmt.Errorf("%w: %w", consensus.ErrUnknownFate, err)})
 	}

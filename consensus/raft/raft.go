@@ -395,9 +395,7 @@ func (l *loglet) report(err error, done func(*Inputs)) {
 	}
 	l.inbox.Lock()
 	defer l.inbox.Unlock()
-	if l.inbox.failed == nil {
-		l.inbox.failed = err
-	}
+	l.inbox.failed = cmp.Or(l.inbox.failed, err)
 	l.wake()
 }
 

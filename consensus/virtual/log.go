@@ -435,9 +435,7 @@ func (v *Log) Status() consensus.Status {
 	v.mu.RLock()
 	loglet, role, problem, prepared := v.mu.last.loglet, v.mu.role, v.mu.problem, v.mu.prepared
 	denied := v.mu.denied
-	if problem == nil {
-		problem = v.mu.idle
-	}
+	problem = cmp.Or(problem, v.mu.idle)
 	v.mu.RUnlock()
 	s := consensus.Status{
 		NetworkID: v.NetworkID(),

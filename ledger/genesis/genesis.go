@@ -147,12 +147,8 @@ func decode(data []byte) (g *Genesis, ours bool, err error) {
 func (g *Genesis) ensureDefaults() {
 	if !g.Ledger.Imported { // an imported chain keeps its first block
 		g.GasLimit = cmp.Or(g.GasLimit, DefaultGasLimit)
-		if g.BaseFee == nil {
-			g.BaseFee = new(big.Int)
-		}
-		if g.Difficulty == nil {
-			g.Difficulty = new(big.Int)
-		}
+		g.BaseFee = cmp.Or(g.BaseFee, new(big.Int))
+		g.Difficulty = cmp.Or(g.Difficulty, new(big.Int))
 	}
 	if g.Alloc == nil {
 		g.Alloc = types.GenesisAlloc{}

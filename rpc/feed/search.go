@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sort"
@@ -137,9 +138,7 @@ func (l *listSearch) next(ctx context.Context, w window, from, to uint64) (numbe
 // binary search, since epochs do not decrease. A missing block counts as found, and the reader then
 // reports the error.
 func (f *Feed) nextSegment(from, to uint64) (number uint64, ok bool) {
-	if from == 0 {
-		from = 1
-	}
+	from = cmp.Or(from, 1)
 	before := f.backend.HeaderByNumber(from - 1)
 	if before == nil {
 		return from, true

@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -181,9 +182,7 @@ func (s *server) user(ctx context.Context) (user *auth.AuthInfo, err error) {
 			user = s.Users().AuthInfoFromTLS(ctx) // nil without a verified certificate
 		}
 	}
-	if user == nil {
-		user = new(auth.AuthInfo)
-	}
+	user = cmp.Or(user, new(auth.AuthInfo))
 	return user, err
 }
 

@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math/big"
@@ -71,9 +72,7 @@ func eventTable(name string, e abi.Event) *table {
 
 // uniqueName returns the name of an argument, or another one if it is empty or taken.
 func uniqueName(taken []column, name string, position int) string {
-	if name == "" {
-		name = fmt.Sprintf("arg%d", position)
-	}
+	name = cmp.Or(name, fmt.Sprintf("arg%d", position))
 	name = snakeCase(name)
 	for slices.ContainsFunc(taken, func(c column) bool { return c.name == name }) {
 		name += "_"

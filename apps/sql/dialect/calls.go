@@ -333,9 +333,7 @@ func (t *Translator) call(called string) (expression, error) {
 		return expression{}, Unsupported("statistical aggregates such as " + called)
 	}
 	f, known := calls[called]
-	if f.name == "" {
-		f.name = called
-	}
+	f.name = cmp.Or(f.name, called)
 	e := expression{OID: f.result, Name: called}
 	if floatFunctions[called] {
 		e.OID = pgtype.Float8OID

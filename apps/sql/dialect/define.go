@@ -278,9 +278,7 @@ func (t *Translator) column() (c columnDraft, err error) {
 		c.rest = fmt.Sprintf(" CONSTRAINT %s CHECK (length(%s) <= %s)", QuoteName("value too long for type character varying("+length+")"), QuoteName(c.name), length)
 	}
 	if c.oid == pgtype.NumericOID && length != "" {
-		if scale == "" {
-			scale = "0"
-		}
+		scale = cmp.Or(scale, "0")
 		c.modifier = "(" + length + "," + scale + ")"
 		c.rest = fmt.Sprintf(" CONSTRAINT %s CHECK (scale(%s) <= %s)", QuoteName("value has more than "+scale+" decimal places; use round()"), QuoteName(c.name), scale)
 	}

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -118,9 +119,7 @@ func (t *Translator) functionSource(called string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if alias == "" {
-		alias = called
-	}
+	alias = cmp.Or(alias, called)
 	if len(names) > len(call.columns) {
 		return "", Errorf("42P10", "table %q has %d columns available but %d columns specified", alias, len(call.columns), len(names))
 	}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -178,9 +179,7 @@ func (o *output) write() {
 		o.mu.Unlock()
 		_, err := o.conn.Write(frames)
 		o.mu.Lock()
-		if o.err == nil {
-			o.err = err
-		}
+		o.err = cmp.Or(o.err, err)
 		if cap(frames) <= largeBuffer {
 			o.spare = frames
 		}

@@ -8,6 +8,7 @@ package viewtest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -92,9 +93,7 @@ type Harness struct {
 
 // Run runs the suite.
 func Run(t *testing.T, h Harness) {
-	if h.Records == 0 {
-		h.Records = 60
-	}
+	h.Records = cmp.Or(h.Records, 60)
 	log := h.history(t)
 	all := log.length()
 	want := h.playStraight(t, log, all)
