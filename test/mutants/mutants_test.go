@@ -36,7 +36,7 @@ func (m mutant) invariant() string { return strings.TrimRight(m.id, "abcdefgh") 
 
 // timeout is the time limit of one test. A test that hangs with a planted bug has not caught it,
 // because the machine may be slow.
-const timeout = 2 * time.Minute
+const timeout = testenv.Timeout + time.Minute
 
 func repository(t *testing.T) string {
 	t.Helper()
