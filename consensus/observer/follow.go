@@ -264,8 +264,8 @@ func (l *loglet) prove(ctx context.Context, from consensus.Member, last consensu
 	return proof, nil
 }
 
-// apply applies entries that continue the log, with a proof of the last. It checks that they became
-// the same entries.
+// apply applies entries that continue the log, with a proof of the last. It checks that the stored
+// entries equal the received ones.
 func (l *loglet) apply(entries []consensus.Entry, proof []byte) error {
 	last := entries[len(entries)-1]
 	// An observer uses the LSN as the engine's position. If this disk ordered in the epoch earlier,

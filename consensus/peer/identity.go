@@ -22,8 +22,8 @@ import (
 // the names of the protocols, and the version's place in the greeting and in the certificate.
 const protocolVersion = 2
 
-// A versionError says that a peer has another protocol version. It hides its consensus.ErrVersion,
-// which would stop this node: the word of one peer is no reason for that.
+// A versionError says that a peer has another protocol version. It does not wrap
+// consensus.ErrVersion, because a single peer must not be able to stop this node.
 type versionError struct{ error }
 
 // base32 fits 32 bytes into the 63 characters of a DNS label; hexadecimal does not.

@@ -533,8 +533,8 @@ func (s *storage) Term(i uint64) (uint64, error) {
 	panic(fmt.Sprintf("raft: no term for entry %d of (%d, %d]", i, s.compacted.index, s.last))
 }
 
-// Entries implements raft.Storage. It answers ErrCompacted for entries that this node has trimmed,
-// whose payloads it has dropped, or that its disk has lost. Raft then gets them from another node.
+// Entries implements raft.Storage. It returns ErrCompacted if an entry is trimmed, lacks its
+// payload, or was lost by the disk. Raft then gets the entry from another node.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	switch {
 	case lo <= s.compacted.index:

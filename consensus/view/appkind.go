@@ -39,8 +39,8 @@ type AppKind struct {
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
 
-	// Essential means that a node cannot serve without the application, and ends if it stops. Only
-	// a genesis adds it, nobody removes it, and the log keeps its payloads.
+	// Essential means that a node cannot serve without the application, and ends if it stops. The
+	// application must be in the genesis and cannot be removed. The log keeps its payloads.
 	Essential bool
 
 	// Doc is the comment of the application's section in config.toml, which has its Name.

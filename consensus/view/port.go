@@ -8,8 +8,8 @@ import (
 	"net/netip"
 )
 
-// A Port accepts the clients of an application. The node owns it, with its address, its TLS and its
-// limits. Tests get one from package rpc/listen.
+// A Port accepts the clients of an application. The node sets its address, TLS and limits.
+// Tests get a Port from package rpc/listen.
 //
 // Only one of the Serve methods may run at a time. When ctx ends, it closes all connections and
 // returns. The port stays open.
