@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"os/user"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/testenv"
 )
 
@@ -44,7 +44,8 @@ type database struct {
 // endpoints are host:port.
 func StartPair(t testing.TB, endpoints ...string) *Pair {
 	t.Helper()
-	bin, account := postgres(t)
+	testenv.Need(t, "patroni")
+	bin, account := filepath.Dir(postgres.Program(t, "postgres")), postgres.Account(t)
 	base, err := os.MkdirTemp("", "ledgerd-patroni-") // t.TempDir is closed to other users
 	require.NoError(t, err)
 	p := &Pair{t: t, account: account}
@@ -75,30 +76,6 @@ func StartPair(t testing.TB, endpoints ...string) *Pair {
 		d.start(t, account)
 	}
 	return p
-}
-
-// postgres returns the folder of PostgreSQL's programs, and the account that runs them if this
-// process is root, because PostgreSQL refuses to run as root.
-func postgres(t testing.TB) (bin string, account *syscall.Credential) {
-	t.Helper()
-	testenv.Need(t, "patroni")
-	found, _ := filepath.Glob("/usr/lib/postgresql/*/bin/postgres")
-	if path, err := exec.LookPath("postgres"); err == nil {
-		found = append(found, path)
-	}
-	if len(found) == 0 {
-		testenv.Missing(t, "postgres")
-	}
-	if os.Getuid() == 0 {
-		u, err := user.Lookup("postgres")
-		require.NoError(t, err)
-		uid, err := strconv.Atoi(u.Uid)
-		require.NoError(t, err)
-		gid, err := strconv.Atoi(u.Gid)
-		require.NoError(t, err)
-		account = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
-	}
-	return filepath.Dir(found[0]), account
 }
 
 // config returns Patroni's configuration. The primary acknowledges what its replica has, so a new

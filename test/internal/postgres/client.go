@@ -1,0 +1,49 @@
+package postgres
+
+import (
+	"context"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
+)
+
+// URL returns the URL of a database at host:port for the superuser postgres, who needs no password
+// in tests.
+func URL(address, database string) string {
+	return "postgres://postgres@" + address + "/" + database + "?sslmode=disable"
+}
+
+// Standby changes a result of [URL] so that it selects the node's own standby.
+func Standby(url string) string { return url + "&options=-c%20ledger.standby%3Don" }
+
+// Connect returns a connection that lasts until the test ends. It retries while the server refuses,
+// because a server may still be starting.
+func Connect(t testing.TB, url string) (c *pgx.Conn) {
+	t.Helper()
+	ctx := testenv.Context(t)
+	testenv.Retry(t, "connect to "+url, func() (err error) {
+		c, err = pgx.Connect(ctx, url)
+		return err
+	})
+	t.Cleanup(func() { _ = c.Close(context.Background()) })
+	return c
+}
+
+// Exec runs each text, which must succeed.
+func Exec(t testing.TB, c *pgx.Conn, texts ...string) {
+	t.Helper()
+	for _, sql := range texts {
+		_, err := c.Exec(t.Context(), sql)
+		require.NoError(t, err, sql)
+	}
+}
+
+// Value returns the only column of a query's first row.
+func Value[T any](t testing.TB, c *pgx.Conn, sql string, args ...any) (v T) {
+	t.Helper()
+	require.NoError(t, c.QueryRow(t.Context(), sql, args...).Scan(&v), sql)
+	return v
+}

@@ -1,0 +1,144 @@
+// Package postgres has what the tests with PostgreSQL share: its programs, plain servers, networks
+// with the application postgres, and connections to both.
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
+)
+
+// Program returns the path of a program of PostgreSQL, such as pg_dump or initdb. It looks in the
+// folder POSTGRES_BIN, or else in Debian's folder of the newest version, and then on the PATH.
+func Program(t testing.TB, name string) string {
+	t.Helper()
+	if folder := os.Getenv("POSTGRES_BIN"); folder != "" {
+		return testenv.Need(t, filepath.Join(folder, name))
+	}
+	if found, _ := filepath.Glob("/usr/lib/postgresql/[1-9][0-9]/bin/" + name); len(found) > 0 {
+		return found[len(found)-1]
+	}
+	return testenv.Need(t, name)
+}
+
+// Run runs a program of PostgreSQL, which must succeed, and returns its standard output.
+func Run(t testing.TB, name string, args ...string) string {
+	t.Helper()
+	return Output(t, exec.CommandContext(t.Context(), Program(t, name), args...))
+}
+
+// Output runs a command, which must succeed, and returns its standard output.
+func Output(t testing.TB, cmd *exec.Cmd) string {
+	t.Helper()
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	stdout, err := cmd.Output()
+	require.NoError(t, err, "%v:\n%s%s", cmd.Args, stdout, &stderr)
+	return string(stdout)
+}
+
+// Account returns the account for a server: the user postgres if this process is root, because
+// PostgreSQL refuses to run as root, and otherwise nil for this process's account.
+func Account(t testing.TB) *syscall.Credential {
+	t.Helper()
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	u, err := user.Lookup("postgres")
+	if err != nil {
+		testenv.Missing(t, "the user postgres")
+	}
+	uid, err := strconv.ParseUint(u.Uid, 10, 32)
+	require.NoError(t, err)
+	gid, err := strconv.ParseUint(u.Gid, 10, 32)
+	require.NoError(t, err)
+	return &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
+}
+
+// TempDir is t.TempDir for a folder that the user of a server can enter.
+func TempDir(t testing.TB) string {
+	t.Helper()
+	dir := t.TempDir()
+	require.NoError(t, os.Chmod(filepath.Dir(dir), 0o711))
+	require.NoError(t, os.Chmod(dir, 0o711))
+	return dir
+}
+
+// A Server is a plain PostgreSQL without ledgerd. It listens on loopback, trusts every client and
+// has data checksums.
+type Server struct {
+	Address string // host:port
+
+	dir     string
+	account *syscall.Credential
+}
+
+// StartServer starts an empty server until the test ends. A setting has the form name=value.
+func StartServer(t testing.TB, settings ...string) *Server {
+	t.Helper()
+	s := newServer(t)
+	s.run(t, "initdb", "--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8", "--data-checksums", "--no-sync")
+	s.start(t, append([]string{"timezone=UTC"}, settings...))
+	return s
+}
+
+// StartStandby starts a synchronous standby of s, and returns when commits on s wait for it.
+func (s *Server) StartStandby(t testing.TB) *Server {
+	t.Helper()
+	primary, standby := URL(s.Address, "postgres"), newServer(t)
+	standby.run(t, "pg_basebackup", "--dbname="+primary, "--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+	standby.start(t, nil)
+	c := Connect(t, primary)
+	Exec(t, c, "ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
+	testenv.Eventually(t, "the standby is synchronous", func() bool {
+		return Value[bool](t, c, "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')")
+	})
+	return standby
+}
+
+func newServer(t testing.TB) *Server {
+	t.Helper()
+	s := &Server{Address: testenv.FreeAddress(t), dir: TempDir(t), account: Account(t)}
+	if s.account != nil {
+		require.NoError(t, os.Chown(s.dir, int(s.account.Uid), int(s.account.Gid)))
+	}
+	return s
+}
+
+func (s *Server) start(t testing.TB, settings []string) {
+	t.Helper()
+	host, port, _ := strings.Cut(s.Address, ":")
+	options := fmt.Sprintf("-h %s -p %s -k ''", host, port)
+	for _, setting := range settings {
+		options += " -c " + setting
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			messages, _ := os.ReadFile(filepath.Join(s.dir, "log"))
+			t.Logf("messages of the server at %s:\n%s", s.Address, messages)
+		}
+	})
+	s.run(t, "pg_ctl", "start", "--log=log", "--options="+options)
+	t.Cleanup(func() { s.run(t, "pg_ctl", "stop", "--mode=immediate") })
+}
+
+// run runs a program as the server's user. It also works in a cleanup, after t.Context has ended.
+func (s *Server) run(t testing.TB, name string, args ...string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, Program(t, name), args...)
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = s.dir, []string{"PGDATA=data"}, &syscall.SysProcAttr{Credential: s.account}
+	Output(t, cmd)
+}
