@@ -28,7 +28,7 @@ func TestNetworkWithoutChain(t *testing.T) {
 	}
 	admin, port := filepath.Join(t.TempDir(), "admin.key"), testenv.FreePorts(t, 9)
 	homes := []string{t.TempDir(), t.TempDir(), t.TempDir()}
-	flags := []string{"init", "--chain=false", "--engine=raft", "--apps=kv,sql", "--admin", ledgerd("keys", "new", admin)}
+	flags := []string{"init", "--chain=false", "--engine=raft", "--apps=kv", "--admin", ledgerd("keys", "new", admin)}
 	for i, home := range homes {
 		ledgerd("keys", "new", filepath.Join(home, "node.key"))
 		ledgerd("keys", "new", filepath.Join(home, "consensus.key"))
@@ -64,10 +64,8 @@ func TestNetworkWithoutChain(t *testing.T) {
 	db, err := pgx.Connect(t.Context(), fmt.Sprintf("postgres://anna@127.0.0.1:%d/ledger?ledger.read=linearizable", kv+5))
 	require.NoError(t, err)
 	defer db.Close(t.Context())
-	_, err = db.Exec(t.Context(), "CREATE TABLE t (n bigint); INSERT INTO t SELECT count(*) FROM kv.current, log.segments")
-	require.NoError(t, err)
 	var rows int
-	require.NoError(t, db.QueryRow(t.Context(), "SELECT n FROM t").Scan(&rows))
+	require.NoError(t, db.QueryRow(t.Context(), "SELECT count(*) FROM kv.current, log.segments").Scan(&rows))
 	require.Equal(t, 2, rows)
 	for _, query := range []string{"SELECT * FROM chain.blocks", "LISTEN blocks"} {
 		_, err = db.Exec(t.Context(), query)
@@ -79,7 +77,7 @@ func TestNetworkWithoutChain(t *testing.T) {
 	require.NoError(t, err)
 
 	require.Zero(t, nodes[1].signal(syscall.SIGTERM))
-	require.Equal(t, 3, strings.Count(ledgerd("verify", "--home", homes[1]), "\nequal"))
+	require.Equal(t, 2, strings.Count(ledgerd("verify", "--home", homes[1]), "\nequal"))
 	snapshot, restored := filepath.Join(t.TempDir(), "snapshot"), t.TempDir()
 	ledgerd("snapshot", "create", "--home", homes[1], "--out", snapshot)
 	ledgerd("init", "--home", restored, "--observer", "--genesis", filepath.Join(homes[1], "genesis.json"))

@@ -7,8 +7,6 @@ import (
 
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
-	"ledgerd/apps/sql"
-	"ledgerd/apps/sql/functions"
 	zookeeper "ledgerd/apps/zookeeper/server"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/cmd/ledgerd/ledgercli"
@@ -29,7 +27,7 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), zookeeper.Kind(), sql.Kind(functions.Register), counter.Kind()},
+		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), zookeeper.Kind(), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service()},
 	}
 }

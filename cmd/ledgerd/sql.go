@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"ledgerd/apps/sql/postgres"
+	"ledgerd/apps/sql/server"
 	"ledgerd/cmd/ledgerd/cli"
 )
 
@@ -44,7 +44,7 @@ An existing role is replaced, so repeat the flags that it should keep.`,
 			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return err
 			}
-			file, password, err := postgres.AddRole(old, args[1], options...)
+			file, password, err := server.AddRole(old, args[1], options...)
 			if err != nil {
 				return cli.UsageError(err)
 			}
@@ -55,7 +55,7 @@ An existing role is replaced, so repeat the flags that it should keep.`,
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&readOnly, "read", false, "the role may not change tables")
+	cmd.Flags().BoolVar(&readOnly, "read", false, "the role may only use the database ledger, which only reads")
 	for _, l := range limits {
 		cmd.Flags().String(l.flag, "", l.usage)
 	}

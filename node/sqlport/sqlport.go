@@ -14,11 +14,9 @@ import (
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ncruces/go-sqlite3"
 
-	"ledgerd/apps/sql"
 	"ledgerd/apps/sql/chain"
-	"ledgerd/apps/sql/postgres"
+	"ledgerd/apps/sql/server"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/ledger"
@@ -33,7 +31,7 @@ import (
 type Options struct {
 	RolesFile  string `setting:"roles,file" doc:"File with the names that clients log in with, and their passwords; 'ledgerd keys sql' adds one."`
 	TrustLocal bool   `setting:"trust_local" doc:"Without sql.roles, let everybody on this machine connect, without a password."`
-	postgres.Options
+	server.Options
 }
 
 // CheckConfig refuses a port without passwords, unless it is local and trusted.
@@ -47,14 +45,14 @@ func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, arg
 // Develop lets local clients of a development network connect without a password.
 func (o *Options) Develop() { o.TrustLocal = true }
 
-// name is the name of the service, and of the application with the network's own tables.
+// name is the name of the service.
 const name = "sql"
 
 // Service declares the port to a program, which must list ethrpc.Service before it.
 func Service() node.Service {
 	return node.Service{
 		Name: name, Doc: "SQL for clients of PostgreSQL (docs/sql.md): the chain and the applications as tables.",
-		Settings: func() any { return &Options{Options: postgres.DefaultOptions()} },
+		Settings: func() any { return &Options{Options: server.DefaultOptions()} },
 		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true},
 		Open:     open,
 	}
@@ -63,7 +61,7 @@ func Service() node.Service {
 type service struct {
 	node   *node.Node
 	ledger chain.Ledger // nil without a chain
-	server *postgres.Server
+	server *server.Server
 	port   view.Port
 }
 
@@ -76,13 +74,13 @@ func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
 		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
 		sources.Ledger, sources.Events, opts.Changed = s.ledger, eventsOf(eth.Contracts), eth.Changed
 	}
-	opts.Chain, opts.Database, opts.Sync = chain.New(sources), s.tables, s.sync
+	opts.Chain, opts.Sync = chain.New(sources), s.sync
 	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
 	if settings.RolesFile != "" {
 		opts.Roles, err = os.ReadFile(settings.RolesFile)
 	}
 	if err == nil {
-		s.server, err = postgres.New(opts)
+		s.server, err = server.New(opts)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sql.roles: %w", err)
@@ -96,14 +94,6 @@ func (s *service) Run(ctx context.Context) error {
 	return nil
 }
 
-// tables returns the database of the application sql, nil if it does not run.
-func (s *service) tables() postgres.Database {
-	if app, player := s.node.App(name); app != nil {
-		return ownTables{app.(*sql.App), player}
-	}
-	return nil
-}
-
 // tableSources returns the applications that show tables, by ascending name.
 func (s *service) tableSources() (all []chain.Application) {
 	for _, p := range s.node.Players() {
@@ -114,15 +104,18 @@ func (s *service) tableSources() (all []chain.Application) {
 	return all
 }
 
-// sync waits until the ledger has published, and the network's own tables have, everything that any
-// node has acknowledged.
+// sync waits until the ledger has published, and the applications with tables have applied,
+// everything that any node has acknowledged.
 func (s *service) sync(ctx context.Context) error {
 	tail, err := s.node.Log().Tail(ctx, consensus.Consistent)
 	if err != nil {
 		return err
 	}
-	if _, player := s.node.App(name); player != nil {
-		if err := player.WaitApplied(ctx, tail-1); err != nil {
+	for _, p := range s.node.Players() {
+		if p.Tables() == nil {
+			continue
+		}
+		if err := p.WaitApplied(ctx, tail-1); err != nil {
 			return err
 		}
 	}
@@ -130,17 +123,6 @@ func (s *service) sync(ctx context.Context) error {
 		return nil
 	}
 	return s.ledger.Wait(ctx, tail-1)
-}
-
-// ownTables adapts the application sql to postgres.Database.
-type ownTables struct {
-	app    *sql.App
-	player *view.Player
-}
-
-// Connect implements postgres.Database.
-func (t ownTables) Connect(ctx context.Context, setUp func(*sqlite3.Conn) error) (postgres.Connection, error) {
-	return t.app.Connect(ctx, t.player, setUp)
 }
 
 // chainLedger adapts the ledger to chain.Ledger.

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"ledgerd/apps/sql/postgres"
+	"ledgerd/apps/sql/server"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -70,8 +70,8 @@ func start(t *testing.T, s setup) *node {
 	if s.engine == "" {
 		s.engine, members = "raft", 1
 	}
-	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", "kv,sql,zookeeper")
-	roles, password, err := postgres.AddRole(nil, "tester")
+	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", "kv,zookeeper")
+	roles, password, err := server.AddRole(nil, "tester")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "roles"), roles, 0o600))
 	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles")}

@@ -109,3 +109,42 @@ func rowText(row [][]byte) string {
 	}
 	return strings.Join(values, " | ")
 }
+
+// TestJDBCStatements runs the statements that JDBC's DatabaseMetaData sends. DBeaver uses it.
+func TestJDBCStatements(t *testing.T) { runScript(t, "testdata/jdbc", postgres(t)) }
+
+func ownTables(t *testing.T) string { return startNode(t).SQL + "?sslmode=disable&user=tester" }
+
+// postgres returns the server of LEDGERD_POSTGRES=postgres://…, from which results were recorded, or
+// else a node.
+func postgres(t *testing.T) string {
+	if url := os.Getenv("LEDGERD_POSTGRES"); url != "" {
+		return url
+	}
+	return ownTables(t)
+}
+
+// runScript runs the statements in a file. The results of most files are those of PostgreSQL 15;
+// -rewrite records them again.
+func runScript(t *testing.T, file, url string) {
+	c, err := pgconn.Connect(t.Context(), url)
+	require.NoError(t, err)
+	defer c.Close(t.Context())
+	datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
+		var out strings.Builder
+		results, err := c.Exec(t.Context(), d.Input).ReadAll()
+		for _, r := range results {
+			for _, row := range r.Rows {
+				out.WriteString(rowText(row) + "\n")
+			}
+			out.WriteString(r.CommandTag.String() + "\n")
+		}
+		var refused *pgconn.PgError
+		if errors.As(err, &refused) {
+			out.WriteString(refused.Code + "\n")
+		} else {
+			require.NoError(t, err)
+		}
+		return out.String()
+	})
+}

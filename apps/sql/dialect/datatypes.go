@@ -12,15 +12,10 @@ type Attribute struct {
 	OID      uint32
 	Modifier int // of the type; -1: none
 	NotNull  bool
-	Fallback string // DEFAULT, "" if there is none
-	Serial   string // what PostgreSQL shows as the DEFAULT of a serial column
-	Caseless bool   // compared without regard to case
-	Key      bool   // a part of the key of a virtual table, so never NULL
-	Computed bool   // of a view or a subquery, so SQLite converts nothing to its type
+	Caseless bool // compared without regard to case
+	Key      bool // a part of the key of a virtual table, so never NULL
+	Computed bool // of a view or a subquery, so SQLite converts nothing to its type
 }
-
-// ShownDefault returns the DEFAULT as the catalogue has it.
-func (a Attribute) ShownDefault() string { return a.Fallback + a.Serial }
 
 // A DataType is a type of PostgreSQL that clients may meet.
 type DataType struct {

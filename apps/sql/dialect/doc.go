@@ -1,10 +1,7 @@
 // Package dialect translates PostgreSQL's SQL into SQLite's. It knows no clients and no database:
 // its input is the text of a statement and the columns of the tables.
 //
-//	text ──► Tokens ──► Translate ──► Translation    a query or a change            translate.go,
-//	            │                                                                   expression.go,
-//	            │                                                                   calls.go, distinct.go
-//	            └─────► Translator.Define            CREATE, ALTER and DROP         define.go
+//	text ──► Tokens ──► Translate ──► Translation    translate.go, expression.go, calls.go, distinct.go
 //
 // scope.go finds the type of each column, and coerce.go converts between types.
 //

@@ -12,7 +12,7 @@ import (
 
 // FuzzTranslate: no statement makes the translator panic, even if it lacks a token or its end.
 func FuzzTranslate(f *testing.F) {
-	for _, file := range []string{"../postgres/testdata/answers", "../../../test/sql/testdata/tools/types", "../../../test/sql/testdata/changes", "../../../test/sql/testdata/triggers"} {
+	for _, file := range []string{"../server/testdata/answers", "../../../test/sql/testdata/tools/types"} {
 		text, err := os.ReadFile(file)
 		require.NoError(f, err)
 		for _, found := range regexp.MustCompile(`(?m)^query\n(.*)`).FindAllSubmatch(text, -1) {
@@ -26,9 +26,7 @@ func FuzzTranslate(f *testing.F) {
 		all, err := Tokens(sql)
 		for i := 0; err == nil && i < min(len(all)-1, 200); i++ {
 			for _, rest := range [][]Token{all[i+1:], {{Kind: End}}} {
-				t := Translator{Tokens: slices.Concat(all[:i], rest), Lookup: lookup, Columns: map[string]uint32{}, Trigger: TriggerName}
-				_, _ = Translate(t.Tokens, nil, lookup)
-				_, _ = t.Define()
+				_, _ = Translate(slices.Concat(all[:i], rest), nil, lookup)
 			}
 		}
 	})

@@ -183,8 +183,7 @@ func (t *Translator) lateral(c *rowCall, alias, use string) string {
 	for _, e := range c.columns {
 		definition := QuoteName(e.Name)
 		if e.OID != 0 {
-			declared, _ := storage(e.OID)
-			definition += " " + declared
+			definition += " " + declaration(e.OID)
 		}
 		definitions = append(definitions, definition+use)
 	}
@@ -246,4 +245,22 @@ func (t *Translator) field(e expression) (expression, error) {
 		return e, Unsupported("fields of composite values")
 	}
 	return expression{sql: fmt.Sprintf("CAST(record_field(%s, %d) AS INTEGER)", e.sql, place), OID: pgtype.Int4OID, Name: name}, nil
+}
+
+// declaration returns the declared type of a column in SQLite.
+func declaration(oid uint32) string {
+	switch t := TypesByOID[oid]; oid {
+	case pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.OIDOID, pgtype.TextOID:
+		return strings.ToUpper(t.Name)
+	case pgtype.Float4OID, pgtype.Float8OID, pgtype.BoolOID:
+		return strings.ToUpper(t.Title)
+	case pgtype.NumericOID:
+		return "NUMERIC TEXT COLLATE numeric"
+	case pgtype.TimestamptzOID, pgtype.TimestampOID:
+		return strings.ToUpper(t.Name) + " TEXT COLLATE timestamptz"
+	case pgtype.ByteaOID:
+		return "BYTEA BLOB"
+	default:
+		return strings.ToUpper(t.Name) + " TEXT"
+	}
 }

@@ -67,9 +67,7 @@ func (t *Translator) tablePath() (path, last string, err error) {
 			path = QuoteName(s)
 		}
 		last = t.Take().Text
-		if path += "." + QuoteName(last); t.inBody && first.Is(publicSchema) {
-			path = QuoteName(last)
-		}
+		path += "." + QuoteName(last)
 	}
 	return path, last, nil
 }
@@ -228,4 +226,20 @@ func (t *Translator) namedSubquery(name string, names []string) (string, error) 
 	sql, results, err := t.clauses()
 	define(results)
 	return sql, err
+}
+
+// nameList takes names in brackets.
+func (t *Translator) nameList() (names []string, err error) {
+	if err := t.Expect("("); err != nil {
+		return nil, err
+	}
+	for {
+		names = append(names, t.Take().Text)
+		if t.Accept(")") {
+			return names, nil
+		}
+		if err := t.Expect(","); err != nil {
+			return nil, err
+		}
+	}
 }

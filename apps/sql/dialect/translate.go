@@ -3,6 +3,7 @@ package dialect
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -21,15 +22,12 @@ import (
 // know the types of parameters and results before a statement runs. It makes several passes: each
 // one learns the types of the names that later parts of the statement define.
 type Translator struct {
-	Tokens  []Token
-	At      int
-	Lookup  func(table string) []Attribute  // by "table" or "schema.table"
-	Trigger func(name, table string) string // the name in SQLite of a trigger
+	Tokens []Token
+	At     int
+	Lookup func(table string) []Attribute // by "table" or "schema.table"
 
 	// Results beside the SQL.
-	Filled string         // the table of a CREATE TABLE AS
 	Shapes map[string]int // see Translation.Shapes
-	Added  []AddedConstraint
 
 	// What one pass leaves to the next.
 	Columns map[string]uint32     // types by name alone, for columns that no scope has
@@ -49,14 +47,13 @@ type Translator struct {
 	next       branches               // what the context demands of the next clauses
 	bodyOnly   bool                   // the next clauses end before ORDER BY, LIMIT or another SELECT
 	inFrom     bool                   // the next function may return rows
-	inBody     bool                   // of a trigger, where SQLite refuses schemas
 }
 
 // A Translation is a statement for SQLite.
 type Translation struct {
 	SQL     string
 	Params  []uint32
-	Results []expression      // of the outermost SELECT or RETURNING; a "*" stands for any number
+	Results []expression      // of the outermost SELECT; a "*" stands for any number
 	Columns map[string]uint32 // types by name
 	// Shapes are the table functions that the statement needs; see rows.go. The name of each one is
 	// the definition of its columns, and the value is their number.
@@ -94,7 +91,7 @@ func Translate(all []Token, known []uint32, lookup func(table string) []Attribut
 // each.
 const maxPasses = 32
 
-// statement translates a query or a change, until a pass learns nothing new.
+// statement translates a query, until a pass learns nothing new.
 func (t *Translator) statement() (sql string, results []expression, err error) {
 	t.learnTables()
 	t.words = nil
@@ -216,7 +213,7 @@ func WordSet(list string) map[string]bool {
 }
 
 // clauses translates everything up to the end of the statement, or up to the bracket that closes a
-// subquery. The results are those of the first SELECT, or of RETURNING.
+// subquery. The results are those of the first SELECT.
 func (t *Translator) clauses() (sql string, results []expression, err error) {
 	var out []string
 	emit := func(s string, e error) {
@@ -226,12 +223,12 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 	t.bodyOnly = false
 	outer, joined, tables := t.list, "", false // joined: the source of a function in the list after SELECT
 	t.list = nil
-	enclosing, changed := t.scope, t.scope // changed has the table of a change
+	enclosing := t.scope
 	rows := t.newBranches()
 	defer func() { t.list, t.scope = outer, enclosing }()
 	for err == nil {
 		next := t.Peek()
-		ends := next.Kind == End || next.Is(")") || next.Is(";") || rows.inserted && (next.Is("returning") || next.Is("on") && t.ahead(1).Is("conflict"))
+		ends := next.Kind == End || next.Is(")") || next.Is(";")
 		if joined != "" && (afterFrom[next.Text] && next.Kind == Word || ends) {
 			if next.Is("group") || next.Is("having") {
 				return "", nil, Unsupported("functions that return rows, together with GROUP BY,")
@@ -242,10 +239,6 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 				emit("FROM "+joined, nil)
 			}
 			joined = ""
-		}
-		if changed == enclosing && (next.Is("insert") || next.Is("update") || next.Is("delete")) && !expects {
-			t.enter(enclosing)
-			changed = t.scope
 		}
 		if next.Is("left") && t.scope != nil {
 			t.scope.optional = true
@@ -259,12 +252,8 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			emit(e.sql, err)
 		case ends, bodyOnly && afterBody[next.Text] && next.Kind == Word:
 			return strings.Join(out, " "), results, nil
-		case next.Is("select"), next.Is("returning"):
-			if next.Is("select") {
-				t.enter(enclosing)
-			} else {
-				t.scope, results, rows = changed, nil, t.newBranches()
-			}
+		case next.Is("select"):
+			t.enter(enclosing)
 			t.Take()
 			var items []expression
 			head := next.Text
@@ -283,7 +272,7 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			t.Accept("all")
 			items, joined, err = t.resultsWithRows()
 			tables = false
-			if next.Is("select") && t.has("union", "intersect", "except", "insert", "create") {
+			if t.has("union", "intersect", "except") {
 				items = t.withoutStars(items)
 			}
 			if results == nil {
@@ -292,17 +281,13 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 			t.addBranch(rows, items)
 			emit(head+" "+selectList(items), err)
 		case next.Is("into"):
-			t.Take()
-			emit(t.insertion())
-		case next.Is("from"), next.Is("join"), next.Is("update") && !t.ahead(1).Is("set"):
+			return "", nil, Unsupported("SELECT INTO statements")
+		case next.Is("from"), next.Is("join"):
 			t.Take()
 			t.Accept("only")
 			tables = true
 			emit(next.Text, nil)
 			emit(t.sources())
-		case next.Is("set") && changed != enclosing && len(changed.sources) > 0:
-			t.Take()
-			emit(t.assignments(changed.sources[0].columns))
 		case next.Is("window"):
 			t.Take()
 			emit(t.namedWindows())
@@ -351,6 +336,37 @@ func (t *Translator) clauses() (sql string, results []expression, err error) {
 	return "", nil, err
 }
 
+// values translates the rows of VALUES.
+func (t *Translator) values(b *branches) (sql string, first []expression, err error) {
+	var rows []string
+	for {
+		if err := t.Expect("("); err != nil {
+			return "", nil, err
+		}
+		row, items, err := t.valueRow(b)
+		if rows == nil {
+			first = items
+		}
+		if rows = append(rows, row); err != nil || !t.Accept(",") {
+			return "VALUES " + strings.Join(rows, ", "), first, err
+		}
+	}
+}
+
+// valueRow translates the rest of a row in brackets.
+func (t *Translator) valueRow(b *branches) (sql string, items []expression, err error) {
+	for i := 0; i == 0 || t.Accept(","); i++ {
+		e, err := t.expression(0)
+		if err != nil {
+			return "", nil, err
+		}
+		e.Name = "column" + strconv.Itoa(i+1)
+		items = append(items, e)
+	}
+	t.addBranch(b, items)
+	return "(" + joinCollated(items) + ")", items, t.Expect(")")
+}
+
 func join(list []expression) string {
 	parts := make([]string, len(list))
 	for i, e := range list {
@@ -369,11 +385,10 @@ func joinCollated(list []expression) string {
 
 // branches are the parts of a UNION, or the rows of VALUES. Their columns get common types.
 type branches struct {
-	start    int         // token
-	wanted   []Attribute // by the context, or else by the previous pass
-	found    []Attribute
-	first    func([]expression) // learns the results of the first branch; may be nil
-	inserted bool               // the clauses end before ON CONFLICT and RETURNING
+	start  int         // token
+	wanted []Attribute // by the context, or else by the previous pass
+	found  []Attribute
+	first  func([]expression) // learns the results of the first branch; may be nil
 }
 
 func (t *Translator) newBranches() *branches {

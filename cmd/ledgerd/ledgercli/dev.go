@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node"
 	"ledgerd/node/config"
@@ -105,6 +106,9 @@ func (c commands) runDev(cmd *cobra.Command, f devFlags) error {
 			f.chain.apps = append(f.chain.apps, name)
 		}
 	}
+	f.chain.apps = slices.DeleteFunc(f.chain.apps, func(name string) bool { // the port of a service
+		return !slices.ContainsFunc(c.Program.Apps, func(k view.AppKind) bool { return k.Name == name })
+	})
 	chain, err := f.chain.open(c, flags, h)
 	if err != nil {
 		return err

@@ -1,0 +1,181 @@
+package server
+
+import (
+	"context"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/jackc/pgx/v5/pgtype"
+
+	"ledgerd/apps/sql/dialect"
+)
+
+// extended handles a message of the extended query protocol.
+func (c *session) extended(message pgproto3.FrontendMessage) error {
+	switch m := message.(type) {
+	case *pgproto3.Parse:
+		return c.parse(m)
+	case *pgproto3.Bind:
+		return c.bind(m)
+	case *pgproto3.Describe:
+		return c.describe(m)
+	case *pgproto3.Execute:
+		p := c.portals[m.Portal]
+		if p == nil {
+			return dialect.Errorf(dialect.InvalidCursor, "portal %q does not exist", m.Portal)
+		}
+		if p.statement.tokens == nil {
+			c.backend.Send(&pgproto3.EmptyQueryResponse{})
+			return nil
+		}
+		return c.execute(p, int64(m.MaxRows))
+	case *pgproto3.Close:
+		if m.ObjectType == 'S' {
+			delete(c.statements, m.Name)
+		} else if p := c.portals[m.Name]; p != nil {
+			p.close()
+			delete(c.portals, m.Name)
+		}
+		c.backend.Send(&pgproto3.CloseComplete{})
+		return nil
+	}
+	return &dialect.Error{Code: dialect.ProtocolViolation, Message: "unexpected message", Fatal: true}
+}
+
+// maxStatements bounds the prepared statements of a session.
+const maxStatements = 10_000
+
+func (c *session) parse(m *pgproto3.Parse) error {
+	if len(c.statements) >= maxStatements {
+		return dialect.Errorf(dialect.LimitExceeded, "too many prepared statements")
+	}
+	all, err := dialect.Tokens(m.Query)
+	if err != nil {
+		return err
+	}
+	one, rest := firstStatement(all)
+	if len(rest) > 1 {
+		return dialect.Errorf(dialect.SyntaxError, "cannot insert multiple commands into a prepared statement")
+	}
+	s := new(statement)
+	if len(one) > 1 {
+		if s, err = c.prepare(strings.Clone(m.Query), one, m.ParameterOIDs); err != nil {
+			return err
+		}
+	}
+	if _, known := c.statements[m.Name]; known && m.Name != "" {
+		return dialect.Errorf("42P05", "prepared statement %q already exists", m.Name)
+	}
+	c.statements[m.Name] = s
+	c.backend.Send(&pgproto3.ParseComplete{})
+	return nil
+}
+
+func (c *session) bind(m *pgproto3.Bind) error {
+	s := c.statements[m.PreparedStatement]
+	if s == nil {
+		return dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", m.PreparedStatement)
+	}
+	if len(m.Parameters) != len(s.Params) {
+		return dialect.Errorf(dialect.ProtocolViolation, "bind message supplies %d parameters, but prepared statement %q requires %d", len(m.Parameters), m.PreparedStatement, len(s.Params))
+	}
+	p := &portal{statement: s, formats: append([]int16(nil), m.ResultFormatCodes...)}
+	for i, raw := range m.Parameters {
+		format := int16(pgtype.TextFormatCode)
+		switch {
+		case len(m.ParameterFormatCodes) == 1:
+			format = m.ParameterFormatCodes[0]
+		case i < len(m.ParameterFormatCodes):
+			format = m.ParameterFormatCodes[i]
+		}
+		value, err := c.decode(typeOr(s.Params[i], pgtype.TextOID), format, raw)
+		if err != nil {
+			return err
+		}
+		p.values = append(p.values, value)
+	}
+	if old := c.portals[m.DestinationPortal]; old != nil {
+		old.close()
+	}
+	c.portals[m.DestinationPortal] = p
+	c.backend.Send(&pgproto3.BindComplete{})
+	return nil
+}
+
+func typeOr(oid, other uint32) uint32 {
+	if oid == 0 {
+		return other
+	}
+	return oid
+}
+
+func (c *session) describe(m *pgproto3.Describe) error {
+	if m.ObjectType == 'P' {
+		if k := c.cursors[m.Name]; k != nil {
+			return c.describeCursor(k, nil)
+		}
+		p := c.portals[m.Name]
+		if p == nil {
+			return dialect.Errorf(dialect.InvalidCursor, "portal %q does not exist", m.Name)
+		}
+		return c.describePortal(p)
+	}
+	s := c.statements[m.Name]
+	if s == nil {
+		return dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", m.Name)
+	}
+	params := make([]uint32, len(s.Params))
+	for i, oid := range s.Params {
+		params[i] = typeOr(oid, pgtype.TextOID)
+	}
+	c.backend.Send(&pgproto3.ParameterDescription{ParameterOIDs: params})
+	p := &portal{statement: s}
+	defer p.close()
+	return c.describePortal(p)
+}
+
+func (c *session) describePortal(p *portal) error {
+	if p.statement.tokens == nil {
+		c.backend.Send(&pgproto3.NoData{})
+		return nil
+	}
+	if p.statement.command != nil {
+		if p.statement.verb == "FETCH" {
+			k, _, err := c.fetched(p.statement)
+			if err != nil {
+				return err
+			}
+			return c.describeCursor(k, p.formats)
+		} else if columns := commandColumns(p.statement); columns != nil {
+			c.backend.Send(textColumns(columns...))
+		} else {
+			c.backend.Send(&pgproto3.NoData{})
+		}
+		return nil
+	}
+	if err := c.checkBlock(p.statement); err != nil {
+		return err
+	}
+	if err := c.guarded(func(ctx context.Context) error { return c.open(ctx, p) }); err != nil {
+		return err
+	}
+	c.backend.Send(c.rowDescription(p))
+	return nil
+}
+
+func (c *session) rowDescription(p *portal) pgproto3.BackendMessage {
+	if p.lite.ColumnCount() == 0 {
+		return &pgproto3.NoData{}
+	}
+	fields := make([]pgproto3.FieldDescription, p.lite.ColumnCount())
+	for i := range fields {
+		size := int16(-1)
+		if t := dialect.TypesByOID[p.columns[i]]; t != nil {
+			size = int16(t.Size)
+		}
+		fields[i] = pgproto3.FieldDescription{
+			Name: []byte(p.lite.ColumnName(i)), DataTypeOID: p.columns[i], DataTypeSize: size, TypeModifier: -1, Format: p.format(i),
+		}
+	}
+	return &pgproto3.RowDescription{Fields: fields}
+}

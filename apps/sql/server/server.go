@@ -1,0 +1,217 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"ledgerd/apps/sql/chain"
+	"ledgerd/apps/sql/dialect"
+	"ledgerd/consensus/view"
+)
+
+// Options of a server.
+type Options struct {
+	Chain *chain.Chain
+	// Sync waits until this node has applied everything that any node has acknowledged.
+	Sync func(context.Context) error
+	// Changed returns a channel that is closed when the chain has a new block.
+	Changed func() <-chan struct{}
+	// WriteHint returns the hint for a client whose statement would write; nil: there is no hint.
+	WriteHint func() string
+
+	Roles   []byte // a file of roles (AddRole); nil: everybody on this machine may connect
+	Version string // of the program
+	Logger  *slog.Logger
+
+	// A role may have its own limits.
+	Timeout   time.Duration `setting:"timeout" range:"10ms..24h" doc:"Time of one statement. A client can lower it with statement_timeout."`
+	MaxMemory int64         `setting:"max_memory,bytes" range:"8MiB..2GiB" doc:"Memory of one client's statements, with everything that they sort or keep for a while."`
+	MaxRows   int64         `setting:"max_rows" range:"1..1000000000000" doc:"Rows of one result."`
+}
+
+// DefaultOptions returns the default limits.
+func DefaultOptions() Options {
+	return Options{Timeout: time.Minute, MaxMemory: 256 << 20, MaxRows: 10_000_000}
+}
+
+// A Server serves clients. Serve may be called once.
+type Server struct {
+	opts   Options
+	roles  []role
+	secret []byte // makes the salts of unknown roles
+
+	mu struct {
+		sync.Mutex
+		sessions map[uint32]*session // by process ID
+		last     uint32
+	}
+}
+
+// New returns a server. It returns an error if Options.Roles cannot be parsed.
+func New(opts Options) (*Server, error) {
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	s := &Server{opts: opts, secret: []byte(rand.Text())}
+	s.mu.sessions = make(map[uint32]*session)
+	if opts.Roles == nil {
+		return s, nil
+	}
+	var err error
+	s.roles, err = parseRoles(opts.Roles)
+	return s, err
+}
+
+// Serve serves the clients of a port until ctx ends, and returns after the last session has ended.
+func (s *Server) Serve(ctx context.Context, port view.Port) {
+	port.ServePlain(ctx, func(conn view.Conn) { s.handle(ctx, port, conn) })
+}
+
+// maxStrangerMessage is the size in bytes of the largest message before the login.
+const maxStrangerMessage = 16 << 10
+
+func (s *Server) handle(ctx context.Context, port view.Port, conn view.Conn) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { conn.Close() })() // an idle session waits for its client
+	c, err := s.open(ctx, cancel, port, conn)
+	if c == nil {
+		if err != nil {
+			s.opts.Logger.Debug("connection refused", "client", conn.RemoteAddr(), "err", err)
+		}
+		return
+	}
+	defer s.remove(c)
+	defer c.close()
+	if err := c.run(); err != nil {
+		s.opts.Logger.Debug("session ended", "client", conn.RemoteAddr(), "err", err)
+	}
+}
+
+// open does what comes before the first statement. The session is nil if there is none.
+func (s *Server) open(ctx context.Context, cancel context.CancelFunc, port view.Port, conn view.Conn) (*session, error) {
+	offered, required := port.TLS()
+	watched := &watchedConn{Conn: conn}
+	backend := newBackend(watched)
+	for {
+		message, err := backend.ReceiveStartupMessage()
+		if err != nil {
+			return nil, err
+		}
+		switch m := message.(type) {
+		case *pgproto3.CancelRequest: // older clients send it without TLS
+			s.cancelStatement(m)
+			return nil, nil
+		case *pgproto3.StartupMessage:
+			if required && watched.TLS() == nil {
+				return nil, refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
+			}
+			return s.begin(ctx, cancel, watched, backend, m.Parameters)
+		case *pgproto3.SSLRequest:
+			if offered && watched.TLS() == nil {
+				if _, err := conn.Write([]byte("S")); err != nil {
+					return nil, err
+				}
+				if watched.Conn, err = conn.StartTLS(); err != nil {
+					return nil, err
+				}
+				backend = newBackend(watched) // drops what was sent before the handshake
+				continue
+			}
+		}
+		if _, err := watched.Write([]byte("N")); err != nil { // this encryption is not available
+			return nil, err
+		}
+	}
+}
+
+// refuse sends the error that ends a login, and returns it.
+func refuse(backend *backend, err error) error {
+	refusal := asError(err)
+	refusal.Fatal = true
+	backend.Send(messageOf(refusal))
+	return errors.Join(err, backend.Flush())
+}
+
+// begin authenticates a client and opens its session.
+func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, backend *backend, parameters map[string]string) (*session, error) {
+	backend.SetMaxBodyLen(maxStrangerMessage)
+	role, err := s.authenticate(backend, conn.RemoteAddr(), parameters["user"])
+	var c *session
+	if err == nil {
+		c, err = newSession(ctx, s, conn, backend, role, parameters)
+	}
+	if err == nil {
+		c.end = cancel
+		err = s.add(c, conn.Conn)
+	}
+	if err != nil {
+		err = refuse(backend, err)
+		if c != nil {
+			c.close() // which may end the connection
+		}
+		return nil, err
+	}
+	c.greet()
+	return c, nil
+}
+
+func (s *Server) add(c *session, conn view.Conn) error {
+	var secret [4]byte
+	rand.Read(secret[:]) // never fails
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if most := c.role.limits.connections; most > 0 && s.sessionsOf(c.role) >= most {
+		return dialect.Errorf(dialect.TooManyConnections, "too many connections for role %q", c.role.name)
+	}
+	if conn.Hold() != nil {
+		return dialect.Errorf(dialect.TooManyConnections, "sorry, too many clients already")
+	}
+	s.mu.last++
+	c.id, c.secret = s.mu.last, binary.BigEndian.Uint32(secret[:])
+	s.mu.sessions[c.id] = c
+	return nil
+}
+
+// sessionsOf counts the sessions of a role. The caller holds s.mu.
+func (s *Server) sessionsOf(r *role) (n int64) {
+	for _, c := range s.mu.sessions {
+		if c.role == r {
+			n++
+		}
+	}
+	return n
+}
+
+func (s *Server) remove(c *session) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.mu.sessions, c.id)
+}
+
+// cancelStatement ends the running statement of another connection, if the request has its secret.
+func (s *Server) cancelStatement(m *pgproto3.CancelRequest) {
+	s.mu.Lock()
+	c := s.mu.sessions[m.ProcessID]
+	s.mu.Unlock()
+	if c != nil && c.secret == binary.BigEndian.Uint32(m.SecretKey) {
+		c.cancelRunning()
+	}
+}
+
+// messageOf returns an error in the form of the protocol.
+func messageOf(e *dialect.Error) *pgproto3.ErrorResponse {
+	m := &pgproto3.ErrorResponse{
+		Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: e.Code, Message: e.Message, Hint: e.Hint, Position: int32(e.Position),
+	}
+	if e.Fatal {
+		m.Severity, m.SeverityUnlocalized = "FATAL", "FATAL"
+	}
+	return m
+}

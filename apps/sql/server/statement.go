@@ -1,0 +1,90 @@
+package server
+
+import (
+	"slices"
+	"strings"
+
+	"ledgerd/apps/sql/dialect"
+)
+
+// A statement is parsed and translated.
+type statement struct {
+	sql     string          // as the client wrote it
+	tokens  []dialect.Token // nil: the statement is empty
+	verb    string          // the first keyword, in capitals
+	command func(*session, *portal) error
+	cursor  cursor // of DECLARE
+	dialect.Translation
+}
+
+// mentions reports whether a word or a name of the statement is this one.
+func (s *statement) mentions(wanted string) bool {
+	return slices.ContainsFunc(s.tokens, func(t dialect.Token) bool {
+		return (t.Kind == dialect.Word || t.Kind == dialect.Name) && t.Text == wanted
+	})
+}
+
+// names reports whether the statement has the name of a table with its schema.
+func (s *statement) names(schema, table string) bool {
+	for i := 2; i < len(s.tokens); i++ {
+		if s.tokens[i].Text == table && s.tokens[i-1].Is(".") && s.tokens[i-2].Text == schema {
+			return true
+		}
+	}
+	return false
+}
+
+// prepare translates a statement. known are the types of its parameters that the client has chosen.
+func (c *session) prepare(sql string, all []dialect.Token, known []uint32) (s *statement, err error) {
+	s = &statement{sql: sql, tokens: all, verb: strings.ToUpper(all[0].Text)}
+	if s.command = command(all[0]); s.command != nil {
+		if s.verb != "DECLARE" {
+			return s, nil
+		}
+		if s.cursor, err = c.parseCursor(sql, all, known); err == nil {
+			s.Params = s.cursor.query.Params
+		}
+		return s, err
+	}
+	switch first := all[0]; {
+	case first.Kind == dialect.Word && writingVerbs[first.Text], s.writesAfterWith():
+		return nil, c.onlyReads()
+	case first.Kind == dialect.Word && unsupportedVerbs[first.Text]:
+		return nil, dialect.Unsupported(s.verb + " statements")
+	case !first.Is("select") && !first.Is("values") && !first.Is("with") && !first.Is("("):
+		return nil, (&dialect.Translator{Tokens: all}).Unexpected()
+	}
+	c.readTables()
+	s.Translation, err = dialect.Translate(all, known, c.columnsOf)
+	return s, err
+}
+
+// The first words of PostgreSQL's statements that this server does not perform.
+var (
+	writingVerbs = dialect.WordSet(`alter analyse analyze call checkpoint cluster comment create delete do drop grant import insert lock merge
+		notify reassign refresh reindex revoke security truncate update vacuum`)
+	unsupportedVerbs = dialect.WordSet("execute load prepare table")
+)
+
+// writesAfterWith reports whether a change follows the subqueries of WITH, or is one of them.
+func (s *statement) writesAfterWith() bool {
+	for i := 1; s.verb == "WITH" && i+2 < len(s.tokens); i++ {
+		verb, next := s.tokens[i], s.tokens[i+1]
+		if before := s.tokens[i-1]; !before.Is("(") && !before.Is(")") {
+			continue
+		}
+		if (verb.Is("insert") || verb.Is("merge")) && next.Is("into") || verb.Is("delete") && next.Is("from") || verb.Is("update") && s.mentions("set") {
+			return true
+		}
+	}
+	return false
+}
+
+// onlyReads returns the error for a statement that would write.
+func (c *session) onlyReads() error {
+	err := dialect.Errorf(dialect.NotSupported, "the database %s only reads", databaseName)
+	if hint := c.server.opts.WriteHint; hint != nil {
+		err.Hint = hint()
+	}
+	return err
+}
