@@ -2,15 +2,7 @@ package peers
 
 import (
 	"bytes"
-	"context"
 	"fmt"
-	"os"
-	"os/exec"
-	"os/user"
-	"path/filepath"
-	"regexp"
-	"strconv"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -20,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/emitter"
-	"ledgerd/test/testenv"
+	"ledgerd/test/internal/postgres"
 )
 
 // The chain of BenchmarkPostgres.
@@ -50,43 +42,33 @@ var queries = []struct {
 	{"count(*) of all logs", "SELECT count(*) FROM chain.logs", 1},
 }
 
-// A database is PostgreSQL, or ledgerd in its place.
-type database struct{ name, url string }
-
-// BenchmarkPostgres compares SQL with Debian's PostgreSQL: queries over 1,000,000 logs, of which
-// PostgreSQL has a copy with indexes, and pgbench.
+// BenchmarkPostgres compares the embedded database with Debian's PostgreSQL: queries over 1,000,000
+// logs, of which PostgreSQL has a copy with indexes.
 func BenchmarkPostgres(b *testing.B) {
-	url, settings := startPostgres(b)
-	other := database{"PostgreSQL", url}
+	plain := postgres.StartServer(b, postgresSettings...).Address
+	// The locale C compares texts fastest.
+	postgres.Exec(b, postgres.Connect(b, postgres.URL(plain, "postgres")), "CREATE DATABASE chain TEMPLATE template0 LOCALE 'C'")
+	other := postgres.Connect(b, postgres.URL(plain, "chain"))
 	server, node := startDev(b, "ledgerd", build(b), b.TempDir())
-	own := database{"ledgerd", node.SQL + "?sslmode=disable&user=tester"}
+	own := postgres.Connect(b, node.SQL+"?sslmode=disable&user=postgres")
 	resumeLoad(b, server, 0).emit(b)
-	copyChain(b, own.connect(b), other.connect(b))
-	own.pgbench(b, "-i")
-	other.pgbench(b, "-i")
+	copyChain(b, own, other)
 	syscall.Sync()
-	r := report{yardstick: other.name, kinds: []string{own.name, other.name}}
-	r.describe(own.name, server.about)
-	r.describe(other.name, settings)
-	disk := fsyncs(b, server.dir)
-	both := []database{own, other}
+	r := report{yardstick: "PostgreSQL", kinds: []string{"ledgerd", "PostgreSQL"}}
+	r.describe("ledgerd", server.about)
+	r.describe("PostgreSQL", about(b, postgres.Program(b, "postgres"), postgresSettings...))
 	for range rounds(b) {
-		measureQueries(b, &r, both)
+		measureQueries(b, &r, own, other)
 	}
-	rounds := takeTurns(b, both, func(d database) string { return d.name }, func(b *testing.B, d database) { d.measureTransactions(b, &r) })
-	r.fsyncs = disk()
-	publish(b, rounds, &r)
+	b.ReportMetric(0, "ns/op")
+	publish(b, rounds(b), &r)
 }
 
 // measureQueries lets the databases take turns after each query, because the speed of a shared
-// machine changes from second to second.
-func measureQueries(b *testing.B, r *report, all []database) {
-	var conns []*pgx.Conn
-	for _, d := range all {
-		conns = append(conns, d.connect(b))
-	}
+// machine changes from second to second. There is one connection for each kind of the report.
+func measureQueries(b *testing.B, r *report, conns ...*pgx.Conn) {
 	for _, q := range queries {
-		times := make([][]float64, len(all))
+		times := make([][]float64, len(conns))
 		for begun := time.Now(); time.Since(begun) < time.Second; {
 			for i, c := range conns {
 				from := time.Now()
@@ -101,33 +83,10 @@ func measureQueries(b *testing.B, r *report, all []database) {
 				require.Equal(b, q.rows, count, q.name)
 			}
 		}
-		for i, d := range all {
-			r.add(d.name, q.name, "ms", median(times[i]))
+		for i, kind := range r.kinds {
+			r.add(kind, q.name, "ms", median(times[i]))
 		}
 	}
-}
-
-func (d database) measureTransactions(b *testing.B, r *report) {
-	found := regexp.MustCompile(`tps = (\d+)`).FindStringSubmatch(d.pgbench(b, "-n", "-c", "8", "-T", "4", "--max-tries", "100"))
-	require.NotNil(b, found)
-	tps, err := strconv.ParseFloat(found[1], 64)
-	require.NoError(b, err)
-	r.add(d.name, "pgbench, 8 clients", "tx/s", tps)
-}
-
-func (d database) connect(b *testing.B) *pgx.Conn {
-	c, err := pgx.Connect(b.Context(), d.url)
-	require.NoError(b, err)
-	b.Cleanup(func() { c.Close(context.Background()) })
-	return c
-}
-
-func (d database) pgbench(b *testing.B, args ...string) string {
-	cmd := exec.Command("pgbench", append(args, d.url)...)
-	cmd.Env = append(os.Environ(), "PGOPTIONS=-c ledger.copy=parts")
-	out, err := cmd.CombinedOutput()
-	require.NoError(b, err, "%s", out)
-	return string(out)
 }
 
 // emit makes the blocks with logs.
@@ -171,42 +130,9 @@ func copyChain(b *testing.B, from, to *pgx.Conn) {
 
 // postgresSettings suit a database that fits into memory.
 var postgresSettings = []string{
-	"--shared_buffers=1GB",    // holds the tables and their indexes; the default is 128 MB
-	"--work_mem=64MB",         // no sort or hash spills to disk
-	"--random_page_cost=1.1",  // the default assumes a rotating disk, and avoids indexes
-	"--max_wal_size=4GB",      // the load forces no checkpoint
-	"--jit=off",               // compiling does not pay for queries of milliseconds
-	"--synchronous_commit=on", // the default: a commit is durable, as in ledgerd
-}
-
-// startPostgres starts an empty server and returns its URL, and its version and settings.
-func startPostgres(b *testing.B) (url, settings string) {
-	programs, _ := filepath.Glob(env("POSTGRES_BIN", "/usr/lib/postgresql/*/bin"))
-	if len(programs) == 0 {
-		testenv.Missing(b, "postgres; POSTGRES_BIN can name its folder")
-	}
-	dir, err := os.MkdirTemp("", "postgres-") // another user could not enter b.TempDir
-	require.NoError(b, err)
-	b.Cleanup(func() { os.RemoveAll(dir) })
-	var as syscall.SysProcAttr
-	if os.Geteuid() == 0 { // PostgreSQL refuses to run as root
-		nobody, err := user.Lookup("nobody")
-		require.NoError(b, err)
-		id, err := strconv.Atoi(nobody.Uid)
-		require.NoError(b, err)
-		require.NoError(b, os.Chown(dir, id, id))
-		as.Credential = &syscall.Credential{Uid: uint32(id), Gid: uint32(id)}
-	}
-	control := func(args ...string) {
-		cmd := exec.Command(filepath.Join(programs[0], "pg_ctl"), append(args, "-D", "data", "-l", "log")...)
-		cmd.Dir, cmd.SysProcAttr = dir, &as
-		out, err := cmd.CombinedOutput()
-		require.NoError(b, err, "%s", out)
-	}
-	port := testenv.FreePorts(b, 1)
-	control("init", "-o", "-U tester --locale C")
-	control("start", "-o", fmt.Sprintf("-h 127.0.0.1 -p %d -k %s %s", port, dir, strings.Join(postgresSettings, " ")))
-	b.Cleanup(func() { control("stop", "-m", "immediate") })
-	return fmt.Sprintf("postgres://tester@127.0.0.1:%d/postgres?sslmode=disable", port),
-		about(b, filepath.Join(programs[0], "postgres"), postgresSettings...)
+	"shared_buffers=1GB",   // holds the tables and their indexes; the default is 128 MB
+	"work_mem=64MB",        // no sort or hash spills to disk
+	"random_page_cost=1.1", // the default assumes a rotating disk, and avoids indexes
+	"max_wal_size=4GB",     // the load forces no checkpoint
+	"jit=off",              // compiling does not pay for queries of milliseconds
 }

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"slices"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -46,4 +47,14 @@ func Value[T any](t testing.TB, c *pgx.Conn, sql string, args ...any) (v T) {
 	t.Helper()
 	require.NoError(t, c.QueryRow(t.Context(), sql, args...).Scan(&v), sql)
 	return v
+}
+
+// CheckBalances checks the tables of pgbench. Its default script adds the same amount to an account,
+// a teller and a branch, and records the amount in the history.
+func CheckBalances(t testing.TB, c *pgx.Conn) {
+	t.Helper()
+	sums := Value[[]int64](t, c, `SELECT ARRAY[
+		(SELECT coalesce(sum(delta), 0) FROM pgbench_history), (SELECT sum(abalance) FROM pgbench_accounts),
+		(SELECT sum(tbalance) FROM pgbench_tellers), (SELECT sum(bbalance) FROM pgbench_branches)]`)
+	require.Equal(t, slices.Repeat(sums[:1], len(sums)), sums, "the sums of the history, accounts, tellers and branches")
 }
