@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/big"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -199,15 +198,6 @@ func (s *server) cpu(t testing.TB) time.Duration {
 }
 
 // peakMemory returns the most resident memory that the first node has had, in MiB.
-func (s *server) peakMemory(t testing.TB) float64 {
-	t.Helper()
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", s.pids[0]))
-	require.NoError(t, err)
-	_, rest, _ := strings.Cut(string(text), "VmHWM:")
-	var kib float64
-	_, err = fmt.Sscan(rest, &kib)
-	require.NoError(t, err)
-	return kib / 1024
-}
+func (s *server) peakMemory() float64 { return float64(process.PeakResident(s.pids[0])) / (1 << 20) }
 
 func ether(n int64) *big.Int { return new(big.Int).Mul(big.NewInt(n), big.NewInt(1e18)) }

@@ -24,7 +24,7 @@ func BenchmarkOverload(b *testing.B) {
 		refused := l.flood(t, all)
 		r.latencies(k.name, "eth_blockNumber", answers())
 		r.add(k.name, "refused: txpool is full", "tx", float64(refused))
-		r.add(k.name, "most resident memory", "MiB", l.s.peakMemory(t))
+		r.add(k.name, "most resident memory", "MiB", l.s.peakMemory())
 	}}
 	publish(b, takeTurns(b, []kind{k}, func(k kind) string { return k.name }, func(b *testing.B, k kind) { overload.measure(b, k, &r) }), &r)
 }

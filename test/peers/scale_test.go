@@ -58,7 +58,7 @@ func (s size) measure(b *testing.B, binary, dir string, r *report) {
 	l.throughput(b, r, "single calls", 500, 1)
 	l.throughput(b, r, "batches of 50", 6000, 50) // long enough for several compactions
 	l.check(b)
-	r.add(s.name, "most resident memory", "MiB", server.peakMemory(b))
+	r.add(s.name, "most resident memory", "MiB", server.peakMemory())
 
 	// A start can be slow only now and then, such as when a compaction is due.
 	var starts []time.Duration

@@ -84,16 +84,19 @@ func (p *Process) Wait(t testing.TB, within time.Duration) int {
 }
 
 // Resident returns the resident memory of the process in bytes on Linux, and 0 on other systems.
-func (p *Process) Resident() int64 {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", p.Cmd.Process.Pid))
-	var size, resident int64
-	if err != nil {
+func (p *Process) Resident() int64 { return memory(p.Cmd.Process.Pid, "VmRSS:") }
+
+// PeakResident returns the most that [Process.Resident] has been for a process.
+func PeakResident(pid int) int64 { return memory(pid, "VmHWM:") }
+
+func memory(pid int, field string) int64 {
+	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(text), field)
+	var kib int64
+	if _, err := fmt.Sscan(rest, &kib); err != nil {
 		return 0
 	}
-	if _, err := fmt.Sscan(string(text), &size, &resident); err != nil {
-		return 0
-	}
-	return resident * int64(os.Getpagesize())
+	return kib << 10
 }
 
 // Run runs a command that ends by itself.
