@@ -71,7 +71,7 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # Go's test cache does not notice a new version of an installed program, hence -count=1. The
 # networks take longest and start first.
 .PHONY: e2e
-e2e: build etcd-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
+e2e: build etcd-programs postgres-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
 	$(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: outside
@@ -140,6 +140,15 @@ ifdef LEDGERD_LONG
 	cd test/etcd/programs && $(GO) test -tags e2e -c -o $(CURDIR)/bin/etcd/common go.etcd.io/etcd/tests/v3/common
 endif
 
+# The libraries that test/postgres uses have a Go module and an npm package of their own.
+.PHONY: postgres-programs
+postgres-programs: node-present test/postgres/programs/node_modules/.ledgerd-installed
+	cd test/postgres/programs && $(GO) build -o $(CURDIR)/bin/postgres/ ./gorm ./goose
+
+test/postgres/programs/node_modules/.ledgerd-installed: test/postgres/programs/package-lock.json
+	cd test/postgres/programs && $(NPM_CI)
+	touch $@
+
 # The parts of e2e for one application.
 .PHONY: etcd
 etcd: etcd-programs ## the key-value store, judged by etcd's own programs
@@ -148,6 +157,10 @@ etcd: etcd-programs ## the key-value store, judged by etcd's own programs
 .PHONY: sql
 sql: ## the SQL interface, judged by psql and other clients of PostgreSQL
 	$(GOTEST) -count=1 ./test/sql
+
+.PHONY: postgres
+postgres: postgres-programs ## PostgreSQL on the log, judged by frameworks, pg_dump and pgbench, and under faults
+	$(GOTEST) -count=1 ./test/postgres
 
 .PHONY: zookeeper
 zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
@@ -193,6 +206,7 @@ lint:
 generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/node_modules/.ledgerd-installed
 	$(GO) mod tidy -diff
 	cd test/etcd/programs && $(GO) mod tidy -diff
+	cd test/postgres/programs && $(GO) mod tidy -diff
 	cd test/outside && $(GO) mod tidy -diff
 	$(GO) run ./rpc/internal/apidoc -check
 	consensus/peer/peerpb/generate.sh --check
@@ -259,7 +273,7 @@ long: ## what takes longer than a landing may: see .ci/long --list
 
 .PHONY: clean
 clean: ## remove what was built and fetched
-	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
+	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/postgres/programs/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
 
 .PHONY: node-present
 node-present:
