@@ -215,6 +215,8 @@ func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registe
 		Registry: n.registryBlock,
 		Status:   func() consensus.Status { return n.log.Status() },
 		Segments: func() []consensus.Segment { return n.log.Segments() },
+		Dial:     n.dialer(kind.Name),
+		Service:  func(name string) any { return n.Service(name) },
 		Fatal:    n.opts.Fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
 	}
 	if n.peers != nil {

@@ -278,6 +278,10 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	}
 	n.apps.running, n.apps.failed = make(map[string]running), make(map[string]failure)
 	n.onClose(n.closeApps)
+	if n.peers != nil {
+		n.peers.node.ServeTunnels(n.serveTunnel)
+		n.onClose(func() error { n.peers.node.ServeTunnels(nil); return nil })
+	}
 	n.matchChain()
 	select {
 	case err := <-n.failed: // an essential application cannot be opened
@@ -332,6 +336,9 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	err := n.serveRequests(ctx, started)
 	if n.opts.Finish != nil && err == nil {
 		err = n.opts.Finish(below, n)
+	}
+	if err == nil {
+		n.finishApps(below)
 	}
 	stopBelow()
 	return errors.Join(applications.Wait(), err)

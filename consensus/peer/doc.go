@@ -25,7 +25,7 @@
 // by side during a switch share it. The log service has connections of its
 // own, so that a bulk read does not delay a vote. It uses HTTP/2 and the Connect protocol, so gRPC
 // clients can call it, and so can curl with the right certificate. peerpb/peer.proto defines the
-// messages.
+// messages. A tunnel connects two replicas of an application, for nodes that may read (tunnel.go).
 //
 // # Identity
 //

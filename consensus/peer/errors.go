@@ -40,6 +40,7 @@ var wire = []struct {
 	{peerpb.Failure_KIND_FAILED, consensus.ErrFailed, connect.CodeInternal},
 	{peerpb.Failure_KIND_WRONG_NETWORK, consensus.ErrWrongNetwork, connect.CodeFailedPrecondition},
 	{peerpb.Failure_KIND_UNREACHABLE, consensus.ErrUnreachable, connect.CodeFailedPrecondition},
+	{peerpb.Failure_KIND_UNFIT, consensus.ErrUnfit, connect.CodeFailedPrecondition},
 	{peerpb.Failure_KIND_NOT_MEMBER, consensus.ErrNotMember, connect.CodeFailedPrecondition},
 	{peerpb.Failure_KIND_OTHER_DISK, consensus.ErrOtherDisk, connect.CodeFailedPrecondition},
 	{peerpb.Failure_KIND_DIVERGED, consensus.ErrDiverged, connect.CodeFailedPrecondition},

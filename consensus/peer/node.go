@@ -154,6 +154,7 @@ type Node struct {
 
 	log       slot[Log]            // served by the log service
 	snapshots slot[SnapshotSource] // served by the log service
+	tunnels   slot[TunnelServer]
 
 	warned       atomic.Int64 // Unix nanoseconds of the last warning about a stranger
 	otherVersion sync.Map     // has the keys of the peers whose other version was logged
@@ -230,6 +231,7 @@ func (n *Node) Close() error {
 		n.cancel()
 		n.log.close()
 		n.snapshots.close()
+		n.tunnels.close()
 		n.err = n.server.Close()
 		n.conns.closeAll()
 		for _, m := range channels {
@@ -260,7 +262,7 @@ func (n *Node) newServer() *http.Server {
 		Handler:           n.guard(mux),
 		TLSConfig:         n.serverTLS(),
 		Protocols:         only2,
-		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){streamProtocol: n.serveStream},
+		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){streamProtocol: n.serveStream, tunnelProtocol: n.serveTunnel},
 		ReadHeaderTimeout: n.opts.DialTimeout, // of the handshake too
 		MaxHeaderBytes:    16 << 10,
 		HTTP2: &http.HTTP2Config{
@@ -283,7 +285,7 @@ func (n *Node) serverTLS() *tls.Config {
 		MinVersion:             tls.VersionTLS13,
 		Certificates:           []tls.Certificate{n.cert},
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection decides
-		NextProtos:             []string{"h2", streamProtocol},
+		NextProtos:             []string{"h2", streamProtocol, tunnelProtocol},
 		SessionTicketsDisabled: true, // each connection proves its key again
 
 		DynamicRecordSizingDisabled: true, // a message in one record

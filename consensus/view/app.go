@@ -2,7 +2,9 @@ package view
 
 import (
 	"context"
+	"crypto/ed25519"
 	"io"
+	"net"
 
 	"ledgerd/consensus"
 )
@@ -93,6 +95,27 @@ type Worker interface {
 	Attach(ctx context.Context, log Log) error
 	// Work runs after Attach until ctx ends. An error stops the application.
 	Work(ctx context.Context, p *Player) error
+}
+
+// A Finisher is a Worker with work that must end in order, such as a role that another node takes
+// over. A node that stops cleanly calls Finish after its last client has left, while it still plays
+// the log. Finish returns when ctx ends.
+type Finisher interface {
+	Finish(ctx context.Context)
+}
+
+// A Stager is an App whose snapshot needs slow work before Capture, such as a copy of another
+// program's files. The host calls Stage while Apply goes on, then Capture, and then release, also if
+// it has not called Capture. It stages one snapshot at a time.
+type Stager interface {
+	Stage(ctx context.Context) (release func(), err error)
+}
+
+// A PeerServer is an App whose replicas connect to each other (AppEnv.Dial). ServePeer serves one
+// connection until ctx ends, and need not close it. The other node has proved its node key, and may
+// read the log. It may be an observer or a former member, and may send anything.
+type PeerServer interface {
+	ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicKey)
 }
 
 // A Rollback is the error of an Essential Worker's Attach if a recovery has removed applied entries

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -33,6 +34,10 @@ type AppKind struct {
 	// DescribeParams returns the parameters in words, as pairs of a subject and a text, for the
 	// administrators who sign a request. nil: they see NAME=VALUE.
 	DescribeParams func(raw []byte) [][2]string
+	// Fit returns why this node cannot run the application as a member of the last segment of chain,
+	// which is being prepared. The reconfiguration then fails. settings is as in AppEnv, and app is
+	// nil unless the application runs already. nil: every node can.
+	Fit func(ctx context.Context, chain []consensus.Segment, settings any, app App) error
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
@@ -105,9 +110,14 @@ type AppEnv struct {
 	NodeKey  ed25519.PublicKey          // nil: the network has no members
 	Status   func() consensus.Status    // of the log
 	Segments func() []consensus.Segment // of the log
-	Fatal    func(error)                // ends the process, after a failed write
-	Metrics  prometheus.Registerer      // of the node
-	Logger   *slog.Logger
+	// Dial connects to this application on another member (PeerServer). ctx bounds only the dial.
+	Dial func(ctx context.Context, to consensus.Member) (net.Conn, error)
+	// Service returns a service of the node by its name, or nil. The services are open when the host
+	// begins to play the log.
+	Service func(name string) any
+	Fatal   func(error)           // ends the process, after a failed write
+	Metrics prometheus.Registerer // of the node
+	Logger  *slog.Logger
 }
 
 // A RegistrySource is the App that answers AppEnv.Registry, after it has applied the log up to to.

@@ -23,6 +23,15 @@ func (h *Host) Capture(ctx context.Context) (at consensus.LSN, parts []Part, err
 	h.capturing.Lock()
 	defer h.capturing.Unlock()
 	players := h.Players()
+	for _, p := range players {
+		if s, ok := p.app.(Stager); ok && p.Err() == nil {
+			release, err := s.Stage(ctx)
+			if err != nil {
+				return 0, nil, fmt.Errorf("capture %s: %w", p.name, err)
+			}
+			defer release()
+		}
+	}
 	defer func() {
 		for _, p := range players {
 			p.gate.open(math.MaxUint64)

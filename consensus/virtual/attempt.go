@@ -245,6 +245,9 @@ func (a *Attempt) answers(in AttemptInputs) {
 			if m.err == nil {
 				m.ready = &p.Ready
 			}
+			if errors.Is(m.err, consensus.ErrUnfit) && a.stage == Preparing {
+				a.abandon(fmt.Errorf("%v: %w", m.Member, m.err))
+			}
 		}
 	}
 	if len(in.Prepared) > 0 {

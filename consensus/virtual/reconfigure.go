@@ -235,7 +235,7 @@ func (v *Log) isSelf(m consensus.Member) bool {
 //
 // ErrInvalid: the request is not for the next epoch, not authorised, does not name this node, or is
 // refused by the application or this program. ErrUnreachable: no quorum was connected within
-// AttemptOptions.Connect.
+// AttemptOptions.Connect. ErrUnfit: as Application.Fit says.
 func (v *Log) Prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready, error) {
 	r, err := v.prepare(ctx, p)
 	if err != nil {
@@ -268,6 +268,11 @@ func (v *Log) prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready
 	}
 	if err := q.Check(segments[len(segments)-1], tail-1, time.Now()); err != nil {
 		return consensus.Ready{}, err
+	}
+	if fit := v.opts.Application.Fit; fit != nil {
+		if err := fit(ctx, q.Segment()); err != nil {
+			return consensus.Ready{}, fmt.Errorf("%w: %w", consensus.ErrUnfit, err)
+		}
 	}
 	if err := v.enlist(ctx, q.Segment()); err != nil {
 		return consensus.Ready{}, err

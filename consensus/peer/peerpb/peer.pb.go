@@ -51,6 +51,7 @@ const (
 	Failure_KIND_NO_SNAPSHOT   Failure_Kind = 15 // the node lacks the requested snapshot
 	Failure_KIND_OTHER_DISK    Failure_Kind = 16 // the node has seen the caller with another disk
 	Failure_KIND_UNREACHABLE   Failure_Kind = 19 // members do not reach each other
+	Failure_KIND_UNFIT         Failure_Kind = 20
 )
 
 // Enum value maps for Failure_Kind.
@@ -76,6 +77,7 @@ var (
 		15: "KIND_NO_SNAPSHOT",
 		16: "KIND_OTHER_DISK",
 		19: "KIND_UNREACHABLE",
+		20: "KIND_UNFIT",
 	}
 	Failure_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED":   0,
@@ -98,6 +100,7 @@ var (
 		"KIND_NO_SNAPSHOT":   15,
 		"KIND_OTHER_DISK":    16,
 		"KIND_UNREACHABLE":   19,
+		"KIND_UNFIT":         20,
 	}
 )
 
@@ -1953,10 +1956,10 @@ const file_peer_proto_rawDesc = "" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x06R\x06offset\"+\n" +
 	"\x15SnapshotChunkResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xe5\x03\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\xf5\x03\n" +
 	"\aFailure\x123\n" +
 	"\x05kinds\x18\x01 \x03(\x0e2\x1d.ledgerd.peer.v1.Failure.KindR\x05kinds\x12\x10\n" +
-	"\x03lsn\x18\x02 \x01(\x06R\x03lsn\"\x92\x03\n" +
+	"\x03lsn\x18\x02 \x01(\x06R\x03lsn\"\xa2\x03\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vKIND_SEALED\x10\x01\x12\x10\n" +
@@ -1978,7 +1981,9 @@ const file_peer_proto_rawDesc = "" +
 	"\rKIND_NO_SPACE\x10\x12\x12\x14\n" +
 	"\x10KIND_NO_SNAPSHOT\x10\x0f\x12\x13\n" +
 	"\x0fKIND_OTHER_DISK\x10\x10\x12\x14\n" +
-	"\x10KIND_UNREACHABLE\x10\x132\xeb\a\n" +
+	"\x10KIND_UNREACHABLE\x10\x13\x12\x0e\n" +
+	"\n" +
+	"KIND_UNFIT\x10\x142\xeb\a\n" +
 	"\x03Log\x12I\n" +
 	"\x06Append\x12\x1e.ledgerd.peer.v1.AppendRequest\x1a\x1f.ledgerd.peer.v1.AppendResponse\x12>\n" +
 	"\x04Read\x12\x1c.ledgerd.peer.v1.ReadRequest\x1a\x18.ledgerd.peer.v1.Entries\x12D\n" +

@@ -1,0 +1,71 @@
+package node
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"net"
+	"slices"
+	"sync"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// This file calls the optional methods of applications that run more than a state machine.
+
+// fit implements virtual.Application.Fit.
+func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
+	chain := append(slices.Clone(n.log.Segments()), next)
+	for _, kind := range n.catalog.Apps {
+		if kind.Fit == nil || !next.Spec.Plays(kind.Name) {
+			continue
+		}
+		app, player := n.App(kind.Name)
+		if app != nil && player.Err() == nil {
+			if _, err := player.Sync(ctx); err != nil {
+				return err
+			}
+		}
+		if err := kind.Fit(ctx, chain, n.opts.Config.Settings(kind.Name), app); err != nil {
+			return fmt.Errorf("%s: %w", kind.Name, err)
+		}
+	}
+	return nil
+}
+
+// dialer returns the view.AppEnv.Dial of an application.
+func (n *Node) dialer(app string) func(context.Context, consensus.Member) (net.Conn, error) {
+	return func(ctx context.Context, to consensus.Member) (net.Conn, error) {
+		if n.peers == nil {
+			return nil, errNoPeers
+		}
+		return n.peers.node.Tunnel(ctx, to, app)
+	}
+}
+
+// serveTunnel implements peer.TunnelServer. A tunnel ends with its application.
+func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.PublicKey, conn net.Conn) {
+	app, player := n.App(name)
+	if server, ok := app.(view.PeerServer); ok {
+		ctx, cancel := wait.Until(ctx, player.Done())
+		defer cancel()
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+		server.ServePeer(ctx, conn, from)
+	}
+}
+
+// finishApps calls each view.Finisher. They get half of node.stop_timeout.
+func (n *Node) finishApps(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, n.opts.Config.Node.StopTimeout/2)
+	defer cancel()
+	var finishing sync.WaitGroup
+	for _, p := range n.host.Players() {
+		app, _ := n.App(p.Name())
+		if f, ok := app.(view.Finisher); ok && p.Err() == nil {
+			finishing.Go(func() { f.Finish(ctx) })
+		}
+	}
+	finishing.Wait()
+}
