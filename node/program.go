@@ -28,11 +28,11 @@ type Service struct {
 	// Name is its section in config.toml. It may extend the section of an application or of the node.
 	Name string
 	// Doc, Settings and Port are as in view.AppKind. A service with a port is opened only if the
-	// port has an address.
+	// port has an address, or if it works for an application (PortKind.App).
 	Doc      string
 	Settings func() any
 	Port     *view.PortKind
-	// Open is called after the applications and ports are open. port is nil without Port. Open may
+	// Open is called after the applications and ports are open. port is nil without an address. Open may
 	// return a nil Runner if the service has nothing to do in this network.
 	Open func(n *Node, port view.Port) (Runner, error)
 }

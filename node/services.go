@@ -48,7 +48,7 @@ func (n *Node) openServices(context.Context) error {
 	for _, s := range n.opts.Program.Services {
 		var port view.Port
 		if s.Port != nil {
-			if port = n.port(s.Name); port == nil {
+			if port = n.port(s.Name); port == nil && s.Port.App == "" {
 				continue
 			}
 		}

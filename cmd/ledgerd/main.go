@@ -27,13 +27,13 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), zookeeper.Kind(), counter.Kind()},
+		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), zookeeper.Kind(), sqlport.Postgres(), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service()},
 	}
 }
 
 func extensions() []cli.Extension {
-	return []cli.Extension{ledgercli.Extension("kv", "sql"), {Commands: addCommands}}
+	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres"), {Commands: addCommands}}
 }
 
 // commands has the commands of single applications as its methods.
@@ -42,7 +42,7 @@ type commands struct{ cli.Console }
 func addCommands(console cli.Console, root *cobra.Command) {
 	root.Short = "A shared log with an EVM ledger, etcd's API, ZooKeeper and SQL on top"
 	root.Long = `ledgerd is a shared log. A consensus engine orders it, and each node plays it for the applications of the network:
-a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's API, a ZooKeeper tree, and SQL tables.`
+a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's API, a ZooKeeper tree, and PostgreSQL.`
 	root.Example = `  ledgerd dev                          # a temporary chain for development
   ledgerd dev --datadir ./chain        # a chain that stays on disk
 ` + root.Example

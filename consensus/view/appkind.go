@@ -74,6 +74,9 @@ type PortKind struct {
 	MaxConnections, MaxClientConnections int
 	// Authenticates means that the application's settings check whether the address may be public.
 	Authenticates bool
+	// App names the application whose clients use the port of a service, if there is one. A test
+	// network with this application opens the port, and the service runs even without an address.
+	App string
 }
 
 // Format returns the URL of the port at an address, with or without TLS.

@@ -15,6 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
+	"ledgerd/apps/postgres"
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus"
@@ -53,7 +54,7 @@ func Service() node.Service {
 	return node.Service{
 		Name: name, Doc: "SQL for clients of PostgreSQL (docs/sql.md): the chain and the applications as tables.",
 		Settings: func() any { return &Options{Options: server.DefaultOptions()} },
-		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true},
+		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true, App: postgres.Name},
 		Open:     open,
 	}
 }
@@ -62,7 +63,7 @@ type service struct {
 	node   *node.Node
 	ledger chain.Ledger // nil without a chain
 	server *server.Server
-	port   view.Port
+	port   view.Port // nil: only the foreign tables are served
 }
 
 func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
@@ -75,6 +76,7 @@ func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
 		sources.Ledger, sources.Events, opts.Changed = s.ledger, eventsOf(eth.Contracts), eth.Changed
 	}
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
+	opts.Others, opts.WriteHint = s.others, s.writeHint
 	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
 	if settings.RolesFile != "" {
 		opts.Roles, err = os.ReadFile(settings.RolesFile)
@@ -90,7 +92,9 @@ func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
 
 // Run implements node.Runner.
 func (s *service) Run(ctx context.Context) error {
-	s.server.Serve(ctx, s.port)
+	if s.port != nil {
+		s.server.Serve(ctx, s.port)
+	}
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/hex"
@@ -199,7 +200,7 @@ func appPorts(p node.Program, m testnet.Manifest, i int) map[string]string {
 	addresses := make(map[string]string)
 	for n, app := range slices.Sorted(maps.Keys(p.Ports())) {
 		switch offset := testnet.PortApps + 1 + n; {
-		case !slices.Contains(m.Apps, app):
+		case !slices.Contains(m.Apps, cmp.Or(p.Ports()[app].App, app)):
 		case offset < testnet.PortsPerNode:
 			addresses[app] = address(m.Port(i, offset))
 		default:

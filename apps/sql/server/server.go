@@ -26,6 +26,8 @@ type Options struct {
 	Changed func() <-chan struct{}
 	// WriteHint returns the hint for a client whose statement would write; nil: there is no hint.
 	WriteHint func() string
+	// Others returns what serves the other databases of the port, or nil if the network has none.
+	Others func() Databases
 
 	Roles   []byte // a file of roles (AddRole); nil: everybody on this machine may connect
 	Version string // of the program
@@ -94,38 +96,43 @@ func (s *Server) handle(ctx context.Context, port view.Port, conn view.Conn) {
 	}
 }
 
-// open does what comes before the first statement. The session is nil if there is none.
+// open does what comes before the first statement. The session is nil if there is none, also after
+// the whole session of a client of another database.
 func (s *Server) open(ctx context.Context, cancel context.CancelFunc, port view.Port, conn view.Conn) (*session, error) {
 	offered, required := port.TLS()
-	watched := &watchedConn{Conn: conn}
-	backend := newBackend(watched)
 	for {
-		message, err := backend.ReceiveStartupMessage()
+		message, err := receiveFirst(conn)
 		if err != nil {
-			return nil, err
+			return nil, refuse(newBackend(conn), dialect.Errorf(dialect.ProtocolViolation, "invalid startup packet: %v", err))
 		}
 		switch m := message.(type) {
 		case *pgproto3.CancelRequest: // older clients send it without TLS
-			s.cancelStatement(m)
+			if others := s.others(); !s.cancelStatement(m) && others != nil {
+				others.Cancel(ctx, m)
+			}
 			return nil, nil
 		case *pgproto3.StartupMessage:
-			if required && watched.TLS() == nil {
+			watched := &watchedConn{Conn: conn}
+			backend := newBackend(watched)
+			if required && conn.TLS() == nil {
 				return nil, refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
+			}
+			if name := cmp.Or(m.Parameters["database"], m.Parameters["user"]); name != Database {
+				return nil, s.forward(ctx, conn, backend, m, name)
 			}
 			return s.begin(ctx, cancel, watched, backend, m.Parameters)
 		case *pgproto3.SSLRequest:
-			if offered && watched.TLS() == nil {
+			if offered && conn.TLS() == nil {
 				if _, err := conn.Write([]byte("S")); err != nil {
 					return nil, err
 				}
-				if watched.Conn, err = conn.StartTLS(); err != nil {
+				if conn, err = conn.StartTLS(); err != nil {
 					return nil, err
 				}
-				backend = newBackend(watched) // drops what was sent before the handshake
 				continue
 			}
 		}
-		if _, err := watched.Write([]byte("N")); err != nil { // this encryption is not available
+		if _, err := conn.Write([]byte("N")); err != nil { // this encryption is not available
 			return nil, err
 		}
 	}
@@ -195,14 +202,17 @@ func (s *Server) remove(c *session) {
 	delete(s.mu.sessions, c.id)
 }
 
-// cancelStatement ends the running statement of another connection, if the request has its secret.
-func (s *Server) cancelStatement(m *pgproto3.CancelRequest) {
+// cancelStatement ends the running statement of another connection, and reports whether the request
+// has the key of one.
+func (s *Server) cancelStatement(m *pgproto3.CancelRequest) bool {
 	s.mu.Lock()
 	c := s.mu.sessions[m.ProcessID]
 	s.mu.Unlock()
-	if c != nil && c.secret == binary.BigEndian.Uint32(m.SecretKey) {
-		c.cancelRunning()
+	if c == nil || c.secret != binary.BigEndian.Uint32(m.SecretKey) {
+		return false
 	}
+	c.cancelRunning()
+	return true
 }
 
 // messageOf returns an error in the form of the protocol.

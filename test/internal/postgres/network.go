@@ -55,11 +55,11 @@ func (n *Network) Writer(t testing.TB, asked int) int {
 	t.Helper()
 	c := Connect(t, URL(n.SQL[asked], "ledger"))
 	defer c.Close(t.Context())
-	var member int
+	var member string
 	testenv.Retry(t, "a member writes", func() error {
 		return c.QueryRow(t.Context(), "SELECT member FROM postgres.writer").Scan(&member)
 	})
-	return member - 1 // a test network numbers its members from 1
+	return int(member[len(member)-1] - '0') // a test network names its members node0, node1, ...
 }
 
 // Others returns host:port of the SQL ports of the nodes that are not the writer's.

@@ -1,0 +1,225 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"iter"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// An App is the application on one node: the store, and the supervisor of the node's server.
+type App struct {
+	*store
+	env      view.AppEnv
+	settings Settings
+	service  string // of the Embedded
+	home     string // the server's folder, beside the store's
+
+	player   atomic.Pointer[view.Player] // set by Work
+	endpoint atomic.Pointer[endpoint]    // nil: this node's server admits no clients
+	leading  atomic.Uint64               // the term that this node claims or writes in; 0: none
+	wanted   atomic.Bool                 // a client has asked for a database
+	problem  atomic.Pointer[error]       // why the server does not run
+
+	staged  atomic.Pointer[staged]
+	pins    atomic.Int32  // snapshots that need the WAL to stay
+	backups chan struct{} // has a token while a peer copies the server
+
+	finishing  chan struct{} // closed by Finish
+	supervised chan struct{} // closed when the supervisor has ended
+}
+
+func open(env view.AppEnv, service string) (view.App, error) {
+	s, err := openStore(env)
+	if err != nil {
+		return nil, err
+	}
+	return &App{
+		store: s, env: env, settings: *env.Settings.(*Settings), service: service, home: env.Dir + ".server",
+		backups: make(chan struct{}, 1), finishing: make(chan struct{}), supervised: make(chan struct{}),
+	}, nil
+}
+
+// Attach implements view.Worker.
+func (*App) Attach(context.Context, view.Log) error { return nil }
+
+// Work implements view.Worker. Only a failure of the store ends it early (invariant 3).
+func (a *App) Work(ctx context.Context, p *view.Player) error {
+	a.player.Store(p)
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return a.keepSynced(ctx) })
+	if !a.env.Offline {
+		if err := a.env.Metrics.Register(collector{a}); err == nil {
+			defer a.env.Metrics.Unregister(collector{a})
+		}
+		g.Go(func() error { a.supervise(ctx); return nil })
+		g.Go(func() error { return a.boundWAL(ctx) })
+	}
+	return g.Wait()
+}
+
+// Finish implements view.Finisher. A writer shuts its server down and resigns, so the next writer
+// does not wait for a lease, and this directory needs no pg_rewind.
+func (a *App) Finish(ctx context.Context) {
+	close(a.finishing)
+	if a.player.Load() != nil {
+		select {
+		case <-a.supervised:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// The pauses between two syncs of the store. A standby lags by the shorter one (invariant 4).
+const (
+	syncPause       = 25 * time.Millisecond
+	writerSyncPause = 500 * time.Millisecond
+)
+
+func (a *App) keepSynced(ctx context.Context) error {
+	for {
+		select {
+		case <-a.dirty:
+		case err := <-a.failed:
+			return err
+		case <-ctx.Done():
+			return nil
+		}
+		if err := a.sync(); err != nil {
+			return err
+		}
+		pause := writerSyncPause
+		if e := a.endpoint.Load(); e != nil && e.writer == nil {
+			pause = syncPause
+		}
+		_ = wait.Sleep(ctx, pause) // the select notices the end
+	}
+}
+
+// boundWAL trims the WAL beyond Settings.MaxWAL, if a writer elsewhere has the data. Normally the
+// server's checkpoints trim it much earlier.
+func (a *App) boundWAL(ctx context.Context) error {
+	for range wait.Ticks(ctx, time.Second) {
+		now, limit := a.status(), position(a.settings.MaxWAL)
+		if now.WAL.Whole-now.Begin <= limit || a.pins.Load() > 0 || a.leading.Load() != 0 || a.pingWriter(ctx, now) != nil {
+			continue
+		}
+		if err := a.trim(now.WAL.Whole - limit + segmentBytes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rules returns the spec and the parameters of the last segment.
+func (a *App) rules() (consensus.Spec, map[string]string) {
+	chain := a.env.Segments()
+	last := chain[len(chain)-1]
+	return last.Spec, a.env.Params(last.Epoch)
+}
+
+// writerWith returns the name of the node with a key, and whether it is a member that may write.
+func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
+	spec, params := a.rules()
+	if !spec.HasAuthors() {
+		return "", true
+	}
+	m, member := spec.Member(key)
+	return m.String(), member && mayWrite(params, m.String())
+}
+
+// MayWrite reports whether this node is a member that may write. Only such a node can vouch for a
+// client (Login), because it could write any row anyway.
+func (a *App) MayWrite() bool {
+	_, may := a.writerWith(a.env.NodeKey)
+	return may
+}
+
+// alone reports whether no other member could write.
+func (a *App) alone() bool {
+	spec, _ := a.rules()
+	return len(spec.Members) <= 1 && a.MayWrite()
+}
+
+// Usable returns why this node cannot run PostgreSQL, with the remedy, or nil.
+func (a *App) Usable(ctx context.Context) error {
+	_, err := a.installation(ctx)
+	return err
+}
+
+func (a *App) installation(ctx context.Context) (installation, error) {
+	spec, params := a.rules()
+	return findInstallation(ctx, a.settings, a.status().state, params, spec)
+}
+
+// Tables implements view.TableSource.
+func (*App) Tables() []view.Table {
+	return []view.Table{{Name: "writer", Columns: []view.Column{
+		{Name: "term", Type: "bigint"}, {Name: "member", Type: "text"}, {Name: "timeline", Type: "bigint"}, {Name: "version", Type: "bigint"},
+	}}}
+}
+
+// ReadTables implements view.TableSource. The table has one row while a member holds a term.
+func (a *App) ReadTables(context.Context) (view.TableReader, error) {
+	return writerTable{a.status().state, a.env.Name}, nil
+}
+
+type writerTable struct {
+	now  state
+	node string // stands for the only node of a network without members
+}
+
+func (t writerTable) Changed() consensus.LSN { return t.now.Changed }
+func (writerTable) Release()                 {}
+
+func (t writerTable) Rows(context.Context, string, view.KeyRange) iter.Seq2[[]any, error] {
+	return func(yield func([]any, error) bool) {
+		if s := t.now; !s.vacant() {
+			yield([]any{int64(s.Term), cmp.Or(s.Writer, t.node), int64(len(s.Timelines)), int64(s.Cluster.Major)}, nil)
+		}
+	}
+}
+
+// collector reports the state of the server.
+type collector struct{ app *App }
+
+func gauge(name, help string) *prometheus.Desc {
+	return prometheus.NewDesc(fmt.Sprintf("ledgerd_%s_%s", Name, name), help, nil, nil)
+}
+
+var (
+	descWriter  = gauge("writer", "1 while this node's server is the writer and admits clients.")
+	descStandby = gauge("standby", "1 while this node's server is a standby that follows the log.")
+	descTerm    = gauge("term", "Number of claims so far. It rises with each takeover.")
+	descLag     = gauge("standby_lag_bytes", "WAL in the log that this node's standby has not replayed.")
+	descStored  = gauge("stored_wal_bytes", "WAL that the node keeps for its server, before compression.")
+)
+
+// Describe implements prometheus.Collector.
+func (c collector) Describe(to chan<- *prometheus.Desc) { prometheus.DescribeByCollect(c, to) }
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(to chan<- prometheus.Metric) {
+	now, e := c.app.status(), c.app.endpoint.Load()
+	standby, lag := e != nil && e.writer == nil && e.feed.alive(), position(0)
+	if standby {
+		lag = e.feed.lag()
+	}
+	for desc, value := range map[*prometheus.Desc]float64{
+		descWriter: metric.Bool(e != nil && e.writer != nil), descStandby: metric.Bool(standby),
+		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin),
+	} {
+		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
+	}
+}

@@ -1,0 +1,302 @@
+package postgres
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// EmbeddedDatabase is the name of the database that the node serves by itself.
+const EmbeddedDatabase = "ledger"
+
+// A Login says who checks the identity of a client. A node that may not write must use Password.
+type Login int
+
+const (
+	Password Login = iota // PostgreSQL asks for the role's password
+	Vouched               // this node has checked that the client is that role
+	Local                 // the client is trusted, but a role with a password must still give it
+)
+
+// How long a new client waits for a writer. The port closes a connection without a login after ten
+// seconds.
+const (
+	strangerPatience = 9 * time.Second
+	patience         = 30 * time.Second
+)
+
+// standbyOption chooses the node's own standby, in the startup parameter "options".
+var standbyOption = regexp.MustCompile(`(?:-c\s*|--)ledger\.standby=(\S*)`)
+
+// Forward serves a client that has sent its first message, until either side ends the session. It
+// passes the bytes to the writer, or to this node's standby. Errors go to the client.
+func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.StartupMessage, login Login) {
+	params := startup.Parameters
+	r := request{Kind: askSession, Login: login, User: params["user"], Database: cmp.Or(params["database"], params["user"])}
+	choice := params["ledger.standby"]
+	if m := standbyOption.FindStringSubmatch(params["options"]); m != nil {
+		choice = m[1]
+	}
+	standby, valid := parseBool(choice)
+	if standby {
+		params["default_transaction_read_only"] = "on" // this node's server may be the writer
+	}
+	timeout := strangerPatience
+	switch physical, _ := parseBool(params["replication"]); {
+	case !valid:
+		refuse(client, "22023", "ledger.standby must be on or off")
+		return
+	case r.User == nodeRole:
+		refuse(client, "28000", "the role "+nodeRole+" is for the node itself; log in as postgres")
+		return
+	case physical:
+		refuse(client, "0A000", "physical replication is not supported; add a node to the network, or use `ledgerd snapshot`")
+		return
+	case login != Password && client.Hold() != nil:
+		refuse(client, "53300", tooMany)
+		return
+	case login != Password:
+		timeout = patience
+	}
+	l, err := a.awaitLink(ctx, r, standby, timeout)
+	if err != nil {
+		code := "57P03"
+		if errors.Is(err, errNotInstalled) {
+			code = "0A000"
+		}
+		refuse(client, code, fmt.Sprintf("database %q is not available: %v", r.Database, err))
+		return
+	}
+	l.login = client
+	if first, err := startup.Encode(nil); err == nil {
+		_, _ = l.Write(first) // relay notices a failure
+	}
+	l.relay(ctx, client)
+}
+
+const tooMany = "sorry, too many clients already"
+
+func parseBool(text string) (value, valid bool) {
+	text = strings.ToLower(text)
+	value = slices.Contains([]string{"on", "true", "yes", "1"}, text)
+	return value, value || slices.Contains([]string{"", "off", "false", "no", "0"}, text)
+}
+
+func refuse(client io.Writer, code, text string) {
+	message, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: code, Message: text}).Encode(nil)
+	_, _ = client.Write(message) // the session ends anyway
+}
+
+// Cancel passes a cancel request to the writer and to this node's standby. A server ignores it unless
+// it has a session with that key.
+func (a *App) Cancel(ctx context.Context, m *pgproto3.CancelRequest) {
+	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
+	defer cancel()
+	message, _ := m.Encode(nil)
+	e := a.endpoint.Load()
+	for _, standby := range []bool{true, false} {
+		if standby && (e == nil || e.writer != nil) {
+			continue
+		}
+		if l, err := a.link(ctx, request{Kind: askSession}, standby); err == nil {
+			stop := context.AfterFunc(ctx, func() { l.Close() })
+			_, _ = l.Write(message)
+			_, _ = io.Copy(io.Discard, l) // the server closes when it has acted, and the client waits for that
+			stop()
+			l.Close()
+		}
+	}
+}
+
+// awaitLink is link, but waits while a server starts or takes over.
+func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout time.Duration) (link, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	a.wanted.Store(true)
+	for first := true; ; first = false {
+		l, err := a.link(ctx, r, standby)
+		if err == nil {
+			return l, nil
+		}
+		own := standby || a.alone() // only this node's server can answer
+		if own && first {
+			if err := a.Usable(ctx); err != nil {
+				return link{}, err
+			}
+		}
+		if wait.Sleep(ctx, poll/2) != nil {
+			if problem := a.problem.Load(); problem != nil && own {
+				err = errors.New("its server has failed; the node's log has the reason")
+			}
+			return link{}, err
+		}
+	}
+}
+
+// link connects to the writer, or to this node's server.
+func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
+	now, ended := a.term()
+	if e := a.endpoint.Load(); e != nil && (standby || e.writer != nil) {
+		return e.open(ctx, r)
+	} else if standby {
+		return link{}, errors.New("this node's standby does not run")
+	}
+	ctx, cancel := wait.Until(ctx, ended)
+	defer cancel()
+	conn, err := a.call(ctx, now, r)
+	return link{Conn: conn, ended: ended}, err
+}
+
+// An endpoint is this node's server while it admits clients.
+type endpoint struct {
+	server *server
+	feed   *feed
+	writer *writer // nil: the server is a standby
+	closed chan struct{}
+
+	catalogue struct {
+		sync.Mutex
+		conn *pgconn.PgConn // for lookups; closed soon after its use, so that its database can be dropped
+		idle *time.Timer
+	}
+}
+
+// admit opens the server to clients, until closeClients is called.
+func (t *attempt) admit(w *writer) (closeClients func()) {
+	e := &endpoint{server: t.server, feed: t.feed, writer: w, closed: make(chan struct{})}
+	e.catalogue.idle = time.AfterFunc(time.Second, e.closeCatalogue)
+	t.endpoint.Store(e)
+	return sync.OnceFunc(func() {
+		t.endpoint.Store(nil)
+		close(e.closed)
+		e.catalogue.idle.Stop()
+		e.closeCatalogue()
+	})
+}
+
+// context returns a context that also ends when the endpoint closes.
+func (e *endpoint) context(ctx context.Context) (context.Context, context.CancelFunc) {
+	return wait.Until(ctx, e.closed)
+}
+
+func (e *endpoint) closeCatalogue() {
+	e.catalogue.Lock()
+	defer e.catalogue.Unlock()
+	if e.catalogue.conn != nil {
+		ctx, cancel := context.WithTimeout(context.Background(), poll)
+		defer cancel()
+		_ = e.catalogue.conn.Close(ctx) // nothing depends on it
+	}
+}
+
+// lookUp returns the OID of a request's database, or "", and whether its role has a password. The
+// casts cut long names as the server does at the login.
+func (e *endpoint) lookUp(ctx context.Context, r request) (oid string, password bool, err error) {
+	c := &e.catalogue
+	c.Lock()
+	defer c.Unlock()
+	if c.conn == nil || c.conn.IsClosed() {
+		if c.conn, err = e.server.connectAny(ctx); err != nil {
+			return "", false, err
+		}
+	}
+	c.idle.Reset(time.Second)
+	found, err := rows(ctx, c.conn, `SELECT (SELECT oid FROM pg_database WHERE datname = $1::name AND datallowconn),
+		EXISTS (SELECT FROM pg_authid WHERE rolname = $2::name AND rolpassword IS NOT NULL)`, r.Database, r.User)
+	return field(found, 0), field(found, 1) != "f", err
+}
+
+// open connects a client to the server.
+func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
+	ctx, cancel := e.context(ctx)
+	defer cancel()
+	trusted := r.Login == Vouched
+	if r.Login == Local || r.Database != "" && e.writer != nil {
+		oid, password, err := e.lookUp(ctx, r)
+		if _, refused := errors.AsType[*pgconn.PgError](err); err != nil && (!refused || e.writer == nil) {
+			return l, err
+		}
+		trusted = trusted || r.Login == Local && err == nil && !password
+		if oid != "" && e.writer != nil {
+			e.writer.importInto(ctx, oid, r.Database)
+		}
+	}
+	l = link{ended: e.closed, writer: e.writer}
+	l.Conn, err = e.server.dial(ctx, trusted)
+	return l, err
+}
+
+// A link is a connection to a server, on this node or through a tunnel.
+type link struct {
+	net.Conn
+	ended  <-chan struct{} // closed when the server's role ends
+	writer *writer         // holds the answers; nil unless this node is the writer
+	login  view.Conn       // is held when the server accepts the login; may be nil
+}
+
+// relay passes bytes in both directions until one side ends, and closes both.
+func (l link) relay(ctx context.Context, client net.Conn) {
+	ctx, cancel := wait.Until(ctx, l.ended)
+	hangUp := func() { l.Close(); client.Close() }
+	var sending sync.WaitGroup
+	defer sending.Wait()
+	defer cancel()
+	defer hangUp()
+	defer context.AfterFunc(ctx, hangUp)()
+	sending.Go(func() {
+		defer l.Close()
+		_, _ = io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
+	})
+	answers := bufio.NewReaderSize(l.Conn, 32<<10)
+	if l.login != nil && !l.relayLogin(answers) {
+		return
+	}
+	for {
+		if _, err := answers.Peek(1); err != nil || l.writer != nil && l.writer.hold(ctx) != nil {
+			return
+		}
+		answer, _ := answers.Peek(answers.Buffered())
+		if _, err := client.Write(answer); err != nil {
+			return
+		}
+		_, _ = answers.Discard(len(answer))
+	}
+}
+
+// relayLogin passes the server's messages on until it accepts the login, and reports whether the port
+// has room for the session.
+func (l link) relayLogin(answers *bufio.Reader) bool {
+	const headerBytes, authenticationOK = 1 + 4, "R\x00\x00\x00\x08\x00\x00\x00\x00"
+	for {
+		start, err := answers.Peek(len(authenticationOK)) // no message of a login is shorter
+		if err != nil {
+			return false
+		}
+		if string(start) == authenticationOK {
+			if l.login.Hold() != nil {
+				refuse(l.login, "53300", tooMany)
+				return false
+			}
+			return true
+		}
+		if _, err := io.CopyN(l.login, answers, 1+int64(binary.BigEndian.Uint32(start[1:headerBytes]))); err != nil {
+			return false
+		}
+	}
+}

@@ -1,0 +1,204 @@
+package postgres
+
+import (
+	"archive/tar"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"strings"
+
+	"github.com/klauspost/compress/zstd"
+)
+
+// The names in the home of a server. The server may run as another user and may be hostile, so the
+// node touches its files only through an os.Root.
+const (
+	dataDir = "data"     // PGDATA
+	newDir  = "data.new" // becomes dataDir when it is complete
+	oldDir  = "data.old" // the former dataDir, until it is deleted
+
+	markFile = "ledgerd.term" // in a data directory
+)
+
+// A mark says that a writer has used a data directory (invariant 7). The directory then has all WAL
+// that the log had in that term.
+type mark struct {
+	Term  uint64 // 0: the directory is a standby's
+	Clean bool   // the server has shut down, and the log has all its WAL
+}
+
+func readMark(home *os.Root) (m mark, err error) {
+	f, err := home.Open(path.Join(dataDir, markFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return m, nil
+	} else if err != nil {
+		return m, err
+	}
+	defer f.Close()
+	return m, json.NewDecoder(io.LimitReader(f, 1<<10)).Decode(&m)
+}
+
+func (s *server) writeMark(m mark) error {
+	text, _ := json.Marshal(m) // never fails
+	name := path.Join(dataDir, markFile)
+	if err := errors.Join(s.writeFile(name+".new", string(text)), syncFile(s.home, name+".new")); err != nil {
+		return err
+	}
+	return errors.Join(s.home.Rename(name+".new", name), syncFile(s.home, dataDir))
+}
+
+// removeMark makes a standby's directory of a writer's. It also drops the writer's replication slot,
+// which would keep all WAL.
+func removeMark(home *os.Root, dir string) error {
+	return errors.Join(home.RemoveAll(path.Join(dir, "pg_replslot", slot)), home.RemoveAll(path.Join(dir, markFile)), syncFile(home, dir))
+}
+
+func syncFile(home *os.Root, name string) error {
+	f, err := home.Open(name)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+func exists(home *os.Root, name string) bool {
+	_, err := home.Lstat(name)
+	return err == nil
+}
+
+// walk calls visit for each folder and regular file in dir, beginning with dir.
+func walk(ctx context.Context, home *os.Root, dir string, visit func(name string, d fs.DirEntry) error) error {
+	return fs.WalkDir(home.FS(), dir, func(name string, d fs.DirEntry, err error) error {
+		if err = errors.Join(err, ctx.Err()); err != nil || !d.IsDir() && !d.Type().IsRegular() {
+			return err
+		}
+		return visit(name, d)
+	})
+}
+
+// replaceData makes newDir the data directory.
+func replaceData(home *os.Root) error {
+	if err := home.RemoveAll(oldDir); err != nil {
+		return err
+	}
+	if err := home.Rename(dataDir, oldDir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := errors.Join(home.Rename(newDir, dataDir), syncFile(home, ".")); err != nil {
+		return err
+	}
+	return home.RemoveAll(oldDir)
+}
+
+// window lets zstd find the copies among the databases of a new cluster, which have 7 MB each.
+const window = 16 << 20
+
+func compress(w io.Writer) *zstd.Encoder {
+	out, _ := zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithWindowSize(window), zstd.WithEncoderConcurrency(1)) // valid options
+	return out
+}
+
+func decompress(r io.Reader) (*zstd.Decoder, error) {
+	return zstd.NewReader(r, zstd.WithDecoderMaxWindow(window), zstd.WithDecoderConcurrency(1))
+}
+
+// extract makes newDir of a tar archive, and syncs it. It reads the archive to its end.
+func extract(ctx context.Context, home *os.Root, archive io.Reader) error {
+	if err := errors.Join(home.RemoveAll(newDir), home.Mkdir(newDir, 0o700)); err != nil {
+		return err
+	}
+	dir, err := home.OpenRoot(newDir)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	for files := tar.NewReader(archive); err == nil; {
+		var h *tar.Header
+		if h, err = files.Next(); err == nil {
+			err = errors.Join(ctx.Err(), extractFile(dir, h, files))
+		}
+	}
+	if err != io.EOF { //nolint:errorlint // a wrapped EOF is a failure
+		return fmt.Errorf("extract a data directory: %w", err)
+	}
+	if _, err := io.Copy(io.Discard, archive); err != nil {
+		return err
+	}
+	if !exists(dir, "global/pg_control") {
+		return errors.New("the archive has no data directory")
+	}
+	if exists(dir, "backup_label") { // a base backup, which continues with the log's WAL
+		if err := removeMark(home, newDir); err != nil {
+			return err
+		}
+	}
+	return walk(ctx, home, newDir, func(name string, _ fs.DirEntry) error { return syncFile(home, name) })
+}
+
+func extractFile(dir *os.Root, h *tar.Header, content io.Reader) error {
+	switch h.Typeflag {
+	case tar.TypeDir:
+		return dir.MkdirAll(path.Clean(h.Name), 0o700)
+	case tar.TypeReg:
+		f, err := dir.OpenFile(h.Name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(f, content)
+		return errors.Join(err, f.Close())
+	}
+	return fmt.Errorf("%.100q is neither a folder nor a regular file", h.Name)
+}
+
+// restoreDirectory makes the data directory of a tar archive.
+func restoreDirectory(ctx context.Context, dir string, archive io.Reader) error {
+	home, lock, err := lockHome(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer home.Close()
+	defer lock.Close()
+	if err := extract(ctx, home, archive); err != nil {
+		return errors.Join(err, home.RemoveAll(newDir))
+	}
+	return replaceData(home)
+}
+
+// archiveStopped writes the data directory of a server that does not run, with its mark and its own
+// WAL files.
+func archiveStopped(ctx context.Context, dir string, w io.Writer) error {
+	home, lock, err := lockHome(ctx, dir)
+	if err != nil {
+		return err
+	}
+	defer home.Close()
+	defer lock.Close()
+	out := compress(w)
+	files := tar.NewWriter(out)
+	err = walk(ctx, home, dataDir, func(name string, d fs.DirEntry) error {
+		h := &tar.Header{Typeflag: tar.TypeDir, Name: "." + strings.TrimPrefix(name, dataDir), Mode: 0o700}
+		if d.IsDir() {
+			return files.WriteHeader(h)
+		}
+		f, err := home.Open(name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		info, err := f.Stat()
+		if err == nil {
+			h.Typeflag, h.Size = tar.TypeReg, info.Size()
+			err = files.WriteHeader(h)
+		}
+		if err == nil {
+			_, err = io.Copy(files, f)
+		}
+		return err
+	})
+	return errors.Join(err, files.Close(), out.Close())
+}

@@ -1,0 +1,41 @@
+// Package postgres runs real PostgreSQL on the shared log.
+//
+// Each node supervises a server. One server writes, and its node appends the write-ahead log (WAL)
+// to the shared log. The writer takes its node for a synchronous standby, so COMMIT returns when the
+// log has the transaction. The other servers are standbys, which their nodes feed from the log.
+// Neon has the same shape. ADR 013 has the reasons, and docs/postgres.md is the guide.
+//
+//	client ─► any node ─ tunnel ─► the writer's node ─► its server        client.go
+//	                                      ▲                  │ WAL
+//	                          hold answers│                  ▼            writer.go
+//	                                      └─────────── shared log
+//	                                                         │ Apply      state.go, wal.go
+//	                                                         ▼
+//	                                 each node's store ─► its standby     store.go, feed.go
+//
+// The replicated state is small: who writes in which term, the timelines, and the end of the WAL.
+// A server's data directory is a cache of the WAL, and supervise.go keeps it usable:
+//
+//	no directory ── image or copy ──► standby ── the writer is gone: claim, promote ──► writer
+//	     ▲                               ▲                                                │
+//	     └─── pg_rewind fails ───────────┴─────── pg_rewind, or a clean stop ◄────────────┘
+//
+// # Invariants
+//
+//  1. Apply accepts WAL only from the author of the last claim, in its term, at the end of the WAL.
+//     So a claim fences the former writer.
+//  2. Apply accepts only records with a valid checksum. A new timeline begins after the last whole
+//     record, so a takeover drops half a record at most.
+//  3. Apply never waits for a server, and a failing server never stops the application.
+//  4. A standby gets only whole records, and only after the store has synced them. So a standby is
+//     never ahead of the store, also after a power failure.
+//  5. The writer's node confirms WAL after it is applied. It passes an answer to a client only while
+//     it holds a lease, and only if the log has every commit that the server has made visible
+//     (writer.hold). The exception is a commit with synchronous_commit = off or local.
+//  6. A new writer appends no WAL and admits no client before the former writer's lease has ended.
+//  7. A directory that a writer has used is marked with its term. It may be ahead of the log, so it
+//     becomes a standby only after a clean stop or pg_rewind.
+//  8. A copy of the writer's directory is used only after the log has all WAL that the copy needs.
+//
+// Replicas cannot check that the WAL is the result of any transaction. They trust the writer.
+package postgres

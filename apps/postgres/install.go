@@ -1,0 +1,136 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"os/user"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strconv"
+
+	"ledgerd/consensus"
+)
+
+// minMajor is the oldest version of PostgreSQL that works. Its BASE_BACKUP has the present format.
+const minMajor = 15
+
+// errNotInstalled is wrapped if this machine has no usable PostgreSQL.
+var errNotInstalled = errors.New("PostgreSQL is not installed")
+
+// usualFolders have the programs of Debian, Red Hat and Homebrew, which are not on the PATH.
+var usualFolders = []string{"/usr/lib/postgresql/*/bin", "/usr/pgsql-*/bin", "/opt/homebrew/opt/postgresql*/bin", "/usr/local/opt/postgresql*/bin"}
+
+// An installation is a version of PostgreSQL on this machine, and the user who runs it.
+type installation struct {
+	bin      string // the folder of the programs
+	major    int
+	uid, gid int // -1: the node's user
+}
+
+// findInstallation returns the PostgreSQL for the cluster of a state, under the rules of a segment.
+func findInstallation(ctx context.Context, s Settings, now state, params map[string]string, spec consensus.Spec) (in installation, err error) {
+	want := wantedMajor(params)
+	if now.exists() {
+		if now.Cluster.Arch != runtime.GOARCH {
+			return in, fmt.Errorf("the cluster is for %s processors, and this machine has %s", now.Cluster.Arch, runtime.GOARCH)
+		}
+		if want != 0 && want != now.Cluster.Major {
+			return in, fmt.Errorf("the cluster has version %d, so postgres.%s cannot be %d; a new version needs a dump and a restore", now.Cluster.Major, paramVersion, want)
+		}
+		want = now.Cluster.Major
+	}
+	if in, err = findPrograms(ctx, s.Bin, want); err != nil {
+		return in, err
+	}
+	if in.uid, in.gid, err = findUser(s.User); err != nil {
+		return in, err
+	}
+	return in, in.isolated(s, spec)
+}
+
+// isolated returns an error if a lying writer could read the node's keys through the server.
+func (in installation) isolated(s Settings, spec consensus.Spec) error {
+	if spec.Faults == consensus.ByzantineFaults && in.uid < 0 && !s.SameUser {
+		return fmt.Errorf("under engine %s the server must run as another user than the node, because a lying writer can run code in it; "+
+			"start the node as root and set postgres.user, or waive this with postgres.same_user = true", spec.Engine)
+	}
+	return nil
+}
+
+var versionLine = regexp.MustCompile(`\(PostgreSQL\) (\d+)`)
+
+// findPrograms returns the first installation of a major version. For version 0, it is the one on the
+// PATH, or else the newest.
+func findPrograms(ctx context.Context, setting string, want int) (installation, error) {
+	folders, where := []string{setting}, " in "+setting+" (postgres.bin)"
+	if setting == "" {
+		folders, where = nil, ""
+		for _, pattern := range usualFolders {
+			found, _ := filepath.Glob(pattern) // the patterns are valid
+			folders = append(folders, found...)
+		}
+		if program, err := exec.LookPath("postgres"); err == nil {
+			if program, err = filepath.EvalSymlinks(program); err == nil {
+				folders = append(folders, filepath.Dir(program))
+			}
+		}
+	}
+	var others []int
+	for _, folder := range slices.Backward(folders) {
+		folder, _ = filepath.Abs(folder)
+		out, _ := exec.CommandContext(ctx, filepath.Join(folder, "postgres"), "--version").Output()
+		if m := versionLine.FindSubmatch(out); m != nil {
+			major, _ := strconv.Atoi(string(m[1]))
+			if major == want || want == 0 && major >= minMajor {
+				return installation{bin: folder, major: major}, nil
+			}
+			others = append(others, major)
+		}
+	}
+	debian, homebrew := "postgresql", "postgresql@17"
+	if want != 0 {
+		debian, homebrew = fmt.Sprint("postgresql-", want), fmt.Sprint("postgresql@", want)
+		where += fmt.Sprintf(" in version %d, which the network has", want)
+	} else if others != nil {
+		where += fmt.Sprintf(" in version %d or newer", minMajor)
+	}
+	if others != nil {
+		where += fmt.Sprintf(" (found version %d)", others[0])
+	}
+	command := "sudo apt install " + debian
+	if runtime.GOOS == "darwin" {
+		command = "brew install " + homebrew
+	}
+	return installation{}, cmp.Or(ctx.Err(), fmt.Errorf("%w%s; install it with `%s`", errNotInstalled, where, command))
+}
+
+// findUser returns the ids of the server's user, or -1 for the node's. It never returns root.
+func findUser(name string) (uid, gid int, err error) {
+	if name == "" && os.Geteuid() != 0 {
+		return -1, -1, nil
+	}
+	u, err := user.Lookup(cmp.Or(name, "postgres"))
+	if err != nil && name == "" {
+		u, err = user.Lookup("nobody")
+	}
+	if err != nil {
+		return 0, 0, fmt.Errorf("postgres.user: %w", err)
+	}
+	uid, _ = strconv.Atoi(u.Uid)
+	gid, _ = strconv.Atoi(u.Gid)
+	switch {
+	case uid == 0:
+		return 0, 0, errors.New("postgres.user: PostgreSQL must not run as root")
+	case uid == os.Geteuid():
+		return -1, -1, nil
+	case os.Geteuid() != 0:
+		return 0, 0, fmt.Errorf("postgres.user: only a node that runs as root can start the server as %s", name)
+	}
+	return uid, gid, nil
+}

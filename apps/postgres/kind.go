@@ -1,0 +1,110 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// Name is the name of the application in the log.
+const Name = "postgres"
+
+// Kind declares the application to a program. Its Open returns an *App. service names the node's
+// service that is an Embedded; without such a service, the databases have no foreign tables.
+func Kind(service string) view.AppKind {
+	return view.AppKind{
+		Name: Name, Rules: 1, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe,
+		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
+		Settings: func() any { return &Settings{MaxWAL: 4 << 30} },
+		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },
+	}
+}
+
+// Settings are the section [postgres] of a node's config.toml.
+type Settings struct {
+	Bin      string   `setting:"bin,file" doc:"Folder with PostgreSQL's programs; \"\" for the PATH and the usual folders of Debian, Red Hat and Homebrew."`
+	User     string   `setting:"user" doc:"User who runs the server, if the node runs as root; \"\" for postgres, or else nobody."`
+	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members. A lying writer could then read this node's keys."`
+	Server   []string `setting:"settings" doc:"Lines for postgresql.conf, such as \"shared_buffers=1GB\"."`
+	MaxWAL   int64    `setting:"max_wal,bytes" range:"32MiB..1024GiB" doc:"WAL that the node keeps for a server that is behind. Beyond it, the server starts again from a copy of the writer's."`
+}
+
+var settingForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.]* *=[^\n\r]*$`)
+
+// CheckSettings reports malformed lines, and settings that the node must control.
+func (s *Settings) CheckSettings(bad func(key, format string, args ...any)) {
+	for _, line := range s.Server {
+		name, _ := splitSetting(line)
+		if !settingForm.MatchString(line) {
+			bad("settings", "%q is not of the form NAME=VALUE", line)
+		} else if _, pinned := pinnedSettings(new(server))[name]; pinned || strings.HasPrefix(name, "include") {
+			bad("settings", "the node sets %s itself", name)
+		}
+	}
+}
+
+func splitSetting(line string) (name, value string) {
+	name, value, _ = strings.Cut(line, "=")
+	return strings.ToLower(strings.TrimSpace(name)), strings.Trim(value, " '")
+}
+
+// The parameters that administrators sign.
+const (
+	paramWriters = "writers" // names of the members that may write, with commas; "": all members
+	paramVersion = "version" // major version of PostgreSQL; "": the first writer's
+)
+
+func validateParams(raw []byte) error {
+	return view.CheckParams(Name, raw, map[string]func(string) error{
+		paramWriters: func(names string) error {
+			if names != "" && (slices.Contains(strings.Split(names, ","), "") || strings.ContainsAny(names, " \t")) {
+				return errors.New("want names of members with commas and without spaces")
+			}
+			return nil
+		},
+		paramVersion: func(version string) error {
+			if major, err := strconv.Atoi(version); version != "" && (err != nil || major < minMajor) {
+				return fmt.Errorf("want a major version, %d or higher", minMajor)
+			}
+			return nil
+		},
+	})
+}
+
+// mayWrite reports whether a member may write. The only node of a network without members may.
+func mayWrite(params map[string]string, member string) bool {
+	names := params[paramWriters]
+	return names == "" || member == "" || slices.Contains(strings.Split(names, ","), member)
+}
+
+func wantedMajor(params map[string]string) int {
+	major, _ := strconv.Atoi(params[paramVersion]) // 0 without one
+	return major
+}
+
+// fit implements view.AppKind.Fit.
+func fit(ctx context.Context, chain []consensus.Segment, settings any, app view.App) error {
+	next := chain[len(chain)-1]
+	params := view.Params(chain, Name, next.Epoch)
+	if !slices.ContainsFunc(next.Spec.Members, func(m consensus.Member) bool { return mayWrite(params, m.String()) }) {
+		return fmt.Errorf("%s names no member: %s", paramWriters, params[paramWriters])
+	}
+	var now state
+	if a, runs := app.(*App); runs {
+		now = a.status().state
+	}
+	_, err := findInstallation(ctx, *settings.(*Settings), now, params, next.Spec)
+	unchanged := maps.Equal(params, view.Params(chain, Name, next.Epoch-1))
+	if errors.Is(err, errNotInstalled) && app != nil && !now.exists() && unchanged {
+		return nil // the network has done without PostgreSQL so far
+	}
+	return err
+}

@@ -1,0 +1,155 @@
+package postgres
+
+import (
+	"context"
+	"crypto/ed25519"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
+)
+
+// A request opens a tunnel to the writer's node. The request and its answer, a text that is empty
+// after success, are JSON after a length of 2 bytes.
+type request struct {
+	Kind string
+	Term uint64
+
+	// Of a session.
+	Login          Login
+	Database, User string
+}
+
+// The kinds of requests, and what follows the answer.
+const (
+	askSession    = "session"    // the bytes of a client and of the server
+	askHeartbeats = "heartbeats" // a byte after each heartbeat, while the node holds the term
+	askBarrier    = "barrier"    // nothing; the answer comes after writer.barrier
+	askBackup     = "backup"     // a position of 8 bytes, and an archive (endpoint.streamBackup)
+)
+
+var (
+	errNotWriter = errors.New("the member does not hold that term")
+	errNoWriter  = errors.New("no member writes yet")
+)
+
+func writeMessage(w io.Writer, v any) error {
+	text, _ := json.Marshal(v) // never fails for these types
+	if len(text) > 1<<16-1 {
+		return consensus.ErrTooLarge
+	}
+	_, err := w.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...))
+	return err
+}
+
+func readMessage(r io.Reader, v any) error {
+	var length uint16
+	if err := binary.Read(r, binary.BigEndian, &length); err != nil {
+		return err
+	}
+	text := make([]byte, length)
+	if _, err := io.ReadFull(r, text); err != nil {
+		return err
+	}
+	return json.Unmarshal(text, v)
+}
+
+// call sends a request to the writer of a status, and returns the tunnel after the answer. ctx bounds
+// only the call.
+func (a *App) call(ctx context.Context, now status, r request) (net.Conn, error) {
+	spec, _ := a.rules()
+	i := slices.IndexFunc(spec.Members, func(m consensus.Member) bool { return m.String() == now.Writer })
+	if now.vacant() || i < 0 || spec.Members[i].NodeKey.Equal(a.env.NodeKey) {
+		return nil, errNoWriter
+	}
+	conn, err := a.env.Dial(ctx, spec.Members[i])
+	if err != nil {
+		return nil, fmt.Errorf("the writer %s: %w", now.Writer, err)
+	}
+	interrupt := context.AfterFunc(ctx, func() { conn.Close() })
+	var answer string
+	r.Term = now.Term
+	if err = writeMessage(conn, r); err == nil {
+		err = readMessage(conn, &answer)
+	}
+	switch {
+	case !interrupt():
+		err = ctx.Err()
+	case answer == errNotWriter.Error():
+		err = errNotWriter
+	case answer != "":
+		err = errors.New(answer)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, fmt.Errorf("the writer %s: %w", now.Writer, err)
+	}
+	return conn, nil
+}
+
+// ServePeer implements view.PeerServer. Every node that may read the log may copy the server, because
+// it could make the same files of the WAL.
+func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicKey) {
+	var r request
+	_ = conn.SetReadDeadline(time.Now().Add(suspicion)) // the read fails too
+	if readMessage(conn, &r) != nil || conn.SetReadDeadline(time.Time{}) != nil {
+		return
+	}
+	answer := func(err error) bool {
+		text := ""
+		if err != nil {
+			text = err.Error()
+		}
+		return writeMessage(conn, text) == nil && err == nil
+	}
+	_, trusted := a.writerWith(from)
+	switch e := a.endpoint.Load(); {
+	case r.Term == 0 || r.Term != a.leading.Load():
+		answer(errNotWriter)
+	case r.Kind == askHeartbeats:
+		for ok := answer(nil); ok && wait.Sleep(ctx, heartbeat) == nil && r.Term == a.leading.Load(); {
+			_, err := conn.Write([]byte{0})
+			ok = err == nil
+		}
+	case e == nil || e.writer == nil || e.writer.term != r.Term:
+		answer(errors.New("its server is starting"))
+	case r.Kind == askBarrier:
+		ctx, cancel := e.context(ctx)
+		defer cancel()
+		answer(e.writer.barrier(ctx))
+	case r.Kind == askBackup:
+		a.serveBackup(ctx, e, timedConn{conn}, answer)
+	case r.Kind != askSession || r.Login != Password && !trusted:
+		answer(consensus.ErrRefused)
+	default:
+		l, err := e.open(ctx, r)
+		if answer(err) {
+			l.relay(ctx, conn)
+		} else if err == nil {
+			l.Close()
+		}
+	}
+}
+
+// serveBackup sends one copy at a time, because each costs a checkpoint and a read of all files.
+func (a *App) serveBackup(ctx context.Context, e *endpoint, conn net.Conn, answer func(error) bool) {
+	select {
+	case a.backups <- struct{}{}:
+		defer func() { <-a.backups }()
+	default:
+		answer(errors.New("it sends a copy to another node"))
+		return
+	}
+	if answer(nil) {
+		if err := e.streamBackup(ctx, func(p position) error { return binary.Write(conn, binary.BigEndian, p) }, conn); err != nil {
+			a.env.Logger.Warn("cannot send a copy of the server", "err", err)
+		}
+	}
+}

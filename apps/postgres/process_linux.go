@@ -1,0 +1,29 @@
+package postgres
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"syscall"
+)
+
+// inheritedHome is the path of the folder that a child has as its file descriptor 3. It works for a
+// user who may not enter the folders above it, such as /root.
+const inheritedHome = "/proc/self/fd/3"
+
+// checkListener returns an error unless the user uid listens at the other end of conn. A hostile
+// server could replace its socket by a link to a socket of root.
+func checkListener(conn *net.UnixConn, uid int) error {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var peer *syscall.Ucred
+	failed := raw.Control(func(fd uintptr) {
+		peer, err = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+	})
+	if err = cmp.Or(failed, err); err == nil && int(peer.Uid) != uid {
+		err = fmt.Errorf("the server's socket belongs to user %d", peer.Uid)
+	}
+	return err
+}

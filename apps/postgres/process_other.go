@@ -1,0 +1,10 @@
+//go:build !linux
+
+package postgres
+
+import "net"
+
+// inheritedHome is empty, because only Linux has paths through a file descriptor.
+const inheritedHome = ""
+
+func checkListener(*net.UnixConn, int) error { return nil }

@@ -1,0 +1,148 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"ledgerd/consensus/wait"
+)
+
+// errShutDown means that the server has shut down, and that the log has all its WAL.
+var errShutDown = errors.New("the server was shut down")
+
+// maxSendBytes is the most WAL in one message of a server (MAX_SEND_SIZE in walsender.c).
+const maxSendBytes = 16 * pageBytes
+
+// ship appends the server's WAL to the log, from the log's end on, until an error. A former writer
+// that has recovered begins with the rest of its old timeline.
+func (w *writer) ship(ctx context.Context) error {
+	ends, err := w.switchPoints(ctx)
+	if err != nil {
+		return err
+	}
+	now := w.status()
+	id, at := len(now.Timelines), now.WAL.End
+	if id > len(ends)+1 {
+		return fmt.Errorf("the server is on timeline %d, and the log on timeline %d", len(ends)+1, id)
+	}
+	if id == len(ends)+1 { // even if the server has no new WAL, the log must know who holds the lease
+		err = w.append(ctx, id, at, nil)
+	}
+	for ; err == nil && id <= len(ends); id++ {
+		if at < ends[id-1] {
+			err = w.stream(ctx, id, at, ends[id-1])
+		}
+		at = ends[id-1]
+	}
+	if err != nil {
+		return err
+	}
+	return w.stream(ctx, id, at, math.MaxUint64)
+}
+
+// stream appends the WAL of a timeline in [at, end), as a synchronous standby of the server. One
+// command is in flight, and the WAL that arrives meanwhile shares the next one.
+func (w *writer) stream(ctx context.Context, id int, at, end position) error {
+	conn, err := w.server.connect(ctx, "")
+	if err != nil {
+		return err
+	}
+	raw, err := conn.Hijack()
+	if err != nil {
+		return errors.Join(err, conn.Close(ctx))
+	}
+	server, pieces, failed := raw.Frontend, make(chan []byte, 2*maxWALBytes/maxSendBytes), error(nil)
+	go func() { failed = receiveWAL(server, pieces); close(pieces) }()
+	defer func() {
+		raw.Conn.Close()
+		for range pieces { // until the goroutine has ended
+		}
+	}()
+	defer context.AfterFunc(ctx, func() { raw.Conn.Close() })()
+	send := func(m pgproto3.FrontendMessage) {
+		server.Send(m)
+		_ = server.Flush() // receiveWAL fails too
+	}
+	send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION SLOT %s PHYSICAL %v TIMELINE %d", slot, at, id)})
+	probes := time.NewTicker(probeEvery)
+	defer probes.Stop()
+	for silent := time.Duration(0); at < end; {
+		select {
+		case wal, open := <-pieces:
+			if !open && errors.Is(failed, errShutDown) {
+				return failed
+			} else if !open {
+				return cmp.Or(ctx.Err(), fmt.Errorf("%w its stream of WAL: %w\n%s", errServer, failed, w.server.messages.last()))
+			}
+			for len(pieces) > 0 && len(wal) <= maxWALBytes-maxSendBytes {
+				wal = append(wal, <-pieces...)
+			}
+			if silent = 0; len(wal) > 0 {
+				wal = wal[:min(position(len(wal)), end-at)]
+				if err := w.append(ctx, id, at, wal); err != nil {
+					return err
+				}
+				at += position(len(wal))
+				send(streamMessage('r', []byte{0}, at, at, at))
+			}
+		case <-probes.C:
+			if silent += probeEvery; silent > hangTimeout {
+				return fmt.Errorf("%w, because it sends no WAL and no answer", errServer)
+			}
+			send(streamMessage('r', []byte{1}, at, at, at))
+		}
+	}
+	return nil
+}
+
+// receiveWAL passes on the WAL of each message, and nothing for a keepalive.
+func receiveWAL(server *pgproto3.Frontend, pieces chan<- []byte) error {
+	server.SetMaxBodyLen(dataHeaderBytes + maxSendBytes)
+	for {
+		message, err := server.Receive()
+		switch m := message.(type) {
+		case *pgproto3.CopyData:
+			if len(m.Data) > dataHeaderBytes && m.Data[0] == 'w' {
+				pieces <- slices.Clone(m.Data[dataHeaderBytes:])
+			} else {
+				pieces <- nil
+			}
+		case *pgproto3.CommandComplete: // after the node has confirmed the last checkpoint
+			return errShutDown
+		case *pgproto3.ErrorResponse:
+			return pgconn.ErrorResponseToPgError(m)
+		case nil:
+			return err
+		}
+	}
+}
+
+// append returns when the log has a piece of WAL. It repeats a command of unknown fate, which does no
+// harm, because Apply accepts WAL only at the end.
+func (w *writer) append(ctx context.Context, id int, at position, wal []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	command, end := walCommand(w.term, id, at, wal), at+position(len(wal))
+	for {
+		asked := time.Now()
+		err := w.propose(ctx, command)
+		if err == nil {
+			w.extendLease(asked)
+		}
+		if now := w.status(); now.Wrote == w.term && len(now.Timelines) == id && now.WAL.End == end {
+			w.shipped.Store(uint64(end))
+			return nil
+		}
+		if errors.As(err, new(refusedError)) || wait.Sleep(ctx, poll) != nil {
+			return fmt.Errorf("append the WAL at %v: %w", at, cmp.Or(err, errDeposed))
+		}
+	}
+}

@@ -1,0 +1,355 @@
+package postgres
+
+import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/golang/snappy"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// The keys in pebble. The keys that change sort after the newest WAL, so that a compaction leaves
+// older WAL alone.
+const (
+	prefixImage = 'i' // and the part's number
+	prefixWAL   = 'w' // and the position of a block of Snappy. The next block may replace its end
+	keyHead     = 'x' // head, in JSON
+	keyProgress = 'y' // progress and place, in encoding/binary
+)
+
+func key(prefix byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{prefix}, n) }
+
+// A place says which parts of the shared log and of the WAL a store holds.
+type place struct {
+	Applied, Anchor consensus.LSN
+	LogDigest       consensus.Digest // at Anchor
+	Begin           position         // the WAL before it is trimmed
+}
+
+// A status is the content of a store at one moment.
+type status struct {
+	state
+	place
+}
+
+// hasImage reports whether the store has the first image, with all WAL after it.
+func (s *status) hasImage() bool { return s.Begin == s.Cluster.Begin }
+
+// A store keeps the state, the first image and the recent WAL. It has the methods of view.App that
+// need no server. Package viewdb does not fit, because each node trims the WAL by itself.
+type store struct {
+	db     *pebble.DB
+	params func(consensus.Epoch) map[string]string
+	dirty  chan struct{} // has a token when a sync is due
+	failed chan error    // has the failure of the files
+
+	life   sync.RWMutex // held for reading while db is used
+	closed bool
+	write  sync.Mutex // held from reading mu.now to replacing it; taken after life
+
+	mu struct {
+		sync.Mutex
+		now, synced status
+		resynced    chan struct{} // closed when synced changes
+		termEnded   chan struct{} // closed at the next claim or resignation
+	}
+}
+
+func openStore(env view.AppEnv) (*store, error) {
+	opts := view.PebbleOptions(env.FS, env.Fatal)
+	opts.FlushDelayDeleteRange = 10 * time.Second // an idle node frees the disk too
+	db, err := pebble.Open(env.Dir, opts)
+	if err != nil {
+		return nil, fmt.Errorf("open %s: %w", env.Dir, err)
+	}
+	s := &store{db: db, params: env.Params, dirty: make(chan struct{}, 1), failed: make(chan error, 1)}
+	s.mu.resynced, s.mu.termEnded = make(chan struct{}), make(chan struct{})
+	if err := s.use(func() error { return each(db, []byte{keyHead}, nil, s.mu.now.load) }); err != nil {
+		return nil, fmt.Errorf("open %s: %w", env.Dir, errors.Join(err, db.Close()))
+	}
+	s.mu.synced = s.mu.now
+	return s, nil
+}
+
+// load reads the value of keyHead or keyProgress.
+func (s *status) load(key, value []byte) (err error) {
+	if key[0] == keyHead {
+		err = json.Unmarshal(value, &s.head)
+	} else if n, failed := binary.Decode(value, binary.BigEndian, &s.progress); failed != nil {
+		err = failed
+	} else {
+		_, err = binary.Decode(value[n:], binary.BigEndian, &s.place)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: key %c: %w", consensus.ErrCorrupt, key[0], err)
+	}
+	return nil
+}
+
+func (s *status) encodeProgress() []byte {
+	return append(encodeFixed(&s.progress), encodeFixed(&s.place)...)
+}
+
+// each calls visit for the pairs in [from, to). A nil bound is open.
+func each(db pebble.Reader, from, to []byte, visit func(key, value []byte) error) (err error) {
+	pairs, err := db.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: to})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, pairs.Close()) }()
+	for ok := pairs.First(); ok && err == nil; ok = pairs.Next() {
+		var value []byte
+		if value, err = pairs.ValueAndErr(); err == nil {
+			err = visit(pairs.Key(), value)
+		}
+	}
+	return err
+}
+
+// blockOf returns the key of the block of WAL that has the byte at a position.
+func blockOf(db pebble.Reader, at position) (found []byte, err error) {
+	pairs, err := db.NewIter(&pebble.IterOptions{LowerBound: []byte{prefixWAL}})
+	if err != nil {
+		return nil, err
+	}
+	if found = key(prefixWAL, uint64(at)); pairs.SeekLT(key(prefixWAL, uint64(at)+1)) {
+		copy(found, pairs.Key())
+	}
+	return found, pairs.Close()
+}
+
+// use calls f while pebble is open. Pebble panics after a failed write or at a damaged block, and
+// most callers are outside the host's guard. So use reports a panic to the application's Work.
+func (s *store) use(f func() error) (err error) {
+	s.life.RLock()
+	defer s.life.RUnlock()
+	if s.closed {
+		return consensus.ErrClosed
+	}
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("%w: the store of the WAL: %v", consensus.ErrCorrupt, cause)
+			select {
+			case s.failed <- err:
+			default:
+			}
+		}
+	}()
+	return f()
+}
+
+// A change collects the writes that lead to the status next.
+type change struct {
+	batch *pebble.Batch
+	next  status
+	err   error
+}
+
+func (c *change) set(key, value []byte) { c.err = errors.Join(c.err, c.batch.Set(key, value, nil)) }
+func (c *change) delete(from, to []byte) {
+	c.err = errors.Join(c.err, c.batch.DeleteRange(from, to, nil))
+}
+
+func (c *change) clear()                            { c.delete([]byte{0}, []byte{keyHead}) }
+func (c *change) putImage(part uint32, data []byte) { c.set(key(prefixImage, uint64(part)), data) }
+
+func (c *change) putWAL(at position, block []byte, cut bool) {
+	if cut {
+		c.delete(key(prefixWAL, uint64(at)), []byte{keyHead})
+	}
+	c.set(key(prefixWAL, uint64(at)), block)
+}
+
+// update stores a change, completely or not at all, without a sync.
+func (s *store) update(edit func(*change)) error {
+	return s.use(func() error {
+		s.write.Lock()
+		defer s.write.Unlock()
+		before := s.status()
+		c := &change{batch: s.db.NewBatch(), next: before}
+		defer c.batch.Close()
+		edit(c)
+		if c.next.Changed != before.Changed {
+			c.set([]byte{keyHead}, c.next.head.encode())
+		}
+		if c.set([]byte{keyProgress}, c.next.encodeProgress()); c.err != nil {
+			return c.err
+		}
+		if err := c.batch.Commit(pebble.NoSync); err != nil {
+			return err
+		}
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.mu.now = c.next; c.next.Term != before.Term || c.next.Resigned != before.Resigned {
+			close(s.mu.termEnded)
+			s.mu.termEnded = make(chan struct{})
+		}
+		return nil
+	})
+}
+
+// Apply implements view.App. The result of a command is nil, or the reason for its refusal.
+func (s *store) Apply(_ context.Context, b view.Batch) ([]any, error) {
+	results, last := make([]any, len(b.Commands)), b.Entries[len(b.Entries)-1]
+	params := s.params(last.Epoch)
+	defer wait.Notify(s.dirty)
+	return results, s.update(func(c *change) {
+		for i, command := range b.Commands {
+			if err := c.next.apply(command, params, c); err != nil {
+				results[i] = err
+			} else if command.Payload[0] == kindCreate {
+				c.next.Begin = c.next.Cluster.Begin
+			}
+		}
+		c.next.Applied, c.next.Anchor, c.next.LogDigest = last.LSN, last.LSN, last.Digest
+	})
+}
+
+// syncEvery is the number of other applications' entries after which Durable follows.
+const syncEvery = 256
+
+// Advance implements view.App.
+func (s *store) Advance(_ context.Context, lsn consensus.LSN) error {
+	s.write.Lock()
+	defer s.write.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.now.Applied = lsn; lsn >= s.mu.synced.Applied+syncEvery {
+		wait.Notify(s.dirty)
+	}
+	return nil
+}
+
+// sync makes the present status durable.
+func (s *store) sync() error {
+	var written status
+	if err := s.update(func(c *change) { written = c.next }); err != nil {
+		return err
+	}
+	if err := s.use(func() error { return s.db.LogData(nil, pebble.Sync) }); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if written.Applied >= s.mu.synced.Applied { // a later call may have been faster
+		s.mu.synced = written
+		close(s.mu.resynced)
+		s.mu.resynced = make(chan struct{})
+	}
+	return nil
+}
+
+func (s *store) status() status {
+	now, _ := s.term()
+	return now
+}
+
+// term returns the status, and a channel that is closed at the next claim or resignation.
+func (s *store) term() (status, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.now, s.mu.termEnded
+}
+
+// synced returns the durable status, and a channel that is closed when it changes.
+func (s *store) synced() (status, <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.synced, s.mu.resynced
+}
+
+// Applied implements view.App.
+func (s *store) Applied() consensus.LSN { return s.status().Applied }
+
+// Durable implements view.App.
+func (s *store) Durable() consensus.LSN {
+	synced, _ := s.synced()
+	return synced.Applied
+}
+
+// Anchor implements view.App.
+func (s *store) Anchor() (consensus.LSN, consensus.Digest) {
+	now := s.status()
+	return now.Anchor, now.LogDigest
+}
+
+// Digest implements view.App. It covers the image and all WAL, but not the pages that a server has
+// made of them.
+func (s *store) Digest() (consensus.Digest, error) {
+	now := s.status()
+	return now.digest(), nil
+}
+
+// Close implements view.App.
+func (s *store) Close() error {
+	if err := s.sync(); err != nil {
+		return err
+	}
+	s.life.Lock()
+	defer s.life.Unlock()
+	s.closed = true
+	return s.db.Close()
+}
+
+var errTrimmed = errors.New("this node has trimmed that WAL")
+
+// readWAL returns the WAL in [from, to), or errTrimmed. to must not be above WAL.Whole.
+func (s *store) readWAL(from, to position) (wal []byte, err error) {
+	err = s.use(func() error {
+		first, err := blockOf(s.db, from)
+		if err != nil {
+			return err
+		}
+		begin := position(binary.BigEndian.Uint64(first[1:]))
+		err = each(s.db, first, key(prefixWAL, uint64(to)), func(key, block []byte) error {
+			offset := binary.BigEndian.Uint64(key[1:]) - uint64(begin)
+			if offset > uint64(len(wal)) {
+				return errTrimmed
+			}
+			data, err := snappy.Decode(nil, block)
+			wal = append(wal[:offset], data...)
+			return err
+		})
+		if err != nil || begin+position(len(wal)) < to {
+			return errors.Join(errTrimmed, err)
+		}
+		wal = wal[from-begin : to-begin]
+		return nil
+	})
+	return wal, err
+}
+
+// image returns the first image. It is valid only if the status hasImage afterwards.
+func (s *store) image() (archive []byte, err error) {
+	err = s.use(func() error {
+		return each(s.db, []byte{prefixImage}, []byte{prefixImage + 1}, func(_, part []byte) error {
+			archive = append(archive, part...)
+			return nil
+		})
+	})
+	return archive, err
+}
+
+// trim deletes the image, and the segments of WAL before the one that has a position.
+func (s *store) trim(at position) error {
+	now := s.status()
+	if at = min(at, now.WAL.Whole).segment(); at <= now.Begin || !now.exists() {
+		return nil
+	}
+	return s.update(func(c *change) {
+		var first []byte
+		if first, c.err = blockOf(s.db, at); c.err == nil && at > c.next.Begin {
+			c.delete([]byte{0}, first)
+			c.next.Begin = at
+		}
+	})
+}

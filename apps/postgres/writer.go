@@ -1,0 +1,394 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus/wait"
+)
+
+const (
+	// lease is how long the writer answers after the log has confirmed its term. The next writer waits
+	// a tenth longer, for clocks of different speeds (Gray and Cheriton, SOSP '89).
+	lease = 3 * time.Second
+	// A server is probed at intervals, and counts as failed if it is silent for hangTimeout.
+	probeEvery  = time.Second
+	hangTimeout = 7 * time.Second
+	// quorumTimeout is how long the writer and its clients wait for the log.
+	quorumTimeout = 20 * time.Second
+	// farewell is how long a writer that ends its term waits for one answer of the log.
+	farewell = 2 * time.Second
+)
+
+// A writer is this node during one of its terms.
+type writer struct {
+	*attempt
+	term    uint64
+	claimed time.Time
+
+	shipped  atomic.Uint64 // the log has the server's WAL up to here
+	leaseEnd atomic.Int64  // nanoseconds after claimed
+	renew    chan struct{} // has a token when a client needs the lease
+	cleared  atomic.Uint64 // the log has the commits of this many abandoned waits
+	clearing sync.Mutex
+
+	foreign importer
+}
+
+// lead runs a term that this node has just claimed. start makes the server a primary.
+func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
+	w := &writer{attempt: t, term: term, claimed: time.Now(), renew: make(chan struct{}, 1)}
+	defer func() {
+		t.leading.Store(0)
+		if t.sameTerm(term) == nil {
+			ctx, cancel := context.WithTimeout(ctx, farewell)
+			defer cancel()
+			_ = t.propose(ctx, newCommand(kindResign, term, nil)) // otherwise the next writer waits for the lease
+		} else if !t.finished() {
+			t.env.Logger.Warn("another member has taken over", "term", t.status().Term)
+			err = errAgain
+		}
+	}()
+	starting, stop := t.watch(ctx, w.check)
+	defer stop()
+	err = start(starting, w)
+	if now := t.status(); err == nil && now.Leased != nil && *now.Leased != now.Writer { // invariant 6
+		err = wait.Sleep(starting, lease+lease/10-time.Since(w.claimed))
+	}
+	if err != nil {
+		return cmp.Or(context.Cause(starting), err)
+	}
+	stop()
+	if err = w.serve(ctx); !errors.Is(err, errShutDown) {
+		return err
+	}
+	if t.server.stop(syscall.SIGINT); t.server.exit != nil {
+		return t.server.ended()
+	}
+	return cmp.Or(t.server.writeMark(mark{Term: term, Clean: true}), err)
+}
+
+// check returns an error if this node must not write any more.
+func (w *writer) check() error {
+	if !w.MayWrite() {
+		return errors.New("this node may no longer write")
+	}
+	return cmp.Or(w.sameTerm(w.term), w.permitted())
+}
+
+// markDirectory marks the data directory before the server writes to it (invariant 7). The store is
+// synced first, so that the node notices if a recovery removes the claim from the log.
+func (w *writer) markDirectory() error {
+	return errors.Join(w.sync(), w.server.writeMark(mark{Term: w.term}))
+}
+
+// awaitPrimary returns when the server has started as a primary, and keeps its WAL for the node.
+func (w *writer) awaitPrimary(ctx context.Context, before func()) error {
+	err := until(ctx, poll/5, func() bool {
+		ctx, cancel := context.WithTimeout(ctx, hangTimeout)
+		defer cancel()
+		before()
+		recovering, _ := w.server.query(ctx, "SELECT pg_is_in_recovery()")
+		return field(recovering, 0) == "f" || w.server.ended() != nil
+	})
+	if err = cmp.Or(err, w.server.ended()); err == nil {
+		_, err = w.server.query(ctx, fmt.Sprintf(
+			"SELECT pg_create_physical_replication_slot('%s', true) WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = '%[1]s')", slot))
+	}
+	return err
+}
+
+// resume starts a server that has shut down at the end of the log's WAL. It stays on its timeline,
+// and keeps its unlogged tables.
+func (t *attempt) resume(ctx context.Context, w *writer) error {
+	if err := w.markDirectory(); err != nil {
+		return err
+	}
+	if err := t.server.start(ctx, nil); err != nil {
+		return err
+	}
+	return w.awaitPrimary(ctx, func() {})
+}
+
+// recover starts the server of the last writer after a crash. It goes on as a promoted standby, on a
+// new timeline, because crash recovery on the old one could overwrite WAL that the log has.
+func (t *attempt) recover(ctx context.Context, w *writer) error {
+	synced, _ := t.synced()
+	if err := t.server.start(ctx, &synced.state); err != nil {
+		return err
+	}
+	return t.promote(ctx, w)
+}
+
+// promote waits until the standby has replayed all WAL before the claim, and makes it a primary.
+func (t *attempt) promote(ctx context.Context, w *writer) error {
+	if err := t.sync(); err != nil {
+		return err
+	}
+	ctx, stop := t.watch(ctx, t.standbyCheck())
+	defer stop()
+	// A server on a later timeline has been promoted before, and asks for no WAL.
+	ahead := t.server.timeline() > len(t.status().Timelines)
+	if err := until(ctx, laggingPoll/2, func() bool { return ahead || t.feed.lag() == 0 }); err != nil {
+		return err
+	}
+	if err := w.markDirectory(); err != nil {
+		return err
+	}
+	asked := false
+	return w.awaitPrimary(ctx, func() {
+		if !asked { // pg_ctl refuses during crash recovery
+			_, err := t.server.run(ctx, dataDir, "pg_ctl", "promote", "--no-wait")
+			asked = err == nil
+		}
+	})
+}
+
+// setUp are the first statements of a cluster. The database of the embedded tables gets a placeholder
+// that nobody can open, so that its name is taken.
+var setUp = []string{
+	"SET synchronous_commit = local",
+	"CREATE ROLE postgres LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION BYPASSRLS",
+	"ALTER DATABASE postgres OWNER TO postgres",
+	"CREATE DATABASE " + EmbeddedDatabase + " TEMPLATE template0 ALLOW_CONNECTIONS false STRATEGY file_copy",
+}
+
+// create makes the cluster, and appends its first image. The WAL does not cover the work of initdb.
+func (t *attempt) create(ctx context.Context, w *writer) error {
+	s := t.server
+	args := []string{"--username=" + nodeRole, "--auth=trust", "--encoding=UTF8", "--locale=C.UTF-8", "--data-checksums", "--no-instructions"}
+	if s.temporary {
+		args = append(args, "--no-sync")
+	}
+	if err := errors.Join(s.home.Mkdir(newDir, 0o700), s.adopt(ctx, newDir)); err != nil {
+		return err
+	}
+	if _, err := s.run(ctx, newDir, "initdb", args...); err != nil {
+		return err
+	}
+	if err := replaceData(s.home); err != nil {
+		return err
+	}
+	if err := t.resume(ctx, w); err != nil {
+		return err
+	}
+	conn, err := s.connectAny(ctx)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	for _, statement := range setUp {
+		if _, err := rows(ctx, conn, statement); err != nil {
+			return err
+		}
+	}
+	identity, err := s.replicate(ctx, "IDENTIFY_SYSTEM")
+	if err != nil {
+		return err
+	}
+	c := cluster{Major: s.major, Arch: runtime.GOARCH}
+	if c.System, err = strconv.ParseUint(field(identity, 0), 10, 64); err != nil {
+		return err
+	}
+	var image bytes.Buffer
+	out := compress(&image)
+	if c.Ready, err = s.baseBackup(ctx, func(begin position) error { c.Begin = begin; return nil }, out); errors.Join(err, out.Close()) != nil {
+		return fmt.Errorf("copy the new cluster: %w", err)
+	}
+	description, _ := json.Marshal(c) // never fails
+	err = t.propose(ctx, newCommand(kindCreate, w.term, description))
+	for part := range slices.Chunk(image.Bytes(), maxWALBytes) {
+		if err == nil {
+			err = t.propose(ctx, newCommand(kindImage, w.term, part))
+		}
+	}
+	return err
+}
+
+// serve ships the WAL and admits clients, until the term ends. After Finish, it shuts the server down
+// and returns errShutDown if the log has all WAL.
+func (w *writer) serve(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return w.ship(ctx) })
+	g.Go(func() error { return w.keepLease(ctx) })
+	g.Go(func() error {
+		ctx, stop := w.watch(ctx, w.check)
+		defer stop()
+		err := w.serveClients(ctx)
+		if err = cmp.Or(context.Cause(ctx), err); errors.Is(err, errFinished) {
+			return nil
+		}
+		return err
+	})
+	g.Go(func() error {
+		select {
+		case <-w.finishing:
+		case <-ctx.Done():
+			return nil
+		}
+		_ = w.server.process.Signal(syscall.SIGINT) // a fast shutdown; ship notices its end
+		for range wait.Ticks(ctx, poll) {
+			if err := w.confirmTerm(ctx, farewell); err != nil { // the other members may be stopping too
+				return err
+			}
+		}
+		return nil
+	})
+	return g.Wait()
+}
+
+// serveClients admits clients once the log has all WAL, and probes the server until ctx ends.
+func (w *writer) serveClients(ctx context.Context) error {
+	if err := w.barrier(ctx); err != nil {
+		return err
+	}
+	w.env.Logger.Info("this node's server is the writer", "term", w.term, "version", w.server.major)
+	defer w.admit(w)()
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { w.importEverywhere(ctx); return nil })
+	g.Go(func() error {
+		for silent := time.Duration(0); wait.Sleep(ctx, probeEvery) == nil; {
+			begun := time.Now()
+			err := w.trimToCheckpoint(ctx)
+			if _, answered := errors.AsType[*pgconn.PgError](err); err == nil || answered {
+				silent = 0
+			} else if silent += probeEvery + time.Since(begun); silent >= hangTimeout && time.Since(begun) < 2*hangTimeout { // or the node was paused
+				return fmt.Errorf("%w, because it does not answer: %w", errServer, err)
+			}
+		}
+		return nil
+	})
+	return g.Wait()
+}
+
+// extendLease notes that the log had no later claim at a time.
+func (w *writer) extendLease(asked time.Time) {
+	for end := int64(asked.Sub(w.claimed) + lease); ; {
+		if old := w.leaseEnd.Load(); old >= end || w.leaseEnd.CompareAndSwap(old, end) {
+			return
+		}
+	}
+}
+
+func (w *writer) leaseLeft() time.Duration {
+	return time.Duration(w.leaseEnd.Load()) - time.Since(w.claimed)
+}
+
+// keepLease renews the lease while clients need it and no WAL does so. An idle writer does not ask
+// the log.
+func (w *writer) keepLease(ctx context.Context) error {
+	for {
+		select {
+		case <-w.renew:
+		case <-ctx.Done():
+			return nil
+		}
+		for begun := time.Now(); w.leaseLeft() < lease/2; {
+			if err := w.confirmTerm(ctx, quorumTimeout); errors.Is(err, errDeposed) || err != nil && (time.Since(begun) > quorumTimeout || wait.Sleep(ctx, poll) != nil) {
+				return err
+			}
+		}
+	}
+}
+
+// confirmTerm asks the log whether the term goes on, and extends the lease.
+func (w *writer) confirmTerm(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	asked := time.Now()
+	if _, err := w.player.Load().Sync(ctx); err != nil {
+		return fmt.Errorf("the log does not confirm the term: %w", err)
+	}
+	if err := w.sameTerm(w.term); err != nil {
+		return err
+	}
+	w.extendLease(asked)
+	return nil
+}
+
+// hold returns when a client may see what the server has sent up to now (invariant 5).
+//
+// A commit normally becomes visible after the log has it. But a cancel or a termination ends the
+// wait, and PostgreSQL then reports success and shows the rows to everybody. After such an event,
+// all answers wait until the log has caught up.
+func (w *writer) hold(ctx context.Context) error {
+	abandoned, err := w.server.messages.abandoned()
+	if err == nil && abandoned > w.cleared.Load() {
+		err = w.clear(ctx, abandoned)
+	}
+	for ; err == nil; err = wait.Sleep(ctx, time.Millisecond) {
+		left := w.leaseLeft()
+		if left < lease/2 {
+			wait.Notify(w.renew)
+		}
+		if left > 0 {
+			return ctx.Err()
+		}
+	}
+	return err
+}
+
+// clear returns when the log has the commits of the first abandoned waits.
+func (w *writer) clear(ctx context.Context, abandoned uint64) error {
+	w.clearing.Lock()
+	defer w.clearing.Unlock()
+	if abandoned <= w.cleared.Load() {
+		return nil
+	}
+	abandoned, err := w.server.messages.abandoned() // one barrier serves all that have come since
+	if err = cmp.Or(err, w.barrier(ctx)); err == nil {
+		w.cleared.Store(abandoned)
+	}
+	return err
+}
+
+// barrier returns when the log has all WAL that the server has flushed before the call.
+func (w *writer) barrier(ctx context.Context) error {
+	identity, err := w.server.replicate(ctx, "IDENTIFY_SYSTEM")
+	if err != nil {
+		return err
+	}
+	flushed, err := parsePosition(field(identity, 2))
+	if err != nil {
+		return err
+	}
+	return until(ctx, time.Millisecond, func() bool { return position(w.shipped.Load()) >= flushed })
+}
+
+// switchPoints returns where each timeline of the server ends, but for the last one.
+func (w *writer) switchPoints(ctx context.Context) (ends []position, err error) {
+	identity, err := w.server.replicate(ctx, "IDENTIFY_SYSTEM")
+	if err != nil {
+		return nil, err
+	}
+	if system := strconv.FormatUint(w.status().Cluster.System, 10); field(identity, 0) != system {
+		return nil, fmt.Errorf("the data directory belongs to cluster %s, and the log has cluster %s", field(identity, 0), system)
+	}
+	if field(identity, 1) == "1" {
+		return nil, nil
+	}
+	file, err := w.server.replicate(ctx, "TIMELINE_HISTORY "+field(identity, 1))
+	for line := range strings.Lines(field(file, 1)) {
+		if words := strings.Fields(line); len(words) >= 2 && err == nil {
+			var end position
+			end, err = parsePosition(words[1])
+			ends = append(ends, end)
+		}
+	}
+	return ends, err
+}

@@ -1,0 +1,56 @@
+package sqlport
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"ledgerd/apps/postgres"
+	"ledgerd/apps/sql/server"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// Postgres declares the application postgres, whose foreign tables come from Service.
+func Postgres() view.AppKind { return postgres.Kind(name) }
+
+// databases adapts the application postgres to server.Databases.
+type databases struct {
+	*postgres.App
+	player *view.Player
+}
+
+// others implements server.Options.Others.
+func (s *service) others() server.Databases {
+	if app, player := s.node.App(postgres.Name); app != nil {
+		return databases{app.(*postgres.App), player}
+	}
+	return nil
+}
+
+// Vouches implements server.Databases.
+func (d databases) Vouches() bool { return d.MayWrite() }
+
+// Forward implements server.Databases. A session ends with the application.
+func (d databases) Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, proof server.Proof) {
+	ctx, cancel := wait.Until(ctx, d.player.Done())
+	defer cancel()
+	logins := map[server.Proof]postgres.Login{server.NoProof: postgres.Password, server.RolePassword: postgres.Vouched, server.Loopback: postgres.Local}
+	d.App.Forward(ctx, client, first, logins[proof])
+}
+
+// writeHint implements server.Options.WriteHint.
+func (s *service) writeHint() string {
+	d, runs := s.others().(databases)
+	if !runs {
+		return fmt.Sprintf("Tables of your own need the application postgres: `%s log reconfigure --apps +postgres` adds it.", s.node.Options().Program.Name)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	if err := d.Usable(ctx); err != nil {
+		return fmt.Sprintf("Tables of your own live in the database postgres, but %v.", err)
+	}
+	return "Tables of your own live in PostgreSQL: connect to the database postgres on this port, as the user postgres. It has these tables too."
+}
