@@ -67,9 +67,9 @@ func TestNetworkWithoutChain(t *testing.T) {
 	var rows int
 	require.NoError(t, db.QueryRow(t.Context(), "SELECT count(*) FROM kv.current, log.segments").Scan(&rows))
 	require.Equal(t, 2, rows)
-	for _, query := range []string{"SELECT * FROM chain.blocks", "LISTEN blocks"} {
+	for query, code := range map[string]string{"SELECT * FROM chain.blocks": "42P01", "LISTEN blocks": "0A000"} {
 		_, err = db.Exec(t.Context(), query)
-		require.ErrorContains(t, err, "SQLSTATE 42", query)
+		require.ErrorContains(t, err, "SQLSTATE "+code, query)
 	}
 	client := logapi.NewClient(nodes[1].URL, jsonrpc.ClientOptions{})
 	defer client.Close()

@@ -64,6 +64,16 @@ type KeyRange struct{ From, To any }
 // applied lsn. After ErrPassed, the caller can try again with a later LSN. The reader ends with the
 // application, which can be closed while clients still hold it.
 func (p *Player) TablesAt(ctx context.Context, lsn consensus.LSN) (TableReader, error) {
+	r, err := p.TablesSince(ctx, lsn)
+	if err == nil && r.Changed() > lsn {
+		r.Release()
+		return nil, fmt.Errorf("tables of %s at lsn %d: %w", p.name, lsn, ErrPassed)
+	}
+	return r, err
+}
+
+// TablesSince is TablesAt for the tables at lsn or later, so it never returns ErrPassed.
+func (p *Player) TablesSince(ctx context.Context, lsn consensus.LSN) (TableReader, error) {
 	tabled, ok := p.app.(TableSource)
 	if !ok {
 		return nil, fmt.Errorf("application %s has no tables: %w", p.name, errors.ErrUnsupported)
@@ -76,10 +86,6 @@ func (p *Player) TablesAt(ctx context.Context, lsn consensus.LSN) (TableReader, 
 		return nil, fmt.Errorf("tables of %s at lsn %d: %w", p.name, lsn, err)
 	}
 	r, err := tabled.ReadTables(ctx)
-	if err == nil && r.Changed() > lsn {
-		r.Release()
-		err = ErrPassed
-	}
 	if err != nil {
 		return nil, fmt.Errorf("tables of %s at lsn %d: %w", p.name, lsn, err)
 	}

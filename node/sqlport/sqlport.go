@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
@@ -20,6 +21,7 @@ import (
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/node"
 	"ledgerd/node/config"
@@ -108,25 +110,18 @@ func (s *service) tableSources() (all []chain.Application) {
 	return all
 }
 
-// sync waits until the ledger has published, and the applications with tables have applied,
-// everything that any node has acknowledged.
+// sync waits until this node has received every entry that any node has acknowledged.
 func (s *service) sync(ctx context.Context) error {
-	tail, err := s.node.Log().Tail(ctx, consensus.Consistent)
-	if err != nil {
-		return err
-	}
-	for _, p := range s.node.Players() {
-		if p.Tables() == nil {
-			continue
+	log := s.node.Log()
+	want, err := log.Tail(ctx, consensus.Consistent)
+	for err == nil {
+		var have consensus.LSN
+		if have, err = log.Tail(ctx, consensus.Fast); err != nil || have >= want {
+			break
 		}
-		if err := p.WaitApplied(ctx, tail-1); err != nil {
-			return err
-		}
+		err = wait.Sleep(ctx, time.Millisecond)
 	}
-	if s.ledger == nil {
-		return nil
-	}
-	return s.ledger.Wait(ctx, tail-1)
+	return err
 }
 
 // chainLedger adapts the ledger to chain.Ledger.

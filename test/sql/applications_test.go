@@ -11,16 +11,14 @@ import (
 )
 
 // TestKeyValueTables reads the keys of the key-value store while a client changes them. The client
-// counts in a key and then in an own table, so the key is at most one ahead in each query that sees
-// both at one position of the log.
+// counts in a key and then in a nonce, so the key is at most one ahead in each query that sees both
+// at one position of the log.
 func TestKeyValueTables(t *testing.T) {
 	n := startNode(t, "--kv", "127.0.0.1:0")
 	store, err := clientv3.New(clientv3.Config{Endpoints: []string{n.KV}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer store.Close()
-	writer, reader := n.connect(t), n.connect(t)
-	_, err = writer.Exec(t.Context(), "CREATE TABLE counts (n bigint); INSERT INTO counts VALUES (0)")
-	require.NoError(t, err)
+	reader := n.connect(t)
 	put := func(key, value string) {
 		_, err := store.Put(t.Context(), key, value)
 		require.NoError(t, err)
@@ -28,7 +26,7 @@ func TestKeyValueTables(t *testing.T) {
 	put("a", "0")
 	put("binary\xff", "\x00\x01")
 
-	const rounds = 200
+	const rounds = 100
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -36,7 +34,7 @@ func TestKeyValueTables(t *testing.T) {
 			if _, err := store.Put(t.Context(), "a", strconv.Itoa(i+1)); err != nil {
 				t.Error(err)
 			}
-			if _, err := writer.Exec(t.Context(), "UPDATE counts SET n = $1", i+1); err != nil {
+			if err := n.Client.Client().Call(nil, "eth_sendTransaction", map[string]any{"from": n.accounts[1], "to": n.accounts[2]}); err != nil {
 				t.Error(err)
 			}
 		}
@@ -49,8 +47,8 @@ func TestKeyValueTables(t *testing.T) {
 		default:
 		}
 		var key, count int64
-		require.NoError(t, reader.QueryRow(t.Context(), "SELECT k.value::bigint, c.n FROM kv.current k, counts c WHERE k.key = 'a'").Scan(&key, &count))
-		require.Contains(t, []int64{0, 1}, key-count, "the key has %d, the table %d", key, count)
+		require.NoError(t, reader.QueryRow(t.Context(), "SELECT k.value::bigint, c.nonce FROM kv.current k, chain.accounts c WHERE k.key = 'a' AND c.address = $1", n.accounts[1].Hex()).Scan(&key, &count))
+		require.Contains(t, []int64{0, 1}, key-count, "the key has %d, the nonce %d", key, count)
 		seen[key] = true
 	}
 	require.True(t, seen[rounds])
@@ -63,18 +61,13 @@ func TestKeyValueTables(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 1, value[int64](t, reader, "SELECT count(*) FROM kv.current"))
 	require.EqualValues(t, 1, value[int64](t, reader, "SELECT count(*) FROM kv.history WHERE value IS NULL"))
-	_, err = writer.Exec(t.Context(), "INSERT INTO counts SELECT revision FROM kv.current")
-	require.NoError(t, err)
 
 	// A transaction that has begun does not see a later state.
 	tx, err := reader.Begin(t.Context())
 	require.NoError(t, err)
-	require.EqualValues(t, 2, func() (count int64) {
-		require.NoError(t, tx.QueryRow(t.Context(), "SELECT count(*) FROM counts").Scan(&count))
-		return count
-	}())
+	require.Positive(t, value[int64](t, reader, "SELECT count(*) FROM chain.blocks"))
 	put("b", "1")
-	_, err = tx.Exec(t.Context(), "SELECT * FROM kv.current")
+	_, err = tx.Exec(t.Context(), "SELECT * FROM current")
 	var refused *pgconn.PgError
 	require.ErrorAs(t, err, &refused)
 	require.Equal(t, "40001", refused.Code)

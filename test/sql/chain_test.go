@@ -132,27 +132,43 @@ func values(t testing.TB, c *pgx.Conn, sql string, args ...any) []int64 {
 	return all
 }
 
-// TestTransactionSeesOneBlock: all statements of a transaction agree, while the chain grows.
-func TestTransactionSeesOneBlock(t *testing.T) {
+// TestIsolation: all statements of a transaction agree while the chain grows, except under READ
+// COMMITTED. A cursor keeps its rows at every level.
+func TestIsolation(t *testing.T) {
 	n := startNode(t)
-	tx, err := n.connect(t).Begin(t.Context())
-	require.NoError(t, err)
-	count := func() (blocks int64) {
-		require.NoError(t, tx.QueryRow(t.Context(), "SELECT count(*) FROM chain.blocks").Scan(&blocks))
-		return blocks
+	c := n.connect(t)
+	for level, added := range map[pgx.TxIsoLevel]int64{"": 0, pgx.Serializable: 0, pgx.RepeatableRead: 0, pgx.ReadCommitted: 1} {
+		for _, table := range []string{"chain.blocks", "log.entries"} {
+			tx, err := c.BeginTx(t.Context(), pgx.TxOptions{IsoLevel: level})
+			require.NoError(t, err)
+			before := value[int64](t, c, "SELECT count(*) FROM "+table)
+			_, err = tx.Exec(t.Context(), "DECLARE early CURSOR FOR SELECT count(*) FROM "+table)
+			require.NoError(t, err)
+			n.send(t, 1, &n.accounts[2], common.Big1, nil)
+			require.Equal(t, before+added, value[int64](t, c, "SELECT count(*) FROM "+table), "%s %s", level, table)
+			require.Equal(t, before, value[int64](t, c, "FETCH early"), "%s %s", level, table)
+			require.NoError(t, tx.Commit(t.Context()))
+			require.Equal(t, before+1, value[int64](t, c, "SELECT count(*) FROM "+table))
+		}
 	}
-	before := count()
-	n.send(t, 1, &n.accounts[2], common.Big1, nil)
-	require.Equal(t, before, count())
-	require.NoError(t, tx.Commit(t.Context()))
-	require.Equal(t, before+1, value[int64](t, n.connect(t), "SELECT count(*) FROM chain.blocks"))
 }
 
-// TestNotifications: LISTEN reports each new row once.
+// TestSearchPath: search_path finds a table without its schema, also for a prepared statement.
+func TestSearchPath(t *testing.T) {
+	c := startNode(t).connect(t)
+	const count = "SELECT count(*) FROM blocks"
+	require.EqualValues(t, 2, value[int64](t, c, count))
+	_, err := c.Exec(t.Context(), "SET search_path = log")
+	require.NoError(t, err)
+	require.EqualValues(t, 1, value[int64](t, c, "SELECT count(*) FROM segments"))
+	require.ErrorContains(t, c.QueryRow(t.Context(), count).Scan(new(int64)), "SQLSTATE 42P01")
+}
+
+// TestNotifications: LISTEN reports each new row once, from its commit on.
 func TestNotifications(t *testing.T) {
 	n := startNode(t)
 	c := n.connect(t)
-	_, err := c.Exec(t.Context(), "LISTEN token_transfer")
+	_, err := c.Exec(t.Context(), "BEGIN; LISTEN blocks; ROLLBACK; LISTEN token_transfer")
 	require.NoError(t, err)
 	for i := range 3 {
 		n.send(t, 0, &n.token, nil, artifacts.Token.Call("transfer", n.accounts[1], big.NewInt(int64(7+i))))

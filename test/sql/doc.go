@@ -1,3 +1,3 @@
-// Package sql tests the SQL interface of a running node with software that others have written:
-// psql and pgbench of PostgreSQL, and drivers.
+// Package sql tests the database ledger of a running node, also with software that others have
+// written: psql and drivers of PostgreSQL.
 package sql

@@ -207,7 +207,7 @@ func TestJoinsKeepRows(t *testing.T) {
 func TestSuspendedPortals(t *testing.T) {
 	c := startBusyNode(t).connect(t)
 	for _, table := range []string{"chain.blocks", "chain.receipts", "chain.logs", "log.entries", "kv.history"} {
-		for _, between := range []string{"SELECT * FROM chain.blocks WHERE gas_used < 0", "CREATE TABLE other (n int)"} {
+		for _, between := range []string{"SELECT * FROM chain.blocks WHERE gas_used < 0", "SELECT * FROM events.token_transfer WHERE block_number < 0"} {
 			want := value[int](t, c, "SELECT count(*) FROM "+table)
 			wire := c.PgConn().Frontend()
 			for _, m := range []pgproto3.FrontendMessage{

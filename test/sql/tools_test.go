@@ -2,7 +2,6 @@ package sql
 
 import (
 	"errors"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -13,36 +12,18 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestTools runs the statements that tools send, on the tables of testdata/tools.sql. Each file in
-// testdata/tools names the source of its statements.
-//
-// The answers to "query" were recorded from PostgreSQL 15, with LEDGERD_POSTGRES and -rewrite. That
-// needs an empty database "ledger" and the user "tester". PostgreSQL skips "node", whose answers
-// depend on the chain or differ on purpose. Both commands take these arguments:
+// TestTools runs the statements that tools send. Each file in testdata/tools names the source of its
+// statements. A query takes these arguments:
 //
 //	params=(a, b)      texts; schema:NAME and table:NAME stand for OIDs, which JDBC sends as bigint
-//	columns=(a, b)     shows only these columns, because OIDs and details of storage differ
+//	columns=(a, b)     shows only these columns
 //	where=(a, x, y)    shows only the rows whose column a is x or y
 //	sort               sorts the rows
 func TestTools(t *testing.T) {
-	url := postgres(t)
-	connect := func(t *testing.T) *pgconn.PgConn {
-		c, err := pgconn.Connect(t.Context(), url)
-		require.NoError(t, err)
-		return c
-	}
-	tables, err := os.ReadFile("testdata/tools.sql")
-	require.NoError(t, err)
-	owner := connect(t)
-	defer owner.Close(t.Context())
-	require.NoError(t, owner.Exec(t.Context(), string(tables)).Close())
+	n := startNode(t, "--timestamp", "1704623400") // Sunday, 2024-01-07 10:30
 	datadriven.Walk(t, "testdata/tools", func(t *testing.T, file string) {
-		c := connect(t)
-		defer c.Close(t.Context())
+		c := n.connect(t).PgConn()
 		datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
-			if d.Cmd == "node" && os.Getenv("LEDGERD_POSTGRES") != "" {
-				return d.Expected
-			}
 			values, types := parameters(t, c, d)
 			return answer(t, d, c.ExecParams(t.Context(), d.Input, values, types, nil, nil).Read())
 		})
@@ -108,43 +89,4 @@ func rowText(row [][]byte) string {
 		}
 	}
 	return strings.Join(values, " | ")
-}
-
-// TestJDBCStatements runs the statements that JDBC's DatabaseMetaData sends. DBeaver uses it.
-func TestJDBCStatements(t *testing.T) { runScript(t, "testdata/jdbc", postgres(t)) }
-
-func ownTables(t *testing.T) string { return startNode(t).SQL + "?sslmode=disable&user=tester" }
-
-// postgres returns the server of LEDGERD_POSTGRES=postgres://…, from which results were recorded, or
-// else a node.
-func postgres(t *testing.T) string {
-	if url := os.Getenv("LEDGERD_POSTGRES"); url != "" {
-		return url
-	}
-	return ownTables(t)
-}
-
-// runScript runs the statements in a file. The results of most files are those of PostgreSQL 15;
-// -rewrite records them again.
-func runScript(t *testing.T, file, url string) {
-	c, err := pgconn.Connect(t.Context(), url)
-	require.NoError(t, err)
-	defer c.Close(t.Context())
-	datadriven.RunTest(t, file, func(t *testing.T, d *datadriven.TestData) string {
-		var out strings.Builder
-		results, err := c.Exec(t.Context(), d.Input).ReadAll()
-		for _, r := range results {
-			for _, row := range r.Rows {
-				out.WriteString(rowText(row) + "\n")
-			}
-			out.WriteString(r.CommandTag.String() + "\n")
-		}
-		var refused *pgconn.PgError
-		if errors.As(err, &refused) {
-			out.WriteString(refused.Code + "\n")
-		} else {
-			require.NoError(t, err)
-		}
-		return out.String()
-	})
 }

@@ -1,10 +1,15 @@
 package chain
 
 import (
+	"errors"
+
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 )
+
+// ErrNeedsAddress means that a statement would list the accounts.
+var ErrNeedsAddress = errors.New("this table needs a condition on address, such as WHERE address = '0x…'")
 
 const (
 	accountAddress = iota
@@ -57,13 +62,13 @@ func (r fixedRow) value(column int) any { return r[column] }
 func ofState(f *filter, read func(*state.StateDB, common.Address) row) (rows, error) {
 	address, set, ok := f.address(accountAddress)
 	if !set {
-		return nil, errNeedsAddress
+		return nil, ErrNeedsAddress
 	}
 	if !ok {
 		return noRows{}, nil
 	}
 	var found listed
-	err := f.chain.Ledger.WithState(f.ctx, f.at, func(st *state.StateDB) error {
+	err := f.chain.Ledger.WithState(f.ctx, f.snapshot.at, func(st *state.StateDB) error {
 		found = nil
 		if !st.Exist(address) {
 			return nil

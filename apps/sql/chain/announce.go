@@ -13,8 +13,7 @@ import (
 func (c *Chain) Announces(channel string) bool { return c.Ledger != nil && c.announced(channel) != nil }
 
 func (c *Chain) announced(channel string) *table {
-	events, _ := c.eventTables()
-	all := append([]*table{blocksTable, logsTable, transfersTable}, events...)
+	all := append([]*table{blocksTable, logsTable, transfersTable}, c.eventTables()...)
 	if i := slices.IndexFunc(all, func(t *table) bool { return t.name == channel }); i >= 0 {
 		return all[i]
 	}
@@ -27,8 +26,12 @@ func (c *Chain) Announcements(ctx context.Context, channel string, block uint64)
 	if t == nil {
 		return nil, nil
 	}
+	s, err := c.AtBlock(ctx, block)
+	if err != nil {
+		return nil, err
+	}
 	v := c.View()
-	v.PinBlock(ctx, block)
+	v.Show(ctx, s)
 	f, err := newFilter(v)
 	if err != nil {
 		return nil, err

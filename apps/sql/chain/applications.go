@@ -21,57 +21,11 @@ type Application interface {
 	Name() string // the schema of the tables
 	Tables() []view.Table
 	TablesAt(ctx context.Context, lsn consensus.LSN) (view.TableReader, error)
+	TablesSince(ctx context.Context, lsn consensus.LSN) (view.TableReader, error)
 }
 
 // kinds are the types of columns as SQLite knows them, by view.Column.Type.
 var kinds = map[string]string{"text": text, "bytea": "BYTEA BLOB", "bigint": whole, "boolean": truth, "timestamptz": moment}
-
-// ReadApplications opens the tables of the applications that a statement uses, at the position of
-// the log that the tables of the chain show. The first statement of a transaction can fail with
-// view.ErrPassed. Then begin another transaction, which has a later position.
-func (v *View) ReadApplications(ctx context.Context, uses func(schema, table string) bool) error {
-	for _, app := range v.chain.Applications() {
-		if v.readers[app.Name()] != nil || !usesTable(app, uses) {
-			continue
-		}
-		r, err := app.TablesAt(ctx, v.position(ctx))
-		if err != nil {
-			return err
-		}
-		v.readers[app.Name()] = r
-	}
-	return nil
-}
-
-// UsesApplications reports whether a statement uses tables of other applications.
-func (c *Chain) UsesApplications(uses func(schema, table string) bool) bool {
-	return slices.ContainsFunc(c.Applications(), func(app Application) bool { return usesTable(app, uses) })
-}
-
-func usesTable(app Application, uses func(schema, table string) bool) bool {
-	return slices.ContainsFunc(app.Tables(), func(t view.Table) bool { return uses(app.Name(), t.Name) })
-}
-
-// position returns the position of the log that the statement sees. A network without tables of its
-// own has not chosen one yet.
-func (v *View) position(ctx context.Context) consensus.LSN {
-	if v.lsn == 0 && v.at != nil {
-		v.lsn, _, _ = v.chain.Ledger.Position(v.at)
-	}
-	if v.lsn == 0 {
-		v.PinLSN(ctx, v.chain.Log.Status().Tail-1)
-	}
-	return v.lsn
-}
-
-// Release frees what the last transaction has read. Its statements must be closed or reset.
-func (v *View) Release() {
-	v.grouped = 0
-	for name, r := range v.readers {
-		r.Release()
-		delete(v.readers, name)
-	}
-}
 
 // setUpApplication adds the tables of an application, unless the connection has them.
 func (v *View) setUpApplication(db *sqlite3.Conn, app Application) error {
@@ -161,7 +115,7 @@ func (c *applicationCursor) Filter(_ int, plan string, arg ...sqlite3.Value) err
 	c.stop()
 	c.row = nil
 	v := c.table.view
-	r := v.readers[c.table.application]
+	r := v.snapshot.readers[c.table.application]
 	if r == nil { // its name is spelled in another way, such as "KV".current
 		return fmt.Errorf("table %s.%s must be written in lower case", c.table.application, c.table.table.Name)
 	}
@@ -201,7 +155,9 @@ func keyOf(v sqlite3.Value, kind string) any {
 
 // Next implements sqlite3.VTabCursor.
 func (c *applicationCursor) Next() (err error) {
-	c.row, err, _ = c.next()
+	if c.row, err, _ = c.next(); err != nil {
+		c.table.view.failure = err
+	}
 	return cmp.Or(err, c.table.view.ctx.Err())
 }
 

@@ -129,7 +129,7 @@ const maxRun = 256
 // block returns the row of a block, if the node has it. Scans and joins mostly ask for one block
 // after the other, so the view reads further ahead while that lasts.
 func (f *filter) block(number uint64) ([]row, error) {
-	run := &f.headers
+	run := &f.snapshot.headers
 	if needsHeader := f.used&^(1<<blockNumber|1<<blockHash|1<<blockMoment) != 0; needsHeader && !run.whole {
 		*run = headerRun{whole: true}
 	}

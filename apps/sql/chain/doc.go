@@ -17,8 +17,8 @@
 // instead of SQLite, and the tables of logs group their rows themselves (View.Grouping).
 //
 // Other applications of the log have tables too (view.TableSource), one schema for each application.
-// A transaction reads all schemas at the same LSN; see applications.go.
+// A Snapshot has all schemas at one position of the log; see snapshot.go.
 //
-// A View is the chain as one client sees it. View.Pin chooses the block at which the next statement
-// runs, so all tables of a statement agree.
+// A View belongs to one client. View.Show chooses the snapshot of the next statement, so all tables
+// of a statement agree.
 package chain

@@ -1,16 +1,18 @@
 package chain
 
 import (
-	"cmp"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"math/big"
 	"slices"
 	"strings"
 	"unicode"
+	"unicode/utf8"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
 )
 
 var batchArguments = func() abi.Arguments {
@@ -32,7 +34,7 @@ func eventTables(events []Event) (all []*table) {
 		if e.Name != e.RawName { // overloaded: abi numbers the later ones
 			name = snakeCase(e.Contract) + "_" + snakeCase(e.Name)
 		}
-		if e.Anonymous || seen[name] || len(name) > 63 {
+		if e.Anonymous || len(e.Inputs) > maxArguments || seen[name] || !usableName(name) || strings.Contains(name, ".") {
 			continue
 		}
 		seen[name] = true
@@ -54,6 +56,7 @@ func eventTable(name string, e abi.Event) *table {
 	}
 	return &table{
 		schema: "events", name: name, columns: columns, order: []int{logBlock, logIndex}, rows: 1e6,
+		signature: crypto.Keccak256([]byte(e.String()))[:8],
 		open: func(f *filter) (rows, error) {
 			wanted := make([][]common.Hash, 1+len(topics))
 			wanted[0] = []common.Hash{e.ID}
@@ -70,14 +73,27 @@ func eventTable(name string, e abi.Event) *table {
 	}
 }
 
-// uniqueName returns the name of an argument, or another one if it is empty or taken.
+// maxArguments bounds the columns of an event's table. PostgreSQL allows 1,600.
+const maxArguments = 1000
+
+// usableName reports whether PostgreSQL would keep a name as it is. An ABI may have any text.
+func usableName(name string) bool { return name != "" && len(name) <= 63 && isText(name) }
+
+// isText reports whether PostgreSQL's type text can hold a string.
+func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
+
+// uniqueName returns the name of an argument, or another one if it is unusable or taken.
 func uniqueName(taken []column, name string, position int) string {
-	name = cmp.Or(name, fmt.Sprintf("arg%d", position))
 	name = snakeCase(name)
-	for slices.ContainsFunc(taken, func(c column) bool { return c.name == name }) {
-		name += "_"
+	for attempt := 0; ; name += "_" {
+		if !usableName(name) {
+			name = fmt.Sprint("arg", position+attempt*maxArguments)
+			attempt++
+		}
+		if !slices.ContainsFunc(taken, func(c column) bool { return c.name == name }) {
+			return name
+		}
 	}
-	return name
 }
 
 // kindOf returns the type of an argument's column. An indexed argument without a fixed length is
@@ -91,7 +107,7 @@ func kindOf(in abi.Argument) string {
 		return exact
 	case abi.BoolTy:
 		return truth
-	case abi.AddressTy, abi.FixedBytesTy, abi.BytesTy:
+	case abi.AddressTy, abi.FixedBytesTy, abi.BytesTy, abi.FunctionTy:
 		return hexa
 	case abi.StringTy:
 		if in.Indexed {
@@ -174,26 +190,52 @@ func decodeEvent(e *abi.Event, topics []common.Hash, data []byte) []any {
 			values[i] = indexedValue(in, topics[position])
 			position++
 		case err == nil && len(plain) > 0:
-			values[i], plain = columnValue(in.Type, plain[0]), plain[1:]
+			values[i], plain = columnValue(in, plain[0]), plain[1:]
 		}
 	}
 	return values
 }
 
+// indexedValue returns the value of a topic, nil if the topic is not a value of the argument's type.
+// Any contract can emit any topic, and a search must find the same rows as a scan.
 func indexedValue(in abi.Argument, topic common.Hash) any {
+	switch in.Type.T {
+	case abi.AddressTy:
+		return addressOrNull(topic)
+	case abi.FixedBytesTy:
+		if len(common.TrimRightZeroes(topic[:])) > in.Type.Size {
+			return nil
+		}
+	case abi.UintTy, abi.IntTy, abi.BoolTy:
+	default:
+		return topic
+	}
 	fields := make(map[string]any, 1)
 	in.Name = "v"
 	if err := abi.ParseTopicsIntoMap(fields, abi.Arguments{in}, []common.Hash{topic}); err != nil {
-		return topic
+		return nil
 	}
-	return columnValue(in.Type, fields["v"])
+	return columnValue(in, fields["v"])
 }
 
-// columnValue turns a decoded argument into the value of a column.
-func columnValue(t abi.Type, v any) any {
+// columnValue turns a decoded argument into a value of its column's type, or nil.
+func columnValue(in abi.Argument, v any) any {
 	switch v := v.(type) {
-	case *big.Int, bool, string, common.Address, common.Hash, []byte:
+	case bool, common.Address, common.Hash, []byte:
 		return v
+	case string:
+		if !isText(v) {
+			return `\x` + hex.EncodeToString([]byte(v))
+		}
+		return v
+	case *big.Int:
+		if kindOf(in) == exact {
+			return v
+		}
+		if !v.IsInt64() { // package abi does not check sizes such as uint24
+			return nil
+		}
+		return v.Int64()
 	case uint8:
 		return int(v)
 	case uint16:
@@ -211,15 +253,19 @@ func columnValue(t abi.Type, v any) any {
 	case int64:
 		return v
 	}
-	if t.T == abi.FixedBytesTy {
+	if in.Type.T == abi.FixedBytesTy || in.Type.T == abi.FunctionTy {
 		return fixedBytes(v)
 	}
 	out, err := json.Marshal(v)
 	if err != nil {
 		return nil
 	}
-	return string(out)
+	return withoutZeros.Replace(string(out))
 }
+
+// withoutZeros replaces the only character that jsonb cannot hold. The first pair skips escaped
+// backslashes.
+var withoutZeros = strings.NewReplacer(`\\`, `\\`, `\u0000`, `\ufffd`)
 
 // fixedBytes returns the bytes of an array [n]byte.
 func fixedBytes(v any) any {

@@ -32,7 +32,7 @@ func newFilter(v *View) (filter, error) {
 	if v.chain.Ledger == nil {
 		return f, nil
 	}
-	h, err := v.header()
+	h, err := v.snapshot.header(v.ctx)
 	if err == nil {
 		f.newest = h.Number.Uint64()
 	}

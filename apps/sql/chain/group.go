@@ -55,7 +55,7 @@ func (v *View) group(from rows, by []sqlite3.IndexOrderBy) (rows, error) {
 		if r == nil {
 			break
 		}
-		if v.grouped += r.(interface{ size() int64 }).size(); v.grouped > v.GroupMemory {
+		if v.snapshot.grouped += r.(interface{ size() int64 }).size(); v.snapshot.grouped > v.GroupMemory {
 			return nil, ErrTooManyToGroup
 		}
 		key = key[:0]

@@ -1,7 +1,6 @@
 package chain
 
 import (
-	"errors"
 	"math"
 	"slices"
 	"time"
@@ -9,8 +8,6 @@ import (
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
 )
-
-var errNeedsAddress = errors.New("this table needs a condition on address, such as WHERE address = '0x…'")
 
 // ledgerApp is the name of the ledger in the log.
 const ledgerApp = "ledger"
@@ -25,8 +22,7 @@ var entriesTable = &table{
 		{"author", whole, none}, {"size", whole, none}, {"payload", hexa, none}, {"digest", hexa, none},
 	},
 	open: func(f *filter) (rows, error) {
-		status := f.chain.Log.Status()
-		first, last := max(consensus.LSN(f.from), status.Trimmed+1, 1), min(consensus.LSN(f.to), status.Tail-1)
+		first, last := max(consensus.LSN(f.from), f.chain.Log.Status().Trimmed+1, 1), min(consensus.LSN(f.to), f.snapshot.lsn)
 		return &paged{read: func() (page []row, more bool, err error) {
 			if first > last {
 				return nil, false, nil
@@ -82,7 +78,7 @@ var segmentsTable = &table{
 	},
 	open: func(f *filter) (rows, error) {
 		var all listed
-		for _, s := range f.chain.Log.Segments() {
+		for _, s := range f.snapshot.segments() {
 			r := fixedRow{uint64(s.Epoch), uint64(s.Base), nil, s.Spec.Engine, s.Spec.Faults.String(), len(s.Spec.Members), s.Spec.Quorum(), s.Identity[:]}
 			if s.BaseUnixMilli > 0 {
 				r[2] = milliTime(s.BaseUnixMilli)
@@ -98,11 +94,16 @@ var membersTable = &table{
 	columns: []column{{"epoch", whole, none}, {"id", whole, none}, {"name", text, none}, {"node_key", hexa, none}, {"address", text, none}},
 	open: func(f *filter) (rows, error) {
 		var all listed
-		for _, s := range f.chain.Log.Segments() {
+		for _, s := range f.snapshot.segments() {
 			for _, m := range s.Spec.Members {
 				all = append(all, fixedRow{uint64(s.Epoch), m.ID, m.Name, []byte(m.NodeKey), m.PeerAddress})
 			}
 		}
 		return &all, nil
 	},
+}
+
+// segments returns the segments that the log had at the snapshot's position.
+func (s *Snapshot) segments() []consensus.Segment {
+	return slices.DeleteFunc(slices.Clone(s.chain.Log.Segments()), func(later consensus.Segment) bool { return later.Base > s.lsn+1 })
 }

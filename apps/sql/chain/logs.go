@@ -233,9 +233,9 @@ func (r *transferRow) value(column int) any {
 	case transferStandard:
 		return r.standard
 	case transferFrom:
-		return common.BytesToAddress(r.from[:])
+		return addressOrNull(r.from)
 	case transferTo:
-		return common.BytesToAddress(r.to[:])
+		return addressOrNull(r.to)
 	case transferID:
 		return orNull(r.id)
 	case transferAmount:
@@ -244,6 +244,15 @@ func (r *transferRow) value(column int) any {
 		return r.item
 	}
 	return r.logRow.value(column)
+}
+
+// addressOrNull returns the address in a topic. A search for the address would not find a topic with
+// other bytes before it.
+func addressOrNull(topic common.Hash) any {
+	if len(common.TrimLeftZeroes(topic[:])) > common.AddressLength {
+		return nil
+	}
+	return common.BytesToAddress(topic[:])
 }
 
 // orNull returns an untyped nil for a missing number.

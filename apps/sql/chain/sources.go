@@ -66,6 +66,7 @@ type Log interface {
 	Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error)
 	Segments() []consensus.Segment
 	Status() consensus.Status
+	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
 }
 
 // An Event is an event of a contract whose ABI this node knows.
@@ -108,12 +109,12 @@ func New(s Sources) *Chain {
 	return c
 }
 
-// eventTables returns the tables of the schema events, and their version.
-func (c *Chain) eventTables() ([]*table, uint64) {
+// eventTables returns the tables of the schema events.
+func (c *Chain) eventTables() []*table {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refresh()
-	return c.events, c.version
+	return c.events
 }
 
 // refresh describes the tables again if the events or the applications have changed. The caller
@@ -134,7 +135,7 @@ func (c *Chain) refresh() {
 	c.all, c.shown = describe(slices.Concat(c.fixed, c.events)), names
 	for _, a := range applications {
 		for _, t := range a.Tables() {
-			one := Table{Schema: a.Name(), Name: t.Name}
+			one := Table{Schema: a.Name(), Name: t.Name, OfApplication: true}
 			for _, column := range t.Columns {
 				one.Columns = append(one.Columns, Column{Name: column.Name, Kind: kinds[column.Type]})
 			}
@@ -148,6 +149,8 @@ func (c *Chain) refresh() {
 type Table struct {
 	Schema, Name string
 	Columns      []Column
+	// OfApplication is true if the schema names an application; see Snapshot.ReadApplications.
+	OfApplication bool
 }
 
 // A Column has a name and the type that SQLite knows.

@@ -33,6 +33,8 @@ type table struct {
 	// key are the columns that identify a row; nil: the same as order.
 	key  []int
 	rows float64 // estimated
+	// signature tells apart the events that a name has had; nil for other tables.
+	signature []byte
 }
 
 // column returns the position of a column.
@@ -125,7 +127,7 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 				continue // SQLite checks a second condition
 			}
 			exact |= 1 << c.Column
-			info.ConstraintUsage[i].Omit = true
+			info.ConstraintUsage[i].Omit = !t.view.ExactCase // a search ignores the case
 		}
 		if use == byPosition {
 			info.ConstraintUsage[i].Omit = true

@@ -2,116 +2,46 @@ package chain
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"sort"
+	"slices"
 	"strings"
 
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ncruces/go-sqlite3"
-
-	"ledgerd/consensus"
-	"ledgerd/consensus/view"
 )
-
-// ErrUnknownBlock means that a client asks for a block that this node does not have.
-var ErrUnknownBlock = errors.New("unknown block")
 
 // schemas are the schemas of the tables.
 var schemas = []string{"chain", "log", "events"}
 
-// A View is the chain as one client sees it. Only one goroutine may use it.
+// A View connects the tables with one client's SQLite. Only one goroutine may use it. Set the
+// exported fields before SetUp.
 type View struct {
-	// GroupMemory bounds the bytes of the rows that tables group in one transaction; see Grouping.
+	// GroupMemory bounds the bytes of the rows that tables group for one snapshot; see Grouping.
 	GroupMemory int64
+	// ExactCase makes hexadecimal texts compare as other texts do, so that 0xAB differs from 0xab.
+	ExactCase bool
 
-	chain *Chain
-	ctx   context.Context // of the running statement
-	// choose returns the block that the tables show. It is called when a table is read for the
-	// first time, and at keeps the block.
-	choose     func() (*types.Header, error)
-	at         *types.Header
-	lsn        consensus.LSN               // that was pinned; 0: none
-	readers    map[string]view.TableReader // of the applications that the transaction has read
-	headers    headerRun
-	projection *Projection // whose Step is running
-	grouping   bool        // inside of Grouping
-	grouped    int64       // bytes, since Release
-	failure    error       // of the last search that has failed
+	chain      *Chain
+	snapshot   *Snapshot       // of the running statement
+	ctx        context.Context // of the running statement
+	projection *Projection     // whose Step is running
+	grouping   bool            // inside of Grouping
+	failure    error           // of the last search that has failed
 }
 
-// View returns a view at the newest block.
-func (c *Chain) View() *View {
-	v := &View{chain: c, readers: make(map[string]view.TableReader)}
-	v.PinNewest(context.Background())
-	return v
-}
+// View returns a view. Call Show before a statement reads its tables.
+func (c *Chain) View() *View { return &View{chain: c} }
 
-// PinNewest lets the next statements see the newest block. ctx ends the first of them.
-func (v *View) PinNewest(ctx context.Context) {
-	v.pin(ctx, func() (*types.Header, error) { return v.chain.Ledger.CurrentHeader(), nil })
-}
+// Show lets the tables show a snapshot, until the next call. ctx ends their work.
+func (v *View) Show(ctx context.Context, s *Snapshot) { v.ctx, v.snapshot = ctx, s }
 
-// PinBlock is PinNewest with the number of a block. If it is unknown, statements that read the
-// tables return ErrUnknownBlock.
-func (v *View) PinBlock(ctx context.Context, number uint64) {
-	v.pin(ctx, func() (*types.Header, error) {
-		h := v.chain.Ledger.HeaderByNumber(number)
-		if h == nil {
-			return nil, fmt.Errorf("%w %d; the newest one is %d", ErrUnknownBlock, number, v.chain.Ledger.CurrentHeader().Number)
-		}
-		return h, nil
-	})
-}
-
-// PinLSN is PinNewest with the last block that the log up to lsn has made. Statements that read the
-// tables wait until the ledger has applied the log up to there.
-func (v *View) PinLSN(ctx context.Context, lsn consensus.LSN) {
-	v.pin(ctx, func() (*types.Header, error) {
-		ledger := v.chain.Ledger
-		if err := ledger.Wait(v.ctx, lsn); err != nil {
-			return nil, err
-		}
-		head := ledger.CurrentHeader()
-		if at, _, ok := ledger.Position(head); !ok || at <= lsn {
-			return head, nil
-		}
-		later := sort.Search(int(head.Number.Uint64()), func(n int) bool {
-			h := ledger.HeaderByNumber(uint64(n) + 1)
-			if h == nil {
-				return false // before the snapshot that this node began with
-			}
-			at, _, ok := ledger.Position(h)
-			return ok && at > lsn
-		})
-		return ledger.HeaderByNumber(uint64(later)), nil
-	})
-	v.lsn = lsn
-}
-
-func (v *View) pin(ctx context.Context, choose func() (*types.Header, error)) {
-	v.ctx, v.choose, v.at, v.lsn, v.headers = ctx, choose, nil, 0, headerRun{}
-}
-
-// Continue lets the next statement see the same block as the last one.
-func (v *View) Continue(ctx context.Context) { v.ctx = ctx }
-
-// Cause returns the ErrUnknownBlock or ErrTooManyToGroup behind the error of a statement, or else
-// that error. SQLite passes on only the text.
+// Cause returns the error of a table behind the error of a statement, or else that error. SQLite
+// passes on only the text.
 func (v *View) Cause(err error) error {
 	cause := v.failure
-	if v.failure = nil; err != nil && (errors.Is(cause, ErrUnknownBlock) || errors.Is(cause, ErrTooManyToGroup)) && strings.Contains(err.Error(), cause.Error()) {
+	if v.failure = nil; err != nil && cause != nil && strings.Contains(err.Error(), cause.Error()) {
 		return cause
 	}
 	return err
-}
-
-// header returns the block that the statement sees.
-func (v *View) header() (h *types.Header, err error) {
-	if v.at == nil {
-		v.at, err = v.choose()
-	}
-	return v.at, err
 }
 
 // SetUp adds the tables to a connection.
@@ -122,7 +52,7 @@ func (v *View) SetUp(db *sqlite3.Conn) error {
 		}
 	}
 	for _, t := range v.chain.fixed {
-		if err := v.create(db, t, 0); err != nil {
+		if err := v.create(db, t); err != nil {
 			return err
 		}
 	}
@@ -145,25 +75,25 @@ func (v *View) Use(db *sqlite3.Conn, mentions func(name string) bool) error {
 			return err
 		}
 	}
-	events, version := v.chain.eventTables()
-	for _, t := range events {
+	for _, t := range v.chain.eventTables() {
 		if !mentions(t.name) {
 			continue
 		}
-		if err := v.create(db, t, version); err != nil {
+		if err := v.create(db, t); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// create makes a module for one table, and the table, unless the connection has this version.
-func (v *View) create(db *sqlite3.Conn, t *table, version uint64) error {
+// create makes a module for one table, and the table, unless the connection has it with the
+// same signature.
+func (v *View) create(db *sqlite3.Conn, t *table) error {
 	fail := func(err error) error { return fmt.Errorf("table %s.%s: %w", t.schema, t.name, err) }
-	module := fmt.Sprintf("%s_%s_%d", t.schema, t.name, version)
+	module := fmt.Sprintf("%s_%s_%x", t.schema, t.name, t.signature)
 	path := t.schema + "." + sqlite3.QuoteIdentifier(t.name)
 	create := fmt.Sprintf("CREATE VIRTUAL TABLE %s USING %s", path, sqlite3.QuoteIdentifier(module))
-	if version > 0 {
+	if t.signature != nil {
 		known, err := definition(db, t)
 		if err != nil {
 			return fail(err)
@@ -177,8 +107,14 @@ func (v *View) create(db *sqlite3.Conn, t *table, version uint64) error {
 	if key == nil {
 		key = t.order
 	}
+	columns := slices.Clone(t.columns)
+	for i, c := range columns {
+		if v.ExactCase && c.kind == hexa {
+			columns[i].kind = text
+		}
+	}
 	connect := func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*virtual, error) {
-		return &virtual{v, t}, db.DeclareVTab(declaration(t.columns, key))
+		return &virtual{v, t}, db.DeclareVTab(declaration(columns, key))
 	}
 	if err := sqlite3.CreateModule(db, module, connect, connect); err != nil { //nolint:staticcheck // its successor needs Go 1.27
 		return fail(err)

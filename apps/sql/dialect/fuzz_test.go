@@ -12,7 +12,7 @@ import (
 
 // FuzzTranslate: no statement makes the translator panic, even if it lacks a token or its end.
 func FuzzTranslate(f *testing.F) {
-	for _, file := range []string{"../server/testdata/answers", "../../../test/sql/testdata/tools/types"} {
+	for _, file := range []string{"../server/testdata/answers"} {
 		text, err := os.ReadFile(file)
 		require.NoError(f, err)
 		for _, found := range regexp.MustCompile(`(?m)^query\n(.*)`).FindAllSubmatch(text, -1) {

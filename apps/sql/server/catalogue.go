@@ -21,9 +21,10 @@ import (
 
 // A relation is a table as the catalogue describes it.
 type relation struct {
-	oid          uint32
-	schema, name string
-	columns      []dialect.Attribute
+	oid           uint32
+	schema, name  string
+	columns       []dialect.Attribute
+	ofApplication bool
 }
 
 // stableOID returns the same OID for the same name on every node. Those below 16384 belong to
@@ -54,50 +55,94 @@ func schemaOID(name string) uint32 {
 	return stableOID("schema", name)
 }
 
-// relations returns all tables that a client can read.
+// relations returns all tables that a client can read, in the order in which SQLite looks for a name
+// without a schema.
 func (c *session) relations() []relation {
-	tables, version := c.server.opts.Chain.Tables()
-	if c.known == nil || version != c.version {
-		c.known, c.version = nil, version
-		for _, t := range tables {
-			c.known = append(c.known, relationOf(t))
-		}
-		for _, t := range catalogueTables() {
-			schema, name, _ := strings.Cut(t.name, ".")
-			r := relation{oid: stableOID(schema, name), schema: schema, name: name}
-			for _, column := range strings.Split(t.columns, ", ") {
-				name, kind, _ := strings.Cut(column, " ")
-				r.columns = append(r.columns, dialect.Attribute{Name: name, OID: dialect.DeclaredType(kind), Modifier: -1})
-			}
-			c.known = append(c.known, r)
-		}
-	}
+	c.readTables()
 	return c.known
 }
 
-func relationOf(t chain.Table) relation {
-	r := relation{oid: stableOID(t.Schema, t.Name), schema: t.Schema, name: t.Name}
-	for _, column := range t.Columns {
-		r.columns = append(r.columns, dialect.Attribute{Name: column.Name, OID: dialect.DeclaredType(column.Kind), Modifier: -1, Caseless: column.Caseless(), Key: column.Key})
-	}
-	return r
+// A catalogueKey changes when a name may mean another table.
+type catalogueKey struct {
+	version uint64 // of package chain's tables
+	path    string // search_path
 }
 
-// readTables reads the descriptions of the tables, before a statement is translated.
-func (c *session) readTables() {
-	_, version := c.server.opts.Chain.Tables()
-	if c.columns != nil && version == c.indexed {
-		return
+// readTables brings c.known and c.named up to date.
+func (c *session) readTables() catalogueKey {
+	tables, version := c.server.opts.Chain.Tables()
+	key := catalogueKey{version, c.settings["search_path"]}
+	if key == c.catalogue {
+		return key
 	}
-	c.columns, c.indexed = make(map[string][]dialect.Attribute), version
-	for _, r := range c.relations() {
-		c.columns[r.name] = append(c.columns[r.name], r.columns...)
-		c.columns[r.schema+"."+r.name] = r.columns
+	if version != c.catalogue.version {
+		c.known = describeTables(tables, !c.foreign)
 	}
+	c.catalogue, c.named = key, make(map[string]relation)
+	for _, r := range c.known {
+		c.named[r.schema+"."+r.name] = r
+	}
+	path := c.path(true)
+	for _, r := range slices.Backward(c.known) {
+		// SQLite takes the first table with a name. The name is usable only if the path agrees.
+		first := slices.IndexFunc(path, func(schema string) bool { return c.named[schema+"."+r.name].columns != nil })
+		if delete(c.named, r.name); first >= 0 && path[first] == r.schema {
+			c.named[r.name] = r
+		}
+	}
+	return key
 }
 
-// columnsOf returns the columns of all tables with a name, nil if there is none.
-func (c *session) columnsOf(table string) []dialect.Attribute { return c.columns[table] }
+// describeTables returns the tables of the catalogue and of package chain.
+func describeTables(tables []chain.Table, caseless bool) (all []relation) {
+	for _, t := range catalogueTables() {
+		schema, name, _ := strings.Cut(t.name, ".")
+		r := relation{oid: stableOID(schema, name), schema: schema, name: name}
+		for column := range strings.SplitSeq(t.columns, ", ") {
+			name, kind, _ := strings.Cut(column, " ")
+			r.columns = append(r.columns, dialect.Attribute{Name: name, OID: dialect.DeclaredType(kind), Modifier: -1})
+		}
+		all = append(all, r)
+	}
+	for _, t := range tables {
+		r := relation{oid: stableOID(t.Schema, t.Name), schema: t.Schema, name: t.Name, ofApplication: t.OfApplication}
+		for _, column := range t.Columns {
+			r.columns = append(r.columns, dialect.Attribute{Name: column.Name, OID: dialect.DeclaredType(column.Kind), Modifier: -1, Caseless: caseless && column.Caseless(), Key: column.Key})
+		}
+		all = append(all, r)
+	}
+	return all
+}
+
+// defaultPath returns the search_path of a new session, which has all schemas of package chain.
+func (c *session) defaultPath() string {
+	schemas := []string{`"$user"`, publicSchema, "chain", "log", "events"}
+	tables, _ := c.server.opts.Chain.Tables()
+	for _, t := range tables {
+		if !slices.Contains(schemas, t.Schema) {
+			schemas = append(schemas, t.Schema)
+		}
+	}
+	return strings.Join(schemas, ", ")
+}
+
+// path returns the schemas of search_path that exist. implicit adds pg_catalog, as PostgreSQL does.
+func (c *session) path(implicit bool) (schemas []string) {
+	wanted, _ := parsePath(c.settings["search_path"]) // checked by configure
+	if implicit && !slices.Contains(wanted, catalogSchema) {
+		schemas = []string{catalogSchema}
+	}
+	for _, schema := range wanted {
+		if schema == "$user" {
+			schema = c.role.name
+		}
+		exists := schema == publicSchema || slices.ContainsFunc(c.relations(), func(r relation) bool { return r.schema == schema })
+		if exists && !slices.Contains(schemas, schema) {
+			schemas = append(schemas, schema)
+		}
+	}
+	return schemas
+}
 
 // A record is a row of the catalogue, by the names of the columns.
 type record map[string]any
@@ -232,6 +277,7 @@ func (c *session) registerCatalogueFunctions(db *sqlite3.Conn) error {
 		errs = append(errs, db.CreateFunction(name, arguments, sqlite3.INNOCUOUS, func(ctx sqlite3.Context, arg ...sqlite3.Value) {
 			v, err := call(arg)
 			if err != nil {
+				c.cause = err
 				ctx.ResultError(err)
 				return
 			}
@@ -245,8 +291,15 @@ func (c *session) registerCatalogueFunctions(db *sqlite3.Conn) error {
 	}
 	fixed("PostgreSQL "+serverVersion+" (ledgerd "+c.server.opts.Version+")", "version")
 	fixed(databaseName, "current_database")
-	fixed(publicSchema, "current_schema")
-	fixed("{pg_catalog,public}", "current_schemas")
+	add("current_schema", 0, func([]sqlite3.Value) (any, error) {
+		if path := c.path(false); path != nil {
+			return path[0], nil
+		}
+		return nil, nil
+	})
+	add("current_schemas", 1, func(arg []sqlite3.Value) (any, error) {
+		return "{" + strings.Join(c.path(arg[0].Bool()), ",") + "}", nil
+	})
 	fixed(c.role.name, "current_user", "pg_get_userbyid")
 	fixed(true, "pg_function_is_visible", "pg_type_is_visible", "pg_collation_is_visible", "pg_operator_is_visible", "pg_statistics_obj_is_visible",
 		"has_schema_privilege", "has_database_privilege")
@@ -266,17 +319,22 @@ func (c *session) registerCatalogueFunctions(db *sqlite3.Conn) error {
 	})
 	add("pg_table_is_visible", 1, func(arg []sqlite3.Value) (any, error) { return c.visible(arg[0].Int64()), nil })
 	add("current_setting", -1, func(arg []sqlite3.Value) (any, error) {
-		value, known := c.settings[canonical(arg[0].Text())]
-		if !known && len(arg) < 2 {
-			return nil, dialect.Errorf(dialect.UndefinedObject, "unrecognized configuration parameter %q", arg[0].Text())
+		key := canonical(arg[0].Text())
+		if value, known := c.settings[key]; known {
+			return value, nil
 		}
-		if !known {
+		if arg[0].Type() == sqlite3.NULL || len(arg) > 1 && arg[1].Bool() && strings.Contains(key, ".") {
 			return nil, nil
 		}
-		return value, nil
+		return nil, unknownSetting(key)
 	})
 	add("set_config", 3, func(arg []sqlite3.Value) (any, error) {
-		return arg[1].Text(), c.configure(arg[0].Text(), arg[1].Text())
+		key, value := canonical(arg[0].Text()), arg[1].Text()
+		if arg[1].Type() == sqlite3.NULL {
+			value = c.initial[key]
+		}
+		err := c.configure(key, value, arg[2].Bool())
+		return c.settings[key], err
 	})
 	add("format_type", 2, func(arg []sqlite3.Value) (any, error) {
 		title, known := regtypeName(arg[0]).(string)
@@ -306,21 +364,17 @@ func (c *session) registerCatalogueFunctions(db *sqlite3.Conn) error {
 			return nil, nil
 		}
 		for _, r := range c.relations() {
-			if int64(r.oid) == arg[0].Int64() {
-				return r.path(), nil
+			if int64(r.oid) != arg[0].Int64() {
+				continue
 			}
+			if c.visible(int64(r.oid)) {
+				return r.name, nil
+			}
+			return r.schema + "." + r.name, nil
 		}
 		return arg[0].Text(), nil
 	})
 	return errors.Join(errs...)
-}
-
-// path returns the name of a relation as clients write it.
-func (r relation) path() string {
-	if r.schema == catalogSchema {
-		return r.name
-	}
-	return r.schema + "." + r.name
 }
 
 func regtypeName(v sqlite3.Value) any {
@@ -333,12 +387,9 @@ func regtypeName(v sqlite3.Value) any {
 	return "???"
 }
 
-// visible reports whether a table is found by its name without a schema. The first table with a
-// name hides the others.
+// visible reports whether a table is found by its name without a schema.
 func (c *session) visible(oid int64) bool {
-	all := c.relations()
-	at := slices.IndexFunc(all, func(r relation) bool { return int64(r.oid) == oid })
-	return at >= 0 && !slices.ContainsFunc(all[:at], func(r relation) bool { return r.name == all[at].name })
+	return slices.ContainsFunc(c.relations(), func(r relation) bool { return int64(r.oid) == oid && c.named[r.name].oid == r.oid })
 }
 
 // regclass returns the OID of a table by its name.

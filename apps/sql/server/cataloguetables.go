@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"ledgerd/apps/sql/dialect"
@@ -34,8 +35,12 @@ func filledTables() []catalogueTable {
 			return []record{{"oid": 1663, "spcname": "pg_default", "spcowner": ownerOID}}
 		}},
 		{"pg_catalog.pg_settings", "name TEXT, setting TEXT, unit TEXT, category TEXT, short_desc TEXT, vartype TEXT, source TEXT, context TEXT", func(c *session) (all []record) {
-			for name, value := range c.settings {
-				all = append(all, record{"name": name, "setting": value, "vartype": "string", "source": "default", "context": "user"})
+			for key, s := range knownSettings {
+				value := c.settings[key]
+				if limit, err := parseDuration(value); err == nil && strings.HasSuffix(key, "_timeout") {
+					value = strconv.FormatInt(limit.Milliseconds(), 10)
+				}
+				all = append(all, record{"name": s.name, "setting": value})
 			}
 			return all
 		}},

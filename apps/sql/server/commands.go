@@ -3,11 +3,10 @@ package server
 import (
 	"context"
 	"errors"
-	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+	"github.com/jackc/pgx/v5/pgtype"
 
 	"ledgerd/apps/sql/dialect"
 )
@@ -21,16 +20,18 @@ func command(first dialect.Token) func(*session, *portal) error {
 	switch first.Text {
 	case "begin", "start":
 		return (*session).beginBlock
-	case "commit", "end":
-		return (*session).commitBlock
-	case "rollback", "abort":
-		return (*session).rollbackBlock
+	case "commit", "end", "rollback", "abort":
+		return (*session).endBlock
+	case "savepoint":
+		return (*session).savepoint
+	case "release":
+		return (*session).release
 	case "set":
 		return (*session).set
 	case "show":
 		return (*session).show
 	case "reset":
-		return func(c *session, p *portal) error { return c.done(p, c.reset(lastWord(p.statement))) }
+		return (*session).reset
 	case "discard":
 		return (*session).discard
 	case "deallocate":
@@ -49,180 +50,151 @@ func command(first dialect.Token) func(*session, *portal) error {
 		return (*session).closeCursor
 	case "explain":
 		return (*session).explain
-	case "savepoint", "release":
-		return (*session).savepoint
 	}
 	return nil
 }
 
-// commandColumns returns the columns of a command's result, nil if it has none.
-func commandColumns(s *statement) []string {
-	switch s.verb {
-	case "SHOW":
-		if key := shown(s); key != "all" {
-			return []string{key}
+// rest returns a parser for what follows the verb of a command.
+func (s *statement) rest() *dialect.Translator { return &dialect.Translator{Tokens: s.tokens, At: 1} }
+
+// accept takes a sequence of keywords, or nothing.
+func accept(t *dialect.Translator, words ...string) bool {
+	start := t.At
+	for _, word := range words {
+		if !t.Accept(word) {
+			t.At = start
+			return false
 		}
-		return []string{"name", "setting", "description"}
-	case "EXPLAIN":
-		return []string{"QUERY PLAN"}
+	}
+	return true
+}
+
+// atEnd returns an error if the statement goes on.
+func atEnd(t *dialect.Translator) error {
+	if t.Peek().Kind != dialect.End {
+		return t.Unexpected()
 	}
 	return nil
 }
 
-func lastWord(s *statement) string { return s.tokens[len(s.tokens)-2].Text }
-
-// endsBlock reports whether a statement ends a block, and is allowed after an error.
-func endsBlock(s *statement) bool {
-	switch s.verb {
-	case "COMMIT", "END", "ROLLBACK", "ABORT": // also ROLLBACK TO
-		return true
+func takeName(t *dialect.Translator) (string, error) {
+	if next := t.Peek(); next.Kind != dialect.Word && next.Kind != dialect.Name || next.Text == "" {
+		return "", t.Unexpected()
 	}
-	return false
+	return t.Take().Text, nil
 }
 
-// done sends the tag of a command that has no result.
-func (c *session) done(p *portal, err error) error {
+// lastName takes a name that ends the statement.
+func lastName(t *dialect.Translator) (string, error) {
+	name, err := takeName(t)
+	return name, errors.Join(err, atEnd(t))
+}
+
+// done sends the tag that ends a statement, unless the statement has failed.
+func (c *session) done(tag string, err error) error {
 	if err == nil {
-		c.backend.Send(&pgproto3.CommandComplete{CommandTag: []byte(p.statement.verb)})
+		c.backend.Send(&pgproto3.CommandComplete{CommandTag: []byte(tag)})
 	}
 	return err
 }
 
 func (c *session) warn(code, message string) {
-	c.backend.Send(&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: code, Message: message})
+	if c.settings["client_min_messages"] != "error" {
+		c.backend.Send(&pgproto3.NoticeResponse{Severity: "WARNING", SeverityUnlocalized: "WARNING", Code: code, Message: message})
+	}
 }
 
-func (c *session) beginBlock(p *portal) error {
-	t := dialect.Translator{Tokens: p.statement.tokens}
-	t.Take()
-	if c.block {
-		c.warn("25001", "there is already a transaction in progress")
-		return c.done(p, nil)
+// table sends rows of texts as the result of a command.
+func (c *session) table(p *portal, rows [][]string, columns ...string) {
+	if p.simple {
+		c.backend.Send(textColumns(columns...))
 	}
-	readOnly, err := transactionModes(&t, c.readOnlyByDefault())
-	if err != nil {
-		return err
-	}
-	c.block, c.failed, c.readOnly = true, false, readOnly
-	return c.done(&portal{statement: &statement{verb: "BEGIN"}}, nil)
-}
-
-func (c *session) commitBlock(p *portal) error {
-	if !c.block {
-		c.warn(dialect.NoActiveTransaction, "there is no transaction in progress")
-	}
-	if c.failed {
-		return c.rollbackBlock(p)
-	}
-	c.leaveBlock()
-	c.endTransaction(true)
-	return c.done(&portal{statement: &statement{verb: "COMMIT"}}, nil)
-}
-
-func (c *session) rollbackBlock(p *portal) error {
-	if slices.ContainsFunc(p.statement.tokens, func(t dialect.Token) bool { return t.Is("to") }) {
-		return c.savepoint(p)
-	}
-	if !c.block {
-		c.warn(dialect.NoActiveTransaction, "there is no transaction in progress")
-	}
-	c.leaveBlock()
-	c.endTransaction(false)
-	return c.done(&portal{statement: &statement{verb: "ROLLBACK"}}, nil)
-}
-
-// leaveBlock ends a block, and with it the mode of its BEGIN.
-func (c *session) leaveBlock() {
-	c.block, c.failed, c.readOnly = false, false, c.readOnlyByDefault()
-}
-
-// savepoint performs SAVEPOINT, RELEASE, and ROLLBACK TO, which makes a failed block good again.
-func (c *session) savepoint(p *portal) error {
-	if !c.block {
-		return dialect.Errorf(dialect.NoActiveTransaction, "%s can only be used in transaction blocks", p.statement.verb)
-	}
-	label := dialect.QuoteName(lastWord(p.statement))
-	sql := map[string]string{"SAVEPOINT": "SAVEPOINT ", "RELEASE": "RELEASE ", "ROLLBACK": "ROLLBACK TO "}[p.statement.verb] + label
-	err := c.guarded(func(ctx context.Context) error {
-		if err := c.begin(ctx); err != nil {
-			return err
+	for _, row := range rows {
+		values := make([][]byte, len(row))
+		for i, v := range row {
+			values[i] = []byte(v)
 		}
-		stmt, _, err := c.db.Prepare(sql)
-		if err != nil {
-			return err
-		}
-		return errors.Join(stmt.Exec(), stmt.Close())
-	})
-	if err == nil && p.statement.verb == "ROLLBACK" {
-		c.failed = false
-		err = c.revertCursors()
+		c.backend.sendRow(values)
 	}
-	return c.done(p, err)
+	c.backend.Send(&pgproto3.CommandComplete{CommandTag: []byte(p.statement.verb)})
+}
+
+func textColumns(names ...string) *pgproto3.RowDescription {
+	d := new(pgproto3.RowDescription)
+	for _, n := range names {
+		d.Fields = append(d.Fields, pgproto3.FieldDescription{Name: []byte(n), DataTypeOID: pgtype.TextOID, DataTypeSize: -1, TypeModifier: -1})
+	}
+	return d
 }
 
 func (c *session) discard(p *portal) error {
-	if c.block {
-		return dialect.Errorf("25001", "DISCARD cannot run inside a transaction block")
+	t := p.statement.rest()
+	what := strings.ToUpper(t.Peek().Text)
+	if !t.Accept("all", "plans", "sequences", "temp", "temporary") {
+		return t.Unexpected()
 	}
-	if lastWord(p.statement) == "all" {
-		clear(c.statements)
-		c.removeCursors(func(*cursor) bool { return true })
-		c.listening.clear()
-		if err := c.reset("all"); err != nil {
-			return err
-		}
+	if err := atEnd(t); err != nil {
+		return err
 	}
-	return c.done(&portal{statement: &statement{verb: "DISCARD " + strings.ToUpper(lastWord(p.statement))}}, nil)
+	if what != "ALL" { // the session has none of them
+		return c.done("DISCARD "+strings.TrimSuffix(what, "ORARY"), nil)
+	}
+	if c.block || c.several {
+		return dialect.Errorf(activeTransaction, "DISCARD ALL cannot run inside a transaction block")
+	}
+	clear(c.statements)
+	c.channels = nil
+	c.resetAll()
+	return c.done("DISCARD ALL", nil)
 }
 
 func (c *session) deallocate(p *portal) error {
-	which := lastWord(p.statement)
-	if which == "all" {
+	t := p.statement.rest()
+	t.Accept("prepare")
+	all := t.Peek().Is("all")
+	name, err := lastName(t)
+	switch {
+	case err != nil:
+		return err
+	case all:
 		clear(c.statements)
-	} else if _, known := c.statements[which]; !known {
-		return dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", which)
+		return c.done("DEALLOCATE ALL", nil)
+	case c.statements[name] == nil:
+		return dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", name)
 	}
-	delete(c.statements, which)
-	return c.done(p, nil)
+	delete(c.statements, name)
+	return c.done("DEALLOCATE", nil)
 }
+
+const planColumn = "QUERY PLAN"
 
 // explain shows the plan of SQLite.
 func (c *session) explain(p *portal) error {
-	rest := p.statement.tokens[1:]
-	if rest[0].Is("(") {
-		for len(rest) > 1 && !rest[0].Is(")") {
-			rest = rest[1:]
-		}
-		rest = rest[min(1, len(rest)-1):]
+	t := p.statement.rest()
+	if t.Accept("analyze", "analyse", "verbose", "(") {
+		return dialect.Unsupported("options of EXPLAIN")
 	}
-	for rest[0].Is("verbose") || rest[0].Is("analyze") {
-		rest = rest[1:]
-	}
-	s, err := c.prepare(p.statement.sql, rest, nil)
+	s, err := c.prepareQuery(p.statement.sql, t.Tokens[t.At:], nil)
 	if err != nil {
 		return err
 	}
-	if s.command != nil {
-		return dialect.Unsupported("plans of this statement")
-	}
 	s.Translation.SQL = "EXPLAIN QUERY PLAN " + s.Translation.SQL
 	var plan [][]string
-	inner := &portal{statement: s}
-	defer inner.close()
-	err = c.guarded(func(ctx context.Context) error {
-		if err := c.open(ctx, inner); err != nil {
+	inner := c.innerPortal(s)
+	err = c.guarded(func(context.Context) error {
+		if err := c.open(inner); err != nil {
 			return err
 		}
 		depth := map[int]int{}
 		for inner.lite.Step() {
 			level := depth[inner.lite.ColumnInt(1)]
 			depth[inner.lite.ColumnInt(0)] = level + 1
-			plan = append(plan, []string{fmt.Sprintf("%s%s", strings.Repeat("  ", level), inner.lite.ColumnText(3))})
+			plan = append(plan, []string{strings.Repeat("  ", level) + inner.lite.ColumnText(3)})
 		}
 		return inner.lite.Err()
 	})
 	if err == nil {
-		c.table(p, plan, "QUERY PLAN")
+		c.table(p, plan, planColumn)
 	}
 	return err
 }

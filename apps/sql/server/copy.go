@@ -3,6 +3,9 @@ package server
 import (
 	"bytes"
 	"context"
+	"errors"
+	"maps"
+	"math"
 	"strconv"
 	"strings"
 
@@ -19,9 +22,8 @@ type copyFormat struct {
 
 // copy performs COPY … TO STDOUT.
 func (c *session) copy(p *portal) error {
-	t := dialect.Translator{Tokens: p.statement.tokens}
-	t.Take()
-	query, err := copied(&t)
+	t := p.statement.rest()
+	query, err := copied(t)
 	if err != nil {
 		return err
 	}
@@ -34,22 +36,15 @@ func (c *session) copy(p *portal) error {
 	if !t.Accept("stdout") {
 		return dialect.Unsupported("files of the server in COPY statements")
 	}
-	f, err := copyOptions(&t)
+	f, err := copyOptions(t)
 	if err != nil {
 		return err
 	}
-	s, err := c.prepare(p.statement.sql, append(query, dialect.Token{Kind: dialect.End}), nil)
+	s, err := c.prepareQuery(p.statement.sql, append(query, dialect.Token{Kind: dialect.End}), nil)
 	if err != nil {
 		return err
 	}
-	if s.command != nil {
-		return dialect.Unsupported("commands in COPY statements")
-	}
-	if err := c.checkBlock(s); err != nil {
-		return err
-	}
-	inner := &portal{statement: s}
-	defer inner.close()
+	inner := c.innerPortal(s)
 	return c.guarded(func(ctx context.Context) error { return c.copyOut(ctx, inner, f) })
 }
 
@@ -89,57 +84,56 @@ func copied(t *dialect.Translator) ([]dialect.Token, error) {
 
 // copyOptions takes the options in brackets, or in the form of older versions.
 func copyOptions(t *dialect.Translator) (f copyFormat, err error) {
-	f = copyFormat{delimiter: "\t", null: `\N`}
 	t.Accept("with")
 	bracket := t.Accept("(")
-	delimiter, null := "", ""
+	given := make(map[string]string)
 	for t.Peek().Kind != dialect.End && !t.Peek().Is(")") {
-		switch option := t.Take(); option.Text {
-		case "format":
-			switch format := t.Take().Text; format {
-			case "csv":
-				f.csv = true
-			case "text":
-			default:
-				return f, dialect.Unsupported("the format " + format + " in COPY statements")
+		option, value := t.Take().Text, ""
+		switch {
+		case option == "csv" && !bracket:
+			option, value = "format", "csv"
+		case option == "header":
+			if value = "on"; bracket && !t.Peek().Is(",") && !t.Peek().Is(")") {
+				value = t.Take().Text
 			}
-		case "csv":
-			f.csv = true
-		case "header":
-			f.header = !t.Accept("false", "off")
-			t.Accept("true", "on")
-		case "delimiter":
+		case option == "format" && bracket, option == "delimiter", option == "null":
 			t.Accept("as")
-			delimiter = t.Take().Text
-		case "null":
-			t.Accept("as")
-			null = t.Take().Text
-		case "encoding":
-			t.Take()
-		case "freeze":
-			t.Accept("on", "true", "off", "false")
-		case ",":
+			value = t.Take().Text
 		default:
-			return f, dialect.Unsupported("the option " + option.Text + " of COPY statements")
+			return f, dialect.Errorf(dialect.NotSupported, "the option %s of COPY is not supported", option)
+		}
+		if _, twice := given[option]; twice {
+			return f, dialect.Errorf(dialect.SyntaxError, "conflicting or redundant options")
+		}
+		if given[option] = value; bracket && !t.Accept(",") {
+			break
 		}
 	}
 	if bracket {
 		err = t.Expect(")")
 	}
-	if f.csv {
-		f.delimiter, f.null = ",", ""
+	if err = errors.Join(err, atEnd(t)); err != nil {
+		return f, err
 	}
-	if delimiter != "" {
-		f.delimiter = delimiter
+	return newCopyFormat(given)
+}
+
+func newCopyFormat(given map[string]string) (copyFormat, error) {
+	options := map[string]string{"format": "text", "delimiter": "\t", "null": `\N`, "header": "off"}
+	if given["format"] == "csv" {
+		options["delimiter"], options["null"] = ",", ""
 	}
-	if null != "" {
-		f.null = null
+	maps.Copy(options, given)
+	header, err := checkTruth(options["header"])
+	f := copyFormat{csv: options["format"] == "csv", header: header == "on", delimiter: options["delimiter"], null: options["null"]}
+	if err != nil || !f.csv && options["format"] != "text" || len(f.delimiter) != 1 || !strings.Contains("\t ,;:|", f.delimiter) || strings.ContainsAny(f.null, f.delimiter+"\"\r\n") {
+		return f, dialect.Unsupported("these options of COPY")
 	}
-	return f, err
+	return f, nil
 }
 
 func (c *session) copyOut(ctx context.Context, p *portal, f copyFormat) error {
-	if err := c.start(ctx, p); err != nil {
+	if err := c.startPortal(ctx, p); err != nil {
 		return err
 	}
 	c.backend.Send(&pgproto3.CopyOutResponse{ColumnFormatCodes: make([]uint16, p.lite.ColumnCount())})
@@ -151,16 +145,15 @@ func (c *session) copyOut(ctx context.Context, p *portal, f copyFormat) error {
 		}
 		c.copyLine(&line, f, names)
 	}
-	err := c.rows(p, func(values [][]byte) error { c.copyLine(&line, f, values); return nil })
+	n, err := c.rows(p, math.MaxInt64, func(values [][]byte) { c.copyLine(&line, f, values) })
 	if err != nil {
 		return err
 	}
 	c.backend.Send(&pgproto3.CopyDone{})
-	c.complete("COPY " + strconv.FormatInt(p.sent, 10))
-	return nil
+	return c.done("COPY "+strconv.FormatInt(n, 10), nil)
 }
 
-var copyEscapes = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`)
+var copyEscapes = strings.NewReplacer(`\`, `\\`, "\n", `\n`, "\r", `\r`, "\t", `\t`, "\b", `\b`, "\f", `\f`, "\v", `\v`)
 
 // copyLine sends one row.
 func (c *session) copyLine(line *bytes.Buffer, f copyFormat, values [][]byte) {
@@ -173,8 +166,8 @@ func (c *session) copyLine(line *bytes.Buffer, f copyFormat, values [][]byte) {
 		case v == nil:
 			line.WriteString(f.null)
 		case !f.csv:
-			line.WriteString(copyEscapes.Replace(s))
-		case s == f.null || strings.ContainsAny(s, f.delimiter+"\"\r\n"):
+			line.WriteString(strings.ReplaceAll(copyEscapes.Replace(s), f.delimiter, `\`+f.delimiter))
+		case s == f.null || len(values) == 1 && s == `\.` || strings.ContainsAny(s, f.delimiter+"\"\r\n"):
 			line.WriteString(`"` + strings.ReplaceAll(s, `"`, `""`) + `"`)
 		default:
 			line.WriteString(s)

@@ -40,6 +40,8 @@ func asError(err error) *dialect.Error {
 		return &dialect.Error{Code: dialect.InsufficientRights, Message: err.Error()}
 	case errors.Is(err, chain.ErrUnknownBlock):
 		return &dialect.Error{Code: dialect.InvalidParameter, Message: err.Error()}
+	case errors.Is(err, chain.ErrNeedsAddress):
+		return &dialect.Error{Code: dialect.DataException, Message: err.Error(), Hint: "For the addresses of another table, use a subquery: SELECT (SELECT balance FROM chain.accounts WHERE address = t.address) FROM t."}
 	case !errors.As(err, &lite):
 		return &dialect.Error{Code: dialect.InternalError, Message: err.Error()}
 	}

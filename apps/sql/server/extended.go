@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -32,9 +33,8 @@ func (c *session) extended(message pgproto3.FrontendMessage) error {
 	case *pgproto3.Close:
 		if m.ObjectType == 'S' {
 			delete(c.statements, m.Name)
-		} else if p := c.portals[m.Name]; p != nil {
-			p.close()
-			delete(c.portals, m.Name)
+		} else {
+			c.closePortal(m.Name)
 		}
 		c.backend.Send(&pgproto3.CloseComplete{})
 		return nil
@@ -71,10 +71,38 @@ func (c *session) parse(m *pgproto3.Parse) error {
 	return nil
 }
 
-func (c *session) bind(m *pgproto3.Bind) error {
-	s := c.statements[m.PreparedStatement]
+// prepared returns a statement by its name. It translates the statement again if the tables or
+// search_path have changed.
+func (c *session) prepared(name string) (*statement, error) {
+	s := c.statements[name]
 	if s == nil {
-		return dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", m.PreparedStatement)
+		return nil, dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", name)
+	}
+	if s.catalogue == (catalogueKey{}) || s.catalogue == c.readTables() {
+		return s, nil
+	}
+	again, err := c.prepare(s.sql, s.tokens, s.Params)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.Equal(s.resultTypes(), again.resultTypes()) {
+		return nil, dialect.Errorf(dialect.NotSupported, "cached plan must not change result type")
+	}
+	c.statements[name] = again
+	return again, nil
+}
+
+func (s *statement) resultTypes() (all []uint32) {
+	for _, result := range s.Results {
+		all = append(all, result.OID)
+	}
+	return all
+}
+
+func (c *session) bind(m *pgproto3.Bind) error {
+	s, err := c.prepared(m.PreparedStatement)
+	if err != nil {
+		return err
 	}
 	if len(m.Parameters) != len(s.Params) {
 		return dialect.Errorf(dialect.ProtocolViolation, "bind message supplies %d parameters, but prepared statement %q requires %d", len(m.Parameters), m.PreparedStatement, len(s.Params))
@@ -94,10 +122,9 @@ func (c *session) bind(m *pgproto3.Bind) error {
 		}
 		p.values = append(p.values, value)
 	}
-	if old := c.portals[m.DestinationPortal]; old != nil {
-		old.close()
+	if err := c.addPortal(m.DestinationPortal, p); err != nil {
+		return err
 	}
-	c.portals[m.DestinationPortal] = p
 	c.backend.Send(&pgproto3.BindComplete{})
 	return nil
 }
@@ -111,55 +138,52 @@ func typeOr(oid, other uint32) uint32 {
 
 func (c *session) describe(m *pgproto3.Describe) error {
 	if m.ObjectType == 'P' {
-		if k := c.cursors[m.Name]; k != nil {
-			return c.describeCursor(k, nil)
-		}
 		p := c.portals[m.Name]
 		if p == nil {
 			return dialect.Errorf(dialect.InvalidCursor, "portal %q does not exist", m.Name)
 		}
 		return c.describePortal(p)
 	}
-	s := c.statements[m.Name]
-	if s == nil {
-		return dialect.Errorf(dialect.InvalidStatement, "prepared statement %q does not exist", m.Name)
+	s, err := c.prepared(m.Name)
+	if err != nil {
+		return err
 	}
 	params := make([]uint32, len(s.Params))
 	for i, oid := range s.Params {
 		params[i] = typeOr(oid, pgtype.TextOID)
 	}
 	c.backend.Send(&pgproto3.ParameterDescription{ParameterOIDs: params})
-	p := &portal{statement: s}
-	defer p.close()
-	return c.describePortal(p)
+	return c.describePortal(c.innerPortal(s))
 }
 
 func (c *session) describePortal(p *portal) error {
-	if p.statement.tokens == nil {
-		c.backend.Send(&pgproto3.NoData{})
-		return nil
-	}
-	if p.statement.command != nil {
-		if p.statement.verb == "FETCH" {
-			k, _, err := c.fetched(p.statement)
-			if err != nil {
-				return err
-			}
-			return c.describeCursor(k, p.formats)
-		} else if columns := commandColumns(p.statement); columns != nil {
-			c.backend.Send(textColumns(columns...))
-		} else {
-			c.backend.Send(&pgproto3.NoData{})
+	var description pgproto3.BackendMessage = new(pgproto3.NoData)
+	switch s := p.statement; {
+	case s.verb == "SHOW":
+		_, columns, err := shown(s)
+		if err != nil {
+			return err
 		}
-		return nil
+		description = textColumns(columns...)
+	case s.verb == "EXPLAIN":
+		description = textColumns(planColumn)
+	case s.verb == "FETCH":
+		source, _, err := c.fetched(s)
+		if err != nil {
+			return err
+		}
+		source.formats = p.formats
+		return c.describePortal(source)
+	case s.tokens != nil && s.command == nil:
+		if err := c.checkBlock(s); err != nil {
+			return err
+		}
+		if err := c.guarded(func(context.Context) error { return c.open(p) }); err != nil {
+			return err
+		}
+		description = c.rowDescription(p)
 	}
-	if err := c.checkBlock(p.statement); err != nil {
-		return err
-	}
-	if err := c.guarded(func(ctx context.Context) error { return c.open(ctx, p) }); err != nil {
-		return err
-	}
-	c.backend.Send(c.rowDescription(p))
+	c.backend.Send(description)
 	return nil
 }
 

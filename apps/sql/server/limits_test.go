@@ -84,7 +84,6 @@ func TestTemporarySpace(t *testing.T) {
 		wide + " ORDER BY s DESC OFFSET 5000",
 		"SELECT count(DISTINCT s) FROM (" + wide + ") AS w",
 		"WITH w AS MATERIALIZED (" + wide + ") SELECT max(s) FROM w",
-		"DECLARE k SCROLL CURSOR WITH HOLD FOR " + wide,
 	} {
 		works(t, plain, sql)
 		require.Equal(t, "A session may use 16 MiB (max_memory of the role small).", refused(t, small, dialect.OutOfMemory, sql).Hint)

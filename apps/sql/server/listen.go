@@ -1,8 +1,6 @@
 package server
 
 import (
-	"context"
-	"maps"
 	"slices"
 	"sync"
 
@@ -11,69 +9,59 @@ import (
 	"ledgerd/apps/sql/dialect"
 )
 
-// listening has the channels of LISTEN. A channel is "blocks", or a table of package chain: logs,
-// token_transfers, or an event such as token_transfer. Each new row is a notification with the row
-// in JSON.
+// listening has the channels of LISTEN that are in force. A channel is "blocks", or a table of
+// package chain: logs, token_transfers, or an event such as token_transfer. Each new row is a
+// notification with the row in JSON.
 type listening struct {
-	mu       sync.Mutex
-	channels map[string]bool
-	last     uint64 // the newest block whose rows were sent
+	channels []string // guarded by session.sending
 	runs     bool
 	done     sync.WaitGroup
 }
 
-func (l *listening) clear() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	clear(l.channels)
-}
-
-func (l *listening) all() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Sorted(maps.Keys(l.channels))
-}
-
 func (c *session) listen(p *portal) error {
-	channel := lastWord(p.statement)
+	channel, err := lastName(p.statement.rest())
+	if err != nil {
+		return err
+	}
 	if !c.server.opts.Chain.Announces(channel) {
-		return dialect.Errorf(dialect.UndefinedObject, "there is no channel %q; a chain has blocks, logs, token_transfers and the tables of the schema events", channel)
+		return dialect.Errorf(dialect.NotSupported, "there is no channel %q; a chain has blocks, logs, token_transfers and the tables of the schema events", channel)
 	}
-	l := &c.listening
-	l.mu.Lock()
-	l.channels[channel] = true
-	starts := !l.runs
-	l.runs = true
-	l.mu.Unlock()
-	if starts {
-		l.last = c.server.opts.Chain.Ledger.CurrentHeader().Number.Uint64()
-		l.done.Go(c.notify)
+	if !slices.Contains(c.channels, channel) {
+		c.channels = append(slices.Clip(c.channels), channel)
 	}
-	return c.done(p, nil)
+	return c.done("LISTEN", nil)
 }
 
 func (c *session) unlisten(p *portal) error {
-	if channel := lastWord(p.statement); channel == "*" {
-		c.listening.clear()
-	} else {
-		c.listening.mu.Lock()
-		delete(c.listening.channels, channel)
-		c.listening.mu.Unlock()
+	t := p.statement.rest()
+	if t.Accept("*") {
+		c.channels = nil
+		return c.done("UNLISTEN", atEnd(t))
 	}
-	return c.done(p, nil)
+	channel, err := lastName(t)
+	c.channels = slices.DeleteFunc(slices.Clone(c.channels), func(other string) bool { return other == channel })
+	return c.done("UNLISTEN", err)
 }
 
-// notify sends the rows of new blocks until the session ends. It waits while a statement runs, and
-// while the client is in a transaction.
-func (c *session) notify() {
+// listenTo puts channels in force, at the end of a transaction.
+func (c *session) listenTo(channels []string) {
+	l := &c.listening
+	if l.channels = channels; len(channels) > 0 && !l.runs {
+		l.runs = true
+		head := c.server.opts.Chain.Ledger.CurrentHeader().Number.Uint64()
+		l.done.Go(func() { c.notify(head) })
+	}
+}
+
+// notify sends the rows of the blocks after last, until the session ends.
+func (c *session) notify(last uint64) {
 	for {
 		changed := c.server.opts.Changed()
-		head := c.server.opts.Chain.Ledger.CurrentHeader().Number.Uint64()
-		for c.listening.last < head {
-			if !c.announce(c.ctx, c.listening.last+1) {
+		for head := c.server.opts.Chain.Ledger.CurrentHeader().Number.Uint64(); last < head; last++ {
+			if c.announce(last+1) != nil {
+				c.end()
 				return
 			}
-			c.listening.last++
 		}
 		select {
 		case <-changed:
@@ -83,24 +71,25 @@ func (c *session) notify() {
 	}
 }
 
-// announce sends the rows of one block. It returns false if the client is gone.
-func (c *session) announce(ctx context.Context, block uint64) bool {
-	for _, channel := range c.listening.all() {
-		rows, err := c.server.opts.Chain.Announcements(ctx, channel, block)
+// announce sends the rows of one block. It waits while a statement runs, and while the client is in
+// a transaction. After an error the client would miss rows, so the caller ends the session.
+func (c *session) announce(block uint64) error {
+	c.sending.Lock()
+	defer c.sending.Unlock()
+	for _, channel := range c.listening.channels {
+		rows, err := c.server.opts.Chain.Announcements(c.ctx, channel, block)
 		if err != nil {
-			c.server.opts.Logger.Warn("cannot notify a client", "channel", channel, "block", block, "err", err)
-			continue
+			if c.ctx.Err() == nil {
+				c.server.opts.Logger.Warn("cannot notify a client", "channel", channel, "block", block, "err", err)
+			}
+			return err
 		}
-		c.sending.Lock()
 		for _, row := range rows {
 			c.backend.Send(&pgproto3.NotificationResponse{PID: c.id, Channel: channel, Payload: row})
 		}
-		err = c.backend.Flush()
-		c.sending.Unlock()
-		if err != nil {
-			c.end()
-			return false
+		if err := c.backend.Flush(); err != nil {
+			return err
 		}
 	}
-	return ctx.Err() == nil
+	return c.ctx.Err()
 }

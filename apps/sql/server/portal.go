@@ -1,11 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -13,7 +16,6 @@ import (
 
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
-	"ledgerd/consensus/view"
 )
 
 // A portal is a statement with its parameters. If the client fetches the rows in parts, it stays
@@ -23,13 +25,18 @@ type portal struct {
 	values    []any
 	formats   []int16 // of the results; one for all, or one for each
 	simple    bool    // the client has not asked for a description
+	cursor    *cursor // nil unless DECLARE has made the portal
+	number    int     // of the portals that the session had made before
+
+	pinned bool            // the portal has a snapshot
+	own    *chain.Snapshot // nil: the portal uses the transaction's
 
 	lite       *sqlite3.Stmt
 	projection *chain.Projection // runs in place of lite, unless it is nil
 	columns    []uint32
-	stepped    bool // the current row has not been sent
+	bound      bool // lite has its parameters
 	finished   bool
-	rest       [][][]byte // rows that were read before their tables changed
+	broken     bool // by an error, so later rows would be missing
 	sent       int64
 }
 
@@ -46,14 +53,62 @@ func (p *portal) stepper() stepper {
 	return p.lite
 }
 
-func (p *portal) close() {
+func (p *portal) closeStatement() {
 	if p.projection != nil {
 		p.projection.Close()
-		p.projection = nil
 	}
 	if p.lite != nil {
 		p.lite.Close()
-		p.lite = nil
+	}
+	p.projection, p.lite, p.bound = nil, nil, false
+}
+
+// maxPortals bounds the portals and cursors of a session.
+const maxPortals = 10_000
+
+// innerName is the name of the portal that a command uses itself. A client cannot send it.
+const innerName = "\x00"
+
+// addPortal gives a portal a name. The portal "" is replaced.
+func (c *session) addPortal(name string, p *portal) error {
+	if name != "" && c.portals[name] != nil {
+		return dialect.Errorf("42P03", "cursor %q already exists", name)
+	}
+	if len(c.portals) >= maxPortals {
+		return dialect.Errorf(dialect.LimitExceeded, "too many cursors")
+	}
+	c.replacePortal(name, p)
+	return nil
+}
+
+func (c *session) replacePortal(name string, p *portal) {
+	c.closePortal(name)
+	c.portals[name], p.number = p, c.made
+	c.made++
+}
+
+// innerPortal returns a portal that lasts until the next call, or the end of the transaction.
+func (c *session) innerPortal(s *statement) *portal {
+	p := &portal{statement: s}
+	c.replacePortal(innerName, p)
+	return p
+}
+
+func (c *session) closePortal(name string) {
+	if p := c.portals[name]; p != nil {
+		if p.closeStatement(); p.own != nil {
+			p.own.Release()
+		}
+		delete(c.portals, name)
+	}
+}
+
+// closePortals closes the portals from a number on.
+func (c *session) closePortals(from int) {
+	for name, p := range c.portals {
+		if p.number >= from {
+			c.closePortal(name)
+		}
 	}
 }
 
@@ -67,20 +122,8 @@ func (p *portal) format(column int) int16 {
 	return p.formats[min(column, len(p.formats)-1)]
 }
 
-// checkBlock refuses statements after an error in a block, and tables without a history at an
-// earlier block.
-func (c *session) checkBlock(s *statement) error {
-	if c.failed && !endsBlock(s) {
-		return dialect.Errorf(dialect.FailedTransaction, "current transaction is aborted, commands ignored until end of transaction block")
-	}
-	if c.settings["ledger.at"] != "latest" && s.command == nil && c.server.opts.Chain.UsesApplications(s.names) {
-		return dialect.Errorf(dialect.NotSupported, "the tables of other applications have no history; use SET ledger.at = latest")
-	}
-	return nil
-}
-
 // open prepares the statement of a portal in SQLite.
-func (c *session) open(ctx context.Context, p *portal) (err error) {
+func (c *session) open(p *portal) (err error) {
 	if p.lite != nil {
 		return nil
 	}
@@ -88,9 +131,6 @@ func (c *session) open(ctx context.Context, p *portal) (err error) {
 		return err
 	}
 	if err := c.addShapes(p.statement.Shapes); err != nil {
-		return err
-	}
-	if err := c.begin(ctx); err != nil {
 		return err
 	}
 	var stmt *sqlite3.Stmt
@@ -153,125 +193,118 @@ func (c *session) execute(p *portal, most int64) error {
 	if err := c.checkBlock(p.statement); err != nil {
 		return err
 	}
+	if c.now.IsZero() {
+		c.now = time.Now()
+	}
 	if p.statement.command != nil {
 		return p.statement.command(c, p)
 	}
-	return c.guarded(func(ctx context.Context) error { return c.send(ctx, p, most) })
+	return c.guarded(func(ctx context.Context) error { return c.send(ctx, p, cmp.Or(most, math.MaxInt64)) })
 }
 
-// start begins or continues to run a portal.
-func (c *session) start(ctx context.Context, p *portal) error {
-	for {
-		if err := c.open(ctx, p); err != nil {
-			return err
-		}
-		err := c.pin(ctx, p.statement)
-		if err == nil {
-			break
-		}
-		if c.executed || !errors.Is(err, view.ErrPassed) {
-			return err
-		}
-		p.close()
-		if err := c.restart(ctx); err != nil {
+// notInState is the SQLSTATE of a cursor that cannot do what the client asks.
+const notInState = "55000"
+
+// startPortal begins or continues to run a portal.
+func (c *session) startPortal(ctx context.Context, p *portal) (err error) {
+	if p.broken {
+		return dialect.Errorf(notInState, "the portal cannot be run after an error")
+	}
+	if err := c.open(p); err != nil {
+		return err
+	}
+	if !p.pinned {
+		if err := c.pin(ctx, p); err != nil {
 			return err
 		}
 	}
-	c.executed = true
-	if p.stepped || p.finished || p.sent > 0 || p.projection != nil {
+	c.view.Show(ctx, cmp.Or(p.own, c.snapshot))
+	if p.bound {
 		return nil
 	}
+	p.bound = true
 	bind := func(stmt *sqlite3.Stmt) error { return bindValues(stmt, p.values) }
-	err := bind(p.lite)
+	err = bind(p.lite)
 	if s := p.statement; err == nil && s.flat() && !s.mentions("left") && !s.mentions("right") && !s.mentions("full") {
 		p.projection, err = c.view.Project(p.lite, bind)
 	}
 	return err
 }
 
-// send runs a statement and sends its rows.
+// send runs a statement and sends at most so many rows.
 func (c *session) send(ctx context.Context, p *portal, most int64) error {
-	if err := c.start(ctx, p); err != nil {
+	if err := c.startPortal(ctx, p); err != nil {
 		return err
 	}
-	if p.simple && p.lite.ColumnCount() > 0 {
+	if p.simple {
 		c.backend.Send(c.rowDescription(p))
 	}
-	sent := int64(0)
-	err := c.rows(p, func(values [][]byte) error {
-		if most > 0 && sent == most {
-			return errSuspended
-		}
-		sent++
-		c.backend.sendRow(values)
-		return nil
-	})
-	if errors.Is(err, errSuspended) {
+	n, err := c.rows(p, most, c.backend.sendRow)
+	if err == nil && !p.finished {
 		c.backend.Send(&pgproto3.PortalSuspended{})
 		return nil
 	}
-	if err != nil {
-		return err
-	}
-	c.complete("SELECT " + strconv.FormatInt(p.sent, 10))
-	return nil
+	return c.done("SELECT "+strconv.FormatInt(n, 10), err)
 }
 
-var errSuspended = errors.New("the portal has more rows")
-
-// rows calls f with each row, until f returns an error. The same row comes again then.
-func (c *session) rows(p *portal, f func(values [][]byte) error) error {
+// rows calls f with the next rows of a started portal, at most so many, and returns their number.
+func (c *session) rows(p *portal, most int64, f func(values [][]byte)) (n int64, err error) {
+	defer func() { p.broken = err != nil }()
 	values := make([][]byte, p.lite.ColumnCount())
 	buffer := make([]byte, 0, 1024) // not nil, which would be NULL
-	source := p.stepper()
-	for ; len(p.rest) > 0; p.rest = p.rest[1:] {
-		if err := f(p.rest[0]); err != nil {
-			return err
+	for source := p.stepper(); n < most && !p.finished; n++ {
+		if !source.Step() {
+			err := c.causeOf(source.Err())
+			if p.finished = !errors.Is(err, chain.ErrTooManyToGroup) || p.sent > 0; p.finished {
+				return n, err
+			}
+			if err := c.prepareAgain(p); err != nil {
+				return 0, err
+			}
+			return c.rows(p, most, f)
 		}
-		p.sent++
-	}
-	for p.stepped || !p.finished && source.Step() {
-		p.stepped = true
-		buffer = buffer[:0]
-		for i := range values {
-			start := len(buffer)
-			next, err := c.encode(p, i, buffer)
-			if err != nil {
-				return err
-			}
-			if next == nil {
-				values[i] = nil
-				continue
-			}
-			buffer = next
-			values[i] = buffer[start:len(buffer):len(buffer)]
+		if buffer, err = c.encodeRow(p, values, buffer[:0]); err != nil {
+			return n, err
 		}
 		if p.sent++; p.sent > c.server.opts.MaxRows {
-			return c.tooManyRows()
+			return n, c.tooManyRows()
 		}
-		if err := f(values); err != nil {
-			p.sent--
-			return err
-		}
-		p.stepped = false
+		f(values)
 		if err := c.backend.flushIfFull(); err != nil {
-			return err
+			return n, err
 		}
 	}
-	err := c.view.Cause(source.Err())
-	if errors.Is(err, chain.ErrTooManyToGroup) && p.sent == 0 {
-		if err := c.prepareAgain(p); err != nil {
-			return err
+	return n, nil
+}
+
+// encodeRow appends the current row to a buffer, and lets values point to its columns.
+func (c *session) encodeRow(p *portal, values [][]byte, buffer []byte) ([]byte, error) {
+	for i := range values {
+		next, err := c.encode(p, i, buffer)
+		if err != nil {
+			return nil, err
 		}
-		return c.rows(p, f)
+		if values[i] = nil; next != nil {
+			values[i], buffer = next[len(buffer):len(next):len(next)], next
+		}
 	}
-	p.finished = true
-	return err
+	return buffer, nil
+}
+
+// causeOf returns the error of a table or of a catalogue function behind the error of a statement.
+// SQLite passes on only the text.
+func (c *session) causeOf(err error) error {
+	cause := c.cause
+	if c.cause = nil; err != nil && cause != nil && strings.Contains(err.Error(), cause.Error()) {
+		return cause
+	}
+	return c.view.Cause(err)
 }
 
 // prepareAgain gives a portal a statement in which SQLite sorts the groups. SQLite keeps less of each row.
 func (c *session) prepareAgain(p *portal) (err error) {
-	p.close()
+	p.closeStatement()
+	p.bound = true
 	if p.lite, _, err = c.db.Prepare(p.statement.Translation.SQL); err != nil {
 		return err
 	}

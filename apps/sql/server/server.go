@@ -20,7 +20,7 @@ import (
 // Options of a server.
 type Options struct {
 	Chain *chain.Chain
-	// Sync waits until this node has applied everything that any node has acknowledged.
+	// Sync waits until this node has received every entry that any node has acknowledged.
 	Sync func(context.Context) error
 	// Changed returns a channel that is closed when the chain has a new block.
 	Changed func() <-chan struct{}

@@ -58,6 +58,13 @@ func (emptyLedger) Position(*types.Header) (consensus.LSN, consensus.Epoch, bool
 	return 0, 0, false
 }
 
+func (emptyLedger) Wait(context.Context, consensus.LSN) error { return nil }
+
+// emptyLog has no entries.
+type emptyLog struct{ chain.Log }
+
+func (emptyLog) Tail(context.Context, consensus.Consistency) (consensus.LSN, error) { return 1, nil }
+
 // serve starts a server on a free port, and returns the URL for its clients.
 func serve(t testing.TB, change func(*Options)) string {
 	return serveOn(t, listen.Options{}, change)
@@ -68,7 +75,7 @@ func serveOn(t testing.TB, front listen.Options, change func(*Options)) string {
 	opts := Options{
 		Sync: func(context.Context) error { return nil }, Changed: func() <-chan struct{} { return nil },
 		Chain: chain.New(chain.Sources{
-			Ledger: emptyLedger{}, Events: func() ([]chain.Event, uint64) { return nil, 1 }, Applications: func() []chain.Application { return nil },
+			Ledger: emptyLedger{}, Log: emptyLog{}, Events: func() ([]chain.Event, uint64) { return nil, 1 }, Applications: func() []chain.Application { return nil },
 		}),
 		Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test",
 	}

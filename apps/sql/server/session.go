@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -18,7 +17,6 @@ import (
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/apps/sql/functions"
-	"ledgerd/consensus/wait"
 )
 
 // A session serves one client. One goroutine runs it; another one sends notifications.
@@ -34,31 +32,25 @@ type session struct {
 	view   *chain.View
 	db     *sqlite3.Conn
 
-	settings   map[string]string
+	foreign bool // the client is postgres_fdw; see foreign.go
+
+	state
+	transaction
+	initial    map[string]string // the settings after the login, which RESET restores
+	told       map[string]string // the reported settings as the client knows them
 	statements map[string]*statement
 	portals    map[string]*portal
-	cursors    map[string]*cursor
-	declared   int // number of cursors so far
+	made       int   // number of portals so far
+	skipping   bool  // until Sync, after an error
+	cause      error // of the last catalogue function that has failed
+	listening  listening
 
-	block     bool      // between BEGIN and COMMIT
-	failed    bool      // the block can only be rolled back
-	readOnly  bool      // the block may not change tables
-	begun     bool      // the connection has a transaction
-	pinned    bool      // the transaction has chosen its block
-	now       time.Time // of the transaction
-	executed  bool      // a statement of the transaction has run
-	skipping  bool      // until Sync, after an error
-	listening listening
-	known     []relation                     // the tables of the chain and of the catalogue
-	version   uint64                         // of the tables of the chain in known
-	columns   map[string][]dialect.Attribute // of both, by the names of the tables
-	indexed   uint64                         // of the tables of the chain in columns
-	shapes    map[string]bool                // the table functions that db has; see shapes.go
+	catalogue catalogueKey        // of known and named
+	known     []relation          // the tables of the catalogue and of package chain
+	named     map[string]relation // the same by "schema.table", and by "table" if that finds it
+	shapes    map[string]bool     // the table functions that db has; see shapes.go
 
-	ignoredZone string // the time zone that the client sent when it connected, unless UTC
-
-	// sending guards the backend while the client waits for a statement. The goroutine of the
-	// notifications may use it otherwise.
+	// sending guards the backend. The goroutine of the notifications gets it between transactions.
 	sending sync.Mutex
 	backend *backend
 
@@ -70,27 +62,13 @@ type session struct {
 
 func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *backend, role *role, parameters map[string]string) (*session, error) {
 	c := &session{
-		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: newTypes(), backend: backend, now: time.Now(),
-		settings: defaultSettings(s, role), statements: make(map[string]*statement), portals: make(map[string]*portal), cursors: make(map[string]*cursor),
+		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: newTypes(), backend: backend, foreign: role == foreignRole,
+		statements: make(map[string]*statement), portals: make(map[string]*portal), view: s.opts.Chain.View(),
 	}
-	c.listening.channels = make(map[string]bool)
-	for key, value := range parameters {
-		if _, known := c.settings[canonical(key)]; !known {
-			continue // such as user and database
-		}
-		if canonical(key) == "timezone" && !isUTC(value) {
-			c.ignoredZone = value // JDBC always sends the zone of its machine
-			continue
-		}
-		if err := c.configure(key, value); err != nil {
-			return nil, err
-		}
-	}
-	if err := c.options(parameters["options"]); err != nil {
+	if err := c.initSettings(parameters); err != nil {
 		return nil, err
 	}
-	c.view = s.opts.Chain.View()
-	c.view.GroupMemory = min(c.server.opts.MaxMemory/4, 16<<20)
+	c.view.GroupMemory, c.view.ExactCase = min(c.server.opts.MaxMemory/4, 16<<20), c.foreign
 	backend.SetMaxBodyLen(maxMessage)
 	return c, c.connect()
 }
@@ -113,7 +91,8 @@ func (c *session) connect() (err error) {
 }
 
 func (c *session) close() {
-	c.endTransaction(false)
+	c.closePortals(0)
+	c.dropSnapshot()
 	c.end()
 	c.listening.done.Wait()
 	if c.db != nil {
@@ -123,20 +102,9 @@ func (c *session) close() {
 	}
 }
 
-// reported are the settings that a client learns at once.
-var reported = []string{
-	"application_name", "client_encoding", "DateStyle", "integer_datetimes", "IntervalStyle", "is_superuser", "server_encoding", "server_version",
-	"session_authorization", "standard_conforming_strings", "TimeZone",
-}
-
 func (c *session) greet() {
 	c.backend.Send(&pgproto3.AuthenticationOk{})
-	for _, key := range reported {
-		c.backend.Send(&pgproto3.ParameterStatus{Name: key, Value: c.settings[canonical(key)]})
-	}
-	if c.ignoredZone != "" {
-		c.warn("01000", fmt.Sprintf("time zone %q is not supported; this session uses UTC", c.ignoredZone))
-	}
+	c.report()
 	var secret [4]byte
 	for i := range secret {
 		secret[i] = byte(c.secret >> (8 * (3 - i)))
@@ -162,10 +130,13 @@ func (c *session) run() error {
 	return err
 }
 
-// receive returns the next message of the client. Notifications can be sent meanwhile.
+// receive returns the next message of the client. Outside of a transaction, notifications can be
+// sent meanwhile.
 func (c *session) receive() (pgproto3.FrontendMessage, error) {
-	c.sending.Unlock()
-	defer c.sending.Lock()
+	if !c.block && c.now.IsZero() {
+		c.sending.Unlock()
+		defer c.sending.Lock()
+	}
 	return c.backend.Receive()
 }
 
@@ -187,6 +158,7 @@ func (c *session) answer(message pgproto3.FrontendMessage) error {
 		if err := c.query(m.String); err != nil {
 			c.fail(err)
 		}
+		c.several = false
 		c.endImplicit()
 		return c.ready()
 	case *pgproto3.Sync:
@@ -224,6 +196,7 @@ func (c *session) ready() error {
 	if c.failed {
 		status = 'E'
 	}
+	c.report()
 	c.backend.Send(&pgproto3.ReadyForQuery{TxStatus: status})
 	return c.backend.Flush()
 }
@@ -244,16 +217,15 @@ func (c *session) query(sql string) error {
 	if len(statements) == 0 {
 		c.backend.Send(&pgproto3.EmptyQueryResponse{})
 	}
+	c.several = len(statements) > 1
 	for _, one := range statements {
 		s, err := c.prepare(sql, one, nil)
 		if err != nil {
 			return err
 		}
-		if old := c.portals[""]; old != nil {
-			old.close()
-		}
-		c.portals[""] = &portal{statement: s, simple: true}
-		if err := c.execute(c.portals[""], 0); err != nil {
+		p := &portal{statement: s, simple: true}
+		c.replacePortal("", p)
+		if err := c.execute(p, 0); err != nil {
 			return err
 		}
 	}
@@ -269,87 +241,15 @@ func firstStatement(all []dialect.Token) (first, rest []dialect.Token) {
 	return append(all[:i:i], dialect.Token{Kind: dialect.End, At: all[i].At}), all[i+1:]
 }
 
-// begin starts a transaction if the connection has none.
-func (c *session) begin(ctx context.Context) error {
-	if c.begun {
-		return nil
-	}
-	if c.settings["ledger.read"] == "linearizable" {
-		if err := c.server.opts.Sync(ctx); err != nil {
-			return err
-		}
-	}
-	c.begun, c.pinned, c.executed, c.now = true, false, false, time.Now()
-	return nil
-}
-
-// pin chooses the block that the transaction sees, and opens the tables of other applications that
-// the statement uses.
-func (c *session) pin(ctx context.Context, s *statement) error {
-	if !c.pinned {
-		c.pinned = true
-		if number, err := strconv.ParseUint(c.settings["ledger.at"], 10, 64); err == nil {
-			c.view.PinBlock(ctx, number)
-		} else {
-			c.view.PinNewest(ctx)
-		}
-	}
-	return c.view.ReadApplications(ctx, s.names)
-}
-
-// endImplicit ends the transaction of statements outside of a block.
-func (c *session) endImplicit() {
-	if !c.block {
-		c.endTransaction(true)
-	}
-}
-
-func (c *session) endTransaction(commits bool) {
-	c.closePortals()
-	c.view.Release()
-	c.begun = false
-	c.endCursors(commits)
-}
-
-// complete sends the tag that ends a statement.
-func (c *session) complete(tag string) {
-	c.backend.Send(&pgproto3.CommandComplete{CommandTag: []byte(tag)})
-}
-
-// restart begins the transaction again, before anybody has seen anything of it.
-func (c *session) restart(ctx context.Context) error {
-	for _, p := range c.portals {
-		p.close()
-	}
-	c.view.Release()
-	c.begun = false
-	return wait.Sleep(ctx, restartPause)
-}
-
-// restartPause lets this node apply more of the log.
-const restartPause = time.Millisecond
-
-func (c *session) closePortals() {
-	for name, p := range c.portals {
-		p.close()
-		delete(c.portals, name)
-	}
-}
-
-// guarded is bounded, and also ends when the client disconnects. run must not receive messages.
-func (c *session) guarded(run func(ctx context.Context) error) error {
+// guarded runs a part of a statement with its limits, and ends it when the client disconnects. It
+// recovers from the panic with which SQLite's package reports that the memory is used up, and opens
+// a new connection.
+func (c *session) guarded(run func(ctx context.Context) error) (err error) {
 	defer c.conn.watchLater(func() { c.end() })()
-	return c.bounded(run)
-}
-
-// bounded runs a part of a statement with its limits. It recovers from the panic with which
-// SQLite's package reports that the memory is used up, and opens a new connection.
-func (c *session) bounded(run func(ctx context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.timeout())
 	defer cancel()
 	c.setRunning(cancel)
 	defer c.setRunning(nil)
-	c.view.Continue(ctx)
 	c.db.SetInterrupt(ctx)
 	defer func() {
 		c.db.SetInterrupt(context.Background())
@@ -377,10 +277,10 @@ func (c *session) outOfMemory() error {
 
 // reconnect replaces a connection that has run out of memory.
 func (c *session) reconnect() error {
-	clear(c.portals) // their statements belong to the old connection
-	clear(c.cursors)
-	c.view.Release()
-	c.begun = false
+	for _, p := range c.portals {
+		p.lite, p.projection = nil, nil // they belong to the old connection
+	}
+	c.closePortals(0)
 	return errors.Join(c.db.Close(), c.connect())
 }
 
@@ -401,8 +301,9 @@ func (c *session) cancelRunning() {
 // timeout returns the time limit of a statement. Clients can only lower it.
 func (c *session) timeout() time.Duration {
 	limit := c.server.opts.Timeout
-	if wanted, err := parseDuration(c.settings["statement_timeout"]); err == nil && wanted > 0 {
-		limit = min(limit, wanted)
+	if wanted := c.settings["statement_timeout"]; wanted != "0" {
+		lower, _ := parseDuration(wanted) // checked by configure
+		limit = min(limit, lower)
 	}
 	return limit
 }

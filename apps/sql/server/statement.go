@@ -13,7 +13,10 @@ type statement struct {
 	tokens  []dialect.Token // nil: the statement is empty
 	verb    string          // the first keyword, in capitals
 	command func(*session, *portal) error
-	cursor  cursor // of DECLARE
+	cursor  *cursor // of DECLARE
+	// applications are those whose tables a query reads.
+	applications []string
+	catalogue    catalogueKey // from which the names were resolved
 	dialect.Translation
 }
 
@@ -24,28 +27,24 @@ func (s *statement) mentions(wanted string) bool {
 	})
 }
 
-// names reports whether the statement has the name of a table with its schema.
-func (s *statement) names(schema, table string) bool {
-	for i := 2; i < len(s.tokens); i++ {
-		if s.tokens[i].Text == table && s.tokens[i-1].Is(".") && s.tokens[i-2].Text == schema {
-			return true
-		}
-	}
-	return false
-}
-
 // prepare translates a statement. known are the types of its parameters that the client has chosen.
 func (c *session) prepare(sql string, all []dialect.Token, known []uint32) (s *statement, err error) {
-	s = &statement{sql: sql, tokens: all, verb: strings.ToUpper(all[0].Text)}
-	if s.command = command(all[0]); s.command != nil {
-		if s.verb != "DECLARE" {
-			return s, nil
+	s = &statement{sql: sql, tokens: all, verb: strings.ToUpper(all[0].Text), command: command(all[0])}
+	switch err = c.checkBlock(s); {
+	case err != nil:
+	case s.command == nil:
+		return c.prepareQuery(sql, all, known)
+	case s.verb == "DECLARE":
+		if s.cursor, err = c.parseCursor(s, known); err == nil {
+			s.Params, s.catalogue = s.cursor.query.Params, s.cursor.query.catalogue
 		}
-		if s.cursor, err = c.parseCursor(sql, all, known); err == nil {
-			s.Params = s.cursor.query.Params
-		}
-		return s, err
 	}
+	return s, err
+}
+
+// prepareQuery is prepare for a statement that is not a command.
+func (c *session) prepareQuery(sql string, all []dialect.Token, known []uint32) (s *statement, err error) {
+	s = &statement{sql: sql, tokens: all, verb: strings.ToUpper(all[0].Text)}
 	switch first := all[0]; {
 	case first.Kind == dialect.Word && writingVerbs[first.Text], s.writesAfterWith():
 		return nil, c.onlyReads()
@@ -54,8 +53,14 @@ func (c *session) prepare(sql string, all []dialect.Token, known []uint32) (s *s
 	case !first.Is("select") && !first.Is("values") && !first.Is("with") && !first.Is("("):
 		return nil, (&dialect.Translator{Tokens: all}).Unexpected()
 	}
-	c.readTables()
-	s.Translation, err = dialect.Translate(all, known, c.columnsOf)
+	s.catalogue = c.readTables()
+	s.Translation, err = dialect.Translate(all, known, func(table string) []dialect.Attribute {
+		r := c.named[table]
+		if r.ofApplication && !slices.Contains(s.applications, r.schema) {
+			s.applications = append(s.applications, r.schema)
+		}
+		return r.columns
+	})
 	return s, err
 }
 

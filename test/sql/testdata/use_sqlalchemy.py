@@ -1,35 +1,11 @@
-# Tables, objects and a look at the schema with SQLAlchemy. The output must be the same from PostgreSQL.
+# A look at the schema and a query with SQLAlchemy, on a chain with a token.
 import sys
 
-from sqlalchemy import Column, DateTime, ForeignKey, Integer, String, Text, create_engine, func, inspect, select
-from sqlalchemy.orm import Session, declarative_base, relationship
+from sqlalchemy import column, create_engine, func, inspect, select, table
 
 engine = create_engine(sys.argv[1].replace("postgres://", "postgresql://"))
-Base = declarative_base()
-
-
-class Person(Base):
-    __tablename__ = "sa_people"
-    id = Column(Integer, primary_key=True)
-    name = Column(String(30), nullable=False)
-    made = Column(DateTime(timezone=True), server_default=func.now())
-    addresses = relationship("Address")
-
-
-class Address(Base):
-    __tablename__ = "sa_addresses"
-    id = Column(Integer, primary_key=True)
-    email = Column(Text)
-    person = Column(ForeignKey("sa_people.id"))
-
-
-Base.metadata.drop_all(engine)
-Base.metadata.create_all(engine)
-with Session(engine) as session:
-    session.add(Person(name="anna", addresses=[Address(email="x"), Address(email="y")]))
-    session.commit()
-    count = select(Person.name, func.count(Address.id)).join(Address).group_by(Person.name)
-    print(session.execute(count).all())
-schema = inspect(engine)
-print([(c["name"], str(c["type"]), c["nullable"]) for c in schema.get_columns("sa_people")])
-Base.metadata.drop_all(engine)
+columns = inspect(engine).get_columns("token_transfers", schema="chain")
+print([(c["name"], str(c["type"])) for c in columns if c["name"] in ("block_number", "time", "to", "amount")])
+transfers = table("token_transfers", column("standard"), column("amount"), schema="chain")
+with engine.connect() as c:
+    print(c.execute(select(transfers.c.standard, func.sum(transfers.c.amount)).group_by(transfers.c.standard)).all())

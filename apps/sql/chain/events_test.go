@@ -1,0 +1,51 @@
+package chain
+
+import (
+	"math/big"
+	"strings"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/accounts/abi"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/stretchr/testify/require"
+)
+
+func newEvent(t *testing.T, name string, arguments ...string) abi.Event {
+	var inputs abi.Arguments
+	for _, argument := range arguments {
+		kind, label, _ := strings.Cut(argument, " ")
+		label, indexed := strings.CutPrefix(label, "indexed ")
+		parsed, err := abi.NewType(kind, "", nil)
+		require.NoError(t, err)
+		inputs = append(inputs, abi.Argument{Name: label, Type: parsed, Indexed: indexed})
+	}
+	return abi.NewEvent(name, name, false, inputs)
+}
+
+// TestHostileNames: each table and column has a name that PostgreSQL keeps, whatever an ABI says.
+func TestHostileNames(t *testing.T) {
+	long := strings.Repeat("x", 63)
+	tables := eventTables([]Event{
+		{"C", newEvent(t, "E", "bool _", "bool "+long, "bool "+long, "bool a\x00", "bool time", "bool arg0", "bool \"")},
+		{"C", newEvent(t, long)}, {"C\x00", newEvent(t, "E")}, {"chain.", newEvent(t, "E")},
+	})
+	require.Len(t, tables, 1)
+	var names []string
+	for _, c := range tables[0].columns[len(logColumns):] {
+		names = append(names, c.name)
+	}
+	require.Equal(t, []string{"arg0", long, "arg2", "arg3", "time_", "arg0_", `"`}, names)
+}
+
+// TestHostileValues: a log gives only values of its columns' types, and none that a search for the
+// value would miss.
+func TestHostileValues(t *testing.T) {
+	dirty := common.MaxHash
+	indexed := newEvent(t, "E", "address indexed a", "bytes4 indexed b", "uint8 indexed c", "uint24 d")
+	require.Equal(t, make([]any, 4), decodeEvent(&indexed, []common.Hash{{}, dirty, dirty, dirty}, dirty[:]))
+
+	plain := newEvent(t, "E", "string a", "string[] b", "uint24 c")
+	data, err := plain.Inputs.Pack("a\x00\xff", []string{"\x00", `\u0000`}, big.NewInt(7))
+	require.NoError(t, err)
+	require.Equal(t, []any{`\x6100ff`, `["\ufffd","\\u0000"]`, int64(7)}, decodeEvent(&plain, nil, data))
+}
