@@ -146,6 +146,9 @@ func (a *App) MayWrite() bool {
 	return may
 }
 
+// Writes reports whether this node's server is the writer, or is about to be.
+func (a *App) Writes() bool { return a.leading.Load() != 0 }
+
 // alone reports whether no other member could write.
 func (a *App) alone() bool {
 	spec, _ := a.rules()

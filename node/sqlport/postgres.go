@@ -3,6 +3,7 @@ package sqlport
 import (
 	"context"
 	"fmt"
+	"net"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -54,3 +55,20 @@ func (s *service) writeHint() string {
 	}
 	return "Tables of your own live in PostgreSQL: connect to the database postgres on this port, as the user postgres. It has these tables too."
 }
+
+// ForeignTables implements postgres.Embedded.
+func (s *service) ForeignTables() (all []postgres.ForeignTable) {
+	for _, t := range s.server.Tables() {
+		all = append(all, postgres.ForeignTable(t))
+	}
+	return all
+}
+
+// ServeForeign implements postgres.Embedded. The writer has clients of all nodes, which must see what
+// their own node has acknowledged. A standby also answers without a quorum.
+func (s *service) ServeForeign(ctx context.Context, conn net.Conn) {
+	d, runs := s.others().(databases)
+	s.server.ServeForeign(ctx, conn, runs && d.Writes())
+}
+
+var _ postgres.Embedded = (*service)(nil)

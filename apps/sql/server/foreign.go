@@ -44,17 +44,18 @@ func (s *Server) Tables() (all []Table) {
 
 // ServeForeign serves one connection of postgres_fdw until it ends or ctx ends, and closes it. It
 // asks for no password, so only the node's PostgreSQL may reach the connection's socket.
-func (s *Server) ServeForeign(ctx context.Context, conn net.Conn) {
+// linearizable chooses that value of ledger.read.
+func (s *Server) ServeForeign(ctx context.Context, conn net.Conn, linearizable bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if err := s.serveForeign(ctx, cancel, &watchedConn{Conn: privateConn{conn}}); err != nil {
+	if err := s.serveForeign(ctx, cancel, &watchedConn{Conn: privateConn{conn}}, linearizable); err != nil {
 		s.opts.Logger.Debug("session of postgres_fdw ended", "err", err)
 	}
 }
 
-func (s *Server) serveForeign(ctx context.Context, cancel context.CancelFunc, conn *watchedConn) error {
+func (s *Server) serveForeign(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, linearizable bool) error {
 	backend := newBackend(conn)
 	for {
 		message, err := backend.ReceiveStartupMessage()
@@ -66,6 +67,9 @@ func (s *Server) serveForeign(ctx context.Context, cancel context.CancelFunc, co
 			s.cancelStatement(m)
 			return nil
 		case *pgproto3.StartupMessage:
+			if linearizable {
+				m.Parameters["ledger.read"] = "linearizable"
+			}
 			c, err := newSession(ctx, s, conn, backend, foreignRole, m.Parameters)
 			if c != nil {
 				defer c.close()
