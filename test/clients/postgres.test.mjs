@@ -1,4 +1,4 @@
-// SQL tables, with the clients of PostgreSQL that npm has.
+// The database postgres of `ledgerd dev`, with the clients of PostgreSQL that npm has.
 //
 // POSTGRES_URL  a PostgreSQL, instead of ledgerd. Every test must pass with it, too.
 
@@ -18,7 +18,7 @@ before(async () => {
   url = process.env.POSTGRES_URL
   if (!url) {
     const address = `127.0.0.1:${await freePorts(1)}`
-    url = `postgres://tester@${address}/ledger`
+    url = `postgres://postgres@${address}/postgres`
     stop = (await startNode('--sql', address)).stop
   }
 })

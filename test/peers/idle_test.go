@@ -14,7 +14,7 @@ func BenchmarkIdleApplications(b *testing.B) {
 	binary := build(b)
 	r := report{yardstick: "ledger alone"}
 	var kinds []kind
-	for _, app := range []string{"", "kv", "sql"} {
+	for _, app := range []string{"", "kv"} {
 		r.kinds = append(r.kinds, cmp.Or(app, r.yardstick))
 		kinds = append(kinds, members(cmp.Or(app, r.yardstick), binary, 1, "--engine", "local", "--apps", app))
 	}

@@ -25,6 +25,7 @@ import (
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/netns"
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -86,7 +87,7 @@ func newCluster(t testing.TB, name string, flags ...string) *cluster {
 	if hosts == nil {
 		m.BasePort = freePorts(t, m)
 	}
-	dir := filepath.Join(t.TempDir(), "net")
+	dir := filepath.Join(postgres.TempDir(t), "net")
 	made := process.Init(t, process.Binary(t), dir, m.Nodes, append([]string{"--manifest", file, "--base-port", strconv.Itoa(m.BasePort)}, flags...)...)
 	require.Len(t, made.Nodes, m.All())
 	c := &cluster{t: t, dir: dir, manifest: m, hosts: hosts, accounts: readAccounts(t, made.Accounts)}
@@ -293,3 +294,8 @@ func (c *cluster) agree() uint64 {
 
 // rounds is how often a test plays the faults of its manifest.
 func rounds(t *testing.T) int { return testenv.Number(t, "LEDGERD_TESTNET_ROUNDS", 1) }
+
+// postgresURL returns the URL of the database postgres at a node.
+func (c *cluster) postgresURL(node int) string {
+	return postgres.URL(address(c.manifest.Port(node, process.PortSQL)), "postgres")
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -33,7 +34,8 @@ func TestJoinBySnapshot(t *testing.T) {
 }
 
 func joinBySnapshot(t *testing.T, manifest string) {
-	c := newCluster(t, manifest, "--apps", "kv,sql")
+	postgres.Program(t, "postgres")
+	c := newCluster(t, manifest, "--apps", "kv,postgres")
 	late := c.nodes[5]
 	early := *c
 	early.nodes = c.nodes[:5]
@@ -42,7 +44,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	early.start(early.nodes...)
 	_, err := c.etcd(t, 0).Put(t.Context(), "made", "before the snapshot")
 	require.NoError(t, err)
-	_, err = c.connectSQL(0).Exec(t.Context(), "CREATE TABLE notes (key text); INSERT INTO notes VALUES ('made')")
+	_, err = postgres.Connect(t, c.postgresURL(0)).Exec(t.Context(), "CREATE TABLE notes (key text); INSERT INTO notes VALUES ('made')")
 	require.NoError(t, err)
 	b := newBook(&early)
 	stop := b.load()
@@ -68,7 +70,8 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, uint64(status.Trimmed), uint64(100), "the log begins at the snapshot")
 	var made string
-	require.NoError(t, c.connectSQL(late.index).QueryRow(t.Context(), "SELECT k.value FROM notes n JOIN kv.current k ON k.key = n.key").Scan(&made))
+	standby := postgres.Connect(t, postgres.Standby(c.postgresURL(late.index)))
+	require.NoError(t, standby.QueryRow(t.Context(), "SELECT k.value FROM notes n JOIN kv.current k ON k.key = n.key").Scan(&made))
 	require.Equal(t, "before the snapshot", made)
 	_, err = b.submit(t.Context(), 0, late.index)
 	require.NoError(t, err, "it hands on what it is sent")

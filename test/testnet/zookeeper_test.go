@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"os/exec"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -56,16 +56,16 @@ func TestZooKeeper(t *testing.T) {
 	c.stop(c.nodes...)
 }
 
-// TestOnePlatform is the demonstration of the README: one network runs the ledger, SQL and
+// TestOnePlatform is the demonstration of the README: one network runs the ledger, PostgreSQL and
 // ZooKeeper, and moves from Raft to CometBFT and back under the load of all three.
 func TestOnePlatform(t *testing.T) {
-	pgbench, python := testenv.Postgres(t, "pgbench"), testenv.Python(t, "kazoo")
-	c := newCluster(t, "raft4.toml", "--apps", "sql,zookeeper")
+	pgbench, python := postgres.Program(t, "pgbench"), testenv.Python(t, "kazoo")
+	c := newCluster(t, "raft4.toml", "--apps", "postgres,zookeeper")
 	c.start(c.nodes...)
-	db := c.connectSQL(1)
+	db := postgres.Connect(t, c.postgresURL(1))
 	sql := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), pgbench, append(args, db.Config().ConnString())...)
-		cmd.Env = []string{"LC_ALL=C.UTF-8", "PGOPTIONS=-c ledger.copy=parts"}
+		cmd.Env = []string{"LC_ALL=C.UTF-8"}
 		return cmd
 	}
 	out, err := sql("--initialize", "--quiet").CombinedOutput()
@@ -80,7 +80,7 @@ func TestOnePlatform(t *testing.T) {
 	require.NoError(t, locks.Start())
 
 	var payments sync.WaitGroup
-	payments.Go(func() { out, err = sql("--client=4", "--time=10", "--max-tries=1000").CombinedOutput() })
+	payments.Go(func() { out, err = sql("--client=4", "--time=10").CombinedOutput() })
 	for _, engine := range []string{"comet", "raft"} {
 		time.Sleep(2 * time.Second) // of load
 		c.reconfigure(c.nodes[0], "--engine", engine)
@@ -95,11 +95,7 @@ func TestOnePlatform(t *testing.T) {
 	b.verify()
 	processed := regexp.MustCompile(`actually processed: (\d+)`).FindSubmatch(out)
 	require.NotNil(t, processed, "%s", out)
-	var different, transactions int
-	require.NoError(t, db.QueryRow(t.Context(), `SELECT count(DISTINCT s) FROM (SELECT sum(abalance) AS s FROM pgbench_accounts
-		UNION SELECT sum(tbalance) FROM pgbench_tellers UNION SELECT sum(bbalance) FROM pgbench_branches UNION SELECT sum(delta) FROM pgbench_history) AS x`).Scan(&different))
-	require.Equal(t, 1, different, "the sums of the balances")
-	require.NoError(t, db.QueryRow(t.Context(), "SELECT count(*) FROM pgbench_history").Scan(&transactions))
-	require.Equal(t, string(processed[1]), strconv.Itoa(transactions))
+	postgres.CheckBalances(t, db)
+	require.Equal(t, string(processed[1]), postgres.Value[string](t, db, "SELECT count(*)::text FROM pgbench_history"))
 	c.stop(c.nodes...)
 }
