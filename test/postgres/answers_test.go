@@ -41,9 +41,15 @@ func answer(t *testing.T, c *pgx.Conn, sql string) string {
 	return strings.Join(lines, "\n")
 }
 
+// testPassword shows that the roles of these tests do need their passwords.
+func (d database) testPassword(t *testing.T) {
+	_, err := pgx.Connect(testenv.Context(t), strings.Replace(d.first, "secret", "guess", 1))
+	require.ErrorContains(t, err, "SQLSTATE 28P01")
+	require.Equal(t, d.name+" | f", answer(t, postgres.Connect(t, d.first), "SELECT current_user, pg_is_in_recovery()"))
+}
+
 // testStatements runs the cases in testdata/statements.
-func (s *site) testStatements(t *testing.T) {
-	d := s.newDatabase(t, "")
+func (d database) testStatements(t *testing.T) {
 	c := postgres.Connect(t, d.first)
 	datadriven.RunTest(t, "testdata/statements", func(t *testing.T, test *datadriven.TestData) string {
 		defer postgres.Exec(t, c, "ROLLBACK", "DISCARD ALL", "DROP TABLE IF EXISTS t, p, c")
@@ -60,8 +66,7 @@ func (s *site) testStatements(t *testing.T) {
 }
 
 // testLocks shows that the locks of one node's client hold against the client of another node.
-func (s *site) testLocks(t *testing.T) {
-	d := s.newDatabase(t, "")
+func (d database) testLocks(t *testing.T) {
 	a, b := postgres.Connect(t, d.first), postgres.Connect(t, d.second)
 	postgres.Exec(t, a, "CREATE TABLE h (id int PRIMARY KEY, v int)", "INSERT INTO h VALUES (1, 10), (2, 20)")
 	for _, c := range []struct{ a, b, want string }{
@@ -107,8 +112,7 @@ func (s *site) testLocks(t *testing.T) {
 }
 
 // testNotify shows that an idle listener gets the committed notifications from another node, in order.
-func (s *site) testNotify(t *testing.T) {
-	d := s.newDatabase(t, "")
+func (d database) testNotify(t *testing.T) {
 	listener, sender := postgres.Connect(t, d.first), postgres.Connect(t, d.second)
 	postgres.Exec(t, listener, "LISTEN jobs")
 	postgres.Exec(t, sender, "BEGIN", "NOTIFY jobs, 'rolled back'", "ROLLBACK", "NOTIFY other")
@@ -125,22 +129,21 @@ func (s *site) testNotify(t *testing.T) {
 }
 
 // testCopy copies rows in through one node and out through another.
-func (s *site) testCopy(t *testing.T) {
-	d := s.newDatabase(t, "")
+func (d database) testCopy(t *testing.T) {
 	in, out := postgres.Connect(t, d.first), postgres.Connect(t, d.second)
-	postgres.Exec(t, in, "CREATE TABLE t (n int PRIMARY KEY, v text)")
+	postgres.Exec(t, in, "CREATE TABLE copied (n int PRIMARY KEY, v text)")
 	var rows bytes.Buffer
 	for n := range testenv.Size(10_000, 10_000, 500_000) {
 		fmt.Fprintf(&rows, "%d\t%s\\tä\n", n, strings.Repeat("x", n%100))
 	}
 	fmt.Fprintf(&rows, "1000000\t%s\n", strings.Repeat("one long message", 200_000))
 	copyIn := func(format string, data []byte) error {
-		_, err := in.PgConn().CopyFrom(testenv.Context(t), bytes.NewReader(data), "COPY t FROM STDIN (FORMAT "+format+")")
+		_, err := in.PgConn().CopyFrom(testenv.Context(t), bytes.NewReader(data), "COPY copied FROM STDIN (FORMAT "+format+")")
 		return err
 	}
 	copyOut := func(format string) []byte {
 		var data bytes.Buffer
-		_, err := out.PgConn().CopyTo(testenv.Context(t), &data, "COPY (SELECT * FROM t ORDER BY n) TO STDOUT (FORMAT "+format+")")
+		_, err := out.PgConn().CopyTo(testenv.Context(t), &data, "COPY (SELECT * FROM copied ORDER BY n) TO STDOUT (FORMAT "+format+")")
 		require.NoError(t, err)
 		return data.Bytes()
 	}
@@ -151,15 +154,15 @@ func (s *site) testCopy(t *testing.T) {
 
 	require.NoError(t, copyIn("text", rows.Bytes()))
 	binary := copyOut("binary")
-	postgres.Exec(t, in, "TRUNCATE t")
+	postgres.Exec(t, in, "TRUNCATE copied")
 	require.NoError(t, copyIn("binary", binary))
 	require.True(t, bytes.Equal(rows.Bytes(), copyOut("text")), "the rows have changed")
 }
 
 // testPipeline sends messages of the extended protocol without waiting for their answers.
-func (s *site) testPipeline(t *testing.T) {
-	c := postgres.Connect(t, s.newDatabase(t, "").first)
-	postgres.Exec(t, c, "CREATE TABLE t (n int PRIMARY KEY)")
+func (d database) testPipeline(t *testing.T) {
+	c := postgres.Connect(t, d.first)
+	postgres.Exec(t, c, "CREATE TABLE piped (n int PRIMARY KEY)")
 	conn, err := c.PgConn().Hijack()
 	require.NoError(t, err)
 	defer conn.Conn.Close()
@@ -192,7 +195,7 @@ func (s *site) testPipeline(t *testing.T) {
 
 	// Flush brings the answers without Sync.
 	exchange("ParseComplete ParameterDescription NoData",
-		&pgproto3.Parse{Name: "insert", Query: "INSERT INTO t VALUES ($1)"}, &pgproto3.Describe{ObjectType: 'S', Name: "insert"}, &pgproto3.Flush{})
+		&pgproto3.Parse{Name: "insert", Query: "INSERT INTO piped VALUES ($1)"}, &pgproto3.Describe{ObjectType: 'S', Name: "insert"}, &pgproto3.Flush{})
 
 	// An error undoes the statements since the last Sync, and skips those before the next.
 	exchange(`BindComplete INSERT ready:I
@@ -202,12 +205,12 @@ func (s *site) testPipeline(t *testing.T) {
 		insert(1), execute, sync,
 		insert(2), execute, insert(1), execute, insert(3), execute, sync,
 		insert(4), execute, sync,
-		&pgproto3.Query{String: "SELECT n FROM t ORDER BY n"})
+		&pgproto3.Query{String: "SELECT n FROM piped ORDER BY n"})
 
 	// A portal in a transaction returns its rows in parts.
 	exchange("BEGIN ready:T ParseComplete BindComplete row:1 PortalSuspended ready:T row:4 SELECT ready:T COMMIT ready:I",
 		&pgproto3.Query{String: "BEGIN"},
-		&pgproto3.Parse{Query: "SELECT n FROM t ORDER BY n"}, &pgproto3.Bind{}, &pgproto3.Execute{MaxRows: 1}, sync, execute, sync,
+		&pgproto3.Parse{Query: "SELECT n FROM piped ORDER BY n"}, &pgproto3.Bind{}, &pgproto3.Execute{MaxRows: 1}, sync, execute, sync,
 		&pgproto3.Query{String: "COMMIT"})
 
 	// Many commits are under way at once, between large answers.
@@ -217,7 +220,7 @@ func (s *site) testPipeline(t *testing.T) {
 		messages = append(messages, insert(100+n), execute, sync, &pgproto3.Query{String: "SELECT '" + padding + "'"})
 	}
 	exchange(strings.Repeat("BindComplete INSERT ready:I RowDescription row:"+padding+" SELECT ready:I ", commits), messages...)
-	exchange(fmt.Sprintf("RowDescription row:%d SELECT ready:I", 2+commits), &pgproto3.Query{String: "SELECT count(*) FROM t"})
+	exchange(fmt.Sprintf("RowDescription row:%d SELECT ready:I", 2+commits), &pgproto3.Query{String: "SELECT count(*) FROM piped"})
 }
 
 // summary returns one word for a server's message.

@@ -18,14 +18,16 @@ import (
 // LEDGERD_POSTGRES_TARGET=dev selects `ledgerd dev`, and =plain a plain server, to check the tests.
 func TestAsPostgreSQL(t *testing.T) {
 	s := startSite(t, cmp.Or(os.Getenv("LEDGERD_POSTGRES_TARGET"), "raft"))
-	t.Run("statements", s.testStatements)
-	t.Run("locks", s.testLocks)
-	t.Run("notify", s.testNotify)
-	t.Run("copy", s.testCopy)
-	t.Run("pipeline", s.testPipeline)
+	d := s.newDatabase(t, "")
+	t.Run("password", d.testPassword)
+	t.Run("statements", d.testStatements)
+	t.Run("locks", d.testLocks)
+	t.Run("notify", d.testNotify)
+	t.Run("copy", d.testCopy)
+	t.Run("pipeline", d.testPipeline)
+	t.Run("pgbench", d.testPgbench)
 	t.Run("programs", s.testPrograms)
 	t.Run("dump", s.testDump)
-	t.Run("pgbench", s.testPgbench)
 }
 
 // A site is one PostgreSQL cluster that clients reach at two addresses.

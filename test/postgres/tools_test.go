@@ -72,8 +72,7 @@ func (s *site) testDump(t *testing.T) {
 }
 
 // testPgbench runs pgbench's default script with simple queries and with prepared statements.
-func (s *site) testPgbench(t *testing.T) {
-	d := s.newDatabase(t, "")
+func (d database) testPgbench(t *testing.T) {
 	postgres.Run(t, "pgbench", "--initialize", d.first)
 	const clients = 4
 	each, total := testenv.Size(25, 25, 500), 0

@@ -75,8 +75,8 @@ func TempDir(t testing.TB) string {
 	return dir
 }
 
-// A Server is a plain PostgreSQL without ledgerd. It listens on loopback, trusts every client and
-// has data checksums.
+// A Server is a plain PostgreSQL without ledgerd. It listens on loopback and has data checksums.
+// Every role but postgres needs a password.
 type Server struct {
 	Address string // host:port
 
@@ -89,6 +89,8 @@ func StartServer(t testing.TB, settings ...string) *Server {
 	t.Helper()
 	s := newServer(t)
 	s.run(t, "initdb", "--username=postgres", "--encoding=UTF8", "--locale=C.UTF-8", "--data-checksums", "--no-sync")
+	const access = "host all,replication postgres samehost trust\nhost all all samehost scram-sha-256\n"
+	require.NoError(t, os.WriteFile(filepath.Join(s.dir, "data", "pg_hba.conf"), []byte(access), 0o600))
 	s.start(t, append([]string{"timezone=UTC"}, settings...))
 	return s
 }
