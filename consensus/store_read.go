@@ -308,6 +308,15 @@ func (s *Store) digestAt(lsn LSN) (Digest, error) {
 	return Digest{}, corrupt(lsn, "its record key is missing")
 }
 
+// Sync is virtual.Log.Sync.
+func (s *Store) Sync() error {
+	if err := s.enter(); err != nil {
+		return err
+	}
+	defer s.leave()
+	return s.write(true, func(b *pebble.Batch) error { return b.LogData(nil, nil) })
+}
+
 // Trim is virtual.Log.Trim. It syncs the trim point, so that a crash does not move it back.
 func (s *Store) Trim(upTo LSN) error {
 	if err := s.enter(); err != nil {

@@ -80,7 +80,7 @@ func (n *Node) wholeLog(ctx context.Context) error {
 	}
 	for name, r := range n.apps.running {
 		if applied := r.app.Applied(); applied >= tail {
-			return fmt.Errorf("application %s: %w: applied up to lsn %d, the log ends before lsn %d", name, view.ErrLogBehind, applied, tail)
+			return fmt.Errorf("application %s: %w: applied up to lsn %d, the log ends before lsn %d (after a crash, start the node once)", name, view.ErrLogBehind, applied, tail)
 		}
 	}
 	return nil

@@ -26,6 +26,7 @@ type App struct {
 	service  string // of the Embedded
 	home     string // the server's folder, beside the store's
 
+	log      interface{ Sync() error }   // set by Attach; may be nil
 	player   atomic.Pointer[view.Player] // set by Work
 	endpoint atomic.Pointer[endpoint]    // nil: this node's server admits no clients
 	leading  atomic.Uint64               // the term that this node claims or writes in; 0: none
@@ -52,7 +53,10 @@ func open(env view.AppEnv, service string) (view.App, error) {
 }
 
 // Attach implements view.Worker.
-func (*App) Attach(context.Context, view.Log) error { return nil }
+func (a *App) Attach(_ context.Context, log view.Log) error {
+	a.log, _ = log.(interface{ Sync() error })
+	return nil
+}
 
 // Work implements view.Worker. Only a failure of the store ends it early (invariant 3).
 func (a *App) Work(ctx context.Context, p *view.Player) error {
@@ -103,7 +107,10 @@ func (a *App) keepSynced(ctx context.Context) error {
 		if e := a.endpoint.Load(); e != nil && e.writer == nil {
 			pause = syncPause
 		}
-		_ = wait.Sleep(ctx, pause) // the select notices the end
+		// The store syncs more often than the log, and should not be ahead of it after a crash.
+		if wait.Sleep(ctx, pause) == nil && len(a.dirty) == 0 && a.log != nil {
+			_ = a.log.Sync() // a failure ends the node
+		}
 	}
 }
 

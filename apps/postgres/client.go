@@ -134,15 +134,14 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 		if err == nil {
 			return l, nil
 		}
-		own := standby || a.alone() // only this node's server can answer
-		if own && first {
+		if first && (standby || a.alone()) { // only this node's server can answer
 			if err := a.Usable(ctx); err != nil {
 				return link{}, err
 			}
 		}
 		if wait.Sleep(ctx, poll/2) != nil {
-			if problem := a.problem.Load(); problem != nil && own {
-				err = errors.New("its server has failed; the node's log has the reason")
+			if a.problem.Load() != nil {
+				err = fmt.Errorf("%w; this node's server does not run, and the node's log has the reason", err)
 			}
 			return link{}, err
 		}
@@ -211,15 +210,20 @@ func (e *endpoint) lookUp(ctx context.Context, r request) (oid string, password 
 	c := &e.catalogue
 	c.Lock()
 	defer c.Unlock()
-	if c.conn == nil || c.conn.IsClosed() {
-		if c.conn, err = e.server.connectAny(ctx); err != nil {
-			return "", false, err
+	defer c.idle.Reset(time.Second)
+	for {
+		fresh := c.conn == nil || c.conn.IsClosed()
+		if fresh {
+			if c.conn, err = e.server.connectAny(ctx); err != nil {
+				return "", false, err
+			}
+		}
+		found, err := rows(ctx, c.conn, `SELECT (SELECT oid FROM pg_database WHERE datname = $1::name AND datallowconn),
+			EXISTS (SELECT FROM pg_authid WHERE rolname = $2::name AND rolpassword IS NOT NULL)`, r.Database, r.User)
+		if fresh || !c.conn.IsClosed() { // a superuser may have ended the old connection
+			return field(found, 0), field(found, 1) != "f", err
 		}
 	}
-	c.idle.Reset(time.Second)
-	found, err := rows(ctx, c.conn, `SELECT (SELECT oid FROM pg_database WHERE datname = $1::name AND datallowconn),
-		EXISTS (SELECT FROM pg_authid WHERE rolname = $2::name AND rolpassword IS NOT NULL)`, r.Database, r.User)
-	return field(found, 0), field(found, 1) != "f", err
 }
 
 // open connects a client to the server.
@@ -260,8 +264,10 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
 	sending.Go(func() {
-		defer l.Close()
-		_, _ = io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
+		_, err := io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
+		if half, ok := l.Conn.(interface{ CloseWrite() error }); err != nil || !ok || half.CloseWrite() != nil {
+			l.Close()
+		}
 	})
 	answers := bufio.NewReaderSize(l.Conn, 32<<10)
 	if l.login != nil && !l.relayLogin(answers) {

@@ -45,7 +45,15 @@ func (w *writer) ship(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return w.stream(ctx, id, at, math.MaxUint64)
+	for {
+		// A superuser may end all sessions, and the node's among them. Its slot is then busy for a moment.
+		err = w.stream(ctx, id, at, math.MaxUint64)
+		refusal, ok := errors.AsType[*pgconn.PgError](err)
+		if !ok || !slices.Contains([]string{"57P01", "57014", "55006"}, refusal.Code) || w.server.ended() != nil || wait.Sleep(ctx, poll/5) != nil {
+			return err
+		}
+		at = max(at, position(w.shipped.Load()))
+	}
 }
 
 // stream appends the WAL of a timeline in [at, end), as a synchronous standby of the server. One

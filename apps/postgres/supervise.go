@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -30,10 +31,9 @@ const (
 	// stallTimeout is how long a standby may lag without progress before it is restarted. It doubles
 	// with each failure in a row, because a single record can take long.
 	stallTimeout = 15 * time.Second
-	// replaceAfter is the number of failures in a row after which the data directory is replaced.
+	// replaceAfter is the number of failures in a row after which the data directory is replaced. It
+	// doubles with each replacement that has not helped.
 	replaceAfter = 3
-	// steady is the duration of an attempt after which its failure is not the next one in a row.
-	steady = 5 * time.Minute
 )
 
 var (
@@ -46,19 +46,25 @@ var (
 // An attempt is one run of the node's server, until something fails or the server's role ends.
 type attempt struct {
 	*App
-	server   *server
-	feed     *feed
-	failures int // of the server, in a row, before this attempt
+	*streak
+	server *server
+	feed   *feed
+}
+
+// A streak counts the attempts since the server has last worked.
+type streak struct {
+	failures, replacements int
+	trimmed                bool        // the data directory needs WAL that the store lacks
+	worked                 atomic.Bool // the server has written, or has caught up as a standby
 }
 
 // supervise keeps a server running until ctx ends or Finish is called.
 func (a *App) supervise(ctx context.Context) {
 	defer close(a.supervised)
-	for failures, pause := 0, time.Second; ctx.Err() == nil; {
-		begun := time.Now()
-		err := a.attempt(ctx, failures)
-		if time.Since(begun) > steady {
-			failures, pause = 0, time.Second
+	for run, pause := new(streak), time.Second; ctx.Err() == nil; {
+		err := a.attempt(ctx, run)
+		if run.worked.Load() {
+			run, pause = new(streak), time.Second
 		}
 		switch {
 		case ctx.Err() != nil || a.finished():
@@ -66,18 +72,14 @@ func (a *App) supervise(ctx context.Context) {
 		case errors.Is(err, errAgain):
 			continue
 		case errors.Is(err, errTrimmed):
-			failures = replaceAfter
+			run.trimmed = true
 		case errors.Is(err, errServer):
-			failures++
+			run.failures++
 		}
 		if last := a.problem.Swap(&err); last == nil || (*last).Error() != err.Error() {
 			a.env.Logger.Warn("the server does not run; trying again", "err", err)
 		}
-		limit := 5 * time.Second
-		if failures > replaceAfter {
-			limit = time.Minute // a new copy has not helped
-		}
-		wait.Backoff(ctx, a.finishing, &pause, limit)
+		wait.Backoff(ctx, a.finishing, &pause, 5*time.Second<<min(run.failures/replaceAfter, 4))
 	}
 }
 
@@ -125,7 +127,7 @@ func until(ctx context.Context, interval time.Duration, done func() bool) error 
 	return nil
 }
 
-func (a *App) attempt(ctx context.Context, failures int) (err error) {
+func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	preparing, stop := a.watch(ctx, func() error { return nil })
@@ -145,7 +147,7 @@ func (a *App) attempt(ctx context.Context, failures int) (err error) {
 	}
 	defer s.close()
 	defer cancel() // first, for the handlers of listen
-	t := &attempt{App: a, server: s, feed: &feed{store: a.store}, failures: failures}
+	t := &attempt{App: a, server: s, feed: &feed{store: a.store}, streak: run}
 	if err := s.open(preparing, a.home); err != nil {
 		return err
 	}
@@ -163,7 +165,7 @@ func (a *App) attempt(ctx context.Context, failures int) (err error) {
 		return t.campaign(ctx, handicapNone, t.resume, func(now status) bool { return now.Wrote <= m.Term })
 	case usable && now.Wrote <= m.Term:
 		return t.campaign(ctx, func() bool { return true }, t.recover, func(now status) bool { return now.Wrote <= m.Term })
-	case !usable || failures == replaceAfter:
+	case !usable || run.trimmed || run.failures >= replaceAfter<<min(run.replacements, 16):
 		if err = t.replace(preparing); err != nil && usable && m.Term == 0 {
 			a.env.Logger.Warn("cannot replace the data directory; trying the old one", "err", err)
 			err = nil
@@ -246,7 +248,9 @@ func (t *attempt) standbyCheck() func() error {
 		if t.server.process == nil {
 			return nil
 		}
-		if stalled += poll; t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed || t.feed.lag() == 0 && t.feed.alive() {
+		caughtUp := t.feed.lag() == 0 && t.feed.alive()
+		t.worked.CompareAndSwap(false, caughtUp)
+		if stalled += poll; caughtUp || t.feed.heard.Load() == nil || t.feed.replayed.Load() != replayed {
 			replayed, stalled = t.feed.replayed.Load(), 0
 		}
 		switch {
@@ -377,12 +381,16 @@ func (t *attempt) replace(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("this node has no usable data directory: %w", err), t.server.home.RemoveAll(newDir))
 	}
+	t.replacements, t.trimmed = t.replacements+1, false
 	return replaceData(t.server.home)
 }
 
 // rewind makes a standby's directory of a former writer's, which may have WAL that the log refused.
 // pg_rewind copies only the pages that differ. If it fails, the whole directory is replaced.
 func (t *attempt) rewind(ctx context.Context, m mark) error {
+	if now := t.status(); now.hasImage() { // the cluster is small, and needs no writer
+		return t.replace(ctx)
+	}
 	if err := t.awaitWriter(ctx); err != nil {
 		return fmt.Errorf("this node's data directory is out of date, and needs a writer: %w", err)
 	}

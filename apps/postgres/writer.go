@@ -54,6 +54,7 @@ type writer struct {
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
 	w := &writer{attempt: t, term: term, claimed: time.Now(), renew: make(chan struct{}, 1)}
 	defer func() {
+		w.leaseEnd.Store(0)
 		t.leading.Store(0)
 		if t.sameTerm(term) == nil {
 			ctx, cancel := context.WithTimeout(ctx, farewell)
@@ -258,6 +259,7 @@ func (w *writer) serveClients(ctx context.Context) error {
 		return err
 	}
 	w.env.Logger.Info("this node's server is the writer", "term", w.term, "version", w.server.major)
+	w.worked.Store(true)
 	defer w.admit(w)()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { w.importEverywhere(ctx); return nil })

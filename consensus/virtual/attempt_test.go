@@ -57,6 +57,11 @@ func TestAttemptUnknown(t *testing.T) {
 	require.ErrorIs(t, a.Progress().Err, consensus.ErrUnknownNode)
 	require.ErrorContains(t, a.Progress().Err, "member 2: ")
 
+	a, q = attempt(3)
+	step(a)
+	step(a, ready(q, 1), ready(q, 3), PrepareAnswer{Member: 2, Err: consensus.ErrUnfit})
+	require.ErrorIs(t, a.Progress().Err, consensus.ErrUnfit, "a quorum must not hide a member that cannot run an application")
+
 	a, _ = attempt(2)
 	step(a)
 	step(a, PrepareAnswer{Member: 2, Err: errors.New("connection refused")})

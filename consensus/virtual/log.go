@@ -385,6 +385,11 @@ func (v *Log) Trim(ctx context.Context, upTo consensus.LSN) error {
 	return v.store.Trim(upTo)
 }
 
+// Sync makes this node's copy of the entries durable. Nothing acknowledged depends on it, because an
+// engine repeats the entries that a crash has taken. But a stopped node has no engine, so its
+// commands fail while an application is ahead of the copy.
+func (v *Log) Sync() error { return v.store.Sync() }
+
 // DropPayloads drops the payloads of one application up to and including upTo, from this node only.
 // The entries stay, with the hashes of their payloads (Record.Dropped). So this node can still
 // read, verify and copy the log, but the application cannot play these entries. Another call

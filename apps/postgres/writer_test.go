@@ -1,0 +1,226 @@
+package postgres
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
+)
+
+// A stallingLog is a log whose appends, or whose consistent reads, a test can hold up.
+type stallingLog struct {
+	*viewtest.Log
+	appends, reads atomic.Bool // they wait
+}
+
+func (l *stallingLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
+	if err := until(ctx, time.Millisecond, func() bool { return !l.appends.Load() }); err != nil {
+		return 0, err
+	}
+	return l.Log.Append(ctx, r)
+}
+
+func (l *stallingLog) Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error) {
+	if err := until(ctx, time.Millisecond, func() bool { return !l.reads.Load() }); err != nil {
+		return 0, err
+	}
+	return l.Log.Tail(ctx, c)
+}
+
+// A single is the only node of a network, with a real server.
+type single struct {
+	*App
+	log *stallingLog
+}
+
+func startSingle(t *testing.T) single {
+	if _, err := findPrograms(t.Context(), "", 0); err != nil {
+		testenv.Missing(t, "%v", err)
+	}
+	log := &stallingLog{Log: viewtest.NewLog(consensus.NetworkID{1})}
+	app, err := Kind("").Open(view.AppEnv{
+		FS: vfs.NewMem(), Dir: t.TempDir() + "/state", Settings: Kind("").Settings(), Segments: log.Segments, Service: func(string) any { return nil },
+		Params: func(consensus.Epoch) map[string]string { return nil }, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
+	require.NoError(t, err)
+	_, stop := viewtest.Play(t, log, Name, app, false)
+	t.Cleanup(func() { stop(); require.NoError(t, app.Close()) })
+	return single{app.(*App), log}
+}
+
+// client returns a connection whose answers the writer holds.
+func (s single) client(t *testing.T) *pgconn.PgConn {
+	var relaying sync.WaitGroup
+	t.Cleanup(relaying.Wait)
+	conn, err := connect(t.Context(), "postgres", func(ctx context.Context) (net.Conn, error) {
+		l, err := s.awaitLink(ctx, request{Login: Vouched}, false, testenv.Timeout)
+		near, far := net.Pipe()
+		if err == nil {
+			relaying.Go(func() { l.relay(t.Context(), far) })
+		}
+		return near, err
+	})
+	require.NoError(t, err)
+	return conn
+}
+
+// direct returns the first value of a query that goes past the node.
+func (s single) direct(t *testing.T, sql string) string {
+	found, err := s.endpoint.Load().server.query(t.Context(), sql)
+	require.NoError(t, err)
+	return field(found, 0)
+}
+
+// send runs a statement in the background. The channel gets its first value, or its error.
+func send(t *testing.T, conn *pgconn.PgConn, sql string) <-chan string {
+	answer := make(chan string, 1)
+	go func() {
+		found, err := rows(t.Context(), conn, sql)
+		if err != nil {
+			found = [][]string{{err.Error()}}
+		}
+		answer <- field(found, 0)
+	}()
+	return answer
+}
+
+// TestHold checks invariant 5.
+func TestHold(t *testing.T) {
+	testenv.NotShort(t)
+	s := startSingle(t)
+	reader := s.client(t)
+	testenv.Receive(t, send(t, reader, "CREATE TABLE public.t (name text)"))
+	const patience = 300 * time.Millisecond // an answer that is not held takes a millisecond
+
+	for _, end := range []string{"pg_cancel_backend", "pg_terminate_backend"} {
+		t.Run(end, func(t *testing.T) {
+			writer, count := s.client(t), "SELECT count(*) FROM public.t WHERE name = '"+end+"'"
+			testenv.Receive(t, send(t, writer, "SET client_min_messages = error")) // hides the warning from the client
+			s.log.appends.Store(true)
+			defer s.log.appends.Store(false)
+			inserted := send(t, writer, "INSERT INTO public.t VALUES ('"+end+"')")
+			testenv.Eventually(t, "the commit waits for the log", func() bool {
+				return s.direct(t, "SELECT "+end+"(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == "t"
+			})
+			testenv.Eventually(t, "PostgreSQL shows the row", func() bool { return s.direct(t, count) == "1" })
+			read := send(t, reader, count)
+			time.Sleep(patience)
+			require.Empty(t, read, "a client sees a row that the log lacks")
+			require.True(t, len(inserted) == 0 || end == "pg_terminate_backend", "a client is told of a commit that the log lacks")
+			s.log.appends.Store(false)
+			require.Equal(t, "1", testenv.Receive(t, read))
+			testenv.Receive(t, inserted)
+		})
+	}
+
+	t.Run("all sessions end", func(t *testing.T) {
+		before := s.status().Term
+		testenv.Receive(t, send(t, reader, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename IS NOT NULL AND pid <> pg_backend_pid()"))
+		require.Equal(t, "last", testenv.Receive(t, send(t, reader, "INSERT INTO public.t VALUES ('last') RETURNING name")))
+		require.Equal(t, before, s.status().Term)
+	})
+
+	t.Run("lease", func(t *testing.T) {
+		s.log.reads.Store(true)
+		s.log.appends.Store(true)
+		testenv.Eventually(t, "the lease ends", func() bool { return s.endpoint.Load().writer.leaseLeft() < 0 })
+		read := send(t, reader, "SELECT 1")
+		time.Sleep(patience)
+		require.Empty(t, read, "a writer without a quorum answers")
+		s.log.reads.Store(false)
+		s.log.appends.Store(false)
+		require.Equal(t, "1", testenv.Receive(t, read))
+	})
+}
+
+// TestStrangeRequests: a node that may not write gets no session without a password.
+func TestStrangeRequests(t *testing.T) {
+	r := newReplica(t)
+	members := []consensus.Member{{ID: 1, Name: "anna", NodeKey: []byte("anna")}, {ID: 2, Name: "bert", NodeKey: []byte("bert")}}
+	r.env.Segments = func() []consensus.Segment {
+		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: members}}}
+	}
+	r.params[paramWriters] = "anna"
+	r.leading.Store(4)
+	r.endpoint.Store(&endpoint{writer: &writer{term: 4}})
+	for _, c := range []struct {
+		from string
+		ask  request
+		want error
+	}{
+		{"bert", request{Kind: askSession, Term: 4, Login: Vouched}, consensus.ErrRefused},
+		{"observer", request{Kind: askSession, Term: 4, Login: Local}, consensus.ErrRefused},
+		{"anna", request{Kind: "unknown", Term: 4}, consensus.ErrRefused},
+		{"anna", request{Kind: askSession, Term: 3}, errNotWriter},
+	} {
+		near, far := net.Pipe()
+		go func() { r.ServePeer(t.Context(), far, []byte(c.from)); far.Close() }()
+		require.NoError(t, writeMessage(near, c.ask))
+		var answer string
+		require.NoError(t, readMessage(near, &answer))
+		require.Equal(t, c.want.Error(), answer, c)
+	}
+}
+
+func TestFit(t *testing.T) {
+	version := func(text string) string {
+		dir := t.TempDir()
+		require.NoError(t, os.WriteFile(filepath.Join(dir, "postgres"), []byte("#!/bin/sh\necho 'postgres (PostgreSQL) "+text+"'\n"), 0o700))
+		return dir
+	}
+	old, same, newer, none := version("14.9"), version("15.2 (Debian 15.2-1)"), version("18beta1"), t.TempDir()
+	unused, used := newReplica(t), newReplica(t)
+	used.establish()
+	used.mu.now.Cluster.Arch = runtime.GOARCH
+	for _, c := range []struct {
+		bin    string
+		app    view.App
+		params string
+		want   string // "": no error
+	}{
+		{same, used.App, "", ""},
+		{newer, used.App, "", "version 15, which the network has (found version 18)"},
+		{none, used.App, "", "install it with"},
+		{newer, used.App, `{"version":"18"}`, "needs a dump and a restore"},
+		{newer, nil, "", ""},
+		{newer, nil, `{"version":"15"}`, "found version 18"},
+		{old, nil, "", "version 15 or newer"},
+		{none, nil, "", "install it with"},
+		{none, unused.App, "", ""},
+		{same, nil, `{"writers":"bert"}`, "names no member"},
+	} {
+		spec := consensus.Spec{Members: []consensus.Member{{Name: "anna"}}, Apps: map[string][]byte{Name: nil}}
+		next := spec
+		next.Apps = map[string][]byte{Name: []byte(c.params)}
+		err := fit(t.Context(), []consensus.Segment{{Epoch: 1, Spec: spec}, {Epoch: 2, Spec: next}}, &Settings{Bin: c.bin}, c.app)
+		if c.want == "" {
+			require.NoError(t, err)
+		} else {
+			require.ErrorContains(t, err, c.want)
+		}
+	}
+
+	lying := consensus.Spec{Engine: "comet", Faults: consensus.ByzantineFaults}
+	require.ErrorContains(t, installation{uid: -1}.isolated(Settings{}, lying), "postgres.same_user")
+	require.NoError(t, installation{uid: -1}.isolated(Settings{SameUser: true}, lying))
+	require.NoError(t, installation{uid: 70}.isolated(Settings{}, lying))
+	require.NoError(t, installation{uid: -1}.isolated(Settings{}, consensus.Spec{}))
+	_, _, err := findUser("root")
+	require.ErrorContains(t, err, "must not run as root")
+}

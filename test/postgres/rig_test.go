@@ -1,0 +1,165 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// A rig is a network whose nodes and servers a test stops, pauses and damages.
+type rig struct {
+	*postgres.Network
+	t   *testing.T // the processes end with this test
+	env []string   // of all nodes
+}
+
+// newRig makes a network and starts its three members.
+func newRig(t *testing.T, env []string, flags ...string) *rig {
+	testenv.Need(t, "/proc/self/task") // has the children of a process
+	// A test that does not run as root cannot give the servers another user.
+	r := &rig{Network: postgres.InitNetwork(t, process.Binary(t), flags...), t: t, env: append(env, "LEDGERD_POSTGRES_SAME_USER=true")}
+	all := r.Nodes
+	r.Nodes = all[:3]
+	r.Running = r.Start(t, append([]string{"env"}, r.env...)...)
+	r.Nodes, r.Running = all, append(r.Running, make([]*process.Node, len(all)-3)...)
+	return r
+}
+
+func (r *rig) start(i int, env ...string) {
+	cmd := exec.Command(process.Binary(r.t), "start", "--home", r.Nodes[i].Home)
+	cmd.Env = append(append(os.Environ(), r.env...), env...)
+	r.Running[i] = process.Start(r.t, cmd)
+}
+
+// ledgerd runs a command that must succeed.
+func ledgerd(t *testing.T, args ...string) string {
+	t.Helper()
+	stdout, stderr, code := process.Run(t, process.Binary(t), args...)
+	require.Zero(t, code, "%v:\n%s%s", args, stdout, stderr)
+	return stdout
+}
+
+func (r *rig) file(name string) string { return filepath.Join(filepath.Dir(r.Nodes[0].Home), name) }
+
+// reconfiguration returns the arguments of `ledgerd log reconfigure`.
+func (r *rig) reconfiguration(flags ...string) []string {
+	return append([]string{"log", "reconfigure", "--rpc", r.Nodes[0].HTTP, "--key", r.file("admin.key")}, flags...)
+}
+
+// url returns the URL of the database postgres at a node. The observer needs a password.
+func (r *rig) url(i int) string {
+	url := postgres.URL(r.SQL[i], "postgres")
+	if i >= 3 {
+		return strings.Replace(url, "postgres@", "anna:right@", 1)
+	}
+	return url
+}
+
+// writer returns the index of the writer's node, once it commits.
+func (r *rig) writer(t *testing.T) (i int) {
+	t.Helper()
+	testenv.Retry(t, "a member writes", func() error {
+		i = r.Writer(t, 0)
+		return once(t.Context(), r.url(i), "SELECT pg_logical_emit_message(true, 'test', '')")
+	})
+	return r.Writer(t, i)
+}
+
+// once runs statements on a new connection, within a few seconds.
+func once(ctx context.Context, url, sql string) error {
+	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
+	defer cancel()
+	c, err := pgx.Connect(ctx, url)
+	if err != nil {
+		return err
+	}
+	defer c.Close(ctx)
+	_, err = c.Exec(ctx, sql)
+	return err
+}
+
+// exec runs statements at a node as soon as that succeeds. They must be idempotent.
+func (r *rig) exec(t *testing.T, i int, sql string) {
+	t.Helper()
+	testenv.Retry(t, sql, func() error { return once(t.Context(), r.url(i), sql) })
+}
+
+// expect waits until a condition holds on the node's own server, which may be a standby.
+func (r *rig) expect(t *testing.T, i int, condition string) {
+	t.Helper()
+	testenv.Retry(t, fmt.Sprintf("at node %d, %s", i, condition), func() error {
+		return once(t.Context(), postgres.Standby(r.url(i)), "DO $$ BEGIN ASSERT "+condition+"; END $$")
+	})
+}
+
+// settle waits until each of the three members' servers has all commits so far.
+func (r *rig) settle(t *testing.T) {
+	t.Helper()
+	mark := time.Now().UnixNano()
+	r.exec(t, 0, fmt.Sprintf("CREATE TABLE IF NOT EXISTS marks (n bigint); INSERT INTO marks VALUES (%d)", mark))
+	for i := range 3 {
+		r.expect(t, i, fmt.Sprintf("EXISTS (SELECT FROM marks WHERE n = %d)", mark))
+	}
+}
+
+// serverHome returns the folder of a node's server.
+func serverHome(t *testing.T, home string) string {
+	t.Helper()
+	found, _ := filepath.Glob(filepath.Join(home, "data", "apps", "postgres-*", "state.server"))
+	require.Len(t, found, 1)
+	return found[0]
+}
+
+// processes returns the process ids of a node's server, the postmaster first, or none.
+func processes(t *testing.T, home string) (pids []int) {
+	lock, _ := os.ReadFile(filepath.Join(serverHome(t, home), "data", "postmaster.pid"))
+	postmaster, _, _ := strings.Cut(string(lock), "\n")
+	children, err := os.ReadFile(fmt.Sprintf("/proc/%s/task/%[1]s/children", postmaster))
+	if err != nil {
+		return nil
+	}
+	for word := range strings.FieldsSeq(postmaster + " " + string(children)) {
+		pid, err := strconv.Atoi(word)
+		require.NoError(t, err)
+		pids = append(pids, pid)
+	}
+	return pids
+}
+
+func signal(sig syscall.Signal, pids ...int) {
+	for _, pid := range pids {
+		_ = syscall.Kill(pid, sig) // it may have ended
+	}
+}
+
+// awaitEnd waits until processes have ended, even if nobody has collected them.
+func awaitEnd(t *testing.T, pids []int) {
+	t.Helper()
+	require.NotEmpty(t, pids)
+	for _, pid := range pids {
+		testenv.Eventually(t, "the server ends", func() bool {
+			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+			return err != nil || strings.Contains(string(stat), ") Z ")
+		})
+	}
+}
+
+// logged waits until a node has logged a text.
+func (r *rig) logged(t *testing.T, i int, text string) {
+	t.Helper()
+	testenv.Eventually(t, fmt.Sprintf("node %d logs %q", i, text), func() bool { return strings.Contains(r.Running[i].Stderr(), text) })
+}
