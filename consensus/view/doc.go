@@ -13,7 +13,7 @@
 //	      ▼                  ▼                  ▼
 //	   inbox              inbox              inbox          bounded; Prefetch runs ahead of Apply
 //	      ▼                  ▼                  ▼
-//	   ledger.Apply       kv.Apply           sql.Apply      one goroutine for each application
+//	   ledger.Apply       kv.Apply         postgres.Apply   one goroutine for each application
 //	      │
 //	      └──► the result of each command ──► its proposer
 //

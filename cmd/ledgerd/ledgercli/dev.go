@@ -44,7 +44,8 @@ func (c commands) dev() *cobra.Command {
 		Short: "Run one node with funded accounts, for development",
 		Long: `Runs one node with ten accounts of 10,000 ether each. It prints their keys and signs for them (eth_sendTransaction).
 HTTP, websocket, /metrics, /healthz and /readyz are on one port. The key-value store, for clients of etcd, has another,
-and so has SQL, for clients of PostgreSQL. --zookeeper adds one for clients of ZooKeeper.
+and so has SQL: the database ledger shows the chain, and the database postgres is real PostgreSQL, if that is installed.
+--zookeeper adds a port for clients of ZooKeeper.
 
 Without --datadir, the chain is gone when the node stops. With --datadir, the first start makes the folder with a
 config.toml and a genesis.json, and later starts use them. Everything acknowledged is durable.
