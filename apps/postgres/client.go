@@ -238,7 +238,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 		}
 		trusted = trusted || r.Login == Local && err == nil && !password
 		if oid != "" && e.writer != nil {
-			e.writer.importInto(ctx, oid, r.Database)
+			e.writer.importInto(ctx, oid, r.Database, r.User)
 		}
 	}
 	l = link{ended: e.closed, writer: e.writer}

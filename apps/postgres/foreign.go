@@ -82,6 +82,11 @@ const dropTable = `ALTER EXTENSION plpgsql DROP VIEW %[2]s; ALTER EXTENSION plpg
 DROP VIEW %[2]s RESTRICT; DROP FOREIGN TABLE %[1]s RESTRICT;
 `
 
+// The default search_path begins with the schema that has the role's name, so such a schema of ours
+// would receive the role's tables. It stays if it has them already.
+const dropSchema = `BEGIN ALTER EXTENSION plpgsql DROP SCHEMA %[1]s; DROP SCHEMA %[1]s RESTRICT;
+EXCEPTION WHEN dependent_objects_still_exist THEN END`
+
 // readInventory returns rows of a kind, two names and a truth; see inventory. An object is ours if
 // it is a member of the extension and the session's role owns it.
 const readInventory = `WITH member AS (
@@ -94,6 +99,7 @@ const readInventory = `WITH member AS (
 SELECT 'database', pg_encoding_to_char(encoding)::text, '',
 	datlocprovider = 'b' OR datlocprovider = 'c' AND datcollate IN ('C', 'POSIX', 'C.UTF-8', 'C.utf8')
 FROM pg_database WHERE datname = current_database()
+UNION ALL SELECT 'role', rolname::text, '', true FROM pg_roles
 UNION ALL SELECT 'schema', nspname::text, '', ours FROM schemas
 UNION ALL SELECT 'name', nspname::text, relname::text, true FROM pg_class JOIN schemas s ON s.oid = relnamespace WHERE ours
 UNION ALL SELECT 'name', nspname::text, typname::text, true FROM pg_type JOIN schemas s ON s.oid = typnamespace WHERE ours AND typarray <> 0
@@ -108,8 +114,9 @@ WHERE m.classid = 'pg_class'::regclass AND v.relowner = (TABLE me) AND f.relkind
 // An inventory describes a database.
 type inventory struct {
 	encoding string
-	bytewise bool                // the default collation orders texts as the embedded database does
-	schemas  map[string]bool     // whether each one is ours
+	bytewise bool            // the default collation orders texts as the embedded database does
+	schemas  map[string]bool // whether each one is ours
+	roles    map[string]bool
 	taken    map[string]bool     // the paths of relations and types in our schemas
 	views    map[string]imported // by the name of the foreign table
 }
@@ -122,9 +129,9 @@ type imported struct {
 // importTables makes the foreign tables of the connection's database equal to tables, in one
 // transaction. It writes nothing if they are equal. The connection is the bootstrap superuser's.
 //
-// It never changes an object of a user. So it leaves out a table whose schema or name is taken, and
-// keeps an old table on which a user's object depends. It also leaves out what PostgreSQL cannot
-// hold: unusable names, tables beyond maxForeignTables, and all tables if the encoding is not UTF8.
+// It never changes an object of a user. So it leaves out a table whose schema or name is taken,
+// also by a role. It keeps an old table on which a user's object depends. It also leaves out what
+// PostgreSQL cannot hold: unusable names, tables beyond maxForeignTables, and all tables if the encoding is not UTF8.
 func importTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable) error {
 	err := conn.Exec(ctx, beginImport).Close()
 	if err == nil {
@@ -141,11 +148,13 @@ func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTabl
 	if err != nil {
 		return err
 	}
-	have := &inventory{schemas: make(map[string]bool), taken: make(map[string]bool), views: make(map[string]imported)}
+	have := &inventory{schemas: make(map[string]bool), roles: make(map[string]bool), taken: make(map[string]bool), views: make(map[string]imported)}
 	for _, row := range found {
 		switch kind, first, second, yes := row[0], row[1], row[2], row[3] == "t"; kind {
 		case "database":
 			have.encoding, have.bytewise = first, yes
+		case "role":
+			have.roles[first] = true
 		case "schema":
 			have.schemas[first] = yes
 		case "name":
@@ -173,7 +182,7 @@ func (have *inventory) plan(script *strings.Builder, tables []ForeignTable) {
 	old, seen, count := maps.Clone(have.views), make(map[string]bool), make(map[string]int)
 	for _, t := range tables {
 		path := pathOf(t.Schema, t.Name)
-		if !t.usable() || seen[path] || count[t.Schema] == maxForeignTables {
+		if !t.usable() || have.roles[t.Schema] || seen[path] || count[t.Schema] == maxForeignTables {
 			continue
 		}
 		seen[path] = true
@@ -198,6 +207,11 @@ func (have *inventory) plan(script *strings.Builder, tables []ForeignTable) {
 		if v := old[name]; !v.needed {
 			fmt.Fprintf(script, dropTable, pathOf(foreignSchema, name), v.path)
 			delete(have.taken, v.path)
+		}
+	}
+	for _, schema := range slices.Sorted(maps.Keys(have.schemas)) {
+		if have.schemas[schema] && have.roles[schema] && schema != foreignSchema {
+			fmt.Fprintf(script, "DO %s;\n", quoteText(fmt.Sprintf(dropSchema, quoteName(schema))))
 		}
 	}
 	for _, create := range creations {

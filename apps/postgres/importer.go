@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"reflect"
+	"slices"
 	"sync"
 
 	"ledgerd/consensus/wait"
@@ -29,9 +30,9 @@ func (a *App) serveForeign(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// importInto brings the foreign tables of a database up to date. A failure leaves the old tables, and
-// importEverywhere tries again.
-func (w *writer) importInto(ctx context.Context, oid, database string) {
+// importInto brings the foreign tables of a database up to date for a role. A failure leaves the old
+// tables, and importEverywhere tries again.
+func (w *writer) importInto(ctx context.Context, oid, database, role string) {
 	embedded, ok := w.embedded()
 	if !ok {
 		return
@@ -41,6 +42,9 @@ func (w *writer) importInto(ctx context.Context, oid, database string) {
 	defer f.Unlock()
 	if f.done == nil || !reflect.DeepEqual(tables, f.tables) {
 		f.tables, f.done = tables, make(map[string]bool)
+	}
+	if slices.ContainsFunc(tables, func(t ForeignTable) bool { return t.Schema == role }) {
+		oid += " " + role // the role may be newer than the schema
 	}
 	if _, tried := f.done[oid]; tried {
 		return
@@ -67,7 +71,7 @@ func (w *writer) importEverywhere(ctx context.Context) {
 		maps.DeleteFunc(w.foreign.done, func(_ string, done bool) bool { return !done && round%retryEvery == 0 })
 		w.foreign.Unlock()
 		for _, d := range databases {
-			w.importInto(ctx, field([][]string{d}, 0), field([][]string{d}, 1))
+			w.importInto(ctx, field([][]string{d}, 0), field([][]string{d}, 1), "")
 		}
 	}
 }

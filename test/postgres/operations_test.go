@@ -78,6 +78,12 @@ func (r *rig) testClients(t *testing.T) {
 	_, err := c.Exec(t.Context(), "CREATE DATABASE ledger")
 	requireCode(t, err, "42P04", "ledger")
 
+	postgres.Exec(t, c, "CREATE ROLE log LOGIN SUPERUSER")
+	for _, role := range []string{"postgres", "log"} { // the names of schemas of the database ledger
+		own := postgres.Connect(t, strings.Replace(r.url(other), "postgres@", role+"@", 1))
+		require.Equal(t, "public", postgres.Value[string](t, own, "SELECT current_schema::text"))
+	}
+
 	r.settle(t)
 	for i := range 3 { // also the writer's node has a read-only server
 		requireCode(t, once(t.Context(), postgres.Standby(r.url(i)), "DELETE FROM items"), "25006", "read-only")
