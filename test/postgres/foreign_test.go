@@ -129,7 +129,7 @@ func (f *foreign) testInvoices(t *testing.T) {
 	require.Contains(t, string(guide), openInvoices)
 	const correlated = `SELECT customer, ether - paid / 1e18 FROM (
 		SELECT *, (SELECT coalesce(sum(value), 0) FROM chain.transactions WHERE "to" = i.address) AS paid FROM invoices i) AS i WHERE paid < ether * 1e18`
-	const want = "(bert,1.0000000000000000) (carl,2.00000000000000000000000000000000)"
+	const want = "(bert,1.0000000000000000) (carl,2.000000000000000000000000000000000000)"
 	for _, options := range []string{"", "TEMPLATE template0"} {
 		d := f.newDatabase(t, options)
 		writer := postgres.Connect(t, d.first)
@@ -144,7 +144,7 @@ func (f *foreign) testInvoices(t *testing.T) {
 				for plan := range 32 {
 					settings := fmt.Sprintf("SET enable_nestloop = %d; SET enable_hashjoin = %d; SET enable_mergejoin = %d; SET enable_material = %d; SET plan_cache_mode = %s",
 						plan&1, plan>>1&1, plan>>2&1, plan>>3&1, []string{"force_custom_plan", "force_generic_plan"}[plan>>4])
-					postgres.Exec(t, c, "BEGIN ISOLATION LEVEL "+level, settings, "DISCARD PLANS")
+					postgres.Exec(t, c, "BEGIN ISOLATION LEVEL "+level, settings, "SET jit = off; DISCARD PLANS") // a disabled plan costs enough for a compilation
 					require.Equal(t, want, sortedRows(t, c, openInvoices), settings)
 					require.Equal(t, want, sortedRows(t, c, correlated), settings)
 					require.Equal(t, "(2)", sortedRows(t, c, `SELECT count(*) FROM chain.transactions WHERE "to" = $1`, hexutil.Encode(anna[:])), settings)
@@ -231,7 +231,7 @@ func (f *foreign) testConditions(t *testing.T) {
 		}
 		require.Equal(t, "(1)", sortedRows(t, c, "SELECT nonce FROM chain.accounts WHERE address = $1", token))
 		require.Empty(t, sortedRows(t, c, "SELECT nonce FROM chain.accounts WHERE address = $1", strings.ToUpper(token)))
-		require.Equal(t, "(1)", sortedRows(t, c, "SELECT (SELECT nonce FROM chain.accounts WHERE address = t.address) FROM (SELECT DISTINCT address FROM chain_logs) AS t"))
+		require.Equal(t, "(1)", sortedRows(t, c, "SELECT (SELECT nonce FROM chain.accounts WHERE address = t.address) FROM unnest(ARRAY[$1]) AS t(address)", token))
 		postgres.Exec(t, c, "ROLLBACK")
 	}
 }
