@@ -44,7 +44,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	early.start(early.nodes...)
 	_, err := c.etcd(t, 0).Put(t.Context(), "made", "before the snapshot")
 	require.NoError(t, err)
-	_, err = postgres.Connect(t, c.postgresURL(0)).Exec(t.Context(), "CREATE TABLE notes (key text); INSERT INTO notes VALUES ('made')")
+	_, err = postgres.Connect(t, c.postgresURL(0)).Exec(t.Context(), "CREATE TABLE notes (key text); INSERT INTO notes VALUES ('made'); ALTER ROLE postgres PASSWORD 'secret'")
 	require.NoError(t, err)
 	b := newBook(&early)
 	stop := b.load()
@@ -70,7 +70,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, uint64(status.Trimmed), uint64(100), "the log begins at the snapshot")
 	var made string
-	standby := postgres.Connect(t, postgres.Standby(c.postgresURL(late.index)))
+	standby := postgres.Connect(t, postgres.Standby(c.postgresURL(late.index))+"&password=secret") // an observer cannot vouch for a client
 	require.NoError(t, standby.QueryRow(t.Context(), "SELECT k.value FROM notes n JOIN kv.current k ON k.key = n.key").Scan(&made))
 	require.Equal(t, "before the snapshot", made)
 	_, err = b.submit(t.Context(), 0, late.index)
