@@ -42,7 +42,11 @@ func TestLargeDatabase(t *testing.T) {
 	n.Nodes, n.SQL = n.Nodes[:3], n.SQL[:3]
 	n.Running = n.Start(t)
 	c := postgres.Connect(t, postgres.URL(n.Others(t)[0], "postgres"))
-	postgres.Exec(t, c, "CREATE TABLE blobs (id bigint PRIMARY KEY, data bytea)")
+	postgres.Exec(t, c, "CREATE TABLE blobs (id bigint PRIMARY KEY, data bytea)",
+		"CREATE ROLE reader LOGIN PASSWORD 'secret' IN ROLE pg_read_all_data") // an observer admits nobody without a password
+	standby := func(address string) string {
+		return postgres.Standby("postgres://reader:secret@" + address + "/postgres?sslmode=disable")
+	}
 	m, b := newMeter(t, n), blobs{random: rand.NewChaCha8([32]byte{})}
 
 	m.measure("idle", func() { time.Sleep(3 * time.Second) })
@@ -61,13 +65,13 @@ func TestLargeDatabase(t *testing.T) {
 		require.NoError(t, err)
 		require.Contains(t, joined.Stderr(), "joined by a snapshot")
 		b.insert(t, c, 1)
-		b.await(t, postgres.Standby(postgres.URL(lateSQL, "postgres")), patience)
+		b.await(t, standby(lateSQL), patience)
 		t.Logf("the new node has had at most %d MB", process.PeakResident(joined.Cmd.Process.Pid)/1e6)
 	})
 
 	b.check(t, c)
 	for _, address := range append(n.Others(t), lateSQL) {
-		b.check(t, b.await(t, postgres.Standby(postgres.URL(address, "postgres")), patience))
+		b.check(t, b.await(t, standby(address), patience))
 	}
 }
 

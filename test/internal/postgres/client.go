@@ -17,16 +17,15 @@ func URL(address, database string) string {
 	return "postgres://postgres@" + address + "/" + database + "?sslmode=disable"
 }
 
-// Standby changes a result of [URL] so that it selects the node's own standby.
+// Standby adds the parameter that selects the node's own standby. The URL must have a query already.
 func Standby(url string) string { return url + "&options=-c%20ledger.standby%3Don" }
 
 // Connect returns a connection that lasts until the test ends. It retries while the server refuses,
 // because a server may still be starting.
 func Connect(t testing.TB, url string) (c *pgx.Conn) {
 	t.Helper()
-	ctx := testenv.Context(t)
 	testenv.Retry(t, "connect to "+url, func() (err error) {
-		c, err = pgx.Connect(ctx, url)
+		c, err = pgx.Connect(testenv.Context(t), url)
 		return err
 	})
 	t.Cleanup(func() { _ = c.Close(context.Background()) })
