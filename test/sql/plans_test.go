@@ -156,11 +156,19 @@ func (g queries) query() (sql string, ordered bool) {
 	case 7:
 		return fmt.Sprintf("SELECT a.%s, b.%[1]s FROM TABLE a JOIN TABLE b ON a.%s = b.%[2]s", one, other), false
 	case 8:
-		return fmt.Sprintf("SELECT a.%s, b.hash, b.gas_used FROM TABLE a %s JOIN chain.blocks b ON b.number = a.%s", one, g.oneOf("", "LEFT"), g.oneOf(g.columns[:2]...)), false
+		return fmt.Sprintf("SELECT a.%s, b.hash, b.gas_used FROM TABLE a %s JOIN chain.blocks b ON b.number = a.%s", one, g.oneOf("", "LEFT"), g.number()), false
 	case 9:
 		return fmt.Sprintf("SELECT *%s ORDER BY %s%s", from, g.columns[0], direction), false
 	}
 	return "SELECT *" + from, false
+}
+
+// number returns a column with integers.
+func (g queries) number() string {
+	if strings.Trim(g.rows[0][0], "0123456789") != "" {
+		return g.columns[1]
+	}
+	return g.columns[0]
 }
 
 func (g queries) condition(depth int) string {
@@ -188,7 +196,7 @@ func (g queries) value(column int) string {
 		return "'" + g.oneOf(v, strings.ToUpper(v)) + "'"
 	case strings.Trim(v, "0123456789") != "":
 		return "'" + v + "'"
-	case g.IntN(3) == 0:
+	case g.IntN(3) == 0 && g.columns[column] != `"oid"`:
 		return g.oneOf("'"+v+"'", v+".5", v+".0", v+".5::float8", "-1", "1e30", "9223372036854775807", null)
 	}
 	return v

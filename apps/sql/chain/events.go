@@ -10,6 +10,8 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"ledgerd/apps/sql/functions"
+
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -257,10 +259,10 @@ func columnValue(in abi.Argument, v any) any {
 		return fixedBytes(v)
 	}
 	out, err := json.Marshal(v)
-	if err != nil {
-		return nil
+	if document, ok := functions.Normalize(withoutZeros.Replace(string(out))); ok && err == nil {
+		return document
 	}
-	return withoutZeros.Replace(string(out))
+	return nil
 }
 
 // withoutZeros replaces the only character that jsonb cannot hold. The first pair skips escaped

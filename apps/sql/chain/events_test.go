@@ -47,5 +47,5 @@ func TestHostileValues(t *testing.T) {
 	plain := newEvent(t, "E", "string a", "string[] b", "uint24 c")
 	data, err := plain.Inputs.Pack("a\x00\xff", []string{"\x00", `\u0000`}, big.NewInt(7))
 	require.NoError(t, err)
-	require.Equal(t, []any{`\x6100ff`, `["\ufffd","\\u0000"]`, int64(7)}, decodeEvent(&plain, nil, data))
+	require.Equal(t, []any{`\x6100ff`, `["�", "\\u0000"]`, int64(7)}, decodeEvent(&plain, nil, data))
 }

@@ -201,7 +201,7 @@ func (f *filter) addresses(column int) (all []common.Address, set bool) {
 }
 
 func fromHex(text string, length int) ([]byte, bool) {
-	digits, prefixed := strings.CutPrefix(strings.ToLower(text), "0x")
+	digits, prefixed := strings.CutPrefix(text, "0x")
 	raw, err := hex.DecodeString(digits)
-	return raw, prefixed && err == nil && len(raw) == length
+	return raw, prefixed && err == nil && len(raw) == length && digits == strings.ToLower(digits)
 }

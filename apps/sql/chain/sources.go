@@ -1,8 +1,10 @@
 package chain
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
@@ -11,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 
+	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
 )
 
@@ -159,8 +162,14 @@ type Column struct {
 	Key        bool // the table is sorted by it, and it is never NULL
 }
 
-// Caseless reports whether the values are compared without regard to case.
-func (c Column) Caseless() bool { return c.Kind == hexa }
+// Hex reports whether the values are hexadecimal texts.
+func (c Column) Hex() bool { return c.Kind == hexa }
+
+// Type returns the type that clients see.
+func (c Column) Type() *functions.Type {
+	name, _, _ := strings.Cut(strings.ToLower(c.Kind), " ")
+	return functions.TypeNamed(cmp.Or(map[string]string{"bigint": "int8", "boolean": "bool"}[name], name))
+}
 
 // Tables returns the tables, and a version that changes when they do.
 func (c *Chain) Tables() ([]Table, uint64) {

@@ -10,13 +10,13 @@ import (
 )
 
 // The types of columns, as SQLite knows them; see package functions. Hashes, addresses and data are
-// texts in hexadecimal with 0x, compared without regard to the case of their letters.
+// texts in hexadecimal with 0x, in lower case.
 const (
 	whole  = "BIGINT"
 	text   = "TEXT"
-	hexa   = "TEXT COLLATE NOCASE"
+	hexa   = "TEXT COLLATE BINARY"
 	exact  = "NUMERIC TEXT COLLATE numeric"
-	moment = "TIMESTAMPTZ TEXT COLLATE timestamptz"
+	moment = "TIMESTAMPTZ TEXT"
 	truth  = "BOOLEAN"
 	hidden = "BIGINT HIDDEN" // a part of a key that clients do not see
 )
@@ -127,7 +127,7 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 				continue // SQLite checks a second condition
 			}
 			exact |= 1 << c.Column
-			info.ConstraintUsage[i].Omit = !t.view.ExactCase // a search ignores the case
+			info.ConstraintUsage[i].Omit = true
 		}
 		if use == byPosition {
 			info.ConstraintUsage[i].Omit = true

@@ -3,7 +3,6 @@ package chain
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/ncruces/go-sqlite3"
@@ -17,8 +16,6 @@ var schemas = []string{"chain", "log", "events"}
 type View struct {
 	// GroupMemory bounds the bytes of the rows that tables group for one snapshot; see Grouping.
 	GroupMemory int64
-	// ExactCase makes hexadecimal texts compare as other texts do, so that 0xAB differs from 0xab.
-	ExactCase bool
 
 	chain      *Chain
 	snapshot   *Snapshot       // of the running statement
@@ -107,14 +104,8 @@ func (v *View) create(db *sqlite3.Conn, t *table) error {
 	if key == nil {
 		key = t.order
 	}
-	columns := slices.Clone(t.columns)
-	for i, c := range columns {
-		if v.ExactCase && c.kind == hexa {
-			columns[i].kind = text
-		}
-	}
 	connect := func(db *sqlite3.Conn, _, _, _ string, _ ...string) (*virtual, error) {
-		return &virtual{v, t}, db.DeclareVTab(declaration(columns, key))
+		return &virtual{v, t}, db.DeclareVTab(declaration(t.columns, key))
 	}
 	if err := sqlite3.CreateModule(db, module, connect, connect); err != nil { //nolint:staticcheck // its successor needs Go 1.27
 		return fail(err)

@@ -6,27 +6,33 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/ncruces/go-sqlite3"
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/sql/functions"
 )
 
 // FuzzTranslate: no statement makes the translator panic, even if it lacks a token or its end.
 func FuzzTranslate(f *testing.F) {
-	for _, file := range []string{"../server/testdata/answers"} {
-		text, err := os.ReadFile(file)
-		require.NoError(f, err)
-		for _, found := range regexp.MustCompile(`(?m)^query\n(.*)`).FindAllSubmatch(text, -1) {
-			f.Add(string(found[1]))
-		}
+	text, err := os.ReadFile("../server/testdata/answers")
+	require.NoError(f, err)
+	for _, found := range regexp.MustCompile(`(?m)^query\n(.*)`).FindAllSubmatch(text, -1) {
+		f.Add(string(found[1]))
 	}
-	lookup := func(table string) []Attribute {
-		return map[string][]Attribute{"pay": {{Name: "id", OID: pgtype.Int4OID}, {Name: "amount", OID: pgtype.NumericOID}}}[table]
-	}
+	db, err := sqlite3.Open(":memory:")
+	require.NoError(f, err)
+	f.Cleanup(func() { db.Close() })
+	const memory = 1 << 20
+	runtime, err := functions.Register(db, memory, func(*functions.Function, []any) (any, error) { return nil, nil })
+	require.NoError(f, err)
+	env := Environment{Runtime: runtime, MaxMemory: memory, Table: func(_, name string) *Table {
+		return &Table{Schema: "main", Name: name, Columns: []Column{{Name: "n", Type: functions.Int4}, {Name: "s", Type: functions.Text, Hex: true}}}
+	}}
 	f.Fuzz(func(_ *testing.T, sql string) {
 		all, err := Tokens(sql)
 		for i := 0; err == nil && i < min(len(all)-1, 200); i++ {
-			for _, rest := range [][]Token{all[i+1:], {{Kind: End}}} {
-				_, _ = Translate(slices.Concat(all[:i], rest), nil, lookup)
+			for _, rest := range [][]Token{all[i:], all[i+1:], {{Kind: End}}} {
+				_, _ = Translate(slices.Concat(all[:i], rest), nil, env)
 			}
 		}
 	})

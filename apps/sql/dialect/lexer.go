@@ -1,7 +1,7 @@
 package dialect
 
 import (
-	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -20,252 +20,196 @@ const (
 	Symbol         // an operator, a bracket, a comma or a semicolon
 )
 
-// A Token is the smallest part of a statement. text has no quotes and no escapes.
+// A Token is the smallest part of a statement. Text has no quotes and no escapes.
 type Token struct {
 	Kind kind
 	Text string
-	At   int // in the statement, in bytes
+	At   int // in the statement, in characters
 }
 
-// Is reports whether the token is this keyword, name without quotes, or symbol.
-func (t Token) Is(s string) bool {
-	return (t.Kind == Word || t.Kind == Symbol) && t.Text == s
+// Is reports whether the token is one of these keywords, names without quotes, or symbols.
+func (t Token) Is(texts ...string) bool {
+	for _, s := range texts {
+		if t.Text == s {
+			return t.Kind == Word || t.Kind == Symbol
+		}
+	}
+	return false
 }
+
+const (
+	maxTokens = 1 << 18
+	maxName   = 63 // in bytes; PostgreSQL cuts longer names
+)
 
 // Tokens splits a text into tokens, without spaces and comments. The last one is an end.
 func Tokens(sql string) (all []Token, err error) {
-	l := lexer{sql: sql}
-	for {
-		t, err := l.next()
-		if err != nil {
-			return nil, err
+	for at := 0; len(all) < maxTokens; {
+		skipped, closed := spaceIn(sql)
+		at, sql = at+utf8.RuneCountInString(sql[:skipped]), sql[skipped:]
+		if closed && sql == "" {
+			return append(all, Token{At: at}), nil
 		}
-		all = append(all, t)
-		if t.Kind == End {
-			return all, nil
+		t, n := tokenIn(sql)
+		switch {
+		case !closed || n == 0:
+			return nil, &Error{Code: SyntaxError, Message: "unterminated or malformed comment, string, name or number", Position: at + 1}
+		case !utf8.ValidString(t.Text) || strings.ContainsRune(t.Text, 0):
+			return nil, &Error{Code: "22021", Message: `invalid byte sequence for encoding "UTF8"`, Position: at + 1}
+		case t.Kind == End, t.Kind != text && t.Kind != Number && len(t.Text) > maxName:
+			return nil, Unsupported("such escapes, and names or operators of more than 63 bytes,")
 		}
+		t.At = at
+		all, at, sql = append(all, t), at+utf8.RuneCountInString(sql[:n]), sql[n:]
 	}
+	return nil, Errorf(TooComplex, "the statement has more than %d tokens", maxTokens)
 }
 
-type lexer struct {
-	sql string
-	at  int
-}
-
-func (l *lexer) rest() string { return l.sql[l.at:] }
-
-func (l *lexer) fail(format string, args ...any) error {
-	return &Error{Code: SyntaxError, Message: fmt.Sprintf(format, args...), Position: utf8.RuneCountInString(l.sql[:l.at]) + 1}
-}
-
-func (l *lexer) next() (t Token, err error) {
-	if err := l.skipSpace(); err != nil {
-		return t, err
-	}
-	rest := l.rest()
-	t.At = l.at
-	if rest == "" {
-		return t, nil
-	}
-	switch c := rest[0]; {
-	case c == '\'':
-		t.Kind = text
-		t.Text, err = l.quoted('\'', false)
-	case c == '"':
-		t.Kind = Name
-		t.Text, err = l.quoted('"', false)
-	case (c == 'e' || c == 'E') && strings.HasPrefix(rest[1:], "'"):
-		l.at++
-		t.Kind = text
-		t.Text, err = l.quoted('\'', true)
-	case strings.HasPrefix(strings.ToLower(rest), "u&'"), (c == 'b' || c == 'B' || c == 'x' || c == 'X') && strings.HasPrefix(rest[1:], "'"):
-		return t, Unsupported("strings that begin with " + rest[:1])
-	case isLetter(c):
-		n := 1
-		for n < len(rest) && (isLetter(rest[n]) || isDigit(rest[n]) || rest[n] == '$') {
-			n++
-		}
-		t.Kind, t.Text = Word, strings.ToLower(rest[:n])
-		l.at += n
-	case isDigit(c) || c == '.' && len(rest) > 1 && isDigit(rest[1]):
-		t.Kind, t.Text = Number, numberIn(rest)
-		l.at += len(t.Text)
-	case c == '$':
-		return l.dollar(t)
-	default:
-		t.Kind, t.Text = Symbol, symbolIn(rest)
-		l.at += len(t.Text)
-	}
-	return t, err
-}
-
-func isLetter(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_' || c >= utf8.RuneSelf
-}
-
-func isDigit(c byte) bool { return c >= '0' && c <= '9' }
-
-// skipSpace skips spaces and comments. Comments in PostgreSQL may have comments in them.
-func (l *lexer) skipSpace() error {
-	for {
-		l.at += len(l.rest()) - len(strings.TrimLeft(l.rest(), " \t\r\n\f\v"))
-		switch rest := l.rest(); {
-		case strings.HasPrefix(rest, "--"):
-			line, _, _ := strings.Cut(rest, "\n")
-			l.at += len(line)
+// spaceIn returns the length of the spaces and comments that a text begins with. Comments nest.
+func spaceIn(sql string) (n int, closed bool) {
+	depth := 0
+	for ; n < len(sql); n++ {
+		switch rest := sql[n:]; {
 		case strings.HasPrefix(rest, "/*"):
-			depth, i := 1, 2
-			for ; depth > 0 && i < len(rest); i++ {
-				if strings.HasPrefix(rest[i:], "/*") {
-					depth++
-					i++
-				} else if strings.HasPrefix(rest[i:], "*/") {
-					depth--
-					i++
-				}
-			}
-			if depth > 0 {
-				return l.fail("unterminated /* comment")
-			}
-			l.at += i
-		default:
-			return nil
+			depth, n = depth+1, n+1
+		case depth > 0 && strings.HasPrefix(rest, "*/"):
+			depth, n = depth-1, n+1
+		case depth > 0:
+		case strings.HasPrefix(rest, "--"):
+			n += span(rest, func(c byte) bool { return c != '\n' && c != '\r' }) - 1
+		case strings.IndexByte(" \t\r\n\f", rest[0]) < 0:
+			return n, true
 		}
 	}
+	return n, depth == 0
 }
 
-// quoted reads a string or a name. Two quotes stand for one.
-func (l *lexer) quoted(quote byte, escapes bool) (string, error) {
+// span returns the number of bytes at the beginning of a text that meet a condition.
+func span(s string, meets func(byte) bool) (n int) {
+	for n < len(s) && meets(s[n]) {
+		n++
+	}
+	return n
+}
+
+func isDigit(c byte) bool    { return c >= '0' && c <= '9' }
+func isLetter(c byte) bool   { return c|0x20 >= 'a' && c|0x20 <= 'z' || c == '_' || c >= utf8.RuneSelf }
+func isOperator(c byte) bool { return strings.IndexByte("+-*/<>=~!@#%^&|`?", c) >= 0 }
+
+// tokenIn returns the token that a text begins with, and its length: 0 if it is malformed.
+func tokenIn(sql string) (Token, int) {
+	next := byte(0)
+	if len(sql) > 1 {
+		next = sql[1]
+	} else if sql == "" {
+		return Token{}, 0
+	}
+	switch c := sql[0]; {
+	case c == '\'', c == '"':
+		return quotedIn(sql, 0)
+	case c|0x20 == 'e' && next == '\'':
+		return quotedIn(sql, 1)
+	case c|0x20 == 'u' && next == '&': // Unicode escapes
+		return Token{}, 2
+	case isLetter(c):
+		n := span(sql, func(c byte) bool { return isLetter(c) || isDigit(c) || c == '$' })
+		return Token{Kind: Word, Text: lowerASCII(sql[:n])}, n
+	case isDigit(c), c == '.' && isDigit(next), c == '$' && isDigit(next):
+		return numberIn(sql)
+	case c == '$':
+		return dollarQuotedIn(sql)
+	case c == ':' && next == ':':
+		return Token{Kind: Symbol, Text: "::"}, 2
+	case !isOperator(c):
+		return Token{Kind: Symbol, Text: sql[:1]}, 1
+	}
+	op := sql[:span(sql[:min(len(sql), 2*maxName)], isOperator)]
+	op, _, _ = strings.Cut(op, "--")
+	if op, _, _ = strings.Cut(op, "/*"); !strings.ContainsAny(op, "~!@#%^&|`?") {
+		op = op[:1] + strings.TrimRight(op[1:], "+-") // these are signs
+	}
+	return Token{Kind: Symbol, Text: op}, len(op)
+}
+
+func lowerASCII(s string) string {
+	lower := []byte(s)
+	for i, c := range lower {
+		if c >= 'A' && c <= 'Z' {
+			lower[i] |= 0x20
+		}
+	}
+	return string(lower)
+}
+
+func numberIn(sql string) (Token, int) {
+	t, n := Token{Kind: Number}, span(sql, isDigit)
+	if sql[0] == '$' {
+		t.Kind, n = parameter, 1+span(sql[1:], isDigit)
+	} else if strings.HasPrefix(sql[n:], ".") {
+		n += 1 + span(sql[n+1:], isDigit)
+	}
+	if t.Kind == Number && n < len(sql) && sql[n]|0x20 == 'e' {
+		n += len(exponent.FindString(sql[n:min(len(sql), n+maxName)]))
+	}
+	if t.Text = sql[:n]; n < len(sql) && isLetter(sql[n]) {
+		return t, 0
+	}
+	return t, n
+}
+
+var (
+	exponent = regexp.MustCompile(`^[eE][+-]?\d+`)
+	escape   = regexp.MustCompile(`^\\(?:[bfnrt]|x[[:xdigit:]]{2}|[0-3][0-7]{2}|u[[:xdigit:]]{4}|U[[:xdigit:]]{8})`)
+)
+
+// quotedIn reads a string or a name, in which two quotes stand for one. prefix is 1 for a string
+// with escapes. An unusual escape gives a token of the kind End.
+func quotedIn(sql string, prefix int) (Token, int) {
 	var out strings.Builder
-	for i := l.at + 1; i < len(l.sql); i++ {
-		switch c := l.sql[i]; {
-		case c == quote && i+1 < len(l.sql) && l.sql[i+1] == quote:
-			out.WriteByte(quote)
+	quote := sql[prefix]
+	for i := prefix + 1; i+1 < len(sql) || i < len(sql) && sql[i] == quote; i++ {
+		switch c := sql[i]; {
+		case c == quote && (i+1 == len(sql) || sql[i+1] != quote):
+			if quote == '"' {
+				return Token{Kind: Name, Text: out.String()}, (i + 1) * min(1, out.Len())
+			}
+			return Token{Kind: text, Text: out.String()}, i + 1
+		case c == quote, c == '\\' && prefix == 1 && !isLetter(sql[i+1]) && !isDigit(sql[i+1]):
 			i++
-		case c == quote:
-			l.at = i + 1
-			return out.String(), nil
-		case c == '\\' && escapes:
-			value, length := Unescape(l.sql[i+1:])
-			out.WriteString(value)
-			i += length
+			out.WriteByte(sql[i])
+		case c == '\\' && prefix == 1:
+			sequence := escape.FindString(sql[i:min(len(sql), i+10)])
+			meant, err := strconv.Unquote(`"` + sequence + `"`) // these escapes are the same in Go
+			if err != nil || sequence == "" {
+				return Token{}, i
+			}
+			i += len(sequence) - 1
+			out.WriteString(meant)
 		default:
 			out.WriteByte(c)
 		}
 	}
-	return "", l.fail("unterminated quoted string")
+	return Token{}, 0
 }
 
-// Unescape returns the text that a backslash and the following characters stand for, and their
-// number.
-func Unescape(rest string) (string, int) {
-	if rest == "" {
-		return "", 0
+// dollarQuotedIn reads a string between two tags such as $$ or $body$.
+func dollarQuotedIn(sql string) (Token, int) {
+	tag := sql[:1+span(sql[1:], func(c byte) bool { return isLetter(c) || isDigit(c) })] + "$"
+	rest, opened := strings.CutPrefix(sql, tag)
+	if body, _, closed := strings.Cut(rest, tag); opened && closed {
+		return Token{Kind: text, Text: body}, 2*len(tag) + len(body)
 	}
-	digits := func(from, most, base int) (string, int) {
-		n := from
-		for n < len(rest) && n < from+most {
-			if _, err := strconv.ParseUint(rest[n:n+1], base, 8); err != nil {
-				break
-			}
-			n++
-		}
-		v, err := strconv.ParseUint(rest[from:n], base, 32)
-		switch {
-		case err != nil:
-			return rest[:1], 1
-		case most > 3:
-			return string(rune(v)), n
-		}
-		return string([]byte{byte(v)}), n
-	}
-	switch c := rest[0]; c {
-	case 'b':
-		return "\b", 1
-	case 'f':
-		return "\f", 1
-	case 'n':
-		return "\n", 1
-	case 'r':
-		return "\r", 1
-	case 't':
-		return "\t", 1
-	case 'x':
-		return digits(1, 2, 16)
-	case 'u':
-		return digits(1, 4, 16)
-	case 'U':
-		return digits(1, 8, 16)
-	case '0', '1', '2', '3', '4', '5', '6', '7':
-		return digits(0, 3, 8)
-	}
-	_, size := utf8.DecodeRuneInString(rest)
-	return rest[:size], size
+	return Token{}, 0
 }
 
-// dollar reads a parameter, or a string between two tags such as $$ or $body$.
-func (l *lexer) dollar(t Token) (Token, error) {
-	rest := l.rest()
-	n := 1
-	for n < len(rest) && isDigit(rest[n]) {
-		n++
-	}
-	if n > 1 {
-		t.Kind, t.Text = parameter, rest[1:n]
-		l.at += n
-		return t, nil
-	}
-	for n < len(rest) && (isLetter(rest[n]) || isDigit(rest[n])) {
-		n++
-	}
-	if n == len(rest) || rest[n] != '$' {
-		return t, l.fail("syntax error at or near \"$\"")
-	}
-	tag := rest[:n+1]
-	body, _, found := strings.Cut(rest[len(tag):], tag)
-	if !found {
-		return t, l.fail("unterminated dollar-quoted string")
-	}
-	t.Kind, t.Text = text, body
-	l.at += 2*len(tag) + len(body)
-	return t, nil
-}
+// quoteName returns a name in SQL.
+func quoteName(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
 
-// numberIn returns the number at the beginning of a text.
-func numberIn(rest string) string {
-	n := 0
-	digits := func() {
-		for n < len(rest) && (isDigit(rest[n]) || rest[n] == '_' && n > 0) {
-			n++
-		}
+// WordSet returns the words of a text as a set.
+func WordSet(list string) map[string]bool {
+	set := make(map[string]bool)
+	for w := range strings.FieldsSeq(list) {
+		set[w] = true
 	}
-	digits()
-	if n < len(rest) && rest[n] == '.' && !strings.HasPrefix(rest[n:], "..") {
-		n++
-		digits()
-	}
-	if exponent := n; n < len(rest) && rest[n]|0x20 == 'e' {
-		n++
-		if n < len(rest) && (rest[n] == '+' || rest[n] == '-') {
-			n++
-		}
-		if n == len(rest) || !isDigit(rest[n]) {
-			return rest[:exponent]
-		}
-		digits()
-	}
-	return rest[:n]
-}
-
-// operators are the symbols of more than one character, longest first.
-var operators = []string{"!~~*", "!~~", "!~*", "->>", "#>>", "~~*", "::", "<=", ">=", "<>", "!=", "||", "->", "#>", "!~", "~*", "~~", "@>", "<@", "&&", "<<", ">>", ":="}
-
-func symbolIn(rest string) string {
-	for _, o := range operators {
-		if strings.HasPrefix(rest, o) {
-			return o
-		}
-	}
-	_, size := utf8.DecodeRuneInString(rest)
-	return rest[:size]
+	return set
 }

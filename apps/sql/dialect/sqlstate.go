@@ -2,7 +2,7 @@ package dialect
 
 import "fmt"
 
-// A Error is an error with the fields that clients of PostgreSQL read.
+// An Error is an error with the fields that clients of PostgreSQL read.
 type Error struct {
 	Code     string // SQLSTATE
 	Message  string
@@ -17,7 +17,6 @@ func (e *Error) Error() string { return e.Message }
 const (
 	NotSupported         = "0A000"
 	ProtocolViolation    = "08P01"
-	InvalidText          = "22P02"
 	FailedTransaction    = "25P02"
 	NoActiveTransaction  = "25P01"
 	InvalidPassword      = "28P01"
@@ -27,23 +26,19 @@ const (
 	SerializationFailure = "40001"
 	SyntaxError          = "42601"
 	InsufficientRights   = "42501"
-	UndefinedColumn      = "42703"
-	UndefinedFunction    = "42883"
 	UndefinedTable       = "42P01"
-	undefinedParameter   = "42P02"
 	UndefinedObject      = "42704"
-	AmbiguousColumn      = "42702"
 	InvalidParameter     = "22023"
 	OutOfMemory          = "53200"
 	TooManyConnections   = "53300"
 	LimitExceeded        = "54000"
+	TooComplex           = "54001"
 	QueryCanceled        = "57014"
-	adminShutdown        = "57P01"
 	InternalError        = "XX000"
 	DataException        = "22000"
 )
 
-// Unsupported returns the error for a feature that SQLite does not have.
+// Unsupported returns the error for a feature of PostgreSQL that this database lacks.
 func Unsupported(feature string) *Error {
 	return &Error{Code: NotSupported, Message: feature + " are not supported"}
 }
@@ -51,4 +46,13 @@ func Unsupported(feature string) *Error {
 // Errorf returns an error with a SQLSTATE.
 func Errorf(code, format string, args ...any) *Error {
 	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
+}
+
+// A failure is the panic with which a translation ends.
+type failure struct{ error }
+
+func errorf(code, format string, args ...any) failure { return failure{Errorf(code, format, args...)} }
+
+func refuse(format string, args ...any) failure {
+	return failure{Unsupported(fmt.Sprintf(format, args...))}
 }

@@ -2,487 +2,513 @@ package dialect
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
+
+	"ledgerd/apps/sql/functions"
 )
 
-// SQLite understands most of PostgreSQL's SQL. The translator rewrites the rest:
-//
-//	PostgreSQL                        SQLite
-//	value::text                       CAST(value AS TEXT)
-//	amount * 2                        numeric_mul(amount, 2), if amount is NUMERIC
-//	time > now() - interval '1 day'   time > time_add(now(), -1, '1 day')
-//	a ~ 'b'                           regexp_like(a, 'b', '')
-//	extract(hour FROM time)           date_part('hour', time)
-//	count(*)                          count(*) AS "count"
-//
-// It knows clauses only by their keywords, and leaves it to SQLite to judge their order. It parses
-// expressions in full, because a rewritten operator needs its operands, and because clients want to
-// know the types of parameters and results before a statement runs. It makes several passes: each
-// one learns the types of the names that later parts of the statement define.
-type Translator struct {
-	Tokens []Token
-	At     int
-	Lookup func(table string) []Attribute // by "table" or "schema.table"
-
-	// Results beside the SQL.
-	Shapes map[string]int // see Translation.Shapes
-
-	// What one pass leaves to the next.
-	Columns map[string]uint32     // types by name alone, for columns that no scope has
-	params  []uint32              // types; 0: unknown
-	scopes  map[int]*scope        // by their first token
-	common  map[int][]Attribute   // the types of the results of UNION and VALUES, by their first token
-	scalars map[string]expression // the columns of functions whose alias stands for the column, too
-	words   map[string]bool       // see has
-
-	// The state of a pass.
-	scope      *scope
-	from       []source               // the tables that a * stands for
-	subqueries map[string][]Attribute // of WITH, by name
-	list       *rowList               // the current list after SELECT
-	types      []uint32               // of all results so far
-	used       int                    // number of columns in the expressions so far
-	next       branches               // what the context demands of the next clauses
-	bodyOnly   bool                   // the next clauses end before ORDER BY, LIMIT or another SELECT
-	inFrom     bool                   // the next function may return rows
+// A Table is a table that SQLite has under the same names.
+type Table struct {
+	Schema, Name string
+	Columns      []Column
+	Partial      bool // PostgreSQL's table of this name has more columns
 }
 
-// A Translation is a statement for SQLite.
+// A Column belongs to a table or to a result.
+type Column struct {
+	Name    string
+	Type    *functions.Type
+	NotNull bool
+	// Hex means that the values are hexadecimal, in lower case. Wallets show addresses in mixed case,
+	// so =, <>, IN and ANY convert a text in quotes or a parameter to lower case.
+	Hex bool
+}
+
+// An Environment is what a statement is translated for.
+type Environment struct {
+	Table     func(schema, name string) *Table // schema may be ""; nil: there is no such table
+	Runtime   *functions.Runtime               // evaluates constants
+	MaxMemory int64                            // of the SQL that the translator writes, in bytes
+	ExactHex  bool                             // ignore Column.Hex
+}
+
+// A Translation is a query for SQLite. It returns the values of oid's aliases as they are printed.
 type Translation struct {
 	SQL     string
-	Params  []uint32
-	Results []expression      // of the outermost SELECT; a "*" stands for any number
-	Columns map[string]uint32 // types by name
-	// Shapes are the table functions that the statement needs; see rows.go. The name of each one is
-	// the definition of its columns, and the value is their number.
-	Shapes map[string]int
+	Params  []*functions.Type
+	Columns []Column
 }
 
-// An expression is translated. Unless stated otherwise, its zero fields mean that nothing is known.
-type expression struct {
-	sql      string
-	OID      uint32
-	Name     string       // that PostgreSQL gives the column
-	param    int          // the expression is this parameter
-	literal  string       // the expression is this number
-	column   bool         // the expression is a stored column, which has an affinity and a collation
-	quoted   bool         // the expression is a text in quotes, which takes the type of its context
-	caseless bool         // see Attribute.Caseless
-	notNull  bool         // but for outer joins
-	fields   []expression // the expression is a row of these
-	compound bool         // the expression has an operator
-	weak     bool         // name is a type's name, and gives way to another one
-	rows     *rowCall     // the expression is a call in FROM that returns rows
+type translator struct {
+	Environment
+	scope   *scope
+	params  []*functions.Type
+	aliases map[string]int
+
+	depth, steps int
+	rowUses      int   // the columns, aggregates and subqueries so far
+	unknowns     int   // the parameters and stable functions so far
+	conditional  int   // the depth of branches; see branch
+	modifiers    int   // the casts with some so far; the translator does not compare them
+	late         bool  // PostgreSQL may evaluate one of the functions so far only when a row needs it
+	failed       error // of the first constant; PostgreSQL reports it after all other errors
 }
 
-// Translate translates one statement. known are the types of parameters that the client has chosen.
-func Translate(all []Token, known []uint32, lookup func(table string) []Attribute) (Translation, error) {
-	t := Translator{Tokens: all, Columns: make(map[string]uint32), params: slices.Clone(known), Lookup: lookup}
-	sql, results, err := t.statement()
-	if err == nil && t.Peek().Kind != End {
-		err = t.Unexpected()
-	}
-	return Translation{sql, t.params, results, t.Columns, t.Shapes}, err
-}
-
-// maxPasses bounds the passes over a statement. A type passes at least one level of subqueries in
-// each.
-const maxPasses = 32
-
-// statement translates a query, until a pass learns nothing new.
-func (t *Translator) statement() (sql string, results []expression, err error) {
-	t.learnTables()
-	t.words = nil
-	t.scalars, t.subqueries = make(map[string]expression), make(map[string][]Attribute)
-	t.scopes, t.common = make(map[int]*scope), make(map[int][]Attribute)
-	start, given := t.At, slices.Clone(t.params)
-	var before []uint32
-	for pass := range maxPasses {
-		t.At, t.from, t.Shapes, t.types = start, nil, nil, nil
-		if pass == 1 && len(t.scopes) > 1 {
-			t.params = given // the first pass has only guessed the types of the subqueries' columns
-		}
-		clear(t.subqueries)
-		if sql, results, err = t.clauses(); err != nil {
-			return "", nil, err
-		}
-		learned := append(t.types, t.params...)
-		if pass > 0 && slices.Equal(learned, before) {
-			return sql, results, nil
-		}
-		before = learned
-	}
-	return "", nil, Errorf(LimitExceeded, "the subqueries are nested too deeply")
-}
-
-// learnTables notes the types of the columns of all tables that the statement names.
-func (t *Translator) learnTables() {
-	for _, token := range t.Tokens {
-		if token.Kind == Word || token.Kind == Name {
-			for _, a := range t.Lookup(token.Text) {
-				t.Columns[a.Name] = a.OID
-			}
-		}
-	}
-}
-
-// Peek returns the next token.
-func (t *Translator) Peek() Token { return t.Tokens[t.At] }
-
-func (t *Translator) ahead(n int) Token { return t.Tokens[min(t.At+n, len(t.Tokens)-1)] }
-
-// Take returns the next token and moves on.
-func (t *Translator) Take() Token {
-	next := t.Tokens[t.At]
-	if next.Kind != End {
-		t.At++
-	}
-	return next
-}
-
-// Advance takes n tokens, or all that remain.
-func (t *Translator) Advance(n int) { t.At = min(t.At+n, len(t.Tokens)-1) }
-
-// has reports whether the statement has one of these keywords.
-func (t *Translator) has(words ...string) bool {
-	if t.words == nil {
-		t.words = make(map[string]bool)
-		for _, k := range t.Tokens {
-			if k.Kind == Word {
-				t.words[k.Text] = true
-			}
-		}
-	}
-	return slices.ContainsFunc(words, func(w string) bool { return t.words[w] })
-}
-
-// Accept takes the next token if it is one of these.
-func (t *Translator) Accept(texts ...string) bool {
-	for _, s := range texts {
-		if t.Peek().Is(s) {
-			t.At++
-			return true
-		}
-	}
-	return false
-}
-
-// Expect takes the next token, which must be this one.
-func (t *Translator) Expect(s string) error {
-	if !t.Accept(s) {
-		return t.Unexpected()
-	}
-	return nil
-}
-
-// Unexpected returns the error for the next token.
-func (t *Translator) Unexpected() error {
-	next := t.Peek()
-	if next.Kind == End {
-		return &Error{Code: SyntaxError, Message: "syntax error at end of input"}
-	}
-	return &Error{Code: SyntaxError, Message: fmt.Sprintf("syntax error at or near %q", next.Text), Position: next.At + 1}
-}
-
-// clauseWords begin or join clauses. Those that are reserved are never names.
-var (
-	reservedWords = WordSet(`all and as asc cross default desc distinct do else end except fetch for from full group having inner intersect into join left limit
-		natural not offset on only or order outer returning right select then union using when where window with`)
-	clauseWords = WordSet(`between by conflict current delete exclude first following insert last materialized nothing nulls partition preceding range recursive replace
-		row rows set unbounded update values`)
-)
-
-// beforeExpressions are the keywords that an expression follows.
-var beforeExpressions = WordSet("where having on ,")
-
-// afterBody are the keywords that may follow the body of a SELECT.
-var afterBody = WordSet("order limit offset fetch union intersect except")
-
-// afterFrom are the keywords that may follow the tables of a SELECT.
-var afterFrom = WordSet("where group having window order limit offset fetch for union intersect except")
-
-// WordSet returns the words of a text as a set.
-func WordSet(list string) map[string]bool {
-	set := make(map[string]bool)
-	for _, w := range strings.Fields(list) {
-		set[w] = true
-	}
-	return set
-}
-
-// clauses translates everything up to the end of the statement, or up to the bracket that closes a
-// subquery. The results are those of the first SELECT.
-func (t *Translator) clauses() (sql string, results []expression, err error) {
-	var out []string
-	emit := func(s string, e error) {
-		out, err = append(out, s), e
-	}
-	limited, expects, bodyOnly := false, false, t.bodyOnly
-	t.bodyOnly = false
-	outer, joined, tables := t.list, "", false // joined: the source of a function in the list after SELECT
-	t.list = nil
-	enclosing := t.scope
-	rows := t.newBranches()
-	defer func() { t.list, t.scope = outer, enclosing }()
-	for err == nil {
-		next := t.Peek()
-		ends := next.Kind == End || next.Is(")") || next.Is(";")
-		if joined != "" && (afterFrom[next.Text] && next.Kind == Word || ends) {
-			if next.Is("group") || next.Is("having") {
-				return "", nil, Unsupported("functions that return rows, together with GROUP BY,")
-			}
-			if tables {
-				emit(", "+joined, nil)
-			} else {
-				emit("FROM "+joined, nil)
-			}
-			joined = ""
-		}
-		if next.Is("left") && t.scope != nil {
-			t.scope.optional = true
-		}
-		wants := expects && !reservedWords[next.Text] && !next.Is("conflict")
-		expects = beforeExpressions[next.Text]
-		switch {
-		case wants && next.Kind == Word:
-			var e expression
-			e, err = t.expression(0)
-			emit(e.sql, err)
-		case ends, bodyOnly && afterBody[next.Text] && next.Kind == Word:
-			return strings.Join(out, " "), results, nil
-		case next.Is("select"):
-			t.enter(enclosing)
-			t.Take()
-			var items []expression
-			head := next.Text
-			if t.Accept("distinct") {
-				if t.Peek().Is("on") {
-					var sql string
-					sql, items, err = t.distinctOn()
-					if results == nil {
-						results = items
-					}
-					emit(sql, err)
-					continue
-				}
-				head += " distinct"
-			}
-			t.Accept("all")
-			items, joined, err = t.resultsWithRows()
-			tables = false
-			if t.has("union", "intersect", "except") {
-				items = t.withoutStars(items)
-			}
-			if results == nil {
-				results = items
-			}
-			t.addBranch(rows, items)
-			emit(head+" "+selectList(items), err)
-		case next.Is("into"):
-			return "", nil, Unsupported("SELECT INTO statements")
-		case next.Is("from"), next.Is("join"):
-			t.Take()
-			t.Accept("only")
-			tables = true
-			emit(next.Text, nil)
-			emit(t.sources())
-		case next.Is("window"):
-			t.Take()
-			emit(t.namedWindows())
-		case (next.Is("group") || next.Is("partition")) && t.ahead(1).Is("by"):
-			t.Advance(2)
-			emit(next.Text+" by", nil)
-			emit(t.groupBy())
-		case next.Is("with") && len(out) == 0:
-			t.Take()
-			emit(t.subqueriesWithNames())
-		case next.Is("values"):
-			t.Take()
-			var row []expression
-			var list string
-			list, row, err = t.values(rows)
-			if results == nil {
-				results = row
-			}
-			emit(list, err)
-		case next.Is("order") && t.ahead(1).Is("by"):
-			t.Take()
-			t.Take()
-			emit(t.orderBy(results))
-		case next.Is("limit"), next.Is("offset"), next.Is("fetch"):
-			if limited {
-				return "", nil, t.Unexpected()
-			}
-			limited = true
-			emit(t.limit())
-		case next.Is("for") && (t.ahead(1).Is("update") || t.ahead(1).Is("share") || t.ahead(1).Is("no") || t.ahead(1).Is("key")):
-			for next := t.Peek(); next.Kind != End && !next.Is(")") && !next.Is(";"); next = t.Peek() {
-				t.Take() // the transaction is serializable anyway
-			}
-		case next.Is(","):
-			t.Take()
-			emit(",", nil)
-		case next.Kind == Word && (reservedWords[next.Text] || clauseWords[next.Text]) && (reservedWords[next.Text] && next.Text != "left" && next.Text != "right" || !t.ahead(1).Is("(") || next.Is("by")):
-			t.Take()
-			emit(next.Text, nil)
+// Translate translates a query. known are the types that the client has chosen for the parameters,
+// with 0 for none. An error is an *Error, or comes from the Runtime.
+func Translate(all []Token, known []uint32, env Environment) (out Translation, err error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case failure:
+			out, err = Translation{}, p.error
 		default:
-			var e expression
-			e, err = t.expression(0)
-			emit(e.sql, err)
+			panic(p)
+		}
+	}()
+	t := translator{Environment: env, scope: new(scope), params: mapped(known, parameterType), aliases: make(map[string]int)}
+	r := t.query((&Parser{Tokens: all}).statement())
+	t.settle(r)
+	for i, v := range r.items {
+		out.Columns = append(out.Columns, Column{Name: r.names[i], Type: v.typ})
+	}
+	if slices.ContainsFunc(r.items, func(v value) bool { return v.typ.IsAlias() }) {
+		r = t.wrap(r)
+		for i, v := range r.items {
+			if v.typ.IsAlias() {
+				r.items[i] = t.convert(v, functions.Text)
+			}
 		}
 	}
-	return "", nil, err
+	if i := slices.Index(t.params, functions.Unknown); i >= 0 {
+		return Translation{}, Errorf("42P18", "could not determine data type of parameter $%d", i+1)
+	}
+	out.SQL, out.Params = t.render(r), t.params
+	return out, t.failed
 }
 
-// values translates the rows of VALUES.
-func (t *Translator) values(b *branches) (sql string, first []expression, err error) {
-	var rows []string
-	for {
-		if err := t.Expect("("); err != nil {
-			return "", nil, err
-		}
-		row, items, err := t.valueRow(b)
-		if rows == nil {
-			first = items
-		}
-		if rows = append(rows, row); err != nil || !t.Accept(",") {
-			return "VALUES " + strings.Join(rows, ", "), first, err
-		}
+func parameterType(oid uint32) *functions.Type {
+	if oid == 0 || oid == functions.Unknown.OID {
+		return functions.Unknown
+	} else if t := functions.TypeByOID(oid); t != nil {
+		return t
 	}
+	panic(refuse("parameters of the type with the OID %d", oid))
 }
 
-// valueRow translates the rest of a row in brackets.
-func (t *Translator) valueRow(b *branches) (sql string, items []expression, err error) {
-	for i := 0; i == 0 || t.Accept(","); i++ {
-		e, err := t.expression(0)
-		if err != nil {
-			return "", nil, err
-		}
-		e.Name = "column" + strconv.Itoa(i+1)
-		items = append(items, e)
-	}
-	t.addBranch(b, items)
-	return "(" + joinCollated(items) + ")", items, t.Expect(")")
-}
+// maxSteps bounds the operations and columns of a statement. SQLite's time to prepare it grows with
+// their square, and no timeout ends that.
+const maxSteps = 10_000
 
-func join(list []expression) string {
-	parts := make([]string, len(list))
-	for i, e := range list {
-		parts[i] = e.sql
-	}
-	return strings.Join(parts, ", ")
-}
-
-func joinCollated(list []expression) string {
-	parts := make([]string, len(list))
-	for i, e := range list {
-		parts[i] = e.collated()
-	}
-	return strings.Join(parts, ", ")
-}
-
-// branches are the parts of a UNION, or the rows of VALUES. Their columns get common types.
-type branches struct {
-	start  int         // token
-	wanted []Attribute // by the context, or else by the previous pass
-	found  []Attribute
-	first  func([]expression) // learns the results of the first branch; may be nil
-}
-
-func (t *Translator) newBranches() *branches {
-	b := t.next
-	if t.next, b.start = (branches{}), t.At; b.wanted == nil {
-		b.wanted = t.common[t.At]
-	}
-	return &b
-}
-
-// addBranch notes the types of a branch's results, and converts them in place.
-func (t *Translator) addBranch(b *branches, items []expression) {
-	if b.first != nil {
-		b.first(items)
-		b.first = nil
-	}
-	first := b.found == nil
-	for i, e := range items {
-		if e.Name == "*" {
-			break
-		}
-		if i == len(b.found) {
-			b.found = append(b.found, Attribute{})
-		}
-		b.found[i].OID = wider(b.found[i].OID, e.OID)
-		if i < len(b.wanted) {
-			items[i] = t.assign(e, b.wanted[i])
-		}
-		t.types = append(t.types, e.OID, items[i].OID)
-	}
-	if !first && t.common != nil {
-		t.common[b.start] = b.found
+func (t *translator) step(n int) {
+	if t.steps += n; t.steps > maxSteps {
+		panic(errorf(TooComplex, "the statement has more than %d operations and columns", maxSteps))
 	}
 }
 
-// selectList returns the results with their names.
-func selectList(items []expression) string {
-	parts := make([]string, len(items))
-	for i, e := range items {
-		if parts[i] = e.sql; e.Name != "*" {
-			parts[i] = e.collated() + " AS " + QuoteName(e.Name)
-		}
+func (t *translator) reserve(bytes int) {
+	if t.MaxMemory -= int64(bytes); t.MaxMemory < 0 {
+		panic(errorf(OutOfMemory, "out of memory"))
 	}
-	return strings.Join(parts, ", ")
 }
 
-// resultList translates the list after SELECT and gives each column the name that PostgreSQL gives
-// it.
-func (t *Translator) resultList() (items []expression, err error) {
-	for {
-		if next := t.Peek(); next.Is("from") || next.Kind == End || next.Is(")") || next.Is(";") {
-			return nil, t.Unexpected()
+// write returns a part of the SQL. Parts that repeat an operand can grow exponentially.
+func (t *translator) write(format string, args ...any) string {
+	sql := fmt.Sprintf(format, args...)
+	t.reserve(len(sql))
+	return sql
+}
+
+// A result is a translated query: with + "SELECT " + items + tail. The items may still change their
+// types, unless the query is closed.
+type result struct {
+	with     string
+	items    []value
+	names    []string
+	tail     string
+	distinct bool
+	closed   bool // it has a clause that depends on the items, or that cannot precede UNION
+	compound bool // tail has further SELECTs
+	oneRow   bool // at most
+}
+
+func columnName(i int) string { return "c" + strconv.Itoa(i+1) }
+
+func (t *translator) render(r *result) string {
+	items := make([]string, len(r.items))
+	for i, v := range r.items {
+		if items[i] = v.collated(); v.stored { // a bare column lets the chain's tables skip SQLite
+			items[i] = v.sql
 		}
-		if t.Accept("*") {
-			items = append(items, expression{sql: "*", Name: "*"})
+		items[i] += " AS " + columnName(i)
+	}
+	return t.write("%s SELECT %s%s%s", r.with, map[bool]string{true: "DISTINCT "}[r.distinct], commas(items), r.tail)
+}
+
+// columns returns the items as an outer query sees them, without a qualifier.
+func (r *result) columns() []column {
+	columns := make([]column, len(r.items))
+	for i, v := range r.items {
+		columns[i] = column{r.names[i], value{sql: columnName(i), typ: v.typ, hex: v.hex}}
+	}
+	return columns
+}
+
+// wrap returns a query that selects all of r. An item of an unknown type remains itself.
+func (t *translator) wrap(r *result) *result {
+	alias := t.alias("subquery")
+	t.step(len(r.items))
+	outer := &result{names: r.names, tail: t.write(" FROM (%s) AS %s", t.render(r), alias), oneRow: r.oneRow}
+	for i, c := range r.columns() {
+		if c.sql = alias + "." + c.sql; c.typ == functions.Unknown {
+			c.value = r.items[i]
+		}
+		outer.items = append(outer.items, c.value)
+	}
+	return outer
+}
+
+func (t *translator) settle(r *result) { r.items = mapped(r.items, t.settled) }
+
+// nested translates a subquery, which sees the names of outer.
+func (t *translator) nested(q *query, outer *scope) *result {
+	defer t.branch()()
+	t.rowUses++
+	return within(t, outer, func() *result { return t.query(q) })
+}
+
+func (t *translator) query(q *query) (r *result) {
+	defer descend(&t.depth)()
+	s := &scope{outer: t.scope, named: make(map[string]*namedQuery)}
+	return within(t, s, func() *result {
+		with := t.with(q)
+		if q.targets != nil {
+			r = within(t, &scope{outer: s, windows: q.windows, conditional: t.conditional}, func() *result { return t.selection(q) })
+		} else if r = t.body(q); q.order != nil {
+			r = t.wrap(r)
+			r.tail += orderBy(q.order, mapped(q.order, func(k sortKey) value { return r.items[t.place(k.node, r, true)] }))
+		}
+		if q.limit != nil || q.offset != nil {
+			limit := t.rowCount(".limit", q.limit)
+			r.tail += " LIMIT " + limit.sql + " OFFSET " + t.rowCount(".offset", q.offset).sql
+			r.oneRow = r.oneRow || limit.datum == int64(1)
+		}
+		r.with, r.closed = with, r.closed || with != "" || q.order != nil || q.limit != nil || q.offset != nil
+		return r
+	})
+}
+
+func (t *translator) rowCount(clause string, n *node) value {
+	v := constant(functions.Int8, nil)
+	if n != nil {
+		v = t.value(n)
+	}
+	if !v.fixed || v.typ.Category != 'N' && v.typ != functions.Unknown {
+		panic(refuse("counts of rows that use tables or are no numbers"))
+	} else if v.known && v.datum == nil {
+		return constant(functions.Int8, int64(-1))
+	}
+	return t.invoke(clause, t.convert(v, functions.Int8))
+}
+
+// A namedQuery belongs to WITH.
+type namedQuery struct {
+	alias   string
+	columns []column // nil: not known yet
+	uses    int
+}
+
+func (t *translator) with(q *query) string {
+	s, uses := t.scope, t.scope.allUses()
+	for _, n := range q.with {
+		if q.recursive { // each name is visible in all queries
+			s.named[n.alias] = new(namedQuery)
+		}
+	}
+	definitions := mapped(q.with, func(n *table) string {
+		if before := s.named[n.alias]; before != nil && before.alias != "" {
+			panic(errorf("42712", "WITH query name %q specified more than once", n.alias))
+		}
+		named := &namedQuery{alias: t.alias(n.alias)}
+		var r *result
+		if body := n.query; q.recursive && strings.HasPrefix(body.operation, "union") && body.with == nil && body.order == nil && body.limit == nil && body.offset == nil {
+			r = t.recursion(n, named)
 		} else {
-			e, err := t.expression(0)
-			if err != nil {
-				return nil, err
-			}
-			if e.Name != "*" {
-				t.alias(&e)
-			}
-			items = append(items, e)
+			r = t.nested(body, s)
+			t.settle(r)
 		}
-		if !t.Accept(",") {
-			return items, nil
+		named.columns, s.named[n.alias] = t.renamed(r.columns(), n), named
+		return t.write("%s AS %s(%s)", named.alias, n.hint, t.render(r))
+	})
+	if uses != s.allUses() {
+		panic(refuse("WITH queries that use the columns of an outer query"))
+	}
+	return clause("WITH ", commas(definitions))
+}
+
+// recursion translates a union whose second part may read the rows so far. SQLite passes them one by
+// one, so that part must treat each row alone.
+func (t *translator) recursion(n *table, named *namedQuery) *result {
+	modifiers := t.modifiers
+	first, q := t.nested(n.query.left, t.scope), n.query.right
+	modified := t.modifiers > modifiers
+	t.settle(first)
+	named.columns, t.scope.named[n.alias] = t.renamed(first.columns(), n), named
+	for i := range named.columns {
+		named.columns[i].hex = false
+	}
+	second := t.nested(q, t.scope)
+	if named.uses == 0 {
+		return t.combine(n.query.operation, first, second)
+	}
+	var reads func(from *table) bool
+	reads = func(from *table) bool {
+		return slices.Equal(from.path, []string{n.alias}) || (from.join == "inner" || from.join == "left") && reads(from.left) ||
+			from.join == "inner" && slices.Equal(from.right.path, []string{n.alias})
+	}
+	r := t.combine(n.query.operation, t.wrap(first), second)
+	if named.uses > 1 || modified || second.closed || !slices.ContainsFunc(q.from, reads) || !slices.Equal(mapped(r.items, typeOf), mapped(first.items, typeOf)) {
+		panic(refuse("such recursive queries"))
+	}
+	return r
+}
+
+// body translates VALUES or a set operation.
+func (t *translator) body(q *query) *result {
+	if q.rows == nil {
+		return t.combine(q.operation, t.nested(q.left, t.scope), t.nested(q.right, t.scope))
+	}
+	defer t.branch()()
+	rows, alias := mapped(q.rows, t.values), t.alias("values")
+	if slices.ContainsFunc(rows, func(row []value) bool { return len(row) != len(rows[0]) }) {
+		panic(errorf(SyntaxError, "VALUES lists must all be the same length"))
+	}
+	t.step(len(rows[0]))
+	r := &result{oneRow: len(rows) == 1}
+	for i := range rows[0] {
+		for k, v := range t.unify(mapped(rows, func(row []value) value { return row[i] })...) {
+			rows[k][i] = v
+		}
+		rows[0][i].sql = "+" + rows[0][i].sql // SQLite would name the column after a bare one
+		r.names = append(r.names, "column"+strconv.Itoa(i+1))
+		r.items = append(r.items, value{sql: alias + "." + r.names[i], typ: rows[0][i].typ})
+	}
+	r.tail = t.write(" FROM (VALUES (%s)) AS %s", strings.Join(mapped(rows, func(row []value) string { return commas(mapped(row, sqlOf)) }), "), ("), alias)
+	return r
+}
+
+// combine joins two queries. SQLite applies all set operations from left to right.
+func (t *translator) combine(operation string, left, right *result) *result {
+	if len(left.items) != len(right.items) {
+		panic(errorf(SyntaxError, "each %s query must have the same number of columns", strings.ToUpper(operation)))
+	}
+	widens := false
+	for i, v := range left.items {
+		widens = widens || functions.Common([]*functions.Type{v.typ, right.items[i].typ}) != v.typ
+	}
+	if left.closed || left.compound && widens {
+		left = t.wrap(left)
+	}
+	if right.closed || right.compound {
+		right = t.wrap(right)
+	}
+	for i := range left.items {
+		both := t.unify(left.items[i], right.items[i])
+		if operation != "union all" {
+			both[0].sortable()
+		}
+		left.items[i], right.items[i] = value{sql: both[0].sql, typ: both[0].typ, hex: both[0].hex && both[1].hex}, both[1]
+	}
+	return &result{items: left.items, names: left.names, tail: t.write("%s %s %s", left.tail, operation, t.render(right)), compound: true}
+}
+
+// selection translates a SELECT with its ORDER BY.
+func (t *translator) selection(q *query) *result {
+	s, r := t.scope, &result{distinct: q.distinct}
+	var from []string
+	for i, n := range q.from {
+		item := t.from(n, s.source)
+		if s.source = s.beside(item); item.keeps && i > 0 { // in SQLite, a comma binds as strongly as JOIN
+			item.sql = "(" + item.sql + ")"
+		}
+		from = append(from, item.sql)
+	}
+	where, having := "", ""
+	if q.where != nil {
+		where = t.condition(q.where)
+	}
+	targets := t.targets(q, r)
+	groups := mapped(q.groups, func(n *node) string { return t.groupKey(n, targets, r) })
+
+	s.allows = allowed{grouped: true, aggregates: true, windows: true, rows: q.distinctOn == nil}
+	for i, n := range targets {
+		if n.kind == translatedNode {
+			t.use(s, column{n.name, r.items[i]})
+		} else if r.items[i].typ == nil { // GROUP BY has not translated it
+			r.items[i] = t.value(n)
+		}
+		if r.names[i] == "" {
+			r.names[i], _ = nameOf(n)
 		}
 	}
-}
-
-// alias takes the alias of a result, or makes one.
-func (t *Translator) alias(e *expression) {
-	next := t.Peek()
-	if t.Accept("as") {
-		next = t.Peek()
-		e.Name = t.Take().Text
-	} else if next.Kind == Name || next.Kind == Word && !reservedWords[next.Text] {
-		e.Name = t.Take().Text
-	} else if e.Name == "" {
-		e.Name = "?column?"
+	s.allows.rows = false
+	keys := mapped(q.order, func(k sortKey) value { return t.sortValue(k.node, r) })
+	distinctOn := mapped(q.distinctOn, func(n *node) value { return t.sortValue(n, r) })
+	s.allows.windows = false
+	for _, name := range slices.Sorted(maps.Keys(q.windows)) {
+		t.window(q.windows[name])
 	}
-	t.learn(e.Name, e.OID)
+	if q.having != nil {
+		having = t.condition(q.having)
+	}
+	t.checkDistinct(q, r, keys, distinctOn)
+	grouped := s.aggregated || q.groups != nil || q.having != nil
+	if grouped && len(s.loose) > 0 {
+		panic(s.mismatch("42803", "column %q must appear in the GROUP BY clause or be used in an aggregate function", s.loose[0]))
+	}
+	if s.rowCall != "" {
+		if from = append(from, s.rowCall+" AS "+s.rowAlias); grouped || s.calls > 0 {
+			panic(refuse("functions that return rows, together with aggregates or window functions,"))
+		}
+	}
+	r.tail = t.write("%s%s%s%s", clause(" FROM ", commas(from)), clause(" WHERE ", where), clause(" GROUP BY ", commas(groups)), clause(" HAVING ", having))
+	r.closed, r.oneRow = grouped || s.calls > 0 || q.distinct, grouped && q.groups == nil
+	if first := &r.items[0]; r.oneRow && !slices.ContainsFunc(r.items, func(v value) bool { return v.aggregated }) {
+		// SQLite groups without GROUP BY only for an aggregate after SELECT.
+		first.sql, first.stored = t.write("CASE WHEN count(*) >= 0 THEN %s END", first.sql), false
+	}
+	if q.distinctOn != nil {
+		return t.firstOfEach(r, distinctOn, q.order, keys)
+	}
+	r.tail += orderBy(q.order, keys)
+	return r
 }
 
-// learn notes the type of a name that the statement defines.
-func (t *Translator) learn(name string, oid uint32) {
-	if _, known := t.Columns[name]; !known && oid != 0 {
-		t.Columns[name] = oid
+// targets replaces each * by its columns. It prepares the items and names of r.
+func (t *translator) targets(q *query, r *result) (targets []*node) {
+	for _, n := range q.targets {
+		s, columns := t.scope, t.scope.columns
+		switch {
+		case n.kind != starNode:
+			t.step(1)
+			targets, r.items, r.names = append(targets, n.node), append(r.items, value{}), append(r.names, n.alias)
+			continue
+		case n.path != nil:
+			var of *relation
+			s, of = t.qualifier(n.path)
+			columns = of.columns
+		case q.from == nil:
+			panic(errorf(SyntaxError, "SELECT * with no tables specified is not valid"))
+		}
+		if t.step(len(columns)); s != t.scope {
+			panic(refuse("stars for the tables of an outer query"))
+		}
+		for _, c := range columns {
+			targets, r.items, r.names = append(targets, &node{kind: translatedNode, name: c.name}), append(r.items, c.value), append(r.names, c.name)
+		}
+	}
+	return targets
+}
+
+// place returns the item that a key of ORDER BY names by its number or its name. Unless it must name
+// one, the result may be -1.
+func (t *translator) place(n *node, r *result, must bool) (found int) {
+	switch found = -1; {
+	case n.kind == numberNode, n.kind == textNode, n.kind == nullNode, n.kind == castNode && n.text == "" && n.name == "":
+		i, err := strconv.ParseInt(n.text, 10, 32)
+		if err != nil || n.kind != numberNode {
+			panic(errorf(SyntaxError, "non-integer constant in ORDER BY, GROUP BY or DISTINCT ON"))
+		} else if i < 1 || int(i) > len(r.items) {
+			panic(errorf("42P10", "position %d is not in select list", i))
+		}
+		return int(i - 1)
+	case n.kind == columnNode && len(n.path) == 1:
+		for i, name := range r.names {
+			if name == n.name && found >= 0 && (r.items[i].typ == nil || r.items[i].sql != r.items[found].sql) {
+				panic(refuse("keys that name several columns, such as %q,", name))
+			} else if name == n.name && found < 0 {
+				found = i
+			}
+		}
+	}
+	if found < 0 && must {
+		panic(refuse("keys other than the names and numbers of columns, after VALUES and set operations,"))
+	}
+	return found
+}
+
+func (t *translator) sortValue(n *node, r *result) value {
+	i := t.place(n, r, false)
+	if i < 0 {
+		return t.settled(t.value(n))
+	}
+	r.items[i] = t.settled(r.items[i])
+	t.reserve(len(r.items[i].sql))
+	return r.items[i]
+}
+
+// groupKey translates a key of GROUP BY. There, a column of the tables hides an item of that name.
+func (t *translator) groupKey(n *node, targets []*node, r *result) string {
+	t.step(1 + len(targets)/100)
+	s, i := t.scope, -1
+	if n.kind != columnNode || len(n.path) > 1 || find(s.columns, n.name) == nil {
+		names := slices.Clone(r.names)
+		for k := range names {
+			if names[k] == "" {
+				names[k], _ = nameOf(targets[k])
+			}
+		}
+		i = t.place(n, &result{items: r.items, names: names}, false)
+	}
+	var v value
+	if i < 0 {
+		v = t.settled(t.value(n))
+	} else if v = r.items[i]; v.typ == nil {
+		v = t.settled(t.value(targets[i]))
+		r.items[i] = v
+	}
+	if s.vague = s.vague || n.kind == castNode; s.keys == nil {
+		s.keys = make(map[string]bool)
+	}
+	if s.keys[v.key()] = true; v.known && v.sortable() != "" {
+		return "NULL" // SQLite would take an integer for the place of a column
+	}
+	return t.write("%s", v.sortable())
+}
+
+func (t *translator) checkDistinct(q *query, r *result, keys, distinctOn []value) {
+	among := func(all []value) func(value) bool {
+		return func(v value) bool { return slices.ContainsFunc(all, func(w value) bool { return w.key() == v.key() }) }
+	}
+	if t.step(len(keys) + len(distinctOn)); q.distinct {
+		t.settle(r)
+		mapped(r.items, value.sortable)
+		if slices.Contains(mapped(keys, among(r.items)), false) {
+			panic(t.scope.mismatch("42P10", "for SELECT DISTINCT, ORDER BY expressions must appear in select list"))
+		}
+	}
+	if other := slices.Index(mapped(keys, among(distinctOn)), false); other >= 0 && slices.Contains(mapped(distinctOn, among(keys[:other])), false) {
+		panic(t.scope.mismatch("42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions"))
 	}
 }
 
-// QuoteName returns a name in SQL.
-func QuoteName(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
-
-// QuoteText returns a text in SQL.
-func QuoteText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
+// firstOfEach applies DISTINCT ON and ORDER BY. SQLite lacks the former, so it numbers the rows:
+//
+//	SELECT DISTINCT ON (a) b FROM t ORDER BY a, c
+//	SELECT b FROM (SELECT *, row_number() OVER (PARTITION BY a ORDER BY a, c) AS n FROM t) WHERE n = 1 ORDER BY a, c
+func (t *translator) firstOfEach(r *result, distinctOn []value, order []sortKey, keys []value) *result {
+	t.settle(r)
+	n, names := len(r.items), r.names
+	r.items = slices.Concat(r.items, keys, distinctOn)
+	r.names = make([]string, len(r.items)+1)
+	r = t.wrap(r)
+	partition := mapped(r.items[n+len(keys):], value.sortable)
+	r.items = append(r.items, t.compose(functions.Int8, "row_number() OVER (PARTITION BY %s%s)", commas(partition), orderBy(order, r.items[n:n+len(keys)])))
+	r = t.wrap(r)
+	r.tail += " WHERE " + r.items[len(r.items)-1].sql + " = 1" + orderBy(order, r.items[n:n+len(keys)])
+	r.items, r.names, r.closed = r.items[:n], names, true
+	return r
+}

@@ -1,8 +1,6 @@
 package functions
 
 import (
-	"errors"
-	"math"
 	"math/big"
 	"strconv"
 	"strings"
@@ -14,86 +12,58 @@ type decimal struct {
 	scale       int
 }
 
-// Limits of a decimal, so that a short text cannot make a large number.
-const (
-	maxDigits = 1000
-	maxScale  = 1000
-)
+// maxDigits bounds the digits before and after the point, so that a short text cannot make a large
+// number.
+const maxDigits = 1000
 
-var (
-	errNotNumeric     = errors.New("invalid input syntax for type numeric")
-	errNumericRange   = errors.New("value overflows numeric format")
-	errDivisionByZero = errors.New("division by zero")
-)
+func tooManyDigits() failure { return refuse("numbers with more than %d digits", maxDigits) }
 
-// parseDecimal reads a number in PostgreSQL's format, such as "-12.50" or "1e18".
-func parseDecimal(text string) (d decimal, err error) {
-	text = strings.TrimSpace(text)
+func whole(n int64) decimal { return decimal{big.NewInt(n), 0} }
+
+// parseDecimal reads a result of plainNumber, such as "-12.50" or "1e18".
+func parseDecimal(text string) decimal {
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil {
+		return whole(n)
+	}
 	mantissa, exponent, hasExponent := strings.Cut(strings.ToLower(text), "e")
-	shift := 0
-	if hasExponent {
-		e, ok := new(big.Int).SetString(strings.TrimPrefix(exponent, "+"), 10)
-		if !ok {
-			return d, errNotNumeric
-		}
-		if !e.IsInt64() || e.Int64() > maxDigits || e.Int64() < -maxScale {
-			return d, errNumericRange
-		}
-		shift = int(e.Int64())
+	shift, err := strconv.Atoi(exponent)
+	if hasExponent && (err != nil || shift > maxDigits || shift < -maxDigits) {
+		panic(tooManyDigits())
 	}
-	whole, fraction, _ := strings.Cut(mantissa, ".")
-	digits := strings.TrimPrefix(whole, "+") + fraction
-	if len(digits) > maxDigits+maxScale {
-		return d, errNumericRange
-	}
-	for i, c := range digits {
-		if (c < '0' || c > '9') && (c != '-' || i > 0) {
-			return d, errNotNumeric
-		}
-	}
-	coefficient, ok := new(big.Int).SetString(digits, 10)
-	if !ok {
-		return d, errNotNumeric
-	}
-	d = decimal{coefficient, len(fraction) - shift}
-	if d.scale < 0 {
-		d = d.rescale(0)
-	}
-	return d, nil
-}
-
-// Numeric returns a number such as "1e3" as PostgreSQL prints a numeric value.
-func Numeric(text string) (string, error) {
-	d, err := parseDecimal(text)
-	return textOf(d, err), err
-}
-
-// AppendFloat appends a number as PostgreSQL prints a double precision value.
-func AppendFloat(out []byte, f float64) []byte {
-	if size := math.Abs(f); size == 0 || size >= 1e-4 && size < 1e15 {
-		return strconv.AppendFloat(out, f, 'f', -1, 64)
-	}
-	return strconv.AppendFloat(out, f, 'e', -1, 64)
+	before, after, _ := strings.Cut(mantissa, ".")
+	coefficient, _ := new(big.Int).SetString(before+after, 10)
+	d := decimal{coefficient, len(after) - shift}
+	return d.rescale(max(0, d.scale))
 }
 
 func power10(n int) *big.Int { return new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(n)), nil) }
 
-// rescale returns d with another scale. It rounds half away from zero.
-func (d decimal) rescale(scale int) decimal {
-	if scale >= d.scale {
-		return decimal{new(big.Int).Mul(d.coefficient, power10(scale-d.scale)), scale}
-	}
-	return decimal{divideRounded(d.coefficient, power10(d.scale-scale)), scale}
+// with applies a method of big.Int to the coefficient.
+func (d decimal) with(f func(z, x *big.Int) *big.Int) decimal {
+	return decimal{f(new(big.Int), d.coefficient), d.scale}
 }
 
-// whole returns d without its fraction: the next whole number below (-1) or above (1), or the one
-// towards zero (0).
-func (d decimal) whole(towards int) decimal {
-	q, r := new(big.Int).QuoRem(d.coefficient, power10(d.scale), new(big.Int))
+// rescale returns d with another scale. It rounds half away from zero.
+func (d decimal) rescale(scale int) decimal {
+	switch {
+	case scale > d.scale:
+		return decimal{new(big.Int).Mul(d.coefficient, power10(scale-d.scale)), scale}
+	case scale < d.scale:
+		return decimal{divideRounded(d.coefficient, power10(d.scale-scale)), scale}
+	}
+	return d
+}
+
+// truncate drops the digits after a scale. It rounds down (-1), up (1) or towards zero (0).
+func (d decimal) truncate(scale, towards int) decimal {
+	if scale >= d.scale {
+		return d
+	}
+	q, r := new(big.Int).QuoRem(d.coefficient, power10(d.scale-scale), new(big.Int))
 	if r.Sign() == towards {
 		q.Add(q, big.NewInt(int64(towards)))
 	}
-	return decimal{q, 0}
+	return decimal{q, scale}
 }
 
 func divideRounded(a, b *big.Int) *big.Int {
@@ -105,45 +75,40 @@ func divideRounded(a, b *big.Int) *big.Int {
 }
 
 func (d decimal) String() string {
-	digits := new(big.Int).Abs(d.coefficient).String()
+	digits, negative := strings.CutPrefix(d.coefficient.String(), "-")
+	if d.scale > maxDigits || len(digits)-d.scale > maxDigits {
+		panic(tooManyDigits())
+	}
 	if d.scale > 0 {
-		if missing := d.scale + 1 - len(digits); missing > 0 {
-			digits = strings.Repeat("0", missing) + digits
-		}
+		digits = strings.Repeat("0", max(0, d.scale+1-len(digits))) + digits
 		digits = digits[:len(digits)-d.scale] + "." + digits[len(digits)-d.scale:]
 	}
-	if d.coefficient.Sign() < 0 {
+	if negative {
 		return "-" + digits
 	}
 	return digits
 }
 
-func (d decimal) cmp(e decimal) int {
-	scale := max(d.scale, e.scale)
-	return d.rescale(scale).coefficient.Cmp(e.rescale(scale).coefficient)
-}
-
-// calculate returns x op y, for one of + - * / %.
-func calculate(op byte, x, y decimal) (decimal, error) {
+// calculate applies one of + - * / % mod div.
+func calculate(op string, x, y decimal) decimal {
+	if op == "*" {
+		return decimal{new(big.Int).Mul(x.coefficient, y.coefficient), x.scale + y.scale}
+	}
 	scale := max(x.scale, y.scale)
+	a, b := x.rescale(scale).coefficient, y.rescale(scale).coefficient
+	checkDivisor(op != "+" && op != "-" && b.Sign() == 0)
 	switch op {
-	case '+':
-		return decimal{new(big.Int).Add(x.rescale(scale).coefficient, y.rescale(scale).coefficient), scale}, nil
-	case '-':
-		return decimal{new(big.Int).Sub(x.rescale(scale).coefficient, y.rescale(scale).coefficient), scale}, nil
-	case '*':
-		return decimal{new(big.Int).Mul(x.coefficient, y.coefficient), x.scale + y.scale}, nil
-	}
-	if y.coefficient.Sign() == 0 {
-		return decimal{}, errDivisionByZero
-	}
-	if op == '%' {
-		return decimal{new(big.Int).Rem(x.rescale(scale).coefficient, y.rescale(scale).coefficient), scale}, nil
+	case "+":
+		return decimal{new(big.Int).Add(a, b), scale}
+	case "-":
+		return decimal{new(big.Int).Sub(a, b), scale}
+	case "%", "mod":
+		return decimal{new(big.Int).Rem(a, b), scale}
+	case "div":
+		return decimal{new(big.Int).Quo(a, b), 0}
 	}
 	scale = quotientScale(x, y)
-	// x/10^xs / (y/10^ys) * 10^scale
-	numerator := new(big.Int).Mul(x.coefficient, power10(scale+y.scale))
-	return decimal{divideRounded(numerator, new(big.Int).Mul(y.coefficient, power10(x.scale))), scale}, nil
+	return decimal{divideRounded(new(big.Int).Mul(a, power10(scale)), b), scale}
 }
 
 // quotientScale returns the scale of x / y as PostgreSQL does (select_div_scale in numeric.c): at
@@ -155,7 +120,7 @@ func quotientScale(x, y decimal) int {
 	if xFirst <= yFirst {
 		weight--
 	}
-	return min(max(16-weight*4, x.scale, y.scale, 0), maxScale)
+	return min(max(16-weight*4, x.scale, y.scale), maxDigits)
 }
 
 // firstGroup returns the first group of four digits that is not zero, counted from the decimal
@@ -167,8 +132,6 @@ func (d decimal) firstGroup() (weight, group int) {
 	aligned := d.rescale((d.scale + 3) / 4 * 4)
 	digits := new(big.Int).Abs(aligned.coefficient).String()
 	groups := (len(digits) + 3) / 4
-	for _, c := range digits[:len(digits)-4*(groups-1)] {
-		group = 10*group + int(c-'0')
-	}
+	group, _ = strconv.Atoi(digits[:len(digits)-4*(groups-1)])
 	return groups - 1 - aligned.scale/4, group
 }

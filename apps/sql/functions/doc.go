@@ -1,12 +1,24 @@
-// Package functions gives a SQLite connection what PostgreSQL has and SQLite lacks: exact numbers
-// of any size, times with a zone, and functions on texts and times.
+// Package functions has the types, casts, operators and functions that the embedded database knows,
+// and adds them to a SQLite connection. The table in table.go lists all of them. Package dialect
+// types every expression by this table, and refuses the rest. A differential test draws its queries
+// from the same table, and compares the answers with PostgreSQL 15's (test/sql).
 //
-// SQLite has four types of values. PostgreSQL's other types are texts here, in the format that
-// PostgreSQL prints. A collation compares them by value, so that columns can be sorted and indexed:
+// A value is nil for NULL, or else has one of SQLite's four types:
 //
-//	type          declared as                               text
-//	numeric       "NUMERIC TEXT" COLLATE numeric            123456789012345678901234567890.5
-//	timestamptz   "TIMESTAMPTZ TEXT" COLLATE timestamptz    2026-12-24 18:00:00+00
+//	int64     bool, the integers, oid and its aliases
+//	float64   float4 and float8
+//	[]byte    bytea
+//	string    all other types, in the format that PostgreSQL prints
 //
-// Every function is a function of its arguments, except for now and random_float.
+// # Invariants
+//
+//  1. A function returns PostgreSQL's result or PostgreSQL's error, or else it refuses its arguments
+//     with the SQLSTATE 0A000. The locale is C.UTF-8, and the time zone is UTC.
+//  2. Values of a type sort as in PostgreSQL, under the type's Collation. Times sort as texts,
+//     because their years have four digits.
+//  3. A function reserves memory from the account of its Runtime before it allocates.
+//  4. A function takes linear time, or else limits its work or checks for an interrupt.
+//
+// Inside the package, an error unwinds to the callback of SQLite as a panic of the type failure, as
+// in package encoding/json. No such panic leaves the package.
 package functions

@@ -1,199 +1,265 @@
 package functions
 
 import (
-	"crypto/md5"
 	"encoding/hex"
-	"errors"
-	"fmt"
 	"regexp"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/ncruces/go-sqlite3"
 )
 
-// Texts of this length and no more are made by repeat and lpad.
-const maxText = 1 << 20
-
-var errTooLong = errors.New("requested length too large")
-
-var textFunctions = []scalar{
-	{"regexp_like", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		re, err := pattern(ctx, 1, arg[1].Text(), arg[2].Text())
-		if err == nil {
-			ctx.ResultBool(re.MatchString(arg[0].Text()))
+// offset returns where the character with an index begins, or the end of the text.
+func offset(text string, index int64) int {
+	for at := range text {
+		if index--; index < 0 {
+			return at
 		}
-		return err
-	}},
-	{"regexp_replace", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		re, err := pattern(ctx, 1, arg[1].Text(), "")
-		if err != nil {
-			return err
-		}
-		text := arg[0].Text()
-		at := re.FindStringSubmatchIndex(text)
-		if at == nil {
-			ctx.ResultText(text)
-			return nil
-		}
-		replacement := regexp.MustCompile(`\\(\d)`).ReplaceAllString(strings.ReplaceAll(arg[2].Text(), "$", "$$"), "$${$1}")
-		ctx.ResultText(text[:at[0]] + string(re.ExpandString(nil, replacement, text, at)) + text[at[1]:])
-		return nil
-	}},
-	{"matched_text", 2, matchedText},
-	{"left", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		text := []rune(arg[0].Text())
-		ctx.ResultText(string(text[:within(arg[1].Int(), len(text))]))
-		return nil
-	}},
-	{"right", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		text := []rune(arg[0].Text())
-		ctx.ResultText(string(text[len(text)-within(arg[1].Int(), len(text)):]))
-		return nil
-	}},
-	{"split_part", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		parts, n := strings.Split(arg[0].Text(), arg[1].Text()), arg[2].Int()
-		if n < 1 || n > len(parts) {
-			ctx.ResultText("")
-			return nil
-		}
-		ctx.ResultText(parts[n-1])
-		return nil
-	}},
-	{"lpad", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		text, width, fill := arg[0].Text(), arg[1].Int(), arg[2].Text()
-		if width > maxText {
-			return errTooLong
-		}
-		missing := width - utf8.RuneCountInString(text)
-		if missing <= 0 || fill == "" {
-			runes := []rune(text)
-			ctx.ResultText(string(runes[:within(width, len(runes))]))
-			return nil
-		}
-		ctx.ResultText(string([]rune(strings.Repeat(fill, missing))[:missing]) + text)
-		return nil
-	}},
-	{"repeat", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		text, n := arg[0].Text(), max(0, arg[1].Int())
-		if n > maxText || len(text)*n > maxText {
-			return errTooLong
-		}
-		ctx.ResultText(strings.Repeat(text, n))
-		return nil
-	}},
-	{"md5", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		sum := md5.Sum([]byte(arg[0].Text()))
-		ctx.ResultText(hex.EncodeToString(sum[:]))
-		return nil
-	}},
-	{"starts_with", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		ctx.ResultBool(strings.HasPrefix(arg[0].Text(), arg[1].Text()))
-		return nil
-	}},
-	{"quote_ident", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		ctx.ResultText(quoteIdent(arg[0].Text()))
-		return nil
-	}},
+	}
+	return len(text)
 }
 
-var plainName = regexp.MustCompile(`^[a-z_][a-z0-9_]*$`)
+func characters(text string) int64 { return int64(utf8.RuneCountInString(text)) }
 
-// within returns the number of characters that n, counted from the end if it is negative, leaves.
-func within(n, length int) int {
+func substring(c *call) any {
+	text, from, length := c.text(0), c.int(1)-1, optional(c, 2, int64(1)<<40)
+	if length < 0 {
+		panic(errorf("22011", "negative substring length not allowed"))
+	}
+	return text[offset(text, from):offset(text, from+length)]
+}
+
+func leftOrRight(c *call) any {
+	text, n := c.text(0), c.int(1)
+	if n == -1<<31 {
+		panic(refuse("lengths such as %d", n)) // overflows in PostgreSQL
+	} else if n < 0 {
+		n += characters(text)
+	}
+	if c.Name == "left" {
+		return text[:offset(text, n)]
+	}
+	return text[offset(text, characters(text)-n):]
+}
+
+func fitText(c *call) any {
+	text, n := c.text(0), c.int(1)
+	if n < 1 || n > 10<<20 || c.Result.Name == "bpchar" && characters(text) < n {
+		panic(refuse("padded texts, and lengths such as %d,", n))
+	}
+	return c.parse(c.Result, text[:offset(text, n)])
+}
+
+func position(c *call) any {
+	if before, _, found := strings.Cut(c.text(0), c.text(1)); found {
+		return characters(before) + 1
+	}
+	return 0
+}
+
+func trim(c *call) any {
+	text, set := c.text(0), optional(c, 1, " ")
+	c.limitWork(int64(len(text)) * int64(len(set)) / 8)
+	if c.Name != "rtrim" {
+		text = strings.TrimLeft(text, set)
+	}
+	if c.Name != "ltrim" {
+		text = strings.TrimRight(text, set)
+	}
+	return text
+}
+
+func pad(c *call) any {
+	text, fill := c.text(0), optional(c, 2, " ")
+	missing := c.int(1) - characters(text)
+	if missing <= 0 || fill == "" {
+		return text[:offset(text, c.int(1))]
+	}
+	if c.int(1) >= 1<<28-1 {
+		panic(errorf("54000", "requested length too large"))
+	}
+	padding := c.repeat(fill, missing/characters(fill)) + fill[:offset(fill, missing%characters(fill))]
+	if c.Name == "lpad" {
+		return padding + text
+	}
+	return text + padding
+}
+
+func repeat(c *call) any { return c.repeat(c.text(0), max(0, c.int(1))) }
+
+func (c *call) repeat(text string, n int64) string {
+	c.reserve(3 * int64(len(text)) * n)
+	return strings.Repeat(text, int(n))
+}
+
+func replace(c *call) any {
+	text, old, with := c.text(0), c.text(1), c.text(2)
+	if old == "" {
+		return text
+	}
+	c.reserve(int64(strings.Count(text, old)) * int64(len(with)))
+	return strings.ReplaceAll(text, old, with)
+}
+
+func splitPart(c *call) any {
+	text, separator, n := c.text(0), c.text(1), c.int(2)
+	switch {
+	case n == 0:
+		panic(errorf("22023", "field position must not be zero"))
+	case separator == "":
+		separator = "\x00" // no text has it
+	}
 	if n < 0 {
-		n += length
+		n += int64(strings.Count(text, separator)) + 2
 	}
-	return max(0, min(n, length))
-}
-
-// pattern compiles a regular expression once for each statement.
-func pattern(ctx sqlite3.Context, place int, text, flags string) (*regexp.Regexp, error) {
-	if re, ok := ctx.GetAuxData(place).(*regexp.Regexp); ok {
-		return re, nil
-	}
-	if flags != "" {
-		text = "(?" + flags + ")" + text
-	}
-	re, err := regexp.Compile(text)
-	if err != nil {
-		return nil, fmt.Errorf("invalid regular expression: %w", err)
-	}
-	ctx.SetAuxData(place, re)
-	return re, nil
-}
-
-// formatText implements PostgreSQL's format. SQLite's function of that name is C's printf.
-func formatText(ctx sqlite3.Context, arg ...sqlite3.Value) {
-	if len(arg) == 0 || arg[0].Type() == sqlite3.NULL {
-		return
-	}
-	if text, err := format(arg[0].Text(), arg[1:]); err != nil {
-		ctx.ResultError(err)
-	} else {
-		ctx.ResultText(text)
-	}
-}
-
-func format(layout string, arg []sqlite3.Value) (string, error) {
-	var out strings.Builder
-	for out.Len() <= maxText {
-		before, after, found := strings.Cut(layout, "%")
-		out.WriteString(before)
-		switch {
-		case !found:
-			return out.String(), nil
-		case after == "":
-			return "", errors.New("unterminated format() type specifier")
-		case after[0] == '%':
-			out.WriteByte('%')
-		case len(arg) == 0:
-			return "", errors.New("too few arguments for format()")
-		default:
-			text, err := formatValue(after[0], arg[0])
-			if err != nil {
-				return "", err
-			}
-			out.WriteString(text)
-			arg = arg[1:]
+	for part := range strings.SplitSeq(text, separator) {
+		if n--; n == 0 {
+			return part
 		}
-		layout = after[1:]
 	}
-	return "", errTooLong
+	return ""
 }
 
-func formatValue(verb byte, v sqlite3.Value) (string, error) {
-	switch null := v.Type() == sqlite3.NULL; {
+// join joins the texts that are not NULL.
+func (c *call) join(texts []any, separator string) string {
+	var out strings.Builder
+	before := ""
+	for _, v := range texts {
+		if v != nil {
+			c.write(&out, before, v.(string))
+			before = separator
+		}
+	}
+	return out.String()
+}
+
+func concatSeparated(c *call) any {
+	if c.args[0] == nil {
+		return nil
+	}
+	return c.join(c.args[1:], c.text(0))
+}
+
+// format knows %s, %I, %L and %%.
+func format(c *call) any {
+	if c.args[0] == nil {
+		return nil
+	}
+	var out strings.Builder
+	for rest, args := c.text(0), c.args[1:]; ; {
+		before, after, found := strings.Cut(rest, "%")
+		switch c.write(&out, before); {
+		case !found:
+			return out.String()
+		case strings.HasPrefix(after, "%"):
+			c.write(&out, "%")
+		case after == "" || len(args) == 0:
+			panic(refuse("formats with missing parts or arguments"))
+		default:
+			c.write(&out, formatValue(after[0], args[0]))
+			args = args[1:]
+		}
+		rest = after[1:]
+	}
+}
+
+func formatValue(verb byte, v any) string {
+	switch text, ok := v.(string); {
 	case verb == 's':
-		return v.Text(), nil
-	case verb == 'I' && null:
-		return "", errors.New("null values cannot be formatted as an SQL identifier")
-	case verb == 'I':
-		return quoteIdent(v.Text()), nil
-	case verb == 'L' && null:
-		return "NULL", nil
-	case verb == 'L':
-		return sqlite3.Quote(v.Text()), nil
+		return text
+	case verb == 'I' && ok:
+		return QuoteIdent(text)
+	case verb == 'L' && !ok:
+		return "NULL"
+	case verb == 'L' && !strings.Contains(text, `\`):
+		return "'" + strings.ReplaceAll(text, "'", "''") + "'"
 	}
-	return "", errors.New("format() supports only %s, %I and %L")
+	panic(refuse("such uses of %%%c in formats", verb))
 }
 
-func quoteIdent(name string) string {
-	if plainName.MatchString(name) {
+func needHex(c *call) {
+	if !strings.EqualFold(c.text(1), "hex") {
+		panic(refuse("formats of %s other than hex", c.Name))
+	}
+}
+
+func encode(c *call) any {
+	needHex(c)
+	return hex.EncodeToString(c.bytes(0))
+}
+
+func decode(c *call) any {
+	needHex(c)
+	return c.parse(bytea, `\x`+c.text(0))
+}
+
+func convertFrom(c *call) any {
+	if name := strings.ToUpper(c.text(1)); name != "UTF8" && name != "UTF-8" {
+		panic(refuse("encodings other than UTF8"))
+	}
+	return validText(string(c.bytes(0)))
+}
+
+// keywords are the words that PostgreSQL restricts, by the categories of pg_get_keywords. R cannot
+// name anything, T can name only types and functions, and C anything else.
+var keywords = map[string]string{
+	"R": `all analyse analyze and any array as asc asymmetric both case cast check collate column constraint create current_catalog
+		current_date current_role current_time current_timestamp current_user default deferrable desc distinct do else end except
+		false fetch for foreign from grant group having in initially intersect into lateral leading limit localtime localtimestamp
+		not null offset on only or order placing primary references returning select session_user some symmetric table then to
+		trailing true union unique user using variadic when where window with`,
+	"T": `authorization binary collation concurrently cross current_schema freeze full ilike inner is isnull join left like natural
+		notnull outer overlaps right similar tablesample verbose`,
+	"C": `between bigint bit boolean char character coalesce dec decimal exists extract float greatest grouping inout int integer
+		interval least national nchar none normalize nullif numeric out overlay position precision real row setof smallint substring
+		time timestamp treat trim values varchar xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse xmlpi
+		xmlroot xmlserialize xmltable`,
+}
+
+// Keywords has the category of each restricted word.
+var Keywords = func() map[string]string {
+	index := make(map[string]string)
+	for category, words := range keywords {
+		for word := range strings.FieldsSeq(words) {
+			index[word] = category
+		}
+	}
+	return index
+}()
+
+func keywordRows(*call) rows {
+	all := strings.Fields(keywords["R"] + " " + keywords["T"] + " " + keywords["C"])
+	return rowsOf(all, func(word string) []any { return []any{word, Keywords[word]} })
+}
+
+// QuoteIdent returns a name with quotes, if it needs them.
+func QuoteIdent(name string) string {
+	if name != "" && name[0] > '9' && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz_0123456789") == "" && Keywords[name] == "" {
 		return name
 	}
-	return sqlite3.QuoteIdentifier(name)
+	return `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 }
 
-// matchedText implements substring(text FROM pattern): the first group, or else the whole match.
-func matchedText(ctx sqlite3.Context, arg []sqlite3.Value) error {
-	re, err := pattern(ctx, 1, arg[1].Text(), "s")
-	if err != nil {
-		return err
+var pathPart = regexp.MustCompile(`^(?:([A-Za-z_][\w$]*)|"((?:[^"]|"")+)")(\.|$)`)
+
+// ParsePath returns the names in a text such as chain."Blocks", nil if it has another form.
+func ParsePath(text string) (names []string) {
+	for more := len(text) < 1000; more; {
+		part := pathPart.FindStringSubmatch(text)
+		if part == nil {
+			return nil
+		}
+		names = append(names, strings.ToLower(part[1])+strings.ReplaceAll(part[2], `""`, `"`))
+		text, more = text[len(part[0]):], part[3] != ""
 	}
-	text, group := arg[0].Text(), 2*min(1, re.NumSubexp())
-	if at := re.FindStringSubmatchIndex(text); at != nil && at[group] >= 0 {
-		ctx.ResultText(text[at[group]:at[group+1]])
+	return names
+}
+
+func parseIdent(c *call) any {
+	var names []any
+	for _, name := range ParsePath(c.text(0)) {
+		names = append(names, name)
 	}
-	return nil
+	if names == nil {
+		panic(refuse("names such as \"%.100s\"", c.text(0)))
+	}
+	return c.array(Text, names...)
 }

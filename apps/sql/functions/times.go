@@ -3,115 +3,72 @@ package functions
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"math"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/ncruces/go-sqlite3"
+	"unicode"
 )
 
-var timeFunctions = []scalar{
-	{"to_timestamptz", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := ParseTime(arg[0].Text())
-		ctx.ResultText(FormatTime(t))
-		return err
-	}},
-	{"to_local_timestamp", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := parseZoned(arg[0].Text())
-		_, offset := t.Zone()
-		ctx.ResultText(FormatTime(t.Add(time.Duration(offset) * time.Second)))
-		return err
-	}},
-	{"interval_mul", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		i, err := parseInterval(arg[0].Text())
-		i = i.times(arg[1].Float())
-		ctx.ResultText(fmt.Sprintf("%d mons %d days %f seconds", i.months, i.days, i.rest.Seconds()))
-		return err
-	}},
-	{"to_date", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := parseZoned(arg[0].Text())
-		ctx.ResultText(t.Format(time.DateOnly))
-		return err
-	}},
-	{"to_timestamp", 1, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		ctx.ResultText(FormatTime(time.UnixMicro(int64(arg[0].Float() * 1e6))))
-		return nil
-	}},
-	{"time_add", 3, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := ParseTime(arg[0].Text())
-		if err != nil {
-			return err
-		}
-		i, err := parseInterval(arg[2].Text())
-		ctx.ResultText(FormatTime(i.addTo(t, arg[1].Int())))
-		return err
-	}},
-	{"date_trunc", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := ParseTime(arg[1].Text())
-		if err == nil {
-			t, err = truncate(arg[0].Text(), t)
-		}
-		ctx.ResultText(FormatTime(t))
-		return err
-	}},
-	{"date_part", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := ParseTime(arg[1].Text())
-		if err != nil {
-			return err
-		}
-		v, err := part(arg[0].Text(), t)
-		ctx.ResultFloat(v)
-		return err
-	}},
-	{"to_char", 2, func(ctx sqlite3.Context, arg []sqlite3.Value) error {
-		t, err := ParseTime(arg[0].Text())
-		ctx.ResultText(formatChar(t, arg[1].Text()))
-		return err
-	}},
-}
+// timeSyntax has the forms of ISO 8601.
+var timeSyntax = regexp.MustCompile(`^(\d{4})-(\d\d?)-(\d\d?)(?:[ T]([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d)(\.\d{1,9})?)? ?| |$)` +
+	`(?:Z|UTC|([+-])(0\d|1[0-5])(?::?([0-5]\d))?)?$`)
 
-var errNotTime = errors.New("invalid input syntax for type timestamp with time zone")
+// ParseTime reads a value of the type timestamptz.
+func ParseTime(text string) (time.Time, error) { return time.Parse("2006-01-02 15:04:05Z07", text) }
 
-// timeLayouts are the formats that ParseTime accepts, without the fraction of a second, which
-// package time reads anyway.
-var timeLayouts = []string{
-	"2006-01-02 15:04:05Z07", "2006-01-02 15:04:05Z07:00", "2006-01-02 15:04:05Z0700", "2006-01-02 15:04:05", "2006-01-02 15:04", "2006-01-02",
-	"2006-01-02 15:04Z07", "2006-01-02 15:04Z07:00", "2006-01-02 Z07", "2006-01-02 Z07:00", "2006-1-2", "20060102",
-}
-
-// ParseTime reads a time as PostgreSQL does. A time without a zone is in UTC.
-func ParseTime(text string) (time.Time, error) {
-	t, err := parseZoned(text)
-	return t.UTC(), err
-}
-
-// parseZoned is ParseTime, but keeps the zone.
-func parseZoned(text string) (time.Time, error) {
-	if rest, ok := strings.CutSuffix(text, "+00"); ok && len(rest) > 10 && rest[10] == ' ' { // of FormatTime
+// parseTime reads a time. Unless zoned is true, it ignores the zone.
+func parseTime(text string, zoned bool) time.Time {
+	if rest, ok := strings.CutSuffix(text, "+00"); ok && len(rest) == len(time.DateTime) && rest[10] == ' ' { // the time of a block
 		if t, err := time.Parse(time.RFC3339, rest[:10]+"T"+rest[11:]+"Z"); err == nil {
-			return t, nil
+			return t
 		}
 	}
-	text = strings.TrimSpace(text)
-	if len(text) > 10 && text[10] == 'T' {
-		text = text[:10] + " " + text[11:]
+	parts := timeSyntax.FindStringSubmatch(strings.Trim(text, spaces))
+	if parts == nil {
+		panic(refuse("times in formats other than ISO 8601, such as \"%.100s\",", text))
 	}
-	text = strings.TrimSuffix(text, " UTC")
-	if at := strings.LastIndexByte(text, ' '); at > 10 && at+1 < len(text) && strings.ContainsRune("+-Z", rune(text[at+1])) {
-		text = text[:at] + text[at+1:]
+	part := func(i int) int { n, _ := strconv.Atoi(parts[i]); return n } // 0 if it is missing
+	t := time.Date(part(1), time.Month(part(2)), part(3), part(4), part(5), part(6), 0, time.UTC)
+	if t.Year() == 0 || int(t.Month()) != part(2) || t.Day() != part(3) {
+		panic(errorf("22008", "date/time field value out of range: \"%s\"", text))
 	}
-	for _, layout := range timeLayouts {
-		if t, err := time.Parse(layout, text); err == nil {
-			return t, nil
-		}
+	fraction, _ := strconv.ParseFloat("0"+parts[7], 64)
+	rounded := t.Add(time.Duration(math.RoundToEven(fraction*1e6)) * time.Microsecond)
+	if rounded.Day() != t.Day() {
+		panic(refuse("times that round to the next day"))
 	}
-	return time.Time{}, fmt.Errorf("%w: %q", errNotTime, text)
+	if offset := time.Duration(part(9)*60+part(10)) * time.Minute; zoned && parts[8] == "-" {
+		return rounded.Add(offset)
+	} else if zoned {
+		return rounded.Add(-offset)
+	}
+	return rounded
 }
 
-// FormatTime writes a time as PostgreSQL does in the zone UTC.
+func checkYear(t time.Time) time.Time {
+	if t.Year() < 1 || t.Year() > 9999 {
+		panic(refuse("years before 1 and after 9999"))
+	}
+	return t
+}
+
+// formatTime returns a value of the type date, timestamp or timestamptz.
+func formatTime(as *Type, t time.Time) string {
+	switch text := FormatTime(checkYear(t.UTC())); as {
+	case date:
+		return text[:len(time.DateOnly)]
+	case timestamp:
+		return strings.TrimSuffix(text, "+00")
+	default:
+		return text
+	}
+}
+
+// FormatTime returns a value of the type timestamptz.
 func FormatTime(t time.Time) string { return string(AppendTime(nil, t)) }
 
 // AppendTime appends what FormatTime returns.
@@ -122,171 +79,137 @@ func AppendTime(out []byte, t time.Time) []byte {
 	return append(out[:len(out)-len("Z")], "+00"...)
 }
 
-// An interval has PostgreSQL's three parts, because months and days have no fixed length.
-type interval struct {
-	months, days int
-	rest         time.Duration
+func sameTime(c *call) any { return c.time(0) }
+
+func atUTC(c *call) any {
+	if !slices.Contains([]string{"UTC", "GMT", "ETC/UTC"}, strings.ToUpper(c.text(0))) {
+		panic(refuse("time zones other than UTC"))
+	}
+	return c.time(1)
 }
 
-var intervalUnits = map[string]interval{
-	"microsecond": {rest: time.Microsecond}, "millisecond": {rest: time.Millisecond},
-	"second": {rest: time.Second}, "sec": {rest: time.Second}, "s": {rest: time.Second},
-	"minute": {rest: time.Minute}, "min": {rest: time.Minute}, "m": {rest: time.Minute},
-	"hour": {rest: time.Hour}, "h": {rest: time.Hour},
-	"day": {days: 1}, "d": {days: 1}, "week": {days: 7}, "w": {days: 7},
-	"month": {months: 1}, "mon": {months: 1}, "year": {months: 12}, "y": {months: 12},
-}
-
-// parseInterval reads a text such as "1 day 2 hours" or "90m".
-func parseInterval(text string) (sum interval, err error) {
-	bad := fmt.Errorf("invalid input syntax for type interval: %q", text)
-	rest := strings.ToLower(strings.TrimSpace(text))
-	for rest != "" {
-		digits := len(rest) - len(strings.TrimLeft(rest, "+-0123456789."))
-		n, err := strconv.ParseFloat(rest[:digits], 64)
-		if err != nil || math.Abs(n) > 9e9 {
-			return sum, bad
-		}
-		rest = strings.TrimLeft(rest[digits:], " ")
-		letters := len(rest) - len(strings.TrimLeft(rest, "abcdefghijklmnopqrstuvwxyz"))
-		name := rest[:letters]
-		unit, ok := intervalUnits[name]
-		if !ok {
-			unit, ok = intervalUnits[strings.TrimSuffix(name, "s")]
-		}
-		if !ok {
-			return sum, bad
-		}
-		rest = strings.TrimLeft(rest[letters:], " ")
-		part := unit.times(n)
-		sum = interval{sum.months + part.months, sum.days + part.days, sum.rest + part.rest}
-	}
-	return sum, nil
-}
-
-// times multiplies an interval. Fractions spill into the next part, with 30 days in a month.
-func (i interval) times(n float64) interval {
-	months, spill := math.Modf(n * float64(i.months))
-	days, spill := math.Modf(n*float64(i.days) + 30*spill)
-	rest := time.Duration(n*float64(i.rest) + spill*float64(24*time.Hour))
-	return interval{int(months), int(days), rest.Round(time.Microsecond)}
-}
-
-// addTo adds the interval n times. A day that the new month lacks becomes its last day.
-func (i interval) addTo(t time.Time, n int) time.Time {
-	moved := t.AddDate(0, n*i.months, 0)
-	if moved.Day() != t.Day() {
-		moved = moved.AddDate(0, 0, -moved.Day())
-	}
-	return moved.AddDate(0, 0, n*i.days).Add(time.Duration(n) * i.rest)
-}
-
-// TimeSeries returns the times of generate_series(from, to, step), but at most limit.
-func TimeSeries(from, to, step string, limit int) (all []string, err error) {
-	t, errFrom := ParseTime(from)
-	end, errTo := ParseTime(to)
-	i, errStep := parseInterval(step)
-	if err := cmp.Or(errFrom, errTo, errStep); err != nil {
-		return nil, err
-	}
-	direction := i.addTo(t, 1).Compare(t)
-	if direction == 0 {
-		return nil, errors.New("step size cannot equal zero")
-	}
-	for ; t.Compare(end) != direction && len(all) < limit; t = i.addTo(t, 1) {
-		all = append(all, FormatTime(t))
-	}
-	return all, nil
+func fromEpoch(c *call) any {
+	const year2000 = 946_684_800 // PostgreSQL rounds the time since then
+	seconds := max(-1e12, min(c.float(0)-year2000, 1e12))
+	return time.UnixMicro(int64(math.RoundToEven(seconds*1e6)) + year2000*1e6)
 }
 
 // truncate implements date_trunc.
-func truncate(field string, t time.Time) (time.Time, error) {
+func truncate(field string, t time.Time) time.Time {
 	year, month, day := t.Date()
-	date := func(y int, m time.Month, d int) time.Time { return time.Date(y, m, d, 0, 0, 0, 0, time.UTC) }
-	switch strings.ToLower(field) {
-	case "microseconds":
-		return t.Truncate(time.Microsecond), nil
-	case "milliseconds":
-		return t.Truncate(time.Millisecond), nil
-	case "second":
-		return t.Truncate(time.Second), nil
-	case "minute":
-		return t.Truncate(time.Minute), nil
-	case "hour":
-		return t.Truncate(time.Hour), nil
+	switch field = strings.ToLower(field); field {
+	case "second", "minute", "hour":
+		return t.Truncate(time.Duration(intervalUnits[field].micros) * time.Microsecond)
 	case "day":
-		return date(year, month, day), nil
 	case "week":
-		return date(year, month, day-(int(t.Weekday())+6)%7), nil
+		day -= Fields["isodow"](t) - 1
 	case "month":
-		return date(year, month, 1), nil
+		day = 1
 	case "quarter":
-		return date(year, (month-1)/3*3+1, 1), nil
+		month, day = (month-1)/3*3+1, 1
 	case "year":
-		return date(year, 1, 1), nil
+		month, day = 1, 1
+	default:
+		panic(refuse("units such as \"%.100s\"", field))
 	}
-	return t, fmt.Errorf("unit %q not recognized for type timestamp with time zone", field)
+	return time.Date(year, month, day, 0, 0, 0, 0, time.UTC)
 }
 
-// part implements date_part and extract.
-func part(field string, t time.Time) (float64, error) {
-	seconds := float64(t.Second()) + float64(t.Nanosecond())/1e9
-	switch strings.ToLower(field) {
-	case "epoch":
-		return float64(t.UnixMicro()) / 1e6, nil
-	case "milliseconds":
-		return seconds * 1e3, nil
-	case "second":
-		return seconds, nil
-	case "minute":
-		return float64(t.Minute()), nil
-	case "hour":
-		return float64(t.Hour()), nil
-	case "day":
-		return float64(t.Day()), nil
-	case "dow":
-		return float64(t.Weekday()), nil
-	case "isodow":
-		return float64((int(t.Weekday())+6)%7 + 1), nil
-	case "doy":
-		return float64(t.YearDay()), nil
-	case "week":
-		_, week := t.ISOWeek()
-		return float64(week), nil
-	case "month":
-		return float64(t.Month()), nil
-	case "quarter":
-		return float64((t.Month()-1)/3 + 1), nil
-	case "year":
-		return float64(t.Year()), nil
+// bin implements date_bin.
+func bin(c *call) any {
+	stride, t := c.interval(0), c.time(1).UnixMicro()
+	step := stride.days*microsPerDay + stride.micros
+	if stride.months != 0 || step <= 0 {
+		panic(refuse("strides that have months or are not positive"))
 	}
-	return 0, fmt.Errorf("unit %q not recognized for type timestamp with time zone", field)
+	return time.UnixMicro(t - ((t-c.time(2).UnixMicro())%step+step)%step)
 }
 
-// charFields are the patterns of to_char for times, longest first, and the layouts of package time.
-var charFields = []struct{ pattern, layout string }{
-	{"Month", "January"}, {"HH24", "15"}, {"HH12", "03"}, {"YYYY", "2006"}, {"Day", "Monday"}, {"Mon", "Jan"},
-	{"AM", "PM"}, {"PM", "PM"}, {"DD", "02"}, {"Dy", "Mon"}, {"HH", "03"}, {"MI", "04"}, {"MM", "01"}, {"MS", "000"}, {"SS", "05"}, {"TZ", "MST"}, {"YY", "06"},
-}
-
-// formatChar implements to_char for a time.
-func formatChar(t time.Time, pattern string) string {
-	var out strings.Builder
-next:
-	for pattern != "" {
-		for _, f := range charFields {
-			if rest, ok := strings.CutPrefix(pattern, f.pattern); ok {
-				if f.pattern == "MS" {
-					fmt.Fprintf(&out, "%03d", t.Nanosecond()/1e6)
-				} else {
-					out.WriteString(t.Format(f.layout))
-				}
-				pattern = rest
-				continue next
-			}
+// field returns a field of the second argument. Seconds have a fraction, in microseconds.
+func field(c *call) (n, micros int64, isSeconds bool) {
+	name := strings.ToLower(c.text(0))
+	isSeconds = name == "second" || name == "epoch"
+	if c.Args[1] == intervals {
+		i := c.interval(1)
+		n, known := map[string]int64{
+			"year": i.months / 12, "month": i.months % 12, "day": i.days,
+			"hour": i.micros / 3600e6, "minute": i.micros / 60e6 % 60, "second": i.micros / 1e6 % 60,
+			"epoch": i.months/12*31_557_600 + (i.months%12*30+i.days)*86_400 + i.micros/1e6,
+		}[name]
+		if known {
+			return n, i.micros % 1e6, isSeconds
 		}
-		out.WriteByte(pattern[0])
-		pattern = pattern[1:]
+	} else if ofDay := intervalUnits[name].micros != 0; Fields[name] != nil && (c.Args[1] != date || !ofDay) {
+		t := c.time(1)
+		return int64(Fields[name](t)), int64(t.Nanosecond() / 1000), isSeconds && c.Args[1] != date
+	}
+	panic(refuse("units such as \"%.100s\" for the type %s", name, c.Args[1].Title))
+}
+
+func extract(c *call) any {
+	n, micros, isSeconds := field(c)
+	if isSeconds {
+		return calculate("+", whole(n), decimal{whole(micros).coefficient, 6})
+	}
+	return whole(n)
+}
+
+// datePart rounds at the same steps as PostgreSQL.
+func datePart(c *call) any {
+	switch n, micros, isSeconds := field(c); {
+	case !isSeconds:
+		return float64(n)
+	case strings.EqualFold(c.text(0), "second"):
+		return float64(n) + float64(micros)/1e6
+	case c.Args[1] != intervals:
+		return float64(n*1e6+micros) / 1e6
+	}
+	i := c.interval(1)
+	return float64(i.micros)/1e6 + float64(i.months/12*31_557_600) + float64(i.months%12*30*86_400) + float64(i.days*86_400)
+}
+
+// toChar knows Patterns, texts in double quotes, and characters that are not letters.
+func toChar(c *call) any {
+	t, rest := c.time(0), c.text(1)
+	if rest == "" {
+		return nil
+	}
+	c.reserve(4 * int64(len(rest)))
+	unknown := refuse("patterns of to_char such as \"%.100s\"", rest)
+	if !isASCII(rest) || strings.Contains(rest, `\`) || strings.Contains(strings.ToUpper(rest), "SSS") {
+		panic(unknown)
+	}
+	var out strings.Builder
+	for rest != "" {
+		pattern, bare := strings.CutPrefix(rest, "FM")
+		text, after := rest[:1], rest[1:]
+		if i := slices.IndexFunc(Patterns, func(p [2]string) bool { return strings.HasPrefix(pattern, p[0]) }); i >= 0 {
+			text, after = formatPattern(t, Patterns[i][0], Patterns[i][1], bare), pattern[len(Patterns[i][0]):]
+		} else if text == `"` {
+			text, after, _ = strings.Cut(after, `"`)
+		} else if unicode.IsLetter(rune(rest[0])) {
+			panic(unknown)
+		}
+		out.WriteString(text)
+		rest = after
 	}
 	return out.String()
+}
+
+func formatPattern(t time.Time, pattern, layout string, bare bool) string {
+	text := t.Format(layout)
+	switch {
+	case layout[0] == '.':
+		return text[1:]
+	case Fields[layout] != nil:
+		text = fmt.Sprintf("%0*d", len(pattern), Fields[layout](t))
+	case pattern == strings.ToUpper(pattern):
+		text = strings.ToUpper(text)
+	}
+	if bare {
+		return cmp.Or(strings.TrimLeft(text, "0"), "0")
+	} else if layout == "January" || layout == "Monday" {
+		return fmt.Sprintf("%-9s", text)
+	}
+	return text
 }

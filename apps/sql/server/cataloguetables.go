@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"ledgerd/apps/sql/dialect"
+	"ledgerd/apps/sql/functions"
 )
 
 // catalogueTables returns the tables of the schemas pg_catalog and information_schema.
@@ -16,23 +16,23 @@ func catalogueTables() []catalogueTable {
 
 func filledTables() []catalogueTable {
 	return []catalogueTable{
-		{"pg_catalog.pg_namespace", "oid OID, nspname NAME, nspowner OID, nspacl TEXT", (*session).namespaces},
-		{"pg_catalog.pg_class", "oid OID, relname NAME, relnamespace OID, reltype OID, reloftype OID, relowner OID, relam OID, relfilenode OID, reltablespace OID, relpages INT4, reltuples FLOAT4, relallvisible INT4, reltoastrelid OID, relhasindex BOOL, relisshared BOOL, relpersistence CHAR, relkind CHAR, relnatts INT2, relchecks INT2, relhasrules BOOL, relhastriggers BOOL, relhassubclass BOOL, relrowsecurity BOOL, relforcerowsecurity BOOL, relispopulated BOOL, relreplident CHAR, relispartition BOOL, relrewrite OID, relacl TEXT, reloptions TEXT, relpartbound TEXT", (*session).classes},
-		{"pg_catalog.pg_attribute", "attrelid OID, attname NAME, atttypid OID, attstattarget INT4, attlen INT2, attnum INT2, attndims INT4, atttypmod INT4, attbyval BOOL, attalign CHAR, attstorage CHAR, attcompression CHAR, attnotnull BOOL, atthasdef BOOL, atthasmissing BOOL, attidentity CHAR, attgenerated CHAR, attisdropped BOOL, attislocal BOOL, attinhcount INT4, attcollation OID, attacl TEXT, attoptions TEXT, attfdwoptions TEXT", (*session).attributes},
-		{"pg_catalog.pg_type", "oid OID, typname NAME, typnamespace OID, typowner OID, typlen INT2, typbyval BOOL, typtype CHAR, typcategory CHAR, typispreferred BOOL, typisdefined BOOL, typdelim CHAR, typrelid OID, typsubscript REGPROC, typelem OID, typarray OID, typinput REGPROC, typoutput REGPROC, typreceive REGPROC, typnotnull BOOL, typbasetype OID, typtypmod INT4, typndims INT4, typcollation OID, typdefault TEXT, typacl TEXT", (*session).typeRows},
+		{"pg_catalog.pg_namespace", "oid OID, nspname NAME, nspowner OID, nspacl _TEXT", (*session).namespaces},
+		{"pg_catalog.pg_class", "oid OID, relname NAME, relnamespace OID, reltype OID, reloftype OID, relowner OID, relam OID, relfilenode OID, reltablespace OID, relpages INT4, reltuples FLOAT4, relallvisible INT4, reltoastrelid OID, relhasindex BOOL, relisshared BOOL, relpersistence CHAR, relkind CHAR, relnatts INT2, relchecks INT2, relhasrules BOOL, relhastriggers BOOL, relhassubclass BOOL, relrowsecurity BOOL, relforcerowsecurity BOOL, relispopulated BOOL, relreplident CHAR, relispartition BOOL, relrewrite OID, relacl _TEXT, reloptions _TEXT, relpartbound PG_NODE_TREE", (*session).classes},
+		{"pg_catalog.pg_attribute", "attrelid OID, attname NAME, atttypid OID, attstattarget INT4, attlen INT2, attnum INT2, attndims INT4, atttypmod INT4, attbyval BOOL, attalign CHAR, attstorage CHAR, attcompression CHAR, attnotnull BOOL, atthasdef BOOL, atthasmissing BOOL, attidentity CHAR, attgenerated CHAR, attisdropped BOOL, attislocal BOOL, attinhcount INT4, attcollation OID, attacl _TEXT, attoptions _TEXT, attfdwoptions _TEXT", (*session).attributes},
+		{"pg_catalog.pg_type", "oid OID, typname NAME, typnamespace OID, typowner OID, typlen INT2, typbyval BOOL, typtype CHAR, typcategory CHAR, typispreferred BOOL, typisdefined BOOL, typdelim CHAR, typrelid OID, typsubscript REGPROC, typelem OID, typarray OID, typinput REGPROC, typoutput REGPROC, typreceive REGPROC, typnotnull BOOL, typbasetype OID, typtypmod INT4, typndims INT4, typcollation OID, typdefault TEXT, typacl _TEXT", (*session).typeRows},
 		{"pg_catalog.pg_cursors", "name TEXT, statement TEXT, is_holdable BOOL, is_binary BOOL, is_scrollable BOOL, creation_time TIMESTAMPTZ", (*session).cursorRows},
-		{"pg_catalog.pg_database", "oid OID, datname NAME, datdba OID, encoding INT4, datlocprovider CHAR, datistemplate BOOL, datallowconn BOOL, datconnlimit INT4, dattablespace OID, datcollate TEXT, datctype TEXT, daticulocale TEXT, datcollversion TEXT, datacl TEXT", func(*session) []record {
-			return []record{{"oid": databaseOID, "datname": databaseName, "datdba": ownerOID, "encoding": 6, "datlocprovider": "c", "datistemplate": false, "datallowconn": true, "datconnlimit": -1, "dattablespace": 1663, "datcollate": "C", "datctype": "C"}}
+		{"pg_catalog.pg_database", "oid OID, datname NAME, datdba OID, encoding INT4, datlocprovider CHAR, datistemplate BOOL, datallowconn BOOL, datconnlimit INT4, dattablespace OID, datcollate TEXT, datctype TEXT, daticulocale TEXT, datcollversion TEXT, datacl _TEXT", func(*session) []record {
+			return []record{{"oid": databaseOID, "datname": Database, "datdba": ownerOID, "encoding": 6, "datlocprovider": "c", "datistemplate": false, "datallowconn": true, "datconnlimit": -1, "dattablespace": tablespaceOID, "datcollate": "C", "datctype": "C"}}
 		}},
 		{"pg_catalog.pg_roles", roleColumns, (*session).roles},
-		{"pg_catalog.pg_user", "usename NAME, usesysid OID, usecreatedb BOOL, usesuper BOOL, userepl BOOL, usebypassrls BOOL, passwd TEXT, valuntil TIMESTAMPTZ, useconfig TEXT", func(c *session) []record {
+		{"pg_catalog.pg_user", "usename NAME, usesysid OID, usecreatedb BOOL, usesuper BOOL, userepl BOOL, usebypassrls BOOL, passwd TEXT, valuntil TIMESTAMPTZ, useconfig _TEXT", func(c *session) []record {
 			return []record{{"usename": c.role.name, "usesysid": ownerOID, "usecreatedb": false, "usesuper": false, "userepl": false, "usebypassrls": false}}
 		}},
 		{"pg_catalog.pg_am", "oid OID, amname NAME, amhandler REGPROC, amtype CHAR", func(*session) []record {
 			return []record{{"oid": heapOID, "amname": "heap", "amtype": "t"}, {"oid": btreeOID, "amname": "btree", "amtype": "i"}}
 		}},
-		{"pg_catalog.pg_tablespace", "oid OID, spcname NAME, spcowner OID, spcacl TEXT, spcoptions TEXT", func(*session) []record {
-			return []record{{"oid": 1663, "spcname": "pg_default", "spcowner": ownerOID}}
+		{"pg_catalog.pg_tablespace", "oid OID, spcname NAME, spcowner OID, spcacl _TEXT, spcoptions _TEXT", func(*session) []record {
+			return []record{{"oid": tablespaceOID, "spcname": "pg_default", "spcowner": ownerOID}}
 		}},
 		{"pg_catalog.pg_settings", "name TEXT, setting TEXT, unit TEXT, category TEXT, short_desc TEXT, vartype TEXT, source TEXT, context TEXT", func(c *session) (all []record) {
 			for key, s := range knownSettings {
@@ -46,36 +46,36 @@ func filledTables() []catalogueTable {
 		}},
 		{"pg_catalog.pg_tables", "schemaname NAME, tablename NAME, tableowner NAME, tablespace NAME, hasindexes BOOL, hasrules BOOL, hastriggers BOOL, rowsecurity BOOL", func(c *session) (all []record) {
 			for _, r := range c.relations() {
-				all = append(all, record{"schemaname": r.schema, "tablename": r.name, "tableowner": c.role.name, "hasindexes": false, "hasrules": false, "hastriggers": false, "rowsecurity": false})
+				all = append(all, record{"schemaname": r.Schema, "tablename": r.Name, "tableowner": c.role.name, "hasindexes": false, "hasrules": false, "hastriggers": false, "rowsecurity": false})
 			}
 			return all
 		}},
 	}
 }
 
-const roleColumns = "oid OID, rolname NAME, rolsuper BOOL, rolinherit BOOL, rolcreaterole BOOL, rolcreatedb BOOL, rolcanlogin BOOL, rolreplication BOOL, rolconnlimit INT4, rolpassword TEXT, rolvaliduntil TIMESTAMPTZ, rolbypassrls BOOL, rolconfig TEXT"
+const roleColumns = "oid OID, rolname NAME, rolsuper BOOL, rolinherit BOOL, rolcreaterole BOOL, rolcreatedb BOOL, rolcanlogin BOOL, rolreplication BOOL, rolconnlimit INT4, rolpassword TEXT, rolvaliduntil TIMESTAMPTZ, rolbypassrls BOOL, rolconfig _TEXT"
 
 // emptyTables returns the tables of features that this server does not have.
 func emptyTables() (all []catalogueTable) {
 	for line := range strings.Lines(strings.TrimSpace(`
-pg_catalog.pg_proc: oid OID, proname NAME, pronamespace OID, proowner OID, prolang OID, prokind CHAR, prosecdef BOOL, proleakproof BOOL, proisstrict BOOL, proretset BOOL, provolatile CHAR, proparallel CHAR, pronargs INT2, prorettype OID, proargtypes TEXT, proallargtypes TEXT, proargmodes TEXT, proargnames TEXT, proargdefaults TEXT, prosrc TEXT, proacl TEXT
-pg_catalog.pg_attrdef: oid OID, adrelid OID, adnum INT2, adbin TEXT
-pg_catalog.pg_index: indexrelid OID, indrelid OID, indnatts INT2, indnkeyatts INT2, indisunique BOOL, indnullsnotdistinct BOOL, indisprimary BOOL, indisexclusion BOOL, indimmediate BOOL, indisclustered BOOL, indisvalid BOOL, indcheckxmin BOOL, indisready BOOL, indislive BOOL, indisreplident BOOL, indkey INT2VECTOR, indcollation TEXT, indclass TEXT, indoption INT2VECTOR, indexprs TEXT, indpred TEXT
-pg_catalog.pg_constraint: oid OID, conname NAME, connamespace OID, contype CHAR, condeferrable BOOL, condeferred BOOL, convalidated BOOL, conrelid OID, contypid OID, conindid OID, conparentid OID, confrelid OID, confupdtype CHAR, confdeltype CHAR, confmatchtype CHAR, conislocal BOOL, coninhcount INT4, conkey _INT2, confkey _INT2, conbin TEXT
+pg_catalog.pg_proc: oid OID, proname NAME, pronamespace OID, proowner OID, prolang OID, prokind CHAR, prosecdef BOOL, proleakproof BOOL, proisstrict BOOL, proretset BOOL, provolatile CHAR, proparallel CHAR, pronargs INT2, prorettype OID, proargtypes _OID, proallargtypes _OID, proargmodes _CHAR, proargnames _TEXT, proargdefaults PG_NODE_TREE, prosrc TEXT, proacl _TEXT
+pg_catalog.pg_attrdef: oid OID, adrelid OID, adnum INT2, adbin PG_NODE_TREE
+pg_catalog.pg_index: indexrelid OID, indrelid OID, indnatts INT2, indnkeyatts INT2, indisunique BOOL, indnullsnotdistinct BOOL, indisprimary BOOL, indisexclusion BOOL, indimmediate BOOL, indisclustered BOOL, indisvalid BOOL, indcheckxmin BOOL, indisready BOOL, indislive BOOL, indisreplident BOOL, indkey _INT2, indcollation _OID, indclass _OID, indoption _INT2, indexprs PG_NODE_TREE, indpred PG_NODE_TREE
+pg_catalog.pg_constraint: oid OID, conname NAME, connamespace OID, contype CHAR, condeferrable BOOL, condeferred BOOL, convalidated BOOL, conrelid OID, contypid OID, conindid OID, conparentid OID, confrelid OID, confupdtype CHAR, confdeltype CHAR, confmatchtype CHAR, conislocal BOOL, coninhcount INT4, conkey _INT2, confkey _INT2, conbin PG_NODE_TREE
 pg_catalog.pg_trigger: oid OID, tgrelid OID, tgparentid OID, tgname NAME, tgfoid OID, tgtype INT2, tgenabled CHAR, tgisinternal BOOL, tgconstraint OID, tgdeferrable BOOL, tginitdeferred BOOL
 pg_catalog.pg_views: schemaname NAME, viewname NAME, viewowner NAME, definition TEXT
 pg_catalog.pg_description: objoid OID, classoid OID, objsubid INT4, description TEXT
 pg_catalog.pg_shdescription: objoid OID, classoid OID, description TEXT
 pg_catalog.pg_inherits: inhrelid OID, inhparent OID, inhseqno INT4, inhdetachpending BOOL
 pg_catalog.pg_rewrite: oid OID, rulename NAME, ev_class OID, ev_type CHAR, ev_enabled CHAR, is_instead BOOL
-pg_catalog.pg_policy: oid OID, polname NAME, polrelid OID, polcmd CHAR, polpermissive BOOL, polroles TEXT, polqual TEXT, polwithcheck TEXT
-pg_catalog.pg_policies: schemaname NAME, tablename NAME, policyname NAME, permissive TEXT, roles TEXT, cmd TEXT, qual TEXT, with_check TEXT
+pg_catalog.pg_policy: oid OID, polname NAME, polrelid OID, polcmd CHAR, polpermissive BOOL, polroles _OID, polqual PG_NODE_TREE, polwithcheck PG_NODE_TREE
+pg_catalog.pg_policies: schemaname NAME, tablename NAME, policyname NAME, permissive TEXT, roles _TEXT, cmd TEXT, qual TEXT, with_check TEXT
 pg_catalog.pg_opclass: oid OID, opcmethod OID, opcname NAME, opcnamespace OID, opcowner OID, opcfamily OID, opcintype OID, opcdefault BOOL, opckeytype OID
-pg_catalog.pg_statistic_ext: oid OID, stxrelid OID, stxname NAME, stxnamespace OID, stxowner OID, stxstattarget INT4, stxkeys TEXT, stxkind TEXT
+pg_catalog.pg_statistic_ext: oid OID, stxrelid OID, stxname NAME, stxnamespace OID, stxowner OID, stxstattarget INT4, stxkeys TEXT, stxkind _CHAR
 pg_catalog.pg_publication: oid OID, pubname NAME, pubowner OID, puballtables BOOL
-pg_catalog.pg_publication_rel: oid OID, prpubid OID, prrelid OID, prqual TEXT, prattrs TEXT
+pg_catalog.pg_publication_rel: oid OID, prpubid OID, prrelid OID, prqual PG_NODE_TREE, prattrs _INT2
 pg_catalog.pg_publication_namespace: oid OID, pnpubid OID, pnnspid OID
-pg_catalog.pg_foreign_table: ftrelid OID, ftserver OID, ftoptions TEXT
+pg_catalog.pg_foreign_table: ftrelid OID, ftserver OID, ftoptions _TEXT
 pg_catalog.pg_foreign_server: oid OID, srvname NAME, srvowner OID, srvfdw OID
 pg_catalog.pg_depend: classid OID, objid OID, objsubid INT4, refclassid OID, refobjid OID, refobjsubid INT4, deptype CHAR
 pg_catalog.pg_enum: oid OID, enumtypid OID, enumsortorder FLOAT4, enumlabel NAME
@@ -105,17 +105,18 @@ information_schema.sequences: sequence_catalog NAME, sequence_schema NAME, seque
 }
 
 const (
-	heapOID  = 2
-	btreeOID = 403
+	tablespaceOID = 1663
+	heapOID       = 2
+	btreeOID      = 403
 )
 
 func (c *session) namespaces() (all []record) {
 	seen := map[string]bool{publicSchema: true}
 	all = append(all, record{"oid": publicOID, "nspname": publicSchema, "nspowner": ownerOID})
 	for _, r := range c.relations() {
-		if !seen[r.schema] {
-			seen[r.schema] = true
-			all = append(all, record{"oid": schemaOID(r.schema), "nspname": r.schema, "nspowner": ownerOID})
+		if !seen[r.Schema] {
+			seen[r.Schema] = true
+			all = append(all, record{"oid": schemaOID(r.Schema), "nspname": r.Schema, "nspowner": ownerOID})
 		}
 	}
 	return all
@@ -124,8 +125,8 @@ func (c *session) namespaces() (all []record) {
 func (c *session) classes() (all []record) {
 	for _, r := range c.relations() {
 		all = append(all, record{
-			"oid": r.oid, "relname": r.name, "relnamespace": schemaOID(r.schema), "reltype": 0, "reloftype": 0, "relowner": ownerOID, "relam": heapOID, "relfilenode": r.oid, "reltablespace": 0,
-			"relpages": 0, "reltuples": -1, "reltoastrelid": 0, "relhasindex": false, "relisshared": false, "relpersistence": "p", "relkind": "r", "relnatts": len(r.columns), "relchecks": 0,
+			"oid": r.oid, "relname": r.Name, "relnamespace": schemaOID(r.Schema), "reltype": 0, "reloftype": 0, "relowner": ownerOID, "relam": heapOID, "relfilenode": r.oid, "reltablespace": 0,
+			"relpages": 0, "reltuples": -1.0, "reltoastrelid": 0, "relhasindex": false, "relisshared": false, "relpersistence": "p", "relkind": "r", "relnatts": len(r.Columns), "relchecks": 0,
 			"relhasrules": false, "relhastriggers": false, "relhassubclass": false, "relrowsecurity": false, "relforcerowsecurity": false, "relispopulated": true, "relreplident": "d", "relispartition": false,
 		})
 	}
@@ -134,13 +135,9 @@ func (c *session) classes() (all []record) {
 
 func (c *session) attributes() (all []record) {
 	for _, r := range c.relations() {
-		for i, a := range r.columns {
-			length := -1
-			if t := dialect.TypesByOID[a.OID]; t != nil {
-				length = t.Size
-			}
+		for i, a := range r.Columns {
 			all = append(all, record{
-				"attrelid": r.oid, "attname": a.Name, "atttypid": a.OID, "attlen": length, "attnum": i + 1, "attndims": 0, "atttypmod": -1, "attstorage": "x", "attcompression": "",
+				"attrelid": r.oid, "attname": a.Name, "atttypid": a.Type.OID, "attlen": a.Type.Size, "attnum": i + 1, "attndims": 0, "atttypmod": -1, "attstorage": "x", "attcompression": "",
 				"attnotnull": false, "atthasdef": false, "attidentity": "", "attgenerated": "", "attisdropped": false, "attislocal": true, "attinhcount": 0, "attcollation": 0,
 			})
 		}
@@ -149,15 +146,15 @@ func (c *session) attributes() (all []record) {
 }
 
 func (c *session) typeRows() (all []record) {
-	for _, t := range dialect.DataTypes {
+	for _, t := range functions.Types {
 		r := record{
-			"oid": t.OID, "typname": t.Name, "typnamespace": catalogueOID, "typowner": ownerOID, "typlen": t.Size, "typbyval": t.Size > 0 && t.Size <= 8, "typtype": "b", "typcategory": t.Category,
+			"oid": t.OID, "typname": t.Name, "typnamespace": catalogueOID, "typowner": ownerOID, "typlen": t.Size, "typbyval": t.Size > 0 && t.Size <= 8, "typtype": "b", "typcategory": string(t.Category),
 			"typispreferred": false, "typisdefined": true, "typdelim": ",", "typrelid": 0, "typelem": 0, "typarray": 0, "typinput": t.Name + "in", "typnotnull": false, "typbasetype": 0, "typtypmod": -1, "typndims": 0, "typcollation": 0,
 		}
-		if t.Category == "A" {
-			r["typelem"], r["typinput"] = dialect.ElementOf(t.OID), "array_in"
-		} else if array, ok := dialect.ArrayOf[t.OID]; ok {
-			r["typarray"] = array
+		if t.Element != nil {
+			r["typelem"], r["typinput"] = t.Element.OID, "array_in"
+		} else if t.Array != nil {
+			r["typarray"] = t.Array.OID
 		}
 		all = append(all, r)
 	}

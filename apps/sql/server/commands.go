@@ -55,10 +55,10 @@ func command(first dialect.Token) func(*session, *portal) error {
 }
 
 // rest returns a parser for what follows the verb of a command.
-func (s *statement) rest() *dialect.Translator { return &dialect.Translator{Tokens: s.tokens, At: 1} }
+func (s *statement) rest() *dialect.Parser { return &dialect.Parser{Tokens: s.tokens, At: 1} }
 
 // accept takes a sequence of keywords, or nothing.
-func accept(t *dialect.Translator, words ...string) bool {
+func accept(t *dialect.Parser, words ...string) bool {
 	start := t.At
 	for _, word := range words {
 		if !t.Accept(word) {
@@ -70,14 +70,14 @@ func accept(t *dialect.Translator, words ...string) bool {
 }
 
 // atEnd returns an error if the statement goes on.
-func atEnd(t *dialect.Translator) error {
+func atEnd(t *dialect.Parser) error {
 	if t.Peek().Kind != dialect.End {
 		return t.Unexpected()
 	}
 	return nil
 }
 
-func takeName(t *dialect.Translator) (string, error) {
+func takeName(t *dialect.Parser) (string, error) {
 	if next := t.Peek(); next.Kind != dialect.Word && next.Kind != dialect.Name || next.Text == "" {
 		return "", t.Unexpected()
 	}
@@ -85,7 +85,7 @@ func takeName(t *dialect.Translator) (string, error) {
 }
 
 // lastName takes a name that ends the statement.
-func lastName(t *dialect.Translator) (string, error) {
+func lastName(t *dialect.Parser) (string, error) {
 	name, err := takeName(t)
 	return name, errors.Join(err, atEnd(t))
 }

@@ -44,12 +44,15 @@ func (c *session) copy(p *portal) error {
 	if err != nil {
 		return err
 	}
+	if len(s.Params) > 0 {
+		return errNoParameters
+	}
 	inner := c.innerPortal(s)
 	return c.guarded(func(ctx context.Context) error { return c.copyOut(ctx, inner, f) })
 }
 
 // copied takes the query or the table, and returns it as a query.
-func copied(t *dialect.Translator) ([]dialect.Token, error) {
+func copied(t *dialect.Parser) ([]dialect.Token, error) {
 	if t.Accept("(") {
 		start := t.At
 		for depth := 1; depth > 0; {
@@ -83,7 +86,7 @@ func copied(t *dialect.Translator) ([]dialect.Token, error) {
 }
 
 // copyOptions takes the options in brackets, or in the form of older versions.
-func copyOptions(t *dialect.Translator) (f copyFormat, err error) {
+func copyOptions(t *dialect.Parser) (f copyFormat, err error) {
 	t.Accept("with")
 	bracket := t.Accept("(")
 	given := make(map[string]string)
@@ -141,7 +144,7 @@ func (c *session) copyOut(ctx context.Context, p *portal, f copyFormat) error {
 	if f.header {
 		names := make([][]byte, p.lite.ColumnCount())
 		for i := range names {
-			names[i] = []byte(p.lite.ColumnName(i))
+			names[i] = []byte(p.statement.Columns[i].Name)
 		}
 		c.copyLine(&line, f, names)
 	}

@@ -93,7 +93,7 @@ func (c *session) fetched(s *statement) (*portal, movement, error) {
 }
 
 // findCursor takes the name of a cursor, which ends the statement.
-func (c *session) findCursor(t *dialect.Translator) (p *portal, name string, err error) {
+func (c *session) findCursor(t *dialect.Parser) (p *portal, name string, err error) {
 	if name, err = lastName(t); err != nil {
 		return nil, "", err
 	}

@@ -9,15 +9,13 @@
 //	              ▼
 //	           SQLite      the chain and the catalogue            package chain, catalogue.go
 //
-// A feature that the dialect knows to be missing is refused with SQLSTATE 0A000 and its name. Other
-// statements go to SQLite, whose answer may differ from PostgreSQL's (docs/sql.md).
+// A statement has PostgreSQL's answer, or is refused with the SQLSTATE 0A000 (docs/sql.md).
 //
 // # Invariants
 //
 //  1. A statement sees the chain at one block. So does a transaction, except under READ
 //     COMMITTED.
 //  2. A statement ends when its client cancels it or disconnects, after the time limit, and when it
-//     needs more memory than its session may have. Parsing, and the memory that functions take
-//     from Go's heap, are outside these limits.
+//     needs more memory than its session may have.
 //  3. Without roles the server only accepts connections from this machine.
 package server

@@ -13,23 +13,16 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// sqliteCodes are the SQLSTATEs of SQLite's messages, by how the messages begin.
-var sqliteCodes = []struct{ prefix, code string }{
-	{"no such table", dialect.UndefinedTable}, {"no such column", dialect.UndefinedColumn}, {"no such function", dialect.UndefinedFunction},
-	{"ambiguous column name", dialect.AmbiguousColumn}, {"wrong number of arguments", dialect.UndefinedFunction}, {"unknown database", dialect.UndefinedTable},
-	{"invalid input syntax for type timestamp", "22007"}, {"invalid input syntax for type interval", "22007"},
-	{"invalid input syntax", dialect.InvalidText}, {"division by zero", "22012"}, {"value overflows", "22003"}, {"numeric field overflow", "22003"}, {"integer overflow", "22003"},
-	{"datatype mismatch", "42804"}, {"not authorized", dialect.InsufficientRights}, {"string or blob too big", dialect.LimitExceeded},
-	{"too many", dialect.LimitExceeded}, {"Expression tree is too large", dialect.LimitExceeded}, {"out of memory", dialect.OutOfMemory},
-}
-
 // asError returns the error that a client sees.
 func asError(err error) *dialect.Error {
 	var known *dialect.Error
+	var state interface{ SQLState() string }
 	var lite *sqlite3.Error
 	switch {
 	case errors.As(err, &known):
 		return known
+	case errors.As(err, &state):
+		return &dialect.Error{Code: state.SQLState(), Message: err.Error()}
 	case errors.Is(err, context.DeadlineExceeded):
 		return &dialect.Error{Code: dialect.QueryCanceled, Message: "canceling statement due to statement timeout"}
 	case errors.Is(err, context.Canceled), errors.Is(err, sqlite3.INTERRUPT):
@@ -48,34 +41,26 @@ func asError(err error) *dialect.Error {
 	return fromSQLite(lite)
 }
 
+// fromSQLite returns the error for a query that the translator has accepted, and SQLite has not.
 func fromSQLite(err *sqlite3.Error) *dialect.Error {
-	message := err.Error()
-	if _, rest, ok := strings.Cut(message, "sqlite3: "); ok {
-		message = rest
+	message := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "sqlite3: "), "SQL logic error: ")
+	if err.Code() != sqlite3.ERROR && err.Code() != sqlite3.TOOBIG {
+		return &dialect.Error{Code: dialect.InternalError, Message: message}
 	}
-	if _, rest, ok := strings.Cut(message, "SQL logic error: "); ok {
-		message = rest
-	}
-	for _, c := range sqliteCodes {
-		at := strings.Index(message, c.prefix)
-		if at < 0 {
-			continue
-		}
-		message = message[at:]
-		if what, subject, ok := strings.Cut(message, ": "); ok && missingThings[what] != "" {
-			subject, _, _ = strings.Cut(subject, " - should this be") // SQLite's advice on quotes
-			message = fmt.Sprintf(missingThings[what], strings.Trim(subject, `"`))
-		}
-		return &dialect.Error{Code: c.code, Message: message}
-	}
-	if strings.Contains(message, "syntax error") || strings.Contains(message, "incomplete input") {
-		return &dialect.Error{Code: dialect.SyntaxError, Message: message}
-	}
-	return &dialect.Error{Code: dialect.DataException, Message: message}
+	return dialect.Errorf(dialect.NotSupported, "this form of query is not supported (%s)", message)
 }
 
-// missingThings are PostgreSQL's messages for some of SQLite's.
-var missingThings = map[string]string{
-	"no such table": "relation %q does not exist", "no such column": "column %q does not exist", "no such function": "function %s does not exist",
-	"ambiguous column name": "column reference %q is ambiguous",
+// explained adds the hints that depend on the session.
+func (c *session) explained(err error) *dialect.Error {
+	e := *asError(err)
+	switch {
+	case e.Hint != "":
+	case e.Code == dialect.NotSupported:
+		e.Hint = "The database " + Database + " answers a part of SQL. The PostgreSQL databases of this port, such as postgres, have the same tables."
+	case e.Code == dialect.OutOfMemory:
+		e.Hint = fmt.Sprintf("A session may use %d MiB (%s).", c.server.opts.MaxMemory>>20, c.role.setting("max_memory", c.role.limits.memory))
+	}
+	return &e
 }
+
+var errOutOfMemory = dialect.Errorf(dialect.OutOfMemory, "out of memory")

@@ -81,22 +81,15 @@ func (c *session) prepared(name string) (*statement, error) {
 	if s.catalogue == (catalogueKey{}) || s.catalogue == c.readTables() {
 		return s, nil
 	}
-	again, err := c.prepare(s.sql, s.tokens, s.Params)
+	again, err := c.prepare(s.sql, s.tokens, s.parameterOIDs())
 	if err != nil {
 		return nil, err
 	}
-	if !slices.Equal(s.resultTypes(), again.resultTypes()) {
+	if !slices.Equal(s.Columns, again.Columns) {
 		return nil, dialect.Errorf(dialect.NotSupported, "cached plan must not change result type")
 	}
 	c.statements[name] = again
 	return again, nil
-}
-
-func (s *statement) resultTypes() (all []uint32) {
-	for _, result := range s.Results {
-		all = append(all, result.OID)
-	}
-	return all
 }
 
 func (c *session) bind(m *pgproto3.Bind) error {
@@ -116,7 +109,7 @@ func (c *session) bind(m *pgproto3.Bind) error {
 		case i < len(m.ParameterFormatCodes):
 			format = m.ParameterFormatCodes[i]
 		}
-		value, err := c.decode(typeOr(s.Params[i], pgtype.TextOID), format, raw)
+		value, err := c.decode(s.Params[i], format, raw)
 		if err != nil {
 			return err
 		}
@@ -127,13 +120,6 @@ func (c *session) bind(m *pgproto3.Bind) error {
 	}
 	c.backend.Send(&pgproto3.BindComplete{})
 	return nil
-}
-
-func typeOr(oid, other uint32) uint32 {
-	if oid == 0 {
-		return other
-	}
-	return oid
 }
 
 func (c *session) describe(m *pgproto3.Describe) error {
@@ -148,11 +134,7 @@ func (c *session) describe(m *pgproto3.Describe) error {
 	if err != nil {
 		return err
 	}
-	params := make([]uint32, len(s.Params))
-	for i, oid := range s.Params {
-		params[i] = typeOr(oid, pgtype.TextOID)
-	}
-	c.backend.Send(&pgproto3.ParameterDescription{ParameterOIDs: params})
+	c.backend.Send(&pgproto3.ParameterDescription{ParameterOIDs: s.parameterOIDs()})
 	return c.describePortal(c.innerPortal(s))
 }
 
@@ -188,17 +170,10 @@ func (c *session) describePortal(p *portal) error {
 }
 
 func (c *session) rowDescription(p *portal) pgproto3.BackendMessage {
-	if p.lite.ColumnCount() == 0 {
-		return &pgproto3.NoData{}
-	}
-	fields := make([]pgproto3.FieldDescription, p.lite.ColumnCount())
-	for i := range fields {
-		size := int16(-1)
-		if t := dialect.TypesByOID[p.columns[i]]; t != nil {
-			size = int16(t.Size)
-		}
+	fields := make([]pgproto3.FieldDescription, len(p.statement.Columns))
+	for i, column := range p.statement.Columns {
 		fields[i] = pgproto3.FieldDescription{
-			Name: []byte(p.lite.ColumnName(i)), DataTypeOID: p.columns[i], DataTypeSize: size, TypeModifier: -1, Format: p.format(i),
+			Name: []byte(column.Name), DataTypeOID: column.Type.OID, DataTypeSize: int16(column.Type.Size), TypeModifier: -1, Format: p.format(i),
 		}
 	}
 	return &pgproto3.RowDescription{Fields: fields}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
-	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus/view"
 )
 
@@ -35,7 +34,7 @@ func (s *Server) Tables() (all []Table) {
 	for _, t := range tables {
 		one := Table{Schema: t.Schema, Name: t.Name}
 		for _, c := range t.Columns {
-			one.Columns = append(one.Columns, view.Column{Name: c.Name, Type: dialect.TypesByOID[dialect.DeclaredType(c.Kind)].Title})
+			one.Columns = append(one.Columns, view.Column{Name: c.Name, Type: c.Type().Title})
 		}
 		all = append(all, one)
 	}

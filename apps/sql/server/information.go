@@ -1,13 +1,11 @@
 package server
 
-import "ledgerd/apps/sql/dialect"
-
 // informationSchema returns the tables of information_schema that have rows.
 func informationSchema() []catalogueTable {
 	return []catalogueTable{
 		{"information_schema.schemata", "catalog_name NAME, schema_name NAME, schema_owner NAME", func(c *session) (all []record) {
 			for _, n := range c.namespaces() {
-				all = append(all, record{"catalog_name": databaseName, "schema_name": n["nspname"], "schema_owner": c.role.name})
+				all = append(all, record{"catalog_name": Database, "schema_name": n["nspname"], "schema_owner": c.role.name})
 			}
 			return all
 		}},
@@ -18,22 +16,19 @@ func informationSchema() []catalogueTable {
 
 func (c *session) informationTables() (all []record) {
 	for _, r := range c.relations() {
-		all = append(all, record{"table_catalog": databaseName, "table_schema": r.schema, "table_name": r.name, "table_type": "BASE TABLE", "is_insertable_into": "NO", "is_typed": "NO"})
+		all = append(all, record{"table_catalog": Database, "table_schema": r.Schema, "table_name": r.Name, "table_type": "BASE TABLE", "is_insertable_into": "NO", "is_typed": "NO"})
 	}
 	return all
 }
 
 func (c *session) informationColumns() (all []record) {
 	for _, r := range c.relations() {
-		for i, a := range r.columns {
-			one := record{
-				"table_catalog": databaseName, "table_schema": r.schema, "table_name": r.name, "column_name": a.Name, "ordinal_position": i + 1, "is_nullable": "YES",
-				"udt_catalog": databaseName, "udt_schema": catalogSchema, "is_identity": "NO", "is_generated": "NEVER", "is_updatable": "NO",
-			}
-			if t := dialect.TypesByOID[a.OID]; t != nil {
-				one["data_type"], one["udt_name"] = t.Title, t.Name
-			}
-			all = append(all, one)
+		for i, a := range r.Columns {
+			all = append(all, record{
+				"table_catalog": Database, "table_schema": r.Schema, "table_name": r.Name, "column_name": a.Name, "ordinal_position": i + 1, "is_nullable": "YES",
+				"udt_catalog": Database, "udt_schema": catalogSchema, "is_identity": "NO", "is_generated": "NEVER", "is_updatable": "NO",
+				"data_type": a.Type.Title, "udt_name": a.Type.Name,
+			})
 		}
 	}
 	return all

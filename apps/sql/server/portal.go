@@ -7,7 +7,6 @@ import (
 	"math"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -33,8 +32,7 @@ type portal struct {
 
 	lite       *sqlite3.Stmt
 	projection *chain.Projection // runs in place of lite, unless it is nil
-	columns    []uint32
-	bound      bool // lite has its parameters
+	bound      bool              // lite has its parameters
 	finished   bool
 	broken     bool // by an error, so later rows would be missing
 	sent       int64
@@ -127,65 +125,23 @@ func (c *session) open(p *portal) (err error) {
 	if p.lite != nil {
 		return nil
 	}
-	if err := c.view.Use(c.db, p.statement.mentions); err != nil {
+	s := p.statement
+	if err := c.view.Use(c.db, func(name string) bool { return s.mentions(name) || slices.Contains(s.applications, name) }); err != nil {
 		return err
 	}
-	if err := c.addShapes(p.statement.Shapes); err != nil {
-		return err
-	}
-	var stmt *sqlite3.Stmt
-	var tail string
-	run := func() { stmt, tail, err = c.db.Prepare(p.statement.Translation.SQL) }
-	if s := p.statement; s.mentions("group") && s.flat() {
-		c.view.Grouping(run)
+	prepare := func() { p.lite, _, err = c.db.Prepare(s.Translation.SQL) }
+	if s.mentions("group") && s.flat() {
+		c.view.Grouping(prepare)
 	} else {
-		run()
+		prepare()
 	}
-	if err != nil {
-		return err
-	}
-	if stmt == nil || strings.TrimSpace(tail) != "" {
-		return dialect.Errorf(dialect.SyntaxError, "syntax error at or near %q", tail)
-	}
-	p.lite = stmt
-	p.columns = columnTypes(p.statement.Translation, stmt)
-	return nil
+	return err
 }
 
 // flat reports whether a statement is a SELECT without subqueries and set operations.
 func (s *statement) flat() bool {
 	return len(s.tokens) > 0 && s.tokens[0].Is("select") &&
 		!slices.ContainsFunc(s.tokens[1:], func(t dialect.Token) bool { return t.Is("select") || t.Is("values") })
-}
-
-// columnTypes returns the types of the results: those of tables' columns from SQLite, the others
-// from the translator.
-func columnTypes(t dialect.Translation, stmt *sqlite3.Stmt) []uint32 {
-	types, results := make([]uint32, stmt.ColumnCount()), t.Results
-	star := len(results)
-	for i, e := range results {
-		if e.Name == "*" {
-			star = i
-			break
-		}
-	}
-	for i := range types {
-		if oid := dialect.DeclaredType(stmt.ColumnDeclType(i)); oid != 0 {
-			types[i] = oid
-			continue
-		}
-		fromEnd := len(results) - (len(types) - i)
-		switch {
-		case i < star:
-			types[i] = results[i].OID
-		case fromEnd > star:
-			types[i] = results[fromEnd].OID
-		default:
-			types[i] = t.Columns[stmt.ColumnName(i)]
-		}
-		types[i] = typeOr(types[i], pgtype.TextOID)
-	}
-	return types
 }
 
 // execute runs a portal until it has sent most rows; 0: all.
@@ -225,7 +181,7 @@ func (c *session) startPortal(ctx context.Context, p *portal) (err error) {
 	p.bound = true
 	bind := func(stmt *sqlite3.Stmt) error { return bindValues(stmt, p.values) }
 	err = bind(p.lite)
-	if s := p.statement; err == nil && s.flat() && !s.mentions("left") && !s.mentions("right") && !s.mentions("full") {
+	if s := p.statement; err == nil && s.flat() && !s.mentions("distinct") && !s.mentions("left") && !s.mentions("right") && !s.mentions("full") {
 		p.projection, err = c.view.Project(p.lite, bind)
 	}
 	return err
@@ -254,7 +210,7 @@ func (c *session) rows(p *portal, most int64, f func(values [][]byte)) (n int64,
 	buffer := make([]byte, 0, 1024) // not nil, which would be NULL
 	for source := p.stepper(); n < most && !p.finished; n++ {
 		if !source.Step() {
-			err := c.causeOf(source.Err())
+			err := c.view.Cause(c.runtime.Cause(source.Err()))
 			if p.finished = !errors.Is(err, chain.ErrTooManyToGroup) || p.sent > 0; p.finished {
 				return n, err
 			}
@@ -284,21 +240,14 @@ func (c *session) encodeRow(p *portal, values [][]byte, buffer []byte) ([]byte, 
 		if err != nil {
 			return nil, err
 		}
+		if int64(len(next)) > c.server.opts.MaxMemory {
+			return nil, errOutOfMemory
+		}
 		if values[i] = nil; next != nil {
 			values[i], buffer = next[len(buffer):len(next):len(next)], next
 		}
 	}
 	return buffer, nil
-}
-
-// causeOf returns the error of a table or of a catalogue function behind the error of a statement.
-// SQLite passes on only the text.
-func (c *session) causeOf(err error) error {
-	cause := c.cause
-	if c.cause = nil; err != nil && cause != nil && strings.Contains(err.Error(), cause.Error()) {
-		return cause
-	}
-	return c.view.Cause(err)
 }
 
 // prepareAgain gives a portal a statement in which SQLite sorts the groups. SQLite keeps less of each row.
@@ -316,7 +265,7 @@ func (c *session) tooManyRows() error {
 }
 
 func bindValues(stmt *sqlite3.Stmt, values []any) (err error) {
-	for i, v := range values {
+	for i, v := range values[:stmt.BindCount()] { // the translator may have dropped the last ones
 		switch v := v.(type) {
 		case nil:
 			err = stmt.BindNull(i + 1)

@@ -19,7 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/chain"
-	"ledgerd/apps/sql/dialect"
+	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
@@ -148,7 +148,7 @@ func perform(t *testing.T, conn *pgconn.PgConn, sql string) string {
 	for _, r := range results {
 		var names []string
 		for _, f := range r.FieldDescriptions {
-			names = append(names, fmt.Sprintf("%s:%s", f.Name, dialect.TypesByOID[f.DataTypeOID].Name))
+			names = append(names, fmt.Sprintf("%s:%s", f.Name, functions.TypeByOID(f.DataTypeOID).Name))
 		}
 		if names != nil {
 			fmt.Fprintln(&out, strings.Join(names, " | "))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime/debug"
 	"slices"
 	"sync"
 	"time"
@@ -21,16 +22,17 @@ import (
 
 // A session serves one client. One goroutine runs it; another one sends notifications.
 type session struct {
-	server roleServer
-	conn   *watchedConn
-	role   *role
-	ctx    context.Context
-	end    context.CancelFunc
-	id     uint32
-	secret uint32
-	types  *pgtype.Map
-	view   *chain.View
-	db     *sqlite3.Conn
+	server  roleServer
+	conn    *watchedConn
+	role    *role
+	ctx     context.Context
+	end     context.CancelFunc
+	id      uint32
+	secret  uint32
+	types   *pgtype.Map
+	view    *chain.View
+	db      *sqlite3.Conn
+	runtime *functions.Runtime
 
 	foreign bool // the client is postgres_fdw; see foreign.go
 
@@ -40,15 +42,13 @@ type session struct {
 	told       map[string]string // the reported settings as the client knows them
 	statements map[string]*statement
 	portals    map[string]*portal
-	made       int   // number of portals so far
-	skipping   bool  // until Sync, after an error
-	cause      error // of the last catalogue function that has failed
+	made       int  // number of portals so far
+	skipping   bool // until Sync, after an error
 	listening  listening
 
 	catalogue catalogueKey        // of known and named
 	known     []relation          // the tables of the catalogue and of package chain
 	named     map[string]relation // the same by "schema.table", and by "table" if that finds it
-	shapes    map[string]bool     // the table functions that db has; see shapes.go
 
 	// sending guards the backend. The goroutine of the notifications gets it between transactions.
 	sending sync.Mutex
@@ -62,13 +62,13 @@ type session struct {
 
 func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *backend, role *role, parameters map[string]string) (*session, error) {
 	c := &session{
-		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: newTypes(), backend: backend, foreign: role == foreignRole,
+		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: pgtype.NewMap(), backend: backend, foreign: role == foreignRole,
 		statements: make(map[string]*statement), portals: make(map[string]*portal), view: s.opts.Chain.View(),
 	}
 	if err := c.initSettings(parameters); err != nil {
 		return nil, err
 	}
-	c.view.GroupMemory, c.view.ExactCase = min(c.server.opts.MaxMemory/4, 16<<20), c.foreign
+	c.view.GroupMemory = min(c.server.opts.MaxMemory/4, 16<<20)
 	backend.SetMaxBodyLen(maxMessage)
 	return c, c.connect()
 }
@@ -78,16 +78,11 @@ const maxMessage = 16 << 20
 
 // connect opens the session's SQLite, or opens it again after it has run out of memory.
 func (c *session) connect() (err error) {
-	c.shapes = make(map[string]bool)
 	if c.db, err = sqlite3.OpenContext(sqlite3.WithMaxMemory(c.ctx, c.server.opts.MaxMemory), ":memory:"); err != nil {
 		return err
 	}
-	db := c.db
-	return errors.Join(
-		functions.Register(db), functions.SetClock(db, func() time.Time { return c.now }),
-		c.registerCatalogue(db), c.registerArrays(db), c.view.SetUp(db),
-		db.CreateWindowFunction("gather_rows", -1, sqlite3.INNOCUOUS, func() sqlite3.AggregateFunction { return &gatherer{most: int(c.server.opts.MaxMemory)} }),
-		db.Exec("PRAGMA temp_store = memory"), db.Exec("PRAGMA case_sensitive_like = on"))
+	c.runtime, err = functions.Register(c.db, c.server.opts.MaxMemory, c.compute)
+	return errors.Join(err, c.registerCatalogue(c.db), c.view.SetUp(c.db), c.db.Exec("PRAGMA temp_store = memory"))
 }
 
 func (c *session) close() {
@@ -180,7 +175,7 @@ func (c *session) answer(message pgproto3.FrontendMessage) error {
 
 // fail sends an error. A block can then only be rolled back.
 func (c *session) fail(err error) {
-	c.backend.Send(messageOf(asError(err)))
+	c.backend.Send(messageOf(c.explained(err)))
 	c.failed = c.block
 	if !c.block {
 		c.endTransaction(false)
@@ -223,6 +218,9 @@ func (c *session) query(sql string) error {
 		if err != nil {
 			return err
 		}
+		if len(s.Params) > 0 {
+			return errNoParameters
+		}
 		p := &portal{statement: s, simple: true}
 		c.replacePortal("", p)
 		if err := c.execute(p, 0); err != nil {
@@ -257,22 +255,19 @@ func (c *session) guarded(run func(ctx context.Context) error) (err error) {
 		if p == nil {
 			return
 		}
-		failure, ok := p.(error)
-		if !ok || !errors.Is(failure, sqlite3.NOMEM) && failure.Error() != "sqlite3: out of memory" {
-			panic(p)
+		err = errOutOfMemory
+		if failure, ok := p.(error); !ok || !errors.Is(failure, sqlite3.NOMEM) && failure.Error() != "sqlite3: out of memory" {
+			// The statement has only read, and its connection is replaced, so the node can go on.
+			c.server.opts.Logger.Error("a statement has panicked", "panic", p, "stack", string(debug.Stack()))
+			err = fmt.Errorf("panic: %v", p)
 		}
-		err = errors.Join(c.outOfMemory(), c.reconnect())
+		err = errors.Join(err, c.reconnect())
 	}()
 	err = run(ctx)
 	if err == nil || ctx.Err() == nil {
 		return err
 	}
 	return ctx.Err() // SQLite only says that it was interrupted
-}
-
-func (c *session) outOfMemory() error {
-	hint := fmt.Sprintf("A session may use %d MiB (%s).", c.server.opts.MaxMemory>>20, c.role.setting("max_memory", c.role.limits.memory))
-	return &dialect.Error{Code: dialect.OutOfMemory, Message: "out of memory", Hint: hint}
 }
 
 // reconnect replaces a connection that has run out of memory.

@@ -53,7 +53,7 @@ func TestLimits(t *testing.T) {
 	works(t, hasty, "SELECT 1")
 
 	c := connect(t, serve(t, func(o *Options) { o.MaxMemory, o.MaxRows = 16<<20, 1000 }))
-	refused(t, c, dialect.OutOfMemory, "SELECT count(*) FROM (SELECT DISTINCT repeat(n::text, 1000) AS s FROM generate_series(1, 100000) AS n)")
+	refused(t, c, dialect.OutOfMemory, "SELECT count(*) FROM (SELECT DISTINCT repeat(n::text, 1000) AS s FROM generate_series(1, 100000) AS n) AS d")
 	works(t, c, "SELECT count(*) FROM chain.blocks")
 	refused(t, c, dialect.LimitExceeded, "SELECT n FROM generate_series(1, 1001) AS n")
 	works(t, c, "SELECT n FROM generate_series(1, 1000) AS n")

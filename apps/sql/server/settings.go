@@ -389,7 +389,7 @@ func (c *session) warnIfLost(local bool) {
 }
 
 // setOne performs the forms of SET that name one setting.
-func (c *session) setOne(t *dialect.Translator, local bool) (err error) {
+func (c *session) setOne(t *dialect.Parser, local bool) (err error) {
 	var key string
 	switch {
 	case accept(t, "time", "zone"):
@@ -421,7 +421,7 @@ func (c *session) setOne(t *dialect.Translator, local bool) (err error) {
 }
 
 // settingName takes a name such as ledger.at.
-func settingName(t *dialect.Translator) (string, error) {
+func settingName(t *dialect.Parser) (string, error) {
 	switch {
 	case accept(t, "time", "zone"):
 		return "timezone", nil
@@ -442,7 +442,7 @@ func settingName(t *dialect.Translator) (string, error) {
 var plainName = regexp.MustCompile(`^[a-z_][a-z0-9_]*$`)
 
 // settingValue takes what follows TO.
-func settingValue(t *dialect.Translator, key string) (string, error) {
+func settingValue(t *dialect.Parser, key string) (string, error) {
 	if key == "timezone" && t.Accept("interval") {
 		offset := t.Take().Text
 		if accept(t, "hour", "to", "minute"); offset != "+00:00" && offset != "00:00" {

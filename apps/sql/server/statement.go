@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"slices"
 	"strings"
 
@@ -51,17 +52,35 @@ func (c *session) prepareQuery(sql string, all []dialect.Token, known []uint32) 
 	case first.Kind == dialect.Word && unsupportedVerbs[first.Text]:
 		return nil, dialect.Unsupported(s.verb + " statements")
 	case !first.Is("select") && !first.Is("values") && !first.Is("with") && !first.Is("("):
-		return nil, (&dialect.Translator{Tokens: all}).Unexpected()
+		return nil, dialect.Errorf(dialect.SyntaxError, "syntax error at or near %.100q", first.Text)
 	}
 	s.catalogue = c.readTables()
-	s.Translation, err = dialect.Translate(all, known, func(table string) []dialect.Attribute {
-		r := c.named[table]
-		if r.ofApplication && !slices.Contains(s.applications, r.schema) {
-			s.applications = append(s.applications, r.schema)
+	table := func(schema, name string) *dialect.Table {
+		r := c.named[strings.TrimPrefix(schema+"."+name, ".")]
+		if r.Table == nil || r.Name != name {
+			return nil
 		}
-		return r.columns
+		if r.ofApplication && !slices.Contains(s.applications, r.Schema) {
+			s.applications = append(s.applications, r.Schema)
+		}
+		return r.Table
+	}
+	return s, c.guarded(func(context.Context) (err error) {
+		s.Translation, err = dialect.Translate(all, known, dialect.Environment{Table: table, Runtime: c.runtime, MaxMemory: c.server.opts.MaxMemory, ExactHex: c.foreign})
+		return err
 	})
-	return s, err
+}
+
+// errNoParameters is the error for a parameter in a statement that gets no values.
+var errNoParameters = dialect.Errorf("42P02", "there is no parameter $1")
+
+// parameterOIDs returns the types of the parameters.
+func (s *statement) parameterOIDs() []uint32 {
+	oids := make([]uint32, len(s.Params))
+	for i, t := range s.Params {
+		oids[i] = t.OID
+	}
+	return oids
 }
 
 // The first words of PostgreSQL's statements that this server does not perform.
@@ -87,7 +106,7 @@ func (s *statement) writesAfterWith() bool {
 
 // onlyReads returns the error for a statement that would write.
 func (c *session) onlyReads() error {
-	err := dialect.Errorf(dialect.NotSupported, "the database %s only reads", databaseName)
+	err := dialect.Errorf(dialect.NotSupported, "the database %s only reads", Database)
 	if hint := c.server.opts.WriteHint; hint != nil {
 		err.Hint = hint()
 	}

@@ -71,7 +71,7 @@ const activeTransaction = "25001"
 type assignment struct{ key, value string }
 
 // transactionModes takes the rest of BEGIN or SET TRANSACTION.
-func transactionModes(t *dialect.Translator) (modes []assignment, err error) {
+func transactionModes(t *dialect.Parser) (modes []assignment, err error) {
 	for t.Peek().Kind != dialect.End {
 		if len(modes) > 0 {
 			t.Accept(",")
@@ -195,7 +195,7 @@ func (c *session) release(p *portal) error {
 }
 
 // rollbackTo performs ROLLBACK TO, after which a failed block can go on.
-func (c *session) rollbackTo(t *dialect.Translator) error {
+func (c *session) rollbackTo(t *dialect.Parser) error {
 	at, err := c.findMark(t, "ROLLBACK TO")
 	if err != nil {
 		return err
@@ -207,7 +207,7 @@ func (c *session) rollbackTo(t *dialect.Translator) error {
 }
 
 // findMark takes the name of a savepoint, and returns the index of the newest one with that name.
-func (c *session) findMark(t *dialect.Translator, command string) (int, error) {
+func (c *session) findMark(t *dialect.Parser, command string) (int, error) {
 	t.Accept("savepoint")
 	name, err := lastName(t)
 	if err != nil {
