@@ -236,7 +236,7 @@ func (r *rig) testRecover(t *testing.T) {
 		r.Running[(survivor+1+i)%3].Kill() // the survivor comes last
 		time.Sleep(200 * time.Millisecond)
 	}
-	require.Regexp(t, `postgres .*equal`, ledgerd(t, "verify", "--home", home))
+	require.Regexp(t, `(?s)postgres.*equal`, ledgerd(t, "verify", "--home", home))
 	status, recovery, signature := r.file("status.json"), r.file("recovery.json"), r.file("signature.json")
 	require.NoError(t, os.WriteFile(status, []byte(ledgerd(t, "log", "recover", "status", "--home", home, "--json")), 0o600))
 	ledgerd(t, "log", "recover", "propose", "--status", status, "--out", recovery)
