@@ -132,10 +132,12 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	defer cancel()
 	preparing, stop := a.watch(ctx, func() error { return nil })
 	defer stop()
-	// A single node begins with the first client, because most users of `dev` want only the chain.
+	// A node without members begins with the first client, because most users of `dev` want only
+	// the chain.
 	err = until(preparing, poll/4, func() bool {
 		now := a.status()
-		return now.exists() || a.wanted.Load() || !a.alone()
+		spec, _ := a.rules()
+		return now.exists() || a.wanted.Load() || spec.HasAuthors()
 	})
 	if err != nil {
 		return err

@@ -240,7 +240,7 @@ func (r *rig) testRecover(t *testing.T) {
 	status, recovery, signature := r.file("status.json"), r.file("recovery.json"), r.file("signature.json")
 	require.NoError(t, os.WriteFile(status, []byte(ledgerd(t, "log", "recover", "status", "--home", home, "--json")), 0o600))
 	ledgerd(t, "log", "recover", "propose", "--status", status, "--out", recovery)
-	ledgerd(t, "keys", "sign", recovery, "--key", r.file("admin.key"), "--out", signature, "--yes")
+	ledgerd(t, "keys", "sign", recovery, "--key", r.file("admin.key"), "--out", signature)
 	ledgerd(t, "log", "recover", "apply", "--home", home, recovery, "--sig", signature, "--alone", "--yes")
 	r.start(survivor)
 	r.exec(t, survivor, "DO $$ BEGIN ASSERT "+hasItems+"; END $$; CREATE TABLE IF NOT EXISTS recovered ()")
