@@ -59,7 +59,7 @@ func (s *service) writeHint() string {
 // ForeignTables implements postgres.Embedded.
 func (s *service) ForeignTables() (all []postgres.ForeignTable) {
 	for _, t := range s.server.Tables() {
-		all = append(all, postgres.ForeignTable(t))
+		all = append(all, postgres.ForeignTable{Schema: t.Schema, Name: t.Name, Columns: t.Columns})
 	}
 	return all
 }
