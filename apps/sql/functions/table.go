@@ -145,7 +145,7 @@ var texts = []entry{
 	{"substring(text, text, text) text", nil},
 	{"left right(text, int4) text", leftOrRight},
 	{"strpos position(text, text) int4", position},
-	{"starts_with(text, text) bool", func(c *call) any { return strings.HasPrefix(c.text(0), c.text(1)) }},
+	{"^@ starts_with(text, text) bool", func(c *call) any { return strings.HasPrefix(c.text(0), c.text(1)) }},
 	{"btrim ltrim rtrim(text) text", trim},
 	{"btrim ltrim rtrim(text, text) text", trim},
 	{"lpad rpad(text, int4) text", pad},
