@@ -80,7 +80,7 @@ type pair struct {
 	tally
 }
 
-type tally struct{ answered, failed, refused, refusedWrong, differ int }
+type tally struct{ answered, failed, refused, refusedWrong, otherError, differ int }
 
 // A request is a query, and what is certain about its answer.
 type request struct {
@@ -123,10 +123,11 @@ func (p *pair) run(t *testing.T, name string, part func(t *testing.T)) {
 	t.Run(name, func(t *testing.T) {
 		p.tally = tally{}
 		part(t)
-		valid := p.answered + p.refused
-		t.Logf("%d queries, %d differ. PostgreSQL answers %d: %d (%.1f%%) have its answer, %d are refused. It rejects %d: %d have its error, %d are refused.",
-			valid+p.failed+p.refusedWrong+p.differ, p.differ, valid, p.answered, 100*float64(p.answered)/float64(valid), p.refused, p.failed+p.refusedWrong, p.failed, p.refusedWrong)
+		valid, invalid := p.answered+p.refused, p.failed+p.otherError+p.refusedWrong
+		t.Logf("%d queries, %d differ. PostgreSQL answers %d: %d (%.1f%%) have its answer, %d are refused. It rejects %d: %d have its error, %d another one, %d are refused.",
+			valid+invalid+p.differ, p.differ, valid, p.answered, 100*float64(p.answered)/float64(valid), p.refused, invalid, p.failed, p.otherError, p.refusedWrong)
 		require.GreaterOrEqual(t, p.answered, 2*p.refused)
+		require.LessOrEqual(t, p.otherError, 1+invalid/500)
 	})
 }
 
@@ -141,6 +142,9 @@ func (p *pair) compare(t *testing.T, r request) bool {
 		require.NotEmpty(t, gotErr.Hint, r.sql)
 	case gotErr.Code == dialect.NotSupported:
 		p.refusedWrong++
+	case gotErr.Code != "" && wantErr.Code != "" && gotErr.Code != wantErr.Code:
+		p.otherError++ // right only if the query has two mistakes, which is rare
+		t.Logf("%s\nledger:     %s\nPostgreSQL: %s", r.sql, gotErr.Message, wantErr.Message)
 	case gotErr.Code != wantErr.Code || !slices.Equal(got, want):
 		for len(got) > 1 && len(want) > 1 && got[0] == want[0] {
 			got, want = got[1:], want[1:]

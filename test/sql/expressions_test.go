@@ -21,6 +21,7 @@ var samples = map[string][]string{
 	"int8":    {"0", "1", "-1", "2", "10", "-7", "3037000500", "9007199254740993", "9223372036854775807", "-9223372036854775808", "9223372036854775808"},
 	"oid":     {"0", "1", "16", "20", "23", "25", "1700", "1184", "2147483648", "4294967295", "-1", "4294967296"},
 	"numeric": {"0", "1", "-1", "0.5", "-2.50", "1.000", "0.00001234", "9999.9995", "1e18", "115792089237316195423570985008687907853269984665640564039457584007913129639935", "-0.0", ".5", "5.", "1e-30", "2147483647.5", "-9223372036854775808.5", "1e999", "1e1001", "NaN", "1e", "1,5", "10", "18"},
+	"float4":  {"0", "-0", "1", "2.5", "0.1", "1e6", "999999.9", "0.0001", "16777217", "3e10", "3.4e38", "1e39", "1e-46", "33554450", "NaN"},
 	"float8":  {"0", "-0", "1", "-1.5", "2.5", "0.1", "1e15", "1e-5", "123456789.123456789", "1e23", "1.7976931348623157e308", "5e-324", "1e-400", "1e400", "9223372036854775808", "9007199254740994", "1700000000.0000005", "Infinity", "NaN", "x", "10", "18", "2"},
 	"text":    {"", "a", "abc abc", "Äpfel ß", " x ", "a,b,,c", "it's", `a\b"c`, "100%_", "日本語🙂", "NULL", "A\nb\tc", "12", "-1.5", "t", "2024-02-29", "{a,b}", "select", ",", "b"},
 	"varchar": {"", "a", "B", "abc ", "é", "10", "9", "null", "x y", "{"},
@@ -32,7 +33,8 @@ var samples = map[string][]string{
 	"timestamp": {"2024-02-29 23:59:59.999999", "2023-12-31 00:00:00", "2021-01-03T12:00", "1970-01-01", "1969-12-31 23:59:59.5", "2000-01-31 09:05:07.012", "1900-03-01 13:00+02",
 		"0001-01-01 00:00", "9999-12-31 23:59:59", "2024-03-31 00:30:00.0000005", "2024-01-01 24:00", "2024-01-01 00:00:60", "2024-01-01 23:59:59.9999999", "2024-02-30 00:00"},
 	"timestamptz": {"2024-02-29 23:59:59.999999+00", "2023-12-31T00:00:00Z", "2021-01-03 12:00-05:30", "1970-01-01", "1969-12-31 23:59:59.5 UTC", "2000-01-31 09:05:07.012+0100",
-		"1900-03-01 13:00+02", "0001-01-01 00:00", "9999-12-31 23:59:59", "2024-03-31 00:30:00.25 +14", "0001-01-01 00:00+01", "2024-01-01 10:00 Europe/Berlin", "2024-01-01 10:00+16"},
+		"1900-03-01 13:00+02", "0001-01-01 00:00", "9999-12-31 23:59:59", "2024-03-31 00:30:00.25 +14", "0001-01-01 00:00+01", "2024-01-01 10:00 Europe/Berlin", "2024-01-01 10:00+16", "infinity", "-infinity",
+		"0001-12-31 19:03:58-04:56:02 BC", "0001-01-01 BC"},
 	"interval": {"0", "1 day", "1 mon", "-90 minutes", "1 year 2 mons -3 days +04:05:06.5", "1.5 days", "36:00", "-1 mon 1 us", "2 weeks 100h", "0.000001 s",
 		"30 days", "24 hours", "1.5 months", "1 day 1 day", "1 s 5 ms", "5m", "1 day ago", "-0.5 h", "10000 years", "P1D", "1 week 2 days", "-00:00:01.5", "1 d 2", "1 day 02:00", "1.5 min 3 s", "2 h 1:00"},
 	"json":  documents,
@@ -189,8 +191,6 @@ func (g *generator) operand(t *functions.Type, exact bool) string {
 	switch {
 	case t.OID == 0:
 		return g.operand(g.anyType(), exact)
-	case t.Name == "float4":
-		return "(SELECT reltuples FROM pg_class WHERE false)"
 	case g.chance(4):
 		return "NULL::" + typeName(t)
 	case !exact && g.chance(5):
@@ -310,7 +310,7 @@ func (g *generator) call(f *functions.Function, exact bool) (d draft) {
 	case f.Name == ".fit":
 		e.sql = fmt.Sprintf("(%s)::%s(%d%s)", args[0], f.Result.Name, 1+g.IntN(6), []string{"", fmt.Sprint(", ", g.IntN(4))}[len(args)-2])
 	case f.Name == ".any":
-		e = term{"(" + g.operand(f.Result, exact) + pick(g, " = ANY (", " <> ALL (") + args[0] + "))", functions.Bool}
+		e = term{"(" + g.operand(f.Result, exact) + pick(g, " = ANY (", " <> ALL (", " <= ANY (", " > ALL (", " = ALL (", " <> ANY (") + args[0] + "))", functions.Bool}
 	case f.Name == ".print":
 	case f.Name == ".only":
 		e.typ = nil
@@ -376,7 +376,7 @@ func (g *generator) frame(modes ...string) string {
 
 func (g *generator) aggregation(f *functions.Function, args []string) request {
 	r, list := request{any: f.Name == "min" || f.Name == "max"}, strings.Join(args, ", ")
-	switch unique := len(args) > 0 && !slices.Contains([]string{"numeric", "float8", "interval"}, f.Args[0].Name); {
+	switch unique := len(args) > 0 && !slices.Contains([]string{"numeric", "float4", "float8", "interval"}, f.Args[0].Name); {
 	case len(args) == 0:
 		list = "*"
 	case unique && g.chance(30):
@@ -399,7 +399,7 @@ func (g *generator) expression() draft {
 	if g.chance(60) {
 		forms = []string{
 			"(# IS NULL)", "(# NOTNULL)", "(# IS DISTINCT FROM #)", "(# IS NOT DISTINCT FROM #)", "(# BETWEEN # AND #)", "(# NOT BETWEEN # AND #)", "(# IN (#))", "(# IN (#, #, #))",
-			"(# NOT IN (#, #))", "(# IN (SELECT # UNION ALL SELECT #))", "(# <> ALL (VALUES (#), (#)))", "((#, ?) < (#, ?))", "((#, ?) <> (#, ?))", "((#, ?) IN ((#, ?), (#, ?)))",
+			"(# NOT IN (#, #))", "(# IN (SELECT # UNION ALL SELECT #))", "(# <> ALL (VALUES (#), (#)))", "(# < ALL (VALUES (#), (#)))", "(# >= ANY (SELECT # WHERE ?))", "((#, ?) < (#, ?))", "((#, ?) <> (#, ?))", "((#, ?) IN ((#, ?), (#, ?)))",
 			"((#, ?) NOT IN (SELECT #, ?))", "(? AND ? OR NOT ?)", "(? OR ? AND ?)", "(? IS NOT TRUE)", "(? IS FALSE = ?)", "(? IS UNKNOWN)", "(NOT # = # IS NULL)",
 			"(t.nonce <> 3 AND 6 / (t.nonce - 3) > 1)", "(t.nonce = 3 OR 6 / (t.nonce - 3) > 1)", "(- t.nonce ^ 2 * 3 - 2 % 5 || 'x' LIKE '_%' ESCAPE '')",
 			"(trim(LEADING 'a' FROM v.text) || substring(v.text FROM 2 FOR v.int2) || position('b' IN v.text) NOT ILIKE 'B%')", "(t.time AT TIME ZONE 'UTC' > date '2024-01-01')",

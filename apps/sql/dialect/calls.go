@@ -31,6 +31,8 @@ func (t *translator) arguments(f *functions.Function, args []value) []value {
 			v = t.invoke(".print", t.settled(v))
 		case wanted == functions.Encoded && !strings.HasPrefix(v.typ.Name, "json"):
 			v = t.invoke("to_json", t.settled(v))
+		case wanted == functions.Encoded && strings.HasSuffix(f.Name, "object") && i%2 == 0:
+			panic(refuse("documents as keys"))
 		}
 		converted[i] = v
 	}
@@ -129,7 +131,7 @@ func (t *translator) aggregate(n *node) value {
 		return t.compose(f.Result, "%s%s)%s", strings.TrimSuffix(f.SQL(mapped(args, sqlOf)...), ")"), orderBy(order, keys), t.filter(n.filter))
 	}
 	first := t.settled(args[0])
-	if slices.ContainsFunc(keys, func(v value) bool { return v.key() != first.key() }) {
+	if slices.ContainsFunc(keys, func(v value) bool { return v.known || v.key() != first.key() }) {
 		panic(refuse("aggregates with DISTINCT and an ORDER BY other than the argument"))
 	}
 	if order == nil && !slices.Contains([]string{"count", "min", "max"}, n.text) { // PostgreSQL sorts to find equal values

@@ -20,6 +20,7 @@ type node struct {
 	query *query
 	typ   *functions.Type
 
+	between        bool // the AND stands for BETWEEN
 	distinct, star bool // of a call
 	order          []sortKey
 	filter         *node
@@ -48,8 +49,8 @@ const (
 	commonNode              // text(args), where all arguments get one type
 	nullifNode
 	rowNode
-	inNode       // args[0] IN (args[1:]), or IN (query)
-	anyNode      // args[0] = ANY (args[1])
+	inNode       // args[0] IN (args[1:])
+	anyNode      // args[0] text ANY (args[1]), or ANY (query)
 	subqueryNode // text is "", "exists" or "array"
 )
 
@@ -83,7 +84,7 @@ func not(n *node) *node { return &node{kind: testNode, text: "(NOT %s)", args: [
 
 // logic keeps a chain of AND or OR flat.
 func logic(op string, left, right *node) *node {
-	if left.kind != logicNode || left.text != op {
+	if left.kind != logicNode || left.text != op || left.between {
 		left = &node{kind: logicNode, text: op, args: []*node{left}}
 	}
 	left.args = append(left.args, right)
@@ -182,13 +183,13 @@ func (p *Parser) infix(left *node) *node {
 		return not(p.infix(left))
 	case "in":
 		if p.atSubquery() {
-			return &node{kind: inNode, args: []*node{left}, query: enclosed(p, p.query)}
+			return p.quantified(left, "=")
 		}
 		return &node{kind: inNode, args: append([]*node{left}, enclosed(p, p.expressions)...)}
 	case "between":
 		low := operator(">=", left, p.above(precIn))
 		p.need("and")
-		return logic("AND", low, operator("<=", left, p.last(precIn)))
+		return &node{kind: logicNode, text: "AND", args: []*node{low, operator("<=", left, p.last(precIn))}, between: true}
 	case "like", "ilike":
 		pattern := p.last(precIn)
 		if p.Accept("escape") {
@@ -209,19 +210,21 @@ func (p *Parser) infix(left *node) *node {
 	if op == "!=" {
 		op = "<>"
 	}
-	if op == "=" && p.Accept("any", "some") {
-		return p.quantified(left)
-	} else if op == "<>" && p.Accept("all") {
-		return not(p.quantified(left))
+	if opposite := opposites[op]; opposite != "" && p.Accept("any", "some") {
+		return p.quantified(left, op)
+	} else if opposite != "" && p.Accept("all") {
+		return not(p.quantified(left, opposite))
 	}
 	return operator(listed(op), left, p.last(precedence))
 }
 
-func (p *Parser) quantified(left *node) *node {
+var opposites = map[string]string{"=": "<>", "<>": "=", "<": ">=", ">=": "<", ">": "<=", "<=": ">"}
+
+func (p *Parser) quantified(left *node, op string) *node {
 	if p.atSubquery() {
-		return &node{kind: inNode, args: []*node{left}, query: enclosed(p, p.query)}
+		return &node{kind: anyNode, text: op, args: []*node{left}, query: enclosed(p, p.query)}
 	}
-	return &node{kind: anyNode, args: []*node{left, enclosed(p, p.expression)}}
+	return &node{kind: anyNode, text: op, args: []*node{left, enclosed(p, p.expression)}}
 }
 
 func (p *Parser) is(left *node) *node {

@@ -276,7 +276,7 @@ func (t *translator) branch() (end func()) {
 
 // condition translates an expression that selects rows. SQLite plans by its AND and OR.
 func (t *translator) condition(n *node) string {
-	if n.kind == logicNode {
+	if n.kind == logicNode && t.scope.keys == nil { // otherwise it may be a key of GROUP BY
 		defer descend(&t.depth)()
 		return t.logic(n, true).sql
 	}
@@ -288,13 +288,13 @@ func (t *translator) logic(n *node, selects bool) value {
 	t.step(len(n.args))
 	terms := make([]string, len(n.args))
 	for i, arg := range n.args {
-		if selects && t.scope.keys == nil {
+		if selects {
 			terms[i] = t.condition(arg)
 			continue
 		}
 		// For a value, SQLite skips a needless operand only if that has a subquery.
 		v := t.truth(t.value(arg))
-		if terms[i] = v.sql; i > 0 && !v.known && !selects {
+		if terms[i] = v.sql; i > 0 && !v.known {
 			terms[i] = "coalesce(" + v.sql + ", (SELECT NULL))"
 		}
 	}
@@ -405,10 +405,6 @@ func (t *translator) operands(op string, a, b []value) (left, right string) {
 // in follows PostgreSQL: several fixed items get one type, and the others are compared one by one.
 func (t *translator) in(n *node) value {
 	left := t.fields(n.args[0])
-	if n.query != nil {
-		t.scope.vague = true
-		return t.inTable(left, t.wrap(t.nested(n.query, t.scope)))
-	}
 	defer t.branch()()
 	var terms []string
 	var fixed []value
@@ -425,6 +421,8 @@ func (t *translator) in(n *node) value {
 		f := t.resolve("=", all[:2])
 		items := mapped(all[1:], func(v value) string { return t.lowered(t.convert(v, f.Args[1]), left[0]).sql })
 		terms = append(terms, t.write("%s IN (%s)", t.convert(all[0], f.Args[0]).collated(), commas(items)))
+	} else if len(fixed) > 1 && slices.Contains(mapped(all, typeOf), functions.Float4) {
+		panic(refuse("lists that PostgreSQL would convert to real"))
 	} else {
 		others = slices.AppendSeq(others, slices.Chunk(fixed, 1))
 	}
@@ -435,23 +433,39 @@ func (t *translator) in(n *node) value {
 	return t.compose(functions.Bool, "(%s)", strings.Join(terms, " OR "))
 }
 
-func (t *translator) inTable(left []value, r *result) value {
-	a, b := t.operands("=", left, mapped(r.items, t.settled))
-	return t.compose(functions.Bool, "(%s IN (SELECT %s%s))", a, b[1:len(b)-1], r.tail)
-}
-
+// anyOf compares with the rows of a subquery or the elements of an array. SQLite has only IN.
 func (t *translator) anyOf(n *node) value {
 	calls := t.scope.calls
-	left, array := t.value(n.args[0]), t.value(n.args[1])
-	if array.typ == functions.Unknown && t.resolve("=", []value{left, array}).Args[1].Array != nil {
-		array = t.convert(array, t.resolve("=", []value{left, array}).Args[1].Array)
+	left := t.fields(n.args[0])
+	if n.text == "=" {
+		calls = t.scope.calls // the left side stays outside of the subquery
+	}
+	r := t.candidates(n, left[0])
+	if calls != t.scope.calls || n.text != "=" && len(left) > 1 {
+		panic(refuse("rows, aggregates and window functions with ANY and ALL"))
+	}
+	a, b := t.operands(n.text, left, r.items)
+	if n.text == "=" {
+		return t.compose(functions.Bool, "(%s IN (SELECT %s%s))", a, b[1:len(b)-1], r.tail)
+	}
+	return t.compose(functions.Bool, "(SELECT CASE max(coalesce(2 * (%s %s %s), 1)) WHEN 2 THEN 1 WHEN 1 THEN NULL ELSE 0 END%s)", a, n.text, b, r.tail)
+}
+
+func (t *translator) candidates(n *node, left value) *result {
+	if n.query != nil {
+		t.scope.vague = true
+		inner := t.nested(n.query, t.scope)
+		t.settle(inner)
+		return t.wrap(inner)
+	}
+	array := t.value(n.args[1])
+	if array.typ == functions.Unknown {
+		if of := t.resolve(n.text, []value{left, array}).Args[1]; of.Array != nil {
+			array = t.convert(array, of.Array)
+		}
 	}
 	f := t.resolve(".any", []value{array})
-	if !array.fixed && calls != t.scope.calls {
-		panic(refuse("aggregates and window functions with ANY and ALL"))
-	}
-	element := value{sql: columnName(0), typ: f.Result, given: array.given}
-	return t.inTable([]value{left}, &result{items: []value{element}, tail: " FROM " + f.SQL(array.sql)})
+	return &result{items: []value{{sql: columnName(0), typ: f.Result, given: array.given}}, tail: " FROM " + f.SQL(array.sql)}
 }
 
 func (t *translator) subquery(n *node) value {

@@ -76,8 +76,8 @@ func stored(t *Type, text string) any {
 	switch {
 	case t == Bool:
 		return parseBool(text)
-	case t == Float8:
-		return parseFloat(text)
+	case t == Float4 || t == Float8:
+		return parseFloat(t, text)
 	case t == bytea:
 		return parseSimple(t, text)
 	case t.IsInteger() || t == oid:

@@ -36,34 +36,37 @@ func plainNumber(t *Type, text string) string {
 	panic(invalid(t, text))
 }
 
-func parseFloat(text string) float64 {
-	number := plainNumber(Float8, text)
-	f, err := strconv.ParseFloat(number, 64)
+func parseFloat(t *Type, text string) float64 {
+	number := plainNumber(t, text)
+	f, err := strconv.ParseFloat(number, 8*t.Size)
 	if mantissa, _, _ := strings.Cut(strings.ToLower(number), "e"); err != nil || f == 0 && strings.Trim(mantissa, "+-.0") != "" {
-		panic(errorf("22003", "\"%.100s\" is out of range for type double precision", text))
+		panic(errorf("22003", "\"%.100s\" is out of range for type %s", text, t.Title))
 	}
 	return f
 }
 
 // appendFloat appends the shortest number that identifies f. Unlike package strconv, PostgreSQL never
 // chooses a number exactly halfway to the next float.
-func appendFloat(out []byte, f float64) []byte {
-	size := math.Abs(f)
-	if size == 0 || size >= 1e-4 && size < 1e15 {
-		return strconv.AppendFloat(out, f, 'f', -1, 64)
+func appendFloat(out []byte, f float64, bits int) []byte {
+	size, plain, whole := math.Abs(f), 1e15, float64(1<<53)
+	if bits == 32 {
+		plain, whole = 1e6, 1<<24
 	}
-	text := strconv.FormatFloat(f, 'e', -1, 64)
-	for digits := 0; size >= 1<<53 && !isNearest(text, f); digits++ {
-		text = strconv.FormatFloat(f, 'e', digits, 64)
+	if size == 0 || size >= 1e-4 && size < plain || bits == 32 && float32(size) == 1e-4 {
+		return strconv.AppendFloat(out, f, 'f', -1, bits)
+	}
+	text := strconv.FormatFloat(f, 'e', -1, bits)
+	for digits := 0; size >= whole && !isNearest(text, f, bits); digits++ {
+		text = strconv.FormatFloat(f, 'e', digits, bits)
 	}
 	return append(out, text...)
 }
 
 // isNearest reports whether a whole number is nearer to f than to any other float.
-func isNearest(number string, f float64) bool {
+func isNearest(number string, f float64, bits int) bool {
 	exact, _ := new(big.Rat).SetString(number)
-	below, _ := new(big.Rat).Sub(exact, big.NewRat(1, 4)).Float64()
-	above, _ := new(big.Rat).Add(exact, big.NewRat(1, 4)).Float64()
+	below, _ := strconv.ParseFloat(new(big.Rat).Sub(exact, big.NewRat(1, 4)).FloatString(2), bits)
+	above, _ := strconv.ParseFloat(new(big.Rat).Add(exact, big.NewRat(1, 4)).FloatString(2), bits)
 	return below == f && above == f
 }
 

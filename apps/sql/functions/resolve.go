@@ -62,7 +62,7 @@ func expand(table []entry) (all []*Function, byName map[string][]*Function) {
 		result, set, _ := strings.Cut(rest, " for ")
 		template, names := flagsOf(strings.Fields(head))
 		args, template.Variadic = strings.CutSuffix(args, "...")
-		if slices.Contains([]string{"elements", "ordered", "printable", "sorted", "elements sorted"}, set) { // polymorphic in PostgreSQL
+		if slices.Contains([]string{"elements", "ordered", "ordered documents", "printable", "sorted", "elements sorted"}, set) { // polymorphic in PostgreSQL
 			template.exact = 1 + strings.Count(args[:strings.IndexByte(args+"T", 'T')], ",")
 		}
 		for t := range strings.SplitSeq(typeSets.Replace(set), " ") {

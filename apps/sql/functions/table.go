@@ -34,7 +34,7 @@ var typeSets = strings.NewReplacer(
 	"instants", "timestamp timestamptz",
 	"aliases", "regclass regtype regnamespace",
 	"elements", "bool int2 int4 int8 oid numeric float8 text varchar name char bytea date timestamp timestamptz interval json jsonb",
-	"ordered", "bool int2 int4 int8 oid numeric float8 text varchar name char bytea date timestamp timestamptz interval",
+	"ordered", "float4 bool int2 int4 int8 oid numeric float8 text varchar name char bytea date timestamp timestamptz interval",
 	"printable", "bool int2 int4 int8 oid numeric float8 bytea date timestamp timestamptz interval json jsonb",
 	"comparable", "bool int2 int4 int8 oid numeric float8 text bpchar name char bytea date timestamp timestamptz interval",
 	"sorted", "_bool _int2 _int4 _int8 _oid _numeric _float8 _text _varchar _name _char _bytea _date _timestamp _timestamptz _interval",
@@ -52,6 +52,7 @@ var casts = []entry{
 	{".cast(float8) numeric", floatToNumeric},
 	{"implicit .cast(T) float8 for integers numeric", func(c *call) any { return c.parse(Float8, c.printed(0)) }},
 	{".cast(float4) float8", "%s"},
+	{".cast(T) float4 for integers numeric text", reparse},
 	{".fit(numeric, int4, int4) numeric", fitNumeric},
 	{".fit(T, int4) T for varchar bpchar", fitText},
 
@@ -82,14 +83,18 @@ var casts = []entry{
 	{".cast(T) text for regclass regnamespace", session},
 }
 
+// comparison is the body of the operators that the translator writes itself, also between rows.
+var comparison = struct{}{}
+
 var operators = []entry{
-	// The translator adds the collation of T to the first operand.
-	{"=(T, T) bool for comparable sorted regproc", "(%s = %s)"},
-	{"<>(T, T) bool for comparable sorted", "(%s <> %s)"},
-	{"<(T, T) bool for comparable sorted", "(%s < %s)"},
-	{"<=(T, T) bool for comparable sorted", "(%s <= %s)"},
-	{">(T, T) bool for comparable sorted", "(%s > %s)"},
-	{">=(T, T) bool for comparable sorted", "(%s >= %s)"},
+	{"= <> < <= > >=(T, T) bool for comparable sorted", comparison},
+	{"=(regproc, regproc) bool", comparison},
+	{"= <> < <= > >=(float4, T) bool for float4 float8", comparison},
+	{"= <> < <= > >=(float8, float4) bool", comparison},
+	{"~<~(text, text) bool", "(%s COLLATE BINARY < %s)"},
+	{"~<=~(text, text) bool", "(%s COLLATE BINARY <= %s)"},
+	{"~>~(text, text) bool", "(%s COLLATE BINARY > %s)"},
+	{"~>=~(text, text) bool", "(%s COLLATE BINARY >= %s)"},
 	{"lax .greatest .least(T...) T for comparable varchar", extreme},
 	{"lax pg_typeof(T) regtype for elements sorted", func(c *call) any { return c.Args[0].OID }},
 	{"lax .limit .offset(int8) int8", rowCount},
@@ -114,6 +119,7 @@ var numbers = []entry{
 	{"round trunc(numeric) numeric", roundNumeric},
 	{"round trunc(numeric, int4) numeric", roundNumeric},
 	{"round(float8) float8", func(c *call) any { return math.RoundToEven(c.float(0)) }},
+	{"trunc(bytea) bytea", nil}, // stands for macaddr
 	{"trunc(float8) float8", func(c *call) any { return math.Trunc(c.float(0)) }},
 	{"div(numeric, numeric) numeric", func(c *call) any { return calculate(c.Name, c.number(0), c.number(1)) }},
 	{"scale(numeric) int4", func(c *call) any { return c.number(0).scale }},
@@ -145,7 +151,7 @@ var texts = []entry{
 	{"substring(text, text, text) text", nil},
 	{"left right(text, int4) text", leftOrRight},
 	{"strpos position(text, text) int4", position},
-	{"^@ starts_with(text, text) bool", func(c *call) any { return strings.HasPrefix(c.text(0), c.text(1)) }},
+	{"starts_with ^@(text, text) bool", func(c *call) any { return strings.HasPrefix(c.text(0), c.text(1)) }},
 	{"btrim ltrim rtrim(text) text", trim},
 	{"btrim ltrim rtrim(text, text) text", trim},
 	{"lpad rpad(text, int4) text", pad},
@@ -173,6 +179,7 @@ var times = []entry{
 	{"+(interval, T) T for instants", func(c *call) any { return c.interval(0).addTo(c.time(1)) }},
 	{"+(interval, date) timestamp", func(c *call) any { return c.interval(0).addTo(c.time(1)) }},
 	{"+ -(date, int4) date", func(c *call) any { return interval{days: c.int(1)}.signed(c.Name).addTo(c.time(0)) }},
+	{"+(int4, date) date", func(c *call) any { return interval{days: c.int(0)}.addTo(c.time(1)) }},
 	{"-(date, date) int4", func(c *call) any { return between(c.time(1), c.time(0)).days }},
 	{"-(T, T) interval for instants", func(c *call) any { return between(c.time(1), c.time(0)) }},
 	{"+ -(interval, interval) interval", func(c *call) any { return c.interval(0).plus(c.interval(1).signed(c.Name)) }},
@@ -215,7 +222,7 @@ var Fields = map[string]func(time.Time) int{
 }
 
 var arrays = []entry{
-	{"lax .array(T...) T[] for elements", func(c *call) any { return c.array(c.Args[0], c.args...) }},
+	{"lax .array(T...) T[] for ordered documents", func(c *call) any { return c.array(c.Args[0], c.args...) }},
 	{".subscript(T[], int4) T for elements", subscript},
 	{"cardinality(T[]) int4 for elements", func(c *call) any { return c.elements(0).count() }},
 	{"array_length array_upper array_lower(T[], int4) int4 for elements", arrayBound},
@@ -317,6 +324,7 @@ var catalogue = []entry{
 	{"stable pg_function_is_visible pg_collation_is_visible pg_operator_is_visible pg_statistics_obj_is_visible(oid) bool", none},
 	{"stable pg_get_viewdef pg_get_indexdef pg_get_constraintdef pg_get_triggerdef pg_get_ruledef(oid) text", none},
 	{"stable pg_get_viewdef pg_get_constraintdef pg_get_triggerdef pg_get_ruledef(oid, bool) text", none},
+	{"stable pg_get_viewdef(oid, int4) text", nil},
 	{"stable pg_get_indexdef(oid, int4, bool) text", none},
 	{"stable pg_get_function_result pg_get_function_arguments pg_get_function_identity_arguments(oid) text", none},
 	{"stable pg_get_partkeydef pg_get_statisticsobjdef_columns obj_description(oid) text", none},
@@ -332,6 +340,8 @@ var catalogue = []entry{
 	{"stable pg_stat_get_numscans(oid) int8", onlyNull},
 	{"stable pg_size_pretty(int8) text", onlyNull},
 	{"stable rows _pg_expandarray(_int2) record", func(c *call) rows { onlyNull(c); return nil }},
+	{"stable rows _pg_expandarray(_int4) record", nil},
+	{"stable pg_size_pretty(numeric) text", nil},
 	{"stable .x(record) int2", onlyNull},
 	{"stable .n(record) int4", onlyNull},
 }

@@ -15,7 +15,7 @@ import (
 
 // timeSyntax has the forms of ISO 8601.
 var timeSyntax = regexp.MustCompile(`^(\d{4})-(\d\d?)-(\d\d?)(?:[ T]([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d)(\.\d{1,9})?)? ?| |$)` +
-	`(?:Z|UTC|([+-])(0\d|1[0-5])(?::?([0-5]\d))?)?$`)
+	`(?:Z|UTC|([+-])(0\d|1[0-5])(?:([0-5]\d)|:([0-5]\d)(?::([0-5]\d))?)?)?( BC)?$`)
 
 // ParseTime reads a value of the type timestamptz.
 func ParseTime(text string) (time.Time, error) { return time.Parse("2006-01-02 15:04:05Z07", text) }
@@ -32,8 +32,12 @@ func parseTime(text string, zoned bool) time.Time {
 		panic(refuse("times in formats other than ISO 8601, such as \"%.100s\",", text))
 	}
 	part := func(i int) int { n, _ := strconv.Atoi(parts[i]); return n } // 0 if it is missing
-	t := time.Date(part(1), time.Month(part(2)), part(3), part(4), part(5), part(6), 0, time.UTC)
-	if t.Year() == 0 || int(t.Month()) != part(2) || t.Day() != part(3) {
+	year := part(1)
+	if parts[13] != "" { // postgres_fdw writes the first hours of the year 1 so, in a western zone
+		year = 1 - year
+	}
+	t := time.Date(year, time.Month(part(2)), part(3), part(4), part(5), part(6), 0, time.UTC)
+	if part(1) == 0 || int(t.Month()) != part(2) || t.Day() != part(3) {
 		panic(errorf("22008", "date/time field value out of range: \"%s\"", text))
 	}
 	fraction, _ := strconv.ParseFloat("0"+parts[7], 64)
@@ -41,7 +45,7 @@ func parseTime(text string, zoned bool) time.Time {
 	if rounded.Day() != t.Day() {
 		panic(refuse("times that round to the next day"))
 	}
-	if offset := time.Duration(part(9)*60+part(10)) * time.Minute; zoned && parts[8] == "-" {
+	if offset := time.Duration((part(9)*60+part(10)+part(11))*60+part(12)) * time.Second; zoned && parts[8] == "-" {
 		return rounded.Add(offset)
 	} else if zoned {
 		return rounded.Add(-offset)
@@ -79,7 +83,15 @@ func AppendTime(out []byte, t time.Time) []byte {
 	return append(out[:len(out)-len("Z")], "+00"...)
 }
 
-func sameTime(c *call) any { return c.time(0) }
+// isInfinite reports whether a text is one of two times that sort, and that only casts accept.
+func isInfinite(text string) bool { return text == "infinity" || text == "-infinity" }
+
+func sameTime(c *call) any {
+	if isInfinite(c.text(0)) {
+		return c.text(0)
+	}
+	return c.time(0)
+}
 
 func atUTC(c *call) any {
 	if !slices.Contains([]string{"UTC", "GMT", "ETC/UTC"}, strings.ToUpper(c.text(0))) {

@@ -35,6 +35,7 @@ var (
 	Int8        = newType(20, 1016, "int8", "bigint", 8, 'N', binary)
 	oid         = newType(26, 1028, "oid", "oid", 4, 'N', binary)
 	Numeric     = newType(1700, 1231, "numeric", "numeric", -1, 'N', "numeric")
+	Float4      = newType(700, 1021, "float4", "real", 4, 'N', binary)
 	Float8      = newType(701, 1022, "float8", "double precision", 8, 'N', binary)
 	Text        = newType(25, 1009, "text", "text", -1, 'S', binary)
 	bytea       = newType(17, 1001, "bytea", "bytea", -1, 'U', binary)
@@ -48,13 +49,12 @@ var (
 
 // Types are all types that a result may have.
 var Types = withArrays(
-	Bool, int2, Int4, Int8, oid, Numeric, Float8, Text, bytea, date, timestamp, timestamptz, intervals, jsonb, Regtype,
+	Bool, int2, Int4, Int8, oid, Numeric, Float4, Float8, Text, bytea, date, timestamp, timestamptz, intervals, jsonb, Regtype,
 	newType(114, 199, "json", "json", -1, 'U', ""),
 	newType(1043, 1015, "varchar", "character varying", -1, 'S', binary),
 	newType(1042, 0, "bpchar", "character", -1, 'S', binary),
 	newType(19, 1003, "name", "name", 64, 'S', binary),
 	newType(18, 1002, "char", `"char"`, 1, 'Z', binary),
-	newType(700, 0, "float4", "real", 4, 'N', binary),
 	newType(24, 0, "regproc", "regproc", 4, 'N', binary),
 	newType(2205, 0, "regclass", "regclass", 4, 'N', binary),
 	newType(4089, 0, "regnamespace", "regnamespace", 4, 'N', binary),
@@ -143,9 +143,12 @@ func (c *call) parse(t *Type, text string) any {
 		return n
 	case "numeric":
 		return parseDecimal(plainNumber(t, text)).String()
-	case "float8":
-		return parseFloat(text)
+	case "float4", "float8":
+		return parseFloat(t, text)
 	case "date", "timestamp", "timestamptz":
+		if isInfinite(text) {
+			return text
+		}
 		return formatTime(t, parseTime(text, t == timestamptz))
 	case "interval":
 		return parseInterval(text).String()
@@ -209,7 +212,7 @@ func (t *Type) Append(out []byte, v any) []byte {
 		}
 		return strconv.AppendInt(out, v, 10)
 	case float64:
-		return appendFloat(out, v)
+		return appendFloat(out, v, 8*t.Size)
 	case []byte:
 		return hex.AppendEncode(append(out, `\x`...), v)
 	}

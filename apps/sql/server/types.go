@@ -62,7 +62,7 @@ func (c *session) recode(t *functions.Type, from int16, raw, out []byte) ([]byte
 		out, err = c.types.Encode(t.OID, 1-from, v, out)
 	}
 	if err != nil {
-		return nil, dialect.Errorf("22P03", "incorrect binary data format: %v", err)
+		return nil, dialect.Unsupported(fmt.Sprintf("such values in binary format (%v)", err))
 	}
 	return out, nil
 }
