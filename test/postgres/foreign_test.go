@@ -177,8 +177,8 @@ func (f *foreign) testConditions(t *testing.T) {
 	token, topic := hexutil.Encode(f.token[:]), crypto.Keccak256Hash([]byte("Transfer(address,address,uint256)")).Hex()
 	texts := []string{"'b'", "'ä'", "''", "'it''s'", `'back\slash'`, `'\xff'`, "'B'::varchar", "'b'::name", "NULL::text"}
 	hexes := []string{"'" + token + "'", "'" + f.token.Hex() + "'", "'" + strings.ToUpper(topic) + "'", "'" + topic + "'", "'0x'"}
-	numbers := []string{"2", "-1", "3::smallint", "9223372036854775807", "2.5", "2.5::float8", "NULL::bigint"}
-	times := []string{"'2001-01-01 01:00+01'::timestamptz", "(SELECT max(time) FROM chain.blocks)", "'2001-01-01'::date", "'infinity'::timestamptz", "'-infinity'::timestamptz", "'1800-01-01'::timestamptz"}
+	numbers := []string{"2", "-1", "3::smallint", "9223372036854775807", "2.5", "2.5::float8", "2.5::real", "NULL::bigint"}
+	times := []string{"'2001-01-01 01:00+01'::timestamptz", "(SELECT max(time) FROM chain.blocks)", "'2001-01-01'::date", "'infinity'::timestamptz", "'-infinity'::timestamptz", "'0001-01-01 00:00+00'::timestamptz", "'1800-01-01'::timestamptz"}
 	columns := []struct {
 		table, name string
 		values      []string
@@ -187,12 +187,12 @@ func (f *foreign) testConditions(t *testing.T) {
 		{"chain.logs", "address", hexes}, {"chain.logs", "topic0", hexes}, {"chain.transactions", `"to"`, hexes}, {"chain.transactions", "value", []string{"2e18", "0"}},
 		{"chain.receipts", "success", []string{"true", "NULL::bool"}}, {"zookeeper.nodes", "session", numbers},
 	}
-	forms := []string{"X = V", "X <> V", "X < V", "X >= V", "V > X", "X IS DISTINCT FROM V", "X IN (V, V)", "X <> ALL (ARRAY[V, NULL])", "X = ANY (ARRAY[V])", "NOT (X > V OR X IS NULL)"}
+	forms := []string{"X = V", "X <> V", "X < V", "X >= V", "V > X", "X IS DISTINCT FROM V", "X IN (V, V)", "X <> ALL (ARRAY[V, NULL])", "X <= ANY (ARRAY[V])", "NOT (X > V OR X IS NULL)"}
 	others := []struct{ table, condition string }{
 		{"chain.blocks", "substr(hash, -2) = hash"}, {"chain.blocks", "number > (SELECT max(number) FROM chain.blocks) - 2"}, {"chain.blocks", "number = ANY ((SELECT ARRAY[1, 3])::int[])"},
 		{"chain.blocks", "number BETWEEN abs((SELECT -2)) AND (SELECT 7.9)::bigint / 2"}, {"chain.blocks", "time > to_timestamp((SELECT 1e9::float8))"}, {"chain.blocks", "number = gas_used"},
 		{"chain.blocks", "CASE WHEN number > 2 THEN lsn ELSE epoch END > 3"}, {"chain.blocks", "CASE number WHEN 1 THEN true ELSE (SELECT false) END"}, {"chain.blocks", "md5(hash) > '8'"},
-		{"chain.blocks", "number::float8 > 1.5"}, {"chain.blocks", "number = ANY ('{}')"},
+		{"chain.blocks", "number::float8 > 1.5"}, {"chain.blocks", "number = ((SELECT ARRAY[1, 3])::int[])[2]"}, {"chain.blocks", "number = ANY ('{}')"},
 		{"chain.receipts", "success"}, {"chain.receipts", "NOT success OR contract_address IS NOT NULL"}, {"chain.receipts", "(logs > 0) = success"},
 		{"kv.current", "starts_with(key, 'b')"}, {"kv.current", "key ^@ 'b'"}, {"kv.current", "key ~<~ 'b'"}, {"kv.current", "key ~>=~ 'b'"}, {"kv.current", "key LIKE 'b%'"},
 		{"kv.current", "value ILIKE '%Ä'"}, {"kv.current", `key COLLATE "de-x-icu" < 'b'`}, {"kv.current", "key < value"},
@@ -216,8 +216,7 @@ func (f *foreign) testConditions(t *testing.T) {
 		for _, column := range columns {
 			for i, value := range column.values {
 				for j, form := range forms {
-					// A constant array is one text, in which the node cannot read an infinite time.
-					if (i+j)%testenv.Size(4, 2, 1) != 0 || column.name == "time" && i >= 3 && strings.ContainsAny(form, ",[") {
+					if (i+j)%testenv.Size(4, 2, 1) != 0 {
 						continue
 					}
 					for _, v := range []string{value, "(SELECT " + value + ")"} {
@@ -234,7 +233,7 @@ func (f *foreign) testConditions(t *testing.T) {
 		require.Empty(t, sortedRows(t, c, "SELECT nonce FROM chain.accounts WHERE address = $1", strings.ToUpper(token)))
 		require.Equal(t, "(1)", sortedRows(t, c, "SELECT (SELECT nonce FROM chain.accounts WHERE address = t.address) FROM unnest(ARRAY[$1]) AS t(address)", token))
 		postgres.Exec(t, c, "ROLLBACK")
-		for _, lacking := range []string{"number <= ANY ('{1,2}')", "number > 2.5::real", "number > factorial((SELECT 2))::bigint", "time > '0044-03-15 BC'"} {
+		for _, lacking := range []string{"number > factorial((SELECT 2))::bigint", "time > '0044-03-15 BC'"} {
 			requireState(t, c, "0A000", "SELECT FROM chain.blocks WHERE "+lacking)
 			postgres.Exec(t, c, "SELECT FROM (TABLE chain.blocks OFFSET 0) AS blocks WHERE "+lacking)
 		}

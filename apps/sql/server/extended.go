@@ -53,9 +53,6 @@ func (c *session) parse(m *pgproto3.Parse) error {
 	if err != nil {
 		return err
 	}
-	if c.foreign {
-		c.adaptForeign(all)
-	}
 	one, rest := firstStatement(all)
 	if len(rest) > 1 {
 		return dialect.Errorf(dialect.SyntaxError, "cannot insert multiple commands into a prepared statement")
@@ -111,9 +108,6 @@ func (c *session) bind(m *pgproto3.Bind) error {
 			format = m.ParameterFormatCodes[0]
 		case i < len(m.ParameterFormatCodes):
 			format = m.ParameterFormatCodes[i]
-		}
-		if c.foreign && raw != nil && s.Params[i].OID == pgtype.TimestamptzOID {
-			raw = []byte(adaptTime(string(raw)))
 		}
 		value, err := c.decode(s.Params[i], format, raw)
 		if err != nil {

@@ -6,14 +6,9 @@ import (
 	"errors"
 	"math"
 	"net"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
-	"github.com/jackc/pgx/v5/pgtype"
 
-	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus/view"
 )
 
@@ -93,49 +88,6 @@ func (s *Server) serveForeign(ctx context.Context, cancel context.CancelFunc, co
 			return err
 		}
 	}
-}
-
-// adaptForeign replaces, in place, the parts of postgres_fdw's conditions that package dialect lacks.
-// A query has one table, and each comparison has brackets. A constant has a cast unless it is
-// compared with a column of its type.
-func (c *session) adaptForeign(tokens []dialect.Token) {
-	at := func(i int) dialect.Token { return tokens[max(0, min(i, len(tokens)-1))] }
-	from := slices.IndexFunc(tokens, func(t dialect.Token) bool { return t.Is("from") })
-	c.readTables()
-	table := c.named[at(from+1).Text+"."+at(from+3).Text].Table
-	if table == nil {
-		return
-	}
-	isName := func(t dialect.Token) bool { return t.Kind == dialect.Word || t.Kind == dialect.Name }
-	isTime := func(t dialect.Token) bool {
-		return isName(t) && slices.ContainsFunc(table.Columns, func(k dialect.Column) bool { return k.Name == t.Text && k.Type.OID == pgtype.TimestamptzOID })
-	}
-	for i, t := range tokens {
-		switch {
-		case t.Is("~<~", "~<=~", "~>~", "~>=~"): // the plain operators compare bytes too
-			tokens[i].Text = strings.Trim(t.Text, "~")
-		case isName(t):
-		case at(i+1).Is("::") && at(i+2).Is("timestamp") && at(i+3).Is("with"),
-			at(i-3).Is("(") && isTime(at(i-2)) && at(i+1).Is(")"),
-			at(i-1).Is("(") && isTime(at(i+2)) && at(i+3).Is(")"):
-			tokens[i].Text = adaptTime(t.Text)
-		}
-	}
-}
-
-// adaptTime returns a time that package functions can read, and that compares with every value of
-// a table as PostgreSQL's text does.
-func adaptTime(text string) string {
-	switch text {
-	case "infinity":
-		return "9999-12-31 23:59:59.999999+00"
-	case "-infinity":
-		return "0001-01-01 00:00:00+00"
-	}
-	if t, err := time.Parse("2006-01-02 15:04:05-07:00:00", text); err == nil { // a local time before there were zones
-		return t.UTC().Format(time.RFC3339Nano)
-	}
-	return text
 }
 
 // A privateConn is a view.Conn that belongs to no port, so it has no TLS and no limit of connections.
