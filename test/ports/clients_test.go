@@ -74,7 +74,7 @@ func start(t *testing.T, s setup) *node {
 	roles, password, err := server.AddRole(nil, "tester")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "roles"), roles, 0o600))
-	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles")}
+	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles"), "LEDGERD_SQL_LISTEN=" + network.Addresses(process.PortSQL)[0]}
 	for key, value := range s.settings {
 		for _, p := range ports {
 			if p.path != "" || key != "hosts" && key != "cors" {

@@ -124,7 +124,7 @@ func TestStranger(t *testing.T) {
 	require.NoError(t, err)
 	defer conn.Close()
 	f := pgproto3.NewFrontend(conn, conn)
-	f.Send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "anna"}})
+	f.Send(&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersion30, Parameters: map[string]string{"user": "anna", "database": "ledger"}})
 	require.NoError(t, f.Flush())
 	_, err = f.Receive()
 	require.NoError(t, err)
