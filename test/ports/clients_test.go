@@ -71,10 +71,16 @@ func start(t *testing.T, s setup) *node {
 		s.engine, members = "raft", 1
 	}
 	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", "kv,zookeeper")
+	// A test network opens the SQL port only for the application postgres.
+	path := filepath.Join(network.Nodes[0].Home, "config.toml")
+	settings, err := os.ReadFile(path)
+	require.NoError(t, err)
+	section := fmt.Sprintf("\n[sql]\nlisten = %q\n", network.Addresses(process.PortSQL)[0])
+	require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(settings), "\n[sql]\n", section, 1)), 0o600))
 	roles, password, err := server.AddRole(nil, "tester")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "roles"), roles, 0o600))
-	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles"), "LEDGERD_SQL_LISTEN=" + network.Addresses(process.PortSQL)[0]}
+	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles")}
 	for key, value := range s.settings {
 		for _, p := range ports {
 			if p.path != "" || key != "hosts" && key != "cors" {
