@@ -22,7 +22,7 @@ import (
 type App struct {
 	*store
 	env      view.AppEnv
-	settings Settings
+	settings options
 	service  string // of the Embedded
 	home     string // the server's folder, beside the store's
 
@@ -47,7 +47,7 @@ func open(env view.AppEnv, service string) (view.App, error) {
 		return nil, err
 	}
 	return &App{
-		store: s, env: env, settings: *env.Settings.(*Settings), service: service, home: env.Dir + ".server",
+		store: s, env: env, settings: *env.Settings.(*options), service: service, home: env.Dir + ".server",
 		backups: make(chan struct{}, 1), finishing: make(chan struct{}), supervised: make(chan struct{}),
 	}, nil
 }
@@ -85,9 +85,10 @@ func (a *App) Finish(ctx context.Context) {
 	}
 }
 
-// The pauses between two syncs of the store. A standby lags by the shorter one (invariant 4).
+// The pauses between two syncs of the store. Under load, a standby lags by the shorter one
+// (invariant 4).
 const (
-	syncPause       = 25 * time.Millisecond
+	syncPause       = 100 * time.Millisecond
 	writerSyncPause = 500 * time.Millisecond
 )
 
@@ -114,7 +115,7 @@ func (a *App) keepSynced(ctx context.Context) error {
 	}
 }
 
-// boundWAL trims the WAL beyond Settings.MaxWAL, if a writer elsewhere has the data. Normally the
+// boundWAL trims the WAL beyond postgres.max_wal, if a writer elsewhere has the data. Normally the
 // server's checkpoints trim it much earlier.
 func (a *App) boundWAL(ctx context.Context) error {
 	for range wait.Ticks(ctx, time.Second) {

@@ -22,8 +22,8 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// EmbeddedDatabase is the name of the database that the node serves by itself.
-const EmbeddedDatabase = "ledger"
+// embeddedDatabase is the name of the database that the node serves by itself.
+const embeddedDatabase = "ledger"
 
 // A Login says who checks the identity of a client. A node that may not write must use Password.
 type Login int
@@ -238,7 +238,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 		}
 		trusted = trusted || r.Login == Local && err == nil && !password
 		if oid != "" && e.writer != nil {
-			e.writer.importInto(ctx, oid, r.Database, r.User)
+			e.writer.importInto(ctx, oid, r.Database, r.User, loginImportTimeout)
 		}
 	}
 	l = link{ended: e.closed, writer: e.writer}

@@ -36,10 +36,10 @@ func streamMessage(kind byte, rest []byte, positions ...position) *pgproto3.Copy
 	return &pgproto3.CopyData{Data: append(binary.BigEndian.AppendUint64(b, uint64(clock)), rest...)}
 }
 
-// The intervals at which a standby is asked how far it is: while it lags, and otherwise.
+// The intervals at which a standby is asked how far it is: while it takes over, and otherwise.
 const (
-	laggingPoll = 20 * time.Millisecond
-	heartbeat   = 500 * time.Millisecond
+	takeoverPoll = 10 * time.Millisecond
+	heartbeat    = 500 * time.Millisecond
 )
 
 // A feed answers this node's standby as a primary would, from the store.
@@ -47,6 +47,7 @@ type feed struct {
 	store    *store
 	replayed atomic.Uint64             // the position of the standby's last report
 	heard    atomic.Pointer[time.Time] // the time of that report
+	awaited  atomic.Bool               // the standby is about to be promoted
 	trimmed  atomic.Bool               // the standby needs WAL that the store lacks
 }
 
@@ -159,8 +160,8 @@ func (f *feed) send(ctx context.Context, b *pgproto3.Backend, id int, at positio
 			continue
 		}
 		pause := heartbeat
-		if position(f.replayed.Load()) < end {
-			pause = laggingPoll
+		if position(f.replayed.Load()) < end && f.awaited.Load() {
+			pause = takeoverPoll
 		}
 		select {
 		case <-changed:

@@ -2,12 +2,12 @@ package postgres
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"net"
 	"reflect"
 	"slices"
 	"sync"
+	"time"
 
 	"ledgerd/consensus/wait"
 )
@@ -16,8 +16,28 @@ import (
 type importer struct {
 	sync.Mutex
 	tables []ForeignTable
-	done   map[string]bool // by the databases' OIDs
+	done   map[string]bool // by the databases' OIDs; false: the import has failed
+	turn   chan struct{}   // has a token during an import
 }
+
+// due returns the map in which to note an import of these tables, or nil if it has been tried.
+func (f *importer) due(key string, tables []ForeignTable) map[string]bool {
+	f.Lock()
+	defer f.Unlock()
+	if f.done == nil || !reflect.DeepEqual(tables, f.tables) {
+		f.tables, f.done = tables, make(map[string]bool)
+	}
+	if _, tried := f.done[key]; tried {
+		return nil
+	}
+	return f.done
+}
+
+// How long an import may take while a client waits to log in, and in the background.
+const (
+	loginImportTimeout = 4 * time.Second
+	importTimeout      = 2 * time.Minute
+)
 
 func (a *App) embedded() (e Embedded, ok bool) {
 	e, ok = a.env.Service(a.service).(Embedded)
@@ -32,33 +52,43 @@ func (a *App) serveForeign(ctx context.Context, conn net.Conn) {
 
 // importInto brings the foreign tables of a database up to date for a role. A failure leaves the old
 // tables, and importEverywhere tries again.
-func (w *writer) importInto(ctx context.Context, oid, database, role string) {
+func (w *writer) importInto(ctx context.Context, oid, database, role string, timeout time.Duration) {
 	embedded, ok := w.embedded()
 	if !ok {
 		return
 	}
-	tables, f := embedded.ForeignTables(), &w.foreign
-	f.Lock()
-	defer f.Unlock()
-	if f.done == nil || !reflect.DeepEqual(tables, f.tables) {
-		f.tables, f.done = tables, make(map[string]bool)
-	}
+	tables, f, key := embedded.ForeignTables(), &w.foreign, oid
 	if slices.ContainsFunc(tables, func(t ForeignTable) bool { return t.Schema == role }) {
-		oid += " " + role // the role may be newer than the schema
+		key += " " + role // the role may be newer than the schema
 	}
-	if _, tried := f.done[oid]; tried {
+	done := f.due(key, tables)
+	if done == nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, hangTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+	case <-ctx.Done():
+		return
+	}
+	if f.due(key, tables) == nil {
+		return
+	}
 	conn, err := w.server.connect(ctx, database)
 	if err == nil {
 		err = importTables(ctx, conn, tables)
 		_ = conn.Close(ctx) // the result is known
 	}
-	if f.done[oid] = err == nil; err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+	if ctx.Err() != nil {
+		return
+	} else if err != nil {
 		w.env.Logger.Warn("cannot make the foreign tables", "database", database, "err", err)
 	}
+	f.Lock()
+	defer f.Unlock()
+	done[key] = err == nil
 }
 
 // importEverywhere keeps the foreign tables of all databases up to date, also for open sessions and
@@ -70,8 +100,8 @@ func (w *writer) importEverywhere(ctx context.Context) {
 		w.foreign.Lock()
 		maps.DeleteFunc(w.foreign.done, func(_ string, done bool) bool { return !done && round%retryEvery == 0 })
 		w.foreign.Unlock()
-		for _, d := range databases {
-			w.importInto(ctx, field([][]string{d}, 0), field([][]string{d}, 1), "")
+		for i := range databases {
+			w.importInto(ctx, field(databases[i:], 0), field(databases[i:], 1), "", importTimeout)
 		}
 	}
 }

@@ -34,7 +34,7 @@ type installation struct {
 }
 
 // findInstallation returns the PostgreSQL for the cluster of a state, under the rules of a segment.
-func findInstallation(ctx context.Context, s Settings, now state, params map[string]string, spec consensus.Spec) (in installation, err error) {
+func findInstallation(ctx context.Context, s options, now state, params map[string]string, spec consensus.Spec) (in installation, err error) {
 	want := wantedMajor(params)
 	if now.exists() {
 		if now.Cluster.Arch != runtime.GOARCH {
@@ -55,7 +55,7 @@ func findInstallation(ctx context.Context, s Settings, now state, params map[str
 }
 
 // isolated returns an error if a lying writer could read the node's keys through the server.
-func (in installation) isolated(s Settings, spec consensus.Spec) error {
+func (in installation) isolated(s options, spec consensus.Spec) error {
 	if spec.Faults == consensus.ByzantineFaults && in.uid < 0 && !s.SameUser {
 		return fmt.Errorf("under engine %s the server must run as another user than the node, because a lying writer can run code in it; "+
 			"start the node as root and set postgres.user, or waive this with postgres.same_user = true", spec.Engine)

@@ -23,13 +23,13 @@ func Kind(service string) view.AppKind {
 	return view.AppKind{
 		Name: Name, Rules: 1, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe,
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
-		Settings: func() any { return &Settings{MaxWAL: 4 << 30} },
+		Settings: func() any { return &options{MaxWAL: 4 << 30} },
 		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },
 	}
 }
 
-// Settings are the section [postgres] of a node's config.toml.
-type Settings struct {
+// options are the section [postgres] of a node's config.toml.
+type options struct {
 	Bin      string   `setting:"bin,file" doc:"Folder with PostgreSQL's programs; \"\" for the PATH and the usual folders of Debian, Red Hat and Homebrew."`
 	User     string   `setting:"user" doc:"User who runs the server, if the node runs as root; \"\" for postgres, or else nobody."`
 	SameUser bool     `setting:"same_user" doc:"Lets the server run as the node's user under an engine that tolerates lying members. A lying writer could then read this node's keys."`
@@ -40,7 +40,7 @@ type Settings struct {
 var settingForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.]* *=[^\n\r]*$`)
 
 // CheckSettings reports malformed lines, and settings that the node must control.
-func (s *Settings) CheckSettings(bad func(key, format string, args ...any)) {
+func (s *options) CheckSettings(bad func(key, format string, args ...any)) {
 	for _, line := range s.Server {
 		name, _ := splitSetting(line)
 		if !settingForm.MatchString(line) {
@@ -101,7 +101,7 @@ func fit(ctx context.Context, chain []consensus.Segment, settings any, app view.
 	if a, runs := app.(*App); runs {
 		now = a.status().state
 	}
-	_, err := findInstallation(ctx, *settings.(*Settings), now, params, next.Spec)
+	_, err := findInstallation(ctx, *settings.(*options), now, params, next.Spec)
 	unchanged := maps.Equal(params, view.Params(chain, Name, next.Epoch-1))
 	if errors.Is(err, errNotInstalled) && app != nil && !now.exists() && unchanged {
 		return nil // the network has done without PostgreSQL so far

@@ -112,7 +112,7 @@ func (s *server) open(ctx context.Context, dir string) (err error) {
 		return errors.Join(err, os.Remove(s.sockets))
 	}
 	s.guard = guard
-	service := fmt.Sprintf("[ledgerd]\nhost=%s\nport=%d\ndbname=%s\nuser=%s\n", s.sockets, portForeign, EmbeddedDatabase, nodeRole)
+	service := fmt.Sprintf("[ledgerd]\nhost=%s\nport=%d\ndbname=%s\nuser=%s\n", s.sockets, portForeign, embeddedDatabase, nodeRole)
 	return errors.Join(os.Chmod(s.sockets, 0o711), os.Mkdir(s.ownSockets(), 0o700), os.Chown(s.ownSockets(), s.uid, s.gid),
 		os.WriteFile(s.serviceFile(), []byte(service), 0o600), os.Chown(s.serviceFile(), s.uid, s.gid),
 		s.home.RemoveAll(newDir), s.home.RemoveAll(oldDir))

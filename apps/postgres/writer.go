@@ -52,7 +52,7 @@ type writer struct {
 
 // lead runs a term that this node has just claimed. start makes the server a primary.
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
-	w := &writer{attempt: t, term: term, claimed: time.Now(), renew: make(chan struct{}, 1)}
+	w := &writer{attempt: t, term: term, claimed: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
 	defer func() {
 		w.leaseEnd.Store(0)
 		t.leading.Store(0)
@@ -138,6 +138,7 @@ func (t *attempt) recover(ctx context.Context, w *writer) error {
 
 // promote waits until the standby has replayed all WAL before the claim, and makes it a primary.
 func (t *attempt) promote(ctx context.Context, w *writer) error {
+	t.feed.awaited.Store(true)
 	if err := t.sync(); err != nil {
 		return err
 	}
@@ -145,7 +146,7 @@ func (t *attempt) promote(ctx context.Context, w *writer) error {
 	defer stop()
 	// A server on a later timeline has been promoted before, and asks for no WAL.
 	ahead := t.server.timeline() > len(t.status().Timelines)
-	if err := until(ctx, laggingPoll/2, func() bool { return ahead || t.feed.lag() == 0 }); err != nil {
+	if err := until(ctx, takeoverPoll, func() bool { return ahead || t.feed.lag() == 0 }); err != nil {
 		return err
 	}
 	if err := w.markDirectory(); err != nil {
@@ -166,7 +167,7 @@ var setUp = []string{
 	"SET synchronous_commit = local",
 	"CREATE ROLE postgres LOGIN SUPERUSER CREATEDB CREATEROLE REPLICATION BYPASSRLS",
 	"ALTER DATABASE postgres OWNER TO postgres",
-	"CREATE DATABASE " + EmbeddedDatabase + " TEMPLATE template0 ALLOW_CONNECTIONS false STRATEGY file_copy",
+	"CREATE DATABASE " + embeddedDatabase + " TEMPLATE template0 ALLOW_CONNECTIONS false STRATEGY file_copy",
 }
 
 // create makes the cluster, and appends its first image. The WAL does not cover the work of initdb.

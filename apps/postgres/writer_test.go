@@ -208,7 +208,7 @@ func TestFit(t *testing.T) {
 		spec := consensus.Spec{Members: []consensus.Member{{Name: "anna"}}, Apps: map[string][]byte{Name: nil}}
 		next := spec
 		next.Apps = map[string][]byte{Name: []byte(c.params)}
-		err := fit(t.Context(), []consensus.Segment{{Epoch: 1, Spec: spec}, {Epoch: 2, Spec: next}}, &Settings{Bin: c.bin}, c.app)
+		err := fit(t.Context(), []consensus.Segment{{Epoch: 1, Spec: spec}, {Epoch: 2, Spec: next}}, &options{Bin: c.bin}, c.app)
 		if c.want == "" {
 			require.NoError(t, err)
 		} else {
@@ -217,10 +217,10 @@ func TestFit(t *testing.T) {
 	}
 
 	lying := consensus.Spec{Engine: "comet", Faults: consensus.ByzantineFaults}
-	require.ErrorContains(t, installation{uid: -1}.isolated(Settings{}, lying), "postgres.same_user")
-	require.NoError(t, installation{uid: -1}.isolated(Settings{SameUser: true}, lying))
-	require.NoError(t, installation{uid: 70}.isolated(Settings{}, lying))
-	require.NoError(t, installation{uid: -1}.isolated(Settings{}, consensus.Spec{}))
+	require.ErrorContains(t, installation{uid: -1}.isolated(options{}, lying), "postgres.same_user")
+	require.NoError(t, installation{uid: -1}.isolated(options{SameUser: true}, lying))
+	require.NoError(t, installation{uid: 70}.isolated(options{}, lying))
+	require.NoError(t, installation{uid: -1}.isolated(options{}, consensus.Spec{}))
 	_, _, err := findUser("root")
 	require.ErrorContains(t, err, "must not run as root")
 }

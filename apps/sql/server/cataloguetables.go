@@ -22,7 +22,7 @@ func filledTables() []catalogueTable {
 		{"pg_catalog.pg_type", "oid OID, typname NAME, typnamespace OID, typowner OID, typlen INT2, typbyval BOOL, typtype CHAR, typcategory CHAR, typispreferred BOOL, typisdefined BOOL, typdelim CHAR, typrelid OID, typsubscript REGPROC, typelem OID, typarray OID, typinput REGPROC, typoutput REGPROC, typreceive REGPROC, typnotnull BOOL, typbasetype OID, typtypmod INT4, typndims INT4, typcollation OID, typdefault TEXT, typacl _TEXT", (*session).typeRows},
 		{"pg_catalog.pg_cursors", "name TEXT, statement TEXT, is_holdable BOOL, is_binary BOOL, is_scrollable BOOL, creation_time TIMESTAMPTZ", (*session).cursorRows},
 		{"pg_catalog.pg_database", "oid OID, datname NAME, datdba OID, encoding INT4, datlocprovider CHAR, datistemplate BOOL, datallowconn BOOL, datconnlimit INT4, dattablespace OID, datcollate TEXT, datctype TEXT, daticulocale TEXT, datcollversion TEXT, datacl _TEXT", func(*session) []record {
-			return []record{{"oid": databaseOID, "datname": Database, "datdba": ownerOID, "encoding": 6, "datlocprovider": "c", "datistemplate": false, "datallowconn": true, "datconnlimit": -1, "dattablespace": tablespaceOID, "datcollate": "C", "datctype": "C"}}
+			return []record{{"oid": databaseOID, "datname": ownDatabase, "datdba": ownerOID, "encoding": 6, "datlocprovider": "c", "datistemplate": false, "datallowconn": true, "datconnlimit": -1, "dattablespace": tablespaceOID, "datcollate": "C", "datctype": "C"}}
 		}},
 		{"pg_catalog.pg_roles", roleColumns, (*session).roles},
 		{"pg_catalog.pg_user", "usename NAME, usesysid OID, usecreatedb BOOL, usesuper BOOL, userepl BOOL, usebypassrls BOOL, passwd TEXT, valuntil TIMESTAMPTZ, useconfig _TEXT", func(c *session) []record {

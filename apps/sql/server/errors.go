@@ -56,7 +56,7 @@ func (c *session) explained(err error) *dialect.Error {
 	switch {
 	case e.Hint != "":
 	case e.Code == dialect.NotSupported:
-		e.Hint = "The database " + Database + " answers a part of SQL. The PostgreSQL databases of this port, such as postgres, have the same tables."
+		e.Hint = "The database " + ownDatabase + " answers a part of SQL. The PostgreSQL databases of this port, such as postgres, have the same tables."
 	case e.Code == dialect.OutOfMemory:
 		e.Hint = fmt.Sprintf("A session may use %d MiB (%s).", c.server.opts.MaxMemory>>20, c.role.setting("max_memory", c.role.limits.memory))
 	}

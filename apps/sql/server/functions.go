@@ -17,7 +17,7 @@ func (c *session) compute(f *functions.Function, args []any) (any, error) {
 	case "version":
 		return "PostgreSQL " + serverVersion + " (ledgerd " + c.server.opts.Version + ")", nil
 	case "current_database":
-		return Database, nil
+		return ownDatabase, nil
 	case "current_user", "session_user":
 		return c.role.name, nil
 	case "getdatabaseencoding":
@@ -101,7 +101,7 @@ func (c *session) relation(by any) relation {
 	all := c.relations()
 	if name, ok := by.(string); ok {
 		path := functions.ParsePath(name)
-		if len(path) == 3 && path[0] == Database {
+		if len(path) == 3 && path[0] == ownDatabase {
 			path = path[1:]
 		}
 		return c.named[strings.Join(path, ".")]
@@ -174,7 +174,7 @@ func (c *session) hasPrivilege(function string, args []any) (has bool, err error
 	case function == "has_schema_privilege":
 		return has, listedIn(c.namespaces(), column, args[0])
 	case function == "has_database_privilege":
-		return has, listedIn([]record{{"oid": databaseOID, "nspname": Database}}, column, args[0])
+		return has, listedIn([]record{{"oid": databaseOID, "nspname": ownDatabase}}, column, args[0])
 	case c.relation(args[0]).Table == nil:
 		return has, listedIn(nil, column, args[0])
 	}

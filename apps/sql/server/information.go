@@ -5,7 +5,7 @@ func informationSchema() []catalogueTable {
 	return []catalogueTable{
 		{"information_schema.schemata", "catalog_name NAME, schema_name NAME, schema_owner NAME", func(c *session) (all []record) {
 			for _, n := range c.namespaces() {
-				all = append(all, record{"catalog_name": Database, "schema_name": n["nspname"], "schema_owner": c.role.name})
+				all = append(all, record{"catalog_name": ownDatabase, "schema_name": n["nspname"], "schema_owner": c.role.name})
 			}
 			return all
 		}},
@@ -16,7 +16,7 @@ func informationSchema() []catalogueTable {
 
 func (c *session) informationTables() (all []record) {
 	for _, r := range c.relations() {
-		all = append(all, record{"table_catalog": Database, "table_schema": r.Schema, "table_name": r.Name, "table_type": "BASE TABLE", "is_insertable_into": "NO", "is_typed": "NO"})
+		all = append(all, record{"table_catalog": ownDatabase, "table_schema": r.Schema, "table_name": r.Name, "table_type": "BASE TABLE", "is_insertable_into": "NO", "is_typed": "NO"})
 	}
 	return all
 }
@@ -25,8 +25,8 @@ func (c *session) informationColumns() (all []record) {
 	for _, r := range c.relations() {
 		for i, a := range r.Columns {
 			all = append(all, record{
-				"table_catalog": Database, "table_schema": r.Schema, "table_name": r.Name, "column_name": a.Name, "ordinal_position": i + 1, "is_nullable": "YES",
-				"udt_catalog": Database, "udt_schema": catalogSchema, "is_identity": "NO", "is_generated": "NEVER", "is_updatable": "NO",
+				"table_catalog": ownDatabase, "table_schema": r.Schema, "table_name": r.Name, "column_name": a.Name, "ordinal_position": i + 1, "is_nullable": "YES",
+				"udt_catalog": ownDatabase, "udt_schema": catalogSchema, "is_identity": "NO", "is_generated": "NEVER", "is_updatable": "NO",
 				"data_type": a.Type.Title, "udt_name": a.Type.Name,
 			})
 		}

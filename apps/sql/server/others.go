@@ -14,8 +14,8 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Database is the name of the database that a Server answers by itself.
-const Database = "ledger"
+// ownDatabase is the name of the database that a Server answers by itself.
+const ownDatabase = "ledger"
 
 // Databases serves the other databases of a port.
 type Databases interface {
@@ -66,7 +66,7 @@ func receiveFirst(r io.Reader) (pgproto3.FrontendMessage, error) {
 func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, first *pgproto3.StartupMessage, database string) error {
 	others, user, proof := s.others(), first.Parameters["user"], NoProof
 	if others == nil {
-		refusal := dialect.Errorf("3D000", "database %q does not exist; this node has the database %s", database, Database)
+		refusal := dialect.Errorf("3D000", "database %q does not exist; this node has the database %s", database, ownDatabase)
 		if s.opts.WriteHint != nil {
 			refusal.Hint = s.opts.WriteHint()
 		}

@@ -117,7 +117,7 @@ func (s *Server) open(ctx context.Context, cancel context.CancelFunc, port view.
 			if required && conn.TLS() == nil {
 				return nil, refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
 			}
-			if name := cmp.Or(m.Parameters["database"], m.Parameters["user"]); name != Database {
+			if name := cmp.Or(m.Parameters["database"], m.Parameters["user"]); name != ownDatabase {
 				return nil, s.forward(ctx, conn, backend, m, name)
 			}
 			return s.begin(ctx, cancel, watched, backend, m.Parameters)

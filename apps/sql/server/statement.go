@@ -106,7 +106,7 @@ func (s *statement) writesAfterWith() bool {
 
 // onlyReads returns the error for a statement that would write.
 func (c *session) onlyReads() error {
-	err := dialect.Errorf(dialect.NotSupported, "the database %s only reads", Database)
+	err := dialect.Errorf(dialect.NotSupported, "the database %s only reads", ownDatabase)
 	if hint := c.server.opts.WriteHint; hint != nil {
 		err.Hint = hint()
 	}
