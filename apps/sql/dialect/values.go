@@ -92,8 +92,11 @@ func (t *translator) value(n *node) value {
 	if v.fixed = rows == t.rowUses; v.fixed && unknowns == t.unknowns {
 		v = t.fold(v)
 	}
-	if s.keys[v.key()] {
+	switch grouped := s.keys[v.key()]; {
+	case grouped && !v.known:
 		s.loose = s.loose[:loose]
+	case grouped && len(s.loose) > loose:
+		s.vague = true // different expressions may fold to the same constant
 	}
 	return v
 }
@@ -286,7 +289,7 @@ func (t *translator) condition(n *node) string {
 func (t *translator) logic(n *node, selects bool) value {
 	defer t.branch()()
 	t.step(len(n.args))
-	terms := make([]string, len(n.args))
+	terms, decisive, decided := make([]string, len(n.args)), map[string]int64{"AND": 0, "OR": 1}[n.text], false
 	for i, arg := range n.args {
 		if selects {
 			terms[i] = t.condition(arg)
@@ -297,6 +300,10 @@ func (t *translator) logic(n *node, selects bool) value {
 		if terms[i] = v.sql; i > 0 && !v.known {
 			terms[i] = "coalesce(" + v.sql + ", (SELECT NULL))"
 		}
+		decided = decided || v.datum == decisive
+	}
+	if decided {
+		return constant(functions.Bool, decisive)
 	}
 	return t.compose(functions.Bool, "(%s)", strings.Join(terms, " "+n.text+" "))
 }
@@ -304,20 +311,26 @@ func (t *translator) logic(n *node, selects bool) value {
 func (t *translator) caseOf(args []*node) value {
 	defer t.branch()()
 	t.step(len(args))
-	var tests []string
+	var tests []value
 	results := []value{{}} // ELSE has the first say about the type
 	for pair := range slices.Chunk(args, 2) {
 		if len(pair) == 1 {
 			results[0] = t.value(pair[0])
 		} else {
-			tests, results = append(tests, t.truth(t.value(pair[0])).sql), append(results, t.value(pair[1]))
+			tests, results = append(tests, t.truth(t.value(pair[0]))), append(results, t.value(pair[1]))
 		}
 	}
 	results = t.unify(results...)
-	for i, test := range tests {
-		tests[i] = "WHEN " + test + " THEN " + results[i+1].sql
+	// PostgreSQL drops the branches that constants decide. What remains may be a constant.
+	first := slices.IndexFunc(tests, func(v value) bool { return !v.known || v.datum == int64(1) })
+	if chosen := results[first+1]; chosen.known && (first < 0 || tests[first].known) {
+		return constant(chosen.typ, chosen.datum)
 	}
-	return t.compose(results[0].typ, "CASE %s ELSE %s END", strings.Join(tests, " "), results[0].sql)
+	branches := make([]string, len(tests))
+	for i, test := range tests {
+		branches[i] = "WHEN " + test.sql + " THEN " + results[i+1].sql
+	}
+	return t.compose(results[0].typ, "CASE %s ELSE %s END", strings.Join(branches, " "), results[0].sql)
 }
 
 // common translates COALESCE, GREATEST, LEAST and ARRAY[…]. A cast may prescribe the type.
@@ -343,6 +356,9 @@ func (t *translator) common(n *node, typ *functions.Type) value {
 		panic(refuse("such uses of the type %s", args[0].typ.Title))
 	} else if len(args) == 1 {
 		return args[0]
+	}
+	if i := slices.IndexFunc(args, func(v value) bool { return !v.known || v.datum != nil }); i >= 0 && args[i].known {
+		return constant(args[i].typ, args[i].datum)
 	}
 	return t.compose(args[0].typ, "coalesce(%s)", commas(mapped(args, sqlOf)))
 }
@@ -416,7 +432,8 @@ func (t *translator) in(n *node) value {
 			others = append(others, row)
 		}
 	}
-	if all := slices.Concat(left, fixed); len(fixed) > 1 && functions.Common(mapped(all, typeOf)) != nil {
+	all := slices.Concat(left, fixed)
+	if common := functions.Common(mapped(all, typeOf)); len(fixed) > 1 && common != nil && common.Element == nil {
 		all = t.unify(all...)
 		f := t.resolve("=", all[:2])
 		items := mapped(all[1:], func(v value) string { return t.lowered(t.convert(v, f.Args[1]), left[0]).sql })

@@ -71,6 +71,7 @@ var casts = []entry{
 	{"implicit .cast(timestamp) timestamptz", sameTime},
 	{".cast(timestamptz) timestamp", sameTime},
 	{".cast date(T) date for instants", sameTime},
+	{"date(text) date", nil},
 
 	{"implicit .cast(T) oid for int2 int4", func(c *call) any { return uint32(c.int(0)) }},
 	{"implicit .cast(int8) oid", reparse},
