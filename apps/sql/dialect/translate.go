@@ -118,7 +118,7 @@ func (t *translator) reserve(bytes int) {
 // write returns a part of the SQL. Parts that repeat an operand can grow exponentially.
 func (t *translator) write(format string, args ...any) string {
 	sql := fmt.Sprintf(format, args...)
-	t.reserve(len(sql))
+	t.reserve(4 * len(sql)) // formatting and grouping copy it
 	return sql
 }
 

@@ -29,7 +29,8 @@ var (
 func (e *elements) nextText() any {
 	var element any
 	rest := strings.TrimLeft(e.rest, spaces)
-	end, valid := 1, true
+	var end int
+	valid := true
 	if strings.HasPrefix(rest, `"`) {
 		end = quotedLength(rest)
 		if valid = end <= len(rest); valid {

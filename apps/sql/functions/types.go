@@ -64,7 +64,11 @@ var Types = withArrays(
 
 // These types of arguments accept every type. The translator passes the value as it is, as
 // PostgreSQL prints it, or in JSON.
-var anything, Printed, Encoded = &Type{Name: "any"}, &Type{Name: "printed"}, &Type{Name: "encoded"}
+var (
+	anything = &Type{Name: "any"}
+	Printed  = &Type{Name: "printed"}
+	Encoded  = &Type{Name: "encoded"}
+)
 
 func newType(oid, arrayOID uint32, name, title string, size int, category byte, collation string) *Type {
 	t := &Type{OID: oid, Name: name, Title: title, Size: size, Category: category, Collation: collation}
