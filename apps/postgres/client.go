@@ -58,14 +58,19 @@ func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.S
 		params["default_transaction_read_only"] = "on" // this node's server may be the writer
 	}
 	timeout := strangerPatience
-	switch physical, _ := parseBool(params["replication"]); {
+	physical, plain := parseBool(params["replication"])
+	logical := slices.ContainsFunc(a.settings.Server, func(line string) bool {
+		name, value := splitSetting(line)
+		return name == "wal_level" && value == "logical"
+	})
+	switch {
 	case !valid:
 		refuse(client, "22023", "ledger.standby must be on or off")
 		return
 	case r.User == nodeRole:
 		refuse(client, "28000", "the role "+nodeRole+" is for the node itself; log in as postgres")
 		return
-	case physical:
+	case physical || !plain && !logical: // replication=database can stream WAL too
 		refuse(client, "0A000", "physical replication is not supported; add a node to the network, or use `ledgerd snapshot`")
 		return
 	case login != Password && client.Hold() != nil:

@@ -61,6 +61,7 @@ type server struct {
 	// Set by start.
 	port     int
 	process  *os.Process
+	memory   *os.File // the postmaster's statm in /proc; nil on other systems than Linux
 	messages *messages
 	exited   chan struct{}
 	exit     error // set before exited is closed
@@ -133,6 +134,7 @@ func (s *server) close() {
 	if s.process != nil {
 		s.stop(syscall.SIGQUIT)
 		s.messages.pipe.Close()
+		s.memory.Close()
 	}
 	if s.guard != nil {
 		s.leash.Close()
@@ -168,6 +170,18 @@ func (s *server) ended() error {
 	default:
 		return nil
 	}
+}
+
+// dying reports whether the postmaster has begun to end. Its sessions then stop waiting for the log,
+// without a warning. Linux frees a process's memory before it tells the sessions, and tells the
+// parent last. Other systems leave a short gap.
+func (s *server) dying() bool {
+	if s.memory == nil {
+		return s.ended() != nil
+	}
+	var pages [1]byte
+	n, _ := s.memory.ReadAt(pages[:], 0)
+	return n == 0 || pages[0] == '0'
 }
 
 var errServer = errors.New("the server has ended")
@@ -309,7 +323,7 @@ var capacities = []struct {
 
 // configure writes the configuration of a data directory. It undoes ALTER SYSTEM, which would hold
 // on one node only.
-func (s *server) configure(ctx context.Context, dir string) error {
+func (s *server) configure(ctx context.Context, dir string, standby bool) error {
 	if err := s.adopt(ctx, dir); err != nil {
 		return err
 	}
@@ -326,7 +340,7 @@ func (s *server) configure(ctx context.Context, dir string) error {
 		if value, err := strconv.Atoi(own[c.name]); err == nil {
 			c.value = value
 		}
-		if m := regexp.MustCompile(c.control + ` setting: +(\d+)`).FindSubmatch(control); m != nil {
+		if m := regexp.MustCompile(c.control + ` setting: +(\d+)`).FindSubmatch(control); m != nil && standby {
 			writers, _ := strconv.Atoi(string(m[1]))
 			c.value = max(c.value, writers)
 		}
@@ -340,7 +354,7 @@ func (s *server) configure(ctx context.Context, dir string) error {
 
 // start starts the server. A standby gets the timelines of a state; a writer has standby nil.
 func (s *server) start(ctx context.Context, standby *state) error {
-	err := s.configure(ctx, dataDir)
+	err := s.configure(ctx, dataDir, standby != nil)
 	if standby != nil {
 		err = errors.Join(err, s.writeFile(path.Join(dataDir, "standby.signal"), ""))
 		for id := 2; id <= len(standby.Timelines) && err == nil; id++ {
@@ -375,6 +389,7 @@ func (s *server) start(ctx context.Context, standby *state) error {
 		return errors.Join(err, messages.pipe.Close())
 	}
 	s.process, s.messages, s.exited = cmd.Process, messages, make(chan struct{})
+	s.memory, _ = os.Open(fmt.Sprintf("/proc/%d/statm", cmd.Process.Pid))
 	s.background.Go(messages.follow)
 	s.background.Go(func() { s.exit = cmd.Wait(); close(s.exited) })
 	return nil

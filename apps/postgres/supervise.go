@@ -39,6 +39,8 @@ const (
 var (
 	// errAgain ends an attempt that has not failed: the state asks for another one.
 	errAgain = errors.New("the state has changed")
+	// errPromoted means that a standby is on a timeline of its own.
+	errPromoted = errors.New("a superuser has promoted the standby")
 	// errFinished ends an attempt after Finish.
 	errFinished = errors.New("the node stops")
 )
@@ -54,7 +56,7 @@ type attempt struct {
 // A streak counts the attempts since the server has last worked.
 type streak struct {
 	failures, replacements int
-	trimmed                bool        // the data directory needs WAL that the store lacks
+	useless                bool        // the data directory cannot follow the log
 	worked                 atomic.Bool // the server has written, or has caught up as a standby
 }
 
@@ -71,8 +73,8 @@ func (a *App) supervise(ctx context.Context) {
 			return
 		case errors.Is(err, errAgain):
 			continue
-		case errors.Is(err, errTrimmed):
-			run.trimmed = true
+		case errors.Is(err, errTrimmed), errors.Is(err, errPromoted):
+			run.useless = true
 		case errors.Is(err, errServer):
 			run.failures++
 		}
@@ -167,7 +169,7 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 		return t.campaign(ctx, handicapNone, t.resume, func(now status) bool { return now.Wrote <= m.Term })
 	case usable && now.Wrote <= m.Term:
 		return t.campaign(ctx, func() bool { return true }, t.recover, func(now status) bool { return now.Wrote <= m.Term })
-	case !usable || run.trimmed || run.failures >= replaceAfter<<min(run.replacements, 16):
+	case !usable || run.useless || run.failures >= replaceAfter<<min(run.replacements, 16):
 		if err = t.replace(preparing); err != nil && usable && m.Term == 0 {
 			a.env.Logger.Warn("cannot replace the data directory; trying the old one", "err", err)
 			err = nil
@@ -258,6 +260,8 @@ func (t *attempt) standbyCheck() func() error {
 		switch {
 		case t.feed.trimmed.Load():
 			return fmt.Errorf("the standby is too far behind: %w", errTrimmed)
+		case !t.feed.awaited.Load() && t.server.timeline() > len(t.status().Timelines):
+			return errPromoted
 		case stalled > stallTimeout<<min(t.failures, 8):
 			return fmt.Errorf("%w, because it has replayed nothing for %v:\n%s", errServer, stalled, t.server.messages.last())
 		}
@@ -383,7 +387,7 @@ func (t *attempt) replace(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(fmt.Errorf("this node has no usable data directory: %w", err), t.server.home.RemoveAll(newDir))
 	}
-	t.replacements, t.trimmed = t.replacements+1, false
+	t.replacements, t.useless = t.replacements+1, false
 	return replaceData(t.server.home)
 }
 
@@ -422,7 +426,7 @@ func (t *attempt) runRewind(ctx context.Context, now status) error {
 	if _, err := rows(ctx, source, "CHECKPOINT"); err != nil { // pg_rewind 15 reads the timeline from pg_control
 		return err
 	}
-	err = errors.Join(s.home.Rename(dataDir, newDir), syncFile(s.home, "."), s.configure(ctx, newDir), s.listen(ctx, portRewind, func(ctx context.Context, client net.Conn) {
+	err = errors.Join(s.home.Rename(dataDir, newDir), syncFile(s.home, "."), s.configure(ctx, newDir, false), s.listen(ctx, portRewind, func(ctx context.Context, client net.Conn) {
 		if conn, err := dial(ctx); err == nil {
 			link{Conn: conn}.relay(ctx, client)
 		}

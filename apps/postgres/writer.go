@@ -328,8 +328,11 @@ func (w *writer) confirmTerm(ctx context.Context, timeout time.Duration) error {
 //
 // A commit normally becomes visible after the log has it. But a cancel or a termination ends the
 // wait, and PostgreSQL then reports success and shows the rows to everybody. After such an event,
-// all answers wait until the log has caught up.
+// all answers wait until the log has caught up. The death of the postmaster ends the wait too.
 func (w *writer) hold(ctx context.Context) error {
+	if w.server.dying() {
+		return errServer
+	}
 	abandoned, err := w.server.messages.abandoned()
 	if err == nil && abandoned > w.cleared.Load() {
 		err = w.clear(ctx, abandoned)

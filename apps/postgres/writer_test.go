@@ -147,6 +147,21 @@ func TestHold(t *testing.T) {
 		s.log.appends.Store(false)
 		require.Equal(t, "1", testenv.Receive(t, read))
 	})
+
+	t.Run("the postmaster dies", func(t *testing.T) {
+		server := s.endpoint.Load().server
+		seen := send(t, reader, `DO $$ BEGIN WHILE NOT EXISTS (SELECT FROM public.t WHERE name = 'lost') LOOP END LOOP; END $$`)
+		writer := s.client(t)
+		s.log.appends.Store(true)
+		defer s.log.appends.Store(false)
+		inserted := send(t, writer, "INSERT INTO public.t VALUES ('lost')")
+		testenv.Eventually(t, "the commit waits for the log", func() bool {
+			return s.direct(t, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") != "0"
+		})
+		require.NoError(t, server.process.Kill())
+		require.NotEmpty(t, testenv.Receive(t, seen), "want an error: the client has seen a row that the log lacks")
+		require.NotEmpty(t, testenv.Receive(t, inserted))
+	})
 }
 
 // TestStrangeRequests: a node that may not write gets no session without a password.

@@ -36,6 +36,11 @@ func (d databases) Vouches() bool { return d.MayWrite() }
 
 // Forward implements server.Databases. A session ends with the application.
 func (d databases) Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, proof server.Proof) {
+	if d.player.Err() != nil {
+		refusal, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: "the application postgres has stopped on this node; use another node"}).Encode(nil)
+		_, _ = client.Write(refusal) // the session ends anyway
+		return
+	}
 	ctx, cancel := wait.Until(ctx, d.player.Done())
 	defer cancel()
 	logins := map[server.Proof]postgres.Login{server.NoProof: postgres.Password, server.RolePassword: postgres.Vouched, server.Loopback: postgres.Local}

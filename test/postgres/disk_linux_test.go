@@ -24,7 +24,7 @@ func TestFullDisk(t *testing.T) {
 	if err := syscall.Mount("tmpfs", home, "tmpfs", 0, "size=200m"); err != nil {
 		testenv.Missing(t, "the right to mount a tmpfs: %v", err)
 	}
-	defer syscall.Unmount(home, syscall.MNT_DETACH) //nolint:errcheck // the cleanup of the folder tells
+	defer syscall.Unmount(home, syscall.MNT_DETACH)
 	r.start(victim)
 	r.settle(t)
 	ledgerd(t, r.reconfiguration("--app-param", fmt.Sprint("postgres.writers=node", victim))...)

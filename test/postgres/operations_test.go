@@ -73,7 +73,9 @@ func (r *rig) testClients(t *testing.T) {
 	require.NoError(t, login("anna:right"))
 	requireCode(t, login("anna:wrong"), "28P01", "anna")
 	requireCode(t, login("ledgerd"), "28000", "for the node itself")
-	requireCode(t, once(t.Context(), r.url(other)+"&replication=true", "IDENTIFY_SYSTEM"), "0A000", "physical replication")
+	for _, kind := range []string{"true", "database"} {
+		requireCode(t, once(t.Context(), r.url(other)+"&replication="+kind, "IDENTIFY_SYSTEM"), "0A000", "physical replication")
+	}
 	requireCode(t, once(t.Context(), postgres.URL(r.SQL[other], "nowhere"), "SELECT"), "3D000", "nowhere")
 	_, err := c.Exec(t.Context(), "CREATE DATABASE ledger")
 	requireCode(t, err, "42P04", "ledger")
@@ -111,7 +113,7 @@ func (r *rig) testClients(t *testing.T) {
 }
 
 // testSuperuser: a superuser can neither stop the wait for the log nor write WAL that a standby
-// cannot replay.
+// cannot replay, nor take a standby out for good.
 func (r *rig) testSuperuser(t *testing.T) {
 	c := postgres.Connect(t, r.url(r.writer(t)))
 	postgres.Exec(t, c, "ALTER SYSTEM SET synchronous_standby_names = ''", "ALTER SYSTEM SET synchronous_commit = off", "ALTER SYSTEM SET fsync = off",
@@ -122,6 +124,11 @@ func (r *rig) testSuperuser(t *testing.T) {
 	postgres.Exec(t, c, "SET allow_in_place_tablespaces = on")
 	_, err := c.Exec(t.Context(), "CREATE TABLESPACE elsewhere LOCATION ''")
 	requireCode(t, err, "42501", "pg_tblspc")
+
+	standby := (r.writer(t) + 1) % 3
+	postgres.Exec(t, postgres.Connect(t, postgres.Standby(r.url(standby))), "SELECT pg_promote(false)")
+	r.logged(t, standby, "has promoted the standby")
+	r.settle(t)
 }
 
 // testWriters: the writer hands over when the administrators name another one, and its node then
