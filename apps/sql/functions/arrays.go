@@ -30,7 +30,7 @@ func (e *elements) nextText() any {
 	var element any
 	rest := strings.TrimLeft(e.rest, spaces)
 	var end int
-	valid := true
+	var valid bool
 	if strings.HasPrefix(rest, `"`) {
 		end = quotedLength(rest)
 		if valid = end <= len(rest); valid {
