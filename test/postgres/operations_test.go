@@ -260,7 +260,7 @@ func TestIdle(t *testing.T) {
 	r.settle(t)
 	c := postgres.Connect(t, postgres.URL(r.SQL[0], "ledger"))
 	entries := func() int {
-		return postgres.Value[int](t, c, "SELECT count(*) FROM log.entries WHERE app = 'postgres'")
+		return postgres.Value[int](t, c, "SELECT count(*) FROM log.entries WHERE application = 'postgres'")
 	}
 	time.Sleep(90 * time.Second)
 	before := entries()
