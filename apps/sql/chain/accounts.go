@@ -60,20 +60,19 @@ func (r fixedRow) value(column int) any { return r[column] }
 
 // ofState returns the row of the account that f names, if it exists.
 func ofState(f *filter, read func(*state.StateDB, common.Address) row) (rows, error) {
-	address, set, ok := f.address(accountAddress)
-	if !set {
-		return nil, ErrNeedsAddress
-	}
-	if !ok {
+	addresses := wanted[common.Address](f, accountAddress)
+	if f.nothing {
 		return noRows{}, nil
+	} else if addresses == nil {
+		return nil, ErrNeedsAddress
 	}
 	var found listed
 	err := f.chain.Ledger.WithState(f.ctx, f.snapshot.at, func(st *state.StateDB) error {
 		found = nil
-		if !st.Exist(address) {
+		if !st.Exist(addresses[0]) {
 			return nil
 		}
-		if r := read(st, address); r != nil {
+		if r := read(st, addresses[0]); r != nil {
 			found = listed{r}
 		}
 		return nil

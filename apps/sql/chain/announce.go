@@ -5,17 +5,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
-	"slices"
 )
 
 // Announces reports whether a channel of notifications has rows: "blocks", "logs",
 // "token_transfers", or the name of an event's table.
-func (c *Chain) Announces(channel string) bool { return c.Ledger != nil && c.announced(channel) != nil }
+func (c *Chain) Announces(channel string) bool { return c.announced(channel) != nil }
 
 func (c *Chain) announced(channel string) *table {
-	all := append([]*table{blocksTable, logsTable, transfersTable}, c.eventTables()...)
-	if i := slices.IndexFunc(all, func(t *table) bool { return t.name == channel }); i >= 0 {
-		return all[i]
+	for _, t := range c.tables() {
+		if t.name == channel && (t.signature != nil || t == blocksTable || t == logsTable || t == transfersTable) {
+			return t
+		}
 	}
 	return nil
 }
@@ -32,7 +32,7 @@ func (c *Chain) Announcements(ctx context.Context, channel string, block uint64)
 	}
 	v := c.View()
 	v.Show(ctx, s)
-	f, err := newFilter(v)
+	f, err := newFilter(v, t)
 	if err != nil {
 		return nil, err
 	}

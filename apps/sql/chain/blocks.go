@@ -32,41 +32,22 @@ func (l *listed) next() (row, error) {
 	return first, nil
 }
 
-// A walk returns the rows of one block after the other.
-type walk struct {
-	view        *View
-	first, last int64 // the blocks that remain
-	newestFirst bool
-	expand      func(number uint64) ([]row, error)
-	now         listed
-}
-
-// inBlocks returns the rows of the blocks that f selects.
-func inBlocks(f *filter, expand func(number uint64) ([]row, error)) *walk {
+// inBlocks returns the rows of the blocks that f selects, one block after the other.
+func inBlocks(f *filter, expand func(number uint64) ([]row, error)) rows {
 	first, last := f.blocks()
-	return &walk{view: f.View, first: first, last: last, newestFirst: f.newestFirst, expand: expand}
-}
-
-func (w *walk) next() (_ row, err error) {
-	for len(w.now) == 0 && w.first <= w.last {
-		if err := w.view.ctx.Err(); err != nil {
-			return nil, err
+	return &paged{read: func() (page []row, more bool, err error) {
+		switch err = f.ctx.Err(); {
+		case err != nil || first > last:
+		case f.newestFirst:
+			page, err = expand(uint64(last))
+			slices.Reverse(page)
+			last--
+		default:
+			page, err = expand(uint64(first))
+			first++
 		}
-		number := w.first
-		if w.newestFirst {
-			number = w.last
-			w.last--
-		} else {
-			w.first++
-		}
-		if w.now, err = w.expand(uint64(number)); err != nil {
-			return nil, err
-		}
-		if w.newestFirst {
-			slices.Reverse(w.now)
-		}
-	}
-	return w.now.next()
+		return page, first <= last, err
+	}}
 }
 
 // A blockTime is the value of a column of times, in seconds since 1970.
@@ -100,15 +81,14 @@ var blocksTable = &table{
 		{"miner", hexa, none}, {"size", whole, none}, {"state_root", hexa, none}, {"lsn", whole, none}, {"epoch", whole, none},
 	},
 	open: func(f *filter) (rows, error) {
-		hash, set, ok := f.hash(blockHash)
-		if set {
-			h := f.chain.Ledger.HeaderByHash(hash)
-			if !ok || h == nil || !f.selects(h.Number.Uint64()) {
+		if hashes := wanted[common.Hash](f, blockHash); hashes != nil {
+			h := f.chain.Ledger.HeaderByHash(hashes[0])
+			if h == nil || !f.selects(h.Number.Uint64()) {
 				return noRows{}, nil
 			}
-			return &listed{&blockRow{ledger: f.chain.Ledger, number: h.Number.Uint64(), hash: hash, time: h.Time, header: h}}, nil
+			return &listed{&blockRow{ledger: f.chain.Ledger, number: h.Number.Uint64(), hash: hashes[0], time: h.Time, header: h}}, nil
 		}
-		if first, last := f.blocks(); first == last { // as in a join; a walk would cost more
+		if first, last := f.blocks(); first == last { // as in a join; pages would cost more
 			found, err := f.block(f.from)
 			return (*listed)(&found), err
 		}

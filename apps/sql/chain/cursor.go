@@ -1,6 +1,7 @@
 package chain
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/ncruces/go-sqlite3"
@@ -58,7 +59,8 @@ func (c *cursor) search(used int, plan string, arg []sqlite3.Value) (err error) 
 	if plan != c.plan.text {
 		c.plan = t.parsePlan(plan)
 	}
-	if *f, err = newFilter(c.table.view); err != nil {
+	c.Close()
+	if *f, err = newFilter(c.table.view, t); err != nil {
 		return err
 	}
 	f.used, f.newestFirst = uint64(used), c.plan.newestFirst
@@ -67,16 +69,17 @@ func (c *cursor) search(used int, plan string, arg []sqlite3.Value) (err error) 
 	}
 	for i, on := range c.plan.conditions {
 		if on.op != "in" {
-			f.add(t.columns[on.column].use, on.column, on.op, arg[i])
+			f.add(t, on, arg[i])
 		} else if err := f.addList(on.column, arg[i]); err != nil {
 			return err
 		}
 	}
-	if c.rows = (noRows{}); f.nothing {
-		return nil
+	if !f.nothing {
+		c.rows, err = t.open(f)
 	}
-	c.rows, err = t.open(f)
-	if err == nil && c.plan.groupBy != nil {
+	if f.nothing { // open may have set it; see wanted
+		c.rows = noRows{}
+	} else if err == nil && c.plan.groupBy != nil {
 		c.rows, err = f.group(c.rows, c.plan.groupBy)
 	}
 	return err
@@ -84,21 +87,35 @@ func (c *cursor) search(used int, plan string, arg []sqlite3.Value) (err error) 
 
 // Next implements sqlite3.VTabCursor.
 func (c *cursor) Next() (err error) {
-	c.row, err = c.rows.next()
+	if c.row, err = c.rows.next(); err != nil {
+		c.table.view.failure = err
+	}
 	return err
+}
+
+// Close implements io.Closer.
+func (c *cursor) Close() error {
+	if c.filter.stop != nil {
+		c.filter.stop()
+	}
+	return nil
 }
 
 // EOF implements sqlite3.VTabCursor.
 func (c *cursor) EOF() bool { return c.row == nil }
 
 // RowID implements sqlite3.VTabCursor.
-func (c *cursor) RowID() (int64, error) { return 0, errNoRowID }
+func (c *cursor) RowID() (int64, error) { return 0, errors.New("chain: the table has no rowid") }
 
 // Column implements sqlite3.VTabCursor.
 func (c *cursor) Column(ctx sqlite3.Context, n int) error {
 	value := c.row.value(n)
-	if text, ok := value.(string); ok {
-		ctx.ResultText(text)
+	switch v := value.(type) {
+	case string:
+		ctx.ResultText(v)
+		return nil
+	case blob:
+		ctx.ResultBlob(v)
 		return nil
 	}
 	if err := c.value.set(value); err != nil {

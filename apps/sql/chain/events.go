@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/big"
+	"reflect"
 	"slices"
 	"strings"
 	"unicode"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/math"
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
@@ -32,10 +34,7 @@ var batchArguments = func() abi.Arguments {
 func eventTables(events []Event) (all []*table) {
 	seen := make(map[string]bool)
 	for _, e := range events {
-		name := snakeCase(e.Contract) + "_" + snakeCase(e.RawName)
-		if e.Name != e.RawName { // overloaded: abi numbers the later ones
-			name = snakeCase(e.Contract) + "_" + snakeCase(e.Name)
-		}
+		name := snakeCase(e.Contract) + "_" + snakeCase(e.Name) // package abi numbers overloaded events
 		if e.Anonymous || len(e.Inputs) > maxArguments || seen[name] || !usableName(name) || strings.Contains(name, ".") {
 			continue
 		}
@@ -60,12 +59,12 @@ func eventTable(name string, e abi.Event) *table {
 		schema: "events", name: name, columns: columns, order: []int{logBlock, logIndex}, rows: 1e6,
 		signature: crypto.Keccak256([]byte(e.String()))[:8],
 		open: func(f *filter) (rows, error) {
-			wanted := make([][]common.Hash, 1+len(topics))
-			wanted[0] = []common.Hash{e.ID}
+			search := make([][]common.Hash, 1+len(topics))
+			search[0] = []common.Hash{e.ID}
 			for column, position := range topics {
-				wanted[position] = topicsOf(e.Inputs[column-len(logColumns)].Type, f.equal[column])
+				search[position] = topicsOf(e.Inputs[column-len(logColumns)].Type, f.equal[column])
 			}
-			return openLogs(f, wanted, func(l *logRow) []row {
+			return openLogs(f, search, func(l *logRow) []row {
 				if len(l.Topics) != 1+len(topics) {
 					return nil // the same signature with other indexed arguments
 				}
@@ -156,12 +155,10 @@ func topicOf(t abi.Type, text string) (topic common.Hash, ok bool) {
 		if !isNumber || n.BitLen() > 256 {
 			return topic, false
 		}
-		return common.BigToHash(new(big.Int).And(n, maxWord)), true
+		return common.BigToHash(math.U256(n)), true
 	}
 	return topic, false
 }
-
-var maxWord = new(big.Int).Sub(new(big.Int).Lsh(big.NewInt(1), 256), big.NewInt(1))
 
 // eventRow decodes a log when one of the event's arguments is asked for.
 type eventRow struct {
@@ -238,25 +235,18 @@ func columnValue(in abi.Argument, v any) any {
 			return nil
 		}
 		return v.Int64()
-	case uint8:
-		return int(v)
-	case uint16:
-		return int(v)
-	case uint32:
-		return int(v)
 	case uint64:
 		return new(big.Int).SetUint64(v)
-	case int8:
-		return int(v)
-	case int16:
-		return int(v)
-	case int32:
-		return int(v)
-	case int64:
-		return v
 	}
-	if in.Type.T == abi.FixedBytesTy || in.Type.T == abi.FunctionTy {
-		return fixedBytes(v)
+	switch r := reflect.ValueOf(v); {
+	case r.CanInt():
+		return r.Int()
+	case r.CanUint():
+		return int64(r.Uint())
+	case in.Type.T == abi.FixedBytesTy || in.Type.T == abi.FunctionTy: // an array [n]byte
+		raw := make([]byte, r.Len())
+		reflect.Copy(reflect.ValueOf(raw), r)
+		return raw
 	}
 	out, err := json.Marshal(v)
 	if document, ok := functions.Normalize(withoutZeros.Replace(string(out))); ok && err == nil {
@@ -268,23 +258,6 @@ func columnValue(in abi.Argument, v any) any {
 // withoutZeros replaces the only character that jsonb cannot hold. The first pair skips escaped
 // backslashes.
 var withoutZeros = strings.NewReplacer(`\\`, `\\`, `\u0000`, `\ufffd`)
-
-// fixedBytes returns the bytes of an array [n]byte.
-func fixedBytes(v any) any {
-	packed, err := json.Marshal(v)
-	if err != nil {
-		return nil
-	}
-	var numbers []uint16
-	if json.Unmarshal(packed, &numbers) != nil {
-		return nil
-	}
-	raw := make([]byte, len(numbers))
-	for i, n := range numbers {
-		raw[i] = byte(n)
-	}
-	return raw
-}
 
 // snakeCase returns "token_transfer" for "TokenTransfer".
 func snakeCase(name string) string {

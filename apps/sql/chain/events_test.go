@@ -49,3 +49,11 @@ func TestHostileValues(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []any{`\x6100ff`, `["�", "\\u0000"]`, int64(7)}, decodeEvent(&plain, nil, data))
 }
+
+// TestSmallTypes: package abi decodes small integers and fixed bytes into many types of Go.
+func TestSmallTypes(t *testing.T) {
+	e := newEvent(t, "E", "uint8 a", "int16 b", "uint32 c", "int64 d", "uint64 e", "bytes2 f")
+	data, err := e.Inputs.Pack(uint8(255), int16(-2), uint32(1<<31), int64(-4), uint64(1<<63), [2]byte{1, 2})
+	require.NoError(t, err)
+	require.Equal(t, []any{int64(255), int64(-2), int64(1 << 31), int64(-4), new(big.Int).SetUint64(1 << 63), []byte{1, 2}}, decodeEvent(&e, nil, data))
+}

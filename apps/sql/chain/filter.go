@@ -1,18 +1,18 @@
 package chain
 
 import (
-	"encoding/hex"
 	"errors"
 	"math"
 	"sort"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ncruces/go-sqlite3"
 
 	"ledgerd/apps/sql/functions"
+	"ledgerd/consensus/view"
 )
 
 // A filter has the conditions of a query that help to find rows.
@@ -25,11 +25,14 @@ type filter struct {
 	newestFirst bool
 	nothing     bool   // the conditions exclude each other
 	used        uint64 // the columns that the query reads, a bit for each
+
+	keys view.KeyRange // of an application's table
+	stop func()        // frees the rows of open; nil: they need no such call
 }
 
-func newFilter(v *View) (filter, error) {
+func newFilter(v *View, t *table) (filter, error) {
 	f := filter{View: v, to: math.MaxInt64, used: math.MaxUint64}
-	if v.chain.Ledger == nil {
+	if v.chain.Ledger == nil || t.ofApplication {
 		return f, nil
 	}
 	h, err := v.snapshot.header(v.ctx)
@@ -39,24 +42,22 @@ func newFilter(v *View) (filter, error) {
 	return f, err
 }
 
-// add adds a condition. It ignores a time that cannot be parsed.
-func (f *filter) add(u use, column int, op string, v sqlite3.Value) {
-	if v.Type() == sqlite3.NULL {
+// add adds a condition. Package dialect has converted the value to the column's type. An infinite
+// time sets no bound.
+func (f *filter) add(t *table, on condition, v sqlite3.Value) {
+	switch c := t.columns[on.column]; {
+	case v.Type() == sqlite3.NULL:
 		f.nothing = true // no comparison with NULL is true
-		return
-	}
-	switch u {
-	case byPosition:
-		f.boundValue(op, v)
-	case byTime:
-		if t, err := functions.ParseTime(v.Text()); err == nil {
-			f.boundTime(op, t)
+	case c.use == byPosition:
+		f.bound(on.op, v.Int64())
+	case c.use == byRange:
+		f.boundKey(c.kind, on.op, v)
+	case c.use == byTime:
+		if limit, err := functions.ParseTime(v.Text()); err == nil {
+			f.boundTime(on.op, limit)
 		}
 	default:
-		if v.Type() == sqlite3.BLOB {
-			f.nothing = true // no text is equal
-		}
-		f.setEqual(column, v.Text())
+		f.setEqual(on.column, v.Text())
 	}
 }
 
@@ -72,9 +73,7 @@ func (f *filter) addList(column int, list sqlite3.Value) error {
 	f.setEqual(column)
 	v, err := list.InFirst()
 	for ; err == nil; v, err = list.InNext() {
-		if v.Type() != sqlite3.BLOB {
-			f.equal[column] = append(f.equal[column], v.Text())
-		}
+		f.equal[column] = append(f.equal[column], v.Text())
 	}
 	f.nothing = f.nothing || len(f.equal[column]) == 0
 	const done = sqlite3.ErrorCode(101) // SQLITE_DONE
@@ -82,36 +81,6 @@ func (f *filter) addList(column int, list sqlite3.Value) error {
 		return err
 	}
 	return nil
-}
-
-// boundValue bounds the positions by any value but NULL, as SQLite compares it with an integer.
-func (f *filter) boundValue(op string, v sqlite3.Value) {
-	const beyond = 1 << 62 // every position
-	x := float64(beyond)   // texts and blobs sort after numbers
-	switch v.Type() {
-	case sqlite3.INTEGER:
-		f.bound(op, v.Int64())
-		return
-	case sqlite3.FLOAT:
-		x = v.Float()
-	case sqlite3.TEXT: // Value.NumericType would change a value that the statement may use again
-		if text := strings.TrimSpace(v.Text()); strings.Trim(text, "0123456789+-.eE") == "" {
-			if n, err := strconv.ParseFloat(text, 64); !errors.Is(err, strconv.ErrSyntax) {
-				x = n
-			}
-		}
-	}
-	x = min(max(x, -beyond), beyond)
-	below, above := int64(math.Floor(x)), int64(math.Ceil(x))
-	switch op {
-	case ">", "<=":
-		f.bound(op, below)
-	case ">=", "<":
-		f.bound(op, above)
-	default:
-		f.bound(">=", above)
-		f.bound("<=", below)
-	}
 }
 
 func (f *filter) bound(op string, n int64) {
@@ -158,50 +127,16 @@ func (f *filter) selects(number uint64) bool {
 	return f.from <= number && number <= min(f.to, f.newest)
 }
 
-// hash returns the value of a condition on a column. ok is false if it cannot be the hash of
-// anything; set, if there is such a condition.
-func (f *filter) hash(column int) (h common.Hash, set, ok bool) {
-	all, set := f.hashes(column)
-	if len(all) == 0 {
-		return h, set, !set
-	}
-	return all[0], true, true
-}
-
-// address is hash for an address.
-func (f *filter) address(column int) (a common.Address, set, ok bool) {
-	all, set := f.addresses(column)
-	if len(all) == 0 {
-		return a, set, !set
-	}
-	return all[0], true, true
-}
-
-// hashes returns the hashes that a column may have. If set is true and there are none, no row meets
-// the conditions.
-func (f *filter) hashes(column int) (all []common.Hash, set bool) {
+// wanted returns the hashes or addresses that a column may have, nil if there is no such condition.
+// A condition without a valid value sets f.nothing, and the cursor then ignores the result of open.
+func wanted[T common.Hash | common.Address](f *filter, column int) (all []T) {
+	var zero T
 	values, set := f.equal[column]
 	for _, text := range values {
-		if raw, ok := fromHex(text, common.HashLength); ok {
-			all = append(all, common.Hash(raw))
+		if raw, err := hexutil.Decode(text); err == nil && len(raw) == len(zero) && text == strings.ToLower(text) {
+			all = append(all, T(raw))
 		}
 	}
-	return all, set
-}
-
-// addresses is hashes for addresses.
-func (f *filter) addresses(column int) (all []common.Address, set bool) {
-	values, set := f.equal[column]
-	for _, text := range values {
-		if raw, ok := fromHex(text, common.AddressLength); ok {
-			all = append(all, common.Address(raw))
-		}
-	}
-	return all, set
-}
-
-func fromHex(text string, length int) ([]byte, bool) {
-	digits, prefixed := strings.CutPrefix(text, "0x")
-	raw, err := hex.DecodeString(digits)
-	return raw, prefixed && err == nil && len(raw) == length && digits == strings.ToLower(digits)
+	f.nothing = f.nothing || set && all == nil
+	return all
 }

@@ -17,8 +17,7 @@ const (
 	logMoment
 	logAddress
 	logTopic0
-	logTopic3 = logTopic0 + 3
-	logData   = logTopic0 + 4
+	logData = logTopic0 + 4
 )
 
 // logColumns are the columns that the tables of logs and of events begin with.
@@ -36,12 +35,8 @@ var logsTable = &table{
 		topics := make([][]common.Hash, 4)
 		used := 0
 		for i := range topics {
-			wanted, set := f.hashes(logTopic0 + i)
-			if set && len(wanted) == 0 {
-				return noRows{}, nil
-			}
-			if set {
-				topics[i], used = wanted, i+1
+			if topics[i] = wanted[common.Hash](f, logTopic0+i); topics[i] != nil {
+				used = i + 1
 			}
 		}
 		return openLogs(f, topics[:used], nil)
@@ -52,17 +47,16 @@ var logsTable = &table{
 // logColumns. expand returns the rows of a log; nil: it is the only one.
 func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (rows, error) {
 	first, last := f.blocks()
-	addresses, set := f.addresses(logAddress)
 	q := LogQuery{
-		From: uint64(first), To: uint64(max(last, 0)), Addresses: addresses, Topics: topics,
+		From: uint64(first), To: uint64(max(last, 0)), Addresses: wanted[common.Address](f, logAddress), Topics: topics,
 		Content: expand != nil || f.used>>logAddress != 0, TxHash: f.used&(1<<logHash) != 0, Time: f.used&(1<<logMoment) != 0,
 	}
-	if set && len(addresses) == 0 || first > last {
+	if first > last {
 		return noRows{}, nil
 	}
-	if hash, set, ok := f.hash(logHash); set {
-		_, _, number, _, found := f.chain.Ledger.Transaction(hash)
-		if !ok || !found || !f.selects(number) {
+	if hashes := wanted[common.Hash](f, logHash); hashes != nil {
+		_, _, number, _, found := f.chain.Ledger.Transaction(hashes[0])
+		if !found || !f.selects(number) {
 			return noRows{}, nil
 		}
 		q.From, q.To = number, number
@@ -164,11 +158,7 @@ func openTransfers(f *filter) (rows, error) {
 	parties := make([][]common.Hash, 2)
 	used := 0
 	for i, column := range []int{transferFrom, transferTo} {
-		accounts, set := f.addresses(column)
-		if set && len(accounts) == 0 {
-			return noRows{}, nil
-		}
-		for _, a := range accounts {
+		for _, a := range wanted[common.Address](f, column) {
 			parties[i], used = append(parties[i], common.BytesToHash(a[:])), i+1
 		}
 	}

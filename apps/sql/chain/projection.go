@@ -31,7 +31,7 @@ func (v *View) Project(query *sqlite3.Stmt, bind func(*sqlite3.Stmt) error) (*Pr
 	tables := make(map[[2]string]bool)
 	for i := range query.ColumnCount() {
 		c := projected{schema: query.ColumnDatabaseName(i), table: query.ColumnTableName(i), name: query.ColumnOriginName(i)}
-		if !slices.Contains(schemas, c.schema) {
+		if !slices.Contains([]string{"chain", "log", "events"}, c.schema) { // a Value cannot hold an application's blob
 			return nil, nil
 		}
 		p.columns, tables[[2]string{c.schema, c.table}] = append(p.columns, c), true

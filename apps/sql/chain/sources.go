@@ -96,7 +96,8 @@ type Chain struct {
 	mu      sync.Mutex
 	events  []*table
 	version uint64 // of events
-	all     []Table
+	all     []*table
+	public  []Table  // describes all
 	shown   []string // the applications in all
 	changes uint64   // of all
 }
@@ -112,12 +113,12 @@ func New(s Sources) *Chain {
 	return c
 }
 
-// eventTables returns the tables of the schema events.
-func (c *Chain) eventTables() []*table {
+// tables returns the tables of all schemas.
+func (c *Chain) tables() []*table {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refresh()
-	return c.events
+	return c.all
 }
 
 // refresh describes the tables again if the events or the applications have changed. The caller
@@ -135,16 +136,11 @@ func (c *Chain) refresh() {
 	if c.all == nil || version != c.version {
 		c.events, c.version = eventTables(events), version
 	}
-	c.all, c.shown = describe(slices.Concat(c.fixed, c.events)), names
+	c.all, c.shown = slices.Concat(c.fixed, c.events), names
 	for _, a := range applications {
-		for _, t := range a.Tables() {
-			one := Table{Schema: a.Name(), Name: t.Name, OfApplication: true}
-			for _, column := range t.Columns {
-				one.Columns = append(one.Columns, Column{Name: column.Name, Kind: kinds[column.Type]})
-			}
-			c.all = append(c.all, one)
-		}
+		c.all = append(c.all, applicationTables(a)...)
 	}
+	c.public = describe(c.all)
 	c.changes++
 }
 
@@ -176,12 +172,12 @@ func (c *Chain) Tables() ([]Table, uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refresh()
-	return c.all, c.changes
+	return c.public, c.changes
 }
 
 func describe(tables []*table) (all []Table) {
 	for _, t := range tables {
-		one := Table{Schema: t.schema, Name: t.name}
+		one := Table{Schema: t.schema, Name: t.name, OfApplication: t.ofApplication}
 		for i, c := range t.columns {
 			if c.kind != hidden {
 				one.Columns = append(one.Columns, Column{c.name, c.kind, slices.Contains(t.order, i)})

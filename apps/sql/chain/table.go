@@ -1,7 +1,6 @@
 package chain
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -35,6 +34,8 @@ type table struct {
 	rows float64 // estimated
 	// signature tells apart the events that a name has had; nil for other tables.
 	signature []byte
+	// ofApplication is true if the schema names an application. Such a table ignores the blocks.
+	ofApplication bool
 }
 
 // column returns the position of a column.
@@ -44,18 +45,20 @@ func (t *table) column(name string) int {
 
 // declaration returns the statement that describes a virtual table to SQLite. SQLite needs the key
 // to recognise a row that it finds twice, for OR and for RIGHT JOIN.
-func declaration(columns []column, key []int) string {
+func (t *table) declaration() string {
 	var all, keys []string
-	for _, c := range columns {
+	for _, c := range t.columns {
 		all = append(all, sqlite3.QuoteIdentifier(c.name)+" "+c.kind)
 	}
+	key := t.key
+	if key == nil {
+		key = t.order
+	}
 	for _, i := range key {
-		keys = append(keys, sqlite3.QuoteIdentifier(columns[i].name))
+		keys = append(keys, sqlite3.QuoteIdentifier(t.columns[i].name))
 	}
 	return fmt.Sprintf("CREATE TABLE x(%s, PRIMARY KEY(%s)) WITHOUT ROWID", strings.Join(all, ", "), strings.Join(keys, ", "))
 }
-
-var errNoRowID = errors.New("chain: the table has no rowid")
 
 // A column helps to find rows if it has a use.
 type column struct {
@@ -74,6 +77,7 @@ const (
 	byKey          // equality finds the rows of one block or transaction
 	byPosition     // a range selects blocks, or entries of the log, and open returns no other rows
 	byTime         // a range selects blocks
+	byRange        // a range selects the keys of an application
 	required       // the table can only be read with a value for this column
 )
 
@@ -84,7 +88,7 @@ type rows interface {
 }
 
 // A row computes a column when it is asked for: an int, int64, uint64, string, bool, *big.Int,
-// blockTime or nil, or what rawOf knows.
+// blockTime, blob or nil, or what rawOf knows.
 type row interface{ value(column int) any }
 
 // virtual implements sqlite3.VTab.
@@ -110,28 +114,19 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 			continue
 		}
 		use, op := t.table.columns[c.Column].use, operators[c.Op]
-		if use == none || op == "" || use != byPosition && use != byTime && op != "=" {
+		if use == none || op == "" || use != byPosition && use != byTime && use != byRange && op != "=" {
 			continue
 		}
-		if use == required {
-			demanded = true
-		}
-		if !c.Usable {
+		if demanded = demanded || use == required; !c.Usable {
 			continue
-		}
-		if use == required {
-			unique = true
 		}
 		if use == exactly {
 			if exact&(1<<c.Column) != 0 {
 				continue // SQLite checks a second condition
 			}
 			exact |= 1 << c.Column
-			info.ConstraintUsage[i].Omit = true
 		}
-		if use == byPosition {
-			info.ConstraintUsage[i].Omit = true
-		}
+		info.ConstraintUsage[i].Omit = use == exactly || use == byPosition
 		if (use == byList || use == exactly) && info.In(i, -1) {
 			info.In(i, 1)
 			op = "in"
@@ -139,11 +134,11 @@ func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 		plan = append(plan, t.table.columns[c.Column].name+" "+op)
 		info.ConstraintUsage[i].ArgvIndex = len(plan)
 		switch {
-		case use == byKey:
+		case use == byKey, use == required:
 			unique = true
 		case op != "=":
 			share /= 4
-		case use == byPosition && len(t.table.order) == 1:
+		case use == byRange, use == byPosition && len(t.table.order) == 1:
 			unique = true
 		case use == byPosition:
 			share /= t.table.rows / 100

@@ -41,19 +41,16 @@ var transactionsTable = &table{
 // with the hash in a column, or for those of the account in one of the columns accounts.
 func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.Block, i int) row) (rows, error) {
 	ledger := f.chain.Ledger
-	if wanted, set, ok := f.hash(hash); set {
-		_, _, number, index, found := ledger.Transaction(wanted)
-		if !ok || !found || !f.selects(number) {
+	if hashes := wanted[common.Hash](f, hash); hashes != nil {
+		_, _, number, index, found := ledger.Transaction(hashes[0])
+		if !found || !f.selects(number) {
 			return noRows{}, nil
 		}
 		return &listed{newRow(ledger.BlockByNumber(number), int(index))}, nil
 	}
 	for _, column := range accounts {
-		if account, set, ok := f.address(column); set {
-			if !ok {
-				return noRows{}, nil
-			}
-			return ofAccount(f, account, newRow), nil
+		if addresses := wanted[common.Address](f, column); addresses != nil {
+			return ofAccount(f, addresses[0], newRow), nil
 		}
 	}
 	return inBlocks(f, func(number uint64) (all []row, err error) {

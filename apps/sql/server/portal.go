@@ -126,7 +126,7 @@ func (c *session) open(p *portal) (err error) {
 		return nil
 	}
 	s := p.statement
-	if err := c.view.Use(c.db, func(name string) bool { return s.mentions(name) || slices.Contains(s.applications, name) }); err != nil {
+	if err := c.view.Use(c.db, s.mentions); err != nil {
 		return err
 	}
 	prepare := func() { p.lite, _, err = c.db.Prepare(s.Translation.SQL) }
