@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"os"
-	"sync"
 	"time"
 
 	"ledgerd/consensus/view"
@@ -36,30 +35,11 @@ func (c *watchedConn) Read(b []byte) (int, error) {
 // watchDelay is the time after which a client is watched. Most statements are shorter.
 const watchDelay = 10 * time.Millisecond
 
-// watchLater is watch for a statement that may be short.
-func (c *watchedConn) watchLater(gone func()) (stop func()) {
-	var mu sync.Mutex
-	ended, stopWatch := false, func() {}
-	timer := time.AfterFunc(watchDelay, func() {
-		mu.Lock()
-		defer mu.Unlock()
-		if !ended {
-			stopWatch = c.watch(gone)
-		}
-	})
-	return func() {
-		timer.Stop()
-		mu.Lock()
-		defer mu.Unlock()
-		ended = true
-		stopWatch()
-	}
-}
-
-// watch calls gone when the client disconnects. Nobody may call Read until stop has returned.
+// watch calls gone when the client disconnects. Read must not be called until stop has returned.
 func (c *watchedConn) watch(gone func()) (stop func()) {
-	var done sync.WaitGroup
-	done.Go(func() {
+	done := make(chan struct{})
+	timer := time.AfterFunc(watchDelay, func() {
+		defer close(done)
 		buffer := make([]byte, 4096)
 		for c.err == nil && len(c.early) < maxEarly {
 			n, err := c.Conn.Read(buffer)
@@ -67,15 +47,16 @@ func (c *watchedConn) watch(gone func()) (stop func()) {
 			if errors.Is(err, os.ErrDeadlineExceeded) {
 				return
 			}
-			if err != nil {
-				c.err = err
+			if c.err = err; err != nil {
 				gone()
 			}
 		}
 	})
 	return func() {
-		_ = c.Conn.SetReadDeadline(time.Now())
-		done.Wait()
-		_ = c.Conn.SetReadDeadline(time.Time{})
+		if !timer.Stop() {
+			_ = c.Conn.SetReadDeadline(time.Now())
+			<-done
+			_ = c.Conn.SetReadDeadline(time.Time{})
+		}
 	}
 }

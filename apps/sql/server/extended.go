@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgproto3"
-	"github.com/jackc/pgx/v5/pgtype"
 
 	"ledgerd/apps/sql/dialect"
 )
@@ -102,14 +101,7 @@ func (c *session) bind(m *pgproto3.Bind) error {
 	}
 	p := &portal{statement: s, formats: append([]int16(nil), m.ResultFormatCodes...)}
 	for i, raw := range m.Parameters {
-		format := int16(pgtype.TextFormatCode)
-		switch {
-		case len(m.ParameterFormatCodes) == 1:
-			format = m.ParameterFormatCodes[0]
-		case i < len(m.ParameterFormatCodes):
-			format = m.ParameterFormatCodes[i]
-		}
-		value, err := c.decode(s.Params[i], format, raw)
+		value, err := c.decode(s.Params[i], formatAt(m.ParameterFormatCodes, i), raw)
 		if err != nil {
 			return err
 		}
@@ -173,7 +165,7 @@ func (c *session) rowDescription(p *portal) pgproto3.BackendMessage {
 	fields := make([]pgproto3.FieldDescription, len(p.statement.Columns))
 	for i, column := range p.statement.Columns {
 		fields[i] = pgproto3.FieldDescription{
-			Name: []byte(column.Name), DataTypeOID: column.Type.OID, DataTypeSize: int16(column.Type.Size), TypeModifier: -1, Format: p.format(i),
+			Name: []byte(column.Name), DataTypeOID: column.Type.OID, DataTypeSize: int16(column.Type.Size), TypeModifier: -1, Format: formatAt(p.formats, i),
 		}
 	}
 	return &pgproto3.RowDescription{Fields: fields}

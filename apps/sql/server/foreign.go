@@ -7,8 +7,6 @@ import (
 	"math"
 	"net"
 
-	"github.com/jackc/pgx/v5/pgproto3"
-
 	"ledgerd/consensus/view"
 )
 
@@ -41,53 +39,12 @@ func (s *Server) Tables() (all []Table) {
 	return all
 }
 
-// ServeForeign serves one connection of postgres_fdw until it ends or ctx ends, and closes it. It
-// asks for no password, so only the node's PostgreSQL may reach the connection's socket.
+// ServeForeign serves a connection of postgres_fdw until the session or ctx ends, and closes the
+// connection. There is no password, so only the node's PostgreSQL may reach the socket.
 // linearizable chooses that value of ledger.read.
 func (s *Server) ServeForeign(ctx context.Context, conn net.Conn, linearizable bool) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if err := s.serveForeign(ctx, cancel, &watchedConn{Conn: privateConn{conn}}, linearizable); err != nil {
-		s.opts.Logger.Debug("session of postgres_fdw ended", "err", err)
-	}
-}
-
-func (s *Server) serveForeign(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, linearizable bool) error {
-	backend := newBackend(conn)
-	for {
-		message, err := backend.ReceiveStartupMessage()
-		if err != nil {
-			return err
-		}
-		switch m := message.(type) {
-		case *pgproto3.CancelRequest:
-			s.cancelStatement(m)
-			return nil
-		case *pgproto3.StartupMessage:
-			if linearizable {
-				m.Parameters["ledger.read"] = "linearizable"
-			}
-			c, err := newSession(ctx, s, conn, backend, foreignRole, m.Parameters)
-			if c != nil {
-				defer c.close()
-			}
-			if err == nil {
-				c.end = cancel
-				err = s.add(c, conn.Conn)
-			}
-			if err != nil {
-				return refuse(backend, err)
-			}
-			defer s.remove(c)
-			c.greet()
-			return c.run()
-		}
-		if _, err := conn.Write([]byte("N")); err != nil { // no encryption
-			return err
-		}
-	}
+	s.handle(ctx, privateConn{conn}, entrance{foreign: true, linearizable: linearizable})
 }
 
 // A privateConn is a view.Conn that belongs to no port, so it has no TLS and no limit of connections.

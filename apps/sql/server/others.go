@@ -80,7 +80,6 @@ func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, first 
 		proof = RolePassword
 	}
 	if proof != NoProof || len(s.roles) == 0 {
-		b.SetMaxBodyLen(maxStrangerMessage)
 		if _, err := s.authenticate(b, conn.RemoteAddr(), user); err != nil {
 			return refuse(b, err)
 		}

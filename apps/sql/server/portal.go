@@ -110,14 +110,13 @@ func (c *session) closePortals(from int) {
 	}
 }
 
-func (p *portal) format(column int) int16 {
-	switch len(p.formats) {
-	case 0:
+// formatAt returns the format of a parameter or a column. A client sends no format, one for all
+// values, or one for each value.
+func formatAt(formats []int16, i int) int16 {
+	if len(formats) == 0 {
 		return pgtype.TextFormatCode
-	case 1:
-		return p.formats[0]
 	}
-	return p.formats[min(column, len(p.formats)-1)]
+	return formats[min(i, len(formats)-1)]
 }
 
 // open prepares the statement of a portal in SQLite.

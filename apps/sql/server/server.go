@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"encoding/binary"
+	"crypto/subtle"
 	"errors"
 	"log/slog"
 	"sync"
@@ -72,68 +72,58 @@ func New(opts Options) (*Server, error) {
 
 // Serve serves the clients of a port until ctx ends, and returns after the last session has ended.
 func (s *Server) Serve(ctx context.Context, port view.Port) {
-	port.ServePlain(ctx, func(conn view.Conn) { s.handle(ctx, port, conn) })
+	port.ServePlain(ctx, func(conn view.Conn) {
+		offered, required := port.TLS()
+		s.handle(ctx, conn, entrance{offersTLS: offered, requiresTLS: required})
+	})
+}
+
+// An entrance says how a client has reached the server.
+type entrance struct {
+	offersTLS, requiresTLS bool
+	foreign, linearizable  bool // see ServeForeign
 }
 
 // maxStrangerMessage is the size in bytes of the largest message before the login.
 const maxStrangerMessage = 16 << 10
 
-func (s *Server) handle(ctx context.Context, port view.Port, conn view.Conn) {
+func (s *Server) handle(ctx context.Context, conn view.Conn, via entrance) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })() // an idle session waits for its client
-	c, err := s.open(ctx, cancel, port, conn)
-	if c == nil {
-		if err != nil {
-			s.opts.Logger.Debug("connection refused", "client", conn.RemoteAddr(), "err", err)
-		}
-		return
-	}
-	defer s.remove(c)
-	defer c.close()
-	if err := c.run(); err != nil {
-		s.opts.Logger.Debug("session ended", "client", conn.RemoteAddr(), "err", err)
+	if err := s.open(ctx, cancel, conn, via); err != nil {
+		s.opts.Logger.Debug("connection ended", "client", conn.RemoteAddr(), "err", err)
 	}
 }
 
-// open does what comes before the first statement. The session is nil if there is none, also after
-// the whole session of a client of another database.
-func (s *Server) open(ctx context.Context, cancel context.CancelFunc, port view.Port, conn view.Conn) (*session, error) {
-	offered, required := port.TLS()
+// open answers the first messages of a client, and then serves its session.
+func (s *Server) open(ctx context.Context, cancel context.CancelFunc, conn view.Conn, via entrance) error {
 	for {
 		message, err := receiveFirst(conn)
 		if err != nil {
-			return nil, refuse(newBackend(conn), dialect.Errorf(dialect.ProtocolViolation, "invalid startup packet: %v", err))
+			return refuse(newBackend(conn), dialect.Errorf(dialect.ProtocolViolation, "invalid startup packet: %v", err))
 		}
 		switch m := message.(type) {
 		case *pgproto3.CancelRequest: // older clients send it without TLS
-			if others := s.others(); !s.cancelStatement(m) && others != nil {
+			if others := s.others(); !s.cancelStatement(m) && others != nil && !via.foreign {
 				others.Cancel(ctx, m)
 			}
-			return nil, nil
+			return nil
 		case *pgproto3.StartupMessage:
-			watched := &watchedConn{Conn: conn}
-			backend := newBackend(watched)
-			if required && conn.TLS() == nil {
-				return nil, refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
-			}
-			if name := cmp.Or(m.Parameters["database"], m.Parameters["user"]); name != ownDatabase {
-				return nil, s.forward(ctx, conn, backend, m, name)
-			}
-			return s.begin(ctx, cancel, watched, backend, m.Parameters)
+			return s.begin(ctx, cancel, &watchedConn{Conn: conn}, via, m)
 		case *pgproto3.SSLRequest:
-			if offered && conn.TLS() == nil {
+			if via.offersTLS && conn.TLS() == nil {
 				if _, err := conn.Write([]byte("S")); err != nil {
-					return nil, err
+					return err
 				}
 				if conn, err = conn.StartTLS(); err != nil {
-					return nil, err
+					return err
 				}
 				continue
 			}
 		}
 		if _, err := conn.Write([]byte("N")); err != nil { // this encryption is not available
-			return nil, err
+			return err
 		}
 	}
 }
@@ -146,42 +136,51 @@ func refuse(backend *backend, err error) error {
 	return errors.Join(err, backend.Flush())
 }
 
-// begin authenticates a client and opens its session.
-func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, backend *backend, parameters map[string]string) (*session, error) {
+// begin authenticates a client and runs its session, or forwards it to another database.
+func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, via entrance, first *pgproto3.StartupMessage) (err error) {
+	backend, role, user := newBackend(conn), foreignRole, first.Parameters["user"]
 	backend.SetMaxBodyLen(maxStrangerMessage)
-	role, err := s.authenticate(backend, conn.RemoteAddr(), parameters["user"])
-	var c *session
-	if err == nil {
-		c, err = newSession(ctx, s, conn, backend, role, parameters)
+	switch database := cmp.Or(first.Parameters["database"], user); {
+	case via.foreign:
+		if via.linearizable {
+			first.Parameters["ledger.read"] = "linearizable"
+		}
+	case via.requiresTLS && conn.TLS() == nil:
+		return refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
+	case database != ownDatabase:
+		return s.forward(ctx, conn.Conn, backend, first, database)
+	default:
+		if role, err = s.authenticate(backend, conn.RemoteAddr(), user); err != nil {
+			return refuse(backend, err)
+		}
+	}
+	c := newSession(ctx, cancel, s, conn, backend, role)
+	defer s.remove(c)
+	defer c.close()
+	if err = c.initSettings(first.Parameters); err == nil {
+		err = c.connect()
 	}
 	if err == nil {
-		c.end = cancel
-		err = s.add(c, conn.Conn)
+		err = s.add(c)
 	}
 	if err != nil {
-		err = refuse(backend, err)
-		if c != nil {
-			c.close() // which may end the connection
-		}
-		return nil, err
+		return refuse(backend, err)
 	}
-	c.greet()
-	return c, nil
+	return c.run()
 }
 
-func (s *Server) add(c *session, conn view.Conn) error {
-	var secret [4]byte
-	rand.Read(secret[:]) // never fails
+func (s *Server) add(c *session) error {
+	rand.Read(c.secret[:]) // never fails
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if most := c.role.limits.connections; most > 0 && s.sessionsOf(c.role) >= most {
 		return dialect.Errorf(dialect.TooManyConnections, "too many connections for role %q", c.role.name)
 	}
-	if conn.Hold() != nil {
+	if c.conn.Hold() != nil {
 		return dialect.Errorf(dialect.TooManyConnections, "sorry, too many clients already")
 	}
 	s.mu.last++
-	c.id, c.secret = s.mu.last, binary.BigEndian.Uint32(secret[:])
+	c.id = s.mu.last
 	s.mu.sessions[c.id] = c
 	return nil
 }
@@ -208,10 +207,12 @@ func (s *Server) cancelStatement(m *pgproto3.CancelRequest) bool {
 	s.mu.Lock()
 	c := s.mu.sessions[m.ProcessID]
 	s.mu.Unlock()
-	if c == nil || c.secret != binary.BigEndian.Uint32(m.SecretKey) {
+	if c == nil || subtle.ConstantTimeCompare(c.secret[:], m.SecretKey) == 0 {
 		return false
 	}
-	c.cancelRunning()
+	if cancel := c.running.Load(); cancel != nil {
+		(*cancel)()
+	}
 	return true
 }
 

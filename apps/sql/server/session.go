@@ -9,6 +9,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -28,13 +29,11 @@ type session struct {
 	ctx     context.Context
 	end     context.CancelFunc
 	id      uint32
-	secret  uint32
+	secret  [4]byte
 	types   *pgtype.Map
 	view    *chain.View
 	db      *sqlite3.Conn
 	runtime *functions.Runtime
-
-	foreign bool // the client is postgres_fdw; see foreign.go
 
 	state
 	transaction
@@ -54,23 +53,17 @@ type session struct {
 	sending sync.Mutex
 	backend *backend
 
-	running struct {
-		sync.Mutex
-		cancel context.CancelFunc // of the running statement; nil: there is none
-	}
+	running atomic.Pointer[context.CancelFunc] // ends the running statement, if there is one
 }
 
-func newSession(ctx context.Context, s *Server, conn *watchedConn, backend *backend, role *role, parameters map[string]string) (*session, error) {
+func newSession(ctx context.Context, end context.CancelFunc, s *Server, conn *watchedConn, backend *backend, role *role) *session {
 	c := &session{
-		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: func() {}, types: pgtype.NewMap(), backend: backend, foreign: role == foreignRole,
+		server: s.forRole(role), conn: conn, role: role, ctx: ctx, end: end, types: pgtype.NewMap(), backend: backend,
 		statements: make(map[string]*statement), portals: make(map[string]*portal), view: s.opts.Chain.View(),
-	}
-	if err := c.initSettings(parameters); err != nil {
-		return nil, err
 	}
 	c.view.GroupMemory = min(c.server.opts.MaxMemory/4, 16<<20)
 	backend.SetMaxBodyLen(maxMessage)
-	return c, c.connect()
+	return c
 }
 
 // maxMessage bounds a message of a client, in bytes.
@@ -97,20 +90,12 @@ func (c *session) close() {
 	}
 }
 
-func (c *session) greet() {
-	c.backend.Send(&pgproto3.AuthenticationOk{})
-	c.report()
-	var secret [4]byte
-	for i := range secret {
-		secret[i] = byte(c.secret >> (8 * (3 - i)))
-	}
-	c.backend.Send(&pgproto3.BackendKeyData{ProcessID: c.id, SecretKey: secret[:]})
-}
-
-// run answers the client until it leaves.
+// run ends the login, and answers the client until it leaves.
 func (c *session) run() error {
 	c.sending.Lock()
 	defer c.sending.Unlock()
+	c.backend.Send(&pgproto3.AuthenticationOk{})
+	c.backend.Send(&pgproto3.BackendKeyData{ProcessID: c.id, SecretKey: c.secret[:]})
 	err := c.ready()
 	for err == nil {
 		var message pgproto3.FrontendMessage
@@ -119,7 +104,7 @@ func (c *session) run() error {
 		}
 	}
 	var timeout net.Error
-	if errors.Is(err, errTerminated) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || errors.As(err, &timeout) {
+	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || errors.As(err, &timeout) {
 		return nil
 	}
 	return err
@@ -135,20 +120,14 @@ func (c *session) receive() (pgproto3.FrontendMessage, error) {
 	return c.backend.Receive()
 }
 
-var errTerminated = errors.New("the client has left")
-
 // answer handles one message. An error ends the session.
 func (c *session) answer(message pgproto3.FrontendMessage) error {
-	if c.skipping {
-		if _, sync := message.(*pgproto3.Sync); !sync {
-			if _, leaves := message.(*pgproto3.Terminate); !leaves {
-				return nil
-			}
-		}
+	if _, leaves := message.(*pgproto3.Terminate); leaves {
+		return io.EOF
+	} else if _, syncs := message.(*pgproto3.Sync); c.skipping && !syncs {
+		return nil
 	}
 	switch m := message.(type) {
-	case *pgproto3.Terminate:
-		return errTerminated
 	case *pgproto3.Query:
 		if err := c.query(m.String); err != nil {
 			c.fail(err)
@@ -243,11 +222,10 @@ func firstStatement(all []dialect.Token) (first, rest []dialect.Token) {
 // recovers from the panic with which SQLite's package reports that the memory is used up, and opens
 // a new connection.
 func (c *session) guarded(run func(ctx context.Context) error) (err error) {
-	defer c.conn.watchLater(func() { c.end() })()
+	defer c.conn.watch(c.end)()
 	ctx, cancel := context.WithTimeout(c.ctx, c.timeout())
 	defer cancel()
-	c.setRunning(cancel)
-	defer c.setRunning(nil)
+	c.running.Store(&cancel)
 	c.db.SetInterrupt(ctx)
 	defer func() {
 		c.db.SetInterrupt(context.Background())
@@ -277,20 +255,6 @@ func (c *session) reconnect() error {
 	}
 	c.closePortals(0)
 	return errors.Join(c.db.Close(), c.connect())
-}
-
-func (c *session) setRunning(cancel context.CancelFunc) {
-	c.running.Lock()
-	defer c.running.Unlock()
-	c.running.cancel = cancel
-}
-
-func (c *session) cancelRunning() {
-	c.running.Lock()
-	defer c.running.Unlock()
-	if c.running.cancel != nil {
-		c.running.cancel()
-	}
 }
 
 // timeout returns the time limit of a statement. Clients can only lower it.

@@ -66,7 +66,7 @@ func (c *session) prepareQuery(sql string, all []dialect.Token, known []uint32) 
 		return r.Table
 	}
 	return s, c.guarded(func(context.Context) (err error) {
-		s.Translation, err = dialect.Translate(all, known, dialect.Environment{Table: table, Runtime: c.runtime, MaxMemory: c.server.opts.MaxMemory, ExactHex: c.foreign})
+		s.Translation, err = dialect.Translate(all, known, dialect.Environment{Table: table, Runtime: c.runtime, MaxMemory: c.server.opts.MaxMemory, ExactHex: c.role == foreignRole})
 		return err
 	})
 }

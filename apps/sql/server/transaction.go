@@ -288,7 +288,7 @@ const retryPause = time.Millisecond
 // readApplications opens tables in a snapshot. postgres_fdw sends a statement for each table of a
 // query, so 40001 would fail a query that its client has no reason to repeat.
 func (c *session) readApplications(ctx context.Context, s *chain.Snapshot, names []string) error {
-	if c.foreign {
+	if c.role == foreignRole {
 		return s.ReadNewestApplications(ctx, names)
 	}
 	return s.ReadApplications(ctx, names)

@@ -70,7 +70,7 @@ func (c *session) recode(t *functions.Type, from int16, raw, out []byte) ([]byte
 // encode appends a column of the current row of a portal, in the format that the client wants. It
 // returns nil for NULL.
 func (c *session) encode(p *portal, column int, out []byte) ([]byte, error) {
-	t, isText := p.statement.Columns[column].Type, p.format(column) == pgtype.TextFormatCode
+	t, isText := p.statement.Columns[column].Type, formatAt(p.formats, column) == pgtype.TextFormatCode
 	var v chain.Value
 	if p.projection != nil {
 		projected, err := p.projection.Column(column)
