@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/dialect"
@@ -44,7 +45,6 @@ func TestSmallRequestsStaySmall(t *testing.T) {
 			"SELECT count(*) FROM generate_series(1, 1) a, LATERAL (SELECT repeat('x', 100000 * a) FROM generate_series(1, 100000)) l",
 			"WITH RECURSIVE r(s) AS (SELECT 'x' UNION ALL SELECT s || s FROM r) SELECT count(*) FROM r",
 			nested("to_json(%s::text)", "n", 60),
-			nested("nullif(%s, 2)", "n", 60),
 			"SELECT repeat('abc', 300000000)",
 		},
 		dialect.TooComplex: {
@@ -53,7 +53,6 @@ func TestSmallRequestsStaySmall(t *testing.T) {
 			nested("NOT %s", "true", 100_000),
 			nested("%s + n", "n", 100_000),
 			nested("%s::int", "n", 100_000),
-			nested("(%s BETWEEN true AND true)", "true", 60),
 			"SELECT 1" + strings.Repeat(" UNION SELECT 1", 10_000),
 			"SELECT 1 FROM chain.blocks" + strings.Repeat(" CROSS JOIN (SELECT 1) a", 10_000),
 			"SELECT 1 WHERE true" + strings.Repeat(" OR 1 = 2", 50_000),
@@ -84,6 +83,34 @@ func TestSmallRequestsStaySmall(t *testing.T) {
 	_, err := c.Exec(t.Context(), doubling).ReadAll()
 	require.Error(t, err)
 	works(t, c, "SELECT 1")
+}
+
+// TestRepeatedOperands: the translation of each form has an operand twice, so nesting doubles its
+// size. A statement of any depth is answered or refused within a multiple of the memory limit.
+func TestRepeatedOperands(t *testing.T) {
+	testenv.NotShort(t)
+	const memory = 16 << 20
+	c := connect(t, serve(t, func(o *Options) { o.MaxMemory = memory }))
+	for _, form := range []string{
+		"nullif(%s, 2)", "nullif(%s, 2.5)", "(%s BETWEEN 1 AND 2)::int", "(%s NOT BETWEEN n AND n)::int", "CASE %s WHEN 1 THEN 1 WHEN 2 THEN 2 END",
+		"(%s IN (n, n + 1))::int", "((%s, 1) IN ((1, 1), (2, 2)))::int", "(SELECT %s GROUP BY 1)", "(SELECT %s ORDER BY 1)",
+	} {
+		t.Run(form, func(t *testing.T) {
+			works(t, c, nested(form, "n", 3))
+			for _, depth := range []int{8, 11, 14, 17, 20, 60} {
+				var before, after runtime.MemStats
+				runtime.ReadMemStats(&before)
+				_, err := c.Exec(t.Context(), nested(form, "n", depth)).ReadAll()
+				runtime.ReadMemStats(&after)
+				require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(4*memory), "depth %d", depth)
+				if err != nil || depth == 60 {
+					var e *pgconn.PgError
+					require.ErrorAs(t, err, &e)
+					require.Contains(t, []string{dialect.OutOfMemory, dialect.TooComplex}, e.Code, "depth %d: %s", depth, e.Message)
+				}
+			}
+		})
+	}
 }
 
 // TestLargeStatements: the limits leave room for long lists and deep expressions.
