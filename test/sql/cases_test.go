@@ -45,7 +45,7 @@ func TestEasyToGetWrong(t *testing.T) {
 	require.Greater(t, answered, 15)
 }
 
-// TestCaseOfHex tests the one difference from PostgreSQL, and where it ends.
+// TestCaseOfHex tests the limits of the only difference from PostgreSQL.
 func TestCaseOfHex(t *testing.T) {
 	n := startNode(t)
 	n.send(t, 0, &n.accounts[1], common.Big1, nil)

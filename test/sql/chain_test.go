@@ -33,7 +33,7 @@ func startNode(t testing.TB, more ...string) *ledgerNode {
 	return n
 }
 
-// send sends a transaction from one of the accounts and returns its receipt.
+// send sends a transaction from an account and returns the receipt.
 func (n *ledgerNode) send(t testing.TB, from int, to *common.Address, value *big.Int, data []byte) *types.Receipt {
 	t.Helper()
 	var hash common.Hash
@@ -97,7 +97,7 @@ func TestChainTables(t *testing.T) {
 	require.Equal(t, balance.String(), value[string](t, c, account, n.accounts[2].Hex()))
 	require.Equal(t, "Token", value[string](t, c, "SELECT contract FROM chain.accounts WHERE address = $1", n.token.Hex()))
 
-	// The first transfer of a token is the one that its constructor makes.
+	// The token's constructor makes the first transfer.
 	require.Equal(t, "1000000303", value[string](t, c, "SELECT sum(amount)::text FROM chain.token_transfers WHERE address = $1", n.token.Hex()))
 	require.Equal(t, "102", value[string](t, c, `SELECT value::text FROM events.token_transfer WHERE "to" = $1`, n.accounts[5].Hex()))
 	require.Equal(t, []int64{102, 101, 100, 1e9}, values(t, c, `SELECT value::bigint FROM events.token_transfer ORDER BY block_number DESC, log_index DESC`))
@@ -201,7 +201,7 @@ func TestManyBlocks(t *testing.T) {
 	require.Equal(t, 234, value[int](t, c, "SELECT count(*) FROM chain.blocks a JOIN chain.blocks b ON b.number = a.number * 3"))
 }
 
-// TestSeesOwnBlock: a client that has its receipt from a node sees the block at that node.
+// TestSeesOwnBlock: a client with a receipt from a node sees the block at the same node.
 func TestSeesOwnBlock(t *testing.T) {
 	n := startNode(t)
 	c := n.connect(t)

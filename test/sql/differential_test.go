@@ -82,7 +82,7 @@ type pair struct {
 
 type tally struct{ answered, failed, refused, refusedWrong, otherError, differ int }
 
-// A request is a query, and what is certain about its answer.
+// A request is a query, with the rules for comparing the answers.
 type request struct {
 	sql     string
 	ordered bool // the order of the rows is defined

@@ -125,7 +125,7 @@ func typeName(t *functions.Type) string {
 
 var sampleColumn = regexp.MustCompile(`\bv\.([a-z0-9]+)`)
 
-// source returns the transactions of twelve blocks. Ten of them have a sample of each type that an
+// source returns the transactions of twelve blocks. Ten rows have a sample of each type that an
 // expression uses.
 func source(uses string) string {
 	names := []string{"k"}
@@ -150,7 +150,7 @@ func (g *generator) overRows(items string) request {
 	return request{sql: "SELECT t.block_number, " + items + source(items)}
 }
 
-// try compares a draft, and keeps its expression for later ones.
+// try compares a draft, and keeps the expression for later drafts.
 func (g *generator) try(t *testing.T, p *pair, d draft) bool {
 	answered := p.compare(t, d.request)
 	// PostgreSQL passes the collation of name on to the texts that are made from one.
@@ -186,7 +186,7 @@ func (g *generator) anyType() *functions.Type {
 	return t
 }
 
-// operand returns an expression of a type. Unless it must be exact, it may have no type or another one.
+// operand returns an expression of a type. Without exact, the type may be unknown or different.
 func (g *generator) operand(t *functions.Type, exact bool) string {
 	switch {
 	case t.OID == 0:

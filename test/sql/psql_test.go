@@ -10,8 +10,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestPsql runs the commands in testdata/psql with psql. Its commands that begin with a backslash
-// read the catalogue.
+// TestPsql runs the commands in testdata/psql with psql. The backslash commands read the catalogue.
 func TestPsql(t *testing.T) {
 	psql := testenv.Postgres(t, "psql")
 	n := startNode(t)

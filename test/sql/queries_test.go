@@ -36,7 +36,7 @@ var (
 	queryTypes  = []*functions.Type{functions.Int8, functions.Int8, functions.Numeric, functions.Text, functions.Text, functions.Bool, timestamptz}
 )
 
-// forms are expressions of each type. A letter in braces stands for a smaller one, by its type.
+// forms are expressions of each type. A letter in braces stands for a smaller expression of a type.
 var forms = map[*functions.Type][]string{
 	functions.Int8:    {"{i} % 3", "({i} % 1000 + {i} % 1000)", "{i} / 2", "coalesce({i}, 0)", "length({t})::int8", "nullif({i}, 3)", "CASE WHEN {b} THEN {i} END"},
 	functions.Numeric: {"({n} + {i})", "{n} * 1.5", "round({n} / 7, 2)", "coalesce({n}, {i})", "greatest({n}, 9.5)", "(- {n})"},

@@ -46,7 +46,7 @@ func parameters(t *testing.T, c *pgconn.PgConn, d *datadriven.TestData) (values 
 	return values, types
 }
 
-// answer returns the rows of a result, its tag if it has no rows, or its error.
+// answer returns the rows of a result, the tag of an empty result, or the error.
 func answer(t *testing.T, d *datadriven.TestData, r *pgconn.Result) string {
 	var refused *pgconn.PgError
 	if errors.As(r.Err, &refused) {

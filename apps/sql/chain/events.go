@@ -83,7 +83,7 @@ func usableName(name string) bool { return name != "" && len(name) <= 63 && isTe
 // isText reports whether PostgreSQL's type text can hold a string.
 func isText(s string) bool { return utf8.ValidString(s) && !strings.ContainsRune(s, 0) }
 
-// uniqueName returns the name of an argument, or another one if it is unusable or taken.
+// uniqueName returns the name of an argument, or a substitute for an unusable or taken name.
 func uniqueName(taken []column, name string, position int) string {
 	name = snakeCase(name)
 	for attempt := 0; ; name += "_" {
@@ -122,8 +122,7 @@ func kindOf(in abi.Argument) string {
 	return "JSONB TEXT"
 }
 
-// topicsOf returns the topics of an indexed argument with one of these values, nil if the table has
-// to be searched for one of them.
+// topicsOf returns the topics for the values of an indexed argument, nil if a value needs a scan.
 func topicsOf(t abi.Type, values []string) (all []common.Hash) {
 	for _, text := range values {
 		topic, ok := topicOf(t, text)
@@ -177,8 +176,7 @@ func (r *eventRow) value(column int) any {
 	return r.values[column-len(logColumns)]
 }
 
-// decodeEvent returns the values of the arguments. Those that the log does not have in the form of
-// the event are nil.
+// decodeEvent returns the values of the arguments. A missing or malformed argument is nil.
 func decodeEvent(e *abi.Event, topics []common.Hash, data []byte) []any {
 	values := make([]any, len(e.Inputs))
 	plain, err := e.Inputs.NonIndexed().Unpack(data)

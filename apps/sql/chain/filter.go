@@ -103,7 +103,7 @@ func (f *filter) bound(op string, n int64) {
 	f.nothing = f.nothing || f.from > f.to
 }
 
-// boundTime turns a range of times into one of blocks, whose times ascend.
+// boundTime turns a range of times into a range of blocks. The times of blocks ascend.
 func (f *filter) boundTime(op string, t time.Time) {
 	first := func(late func(blockTime int64) bool) int64 {
 		return int64(sort.Search(int(f.newest)+1, func(n int) bool {

@@ -17,7 +17,7 @@ type Projection struct {
 	columns []projected
 }
 
-// A projected column knows its cursor and its position from the table's first search on.
+// A projected column gets a cursor and a position at the table's first search.
 type projected struct {
 	schema, table, name string
 	cursor              *cursor
@@ -48,7 +48,7 @@ func (v *View) Project(query *sqlite3.Stmt, bind func(*sqlite3.Stmt) error) (*Pr
 }
 
 // onlyScans reports whether the plan of a query consists of so many scans of virtual tables. Then
-// each table has one cursor, which is at its part of a row when the query returns the row.
+// each table has one cursor, and the cursors together hold the query's current row.
 func onlyScans(db *sqlite3.Conn, query string, tables int, bind func(*sqlite3.Stmt) error) (bool, error) {
 	plan, err := prepare(db, "EXPLAIN QUERY PLAN "+query, bind)
 	if err != nil {

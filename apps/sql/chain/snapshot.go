@@ -29,8 +29,8 @@ type Snapshot struct {
 	grouped int64 // bytes; see View.Grouping
 }
 
-// Received returns a snapshot with all entries that this node has. Reading a table waits until its
-// application has applied them.
+// Received returns a snapshot with all entries that this node has. Reading a table waits until the
+// application has applied these entries.
 func (c *Chain) Received(ctx context.Context) (*Snapshot, error) {
 	tail, err := c.Log.Tail(ctx, consensus.Fast)
 	if err != nil {
@@ -100,8 +100,8 @@ func (s *Snapshot) header(ctx context.Context) (_ *types.Header, err error) {
 	return s.at, err
 }
 
-// ReadApplications opens the tables of some applications at the snapshot's position. It returns
-// view.ErrPassed if an application has changed its tables since. A new snapshot may then succeed.
+// ReadApplications opens the tables of some applications at the snapshot's position. The error is
+// view.ErrPassed if the tables have changed since. A new snapshot may then succeed.
 func (s *Snapshot) ReadApplications(ctx context.Context, names []string) error {
 	return s.open(names, func(app Application) (view.TableReader, error) {
 		lsn, err := s.position(ctx)
@@ -112,8 +112,8 @@ func (s *Snapshot) ReadApplications(ctx context.Context, names []string) error {
 	})
 }
 
-// ReadNewestApplications is ReadApplications for a client that cannot begin again. It opens each
-// application's newest tables, which the snapshot then keeps.
+// ReadNewestApplications is ReadApplications for a client that cannot begin again. The snapshot
+// opens and keeps each application's newest tables.
 func (s *Snapshot) ReadNewestApplications(ctx context.Context, names []string) error {
 	return s.open(names, func(app Application) (view.TableReader, error) { return app.TablesSince(ctx, s.lsn) })
 }
@@ -150,7 +150,7 @@ func (s *Snapshot) position(ctx context.Context) (consensus.LSN, error) {
 	return s.lsn, nil
 }
 
-// Release frees the applications' tables. The statements that read them must be closed or reset.
+// Release frees the applications' tables. Close or reset the reading statements first.
 func (s *Snapshot) Release() {
 	for name, r := range s.readers {
 		r.Release()

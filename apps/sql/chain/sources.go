@@ -167,7 +167,7 @@ func (c Column) Type() *functions.Type {
 	return functions.TypeNamed(cmp.Or(map[string]string{"bigint": "int8", "boolean": "bool"}[name], name))
 }
 
-// Tables returns the tables, and a version that changes when they do.
+// Tables returns the tables, and a version that counts the changes.
 func (c *Chain) Tables() ([]Table, uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -103,8 +103,8 @@ var operators = map[sqlite3.IndexConstraintOp]string{
 	sqlite3.INDEX_CONSTRAINT_LT: "<", sqlite3.INDEX_CONSTRAINT_LE: "<=",
 }
 
-// BestIndex implements sqlite3.VTab. It asks for the values of all conditions that a filter can
-// use, and describes them in IdxStr: "address =,block_number >=,desc". EXPLAIN shows it.
+// BestIndex implements sqlite3.VTab. It asks for the values of all useful conditions, and describes
+// the plan in IdxStr: "address =,block_number >=,desc". EXPLAIN shows it.
 func (t *virtual) BestIndex(info *sqlite3.IndexInfo) error {
 	var plan []string
 	share, unique, demanded := 1.0, false, false

@@ -37,8 +37,8 @@ var transactionsTable = &table{
 	},
 }
 
-// openTransactions returns a row for each transaction that f selects. It looks for the transaction
-// with the hash in a column, or for those of the account in one of the columns accounts.
+// openTransactions returns a row for each transaction that f selects. The search uses a condition
+// on the column hash, or else on a column in accounts.
 func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.Block, i int) row) (rows, error) {
 	ledger := f.chain.Ledger
 	if hashes := wanted[common.Hash](f, hash); hashes != nil {

@@ -45,7 +45,7 @@ func (v *View) SetUp(db *sqlite3.Conn) error {
 	return v.add(db, func(t *table) bool { return t.signature == nil })
 }
 
-// Use adds the tables that a statement mentions, unless db has them. A chain may have thousands of
+// Use adds the missing tables that a statement mentions. A chain may have thousands of
 // events, and an application may start after SetUp.
 func (v *View) Use(db *sqlite3.Conn, mentions func(name string) bool) error {
 	return v.add(db, func(t *table) bool { return mentions(t.name) })
@@ -63,7 +63,7 @@ func (v *View) add(db *sqlite3.Conn, needed func(*table) bool) error {
 	return nil
 }
 
-// create makes a table with its schema and its module. It replaces a table with another signature.
+// create makes a table, a module and perhaps a schema. A table with an old signature is replaced.
 func (v *View) create(db *sqlite3.Conn, t *table) error {
 	module, path := fmt.Sprintf("%s_%s_%x", t.schema, t.name, t.signature), t.schema+"."+sqlite3.QuoteIdentifier(t.name)
 	if v.made[path] == module {

@@ -181,7 +181,7 @@ func orderBy(keys []sortKey, values []value) string {
 	return clause(" ORDER BY ", commas(terms))
 }
 
-// clause returns a keyword and what follows it, or nothing if nothing follows.
+// clause returns a keyword and the rest, or "" if the rest is empty.
 func clause(keyword, rest string) string {
 	if rest == "" {
 		return ""

@@ -5,7 +5,7 @@
 //	                grammar.go      scope.go, translate.go
 //
 // The translator resolves every name, and types every expression by the table of package functions.
-// Then it writes SQL that leaves no choice to SQLite: all columns are qualified, all operators have
+// The resulting SQL leaves no choice to SQLite: all columns are qualified, all operators have
 // brackets, and all conversions and collations are explicit.
 //
 // # Invariants

@@ -96,7 +96,7 @@ func isDigit(c byte) bool    { return c >= '0' && c <= '9' }
 func isLetter(c byte) bool   { return c|0x20 >= 'a' && c|0x20 <= 'z' || c == '_' || c >= utf8.RuneSelf }
 func isOperator(c byte) bool { return strings.IndexByte("+-*/<>=~!@#%^&|`?", c) >= 0 }
 
-// tokenIn returns the token that a text begins with, and its length: 0 if it is malformed.
+// tokenIn returns the first token of a text, and the length: 0 for a malformed token.
 func tokenIn(sql string) (Token, int) {
 	next := byte(0)
 	if len(sql) > 1 {

@@ -9,7 +9,7 @@ import (
 	"ledgerd/apps/sql/functions"
 )
 
-// A scope has the names that one level of a query defines.
+// A scope has the names of one level of a query.
 type scope struct {
 	outer *scope
 	source
@@ -38,7 +38,7 @@ func (s *scope) allow(now allowed) (restore func()) {
 	return func() { s.allows = before }
 }
 
-// mismatch returns the failure for an expression that should be equal to another one.
+// mismatch returns the failure for two expressions that should be equal.
 func (s *scope) mismatch(code, format string, args ...any) failure {
 	if s.vague {
 		return refuse("subqueries and casts that are repeated as keys (%s)", fmt.Sprintf(format, args...))
@@ -109,7 +109,7 @@ func find(columns []column, name string) (found *column) {
 	return found
 }
 
-// relation returns the innermost table that a path names, and its scope. Both may be nil.
+// relation returns the innermost table with a path, and the table's scope. Both may be nil.
 func (t *translator) relation(path []string) (*scope, *relation) {
 	for s := t.scope; s != nil; s = s.outer {
 		found := slices.DeleteFunc(slices.Clone(s.relations), func(r relation) bool {
@@ -208,7 +208,7 @@ func (t *translator) from(n *table, before source) source {
 	return source{sql: t.write("%s AS %s", sql, alias), relations: []relation{r}, columns: r.columns}
 }
 
-// renamed returns columns with the names that an alias gives them.
+// renamed returns columns with the names from an alias.
 func (t *translator) renamed(columns []column, n *table) []column {
 	if t.step(len(columns)); len(n.columns) > len(columns) {
 		panic(errorf("42P10", "table %q has %d columns available but %d columns specified", n.alias, len(columns), len(n.columns)))

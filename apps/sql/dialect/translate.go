@@ -35,7 +35,7 @@ type Environment struct {
 	ExactHex  bool                             // ignore Column.Hex
 }
 
-// A Translation is a query for SQLite. It returns the values of oid's aliases as they are printed.
+// A Translation is a query for SQLite. The result has oid's aliases, such as regclass, as texts.
 type Translation struct {
 	SQL     string
 	Params  []*functions.Type
@@ -99,8 +99,8 @@ func parameterType(oid uint32) *functions.Type {
 	panic(refuse("parameters of the type with the OID %d", oid))
 }
 
-// maxSteps bounds the operations and columns of a statement. SQLite's time to prepare it grows with
-// their square, and no timeout ends that.
+// maxSteps bounds the operations and columns of a statement. SQLite prepares a statement in
+// quadratic time, and ignores timeouts meanwhile.
 const maxSteps = 10_000
 
 func (t *translator) step(n int) {
@@ -249,8 +249,8 @@ func (t *translator) with(q *query) string {
 	return clause("WITH ", commas(definitions))
 }
 
-// recursion translates a union whose second part may read the rows so far. SQLite passes them one by
-// one, so that part must treat each row alone.
+// recursion translates a union whose second part may read the rows so far. SQLite passes single
+// rows, so the second part must treat each row alone.
 func (t *translator) recursion(n *table, named *namedQuery) *result {
 	modifiers := t.modifiers
 	first, q := t.nested(n.query.left, t.scope), n.query.right
@@ -413,8 +413,8 @@ func (t *translator) targets(q *query, r *result) (targets []*node) {
 	return targets
 }
 
-// place returns the item that a key of ORDER BY names by its number or its name. Unless it must name
-// one, the result may be -1.
+// place returns the item that a key of ORDER BY names, by number or by name. For other keys the
+// result is -1, unless must is true.
 func (t *translator) place(n *node, r *result, must bool) (found int) {
 	switch found = -1; {
 	case n.kind == numberNode, n.kind == textNode, n.kind == nullNode, n.kind == castNode && n.text == "" && n.name == "":

@@ -418,7 +418,8 @@ func (t *translator) operands(op string, a, b []value) (left, right string) {
 	return t.write("(%s)", commas(lefts)), t.write("(%s)", commas(rights))
 }
 
-// in follows PostgreSQL: several fixed items get one type, and the others are compared one by one.
+// in follows PostgreSQL: several fixed items get a common type, and other items are compared
+// separately.
 func (t *translator) in(n *node) value {
 	left := t.fields(n.args[0])
 	defer t.branch()()

@@ -9,8 +9,8 @@ import (
 	"github.com/ncruces/go-sqlite3"
 )
 
-// An accumulator computes an aggregate for one group. It reserves the memory that it keeps from
-// the call, which lasts as long as the group.
+// An accumulator computes an aggregate for one group. The call lasts as long as the group, and pays
+// for the accumulator's memory.
 type accumulator interface {
 	add(c *call)
 	value(c *call) any
@@ -152,7 +152,7 @@ func (s *intervalSum) value(c *call) any {
 	return s.total
 }
 
-// A list implements the aggregates that join their rows into one text.
+// A list implements string_agg, array_agg and json_agg.
 type list struct {
 	text  strings.Builder
 	begun bool

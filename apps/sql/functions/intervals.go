@@ -144,7 +144,7 @@ func (i interval) scaled(op string, by float64) interval {
 	return interval{int64(months), int64(days + more + math.Trunc(spilled)), int64(micros)}
 }
 
-// addTo adds the months first. A day that the new month lacks becomes its last day.
+// addTo adds the months first. A day beyond the new month becomes the month's last day.
 func (i interval) addTo(t time.Time) time.Time {
 	moved := t.AddDate(0, int(i.check().months), 0)
 	if moved.Day() != t.Day() {

@@ -13,7 +13,8 @@ import (
 
 // A value of json is the text as it was written. A value of jsonb is in PostgreSQL's normal form.
 
-// Normalize returns a valid document as a value of jsonb. ok is false if it cannot be one.
+// Normalize returns a valid document as a value of jsonb. ok is false if jsonb cannot hold the
+// document.
 func Normalize(document string) (normal string, ok bool) {
 	c := &call{Runtime: &Runtime{free: math.MaxInt64}}
 	err := c.try(func() { normal = c.parseJSON(jsonb, document) })

@@ -211,7 +211,7 @@ func trimScale(c *call) any {
 	return c.text(0)
 }
 
-// compareNumeric is the collation of numeric. It compares the digits, which have no leading zeros.
+// compareNumeric is the collation of numeric. The digits have no leading zeros.
 func compareNumeric(a, b []byte) int {
 	sign := 1
 	switch negativeA, negativeB := a[0] == '-', b[0] == '-'; {

@@ -46,7 +46,7 @@ func (c *call) isLike(text, pattern string) bool {
 	return strings.Trim(pattern, "%") == ""
 }
 
-// likeEscape rewrites a pattern with ESCAPE into one that escapes with a backslash.
+// likeEscape rewrites a pattern with ESCAPE to escape with a backslash.
 func likeEscape(c *call) any {
 	if characters(c.text(1)) > 1 {
 		panic(errorf("22025", "invalid escape string"))

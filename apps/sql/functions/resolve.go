@@ -169,7 +169,8 @@ func Common(types []*Type) *Type {
 }
 
 // Resolve returns the operator or function that PostgreSQL chooses for arguments of these types (its
-// manual, sections 10.2 and 10.3). It returns nil if that is ambiguous or not in the table.
+// manual, sections 10.2 and 10.3). The result is nil if the choice is ambiguous or not in the
+// table.
 func Resolve(name string, args []*Type) *Function {
 	found := slices.DeleteFunc(slices.Clone(byName[name]), func(f *Function) bool { return !f.accepts(args) })
 	if isOperator := len(args) == 2 && strings.ContainsAny(name[:1], "+-*/%^<>=!~&|#"); isOperator && (args[0] == Unknown) != (args[1] == Unknown) {

@@ -11,7 +11,7 @@ import (
 	"github.com/ncruces/go-sqlite3"
 )
 
-// A Session computes the functions that the table leaves to it. The result is a time.Time,
+// A Session computes the functions with the body session. The result is a time.Time,
 // or what SetResult takes.
 type Session func(f *Function, args []any) (any, error)
 
@@ -183,7 +183,7 @@ func (c *call) reserve(bytes int64) {
 
 func (c *call) release() { c.free, c.reserved = c.free+c.reserved, 0 }
 
-// write appends to a text, which may take twice its length while it grows.
+// write appends to a text. A growing buffer may take twice the text's length.
 func (c *call) write(out *strings.Builder, parts ...string) {
 	for _, part := range parts {
 		c.reserve(2 * int64(len(part)))

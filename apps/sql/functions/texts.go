@@ -230,7 +230,7 @@ func keywordRows(*call) rows {
 	return rowsOf(all, func(word string) []any { return []any{word, Keywords[word]} })
 }
 
-// QuoteIdent returns a name with quotes, if it needs them.
+// QuoteIdent returns a name with quotes if necessary.
 func QuoteIdent(name string) string {
 	if name != "" && name[0] > '9' && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz_0123456789") == "" && Keywords[name] == "" {
 		return name

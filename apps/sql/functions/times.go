@@ -83,7 +83,8 @@ func AppendTime(out []byte, t time.Time) []byte {
 	return append(out[:len(out)-len("Z")], "+00"...)
 }
 
-// isInfinite reports whether a text is one of two times that sort, and that only casts accept.
+// isInfinite reports whether a text is an infinite time. Only comparisons and casts accept such
+// times.
 func isInfinite(text string) bool { return text == "infinity" || text == "-infinity" }
 
 func sameTime(c *call) any {

@@ -207,7 +207,7 @@ func parseBool(text string) int64 {
 	panic(invalid(Bool, text))
 }
 
-// Append appends a value that is not NULL, as PostgreSQL prints it.
+// Append appends PostgreSQL's text for a value other than NULL.
 func (t *Type) Append(out []byte, v any) []byte {
 	switch v := v.(type) {
 	case int64:

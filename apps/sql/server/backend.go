@@ -6,8 +6,8 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// A backend is a pgproto3.Backend that keeps its buffer during a result. That package grows a new
-// one after each Flush.
+// A backend is a pgproto3.Backend that keeps the buffer during a result. Package pgproto3 grows a
+// new buffer after each Flush.
 type backend struct {
 	*pgproto3.Backend
 	conn   io.Writer

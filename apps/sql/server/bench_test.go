@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkStatement measures what a statement costs without its work.
+// BenchmarkStatement measures the fixed cost of a statement.
 func BenchmarkStatement(b *testing.B) {
 	c, err := pgconn.Connect(b.Context(), serve(b, nil))
 	require.NoError(b, err)

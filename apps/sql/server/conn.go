@@ -8,8 +8,8 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// A watchedConn notices that the client disconnects while nobody reads: while a statement runs.
-// What the client sends meanwhile is kept for the next Read.
+// A watchedConn notices a disconnect while a statement runs. Bytes from that time are kept for the
+// next Read.
 type watchedConn struct {
 	view.Conn
 	early []byte // read, but not yet returned by Read

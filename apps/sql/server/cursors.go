@@ -8,8 +8,8 @@ import (
 	"ledgerd/apps/sql/dialect"
 )
 
-// A cursor of DECLARE is a portal with a name. It computes rows when they are fetched, so a large
-// table takes no memory. It cannot go backward, but it can begin again, because its snapshot stays.
+// A cursor of DECLARE is a portal with a name. FETCH computes the rows, so a large table takes no
+// memory. A cursor cannot go backward, but can restart, because the snapshot stays.
 type cursor struct {
 	name     string
 	query    *statement

@@ -15,7 +15,7 @@
 //
 //  1. A statement sees the chain at one block. So does a transaction, except under READ
 //     COMMITTED.
-//  2. A statement ends when its client cancels it or disconnects, after the time limit, and when it
-//     needs more memory than its session may have.
+//  2. A statement ends on a cancel request, on a disconnect, at the time limit and at the memory
+//     limit.
 //  3. Without roles the server only accepts connections from this machine.
 package server

@@ -96,7 +96,7 @@ func listedIn(rows []record, column string, value any) error {
 	return err
 }
 
-// relation finds a table by its OID or by its name. The result is zero if there is none.
+// relation finds a table by OID or by name. The result is zero if there is none.
 func (c *session) relation(by any) relation {
 	all := c.relations()
 	if name, ok := by.(string); ok {
@@ -144,7 +144,7 @@ func (c *session) castAlias(f *functions.Function, v any) (any, error) {
 	}
 }
 
-// privileges say which ones every role has, for each of the functions that ask.
+// privileges has the answers of each function. All roles have the same privileges.
 var privileges = map[string]map[string]bool{
 	"has_table_privilege":      {"select": true, "insert": false, "update": false, "delete": false, "truncate": false, "references": false, "trigger": false},
 	"has_any_column_privilege": {"select": true, "insert": false, "update": false, "references": false},

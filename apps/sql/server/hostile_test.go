@@ -124,7 +124,7 @@ func TestLargeStatements(t *testing.T) {
 	works(t, c, "SELECT 1"+strings.Repeat(" UNION SELECT 1", 190))
 }
 
-// TestSlowFunctions: the time limit ends a function that works on one row.
+// TestSlowFunctions: the time limit also ends a single call of a function.
 func TestSlowFunctions(t *testing.T) {
 	c := connect(t, serve(t, func(o *Options) { o.Timeout = 200 * time.Millisecond }))
 	refused(t, c, dialect.QueryCanceled, "SELECT repeat('a', 2000000) LIKE '%' || repeat('a', 1000000) || 'b'")

@@ -45,8 +45,8 @@ func (l *limits) set(name, value string) (err error) {
 	return nil
 }
 
-// A roleServer is the server as the sessions of one role see it. Its opts hide Server.opts, so that
-// a session cannot apply the server's limit in place of its role's.
+// A roleServer is the server with the limits of a role. The field opts hides Server.opts, so a
+// session cannot apply the server's limit by mistake.
 type roleServer struct {
 	*Server
 	opts Options

@@ -73,8 +73,8 @@ func TestRoleConnections(t *testing.T) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-// TestTemporarySpace: intermediate results count towards the memory of a role. They would fit if
-// SQLite wrote them to files.
+// TestTemporarySpace: intermediate results count towards the memory of a role. With temporary
+// files, these queries would succeed.
 func TestTemporarySpace(t *testing.T) {
 	testenv.NotShort(t)
 	const wide = "SELECT repeat(n::text, 1000) AS s FROM generate_series(1000, 6000) AS n" // 20 MB

@@ -19,7 +19,7 @@ const ownDatabase = "ledger"
 
 // Databases serves the other databases of a port.
 type Databases interface {
-	// Vouches reports whether they accept the clients that this server has authenticated.
+	// Vouches reports whether the databases trust this server's authentication.
 	Vouches() bool
 	// Forward serves a client after its first message, until the session ends.
 	Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, proof Proof)
@@ -27,7 +27,7 @@ type Databases interface {
 	Cancel(ctx context.Context, m *pgproto3.CancelRequest)
 }
 
-// A Proof is what a client has shown before it is forwarded.
+// A Proof says how a forwarded client was authenticated.
 type Proof int
 
 const (

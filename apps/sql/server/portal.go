@@ -157,7 +157,7 @@ func (c *session) execute(p *portal, most int64) error {
 	return c.guarded(func(ctx context.Context) error { return c.send(ctx, p, cmp.Or(most, math.MaxInt64)) })
 }
 
-// notInState is the SQLSTATE of a cursor that cannot do what the client asks.
+// notInState is the SQLSTATE of a request that a cursor cannot perform.
 const notInState = "55000"
 
 // startPortal begins or continues to run a portal.

@@ -13,8 +13,8 @@ import (
 //
 //	grafana SCRAM-SHA-256$4096:…$…:… read timeout=10s max_memory=64MiB
 
-// AddRole returns the file with another role, and the password that was made for it. If the role
-// exists, it gets the new password and only the new options.
+// AddRole returns the file with an added role, and the role's new password. An existing role gets
+// the new password and only the new options.
 func AddRole(file []byte, name string, options ...string) (changed []byte, password string, err error) {
 	if name == "" || strings.ContainsAny(name, " \t\r\n#") {
 		return nil, "", errors.New("the name of a role is a word without # in it")

@@ -84,7 +84,7 @@ func (v verifier) String() string {
 	return fmt.Sprintf("%s$%d:%s$%s:%s", mechanism, v.Iters, encode([]byte(v.Salt)), encode(v.StoredKey), encode(v.ServerKey))
 }
 
-// authenticate returns the role of a client that proves to know its password. Without roles,
+// authenticate returns the role of a client with the right password. Without roles,
 // clients on this machine have all rights.
 func (s *Server) authenticate(b *backend, client net.Addr, user string) (*role, error) {
 	if len(s.roles) == 0 {
@@ -97,8 +97,8 @@ func (s *Server) authenticate(b *backend, client net.Addr, user string) (*role, 
 	return r, exchange(b, r.verifier, user)
 }
 
-// role returns a role by its name. An unknown one gets a verifier that no password fits, because
-// clients must not learn which roles there are.
+// role returns a role by name. An unknown name gets a verifier that no password fits, because
+// clients must not learn the names of roles.
 func (s *Server) role(name string) *role {
 	for i := range s.roles {
 		if s.roles[i].name == name {

@@ -26,7 +26,7 @@ type Options struct {
 	Changed func() <-chan struct{}
 	// WriteHint returns the hint for a client whose statement would write; nil: there is no hint.
 	WriteHint func() string
-	// Others returns what serves the other databases of the port, or nil if the network has none.
+	// Others returns the other databases of the port, or nil if the network has none.
 	Others func() Databases
 
 	Roles   []byte // a file of roles (AddRole); nil: everybody on this machine may connect
@@ -128,7 +128,7 @@ func (s *Server) open(ctx context.Context, cancel context.CancelFunc, conn view.
 	}
 }
 
-// refuse sends the error that ends a login, and returns it.
+// refuse ends a login: it sends and returns the error.
 func refuse(backend *backend, err error) error {
 	refusal := asError(err)
 	refusal.Fatal = true
@@ -136,7 +136,7 @@ func refuse(backend *backend, err error) error {
 	return errors.Join(err, backend.Flush())
 }
 
-// begin authenticates a client and runs its session, or forwards it to another database.
+// begin authenticates a client and runs the session, or forwards the client to another database.
 func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, via entrance, first *pgproto3.StartupMessage) (err error) {
 	backend, role, user := newBackend(conn), foreignRole, first.Parameters["user"]
 	backend.SetMaxBodyLen(maxStrangerMessage)
@@ -201,8 +201,8 @@ func (s *Server) remove(c *session) {
 	delete(s.mu.sessions, c.id)
 }
 
-// cancelStatement ends the running statement of another connection, and reports whether the request
-// has the key of one.
+// cancelStatement ends the running statement of a session, and reports whether the request has a
+// session's key.
 func (s *Server) cancelStatement(m *pgproto3.CancelRequest) bool {
 	s.mu.Lock()
 	c := s.mu.sessions[m.ProcessID]

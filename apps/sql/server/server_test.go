@@ -25,7 +25,7 @@ import (
 	"ledgerd/rpc/listen/listentest"
 )
 
-// emptyLedger has nothing but a genesis block. The methods that it does not have are not called.
+// emptyLedger has nothing but a genesis block. The tests call none of the missing methods.
 type emptyLedger struct{ chain.Ledger }
 
 var genesis = &types.Header{Number: new(big.Int), TxHash: types.EmptyTxsHash, Time: 1_700_000_000}

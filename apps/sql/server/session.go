@@ -161,7 +161,7 @@ func (c *session) fail(err error) {
 	}
 }
 
-// ready tells the client that it may send the next statement.
+// ready asks the client for the next statement.
 func (c *session) ready() error {
 	status := byte('I')
 	if c.block {
@@ -218,9 +218,8 @@ func firstStatement(all []dialect.Token) (first, rest []dialect.Token) {
 	return append(all[:i:i], dialect.Token{Kind: dialect.End, At: all[i].At}), all[i+1:]
 }
 
-// guarded runs a part of a statement with its limits, and ends it when the client disconnects. It
-// recovers from the panic with which SQLite's package reports that the memory is used up, and opens
-// a new connection.
+// guarded runs a part of a statement until a limit is reached or the client disconnects. SQLite's
+// package panics when the memory is used up; guarded recovers, and opens a new connection.
 func (c *session) guarded(run func(ctx context.Context) error) (err error) {
 	defer c.conn.watch(c.end)()
 	ctx, cancel := context.WithTimeout(c.ctx, c.timeout())

@@ -18,8 +18,8 @@ import (
 // serverVersion is the version of PostgreSQL whose catalogue and messages clients find here.
 const serverVersion = "15.0"
 
-// A setting has the effect that it has in PostgreSQL. A value whose effect this server lacks is
-// refused with 0A000, and so is a setting that is not in the list.
+// A setting has the same effect as in PostgreSQL. Unsupported values and unlisted settings are
+// refused with 0A000.
 type setting struct {
 	name, initial string
 	// check returns a value as SHOW shows it, errInvalid or errUnsupported. nil: the setting is fixed.
@@ -297,7 +297,7 @@ func (c *session) initSettings(parameters map[string]string) error {
 		wanted[a.key] = a.value
 	}
 	for key, value := range parameters {
-		// JDBC always sends its machine's zone as a parameter, so an option may replace that one.
+		// JDBC always sends the client's zone as a parameter, so an option overrides the zone.
 		if key = canonical(key); key != "user" && key != "database" && key != "options" && (key != "timezone" || wanted[key] == "") {
 			wanted[key] = value
 		}

@@ -15,7 +15,7 @@ type statement struct {
 	verb    string          // the first keyword, in capitals
 	command func(*session, *portal) error
 	cursor  *cursor // of DECLARE
-	// applications are those whose tables a query reads.
+	// applications names the applications whose tables a query reads.
 	applications []string
 	catalogue    catalogueKey // from which the names were resolved
 	dialect.Translation
@@ -28,7 +28,7 @@ func (s *statement) mentions(wanted string) bool {
 	})
 }
 
-// prepare translates a statement. known are the types of its parameters that the client has chosen.
+// prepare translates a statement. known are the parameters' types, as chosen by the client.
 func (c *session) prepare(sql string, all []dialect.Token, known []uint32) (s *statement, err error) {
 	s = &statement{sql: sql, tokens: all, verb: strings.ToUpper(all[0].Text), command: command(all[0])}
 	switch err = c.checkBlock(s); {

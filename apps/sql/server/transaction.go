@@ -13,8 +13,8 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// A transaction changes no table. It chooses what its statements see, and can take back what they
-// did to the session.
+// A transaction changes no table. A transaction chooses the snapshot, and can undo changes to the
+// session.
 type transaction struct {
 	block    bool            // between BEGIN and COMMIT
 	several  bool            // the statements are from one message, which PostgreSQL treats as a block
