@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -236,7 +237,9 @@ func (h *Host) deliver(group []consensus.Entry) bool {
 	if group[0].LSN != h.mu.next || h.mu.attached == 0 {
 		return false
 	}
+	now := time.Now()
 	for _, p := range h.mu.players {
+		p.proposer.pacer.observe(p.name, group, now)
 		if !p.attached || p.receive(group) {
 			continue
 		}

@@ -28,6 +28,7 @@ const (
 type proposer struct {
 	player  *Player
 	session uint64 // part of the ids of its records
+	pacer   *pacer
 
 	mu struct {
 		sync.Mutex
@@ -60,7 +61,7 @@ type sent struct {
 }
 
 func (q *proposer) init(p *Player, session uint64) {
-	q.player, q.session = p, session
+	q.player, q.session, q.pacer = p, session, newPacer()
 	q.mu.sent = make(map[consensus.RecordID]*sent)
 }
 
@@ -92,6 +93,11 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 	if len(payload) > MaxCommandBytes {
 		return Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), MaxCommandBytes)
 	}
+	answered, err := q.pacer.admit(ctx, len(payload))
+	if err != nil {
+		return Outcome{}, err
+	}
+	defer answered()
 	one := &proposal{payload: payload, gone: ctx.Err, done: make(chan struct{})}
 	alone, err := q.enqueue(one)
 	switch {

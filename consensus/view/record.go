@@ -49,6 +49,8 @@ func encodeTick(host uint64) []byte {
 	return binary.BigEndian.AppendUint64([]byte{kindTick}, host)
 }
 
+func isTick(payload []byte) bool { return len(payload) == 1+8 && payload[0] == kindTick }
+
 // decodeRecord returns the commands of a record, or the host of a tick. The commands share
 // payload's memory. The error is an errMalformed.
 func decodeRecord(payload []byte) (commands [][]byte, host uint64, err error) {

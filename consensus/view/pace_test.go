@@ -1,0 +1,55 @@
+package view
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+)
+
+// TestPacer lets eight clients send commands for ten seconds. The log needs 10 ms for each.
+func TestPacer(t *testing.T) {
+	const latency, unpaced = 10 * time.Millisecond, 8000
+	entry := func(app string, author uint64, payload []byte) consensus.Entry {
+		return consensus.Entry{Record: consensus.Record{App: app, Author: author, Payload: payload}}
+	}
+	transfer, large := entry("ledger", 0, []byte("tx")), make([]byte, 1<<20)
+	for name, c := range map[string]struct {
+		beside []consensus.Entry
+		size   int
+		want   int
+	}{
+		"alone":               {nil, len(large), unpaced},
+		"beside ticks":        {[]consensus.Entry{entry("zookeeper", 1, encodeTick(1)), entry(consensus.AppLog, 0, nil)}, len(large), unpaced},
+		"small commands":      {[]consensus.Entry{transfer}, 100, unpaced},
+		"large commands":      {[]consensus.Entry{transfer}, len(large), 250},
+		"at two nodes":        {[]consensus.Entry{transfer, entry("kv", 1, large), entry("kv", 2, large)}, len(large), 143},
+		"a quarter of a lane": {[]consensus.Entry{transfer}, laneBytes / 4, 1000},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p, end := newPacer(), time.Now().Add(10*time.Second)
+				var sent atomic.Int64
+				var clients sync.WaitGroup
+				for range 8 {
+					clients.Go(func() {
+						for time.Now().Before(end) {
+							p.observe("kv", c.beside, time.Now())
+							answered, _ := p.admit(t.Context(), c.size)
+							time.Sleep(latency)
+							sent.Add(1)
+							answered()
+						}
+					})
+				}
+				clients.Wait()
+				require.InDelta(t, c.want, sent.Load(), 9)
+			})
+		})
+	}
+}
