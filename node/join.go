@@ -104,7 +104,7 @@ func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]pee
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
 	}
 	last := time.Now()
-	info, err := n.peers.client.FetchSnapshot(ctx, file, peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
+	info, err := n.peers.client.FetchSnapshot(ctx, consensus.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
 		if time.Since(last) > 2*time.Second {
 			last = time.Now()
 			n.opts.Logger.Info("join: fetching a snapshot", "lsn", uint64(info.LSN), "bytes", written, "of", info.Size)

@@ -164,7 +164,7 @@ func (s Source) create(ctx context.Context, dir string, name func(Info) string) 
 			err = errors.Join(fmt.Errorf("make a snapshot: %w", err), ignoreMissing(os.Remove(f.Name())))
 		}
 	}()
-	c, err = s.write(ctx, f)
+	c, err = s.write(ctx, consensus.NewBulkFile(f))
 	if err == nil {
 		err = f.Chmod(0o644)
 	}
