@@ -151,7 +151,7 @@ func (f *feed) send(ctx context.Context, b *pgproto3.Backend, id int, at positio
 			}
 		}
 		if at < end {
-			wal, err := f.store.readWAL(at, min(end, at+maxWALBytes))
+			wal, err := f.store.readWAL(at, min(end, at+pieceBytes))
 			if err != nil {
 				return err
 			}

@@ -21,6 +21,10 @@ var errShutDown = errors.New("the server was shut down")
 // maxSendBytes is the most WAL in one message of a server (MAX_SEND_SIZE in walsender.c).
 const maxSendBytes = 16 * pageBytes
 
+// pieceBytes bounds the WAL in a command of this node, and in a message to its standby. A command
+// of maxWALBytes would delay the other applications four times as long.
+const pieceBytes = 2 * maxSendBytes
+
 // ship appends the server's WAL to the log, from the log's end on, until an error. A former writer
 // that has recovered begins with the rest of its old timeline.
 func (w *writer) ship(ctx context.Context) error {
@@ -67,7 +71,7 @@ func (w *writer) stream(ctx context.Context, id int, at, end position) error {
 	if err != nil {
 		return errors.Join(err, conn.Close(ctx))
 	}
-	server, pieces, failed := raw.Frontend, make(chan []byte, 2*maxWALBytes/maxSendBytes), error(nil)
+	server, pieces, failed := raw.Frontend, make(chan []byte, 2*pieceBytes/maxSendBytes), error(nil)
 	go func() { failed = receiveWAL(server, pieces); close(pieces) }()
 	defer func() {
 		raw.Conn.Close()
@@ -90,7 +94,7 @@ func (w *writer) stream(ctx context.Context, id int, at, end position) error {
 			} else if !open {
 				return cmp.Or(ctx.Err(), fmt.Errorf("%w its stream of WAL: %w\n%s", errServer, failed, w.server.messages.last()))
 			}
-			for len(pieces) > 0 && len(wal) <= maxWALBytes-maxSendBytes {
+			for len(pieces) > 0 && len(wal) <= pieceBytes-maxSendBytes {
 				wal = append(wal, <-pieces...)
 			}
 			if silent = 0; len(wal) > 0 {
