@@ -15,15 +15,10 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/consensus/wait"
 )
@@ -272,86 +267,6 @@ func (s *server) writeFile(name, content string) error {
 	return errors.Join(err, f.Chown(s.uid, s.gid), f.Close())
 }
 
-// pinnedSettings are on the server's command line, where ALTER SYSTEM cannot change them.
-func pinnedSettings(s *server) map[string]string {
-	return map[string]string{
-		// Commits wait for the node, and no crash ends the wait unnoticed.
-		"synchronous_standby_names": slot, "synchronous_commit": "on", "restart_after_crash": "off",
-		"fsync": strconv.FormatBool(!s.temporary), "full_page_writes": "on", "max_slot_wal_keep_size": "-1",
-		// The node reads the warnings (abandonedWait).
-		"log_destination": "stderr", "logging_collector": "off", "log_min_messages": "warning", "log_line_prefix": "%e ", "lc_messages": "C",
-		// The node is the primary of a standby, and notices by itself when either side hangs.
-		"primary_conninfo": fmt.Sprintf("host=%s port=%d user=%s", s.sockets, portFeed, nodeRole), "primary_slot_name": "",
-		"hot_standby": "on", "recovery_min_apply_delay": "0", "wal_retrieve_retry_interval": "100ms",
-		"wal_sender_timeout": "0", "wal_receiver_timeout": "0",
-		"listen_addresses": "127.0.0.1", "port": strconv.Itoa(s.port), "unix_socket_directories": s.ownSockets(), "ssl": "off",
-	}
-}
-
-// defaultSettings begin postgresql.conf. The operator's settings follow.
-const defaultSettings = `# The node writes this file at each start. Use postgres.settings in config.toml.
-timezone = UTC
-log_timezone = UTC
-lc_monetary = 'C.UTF-8'
-lc_numeric = 'C.UTF-8'
-lc_time = 'C.UTF-8'
-default_text_search_config = 'pg_catalog.english'
-max_standby_streaming_delay = 5s
-client_connection_check_interval = 1s
-`
-
-// hba admits the node and the clients for whom it vouches at the socket, and clients with passwords
-// at the TCP port. The method md5 uses SCRAM unless the password is stored as MD5.
-const hba = `local all all trust
-local replication ` + nodeRole + ` trust
-host all ` + nodeRole + ` 127.0.0.1/32 reject
-host all all 127.0.0.1/32 md5
-`
-
-// capacities are the settings that a standby needs at least as high as the writer's, by their names
-// in the output of pg_controldata, with their defaults.
-var capacities = []struct {
-	name, control string
-	value         int
-}{
-	{"max_connections", "max_connections", 200},
-	{"max_worker_processes", "max_worker_processes", 8},
-	{"max_wal_senders", "max_wal_senders", 10},
-	{"max_prepared_transactions", "max_prepared_xacts", 0},
-	{"max_locks_per_transaction", "max_locks_per_xact", 64},
-}
-
-// configure writes the configuration of a data directory. It undoes ALTER SYSTEM, which would hold
-// on one node only.
-func (s *server) configure(ctx context.Context, dir string, standby bool) error {
-	if err := s.adopt(ctx, dir); err != nil {
-		return err
-	}
-	control, err := s.run(ctx, dir, "pg_controldata")
-	if err != nil {
-		return fmt.Errorf("%w: %w", errServer, err)
-	}
-	conf, own := defaultSettings, make(map[string]string)
-	for _, line := range s.settings {
-		name, value := splitSetting(line)
-		conf, own[name] = conf+fmt.Sprintf("%s = '%s'\n", name, strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(value)), value
-	}
-	for _, c := range capacities {
-		if value, err := strconv.Atoi(own[c.name]); err == nil {
-			c.value = value
-		}
-		if m := regexp.MustCompile(c.control + ` setting: +(\d+)`).FindSubmatch(control); m != nil && standby {
-			writers, _ := strconv.Atoi(string(m[1]))
-			c.value = max(c.value, writers)
-		}
-		conf += fmt.Sprintf("%s = %d\n", c.name, c.value)
-	}
-	return errors.Join(s.writeFile(path.Join(dir, "postgresql.conf"), conf), s.writeFile(path.Join(dir, "postgresql.auto.conf"), ""),
-		s.writeFile(path.Join(dir, "pg_hba.conf"), hba), s.home.RemoveAll(path.Join(dir, "standby.signal")),
-		// CREATE TABLESPACE must fail, because the other nodes lack its folder.
-		s.home.Chmod(path.Join(dir, "pg_tblspc"), 0o500))
-}
-
 // start starts the server. A standby gets the timelines of a state; a writer has standby nil.
 func (s *server) start(ctx context.Context, standby *state) error {
 	err := s.configure(ctx, dataDir, standby != nil)
@@ -402,101 +317,4 @@ func (s *server) timeline() int {
 		id++
 	}
 	return id
-}
-
-// dial connects to the server: to its socket, which asks for no password, or to its TCP port.
-func (s *server) dial(ctx context.Context, trusted bool) (net.Conn, error) {
-	if !trusted {
-		return new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", s.port))
-	}
-	conn, err := new(net.Dialer).DialContext(ctx, "unix", socketFile(s.ownSockets(), s.port))
-	if err == nil && s.uid >= 0 {
-		if err = checkListener(conn.(*net.UnixConn), s.uid); err != nil {
-			conn.Close()
-		}
-	}
-	return conn, err
-}
-
-// connect returns the node's connection to a database, or for database "" a replication connection.
-func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
-	return connect(ctx, database, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
-}
-
-func connect(ctx context.Context, database string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
-	config, err := pgconn.ParseConfig("host=/ sslmode=disable target_session_attrs=any user=" + nodeRole)
-	if err != nil {
-		return nil, err
-	}
-	// These override what the owner of a database has set for all its sessions.
-	config.Database, config.RuntimeParams = database, map[string]string{
-		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",
-		"default_transaction_isolation": "read committed", "synchronous_commit": "on", "client_encoding": "UTF8", "standard_conforming_strings": "on",
-	}
-	if database == "" {
-		config.RuntimeParams = map[string]string{"application_name": slot, "replication": "true"}
-	}
-	config.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }
-	return pgconn.ConnectConfig(ctx, config)
-}
-
-// connectAny connects to a database that users have not dropped.
-func (s *server) connectAny(ctx context.Context) (*pgconn.PgConn, error) {
-	conn, err := s.connect(ctx, "postgres")
-	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && (refusal.Code == "3D000" || refusal.Code == "55000") {
-		return s.connect(ctx, "template1")
-	}
-	return conn, err
-}
-
-// query runs a statement on a new connection, and returns its rows.
-func (s *server) query(ctx context.Context, sql string) ([][]string, error) {
-	conn, err := s.connectAny(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close(ctx)
-	return rows(ctx, conn, sql)
-}
-
-// rows runs a statement, with texts as its arguments, and returns its rows.
-func rows(ctx context.Context, conn *pgconn.PgConn, sql string, args ...string) (all [][]string, err error) {
-	var result *pgconn.Result
-	if len(args) > 0 {
-		values := make([][]byte, len(args))
-		for i, arg := range args {
-			values[i] = append([]byte{}, arg...) // not NULL
-		}
-		result = conn.ExecParams(ctx, sql, values, nil, nil, nil).Read()
-	} else if results, err := conn.Exec(ctx, sql).ReadAll(); err != nil || len(results) == 0 { // replication has only simple queries
-		return nil, err
-	} else {
-		result = results[0]
-	}
-	for _, values := range result.Rows {
-		row := make([]string, len(values))
-		for i, v := range values {
-			row[i] = string(v)
-		}
-		all = append(all, row)
-	}
-	return all, result.Err
-}
-
-// field returns a column of the first row, or "".
-func field(rows [][]string, column int) string {
-	if len(rows) == 0 || len(rows[0]) <= column {
-		return ""
-	}
-	return rows[0][column]
-}
-
-// replicate runs a command of the replication protocol on a new connection, and returns its rows.
-func (s *server) replicate(ctx context.Context, command string) ([][]string, error) {
-	conn, err := s.connect(ctx, "")
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close(ctx)
-	return rows(ctx, conn, command)
 }

@@ -1,0 +1,109 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"ledgerd/consensus/wait"
+)
+
+// This file decides when a member claims the next term.
+
+// campaign waits until the writer is gone, claims the next term and leads it. start makes the server
+// a primary. campaign returns errAgain as soon as the state does not suit start.
+func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(context.Context, *writer) error, suits func(status) bool) error {
+	standby := t.standbyCheck()
+	waiting, stop := t.watch(ctx, func() error {
+		if !suits(t.status()) {
+			return errAgain
+		}
+		return cmp.Or(t.permitted(), standby())
+	})
+	defer stop()
+	defer t.leading.Store(0)
+	for ; waiting.Err() == nil; _ = wait.Sleep(waiting, poll) {
+		now, ended := t.term()
+		if t.leading.Store(0); !t.MayWrite() || !t.writerGone(waiting, now, ended) {
+			continue
+		}
+		for begun := time.Now(); slow() && !t.alone() && time.Since(begun) < handicap && waiting.Err() == nil; {
+			_ = wait.Sleep(waiting, poll/4)
+		}
+		if t.server.process != nil && !t.feed.alive() || t.status().Term != now.Term {
+			continue
+		}
+		t.leading.Store(now.Term + 1) // before any other node can ask
+		claiming, cancel := context.WithTimeout(waiting, stallTimeout)
+		err := t.propose(claiming, newCommand(kindClaim, now.Term+1, nil))
+		cancel()
+		if err != nil {
+			continue
+		}
+		stop()
+		return t.lead(ctx, now.Term+1, func(ctx context.Context, w *writer) error {
+			if !suits(t.status()) { // the former writer's WAL has arrived just before the claim
+				return errAgain
+			}
+			return start(ctx, w)
+		})
+	}
+	return context.Cause(waiting)
+}
+
+// propose appends a command, and returns the reason for its refusal.
+func (a *App) propose(ctx context.Context, command []byte) error {
+	outcome, err := a.player.Load().Propose(ctx, command)
+	if refusal, refused := outcome.Result.(error); refused {
+		return refusedError{refusal}
+	}
+	return err
+}
+
+// writerGone waits while the writer of a term answers, and reports whether the term is vacant or the
+// writer gone. An idle network thus appends nothing. A mistake costs a takeover but no commit.
+func (a *App) writerGone(ctx context.Context, now status, ended <-chan struct{}) bool {
+	ctx, cancel := wait.Until(ctx, ended)
+	defer cancel()
+	self, _ := a.writerWith(a.env.NodeKey)
+	present := !now.vacant() && now.Writer != self
+	for heard := time.Now(); present && time.Since(heard) < suspicion && ctx.Err() == nil; _ = wait.Sleep(ctx, poll) {
+		present = !errors.Is(a.hearWriter(ctx, now, func() bool { heard = time.Now(); return true }), errNotWriter)
+	}
+	// This node may be the one that was cut off or paused. So it asks the log, and then once more.
+	if _, err := a.player.Load().Sync(ctx); err != nil || a.status().Term != now.Term {
+		return false
+	}
+	return (!present || a.pingWriter(ctx, now) != nil) && ctx.Err() == nil
+}
+
+// pingWriter returns nil if the writer's node answers.
+func (a *App) pingWriter(ctx context.Context, now status) error {
+	ctx, cancel := context.WithTimeout(ctx, suspicion*3/4)
+	defer cancel()
+	return a.hearWriter(ctx, now, func() bool { return false })
+}
+
+// hearWriter calls heard for each heartbeat of the writer's node, until heard returns false or the
+// node is silent.
+func (a *App) hearWriter(ctx context.Context, now status, heard func() bool) error {
+	dialing, cancel := context.WithTimeout(ctx, suspicion)
+	defer cancel()
+	conn, err := a.call(dialing, now, request{Kind: askHeartbeats})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	for err == nil && heard() {
+		_ = conn.SetReadDeadline(time.Now().Add(suspicion)) // the read fails too
+		_, err = conn.Read(make([]byte, 16))
+	}
+	return err
+}
+
+// A refusedError is the result of a command that Apply has refused.
+type refusedError struct{ error }
+
+func (e refusedError) Unwrap() error { return e.error }

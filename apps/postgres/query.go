@@ -1,0 +1,109 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// This file has the node's own connections to a server.
+
+// dial connects to the server: to its socket, which asks for no password, or to its TCP port.
+func (s *server) dial(ctx context.Context, trusted bool) (net.Conn, error) {
+	if !trusted {
+		return new(net.Dialer).DialContext(ctx, "tcp", fmt.Sprint("127.0.0.1:", s.port))
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "unix", socketFile(s.ownSockets(), s.port))
+	if err == nil && s.uid >= 0 {
+		if err = checkListener(conn.(*net.UnixConn), s.uid); err != nil {
+			conn.Close()
+		}
+	}
+	return conn, err
+}
+
+// connect returns the node's connection to a database, or for database "" a replication connection.
+func (s *server) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
+	return connect(ctx, database, func(ctx context.Context) (net.Conn, error) { return s.dial(ctx, true) })
+}
+
+func connect(ctx context.Context, database string, dial func(context.Context) (net.Conn, error)) (*pgconn.PgConn, error) {
+	config, err := pgconn.ParseConfig("host=/ sslmode=disable target_session_attrs=any user=" + nodeRole)
+	if err != nil {
+		return nil, err
+	}
+	// These override what the owner of a database has set for all its sessions.
+	config.Database, config.RuntimeParams = database, map[string]string{
+		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",
+		"default_transaction_isolation": "read committed", "synchronous_commit": "on", "client_encoding": "UTF8", "standard_conforming_strings": "on",
+	}
+	if database == "" {
+		config.RuntimeParams = map[string]string{"application_name": slot, "replication": "true"}
+	}
+	config.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }
+	return pgconn.ConnectConfig(ctx, config)
+}
+
+// connectAny connects to a database that users have not dropped.
+func (s *server) connectAny(ctx context.Context) (*pgconn.PgConn, error) {
+	conn, err := s.connect(ctx, "postgres")
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok && (refusal.Code == "3D000" || refusal.Code == "55000") {
+		return s.connect(ctx, "template1")
+	}
+	return conn, err
+}
+
+// query runs a statement on a new connection, and returns its rows.
+func (s *server) query(ctx context.Context, sql string) ([][]string, error) {
+	conn, err := s.connectAny(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close(ctx)
+	return rows(ctx, conn, sql)
+}
+
+// rows runs a statement, with texts as its arguments, and returns its rows.
+func rows(ctx context.Context, conn *pgconn.PgConn, sql string, args ...string) (all [][]string, err error) {
+	var result *pgconn.Result
+	if len(args) > 0 {
+		values := make([][]byte, len(args))
+		for i, arg := range args {
+			values[i] = append([]byte{}, arg...) // not NULL
+		}
+		result = conn.ExecParams(ctx, sql, values, nil, nil, nil).Read()
+	} else if results, err := conn.Exec(ctx, sql).ReadAll(); err != nil || len(results) == 0 { // replication has only simple queries
+		return nil, err
+	} else {
+		result = results[0]
+	}
+	for _, values := range result.Rows {
+		row := make([]string, len(values))
+		for i, v := range values {
+			row[i] = string(v)
+		}
+		all = append(all, row)
+	}
+	return all, result.Err
+}
+
+// field returns a column of the first row, or "".
+func field(rows [][]string, column int) string {
+	if len(rows) == 0 || len(rows[0]) <= column {
+		return ""
+	}
+	return rows[0][column]
+}
+
+// replicate runs a command of the replication protocol on a new connection, and returns its rows.
+func (s *server) replicate(ctx context.Context, command string) ([][]string, error) {
+	conn, err := s.connect(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close(ctx)
+	return rows(ctx, conn, command)
+}
