@@ -58,7 +58,7 @@ type sequencerState struct {
 //	                                              void       otherwise: ErrInvalid or ErrDiverged
 //	segment is sealed, or ended by a recovery     void       ErrSealed
 //	epoch > 1, and no Base was ordered yet        void       errNoBase
-//	app is not one of the segment's               void       ErrInvalid
+//	app is not `clock` or one of the segment's    void       ErrInvalid
 //	app `log`, and validSeal refuses it           void       ErrInvalid
 //	app `log`, and validClaim refuses it          void       ErrInvalid
 //	NotAfter is not 0, and next > NotAfter        void       ErrExpired
@@ -161,7 +161,7 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 	}
 	switch {
 	case r.App != AppLog:
-		if !s.seg.Spec.Plays(r.App) {
+		if !s.seg.Spec.Plays(r.App) && r.App != AppClock {
 			return Verdict{Kind: Void, Err: fmt.Errorf("%w: epoch %d has no application %q", ErrInvalid, s.seg.Epoch, r.App)}
 		}
 		if err := s.inTime(r.Record); err != nil {

@@ -58,7 +58,7 @@ func (s Spec) validateApps() error {
 		if err := validName("application", name, maxAppBytes); err != nil {
 			return err
 		}
-		if name == AppLog {
+		if name == AppLog || name == AppClock {
 			return fmt.Errorf("%w: spec: %q is no application: it is the name of the log's own records", ErrInvalid, name)
 		}
 		size += len(params)

@@ -98,7 +98,7 @@ func (s *Store) DropPayloads(ctx context.Context, app string, upTo LSN) error {
 	if next := s.Next(); upTo >= next {
 		return fmt.Errorf("drop payloads of %s up to lsn %d: tail is %d: %w", app, upTo, next, ErrUnwritten)
 	}
-	if app == AppLog {
+	if app == AppLog || app == AppClock {
 		return fmt.Errorf("drop payloads of %s: %w: every node needs them", app, ErrInvalid)
 	}
 	for done := false; !done; {

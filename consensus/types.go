@@ -83,10 +83,16 @@ func (k RecordKey) String() string { return hex.EncodeToString(k[:]) }
 // AppLog is the application name of the log's own records: Seal, Base and Claim.
 const AppLog = "log"
 
+// AppClock is the application name of the ticks, which move the clocks of several applications
+// (package view). Every segment accepts them. A tick has at most MaxTickBytes and always keeps its
+// payload, so every reader of the log gets it whole.
+const AppClock = "clock"
+
 // Bounds of a record.
 const (
 	MaxRecordBytes = 2 << 20 // of the encoded record, header included (Record.Size)
 	maxAppBytes    = 64
+	MaxTickBytes   = apartBytes - 1 // of the payload of a record of AppClock
 )
 
 // A Record is what an application appends.
@@ -145,8 +151,11 @@ func (r Record) validateStored() error {
 	if r.App == AppLog && r.NotAfter != 0 {
 		return fmt.Errorf("%w: record of app %q with a NotAfter: its content limits it", ErrInvalid, AppLog)
 	}
-	if r.App == AppLog && r.Dropped != nil {
-		return fmt.Errorf("%w: record of app %q without its payload", ErrInvalid, AppLog)
+	if (r.App == AppLog || r.App == AppClock) && r.Dropped != nil {
+		return fmt.Errorf("%w: record of app %q without its payload", ErrInvalid, r.App)
+	}
+	if r.App == AppClock && len(r.Payload) > MaxTickBytes {
+		return fmt.Errorf("%w: a tick of %d bytes, the limit is %d", ErrTooLarge, len(r.Payload), MaxTickBytes)
 	}
 	if n := r.Size(); n > MaxRecordBytes {
 		return fmt.Errorf("%w: %d bytes encoded, the limit is %d", ErrTooLarge, n, MaxRecordBytes)

@@ -272,7 +272,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
 	n.serveLog()
-	n.host, err = view.NewHost(n.log, view.Options{Logger: logger.With("part", "host"), Registerer: n.registry})
+	n.host, err = view.NewHost(n.log, view.Options{Ordering: n.orders, Logger: logger.With("part", "host"), Registerer: n.registry})
 	if err != nil {
 		return err
 	}

@@ -174,6 +174,9 @@ func (l sharedLog) Applications() (all []logapi.AppStatus) {
 
 // Describe implements logapi.SharedLog.
 func (l sharedLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {
+	if app == consensus.AppClock {
+		return []string{view.DescribeTick(payload)}, 0
+	}
 	kind, err := l.catalog.App(app)
 	if err != nil {
 		return []string{err.Error()}, 0

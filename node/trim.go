@@ -102,3 +102,6 @@ func (n *Node) durableApps() map[string]consensus.LSN {
 // trimStep is the minimum number of entries of a trim, a hundredth of the kept entries, because
 // each trim costs a sync and a range deletion.
 func trimStep(retain uint64) consensus.LSN { return consensus.LSN(max(retain/100, 1)) }
+
+// orders implements view.Options.Ordering.
+func (n *Node) orders(string) bool { return n.log.Space() == nil && ordering(n.log) == nil }

@@ -233,21 +233,24 @@ func (l *lessor) expire(now time.Duration) error {
 }
 
 // remaining returns the time to live that a lease has left, in whole seconds.
-func (l *lessor) remaining(id lease.LeaseID) (seconds int64, ok bool) {
+func (l *lessor) remaining(id lease.LeaseID, now time.Duration) (seconds int64, ok bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	one := l.leases[id]
 	if one == nil {
 		return 0, false
 	}
-	return min(max(int64((one.deadline-grace-l.now)/time.Second), 0), one.lease.TTL()), true
+	return min(max(int64((one.deadline-grace-max(now, l.now))/time.Second), 0), one.lease.TTL()), true
 }
 
-// waiting reports whether there are leases that will expire.
-func (l *lessor) waiting() bool {
+// next returns the deadline of the first lease to expire, or false if there are no leases.
+func (l *lessor) next() (time.Duration, bool) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
-	return len(l.leases) > 0
+	if len(l.byTime) == 0 {
+		return 0, false
+	}
+	return l.byTime[0].deadline, true
 }
 
 // Attach implements lease.Lessor.

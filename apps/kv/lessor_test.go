@@ -57,7 +57,7 @@ func TestLifeOfLease(t *testing.T) {
 				ahead.Store(jump.Milliseconds())
 				_, err = p.Propose(t.Context(), nil) // an entry right after a tick gains most
 				require.NoError(t, err)
-				for s.Waiting() {
+				for s.Leases().Lookup(1) != nil {
 					time.Sleep(10 * time.Millisecond)
 				}
 				require.GreaterOrEqual(t, time.Since(ordered)-latestAnswer, 5*time.Second, "jump of %v at %v", jump, at)
@@ -111,7 +111,7 @@ func TestExtraTime(t *testing.T) {
 		renewal := []*etcdserverpb.LeaseCheckpoint{{ID: 1, Remaining_TTL: c.millis}}
 		perform(t, s, &request{LeaseCheckpoint: &etcdserverpb.LeaseCheckpointRequest{Checkpoints: renewal}})
 		require.Equal(t, c.want, s.leases.leases[1].deadline-plain)
-		left, _ := s.Remaining(1)
+		left, _ := s.Remaining(1, 0)
 		require.EqualValues(t, 5, left)
 	}
 	require.NoError(t, s.Close())

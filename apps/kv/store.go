@@ -38,8 +38,8 @@ const App = "kv"
 
 // The versions of view.AppKind.
 const (
-	Rules  = 3 // of what Apply does with a command
-	Format = 2 // of the file and of snapshots
+	Rules  = 4 // of what Apply does with a command
+	Format = 3 // of the file and of snapshots
 )
 
 const (
@@ -208,8 +208,10 @@ func (s *Store) Keys() mvcc.WatchableKV { return s.keys }
 // Leases returns the leases. The caller must not change them.
 func (s *Store) Leases() lease.Lessor { return s.leases }
 
-// Remaining returns the time to live that a lease has left, in whole seconds.
-func (s *Store) Remaining(id lease.LeaseID) (seconds int64, ok bool) { return s.leases.remaining(id) }
+// Remaining returns the time to live that a lease has left, in whole seconds. now is view.Player.Now.
+func (s *Store) Remaining(id lease.LeaseID, now time.Duration) (seconds int64, ok bool) {
+	return s.leases.remaining(id, now)
+}
 
 // Users returns the users with their roles, and the tokens.
 func (s *Store) Users() auth.AuthStore { return s.users }
@@ -396,8 +398,8 @@ func (s *Store) Clock() view.Clock {
 	return s.mu.clock
 }
 
-// Waiting implements view.Timed.
-func (s *Store) Waiting() bool { return s.leases.waiting() }
+// Deadline implements view.Timed.
+func (s *Store) Deadline() (time.Duration, bool) { return s.leases.next() }
 
 // Close implements view.App. After a failed command, the file cannot be closed and stays locked
 // until the process ends.

@@ -13,8 +13,8 @@ import (
 //	open     1 | session | timeout, milliseconds int | secret 16 | server | connection
 //	attach   2 | session | secret 16 | server | connection
 //	request  3 | session | connection | ids: vector | vector of (type int, record buffer)
-//	renew    4 | server | vector of (session, connection, milliseconds since the client was heard
-//	             of int; -1: a moment ago)
+//	renew    4 | server | shortest timeout, milliseconds int | vector of (session, connection,
+//	             milliseconds since the client was heard of int; -1: a moment ago)
 //
 // A session, a server and a connection are longs that the node has drawn at random.
 const (
@@ -93,12 +93,13 @@ type Heard struct {
 	Ago     time.Duration // -1: a moment ago
 }
 
-// Renew returns a command that keeps the sessions of a server alive. changes has the clients that
-// have become quiet, or are back. The result is a bool: false if the server was taken for dead. All
-// of its clients are then quiet, until changes of a later command has them.
-func Renew(server uint64, changes []Heard) []byte {
+// Renew returns a command that keeps the sessions of a server alive for Vouches(shortest). changes
+// has the clients that have become quiet, or are back. The result is a bool: false if the server was
+// taken for dead. All of its clients are then quiet, until changes of a later command has them.
+func Renew(server uint64, shortest time.Duration, changes []Heard) []byte {
 	w := jute.Writer{commandRenew}
 	w.Long(int64(server))
+	w.Int(int32(shortest.Milliseconds()))
 	w.Int(int32(len(changes)))
 	for _, c := range changes {
 		w.Long(c.Session)

@@ -24,9 +24,10 @@
 //
 // # Sessions
 //
-// Once a second, a node renews all sessions of its clients with one command. The command lists only
-// the clients that have become quiet, or are back. If a node stops renewing, all of its clients
-// count as quiet since the last renewal. So idle sessions cost the log almost nothing.
+// A node renews all sessions of its clients with one command, four times in their shortest timeout.
+// The command lists only the clients that have become quiet, or are back; these are reported within a
+// second. If a node stops renewing, all of its clients count as quiet since its next renewal was due.
+// So idle sessions cost the log almost nothing.
 //
 // # Files
 //

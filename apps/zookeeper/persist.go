@@ -15,7 +15,7 @@ import (
 
 // The keys in the DB. Parents come before their children. The DB's metadata is a content.
 //
-//	h server   log's clock at the last renewal 8
+//	h server   serverState
 //	n path     stat | log's clock at the last change 8 | ACL | data, as a buffer of jute
 //	s session  sessionState
 const (
@@ -83,7 +83,7 @@ func (t *tree) store(tx *viewdb.Tx, c content) {
 	}
 	for id, before := range t.sessions.touchedServers {
 		if one := t.sessions.servers[id]; one != nil {
-			one.element = tx.Replace(idKey(keyServer, id), before, encode(one.seen))
+			one.element = tx.Replace(idKey(keyServer, id), before, encode(one.serverState))
 		} else {
 			tx.Replace(idKey(keyServer, id), before, nil)
 		}
@@ -111,7 +111,7 @@ func (m *image) Put(key string, value []byte, element consensus.Digest) (err err
 		m.sessions.load(one)
 	case strings.HasPrefix(key, keyServer) && len(key) == 9:
 		one := &server{sessions: make(map[int64]struct{}), element: element}
-		_, err = binary.Decode(value, binary.BigEndian, &one.seen)
+		_, err = binary.Decode(value, binary.BigEndian, &one.serverState)
 		m.sessions.servers[binary.BigEndian.Uint64([]byte(key[1:]))] = one
 	default:
 		err = errors.New("unknown kind")

@@ -2,6 +2,7 @@ package zookeeper
 
 import (
 	"cmp"
+	"math"
 	"time"
 
 	"ledgerd/consensus"
@@ -9,19 +10,26 @@ import (
 )
 
 const (
-	// serverQuiet is the time without a renewal after which a server is taken for dead. It is
-	// shorter than the least timeout of a session.
+	// serverQuiet is the time after the end of its last renewal at which a server is taken for dead.
+	// It is shorter than the least timeout of a session.
 	serverQuiet = 3 * time.Second
-	// RenewEvery is the interval of a server's renewals.
+	// RenewEvery is the interval at which a server checks whether it has to renew.
 	RenewEvery = time.Second
 	// grace is added to each deadline, because a server reports that a client is back up to
 	// RenewEvery later, and the log takes some time, too. ZooKeeper rounds up by as much.
 	grace = 2 * RenewEvery
+	// never is later than any deadline.
+	never time.Duration = math.MaxInt64
 )
+
+// Vouches returns the time for which a renewal holds, given the shortest timeout of the server's
+// sessions. The clients count as heard until then, so their sessions expire that much later if the
+// server dies.
+func Vouches(shortest time.Duration) time.Duration { return max(shortest/4-RenewEvery, 0) }
 
 // sessions holds all clients' sessions. A session with a living server does not expire: the server
 // reports when a client has become quiet. So ten thousand idle sessions cost no more commands than
-// one. If the server dies, all its sessions are quiet since its last renewal.
+// one. If the server dies, all its sessions are quiet since the end of its last renewal.
 type sessions struct {
 	all     map[int64]*session
 	servers map[uint64]*server
@@ -58,9 +66,15 @@ type Secret [16]byte
 
 // A server is one run of a node with clients.
 type server struct {
-	seen     time.Duration // log's clock at the last renewal
+	serverState
 	sessions map[int64]struct{}
 	element  consensus.Digest
+}
+
+// serverState is the stored part of a server.
+type serverState struct {
+	Until    time.Duration // log's clock at the end of the last renewal
+	Shortest time.Duration // timeout of its sessions
 }
 
 func newSessions() *sessions {
@@ -130,8 +144,11 @@ func (s *sessions) attach(one *session, server, conn uint64, now time.Duration) 
 	s.touch(one.id)
 	s.leave(one)
 	if s.servers[server] == nil {
-		s.renew(server, now)
+		s.renew(server, one.Timeout, now)
 	}
+	s.touchServer(server)
+	s.servers[server].Shortest = min(s.servers[server].Shortest, one.Timeout)
+	s.servers[server].Until = max(s.servers[server].Until, now)
 	one.Server, one.Conn, one.Heard = server, conn, notQuiet
 	s.all[one.id] = one
 	s.place(one)
@@ -139,14 +156,14 @@ func (s *sessions) attach(one *session, server, conn uint64, now time.Duration) 
 
 // renew notes that a server is alive. It returns false if the server was unknown. Then the server
 // has to list all of its sessions.
-func (s *sessions) renew(id uint64, now time.Duration) (known bool) {
+func (s *sessions) renew(id uint64, shortest, now time.Duration) (known bool) {
 	s.touchServer(id)
 	one := s.servers[id]
 	if known = one != nil; !known {
 		one = &server{sessions: make(map[int64]struct{})}
 		s.servers[id] = one
 	}
-	one.seen = now
+	one.Until, one.Shortest = max(one.Until, now+Vouches(shortest)), shortest
 	return known
 }
 
@@ -173,15 +190,29 @@ func (s *sessions) end(one *session) {
 // bury takes servers for dead that have not renewed for some time.
 func (s *sessions) bury(now time.Duration) {
 	for id, server := range s.servers {
-		if now-server.seen < serverQuiet {
+		if now-server.Until < serverQuiet {
 			continue
 		}
 		for of := range server.sessions {
-			s.hear(of, s.all[of].Conn, server.seen)
+			s.hear(of, s.all[of].Conn, server.Until)
 		}
 		s.touchServer(id)
 		delete(s.servers, id)
 	}
+}
+
+// next returns the earliest time at which a session can expire.
+func (s *sessions) next() time.Duration {
+	next := never
+	if len(s.quiet) > 0 {
+		next = s.quiet[0].deadline()
+	}
+	for _, server := range s.servers {
+		if len(server.sessions) > 0 {
+			next = min(next, server.Until+server.Shortest+grace)
+		}
+	}
+	return next
 }
 
 // expired returns a session whose time is over, or nil.

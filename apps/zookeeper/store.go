@@ -18,8 +18,8 @@ const App = "zookeeper"
 
 // The versions of view.AppKind.
 const (
-	Rules  = 3 // of what Apply does with a command
-	Format = 2 // of the files and of snapshots
+	Rules  = 4 // of what Apply does with a command
+	Format = 3 // of the files and of snapshots
 )
 
 // sweepEvery is the interval at which containers without children are deleted, and nodes whose time
@@ -76,15 +76,19 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	if len(p.touched) > 0 {
 		p.Changed = b.LSN()
 	}
+	for path := range p.touched {
+		p.expect(p.nodes[path])
+	}
 	s.mu.content = p.content
 	return results, s.Update(b, func(tx *viewdb.Tx) { p.store(tx, p.content) })
 }
 
-// Waiting implements view.Timed.
-func (s *Store) Waiting() bool {
+// Deadline implements view.Timed.
+func (s *Store) Deadline() (time.Duration, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return len(s.mu.sessions.all) > 0 || len(s.mu.dying) > 0
+	next := min(s.mu.sessions.next(), max(s.mu.due, s.mu.content.Swept+sweepEvery))
+	return next, next != never
 }
 
 // A player plays the commands of a batch.
@@ -149,7 +153,7 @@ func (p *player) attach(r *jute.Reader) any {
 }
 
 func (p *player) renew(r *jute.Reader) any {
-	server := uint64(r.Long())
+	server, shortest := uint64(r.Long()), time.Duration(r.Int())*time.Millisecond
 	changes := make([]Heard, r.Count(20))
 	for i := range changes {
 		changes[i] = Heard{r.Long(), uint64(r.Long()), time.Duration(r.Int()) * time.Millisecond}
@@ -157,7 +161,7 @@ func (p *player) renew(r *jute.Reader) any {
 	if r.Err() != nil {
 		return nil
 	}
-	known := p.sessions.renew(server, p.now)
+	known := p.sessions.renew(server, shortest, p.now)
 	for _, c := range changes {
 		heard := time.Duration(notQuiet)
 		if c.Ago >= 0 {

@@ -77,7 +77,7 @@ func TestContract(t *testing.T) {
 			case 5:
 				return request(session, jute.Change{Op: jute.OpDelete, Path: fmt.Sprintf("/n-%d/child", i-2), Version: -1})
 			case 6:
-				return Renew(uint64(i/20*20), []Heard{{session, 1, time.Second}})
+				return Renew(uint64(i/20*20), 4*time.Second, []Heard{{session, 1, time.Second}})
 			case 7:
 				return AttachSession(session, Secret{1}, uint64(i/20*20), 1)
 			case 8:

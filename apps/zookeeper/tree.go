@@ -79,7 +79,8 @@ type tree struct {
 	dying    map[string]struct{} // containers and nodes with a time to live
 	limits   map[string]struct{} // paths with a quota
 	sessions *sessions
-	bytes    int64 // of all paths and data
+	bytes    int64         // of all paths and data
+	due      time.Duration // no node in dying can be deleted earlier; not replicated
 	// touched has the nodes that the batch has changed, with their elements before it.
 	touched map[string]consensus.Digest
 }
@@ -87,7 +88,7 @@ type tree struct {
 func newTree() *tree {
 	return &tree{
 		nodes: make(map[string]*node), dying: make(map[string]struct{}), limits: make(map[string]struct{}),
-		sessions: newSessions(), touched: make(map[string]consensus.Digest),
+		sessions: newSessions(), due: never, touched: make(map[string]consensus.Digest),
 	}
 }
 
@@ -126,6 +127,7 @@ func (t *tree) add(path string, n *node) {
 	t.bytes += int64(len(path) + len(n.data))
 	if n.container() || n.mortal() {
 		t.dying[path] = struct{}{}
+		t.expect(n)
 	} else if s := t.sessions.all[n.Owner]; s != nil && n.Owner != 0 {
 		s.own(path)
 	}
@@ -160,14 +162,36 @@ func (t *tree) remove(path string) {
 	}
 }
 
+// end returns the time after which a sweep deletes the node, unless the node changes.
+func (n *node) end() time.Duration {
+	switch {
+	case len(n.children) > 0:
+		return never
+	case n.container() && n.Created > 0:
+		return 0
+	case n.mortal():
+		return n.changed + n.ttl()
+	}
+	return never
+}
+
+// expect notes a node that is new or has changed. n is nil for a deleted node.
+func (t *tree) expect(n *node) {
+	if n != nil {
+		t.due = min(t.due, n.end())
+	}
+}
+
 // expired returns the containers without children that had some, and the nodes without children
 // whose time to live is over, by ascending path.
 func (t *tree) expired(now time.Duration) []string {
 	var all []string
+	t.due = never
 	for path := range t.dying {
-		n := t.nodes[path]
-		if len(n.children) == 0 && (n.container() && n.Created > 0 || n.mortal() && now-n.changed > n.ttl()) {
+		if end := t.nodes[path].end(); end < now {
 			all = append(all, path)
+		} else {
+			t.due = min(t.due, end)
 		}
 	}
 	slices.Sort(all)

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"io"
 	"net"
+	"time"
 
 	"ledgerd/consensus"
 )
@@ -83,9 +84,11 @@ type Timed interface {
 	// Clock returns the clock of the last batch that the state holds; the zero Clock for an empty
 	// state.
 	Clock() Clock
-	// Waiting reports whether the application waits for time to pass, for example for a lease to
-	// expire. While it does, the host appends ticks.
-	Waiting() bool
+	// Deadline returns the next time on the Clock at which the application has something to do, such
+	// as a lease to expire; false if there is none. The host appends ticks until then, more of them as
+	// the deadline comes near. A tick is a batch without commands. The host calls Deadline after each
+	// batch, so it must be quick. Too early a deadline costs only ticks.
+	Deadline() (time.Duration, bool)
 }
 
 // A Worker is an App with work of its own, such as a pool that proposes batches.

@@ -9,7 +9,7 @@ import (
 
 func TestDescribeRecord(t *testing.T) {
 	upper := func(command []byte) string { return strings.ToUpper(string(command)) }
-	several := encodeCommands([][]byte{[]byte("a"), []byte("b"), []byte("c")})
+	several := encodeCommands([][]byte{[]byte("a"), []byte("b"), []byte("c")}, 0)
 	for name, tc := range map[string]struct {
 		kind     AppKind
 		payload  []byte
@@ -18,7 +18,8 @@ func TestDescribeRecord(t *testing.T) {
 	}{
 		"several":        {AppKind{Describe: upper}, several, []string{"A", "B"}, 3},
 		"no description": {AppKind{}, several, []string{"1 bytes", "1 bytes"}, 3},
-		"tick":           {AppKind{Describe: upper}, encodeTick(7), []string{"tick of the clock"}, 0},
+		"with a reading": {AppKind{Describe: upper}, encodeCommands([][]byte{[]byte("a")}, 7), []string{"A"}, 1},
+		"half a reading": {AppKind{}, []byte{kindTimed, 0}, []string{"void: malformed record: its reading is cut off"}, 0},
 		"void":           {AppKind{Describe: upper}, []byte{9}, []string{"void: malformed record: kind 0x9"}, 0},
 		"whole":          {AppKind{Describe: upper, Unbatched: true}, []byte("abc"), []string{"ABC"}, 1},
 	} {
@@ -28,4 +29,10 @@ func TestDescribeRecord(t *testing.T) {
 			require.Equal(t, tc.commands, commands)
 		})
 	}
+}
+
+func TestDescribeTick(t *testing.T) {
+	tick := appendReading(appendReading(nil, "kv", 1), "zookeeper", 2)
+	require.Equal(t, "tick of the clock for kv, zookeeper", DescribeTick(tick))
+	require.Equal(t, "tick of the clock for kv", DescribeTick(tick[:len(tick)-1]))
 }

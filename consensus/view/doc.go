@@ -44,10 +44,11 @@
 //
 // # Time
 //
-// The time of an application is a function of its own entries (Clock), so a lease expires at the
-// same position of the log on every replica. Time stands still while nothing is ordered, so leases
-// survive an outage and a change of the engine. While an application waits for time to pass, the
-// host appends ticks. The ticks also elect the one node that appends them.
+// The time of an application is a function of the log (Clock), so a lease expires at the same
+// position on every replica. Time stands still while nothing is ordered, so leases survive an outage
+// and a change of the engine. While applications wait for a deadline, one host appends ticks for all
+// of them: records of consensus.AppClock, which name the applications. Commands move the clock too,
+// so a lease that is renewed in time needs few ticks or none.
 //
 // # Packages below
 //

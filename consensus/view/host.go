@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,6 +22,9 @@ type Options struct {
 	InboxEntries int
 	// InboxBytes bounds the payloads of those entries. Default 32 MiB.
 	InboxBytes int
+	// Ordering reports whether the log orders the records of an application, as far as this node
+	// knows. While it does not, no time passes for the application. nil: always.
+	Ordering func(app string) bool
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -29,6 +33,9 @@ type Options struct {
 func (o *Options) ensureDefaults() {
 	o.InboxEntries = cmp.Or(o.InboxEntries, 256)
 	o.InboxBytes = cmp.Or(o.InboxBytes, 32<<20)
+	if o.Ordering == nil {
+		o.Ordering = func(string) bool { return true }
+	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
@@ -37,7 +44,8 @@ func (o *Options) ensureDefaults() {
 type Host struct {
 	log     Log
 	opts    Options
-	session uint64 // names this host in records and ticks
+	session uint64        // names this host in its ticks
+	ticker  atomic.Uint64 // session of the last tick that was applied; 0: none
 	barrier barrier
 
 	capturing sync.Mutex // held by Capture
@@ -132,6 +140,7 @@ func (h *Host) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, h.stop)()
 	h.mu.Lock()
 	h.mu.started = true
+	h.wait.Go(h.keepTime)
 	for _, p := range h.mu.players {
 		h.wait.Go(p.run)
 	}

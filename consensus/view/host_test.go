@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -408,104 +407,6 @@ func TestFingerprint(t *testing.T) {
 	}
 	_, err = p.Fingerprint(1000)
 	require.ErrorIs(t, err, consensus.ErrUnwritten)
-}
-
-// waiting is a Timed application. It waits for time to pass from a command "wait" until the next
-// command.
-type waiting struct {
-	fragile
-	mu    sync.Mutex
-	clock []byte // as an application stores it
-	waits bool
-}
-
-func (w *waiting) Apply(_ context.Context, b view.Batch) (results []any, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for _, c := range b.Commands {
-		w.waits = string(c.Payload) == "wait"
-	}
-	w.clock, err = b.Clock.MarshalBinary()
-	w.applied.Store(uint64(b.LSN()))
-	return make([]any, len(b.Commands)), err
-}
-
-func (w *waiting) Clock() (c view.Clock) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.clock == nil {
-		return c
-	}
-	if err := c.UnmarshalBinary(w.clock); err != nil {
-		panic(err)
-	}
-	return c
-}
-
-func (w *waiting) Waiting() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.waits
-}
-
-// countingLog counts the appends of one node.
-type countingLog struct {
-	*viewtest.Log
-	appends atomic.Int64
-}
-
-func (l *countingLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
-	l.appends.Add(1)
-	return l.Log.Append(ctx, r)
-}
-
-// TestTicks runs one Timed application on two nodes. One node appends the ticks. When that node
-// stops, the other takes over. The log is idle once the application stops waiting.
-func TestTicks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		log := newLog()
-		log.Now = func() uint64 { return uint64(time.Now().UnixMilli()) }
-		logs := [2]countingLog{{Log: log}, {Log: log}}
-		var apps [2]waiting
-		var players [2]*view.Player
-		var stops [2]func()
-		for i := range players {
-			players[i], stops[i] = viewtest.Play(t, &logs[i], "waiting", &apps[i], false)
-		}
-		ticker := func() int { // during the second half of ten seconds
-			time.Sleep(5 * time.Second)
-			before := [2]int64{logs[0].appends.Load(), logs[1].appends.Load()}
-			time.Sleep(5 * time.Second)
-			ticks := []int64{logs[0].appends.Load() - before[0], logs[1].appends.Load() - before[1]}
-			require.Zero(t, slices.Min(ticks), "both nodes tick")
-			require.InDelta(t, 10, slices.Max(ticks), 1)
-			return slices.Index(ticks, slices.Max(ticks))
-		}
-		_, err := players[0].Propose(t.Context(), []byte("wait"))
-		require.NoError(t, err)
-		first := ticker()
-		require.InDelta(t, 10, apps[0].Clock().Now().Seconds(), 1)
-
-		stops[first]()
-		next := ticker()
-		require.Equal(t, 1-first, next)
-
-		_, err = players[next].Propose(t.Context(), []byte("rest"))
-		require.NoError(t, err)
-		rest, err := log.Tail(t.Context(), consensus.Fast)
-		require.NoError(t, err)
-		time.Sleep(time.Hour)
-		synctest.Wait()
-		tail, err := log.Tail(t.Context(), consensus.Fast)
-		require.NoError(t, err)
-		require.Equal(t, rest, tail, "nothing waits, and the log grows")
-
-		before := apps[next].Clock().Now()
-		_, err = players[next].Propose(t.Context(), []byte("rest"))
-		require.NoError(t, err)
-		require.LessOrEqual(t, apps[next].Clock().Now()-before, view.MaxStep, "the outage of an hour counted")
-		stops[next]()
-	})
 }
 
 // recordOf returns a record with one command.

@@ -49,7 +49,7 @@ func (p *pacer) observe(app string, group []consensus.Entry, now time.Time) {
 		switch r := &group[i].Record; {
 		case r.App == app && len(r.Payload) >= largeBytes:
 			p.mu.senders[r.Author] = now
-		case r.App != app && r.App != consensus.AppLog && !isTick(r.Payload):
+		case r.App != app && r.App != consensus.AppLog && r.App != consensus.AppClock:
 			p.mu.others = now
 		}
 	}

@@ -25,7 +25,7 @@ func TestPacer(t *testing.T) {
 		want   int
 	}{
 		"alone":               {nil, len(large), unpaced},
-		"beside ticks":        {[]consensus.Entry{entry("zookeeper", 1, encodeTick(1)), entry(consensus.AppLog, 0, nil)}, len(large), unpaced},
+		"beside ticks":        {[]consensus.Entry{entry(consensus.AppClock, 1, nil), entry(consensus.AppLog, 0, nil)}, len(large), unpaced},
 		"small commands":      {[]consensus.Entry{transfer}, 100, unpaced},
 		"large commands":      {[]consensus.Entry{transfer}, len(large), 250},
 		"at two nodes":        {[]consensus.Entry{transfer, entry("kv", 1, large), entry("kv", 2, large)}, len(large), 143},

@@ -89,11 +89,11 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	p.skipped = Skipped(h.log.Segments(), name)
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
-	if stored, ok := app.(interface{ Clock() Clock }); ok {
-		p.timer.set(stored.Clock())
-	}
 	if timed, ok := app.(Timed); ok && !opts.Unbatched {
 		p.timer.app = timed
+	}
+	if stored, ok := app.(interface{ Clock() Clock }); ok {
+		p.timer.set(stored.Clock())
 	}
 	if _, ok := app.(Historian); !ok {
 		p.history = new(History)
@@ -180,9 +180,6 @@ func (p *Player) run() {
 func (p *Player) play() error {
 	if err := p.begin(); err != nil {
 		return err
-	}
-	if p.timer.app != nil {
-		p.host.spawn(p.keepTime)
 	}
 	if w, ok := p.app.(Worker); ok {
 		p.working.Go(func() {
@@ -315,11 +312,11 @@ func (p *Player) own(entries []consensus.Entry) group {
 	own := group{first: max(entries[0].LSN, seen+1), last: last.LSN, seals: consensus.IsSeal(last.Record)}
 	prefetcher, _ := p.app.(Prefetcher)
 	for _, e := range entries {
-		if e.Record.App != p.name || e.LSN <= seen {
+		if e.LSN <= seen || e.Record.App != p.name && !p.ticks(&e.Record) {
 			continue
 		}
 		own.entries = append(own.entries, e)
-		if prefetcher == nil || e.Record.Dropped != nil {
+		if prefetcher == nil || e.Record.Dropped != nil || e.Record.App != p.name {
 			continue
 		}
 		if err := p.guard(e.LSN, func() error { prefetcher.Prefetch(e); return nil }); err != nil {
@@ -327,6 +324,15 @@ func (p *Player) own(entries []consensus.Entry) group {
 		}
 	}
 	return own
+}
+
+// ticks reports whether a record is a tick for this application.
+func (p *Player) ticks(r *consensus.Record) bool {
+	if r.App != consensus.AppClock || p.timer.app == nil {
+		return false
+	}
+	_, named := readingFor(r.Payload, p.name)
+	return named
 }
 
 // playGroup plays a group to its end.
@@ -352,6 +358,9 @@ func (p *Player) apply(entries []consensus.Entry) error {
 		if err == nil && len(results) != len(b.Commands) {
 			err = fmt.Errorf("%d results for %d commands", len(results), len(b.Commands))
 		}
+		if err == nil {
+			p.timer.set(b.Clock)
+		}
 		return err
 	})
 	if err != nil {
@@ -362,7 +371,6 @@ func (p *Player) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
-	p.timer.set(b.Clock)
 	p.reached(b.LSN())
 	for i, of := 0, 0; i < len(entries); i++ { // the commands of an entry are adjacent
 		first := of
@@ -393,29 +401,34 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 			b.Commands = append(b.Commands, Command{Entry: e, Payload: e.Record.Payload, Awaited: awaited})
 			continue
 		}
-		b.Clock = b.Clock.follow(*e)
-		if slices.Contains(p.skipped, e.LSN) {
-			p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(e.LSN))
-			continue
-		}
-		author, err := p.authors.of(p.host.log, *e)
-		var commands [][]byte
-		var host uint64
-		if err == nil {
-			commands, host, err = decodeRecord(e.Record.Payload)
-		}
-		if err != nil { // appended by a faulty node; void on every replica
-			p.host.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "err", err)
-			continue
-		}
-		if host != 0 {
-			b.Clock = b.Clock.tick(host)
-		}
+		commands, author, reading := p.decode(e)
+		b.Clock = b.Clock.follow(e, reading)
 		for _, c := range commands {
 			b.Commands = append(b.Commands, Command{e, c, author, awaited})
 		}
 	}
 	return b
+}
+
+// decode returns the content of an entry. A skipped or void entry has none.
+func (p *Player) decode(e *consensus.Entry) (commands [][]byte, author string, reading uint64) {
+	if slices.Contains(p.skipped, e.LSN) {
+		p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(e.LSN))
+		return nil, "", 0
+	}
+	author, err := p.authors.of(p.host.log, *e)
+	switch {
+	case err != nil:
+	case e.Record.App == consensus.AppClock:
+		reading, _ = readingFor(e.Record.Payload, p.name)
+		p.host.ticker.Store(e.Record.ID.Session)
+	default:
+		commands, reading, err = decodeRecord(e.Record.Payload)
+	}
+	if err != nil { // appended by a faulty node; void on every replica
+		p.host.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "err", err)
+	}
+	return commands, author, reading
 }
 
 // advanceThrough advances up to seen, the end of a group. It pauses at the limit of the gate.

@@ -212,7 +212,7 @@ func (q *proposer) sendGroup(ctx context.Context, group []*proposal) {
 	for i, one := range group {
 		payloads[i] = one.payload
 	}
-	record := encodeCommands(payloads)
+	record := encodeCommands(payloads, q.player.timer.fresh())
 	s, err := q.append(ctx, record)
 	for err == nil && len(s.results) < len(group) {
 		// The record was made for a segment without authors, and is void in the one that ordered

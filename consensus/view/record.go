@@ -4,21 +4,28 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"iter"
 
 	"ledgerd/consensus"
 )
 
-// The payload of a record that holds several commands, or a tick:
+// The payload of a record with commands, without and with a reading (see Clock):
 //
 //	┌──────┬────────┬─────────┬────────┬─────────┬───
 //	│ 0x01 │ length │ command │ length │ command │ …     lengths are uvarints
 //	└──────┴────────┴─────────┴────────┴─────────┴───
-//	┌──────┬──────┐
-//	│ 0x02 │ host │                                       8 bytes, big-endian, not 0
-//	└──────┴──────┘
+//	┌──────┬─────────┬────────┬─────────┬───
+//	│ 0x02 │ reading │ length │ command │ …               a reading has 8 bytes, big-endian
+//	└──────┴─────────┴────────┴─────────┴───
+//
+// The payload of a tick has a reading for each application that gets the tick:
+//
+//	┌──────────┬──────┬─────────┬───
+//	│ length 1 │ name │ reading │ …
+//	└──────────┴──────┴─────────┴───
 const (
 	kindCommands = 0x01
-	kindTick     = 0x02
+	kindTimed    = 0x02
 )
 
 // Bounds of a record with several commands.
@@ -33,31 +40,35 @@ const MaxCommandBytes = consensus.MaxRecordBytes - 1024
 // errMalformed means that no correct host wrote the record. The record is void.
 var errMalformed = errors.New("malformed record")
 
-func encodeCommands(commands [][]byte) []byte {
-	size := 1
+// encodeCommands returns the payload of a record. reading is 0 for none.
+func encodeCommands(commands [][]byte, reading uint64) []byte {
+	size := 1 + 8
 	for _, c := range commands {
 		size += binary.MaxVarintLen32 + len(c)
 	}
 	b := append(make([]byte, 0, size), kindCommands)
+	if reading != 0 {
+		b = binary.BigEndian.AppendUint64(append(b[:0], kindTimed), reading)
+	}
 	for _, c := range commands {
 		b = append(binary.AppendUvarint(b, uint64(len(c))), c...)
 	}
 	return b
 }
 
-func encodeTick(host uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{kindTick}, host)
-}
-
-func isTick(payload []byte) bool { return len(payload) == 1+8 && payload[0] == kindTick }
-
-// decodeRecord returns the commands of a record, or the host of a tick. The commands share
+// decodeRecord returns the commands of a record, and its reading or 0. The commands share
 // payload's memory. The error is an errMalformed.
-func decodeRecord(payload []byte) (commands [][]byte, host uint64, err error) {
+func decodeRecord(payload []byte) (commands [][]byte, reading uint64, err error) {
 	if len(payload) == 0 {
 		return nil, 0, fmt.Errorf("%w: empty", errMalformed)
 	}
 	switch kind, rest := payload[0], payload[1:]; kind {
+	case kindTimed:
+		if len(rest) < 8 {
+			return nil, 0, fmt.Errorf("%w: its reading is cut off", errMalformed)
+		}
+		reading, rest = binary.BigEndian.Uint64(rest), rest[8:]
+		fallthrough
 	case kindCommands:
 		for len(rest) > 0 {
 			length, n := binary.Uvarint(rest)
@@ -66,13 +77,36 @@ func decodeRecord(payload []byte) (commands [][]byte, host uint64, err error) {
 			}
 			commands, rest = append(commands, rest[n:n+int(length):n+int(length)]), rest[n+int(length):]
 		}
-		return commands, 0, nil
-	case kindTick:
-		if len(rest) != 8 || binary.BigEndian.Uint64(rest) == 0 {
-			return nil, 0, fmt.Errorf("%w: a tick without a host", errMalformed)
-		}
-		return nil, binary.BigEndian.Uint64(rest), nil
+		return commands, reading, nil
 	default:
 		return nil, 0, fmt.Errorf("%w: kind %#x", errMalformed, kind)
 	}
+}
+
+// appendReading adds an application to the payload of a tick.
+func appendReading(tick []byte, app string, reading uint64) []byte {
+	return binary.BigEndian.AppendUint64(append(append(tick, byte(len(app))), app...), reading)
+}
+
+// readings yields the applications of a tick with their readings, as far as the tick is well-formed.
+func readings(tick []byte) iter.Seq2[string, uint64] {
+	return func(yield func(string, uint64) bool) {
+		for len(tick) > 0 {
+			end := 1 + int(tick[0])
+			if len(tick) < end+8 || !yield(string(tick[1:end]), binary.BigEndian.Uint64(tick[end:])) {
+				return
+			}
+			tick = tick[end+8:]
+		}
+	}
+}
+
+// readingFor returns the reading of a tick for an application, or false if the tick does not name it.
+func readingFor(tick []byte, app string) (uint64, bool) {
+	for name, reading := range readings(tick) {
+		if name == app {
+			return reading, true
+		}
+	}
+	return 0, false
 }

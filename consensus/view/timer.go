@@ -6,60 +6,122 @@ import (
 	"sync/atomic"
 	"time"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
-// A timer holds the clock of an application. It ticks while the application waits for time to pass.
+const (
+	tickPoll    = 100 * time.Millisecond // interval at which the host looks at the clocks
+	minTickGap  = 500 * time.Millisecond // near a deadline; below MaxStep, so it needs no reading
+	maxTickGap  = 20 * time.Second       // leaves room below maxReading for another node to take over
+	tickerQuiet = time.Second            // how late the ticker may be before the others tick
+	tickTimeout = 5 * time.Second        // of one append
+)
+
+// A timer holds the clock of an application.
 type timer struct {
-	app   Timed // nil: the application needs no time
-	clock atomic.Pointer[Clock]
+	app     Timed // nil: the application gets no ticks
+	last    atomic.Pointer[moment]
+	reading atomic.Uint64 // for this node's next record; see Clock
+
+	// Only keepTime uses these.
+	since   *moment
+	watched time.Duration // for which the log has ordered after since
 }
 
-func (t *timer) set(c Clock) { t.clock.Store(&c) }
+// A moment is the time of an application after a batch.
+type moment struct {
+	clock Clock
+	waits bool
+	left  time.Duration // until the next deadline, if the application waits
+}
+
+// set notes the clock of the application's state. Apply must not run meanwhile.
+func (t *timer) set(c Clock) {
+	m := &moment{clock: c}
+	if t.app != nil {
+		deadline, waits := t.app.Deadline()
+		m.waits, m.left = waits, deadline-c.Now()
+	}
+	t.last.Store(m)
+}
 
 func (t *timer) get() Clock {
-	if c := t.clock.Load(); c != nil {
-		return *c
+	if m := t.last.Load(); m != nil {
+		return m.clock
 	}
 	return Clock{}
 }
 
-const (
-	tickPoll    = 100 * time.Millisecond // interval at which the player checks the clock
-	tickEvery   = 500 * time.Millisecond // interval of ticks by the Clock's ticker
-	tickerQuiet = time.Second            // how long the ticker may be silent before the others tick
-	tickBound   = 5 * time.Second        // timeout of one append
-)
-
-// keepTime appends ticks while the application waits. Normally only the Clock's ticker does.
-// If its ticks stop, the others begin after a random time between tickerQuiet and twice that, so
-// that mostly a single node takes over. A node that has begun ticks as often as the ticker, because
-// the Clock counts at most MaxStep of each interval.
-func (p *Player) keepTime() {
-	last := time.Now() // time of the last tick that was seen, or sent from here
-	ticked := p.timer.get().ticked
-	quiet := tickerQuiet
-	for range wait.Ticks(p.running, tickPoll) {
-		clock := p.timer.get()
-		if clock.ticked != ticked || !p.timer.app.Waiting() {
-			if clock.ticker != p.host.session {
-				last, quiet = time.Now(), tickerQuiet+rand.N(tickerQuiet)
-			}
-			ticked = clock.ticked
-			continue
-		}
-		due := quiet
-		if clock.ticker == p.host.session || clock.ticker == 0 {
-			due = tickEvery
-		}
-		if time.Since(last) < due-tickPoll/2 { // the nearest poll
-			continue
-		}
-		last, quiet = time.Now(), tickEvery
-		ctx, cancel := context.WithTimeout(p.running, tickBound)
-		if _, err := p.proposer.append(ctx, encodeTick(p.host.session)); err != nil && p.running.Err() == nil {
-			p.host.opts.Logger.Debug("tick", "app", p.name, "err", err)
-		}
-		cancel()
+// fresh returns the reading, or 0 if it says nothing about the time after the last entry.
+func (t *timer) fresh() uint64 {
+	if reading := t.reading.Load(); reading > t.get().unix {
+		return reading
 	}
+	return 0
+}
+
+// watch adds time in which the log has ordered, and returns by how much a tick is overdue. The result
+// is negative before that. A tick is due after a third of the time to the deadline. A reading stands
+// for at most half of that time, so an outage cannot reach the deadline even if no node notices it.
+func (t *timer) watch(m *moment, passed time.Duration) (overdue time.Duration) {
+	if t.watched += passed; m != t.since {
+		t.since, t.watched = m, 0
+	}
+	t.reading.Store(m.clock.unix + millis(min(t.watched, m.left/2-MaxStep)))
+	return t.watched + tickPoll - min(max(m.left/3, minTickGap), maxTickGap)
+}
+
+// Now returns the time that the application's Clock would show after an entry at this moment. It
+// differs from node to node, so Apply must not use it.
+func (p *Player) Now() time.Duration {
+	c := p.timer.get()
+	return c.Now() + time.Duration(c.watched(p.timer.reading.Load()))*time.Millisecond
+}
+
+// keepTime watches the time for all applications until the host ends. When a tick is due for one of
+// them, it appends a tick for all that wait.
+//
+// Normally only the ticker does so: the host that has sent the last tick. The others wait between
+// tickerQuiet and twice that for its tick, so that mostly a single node takes over.
+func (h *Host) keepTime() {
+	id := consensus.RecordID{Session: h.session}
+	polled, quiet := time.Now(), tickerQuiet+rand.N(tickerQuiet)
+	var sent time.Time
+	var ordered consensus.LSN // of this host's last tick
+	for range wait.Ticks(h.running, tickPoll) {
+		passed := min(time.Since(polled), MaxStep) // a suspended process has seen nothing
+		polled = time.Now()
+		patience := quiet
+		if ticker := h.ticker.Load(); ticker == 0 || ticker == h.session {
+			patience = 0
+		}
+		tick, due := h.watch(passed, patience, ordered)
+		if !due || time.Since(sent) < minTickGap-tickPoll/2 {
+			continue
+		}
+		id.Seq++
+		sent, quiet = time.Now(), tickerQuiet+rand.N(tickerQuiet)
+		ctx, cancel := context.WithTimeout(h.running, tickTimeout)
+		lsn, err := h.log.Append(ctx, h.log.Sign(consensus.Record{App: consensus.AppClock, ID: id, Payload: tick}))
+		cancel()
+		if ordered = max(ordered, lsn); err != nil && h.running.Err() == nil {
+			h.opts.Logger.Debug("tick", "err", err)
+		}
+	}
+}
+
+// watch adds time to the timers, and returns the payload of a tick. due reports whether an
+// application has waited for a tick for longer than patience, and has applied the tick at ordered.
+func (h *Host) watch(passed, patience time.Duration, ordered consensus.LSN) (tick []byte, due bool) {
+	for _, p := range h.Players() {
+		m := p.timer.last.Load()
+		if m == nil || !m.waits || !p.Checked() || p.Err() != nil || !h.opts.Ordering(p.name) {
+			continue
+		}
+		overdue := p.timer.watch(m, passed)
+		tick = appendReading(tick, p.name, p.timer.reading.Load())
+		due = due || overdue >= patience && p.Applied() >= ordered
+	}
+	return tick, due
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -28,8 +29,8 @@ type server struct {
 	id     uint64 // in commands
 	stats  stats
 
-	// confirmed is the time at which the last renewal was sent that succeeded, as a duration since
-	// begin.
+	// confirmed is the time until which the log counts this node's clients as heard, as a duration
+	// since begin. The next renewal is due then.
 	confirmed atomic.Int64
 	begin     time.Time
 
@@ -102,11 +103,11 @@ func (s *server) keepAlive(ctx context.Context) {
 	}
 }
 
-// confirm notes that the log has ordered a command of this node that was sent at this time.
-func (s *server) confirm(sent time.Duration) {
+// confirm raises confirmed, after the log has ordered a command of this node.
+func (s *server) confirm(until time.Duration) {
 	for {
 		last := s.confirmed.Load()
-		if int64(sent) <= last || s.confirmed.CompareAndSwap(last, int64(sent)) {
+		if int64(until) <= last || s.confirmed.CompareAndSwap(last, int64(until)) {
 			return
 		}
 	}
@@ -128,17 +129,17 @@ func (s *server) dropUnconfirmed() {
 // renew sends heartbeats until the other nodes know what this node knows.
 func (s *server) renew(ctx context.Context) {
 	for ctx.Err() == nil {
-		changes, more, clients := s.changes()
-		if !clients && len(changes) == 0 {
+		changes, more, shortest := s.changes()
+		sent := s.clock()
+		if len(changes) == 0 && (shortest == 0 || sent < time.Duration(s.confirmed.Load())) {
 			return
 		}
-		sent := s.clock()
 		limited, cancel := context.WithTimeout(ctx, handshakeTime)
-		out, err := s.player.Propose(limited, zookeeper.Renew(s.id, changes))
+		out, err := s.player.Propose(limited, zookeeper.Renew(s.id, shortest, changes))
 		cancel()
 		known, _ := out.Result.(bool)
 		if err == nil {
-			s.confirm(sent)
+			s.confirm(sent + zookeeper.Vouches(shortest))
 		}
 		if err == nil && known && !more {
 			return
@@ -154,9 +155,9 @@ func (s *server) renew(ctx context.Context) {
 	}
 }
 
-// changes returns what the next heartbeat reports, and whether there is more to report. clients is
-// false if this node has none.
-func (s *server) changes() (changes []zookeeper.Heard, more, clients bool) {
+// changes returns what the next heartbeat reports, and whether there is more to report. shortest is
+// the shortest timeout of this node's clients, 0 if there are none.
+func (s *server) changes() (changes []zookeeper.Heard, more bool, shortest time.Duration) {
 	now := s.clock()
 	s.findLost()
 	s.mu.Lock()
@@ -174,7 +175,7 @@ func (s *server) changes() (changes []zookeeper.Heard, more, clients bool) {
 		if !c.attached {
 			continue
 		}
-		clients = true
+		shortest = min(cmp.Or(shortest, c.timeout), c.timeout)
 		heard := c.lastHeard()
 		ago, standing := now-heard, reportedQuiet
 		if ago <= c.timeout/2 {
@@ -184,12 +185,13 @@ func (s *server) changes() (changes []zookeeper.Heard, more, clients bool) {
 			continue
 		}
 		if len(changes) >= maxReported {
-			return changes, true, true
+			more = true
+			continue
 		}
 		c.reported, c.quietSince = standing, heard
 		changes = append(changes, zookeeper.Heard{Session: c.session, Conn: c.id, Ago: ago})
 	}
-	return changes, false, clients
+	return changes, more, shortest
 }
 
 // findLost notes the sessions that the tree has for this node without a connection. Their clients

@@ -226,8 +226,8 @@ func TestChanges(t *testing.T) {
 	c := &conn{server: s, id: 2, session: 1, timeout: 4 * time.Second, attached: true, reported: reportedHeard}
 	s.mu.conns[c] = struct{}{}
 	report := func() []time.Duration {
-		changes, _, clients := s.changes()
-		require.True(t, clients)
+		changes, _, shortest := s.changes()
+		require.Equal(t, c.timeout, shortest)
 		var all []time.Duration
 		for _, one := range changes {
 			require.EqualValues(t, 1, one.Session)

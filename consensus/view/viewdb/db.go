@@ -91,7 +91,7 @@ type position struct {
 const (
 	// version is the first byte of an encoded position. It covers the store and the snapshots, but
 	// not the content of the pairs (AppKind.Format).
-	version     = 1
+	version     = 2
 	clockOffset = 1 + 8 + 8 + sha256.Size // in an encoded position
 )
 

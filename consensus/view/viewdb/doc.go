@@ -17,7 +17,7 @@
 //
 // Numbers are big-endian. Pebble has these keys:
 //
-//	'a'       position: version = 1 | applied 8 | anchor 8 | the log's digest 32 | view.Clock 40
+//	'a'       position: version = 2 | applied 8 | anchor 8 | the log's digest 32 | view.Clock 16
 //	          | metadata
 //	'f'       fingerprint of the pairs, a view.SetHash; absent with Options.NewImage
 //	'p' key   value

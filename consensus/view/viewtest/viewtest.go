@@ -571,12 +571,12 @@ func (l *Log) Follow(ctx context.Context, from consensus.LSN, limit int) ([]cons
 	}
 }
 
-// FollowApp implements view.Log. Unless app is "", only its entries have payloads.
+// FollowApp implements view.Log. Unless app is "", only its entries and the ticks have payloads.
 func (l *Log) FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error) {
 	entries, err := l.Follow(ctx, from, limit)
 	entries = slices.Clone(entries)
 	for i := range entries {
-		if r := &entries[i].Record; app != "" && r.App != app && r.Dropped == nil {
+		if r := &entries[i].Record; app != "" && r.App != app && r.App != consensus.AppClock && r.Dropped == nil {
 			r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
 		}
 	}

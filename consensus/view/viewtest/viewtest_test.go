@@ -14,8 +14,8 @@ import (
 // waiting is an application that always waits for time to pass, so its host appends ticks.
 type waiting struct{ scratch }
 
-func (*waiting) Clock() view.Clock { return view.Clock{} }
-func (*waiting) Waiting() bool     { return true }
+func (*waiting) Clock() view.Clock               { return view.Clock{} }
+func (*waiting) Deadline() (time.Duration, bool) { return 0, true }
 
 // TestReplayGetsNoTicks runs in fake time. However long a replay takes, the application sees only
 // the entries of the history.
