@@ -123,8 +123,8 @@ func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
 
 // Restore implements view.App. The ledger must be at its genesis. Restore writes the snapshot
 // beside the empty ledger and verifies it: the checksum, the network, the hash of the head block,
-// and that block's state root, which is computed from the accounts, slots and codes. Only then the
-// snapshot replaces the ledger.
+// that block's state root, which is computed from the accounts, slots and codes, and all earlier blocks
+// with their receipts. Only then the snapshot replaces the ledger. The indexes are not verified.
 func (l *Ledger) Restore(ctx context.Context, r io.Reader) error {
 	l.exec.Lock()
 	defer l.exec.Unlock()
@@ -162,12 +162,12 @@ func (l *Ledger) loadSnapshot(ctx context.Context, fresh string, r io.Reader) er
 	} else if err != nil {
 		return errors.Join(err, s.db.Close())
 	}
-	return errors.Join(verifySnapshot(s, head), s.close())
+	return errors.Join(l.verifySnapshot(ctx, s, head), s.close())
 }
 
 // verifySnapshot checks that the head block is there and has the state, whose root was computed
-// when the state was opened.
-func verifySnapshot(s *store, head common.Hash) error {
+// when the state was opened. The head's hash then proves all earlier blocks.
+func (l *Ledger) verifySnapshot(ctx context.Context, s *store, head common.Hash) error {
 	number, ok := rawdb.ReadHeaderNumber(s.db, head)
 	if !ok || rawdb.ReadHeadBlockHash(s.db) != head || rawdb.ReadCanonicalHash(s.db, number) != head {
 		return fmt.Errorf("%w: its head block %v is missing", ErrBadSnapshot, head)
@@ -179,7 +179,14 @@ func verifySnapshot(s *store, head common.Hash) error {
 	if at, root := s.state.Head(); at != number || root != header.Root {
 		return fmt.Errorf("%w: block %d has stateRoot %v, the state is %v of block %d", ErrBadSnapshot, number, header.Root, root, at)
 	}
-	return nil
+	check := verification{Ledger: &Ledger{store: s, genesis: l.genesis, first: l.first}, query: &VerifyQuery{}}
+	for n := uint64(0); n <= number && ctx.Err() == nil; n++ {
+		var err error
+		if check.parent, err = check.block(ctx, new(Verified), n, rawdb.ReadCanonicalHash(s.db, n)); err != nil {
+			return fmt.Errorf("%w: block %d: %w", ErrBadSnapshot, n, err)
+		}
+	}
+	return ctx.Err()
 }
 
 // readSnapshot writes the pairs of r into db.
