@@ -161,3 +161,11 @@ func (e SegmentEnd) Verify(seg Segment) error {
 	}
 	return validSeal(seg, e.Seal.LSN, e.Seal.UnixMilli, e.Seal.Record)
 }
+
+// ChainAt returns the chain up to the segment that has the entry after lsn.
+func ChainAt(chain []Segment, lsn LSN) []Segment {
+	for len(chain) > 1 && chain[len(chain)-1].Base > lsn+1 {
+		chain = chain[:len(chain)-1]
+	}
+	return chain
+}

@@ -229,6 +229,15 @@ func (s Spec) MaxByzantine() int {
 	return len(s.Members) - s.Quorum()
 }
 
+// ClaimQuorum returns how many members cannot all be wrong about a state: a majority where members
+// may only crash, one more than may lie where members may lie.
+func (s Spec) ClaimQuorum() int {
+	if s.Faults == ByzantineFaults {
+		return s.MaxByzantine() + 1
+	}
+	return s.Quorum()
+}
+
 // Witnesses returns how many of the other members must have stored the name of a new disk before it
 // may vote. Any two sets of that many members share an honest member.
 func (s Spec) Witnesses() int {

@@ -152,6 +152,15 @@ func (s *Store) dropSome(app string, upTo LSN) (done bool, err error) {
 	return last == upTo, nil
 }
 
+// Dropped returns the LSN up to which DropPayloads has dropped the payloads of an application.
+func (s *Store) Dropped(app string) (LSN, error) {
+	if err := s.enter(); err != nil {
+		return 0, err
+	}
+	defer s.leave()
+	return s.dropped(app)
+}
+
 func dropKey(app string) []byte { return append([]byte{keyDropped}, app...) }
 
 // dropped returns the LSN up to which DropPayloads has come; 0 at first.

@@ -3,6 +3,8 @@ package consensus
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -37,6 +39,18 @@ func (p PastEntry) put(b []byte) { copy(b[copy(b, p.Key[:]):], p.Digest[:]) }
 func pastEntry(b []byte) PastEntry { return PastEntry{RecordKey(b), Digest(b[recordKeyBytes:])} }
 
 const logStateVersion = 3
+
+// Fingerprint returns a hash of the time and the dedup window, which nothing else proves.
+func (s LogState) Fingerprint() Digest {
+	h := sha256.New()
+	h.Write(binary.BigEndian.AppendUint64(nil, s.UnixMilli))
+	b := make([]byte, pastBytes)
+	for _, p := range s.Last {
+		p.put(b)
+		h.Write(b)
+	}
+	return Digest(h.Sum(nil))
+}
 
 // Digest returns the digest of the log up to and including LSN.
 func (s LogState) Digest() Digest {
@@ -267,12 +281,7 @@ func (s *Store) snapshot(ctx context.Context, lsn LSN) (LogState, error) {
 	case lsn >= next:
 		return LogState{}, fmt.Errorf("tail is %d: %w", next, ErrUnwritten)
 	}
-	state := LogState{Network: s.opts.NetworkID, Window: s.opts.Window, LSN: lsn}
-	for _, seg := range s.Segments() {
-		if seg.Base <= lsn+1 {
-			state.Segments = append(state.Segments, seg)
-		}
-	}
+	state := LogState{Network: s.opts.NetworkID, Window: s.opts.Window, LSN: lsn, Segments: ChainAt(s.Segments(), lsn)}
 	var err error
 	if state.Ends, err = s.ends(len(state.Segments) - 1); err != nil {
 		return LogState{}, err

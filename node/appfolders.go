@@ -18,45 +18,64 @@ import (
 
 // appDir returns the directory of an application's state.
 func (n *Node) appDir(chain []consensus.Segment, name string) string {
-	return filepath.Join(n.at.apps, appFolder(name, consensus.FirstOf(chain, name), len(view.Skipped(chain, name))))
+	return filepath.Join(n.at.apps, view.StateName(chain, name))
 }
 
-// appFolder returns the name of the folder for the state of an application that began at an LSN and
-// passes over a number of records (view.SkipParam). An application that is removed and added again
-// gets another folder.
-func appFolder(name string, from consensus.LSN, skipped int) string {
-	if skipped == 0 {
-		return fmt.Sprintf("%s-%d", name, from)
+// firstDir returns the directory of an application of the genesis, before any skip.
+func (n *Node) firstDir(name string) string { return filepath.Join(n.at.apps, name+"-1") }
+
+// stateBase returns the base of the segment that gave an application's state its name.
+func stateBase(chain []consensus.Segment, name string) consensus.LSN {
+	state := view.StateName(chain, name)
+	for len(chain) > 1 && view.StateName(chain[:len(chain)-1], name) == state {
+		chain = chain[:len(chain)-1]
 	}
-	return fmt.Sprintf("%s-%d-%d", name, from, skipped)
+	return chain[len(chain)-1].Base
 }
 
-// adopt makes dir of the state from before the last skipped records, unless the state contains one
-// of them. Then adopt deletes the state, and the application plays the log again.
-func (n *Node) adopt(chain []consensus.Segment, name, dir string) error {
-	skipped := view.Skipped(chain, name)
-	if _, err := n.at.fs.Stat(dir); err == nil || len(skipped) == 0 {
-		return nil
+// damagedSuffix marks the folder of a state that a repair has replaced.
+const damagedSuffix = ".damaged"
+
+// earlierDirs returns the existing folders of an application from before a skip or a repair.
+func (n *Node) earlierDirs(chain []consensus.Segment, name string) (dirs []string) {
+	present, first := n.appDir(chain, name), consensus.FirstOf(chain, name)
+	for ; len(chain) > 0 && consensus.FirstOf(chain, name) == first; chain = chain[:len(chain)-1] {
+		dirs = append(dirs, n.appDir(chain, name), n.appDir(chain, name)+damagedSuffix)
 	}
-	for i := range slices.Backward(skipped) {
-		old := filepath.Join(n.at.apps, appFolder(name, consensus.FirstOf(chain, name), i))
-		if _, err := n.at.fs.Stat(old); err != nil {
+	slices.Sort(dirs)
+	return slices.DeleteFunc(slices.Compact(dirs), func(dir string) bool { return dir == present || !n.exists(dir) })
+}
+
+func (n *Node) exists(path string) bool {
+	_, err := n.at.fs.Stat(path)
+	return err == nil
+}
+
+// errRebuild means that an application's state cannot continue after a skip.
+var errRebuild = errors.New("its state is being rebuilt without the skipped record")
+
+// adopt continues the state from before the last skips, if the application has no later one. It
+// returns errRebuild if that state has a skipped record or cannot be opened, and leaves it alone.
+func (n *Node) adopt(chain []consensus.Segment, name string) error {
+	dir, first := n.appDir(chain, name), consensus.FirstOf(chain, name)
+	for before := chain; !n.exists(dir) && len(before) > 0 && consensus.FirstOf(before, name) == first; before = before[:len(before)-1] {
+		old := n.appDir(before, name)
+		if !n.exists(old) {
 			continue
 		}
 		app, err := n.openAside(name, old)
 		if err != nil {
-			return err
+			return fmt.Errorf("%w: %v", errRebuild, err)
 		}
 		anchor, _ := app.Anchor()
 		applied := max(app.Applied(), anchor) // the state may hold a part of the next batch
 		if err := app.Close(); err != nil {
-			return err
+			return fmt.Errorf("%w: %v", errRebuild, err)
 		}
-		if applied < slices.Min(skipped[i:]) {
-			return n.at.fs.Rename(old, dir)
+		if applied >= slices.Min(view.Skipped(chain, name)[len(view.Skipped(before, name)):]) {
+			return errRebuild
 		}
-		n.opts.Logger.Warn("the application has applied a record that is to be skipped; rebuilding its state", "app", name, "applied", uint64(applied))
-		return n.at.fs.RemoveAll(old)
+		return errors.Join(n.at.fs.Rename(old, dir), consensus.SyncDir(n.at.fs, n.at.apps))
 	}
 	return nil
 }

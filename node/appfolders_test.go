@@ -89,12 +89,17 @@ func TestSkipInStoredBatch(t *testing.T) {
 		node, err := Open(t.Context(), countingOptions(t))
 		require.NoError(t, err)
 		stop := run(t, node)
-		old := filepath.Join(node.at.apps, appFolder(kv.App, 1, 0))
+		old := filepath.Join(node.at.apps, kv.App+"-1")
 		require.NoError(t, node.prepareDir(etcd.Kind(), old))
 		interruptKV(t, log, filepath.Join(old, "state"))
 		skipped := skipping{log, lsn}
 		dir := node.appDir(skipped.Segments(), kv.App)
-		require.NoError(t, node.adopt(skipped.Segments(), kv.App, dir))
+		if err := node.adopt(skipped.Segments(), kv.App); lsn < 3 {
+			require.ErrorIs(t, err, errRebuild)
+			require.DirExists(t, old, "the old state stays")
+		} else {
+			require.NoError(t, err)
+		}
 		require.NoError(t, stop())
 
 		adopted, err := kv.Open(filepath.Join(dir, "state"), kv.Options{})

@@ -19,11 +19,14 @@ import (
 func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
 	chain := append(slices.Clone(n.log.Segments()), next)
 	for _, kind := range n.catalog.Apps {
+		if err := n.canSkip(ctx, chain, kind.Name); err != nil {
+			return fmt.Errorf("%s: %w", kind.Name, err)
+		}
 		if kind.Fit == nil || !next.Spec.Plays(kind.Name) {
 			continue
 		}
 		app, player := n.App(kind.Name)
-		if app != nil && player.Err() == nil {
+		if app != nil && player.Problem() == nil {
 			if _, err := player.Sync(ctx); err != nil {
 				return err
 			}
@@ -63,7 +66,7 @@ func (n *Node) finishApps(ctx context.Context) {
 	var finishing sync.WaitGroup
 	for _, p := range n.host.Players() {
 		app, _ := n.App(p.Name())
-		if f, ok := app.(view.Finisher); ok && p.Err() == nil {
+		if f, ok := app.(view.Finisher); ok && p.Problem() == nil {
 			finishing.Go(func() { f.Finish(ctx) })
 		}
 	}

@@ -3,12 +3,9 @@ package node
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"net/http"
 	"path/filepath"
 	"slices"
@@ -25,26 +22,33 @@ import (
 	"ledgerd/node/snapshot"
 )
 
-// This file runs the applications. The spec of each segment lists the
-// applications. So every node starts a new one at the same LSN, the base of the segment that added
-// it. When a segment omits an application, the node deletes its state.
+// This file runs the applications. The spec of each segment lists the applications. So every node
+// starts a new one at the same LSN, the base of the segment that added it. When a segment omits an
+// application, the node deletes its state. An application that fails is closed, and repair.go
+// starts it again.
 
-// applications has the state of the applications.
+// applications has the state of the applications. Each application of the last segment is either
+// running or failed, except while it is opened.
 type applications struct {
-	mu      sync.Mutex
+	changing sync.Mutex // held while an application is opened or closed; locked before mu
+
+	mu      sync.Mutex // never held while an application is called
 	running map[string]running
-	failed  map[string]failure // applications that could not be opened; the next start of the node tries again
+	failed  map[string]failure
 
 	// pace has the applications that say how far this node is: the essential ones, or all in a
 	// network without any. It is nil while they open.
 	pace atomic.Pointer[[]running]
 }
 
-// A failure is the reason why an application could not be opened.
+// A failure is the reason why an application does not run.
 type failure struct {
-	err  error
-	from consensus.LSN // the first LSN of the application
-	at   consensus.LSN // the log's tail when durable first saw the failure
+	err     error
+	dir     string        // of the state
+	from    consensus.LSN // the first LSN of the application
+	applied consensus.LSN // 0 if the application was not open
+	durable consensus.LSN // as applied
+	seen    consensus.LSN // the log's tail at the failure
 }
 
 type running struct {
@@ -54,6 +58,12 @@ type running struct {
 	from    consensus.LSN // the first LSN of the application
 	dir     string
 	handler func() http.Handler // of a view.Server; made at the first call
+	marker  *marker             // nil: none
+
+	// earlier has the folders of former states. They are deleted when the application has applied
+	// the log up to caughtUp.
+	earlier  []string
+	caughtUp consensus.LSN
 }
 
 // applied returns the LSN up to which the application has applied the log. It does not block.
@@ -102,49 +112,82 @@ func (n *Node) isNewest(ctx context.Context, chain []consensus.Segment) bool {
 	return false
 }
 
+// appsNow returns copies of the running and of the failed applications.
+func (n *Node) appsNow() (map[string]running, map[string]failure) {
+	n.apps.mu.Lock()
+	defer n.apps.mu.Unlock()
+	return maps.Clone(n.apps.running), maps.Clone(n.apps.failed)
+}
+
+// setApp records that an application runs, has failed, or with two nils neither.
+func (n *Node) setApp(name string, r *running, f *failure) {
+	n.apps.mu.Lock()
+	defer n.apps.mu.Unlock()
+	delete(n.apps.running, name)
+	delete(n.apps.failed, name)
+	if r != nil {
+		n.apps.running[name] = *r
+	}
+	if f != nil {
+		n.apps.failed[name] = *f
+	}
+}
+
 // matchChain starts and ends applications to match the last segment's list, and returns the chain.
 // The failure of one does not affect the others. If this program cannot play the segment, matchChain
 // changes nothing, unless the node mayPass it.
 func (n *Node) matchChain() []consensus.Segment {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
+	n.apps.changing.Lock()
+	defer n.apps.changing.Unlock()
 	chain := n.log.Segments()
 	last := chain[len(chain)-1].Spec
 	if n.supports(chain) != nil && !n.mayPass(chain) {
 		return chain
 	}
 	defer n.setPace()
-	for name, r := range n.apps.running {
-		if _, stays := last.Apps[name]; stays && consensus.FirstOf(chain, name) == r.from {
-			if r.dir != n.appDir(chain, name) {
-				n.reopen(name, r)
-			} else {
-				n.rebuild(name, r)
-			}
-			continue
+	open, _ := n.appsNow()
+	for name, r := range open {
+		if r.dir != n.appDir(chain, name) || r.player.Err() != nil && !r.kind.Essential {
+			n.retire(r)
+		} else if len(r.earlier) > 0 && r.player.Checked() && r.player.Applied() >= r.caughtUp {
+			n.remove(name, r.earlier...)
+			r.earlier = nil
+			n.setApp(name, &r, nil)
 		}
-		n.end(name, r)
-		n.opts.Logger.Info("application removed", "app", name)
 	}
-	for name, f := range n.apps.failed {
-		if !last.Plays(name) || consensus.FirstOf(chain, name) != f.from {
-			delete(n.apps.failed, name)
+	open, failed := n.appsNow()
+	for name, f := range failed {
+		if consensus.FirstOf(chain, name) != f.from {
+			n.host.Remove(name)
+			n.remove(name, f.dir, f.dir+damagedSuffix)
+			n.opts.Logger.Info("application removed", "app", name)
+		}
+		if f.dir != n.appDir(chain, name) { // also after a skip
+			n.setApp(name, nil, nil)
+			delete(failed, name)
 		}
 	}
 	for name := range last.Apps {
-		_, runs := n.apps.running[name]
-		_, failed := n.apps.failed[name]
-		if runs || failed {
-			continue
+		_, runs := open[name]
+		if _, fails := failed[name]; !runs && !fails {
+			n.start(chain, name)
 		}
-		n.start(name)
 	}
 	return chain
 }
 
-// setPace updates apps.pace. The caller holds apps.mu.
+func (n *Node) remove(app string, dirs ...string) {
+	for _, dir := range dirs {
+		if err := n.at.fs.RemoveAll(dir); err != nil {
+			n.opts.Logger.Warn("old files of an application remain", "app", app, "err", err)
+		}
+	}
+}
+
+// setPace updates apps.pace. The caller holds apps.changing.
 func (n *Node) setPace() {
-	all := slices.Collect(maps.Values(n.apps.running))
+	open, _ := n.appsNow()
+	all := slices.Collect(maps.Values(open))
 	if slices.ContainsFunc(all, func(r running) bool { return r.kind.Essential }) {
 		all = slices.DeleteFunc(all, func(r running) bool { return !r.kind.Essential })
 	}
@@ -153,60 +196,86 @@ func (n *Node) setPace() {
 
 // start opens an application and adds it to the host. If that fails, start records the error. It
 // ends the node for an essential application, or for a state of another version. The caller holds
-// apps.mu.
-func (n *Node) start(name string) {
-	chain := n.log.Segments()
-	last, from := chain[len(chain)-1].Spec, consensus.FirstOf(chain, name)
-	if !last.Plays(name) {
-		return // a new segment has just removed it
-	}
-	kind, unplayed := n.catalog.Plays(last, name) // followChain decides whether that ends the node
+// apps.changing.
+func (n *Node) start(chain []consensus.Segment, name string) {
+	r := running{from: consensus.FirstOf(chain, name), dir: n.appDir(chain, name), caughtUp: n.log.Status().Tail - 1}
+	var unplayed error
+	r.kind, unplayed = n.catalog.Plays(chain[len(chain)-1].Spec, name) // followChain decides whether that ends the node
 	err := unplayed
-	if err == nil {
-		err = n.open(kind, chain, from)
+	if slices.Contains(n.opts.Without, name) {
+		err = errWithout
+	} else if err == nil {
+		err = n.open(chain, &r)
 	}
 	if err == nil {
-		n.opts.Logger.Info("application", "app", name, "lsn", uint64(from))
+		n.setApp(name, &r, nil)
+		n.opts.Logger.Info("application", "app", name, "lsn", uint64(r.from))
 		return
 	}
-	n.apps.failed[name] = failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), from: from}
-	if unplayed == nil && (kind.Essential || errors.Is(err, consensus.ErrVersion)) {
-		n.fail(n.apps.failed[name].err)
+	f := failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), dir: r.dir, from: r.from, seen: r.caughtUp + 1}
+	if errors.Is(err, errWithout) || errors.Is(err, errRebuild) || errors.Is(err, view.ErrStopped) {
+		f.err = fmt.Errorf("application %s does not run: %w", name, err)
+	}
+	if n.setApp(name, nil, &f); unplayed == nil && (r.kind.Essential || errors.Is(err, consensus.ErrVersion)) {
+		n.fail(f.err)
 	} else {
-		n.opts.Logger.Error("application cannot be opened", "app", name, "err", err)
+		n.opts.Logger.Error("application does not run", "app", name, "err", err)
 	}
 }
 
-func (n *Node) open(kind view.AppKind, chain []consensus.Segment, from consensus.LSN) error {
-	name, dir := kind.Name, n.appDir(chain, kind.Name)
-	if err := n.adopt(chain, name, dir); err != nil {
+var errWithout = errors.New("the node was started without it")
+
+// open completes r, which has the kind and the place of an application.
+func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
+	kind := r.kind
+	r.earlier = n.earlierDirs(chain, kind.Name)
+	if err := n.adopt(chain, kind.Name); err != nil {
 		return err
 	}
-	app, err := n.openApp(kind, dir, n.registry)
-	if err != nil {
+	if err := n.prepareDir(kind, r.dir); err != nil {
 		return err
 	}
-	server, serves := app.(view.Server)
-	if _, listens := app.(view.Listener); serves != (kind.Path != "") || listens != (kind.Port != nil) {
-		return errors.Join(errors.New("set AppKind.Path exactly for a view.Server, and AppKind.Port exactly for a view.Listener"), app.Close())
-	}
-	if app.Applied() < from-1 {
-		if err := app.Advance(context.Background(), from-1); err != nil {
-			return errors.Join(err, app.Close())
+	opts := view.AppOptions{Unbatched: kind.Unbatched, Describe: kind.Describe}
+	if !kind.Essential && !n.stopped && n.opts.Home != "" {
+		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
+			return err
 		}
+		opts.Applying = r.marker.set
 	}
-	player, err := n.host.Add(name, app, view.AppOptions{Unbatched: kind.Unbatched})
+	damaged, report := context.WithCancelCause(context.Background())
+	r.app, err = n.openApp(kind, r.dir, n.registry, report)
+	r.marker.opened()
 	if err != nil {
-		return errors.Join(err, app.Close())
+		return errors.Join(err, r.marker.close())
 	}
-	n.apps.running[name] = running{kind, app, player, from, dir, sync.OnceValue(func() http.Handler { return server.Handler(player) })}
+	server, serves := r.app.(view.Server)
+	if _, listens := r.app.(view.Listener); serves != (kind.Path != "") || listens != (kind.Port != nil) {
+		err = errors.New("set AppKind.Path exactly for a view.Server, and AppKind.Port exactly for a view.Listener")
+	} else if r.app.Applied() < r.from-1 {
+		err = r.app.Advance(context.Background(), r.from-1)
+	}
+	if err == nil {
+		r.player, err = n.host.Add(kind.Name, r.app, opts)
+	}
+	if err != nil {
+		return errors.Join(err, r.app.Close(), r.marker.close())
+	}
+	player := r.player
+	context.AfterFunc(damaged, func() { player.Fail(context.Cause(damaged)) })
+	r.handler = sync.OnceValue(func() http.Handler { return server.Handler(player) })
 	return nil
 }
 
-// openApp opens the state of an application, and makes it if there is none.
-func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registerer) (view.App, error) {
-	if err := n.prepareDir(kind, dir); err != nil {
-		return nil, err
+// openApp opens the state of an application in a prepared folder. damaged gets the damage that a
+// non-essential application finds later.
+func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registerer, damaged func(error)) (_ view.App, err error) {
+	defer contain(kind, &err)
+	fatal := func(err error) {
+		if errors.Is(err, consensus.ErrCorrupt) && !kind.Essential {
+			damaged(err)
+		} else {
+			n.opts.Fatal(err)
+		}
 	}
 	env := view.AppEnv{
 		FS: n.at.fs, Dir: filepath.Join(dir, "state"), Genesis: n.opts.Genesis.Text,
@@ -217,7 +286,7 @@ func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registe
 		Segments: func() []consensus.Segment { return n.log.Segments() },
 		Dial:     n.dialer(kind.Name),
 		Service:  func(name string) any { return n.Service(name) },
-		Fatal:    n.opts.Fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
+		Fatal:    fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
 	}
 	if n.peers != nil {
 		env.NodeKey = n.peers.publicKey()
@@ -228,10 +297,13 @@ func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registe
 // openAside opens a state that the node does not serve, with metrics of its own.
 func (n *Node) openAside(name, dir string) (view.App, error) {
 	kind, err := n.catalog.App(name)
+	if err == nil {
+		err = n.prepareDir(kind, dir)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return n.openApp(kind, dir, prometheus.NewRegistry())
+	return n.openApp(kind, dir, prometheus.NewRegistry(), func(error) {}) // the caller gets the errors of its reads
 }
 
 // essential returns the essential application that is a T.
@@ -263,190 +335,62 @@ func (n *Node) registryBlock(ctx context.Context, from, to consensus.LSN) (b vie
 	return source.RegistryBlock(ctx, from, to)
 }
 
-// reopen starts an application again, because the administrators have skipped one of its records.
-// The caller holds apps.mu.
-func (n *Node) reopen(name string, r running) {
-	n.host.Remove(name)
-	delete(n.apps.running, name)
-	if err := r.app.Close(); err != nil {
-		n.opts.Logger.Warn("restart this node, so that the application can continue", "app", name, "err", err)
+// closeTimeout is how long the node waits until a failed application is closed. It may hold its
+// locks for ever.
+const closeTimeout = 5 * time.Second
+
+// retire stops and closes an application, and records why. The caller holds apps.changing.
+func (n *Node) retire(r running) {
+	name := r.kind.Name
+	r.player.Stop(nil)
+	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), n.log.Status().Tail}
+	if f.err == nil { // the host has not begun to play
+		n.host.Remove(name)
+		f.err = view.ErrStopped
 	}
-	n.start(name)
+	n.setApp(name, nil, &f)
+	closed := make(chan error, 1)
+	go func() { closed <- r.close() }()
+	select {
+	case err := <-closed:
+		if err != nil {
+			n.opts.Logger.Warn("cannot close an application", "app", name, "err", err)
+		}
+	case <-time.After(closeTimeout):
+		n.opts.Logger.Warn("an application does not close", "app", name)
+	}
 }
 
-// end stops an application and deletes its state. The caller holds apps.mu.
-func (n *Node) end(name string, r running) {
-	n.host.Remove(name)
-	delete(n.apps.running, name)
-	if err := errors.Join(r.app.Close(), n.at.fs.RemoveAll(r.dir)); err != nil {
-		n.opts.Logger.Warn("files of a removed application remain", "app", name, "err", err)
+// close closes an application that the host no longer plays, unless its Apply may still run.
+func (r running) close() (err error) {
+	if errors.Is(r.player.Err(), view.ErrHangs) {
+		return nil
 	}
-}
-
-// rebuild deletes and replays the state of an application that has applied entries which a recovery
-// has removed from the log. If the log is trimmed, the application stays stopped. The caller holds
-// apps.mu.
-func (n *Node) rebuild(name string, r running) {
-	err := r.player.Err()
-	if r.kind.Essential || !errors.Is(err, view.ErrLogBehind) && !errors.Is(err, consensus.ErrDiverged) || n.log.Trimmed() >= r.from {
-		return
-	}
-	n.opts.Logger.Warn("the application has applied another log; rebuilding its state", "app", name, "err", err)
-	n.end(name, r)
-	n.start(name)
+	defer contain(r.kind, &err)
+	return errors.Join(r.marker.close(), r.app.Close())
 }
 
 // closeApps closes the applications after the host has ended.
 func (n *Node) closeApps() error {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
+	n.apps.changing.Lock()
+	defer n.apps.changing.Unlock()
+	open, _ := n.appsNow()
 	var errs []error
-	for _, r := range n.apps.running {
-		errs = append(errs, r.app.Close())
+	for name, r := range open {
+		n.setApp(name, nil, nil)
+		errs = append(errs, r.close())
 	}
-	n.apps.running = nil
 	return errors.Join(errs...)
 }
 
-// executed returns the last LSN that the applications of apps.pace have applied, without stopped
-// ones. While they open, it is 0, so that this node does not become the leader. Engines call it
-// often, so it must not block.
-func (n *Node) executed() consensus.LSN {
-	pace := n.apps.pace.Load()
-	if pace == nil {
-		return 0
+// contain is deferred. It turns a panic of an application into a consensus.ErrCorrupt, because stores
+// panic on damaged files. The panic of an essential application goes on, to guard.
+func contain(kind view.AppKind, err *error) {
+	if kind.Essential {
+		return
 	}
-	least := consensus.LSN(math.MaxInt64)
-	for _, r := range *pace {
-		if r.kind.Essential || r.player.Err() == nil {
-			least = min(least, r.applied())
-		}
-	}
-	return least
-}
-
-// applied returns the last LSN that all applications of the last segment have applied. It is 0 if one
-// of them is not open.
-func (n *Node) applied() consensus.LSN {
-	if n.apps.pace.Load() == nil {
-		return 0
-	}
-	least, last := consensus.LSN(math.MaxInt64), lastSpec(n.log)
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	for name := range last.Apps {
-		r, runs := n.apps.running[name]
-		if !runs {
-			return 0
-		}
-		least = min(least, r.applied())
-	}
-	return least
-}
-
-// checked reports whether the host has compared the essential applications with the log. Before that,
-// one of them may have to go back after a recovery.
-func (n *Node) checked() bool {
-	pace := n.apps.pace.Load()
-	return pace != nil && !slices.ContainsFunc(*pace, func(r running) bool { return r.kind.Essential && !r.player.Checked() })
-}
-
-// durable returns the LSN up to which no application needs a log that ends before tail. A stopped
-// application still needs the entries that it has not applied, up to log.hold of them.
-func (n *Node) durable(tail consensus.LSN) consensus.LSN {
-	hold := n.opts.Config.Log.Hold
-	holds := func(lsn consensus.LSN) bool { return hold == 0 || uint64(tail-1) <= uint64(lsn)+hold }
-	least, last := tail-1, lastSpec(n.log)
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	for name := range last.Apps {
-		r, runs := n.apps.running[name]
-		f, failed := n.apps.failed[name]
-		if failed && f.at == 0 {
-			f.at = tail
-			n.apps.failed[name] = f
-		}
-		switch {
-		case runs && (r.player.Err() == nil || r.kind.Essential || holds(r.player.Durable())):
-			least = min(least, r.player.Durable())
-		case runs || failed && !holds(f.at):
-		default: // nobody knows which entries it needs
-			return 0
-		}
-	}
-	return least
-}
-
-// stoppedApp returns the error of a stopped application, or nil.
-func (n *Node) stoppedApp() error {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	for _, f := range n.apps.failed {
-		return f.err
-	}
-	for _, r := range n.apps.running {
-		if err := r.player.Err(); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-var errUnchecked = errors.New("the applications have not been compared with the log yet")
-
-// fingerprint combines the fingerprints of all applications after lsn. A stopped application has
-// the fingerprint of its last state. So replicas on which it has stopped at the same entry still
-// agree, and the log can be reconfigured.
-func (n *Node) fingerprint(lsn consensus.LSN) (all consensus.Digest, _ error) {
-	if !n.checked() {
-		return all, fmt.Errorf("%w: %w", errUnchecked, consensus.ErrUnwritten)
-	}
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	for _, f := range n.apps.failed {
-		return consensus.Digest{}, f.err // the state of this application is unknown
-	}
-	names := make([]string, 0, len(n.apps.running))
-	for name, r := range n.apps.running {
-		if r.from <= lsn {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	for _, name := range names {
-		p := n.apps.running[name].player
-		at := lsn
-		if p.Err() != nil {
-			at = min(at, p.Applied())
-		}
-		digest, err := p.Fingerprint(at)
-		if err != nil {
-			return consensus.Digest{}, err
-		}
-		next := append(binary.BigEndian.AppendUint64(all[:], uint64(len(name))), name...)
-		all = sha256.Sum256(append(next, digest[:]...))
-	}
-	return all, nil
-}
-
-// capture returns snapshots of all applications at one LSN, as view.Host.Capture does. The host is
-// running.
-func (n *Node) capture(ctx context.Context) (consensus.LSN, []view.Part, error) {
-	if !n.checked() {
-		return 0, nil, errUnchecked
-	}
-	for {
-		chain := n.matchChain()
-		if err := cmp.Or(n.supports(chain), n.stoppedApp()); err != nil {
-			return 0, nil, err
-		}
-		lsn, parts, err := n.host.Capture(ctx)
-		if err != nil || len(n.log.Segments()) == len(chain) {
-			return lsn, parts, err
-		}
-		for _, part := range parts { // the new segment may have other applications
-			part.Release()
-		}
+	if p := recover(); p != nil {
+		*err = fmt.Errorf("%w: panic: %v", consensus.ErrCorrupt, p)
 	}
 }
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -64,11 +65,11 @@ func TestSecondApplication(t *testing.T) {
 	for n := uint64(2); n <= 20; n++ {
 		require.Equal(t, n, add(t, node, "orders"))
 		if n == 20 { // as if a segment had just added the counters
-			node.apps.mu.Lock()
-			node.host.Remove(counter.App)
-			require.NoError(t, node.apps.running[counter.App].app.Close())
-			delete(node.apps.running, counter.App)
-			node.apps.mu.Unlock()
+			node.apps.changing.Lock()
+			open, _ := node.appsNow()
+			node.retire(open[counter.App])
+			node.setApp(counter.App, nil, nil)
+			node.apps.changing.Unlock()
 		}
 		last := made
 		made, err = node.snapshots.Make(t.Context())
@@ -80,7 +81,7 @@ func TestSecondApplication(t *testing.T) {
 
 	other := withHome(t, opts)
 	other.Config.RPC.Listen = "" // the counters need no JSON-RPC
-	restored, err := Restore(t.Context(), other, path, noProgress)
+	restored, err := Restore(t.Context(), other, path, false, noProgress)
 	require.NoError(t, err)
 	require.Equal(t, made.LSN, restored.LSN)
 	node, err = Open(t.Context(), other)
@@ -166,11 +167,11 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 				last, err = node.log.Append(t.Context(), r)
 				require.NoError(t, err)
 			}
-			testenv.Eventually(t, "all is applied", func() bool { return node.applied() >= last })
+			testenv.Eventually(t, "all is applied", func() bool { return node.slowest() >= last })
 			require.NoError(t, stop())
 		}
 		play(1)
-		dir := filepath.Join(opts.Home.AppsDir(), appFolder(behind, 1, 0))
+		dir := filepath.Join(opts.Home.AppsDir(), behind+"-1")
 		old := filepath.Join(t.TempDir(), "old")
 		require.NoError(t, os.CopyFS(old, os.DirFS(dir)))
 		play(6)
@@ -189,7 +190,7 @@ func TestSnapshotOfUnequalApplications(t *testing.T) {
 		require.NoError(t, err)
 		require.GreaterOrEqual(t, made.LSN, last)
 		other := withHome(t, opts)
-		restored, err := Restore(t.Context(), other, path, noProgress)
+		restored, err := Restore(t.Context(), other, path, false, noProgress)
 		require.NoError(t, err)
 		require.Equal(t, made.Head, restored.Head)
 		node, err := Open(t.Context(), other)
@@ -211,7 +212,7 @@ func TestVerifyApplications(t *testing.T) {
 		add(t, node, name)
 		require.NoError(t, stop())
 	}
-	dir := filepath.Join(homes[0].Home.AppsDir(), appFolder(counter.App, 1, 0))
+	dir := filepath.Join(homes[0].Home.AppsDir(), counter.App+"-1")
 	require.NoError(t, os.RemoveAll(dir))
 	require.NoError(t, os.Rename(filepath.Join(homes[1].Home.AppsDir(), filepath.Base(dir)), dir))
 	all, err := Verify(t.Context(), homes[0], noProgress)
@@ -234,7 +235,7 @@ func TestStoppedApplication(t *testing.T) {
 	node, err := Open(t.Context(), countingOptions(t))
 	require.NoError(t, err)
 	stop := run(t, node)
-	testenv.Eventually(t, "ready", func() bool { return node.ready(t.Context()) == nil })
+	testenv.Eventually(t, "ready", func() bool { return node.ready(t.Context(), "") == nil })
 	require.EqualValues(t, 1, add(t, node, "orders"))
 	_, err = node.log.Append(t.Context(), consensus.Record{App: "kv", ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: []byte("x")})
 	require.ErrorIs(t, err, consensus.ErrInvalid)
@@ -245,7 +246,9 @@ func TestStoppedApplication(t *testing.T) {
 			p.Stop(broken)
 		}
 	}
-	require.ErrorIs(t, node.ready(t.Context()), broken)
+	require.ErrorIs(t, node.ready(t.Context(), counter.App), broken)
+	require.NoError(t, errors.Join(node.ready(t.Context(), ""), node.ready(t.Context(), ledger.App)))
+	require.ErrorContains(t, node.ready(t.Context(), "kv"), "does not have")
 	resp, err := http.Get(fmt.Sprintf("http://%s/counters/orders", node.ports["apps"].Addr()))
 	require.NoError(t, err)
 	require.NoError(t, resp.Body.Close())
@@ -256,44 +259,25 @@ func TestStoppedApplication(t *testing.T) {
 	require.NoError(t, stop())
 }
 
-// TestApplicationCannotBeOpened: the node reports the error and serves the ledger. It makes no
-// snapshot, because the application would be missing.
-func TestApplicationCannotBeOpened(t *testing.T) {
+// TestWithout: the node serves the ledger, makes snapshots of it, and says what is missing.
+func TestWithout(t *testing.T) {
 	opts := countingOptions(t)
-	apps := opts.Home.AppsDir()
-	require.NoError(t, os.MkdirAll(apps, 0o755))
-	require.NoError(t, os.WriteFile(filepath.Join(apps, appFolder(counter.App, 1, 0)), []byte("no directory"), 0o600))
+	opts.Without = []string{ledger.App}
+	_, err := Open(t.Context(), opts)
+	require.ErrorContains(t, err, "cannot run without ledger")
+	opts.Without = []string{counter.App}
 	node, err := Open(t.Context(), opts)
 	require.NoError(t, err)
 	stop := run(t, node)
 	_, err = node.log.Append(t.Context(), transferRecord(t, 1))
 	require.NoError(t, err)
 	testenv.Eventually(t, "the ledger goes on", func() bool { return ledgerOf(node).CurrentHeader().Number.Uint64() == 1 })
-	require.ErrorContains(t, node.ready(t.Context()), "application counter cannot be opened")
-	_, err = node.snapshots.Make(t.Context())
-	require.ErrorContains(t, err, "application counter cannot be opened")
+	require.ErrorIs(t, node.ready(t.Context(), counter.App), errWithout)
+	_, err = node.snapshots.Make(t.Context(), counter.App)
+	require.ErrorIs(t, err, errWithout)
+	made, err := node.snapshots.Make(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, ledger.App, made.Apps)
 	require.Zero(t, node.durable(node.log.Status().Tail), "the log keeps what the application needs")
 	require.NoError(t, stop())
-}
-
-// TestFingerprintOfAll: the fingerprint includes the counters.
-func TestFingerprintOfAll(t *testing.T) {
-	var digests []consensus.Digest
-	for _, adds := range []int{1, 2} {
-		node, err := Open(t.Context(), countingOptions(t))
-		require.NoError(t, err)
-		stop := run(t, node)
-		for range adds {
-			add(t, node, "orders")
-		}
-		tail, err := node.log.Tail(t.Context(), consensus.Consistent)
-		require.NoError(t, err)
-		at := tail - 1
-		testenv.Eventually(t, "the ledger has applied the adds, too", func() bool { return node.applied() >= at })
-		digest, err := node.fingerprint(at)
-		require.NoError(t, err)
-		digests = append(digests, digest)
-		require.NoError(t, stop())
-	}
-	require.NotEqual(t, digests[0], digests[1])
 }

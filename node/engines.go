@@ -105,8 +105,7 @@ func (l lacking) Reach(seg consensus.Segment) []consensus.Link {
 // application returns the callbacks of the log to the applications, which open after the log.
 func (n *Node) application() virtual.Application {
 	return virtual.Application{
-		Applied: n.applied, Fingerprint: n.fingerprint, CanPlay: n.canPlay, Fit: n.fit,
-		Sound:     func() bool { return n.apps.pace.Load() != nil && n.stoppedApp() == nil },
+		Applied: n.executed, Fingerprint: n.fingerprint, Anchor: n.anchor, CanPlay: n.canPlay, Fit: n.fit,
 		ValidSpec: func(s consensus.Spec) error { return n.catalog.ValidateNext(n.opts.Genesis.Spec(), s) },
 	}
 }

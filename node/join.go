@@ -6,16 +6,16 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
-	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
+	"ledgerd/node/specs"
 )
 
 // joinPause is the time between two attempts of a joining node.
@@ -27,7 +27,8 @@ const joinPause = 2 * time.Second
 //	the bytes have the advertised checksum and the checksum in the file
 //	the chain of segments starts at this node's genesis, and administrators signed each Seal
 //	a quorum of the last segment's members confirms the digest at the end of the snapshot
-//	each application accepts its part, and its anchor has the digest of the log
+//	one more member than may lie has signed the fingerprint of each part (proof.go)
+//	each application accepts its part, and then has that fingerprint
 //
 // The node is then an observer, because nothing vouches for its disk. join waits until a node has a
 // snapshot and enough members answer.
@@ -38,12 +39,16 @@ func (n *Node) join(ctx context.Context) error {
 	if _, err := os.Stat(n.at.log); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil: the node has data
 	}
-	for {
-		err := n.joinOnce(ctx)
+	if err := n.unused(ctx); err != nil {
+		return err
+	}
+	for from := new(fetcher); ; {
+		err := n.joinOnce(ctx, from)
 		if err == nil || ctx.Err() != nil {
 			return errors.Join(err, ctx.Err())
 		}
-		if !errors.Is(err, peer.ErrNoSnapshot) && !errors.Is(err, peer.ErrNotServing) && !errors.Is(err, errUnconfirmed) {
+		if !errors.Is(err, peer.ErrNoSnapshot) && !errors.Is(err, peer.ErrNotServing) && !errors.Is(err, errRefused) ||
+			errors.Is(err, consensus.ErrVersion) || errors.Is(err, specs.ErrUnknown) {
 			return err
 		}
 		n.opts.Logger.Warn("join: no usable snapshot yet; set snapshot.every on a member, or node.join = \"full\" here", "err", err)
@@ -53,67 +58,25 @@ func (n *Node) join(ctx context.Context) error {
 	}
 }
 
-func (n *Node) joinOnce(ctx context.Context) (err error) {
-	path := filepath.Join(n.opts.Home.SnapshotsDir(), "joining")
-	defer func() { err = errors.Join(err, removed(path)) }()
-	f, err := n.fetchConfirmed(ctx, path, nil)
-	if err != nil {
-		return err
-	}
-	if err := f.Close(); err != nil {
-		return err
-	}
-	r, err := n.restore(ctx, path, func(string, uint64, uint64) {})
-	if err != nil {
-		return err
-	}
-	n.opts.Logger.Info("joined by a snapshot", "lsn", uint64(r.LSN), "epoch", uint64(r.Epoch), "bytes", f.Size)
-	return nil
-}
-
-// fetchConfirmed fetches a snapshot of another node into a file, and opens it after a quorum of the
-// members has confirmed its digest. choose is as in peer.FetchOptions.
-func (n *Node) fetchConfirmed(ctx context.Context, path string, choose func([]peer.SnapshotInfo) (peer.SnapshotInfo, bool)) (*snapshot.File, error) {
-	if err := n.fetchSnapshot(ctx, path, choose); err != nil {
-		return nil, err
-	}
-	f, err := snapshot.OpenFile(ctx, path, func(uint64, uint64) {})
-	if err != nil {
-		return nil, err
-	}
-	if err := n.confirm(ctx, f.State); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
-}
-
-func removed(path string) error {
-	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
-}
-
-// fetchSnapshot fetches a snapshot of another node into a file.
-func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]peer.SnapshotInfo) (peer.SnapshotInfo, bool)) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, filepath.Dir(path), err)
-	}
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
-	if err != nil {
-		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
-	}
-	last := time.Now()
-	info, err := n.peers.client.FetchSnapshot(ctx, consensus.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
-		if time.Since(last) > 2*time.Second {
-			last = time.Now()
-			n.opts.Logger.Info("join: fetching a snapshot", "lsn", uint64(info.LSN), "bytes", written, "of", info.Size)
+func (n *Node) joinOnce(ctx context.Context, from *fetcher) error {
+	return from.fetch(ctx, n, "joining", n.whole, func(f *snapshot.File) error {
+		if err := n.confirm(ctx, f); err != nil {
+			return err
 		}
-	}})
-	if err == nil {
-		err = errors.Join(file.Truncate(info.Size), file.Sync())
-	}
-	return errors.Join(err, file.Close())
+		r, err := n.restore(ctx, f, func(uint64, uint64) {})
+		if err != nil {
+			return err
+		}
+		n.opts.Logger.Info("joined by a snapshot", "lsn", uint64(r.LSN), "epoch", uint64(r.Epoch), "bytes", f.Size)
+		return f.Keep(n.opts.Home.SnapshotsDir()) // for repairs
+	})
+}
+
+// whole reports whether a node can begin with a snapshot, because it has the essential applications.
+func (n *Node) whole(i snapshot.Info) bool {
+	return !slices.ContainsFunc(n.catalog.Apps, func(k view.AppKind) bool {
+		return k.Essential && n.opts.Genesis.Spec().Plays(k.Name) && !i.Has(k.Name)
+	})
 }
 
 // goesOn returns the chain of segments of a log state. If a pending recovery has ended the last
@@ -130,15 +93,15 @@ func (n *Node) goesOn(state consensus.LogState) []consensus.Segment {
 // errUnconfirmed means that fewer members than a quorum have confirmed the digest of a snapshot.
 var errUnconfirmed = errors.New("the members do not confirm the snapshot")
 
-// confirm asks the members of the last segment (see goesOn) for the digest at the end of a log
-// state. A quorum must have the same digest. The signatures of administrators in the state prove
-// who the members are.
-func (n *Node) confirm(ctx context.Context, state consensus.LogState) error {
-	if err := state.Verify(n.opts.Genesis.ID, n.opts.Genesis.Spec()); err != nil {
+// confirm proves the content of a file. It then asks the members of the last segment (see goesOn) for
+// the digest at the file's LSN. A quorum must have the same digest. The signatures of administrators
+// in the file prove who the members are.
+func (n *Node) confirm(ctx context.Context, f *snapshot.File) error {
+	if err := n.proveAll(ctx, f); err != nil {
 		return err
 	}
+	state := f.State
 	chain := n.goesOn(state)
-	n.peers.follow(chain, nil) // so that this node accepts newer members
 	spec := chain[len(chain)-1].Spec
 	good, errs := 0, []error(nil)
 	for _, m := range spec.Members {

@@ -51,6 +51,9 @@ type Options struct {
 	// Prepare runs after the node has caught up with the log, before Run reports that it has
 	// started. Finish runs after the last request. Nil: nothing is to be done.
 	Prepare, Finish func(context.Context, *Node) error
+	// Without names applications that the node leaves out. It still orders the log and takes part in
+	// reconfigurations. An essential application cannot be left out.
+	Without []string
 	// OnePort serves the operator's endpoints on the RPC port instead of their own listener.
 	OnePort bool
 	// Version is the version of the program, for its status and the metric ledgerd_build_info.
@@ -63,6 +66,17 @@ type Options struct {
 	Fatal func(error)
 	// Logger receives the node's messages; nil discards them.
 	Logger *slog.Logger
+}
+
+func (o Options) checkWithout() error {
+	for _, name := range o.Without {
+		if kind, err := o.Program.Catalog().App(name); err != nil {
+			return &config.Error{Key: "--without", Reason: err.Error()}
+		} else if kind.Essential {
+			return &config.Error{Key: "--without", Reason: "a node cannot run without " + name}
+		}
+	}
+	return nil
 }
 
 // Node is an open node. Open returns it. Run serves it, and closes it at the end.
@@ -130,7 +144,7 @@ func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)
 }
 
 func (n *Node) logOpen() {
-	attributes := []any{"version", n.opts.Version, "engine", lastSpec(n.log).Engine, "lsn", uint64(n.applied()), "home", string(n.opts.Home)}
+	attributes := []any{"version", n.opts.Version, "engine", lastSpec(n.log).Engine, "lsn", uint64(min(n.executed(), n.log.Status().Tail-1)), "home", string(n.opts.Home)}
 	if head := n.Head(); head != nil {
 		attributes = append(attributes, "block", head.Block, "hash", head.Hash)
 	}
@@ -148,7 +162,7 @@ func (n *Node) logOpen() {
 // consensus.ErrCorrupt, consensus.ErrLocked, listen.ErrListen, specs.ErrUnknown, and those of an
 // essential application.
 func Open(ctx context.Context, opts Options) (*Node, error) {
-	if err := opts.Program.Validate(); err != nil {
+	if err := errors.Join(opts.Program.Validate(), opts.checkWithout()); err != nil {
 		return nil, err
 	}
 	n := newNode(opts)
@@ -331,7 +345,9 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { defer stop(); return n.play(below) })
 	applications.Go(func() error { defer stop(); return n.followChain(below) })
 	applications.Go(func() error { return n.keepSnapshots(below) })
-	applications.Go(func() error { return n.restoreApps(below) })
+	applications.Go(func() error { return n.repairApps(below) })
+	applications.Go(func() error { return n.audit(below) })
+	applications.Go(func() error { return n.watchHangs(below) })
 	applications.Go(func() error { return n.watchBehind(below) })
 	err := n.serveRequests(ctx, started)
 	if n.opts.Finish != nil && err == nil {
@@ -396,7 +412,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("catch up: %w", err)
 	}
-	for !checked() || n.executed()+1 < tail {
+	for !checked() || n.slowest()+1 < tail {
 		if err := wait.Sleep(ctx, 2*time.Millisecond); err != nil {
 			return err
 		}
@@ -412,20 +428,14 @@ func (n *Node) catchUp(ctx context.Context) error {
 	return nil
 }
 
-// readyLag is the number of entries that a ready node may be behind the log. A
-// busy node is always a few entries behind.
-const readyLag = 64
-
-// ready returns the reason why this node should get no requests, or nil.
-func (n *Node) ready(ctx context.Context) error {
+// ready returns the reason why this node should get no requests for an application, or nil. The name
+// "" stands for the node as a whole (appReady).
+func (n *Node) ready(ctx context.Context, app string) error {
 	tail, err := n.log.Tail(ctx, consensus.Fast)
 	if err != nil {
 		return fmt.Errorf("the log does not answer: %w", err)
 	}
-	if applied := n.executed(); applied+1+readyLag < tail {
-		return fmt.Errorf("applied lsn %d, the log ends before lsn %d", applied, tail)
-	}
-	if err := errors.Join(n.stoppedApp(), n.log.Space()); err != nil {
+	if err := errors.Join(n.appReady(app, tail), n.log.Space()); err != nil {
 		return err
 	}
 	return ordering(n.log)
@@ -485,13 +495,15 @@ func (n *Node) operatorHandler() http.Handler {
 	mux.Handle("GET /metrics", n.metricsHandler())
 	// A process that answers is healthy, because it ends after a divergence or a disk failure.
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		if err := n.ready(r.Context()); err != nil {
+	ready := func(w http.ResponseWriter, r *http.Request) {
+		if err := n.ready(r.Context(), r.PathValue("app")); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
 		fmt.Fprintln(w, "ready")
-	})
+	}
+	mux.HandleFunc("GET /readyz", ready)
+	mux.HandleFunc("GET /readyz/{app}", ready)
 	return mux
 }
 

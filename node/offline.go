@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 
 	"golang.org/x/sync/errgroup"
 
@@ -22,7 +21,7 @@ func openStopped(ctx context.Context, opts Options) (*Node, error) {
 	for _, name := range n.catalog.EngineNames() {
 		engines[name] = consensus.EngineFunc(openOffline)
 	}
-	if err := n.place(ctx); err != nil {
+	if err := errors.Join(opts.checkWithout(), n.place(ctx)); err != nil {
 		return n, err
 	}
 	return n, n.openStorage(ctx, engines)
@@ -44,7 +43,7 @@ func WithApp(ctx context.Context, opts Options, name string, use func(view.App) 
 	if err := n.place(ctx); err != nil {
 		return err
 	}
-	app, err := n.openAside(name, filepath.Join(n.at.apps, appFolder(name, 1, 0)))
+	app, err := n.openAside(name, n.firstDir(name))
 	if err != nil {
 		return err
 	}

@@ -160,17 +160,12 @@ type sharedLog struct {
 	*reconfigurations
 	catalog  specs.Catalog
 	peers    *peers
-	host     *view.Host
+	apps     func() []logapi.AppStatus
 	progress *progress
 }
 
 // Applications implements logapi.SharedLog.
-func (l sharedLog) Applications() (all []logapi.AppStatus) {
-	for _, p := range l.host.Players() {
-		all = append(all, logapi.AppStatus{Name: p.Name(), Applied: p.Applied(), Durable: p.Durable(), Err: p.Err()})
-	}
-	return all
-}
+func (l sharedLog) Applications() []logapi.AppStatus { return l.apps() }
 
 // Describe implements logapi.SharedLog.
 func (l sharedLog) Describe(app string, payload []byte, most int) (lines []string, commands int) {

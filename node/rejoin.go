@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/peer"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )
@@ -55,7 +54,7 @@ func (n *Node) watchBehind(ctx context.Context) error {
 	if n.rejoinFailed {
 		delay = rejoinPause
 	}
-	since, told := time.Now(), false
+	since, told, from := time.Now(), false, new(fetcher)
 	for range wait.Ticks(ctx, time.Second) {
 		s := n.log.Status()
 		if s.Loglet.State != consensus.StateTrimmed {
@@ -65,7 +64,7 @@ func (n *Node) watchBehind(ctx context.Context) error {
 		if time.Since(since) < delay {
 			continue
 		}
-		r, err := n.fetchAhead(ctx, s)
+		r, err := n.fetchAhead(ctx, from, s)
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -82,22 +81,19 @@ func (n *Node) watchBehind(ctx context.Context) error {
 }
 
 // fetchAhead fetches a snapshot from which the node can continue, and lets the members confirm it.
-func (n *Node) fetchAhead(ctx context.Context, s consensus.Status) (*Rejoin, error) {
-	ahead := func(infos []peer.SnapshotInfo) (peer.SnapshotInfo, bool) {
-		i := slices.IndexFunc(infos, func(i peer.SnapshotInfo) bool {
-			return i.LSN >= s.Tail && (s.Loglet.Awaits == 0 || i.LSN < s.Loglet.Awaits)
-		})
-		if i < 0 {
-			return peer.SnapshotInfo{}, false
+func (n *Node) fetchAhead(ctx context.Context, from *fetcher, s consensus.Status) (r *Rejoin, err error) {
+	ahead := func(i snapshot.Info) bool {
+		return n.whole(i) && i.LSN >= s.Tail && (s.Loglet.Awaits == 0 || i.LSN < s.Loglet.Awaits)
+	}
+	err = from.fetch(ctx, n, "fetching", ahead, func(f *snapshot.File) error {
+		if err := n.confirm(ctx, f); err != nil {
+			return err
 		}
-		return infos[i], true
-	}
-	path := filepath.Join(n.opts.Home.SnapshotsDir(), "rejoining")
-	f, err := n.fetchConfirmed(ctx, path, ahead)
-	if err != nil {
-		return nil, errors.Join(err, removed(path))
-	}
-	return &Rejoin{path: path, lsn: f.LSN}, f.Close()
+		dir := n.opts.Home.SnapshotsDir()
+		r = &Rejoin{path: filepath.Join(dir, "rejoining"), lsn: f.LSN}
+		return os.Rename(filepath.Join(dir, "fetching"), r.path)
+	})
+	return r, err
 }
 
 // rejoin replaces the data by the snapshot of Options.Rejoin, if it is set. If that fails, the node
@@ -143,7 +139,7 @@ func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
 		return err
 	}
 	n.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "member", member)
-	return nil
+	return f.Keep(n.opts.Home.SnapshotsDir()) // for repairs
 }
 
 // staysMember reports whether a node stays a member of its last segment with a new log in this

@@ -38,7 +38,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	if n.snapshots != nil {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
-	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.host, &progress{name: n.opts.Config.Node.Name}}
+	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name}}
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	return nil
 }

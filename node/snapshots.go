@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"ledgerd/consensus"
@@ -22,13 +23,32 @@ func (n *Node) openSnapshots(context.Context) (err error) {
 	if n.opts.Home == "" {
 		return nil
 	}
-	source := snapshot.Source{Log: n.log, Capture: n.capture, Catalog: n.catalog}
-	n.snapshots, err = snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, n.opts.Logger.With("part", "snapshot"))
+	source, err := n.source()
+	if err != nil {
+		return err
+	}
+	n.snapshots, err = n.openManager(source)
 	if err == nil && n.peers != nil {
 		n.peers.node.ServeSnapshots(n.snapshots)
-		n.onClose(func() error { n.peers.node.ServeSnapshots(nil); return nil })
+		n.peers.node.ServeWitness(n.witness)
+		n.onClose(func() error { n.peers.node.ServeSnapshots(nil); n.peers.node.ServeWitness(nil); return nil })
 	}
 	return err
+}
+
+func (n *Node) openManager(source snapshot.Source) (*snapshot.Manager, error) {
+	usable := func(app string, lsn consensus.LSN) bool { return view.Continues(n.log.Segments(), app, lsn) }
+	return snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, usable, n.opts.Logger.With("part", "snapshot"))
+}
+
+// runningApps returns the names of the applications that neither have failed nor hang.
+func (n *Node) runningApps() (names []string) {
+	for _, s := range n.appStatuses() {
+		if s.Err == nil {
+			names = append(names, s.Name)
+		}
+	}
+	return names
 }
 
 // madeSnapshots adapts a snapshot.Manager to logapi.Snapshots.
@@ -49,7 +69,7 @@ func (s madeSnapshots) List() (all []logapi.Snapshot) {
 }
 
 func (s madeSnapshots) shown(i snapshot.Info) logapi.Snapshot {
-	return logapi.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256}
+	return logapi.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256, Apps: strings.Split(i.Apps, ",")}
 }
 
 const (
@@ -92,7 +112,7 @@ func (n *Node) snapshotLoop(ctx context.Context) (err error) {
 
 // makeDue makes a snapshot if the newest one is old enough.
 func (n *Node) makeDue(ctx context.Context) error {
-	every, newest, applied := n.opts.Config.Snapshot.Every, n.snapshots.Newest(), n.applied()
+	every, newest, applied := n.opts.Config.Snapshot.Every, n.snapshots.Newest(n.runningApps()...), min(n.executed(), n.log.Status().Tail-1)
 	if every == 0 || applied < newest || uint64(applied-newest) < every {
 		return nil
 	}
@@ -144,13 +164,17 @@ func MakeSnapshot(ctx context.Context, opts Options, out string, written func(by
 }
 
 func (n *Node) makeSnapshot(ctx context.Context, out string, written func(bytes uint64)) (m Made, err error) {
-	source := snapshot.Source{Log: n.log, Capture: n.capture, Catalog: n.catalog, Told: written}
+	source, err := n.source()
+	if err != nil {
+		return m, err
+	}
+	source.Told = written
 	var info snapshot.Info
 	if out != "" {
 		info, err = source.CreateFile(ctx, out)
 	} else {
 		var kept *snapshot.Manager
-		if kept, err = snapshot.OpenManager(n.opts.Home.SnapshotsDir(), n.opts.Config.Snapshot.Keep, source, n.opts.Logger); err == nil {
+		if kept, err = n.openManager(source); err == nil {
 			info, err = kept.Make(ctx)
 			out = kept.Path(info)
 		}
@@ -158,7 +182,7 @@ func (n *Node) makeSnapshot(ctx context.Context, out string, written func(bytes 
 	if err != nil {
 		return m, err
 	}
-	if applied := n.applied(); info.LSN > applied {
+	if applied := n.executed(); info.LSN > applied {
 		return m, fmt.Errorf("%s is at lsn %d, but the node has applied only %d: %w", out, info.LSN, applied, view.ErrLogBehind)
 	}
 	return Made{File: out, LSN: info.LSN, Head: n.Head(), Size: info.Size, SHA256: info.SHA256}, nil
@@ -175,20 +199,17 @@ type Restored struct {
 }
 
 // Restore makes the data of a home from a snapshot file. If the home has applied an entry, the
-// error is home.ErrExists. Restore calls progress with the current step and its progress. Other
-// errors: as of snapshot.OpenFile, snapshot.File.Restore and home.Home.Open.
-func Restore(ctx context.Context, opts Options, path string, progress func(what string, done, total uint64)) (r Restored, err error) {
+// error is home.ErrExists. Unless trust is set, the file must be this node's own, or members must
+// have signed its content or do so now; otherwise the error is snapshot.ErrUnproven. Restore calls
+// progress with the current step and its progress. Other errors: as of snapshot.OpenFile,
+// snapshot.File.Restore and home.Home.Open.
+func Restore(ctx context.Context, opts Options, path string, trust bool, progress func(what string, done, total uint64)) (r Restored, err error) {
+	defer guard(&err)
 	n := newNode(opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
 	if err := n.place(ctx); err != nil {
 		return r, err
 	}
-	return n.restore(ctx, path, progress)
-}
-
-// restore is Restore for a node that has locked its home but not opened its log.
-func (n *Node) restore(ctx context.Context, path string, progress func(what string, done, total uint64)) (r Restored, err error) {
-	defer guard(&err)
 	if err := n.unused(ctx); err != nil {
 		return r, err
 	}
@@ -197,9 +218,26 @@ func (n *Node) restore(ctx context.Context, path string, progress func(what stri
 		return r, err
 	}
 	defer f.Close()
-	head, err := f.Restore(ctx, n.restoreTarget(), func(done, total uint64) { progress("restoring", done, total) })
+	if !trust && n.opts.Genesis.Spec().HasAuthors() {
+		if err = n.openPeersAt(anyLoopback); err == nil && !n.peers.publicKey().Equal(f.Maker()) {
+			err = n.proveAll(ctx, f)
+		}
+	}
+	if err == nil {
+		r, err = n.restore(ctx, f, func(done, total uint64) { progress("restoring", done, total) })
+	}
 	if err != nil {
 		return r, fmt.Errorf("%s: %w", path, err)
+	}
+	return r, nil
+}
+
+// restore makes the data of a node that has locked its home but not opened its log.
+func (n *Node) restore(ctx context.Context, f *snapshot.File, progress func(done, total uint64)) (r Restored, err error) {
+	defer guard(&err)
+	head, err := f.Restore(ctx, n.restoreTarget(), progress)
+	if err != nil {
+		return r, err
 	}
 	last := f.State.Segments[len(f.State.Segments)-1]
 	r = Restored{Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Observer: len(last.Spec.Members) > 0}
@@ -238,7 +276,7 @@ func (n *Node) unused(ctx context.Context) error {
 		}
 	}
 	for name := range n.opts.Genesis.Applications {
-		dir := filepath.Join(n.at.apps, appFolder(name, 1, 0))
+		dir := n.firstDir(name)
 		if _, err := os.Stat(dir); err != nil {
 			continue
 		}

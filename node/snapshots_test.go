@@ -148,7 +148,7 @@ func TestNodeFromSnapshot(t *testing.T) {
 
 	to := withHome(t, opts)
 	var steps []string
-	restored, err := Restore(t.Context(), to, file, func(what string, done, total uint64) {
+	restored, err := Restore(t.Context(), to, file, false, func(what string, done, total uint64) {
 		if len(steps) == 0 || steps[len(steps)-1] != what {
 			steps = append(steps, what)
 		}
@@ -172,7 +172,7 @@ func TestNodeFromSnapshot(t *testing.T) {
 	// Of a home that has something, nothing is touched.
 	before, err := os.ReadFile(to.Home.Genesis())
 	require.NoError(t, err)
-	_, err = Restore(t.Context(), to, file, noProgress)
+	_, err = Restore(t.Context(), to, file, false, noProgress)
 	require.ErrorIs(t, err, home.ErrExists)
 	require.ErrorContains(t, err, "lsn 70")
 	after, err := os.ReadFile(to.Home.Genesis())
@@ -196,12 +196,12 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	require.NoError(t, os.WriteFile(bad, good, 0o600))
 
 	to := withHome(t, opts)
-	_, err = Restore(t.Context(), to, bad, noProgress)
+	_, err = Restore(t.Context(), to, bad, false, noProgress)
 	require.ErrorIs(t, err, snapshot.ErrBad)
-	_, err = Restore(t.Context(), to, bad+".no", noProgress)
+	_, err = Restore(t.Context(), to, bad+".no", false, noProgress)
 	require.ErrorIs(t, err, os.ErrNotExist)
 	other := snapshotOptions(t, func(g *genesis.Genesis) { g.Coinbase[0] = 7 })
-	_, err = Restore(t.Context(), other, made.File, noProgress)
+	_, err = Restore(t.Context(), other, made.File, false, noProgress)
 	require.ErrorIs(t, err, consensus.ErrWrongNetwork)
 	for _, o := range []Options{to, other} {
 		files, err := os.ReadDir(o.Home.DataDir())
@@ -210,20 +210,20 @@ func TestRestoreLeavesNothing(t *testing.T) {
 	}
 	extend(t, to, 0, nil) // started once, without an entry
 	ctx, cancel := context.WithCancel(t.Context())
-	_, err = Restore(ctx, to, made.File, func(what string, _, _ uint64) {
+	_, err = Restore(ctx, to, made.File, false, func(what string, _, _ uint64) {
 		if what == "restoring" {
 			cancel()
 		}
 	})
 	require.ErrorIs(t, err, context.Canceled)
-	_, err = Restore(t.Context(), to, made.File, noProgress)
+	_, err = Restore(t.Context(), to, made.File, false, noProgress)
 	require.NoError(t, err)
 	require.Equal(t, want, extend(t, to, 5, nil))
 
 	lock, err := to.Home.Open()
 	require.NoError(t, err)
 	defer lock.Close()
-	_, err = Restore(t.Context(), to, made.File, noProgress)
+	_, err = Restore(t.Context(), to, made.File, false, noProgress)
 	require.ErrorIs(t, err, home.ErrInUse)
 	_, err = MakeSnapshot(t.Context(), to, "", func(uint64) {})
 	require.ErrorIs(t, err, home.ErrInUse)
@@ -247,7 +247,7 @@ func TestRestoredMemberDoesNotVote(t *testing.T) {
 
 	require.NoError(t, os.RemoveAll(opts.Home.DataDir()))
 	require.NoError(t, Prepare(t.Context(), testProgram, opts.Home, opts.Genesis))
-	r, err := Restore(t.Context(), opts, made.File, noProgress)
+	r, err := Restore(t.Context(), opts, made.File, false, noProgress)
 	require.NoError(t, err)
 	require.True(t, r.Observer)
 	store, replica := openStore(t, opts)

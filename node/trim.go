@@ -45,10 +45,7 @@ func (n *Node) trim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	durable, oldest := n.durable(tail), n.snapshots.Oldest()
-	if hold := n.opts.Config.Log.Hold; hold > 0 && n.stoppedApp() != nil { // no new snapshots come
-		oldest = max(oldest, before(durable, hold))
-	}
+	durable, oldest := n.durable(tail), n.snapshots.Oldest(n.runningApps()...)
 	point := trimPolicy{
 		durable:  durable,
 		snapshot: oldest,
@@ -78,7 +75,7 @@ func (n *Node) dropPayloads(ctx context.Context) error {
 		return err
 	}
 	for name, durable := range n.durableApps() {
-		policy := trimPolicy{durable: durable, snapshot: n.snapshots.Oldest(), tail: tail, retain: n.opts.Config.Apps.Retain}
+		policy := trimPolicy{durable: durable, snapshot: n.snapshots.Oldest(name), tail: tail, retain: n.opts.Config.Apps.Retain}
 		if err := n.log.DropPayloads(ctx, name, policy.point()); err != nil {
 			return err
 		}

@@ -21,7 +21,7 @@ const Name = "postgres"
 // service that is an Embedded; without such a service, the databases have no foreign tables.
 func Kind(service string) view.AppKind {
 	return view.AppKind{
-		Name: Name, Rules: 1, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe,
+		Name: Name, Rules: 1, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: mayWrite,
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },
 		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },

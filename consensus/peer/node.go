@@ -154,6 +154,7 @@ type Node struct {
 
 	log       slot[Log]            // served by the log service
 	snapshots slot[SnapshotSource] // served by the log service
+	witness   slot[Witness]        // served by the log service
 	tunnels   slot[TunnelServer]
 
 	warned       atomic.Int64 // Unix nanoseconds of the last warning about a stranger
@@ -231,6 +232,7 @@ func (n *Node) Close() error {
 		n.cancel()
 		n.log.close()
 		n.snapshots.close()
+		n.witness.close()
 		n.tunnels.close()
 		n.err = n.server.Close()
 		n.conns.closeAll()

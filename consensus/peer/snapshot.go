@@ -9,8 +9,8 @@ import (
 	"hash"
 	"io"
 	"io/fs"
-	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"connectrpc.com/connect"
@@ -27,6 +27,19 @@ type SnapshotInfo struct {
 	LSN    consensus.LSN // of the last entry that the snapshot includes
 	Size   int64         // of the file, in bytes
 	SHA256 consensus.Digest
+	Apps   string // the applications in the file, with commas
+}
+
+// Has reports whether the snapshot has all of these applications.
+func (i SnapshotInfo) Has(apps ...string) bool {
+	has := strings.Split(i.Apps, ",")
+	return !slices.ContainsFunc(apps, func(app string) bool { return !slices.Contains(has, app) })
+}
+
+// An Offer is a snapshot with the nodes that have it.
+type Offer struct {
+	SnapshotInfo
+	From []consensus.Member
 }
 
 // A SnapshotSource provides a node's snapshots. Its methods may be called concurrently.
@@ -34,9 +47,9 @@ type SnapshotSource interface {
 	// List returns the available snapshots. The caller owns the slice. List is called for every
 	// chunk, so it should not read files.
 	List() []SnapshotInfo
-	// ReadAt reads from the snapshot at an LSN, like an io.ReaderAt. ErrNoSnapshot or
+	// ReadAt reads from a snapshot of List, like an io.ReaderAt. ErrNoSnapshot or
 	// fs.ErrNotExist if the snapshot is gone.
-	ReadAt(lsn consensus.LSN, offset int64, p []byte) (int, error)
+	ReadAt(i SnapshotInfo, offset int64, p []byte) (int, error)
 }
 
 // maxChunkBytes bounds the bytes of a snapshot in one answer.
@@ -50,7 +63,7 @@ func (n *Node) ServeSnapshots(source SnapshotSource) { n.snapshots.set(source, s
 func (s logService) Snapshots(ctx context.Context, _ *connect.Request[peerpb.SnapshotsRequest]) (*connect.Response[peerpb.SnapshotsResponse], error) {
 	return respond(ctx, s.node, &s.node.snapshots, func(_ context.Context, source SnapshotSource, out *peerpb.SnapshotsResponse) error {
 		for _, i := range source.List() {
-			out.Snapshots = append(out.Snapshots, &peerpb.Snapshot{Lsn: uint64(i.LSN), Size: uint64(i.Size), Sha256: i.SHA256[:]})
+			out.Snapshots = append(out.Snapshots, &peerpb.Snapshot{Lsn: uint64(i.LSN), Size: uint64(i.Size), Sha256: i.SHA256[:], Apps: i.Apps})
 		}
 		return nil
 	})
@@ -75,7 +88,7 @@ func readChunk(source SnapshotSource, req *peerpb.SnapshotChunkRequest) ([]byte,
 		return nil, fmt.Errorf("snapshot at lsn %d: %w: offset %d of %d bytes", lsn, consensus.ErrInvalid, offset, size)
 	}
 	data := make([]byte, min(list[i].Size-int64(offset), maxChunkBytes))
-	n, err := source.ReadAt(lsn, int64(offset), data)
+	n, err := source.ReadAt(list[i], int64(offset), data)
 	switch {
 	case n == len(data):
 		return data, nil
@@ -90,10 +103,15 @@ func readChunk(source SnapshotSource, req *peerpb.SnapshotChunkRequest) ([]byte,
 // offers maps each snapshot to the nodes that have it.
 type offers map[SnapshotInfo][]consensus.Member
 
-func (o offers) infos() []SnapshotInfo {
-	return slices.SortedFunc(maps.Keys(o), func(a, b SnapshotInfo) int {
-		return cmp.Or(cmp.Compare(b.LSN, a.LSN), slices.Compare(a.SHA256[:], b.SHA256[:]), cmp.Compare(a.Size, b.Size))
+// sorted returns the offers, newest first.
+func (o offers) sorted() (all []Offer) {
+	for info, from := range o {
+		all = append(all, Offer{info, from})
+	}
+	slices.SortFunc(all, func(a, b Offer) int {
+		return cmp.Or(cmp.Compare(b.LSN, a.LSN), slices.Compare(a.SHA256[:], b.SHA256[:]), cmp.Compare(a.Size, b.Size), cmp.Compare(a.Apps, b.Apps))
 	})
+	return all
 }
 
 // offers asks all nodes at once for their snapshots.
@@ -109,7 +127,7 @@ func (c *LogClient) offers(ctx context.Context) (offers, error) {
 		defer mu.Unlock()
 		answers++
 		for _, s := range resp.Msg.GetSnapshots() {
-			i := SnapshotInfo{LSN: consensus.LSN(s.GetLsn()), Size: int64(s.GetSize())}
+			i := SnapshotInfo{LSN: consensus.LSN(s.GetLsn()), Size: int64(s.GetSize()), Apps: s.GetApps()}
 			if len(s.GetSha256()) != len(i.SHA256) || i.Size <= 0 {
 				return nonsense(fmt.Errorf("snapshot at lsn %d of %d bytes with a hash of %d", i.LSN, s.GetSize(), len(s.GetSha256())))
 			}
@@ -132,7 +150,7 @@ func sameNode(a, b consensus.Member) bool { return string(a.NodeKey) == string(b
 type FetchOptions struct {
 	// Choose picks one of the available snapshots, which are sorted newest first; false: none is
 	// suitable. Default: the newest.
-	Choose func([]SnapshotInfo) (SnapshotInfo, bool)
+	Choose func([]Offer) (SnapshotInfo, bool)
 	// Progress is called after every chunk with the number of bytes written so far. It restarts at
 	// 0 if the fetch must start over.
 	Progress func(info SnapshotInfo, written int64)
@@ -152,7 +170,7 @@ type FetchOptions struct {
 // network's.
 func (c *LogClient) FetchSnapshot(ctx context.Context, w io.WriterAt, opts FetchOptions) (SnapshotInfo, error) {
 	if opts.Choose == nil {
-		opts.Choose = func(infos []SnapshotInfo) (SnapshotInfo, bool) { return infos[0], true }
+		opts.Choose = func(all []Offer) (SnapshotInfo, bool) { return all[0].SnapshotInfo, true }
 	}
 	f := fetch{client: c, to: w, opts: opts}
 	var last error
@@ -226,7 +244,7 @@ func (f *fetch) round(ctx context.Context) (done bool, err error) {
 		}
 	}
 	if len(found[f.info]) == 0 {
-		infos := found.infos()
+		infos := found.sorted()
 		if len(infos) == 0 {
 			return false, ErrNoSnapshot
 		}

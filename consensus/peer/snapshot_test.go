@@ -41,7 +41,7 @@ func infoOf(lsn consensus.LSN, data []byte) SnapshotInfo {
 	return SnapshotInfo{LSN: lsn, Size: int64(len(data)), SHA256: sha256.Sum256(data)}
 }
 
-func (s *shelf) ReadAt(lsn consensus.LSN, offset int64, p []byte) (int, error) {
+func (s *shelf) ReadAt(i SnapshotInfo, offset int64, p []byte) (int, error) {
 	if n := s.reads.Add(1); s.onRead != nil {
 		if err := s.onRead(n); err != nil {
 			return 0, err
@@ -49,7 +49,7 @@ func (s *shelf) ReadAt(lsn consensus.LSN, offset int64, p []byte) (int, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	data, ok := s.files[lsn]
+	data, ok := s.files[i.LSN]
 	if !ok {
 		return 0, fs.ErrNotExist
 	}
@@ -117,15 +117,18 @@ func TestSnapshotsAreListed(t *testing.T) {
 	shelves[1].set(7, mine)
 	found, err = client.offers(ctx)
 	require.NoError(t, err)
-	require.Equal(t, []SnapshotInfo{infoOf(9, both), infoOf(7, mine), infoOf(5, old)}, found.infos())
+	require.Len(t, found, 3)
+	for i, want := range []SnapshotInfo{infoOf(9, both), infoOf(7, mine), infoOf(5, old)} {
+		require.Equal(t, Offer{want, found[want]}, found.sorted()[i])
+	}
 	for _, want := range [][]byte{both, mine, old} {
 		var f file
 		var steps []int64
 		got, err := client.FetchSnapshot(ctx, &f, FetchOptions{
-			Choose: func(infos []SnapshotInfo) (SnapshotInfo, bool) {
+			Choose: func(infos []Offer) (SnapshotInfo, bool) {
 				for _, i := range infos {
 					if i.SHA256 == sha256.Sum256(want) {
-						return i, true
+						return i.SnapshotInfo, true
 					}
 				}
 				return SnapshotInfo{}, false
@@ -138,7 +141,7 @@ func TestSnapshotsAreListed(t *testing.T) {
 		require.Len(t, steps, (len(want)+maxChunkBytes-1)/maxChunkBytes)
 		require.Equal(t, got.Size, steps[len(steps)-1])
 	}
-	_, err = client.FetchSnapshot(ctx, &file{}, FetchOptions{Choose: func([]SnapshotInfo) (SnapshotInfo, bool) { return SnapshotInfo{}, false }})
+	_, err = client.FetchSnapshot(ctx, &file{}, FetchOptions{Choose: func([]Offer) (SnapshotInfo, bool) { return SnapshotInfo{}, false }})
 	require.ErrorIs(t, err, ErrNoSnapshot, "none will do")
 	c.nodes[2].ServeSnapshots(nil)
 	require.NoError(t, c.nodes[3].Close())
@@ -264,7 +267,7 @@ func TestRottenSnapshot(t *testing.T) {
 	older := content(7, 100)
 	shelves[1].set(2, older)
 	c.nodes[3].ServeSnapshots(rotten{shelves[1], []SnapshotInfo{infoOf(5, data), infoOf(2, older)}})
-	got, err := client.FetchSnapshot(ctx, &f, FetchOptions{Choose: func(infos []SnapshotInfo) (SnapshotInfo, bool) { return infos[0], true }})
+	got, err := client.FetchSnapshot(ctx, &f, FetchOptions{Choose: func(all []Offer) (SnapshotInfo, bool) { return all[0].SnapshotInfo, true }})
 	require.NoError(t, err)
 	require.Equal(t, infoOf(2, older), got, "the next one that there is")
 }
@@ -322,8 +325,8 @@ func TestChunkChecks(t *testing.T) {
 // A short source has less than it says.
 type short struct{ *shelf }
 
-func (s short) ReadAt(lsn consensus.LSN, offset int64, p []byte) (int, error) {
-	n, _ := s.shelf.ReadAt(lsn, offset, p)
+func (s short) ReadAt(i SnapshotInfo, offset int64, p []byte) (int, error) {
+	n, _ := s.shelf.ReadAt(i, offset, p)
 	return n / 2, io.EOF
 }
 

@@ -49,7 +49,7 @@ type villager struct {
 
 	// head is the fingerprint of the node's application after an LSN; nil: it has none.
 	head     func(log *virtual.Log, lsn consensus.LSN) consensus.Digest
-	sound    func() bool // virtual.Application.Sound
+	sound    func() bool // false: the application has no fingerprint yet
 	diverged chan error  // holds the reason if the node must stop
 	// admits changes the answers to Peers.Admit that the node gets. nil: no change.
 	admits func(consensus.Admission, error) error
@@ -148,11 +148,10 @@ func (n *villager) stray(err error) {
 }
 
 func (n *villager) application() (a virtual.Application) {
-	a.Sound = n.sound
 	if n.head != nil {
 		a.Fingerprint = func(lsn consensus.LSN) (consensus.Digest, error) {
 			log, err := n.on()
-			if err != nil {
+			if err != nil || n.sound != nil && !n.sound() {
 				return consensus.Digest{}, consensus.ErrUnwritten
 			}
 			return n.head(log, lsn), nil

@@ -41,7 +41,8 @@ type App interface {
 
 	// Digest returns a fingerprint of the state at Applied. Replicas have the same fingerprint if
 	// and only if they have the same history. The host calls Digest after each batch, so it must
-	// not read the whole state.
+	// not read the whole state. Restore must compute it from the content of the snapshot, because
+	// the members' signatures of the fingerprint are the proof of that content.
 	Digest() (consensus.Digest, error)
 
 	// Capture returns a snapshot of the state at Applied. The host does not call Apply or Advance
@@ -158,7 +159,8 @@ type Head struct {
 	UnixMilli uint64        // the time of that entry
 }
 
-// A Batch is the unit of Apply: entries of one application that were ordered together.
+// A Batch is the unit of Apply: one entry, or for an Unbatched application all of its entries that
+// were ordered together.
 type Batch struct {
 	Entries  []consensus.Entry // at least one
 	Commands []Command         // in the order of the log; may be none

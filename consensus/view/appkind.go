@@ -41,6 +41,9 @@ type AppKind struct {
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
+	// Trusts is for an application whose Digest cannot cover its snapshots. A node then uses only the
+	// snapshots of members for which Trusts returns true. params are those of AppEnv.Params.
+	Trusts func(params map[string]string, member string) bool
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
 
@@ -118,7 +121,9 @@ type AppEnv struct {
 	// Service returns a service of the node by its name, or nil. The services are open when the host
 	// begins to play the log.
 	Service func(name string) any
-	Fatal   func(error)           // ends the process, after a failed write
+	// Fatal ends the process, after a failed write. After a consensus.ErrCorrupt it returns instead:
+	// the application stops, and the node repairs it. It may be called from any goroutine.
+	Fatal   func(error)
 	Metrics prometheus.Registerer // of the node
 	Logger  *slog.Logger
 }

@@ -4,168 +4,173 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"sync"
+	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 )
 
 // A Part is the snapshot of one application.
 type Part struct {
-	App string
+	App         string
+	Fingerprint consensus.Digest // App.Digest of the state
 	Snapshot
 }
 
-// Capture returns snapshots of all applications at the same LSN, in the order of their names. The
-// caller releases them. No application proceeds until all are captured. Capture returns an
-// ErrStopped if an application has stopped, because the snapshots would be incomplete.
-func (h *Host) Capture(ctx context.Context) (at consensus.LSN, parts []Part, err error) {
+// Capture returns snapshots of applications at one LSN, the end of a group. The caller releases them.
+//
+// No application waits for another. The host marks an LSN that none has passed, and each captures
+// itself when it gets there. The error joins the failures of single applications, such as an
+// ErrStopped or an ErrHangs. The parts of the other applications are returned beside it.
+func (h *Host) Capture(ctx context.Context, players ...*Player) (at consensus.LSN, parts []Part, err error) {
 	h.capturing.Lock()
 	defer h.capturing.Unlock()
-	players := h.Players()
+	failed := func(p *Player, cause error) { err = errors.Join(err, fmt.Errorf("capture %s: %w", p.name, cause)) }
+	var staged []*Player
 	for _, p := range players {
-		if s, ok := p.app.(Stager); ok && p.Err() == nil {
-			release, err := s.Stage(ctx)
-			if err != nil {
-				return 0, nil, fmt.Errorf("capture %s: %w", p.name, err)
-			}
-			defer release()
+		release, cause := p.stage(ctx)
+		if cause != nil {
+			failed(p, cause)
+			continue
+		}
+		defer release()
+		staged, at = append(staged, p), max(at, p.Applied())
+	}
+	at, cause := h.groupEnd(ctx, at)
+	if cause != nil {
+		return 0, nil, errors.Join(err, fmt.Errorf("capture at lsn %d: %w", at, cause))
+	}
+	at, marks := markAll(staged, at)
+	for i, p := range staged {
+		if part, cause := p.collect(ctx, marks[i]); cause != nil {
+			failed(p, cause)
+		} else {
+			parts = append(parts, part)
 		}
 	}
-	defer func() {
-		for _, p := range players {
-			p.gate.open(math.MaxUint64)
-		}
-	}()
-	for _, whole := range []bool{false, true} { // others may wait for an Unbatched application while they apply
-		for _, p := range players {
-			if p.opts.Unbatched != whole {
-				continue
-			}
-			if err := p.Err(); err != nil {
-				return at, nil, fmt.Errorf("capture %s: %w", p.name, err)
-			}
-			at = max(at, p.gate.close(p))
-		}
+	return at, parts, err
+}
+
+// capturePoll is the interval at which Capture looks whether an application hangs.
+const capturePoll = 10 * time.Millisecond
+
+// stage waits until the position of the application is known, and calls a Stager.
+func (p *Player) stage(ctx context.Context) (release func(), err error) {
+	for err = p.Problem(); err == nil && !p.Checked(); {
+		err = errors.Join(wait.Sleep(ctx, capturePoll), p.Problem())
 	}
-	defer func() {
-		if err != nil {
-			for _, part := range parts {
-				part.Release()
-			}
-			at, parts = 0, nil
-		}
-	}()
-	if at, err = h.groupEnd(ctx, at); err != nil {
-		return at, parts, fmt.Errorf("capture at lsn %d: %w", at, err)
+	if s, ok := p.app.(Stager); ok && err == nil {
+		return s.Stage(ctx)
 	}
-	for _, p := range players {
-		p.gate.open(at)
-	}
-	for _, p := range players {
-		if err := p.WaitApplied(ctx, at); err != nil {
-			return at, parts, fmt.Errorf("capture %s: %w", p.name, err)
-		}
-	}
-	for _, p := range players {
-		s, err := p.capture(ctx)
-		if err != nil {
-			return at, parts, fmt.Errorf("capture %s: %w", p.name, err)
-		}
-		parts = append(parts, Part{p.name, s})
-	}
-	return at, parts, nil
+	return func() {}, err
 }
 
 // groupEnd returns the last LSN of the group of an applied entry. A recovered application may stand
-// within a group, but no player stops there.
+// within a group, but no step of a player ends there.
 func (h *Host) groupEnd(ctx context.Context, lsn consensus.LSN) (consensus.LSN, error) {
 	if lsn <= h.log.Trimmed() { // then all applications stand there
 		return lsn, nil
 	}
-	groups, err := h.readGroups(ctx, "", lsn)
+	groups, err := h.readGroups(ctx, consensus.AppLog, lsn)
 	if err != nil {
 		return lsn, err
 	}
 	return groups[0][len(groups[0])-1].LSN, nil
 }
 
-// capture calls App.Capture while Apply is paused.
-func (p *Player) capture(ctx context.Context) (s Snapshot, err error) {
-	if p.Err() != nil {
-		return nil, p.Err()
+// A mark asks a player for a snapshot at an LSN.
+type mark struct {
+	at   consensus.LSN
+	done chan struct{} // closed when part or err is set
+	part Part
+	err  error
+}
+
+// A course is how far a player's present step goes, and where it must pause for a snapshot.
+type course struct {
+	sync.Mutex
+	goal consensus.LSN // the end of a group
+	mark *mark         // nil: none. Invariant: goal <= mark.at
+}
+
+// markAll gives all players a mark at the lowest LSN from least on that no step passes.
+func markAll(players []*Player, least consensus.LSN) (at consensus.LSN, marks []*mark) {
+	at = least
+	for _, p := range players {
+		p.course.Lock()
+		defer p.course.Unlock()
+		at = max(at, p.course.goal)
 	}
-	p.gate.busy.Lock()
-	defer p.gate.busy.Unlock()
-	err = p.guard(p.Applied(), func() (err error) {
-		s, err = p.app.Capture(ctx)
+	for _, p := range players {
+		p.course.mark = &mark{at: at, done: make(chan struct{})}
+		marks = append(marks, p.course.mark)
+		p.inbox.want(at)
+		wait.Notify(p.inbox.filled) // it may be idle at the mark
+	}
+	return at, marks
+}
+
+// collect waits until the player has passed its mark.
+func (p *Player) collect(ctx context.Context, m *mark) (Part, error) {
+	for poll := time.Tick(capturePoll); ; {
+		select {
+		case <-m.done:
+			return m.part, m.err
+		case <-poll:
+		}
+		if err := errors.Join(ctx.Err(), p.Problem()); err != nil && p.course.remove(m) {
+			return Part{}, err
+		}
+	}
+}
+
+// remove removes a mark. It returns false if the mark is gone already.
+func (c *course) remove(m *mark) bool {
+	c.Lock()
+	defer c.Unlock()
+	if c.mark != m {
+		return false
+	}
+	c.mark = nil
+	return true
+}
+
+// approach returns the end of the next step towards goal. If the application stands at a mark,
+// approach captures it first.
+func (p *Player) approach(goal consensus.LSN) consensus.LSN {
+	for {
+		p.course.Lock()
+		m := p.course.mark
+		if m == nil || m.at > p.Applied() {
+			if m != nil {
+				goal = min(goal, m.at)
+			}
+			p.course.goal = goal
+			p.course.Unlock()
+			return goal
+		}
+		p.course.Unlock()
+		p.capture(m)
+	}
+}
+
+// capture answers a mark. A failed snapshot does not stop the application.
+func (p *Player) capture(m *mark) {
+	part := Part{App: p.name}
+	err := p.step(m.at, nil, func() (err error) {
+		if part.Fingerprint, err = p.app.Digest(); err == nil {
+			part.Snapshot, err = p.app.Capture(p.running)
+		}
 		return err
 	})
-	if stop := new(StopError); errors.As(err, &stop) {
-		err = stop.Err // a failed snapshot does not stop the application
+	if stop, ok := errors.AsType[*StopError](err); ok {
+		err = stop.Err
 	}
-	return s, err
-}
-
-// A gate lets a player apply the log up to an LSN, or to the end of the group there, and no
-// further.
-type gate struct {
-	busy sync.Mutex // held while the application applies
-
-	mu     sync.Mutex
-	last   consensus.LSN // the highest LSN that may be applied
-	closed bool          // last is in force
-	moved  chan struct{} // closed when the gate opens further
-}
-
-// close stops p from applying more, and returns p's applied LSN.
-func (g *gate) close(p *Player) consensus.LSN {
-	g.busy.Lock()
-	defer g.busy.Unlock()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.last, g.closed, g.moved = p.Applied(), true, make(chan struct{})
-	return g.last
-}
-
-// open raises the limit to last. The largest LSN opens the gate for good.
-func (g *gate) open(last consensus.LSN) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.closed {
-		close(g.moved)
-		g.last, g.closed, g.moved = last, last < math.MaxUint64, make(chan struct{})
-	}
-}
-
-// limit returns the highest LSN that may be applied.
-func (g *gate) limit() consensus.LSN {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.closed {
-		return g.last
-	}
-	return math.MaxUint64
-}
-
-// pass calls apply, which applies the log from lsn on, once the limit has reached lsn.
-func (g *gate) pass(ctx context.Context, lsn consensus.LSN, apply func() error) error {
-	for {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		g.busy.Lock()
-		g.mu.Lock()
-		open, moved := !g.closed || lsn <= g.last, g.moved
-		g.mu.Unlock()
-		if open {
-			defer g.busy.Unlock()
-			return apply()
-		}
-		g.busy.Unlock()
-		select {
-		case <-moved:
-		case <-ctx.Done():
-		}
+	if p.course.remove(m) {
+		m.part, m.err = part, err
+		close(m.done)
+	} else if err == nil {
+		part.Release()
 	}
 }

@@ -18,7 +18,7 @@
 //	      └──► the result of each command ──► its proposer
 //
 // An application that falls behind reads the log by itself until it has caught up with the host's
-// reader. It holds up the others only during Capture, which waits for the slowest application.
+// reader. It never holds up the others, also not during a snapshot.
 //
 // # Invariants
 //
@@ -29,13 +29,13 @@
 //  3. A proposer learns the result after its command was applied here, so its next read contains
 //     its own write. A command is applied at most once, however often its record was sent.
 //  4. An application that fails (an error or a panic in any of its methods, or a log that does not
-//     match its state) stops alone. Its player names the last LSN of the batch, answers nothing
-//     and appends nothing more. The log and the other applications go on. The host does not bound
-//     the time or memory of Apply, and does not catch a panic in another goroutine.
+//     match its state) stops alone. Its player names the entry, answers nothing and appends
+//     nothing more. The log and the other applications go on. A watchdog names an entry that takes
+//     too long (Player.Problem). The host does not catch a panic in another goroutine.
 //  5. Durable() never passes Applied(). The log may be trimmed up to the least Durable() of all
 //     applications, and no further.
-//  6. A batch holds all entries of the application that were ordered together. Its borders are the
-//     same on all replicas.
+//  6. A batch holds one entry, so a failure names the right one. For an Unbatched application, it
+//     holds all of its entries that were ordered together. Its borders are the same on all replicas.
 //  7. A command names the member that accepted it (Command.Author), unless the application is
 //     Unbatched. A record without an author is void, except in a segment without authors. So a lying
 //     member can propose only in its own name.

@@ -15,14 +15,14 @@ const maxHistory = 4096
 // A History remembers the last fingerprints of an application. Its methods may be called
 // concurrently.
 type History struct {
-	mu    sync.Mutex
-	first consensus.LSN // the oldest LSN with a known fingerprint
-	last  consensus.LSN
-	marks []mark // ascending; one per change of the fingerprint
+	mu      sync.Mutex
+	first   consensus.LSN // the oldest LSN with a known fingerprint
+	last    consensus.LSN
+	changes []change // ascending
 }
 
-type mark struct {
-	from   consensus.LSN // the fingerprint holds from here to the next mark
+type change struct {
+	from   consensus.LSN // the fingerprint holds from here to the next change
 	digest consensus.Digest
 }
 
@@ -31,15 +31,15 @@ func (h *History) Add(lsn consensus.LSN, d consensus.Digest) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.last = lsn
-	if n := len(h.marks); n == 0 {
+	if n := len(h.changes); n == 0 {
 		h.first = lsn
-	} else if h.marks[n-1].digest == d {
+	} else if h.changes[n-1].digest == d {
 		return
 	}
-	h.marks = append(h.marks, mark{lsn, d})
-	if len(h.marks) > maxHistory {
-		h.marks = slices.Clone(h.marks[maxHistory/2:])
-		h.first = h.marks[0].from
+	h.changes = append(h.changes, change{lsn, d})
+	if len(h.changes) > maxHistory {
+		h.changes = slices.Clone(h.changes[maxHistory/2:])
+		h.first = h.changes[0].from
 	}
 }
 
@@ -57,12 +57,12 @@ func (h *History) Fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 	switch {
 	case lsn > h.last:
 		return consensus.Digest{}, fmt.Errorf("fingerprint at lsn %d: applied up to lsn %d: %w", lsn, h.last, consensus.ErrUnwritten)
-	case len(h.marks) == 0 || lsn < h.first:
+	case len(h.changes) == 0 || lsn < h.first:
 		return consensus.Digest{}, fmt.Errorf("fingerprint at lsn %d: known from lsn %d on: %w", lsn, h.first, consensus.ErrTrimmed)
 	}
-	i, found := slices.BinarySearchFunc(h.marks, lsn, func(m mark, lsn consensus.LSN) int { return cmp.Compare(m.from, lsn) })
+	i, found := slices.BinarySearchFunc(h.changes, lsn, func(m change, lsn consensus.LSN) int { return cmp.Compare(m.from, lsn) })
 	if !found {
 		i--
 	}
-	return h.marks[i].digest, nil
+	return h.changes[i].digest, nil
 }

@@ -25,6 +25,9 @@ type Options struct {
 	// Ordering reports whether the log orders the records of an application, as far as this node
 	// knows. While it does not, no time passes for the application. nil: always.
 	Ordering func(app string) bool
+	// HangAfter is how long a call of an application may take until Player.Problem reports it.
+	// Default 10 s.
+	HangAfter time.Duration
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -36,6 +39,7 @@ func (o *Options) ensureDefaults() {
 	if o.Ordering == nil {
 		o.Ordering = func(string) bool { return true }
 	}
+	o.HangAfter = cmp.Or(o.HangAfter, 10*time.Second)
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
@@ -105,8 +109,8 @@ func (h *Host) Add(name string, app App, opts AppOptions) (*Player, error) {
 	return p, nil
 }
 
-// Remove stops an application and forgets it. Apply has returned when Remove returns, so the caller
-// may close the application.
+// Remove stops an application and forgets it. The caller may then close the application, as
+// after Player.Stop.
 func (h *Host) Remove(name string) {
 	h.mu.Lock()
 	at, known := h.find(name)

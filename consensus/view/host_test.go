@@ -430,8 +430,8 @@ func (b *batching) Apply(ctx context.Context, batch view.Batch) ([]any, error) {
 	return b.fragile.Apply(ctx, batch)
 }
 
-// TestGroups: what the log ordered together is one batch, however it is read. An application that
-// was opened within a group gets the rest of it.
+// TestGroups: an Unbatched application gets what the log ordered together as one batch, however it is
+// read. If it was opened within a group, it gets the rest. Another application gets single entries.
 func TestGroups(t *testing.T) {
 	for _, read := range []int{0, 1, 2, 3} {
 		log := newLog()
@@ -440,17 +440,24 @@ func TestGroups(t *testing.T) {
 		log.Put(recordOf("a", 2, "2"), recordOf("b", 3, "3"), recordOf("a", 4, "4"), recordOf("c", 5, "5"))
 		log.Put(recordOf("c", 6, "6"), recordOf("b", 7, "7"))
 		host := newHost(t, log, view.Options{InboxEntries: 1})
-		for name, want := range map[string][][]string{"a": {{"1"}, {"2", "4"}}, "b": {{"3"}, {"7"}}} {
+		for name, want := range map[string][][]string{"a": {{"1"}, {"2"}, {"4"}}, "b": {{"3"}, {"7"}}} {
 			app := &batching{fragile: fragile{apply: echo}}
 			require.NoError(t, add(t, host, name, app).WaitApplied(testenv.Context(t), 7))
 			host.Remove(name)
 			require.Equal(t, want, app.batches)
 		}
-		opened := &batching{fragile: fragile{apply: echo}}
-		opened.applied.Store(2)
-		require.NoError(t, add(t, host, "a", opened).WaitApplied(testenv.Context(t), 7))
-		host.Remove("a")
-		require.Equal(t, [][]string{{"4"}}, opened.batches)
+		for applied, want := range map[uint64][]int{0: {1, 2}, 2: {1}} {
+			opened := &batching{fragile: fragile{apply: echo}}
+			opened.applied.Store(applied)
+			p, err := host.Add("a", opened, view.AppOptions{Unbatched: true})
+			require.NoError(t, err)
+			require.NoError(t, p.WaitApplied(testenv.Context(t), 7))
+			host.Remove("a")
+			require.Len(t, opened.batches, len(want))
+			for i, batch := range opened.batches {
+				require.Len(t, batch, want[i])
+			}
+		}
 	}
 }
 
@@ -485,7 +492,7 @@ func TestCapture(t *testing.T) {
 		})
 	}
 	for range 20 {
-		at, parts, err := host.Capture(testenv.Context(t))
+		at, parts, err := host.Capture(testenv.Context(t), players...)
 		require.NoError(t, err)
 		require.Len(t, parts, 2)
 		last, err := log.Follow(t.Context(), at, 1)
@@ -505,6 +512,7 @@ func TestCapture(t *testing.T) {
 			want, err := players[i].Fingerprint(at)
 			require.NoError(t, err)
 			require.Equal(t, want, have)
+			require.Equal(t, want, part.Fingerprint)
 			require.NoError(t, restored.Close())
 		}
 	}
@@ -536,7 +544,7 @@ func TestCaptureOfFollower(t *testing.T) {
 	})
 	for range 50 {
 		time.Sleep(time.Millisecond)
-		_, parts, err := host.Capture(testenv.Context(t))
+		_, parts, err := host.Capture(testenv.Context(t), whole, p)
 		require.NoError(t, err)
 		for _, part := range parts {
 			part.Release()

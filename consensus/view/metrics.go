@@ -12,7 +12,7 @@ type collector struct{ host *Host }
 
 var (
 	descApplied = prometheus.NewDesc("ledgerd_app_applied_lsn", "LSN up to which the application has played the log.", []string{"app"}, nil)
-	descRunning = prometheus.NewDesc("ledgerd_app_running", "1 while the application is played, 0 after it has stopped.", []string{"app"}, nil)
+	descRunning = prometheus.NewDesc("ledgerd_app_running", "1 while the application is played, 0 after it has stopped and while it hangs.", []string{"app"}, nil)
 )
 
 // Describe implements prometheus.Collector.
@@ -25,6 +25,6 @@ func (collector) Describe(to chan<- *prometheus.Desc) {
 func (c collector) Collect(to chan<- prometheus.Metric) {
 	for _, p := range c.host.Players() {
 		to <- prometheus.MustNewConstMetric(descApplied, prometheus.GaugeValue, float64(p.Applied()), p.name)
-		to <- prometheus.MustNewConstMetric(descRunning, prometheus.GaugeValue, metric.Bool(p.Err() == nil), p.name)
+		to <- prometheus.MustNewConstMetric(descRunning, prometheus.GaugeValue, metric.Bool(p.Problem() == nil), p.name)
 	}
 }

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -9,25 +10,37 @@ import (
 	"ledgerd/consensus"
 )
 
-// PebbleOptions returns the options for an application that keeps its state in pebble.
+// PebbleOptions returns the options for an application that keeps its state in pebble. fatal is
+// AppEnv.Fatal; if it is nil, a failed write panics.
 //
-// A commit that the disk refuses panics; in Apply, that stops the application and not the node.
-// Pebble would retry a failed flush or compaction for ever, and writes would stall. So such an error
-// goes to fatal (AppEnv.Fatal), as a consensus.ErrFailed. If fatal is nil, the process panics.
+// A read that finds damage returns an error, and fatal gets a consensus.ErrCorrupt. A commit that the
+// disk refuses panics; in Apply, that stops the application and not the node. Pebble would retry a
+// failed flush or compaction for ever, and writes would stall. So such an error goes to fatal, as a
+// consensus.ErrFailed.
 func PebbleOptions(fs vfs.FS, fatal func(error)) *pebble.Options {
-	if fatal == nil {
-		fatal = func(err error) { panic(err) }
+	report := func(kind, cause error) {
+		err := fmt.Errorf("store of an application: %w: %w", kind, cause)
+		if fatal != nil {
+			fatal(err)
+		} else if !errors.Is(err, consensus.ErrCorrupt) {
+			panic(err)
+		}
 	}
 	return &pebble.Options{
 		MaxOpenFiles:       consensus.StoreFiles(),
 		FS:                 fs,
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		Logger:             pebbleLogger{},
-		EventListener: &pebble.EventListener{BackgroundError: func(err error) {
-			if !pebble.IsCorruptionError(err) { // the read that finds the damage panics
-				fatal(fmt.Errorf("store of an application: %w: %w", consensus.ErrFailed, err))
-			}
-		}},
+		EventListener: &pebble.EventListener{
+			DataCorruption: func(info pebble.DataCorruptionInfo) { report(consensus.ErrCorrupt, info.Details) },
+			BackgroundError: func(err error) {
+				if pebble.IsCorruptionError(err) {
+					report(consensus.ErrCorrupt, err)
+				} else {
+					report(consensus.ErrFailed, err)
+				}
+			},
+		},
 	}
 }
 

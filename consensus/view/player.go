@@ -45,6 +45,10 @@ type AppOptions struct {
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
 	Unbatched bool
+	// Describe is AppKind.Describe, for the watchdog. It may be nil.
+	Describe func(command []byte) string
+	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
+	Applying func(consensus.LSN)
 }
 
 // A Player plays the log for one application.
@@ -62,6 +66,7 @@ type Player struct {
 	authors  authors
 	skipped  []consensus.LSN // see SkipParam
 	applied  atomic.Uint64
+	durable  atomic.Uint64  // the last result of App.Durable
 	checked  atomic.Bool    // begin has succeeded
 	working  sync.WaitGroup // Worker.Work
 
@@ -69,7 +74,8 @@ type Player struct {
 
 	attached bool // the host's reader delivers; guarded by Host.mu
 
-	gate gate // limits what the application may apply, for Capture
+	course   course
+	watchdog watchdog
 
 	running context.Context
 	cancel  context.CancelFunc
@@ -86,6 +92,7 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 		applied = app.Applied()
 	}
 	p.applied.Store(uint64(applied))
+	p.durable.Store(uint64(app.Durable()))
 	p.skipped = Skipped(h.log.Segments(), name)
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
@@ -112,9 +119,6 @@ func (p *Player) Applied() consensus.LSN { return consensus.LSN(p.applied.Load()
 // hold entries that are not in the log.
 func (p *Player) Checked() bool { return p.checked.Load() }
 
-// Durable returns App.Durable, also after the application stopped.
-func (p *Player) Durable() consensus.LSN { return p.app.Durable() }
-
 // Err returns nil while the application is played, and then the reason why it stopped, an
 // ErrStopped.
 func (p *Player) Err() error {
@@ -137,8 +141,14 @@ func (p *Player) Fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 	return p.history.Fingerprint(lsn)
 }
 
-// Stop stops the application. Apply has returned when Stop returns, so the caller may close the
-// application. Err then reports err; nil means that nothing is wrong.
+// Fail stops the application with a cause, and does not wait for that.
+func (p *Player) Fail(cause error) {
+	p.fail(&StopError{App: p.name, LSN: p.Applied(), Err: cause})
+	p.cancel()
+}
+
+// Stop stops the application. Err then reports err; nil means that nothing is wrong. The caller may
+// close the application afterwards, unless Err is an ErrHangs: its Apply may then still run.
 func (p *Player) Stop(err error) {
 	if err != nil {
 		p.fail(err)
@@ -154,13 +164,19 @@ func (p *Player) Stop(err error) {
 
 // run plays the application until the host ends, the application is removed, or it fails.
 func (p *Player) run() {
-	err := p.play()
-	p.cancel()
-	p.working.Wait()
-	select {
-	case err = <-p.failed: // the cause, if play only noticed that it has to end
-	default:
-	}
+	played := make(chan error, 1)
+	go func() {
+		err := p.play()
+		p.cancel()
+		p.working.Wait()
+		p.readers.stop()
+		select {
+		case err = <-p.failed: // the cause, if play only noticed that it has to end
+		default:
+		}
+		played <- err
+	}()
+	err := p.await(played)
 	p.host.mu.Lock()
 	p.host.detach(p)
 	p.host.mu.Unlock()
@@ -173,7 +189,6 @@ func (p *Player) run() {
 		err = fmt.Errorf("%w: %w", ErrStopped, err)
 	}
 	p.err = err
-	p.readers.stop()
 	close(p.done)
 }
 
@@ -202,7 +217,8 @@ func (p *Player) play() error {
 			if err := p.advanceThrough(g.first - 1); err != nil {
 				return err
 			}
-			if err := p.gate.pass(p.running, g.first, func() error { return p.playGroup(g) }); err != nil {
+			p.approach(g.last) // no mark lies within a group
+			if err := p.playGroup(g); err != nil {
 				return err
 			}
 			p.inbox.give(g)
@@ -210,6 +226,7 @@ func (p *Player) play() error {
 		if err := p.advanceThrough(seen); err != nil {
 			return err
 		}
+		p.approach(p.Applied())
 	}
 }
 
@@ -335,10 +352,19 @@ func (p *Player) ticks(r *consensus.Record) bool {
 	return named
 }
 
-// playGroup plays a group to its end.
+// playGroup plays a group to its end (invariant 6).
 func (p *Player) playGroup(g group) error {
-	if err := p.apply(g.entries); err != nil {
-		return err
+	size := 1
+	if p.opts.Unbatched {
+		size = len(g.entries)
+	}
+	for entries := range slices.Chunk(g.entries, size) {
+		if err := p.running.Err(); err != nil {
+			return err
+		}
+		if err := p.apply(entries); err != nil {
+			return err
+		}
 	}
 	return p.advance(g.last)
 }
@@ -353,7 +379,11 @@ func (p *Player) apply(entries []consensus.Entry) error {
 	}
 	b := p.batch(entries)
 	var results []any
-	err := p.guard(b.LSN(), func() (err error) {
+	if p.opts.Applying != nil {
+		p.opts.Applying(b.LSN())
+		defer p.opts.Applying(0)
+	}
+	err := p.step(b.LSN(), b.Commands, func() (err error) {
 		results, err = p.app.Apply(p.running, b)
 		if err == nil && len(results) != len(b.Commands) {
 			err = fmt.Errorf("%d results for %d commands", len(results), len(b.Commands))
@@ -431,19 +461,12 @@ func (p *Player) decode(e *consensus.Entry) (commands [][]byte, author string, r
 	return commands, author, reading
 }
 
-// advanceThrough advances up to seen, the end of a group. It pauses at the limit of the gate.
-func (p *Player) advanceThrough(seen consensus.LSN) error {
-	for p.Applied() < seen {
-		next := min(seen, p.gate.limit())
-		step := func() error { return p.advance(next) }
-		if next <= p.Applied() {
-			next, step = p.Applied()+1, func() error { return nil } // wait for the gate, and look again how far it is open
-		}
-		if err := p.gate.pass(p.running, next, step); err != nil {
-			return err
-		}
+// advanceThrough advances up to seen, the end of a group. It pauses at a mark.
+func (p *Player) advanceThrough(seen consensus.LSN) (err error) {
+	for err == nil && p.Applied() < seen {
+		err = p.advance(p.approach(seen))
 	}
-	return nil
+	return err
 }
 
 // advance tells the application that the log was read up to seen.
@@ -451,7 +474,7 @@ func (p *Player) advance(seen consensus.LSN) error {
 	if seen <= p.Applied() {
 		return nil
 	}
-	if err := p.guard(seen, func() error { return p.app.Advance(p.running, seen) }); err != nil {
+	if err := p.step(seen, nil, func() error { return p.app.Advance(p.running, seen) }); err != nil {
 		return err
 	}
 	if p.history != nil {

@@ -2,6 +2,7 @@ package view
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 
 	"ledgerd/consensus"
@@ -38,4 +39,26 @@ func Skipped(chain []consensus.Segment, app string) (all []consensus.LSN) {
 		}
 	}
 	return all
+}
+
+// Continues reports whether a state of an application at lsn can continue in the last segment of
+// chain. It cannot if the application was added later, or if the state has a record that the
+// administrators have skipped later.
+func Continues(chain []consensus.Segment, app string, lsn consensus.LSN) bool {
+	first := consensus.FirstOf(chain, app)
+	if first == 0 || lsn+1 < first {
+		return false
+	}
+	passed := len(Skipped(consensus.ChainAt(chain, lsn), app))
+	return !slices.ContainsFunc(Skipped(chain, app)[passed:], func(skipped consensus.LSN) bool { return skipped <= lsn })
+}
+
+// StateName names the state of an application in the last segment of chain. An application gets
+// another name when it is added again, and with each skip. Only states of one name can be compared.
+func StateName(chain []consensus.Segment, app string) string {
+	name := fmt.Sprintf("%s-%d", app, consensus.FirstOf(chain, app))
+	if skipped := len(Skipped(chain, app)); skipped > 0 {
+		name += fmt.Sprintf("-%d", skipped)
+	}
+	return name
 }

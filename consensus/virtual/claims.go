@@ -157,7 +157,7 @@ func (c *claims) run(ctx context.Context) {
 		case <-busy:
 			busy = nil
 		case <-ticker.C:
-			if !c.log.attached() || !c.log.opts.Application.sound() {
+			if !c.log.attached() {
 				continue
 			}
 			if at, member := c.due(made); at != 0 && busy == nil {
@@ -206,10 +206,14 @@ func (c *claims) due(made consensus.LSN) (consensus.LSN, uint64) {
 	if v.opts.Self == nil {
 		return 0, 0
 	}
-	segments := v.store.Segments()
+	segments, data := v.store.Segments(), v.store.LastData()
+	if anchor := v.opts.Application.Anchor; anchor != nil {
+		data = anchor()
+	}
+	applied := v.applied()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.claimant.Due(segments[len(segments)-1], v.self, made, v.applied(), v.store.LastData(), time.Now())
+	return c.mu.claimant.Due(segments[len(segments)-1], v.self, made, applied, data, time.Now())
 }
 
 // claim appends a claim. A failed claim is not repeated: the next one replaces it.
@@ -326,18 +330,9 @@ func (t *tally) add(seg consensus.Segment, c consensus.Claim, own consensus.Dige
 			agree++
 		}
 	}
-	if enough := claimQuorum(seg.Spec); agree >= enough {
+	if enough := seg.Spec.ClaimQuorum(); agree >= enough {
 		return m.wrong, fmt.Errorf("%w: %d of %d members of epoch %d have head %v after lsn %d, here it is %v",
 			consensus.ErrDiverged, agree, len(seg.Spec.Members), seg.Epoch, c.Head, c.At, own)
 	}
 	return m.wrong, nil
-}
-
-// claimQuorum returns how many members cannot all be wrong: a majority where members may only crash,
-// one more than may lie where members may lie.
-func claimQuorum(s consensus.Spec) int {
-	if s.Faults == consensus.ByzantineFaults {
-		return s.MaxByzantine() + 1
-	}
-	return s.Quorum()
 }

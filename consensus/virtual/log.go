@@ -459,7 +459,7 @@ func (v *Log) Status() consensus.Status {
 		s.Prepared = append(s.Prepared, p.Identity)
 	}
 	if v.opts.Application.Applied != nil {
-		s.Applied = v.opts.Application.Applied()
+		s.Applied = v.applied()
 	}
 	if denied != nil {
 		s.Notice = denied.Error()
@@ -481,3 +481,6 @@ func (v *Log) Close() error {
 	})
 	return v.err
 }
+
+// Dropped returns the LSN up to which DropPayloads has dropped the payloads of an application.
+func (v *Log) Dropped(app string) (consensus.LSN, error) { return v.store.Dropped(app) }

@@ -36,9 +36,9 @@ type Application struct {
 	// fingerprints have the same history. ErrUnwritten if the application has not applied the LSN;
 	// ErrTrimmed if the application has forgotten the state.
 	Fingerprint func(consensus.LSN) (consensus.Digest, error)
-	// Sound reports whether all parts of the state are being applied. While it is false, the node
-	// neither claims its history nor compares it with the claims of others. Nil: always true.
-	Sound func() bool
+	// Anchor returns the LSN of the last entry that has changed the fingerprint. Members claim it when
+	// the application is idle. Nil: the last entry of any application.
+	Anchor func() consensus.LSN
 	// ValidSpec returns what is wrong with a segment's applications (Spec.Apps, Spec.Rules), or nil.
 	// It is called before a segment is proposed or prepared, but not after the Seal.
 	ValidSpec func(consensus.Spec) error
@@ -55,8 +55,6 @@ func (a Application) validSpec(s consensus.Spec) error {
 	}
 	return a.ValidSpec(s)
 }
-
-func (a Application) sound() bool { return a.Sound == nil || a.Sound() }
 
 func (a Application) fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 	if a.Fingerprint == nil {

@@ -6,21 +6,23 @@
 //	                              ├─► file ──► another node ──┤
 //	applications  Host.Capture ───┘   (Manager) or a backup   └─► App.Restore
 //
-// The host captures all applications at the same LSN. They continue while the file is written. The
-// log must still have the entry at this LSN, and the record keys of the dedup window before it. A
+// A file has one application or several, at the same LSN. They continue while it is written. The log
+// must still have the entry at this LSN, and the record keys of the dedup window before it. A
 // trim keeps them.
 //
 // # File
 //
-//	0     24  "ledgerd node snapshot 3\n"     name and version
+//	0     24  "ledgerd node snapshot 4\n"     name and version
 //	24    4   n
 //	28    n   state of the log at the LSN     see package consensus, Log state
 //	28+n  .   snapshots of the applications   each in a format of its own
-//	      t   for each: length of its name (1), name, version of its format (4), length (8)
+//	      t   a table in JSON: each part's name, format, length, fingerprint and signatures
 //	      4   t
 //	end   32  SHA-256 of all that precedes
 //
-// Integers are big endian.
+// Integers are big endian. Members sign a Statement with their node keys (ed25519):
+//
+//	"ledgerd/state/1" 0x00 | network id 32 | lsn 8 | digest of the log 32 | fingerprint 32 | name
 //
 // # Invariants
 //
@@ -31,11 +33,11 @@
 //     administrators' signatures verify the chain of segments from the genesis on. Each application
 //     verifies its own part. Its anchor must match the log's state, if it is within the dedup
 //     window.
-//  3. These checks do not prove that the state belongs to the network, because the author of the
-//     file could have invented a history with its state. A joining node notices this at the next
-//     entry of the members, which does not match an invented digest.
+//  3. A restored application has the fingerprint that the file states. The state belongs to the
+//     network only if that statement is proven (Statement.Proven). The caller checks this for a
+//     file of another node.
 //  4. A failed or interrupted restore leaves the old data (CleanUp). A restored node does not vote,
 //     unless its new log takes over the votes of its old one (Target.MakeLog).
-//  5. The newest snapshots are kept: the configured number, and at least one. A snapshot may be
+//  5. The newest snapshots of each application are kept, as many as configured. A snapshot may be
 //     deleted while another node reads it. That node gets an error and starts again.
 package snapshot

@@ -3,9 +3,12 @@ package snapshot
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
+	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash"
@@ -13,6 +16,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
+	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -37,8 +42,8 @@ var (
 // A file begins with its name and the version of its format.
 const (
 	magicPrefix = "ledgerd node snapshot "
-	format      = 3
-	magic       = magicPrefix + "3\n"
+	format      = 4
+	magic       = magicPrefix + "4\n"
 )
 
 // lengthBytes is the number of bytes before the state of the log.
@@ -56,19 +61,23 @@ type Log interface {
 // Source makes snapshots from a log and its applications.
 type Source struct {
 	Log Log
-	// Capture returns snapshots of all applications at one LSN, as view.Host.Capture does.
-	Capture func(ctx context.Context) (consensus.LSN, []view.Part, error)
+	// Capture returns snapshots of applications at one LSN. No names mean all applications that run.
+	Capture func(ctx context.Context, apps ...string) (consensus.LSN, []view.Part, error)
+	// Prove returns the members' signatures of a statement, as many as it can get. Key signs the file.
+	// Both are nil in a network without members.
+	Prove   func(context.Context, Statement) []Signature
+	Key     ed25519.PrivateKey
 	Catalog specs.Catalog      // has the applications, with the versions of their formats
 	Told    func(bytes uint64) // is called with the number of written bytes; may be nil
 
-	newest consensus.LSN // of an existing snapshot; Write returns errUnchanged unless it captures more
+	exists func(consensus.LSN, []string) bool // such a snapshot; write then returns errUnchanged
 }
 
-// write writes a snapshot of all applications, which continue meanwhile. Errors: errEmpty;
+// write writes a snapshot of applications, which continue meanwhile. Errors: errEmpty;
 // view.ErrLogBehind if the applications are ahead of the log; consensus.ErrTrimmed if the log has
 // trimmed entries that the snapshot needs; view.ErrStopped if an application has stopped.
-func (s Source) write(ctx context.Context, w io.Writer) (Info, error) {
-	lsn, parts, err := s.Capture(ctx)
+func (s Source) write(ctx context.Context, w io.Writer, apps ...string) (Info, error) {
+	lsn, parts, err := s.Capture(ctx, apps...)
 	defer func() {
 		for _, part := range parts {
 			part.Release()
@@ -80,7 +89,11 @@ func (s Source) write(ctx context.Context, w io.Writer) (Info, error) {
 	if lsn == 0 {
 		return Info{}, errEmpty
 	}
-	if lsn <= s.newest {
+	apps = nil
+	for _, part := range parts {
+		apps = append(apps, part.App)
+	}
+	if s.exists != nil && s.exists(lsn, apps) {
 		return Info{}, errUnchanged
 	}
 	state, err := s.Log.Snapshot(ctx, lsn)
@@ -91,34 +104,65 @@ func (s Source) write(ctx context.Context, w io.Writer) (Info, error) {
 		return Info{}, err
 	}
 	out := &sumWriter{buf: bufio.NewWriterSize(w, 1<<18), sum: sha256.New(), told: s.Told}
-	if err := s.writeParts(ctx, out, state.Encode(), parts); err != nil {
+	if err := s.writeParts(ctx, out, state, parts); err != nil {
 		return Info{}, err
 	}
-	return Info{LSN: lsn, Size: out.size, SHA256: consensus.Digest(out.sum.Sum(nil))}, nil
+	return Info{LSN: lsn, Size: out.size, SHA256: consensus.Digest(out.sum.Sum(nil)), Apps: strings.Join(apps, ",")}, nil
 }
 
-func (s Source) writeParts(ctx context.Context, out *sumWriter, state []byte, parts []view.Part) error {
-	_, err := out.Write(append(binary.BigEndian.AppendUint32([]byte(magic), uint32(len(state))), state...))
-	if err != nil {
+// A table describes the parts of a file, in their order.
+type table struct {
+	Parts         []part
+	LogSignatures []Signature // of the log's state
+	Maker         Signature   // of the SHA-256 of all bytes before the table
+}
+
+type part struct {
+	App         string
+	Format      uint32
+	Size        int64
+	Fingerprint consensus.Digest
+	Signatures  []Signature
+
+	at int64 // offset in the file
+}
+
+func (s Source) writeParts(ctx context.Context, out *sumWriter, state consensus.LogState, parts []view.Part) error {
+	t := table{Parts: make([]part, len(parts))}
+	// Members forget old fingerprints, so they are asked while the file is written.
+	var proving sync.WaitGroup
+	defer proving.Wait()
+	if s.Prove != nil {
+		proving.Go(func() { t.LogSignatures = s.Prove(ctx, statementOf(state, consensus.AppLog, state.Fingerprint())) })
+		for i, p := range parts {
+			proving.Go(func() {
+				t.Parts[i].Signatures = s.Prove(ctx, statementOf(state, view.StateName(state.Segments, p.App), p.Fingerprint))
+			})
+		}
+	}
+	encoded := state.Encode()
+	if _, err := out.Write(append(binary.BigEndian.AppendUint32([]byte(magic), uint32(len(encoded))), encoded...)); err != nil {
 		return err
 	}
-	var table []byte
-	for _, part := range parts {
-		kind, err := s.Catalog.App(part.App)
+	for i, p := range parts {
+		kind, err := s.Catalog.App(p.App)
 		if err != nil {
 			return err
 		}
-		from := out.size
-		if err := part.Write(ctx, out); err != nil {
-			return err
+		from, listed := out.size, &t.Parts[i]
+		if err := p.Write(ctx, out); err != nil {
+			return fmt.Errorf("application %s: %w", p.App, err)
 		}
-		table = append(append(table, byte(len(part.App))), part.App...)
-		table = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(table, kind.Format), uint64(out.size-from))
+		listed.App, listed.Format, listed.Size, listed.Fingerprint = p.App, kind.Format, out.size-from, p.Fingerprint
 	}
-	if _, err = out.Write(binary.BigEndian.AppendUint32(table, uint32(len(table)))); err != nil {
+	if proving.Wait(); s.Key != nil {
+		t.Maker = statementOf(state, fileState, consensus.Digest(out.sum.Sum(nil))).Sign(s.Key)
+	}
+	text, _ := json.Marshal(t) // never fails for these types
+	if _, err := out.Write(binary.BigEndian.AppendUint32(text, uint32(len(text)))); err != nil {
 		return err
 	}
-	if _, err = out.Write(out.sum.Sum(nil)); err != nil {
+	if _, err := out.Write(out.sum.Sum(nil)); err != nil {
 		return err
 	}
 	return out.buf.Flush()
@@ -154,7 +198,7 @@ func (s Source) CreateFile(ctx context.Context, path string) (Info, error) {
 const partSuffix = ".part"
 
 // create writes a snapshot into dir. name returns the final name of the file.
-func (s Source) create(ctx context.Context, dir string, name func(Info) string) (c Info, err error) {
+func (s Source) create(ctx context.Context, dir string, name func(Info) string, apps ...string) (c Info, err error) {
 	f, err := os.CreateTemp(dir, "making-*"+partSuffix)
 	if err != nil {
 		return c, fmt.Errorf("%w a snapshot: %w", home.ErrCannotCreate, err)
@@ -164,7 +208,7 @@ func (s Source) create(ctx context.Context, dir string, name func(Info) string) 
 			err = errors.Join(fmt.Errorf("make a snapshot: %w", err), ignoreMissing(os.Remove(f.Name())))
 		}
 	}()
-	c, err = s.write(ctx, consensus.NewBulkFile(f))
+	c, err = s.write(ctx, consensus.NewBulkFile(f), apps...)
 	if err == nil {
 		err = f.Chmod(0o644)
 	}
@@ -193,14 +237,11 @@ type File struct {
 	Info
 	State consensus.LogState // of the log at LSN
 
-	file  *os.File
-	parts map[string]extent // by application
-}
-
-// An extent is the position of a part in the file, with the version of its format.
-type extent struct {
-	at, size int64
-	format   uint32
+	file    *os.File
+	table   table
+	parts   map[string]part  // by application
+	tableAt int64            // offset of the table
+	content consensus.Digest // SHA-256 of the bytes before the table
 }
 
 // OpenFile reads a whole file and checks its checksum and format. It calls progress with the number
@@ -218,32 +259,52 @@ func OpenFile(ctx context.Context, path string, progress func(done, total uint64
 }
 
 func (f *File) open(ctx context.Context, progress func(done, total uint64)) error {
-	stat, err := f.file.Stat()
+	n, err := f.readHead()
+	if errors.Is(err, ErrBad) && n >= 0 {
+		return cmp.Or(f.checkSum(ctx, progress), err) // damage is the likelier cause
+	}
+	if err == nil {
+		err = f.checkSum(ctx, progress)
+	}
 	if err != nil {
 		return err
 	}
+	return f.decode(n)
+}
+
+// maxStateBytes bounds the state of the log, and maxTableBytes the table, because both are read into
+// memory.
+const (
+	maxStateBytes = 1 << 28
+	maxTableBytes = 1 << 24
+)
+
+// readHead reads the version and the table. It returns the length of the log's state, or -1 if the
+// file is no snapshot.
+func (f *File) readHead() (stateBytes int64, err error) {
+	stat, err := f.file.Stat()
+	if err != nil {
+		return -1, err
+	}
 	if f.Size = stat.Size(); f.Size < int64(lengthBytes+tableEnd) {
-		return fmt.Errorf("%w: it has %d bytes", ErrBad, f.Size)
+		return -1, fmt.Errorf("%w: it has %d bytes", ErrBad, f.Size)
 	}
 	start := make([]byte, lengthBytes)
 	if _, err := f.file.ReadAt(start, 0); err != nil {
-		return err
+		return -1, err
 	}
 	var version uint32
 	if _, err := fmt.Sscanf(string(start), magicPrefix+"%d\n", &version); err != nil {
-		return fmt.Errorf("%w: it does not begin like a snapshot", ErrBad)
+		return -1, fmt.Errorf("%w: it does not begin like a snapshot", ErrBad)
 	}
-	if err := errors.Join(consensus.CheckVersion("the snapshot", version, format), f.checkSum(ctx, progress)); err != nil {
-		return err
+	if err := consensus.CheckVersion("the snapshot", version, format); err != nil {
+		return -1, err
 	}
 	n := int64(binary.BigEndian.Uint32(start[len(magic):]))
-	if int64(lengthBytes)+n > f.Size-tableEnd {
-		return fmt.Errorf("%w: the state of the log has %d bytes, the file %d", ErrBad, n, f.Size)
+	if int64(lengthBytes)+n > f.Size-tableEnd || n > maxStateBytes {
+		return n, fmt.Errorf("%w: the state of the log has %d bytes, the file %d", ErrBad, n, f.Size)
 	}
-	if err := f.locate(int64(lengthBytes) + n); err != nil {
-		return err
-	}
-	return f.decode(n)
+	return n, f.locate(int64(lengthBytes) + n)
 }
 
 // tableEnd is the number of bytes after the table of parts: its length, and the checksum.
@@ -257,27 +318,22 @@ func (f *File) locate(at int64) error {
 		return err
 	}
 	size := int64(binary.BigEndian.Uint32(length[:]))
-	if size > end-at {
+	if size > min(end-at, maxTableBytes) {
 		return fmt.Errorf("%w: the table has %d bytes, the file %d", ErrBad, size, f.Size)
 	}
-	table := make([]byte, size)
-	if _, err := f.file.ReadAt(table, end-size); err != nil {
-		return err
+	f.tableAt, f.parts = end-size, make(map[string]part)
+	if err := json.NewDecoder(io.NewSectionReader(f.file, f.tableAt, size)).Decode(&f.table); err != nil {
+		return fmt.Errorf("%w: its table: %w", ErrBad, err)
 	}
-	f.parts = make(map[string]extent)
-	for len(table) > 0 {
-		name := 1 + int(table[0])
-		if len(table) < name+12 {
-			return fmt.Errorf("%w: its table is incomplete", ErrBad)
+	var apps []string
+	for _, p := range f.table.Parts {
+		if _, twice := f.parts[p.App]; twice || p.App == consensus.AppLog || p.Size < 0 || p.Size > f.tableAt-at {
+			return fmt.Errorf("%w: the part of %.32q has %d bytes, the file %d", ErrBad, p.App, p.Size, f.Size)
 		}
-		part := extent{at, int64(binary.BigEndian.Uint64(table[name+4:])), binary.BigEndian.Uint32(table[name:])}
-		if part.size < 0 || part.size > end-size-at {
-			return fmt.Errorf("%w: the part of %q has %d bytes, the file %d", ErrBad, table[1:name], part.size, f.Size)
-		}
-		f.parts[string(table[1:name])] = part
-		at, table = at+part.size, table[name+12:]
+		p.at = at
+		f.parts[p.App], at, apps = p, at+p.Size, append(apps, p.App)
 	}
-	if at != end-size {
+	if f.Apps = strings.Join(apps, ","); at != end-size {
 		return fmt.Errorf("%w: %d bytes belong to no application", ErrBad, end-size-at)
 	}
 	return nil
@@ -291,12 +347,18 @@ func (f *File) checkSum(ctx context.Context, progress func(done, total uint64)) 
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		n, err := f.file.ReadAt(buf[:min(int64(len(buf)), end-at)], at)
+		until := end
+		if at < f.tableAt {
+			until = f.tableAt
+		}
+		n, err := f.file.ReadAt(buf[:min(int64(len(buf)), until-at)], at)
 		if err != nil {
 			return err
 		}
 		sum.Write(buf[:n])
-		at += int64(n)
+		if at += int64(n); at == f.tableAt {
+			f.content = consensus.Digest(sum.Sum(nil))
+		}
 		progress(uint64(at), uint64(end))
 	}
 	said := buf[:sha256.Size]
@@ -327,8 +389,13 @@ func (f *File) decode(n int64) (err error) {
 // part returns a reader of an application's snapshot, which is empty if the file has none.
 func (f *File) part(app string) *io.SectionReader {
 	part := f.parts[app]
-	return io.NewSectionReader(f.file, part.at, part.size)
+	return io.NewSectionReader(f.file, part.at, part.Size)
 }
 
 // Close closes the file.
 func (f *File) Close() error { return f.file.Close() }
+
+// Keep moves the file into the folder of a Manager, which finds it when it is opened.
+func (f *File) Keep(dir string) error {
+	return errors.Join(os.MkdirAll(dir, 0o755), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), consensus.SyncDir(vfs.Default, dir))
+}

@@ -31,6 +31,7 @@ type Manager struct {
 	dir    string
 	keep   int
 	source Source
+	usable func(app string, lsn consensus.LSN) bool
 	logger *slog.Logger
 
 	making chan struct{} // holds a token while a snapshot is made
@@ -44,7 +45,7 @@ const fileSuffix = ".snapshot"
 
 func fileName(i Info) string { return fmt.Sprintf("%020d-%v%s", i.LSN, i.SHA256, fileSuffix) }
 
-// parseName is the inverse of fileName, without the size.
+// parseName is the inverse of fileName, without the size and the applications.
 func parseName(name string) (i Info, ok bool) {
 	lsn, sum, dash := strings.Cut(strings.TrimSuffix(name, fileSuffix), "-")
 	n, err := strconv.ParseUint(lsn, 10, 64)
@@ -71,9 +72,11 @@ func After(dir string, lsn consensus.LSN) (names []string, err error) {
 }
 
 // OpenManager opens the directory, which need not exist. It removes incomplete snapshots of a
-// crashed process, and no other files. The manager keeps the newest keep snapshots, at least one.
-func OpenManager(dir string, keep int, source Source, logger *slog.Logger) (*Manager, error) {
-	m := &Manager{dir: dir, keep: max(keep, 1), source: source, logger: logger, making: make(chan struct{}, 1)}
+// crashed process, and no other files. The manager removes a snapshot when keep newer ones, at least
+// one, have all of its applications. usable reports whether a state of an application at an LSN is
+// still of use (view.Continues).
+func OpenManager(dir string, keep int, source Source, usable func(app string, lsn consensus.LSN) bool, logger *slog.Logger) (*Manager, error) {
+	m := &Manager{dir: dir, keep: max(keep, 1), source: source, usable: usable, logger: logger, making: make(chan struct{}, 1)}
 	files, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open snapshots: %w", err)
@@ -85,22 +88,62 @@ func OpenManager(dir string, keep int, source Source, logger *slog.Logger) (*Man
 			}
 		}
 		if info, ok := parseName(f.Name()); ok {
-			stat, err := f.Info()
-			if err != nil {
-				return nil, fmt.Errorf("open snapshots: %w", err)
+			if err := m.load(info); err != nil {
+				logger.Warn("cannot use a snapshot", "file", f.Name(), "err", err)
 			}
-			info.Size = stat.Size()
-			m.mu.list = append(m.mu.list, info)
 		}
 	}
-	slices.SortFunc(m.mu.list, func(a, b Info) int { return cmp.Compare(b.LSN, a.LSN) })
 	return m, nil
 }
 
-// Make makes a snapshot and removes the oldest ones above the limit. If no application has applied
-// anything since the newest snapshot, it returns that one. Concurrent calls take turns.
+// load adds a file to the list. It reads only the table.
+func (m *Manager) load(i Info) error {
+	file, err := os.Open(m.Path(i))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	f := &File{Info: i, file: file}
+	if _, err := f.readHead(); err != nil {
+		return err
+	}
+	m.add(f.Info)
+	return nil
+}
+
+func (m *Manager) add(i Info) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !slices.Contains(m.mu.list, i) {
+		at, _ := slices.BinarySearchFunc(m.mu.list, i, func(a, b Info) int { return cmp.Compare(b.LSN, a.LSN) })
+		m.mu.list = slices.Insert(m.mu.list, at, i)
+	}
+}
+
+// Adopt keeps a verified snapshot of another node like one of this node.
+func (m *Manager) Adopt(f *File) error {
+	if err := f.Keep(m.dir); err != nil {
+		return err
+	}
+	m.add(f.Info)
+	return nil
+}
+
+// Discard removes a snapshot, such as a damaged one.
+func (m *Manager) Discard(i Info) {
+	m.mu.Lock()
+	m.mu.list = slices.DeleteFunc(m.mu.list, func(other Info) bool { return other == i })
+	m.mu.Unlock()
+	if err := ignoreMissing(os.Remove(m.Path(i))); err != nil { // the next OpenManager finds it again
+		m.logger.Warn("remove a snapshot", "lsn", i.LSN, "err", err)
+	}
+}
+
+// Make makes a snapshot of applications, and removes the oldest ones above the limit. No names mean
+// all applications that run. If they have applied nothing since their newest snapshot, Make returns
+// that one. Concurrent calls take turns.
 // Errors: as of Source.Write, and home.ErrCannotCreate.
-func (m *Manager) Make(ctx context.Context) (Info, error) {
+func (m *Manager) Make(ctx context.Context, apps ...string) (Info, error) {
 	select {
 	case m.making <- struct{}{}:
 		defer func() { <-m.making }()
@@ -111,31 +154,27 @@ func (m *Manager) Make(ctx context.Context) (Info, error) {
 		return Info{}, fmt.Errorf("%w %s: %w", home.ErrCannotCreate, m.dir, err)
 	}
 	source := m.source
-	source.newest = m.Newest()
-	c, err := source.create(ctx, m.dir, fileName)
+	var same []Info
+	source.exists = func(lsn consensus.LSN, apps []string) bool {
+		same = m.Of(apps...)
+		return len(same) > 0 && same[0].LSN >= lsn
+	}
+	c, err := source.create(ctx, m.dir, fileName, apps...)
 	if errors.Is(err, errUnchanged) {
-		return m.List()[0], nil
+		return same[0], nil
 	}
 	if err != nil {
 		return Info{}, err
 	}
-	m.logger.Info("snapshot", "lsn", c.LSN, "bytes", c.Size)
-	for _, old := range m.enter(c) {
-		if err := ignoreMissing(os.Remove(m.Path(old))); err != nil { // the next OpenManager finds it again
-			m.logger.Warn("remove an old snapshot", "lsn", old.LSN, "err", err)
+	m.logger.Info("snapshot", "lsn", c.LSN, "apps", c.Apps, "bytes", c.Size)
+	m.add(c)
+	for _, old := range m.List() {
+		apps := slices.DeleteFunc(strings.Split(old.Apps, ","), func(app string) bool { return !m.usable(app, old.LSN) })
+		if len(apps) == 0 || slices.Index(m.Of(apps...), old) >= m.keep {
+			m.Discard(old)
 		}
 	}
 	return c, nil
-}
-
-// enter adds a snapshot to the list, and removes and returns those above the limit.
-func (m *Manager) enter(i Info) []Info {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	list := slices.Insert(m.mu.list, 0, i)
-	kept := min(m.keep, len(list))
-	m.mu.list = slices.Clip(list[:kept])
-	return list[kept:]
 }
 
 // Path returns the name of the file of a snapshot.
@@ -148,33 +187,35 @@ func (m *Manager) List() []Info {
 	return slices.Clone(m.mu.list)
 }
 
-// Newest returns the LSN of the newest snapshot, 0 if there is none.
-func (m *Manager) Newest() consensus.LSN {
-	if list := m.List(); len(list) > 0 {
+// Of returns the snapshots from which all of these applications can continue, newest first.
+func (m *Manager) Of(apps ...string) []Info {
+	return slices.DeleteFunc(m.List(), func(i Info) bool {
+		return !i.Has(apps...) || slices.ContainsFunc(apps, func(app string) bool { return !m.usable(app, i.LSN) })
+	})
+}
+
+// Newest returns the LSN of the newest snapshot with these applications, 0 if there is none.
+func (m *Manager) Newest(apps ...string) consensus.LSN {
+	if list := m.Of(apps...); len(list) > 0 {
 		return list[0].LSN
 	}
 	return 0
 }
 
-// Oldest returns the LSN of the oldest snapshot, or 0 if there is none. A node that has just
-// fetched it needs the entries after it.
-func (m *Manager) Oldest() consensus.LSN {
-	if list := m.List(); len(list) > 0 {
-		return list[len(list)-1].LSN
+// Oldest returns the LSN of the oldest snapshot that is kept for these applications, or 0 if there is
+// none. A repair, and a node that has just fetched the snapshot, need the entries after it.
+func (m *Manager) Oldest(apps ...string) consensus.LSN {
+	if list := m.Of(apps...); len(list) > 0 {
+		return list[min(len(list), m.keep)-1].LSN
 	}
 	return 0
 }
 
-// ReadAt reads from the snapshot at lsn like an io.ReaderAt, or returns peer.ErrNoSnapshot.
-func (m *Manager) ReadAt(lsn consensus.LSN, offset int64, p []byte) (int, error) {
-	list := m.List()
-	i := slices.IndexFunc(list, func(i Info) bool { return i.LSN == lsn })
-	if i < 0 {
-		return 0, fmt.Errorf("%w at lsn %d", peer.ErrNoSnapshot, lsn)
-	}
-	f, err := os.Open(m.Path(list[i]))
+// ReadAt reads from a snapshot like an io.ReaderAt, or returns peer.ErrNoSnapshot.
+func (m *Manager) ReadAt(i Info, offset int64, p []byte) (int, error) {
+	f, err := os.Open(m.Path(i))
 	if errors.Is(err, fs.ErrNotExist) {
-		return 0, fmt.Errorf("%w at lsn %d", peer.ErrNoSnapshot, lsn)
+		return 0, fmt.Errorf("%w at lsn %d", peer.ErrNoSnapshot, i.LSN)
 	} else if err != nil {
 		return 0, err
 	}

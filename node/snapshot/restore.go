@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,7 +105,8 @@ func (f *File) restore(ctx context.Context, t Target, fresh string, progress fun
 	return head, nil
 }
 
-// RestoreApp restores one application, and compares it with the state of the log. app is new.
+// RestoreApp restores one application, and compares it with the state of the log and with its
+// Statement. app is new.
 // Errors: ErrBad, consensus.ErrVersion, and the application's.
 func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, progress func(done, total uint64)) error {
 	name := kind.Name
@@ -112,7 +114,7 @@ func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, 
 	if !has {
 		return fmt.Errorf("%w: it lacks application %s", ErrBad, name)
 	}
-	if err := consensus.CheckVersion("the snapshot of application "+name, part.format, kind.Format); err != nil {
+	if err := consensus.CheckVersion("the snapshot of application "+name, part.Format, kind.Format); err != nil {
 		return err
 	}
 	in := &metric.CountingReader{R: f.part(name), Count: uint64(part.at), Report: func(n uint64) { progress(n, uint64(f.Size)) }}
@@ -125,6 +127,9 @@ func (f *File) RestoreApp(ctx context.Context, kind view.AppKind, app view.App, 
 	}
 	if known, ok := f.State.DigestAt(anchor); anchor > 0 && ok && known != digest { // 0: it has had no entry
 		return fmt.Errorf("%w: its application %s has applied another log: at lsn %d that log has digest %v, and this one %v", ErrBad, name, anchor, digest, known)
+	}
+	if have, err := app.Digest(); err != nil || have != part.Fingerprint {
+		return cmp.Or(err, fmt.Errorf("%w: its application %s has the fingerprint %v, but the file says %v", ErrBad, name, have, part.Fingerprint))
 	}
 	return nil
 }

@@ -3,15 +3,19 @@ package snapshot
 import (
 	"bytes"
 	"context"
+	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math/big"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -118,12 +122,13 @@ func (w *twin) source() Source { return w.with(w.store) }
 
 // with returns a source of the ledger with another log.
 func (w *twin) with(log Log) Source {
-	return Source{Log: log, Catalog: catalog, Capture: func(ctx context.Context) (consensus.LSN, []view.Part, error) {
+	return Source{Log: log, Catalog: catalog, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []view.Part, error) {
 		s, err := w.ledger.Capture(ctx)
 		if err != nil {
 			return 0, nil, err
 		}
-		return w.ledger.Applied(), []view.Part{{App: ledger.App, Snapshot: s}}, err
+		fingerprint, err := w.ledger.Digest()
+		return w.ledger.Applied(), []view.Part{{App: ledger.App, Fingerprint: fingerprint, Snapshot: s}}, err
 	}}
 }
 
@@ -183,7 +188,7 @@ func TestRestoredNode(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, f.Close())
 		require.Equal(t, original.head().Hash(), common.Hash(head.Hash))
-		require.EqualValues(t, f.parts[ledger.App].at+f.parts[ledger.App].size, last)
+		require.EqualValues(t, f.parts[ledger.App].at+f.parts[ledger.App].Size, last)
 		require.Equal(t, []string{"data"}, names(t, filepath.Dir(dir)), "nothing is left beside it")
 		require.Equal(t, []string{"ledger", "log"}, names(t, dir), "what was there is gone")
 
@@ -308,8 +313,9 @@ func forge(t testing.TB, path string, change func(state *consensus.LogState, led
 	b := f.State.Encode()
 	b = append(binary.BigEndian.AppendUint32([]byte(magic), uint32(len(b))), b...)
 	b = append(b, part...)
-	table := binary.BigEndian.AppendUint32(append([]byte{byte(len(ledger.App))}, ledger.App...), ledger.Kind().Format)
-	table = binary.BigEndian.AppendUint64(table, uint64(len(part)))
+	f.table.Parts[0].Size = int64(len(part))
+	table, err := json.Marshal(f.table)
+	require.NoError(t, err)
 	b = binary.BigEndian.AppendUint32(append(b, table...), uint32(len(table)))
 	sum := sha256.Sum256(b)
 	forged := filepath.Join(t.TempDir(), "forged")
@@ -420,11 +426,79 @@ type failing struct{ err error }
 
 func (f failing) Write([]byte) (int, error) { return 0, f.err }
 
+func anyState(string, consensus.LSN) bool { return true }
+
+// text is the snapshot of an application without a format.
+type text string
+
+func (s text) Write(_ context.Context, w io.Writer) error {
+	_, err := io.WriteString(w, string(s))
+	return err
+}
+
+func (text) Release() {}
+
+// TestSnapshotsOfSingleApplications: the snapshots of one application never displace another's, nor
+// those of the whole node.
+func TestSnapshotsOfSingleApplications(t *testing.T) {
+	w := openTwin(t, t.TempDir())
+	w.play(10)
+	at, removed := consensus.LSN(0), ""
+	source := Source{Log: w.store, Capture: func(_ context.Context, apps ...string) (_ consensus.LSN, parts []view.Part, _ error) {
+		for _, app := range apps {
+			parts = append(parts, view.Part{App: app, Snapshot: text(app)})
+		}
+		at++
+		return at, parts, nil
+	}}
+	source.Catalog.Apps = []view.AppKind{{Name: "a"}, {Name: "b"}}
+	dir, usable := t.TempDir(), func(app string, _ consensus.LSN) bool { return app != removed }
+	makeAll := func(sets ...string) (m *Manager, kept string) {
+		for _, apps := range sets {
+			var err error
+			m, err = OpenManager(dir, 2, source, usable, slog.New(slog.DiscardHandler))
+			require.NoError(t, err)
+			_, err = m.Make(t.Context(), strings.Split(apps, "")...)
+			require.NoError(t, err)
+		}
+		for _, i := range m.List() {
+			kept += fmt.Sprintf(" %s@%d", i.Apps, i.LSN)
+		}
+		return m, kept
+	}
+	m, kept := makeAll("ab", "b", "a", "a", "a")
+	require.Equal(t, " a@5 a@4 b@2 a,b@1", kept)
+	require.Equal(t, []consensus.LSN{4, 1, 1, 2}, []consensus.LSN{m.Oldest("a"), m.Oldest("b"), m.Oldest("a", "b"), m.Newest("b")})
+	removed = "b"
+	_, kept = makeAll("a")
+	require.Equal(t, " a@6 a@5", kept)
+}
+
+// TestProven: a state needs the signatures of more members than may lie, each counted once.
+func TestProven(t *testing.T) {
+	spec, s := consensus.Spec{Faults: consensus.ByzantineFaults}, Statement{LSN: 7, State: "kv-1"}
+	var keys []ed25519.PrivateKey
+	for i := range 5 {
+		keys = append(keys, ed25519.NewKeyFromSeed(bytes.Repeat([]byte{byte(i)}, ed25519.SeedSize)))
+		spec.Members = append(spec.Members, consensus.Member{NodeKey: s.Sign(keys[i]).Key})
+	}
+	spec.Members = spec.Members[:4]
+	liar, other := s.Sign(keys[0]), s
+	other.Fingerprint[0]++
+	require.True(t, s.Proven(spec, []Signature{liar, s.Sign(keys[3])}))
+	for name, second := range map[string]Signature{"twice": liar, "no member": s.Sign(keys[4]), "another state": other.Sign(keys[1]), "no key": {}} {
+		require.False(t, s.Proven(spec, []Signature{liar, second}), name)
+	}
+	spec.Faults = consensus.CrashFaults
+	require.True(t, s.Proven(spec, []Signature{liar}))
+	require.False(t, s.Proven(spec, []Signature{s.Sign(keys[4])}))
+}
+
 func TestManager(t *testing.T) {
 	w := openTwin(t, t.TempDir())
 	dir := filepath.Join(t.TempDir(), "snapshots")
 	open := func() *Manager {
-		m, err := OpenManager(dir, 2, w.source(), slog.New(slog.DiscardHandler))
+		m, err := OpenManager(dir, 2, w.source(), anyState, slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
 		return m
 	}
@@ -451,16 +525,14 @@ func TestManager(t *testing.T) {
 	require.Equal(t, []string{fileName(made[1]), fileName(made[2])}, names(t, dir))
 
 	var got bytes.Buffer
-	_, err = io.CopyBuffer(&got, struct{ io.Reader }{io.NewSectionReader(readerAt(func(p []byte, at int64) (int, error) { return m.ReadAt(30, at, p) }), 0, made[2].Size)}, make([]byte, 10_000))
+	_, err = io.CopyBuffer(&got, struct{ io.Reader }{io.NewSectionReader(readerAt(func(p []byte, at int64) (int, error) { return m.ReadAt(made[2], at, p) }), 0, made[2].Size)}, make([]byte, 10_000))
 	require.NoError(t, err)
 	require.Equal(t, made[2].SHA256, consensus.Digest(sha256.Sum256(got.Bytes())))
-	n, err := m.ReadAt(30, made[2].Size-3, make([]byte, 10))
+	n, err := m.ReadAt(made[2], made[2].Size-3, make([]byte, 10))
 	require.Equal(t, 3, n)
 	require.Equal(t, io.EOF, err)
-	for _, lsn := range []consensus.LSN{10, 25} {
-		_, err = m.ReadAt(lsn, 0, make([]byte, 1))
-		require.ErrorIs(t, err, peer.ErrNoSnapshot)
-	}
+	_, err = m.ReadAt(made[0], 0, make([]byte, 1))
+	require.ErrorIs(t, err, peer.ErrNoSnapshot)
 
 	for _, name := range []string{"making-123.part", "notes.txt", "00000000000000000007-00.snapshot"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte("x"), 0o600))
@@ -469,7 +541,7 @@ func TestManager(t *testing.T) {
 	require.Equal(t, []Info{made[2], made[1]}, m.List())
 	require.Equal(t, []string{"00000000000000000007-00.snapshot", fileName(made[1]), fileName(made[2]), "notes.txt"}, names(t, dir))
 	require.NoError(t, os.Remove(m.Path(made[1])))
-	_, err = m.ReadAt(20, 0, make([]byte, 1))
+	_, err = m.ReadAt(made[1], 0, make([]byte, 1))
 	require.ErrorIs(t, err, peer.ErrNoSnapshot)
 
 	ctx, cancel := context.WithCancel(t.Context())
@@ -489,7 +561,7 @@ func (f readerAt) ReadAt(p []byte, at int64) (int, error) { return f(p, at) }
 func TestMakeTakesTurns(t *testing.T) {
 	w := openTwin(t, t.TempDir())
 	w.play(5)
-	m, err := OpenManager(filepath.Join(t.TempDir(), "snapshots"), 2, w.source(), slog.New(slog.DiscardHandler))
+	m, err := OpenManager(filepath.Join(t.TempDir(), "snapshots"), 2, w.source(), anyState, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	got := make(chan Info, 4)
 	for range cap(got) {

@@ -24,7 +24,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.authenticate(http.HandlerFunc(s.servePost), w, r)
 	case path == "/healthz":
 		text(w, http.StatusOK, "ok")
-	case path == "/readyz":
+	case path == "/readyz", strings.HasPrefix(path, "/readyz/"):
 		s.serveReady(w, r)
 	case path == "/session":
 		s.serveSession(w, r)
@@ -49,7 +49,8 @@ func (s *Server) match(path string) string {
 }
 
 func (s *Server) serveReady(w http.ResponseWriter, r *http.Request) {
-	if err := s.opts.Ready(r.Context()); err != nil {
+	_, app, _ := strings.Cut(r.URL.Path, "/readyz/")
+	if err := s.opts.Ready(r.Context(), app); err != nil {
 		text(w, http.StatusServiceUnavailable, err.Error())
 		return
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 func TestHTTP(t *testing.T) {
-	n := startNode(t, Options{MaxBodyBytes: 2000, Ready: func(context.Context) error { return errors.New("no quorum") }})
+	n := startNode(t, Options{MaxBodyBytes: 2000, Ready: func(context.Context, string) error { return errors.New("no quorum") }})
 	for _, tc := range []struct {
 		in     exchange
 		status int

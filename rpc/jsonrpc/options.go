@@ -43,8 +43,8 @@ type Options struct {
 	// reaches the port is served.
 	JWTSecret []byte
 	// Ready returns the reason why the node should get no traffic now, which /readyz answers with
-	// 503. Nil: the node is always ready.
-	Ready      func(context.Context) error
+	// 503. app is the NAME of /readyz/NAME, or "". Nil: the node is always ready.
+	Ready      func(ctx context.Context, app string) error
 	Logger     *slog.Logger          // nil discards
 	Registerer prometheus.Registerer // nil: no metrics
 }
@@ -98,7 +98,7 @@ func (o *Options) ensureDefaults() {
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 2*time.Minute)
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, 3*time.Second)
 	if o.Ready == nil {
-		o.Ready = func(context.Context) error { return nil }
+		o.Ready = func(context.Context, string) error { return nil }
 	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }

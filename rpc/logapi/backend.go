@@ -31,7 +31,7 @@ type AppStatus struct {
 	Name    string
 	Applied consensus.LSN // the last entry that the application has applied
 	Durable consensus.LSN // the last entry that the application no longer needs
-	Err     error         // why the application has stopped, or nil
+	Err     error         // why the application has stopped or hangs, or nil
 }
 
 // A Reconfigurer changes the chain of segments. A reconfiguration takes longer than a request

@@ -24,6 +24,7 @@ type Snapshot struct {
 	File   string // name without the folder
 	Size   int64  // bytes
 	SHA256 consensus.Digest
+	Apps   []string // in the file
 }
 
 var (
@@ -41,6 +42,7 @@ type SnapshotInfo struct {
 	File        string    `json:"file"` // name in the folder snapshots of the node's home
 	Size        Quantity  `json:"size"` // bytes
 	SHA256      Bytes     `json:"sha256"`
+	Apps        []string  `json:"apps"` // in the file; an application that has failed is left out
 }
 
 // snapshotInMaking is the current attempt, which all concurrent callers share.
@@ -126,7 +128,7 @@ func (api *logAPI) makeSnapshot(ctx context.Context) (*snapshotAttempt, error) {
 }
 
 func (api *logAPI) snapshotForm(ctx context.Context, s Snapshot) (*SnapshotInfo, error) {
-	form := &SnapshotInfo{LSN: Quantity(s.LSN), File: s.File, Size: Quantity(s.Size), SHA256: s.SHA256[:]}
+	form := &SnapshotInfo{LSN: Quantity(s.LSN), File: s.File, Size: Quantity(s.Size), SHA256: s.SHA256[:], Apps: s.Apps}
 	if api.chain != nil {
 		if b, ok := api.chain.BlockAt(s.LSN); ok {
 			form.BlockNumber, form.BlockHash, form.StateRoot = new(Quantity(b.Number)), new(Bytes(b.Hash[:])), new(Bytes(b.StateRoot[:]))

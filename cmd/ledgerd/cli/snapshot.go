@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -9,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/node"
+	"ledgerd/node/snapshot"
 )
 
 func (c Console) snapshot() *cobra.Command {
@@ -24,6 +26,7 @@ whole log. Of a ledger it has all blocks and the newest states, so the new node 
 
 func (c Console) snapshotCreate() *cobra.Command {
 	var out string
+	var without []string
 	cmd := Offline(c, &cobra.Command{
 		Use:   "create --home DIR",
 		Short: "Make a snapshot of a stopped node",
@@ -37,6 +40,7 @@ To let a running node make snapshots, set snapshot.every.`,
 	}, func(ctx context.Context, opts node.Options, _ []string) (node.Made, error) {
 		bar := NewProgress(c.Stderr, "writing")
 		defer bar.End()
+		opts.Without = without
 		return node.MakeSnapshot(ctx, opts, out, bar.count)
 	}, func(w io.Writer, made node.Made) {
 		fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
@@ -46,11 +50,13 @@ To let a running node make snapshots, set snapshot.every.`,
 		fmt.Fprintf(w, "bytes   %d\nsha256  %v\n", made.Size, made.SHA256)
 	})
 	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in DIR/snapshots")
+	cmd.Flags().StringSliceVar(&without, "without", nil, "leave out the application `NAME`, because it has failed")
 	return cmd
 }
 
 func (c Console) snapshotRestore() *cobra.Command {
-	return Offline(c, &cobra.Command{
+	var trust bool
+	cmd := Offline(c, &cobra.Command{
 		Use:   "restore --home DIR FILE",
 		Short: "Restore a node from a snapshot",
 		Long: `Fills a home from a snapshot. The home must have a config.toml, a genesis.json and a node.key but no data, as after
@@ -60,9 +66,9 @@ func (c Console) snapshotRestore() *cobra.Command {
   - the chain of the log's segments since the genesis, by the signatures of the administrators
   - the state of a ledger, by the state root of its head block
   - that the log and the applications match
+  - that this node has made the file, or that one more member than may lie has signed the state of each application
 
-It cannot know whether the state belongs to the network. It prints the position and the head, so compare them with the output of
-` + "`ledgerd snapshot create`" + ` or with another node.
+A snapshot of a stopped node has only that node's signature, so the command asks the running members for theirs.
 
 In a network with members, the restored node does not vote. It observes until a reconfiguration makes it a member. A node
 that orders alone continues from the snapshot and lacks later entries.`,
@@ -74,7 +80,11 @@ that orders alone continues from the snapshot and lacks later entries.`,
 		}
 		bar := NewProgress(c.Stderr, "")
 		defer bar.End()
-		return node.Restore(ctx, opts, args[0], bar.stage)
+		restored, err := node.Restore(ctx, opts, args[0], trust, bar.stage)
+		if errors.Is(err, snapshot.ErrUnproven) {
+			err = fmt.Errorf("%w; if you trust the file's maker, add --trust", err)
+		}
+		return restored, err
 	}, func(w io.Writer, restored node.Restored) {
 		fmt.Fprintf(w, "network id  %v\nlsn         %d\nepoch       %d\n", restored.Network, restored.LSN, restored.Epoch)
 		if restored.Head != nil {
@@ -84,4 +94,6 @@ that orders alone continues from the snapshot and lacks later entries.`,
 			fmt.Fprintln(w, "observer    the node does not vote until a reconfiguration makes it a member")
 		}
 	})
+	cmd.Flags().BoolVar(&trust, "trust", false, "use the file although too few members have signed its content")
+	return cmd
 }

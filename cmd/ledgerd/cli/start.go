@@ -13,6 +13,7 @@ import (
 
 func (c Console) start() *cobra.Command {
 	var dir string
+	var without []string
 	cmd := &cobra.Command{
 		Use:   "start --home DIR",
 		Short: "Run a node in the foreground",
@@ -28,9 +29,11 @@ SIGTERM stops it cleanly. A second SIGTERM ends it at once.`,
 			if err != nil {
 				return err
 			}
+			opts.Without = without
 			return c.Serve(cmd.Context(), opts, func() {})
 		},
 	}
+	cmd.Flags().StringSliceVar(&without, "without", nil, "leave out the application `NAME`; the node still orders the log")
 	homeFlag(cmd, &dir)
 	return cmd
 }

@@ -128,7 +128,7 @@ func (x Failure_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Kind.Descriptor instead.
 func (Failure_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{31, 0}
+	return file_peer_proto_rawDescGZIP(), []int{33, 0}
 }
 
 // Frames are all frames that were waiting for the receiver, in the order in which they were sent.
@@ -1629,6 +1629,7 @@ type Snapshot struct {
 	Lsn           uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`     // of the last entry that the snapshot includes
 	Size          uint64                 `protobuf:"fixed64,2,opt,name=size,proto3" json:"size,omitempty"`   // of the file
 	Sha256        []byte                 `protobuf:"bytes,3,opt,name=sha256,proto3" json:"sha256,omitempty"` // of the file, 32 bytes
+	Apps          string                 `protobuf:"bytes,4,opt,name=apps,proto3" json:"apps,omitempty"`     // in the file, with commas
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1682,6 +1683,13 @@ func (x *Snapshot) GetSha256() []byte {
 		return x.Sha256
 	}
 	return nil
+}
+
+func (x *Snapshot) GetApps() string {
+	if x != nil {
+		return x.Apps
+	}
+	return ""
 }
 
 type SnapshotChunkRequest struct {
@@ -1788,6 +1796,110 @@ func (x *SnapshotChunkResponse) GetData() []byte {
 	return nil
 }
 
+type WitnessRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lsn           uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`
+	State         string                 `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"` // its name
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WitnessRequest) Reset() {
+	*x = WitnessRequest{}
+	mi := &file_peer_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WitnessRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WitnessRequest) ProtoMessage() {}
+
+func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WitnessRequest.ProtoReflect.Descriptor instead.
+func (*WitnessRequest) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *WitnessRequest) GetLsn() uint64 {
+	if x != nil {
+		return x.Lsn
+	}
+	return 0
+}
+
+func (x *WitnessRequest) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+type WitnessResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Fingerprint   []byte                 `protobuf:"bytes,1,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"` // 32 bytes
+	Signature     []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`     // by the node key; package node/snapshot has the message
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WitnessResponse) Reset() {
+	*x = WitnessResponse{}
+	mi := &file_peer_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WitnessResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WitnessResponse) ProtoMessage() {}
+
+func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WitnessResponse.ProtoReflect.Descriptor instead.
+func (*WitnessResponse) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *WitnessResponse) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *WitnessResponse) GetSignature() []byte {
+	if x != nil {
+		return x.Signature
+	}
+	return nil
+}
+
 // Failure is the detail of an error. From it the caller restores the sentinels that the same call
 // on its own log would return.
 type Failure struct {
@@ -1800,7 +1912,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1812,7 +1924,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1825,7 +1937,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{31}
+	return file_peer_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Failure) GetKinds() []Failure_Kind {
@@ -1946,17 +2058,24 @@ const file_peer_proto_rawDesc = "" +
 	"\rAdmitResponse\"\x12\n" +
 	"\x10SnapshotsRequest\"L\n" +
 	"\x11SnapshotsResponse\x127\n" +
-	"\tsnapshots\x18\x01 \x03(\v2\x19.ledgerd.peer.v1.SnapshotR\tsnapshots\"H\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x19.ledgerd.peer.v1.SnapshotR\tsnapshots\"\\\n" +
 	"\bSnapshot\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x06R\x04size\x12\x16\n" +
-	"\x06sha256\x18\x03 \x01(\fR\x06sha256\"X\n" +
+	"\x06sha256\x18\x03 \x01(\fR\x06sha256\x12\x12\n" +
+	"\x04apps\x18\x04 \x01(\tR\x04apps\"X\n" +
 	"\x14SnapshotChunkRequest\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x16\n" +
 	"\x06sha256\x18\x02 \x01(\fR\x06sha256\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x06R\x06offset\"+\n" +
 	"\x15SnapshotChunkResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data\"\xf5\x03\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"8\n" +
+	"\x0eWitnessRequest\x12\x10\n" +
+	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\"Q\n" +
+	"\x0fWitnessResponse\x12 \n" +
+	"\vfingerprint\x18\x01 \x01(\fR\vfingerprint\x12\x1c\n" +
+	"\tsignature\x18\x02 \x01(\fR\tsignature\"\xf5\x03\n" +
 	"\aFailure\x123\n" +
 	"\x05kinds\x18\x01 \x03(\x0e2\x1d.ledgerd.peer.v1.Failure.KindR\x05kinds\x12\x10\n" +
 	"\x03lsn\x18\x02 \x01(\x06R\x03lsn\"\xa2\x03\n" +
@@ -1983,7 +2102,7 @@ const file_peer_proto_rawDesc = "" +
 	"\x0fKIND_OTHER_DISK\x10\x10\x12\x14\n" +
 	"\x10KIND_UNREACHABLE\x10\x13\x12\x0e\n" +
 	"\n" +
-	"KIND_UNFIT\x10\x142\xeb\a\n" +
+	"KIND_UNFIT\x10\x142\xb9\b\n" +
 	"\x03Log\x12I\n" +
 	"\x06Append\x12\x1e.ledgerd.peer.v1.AppendRequest\x1a\x1f.ledgerd.peer.v1.AppendResponse\x12>\n" +
 	"\x04Read\x12\x1c.ledgerd.peer.v1.ReadRequest\x1a\x18.ledgerd.peer.v1.Entries\x12D\n" +
@@ -1998,7 +2117,8 @@ const file_peer_proto_rawDesc = "" +
 	"\aPrepare\x12\x1f.ledgerd.peer.v1.PrepareRequest\x1a .ledgerd.peer.v1.PrepareResponse\x12F\n" +
 	"\x05Admit\x12\x1d.ledgerd.peer.v1.AdmitRequest\x1a\x1e.ledgerd.peer.v1.AdmitResponse\x12R\n" +
 	"\tSnapshots\x12!.ledgerd.peer.v1.SnapshotsRequest\x1a\".ledgerd.peer.v1.SnapshotsResponse\x12^\n" +
-	"\rSnapshotChunk\x12%.ledgerd.peer.v1.SnapshotChunkRequest\x1a&.ledgerd.peer.v1.SnapshotChunkResponseB\x1fZ\x1dledgerd/consensus/peer/peerpbb\x06proto3"
+	"\rSnapshotChunk\x12%.ledgerd.peer.v1.SnapshotChunkRequest\x1a&.ledgerd.peer.v1.SnapshotChunkResponse\x12L\n" +
+	"\aWitness\x12\x1f.ledgerd.peer.v1.WitnessRequest\x1a .ledgerd.peer.v1.WitnessResponseB\x1fZ\x1dledgerd/consensus/peer/peerpbb\x06proto3"
 
 var (
 	file_peer_proto_rawDescOnce sync.Once
@@ -2013,7 +2133,7 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
 var file_peer_proto_goTypes = []any{
 	(Failure_Kind)(0),             // 0: ledgerd.peer.v1.Failure.Kind
 	(*Frames)(nil),                // 1: ledgerd.peer.v1.Frames
@@ -2047,17 +2167,19 @@ var file_peer_proto_goTypes = []any{
 	(*Snapshot)(nil),              // 29: ledgerd.peer.v1.Snapshot
 	(*SnapshotChunkRequest)(nil),  // 30: ledgerd.peer.v1.SnapshotChunkRequest
 	(*SnapshotChunkResponse)(nil), // 31: ledgerd.peer.v1.SnapshotChunkResponse
-	(*Failure)(nil),               // 32: ledgerd.peer.v1.Failure
-	nil,                           // 33: ledgerd.peer.v1.StatusResponse.DissentEntry
-	nil,                           // 34: ledgerd.peer.v1.LogletStatus.DetailEntry
+	(*WitnessRequest)(nil),        // 32: ledgerd.peer.v1.WitnessRequest
+	(*WitnessResponse)(nil),       // 33: ledgerd.peer.v1.WitnessResponse
+	(*Failure)(nil),               // 34: ledgerd.peer.v1.Failure
+	nil,                           // 35: ledgerd.peer.v1.StatusResponse.DissentEntry
+	nil,                           // 36: ledgerd.peer.v1.LogletStatus.DetailEntry
 }
 var file_peer_proto_depIdxs = []int32{
 	2,  // 0: ledgerd.peer.v1.Frames.frames:type_name -> ledgerd.peer.v1.Frame
-	32, // 1: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
+	34, // 1: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
 	13, // 2: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
-	33, // 3: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
+	35, // 3: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
 	14, // 4: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
-	34, // 5: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
+	36, // 5: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
 	29, // 6: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
 	0,  // 7: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
 	4,  // 8: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
@@ -2073,21 +2195,23 @@ var file_peer_proto_depIdxs = []int32{
 	25, // 18: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
 	27, // 19: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
 	30, // 20: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
-	5,  // 21: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
-	8,  // 22: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
-	8,  // 23: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
-	10, // 24: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
-	12, // 25: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
-	16, // 26: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
-	18, // 27: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
-	20, // 28: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
-	22, // 29: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
-	24, // 30: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
-	26, // 31: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
-	28, // 32: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
-	31, // 33: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
-	21, // [21:34] is the sub-list for method output_type
-	8,  // [8:21] is the sub-list for method input_type
+	32, // 21: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
+	5,  // 22: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
+	8,  // 23: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
+	8,  // 24: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
+	10, // 25: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
+	12, // 26: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
+	16, // 27: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
+	18, // 28: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
+	20, // 29: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
+	22, // 30: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
+	24, // 31: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
+	26, // 32: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
+	28, // 33: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
+	31, // 34: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
+	33, // 35: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
+	22, // [22:36] is the sub-list for method output_type
+	8,  // [8:22] is the sub-list for method input_type
 	8,  // [8:8] is the sub-list for extension type_name
 	8,  // [8:8] is the sub-list for extension extendee
 	0,  // [0:8] is the sub-list for field type_name
@@ -2104,7 +2228,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   34,
+			NumMessages:   36,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

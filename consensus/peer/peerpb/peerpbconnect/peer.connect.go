@@ -66,6 +66,8 @@ const (
 	LogSnapshotsProcedure = "/ledgerd.peer.v1.Log/Snapshots"
 	// LogSnapshotChunkProcedure is the fully-qualified name of the Log's SnapshotChunk RPC.
 	LogSnapshotChunkProcedure = "/ledgerd.peer.v1.Log/SnapshotChunk"
+	// LogWitnessProcedure is the fully-qualified name of the Log's Witness RPC.
+	LogWitnessProcedure = "/ledgerd.peer.v1.Log/Witness"
 )
 
 // LogClient is a client for the ledgerd.peer.v1.Log service.
@@ -99,6 +101,8 @@ type LogClient interface {
 	Snapshots(context.Context, *connect.Request[peerpb.SnapshotsRequest]) (*connect.Response[peerpb.SnapshotsResponse], error)
 	// SnapshotChunk returns 1 byte to 1 MiB of a snapshot, from an offset on.
 	SnapshotChunk(context.Context, *connect.Request[peerpb.SnapshotChunkRequest]) (*connect.Response[peerpb.SnapshotChunkResponse], error)
+	// Witness returns the called node's signed fingerprint of a state at an LSN.
+	Witness(context.Context, *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error)
 }
 
 // NewLogClient constructs a client for the ledgerd.peer.v1.Log service. By default, it uses the
@@ -190,6 +194,12 @@ func NewLogClient(httpClient connect.HTTPClient, baseURL string, opts ...connect
 			connect.WithSchema(logMethods.ByName("SnapshotChunk")),
 			connect.WithClientOptions(opts...),
 		),
+		witness: connect.NewClient[peerpb.WitnessRequest, peerpb.WitnessResponse](
+			httpClient,
+			baseURL+LogWitnessProcedure,
+			connect.WithSchema(logMethods.ByName("Witness")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -208,6 +218,7 @@ type logClient struct {
 	admit         *connect.Client[peerpb.AdmitRequest, peerpb.AdmitResponse]
 	snapshots     *connect.Client[peerpb.SnapshotsRequest, peerpb.SnapshotsResponse]
 	snapshotChunk *connect.Client[peerpb.SnapshotChunkRequest, peerpb.SnapshotChunkResponse]
+	witness       *connect.Client[peerpb.WitnessRequest, peerpb.WitnessResponse]
 }
 
 // Append calls ledgerd.peer.v1.Log.Append.
@@ -275,6 +286,11 @@ func (c *logClient) SnapshotChunk(ctx context.Context, req *connect.Request[peer
 	return c.snapshotChunk.CallUnary(ctx, req)
 }
 
+// Witness calls ledgerd.peer.v1.Log.Witness.
+func (c *logClient) Witness(ctx context.Context, req *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error) {
+	return c.witness.CallUnary(ctx, req)
+}
+
 // LogHandler is an implementation of the ledgerd.peer.v1.Log service.
 type LogHandler interface {
 	// Append appends a record on the called node, and answers when the record is in the log. It may
@@ -306,6 +322,8 @@ type LogHandler interface {
 	Snapshots(context.Context, *connect.Request[peerpb.SnapshotsRequest]) (*connect.Response[peerpb.SnapshotsResponse], error)
 	// SnapshotChunk returns 1 byte to 1 MiB of a snapshot, from an offset on.
 	SnapshotChunk(context.Context, *connect.Request[peerpb.SnapshotChunkRequest]) (*connect.Response[peerpb.SnapshotChunkResponse], error)
+	// Witness returns the called node's signed fingerprint of a state at an LSN.
+	Witness(context.Context, *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error)
 }
 
 // NewLogHandler builds an HTTP handler from the service implementation. It returns the path on
@@ -393,6 +411,12 @@ func NewLogHandler(svc LogHandler, opts ...connect.HandlerOption) (string, http.
 		connect.WithSchema(logMethods.ByName("SnapshotChunk")),
 		connect.WithHandlerOptions(opts...),
 	)
+	logWitnessHandler := connect.NewUnaryHandler(
+		LogWitnessProcedure,
+		svc.Witness,
+		connect.WithSchema(logMethods.ByName("Witness")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/ledgerd.peer.v1.Log/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case LogAppendProcedure:
@@ -421,6 +445,8 @@ func NewLogHandler(svc LogHandler, opts ...connect.HandlerOption) (string, http.
 			logSnapshotsHandler.ServeHTTP(w, r)
 		case LogSnapshotChunkProcedure:
 			logSnapshotChunkHandler.ServeHTTP(w, r)
+		case LogWitnessProcedure:
+			logWitnessHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -480,4 +506,8 @@ func (UnimplementedLogHandler) Snapshots(context.Context, *connect.Request[peerp
 
 func (UnimplementedLogHandler) SnapshotChunk(context.Context, *connect.Request[peerpb.SnapshotChunkRequest]) (*connect.Response[peerpb.SnapshotChunkResponse], error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("ledgerd.peer.v1.Log.SnapshotChunk is not implemented"))
+}
+
+func (UnimplementedLogHandler) Witness(context.Context, *connect.Request[peerpb.WitnessRequest]) (*connect.Response[peerpb.WitnessResponse], error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("ledgerd.peer.v1.Log.Witness is not implemented"))
 }

@@ -1,0 +1,115 @@
+package view
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+)
+
+// ErrHangs means that a call of an application has not returned within Options.HangAfter.
+var ErrHangs = errors.New("the application hangs")
+
+// A watchdog knows which call of the application runs, and since when.
+type watchdog struct {
+	stepping sync.Mutex // held during the call; locked before mu
+
+	mu struct {
+		sync.Mutex
+		since    time.Time // zero: no call runs
+		lsn      consensus.LSN
+		commands []Command
+	}
+}
+
+func (w *watchdog) set(since time.Time, lsn consensus.LSN, commands []Command) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.since, w.mu.lsn, w.mu.commands = since, lsn, commands
+}
+
+// step makes a call of Apply, Advance or Capture under the watchdog. Errors as in guard.
+func (p *Player) step(lsn consensus.LSN, commands []Command, call func() error) error {
+	w := &p.watchdog
+	w.stepping.Lock()
+	defer w.stepping.Unlock()
+	w.set(time.Now(), lsn, commands)
+	defer w.set(time.Time{}, 0, nil)
+	err := p.guard(lsn, call)
+	if err == nil {
+		p.durable.Store(uint64(p.app.Durable()))
+	}
+	return err
+}
+
+// Durable returns App.Durable. It never blocks: during Apply and after a stop, it returns the last
+// known value.
+func (p *Player) Durable() consensus.LSN {
+	if w := &p.watchdog; w.stepping.TryLock() {
+		defer w.stepping.Unlock()
+		if p.running.Err() == nil {
+			p.durable.Store(uint64(p.app.Durable()))
+		}
+	}
+	return consensus.LSN(p.durable.Load())
+}
+
+// Problem returns Err, or else an ErrHangs that names the entry and its commands, or else nil. An
+// application that hangs has not stopped: if its call returns, it goes on.
+func (p *Player) Problem() error {
+	if err := p.Err(); err != nil {
+		return err
+	}
+	if lsn, err := p.hang(); err != nil {
+		return fmt.Errorf("application %s at lsn %d: %w", p.name, lsn, err)
+	}
+	return nil
+}
+
+func (p *Player) hang() (consensus.LSN, error) {
+	w := &p.watchdog
+	w.mu.Lock()
+	since, lsn, commands := w.mu.since, w.mu.lsn, w.mu.commands
+	w.mu.Unlock()
+	if since.IsZero() || time.Since(since) < p.host.opts.HangAfter {
+		return 0, nil
+	}
+	return lsn, fmt.Errorf("%w for %v%s", ErrHangs, time.Since(since).Round(time.Second), p.describe(commands))
+}
+
+// describe names the commands of a call for the operator.
+func (p *Player) describe(commands []Command) string {
+	if len(commands) == 0 || p.opts.Describe == nil {
+		return ""
+	}
+	text := fmt.Sprintf(" in %.200s", p.opts.Describe(commands[0].Payload))
+	if len(commands) > 1 {
+		text += fmt.Sprintf(", or in one of the %d commands after it", len(commands)-1)
+	}
+	return text
+}
+
+// hangGrace is how long an application that hangs has to notice the end of its context.
+const hangGrace = time.Second
+
+// await returns the result of play. Go cannot end a goroutine, so a player that has to stop leaves
+// an application behind if it hangs.
+func (p *Player) await(played <-chan error) error {
+	select {
+	case err := <-played:
+		return err
+	case <-p.running.Done():
+	}
+	for poll := time.Tick(hangGrace); ; {
+		select {
+		case err := <-played:
+			return err
+		case <-poll:
+		}
+		if lsn, err := p.hang(); err != nil {
+			return &StopError{App: p.name, LSN: lsn, Err: err}
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// capturePatience is how long a snapshot of all applications waits for one that lags.
+const capturePatience = 10 * time.Second
+
+// capture implements snapshot.Source.Capture. The host is running. Without names, a running node
+// leaves out the non-essential applications that fail or lag, so that they hold up no other.
+func (n *Node) capture(ctx context.Context, names ...string) (consensus.LSN, []view.Part, error) {
+	if !n.checked() {
+		return 0, nil, errUnchecked
+	}
+	lenient := len(names) == 0 && !n.stopped
+	for {
+		chain := n.matchChain()
+		chosen, err := n.toCapture(ctx, chain, names, lenient)
+		if err = cmp.Or(n.supports(chain), err); err != nil {
+			return 0, nil, err
+		}
+		lsn, parts, err := n.host.Capture(ctx, chosen...)
+		lacks := func(r running) bool {
+			return !slices.ContainsFunc(parts, func(p view.Part) bool { return p.App == r.kind.Name })
+		}
+		if err != nil && lenient && len(parts) > 0 && ctx.Err() == nil && !slices.ContainsFunc(n.essentials(), lacks) {
+			n.opts.Logger.Warn("the snapshot lacks an application", "err", err)
+			err = nil
+		}
+		if err == nil && len(n.log.Segments()) == len(chain) {
+			return lsn, parts, nil
+		}
+		for _, part := range parts { // a new segment may have other applications
+			part.Release()
+		}
+		if err != nil {
+			return 0, nil, err
+		}
+	}
+}
+
+// toCapture returns the players for a snapshot, once they have caught up with the node and stand
+// after their last skip.
+func (n *Node) toCapture(ctx context.Context, chain []consensus.Segment, names []string, lenient bool) (chosen []*view.Player, err error) {
+	if len(names) == 0 {
+		names = slices.DeleteFunc(slices.Sorted(maps.Keys(chain[len(chain)-1].Spec.Apps)), func(name string) bool {
+			return slices.Contains(n.opts.Without, name)
+		})
+	}
+	if !n.stopped {
+		var cancel func()
+		ctx, cancel = context.WithTimeout(ctx, capturePatience)
+		defer cancel()
+	}
+	open, failed := n.appsNow()
+	reached := min(n.executed(), n.log.Status().Tail-1)
+	for _, name := range names {
+		r, runs := open[name]
+		why := cmp.Or(failed[name].err, fmt.Errorf("%w: application %s is not open", view.ErrStopped, name))
+		if runs {
+			if why = r.player.Problem(); why == nil {
+				why = r.player.WaitApplied(ctx, max(reached, stateBase(chain, name)-1))
+			}
+		}
+		switch {
+		case why == nil:
+			chosen = append(chosen, r.player)
+		case !lenient || r.kind.Essential:
+			return nil, fmt.Errorf("capture %s: %w", name, why)
+		default:
+			err = why
+			n.opts.Logger.Warn("the snapshot lacks an application", "app", name, "err", why)
+		}
+	}
+	if len(chosen) > 0 {
+		err = nil
+	}
+	return chosen, err
+}

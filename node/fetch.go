@@ -1,0 +1,127 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/node/home"
+	"ledgerd/node/snapshot"
+)
+
+// A fetcher fetches snapshots of other nodes. It remembers who has offered an unusable one, and asks
+// the others first. So a lying member cannot hide the good snapshots behind ever newer forgeries.
+type fetcher struct {
+	failures map[string]int            // by node key
+	refused  map[snapshot.Info]refusal // files that were of no use
+}
+
+type refusal struct {
+	at  time.Time
+	err error
+}
+
+// refetchAfter is how long a refused file is not fetched again. Its proof may lack only the signature
+// of a member that was away.
+const refetchAfter = 30 * time.Second
+
+// errRefused wraps the reason why a fetched snapshot was of no use.
+var errRefused = errors.New("the snapshot of another node is refused")
+
+// fetch fetches a snapshot that suits into a file of the snapshots' folder, and calls use with it.
+// The file is removed afterwards, unless use has moved it. Errors: peer.ErrNoSnapshot,
+// peer.ErrNotServing, errRefused with the error of use, and those of the disk.
+func (f *fetcher) fetch(ctx context.Context, n *Node, name string, suits func(snapshot.Info) bool, use func(*snapshot.File) error) (err error) {
+	if f.failures == nil {
+		f.failures, f.refused = make(map[string]int), make(map[snapshot.Info]refusal)
+	}
+	maps.DeleteFunc(f.refused, func(_ snapshot.Info, r refusal) bool { return time.Since(r.at) > refetchAfter })
+	path := filepath.Join(n.opts.Home.SnapshotsDir(), name)
+	defer func() { err = errors.Join(err, removed(path)) }()
+	var chosen peer.Offer
+	var earlier error
+	err = n.fetchSnapshot(ctx, path, func(offers []peer.Offer) (snapshot.Info, bool) {
+		offers = slices.DeleteFunc(offers, func(o peer.Offer) bool {
+			earlier = cmp.Or(earlier, f.refused[o.SnapshotInfo].err)
+			return !suits(o.SnapshotInfo) || f.refused[o.SnapshotInfo].err != nil || !n.hasRoom(o.Size)
+		})
+		if len(offers) == 0 {
+			return snapshot.Info{}, false
+		}
+		chosen = slices.MinFunc(offers, func(a, b peer.Offer) int { return cmp.Compare(f.distrust(a), f.distrust(b)) })
+		return chosen.SnapshotInfo, true
+	})
+	if err != nil {
+		return cmp.Or(earlier, err)
+	}
+	file, err := snapshot.OpenFile(ctx, path, func(uint64, uint64) {})
+	if err == nil {
+		if err = fmt.Errorf("%w: it is not as offered", snapshot.ErrBad); file.Info == chosen.SnapshotInfo {
+			err = use(file)
+		}
+		err = errors.Join(err, file.Close())
+	}
+	if err == nil || ctx.Err() != nil || storageFailed(err) {
+		return err
+	}
+	for _, m := range chosen.From {
+		f.failures[string(m.NodeKey)]++
+	}
+	err = fmt.Errorf("%w (%v, lsn %d): %w", errRefused, chosen.From[0], chosen.LSN, err)
+	f.refused[chosen.SnapshotInfo] = refusal{time.Now(), err}
+	return err
+}
+
+// distrust returns the fewest failures of a node that offers a snapshot.
+func (f *fetcher) distrust(o peer.Offer) int {
+	least := math.MaxInt
+	for _, m := range o.From {
+		least = min(least, f.failures[string(m.NodeKey)])
+	}
+	return least
+}
+
+// hasRoom reports whether a file fits on the disk above log.reserve, as far as the system tells.
+func (n *Node) hasRoom(size int64) bool {
+	usage, err := n.at.fs.GetDiskUsage(string(n.opts.Home))
+	return err != nil || uint64(size)+uint64(n.opts.Config.Log.Reserve) <= usage.AvailBytes
+}
+
+func removed(path string) error {
+	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// fetchSnapshot fetches a snapshot of another node into a file.
+func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]peer.Offer) (peer.SnapshotInfo, bool)) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, filepath.Dir(path), err)
+	}
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	if err != nil {
+		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
+	}
+	last := time.Now()
+	info, err := n.peers.client.FetchSnapshot(ctx, consensus.NewBulkFile(file), peer.FetchOptions{Choose: choose, Progress: func(info peer.SnapshotInfo, written int64) {
+		if time.Since(last) > 2*time.Second {
+			last = time.Now()
+			n.opts.Logger.Info("fetching a snapshot", "lsn", uint64(info.LSN), "bytes", written, "of", info.Size)
+		}
+	}})
+	if err == nil {
+		err = errors.Join(file.Truncate(info.Size), file.Sync())
+	}
+	return errors.Join(err, file.Close())
+}

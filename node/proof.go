@@ -1,0 +1,223 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/home"
+	"ledgerd/node/snapshot"
+)
+
+// This file proves states: a node uses a state of another node only if one more member than may lie
+// has signed its fingerprint (snapshot.Statement). Each node also compares its own applications with
+// the members'.
+
+// witness implements peer.Witness.
+func (n *Node) witness(ctx context.Context, state string, lsn consensus.LSN) (consensus.Digest, []byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	s, err := n.statement(ctx, state, lsn)
+	if err != nil {
+		return consensus.Digest{}, nil, err
+	}
+	return s.Fingerprint, s.Sign(n.peers.key).Signature, nil
+}
+
+// statement returns what this node knows of a state at an LSN. It waits until the node is there.
+func (n *Node) statement(ctx context.Context, state string, lsn consensus.LSN) (s snapshot.Statement, err error) {
+	s = snapshot.Statement{Network: n.opts.Genesis.ID, LSN: lsn, State: state}
+	if state == consensus.AppLog {
+		for n.log.Status().Tail <= lsn && err == nil {
+			err = wait.Sleep(ctx, 10*time.Millisecond)
+		}
+		log, failed := n.log.Snapshot(ctx, lsn)
+		if err = cmp.Or(err, failed); err == nil {
+			s.Digest, s.Fingerprint = log.Digest(), log.Fingerprint()
+		}
+		return s, err
+	}
+	open, _ := n.appsNow()
+	for _, r := range open {
+		if filepath.Base(r.dir) != state || !r.player.Checked() {
+			continue
+		}
+		if err = r.player.Problem(); err == nil {
+			err = r.player.WaitApplied(ctx, lsn)
+		}
+		if err != nil {
+			return s, fmt.Errorf("%w: %v", peer.ErrNotServing, err)
+		}
+		if s.Fingerprint, err = r.player.Fingerprint(lsn); err == nil {
+			s.Digest, err = n.log.DigestAt(ctx, lsn)
+		}
+		return s, err
+	}
+	return s, fmt.Errorf("%w: this node does not run the state %.64q", peer.ErrNotServing, state)
+}
+
+// A testimony is a member's signed fingerprint.
+type testimony struct {
+	fingerprint consensus.Digest
+	signature   snapshot.Signature
+}
+
+// testimonies asks the other members of a spec for their fingerprints at the place of a statement.
+// It yields the valid answers as they arrive.
+func (n *Node) testimonies(ctx context.Context, spec consensus.Spec, about snapshot.Statement) iter.Seq[testimony] {
+	return func(yield func(testimony) bool) {
+		ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+		answers := make(chan *testimony, len(spec.Members))
+		var asking sync.WaitGroup
+		defer asking.Wait()
+		defer cancel()
+		for _, m := range spec.Members {
+			asking.Go(func() { answers <- n.testimonyOf(ctx, m, about) })
+		}
+		for range spec.Members {
+			if t := <-answers; t != nil && !yield(*t) {
+				return
+			}
+		}
+	}
+}
+
+func (n *Node) testimonyOf(ctx context.Context, m consensus.Member, s snapshot.Statement) *testimony {
+	if n.peers == nil || m.NodeKey.Equal(n.peers.publicKey()) {
+		return nil
+	}
+	t := &testimony{signature: snapshot.Signature{Key: m.NodeKey}}
+	var err error
+	t.fingerprint, t.signature.Signature, err = n.peers.all.Witness(ctx, m, s.State, s.LSN)
+	if s.Fingerprint = t.fingerprint; err != nil || !s.SignedBy(t.signature) {
+		return nil
+	}
+	return t
+}
+
+// complete adds members' signatures of a statement until it is proven, or no member is left.
+func (n *Node) complete(ctx context.Context, spec consensus.Spec, s snapshot.Statement, have []snapshot.Signature) (_ []snapshot.Signature, proven bool) {
+	if s.Proven(spec, have) {
+		return have, true
+	}
+	for t := range n.testimonies(ctx, spec, s) {
+		if t.fingerprint == s.Fingerprint {
+			if have = slices.Insert(slices.Clip(have), 0, t.signature); s.Proven(spec, have) {
+				return have, true
+			}
+		}
+	}
+	return have, false
+}
+
+// source returns the source of this node's snapshots. A stopped node signs them alone.
+func (n *Node) source() (snapshot.Source, error) {
+	s := snapshot.Source{Log: n.log, Capture: n.capture, Catalog: n.catalog}
+	if !n.opts.Genesis.Spec().HasAuthors() {
+		return s, nil
+	}
+	key, err := home.ReadKey(n.opts.Home.NodeKey())
+	s.Key, s.Prove = key, func(ctx context.Context, s snapshot.Statement) []snapshot.Signature {
+		chain := consensus.ChainAt(n.log.Segments(), s.LSN)
+		signatures, proven := n.complete(ctx, chain[len(chain)-1].Spec, s, []snapshot.Signature{s.Sign(key)})
+		if !proven && !n.stopped {
+			n.opts.Logger.Warn("too few members have signed a snapshot, so other nodes may refuse it", "state", s.State, "lsn", uint64(s.LSN))
+		}
+		return signatures
+	}
+	return s, err
+}
+
+// prove returns a snapshot.ErrUnproven unless members have signed what a file says about these
+// applications. They are members of the file's last segment or of the last one in chain. The caller
+// has verified both.
+func (n *Node) prove(ctx context.Context, f *snapshot.File, chain []consensus.Segment, apps ...string) error {
+	then, now := f.State.Segments[len(f.State.Segments)-1], chain[len(chain)-1]
+	if !then.Spec.HasAuthors() {
+		return nil
+	}
+	for _, app := range apps {
+		s, signatures := f.Statement(app)
+		signatures, proven := n.complete(ctx, then.Spec, s, signatures)
+		if !proven && now.Epoch != then.Epoch {
+			_, proven = n.complete(ctx, now.Spec, s, signatures)
+		}
+		if !proven {
+			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, then.Spec.MaxByzantine()+1, app)
+		}
+		if kind, _ := n.catalog.App(app); kind.Trusts != nil {
+			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(view.Params(chain, app, now.Epoch), m.String()) {
+				return fmt.Errorf("%w: %s takes snapshots only from the members that it trusts", snapshot.ErrUnproven, app)
+			}
+		}
+	}
+	return nil
+}
+
+// proveAll is prove for the whole content of a file.
+func (n *Node) proveAll(ctx context.Context, f *snapshot.File) error {
+	if err := f.State.Verify(n.opts.Genesis.ID, n.opts.Genesis.Spec()); err != nil {
+		return err
+	}
+	chain := n.goesOn(f.State)
+	if n.peers != nil {
+		n.peers.follow(chain, nil) // so that this node accepts newer members
+	}
+	return n.prove(ctx, f, chain, append(strings.Split(f.Apps, ","), consensus.AppLog)...)
+}
+
+// auditEvery is the interval at which a changed application is compared with the members'.
+const auditEvery = 5 * time.Second
+
+// audit compares the non-essential applications with the members', until ctx ends. It stops an
+// application that has diverged, and the node then repairs it.
+func (n *Node) audit(ctx context.Context) error {
+	if n.peers == nil {
+		return nil
+	}
+	agreed := make(map[string]consensus.Digest)
+	for range wait.Ticks(ctx, auditEvery) {
+		open, _ := n.appsNow()
+		for name, r := range open {
+			if r.kind.Essential {
+				continue
+			}
+			own, err := n.statement(ctx, filepath.Base(r.dir), r.player.Applied())
+			if err == nil && own.LSN > 0 && own.Fingerprint != agreed[name] && n.compare(ctx, r, own) {
+				agreed[name] = own.Fingerprint
+			}
+		}
+	}
+	return nil
+}
+
+// compare reports whether enough members have this node's fingerprint (consensus invariant 14).
+func (n *Node) compare(ctx context.Context, r running, own snapshot.Statement) bool {
+	spec, votes := lastSpec(n.log), make(map[consensus.Digest]int)
+	if _, member := spec.Member(n.peers.publicKey()); member {
+		votes[own.Fingerprint]++
+	}
+	for t := range n.testimonies(ctx, spec, own) {
+		if votes[t.fingerprint]++; t.fingerprint == own.Fingerprint && votes[t.fingerprint] >= spec.ClaimQuorum() {
+			break
+		} else if votes[t.fingerprint] >= spec.ClaimQuorum() {
+			r.player.Fail(fmt.Errorf("%w: %d of %d members have the fingerprint %v after lsn %d, here it is %v",
+				consensus.ErrDiverged, votes[t.fingerprint], len(spec.Members), t.fingerprint, own.LSN, own.Fingerprint))
+			return false
+		}
+	}
+	if len(votes) > 1 && votes[own.Fingerprint] < spec.ClaimQuorum() {
+		n.opts.Logger.Error("the members differ in the state of an application", "app", r.kind.Name, "lsn", uint64(own.LSN))
+	}
+	return votes[own.Fingerprint] >= spec.ClaimQuorum()
+}

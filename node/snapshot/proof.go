@@ -1,0 +1,83 @@
+package snapshot
+
+import (
+	"crypto/ed25519"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// ErrUnproven means that too few members have signed a state, or that an application does not trust
+// the maker of the file.
+var ErrUnproven = errors.New("the snapshot is not proven")
+
+// A Statement says that a state has a fingerprint at one place of the log.
+type Statement struct {
+	Network     consensus.NetworkID
+	LSN         consensus.LSN
+	Digest      consensus.Digest // of the log at LSN
+	State       string           // a view.StateName, or consensus.AppLog for the log's own state
+	Fingerprint consensus.Digest
+}
+
+// fileState is the State of the statement by which a maker signs its file.
+const fileState = "/file"
+
+func statementOf(log consensus.LogState, state string, fingerprint consensus.Digest) Statement {
+	return Statement{log.Network, log.LSN, log.Digest(), state, fingerprint}
+}
+
+func (s Statement) message() []byte {
+	b := binary.BigEndian.AppendUint64(append([]byte("ledgerd/state/1\x00"), s.Network[:]...), uint64(s.LSN))
+	return slices.Concat(b, s.Digest[:], s.Fingerprint[:], []byte(s.State))
+}
+
+// A Signature is a node's signature of a Statement.
+type Signature struct {
+	Key       ed25519.PublicKey // the node key
+	Signature []byte
+}
+
+// Sign signs the statement with a node key.
+func (s Statement) Sign(key ed25519.PrivateKey) Signature {
+	return Signature{key.Public().(ed25519.PublicKey), ed25519.Sign(key, s.message())}
+}
+
+// SignedBy reports whether a signature is valid for the statement.
+func (s Statement) SignedBy(by Signature) bool {
+	return len(by.Key) == ed25519.PublicKeySize && ed25519.Verify(by.Key, s.message(), by.Signature)
+}
+
+// Proven reports whether one more member of a spec than may lie has signed the statement.
+func (s Statement) Proven(spec consensus.Spec, signatures []Signature) bool {
+	signers := 0
+	for _, m := range spec.Members {
+		i := slices.IndexFunc(signatures, func(by Signature) bool { return by.Key.Equal(m.NodeKey) })
+		if i >= 0 && s.SignedBy(signatures[i]) {
+			signers++
+		}
+	}
+	return signers > spec.MaxByzantine()
+}
+
+// Statement returns what the file says about an application, or about the log for consensus.AppLog,
+// with the signatures that the maker has collected. File.RestoreApp checks that the content has
+// this fingerprint.
+func (f *File) Statement(app string) (Statement, []Signature) {
+	p := f.parts[app]
+	if app == consensus.AppLog {
+		return statementOf(f.State, app, f.State.Fingerprint()), f.table.LogSignatures
+	}
+	return statementOf(f.State, view.StateName(f.State.Segments, app), p.Fingerprint), p.Signatures
+}
+
+// Maker returns the key of the node that has signed the file's bytes, or nil.
+func (f *File) Maker() ed25519.PublicKey {
+	if statementOf(f.State, fileState, f.content).SignedBy(f.table.Maker) {
+		return f.table.Maker.Key
+	}
+	return nil
+}
