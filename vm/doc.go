@@ -20,7 +20,7 @@
 //     iteration. The same arguments give the same header hash on every node.
 //  2. A skipped transaction leaves no trace: no state change, no gas, no log, no refund, no
 //     access-list entry, no index. A block is, byte for byte, the same as without the skipped
-//     transactions in the input.
+//     transactions in the input, provided that the input's gas limits fit into the block.
 //  3. A block replays under the plain EVM rules. All further decisions (permissions, skipping)
 //     leave a transaction out, but never change its execution.
 //  4. Permissions are read at the transaction's turn, so changes by earlier transactions of the

@@ -110,7 +110,8 @@ func (x *Executor) Signer() types.Signer { return x.signer }
 // A transaction that is not valid at its turn is skipped (invariant 2): wrong nonce, insufficient
 // funds, a gas limit above the gas left in the block or above EIP-7825's cap, too little gas for
 // its data, init code too large, a fee cap below the base fee, a bad signature or chain id, a blob
-// transaction, or a sender without permission.
+// transaction, or a sender without permission. A transaction that is skipped after it has run uses up
+// its gas limit for the later ones, so Env.GasLimit bounds the work of any input.
 //
 // Errors: errInvalidEnv, an error of the state database, or a failed system call (a genesis without
 // the system contracts). None depends on a transaction.
@@ -219,6 +220,7 @@ type blockRun struct {
 	rules  params.Rules
 	evm    *gethvm.EVM
 	gas    *core.GasPool
+	wasted uint64 // sum of the gas limits of the transactions that ran and were then skipped
 
 	accounts recorder // the EVM's view of st
 
@@ -267,6 +269,9 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 	if err != nil {
 		return err
 	}
+	if left := r.header.GasLimit - r.gas.Used() - r.wasted; r.wasted > 0 && msg.GasLimit > left {
+		return fmt.Errorf("%w: have %d after skipped transactions, want %d", core.ErrGasLimitReached, left, msg.GasLimit)
+	}
 	r.st.SetTxContext(tx.Hash(), len(r.txs), uint32(len(r.txs)+1))
 	snapshot, gas := r.st.Snapshot(), r.gas.Snapshot()
 	r.accounts.begin()
@@ -303,6 +308,7 @@ func (r *blockRun) run(msg *core.Message, guard *deployGuard) (*core.ExecutionRe
 	if !guard.tripped {
 		return result, err
 	}
+	r.wasted += msg.GasLimit
 	// A cancelled EVM stays cancelled, so the rest of the block needs a new one.
 	r.evm.Release()
 	r.newEVM()

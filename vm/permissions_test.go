@@ -1,9 +1,12 @@
 package vm
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"math/big"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -184,6 +187,21 @@ func TestFactories(t *testing.T) {
 			require.Empty(t, c.try(alice.call(0, factory, 1_000_000, nil)).Skipped)
 		})
 	}
+}
+
+// A lying batcher cannot make a block run more gas than its limit with transactions that are skipped.
+func TestSkippedGasCounts(t *testing.T) {
+	factory, alloc := contractAt(factories()["CREATE"])
+	maps.Copy(alloc, permissionsAlloc(contracts.RestrictDeploy, nil))
+	c := newChain(t, alloc)
+	c.gasLimit = 3_100_000
+	forbidden := bob.call(0, factory, 1_000_000, nil)
+	got := c.try(append(slices.Repeat([]*types.Transaction{forbidden}, 10), alice.transfer(0, bob.addr))...)
+	require.Len(t, got.Skipped, 10)
+	for i, skipped := range got.Skipped {
+		require.Equal(t, i < 3, errors.Is(skipped.Err, ErrDeployNotPermitted), "has transaction %d run?", i)
+	}
+	require.Len(t, got.Receipts, 1, "the rest of the gas is still available")
 }
 
 // A tripped guard stops the interpreter. Blocks do not show this: without the guard, an endless
