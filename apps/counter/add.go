@@ -14,7 +14,6 @@ import (
 
 const (
 	maxValue    = 1<<53 - 1 // JavaScript's numbers are exact up to here
-	maxCounters = 1 << 20   // so that a snapshot fits into memory
 	maxRequests = 1 << 16   // remembered at a time
 )
 
@@ -56,12 +55,12 @@ func describe(command []byte) string {
 	return fmt.Sprintf("add %d to %s", a.Add, a.Name)
 }
 
-// play performs one command. The result depends only on the command and the store, so it is the
+// play performs one command, and returns a Result. The result depends only on the command and the store, so it is the
 // same on all nodes. A faulty node may have put anything into the log, so play checks the command
 // again.
-func play(tx *viewdb.Tx, command view.Command) Result {
+func play(tx *viewdb.Tx, command view.Command) any {
 	var a add
-	if json.Unmarshal(command.Payload, &a) != nil || a.check() != nil {
+	if len(command.Payload) > maxBody || json.Unmarshal(command.Payload, &a) != nil || a.check() != nil {
 		return Result{Refused: "invalid command"}
 	}
 	request := sha256.Sum256(command.Payload)
@@ -79,10 +78,6 @@ func play(tx *viewdb.Tx, command view.Command) Result {
 		return Result{Value: value, Refused: fmt.Sprintf("the last number is %d, not %d", value, *a.If)}
 	case a.Add > maxValue-value:
 		return Result{Value: value, Refused: fmt.Sprintf("the numbers end at %d", uint64(maxValue))}
-	case value == 0 && number(tx.Get(countersKey)) == maxCounters:
-		return Result{Refused: fmt.Sprintf("there are %d counters already", maxCounters)}
-	case value == 0:
-		tx.Set(countersKey, bytes8(number(tx.Get(countersKey))+1))
 	}
 	value += a.Add
 	tx.Set(counterPrefix+a.Name, bytes8(value))

@@ -29,7 +29,6 @@ const (
 	counterPrefix = "counter/" // NAME: the last number
 	requestPrefix = "request/" // HASH: the answer to a request, by the SHA-256 of its command
 	recentPrefix  = "recent/"  // SLOT: the HASH of a request; a new one takes the slot of the oldest
-	countersKey   = "counters" // how many there are
 	requestsKey   = "requests" // how many have been remembered, including the forgotten ones
 )
 
@@ -43,15 +42,8 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Counter, error) {
 	return &Counter{db}, nil
 }
 
-// Apply implements view.App.
-func (c *Counter) Apply(_ context.Context, b view.Batch) ([]any, error) {
-	results := make([]any, len(b.Commands))
-	return results, c.Update(b, func(tx *viewdb.Tx) {
-		for i, command := range b.Commands {
-			results[i] = play(tx, command)
-		}
-	})
-}
+// Apply implements view.App. The DB charges the meter, and enforces the quota.
+func (c *Counter) Apply(_ context.Context, b view.Batch) ([]any, error) { return c.Play(b, play) }
 
 func bytes8(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 

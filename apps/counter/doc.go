@@ -35,7 +35,8 @@
 // 200 means that the number is yours. After 429 and 503 nothing was added: try again later, or ask
 // another node. 504 means that the log did not answer in time, so the add may have been applied, or
 // may still be. If it names a request, send the same body again: it is applied once. Take a new
-// random name for each add. The counters remember the last 65,536 names.
+// random name for each add. The counters remember the last 65,536 names. 507 means that the counters
+// have reached the parameter counter.quota: 256 MiB by default, about three million counters.
 //
 // # Files
 //

@@ -21,7 +21,7 @@ const Name = "postgres"
 // service that is an Embedded; without such a service, the databases have no foreign tables.
 func Kind(service string) view.AppKind {
 	return view.AppKind{
-		Name: Name, Rules: 1, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: mayWrite,
+		Name: Name, Rules: 2, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: mayWrite,
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },
 		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },
@@ -69,6 +69,9 @@ func validateParams(raw []byte) error {
 				return errors.New("want names of members with commas and without spaces")
 			}
 			return nil
+		},
+		view.QuotaParam: func(string) error {
+			return errors.New("PostgreSQL has no quota, because replicas see its WAL and not its tables; postgres.rate bounds its growth")
 		},
 		paramVersion: func(version string) error {
 			if major, err := strconv.Atoi(version); version != "" && (err != nil || major < minMajor) {

@@ -33,6 +33,8 @@ const (
 	walHeaderBytes     = 4 + 8
 	maxWALBytes        = 1 << 20 // in a command, before compression
 	maxImageParts      = 64
+	maxTimelines       = 1 << 14 // each entry encodes them all
+	maxClusterBytes    = 1 << 10
 	maxTimelineStep    = 64 // a server that crashes while it is promoted leaves an empty timeline
 )
 
@@ -144,6 +146,9 @@ type files interface {
 
 // apply plays a command. A refused command changes nothing, and the error is its result.
 func (s *state) apply(c view.Command, params map[string]string, to files) error {
+	if err := c.Meter.Charge(8+len(s.Timelines)/4, 2*len(c.Payload)); err != nil {
+		return err
+	}
 	if len(c.Payload) < commandHeaderBytes {
 		return errors.New("the command is too short")
 	}
@@ -170,7 +175,7 @@ func (s *state) apply(c view.Command, params map[string]string, to files) error 
 	case kindImage:
 		err = s.addImage(body, to)
 	case kindWAL:
-		err = s.addWAL(body, to)
+		err = s.addWAL(body, c.Meter, to)
 	default:
 		err = fmt.Errorf("a command of kind %d", kind)
 	}
@@ -189,7 +194,7 @@ func (s *state) apply(c view.Command, params map[string]string, to files) error 
 
 func (s *state) create(body []byte, params map[string]string, to files) error {
 	var c cluster
-	switch err := json.Unmarshal(body, &c); {
+	switch err := json.Unmarshal(body[:min(len(body), maxClusterBytes)], &c); {
 	case err != nil:
 		return err
 	case s.exists():
@@ -218,7 +223,7 @@ func (s *state) addImage(part []byte, to files) error {
 	return nil
 }
 
-func (s *state) addWAL(body []byte, to files) error {
+func (s *state) addWAL(body []byte, m *view.Meter, to files) error {
 	if len(body) < walHeaderBytes || !s.exists() && !s.creating() {
 		return errors.New("no WAL is due")
 	}
@@ -230,8 +235,15 @@ func (s *state) addWAL(body []byte, to files) error {
 	if steps < 0 || steps > maxTimelineStep || at != next.End {
 		return fmt.Errorf("WAL at %v on timeline %d, but the log is at %v on timeline %d", at, id, next.End, len(s.Timelines))
 	}
-	if n, err := snappy.DecodedLen(block); err != nil || n > maxWALBytes {
+	if id > maxTimelines {
+		return fmt.Errorf("a cluster has at most %d timelines", maxTimelines)
+	}
+	n, err := snappy.DecodedLen(block)
+	if err != nil || n > maxWALBytes {
 		return fmt.Errorf("%w: too many for a command", errNotWAL)
+	}
+	if err := m.Charge(0, 2*n); err != nil {
+		return err
 	}
 	wal, err := snappy.Decode(nil, block)
 	if err == nil {

@@ -165,6 +165,9 @@ type Batch struct {
 	Entries  []consensus.Entry // at least one
 	Commands []Command         // in the order of the log; may be none
 	Clock    Clock             // after the batch
+	// Meter pays for work that no command causes, such as expiry. Work that it refuses waits for the
+	// next batch.
+	Meter *Meter
 }
 
 // LSN returns the LSN of the last entry.
@@ -181,6 +184,8 @@ type Command struct {
 	// result, and Apply may leave out its costly parts. Awaited differs from replica to replica, so
 	// neither the state nor a refusal may depend on it.
 	Awaited bool
+	// Meter pays for the command. It is nil for an Unbatched application, which bounds its own work.
+	Meter *Meter
 }
 
 // Outcome is the position of a command in the log, and its result from Apply.

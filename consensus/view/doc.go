@@ -42,6 +42,13 @@
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.
 //
+// # Shares
+//
+// Each command has a Meter, which refuses it when its steps and bytes exceed the Budget. The commands
+// of an entry share a limit too, and the host proposes again what an entry had no room for. Two
+// parameters bound an application as a whole: "rate" the bytes that a node proposes in a second, and
+// "quota" the bytes of the state.
+//
 // # Time
 //
 // The time of an application is a function of the log (Clock), so a lease expires at the same

@@ -69,8 +69,9 @@ func DecodeParams(raw []byte) (map[string]string, error) {
 	return params, nil
 }
 
-// CheckParams returns an error unless the bytes of an application in a Spec hold only SkipParam and
-// the application's own parameters. own has a check of the value for each.
+// CheckParams returns an error unless the bytes of an application in a Spec hold only the
+// parameters of all applications (skip, rate and quota) and its own. own has a check of the value for
+// each of these, and may replace the check of rate or quota.
 func CheckParams(app string, raw []byte, own map[string]func(value string) error) error {
 	params, err := DecodeParams(raw)
 	if err != nil {
@@ -80,16 +81,18 @@ func CheckParams(app string, raw []byte, own map[string]func(value string) error
 		check, known := own[name]
 		switch {
 		case name == SkipParam:
-			_, err = ParseSkip(params[name])
-		case !known:
-			err = fmt.Errorf("%w: application %s has no parameter %q", consensus.ErrInvalid, app, name)
-		default:
-			if err = check(params[name]); err != nil {
-				err = fmt.Errorf("%w: %s.%s: %w", consensus.ErrInvalid, app, name, err)
+			if _, err := ParseSkip(params[name]); err != nil {
+				return err
 			}
+		case known:
+			err = check(params[name])
+		case name == rateParam, name == QuotaParam:
+			_, err = parseShare(params[name])
+		default:
+			return fmt.Errorf("%w: application %s has no parameter %q", consensus.ErrInvalid, app, name)
 		}
 		if err != nil {
-			return err
+			return fmt.Errorf("%w: %s.%s: %w", consensus.ErrInvalid, app, name, err)
 		}
 	}
 	return nil

@@ -64,7 +64,10 @@ type Player struct {
 	proposer proposer
 	timer    timer
 	authors  authors
-	skipped  []consensus.LSN // see SkipParam
+	skipped  []consensus.LSN       // see SkipParam
+	share    share                 // in the epoch of the last batch
+	newest   atomic.Pointer[share] // in the last segment
+	size     atomic.Int64          // Sized.Size after the last batch, so that metrics never wait for Apply
 	applied  atomic.Uint64
 	durable  atomic.Uint64  // the last result of App.Durable
 	checked  atomic.Bool    // begin has succeeded
@@ -96,6 +99,8 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	p.skipped = Skipped(h.log.Segments(), name)
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
+	p.renewShare()
+	p.noteSize()
 	if timed, ok := app.(Timed); ok && !opts.Unbatched {
 		p.timer.app = timed
 	}
@@ -327,6 +332,9 @@ func (p *Player) own(entries []consensus.Entry) group {
 	seen := p.inbox.end() // in the group, if the application was opened there
 	last := entries[len(entries)-1]
 	own := group{first: max(entries[0].LSN, seen+1), last: last.LSN, seals: consensus.IsSeal(last.Record)}
+	if own.seals {
+		p.renewShare()
+	}
 	prefetcher, _ := p.app.(Prefetcher)
 	for _, e := range entries {
 		if e.LSN <= seen || e.Record.App != p.name && !p.ticks(&e.Record) {
@@ -401,6 +409,8 @@ func (p *Player) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
+	markPostponed(b.Commands, results)
+	p.noteSize()
 	p.reached(b.LSN())
 	for i, of := 0, 0; i < len(entries); i++ { // the commands of an entry are adjacent
 		first := of
@@ -434,8 +444,14 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 		commands, author, reading := p.decode(e)
 		b.Clock = b.Clock.follow(e, reading)
 		for _, c := range commands {
-			b.Commands = append(b.Commands, Command{e, c, author, awaited})
+			b.Commands = append(b.Commands, Command{Entry: e, Payload: c, Author: author, Awaited: awaited})
 		}
+	}
+	if !p.opts.Unbatched {
+		if epoch := entries[0].Epoch; p.share.epoch != epoch {
+			p.share = p.shareIn(epoch)
+		}
+		b.SetMeters(p.share.quota)
 	}
 	return b
 }

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// ErrBusy means that too many commands wait for the log. The command of this call is surely not in
-// the log.
+// ErrBusy means that too many commands wait for the log, or for the application's rate. The command
+// of this call is surely not in the log.
 var ErrBusy = errors.New("too many commands wait for the log")
 
 const (
@@ -26,9 +27,10 @@ const (
 // A proposer appends the commands of one application to the log, and returns the results to the
 // callers. While maxInFlight records are in flight, new commands wait and share the next record.
 type proposer struct {
-	player  *Player
-	session uint64 // part of the ids of its records
-	pacer   *pacer
+	player   *Player
+	session  uint64 // part of the ids of its records
+	pacer    *pacer
+	throttle throttle
 
 	mu struct {
 		sync.Mutex
@@ -62,6 +64,7 @@ type sent struct {
 
 func (q *proposer) init(p *Player, session uint64) {
 	q.player, q.session, q.pacer = p, session, newPacer()
+	q.throttle.begin = time.Now()
 	q.mu.sent = make(map[consensus.RecordID]*sent)
 }
 
@@ -92,6 +95,9 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 	}
 	if len(payload) > MaxCommandBytes {
 		return Outcome{}, fmt.Errorf("%w: a command of %d bytes, the limit is %d", consensus.ErrTooLarge, len(payload), MaxCommandBytes)
+	}
+	if err := q.throttle.admit(ctx, len(payload), q.player.newest.Load().rate); err != nil {
+		return Outcome{}, err
 	}
 	answered, err := q.pacer.admit(ctx, len(payload))
 	if err != nil {
@@ -189,7 +195,7 @@ func (q *proposer) send() {
 		q.mu.inFlight++
 		if !q.player.host.spawn(func() { q.sendGroup(q.player.running, group) }) {
 			q.mu.inFlight--
-			answer(group, nil, ErrStopped)
+			fail(group, ErrStopped)
 		}
 	}
 }
@@ -206,20 +212,18 @@ func (q *proposer) sendLater() {
 	q.send()
 }
 
-// sendGroup sends commands in one record and answers their callers.
+// sendGroup sends commands in one record and answers their callers. Commands that the record's entry
+// has not applied follow in records of as many commands as it has applied.
 func (q *proposer) sendGroup(ctx context.Context, group []*proposal) {
-	payloads := make([][]byte, len(group))
-	for i, one := range group {
-		payloads[i] = one.payload
+	for rest, most := group, len(group); len(rest) > 0; {
+		part := rest[:min(most, len(rest))]
+		again, err := q.sendRecord(ctx, part)
+		if err != nil {
+			fail(rest, err)
+			break
+		}
+		most, rest = cmp.Or(len(part)-len(again), most), append(again, rest[len(part):]...)
 	}
-	record := encodeCommands(payloads, q.player.timer.fresh())
-	s, err := q.append(ctx, record)
-	for err == nil && len(s.results) < len(group) {
-		// The record was made for a segment without authors, and is void in the one that ordered
-		// it.
-		s, err = q.append(ctx, record)
-	}
-	answer(group, s, err)
 	if len(group) > 1 {
 		runtime.Gosched() // the callers answer their clients first, and more commands share the next record
 	}
@@ -241,11 +245,43 @@ func (q *proposer) dropGone() {
 	})
 }
 
-func answer(group []*proposal, s *sent, err error) {
+// sendRecord sends commands in one record, and answers the callers of those that were applied. It
+// returns the others: the postponed ones, or all if the record was made for a segment without authors
+// and is void in the segment that ordered it.
+func (q *proposer) sendRecord(ctx context.Context, group []*proposal) (again []*proposal, err error) {
+	payloads := make([][]byte, len(group))
 	for i, one := range group {
-		if one.err = err; err == nil {
-			one.out = Outcome{LSN: s.lsn, Result: s.results[i]}
+		payloads[i] = one.payload
+	}
+	s, err := q.append(ctx, encodeCommands(payloads, q.player.timer.fresh()))
+	if err != nil {
+		return nil, err
+	}
+	for i, one := range group {
+		if i >= len(s.results) || s.results[i] == (postponed{}) {
+			again = append(again, one)
+			continue
 		}
+		one.out = Outcome{LSN: s.lsn, Result: s.results[i]}
+		close(one.done)
+	}
+	return again, nil
+}
+
+// postponed replaces the result of a command whose Meter has returned ErrPostponed.
+type postponed struct{}
+
+func markPostponed(commands []Command, results []any) {
+	for i := range commands {
+		if errors.Is(commands[i].Meter.Err(), ErrPostponed) {
+			results[i] = postponed{}
+		}
+	}
+}
+
+func fail(group []*proposal, err error) {
+	for _, one := range group {
+		one.err = err
 		close(one.done)
 	}
 }

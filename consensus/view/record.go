@@ -28,7 +28,7 @@ const (
 	kindTimed    = 0x02
 )
 
-// Bounds of a record with several commands.
+// Bounds of a record with several commands. A record beyond them is void.
 const (
 	maxCommands     = 1024
 	maxCommandBytes = 512 << 10 // of all commands together; a single command may be larger
@@ -70,10 +70,13 @@ func decodeRecord(payload []byte) (commands [][]byte, reading uint64, err error)
 		reading, rest = binary.BigEndian.Uint64(rest), rest[8:]
 		fallthrough
 	case kindCommands:
-		for len(rest) > 0 {
+		for size := 0; len(rest) > 0; {
 			length, n := binary.Uvarint(rest)
 			if n <= 0 || length > uint64(len(rest)-n) {
 				return nil, 0, fmt.Errorf("%w: command %d is longer than the record", errMalformed, len(commands))
+			}
+			if size += int(length); len(commands) == maxCommands || len(commands) > 0 && size > maxCommandBytes {
+				return nil, 0, fmt.Errorf("%w: more commands than a record may have", errMalformed)
 			}
 			commands, rest = append(commands, rest[n:n+int(length):n+int(length)]), rest[n+int(length):]
 		}

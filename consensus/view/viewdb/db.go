@@ -1,6 +1,7 @@
 package viewdb
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -36,8 +37,11 @@ type Options struct {
 	Fatal func(error) // see view.PebbleOptions
 	// Seed writes the pairs of a new state. nil: a new state is empty.
 	Seed func(*Tx)
+	// Quota is the default of view.QuotaParam. 0: 256 MiB.
+	Quota int64
 	// NewImage is for an application that keeps all pairs in memory too. Open and Restore fill a new
 	// Image. Open then computes the fingerprint on the way, so no write has to store its 2 KiB.
+	// The application changes its image first, so it charges, undoes and counts its Size by itself.
 	NewImage func() Image
 }
 
@@ -78,6 +82,7 @@ type DB struct {
 type state struct {
 	position
 	fingerprint view.SetHash // of the pairs
+	size        int64        // sum of pairSize; not kept with Options.NewImage
 }
 
 type position struct {
@@ -116,8 +121,22 @@ func (p *position) decode(b []byte) error {
 }
 
 func (s *state) encodeFingerprint() []byte {
-	b, _ := binary.Append(nil, binary.BigEndian, s.fingerprint[:]) // never fails for numbers
+	b, _ := binary.Append(make([]byte, 0, 8*len(s.fingerprint)+8), binary.BigEndian, s.fingerprint[:]) // never fails for numbers
 	return b
+}
+
+// encodeSummary returns the value of fingerprintKey.
+func (s *state) encodeSummary() []byte {
+	return binary.BigEndian.AppendUint64(s.encodeFingerprint(), uint64(s.size))
+}
+
+func (s *state) decodeSummary(b []byte) error {
+	n, err := binary.Decode(b, binary.BigEndian, s.fingerprint[:])
+	if err != nil || len(b) != n+8 {
+		return fmt.Errorf("%w: a fingerprint of %d bytes", consensus.ErrCorrupt, len(b))
+	}
+	s.size = int64(binary.BigEndian.Uint64(b[n:]))
+	return nil
 }
 
 // Open opens the state in a directory, and creates it if there is none.
@@ -150,7 +169,7 @@ func (d *DB) load() error {
 	if d.opts.NewImage == nil {
 		if stored != nil {
 			if stored, err = get(d.db, fingerprintKey); err == nil {
-				_, err = binary.Decode(stored, binary.BigEndian, d.mu.fingerprint[:])
+				err = d.mu.decodeSummary(stored)
 			}
 		}
 		return err
@@ -187,6 +206,18 @@ func (d *DB) Get(key string) ([]byte, error) {
 	return get(d.db, pairPrefix+key)
 }
 
+// Play is Apply for an application without work of its own: it calls Tx.Run for each command.
+func (d *DB) Play(b view.Batch, play func(*Tx, view.Command) any) ([]any, error) {
+	results := make([]any, len(b.Commands))
+	return results, d.Update(b, func(tx *Tx) {
+		for i, c := range b.Commands {
+			if err := tx.Run(c.Meter, len(c.Payload), func() { results[i] = play(tx, c) }); err != nil {
+				results[i] = err
+			}
+		}
+	})
+}
+
 // Update calls apply, and stores its changes as the state after a batch. After an error of the Tx or
 // a panic in apply, nothing is stored. The application returns the error from its Apply.
 func (d *DB) Update(b view.Batch, apply func(*Tx)) error {
@@ -221,7 +252,7 @@ func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
 	}
 	err := batch.Set([]byte(positionKey), next.encode(), nil)
 	if d.opts.NewImage == nil {
-		err = errors.Join(err, batch.Set([]byte(fingerprintKey), next.encodeFingerprint(), nil))
+		err = errors.Join(err, batch.Set([]byte(fingerprintKey), next.encodeSummary(), nil))
 	}
 	mode := pebble.NoSync
 	if force || next.applied >= d.mu.durable+syncEvery {
@@ -261,6 +292,12 @@ func (d *DB) now() state {
 
 // Applied implements view.App.
 func (d *DB) Applied() consensus.LSN { return d.now().applied }
+
+// Size implements view.Sized.
+func (d *DB) Size() int64 { return d.now().size }
+
+// DefaultQuota implements view.Sized.
+func (d *DB) DefaultQuota() int64 { return cmp.Or(d.opts.Quota, 256<<20) }
 
 // Clock implements view.Timed.
 func (d *DB) Clock() view.Clock { return d.now().clock }

@@ -149,3 +149,41 @@ func TestCloseWaitsForReaders(t *testing.T) {
 		require.NoError(t, w.db.Close())
 	})
 }
+
+// TestRefusedCommandsAreUndone: invariant 5.
+func TestRefusedCommandsAreUndone(t *testing.T) {
+	fs := vfs.NewMem()
+	w := open(t, fs, "kept")
+	play := func(quota int64, f func(*Tx)) any {
+		b := view.Batch{Entries: []consensus.Entry{{LSN: w.Applied() + 1}}, Commands: make([]view.Command, 1)}
+		b.SetMeters(quota)
+		results, err := w.Play(b, func(tx *Tx, _ view.Command) any { f(tx); return "done" })
+		require.NoError(t, err)
+		return results[0]
+	}
+	before, size := digest(t, w), w.Size()
+	for want, last := range map[error]func(*Tx){
+		view.Panic{Value: "bug"}: func(*Tx) { panic("bug") },
+		view.ErrQuota:            func(tx *Tx) { tx.Set("large", make([]byte, 1000)) },
+		view.ErrBudget: func(tx *Tx) {
+			for {
+				tx.Get("kept")
+			}
+		},
+	} {
+		require.Equal(t, want, play(1000, func(tx *Tx) {
+			tx.Meta = []byte("meta")
+			tx.Set("kept", nil)
+			tx.Set("new", []byte("1"))
+			tx.Set("new", []byte("2"))
+			last(tx)
+		}))
+		require.Equal(t, before, digest(t, w), want)
+	}
+	require.NoError(t, w.Close())
+	w = open(t, fs)
+	require.Equal(t, size, w.Size())
+	require.Equal(t, "done", play(1, func(tx *Tx) { tx.Set("kept", nil); tx.Set("k", []byte{}) }), "a state above its quota shrinks")
+	require.Equal(t, size-3, w.Size())
+	require.NoError(t, w.Close())
+}

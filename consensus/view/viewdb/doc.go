@@ -1,6 +1,6 @@
 // Package viewdb keeps the state of an application in pebble, as pairs of a key and a value.
 //
-// An application embeds a DB and adds one method, Apply, which calls DB.Update. The DB supplies the
+// An application embeds a DB and adds one method, Apply, which calls DB.Play. The DB supplies the
 // other methods of view.App: position, digest, syncs, snapshots and restore. With a method Waiting,
 // the application is also view.Timed. Package apps/counter is an example. For a small state,
 // package viewmem is simpler.
@@ -12,6 +12,8 @@
 //     of the snapshot, so a forged snapshot has another digest than the honest replicas.
 //  3. Durable lags Applied by less than 256 LSNs, also if the application gets no commands.
 //  4. Pebble is closed only after its last reader has finished.
+//  5. Tx.Run charges the meter for reads and writes. It undoes a command that exceeds its budget or
+//     the quota, or that panics.
 //
 // # Formats
 //
@@ -19,7 +21,7 @@
 //
 //	'a'       position: version = 2 | applied 8 | anchor 8 | the log's digest 32 | view.Clock 16
 //	          | metadata
-//	'f'       fingerprint of the pairs, a view.SetHash; absent with Options.NewImage
+//	'f'       fingerprint of the pairs, a view.SetHash | their size 8; absent with Options.NewImage
 //	'p' key   value
 //
 // A snapshot has the position, and then the pairs by ascending key:

@@ -65,7 +65,7 @@ func readField(r io.Reader) ([]byte, error) {
 }
 
 // Restore implements view.App. It checks the whole snapshot and then replaces the state in one
-// write, so the snapshot must fit into memory and into a batch of pebble (4 GiB). The error for a
+// write, so the snapshot must fit into memory and into a batch of pebble (MaxSize). The error for a
 // damaged or truncated snapshot is a consensus.ErrCorrupt.
 func (d *DB) Restore(ctx context.Context, r io.Reader) error {
 	if err := d.use(); err != nil {
@@ -110,6 +110,7 @@ func (noImage) Show()                                      {}
 func (l *loader) put(key string, value []byte) error {
 	hash := hashPair(key, value)
 	l.fingerprint.Insert(hash)
+	l.size += pairSize(key, value)
 	return l.image.Put(key, value, hash)
 }
 

@@ -6,10 +6,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // A Tx collects the changes of one batch, and reads its own writes. Its methods return no errors:
@@ -22,23 +24,99 @@ type Tx struct {
 	batch *pebble.Batch
 	next  state
 	err   error
+
+	meter   *view.Meter // of the running command
+	running bool        // in Run
+	storing bool        // in a call of pebble, whose panic is this replica's fault and not the command's
+	undo    []pair      // the earlier values of the running command's writes
+}
+
+type pair struct {
+	key   string
+	value []byte
+}
+
+// MaxSize bounds a state whatever its quota, because Restore writes it in one batch of pebble.
+const MaxSize = 3 << 30
+
+// What Run charges in steps, beside the bytes.
+const (
+	runSteps = 8
+	getSteps = 16
+	setSteps = 16
+)
+
+// pairSize is what a pair counts for in the quota.
+func pairSize(key string, value []byte) int64 {
+	if value == nil {
+		return 0
+	}
+	return int64(len(key) + len(value) + 64)
+}
+
+// Run calls f as one command with size bytes, and charges m for them and for each Get and Set. An
+// empty budget ends f with a panic, which f must not recover. f charges m for its other work.
+//
+// Run undoes the writes of f if it returns an error: one of m, view.ErrQuota, or a view.Panic.
+func (tx *Tx) Run(m *view.Meter, size int, f func()) (err error) {
+	if err := m.Charge(runSteps, 2*size); err != nil {
+		return err
+	}
+	before, meta := tx.next.size, tx.Meta
+	tx.meter, tx.running, tx.undo = m, true, tx.undo[:0]
+	defer func() {
+		tx.meter, tx.running = nil, false
+		if tx.storing {
+			return
+		}
+		if cause := recover(); cause != nil {
+			err = view.Panic{Value: cause}
+		}
+		if err = cmp.Or(m.Err(), err, m.Resize(before, tx.next.size)); err == nil && tx.next.size > MaxSize {
+			err = view.ErrQuota
+		}
+		if err != nil {
+			for _, earlier := range slices.Backward(tx.undo) {
+				tx.Set(earlier.key, earlier.value)
+			}
+			tx.Meta = meta
+		}
+	}()
+	f()
+	return nil
+}
+
+func (tx *Tx) charge(steps, bytes int) {
+	if err := tx.meter.Charge(steps, bytes); err != nil {
+		panic(err)
+	}
 }
 
 // Get returns a copy of the value of a key, or nil if there is no such key.
 func (tx *Tx) Get(key string) []byte {
+	tx.storing = true
 	value, err := get(tx.batch, pairPrefix+key)
-	tx.err = cmp.Or(tx.err, err)
+	tx.storing, tx.err = false, cmp.Or(tx.err, err)
+	tx.charge(getSteps, len(key)+len(value))
 	return value
 }
 
 // Set sets the value of a key. A nil value deletes the key; an empty value does not.
 func (tx *Tx) Set(key string, value []byte) {
-	tx.Replace(key, hashPair(key, tx.Get(key)), value)
+	old := tx.Get(key)
+	tx.charge(setSteps, 3*len(key)+len(old)+2*len(value))
+	if tx.running {
+		tx.undo = append(tx.undo, pair{key, old})
+	}
+	tx.storing = true
+	tx.Replace(key, hashPair(key, old), value)
+	tx.storing = false
+	tx.next.size += pairSize(key, value) - pairSize(key, old)
 }
 
-// Replace is Set without a read, for an application that remembers the hashes of its pairs. before
-// is the hash of the present pair, from Image.Put or the last Replace. The result is the hash of the
-// new pair. The hash of an absent pair is zero.
+// Replace is Set without a read and outside of Run, for an application with an Image. before is the
+// hash of the present pair, from Image.Put or the last Replace. The result is the hash of the new
+// pair. The hash of an absent pair is zero.
 func (tx *Tx) Replace(key string, before consensus.Digest, value []byte) consensus.Digest {
 	after := hashPair(key, value)
 	if after == before {

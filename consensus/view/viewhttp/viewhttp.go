@@ -3,7 +3,7 @@
 //
 // After status 429 or 503 nothing has changed, and the client may try again or ask another node.
 // Status 504 means that the log did not answer in time, so the command may have been applied, or may
-// be applied later.
+// be applied later. A command beyond its budget gets status 413, and one beyond the quota 507.
 package viewhttp
 
 import (
@@ -20,12 +20,29 @@ import (
 // Timeout is how long a request waits for the log.
 const Timeout = 10 * time.Second
 
-// Propose is Player.Propose for a request. It returns the command's result.
+// Propose is Player.Propose for a request. It returns the command's result, or the error if the
+// result is view.ErrBudget, view.ErrQuota or a view.Panic.
 func Propose(r *http.Request, p *view.Player, command []byte) (any, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), Timeout)
 	defer cancel()
 	outcome, err := p.Propose(ctx, command)
+	if refusal, ok := outcome.Result.(error); ok && refusalStatus(refusal) != 0 {
+		return nil, refusal
+	}
 	return outcome.Result, err
+}
+
+// refusalStatus returns the status for an error with which any application can refuse, or 0.
+func refusalStatus(err error) int {
+	switch {
+	case errors.Is(err, view.ErrBudget):
+		return http.StatusRequestEntityTooLarge
+	case errors.Is(err, view.ErrQuota):
+		return http.StatusInsufficientStorage
+	case errors.As(err, new(view.Panic)):
+		return http.StatusInternalServerError
+	}
+	return 0
 }
 
 // Sync is Player.Sync for a request: a read after it is linearizable. With ?local=true, Sync does not
@@ -46,6 +63,9 @@ func Unavailable(w http.ResponseWriter, err error) {
 	switch {
 	case errors.Is(err, consensus.ErrUnknownFate):
 		Fail(w, http.StatusGatewayTimeout, "the command may have been applied, or may be applied later")
+		return
+	case refusalStatus(err) != 0:
+		Fail(w, refusalStatus(err), err.Error()+"; nothing has changed")
 		return
 	case errors.Is(err, consensus.ErrTooLarge):
 		Fail(w, http.StatusRequestEntityTooLarge, "the command is too large for the log")

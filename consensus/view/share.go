@@ -1,0 +1,119 @@
+package view
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
+)
+
+// Parameters that every application has, unless it is Unbatched. Their values are ByteSizes.
+const (
+	// QuotaParam bounds the state of a Sized application. Apply enforces it with Meter.Resize.
+	QuotaParam = "quota"
+	// rateParam bounds the bytes of commands that each node proposes in a second.
+	rateParam = "rate"
+)
+
+const (
+	defaultRate = 64 << 20
+	minShare    = 1 << 10 // of both parameters
+	noQuota     = math.MaxInt64
+)
+
+// A Sized application counts the bytes of its state, and has a quota.
+type Sized interface {
+	// Size returns the bytes of the state at Applied. All replicas count the same.
+	Size() int64
+	// DefaultQuota returns the quota of a network that has not set QuotaParam. It is a part of the
+	// application's rules.
+	DefaultQuota() int64
+}
+
+func parseShare(value string) (int64, error) {
+	size, err := ParseByteSize(value)
+	if err == nil && size < minShare {
+		err = errors.New("must be at least 1KiB")
+	}
+	return int64(size), err
+}
+
+// A share has the rate and the quota of an application in an epoch.
+type share struct {
+	epoch       consensus.Epoch
+	rate, quota int64
+}
+
+func (p *Player) shareIn(epoch consensus.Epoch) share {
+	s, params := share{epoch, defaultRate, noQuota}, Params(p.host.log.Segments(), p.name, epoch)
+	if sized, ok := p.app.(Sized); ok {
+		s.quota = sized.DefaultQuota()
+	}
+	if rate, err := parseShare(params[rateParam]); err == nil {
+		s.rate = rate
+	}
+	if quota, err := parseShare(params[QuotaParam]); err == nil {
+		s.quota = quota
+	}
+	return s
+}
+
+// renewShare reads the share of the last segment, in which new commands are ordered.
+func (p *Player) renewShare() { p.newest.Store(new(p.shareIn(math.MaxUint64))) }
+
+func (p *Player) noteSize() {
+	if sized, ok := p.app.(Sized); ok {
+		p.size.Store(sized.Size())
+	}
+}
+
+// Quota returns the quota for new commands, so that a node can refuse a command before it proposes.
+func (p *Player) Quota() int64 { return p.newest.Load().quota }
+
+const (
+	burst       = time.Second     // an idle application may send the bytes of this time at once
+	maxThrottle = 5 * time.Second // a command that would wait longer gets ErrBusy
+)
+
+// A throttle enforces rateParam with the generic cell rate algorithm. Small commands count for all
+// commands but wait only for each other, because leases and sessions depend on them.
+type throttle struct {
+	begin      time.Time
+	all, small atomic.Int64 // the time since begin at which the bytes so far are paid for
+}
+
+// admit waits until a command with a size in bytes may be proposed.
+func (t *throttle) admit(ctx context.Context, size int, rate int64) error {
+	now, cost := time.Since(t.begin), time.Duration(int64(size)*int64(time.Second)/rate)
+	lane := &t.all
+	if size < freeBytes {
+		lane = &t.small
+	}
+	delay := reserve(lane, now, cost)
+	if delay > maxThrottle {
+		return ErrBusy
+	}
+	if lane != &t.all {
+		reserve(&t.all, now, cost)
+	}
+	if delay <= 0 {
+		return nil
+	}
+	return wait.Sleep(ctx, delay)
+}
+
+// reserve returns how long a command waits in a lane. It adds the command's cost, unless the wait is
+// above maxThrottle.
+func reserve(paid *atomic.Int64, now, cost time.Duration) time.Duration {
+	for {
+		before := paid.Load()
+		from := max(time.Duration(before), now)
+		if delay := from - now - burst; delay > maxThrottle || paid.CompareAndSwap(before, int64(from+cost)) {
+			return delay
+		}
+	}
+}
