@@ -2,10 +2,11 @@
 package main
 
 import (
-	"encoding/gob"
+	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
+	"unicode/utf8"
 
 	"ledgerd/apps/counter"
 	"ledgerd/cmd/ledgerd/cli"
@@ -21,15 +22,15 @@ import (
 type votes map[string]int
 
 func (v votes) Apply(c view.Command) any {
-	if len(c.Payload) > 32 {
-		return errors.New("an option has at most 32 bytes")
+	if len(c.Payload) > 32 || !utf8.Valid(c.Payload) {
+		return errors.New("an option has at most 32 bytes of UTF-8")
 	}
 	v[string(c.Payload)]++
 	return v[string(c.Payload)]
 }
 
-func (v votes) Save(w io.Writer) error { return gob.NewEncoder(w).Encode(v) }
-func (v votes) Load(r io.Reader) error { return gob.NewDecoder(r).Decode(&v) }
+func (v votes) Save(w io.Writer) error { return json.NewEncoder(w).Encode(v) }
+func (v votes) Load(r io.Reader) error { return json.NewDecoder(r).Decode(&v) }
 
 type settings struct {
 	ReadOnly bool `setting:"read_only" doc:"This node takes no votes."`
@@ -53,8 +54,7 @@ func kind() view.AppKind {
 
 func main() {
 	cli.Main(node.Program{
-		Name:    "votesd",
+		Name: "votesd", Apps: []view.AppKind{kind(), counter.Kind()},
 		Engines: []consensus.EngineKind{local.Kind(), raft.Kind(), soloKind()},
-		Apps:    []view.AppKind{kind(), counter.Kind()},
 	})
 }

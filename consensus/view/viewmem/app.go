@@ -3,8 +3,6 @@ package viewmem
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"fmt"
 	"net/http"
 	"sync"
 
@@ -18,10 +16,13 @@ type app[M Machine] struct {
 	create func(view.AppEnv) M
 	routes func(*http.ServeMux, Replica[M])
 
+	epoch  consensus.Epoch // of params; only Apply uses both
+	params []byte
+
 	writing sync.Mutex // held while a checkpoint is made; locked before mu
 	mu      struct {
 		sync.Mutex
-		machine M
+		*state[M]
 		at      position
 		durable consensus.LSN
 		saved   int   // bytes of the last checkpoint
@@ -35,7 +36,6 @@ type position struct {
 	Applied   consensus.LSN    // the log has been played up to here
 	Anchor    consensus.LSN    // the last entry that was for this application
 	LogDigest consensus.Digest // the log's digest at Anchor
-	Digest    consensus.Digest // invariant 2
 }
 
 // use calls f under the lock, unless the machine must not be used.
@@ -51,13 +51,19 @@ func (a *app[M]) use(f func() error) error {
 // Apply implements view.App.
 func (a *app[M]) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 	results := make([]any, len(b.Commands))
+	if epoch := b.Entries[0].Epoch; epoch != a.epoch && a.env.Params != nil {
+		a.epoch, a.params = epoch, view.EncodeParams(a.env.Params(epoch))
+	}
 	err := a.use(func() error {
-		a.mu.err = consensus.ErrFailed // stays so if the machine panics
+		a.mu.err = consensus.ErrFailed // stays so if the machine cannot be saved or loaded
 		for i, c := range b.Commands {
-			c.Awaited = true // every replica needs the whole result for its digest
-			r := encodeResult(a.mu.machine.Apply(c), http.StatusConflict)
-			link := fmt.Appendf(a.mu.at.Digest[:], "%d %d %d %s%s%s", r.status, len(c.Author), len(c.Payload), c.Author, c.Payload, r.body)
-			results[i], a.mu.at.Digest = r, sha256.Sum256(link)
+			r, refusal, err := a.mu.play(c, a.params)
+			if err != nil {
+				return err
+			}
+			if results[i] = r; refusal != nil {
+				results[i] = refusal
+			}
 			a.mu.played += len(c.Payload)
 		}
 		last := b.Entries[len(b.Entries)-1]
@@ -115,9 +121,21 @@ func (a *app[M]) Anchor() (consensus.LSN, consensus.Digest) {
 
 // Digest implements view.App.
 func (a *app[M]) Digest() (consensus.Digest, error) {
-	at, _ := a.now()
-	return at.Digest, nil
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.mu.digest, nil
 }
+
+// Size implements view.Sized. It returns the bytes of the last image.
+func (a *app[M]) Size() int64 {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return int64(len(a.mu.image))
+}
+
+// DefaultQuota implements view.Sized. Apply saves the whole state from time to time, which takes
+// some ten milliseconds at this size.
+func (*app[M]) DefaultQuota() int64 { return 2 << 20 }
 
 // Close implements view.App. It writes a checkpoint, unless the last one is current.
 func (a *app[M]) Close() (err error) {

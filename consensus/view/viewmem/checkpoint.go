@@ -1,7 +1,6 @@
 package viewmem
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -10,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -18,7 +18,7 @@ import (
 )
 
 // version is the first byte of a checkpoint. AppKind.Format covers only what the machine saves.
-const version = 1
+const version = 2
 
 func (a *app[M]) path() string { return a.env.FS.PathJoin(a.env.Dir, "checkpoint") }
 
@@ -26,18 +26,19 @@ func (a *app[M]) path() string { return a.env.FS.PathJoin(a.env.Dir, "checkpoint
 func (a *app[M]) open() error {
 	f, err := a.env.FS.Open(a.path())
 	if errors.Is(err, fs.ErrNotExist) {
-		a.mu.machine = a.create(a.env)
-		return makeDir(a.env.FS, a.env.Dir)
+		a.mu.state = &state[M]{env: a.env, create: a.create}
+		a.mu.machine = a.mu.newMachine()
+		return errors.Join(a.mu.renewImage(), makeDir(a.env.FS, a.env.Dir))
 	}
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	machine, at, b, err := a.load(f)
+	loaded, at, b, err := a.load(f)
 	if err != nil {
 		return fmt.Errorf("read %s: %w", a.path(), err)
 	}
-	a.mu.machine, a.mu.at, a.mu.durable, a.mu.saved = machine, at, at.Applied, len(b)
+	a.mu.state, a.mu.at, a.mu.durable, a.mu.saved = loaded, at, at.Applied, len(b)
 	return nil
 }
 
@@ -53,35 +54,46 @@ func makeDir(files vfs.FS, dir string) error {
 	return consensus.SyncDir(files, parent)
 }
 
+// A prefix precedes the image and the journal in a checkpoint.
+type prefix struct {
+	At     position
+	Before consensus.Digest
+	Image  uint64 // length
+}
+
 // load checks a checkpoint and loads it into a new machine. It also returns the bytes of r.
-func (a *app[M]) load(r io.Reader) (machine M, at position, b []byte, err error) {
+func (a *app[M]) load(r io.Reader) (loaded *state[M], at position, b []byte, err error) {
 	if b, err = io.ReadAll(r); err != nil {
-		return machine, at, nil, err
+		return nil, at, nil, err
 	}
 	if len(b) > 0 && b[0] != version {
-		return machine, at, nil, consensus.CheckVersion("the format of the checkpoint", uint32(b[0]), version)
+		return nil, at, nil, consensus.CheckVersion("the format of the checkpoint", uint32(b[0]), version)
 	}
-	end := len(b) - sha256.Size
-	if end <= binary.Size(at) || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
-		return machine, at, nil, fmt.Errorf("%w: the state does not match its hash", consensus.ErrCorrupt)
+	var p prefix
+	begin, end := 1+binary.Size(p), len(b)-sha256.Size
+	if end < begin || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
+		return nil, at, nil, fmt.Errorf("%w: the state does not match its hash", consensus.ErrCorrupt)
 	}
-	in, machine := bytes.NewReader(b[1:end]), a.create(a.env)
-	err = errors.Join(binary.Read(in, binary.BigEndian, &at), machine.Load(in))
-	return machine, at, b, err
+	if _, err := binary.Decode(b[1:], binary.BigEndian, &p); err != nil || p.Image > uint64(end-begin) {
+		return nil, at, nil, fmt.Errorf("%w: the image is cut off", consensus.ErrCorrupt)
+	}
+	rest, loaded := b[begin:end], &state[M]{env: a.env, create: a.create}
+	return loaded, p.At, b, loaded.rebuild(p.Before, rest[:p.Image], rest[p.Image:])
 }
 
 // save returns a checkpoint and its position.
 func (a *app[M]) save() (b []byte, at position, err error) {
-	out := bytes.NewBuffer([]byte{version})
-	err = a.use(func() error {
+	err = a.use(func() (err error) {
 		at = a.mu.at
-		return errors.Join(binary.Write(out, binary.BigEndian, at), a.mu.machine.Save(out))
+		b, err = binary.Append([]byte{version}, binary.BigEndian, prefix{at, a.mu.before, uint64(len(a.mu.image))})
+		b = slices.Concat(b, a.mu.image, a.mu.journal)
+		return err
 	})
 	if err != nil {
-		return nil, at, fmt.Errorf("save the machine: %w", err)
+		return nil, at, err
 	}
-	sum := sha256.Sum256(out.Bytes())
-	return append(out.Bytes(), sum[:]...), at, nil
+	sum := sha256.Sum256(b)
+	return append(b, sum[:]...), at, nil
 }
 
 // checkpoint makes the present state durable. Reads go on while the file is written.
@@ -153,7 +165,7 @@ func (snapshot) Release() {}
 func (a *app[M]) Restore(_ context.Context, r io.Reader) error {
 	a.writing.Lock()
 	defer a.writing.Unlock()
-	machine, at, b, err := a.load(r)
+	loaded, at, b, err := a.load(r)
 	if err = errors.Join(err, a.use(func() error { return nil })); err == nil {
 		err = a.store(b, at)
 	}
@@ -162,6 +174,6 @@ func (a *app[M]) Restore(_ context.Context, r io.Reader) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.mu.machine, a.mu.at = machine, at
+	a.mu.state, a.mu.at = loaded, at
 	return nil
 }

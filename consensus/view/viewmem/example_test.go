@@ -2,11 +2,13 @@ package viewmem_test
 
 import (
 	"context"
-	"encoding/gob"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"unicode/utf8"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -20,12 +22,15 @@ import (
 type votes map[string]int
 
 func (v votes) Apply(c view.Command) any {
+	if !utf8.Valid(c.Payload) {
+		return errors.New("an option is a text") // JSON could not save it
+	}
 	v[string(c.Payload)]++
 	return v[string(c.Payload)]
 }
 
-func (v votes) Save(w io.Writer) error { return gob.NewEncoder(w).Encode(v) }
-func (v votes) Load(r io.Reader) error { return gob.NewDecoder(r).Decode(&v) }
+func (v votes) Save(w io.Writer) error { return json.NewEncoder(w).Encode(v) }
+func (v votes) Load(r io.Reader) error { return json.NewDecoder(r).Decode(&v) }
 
 type settings struct {
 	ReadOnly bool `setting:"read_only" doc:"This node takes no votes."`

@@ -14,10 +14,14 @@ import (
 type Machine interface {
 	// Apply performs a command and returns its result, a value for encoding/json. If the result is an
 	// error, the command counts as refused. State and result must depend only on the previous state
-	// and on c. A faulty node can put any bytes into c.Payload, so Apply checks them. A panic stops
-	// the application on all nodes.
+	// and on c. A faulty node can put any bytes into c.Payload, so Apply checks them. c.Entry has
+	// only its LSN, epoch and time.
+	//
+	// The command and its result are paid for. Apply charges c.Meter for other work, such as a loop
+	// over the state, and returns after an error. That error or a panic undoes the command.
 	Apply(c view.Command) any
-	// Save writes the whole state. Equal states need not give equal bytes.
+	// Save writes the whole state. Equal states must give equal bytes, because the bytes enter the
+	// digest. encoding/json sorts maps, and encoding/gob does not.
 	Save(w io.Writer) error
 	// Load reads what Save wrote into a new machine, which must then have exactly the saved state.
 	Load(r io.Reader) error
@@ -50,7 +54,7 @@ func (a *app[M]) Handler(p *view.Player) http.Handler {
 
 // A Replica is the machine of one node, as HTTP handlers see it. Its methods answer a request in
 // JSON: with status 200 and a value, or with another status and {"error": text}. Package viewhttp
-// describes the statuses 429, 503 and 504.
+// describes the other statuses.
 type Replica[M Machine] struct {
 	Env view.AppEnv
 

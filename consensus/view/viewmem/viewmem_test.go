@@ -2,6 +2,7 @@ package viewmem_test
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -38,7 +39,16 @@ type odd struct {
 func (o odd) Apply(c view.Command) any {
 	switch string(c.Payload) {
 	case "panic":
+		o.votes["tea"] = -1
 		panic("broken")
+	case "loop":
+		for c.Meter.Charge(1000, 0) == nil {
+			o.votes["tea"]++
+		}
+		return nil
+	case "clear":
+		clear(o.votes)
+		return nil
 	case "node":
 		return o.node
 	case "refuse":
@@ -87,8 +97,9 @@ func TestHTTP(t *testing.T) {
 	ask := serve(t, log, open(t, view.AppEnv{FS: vfs.NewMem()}))
 	require.Equal(t, `409 {"error":"no"}`, ask("POST", "/refuse"))
 	require.Contains(t, ask("POST", "/infinity"), "500 ")
-	require.Contains(t, ask("POST", "/panic"), "504 ")
-	require.Contains(t, ask("POST", "/tea"), "503 ")
+	require.Contains(t, ask("POST", "/panic"), "500 ")
+	require.Contains(t, ask("POST", "/loop"), "413 ")
+	require.Equal(t, "200 101", ask("POST", "/tea"), "invariant 5")
 }
 
 // TestDigest: invariant 2.
@@ -96,9 +107,7 @@ func TestDigest(t *testing.T) {
 	digest := func(node string, commands ...string) consensus.Digest {
 		app := open(t, view.AppEnv{FS: vfs.NewMem(), Name: node})
 		viewtest.Apply(t, app, commands...)
-		sum, err := app.Digest()
-		require.NoError(t, err)
-		return sum
+		return digestOf(t, app)
 	}
 	require.Equal(t, digest("a", "tea"), digest("b", "tea"))
 	require.NotEqual(t, digest("a", "tea"), digest("a", "gin"), "other commands with the same result")
@@ -150,14 +159,54 @@ func TestFailedCheckpoint(t *testing.T) {
 	}
 }
 
-// TestPanicIsNotSaved: invariant 5.
-func TestPanicIsNotSaved(t *testing.T) {
-	env := view.AppEnv{FS: vfs.NewMem()}
-	app := open(t, env)
-	viewtest.Apply(t, app, "tea")
-	require.Panics(t, func() { viewtest.Apply(t, app, "tea", "panic") })
-	require.ErrorIs(t, app.Close(), consensus.ErrFailed)
-	require.Zero(t, open(t, env).Applied())
+func digestOf(t *testing.T, app view.App) consensus.Digest {
+	sum, err := app.Digest()
+	require.NoError(t, err)
+	return sum
+}
+
+// TestForgedSnapshot: a lie in the image or in the journal changes the digest (invariant 2).
+func TestForgedSnapshot(t *testing.T) {
+	app := open(t, view.AppEnv{FS: vfs.NewMem()})
+	viewtest.Apply(t, app, "tea"+strings.Repeat(".", 10_000), "gin")
+	var good bytes.Buffer
+	viewtest.WriteSnapshot(t, app, &good)
+	for _, lie := range [][2]string{{"tea", "tea"}, {"tea", "rum"}, {"gin", "rum"}} {
+		forged := bytes.Replace(good.Bytes()[:good.Len()-sha256.Size], []byte(lie[0]), []byte(lie[1]), 1)
+		sum, other := sha256.Sum256(forged), open(t, view.AppEnv{FS: vfs.NewMem()})
+		require.NoError(t, other.Restore(t.Context(), bytes.NewReader(append(forged, sum[:]...))))
+		require.Equal(t, lie[0] == lie[1], digestOf(t, app) == digestOf(t, other), lie)
+	}
+}
+
+// TestQuota: invariant 6. A full machine still takes commands that do not add to it.
+func TestQuota(t *testing.T) {
+	log := viewtest.NewLog(consensus.NetworkID{1})
+	log.Apps = map[string][]byte{"votes": []byte(`{"quota":"4KiB"}`)}
+	app := open(t, view.AppEnv{FS: vfs.NewMem()})
+	ask := serve(t, log, app)
+	option := func(i int) string { return fmt.Sprintf("/%095d", i) } // 100 bytes in JSON
+	for i := range 40 {
+		require.Equal(t, "200 1", ask("POST", option(i)))
+	}
+	require.Contains(t, ask("POST", option(40)), "507 ")
+	require.Equal(t, "200 2", ask("POST", option(0)))
+	require.EqualValues(t, 4002, app.(view.Sized).Size())
+	require.Equal(t, "200 null", ask("POST", "/clear"))
+	require.Equal(t, "200 1", ask("POST", option(40)))
+}
+
+type unloadable struct{ votes }
+
+func (unloadable) Load(io.Reader) error { panic("broken") }
+
+func TestPanicInLoad(t *testing.T) {
+	var snapshot bytes.Buffer
+	viewtest.WriteSnapshot(t, open(t, view.AppEnv{FS: vfs.NewMem()}), &snapshot)
+	create := func(view.AppEnv) unloadable { return unloadable{} }
+	app, err := viewmem.Kind(view.AppKind{}, create, nil).Open(view.AppEnv{FS: vfs.NewMem(), Dir: "votes"})
+	require.NoError(t, err)
+	require.ErrorIs(t, app.Restore(t.Context(), &snapshot), consensus.ErrCorrupt)
 }
 
 // TestDamagedCheckpoint: Open refuses the file, and does not start with an empty state.
