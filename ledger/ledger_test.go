@@ -220,7 +220,31 @@ func TestLedgerIsAView(t *testing.T) {
 		Unbatched: true,
 		New:       func(t testing.TB) viewtest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
 		Payload:   h.payload,
+		Hostile:   func(d viewtest.Dice) []byte { return hostileBatch(t, d) },
 	})
+}
+
+// hostileBatch is the grammar of a lying batcher: the gas limits need not fit into a block, and the
+// transactions loop, grow the memory, or fill the state and the logs.
+func hostileBatch(t *testing.T, d viewtest.Dice) []byte {
+	var raws [][]byte
+	l, nonces := d.App.(*ledger.Ledger), make([]uint64, accounts)
+	require.NoError(t, l.Drain(t.Context()))
+	require.NoError(t, l.WithState(t.Context(), l.CurrentHeader(), func(st *state.StateDB) error {
+		for i := range nonces {
+			nonces[i] = st.GetNonce(address(i))
+		}
+		return nil
+	}))
+	for n, size := d.Size(viewtest.Pick(d, 3, 3, 3, testenv.Size(50, 50, batch.MaxTransactions))), 0; n > 0 && size < batch.MaxBytes-60_000; n-- {
+		from, loop := d.IntN(accounts), viewtest.Pick(d, "", "5a5a55", "59595952", "595fa0", "5f5f5ff050", "595f2050")
+		code := append(common.FromHex("5b"+loop+"5f56"), d.Text(viewtest.Pick(d, 0, 0, 50_000))...) // JUMPDEST … PUSH0 JUMP
+		gas := viewtest.Pick(d, 100_000, 100_000, uint64(d.Size(testenv.Size(1<<18, 1<<18, 1<<24))), uint64(d.Number()))
+		raw := sign(from, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: nonces[from], Gas: gas, GasFeeCap: big.NewInt(1e10), Data: code})
+		raws, size = append(raws, raw), size+len(raw)
+		nonces[from]++
+	}
+	return batch.Encode(raws)
 }
 
 // TestHeadersDoNotDependOnTheNode checks invariant 1: the block hashes are the same with other

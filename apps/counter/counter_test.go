@@ -35,6 +35,10 @@ func TestContract(t *testing.T) {
 			}
 			return fmt.Appendf(nil, `{"name":"c%d","add":%d}`, i%4, i+1)
 		},
+		Hostile: func(d viewtest.Dice) []byte {
+			return fmt.Appendf(nil, `{"name":"c%d%s","add":%d,"if":%s,"request":"%d%s"}`, d.Size(1<<30), d.Text(60), viewtest.Pick(d, 1, d.Number()),
+				viewtest.Pick(d, "null", "null", "0"), d.Size(1<<30), d.Text(viewtest.Pick(d, 60, 60, 1<<20)))
+		},
 	})
 }
 

@@ -262,7 +262,28 @@ func TestContract(t *testing.T) {
 		env.Offline = true // starts no server
 		return open(env, "")
 	}
-	viewtest.Run(t, viewtest.Harness{App: Name, New: viewtest.InMemory(kind), Payload: func(i int) []byte { return commands[i] }})
+	viewtest.Run(t, viewtest.Harness{App: Name, New: viewtest.InMemory(kind), Payload: func(i int) []byte { return commands[i] }, Hostile: hostile})
+}
+
+// hostile is the grammar of a lying writer. It makes many timelines, and WAL that compresses well.
+func hostile(d viewtest.Dice) []byte {
+	now := d.App.(*App).status()
+	switch {
+	case now.vacant() || d.Rarely(20):
+		return newCommand(kindClaim, now.Term+1, d.Text(1<<20))
+	case !now.exists() && !now.creating():
+		return createCommand(now.Term, begin+1)
+	case !now.exists() && now.ImageParts == 0, d.Rarely(20):
+		return newCommand(viewtest.Pick[byte](d, kindImage, kindImage, kindCreate, kindResign), now.Term, d.Text(2<<20))
+	}
+	s, id := stream{begin: now.WAL.Whole}, len(now.Timelines)
+	if now.exists() && (now.WAL.End != now.WAL.Whole || d.Rarely(2)) {
+		id += 1 + d.Size(maxTimelineStep-1)
+	}
+	for size, record := d.Size(viewtest.Pick(d, 100, 100, maxWALBytes)), viewtest.Pick(d, 0, 0, 50_000); len(s.wal) <= size; {
+		s.record(d.Size(record), 0)
+	}
+	return walCommand(now.Term, id, s.begin, s.wal[:min(len(s.wal), maxWALBytes)])
 }
 
 // FuzzApply: no command of a lying member stops a replica, or leaves WAL that cannot be read.

@@ -4,6 +4,11 @@
 // cuts between reads, with entries of other applications in between, with crashes at random points,
 // and with a snapshot on the way. The digest must be the same each time. The tests of package
 // apps/counter are an example.
+//
+// Run also sends a hostile client, which fails the test if a command stops the application, costs
+// much more than its meter was charged, or leaves a state that does not restore. The client measures
+// the allocations of the whole process, so Run must not be called from a parallel test. An Unbatched
+// application has no meter, and its costs are only reported.
 package viewtest
 
 import (
@@ -16,6 +21,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -89,6 +95,9 @@ type Harness struct {
 	Payload func(i int) []byte
 	// Records is the length of the history. Default 60.
 	Records int
+	// Hostile returns a well-formed command with extreme sizes and counts, from the grammar of the
+	// application's protocol. nil: the hostile client only mutates the commands of Payload.
+	Hostile func(Dice) []byte
 }
 
 // Run runs the suite.
@@ -113,6 +122,7 @@ func Run(t *testing.T, h Harness) {
 	t.Run("MissingPayloads", func(t *testing.T) { h.testMissing(t, log, want) })
 	t.Run("ProposeReadsItsOwnWrite", h.testPropose)
 	t.Run("Tables", func(t *testing.T) { h.testTables(t, log) })
+	t.Run("HostileClient", h.testHostile)
 }
 
 // history makes a log of the application's records. An entry of another application follows every
@@ -183,9 +193,17 @@ func Apply[C string | []byte](t testing.TB, app view.App, commands ...C) []any {
 	for _, command := range commands {
 		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: []byte(command), Awaited: true})
 	}
+	b.SetMeters(quotaOf(app))
 	results, err := app.Apply(t.Context(), b)
 	require.NoError(t, err)
 	return results
+}
+
+func quotaOf(app view.App) int64 {
+	if sized, ok := app.(view.Sized); ok {
+		return sized.DefaultQuota()
+	}
+	return math.MaxInt64
 }
 
 // WriteSnapshot writes a snapshot of an application to w.
@@ -412,6 +430,8 @@ type Log struct {
 	// Member is the name of the log's only member, the author of all records that Sign returns.
 	// Empty: the log has no members.
 	Member string
+	// Apps has the parameters of the log's only segment, as in consensus.Spec.
+	Apps map[string][]byte
 
 	// replayed makes Append fail. A host appends ticks by the real clock, so the entries of a replay
 	// would otherwise depend on the speed of the machine.
@@ -599,6 +619,7 @@ func (l *Log) DigestAt(_ context.Context, lsn consensus.LSN) (consensus.Digest, 
 // Segments returns the log's only segment.
 func (l *Log) Segments() []consensus.Segment {
 	seg := consensus.Segment{Network: l.network, Epoch: 1, Base: 1, BaseDigest: consensus.Digest(l.network)}
+	seg.Spec.Apps = l.Apps
 	if l.Member != "" {
 		seg.Spec.Members = []consensus.Member{{ID: 1, Name: l.Member, NodeKey: make(ed25519.PublicKey, ed25519.PublicKeySize)}}
 	}
