@@ -79,28 +79,28 @@ func parseNetwork(text string) (netip.Prefix, error) {
 }
 
 // expandACL returns the ACL of a node that a client with these ids sets. ok is false if it is
-// invalid.
+// invalid or above maxACLBytes.
 func expandACL(acl []jute.ACL, ids []jute.ID) (all []jute.ACL, ok bool) {
-	for i, a := range acl {
-		switch {
-		case slices.Contains(acl[:i], a):
+	size, seen := 0, make(map[jute.ACL]bool)
+	for _, a := range acl {
+		if seen[a] {
 			continue
-		case a.ID == anyone:
+		}
+		seen[a] = true
+		before := len(all)
+		switch {
 		case a.ID.Scheme == schemeAuth:
-			found := false
 			for _, id := range ids {
 				if id.Scheme == schemeDigest || id.Scheme == schemeX509 {
-					all, found = append(all, jute.ACL{Perms: a.Perms, ID: id}), true
+					all = append(all, jute.ACL{Perms: a.Perms, ID: id})
 				}
 			}
-			if !found {
-				return nil, false
-			}
-			continue
-		case !validID(a.ID):
+		case a.ID == anyone, validID(a.ID):
+			all = append(all, a)
+		}
+		if size += aclSize(all[before:]); len(all) == before || size > maxACLBytes {
 			return nil, false
 		}
-		all = append(all, a)
 	}
 	return all, len(all) > 0
 }

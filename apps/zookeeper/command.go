@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"time"
 
 	"ledgerd/apps/zookeeper/jute"
@@ -25,7 +26,7 @@ const (
 )
 
 // OpenSession returns a command that begins a session. Its result is a bool: false if there is a
-// session with this id.
+// session with this id, or there are too many.
 func OpenSession(session int64, timeout time.Duration, secret Secret, server, conn uint64) []byte {
 	w := jute.Writer{commandOpen}
 	w.Long(session)
@@ -80,10 +81,22 @@ func (b *Batch) Add(op jute.Op, record []byte) {
 // Len returns the length of the command.
 func (b *Batch) Len() int { return len(b.w) }
 
-// Command returns the command. Its result is a []Result with one element for each request.
+// Command returns the command. Its result is a []Result for the requests that its budget has paid
+// for, at least one.
 func (b *Batch) Command() []byte {
 	binary.BigEndian.PutUint32(b.w[b.count:], b.n)
 	return b.w
+}
+
+// Part returns a command with the requests in [from, to).
+func (b *Batch) Part(from, to int) []byte {
+	part, r := Batch{w: slices.Clone(b.w[:b.count+4]), count: b.count}, jute.NewReader(b.w[b.count+4:])
+	for i := range to {
+		if op, record := jute.Op(r.Int()), r.Buffer(); i >= from {
+			part.Add(op, record)
+		}
+	}
+	return part.Command()
 }
 
 // Heard says when a server last heard from a client.
@@ -92,6 +105,9 @@ type Heard struct {
 	Conn    uint64
 	Ago     time.Duration // -1: a moment ago
 }
+
+// MaxHeard is the most changes in a command of Renew that its budget pays for.
+const MaxHeard = 4096
 
 // Renew returns a command that keeps the sessions of a server alive for Vouches(shortest). changes
 // has the clients that have become quiet, or are back. The result is a bool: false if the server was

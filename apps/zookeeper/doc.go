@@ -17,10 +17,12 @@
 //  2. A session belongs to the connection that the log has named last. Requests of any other
 //     connection are refused.
 //  3. A session expires at the same entry on every replica, by the log's clock, with all its
-//     ephemeral nodes. While the log orders nothing, no session expires.
+//     ephemeral nodes, unless one entry's meter cannot pay for them: then the next entries delete the
+//     rest. While the log orders nothing, no session expires.
 //  4. A client gets the event of a watch before any answer that shows the change. View and Apply
 //     exclude each other, and both hand over what they send before they return.
 //  5. Passwords are not in the log, only their hashes.
+//  6. A request that exceeds its budget or the quota, or that panics, is undone and refused.
 //
 // # Sessions
 //
@@ -34,7 +36,8 @@
 //	command.go       what is in the log
 //	store.go         the state machine, as the log's host sees it
 //	transaction.go   what a request does
-//	tree.go          the nodes
+//	cost.go          limits, what a request costs, and what a node refuses before it proposes
+//	tree.go, set.go  the nodes
 //	sessions.go      who lives, and for how long
 //	acl.go, path.go  ZooKeeper's rules for permissions and names
 //	watch.go         events for the clients of this node

@@ -33,12 +33,12 @@ func orRoot(parent string) string {
 }
 
 // validPath reports whether a node may have this path. The rules are those of ZooKeeper's
-// PathUtils.validatePath.
+// PathUtils.validatePath, with limits of length and depth.
 func validPath(path string) bool {
 	if path == root {
 		return true
 	}
-	if !strings.HasPrefix(path, "/") || strings.HasSuffix(path, "/") {
+	if !strings.HasPrefix(path, "/") || strings.HasSuffix(path, "/") || len(path) > maxPathBytes || strings.Count(path, "/") > maxDepth {
 		return false
 	}
 	for name := range strings.SplitSeq(path[1:], "/") {

@@ -68,6 +68,7 @@ func decodeNode(b []byte) (*node, error) {
 func (t *tree) store(tx *viewdb.Tx, c content) {
 	tx.Meta = encode(c)
 	for path, before := range t.touched {
+		t.schedule(path)
 		if n := t.nodes[path]; n != nil {
 			n.element = tx.Replace(keyNode+path, before, n.encode())
 		} else {
@@ -110,9 +111,10 @@ func (m *image) Put(key string, value []byte, element consensus.Digest) (err err
 		_, err = binary.Decode(value, binary.BigEndian, &one.sessionState)
 		m.sessions.load(one)
 	case strings.HasPrefix(key, keyServer) && len(key) == 9:
-		one := &server{sessions: make(map[int64]struct{}), element: element}
+		one := &server{id: binary.BigEndian.Uint64([]byte(key[1:])), element: element}
 		_, err = binary.Decode(value, binary.BigEndian, &one.serverState)
-		m.sessions.servers[binary.BigEndian.Uint64([]byte(key[1:]))] = one
+		m.sessions.servers[one.id] = one
+		m.sessions.byUntil.Put(one)
 	default:
 		err = errors.New("unknown kind")
 	}
@@ -143,8 +145,9 @@ func (m *image) Finish(meta []byte) error {
 	}
 	for path, n := range m.nodes { // sessions come after the nodes
 		if one := m.sessions.all[n.Owner]; n.ephemeral() && one != nil {
-			one.own(path)
+			one.nodes.add(path)
 		}
+		m.schedule(path)
 	}
 	return nil
 }

@@ -16,6 +16,9 @@ const (
 	statsName  = "/zookeeper_stats"
 )
 
+// maxUseBytes is how much of the data of the second node is read. A client may have set any data.
+const maxUseBytes = 128
+
 // limited returns the path that a node with limits is for, "" for any other node.
 func limited(path string) string {
 	below, found := strings.CutPrefix(path, quotas)
@@ -28,7 +31,7 @@ func limited(path string) string {
 
 // count adds to the use of the quota that a node falls under, if there is one.
 func (t *transaction) count(path string, nodes, bytes int) {
-	if len(t.limits) == 0 {
+	if t.payPath(path); len(t.limits) == 0 {
 		return
 	}
 	for of := path; of != ""; of, _, _ = split(of) {
@@ -45,8 +48,9 @@ func (t *transaction) addUse(of string, nodes, bytes int) {
 	if n == nil {
 		return
 	}
+	t.pay(4, 0)
 	var haveNodes, haveBytes int
-	for part := range strings.SplitSeq(string(n.data), ",") {
+	for part := range strings.SplitSeq(string(n.data[:min(len(n.data), maxUseBytes)]), ",") {
 		name, value, _ := strings.Cut(part, "=")
 		number, _ := strconv.Atoi(value)
 		switch name {
@@ -68,12 +72,25 @@ func (t *transaction) countAll(path string) {
 	if !found || !isStats || of == "" {
 		return
 	}
-	nodes, bytes := 0, 0
-	for other, n := range t.nodes {
-		if other == of || strings.HasPrefix(other, of) && other[len(of)] == '/' {
-			nodes, bytes = nodes+1, bytes+len(n.data)
-		}
-	}
+	nodes, bytes := t.measure(of)
 	n := t.nodes[path]
 	t.change(path, n, func() { n.data = fmt.Appendf(nil, "count=%d,bytes=%d", nodes, bytes) })
+}
+
+// measure returns the number of nodes from a path on, and the bytes of their data. It stops when the
+// meter is empty.
+func (t *transaction) measure(path string) (nodes, bytes int) {
+	n := t.nodes[path]
+	if n == nil {
+		return 0, 0
+	}
+	nodes, bytes = 1, len(n.data)
+	for name := range n.children.all {
+		if t.meter.Charge(1, 2*(len(path)+len(name))) != nil {
+			break
+		}
+		moreNodes, moreBytes := t.measure(path + "/" + name)
+		nodes, bytes = nodes+moreNodes, bytes+moreBytes
+	}
+	return nodes, bytes
 }

@@ -7,6 +7,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/queue"
+	"ledgerd/consensus/view"
 )
 
 const (
@@ -33,6 +34,7 @@ func Vouches(shortest time.Duration) time.Duration { return max(shortest/4-Renew
 type sessions struct {
 	all     map[int64]*session
 	servers map[uint64]*server
+	byUntil queue.Queue[*server]
 	quiet   queue.Queue[*session]
 
 	touched        map[int64]consensus.Digest // as tree.touched
@@ -43,14 +45,14 @@ type sessions struct {
 type session struct {
 	id int64
 	sessionState
-	nodes       map[string]struct{} // ephemeral nodes
-	queue.Place                     // in sessions.quiet
+	nodes       set // ephemeral nodes
+	queue.Place     // in sessions.quiet or server.sessions
 	element     consensus.Digest
 }
 
 // sessionState is the stored part of a session.
 type sessionState struct {
-	Timeout time.Duration
+	Timeout time.Duration // 0: the session has ended, and some of its nodes are left to delete
 	Secret  Secret
 	Server  uint64
 	Conn    uint64 // the connection that owns the session
@@ -66,15 +68,23 @@ type Secret [16]byte
 
 // A server is one run of a node with clients.
 type server struct {
+	id uint64
 	serverState
-	sessions map[int64]struct{}
-	element  consensus.Digest
+	sessions    queue.Queue[*session] // that are not quiet
+	queue.Place                       // in sessions.byUntil
+	element     consensus.Digest
+}
+
+// Compare implements queue.Item. The first server to be taken for dead is the least.
+func (s *server) Compare(other *server) int {
+	return cmp.Or(cmp.Compare(s.Until, other.Until), cmp.Compare(s.id, other.id))
 }
 
 // serverState is the stored part of a server.
 type serverState struct {
 	Until    time.Duration // log's clock at the end of the last renewal
 	Shortest time.Duration // timeout of its sessions
+	Buried   bool          // it was taken for dead, and some of its sessions are quiet for that reason
 }
 
 func newSessions() *sessions {
@@ -84,11 +94,12 @@ func newSessions() *sessions {
 	}
 }
 
-func (s *session) own(path string) {
-	if s.nodes == nil {
-		s.nodes = make(map[string]struct{})
+// living returns a session that has not ended, or nil.
+func (s *sessions) living(id int64) *session {
+	if one := s.all[id]; one != nil && one.Timeout > 0 {
+		return one
 	}
-	s.nodes[path] = struct{}{}
+	return nil
 }
 
 func (s *session) deadline() time.Duration { return s.Heard + s.Timeout + grace }
@@ -124,18 +135,19 @@ func (s *sessions) load(one *session) {
 
 // place adds a session to the quiet ones or to its server, by its state.
 func (s *sessions) place(one *session) {
-	s.quiet.Remove(one)
 	if one.Heard != notQuiet {
 		s.quiet.Put(one)
 	} else if server := s.servers[one.Server]; server != nil {
-		server.sessions[one.id] = struct{}{}
+		server.sessions.Put(one)
 	}
 }
 
-// leave takes a session from its server.
+// leave undoes place, before the state of the session changes.
 func (s *sessions) leave(one *session) {
-	if server := s.servers[one.Server]; server != nil {
-		delete(server.sessions, one.id)
+	if one.Heard != notQuiet {
+		s.quiet.Remove(one)
+	} else if server := s.servers[one.Server]; server != nil {
+		server.sessions.Remove(one)
 	}
 }
 
@@ -149,9 +161,15 @@ func (s *sessions) attach(one *session, server, conn uint64, now time.Duration) 
 	s.touchServer(server)
 	s.servers[server].Shortest = min(s.servers[server].Shortest, one.Timeout)
 	s.servers[server].Until = max(s.servers[server].Until, now)
+	s.byUntil.Put(s.servers[server])
 	one.Server, one.Conn, one.Heard = server, conn, notQuiet
 	s.all[one.id] = one
 	s.place(one)
+}
+
+// admits reports whether a server is known, or there is room for it.
+func (s *sessions) admits(server uint64) bool {
+	return s.servers[server] != nil || len(s.servers) < maxServers
 }
 
 // renew notes that a server is alive. It returns false if the server was unknown. Then the server
@@ -159,18 +177,19 @@ func (s *sessions) attach(one *session, server, conn uint64, now time.Duration) 
 func (s *sessions) renew(id uint64, shortest, now time.Duration) (known bool) {
 	s.touchServer(id)
 	one := s.servers[id]
-	if known = one != nil; !known {
-		one = &server{sessions: make(map[int64]struct{})}
+	if known = one != nil && !one.Buried; one == nil {
+		one = &server{id: id}
 		s.servers[id] = one
 	}
-	one.Until, one.Shortest = max(one.Until, now+Vouches(shortest)), shortest
+	one.serverState = serverState{Until: max(one.Until, now+Vouches(shortest)), Shortest: shortest}
+	s.byUntil.Put(one)
 	return known
 }
 
 // hear notes when a client was last heard of on a connection; notQuiet: a moment ago.
-func (s *sessions) hear(id int64, conn uint64, heard time.Duration) {
-	one := s.all[id]
-	if one == nil || one.Conn != conn || one.Heard == heard {
+func (s *sessions) hear(id int64, server, conn uint64, heard time.Duration) {
+	one := s.living(id)
+	if one == nil || one.Server != server || one.Conn != conn || one.Heard == heard {
 		return
 	}
 	s.touch(id)
@@ -179,25 +198,29 @@ func (s *sessions) hear(id int64, conn uint64, heard time.Duration) {
 	s.place(one)
 }
 
-// end removes a session without its nodes.
+// end removes a session. A session that still has nodes stays, as the first to expire.
 func (s *sessions) end(one *session) {
 	s.touch(one.id)
 	s.leave(one)
-	s.quiet.Remove(one)
-	delete(s.all, one.id)
+	if one.nodes.len() == 0 {
+		delete(s.all, one.id)
+		return
+	}
+	one.Timeout, one.Heard = 0, 0
+	s.place(one)
 }
 
-// bury takes servers for dead that have not renewed for some time.
-func (s *sessions) bury(now time.Duration) {
-	for id, server := range s.servers {
-		if now-server.Until < serverQuiet {
+// bury takes servers for dead that have not renewed for some time, as far as the meter allows.
+func (s *sessions) bury(now time.Duration, m *view.Meter) {
+	for len(s.byUntil) > 0 && now-s.byUntil[0].Until >= serverQuiet && m.Charge(changeSteps+storeSteps, 0) == nil {
+		dead := s.byUntil[0]
+		s.touchServer(dead.id)
+		if dead.Buried = true; len(dead.sessions) > 0 {
+			s.hear(dead.sessions[0].id, dead.id, dead.sessions[0].Conn, dead.Until)
 			continue
 		}
-		for of := range server.sessions {
-			s.hear(of, s.all[of].Conn, server.Until)
-		}
-		s.touchServer(id)
-		delete(s.servers, id)
+		s.byUntil.Remove(dead)
+		delete(s.servers, dead.id)
 	}
 }
 
@@ -207,7 +230,7 @@ func (s *sessions) next() time.Duration {
 	if len(s.quiet) > 0 {
 		next = s.quiet[0].deadline()
 	}
-	for _, server := range s.servers {
+	for _, server := range s.byUntil {
 		if len(server.sessions) > 0 {
 			next = min(next, server.Until+server.Shortest+grace)
 		}

@@ -26,6 +26,9 @@ const (
 // to live is over.
 const sweepEvery = 10 * time.Second
 
+// defaultQuota lets the tree fit into the default memory of a node, beside the other applications.
+const defaultQuota = 256 << 20
+
 // A Store is the state machine: it plays the log's commands on a tree in memory, and keeps a copy
 // of the tree in the DB.
 type Store struct {
@@ -52,7 +55,7 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 	s := new(Store)
 	s.watches.init()
 	db, err := viewdb.Open(dir, viewdb.Options{
-		FS: fs, Fatal: fatal, Seed: seed,
+		FS: fs, Fatal: fatal, Seed: seed, Quota: defaultQuota,
 		NewImage: func() viewdb.Image { return &image{of: s, tree: newTree()} },
 	})
 	if err != nil {
@@ -69,15 +72,13 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches}
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
-		p.unix = int64(c.Entry.UnixMilli)
+		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
 		results[i] = p.play(c.Payload)
 	}
+	p.meter = b.Meter
 	p.passTime()
 	if len(p.touched) > 0 {
 		p.Changed = b.LSN()
-	}
-	for path := range p.touched {
-		p.expect(p.nodes[path])
 	}
 	s.mu.content = p.content
 	return results, s.Update(b, func(tx *viewdb.Tx) { p.store(tx, p.content) })
@@ -87,7 +88,10 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 func (s *Store) Deadline() (time.Duration, bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	next := min(s.mu.sessions.next(), max(s.mu.due, s.mu.content.Swept+sweepEvery))
+	next := s.mu.sessions.next()
+	if len(s.mu.byDue) > 0 {
+		next = min(next, max(s.mu.byDue[0].due, s.mu.content.Swept+sweepEvery))
+	}
 	return next, next != never
 }
 
@@ -97,6 +101,7 @@ type player struct {
 	content
 	now     time.Duration // log's clock after the batch
 	unix    int64         // milliseconds, of the entry
+	meter   *view.Meter   // of the command, or of the batch
 	watches *watches
 }
 
@@ -104,7 +109,7 @@ type player struct {
 // same on all nodes. A faulty node may have put anything into the log: the result of a malformed
 // command is nil.
 func (p *player) play(command []byte) any {
-	if len(command) == 0 {
+	if p.meter.Charge(changeSteps, len(command)) != nil || len(command) == 0 {
 		return nil
 	}
 	r := jute.NewReader(command[1:])
@@ -130,7 +135,7 @@ func (p *player) open(r *jute.Reader) any {
 	if r.Err() != nil || id <= 0 || one.Timeout <= 0 {
 		return nil
 	}
-	if p.sessions.all[id] != nil {
+	if p.sessions.all[id] != nil || len(p.sessions.all) >= maxSessions || !p.sessions.admits(server) || p.meter.Charge(2*storeSteps, 0) != nil {
 		return false
 	}
 	p.Zxid++
@@ -143,8 +148,8 @@ func (p *player) attach(r *jute.Reader) any {
 	if r.Err() != nil {
 		return nil
 	}
-	one := p.sessions.all[id]
-	if one == nil || one.Secret != secret {
+	one := p.sessions.living(id)
+	if one == nil || one.Secret != secret || !p.sessions.admits(server) || p.meter.Charge(2*storeSteps, 0) != nil {
 		return time.Duration(0)
 	}
 	p.watches.moved(id, conn)
@@ -154,7 +159,11 @@ func (p *player) attach(r *jute.Reader) any {
 
 func (p *player) renew(r *jute.Reader) any {
 	server, shortest := uint64(r.Long()), time.Duration(r.Int())*time.Millisecond
-	changes := make([]Heard, r.Count(20))
+	n := r.Count(20)
+	if !p.sessions.admits(server) || p.meter.Charge((1+n)*(changeSteps+storeSteps), 0) != nil {
+		return nil
+	}
+	changes := make([]Heard, n)
 	for i := range changes {
 		changes[i] = Heard{r.Long(), uint64(r.Long()), time.Duration(r.Int()) * time.Millisecond}
 	}
@@ -167,27 +176,38 @@ func (p *player) renew(r *jute.Reader) any {
 		if c.Ago >= 0 {
 			heard = max(p.now-c.Ago, 0)
 		}
-		p.sessions.hear(c.Session, c.Conn, heard)
+		p.sessions.hear(c.Session, server, c.Conn, heard)
 	}
 	return known
 }
 
+// requests performs requests until the meter is empty. It leaves out the request that empties the
+// meter, unless that is the first, so the node can send it again with a whole budget.
 func (p *player) requests(r *jute.Reader) any {
 	id, conn := r.Long(), uint64(r.Long())
-	ids := make([]jute.ID, r.Count(8))
+	ids := make([]jute.ID, min(r.Count(8), maxIDs+1))
 	for i := range ids {
 		ids[i] = r.ID()
 	}
-	results := make([]Result, r.Count(8))
-	for i := range results {
-		results[i] = p.request(id, conn, ids, jute.Op(r.Int()), r.Buffer())
+	if !ValidIDs(ids) {
+		return nil
+	}
+	var results []Result
+	for n := r.Count(8); n > 0 && p.meter.Charge(requestSteps, 0) == nil; n-- {
+		zxid, op := p.Zxid, jute.Op(r.Int())
+		result := p.request(id, conn, ids, op, r.Buffer())
+		if p.meter.Err() != nil && op != jute.OpCloseSession && len(results) > 0 {
+			p.Zxid = zxid
+			break
+		}
+		results = append(results, result)
 	}
 	return results
 }
 
 // request performs one request of a client. Like in ZooKeeper, a failed request has a zxid, too.
 func (p *player) request(id int64, conn uint64, ids []jute.ID, op jute.Op, record []byte) Result {
-	one := p.sessions.all[id]
+	one := p.sessions.living(id)
 	if one == nil {
 		return Result{Op: op, Err: jute.SessionExpired}
 	}
@@ -197,26 +217,10 @@ func (p *player) request(id int64, conn uint64, ids []jute.ID, op jute.Op, recor
 	t := p.begin()
 	t.session, t.ids = id, ids
 	result := Result{Op: op}
-	r := jute.NewReader(record)
-	switch op {
-	case jute.OpCloseSession:
+	if op == jute.OpCloseSession {
 		t.end(one)
-	case jute.OpMulti:
-		parts, err := r.Changes()
-		if err != nil {
-			result.Err = jute.MarshallingError
-			break
-		}
-		result.Multi = t.multi(parts)
-	default:
-		c, err := r.Change(op)
-		if err != nil {
-			result.Err = jute.MarshallingError
-			break
-		}
-		if result = t.run(c); result.Err != jute.OK {
-			t.rollBack()
-		}
+	} else {
+		result = t.request(op, record)
 	}
 	p.watches.trigger(t.events)
 	result.Zxid = t.zxid
@@ -225,21 +229,23 @@ func (p *player) request(id int64, conn uint64, ids []jute.ID, op jute.Op, recor
 
 func (p *player) begin() transaction {
 	p.Zxid++
-	return transaction{tree: p.tree, zxid: p.Zxid, unix: p.unix, now: p.now}
+	return transaction{tree: p.tree, meter: p.meter, zxid: p.Zxid, unix: p.unix, now: p.now}
 }
 
-// end removes a session with its ephemeral nodes.
+// end removes a session with its ephemeral nodes. Later entries remove the nodes that the meter does
+// not pay for.
 func (t *transaction) end(one *session) {
-	for _, path := range sortedKeys(one.nodes) {
-		t.drop(path)
+	for one.nodes.len() > 0 && t.meter.Err() == nil {
+		t.drop(one.nodes.first())
 	}
+	t.pay(changeSteps+storeSteps, 0)
 	t.sessions.end(one)
 }
 
-// passTime does what is due after a batch.
+// passTime does what is due after a batch, as far as the batch's meter allows.
 func (p *player) passTime() {
-	p.sessions.bury(p.now)
-	for one := p.sessions.expired(p.now); one != nil; one = p.sessions.expired(p.now) {
+	p.sessions.bury(p.now, p.meter)
+	for one := p.sessions.expired(p.now); one != nil && p.meter.Err() == nil; one = p.sessions.expired(p.now) {
 		t := p.begin()
 		t.end(one)
 		p.watches.trigger(t.events)
@@ -248,10 +254,17 @@ func (p *player) passTime() {
 	if p.now < p.Swept+sweepEvery {
 		return
 	}
-	p.Swept = p.now
-	for _, path := range p.tree.expired(p.now) {
-		t := p.begin()
-		t.drop(path)
-		p.watches.trigger(t.events)
+	for len(p.byDue) > 0 && p.byDue[0].due < p.now {
+		if p.meter.Charge(1, 0) != nil {
+			return
+		}
+		path := p.byDue[0].path
+		if p.nodes[path].end() < p.now { // the batch may have changed the node
+			t := p.begin()
+			t.drop(path)
+			p.watches.trigger(t.events)
+		}
+		p.schedule(path)
 	}
+	p.Swept = p.now
 }

@@ -24,6 +24,9 @@ func record(c jute.Change) []byte {
 	var w jute.Writer
 	w.String(c.Path)
 	switch c.Op {
+	case jute.OpRestore:
+		w = nil
+		c.WriteRestore(&w)
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL:
 		w.Buffer(c.Data)
 		w.ACLs(c.ACL)
@@ -57,7 +60,11 @@ func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
 		App:     App,
 		Records: 400,
-		New:     viewtest.InMemory(view.AppKind{Name: App, Open: func(e view.AppEnv) (view.App, error) { return Open(e.FS, e.Dir, e.Fatal) }}),
+		Hostile: func(d viewtest.Dice) []byte { return hostile{d}.command() },
+		New: viewtest.InMemory(view.AppKind{Name: App, Open: func(e view.AppEnv) (view.App, error) {
+			s, err := Open(e.FS, e.Dir, e.Fatal)
+			return strict{s}, err
+		}}),
 		Payload: func(i int) []byte {
 			session := int64(i/40 + 1) // a new session every 40 commands; it expires within 24
 			create := func(op jute.Op, mode int32, ttl int64) []byte {

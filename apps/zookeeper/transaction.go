@@ -2,9 +2,12 @@ package zookeeper
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
 )
 
 // A Result is what Apply returns for a request.
@@ -15,11 +18,13 @@ type Result struct {
 	Path  string // of a new node
 	Stat  jute.Stat
 	Multi []Result // of the parts of a multi request
+	Panic error    // the cause of a jute.SystemError
 }
 
 // A transaction changes the tree for one request. Its changes have the same zxid.
 type transaction struct {
 	*tree
+	meter   *view.Meter
 	zxid    int64
 	unix    int64         // milliseconds, of the entry
 	now     time.Duration // on the log's clock
@@ -30,9 +35,35 @@ type transaction struct {
 	undo   []func()
 }
 
-// run performs a request for one node.
+// request performs a request that changes nodes, completely or not at all.
+func (t *transaction) request(op jute.Op, record []byte) (result Result) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			result = Result{Op: op, Err: jute.SystemError, Panic: view.Panic{Value: cause}}
+		}
+		if result.Err != jute.OK {
+			t.rollBack()
+		}
+	}()
+	if t.meter.Charge(0, 3*len(record)) != nil {
+		return Result{Op: op, Err: jute.BadArguments}
+	}
+	r := jute.NewReader(record)
+	if op == jute.OpMulti {
+		if parts, err := r.Changes(); err == nil {
+			t.pay(len(parts), 0)
+			return Result{Op: op, Multi: t.multi(parts)}
+		}
+	} else if c, err := r.Change(op); err == nil {
+		return t.run(c)
+	}
+	return Result{Op: op, Err: jute.MarshallingError}
+}
+
+// run performs a request for one node. After an error, the caller rolls the transaction back.
 func (t *transaction) run(c jute.Change) Result {
-	r := Result{Op: c.Op}
+	r, before := Result{Op: c.Op}, t.size
+	t.pay(requestSteps+len(c.ACL), 0)
 	switch c.Op {
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL:
 		r.Path, r.Stat, r.Err = t.create(c)
@@ -48,6 +79,12 @@ func (t *transaction) run(c jute.Change) Result {
 		r.Err = t.check(c)
 	default:
 		r.Err = jute.MarshallingError
+	}
+	switch {
+	case t.meter.Err() != nil:
+		return Result{Op: c.Op, Err: jute.BadArguments}
+	case r.Err == jute.OK && c.Op != jute.OpDelete && (t.meter.Resize(before, t.size) != nil || t.size > max(before, viewdb.MaxSize)):
+		return Result{Op: c.Op, Err: jute.QuotaExceeded}
 	}
 	return r
 }
@@ -85,11 +122,15 @@ func (t *transaction) rollBack() {
 // change lets f change a node, whose old numbers come back if the transaction fails.
 func (t *transaction) change(path string, n *node, f func()) {
 	before, data, acl, changed := n.stat, n.data, n.acl, n.changed
+	t.payChange(path, n)
 	t.touch(path)
+	size := n.size(path)
 	f()
 	t.bytes += int64(len(n.data) - len(data))
+	t.size += int64(n.size(path) - size)
 	t.undo = append(t.undo, func() {
 		t.bytes -= int64(len(n.data) - len(data))
+		t.size -= int64(n.size(path) - size)
 		n.stat, n.data, n.acl, n.changed = before, data, acl, changed
 	})
 }
@@ -104,7 +145,7 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	if !ok {
 		return "", s, jute.BadArguments
 	}
-	acl, ok := expandACL(c.ACL, t.ids)
+	acl, ok := t.expand(c.ACL)
 	if !ok {
 		return "", s, jute.InvalidACL
 	}
@@ -112,11 +153,10 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	if parent == nil {
 		return "", s, jute.NoNode
 	}
-	if !Permits(parent.acl, jute.PermCreate, t.ids) {
+	if !t.permits(parent, jute.PermCreate) {
 		return "", s, jute.NoAuth
 	}
-	switch c.Mode {
-	case jute.PersistentSequential, jute.EphemeralSequential, jute.PersistentSequentialTTL:
+	if sequential(c.Mode) {
 		path += fmt.Sprintf("%010d", parent.Created)
 	}
 	switch {
@@ -127,8 +167,9 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	case parent.ephemeral():
 		return "", s, jute.NoChildrenForEphemerals
 	}
-	n := &node{data: c.Data, acl: acl, changed: t.now, stat: stat{Czxid: t.zxid, Mzxid: t.zxid, Pzxid: t.zxid, Ctime: t.unix, Mtime: t.unix, Owner: owner}}
+	n := &node{data: slices.Clone(c.Data), acl: acl, changed: t.now, stat: stat{Czxid: t.zxid, Mzxid: t.zxid, Pzxid: t.zxid, Ctime: t.unix, Mtime: t.unix, Owner: owner}}
 	t.change(orRoot(above), parent, func() { parent.Created, parent.Pzxid = parent.Created+1, t.zxid })
+	t.payChange(path, n)
 	t.touch(path)
 	t.add(path, n)
 	t.undo = append(t.undo, func() { t.remove(path) })
@@ -138,11 +179,25 @@ func (t *transaction) create(c jute.Change) (path string, s jute.Stat, code jute
 	return path, n.Stat(), jute.OK
 }
 
+func sequential(mode int32) bool {
+	return mode == jute.PersistentSequential || mode == jute.EphemeralSequential || mode == jute.PersistentSequentialTTL
+}
+
+// expand is expandACL for the client.
+func (t *transaction) expand(acl []jute.ACL) ([]jute.ACL, bool) {
+	all, ok := expandACL(acl, t.ids)
+	t.pay(min(len(acl)*len(t.ids), maxACLBytes/aclOverhead)/4, 2*aclSize(all))
+	return all, ok
+}
+
 // restore creates a node with given versions and times, or sets them on an existing node.
 // Stat.Cversion is the number of children that the node has ever had, from which the names of
 // sequential nodes come.
 func (t *transaction) restore(c jute.Change) jute.Code {
 	if t.nodes[c.Path] == nil {
+		if sequential(c.Mode) { // an import has the final names
+			return jute.BadArguments
+		}
 		if _, _, code := t.create(c); code != jute.OK {
 			return code
 		}
@@ -191,7 +246,7 @@ func (t *transaction) delete(c jute.Change) jute.Code {
 	if parent == nil {
 		return jute.NoNode
 	}
-	if !Permits(parent.acl, jute.PermDelete, t.ids) {
+	if !t.permits(parent, jute.PermDelete) {
 		return jute.NoAuth
 	}
 	n := t.nodes[c.Path]
@@ -200,7 +255,7 @@ func (t *transaction) delete(c jute.Change) jute.Code {
 		return jute.NoNode
 	case c.Version != -1 && c.Version != n.Version:
 		return jute.BadVersion
-	case len(n.children) > 0:
+	case n.children.len() > 0:
 		return jute.NotEmpty
 	}
 	t.drop(c.Path)
@@ -212,6 +267,7 @@ func (t *transaction) drop(path string) {
 	above, _, _ := split(path)
 	parent, n := t.get(above), t.nodes[path]
 	t.change(orRoot(above), parent, func() { parent.Pzxid = t.zxid })
+	t.pay(changeSteps+storeSteps, 0)
 	t.touch(path)
 	t.remove(path)
 	t.undo = append(t.undo, func() { t.add(path, n) })
@@ -228,7 +284,7 @@ func (t *transaction) find(path string, perms int32) (*node, jute.Code) {
 	if n == nil {
 		return nil, jute.NoNode
 	}
-	if !Permits(n.acl, perms, t.ids) {
+	if !t.permits(n, perms) {
 		return nil, jute.NoAuth
 	}
 	return n, jute.OK
@@ -244,7 +300,7 @@ func (t *transaction) setData(c jute.Change) (s jute.Stat, code jute.Code) {
 	}
 	t.count(c.Path, 0, len(c.Data)-len(n.data))
 	t.change(c.Path, n, func() {
-		n.data, n.changed = c.Data, t.now
+		n.data, n.changed = slices.Clone(c.Data), t.now // the tree must not keep the whole record
 		n.Version, n.Mzxid, n.Mtime = n.Version+1, t.zxid, t.unix
 	})
 	t.events = append(t.events, event{nodeDataChanged, c.Path, n.acl})
@@ -255,7 +311,7 @@ func (t *transaction) setACL(c jute.Change) (s jute.Stat, code jute.Code) {
 	if !validPath(c.Path) {
 		return s, jute.BadArguments
 	}
-	acl, ok := expandACL(c.ACL, t.ids)
+	acl, ok := t.expand(c.ACL)
 	if !ok {
 		return s, jute.InvalidACL
 	}

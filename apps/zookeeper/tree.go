@@ -1,12 +1,12 @@
 package zookeeper
 
 import (
-	"maps"
-	"slices"
+	"cmp"
 	"time"
 
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
+	"ledgerd/consensus/queue"
 	"ledgerd/consensus/view/viewdb"
 )
 
@@ -22,9 +22,9 @@ type node struct {
 	stat
 	data     []byte // nil: null
 	acl      []jute.ACL
-	children map[string]struct{} // names; nil: none
-	changed  time.Duration       // on the log's clock, for the time to live
-	element  consensus.Digest    // of the stored node, in the fingerprint; zero: not stored yet
+	children set              // names
+	changed  time.Duration    // on the log's clock, for the time to live
+	element  consensus.Digest // of the stored node, in the fingerprint; zero: not stored yet
 }
 
 // stat is the stored part of jute.Stat.
@@ -45,8 +45,8 @@ func (n *node) Stat() jute.Stat {
 	return jute.Stat{
 		Czxid: n.Czxid, Mzxid: n.Mzxid, Ctime: n.Ctime, Mtime: n.Mtime,
 		Version: n.Version, Aversion: n.Aversion,
-		Cversion:       n.Created*2 - int32(len(n.children)), // children created and deleted
-		EphemeralOwner: owner, DataLength: int32(len(n.data)), NumChildren: int32(len(n.children)), Pzxid: n.Pzxid,
+		Cversion:       n.Created*2 - int32(n.children.len()), // children created and deleted
+		EphemeralOwner: owner, DataLength: int32(len(n.data)), NumChildren: int32(n.children.len()), Pzxid: n.Pzxid,
 	}
 }
 
@@ -76,19 +76,20 @@ func (n *node) ttl() time.Duration { return time.Duration(n.Owner&maxTTL) * time
 // A tree has all nodes by path. In stats and events, the root is "/"; its children's parent is "".
 type tree struct {
 	nodes    map[string]*node
-	dying    map[string]struct{} // containers and nodes with a time to live
-	limits   map[string]struct{} // paths with a quota
+	dying    map[string]*doomed   // nodes that a sweep will delete, as of the last entry
+	byDue    queue.Queue[*doomed] // the same
+	limits   map[string]struct{}  // paths with a quota
 	sessions *sessions
-	bytes    int64         // of all paths and data
-	due      time.Duration // no node in dying can be deleted earlier; not replicated
+	bytes    int64 // of all paths and data
+	size     int64 // sum of node.size
 	// touched has the nodes that the batch has changed, with their elements before it.
 	touched map[string]consensus.Digest
 }
 
 func newTree() *tree {
 	return &tree{
-		nodes: make(map[string]*node), dying: make(map[string]struct{}), limits: make(map[string]struct{}),
-		sessions: newSessions(), due: never, touched: make(map[string]consensus.Digest),
+		nodes: make(map[string]*node), dying: make(map[string]*doomed), limits: make(map[string]struct{}),
+		sessions: newSessions(), touched: make(map[string]consensus.Digest),
 	}
 }
 
@@ -125,11 +126,9 @@ func (t *tree) touch(path string) {
 func (t *tree) add(path string, n *node) {
 	t.nodes[path] = n
 	t.bytes += int64(len(path) + len(n.data))
-	if n.container() || n.mortal() {
-		t.dying[path] = struct{}{}
-		t.expect(n)
-	} else if s := t.sessions.all[n.Owner]; s != nil && n.Owner != 0 {
-		s.own(path)
+	t.size += int64(n.size(path))
+	if s := t.sessions.all[n.Owner]; s != nil && n.ephemeral() {
+		s.nodes.add(path)
 	}
 	if of := limited(path); of != "" {
 		t.limits[of] = struct{}{}
@@ -138,34 +137,28 @@ func (t *tree) add(path string, n *node) {
 		return
 	}
 	parent, name, _ := split(path)
-	p := t.get(parent)
-	if p.children == nil {
-		p.children = make(map[string]struct{})
-	}
-	p.children[name] = struct{}{}
+	t.get(parent).children.add(name)
 }
 
 // remove undoes add.
 func (t *tree) remove(path string) {
 	n := t.nodes[path]
 	delete(t.nodes, path)
-	delete(t.dying, path)
 	delete(t.limits, limited(path))
 	t.bytes -= int64(len(path) + len(n.data))
+	t.size -= int64(n.size(path))
 	if s := t.sessions.all[n.Owner]; s != nil {
-		delete(s.nodes, path)
+		s.nodes.remove(path)
 	}
 	parent, name, _ := split(path)
-	p := t.get(parent)
-	if delete(p.children, name); len(p.children) == 0 {
-		p.children = nil
-	}
+	t.get(parent).children.remove(name)
 }
 
-// end returns the time after which a sweep deletes the node, unless the node changes.
+// end returns the time after which a sweep deletes the node, unless the node changes. n may
+// be nil.
 func (n *node) end() time.Duration {
 	switch {
-	case len(n.children) > 0:
+	case n == nil || n.children.len() > 0:
 		return never
 	case n.container() && n.Created > 0:
 		return 0
@@ -175,27 +168,26 @@ func (n *node) end() time.Duration {
 	return never
 }
 
-// expect notes a node that is new or has changed. n is nil for a deleted node.
-func (t *tree) expect(n *node) {
-	if n != nil {
-		t.due = min(t.due, n.end())
-	}
+// A doomed node has a due time.
+type doomed struct {
+	path string
+	due  time.Duration
+	queue.Place
 }
 
-// expired returns the containers without children that had some, and the nodes without children
-// whose time to live is over, by ascending path.
-func (t *tree) expired(now time.Duration) []string {
-	var all []string
-	t.due = never
-	for path := range t.dying {
-		if end := t.nodes[path].end(); end < now {
-			all = append(all, path)
-		} else {
-			t.due = min(t.due, end)
-		}
-	}
-	slices.Sort(all)
-	return all
+// Compare implements queue.Item.
+func (d *doomed) Compare(other *doomed) int {
+	return cmp.Or(cmp.Compare(d.due, other.due), cmp.Compare(d.path, other.path))
 }
 
-func sortedKeys(set map[string]struct{}) []string { return slices.Sorted(maps.Keys(set)) }
+// schedule updates dying and byDue for a node that has changed, appeared or disappeared.
+func (t *tree) schedule(path string) {
+	if before := t.dying[path]; before != nil {
+		t.byDue.Remove(before)
+		delete(t.dying, path)
+	}
+	if due := t.nodes[path].end(); due != never {
+		t.dying[path] = &doomed{path: path, due: due}
+		t.byDue.Put(t.dying[path])
+	}
+}

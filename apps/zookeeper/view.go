@@ -1,6 +1,7 @@
 package zookeeper
 
 import (
+	"slices"
 	"strings"
 
 	"ledgerd/apps/zookeeper/jute"
@@ -74,10 +75,9 @@ func (v View) Lost(server uint64, conns map[uint64]struct{}) (lost []Heard) {
 	if v.Held(server) == 0 {
 		return nil
 	}
-	for id := range v.store.mu.sessions.servers[server].sessions {
-		conn := v.store.mu.sessions.all[id].Conn
-		if _, known := conns[conn]; !known {
-			lost = append(lost, Heard{Session: id, Conn: conn})
+	for _, one := range v.store.mu.sessions.servers[server].sessions {
+		if _, known := conns[one.Conn]; !known {
+			lost = append(lost, Heard{Session: one.id, Conn: one.Conn})
 		}
 	}
 	return lost
@@ -107,7 +107,7 @@ func (v View) Children(path string) (names []string, s jute.Stat, code jute.Code
 	if code != jute.OK {
 		return nil, s, code
 	}
-	return sortedKeys(n.children), n.Stat(), jute.OK
+	return slices.AppendSeq(make([]string, 0, n.children.len()), n.children.all), n.Stat(), jute.OK
 }
 
 // ACL returns the ACL of a node, without the hashes of passwords if the client may not administer
@@ -146,7 +146,7 @@ func (v View) Ephemerals(session int64, prefix string) (paths []string) {
 	if one == nil {
 		return nil
 	}
-	for _, path := range sortedKeys(one.nodes) {
+	for path := range one.nodes.all {
 		if strings.HasPrefix(path, prefix) {
 			paths = append(paths, path)
 		}
@@ -190,7 +190,7 @@ func (v View) Sizes() Sizes {
 	m := &v.store.mu
 	s := Sizes{Nodes: len(m.nodes), Sessions: len(m.sessions.all), Bytes: m.bytes}
 	for _, one := range m.sessions.all {
-		s.Ephemerals += len(one.nodes)
+		s.Ephemerals += one.nodes.len()
 	}
 	return s
 }

@@ -63,6 +63,7 @@ const (
 	AuthFailed              Code = -115
 	SessionMoved            Code = -118
 	NoWatcher               Code = -121
+	QuotaExceeded           Code = -125
 )
 
 // The modes of a new node.
@@ -222,6 +223,9 @@ func (w *Writer) MultiHeader(h MultiHeader) {
 	w.Int(int32(h.Err))
 }
 
+// maxParts bounds a multi request. No command's budget pays for more parts.
+const maxParts = 1 << 14
+
 // Changes reads the record of a multi request. The error is an ErrMalformed.
 func (r *Reader) Changes() (all []Change, err error) {
 	for {
@@ -231,6 +235,9 @@ func (r *Reader) Changes() (all []Change, err error) {
 		}
 		if h.Done {
 			return all, nil
+		}
+		if len(all) == maxParts {
+			return nil, ErrMalformed
 		}
 		c, err := r.Change(h.Type)
 		if err != nil || h.Type == OpSetACL || h.Type == OpRestore { // as in ZooKeeper

@@ -16,7 +16,7 @@ type settings struct {
 	MaxTimeout  time.Duration `setting:"max_timeout" range:"4s..24h" doc:"Longest timeout of a session."`
 	// A request must fit into a record of the log, which has 2 MiB.
 	MaxRequest  int `setting:"max_request,bytes" range:"1KiB..1536KiB" doc:"Largest request, and so the largest node (jute.maxbuffer)."`
-	MaxSessions int `setting:"max_sessions" range:"1..10000000" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
+	MaxSessions int `setting:"max_sessions" range:"1..262144" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
 	MaxWatches  int `setting:"max_watches" range:"1..10000000" doc:"Watches of one connection."`
 	MaxRate     int `setting:"max_rate" range:"0..10000000" doc:"Requests of one connection in a second; further ones wait. 0 for no limit."`
 }

@@ -121,7 +121,7 @@ func (c *conn) open(ctx context.Context, h hello) (password []byte, err error) {
 	c.Store.Connect(c.session, c.id, c)
 	out, err := c.player.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, secretOf(password), c.server.id, c.id))
 	if opened, _ := out.Result.(bool); err == nil && !opened {
-		err = errors.New("the id of the new session was taken")
+		err = errors.New("the id of the new session was taken, or there are too many sessions")
 	}
 	return password, err
 }

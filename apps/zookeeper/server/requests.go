@@ -11,7 +11,6 @@ import (
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
-	"ledgerd/consensus/view"
 )
 
 const (
@@ -96,6 +95,11 @@ func (c *conn) answer(h header, zxid int64, code jute.Code, record func(*jute.Wr
 
 // change sends a request through the log, with the changes that have arrived directly after it.
 func (c *conn) change(ctx context.Context, first header, record []byte) error {
+	if _, refused := c.refusal(first, record); refused {
+		if answered, err := c.refuse(ctx, first, record); answered || err != nil {
+			return err
+		}
+	}
 	headers := []header{first}
 	batch := zookeeper.NewBatch(c.session, c.id, *c.ids.Load())
 	batch.Add(first.op, record)
@@ -105,6 +109,9 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 		if err != nil || !changesTree(h.op) || zookeeper.Check(h.op, record) != nil || batch.Len()+len(frame) > maxBatch {
 			break
 		}
+		if _, refused := c.refusal(h, record); refused { // it waits for the requests before it
+			break
+		}
 		_, _ = c.in.next()
 		c.received()
 		headers = append(headers, h)
@@ -112,23 +119,18 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 	}
 	c.stats.outstanding.Add(int64(len(headers)))
 	defer c.stats.outstanding.Add(-int64(len(headers)))
-	var out view.Outcome
-	err := c.await(ctx, func(ctx context.Context) (err error) {
-		out, err = c.player.Propose(ctx, batch.Command())
-		return err
-	})
-	if err != nil {
-		return err // the client learns that it does not know what has happened
-	}
-	results, _ := out.Result.([]zookeeper.Result)
-	if len(results) != len(headers) {
-		return fmt.Errorf("%d results for %d requests", len(results), len(headers))
-	}
-	for i, r := range results {
-		if r.Err == jute.SessionMoved || r.Err == jute.SessionExpired {
-			return fmt.Errorf("the session is not here any more: code %d", r.Err)
+	for done, command := 0, batch.Command(); done < len(headers); {
+		results, err := c.propose(ctx, command)
+		if err != nil {
+			return err
 		}
-		c.answer(headers[i], r.Zxid, r.Err, func(w *jute.Writer) { writeResult(w, r) })
+		for _, r := range results {
+			c.answer(headers[done], r.Zxid, r.Err, func(w *jute.Writer) { writeResult(w, r) })
+			done++
+		}
+		if done < len(headers) { // the budget has not paid for all
+			command = batch.Part(done, min(done+len(results), len(headers)))
+		}
 	}
 	if headers[len(headers)-1].op == jute.OpCloseSession {
 		c.server.mu.Lock()
@@ -137,6 +139,59 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 		return errEnd
 	}
 	return nil
+}
+
+// propose sends a command with requests through the log. After an error the connection ends, so the
+// client learns that it does not know what has happened.
+func (c *conn) propose(ctx context.Context, command []byte) (results []zookeeper.Result, err error) {
+	err = c.await(ctx, func(ctx context.Context) error {
+		out, err := c.player.Propose(ctx, command)
+		results, _ = out.Result.([]zookeeper.Result)
+		return err
+	})
+	if err == nil && len(results) == 0 {
+		err = errors.New("the command is malformed")
+	}
+	for _, r := range results {
+		if r.Err == jute.SessionMoved || r.Err == jute.SessionExpired {
+			return nil, fmt.Errorf("the session is not here any more: code %d", r.Err)
+		}
+		if r.Panic != nil {
+			c.site.Logger.Error("request undone", "op", r.Op, "err", r.Panic)
+		}
+	}
+	return results, err
+}
+
+func (c *conn) refusal(h header, record []byte) (zookeeper.Result, bool) {
+	return c.Refusal(c.session, *c.ids.Load(), h.op, record, c.player.Quota())
+}
+
+// refuse answers a request that this node's tree has refused, if the newest tree refuses it too. The
+// log gets an empty request in its place, because a refused request has a zxid in ZooKeeper.
+func (c *conn) refuse(ctx context.Context, h header, record []byte) (answered bool, err error) {
+	if err := c.catchUp(ctx); err != nil {
+		return false, err
+	}
+	r, refused := c.refusal(h, record)
+	if !refused || r.Panic != nil {
+		return false, nil
+	}
+	empty := zookeeper.NewBatch(c.session, c.id, nil)
+	empty.Add(jute.OpError, nil)
+	results, err := c.propose(ctx, empty.Command())
+	if err == nil {
+		c.answer(h, results[0].Zxid, r.Err, func(w *jute.Writer) { writeResult(w, r) })
+	}
+	return true, err
+}
+
+// catchUp waits until this node has applied everything that was acknowledged before.
+func (c *conn) catchUp(ctx context.Context) error {
+	return c.await(ctx, func(ctx context.Context) error {
+		_, err := c.player.Sync(ctx)
+		return err
+	})
 }
 
 // writeResult appends the record that answers a successful change.
@@ -173,11 +228,7 @@ func writeMulti(w *jute.Writer, parts []zookeeper.Result) {
 // sync answers after this node has applied everything that was acknowledged before.
 func (c *conn) sync(ctx context.Context, h header, record []byte) error {
 	path := jute.NewReader(record).String()
-	err := c.await(ctx, func(ctx context.Context) error {
-		_, err := c.player.Sync(ctx)
-		return err
-	})
-	if err != nil {
+	if err := c.catchUp(ctx); err != nil {
 		return err
 	}
 	c.View(c, nil, func(v zookeeper.View) {
@@ -213,10 +264,14 @@ func (c *conn) authenticate(h header, record []byte) error {
 	default:
 		code = jute.AuthFailed
 	}
-	c.ids.Store(&ids)
+	if zookeeper.ValidIDs(ids) {
+		c.ids.Store(&ids)
+	} else {
+		code = jute.AuthFailed
+	}
 	c.answer(h, 0, code, nil)
 	if code != jute.OK {
-		return errors.New("unknown scheme of authentication")
+		return errors.New("an unknown scheme of authentication, or too many or too long ids")
 	}
 	return nil
 }

@@ -17,8 +17,6 @@ import (
 const (
 	// handshakeTime bounds the wait for the log when a session opens or is renewed.
 	handshakeTime = 10 * time.Second
-	// maxReported is the number of clients in one renewal.
-	maxReported = 10_000
 )
 
 // A server serves the clients of a node.
@@ -168,7 +166,7 @@ func (s *server) changes() (changes []zookeeper.Heard, more bool, shortest time.
 			c.reported = reportedNothing
 		}
 	}
-	n := min(len(s.mu.gone), maxReported)
+	n := min(len(s.mu.gone), zookeeper.MaxHeard)
 	changes = append(changes, s.mu.gone[:n]...)
 	s.mu.gone = append(s.mu.gone[:0], s.mu.gone[n:]...)
 	for c := range s.mu.conns {
@@ -184,14 +182,14 @@ func (s *server) changes() (changes []zookeeper.Heard, more bool, shortest time.
 		if c.reported == standing && (standing == reportedHeard || c.quietSince == heard) {
 			continue
 		}
-		if len(changes) >= maxReported {
+		if len(changes) >= zookeeper.MaxHeard {
 			more = true
 			continue
 		}
 		c.reported, c.quietSince = standing, heard
 		changes = append(changes, zookeeper.Heard{Session: c.session, Conn: c.id, Ago: ago})
 	}
-	return changes, more, shortest
+	return changes, more || len(s.mu.gone) > 0, shortest
 }
 
 // findLost notes the sessions that the tree has for this node without a connection. Their clients
