@@ -16,6 +16,9 @@ import (
 // etcd's default.
 const MaxTxnOps = 128
 
+// maxToken bounds the secret of a token. A node sends its SHA-256 in hexadecimal.
+const maxToken = 128
+
 // errInvalid refuses a command that no client can send.
 var errInvalid = status.Error(codes.InvalidArgument, "ledgerd: invalid command")
 
@@ -41,6 +44,8 @@ func Check(r *etcdserverpb.InternalRaftRequest) error {
 		return CheckTxn(r.Txn)
 	case len(r.AuthUserAdd.GetName()) > bbolt.MaxKeySize, len(r.AuthRoleAdd.GetName()) > bbolt.MaxKeySize:
 		return errLongName
+	case len(r.Authenticate.GetSimpleToken()) > maxToken:
+		return errInvalid
 	case r.AuthUserAdd.GetPassword() != "", r.AuthUserChangePassword.GetPassword() != "":
 		return errInvalid // each replica would hash the password with another salt
 	case r.LeaseCheckpoint != nil && len(r.LeaseCheckpoint.Checkpoints) != 1:
@@ -49,6 +54,9 @@ func Check(r *etcdserverpb.InternalRaftRequest) error {
 		return rpctypes.ErrGRPCPermissionNotGiven
 	case r.Alarm != nil:
 		if _, known := etcdserverpb.AlarmRequest_AlarmAction_name[int32(r.Alarm.Action)]; !known {
+			return errInvalid
+		}
+		if _, known := etcdserverpb.AlarmType_name[int32(r.Alarm.Alarm)]; !known {
 			return errInvalid
 		}
 		return nil

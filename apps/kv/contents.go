@@ -27,9 +27,10 @@ type contents struct {
 
 // A change is a write to the database, as contents sees it.
 type change struct {
-	bucket backend.Bucket
-	key    []byte
-	value  []byte // nil: the element is gone
+	bucket   backend.Bucket
+	key      []byte
+	value    []byte // nil: the element is gone
+	revision int64  // in the bucket of the keys
 }
 
 // changeOf returns the change that a write means, and false if it means nothing to clients. value
@@ -44,13 +45,13 @@ func changeOf(b backend.Bucket, key, value []byte) (change, bool) {
 		if mvcc.IsTombstone(key) {
 			value = nil
 		}
-		return change{b, kv.Key, value}, true
+		return change{b, kv.Key, value, mvcc.BytesToRev(key).Main}, true
 	case schema.Meta.ID():
-		return change{b, key, value}, bytes.Equal(key, schema.ScheduledCompactKeyName)
+		return change{b, key, value, 0}, bytes.Equal(key, schema.ScheduledCompactKeyName)
 	case own.ID():
-		return change{b, key, value}, !bytes.Equal(key, positionKey)
+		return change{b, key, value, 0}, !bytes.Equal(key, positionKey)
 	case schema.Lease.ID(), schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
-		return change{b, key, value}, true
+		return change{b, key, value, 0}, true
 	}
 	return change{}, false
 }
@@ -63,12 +64,15 @@ func present(value []byte) []byte {
 	return value
 }
 
-// load reads everything from a database.
-func (c *contents) load(tx backend.UnsafeReader) error {
+// load reads everything from a database, and adds the versions of the keys to an index.
+func (c *contents) load(tx backend.UnsafeReader, sizes *index) error {
 	c.hash, c.elements = view.SetHash{}, make(map[[16]byte]consensus.Digest)
 	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, schema.Lease, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
 		err := tx.UnsafeForEach(b, func(key, value []byte) error {
 			w, counts := changeOf(b, key, present(value))
+			if counts && b.ID() == schema.Key.ID() {
+				sizes.add(w)
+			}
 			if counts && w.value != nil {
 				c.elements[w.id()] = w.element()
 			} else if counts {
@@ -113,11 +117,11 @@ func (w change) element() consensus.Digest {
 	return consensus.Digest(h.Sum(nil))
 }
 
-// digest returns the digest of the state with its revisions and its position. It leaves out the
+// digest returns the digest of the state with its revisions, size and position. It leaves out the
 // LSNs of the log, which the host compares with the log itself.
-func (c *contents) digest(r revisions, at position) consensus.Digest {
-	b := make([]byte, 0, 4*8+len(at.Clock)+8*len(c.hash))
-	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), at.Done, uint64(at.Block)} {
+func (c *contents) digest(r revisions, size int64, at position) consensus.Digest {
+	b := make([]byte, 0, 7*8+len(at.Clock)+8*len(c.hash))
+	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), uint64(size), at.Done, at.Spent, at.Expired, uint64(at.Block)} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	b = append(b, at.Clock[:]...)

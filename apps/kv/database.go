@@ -32,6 +32,8 @@ type database struct {
 type position struct {
 	Applied   consensus.LSN         // the log has been played up to here
 	Done      uint64                // number of commands of the next batch that are contained too
+	Spent     uint64                // what those commands have used of their meters
+	Expired   uint64                // what the expiry of leases has used of that batch's meter
 	Anchor    consensus.LSN         // the last entry that changed the state; above Applied within a batch
 	LogDigest consensus.Digest      // the log's digest at Anchor
 	Clock     [view.ClockBytes]byte // the encoded view.Clock of the last batch
@@ -145,7 +147,7 @@ func (db *database) end(to position) []change {
 	db.tx.move(to)
 	db.tx.playing = false
 	changes := db.tx.changes
-	db.tx.changes = nil
+	db.tx.changes, db.tx.counted = nil, 0
 	return changes
 }
 
@@ -165,6 +167,7 @@ type batchTx struct {
 	playing bool     // commands are being applied
 	next    position // after the current command or block
 	changes []change // since begin
+	counted int      // how many of the changes the index has
 }
 
 func (t *batchTx) position() position {

@@ -14,6 +14,8 @@
 //     deadline.
 //   - Each replica checks each command again (Check), because a faulty member may have put anything
 //     into the log.
+//   - A command pays in advance (view.Meter), and a deletion beyond its budget takes several commands.
+//     The quota counts the versions of the keys and not the file, so all replicas refuse alike.
 //
 // # Storage
 //
@@ -26,6 +28,9 @@
 //
 //	store.go      the state machine, as the log's host sees it
 //	check.go      which commands are valid
+//	cost.go       what a command costs
+//	rights.go     who may send a command, and what users cost
+//	index.go      the sizes of the keys, for the meter and the quota
 //	evm.go        entries of the ledger's Registry contract, as keys
 //	lessor.go     leases
 //	directory.go  where clients reach each member

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/google/btree"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
@@ -38,23 +39,36 @@ const (
 // The lock of the database guards changes, and so does mu, in this order. A commit thus contains
 // all or nothing of a command.
 type lessor struct {
-	db     *database
-	remove lease.RangeDeleter
+	db      *database
+	remove  lease.RangeDeleter
+	planned struct { // for the next Revoke; only Apply uses it
+		keys []string
+		all  bool // the lease has no other keys
+	}
 
 	mu      sync.RWMutex
 	now     time.Duration // view.Clock.Now of the last batch
 	leases  map[lease.LeaseID]*held
-	keys    map[string]lease.LeaseID // attached keys
+	keys    map[string]lease.LeaseID  // attached keys
+	byLease *btree.BTreeG[attachment] // the same keys
 	byTime  queue.Queue[*held]
 	changed map[lease.LeaseID]struct{} // since the last commit
 }
 
 // held is a lease that has not expired.
 type held struct {
-	lease       *lease.Lease
-	deadline    time.Duration       // on the lessor's clock
-	detached    map[string]struct{} // keys that lease still lists; it cannot remove them
-	queue.Place                     // in lessor.byTime
+	lease       *lease.Lease  // without keys
+	deadline    time.Duration // on the lessor's clock, or ending
+	queue.Place               // in lessor.byTime
+}
+
+// ending is the deadline of a lease that has too many keys for one revocation. Clients no longer see
+// the lease, and each batch deletes some of its keys.
+const ending = -1
+
+type attachment struct {
+	lease lease.LeaseID
+	key   string
 }
 
 // Compare implements queue.Item. The first lease to expire is the least.
@@ -66,6 +80,7 @@ func newLessor() *lessor {
 	return &lessor{
 		leases:  make(map[lease.LeaseID]*held),
 		keys:    make(map[string]lease.LeaseID),
+		byLease: btree.NewG(16, func(a, b attachment) bool { return a.lease < b.lease || a.lease == b.lease && a.key < b.key }),
 		changed: make(map[lease.LeaseID]struct{}),
 	}
 }
@@ -175,7 +190,7 @@ func (l *lessor) Checkpoint(id lease.LeaseID, extraMillis int64) error {
 	extra := time.Duration(min(max(extraMillis, 0), MaxExtra.Milliseconds())) * time.Millisecond
 	return l.change(id, func() error {
 		one := l.leases[id]
-		if one == nil {
+		if one == nil || one.deadline == ending {
 			return lease.ErrLeaseNotFound
 		}
 		one.deadline = max(one.deadline, l.deadline(one)+extra)
@@ -188,7 +203,35 @@ func (l *lessor) deadline(one *held) time.Duration {
 	return l.now + time.Duration(one.lease.TTL())*time.Second + grace
 }
 
-// Revoke implements lease.Lessor. It deletes the lease with its keys.
+// keysOf returns the first keys of a lease, as long as wanted returns true, and whether these are all.
+func (l *lessor) keysOf(id lease.LeaseID, wanted func(key string) bool) (keys []string, all bool) {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	all = true
+	l.byLease.AscendGreaterOrEqual(attachment{lease: id}, func(a attachment) bool {
+		if a.lease != id {
+			return false
+		}
+		if all = wanted(a.key); all {
+			keys = append(keys, a.key)
+		}
+		return all
+	})
+	return keys, all
+}
+
+// plan pays for the next Revoke, with as many keys as the meter allows. It returns false if the meter
+// allows no progress.
+func (l *lessor) plan(id lease.LeaseID, m *view.Meter) bool {
+	if m.Charge(leaseSteps, 0) != nil {
+		return false
+	}
+	l.planned.keys, l.planned.all = l.keysOf(id, func(key string) bool { return m.Charge(deleteSteps+2, deleteCost*len(key)) == nil })
+	return l.planned.all || len(l.planned.keys) > 0
+}
+
+// Revoke implements lease.Lessor. It deletes the keys that plan has paid for, and the lease with its
+// last key.
 func (l *lessor) Revoke(id lease.LeaseID) error {
 	l.mu.RLock()
 	one := l.leases[id]
@@ -196,23 +239,27 @@ func (l *lessor) Revoke(id lease.LeaseID) error {
 	if one == nil {
 		return lease.ErrLeaseNotFound
 	}
-	keys := l.current(one).Keys()
-	slices.Sort(keys) // the order of a map differs from replica to replica
 	txn := l.remove()
 	defer txn.End()
-	for _, key := range keys {
+	for _, key := range l.planned.keys {
 		txn.DeleteRange([]byte(key), nil)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.byTime.Remove(one)
-	delete(l.leases, id)
+	if l.planned.keys = nil; l.planned.all {
+		l.byTime.Remove(one)
+		delete(l.leases, id)
+	} else {
+		one.deadline = ending
+		l.byTime.Put(one)
+	}
 	l.note(id)
 	return nil
 }
 
-// expire sets the clock and revokes the leases whose deadlines have passed.
-func (l *lessor) expire(now time.Duration) error {
+// expire sets the clock and revokes the leases whose deadlines have passed, as far as the meter
+// allows.
+func (l *lessor) expire(now time.Duration, m *view.Meter) {
 	l.mu.Lock()
 	l.now = now
 	l.mu.Unlock()
@@ -223,12 +270,11 @@ func (l *lessor) expire(now time.Duration) error {
 			id = l.byTime[0].lease.ID
 		}
 		l.mu.RUnlock()
-		if id == lease.NoLease {
-			return nil
+		progress := id != lease.NoLease && l.plan(id, m)
+		if l.db.tx.next.Expired = uint64(m.Used()); !progress {
+			return
 		}
-		if err := l.Revoke(id); err != nil {
-			return err
-		}
+		_ = l.Revoke(id) // the lease exists
 	}
 }
 
@@ -262,8 +308,7 @@ func (l *lessor) Attach(id lease.LeaseID, items []lease.LeaseItem) error {
 		return lease.ErrLeaseNotFound
 	}
 	for _, item := range items {
-		one.lease.SetLeaseItem(item)
-		delete(one.detached, item.Key)
+		l.byLease.ReplaceOrInsert(attachment{id, item.Key})
 		l.keys[item.Key] = id
 	}
 	return nil
@@ -277,11 +322,8 @@ func (l *lessor) Detach(id lease.LeaseID, items []lease.LeaseItem) error {
 	if one == nil {
 		return lease.ErrLeaseNotFound
 	}
-	if one.detached == nil {
-		one.detached = make(map[string]struct{})
-	}
 	for _, item := range items {
-		one.detached[item.Key] = struct{}{}
+		l.byLease.Delete(attachment{id, item.Key})
 		delete(l.keys, item.Key)
 	}
 	return nil
@@ -294,43 +336,29 @@ func (l *lessor) GetLease(item lease.LeaseItem) lease.LeaseID {
 	return l.keys[item.Key]
 }
 
-// Lookup implements lease.Lessor.
+// Lookup implements lease.Lessor. The lease lists no keys, because it could not remove them.
 func (l *lessor) Lookup(id lease.LeaseID) *lease.Lease {
 	l.mu.RLock()
-	one := l.leases[id]
-	l.mu.RUnlock()
-	if one == nil {
-		return nil
-	}
-	return l.current(one)
-}
-
-// current returns a lease with exactly the keys that are attached to it.
-func (l *lessor) current(one *held) *lease.Lease {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(one.detached) == 0 {
+	defer l.mu.RUnlock()
+	if one := l.leases[id]; one != nil && one.deadline != ending {
 		return one.lease
 	}
-	exact := lease.NewLease(one.lease.ID, one.lease.TTL())
-	for _, key := range one.lease.Keys() {
-		if _, gone := one.detached[key]; !gone {
-			exact.SetLeaseItem(lease.LeaseItem{Key: key})
-		}
-	}
-	one.lease, one.detached = exact, nil
-	return exact
+	return nil
 }
 
 // Leases implements lease.Lessor. The first to expire come first.
-func (l *lessor) Leases() []*lease.Lease {
+func (l *lessor) Leases() (all []*lease.Lease) {
 	l.mu.RLock()
-	sorted := slices.Clone(l.byTime)
+	sorted := make([]held, len(l.byTime))
+	for i, one := range l.byTime {
+		sorted[i] = *one
+	}
 	l.mu.RUnlock()
-	slices.SortFunc(sorted, (*held).Compare)
-	all := make([]*lease.Lease, len(sorted))
-	for i, one := range sorted {
-		all[i] = l.current(one)
+	slices.SortFunc(sorted, func(a, b held) int { return a.Compare(&b) })
+	for _, one := range sorted {
+		if one.deadline != ending {
+			all = append(all, one.lease)
+		}
 	}
 	return all
 }

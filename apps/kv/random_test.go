@@ -33,6 +33,7 @@ func FuzzCommands(f *testing.F) {
 		shaky.Open(t)
 		var batches []view.Batch
 		var millis uint64
+		quota := pick[int64](d, 3000, 1<<30)
 		for range 100 {
 			requests := make([]*request, 1+d.IntN(8))
 			for i := range requests {
@@ -42,11 +43,13 @@ func FuzzCommands(f *testing.F) {
 			millis += d.Uint64N(700)
 			require.NoError(t, b.Clock.UnmarshalBinary(append(binary.BigEndian.AppendUint64(nil, millis), make([]byte, view.ClockBytes-8)...)))
 			batches = append(batches, b)
+			b.SetMeters(quota)
 			got, err := shaky.store.Apply(t.Context(), b)
 			require.NoError(t, err)
 			for i := range b.Commands {
 				b.Commands[i].Awaited = true
 			}
+			b.SetMeters(quota)
 			want, err := steady.Apply(t.Context(), b)
 			require.NoError(t, err)
 			for i, r := range requests {
@@ -59,6 +62,7 @@ func FuzzCommands(f *testing.F) {
 			case 1:
 				shaky.Crash(t)
 				for _, lost := range batches[shaky.Open(t).Applied():] {
+					lost.SetMeters(quota)
 					_, err := shaky.store.Apply(t.Context(), lost)
 					require.NoError(t, err)
 				}

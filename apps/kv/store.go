@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -73,11 +74,14 @@ type Store struct {
 	log    *zap.Logger
 	halted atomic.Bool // etcd's packages have called Fatal
 
-	etcd                   // replaced by Restore
-	applied  wait.WaitTime // wakes the requests with a token from the LSN that made it
-	index    cindex.ConsistentIndexer
-	contents contents // only Apply uses it
-	evm      struct { // the last result of evmFrom
+	etcd                    // replaced by Restore
+	applied   wait.WaitTime // wakes the requests with a token from the LSN that made it
+	index     cindex.ConsistentIndexer
+	contents  contents     // only Apply uses it
+	sizes     *index       // only Apply uses it
+	userCosts *userCosts   // only Apply uses it; nil after a change
+	size      atomic.Int64 // stateSize after the last batch
+	evm       struct {     // the last result of evmFrom
 		segments int // of the chain that it comes from
 		from     consensus.LSN
 	}
@@ -169,7 +173,8 @@ func (s *Store) load() (err error) {
 	})
 	s.etcd = etcd{db: db, keys: keys, leases: leases, members: members, users: users, alarms: alarms, applier: applier}
 	db.tx.LockOutsideApply()
-	err = s.contents.load(&db.tx)
+	s.sizes, s.userCosts = newIndex(), nil
+	err = s.contents.load(&db.tx, s.sizes)
 	compacted, scheduled := mvcc.UnsafeReadScheduledCompact(&db.tx)
 	db.tx.Unlock()
 	if err == nil && scheduled && compacted > keys.FirstRev() {
@@ -178,8 +183,11 @@ func (s *Store) load() (err error) {
 	if err != nil {
 		return errors.Join(err, s.etcd.close())
 	}
+	s.sizes.compact(keys.FirstRev())
+	s.sizes.sweep(math.MaxInt)
+	s.size.Store(s.stateSize())
 	s.mu.revisions = revisions{keys.FirstRev(), keys.Rev(), at.Applied}
-	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.contents.digest(s.mu.revisions, at)
+	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.contents.digest(s.mu.revisions, s.Size(), at)
 	s.history = new(view.History)
 	if at.whole() {
 		s.history.Add(at.Applied, s.mu.digest)
@@ -205,8 +213,14 @@ func (noRaft) Term() uint64           { return 0 }
 // Keys returns the keys with their history.
 func (s *Store) Keys() mvcc.WatchableKV { return s.keys }
 
-// Leases returns the leases. The caller must not change them.
+// Leases returns the leases, without their keys. The caller must not change them.
 func (s *Store) Leases() lease.Lessor { return s.leases }
+
+// LeaseKeys returns the keys that are attached to a lease, in ascending order.
+func (s *Store) LeaseKeys(id lease.LeaseID) []string {
+	keys, _ := s.leases.keysOf(id, func(string) bool { return true })
+	return keys
+}
 
 // Remaining returns the time to live that a lease has left, in whole seconds. now is view.Player.Now.
 func (s *Store) Remaining(id lease.LeaseID, now time.Duration) (seconds int64, ok bool) {
@@ -240,9 +254,15 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 	if first, next := b.Entries[0], &s.db.tx.next; next.Anchor < first.LSN { // an expiry is a part of the batch
 		next.Anchor, next.LogDigest = first.LSN, first.Digest
 	}
-	if err := s.leases.expire(b.Clock.Now()); err != nil {
-		return nil, err
+	// After a crash within the batch, the meters continue as on the other replicas.
+	if next := &s.db.tx.next; next.Expired > 0 {
+		_ = b.Meter.Charge(0, int(next.Expired))
 	}
+	if done > 0 && len(b.Commands) > 0 {
+		_ = b.Commands[0].Meter.Charge(0, int(s.db.tx.next.Spent))
+	}
+	s.leases.expire(b.Clock.Now(), b.Meter)
+	s.sizes.sweep(sweepEach)
 	results = make([]any, len(b.Commands))
 	for i := done; i < uint64(len(b.Commands)); i++ {
 		c := b.Commands[i]
@@ -282,27 +302,73 @@ func (s *Store) notePanic() {
 // play performs one command.
 func (s *Store) play(c view.Command) *apply.Result {
 	var r etcdserverpb.InternalRaftRequest
-	if err := proto.Unmarshal(c.Payload, &r); err != nil {
-		return &apply.Result{Err: errInvalid}
+	rest, err := s.prepare(c, &r)
+	if s.db.tx.next.Spent += uint64(c.Meter.Used()); err != nil {
+		return &apply.Result{Err: err}
 	}
 	if r.ClusterMemberAttrSet != nil {
 		return &apply.Result{Err: s.members.set(c.Author, r.ClusterMemberAttrSet.GetMemberAttributes().GetClientUrls())}
-	}
-	if err := Check(&r); err != nil {
-		return &apply.Result{Err: err}
-	}
-	if changesEVM(&r) && s.ownsEVM(c.Entry.LSN) {
-		return &apply.Result{Err: errReadOnly}
 	}
 	if r.Authenticate != nil {
 		// etcd panics if it makes a token twice. The LSN and the command's number are unique.
 		r.Authenticate.SimpleToken += fmt.Sprint("-", s.db.tx.next.Done)
 	}
 	s.index.SetConsistentIndex(uint64(c.Entry.LSN), 0) // a part of new tokens
-	// A small transaction can read all keys thousands of times. Only its client's node does so.
+	// Only the client's node needs the reads of a transaction.
 	wrapped := &apply.InternalRaftRequestWrapper{InternalRaftRequest: &r, SkipRangeExecution: !c.Awaited}
-	return s.applier.Apply(wrapped, membership.ApplyBoth)
+	result := s.applier.Apply(wrapped, membership.ApplyBoth)
+	result.Err = cmp.Or(result.Err, rest)
+	return result
 }
+
+// prepare decodes a command into r, checks it and pays for it. The results are those of charge.
+func (s *Store) prepare(c view.Command, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+	if err := cmp.Or(c.Meter.Charge(commandSteps, 0), chargeDecoding(c.Meter, c.Payload, r.ProtoReflect().Descriptor(), 0)); err != nil {
+		return nil, err
+	}
+	if proto.Unmarshal(c.Payload, r) != nil {
+		return nil, errInvalid
+	}
+	if r.ClusterMemberAttrSet != nil {
+		return nil, c.Meter.Charge(putSteps+len(r.ClusterMemberAttrSet.GetMemberAttributes().GetClientUrls()), 0)
+	}
+	if err := Check(r); err != nil {
+		return nil, err
+	}
+	if changesEVM(r) && s.ownsEVM(c.Entry.LSN) {
+		return nil, errReadOnly
+	}
+	s.count()
+	return s.charge(c.Meter, r)
+}
+
+// sweepEach is the number of compacted tombstones that a batch removes from the index.
+const sweepEach = 4096
+
+// count adds the newest changes to the index.
+func (s *Store) count() {
+	tx := &s.db.tx
+	for _, w := range tx.changes[tx.counted:] {
+		switch w.bucket.ID() {
+		case schema.Key.ID():
+			s.sizes.add(w)
+		case schema.Meta.ID():
+			s.sizes.compact(s.keys.FirstRev())
+		case schema.AuthUsers.ID(), schema.AuthRoles.ID():
+			s.userCosts = nil
+		}
+	}
+	tx.counted = len(tx.changes)
+}
+
+// stateSize returns the size for the quota. Only Apply calls it, and only Apply changes the leases.
+func (s *Store) stateSize() int64 { return s.sizes.size() + leaseOverhead*int64(len(s.leases.leases)) }
+
+// Size implements view.Sized. It counts the leases, and the versions that are not compacted.
+func (s *Store) Size() int64 { return s.size.Load() }
+
+// DefaultQuota implements view.Sized. It is etcd's default.
+func (*Store) DefaultQuota() int64 { return 2 << 30 }
 
 // Advance implements view.App. It stops at each block of the ledger that it shows, because the
 // digest changes there.
@@ -324,6 +390,8 @@ func (s *Store) Advance(ctx context.Context, lsn consensus.LSN) error {
 
 // moveTo ends a batch.
 func (s *Store) moveTo(next position, clock view.Clock) {
+	s.count()
+	s.size.Store(s.stateSize())
 	changes := s.db.end(next)
 	for _, w := range changes {
 		s.contents.apply(w)
@@ -335,7 +403,7 @@ func (s *Store) moveTo(next position, clock view.Clock) {
 		s.mu.revisions = revisions{s.keys.FirstRev(), s.keys.Rev(), next.Applied}
 	}
 	if before.Applied = next.Applied; len(changes) > 0 || before != next { // else only the log has moved
-		s.mu.digest = s.contents.digest(s.mu.revisions, next)
+		s.mu.digest = s.contents.digest(s.mu.revisions, s.Size(), next)
 	}
 	if next.whole() {
 		s.history.Add(next.Applied, s.mu.digest)

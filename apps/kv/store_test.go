@@ -117,6 +117,7 @@ func TestContract(t *testing.T) {
 			}
 			return encode(t, r)
 		},
+		Hostile: func(d viewtest.Dice) []byte { return encode(t, hostile{d}.request()) },
 	})
 }
 
@@ -275,6 +276,7 @@ func record(t testing.TB, s *Store, requests ...*request) view.Batch {
 	for _, r := range requests {
 		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: encode(t, r)})
 	}
+	b.SetMeters(s.DefaultQuota())
 	return b
 }
 

@@ -10,7 +10,6 @@ import (
 
 // settings is the section of config.toml.
 type settings struct {
-	Quota            int64         `setting:"quota,bytes" range:"16MiB..1024GiB" doc:"Size of the database from which on the store accepts only reads and deletions."`
 	CommitInterval   time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
 	ProgressInterval time.Duration `setting:"progress_interval" range:"100ms..1h" doc:"Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."`
 	MaxClientStreams int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
@@ -18,10 +17,10 @@ type settings struct {
 	MaxClientBytes   int           `setting:"max_client_bytes,bytes" range:"8MiB..1024GiB" doc:"Size of the requests in progress and of the watched keys of one client, except from this machine."`
 }
 
-// defaultSettings returns the defaults. Quota and ProgressInterval are etcd's.
+// defaultSettings returns the defaults. ProgressInterval is etcd's.
 func defaultSettings() settings {
 	return settings{
-		Quota: 2 << 30, CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
+		CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
 		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20,
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"ledgerd/apps/kv"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
@@ -24,6 +25,10 @@ var answers = map[error]error{
 	etcderrors.ErrKeyNotFound: rpctypes.ErrGRPCKeyNotFound,
 	etcderrors.ErrNoSpace:     rpctypes.ErrGRPCNoSpace,
 	etcderrors.ErrCorrupt:     rpctypes.ErrGRPCCorrupt,
+
+	view.ErrQuota: rpctypes.ErrGRPCNoSpace,
+	view.ErrBudget: status.Error(codes.ResourceExhausted,
+		"ledgerd: the request reads or deletes too much for one command; use smaller ranges, or compact if they have many deleted keys"),
 
 	lease.ErrLeaseNotFound:    rpctypes.ErrGRPCLeaseNotFound,
 	lease.ErrLeaseExists:      rpctypes.ErrGRPCLeaseExist,
@@ -56,7 +61,7 @@ func answer(err error) error {
 	if known, ok := answers[err]; ok {
 		return known
 	}
-	if _, ok := status.FromError(err); ok {
+	if _, ok := status.FromError(err); ok || errors.As(err, new(kv.Unfinished)) { // the handler continues
 		return err
 	}
 	return status.Error(codes.Unknown, err.Error())

@@ -211,28 +211,6 @@ func TestUsers(t *testing.T) {
 
 func second[T any](_ T, err error) error { return err }
 
-// TestQuota: above the quota, all nodes refuse writes until the alarm is switched off.
-func TestQuota(t *testing.T) {
-	log, ctx := newLog(), t.Context()
-	a, b := node(t, log, settings{Quota: 1 << 20, CommitInterval: time.Millisecond}), node(t, log, settings{Quota: 1 << 30})
-	var err error
-	for i := 0; err == nil && i < 1000; i++ {
-		_, err = a.Put(ctx, fmt.Sprint(i), string(make([]byte, 100_000)))
-	}
-	require.ErrorIs(t, err, rpctypes.ErrNoSpace)
-	_, err = b.Put(ctx, "k", "v")
-	require.ErrorIs(t, err, rpctypes.ErrNoSpace)
-	_, err = b.Delete(ctx, "1")
-	require.NoError(t, err)
-	alarms, err := b.AlarmList(ctx)
-	require.NoError(t, err)
-	require.Len(t, alarms.Alarms, 1)
-	_, err = b.AlarmDisarm(ctx, (*clientv3.AlarmMember)(alarms.Alarms[0]))
-	require.NoError(t, err)
-	_, err = b.Put(ctx, "k", "v")
-	require.NoError(t, err)
-}
-
 // TestWithoutLog: while the log does not answer, a write ends with an error that leaves its fate
 // open, and a serializable read still works.
 func TestWithoutLog(t *testing.T) {

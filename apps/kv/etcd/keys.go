@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"math"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -107,15 +108,25 @@ func (s keys) stream(r *etcdserverpb.RangeRequest, to etcdserverpb.KV_RangeStrea
 
 // Put implements etcdserverpb.KVServer.
 func (s keys) Put(ctx context.Context, r *etcdserverpb.PutRequest) (*etcdserverpb.PutResponse, error) {
-	if err := s.room(ctx, r); err != nil {
-		return nil, err
-	}
 	return respond[*etcdserverpb.PutResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{Put: r})
 }
 
-// DeleteRange implements etcdserverpb.KVServer.
+// DeleteRange implements etcdserverpb.KVServer. A range with too many keys for one command takes
+// several, each with its own revision.
 func (s keys) DeleteRange(ctx context.Context, r *etcdserverpb.DeleteRangeRequest) (*etcdserverpb.DeleteRangeResponse, error) {
-	return respond[*etcdserverpb.DeleteRangeResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{DeleteRange: r})
+	for deleted := int64(0); ; {
+		result, err := s.propose(ctx, &etcdserverpb.InternalRaftRequest{DeleteRange: r})
+		rest, unfinished := errors.AsType[kv.Unfinished](err)
+		if err != nil && !unfinished {
+			return nil, err
+		}
+		resp := result.Resp.(*etcdserverpb.DeleteRangeResponse)
+		if deleted += resp.Deleted; !unfinished {
+			resp.Deleted, resp.Header = deleted, s.header(resp.Header)
+			return resp, nil
+		}
+		r = &etcdserverpb.DeleteRangeRequest{Key: []byte(rest.Next), RangeEnd: r.RangeEnd}
+	}
 }
 
 // Txn implements etcdserverpb.KVServer. Only a transaction that may write needs a record in the
@@ -123,9 +134,6 @@ func (s keys) DeleteRange(ctx context.Context, r *etcdserverpb.DeleteRangeReques
 func (s keys) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
 	if txn.IsTxnReadonly(r) {
 		return s.readTxn(ctx, r)
-	}
-	if err := s.room(ctx, r); err != nil {
-		return nil, err
 	}
 	return respond[*etcdserverpb.TxnResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{Txn: r})
 }

@@ -30,9 +30,6 @@ func (s leases) LeaseGrant(ctx context.Context, r *etcdserverpb.LeaseGrantReques
 	if err := s.known(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.room(ctx, r); err != nil {
-		return nil, err
-	}
 	if r.ID == int64(lease.NoLease) {
 		r.ID = randomID()
 	}
@@ -70,7 +67,15 @@ func (s leases) LeaseRevoke(ctx context.Context, r *etcdserverpb.LeaseRevokeRequ
 	if err := s.known(ctx); err != nil {
 		return nil, err
 	}
-	return respond[*etcdserverpb.LeaseRevokeResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{LeaseRevoke: r})
+	for begun := false; ; begun = true { // a lease with many keys takes several commands
+		resp, err := respond[*etcdserverpb.LeaseRevokeResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{LeaseRevoke: r})
+		if begun && errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) { // its expiry has deleted the rest
+			return &etcdserverpb.LeaseRevokeResponse{Header: s.header(nil)}, nil
+		}
+		if !errors.Is(err, kv.Unfinished{}) {
+			return resp, err
+		}
+	}
 }
 
 // LeaseKeepAlive implements etcdserverpb.LeaseServer.
@@ -157,11 +162,10 @@ func (s leases) permitted(ctx context.Context, id int64, check func(*auth.AuthIn
 	if err != nil {
 		return answer(err)
 	}
-	one := s.Leases().Lookup(lease.LeaseID(id))
-	if one == nil || s.Users().IsAdminPermitted(user) == nil {
+	if s.Users().IsAdminPermitted(user) == nil {
 		return nil
 	}
-	for _, key := range one.Keys() {
+	for _, key := range s.LeaseKeys(lease.LeaseID(id)) {
 		if err := check(user, []byte(key)); err != nil {
 			return answer(err)
 		}
@@ -194,7 +198,7 @@ func (s leases) LeaseTimeToLive(ctx context.Context, r *etcdserverpb.LeaseTimeTo
 		resp.TTL, resp.GrantedTTL = left, one.TTL()
 	}
 	if one != nil && r.Keys {
-		for _, key := range one.Keys() {
+		for _, key := range s.LeaseKeys(id) {
 			resp.Keys = append(resp.Keys, []byte(key))
 		}
 	}

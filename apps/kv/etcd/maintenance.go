@@ -6,7 +6,6 @@ import (
 	"io"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -20,19 +19,6 @@ type maintenance struct {
 
 // storageVersion is the version of etcd that has the format of the database file.
 const storageVersion = "3.7.0"
-
-// room returns an error if a write would exceed the quota. It then raises the alarm that makes all
-// nodes refuse writes, as in etcd.
-func (s *server) room(ctx context.Context, r any) error {
-	if s.quota.Available(r) {
-		return nil
-	}
-	alarm := &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_ACTIVATE, Alarm: etcdserverpb.AlarmType_NOSPACE, MemberID: s.info.Load().member}
-	if _, err := s.propose(ctx, &etcdserverpb.InternalRaftRequest{Alarm: alarm}); err != nil {
-		return err
-	}
-	return rpctypes.ErrGRPCNoSpace
-}
 
 // Alarm implements etcdserverpb.MaintenanceServer.
 func (s maintenance) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcdserverpb.AlarmResponse, error) {
@@ -62,7 +48,7 @@ func (s maintenance) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) 
 	resp := &etcdserverpb.StatusResponse{
 		Header: s.header(nil), Version: version.Version, StorageVersion: storageVersion,
 		Leader: s.info.Load().leader, RaftIndex: uint64(log.Tail) - 1, RaftAppliedIndex: uint64(s.Applied()), RaftTerm: uint64(log.Epoch),
-		DbSize: s.Backend().Size(), DbSizeInUse: s.Backend().SizeInUse(), DbSizeQuota: s.opts.Quota,
+		DbSize: s.Backend().Size(), DbSizeInUse: s.Backend().SizeInUse(), DbSizeQuota: s.player.Quota(),
 		DowngradeInfo: &etcdserverpb.DowngradeInfo{},
 	}
 	if resp.Leader == 0 {

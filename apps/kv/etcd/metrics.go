@@ -16,12 +16,15 @@ var etcdMetrics = prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 	all, err := prometheus.DefaultGatherer.Gather()
 	var own []*dto.MetricFamily
 	for _, family := range all {
-		if strings.HasPrefix(family.GetName(), "etcd_") {
+		if strings.HasPrefix(family.GetName(), "etcd_") && family.GetName() != quotaMetric {
 			own = append(own, family)
 		}
 	}
 	return own, err
 })
+
+// quotaMetric comes from the server, because etcd's packages do not know the quota.
+const quotaMetric = "etcd_server_quota_backend_bytes"
 
 // metrics are the metrics of etcd's server that dashboards show, under the same names.
 type metrics struct {
@@ -44,6 +47,7 @@ func (s *server) newMetrics() metrics {
 			now := s.info.Load()
 			return metric.Bool(now.leader == now.member)
 		}),
+		gauge(quotaMetric, "The parameter kv.quota.", func() float64 { return float64(s.player.Quota()) }),
 		gauge("etcd_server_proposals_committed_total", "Last LSN of the log.", func() float64 { return float64(s.site.Status().Tail - 1) }),
 		gauge("etcd_server_proposals_applied_total", "Last LSN that the key-value store has applied.", func() float64 { return float64(s.Applied()) }),
 		gauge("etcd_server_proposals_pending", "Commands of clients that wait for the log.", func() float64 { return float64(s.pending.Load()) }),

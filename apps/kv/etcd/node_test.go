@@ -115,7 +115,6 @@ func enableAuth(t *testing.T, c *clientv3.Client) {
 // fillDefaults lets a test set only the options that it is about.
 func (o *settings) fillDefaults() {
 	d := defaultSettings()
-	o.Quota = cmp.Or(o.Quota, d.Quota)
 	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
 	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)
 	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, d.MaxClientWatches)

@@ -13,7 +13,6 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
-	"go.etcd.io/etcd/server/v3/storage"
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps/kv"
@@ -35,7 +34,6 @@ type server struct {
 	player  *view.Player
 	port    view.Port
 	clients *clients
-	quota   storage.Quota
 	info    atomic.Pointer[clusterInfo]
 	helpers sync.WaitGroup // goroutines that use the store and may outlive their handler
 	overdue chan struct{}  // closed stopGrace after the stop has begun
@@ -49,7 +47,6 @@ type server struct {
 
 func newServer(a app, p *view.Player, port view.Port) *server {
 	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{})}
-	s.quota = storage.NewBackendQuota(quiet, a.opts.Quota, a.Backend(), kv.App)
 	s.look()
 	return s
 }
@@ -95,13 +92,13 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 	if err := kv.Check(r); err != nil {
 		return nil, err
 	}
-	r.Header = &etcdserverpb.RequestHeader{}
-	if r.Authenticate == nil {
-		user, err := s.user(ctx)
-		if err != nil {
+	if s.admit(ctx, r) != nil { // another node may have granted a right, or freed space, a moment ago
+		if err := s.sync(ctx); err != nil {
+			return nil, err
+		}
+		if err := s.admit(ctx, r); err != nil {
 			return nil, answer(err)
 		}
-		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
 	}
 	payload, err := proto.Marshal(r)
 	if err != nil {
@@ -121,6 +118,19 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 	}
 	result := out.Result.(*apply.Result)
 	return result, answer(result.Err)
+}
+
+// admit puts the client's user into a command, and checks the user's rights and the quota.
+func (s *server) admit(ctx context.Context, r *etcdserverpb.InternalRaftRequest) error {
+	r.Header = &etcdserverpb.RequestHeader{}
+	if r.Authenticate == nil {
+		user, err := s.user(ctx)
+		if err != nil {
+			return err
+		}
+		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
+	}
+	return s.Admit(r, s.player.Quota())
 }
 
 // A response is what all answers of Apply have in common.

@@ -118,7 +118,8 @@ func (s users) UserChangePassword(ctx context.Context, r *etcdserverpb.AuthUserC
 	return respond[*etcdserverpb.AuthUserChangePasswordResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{AuthUserChangePassword: r})
 }
 
-// The other methods are commands without a preparation. etcd's applier checks who may send them.
+// The other methods are commands without a preparation. propose and etcd's applier check who may
+// send them.
 
 // AuthEnable implements etcdserverpb.AuthServer.
 func (s users) AuthEnable(ctx context.Context, r *etcdserverpb.AuthEnableRequest) (*etcdserverpb.AuthEnableResponse, error) {
@@ -130,9 +131,15 @@ func (s users) AuthDisable(ctx context.Context, r *etcdserverpb.AuthDisableReque
 	return respond[*etcdserverpb.AuthDisableResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{AuthDisable: r})
 }
 
-// AuthStatus implements etcdserverpb.AuthServer.
-func (s users) AuthStatus(ctx context.Context, r *etcdserverpb.AuthStatusRequest) (*etcdserverpb.AuthStatusResponse, error) {
-	return respond[*etcdserverpb.AuthStatusResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{AuthStatus: r})
+// AuthStatus implements etcdserverpb.AuthServer. Clients ask without a login, so it takes no record.
+func (s users) AuthStatus(ctx context.Context, _ *etcdserverpb.AuthStatusRequest) (*etcdserverpb.AuthStatusResponse, error) {
+	if err := s.sync(ctx); err != nil {
+		return nil, err
+	}
+	if _, err := s.user(ctx); err != nil { // an invalid token
+		return nil, answer(err)
+	}
+	return &etcdserverpb.AuthStatusResponse{Header: s.header(nil), Enabled: s.Users().IsAuthEnabled(), AuthRevision: s.Users().Revision()}, nil
 }
 
 // UserGet implements etcdserverpb.AuthServer.

@@ -1,0 +1,228 @@
+package kv
+
+import (
+	"bytes"
+	"math"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/txn"
+	"go.etcd.io/etcd/server/v3/lease"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"ledgerd/consensus/view"
+)
+
+// etcd's applier can neither stop half-way nor undo a command. So this file charges a command in
+// advance for the most that it can cost, from the index.
+
+// Costs in steps, beside the bytes.
+const (
+	commandSteps = 12
+	rangeSteps   = 12 // of an operation with a range
+	putSteps     = 20
+	readSteps    = 6 // of a key
+	deleteSteps  = 16
+	leaseSteps   = 40
+	loginSteps   = 200  // the token stays in memory for minutes
+	commitSteps  = 2048 // of a command after which etcd commits the file
+)
+
+// Costs in bytes.
+const (
+	visitCost  = 64 // of a key in a range, also of a deleted one
+	putCost    = 5  // of each byte
+	deleteCost = 3  // of each byte of a key
+)
+
+const maxAlarms = 1024
+
+// Unfinished is the error of a command that has deleted as many keys as its budget allows, and not
+// all. A DeleteRange continues at Next. The revocation of a lease continues by itself, or faster if
+// the command is repeated.
+type Unfinished struct{ Next string }
+
+func (Unfinished) Error() string { return "ledgerd: more keys are left to delete" }
+
+// chargeDecoding pays for Unmarshal and Check. Check copies the keys of an inner transaction for
+// each transaction around it.
+func chargeDecoding(m *view.Meter, message []byte, of protoreflect.MessageDescriptor, depth int) error {
+	for len(message) > 0 && m.Err() == nil {
+		number, kind, n := protowire.ConsumeField(message)
+		if n < 0 || kind == protowire.StartGroupType {
+			return errInvalid
+		}
+		if field := of.Fields().ByNumber(number); kind == protowire.BytesType && field != nil && field.Message() != nil {
+			_, _, tag := protowire.ConsumeTag(message)
+			inner, _ := protowire.ConsumeBytes(message[tag:])
+			_ = m.Charge(2+depth/2, 0)
+			if err := chargeDecoding(m, inner, field.Message(), depth+1); err != nil {
+				return err
+			}
+		} else {
+			_ = m.Charge(0, 32+n*(1+depth/4))
+		}
+		message = message[n:]
+	}
+	return m.Err()
+}
+
+// A bill adds up the costs of a command. The meter keeps its first error, so the methods return none.
+type bill struct {
+	*view.Meter
+	index   *index
+	check   int       // cost of a check of the user's permissions, in bytes
+	puts    []indexed // of the transaction so far
+	deletes bool      // the transaction has a deletion so far
+	growth  int64     // of the state
+}
+
+// charge pays for a checked command, and returns an error if it is refused. It shortens a deletion
+// that is too large, and rest is then an Unfinished.
+func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
+	b := bill{Meter: m, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
+	b.pay(0, b.check)
+	switch { // in the order of etcd's applier
+	case r.Put != nil:
+		b.put(r.Put)
+	case r.DeleteRange != nil:
+		if next := b.delete(r.DeleteRange); next != nil && !r.DeleteRange.PrevKv {
+			if err := s.permitted(r); err != nil { // etcd checks only the shortened range
+				return nil, err
+			}
+			r.DeleteRange.RangeEnd = next
+			return Unfinished{string(next)}, nil
+		}
+	case r.Txn != nil:
+		b.txn(r.Txn)
+	case r.Compaction != nil:
+		b.pay(commitSteps, 0)
+	case r.LeaseGrant != nil:
+		b.pay(leaseSteps, 0)
+		b.growth = leaseOverhead
+	case r.LeaseRevoke != nil:
+		return s.chargeRevocation(m, r, b.check)
+	case r.LeaseCheckpoint != nil:
+		b.pay(leaseSteps, 0)
+	case r.Alarm != nil:
+		b.pay(commitSteps, 0)
+		if r.Alarm.Action == etcdserverpb.AlarmRequest_ACTIVATE && m.Err() == nil && len(s.Alarms()) >= maxAlarms {
+			return nil, view.ErrQuota
+		}
+	case r.Authenticate != nil:
+		b.pay(loginSteps, s.checkCost(r.Authenticate.Name))
+	default:
+		return nil, s.chargeUsers(m, r)
+	}
+	if err := s.leasesPermitted(m, r, b.check); err != nil {
+		return nil, err
+	}
+	return nil, m.Resize(s.stateSize(), s.stateSize()+b.growth)
+}
+
+func (s *Store) chargeRevocation(m *view.Meter, r *etcdserverpb.InternalRaftRequest, check int) (rest, err error) {
+	if err := s.leasesPermitted(m, r, check); err != nil {
+		return nil, err
+	}
+	if !s.leases.plan(lease.LeaseID(r.LeaseRevoke.ID), m) {
+		return nil, m.Err()
+	}
+	if !s.leases.planned.all {
+		return Unfinished{}, nil
+	}
+	return nil, nil
+}
+
+func (b *bill) pay(steps, bytes int) bool { return b.Charge(steps, bytes) == nil }
+
+func (b *bill) put(r *etcdserverpb.PutRequest) {
+	size := len(r.Key) + len(r.Value)
+	if r.PrevKv || r.IgnoreValue || r.IgnoreLease {
+		b.each(r.Key, nil, func(old indexed) bool {
+			if r.IgnoreValue {
+				size = old.size
+			}
+			return b.pay(2*readSteps, 2*old.size)
+		})
+	}
+	b.pay(putSteps, 2*b.check+putCost*size)
+	b.growth += int64(size + versionOverhead)
+}
+
+// each pays for a walk over a range, and calls visit for the keys that have a value or may have got
+// one in this transaction. visit reports whether it could pay. each returns the first key that was
+// not paid for, if an earlier one was.
+func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
+	if !b.pay(rangeSteps+len(b.puts)/16, 2*b.check) {
+		return nil
+	}
+	for _, put := range b.puts {
+		if bytes.Compare(put.key, key) >= 0 && inRange(put.key, key, end) {
+			visit(put)
+		}
+	}
+	first := true
+	b.index.each(key, end, func(one indexed) bool {
+		paid := b.pay(0, visitCost+len(one.key)/8) && (one.deleted != 0 || visit(one))
+		if !paid && !first {
+			next = one.key
+		}
+		first = false
+		return paid
+	})
+	return next
+}
+
+func (b *bill) read(one indexed) bool { return b.pay(readSteps, 2*one.size) }
+
+func (b *bill) delete(r *etcdserverpb.DeleteRangeRequest) (next []byte) {
+	return b.each(r.Key, r.RangeEnd, func(one indexed) bool {
+		return b.pay(deleteSteps, deleteCost*len(one.key)) && (!r.PrevKv || b.read(one))
+	})
+}
+
+// get pays for a read in a transaction, although only the client's node performs it.
+func (b *bill) get(r *etcdserverpb.RangeRequest) {
+	reads := int64(math.MaxInt64)
+	switch {
+	case r.CountOnly:
+		reads = 0
+	case r.Revision > 0: // the index has only the newest sizes
+		b.pay(0, 4*b.index.replacedSince(r.Revision))
+	case r.Limit > 0 && txn.IsDefaultOrdering(r.SortTarget, r.SortOrder) && !txn.HasRevisionFilters(r):
+		// Earlier operations may have deleted the first keys of the range.
+		if !b.deletes {
+			reads = min(r.Limit, math.MaxInt32) + 1 + int64(len(b.puts))
+		}
+	}
+	b.each(r.Key, r.RangeEnd, func(one indexed) bool {
+		if reads--; r.KeysOnly && r.SortTarget != etcdserverpb.RangeRequest_VALUE {
+			one.size = len(one.key)
+		}
+		return reads < 0 || b.read(one)
+	})
+}
+
+// txn pays for both branches.
+func (b *bill) txn(r *etcdserverpb.TxnRequest) {
+	for _, c := range r.Compare {
+		b.each(c.Key, c.RangeEnd, b.read)
+	}
+	for _, branch := range [][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
+		for _, op := range branch {
+			switch one := op.Request.(type) {
+			case *etcdserverpb.RequestOp_RequestRange:
+				b.get(one.RequestRange)
+			case *etcdserverpb.RequestOp_RequestPut:
+				before := b.growth
+				b.put(one.RequestPut)
+				b.puts = append(b.puts, indexed{key: one.RequestPut.Key, size: int(b.growth - before)})
+			case *etcdserverpb.RequestOp_RequestDeleteRange:
+				b.deletes = true
+				b.delete(one.RequestDeleteRange)
+			case *etcdserverpb.RequestOp_RequestTxn:
+				b.txn(one.RequestTxn)
+			}
+		}
+	}
+}

@@ -1,0 +1,241 @@
+package kv
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/authpb"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/apply"
+	"go.etcd.io/etcd/server/v3/lease"
+
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewtest"
+)
+
+// hostile is etcd's grammar for viewtest. The commands of dice reach the odd cases; these are large.
+type hostile struct{ viewtest.Dice }
+
+func (d hostile) key() []byte {
+	return fmt.Append(d.Text(viewtest.Pick(d.Dice, 1, 1, 1, 1, 100)), d.Size(viewtest.Pick(d.Dice, 10, 1<<30)))
+}
+
+func (d hostile) span() (key, end []byte) {
+	return viewtest.Pick(d.Dice, []byte{0}, d.key()), viewtest.Pick(d.Dice, nil, []byte{0}, d.key())
+}
+
+func (d hostile) name() string {
+	return viewtest.Pick(d.Dice, "root", fmt.Sprint(d.Size(5000)), string(d.Text(40_000)))
+}
+
+func (d hostile) lease() int64 {
+	if id := int64(d.Size(3)); d.App.(*Store).leases.leases[lease.LeaseID(id)] != nil {
+		return id
+	}
+	return 0
+}
+
+// put returns a put with at most about size bytes.
+func (d hostile) put(size int) *etcdserverpb.PutRequest {
+	if d.Rarely(20) {
+		return &etcdserverpb.PutRequest{Key: d.key(), IgnoreValue: true, PrevKv: true}
+	}
+	r := &etcdserverpb.PutRequest{Key: d.key(), Value: d.Text(size), Lease: d.lease(), PrevKv: d.Rarely(2)}
+	if d.Rarely(10) {
+		r.Key, r.Value = append(r.Key, r.Value...), nil
+	}
+	return r
+}
+
+// load returns a transaction that creates many keys.
+func (d hostile) load() *etcdserverpb.TxnRequest {
+	r, id := new(etcdserverpb.TxnRequest), d.lease()
+	for range 1 + d.Size(19) {
+		inner := new(etcdserverpb.TxnRequest)
+		for range 64 {
+			inner.Success = append(inner.Success, opPut(&etcdserverpb.PutRequest{Key: fmt.Append(nil, "a", d.Uint64()), Lease: id}))
+		}
+		r.Success = append(r.Success, opTxn(inner))
+	}
+	return r
+}
+
+// txn returns a transaction with at most room operations on each path, and about size bytes.
+func (d hostile) txn(room, size int) *etcdserverpb.TxnRequest {
+	r, n := new(etcdserverpb.TxnRequest), max(d.Size(room), 1)
+	for range d.Size(n) {
+		key, end := d.span()
+		r.Compare = append(r.Compare, &etcdserverpb.Compare{Key: key, RangeEnd: end, Result: etcdserverpb.Compare_NOT_EQUAL, Target: etcdserverpb.Compare_CompareTarget(d.IntN(5))})
+	}
+	kind, branch := d.IntN(5), viewtest.Pick(d.Dice, &r.Success, &r.Failure)
+	for i := range n {
+		key, end := d.span()
+		op := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{
+			Key: key, RangeEnd: end, Limit: d.Number(), Revision: viewtest.Pick(d.Dice, 0, d.revision()), KeysOnly: d.Rarely(4), CountOnly: d.Rarely(4),
+			SortOrder: etcdserverpb.RangeRequest_SortOrder(d.IntN(3)), SortTarget: etcdserverpb.RangeRequest_SortTarget(d.IntN(5)),
+		}}}
+		switch {
+		case kind >= 3 && i == 0 && room > n:
+			op = opTxn(d.txn(room-n, size/2))
+		case kind == 0, kind == 3 && d.Rarely(2):
+			put := d.put(size / 2 / n)
+			put.Key = fmt.Append(put.Key, "/", room, "/", i)
+			op = opPut(put)
+		case kind == 1:
+			op = opDelete(&etcdserverpb.DeleteRangeRequest{Key: key, RangeEnd: end, PrevKv: d.Rarely(2)})
+		}
+		*branch = append(*branch, op)
+	}
+	return r
+}
+
+func (d hostile) revision() int64 {
+	keys := d.App.(*Store).Keys()
+	return keys.Rev() - int64(d.Size(int(keys.Rev()-max(keys.FirstRev(), 0))))
+}
+
+func (d hostile) request() *request {
+	s := d.App.(*Store)
+	r := &request{Header: &etcdserverpb.RequestHeader{Username: viewtest.Pick(d.Dice, "root", "root", "1"), AuthRevision: s.Users().Revision()}}
+	switch n := d.IntN(40); {
+	case n < 8:
+		r.Put = d.put(viewtest.Pick(d.Dice, 1000, view.MaxCommandBytes-1000))
+	case n < 16:
+		r.Txn = d.load()
+	case n < 26:
+		r.Txn = d.txn(MaxTxnOps, viewtest.Pick(d.Dice, 1000, 2<<20))
+	case n < 27:
+		key, end := d.span()
+		r.DeleteRange = &etcdserverpb.DeleteRangeRequest{Key: key, RangeEnd: end, PrevKv: d.Rarely(2)}
+	case n < 28:
+		r.Compaction = &etcdserverpb.CompactionRequest{Revision: d.revision()}
+	case n < 31:
+		r.LeaseGrant = grant(int64(d.Size(1<<30)), viewtest.Pick(d.Dice, 2, 300, d.Number())).LeaseGrant
+	case n < 32:
+		r.LeaseRevoke = &etcdserverpb.LeaseRevokeRequest{ID: d.lease()}
+	case n < 33:
+		r.AuthUserAdd = &etcdserverpb.AuthUserAddRequest{Name: d.name(), HashedPassword: strings.Repeat("aGFz", d.Size(400_000))}
+	case n < 34:
+		r.AuthRoleAdd = &etcdserverpb.AuthRoleAddRequest{Name: d.name()}
+	case n < 35:
+		r.AuthUserGrantRole = &etcdserverpb.AuthUserGrantRoleRequest{User: d.name(), Role: d.name()}
+	case n < 36:
+		key, end := d.span()
+		r.AuthRoleGrantPermission = &etcdserverpb.AuthRoleGrantPermissionRequest{
+			Name: d.name(), Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: append(key, d.Text(1<<20)...), RangeEnd: end},
+		}
+	default:
+		r = dice{d.Rand}.request(s)
+	}
+	return r
+}
+
+// fill creates keys with a prefix, in transactions of 128.
+func fill(t *testing.T, s *Store, prefix string, transactions int, value []byte, lease int64) {
+	for i := range transactions {
+		txn := new(etcdserverpb.TxnRequest)
+		for j := range MaxTxnOps {
+			txn.Success = append(txn.Success, opPut(&etcdserverpb.PutRequest{Key: fmt.Append(nil, prefix, i, "/", j), Value: value, Lease: lease}))
+		}
+		require.NoError(t, perform(t, s, &request{Txn: txn})[0].Err)
+	}
+}
+
+// TestSmallRequestsWithLargeCosts: each of these has a few KB, and would read or write over 100 MB.
+func TestSmallRequestsWithLargeCosts(t *testing.T) {
+	s := open(t, t.TempDir())
+	defer s.Close()
+	large := []byte("large")
+	perform(t, s, &request{Put: &etcdserverpb.PutRequest{Key: large, Value: make([]byte, 1<<20)}})
+	old := s.Keys().Rev()
+	get := func(r *etcdserverpb.RangeRequest) ops {
+		return slices.Repeat(ops{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: r}}}, MaxTxnOps-1)
+	}
+	refused := func(name string, txn *etcdserverpb.TxnRequest) {
+		before := s.Keys().Rev()
+		require.ErrorIs(t, perform(t, s, &request{Txn: txn})[0].Err, view.ErrBudget, name)
+		require.Equal(t, before, s.Keys().Rev(), name)
+	}
+	refused("comparisons", &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{Key: []byte{0}, RangeEnd: []byte{0}}}, MaxTxnOps)})
+	refused("reads", &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: large})})
+	own := &etcdserverpb.PutRequest{Key: []byte("own"), Value: make([]byte, 1<<20)}
+	refused("reads of its own put", &etcdserverpb.TxnRequest{Success: append(ops{opPut(own)}, get(&etcdserverpb.RangeRequest{Key: own.Key})...)})
+	perform(t, s, &request{DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: large}})
+	refused("reads of the history", &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: large, Revision: old})})
+
+	fill(t, s, "gone", 20, nil, 0)
+	perform(t, s, &request{DeleteRange: &etcdserverpb.DeleteRangeRequest{Key: []byte("gone"), RangeEnd: []byte{0}}})
+	overTombstones := &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: []byte("gone"), RangeEnd: []byte{0}})}
+	refused("reads of deleted keys", overTombstones)
+	results := perform(t, s, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: s.Keys().Rev()}}, &request{Txn: overTombstones})
+	require.NoError(t, results[1].Err)
+	require.Zero(t, s.Size())
+}
+
+// TestUsersStayRemovable: the store refuses more permissions before their cost prevents any command.
+func TestUsersStayRemovable(t *testing.T) {
+	s := open(t, t.TempDir())
+	defer s.Close()
+	permission := &authpb.Permission{Key: make([]byte, 1<<20)}
+	perform(t, s, &request{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "wide"}},
+		&request{AuthRoleGrantPermission: &etcdserverpb.AuthRoleGrantPermissionRequest{Name: "wide", Perm: permission}})
+	var err error
+	for i := 0; err == nil && i < 20; i++ {
+		perform(t, s, &request{AuthUserAdd: &etcdserverpb.AuthUserAddRequest{Name: fmt.Sprint(i)}})
+		err = perform(t, s, &request{AuthUserGrantRole: &etcdserverpb.AuthUserGrantRoleRequest{User: fmt.Sprint(i), Role: "wide"}})[0].Err
+	}
+	require.ErrorIs(t, err, errTooManyUsers)
+	require.NoError(t, perform(t, s, &request{AuthRoleDelete: &etcdserverpb.AuthRoleDeleteRequest{Role: "wide"}})[0].Err)
+}
+
+// TestExpiryTakesSeveralEntries: each entry deletes a bounded number of keys. A replica that crashes
+// within an entry deletes the same keys, and postpones the same commands.
+func TestExpiryTakesSeveralEntries(t *testing.T) {
+	steady, shaky := open(t, t.TempDir()), &instance{dir: t.TempDir()}
+	shaky.Open(t)
+	for _, s := range []*Store{steady, shaky.store} {
+		perform(t, s, grant(1, 5))
+		fill(t, s, "a", 40, nil, 1)
+	}
+	large := &request{Put: &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}}
+	late := func(s *Store) view.Batch {
+		b := record(t, s, large, large, large, large)
+		clock := make([]byte, view.ClockBytes)
+		binary.BigEndian.PutUint64(clock, uint64(time.Hour.Milliseconds()))
+		require.NoError(t, b.Clock.UnmarshalBinary(clock))
+		return b
+	}
+	entries := 0
+	for ; len(steady.leases.leases) > 0; entries++ {
+		results, err := steady.Apply(t.Context(), late(steady))
+		require.NoError(t, err)
+		require.ErrorIs(t, results[3].(*apply.Result).Err, view.ErrPostponed)
+		require.Nil(t, steady.Leases().Lookup(1), "the lease ends with its first keys")
+
+		commands, crashed := 0, t.TempDir()
+		shaky.store.applier = peek{shaky.store.applier, func() {
+			if commands++; commands == 1+entries%2 {
+				shaky.store.db.ForceCommit()
+				shaky.store.db.tx.BatchTx.LockOutsideApply()
+				defer shaky.store.db.tx.BatchTx.Unlock()
+				copyFile(t, filepath.Join(shaky.dir, fileName), filepath.Join(crashed, fileName))
+			}
+		}}
+		_, err = shaky.store.Apply(t.Context(), late(shaky.store))
+		require.NoError(t, errors.Join(err, shaky.store.Close()))
+		shaky.dir = crashed
+		shaky.Open(t)
+		_, err = shaky.store.Apply(t.Context(), late(shaky.store))
+		require.NoError(t, err)
+		require.Equal(t, digestOf(t, steady), digestOf(t, shaky.store))
+	}
+	require.Equal(t, 3, entries)
+	require.NoError(t, errors.Join(steady.Close(), shaky.store.Close()))
+}
