@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"ledgerd/consensus"
@@ -22,6 +23,9 @@ import (
 // A fetcher fetches snapshots of other nodes. It remembers who has offered an unusable one, and asks
 // the others first. So a lying member cannot hide the good snapshots behind ever newer forgeries.
 type fetcher struct {
+	// single prefers files with few applications, for a repair. Otherwise those with most come first.
+	single bool
+
 	failures map[string]int            // by node key
 	refused  map[snapshot.Info]refusal // files that were of no use
 }
@@ -58,7 +62,9 @@ func (f *fetcher) fetch(ctx context.Context, n *Node, name string, suits func(sn
 		if len(offers) == 0 {
 			return snapshot.Info{}, false
 		}
-		chosen = slices.MinFunc(offers, func(a, b peer.Offer) int { return cmp.Compare(f.distrust(a), f.distrust(b)) })
+		chosen = slices.MinFunc(offers, func(a, b peer.Offer) int { // among equals, the newest
+			return cmp.Or(cmp.Compare(f.distrust(a), f.distrust(b)), cmp.Compare(f.misfit(a), f.misfit(b)))
+		})
 		return chosen.SnapshotInfo, true
 	})
 	if err != nil {
@@ -89,6 +95,13 @@ func (f *fetcher) distrust(o peer.Offer) int {
 		least = min(least, f.failures[string(m.NodeKey)])
 	}
 	return least
+}
+
+func (f *fetcher) misfit(o peer.Offer) int {
+	if f.single {
+		return strings.Count(o.Apps, ",")
+	}
+	return -strings.Count(o.Apps, ",")
 }
 
 // hasRoom reports whether a file fits on the disk above log.reserve, as far as the system tells.

@@ -42,7 +42,7 @@ func (n *Node) repairApps(ctx context.Context) error {
 	var repairing sync.WaitGroup
 	for _, kind := range n.catalog.Apps {
 		if !kind.Essential {
-			r := &repairer{node: n, kind: kind, used: make(map[repairSource]time.Time)}
+			r := &repairer{node: n, kind: kind, used: make(map[repairSource]time.Time), fetcher: fetcher{single: true}}
 			repairing.Go(func() { r.run(ctx) })
 		}
 	}
