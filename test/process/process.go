@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -166,6 +167,9 @@ func TryStartOn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (
 	n, err := Spawn(t, host, cmd, timeout)
 	if err == nil && !strings.HasPrefix(n.URL, "https:") { // only the test knows the authority
 		_, err = n.Client.ChainID(t.Context())
+		if _, answered := errors.AsType[rpc.Error](err); answered { // a network without a chain
+			return n, nil
+		}
 		require.NoError(t, err, "it said that it serves")
 	}
 	return n, err

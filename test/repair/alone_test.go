@@ -1,0 +1,103 @@
+package repair
+
+import (
+	"errors"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/counter"
+	"ledgerd/rpc/logapi"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// TestSkipOfPoison: under load, one command stops the counters on all nodes. The other application
+// goes on. A skip of the named entry brings the counters back, without a restart.
+func TestSkipOfPoison(t *testing.T) {
+	for poison, reason := range map[string]string{"error": "planted", "hang": "hangs for"} {
+		t.Run(poison, func(t *testing.T) {
+			if poison == "hang" {
+				testenv.LongOnly(t) // the watchdog needs ten seconds; package view has a quick test
+			}
+			n := newNetwork(t, planted(t), 3, nil, "--apps", "counter,kv")
+			require.NoError(t, n.add(0, "kept"))
+			var load sync.WaitGroup
+			for i := range 6 {
+				load.Go(func() {
+					for n.add(i%3, "load") == nil {
+						continue
+					}
+				})
+			}
+			require.Error(t, n.add(0, poison))
+			lsn := n.awaitProblem(1, counter.App, reason)
+			load.Wait()
+			for i := range 3 {
+				require.Equal(t, lsn, n.awaitProblem(i, counter.App, reason))
+				n.put(i, "key", "value")
+				testenv.Retry(t, "the rest is ready", func() error { return errors.Join(n.ready(i, ""), n.ready(i, "kv")) })
+			}
+			var made logapi.SnapshotInfo
+			n.rpc(0, &made, "log_snapshot")
+			require.Equal(t, []string{"kv"}, made.Apps)
+
+			require.Contains(t, n.skip("kv", lsn), "the entry belongs to counter")
+			require.Empty(t, n.skip(counter.App, lsn))
+			for i := range 3 {
+				n.awaitCounter(i, "kept", 1)
+				testenv.Eventually(t, "the old state is deleted", func() bool { return len(n.folders(i, counter.App)) == 1 })
+			}
+			require.NoError(t, n.add(2, "kept"))
+		})
+	}
+}
+
+// TestEntryThatEndsTheProcess: after two ends at one entry, the node starts without the application,
+// and can skip the entry.
+func TestEntryThatEndsTheProcess(t *testing.T) {
+	n := newNetwork(t, planted(t), 1, nil, "--apps", "counter,kv")
+	require.NoError(t, n.add(0, "kept"))
+	require.Error(t, n.add(0, "exit"))
+	require.Equal(t, 2, n.running[0].Wait(t, testenv.Timeout))
+	require.Equal(t, 2, process.Launch(t, nil, n.command(0, nil)).Wait(t, testenv.Timeout))
+	var lsn uint64
+	for range 2 { // the node remembers
+		n.running[0].Kill()
+		n.start(0)
+		lsn = n.awaitProblem(0, counter.App, "ended twice")
+		n.put(0, "key", "value")
+	}
+	n.running[0].Terminate(t)
+	n.running[0] = process.Start(t, n.command(0, nil, "--without", "kv"))
+	n.awaitProblem(0, "kv", "started without")
+	require.Empty(t, n.skip(counter.App, lsn))
+	n.awaitCounter(0, "kept", 1)
+}
+
+// TestSkipOfAppliedRecord: the old payloads are dropped. The node rebuilds the store from its snapshot
+// before the record, and refuses a skip for which it has no such snapshot.
+func TestSkipOfAppliedRecord(t *testing.T) {
+	n := newNetwork(t, planted(t), 1, []string{"LEDGERD_APPS_RETAIN=1", "LEDGERD_SNAPSHOT_KEEP=1"}, "--apps", "kv")
+	old := n.putAndDrop("old")
+	n.put(0, "unwanted", "value")
+	unwanted := n.tail(0) - 1
+
+	require.Contains(t, n.skip("kv", old), "neither an earlier snapshot nor all payloads")
+	require.Empty(t, n.skip("kv", unwanted))
+	n.awaitKey(0, "unwanted", "", "value")
+	n.awaitKey(0, "old", "value")
+}
+
+// TestDivergedApplication: one replica of the counters goes wrong. Its node notices that, and plays
+// the log again.
+func TestDivergedApplication(t *testing.T) {
+	n := newNetwork(t, planted(t), 3, nil, "--apps", "counter")
+	n.running[2].Terminate(t)
+	n.start(2, "DRIFT=1")
+	require.NoError(t, n.add(2, "drift"))
+	n.awaitCounter(2, "drift", 1, `{"value":0}`)
+	require.Contains(t, n.running[2].Stderr(), "2 of 3 members have the fingerprint")
+	require.NotContains(t, n.running[0].Stderr(), "application stopped")
+}

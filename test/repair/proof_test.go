@@ -1,0 +1,85 @@
+package repair
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"ledgerd/apps/kv"
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/node"
+	"ledgerd/rpc/logapi"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// forge puts a key at a stopped member, past the log, and makes a snapshot there. So the snapshot has
+// a fingerprint that matches its content, and the member's signature.
+func (n *network) forge(i int, key, value string) (path string) {
+	t := n.t
+	store, err := kv.Open(filepath.Join(n.folders(i, kv.App)[0], "state"), kv.Options{})
+	require.NoError(t, err)
+	anchor, digest := store.Anchor()
+	command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{Put: &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte(value)}})
+	require.NoError(t, err)
+	applied, b := store.Applied(), view.Batch{Entries: []consensus.Entry{{LSN: anchor, Digest: digest}}, Clock: store.Clock()}
+	b.Commands = []view.Command{{Entry: &b.Entries[0], Payload: command}}
+	_, err = store.Apply(t.Context(), b)
+	require.NoError(t, errors.Join(err, store.Advance(t.Context(), applied), store.Close()))
+
+	stdout, stderr, code := process.Run(t, n.binary, "snapshot", "create", "--home", n.Nodes[i].Home, "--json")
+	require.Zero(t, code, stderr)
+	var made node.Made
+	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
+	return made.File
+}
+
+// TestForgedSnapshot: under CometBFT, one member offers the newest snapshot, with another value. A new
+// node refuses it, and joins by the older snapshot of an honest member.
+func TestForgedSnapshot(t *testing.T) {
+	const liar, joiner = 3, 4
+	n := newNetwork(t, process.Binary(t), 4, nil, "--engine", "comet", "--apps", "kv", "--observers", "1")
+	n.put(0, "owner", "alice")
+	var honest logapi.SnapshotInfo
+	n.rpc(0, &honest, "log_snapshot")
+	n.put(liar, "later", "value")
+	n.running[liar].Terminate(t)
+	forged := n.forge(liar, "owner", "chuck")
+	n.running[liar] = process.Start(t, n.command(liar, nil, "--without", "kv"))
+	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[joiner].Home, "data")))
+
+	_, stderr, code := process.Run(t, n.binary, "snapshot", "restore", "--home", n.Nodes[joiner].Home, forged)
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "fewer than 2 members have signed its state of kv")
+
+	n.start(joiner, "LEDGERD_NODE_JOIN=snapshot")
+	n.awaitKey(joiner, "owner", "alice")
+	require.Contains(t, n.running[joiner].Stderr(), "fewer than 2 members have signed its state of kv")
+	require.Contains(t, n.running[joiner].Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, honest.LSN))
+}
+
+// TestRepairFromPeer: the members have dropped old payloads. A new observer plays the log without
+// them, and gets the store from a member's snapshot of that application.
+func TestRepairFromPeer(t *testing.T) {
+	const joiner = 1
+	n := newNetwork(t, planted(t), 1, []string{"LEDGERD_APPS_RETAIN=1", "LEDGERD_SNAPSHOT_KEEP=1"}, "--apps", "kv", "--observers", "1")
+	n.putAndDrop("old")
+	n.start(joiner)
+	n.awaitKey(joiner, "old", "value")
+	n.running[0].Terminate(t)
+	n.running[joiner].Terminate(t)
+
+	// The observer has kept the snapshot, so it needs no peer for the next repair.
+	require.NoError(t, os.RemoveAll(n.folders(joiner, kv.App)[0]))
+	observer := process.Launch(t, nil, n.command(joiner, nil))
+	testenv.Eventually(t, "the store is restored", func() bool { return strings.Contains(observer.Stderr(), "snapshot=true") })
+}
