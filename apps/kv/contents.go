@@ -120,8 +120,8 @@ func (w change) element() consensus.Digest {
 // digest returns the digest of the state with its revisions, size and position. It leaves out the
 // LSNs of the log, which the host compares with the log itself.
 func (c *contents) digest(r revisions, size int64, at position) consensus.Digest {
-	b := make([]byte, 0, 7*8+len(at.Clock)+8*len(c.hash))
-	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), uint64(size), at.Done, at.Spent, at.Expired, uint64(at.Block)} {
+	b := make([]byte, 0, 8*8+len(at.Clock)+8*len(c.hash))
+	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), uint64(size), at.Done, at.Spent, at.Expired, at.Unswept, uint64(at.Block)} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
 	b = append(b, at.Clock[:]...)

@@ -72,6 +72,7 @@ type bill struct {
 	*view.Meter
 	index   *index
 	check   int       // cost of a check of the user's permissions, in bytes
+	unswept int       // cost of the compacted tombstones in a range, in bytes
 	puts    []indexed // of the transaction so far
 	deletes bool      // the transaction has a deletion so far
 	growth  int64     // of the state
@@ -81,6 +82,7 @@ type bill struct {
 // that is too large, and rest is then an Unfinished.
 func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
 	b := bill{Meter: m, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
+	b.unswept = int(min(s.db.tx.next.Unswept, view.Budget/4/visitCost)) * visitCost
 	b.pay(0, b.check)
 	switch { // in the order of etcd's applier
 	case r.Put != nil:
@@ -96,7 +98,9 @@ func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest
 	case r.Txn != nil:
 		b.txn(r.Txn)
 	case r.Compaction != nil:
-		b.pay(commitSteps, 0)
+		if b.pay(commitSteps, 0) && r.Compaction.Revision <= s.keys.Rev() {
+			s.db.tx.next.Unswept += uint64(s.sizes.tombstonesUpTo(r.Compaction.Revision))
+		}
 	case r.LeaseGrant != nil:
 		b.pay(leaseSteps, 0)
 		b.growth = leaseOverhead
@@ -153,7 +157,7 @@ func (b *bill) put(r *etcdserverpb.PutRequest) {
 // one in this transaction. visit reports whether it could pay. each returns the first key that was
 // not paid for, if an earlier one was.
 func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
-	if !b.pay(rangeSteps+len(b.puts)/16, 2*b.check) {
+	if !b.pay(rangeSteps+len(b.puts)/16, 2*b.check) || len(end) > 0 && !b.pay(0, b.unswept) {
 		return nil
 	}
 	for _, put := range b.puts {
@@ -185,10 +189,10 @@ func (b *bill) delete(r *etcdserverpb.DeleteRangeRequest) (next []byte) {
 func (b *bill) get(r *etcdserverpb.RangeRequest) {
 	reads := int64(math.MaxInt64)
 	switch {
-	case r.CountOnly:
-		reads = 0
 	case r.Revision > 0: // the index has only the newest sizes
 		b.pay(0, 4*b.index.replacedSince(r.Revision))
+	case r.CountOnly:
+		reads = 0
 	case r.Limit > 0 && txn.IsDefaultOrdering(r.SortTarget, r.SortOrder) && !txn.HasRevisionFilters(r):
 		// Earlier operations may have deleted the first keys of the range.
 		if !b.deletes {

@@ -175,7 +175,8 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	overTombstones := &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: []byte("gone"), RangeEnd: []byte{0}})}
 	refused("reads of deleted keys", overTombstones)
 	results := perform(t, s, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: s.Keys().Rev()}}, &request{Txn: overTombstones})
-	require.NoError(t, results[1].Err)
+	require.ErrorIs(t, results[1].Err, view.ErrBudget, "the indexes still have the tombstones")
+	require.NoError(t, perform(t, s, &request{Txn: overTombstones})[0].Err)
 	require.Zero(t, s.Size())
 }
 
@@ -202,7 +203,7 @@ func TestExpiryTakesSeveralEntries(t *testing.T) {
 	shaky.Open(t)
 	for _, s := range []*Store{steady, shaky.store} {
 		perform(t, s, grant(1, 5))
-		fill(t, s, "a", 40, nil, 1)
+		fill(t, s, "a", 20, nil, 1)
 	}
 	large := &request{Put: &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, 1<<20)}}
 	late := func(s *Store) view.Batch {
@@ -236,6 +237,6 @@ func TestExpiryTakesSeveralEntries(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, digestOf(t, steady), digestOf(t, shaky.store))
 	}
-	require.Equal(t, 3, entries)
+	require.Equal(t, 2, entries)
 	require.NoError(t, errors.Join(steady.Close(), shaky.store.Close()))
 }

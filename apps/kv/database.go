@@ -34,6 +34,7 @@ type position struct {
 	Done      uint64                // number of commands of the next batch that are contained too
 	Spent     uint64                // what those commands have used of their meters
 	Expired   uint64                // what the expiry of leases has used of that batch's meter
+	Unswept   uint64                // compacted tombstones that ranges still pay for; see sweepEach
 	Anchor    consensus.LSN         // the last entry that changed the state; above Applied within a batch
 	LogDigest consensus.Digest      // the log's digest at Anchor
 	Clock     [view.ClockBytes]byte // the encoded view.Clock of the last batch

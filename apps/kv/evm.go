@@ -114,7 +114,7 @@ func (s *Store) showNext(ctx context.Context, to consensus.LSN) error {
 	case err != nil:
 		return err
 	case found:
-		*next = position{Applied: b.LSN, Done: next.Done, Spent: next.Spent, Expired: next.Expired, Anchor: b.LSN, LogDigest: b.Digest, Clock: next.Clock, Block: b.LSN + 1}
+		next.Applied, next.Anchor, next.LogDigest, next.Block = b.LSN, b.LSN, b.Digest, b.LSN+1
 		s.show(b.Changes)
 	default:
 		next.Applied = to

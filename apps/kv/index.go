@@ -75,6 +75,14 @@ func (x *index) replacedSince(revision int64) int {
 	return int(x.obsolete - obsolete)
 }
 
+// tombstonesUpTo returns the number of tombstones that a compaction at a revision removes.
+func (x *index) tombstonesUpTo(revision int64) int {
+	upTo := func(revision int64) int {
+		return sort.Search(len(x.graves), func(i int) bool { return x.graves[i].deleted > revision })
+	}
+	return max(upTo(revision)-upTo(x.compacted), 0)
+}
+
 // compact forgets the history up to a revision.
 func (x *index) compact(revision int64) {
 	n, obsolete := x.upTo(revision)

@@ -139,9 +139,9 @@ type userCosts struct {
 
 // Parts of userCosts.all, beside the bytes of the records.
 const (
-	userCost       = 14 * view.StepBytes
+	userCost       = 8 * view.StepBytes
 	roleCost       = 4 * view.StepBytes
-	permissionCost = 6 * view.StepBytes
+	permissionCost = 2 * view.StepBytes
 )
 
 // costOfUsers returns the userCosts, which it computes after each change.

@@ -262,7 +262,6 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 		_ = b.Commands[0].Meter.Charge(0, int(s.db.tx.next.Spent))
 	}
 	s.leases.expire(b.Clock.Now(), b.Meter)
-	s.sizes.sweep(sweepEach)
 	results = make([]any, len(b.Commands))
 	for i := done; i < uint64(len(b.Commands)); i++ {
 		c := b.Commands[i]
@@ -280,12 +279,14 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 		return nil, err
 	}
 	next := position{Applied: last.LSN, Anchor: last.LSN, LogDigest: last.Digest, Block: s.db.tx.next.Block}
+	next.Unswept = max(s.db.tx.next.Unswept, sweepEach) - sweepEach
 	clock, err := b.Clock.MarshalBinary()
 	if err != nil {
 		return nil, err
 	}
 	copy(next.Clock[:], clock)
 	s.moveTo(next, b.Clock)
+	s.sizes.sweep(sweepEach)
 	return results, nil
 }
 
@@ -342,7 +343,9 @@ func (s *Store) prepare(c view.Command, r *etcdserverpb.InternalRaftRequest) (re
 	return s.charge(c.Meter, r)
 }
 
-// sweepEach is the number of compacted tombstones that a batch removes from the index.
+// sweepEach is the number of compacted tombstones that a batch removes from the index. Until
+// then they slow down ranges, also in etcd's index, which is compacted in the background. A replica
+// that has restarted has none left, so the charge comes from position.Unswept.
 const sweepEach = 4096
 
 // count adds the newest changes to the index.
