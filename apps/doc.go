@@ -33,7 +33,8 @@
 //     Apply is a function of the state and the commands: it sees no clock, no random numbers and no
 //     network, and does not depend on the order of a Go map. It answers a bad command with a
 //     result. An error stops the application.
-//     Apply must bound its own time and memory, because it shares the node's process.
+//     Apply charges Command.Meter for its work, because it shares the node's process. Both packages
+//     charge for the command and for storage, and undo a command beyond its budget or the quota.
 //     Command.Author is the member that accepted the command. No member can forge it, so Apply can
 //     grant rights by it, as counter does.
 //  2. A network interface: HTTP below a path (view.Server), or another protocol with a port of its
@@ -50,8 +51,8 @@
 //     also together with the ledger's blocks, all at one position of the log.
 //     The interface has two methods. Tables describes the tables. ReadTables returns the
 //     rows as they are at that moment, from a snapshot or from the state's history.
-//  5. A test that calls viewtest.Run, which crashes, restarts and restores the application and
-//     compares replicas.
+//  5. A test that calls viewtest.Run, which crashes, restarts and restores the application,
+//     compares replicas, and sends hostile commands.
 //
 // Applications import consensus and its border, consensus/view, but not each other. An application
 // with leases also implements view.Timed, which gives it a clock that is the same on all nodes.

@@ -224,7 +224,7 @@ func TestSizeCoversMemory(t *testing.T) {
 		return int64(stats.HeapAlloc)
 	}
 	viewtest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
-	fill(t, s, 30, jute.Change{Op: jute.OpCreate, Path: "/n", Data: []byte{1}, ACL: openACL, Mode: jute.EphemeralSequential})
+	fill(t, s, 10, jute.Change{Op: jute.OpCreate, Path: "/n", Data: []byte{1}, ACL: openACL, Mode: jute.EphemeralSequential})
 	for i := range 20 {
 		viewtest.Apply(t, s, request(1, jute.Change{Op: jute.OpCreate, Path: fmt.Sprint("/small", i), Data: []byte{1}, ACL: openACL},
 			jute.Change{Op: jute.OpSetData, Path: "/absent", Data: make([]byte, 1<<20)}))

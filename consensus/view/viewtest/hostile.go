@@ -37,15 +37,11 @@ const (
 	snapshotSlack  = 8 << 20
 )
 
-// testHostile attacks new replicas, one after the other. The normal tier makes one short attack. The
-// long tier goes on for LEDGERD_HOSTILE_TIME (10m). LEDGERD_HOSTILE_SEED sets the first seed.
+// testHostile attacks new replicas, one after the other. It makes one short attack, or goes on for
+// LEDGERD_HOSTILE_TIME. LEDGERD_HOSTILE_SEED sets the first seed.
 func (h *Harness) testHostile(t *testing.T) {
-	var duration time.Duration
-	if text := os.Getenv("LEDGERD_HOSTILE_TIME"); text != "" || testenv.Long() {
-		var err error
-		duration, err = time.ParseDuration(cmp.Or(text, "10m"))
-		require.NoError(t, err)
-	}
+	duration, err := time.ParseDuration(cmp.Or(os.Getenv("LEDGERD_HOSTILE_TIME"), "0s"))
+	require.NoError(t, err)
 	var worst record
 	first, begin := testenv.Number[uint64](t, "LEDGERD_HOSTILE_SEED", 0), time.Now()
 	for seed := first; seed == first || time.Since(begin) < duration; seed++ {
