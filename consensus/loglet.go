@@ -94,14 +94,15 @@ const (
 
 // States of a loglet that all engines share.
 const (
-	StateOrdering = "ordering"
-	StateElecting = "electing" // no leader or quorum is known
-	StateJoining  = "joining"  // the new disk waits for the other members to admit it
-	StateTrimmed  = "trimmed"  // the others trimmed the next entry: this node needs a snapshot
-	StateOutdated = "outdated" // others have a later segment; how this one ended is not known yet
-	StateSealed   = "sealed"
-	StateFailed   = "failed"
-	StateClosed   = "closed"
+	StateOrdering  = "ordering"
+	StateElecting  = "electing"  // no leader or quorum is known; at most 2 s after a partition
+	StateFollowing = "following" // this node observes; Leader is 0 unless it reaches a member that orders
+	StateJoining   = "joining"   // the new disk waits for the other members to admit it
+	StateTrimmed   = "trimmed"   // the others trimmed the next entry: this node needs a snapshot
+	StateOutdated  = "outdated"  // others have a later segment; how this one ended is not known yet
+	StateSealed    = "sealed"
+	StateFailed    = "failed"
+	StateClosed    = "closed"
 )
 
 // A Role is a node's role in a segment.

@@ -24,7 +24,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
-	"ledgerd/consensus/observer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
@@ -402,6 +401,9 @@ func (n *Node) catchUp(ctx context.Context) error {
 	from := n.executed()
 	asking, cancel := context.WithTimeout(ctx, leaderWait)
 	tail, err := n.log.Tail(asking, consensus.Consistent)
+	for err == nil && n.host.Quorum() != nil && asking.Err() == nil { // the engine's status follows its answer
+		_ = wait.Sleep(asking, 10*time.Millisecond)
+	}
 	cancel()
 	checked := n.checked
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
@@ -438,37 +440,7 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if err := errors.Join(n.appReady(app, tail), n.log.Space()); err != nil {
 		return err
 	}
-	return ordering(n.log)
-}
-
-// ordering returns the reason why this node cannot append records, or nil.
-func ordering(log interface {
-	Status() consensus.Status
-	Segments() []consensus.Segment
-}) error {
-	s := log.Status()
-	switch {
-	case s.Problem != "":
-		return fmt.Errorf("the log does not order: %s", s.Problem)
-	case s.Loglet.State == consensus.StateElecting:
-		spec := lastSpec(log)
-		absent := missing(s.Loglet, spec)
-		if len(absent) == 0 {
-			return errors.New("the log does not order: no leader is known")
-		}
-		return fmt.Errorf("the log does not order: %d of the %d members must be up; missing: %s", spec.Quorum(), len(spec.Members), strings.Join(absent, ", "))
-	case s.Loglet.State == consensus.StateJoining:
-		return fmt.Errorf("this node does not order yet: %s", cmp.Or(s.Loglet.Problem, "the disk is new, and the other members have not confirmed it yet"))
-	case s.Loglet.State == consensus.StateTrimmed:
-		return errors.New("the other nodes have trimmed the next entries; this node waits for one of them to have a newer snapshot")
-	case s.Loglet.State == observer.StateFollowing && s.Loglet.Problem != "":
-		return fmt.Errorf("the log cannot be followed: %s", s.Loglet.Problem)
-	case s.Loglet.State == observer.StateFollowing:
-		return nil
-	case s.Loglet.State != consensus.StateOrdering && s.Loglet.State != consensus.StateSealed: // sealed: the next segment is opening
-		return fmt.Errorf("the log does not order: its engine is %s", s.Loglet.State)
-	}
-	return nil
+	return n.host.Quorum()
 }
 
 // onClose adds a function that Close calls, in reverse order.

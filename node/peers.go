@@ -212,14 +212,3 @@ func lastSpec(log interface{ Segments() []consensus.Segment }) consensus.Spec {
 	segments := log.Segments()
 	return segments[len(segments)-1].Spec
 }
-
-// missing returns the names of the missing members, sorted.
-func missing(s consensus.LogletStatus, spec consensus.Spec) (names []string) {
-	for _, m := range s.Members {
-		if m.State == consensus.MemberMissing {
-			names = append(names, spec.NameOf(m.ID))
-		}
-	}
-	slices.Sort(names)
-	return names
-}

@@ -206,7 +206,7 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 
 // orders returns the reason why the log cannot order now, or nil.
 func (r *reconfigurations) orders(ctx context.Context) error {
-	if err := ordering(r.log); err != nil {
+	if err := r.log.Status().Ordering(lastSpec(r.log)); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)

@@ -210,7 +210,7 @@ func gauge(name, help string) *prometheus.Desc {
 }
 
 var (
-	descWriter  = gauge("writer", "1 while this node's server is the writer and admits clients.")
+	descWriter  = gauge("writer", "1 while this node's server is the writer, admits clients and reaches a quorum.")
 	descStandby = gauge("standby", "1 while this node's server is a standby that follows the log.")
 	descTerm    = gauge("term", "Number of claims so far. It rises with each takeover.")
 	descLag     = gauge("standby_lag_bytes", "WAL in the log that this node's standby has not replayed.")
@@ -228,7 +228,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 		lag = e.feed.lag()
 	}
 	for desc, value := range map[*prometheus.Desc]float64{
-		descWriter: metric.Bool(e != nil && e.writer != nil), descStandby: metric.Bool(standby),
+		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.player.Load().Quorum() == nil), descStandby: metric.Bool(standby),
 		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin),
 	} {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)

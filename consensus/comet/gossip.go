@@ -29,6 +29,7 @@ type gossip struct {
 		sync.Mutex
 		mine    report
 		reports map[p2p.ID]report
+		last    map[p2p.ID]time.Time // of each peer's last message
 		peers   map[p2p.ID]*talk
 		refused uint64 // number of refused messages
 		told    chan struct{}
@@ -53,6 +54,7 @@ const (
 
 func newGossip(p *pool, check func(consensus.Record) error, logger *slog.Logger) *gossip {
 	g := &gossip{pool: p, check: check, logger: logger, reported: func() {}}
+	g.mu.last = map[p2p.ID]time.Time{}
 	g.mu.reports, g.mu.peers, g.mu.told = map[p2p.ID]report{}, map[p2p.ID]*talk{}, make(chan struct{})
 	g.BaseReactor = *p2p.NewBaseReactor("Gossip", g)
 	return g
@@ -157,6 +159,9 @@ func (g *gossip) Receive(e p2p.Envelope) {
 		g.refuse(e.Src, fmt.Errorf("message of type %T", e.Message))
 		return
 	}
+	g.mu.Lock()
+	g.mu.last[e.Src.ID()] = time.Now()
+	g.mu.Unlock()
 	for _, tx := range msg.GetTxs() {
 		if err := g.receive(e.Src.ID(), tx); err != nil {
 			g.refuse(e.Src, err)
@@ -225,6 +230,14 @@ func (g *gossip) heard(id p2p.ID) (report, bool) {
 	defer g.mu.Unlock()
 	r, ok := g.mu.reports[id]
 	return r, ok
+}
+
+// silent reports whether a member has missed three of its regular reports. Its connection outlives a
+// partition by many seconds.
+func (g *gossip) silent(id p2p.ID) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return time.Since(g.mu.last[id]) > 3*resendAfter
 }
 
 func (g *gossip) refusals() uint64 {

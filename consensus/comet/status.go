@@ -57,10 +57,19 @@ func (l *loglet) Status() consensus.LogletStatus {
 	case s.State != consensus.StateOrdering:
 	case l.stranded():
 		s.State = consensus.StateTrimmed
-	case l.connected() < l.seg.Spec.Quorum():
+	case present(s.Members) < l.seg.Spec.Quorum():
 		s.State = consensus.StateElecting
 	}
 	return s
+}
+
+func present(members []consensus.MemberStatus) (n int) {
+	for _, m := range members {
+		if m.State == consensus.MemberPresent {
+			n++
+		}
+	}
+	return n
 }
 
 func (l *loglet) detail() map[string]string {
@@ -81,7 +90,7 @@ func (l *loglet) known() []consensus.MemberStatus {
 		all[i] = consensus.MemberStatus{ID: m.ID, State: consensus.MemberMissing}
 		if m.ID == l.self.ID {
 			all[i].State, all[i].Applied = consensus.MemberPresent, l.replica.Applied()
-		} else if r, ok := l.gossip.heard(peerID(m)); ok && l.peers.Peers().Has(peerID(m)) {
+		} else if r, ok := l.gossip.heard(peerID(m)); ok && l.peers.Peers().Has(peerID(m)) && !l.gossip.silent(peerID(m)) {
 			all[i].State, all[i].Applied = consensus.MemberPresent, r.height
 		}
 	}

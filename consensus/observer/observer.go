@@ -124,6 +124,7 @@ type loglet struct {
 		stay    time.Time                   // before it, the watch leaves source only if source is behind
 		first   consensus.Member            // the node to follow next
 		against map[string]consensus.Member // nodes that contradict this log, by node key
+		witness witness
 	}
 }
 
@@ -131,9 +132,6 @@ var (
 	_ consensus.Loglet  = (*loglet)(nil)
 	_ consensus.Stopper = (*loglet)(nil)
 )
-
-// StateFollowing is the state of an observer that does not need a snapshot.
-const StateFollowing = "following"
 
 // open opens the loglet of a segment on the store, and starts to follow.
 func open(store *consensus.Store, seg consensus.Segment, opts Options) (*loglet, error) {
@@ -162,6 +160,7 @@ func (l *loglet) run(ctx context.Context) {
 	watching, stop := context.WithCancel(ctx)
 	var watch sync.WaitGroup
 	watch.Go(func() { l.watch(watching) })
+	watch.Go(func() { l.askQuorum(watching) })
 	err := l.follow(ctx)
 	stop()
 	watch.Wait()
@@ -371,8 +370,11 @@ func (l *loglet) Status() consensus.LogletStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := consensus.LogletStatus{
-		Engine: l.seg.Spec.Engine, Epoch: l.seg.Epoch, State: StateFollowing, Tail: l.seg.Offset(p.Next), Sealed: p.Sealed,
+		Engine: l.seg.Spec.Engine, Epoch: l.seg.Epoch, State: consensus.StateFollowing, Tail: l.seg.Offset(p.Next), Sealed: p.Sealed,
 		Detail: map[string]string{"behind": "0"},
+	}
+	if time.Since(l.mu.witness.at) < witnessLife {
+		s.Leader = l.mu.witness.leader
 	}
 	if l.mu.source.ID != 0 {
 		s.Detail["from"] = l.mu.source.String()

@@ -439,7 +439,7 @@ func TestNobodyServes(t *testing.T) {
 	require.NoError(t, <-done)
 	w.same()
 	w.eventually(func(s consensus.LogletStatus) bool {
-		return s.State == observer.StateFollowing && s.Problem == ""
+		return s.State == consensus.StateFollowing && s.Problem == ""
 	}, "it is over")
 }
 
@@ -518,7 +518,7 @@ func TestOneLiar(t *testing.T) {
 			w.same()
 			w.fill(20)
 			w.same()
-			require.Equal(t, observer.StateFollowing, w.seen.Status().State)
+			require.Equal(t, consensus.StateFollowing, w.seen.Status().State)
 			require.Empty(t, w.stuck)
 		})
 	}
@@ -658,7 +658,7 @@ func TestTrimmed(t *testing.T) {
 	w.nodes[2].Serve(kept)
 	_, err = w.store.Follow(w.ctx, 10, 1)
 	require.NoError(t, err)
-	w.eventually(func(s consensus.LogletStatus) bool { return s.State == observer.StateFollowing }, "it is over")
+	w.eventually(func(s consensus.LogletStatus) bool { return s.State == consensus.StateFollowing }, "it is over")
 	got, err := w.store.Read(w.ctx, 1, 11)
 	require.NoError(t, err)
 	want, err := kept.Read(w.ctx, 1, 11)

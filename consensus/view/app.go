@@ -203,6 +203,8 @@ type Log interface {
 	FollowApp(ctx context.Context, app string, from consensus.LSN, limit int) ([]consensus.Entry, error)
 	DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Digest, error)
 	Trimmed() consensus.LSN
+	// Ordering returns the reason why this node cannot append records now, or nil. It does not block.
+	Ordering() error
 	// Segments returns the chain, by epoch from 1, with the segment of every readable entry.
 	Segments() []consensus.Segment
 }

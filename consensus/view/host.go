@@ -51,6 +51,7 @@ type Host struct {
 	session uint64        // names this host in its ticks
 	ticker  atomic.Uint64 // session of the last tick that was applied; 0: none
 	barrier barrier
+	quorum  quorum
 
 	capturing sync.Mutex // held by Capture
 
@@ -81,6 +82,7 @@ func NewHost(log Log, opts Options) (*Host, error) {
 	}
 	h.running, h.stop = context.WithCancel(context.Background())
 	h.barrier.log, h.barrier.running, h.barrier.spawn = log, h.running, h.spawn
+	h.quorum.log = log
 	h.mu.changed = make(chan struct{}, 1)
 	h.mu.reread = func() {}
 	return h, nil
@@ -145,6 +147,7 @@ func (h *Host) Run(ctx context.Context) error {
 	h.mu.Lock()
 	h.mu.started = true
 	h.wait.Go(h.keepTime)
+	h.wait.Go(func() { h.quorum.watch(h.running) })
 	for _, p := range h.mu.players {
 		h.wait.Go(p.run)
 	}

@@ -470,6 +470,12 @@ func (v *Log) Status() consensus.Status {
 	return s
 }
 
+// Ordering is consensus.Status.Ordering for this node now.
+func (v *Log) Ordering() error {
+	s := v.Status()
+	return s.Ordering(v.Segments()[s.Epoch-1].Spec)
+}
+
 // Close closes the engine and the store, and returns after the last goroutine has ended. Later
 // calls return the same error.
 func (v *Log) Close() error {

@@ -51,7 +51,7 @@ func (s maintenance) Status(ctx context.Context, _ *etcdserverpb.StatusRequest) 
 		DbSize: s.Backend().Size(), DbSizeInUse: s.Backend().SizeInUse(), DbSizeQuota: s.player.Quota(),
 		DowngradeInfo: &etcdserverpb.DowngradeInfo{},
 	}
-	if resp.Leader == 0 {
+	if s.player.Quorum() != nil {
 		resp.Errors = append(resp.Errors, "etcdserver: no leader")
 	}
 	for _, alarm := range s.Alarms() {

@@ -42,7 +42,7 @@ func (s *server) newMetrics() metrics {
 	calls := grpcprometheus.NewServerMetrics()
 	return metrics{calls, []prometheus.Collector{
 		calls,
-		gauge("etcd_server_has_leader", "1 if a member orders the log, as far as this node knows.", func() float64 { return metric.Bool(s.info.Load().leader != 0) }),
+		gauge("etcd_server_has_leader", "1 while this node reaches a quorum.", func() float64 { return metric.Bool(s.player.Quorum() == nil) }),
 		gauge("etcd_server_is_leader", "1 if this node orders the log.", func() float64 {
 			now := s.info.Load()
 			return metric.Bool(now.leader == now.member)

@@ -24,7 +24,7 @@ func TestMetrics(t *testing.T) {
 		if id := leader.Load(); id != 0 {
 			return consensus.Status{Epoch: 1, Tail: 1, Loglet: consensus.LogletStatus{Leader: id}}
 		}
-		return consensus.Status{Epoch: 1, Tail: 1, Problem: "no quorum"}
+		return consensus.Status{Epoch: 1, Tail: 1, Loglet: consensus.LogletStatus{State: consensus.StateElecting}}
 	}
 	c := startNode(t, log, settings{}, site).connect(clientv3.Config{})
 	value := func(name string) float64 { return sums(t, site.Metrics.(prometheus.Gatherer))[name] }
@@ -38,7 +38,8 @@ func TestMetrics(t *testing.T) {
 		leader.Store(id)
 		looks.Store(0)
 		testenv.Eventually(t, "the node has looked at the log", func() bool { return looks.Load() >= 2 })
-		require.Equal(t, metric.Bool(id != 0), value("etcd_server_has_leader"))
+		require.Equal(t, metric.Bool(id == 1), value("etcd_server_is_leader"))
+		require.EqualValues(t, 1, value("etcd_server_has_leader"), "an election raises no alarm")
 	}
 	require.EqualValues(t, 3, value("etcd_server_leader_changes_seen_total"), "the first leader counts, as in etcd")
 

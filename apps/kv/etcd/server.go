@@ -56,7 +56,7 @@ type clusterInfo struct {
 	cluster uint64 // the first bytes of the network's id
 	member  uint64
 	term    uint64 // the epoch
-	leader  uint64 // the id of the member that orders; 0: the log has a problem
+	leader  uint64 // the id of the member that orders; 0 during an election, and without a quorum
 }
 
 // lookEvery is the interval at which the clusterInfo is renewed. Each answer has it, and a long chain
@@ -76,7 +76,9 @@ func (s *server) look() {
 		cluster: binary.BigEndian.Uint64(chain[0].Network[:]), member: s.self(chain).ID,
 		term: uint64(chain[len(chain)-1].Epoch), leader: log.Loglet.Leader,
 	}
-	if now.leader == 0 && log.Problem == "" && log.Loglet.Problem == "" {
+	if s.player.Quorum() != nil {
+		now.leader = 0
+	} else if now.leader == 0 && log.Loglet.State == consensus.StateOrdering {
 		now.leader = now.member // some engines have no leader
 	}
 	s.info.Store(now)

@@ -46,7 +46,11 @@ func (a app) Handler(*view.Player) http.Handler {
 			return
 		}
 		answer := map[string]any{"command": name, "error": nil}
-		maps.Copy(answer, command(s))
+		if name == "ruok" || s.player.Quorum() == nil {
+			maps.Copy(answer, command(s))
+		} else {
+			answer["error"] = notServing
+		}
 		w.Header().Set("Content-Type", "application/json")
 		out := json.NewEncoder(w)
 		out.SetIndent("", "  ")

@@ -74,6 +74,12 @@ func (c *conn) run(ctx context.Context) error {
 	if answered, err := c.word(); answered || err != nil {
 		return err
 	}
+	ctx, cancel := c.player.WhileQuorum(ctx) // without one, the client must try another node
+	defer cancel()
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	defer context.AfterFunc(ctx, func() { c.Close() })()
 	defer func() { c.Store.Disconnect(c.session, c.id, c) }() // after handshake has set the session
 	if err := c.handshake(ctx); err != nil {
 		return errors.Join(err, c.out.finish())

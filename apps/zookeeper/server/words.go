@@ -21,6 +21,9 @@ import (
 // on by it.
 const version = "3.8.0-ledgerd, built on 2026-12-23 00:00 UTC"
 
+// notServing is ZooKeeper's answer without a quorum. Monitoring looks for this text.
+const notServing = "This ZooKeeper instance is not currently serving requests"
+
 // words are ZooKeeper's commands of four letters, which a client sends instead of a request.
 var words = map[string]func(*server, io.Writer){
 	"ruok": func(_ *server, w io.Writer) { fmt.Fprint(w, "imok") },
@@ -42,12 +45,20 @@ func (c *conn) word() (answered bool, err error) {
 			return false, err
 		}
 	}
-	write := words[string(c.in.buffer[c.in.begin:c.in.begin+4])]
+	word := string(c.in.buffer[c.in.begin : c.in.begin+4])
+	write := words[word]
 	if write == nil {
 		return false, nil
 	}
 	var text strings.Builder
-	write(c.server, &text)
+	switch {
+	case word == "ruok", word == "envi", c.player.Quorum() == nil:
+		write(c.server, &text)
+	case word == "isro":
+		text.WriteString("null")
+	default:
+		text.WriteString(notServing + "\n")
+	}
 	_, err = io.WriteString(c.Conn, text.String())
 	return true, err
 }

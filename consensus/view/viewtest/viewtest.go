@@ -443,6 +443,7 @@ type Log struct {
 	grown   chan struct{} // closed at the next append
 	hanging atomic.Int64
 	asked   atomic.Int64
+	cutOff  atomic.Bool
 }
 
 // NewLog returns an empty log.
@@ -624,6 +625,17 @@ func (l *Log) Segments() []consensus.Segment {
 		seg.Spec.Members = []consensus.Member{{ID: 1, Name: l.Member, NodeKey: make(ed25519.PublicKey, ed25519.PublicKeySize)}}
 	}
 	return []consensus.Segment{seg}
+}
+
+// CutOff sets whether Ordering reports that the log has no quorum.
+func (l *Log) CutOff(off bool) { l.cutOff.Store(off) }
+
+// Ordering implements view.Log.
+func (l *Log) Ordering() error {
+	if l.cutOff.Load() {
+		return errors.New("the log is cut off")
+	}
+	return nil
 }
 
 // Trimmed returns 0: this log keeps everything.

@@ -1,0 +1,48 @@
+package consensus
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// Ordering returns the reason why the node cannot append records, or nil. An election is a reason
+// too. spec belongs to the last segment.
+func (s Status) Ordering(spec Spec) error {
+	switch l := s.Loglet; {
+	case s.Problem != "":
+		return fmt.Errorf("the log does not order: %s", s.Problem)
+	case l.State == StateOrdering, l.State == StateSealed: // sealed: the next segment is opening
+		return nil
+	case l.State == StateElecting:
+		return electing(l, spec)
+	case l.State == StateJoining:
+		return fmt.Errorf("this node does not order yet: %s", cmp.Or(l.Problem, "the disk is new, and the other members have not confirmed it yet"))
+	case l.State == StateTrimmed:
+		return errors.New("the other nodes have trimmed the next entries; this node waits for one of them to have a newer snapshot")
+	case l.State != StateFollowing:
+		return fmt.Errorf("the log does not order: its engine is %s", l.State)
+	case l.Problem != "":
+		return fmt.Errorf("the log cannot be followed: %s", l.Problem)
+	case l.Leader == 0:
+		return errors.New("the log does not order: this observer reaches no member with a quorum")
+	}
+	return nil
+}
+
+// electing returns the error of a log without a leader. It names the missing members.
+func electing(s LogletStatus, spec Spec) error {
+	var missing []string
+	for _, m := range s.Members {
+		if m.State == MemberMissing {
+			missing = append(missing, spec.NameOf(m.ID))
+		}
+	}
+	if len(missing) == 0 {
+		return errors.New("the log does not order: no leader is known")
+	}
+	slices.Sort(missing)
+	return fmt.Errorf("the log does not order: %d of the %d members must be up; missing: %s", spec.Quorum(), len(spec.Members), strings.Join(missing, ", "))
+}

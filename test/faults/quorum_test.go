@@ -1,0 +1,163 @@
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+	"ledgerd/testnet"
+)
+
+// A site has the ports of one node.
+type site struct {
+	*process.Node
+	etcd               *clientv3.Client
+	zookeeper, metrics string // host:port
+}
+
+// startSites starts members and then one observer, with the key-value store and ZooKeeper. configure
+// runs `ledgerd log reconfigure`.
+func startSites(t *testing.T, engine string, members int) (sites []site, configure func(flags ...string)) {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "net")
+	n := process.Init(t, process.Binary(t), dir, members, "--engine", engine, "--apps", "kv,zookeeper", "--observers", "1",
+		"--base-port", fmt.Sprint(testenv.FreePorts(t, 10*members+10)))
+	for i, node := range n.Start(t) {
+		sites = append(sites, site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), n.Addresses(process.PortZooKeeper)[i], n.Addresses(testnet.PortMetrics)[i]})
+	}
+	return sites, func(flags ...string) {
+		_, stderr, code := process.Run(t, process.Binary(t), append([]string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", filepath.Join(dir, "admin.key")}, flags...)...)
+		require.Zero(t, code, stderr)
+	}
+}
+
+func dialStore(t *testing.T, config clientv3.Config) *clientv3.Client {
+	t.Helper()
+	config.Logger, config.DialTimeout = zap.NewNop(), testenv.Timeout
+	c, err := clientv3.New(config)
+	require.NoError(t, err)
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+// page returns the body of a path on the operator's port.
+func (s site) page(t *testing.T, path string) string {
+	t.Helper()
+	resp, err := http.Get("http://" + s.metrics + path)
+	require.NoError(t, err)
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	require.NoError(t, err)
+	return string(body)
+}
+
+// word returns the answer to one of ZooKeeper's words.
+func (s site) word(t *testing.T, word string) string {
+	t.Helper()
+	conn, err := net.Dial("tcp", s.zookeeper)
+	require.NoError(t, err)
+	defer conn.Close()
+	_, err = io.WriteString(conn, word)
+	require.NoError(t, err)
+	answer, err := io.ReadAll(conn)
+	require.NoError(t, err)
+	return string(answer)
+}
+
+// says returns an error unless all ports of the node agree with wanted on whether it has a quorum.
+func (s site) says(t *testing.T, wanted bool) (err error) {
+	ctx := testenv.Context(t)
+	status, failed := s.etcd.Status(ctx, s.KV)
+	require.NoError(t, failed)
+	_, refused := s.etcd.Get(clientv3.WithRequireLeader(ctx), "a", clientv3.WithSerializable())
+	for what, has := range map[string]bool{
+		"/readyz":         s.page(t, "/readyz") == "ready\n",
+		"the metric":      strings.Contains(s.page(t, "/metrics"), "\netcd_server_has_leader 1"),
+		"status's leader": status.Leader != 0,
+		"status's errors": len(status.Errors) == 0,
+		"a new request":   !errors.Is(refused, rpctypes.ErrNoLeader),
+		"srvr":            !strings.Contains(s.word(t, "srvr"), "not currently serving requests"),
+		"isro":            s.word(t, "isro") == "rw",
+	} {
+		if has != wanted {
+			err = errors.Join(err, fmt.Errorf("%s at %s: quorum %v", what, s.URL, has))
+		}
+	}
+	return err
+}
+
+// TestLostQuorumShowsOnEveryPort pauses all members of an idle network but one. That member and an
+// observer must say so, and recover. In the long tier, the engine is switched first, and the time
+// counts.
+func TestLostQuorumShowsOnEveryPort(t *testing.T) {
+	for engine, other := range map[string]string{"raft": "comet", "comet": "raft"} {
+		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
+			sites, configure := startSites(t, testenv.Size(engine, engine, other), 4)
+			left, paused := []site{sites[0], sites[4]}, sites[1:4]
+			var watches []clientv3.WatchChan
+			for _, s := range left {
+				testenv.Retry(t, "the node has a quorum", func() error { return s.says(t, true) })
+				watch := s.etcd.Watch(clientv3.WithRequireLeader(testenv.Context(t)), "a", clientv3.WithCreatedNotify())
+				require.True(t, testenv.Receive(t, watch).Created)
+				watches = append(watches, watch)
+			}
+			if testenv.Long() {
+				configure("--engine", engine)
+				time.Sleep(10 * time.Second)
+				require.Zero(t, len(watches[0])+len(watches[1]), "a false alarm")
+			}
+			session, err := zookeeper.Connect(sites[0].zookeeper, zookeeper.Session{Timeout: 40 * time.Second})
+			require.NoError(t, err)
+			defer session.Drop()
+			lease, err := sites[0].etcd.Grant(testenv.Context(t), 3600)
+			require.NoError(t, err)
+			renewals, err := sites[0].etcd.KeepAlive(clientv3.WithRequireLeader(testenv.Context(t)), lease.ID)
+			require.NoError(t, err)
+			require.NotNil(t, testenv.Receive(t, renewals))
+
+			for _, s := range paused {
+				require.NoError(t, s.Cmd.Process.Signal(syscall.SIGSTOP))
+			}
+			begin := time.Now()
+			for i, s := range left {
+				ended := testenv.Receive(t, watches[i])
+				took := time.Since(begin)
+				t.Logf("the watch at %s ended after %v", s.URL, took)
+				require.ErrorIs(t, ended.Err(), rpctypes.ErrNoLeader)
+				require.False(t, testenv.Long() && took > 5*time.Second, "too late")
+			}
+			require.Nil(t, testenv.Receive(t, renewals))
+			require.Error(t, session.Ping())
+			for _, s := range left {
+				require.NoError(t, s.says(t, false))
+				require.Equal(t, "imok", s.word(t, "ruok"))
+			}
+
+			for _, s := range paused {
+				require.NoError(t, s.Cmd.Process.Signal(syscall.SIGCONT))
+			}
+			for _, s := range left {
+				testenv.Retry(t, "the quorum is back", func() error { return s.says(t, true) })
+			}
+			again, err := zookeeper.Connect(sites[0].zookeeper, session.Session)
+			require.NoError(t, err, "the session has survived")
+			again.Drop()
+		})
+	}
+}
