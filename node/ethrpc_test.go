@@ -59,6 +59,7 @@ func TestLogPage(t *testing.T) {
 		g.Network.Threshold = 1
 	})
 	opts.Config.Apps.Listen, opts.Config.Node.Name = "127.0.0.1:0", "alone"
+	opts.Config.Apps.Expose = []string{counter.App}
 	n, err := node.Open(t.Context(), opts)
 	require.NoError(t, err)
 	stop := node.RunNode(t, n)

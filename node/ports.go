@@ -29,6 +29,11 @@ func (n *Node) openPorts(ctx context.Context) error {
 			n.opts.Logger.Warn("apps.serve is set, but " + n.absent(name))
 		}
 	}
+	for _, name := range c.Apps.Expose {
+		if _, err := n.catalog.App(name); err != nil && name != "*" {
+			return &config.Error{Key: "apps.expose", Reason: err.Error()}
+		}
+	}
 	front := listen.New(n.opts.Logger.With("part", "ports"), n.registry)
 	n.ports = make(map[string]*listen.Port)
 	for _, name := range c.Ports() {

@@ -34,7 +34,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	if n.opts.OnePort {
 		n.rpc.Handle("/metrics", n.metricsHandler())
 	}
-	var logOpts logapi.Options
+	logOpts := logapi.Options{Exposes: n.opts.Config.Apps.Exposes}
 	if n.snapshots != nil {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}

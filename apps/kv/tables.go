@@ -47,7 +47,7 @@ func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 		return nil, err
 	}
 	if s.users.IsAuthEnabled() {
-		return nil, view.ErrRestricted
+		return nil, fmt.Errorf("%w: the store has users of its own, and SQL does not know them", view.ErrRestricted)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -176,7 +176,7 @@ func (a *App) installation(ctx context.Context) (installation, error) {
 
 // Tables implements view.TableSource.
 func (*App) Tables() []view.Table {
-	return []view.Table{{Name: "writer", Columns: []view.Column{
+	return []view.Table{{Name: "writer", Public: true, Columns: []view.Column{
 		{Name: "term", Type: "bigint"}, {Name: "member", Type: "text"}, {Name: "timeline", Type: "bigint"}, {Name: "version", Type: "bigint"},
 	}}}
 }

@@ -41,7 +41,7 @@ func TestNetworkWithoutChain(t *testing.T) {
 		env := []string{
 			fmt.Sprint("LEDGERD_KV_LISTEN=127.0.0.1:", kv+i),
 			"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_ZOOKEEPER_LISTEN=127.0.0.1:0",
-			fmt.Sprint("LEDGERD_SQL_LISTEN=127.0.0.1:", kv+3+i), "LEDGERD_SQL_TRUST_LOCAL=true",
+			fmt.Sprint("LEDGERD_SQL_LISTEN=127.0.0.1:", kv+3+i), "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_APPS_EXPOSE=kv",
 		}
 		starting.Go(func() { nodes[i] = spawn(t, env, "start", "--home", home) })
 	}

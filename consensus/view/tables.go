@@ -15,15 +15,16 @@ import (
 var (
 	// ErrPassed means that the tables at an LSN are gone, because a later entry has changed them.
 	ErrPassed = errors.New("the tables have changed since")
-	// ErrRestricted means that the application shows its state only to its own users.
-	ErrRestricted = errors.New("the application has users of its own, and SQL knows no users of applications")
+	// ErrRestricted means that SQL clients have no right to an application's tables.
+	ErrRestricted = errors.New("permission denied")
 )
 
 // A TableSource is an application that shows its state to SQL clients, as tables in a schema with its name:
 //
 //	SELECT value FROM counter.counters WHERE name = 'orders'
 //
-// Every client of the node's SQL port can read all rows. So leave out what needs other rights.
+// If the operator exposes the application (apps.expose), every client of the node's SQL port can read
+// all rows. So leave out what needs other rights.
 type TableSource interface {
 	App
 	// Tables describes the tables. The result never changes.
@@ -40,6 +41,9 @@ type Table struct {
 	// KeyColumns is the number of leading columns that identify a row. They are never NULL.
 	// Default 1.
 	KeyColumns int
+	// Public means that the table holds nothing that clients have written. An application with only
+	// such tables need not be exposed.
+	Public bool
 }
 
 // A Column describes a column. Its type is text, bytea, bigint, boolean or timestamptz, as in

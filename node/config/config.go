@@ -145,7 +145,13 @@ func (p Peer) BootstrapPeers() []PeerAddress {
 type Apps struct {
 	Port
 	Serve  []string `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
+	Expose []string `setting:"expose" doc:"Applications whose data all clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
 	Retain uint64   `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for all. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
+}
+
+// Exposes reports whether clients of other ports may read an application's data.
+func (a *Apps) Exposes(app string) bool {
+	return slices.Contains(a.Expose, "*") || slices.Contains(a.Expose, app)
 }
 
 // Log is the section of the process's messages and of the storage of the shared log.

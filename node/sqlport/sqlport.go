@@ -100,14 +100,32 @@ func (s *service) Run(ctx context.Context) error {
 	return nil
 }
 
-// tableSources returns the applications that show tables, by ascending name.
+// tableSources returns the applications that have tables, by ascending name.
 func (s *service) tableSources() (all []chain.Application) {
+	private := func(t view.Table) bool { return !t.Public }
 	for _, p := range s.node.Players() {
-		if p.Tables() != nil {
+		switch tables := p.Tables(); {
+		case slices.ContainsFunc(tables, private) && !s.node.Options().Config.Apps.Exposes(p.Name()):
+			all = append(all, unexposed{p})
+		case tables != nil:
 			all = append(all, p)
 		}
 	}
 	return all
+}
+
+// An unexposed application declares its tables, and refuses their rows. So the foreign tables in
+// PostgreSQL do not depend on the settings of the writer's node.
+type unexposed struct{ chain.Application }
+
+// TablesAt implements chain.Application.
+func (u unexposed) TablesAt(context.Context, consensus.LSN) (view.TableReader, error) {
+	return nil, fmt.Errorf("%w: this node does not expose the application %s (apps.expose)", view.ErrRestricted, u.Name())
+}
+
+// TablesSince implements chain.Application.
+func (u unexposed) TablesSince(ctx context.Context, lsn consensus.LSN) (view.TableReader, error) {
+	return u.TablesAt(ctx, lsn)
 }
 
 // sync waits until this node has received every entry that any node has acknowledged.

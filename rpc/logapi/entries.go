@@ -70,8 +70,7 @@ type SealSigner struct {
 
 // Entries returns the entries from lo up to, not including, hi, without their payloads: at least
 // one, and at most 100. The caller continues after the last one. An LSN that was trimmed is 4444,
-// an LSN beyond the tail -32001. Only authenticated or local clients get the summaries of
-// applications other than the ledger.
+// an LSN beyond the tail -32001. An entry has a summary only if log_read would show its payload.
 func (api *logAPI) Entries(ctx context.Context, lo, hi Quantity) ([]EntrySummary, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -126,10 +125,10 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySumma
 		form.Seal = newSealSummary(seg.Spec, r.Payload, ended && end.Seal.LSN == e.LSN)
 		return form, nil
 	}
-	lines, commands := api.log.Describe(r.App, r.Payload, maxSummary)
 	if !api.mayRead(ctx, r.App) {
-		lines = nil // they name keys and sessions
+		return form, nil // a summary names keys and sessions
 	}
+	lines, commands := api.log.Describe(r.App, r.Payload, maxSummary)
 	for _, line := range lines {
 		form.Summary = append(form.Summary, jsonrpc.Shorten(line, maxSummaryRunes))
 	}

@@ -44,7 +44,8 @@ type Entry struct {
 	ID             RecordID `json:"id"`
 	NotAfter       Quantity `json:"notAfter"`              // last LSN it may take; 0x0: any
 	Recovery       Quantity `json:"recovery"`              // the log's last recovery then; 0x0: none
-	Payload        *Bytes   `json:"payload"`               // null: dropped by this node, or not for this client
+	Payload        *Bytes   `json:"payload"`               // null: dropped by this node, or withheld
+	Withheld       bool     `json:"withheld,omitempty"`    // the payload is not for this client
 	PayloadHash    Bytes    `json:"payloadHash,omitempty"` // SHA-256 of a payload that is null
 	Digest         Bytes    `json:"digest"`                // of the log up to and including this entry
 }
@@ -61,8 +62,8 @@ const readStep = 8
 
 // Read returns entries from lo up to, not including, hi: at least one, and as many as the limits
 // allow. The caller continues after the last one. An LSN that was trimmed is 4444, an LSN beyond
-// the tail -32001. Only authenticated or local clients get the payloads of applications other than
-// the ledger; other clients get their hashes.
+// the tail -32001. Of applications other than the ledger, clients get only the hashes of the
+// payloads, unless the operator exposes them (apps.expose) and the client is authenticated or local.
 func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -82,10 +83,13 @@ func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 		}
 		for _, e := range entries {
 			size += len(e.Record.Payload)
-			if r := &e.Record; r.Dropped == nil && !api.mayRead(ctx, r.App) {
-				r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
+			withheld := e.Record.Dropped == nil && !api.mayRead(ctx, e.Record.App)
+			if withheld {
+				e.Record.Dropped = new(sha256.Sum256(e.Record.Payload))
 			}
-			answer = append(answer, NewEntry(e))
+			form := NewEntry(e)
+			form.Withheld = withheld
+			answer = append(answer, form)
 		}
 		next += uint64(len(entries))
 	}
@@ -95,7 +99,7 @@ func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 // mayRead reports whether the client of a request may see the content of an application's entries.
 // The other applications have users of their own, whom this server does not know.
 func (api *logAPI) mayRead(ctx context.Context, app string) bool {
-	return api.isChain(app) || app == consensus.AppLog || jsonrpc.CallerOf(ctx).Trusted()
+	return api.isChain(app) || app == consensus.AppLog || api.opts.Exposes != nil && api.opts.Exposes(app) && jsonrpc.CallerOf(ctx).Trusted()
 }
 
 func (api *logAPI) isChain(app string) bool { return api.chain != nil && app == api.chain.App() }
@@ -116,7 +120,7 @@ func NewEntry(e consensus.Entry) Entry {
 	if hash := e.Record.Dropped; hash != nil {
 		entry.PayloadHash = hash[:]
 	} else {
-		entry.Payload = (*Bytes)(&e.Record.Payload)
+		entry.Payload = new(Bytes(e.Record.Payload))
 	}
 	return entry
 }

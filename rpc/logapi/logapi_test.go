@@ -92,8 +92,8 @@ func TestWithoutAChain(t *testing.T) {
 	require.Equal(t, []SnapshotInfo{{LSN: 2, Digest: new(make(Bytes, 32)), SHA256: make(Bytes, 32)}}, kept)
 }
 
-// TestWhoMayReadPayloads: strangers see the content of the chain's entries and of the log's own,
-// and the hashes of the others.
+// TestWhoMayReadPayloads: every client sees the content of the chain's entries and of the log's own.
+// Other entries need the operator's grant and a trusted client.
 func TestWhoMayReadPayloads(t *testing.T) {
 	for _, tc := range []struct {
 		app, remote string
@@ -101,14 +101,16 @@ func TestWhoMayReadPayloads(t *testing.T) {
 	}{
 		{"kv", "192.0.2.1:1", false},
 		{"kv", "127.0.0.1:1", true},
+		{"zookeeper", "127.0.0.1:1", false},
 		{"ledger", "192.0.2.1:1", true},
 		{consensus.AppLog, "192.0.2.1:1", true},
 	} {
-		s, c := newService(t, tc.app, Options{})
+		s, c := newService(t, tc.app, Options{Exposes: func(app string) bool { return app == "kv" }})
 		s.SetChain(fakeChain{})
 		entries, err := c.Read(from(t, tc.remote), 3, 4)
 		require.NoError(t, err)
 		require.Equal(t, tc.shown, entries[0].Payload != nil, tc)
+		require.Equal(t, !tc.shown, entries[0].Withheld, tc)
 		if hash := sha256.Sum256([]byte("secret")); !tc.shown {
 			require.EqualValues(t, hash[:], entries[0].PayloadHash)
 		}

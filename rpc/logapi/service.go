@@ -13,6 +13,9 @@ import (
 type Options struct {
 	// Snapshots makes and keeps snapshots of the node. Nil: none.
 	Snapshots Snapshots
+	// Exposes reports whether clients may read the entries of an application other than the chain.
+	// Nil: they may not.
+	Exposes func(app string) bool
 
 	MaxReadEntries int           // of one log_read. Default 1000
 	MaxReadBytes   int           // of payload in one log_read. Default 4 MiB

@@ -124,7 +124,7 @@ func (c *cluster) start(nodes ...*node) {
 	for i, n := range nodes {
 		wg.Go(func() {
 			cmd := exec.Command(cmp.Or(n.binary, process.Binary(c.t)), "start", "--home", n.home)
-			cmd.Env = slices.Concat(os.Environ(), c.env, n.env)
+			cmd.Env = slices.Concat(os.Environ(), []string{"LEDGERD_APPS_EXPOSE=*"}, c.env, n.env)
 			p, err := process.TryStartOn(c.t, n.host, cmd, cmp.Or(c.timeout, testenv.Timeout))
 			if err == nil && p.URL != n.url {
 				err = fmt.Errorf("node %d serves at %s, not at %s", n.index, p.URL, n.url)

@@ -398,6 +398,8 @@ func (c Console) printEntry(f readFlags, e logapi.Entry) error {
 	size := "dropped"
 	if e.Payload != nil {
 		size = strconv.Itoa(len(*e.Payload))
+	} else if e.Withheld {
+		size = "withheld"
 	}
 	_, err := fmt.Fprintf(c.Stdout, "lsn=%d epoch=%d time=%s app=%s bytes=%s digest=%x", e.LSN, e.Epoch, at, e.App, size, []byte(e.Digest))
 	if f.payload && e.Payload != nil {

@@ -153,6 +153,7 @@ func (c commands) devConfig() *config.Config {
 		}
 	}
 	settings.RPC.CORS = []string{"*"} // for pages of a development server; the chain has nothing to protect
+	settings.Apps.Expose = []string{"*"}
 	eth := ethrpc.Settings(settings)
 	eth.AllowUnprotected, eth.JSTracers = true, true
 	eth.CallTimeout = time.Minute // the state of a fork may come from afar

@@ -42,7 +42,7 @@ func InitNetwork(t testing.TB, binary string, flags ...string) *Network {
 func StartNetwork(t testing.TB, binary string, flags ...string) *Network {
 	t.Helper()
 	n := InitNetwork(t, binary, flags...)
-	n.Running = n.Start(t)
+	n.Running = n.Start(t, "env", "LEDGERD_APPS_EXPOSE=*")
 	for _, address := range n.SQL {
 		require.NoError(t, Connect(t, URL(address, "postgres")).Close(t.Context()))
 	}
