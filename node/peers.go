@@ -58,7 +58,7 @@ func (n *Node) openPeersAt(address string) error {
 	self, _ := first.Member(p.publicKey())
 	address = cmp.Or(address, n.opts.Config.Peer.Listen, self.PeerAddress, anyLoopback)
 	p.node, err = peer.Listen(peer.Options{
-		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: p.verifyEnd,
+		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: p.verifyEnd, FromObserver: p.fromObserver,
 		Logger: n.opts.Logger.With("part", "peer"), Registerer: n.registry,
 	})
 	if err != nil {
@@ -109,6 +109,14 @@ func (p *peers) verifyEnd(seg consensus.Segment, end consensus.SegmentEnd) error
 		return err
 	}
 	return p.verify(seg, end.Seal.LSN, end.Seal.Digest, end.Proof)
+}
+
+// fromObserver implements peer.Options.FromObserver.
+func (p *peers) fromObserver(chain []consensus.Segment, app string) error {
+	if kind, err := p.catalog.App(app); err != nil || kind.Unbatched {
+		return err
+	}
+	return view.ObserversWrite(chain, app)
 }
 
 // known returns the nodes that this node may ask: the members of all segments, newest first, and

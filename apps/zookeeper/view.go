@@ -62,6 +62,9 @@ func (v View) Watches() int {
 // Sessions returns the number of sessions of all nodes.
 func (v View) Sessions() int { return len(v.store.mu.sessions.all) }
 
+// HasSession reports whether a session has begun and not ended.
+func (v View) HasSession(id int64) bool { return v.store.mu.sessions.all[id] != nil }
+
 // Held returns the number of clients that a server has heard of.
 func (v View) Held(server uint64) int {
 	if one := v.store.mu.sessions.servers[server]; one != nil {

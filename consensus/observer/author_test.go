@@ -61,6 +61,21 @@ func TestAuthors(t *testing.T) {
 	}, testenv.Timeout, time.Millisecond)
 }
 
+// TestRefusedApplication: the members keep an observer's record out of the log, whether it asks for a
+// signature or not.
+func TestRefusedApplication(t *testing.T) {
+	w := newTown(t, 4, 3, testenv.Timeout)
+	r, observer := record(1), w.nodes[4].log
+	r.App, r.NotAfter = "closed", 0
+	for _, sent := range []consensus.Record{observer.Sign(r), observer.Stamp(r)} {
+		_, err := observer.Append(w.ctx, sent)
+		require.ErrorIs(t, err, consensus.ErrRefused)
+		require.ErrorContains(t, err, "only members write")
+	}
+	_, author := w.author(1, w.nodes[1].log.Sign(r))
+	require.EqualValues(t, 1, author)
+}
+
 // TestAuthorLeaves: members change between the signature of a record and its append.
 func TestAuthorLeaves(t *testing.T) {
 	w := newTown(t, 4, 3, testenv.Timeout)

@@ -3,6 +3,7 @@ package observer_test
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -69,7 +70,13 @@ func (w *town) specOf(first, last uint64) consensus.Spec {
 
 func (w *town) listen(id uint64, address string) {
 	w.Helper()
-	node, err := peer.Listen(peer.Options{Key: key(id), Network: network, Roster: w.nodes[id].directory, Address: address})
+	node, err := peer.Listen(peer.Options{Key: key(id), Network: network, Roster: w.nodes[id].directory, Address: address,
+		FromObserver: func(_ []consensus.Segment, app string) error {
+			if app == "closed" {
+				return errors.New("only members write")
+			}
+			return nil
+		}})
 	require.NoError(w, err)
 	w.nodes[id].node = node
 }

@@ -173,16 +173,24 @@ func signedSeal(segments []consensus.Segment, r consensus.Record) error {
 	return nil
 }
 
-// mayForward returns an ErrNotServing if this node would have to sign r for another member. A
-// member signs its own records, so that it cannot write in the name of this one. An honest member
-// that was admitted just now learns of it, and then signs.
-func mayForward(log Log, caller ed25519.PublicKey, r consensus.Record) error {
-	if !r.Forwarded || r.Author != 0 {
+// mayForward checks a record that no member has written. It returns an ErrRefused if the caller is an
+// observer without the right to the application.
+//
+// It returns an ErrNotServing if this node would have to sign r for another member. A member signs
+// its own records, so that it cannot write in the name of this one. An honest member that was
+// admitted just now learns of it, and then signs.
+func (n *Node) mayForward(log Log, caller ed25519.PublicKey, r consensus.Record) error {
+	if r.App == consensus.AppLog || r.Author != 0 && !r.Forwarded {
 		return nil
 	}
 	segments := log.Segments()
-	if m, member := segments[len(segments)-1].Spec.Member(caller); member {
+	switch m, member := segments[len(segments)-1].Spec.Member(caller); {
+	case member && r.Forwarded && r.Author == 0:
 		return fmt.Errorf("%w: %v is a member, and signs its records itself", ErrNotServing, m)
+	case !member && n.opts.FromObserver != nil:
+		if err := n.opts.FromObserver(segments, r.App); err != nil {
+			return fmt.Errorf("append: %w: %w", consensus.ErrRefused, err)
+		}
 	}
 	return nil
 }
@@ -217,7 +225,7 @@ func (s logService) Append(ctx context.Context, req *connect.Request[peerpb.Appe
 				return err
 			}
 		}
-		if err := mayForward(log, caller.key[:], r); err != nil {
+		if err := s.node.mayForward(log, caller.key[:], r); err != nil {
 			return err
 		}
 		lsn, err := log.Append(ctx, r)

@@ -462,7 +462,7 @@ func (p *Player) decode(e *consensus.Entry) (commands [][]byte, author string, r
 		p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(e.LSN))
 		return nil, "", 0
 	}
-	author, err := p.authors.of(p.host.log, *e)
+	author, err := p.authors.of(p.host.log, p.name, *e)
 	switch {
 	case err != nil:
 	case e.Record.App == consensus.AppClock:

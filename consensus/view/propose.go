@@ -72,7 +72,7 @@ func (q *proposer) init(p *Player, session uint64) {
 // caller must not change payload afterwards.
 //
 // Unless the error is a consensus.ErrUnknownFate, the command is surely not in the log, and never
-// will be. Other errors are ErrStopped, ErrBusy, the context's error, and those of
+// will be. Other errors are ErrStopped, ErrBusy, ErrObserver, the context's error, and those of
 // virtual.Log.Append.
 func (p *Player) Propose(ctx context.Context, payload []byte) (Outcome, error) {
 	out, err := p.proposer.propose(ctx, payload)
@@ -308,6 +308,11 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte) (*sent, error
 		r = p.host.log.Stamp(r)
 	} else {
 		r = p.host.log.Sign(r)
+	}
+	if r.Forwarded {
+		if err := ObserversWrite(p.host.log.Segments(), p.name); err != nil {
+			return nil, err
+		}
 	}
 	s := &sent{key: r.Key(), done: make(chan struct{})}
 	q.mu.Lock()

@@ -102,8 +102,12 @@ func (h *Host) keepTime() {
 		}
 		id.Seq++
 		sent, quiet = time.Now(), tickerQuiet+rand.N(tickerQuiet)
+		r := h.log.Sign(consensus.Record{App: consensus.AppClock, ID: id, Payload: tick})
+		if r.Forwarded {
+			continue // only members tick, or an observer could expire the leases of all
+		}
 		ctx, cancel := context.WithTimeout(h.running, tickTimeout)
-		lsn, err := h.log.Append(ctx, h.log.Sign(consensus.Record{App: consensus.AppClock, ID: id, Payload: tick}))
+		lsn, err := h.log.Append(ctx, r)
 		cancel()
 		if ordered = max(ordered, lsn); err != nil && h.running.Err() == nil {
 			h.opts.Logger.Debug("tick", "err", err)

@@ -20,6 +20,7 @@
 //	limits.go        streams, watches and bytes of each client
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd
+//	observer.go      logins at a node that only reads
 //	announce.go      where clients reach this node
 //	gateway.go       the gRPC server, and JSON over HTTP
 package etcd

@@ -77,6 +77,8 @@ func unavailable(ctx context.Context, err error) error {
 		return ctx.Err()
 	case errors.Is(err, context.DeadlineExceeded):
 		return rpctypes.ErrGRPCTimeout
+	case errors.Is(err, view.ErrObserver):
+		return observerError{err}
 	case errors.Is(err, view.ErrBusy):
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	case errors.Is(err, consensus.ErrTooLarge):
@@ -87,6 +89,16 @@ func unavailable(ctx context.Context, err error) error {
 		return rpctypes.ErrGRPCStopped
 	}
 	return status.Error(codes.Unavailable, err.Error())
+}
+
+// An observerError is a view.ErrObserver for a client. Its code is that of etcd's learners.
+type observerError struct{ error }
+
+func (e observerError) Unwrap() error { return e.error }
+
+// GRPCStatus is called by gRPC.
+func (e observerError) GRPCStatus() *status.Status {
+	return status.New(codes.FailedPrecondition, "ledgerd: "+e.Error())
 }
 
 // instead returns the error for a call that a command of ledgerd replaces. Only administrators

@@ -3,12 +3,15 @@ package etcd
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"io"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/version"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"ledgerd/consensus/view"
 )
 
 // maintenance is the service Maintenance.
@@ -30,6 +33,10 @@ func (s maintenance) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*
 		return nil, err
 	}
 	resp, err := respond[*etcdserverpb.AlarmResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{Alarm: r})
+	if errors.Is(err, view.ErrObserver) && r.Action == etcdserverpb.AlarmRequest_GET { // as by `etcdctl endpoint health`
+		err = s.sync(ctx)
+		resp = &etcdserverpb.AlarmResponse{Alarms: s.Alarms()}
+	}
 	if err != nil {
 		return nil, err
 	}

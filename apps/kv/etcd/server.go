@@ -31,12 +31,13 @@ const (
 // A server has what all services need.
 type server struct {
 	app
-	player  *view.Player
-	port    view.Port
-	clients *clients
-	info    atomic.Pointer[clusterInfo]
-	helpers sync.WaitGroup // goroutines that use the store and may outlive their handler
-	overdue chan struct{}  // closed stopGrace after the stop has begun
+	player   *view.Player
+	port     view.Port
+	clients  *clients
+	info     atomic.Pointer[clusterInfo]
+	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
+	localKey []byte         // signs the tokens of an observer
+	overdue  chan struct{}  // closed stopGrace after the stop has begun
 
 	// For the metrics:
 	lastLeader      atomic.Uint64
@@ -46,7 +47,7 @@ type server struct {
 }
 
 func newServer(a app, p *view.Player, port view.Port) *server {
-	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{})}
+	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
 	s.look()
 	return s
 }

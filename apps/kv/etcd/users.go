@@ -6,8 +6,10 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
+	"errors"
 	"strconv"
 	"strings"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -16,6 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // users is the service Auth. Users, roles and permissions are in the log. Of passwords and tokens
@@ -43,6 +46,10 @@ func (s users) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateReq
 		resp, err := respond[*etcdserverpb.AuthenticateResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{
 			Authenticate: &etcdserverpb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: hashSecret(secret)},
 		})
+		if errors.Is(err, view.ErrObserver) {
+			token := s.localToken(auth.AuthInfo{Username: r.Name, Revision: revision}, time.Now().Add(localTokenTTL).Unix())
+			return &etcdserverpb.AuthenticateResponse{Header: s.header(nil), Token: token}, nil
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -71,6 +78,9 @@ func tokenOf(ctx context.Context) (token string, found bool) {
 
 // owner returns the user of a token, or nil if the store has no users any more.
 func (s *server) owner(ctx context.Context, token string) (*auth.AuthInfo, error) {
+	if strings.HasPrefix(token, localPrefix) {
+		return s.localOwner(token)
+	}
 	secret, login, _ := strings.Cut(token, "-")
 	_, position, _ := strings.Cut(login, ".")
 	lsn, err := strconv.ParseUint(position, 10, 64)

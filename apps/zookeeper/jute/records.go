@@ -62,6 +62,7 @@ const (
 	InvalidACL              Code = -114
 	AuthFailed              Code = -115
 	SessionMoved            Code = -118
+	NotReadOnly             Code = -119
 	NoWatcher               Code = -121
 	QuotaExceeded           Code = -125
 )

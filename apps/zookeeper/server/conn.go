@@ -39,6 +39,7 @@ type conn struct {
 	budget  budget
 
 	// Guarded by server.mu.
+	local      bool // the session is not in the log (observer.go)
 	attached   bool // the session belongs to this connection
 	reported   int
 	quietSince time.Duration // lastHeard in the last report of reportedQuiet
@@ -89,6 +90,9 @@ func (c *conn) run(ctx context.Context) error {
 			if err := c.out.flush(); err != nil { // nothing more has arrived
 				return err
 			}
+		}
+		if c.local { // the log ends the other sessions
+			_ = c.SetReadDeadline(time.Now().Add(c.timeout))
 		}
 		frame, err := c.in.next()
 		if err != nil {

@@ -11,6 +11,7 @@
 //	server.go      connections, and the heartbeat that keeps their sessions
 //	conn.go        one connection
 //	handshake.go   sessions: new ones, and those that come from another connection
+//	observer.go    sessions at a node that only reads
 //	requests.go    requests that go through the log
 //	reads.go       requests that this node answers by itself
 //	stream.go      frames from and to a client

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/view"
 )
 
 const passwordBytes = 16
@@ -58,6 +59,9 @@ func (c *conn) handshake(ctx context.Context) error {
 	} else {
 		err = c.attach(limited, h)
 	}
+	if errors.Is(err, view.ErrObserver) {
+		err = c.beginLocally(limited, h)
+	}
 	if errors.Is(err, errExpired) {
 		c.answerHello(h, 0, make([]byte, passwordBytes))
 		return err
@@ -68,7 +72,7 @@ func (c *conn) handshake(ctx context.Context) error {
 	c.confirm(sent)
 	c.hear()
 	c.mu.Lock()
-	c.attached, c.reported = true, reportedHeard
+	c.attached, c.reported = !c.local, reportedHeard
 	c.mu.Unlock()
 	var zxid int64
 	c.View(c, nil, func(v zookeeper.View) { zxid = v.Zxid() })

@@ -54,6 +54,8 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	c.budget.spend(ctx, c.opts.MaxRate)
 	start := c.clock()
 	switch {
+	case changesTree(h.op) && c.local:
+		err = c.refuseChange(h)
 	case changesTree(h.op) && zookeeper.Check(h.op, record) == nil:
 		err = c.change(ctx, h, record)
 	case h.op == jute.OpPing:

@@ -177,7 +177,7 @@ func (s *server) connections() []*conn {
 	defer s.mu.Unlock()
 	var all []*conn
 	for c := range s.mu.conns {
-		if c.attached {
+		if c.attached || c.local {
 			all = append(all, c)
 		}
 	}

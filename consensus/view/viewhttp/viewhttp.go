@@ -70,6 +70,9 @@ func Unavailable(w http.ResponseWriter, err error) {
 	case errors.Is(err, consensus.ErrTooLarge):
 		Fail(w, http.StatusRequestEntityTooLarge, "the command is too large for the log")
 		return
+	case errors.Is(err, view.ErrObserver):
+		Fail(w, http.StatusForbidden, err.Error())
+		return
 	case errors.Is(err, view.ErrBusy):
 		status, text = http.StatusTooManyRequests, "too many requests wait for the log; nothing has changed"
 	case errors.Is(err, consensus.ErrNoSpace):

@@ -1,0 +1,45 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"ledgerd/apps/zookeeper"
+	"ledgerd/apps/zookeeper/jute"
+)
+
+// An observer that only reads cannot put sessions into the log. Its sessions are local, as with
+// ZooKeeper's localSessionsEnabled: they read, sync and watch. They own nothing, so they need neither
+// a state nor a password. Their ids are even, and those in the log are odd.
+
+// beginLocally gives the client a local session, after the log has refused an observer's command.
+func (c *conn) beginLocally(ctx context.Context, h hello) error {
+	c.Store.Disconnect(c.session, c.id, c)
+	if _, err := c.player.Sync(ctx); err != nil {
+		return err
+	}
+	if h.session&1 == 1 {
+		var lives bool
+		c.View(c, nil, func(v zookeeper.View) { lives = v.HasSession(h.session) })
+		if lives {
+			return errors.New("only a member can continue the session") // the client tries its next node
+		}
+		return errExpired
+	}
+	c.session &^= 1
+	c.timeout = min(max(h.timeout, c.opts.MinTimeout), c.opts.MaxTimeout)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.local = true
+	return nil
+}
+
+// refuseChange answers a local session's request to change the tree.
+func (c *conn) refuseChange(h header) (err error) {
+	code := jute.NotReadOnly
+	if h.op == jute.OpCloseSession {
+		code, err = jute.OK, errEnd
+	}
+	c.View(c, nil, func(v zookeeper.View) { c.answer(h, v.Zxid(), code, nil) })
+	return err
+}
