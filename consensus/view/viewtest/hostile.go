@@ -195,8 +195,11 @@ func (a *attack) strike(commands [][]byte) (view.Batch, error) {
 		return b, fmt.Errorf("entry %d with %d commands %.80q: %w", b.LSN(), len(commands), commands[:min(len(commands), 1)], err)
 	}
 	a.worst.commands += len(commands)
-	if a.worst.entry = max(a.worst.entry, used.time); len(commands) == 1 {
-		a.worst.command = max(a.worst.command, used.time)
+	if a.worst.entry = max(a.worst.entry, used.time); len(commands) == 1 && used.time > a.worst.command {
+		a.worst.command = used.time
+		if used.time > slackTime/2 {
+			a.t.Logf("entry %d takes %v for charges of %d and %d bytes: %.60q", b.LSN(), used.time, b.Commands[0].Meter.Used(), b.Meter.Used(), commands[0])
+		}
 	}
 	return b, nil
 }
