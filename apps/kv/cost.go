@@ -2,11 +2,16 @@ package kv
 
 import (
 	"bytes"
+	"context"
+	"iter"
 	"math"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/etcdserver/txn"
 	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -21,8 +26,8 @@ const (
 	commandSteps = 12
 	rangeSteps   = 12 // of an operation with a range
 	putSteps     = 20
-	readSteps    = 6 // of a key
-	deleteSteps  = 16
+	readSteps    = 4 // of a key
+	deleteSteps  = 14
 	leaseSteps   = 40
 	loginSteps   = 200  // the token stays in memory for minutes
 	commitSteps  = 2048 // of a command after which etcd commits the file
@@ -30,9 +35,10 @@ const (
 
 // Costs in bytes.
 const (
-	visitCost  = 64 // of a key in a range, also of a deleted one
-	putCost    = 5  // of each byte
-	deleteCost = 3  // of each byte of a key
+	visitCost     = 768 // of a key in a range
+	tombstoneCost = 128 // of a deleted key in a range, which etcd visits until a compaction
+	putCost       = 5   // of each byte
+	deleteCost    = 3   // of each byte of a key
 )
 
 const maxAlarms = 1024
@@ -67,10 +73,18 @@ func chargeDecoding(m *view.Meter, message []byte, of protoreflect.MessageDescri
 	return m.Err()
 }
 
+// indexed is a key with the size of its newest version.
+type indexed struct {
+	key  []byte
+	size int
+}
+
 // A bill adds up the costs of a command. The meter keeps its first error, so the methods return none.
 type bill struct {
 	*view.Meter
+	keys    mvcc.KV
 	index   *index
+	shorten bool      // the command may do a part of its range
 	check   int       // cost of a check of the user's permissions, in bytes
 	unswept int       // cost of the compacted tombstones in a range, in bytes
 	puts    []indexed // of the transaction so far
@@ -81,14 +95,15 @@ type bill struct {
 // charge pays for a checked command, and returns an error if it is refused. It shortens a deletion
 // that is too large, and rest is then an Unfinished.
 func (s *Store) charge(m *view.Meter, r *etcdserverpb.InternalRaftRequest) (rest, err error) {
-	b := bill{Meter: m, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
-	b.unswept = int(min(s.db.tx.next.Unswept, view.Budget/4/visitCost)) * visitCost
+	b := bill{Meter: m, keys: s.keys, index: s.sizes, check: s.checkCost(r.Header.GetUsername())}
+	b.unswept = int(min(s.db.tx.next.Unswept, view.Budget/4/tombstoneCost)) * tombstoneCost
 	b.pay(0, b.check)
 	switch { // in the order of etcd's applier
 	case r.Put != nil:
 		b.put(r.Put)
 	case r.DeleteRange != nil:
-		if next := b.delete(r.DeleteRange); next != nil && !r.DeleteRange.PrevKv {
+		b.shorten = !r.DeleteRange.PrevKv
+		if next := b.delete(r.DeleteRange); next != nil && b.shorten {
 			if err := s.permitted(r); err != nil { // etcd checks only the shortened range
 				return nil, err
 			}
@@ -154,10 +169,10 @@ func (b *bill) put(r *etcdserverpb.PutRequest) {
 }
 
 // each pays for a walk over a range, and calls visit for the keys that have a value or may have got
-// one in this transaction. visit reports whether it could pay. each returns the first key that was
-// not paid for, if an earlier one was.
+// one in this transaction. visit reports whether it could pay. If only a first part of the range is
+// paid for, each returns the end of that part.
 func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
-	if !b.pay(rangeSteps+len(b.puts)/16, 2*b.check) || len(end) > 0 && !b.pay(0, b.unswept) {
+	if !b.pay(rangeSteps+len(b.puts)/16, 2*b.check) {
 		return nil
 	}
 	for _, put := range b.puts {
@@ -165,16 +180,56 @@ func (b *bill) each(key, end []byte, visit func(indexed) bool) (next []byte) {
 			visit(put)
 		}
 	}
-	first := true
-	b.index.each(key, end, func(one indexed) bool {
-		paid := b.pay(0, visitCost+len(one.key)/8) && (one.deleted != 0 || visit(one))
-		if !paid && !first {
-			next = one.key
+	if len(end) == 0 {
+		if size, found := b.index.sizes[string(key)]; found {
+			visit(indexed{key, size})
 		}
-		first = false
-		return paid
+		return nil
+	}
+	skipped := 0
+	b.index.eachDeleted(key, end, func(deleted []byte) bool {
+		if b.shorten && skipped > view.Budget/4 {
+			end, next = deleted, deleted
+			return false
+		}
+		skipped += tombstoneCost + len(deleted)/8
+		return skipped <= view.Budget
 	})
+	if !b.pay(0, b.unswept+skipped) {
+		return nil
+	}
+	for live := range b.live(key, end) {
+		if !b.pay(0, visitCost+len(live)/4) || !visit(indexed{live, b.index.sizes[string(live)]}) {
+			if bytes.Equal(live, key) {
+				return nil
+			}
+			return live
+		}
+	}
 	return next
+}
+
+// live yields the keys with a value in a range of a request. It reads only etcd's index.
+func (b *bill) live(key, end []byte) iter.Seq[[]byte] {
+	if bytes.Equal(end, []byte{0}) { // no end
+		end = []byte{}
+	}
+	return func(yield func([]byte) bool) {
+		tx := b.keys.Read(mvcc.SharedBufReadTxMode, traceutil.TODO())
+		defer tx.End()
+		for from, page := key, 16; ; page = min(2*page, 1024) {
+			found, _ := tx.Range(context.Background(), from, end, mvcc.RangeOptions{FastKeysOnly: true, Limit: int64(page)}) // the newest revision exists
+			for _, kv := range found.KVs {
+				if !yield(kv.Key) {
+					return
+				}
+			}
+			if len(found.KVs) < page {
+				return
+			}
+			from = append(slices.Clip(found.KVs[page-1].Key), 0)
+		}
+	}
 }
 
 func (b *bill) read(one indexed) bool { return b.pay(readSteps, 2*one.size) }

@@ -180,6 +180,28 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	require.Zero(t, s.Size())
 }
 
+// TestDeletionPassesTombstones: a deletion gets past more deleted keys than a command may visit.
+func TestDeletionPassesTombstones(t *testing.T) {
+	s := open(t, t.TempDir())
+	defer s.Close()
+	perform(t, s, &request{Put: &etcdserverpb.PutRequest{Key: []byte("z")}})
+	for i := range 200_000 { // real deletions would take seconds
+		s.sizes.add(change{key: fmt.Append(nil, "gone", i), revision: s.Keys().Rev()})
+	}
+	deletion := &etcdserverpb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
+	for commands := 1; ; commands++ {
+		result := perform(t, s, &request{DeleteRange: deletion})[0]
+		if rest, unfinished := errors.AsType[Unfinished](result.Err); unfinished {
+			deletion.Key = []byte(rest.Next)
+			continue
+		}
+		require.NoError(t, result.Err)
+		require.EqualValues(t, 1, result.Resp.(*etcdserverpb.DeleteRangeResponse).Deleted)
+		require.Equal(t, 7, commands)
+		return
+	}
+}
+
 // TestUsersStayRemovable: the store refuses more permissions before their cost prevents any command.
 func TestUsersStayRemovable(t *testing.T) {
 	s := open(t, t.TempDir())

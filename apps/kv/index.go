@@ -11,21 +11,20 @@ import (
 // index has no sizes. Its content and the size of the file also depend on the progress of a
 // compaction, whereas the answers of this index depend only on the commands.
 type index struct {
-	keys      *btree.BTreeG[indexed]
-	compacted int64 // revision
+	sizes     map[string]int           // of the newest version of each key with a value
+	deleted   *btree.BTreeG[tombstone] // the last deletion of each key
+	compacted int64                    // revision
 
-	written  int64     // bytes of all versions
-	obsolete int64     // of those that have a successor, or are tombstones
-	dropped  int64     // of those that are compacted
-	history  []retired // by revision, after compacted
-	graves   []indexed // the tombstones in keys, by revision; some are no longer the newest version
+	written  int64       // bytes of all versions
+	obsolete int64       // of those that have a successor, or are tombstones
+	dropped  int64       // of those that are compacted
+	history  []retired   // by revision, after compacted
+	graves   []tombstone // all that are not swept, by revision
 }
 
-// indexed is the newest version of a key.
-type indexed struct {
-	key     []byte
-	size    int   // in the file
-	deleted int64 // the revision of a tombstone; 0 for a value
+type tombstone struct {
+	key      []byte
+	revision int64
 }
 
 // retired has the value of index.obsolete after a revision.
@@ -38,7 +37,7 @@ const (
 )
 
 func newIndex() *index {
-	return &index{keys: btree.NewG(16, func(a, b indexed) bool { return bytes.Compare(a.key, b.key) < 0 })}
+	return &index{sizes: make(map[string]int), deleted: btree.NewG(16, func(a, b tombstone) bool { return bytes.Compare(a.key, b.key) < 0 })}
 }
 
 // size returns the bytes of all versions that are not compacted.
@@ -46,16 +45,18 @@ func (x *index) size() int64 { return x.written - x.dropped }
 
 // add notes a new version of a key.
 func (x *index) add(w change) {
-	now, before := indexed{key: w.key, size: len(w.value) + versionOverhead}, x.obsolete
+	size, retires := len(w.value)+versionOverhead, x.sizes[string(w.key)]
 	if w.value == nil {
-		now.size, now.deleted = now.size+len(w.key), w.revision
-		x.obsolete, x.graves = x.obsolete+int64(now.size), append(x.graves, now)
+		size += len(w.key)
+		retires += size
+		delete(x.sizes, string(w.key))
+		x.graves = append(x.graves, tombstone{w.key, w.revision})
+		x.deleted.ReplaceOrInsert(tombstone{w.key, w.revision})
+	} else {
+		x.sizes[string(w.key)] = size
 	}
-	x.written += int64(now.size)
-	if old, found := x.keys.ReplaceOrInsert(now); found && old.deleted == 0 {
-		x.obsolete += int64(old.size)
-	}
-	if x.obsolete > before {
+	if x.written += int64(size); retires > 0 {
+		x.obsolete += int64(retires)
 		x.history = append(x.history, retired{w.revision, x.obsolete})
 	}
 }
@@ -78,7 +79,7 @@ func (x *index) replacedSince(revision int64) int {
 // tombstonesUpTo returns the number of tombstones that a compaction at a revision removes.
 func (x *index) tombstonesUpTo(revision int64) int {
 	upTo := func(revision int64) int {
-		return sort.Search(len(x.graves), func(i int) bool { return x.graves[i].deleted > revision })
+		return sort.Search(len(x.graves), func(i int) bool { return x.graves[i].revision > revision })
 	}
 	return max(upTo(revision)-upTo(x.compacted), 0)
 }
@@ -91,19 +92,19 @@ func (x *index) compact(revision int64) {
 
 // sweep frees the memory of some compacted tombstones. It changes no answer of the index.
 func (x *index) sweep(most int) {
-	for ; most > 0 && len(x.graves) > 0 && x.graves[0].deleted <= x.compacted; most-- {
-		if now, _ := x.keys.Get(x.graves[0]); now.deleted == x.graves[0].deleted {
-			x.keys.Delete(now)
+	for ; most > 0 && len(x.graves) > 0 && x.graves[0].revision <= x.compacted; most-- {
+		if last, _ := x.deleted.Get(x.graves[0]); last.revision == x.graves[0].revision {
+			x.deleted.Delete(last)
 		}
-		x.graves[0], x.graves = indexed{}, x.graves[1:]
+		x.graves[0], x.graves = tombstone{}, x.graves[1:]
 	}
 }
 
-// each calls visit for the keys in a range of a request, until it returns false. It includes the
-// tombstones that are not compacted, because etcd visits them too.
-func (x *index) each(key, end []byte, visit func(indexed) bool) {
-	x.keys.AscendGreaterOrEqual(indexed{key: key}, func(one indexed) bool {
-		return inRange(one.key, key, end) && (one.deleted != 0 && one.deleted <= x.compacted || visit(one))
+// eachDeleted calls visit for the keys in a range of a request that were deleted since the last
+// compaction, until it returns false.
+func (x *index) eachDeleted(key, end []byte, visit func(key []byte) bool) {
+	x.deleted.AscendGreaterOrEqual(tombstone{key: key}, func(one tombstone) bool {
+		return inRange(one.key, key, end) && (one.revision <= x.compacted || visit(one.key))
 	})
 }
 

@@ -226,7 +226,7 @@ func (l *lessor) plan(id lease.LeaseID, m *view.Meter) bool {
 	if m.Charge(leaseSteps, 0) != nil {
 		return false
 	}
-	l.planned.keys, l.planned.all = l.keysOf(id, func(key string) bool { return m.Charge(deleteSteps+2, deleteCost*len(key)) == nil })
+	l.planned.keys, l.planned.all = l.keysOf(id, func(key string) bool { return m.Charge(deleteSteps+4, deleteCost*len(key)) == nil })
 	return l.planned.all || len(l.planned.keys) > 0
 }
 
