@@ -171,8 +171,8 @@ var table = []mutant{
 	{
 		id: "consensus-14", bug: "a node stops though no more members contradict it than may lie",
 		file: "consensus/virtual/claims.go",
-		old:  `return s.MaxByzantine() + 1`,
-		new:  `return s.MaxByzantine()`,
+		old:  `agree >= enough`,
+		new:  `agree >= enough-1`,
 		test: "TestTally",
 	},
 
