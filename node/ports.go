@@ -121,19 +121,29 @@ func (n *Node) appsHandler() http.Handler {
 			continue
 		}
 		mux.HandleFunc(kind.Path, func(w http.ResponseWriter, r *http.Request) {
-			n.apps.mu.Lock()
-			app, runs := n.apps.running[kind.Name]
-			n.apps.mu.Unlock()
-			if runs {
+			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
 				app.handler().ServeHTTP(w, r)
 			} else if lastSpec(n.log).Plays(kind.Name) {
-				http.Error(w, "the application "+kind.Name+" does not run on this node", http.StatusServiceUnavailable)
+				http.Error(w, fmt.Sprintf("the application %s does not run on this node; /readyz/%[1]s has the reason", kind.Name), http.StatusServiceUnavailable)
 			} else {
 				http.Error(w, n.absent(kind.Name), http.StatusNotFound)
 			}
 		})
 	}
 	return mux
+}
+
+// awaitApp returns an application that runs. It waits while the application is being opened.
+func (n *Node) awaitApp(ctx context.Context, name string) (r running, runs bool) {
+	for {
+		n.apps.mu.Lock()
+		r, runs = n.apps.running[name]
+		_, failed := n.apps.failed[name]
+		n.apps.mu.Unlock()
+		if runs || failed || !lastSpec(n.log).Plays(name) || wait.Sleep(ctx, 10*time.Millisecond) != nil {
+			return r, runs
+		}
+	}
 }
 
 // serveClients serves the clients of an application until ctx ends. While the application does not

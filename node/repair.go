@@ -161,7 +161,7 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 		return n.snapshots.Adopt(file)
 	})
 	if errors.Is(err, peer.ErrNoSnapshot) {
-		return fmt.Errorf("no other node has a snapshot of it from lsn %d on; log_snapshot makes one there", least)
+		return fmt.Errorf("no other node has a snapshot of it between lsn %d and this node's tail; log_snapshot makes one there", least)
 	}
 	return err
 }

@@ -136,8 +136,8 @@ func TestRestoredApplication(t *testing.T) {
 	b := newBook(c)
 	stop := b.load()
 	testenv.Retry(t, "the counters are restored", number(3))
-	require.Contains(t, damaged.running().Stderr(), "application cannot be opened")
-	require.Contains(t, damaged.running().Stderr(), "application restored from a snapshot")
+	require.Contains(t, damaged.running().Stderr(), "application counter cannot be opened")
+	require.Contains(t, damaged.running().Stderr(), "application restored")
 	require.NoError(t, stop())
 	b.verify()
 	c.stop(c.nodes...)
@@ -179,7 +179,7 @@ func TestDroppedPayloads(t *testing.T) {
 		}
 		return err
 	})
-	require.Contains(t, fresh.running().Stderr(), "application restored from a snapshot")
+	require.Contains(t, fresh.running().Stderr(), "snapshot=true")
 	require.NoError(t, stop())
 	b.verify()
 	c.stop(c.nodes...)
