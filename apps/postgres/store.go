@@ -67,7 +67,7 @@ type store struct {
 func openStore(env view.AppEnv) (*store, error) {
 	opts := view.PebbleOptions(env.FS, env.Fatal)
 	opts.FlushDelayDeleteRange = 10 * time.Second // an idle node frees the disk too
-	db, err := pebble.Open(env.Dir, opts)
+	db, err := view.OpenPebble(env.Dir, opts)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", env.Dir, err)
 	}

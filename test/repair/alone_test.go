@@ -97,7 +97,7 @@ func TestDivergedApplication(t *testing.T) {
 	n.running[2].Terminate(t)
 	n.start(2, "DRIFT=1")
 	require.NoError(t, n.add(2, "drift"))
-	n.awaitCounter(2, "drift", 1, `{"value":0}`)
+	n.awaitCounter(2, "drift", 1, `{"error":"no such counter; the first add creates it"}`)
 	require.Contains(t, n.running[2].Stderr(), "2 of 3 members have the fingerprint")
 	require.NotContains(t, n.running[0].Stderr(), "application stopped")
 }

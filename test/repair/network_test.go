@@ -134,7 +134,7 @@ func (n *network) awaitCounter(i int, name string, want int, former ...string) {
 	n.t.Helper()
 	testenv.Retry(n.t, "counter "+name, func() error {
 		text, err := n.call(i, testnet.PortApps, "GET", "/counters/"+name, "")
-		if err == nil && text != fmt.Sprintf(`{"value":%d}`, want) {
+		if (err == nil || strings.Contains(text, "no such counter")) && text != fmt.Sprintf(`{"value":%d}`, want) {
 			require.Contains(n.t, former, text)
 			err = errors.New(text)
 		}

@@ -141,7 +141,7 @@ func (s *state) decodeSummary(b []byte) error {
 
 // Open opens the state in a directory, and creates it if there is none.
 func Open(dir string, opts Options) (*DB, error) {
-	db, err := pebble.Open(dir, view.PebbleOptions(opts.FS, opts.Fatal))
+	db, err := view.OpenPebble(dir, view.PebbleOptions(opts.FS, opts.Fatal))
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
 	}
