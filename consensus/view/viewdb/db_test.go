@@ -113,6 +113,7 @@ func TestDiskFails(t *testing.T) {
 	broken.On()
 	_, err := p.Propose(t.Context(), []byte("a"))
 	require.ErrorIs(t, err, consensus.ErrUnknownFate, "other nodes may have applied it")
+	<-p.Done()
 	require.ErrorIs(t, p.Err(), view.ErrStopped)
 	_, err = w.Capture(t.Context())
 	require.ErrorIs(t, err, consensus.ErrFailed)
