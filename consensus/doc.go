@@ -362,6 +362,7 @@
 //	               kept for the last W entries and for all that are not trimmed
 //	't'            lsn 8 | digest 32: the trim point; absent if nothing was trimmed
 //	'p' name       lsn 8: up to here the payloads of this application were dropped
+//	'w' lsn        bytes 8 | name: the size of this application's payloads since its last such key
 //	'r'            signed recovery that ends the last segment at an LSN which this node has not
 //	               reached yet; absent if there is none
 //	'd'            name of this disk 16

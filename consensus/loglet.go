@@ -176,6 +176,14 @@ type Attester interface {
 	Attest(store *Store, seg Segment, lsn LSN) ([]byte, error)
 }
 
+// A Pruner is an Engine that stores copies of the entries.
+type Pruner interface {
+	// Prune removes the copies of a segment's entries that the store has trimmed or shed
+	// (Store.Shed), unless a member still needs them. It reports whether it has removed shed
+	// entries. The segment's loglet may run, or may have ended. Calls do not overlap.
+	Prune(ctx context.Context, store *Store, seg Segment) (shed bool, err error)
+}
+
 // An EngineFunc is an Engine that consists of Open alone.
 type EngineFunc func(ctx context.Context, store *Store, seg Segment) (Loglet, error)
 

@@ -223,7 +223,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 				return err
 			}
 		}
-		return pb.Set(key(keyApplied, r.seg.Epoch), m.encode(), nil)
+		return errors.Join(s.weights.add(pb, entries), pb.Set(key(keyApplied, r.seg.Epoch), m.encode(), nil))
 	})
 	if err == nil && (b.Sync || next != nil) {
 		stop := s.Watch()

@@ -126,6 +126,10 @@ type Store struct {
 		seq *sequencer // of the last segment
 	}
 
+	weights  weights
+	unpurged atomic.Uint64 // the first LSN whose payload was dropped since Purge, or 0; lowered under trim
+	noReuse  atomic.Bool   // see walFS
+
 	signatures signatureCache
 	trim       sync.Mutex // serialises trims
 	admission  sync.Mutex // serialises changes of keyDisk and keySeen
@@ -138,6 +142,7 @@ type Store struct {
 		next     LSN             // tail: the first unwritten LSN
 		data     LSN             // of the newest application entry that is not trimmed; or 0
 		trimmed  LSN
+		shed     LSN // see Shed
 		recent   recent
 		held     map[Epoch]int // EngineAreas that are in use
 		wake     chan struct{} // closed at the next change of anything above; nil if nobody waits
@@ -211,7 +216,7 @@ func (s *Store) openDB() (err error) {
 // write-ahead log; see "The end of the write-ahead log" in doc.go.
 func (s *Store) pebbleOptions() *pebble.Options {
 	o := &pebble.Options{
-		FS:                 walFS{s.opts.FS},
+		FS:                 walFS{s.opts.FS, &s.noReuse},
 		FormatMajorVersion: pebble.FormatTableFormatV6,
 		CacheSize:          32 << 20,
 		MemTableSize:       16 << 20,
@@ -326,6 +331,7 @@ const (
 	keySegment = 's' // epoch -> segment
 	keyTrim    = 't' // -> lsn, digest at it
 	keyVouch   = 'v' // -> first epoch in which this disk may begin to vote
+	keyWeight  = 'w' // lsn -> bytes of payloads, application
 	keySealed  = 'z' // epoch -> SegmentEnd
 
 	storeVersion = 6
@@ -419,7 +425,7 @@ func (s *Store) load() error {
 	if s.mu.data, err = s.findData(head.next); err != nil {
 		return err
 	}
-	if err := s.loadPending(head); err != nil {
+	if err := errors.Join(s.loadPending(head), s.loadSpace()); err != nil {
 		return err
 	}
 	window, err := s.loadWindow(head, keyEnd(keyRecord))

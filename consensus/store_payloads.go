@@ -143,12 +143,19 @@ func (s *Store) dropSome(app string, upTo LSN) (done bool, err error) {
 		}
 		w := &writer{}
 		w.u64(uint64(last))
-		return b.Set(dropKey(app), w.b, nil)
+		return errors.Join(b.Set(dropKey(app), w.b, nil), s.weights.remove(b, app, last))
 	})
 	if err != nil {
 		return false, err
 	}
-	s.publish(func() { s.mu.recent.replace(entries) })
+	s.publish(func() {
+		s.mu.recent.replace(entries)
+		s.mu.shed = max(s.mu.shed, last)
+	})
+	if len(entries) > 0 {
+		first := uint64(entries[0].LSN)
+		s.unpurged.Store(min(cmp.Or(s.unpurged.Load(), first), first))
+	}
 	return last == upTo, nil
 }
 

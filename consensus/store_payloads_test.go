@@ -1,8 +1,13 @@
 package consensus
 
 import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"io"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -134,4 +139,70 @@ func TestDropAfterRecovery(t *testing.T) {
 	for _, e := range entries {
 		require.Equal(t, e.LSN <= 15, e.Record.Dropped != nil, "lsn %d", e.LSN)
 	}
+}
+
+// TestPayloadBytes: the store knows the size of each application's payloads after a restart, a drop
+// and a trim.
+func TestPayloadBytes(t *testing.T) {
+	const size = weightBytes / 2
+	fs, list := vfs.NewMem(), mixed(1, 25)
+	for i := range list {
+		list[i].Record.Payload = make([]byte, size)
+	}
+	s := openStore(t, fs)
+	apply(t, replicaOf(t, s), list[:24])
+	other := list[0].Record.App
+	want := func(ledger, others int64) {
+		t.Helper()
+		for range 2 {
+			require.Equal(t, []int64{ledger * size, others * size}, []int64{s.PayloadBytes("ledger", 0), s.PayloadBytes(other, 0)})
+			require.NoError(t, s.Close())
+			s = openStore(t, fs)
+		}
+	}
+	want(12, 12)
+	require.EqualValues(t, 4*size, s.PayloadBytes("ledger", 16))
+	require.NoError(t, s.DropPayloads(t.Context(), other, 16))
+	want(12, 4)
+	require.EqualValues(t, 16, s.Shed())
+	require.NoError(t, s.Trim(20))
+	want(2, 2)
+	require.NoError(t, s.Close())
+}
+
+// TestPurge: dropped payloads leave all files, whether they were in tables or in write-ahead logs.
+func TestPurge(t *testing.T) {
+	fs, list := vfs.NewMem(), mixed(1, 41)
+	for i := range list {
+		_, _ = rand.Read(list[i].Record.Payload) // pebble cannot compress it
+		list[i].Record.Payload = append(list[i].Record.Payload, rand.Text()...)
+	}
+	s := openStore(t, fs)
+	defer s.Close()
+	r := replicaOf(t, s)
+	apply(t, r, list[:20])
+	require.NoError(t, s.db.Flush())
+	apply(t, r, list[20:])
+	require.NoError(t, s.Sync())
+	stored := func() (apps []string) {
+		names, err := fs.List(s.opts.Dir)
+		require.NoError(t, err)
+		for _, name := range names {
+			if f, err := fs.Open(fs.PathJoin(s.opts.Dir, name)); err == nil { // pebble deletes files meanwhile
+				content, err := io.ReadAll(f)
+				require.NoError(t, errors.Join(err, f.Close()))
+				for _, item := range list {
+					if p := item.Record.Payload; bytes.Contains(content, p[len(p)-20:]) {
+						apps = append(apps, item.Record.App)
+					}
+				}
+			}
+		}
+		return apps
+	}
+	require.NoError(t, s.DropPayloads(t.Context(), "ledger", 40))
+	require.Contains(t, stored(), "ledger")
+	require.NoError(t, s.Purge(t.Context(), false))
+	require.Eventually(t, func() bool { return !slices.Contains(stored(), "ledger") }, time.Minute, 10*time.Millisecond)
+	require.Contains(t, stored(), list[0].Record.App)
 }

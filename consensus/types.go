@@ -91,8 +91,11 @@ const AppClock = "clock"
 // Bounds of a record.
 const (
 	MaxRecordBytes = 2 << 20 // of the encoded record, header included (Record.Size)
-	maxAppBytes    = 64
-	MaxTickBytes   = apartBytes - 1 // of the payload of a record of AppClock
+	// SmallRecordBytes is the size below which a record may overtake larger ones in the queues of an
+	// engine, so that one application's large records do not hold up the others.
+	SmallRecordBytes = 32 << 10
+	maxAppBytes      = 64
+	MaxTickBytes     = apartBytes - 1 // of the payload of a record of AppClock
 )
 
 // A Record is what an application appends.

@@ -1,12 +1,19 @@
 package consensus
 
-import "github.com/cockroachdb/pebble/v2/vfs"
+import (
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
 
 // A walFS writes zeros ahead of the end of pebble's write-ahead logs, as PostgreSQL does
 // (wal_init_zero). A sync then only overwrites blocks, and need not wait for the file's metadata.
 // Pebble has the same gain once it reuses files of full size, but that takes some 50 MB of entries
 // after each start. It reads zeros as the end of a log, like the old content of a reused file.
-type walFS struct{ vfs.FS }
+type walFS struct {
+	vfs.FS
+	noReuse *atomic.Bool // a new file replaces a reused one, whose old content must go
+}
 
 const (
 	walCategory vfs.DiskWriteCategory = "pebble-wal"
@@ -26,6 +33,12 @@ func (fs walFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, e
 
 // ReuseForWrite implements vfs.FS. Pebble reuses only write-ahead logs.
 func (fs walFS) ReuseForWrite(old, name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if fs.noReuse.Load() {
+		if err := fs.Remove(old); err != nil {
+			return nil, err
+		}
+		return fs.Create(name, category)
+	}
 	info, err := fs.Stat(old)
 	if err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -13,7 +14,7 @@ import (
 // TestZerosAhead: small writes seldom change the size of a write-ahead log, and the zeros never
 // replace data, in a new file or in a reused one.
 func TestZerosAhead(t *testing.T) {
-	fs, dir := walFS{vfs.Default}, t.TempDir()
+	fs, dir := walFS{vfs.Default, new(atomic.Bool)}, t.TempDir()
 	fill := func(f vfs.File, name string, writes int) {
 		var want []byte
 		sizes := map[int64]bool{}

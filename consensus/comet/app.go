@@ -1,7 +1,6 @@
 package comet
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -30,7 +29,7 @@ type app struct {
 	abci.BaseApplication
 	seg       consensus.Segment
 	replica   *consensus.Replica // nil while the epoch is only prepared
-	store     *consensus.Store
+	wal       *walCutter
 	area      *consensus.EngineArea
 	pool      *pool
 	blocks    *store.BlockStore
@@ -42,6 +41,7 @@ type app struct {
 
 	decided struct { // between FinalizeBlock and Commit
 		height      int64
+		size        int64 // of the transactions
 		block       block
 		misbehavior []abci.Misbehavior
 	}
@@ -53,7 +53,6 @@ const (
 	maxProposalBytes = consensus.MaxRecordBytes + 64<<10 // of the transactions in a block
 	maxBarrierBytes  = 16 << 10                          // the part for barriers
 	proposalOverhead = 4<<10 + maxBarrierBytes           // the part for head, Base and barriers
-	retainEvery      = 64                                // heights, until old blocks are dropped
 )
 
 // Info implements abci.Application.
@@ -205,7 +204,10 @@ func (h head) continues(at consensus.Position) error {
 // after a crash if the answer was not stored.
 func (a *app) FinalizeBlock(_ context.Context, req *abci.RequestFinalizeBlock) (*abci.ResponseFinalizeBlock, error) {
 	d := &a.decided
-	d.height, d.misbehavior = req.Height, req.Misbehavior
+	d.height, d.misbehavior, d.size = req.Height, req.Misbehavior, 0
+	for _, tx := range req.Txs {
+		d.size += int64(len(tx))
+	}
 	var err error
 	if d.block, err = decodeBlock(req.Txs); err == nil && uint64(req.Height) > a.replica.Applied() {
 		err = d.block.head.continues(a.replica.Position())
@@ -252,12 +254,11 @@ func (a *app) Commit(context.Context, *abci.RequestCommit) (*abci.ResponseCommit
 			return nil, a.fail(err)
 		}
 	}
-	retain, err := a.retain(d.height)
-	if err != nil {
-		return nil, a.fail(err)
-	}
 	a.committed(d.block, verdicts)
-	return &abci.ResponseCommit{RetainHeight: retain}, nil
+	if err := a.wal.committed(d.height, d.size); err != nil {
+		return nil, a.fail(fmt.Errorf("%w: cut CometBFT's write-ahead log: %w", consensus.ErrEngineFailed, err))
+	}
+	return &abci.ResponseCommit{}, nil
 }
 
 func (a *app) fail(err error) error {
@@ -272,29 +273,6 @@ func bringsSeal(b block) bool {
 // heightKey is the key of a block's height. next is the log's next LSN after the block.
 func heightKey(next consensus.LSN) []byte {
 	return binary.BigEndian.AppendUint64([]byte{keyHeight}, uint64(next))
-}
-
-// retain returns the lowest height that is still needed, or 0 to keep all blocks. A block is needed
-// until all its entries are trimmed. retain looks only at every retainEvery-th height.
-func (a *app) retain(height int64) (int64, error) {
-	trimmed := a.store.Trimmed()
-	if height%retainEvery != 0 || trimmed < a.seg.Base {
-		return 0, nil
-	}
-	last := int64(0)
-	var lastKey []byte
-	// The next LSN of a block with trimmed entries only is at most trimmed+1.
-	err := a.area.Scan([]byte{keyHeight}, heightKey(trimmed+2), func(k, v []byte) error {
-		last, lastKey = int64(binary.BigEndian.Uint64(v)), bytes.Clone(k)
-		return nil
-	})
-	if err != nil || last == 0 {
-		return 0, err
-	}
-	if err := a.area.Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{keyHeight}, lastKey) }); err != nil {
-		return 0, err
-	}
-	return min(last+1, height), nil
 }
 
 // conns are CometBFT's connections to the app. All of them call the app directly. CometBFT's own

@@ -41,6 +41,9 @@ type Options struct {
 	// MaxForeignBytes bounds the memory for waiting transactions of each other member. Further ones
 	// are refused, and sent again later. Default 16 MiB, not less than one record.
 	MaxForeignBytes int
+	// MaxHeldBytes bounds the old blocks that this node keeps only because another member has not
+	// applied them. A member that lags by more cannot catch up within its epoch. Default 4 GiB.
+	MaxHeldBytes int64
 	// PrepareTimeout is how long an epoch stays prepared without beginning. Default 2 min.
 	PrepareTimeout time.Duration
 
@@ -63,6 +66,7 @@ func (o *Options) ensureDefaults() {
 	}
 	o.MaxQueueBytes = cmp.Or(o.MaxQueueBytes, 64<<20)
 	o.MaxForeignBytes = cmp.Or(o.MaxForeignBytes, 16<<20)
+	o.MaxHeldBytes = cmp.Or(o.MaxHeldBytes, 4<<30)
 	o.PrepareTimeout = cmp.Or(o.PrepareTimeout, 2*time.Minute)
 }
 
@@ -87,8 +91,9 @@ func (o *Options) validate() error {
 // An Engine is the engine on one node. It also holds the prepared loglet of a possible next epoch.
 // Close it after the log.
 type Engine struct {
-	opts Options
-	mu   struct {
+	opts  Options
+	ended map[consensus.Digest]*pruner // of epochs without a loglet, by identity; only Prune uses it
+	mu    struct {
 		sync.Mutex
 		closed   bool
 		prepared *loglet     // nil: nothing is prepared
@@ -101,6 +106,7 @@ type Engine struct {
 var (
 	_ consensus.Engine   = (*Engine)(nil)
 	_ consensus.Attester = (*Engine)(nil)
+	_ consensus.Pruner   = (*Engine)(nil)
 )
 
 // New returns the engine with these options.
@@ -109,7 +115,7 @@ func New(opts Options) (*Engine, error) {
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("comet engine: %w", err)
 	}
-	return &Engine{opts: opts}, nil
+	return &Engine{opts: opts, ended: make(map[consensus.Digest]*pruner)}, nil
 }
 
 // Open implements consensus.Engine. It continues the epoch's prepared loglet if there is one.
@@ -315,6 +321,8 @@ type loglet struct {
 	drained chan struct{} // closed once every member has reported the Seal
 	drain   sync.Once     // closes drained
 	left    sync.Once
+	pruning sync.Mutex // guards pruner, and keeps the databases open for it
+	pruner  pruner
 
 	mu struct {
 		sync.Mutex
@@ -623,6 +631,8 @@ func (l *loglet) Close() error {
 // leave ends this node's part in the epoch, and frees its port. The stored entries remain readable.
 func (l *loglet) leave() {
 	l.left.Do(func() {
+		l.pruning.Lock()
+		defer l.pruning.Unlock()
 		l.opts.Metrics.end(l)
 		l.node.stop()
 	})

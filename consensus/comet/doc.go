@@ -101,6 +101,12 @@
 //	version = 1 | header in CometBFT's protobuf, with its length in four bytes | commit, likewise
 //	| number of transactions 4 | the block's transactions, each with its length in four bytes
 //
+// An anchor replaces pruned blocks. It is a later block without its records, and proves the log before
+// that block. The entries from the proven one to the anchor follow, without their payloads.
+//
+//	version = 2 | header | commit | 1 | the head | its Merkle path, in protobuf | entries, each with
+//	its length in four bytes
+//
 // # Store
 //
 // In the engine's area of the node's log store (package consensus, EngineArea):
@@ -110,11 +116,13 @@
 //	'n' lsn      height 8       the log's next LSN after the block at that height
 //	'o'          version = 1 | pieces of evidence 8 | height of the last block with evidence 8
 //	             | description of the last piece, to the end
+//	'a' lsn      an anchor, whose head has this next LSN
+//	'w'          height 8       below it, the headers of pruned blocks are gone too
 //	'b' ...      CometBFT's block store
 //	's' ...      CometBFT's state
 //	'e' ...      CometBFT's evidence
 //
-// Blocks are dropped when their entries are trimmed, and the whole area when the segment is.
+// Old blocks are pruned (prune.go), and the whole area goes when the segment is trimmed.
 // CometBFT's own write-ahead log holds the messages of the current height. It consists of files in
 // Options.Dir: one folder for each epoch, named by the epoch's number and the beginning of its
 // identity. The version in 'm' covers the folder too.

@@ -95,12 +95,12 @@ func TestStranded(t *testing.T) {
 	c.start(0, 1, 2, 3)
 	c.append(0, 3)
 	c.stop(3)
-	c.append(0, 2*retainEvery)
+	c.append(0, 128)
 	for i := range 2 {
-		c.eventually("it has them all", func() bool { return c.loglets[i].replica.Position().Next > 2*retainEvery })
+		c.eventually("it has them all", func() bool { return c.loglets[i].replica.Position().Next > 128 })
 		require.NoError(t, c.stores[i].Trim(101))
+		c.prune(i)
 	}
-	c.append(0, retainEvery)
 	for i := range 3 {
 		c.eventually("blocks are dropped", func() bool { return i == 2 || c.loglets[i].blocks.Base() > 90 })
 		c.eventually("it orders", func() bool { return c.loglets[i].Status().State == consensus.StateOrdering })

@@ -69,6 +69,8 @@ const (
 	keyStates   = 's'
 	keyEvidence = 'e'
 	keyOffences = 'o'
+	keyAnchor   = 'a'
+	keySwept    = 'w'
 )
 
 // storageVersion is the version of all values in the area, and of the files in Options.Dir.
@@ -162,10 +164,9 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	if err != nil {
 		return err
 	}
-	// The state of a block need not be synced, because the next block is synced later in the same
-	// write-ahead log.
-	n.states = sm.NewStore(database{n.area, keyStates, true, n.stopped}, sm.StoreOptions{DiscardABCIResponses: true})
+	n.states = newStates(n.area, n.stopped)
 	n.blocks = store.NewBlockStore(database{n.area, keyBlocks, false, n.stopped})
+	l.pruner = pruner{area: n.area, blocks: n.blocks, states: n.states, maxHeld: l.opts.MaxHeldBytes}
 	state, err := n.states.LoadFromDBOrGenesisDoc(doc)
 	if err != nil {
 		return fmt.Errorf("%w: CometBFT's state: %v", consensus.ErrCorrupt, err)
@@ -180,7 +181,7 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	n.gossip = newGossip(n.pool, l.acceptable, n.logger)
 	n.gossip.reported = l.checkDrained
 	n.app = &app{
-		seg: l.seg, replica: l.replica, store: l.store, area: n.area, pool: n.pool, blocks: n.blocks, now: l.opts.Now, logger: n.logger,
+		seg: l.seg, replica: l.replica, wal: &walCutter{path: filepath.Join(n.wal, walFile)}, area: n.area, pool: n.pool, blocks: n.blocks, now: l.opts.Now, logger: n.logger,
 		committed: l.blockCommitted,
 	}
 	if n.app.offences, err = openOffences(n.area, l.nameAt, n.logger); err != nil {
@@ -236,6 +237,12 @@ func (l *loglet) assemble(ctx context.Context, down *teardown) error {
 	n.reactor.SetLogger(log)
 	n.reactor.SetEventBus(n.bus)
 	return l.makeSwitch(conf.P2P, log)
+}
+
+// newStates returns the store of CometBFT's state. The state of a block need not be synced, because
+// the next block is synced later in the same write-ahead log.
+func newStates(area *consensus.EngineArea, stopped *atomic.Bool) sm.Store {
+	return sm.NewStore(database{area, keyStates, true, stopped}, sm.StoreOptions{DiscardABCIResponses: true})
 }
 
 // makeSwitch makes the p2p switch. Only the other members get a connection.

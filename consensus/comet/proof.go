@@ -2,9 +2,13 @@ package comet
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 
+	"github.com/cometbft/cometbft/crypto/merkle"
+	cmtcrypto "github.com/cometbft/cometbft/proto/tendermint/crypto"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/store"
 	"github.com/cometbft/cometbft/types"
@@ -12,33 +16,73 @@ import (
 	"ledgerd/consensus"
 )
 
-const proofVersion = 1
+// The first byte of a proof.
+const (
+	proofVersion  = 1 // a whole block
+	anchorVersion = 2 // an anchor, and the entries that lead to it
+)
 
 // prove makes the proof of the log up to the end of the block at a height: the block's header,
 // commit and transactions. ErrCorrupt if the block or its commit is missing.
 func prove(blocks *store.BlockStore, height int64) ([]byte, error) {
+	block, b, err := beginProof(proofVersion, blocks, height)
+	if err != nil {
+		return nil, err
+	}
+	return appendTxs(b, block.Txs), nil
+}
+
+// makeAnchor returns the anchor of a block: the block with its head as the only transaction, and the
+// path from the head to the header. An anchor has no payloads, and proves the log before the LSN next.
+func makeAnchor(blocks *store.BlockStore, height int64) (next consensus.LSN, anchor []byte, err error) {
+	block, b, err := beginProof(anchorVersion, blocks, height)
+	if err != nil {
+		return 0, nil, err
+	}
+	only, err := decodeBlock([][]byte{block.Txs[0]})
+	if err != nil {
+		return 0, nil, err
+	}
+	inclusion := block.Txs.Proof(0)
+	path, err := inclusion.Proof.ToProto().Marshal()
+	return only.head.next, appendBytes(appendTxs(b, block.Txs[:1]), path), err
+}
+
+// appendLink adds an entry to an anchor, with the hash of its payload if an application has written it.
+func appendLink(proof []byte, e consensus.Entry) []byte {
+	if r := &e.Record; r.Dropped == nil && r.App != consensus.AppLog && r.App != consensus.AppClock {
+		r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
+	}
+	return appendBytes(proof, consensus.AppendEntry(nil, e))
+}
+
+// beginProof returns a block, and the beginning of a proof with its header and commit.
+func beginProof(version byte, blocks *store.BlockStore, height int64) (*types.Block, []byte, error) {
 	block := blocks.LoadBlock(height)
 	commit := blocks.LoadBlockCommit(height)
 	if commit == nil {
 		commit = blocks.LoadSeenCommit(height)
 	}
 	if block == nil || commit == nil {
-		return nil, fmt.Errorf("%w: block %d or its commit is missing", consensus.ErrCorrupt, height)
+		return nil, nil, fmt.Errorf("%w: block %d or its commit is missing", consensus.ErrCorrupt, height)
 	}
 	h, err := block.Header.ToProto().Marshal()
 	if err != nil {
-		return nil, fmt.Errorf("encode header %d: %w", height, err)
+		return nil, nil, fmt.Errorf("encode header %d: %w", height, err)
 	}
 	c, err := commit.ToProto().Marshal()
 	if err != nil {
-		return nil, fmt.Errorf("encode commit %d: %w", height, err)
+		return nil, nil, fmt.Errorf("encode commit %d: %w", height, err)
 	}
-	b := appendBytes(appendBytes([]byte{proofVersion}, h), c)
-	b = binary.BigEndian.AppendUint32(b, uint32(len(block.Txs)))
-	for _, tx := range block.Txs {
+	return block, appendBytes(appendBytes([]byte{version}, h), c), nil
+}
+
+func appendTxs(b []byte, txs types.Txs) []byte {
+	b = binary.BigEndian.AppendUint32(b, uint32(len(txs)))
+	for _, tx := range txs {
 		b = appendBytes(b, tx)
 	}
-	return b, nil
+	return b
 }
 
 func appendBytes(dst, b []byte) []byte {
@@ -50,12 +94,16 @@ type proof struct {
 	header types.Header
 	commit *types.Commit
 	txs    types.Txs
+
+	// Of an anchor:
+	path  *merkle.Proof
+	links []consensus.Entry
 }
 
 // decodeProof decodes a proof strictly, but does not verify it. The error is ErrInvalid.
 func decodeProof(b []byte) (p proof, err error) {
 	bad := func(err error) (proof, error) { return proof{}, fmt.Errorf("%w: proof: %v", consensus.ErrInvalid, err) }
-	if len(b) == 0 || b[0] != proofVersion {
+	if len(b) == 0 || b[0] != proofVersion && b[0] != anchorVersion {
 		return bad(fmt.Errorf("%d bytes of unknown version", len(b)))
 	}
 	rest := b[1:]
@@ -98,10 +146,36 @@ func decodeProof(b []byte) (p proof, err error) {
 		}
 		p.txs = append(p.txs, tx)
 	}
-	if len(rest) > 0 {
-		return bad(fmt.Errorf("%d bytes after the end", len(rest)))
+	if b[0] == proofVersion {
+		if len(rest) > 0 {
+			return bad(fmt.Errorf("%d bytes after the end", len(rest)))
+		}
+		return p, nil
+	}
+	var path cmtcrypto.Proof
+	if raw := take(); err != nil || count != 1 || path.Unmarshal(raw) != nil {
+		return bad(errors.New("an anchor needs one transaction and its path"))
+	}
+	p.path, err = merkle.ProofFromProto(&path)
+	for err == nil && len(rest) > 0 {
+		if raw := take(); err == nil {
+			var e consensus.Entry
+			e, err = consensus.DecodeEntry(raw)
+			p.links = append(p.links, e)
+		}
+	}
+	if err != nil {
+		return bad(err)
 	}
 	return p, nil
+}
+
+// fitsHeader reports whether the header covers the transactions.
+func (p proof) fitsHeader() bool {
+	if p.path == nil {
+		return bytes.Equal(p.header.DataHash, p.txs.Hash())
+	}
+	return p.path.Index == 0 && p.path.Verify(p.header.DataHash, p.txs[0].Hash()) == nil
 }
 
 // verify returns an ErrInvalid unless more than two thirds of the segment's members committed the
@@ -117,7 +191,7 @@ func (p proof) verify(seg consensus.Segment, lsn consensus.LSN, digest consensus
 		return bad("the block is of chain %q, but epoch %d is chain %q", p.header.ChainID, seg.Epoch, chainID(seg))
 	case !bytes.Equal(p.header.ValidatorsHash, members.Hash()):
 		return bad("its validators are not the members of epoch %d", seg.Epoch)
-	case !bytes.Equal(p.header.DataHash, p.txs.Hash()):
+	case !p.fitsHeader():
 		return bad("the transactions are not the block's")
 	case !bytes.Equal(p.commit.BlockID.Hash, hash):
 		return bad("the commit is of another block")
@@ -133,7 +207,14 @@ func (p proof) verify(seg consensus.Segment, lsn consensus.LSN, digest consensus
 	if err != nil {
 		return bad("%v", err)
 	}
-	got, ok := b.digestAt(seg, lsn)
+	at := lsn
+	for _, e := range p.links { // each digest covers the one before
+		if at++; e.LSN != at || e.Verify(digest) != nil {
+			return bad("lsn %d does not continue it", at)
+		}
+		digest = e.Digest
+	}
+	got, ok := b.digestAt(seg, at)
 	if !ok {
 		return bad("this entry is not in the block, whose entries begin at lsn %d", b.head.next)
 	}

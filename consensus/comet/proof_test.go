@@ -72,11 +72,11 @@ func TestProof(t *testing.T) {
 func TestRetain(t *testing.T) {
 	testenv.NotShort(t)
 	c := startCluster(t, 1, nil)
-	c.append(0, 3*retainEvery)
+	c.append(0, 192)
 	l := c.loglets[0]
 	require.NoError(t, c.stores[0].Trim(101))
-	c.append(0, retainEvery)
-	c.eventually("blocks are dropped", func() bool { return l.blocks.Base() > 90 })
+	c.prune(0)
+	require.Greater(t, l.blocks.Base(), int64(90))
 	seg := c.stores[0].Segments()[0]
 	_, err := c.engines[0].Attest(c.stores[0], seg, 50)
 	require.Error(t, err)

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	cs "github.com/cometbft/cometbft/consensus"
@@ -52,12 +53,50 @@ func markHeight(path string, height int64) error {
 			break // older files have only lower marks
 		}
 	}
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND, 0)
+	return writeMark(path, height, 0)
+}
+
+// writeMark appends the mark at the end of a height to a file, which it opens with further flags.
+func writeMark(path string, height int64, flags int) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|flags, 0o600)
 	if err != nil {
 		return err
 	}
 	err = cs.NewWALEncoder(f).Encode(&cs.TimedWALMessage{Time: time.Now(), Msg: cs.EndHeightMessage{Height: height}})
 	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// A walCutter empties CometBFT's write-ahead log now and then. CometBFT needs only the messages of
+// the current height, but would keep a gigabyte of old blocks.
+type walCutter struct {
+	path   string
+	wanted atomic.Bool // the next block cuts the log
+	bytes  int64       // estimate of the log's growth since the last cut
+}
+
+const (
+	// maxWALBytes is more than one block, so that a block which is replayed from the log never cuts it.
+	maxWALBytes    = 32 << 20
+	heightWALBytes = 4 << 10 // estimate of the votes and steps of one height
+)
+
+// committed notes a block, and cuts the log if that is due. It runs on the goroutine that writes the
+// log, right after the mark of the height was synced. markHeight repairs a crash in between.
+func (c *walCutter) committed(height, blockBytes int64) error {
+	if c.bytes += blockBytes + heightWALBytes; !c.wanted.Swap(false) && c.bytes < maxWALBytes {
+		return nil
+	}
+	c.bytes = 0
+	older, err := filepath.Glob(c.path + ".*") // first, because CometBFT may rotate the new mark away
+	if err == nil {
+		err = writeMark(c.path, height, os.O_CREATE|os.O_TRUNC)
+	}
+	for _, file := range older {
+		if err == nil {
+			err = os.RemoveAll(file)
+		}
+	}
+	return err
 }
 
 // lastMark returns the last height that has its mark in a file; 0 if there is none. It reads up to

@@ -45,7 +45,8 @@
 //  5. An entry is applied only after it is synced here. A crash may take later entries from the
 //     raft log, but the mark never leads it.
 //  6. After it was applied, a raft entry is replaced by a reference to the log's entries, in a
-//     later write. So payloads are stored once. A raft entry with a void record is kept as it is.
+//     later write. So payloads are stored once. A raft entry with a void record is kept as it is,
+//     until the store drops payloads up to there; then the raft log is compacted.
 //  7. Every queue is bounded: appends by MaxQueueBytes (further ones wait), forwarded appends by
 //     MaxForwardedBytes (further ones are refused, and sent again later), frames by MaxInboxBytes
 //     (further ones are dropped, as by a network), reads by MaxReads (further ones get

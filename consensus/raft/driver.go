@@ -504,8 +504,11 @@ func (w *Write) merge(m *raftpb.Message) {
 func (d *Driver) housekeeping(w *Write) {
 	keep := uint64(d.opts.KeepEntries)
 	applied := min(d.log.position.Applied, d.rn.BasicStatus().Applied)
-	if d.log.position.Started && applied > keep && applied-keep-d.log.compacted.index >= max(1, keep/4) {
-		at := applied - keep
+	at := min(d.log.shed(), applied)
+	if applied > keep && applied-keep >= d.log.compacted.index+max(1, keep/4) {
+		at = max(at, applied-keep)
+	}
+	if d.log.position.Started && at > d.log.compacted.index {
 		if term, err := d.log.Term(at); err == nil {
 			w.compacted = mark{at, term}
 		}
@@ -581,7 +584,9 @@ func (d *Driver) applied(a *Apply) {
 		}
 		verdicts := a.verdicts[first:end]
 		void := func(v consensus.Verdict) bool { return v.Kind != consensus.Data }
-		if !slices.ContainsFunc(verdicts, void) { // else the log does not hold the whole group
+		if slices.ContainsFunc(verdicts, void) { // the log does not hold the whole group
+			d.log.whole = append(d.log.whole, whole{e.GetIndex(), a.position.Next - 1})
+		} else {
 			d.refs = append(d.refs, ref{e.GetIndex(), e.GetTerm(), verdicts[0].LSN, uint32(len(verdicts))})
 		}
 		for _, v := range verdicts {

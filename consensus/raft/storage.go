@@ -40,6 +40,12 @@ type ref struct {
 	count       uint32
 }
 
+// A whole is an applied raft entry that has its payloads and no reference. They are not above lsn.
+type whole struct {
+	index uint64
+	lsn   consensus.LSN
+}
+
 // mark is a raft index with its term.
 type mark struct{ index, term uint64 }
 
@@ -67,6 +73,7 @@ type storage struct {
 	compacted mark
 	last      uint64           // index of the last entry
 	runs      []run            // terms of (compacted.index, last]
+	whole     []whole          // ascending, above compacted
 	cache     []*raftpb.Entry  // the newest entries, without a gap up to last
 	bytes     int              // of their data
 	maxBytes  int              // of the cache
@@ -175,6 +182,9 @@ func (s *storage) load() error {
 			return fmt.Errorf("%w: raft entry %d is missing; the next stored entry is %d", consensus.ErrCorrupt, s.last+1, index)
 		}
 		s.extend(index, e.GetTerm())
+		if len(e.GetData()) > 0 && index <= s.position.Applied {
+			s.whole = append(s.whole, whole{index, s.position.Next - 1})
+		}
 		return nil
 	})
 	if err != nil {
@@ -471,6 +481,7 @@ func (s *storage) truncate(from uint64) {
 
 func (s *storage) compact(to mark) {
 	s.compacted = to
+	s.whole = slices.DeleteFunc(s.whole, func(w whole) bool { return w.index <= to.index })
 	for len(s.runs) > 1 && s.runs[1].from <= to.index+1 {
 		s.runs = s.runs[1:]
 	}
@@ -483,6 +494,22 @@ func (s *storage) compact(to mark) {
 	for len(s.cache) > 0 && s.cache[0].GetIndex() <= to.index {
 		s.evict()
 	}
+}
+
+// shed returns the index up to which the raft log must be compacted, because whole entries may hold
+// payloads that the store has dropped; 0 if none does.
+func (s *storage) shed() (index uint64) {
+	if len(s.whole) == 0 {
+		return 0
+	}
+	shed := s.store.Shed()
+	for _, w := range s.whole {
+		if shed == 0 || w.lsn > shed {
+			break
+		}
+		index = w.index
+	}
+	return index
 }
 
 // shrink keeps the cache within its bound. It may evict entries that are not applied yet, because

@@ -402,6 +402,32 @@ func (v *Log) DropPayloads(ctx context.Context, app string, upTo consensus.LSN) 
 	return v.store.DropPayloads(ctx, app, upTo)
 }
 
+// PayloadBytes returns the size of an application's payloads that this node holds after an LSN. It
+// may be off by 1 MiB.
+func (v *Log) PayloadBytes(app string, after consensus.LSN) int64 {
+	return v.store.PayloadBytes(app, after)
+}
+
+// Reclaim removes trimmed entries from the engines' storage, and dropped payloads from all files of
+// the log. It may take long. Call it regularly, from one goroutine, because an engine keeps its copies
+// while other members need them.
+func (v *Log) Reclaim(ctx context.Context) error {
+	if err := v.live(); err != nil {
+		return fmt.Errorf("reclaim space: %w", err)
+	}
+	pruned := false
+	for _, seg := range v.store.Segments() {
+		if engine, ok := v.opts.Engines[seg.Spec.Engine].(consensus.Pruner); ok {
+			shed, err := engine.Prune(ctx, v.store, seg)
+			if err != nil {
+				return fmt.Errorf("reclaim space of epoch %d: %w", seg.Epoch, err)
+			}
+			pruned = pruned || shed
+		}
+	}
+	return v.store.Purge(ctx, pruned)
+}
+
 // Trimmed returns the last trimmed LSN, or 0.
 func (v *Log) Trimmed() consensus.LSN { return v.store.Trimmed() }
 
