@@ -2,6 +2,7 @@ package comet
 
 import (
 	"encoding/binary"
+	"slices"
 	"testing"
 	"time"
 
@@ -127,6 +128,25 @@ func TestFloodTakesTurns(t *testing.T) {
 	waits(p, "late", 2*record, 0)
 	require.Zero(t, commit(t, p, maxProposalBytes)["honest"])
 	require.Positive(t, commit(t, p, maxProposalBytes)["honest"])
+}
+
+// TestSmallOvertakesLarge: a small transaction is in the next block, however many large ones of its
+// sender and of others wait. But small ones cannot keep a large one out for ever.
+func TestSmallOvertakesLarge(t *testing.T) {
+	const large = consensus.MaxRecordBytes / 2
+	p := newPool(16<<20, time.Minute)
+	for _, from := range []p2p.ID{"", "a", "b"} {
+		waits(p, from, large, upTo(0, 4)...)
+	}
+	waits(p, "b", 100, 4)
+	commit(t, p, 2*maxProposalBytes)
+	require.Equal(t, 10, p.Size())
+	require.False(t, slices.ContainsFunc(p.ReapMaxTxs(-1), func(tx types.Tx) bool { return len(tx) < large }))
+
+	p = newPool(16<<20, time.Minute)
+	waits(p, "a", large, 0)
+	waits(p, "a", 100, upTo(1, 1000)...)
+	require.GreaterOrEqual(t, len(p.ReapMaxTxs(-1)[maxPassed]), large)
 }
 
 // TestEqualShares: waiting senders get equal shares of the blocks, in bytes. Each sender's

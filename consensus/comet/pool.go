@@ -11,6 +11,7 @@ import (
 	"github.com/cometbft/cometbft/p2p"
 	"github.com/cometbft/cometbft/types"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
@@ -21,7 +22,7 @@ import (
 // Blocks are shared in the same way. The next transaction in a proposal is the oldest of the
 // waiting sender that has had the fewest bytes in blocks. So waiting senders get equal shares,
 // whatever the sizes of their transactions, and a sender with few transactions is served in the
-// next block.
+// next block. Within a sender's queue, a small transaction overtakes large ones.
 //
 // CometBFT uses the pool as its mempool. The pool wakes an idle chain: TxsAvailable fires when a
 // transaction waits and no proposal is in progress.
@@ -66,6 +67,7 @@ type pooled struct {
 	number uint64        // of this node's own transactions, ascending
 	seen   time.Time
 	gone   bool
+	passed int // number of small transactions that have overtaken it
 }
 
 // own reports whether the transaction is this node's own.
@@ -156,7 +158,7 @@ func (p *pool) insert(t *pooled) {
 	if q.waiting.Len() == 0 {
 		p.join(q)
 	}
-	t.at = q.waiting.PushBack(t)
+	t.at = q.place(t)
 	q.cost += costOf(t.tx)
 	if isBarrier(t.tx) {
 		q.barriers++
@@ -165,6 +167,23 @@ func (p *pool) insert(t *pooled) {
 	p.mu.count++
 	p.mu.bytes += int64(len(t.tx))
 	p.notify()
+}
+
+// maxPassed bounds how often a large transaction is overtaken, and how many a small one overtakes.
+const maxPassed = 32
+
+// place adds a transaction at the end of the queue, but a small one before the large ones there.
+func (q *queue) place(t *pooled) *list.Element {
+	at := q.waiting.PushBack(t)
+	for n := 0; len(t.tx) < consensus.SmallRecordBytes && n < maxPassed && at.Prev() != nil; n++ {
+		ahead := at.Prev().Value.(*pooled)
+		if len(ahead.tx) < consensus.SmallRecordBytes || ahead.passed == maxPassed {
+			break
+		}
+		ahead.passed++
+		q.waiting.MoveBefore(at, ahead.at)
+	}
+	return at
 }
 
 // join gives a newly waiting sender the served count of the least-served one, so that idle senders
@@ -304,19 +323,22 @@ func (p *pool) after(number uint64, bytes int, old time.Time) (txs [][]byte, las
 	return txs, last, p.mu.added
 }
 
-// ReapMaxBytesMaxGas implements mempool.Mempool.
+// ReapMaxBytesMaxGas implements mempool.Mempool. A sender whose next transaction does not fit into the
+// proposal leaves the rest of it to the others.
 func (p *pool) ReapMaxBytesMaxGas(maxBytes, _ int64) types.Txs {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var txs types.Txs
 	turns, shared := p.turns(), map[types.TxKey]bool{}
-	for room := maxBytes; len(turns) > 0; {
+	for room := min(maxBytes, maxProposalBytes); len(turns) > 0; {
 		i := nextTurn(turns)
 		t := turns[i].next.Value.(*pooled)
 		if size := sizeOf(t.tx); !shared[t.key] {
-			if room -= size; maxBytes >= 0 && room < 0 {
-				break
+			if maxBytes >= 0 && size > room {
+				turns = slices.Delete(turns, i, i+1)
+				continue
 			}
+			room -= size
 			txs = append(txs, t.tx)
 			turns[i].served += size
 			if len(p.mu.byKey[t.key]) > 1 {

@@ -139,6 +139,8 @@ func (d *Driver) propose() {
 	if d.writing != nil || len(d.writes) > 0 {
 		return
 	}
+	smallFirst(d.forwarded, consensus.Record.Size)
+	smallFirst(d.own[d.cursor:], (*Append).size)
 	now := d.clock.stamp(d.window())
 	var group []consensus.Record
 	size, total, dropped := 0, 0, false
@@ -202,15 +204,43 @@ func (d *Driver) propose() {
 	d.observe()
 }
 
+func (a *Append) size() int { return a.Record.Size() }
+
+// lookAhead is the number of waiting records among which the small ones go first. Together they fill
+// a quarter of a batch at most, so they cannot keep the large ones out.
+const lookAhead = 32
+
+// smallFirst moves the small records near the front of a queue before the large ones.
+func smallFirst[T any](queue []T, size func(T) int) {
+	small := 0
+	for i, r := range queue[:min(len(queue), lookAhead)] {
+		if size(r) < consensus.SmallRecordBytes {
+			copy(queue[small+1:i+1], queue[small:i])
+			queue[small] = r
+			small++
+		}
+	}
+}
+
+// forwardRoom returns the bytes of forwarded appends up to which a record of a size is accepted. Large
+// records leave a part of the room to small ones.
+func (d *Driver) forwardRoom(size int) int {
+	if size < consensus.SmallRecordBytes {
+		return d.opts.MaxForwardedBytes
+	}
+	return max(d.opts.MaxForwardedBytes/4*3, consensus.MaxRecordBytes)
+}
+
 // forward sends the own appends to the leader, as many as may be on their way.
 func (d *Driver) forward() {
+	smallFirst(d.own[d.cursor:], (*Append).size)
 	first := -1
 	for i := d.cursor; i < len(d.own); i++ {
 		a := d.own[i]
 		if a.done || a.handed || a.doubt != 0 {
 			continue
 		}
-		if a.after > d.tick || d.handed > d.opts.MaxForwardedBytes/2 {
+		if a.after > d.tick || d.handed > d.forwardRoom(a.size())/2 {
 			if first < 0 {
 				first = i
 			}

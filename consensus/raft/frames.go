@@ -78,7 +78,7 @@ func (d *Driver) frame(b []byte) error {
 func (d *Driver) message(from uint64, m message) error {
 	switch m.kind {
 	case kindAppend:
-		if d.leader != d.self || d.forwBytes+m.record.Size() > d.opts.MaxForwardedBytes {
+		if d.leader != d.self || d.forwBytes+m.record.Size() > d.forwardRoom(m.record.Size()) {
 			d.out = append(d.out, outgoing{from, message{kind: kindRefuse, key: m.record.Key()}})
 			return nil
 		}
