@@ -147,16 +147,21 @@ func storeOptions(g *network.Genesis, at places) consensus.StoreOptions {
 	return consensus.StoreOptions{FS: at.fs, Dir: at.log, NetworkID: g.ID, Genesis: g.Spec(), Window: int(g.DedupWindow), OnFatal: func(error) {}}
 }
 
+// essentialNames returns the names of the program's essential applications.
+func (n *Node) essentialNames() (names []string) {
+	for _, kind := range n.catalog.Apps {
+		if kind.Essential {
+			names = append(names, kind.Name)
+		}
+	}
+	return names
+}
+
 // observer returns the engine for segments in which this node does not order. It verifies proofs if
 // the segment's engine has them.
 func (n *Node) observer() consensus.Engine {
 	return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
-		opts := observer.Options{Peers: n.peers.all}
-		for _, kind := range n.catalog.Apps {
-			if kind.Essential {
-				opts.Needs = append(opts.Needs, kind.Name)
-			}
-		}
+		opts := observer.Options{Peers: n.peers.all, Needs: n.essentialNames()}
 		if kind, err := n.catalog.Engine(seg.Spec.Engine); err == nil && kind.Verify != nil {
 			opts.Prove = n.peers.prove
 		}

@@ -270,6 +270,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 		Registerer:   n.registry,
 		MaxWrite:     n.opts.Config.Log.MaxWrite,
 		Reserve:      n.opts.Config.Log.Reserve,
+		Essential:    n.essentialNames(),
 		OnFatal:      n.opts.Fatal,
 		OnHalt:       func(err error) { n.fail(advise(err)) },
 		RecoveryHint: "If too many of them are lost for good, use `ledgerd log recover`",

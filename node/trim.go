@@ -101,4 +101,4 @@ func (n *Node) durableApps() map[string]consensus.LSN {
 func trimStep(retain uint64) consensus.LSN { return consensus.LSN(max(retain/100, 1)) }
 
 // orders implements view.Options.Ordering.
-func (n *Node) orders(string) bool { return n.log.Space() == nil && n.log.Ordering() == nil }
+func (n *Node) orders(app string) bool { return n.log.SpaceFor(app) == nil && n.log.Ordering() == nil }

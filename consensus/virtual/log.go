@@ -62,9 +62,10 @@ type Options struct {
 	OnHalt func(error)
 
 	// Reserve is how many bytes must stay free on the disk of Dir. With less free space, Append
-	// refuses records from applications (ErrNoSpace). 0: no reserve. FreeSpace returns the free
-	// bytes; nil: ask FS.
+	// refuses records from applications (ErrNoSpace). 0: no reserve. Applications that are not
+	// Essential are refused earlier. FreeSpace returns the free bytes; nil: ask FS.
 	Reserve   int64
+	Essential []string
 	FreeSpace func() (uint64, error)
 
 	Checkpoint consensus.Checkpoint // see StoreOptions
@@ -282,7 +283,7 @@ func (v *Log) append(ctx context.Context, r consensus.Record) (consensus.LSN, er
 	if err := r.Validate(); err != nil {
 		return 0, err
 	}
-	if err := v.Space(); err != nil && r.App != consensus.AppLog {
+	if err := v.SpaceFor(r.App); err != nil {
 		return 0, err
 	}
 	accepts := r.Forwarded && r.Author == 0 // this node answers for r wherever it is a member

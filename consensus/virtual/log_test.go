@@ -5,10 +5,12 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -309,7 +311,7 @@ func TestReserve(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	v := open(t, func(o *virtual.Options) {
 		o.Reserve, o.FreeSpace = 100*mib, func() (uint64, error) { return free.Load(), nil }
-		o.Registerer = reg
+		o.Registerer, o.Essential = reg, []string{newRecord(1).App}
 	})
 	ctx := context.Background()
 	_, err := v.Append(ctx, newRecord(1))
@@ -335,4 +337,52 @@ func TestReserve(t *testing.T) {
 	lsn, err := v.Append(ctx, newRecord(2))
 	require.NoError(t, err)
 	require.Equal(t, consensus.LSN(2), lsn)
+}
+
+// TestSharesOfTheDisk runs in fake time. While the disk fills, the application that writes is refused
+// first, then the others, and the essential one last. It makes no difference who has sent a record.
+func TestSharesOfTheDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const mib = 1 << 20
+		var free atomic.Uint64
+		free.Store(100 * mib)
+		v := open(t, func(o *virtual.Options) {
+			o.Reserve, o.FreeSpace, o.Essential = 30*mib, func() (uint64, error) { return free.Load(), nil }, []string{"ledger"}
+			o.Genesis.Apps = map[string][]byte{"ledger": nil, "large": nil, "small": nil}
+		})
+		var seq uint64
+		write := func(app string, size int) error {
+			seq++
+			r := newRecord(seq)
+			r.App, r.Payload = app, make([]byte, size)
+			_, err := v.Append(t.Context(), r)
+			return err
+		}
+		refuses := func(freeMiB uint64, want ...string) {
+			t.Helper()
+			free.Store(freeMiB * mib)
+			time.Sleep(2 * time.Second)
+			for _, app := range []string{"ledger", "large", "small"} {
+				require.Equal(t, slices.Contains(want, app), errors.Is(write(app, 10), consensus.ErrNoSpace), "%s at %d MiB", app, freeMiB)
+			}
+			for _, app := range want {
+				_, err := v.Append(t.Context(), v.Stamp(consensus.Record{App: app, ID: newRecord(1).ID, Forwarded: true}))
+				require.ErrorIs(t, err, consensus.ErrNoSpace)
+			}
+		}
+		flood := func() {
+			for range 4 {
+				require.NoError(t, errors.Join(write("large", mib), write("ledger", mib)))
+			}
+		}
+		flood()
+		refuses(100)
+		refuses(59)
+		flood()
+		refuses(55, "large")
+		refuses(44, "large", "small")
+		refuses(29, "large", "small", "ledger")
+		refuses(40, "large", "small")
+		refuses(100)
+	})
 }

@@ -1,9 +1,13 @@
 package virtual
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -14,46 +18,104 @@ import (
 
 // A reserve is disk space that appends leave free. Members' disks fill up at about the same time,
 // and a log whose members have all run out of space is hard to restart. So each node stops
-// accepting records from applications before its disk is full. It still serves reads, orders the
-// records that other nodes accept, and accepts the log's own records, such as a Seal that brings in
-// members with larger disks.
+// accepting records from applications before its disk is full, in three stages:
+//
+//	free space below   refused are the records of
+//	2 reserves         each application that is not essential, once it has written its share
+//	1.5 reserves       all applications that are not essential
+//	1 reserve          all applications
+//
+// The node still serves reads, orders the records that other nodes accept, and accepts the log's own
+// records, such as a Seal that brings in members with larger disks.
 type reserve struct {
-	min  uint64                 // bytes; 0: nothing is checked
-	free func() (uint64, error) // of the log's disk
-	full atomic.Pointer[error]  // why appends are refused; nil if they are accepted
+	min       uint64                 // bytes; 0: nothing is checked
+	free      func() (uint64, error) // of the log's disk
+	essential []string
+	store     *consensus.Store
+	refused   atomic.Pointer[refusals]
+
+	// Only check uses these.
+	stage int           // 0: there is enough space
+	since consensus.LSN // the last entry before the first stage
 }
 
-const reserveTick = time.Second
+// refusals says why records are refused. A nil error means that they are accepted.
+type refusals struct {
+	all    error
+	others error // of the applications that are not essential
+	apps   map[string]error
+}
+
+const (
+	reserveTick = time.Second
+	// diskPerPayload is the disk space for a byte of payload: in the log, in the engine's copy, and in
+	// the application's state.
+	diskPerPayload = 3
+)
 
 func newReserve(o Options, s *consensus.Store) *reserve {
-	r := &reserve{min: uint64(max(0, o.Reserve)), free: o.FreeSpace}
+	r := &reserve{min: uint64(max(0, o.Reserve)), free: o.FreeSpace, essential: o.Essential, store: s}
 	if r.free == nil {
 		r.free = func() (uint64, error) {
 			usage, err := s.Options().FS.GetDiskUsage(s.Options().Dir)
 			return usage.AvailBytes, err
 		}
 	}
+	r.refused.Store(new(refusals))
 	return r
 }
 
-// check measures the free space. After a refusal, appends are accepted again only when a tenth more
-// than the reserve is free, so that a node at the limit does not switch back and forth.
-func (r *reserve) check() (free uint64, changed bool, err error) {
-	free, err = r.free()
-	if err != nil {
-		return 0, false, err
+// check decides on the refusals for some free space. A stage ends only when a tenth of the reserve
+// more is free, so that a node at a limit does not switch back and forth.
+func (r *reserve) check(free uint64) *refusals {
+	stage := 0
+	for i, limit := range []uint64{2 * r.min, r.min + r.min/2, r.min} {
+		if free < limit || r.stage > i && free < limit+r.min/10 {
+			stage = i + 1
+		}
 	}
-	was, now := r.full.Load() != nil, free < r.min
-	if was && free < r.min+r.min/10 {
-		now = true
+	if r.stage == 0 {
+		r.since = r.store.Next() - 1
 	}
-	if now {
-		why := fmt.Errorf("%w: %d MiB are free, %d MiB are reserved", consensus.ErrNoSpace, free>>20, r.min>>20)
-		r.full.Store(&why)
-	} else {
-		r.full.Store(nil)
+	r.stage = stage
+	now := new(refusals)
+	if stage >= 1 {
+		now.apps = r.overShare(free)
 	}
-	return free, was != now, nil
+	if stage >= 2 {
+		now.others = fmt.Errorf("%w: %d MiB are free, %d MiB are reserved for essential applications", consensus.ErrNoSpace, free>>20, (r.min+r.min/2)>>20)
+	}
+	if stage == 3 {
+		now.all = fmt.Errorf("%w: %d MiB are free, %d MiB are reserved", consensus.ErrNoSpace, free>>20, r.min>>20)
+	}
+	return now
+}
+
+// overShare returns the applications that have written their share of the first stage's space.
+func (r *reserve) overShare(free uint64) map[string]error {
+	chain := r.store.Segments()
+	apps := slices.DeleteFunc(slices.Collect(maps.Keys(chain[len(chain)-1].Spec.Apps)), r.isEssential)
+	over := make(map[string]error)
+	for _, app := range apps {
+		share := int64(r.min/2/diskPerPayload) / int64(len(apps))
+		if len(apps) > 1 && r.store.PayloadBytes(app, r.since) > share {
+			over[app] = fmt.Errorf("%w: %d MiB are free, and %s has used its share of them", consensus.ErrNoSpace, free>>20, app)
+		}
+	}
+	return over
+}
+
+func (r *reserve) isEssential(app string) bool { return slices.Contains(r.essential, app) }
+
+// String names the applications whose records are refused, or is empty.
+func (r *refusals) String() string {
+	switch {
+	case r.all != nil:
+		return "all applications"
+	case r.others != nil:
+		return "all but the essential applications"
+	}
+	return strings.Join(slices.Sorted(maps.Keys(r.apps)), ", ")
 }
 
 // watchReserve checks the free space until ctx ends or a measurement fails.
@@ -61,19 +123,22 @@ func (v *Log) watchReserve(ctx context.Context) {
 	ticker := time.NewTicker(reserveTick)
 	defer ticker.Stop()
 	for {
-		free, changed, err := v.reserve.check()
-		switch why := v.Space(); {
-		case errors.Is(err, vfs.ErrUnsupported): // in memory
+		free, err := v.reserve.free()
+		if err != nil {
+			if !errors.Is(err, vfs.ErrUnsupported) { // in memory
+				v.logger.Warn("cannot measure free disk space, so none is reserved", "err", err)
+			}
 			return
-		case err != nil:
-			v.logger.Warn("cannot measure free disk space, so none is reserved", "err", err)
-			return
-		case changed && why != nil:
-			v.logger.Error("this node takes no more records: free some disk space", "err", why)
-		case changed:
-			v.logger.Info("this node takes records again", "free", free)
 		}
-		v.metrics.space(free, v.Space() != nil)
+		now := v.reserve.check(free)
+		switch refused := now.String(); refused {
+		case v.reserve.refused.Swap(now).String():
+		case "":
+			v.logger.Info("this node takes records again", "free", free)
+		default:
+			v.logger.Error("this node takes no more records: free some disk space", "refused", refused, "free", free)
+		}
+		v.metrics.space(free, now.all != nil)
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
@@ -82,11 +147,18 @@ func (v *Log) watchReserve(ctx context.Context) {
 	}
 }
 
-// Space returns an ErrNoSpace while the disk is too full for records from applications, otherwise
-// nil.
-func (v *Log) Space() error {
-	if why := v.reserve.full.Load(); why != nil {
-		return *why
+// Space returns an ErrNoSpace while the disk is too full for the records of all applications,
+// otherwise nil.
+func (v *Log) Space() error { return v.reserve.refused.Load().all }
+
+// SpaceFor is Space for the records of one application.
+func (v *Log) SpaceFor(app string) error {
+	switch r := v.reserve.refused.Load(); {
+	case app == consensus.AppLog:
+		return nil
+	case v.reserve.isEssential(app):
+		return r.all
+	default:
+		return cmp.Or(r.all, r.others, r.apps[app])
 	}
-	return nil
 }
