@@ -148,6 +148,9 @@ func (n *Node) logOpen() {
 		attributes = append(attributes, "block", head.Block, "hash", head.Hash)
 	}
 	n.opts.Logger.Info("node open", attributes...)
+	for key, reason := range n.ineffective() {
+		n.opts.Logger.Warn("a setting does not have its full effect", "setting", key, "reason", reason)
+	}
 	if url := n.URL("metrics"); url != "" {
 		n.opts.Logger.Info("metrics", "url", url+"/metrics")
 	}
@@ -344,7 +347,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	var applications errgroup.Group
 	applications.Go(func() error { defer stop(); return n.play(below) })
 	applications.Go(func() error { defer stop(); return n.followChain(below) })
-	applications.Go(func() error { return n.keepSnapshots(below) })
+	applications.Go(func() error { return n.boundDisk(below) })
 	applications.Go(func() error { return n.repairApps(below) })
 	applications.Go(func() error { return n.audit(below) })
 	applications.Go(func() error { return n.watchHangs(below) })

@@ -7,11 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 	"ledgerd/rpc/logapi"
@@ -72,45 +70,7 @@ func (s madeSnapshots) shown(i snapshot.Info) logapi.Snapshot {
 	return logapi.Snapshot{LSN: i.LSN, File: filepath.Base(s.kept.Path(i)), Size: i.Size, SHA256: i.SHA256, Apps: strings.Split(i.Apps, ",")}
 }
 
-const (
-	// snapshotTick is the interval of the checks whether a snapshot or a trim is due.
-	snapshotTick = time.Second
-	// snapshotPause is the time until the next attempt after a failure, such as a full disk.
-	snapshotPause = time.Minute
-)
-
-// keepSnapshots makes snapshots and trims the log as configured, until ctx ends. If a snapshot
-// fails, it logs a warning. Only a storage failure ends the node.
-func (n *Node) keepSnapshots(ctx context.Context) error {
-	err := n.snapshotLoop(ctx)
-	if err != nil {
-		n.fail(err)
-	}
-	return err
-}
-
-func (n *Node) snapshotLoop(ctx context.Context) (err error) {
-	defer guard(&err)
-	config := n.opts.Config
-	if n.snapshots == nil || config.Snapshot.Every == 0 && config.Log.Retain == 0 && config.Apps.Retain == 0 {
-		return nil
-	}
-	for pause := snapshotTick; wait.Sleep(ctx, pause) == nil; {
-		pause = snapshotTick
-		switch err := errors.Join(n.makeDue(ctx), n.trim(ctx), n.dropPayloads(ctx)); {
-		case ctx.Err() != nil:
-			return nil
-		case errors.Is(err, consensus.ErrFailed):
-			return err
-		case err != nil:
-			n.opts.Logger.Warn("snapshot", "err", err, "again in", snapshotPause)
-			pause = snapshotPause
-		}
-	}
-	return nil
-}
-
-// makeDue makes a snapshot if the newest one is old enough.
+// makeDue makes a snapshot of all applications if snapshot.every asks for one.
 func (n *Node) makeDue(ctx context.Context) error {
 	every, newest, applied := n.opts.Config.Snapshot.Every, n.snapshots.Newest(n.runningApps()...), min(n.executed(), n.log.Status().Tail-1)
 	if every == 0 || applied < newest || uint64(applied-newest) < every {

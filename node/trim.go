@@ -2,9 +2,89 @@ package node
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/config"
 )
+
+const (
+	chorePause = time.Second
+	// failurePause is the time until the next attempt after a failure, such as a full disk.
+	failurePause = time.Minute
+)
+
+// boundDisk makes snapshots, trims the log and drops payloads, until ctx ends. Each chore has its own
+// goroutine, so that a slow or failing one holds up no other.
+func (n *Node) boundDisk(ctx context.Context) error {
+	if n.snapshots == nil {
+		return nil
+	}
+	var chores errgroup.Group
+	start := func(name string, chore func(context.Context) error) {
+		chores.Go(func() error {
+			err := n.repeat(ctx, name, chore)
+			if err != nil {
+				n.fail(err)
+			}
+			return err
+		})
+	}
+	start("snapshot", func(ctx context.Context) error { return errors.Join(n.makeDue(ctx), n.trim(ctx)) })
+	start("reclaim", n.log.Reclaim)
+	for _, kind := range n.catalog.Apps {
+		if !kind.Essential {
+			start("payloads of "+kind.Name, func(ctx context.Context) error { return n.boundPayloads(ctx, kind.Name) })
+		}
+	}
+	return chores.Wait()
+}
+
+// repeat runs a chore until ctx ends or the storage fails. It logs other errors.
+func (n *Node) repeat(ctx context.Context, name string, chore func(context.Context) error) (err error) {
+	defer guard(&err)
+	for pause := chorePause; wait.Sleep(ctx, pause) == nil; {
+		pause = chorePause
+		switch err := chore(ctx); {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, consensus.ErrFailed):
+			return err
+		case err != nil:
+			n.opts.Logger.Warn("cannot free disk space", "chore", name, "err", err, "again in", failurePause)
+			pause = failurePause
+		}
+	}
+	return nil
+}
+
+// ineffective returns the settings that do less than an operator would expect, with the reasons.
+func (n *Node) ineffective() map[string]string {
+	c, why := n.opts.Config, make(map[string]string)
+	switch window := n.opts.Genesis.DedupWindow; {
+	case c.Log.Retain == 0 && c.Log.Hold != config.DefaultHold:
+		why["log.hold"] = "the log is never trimmed, because log.retain is 0"
+	case c.Log.Retain == 0:
+	case c.Snapshot.Every == 0:
+		why["log.retain"] = "the log is trimmed only below a snapshot of all applications; set snapshot.every"
+	case c.Log.Retain < window:
+		why["log.retain"] = fmt.Sprintf("the log also keeps the %d entries before the oldest snapshot (network.dedupWindow)", window)
+	}
+	if c.Apps.Retain > 0 && c.Snapshot.Every == 0 {
+		why["apps.retain"] = "payloads are dropped only below a snapshot; set snapshot.every"
+	}
+	for key, value := range map[string]uint64{"snapshot.every": c.Snapshot.Every, "log.retain": c.Log.Retain, "apps.retain": c.Apps.Retain} {
+		if value > 0 && n.opts.Home == "" {
+			why[key] = "a node without a home makes no snapshots"
+		}
+	}
+	return why
+}
 
 // A trimPolicy decides how much of the log this node keeps. Each node decides for itself.
 type trimPolicy struct {
@@ -38,7 +118,7 @@ func before(lsn consensus.LSN, n uint64) consensus.LSN {
 
 // trim trims the log as trimPolicy allows.
 func (n *Node) trim(ctx context.Context) error {
-	if !n.checked() {
+	if n.opts.Config.Log.Retain == 0 || !n.checked() {
 		return nil // an application that goes back needs the log from there
 	}
 	tail, err := n.log.Tail(ctx, consensus.Fast)
@@ -62,38 +142,6 @@ func (n *Node) trim(ctx context.Context) error {
 	}
 	n.opts.Logger.Info("log trimmed", "part", "log", "from", trimmed+1, "to", point)
 	return nil
-}
-
-// dropPayloads drops old payloads (apps.retain). The entries stay, so a new node can still replay
-// the essential applications from the genesis. It gets the others from a snapshot.
-func (n *Node) dropPayloads(ctx context.Context) error {
-	if n.opts.Config.Apps.Retain == 0 || !n.checked() {
-		return nil
-	}
-	tail, err := n.log.Tail(ctx, consensus.Fast)
-	if err != nil {
-		return err
-	}
-	for name, durable := range n.durableApps() {
-		policy := trimPolicy{durable: durable, snapshot: n.snapshots.Oldest(name), tail: tail, retain: n.opts.Config.Apps.Retain}
-		if err := n.log.DropPayloads(ctx, name, policy.point()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// durableApps returns the durable position of each open application that is not essential.
-func (n *Node) durableApps() map[string]consensus.LSN {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
-	all := map[string]consensus.LSN{}
-	for name, r := range n.apps.running {
-		if !r.kind.Essential {
-			all[name] = r.player.Durable()
-		}
-	}
-	return all
 }
 
 // trimStep is the minimum number of entries of a trim, a hundredth of the kept entries, because

@@ -144,9 +144,11 @@ func (p Peer) BootstrapPeers() []PeerAddress {
 // Apps is the section of the port that applications with an HTTP interface share.
 type Apps struct {
 	Port
-	Serve  []string `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
-	Expose []string `setting:"expose" doc:"Applications whose data all clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
-	Retain uint64   `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for all. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
+	Serve       []string      `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
+	Expose      []string      `setting:"expose" doc:"Applications whose data all clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
+	Retain      uint64        `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
+	RetainBytes int64         `setting:"retain_bytes,bytes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
+	RetainTime  time.Duration `setting:"retain_time" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`
 }
 
 // Exposes reports whether clients of other ports may read an application's data.
@@ -161,13 +163,16 @@ type Log struct {
 	Retain   uint64        `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every too."`
 	Hold     uint64        `setting:"hold" range:"0..1000000000000000" doc:"Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. Beyond that, the application can only continue from a snapshot of another node."`
 	MaxWrite time.Duration `setting:"max_write" range:"1s..1h" doc:"Time for a write to the shared log, with its fsync. If a write takes longer, the disk hangs, and the process ends with exit code 74."`
-	Reserve  int64         `setting:"reserve,bytes" doc:"Minimum of free disk space. Below it, the node accepts no writes, so that the log does not fill the disk; \"0B\" for no limit."`
+	Reserve  int64         `setting:"reserve,bytes" doc:"Minimum of free disk space. Below it, the node accepts no writes, so that the log does not fill the disk. Applications beside the ledger are refused earlier, from twice this value on. \"0B\" for no limit."`
 }
+
+// DefaultHold is the default of log.hold.
+const DefaultHold = 1_000_000
 
 // Snapshot is the section of the snapshots.
 type Snapshot struct {
-	Every uint64 `setting:"every" range:"0..1000000000000000" doc:"Number of log entries between two snapshots; 0 for no snapshots."`
-	Keep  int    `setting:"keep" range:"1..100" doc:"Number of newest snapshots to keep."`
+	Every uint64 `setting:"every" range:"0..1000000000000000" doc:"Number of log entries between two snapshots of all applications; 0 for none. apps.retain_bytes and apps.retain_time make snapshots of single applications."`
+	Keep  int    `setting:"keep" range:"1..100" doc:"Number of newest snapshots to keep of each application."`
 }
 
 // Default returns the settings for an empty config.toml, without applications and services.
@@ -176,8 +181,8 @@ func Default() *Config {
 		Node:     Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, StopTimeout: 30 * time.Second, Join: "full"},
 		RPC:      RPC{Port: newPort("127.0.0.1:8545", 2000, 1000), Server: jsonrpc.DefaultOptions()},
 		Metrics:  newPort("127.0.0.1:9545", 64, 16),
-		Apps:     Apps{Port: newPort("", 0, 512)},
-		Log:      Log{Format: "text", Level: "info", Hold: 1_000_000, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
+		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour},
+		Log:      Log{Format: "text", Level: "info", Hold: DefaultHold, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Snapshot: Snapshot{Keep: 2},
 		added:    make(map[string]any),
 	}

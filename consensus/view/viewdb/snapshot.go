@@ -23,6 +23,11 @@ func (d *DB) Capture(context.Context) (view.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	batch, now := d.db.NewBatch(), d.now() // a sync lets the node drop the payloads that the snapshot covers
+	if err := errors.Join(d.commit(batch, &now, true), batch.Close()); err != nil {
+		r.Release()
+		return nil, err
+	}
 	return r, nil
 }
 
