@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 
@@ -9,21 +10,29 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.etcd.io/etcd/server/v3/storage/schema"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
-// contents has the hash of everything that commands can change: the newest version of each key, the
-// revisions, leases, users, roles and alarms. It is a function of the database file, and computed
-// anew when the file is opened. So a node that restores a forged snapshot has another digest than
-// the others. Older versions of keys are not covered, because each node removes them in its own
-// time.
+// contents has the hashes of everything that clients can read or that commands depend on. They are a
+// function of the database file, and computed anew when the file is opened. So a node that restores a
+// forged snapshot has another digest than the others.
+//
+// hash covers the newest version of each key, the leases, users, roles and alarms. A set cannot cover
+// older versions, because each node removes them in its own time. So each new version adds a link to
+// a chain: the hash of the last link, the version, and the version that it replaces. The chain from the
+// last compaction on thus covers every version that a read can return.
 type contents struct {
 	hash     view.SetHash
 	elements map[[16]byte]consensus.Digest // by the hash of what identifies them
+	head     link
 }
+
+// A link is the chain's hash after a version. The seal of a version has the link before it.
+type link [16]byte
 
 // A change is a write to the database, as contents sees it.
 type change struct {
@@ -38,18 +47,15 @@ type change struct {
 func changeOf(b backend.Bucket, key, value []byte) (change, bool) {
 	switch b.ID() {
 	case schema.Key.ID():
-		var kv mvccpb.KeyValue
-		if proto.Unmarshal(value, &kv) != nil {
-			return change{}, false // etcd wrote it a moment ago
-		}
+		name, _ := protowire.ConsumeBytes(value[min(1, len(value)):]) // the key is the first field
 		if mvcc.IsTombstone(key) {
 			value = nil
 		}
-		return change{b, kv.Key, value, mvcc.BytesToRev(key).Main}, true
+		return change{b, bytes.Clone(name), value, mvcc.BytesToRev(key).Main}, true
 	case schema.Meta.ID():
 		return change{b, key, value, 0}, bytes.Equal(key, schema.ScheduledCompactKeyName)
 	case own.ID():
-		return change{b, key, value, 0}, !bytes.Equal(key, positionKey)
+		return change{b, key, value, 0}, !bytes.Equal(key, positionKey) && !bytes.Equal(key, linkKey) && !bytes.Equal(key, sumKey)
 	case schema.Lease.ID(), schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
 		return change{b, key, value, 0}, true
 	}
@@ -64,21 +70,36 @@ func present(value []byte) []byte {
 	return value
 }
 
-// load reads everything from a database, and adds the versions of the keys to an index.
+// load reads everything from a database, and adds the versions of the keys to an index. tx returns
+// values with their seals.
 func (c *contents) load(tx backend.UnsafeReader, sizes *index) error {
 	c.hash, c.elements = view.SetHash{}, make(map[[16]byte]consensus.Digest)
+	compacted, _ := mvcc.UnsafeReadScheduledCompact(tx)
+	versions := lineage{compacted: max(compacted, 1), newest: make(map[[16]byte]version)}
 	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, schema.Lease, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
-		err := tx.UnsafeForEach(b, func(key, value []byte) error {
+		err := tx.UnsafeForEach(b, func(key, value []byte) (err error) {
+			var previous link
+			if hasSeals(b.Name()) {
+				if value, previous, err = unseal(b.Name(), key, value); err != nil {
+					return err
+				}
+			}
 			w, counts := changeOf(b, key, present(value))
-			if counts && b.ID() == schema.Key.ID() {
-				sizes.add(w)
+			if !counts {
+				return nil
 			}
-			if counts && w.value != nil {
-				c.elements[w.id()] = w.element()
-			} else if counts {
-				delete(c.elements, w.id())
+			old, element := c.replace(w)
+			if b.ID() != schema.Key.ID() {
+				return nil
 			}
-			return nil
+			sizes.add(w)
+			if w.revision > versions.compacted {
+				if versions.last.Main > versions.compacted && previous != c.head {
+					return damage("revision %x does not continue the chain", key)
+				}
+				c.head = previous.next(key, old, element)
+			}
+			return versions.add(w, key, value)
 		})
 		if err != nil {
 			return err
@@ -90,18 +111,71 @@ func (c *contents) load(tx backend.UnsafeReader, sizes *index) error {
 	return nil
 }
 
-// apply replaces an element.
-func (c *contents) apply(w change) {
-	id := w.id()
-	if old, there := c.elements[id]; there {
+// A lineage checks what the hashes cannot: that the chain begins right after the compaction, and that
+// etcd builds the right index from the versions, also from those that only await their removal.
+type lineage struct {
+	compacted int64
+	last      mvcc.Revision
+	newest    map[[16]byte]version // by change.id
+}
+
+// A version has the revision that created a key, and the number of its changes since. It is zero
+// after a deletion.
+type version struct{ created, number int64 }
+
+func (l *lineage) add(w change, key, value []byte) error {
+	var kv mvccpb.KeyValue
+	at, id := mvcc.BytesToRev(key), w.id()
+	valid := proto.Unmarshal(value, &kv) == nil && bytes.Equal(kv.Key, w.key) && at.GreaterThan(l.last)
+	if at.Main > l.compacted && l.last.Main <= l.compacted {
+		valid = valid && at == mvcc.Revision{Main: l.compacted + 1}
+	}
+	now := version{kv.CreateRevision, kv.Version}
+	switch before, known := l.newest[id]; {
+	case w.value == nil:
+		valid = valid && len(value) == 1+protowire.SizeBytes(len(w.key))
+	case kv.ModRevision != at.Main:
+		valid = false
+	case known:
+		valid = valid && now == version{cmp.Or(before.created, at.Main), before.number + 1}
+	}
+	if !valid {
+		return damage("revision %x does not follow from the earlier ones", key)
+	}
+	l.last, l.newest[id] = at, now
+	return nil
+}
+
+// next returns the link after a version with a key in the file.
+func (l link) next(key []byte, old, element consensus.Digest) link {
+	var b [len(l) + 2*len(old) + 32]byte
+	sum := sha256.Sum256(append(append(append(append(b[:0], l[:]...), old[:]...), element[:]...), key...))
+	return link(sum[:])
+}
+
+// apply adds a change to the hashes. key is that of the write to the file.
+func (c *contents) apply(w change, key []byte) {
+	old, element := c.replace(w)
+	if old != (consensus.Digest{}) {
 		c.hash.Remove(old)
-		delete(c.elements, id)
 	}
 	if w.value != nil {
-		element := w.element()
 		c.hash.Insert(element)
-		c.elements[id] = element
 	}
+	if w.bucket.ID() == schema.Key.ID() {
+		c.head = c.head.next(key, old, element)
+	}
+}
+
+// replace replaces an element. old is zero if there was none.
+func (c *contents) replace(w change) (old, element consensus.Digest) {
+	id, element := w.id(), w.element()
+	if old = c.elements[id]; w.value != nil {
+		c.elements[id] = element
+	} else {
+		delete(c.elements, id)
+	}
+	return old, element
 }
 
 func (w change) id() (id [16]byte) {
@@ -120,11 +194,11 @@ func (w change) element() consensus.Digest {
 // digest returns the digest of the state with its revisions, size and position. It leaves out the
 // LSNs of the log, which the host compares with the log itself.
 func (c *contents) digest(r revisions, size int64, at position) consensus.Digest {
-	b := make([]byte, 0, 8*8+len(at.Clock)+8*len(c.hash))
+	b := make([]byte, 0, 8*8+len(at.Clock)+len(c.head)+8*len(c.hash))
 	for _, n := range []uint64{uint64(r.compacted), uint64(r.last), uint64(size), at.Done, at.Spent, at.Expired, at.Unswept, uint64(at.Block)} {
 		b = binary.BigEndian.AppendUint64(b, n)
 	}
-	b = append(b, at.Clock[:]...)
+	b = append(append(b, at.Clock[:]...), c.head[:]...)
 	for _, word := range &c.hash {
 		b = binary.BigEndian.AppendUint64(b, word)
 	}

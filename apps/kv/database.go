@@ -1,12 +1,16 @@
 package kv
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
+	"math"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/etcd/server/v3/storage/backend"
 	"go.etcd.io/etcd/server/v3/storage/schema"
 	"go.uber.org/zap"
@@ -16,12 +20,17 @@ import (
 )
 
 // A database is etcd's storage backend. Each of its commits also stores the position that the
-// committed changes belong to.
+// committed changes belong to. All access to the file passes here, for the checksums and the health.
 type database struct {
 	backend.Backend
+	dir     string
+	health  *health
+	foreign bool // see Options.Foreign
 	tx      batchTx
+	shared  readTx
 	leases  *lessor
 	durable atomic.Uint64 // LSN up to which the file holds the log
+	copying sync.RWMutex  // read-locked by each snapshot, whose end Defrag would wait for
 
 	closing chan struct{}
 	syncing sync.WaitGroup // for keepDurable
@@ -45,8 +54,8 @@ type position struct {
 // whole reports whether the state is that after Applied, without a part of what follows.
 func (p position) whole() bool { return p.Anchor <= p.Applied && p.Block <= p.Applied+1 && !p.Backlog }
 
-// own is the bucket for what etcd does not store: the position, and the deadlines of the leases.
-// etcd ignores it.
+// own is the bucket for what etcd does not store: the position, the checksum, and the deadlines of the
+// leases. etcd ignores it.
 var own = bucket{}
 
 type bucket struct{}
@@ -56,82 +65,141 @@ func (bucket) Name() []byte            { return []byte("ledgerd") }
 func (bucket) String() string          { return "ledgerd" }
 func (bucket) IsSafeRangeBucket() bool { return false }
 
-var positionKey = []byte("position")
+// The keys in the bucket own that each commit writes.
+var positionKey, linkKey, sumKey = []byte("position"), []byte("link"), []byte("sum")
 
 // lockTime is the time for which an opening waits for another owner of the file.
 const lockTime = time.Second
 
-// openDatabase opens the file, or creates it. The leases are written with each commit.
-func openDatabase(path string, leases *lessor, halted *atomic.Bool, opts Options, logger *zap.Logger) (db *database, err error) {
+// openDatabase verifies and opens the file, or creates it. The leases are written with each commit.
+func openDatabase(path string, leases *lessor, health *health, opts Options, logger *zap.Logger) (db *database, err error) {
+	if !opts.Foreign {
+		if err := verifyFile(path); err != nil {
+			return nil, fmt.Errorf("%w: %s", err, path)
+		}
+	}
 	defer func() {
 		if p := recover(); p != nil { // etcd's way to report that it cannot open a file
 			err = fmt.Errorf("%v: %s", p, path)
 		}
 	}()
-	db = &database{leases: leases, closing: make(chan struct{})}
+	db = &database{dir: filepath.Dir(path), health: health, foreign: opts.Foreign, leases: leases, closing: make(chan struct{})}
 	config := backend.DefaultBackendConfig(logger)
-	config.Path, config.BatchInterval, config.Hooks = path, opts.CommitInterval, db
-	config.Timeout = lockTime
+	config.Path, config.Hooks, config.Timeout = path, db, lockTime
+	config.BatchInterval = math.MaxInt64 // keepDurable commits instead, under the guard
 	db.Backend = backend.New(config)
-	db.tx.BatchTx, db.tx.halted = db.Backend.BatchTx(), halted
-	db.tx.LockOutsideApply()
-	defer db.tx.Unlock()
-	for _, b := range append([]backend.Bucket{own}, schema.AllBuckets...) { // all, as in a file of etcd
-		db.tx.UnsafeCreateBucket(b)
+	t := &db.tx
+	t.db, t.BatchTx = db, db.Backend.BatchTx()
+	t.file.UnsafeReadWriter, db.shared = t.BatchTx, readTx{db.Backend.ReadTx(), db}
+	t.LockOutsideApply()
+	for _, b := range allBuckets() {
+		t.UnsafeCreateBucket(b)
 	}
-	if _, values := db.tx.UnsafeRange(own, positionKey, nil, 1); len(values) > 0 {
-		if _, err := binary.Decode(values[0], binary.BigEndian, &db.tx.at); err != nil {
-			return nil, fmt.Errorf("%w: position: %w", consensus.ErrCorrupt, err)
+	for key, value := range map[string]any{string(positionKey): &t.at, string(linkKey): &t.contents.head, string(sumKey): &t.file.sum} {
+		if _, stored := t.UnsafeRange(own, []byte(key), nil, 1); len(stored) > 0 && !opts.Foreign {
+			if _, err := binary.Decode(stored[0], binary.BigEndian, value); err != nil {
+				health.fail(damage("%s: %v", key, err))
+			}
 		}
 	}
-	db.tx.stored = db.tx.at
-	db.durable.Store(uint64(db.tx.at.Applied))
-	db.syncing.Go(func() { db.keepDurable(syncIntervals * opts.CommitInterval) })
+	t.stored = committed{t.at, t.contents.head, t.file.sum}
+	t.Unlock()
+	db.durable.Store(uint64(t.at.Applied))
+	db.syncing.Go(func() { db.keepDurable(opts.CommitInterval) })
 	return db, nil
 }
+
+// allBuckets returns the buckets of a file: all that a file of etcd has, and own.
+func allBuckets() []backend.Bucket { return append([]backend.Bucket{own}, schema.AllBuckets...) }
 
 // syncIntervals is the number of commit intervals after which the position is stored even if no key
 // changes. A node trims the log only below the stored position.
 const syncIntervals = 4
 
-// keepDurable commits a position that has moved, until Close.
+// keepDurable commits changes, and less often a position that has only moved, until Close.
 func (db *database) keepDurable(interval time.Duration) {
-	for tick := time.Tick(interval); ; {
+	for n, tick := 1, time.Tick(interval); ; n++ {
 		select {
 		case <-tick:
 		case <-db.closing:
 			return
 		}
-		if applied := uint64(db.tx.position().Applied); applied > db.durable.Load() {
-			db.ForceCommit()
+		applied := uint64(db.tx.position().Applied)
+		if (db.tx.dirty.Load() || n%syncIntervals == 0 && applied > db.durable.Load()) && db.tx.commit() {
 			db.durable.Store(applied)
 		}
 	}
 }
 
-// Close implements backend.Backend.
+// Close implements backend.Backend. The file of a failed store stays open, because etcd would commit
+// before it closes the file.
 func (db *database) Close() error {
 	close(db.closing)
 	db.syncing.Wait()
+	if !db.tx.commit() {
+		return db.health.err()
+	}
 	return db.Backend.Close()
 }
 
 // BatchTx implements backend.Backend.
 func (db *database) BatchTx() backend.BatchTx { return &db.tx }
 
-// OnPreCommitUnsafe implements backend.Hooks. It adds the position and the leases to a commit.
-func (db *database) OnPreCommitUnsafe(tx backend.UnsafeReadWriter) {
-	db.leases.store(tx)
-	at := db.tx.position()
-	if at == db.tx.stored {
+// ReadTx implements backend.Backend.
+func (db *database) ReadTx() backend.ReadTx { return &db.shared }
+
+// ConcurrentReadTx implements backend.Backend.
+func (db *database) ConcurrentReadTx() backend.ReadTx {
+	return &readTx{db.Backend.ConcurrentReadTx(), db}
+}
+
+// ForceCommit implements backend.Backend.
+func (db *database) ForceCommit() { db.tx.commit() }
+
+// Hash implements backend.Backend.
+func (db *database) Hash(ignores func(bucket, key []byte) bool) (hash uint32, err error) {
+	db.health.guard(func() { hash, err = db.Backend.Hash(ignores) })
+	return hash, cmp.Or(db.health.err(), err)
+}
+
+// Defrag implements backend.Backend.
+func (db *database) Defrag() (err error) {
+	db.tx.gate.Lock()
+	defer db.tx.gate.Unlock()
+	if db.tx.mayCommit(db.tx.BatchTx.Commit) {
+		db.health.guard(func() { err = db.Backend.Defrag() })
+	}
+	if err = cmp.Or(db.health.err(), err); err != nil {
+		return err
+	}
+	return consensus.SyncDir(vfs.Default, db.dir) // etcd does not sync the new file's name
+}
+
+// OnPreCommitUnsafe implements backend.Hooks. It adds the leases, the position and the checksums to a
+// commit.
+func (db *database) OnPreCommitUnsafe(backend.UnsafeReadWriter) {
+	t := &db.tx
+	db.leases.store(&t.file)
+	t.dirty.Store(false)
+	now := committed{t.position(), t.contents.head, t.file.sum}
+	if now == t.stored {
 		return
 	}
-	db.tx.stored = at
-	value, err := binary.Append(nil, binary.BigEndian, at)
+	value, err := binary.Append(nil, binary.BigEndian, now.at)
 	if err != nil {
 		panic(fmt.Sprintf("encode a position: %v", err)) // all fields have a fixed size
 	}
-	tx.UnsafePut(own, positionKey, value)
+	t.file.UnsafePut(own, positionKey, value)
+	t.file.UnsafePut(own, linkKey, now.head[:])
+	t.BatchTx.UnsafePut(own, sumKey, binary.BigEndian.AppendUint64(nil, t.file.sum))
+	t.stored = committed{now.at, now.head, t.file.sum}
+}
+
+// committed is what a commit stores beside the changes.
+type committed struct {
+	at   position
+	head link
+	sum  uint64
 }
 
 // begin prepares for changes. It returns how many commands of the next batch the state contains
@@ -150,94 +218,4 @@ func (db *database) end(to position) []change {
 	changes := db.tx.changes
 	db.tx.changes, db.tx.counted = nil, 0
 	return changes
-}
-
-// A batchTx is the transaction that etcd's packages write to.
-type batchTx struct {
-	backend.BatchTx
-	halted *atomic.Bool // Store.halted
-
-	moving sync.Mutex // guards at, which only the goroutine of Apply changes
-	at     position   // of the state now
-
-	// The transaction's lock guards these.
-	stored position // of the last commit
-	locked bool     // by a command, not by a compaction in the background
-
-	// Only the goroutine of Apply uses these.
-	playing bool     // commands are being applied
-	next    position // after the current command or block
-	changes []change // since begin
-	counted int      // how many of the changes the index has
-}
-
-func (t *batchTx) position() position {
-	t.moving.Lock()
-	defer t.moving.Unlock()
-	return t.at
-}
-
-func (t *batchTx) move(to position) {
-	t.moving.Lock()
-	defer t.moving.Unlock()
-	t.at = to
-}
-
-// LockInsideApply implements backend.BatchTx. etcd's packages lock the transaction once for each
-// command, and make all of its changes before they unlock it. So a commit has all or none of them.
-func (t *batchTx) LockInsideApply() {
-	if t.halted.Load() { // the last command may have kept the lock
-		panic(errHalted)
-	}
-	t.BatchTx.LockInsideApply()
-	if t.playing {
-		t.locked = true
-		t.move(t.next)
-	}
-}
-
-// Unlock implements backend.BatchTx. etcd defers Unlock and Commit, so both also run in the panic
-// after a Fatal. The command then keeps the lock, so that no commit stores half of its changes.
-func (t *batchTx) Unlock() {
-	if t.locked && t.halted.Load() {
-		return
-	}
-	t.locked = false
-	t.BatchTx.Unlock()
-}
-
-// Commit implements backend.BatchTx.
-func (t *batchTx) Commit() {
-	if !t.halted.Load() {
-		t.BatchTx.Commit()
-	}
-}
-
-// UnsafePut implements backend.UnsafeWriter.
-func (t *batchTx) UnsafePut(b backend.Bucket, key, value []byte) {
-	t.note(b, key, present(value))
-	t.BatchTx.UnsafePut(b, key, value)
-}
-
-// UnsafeSeqPut implements backend.UnsafeWriter.
-func (t *batchTx) UnsafeSeqPut(b backend.Bucket, key, value []byte) {
-	t.note(b, key, present(value))
-	t.BatchTx.UnsafeSeqPut(b, key, value)
-}
-
-// UnsafeDelete implements backend.UnsafeWriter.
-func (t *batchTx) UnsafeDelete(b backend.Bucket, key []byte) {
-	t.note(b, key, nil)
-	t.BatchTx.UnsafeDelete(b, key)
-}
-
-// note remembers a change by a command, for the digest. The caller has locked the transaction, and
-// does not change the slices afterwards.
-func (t *batchTx) note(b backend.Bucket, key, value []byte) {
-	if !t.locked {
-		return
-	}
-	if w, counts := changeOf(b, key, value); counts {
-		t.changes = append(t.changes, w)
-	}
 }

@@ -35,6 +35,10 @@
 //	lessor.go     leases
 //	directory.go  where clients reach each member
 //	database.go   the bbolt file and the position
+//	tx.go         its transactions
+//	checksum.go   its checksums
+//	pages.go      its verification
+//	health.go     what follows from damage
 //	contents.go   the digest of the state
 //	snapshot.go   copies of the state for other nodes
 //	tables.go     the keys as tables, for SQL

@@ -12,25 +12,21 @@ import (
 	"ledgerd/consensus"
 )
 
-// errHalted is the error of a store after a Fatal of etcd's packages, also one during a read.
-var errHalted = fmt.Errorf("%w: etcd's storage has reported a fatal error", consensus.ErrFailed)
-
 // diskFailures are the messages with which etcd's backend reports a failed operation on the file.
 var diskFailures = []string{
 	"failed to begin tx", "failed to commit tx", "failed to rollback tx",
-	"failed to close database", "failed to open database", "unexpected panic during defrag",
+	"failed to close database", "failed to open database",
 	"failed to close tmp database", "failed to rename tmp database",
 }
 
 // newLogger returns a logger for etcd's packages. Its Fatal calls halt and panics, so a command
 // stops only this application. After a failure of the disk, Fatal calls die first.
-func newLogger(to *slog.Logger, halt func(), die func(error)) *zap.Logger {
+func newLogger(to *slog.Logger, halt, die func(error)) *zap.Logger {
 	return zap.New(core{to: to}, zap.WithFatalHook(onFatal{halt, die}))
 }
 
 type onFatal struct {
-	halt func()
-	die  func(error)
+	halt, die func(error)
 }
 
 // OnWrite implements zapcore.CheckWriteHook.
@@ -44,7 +40,10 @@ func (on onFatal) OnWrite(e *zapcore.CheckedEntry, fields []zapcore.Field) {
 	if slices.Contains(diskFailures, e.Message) {
 		on.die(err)
 	}
-	on.halt()
+	if e.Message == "unexpected panic during defrag" { // it has read a damaged page
+		err = damage("%s", e.Message)
+	}
+	on.halt(err)
 	panic(err) // the caller must not go on
 }
 

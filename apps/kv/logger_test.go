@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // longRoles gives each new role a name that Check would have refused.
@@ -33,7 +34,10 @@ func TestFatalCommand(t *testing.T) {
 	s, err := Open(dir, Options{CommitInterval: time.Hour, Fatal: func(err error) { t.Error("the process ends:", err) }})
 	require.NoError(t, err)
 	s.applier = longRoles{s.applier}
-	require.Panics(t, func() { perform(t, s, &request{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}}) })
+	batch := view.Batch{Entries: []consensus.Entry{{LSN: 1}}}
+	batch.Commands = []view.Command{{Entry: &batch.Entries[0], Payload: encode(t, &request{AuthRoleAdd: &etcdserverpb.AuthRoleAddRequest{Name: "r"}})}}
+	_, err = s.Apply(t.Context(), batch)
+	require.ErrorIs(t, err, consensus.ErrFailed)
 	require.ErrorIs(t, s.Close(), consensus.ErrFailed)
 
 	copyFile(t, filepath.Join(dir, fileName), filepath.Join(restarted, fileName))

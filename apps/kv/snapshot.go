@@ -2,14 +2,15 @@ package kv
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"hash"
 	"io"
 	"os"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.etcd.io/bbolt"
@@ -19,15 +20,32 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// A snapshot is the length of the database file in 8 bytes, the file, and the SHA-256 of both.
+// A snapshot has the stored pairs in their order, and not the file. So it has no free pages with
+// deleted values, and no node opens a file that another node has made.
+//
+//	length 4 | bucket | length 4 | key | length 4 | value     for each pair
+//	0 4 | SHA-256 of all bytes before
 
 const (
-	restoring   = "db.restoring"
-	maxSnapshot = 1 << 40 // bytes
+	restoring    = fileName + ".restoring"
+	maxField     = 64 << 20 // bytes; far above the largest value
+	restoreBytes = 16 << 20 // of one transaction
 )
 
+// A snapshot is the file at one moment.
 type snapshot struct {
-	from backend.Snapshot
+	backend.Snapshot // nil if the store has failed
+	db               *database
+}
+
+// Snapshot implements backend.Backend, for the clients of etcd.
+func (db *database) Snapshot() backend.Snapshot {
+	s := snapshot{db: db}
+	db.copying.RLock()
+	db.tx.gate.Lock()
+	defer db.tx.gate.Unlock()
+	db.tx.mayCommit(func() { s.Snapshot = db.Backend.Snapshot() })
+	return s
 }
 
 // Capture implements view.App.
@@ -35,38 +53,72 @@ func (s *Store) Capture(context.Context) (view.Snapshot, error) {
 	if err := s.usable(); err != nil {
 		return nil, err
 	}
-	return snapshot{s.db.Snapshot()}, nil
+	return s.db.Snapshot().(snapshot), nil
+}
+
+// scan is the function scan. Damage fails the store.
+func (s snapshot) scan(visit func(bucket, key, stored []byte) error) error {
+	err := s.db.health.err()
+	if err == nil {
+		err = scan(s.Snapshot.(boltTx), visit)
+	}
+	if errors.Is(err, consensus.ErrCorrupt) {
+		s.db.health.fail(err)
+	}
+	return err
+}
+
+// Size implements backend.Snapshot.
+func (s snapshot) Size() int64 {
+	if s.Snapshot == nil {
+		return 0
+	}
+	return s.Snapshot.Size()
+}
+
+// WriteTo implements backend.Snapshot. It verifies the file, and then writes it as it is.
+func (s snapshot) WriteTo(w io.Writer) (int64, error) {
+	if err := s.scan(func(_, _, _ []byte) error { return nil }); err != nil {
+		return 0, err
+	}
+	return s.Snapshot.WriteTo(w)
 }
 
 // Write implements view.Snapshot.
 func (s snapshot) Write(ctx context.Context, w io.Writer) error {
 	sum := sha256.New()
-	all := io.MultiWriter(w, sum)
-	if err := binary.Write(all, binary.BigEndian, uint64(s.from.Size())); err != nil {
-		return err
+	out := bufio.NewWriterSize(io.MultiWriter(w, sum), 1<<16)
+	err := s.scan(func(bucket, key, stored []byte) error {
+		return errors.Join(ctx.Err(), writeFields(out, bucket, key, stored))
+	})
+	if err == nil {
+		err = errors.Join(writeFields(out, nil), out.Flush())
 	}
-	if _, err := s.from.WriteTo(writer{ctx, all}); err != nil {
-		return err
+	if err == nil {
+		_, err = w.Write(sum.Sum(nil))
 	}
-	_, err := w.Write(sum.Sum(nil))
 	return err
 }
 
-// Release implements view.Snapshot.
-func (s snapshot) Release() { s.from.Close() }
-
-// A writer fails when its context ends.
-type writer struct {
-	ctx context.Context
-	io.Writer
-}
-
-func (w writer) Write(p []byte) (int, error) {
-	if err := w.ctx.Err(); err != nil {
-		return 0, err
+func writeFields(w *bufio.Writer, fields ...[]byte) (err error) {
+	for _, field := range fields { // w keeps its first error
+		_, _ = w.Write(binary.BigEndian.AppendUint32(w.AvailableBuffer(), uint32(len(field))))
+		_, err = w.Write(field)
 	}
-	return w.Writer.Write(p)
+	return err
 }
+
+// Close implements backend.Snapshot.
+func (s snapshot) Close() error {
+	defer s.db.copying.RUnlock()
+	if s.Snapshot == nil {
+		return nil
+	}
+	return s.Snapshot.Close()
+}
+
+// Release implements view.Snapshot.
+func (s snapshot) Release() { _ = s.Close() }
 
 // Restore implements view.App. No client is served meanwhile.
 func (s *Store) Restore(ctx context.Context, r io.Reader) error {
@@ -74,86 +126,93 @@ func (s *Store) Restore(ctx context.Context, r io.Reader) error {
 		return err
 	}
 	path := s.path(restoring)
-	err := receive(ctx, path, r)
-	if err == nil {
-		err = examine(path)
-	}
-	if err != nil {
+	if err := receive(ctx, path, r); err != nil {
 		return fmt.Errorf("restore the key-value store: %w", errors.Join(err, os.RemoveAll(path)))
 	}
+	s.health.serves.Store(false)
 	if err := errors.Join(s.etcd.close(), os.Rename(path, s.path(fileName)), consensus.SyncDir(vfs.Default, s.dir), s.load()); err != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		s.mu.broken = fmt.Errorf("%w: %w", consensus.ErrFailed, err) // the parts must not be closed twice
+		s.health.fail(fmt.Errorf("%w: %w", consensus.ErrFailed, err))
 		return fmt.Errorf("restore the key-value store: %w", err)
 	}
 	return nil
 }
 
-// receive writes the database file of a snapshot, and compares its checksum.
-func receive(ctx context.Context, path string, r io.Reader) error {
-	sum := sha256.New()
-	in := io.TeeReader(r, sum)
-	var size uint64
-	if err := binary.Read(in, binary.BigEndian, &size); err != nil {
-		return damaged(err)
-	}
-	if size > maxSnapshot {
-		return fmt.Errorf("%w: a database of %d bytes", consensus.ErrCorrupt, size)
-	}
-	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+// receive makes a database file from a snapshot, and verifies its checksums.
+func receive(ctx context.Context, path string, r io.Reader) (err error) {
+	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, NoGrowSync: true, NoFreelistSync: true, Timeout: lockTime})
 	if err != nil {
 		return err
 	}
-	defer file.Close()
-	out := bufio.NewWriterSize(writer{ctx, file}, 1<<20)
-	if _, err := io.CopyN(out, in, int64(size)); err != nil {
-		return damaged(err)
+	defer func() { err = errors.Join(err, db.Close()) }()
+	sum, buffered := sha256.New(), bufio.NewReaderSize(r, 1<<16)
+	in := &receiver{from: io.TeeReader(buffered, sum)}
+	for err == nil && !in.ended {
+		err = errors.Join(ctx.Err(), db.Update(in.fill))
 	}
-	if err := compare(sum, r); err != nil {
+	want := make([]byte, sha256.Size)
+	if err == nil {
+		_, err = io.ReadFull(buffered, want)
+	}
+	switch {
+	case errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("%w: the snapshot is cut off", consensus.ErrCorrupt)
+	case err != nil:
 		return err
+	case !bytes.Equal(want, sum.Sum(nil)):
+		return fmt.Errorf("%w: the checksum differs", consensus.ErrCorrupt)
 	}
-	return errors.Join(out.Flush(), file.Sync())
+	return errors.Join(in.audit.end(), db.Sync())
 }
 
-func compare(sum hash.Hash, r io.Reader) error {
-	want := make([]byte, sha256.Size)
-	if _, err := io.ReadFull(r, want); err != nil {
-		return damaged(err)
-	}
-	if string(want) != string(sum.Sum(nil)) {
-		return fmt.Errorf("%w: the checksum differs", consensus.ErrCorrupt)
+// A receiver reads the pairs of a snapshot.
+type receiver struct {
+	from  io.Reader
+	audit audit
+	last  [3][]byte // bucket, key and value
+	ended bool
+}
+
+// fill puts the next pairs into a transaction.
+func (r *receiver) fill(tx *bbolt.Tx) error {
+	for size := 0; size < restoreBytes; {
+		if err := r.next(); err != nil || r.ended {
+			return err
+		}
+		b, err := tx.CreateBucketIfNotExists(r.last[0])
+		if err != nil {
+			return err
+		}
+		b.FillPercent = 0.9 // as etcd fills it
+		if err := b.Put(r.last[1], r.last[2]); err != nil {
+			return fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
+		}
+		size += len(r.last[1]) + len(r.last[2]) + versionOverhead
 	}
 	return nil
 }
 
-func damaged(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("%w: the snapshot is cut off", consensus.ErrCorrupt)
+func (r *receiver) next() error {
+	var pair [3][]byte
+	for i := range pair {
+		var length uint32
+		if err := binary.Read(r.from, binary.BigEndian, &length); err != nil {
+			return err
+		}
+		if r.ended = i == 0 && length == 0; r.ended {
+			return nil
+		}
+		if length > maxField {
+			return fmt.Errorf("%w: a field of %d bytes", consensus.ErrCorrupt, length)
+		}
+		pair[i] = make([]byte, length)
+		if _, err := io.ReadFull(r.from, pair[i]); err != nil {
+			return err
+		}
 	}
-	return err
-}
-
-// examine checks the structure of a database file from another node. bbolt panics on some broken
-// files.
-func examine(path string) (err error) {
-	defer func() {
-		if p := recover(); p != nil {
-			err = fmt.Errorf("%w: %v", consensus.ErrCorrupt, p)
-		}
-	}()
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
-	if err != nil {
-		return fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
+	known := bytes.Equal(pair[0], r.last[0]) || slices.ContainsFunc(allBuckets(), func(b backend.Bucket) bool { return bytes.Equal(b.Name(), pair[0]) })
+	if !known || slices.CompareFunc(pair[:2], r.last[:2], bytes.Compare) <= 0 {
+		return fmt.Errorf("%w: a pair is out of order, or of an unknown bucket", consensus.ErrCorrupt)
 	}
-	defer db.Close()
-	return db.View(func(tx *bbolt.Tx) error {
-		if b := tx.Bucket(own.Name()); b == nil || b.Get(positionKey) == nil {
-			return fmt.Errorf("%w: no position", consensus.ErrCorrupt)
-		}
-		for err := range tx.Check() {
-			return fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
-		}
-		return nil
-	})
+	r.last = pair
+	return r.audit.add(pair[0], pair[1], pair[2])
 }

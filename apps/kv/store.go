@@ -3,6 +3,7 @@ package kv
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -56,8 +57,11 @@ type Options struct {
 	// CommitInterval is the time between two commits of the file, each with an fsync. The log holds
 	// what is not committed.
 	CommitInterval time.Duration
-	// Fatal is called after a failed write to the file. It must end the process.
+	// Fatal is called after a failed write to the file. It must end the process. It is also called,
+	// from any goroutine, with the consensus.ErrCorrupt of a damaged file; then it may return.
 	Fatal func(error)
+	// Foreign opens a file of etcd for an import. The store verifies nothing, and must not play the log.
+	Foreign bool
 	// Logger receives the messages of etcd's packages. Nil discards them.
 	Logger *slog.Logger
 
@@ -72,12 +76,11 @@ type Store struct {
 	dir    string
 	opts   Options
 	log    *zap.Logger
-	halted atomic.Bool // etcd's packages have called Fatal
+	health health
 
 	etcd                    // replaced by Restore
 	applied   wait.WaitTime // wakes the requests with a token from the LSN that made it
 	index     cindex.ConsistentIndexer
-	contents  contents     // only Apply uses it
 	sizes     *index       // only Apply uses it
 	userCosts *userCosts   // only Apply uses it; nil after a change
 	size      atomic.Int64 // stateSize after the last batch
@@ -94,7 +97,6 @@ type Store struct {
 		revisions revisions
 		digest    consensus.Digest
 		clock     view.Clock
-		broken    error // a command has failed half-way, and may hold locks
 		closed    bool
 	}
 }
@@ -115,15 +117,21 @@ type etcd struct {
 func Open(dir string, opts Options) (*Store, error) {
 	opts.CommitInterval = cmp.Or(opts.CommitInterval, DefaultCommitInterval)
 	if opts.Fatal == nil {
-		opts.Fatal = func(err error) { panic(err) }
+		opts.Fatal = func(error) {} // the store fails anyway
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	s := &Store{dir: dir, opts: opts, applied: wait.NewTimeList(), index: cindex.NewFakeConsistentIndex(0)}
-	s.log = newLogger(opts.Logger, func() { s.halted.Store(true) }, opts.Fatal)
+	s.health.fatal, s.log = opts.Fatal, newLogger(opts.Logger, s.health.fail, opts.Fatal)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the key-value store: %w", err)
 	}
-	if err := errors.Join(os.RemoveAll(s.path(restoring)), s.load()); err != nil {
+	unfinished, _ := filepath.Glob(s.path(fileName + ".*")) // of a restore or a defragmentation
+	for _, path := range unfinished {
+		if err := os.Remove(path); err != nil {
+			return nil, fmt.Errorf("open the key-value store: %w", err)
+		}
+	}
+	if err := s.load(); err != nil {
 		return nil, fmt.Errorf("open the key-value store: %w", err)
 	}
 	return s, nil
@@ -139,7 +147,7 @@ func (s *Store) load() (err error) {
 		}
 	}()
 	leases := newLessor()
-	db, err := openDatabase(s.path(fileName), leases, &s.halted, s.opts, s.log)
+	db, err := openDatabase(s.path(fileName), leases, &s.health, s.opts, s.log)
 	if err != nil {
 		return err
 	}
@@ -149,6 +157,11 @@ func (s *Store) load() (err error) {
 		if err := clock.UnmarshalBinary(at.Clock[:]); err != nil {
 			return errors.Join(err, db.Close())
 		}
+	}
+	s.sizes, s.userCosts = newIndex(), nil
+	compacted, scheduled, err := s.loadContents(db)
+	if err != nil {
+		return errors.Join(err, db.Close())
 	}
 	leases.now = clock.Now()
 	leases.load(db)
@@ -163,6 +176,9 @@ func (s *Store) load() (err error) {
 		return errors.Join(err, keys.Close(), db.Close())
 	}
 	users := auth.NewAuthStore(s.log, schema.NewAuthBackend(s.log, db), tokens, bcrypt.DefaultCost)
+	if !s.opts.Foreign { // in a new file, etcd has just stored the first revision of the users
+		db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0}, nil)
+	}
 	quiet := zap.NewNop() // the applier logs each refused command
 	applier := apply.NewUberApplier(apply.ApplierOptions{
 		Logger: quiet, KV: keys, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
@@ -172,22 +188,17 @@ func (s *Store) load() (err error) {
 		WarningApplyDuration:         time.Hour,
 	})
 	s.etcd = etcd{db: db, keys: keys, leases: leases, members: members, users: users, alarms: alarms, applier: applier}
-	db.tx.LockOutsideApply()
-	s.sizes, s.userCosts = newIndex(), nil
-	err = s.contents.load(&db.tx, s.sizes)
-	compacted, scheduled := mvcc.UnsafeReadScheduledCompact(&db.tx)
-	db.tx.Unlock()
-	if err == nil && scheduled && compacted > keys.FirstRev() {
+	if scheduled && compacted > keys.FirstRev() {
 		_, err = keys.Compact(traceutil.TODO(), compacted) // etcd resumes none at revision 0
 	}
-	if err != nil {
+	if err = cmp.Or(s.health.err(), err); err != nil {
 		return errors.Join(err, s.etcd.close())
 	}
 	s.sizes.compact(keys.FirstRev())
 	s.sizes.sweep(math.MaxInt)
 	s.size.Store(s.stateSize())
 	s.mu.revisions = revisions{keys.FirstRev(), keys.Rev(), at.Applied}
-	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.contents.digest(s.mu.revisions, s.Size(), at)
+	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.db.tx.contents.digest(s.mu.revisions, s.Size(), at)
 	s.history = new(view.History)
 	if at.whole() {
 		s.history.Add(at.Applied, s.mu.digest)
@@ -195,7 +206,22 @@ func (s *Store) load() (err error) {
 		s.mu.revisions.changed++
 	}
 	s.applied.Trigger(uint64(at.Applied))
+	s.health.serves.Store(true)
 	return nil
+}
+
+// loadContents computes the hashes, before etcd's packages see the file. It returns the last
+// compaction, if there was one.
+func (s *Store) loadContents(db *database) (compacted int64, found bool, err error) {
+	db.tx.LockOutsideApply()
+	defer db.tx.Unlock()
+	s.health.guard(func() {
+		if !s.opts.Foreign {
+			err = db.tx.contents.load(db.tx.BatchTx, s.sizes)
+		}
+		compacted, found = mvcc.UnsafeReadScheduledCompact(&db.tx)
+	})
+	return compacted, found, cmp.Or(s.health.err(), err)
 }
 
 // waitApplied returns a channel that is closed when an LSN is applied.
@@ -246,7 +272,7 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 	if err := s.usable(); err != nil {
 		return nil, err
 	}
-	defer s.notePanic()
+	defer s.notePanic(&err)
 	done := s.db.begin()
 	if err := s.showBlocks(ctx, b.Entries[0].LSN-1); err != nil {
 		return nil, err
@@ -285,18 +311,20 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 		return nil, err
 	}
 	copy(next.Clock[:], clock)
-	s.moveTo(next, b.Clock)
+	if err := s.moveTo(next, b.Clock); err != nil {
+		return nil, err
+	}
 	s.sizes.sweep(sweepEach)
 	return results, nil
 }
 
 // notePanic is deferred. After a panic, a part of the state may be locked for ever.
-func (s *Store) notePanic() {
+func (s *Store) notePanic(err *error) {
 	if p := recover(); p != nil {
-		s.mu.Lock()
-		s.mu.broken = fmt.Errorf("%w: %v", consensus.ErrFailed, p)
-		s.mu.Unlock()
-		panic(p) // the host stops this application
+		if s.health.fail(fmt.Errorf("%w: %v", consensus.ErrFailed, p)); !errors.Is(s.health.err(), consensus.ErrCorrupt) {
+			panic(p) // the host stops this application
+		}
+		*err = s.health.err() // the cause of the panic
 	}
 }
 
@@ -375,30 +403,32 @@ func (*Store) DefaultQuota() int64 { return 2 << 30 }
 
 // Advance implements view.App. It stops at each block of the ledger that it shows, because the
 // digest changes there.
-func (s *Store) Advance(ctx context.Context, lsn consensus.LSN) error {
+func (s *Store) Advance(ctx context.Context, lsn consensus.LSN) (err error) {
 	if err := s.usable(); err != nil {
 		return err
 	}
-	defer s.notePanic()
+	defer s.notePanic(&err)
 	for at := consensus.LSN(0); at < lsn; {
 		s.db.begin()
 		if err := s.showNext(ctx, lsn); err != nil {
 			return err
 		}
 		at = s.db.tx.next.Applied
-		s.moveTo(s.db.tx.next, s.Clock())
+		if err := s.moveTo(s.db.tx.next, s.Clock()); err != nil {
+			return err
+		}
 	}
 	return nil
 }
 
-// moveTo ends a batch.
-func (s *Store) moveTo(next position, clock view.Clock) {
+// moveTo ends a batch, unless the store has failed during it.
+func (s *Store) moveTo(next position, clock view.Clock) error {
+	if err := s.health.err(); err != nil {
+		return err
+	}
 	s.count()
 	s.size.Store(s.stateSize())
 	changes := s.db.end(next)
-	for _, w := range changes {
-		s.contents.apply(w)
-	}
 	s.mu.Lock()
 	before := s.mu.position
 	s.mu.position, s.mu.clock = next, clock
@@ -406,13 +436,14 @@ func (s *Store) moveTo(next position, clock view.Clock) {
 		s.mu.revisions = revisions{s.keys.FirstRev(), s.keys.Rev(), next.Applied}
 	}
 	if before.Applied = next.Applied; len(changes) > 0 || before != next { // else only the log has moved
-		s.mu.digest = s.contents.digest(s.mu.revisions, s.Size(), next)
+		s.mu.digest = s.db.tx.contents.digest(s.mu.revisions, s.Size(), next)
 	}
 	if next.whole() {
 		s.history.Add(next.Applied, s.mu.digest)
 	}
 	s.mu.Unlock()
 	s.applied.Trigger(uint64(next.Applied))
+	return nil
 }
 
 // usable returns an error if the store has failed or is closed.
@@ -422,15 +453,12 @@ func (s *Store) usable() error {
 	if s.mu.closed {
 		return consensus.ErrClosed
 	}
-	if s.mu.broken == nil && s.halted.Load() {
-		return errHalted
-	}
-	return s.mu.broken
+	return s.health.err()
 }
 
-// Failed reports whether a command has failed half-way. Reads may then wait for its locks for ever,
-// and Close leaves the file open.
-func (s *Store) Failed() bool { return errors.Is(s.usable(), consensus.ErrFailed) }
+// Failed reports whether a command has failed half-way, or the file is damaged. The result of a read
+// is valid only if Failed is false afterwards. Reads may also wait for ever for a failed command.
+func (s *Store) Failed() bool { return s.health.err() != nil }
 
 func (s *Store) now() position {
 	s.mu.Lock()
@@ -472,17 +500,23 @@ func (s *Store) Clock() view.Clock {
 // Deadline implements view.Timed.
 func (s *Store) Deadline() (time.Duration, bool) { return s.leases.next() }
 
-// Close implements view.App. After a failed command, the file cannot be closed and stays locked
-// until the process ends.
+// Close implements view.App. The file of a failed store stays open and locked until the process ends.
 func (s *Store) Close() error {
-	if err := s.usable(); err != nil {
+	s.mu.Lock()
+	closed := s.mu.closed
+	s.mu.closed = true
+	s.mu.Unlock()
+	switch err := s.health.err(); {
+	case closed:
+		return fmt.Errorf("close the key-value store: %w", consensus.ErrClosed)
+	case err != nil:
+		if s.health.serves.Load() {
+			go s.etcd.close() //nolint:errcheck // it frees the memory, unless it waits for a failed command
+		}
 		return fmt.Errorf("close the key-value store: %w", err)
 	}
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	s.mu.Lock()
-	s.mu.closed = true
-	s.mu.Unlock()
 	return s.etcd.close()
 }
 

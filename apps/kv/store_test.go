@@ -1,10 +1,7 @@
 package kv
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -13,9 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
@@ -175,71 +170,6 @@ func TestCrashInBatch(t *testing.T) {
 	}
 }
 
-// TestForgedSnapshot: a node that lies about anything that later commands depend on gives the state
-// another digest.
-func TestForgedSnapshot(t *testing.T) {
-	s := open(t, t.TempDir())
-	perform(t, s, &request{Put: &etcdserverpb.PutRequest{Key: []byte("balance"), Value: []byte("100")}}, grant(7, 5))
-	want := digestOf(t, s)
-	moved := func(move func(*position)) func(*bbolt.Tx) error {
-		at := s.now()
-		move(&at)
-		value, err := binary.Append(nil, binary.BigEndian, at)
-		require.NoError(t, err)
-		return func(tx *bbolt.Tx) error { return tx.Bucket(own.Name()).Put(positionKey, value) }
-	}
-	for name, forge := range map[string]func(*bbolt.Tx) error{
-		"nothing": func(*bbolt.Tx) error { return nil },
-		"value": func(tx *bbolt.Tx) error {
-			keys := tx.Bucket(schema.Key.Name())
-			revision, value := keys.Cursor().Last()
-			return keys.Put(revision, bytes.Replace(value, []byte("100"), []byte("999"), 1))
-		},
-		"lease": func(tx *bbolt.Tx) error {
-			return tx.Bucket(schema.Lease.Name()).Delete(binary.BigEndian.AppendUint64(nil, 7))
-		},
-		"compaction": func(tx *bbolt.Tx) error {
-			return tx.Bucket(schema.Meta.Name()).Put(schema.FinishedCompactKeyName, bytesOf(2))
-		},
-		"clock": moved(func(at *position) { at.Clock[0] = 1 }),
-		"done":  moved(func(at *position) { at.Done = 1 }),
-		"block": moved(func(at *position) { at.Block = 1 }),
-	} {
-		other := open(t, t.TempDir())
-		require.NoError(t, other.Restore(t.Context(), forged(t, s, forge)))
-		assert.Equal(t, name == "nothing", digestOf(t, other) == want, name)
-		require.NoError(t, other.Close())
-	}
-
-	other := open(t, t.TempDir())
-	require.ErrorIs(t, other.Restore(t.Context(), forged(t, s, func(tx *bbolt.Tx) error {
-		return tx.Bucket(schema.Lease.Name()).Put([]byte("12345678"), []byte("no lease"))
-	})), consensus.ErrCorrupt)
-	require.NoError(t, s.Close())
-}
-
-// forged returns a snapshot of a store with a changed file and the right checksum.
-func forged(t *testing.T, s *Store, forge func(*bbolt.Tx) error) io.Reader {
-	captured, err := s.Capture(t.Context())
-	require.NoError(t, err)
-	defer captured.Release()
-	path := filepath.Join(t.TempDir(), "forged")
-	file, err := os.Create(path)
-	require.NoError(t, err)
-	_, err = captured.(snapshot).from.WriteTo(file)
-	require.NoError(t, err)
-	require.NoError(t, file.Close())
-	db, err := bbolt.Open(path, 0o600, nil)
-	require.NoError(t, err)
-	require.NoError(t, db.Update(forge))
-	require.NoError(t, db.Close())
-	text, err := os.ReadFile(path)
-	require.NoError(t, err)
-	whole := append(binary.BigEndian.AppendUint64(nil, uint64(len(text))), text...)
-	sum := sha256.Sum256(whole)
-	return bytes.NewReader(append(whole, sum[:]...))
-}
-
 // TestInterruptedCompaction: a store that crashed during a compaction refuses the same revisions as
 // the others. etcd does not resume the compaction of revision 0.
 func TestInterruptedCompaction(t *testing.T) {
@@ -247,9 +177,7 @@ func TestInterruptedCompaction(t *testing.T) {
 		s, other := open(t, t.TempDir()), open(t, t.TempDir())
 		put := &request{Put: &etcdserverpb.PutRequest{Key: []byte("k")}}
 		<-perform(t, s, put, &request{Compaction: &etcdserverpb.CompactionRequest{Revision: revision}})[1].Physc
-		require.NoError(t, other.Restore(t.Context(), forged(t, s, func(tx *bbolt.Tx) error {
-			return tx.Bucket(schema.Meta.Name()).Delete(schema.FinishedCompactKeyName)
-		})))
+		require.NoError(t, other.Restore(t.Context(), forged(t, s, func(f forgery) { f.set(schema.Meta, schema.FinishedCompactKeyName, nil) })))
 		require.Equal(t, revision, other.Keys().FirstRev())
 		require.Equal(t, digestOf(t, s), digestOf(t, other))
 		require.NoError(t, errors.Join(s.Close(), other.Close()))

@@ -106,6 +106,9 @@ func (r *tableReader) read(ctx context.Context, next func(context.Context) (page
 		return page{}, err
 	}
 	p, err := next(ctx)
+	if failure := r.store.health.err(); failure != nil {
+		return page{}, failure
+	}
 	if errors.Is(err, mvcc.ErrCompacted) {
 		err = fmt.Errorf("%w: they were compacted", view.ErrPassed)
 	}

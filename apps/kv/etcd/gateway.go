@@ -111,8 +111,8 @@ func (s *server) services(m metrics) *grpc.Server {
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Hour, Timeout: 20 * time.Second}),
-		grpc.ChainUnaryInterceptor(m.calls.UnaryServerInterceptor(), s.unary),
-		grpc.ChainStreamInterceptor(m.calls.StreamServerInterceptor(), s.streams),
+		grpc.ChainUnaryInterceptor(m.calls.UnaryServerInterceptor(), s.soundUnary, s.unary),
+		grpc.ChainStreamInterceptor(m.calls.StreamServerInterceptor(), s.soundStreams, s.streams),
 	)
 	to := limited{rpc, s.clients}
 	etcdserverpb.RegisterKVServer(to, keys{server: s})

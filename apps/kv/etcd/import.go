@@ -54,7 +54,7 @@ func Import(ctx context.Context, to *clientv3.Client, file string, progress func
 	if err := unpack(file, filepath.Join(dir, "db")); err != nil {
 		return Imported{}, err
 	}
-	from, err := kv.Open(dir, kv.Options{})
+	from, err := kv.Open(dir, kv.Options{Foreign: true})
 	if err != nil {
 		return Imported{}, err
 	}
