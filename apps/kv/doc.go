@@ -40,6 +40,7 @@
 //	pages.go      its verification
 //	health.go     what follows from damage
 //	contents.go   the digest of the state
+//	shrink.go     a smaller file after a compaction
 //	snapshot.go   copies of the state for other nodes
 //	tables.go     the keys as tables, for SQL
 package kv

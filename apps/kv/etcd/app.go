@@ -10,17 +10,21 @@ import (
 
 // settings is the section of config.toml.
 type settings struct {
-	CommitInterval   time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
-	ProgressInterval time.Duration `setting:"progress_interval" range:"100ms..1h" doc:"Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."`
-	MaxClientStreams int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
-	MaxClientWatches int           `setting:"max_client_watches" range:"1..1000000" doc:"Watches of one client, except from this machine."`
-	MaxClientBytes   int           `setting:"max_client_bytes,bytes" range:"8MiB..1024GiB" doc:"Size of the requests in progress and of the watched keys of one client, except from this machine."`
+	CommitInterval          time.Duration `setting:"commit_interval" range:"1ms..1m" doc:"Time between two commits of the database. The shared log keeps what is not committed."`
+	ProgressInterval        time.Duration `setting:"progress_interval" range:"100ms..1h" doc:"Time without events after which a watch that asks for it gets the current revision. Kubernetes wants 5s."`
+	AutoCompactionMode      string        `setting:"auto_compaction_mode" range:"periodic|revision" doc:"What auto_compaction_retention counts, as in etcd: \"periodic\" for time, \"revision\" for revisions."`
+	AutoCompactionRetention string        `setting:"auto_compaction_retention" doc:"History that this node keeps when it compacts the store of all nodes: a duration such as \"30m\" or a number of hours, or a number of revisions. \"0\" for no automatic compaction."`
+	AutoDefragment          bool          `setting:"auto_defragment" doc:"Rewrite the database after a compaction, if it is small or three quarters of it are free. Requests wait meanwhile."`
+	MaxClientStreams        int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
+	MaxClientWatches        int           `setting:"max_client_watches" range:"1..1000000" doc:"Watches of one client, except from this machine."`
+	MaxClientBytes          int           `setting:"max_client_bytes,bytes" range:"8MiB..1024GiB" doc:"Size of the requests in progress and of the watched keys of one client, except from this machine."`
 }
 
 // defaultSettings returns the defaults. ProgressInterval is etcd's.
 func defaultSettings() settings {
 	return settings{
 		CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
+		AutoCompactionMode: "periodic", AutoCompactionRetention: "0", AutoDefragment: true,
 		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20,
 	}
 }
