@@ -94,8 +94,8 @@ var table = []mutant{
 	{
 		id: "consensus-7", bug: "the mark is written beside the batch with its entries",
 		file: "consensus/replica.go",
-		old:  `return pb.Set(key(keyApplied, r.seg.Epoch), m.encode(), nil)`,
-		new:  `return s.db.Set(key(keyApplied, r.seg.Epoch), m.encode(), pebble.NoSync)`,
+		old:  `pb.Set(key(keyApplied, r.seg.Epoch), m.encode(), nil)`,
+		new:  `s.db.Set(key(keyApplied, r.seg.Epoch), m.encode(), pebble.NoSync)`,
 		test: "TestApplyCrash",
 	},
 	{
@@ -279,7 +279,7 @@ var table = []mutant{
 	{
 		id: "raft-7b", bug: "any number of forwarded appends waits",
 		file: "consensus/raft/frames.go",
-		old:  `d.leader != d.self || d.forwBytes+m.record.Size() > d.opts.MaxForwardedBytes`,
+		old:  `d.leader != d.self || d.forwBytes+m.record.Size() > d.forwardRoom(m.record.Size())`,
 		new:  `d.leader != d.self`,
 		test: "TestDriver",
 	},
