@@ -441,7 +441,11 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if err != nil {
 		return fmt.Errorf("the log does not answer: %w", err)
 	}
-	if err := errors.Join(n.appReady(app, tail), n.log.Space()); err != nil {
+	space := n.log.Space()
+	if app != "" {
+		space = n.log.SpaceFor(app)
+	}
+	if err := errors.Join(n.appReady(app, tail), space); err != nil {
 		return err
 	}
 	return n.host.Quorum()
