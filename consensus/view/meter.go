@@ -3,6 +3,7 @@ package view
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 )
 
 // The budgets are a part of every application's rules: a change needs a higher AppKind.Rules for all.
@@ -43,6 +44,7 @@ func (p Panic) Error() string {
 // A nil Meter has no limits.
 type Meter struct {
 	entry       *account
+	index       int // of the command in its batch
 	used, limit int
 	err         error
 }
@@ -51,6 +53,7 @@ type Meter struct {
 type account struct {
 	used  int
 	quota int64
+	begun atomic.Int32 // 1 + the index of the last command that has been charged; for the watchdog
 }
 
 // SetMeters gives the batch and each of its commands a new Meter, as the host does before Apply.
@@ -60,7 +63,7 @@ func (b *Batch) SetMeters(quota int64) {
 	meters[0] = Meter{entry: &accounts[0], limit: Budget / 2}
 	b.Meter = &meters[0]
 	for i := range b.Commands {
-		meters[i+1] = Meter{entry: &accounts[1], limit: Budget}
+		meters[i+1] = Meter{entry: &accounts[1], index: i, limit: Budget}
 		b.Commands[i].Meter = &meters[i+1]
 	}
 }
@@ -72,9 +75,12 @@ func (m *Meter) Charge(steps, bytes int) error {
 	if m == nil || m.err != nil {
 		return m.Err()
 	}
-	if m.used == 0 && m.entry.used >= Budget {
-		m.err = ErrPostponed
-		return m.err
+	if m.used == 0 {
+		m.entry.begun.Store(int32(m.index + 1))
+		if m.entry.used >= Budget {
+			m.err = ErrPostponed
+			return m.err
+		}
 	}
 	cost := max(min(steps, Budget/StepBytes+1)*StepBytes+min(bytes, Budget+1), 1)
 	if cost > m.limit-m.used {

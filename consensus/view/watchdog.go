@@ -79,13 +79,17 @@ func (p *Player) hang() (consensus.LSN, error) {
 	return lsn, fmt.Errorf("%w for %v%s", ErrHangs, time.Since(since).Round(time.Second), p.describe(commands))
 }
 
-// describe names the commands of a call for the operator.
+// describe names the last command of a call that has used its meter. If none has, it names the first.
 func (p *Player) describe(commands []Command) string {
 	if len(commands) == 0 || p.opts.Describe == nil {
 		return ""
 	}
-	text := fmt.Sprintf(" in %.200s", p.opts.Describe(commands[0].Payload))
-	if len(commands) > 1 {
+	begun := 0
+	if m := commands[0].Meter; m != nil {
+		begun = int(m.entry.begun.Load())
+	}
+	text := fmt.Sprintf(" in %.200s", p.opts.Describe(commands[max(begun-1, 0)].Payload))
+	if begun == 0 && len(commands) > 1 {
 		text += fmt.Sprintf(", or in one of the %d commands after it", len(commands)-1)
 	}
 	return text

@@ -1,6 +1,7 @@
 package view_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"time"
@@ -31,14 +32,28 @@ func blocked(release <-chan struct{}) *fragile {
 	return &fragile{apply: func(string) (any, error) { <-release; return "", nil }}
 }
 
+// looping charges its commands, and blocks at the command "loop".
+type looping struct{ *fragile }
+
+func (l looping) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+	for _, c := range b.Commands {
+		if c.Meter.Charge(1, 0) != nil || string(c.Payload) == "loop" {
+			break
+		}
+	}
+	return l.fragile.Apply(ctx, b)
+}
+
 // TestHang: the watchdog names the command. The application holds up neither a snapshot nor its own
 // removal.
 func TestHang(t *testing.T) {
 	log, release := newLog(), make(chan struct{})
 	defer close(release)
-	log.Put(recordOf("other", 1, ""), recordOf("a", 2, "loop"))
+	three := recordOf("a", 2, "first")
+	three.Payload = append(three.Payload, "\x04loop\x04last"...)
+	log.Put(recordOf("other", 1, ""), three)
 	host := newHost(t, log, view.Options{HangAfter: 50 * time.Millisecond})
-	p, err := host.Add("a", blocked(release), view.AppOptions{Describe: func(c []byte) string { return "the " + string(c) }})
+	p, err := host.Add("a", looping{blocked(release)}, view.AppOptions{Describe: func(c []byte) string { return "the " + string(c) }})
 	require.NoError(t, err)
 	testenv.Eventually(t, "the watchdog reports", func() bool { return p.Problem() != nil })
 	require.Regexp(t, `^application a at lsn 2: the application hangs for \d+s in the loop$`, p.Problem().Error())
