@@ -188,7 +188,7 @@ func (s *Store) open() (err error) {
 		return errors.Join(err, s.db.Close())
 	}
 	if err := s.load(); err != nil {
-		return errors.Join(err, s.synced.Close(), s.db.Close())
+		return errors.Join(openError(err), s.synced.Close(), s.db.Close())
 	}
 	return nil
 }
@@ -249,7 +249,7 @@ func openError(err error) error {
 	// Pebble has no sentinel for a lock that this process holds.
 	case held || strings.Contains(err.Error(), "lock held by current process"):
 		return fmt.Errorf("%w: is another ledgerd running on this home? (%v)", ErrLocked, err)
-	case pebble.IsCorruptionError(err):
+	case pebble.IsCorruptionError(err) && !errors.Is(err, ErrCorrupt):
 		// The details name the place.
 		return fmt.Errorf("%w: %w (%s)", ErrCorrupt, err, crdberrors.FlattenDetails(err))
 	}

@@ -61,7 +61,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	}
 	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, Fatal: opts.Fatal})
 	if err != nil {
-		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock") {
+		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock held") {
 			return nil, fmt.Errorf("ledger: %s: %w", dir, consensus.ErrLocked)
 		}
 		return nil, fmt.Errorf("ledger: open %s: %w", dir, err)

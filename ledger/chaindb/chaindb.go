@@ -11,6 +11,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -21,6 +22,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/ethdb"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
@@ -76,7 +78,9 @@ func Open(dir string, opts Options) (*DB, error) {
 	p, compactions := opts.pebble(), newScheduler()
 	p.Experimental.CompactionScheduler = compactions
 	db, err := pebble.Open(dir, p)
-	if err != nil {
+	if pebble.IsCorruptionError(err) {
+		return nil, fmt.Errorf("%w: %w", consensus.ErrCorrupt, err)
+	} else if err != nil {
 		return nil, err
 	}
 	compactions.start()

@@ -1,11 +1,14 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // NewLogger makes the logger of a node. format and level are values that config.Validate accepts.
@@ -24,13 +27,17 @@ func NewLogger(w io.Writer, format, level string) (*slog.Logger, error) {
 	return nil, Usagef("log format %q: want text or json", format)
 }
 
-// die ends the process after a storage failure. It skips deferred functions, because after a failed
-// write nothing can be closed cleanly, and nothing more may be acknowledged.
+// die ends the process after a storage failure, or after damage in an essential application. It skips
+// deferred functions, because nothing can be closed cleanly, and nothing more may be acknowledged.
 func (c Console) die(logger *slog.Logger) func(error) {
 	return func(err error) {
-		time.AfterFunc(time.Second, func() { os.Exit(int(ExitStorage)) }) // the messages may go to the disk that has failed
-		logger.Error("storage failed; the process ends, because it cannot make further appends durable", "err", err)
+		code, message := ExitStorage, "storage failed; the process ends, because it cannot make further appends durable"
+		if errors.Is(err, consensus.ErrCorrupt) && !errors.Is(err, consensus.ErrFailed) {
+			code, message = ExitData, "a store is damaged; the process ends, because it could give wrong answers"
+		}
+		time.AfterFunc(time.Second, func() { os.Exit(int(code)) }) // the messages may go to the disk that has failed
+		logger.Error(message, "err", err)
 		fmt.Fprintf(os.Stderr, "%s: %v\n", c.Program.Name, err)
-		os.Exit(int(ExitStorage))
+		os.Exit(int(code))
 	}
 }
