@@ -101,6 +101,7 @@ type Node struct {
 	clock     *consensus.Clock
 
 	ports   map[string]*listen.Port // the open ports for clients, by section
+	budget  *view.Memory            // of their requests
 	rpc     *jsonrpc.Server
 	logAPI  *logapi.Service
 	runners map[string]Runner // the open services, by name

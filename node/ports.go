@@ -34,7 +34,8 @@ func (n *Node) openPorts(ctx context.Context) error {
 			return &config.Error{Key: "apps.expose", Reason: err.Error()}
 		}
 	}
-	front := listen.New(n.opts.Logger.With("part", "ports"), n.registry)
+	n.budget = view.NewMemory(c.RequestBudget())
+	front := listen.New(n.budget, n.opts.Logger.With("part", "ports"), n.registry)
 	n.ports = make(map[string]*listen.Port)
 	for _, name := range c.Ports() {
 		p := c.Port(name)
@@ -104,10 +105,17 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 	}
 }
 
+// requestTime is the deadline of a request on the ports "apps" and "metrics".
+const requestTime = 30 * time.Second
+
 func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) error {
 	return port.ServeWeb(ctx, &http.Server{
-		Handler:        handler,
-		WriteTimeout:   30 * time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithTimeout(r.Context(), requestTime)
+			defer cancel()
+			handler.ServeHTTP(w, r.WithContext(ctx))
+		}),
+		WriteTimeout:   requestTime,
 		IdleTimeout:    time.Minute,
 		MaxHeaderBytes: 16 << 10,
 	}, nil)

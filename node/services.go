@@ -76,6 +76,9 @@ func (n *Node) Log() *virtual.Log { return n.log }
 // server's namespace log_.
 func (n *Node) RPC() (*jsonrpc.Server, *logapi.Service) { return n.rpc, n.logAPI }
 
+// Memory returns the memory of the requests on all ports.
+func (n *Node) Memory() *view.Memory { return n.budget }
+
 // Metrics returns the registry of the node's metrics.
 func (n *Node) Metrics() prometheus.Registerer { return n.registry }
 

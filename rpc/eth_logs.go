@@ -128,7 +128,7 @@ func (n *node) searchLogs(ctx context.Context, q ledger.LogQuery) ([]*types.Log,
 	case err != nil:
 		return nil, err
 	case next > q.To:
-		return logs, nil
+		return logs, jsonrpc.Reserve(ctx, 2*size) // the logs, and the buffer that encodes them
 	case late:
 		return nil, tryRange(fmt.Sprintf("query timed out after %v", n.opts.LogTimeout), q.From, next-1)
 	// Report the limit that was reached first.

@@ -504,7 +504,7 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	if l == nil {
 		l = loopback(t)
 	}
-	port, err := listen.New(nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
+	port, err := listen.New(view.NewMemory(1<<30), nil, nil).Adopt("rpc", l, listen.Options{}, listen.DefaultHTTPOptions())
 	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 2)

@@ -259,7 +259,7 @@ func TestReconfigureCommand(t *testing.T) {
 func TestTLSFlags(t *testing.T) {
 	ca := testenv.NewAuthority(t)
 	cert, key := ca.Issue("node")
-	port, err := listen.New(nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0", Cert: cert, Key: key, ClientCA: ca.File}, listen.HTTPOptions{})
+	port, err := listen.New(nil, nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0", Cert: cert, Key: key, ClientCA: ca.File}, listen.HTTPOptions{})
 	require.NoError(t, err)
 	defer port.Close()
 	server, err := jsonrpc.New(jsonrpc.Options{})

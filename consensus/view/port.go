@@ -19,6 +19,9 @@ type Port interface {
 	TLS() (offered, required bool)
 	// MaxClientConnections returns the limit for one client, or 0 if there is none.
 	MaxClientConnections() int
+	// Memory returns the memory that the requests on all ports share. ServeWeb opens an Account for
+	// each HTTP request. Other protocols open their own.
+	Memory() *Memory
 
 	// Serve calls handle for each connection in a new goroutine, after the TLS handshake if the
 	// port has a certificate. It closes the connection when handle returns or panics, and it waits

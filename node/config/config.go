@@ -254,6 +254,10 @@ func (c *Config) HeapBudget() int64 {
 	return budget
 }
 
+// RequestBudget returns the bytes that the requests of all clients may hold at a time. The rest of
+// HeapBudget is for the applications' states and for garbage.
+func (c *Config) RequestBudget() int64 { return c.HeapBudget() / 3 * 2 }
+
 // An Error is one problem with one key.
 type Error struct {
 	Key    string // "section.key", or an environment variable, or "" for the file as a whole

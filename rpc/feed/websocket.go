@@ -11,6 +11,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/feed/protocol"
 )
@@ -36,8 +37,9 @@ func (f *Feed) newUpgrader() websocket.Upgrader {
 // socket is the websocket of a client.
 type socket struct {
 	*websocket.Conn
-	feed *Feed
-	peer *peer
+	feed    *Feed
+	peer    *peer
+	account *view.Account
 }
 
 func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
@@ -51,7 +53,7 @@ func (f *Feed) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		return // Upgrade has answered
 	}
-	s := socket{conn, f, peer}
+	s := socket{conn, f, peer, view.AccountOf(r.Context())}
 	defer s.Close()
 	ctx, cancel := wait.Until(r.Context(), f.stopping)
 	defer cancel()
@@ -116,7 +118,12 @@ func (s socket) request(ctx context.Context) (*protocol.Request, *protocol.Error
 	if err := s.expect(ctx, s.feed.opts.RequestTimeout); err != nil {
 		return nil, gone
 	}
-	_, text, err := s.ReadMessage()
+	_, frames, err := s.NextReader()
+	if err != nil {
+		return nil, s.unread(err)
+	}
+	defer func() { s.account.Release(s.account.Size()) }()
+	text, err := io.ReadAll(s.account.Receive(ctx, frames, -1))
 	if err != nil {
 		return nil, s.unread(err)
 	}
@@ -165,6 +172,8 @@ func (s socket) unread(err error) *protocol.Error {
 	switch {
 	case errors.Is(err, websocket.ErrReadLimit):
 		return protocol.Errorf(protocol.CodeLimitExceeded, "a message is too long; a request may have %d bytes, another message %d", s.feed.opts.MaxRequestBytes, maxGrantBytes)
+	case errors.Is(err, view.ErrNoMemory):
+		return protocol.Errorf(protocol.CodeOverloaded, "%v", err)
 	case errors.As(err, &slow) && slow.Timeout():
 		select {
 		case <-s.feed.stopping:
@@ -182,7 +191,7 @@ func (s socket) event(m *message) error {
 		return err
 	}
 	s.SetWriteDeadline(time.Now().Add(s.feed.opts.WriteTimeout))
-	return s.WritePreparedMessage(frame)
+	return s.account.Send(len(m.text), func() error { return s.WritePreparedMessage(frame) })
 }
 
 func (s socket) message(m *protocol.Message) error {

@@ -14,6 +14,10 @@ import (
 // would let each batch run for 10 ms, and a short request would wait for all of them.
 const callsPerTurn = 2
 
+// shortResult is the length of a result that the reservation for its request covers. So the client of
+// a transaction always gets its hash.
+const shortResult = 1 << 10
+
 const resultField, errorField = `,"result":`, `,"error":`
 
 var (
@@ -46,6 +50,9 @@ func (s *Server) answer(ctx context.Context, r *request, timeout time.Duration, 
 		}
 		field := resultField
 		result, err := s.call(ctx, r, c)
+		if n := len(result); err == nil && n > shortResult {
+			err = Reserve(ctx, 2*min(n, s.opts.MaxResponseBytes)) // the result, and its copy in the answer
+		}
 		if err != nil {
 			s.opts.Logger.Debug("refused a call", "method", c.method, "err", err)
 			field, result = errorField, encodeError(err)

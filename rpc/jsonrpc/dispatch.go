@@ -30,8 +30,8 @@ type request struct {
 	calls []call
 	batch bool
 	// subscribed are the subscriptions that the calls have made. The websocket runs them after it
-	// has sent the answer (invariant 1).
-	subscribed []func()
+	// has sent the answer (invariant 1), with its own context.
+	subscribed []func(context.Context)
 }
 
 // A call is one element of a request. Its slices point into the request's bytes.

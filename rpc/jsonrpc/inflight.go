@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -18,8 +19,6 @@ const (
 	maxUnanswered   = 64      // messages of a websocket without an answer yet
 	minUnanswered   = 4       // the same, if answers are long
 	unansweredBytes = 4 << 20 // approximate total size of the answers of a websocket in progress
-	longAnswer      = 1 << 20 // smallest size of an answer that counts as long
-	longAnswers     = 8       // largest answers being sent at a time; half of them to one client
 )
 
 // Errors of Quota.Acquire.
@@ -78,32 +77,27 @@ func (q *Quota) Release(client string, n int) {
 	}
 }
 
-var errLongAnswers = &Error{Code: CodeLimitExceeded, Message: "the node is busy: too many long answers are waiting to be read"}
-
 // limitAnswer returns the bytes to write for the answer to r: the answer, or an error if the answer
-// is too long. Long answers occupy memory until their client has read them, so their total size is
-// bounded too. The caller must call releaseAnswer after writing.
-func (s *Server) limitAnswer(client string, r *request, answer []byte) (limited []byte, reserved int) {
-	id := null
-	if !r.batch && len(r.calls) > 0 {
-		id = r.calls[0].id
+// is too long. A batch has its own limit.
+func (s *Server) limitAnswer(r *request, answer []byte) []byte {
+	if n := len(answer); !r.batch && n > s.opts.MaxResponseBytes {
+		return errorAnswer(r.calls[0].id, Errorf(CodeResponseTooLarge, "response too large: %d bytes, at most %d", n, s.opts.MaxResponseBytes))
 	}
-	switch n := len(answer); {
-	case !r.batch && n > s.opts.MaxResponseBytes: // a batch has its own limit
-		return errorAnswer(id, Errorf(CodeResponseTooLarge, "response too large: %d bytes, at most %d", n, s.opts.MaxResponseBytes)), 0
-	case n < longAnswer:
-		return answer, 0
-	case s.answers.Acquire(client, n) == nil:
-		return answer, n
-	}
-	s.refused("answers")
-	return errorAnswer(id, errLongAnswers), 0
+	return answer
 }
 
-func (s *Server) releaseAnswer(client string, reserved int) {
-	if reserved > 0 {
-		s.answers.Release(client, reserved)
+// Reserve reserves memory that a method is about to allocate, until its answer is sent. The error
+// has the code CodeLimitExceeded.
+func Reserve(ctx context.Context, bytes int) error {
+	return noMemory(view.AccountOf(ctx).Reserve(bytes))
+}
+
+// noMemory adds the code to an error of a view.Account.
+func noMemory(err error) error {
+	if err == nil {
+		return nil
 	}
+	return &Error{Code: CodeLimitExceeded, Message: err.Error()}
 }
 
 func errorAnswer(id json.RawMessage, err error) []byte {

@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/view"
 	"ledgerd/test/testenv"
 )
 
@@ -158,20 +159,21 @@ func TestRequestsInFlight(t *testing.T) {
 	require.Equal(t, http.StatusOK, send("10.0.0.1:4", "test_ping").Code)
 }
 
-// TestLongAnswers: the total size of unread answers is bounded. Beyond the bound, an error with the
-// same id replaces an answer. Short answers are not affected.
-func TestLongAnswers(t *testing.T) {
-	s := startNode(t, Options{}).server
-	s.answers = NewQuota(4*longAnswer, 2*longAnswer)
-	answer := func(id string, size int) string {
-		return fmt.Sprintf(`{"jsonrpc":"2.0","id":%s,"method":"test_answer","params":[%d]}`, id, size)
+// TestAnswersNeedMemory: without memory, an error with the same id replaces a long answer. Short
+// answers are not affected.
+func TestAnswersNeedMemory(t *testing.T) {
+	s, budget := startNode(t, Options{}).server, view.NewMemory(8<<20)
+	answer := func(size int) string {
+		return post(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			account := budget.Open("", nil)
+			defer account.Close()
+			s.ServeHTTP(w, r.WithContext(view.WithAccount(r.Context(), account)))
+		}), "10.0.0.1:1", fmt.Sprintf(`{"jsonrpc":"2.0","id":"two","method":"test_answer","params":[%d]}`, size)).Body.String()
 	}
-	require.NoError(t, s.answers.Acquire("10.0.0.1", longAnswer)) // an unread answer
-	const busy = `"error":{"code":-32005,"message":"the node is busy: too many long answers are waiting to be read"}}`
-	require.Equal(t, `{"jsonrpc":"2.0","id":"two",`+busy, post(s, "10.0.0.1:1", answer(`"two"`, longAnswer)).Body.String())
-	require.Equal(t, `{"jsonrpc":"2.0","id":null,`+busy, post(s, "10.0.0.1:1", "["+answer("3", longAnswer)+"]").Body.String())
-	require.Greater(t, post(s, "10.0.0.2:1", answer("1", longAnswer)).Body.Len(), longAnswer)
-	require.Greater(t, post(s, "10.0.0.1:1", answer("1", 1000)).Body.Len(), 1000)
-	require.Equal(t, longAnswer, s.answers.mu.taken)
-	require.EqualValues(t, 2, testutil.ToFloat64(s.metrics.refused.WithLabelValues("answers")))
+	require.Greater(t, len(answer(2<<20)), 2<<20)
+	other := budget.Open("", nil)
+	defer other.Close()
+	require.NoError(t, other.Reserve(4<<20))
+	require.Contains(t, answer(2<<20), `{"jsonrpc":"2.0","id":"two","error":{"code":-32005,"message":"out of memory for requests`)
+	require.Greater(t, len(answer(100_000)), 100_000)
 }

@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"ledgerd/consensus/view"
 )
 
 // timeoutMargin is the time for sending the error of a timeout before net/http closes the
@@ -40,9 +42,7 @@ func (s *Server) servePost(w http.ResponseWriter, r *http.Request) {
 	}
 	request := s.readRequest(r)
 	s.answer(r.Context(), request, s.opts.WriteTimeout-timeoutMargin, func(answer []byte, early bool) {
-		answer, reserved := s.limitAnswer(client, request, answer)
-		defer s.releaseAnswer(client, reserved)
-		writeAnswer(w, r, answer, early)
+		writeAnswer(w, r, s.limitAnswer(request, answer), early)
 	})
 }
 
@@ -67,6 +67,8 @@ func (s *Server) readRequest(r *http.Request) *request {
 		return s.parse(body)
 	case err == nil && len(bytes.TrimSpace(body)) == 0:
 		return new(request)
+	case errors.Is(err, view.ErrNoMemory):
+		return refused(noMemory(err))
 	case os.IsTimeout(err):
 		return refused(Errorf(CodeParse, "read timeout"))
 	}

@@ -31,7 +31,6 @@ type Server struct {
 	handlers      map[string]http.Handler // by pattern
 
 	requests    *Quota // HTTP requests in progress
-	answers     *Quota // bytes of long answers being sent
 	subscribers *Quota // subscriptions of all websockets
 	heavy       *heavyPool
 	sessions    sessionTable
@@ -49,7 +48,7 @@ func New(opts Options) (*Server, error) {
 	if err := opts.validate(); err != nil {
 		return nil, fmt.Errorf("rpc options: %w", err)
 	}
-	requests, answers := max(minRequests, 2*opts.MaxConnections), max(longAnswer, opts.MaxResponseBytes)*longAnswers
+	requests := max(minRequests, 2*opts.MaxConnections)
 	s := &Server{
 		opts:          opts,
 		methods:       make(map[string]Func),
@@ -59,7 +58,6 @@ func New(opts Options) (*Server, error) {
 			"/metrics": http.NotFoundHandler(), // a handler of "/" might answer a scraper with a page
 		},
 		requests:    NewQuota(requests, requests/2),
-		answers:     NewQuota(answers, answers/2),
 		subscribers: NewQuota(opts.MaxSubscribers, opts.MaxClientSubscriptions),
 		heavy:       newHeavyPool(opts.MaxHeavy, opts.MaxHeavyQueue, opts.MaxClientHeavy),
 		upgrader: websocket.Upgrader{

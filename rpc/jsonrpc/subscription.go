@@ -9,6 +9,8 @@ import (
 	"math/big"
 	"slices"
 	"strings"
+
+	"ledgerd/consensus/view"
 )
 
 // A Subscription sends notifications to a websocket. A method NewFoo that returns a Subscription is
@@ -62,17 +64,20 @@ func (s *Server) subscribe(ctx context.Context, r *request, c call) (id string, 
 		return "", err
 	}
 	id = newSubscriptionID()
-	ctx, cancel := context.WithCancel(ctx)
+	account := view.AccountOf(ctx).Another() // the subscription outlives the request
+	ctx, cancel := context.WithCancel(view.WithAccount(context.WithoutCancel(ctx), account))
 	sock.cancels.Store(id, cancel)
 	begin := fmt.Appendf(nil, `{"jsonrpc":"2.0","method":"%s_subscription","params":{"subscription":"%s","result":`, namespace, id)
-	r.subscribed = append(r.subscribed, func() {
+	r.subscribed = append(r.subscribed, func(connected context.Context) {
 		defer sock.releaseSubscription()
+		defer account.Close()
 		defer cancel()
+		defer context.AfterFunc(connected, cancel)()
 		result.(Subscription)(ctx, func(result json.RawMessage) error {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-			return sock.send(slices.Concat(begin, result, []byte("}}")))
+			return sock.send(account, slices.Concat(begin, result, []byte("}}")))
 		})
 	})
 	return id, nil

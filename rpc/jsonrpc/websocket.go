@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
 	"net"
 	"net/http"
 	"sync"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -77,45 +79,55 @@ func (s *Server) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 func (s *socket) read(ctx context.Context) {
 	for s.window.wait(ctx, &s.ending) == nil {
 		s.conn.SetReadDeadline(time.Now().Add(readTimeout)) // no pongs were read while the window was full
-		_, message, err := s.conn.ReadMessage()
+		_, frames, err := s.conn.NextReader()
+		if err != nil {
+			return
+		}
+		account := view.AccountOf(ctx).Another()
+		message, err := io.ReadAll(account.Receive(ctx, frames, -1))
+		if err == nil && !s.ending.Load() && json.Valid(message) {
+			s.window.begin()
+			s.running.Go(func() { s.answer(ctx, account, s.server.parse(message)) })
+			continue
+		}
+		account.Close()
 		switch {
+		case errors.Is(err, view.ErrNoMemory): // the id is unknown, so an answer would not reach the caller
+			Disconnect(ctx, view.ErrNoMemory.Error())
 		case err != nil:
 			return
-		case s.ending.Load():
-		case !json.Valid(message):
-			_ = s.send(errorAnswer(null, errParse)) // the connection closes anyway
+		case !s.ending.Load():
+			_ = s.send(nil, errorAnswer(null, errParse)) // the connection closes anyway
 			return
-		default:
-			s.window.begin()
-			s.running.Go(func() { s.answer(ctx, s.server.parse(message)) })
 		}
 	}
 }
 
-// answer answers a message. The message stays in the window until the answer is written, because
-// the answer occupies memory until then.
-func (s *socket) answer(ctx context.Context, r *request) {
-	s.server.answer(ctx, r, 0, func(answer []byte, _ bool) {
-		answer, reserved := s.server.limitAnswer(s.client, r, answer)
-		if len(answer) > 0 {
-			_ = s.send(answer) // a client that is gone misses nothing
+// answer answers a message, and closes its account. The message stays in the window until the answer
+// is written, because the answer occupies memory until then.
+func (s *socket) answer(ctx context.Context, account *view.Account, r *request) {
+	defer account.Close()
+	s.server.answer(view.WithAccount(ctx, account), r, s.server.opts.WriteTimeout, func(answer []byte, _ bool) {
+		if answer = s.server.limitAnswer(r, answer); len(answer) > 0 {
+			_ = s.send(account, answer) // a client that is gone misses nothing
 		}
-		s.server.releaseAnswer(s.client, reserved)
 		s.window.end(len(answer))
 	})
 	for _, subscription := range r.subscribed {
-		s.running.Go(subscription)
+		s.running.Go(func() { subscription(ctx) })
 	}
 }
 
 // send writes a message.
-func (s *socket) send(message []byte) error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
-	s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
-	err := s.conn.WriteMessage(websocket.TextMessage, message)
+func (s *socket) send(account *view.Account, message []byte) error {
+	err := account.Send(len(message), func() error {
+		s.writing.Lock()
+		defer s.writing.Unlock()
+		s.conn.SetWriteDeadline(time.Now().Add(writeTimeout))
+		return s.conn.WriteMessage(websocket.TextMessage, message)
+	})
 	if err != nil && !errors.Is(err, websocket.ErrCloseSent) { // end closes the connection
-		// After a timeout, half a message may have been sent, so nothing can follow.
+		// Half a message may have been sent, or none of it, so nothing can follow.
 		s.close()
 	}
 	return err

@@ -16,6 +16,8 @@ import (
 	"sync"
 
 	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus/view"
 )
 
 // ServeWeb implements view.Port.
@@ -129,8 +131,8 @@ func socketOf(c net.Conn) *socket {
 	return c.(*socket)
 }
 
-// guard checks Host and Origin, answers preflight requests, and holds the connection while next
-// runs.
+// guard checks Host and Origin, answers preflight requests, and gives the others an account. It holds
+// the connection while next runs.
 func (p *Port) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !p.web.allowsHost(r.Host) {
@@ -155,18 +157,20 @@ func (p *Port) guard(next http.Handler) http.Handler {
 			return
 		}
 		defer c.Release()
+		x := &exchange{ResponseWriter: w, socket: c.socket, account: p.front.budget.Open(c.Client(), c.socket)}
+		defer x.account.Close()
+		r = r.WithContext(view.WithAccount(r.Context(), x.account)) // a copy: net/http looks at the original's body later
 		if r.ContentLength != 0 {
-			b := &body{ReadCloser: r.Body, socket: c.socket, left: r.ContentLength}
+			x.body = body{Closer: r.Body, from: x.account.Receive(r.Context(), r.Body, r.ContentLength), socket: c.socket, left: r.ContentLength}
+			r.Body = &x.body
 			c.socket.update(func() { c.socket.unread++ })
 			if r.ProtoMajor > 1 { // with HTTP/1, net/http waits for the rest of the body
-				defer b.arrived()
+				defer x.body.arrived()
 			}
-			r = r.WithContext(r.Context()) // a copy: net/http looks at the original's body later
-			r.Body = b
 		}
 		if r.Method != http.MethodOptions {
 			defer p.answerPanic(w, r)
-			next.ServeHTTP(w, r)
+			next.ServeHTTP(x, r)
 			return
 		}
 		// A preflight request has no token, so next would refuse it.
@@ -187,26 +191,6 @@ func (p *Port) answerPanic(w http.ResponseWriter, r *http.Request) {
 		p.front.logger.Error("panic in a request", "port", p.name, "path", r.URL.Path, "err", cause, "stack", string(debug.Stack()))
 		http.Error(w, "internal error; the node's log has the details", http.StatusInternalServerError)
 	}
-}
-
-// A body counts in socket.unread until it has arrived.
-type body struct {
-	io.ReadCloser
-	socket *socket
-	left   int64 // bytes; negative: unknown
-	once   sync.Once
-}
-
-func (b *body) Read(p []byte) (int, error) {
-	n, err := b.ReadCloser.Read(p)
-	if b.left -= int64(n); b.left == 0 || errors.Is(err, io.EOF) {
-		b.arrived()
-	}
-	return n, err
-}
-
-func (b *body) arrived() {
-	b.once.Do(func() { b.socket.update(func() { b.socket.unread = max(b.socket.unread-1, 0) }) })
 }
 
 // allowsHost reports whether a Host header names this node. IP addresses are always allowed,

@@ -46,7 +46,7 @@ func (r remote) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(r.ip
 // serve serves a protocol whose commands are h (hold), r (release) and p (panic).
 func serve(t *testing.T, opts listen.Options) *pipes {
 	l := &pipes{next: make(chan func() (net.Conn, error))}
-	port, err := listen.New(nil, nil).Adopt("test", l, opts, listen.HTTPOptions{})
+	port, err := listen.New(nil, nil, nil).Adopt("test", l, opts, listen.HTTPOptions{})
 	require.NoError(t, err)
 	var serving sync.WaitGroup
 	serving.Go(func() {

@@ -22,8 +22,9 @@ import (
 // ErrListen wraps the reason why an address could not be opened.
 var ErrListen = errors.New("cannot listen")
 
-// A Front opens the ports of a process, which share its file descriptors.
+// A Front opens the ports of a process, which share its file descriptors and its memory.
 type Front struct {
+	budget           *view.Memory
 	logger           *slog.Logger
 	connections      *prometheus.GaugeVec
 	refused, evicted *prometheus.CounterVec
@@ -39,10 +40,11 @@ type Front struct {
 // reservedFiles is the number of file descriptors that the stores and the engine need at most.
 const reservedFiles = 512
 
-// New returns a front without ports. Both arguments may be nil.
-func New(logger *slog.Logger, registerer prometheus.Registerer) *Front {
+// New returns a front without ports. All arguments may be nil; without a budget, memory has no limit.
+func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registerer) *Front {
 	metrics := promauto.With(registerer)
 	f := &Front{
+		budget: budget,
 		logger: cmp.Or(logger, slog.New(slog.DiscardHandler)),
 		connections: metrics.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "ledgerd_port_connections", Help: "Open connections. A stranger has neither logged in nor sent a request.",
@@ -53,6 +55,17 @@ func New(logger *slog.Logger, registerer prometheus.Registerer) *Front {
 		evicted: metrics.NewCounterVec(prometheus.CounterOpts{
 			Name: "ledgerd_port_evicted_total", Help: "Strangers and idle connections that a port has closed to make room.",
 		}, []string{"port", "state"}),
+	}
+	if budget != nil {
+		metrics.NewGaugeFunc(prometheus.GaugeOpts{
+			Name: "ledgerd_port_memory_bytes", Help: "Memory that the requests on all ports have reserved.",
+		}, func() float64 { return float64(budget.Stats().Used) })
+		metrics.NewCounterFunc(prometheus.CounterOpts{
+			Name: "ledgerd_port_memory_refused_total", Help: "Attempts to reserve memory that have failed.",
+		}, func() float64 { return float64(budget.Stats().Refused) })
+		metrics.NewCounterFunc(prometheus.CounterOpts{
+			Name: "ledgerd_port_memory_evicted_total", Help: "Requests that held memory, and were ended because their client was slow.",
+		}, func() float64 { return float64(budget.Stats().Evicted) })
 	}
 	n := consensus.FileLimit()
 	share := max(min(n/8*5, n-reservedFiles), n/4)
@@ -140,6 +153,9 @@ func (p *Port) TLS() (offered, required bool) {
 
 // MaxClientConnections implements view.Port.
 func (p *Port) MaxClientConnections() int { return p.opts.MaxClientConnections }
+
+// Memory implements view.Port.
+func (p *Port) Memory() *view.Memory { return p.front.budget }
 
 // URL returns the address of a port that speaks HTTP, with http:// or https://.
 func (p *Port) URL() string {

@@ -83,6 +83,9 @@ func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 		}
 		for _, e := range entries {
 			size += len(e.Record.Payload)
+			if err := jsonrpc.Reserve(ctx, 3*len(e.Record.Payload)); err != nil { // with its hexadecimal form
+				return nil, err
+			}
 			withheld := e.Record.Dropped == nil && !api.mayRead(ctx, e.Record.App)
 			if withheld {
 				e.Record.Dropped = new(sha256.Sum256(e.Record.Payload))
@@ -99,7 +102,8 @@ func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 // mayRead reports whether the client of a request may see the content of an application's entries.
 // The other applications have users of their own, whom this server does not know.
 func (api *logAPI) mayRead(ctx context.Context, app string) bool {
-	return api.isChain(app) || app == consensus.AppLog || api.opts.Exposes != nil && api.opts.Exposes(app) && jsonrpc.CallerOf(ctx).Trusted()
+	return api.isChain(app) || app == consensus.AppLog || app == consensus.AppClock ||
+		api.opts.Exposes != nil && api.opts.Exposes(app) && jsonrpc.CallerOf(ctx).Trusted()
 }
 
 func (api *logAPI) isChain(app string) bool { return api.chain != nil && app == api.chain.App() }

@@ -150,7 +150,7 @@ func TestSnapshotEndsWithTheServer(t *testing.T) {
 	s, _ := newService(t, "kv", Options{Snapshots: make(fakeSnapshots)})
 	attempt, err := s.api.makeSnapshot(t.Context())
 	require.NoError(t, err)
-	port, err := listen.New(nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0"}, listen.HTTPOptions{})
+	port, err := listen.New(nil, nil, nil).Open(t.Context(), "rpc", listen.Options{Listen: "127.0.0.1:0"}, listen.HTTPOptions{})
 	require.NoError(t, err)
 	require.NoError(t, port.Close())
 	require.NoError(t, s.api.server.Serve(t.Context(), port))

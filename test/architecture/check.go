@@ -64,7 +64,7 @@ var rooms = []room{
 	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest}},
 	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest}},
 	{dir: listen, imports: []string{"consensus"}, tests: []string{listentest}},
-	{dir: listentest, imports: []string{listen}, testOnly: true},
+	{dir: listentest, imports: []string{listen, "consensus"}, testOnly: true},
 	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", listen}, tests: []string{listentest, "contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
 	{dir: "vm", imports: []string{"contracts"}},

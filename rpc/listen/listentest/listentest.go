@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/view"
 	"ledgerd/rpc/listen"
 )
 
@@ -20,10 +21,16 @@ type Port struct {
 // Open opens a port on a free address until the test ends. It ignores opts.Listen.
 func Open(t testing.TB, opts listen.Options) Port {
 	t.Helper()
+	return OpenWithin(t, opts, 1<<30)
+}
+
+// OpenWithin is Open with a budget of memory, in bytes.
+func OpenWithin(t testing.TB, opts listen.Options, memory int64) Port {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	d := &disguising{Listener: l}
-	port, err := listen.New(nil, nil).Adopt("test", d, opts, listen.DefaultHTTPOptions())
+	port, err := listen.New(view.NewMemory(memory), nil, nil).Adopt("test", d, opts, listen.DefaultHTTPOptions())
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, port.Close()) })
 	return Port{port, &d.from}

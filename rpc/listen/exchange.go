@@ -1,0 +1,83 @@
+package listen
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+
+	"ledgerd/consensus/view"
+)
+
+// An exchange is an HTTP request with its answer. It charges both to the request's account.
+type exchange struct {
+	http.ResponseWriter
+	socket  *socket
+	account *view.Account
+	body    body
+}
+
+// WriteHeader implements http.ResponseWriter. A handler takes a refused body for a malformed one, but
+// the client should try again.
+func (x *exchange) WriteHeader(status int) {
+	if x.body.refused && status >= http.StatusBadRequest {
+		x.Header().Set("Retry-After", "1")
+		status = http.StatusServiceUnavailable
+	}
+	x.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter. Without memory it closes the connection, because any status
+// could mislead the client of a request that has had its effect.
+func (x *exchange) Write(p []byte) (n int, err error) {
+	err = x.account.Send(len(p), func() error {
+		n, err = x.ResponseWriter.Write(p)
+		return err
+	})
+	if errors.Is(err, view.ErrNoMemory) {
+		x.socket.Close()
+	}
+	return n, err
+}
+
+// Unwrap is for http.ResponseController.
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+// Flush implements http.Flusher.
+func (x *exchange) Flush() { _ = x.FlushError() }
+
+// FlushError is for http.ResponseController.
+func (x *exchange) FlushError() error {
+	return x.account.Send(0, http.NewResponseController(x.ResponseWriter).Flush)
+}
+
+// Hijack implements http.Hijacker.
+func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	return http.NewResponseController(x.ResponseWriter).Hijack()
+}
+
+// A body counts in socket.unread until it has arrived.
+type body struct {
+	io.Closer
+	from    io.Reader
+	socket  *socket
+	left    int64 // bytes; negative: unknown
+	refused bool  // by the account
+	once    sync.Once
+}
+
+func (b *body) Read(p []byte) (int, error) {
+	n, err := b.from.Read(p)
+	if b.left -= int64(n); b.left == 0 || errors.Is(err, io.EOF) {
+		b.arrived()
+	} else if errors.Is(err, view.ErrNoMemory) {
+		b.refused = true
+	}
+	return n, err
+}
+
+func (b *body) arrived() {
+	b.once.Do(func() { b.socket.update(func() { b.socket.unread = max(b.socket.unread-1, 0) }) })
+}
