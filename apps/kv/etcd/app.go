@@ -17,7 +17,6 @@ type settings struct {
 	AutoDefragment          bool          `setting:"auto_defragment" doc:"Rewrite the database after a compaction, if it is small or three quarters of it are free. Requests wait meanwhile."`
 	MaxClientStreams        int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
 	MaxClientWatches        int           `setting:"max_client_watches" range:"1..1000000" doc:"Watches of one client, except from this machine."`
-	MaxClientBytes          int           `setting:"max_client_bytes,bytes" range:"8MiB..1024GiB" doc:"Size of the requests in progress and of the watched keys of one client, except from this machine."`
 }
 
 // defaultSettings returns the defaults. ProgressInterval is etcd's.
@@ -25,7 +24,7 @@ func defaultSettings() settings {
 	return settings{
 		CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
 		AutoCompactionMode: "periodic", AutoCompactionRetention: "0", AutoDefragment: true,
-		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxClientBytes: 256 << 20,
+		MaxClientStreams: 50_000, MaxClientWatches: 50_000,
 	}
 }
 

@@ -2,9 +2,13 @@ package etcd
 
 import (
 	"context"
+	"crypto/rand"
 	"net"
+	"net/http"
 
+	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
 	"ledgerd/consensus/view"
@@ -24,7 +28,8 @@ func (a accepted) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo
 	if !ok { // the gateway's connection
 		return counted, nil, nil
 	}
-	counted.from = &origin{conn.RemoteAddr(), outer, a.server.clients.named(outer.Client())}
+	account := a.server.port.Memory().Open(outer.Client(), outer)
+	counted.from, counted.intake = &origin{conn.RemoteAddr(), outer, a.server.clients.named(outer.Client()), account}, newIntake(account)
 	if state := outer.TLS(); state != nil {
 		return counted, credentials.TLSInfo{State: *state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}, nil
 	}
@@ -34,19 +39,42 @@ func (a accepted) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo
 // Clone implements credentials.TransportCredentials.
 func (a accepted) Clone() credentials.TransportCredentials { return a }
 
-// An origin is the remote address of a connection to the port. gRPC hands it to each call.
+// An origin is where a call comes from: a connection to the port, or a request to the gateway. gRPC
+// hands it to each call of a connection as the remote address.
 type origin struct {
 	net.Addr
-	conn   view.Conn
-	client *client
+	conn    view.Conn // nil for the gateway
+	client  *client
+	account *view.Account // of the connection's incomplete requests, or of the gateway's request
 }
 
-// originOf returns the origin of a call, or nil for a call from the gateway.
-func originOf(ctx context.Context) (from *origin) {
+// gone is the origin of a call whose request to the gateway has ended.
+var gone = new(origin)
+
+// originField is the metadata with the key in clients.gateway.
+const originField = "ledgerd-origin"
+
+// enter lets the calls of a request to the gateway find their origin, until leave is called.
+func (all *clients) enter(r *http.Request) (leave func()) {
+	key := rand.Text()
+	all.gateway.Store(key, &origin{client: all.named(view.ClientName(r.RemoteAddr)), account: view.AccountOf(r.Context())})
+	r.Header.Set(runtime.MetadataHeaderPrefix+originField, key)
+	return func() { all.gateway.Delete(key) }
+}
+
+// origin returns the origin of a call. Only calls from the gateway allocate here.
+func (all *clients) origin(ctx context.Context) *origin {
 	if p, ok := peer.FromContext(ctx); ok {
-		from, _ = p.Addr.(*origin)
+		if from, ok := p.Addr.(*origin); ok {
+			return from
+		}
 	}
-	return from
+	for _, key := range metadata.ValueFromIncomingContext(ctx, originField) {
+		if from, ok := all.gateway.Load(key); ok {
+			return from.(*origin)
+		}
+	}
+	return gone
 }
 
 // A countedConn adds its bytes to the server's metrics.
@@ -54,11 +82,17 @@ type countedConn struct {
 	net.Conn
 	server *server
 	from   net.Addr
+	intake *intake // nil for the gateway's connection
 }
 
 func (c *countedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.server.received.Add(int64(n))
+	if c.intake != nil && err == nil {
+		if err = c.intake.scan(p[:n]); err != nil {
+			return 0, err
+		}
+	}
 	return n, err
 }
 
@@ -66,6 +100,14 @@ func (c *countedConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	c.server.sent.Add(int64(n))
 	return n, err
+}
+
+// Close implements net.Conn.
+func (c *countedConn) Close() error {
+	if c.intake != nil {
+		c.intake.account.Close()
+	}
+	return c.Conn.Close()
 }
 
 // RemoteAddr implements net.Conn.

@@ -17,7 +17,9 @@
 //	keys.go, watch.go, leases.go, users.go, cluster.go, maintenance.go    the services
 //	locks.go         locks and elections, on the services above
 //	interceptor.go   clients that need a leader
-//	limits.go        streams, watches and bytes of each client
+//	limits.go        streams and watches of each client
+//	memory.go        accounts for ranges and answers; intake.go for incomplete requests
+//	history.go       watches that are far behind
 //	metrics.go       under etcd's names
 //	import.go        snapshots of etcd
 //	observer.go      logins at a node that only reads

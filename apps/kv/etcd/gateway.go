@@ -15,6 +15,7 @@ import (
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb/gw"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/api/v3/version"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	electiongw "go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb/gw"
@@ -24,6 +25,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
@@ -111,6 +113,7 @@ func (s *server) services(m metrics) *grpc.Server {
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Hour, Timeout: 20 * time.Second}),
+		grpc.ForceServerCodecV2(chargingCodec{encoding.GetCodecV2("proto")}),
 		grpc.ChainUnaryInterceptor(m.calls.UnaryServerInterceptor(), s.soundUnary, s.unary),
 		grpc.ChainStreamInterceptor(m.calls.StreamServerInterceptor(), s.soundStreams, s.streams),
 	)
@@ -126,6 +129,21 @@ func (s *server) services(m metrics) *grpc.Server {
 	grpc_health_v1.RegisterHealthServer(to, health.NewServer())
 	m.calls.InitializeMetrics(rpc) // dashboards subtract ended streams from started ones, also before the first end
 	return rpc
+}
+
+// maxBody is the number of bytes of a request in JSON. Base64 adds a third to keys and values.
+const maxBody = 2 * maxRequest
+
+// readBody reads a whole request to the gateway. The error is one for the client.
+func readBody(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
+	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
+		return nil, rpctypes.ErrGRPCRequestTooLarge
+	}
+	if errors.Is(err, view.ErrNoMemory) {
+		return nil, rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	return body, err
 }
 
 // checkStream decodes the requests of a call that takes several. The gateway would only log a
@@ -158,7 +176,7 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 		},
 	}
-	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, codec), runtime.WithMetadata(nameClient))
+	gateway := runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, codec))
 	for _, register := range []func(context.Context, *runtime.ServeMux, *grpc.ClientConn) error{
 		gw.RegisterKVHandler, gw.RegisterWatchHandler, gw.RegisterLeaseHandler, gw.RegisterClusterHandler,
 		gw.RegisterMaintenanceHandler, gw.RegisterAuthHandler, lockgw.RegisterLockHandler, electiongw.RegisterElectionHandler,
@@ -169,17 +187,16 @@ func (s *server) handler(ctx context.Context, conn *grpc.ClientConn) (http.Handl
 	}
 	// The body is read first, because net/http discards the rest of it at a stream's first answer.
 	call := func(w http.ResponseWriter, r *http.Request) {
-		b := &body{client: s.clients.named(view.ClientName(r.RemoteAddr))}
-		defer b.close()
-		err := b.fill(w, r)
+		defer s.clients.enter(r)()
+		body, err := readBody(w, r)
 		if err == nil {
-			err = checkStream(codec, r.URL.Path, b.text.Bytes())
+			err = checkStream(codec, r.URL.Path, body)
 		}
 		if err != nil {
 			runtime.HTTPError(r.Context(), gateway, codec, w, r, err)
 			return
 		}
-		r.Body = io.NopCloser(bytes.NewReader(b.text.Bytes()))
+		r.Body = io.NopCloser(bytes.NewReader(body))
 		gateway.ServeHTTP(w, r)
 	}
 	mux := http.NewServeMux()

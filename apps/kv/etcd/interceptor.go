@@ -23,12 +23,12 @@ func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next
 	if needsLeader(ctx) && s.player.Quorum() != nil {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
-	if c := s.clients.of(ctx); c != nil {
-		size := proto.Size(r.(proto.Message))
-		if !c.take(heldBytes, size) {
+	if size := requestCopies * proto.Size(r.(proto.Message)); size > view.FreeBytes {
+		account := s.clients.origin(ctx).account.Another()
+		defer account.Close()
+		if account.Reserve(size) != nil {
 			return nil, rpctypes.ErrGRPCRequestTooManyRequests
 		}
-		defer c.give(heldBytes, size)
 	}
 	return next(ctx, r)
 }

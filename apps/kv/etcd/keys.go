@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"go.etcd.io/etcd/server/v3/etcdserver/txn"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -33,7 +34,7 @@ func (s keys) Range(ctx context.Context, r *etcdserverpb.RangeRequest) (resp *et
 		return nil, err
 	}
 	err = s.read(ctx, s.mayRead(r), func() error {
-		resp, _, err = txn.Range(ctx, quiet, s.Keys(), r, true)
+		resp, err = s.readRange(ctx, r)
 		return err
 	})
 	if err != nil {
@@ -41,6 +42,14 @@ func (s keys) Range(ctx context.Context, r *etcdserverpb.RangeRequest) (resp *et
 	}
 	s.header(resp.Header)
 	return resp, nil
+}
+
+func (s keys) readRange(ctx context.Context, r *etcdserverpb.RangeRequest) (resp *etcdserverpb.RangeResponse, err error) {
+	err = s.withKeys(ctx, func(keys mvcc.KV) error {
+		resp, _, err = txn.Range(ctx, quiet, keys, r, true)
+		return err
+	})
+	return resp, err
 }
 
 // begin checks a read, and waits for the log unless the read may be old.
@@ -79,7 +88,7 @@ func (s keys) stream(r *etcdserverpb.RangeRequest, to etcdserverpb.KV_RangeStrea
 	count, now := int64(0), int64(0)
 	for size := int64(16); ; {
 		next.Limit = min(size, left)
-		part, _, err := txn.Range(to.Context(), quiet, s.Keys(), next, true)
+		part, err := s.readRange(to.Context(), next)
 		if err != nil {
 			return err
 		}
@@ -149,8 +158,10 @@ func (s keys) readTxn(ctx context.Context, r *etcdserverpb.TxnRequest) (resp *et
 	}
 	permitted := func(user *auth.AuthInfo) error { return apply.CheckTxnAuth(s.Users(), user, s.Leases(), r) }
 	err = s.read(ctx, permitted, func() error {
-		resp, _, err = txn.Txn(ctx, quiet, r, false, s.Keys(), s.Leases(), false)
-		return err
+		return s.withKeys(ctx, func(keys mvcc.KV) error {
+			resp, _, err = txn.Txn(ctx, quiet, r, false, keys, s.Leases(), false)
+			return err
+		})
 	})
 	if err != nil {
 		return nil, err

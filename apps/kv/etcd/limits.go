@@ -1,19 +1,12 @@
 package etcd
 
 import (
-	"bytes"
 	"context"
-	"errors"
-	"io"
-	"net/http"
 	"slices"
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
-
-	"ledgerd/consensus/view"
 )
 
 // A resource is what a client may hold only so much of.
@@ -22,13 +15,13 @@ type resource int
 const (
 	heldStreams resource = iota // calls in progress, unary or not
 	heldWatches
-	heldBytes // of requests in progress, and of the keys of watches
 	resources
 )
 
-// clients counts the resources that other machines hold.
+// clients counts the resources that other machines hold. Their memory is in the node's view.Memory.
 type clients struct {
-	limits [resources]int
+	limits  [resources]int
+	gateway sync.Map // the *origin of each request to the gateway, by its key
 
 	mu struct {
 		sync.Mutex
@@ -37,7 +30,7 @@ type clients struct {
 }
 
 func newClients(o settings) *clients {
-	all := &clients{limits: [resources]int{heldStreams: o.MaxClientStreams, heldWatches: o.MaxClientWatches, heldBytes: o.MaxClientBytes}}
+	all := &clients{limits: [resources]int{heldStreams: o.MaxClientStreams, heldWatches: o.MaxClientWatches}}
 	all.mu.held = make(map[string][resources]int)
 	return all
 }
@@ -74,26 +67,6 @@ func (c *client) take(r resource, n int) bool {
 
 func (c *client) give(r resource, n int) { c.take(r, -n) }
 
-// clientField is the metadata in which the gateway names its client.
-const clientField = "ledgerd-client"
-
-// nameClient returns the metadata that the gateway adds to a call.
-func nameClient(_ context.Context, r *http.Request) metadata.MD {
-	return metadata.Pairs(clientField, view.ClientName(r.RemoteAddr))
-}
-
-// of returns the client of a call. Only calls from the gateway allocate here.
-func (all *clients) of(ctx context.Context) *client {
-	if from := originOf(ctx); from != nil {
-		return from.client
-	}
-	names := metadata.ValueFromIncomingContext(ctx, clientField)
-	if len(names) == 0 {
-		return nil
-	}
-	return all.named(names[len(names)-1]) // earlier values are from the client's own header
-}
-
 // limited registers services whose calls count towards their client's streams. An interceptor would
 // miss a unary call whose request is incomplete.
 type limited struct {
@@ -116,8 +89,11 @@ func (l limited) RegisterService(original *grpc.ServiceDesc, service any) {
 
 func (l limited) unary(next grpc.MethodHandler) grpc.MethodHandler {
 	return func(service any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (answer any, err error) {
-		err = l.call(ctx, func() error {
-			answer, err = next(service, ctx, decode, intercept)
+		from := l.clients.origin(ctx)
+		err = from.call(func() error {
+			if answer, err = next(service, ctx, decode, intercept); err == nil {
+				answer, err = from.chargeAnswer(answer)
+			}
 			return err
 		})
 		return answer, err
@@ -126,18 +102,21 @@ func (l limited) unary(next grpc.MethodHandler) grpc.MethodHandler {
 
 func (l limited) stream(next grpc.StreamHandler) grpc.StreamHandler {
 	return func(service any, stream grpc.ServerStream) error {
-		return l.call(stream.Context(), func() error { return next(service, stream) })
+		from := l.clients.origin(stream.Context())
+		return from.call(func() error { return next(service, chargedStream{stream, from.account}) })
 	}
 }
 
 // call counts a call, and protects its connection from eviction, while serve runs.
-func (l limited) call(ctx context.Context, serve func() error) error {
-	c := l.clients.of(ctx)
-	if !c.take(heldStreams, 1) {
+func (from *origin) call(serve func() error) error {
+	if from == gone {
+		return context.Canceled
+	}
+	if !from.client.take(heldStreams, 1) {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	defer c.give(heldStreams, 1)
-	if from := originOf(ctx); from != nil {
+	defer from.client.give(heldStreams, 1)
+	if from.conn != nil {
 		if err := from.conn.Hold(); err != nil {
 			return err
 		}
@@ -145,30 +124,3 @@ func (l limited) call(ctx context.Context, serve func() error) error {
 	}
 	return serve()
 }
-
-// maxBody is the number of bytes of a request in JSON. Base64 adds a third to keys and values.
-const maxBody = 2 * maxRequest
-
-// A body is a request to the gateway. Its size counts towards the client's bytes until close.
-type body struct {
-	client *client
-	text   bytes.Buffer
-}
-
-// fill reads the whole request. The error is one for the client.
-func (b *body) fill(w http.ResponseWriter, r *http.Request) error {
-	_, err := io.CopyBuffer(b, http.MaxBytesReader(w, r.Body, maxBody), make([]byte, 2<<10)) // most bodies are short
-	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return rpctypes.ErrGRPCRequestTooLarge
-	}
-	return err
-}
-
-func (b *body) Write(p []byte) (int, error) {
-	if !b.client.take(heldBytes, len(p)) {
-		return 0, rpctypes.ErrGRPCRequestTooManyRequests
-	}
-	return b.text.Write(p)
-}
-
-func (b *body) close() { b.client.give(heldBytes, b.text.Len()) }

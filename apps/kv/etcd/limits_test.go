@@ -86,7 +86,7 @@ func TestWatchLimit(t *testing.T) {
 	}
 	w := openWatch(t, n.connectFrom(greedy))
 	first := w.create(&etcdserverpb.WatchCreateRequest{})
-	next, resp := n.stream("/v3/watch", watchA+watchA, "Grpc-Metadata-"+clientField, ""), new(etcdserverpb.WatchResponse)
+	next, resp := n.stream("/v3/watch", watchA+watchA, "Grpc-Metadata-"+originField, ""), new(etcdserverpb.WatchResponse)
 	next(resp)
 	require.False(t, resp.Canceled)
 	next(resp)
@@ -97,40 +97,6 @@ func TestWatchLimit(t *testing.T) {
 	require.NoError(t, w.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CancelRequest{CancelRequest: cancel}}))
 	require.True(t, w.next().Canceled)
 	require.False(t, w.create(&etcdserverpb.WatchCreateRequest{}).Canceled)
-}
-
-// TestByteLimit: requests count while they are in progress, and keys while they are watched.
-func TestByteLimit(t *testing.T) {
-	log, ctx, large := newLog(), testenv.Context(t), string(make([]byte, 600_000))
-	n := startNode(t, log, settings{MaxClientBytes: 1_000_000}, nowhere(t))
-	other, c := n.connectFrom(modest), n.connectFrom(greedy)
-	put := func() error { return second(c.Put(ctx, "k", large)) }
-	post := func() int {
-		return n.post("/v3/kv/range", strings.NewReader(strings.Repeat(" ", 500_000)+rangeA)).StatusCode
-	}
-	for range 3 {
-		require.NoError(t, put())
-	}
-
-	log.Hang = make(chan struct{})
-	done := make(chan error, 1)
-	go func() { done <- put() }()
-	testenv.Eventually(t, "the put waits for the log", func() bool { return log.Hanging() == 1 })
-	require.ErrorIs(t, put(), rpctypes.ErrTooManyRequests)
-	require.Equal(t, http.StatusTooManyRequests, post())
-	require.NoError(t, second(other.Get(ctx, large, clientv3.WithSerializable())))
-	close(log.Hang)
-	require.NoError(t, <-done)
-
-	watching, end := context.WithCancel(ctx)
-	defer end()
-	testenv.Eventually(t, "the watch begins", func() bool {
-		return !(<-c.Watch(watching, large, clientv3.WithCreatedNotify())).Canceled
-	})
-	require.ErrorIs(t, put(), rpctypes.ErrTooManyRequests)
-	end()
-	testenv.Eventually(t, "an ended watch does not count", func() bool { return put() == nil })
-	require.Equal(t, http.StatusOK, post())
 }
 
 // TestBodyLimit: the gateway accepts the largest request, but no endless body.
@@ -155,7 +121,7 @@ func TestLimitsAllocateNothing(t *testing.T) {
 	s := &server{clients: newClients(defaultSettings())}
 	ctx, r := peer.NewContext(t.Context(), &peer.Peer{Addr: &origin{conn: idle{}, client: s.clients.named(greedy)}}), &etcdserverpb.PutRequest{Key: []byte("k")}
 	call := limited{clients: s.clients}.unary(func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-		return s.unary(ctx, r, nil, func(context.Context, any) (any, error) { return nil, nil })
+		return s.unary(ctx, r, nil, func(context.Context, any) (any, error) { return r, nil })
 	})
 	require.NoError(t, second(call(nil, ctx, nil, nil)))
 	require.Zero(t, testing.AllocsPerRun(100, func() { call(nil, ctx, nil, nil) }))

@@ -118,5 +118,4 @@ func (o *settings) fillDefaults() {
 	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
 	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)
 	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, d.MaxClientWatches)
-	o.MaxClientBytes = cmp.Or(o.MaxClientBytes, d.MaxClientBytes)
 }

@@ -34,6 +34,7 @@ type server struct {
 	player   *view.Player
 	port     view.Port
 	clients  *clients
+	paging   chan struct{} // has a token for each page of a range that is being read
 	info     atomic.Pointer[clusterInfo]
 	helpers  sync.WaitGroup // goroutines that use the store and may outlive their handler
 	localKey []byte         // signs the tokens of an observer
@@ -48,6 +49,7 @@ type server struct {
 
 func newServer(a app, p *view.Player, port view.Port) *server {
 	s := &server{app: a, player: p, port: port, clients: newClients(a.opts), overdue: make(chan struct{}), localKey: []byte(rand.Text())}
+	s.paging = make(chan struct{}, pageReaders())
 	s.look()
 	return s
 }

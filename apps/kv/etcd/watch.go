@@ -15,9 +15,14 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"ledgerd/consensus/view"
 )
 
 const noWatch = -1 // the id of an answer that concerns no watch, or all
+
+// watchBytes is the memory of a watch beside its keys.
+const watchBytes = 512
 
 // watch is the service Watch.
 type watch struct {
@@ -30,17 +35,20 @@ type watchStream struct {
 	*server
 	to      etcdserverpb.Watch_WatchServer
 	client  *client
+	account *view.Account // of the watches
+	checked time.Time     // when checkBacklog has last read the history
 	events  mvcc.WatchStream
 	watches map[mvcc.WatchID]*watching
 }
 
 // watching is what a client has asked for.
 type watching struct {
-	previous bool // send the pair before each change
-	fragment bool // split large answers
-	progress bool // tell the revision now and then
-	quiet    bool // no event since the last time
-	bytes    int  // of the keys
+	previous bool    // send the pair before each change
+	fragment bool    // split large answers
+	progress bool    // tell the revision now and then
+	quiet    bool    // no event since the last time
+	bytes    int     // of memory, with the keys
+	past     *replay // nil unless the watch begins with a long history
 }
 
 // Watch implements etcdserverpb.WatchServer.
@@ -48,7 +56,8 @@ func (s watch) Watch(to etcdserverpb.Watch_WatchServer) error {
 	if err := s.player.Err(); err != nil {
 		return unavailable(to.Context(), err)
 	}
-	stream := &watchStream{server: s.server, to: to, client: s.clients.of(to.Context()), events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
+	from := s.clients.origin(to.Context())
+	stream := &watchStream{server: s.server, to: to, client: from.client, account: from.account.Lasting(), events: s.Keys().NewWatchStream(), watches: make(map[mvcc.WatchID]*watching)}
 	defer stream.close()
 	ctx, cancel := context.WithCancel(to.Context())
 	defer cancel()
@@ -89,7 +98,9 @@ func (s *watchStream) run(requests <-chan *etcdserverpb.WatchRequest, ended <-ch
 		case r := <-requests:
 			err = s.request(r)
 		case e := <-s.events.Chan():
-			err = s.send(e)
+			if err = s.checkBacklog(e.Revision); err == nil {
+				err = s.send(e)
+			}
 		case <-progress.C:
 			for id, w := range s.watches {
 				if w.progress && w.quiet {
@@ -130,8 +141,12 @@ func (s *watchStream) create(r *etcdserverpb.WatchCreateRequest) error {
 	resp := &etcdserverpb.WatchResponse{Header: s.header(nil), WatchId: int64(id), Created: true}
 	if err != nil {
 		resp.WatchId, resp.Canceled, resp.CancelReason = noWatch, true, err.Error()
+		return s.to.Send(resp)
 	}
-	return s.to.Send(resp)
+	if err := s.to.Send(resp); err != nil || s.watches[id].past == nil {
+		return err
+	}
+	return s.replay(id, s.watches[id].past)
 }
 
 // begin starts a watch. The error is the reason to cancel it.
@@ -156,11 +171,15 @@ func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, e
 	case len(end) == 1 && end[0] == 0:
 		end = []byte{} // all keys from key on
 	}
-	w := &watching{previous: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, quiet: true, bytes: len(key) + len(end)}
+	w := &watching{previous: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify, quiet: true, bytes: watchBytes + 2*(len(key)+len(end))}
 	if !s.hold(w) {
 		return 0, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	id, err := s.events.Watch(s.to.Context(), mvcc.WatchID(r.WatchId), key, end, r.StartRevision, filters(r)...)
+	first := r.StartRevision
+	if now := s.Keys().Rev(); first > 0 && first >= s.Keys().FirstRev() && s.historyExceeds(first, now, shortHistory) {
+		w.past, first = &replay{key: key, end: end, filters: filters(r), first: first, last: now}, now+1
+	}
+	id, err := s.events.Watch(s.to.Context(), mvcc.WatchID(r.WatchId), key, end, first, filters(r)...)
 	if err != nil {
 		s.release(w)
 		return 0, err
@@ -174,7 +193,7 @@ func (s *watchStream) hold(w *watching) bool {
 	if !s.client.take(heldWatches, 1) {
 		return false
 	}
-	if !s.client.take(heldBytes, w.bytes) {
+	if s.account.Reserve(w.bytes) != nil {
 		s.client.give(heldWatches, 1)
 		return false
 	}
@@ -183,7 +202,7 @@ func (s *watchStream) hold(w *watching) bool {
 
 func (s *watchStream) release(w *watching) {
 	s.client.give(heldWatches, 1)
-	s.client.give(heldBytes, w.bytes)
+	s.account.Release(w.bytes)
 }
 
 func (s *watchStream) close() {
