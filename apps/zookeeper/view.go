@@ -59,6 +59,13 @@ func (v View) Watches() int {
 	return len(v.store.watches.of[v.client])
 }
 
+// WatchBytes returns the memory of the client's watches.
+func (v View) WatchBytes() int {
+	v.store.watches.mu.Lock()
+	defer v.store.watches.mu.Unlock()
+	return v.store.watches.bytes[v.client]
+}
+
 // Sessions returns the number of sessions of all nodes.
 func (v View) Sessions() int { return len(v.store.mu.sessions.all) }
 

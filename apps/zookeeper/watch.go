@@ -49,6 +49,7 @@ type watches struct {
 	mu        sync.Mutex
 	all       map[watch]map[Client]struct{}
 	of        map[Client]map[watch]struct{}
+	bytes     map[Client]int              // the memory of the watches in of
 	recursive int                         // number of watches with WatchRecursive
 	clients   map[int64]map[uint64]Client // by session and connection
 }
@@ -58,9 +59,12 @@ type watch struct {
 	path string
 }
 
+// bytes returns the memory of a watch, with its places in the maps.
+func (w watch) bytes() int { return 300 + len(w.path) }
+
 func (w *watches) init() {
 	w.all, w.of = make(map[watch]map[Client]struct{}), make(map[Client]map[watch]struct{})
-	w.clients = make(map[int64]map[uint64]Client)
+	w.clients, w.bytes = make(map[int64]map[uint64]Client), make(map[Client]int)
 }
 
 // add adds a watch of a client, unless there is one. It returns the number of the client's watches.
@@ -77,6 +81,7 @@ func (w *watches) add(c Client, one watch) {
 		w.of[c] = make(map[watch]struct{})
 	}
 	w.all[one][c], w.of[c][one] = struct{}{}, struct{}{}
+	w.bytes[c] += one.bytes()
 	if one.mode == WatchRecursive {
 		w.recursive++
 	}
@@ -96,8 +101,10 @@ func (w *watches) removeLocked(c Client, one watch) bool {
 	if delete(w.all[one], c); len(w.all[one]) == 0 {
 		delete(w.all, one)
 	}
+	w.bytes[c] -= one.bytes()
 	if delete(w.of[c], one); len(w.of[c]) == 0 {
 		delete(w.of, c)
+		delete(w.bytes, c)
 	}
 	if one.mode == WatchRecursive {
 		w.recursive--

@@ -65,6 +65,7 @@ const (
 	NotReadOnly             Code = -119
 	NoWatcher               Code = -121
 	QuotaExceeded           Code = -125
+	Throttled               Code = -127
 )
 
 // The modes of a new node.

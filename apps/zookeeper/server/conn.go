@@ -29,6 +29,10 @@ type conn struct {
 	in  input
 	out output
 
+	watches     *view.Account
+	watched     bool // the current request has added a watch
+	answerBytes int  // the data and names in the current request's answer
+
 	ids   atomic.Pointer[[]jute.ID] // of the client; Notify reads them, too
 	heard atomic.Int64              // server.clock of the last request
 	busy  atomic.Bool               // a request waits for the log, and the next ones are not read
@@ -50,8 +54,12 @@ var errEnd = errors.New("end of the session")
 
 func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
 	c := &conn{server: s, Conn: accepted, id: random()}
-	c.in = input{conn: accepted, most: s.opts.MaxRequest}
-	c.out.init(accepted)
+	c.in = input{conn: accepted, most: s.opts.MaxRequest, account: s.port.Memory().Open(accepted.Client(), accepted)}
+	c.out.init(accepted, c.in.account.Another())
+	c.watches = c.in.account.Lasting()
+	defer c.in.account.Close()
+	defer c.out.account.Close()
+	defer c.watches.Close()
 	c.trace.begin = time.Now()
 	host, _, _ := net.SplitHostPort(accepted.RemoteAddr().String())
 	ids := []jute.ID{{Scheme: "ip", ID: host}}
@@ -86,8 +94,8 @@ func (c *conn) run(ctx context.Context) error {
 		return errors.Join(err, c.out.finish())
 	}
 	for {
-		if frame, err := c.in.peek(); frame == nil && err == nil {
-			if err := c.out.flush(); err != nil { // nothing more has arrived
+		if frame, err := c.in.peek(); frame == nil && err == nil || c.out.account.Size() > maxPending {
+			if err := c.out.flush(); err != nil { // nothing more has arrived, or enough waits
 				return err
 			}
 		}

@@ -2,6 +2,7 @@ package server
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"ledgerd/apps/zookeeper"
@@ -15,6 +16,12 @@ const (
 	typeAny      = 3
 )
 
+const (
+	maxMultiRead = 32 << 20 // bytes of its answer
+	nameBytes    = 20       // the memory of a child's name in an answer, beside its text
+	partBytes    = 200      // the same for a part of a multiRead
+)
+
 // read answers a request from this node's tree. After an unknown type of request, the connection
 // ends, as with ZooKeeper.
 func (c *conn) read(h header, record []byte) error {
@@ -22,8 +29,19 @@ func (c *conn) read(h header, record []byte) error {
 	var code jute.Code
 	c.View(c, *c.ids.Load(), func(v zookeeper.View) {
 		var answer func(*jute.Writer)
+		c.answerBytes, c.watched = 0, false
 		if answer, code = c.look(v, h.op, r); r.Err() != nil {
 			answer, code = nil, jute.MarshallingError
+		}
+		if c.watched {
+			c.chargeWatches(v)
+		}
+		if code == jute.OK && c.answerBytes > largeBuffer {
+			if c.in.account.Reserve(c.answerBytes) == nil {
+				defer c.in.account.Release(c.answerBytes) // the output has charged for the answer by then
+			} else {
+				code = jute.Throttled
+			}
 		}
 		c.answer(h, v.Zxid(), code, answer)
 	})
@@ -85,10 +103,14 @@ func (c *conn) get(v zookeeper.View, op jute.Op, path string, watch bool) (answe
 		var data []byte
 		data, s, code = v.Data(path)
 		mode = zookeeper.WatchData
+		c.answerBytes += len(data)
 		answer = func(w *jute.Writer) { w.Buffer(data); w.Stat(&s) }
 	} else {
 		var names []string
 		names, s, code = v.Children(path)
+		for _, name := range names {
+			c.answerBytes += nameBytes + len(name)
+		}
 		answer = func(w *jute.Writer) {
 			if w.Strings(names); op == jute.OpGetChildren2 {
 				w.Stat(&s)
@@ -101,27 +123,35 @@ func (c *conn) get(v zookeeper.View, op jute.Op, path string, watch bool) (answe
 	return answer, code
 }
 
+// multiRead finds the size of the answer before it copies anything.
 func (c *conn) multiRead(v zookeeper.View, r *jute.Reader) (answer func(*jute.Writer), code jute.Code) {
-	var parts jute.Writer
-	for {
-		h := r.MultiHeader()
-		if h.Done || r.Err() != nil {
-			break
-		}
+	var parts []func(*jute.Writer)
+	for h := r.MultiHeader(); !h.Done && r.Err() == nil; h = r.MultiHeader() {
 		if h.Type != jute.OpGetData && h.Type != jute.OpGetChildren {
 			return nil, jute.MarshallingError
 		}
-		answer, code := c.get(v, h.Type, r.String(), r.Bool())
-		if code != jute.OK {
-			parts.MultiHeader(jute.MultiHeader{Type: jute.OpError, Err: code})
-			parts.Int(int32(code))
-			continue
+		op := h.Type
+		answer, code := c.get(v, op, r.String(), r.Bool())
+		if c.answerBytes += partBytes; c.answerBytes > maxMultiRead {
+			return nil, jute.MarshallingError
 		}
-		parts.MultiHeader(jute.MultiHeader{Type: h.Type})
-		answer(&parts)
+		parts = append(parts, func(w *jute.Writer) {
+			if code != jute.OK {
+				w.MultiHeader(jute.MultiHeader{Type: jute.OpError, Err: code})
+				w.Int(int32(code))
+				return
+			}
+			w.MultiHeader(jute.MultiHeader{Type: op})
+			answer(w)
+		})
 	}
-	parts.MultiHeader(jute.MultiHeader{Type: jute.OpError, Done: true, Err: -1})
-	return func(w *jute.Writer) { *w = append(*w, parts...) }, jute.OK
+	return func(w *jute.Writer) {
+		*w = slices.Grow(*w, c.answerBytes)
+		for _, part := range parts {
+			part(w)
+		}
+		w.MultiHeader(jute.MultiHeader{Type: jute.OpError, Done: true, Err: -1})
+	}, jute.OK
 }
 
 // watch adds a watch unless the client has too many.
@@ -131,6 +161,14 @@ func (c *conn) watch(v zookeeper.View, path string, mode zookeeper.WatchMode) {
 		return
 	}
 	v.Watch(path, mode)
+	c.watched = true
+}
+
+// chargeWatches makes the account of the watches agree with them.
+func (c *conn) chargeWatches(v zookeeper.View) {
+	if c.watches.Resize(v.WatchBytes()) != nil {
+		c.refuseWatch()
+	}
 }
 
 // refuseWatch ends the connection, because a client without its watch would wait for ever.
@@ -142,6 +180,7 @@ func (c *conn) refuseWatch() {
 // setWatches restores the watches that the client had on an earlier connection.
 func (c *conn) setWatches(v zookeeper.View, op jute.Op, r *jute.Reader) {
 	zxid := r.Long()
+	c.watched = true
 	restore := func(mode zookeeper.WatchMode, seen bool) {
 		for _, path := range r.Strings() {
 			v.Rewatch(path, mode, seen, zxid)

@@ -59,7 +59,10 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	case changesTree(h.op) && zookeeper.Check(h.op, record) == nil:
 		err = c.change(ctx, h, record)
 	case h.op == jute.OpPing:
-		c.View(c, nil, func(v zookeeper.View) { c.answer(header{xidPing, h.op}, v.Zxid(), jute.OK, nil) })
+		c.View(c, nil, func(v zookeeper.View) {
+			c.chargeWatches(v) // some may have fired
+			c.answer(header{xidPing, h.op}, v.Zxid(), jute.OK, nil)
+		})
 	case h.op == jute.OpSync:
 		err = c.sync(ctx, h, record)
 	case h.op == jute.OpAuth:

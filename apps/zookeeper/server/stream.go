@@ -2,6 +2,7 @@ package server
 
 import (
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,15 +12,14 @@ import (
 	"time"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/view"
 )
 
 const (
 	smallBuffer = 1 << 10  // of an idle connection
 	largeBuffer = 64 << 10 // of a client that sends many requests at a time
 	shortReads  = 100
-	// maxBacklog is the number of bytes that may wait for a client. A client that reads its events
-	// more slowly loses the connection.
-	maxBacklog = 64 << 20
+	frameCopies = 3 // a request, its command and its record
 	// maxPending is the number of bytes that may wait before the next request is read.
 	maxPending = 1 << 20
 	// linger bounds the time in which the last bytes are sent to a client.
@@ -32,7 +32,8 @@ var errFrame = errors.New("malformed frame")
 // An input splits what a client sends into frames.
 type input struct {
 	conn       io.Reader
-	most       int // length of a frame
+	account    *view.Account // of a buffer above largeBuffer, and of an answer that is being built
+	most       int           // length of a frame
 	buffer     []byte
 	begin, end int // of the bytes that are not read yet
 	short      int // short reads in a row
@@ -44,6 +45,7 @@ func (in *input) next() ([]byte, error) {
 		frame, err := in.peek()
 		if frame != nil || err != nil {
 			in.begin += 4 + len(frame)
+			in.account.EndWait()
 			return frame, err
 		}
 		if err := in.fill(); err != nil {
@@ -69,10 +71,10 @@ func (in *input) peek() ([]byte, error) {
 }
 
 // fill waits for more bytes. The buffer grows while the client fills it, or for a long frame. It
-// shrinks again after a number of short reads.
+// shrinks again after that frame, and after a number of short reads.
 func (in *input) fill() error {
 	rest := in.buffer[in.begin:in.end]
-	size := max(len(in.buffer), smallBuffer)
+	size := min(max(len(in.buffer), smallBuffer), largeBuffer)
 	switch {
 	case in.end == len(in.buffer) && in.end > 0:
 		size = max(size, min(2*size, largeBuffer))
@@ -83,6 +85,12 @@ func (in *input) fill() error {
 		size = max(size, 4+int(binary.BigEndian.Uint32(rest)))
 	}
 	if size = max(size, len(rest)+1); size != len(in.buffer) {
+		if in.account.Release(in.account.Size()); size > largeBuffer {
+			if err := in.account.Await(context.Background(), frameCopies*size); err != nil {
+				return err
+			}
+			in.account.BeginWait()
+		}
 		in.buffer = make([]byte, size)
 	}
 	in.begin, in.end = 0, copy(in.buffer, rest)
@@ -100,7 +108,8 @@ func (in *input) fill() error {
 // An output collects frames for a client. A call of flush follows each add. While one goroutine
 // writes, the frames of other goroutines wait, and it writes them next.
 type output struct {
-	conn net.Conn
+	conn    net.Conn
+	account *view.Account // of the buffers above largeBuffer
 
 	mu      sync.Mutex
 	free    sync.Cond // signalled when busy ends
@@ -110,21 +119,32 @@ type output struct {
 	err     error
 }
 
-func (o *output) init(conn net.Conn) { o.conn, o.free.L = conn, &o.mu }
+func (o *output) init(conn net.Conn, account *view.Account) {
+	o.conn, o.account, o.free.L = conn, account, &o.mu
+}
 
-// add appends a frame that write makes.
+// charged returns the bytes of a buffer in its account.
+func charged(buffer []byte) int {
+	if cap(buffer) > largeBuffer {
+		return cap(buffer)
+	}
+	return 0
+}
+
+// add appends a frame that write makes. Without memory the client loses its connection, because it
+// must not miss a frame.
 func (o *output) add(write func(*jute.Writer)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.err != nil {
 		return
 	}
-	start := len(o.waiting)
+	start, before := len(o.waiting), charged(o.waiting)
 	o.waiting.Int(0)
 	write(&o.waiting)
 	binary.BigEndian.PutUint32(o.waiting[start:], uint32(len(o.waiting)-start-4))
-	if len(o.waiting) > maxBacklog {
-		o.err, o.waiting = errors.New("the client reads too slowly"), nil
+	if o.err = o.account.Reserve(charged(o.waiting) - before); o.err != nil {
+		o.waiting = nil
 		go o.conn.Close() // which may block
 	}
 }
@@ -177,7 +197,10 @@ func (o *output) write() {
 		frames := o.waiting
 		o.waiting, o.spare = o.spare[:0], nil
 		o.mu.Unlock()
+		o.account.BeginWait()
 		_, err := o.conn.Write(frames)
+		o.account.EndWait()
+		o.account.Release(charged(frames))
 		o.mu.Lock()
 		o.err = cmp.Or(o.err, err)
 		if cap(frames) <= largeBuffer {
