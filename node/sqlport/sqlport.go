@@ -78,7 +78,7 @@ func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
 		sources.Ledger, sources.Events, opts.Changed = s.ledger, eventsOf(eth.Contracts), eth.Changed
 	}
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
-	opts.Others, opts.WriteHint = s.others, s.writeHint
+	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()
 	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
 	if settings.RolesFile != "" {
 		opts.Roles, err = os.ReadFile(settings.RolesFile)

@@ -18,6 +18,11 @@ type Session func(f *Function, args []any) (any, error)
 // A Runtime runs the functions of one connection. Only one goroutine may use it. Its errors have a
 // method SQLState, unless they come from SQLite or from the Session.
 type Runtime struct {
+	// Reserve is told how many bytes the running functions are about to hold, at each further 64 KiB.
+	// An error ends the function. Nil: only the limit of Register applies.
+	Reserve func(bytes int64) error
+
+	limit    int64 // in bytes
 	db       *sqlite3.Conn
 	session  Session
 	free     int64 // the bytes that functions may still reserve
@@ -28,7 +33,7 @@ type Runtime struct {
 // Register adds the functions and the collations to a connection. Together, the running functions
 // may take maxMemory bytes from Go's heap.
 func Register(db *sqlite3.Conn, maxMemory int64, session Session) (*Runtime, error) {
-	r := &Runtime{db: db, session: session, free: maxMemory, patterns: make(map[string]*pattern)}
+	r := &Runtime{db: db, session: session, limit: maxMemory, free: maxMemory, patterns: make(map[string]*pattern)}
 	errs := []error{db.CreateCollation(Numeric.Collation, compareNumeric), r.registerLateral()}
 	for _, t := range Types {
 		if t.Collation == t.Name && t != Numeric {
@@ -177,6 +182,11 @@ const copies = 5
 func (c *call) reserve(bytes int64) {
 	if bytes > c.free {
 		panic(errorf("53200", "out of memory"))
+	}
+	if held := c.limit - c.free; c.Reserve != nil && (held+bytes)>>16 > held>>16 {
+		if err := c.Reserve(held + bytes); err != nil {
+			panic(errorf("53200", "%v", err))
+		}
 	}
 	c.free, c.reserved = c.free-bytes, c.reserved+bytes
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bufio"
 	"io"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -10,13 +11,14 @@ import (
 // new buffer after each Flush.
 type backend struct {
 	*pgproto3.Backend
-	conn   io.Writer
+	conn   *wire
 	unsent []byte
 	err    error // of encoding; the next flush returns it
 }
 
 func newBackend(conn io.ReadWriter) *backend {
-	return &backend{Backend: pgproto3.NewBackend(conn, conn), conn: conn}
+	w := &wire{conn: conn, from: bufio.NewReader(conn)}
+	return &backend{Backend: pgproto3.NewBackend(w, w), conn: w}
 }
 
 const (

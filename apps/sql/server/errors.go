@@ -29,6 +29,8 @@ func asError(err error) *dialect.Error {
 		return &dialect.Error{Code: dialect.QueryCanceled, Message: "canceling statement due to user request"}
 	case errors.Is(err, view.ErrPassed):
 		return &dialect.Error{Code: dialect.SerializationFailure, Message: err.Error(), Hint: "Read the tables of other applications with the first statement of a transaction."}
+	case errors.Is(err, view.ErrNoMemory):
+		return &dialect.Error{Code: dialect.OutOfMemory, Message: err.Error()}
 	case errors.Is(err, view.ErrRestricted):
 		return &dialect.Error{Code: dialect.InsufficientRights, Message: err.Error()}
 	case errors.Is(err, chain.ErrUnknownBlock):

@@ -242,6 +242,11 @@ func (c *session) encodeRow(p *portal, values [][]byte, buffer []byte) ([]byte, 
 		if int64(len(next)) > c.server.opts.MaxMemory {
 			return nil, errOutOfMemory
 		}
+		if len(next) > flushSize {
+			if err := c.memory.need(3 * int64(len(next))); err != nil { // the value, this buffer and the backend's
+				return nil, err
+			}
+		}
 		if values[i] = nil; next != nil {
 			values[i], buffer = next[len(buffer):len(next):len(next)], next
 		}

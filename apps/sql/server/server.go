@@ -29,8 +29,9 @@ type Options struct {
 	// Others returns the other databases of the port, or nil if the network has none.
 	Others func() Databases
 
-	Roles   []byte // a file of roles (AddRole); nil: everybody on this machine may connect
-	Version string // of the program
+	Memory  *view.Memory // of the sessions' memory; nil: only MaxMemory limits each
+	Roles   []byte       // a file of roles (AddRole); nil: everybody on this machine may connect
+	Version string       // of the program
 	Logger  *slog.Logger
 
 	// A role may have its own limits.

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,7 @@ import (
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/apps/sql/functions"
+	"ledgerd/consensus/view"
 )
 
 // A session serves one client. One goroutine runs it; another one sends notifications.
@@ -34,6 +36,7 @@ type session struct {
 	view    *chain.View
 	db      *sqlite3.Conn
 	runtime *functions.Runtime
+	memory  memory
 
 	state
 	transaction
@@ -62,6 +65,8 @@ func newSession(ctx context.Context, end context.CancelFunc, s *Server, conn *wa
 		statements: make(map[string]*statement), portals: make(map[string]*portal), view: s.opts.Chain.View(),
 	}
 	c.view.GroupMemory = min(c.server.opts.MaxMemory/4, 16<<20)
+	account := s.opts.Memory.Open(conn.Client(), conn)
+	c.memory, backend.conn.account = memory{account: account, kept: account.Lasting()}, account
 	backend.SetMaxBodyLen(maxMessage)
 	return c
 }
@@ -75,7 +80,8 @@ func (c *session) connect() (err error) {
 		return err
 	}
 	c.runtime, err = functions.Register(c.db, c.server.opts.MaxMemory, c.compute)
-	return errors.Join(err, c.registerCatalogue(c.db), c.view.SetUp(c.db), c.db.Exec("PRAGMA temp_store = memory"))
+	c.memory.heap, c.runtime.Reserve = heapOf(c.db), c.memory.need
+	return errors.Join(err, c.memory.need(0), c.registerCatalogue(c.db), c.view.SetUp(c.db), c.db.Exec("PRAGMA temp_store = memory"))
 }
 
 func (c *session) close() {
@@ -83,6 +89,8 @@ func (c *session) close() {
 	c.dropSnapshot()
 	c.end()
 	c.listening.done.Wait()
+	c.memory.account.Close()
+	c.memory.kept.Close()
 	if c.db != nil {
 		if err := c.db.Close(); err != nil {
 			c.server.opts.Logger.Warn("cannot close a connection to the database", "err", err)
@@ -102,6 +110,13 @@ func (c *session) run() error {
 		if message, err = c.receive(); err == nil {
 			err = c.answer(message)
 		}
+		_, parsed := message.(*pgproto3.Parse)
+		if err == nil && (parsed || c.backend.conn.reserved > 0 || len(c.portals) > 2 || c.memory.kept.Size() > 1<<20) {
+			err = c.chargeKept() // other messages change little
+		}
+	}
+	if errors.Is(err, view.ErrNoMemory) {
+		return refuse(c.backend, err)
 	}
 	var timeout net.Error
 	if errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || errors.As(err, &timeout) {
@@ -163,6 +178,9 @@ func (c *session) fail(err error) {
 
 // ready asks the client for the next statement.
 func (c *session) ready() error {
+	if err := c.returnHeap(); err != nil {
+		return err
+	}
 	status := byte('I')
 	if c.block {
 		status = 'T'
@@ -225,9 +243,12 @@ func (c *session) guarded(run func(ctx context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.timeout())
 	defer cancel()
 	c.running.Store(&cancel)
-	c.db.SetInterrupt(ctx)
+	interrupt := &charging{Context: ctx, memory: &c.memory}
+	c.db.SetInterrupt(interrupt)
 	defer func() {
 		c.db.SetInterrupt(context.Background())
+		c.memory.values = 0
+		_ = c.memory.need(0) // if the heap has no room, the next statement fails, or ready returns it
 		p := recover()
 		if p == nil {
 			return
@@ -241,10 +262,10 @@ func (c *session) guarded(run func(ctx context.Context) error) (err error) {
 		err = errors.Join(err, c.reconnect())
 	}()
 	err = run(ctx)
-	if err == nil || ctx.Err() == nil {
-		return err
+	if err == nil {
+		return nil
 	}
-	return ctx.Err() // SQLite only says that it was interrupted
+	return cmp.Or(interrupt.err, ctx.Err(), err) // SQLite only says that it was interrupted
 }
 
 // reconnect replaces a connection that has run out of memory.
