@@ -44,9 +44,10 @@ func (n *node) traceAt(ctx context.Context, block *types.Block, index int, confi
 	if _, err := n.checkTracer(config); err != nil {
 		return nil, err
 	}
-	err = n.replay(ctx, block, func(ctx context.Context, r *replay) (err error) {
-		if err = r.skipTo(ctx, index); err == nil {
-			result, err = r.trace(ctx, config)
+	err = n.replay(ctx, block, func(ctx context.Context, r *replay) error {
+		traces, err := r.traceRange(ctx, index, index+1, config)
+		if err == nil {
+			result = traces[0]
 		}
 		return err
 	})
@@ -86,15 +87,12 @@ func (n *node) traceBlock(ctx context.Context, block *types.Block, config *trace
 		return nil, err
 	}
 	err = n.replay(ctx, block, func(ctx context.Context, r *replay) error {
-		results = make([]transactionTrace, 0, len(block.Transactions()))
-		for _, tx := range block.Transactions() {
-			result, err := r.trace(ctx, config)
-			if err != nil {
-				return err
-			}
-			results = append(results, transactionTrace{tx.Hash(), result})
+		traces, err := r.traceRange(ctx, 0, len(block.Transactions()), config)
+		results = make([]transactionTrace, len(traces))
+		for i, trace := range traces {
+			results[i] = transactionTrace{block.Transactions()[i].Hash(), trace}
 		}
-		return nil
+		return err
 	})
 	return results, err
 }
@@ -127,7 +125,11 @@ func (api *debugTraceAPI) TraceCall(ctx context.Context, args callArgs, ref *get
 		in = api.asNamed(ref, header)
 	}
 	run := func(ctx context.Context, st *state.StateDB) (err error) {
-		result, err = api.traceCallOn(ctx, st, in, &args, config)
+		if hasScript(&config.TraceConfig) {
+			result, err = api.traceCallApart(ctx, st, in, &args, config)
+		} else {
+			result, err = api.traceCallOn(ctx, st, in, &args, config)
+		}
 		return err
 	}
 	if config.TxIndex == nil {
@@ -162,7 +164,7 @@ func (n *node) traceCallOn(ctx context.Context, st *state.StateDB, header *types
 	}
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	t, err := n.newTracer(&config.TraceConfig, new(tracers.Context), stop)
+	t, err := n.newTracer(ctx, &config.TraceConfig, new(tracers.Context), stop)
 	if err != nil {
 		return nil, err
 	}

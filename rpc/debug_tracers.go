@@ -19,6 +19,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/tracers/logger"
 	"github.com/ethereum/go-ethereum/eth/tracers/native"
 
+	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
 
@@ -57,7 +58,7 @@ type tracer struct {
 
 // newTracer returns the requested tracer, by default struct logs. If the tracer exceeds the memory
 // limit, it calls tooLarge, possibly several times; the caller must then end the transaction.
-func (n *node) newTracer(config *tracers.TraceConfig, at *tracers.Context, tooLarge func(error)) (t *tracer, err error) {
+func (n *node) newTracer(ctx context.Context, config *tracers.TraceConfig, at *tracers.Context, tooLarge func(error)) (t *tracer, err error) {
 	t = &tracer{max: n.opts.MaxTraceBytes, copies: 1}
 	if config == nil || config.Tracer == nil || *config.Tracer == "" {
 		var lc logger.Config
@@ -69,6 +70,7 @@ func (n *node) newTracer(config *tracers.TraceConfig, at *tracers.Context, tooLa
 		}
 		structs := logger.NewStructLogger(&lc)
 		t.Tracer = &tracers.Tracer{Hooks: structs.Hooks(), GetResult: structs.GetResult, Stop: structs.Stop}
+		t.chargeSteps(ctx, lc, tooLarge)
 		return t, nil
 	}
 	if t.copies, err = n.checkTracer(config); err != nil {
@@ -78,15 +80,8 @@ func (n *node) newTracer(config *tracers.TraceConfig, at *tracers.Context, tooLa
 	if err != nil {
 		return nil, invalidParams("tracer %s: %v", *config.Tracer, err)
 	}
-	if n.opts.JSTracers { // a program may not end, so the context is not enough
-		timeout, err := n.traceTimeout(config)
-		if err != nil {
-			return nil, err
-		}
-		time.AfterFunc(timeout, func() { made.Stop(errTraceTimeout) })
-	}
 	t.Tracer = made
-	t.Hooks = t.metered(tooLarge)
+	t.Hooks = t.metered(ctx, tooLarge)
 	return t, nil
 }
 
@@ -163,11 +158,17 @@ const frameOverhead = 500
 
 // metered returns t's hooks with a count of the memory that calls add to the trace. Gas bounds the
 // memory that other opcodes add.
-func (t *tracer) metered(tooLarge func(error)) *tracing.Hooks {
+func (t *tracer) metered(ctx context.Context, tooLarge func(error)) *tracing.Hooks {
 	left := t.max
 	spend := func(bytes int) {
-		if left -= t.copies * (2*bytes + frameOverhead); left < 0 {
-			err := t.tooLarge()
+		size := t.copies * (2*bytes + frameOverhead)
+		var err error
+		if left -= size; left < 0 {
+			err = t.tooLarge()
+		} else {
+			err = jsonrpc.Reserve(ctx, size)
+		}
+		if err != nil {
 			t.Stop(err)
 			tooLarge(err)
 		}
@@ -198,6 +199,28 @@ func (t *tracer) metered(tooLarge func(error)) *tracing.Hooks {
 		}
 	}
 	return &hooks
+}
+
+// chargeSteps reserves the approximate size of each struct log before it is recorded.
+func (t *tracer) chargeSteps(ctx context.Context, config logger.Config, refused func(error)) {
+	const stepBytes, wordBytes = 120, 70 // in JSON
+	record, left := t.OnOpcode, config.Limit
+	t.OnOpcode = func(pc uint64, op byte, gas, cost uint64, scope tracing.OpContext, data []byte, depth int, err error) {
+		size := stepBytes
+		if !config.DisableStack {
+			size += wordBytes / 2 * len(scope.StackData())
+		}
+		if config.EnableMemory {
+			size += wordBytes * len(scope.MemoryData()) / 32
+		}
+		if left -= size; left > 0 {
+			if err := jsonrpc.Reserve(ctx, size); err != nil {
+				t.Stop(err)
+				refused(err)
+			}
+		}
+		record(pc, op, gas, cost, scope, data, depth, err)
+	}
 }
 
 func (t *tracer) tooLarge() error {
@@ -286,6 +309,20 @@ func (r *replay) skipTo(ctx context.Context, i int) error {
 	return nil
 }
 
+// traceRange returns the traces of the transactions from index first up to, not including, end. No
+// transaction has run yet.
+func (r *replay) traceRange(ctx context.Context, first, end int, config *tracers.TraceConfig) (traces []json.RawMessage, err error) {
+	if hasScript(config) && first < end {
+		return r.traceApart(ctx, first, end, config)
+	}
+	for err = r.skipTo(ctx, first); err == nil && r.Index() < end; {
+		var trace json.RawMessage
+		trace, err = r.trace(ctx, config)
+		traces = append(traces, trace)
+	}
+	return traces, err
+}
+
 // trace executes the next transaction under the tracer of config and returns the trace.
 func (r *replay) trace(ctx context.Context, config *tracers.TraceConfig) (json.RawMessage, error) {
 	timeout, err := r.node.traceTimeout(config)
@@ -293,7 +330,7 @@ func (r *replay) trace(ctx context.Context, config *tracers.TraceConfig) (json.R
 		return nil, err
 	}
 	at := &tracers.Context{BlockHash: r.hash, BlockNumber: r.block.Number(), TxIndex: r.Index(), TxHash: r.block.Transactions()[r.Index()].Hash()}
-	t, err := r.watch(ctx, timeout, func(tooLarge func(error)) (*tracer, error) { return r.node.newTracer(config, at, tooLarge) })
+	t, err := r.watch(ctx, timeout, func(tooLarge func(error)) (*tracer, error) { return r.node.newTracer(ctx, config, at, tooLarge) })
 	if err != nil {
 		return nil, err
 	}

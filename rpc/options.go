@@ -17,7 +17,7 @@ import (
 // are settings of the section [rpc].
 type Options struct {
 	AllowUnprotected bool `setting:"allow_unprotected" doc:"Accept legacy transactions without a chain id (before EIP-155). Deployments by accounts without a key need them, such as ERC-1820 and CreateX. Anybody can send them to other chains again."`
-	JSTracers        bool `setting:"js_tracers" doc:"Let clients of the namespace debug run tracers in JavaScript. Some bundlers and explorers need them. A tracer can use up the node's memory, so the clients must be trusted."`
+	JSTracers        bool `setting:"js_tracers" doc:"Let clients of the namespace debug run tracers in JavaScript. Some bundlers and explorers need them. Each runs in a process of its own, with twice rpc.trace_memory."`
 
 	MaxFilters       int           `setting:"max_filters" range:"1..1000000" doc:"Filters of all clients (eth_newFilter and similar methods)."`
 	MaxClientFilters int           `setting:"max_client_filters" range:"1..1000000" doc:"Filters of one client (IP address)."`

@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
@@ -174,5 +175,6 @@ func (n *node) acquireLong(ctx context.Context) (_ context.Context, release func
 		return nil, nil, err
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, n.opts.TraceTimeout, errTraceTimeout)
-	return ctx, func() { cancel(); leave() }, nil
+	account := view.AccountOf(ctx).Another() // of the work; the server reserves for the result
+	return view.WithAccount(ctx, account), func() { account.Close(); cancel(); leave() }, nil
 }

@@ -91,9 +91,18 @@ func NewExecutor(config *params.ChainConfig, chain core.ChainContext) *Executor 
 // It must be called before the executor is used.
 func (x *Executor) AllowImpersonation() { x.signer = impersonating{x.signer} }
 
+// Impersonates reports whether AllowImpersonation was called.
+func (x *Executor) Impersonates() bool {
+	_, ok := x.signer.(impersonating)
+	return ok
+}
+
+// Chain returns the chain of NewExecutor.
+func (x *Executor) Chain() core.ChainContext { return x.chain }
+
 // SignerOf returns the signer that recovers the senders of a block's transactions.
 func (x *Executor) SignerOf(number *big.Int, time uint64) types.Signer {
-	if _, ok := x.signer.(impersonating); ok {
+	if x.Impersonates() {
 		return x.signer
 	}
 	return types.MakeSigner(x.config, number, time)

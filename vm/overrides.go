@@ -26,9 +26,9 @@ type AccountOverride struct {
 	Nonce   *hexutil.Uint64             `json:"nonce,omitempty"`
 	Code    *hexutil.Bytes              `json:"code,omitempty"`
 	Balance *hexutil.Big                `json:"balance,omitempty"`
-	State   map[common.Hash]common.Hash `json:"state,omitempty"` // the whole storage
+	State   map[common.Hash]common.Hash `json:"state,omitzero"` // the whole storage
 	// StateDiff changes single slots. It excludes State.
-	StateDiff map[common.Hash]common.Hash `json:"stateDiff,omitempty"`
+	StateDiff map[common.Hash]common.Hash `json:"stateDiff,omitzero"`
 
 	// MovePrecompileTo moves the precompile from this address to another one, so that this address
 	// can hold code.

@@ -22,6 +22,7 @@ import (
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
+	"ledgerd/rpc"
 	"ledgerd/testnet"
 )
 
@@ -44,7 +45,10 @@ func Extension(devApps ...string) cli.Extension {
 		},
 		Commands: func(console cli.Console, root *cobra.Command) {
 			c := commands{console, devApps}
-			root.AddCommand(c.dev(), c.importChain(), c.permissions(), c.registry())
+			root.AddCommand(c.dev(), c.importChain(), c.permissions(), c.registry(), &cobra.Command{
+				Use: rpc.TracerCommand, Short: "Run a tracer in JavaScript for the node that has started this process", Hidden: true,
+				RunE: func(cmd *cobra.Command, _ []string) error { return rpc.RunTracer(cmd.InOrStdin(), c.Stdout) },
+			})
 			initialise, _, _ := root.Find([]string{"init"})
 			initialise.Long += "\n\n" + initHelp
 			reconfigure, _, _ := root.Find([]string{"log", "reconfigure"})
