@@ -500,6 +500,7 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 	opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
 	serverOpts.Logger, serverOpts.Registerer = opts.Logger, n.metrics
 	n.server = newService(t, n.testChain, n.Pool(), fakeLog{n.testChain}, opts, serverOpts)
+	logOpts.Exposes = func(string) bool { return true }
 	logapi.Register(n.server.rpc, fakeLog{n.testChain}, logOpts).SetChain(n.server.Chain())
 	if l == nil {
 		l = loopback(t)
