@@ -43,7 +43,9 @@ func TestEviction(t *testing.T) {
 	w := openWatch(t, n.connectFrom(local))
 	w.create(&etcdserverpb.WatchCreateRequest{Key: []byte("a")})
 	n.connectFrom(local)
-	require.NoError(t, second(n.connectFrom(local).Put(testenv.Context(t), "a", "v")))
+	c := n.connect(clientv3.Config{})
+	// The evicted client connects again by itself, and may evict this one.
+	testenv.Retry(t, "a third client writes", func() error { return second(c.Put(testenv.Context(t), "a", "v")) })
 	require.Len(t, w.next().Events, 1)
 }
 
