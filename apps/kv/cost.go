@@ -90,6 +90,8 @@ type bill struct {
 	puts    []indexed // of the transaction so far
 	deletes bool      // the transaction has a deletion so far
 	growth  int64     // of the state
+	total   int       // of all costs so far, in bytes
+	credit  int       // bytes that the other branch of a transaction has paid already
 }
 
 // charge pays for a checked command, and returns an error if it is refused. It shortens a deletion
@@ -152,7 +154,12 @@ func (s *Store) chargeRevocation(m *view.Meter, r *etcdserverpb.InternalRaftRequ
 	return nil, nil
 }
 
-func (b *bill) pay(steps, bytes int) bool { return b.Charge(steps, bytes) == nil }
+func (b *bill) pay(steps, bytes int) bool {
+	cost := steps*view.StepBytes + bytes
+	covered := min(cost, b.credit)
+	b.total, b.credit = b.total+cost, b.credit-covered
+	return b.Charge(0, cost-covered) == nil
+}
 
 func (b *bill) put(r *etcdserverpb.PutRequest) {
 	size := len(r.Key) + len(r.Value)
@@ -262,26 +269,35 @@ func (b *bill) get(r *etcdserverpb.RangeRequest) {
 	})
 }
 
-// txn pays for both branches.
+// txn pays for the dearer branch. The operations after r pay for the changes of both.
 func (b *bill) txn(r *etcdserverpb.TxnRequest) {
 	for _, c := range r.Compare {
 		b.each(c.Key, c.RangeEnd, b.read)
 	}
-	for _, branch := range [][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
-		for _, op := range branch {
-			switch one := op.Request.(type) {
-			case *etcdserverpb.RequestOp_RequestRange:
-				b.get(one.RequestRange)
-			case *etcdserverpb.RequestOp_RequestPut:
-				before := b.growth
-				b.put(one.RequestPut)
-				b.puts = append(b.puts, indexed{key: one.RequestPut.Key, size: int(b.growth - before)})
-			case *etcdserverpb.RequestOp_RequestDeleteRange:
-				b.deletes = true
-				b.delete(one.RequestDeleteRange)
-			case *etcdserverpb.RequestOp_RequestTxn:
-				b.txn(one.RequestTxn)
-			}
+	before := *b
+	b.branch(r.Success)
+	first := *b
+	b.puts, b.deletes, b.credit = slices.Clip(before.puts), before.deletes, first.credit+first.total-before.total
+	b.branch(r.Failure)
+	b.total = max(first.total, before.total+b.total-first.total)
+	b.puts = append(first.puts, b.puts[len(before.puts):]...)
+	b.deletes, b.credit = b.deletes || first.deletes, min(b.credit, first.credit)
+}
+
+func (b *bill) branch(ops []*etcdserverpb.RequestOp) {
+	for _, op := range ops {
+		switch one := op.Request.(type) {
+		case *etcdserverpb.RequestOp_RequestRange:
+			b.get(one.RequestRange)
+		case *etcdserverpb.RequestOp_RequestPut:
+			before := b.growth
+			b.put(one.RequestPut)
+			b.puts = append(b.puts, indexed{key: one.RequestPut.Key, size: int(b.growth - before)})
+		case *etcdserverpb.RequestOp_RequestDeleteRange:
+			b.deletes = true
+			b.delete(one.RequestDeleteRange)
+		case *etcdserverpb.RequestOp_RequestTxn:
+			b.txn(one.RequestTxn)
 		}
 	}
 }

@@ -262,3 +262,17 @@ func TestExpiryTakesSeveralEntries(t *testing.T) {
 	require.Equal(t, 2, entries)
 	require.NoError(t, errors.Join(steady.Close(), shaky.store.Close()))
 }
+
+// TestLargestUpdate: Kubernetes' update of the largest object fits the budget.
+func TestLargestUpdate(t *testing.T) {
+	s := open(t, t.TempDir())
+	defer func() { require.NoError(t, s.Close()) }()
+	put := &etcdserverpb.PutRequest{Key: []byte("/registry/configmaps/a"), Value: make([]byte, 3<<19-200)}
+	get := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: put.Key}}}
+	update := &request{Txn: &etcdserverpb.TxnRequest{
+		Compare: []*etcdserverpb.Compare{{Key: put.Key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_NOT_EQUAL}},
+		Success: []*etcdserverpb.RequestOp{opPut(put)}, Failure: []*etcdserverpb.RequestOp{get},
+	}}
+	require.NoError(t, perform(t, s, &request{Put: put})[0].Err)
+	require.NoError(t, perform(t, s, update)[0].Err)
+}
