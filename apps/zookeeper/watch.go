@@ -112,6 +112,13 @@ func (w *watches) removeLocked(c Client, one watch) bool {
 	return true
 }
 
+// removeAll removes the watches of a client. The caller holds mu.
+func (w *watches) removeAll(c Client) {
+	for one := range w.of[c] {
+		w.removeLocked(c, one)
+	}
+}
+
 func (w *watches) has(c Client, one watch) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -119,7 +126,12 @@ func (w *watches) has(c Client, one watch) bool {
 	return there
 }
 
-// trigger sends events to the clients that watch. Each client gets an event once.
+// maxTriggerWork bounds the events of one change times the entries of their ACLs, over all clients.
+// No meter can count them, because the watches differ from node to node.
+const maxTriggerWork = 1 << 20
+
+// trigger sends events to the clients that watch. Each client gets an event once. Beyond
+// maxTriggerWork, a client loses its connection instead, and sets its watches again.
 func (w *watches) trigger(events []event) {
 	if len(events) == 0 {
 		return
@@ -129,15 +141,21 @@ func (w *watches) trigger(events []event) {
 	if len(w.all) == 0 {
 		return
 	}
+	work := 0
 	for _, e := range events {
-		w.triggerOne(e)
+		w.triggerOne(e, &work)
 	}
 }
 
-func (w *watches) triggerOne(e event) {
+func (w *watches) triggerOne(e event, work *int) {
 	var told map[Client]struct{}
 	tell := func(mode WatchMode, path string) {
 		for c := range w.all[watch{mode, path}] {
+			if *work += 1 + len(e.acl); *work > maxTriggerWork {
+				w.removeAll(c)
+				c.Lose()
+				continue
+			}
 			if _, before := told[c]; !before {
 				if told == nil {
 					told = make(map[Client]struct{})
@@ -197,9 +215,7 @@ func (s *Store) Disconnect(session int64, conn uint64, c Client) {
 	if delete(s.watches.clients[session], conn); len(s.watches.clients[session]) == 0 {
 		delete(s.watches.clients, session)
 	}
-	for one := range s.watches.of[c] {
-		s.watches.removeLocked(c, one)
-	}
+	s.watches.removeAll(c)
 }
 
 // Watches returns the number of watches, of paths with watches, and of clients that watch.

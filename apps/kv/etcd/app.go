@@ -17,6 +17,7 @@ type settings struct {
 	AutoDefragment          bool          `setting:"auto_defragment" doc:"Rewrite the database after a compaction, if it is small or three quarters of it are free. Requests wait meanwhile."`
 	MaxClientStreams        int           `setting:"max_client_streams" range:"1..1000000" doc:"Streams and other calls in progress of one client (IP address), except from this machine."`
 	MaxClientWatches        int           `setting:"max_client_watches" range:"1..1000000" doc:"Watches of one client, except from this machine."`
+	MaxOverlappingWatches   int           `setting:"max_overlapping_watches" range:"1..1000000" doc:"Watches of ranges that cover one key, of all clients together. Each slows down the changes of that key."`
 }
 
 // defaultSettings returns the defaults. ProgressInterval is etcd's.
@@ -24,7 +25,7 @@ func defaultSettings() settings {
 	return settings{
 		CommitInterval: kv.DefaultCommitInterval, ProgressInterval: 10 * time.Minute,
 		AutoCompactionMode: "periodic", AutoCompactionRetention: "0", AutoDefragment: true,
-		MaxClientStreams: 50_000, MaxClientWatches: 50_000,
+		MaxClientStreams: 50_000, MaxClientWatches: 50_000, MaxOverlappingWatches: 1024,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/adt"
 	"google.golang.org/grpc"
 )
 
@@ -20,8 +21,9 @@ const (
 
 // clients counts the resources that other machines hold. Their memory is in the node's view.Memory.
 type clients struct {
-	limits  [resources]int
-	gateway sync.Map // the *origin of each request to the gateway, by its key
+	limits   [resources]int
+	overlaps overlaps
+	gateway  sync.Map // the *origin of each request to the gateway, by its key
 
 	mu struct {
 		sync.Mutex
@@ -31,6 +33,7 @@ type clients struct {
 
 func newClients(o settings) *clients {
 	all := &clients{limits: [resources]int{heldStreams: o.MaxClientStreams, heldWatches: o.MaxClientWatches}}
+	all.overlaps.limit, all.overlaps.ranges = o.MaxOverlappingWatches, adt.NewIntervalTree()
 	all.mu.held = make(map[string][resources]int)
 	return all
 }

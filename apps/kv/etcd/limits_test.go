@@ -128,3 +128,22 @@ func TestLimitsAllocateNothing(t *testing.T) {
 	require.NoError(t, second(call(nil, ctx, nil, nil)))
 	require.Zero(t, testing.AllocsPerRun(100, func() { call(nil, ctx, nil, nil) }))
 }
+
+// TestOverlappingWatches: only the ranges that cover one key count, in whatever order they come.
+func TestOverlappingWatches(t *testing.T) {
+	n := startNode(t, newLog(), settings{MaxOverlappingWatches: 2}, nowhere(t))
+	w := openWatch(t, n.connectFrom(local))
+	create := func(key, end string) *etcdserverpb.WatchResponse {
+		return w.create(&etcdserverpb.WatchCreateRequest{Key: []byte(key), RangeEnd: []byte(end)})
+	}
+	first := create("c", "d")
+	for _, keys := range [][2]string{{"b", "c"}, {"d", "e"}, {"c", ""}, {"a", "\x00"}, {"a", "b"}} {
+		require.False(t, create(keys[0], keys[1]).Canceled, keys)
+	}
+	require.Contains(t, create("c", "d").CancelReason, "too many requests")
+	require.Contains(t, create("0", "\x00").CancelReason, "too many requests")
+	cancel := &etcdserverpb.WatchCancelRequest{WatchId: first.WatchId}
+	require.NoError(t, w.Send(&etcdserverpb.WatchRequest{RequestUnion: &etcdserverpb.WatchRequest_CancelRequest{CancelRequest: cancel}}))
+	require.True(t, w.next().Canceled)
+	require.False(t, create("c", "d").Canceled)
+}

@@ -118,4 +118,5 @@ func (o *settings) fillDefaults() {
 	o.ProgressInterval = cmp.Or(o.ProgressInterval, d.ProgressInterval)
 	o.MaxClientStreams = cmp.Or(o.MaxClientStreams, d.MaxClientStreams)
 	o.MaxClientWatches = cmp.Or(o.MaxClientWatches, d.MaxClientWatches)
+	o.MaxOverlappingWatches = cmp.Or(o.MaxOverlappingWatches, d.MaxOverlappingWatches)
 }

@@ -10,6 +10,7 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/adt"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"google.golang.org/grpc/codes"
@@ -43,12 +44,13 @@ type watchStream struct {
 
 // watching is what a client has asked for.
 type watching struct {
-	previous bool    // send the pair before each change
-	fragment bool    // split large answers
-	progress bool    // tell the revision now and then
-	quiet    bool    // no event since the last time
-	bytes    int     // of memory, with the keys
-	past     *replay // nil unless the watch begins with a long history
+	previous bool          // send the pair before each change
+	fragment bool          // split large answers
+	progress bool          // tell the revision now and then
+	quiet    bool          // no event since the last time
+	bytes    int           // of memory, with the keys
+	keys     *adt.Interval // nil unless the watch has a range
+	past     *replay       // nil unless the watch begins with a long history
 }
 
 // Watch implements etcdserverpb.WatchServer.
@@ -175,6 +177,13 @@ func (s *watchStream) begin(r *etcdserverpb.WatchCreateRequest) (mvcc.WatchID, e
 	if !s.hold(w) {
 		return 0, rpctypes.ErrGRPCRequestTooManyRequests
 	}
+	if keys := adt.NewBytesAffineInterval(key, end); end != nil && keys.Begin.Compare(keys.End) < 0 {
+		if !s.clients.overlaps.add(keys) {
+			s.release(w)
+			return 0, rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		w.keys = &keys
+	}
 	first := r.StartRevision
 	if now := s.Keys().Rev(); first > 0 && first >= s.Keys().FirstRev() && s.historyExceeds(first, now, shortHistory) {
 		w.past, first = &replay{key: key, end: end, filters: filters(r), first: first, last: now}, now+1
@@ -203,6 +212,9 @@ func (s *watchStream) hold(w *watching) bool {
 func (s *watchStream) release(w *watching) {
 	s.client.give(heldWatches, 1)
 	s.account.Release(w.bytes)
+	if w.keys != nil {
+		s.clients.overlaps.remove(*w.keys)
+	}
 }
 
 func (s *watchStream) close() {
