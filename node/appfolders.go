@@ -3,6 +3,8 @@ package node
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"path/filepath"
 	"slices"
 
@@ -80,6 +82,11 @@ func (n *Node) adopt(chain []consensus.Segment, name string) error {
 	return nil
 }
 
+// versionText returns the content of the file VERSION. The checksum tells damage from another version.
+func versionText(format uint32) string {
+	return fmt.Sprintf("%d\ncrc32 %08x\n", format, crc32.ChecksumIEEE(fmt.Append(nil, format)))
+}
+
 // checkFormat returns a consensus.ErrVersion if dir has a state of another format. exists is false
 // if dir has no state.
 func (n *Node) checkFormat(kind view.AppKind, dir string) (exists bool, err error) {
@@ -87,10 +94,17 @@ func (n *Node) checkFormat(kind view.AppKind, dir string) (exists bool, err erro
 		return false, nil
 	}
 	var version uint32
+	var text []byte
 	f, err := n.at.fs.Open(filepath.Join(dir, "VERSION"))
 	if err == nil {
-		_, err = fmt.Fscanln(f, &version)
+		text, err = io.ReadAll(io.LimitReader(f, 64))
 		err = errors.Join(err, f.Close())
+	}
+	if err == nil {
+		_, err = fmt.Sscanf(string(text), "%d", &version)
+	}
+	if err == nil && string(text) != versionText(version) && string(text) != fmt.Sprintln(version) { // earlier programs wrote no checksum
+		err = errors.New("its checksum is wrong")
 	}
 	if err != nil {
 		return true, fmt.Errorf("%w: the version of %s: %w", consensus.ErrCorrupt, dir, err)
@@ -110,7 +124,7 @@ func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(f, kind.Format)
+	_, err = io.WriteString(f, versionText(kind.Format))
 	parent := filepath.Dir(dir)
 	return errors.Join(err, f.Sync(), f.Close(),
 		consensus.SyncDir(n.at.fs, dir), consensus.SyncDir(n.at.fs, parent), consensus.SyncDir(n.at.fs, filepath.Dir(parent)))
@@ -130,7 +144,7 @@ func (n *Node) canPlay(chain []consensus.Segment) error {
 	}
 	for name := range last.Spec.Apps {
 		kind, _ := n.catalog.App(name)
-		if _, err := n.checkFormat(kind, n.appDir(chain, name)); errors.Is(err, consensus.ErrVersion) {
+		if _, err := n.checkFormat(kind, n.appDir(chain, name)); errors.Is(err, consensus.ErrVersion) && !slices.Contains(n.opts.Without, name) {
 			return fmt.Errorf("%w (without this folder, the node would rebuild it from the log)", err)
 		}
 	}

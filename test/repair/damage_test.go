@@ -95,10 +95,8 @@ func TestFlippedBits(t *testing.T) {
 // requireRefusal checks that damage in a file may end the node, and that the node has said why.
 func requireRefusal(t *testing.T, name string, code int, stderr string) {
 	t.Logf("exit code %d", code)
-	if code != int(cli.ExitVersion) { // the bit was in a version's number
-		require.False(t, repairable(name), stderr)
-		require.Equal(t, int(cli.ExitData), code, stderr)
-	}
+	require.False(t, repairable(name), stderr)
+	require.Equal(t, int(cli.ExitData), code, stderr)
 }
 
 // checkLedger returns the first error of the ledger. A wrong answer fails the test.
