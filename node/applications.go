@@ -49,6 +49,7 @@ type failure struct {
 	applied consensus.LSN // 0 if the application was not open
 	durable consensus.LSN // as applied
 	seen    consensus.LSN // the log's tail at the failure
+	closed  bool          // the application was open
 }
 
 type running struct {
@@ -343,7 +344,7 @@ const closeTimeout = 5 * time.Second
 func (n *Node) retire(r running) {
 	name := r.kind.Name
 	r.player.Stop(nil)
-	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), n.log.Status().Tail}
+	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), n.log.Status().Tail, true}
 	if f.err == nil { // the host has not begun to play
 		n.host.Remove(name)
 		f.err = view.ErrStopped

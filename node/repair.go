@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -263,6 +264,14 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	} else if owner := entries[0].Record.App; owner != app && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
+	anchor := n.anchorOf(app)
+	if anchor < lsn { // the state is still before the record
+		return nil
+	}
+	if forced := strings.HasSuffix(view.Params(chain, app, chain[len(chain)-1].Epoch)[view.SkipParam], view.ForceSuffix); anchor > lsn && !forced {
+		return fmt.Errorf("cannot skip lsn %d: later entries up to lsn %d are applied, and a replay may lose their acknowledged writes; to accept that, set %s=%[1]d%[4]s",
+			lsn, anchor, view.SkipParam, view.ForceSuffix)
+	}
 	playable, err := n.playableFrom(app)
 	if err != nil || playable < consensus.FirstOf(chain, app) {
 		return err
@@ -270,10 +279,30 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	if n.snapshots != nil && slices.ContainsFunc(n.snapshots.Of(app), func(i snapshot.Info) bool { return playable <= i.LSN && i.LSN < lsn }) {
 		return nil
 	}
-	for _, s := range n.appStatuses() {
-		if s.Name == app && s.Err != nil && s.Applied < lsn { // the state is still before the record
-			return nil
-		}
-	}
 	return fmt.Errorf("cannot skip lsn %d: the record is applied, and this node has neither an earlier snapshot nor all payloads", lsn)
+}
+
+// anchorOf returns the LSN of the last entry in the state of an application. For a state that it cannot
+// read, it returns the log's end.
+func (n *Node) anchorOf(name string) consensus.LSN {
+	n.apps.changing.Lock()
+	defer n.apps.changing.Unlock()
+	open, failed := n.appsNow()
+	r, runs := open[name]
+	switch {
+	case runs && r.player.Problem() == nil:
+		anchor, _ := r.app.Anchor()
+		return anchor
+	case runs: // a call might block
+		return r.player.Applied()
+	case failed[name].closed:
+		return failed[name].applied
+	}
+	app, err := n.openAside(name, n.appDir(n.log.Segments(), name))
+	if err != nil {
+		return n.log.Status().Tail - 1
+	}
+	anchor, _ := app.Anchor()
+	_ = app.Close() // the next opening reports a failure
+	return anchor
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"ledgerd/consensus"
 )
@@ -13,9 +14,13 @@ import (
 // with the spec of the next segment, so a replica knows it before it plays the record.
 const SkipParam = "skip"
 
+// ForceSuffix follows the LSN in a value of SkipParam, if the members are to skip the record although
+// they have applied later ones. The replay may then refuse commands that were acknowledged.
+const ForceSuffix = ",force"
+
 // ParseSkip reads a value of SkipParam.
 func ParseSkip(value string) (consensus.LSN, error) {
-	lsn, err := strconv.ParseUint(value, 10, 64)
+	lsn, err := strconv.ParseUint(strings.TrimSuffix(value, ForceSuffix), 10, 64)
 	if err != nil || lsn == 0 {
 		return 0, fmt.Errorf("%w: %s: %q is not an lsn", consensus.ErrInvalid, SkipParam, value)
 	}

@@ -2,12 +2,14 @@ package repair
 
 import (
 	"errors"
+	"fmt"
 	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/counter"
+	"ledgerd/consensus/view"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -77,14 +79,20 @@ func TestEntryThatEndsTheProcess(t *testing.T) {
 }
 
 // TestSkipOfAppliedRecord: the old payloads are dropped. The node rebuilds the store from its snapshot
-// before the record, and refuses a skip for which it has no such snapshot.
+// before the record, and refuses a skip that could lose later writes, or for which it has no such
+// snapshot.
 func TestSkipOfAppliedRecord(t *testing.T) {
-	n := newNetwork(t, planted(t), 1, []string{"LEDGERD_APPS_RETAIN=1", "LEDGERD_SNAPSHOT_KEEP=1"}, "--apps", "kv")
+	n := newNetwork(t, planted(t), 1, dropping, "--apps", "kv")
 	old := n.putAndDrop("old")
 	n.put(0, "unwanted", "value")
 	unwanted := n.tail(0) - 1
 
-	require.Contains(t, n.skip("kv", old), "neither an earlier snapshot nor all payloads")
+	for _, flags := range [][]string{{"--without", "kv"}, nil} {
+		n.running[0].Terminate(t)
+		n.running[0] = process.Start(t, n.command(0, nil, flags...))
+		require.Contains(t, n.skip("kv", old), "may lose their acknowledged writes")
+		require.Contains(t, n.skip("kv", fmt.Sprint(old, view.ForceSuffix)), "neither an earlier snapshot nor all payloads")
+	}
 	require.Empty(t, n.skip("kv", unwanted))
 	n.awaitKey(0, "unwanted", "", "value")
 	n.awaitKey(0, "old", "value")

@@ -202,9 +202,9 @@ func (n *network) awaitProblem(i int, app, reason string) (lsn uint64) {
 }
 
 // skip asks the administrators to skip an entry, and returns their complaint.
-func (n *network) skip(app string, lsn uint64) (complaint string) {
+func (n *network) skip(app string, lsn any) (complaint string) {
 	stdout, stderr, code := process.Run(n.t, n.binary, "log", "reconfigure", "--rpc", n.Nodes[0].HTTP,
-		"--key", filepath.Join(n.dir, "admin.key"), "--app-param", fmt.Sprintf("%s.skip=%d", app, lsn))
+		"--key", filepath.Join(n.dir, "admin.key"), "--app-param", fmt.Sprintf("%s.skip=%v", app, lsn))
 	if code == 0 {
 		return ""
 	}
@@ -230,3 +230,6 @@ func (n *network) putAndDrop(key string) uint64 {
 	})
 	return lsn
 }
+
+// dropping are the settings for putAndDrop.
+var dropping = []string{"LEDGERD_APPS_RETAIN=1", "LEDGERD_SNAPSHOT_KEEP=1", "LEDGERD_APPS_EXPOSE=kv"}

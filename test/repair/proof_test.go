@@ -71,7 +71,7 @@ func TestForgedSnapshot(t *testing.T) {
 // them, and gets the store from a member's snapshot of that application.
 func TestRepairFromPeer(t *testing.T) {
 	const joiner = 1
-	n := newNetwork(t, planted(t), 1, []string{"LEDGERD_APPS_RETAIN=1", "LEDGERD_SNAPSHOT_KEEP=1"}, "--apps", "kv", "--observers", "1")
+	n := newNetwork(t, planted(t), 1, dropping, "--apps", "kv", "--observers", "1")
 	n.putAndDrop("old")
 	n.start(joiner)
 	n.awaitKey(joiner, "old", "value")
