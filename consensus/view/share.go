@@ -84,10 +84,15 @@ const (
 type throttle struct {
 	begin      time.Time
 	all, small atomic.Int64 // the time since begin at which the bytes so far are paid for
+	rate       atomic.Int64 // of the last command
 }
 
 // admit waits until a command with a size in bytes may be proposed.
 func (t *throttle) admit(ctx context.Context, size int, rate int64) error {
+	if t.rate.Load() != rate && t.rate.Swap(rate) != rate { // the debt of a low rate could last for hours
+		t.all.Store(0)
+		t.small.Store(0)
+	}
 	now, cost := time.Since(t.begin), time.Duration(int64(size)*int64(time.Second)/rate)
 	lane := &t.all
 	if size < freeBytes {
