@@ -55,7 +55,7 @@ func TestSecondApplication(t *testing.T) {
 		require.NoError(t, err)
 	}
 	testenv.Eventually(t, "the log is trimmed", func() bool { return node.log.Trimmed() > 50 })
-	require.LessOrEqual(t, node.log.Trimmed(), node.durable(node.log.Status().Tail))
+	require.LessOrEqual(t, node.log.Trimmed(), node.durable(t.Context(), node.log.Status().Tail))
 	require.NoError(t, stop())
 
 	node, err = Open(t.Context(), opts)
@@ -265,7 +265,7 @@ func TestWithout(t *testing.T) {
 	opts.Without = []string{ledger.App}
 	_, err := Open(t.Context(), opts)
 	require.ErrorContains(t, err, "cannot run without ledger")
-	opts.Without = []string{counter.App}
+	opts.Without, opts.Config.Log.Hold = []string{counter.App}, 1
 	node, err := Open(t.Context(), opts)
 	require.NoError(t, err)
 	stop := run(t, node)
@@ -278,6 +278,10 @@ func TestWithout(t *testing.T) {
 	made, err := node.snapshots.Make(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, ledger.App, made.Apps)
-	require.Zero(t, node.durable(node.log.Status().Tail), "the log keeps what the application needs")
+	for nonce := range uint64(3) {
+		_, err = node.log.Append(t.Context(), transferRecord(t, nonce+2))
+		require.NoError(t, err)
+	}
+	require.Zero(t, node.durable(t.Context(), node.log.Status().Tail), "no other member has the state, so log.hold does not count")
 	require.NoError(t, stop())
 }

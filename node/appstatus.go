@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -61,8 +62,9 @@ func (n *Node) checked() bool {
 }
 
 // durable returns the LSN up to which no application needs a log that ends before tail. A failed
-// application still needs the entries that it has not applied, up to log.hold of them.
-func (n *Node) durable(tail consensus.LSN) consensus.LSN {
+// application still needs the entries that it has not applied. It gives them up beyond log.hold, if
+// another member can provide its state.
+func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 	least, hold := tail-1, n.opts.Config.Log.Hold
 	open, failed := n.appsNow()
 	for name := range lastSpec(n.log).Apps {
@@ -73,7 +75,7 @@ func (n *Node) durable(tail consensus.LSN) consensus.LSN {
 			least = min(least, r.player.Durable())
 		case !fails: // it is being opened
 			return 0
-		case hold == 0 || uint64(tail-1) <= uint64(cmp.Or(f.durable, f.seen))+hold:
+		case hold == 0 || uint64(tail-1) <= uint64(cmp.Or(f.durable, f.seen))+hold || !n.runsElsewhere(ctx, filepath.Base(f.dir), tail-1):
 			least = min(least, f.durable)
 		}
 	}

@@ -139,21 +139,24 @@ func (n *Node) source() (snapshot.Source, error) {
 }
 
 // prove returns a snapshot.ErrUnproven unless members have signed what a file says about these
-// applications. They are members of the file's last segment or of the last one in chain. The caller
-// has verified both.
+// applications. They are members of the last segment in chain. If those cannot lie, the members of the
+// file's last segment count too. The caller has verified both segments.
 func (n *Node) prove(ctx context.Context, f *snapshot.File, chain []consensus.Segment, apps ...string) error {
 	then, now := f.State.Segments[len(f.State.Segments)-1], chain[len(chain)-1]
-	if !then.Spec.HasAuthors() {
+	signers := []consensus.Spec{now.Spec}
+	if now.Epoch != then.Epoch && now.Spec.MaxByzantine() == 0 {
+		signers = []consensus.Spec{then.Spec, now.Spec}
+	}
+	if !slices.ContainsFunc(signers, consensus.Spec.HasAuthors) {
 		return nil
 	}
 	for _, app := range apps {
 		s, signatures := f.Statement(app)
-		signatures, proven := n.complete(ctx, then.Spec, s, signatures)
-		if !proven && now.Epoch != then.Epoch {
-			_, proven = n.complete(ctx, now.Spec, s, signatures)
-		}
-		if !proven {
-			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, then.Spec.MaxByzantine()+1, app)
+		if !slices.ContainsFunc(signers, func(spec consensus.Spec) bool {
+			_, proven := n.complete(ctx, spec, s, signatures)
+			return proven
+		}) {
+			return fmt.Errorf("%w: fewer than %d members have signed its state of %s", snapshot.ErrUnproven, signers[0].MaxByzantine()+1, app)
 		}
 		if kind, _ := n.catalog.App(app); kind.Trusts != nil {
 			if m, member := then.Spec.Member(f.Maker()); !member || !kind.Trusts(view.Params(chain, app, now.Epoch), m.String()) {
@@ -169,11 +172,39 @@ func (n *Node) proveAll(ctx context.Context, f *snapshot.File) error {
 	if err := f.State.Verify(n.opts.Genesis.ID, n.opts.Genesis.Spec()); err != nil {
 		return err
 	}
-	chain := n.goesOn(f.State)
-	if n.peers != nil {
-		n.peers.follow(chain, nil) // so that this node accepts newer members
+	return n.prove(ctx, f, n.extend(ctx, n.goesOn(f.State)), append(strings.Split(f.Apps, ","), consensus.AppLog)...)
+}
+
+// extend appends the segments that other nodes know after a chain, and accepts their members as peers.
+// Without them a liar would choose its signers by the LSN of its file.
+func (n *Node) extend(ctx context.Context, chain []consensus.Segment) []consensus.Segment {
+	for n.peers != nil {
+		n.peers.follow(chain, nil)
+		last := chain[len(chain)-1]
+		asking, cancel := context.WithTimeout(ctx, confirmTimeout)
+		ends, _ := n.peers.all.SegmentEnds(asking, last) // a backup must be usable when no node is left
+		cancel()
+		if len(ends) == 0 {
+			break
+		}
+		chain = append(slices.Clip(chain), *ends[len(ends)-1].Next(last))
 	}
-	return n.prove(ctx, f, chain, append(strings.Split(f.Apps, ","), consensus.AppLog)...)
+	return chain
+}
+
+// runsElsewhere reports whether an honest other member has applied the log up to an LSN to a state.
+func (n *Node) runsElsewhere(ctx context.Context, state string, lsn consensus.LSN) bool {
+	digest, err := n.log.DigestAt(ctx, lsn)
+	if err != nil {
+		return false
+	}
+	spec, answers := lastSpec(n.log), 0
+	for range n.testimonies(ctx, spec, snapshot.Statement{Network: n.opts.Genesis.ID, LSN: lsn, Digest: digest, State: state}) {
+		if answers++; answers > spec.MaxByzantine() {
+			return true
+		}
+	}
+	return false
 }
 
 // auditEvery is the interval at which a changed application is compared with the members'.

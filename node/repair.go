@@ -169,10 +169,7 @@ func (r *repairer) repair(ctx context.Context, f failure, least consensus.LSN) e
 
 func (r *repairer) fromOwn(ctx context.Context, f failure, own snapshot.Info) error {
 	n := r.node
-	file, err := snapshot.OpenFile(ctx, n.snapshots.Path(own), func(uint64, uint64) {})
-	if errors.Is(err, snapshot.ErrBad) {
-		n.snapshots.Discard(own)
-	}
+	file, err := n.openOwn(ctx, own)
 	if err != nil {
 		return err
 	}
@@ -180,7 +177,21 @@ func (r *repairer) fromOwn(ctx context.Context, f failure, own snapshot.Info) er
 	if err := n.ofThisLog(ctx, file); err != nil {
 		return err
 	}
+	if errors.Is(f.err, consensus.ErrDiverged) { // the file may have the same wrong state
+		if err := n.prove(ctx, file, n.log.Segments(), r.kind.Name); err != nil {
+			return err
+		}
+	}
 	return r.replace(ctx, f, file)
+}
+
+// openOwn opens a snapshot of this node and verifies its checksums. It discards a damaged file.
+func (n *Node) openOwn(ctx context.Context, own snapshot.Info) (*snapshot.File, error) {
+	file, err := snapshot.OpenFile(ctx, n.snapshots.Path(own), func(uint64, uint64) {})
+	if errors.Is(err, snapshot.ErrBad) {
+		n.snapshots.Discard(own)
+	}
+	return file, err
 }
 
 // ofThisLog returns an error unless a snapshot has the digest and the segments of this node's log.
@@ -276,7 +287,14 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	if err != nil || playable < consensus.FirstOf(chain, app) {
 		return err
 	}
-	if n.snapshots != nil && slices.ContainsFunc(n.snapshots.Of(app), func(i snapshot.Info) bool { return playable <= i.LSN && i.LSN < lsn }) {
+	usable := func(own snapshot.Info) bool {
+		if own.LSN < playable || own.LSN >= lsn {
+			return false
+		}
+		file, err := n.openOwn(ctx, own)
+		return err == nil && file.Close() == nil
+	}
+	if n.snapshots != nil && slices.ContainsFunc(n.snapshots.Of(app), usable) {
 		return nil
 	}
 	return fmt.Errorf("cannot skip lsn %d: the record is applied, and this node has neither an earlier snapshot nor all payloads", lsn)

@@ -125,7 +125,7 @@ func (n *Node) trim(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	durable, oldest := n.durable(tail), n.snapshots.Oldest(n.runningApps()...)
+	durable, oldest := n.durable(ctx, tail), n.snapshots.Oldest(n.runningApps()...)
 	point := trimPolicy{
 		durable:  durable,
 		snapshot: oldest,

@@ -161,7 +161,7 @@ type Log struct {
 	Format   string        `setting:"format" range:"text|json" doc:"text or json."`
 	Level    string        `setting:"level" range:"debug|info|warn|error" doc:"debug, info, warn or error."`
 	Retain   uint64        `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every too."`
-	Hold     uint64        `setting:"hold" range:"0..1000000000000000" doc:"Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. Beyond that, the application can only continue from a snapshot of another node."`
+	Hold     uint64        `setting:"hold" range:"0..1000000000000000" doc:"Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. They are dropped only if another member runs the application, which then continues from a snapshot of that member."`
 	MaxWrite time.Duration `setting:"max_write" range:"1s..1h" doc:"Time for a write to the shared log, with its fsync. If a write takes longer, the disk hangs, and the process ends with exit code 74."`
 	Reserve  int64         `setting:"reserve,bytes" doc:"Minimum of free disk space. Below it, the node accepts no writes, so that the log does not fill the disk. Applications beside the ledger are refused earlier, from twice this value on. \"0B\" for no limit."`
 }

@@ -3,6 +3,8 @@ package repair
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"sync"
 	"testing"
 
@@ -95,6 +97,25 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 	}
 	require.Empty(t, n.skip("kv", unwanted))
 	n.awaitKey(0, "unwanted", "", "value")
+	n.awaitKey(0, "old", "value")
+}
+
+// TestSkipWithDamagedSnapshot: the only snapshot before the record is damaged, so the skip would leave
+// the node without a state.
+func TestSkipWithDamagedSnapshot(t *testing.T) {
+	n := newNetwork(t, planted(t), 1, dropping, "--apps", "kv")
+	n.putAndDrop("old")
+	n.put(0, "unwanted", "value")
+	files, err := filepath.Glob(filepath.Join(n.Nodes[0].Home, "snapshots", "*"))
+	require.NoError(t, err)
+	require.NotEmpty(t, files)
+	for _, file := range files {
+		content, err := os.ReadFile(file)
+		require.NoError(t, err)
+		content[len(content)/2] ^= 1
+		require.NoError(t, os.WriteFile(file, content, 0o600))
+	}
+	require.Contains(t, n.skip("kv", n.tail(0)-1), "neither an earlier snapshot nor all payloads")
 	n.awaitKey(0, "old", "value")
 }
 

@@ -203,8 +203,12 @@ func (n *network) awaitProblem(i int, app, reason string) (lsn uint64) {
 
 // skip asks the administrators to skip an entry, and returns their complaint.
 func (n *network) skip(app string, lsn any) (complaint string) {
-	stdout, stderr, code := process.Run(n.t, n.binary, "log", "reconfigure", "--rpc", n.Nodes[0].HTTP,
-		"--key", filepath.Join(n.dir, "admin.key"), "--app-param", fmt.Sprintf("%s.skip=%v", app, lsn))
+	return n.reconfigure("--app-param", fmt.Sprintf("%s.skip=%v", app, lsn))
+}
+
+func (n *network) reconfigure(flags ...string) (complaint string) {
+	args := append([]string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", filepath.Join(n.dir, "admin.key")}, flags...)
+	stdout, stderr, code := process.Run(n.t, n.binary, args...)
 	if code == 0 {
 		return ""
 	}

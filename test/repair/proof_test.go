@@ -44,10 +44,18 @@ func (n *network) forge(i int, key, value string) (path string) {
 }
 
 // TestForgedSnapshot: under CometBFT, one member offers the newest snapshot, with another value. A new
-// node refuses it, and joins by the older snapshot of an honest member.
+// node refuses it, and joins by the older snapshot of an honest member. That also holds if the
+// snapshots are from a time under Raft, when one signature was enough.
 func TestForgedSnapshot(t *testing.T) {
+	t.Parallel()
+	for _, engine := range []string{"comet", "raft"} {
+		t.Run("made under "+engine, func(t *testing.T) { testForgedSnapshot(t, engine) })
+	}
+}
+
+func testForgedSnapshot(t *testing.T, engine string) {
 	const liar, joiner = 3, 4
-	n := newNetwork(t, process.Binary(t), 4, nil, "--engine", "comet", "--apps", "kv", "--observers", "1")
+	n := newNetwork(t, process.Binary(t), 4, nil, "--engine", engine, "--apps", "kv", "--observers", "1")
 	n.put(0, "owner", "alice")
 	var honest logapi.SnapshotInfo
 	n.rpc(0, &honest, "log_snapshot")
@@ -56,6 +64,9 @@ func TestForgedSnapshot(t *testing.T) {
 	forged := n.forge(liar, "owner", "chuck")
 	n.running[liar] = process.Start(t, n.command(liar, nil, "--without", "kv"))
 	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[joiner].Home, "data")))
+	if engine != "comet" {
+		require.Empty(t, n.reconfigure("--engine", "comet"))
+	}
 
 	_, stderr, code := process.Run(t, n.binary, "snapshot", "restore", "--home", n.Nodes[joiner].Home, forged)
 	require.NotZero(t, code)
