@@ -20,7 +20,10 @@ const (
 	// that sends large records. All nodes together then use a quarter of the time.
 	restFactor = 3
 	maxRest    = 2 * time.Second // an election must not slow the commands after it
-	// recently is how long an entry shows that its application or its author writes.
+	// maxSlowRest replaces maxRest if the large command before was slow too.
+	maxSlowRest = 4 * time.Second
+	// recently is how long an entry shows that its application or its author writes. A slow log adds to
+	// it: else the pacing would end just when the others wait longest for their entries.
 	recently = 2 * time.Second
 )
 
@@ -32,6 +35,8 @@ type pacer struct {
 		sync.Mutex
 		others  time.Time            // of the last command of another application
 		senders map[uint64]time.Time // of the last large record, by author
+		last    time.Duration        // the latency of the last large command
+		steady  time.Duration        // the smaller one of the last two
 	}
 }
 
@@ -60,21 +65,37 @@ func (p *pacer) observe(app string, group []consensus.Entry, now time.Time) {
 func (p *pacer) senders() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if time.Since(p.mu.others) > recently {
+	window := recently + 2*min(restFactor*p.mu.steady, maxSlowRest)
+	if time.Since(p.mu.others) > window {
 		return 0
 	}
 	for _, last := range p.mu.senders {
-		if time.Since(last) <= recently {
+		if time.Since(last) <= window {
 			n++
 		}
 	}
 	return max(n, 1)
 }
 
+// measure notes the latency of a command, and returns the steady latency of large commands.
+func (p *pacer) measure(size int, latency time.Duration) time.Duration {
+	if size < largeBytes {
+		return 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.last, p.mu.steady = latency, min(latency, p.mu.last)
+	return p.mu.steady
+}
+
 // admit waits for the turn of a command with a size in bytes. The caller calls answered afterwards.
 func (p *pacer) admit(ctx context.Context, size int) (answered func(), err error) {
-	if size < freeBytes || p.senders() == 0 {
+	if size < freeBytes {
 		return func() {}, nil
+	}
+	if p.senders() == 0 {
+		sent := time.Now()
+		return func() { p.measure(size, time.Since(sent)) }, nil
 	}
 	lane, weight := p.lanes[0], int64(min(size, laneBytes))
 	if size >= largeBytes {
@@ -85,7 +106,8 @@ func (p *pacer) admit(ctx context.Context, size int) (answered func(), err error
 	}
 	sent := time.Now()
 	return func() {
-		rest := time.Since(sent) * time.Duration(restFactor*p.senders())
-		time.AfterFunc(min(rest, maxRest), func() { lane.Release(weight) })
+		latency, factor := time.Since(sent), time.Duration(restFactor*p.senders())
+		rest := max(min(latency*factor, maxRest), min(p.measure(size, latency)*factor, maxSlowRest))
+		time.AfterFunc(rest, func() { lane.Release(weight) })
 	}, nil
 }

@@ -53,3 +53,19 @@ func TestPacer(t *testing.T) {
 		})
 	}
 }
+
+// TestPacerOnASlowLog: the pacing goes on while another application waits long for its next entry. One
+// slow command, as in an election, does not prolong it.
+func TestPacerOnASlowLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPacer()
+		p.observe("kv", []consensus.Entry{{Record: consensus.Record{App: "ledger"}}}, time.Now())
+		time.Sleep(2 * recently)
+		p.measure(largeBytes, time.Second)
+		require.Zero(t, p.senders())
+		p.measure(largeBytes, time.Second)
+		require.Equal(t, 1, p.senders())
+		time.Sleep(2 * maxSlowRest)
+		require.Zero(t, p.senders())
+	})
+}
