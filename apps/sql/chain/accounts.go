@@ -60,7 +60,7 @@ func (r fixedRow) value(column int) any { return r[column] }
 
 // ofState returns the row of the account that f names, if it exists.
 func ofState(f *filter, read func(*state.StateDB, common.Address) row) (rows, error) {
-	addresses := wanted[common.Address](f, accountAddress)
+	addresses := wanted(f, accountAddress, common.BytesToAddress)
 	if f.nothing {
 		return noRows{}, nil
 	} else if addresses == nil {

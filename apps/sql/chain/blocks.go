@@ -81,7 +81,7 @@ var blocksTable = &table{
 		{"miner", hexa, none}, {"size", whole, none}, {"state_root", hexa, none}, {"lsn", whole, none}, {"epoch", whole, none},
 	},
 	open: func(f *filter) (rows, error) {
-		if hashes := wanted[common.Hash](f, blockHash); hashes != nil {
+		if hashes := wanted(f, blockHash, common.BytesToHash); hashes != nil {
 			h := f.chain.Ledger.HeaderByHash(hashes[0])
 			if h == nil || !f.selects(h.Number.Uint64()) {
 				return noRows{}, nil

@@ -129,12 +129,12 @@ func (f *filter) selects(number uint64) bool {
 
 // wanted returns the hashes or addresses that a column may have, nil if there is no such condition.
 // A condition without a valid value sets f.nothing, and the cursor then ignores the result of open.
-func wanted[T common.Hash | common.Address](f *filter, column int) (all []T) {
+func wanted[T common.Hash | common.Address](f *filter, column int, of func([]byte) T) (all []T) {
 	var zero T
 	values, set := f.equal[column]
 	for _, text := range values {
 		if raw, err := hexutil.Decode(text); err == nil && len(raw) == len(zero) && text == strings.ToLower(text) {
-			all = append(all, T(raw))
+			all = append(all, of(raw))
 		}
 	}
 	f.nothing = f.nothing || set && all == nil

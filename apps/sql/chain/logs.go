@@ -35,7 +35,7 @@ var logsTable = &table{
 		topics := make([][]common.Hash, 4)
 		used := 0
 		for i := range topics {
-			if topics[i] = wanted[common.Hash](f, logTopic0+i); topics[i] != nil {
+			if topics[i] = wanted(f, logTopic0+i, common.BytesToHash); topics[i] != nil {
 				used = i + 1
 			}
 		}
@@ -48,13 +48,13 @@ var logsTable = &table{
 func openLogs(f *filter, topics [][]common.Hash, expand func(*logRow) []row) (rows, error) {
 	first, last := f.blocks()
 	q := LogQuery{
-		From: uint64(first), To: uint64(max(last, 0)), Addresses: wanted[common.Address](f, logAddress), Topics: topics,
+		From: uint64(first), To: uint64(max(last, 0)), Addresses: wanted(f, logAddress, common.BytesToAddress), Topics: topics,
 		Content: expand != nil || f.used>>logAddress != 0, TxHash: f.used&(1<<logHash) != 0, Time: f.used&(1<<logMoment) != 0,
 	}
 	if first > last {
 		return noRows{}, nil
 	}
-	if hashes := wanted[common.Hash](f, logHash); hashes != nil {
+	if hashes := wanted(f, logHash, common.BytesToHash); hashes != nil {
 		_, _, number, _, found := f.chain.Ledger.Transaction(hashes[0])
 		if !found || !f.selects(number) {
 			return noRows{}, nil
@@ -158,7 +158,7 @@ func openTransfers(f *filter) (rows, error) {
 	parties := make([][]common.Hash, 2)
 	used := 0
 	for i, column := range []int{transferFrom, transferTo} {
-		for _, a := range wanted[common.Address](f, column) {
+		for _, a := range wanted(f, column, common.BytesToAddress) {
 			parties[i], used = append(parties[i], common.BytesToHash(a[:])), i+1
 		}
 	}

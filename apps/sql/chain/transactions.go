@@ -41,7 +41,7 @@ var transactionsTable = &table{
 // on the column hash, or else on a column in accounts.
 func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.Block, i int) row) (rows, error) {
 	ledger := f.chain.Ledger
-	if hashes := wanted[common.Hash](f, hash); hashes != nil {
+	if hashes := wanted(f, hash, common.BytesToHash); hashes != nil {
 		_, _, number, index, found := ledger.Transaction(hashes[0])
 		if !found || !f.selects(number) {
 			return noRows{}, nil
@@ -49,7 +49,7 @@ func openTransactions(f *filter, hash int, accounts []int, newRow func(b *types.
 		return &listed{newRow(ledger.BlockByNumber(number), int(index))}, nil
 	}
 	for _, column := range accounts {
-		if addresses := wanted[common.Address](f, column); addresses != nil {
+		if addresses := wanted(f, column, common.BytesToAddress); addresses != nil {
 			return ofAccount(f, addresses[0], newRow), nil
 		}
 	}
