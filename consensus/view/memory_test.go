@@ -101,7 +101,7 @@ func TestReceive(t *testing.T) {
 		a, conn := holding(t, b, "", 0)
 		r, w := io.Pipe()
 		defer w.Close()
-		go io.Copy(io.Discard, a.Receive(t.Context(), r, mib)) //nolint:errcheck // it ends with the pipe
+		go io.Copy(io.Discard, a.Receive(t.Context(), r, mib))
 		for range 60 {
 			_, err := w.Write(make([]byte, 5000))
 			require.NoError(t, err)

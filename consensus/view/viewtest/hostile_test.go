@@ -49,8 +49,8 @@ func (uncounted) DefaultQuota() int64 { return 1 << 20 }
 type forgetful struct{ commands int }
 
 func (f *forgetful) Apply(view.Command) any { f.commands++; return f.commands }
-func (f *forgetful) Save(w io.Writer) error { return json.NewEncoder(w).Encode(f) }
-func (f *forgetful) Load(r io.Reader) error { return json.NewDecoder(r).Decode(f) }
+func (f *forgetful) Save(io.Writer) error   { return nil }
+func (f *forgetful) Load(io.Reader) error   { return nil }
 
 // picky accepts commands that it cannot load.
 type picky struct{ Longest int }
