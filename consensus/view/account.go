@@ -1,6 +1,7 @@
 package view
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -169,14 +170,17 @@ const (
 	// bodyCopies is the memory for each byte of a request: a growing buffer, the decoded request, and
 	// its command in a record.
 	bodyCopies = 4
+	// valueBytes is the memory for each comma and opening bracket: an empty JSON object can decode to a
+	// large struct.
+	valueBytes = 256
 	// maxStep is the most bytes of a request for which a receiver reserves before they have arrived.
 	maxStep = 8 << 20
 )
 
-// Receive returns a reader of a request's bytes. It reserves for them and their copies before it
-// returns them, or fails with an ErrNoMemory. length is negative if it is unknown.
+// Receive returns a reader of a request's bytes. It reserves for them, their copies and their JSON
+// values before it returns them, or fails with an ErrNoMemory. length is negative if it is unknown.
 func (a *Account) Receive(ctx context.Context, r io.Reader, length int64) io.Reader {
-	if a == nil || length >= 0 && length <= FreeBytes/bodyCopies {
+	if a == nil {
 		return r
 	}
 	return &receiver{ctx: ctx, account: a, from: r, length: length, covered: FreeBytes / bodyCopies}
@@ -208,5 +212,12 @@ func (r *receiver) Read(p []byte) (int, error) {
 	n, err := r.from.Read(p[:min(int64(len(p)), max(r.covered-r.read, 1))])
 	r.account.EndWait()
 	r.read += int64(n)
+	values := 0
+	for _, mark := range []byte(",{[") {
+		values += bytes.Count(p[:n], []byte{mark})
+	}
+	if err := r.account.Await(r.ctx, valueBytes*values); err != nil {
+		return 0, err
+	}
 	return n, err
 }

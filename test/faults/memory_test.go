@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,7 +17,9 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/test/internal/zookeeper"
@@ -186,5 +189,70 @@ func TestManyLargeRequests(t *testing.T) {
 	require.NotZero(t, answered.Load())
 	testenv.Eventually(t, "all memory has returned", func() bool {
 		return strings.Contains(s.page(t, "/metrics"), "\nledgerd_port_memory_bytes 0\n")
+	})
+}
+
+// TestRequestsThatGrow: small requests become large when they are decoded or answered. The node stays
+// within its memory.
+func TestRequestsThatGrow(t *testing.T) {
+	s, ctx := startAlone(t), testenv.Context(t)
+	atOnce := func(clients int, request func()) {
+		var all sync.WaitGroup
+		for range clients {
+			all.Go(request)
+		}
+		all.Wait()
+	}
+	empty := strings.Repeat("{},", 1_000_000) + "{}"
+	for url, body := range map[string]string{
+		s.URL:               `{"jsonrpc":"2.0","id":1,"method":"eth_simulateV1","params":[{"blockStateCalls":[{"calls":[` + empty + `]}]}]}`,
+		s.KV + "/v3/kv/txn": `{"compare":[` + empty + `]}`,
+	} {
+		atOnce(testenv.Size(2, 2, 12), func() {
+			if resp, err := http.Post(url, "application/json", strings.NewReader(body)); err == nil { // the node may close first
+				defer resp.Body.Close()
+				if text, err := io.ReadAll(resp.Body); err == nil {
+					assert.Regexp(t, "out of memory for requests|too many requests", string(text))
+				}
+			}
+		})
+	}
+
+	txn := &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{}}, 700_000)}
+	nested := &etcdserverpb.TxnRequest{Failure: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestTxn{RequestTxn: txn}}}}
+	atOnce(testenv.Size(2, 2, 50), func() {
+		_, err := etcdserverpb.NewKVClient(s.etcd.ActiveConnection()).Txn(ctx, nested)
+		assert.ErrorContains(t, err, "too many operations")
+	})
+
+	atOnce(testenv.Size(2, 2, 60), func() {
+		db, err := pgx.Connect(ctx, s.SQL)
+		if assert.NoError(t, err) {
+			defer db.Close(ctx)
+			if _, err = db.Exec(ctx, "SELECT 1 IN ("+strings.Repeat("1,", 130_000)+"1)"); err != nil {
+				assert.Equal(t, "53200", sqlState(err))
+			}
+		}
+	})
+
+	for i := range 40 {
+		_, err := s.etcd.Put(ctx, fmt.Sprint("large/", i), string(make([]byte, 1_000_000)))
+		require.NoError(t, err)
+	}
+	watches := make(chan clientv3.WatchChan, 40)
+	for range cap(watches) {
+		client := dialStore(t, clientv3.Config{Endpoints: []string{s.KV}})
+		watch := client.Watch(ctx, "large/", clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
+		require.True(t, (<-watch).Created)
+		watches <- watch
+	}
+	_, err := s.etcd.Delete(ctx, "large/", clientv3.WithPrefix())
+	require.NoError(t, err)
+	atOnce(cap(watches), func() {
+		if answer := <-<-watches; answer.Err() == nil {
+			assert.Len(t, answer.Events, 40)
+		} else {
+			assert.ErrorContains(t, answer.Err(), "out of memory for requests")
+		}
 	})
 }

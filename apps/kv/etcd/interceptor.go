@@ -23,7 +23,7 @@ func (s *server) unary(ctx context.Context, r any, _ *grpc.UnaryServerInfo, next
 	if needsLeader(ctx) && s.player.Quorum() != nil {
 		return nil, rpctypes.ErrGRPCNoLeader
 	}
-	if size := requestCopies * proto.Size(r.(proto.Message)); size > view.FreeBytes {
+	if size := requestBytes(r.(proto.Message)); size > view.FreeBytes {
 		account := s.clients.origin(ctx).account.Another()
 		defer account.Close()
 		if account.Reserve(size) != nil {

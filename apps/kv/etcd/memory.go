@@ -5,7 +5,9 @@ import (
 	"runtime"
 	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"google.golang.org/grpc"
@@ -13,7 +15,9 @@ import (
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"ledgerd/consensus/view"
 )
@@ -24,6 +28,51 @@ const (
 	answerCopies  = 2 // built and encoded
 	gatewayCopies = 5 // also received, decoded, and as JSON
 )
+
+const (
+	// txnPartBytes is the memory of a decoded comparison or operation, which may have two bytes in a message.
+	txnPartBytes = 256
+	// maxParts bounds those of a transaction, with the nested ones. The codec does not know the client,
+	// so it decodes them before any account is charged.
+	maxParts = 1 << 14
+)
+
+// requestBytes returns the memory of a decoded request until its answer.
+func requestBytes(r proto.Message) int {
+	txn, _ := r.(*etcdserverpb.TxnRequest)
+	return requestCopies*proto.Size(r) + txnPartBytes*partsOf(txn)
+}
+
+func partsOf(txn *etcdserverpb.TxnRequest) int {
+	n := len(txn.GetCompare())
+	for _, branch := range [][]*etcdserverpb.RequestOp{txn.GetSuccess(), txn.GetFailure()} {
+		for _, op := range branch {
+			n += 1 + partsOf(op.GetRequestTxn())
+		}
+	}
+	return n
+}
+
+// encodedParts is partsOf for an encoded message of a type. It stops above most, or at a malformed
+// field.
+func encodedParts(b []byte, of protoreflect.MessageDescriptor, most int) (parts int) {
+	for len(b) > 0 && parts <= most {
+		number, kind, n := protowire.ConsumeField(b)
+		if n < 0 {
+			break
+		}
+		if field := of.Fields().ByNumber(number); field != nil && field.Message() != nil && kind == protowire.BytesType {
+			if field.IsList() {
+				parts++
+			}
+			_, _, tag := protowire.ConsumeTag(b)
+			inner, _ := protowire.ConsumeBytes(b[tag:])
+			parts += encodedParts(inner, field.Message(), most-parts)
+		}
+		b = b[n:]
+	}
+	return parts
+}
 
 // noMemory returns a view.ErrNoMemory for a client. Unlike after "too many requests", a write may
 // have been applied.
@@ -82,8 +131,22 @@ func (c charged) Put(buffer *[]byte) {
 	mem.DefaultBufferPool().Put(buffer)
 }
 
-// A chargingCodec is gRPC's codec, and also encodes charged messages.
+// A chargingCodec is gRPC's codec. It also encodes charged messages, and enforces maxParts.
 type chargingCodec struct{ encoding.CodecV2 }
+
+// Unmarshal implements encoding.CodecV2.
+func (codec chargingCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	txn, ok := v.(*etcdserverpb.TxnRequest)
+	if !ok || data.Len() <= 2*maxParts {
+		return codec.CodecV2.Unmarshal(data, v)
+	}
+	whole := data.MaterializeToBuffer(mem.DefaultBufferPool())
+	defer whole.Free()
+	if encodedParts(whole.ReadOnlyData(), txn.ProtoReflect().Descriptor(), maxParts) > maxParts {
+		return rpctypes.ErrTooManyOps
+	}
+	return proto.Unmarshal(whole.ReadOnlyData(), txn)
+}
 
 // Marshal implements encoding.CodecV2.
 func (codec chargingCodec) Marshal(v any) (mem.BufferSlice, error) {

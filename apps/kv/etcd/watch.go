@@ -276,7 +276,12 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 	}
 	w.quiet = false
 	if w.previous {
-		resp.Events = s.withPrevious(e.Events)
+		account := s.account.Another()
+		defer account.Close()
+		var err error
+		if resp.Events, err = s.withPrevious(e.Events, account); err != nil {
+			return noMemory(err)
+		}
 	}
 	if w.fragment && proto.Size(resp) >= maxRequest {
 		return s.sendFragments(resp)
@@ -284,9 +289,9 @@ func (s *watchStream) send(e mvcc.WatchResponse) error {
 	return s.to.Send(resp)
 }
 
-// withPrevious returns copies of events with the pair before each change. Other watches share the
-// originals.
-func (s *watchStream) withPrevious(events []*mvccpb.Event) []*mvccpb.Event {
+// withPrevious returns copies of events with the pair before each change, and charges an account for
+// them. Other watches share the originals.
+func (s *watchStream) withPrevious(events []*mvccpb.Event, account *view.Account) ([]*mvccpb.Event, error) {
 	all := make([]*mvccpb.Event, len(events))
 	for i, e := range events {
 		all[i] = &mvccpb.Event{Type: e.Type, Kv: e.Kv}
@@ -294,11 +299,15 @@ func (s *watchStream) withPrevious(events []*mvccpb.Event) []*mvccpb.Event {
 			continue // a new key
 		}
 		before, err := s.Keys().Range(s.to.Context(), e.Kv.Key, nil, mvcc.RangeOptions{Rev: e.Kv.ModRevision - 1})
-		if err == nil && len(before.KVs) > 0 { // it may be compacted
-			all[i].PrevKv = before.KVs[0]
+		if err != nil || len(before.KVs) == 0 { // it may be compacted
+			continue
 		}
+		if err := account.Await(s.to.Context(), sizeOfPairs(before.KVs)); err != nil {
+			return nil, err
+		}
+		all[i].PrevKv = before.KVs[0]
 	}
-	return all
+	return all, nil
 }
 
 // sendFragments sends the events of one answer in several, each below the limit if possible.

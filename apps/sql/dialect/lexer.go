@@ -38,13 +38,14 @@ func (t Token) Is(texts ...string) bool {
 }
 
 const (
-	maxTokens = 1 << 18
+	// MaxTokens bounds the result of Tokens.
+	MaxTokens = 1 << 18
 	maxName   = 63 // in bytes; PostgreSQL cuts longer names
 )
 
 // Tokens splits a text into tokens, without spaces and comments. The last one is an end.
 func Tokens(sql string) (all []Token, err error) {
-	for at := 0; len(all) < maxTokens; {
+	for at := 0; len(all) < MaxTokens; {
 		skipped, closed := spaceIn(sql)
 		at, sql = at+utf8.RuneCountInString(sql[:skipped]), sql[skipped:]
 		if closed && sql == "" {
@@ -62,7 +63,7 @@ func Tokens(sql string) (all []Token, err error) {
 		t.At = at
 		all, at, sql = append(all, t), at+utf8.RuneCountInString(sql[:n]), sql[n:]
 	}
-	return nil, Errorf(TooComplex, "the statement has more than %d tokens", maxTokens)
+	return nil, Errorf(TooComplex, "the statement has more than %d tokens", MaxTokens)
 }
 
 // spaceIn returns the length of the spaces and comments that a text begins with. Comments nest.

@@ -48,7 +48,7 @@ func (c *session) parse(m *pgproto3.Parse) error {
 	if len(c.statements) >= maxStatements {
 		return dialect.Errorf(dialect.LimitExceeded, "too many prepared statements")
 	}
-	all, err := dialect.Tokens(m.Query)
+	all, err := c.backend.conn.tokens(m.Query)
 	if err != nil {
 		return err
 	}

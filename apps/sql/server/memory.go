@@ -10,12 +10,16 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
+	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus/view"
 )
 
 const (
 	// messageCopies is the memory for each byte of a message: tokens, their translation, and values.
 	messageCopies = 8
+	// The memory for each token: in a list, and until SQLite has prepared its translation.
+	tokenBytes      = 64
+	translatedBytes = 512
 	// baseHeap is the part of SQLite's memory that belongs to the connection, not to a statement.
 	baseHeap = 4 << 20
 )
@@ -56,13 +60,35 @@ func (w *wire) begin() error {
 	w.left = 1 + int(max(binary.BigEndian.Uint32(header[1:]), 4))
 	if size := messageCopies * w.left; size > view.FreeBytes && w.left <= maxMessage+5 { // pgproto3 refuses a longer one
 		w.account.EndWait()
-		if err := w.account.Await(context.Background(), size); err != nil {
+		if err := w.reserve(size); err != nil {
 			return err
 		}
-		w.reserved = size
 		w.account.BeginWait()
 	}
 	return nil
+}
+
+// reserve adds bytes to the memory of the current message.
+func (w *wire) reserve(n int) error {
+	err := w.account.Await(context.Background(), n)
+	if err == nil {
+		w.reserved += n
+	}
+	return err
+}
+
+// tokens is dialect.Tokens for a text in the current message. It reserves for the tokens and for their
+// translation.
+func (w *wire) tokens(sql string) ([]dialect.Token, error) {
+	listed := 2 * tokenBytes * min(len(sql), dialect.MaxTokens) // the list grows
+	if err := w.reserve(listed); err != nil {
+		return nil, err
+	}
+	all, err := dialect.Tokens(sql)
+	if more := translatedBytes*len(all) - listed; more > 0 {
+		return all, w.reserve(more)
+	}
+	return all, err
 }
 
 // Write implements io.Writer.
@@ -119,7 +145,6 @@ func (c *charging) Err() error {
 
 // chargeKept charges for the statements and portals. An error ends the session.
 func (c *session) chargeKept() error {
-	const tokenBytes = 64
 	size := 0
 	count := func(s *statement) { size += 2*len(s.sql) + tokenBytes*len(s.tokens) }
 	for _, s := range c.statements {

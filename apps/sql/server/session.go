@@ -195,7 +195,7 @@ func (c *session) ready() error {
 
 // query performs the statements of a simple query. They are one transaction.
 func (c *session) query(sql string) error {
-	all, err := dialect.Tokens(sql)
+	all, err := c.backend.conn.tokens(sql)
 	if err != nil {
 		return err
 	}
