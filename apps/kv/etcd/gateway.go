@@ -109,7 +109,7 @@ func (s *server) unlessFailed(stop func() error) error {
 func (s *server) services(m metrics) *grpc.Server {
 	rpc := grpc.NewServer(
 		grpc.Creds(accepted{insecure.NewCredentials(), s}), grpc.WaitForHandlers(true), grpc.MaxHeaderListSize(maxHeader),
-		grpc.MaxRecvMsgSize(maxRequest+512<<10), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
+		grpc.MaxRecvMsgSize(maxMessage), grpc.MaxSendMsgSize(math.MaxInt32), grpc.MaxConcurrentStreams(maxStreams),
 		grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow), grpc.NumStreamWorkers(workers),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second}),
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 2 * time.Hour, Timeout: 20 * time.Second}),

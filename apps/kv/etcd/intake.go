@@ -35,8 +35,15 @@ type partial struct {
 	have   int // bytes, with the prefix
 }
 
-// cost returns the memory of the message so far, with its place in the map.
-func (m partial) cost() int { return m.have + 128*min(m.have, 1) }
+// cost returns the memory of the message so far, with its place in the map. gRPC drops a message
+// above maxMessage and resets its stream, so its end may never come.
+func (m partial) cost() int {
+	const place = 128
+	if m.have >= len(m.prefix) && binary.BigEndian.Uint32(m.prefix[1:]) > maxMessage {
+		return place
+	}
+	return m.have + place*min(m.have, 1)
+}
 
 func newIntake(account *view.Account) *intake {
 	return &intake{account: account, header: [9]byte{3: frameReset}, left: prefaceBytes, partial: make(map[uint32]partial)}
@@ -89,7 +96,7 @@ func (in *intake) add(stream uint32, b []byte) error {
 	if m.have == 0 {
 		return nil
 	}
-	if len(in.partial) == 0 {
+	if in.account.Size() <= view.FreeBytes {
 		in.account.BeginWait()
 	}
 	more := m.cost() - in.partial[stream].cost()

@@ -26,6 +26,8 @@ const (
 	requestTimeout = 7 * time.Second
 	// maxRequest is the number of bytes of a request, as in etcd with its default settings.
 	maxRequest = 3 << 19
+	// maxMessage is the number of bytes of a message that gRPC receives.
+	maxMessage = maxRequest + 512<<10
 )
 
 // A server has what all services need.
