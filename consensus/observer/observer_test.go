@@ -112,7 +112,7 @@ func (o ordering) Follow(ctx context.Context, from consensus.LSN, limit int) ([]
 	return o.store.Follow(ctx, from, limit)
 }
 
-func (o ordering) Segments() []consensus.Segment { return nil }
+func (o ordering) Segments() []consensus.Segment { return []consensus.Segment{{Epoch: 1}} }
 
 func (o ordering) Status() consensus.Status {
 	s := o.Loglet.Status()
