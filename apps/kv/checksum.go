@@ -12,7 +12,7 @@ import (
 // bbolt has no checksums for its data, so the store adds two kinds.
 //
 // Versions of keys, users and roles are read while the store runs. Each ends with a seal, which every
-// read verifies. The seal is a field of protobuf that etcd ignores, so the file stays one of etcd:
+// read verifies. The seal is a field of protobuf that etcd's tools ignore:
 //
 //	value | 0xfa 0x7f 20 | link 16 | CRC-32C of the bucket's name, the key and all before 4
 //

@@ -38,7 +38,7 @@ type snapshot struct {
 	db               *database
 }
 
-// Snapshot implements backend.Backend, for the clients of etcd.
+// Snapshot implements backend.Backend.
 func (db *database) Snapshot() backend.Snapshot {
 	s := snapshot{db: db}
 	db.copying.RLock()
@@ -66,22 +66,6 @@ func (s snapshot) scan(visit func(bucket, key, stored []byte) error) error {
 		s.db.health.fail(err)
 	}
 	return err
-}
-
-// Size implements backend.Snapshot.
-func (s snapshot) Size() int64 {
-	if s.Snapshot == nil {
-		return 0
-	}
-	return s.Snapshot.Size()
-}
-
-// WriteTo implements backend.Snapshot. It verifies the file, and then writes it as it is.
-func (s snapshot) WriteTo(w io.Writer) (int64, error) {
-	if err := s.scan(func(_, _, _ []byte) error { return nil }); err != nil {
-		return 0, err
-	}
-	return s.Snapshot.WriteTo(w)
 }
 
 // Write implements view.Snapshot.
@@ -137,9 +121,13 @@ func (s *Store) Restore(ctx context.Context, r io.Reader) error {
 	return nil
 }
 
+func openUnsynced(path string) (*bbolt.DB, error) {
+	return bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, NoGrowSync: true, NoFreelistSync: true, Timeout: lockTime})
+}
+
 // receive makes a database file from a snapshot, and verifies its checksums.
 func receive(ctx context.Context, path string, r io.Reader) (err error) {
-	db, err := bbolt.Open(path, 0o600, &bbolt.Options{NoSync: true, NoGrowSync: true, NoFreelistSync: true, Timeout: lockTime})
+	db, err := openUnsynced(path)
 	if err != nil {
 		return err
 	}

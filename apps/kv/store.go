@@ -91,6 +91,8 @@ type Store struct {
 	history *view.History // of the digest
 	reading sync.RWMutex  // read-locked while a page of a table is read; locked before mu
 
+	exporting chan struct{} // full during Export
+
 	mu struct {
 		sync.Mutex
 		position  position // after the last batch or Advance
@@ -120,7 +122,7 @@ func Open(dir string, opts Options) (*Store, error) {
 		opts.Fatal = func(error) {} // the store fails anyway
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
-	s := &Store{dir: dir, opts: opts, applied: wait.NewTimeList(), index: cindex.NewFakeConsistentIndex(0)}
+	s := &Store{dir: dir, exporting: make(chan struct{}, 1), opts: opts, applied: wait.NewTimeList(), index: cindex.NewFakeConsistentIndex(0)}
 	s.health.fatal, s.log = opts.Fatal, newLogger(opts.Logger, s.health.fail, opts.Fatal)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the key-value store: %w", err)

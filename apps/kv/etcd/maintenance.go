@@ -112,11 +112,12 @@ func (s maintenance) Snapshot(_ *etcdserverpb.SnapshotRequest, to etcdserverpb.M
 	if err := s.administers(to.Context()); err != nil {
 		return err
 	}
-	file := s.Backend().Snapshot()
-	defer file.Close()
-	out := &snapshotWriter{to: to, left: file.Size()}
 	sum := sha256.New()
-	if _, err := file.WriteTo(io.MultiWriter(out, sum)); err != nil {
+	err := s.Export(to.Context(), func(file io.WriterTo, size int64) error {
+		_, err := file.WriteTo(io.MultiWriter(&snapshotWriter{to: to, left: size}, sum))
+		return err
+	})
+	if err != nil {
 		return answer(err)
 	}
 	return to.Send(&etcdserverpb.SnapshotResponse{Blob: sum.Sum(nil), Version: storageVersion})
