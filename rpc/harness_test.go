@@ -420,7 +420,7 @@ type fakeSnapshots struct {
 
 func (s *fakeSnapshots) Make(context.Context) (logapi.Snapshot, error) {
 	lsn := s.chain.Applied()
-	s.list = []logapi.Snapshot{{LSN: lsn, File: fmt.Sprintf("%020d-00.snapshot", lsn), Size: 4711, SHA256: logconsensus.Digest{7}}}
+	s.list = []logapi.Snapshot{{LSN: lsn, File: fmt.Sprintf("%020d-00.snapshot", lsn), Size: 4711, SHA256: logconsensus.Digest{7}, Apps: []string{"ledger"}}}
 	return s.list[0], nil
 }
 
