@@ -19,7 +19,10 @@ const (
 	// After its answer, a command rests in its lane for restFactor times its latency, for each node
 	// that sends large records. All nodes together then use a quarter of the time.
 	restFactor = 3
-	maxRest    = 2 * time.Second // an election must not slow the commands after it
+	// A huge command rests longer, because its flushes and compactions outlast its answer.
+	hugeBytes      = 512 << 10
+	hugeRestFactor = 9
+	maxRest        = 2 * time.Second // an election must not slow the commands after it
 	// maxSlowRest replaces maxRest if the large command before was slow too.
 	maxSlowRest = 4 * time.Second
 	// recently is how long an entry shows that its application or its author writes. A slow log adds to
@@ -65,7 +68,7 @@ func (p *pacer) observe(app string, group []consensus.Entry, now time.Time) {
 func (p *pacer) senders() (n int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	window := recently + 2*min(restFactor*p.mu.steady, maxSlowRest)
+	window := recently + 2*min(hugeRestFactor*p.mu.steady, maxSlowRest)
 	if time.Since(p.mu.others) > window {
 		return 0
 	}
@@ -107,6 +110,9 @@ func (p *pacer) admit(ctx context.Context, size int) (answered func(), err error
 	sent := time.Now()
 	return func() {
 		latency, factor := time.Since(sent), time.Duration(restFactor*p.senders())
+		if size >= hugeBytes {
+			factor = factor / restFactor * hugeRestFactor
+		}
 		rest := max(min(latency*factor, maxRest), min(p.measure(size, latency)*factor, maxSlowRest))
 		time.AfterFunc(rest, func() { lane.Release(weight) })
 	}, nil

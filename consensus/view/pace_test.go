@@ -27,8 +27,9 @@ func TestPacer(t *testing.T) {
 		"alone":               {nil, len(large), unpaced},
 		"beside ticks":        {[]consensus.Entry{entry(consensus.AppClock, 1, nil), entry(consensus.AppLog, 0, nil)}, len(large), unpaced},
 		"small commands":      {[]consensus.Entry{transfer}, 100, unpaced},
-		"large commands":      {[]consensus.Entry{transfer}, len(large), 250},
-		"at two nodes":        {[]consensus.Entry{transfer, entry("kv", 1, large), entry("kv", 2, large)}, len(large), 143},
+		"large commands":      {[]consensus.Entry{transfer}, laneBytes, 250},
+		"huge commands":       {[]consensus.Entry{transfer}, len(large), 100},
+		"at two nodes":        {[]consensus.Entry{transfer, entry("kv", 1, large), entry("kv", 2, large)}, laneBytes, 143},
 		"a quarter of a lane": {[]consensus.Entry{transfer}, laneBytes / 4, 1000},
 	} {
 		t.Run(name, func(t *testing.T) {
