@@ -83,13 +83,14 @@ func TestAuthentication(t *testing.T) {
 		{"good of a strange host", exchange{"POST", "/", pingRequest, map[string]string{"Authorization": bearer, "Host": "evil.example"}}, 403},
 		{"healthz", exchange{"GET", "/healthz", "", nil}, 200},
 		{"readyz", exchange{"GET", "/readyz", "", nil}, 200},
-		{"preflight", exchange{"OPTIONS", "/", "", map[string]string{"Origin": page}}, 204},
+		{"preflight", exchange{"OPTIONS", "/", "", map[string]string{"Origin": page, "Access-Control-Request-Headers": "authorization,x-request-id"}}, 204},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			status, header, body := n.do(t, tc.in)
 			require.Equal(t, tc.status, status, body)
 			if status == 204 {
 				require.Empty(t, body)
+				require.Equal(t, "authorization,x-request-id", header.Get("Access-Control-Allow-Headers"))
 			}
 			if status == 401 {
 				require.Equal(t, "Bearer", header.Get("WWW-Authenticate"))

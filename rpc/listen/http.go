@@ -175,7 +175,9 @@ func (p *Port) guard(next http.Handler) http.Handler {
 		}
 		// A preflight request has no token, so next would refuse it.
 		w.Header().Set("Access-Control-Allow-Methods", "GET, POST, PUT, DELETE")
-		w.Header().Set("Access-Control-Allow-Headers", "Content-Type, Authorization")
+		// The origin is allowed, so its pages may send any header. "*" would not cover Authorization.
+		w.Header()["Access-Control-Allow-Headers"] = r.Header.Values("Access-Control-Request-Headers")
+		w.Header().Add("Vary", "Access-Control-Request-Headers")
 		w.Header().Set("Access-Control-Max-Age", "600")
 		w.WriteHeader(http.StatusNoContent)
 	})
