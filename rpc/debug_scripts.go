@@ -141,7 +141,8 @@ func (n *node) runScript(ctx context.Context, st *state.StateDB, job scriptJob) 
 		return nil, fmt.Errorf("start the tracer: %w", err)
 	}
 	child := exec.CommandContext(ctx, program, TracerCommand)
-	child.Env = []string{"GOMAXPROCS=2", "GOTRACEBACK=none"}
+	// Each further arena of glibc would take 64 MiB of the child's address space.
+	child.Env = []string{"GOMAXPROCS=2", "GOTRACEBACK=none", "MALLOC_ARENA_MAX=1"}
 	in, noInput := child.StdinPipe()
 	out, noOutput := child.StdoutPipe()
 	if err := errors.Join(noInput, noOutput, child.Start()); err != nil {
