@@ -44,6 +44,7 @@ type executed struct {
 	logs      []*types.Log
 	touched   [][]common.Address // vm.Result.Touched; nil: the block was not executed here
 	created   []vm.Creation
+	reverts   map[int][]byte
 	latencies []time.Duration // from the arrival at this node's pool, of transactions that came there
 	skipped   []txpool.Skipped
 	refused   []refusal   // skipped, by entry
@@ -132,7 +133,7 @@ func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 		return nil, err
 	}
 	results := make([]any, 0, len(b.Entries))
-	room, first := space{limit: l.exec.parameters.GasLimit}, 0
+	room, first := l.newSpace(l.exec.parameters.GasLimit), 0
 	for i := range b.Entries {
 		command := prepared[i].command != nil
 		if !command && room.put(prepared[i].txs) {
@@ -148,7 +149,7 @@ func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 			if err != nil {
 				return nil, err
 			}
-			results, first, room = append(results, result), i+1, space{limit: l.exec.parameters.GasLimit}
+			results, first, room = append(results, result), i+1, l.newSpace(l.exec.parameters.GasLimit)
 		}
 	}
 	of, err := l.apply(ctx, b.Entries[first:], prepared[first:])
@@ -235,7 +236,7 @@ func (l *Ledger) execute(done *executed, results []*batchResult, last consensus.
 	}
 	done.state = number
 	done.block, done.receipts, done.logs, done.touched, done.created = out.Block, out.Receipts, out.Logs, out.Touched, out.Created
-	done.latencies = latenciesOf(prepared)
+	done.reverts, done.latencies = out.Reverts, latenciesOf(prepared)
 	header := out.Block.Header()
 	for _, result := range results {
 		result.Header = header
@@ -279,6 +280,11 @@ func (l *Ledger) setNewest(h *types.Header) {
 // commit commits the state after block, under its number. The writer stores it with the block.
 func (l *Ledger) commit(block *types.Block, number uint64, commitState func(params.Rules, uint64) (common.Hash, error)) error {
 	rules := l.genesis.Config.Rules(block.Number(), block.Difficulty().Sign() == 0, block.Time())
+	// Since Cancun, go-ethereum refuses to commit the deletion of an account with storage, because
+	// Ethereum has no state in which a transaction can do that. A genesis file, an imported state or a
+	// cheat can make one: an account with storage, but neither code nor nonce. The commit uses the
+	// flag for nothing else that the store reads.
+	rules.IsCancun = false
 	root, err := commitState(rules, number)
 	if err != nil {
 		return fmt.Errorf("commit state of block %d: %w", block.NumberU64(), err)

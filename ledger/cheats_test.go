@@ -257,7 +257,7 @@ func TestCrashWhileReverting(t *testing.T) {
 }
 
 // TestStorageOfEmptyAccount: commands can leave an account with nothing but storage. A transaction
-// that touches this account must not stop the chain.
+// that touches this account deletes it (EIP-161).
 func TestStorageOfEmptyAccount(t *testing.T) {
 	d := runDev(t, t.TempDir(), newDevLog(t), ledger.Options{})
 	defer d.stop()
@@ -268,7 +268,7 @@ func TestStorageOfEmptyAccount(t *testing.T) {
 	for nonce, to := range []common.Address{bare, emptied} {
 		d.send(0, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Nonce: uint64(nonce), Gas: 21000, GasFeeCap: big.NewInt(1), To: &to})
 		require.NoError(t, d.WithState(t.Context(), d.CurrentHeader(), func(st *state.StateDB) error {
-			require.Equal(t, common.Hash{2}, st.GetState(to, common.Hash{1}))
+			require.Zero(t, st.GetState(to, common.Hash{1}))
 			return nil
 		}))
 	}

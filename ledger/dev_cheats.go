@@ -388,11 +388,6 @@ func setAccount(st *state.StateDB, address common.Address, a cheat.Account) {
 	for key, value := range a.Storage {
 		st.SetState(address, key, value)
 	}
-	// A transaction that touches an empty account deletes it (EIP-161). Since Cancun, go-ethereum
-	// refuses to commit such a block if the account has storage. A nonce keeps the account.
-	if st.Exist(address) && st.Empty(address) && (len(a.Storage) > 0 || st.GetStorageRoot(address) != types.EmptyRootHash) {
-		st.SetNonce(address, 1, tracing.NonceChangeUnspecified)
-	}
 }
 
 func putAmendment(w ethdb.KeyValueWriter, a amendment) error {

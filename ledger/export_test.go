@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/state"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
@@ -89,3 +90,13 @@ var DecodeParameterChange = decodeParameterChange
 func (l *Ledger) RollBack(r *RollBack) error { return l.prepareRollback(r) }
 
 func (l *Ledger) VerifyState(ctx context.Context) error { return l.verifyState(ctx) }
+
+// CommitNext lets change work on the state of the genesis, and commits the result as that of block 1.
+func (l *Ledger) CommitNext(change func(*state.StateDB)) (common.Hash, error) {
+	st, err := state.New(l.first.Root, l.store.state)
+	if err != nil {
+		return common.Hash{}, err
+	}
+	change(st)
+	return st.Commit(l.Config().Rules(common.Big1, true, 0), 1)
+}

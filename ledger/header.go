@@ -87,6 +87,7 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 		PrevRandao: prevRandao(hash, position.LSN),
 		BeaconRoot: common.Hash(digest),
 		Extra:      encodeExtra(position),
+		Limits:     l.limitsOf(p),
 	}
 	if l.dev != nil {
 		l.dev.cheats.Load().adjust(&env, parent, position.UnixMilli/1000)

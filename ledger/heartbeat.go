@@ -28,19 +28,6 @@ func (l *Ledger) heartbeatDue(parent *types.Header, unixMilli uint64) bool {
 	return interval > 0 && unixMilli >= milliOf(parent)+1000*interval
 }
 
-// heartbeatIn returns the heartbeat parameter of an epoch: the genesis file's, with the changes of
-// all segments up to that epoch.
-func (l *Ledger) heartbeatIn(segments []consensus.Segment, epoch consensus.Epoch) uint64 {
-	p := Parameters{Heartbeat: l.genesis.Ledger.Heartbeat}
-	for _, seg := range segments[:min(uint64(len(segments)), uint64(epoch))] {
-		// follow logs the error of an invalid change.
-		if change, err := decodeParameterChange(seg.Spec.Apps[App]); err == nil {
-			p = p.with(change)
-		}
-	}
-	return p.Heartbeat
-}
-
 // milliOf returns the time of h's block in milliseconds since 1970.
 func milliOf(h *types.Header) uint64 {
 	if p, ok := PositionOf(h); ok {

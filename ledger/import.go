@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/vm"
 )
 
 var (
@@ -89,9 +90,12 @@ func (l *Ledger) importBlock(ctx context.Context, block *types.Block) (isNew boo
 	if err != nil {
 		return false, fmt.Errorf("state of block %d: %w", parent.Number, err)
 	}
-	receipts, err := l.executor.Replay(ctx, st, block)
+	out, err := l.executor.Replay(ctx, st, block)
 	if st.Error() != nil {
 		return false, st.Error()
+	}
+	if err == nil {
+		err = out.RequestsErr
 	}
 	if err != nil {
 		return false, fmt.Errorf("%w: %w", ErrBadBlock, err)
@@ -99,15 +103,12 @@ func (l *Ledger) importBlock(ctx context.Context, block *types.Block) (isNew boo
 	if err := l.commit(block, block.NumberU64(), st.Commit); err != nil {
 		return false, err
 	}
-	return true, l.takeImported(block, receipts, start)
+	return true, l.takeImported(block, out, start)
 }
 
 // takeImported makes an executed block the newest one.
-func (l *Ledger) takeImported(block *types.Block, receipts types.Receipts, start time.Time) error {
-	done := &executed{block: block, state: block.NumberU64(), receipts: receipts, published: make(chan struct{})}
-	for _, r := range receipts {
-		done.logs = append(done.logs, r.Logs...)
-	}
+func (l *Ledger) takeImported(block *types.Block, out *vm.Result, start time.Time) error {
+	done := &executed{block: block, state: block.NumberU64(), receipts: out.Receipts, logs: out.Logs, reverts: out.Reverts, published: make(chan struct{})}
 	l.take(done)
 	next, _ := l.parametersOf(l.exec.head)
 	l.exec.parameters, done.next = next, &next

@@ -18,7 +18,7 @@ import (
 )
 
 // format is the version of the ledger's store and snapshots.
-const format = 1
+const format = 2
 
 // errImported is returned by functions that need a log, if the chain was imported.
 var errImported = errors.New("ledger: the chain was imported, so there is no log to read; the import has verified the blocks")
@@ -173,6 +173,12 @@ func describeParams(raw []byte) (lines [][2]string) {
 	}
 	if c.Coinbase != nil {
 		lines = append(lines, [2]string{"coinbase", c.Coinbase.Hex()})
+	}
+	if c.MaxTxGas != nil {
+		lines = append(lines, [2]string{"transaction gas", fmt.Sprint("at most ", *c.MaxTxGas)})
+	}
+	if c.MaxTxBytes != nil {
+		lines = append(lines, [2]string{"transaction size", fmt.Sprintf("at most %d bytes", *c.MaxTxBytes)})
 	}
 	if c.Heartbeat != nil && *c.Heartbeat == 0 {
 		lines = append(lines, [2]string{"heartbeat", "off: no block without a transaction"})

@@ -238,7 +238,8 @@ func (l *Ledger) enterChain(ctx context.Context, log Log, applied consensus.LSN)
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	l.exec.segments = log.Segments
-	l.exec.parameters.Heartbeat = l.heartbeatIn(log.Segments(), l.exec.epoch)
+	segments := log.Segments()
+	l.exec.parameters = l.withHeaderless(l.exec.parameters, segments[:min(len(segments), int(l.exec.epoch))])
 	if err := l.enterAt(applied); err != nil {
 		return err
 	}

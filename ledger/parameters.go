@@ -1,10 +1,12 @@
 package ledger
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -14,35 +16,58 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/ledger/genesis"
+	"ledgerd/vm"
 )
 
 // Parameters are the values that all blocks share and that may change while the chain runs. The
 // first ones are in the genesis file. Each segment of the log may change them from its base LSN on.
 type Parameters struct {
-	GasLimit uint64         // the real cap of a block
+	GasLimit uint64         // of a block; see maxBlockGas
 	BaseFee  *uint256.Int   // of every block, in wei; never modified
 	Coinbase common.Address // receives the tips
 
-	// Heartbeat is the time without a block, in seconds, after which an empty block is made; 0:
-	// never. Unlike the others, it is not in the headers; see enterChain.
-	Heartbeat uint64
+	// The other parameters are not in the headers; see withHeaderless.
+
+	// Heartbeat is the time without a block, in seconds, after which an empty block is made; 0: never.
+	Heartbeat  uint64
+	MaxTxGas   uint64 // largest gas limit of a transaction
+	MaxTxBytes uint64 // longest encoding of a transaction
+}
+
+// maxBlockGas is the gas that a block may use, whatever its gas limit is. Private chains often have a
+// limit of 2^53, with which one block's logs could exceed any memory. Under this bound they have at
+// most 250 MB, which the store and its snapshots take as one value.
+const maxBlockGas = 2_000_000_000
+
+// Limits returns the limits for the transactions of the next block.
+func (l *Ledger) Limits() vm.Limits { return l.limitsOf(l.NextParameters()) }
+
+func (l *Ledger) limitsOf(p Parameters) vm.Limits {
+	limits := vm.Limits{TxGas: p.MaxTxGas, TxBytes: p.MaxTxBytes}
+	if !l.genesis.Ledger.Cheats { // a development chain only harms its owner
+		limits.BlockGas = maxBlockGas
+	}
+	return limits
 }
 
 // ParameterChange is the ledger's part of consensus.Spec.Apps. A nil field keeps the value of the
 // previous segment.
 type ParameterChange struct {
-	GasLimit  *uint64
-	BaseFee   *uint256.Int
-	Coinbase  *common.Address
-	Heartbeat *uint64 // seconds
+	GasLimit             *uint64
+	BaseFee              *uint256.Int
+	Coinbase             *common.Address
+	Heartbeat            *uint64 // seconds
+	MaxTxGas, MaxTxBytes *uint64
 }
 
 // The keys of a ParameterChange in JSON.
 const (
-	keyGasLimit  = "gasLimit"
-	keyBaseFee   = "baseFee"
-	keyCoinbase  = "coinbase"
-	keyHeartbeat = "heartbeat"
+	keyGasLimit   = "gasLimit"
+	keyBaseFee    = "baseFee"
+	keyCoinbase   = "coinbase"
+	keyHeartbeat  = "heartbeat"
+	keyMaxTxGas   = "maxTxGas"
+	keyMaxTxBytes = "maxTxBytes"
 )
 
 // errBadParameters means that the ledger's part of a spec is not a valid ParameterChange.
@@ -59,7 +84,8 @@ func validateParams(raw []byte) error {
 // decodeParameterChange decodes and validates the ledger's part of a spec. Empty bytes change
 // nothing. Otherwise raw is a JSON object with any of these keys:
 //
-//	{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x…", "heartbeat": "0xa"}
+//	{"gasLimit": "0x8f0d180", "baseFee": "0x3b9aca00", "coinbase": "0x…", "heartbeat": "0xa",
+//	 "maxTxGas": "0x1c9c380", "maxTxBytes": "0x40000"}
 //
 // Each key may occur once, in this spelling, and numbers have no leading zeros, as everywhere in
 // JSON-RPC. The error is errBadParameters.
@@ -87,14 +113,18 @@ func parseParameters(raw []byte) (c ParameterChange, err error) {
 	return c, nil
 }
 
+// numbers returns the fields of 64 bits by their keys.
+func (c *ParameterChange) numbers() map[string]**uint64 {
+	return map[string]**uint64{keyGasLimit: &c.GasLimit, keyHeartbeat: &c.Heartbeat, keyMaxTxGas: &c.MaxTxGas, keyMaxTxBytes: &c.MaxTxBytes}
+}
+
 func (c *ParameterChange) set(key, text string) error {
-	switch key {
-	case keyGasLimit:
+	if field := c.numbers()[key]; field != nil {
 		v, err := hexutil.DecodeUint64(text)
-		if err != nil {
-			return err
-		}
-		c.GasLimit = &v
+		*field = &v
+		return err
+	}
+	switch key {
 	case keyBaseFee:
 		v, err := hexutil.DecodeBig(text) // at most 256 bits
 		if err != nil {
@@ -110,14 +140,8 @@ func (c *ParameterChange) set(key, text string) error {
 			return fmt.Errorf("%d bytes are not an address", len(v))
 		}
 		c.Coinbase = new(common.BytesToAddress(v))
-	case keyHeartbeat:
-		v, err := hexutil.DecodeUint64(text)
-		if err != nil {
-			return err
-		}
-		c.Heartbeat = &v
 	default:
-		return fmt.Errorf("unknown parameter; the ledger has %s, %s, %s, %s", keyBaseFee, keyCoinbase, keyGasLimit, keyHeartbeat)
+		return fmt.Errorf("unknown parameter; the ledger has %s, %s, %s", keyBaseFee, keyCoinbase, strings.Join(slices.Sorted(maps.Keys(c.numbers())), ", "))
 	}
 	return nil
 }
@@ -125,7 +149,13 @@ func (c *ParameterChange) set(key, text string) error {
 // validate applies the bounds of a genesis file to a change.
 func (c ParameterChange) validate() error {
 	if c.GasLimit != nil && *c.GasLimit < genesis.MinGasLimit {
-		return fmt.Errorf("%s: %d is below %d, the largest transaction (EIP-7825)", keyGasLimit, *c.GasLimit, uint64(genesis.MinGasLimit))
+		return fmt.Errorf("%s: %d is below %d, the gas of a transfer", keyGasLimit, *c.GasLimit, genesis.MinGasLimit)
+	}
+	if c.MaxTxGas != nil && *c.MaxTxGas < genesis.MinGasLimit {
+		return fmt.Errorf("%s: %d is below %d, the gas of a transfer", keyMaxTxGas, *c.MaxTxGas, genesis.MinGasLimit)
+	}
+	if c.MaxTxBytes != nil && (*c.MaxTxBytes < genesis.MinTxBytes || *c.MaxTxBytes > vm.MaxTxBytes) {
+		return fmt.Errorf("%s: %d, want %d to %d", keyMaxTxBytes, *c.MaxTxBytes, genesis.MinTxBytes, vm.MaxTxBytes)
 	}
 	if c.Heartbeat != nil && *c.Heartbeat > genesis.MaxHeartbeat {
 		return fmt.Errorf("%s: %d seconds, at most %d", keyHeartbeat, *c.Heartbeat, uint64(genesis.MaxHeartbeat))
@@ -136,17 +166,16 @@ func (c ParameterChange) validate() error {
 // Params returns the change as parameters of the application. It does not validate.
 func (c ParameterChange) Params() map[string]string {
 	params := make(map[string]string)
-	if c.GasLimit != nil {
-		params[keyGasLimit] = hexutil.EncodeUint64(*c.GasLimit)
+	for key, field := range c.numbers() {
+		if *field != nil {
+			params[key] = hexutil.EncodeUint64(**field)
+		}
 	}
 	if c.BaseFee != nil {
 		params[keyBaseFee] = c.BaseFee.Hex()
 	}
 	if c.Coinbase != nil {
 		params[keyCoinbase] = hexutil.Encode(c.Coinbase[:])
-	}
-	if c.Heartbeat != nil {
-		params[keyHeartbeat] = hexutil.EncodeUint64(*c.Heartbeat)
 	}
 	return params
 }
@@ -165,34 +194,55 @@ func (p Parameters) with(c ParameterChange) Parameters {
 	if c.Heartbeat != nil {
 		p.Heartbeat = *c.Heartbeat
 	}
+	if c.MaxTxGas != nil {
+		p.MaxTxGas = *c.MaxTxGas
+	}
+	if c.MaxTxBytes != nil {
+		p.MaxTxBytes = *c.MaxTxBytes
+	}
 	return p
 }
 
 // show returns h with the gas limit and the base fee of the next block, for the pool. Otherwise, if
 // no account could pay the old fee, the chain would wait for ever for the block that announces the
 // new one.
-func (p Parameters) show(h *types.Header) *types.Header {
-	if h.GasLimit == p.GasLimit && h.BaseFee != nil && p.BaseFee.CmpBig(h.BaseFee) == 0 {
+func (l *Ledger) show(p Parameters, h *types.Header) *types.Header {
+	gas := l.limitsOf(p).GasOf(p.GasLimit)
+	if h.GasLimit == gas && h.BaseFee != nil && p.BaseFee.CmpBig(h.BaseFee) == 0 {
 		return h
 	}
 	h = types.CopyHeader(h)
-	h.GasLimit, h.BaseFee = p.GasLimit, p.BaseFee.ToBig()
+	h.GasLimit, h.BaseFee = gas, p.BaseFee.ToBig()
 	return h
 }
 
-// parametersOf returns the parameters of h's block except for the heartbeat, and their epoch.
+// parametersOf returns the parameters in h, with the genesis file's for the rest, and their epoch.
 // Reading them from the header needs no extra place in the store, works with every snapshot, and
 // gives a crashed node the same values. An imported block has the fees and the miner of another
 // network, and counts as epoch 1, like the genesis file.
 func (l *Ledger) parametersOf(h *types.Header) (Parameters, consensus.Epoch) {
 	if l.genesis.Ledger.Imported {
-		return Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(l.BaseFeeAfter(h)), Coinbase: h.Coinbase}, 1
+		return l.withHeaderless(Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(l.BaseFeeAfter(h)), Coinbase: h.Coinbase}, nil), 1
 	}
 	position, ok := l.positionOf(h)
 	if !ok {
-		return Parameters{GasLimit: l.genesis.GasLimit, BaseFee: l.genesis.FixedBaseFee(), Coinbase: l.genesis.Coinbase}, 1
+		return l.withHeaderless(Parameters{GasLimit: l.genesis.GasLimit, BaseFee: l.genesis.FixedBaseFee(), Coinbase: l.genesis.Coinbase}, nil), 1
 	}
-	return Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(h.BaseFee), Coinbase: h.Coinbase}, position.Epoch
+	return l.withHeaderless(Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(h.BaseFee), Coinbase: h.Coinbase}, nil), position.Epoch
+}
+
+// withHeaderless sets the parameters of p that no header has: to those of the genesis file, with the
+// changes of the segments.
+func (l *Ledger) withHeaderless(p Parameters, segments []consensus.Segment) Parameters {
+	g := l.genesis.Ledger
+	p.Heartbeat, p.MaxTxGas, p.MaxTxBytes = g.Heartbeat, cmp.Or(g.MaxTxGas, vm.DefaultTxGas), cmp.Or(g.MaxTxBytes, vm.DefaultTxBytes)
+	for _, seg := range segments {
+		// follow logs the error of an invalid change.
+		if c, err := decodeParameterChange(seg.Spec.Apps[App]); err == nil {
+			p = p.with(ParameterChange{Heartbeat: c.Heartbeat, MaxTxGas: c.MaxTxGas, MaxTxBytes: c.MaxTxBytes})
+		}
+	}
+	return p
 }
 
 // enter applies the parameters of an epoch to the next block: the current ones with the changes of
@@ -232,7 +282,7 @@ func (l *Ledger) follow(p Parameters, seg consensus.Segment) Parameters {
 	next := p.with(change)
 	if len(seg.Spec.Apps[App]) > 0 {
 		l.opts.Logger.Info("ledger parameters", "segment", uint64(seg.Epoch), "lsn", uint64(seg.Base), "gasLimit", next.GasLimit, "baseFee", next.BaseFee,
-			"coinbase", next.Coinbase, "heartbeat", next.Heartbeat)
+			"coinbase", next.Coinbase, "heartbeat", next.Heartbeat, "maxTxGas", next.MaxTxGas, "maxTxBytes", next.MaxTxBytes)
 	}
 	return next
 }

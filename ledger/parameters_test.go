@@ -28,6 +28,7 @@ import (
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
 	"ledgerd/test/testenv"
+	"ledgerd/vm"
 )
 
 func TestDecodeParameterChange(t *testing.T) {
@@ -77,7 +78,9 @@ func TestDecodeParameterChange(t *testing.T) {
 		{`{"baseFee": "0x01"}`, "leading zero"},
 		{`{"baseFee": "-0x1"}`, ""},
 		{`{"baseFee": "` + largest + `0"}`, "256"},
-		{`{"gasLimit": "0xffffff"}`, "below 16777216"},
+		{`{"gasLimit": "0x5207"}`, "below 21000"},
+		{`{"maxTxGas": "0x0"}`, "below 21000"},
+		{`{"maxTxBytes": "0x100000"}`, "want 1024 to 512000"},
 		{`{"gasLimit": "0x10000000000000000"}`, "64"},
 		{`{"coinbase": "0xc0ffee"}`, "3 bytes are not an address"},
 		{`{"coinbase": ""}`, ""},
@@ -396,4 +399,48 @@ func TestEntryOfUnknownSegment(t *testing.T) {
 	require.NoError(t, l.Drain(context.Background()))
 	require.Equal(t, uint64(1), l.CurrentHeader().Number.Uint64())
 	require.NoError(t, l.Close())
+}
+
+// TestLimitsBySegment: no header has the limits of transactions. A ledger still knows them after a
+// restart, and the pool and the executor agree on them.
+func TestLimitsBySegment(t *testing.T) {
+	s, dir := newSwitching(t), t.TempDir()
+	for i, step := range []struct {
+		params     string
+		gas, bytes uint64
+		want       string // the error; "": included
+	}{
+		{"", 20_000_000, 0, "gas limit too high (cap: 16777216"},
+		{"", 5_000_000, 200_000, "oversized data"},
+		{`{"maxTxGas": "0x1c9c380", "maxTxBytes": "0x7d000"}`, 30_000_000, 511_000, ""},
+		{`{"baseFee": "0x0"}`, 30_000_000, 200_000, ""},
+		{"", 30_000_001, 0, "gas limit too high (cap: 30000000"},
+		{`{"maxTxGas": "0x186a0"}`, 100_001, 0, "gas limit too high (cap: 100000"},
+		{`{"gasLimit": "0x1fffffffffffff", "maxTxGas": "0x1fffffffffffff"}`, 2_000_000_000, 0, ""},
+		{"", 2_000_000_001, 0, "gas limit"},
+	} {
+		if step.params != "" {
+			s.seal(step.params)
+		}
+		l := s.open(dir, ledger.Options{})
+		stop := s.start(l)
+		raw := sign(i, &types.LegacyTx{Gas: step.gas, To: new(address(0)), Data: make([]byte, step.bytes)})
+		tx, err := vm.DecodeTransaction(raw)
+		require.NoError(t, err)
+		if err := l.Pool().Add(tx); step.want == "" {
+			require.NoError(t, err, i)
+			testenv.Eventually(t, "a block", func() bool { return l.TransactionStatus(tx.Hash()).State == ledger.TransactionIncluded })
+		} else {
+			require.ErrorContains(t, err, step.want, i)
+			s.append(ledger.App, batch.Encode([][]byte{raw})) // as a lying member would
+			require.NoError(t, l.Sync(t.Context()))
+			require.NotEqual(t, ledger.TransactionIncluded, l.TransactionStatus(tx.Hash()).State, i)
+		}
+		head := l.CurrentHeader().Number.Uint64()
+		verified, err := l.Verify(t.Context(), ledger.VerifyQuery{To: head, Log: s.log, Execute: true})
+		require.NoError(t, err)
+		require.Equal(t, head, verified.Executed)
+		stop()
+		require.NoError(t, l.Close())
+	}
 }

@@ -18,6 +18,7 @@ import (
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/statestore"
 	"ledgerd/ledger/txpool"
+	"ledgerd/vm"
 )
 
 // ErrStateUnavailable means that the state of a known block cannot be read: it was pruned or
@@ -320,8 +321,10 @@ type poolChain struct{ l *Ledger }
 func (c poolChain) Config() *params.ChainConfig { return c.l.genesis.Config }
 
 func (c poolChain) CurrentHeader() *types.Header {
-	return c.l.NextParameters().show(c.l.CurrentHeader())
+	return c.l.show(c.l.NextParameters(), c.l.CurrentHeader())
 }
+
+func (c poolChain) Limits() vm.Limits { return c.l.Limits() }
 
 func (c poolChain) ReadState(f func(txpool.StateReader) error) error {
 	return c.l.WithState(context.Background(), c.l.CurrentHeader(), func(st *state.StateDB) error { return f(st) })

@@ -242,6 +242,9 @@ func (l *Ledger) removeBlocks(to uint64) error {
 		if body := rawdb.ReadBody(db, hash, number); body != nil {
 			for _, tx := range body.Transactions {
 				rawdb.DeleteTxLookupEntry(batch, tx.Hash())
+				if err := batch.Delete(revertKey(tx.Hash())); err != nil {
+					return err
+				}
 			}
 		}
 		rawdb.DeleteBlock(batch, hash, number)

@@ -18,6 +18,11 @@ type space struct {
 	batches int
 }
 
+// newSpace returns the space of an empty block with a gas limit.
+func (l *Ledger) newSpace(gasLimit uint64) space {
+	return space{limit: l.limitsOf(Parameters{}).GasOf(gasLimit)}
+}
+
 // put adds a batch. It returns false if the batch does not fit, and so begins the next block.
 func (s *space) put(txs []*types.Transaction) bool {
 	gas := uint64(0)

@@ -242,6 +242,9 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, signer types.Signer) er
 	rawdb.WriteRawReceipts(batch, b.block.Hash(), b.block.NumberU64(), receipts)
 	rawdb.WriteCanonicalHash(batch, b.block.Hash(), b.block.NumberU64())
 	rawdb.WriteTxLookupEntriesByBlock(batch, b.block)
+	if err := writeReverts(batch, b); err != nil {
+		return err
+	}
 	if err := writeLogIndex(batch, b.block.NumberU64(), b.block.Hash(), receipts, len(b.logs)); err != nil {
 		return err
 	}

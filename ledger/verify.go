@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
@@ -253,7 +252,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 	if at.LSN == before.LSN {
 		return c.further(ctx, b, at)
 	}
-	room := space{limit: b.GasLimit()}
+	room := c.newSpace(b.GasLimit())
 	var raws [][]byte // transactions of the entries that the block is made of, up to next
 	heartbeat := false
 	for next := before.LSN + 1; next <= at.LSN; {
@@ -284,7 +283,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 				return true, sameEntries(b, at, e, raws, heartbeat)
 			}
 			if !e.More || c.dev != nil && cheat.Is(e.Record.Payload) {
-				room, raws, heartbeat = space{limit: b.GasLimit()}, nil, false
+				room, raws, heartbeat = c.newSpace(b.GasLimit()), nil, false
 			}
 		}
 	}
@@ -370,10 +369,7 @@ func (c *verification) execution(ctx context.Context, b *types.Block) (executed,
 			c.dev.catchUp(st, c.dev.idleBefore(c.parent))
 		}
 		_, err := st.Database().OpenTrie(root)
-		// go-ethereum executes no transactions of impersonated senders, but this package's
-		// executor.
-		impersonated := slices.ContainsFunc(b.Transactions(), func(tx *types.Transaction) bool { _, ok := vm.Impersonated(tx); return ok })
-		if rooted = err == nil && !impersonated; errors.Is(err, statestore.ErrNoTries) || err == nil && impersonated {
+		if rooted = err == nil; errors.Is(err, statestore.ErrNoTries) {
 			return c.receipts(ctx, st, b)
 		}
 		if err == nil {

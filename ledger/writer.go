@@ -106,7 +106,7 @@ func (l *Ledger) publish(b *executed) {
 	next := l.next.Load()
 	if b.block == nil {
 		if len(b.skipped) > 0 || b.next != nil {
-			l.pool.Applied(txpool.Applied{Header: next.show(l.CurrentHeader()), Skipped: b.skipped})
+			l.pool.Applied(txpool.Applied{Header: l.show(*next, l.CurrentHeader()), Skipped: b.skipped})
 		}
 		return
 	}
@@ -117,7 +117,7 @@ func (l *Ledger) publish(b *executed) {
 	l.recent.receipts.Add(hash, b.receipts)
 	l.head.Store(header)
 	l.unwritten.Delete(hash)
-	l.pool.Applied(txpool.Applied{Header: next.show(header), Included: b.block.Transactions(), Skipped: b.skipped})
+	l.pool.Applied(txpool.Applied{Header: l.show(*next, header), Included: b.block.Transactions(), Skipped: b.skipped})
 	l.metrics.transactions.Add(float64(len(b.block.Transactions())))
 	l.metrics.gas.Add(float64(b.block.GasUsed()))
 	position, _ := l.positionOf(header)

@@ -13,9 +13,8 @@ import (
 // it, and all subscribers and their queues share it.
 type announcement struct {
 	ledger.HeadEvent
-	signer  types.Signer
-	engines *engineNames
-	index   logIndex
+	node  *node
+	index logIndex
 
 	header          json.RawMessage
 	logs            []json.RawMessage
@@ -25,16 +24,16 @@ type announcement struct {
 	haveAllReceipts bool
 }
 
-func newAnnouncement(ev ledger.HeadEvent, signer types.Signer, engines *engineNames) *announcement {
+func newAnnouncement(ev ledger.HeadEvent, n *node) *announcement {
 	return &announcement{
-		HeadEvent: ev, signer: signer, engines: engines, index: logIndex{logs: ev.Logs},
+		HeadEvent: ev, node: n, index: logIndex{logs: ev.Logs},
 		logs: make([]json.RawMessage, len(ev.Logs)), receipts: make([]json.RawMessage, len(ev.Receipts)),
 	}
 }
 
 func (a *announcement) encodedHeader() json.RawMessage {
 	if a.header == nil {
-		a.header = encode(newHeader(a.Block.Header(), a.engines))
+		a.header = encode(newHeader(a.Block.Header(), a.node.engines))
 	}
 	return a.header
 }
@@ -48,7 +47,7 @@ func (a *announcement) encodedLog(i int) json.RawMessage {
 
 func (a *announcement) receiptForms() []*receipt {
 	if a.forms == nil {
-		a.forms = newReceipts(a.Receipts, a.Block.Transactions(), a.signer)
+		a.forms = a.node.newReceipts(a.Receipts, a.Block.Transactions())
 	}
 	return a.forms
 }

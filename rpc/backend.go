@@ -31,6 +31,8 @@ type Backend interface {
 	BlockByHash(hash common.Hash) *types.Block
 	// ReceiptsByHash returns the receipts of a block with all derived fields.
 	ReceiptsByHash(hash common.Hash) types.Receipts
+	// RevertData returns the data with which the transaction of a receipt reverted, or nil.
+	RevertData(r *types.Receipt) []byte
 	// Transaction returns an included transaction and its place.
 	Transaction(hash common.Hash) (tx *types.Transaction, blockHash common.Hash, number, index uint64, ok bool)
 	// SearchLogs returns the matching logs of the blocks from q.From up to, not including, next. It
@@ -62,6 +64,8 @@ type Backend interface {
 	NextHeader(head *types.Header, now time.Time) *types.Header
 	// NextParameters returns the parameters of the next block, including its base fee.
 	NextParameters() ledger.Parameters
+	// Limits returns the limits for the transactions of the next block.
+	Limits() vm.Limits
 	// Applied returns the LSN of the newest executed entry. Drain returns once everything executed
 	// before the call is published.
 	Applied() consensus.LSN

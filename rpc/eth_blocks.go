@@ -177,7 +177,7 @@ func (api *blockAPI) GetBlockReceipts(ref gethrpc.BlockNumberOrHash) []*receipt 
 	if b == nil {
 		return nil
 	}
-	return newReceipts(api.backend.ReceiptsByHash(hash), b.Transactions(), api.signer)
+	return api.newReceipts(api.backend.ReceiptsByHash(hash), b.Transactions())
 }
 
 // GetTransactionByHash returns an included transaction, or a pending one.
@@ -224,7 +224,7 @@ func (n *node) receipt(hash common.Hash) *receipt {
 	if index >= uint64(len(receipts)) {
 		return nil
 	}
-	return newReceipt(receipts[index], tx, n.signer)
+	return n.newReceipt(receipts[index], tx)
 }
 
 // GetRawTransactionByHash returns the encoding of an included or pending transaction, "0x" if there

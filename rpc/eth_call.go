@@ -171,7 +171,9 @@ func (api *callAPI) CreateAccessList(ctx context.Context, args callArgs, ref *ge
 
 func (n *node) estimate(ctx context.Context, args *callArgs, ref *gethrpc.BlockNumberOrHash, overrides *vm.StateOverride, blockOverrides *vm.BlockOverrides) (gas uint64, err error) {
 	err = n.execute(ctx, args, ref, n.toBeSent, func(ctx context.Context, st *state.StateDB, h *types.Header) (err error) {
-		gas, err = n.backend.Executor().EstimateGas(ctx, st, h, args.message(), n.callOptions(overrides, blockOverrides))
+		opts := n.callOptions(overrides, blockOverrides)
+		opts.Limits = n.backend.Limits()
+		gas, err = n.backend.Executor().EstimateGas(ctx, st, h, args.message(), opts)
 		return err
 	})
 	return gas, err

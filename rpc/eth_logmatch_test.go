@@ -101,5 +101,5 @@ func TestEncodingsAreShared(t *testing.T) {
 	}
 	require.JSONEq(t, string(encode(tx.Hash())), string(same(pairs[0][0], pairs[1][0])))
 	require.JSONEq(t, string(encode(newTransaction(tx, server.signer, nil))), string(same(pairs[0][1], pairs[1][1])))
-	require.JSONEq(t, string(encode(newReceipts(ev.Receipts, ev.Block.Transactions(), server.signer))), string(same(receipts[0], receipts[1])))
+	require.JSONEq(t, string(encode(server.newReceipts(ev.Receipts, ev.Block.Transactions()))), string(same(receipts[0], receipts[1])))
 }

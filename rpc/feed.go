@@ -51,7 +51,7 @@ func (f feedForms) Transaction(tx *types.Transaction, block *types.Header, hash 
 }
 
 func (f feedForms) Receipt(r *types.Receipt, tx *types.Transaction) any {
-	return newReceipt(r, tx, f.signer)
+	return f.newReceipt(r, tx)
 }
 
 // Segment returns the form of log_segments without the fields that are only known at the end of the

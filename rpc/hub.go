@@ -221,7 +221,7 @@ func (h *hub) load(number uint64) (ledger.HeadEvent, bool) {
 func (h *hub) dispatchHead(ev ledger.HeadEvent) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	a := newAnnouncement(ev, h.signer, h.engines)
+	a := newAnnouncement(ev, h.node)
 	if len(h.mu.waiters) > 0 {
 		h.answerWaiters(a)
 	}

@@ -72,17 +72,22 @@ func (api *ledgerAPI) Permissions(ctx context.Context, account common.Address, b
 
 // ledgerParameters is the answer of ledger_parameters.
 type ledgerParameters struct {
-	GasLimit  hexutil.Uint64 `json:"gasLimit"`  // of a block
-	BaseFee   *hexutil.Big   `json:"baseFee"`   // of every block, in wei
-	Coinbase  common.Address `json:"coinbase"`  // receives the tips
-	Heartbeat hexutil.Uint64 `json:"heartbeat"` // seconds between empty blocks; 0: none
+	GasLimit   hexutil.Uint64 `json:"gasLimit"`   // of a block
+	BaseFee    *hexutil.Big   `json:"baseFee"`    // of every block, in wei
+	Coinbase   common.Address `json:"coinbase"`   // receives the tips
+	Heartbeat  hexutil.Uint64 `json:"heartbeat"`  // seconds between empty blocks; 0: none
+	MaxTxGas   hexutil.Uint64 `json:"maxTxGas"`   // largest gas limit of a transaction
+	MaxTxBytes hexutil.Uint64 `json:"maxTxBytes"` // longest encoding of a transaction
 }
 
 // Parameters returns the ledger's parameters for the next block. Only a new segment of the log
 // changes them (log_reconfigure).
 func (api *ledgerAPI) Parameters() ledgerParameters {
 	p := api.backend.NextParameters()
-	return ledgerParameters{hexutil.Uint64(p.GasLimit), (*hexutil.Big)(p.BaseFee.ToBig()), p.Coinbase, hexutil.Uint64(p.Heartbeat)}
+	return ledgerParameters{
+		GasLimit: hexutil.Uint64(p.GasLimit), BaseFee: (*hexutil.Big)(p.BaseFee.ToBig()), Coinbase: p.Coinbase,
+		Heartbeat: hexutil.Uint64(p.Heartbeat), MaxTxGas: hexutil.Uint64(p.MaxTxGas), MaxTxBytes: hexutil.Uint64(p.MaxTxBytes),
+	}
 }
 
 // ledgerVerification is the answer of ledger_verify.

@@ -133,7 +133,7 @@ func (api *catalogAPI) transactionsBefore(at *transactionPlace, kind transaction
 		if one.Input = one.Input[:min(len(one.Input), maxListedInput)]; tx.To() == nil {
 			one.Input = nil
 		}
-		list = append(list, listedTransaction{one, &lessReceipt{receipt: newReceipt(r, tx, api.signer)}, hexutil.Uint64(b.Time())})
+		list = append(list, listedTransaction{one, &lessReceipt{receipt: api.newReceipt(r, tx)}, hexutil.Uint64(b.Time())})
 	}
 	return list
 }

@@ -250,11 +250,12 @@ type receipt struct {
 	Status            *hexutil.Uint64 `json:"status,omitempty"`
 	BlobGasUsed       *hexutil.Uint64 `json:"blobGasUsed,omitempty"`
 	BlobGasPrice      *hexutil.Big    `json:"blobGasPrice,omitempty"`
+	RevertReason      hexutil.Bytes   `json:"revertReason,omitempty"` // the revert data, as in Besu and GoQuorum
 }
 
 // newReceipt returns the form of a receipt with derived fields; tx is its transaction.
-func newReceipt(r *types.Receipt, tx *types.Transaction, signer types.Signer) *receipt {
-	from, _ := types.Sender(signer, tx)
+func (n *node) newReceipt(r *types.Receipt, tx *types.Transaction) *receipt {
+	from, _ := types.Sender(n.signer, tx)
 	j := &receipt{
 		BlockHash:         r.BlockHash,
 		BlockNumber:       (*hexutil.Big)(r.BlockNumber),
@@ -268,6 +269,7 @@ func newReceipt(r *types.Receipt, tx *types.Transaction, signer types.Signer) *r
 		LogsBloom:         r.Bloom,
 		Type:              hexutil.Uint64(tx.Type()),
 		EffectiveGasPrice: (*hexutil.Big)(r.EffectiveGasPrice),
+		RevertReason:      n.backend.RevertData(r),
 	}
 	if len(r.PostState) > 0 {
 		j.Root = r.PostState
@@ -284,10 +286,10 @@ func newReceipt(r *types.Receipt, tx *types.Transaction, signer types.Signer) *r
 }
 
 // newReceipts returns the forms of a block's receipts.
-func newReceipts(rs types.Receipts, txs types.Transactions, signer types.Signer) []*receipt {
+func (n *node) newReceipts(rs types.Receipts, txs types.Transactions) []*receipt {
 	js := make([]*receipt, len(rs))
 	for i, r := range rs {
-		js[i] = newReceipt(r, txs[i], signer)
+		js[i] = n.newReceipt(r, txs[i])
 	}
 	return js
 }

@@ -138,7 +138,7 @@ func (api *otsAPI) GetBlockTransactions(number plainNumber, page, size plainUint
 
 	result := &otsBlockPage{FullBlock: api.otsBlock(b), Receipts: []*lessReceipt{}}
 	txs := []*transaction{}
-	for i, r := range newReceipts(api.backend.ReceiptsByHash(b.Hash()), b.Transactions(), api.signer)[start:end] {
+	for i, r := range api.newReceipts(api.backend.ReceiptsByHash(b.Hash()), b.Transactions())[start:end] {
 		index := start + uint64(i)
 		tx := newTransaction(b.Transactions()[index], api.signer, &place{b.Header(), b.Hash(), index})
 		tx.Input = tx.Input[:min(4, len(tx.Input))]
@@ -211,7 +211,7 @@ func (api *otsAPI) marshalSearch(found []ledger.TransactionPlace, first, last bo
 		b := api.backend.BlockByNumber(at.Block)
 		tx := b.Transactions()[at.Index]
 		result.Txs = append(result.Txs, newTransaction(tx, api.signer, &place{b.Header(), b.Hash(), uint64(at.Index)}))
-		r := newReceipt(api.backend.ReceiptsByHash(b.Hash())[at.Index], tx, api.signer)
+		r := api.newReceipt(api.backend.ReceiptsByHash(b.Hash())[at.Index], tx)
 		result.Receipts = append(result.Receipts, &timeReceipt{r, b.Time()})
 	}
 	return result

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"math/big"
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 
@@ -87,6 +88,9 @@ func allTypes() []*types.Transaction {
 	}
 }
 
+// revertReason is Besu's addition to a receipt, which execution-apis does not have.
+var revertReason = regexp.MustCompile(`,"revertReason":"0x[0-9a-f]+"`)
+
 // TestAnswersHaveTheSpecifiedShape calls every method of this package that execution-apis
 // specifies.
 func TestAnswersHaveTheSpecifiedShape(t *testing.T) {
@@ -112,7 +116,7 @@ func TestAnswersHaveTheSpecifiedShape(t *testing.T) {
 	check := func(method string, args ...any) {
 		t.Helper()
 		answer := recorded.ask(t, method, args...)
-		s.check(t, method, answer)
+		s.check(t, method, revertReason.ReplaceAll(answer, nil))
 		own.check(t, method, answer)
 		checked[method] = true
 	}

@@ -27,7 +27,7 @@ func TestBegin(t *testing.T) {
 			if replaced != (common.Address{}) {
 				st.SetCode(replaced, common.FromHex("0x4360015500"), tracing.CodeChangeUnspecified) // stores the block's number
 			}
-			run := newBlockRun(c.x, st, header)
+			run := newBlockRun(c.x, st, header, Limits{})
 			defer run.release()
 			begin(run)
 			return st.IntermediateRoot(run.rules)

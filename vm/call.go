@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/big"
 	"time"
 
@@ -57,6 +58,7 @@ type CallMsg struct {
 // CallOptions bound a simulation and override its state and block.
 type CallOptions struct {
 	GasCap  uint64          // 0: 50 million
+	Limits  Limits          // bound an estimate
 	Timeout time.Duration   // 0: 5 s; negative: only ctx's
 	State   StateOverride   // applied first
 	Block   *BlockOverrides // nil: no overrides
@@ -142,8 +144,8 @@ func (x *Executor) Call(ctx context.Context, st *state.StateDB, header *types.He
 }
 
 // EstimateGas returns a gas limit with which msg succeeds on st, at most 1.5 % above the least one.
-// The limit is bounded by msg.Gas, by the block's gas limit, by EIP-7825's cap and, if msg sets a
-// fee, by the sender's funds. Message and options are as for Call, except that precompiles cannot
+// The limit is bounded by msg.Gas, by the block's gas limit, by opts.GasCap, by opts.Limits and, if
+// msg sets a fee, by the sender's funds. Message and options are as for Call, except that precompiles cannot
 // be moved and nothing is traced. Only opts.State changes st.
 //
 // EstimateGas returns an error for a sender whose transaction Execute would skip for lack of
@@ -171,6 +173,10 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 	}
 	// The estimator has its own upper bound; a limit counts only if the caller set it.
 	message.GasLimit = min(msg.Gas, opts.GasCap)
+	most := min(opts.GasCap, opts.Limits.GasOf(math.MaxUint64))
+	if x.config.IsOsaka(header.Number, header.Time) {
+		most = min(most, cmp.Or(opts.Limits.TxGas, DefaultTxGas))
+	}
 
 	ctx, cancel := opts.context(ctx)
 	defer cancel()
@@ -181,7 +187,12 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 		State:       st,
 		BlobBaseFee: opts.Block.blobBaseFee(),
 		ErrorRatio:  estimateErrorRatio,
-	}, opts.GasCap)
+	}, most)
+	if err != nil && most > DefaultTxGas && x.config.IsOsaka(header.Number, header.Time) {
+		if above := x.estimateAboveCap(ctx, st, header, msg, most, opts); above > 0 {
+			gas, err = above, nil
+		}
+	}
 	switch {
 	case st.Error() != nil:
 		return 0, st.Error()
@@ -194,6 +205,35 @@ func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *t
 		return 0, err
 	}
 	return gas, nil
+}
+
+// estimateAboveCap continues the search of go-ethereum's estimator, which ends at EIP-7825's cap. It
+// returns 0 if msg fails with the most gas too.
+func (x *Executor) estimateAboveCap(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, most uint64, opts CallOptions) uint64 {
+	low, high := DefaultTxGas, min(most, cmp.Or(msg.Gas, header.GasLimit))
+	if price := cmp.Or(msg.GasPrice, msg.GasFeeCap); price != nil && !price.IsZero() {
+		left, short := new(uint256.Int).SubOverflow(st.GetBalance(msg.From), orZero(msg.Value))
+		if left.Div(left, price); !short && left.LtUint64(high) {
+			high = left.Uint64()
+		}
+	}
+	opts.State, opts.Tracer = nil, nil // st has the overrides
+	succeeds := func(gas uint64) bool {
+		msg.Gas = gas
+		result, err := x.Call(ctx, st.Copy(), header, msg, opts)
+		return err == nil && !result.Failed()
+	}
+	if high <= low || !succeeds(high) {
+		return 0
+	}
+	for float64(high-low)/float64(high) > estimateErrorRatio {
+		if middle := low + min((high-low)/2, low); succeeds(middle) {
+			high = middle
+		} else {
+			low = middle
+		}
+	}
+	return high
 }
 
 // message returns m as the message that go-ethereum applies.

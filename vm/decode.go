@@ -7,16 +7,10 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 )
 
-// maxTransactionBytes is the size of the largest raw transaction that is decoded. Ethereum's public
-// pools have the same limit. EIP-7825's gas cap would allow about 400 KiB of calldata.
-const maxTransactionBytes = 128 * 1024
-
 var (
 	// errBlobTransaction: type 3 (EIP-4844). A ledger stores no blobs, so it accepts no such
 	// transaction.
 	errBlobTransaction = errors.New("blob transactions are not supported")
-	// errTransactionTooLarge: more than maxTransactionBytes.
-	errTransactionTooLarge = errors.New("transaction too large")
 	// errMalformedTransaction: not the canonical encoding of a transaction.
 	errMalformedTransaction = errors.New("malformed transaction")
 )
@@ -26,8 +20,10 @@ var (
 // result does not alias raw and encodes to raw again, so a transaction has one encoding and one
 // hash.
 //
-// Errors: errBlobTransaction, errTransactionTooLarge, types.ErrTxTypeNotSupported for an unknown
-// type, or errMalformedTransaction. The signature is not checked here, because recovering the
+// Errors: errBlobTransaction, txpool.ErrOversizedData above MaxTxBytes,
+// types.ErrTxTypeNotSupported for an unknown type, or errMalformedTransaction.
+//
+// The signature is not checked here, because recovering the
 // sender is slow and runs in parallel elsewhere. Legacy transactions without replay protection
 // (before EIP-155) decode and execute, since keyless deployments need them; RPC decides whether a
 // node accepts them.
@@ -37,8 +33,9 @@ func DecodeTransaction(raw []byte) (*types.Transaction, error) {
 		return nil, fmt.Errorf("%w: empty", errMalformedTransaction)
 	case raw[0] == types.BlobTxType: // first, since its blobs make it too large
 		return nil, errBlobTransaction
-	case len(raw) > maxTransactionBytes:
-		return nil, fmt.Errorf("%w: %d bytes, at most %d", errTransactionTooLarge, len(raw), maxTransactionBytes)
+	}
+	if err := checkSize(uint64(len(raw)), MaxTxBytes); err != nil {
+		return nil, err
 	}
 	tx := new(types.Transaction)
 	if err := tx.UnmarshalBinary(raw); err != nil {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/txpool"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
@@ -44,7 +45,7 @@ func TestDecodeTransactionErrors(t *testing.T) {
 		return encodeTx(t, tx)
 	}
 	overhead := len(large(1<<16)) - 1<<16
-	_, err = DecodeTransaction(large(maxTransactionBytes - overhead))
+	_, err = DecodeTransaction(large(MaxTxBytes - overhead))
 	require.NoError(t, err, "the largest")
 
 	for _, test := range []struct {
@@ -53,9 +54,9 @@ func TestDecodeTransactionErrors(t *testing.T) {
 		want error
 	}{
 		{"nothing", nil, errMalformedTransaction},
-		{"one byte more than the largest", large(maxTransactionBytes - overhead + 1), errTransactionTooLarge},
+		{"one byte more than the largest", large(MaxTxBytes - overhead + 1), txpool.ErrOversizedData},
 		{"blob", blob, errBlobTransaction},
-		{"blob, with its sidecar", append(bytes.Clone(blob), make([]byte, maxTransactionBytes)...), errBlobTransaction},
+		{"blob, with its sidecar", append(bytes.Clone(blob), make([]byte, MaxTxBytes)...), errBlobTransaction},
 		{"blob, malformed", []byte{3, 0}, errBlobTransaction},
 		{"type 5", append([]byte{5}, dynamic[1:]...), types.ErrTxTypeNotSupported},
 		{"type 0x7f", []byte{0x7f, 0xc0}, types.ErrTxTypeNotSupported},

@@ -21,8 +21,9 @@
 //  2. A skipped transaction leaves no trace: no state change, no gas, no log, no refund, no
 //     access-list entry, no index. A block is, byte for byte, the same as without the skipped
 //     transactions in the input, provided that the input's gas limits fit into the block.
-//  3. A block replays under the plain EVM rules. All further decisions (permissions, skipping)
-//     leave a transaction out, but never change its execution.
+//  3. A block replays under the plain EVM rules. All further decisions (permissions, limits)
+//     leave a transaction out, but never change its execution. Only a ledger that has raised
+//     [Limits] above EIP-7825's cap has blocks that Ethereum would refuse.
 //  4. Permissions are read at the transaction's turn, so changes by earlier transactions of the
 //     same block count.
 //  5. An error of the state database is never a reason to skip. It ends Execute, because another

@@ -33,6 +33,8 @@ type Env struct {
 	BeaconRoot common.Hash    // parentBeaconBlockRoot; contracts read it by EIP-4788
 	Extra      []byte         // extraData, at most 32 bytes
 
+	Limits Limits
+
 	// AllowEmpty makes a block even if no transaction is included. It is not in the header.
 	AllowEmpty bool
 }
@@ -53,6 +55,14 @@ type Result struct {
 	// Created holds the contracts that the transactions of Block have created, at any depth. It is
 	// for a local index too.
 	Created []Creation
+	// Reverts holds the data of each transaction that ended in REVERT, by its index in Block. Empty
+	// and very long data is left out (smallRevertBytes). It does not influence the chain either.
+	Reverts map[int][]byte
+
+	// RequestsErr says why Block has no requests (EIP-7685): a system contract has failed, or the
+	// deposit contract has emitted a malformed event. On Ethereum, such a block is invalid. Here only
+	// a cheat or an imported state can cause it, and the chain goes on.
+	RequestsErr error
 }
 
 // Skipped is a transaction that was not valid at its turn.
@@ -117,27 +127,25 @@ func (x *Executor) Signer() types.Signer { return x.signer }
 // Commit. If Result.Block is nil, or after an error, the caller must discard st.
 //
 // A transaction that is not valid at its turn is skipped (invariant 2): wrong nonce, insufficient
-// funds, a gas limit above the gas left in the block or above EIP-7825's cap, too little gas for
+// funds, a gas limit above the gas left in the block, a breach of Env.Limits, too little gas for
 // its data, init code too large, a fee cap below the base fee, a bad signature or chain id, a blob
 // transaction, or a sender without permission. A transaction that is skipped after it has run uses up
 // its gas limit for the later ones, so Env.GasLimit bounds the work of any input.
 //
-// Errors: errInvalidEnv, an error of the state database, or a failed system call (a genesis without
-// the system contracts). None depends on a transaction.
+// Errors: errInvalidEnv, or an error of the state database. Neither depends on a transaction or on
+// the content of the state.
 func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs []*types.Transaction) (*Result, error) {
 	header, err := x.newHeader(parent, env)
 	if err != nil {
 		return nil, err
 	}
-	run := newBlockRun(x, st, header)
+	run := newBlockRun(x, st, header, env.Limits)
 	defer run.release()
 
-	ctx := context.Background() // for go-ethereum's tracing spans; nothing is cancelled
 	run.begin(parent)
 	if err := st.Error(); err != nil {
 		return nil, fmt.Errorf("block %d: pre-execution: %w", env.Number, err)
 	}
-	res := &Result{}
 	for i, tx := range txs {
 		err := run.apply(tx)
 		// Check this before err, because an unreadable state looks like an empty one.
@@ -145,35 +153,16 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", env.Number, i, tx.Hash(), dbErr)
 		}
 		if err != nil {
-			res.Skipped = append(res.Skipped, Skipped{Index: i, Hash: tx.Hash(), Err: err})
+			run.Skipped = append(run.Skipped, Skipped{Index: i, Hash: tx.Hash(), Err: err})
 		}
 	}
 	if len(run.txs) == 0 && !env.AllowEmpty {
-		return res, nil
+		return &Result{Skipped: run.Skipped}, nil
 	}
-	var requests [][]byte
-	if queuesIdle(st) {
-		err = core.ParseDepositLogs(&requests, run.logs, x.config)
-	} else {
-		requests, _, err = core.PostExecution(ctx, x.config, header.Number, header.Time, run.logs, types.Withdrawals{}, run.evm, uint32(len(run.txs)+1))
+	if err := run.finish(&types.Body{Transactions: run.txs, Withdrawals: types.Withdrawals{}}); err != nil {
+		return nil, fmt.Errorf("block %d: %w", env.Number, err)
 	}
-	if dbErr := st.Error(); dbErr != nil {
-		err = dbErr
-	}
-	if err != nil {
-		return nil, fmt.Errorf("block %d: post-execution: %w", env.Number, err)
-	}
-	header.RequestsHash = new(types.CalcRequestsHash(requests))
-	header.GasUsed = run.gas.Used()
-	header.Root = st.IntermediateRoot(run.rules)
-	if err := st.Error(); err != nil {
-		return nil, fmt.Errorf("block %d: state root: %w", env.Number, err)
-	}
-	body := &types.Body{Transactions: run.txs, Withdrawals: types.Withdrawals{}}
-	res.Block = types.NewBlock(header, body, run.receipts, trie.NewStackTrie(nil))
-	res.Receipts, res.Logs, res.GasUsed, res.Touched, res.Created = run.receipts, run.logs, header.GasUsed, run.touched, run.created
-	setBlockHash(res.Receipts, res.Block.Hash())
-	return res, nil
+	return new(run.Result), nil
 }
 
 // newHeader returns the header of the block that env describes, without the results of execution.
@@ -225,6 +214,7 @@ type blockRun struct {
 	x      *Executor
 	st     *state.StateDB
 	header *types.Header
+	limits Limits
 	ctx    gethvm.BlockContext
 	rules  params.Rules
 	evm    *gethvm.EVM
@@ -233,23 +223,21 @@ type blockRun struct {
 
 	accounts recorder // the EVM's view of st
 
-	// Invariant: receipts[i] and touched[i] belong to txs[i], and logs are the receipts' logs in
+	// Invariant: Receipts[i] and Touched[i] belong to txs[i], and Logs are the receipts' logs in
 	// order.
-	txs      []*types.Transaction
-	receipts types.Receipts
-	touched  [][]common.Address
-	created  []Creation
-	logs     []*types.Log
+	txs []*types.Transaction
+	Result
 }
 
-func newBlockRun(x *Executor, st *state.StateDB, header *types.Header) *blockRun {
+func newBlockRun(x *Executor, st *state.StateDB, header *types.Header, limits Limits) *blockRun {
 	r := &blockRun{
 		x:      x,
 		st:     st,
 		header: header,
+		limits: limits,
 		ctx:    core.NewEVMBlockContext(header, x.chain, &header.Coinbase),
-		rules:  x.config.Rules(header.Number, true, header.Time),
-		gas:    core.NewGasPool(header.GasLimit),
+		rules:  x.config.Rules(header.Number, header.Difficulty.Sign() == 0, header.Time),
+		gas:    core.NewGasPool(limits.GasOf(header.GasLimit)),
 
 		accounts: recorder{StateDB: st, coinbase: header.Coinbase},
 	}
@@ -270,6 +258,9 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 	if tx.Type() == types.BlobTxType {
 		return errBlobTransaction
 	}
+	if err := r.limits.Check(tx); err != nil {
+		return err
+	}
 	msg, err := r.x.messageOf(tx, r.x.signer, r.header.BaseFee)
 	if err != nil {
 		return err
@@ -278,7 +269,7 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 	if err != nil {
 		return err
 	}
-	if left := r.header.GasLimit - r.gas.Used() - r.wasted; r.wasted > 0 && msg.GasLimit > left {
+	if left := r.limits.GasOf(r.header.GasLimit) - r.gas.Used() - r.wasted; r.wasted > 0 && msg.GasLimit > left {
 		return fmt.Errorf("%w: have %d after skipped transactions, want %d", core.ErrGasLimitReached, left, msg.GasLimit)
 	}
 	r.st.SetTxContext(tx.Hash(), len(r.txs), uint32(len(r.txs)+1))
@@ -294,14 +285,67 @@ func (r *blockRun) apply(tx *types.Transaction) error {
 		r.gas.Set(gas)
 		return err
 	}
-	r.st.Finalise(r.rules)
-	receipt := core.MakeReceipt(r.evm, result, r.st, r.header.Number, common.Hash{}, r.header.Time, tx, r.gas.CumulativeUsed(), nil)
+	r.include(tx, msg, result)
+	return nil
+}
+
+// include ends a transaction that has run, and makes its receipt.
+func (r *blockRun) include(tx *types.Transaction, msg *core.Message, result *core.ExecutionResult) {
+	var root []byte // in the receipt, before EIP-658
+	if r.rules.IsByzantium {
+		r.st.Finalise(r.rules)
+	} else {
+		root = r.st.IntermediateRoot(r.rules).Bytes()
+	}
+	index := len(r.txs)
+	receipt := core.MakeReceipt(r.evm, result, r.st, r.header.Number, common.Hash{}, r.header.Time, tx, r.gas.CumulativeUsed(), root)
 	receipt.EffectiveGasPrice = msg.GasPrice.ToBig()
 	r.txs = append(r.txs, tx)
-	r.receipts = append(r.receipts, receipt)
-	r.touched = append(r.touched, r.accounts.end(msg, receipt))
-	r.created = r.accounts.contracts(r.created, len(r.txs)-1)
-	r.logs = append(r.logs, receipt.Logs...)
+	r.Receipts = append(r.Receipts, receipt)
+	r.Touched = append(r.Touched, r.accounts.end(msg, receipt))
+	r.Created = r.accounts.contracts(r.Created, index)
+	r.Logs = append(r.Logs, receipt.Logs...)
+	if data := result.Revert(); len(data) > 0 && uint64(len(data)) <= max(smallRevertBytes, result.UsedGas/params.LogDataGas) {
+		if r.Reverts == nil {
+			r.Reverts = make(map[int][]byte)
+		}
+		r.Reverts[index] = data
+	}
+}
+
+// smallRevertBytes is the length of revert data that is always kept. Longer data is kept if the
+// transaction has used the gas for a log of that length. REVERT pays only for memory, so it could
+// otherwise fill a disk thirty times as fast as logs can.
+const smallRevertBytes = 4 << 10
+
+// finish makes the changes that follow the transactions, and the block with the results of
+// execution in its header. body has the included transactions. The error is the state database's.
+func (r *blockRun) finish(body *types.Body) error {
+	h := r.header
+	var requests [][]byte
+	if r.rules.IsPrague && len(body.Withdrawals) == 0 && queuesIdle(r.st) {
+		r.RequestsErr = core.ParseDepositLogs(&requests, r.Logs, r.x.config)
+	} else {
+		requests, _, r.RequestsErr = core.PostExecution(context.Background(), r.x.config, h.Number, h.Time, r.Logs, body.Withdrawals, r.evm, uint32(len(r.txs)+1))
+	}
+	if r.RequestsErr != nil {
+		requests = nil
+	}
+	if r.rules.IsPrague {
+		h.RequestsHash = new(types.CalcRequestsHash(requests))
+	}
+	if !r.rules.IsMerge {
+		r.x.chain.Engine().Finalize(r.x.chain, h, r.st, body) // pays the rewards
+	}
+	r.GasUsed = r.gas.Used()
+	h.GasUsed, h.Root = r.GasUsed, r.st.IntermediateRoot(r.rules)
+	if err := r.st.Error(); err != nil {
+		return err
+	}
+	// NewBlock computes the remaining fields: the roots of transactions, receipts and withdrawals,
+	// the uncles' hash, the bloom.
+	r.Block = types.NewBlock(h, body, r.Receipts, trie.NewStackTrie(nil))
+	setBlockHash(r.Receipts, r.Block.Hash())
 	return nil
 }
 

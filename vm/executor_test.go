@@ -421,15 +421,29 @@ func TestStateErrorIsFatal(t *testing.T) {
 	}
 }
 
-// A block cannot be finished without the code of the request queues. No transaction is to blame for
-// that.
-func TestMissingSystemContract(t *testing.T) {
-	c := newChain(t, nil)
-	st := c.state()
-	st.SetCode(params.WithdrawalQueueAddress, nil, 0)
-	st.Finalise(params.Rules{})
-	_, err := c.x.Execute(st, c.head, c.env(), []*types.Transaction{alice.transfer(0, bob.addr)})
-	require.ErrorContains(t, err, "post-execution")
+// A cheat can break the request queues or the deposit contract. The block is made without requests.
+func TestBrokenSystemContract(t *testing.T) {
+	revert := common.FromHex("5f5ffd")
+	deposit := append(append([]byte{byte(gethvm.PUSH32)}, crypto.Keccak256([]byte("DepositEvent(bytes,bytes,bytes,bytes,bytes)"))...), common.FromHex("5f5fa1")...)
+	for _, broken := range []struct {
+		address common.Address
+		code    []byte
+	}{{params.WithdrawalQueueAddress, nil}, {params.ConsolidationQueueAddress, revert}, {common.Address{}, deposit}} {
+		c := newChain(t, nil)
+		state := func() *state.StateDB {
+			st := c.state()
+			st.SetCode(broken.address, broken.code, 0)
+			st.Finalise(params.Rules{})
+			return st
+		}
+		res, err := c.x.Execute(state(), c.head, c.env(), []*types.Transaction{alice.call(0, common.Address{}, 100_000, nil)})
+		require.NoError(t, err)
+		require.Error(t, res.RequestsErr, broken.address)
+		require.Len(t, res.Receipts, 1)
+		require.Equal(t, types.EmptyRequestsHash, *res.Block.RequestsHash())
+		_, err = c.x.Replay(t.Context(), state(), res.Block)
+		require.NoError(t, err)
+	}
 }
 
 // Most tests here rely on Replay, so it must detect differences.

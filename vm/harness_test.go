@@ -208,12 +208,23 @@ func (c *testChain) execute(txs []*types.Transaction) (*Result, *state.StateDB) 
 	res, err := c.x.Execute(st, c.head, c.env(), txs)
 	require.NoError(c.tb, err)
 	if res.Block != nil {
-		receipts, err := c.x.Replay(context.Background(), c.state(), res.Block)
+		again, err := c.x.Replay(context.Background(), c.state(), res.Block)
 		require.NoError(c.tb, err)
-		require.Equal(c.tb, res.Receipts, receipts)
+		require.Equal(c.tb, res.Receipts, again.Receipts)
+		require.Equal(c.tb, res.Reverts, again.Reverts)
+		c.requireEthereum(res.Block)
 		c.requireRerun(res)
 	}
 	return res, st
+}
+
+// requireEthereum requires that go-ethereum's own processor gets the block's results.
+func (c *testChain) requireEthereum(block *types.Block) {
+	c.tb.Helper()
+	st := c.state()
+	res, err := core.NewStateProcessor(c).Process(context.Background(), block, st, nil, nil, gethvm.Config{}, nil)
+	require.NoError(c.tb, err)
+	require.NoError(c.tb, core.NewBlockValidator(c.Config(), nil).ValidateState(block, st, res, false))
 }
 
 func (c *testChain) slot(address common.Address, slot int64) *uint256.Int {

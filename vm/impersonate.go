@@ -49,7 +49,8 @@ func (s impersonating) Equal(other types.Signer) bool {
 	return ok && s.Signer.Equal(o.Signer)
 }
 
-// messageOf returns the message of a transaction. An impersonated sender may be a contract.
+// messageOf returns the message of a transaction. An impersonated sender may be a contract. Limits
+// take the place of EIP-7825's cap.
 func (x *Executor) messageOf(tx *types.Transaction, signer types.Signer, baseFee *big.Int) (*core.Message, error) {
 	msg, err := core.TransactionToMessage(tx, signer, baseFee)
 	if err != nil {
@@ -60,5 +61,5 @@ func (x *Executor) messageOf(tx *types.Transaction, signer types.Signer, baseFee
 			msg.SkipEOACheck()
 		}
 	}
-	return msg, nil
+	return msg.SkipGasLimitCapCheck(), nil
 }

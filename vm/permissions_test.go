@@ -208,7 +208,7 @@ func TestSkippedGasCounts(t *testing.T) {
 // loop after the CREATE would use its gas, up to 2^24, before the transaction is skipped.
 func TestGuardStopsTheExecution(t *testing.T) {
 	c := newChain(t, nil)
-	run := newBlockRun(c.x, c.state(), &types.Header{Number: common.Big1, Difficulty: new(big.Int), BaseFee: new(big.Int)})
+	run := newBlockRun(c.x, c.state(), &types.Header{Number: common.Big1, Difficulty: new(big.Int), BaseFee: new(big.Int)}, Limits{})
 	defer run.release()
 	guard := &deployGuard{recorder: &run.accounts, evm: run.evm, sender: bob.addr}
 	guard.CreateContract(carol.addr)

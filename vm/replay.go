@@ -1,68 +1,72 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/consensus/misc"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
-	gethvm "github.com/ethereum/go-ethereum/core/vm"
-	"github.com/ethereum/go-ethereum/trie"
 )
 
 // errBlockMismatch is the error of Replay if execution gives another header.
 var errBlockMismatch = errors.New("block does not replay to its header")
 
 // Replay executes a finished block on st, the state after its parent, as any Ethereum client would:
-// every transaction must be valid, and permissions are ignored. It returns the block's receipts
-// with all derived fields, and leaves st ready to Commit. The executor's chain must know the parent
-// header. The rules are those of the block's number and time, so an imported block may use rules
-// older than Osaka.
+// every transaction must be valid, and permissions and Limits are ignored, EIP-7825's cap among
+// them. It leaves st ready to Commit. The executor's chain must know the parent header. The rules
+// are those of the block's number and time, so an imported block may use rules older than Osaka.
+// Before Berlin, Result.Touched lacks the accounts of internal calls.
 //
 // If the header differs, the error wraps errBlockMismatch and names the fields. Replay does not
 // check a header against its parent (time, gas limit, base fee), as a consensus engine would.
-func (x *Executor) Replay(ctx context.Context, st *state.StateDB, block *types.Block) (types.Receipts, error) {
-	res, err := core.NewStateProcessor(x.chain).Process(ctx, block, st, x.jumpDests, nil, gethvm.Config{}, nil)
-	if dbErr := st.Error(); dbErr != nil {
-		return nil, fmt.Errorf("replay block %d: %w", block.NumberU64(), dbErr)
-	}
+func (x *Executor) Replay(ctx context.Context, st *state.StateDB, block *types.Block) (*Result, error) {
+	parent, err := x.parentOf(block.Header())
 	if err != nil {
-		return nil, fmt.Errorf("replay block %d: %w", block.NumberU64(), err)
-	}
-	got := block.Header()
-	got.GasUsed = res.GasUsed
-	got.Root = st.IntermediateRoot(x.config.Rules(block.Number(), block.Difficulty().Sign() == 0, block.Time()))
-	if err := st.Error(); err != nil {
-		return nil, fmt.Errorf("replay block %d: state root: %w", block.NumberU64(), err)
-	}
-	if res.Requests != nil {
-		hash := types.CalcRequestsHash(res.Requests)
-		got.RequestsHash = &hash
-	}
-	if got.BlobGasUsed != nil {
-		got.BlobGasUsed = new(uint64)
-		for _, r := range res.Receipts {
-			*got.BlobGasUsed += r.BlobGasUsed
-		}
-	}
-	// NewBlock computes the remaining fields: the roots of transactions, receipts and withdrawals,
-	// the uncles' hash, the bloom.
-	rebuilt := types.NewBlock(got, block.Body(), res.Receipts, trie.NewStackTrie(nil))
-	if err := compareHeaders(rebuilt.Header(), block.Header()); err != nil {
 		return nil, err
 	}
-	for i, r := range res.Receipts {
-		tx := block.Transactions()[i]
-		msg, err := core.TransactionToMessage(tx, x.SignerOf(block.Number(), block.Time()), block.BaseFee())
-		if err != nil {
-			return nil, fmt.Errorf("replay block %d: %w", block.NumberU64(), err)
-		}
-		r.EffectiveGasPrice = msg.GasPrice.ToBig()
+	run := newBlockRun(x, st, block.Header(), Limits{})
+	defer run.release()
+	err = run.replay(ctx, parent, block.Body())
+	// Check this first, because an unreadable state looks like an empty one.
+	if err := cmp.Or(st.Error(), err); err != nil {
+		return nil, fmt.Errorf("replay block %d: %w", block.NumberU64(), err)
 	}
-	return res.Receipts, nil
+	if err := compareHeaders(run.Block.Header(), block.Header()); err != nil {
+		return nil, err
+	}
+	return new(run.Result), nil
+}
+
+func (r *blockRun) replay(ctx context.Context, parent *types.Header, body *types.Body) error {
+	h, config := r.header, r.x.config
+	if config.DAOForkSupport && config.DAOForkBlock != nil && config.DAOForkBlock.Cmp(h.Number) == 0 {
+		misc.ApplyDAOHardFork(r.st)
+	}
+	core.PreExecution(ctx, h.ParentBeaconRoot, parent, config, r.evm, h.Number, h.Time)
+	signer, blobGas := r.x.SignerOf(h.Number, h.Time), uint64(0)
+	for i, tx := range body.Transactions {
+		msg, err := r.x.messageOf(tx, signer, h.BaseFee)
+		var result *core.ExecutionResult
+		if err = cmp.Or(err, ctx.Err()); err == nil {
+			r.st.SetTxContext(tx.Hash(), i, uint32(i+1))
+			r.accounts.begin()
+			result, err = core.ApplyMessage(r.evm, msg, r.gas)
+		}
+		if err != nil {
+			return fmt.Errorf("transaction %d (%s): %w", i, tx.Hash(), err)
+		}
+		r.include(tx, msg, result)
+		blobGas += tx.BlobGas()
+	}
+	if h.BlobGasUsed != nil {
+		h.BlobGasUsed = &blobGas
+	}
+	return r.finish(body)
 }
 
 // compareHeaders returns an error that names the differing results of execution.

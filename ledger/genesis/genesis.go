@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
@@ -31,9 +32,11 @@ const (
 	// AppLedger is the ledger's name in the network's list of applications.
 	AppLedger = "ledger"
 
-	// MinGasLimit is the smallest gas limit of a block: the largest transaction that EIP-7825
-	// allows must fit.
-	MinGasLimit = 1 << 24
+	// MinGasLimit is the smallest gas limit of a block or a transaction: that of a transfer.
+	MinGasLimit = params.TxGas
+
+	// MinTxBytes is the smallest limit for the size of a transaction.
+	MinTxBytes = 1 << 10
 )
 
 // Genesis is a parsed genesis file.
@@ -46,7 +49,9 @@ type Genesis struct {
 // Ledger is the file's section "ledger": the settings of the EVM chain that Ethereum does not have.
 type Ledger struct {
 	Permissions      *Permissions `json:"permissions,omitempty"`
-	Heartbeat        uint64       `json:"heartbeat,omitempty"` // seconds
+	Heartbeat        uint64       `json:"heartbeat,omitempty"`  // seconds
+	MaxTxGas         uint64       `json:"maxTxGas,omitempty"`   // 0: vm.DefaultTxGas
+	MaxTxBytes       uint64       `json:"maxTxBytes,omitempty"` // 0: vm.DefaultTxBytes
 	StrictTimestamps bool         `json:"strictTimestamps,omitempty"`
 	// Cheats makes a development chain: its accounts, clock and head obey the commands of package
 	// cheat.
@@ -226,7 +231,7 @@ func (g *Genesis) validateChain() error {
 		bad("number: %d, want 0", g.Number)
 	}
 	if g.GasLimit < MinGasLimit {
-		bad("gasLimit: %d is below %d, the largest transaction (EIP-7825)", g.GasLimit, uint64(MinGasLimit))
+		bad("gasLimit: %d is below %d, the gas of a transfer", g.GasLimit, MinGasLimit)
 	}
 	if g.BaseFee.Sign() < 0 || g.BaseFee.BitLen() > 256 {
 		bad("baseFeePerGas: %v is not a 256 bit unsigned number", g.BaseFee)
@@ -245,16 +250,13 @@ func (g *Genesis) validateChain() error {
 		if a.Balance != nil && (a.Balance.Sign() < 0 || a.Balance.BitLen() > 256) {
 			bad("alloc %v: balance is not a 256 bit unsigned number", addr)
 		}
-		if len(a.Storage) > 0 && len(a.Code) == 0 && a.Nonce == 0 && (a.Balance == nil || a.Balance.Sign() == 0) {
-			bad("alloc %v: an account with storage needs code, a nonce or a balance, because a transaction to it would stop the chain (EIP-161, EIP-7523)", addr)
-		}
 	}
 	if err := vm.ValidateAlloc(g.Alloc); err != nil {
 		bad("alloc: %w (`ledgerd init --genesis` adds missing contracts)", err)
 	}
 	g.validateLedger(bad)
 	if len(g.Network.Applications[AppLedger]) > 0 {
-		bad("network.applications: the ledger's parameters have other keys: gasLimit, baseFeePerGas, coinbase, ledger.heartbeat")
+		bad("network.applications: the ledger's parameters have other keys: gasLimit, baseFeePerGas, coinbase, and those in the section ledger")
 	}
 	return errors.Join(problems...)
 }
@@ -276,6 +278,12 @@ func (g *Genesis) validateImported(bad func(format string, args ...any)) {
 func (g *Genesis) validateLedger(bad func(format string, args ...any)) {
 	if g.Ledger.Heartbeat > MaxHeartbeat {
 		bad("ledger.heartbeat: %d seconds, at most %d", g.Ledger.Heartbeat, MaxHeartbeat)
+	}
+	if gas := g.Ledger.MaxTxGas; gas != 0 && gas < MinGasLimit {
+		bad("ledger.maxTxGas: %d is below %d, the gas of a transfer", gas, MinGasLimit)
+	}
+	if size := g.Ledger.MaxTxBytes; size != 0 && (size < MinTxBytes || size > vm.MaxTxBytes) {
+		bad("ledger.maxTxBytes: %d, want %d to %d", size, MinTxBytes, vm.MaxTxBytes)
 	}
 	if g.Ledger.StrictTimestamps && g.Network.Engine != network.DefaultEngine {
 		bad("ledger.strictTimestamps: needs the %s engine, not %q", network.DefaultEngine, g.Network.Engine)

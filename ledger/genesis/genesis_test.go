@@ -195,9 +195,6 @@ func TestRefusals(t *testing.T) {
 		{"code at zero", func(f map[string]any) {
 			f["alloc"].(map[string]any)["0000000000000000000000000000000000000000"] = map[string]any{"balance": "0x0", "code": "0x00"}
 		}, "zero address"},
-		{"nothing but storage", func(f map[string]any) {
-			f["alloc"].(map[string]any)["00000000000000000000000000000000000000aa"] = map[string]any{"balance": "0x0", "storage": map[string]any{"0x01": "0x02"}}
-		}, "an account with storage needs"},
 		{"missing system contract", func(f map[string]any) {
 			delete(f["alloc"].(map[string]any), strings.ToLower(params.HistoryStorageAddress.Hex()[2:]))
 		}, "contract missing"},

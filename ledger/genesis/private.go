@@ -72,7 +72,7 @@ func (g *Genesis) adopt(leftOut []string) (notes []string) {
 	g.Config = vm.OsakaConfig(g.Config.ChainID.Uint64())
 	notes = append(notes, fmt.Sprintf("taken over: chain id %v, %d accounts", g.Config.ChainID, len(g.Alloc)))
 	if g.GasLimit < MinGasLimit {
-		notes = append(notes, fmt.Sprintf("changed: gas limit %d to %d, which the largest transaction needs", g.GasLimit, uint64(MinGasLimit)))
+		notes = append(notes, fmt.Sprintf("changed: gas limit %d to %d, which a transfer needs", g.GasLimit, MinGasLimit))
 		g.GasLimit = MinGasLimit
 	}
 	if !osaka {

@@ -24,8 +24,7 @@ func TestPrivateChains(t *testing.T) {
 		"goquorum": {
 			`{"config": {"homesteadBlock": 0, "chainId": 10, "isQuorum": true, "maxCodeSize": 24, "istanbul": {"epoch": 30000, "policy": 0}},
 			"gasLimit": "0xE00000", "difficulty": "0x1", ` + alloc + `}`,
-			"[taken over: chain id 10, 1 accounts changed: gas limit 14680064 to 16777216, which the largest transaction needs" +
-				" changed: contracts run under the rules of Osaka changed: gas is free; baseFeePerGas sets a fee left out: isQuorum, istanbul]",
+			"[taken over: chain id 10, 1 accounts changed: contracts run under the rules of Osaka changed: gas is free; baseFeePerGas sets a fee left out: isQuorum, istanbul]",
 		},
 		"clique": {
 			`{"config": {"chainId": 5, "homesteadBlock": 0, "clique": {"period": 5, "epoch": 30000}}, "baseFeePerGas": "0x7", "gasLimit": "0x8000000", "difficulty": "1", ` + alloc + `}`,

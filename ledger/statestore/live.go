@@ -201,7 +201,8 @@ func (s *Store) Commit(u *state.StateUpdate) error {
 	s.unwritten.add(b)
 	s.live.head, s.live.empty, s.live.tries.lent = head, false, false
 	s.live.tries.changes += len(b.accounts) + len(b.slots)
-	if !s.markDue() {
+	// The open tries return no nodes, so these are of storage that the block has wiped.
+	if wiped := u.Nodes != nil && len(u.Nodes.Sets) > 0; !wiped && !s.markDue() {
 		return nil
 	}
 	return s.markAt(b, u.Nodes)
@@ -296,7 +297,7 @@ func (s *Store) markAt(b *changes, deleted *trienode.MergedNodeSet) error {
 			if _, set := storage.StateTrie.Commit(false); set != nil {
 				err = nodes.Merge(set)
 			}
-		case !s.opts.Wipes:
+		case !s.opts.Wipes && nodes.Sets[owner] == nil:
 			err = fmt.Errorf("account %x has storage root %v, its trie has %v", owner, a.root, storage.root)
 		}
 		if err != nil {

@@ -45,8 +45,9 @@ type Options struct {
 	History uint64
 	// Proofs keeps the tries of every block whose state is kept.
 	Proofs bool
-	// Wipes allows blocks to delete the storage of contracts, as before Cancun. It costs a mark for
-	// each block.
+	// Wipes is for imported blocks, which may be invalid, and may delete a contract between two roots
+	// of one block (before Byzantium). It costs a mark for each block. Without it, only a block that
+	// deletes an account with storage has that cost.
 	Wipes bool
 	// Rewinds keeps what is needed to return to every state that can be read, not only to recent
 	// ones.

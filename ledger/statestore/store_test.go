@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -333,20 +334,21 @@ func TestAgainstPathDatabase(t *testing.T) {
 	testenv.NotShort(t)
 	blocks := testenv.Number(t, "LEDGERD_BLOCKS", testenv.Size(150, 150, 400))
 	for name, opts := range map[string]statestore.Options{
-		"archive":         {MarkInterval: 10 * time.Millisecond},
-		"few marks":       {MarkInterval: time.Hour},
-		"small cache":     {CacheMiB: 1, MarkInterval: 5 * time.Millisecond},
-		"proofs":          {Proofs: true},
-		"pruned":          {History: 200, MarkInterval: 10 * time.Millisecond},
-		"pruned, proofs":  {History: 200, Proofs: true},
-		"before Cancun":   {Wipes: true},
-		"wipes, proofs":   {Wipes: true, Proofs: true},
-		"wipes and prune": {Wipes: true, History: 150},
+		"archive":          {MarkInterval: 10 * time.Millisecond},
+		"few marks":        {MarkInterval: time.Hour},
+		"small cache":      {CacheMiB: 1, MarkInterval: 5 * time.Millisecond},
+		"proofs":           {Proofs: true},
+		"pruned":           {History: 200, MarkInterval: 10 * time.Millisecond},
+		"pruned, proofs":   {History: 200, Proofs: true},
+		"before Cancun":    {Wipes: true},
+		"wipes, few marks": {MarkInterval: time.Hour},
+		"wipes, proofs":    {Wipes: true, Proofs: true},
+		"wipes and prune":  {Wipes: true, History: 150},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(uint64(len(name)), 12)
-			w.wipes = opts.Wipes
+			w.wipes = strings.Contains(name, "wipes") || opts.Wipes
 			p := newPair(t, w, opts)
 			for len(p.roots) < blocks {
 				p.play(t, 1+w.rng.IntN(60), w.rng.IntN(5))
@@ -432,16 +434,17 @@ func TestEndOfArchive(t *testing.T) {
 func TestRollBack(t *testing.T) {
 	testenv.NotShort(t)
 	for name, opts := range map[string]statestore.Options{
-		"archive":   {MarkInterval: 10 * time.Millisecond},
-		"few marks": {MarkInterval: time.Hour},
-		"proofs":    {Proofs: true},
-		"pruned":    {History: 300},
-		"wipes":     {Wipes: true},
+		"archive":          {MarkInterval: 10 * time.Millisecond},
+		"few marks":        {MarkInterval: time.Hour},
+		"proofs":           {Proofs: true},
+		"pruned":           {History: 300},
+		"wipes":            {Wipes: true},
+		"wipes, few marks": {MarkInterval: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(7, 12)
-			w.wipes = opts.Wipes
+			w.wipes = strings.Contains(name, "wipes") || opts.Wipes
 			p := newPair(t, w, opts)
 			p.play(t, 300, 2)
 			for range testenv.Size(2, 2, 6) {

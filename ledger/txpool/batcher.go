@@ -33,13 +33,14 @@ func (t *taken) weigh(gasLimit uint64, limits batch.Limits) {
 		float64(t.items)/float64(limits.Bytes),
 		float64(t.gas)/float64(gasLimit),
 	)
-	t.weight = int(math.Ceil(fill * fullWeight))
+	t.weight = int(math.Ceil(min(fill, 1) * fullWeight))
 }
 
-// add puts e into the batch, or returns false if the batch is full.
+// add puts e into the batch, or returns false if the batch is full. A transaction that is larger than
+// limits.Bytes gets a batch of its own.
 func (t *taken) add(e *entry, gasLimit uint64, limits batch.Limits) bool {
 	items := t.items + batch.ItemSize(e.size)
-	if len(t.txs) == limits.Transactions || t.gas+e.gas > gasLimit || batch.Size(items) > limits.Bytes {
+	if len(t.txs) == limits.Transactions || t.gas+e.gas > gasLimit || len(t.txs) > 0 && batch.Size(items) > limits.Bytes {
 		return false
 	}
 	t.txs, t.gas, t.items = append(t.txs, e.tx), t.gas+e.gas, items
@@ -224,16 +225,14 @@ func DefaultBatcherOptions() (o BatcherOptions) {
 	return o
 }
 
-// ensureDefaults replaces zero values by the defaults, and adjusts the limits so that every valid
-// transaction fits.
+// ensureDefaults replaces zero values by the defaults, and keeps the limits within the protocol's.
 func (o *BatcherOptions) ensureDefaults() {
 	o.MaxInFlight = max(1, cmp.Or(o.MaxInFlight, 4))
 	o.Linger = cmp.Or(o.Linger, 5*time.Millisecond)
 	o.MinBackoff = cmp.Or(o.MinBackoff, 20*time.Millisecond)
 	o.MaxBackoff = max(o.MinBackoff, cmp.Or(o.MaxBackoff, 5*time.Second))
 	o.MaxTransactions = min(max(1, cmp.Or(o.MaxTransactions, batch.MaxTransactions)), batch.MaxTransactions)
-	least := batch.Size(batch.ItemSize(maxTransactionBytes))
-	o.MaxBytes = min(max(least, cmp.Or(o.MaxBytes, batch.MaxBytes)), batch.MaxBytes)
+	o.MaxBytes = min(max(1, cmp.Or(o.MaxBytes, batch.MaxBytes)), batch.MaxBytes)
 }
 
 const (

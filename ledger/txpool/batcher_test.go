@@ -399,6 +399,6 @@ func TestBatcherOptions(t *testing.T) {
 	o := BatcherOptions{MaxTransactions: 5000, MaxBytes: 1, MaxInFlight: -1, MinBackoff: time.Minute}
 	o.ensureDefaults()
 	want := BatcherOptions{MaxInFlight: 1, Linger: 5 * time.Millisecond, MaxTransactions: batch.MaxTransactions,
-		MaxBytes: batch.Size(batch.ItemSize(maxTransactionBytes)), MinBackoff: time.Minute, MaxBackoff: time.Minute}
+		MaxBytes: 1, MinBackoff: time.Minute, MaxBackoff: time.Minute}
 	require.Equal(t, want, o)
 }

@@ -106,6 +106,8 @@ func newChain() *fakeChain {
 
 func (c *fakeChain) Config() *params.ChainConfig { return testConfig }
 
+func (c *fakeChain) Limits() vm.Limits { return vm.Limits{} }
+
 func (c *fakeChain) CurrentHeader() *types.Header {
 	c.mu.Lock()
 	defer c.mu.Unlock()

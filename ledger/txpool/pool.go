@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"math/big"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus/wait"
+	"ledgerd/vm"
 )
 
 // StateReader is the part of a state that the pool reads. *state.StateDB implements it.
@@ -39,6 +39,8 @@ type Chain interface {
 	// rules, gas limit and base fee. If the next block gets another gas limit or base fee, the
 	// header has the new values.
 	CurrentHeader() *types.Header
+	// Limits returns the limits for the transactions of the next block.
+	Limits() vm.Limits
 	// ReadState calls f with the state at the head, which is at least as new as the last Applied.
 	// It may call f again if the first state went stale meanwhile.
 	ReadState(f func(StateReader) error) error
@@ -86,7 +88,7 @@ func (o *Options) ensureDefaults() {
 	o.MaxTransactions = cmp.Or(o.MaxTransactions, 1<<16)
 	o.MaxBytes = cmp.Or(o.MaxBytes, 128<<20)
 	o.MaxPerSender = cmp.Or(o.MaxPerSender, max(1, o.MaxTransactions/4))
-	o.MaxBytesPerSender = cmp.Or(o.MaxBytesPerSender, max(maxTransactionBytes, o.MaxBytes/4))
+	o.MaxBytesPerSender = cmp.Or(o.MaxBytesPerSender, max(vm.MaxTxBytes, o.MaxBytes/4))
 	o.QueueTTL = cmp.Or(o.QueueTTL, 3*time.Hour)
 	o.PriceBump = cmp.Or(o.PriceBump, 10)
 	o.DropHistory = cmp.Or(o.DropHistory, 1<<14)
@@ -163,13 +165,8 @@ func New(chain Chain, opts Options) *Pool {
 		chain:  chain,
 		opts:   opts,
 		signer: opts.Signer,
-		rules: txpool.ValidationOptions{
-			Config:  chain.Config(),
-			Accept:  acceptedTypes,
-			MaxSize: maxTransactionBytes,
-			MinTip:  new(big.Int).SetUint64(opts.MinTip),
-		},
-		wake: make(chan struct{}, 1),
+		rules:  validationRules(chain.Config(), opts.MinTip),
+		wake:   make(chan struct{}, 1),
 	}
 	p.head.Store(chain.CurrentHeader())
 	p.mu.all = make(map[common.Hash]*entry)

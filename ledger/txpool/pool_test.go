@@ -41,7 +41,7 @@ func TestAddErrors(t *testing.T) {
 	}{
 		{name: "blob", tx: alice.sign(&types.BlobTx{ChainID: uint256.NewInt(1337), BlobHashes: []common.Hash{{1}}}),
 			is: core.ErrTxTypeNotSupported, want: "transaction type not supported: blob transactions (type 3) cannot be sent to this chain"},
-		{name: "128 KiB", tx: alice.transfer(0, data(maxTransactionBytes), gas(900_000)),
+		{name: "128 KiB", tx: alice.transfer(0, data(vm.DefaultTxBytes), gas(900_000)),
 			is: txpool.ErrOversizedData, want: "oversized data: transaction size 131181, limit 131072"},
 		{name: "EIP-7825", setup: func(f *fixture) { f.chain.header.GasLimit = 30_000_000 }, tx: alice.transfer(0, gas(1<<24+1)),
 			is: core.ErrGasLimitTooHigh, want: "transaction gas limit too high (cap: 16777216, tx: 16777217)"},

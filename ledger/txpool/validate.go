@@ -9,19 +9,24 @@ import (
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/txpool"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
 	"ledgerd/contracts"
 	"ledgerd/vm"
 )
 
-// maxTransactionBytes bounds the encoding of a transaction. It is go-ethereum's limit, which tools
-// expect.
-const maxTransactionBytes = 128 << 10
-
 // acceptedTypes are the EIP-2718 types that the ledger executes. Blob transactions are excluded,
 // because no node stores blobs.
 const acceptedTypes = 1<<types.LegacyTxType | 1<<types.AccessListTxType | 1<<types.DynamicFeeTxType | 1<<types.SetCodeTxType
+
+// validationRules returns the options of go-ethereum's checks. Osaka adds only EIP-7825's cap to them
+// and a rule for blobs. Chain.Limits replaces that cap, so the checks are those of Prague.
+func validationRules(config *params.ChainConfig, minTip uint64) txpool.ValidationOptions {
+	prague := *config
+	prague.OsakaTime = nil
+	return txpool.ValidationOptions{Config: &prague, Accept: acceptedTypes, MaxSize: vm.MaxTxBytes, MinTip: new(big.Int).SetUint64(minTip)}
+}
 
 // entry is one pooled transaction. Only announced changes.
 type entry struct {
@@ -43,6 +48,9 @@ type entry struct {
 func (p *Pool) newEntry(tx *types.Transaction, hash common.Hash, head *types.Header) (*entry, error) {
 	if tx.Type() == types.BlobTxType {
 		return nil, fmt.Errorf("%w: blob transactions (type 3) cannot be sent to this chain", core.ErrTxTypeNotSupported)
+	}
+	if err := p.chain.Limits().Check(tx); err != nil {
+		return nil, err
 	}
 	if err := txpool.ValidateTransaction(tx, head, p.signer, &p.rules); err != nil {
 		return nil, err

@@ -86,7 +86,7 @@ func TestBadTransactions(t *testing.T) {
 		{"more gas than a block", legacy(func(tx *types.LegacyTx) { tx.Gas = 1 << 40 }), -32000, "transaction gas limit too high"},
 		{"more gas than EIP-7825 allows", legacy(func(tx *types.LegacyTx) { tx.Gas = 1<<24 + 1 }), -32000, "transaction gas limit too high"},
 		{"init code too large", legacy(func(tx *types.LegacyTx) { tx.To, tx.Gas, tx.Data = nil, 1<<24, make([]byte, params.MaxInitCodeSize+1) }), -32000, "max initcode size exceeded"},
-		{"larger than 128 KiB", legacy(func(tx *types.LegacyTx) { tx.Gas, tx.Data = 1<<24, make([]byte, 128<<10) }), -32000, "transaction too large"},
+		{"larger than 128 KiB", legacy(func(tx *types.LegacyTx) { tx.Gas, tx.Data = 1<<24, make([]byte, 128<<10) }), -32000, "oversized data"},
 		{"no authorization in a 7702", encode(types.MustSignNewTx(senderKey, signer, &types.SetCodeTx{ChainID: uint256.NewInt(process.ChainID), Nonce: 1, To: to, Gas: 100_000})), -32000, "set code tx must have at least one authorization tuple"},
 	}
 	for _, tc := range cases {

@@ -130,13 +130,18 @@ func (chain) Testnet(m testnet.Manifest, accountsFile string) ([]byte, error) {
 func addParameters(cmd *cobra.Command) {
 	var change ledger.ParameterChange
 	flags := cmd.Flags()
-	flags.Func("gas-limit", "maximum `GAS` of a block", func(text string) error {
-		v, err := strconv.ParseUint(text, 0, 64)
-		if change.GasLimit = &v; err != nil {
-			return errors.New("want a number")
-		}
-		return nil
-	})
+	number := func(name, usage string, field **uint64) {
+		flags.Func(name, usage, func(text string) error {
+			v, err := strconv.ParseUint(text, 0, 64)
+			if *field = &v; err != nil {
+				return errors.New("want a number")
+			}
+			return nil
+		})
+	}
+	number("gas-limit", "maximum `GAS` of a block", &change.GasLimit)
+	number("max-tx-gas", "maximum `GAS` of a transaction", &change.MaxTxGas)
+	number("max-tx-bytes", "maximum size of a transaction, in `BYTES`", &change.MaxTxBytes)
 	flags.Func("base-fee", "base fee of every block, in `WEI`", func(text string) error {
 		v, ok := new(big.Int).SetString(text, 0)
 		if !ok || v.Sign() < 0 || v.BitLen() > 256 {

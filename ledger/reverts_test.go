@@ -1,0 +1,79 @@
+package ledger_test
+
+import (
+	"math/big"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view/viewtest"
+	"ledgerd/ledger"
+	"ledgerd/ledger/batch"
+)
+
+// applyBatch applies the next entry, with these transactions, and returns the receipts of the head.
+func applyBatch(t *testing.T, l *ledger.Ledger, raws ...[]byte) types.Receipts {
+	e := consensus.Entry{LSN: l.Applied() + 1, Epoch: 1, Record: consensus.Record{App: ledger.App, Payload: batch.Encode(raws)}}
+	_, err := l.Apply(t.Context(), viewtest.Unbatched(e))
+	require.NoError(t, err)
+	require.NoError(t, l.Drain(t.Context()))
+	return l.ReceiptsByHash(l.CurrentHeader().Hash())
+}
+
+func TestRevertDataIsStored(t *testing.T) {
+	dir := t.TempDir()
+	l := open(t, dir, ledger.Options{})
+	create := func(from int, code string) []byte {
+		return sign(from, &types.LegacyTx{Gas: 100_000, Data: common.FromHex(code)})
+	}
+	receipts := applyBatch(t, l, create(0, "602a5f5260205ff3"), create(1, "602a5f5260205ffd"), create(2, "fe"))
+	require.NoError(t, l.Close())
+	l = open(t, dir, ledger.Options{})
+	defer l.Close()
+	require.Nil(t, l.RevertData(receipts[0]), "it has returned the data")
+	require.Equal(t, common.Hash{31: 42}.Bytes(), l.RevertData(receipts[1]))
+	require.Nil(t, l.RevertData(receipts[2]), "an invalid opcode")
+}
+
+// Ethereum has no account with storage but neither code nor nonce, and a genesis file may. Each way to
+// delete it must give a block, and a state that opens again.
+func TestDeleteAccountWithStorage(t *testing.T) {
+	victim := crypto.CreateAddress(address(0), 0)
+	for name, test := range map[string]struct {
+		balance int64
+		tx      types.LegacyTx
+	}{
+		"touched":                  {0, types.LegacyTx{To: &victim}},
+		"created and destroyed":    {1, types.LegacyTx{Data: common.FromHex("33ff")}},
+		"written to and destroyed": {1, types.LegacyTx{Data: common.FromHex("600260025533ff")}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			g, dir := testGenesis(), t.TempDir()
+			g.Alloc[victim] = types.Account{Balance: big.NewInt(test.balance), Storage: map[common.Hash]common.Hash{{1}: {1}, {2}: {2}}}
+			require.NoError(t, g.Validate())
+			l, err := ledger.Open(dir, g, ledger.Options{CacheBytes: 16 << 20})
+			require.NoError(t, err)
+			test.tx.Gas = 100_000
+			require.Len(t, applyBatch(t, l, sign(0, &test.tx)), 1)
+			require.Len(t, applyBatch(t, l, sign(1, &types.LegacyTx{Gas: 21_000, To: &victim, Value: common.Big1})), 1)
+			requireAsGoEthereum(t, l, g.Alloc, name)
+			require.NoError(t, l.Close())
+
+			l, err = ledger.Open(dir, g, ledger.Options{CacheBytes: 16 << 20})
+			require.NoError(t, err)
+			defer l.Close()
+			require.NoError(t, l.VerifyState(t.Context()))
+			for number, want := range []common.Hash{{1}, {}, {}} {
+				require.NoError(t, l.WithState(t.Context(), l.HeaderByNumber(uint64(number)), func(st *state.StateDB) error {
+					require.Equal(t, want, st.GetState(victim, common.Hash{1}), "after block %d", number)
+					return nil
+				}))
+			}
+		})
+	}
+}
