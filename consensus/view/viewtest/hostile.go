@@ -39,6 +39,9 @@ const (
 
 // testHostile attacks new replicas, one after the other. It makes one short attack, or goes on for
 // LEDGERD_HOSTILE_TIME. LEDGERD_HOSTILE_SEED sets the first seed.
+//
+// Only the long attack can fail because of CPU time. That time depends on the machine, on its other
+// work and on the race detector, so it needs a run of its own.
 func (h *Harness) testHostile(t *testing.T) {
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("LEDGERD_HOSTILE_TIME"), "0s"))
 	require.NoError(t, err)
@@ -46,7 +49,9 @@ func (h *Harness) testHostile(t *testing.T) {
 	first, begin := testenv.Number[uint64](t, "LEDGERD_HOSTILE_SEED", 0), time.Now()
 	for seed := first; seed == first || time.Since(begin) < duration; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { // a subtest removes its files
-			require.NoError(t, h.newAttack(t, seed, &worst).run())
+			a := h.newAttack(t, seed, &worst)
+			a.timed = duration > 0
+			require.NoError(t, a.run())
 		})
 		if t.Failed() {
 			return
@@ -68,6 +73,7 @@ type attack struct {
 	dice   Dice
 	worst  *record
 	honest [][]byte // from Payload
+	timed  bool     // CPU time is judged too
 
 	entries, bytes int // that the attack has left
 	quota          int64
@@ -222,9 +228,9 @@ func (a *attack) judge(b view.Batch, used *cost) (err error) {
 		charged += c.Meter.Used()
 	}
 	allowed := cost{slackTime + time.Duration(charged/view.StepBytes)*timePerStep, slackBytes + bytesFactor*uint64(charged)}
-	within := func() bool { return used.time <= allowed.time && used.bytes <= allowed.bytes }
+	within := func() bool { return (!a.timed || used.time <= allowed.time) && used.bytes <= allowed.bytes }
 	for range measurements - 1 {
-		if within() && (len(b.Commands) != 1 || used.time <= max(slackTime, a.worst.command)) {
+		if within() && (!a.timed || len(b.Commands) != 1 || used.time <= max(slackTime, a.worst.command)) {
 			return nil
 		}
 		var again cost

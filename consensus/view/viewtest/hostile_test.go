@@ -102,6 +102,7 @@ func TestHostileClientFindsPlantedBugs(t *testing.T) {
 			h := Harness{New: InMemory(kind), Records: 1, Payload: func(int) []byte { return []byte("tea") }}
 			a := h.newAttack(t, 0, new(record))
 			a.entries = 60 // in all tiers
+			a.timed = want == "of CPU time"
 			if err := a.run(); want == "" {
 				require.NoError(t, err)
 			} else {
