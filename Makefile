@@ -49,12 +49,12 @@ release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers se
 
 .PHONY: test
 test: node-present ## the tests of every change, with a summary of times, skips and failures
-	@$(STEPS) syntax unit e2e outside javascript
+	@$(STEPS) syntax unit e2e consumers
 
-# Clients and browser wait much of their time, so they run side by side.
-.PHONY: javascript
-javascript:
-	@$(MAKE) --no-print-directory --keep-going --jobs 2 clients explorer feed
+# These wait much of their time, so they run side by side.
+.PHONY: consumers
+consumers:
+	@$(MAKE) --no-print-directory --keep-going --jobs 3 outside clients explorer feed
 
 # The compiler sees neither the files of other systems nor those in testdata.
 .PHONY: syntax
@@ -235,10 +235,11 @@ race: ## the packages with goroutines, and the node, under the race detector
 	@$(GOTEST) -race -short $(RACE_PACKAGES)
 
 # govulncheck ends with 3 when it found something. Any other failure that comes from not reaching
-# its database is said and forgiven, since a build machine may have no network.
+# its database is said and forgiven, since a build machine may have no network. A query
+# finds that out before all packages are loaded.
 .PHONY: vuln
 vuln: ## known vulnerabilities in what we call
-	@echo '$(VULN) ./...'; status=0; out=$$($(VULN) ./... 2>&1) || status=$$?; echo "$$out"; \
+	@echo '$(VULN) ./...'; status=0; out=$$({ $(VULN) -mode=query -format=json golang.org/x/net@v0.1.0 >/dev/null && $(VULN) ./...; } 2>&1) || status=$$?; echo "$$out"; \
 	if [ $$status -eq 0 ]; then exit 0; fi; \
 	if [ $$status -ne 3 ] && grep -qE 'no such host|dial tcp|i/o timeout|connection refused|TLS handshake|proxyconnect' <<<"$$out"; then \
 		echo 'known vulnerabilities: their database (GOVULNDB) cannot be reached' | tee $(if $(REPORTS),$(REPORTS)/vuln.note); exit 0; fi; \

@@ -149,6 +149,7 @@ func TestServedApplications(t *testing.T) {
 // TestSnapshotOfUnequalApplications: after a crash, each application may have lost its newest
 // entries. A snapshot of the stopped node has all of them up to the end of the log.
 func TestSnapshotOfUnequalApplications(t *testing.T) {
+	testenv.NotShort(t)
 	for _, behind := range []string{counter.App, ledger.App} {
 		opts := snapshotOptions(t, func(g *genesis.Genesis) {
 			g.Network.Add(counter.App)

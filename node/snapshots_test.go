@@ -184,6 +184,7 @@ func TestNodeFromSnapshot(t *testing.T) {
 // TestRestoreLeavesNothing: a failed restore leaves the home unchanged, and a later restore
 // succeeds.
 func TestRestoreLeavesNothing(t *testing.T) {
+	testenv.NotShort(t)
 	opts := snapshotOptions(t, nil)
 	want := extend(t, opts, 5, nil)
 	made, err := MakeSnapshot(t.Context(), opts, "", func(uint64) {})

@@ -18,6 +18,7 @@ import (
 
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 // hostile is etcd's grammar for viewtest. The commands of dice reach the odd cases; these are large.
@@ -182,6 +183,7 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 
 // TestDeletionPassesTombstones: a deletion gets past more deleted keys than a command may visit.
 func TestDeletionPassesTombstones(t *testing.T) {
+	testenv.NotShort(t)
 	s := open(t, t.TempDir())
 	defer s.Close()
 	perform(t, s, &request{Put: &etcdserverpb.PutRequest{Key: []byte("z")}})
@@ -221,6 +223,7 @@ func TestUsersStayRemovable(t *testing.T) {
 // TestExpiryTakesSeveralEntries: each entry deletes a bounded number of keys. A replica that crashes
 // within an entry deletes the same keys, and postpones the same commands.
 func TestExpiryTakesSeveralEntries(t *testing.T) {
+	testenv.NotShort(t)
 	steady, shaky := open(t, t.TempDir()), &instance{dir: t.TempDir()}
 	shaky.Open(t)
 	for _, s := range []*Store{steady, shaky.store} {

@@ -37,6 +37,7 @@ func filled(t *testing.T) ([]byte, consensus.Digest) {
 // TestDamageAtStart changes single bits, mostly in the headers and elements of pages. The store reports
 // the damage, or the bit did not matter. Damage to the newest meta page leaves the commit before.
 func TestDamageAtStart(t *testing.T) {
+	testenv.NotShort(t)
 	sound, want := filled(t)
 	page, rng, dir := os.Getpagesize(), rand.New(rand.NewPCG(1, 2)), t.TempDir()
 	used, refused := len(bytes.TrimRight(sound, "\x00")), 0

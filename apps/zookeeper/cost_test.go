@@ -18,6 +18,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
+	"ledgerd/test/testenv"
 )
 
 // strict is a Store that stops after a request has panicked, so that the suite notices.
@@ -180,6 +181,7 @@ func fill(t *testing.T, s *Store, thousands int, c jute.Change) {
 // TestRemovalTakesSeveralEntries: a session's nodes, nodes with a time to live, and the sessions of a
 // dead server all disappear, and no entry removes all of them.
 func TestRemovalTakesSeveralEntries(t *testing.T) {
+	testenv.NotShort(t)
 	for name, prepare := range map[string]func(*Store){
 		"closed session": func(s *Store) {
 			fill(t, s, 10, jute.Change{Op: jute.OpCreate, Path: "/n", ACL: openACL, Mode: jute.EphemeralSequential})

@@ -20,6 +20,7 @@ import (
 
 // TestNetworkWithoutChain: three hosts replace etcd, and need no Ethereum genesis.
 func TestNetworkWithoutChain(t *testing.T) {
+	testenv.NotShort(t)
 	t.Parallel()
 	ledgerd := func(args ...string) string {
 		stdout, stderr, code := once(t, args...)

@@ -19,6 +19,7 @@ import (
 	"ledgerd/ledger/genesis"
 	"ledgerd/node"
 	"ledgerd/node/home"
+	"ledgerd/test/testenv"
 )
 
 func console(stdout, stderr io.Writer) cli.Console {
@@ -40,6 +41,7 @@ var networkID = regexp.MustCompile(`[0-9a-f]{64}`)
 // print and their exit codes. $DIR stands for a folder that lasts through one file. -rewrite
 // updates the files.
 func TestCommandLines(t *testing.T) {
+	testenv.NotShort(t)
 	datadriven.Walk(t, "testdata/cli", func(t *testing.T, path string) {
 		dir := t.TempDir()
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {

@@ -107,6 +107,7 @@ func TestDiskFull(t *testing.T) {
 // write-ahead log, so nothing is written to the store. The watchdog still notices the disk and ends
 // the process.
 func TestDiskHangsUnderComet(t *testing.T) {
+	testenv.NotShort(t)
 	strace := testenv.Need(t, "strace")
 	dir := filepath.Join(t.TempDir(), "net")
 	key := process.Init(t, os.Args[0], dir, 1, "--engine", "comet", "--permissioned=false").Keys(t)[0]

@@ -235,6 +235,7 @@ func (h hesitant) SignVote(chainID string, vote *cmtproto.Vote) error {
 // decide this block, even an hour later, or with clocks that were set back by an hour. Some may
 // have lost their locks; the others still vote for nothing else.
 func TestLocked(t *testing.T) {
+	testenv.NotShort(t)
 	for name, tt := range map[string]struct {
 		pause    time.Duration
 		unlocked []int // have lost CometBFT's write-ahead log
@@ -543,6 +544,7 @@ func TestPrepareWhileOpening(t *testing.T) {
 
 // TestLeaks opens and closes a network repeatedly. Only the known leaks of CometBFT (doc.go) grow.
 func TestLeaks(t *testing.T) {
+	testenv.NotShort(t)
 	for _, members := range testenv.Size([]int{1}, []int{2}, []int{1, 2}) {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) { testLeaks(t, members) })
 	}

@@ -125,6 +125,7 @@ func TestRetain(t *testing.T) {
 // The test asks the members, because the stranger believes to be connected until it learns that it
 // was refused.
 func TestStranger(t *testing.T) {
+	testenv.NotShort(t)
 	c := newCluster(t, 4, nil)
 	c.start(0, 1, 2) // the stranger uses the last member's key in one case
 	c.append(0, 1)

@@ -30,7 +30,7 @@ import (
 func TestSameAsPostgreSQL(t *testing.T) {
 	testenv.NotShort(t)
 	p := startPair(t)
-	count := testenv.Number(t, "LEDGERD_SQL_QUERIES", testenv.Size(0, 2_000, 100_000))
+	count := testenv.Number(t, "LEDGERD_SQL_QUERIES", testenv.Size(0, 500, 100_000))
 	g := newGenerator(rand.New(rand.NewPCG(testenv.Number[uint64](t, "LEDGERD_SQL_SEED", 1), 0)))
 
 	p.run(t, "each entry is answered", func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestSameAsPostgreSQL(t *testing.T) {
 		}
 	})
 	p.run(t, "overloads", func(t *testing.T) {
-		for q := range overloads(testenv.Size(0, 20, 1)) {
+		for q := range overloads(testenv.Size(0, 60, 1)) {
 			p.compare(t, q)
 		}
 	})

@@ -38,6 +38,7 @@ func leasedSnapshot(t *testing.T, ttl int64) (file string) {
 
 // TestImportOutlastsLease: the leases live as long as the import takes.
 func TestImportOutlastsLease(t *testing.T) {
+	testenv.NotShort(t)
 	t.Parallel()
 	const ttl = 3
 	to, ctx := node(t, newLog(), settings{}), testenv.Context(t)

@@ -68,6 +68,7 @@ func TestLargeReads(t *testing.T) {
 
 // TestLongHistory: a watch gets a history that is larger than the budget, in order and once.
 func TestLongHistory(t *testing.T) {
+	testenv.NotShort(t)
 	n, c := startFilled(t, 200_000)
 	ctx := testenv.Context(t)
 	require.NoError(t, second(c.Delete(ctx, "k00")))

@@ -115,6 +115,7 @@ func TestRepeatedOperands(t *testing.T) {
 
 // TestLargeStatements: the limits leave room for long lists and deep expressions.
 func TestLargeStatements(t *testing.T) {
+	testenv.NotShort(t)
 	c := connect(t, serve(t, nil))
 	values := "SELECT count(*) FROM (VALUES " + strings.Repeat("(12345, 'Some Name'), ", 39_999) + "(1, 'x')) v"
 	require.Equal(t, "count:int8\n40000\n", perform(t, c, values))

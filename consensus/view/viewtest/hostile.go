@@ -43,6 +43,7 @@ const (
 // Only the long attack can fail because of CPU time. That time depends on the machine, on its other
 // work and on the race detector, so it needs a run of its own.
 func (h *Harness) testHostile(t *testing.T) {
+	testenv.NotShort(t) // one goroutine
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("LEDGERD_HOSTILE_TIME"), "0s"))
 	require.NoError(t, err)
 	var worst record
@@ -85,7 +86,7 @@ type attack struct {
 // newAttack returns a short attack for seed 0. Higher seeds also make longer ones, with larger states.
 func (h *Harness) newAttack(t testing.TB, seed uint64, worst *record) *attack {
 	scale := 1 << (seed % 3 * 2)
-	a := &attack{Harness: h, t: t, worst: worst, entries: testenv.Size(30, 80, 150) * scale, bytes: 16 << 20 * scale}
+	a := &attack{Harness: h, t: t, worst: worst, entries: testenv.Size(80, 80, 150) * scale, bytes: 16 << 20 * scale}
 	a.dice = Dice{rand.New(rand.NewPCG(seed, 0)), h.New(t).Open(t)}
 	a.quota = min(quotaOf(a.dice.App), int64(4<<20*scale))
 	for i := range h.Records {

@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewdb"
 	"ledgerd/consensus/view/viewmem"
+	"ledgerd/test/testenv"
 )
 
 // planted is an application that stores the length of each command, with a bug.
@@ -68,6 +69,7 @@ var sink []byte
 
 // TestHostileClientFindsPlantedBugs: the client knows only an honest command of three bytes.
 func TestHostileClientFindsPlantedBugs(t *testing.T) {
+	testenv.NotShort(t)
 	onLong := func(bug func(tx *viewdb.Tx, c view.Command)) view.AppKind {
 		return withBug(func(tx *viewdb.Tx, c view.Command) {
 			if len(c.Payload) > 600_000 {
