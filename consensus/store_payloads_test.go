@@ -58,8 +58,8 @@ func TestCopyWithoutPayloads(t *testing.T) {
 	}
 }
 
-// TestFollowApp: a reader that plays one application gets the payloads of that application, and
-// verifies the log without those of others.
+// TestFollowApp: a reader of one application gets only that application's payloads. It can still
+// verify the log.
 func TestFollowApp(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openStore(t, fs)

@@ -61,9 +61,9 @@ func (n *Node) checked() bool {
 	return pace != nil && !slices.ContainsFunc(*pace, func(r running) bool { return r.kind.Essential && !r.player.Checked() })
 }
 
-// durable returns the LSN up to which no application needs a log that ends before tail. A failed
-// application still needs the entries that it has not applied. It gives them up beyond log.hold, if
-// another member can provide its state.
+// durable returns the LSN up to which no application needs the log's entries. A failed application
+// still needs the entries that it has not applied. If another member can provide its state, it needs
+// only those within log.hold of tail.
 func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 	least, hold := tail-1, n.opts.Config.Log.Hold
 	open, failed := n.appsNow()

@@ -20,8 +20,8 @@ import (
 	"ledgerd/node/snapshot"
 )
 
-// A fetcher fetches snapshots of other nodes. It remembers who has offered an unusable one, and asks
-// the others first. So a lying member cannot hide the good snapshots behind ever newer forgeries.
+// A fetcher fetches snapshots of other nodes. It asks last the nodes that have offered an unusable
+// snapshot. So a lying member cannot hide the good snapshots behind ever newer forgeries.
 type fetcher struct {
 	// single prefers files with few applications, for a repair. Otherwise those with most come first.
 	single bool

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -261,66 +260,4 @@ func (r *repairer) restore(ctx context.Context, file *snapshot.File, dir string)
 		err = file.RestoreApp(ctx, r.kind, app, func(uint64, uint64) {})
 	}
 	return errors.Join(err, app.Close())
-}
-
-// canSkip returns why this node could not carry out a skip that the last segment of chain adds.
-func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app string) error {
-	skipped := view.Skipped(chain, app)
-	if len(skipped) <= len(view.Skipped(chain[:len(chain)-1], app)) {
-		return nil
-	}
-	lsn := skipped[len(skipped)-1]
-	if entries, err := n.log.Read(ctx, lsn, lsn+1); err != nil {
-		return fmt.Errorf("cannot skip lsn %d: %w", lsn, err)
-	} else if owner := entries[0].Record.App; owner != app && owner != consensus.AppClock {
-		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
-	}
-	anchor := n.anchorOf(app)
-	if anchor < lsn { // the state is still before the record
-		return nil
-	}
-	if forced := strings.HasSuffix(view.Params(chain, app, chain[len(chain)-1].Epoch)[view.SkipParam], view.ForceSuffix); anchor > lsn && !forced {
-		return fmt.Errorf("cannot skip lsn %d: later entries up to lsn %d are applied, and a replay may lose their acknowledged writes; to accept that, set %s=%[1]d%[4]s",
-			lsn, anchor, view.SkipParam, view.ForceSuffix)
-	}
-	playable, err := n.playableFrom(app)
-	if err != nil || playable < consensus.FirstOf(chain, app) {
-		return err
-	}
-	usable := func(own snapshot.Info) bool {
-		if own.LSN < playable || own.LSN >= lsn {
-			return false
-		}
-		file, err := n.openOwn(ctx, own)
-		return err == nil && file.Close() == nil
-	}
-	if n.snapshots != nil && slices.ContainsFunc(n.snapshots.Of(app), usable) {
-		return nil
-	}
-	return fmt.Errorf("cannot skip lsn %d: the record is applied, and this node has neither an earlier snapshot nor all payloads", lsn)
-}
-
-// anchorOf returns the LSN of the last entry in the state of an application. For a state that it cannot
-// read, it returns the log's end.
-func (n *Node) anchorOf(name string) consensus.LSN {
-	n.apps.changing.Lock()
-	defer n.apps.changing.Unlock()
-	open, failed := n.appsNow()
-	r, runs := open[name]
-	switch {
-	case runs && r.player.Problem() == nil:
-		anchor, _ := r.app.Anchor()
-		return anchor
-	case runs: // a call might block
-		return r.player.Applied()
-	case failed[name].closed:
-		return failed[name].applied
-	}
-	app, err := n.openAside(name, n.appDir(n.log.Segments(), name))
-	if err != nil {
-		return n.log.Status().Tail - 1
-	}
-	anchor, _ := app.Anchor()
-	_ = app.Close() // the next opening reports a failure
-	return anchor
 }

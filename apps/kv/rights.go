@@ -178,8 +178,8 @@ func (s *Store) checkCost(user string) int {
 	return 4*view.StepBytes + s.costOfUsers().check[user]
 }
 
-// chargeUsers pays for a command about users or roles. It refuses one after which the next would
-// exceed its budget.
+// chargeUsers pays for a command about users or roles. These commands cost more with each user and
+// role. It refuses a command that would make later ones too expensive for their budget.
 func (s *Store) chargeUsers(m *view.Meter, r *etcdserverpb.InternalRaftRequest) error {
 	c, size, growth := s.costOfUsers(), 2*proto.Size(r), 0
 	if r.AuthUserAdd != nil || r.AuthRoleAdd != nil || r.AuthUserChangePassword != nil {
