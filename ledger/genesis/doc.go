@@ -16,6 +16,8 @@
 //	      "restrictSend": true, …},
 //	    "heartbeat": 0,                        seconds until an idle chain makes an empty block;
 //	                                           0: never
+//	    "maxTxGas": 16777216,                  the largest gas limit of a transaction
+//	    "maxTxBytes": 131072,                  the largest size of a transaction
 //	    "strictTimestamps": false              true: at most one block a second, local engine only
 //	  }
 //	}
@@ -23,7 +25,8 @@
 // The section "ledger" of an imported chain is {"imported": true}, and it has no members. Its
 // rules may be any that go-ethereum knows, up to Osaka.
 //
-// Later segments of the log may change the gas limit, base fee, coinbase and heartbeat.
+// Later segments of the log may change the gas limit, base fee, coinbase, heartbeat and the limits
+// of a transaction.
 //
 // Invariants:
 //

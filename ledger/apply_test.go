@@ -25,6 +25,20 @@ func applyBatch(t *testing.T, l *ledger.Ledger, raws ...[]byte) types.Receipts {
 	return l.ReceiptsByHash(l.CurrentHeader().Hash())
 }
 
+// EIP-170 limits only new code.
+func TestLargeContractRuns(t *testing.T) {
+	g, large := testGenesis(), common.Address{0x1a}
+	code := make([]byte, 1<<20)
+	copy(code, common.FromHex("620ffff056")) // jumps to its end
+	copy(code[0xffff0:], common.FromHex("5b5f5fa0"))
+	g.Alloc[large] = types.Account{Code: code, Balance: new(big.Int)}
+	require.NoError(t, g.Validate())
+	l, err := ledger.Open(t.TempDir(), g, ledger.Options{CacheBytes: 16 << 20})
+	require.NoError(t, err)
+	defer l.Close()
+	require.Len(t, applyBatch(t, l, sign(0, &types.LegacyTx{Gas: 100_000, To: &large}))[0].Logs, 1)
+}
+
 func TestRevertDataIsStored(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir, ledger.Options{})
