@@ -39,7 +39,8 @@ func (s *Server) answer(ctx context.Context, r *request, timeout time.Duration, 
 			cancel()
 		}).Stop()
 	}
-	size := 0
+	size, pending := 0, &pendingAnswers{arrived: time.Now()}
+	ctx = context.WithValue(ctx, pendingKey{}, pending)
 	for i, c := range r.calls {
 		if i > 0 && ctx.Err() != nil {
 			a.refuse(errTimeout)
@@ -48,25 +49,39 @@ func (s *Server) answer(ctx context.Context, r *request, timeout time.Duration, 
 		if i%callsPerTurn == callsPerTurn-1 {
 			runtime.Gosched()
 		}
-		field := resultField
 		result, err := s.call(ctx, r, c)
 		if n := len(result); err == nil && n > shortResult {
 			err = Reserve(ctx, 2*min(n, s.opts.MaxResponseBytes)) // the result, and its copy in the answer
 		}
-		if err != nil {
-			s.opts.Logger.Debug("refused a call", "method", c.method, "err", err)
-			field, result = errorField, encodeError(err)
+		answer := s.answerTo(c, result, err)
+		if !pending.hold(c, answer) {
+			a.add(answer)
 		}
-		a.add(field, result)
 		if c.id == nil {
 			continue
 		}
-		if size += len(result); r.batch && size > s.opts.MaxBatchBytes {
+		if size += len(answer.value); r.batch && size > s.opts.MaxBatchBytes {
+			s.settle(ctx, pending, a)
 			a.refuse(errBatchResponse)
 			return
 		}
 	}
+	s.settle(ctx, pending, a)
 	a.finish()
+}
+
+// A callAnswer is the encoded result or error of a call.
+type callAnswer struct {
+	field string
+	value []byte
+}
+
+func (s *Server) answerTo(c call, result []byte, err error) callAnswer {
+	if err != nil {
+		s.opts.Logger.Debug("refused a call", "method", c.method, "err", err)
+		return callAnswer{errorField, encodeError(err)}
+	}
+	return callAnswer{resultField, result}
 }
 
 // answering collects the answers of a request.
@@ -81,11 +96,11 @@ type answering struct {
 }
 
 // add adds the answer to the next call.
-func (a *answering) add(field string, value []byte) {
+func (a *answering) add(answer callAnswer) {
 	a.Lock()
 	defer a.Unlock()
 	if !a.sent {
-		a.append(field, value)
+		a.append(answer.field, answer.value)
 	}
 }
 

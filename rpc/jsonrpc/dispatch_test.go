@@ -132,7 +132,7 @@ func TestAnswerAtTheTimeout(t *testing.T) {
 		var timer sync.WaitGroup
 		timer.Go(func() { a.refuse(errTimeout) })
 		for range calls {
-			a.add(resultField, []byte("null"))
+			a.add(callAnswer{resultField, []byte("null")})
 			runtime.Gosched()
 		}
 		a.finish()
