@@ -130,6 +130,18 @@ func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 		consensus.SyncDir(n.at.fs, dir), consensus.SyncDir(n.at.fs, parent), consensus.SyncDir(n.at.fs, filepath.Dir(parent)))
 }
 
+// localDir makes the view.AppEnv.LocalDir of an application that the node serves.
+func (n *Node) localDir(kind view.AppKind) (string, error) {
+	if n.opts.Home == "" || n.stopped || !kind.Local {
+		return "", nil
+	}
+	dir := n.opts.Home.LocalDir(kind.Name)
+	if err := n.at.fs.MkdirAll(dir, 0o755); err != nil {
+		return "", err
+	}
+	return dir, errors.Join(consensus.SyncDir(n.at.fs, filepath.Dir(dir)), consensus.SyncDir(n.at.fs, string(n.opts.Home)))
+}
+
 // canPlay implements virtual.Application.CanPlay (invariant 8).
 func (n *Node) canPlay(chain []consensus.Segment) error {
 	last := chain[len(chain)-1]

@@ -48,6 +48,11 @@ func (n *Node) dialer(app string) func(context.Context, consensus.Member) (net.C
 	}
 }
 
+// mayAppend implements view.AppEnv.MayAppend.
+func (n *Node) mayAppend(key ed25519.PublicKey) bool {
+	return n.peers != nil && n.peers.directory.Rights(key).MayAppend()
+}
+
 // serveTunnel implements peer.TunnelServer. A tunnel ends with its application.
 func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.PublicKey, conn net.Conn) {
 	app, player := n.App(name)

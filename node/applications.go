@@ -236,6 +236,10 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 	if err := n.prepareDir(kind, r.dir); err != nil {
 		return err
 	}
+	local, err := n.localDir(kind)
+	if err != nil {
+		return err
+	}
 	opts := view.AppOptions{Unbatched: kind.Unbatched, Describe: kind.Describe}
 	if !kind.Essential && !n.stopped && n.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
@@ -244,7 +248,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 		opts.Applying = r.marker.set
 	}
 	damaged, report := context.WithCancelCause(context.Background())
-	r.app, err = n.openApp(kind, r.dir, n.registry, report)
+	r.app, err = n.openApp(kind, r.dir, local, n.registry, report)
 	r.marker.opened()
 	if err != nil {
 		return errors.Join(err, r.marker.close())
@@ -267,9 +271,9 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 	return nil
 }
 
-// openApp opens the state of an application in a prepared folder. damaged gets the damage that a
-// non-essential application finds later.
-func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registerer, damaged func(error)) (_ view.App, err error) {
+// openApp opens the state of an application in a prepared folder. local is its
+// view.AppEnv.LocalDir. damaged gets the damage that a non-essential application finds later.
+func (n *Node) openApp(kind view.AppKind, dir, local string, metrics prometheus.Registerer, damaged func(error)) (_ view.App, err error) {
 	defer contain(kind, &err)
 	fatal := func(err error) {
 		if errors.Is(err, consensus.ErrCorrupt) && !kind.Essential {
@@ -281,13 +285,15 @@ func (n *Node) openApp(kind view.AppKind, dir string, metrics prometheus.Registe
 	env := view.AppEnv{
 		FS: n.at.fs, Dir: filepath.Join(dir, "state"), Genesis: n.opts.Genesis.Text,
 		Settings: n.opts.Config.Settings(kind.Name), Offline: n.stopped, Name: n.opts.Config.Node.Name,
-		Params:   func(epoch consensus.Epoch) map[string]string { return view.Params(n.log.Segments(), kind.Name, epoch) },
-		Registry: n.registryBlock,
-		Status:   func() consensus.Status { return n.log.Status() },
-		Segments: func() []consensus.Segment { return n.log.Segments() },
-		Dial:     n.dialer(kind.Name),
-		Service:  func(name string) any { return n.Service(name) },
-		Fatal:    fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
+		Params:    func(epoch consensus.Epoch) map[string]string { return view.Params(n.log.Segments(), kind.Name, epoch) },
+		Registry:  n.registryBlock,
+		Status:    func() consensus.Status { return n.log.Status() },
+		Segments:  func() []consensus.Segment { return n.log.Segments() },
+		Dial:      n.dialer(kind.Name),
+		MayAppend: n.mayAppend,
+		LocalDir:  local,
+		Service:   func(name string) any { return n.Service(name) },
+		Fatal:     fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
 	}
 	if n.peers != nil {
 		env.NodeKey = n.peers.publicKey()
@@ -304,7 +310,7 @@ func (n *Node) openAside(name, dir string) (view.App, error) {
 	if err != nil {
 		return nil, err
 	}
-	return n.openApp(kind, dir, prometheus.NewRegistry(), func(error) {}) // the caller gets the errors of its reads
+	return n.openApp(kind, dir, "", prometheus.NewRegistry(), func(error) {}) // the caller gets the errors of its reads
 }
 
 // essential returns the essential application that is a T.

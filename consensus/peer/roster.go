@@ -20,6 +20,9 @@ type Rights struct {
 // stranger reports whether r grants nothing.
 func (r Rights) stranger() bool { return !r.read && !r.append && len(r.order) == 0 }
 
+// MayAppend reports whether r grants appending records.
+func (r Rights) MayAppend() bool { return r.append }
+
 // orders reports whether r grants taking part in ordering an epoch.
 func (r Rights) orders(identity consensus.Digest) bool { return slices.Contains(r.order, identity) }
 

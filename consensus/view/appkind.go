@@ -51,6 +51,9 @@ type AppKind struct {
 	// application must be in the genesis and cannot be removed. The log keeps its payloads.
 	Essential bool
 
+	// Local gives the application an AppEnv.LocalDir.
+	Local bool
+
 	// Doc is the comment of the application's section in config.toml, which has its Name.
 	Doc string
 	// Settings returns a pointer to a new struct with the defaults of a node's settings. Package
@@ -118,6 +121,12 @@ type AppEnv struct {
 	Segments func() []consensus.Segment // of the log
 	// Dial connects to this application on another member (PeerServer). ctx bounds only the dial.
 	Dial func(ctx context.Context, to consensus.Member) (net.Conn, error)
+	// MayAppend reports whether another node may append to the log: a member, or a listed observer.
+	MayAppend func(node ed25519.PublicKey) bool
+	// LocalDir is an existing folder in FS for files that belong to this node and not to the state,
+	// such as accepted commands that are not ordered yet. No snapshot, restore or repair touches it.
+	// It is "" without AppKind.Local, and if the node has no home or does not serve this state.
+	LocalDir string
 	// Service returns a service of the node by its name, or nil. The services are open when the host
 	// begins to play the log.
 	Service func(name string) any

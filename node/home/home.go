@@ -56,6 +56,9 @@ func (h Home) SnapshotsDir() string { return filepath.Join(string(h), "snapshots
 // RegistryDir is the folder with the names and ABIs of contracts.
 func (h Home) RegistryDir() string { return filepath.Join(string(h), "registry") }
 
+// LocalDir is the folder for an application's files that no restore replaces.
+func (h Home) LocalDir(app string) string { return filepath.Join(string(h), "local", app) }
+
 // EngineDir is the folder for an engine's own files.
 func (h Home) EngineDir(engine string) string { return filepath.Join(h.DataDir(), engine) }
 
