@@ -26,7 +26,7 @@ var errImported = errors.New("ledger: the chain was imported, so there is no log
 // Kind declares the ledger to a program. Its settings are an *Options.
 func Kind() view.AppKind {
 	return view.AppKind{
-		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true,
+		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true, Local: true,
 		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe,
 		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
@@ -47,6 +47,8 @@ type app struct {
 
 var _ interface {
 	view.Worker
+	view.Finisher
+	view.PeerServer
 	view.Blockchain
 	view.RegistrySource
 } = (*app)(nil)
@@ -64,6 +66,7 @@ func openApp(env view.AppEnv) (view.App, error) {
 	}
 	opts := *env.Settings.(*Options)
 	opts.Fatal, opts.Logger, opts.Pool.Logger, opts.Registerer = env.Fatal, env.Logger, env.Logger, env.Metrics
+	placePool(&opts.Pool, env)
 	opts.Turn = func(block uint64) (int, bool) { return heartbeatTurn(env, block) }
 	if g.Ledger.Imported && !env.Offline {
 		env.Logger.Warn("this chain was imported: the node serves it but includes no transactions")
@@ -139,6 +142,7 @@ func (a *app) Replica(ctx context.Context, dir string) (view.App, error) {
 	}
 	opts := a.opts
 	opts.Registerer, opts.Pool.Registerer = nil, nil
+	opts.Pool.Dir, opts.Pool.Network = "", nil
 	l, err := Open(dir, a.genesis, opts)
 	if err != nil {
 		return nil, err

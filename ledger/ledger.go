@@ -53,7 +53,7 @@ type Options struct {
 	// ForkURL is the upstream of the Forks that Kind opens; "": the upstream of the last run.
 	ForkURL string
 
-	Pool    txpool.Options        `section:"pool" doc:"Transactions that wait to be ordered. Each node has its own pool."`
+	Pool    txpool.Options        `section:"pool" doc:"Transactions that wait to be ordered. All nodes should have the same settings."`
 	Batcher txpool.BatcherOptions `section:"batcher" doc:"How the node combines waiting transactions into records of the shared log."`
 
 	// Fatal is called when the store fails to write in the background. It must end the process. nil:
@@ -167,7 +167,10 @@ func (l *Ledger) open() (err error) {
 	if err := l.recover(); err != nil {
 		return err
 	}
-	l.pool = txpool.New(poolChain{l}, l.opts.Pool)
+	l.opts.Pool.Rewinds = l.dev != nil
+	if l.pool, err = txpool.Open(poolChain{l}, l.opts.Pool); err != nil {
+		return err
+	}
 	if l.dev != nil {
 		l.pool.Pause(l.dev.cheats.Load().Manual)
 	}
@@ -209,13 +212,13 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 	g, ctx := errgroup.WithContext(ctx)
 	// An imported chain orders nothing: transactions stay in the pool.
 	if !l.genesis.Ledger.Imported {
-		batcher := txpool.NewBatcher(l.pool, l.propose, batching)
-		g.Go(func() error { return ignoreEnd(ctx, batcher.Run(ctx)) })
+		g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, player, batching)) })
 		g.Go(func() error { l.beat(ctx, log); return nil })
 	}
 	if l.dev != nil {
 		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
 	}
+	g.Go(func() error { l.pool.Run(ctx); return nil })
 	g.Go(func() error { return l.keepDurable(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
 	return g.Wait()
@@ -330,10 +333,9 @@ func (l *Ledger) Close() error {
 		return nil
 	}
 	l.exec.closed = true
-	if err := l.writer.stop(); err != nil {
+	if err := errors.Join(l.writer.stop(), l.pool.Close()); err != nil {
 		return errors.Join(err, l.store.close())
 	}
-	l.pool.Close()
 	err := putApplied(l.store.db, l.Applied())
 	return errors.Join(err, l.store.close())
 }

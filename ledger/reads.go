@@ -194,10 +194,11 @@ func (l *Ledger) Code(hash common.Hash) []byte { return rawdb.ReadCode(l.store.d
 // TransactionStatus returns the state of a transaction that this node received or that a block
 // holds.
 func (l *Ledger) TransactionStatus(hash common.Hash) TransactionStatus {
+	s := l.pool.Status(hash) // first, because the transaction may move from the pool into a block
 	if _, blockHash, _, _, ok := l.Transaction(hash); ok {
 		return TransactionStatus{State: TransactionIncluded, BlockHash: blockHash}
 	}
-	switch s := l.pool.Status(hash); s.State {
+	switch s.State {
 	case txpool.StatePending, txpool.StateQueued:
 		return TransactionStatus{State: TransactionPending, Reason: s.Reason}
 	case txpool.StateInFlight:

@@ -72,8 +72,7 @@ const (
 	TransactionDropped                          // left the pool without being included
 )
 
-// TransactionStatus is the answer of ledger_transactionStatus. The pool is local to a node, so only
-// Included means the same on every node.
+// TransactionStatus is the answer of ledger_transactionStatus.
 type TransactionStatus struct {
 	State     TransactionState
 	Reason    string      // why it was dropped, or what it waits for; else empty

@@ -1,13 +1,17 @@
 package rpc
 
 import (
+	"context"
 	"crypto/ed25519"
 	"encoding/hex"
+	"errors"
 	"net"
 	"strconv"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Network is the part of the connections to other nodes that admin_ and net_peerCount use. Its
@@ -37,9 +41,9 @@ type noNetwork struct{}
 func (noNetwork) Self() NodeInfo    { return NodeInfo{} }
 func (noNetwork) Peers() []PeerInfo { return nil }
 
-// adminAPI is the admin_ namespace with go-ethereum's forms: this node and its connections. It is
-// read-only; log_reconfigure changes members. The fields for enode addresses are empty, because
-// nodes do not use devp2p.
+// adminAPI is the admin_ namespace with go-ethereum's forms: this node and its connections.
+// log_reconfigure changes members. The fields for enode addresses are empty, because nodes do not
+// use devp2p.
 type adminAPI struct{ *node }
 
 // nodeInfo is the answer of admin_nodeInfo.
@@ -138,4 +142,20 @@ func (api *adminAPI) Peers() []peerInfo {
 		}
 	}
 	return infos
+}
+
+// DropTransaction removes a waiting transaction from all nodes, also from those that are down. It
+// returns false if the transaction does not wait. The sender's later transactions then wait for the
+// free nonce. Under an engine that tolerates lies, the error may ask for the same call on more
+// members. Only authenticated or local clients may call this
+// method, and only on a member.
+func (api *adminAPI) DropTransaction(ctx context.Context, hash common.Hash) (bool, error) {
+	if !jsonrpc.CallerOf(ctx).Trusted() {
+		return false, errors.New("only authenticated or local clients may drop a transaction")
+	}
+	dropped, err := api.pool.DropEverywhere(ctx, hash)
+	if dropped {
+		api.opts.Logger.Info("transaction dropped by an operator", "tx", hash)
+	}
+	return dropped, err
 }

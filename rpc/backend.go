@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/ledger"
+	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
 )
 
@@ -80,12 +81,29 @@ type Backend interface {
 	Verify(ctx context.Context, q ledger.VerifyQuery) (ledger.Verified, error)
 }
 
-// Pool is the transaction pool of this node; *txpool.Pool implements it. Its methods may be called
+// Pool is the transaction pool; *txpool.Pool implements it and has the contracts. Its methods may be called
 // concurrently.
 type Pool interface {
-	// Add accepts a transaction. Errors are go-ethereum's sentinels, possibly wrapped, with their
+	// Submit accepts a transaction. Errors are go-ethereum's sentinels, possibly wrapped, with their
 	// texts.
-	Add(tx *types.Transaction) error
+	Submit(ctx context.Context, tx *types.Transaction, arrived time.Time) error
+	// Write and Flush put the accepted transactions into the journal; Flush also syncs it.
+	Write() error
+	Flush(ctx context.Context) error
+	// Await returns once the pool does not hold a transaction.
+	Await(ctx context.Context, hash common.Hash) error
+
+	// Networked reports whether there may be other nodes.
+	Networked() bool
+	// Sync waits a bounded time for their blocks, and for the waiting transactions that q selects.
+	Sync(ctx context.Context, q txpool.Query)
+	// Current follows Sync, and returns an error if this node stays behind them.
+	Current(ctx context.Context) error
+	// Reach waits for a block.
+	Reach(ctx context.Context, block uint64) error
+	// DropEverywhere drops a waiting transaction on all nodes, and reports whether there was one.
+	DropEverywhere(ctx context.Context, hash common.Hash) (bool, error)
+
 	// Get returns the pooled transaction with this hash, or nil.
 	Get(hash common.Hash) *types.Transaction
 	// Nonce returns the next nonce of an account, counting the pool's transactions that follow the

@@ -17,7 +17,8 @@
 // 0. "pending" is the block that would follow if it were ordered now. It has the head's state and
 // no transactions, since only the log decides which come next, but its number, time and fees are
 // those of the next block. Calls on "pending" run in that block, and so do estimates on the head. A
-// pending nonce includes the pool of this node.
+// pending nonce includes the pool. In a network, a call first fetches what it needs from the other
+// nodes (catchup.go).
 //
 // Invariants:
 //

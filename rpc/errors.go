@@ -62,7 +62,7 @@ func limitExceeded(format string, args ...any) error {
 	return jsonrpc.Errorf(jsonrpc.CodeLimitExceeded, format, args...)
 }
 
-func syncTimeoutError(hash common.Hash, timeout time.Duration) error {
+func syncTimeoutError(hash common.Hash, timeout time.Duration) *jsonrpc.Error {
 	return &jsonrpc.Error{
 		Code:    codeSyncTimeout,
 		Message: fmt.Sprintf("The transaction was added to the transaction pool but wasn't processed in %v", timeout),

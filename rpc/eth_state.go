@@ -67,7 +67,7 @@ func storageKey(s string) (common.Hash, error) {
 }
 
 // GetTransactionCount returns an account's nonce. For "pending" it is the next nonce after the
-// transactions in this node's pool.
+// transactions in the pool.
 func (api *stateAPI) GetTransactionCount(ctx context.Context, account common.Address, ref *gethrpc.BlockNumberOrHash) (nonce hexutil.Uint64, err error) {
 	if isPending(ref) {
 		return hexutil.Uint64(api.pool.Nonce(account)), nil

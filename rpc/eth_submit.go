@@ -1,17 +1,21 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	gethmath "github.com/ethereum/go-ethereum/common/math"
+	gethpool "github.com/ethereum/go-ethereum/core/txpool"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
 )
@@ -26,7 +30,8 @@ type submitAPI struct {
 
 func newSubmitAPI(n *node) *submitAPI { return &submitAPI{n, new(sync.Mutex)} }
 
-// SendRawTransaction adds a signed transaction to the pool and returns its hash.
+// SendRawTransaction adds a signed transaction to the pool and returns its hash. The transaction
+// then survives a crash of the node. With rpc.acknowledge = "ordered" it is in a block.
 func (api *submitAPI) SendRawTransaction(ctx context.Context, raw hexutil.Bytes) (common.Hash, error) {
 	tx, err := decodeTransaction(raw)
 	if err != nil {
@@ -46,19 +51,70 @@ func decodeTransaction(raw []byte) (*types.Transaction, error) {
 	return tx, err
 }
 
+// submit gives a transaction to the pool. The answer to the running call then waits until the node
+// can promise the transaction (Options.Acknowledge).
 func (n *node) submit(ctx context.Context, tx *types.Transaction) (common.Hash, error) {
+	hash, err := tx.Hash(), n.accept(ctx, tx)
+	known := errors.Is(err, gethpool.ErrAlreadyKnown)
+	if err != nil && !known {
+		return common.Hash{}, err
+	}
+	promise := n.journal
+	if n.opts.Acknowledge == acknowledgeOrdered {
+		promise, err = func(ctx context.Context) error { return n.awaitOrder(ctx, hash) }, nil
+	}
+	// Clients take "already known" for a promise too.
+	if err := cmp.Or(jsonrpc.BeforeAnswer(ctx, promise), err); err != nil {
+		return common.Hash{}, err
+	}
+	return hash, nil
+}
+
+// accept gives a transaction to the pool, and promises nothing.
+func (n *node) accept(ctx context.Context, tx *types.Transaction) error {
 	if !tx.Protected() && !n.opts.AllowUnprotected {
-		return common.Hash{}, errors.New("only replay-protected (EIP-155) transactions allowed over RPC")
+		return errors.New("only replay-protected (EIP-155) transactions allowed over RPC")
 	}
 	if err := n.warm(ctx, tx); err != nil {
-		return common.Hash{}, err
+		return err
 	}
-	if err := n.pool.Add(tx); errors.Is(err, consensus.ErrNoSpace) {
-		return common.Hash{}, limitExceeded("%v", err)
-	} else if err != nil {
-		return common.Hash{}, err
+	err := n.pool.Submit(ctx, tx, jsonrpc.Arrival(ctx))
+	if errors.Is(err, consensus.ErrNoSpace) {
+		return limitExceeded("%v", err)
 	}
-	return tx.Hash(), nil
+	return err
+}
+
+// journal returns once the journal has the accepted transactions.
+func (n *node) journal(ctx context.Context) error {
+	if n.opts.Acknowledge == acknowledgeWritten {
+		return n.pool.Write()
+	}
+	return n.pool.Flush(ctx)
+}
+
+// awaitOrder returns nil once a transaction is in a block. If the transaction still waits after
+// SyncTimeout, as for a missing nonce, it stays in the pool, and the error says so.
+func (n *node) awaitOrder(ctx context.Context, hash common.Hash) error {
+	bounded, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(n.opts.SyncTimeout))
+	defer cancel()
+	if n.pool.Await(bounded, hash) != nil {
+		if err := n.journal(ctx); err != nil {
+			return err
+		}
+	}
+	switch s := n.backend.TransactionStatus(hash); s.State {
+	case ledger.TransactionIncluded:
+		return nil
+	case ledger.TransactionPending, ledger.TransactionInFlight:
+		err := syncTimeoutError(hash, n.opts.SyncTimeout)
+		if s.Reason != "" {
+			err.Message += ": it " + s.Reason
+		}
+		return err
+	default:
+		return errors.New(strings.TrimSuffix("the transaction was dropped: "+s.Reason, ": "))
+	}
 }
 
 // SendRawTransactionSync submits a signed transaction and waits for its receipt (EIP-7966), for at
@@ -78,8 +134,11 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 	}
 	included, forget := api.hub.await(tx.Hash())
 	defer forget()
-	hash, err := api.submit(ctx, tx)
-	if err != nil {
+	// A receipt needs no journal. Every other answer after an accepted transaction does.
+	hash, err := tx.Hash(), api.accept(ctx, tx)
+	if errors.Is(err, gethpool.ErrAlreadyKnown) {
+		return nil, cmp.Or(api.journal(ctx), err)
+	} else if err != nil {
 		return nil, err
 	}
 	timer := time.NewTimer(wait)
@@ -91,7 +150,7 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 		if r := api.receipt(hash); r != nil {
 			return r, nil
 		}
-		return nil, syncTimeoutError(hash, wait)
+		return nil, cmp.Or[error](api.journal(ctx), syncTimeoutError(hash, wait))
 	case <-api.hub.done:
 		return nil, jsonrpc.ErrStopping
 	case <-ctx.Done():

@@ -62,7 +62,7 @@ func (h *hub) run(ctx context.Context) error {
 	heads := make(chan ledger.HeadEvent, 16)
 	headSub := h.backend.SubscribeHeads(heads)
 	defer headSub.Unsubscribe()
-	txs := make(chan []*types.Transaction, 16)
+	txs := make(chan []*types.Transaction, maxIntakeTransactions) // another node may send its whole pool at once
 	txSub := h.pool.SubscribeTransactions(txs)
 	defer txSub.Unsubscribe()
 	// Read after subscribing, so that no head is missed.

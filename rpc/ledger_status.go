@@ -33,8 +33,8 @@ type transactionStatus struct {
 	BlockHash *common.Hash `json:"blockHash,omitempty"` // the block with the transaction
 }
 
-// TransactionStatus returns the state of a transaction on this node. Only "included" is the same on
-// every node.
+// TransactionStatus returns the state of a transaction. "inflight" means that this node is appending
+// it; other nodes say "pending".
 func (api *ledgerAPI) TransactionStatus(hash common.Hash) transactionStatus {
 	s := api.backend.TransactionStatus(hash)
 	answer := transactionStatus{Status: transactionStates[s.State], Reason: s.Reason}

@@ -3,7 +3,9 @@ package rpc
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -16,6 +18,9 @@ import (
 // Options select what a Service exposes, and its limits. Zero means the default. The tagged fields
 // are settings of the section [rpc].
 type Options struct {
+	Acknowledge string `setting:"acknowledge" range:"written|synced|ordered" doc:"When a client gets the hash of its transaction. written: it is in the node's journal, and survives kill -9; a power failure may lose the last 100 ms. synced: it also survives a power failure. ordered: it is in a block, and survives the loss of this node."`
+	Latest      string `setting:"latest" range:"node|network" doc:"Whose newest block a call means by latest or pending. node: this node's, which may be some milliseconds behind. network: each call first asks the other nodes. Nonces always do."`
+
 	AllowUnprotected bool `setting:"allow_unprotected" doc:"Accept legacy transactions without a chain id (before EIP-155). Deployments by accounts without a key need them, such as ERC-1820 and CreateX. Anybody can send them to other chains again."`
 	JSTracers        bool `setting:"js_tracers" doc:"Let clients of the namespace debug run tracers in JavaScript. Some bundlers and explorers need them. Each runs in a process of its own, with twice rpc.trace_memory."`
 
@@ -49,7 +54,7 @@ type Options struct {
 
 	MaxQueueBytes   int           // unsent, per subscription. Default 4 MiB; with Cheats 256 MiB
 	FilterTimeout   time.Duration // after which an unpolled filter is removed. Default 5 min
-	SyncTimeout     time.Duration // default for eth_sendRawTransactionSync. Default 20 s
+	SyncTimeout     time.Duration // default for eth_sendRawTransactionSync, and the wait for "ordered". Default 20 s
 	MaxSyncTimeout  time.Duration // default 1 min
 	MaxLogCriteria  int           // addresses, or topics of one position. Default 1000
 	MaxFeeHistory   uint64        // blocks. Default 1024
@@ -66,7 +71,18 @@ func DefaultOptions() Options {
 	return o
 }
 
+// The values of Options.Acknowledge and Options.Latest.
+const (
+	acknowledgeWritten = "written"
+	acknowledgeSynced  = "synced"
+	acknowledgeOrdered = "ordered"
+
+	latestOfNode    = "node"
+	latestOfNetwork = "network"
+)
+
 func (o *Options) defaultSettings() {
+	o.Acknowledge, o.Latest = cmp.Or(o.Acknowledge, acknowledgeWritten), cmp.Or(o.Latest, latestOfNode)
 	o.MaxFilters = cmp.Or(o.MaxFilters, 4096)
 	o.MaxClientFilters = cmp.Or(o.MaxClientFilters, 1024)
 	o.CallGas = cmp.Or(o.CallGas, 50_000_000)
@@ -102,6 +118,12 @@ func (o *Options) ensureDefaults() {
 func (o *Options) validate() error {
 	if min(o.MaxFilters, o.MaxClientFilters, o.MaxQueueBytes, o.MaxLogs, o.MaxLogCriteria, o.MaxTraceBytes, o.MaxTraces) < 0 {
 		return errors.New("a limit is negative")
+	}
+	if !slices.Contains([]string{acknowledgeWritten, acknowledgeSynced, acknowledgeOrdered}, o.Acknowledge) {
+		return fmt.Errorf("unknown value %q of Acknowledge", o.Acknowledge)
+	}
+	if o.Latest != latestOfNode && o.Latest != latestOfNetwork {
+		return fmt.Errorf("unknown value %q of Latest", o.Latest)
 	}
 	return nil
 }

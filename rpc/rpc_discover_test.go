@@ -104,6 +104,7 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	}{
 		{"admin_nodeInfo", nil},
 		{"admin_peers", nil},
+		{"admin_dropTransaction", []any{alice.transfer(9).Hash()}},
 		{"ledger_transactionStatus", []any{tx.Hash()}},
 		{"ledger_transactionStatus", []any{alice.transfer(9).Hash()}},
 		{"ledger_permissions", []any{alice.address}},

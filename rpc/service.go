@@ -86,6 +86,9 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 	}
 	n.register()
 	n.registerFrequent()
+	if pool.Networked() && opts.Cheats == nil { // a development chain has a hook of its own, and no peers
+		server.SetHook(newCatchUp(n).hook)
+	}
 	server.Handle("/registry", http.HandlerFunc(s.serveRegistry))
 	server.Handle(sourcifyPath, http.HandlerFunc(s.serveSourcify))
 	server.ExtendTimeout(max(opts.TraceTimeout, opts.MaxSyncTimeout))

@@ -9,7 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 )
 
-// txpoolAPI is the txpool_ namespace: the pool of this node.
+// txpoolAPI is the txpool_ namespace: the waiting transactions of all nodes.
 type txpoolAPI struct{ *node }
 
 // byNonce maps nonces in decimal to the transactions of an account.

@@ -49,11 +49,19 @@ type Skipped struct {
 // when the account's delegated code creates a contract. The pool is not notified of that, but
 // discovers it through the first two reasons.
 func (p *Pool) Applied(a Applied) {
+	defer p.writeRewindable()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.head.Store(a.Header)
 	p.mu.applied++
 	now := p.opts.Now()
+	if p.mu.progress = now; p.mu.moved != nil {
+		close(p.mu.moved)
+		p.mu.moved = nil
+	}
+	if p.Networked() {
+		p.announceUnseen(a.Included)
+	}
 	touched := make([]*sender, 0, len(a.Included)+len(a.Skipped))
 	for _, tx := range a.Included {
 		if s := p.included(tx); s != nil {
@@ -65,6 +73,8 @@ func (p *Pool) Applied(a Applied) {
 			s := p.mu.senders[e.from]
 			p.skipped(s, e, skipped.Err, len(a.Included) == 0, now)
 			touched = append(touched, s)
+		} else if p.Networked() && final(skipped.Err) && !p.mu.dropped.Contains(skipped.Hash) {
+			p.mu.dropped.Add(skipped.Hash, skipped.Err) // as on the node that had it
 		}
 	}
 	for i, s := range touched {
@@ -74,6 +84,33 @@ func (p *Pool) Applied(a Applied) {
 	}
 	p.expire(now)
 	p.signal(true)
+}
+
+// announceUnseen announces the transactions of a block that reach this node only now.
+func (p *Pool) announceUnseen(included []*types.Transaction) {
+	var unseen []*types.Transaction
+	for _, tx := range included {
+		if e := p.mu.all[tx.Hash()]; e == nil || !e.announced {
+			unseen = append(unseen, tx)
+		}
+	}
+	if unseen != nil {
+		p.feed.send(unseen)
+	}
+}
+
+// final reports whether a transaction that was skipped for a reason is always dropped.
+func final(reason error) bool {
+	return !slices.ContainsFunc([]error{core.ErrNonceTooHigh, core.ErrInsufficientFunds, core.ErrInsufficientFundsForTransfer, core.ErrGasLimitReached},
+		func(passing error) bool { return errors.Is(reason, passing) })
+}
+
+// writeRewindable writes the journal of a chain that may rewind. So a transaction that has left the
+// pool cannot return with its nonce.
+func (p *Pool) writeRewindable() {
+	if p.opts.Rewinds {
+		_ = p.Write() // a failure has ended the process
+	}
 }
 
 // Changed tells the pool that accounts have changed in another way than Applied says; without
@@ -88,6 +125,7 @@ func (p *Pool) Changed(addresses ...common.Address) error {
 	if err != nil {
 		return err
 	}
+	defer p.writeRewindable()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.applied++
@@ -98,7 +136,7 @@ func (p *Pool) Changed(addresses ...common.Address) error {
 		}
 		s.account, s.fresh, s.checked, s.hold = accounts[i], true, p.mu.applied, free
 		s.nonce, s.ready = s.account.nonce, 0
-		s.advance(s.nonce, func(e *entry) { p.leave(e, usedNonce(s.nonce, e.nonce)) })
+		s.advance(s.nonce, func(e *entry) { p.leave(s, e, usedNonce(s.nonce, e.nonce)) })
 		p.refresh(s)
 	}
 	p.signal(true)
@@ -121,8 +159,8 @@ func (p *Pool) included(tx *types.Transaction) *sender {
 	if s == nil {
 		return nil
 	}
-	s.fresh = false
-	s.advance(tx.Nonce()+1, func(e *entry) { p.leave(e, usedNonce(tx.Nonce()+1, e.nonce)) })
+	s.fresh, s.setback = false, false
+	s.advance(tx.Nonce()+1, func(e *entry) { p.leave(s, e, usedNonce(tx.Nonce()+1, e.nonce)) })
 	return s
 }
 
@@ -139,6 +177,7 @@ func (p *Pool) skipped(s *sender, e *entry, reason error, unused bool, now time.
 			p.hold(s, strayNonce, now)
 		}
 	case errors.Is(reason, core.ErrInsufficientFunds), errors.Is(reason, core.ErrInsufficientFundsForTransfer):
+		s.setback = true
 		p.hold(s, lacksFunds, now)
 	case errors.Is(reason, core.ErrGasLimitReached):
 		if unused { // the limit was lowered, and no header has shown it yet
@@ -153,8 +192,8 @@ func (p *Pool) skipped(s *sender, e *entry, reason error, unused bool, now time.
 // queued.
 func (p *Pool) drop(s *sender, e *entry, reason error, now time.Time) {
 	i, _ := s.find(e.nonce)
-	s.since = now
-	p.leave(s.remove(i), reason)
+	s.since, s.setback = now, true
+	p.leave(s, s.remove(i), reason)
 	p.opts.Logger.Debug("transaction dropped", "tx", e.hash, "sender", s.address, "nonce", e.nonce, "err", reason)
 }
 
@@ -214,7 +253,7 @@ func (p *Pool) reconsider(s *sender) {
 		if s.account.nonce < s.nonce && s.fresh {
 			s.nonce, s.ready = s.account.nonce, 0
 		}
-		s.advance(s.account.nonce, func(e *entry) { p.leave(e, usedNonce(s.account.nonce, e.nonce)) })
+		s.advance(s.account.nonce, func(e *entry) { p.leave(s, e, usedNonce(s.account.nonce, e.nonce)) })
 		s.hold = free
 		return
 	}

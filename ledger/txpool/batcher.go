@@ -371,10 +371,15 @@ func (b *Batcher) start(ctx context.Context, t *taken, now time.Time) {
 func (t *taken) raws() [][]byte {
 	raw := make([][]byte, len(t.txs))
 	for i, tx := range t.txs {
-		var err error
-		if raw[i], err = tx.MarshalBinary(); err != nil {
-			panic(fmt.Sprintf("txpool: transaction %v was accepted but does not encode: %v", tx.Hash(), err))
-		}
+		raw[i] = encodingOf(tx)
+	}
+	return raw
+}
+
+func encodingOf(tx *types.Transaction) []byte {
+	raw, err := tx.MarshalBinary()
+	if err != nil {
+		panic(fmt.Sprintf("txpool: transaction %v was accepted but does not encode: %v", tx.Hash(), err))
 	}
 	return raw
 }

@@ -330,7 +330,7 @@ func TestBatcherExpires(t *testing.T) {
 func TestTogether(t *testing.T) {
 	const clients, each = 8, 60
 	chain := newChain()
-	p := New(chain, Options{})
+	p := newPool(chain, Options{})
 	ctx, cancel := context.WithCancel(t.Context())
 	var order sync.Mutex // the ledger's one goroutine
 	propose := func(ctx context.Context, payload []byte) error {

@@ -27,7 +27,7 @@ func transferring(n int) []*types.Transaction {
 func filled(b *testing.B, txs []*types.Transaction) *Pool {
 	chain := newChain()
 	chain.header.GasLimit = 150_000_000
-	p := New(chain, Options{})
+	p := newPool(chain, Options{})
 	for _, tx := range txs {
 		if err := p.Add(tx); err != nil {
 			b.Fatal(err)

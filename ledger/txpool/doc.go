@@ -1,6 +1,5 @@
-// Package txpool holds the transactions that a node has accepted and the shared log has not ordered
-// yet, and appends them to the log in batches. The pool is local: other nodes do not see it, and
-// blocks do not depend on it.
+// Package txpool holds the transactions that the network has accepted and the shared log has not
+// ordered yet, and appends them to the log in batches. Blocks do not depend on the pool.
 //
 //	Add ──► checks ──► Pool ──► take ──► Batcher ──► Propose ──► shared log
 //	                    ▲                   │                        │
@@ -41,12 +40,33 @@
 // delegation, as in go-ethereum: sweeping such an account costs a few skipped transactions, but no
 // gossip and no block space.
 //
+// # Promises and copies
+//
+// A node that gives a client a hash promises the transaction: it is the node's own, and is in its
+// journal (journal.go). The other nodes hold copies, in memory. Each node has a link to each member
+// (link.go), and members relay for the observers.
+//
+// The common transaction is executable, and its sender uses one node. It reaches the others only
+// through the log, so nothing is sent or verified twice. A node shares a transaction in three cases:
+//
+//	at once        it follows a gap, fills one or replaces another, or its sender has copies here
+//	on a question  a client of another node asks for its sender, its hash or the whole pool (Sync)
+//	after 1 s      the log orders nothing
+//
+// The node that owns a sender's first transaction appends all executable ones, copies included. So
+// nonces that arrive at different nodes share a batch, and only one node appends it. If the first
+// transaction stays for a second, every node appends it; the log skips the duplicates.
+//
+// docs/adr/016-one-pool.md has the alternatives, and the powers of a lying member.
+//
 // # Invariants
 //
-//  1. An accepted transaction stays in the pool until it is included or dropped. The bounded
-//     history keeps the reason of a drop. A transaction is dropped only if its nonce is used, if it
-//     is permanently invalid, if it was replaced, or if it was queued and was evicted or exceeded
-//     the TTL. Executable transactions are never evicted.
+//  1. An own transaction stays in the pool, across restarts too, until it is included or dropped.
+//     It is dropped only if its nonce is used, if it is permanently invalid, if its sender replaced
+//     it or an operator dropped it, or if it was queued for the TTL. A full pool refuses new
+//     transactions. It evicts only the queued transactions of a sender with a setback: an earlier
+//     transaction was dropped, or reached its turn without funds. The bounded history keeps the
+//     reason of a drop.
 //  2. A sender is in at most one append in flight, since the log may reorder two. Within a batch, a
 //     sender's nonces are consecutive and start at its first pooled nonce, which is its nonce at
 //     the head as far as the pool knows.
@@ -55,18 +75,28 @@
 //     have been ordered, and then the second copy is skipped.
 //  4. The gas limits of a batch add up to at most the block gas limit, and the payload decodes
 //     within the limits of package batch.
-//  5. Memory is bounded: transactions by count and bytes, in total and per sender; senders by their
-//     transactions or an append in flight; the history of drops by its size; a subscriber by its
-//     channel.
+//  5. Memory is bounded: transactions by count and bytes, per room and per sender; senders by their
+//     transactions or an append in flight; the history of drops and each member's votes by their
+//     size; a subscriber by its channel; a link by its queues.
 //  6. Work under the lock is proportional to the operation: a transaction, a batch, the
 //     transactions of a block, or the queued transactions of one expiring sender, but never the
-//     whole pool. Content and Inspect are the exceptions, and take visits every sender with a long
-//     backlog.
+//     whole pool. The exceptions are Content, Inspect, a new link, a question for all transactions
+//     and a rewrite of the journal. Also, take visits every sender with a long backlog.
+//  7. Each other node has its own room for copies. So its flood displaces and blocks neither own
+//     transactions nor the copies of a third node.
+//  8. Among the transactions for a nonce, every node keeps the one with the highest fee cap, then
+//     tip, then stamp, then hash. A transaction that any node may be appending is not replaced or
+//     dropped for a client.
+//  9. A vote of another member drops a promised transaction only together with the votes of as many
+//     members as may lie (votes.go).
+//  10. After Sync, a node has every selected transaction that a linked node had accepted before the
+//     call, or its block. The exceptions are a node that misses the deadline, and a full room.
 //
 // # Locks
 //
-// Pool.mu guards everything except the subscribers. These have feed.mu, which is locked inside mu.
-// No lock is held during calls out of the package: signature recovery, state reads and Propose
+// Pool.mu guards everything except the subscribers and the journal's file. The order is journal.mu,
+// Pool.mu, feed.mu.
+// Pool.mu is not held during calls out of the package: signature recovery, state reads and Propose
 // happen before or after, and a counter of applied entries shows whether the head moved meanwhile.
 // So Chain may take any lock, and Applied may be called under the ledger's lock.
 package txpool

@@ -15,6 +15,8 @@ import (
 var (
 	// errPoolFull: the pool is full, and no queued transaction can be evicted.
 	errPoolFull = errors.New("txpool is full")
+	// errQueueFull: the part of the pool for transactions after a gap is full.
+	errQueueFull = fmt.Errorf("%w: no room for more transactions that wait for an earlier nonce", errPoolFull)
 	// errReplaceInFlight: the transaction to be replaced is already being ordered, which cannot be
 	// undone. The error wraps txpool.ErrReplaceUnderpriced, whose text libraries know. A higher
 	// price does not help, but waiting does.
@@ -22,13 +24,13 @@ var (
 	// errClosed: the pool has been closed.
 	errClosed = errors.New("txpool is closed")
 
-	// errReplaced: replaced by a transaction with the same nonce and a higher price. Only a reason.
+	// errReplaced: replaced by a transaction with the same nonce. Only a reason.
 	errReplaced = errors.New("replaced")
-	// errEvicted: was queued and had to make room. Only a reason.
+	// errEvicted: was queued after a setback of its sender, and had to make room. Only a reason.
 	errEvicted = errors.New("evicted from the full pool")
 	// errExpired: was queued for longer than the TTL. Only a reason.
 	errExpired = errors.New("queued for too long")
-	// errRemoved: a client of a development chain has removed it. Only a reason.
+	// errRemoved: an operator or a client of a development chain has removed it. Only a reason.
 	errRemoved = errors.New("removed by a client")
 )
 
@@ -63,6 +65,9 @@ func label(err error) string {
 		{errRemoved, "removed"},
 		{errExpired, "expired"},
 		{errClosed, "closed"},
+		{errNoRoom, "no_room"},
+		{errOutranked, "outranked"},
+		{errAhead, "stamp_ahead"},
 	} {
 		if errors.Is(err, l.err) {
 			return l.name

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"math/big"
 	"slices"
 	"sync"
@@ -244,16 +245,22 @@ type fixture struct {
 func newFixture(t testing.TB, opts Options) *fixture {
 	f := &fixture{t: t, chain: newChain(), now: time.Unix(1_700_000_000, 0)}
 	opts.Now = func() time.Time { return f.now }
-	f.Pool = New(f.chain, opts)
+	f.Pool = newPool(f.chain, opts)
 	return f
 }
 
 func (f *fixture) add(txs ...*types.Transaction) {
 	f.t.Helper()
+	f.fill(txs...)
+	checkPool(f.t, f.Pool)
+}
+
+// fill is add without the recount.
+func (f *fixture) fill(txs ...*types.Transaction) {
+	f.t.Helper()
 	for _, tx := range txs {
 		require.NoError(f.t, f.Add(tx), "nonce %d", tx.Nonce())
 	}
-	checkPool(f.t, f.Pool)
 }
 
 // apply executes txs as one entry of the log.
@@ -341,6 +348,11 @@ func checkPool(t testing.TB, p *Pool) {
 			fail(s, "counts %+v, counted %+v", s.counted, c)
 		}
 		runs := s.flight == nil && s.hold == free && ready > 0
+		if yields := runs && !s.list[0].own() && !s.overdue; yields != s.links[yieldList].in {
+			fail(s, "yields %v, in the list %v", yields, !yields)
+		} else if yields {
+			runs = false
+		}
 		if runs != s.links[lineList].in || runs && s.waiting != ready || !runs && s.waiting != 0 {
 			fail(s, "runnable %v, in line %v, waiting %d of %d", runs, s.links[lineList].in, s.waiting, ready)
 		}
@@ -362,10 +374,8 @@ func checkPool(t testing.TB, p *Pool) {
 		t.Fatalf("pool counts %+v, %d bytes, %d waiting, %d in all; recounted %+v, %d, %d, %d",
 			p.mu.counts, p.mu.bytes, p.mu.waiting, len(p.mu.all), total, bytes, waiting, listed)
 	}
-	if listed > p.opts.MaxTransactions || bytes > p.opts.MaxBytes {
-		t.Fatalf("%d transactions of %d bytes are over the limits", listed, bytes)
-	}
-	for _, l := range []*senderList{&p.mu.line, &p.mu.held} {
+	checkRooms(t, p)
+	for _, l := range []*senderList{&p.mu.line, &p.mu.held, &p.mu.yielding} {
 		var last *sender
 		for s := l.front; s != nil; s = l.next(s) {
 			if s.links[l.which].prev != last || p.mu.senders[s.address] != s {
@@ -383,6 +393,38 @@ func checkPool(t testing.TB, p *Pool) {
 				t.Fatalf("heap %d is out of order at %d", h.which, i)
 			}
 		}
+	}
+}
+
+// checkRooms recounts the charges of the transactions.
+func checkRooms(t testing.TB, p *Pool) {
+	t.Helper()
+	loads, early, unshared := make(map[*room]load), load{}, 0
+	for _, s := range p.mu.senders {
+		var its sender
+		for _, e := range s.list {
+			loads[e.room] = loads[e.room].plus(e)
+			if e.early {
+				early, its.early = early.plus(e), its.early.plus(e)
+			}
+			if !e.own() {
+				its.copies++
+			}
+			if p.mu.unshared[e.hash] == e {
+				its.unshared++
+			}
+		}
+		if unshared += its.unshared; its.early != s.early || its.copies != s.copies || its.unshared != s.unshared {
+			t.Fatalf("sender %v has early %v, %d copies, %d unshared; counted %v, %d, %d", s.address, s.early, s.copies, s.unshared, its.early, its.copies, its.unshared)
+		}
+	}
+	for _, r := range append(slices.Collect(maps.Values(p.mu.rooms)), &p.mu.own) {
+		if r.load != loads[r] || !r.within(p.capacity()) && !p.restored {
+			t.Fatalf("room %q has %v, counted %v", r.node, r.load, loads[r])
+		}
+	}
+	if early != p.mu.early || unshared != len(p.mu.unshared) {
+		t.Fatalf("early %v, %d unshared; counted %v, %d", p.mu.early, len(p.mu.unshared), early, unshared)
 	}
 }
 

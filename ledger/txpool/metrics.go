@@ -11,6 +11,8 @@ type metrics struct {
 	rejected *prometheus.CounterVec
 	dropped  *prometheus.CounterVec
 	missed   prometheus.Counter
+	copies   *prometheus.CounterVec
+	late     prometheus.Counter
 
 	batchSize    prometheus.Histogram
 	batchSeconds prometheus.Histogram
@@ -30,6 +32,8 @@ func newMetrics(r prometheus.Registerer, p *Pool) *metrics {
 	gauge("queued", "Transactions that wait for an earlier nonce or for funds.", func() int { return p.mu.counts.queued })
 	gauge("inflight", "Transactions in an append that has not returned.", func() int { return p.mu.counts.inFlight })
 	gauge("bytes", "Sum of the encodings of all transactions.", func() int { return p.mu.bytes })
+	gauge("own", "Transactions that this node has promised. The others are copies.", func() int { return p.mu.own.count })
+	gauge("links", "Connections to the pools of other nodes.", func() int { return len(p.mu.links) })
 	gauge("senders", "Accounts with transactions in the pool.", func() int { return len(p.mu.senders) })
 
 	opts := func(subsystem, name, help string) prometheus.CounterOpts {
@@ -40,6 +44,8 @@ func newMetrics(r prometheus.Registerer, p *Pool) *metrics {
 		rejected: with.NewCounterVec(opts("txpool", "rejected_total", "Transactions refused, by reason."), []string{"reason"}),
 		dropped:  with.NewCounterVec(opts("txpool", "dropped_total", "Transactions dropped without being included, by reason."), []string{"reason"}),
 		missed:   with.NewCounter(opts("txpool", "missed_total", "Transactions not sent to a subscriber because it was too slow.")),
+		copies:   with.NewCounterVec(opts("txpool", "copies_total", "New transactions from other nodes: taken, or the reason for refusing them."), []string{"result"}),
+		late:     with.NewCounter(opts("txpool", "late_total", "Waits for the other nodes that ended at their deadline.")),
 
 		batchSize: with.NewHistogram(prometheus.HistogramOpts{Namespace: "ledgerd", Subsystem: "batcher", Name: "batch_transactions",
 			Help: "Transactions in a batch.", Buckets: []float64{1, 2, 5, 10, 20, 50, 100, 200, 500, 1000}}),

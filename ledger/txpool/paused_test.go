@@ -14,7 +14,7 @@ import (
 // nonce order of their senders, as many as fit into a block.
 func TestPaused(t *testing.T) {
 	chain := newChain()
-	pool := New(chain, Options{})
+	pool := newPool(chain, Options{})
 	pool.Pause(true)
 	poor, rich := newUser(1), newUser(2)
 	for _, u := range []user{poor, rich} {
@@ -47,7 +47,7 @@ func TestPaused(t *testing.T) {
 // TestChanged: after the state has changed by itself, the pool has the new nonces, lower ones too.
 func TestChanged(t *testing.T) {
 	chain := newChain()
-	pool := New(chain, Options{})
+	pool := newPool(chain, Options{})
 	u := newUser(1)
 	chain.nonces[u.address] = 5
 	for _, tx := range u.transfers(5, 3) {

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/txpool"
@@ -48,20 +49,32 @@ type Chain interface {
 
 // Options configure a Pool. Zero means the default.
 type Options struct {
-	MaxTransactions   int           `setting:"max_transactions" range:"1..10000000" doc:"Transactions in the pool."`
-	MaxBytes          int           `setting:"max_bytes,bytes" range:"1MiB..64GiB" doc:"Bytes of all transactions in the pool."`
+	MaxTransactions   int           `setting:"max_transactions" range:"1..10000000" doc:"Transactions that this node has accepted. Half of them may wait for a missing nonce. The copies from other nodes take about as much room again."`
+	MaxBytes          int           `setting:"max_bytes,bytes" range:"1MiB..64GiB" doc:"Bytes of these transactions."`
 	MaxPerSender      int           `setting:"max_per_sender" range:"1..10000000" doc:"Transactions of one sender in the pool."`
 	MaxBytesPerSender int           `setting:"max_bytes_per_sender,bytes" range:"128KiB..64GiB" doc:"Bytes of the transactions of one sender in the pool."`
 	QueueTTL          time.Duration `setting:"queue_ttl" range:"1s..720h" doc:"Time after which the pool drops a transaction that waits for a missing nonce."`
-	PriceBump         int           `setting:"price_bump" range:"1..1000" doc:"Percent by which a replacement must raise the fees of the transaction with the same nonce."`
+	PriceBump         int           `setting:"price_bump" range:"1..1000" doc:"Percent by which a replacement must raise the fees of the transaction with the same nonce. With a base fee of 0, the same fees suffice."`
 	MinTip            uint64        `setting:"min_tip" doc:"Minimum tip in wei."`
 
 	// DropHistory is the number of dropped transactions whose reason is kept. Default 16,384.
 	DropHistory int
 
+	// Dir is the existing folder of the journal, in FS. "": the pool is only in memory.
+	Dir string
+	FS  vfs.FS
+	// Fatal is called when the journal cannot write. It must end the process. nil: the process
+	// panics.
+	Fatal func(error)
+	// Rewinds means that the chain may return to an earlier block. The journal then records each
+	// included transaction, whose nonce may become unused again.
+	Rewinds bool
+	// Network has the other nodes. nil: there are none.
+	Network Network
+
 	// Signer recovers the senders. Default: the signer for the chain's rules.
 	Signer types.Signer
-	// Now is the clock, used only for the TTL. Default time.Now.
+	// Now is the clock for stamps and for the ages of transactions. Default time.Now.
 	Now        func() time.Time
 	Logger     *slog.Logger          // nil discards
 	Registerer prometheus.Registerer // nil: the metrics are not exported
@@ -95,6 +108,9 @@ func (o *Options) ensureDefaults() {
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+	if o.Fatal == nil {
+		o.Fatal = func(err error) { panic(err) }
+	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
@@ -120,12 +136,17 @@ func (o *Options) Validate() error {
 
 // Pool holds accepted transactions until they are ordered. All methods may be called concurrently.
 type Pool struct {
-	chain   Chain
-	opts    Options
-	signer  types.Signer
-	rules   txpool.ValidationOptions
-	metrics *metrics
-	feed    feed
+	chain    Chain
+	opts     Options
+	signer   types.Signer
+	rules    txpool.ValidationOptions
+	metrics  *metrics
+	feed     feed
+	journal  *journal // nil: none
+	restored bool     // the journal had transactions
+
+	started chan struct{} // closed by start, when the first links exist
+	start   func()
 
 	head atomic.Pointer[types.Header]
 	wake chan struct{} // tells the Batcher that there may be work for it
@@ -140,11 +161,26 @@ type Pool struct {
 		counts  // Invariant: pending + queued == len(all), inFlight <= pending
 		dropped lru.BasicLRU[common.Hash, error]
 
-		line    senderList // senders with executable transactions, longest waiting first
-		waiting int        // executable transactions of the senders in line
-		held    senderList // senders whose state must be read again, oldest read first
-		expiry  senderHeap // senders with queued transactions, earliest deadline first
-		crowds  senderHeap // the same senders, most queued transactions first
+		line     senderList // senders with executable transactions, longest waiting first
+		waiting  int        // executable transactions of the senders in line
+		held     senderList // senders whose state must be read again, oldest read first
+		yielding senderList // senders whose next transaction another node appends, longest waiting first
+		expiry   senderHeap // senders with queued transactions, earliest deadline first
+		crowds   senderHeap // the same senders, most evictable transactions first
+
+		own      room
+		early    load                   // the own transactions with custody.early
+		unshared map[common.Hash]*entry // the own transactions that were not offered to the links
+		noted    []record               // wait for the journal
+
+		roster Roster
+		links  []*link
+		rooms  map[source]*room                              // of other nodes
+		givers map[nodeID]bool                               // the nodes that had a link and the right to append
+		votes  map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
+
+		moved    chan struct{} // closed at the next Applied; nil: nobody waits
+		progress time.Time     // of the last Applied
 
 		paused  bool   // no transaction is given to the Batcher
 		applied uint64 // number of calls of Applied: the version of the pool's knowledge
@@ -152,11 +188,23 @@ type Pool struct {
 	}
 }
 
-// New returns an empty pool. It panics if opts is not valid.
-func New(chain Chain, opts Options) *Pool {
+// Open returns a pool with the transactions of its journal. Errors: invalid options,
+// consensus.ErrCorrupt or consensus.ErrVersion for the journal, and errors of the disk.
+func Open(chain Chain, opts Options) (*Pool, error) {
 	if err := opts.Validate(); err != nil {
-		panic(err)
+		return nil, err
 	}
+	p := newPool(chain, opts)
+	if opts.Dir != "" {
+		if err := p.openJournal(); err != nil {
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+// newPool returns an empty pool without a journal.
+func newPool(chain Chain, opts Options) *Pool {
 	opts.ensureDefaults()
 	if opts.Signer == nil {
 		opts.Signer = types.LatestSigner(chain.Config())
@@ -172,7 +220,18 @@ func New(chain Chain, opts Options) *Pool {
 	p.mu.all = make(map[common.Hash]*entry)
 	p.mu.senders = make(map[common.Address]*sender)
 	p.mu.dropped = lru.NewBasicLRU[common.Hash, error](opts.DropHistory)
-	p.mu.line.which, p.mu.held.which = lineList, heldList
+	p.mu.unshared = make(map[common.Hash]*entry)
+	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]bool)
+	p.mu.votes = make(map[nodeID]*lru.BasicLRU[common.Hash, uint64])
+	p.started = make(chan struct{})
+	p.start = sync.OnceFunc(func() { close(p.started) })
+	if p.Networked() {
+		p.mu.roster = opts.Network.Roster()
+	} else {
+		p.mu.roster.Member = true
+		p.start()
+	}
+	p.mu.line.which, p.mu.held.which, p.mu.yielding.which = lineList, heldList, yieldList
 	p.mu.expiry.which, p.mu.crowds.which = expiryHeap, crowdHeap
 	p.mu.wakeAt = math.MaxInt // until a Batcher runs
 	p.metrics = newMetrics(opts.Registerer, p)
@@ -180,14 +239,21 @@ func New(chain Chain, opts Options) *Pool {
 	return p
 }
 
-// Close refuses further transactions and ends the subscriptions. The pool's content can still be
-// read.
-func (p *Pool) Close() {
+// Close refuses further transactions, ends the subscriptions, and syncs the journal. The pool's
+// content can still be read.
+func (p *Pool) Close() error {
 	p.mu.Lock()
 	p.mu.closed = true
 	p.mu.Unlock()
 	p.feed.close()
+	if p.journal == nil {
+		return nil
+	}
+	return p.journal.close()
 }
+
+// Restored reports whether Open has found waiting transactions in the journal.
+func (p *Pool) Restored() bool { return p.restored }
 
 // Pause keeps executable transactions in the pool, or ends that.
 func (p *Pool) Pause(paused bool) {
@@ -195,189 +261,6 @@ func (p *Pool) Pause(paused bool) {
 	defer p.mu.Unlock()
 	p.mu.paused = paused
 	wait.Notify(p.wake)
-}
-
-// errStale means that the cached state of the sender does not suffice for a decision.
-var errStale = errors.New("stale")
-
-// maxReads bounds how often Add reads a state that keeps changing. After the last read Add accepts
-// the transaction, and the Batcher checks the sender again.
-const maxReads = 3
-
-// Add accepts tx, or returns the reason for refusing it: an error of go-ethereum or one of the few
-// in errors.go. The caller must not change tx afterwards. An accepted transaction is pending or
-// queued; see Status and Content.
-func (p *Pool) Add(tx *types.Transaction) error {
-	err := p.add(tx)
-	if err != nil {
-		p.metrics.rejected.WithLabelValues(label(err)).Inc()
-		return err
-	}
-	p.metrics.added.Inc()
-	return nil
-}
-
-func (p *Pool) add(tx *types.Transaction) error {
-	hash := tx.Hash()
-	if p.Get(hash) != nil { // before the costly recovery, since clients often resend
-		return txpool.ErrAlreadyKnown
-	}
-	e, err := p.newEntry(tx, hash, p.head.Load())
-	if err != nil {
-		return err
-	}
-	err = p.insert(e, nil)
-	for reads := 1; errors.Is(err, errStale); reads++ {
-		r := reading{last: reads == maxReads, applied: p.applied()}
-		accounts, readErr := p.readAccounts(e.from)
-		if readErr != nil {
-			return readErr
-		}
-		r.account = accounts[0]
-		err = p.insert(e, &r)
-	}
-	return err
-}
-
-// reading is a sender's state, read at version applied of the pool's knowledge.
-type reading struct {
-	account
-	applied uint64
-	last    bool // no further read will follow, so decide with this one
-}
-
-func (p *Pool) applied() uint64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.mu.applied
-}
-
-// insert puts e into the pool if the sender's state allows it and there is room. Without a reading
-// it uses cached values. It returns errStale if these are missing or would lead to a refusal, or if
-// the reading was overtaken.
-func (p *Pool) insert(e *entry, r *reading) error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.mu.closed {
-		return errClosed
-	}
-	if p.mu.all[e.hash] != nil {
-		return txpool.ErrAlreadyKnown
-	}
-	p.expire(e.added)
-	s := p.mu.senders[e.from]
-	overtaken := r != nil && r.applied != p.mu.applied
-	switch {
-	case r == nil && (s == nil || !s.fresh), overtaken && !r.last:
-		return errStale
-	case s == nil:
-		s = &sender{address: e.from, nonce: r.nonce}
-		if overtaken { // its nonce may be outdated, and no later entry corrects it
-			s.hold, s.checked = strayNonce, r.applied
-		}
-	}
-	if r != nil {
-		s.account, s.fresh = r.account, !overtaken
-		s.account.nonce = max(s.account.nonce, s.nonce)
-	}
-	old := s.pooled(e.nonce)
-	if err := e.admit(s.account, &s.cost, old); err != nil {
-		if r == nil {
-			return errStale
-		}
-		return err
-	}
-	if old != nil {
-		return p.replace(s, old, e)
-	}
-	return p.append(s, e)
-}
-
-// replace puts e in the place of old.
-func (p *Pool) replace(s *sender, old, e *entry) error {
-	if s.flight != nil && e.nonce < s.flightEnd {
-		return errReplaceInFlight
-	}
-	if !outbids(e.tx, old.tx, p.opts.PriceBump) {
-		return txpool.ErrReplaceUnderpriced
-	}
-	growth := e.size - old.size
-	if s.bytes+growth > p.opts.MaxBytesPerSender {
-		return fmt.Errorf("%w: pooled %d bytes", txpool.ErrAccountLimitExceeded, s.bytes)
-	}
-	if p.mu.bytes+growth > p.opts.MaxBytes {
-		return errPoolFull // evicting could hit old itself, and this case is rare
-	}
-	s.replace(old, e)
-	p.leave(old, fmt.Errorf("%w by %v", errReplaced, e.hash))
-	p.accept(s, e)
-	if e.announced = old.announced; e.announced {
-		p.feed.send([]*types.Transaction{e.tx})
-	}
-	return nil
-}
-
-// append adds e at a free nonce.
-func (p *Pool) append(s *sender, e *entry) error {
-	if len(s.list) >= p.opts.MaxPerSender {
-		return fmt.Errorf("%w: pooled %d txs", txpool.ErrAccountLimitExceeded, len(s.list))
-	}
-	if s.bytes+e.size > p.opts.MaxBytesPerSender {
-		return fmt.Errorf("%w: pooled %d bytes", txpool.ErrAccountLimitExceeded, s.bytes)
-	}
-	executable := s.hold == free && e.nonce <= s.nonce+uint64(s.ready)
-	if !p.makeRoom(s, e.size, executable) {
-		return errPoolFull
-	}
-	s.insert(e)
-	p.accept(s, e)
-	return nil
-}
-
-// accept finishes the insertion of e into its sender's list. The sender may be new, or makeRoom may
-// have emptied it.
-func (p *Pool) accept(s *sender, e *entry) {
-	p.mu.senders[s.address] = s
-	p.mu.all[e.hash] = e
-	p.mu.bytes += e.size
-	p.mu.dropped.Remove(e.hash)
-	if s.hold == lacksFunds && s.fresh {
-		p.reconsider(s)
-	}
-	p.refresh(s)
-	p.signal(s.hold == strayNonce)
-}
-
-// makeRoom evicts queued transactions until size bytes and one more transaction fit, and reports
-// whether they do. It evicts the highest nonces of the sender with the most queued transactions. An
-// executable transaction may displace any queued one. A transaction that will be queued may only
-// displace those of a sender with more queued transactions, so that two senders cannot displace
-// each other in turns.
-func (p *Pool) makeRoom(s *sender, size int, executable bool) bool {
-	for len(p.mu.all) >= p.opts.MaxTransactions || p.mu.bytes+size > p.opts.MaxBytes {
-		if p.mu.crowds.Len() == 0 {
-			return false
-		}
-		victim := p.mu.crowds.items[0]
-		if !executable && victim.crowd <= s.crowd+1 {
-			return false
-		}
-		p.leave(victim.remove(len(victim.list)-1), errEvicted)
-		p.refresh(victim)
-	}
-	return true
-}
-
-// leave records the end of a transaction that is no longer in a list. Included transactions have no
-// reason.
-func (p *Pool) leave(e *entry, reason error) {
-	p.mu.bytes -= e.size
-	if p.mu.all[e.hash] != e {
-		return // included: already removed from all
-	}
-	delete(p.mu.all, e.hash)
-	p.mu.dropped.Add(e.hash, reason)
-	p.metrics.dropped.WithLabelValues(label(reason)).Inc()
 }
 
 // maxScans bounds the number of senders that one call of expire checks.
@@ -394,7 +277,7 @@ func (p *Pool) expire(now time.Time) {
 		pending := s.pending()
 		for i := len(s.list) - 1; i >= pending; i-- {
 			if at := s.expiresAt(i, p.opts.QueueTTL); !at.After(now) {
-				p.leave(s.remove(i), errExpired)
+				p.leave(s, s.remove(i), errExpired)
 			} else if at.Before(next) {
 				next = at
 			}
@@ -449,14 +332,18 @@ func (p *Pool) Nonce(account common.Address) uint64 {
 	return nonce
 }
 
-// Drop removes a transaction that is not in flight, and reports whether it did.
+// Drop removes a transaction that is not in flight from this node, and reports whether it did. See
+// DropEverywhere for a network.
 func (p *Pool) Drop(hash common.Hash) bool {
+	defer p.writeRewindable()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	e := p.mu.all[hash]
-	if e == nil {
-		return false
-	}
+	return e != nil && p.withdraw(e)
+}
+
+// withdraw drops e on request, unless it is in flight.
+func (p *Pool) withdraw(e *entry) bool {
 	s := p.mu.senders[e.from]
 	if i, _ := s.find(e.nonce); i < s.inFlight() {
 		return false

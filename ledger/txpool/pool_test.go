@@ -87,7 +87,7 @@ func TestAddErrors(t *testing.T) {
 				new(big.Int).Add(new(uint256.Int).SetAllOne().ToBig(), big.NewInt(21_000)))},
 		{name: "known", setup: func(f *fixture) { f.add(alice.transfer(0)) }, tx: alice.transfer(0),
 			is: txpool.ErrAlreadyKnown, want: "already known"},
-		{name: "replacement", setup: func(f *fixture) { f.add(alice.transfer(0)) }, tx: alice.transfer(0, data(1), gas(30_000)),
+		{name: "replacement", setup: func(f *fixture) { f.chain.fund(alice, 1e9); f.add(alice.transfer(0, fee(1, 1))) }, tx: alice.transfer(0, data(1), gas(30_000)),
 			is: txpool.ErrReplaceUnderpriced, want: "replacement transaction underpriced"},
 		{name: "replacement in flight", setup: func(f *fixture) { f.chain.fund(alice, 1e9); f.add(alice.transfer(0)); f.takeAll() }, tx: alice.transfer(0, fee(9, 9)),
 			is: errReplaceInFlight, want: "replacement transaction underpriced: the pooled transaction is being ordered"},
@@ -190,23 +190,28 @@ func TestGaps(t *testing.T) {
 
 func TestReplacement(t *testing.T) {
 	for _, tt := range []struct {
-		oldCap, oldTip, cap, tip int64
-		ok                       bool
+		baseFee, oldCap, oldTip, cap, tip int64
+		ok                                bool
 	}{
-		{0, 0, 0, 0, false},
-		{0, 0, 1, 0, false}, // both must rise
-		{0, 0, 1, 1, true},  // at price 0, 1 wei is enough
-		{1, 1, 2, 2, true},
-		{9, 9, 10, 10, true}, // 9.9 rounded down, as in go-ethereum
-		{100, 10, 110, 11, true},
-		{100, 10, 109, 11, false},
-		{100, 10, 200, 10, false},
-		{100, 10, 110, 10, false},
+		{0, 0, 0, 0, 0, true}, // where gas is free, the same price suffices
+		{0, 0, 0, 1, 0, true},
+		{0, 100, 10, 100, 10, true},
+		{0, 100, 10, 99, 10, false},
+		{0, 100, 10, 200, 9, false},
+		{1, 1, 0, 1, 0, false},
+		{1, 1, 0, 2, 0, false},  // both must rise
+		{1, 1, 0, 2, 1, true},   // at a tip of 0, 1 wei is enough
+		{1, 9, 9, 10, 10, true}, // 9.9 rounded down, as in go-ethereum
+		{1, 100, 10, 110, 11, true},
+		{1, 100, 10, 109, 11, false},
+		{1, 100, 10, 200, 10, false},
+		{1, 100, 10, 110, 10, false},
 	} {
 		f, u := newFixture(t, Options{}), newUser(1)
 		f.chain.fund(u, 1e9)
 		old, tx := u.transfer(0, fee(tt.oldCap, tt.oldTip)), u.transfer(0, fee(tt.cap, tt.tip), data(1), gas(30_000))
-		f.add(old, u.transfer(1))
+		f.chain.header.BaseFee = big.NewInt(tt.baseFee)
+		f.add(old, u.transfer(1, fee(1, 0)))
 		ch := make(chan []*types.Transaction, 1)
 		sub := f.SubscribeTransactions(ch)
 		err := f.Add(tx)
@@ -267,40 +272,53 @@ func TestEmptiedInFlight(t *testing.T) {
 	wantNonces(t, "batch", f.takeAll().txs, 1)
 }
 
+// A full pool refuses new transactions, and keeps the ones that it has promised.
+func TestFullPoolKeepsItsPromises(t *testing.T) {
+	f := newFixture(t, Options{MaxTransactions: 2048, MaxPerSender: 2048})
+	flooder, modest, runner := newUser(1), newUser(2), newUser(3)
+	f.fill(flooder.transfers(1, 512)...)
+	require.ErrorIs(t, f.Add(flooder.transfer(513)), errQueueFull, "one sender has a quarter of the pool after a gap")
+	f.add(modest.transfers(1, 2)...)
+	require.ErrorIs(t, f.Add(modest.transfer(3)), errQueueFull)
+	for i := range 510 {
+		f.fill(newUser(10 + i).transfer(1))
+	}
+	require.ErrorIs(t, f.Add(newUser(4).transfer(1)), errQueueFull, "half of the pool waits for a nonce")
+
+	f.add(flooder.transfer(0)) // the missing transaction finds room, and frees the room of the others
+	f.add(newUser(4).transfer(1))
+	f.fill(runner.transfers(0, 1022)...)
+	require.EqualError(t, f.Add(runner.transfer(1022)), "txpool is full")
+	f.wantStats(513+1022, 513)
+}
+
+// Only a sender with a setback loses queued transactions, and only to executable ones.
 func TestEviction(t *testing.T) {
 	f := newFixture(t, Options{MaxTransactions: 10, MaxPerSender: 10})
-	crowd, small, runner := newUser(1), newUser(2), newUser(3)
-	f.add(crowd.transfers(5, 6)...) // all gapped
-	f.add(small.transfers(5, 2)...)
-	f.add(runner.transfers(0, 2)...)
-	f.wantStats(2, 8)
+	broke, waiter, runner := newUser(1), newUser(2), newUser(3)
+	f.chain.fund(broke, 5)
+	f.add(broke.transfers(0, 5, value(1))...)
+	f.add(waiter.transfers(5, 2)...)
+	f.chain.fund(broke, 0)
+	f.apply(broke.transfer(0, value(1)))
+	f.add(runner.transfers(0, 3)...)
+	f.wantStats(3, 7)
 
-	// Executable transactions displace the highest nonces of the sender with the most queued ones.
-	f.add(runner.transfer(2))
-	f.wantStatus(crowd.transfer(10), StateDropped, "evicted from the full pool")
-	// A queued transaction does so only while the other sender still has more queued ones.
-	f.add(small.transfer(7)) // crowd 5 -> 4, small 3
-	f.wantStatus(crowd.transfer(9), StateDropped, "evicted from the full pool")
-	require.ErrorIs(t, f.Add(small.transfer(8)), errPoolFull, "crowd of 4 gave way to the fourth of another")
-	// Closing the gap makes the transactions executable and safe, even if that evicts the sender's
-	// own highest nonces.
-	f.add(crowd.transfers(0, 5)...)
-	f.wantStats(9, 1) // runner 3, crowd 0..5, small 1
-	f.add(runner.transfer(3))
-	require.ErrorIs(t, f.Add(runner.transfer(4)), errPoolFull, "an executable one was displaced")
-	f.wantStats(10, 0)
 	require.ErrorIs(t, f.Add(newUser(4).transfer(1)), errPoolFull)
-	// Evicted transactions may be added again.
-	f.apply(f.takeAll().txs...)
-	f.add(crowd.transfer(9))
-	f.wantStatus(crowd.transfer(9), StateQueued, "waits for nonce 6")
+	f.add(runner.transfer(3))
+	f.wantStatus(broke.transfer(4, value(1)), StateDropped, "evicted from the full pool")
+	f.add(runner.transfers(4, 4)...)
+	require.ErrorIs(t, f.Add(runner.transfer(8)), errPoolFull)
+	f.wantStats(8, 2)
+	f.wantStatus(waiter.transfer(6), StateQueued, "waits for nonce 0")
 }
 
 // Eviction may remove the only other transaction of the sender for which it makes room.
 func TestEvictionOfSelf(t *testing.T) {
-	f, u := newFixture(t, Options{MaxTransactions: 1, MaxPerSender: 2}), newUser(1)
-	f.add(u.transfer(1))
-	f.add(u.transfer(0))
+	f, u := newFixture(t, Options{MaxBytes: 1000, MaxBytesPerSender: 2000, MaxPerSender: 2}), newUser(1)
+	f.add(u.transfers(0, 2)...)
+	require.True(t, f.Drop(u.transfer(0).Hash()))
+	f.add(u.transfer(0, data(850), gas(100_000)))
 	f.wantStats(1, 0)
 	f.wantStatus(u.transfer(1), StateDropped, "evicted from the full pool")
 }
@@ -309,10 +327,11 @@ func TestByteLimit(t *testing.T) {
 	f := newFixture(t, Options{MaxBytes: 3000, MaxBytesPerSender: 3000})
 	a, b := newUser(1), newUser(2)
 	f.chain.fund(b, 1e12)
-	f.add(a.transfer(1, data(1000), gas(100_000)), a.transfer(2, data(1000), gas(100_000)))
+	f.add(a.transfer(1, data(1000), gas(100_000)))
+	require.ErrorIs(t, f.Add(a.transfer(2, data(1000), gas(100_000))), errQueueFull)
+	require.ErrorIs(t, f.Add(a.transfer(1, data(1500), gas(100_000))), errQueueFull, "a replacement that grows")
 	f.add(b.transfer(0, data(1700), gas(100_000)))
 	f.wantStats(1, 1)
-	f.wantStatus(a.transfer(2, data(1000), gas(100_000)), StateDropped, "evicted from the full pool")
 	require.ErrorIs(t, f.Add(b.transfer(0, data(2000), gas(200_000), fee(1, 1))), errPoolFull, "a replacement that does not fit")
 	require.ErrorIs(t, f.Add(b.transfer(1, data(2900), gas(200_000))), txpool.ErrAccountLimitExceeded)
 }
@@ -659,11 +678,11 @@ func TestMetrics(t *testing.T) {
 	f, u := newFixture(t, Options{Registerer: reg}), newUser(1)
 	f.add(u.transfer(0), u.transfer(2))
 	f.Add(u.transfer(0))
-	f.Add(u.transfer(2, gas(30_000)))
 	f.takeAll()
+	f.Add(u.transfer(0, gas(30_000)))
 	got := testenv.Metrics(t, reg)
 	for name, want := range map[string]float64{"pending": 1, "queued": 1, "inflight": 1, "senders": 1, "added_total": 2,
-		"rejected_total reason=already_known": 1, "rejected_total reason=replace_underpriced": 1} {
+		"rejected_total reason=already_known": 1, "rejected_total reason=replace_in_flight": 1} {
 		if v, ok := got["ledgerd_txpool_"+name]; !ok || v != want {
 			t.Errorf("%s is %v, want %v; all: %v", name, v, want, got)
 		}
@@ -692,7 +711,7 @@ func TestRealState(t *testing.T) {
 	}
 	st.SetNonce(sender.address, 4, tracing.NonceChangeUnspecified)
 	st.AddBalance(sender.address, uint256.NewInt(9), tracing.BalanceChangeUnspecified)
-	p := New(realChain{newChain(), st}, Options{})
+	p := newPool(realChain{newChain(), st}, Options{})
 	for i, tt := range []struct {
 		tx   *types.Transaction
 		want error

@@ -36,14 +36,28 @@ type sender struct {
 	retried attempt // the sender at its last release
 	since   time.Time
 
-	// The sender's part in the counts of the pool; refresh updates it.
-	counted  counts
-	waiting  int       // executable transactions while in the line, else 0
-	deadline time.Time // no queued transaction expires earlier; key in Pool.mu.expiry
-	crowd    int       // queued transactions; key in Pool.mu.crowds
+	// setback: since the sender's last included transaction, one was dropped or lacked funds.
+	setback bool
 
-	links [2]link // in the lists lineList and heldList
-	at    [2]int  // 1 + position in the heaps expiryHeap and crowdHeap, 0 if not there
+	copies   int       // transactions in list that are not own
+	unshared int       // transactions in list that are in Pool.mu.unshared
+	early    load      // transactions in list with custody.early
+	asked    time.Time // the other nodes have sent the transactions that they had at this time
+
+	// While the first transaction is an executable copy, the sender is left to the other nodes.
+	yielded   time.Time // since when; zero: it is not
+	yieldedAt uint64    // the nonce then
+	overdue   bool      // for too long, so this node appends the copy
+
+	// The sender's part in the counts of the pool; refresh updates it.
+	counted   counts
+	waiting   int       // executable transactions while in the line, else 0
+	deadline  time.Time // no queued transaction expires earlier; key in Pool.mu.expiry
+	crowd     int       // queued transactions
+	evictable int       // crowd after a setback, else 0; key in Pool.mu.crowds
+
+	links [3]place // in the lists lineList, heldList and yieldList
+	at    [2]int   // 1 + position in the heaps expiryHeap and crowdHeap, 0 if not there
 }
 
 // hold is the reason for holding a sender.
@@ -102,6 +116,15 @@ func (s *sender) pending() int {
 		n = max(n, s.ready)
 	}
 	return n
+}
+
+// follows reports whether a nonce is missing before e.
+func (s *sender) follows(e *entry) bool { return e.nonce > s.nonce+uint64(s.ready) }
+
+// ordering reports whether this node or another one may be appending e.
+func (s *sender) ordering(e *entry) bool {
+	i, _ := s.find(e.nonce)
+	return i < s.inFlight() || e.sent && i < s.pending()
 }
 
 // waitsFor says what keeps the queued transactions from being ordered.
@@ -178,7 +201,7 @@ func (p *Pool) refresh(s *sender) {
 	p.extend(s)
 	p.count(s)
 	s.waiting, p.mu.waiting = 0, p.mu.waiting-s.waiting
-	if s.flight == nil && s.hold == free {
+	if executable := s.flight == nil && s.hold == free && s.ready > 0; !p.yields(s, executable) && executable {
 		s.waiting = s.ready
 		p.mu.waiting += s.ready
 	}
@@ -199,7 +222,8 @@ func (p *Pool) refresh(s *sender) {
 func (p *Pool) extend(s *sender) {
 	var news []*types.Transaction
 	for s.ready < len(s.list) && s.list[s.ready].nonce == s.nonce+uint64(s.ready) {
-		if e := s.list[s.ready]; !e.announced {
+		e := s.list[s.ready]
+		if p.ripen(s, e); !e.announced {
 			e.announced = true
 			news = append(news, e.tx)
 		}
@@ -221,20 +245,19 @@ func (p *Pool) count(s *sender) {
 
 // rank keeps s in the orders of expiry and eviction while s has queued transactions.
 func (p *Pool) rank(s *sender) {
-	queued := s.counted.queued
-	switch was := s.crowd; {
-	case queued == was:
-	case was == 0:
-		s.crowd = queued
+	was, wasEvictable := s.crowd, s.evictable
+	if s.crowd, s.evictable = s.counted.queued, 0; s.setback {
+		s.evictable = s.crowd
+	}
+	switch {
+	case was == 0 && s.crowd > 0:
 		s.deadline = p.opts.Now().Add(p.opts.QueueTTL)
 		heap.Push(&p.mu.expiry, s)
 		heap.Push(&p.mu.crowds, s)
-	case queued == 0:
-		s.crowd = 0
+	case was > 0 && s.crowd == 0:
 		heap.Remove(&p.mu.expiry, s.at[expiryHeap]-1)
 		heap.Remove(&p.mu.crowds, s.at[crowdHeap]-1)
-	default:
-		s.crowd = queued
+	case s.evictable != wasEvictable:
 		heap.Fix(&p.mu.crowds, s.at[crowdHeap]-1)
 	}
 }
@@ -242,6 +265,7 @@ func (p *Pool) rank(s *sender) {
 const (
 	lineList = iota
 	heldList
+	yieldList
 )
 
 const (
@@ -249,8 +273,8 @@ const (
 	crowdHeap
 )
 
-// link is a sender's place in a senderList.
-type link struct {
+// place is a sender's place in a senderList.
+type place struct {
 	prev, next *sender
 	in         bool
 }
@@ -275,7 +299,7 @@ func (l *senderList) keep(s *sender, member bool) {
 func (l *senderList) next(s *sender) *sender { return s.links[l.which].next }
 
 func (l *senderList) pushBack(s *sender) {
-	s.links[l.which] = link{prev: l.back, in: true}
+	s.links[l.which] = place{prev: l.back, in: true}
 	if l.back == nil {
 		l.front = s
 	} else {
@@ -285,7 +309,7 @@ func (l *senderList) pushBack(s *sender) {
 }
 
 func (l *senderList) pushFront(s *sender) {
-	s.links[l.which] = link{next: l.front, in: true}
+	s.links[l.which] = place{next: l.front, in: true}
 	if l.front == nil {
 		l.back = s
 	} else {
@@ -306,7 +330,7 @@ func (l *senderList) remove(s *sender) {
 	} else {
 		at.next.links[l.which].prev = at.prev
 	}
-	s.links[l.which] = link{}
+	s.links[l.which] = place{}
 }
 
 // senderHeap is a heap for container/heap. Each sender stores its own position.
@@ -322,7 +346,7 @@ func (h *senderHeap) Less(i, j int) bool {
 	if h.which == expiryHeap {
 		return a.deadline.Before(b.deadline)
 	}
-	return a.crowd > b.crowd
+	return a.evictable > b.evictable
 }
 
 func (h *senderHeap) Swap(i, j int) {

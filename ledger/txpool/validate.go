@@ -28,7 +28,7 @@ func validationRules(config *params.ChainConfig, minTip uint64) txpool.Validatio
 	return txpool.ValidationOptions{Config: &prague, Accept: acceptedTypes, MaxSize: vm.MaxTxBytes, MinTip: new(big.Int).SetUint64(minTip)}
 }
 
-// entry is one pooled transaction. Only announced changes.
+// entry is one pooled transaction. Only added, announced and custody change.
 type entry struct {
 	tx    *types.Transaction
 	hash  common.Hash
@@ -41,6 +41,7 @@ type entry struct {
 	added time.Time
 
 	announced bool // to the subscribers, once the transaction is executable
+	custody
 }
 
 // newEntry makes the checks that need no state, and recovers the sender. These take nearly all the

@@ -6,6 +6,7 @@ import (
 	"context"
 	"io"
 	"sync/atomic"
+	"time"
 
 	"github.com/ethereum/go-ethereum/core/types"
 	"golang.org/x/sync/errgroup"
@@ -145,10 +146,10 @@ type spacedPool struct {
 	log *virtual.Log
 }
 
-// Add implements rpc.Pool.
-func (p spacedPool) Add(tx *types.Transaction) error {
+// Submit implements rpc.Pool.
+func (p spacedPool) Submit(ctx context.Context, tx *types.Transaction, arrived time.Time) error {
 	if err := p.log.Space(); err != nil {
 		return err
 	}
-	return p.Pool.Add(tx)
+	return p.Pool.Submit(ctx, tx, arrived)
 }

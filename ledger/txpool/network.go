@@ -1,0 +1,284 @@
+package txpool
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"ledgerd/consensus/wait"
+)
+
+// A Network is the other nodes, as far as the pool needs them. Its methods are called from many
+// goroutines, and never under a lock of the pool.
+type Network interface {
+	Roster() Roster
+	// MayAppend reports whether a node may append to the log. Other nodes only receive.
+	MayAppend(key ed25519.PublicKey) bool
+	// Dial connects to ServePeer of a member. ctx bounds only the dial.
+	Dial(ctx context.Context, member ed25519.PublicKey) (net.Conn, error)
+}
+
+// A Roster describes the members of the log's last segment.
+type Roster struct {
+	Members []ed25519.PublicKey // without this node
+	Member  bool                // this node is one
+	MayLie  int                 // how many lying members the engine tolerates
+}
+
+func (r Roster) has(node nodeID) bool {
+	return slices.ContainsFunc(r.Members, func(key ed25519.PublicKey) bool { return nodeID(key) == node })
+}
+
+const (
+	// patience bounds the wait for the other nodes.
+	patience = time.Second
+	// tendInterval is the time between two dials to a missing member, and between two looks at the
+	// clock.
+	tendInterval = 250 * time.Millisecond
+)
+
+// A Query selects waiting transactions of other nodes. The zero Query selects none.
+type Query struct {
+	Senders []common.Address
+	Hashes  []common.Hash
+	All     bool
+}
+
+// maxQueried is the number of senders and hashes above which a query asks for all.
+const maxQueried = 1024
+
+func (q *Query) add(more Query) {
+	q.Senders, q.Hashes = append(q.Senders, more.Senders...), append(q.Hashes, more.Hashes...)
+	if q.All || more.All || len(q.Senders)+len(q.Hashes) > maxQueried {
+		*q = Query{All: true}
+	}
+}
+
+// Networked reports whether the pool may have other nodes.
+func (p *Pool) Networked() bool { return p.opts.Network != nil }
+
+// Sync returns once this node has every block that another node had published before the call, and
+// the waiting transactions that q selects (invariant 10). It returns after a second at the latest,
+// or when ctx ends. It does not wait for a node that is down, or that has missed an earlier deadline
+// and has not recovered.
+func (p *Pool) Sync(ctx context.Context, q Query) {
+	p.awaitStart(ctx)
+	p.ask(ctx, question{Query: q}, patience, func(*link) bool { return true })
+}
+
+// ask puts a question to the nodes of some links, and waits for their answers and their heads.
+func (p *Pool) ask(ctx context.Context, q question, bound time.Duration, whom func(*link) bool) {
+	var rounds []*round
+	now := time.Now()
+	p.mu.Lock()
+	for _, l := range p.mu.links {
+		if l.gives && whom(l) && l.silence(now) < bound {
+			rounds = append(rounds, l.join(q, now))
+		}
+	}
+	p.mu.Unlock()
+	if len(rounds) == 0 {
+		return
+	}
+	bounded, cancel := context.WithTimeout(ctx, bound)
+	defer cancel()
+	for _, r := range rounds {
+		select {
+		case <-r.done:
+			if r.head > 0 && p.Reach(bounded, r.head) != nil && ctx.Err() == nil {
+				r.link.doubted.Store(r.head)
+			}
+		case <-bounded.Done():
+		}
+	}
+	if bounded.Err() != nil && ctx.Err() == nil {
+		p.metrics.late.Inc()
+	}
+}
+
+// maxBehind bounds the wait of Current.
+const maxBehind = 5 * time.Second
+
+// Current follows a Sync whose caller must not use an old state, such as for a nonce. It waits for the
+// newest block that an honest member has reported, which takes longer than Sync may after a restart.
+// It returns an error if this node is still behind after five seconds.
+func (p *Pool) Current(ctx context.Context) error {
+	heads := make(map[nodeID]uint64)
+	p.mu.Lock()
+	for _, l := range p.mu.links {
+		if l.member {
+			heads[l.node] = max(heads[l.node], l.head)
+		}
+	}
+	proven, _ := honest(slices.Sorted(maps.Values(heads)), p.mu.roster.MayLie)
+	p.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, maxBehind)
+	defer cancel()
+	if p.Reach(ctx, proven) != nil {
+		return fmt.Errorf("this node is catching up: it has block %d, the network has block %d", p.head.Load().Number, proven)
+	}
+	return nil
+}
+
+// honest returns the highest of some members' ascending numbers that an honest member has reached.
+func honest(numbers []uint64, mayLie int) (_ uint64, ok bool) {
+	if len(numbers) <= mayLie {
+		return 0, false
+	}
+	return numbers[len(numbers)-1-mayLie], true
+}
+
+// Reach returns nil once the pool knows the block with a number, or ctx's error.
+func (p *Pool) Reach(ctx context.Context, block uint64) error {
+	for {
+		p.mu.Lock()
+		if p.head.Load().Number.Uint64() >= block {
+			p.mu.Unlock()
+			return nil
+		}
+		if p.mu.moved == nil {
+			p.mu.moved = make(chan struct{})
+		}
+		moved := p.mu.moved
+		p.mu.Unlock()
+		select {
+		case <-moved:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// awaitStart waits until Run has tried to reach each member, because a node without links neither
+// sees the transactions of others nor shows its own.
+func (p *Pool) awaitStart(ctx context.Context) {
+	select {
+	case <-p.started:
+		return
+	default:
+	}
+	select {
+	case <-p.started:
+	case <-time.After(patience):
+		p.start()
+	case <-ctx.Done():
+	}
+}
+
+// Run keeps a link to each member until ctx ends. Without a Network it returns at once.
+func (p *Pool) Run(ctx context.Context) {
+	if !p.Networked() {
+		return
+	}
+	var running, first sync.WaitGroup
+	defer running.Wait()
+	var dialling sync.Map // has the nodeID of each member with a dial or a dialled link
+	connect := func(tried *sync.WaitGroup) {
+		for _, key := range p.tend() {
+			if _, busy := dialling.LoadOrStore(nodeID(key), nil); !busy {
+				tried.Add(1)
+				running.Go(func() {
+					defer dialling.Delete(nodeID(key))
+					p.dial(ctx, key, tried.Done)
+				})
+			}
+		}
+	}
+	connect(&first)
+	running.Go(func() {
+		first.Wait()
+		p.ask(ctx, question{}, patience, func(*link) bool { return true }) // the answers follow the pools
+		p.start()
+	})
+	for range wait.Ticks(ctx, tendInterval) {
+		connect(new(sync.WaitGroup))
+	}
+}
+
+// tend does what is due by the clock, and returns the members without a link.
+func (p *Pool) tend() (missing []ed25519.PublicKey) {
+	roster := p.opts.Network.Roster()
+	p.mu.Lock()
+	links := slices.Clone(p.mu.links)
+	p.mu.Unlock()
+	gives := make([]bool, len(links))
+	for i, l := range links {
+		gives[i] = p.opts.Network.MayAppend([]byte(l.node))
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.roster = roster
+	for voter := range p.mu.votes {
+		if voter != self && !roster.has(voter) {
+			delete(p.mu.votes, voter)
+		}
+	}
+	for i, l := range links {
+		p.grant(l, gives[i])
+		if l.silence(time.Now()) > maxSilence {
+			l.end(errors.New("no answer"))
+		}
+	}
+	p.shareStalled(p.opts.Now())
+	p.takeOver(p.opts.Now())
+	return slices.DeleteFunc(slices.Clone(roster.Members), func(key ed25519.PublicKey) bool {
+		return slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == nodeID(key) })
+	})
+}
+
+// grant sets the rights of a link's node.
+func (p *Pool) grant(l *link, gives bool) {
+	if l.member, l.gives = p.mu.roster.has(l.node), gives; gives {
+		p.mu.givers[l.node] = true
+	}
+}
+
+// dial serves a link to a member until it breaks. It calls tried when the link exists or the dial
+// has failed.
+func (p *Pool) dial(ctx context.Context, key ed25519.PublicKey, tried func()) {
+	conn, err := p.opts.Network.Dial(ctx, key)
+	if err != nil {
+		p.opts.Logger.Debug("no link to the pool of a member", "peer", common.Bytes2Hex(key), "err", err)
+		tried()
+		return
+	}
+	l := p.link(ctx, conn, key, true)
+	tried()
+	l.serve()
+}
+
+// ServePeer serves a connection that another node has dialled, until it breaks or ctx ends. It
+// closes conn.
+func (p *Pool) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicKey) {
+	p.link(ctx, conn, from, false).serve()
+}
+
+// handOverTime bounds the wait of HandOver for the log.
+const handOverTime = 2 * time.Second
+
+// HandOver prepares a clean stop, after the last client has left. If the log orders, HandOver waits
+// for the blocks with this node's executable transactions. Then it gives the rest to the other
+// nodes, and waits until they have reached this node's head.
+func (p *Pool) HandOver(ctx context.Context, ordering bool) {
+	if ordering {
+		bounded, cancel := context.WithTimeout(ctx, handOverTime)
+		for _, hash := range p.lastOwn() {
+			if p.Await(bounded, hash) != nil {
+				break
+			}
+		}
+		cancel()
+	}
+	p.mu.Lock()
+	p.shareFor(Query{All: true})
+	p.mu.Unlock()
+	p.ask(ctx, question{Reach: p.head.Load().Number.Uint64()}, patience, func(*link) bool { return true })
+}

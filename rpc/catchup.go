@@ -1,0 +1,211 @@
+package rpc
+
+import (
+	"context"
+	"encoding/json"
+	"reflect"
+	"sync/atomic"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/eth/filters"
+	gethrpc "github.com/ethereum/go-ethereum/rpc"
+
+	"ledgerd/ledger/txpool"
+	"ledgerd/rpc/jsonrpc"
+)
+
+// A client behind a load balancer takes a block, a hash or a nonce from one node to the next. This
+// file lets the next node catch up before it answers:
+//
+//	the call                                 asks the other nodes for
+//	names a block that this node lacks       their heads; the next two blocks also get a moment to come
+//	finds nothing under a hash               their heads and that transaction, and runs again
+//	reads a nonce or the pool                their heads and the waiting transactions
+//	any other, with rpc.latest = "network"   their heads
+//
+// The types of a method's parameters say where it names blocks, so a new method needs no entry here.
+
+const (
+	// A call waits for a block that no node has yet, if it is one of the next nearBlocks. The wait
+	// ends blockWait after the arrival of the request.
+	nearBlocks = 2
+	blockWait  = 500 * time.Millisecond
+)
+
+// catchUp is the jsonrpc.Hook of a node in a network.
+type catchUp struct {
+	*node
+	methods map[string]needs
+	synced  atomic.Pointer[time.Time] // the start of a Sync that has returned
+}
+
+// needs says how a method refers to the chain.
+type needs struct {
+	blocks []blockReader // by position; nil for other parameters
+	byHash bool          // the first parameter is the hash of a block or transaction
+}
+
+// A blockReader returns the newest block that a parameter names. For an invalid parameter it returns
+// no block, because the method reports the error.
+type blockReader func(json.RawMessage) gethrpc.BlockNumberOrHash
+
+func newCatchUp(n *node) *catchUp {
+	c := &catchUp{node: n, methods: make(map[string]needs)}
+	c.synced.Store(new(time.Time))
+	for _, m := range n.rpc.Methods() {
+		need := needs{byHash: len(m.Params) > 0 && m.Params[0] == reflect.TypeFor[common.Hash]()}
+		for _, t := range m.Params {
+			if t.Kind() == reflect.Pointer {
+				t = t.Elem()
+			}
+			need.blocks = append(need.blocks, readerOf(t))
+		}
+		c.methods[m.Namespace+"_"+m.Name] = need
+	}
+	delete(c.methods, "eth_newFilter") // its range may lie in the future
+	delete(c.methods, "admin_dropTransaction")
+	return c
+}
+
+func readerOf(t reflect.Type) blockReader {
+	switch t {
+	case reflect.TypeFor[gethrpc.BlockNumber](), reflect.TypeFor[gethrpc.BlockNumberOrHash](), reflect.TypeFor[plainNumber](), reflect.TypeFor[plainRef]():
+		return readBlock
+	case reflect.TypeFor[filters.FilterCriteria](), reflect.TypeFor[traceFilter]():
+		return readRange
+	}
+	return nil
+}
+
+func readBlock(param json.RawMessage) (ref gethrpc.BlockNumberOrHash) {
+	if string(param) == `"latest"` || (*plainRef)(&ref).UnmarshalJSON(param) != nil {
+		return gethrpc.BlockNumberOrHash{}
+	}
+	return ref
+}
+
+func readRange(param json.RawMessage) gethrpc.BlockNumberOrHash {
+	var r struct {
+		FromBlock, ToBlock plainNumber
+		BlockHash          *common.Hash
+	}
+	if json.Unmarshal(param, &r) != nil {
+		return gethrpc.BlockNumberOrHash{}
+	}
+	return gethrpc.BlockNumberOrHash{BlockNumber: new(max(r.FromBlock, r.ToBlock).rpc()), BlockHash: r.BlockHash}
+}
+
+func (c *catchUp) hook(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
+	need := c.methods[method]
+	if q, ok := c.query(method, params); ok {
+		c.sync(ctx, q)
+		if q.Senders != nil { // a client would sign with a used nonce
+			if err := c.pool.Current(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+	for i, read := range need.blocks[:min(len(need.blocks), len(params))] {
+		if read != nil {
+			c.awaitBlock(ctx, read(params[i]))
+		}
+	}
+	if !need.byHash {
+		return next(ctx, params)
+	}
+	head := c.backend.CurrentHeader().Number.Uint64()
+	result, err := next(ctx, params)
+	var hash common.Hash
+	if err == nil && !isNothing(result) || len(params) == 0 || hash.UnmarshalJSON(params[0]) != nil {
+		return result, err
+	}
+	if err != nil && c.hasUpTo(hash, head) {
+		return result, err // the error has another cause
+	}
+	var q txpool.Query
+	if method != "eth_getTransactionReceipt" { // clients poll it, and a waiting transaction has none
+		q.Hashes = []common.Hash{hash}
+	}
+	c.sync(ctx, q)
+	return next(ctx, params)
+}
+
+// sync is Pool.Sync. The calls of a batch share one for the heads.
+func (c *catchUp) sync(ctx context.Context, q txpool.Query) {
+	if !q.All && len(q.Senders)+len(q.Hashes) == 0 && c.synced.Load().After(jsonrpc.Arrival(ctx)) {
+		return
+	}
+	begun := time.Now()
+	if c.pool.Sync(ctx, q); ctx.Err() == nil {
+		c.synced.Store(&begun)
+	}
+}
+
+// query returns what a call needs of the other nodes in any case.
+func (c *catchUp) query(method string, params []json.RawMessage) (q txpool.Query, needed bool) {
+	switch method {
+	case "eth_sendRawTransaction", "eth_sendRawTransactionSync": // the pool asks if it has to
+		return q, false
+	case "txpool_status", "txpool_content", "txpool_inspect":
+		return txpool.Query{All: true}, true
+	case "ots_getTransactionBySenderAndNonce":
+		return q, true
+	case "eth_getTransactionCount":
+		var ref gethrpc.BlockNumberOrHash
+		if len(params) > 1 {
+			ref = readBlock(params[1])
+		}
+		if !isPending(&ref) {
+			number, ok := ref.Number()
+			return q, ref.BlockHash == nil && (!ok || number < 0)
+		}
+		fallthrough
+	case "txpool_contentFrom", "eth_getTransactionBySenderAndNonce":
+		q.Senders = make([]common.Address, 1)
+		return q, len(params) > 0 && q.Senders[0].UnmarshalJSON(params[0]) == nil
+	case "eth_fillTransaction":
+		var args struct{ From common.Address }
+		needed = len(params) > 0 && json.Unmarshal(params[0], &args) == nil
+		return txpool.Query{Senders: []common.Address{args.From}}, needed
+	}
+	return q, c.opts.Latest == latestOfNetwork
+}
+
+// awaitBlock waits a bounded time for a block that this node lacks.
+func (c *catchUp) awaitBlock(ctx context.Context, ref gethrpc.BlockNumberOrHash) {
+	if hash, ok := ref.Hash(); ok {
+		if c.backend.HeaderByHash(hash) == nil {
+			c.sync(ctx, txpool.Query{})
+		}
+		return
+	}
+	number, ok := ref.Number()
+	head := func() int64 { return c.backend.CurrentHeader().Number.Int64() }
+	if !ok || number.Int64() <= head() {
+		return
+	}
+	if c.sync(ctx, txpool.Query{}); number.Int64() <= head()+nearBlocks {
+		ctx, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(blockWait))
+		defer cancel()
+		_ = c.pool.Reach(ctx, uint64(number)) // the method says what a missing block means
+	}
+}
+
+// hasUpTo reports whether a block up to a number has a hash, or has a transaction with that hash.
+func (c *catchUp) hasUpTo(hash common.Hash, last uint64) bool {
+	if h := c.backend.HeaderByHash(hash); h != nil {
+		return h.Number.Uint64() <= last
+	}
+	_, _, number, _, included := c.backend.Transaction(hash)
+	return included && number <= last
+}
+
+// isNothing reports whether a result means that a method has found nothing.
+func isNothing(result any) bool {
+	if s, ok := result.(transactionStatus); ok {
+		return s.BlockHash == nil // a waiting transaction may be in a block of another node
+	}
+	v := reflect.ValueOf(result)
+	return !v.IsValid() || v.IsZero()
+}
