@@ -66,6 +66,12 @@ export async function startNetwork(...args) {
   return { nodes: network.ready, accounts: JSON.parse(readFileSync(file, 'utf8')), folder: dirname(file), stop: network.stop }
 }
 
+/** Starts the node of a home, and returns {http, ws, stop}. */
+export async function startHome(home) {
+  const { ready, stop } = await start(['start', '--home', home], 1)
+  return { ...ready[0], stop }
+}
+
 /** Returns the first of n consecutive ports that are all free now. */
 export async function freePorts(n) {
   for (;;) {
