@@ -26,8 +26,8 @@ import (
 // A touched account was called, created, paid or delegated to at any depth, even if that was
 // reverted; or the access list names it; or the transaction read its code or balance.
 //
-// Only execution shows all touched accounts. For an imported block, the postings come from the block
-// and its receipts: sender, recipient, created contract, access list, delegating accounts, and
+// Only execution shows all touched accounts. For an imported block from before Berlin, the postings
+// come from the block and its receipts: sender, recipient, created contract, access list, delegating accounts, and
 // emitters of logs. This key has the first block from which on all postings are complete, in 8 bytes,
 // big endian. Without the key, that is block 1.
 var keyAddressSince = []byte("\xf0address-index-1-since")
@@ -116,7 +116,7 @@ func (s *store) writeAddressIndex(w ethdb.KeyValueWriter, signer types.Signer, b
 			return err
 		}
 	}
-	if b.touched == nil {
+	if b.touched == nil && len(b.receipts) > 0 {
 		return putUint64(w, keyAddressSince, number+1)
 	}
 	return nil

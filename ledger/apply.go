@@ -35,6 +35,8 @@ type batchResult struct {
 // block, skipped transactions, new parameters, or nothing.
 type executed struct {
 	before    []*executed   // earlier blocks of the same entry, which a development chain's command made
+	imported  bool          // block is of the prefix
+	sealed    []byte        // its extraData with the seals; nil if its header has them
 	idle      bool          // block is idle (dev_mine.go)
 	lsn       consensus.LSN // of the last entry
 	block     *types.Block  // nil if nothing was included
@@ -279,7 +281,7 @@ func (l *Ledger) setNewest(h *types.Header) {
 
 // commit commits the state after block, under its number. The writer stores it with the block.
 func (l *Ledger) commit(block *types.Block, number uint64, commitState func(params.Rules, uint64) (common.Hash, error)) error {
-	rules := l.genesis.Config.Rules(block.Number(), block.Difficulty().Sign() == 0, block.Time())
+	rules := l.config.Rules(block.Number(), block.Difficulty().Sign() == 0, block.Time())
 	// Since Cancun, go-ethereum refuses to commit the deletion of an account with storage, because
 	// Ethereum has no state in which a transaction can do that. A genesis file, an imported state or a
 	// cheat can make one: an account with storage, but neither code nor nonce. The commit uses the

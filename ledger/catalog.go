@@ -363,7 +363,7 @@ func (l *Ledger) extendCatalog(ctx context.Context, n uint64) error {
 		if block == nil {
 			return fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, c.next)
 		}
-		b := &executed{block: block, receipts: rawdb.ReadReceipts(c.db, hash, c.next, block.Time(), l.genesis.Config)}
+		b := &executed{block: block, receipts: rawdb.ReadReceipts(c.db, hash, c.next, block.Time(), l.config)}
 		for _, r := range b.receipts {
 			b.logs = append(b.logs, r.Logs...)
 		}

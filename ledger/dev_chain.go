@@ -125,9 +125,14 @@ func (l *Ledger) forkPoint() *forkPoint {
 	return l.dev.cheats.Load().Fork
 }
 
-// base returns the number of the newest block that is not this chain's own: 0 for the genesis, or
-// the fork's.
-func (l *Ledger) base() uint64 { return l.forkPoint().number() }
+// base returns the number of the newest block that is not this chain's own: 0 for the genesis, the
+// fork's, or the dump's.
+func (l *Ledger) base() uint64 {
+	if p := l.genesis.Ledger.Prefix; p != nil && p.Border.Dump {
+		return p.Border.Block
+	}
+	return l.forkPoint().number()
+}
 
 // stateAfter returns the number and the root of the state after h's block.
 func (l *Ledger) stateAfter(h *types.Header) (number uint64, root common.Hash) {

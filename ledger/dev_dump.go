@@ -29,7 +29,7 @@ func nameKey(address common.Address, slot ...byte) []byte {
 // storeNames stores the names of what a block has created. An older value has its name already,
 // unless it comes from another chain.
 func (d *devChain) storeNames(u *state.StateUpdate) (err error) {
-	foreign := d.forked.Load() != nil || d.genesis.Ledger.Imported
+	foreign := d.forked.Load() != nil
 	batch := d.store.db.NewBatch()
 	defer batch.Close()
 	for address, before := range u.AccountsOrigin {

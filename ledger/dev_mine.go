@@ -106,7 +106,7 @@ func (d *devChain) catchUp(st *state.StateDB, idle []*types.Header) {
 	if len(idle) > 0 {
 		vm.CatchUp(st, idle)
 		last := idle[len(idle)-1]
-		st.Finalise(d.genesis.Config.Rules(last.Number, true, last.Time))
+		st.Finalise(d.config.Rules(last.Number, true, last.Time))
 	}
 }
 

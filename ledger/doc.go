@@ -18,6 +18,8 @@
 // that were ordered together make one block, or several if they exceed its gas limit (space.go).
 // Without an included transaction they make no block, but the applied LSN advances.
 //
+// The chain may begin with a prefix that another client has made (border.go).
+//
 // Invariants:
 //
 //  1. The same entries give the same header hashes on every replica, engine and machine. Nothing in
@@ -37,7 +39,7 @@
 //     the log segments that began between the two. The header stores them, so no block needs the
 //     log's chain of segments twice. The pool and RPC use the parameters of the next block, which
 //     may be known before that block exists.
-//  8. Every block comes from entries that the log holds or has trimmed. If a recovery of the log
+//  8. Every block after the prefix comes from entries that the log holds or has trimmed. If a recovery of the log
 //     cut off entries, the ledger removes their blocks before it applies new entries (rollback.go).
 //  9. Only a heartbeat makes an empty block, and only if it is due by the log's clock
 //     (heartbeat.go).

@@ -116,12 +116,6 @@ func openInMemory(t *testing.T, g *genesis.Genesis) *ledger.Ledger {
 	return l
 }
 
-func foreignGenesis(g core.Genesis) *genesis.Genesis {
-	foreign := genesis.Dev(1, nil)
-	foreign.Genesis, foreign.Ledger.Imported = g, true
-	return foreign
-}
-
 func decodeBlock(text string) (*types.Block, error) {
 	block := new(types.Block)
 	return block, rlp.DecodeBytes(common.FromHex(text), block)
@@ -133,7 +127,7 @@ func (f *fixture) importBlocks(t *testing.T, name string) {
 	first, err := decodeBlock(f.GenesisRLP.String())
 	require.NoError(t, err, name)
 	h := first.Header()
-	l := openInMemory(t, foreignGenesis(core.Genesis{
+	l := openInMemory(t, genesis.Foreign(core.Genesis{
 		Config: tests.Forks[f.Network], Alloc: f.Pre, Nonce: h.Nonce.Uint64(), Timestamp: h.Time, ExtraData: h.Extra, GasLimit: h.GasLimit, GasUsed: h.GasUsed,
 		Difficulty: h.Difficulty, Mixhash: h.MixDigest, Coinbase: h.Coinbase, BaseFee: h.BaseFee, ExcessBlobGas: h.ExcessBlobGas, BlobGasUsed: h.BlobGasUsed,
 	}))

@@ -2,7 +2,6 @@ package ledger
 
 import (
 	"encoding/binary"
-	"math/big"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -11,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/vm"
+	"ledgerd/vm/foreign"
 )
 
 // The extraData of a header, 25 of the 32 bytes that Ethereum allows:
@@ -51,7 +51,7 @@ func PositionOf(h *types.Header) (Position, bool) {
 // positionOf is PositionOf for the headers of this chain. Blocks from another chain have no positions
 // here, whatever their extraData is.
 func (l *Ledger) positionOf(h *types.Header) (Position, bool) {
-	if l.genesis.Ledger.Imported || h.Number.Uint64() <= l.base() {
+	if h.Number.Uint64() <= l.border() {
 		return Position{}, false
 	}
 	return PositionOf(h)
@@ -72,8 +72,9 @@ func (l *Ledger) envOf(parent *types.Header, e consensus.Entry) vm.Env {
 
 // env returns the environment of the next block on parent, made from the entry at position.
 func (l *Ledger) env(parent *types.Header, p Parameters, position Position, digest consensus.Digest) vm.Env {
-	earliest := parent.Time
-	if l.genesis.Ledger.StrictTimestamps {
+	earliest := foreign.Seconds(parent)
+	// The rules of Osaka begin a second after the prefix (vm.ConfigAfter).
+	if l.genesis.Ledger.StrictTimestamps || l.genesis.Ledger.Prefix != nil && parent.Number.Uint64() == l.border() {
 		earliest++
 	}
 	hash := parent.Hash()
@@ -98,19 +99,7 @@ func (l *Ledger) env(parent *types.Header, p Parameters, position Position, dige
 // NextHeader returns the header that the next block on head, the newest block, would have if its
 // entry were ordered now. Estimates and calls on "pending" run in it. Fields that depend on the log
 // or on execution are empty: log position and digest, gas used, bloom and roots.
-//
-// On an imported chain no block follows the head. The header there is the head's with the next
-// number and base fee. It keeps the head's time, so that the same fork's rules apply.
 func (l *Ledger) NextHeader(head *types.Header, now time.Time) *types.Header {
-	if l.genesis.Ledger.Imported {
-		h := types.CopyHeader(head)
-		h.ParentHash, h.Number = head.Hash(), new(big.Int).Add(head.Number, common.Big1)
-		h.Extra, h.GasUsed, h.Bloom = nil, 0, types.Bloom{}
-		if head.BaseFee != nil {
-			h.BaseFee = l.BaseFeeAfter(head)
-		}
-		return h
-	}
 	position := Position{LSN: l.Applied() + 1, UnixMilli: uint64(max(0, now.UnixMilli()))}
 	env := l.env(head, l.NextParameters(), position, consensus.Digest{})
 	env.Extra = nil

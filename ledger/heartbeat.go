@@ -9,6 +9,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/batch"
+	"ledgerd/vm/foreign"
 )
 
 // This file is the heartbeat of an idle chain: an empty block after Parameters.Heartbeat seconds
@@ -33,7 +34,7 @@ func milliOf(h *types.Header) uint64 {
 	if p, ok := PositionOf(h); ok {
 		return p.UnixMilli
 	}
-	return 1000 * h.Time
+	return 1000 * foreign.Seconds(h)
 }
 
 // beat appends heartbeats at this node's turn, until ctx ends. It first applies the log, because

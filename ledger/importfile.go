@@ -8,81 +8,301 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"math"
 	"os"
+	"path/filepath"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rlp"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
+	"ledgerd/ledger/genesis"
+	"ledgerd/vm/foreign"
 )
+
+// A Move is the argument of ImportFiles.
+type Move struct {
+	// Blocks is a file with the RLP of one block after the other, as geth, Besu and GoQuorum export
+	// them. With State, only its last headers count, and it may be the JSON of eth_getBlockByNumber.
+	Blocks string
+	// State is a file with a dump of the state after the last of these blocks; "": the blocks are
+	// executed. Both files may be compressed with gzip.
+	State string
+
+	// Progress gets the name of a stage, the bytes of its file that were read, and the file's size.
+	Progress func(stage string, done, total uint64)
+	// Unused returns an error if the node has taken part in its network, whose genesis is then final.
+	Unused func() error
+	// SetGenesis gives the node another genesis file, and so another network id.
+	SetGenesis func(text []byte) error
+}
 
 // Imported is the result of an import.
 type Imported struct {
-	Blocks int         `json:"blocks"` // new blocks
-	Block  uint64      `json:"block"`  // number of the head
-	Head   common.Hash `json:"head"`
+	Blocks  int                 `json:"blocks"` // that this call has executed
+	Block   uint64              `json:"block"`  // number of the last imported block
+	Head    common.Hash         `json:"head"`
+	Network consensus.NetworkID `json:"networkId"`
 }
 
-// ImportFile adds the blocks of a file to an imported chain. The file has the format of geth's
-// export: the RLP of one block after the other, with or without gzip. ImportFile calls progress with
-// the number of read bytes and the file's size. Errors: as of Import.
-func (l *Ledger) ImportFile(ctx context.Context, file string, progress func(done, total uint64)) (done Imported, err error) {
-	f, err := os.Open(file)
+// ImportFiles moves another client's chain into the ledger, which must be closed afterwards.
+//
+// If the ledger lacks the prefix that its genesis names, the files must have that prefix. Otherwise
+// their last block becomes the border of a new genesis. So an import can be extended until the node
+// first starts.
+//
+// The import works on a copy of the store, which replaces the ledger at the end. After an error in a
+// file, the ledger is as before. After an interruption the copy stays: the node refuses to start,
+// and the next call goes on with it. Errors: as of Import.
+func (l *Ledger) ImportFiles(ctx context.Context, m Move) (done Imported, err error) {
+	if l.genesis.Ledger.Prefix == nil {
+		return done, errNoPrefix
+	}
+	before, staging := l.genesis.Border(), l.dir+importingSuffix
+	extends := l.checkBorder(l.CurrentHeader()) == nil
+	tail, err := l.readTail(ctx, m, extends)
+	if err != nil {
+		return done, fmt.Errorf("%s: %w", m.Blocks, err)
+	}
+	head := tail[len(tail)-1].hashed
+	if known := l.HeaderByHash(head.Hash()) != nil && head.Number.Uint64() <= before.Block; extends && known && before.Dump == (m.State != "") {
+		return importedOf(l.genesis, 0, os.RemoveAll(staging))
+	}
+	g, err := l.genesisAfter(m, tail, extends)
 	if err != nil {
 		return done, err
+	}
+	added := 0
+	if m.State != "" {
+		err = l.stageDump(ctx, m, g, tail)
+	} else {
+		added, err = l.stageBlocks(ctx, m, g)
+	}
+	if errors.Is(err, ErrBadBlock) || err != nil && m.State != "" {
+		return done, errors.Join(err, os.RemoveAll(staging))
+	}
+	if err == nil && extends {
+		err = setGenesis(m, g)
+	}
+	if err != nil {
+		return done, err
+	}
+	if err := l.Close(); err != nil {
+		return done, err
+	}
+	return importedOf(g, added, replaceDir(l.dir, staging))
+}
+
+func importedOf(g *genesis.Genesis, blocks int, failed error) (Imported, error) {
+	id, err := g.NetworkID()
+	return Imported{blocks, g.Border().Block, g.Border().Hash, id}, errors.Join(failed, err)
+}
+
+func setGenesis(m Move, g *genesis.Genesis) error {
+	file, err := g.File()
+	if err != nil {
+		return err
+	}
+	return m.SetGenesis(file.Text)
+}
+
+// replaceDir replaces dir by fresh. After a crash, fresh is still there or has become dir.
+func replaceDir(dir, fresh string) error {
+	old := dir + ".empty"
+	return errors.Join(os.RemoveAll(old), os.Rename(dir, old), os.Rename(fresh, dir), os.RemoveAll(old), consensus.SyncDir(vfs.Default, filepath.Dir(dir)))
+}
+
+// genesisAfter returns the genesis of the network after an import that ends with tail.
+func (l *Ledger) genesisAfter(m Move, tail []oldHeader, extends bool) (*genesis.Genesis, error) {
+	before, after := l.genesis.Border(), l.genesis.BorderAt(tail[len(tail)-1].hashed)
+	if after.Dump = m.State != ""; after.Dump {
+		after.Ancestors = uint64(len(tail) - 1)
+	}
+	switch {
+	case before.Dump && !after.Dump:
+		return nil, fmt.Errorf("the network begins with a dump of the state after block %d, so the import needs --state", before.Block)
+	case extends && l.Applied() > 0:
+		return nil, fmt.Errorf("the log has continued the chain after block %d; import into a new home", before.Block)
+	case extends && !after.Dump && after.Block <= before.Block:
+		return nil, fmt.Errorf("%s: block %d (%v): %w: the chain has another block %[2]d%[5]s", m.Blocks, after.Block, after.Hash, ErrBadBlock, otherGenesis(after.Block))
+	case after.Block == 0:
+		return nil, fmt.Errorf("%s ends with block 0, whose state is in the genesis file", m.Blocks)
+	case extends:
+		g := l.genesis.WithBorder(after)
+		if unfinished(l.dir) != nil { // it was unused then, and has not started since
+			return g, g.Validate()
+		}
+		return g, errors.Join(m.Unused(), g.Validate())
+	case after.Hash != before.Hash || after.Time != before.Time:
+		return nil, fmt.Errorf("%s ends with block %d (%v): %w: the network continues block %d (%v)", m.Blocks, after.Block, after.Hash, ErrBadBlock, before.Block, before.Hash)
+	case after.Dump != before.Dump:
+		return nil, errors.New("the network has the old blocks, so the import needs all of them, and no --state")
+	case after.Ancestors < before.Ancestors:
+		return nil, fmt.Errorf("%s: the network needs the headers from block %d on, for BLOCKHASH", m.Blocks, before.Block-before.Ancestors)
+	}
+	return l.genesis, nil
+}
+
+// stageBlocks imports the blocks into a copy of the store, or into the copy of an interrupted import.
+func (l *Ledger) stageBlocks(ctx context.Context, m Move, g *genesis.Genesis) (added int, err error) {
+	staging := l.dir + importingSuffix
+	staged, err := (*Ledger)(nil), os.ErrNotExist
+	if unfinished(l.dir) != nil {
+		staged, err = Open(staging, g, l.aside())
+	}
+	if err != nil { // there is no copy, or one of another import
+		if err := errors.Join(os.RemoveAll(staging), l.store.copyTo(staging)); err != nil {
+			return 0, err
+		}
+		if staged, err = Open(staging, g, l.aside()); err != nil {
+			return 0, err
+		}
+	}
+	err = readFile(m.Blocks, "importing", m.Progress, func(r *bufio.Reader) (err error) {
+		added, err = staged.Import(ctx, blocksUpTo(r, g.Border().Block))
+		return err
+	})
+	if err != nil {
+		err = fmt.Errorf("%s: %w", m.Blocks, err)
+	} else {
+		err = errors.Join(staged.checkBorder(staged.CurrentHeader()), staged.store.db.SyncKeyValue())
+	}
+	return added, errors.Join(err, staged.Close())
+}
+
+// An oldHeader is a header in the two forms of package foreign.
+type oldHeader struct{ sealed, hashed *types.Header }
+
+// maxAncestors is the number of headers before the border that BLOCKHASH can need.
+const maxAncestors = 255
+
+// readTail reads the headers of the file of blocks, which takes a small part of the import's time,
+// and returns the last ones. It finds a cut, a gap or a wrong parent before anything is written.
+// Unless the import extends the prefix, it ends at the border.
+func (l *Ledger) readTail(ctx context.Context, m Move, extends bool) (tail []oldHeader, err error) {
+	engine, last := &l.genesis.Ledger.Prefix.Engine, uint64(math.MaxUint64)
+	if !extends {
+		last = l.border()
+	}
+	err = readFile(m.Blocks, "reading", m.Progress, func(r *bufio.Reader) error {
+		if start, _ := r.Peek(1); string(start) == "{" && m.State != "" {
+			head, err := headerOfJSON(engine, r)
+			tail = []oldHeader{head}
+			return err
+		}
+		for raw, err := range itemsOf(r) {
+			var h oldHeader
+			if err = errors.Join(err, ctx.Err()); err == nil {
+				h, err = nextHeader(engine, raw, tail)
+			}
+			if err != nil {
+				return err
+			}
+			if tail = append(tail[max(0, len(tail)-maxAncestors):], h); h.hashed.Number.Uint64() >= last {
+				break
+			}
+		}
+		return nil
+	})
+	if err == nil && len(tail) == 0 {
+		err = errors.New("the file has no blocks")
+	}
+	return tail, err
+}
+
+// nextHeader decodes the header of a block, which must follow the tail.
+func nextHeader(engine *foreign.Engine, raw []byte, tail []oldHeader) (h oldHeader, err error) {
+	var block struct {
+		Header *types.Header
+		Body   []rlp.RawValue `rlp:"tail"`
+	}
+	if err := rlp.DecodeBytes(raw, &block); err != nil {
+		return h, fmt.Errorf("%w: an item of the file is not a block: %w", ErrBadBlock, err)
+	}
+	h.sealed = block.Header
+	number := h.sealed.Number
+	if h.hashed, err = engine.Hashed(h.sealed); err != nil {
+		return h, fmt.Errorf("block %d: %w: %w", number, ErrBadBlock, err)
+	}
+	if len(tail) == 0 {
+		return h, nil
+	}
+	switch parent := tail[len(tail)-1].hashed; {
+	case !number.IsUint64() || number.Uint64() != parent.Number.Uint64()+1:
+		return h, fmt.Errorf("block %d: %w: it follows block %d in the file, so there is a gap", number, ErrBadBlock, parent.Number)
+	case h.hashed.ParentHash != parent.Hash():
+		return h, fmt.Errorf("block %d: %w: its parent is %v, and block %d of the file is %v", number, ErrBadBlock, h.hashed.ParentHash, parent.Number, parent.Hash())
+	}
+	return h, nil
+}
+
+// readFile calls read with the content of a file, decompressed if it is compressed with gzip.
+func readFile(name, stage string, progress func(stage string, done, total uint64), read func(*bufio.Reader) error) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return errors.Unwrap(err) // the caller names the file
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil {
-		return done, err
+		return err
 	}
-	stream, err := plain(&metric.CountingReader{R: f, Report: func(count uint64) { progress(count, uint64(info.Size())) }})
-	if err != nil {
-		return done, fmt.Errorf("%s: %w", file, err)
+	r := bufio.NewReaderSize(&metric.CountingReader{R: f, Report: func(count uint64) { progress(stage, count, uint64(info.Size())) }}, 64<<10)
+	if magic, _ := r.Peek(2); string(magic) == "\x1f\x8b" {
+		plain, err := gzip.NewReader(r)
+		if err != nil {
+			return err
+		}
+		r = bufio.NewReaderSize(plain, 64<<10)
 	}
-	done.Blocks, err = l.Import(ctx, blocksOf(stream))
-	done.Block, done.Head = l.CurrentHeader().Number.Uint64(), l.CurrentHeader().Hash()
-	if err != nil {
-		return done, fmt.Errorf("import %s: %w", file, err)
-	}
-	return done, nil
-}
-
-// plain decompresses r if it is compressed with gzip.
-func plain(r io.Reader) (io.Reader, error) {
-	buffered := bufio.NewReaderSize(r, 1<<20)
-	if magic, err := buffered.Peek(2); err != nil || magic[0] != 0x1f || magic[1] != 0x8b {
-		return buffered, nil // also for an empty file, which has no blocks
-	}
-	return gzip.NewReader(buffered)
+	return read(r)
 }
 
 // maxImportedBlock is the maximum size of a block's RLP. It is far above the call data that any gas
 // limit allows.
 const maxImportedBlock = 128 << 20
 
-// blocksOf decodes the blocks of an export, including the genesis block if the export has it.
-func blocksOf(r io.Reader) iter.Seq2[*types.Block, error] {
-	return func(yield func(*types.Block, error) bool) {
+// itemsOf returns the RLP values of a file.
+func itemsOf(r *bufio.Reader) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
 		stream := rlp.NewStream(r, 0)
 		for i := 0; ; i++ {
 			_, size, err := stream.Kind()
 			if errors.Is(err, io.EOF) {
 				return
 			}
+			var raw []byte
 			if err == nil && size > maxImportedBlock {
 				err = fmt.Errorf("%d bytes, at most %d", size, maxImportedBlock)
+			} else if err == nil {
+				raw, err = stream.Raw()
 			}
-			block := new(types.Block)
-			if err == nil {
-				err = stream.Decode(block)
+			if errors.Is(err, io.ErrUnexpectedEOF) {
+				err = fmt.Errorf("%w: the file is cut off after %d blocks", ErrBadBlock, i)
+			} else if err != nil {
+				err = fmt.Errorf("%w: item %d of the file is not a block: %w", ErrBadBlock, i, err)
 			}
-			if err != nil {
-				yield(nil, fmt.Errorf("item %d of the file is not a block: %w", i, err))
+			if !yield(raw, err) || err != nil {
 				return
 			}
-			if !yield(block, nil) {
+		}
+	}
+}
+
+// blocksUpTo decodes the blocks of an export, and ends with the block last.
+func blocksUpTo(r *bufio.Reader, last uint64) iter.Seq2[*types.Block, error] {
+	return func(yield func(*types.Block, error) bool) {
+		for raw, err := range itemsOf(r) {
+			block := new(types.Block)
+			if err == nil {
+				if err = rlp.DecodeBytes(raw, block); err != nil {
+					err = fmt.Errorf("%w: an item of the file is not a block: %w", ErrBadBlock, err)
+				}
+			}
+			if !yield(block, err) || err != nil || block.NumberU64() >= last {
 				return
 			}
 		}

@@ -20,9 +20,6 @@ import (
 // format is the version of the ledger's store and snapshots.
 const format = 2
 
-// errImported is returned by functions that need a log, if the chain was imported.
-var errImported = errors.New("ledger: the chain was imported, so there is no log to read; the import has verified the blocks")
-
 // Kind declares the ledger to a program. Its settings are an *Options.
 func Kind() view.AppKind {
 	return view.AppKind{
@@ -68,8 +65,8 @@ func openApp(env view.AppEnv) (view.App, error) {
 	opts.Fatal, opts.Logger, opts.Pool.Logger, opts.Registerer = env.Fatal, env.Logger, env.Logger, env.Metrics
 	placePool(&opts.Pool, env)
 	opts.Turn = func(block uint64) (int, bool) { return heartbeatTurn(env, block) }
-	if g.Ledger.Imported && !env.Offline {
-		env.Logger.Warn("this chain was imported: the node serves it but includes no transactions")
+	if err := unfinished(env.Dir); err != nil && !env.Offline {
+		return nil, err
 	}
 	if g.Ledger.Cheats {
 		opts.Forks = fork.NewStore(env.Dir+".forks", opts.ForkURL, env.Logger)
@@ -101,6 +98,9 @@ func heartbeatTurn(env view.AppEnv, block uint64) (others int, ok bool) {
 
 // Attach implements view.Worker. It checks that the ledger was made from log.
 func (a *app) Attach(ctx context.Context, log Log) error {
+	if err := a.checkBorder(a.CurrentHeader()); err != nil {
+		return err
+	}
 	err := a.compare(ctx, log)
 	if back := (*rollbackTarget)(nil); errors.As(err, &back) {
 		return view.NewRollback(back, back.LSN, func() error { return a.prepareRollback(back) })
@@ -134,16 +134,13 @@ func headOf(h *types.Header) view.Head {
 // Replica implements view.Blockchain. It compares the stored accounts and slots with the head, whose
 // hash covers them.
 func (a *app) Replica(ctx context.Context, dir string) (view.App, error) {
-	if a.genesis.Ledger.Imported {
-		return nil, errImported
+	if err := a.checkBorder(a.CurrentHeader()); err != nil {
+		return nil, err
 	}
 	if err := a.verifyState(ctx); err != nil {
 		return nil, err
 	}
-	opts := a.opts
-	opts.Registerer, opts.Pool.Registerer = nil, nil
-	opts.Pool.Dir, opts.Pool.Network = "", nil
-	l, err := Open(dir, a.genesis, opts)
+	l, err := a.openAtBorder(ctx, dir)
 	if err != nil {
 		return nil, err
 	}

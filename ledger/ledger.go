@@ -83,7 +83,8 @@ type Ledger struct {
 	dir      string
 	opts     Options
 	genesis  *genesis.Genesis
-	first    *types.Header // the genesis block's
+	config   *params.ChainConfig // of the whole chain; the genesis may have only the prefix's
+	first    *types.Header       // the genesis block's
 	store    *store
 	executor *vm.Executor
 	engine   *beacon.Beacon
@@ -160,7 +161,9 @@ func (l *Ledger) open() (err error) {
 	if l.first, err = l.store.init(l.genesis); err != nil {
 		return err
 	}
-	l.executor = vm.NewExecutor(l.genesis.Config, l)
+	config, prefix := l.genesis.Rules()
+	l.config, l.executor = config, vm.NewExecutor(config, l)
+	l.executor.Continue(prefix)
 	if l.genesis.Ledger.Cheats {
 		l.dev = newDevChain(l)
 	}
@@ -210,11 +213,8 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 		batching.MinInterval = max(batching.MinInterval, time.Second)
 	}
 	g, ctx := errgroup.WithContext(ctx)
-	// An imported chain orders nothing: transactions stay in the pool.
-	if !l.genesis.Ledger.Imported {
-		g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, player, batching)) })
-		g.Go(func() error { l.beat(ctx, log); return nil })
-	}
+	g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, player, batching)) })
+	g.Go(func() error { l.beat(ctx, log); return nil })
 	if l.dev != nil {
 		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
 	}
@@ -365,7 +365,7 @@ func (l *Ledger) Applied() consensus.LSN { return consensus.LSN(l.applied.Load()
 func (l *Ledger) Durable() consensus.LSN { return consensus.LSN(l.durable.Load()) }
 
 // ChainConfig returns the rules of the chain.
-func (l *Ledger) ChainConfig() *params.ChainConfig { return l.genesis.Config }
+func (l *Ledger) ChainConfig() *params.ChainConfig { return l.config }
 
 // Executor returns the executor, for calls and estimates.
 func (l *Ledger) Executor() *vm.Executor { return l.executor }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/big"
 	"slices"
 	"strings"
 
@@ -203,30 +204,28 @@ func (p Parameters) with(c ParameterChange) Parameters {
 	return p
 }
 
-// show returns h with the gas limit and the base fee of the next block, for the pool. Otherwise, if
+// show returns h with the gas limit, base fee and difficulty of the next block, for the pool. Otherwise, if
 // no account could pay the old fee, the chain would wait for ever for the block that announces the
 // new one.
 func (l *Ledger) show(p Parameters, h *types.Header) *types.Header {
 	gas := l.limitsOf(p).GasOf(p.GasLimit)
-	if h.GasLimit == gas && h.BaseFee != nil && p.BaseFee.CmpBig(h.BaseFee) == 0 {
+	if h.GasLimit == gas && h.BaseFee != nil && p.BaseFee.CmpBig(h.BaseFee) == 0 && h.Difficulty.Sign() == 0 {
 		return h
 	}
 	h = types.CopyHeader(h)
-	h.GasLimit, h.BaseFee = gas, p.BaseFee.ToBig()
+	h.GasLimit, h.BaseFee, h.Difficulty = gas, p.BaseFee.ToBig(), new(big.Int)
 	return h
 }
 
 // parametersOf returns the parameters in h, with the genesis file's for the rest, and their epoch.
 // Reading them from the header needs no extra place in the store, works with every snapshot, and
-// gives a crashed node the same values. An imported block has the fees and the miner of another
-// network, and counts as epoch 1, like the genesis file.
+// gives a crashed node the same values. A block that is not from the log has the genesis file's
+// parameters, and counts as epoch 1.
 func (l *Ledger) parametersOf(h *types.Header) (Parameters, consensus.Epoch) {
-	if l.genesis.Ledger.Imported {
-		return l.withHeaderless(Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(l.BaseFeeAfter(h)), Coinbase: h.Coinbase}, nil), 1
-	}
 	position, ok := l.positionOf(h)
 	if !ok {
-		return l.withHeaderless(Parameters{GasLimit: l.genesis.GasLimit, BaseFee: l.genesis.FixedBaseFee(), Coinbase: l.genesis.Coinbase}, nil), 1
+		border := l.genesis.Border()
+		return l.withHeaderless(Parameters{GasLimit: border.GasLimit, BaseFee: border.BaseFee, Coinbase: l.genesis.Coinbase}, nil), 1
 	}
 	return l.withHeaderless(Parameters{GasLimit: h.GasLimit, BaseFee: uint256.MustFromBig(h.BaseFee), Coinbase: h.Coinbase}, nil), position.Epoch
 }

@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/consensus"
-	"github.com/ethereum/go-ethereum/consensus/misc/eip1559"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -37,19 +37,16 @@ func (l *Ledger) NextParameters() Parameters { return *l.next.Load() }
 func (l *Ledger) BaseFee() *big.Int { return l.NextParameters().BaseFee.ToBig() }
 
 // BaseFeeAfter returns the base fee of the block after parent, in wei. After the head, that is the
-// current parameter; after an older block, the parent's fee. In an imported chain EIP-1559 computes
-// it, and it is 0 before London.
+// current parameter; after an older block of the log, the parent's fee. In the prefix it is the
+// stored block's, or 0 before London.
 func (l *Ledger) BaseFeeAfter(parent *types.Header) *big.Int {
-	config := l.genesis.Config
-	switch next := new(big.Int).Add(parent.Number, common.Big1); {
-	case l.genesis.Ledger.Imported && config.IsLondon(next):
-		return eip1559.CalcBaseFee(config, parent)
-	case l.genesis.Ledger.Imported || parent.BaseFee == nil:
-		return new(big.Int)
-	case parent.Hash() == l.CurrentHeader().Hash():
+	if parent.Hash() == l.CurrentHeader().Hash() {
 		return l.BaseFee()
 	}
-	return parent.BaseFee
+	if number := parent.Number.Uint64(); l.genesis.Ledger.Prefix != nil && number <= l.border() {
+		parent = cmp.Or(l.HeaderByNumber(number+1), parent)
+	}
+	return cmp.Or(parent.BaseFee, new(big.Int))
 }
 
 // SubscribeHeads sends every new head to ch, in order. A slow receiver delays the ledger, so the
@@ -159,7 +156,7 @@ func (l *Ledger) ReceiptsByHash(hash common.Hash) types.Receipts {
 	if r, ok := l.recent.receipts.Get(hash); ok {
 		return r
 	}
-	r := rawdb.ReadReceipts(l.store.db, hash, header.Number.Uint64(), header.Time, l.genesis.Config)
+	r := rawdb.ReadReceipts(l.store.db, hash, header.Number.Uint64(), header.Time, l.config)
 	if l.dev != nil && r != nil {
 		setCreated(r, l.BlockByHash(hash))
 	}
@@ -292,7 +289,7 @@ func (l *Ledger) SearchLogs(ctx context.Context, q LogQuery) (found []*types.Log
 // blocks.
 
 // Config implements consensus.ChainHeaderReader.
-func (l *Ledger) Config() *params.ChainConfig { return l.genesis.Config }
+func (l *Ledger) Config() *params.ChainConfig { return l.config }
 
 // Engine implements core.ChainContext. The EVM asks it for a block's author, which is the coinbase.
 func (l *Ledger) Engine() consensus.Engine { return l.engine }
@@ -319,7 +316,8 @@ func (l *Ledger) GetHeaderByHash(hash common.Hash) *types.Header { return l.Head
 // poolChain is the pool's view of the ledger.
 type poolChain struct{ l *Ledger }
 
-func (c poolChain) Config() *params.ChainConfig { return c.l.genesis.Config }
+// Config returns the rules of the next block, also if the head is the last one of the prefix.
+func (c poolChain) Config() *params.ChainConfig { return vm.OsakaConfig(c.l.config.ChainID.Uint64()) }
 
 func (c poolChain) CurrentHeader() *types.Header {
 	return c.l.show(c.l.NextParameters(), c.l.CurrentHeader())
@@ -328,5 +326,9 @@ func (c poolChain) CurrentHeader() *types.Header {
 func (c poolChain) Limits() vm.Limits { return c.l.Limits() }
 
 func (c poolChain) ReadState(f func(txpool.StateReader) error) error {
-	return c.l.WithState(context.Background(), c.l.CurrentHeader(), func(st *state.StateDB) error { return f(st) })
+	head := c.l.CurrentHeader()
+	return c.l.WithState(context.Background(), head, func(st *state.StateDB) error {
+		c.l.executor.Install(st, head.Number.Uint64()) // the permissions of the next block
+		return f(st)
+	})
 }

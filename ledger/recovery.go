@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"errors"
 	"fmt"
 
 	"ledgerd/consensus"
@@ -34,6 +35,9 @@ func (l *Ledger) recover() error {
 		return fmt.Errorf("ledger: %w: the head block is missing from the store", consensus.ErrCorrupt)
 	}
 	if err := l.store.checkChain(l.firstBlock(), head.Number.Uint64()); err != nil {
+		return err
+	}
+	if err := l.checkBorder(head); err != nil && !errors.Is(err, errIncomplete) { // an import or a snapshot may follow
 		return err
 	}
 	next, epoch := l.parametersOf(head)

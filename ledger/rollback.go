@@ -147,10 +147,11 @@ func (l *Ledger) isFrom(ctx context.Context, log Log, tail consensus.LSN, h *typ
 // log too, since a digest covers the past.
 func (l *Ledger) newestFrom(ctx context.Context, log Log, tail consensus.LSN) (*types.Header, error) {
 	var failed error
-	other := sort.Search(int(l.CurrentHeader().Number.Uint64()), func(i int) bool {
-		h := l.HeaderByNumber(uint64(i) + 1)
+	border := l.border()
+	other := sort.Search(int(l.CurrentHeader().Number.Uint64()-border), func(i int) bool {
+		h := l.HeaderByNumber(border + uint64(i) + 1)
 		if h == nil {
-			failed = fmt.Errorf("ledger: %w: block %d is missing", consensus.ErrCorrupt, i+1)
+			failed = fmt.Errorf("ledger: %w: block %d is missing", consensus.ErrCorrupt, border+uint64(i)+1)
 		}
 		if failed != nil {
 			return true
@@ -159,7 +160,7 @@ func (l *Ledger) newestFrom(ctx context.Context, log Log, tail consensus.LSN) (*
 		failed = err
 		return !same
 	})
-	return l.HeaderByNumber(uint64(other)), failed
+	return l.HeaderByNumber(border + uint64(other)), failed
 }
 
 // repeatFrom makes the ledger play the entries after lsn again if the log may now hold other

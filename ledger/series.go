@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
+	"ledgerd/vm/foreign"
 )
 
 // latencyBuckets bound the latencies of transactions: bucket i ends at half a millisecond times the
@@ -99,7 +100,7 @@ func (l *Ledger) Series(ctx context.Context, from, to, step uint64) (all []Sampl
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		s := Sample{Time: l.HeaderByNumber(first).Time / step * step}
+		s := Sample{Time: foreign.Seconds(l.HeaderByNumber(first)) / step * step}
 		if s.Time >= to {
 			break
 		}
@@ -119,7 +120,7 @@ func (l *Ledger) Series(ctx context.Context, from, to, step uint64) (all []Sampl
 // firstAt returns the first block from low on whose time is at least t, head+1 if there is none.
 // The search begins with doubling steps, because samples are short.
 func (l *Ledger) firstAt(low, head, t uint64) uint64 {
-	late := func(n uint64) bool { return n > head || l.HeaderByNumber(n).Time >= t }
+	late := func(n uint64) bool { return n > head || foreign.Seconds(l.HeaderByNumber(n)) >= t }
 	high := low
 	for step := uint64(1); !late(high); step *= 2 {
 		low, high = high+1, min(high+step, head+1)

@@ -10,9 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/ethdb"
@@ -96,9 +94,6 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 // Capture implements view.App. It waits until the executed blocks are written, and opens an
 // iterator over the store at that moment.
 func (l *Ledger) Capture(ctx context.Context) (view.Snapshot, error) {
-	if l.genesis.Ledger.Imported {
-		return nil, errImported
-	}
 	if l.dev != nil {
 		return nil, errors.New("ledger: a development chain has no snapshots for other nodes, because they would lack its earlier states; copy its folder")
 	}
@@ -179,8 +174,11 @@ func (l *Ledger) verifySnapshot(ctx context.Context, s *store, head common.Hash)
 	if at, root := s.state.Head(); at != number || root != header.Root {
 		return fmt.Errorf("%w: block %d has stateRoot %v, the state is %v of block %d", ErrBadSnapshot, number, header.Root, root, at)
 	}
-	check := verification{Ledger: &Ledger{store: s, genesis: l.genesis, first: l.first}, query: &VerifyQuery{}}
-	for n := uint64(0); n <= number && ctx.Err() == nil; n++ {
+	check := verification{Ledger: &Ledger{store: s, genesis: l.genesis, config: l.config, first: l.first}, query: &VerifyQuery{}}
+	if err := check.checkBorder(header); err != nil {
+		return fmt.Errorf("%w: %v", ErrBadSnapshot, err)
+	}
+	for n := uint64(0); n <= number && ctx.Err() == nil; n = max(n+1, l.base()) {
 		var err error
 		if check.parent, err = check.block(ctx, new(Verified), n, rawdb.ReadCanonicalHash(s.db, n)); err != nil {
 			return fmt.Errorf("%w: block %d: %w", ErrBadSnapshot, n, err)
@@ -266,9 +264,7 @@ func (l *Ledger) exchange(fresh string) error {
 	if err := l.store.close(); err != nil {
 		return err
 	}
-	old := l.dir + ".empty"
-	err := errors.Join(os.RemoveAll(old), os.Rename(l.dir, old), os.Rename(fresh, l.dir), os.RemoveAll(old), consensus.SyncDir(vfs.Default, filepath.Dir(l.dir)))
-	if err != nil {
+	if err := replaceDir(l.dir, fresh); err != nil {
 		return err
 	}
 	s, err := openStore(l.dir, &l.opts, l.genesis)

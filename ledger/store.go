@@ -32,6 +32,9 @@ var (
 	keyRollBack = []byte("\xf0roll-back")
 )
 
+// chainData is the folder of the database in the ledger's.
+const chainData = "chaindata"
+
 // store is the data on disk: blocks in go-ethereum's schema, indexes and the state. There is no
 // freezer for old blocks, because its readers wait while it writes (ADR 012).
 type store struct {
@@ -59,7 +62,7 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("ledger: %w", err)
 	}
-	kv, err := chaindb.Open(filepath.Join(dir, "chaindata"), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, Fatal: opts.Fatal})
+	kv, err := chaindb.Open(filepath.Join(dir, chainData), chaindb.Options{FS: opts.fs, CacheMiB: opts.CacheBytes >> 20, Fatal: opts.Fatal})
 	if err != nil {
 		if strings.Contains(err.Error(), "resource temporarily unavailable") || strings.Contains(err.Error(), "lock held") {
 			return nil, fmt.Errorf("ledger: %s: %w", dir, consensus.ErrLocked)
@@ -71,11 +74,12 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 
 // openState opens the state. It must match the newest block.
 func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
+	importing := g.Border().Block > 0 && rawdb.ReadCanonicalHash(s.db, g.Border().Block) == common.Hash{}
 	s.state, err = statestore.Open(s.db, statestore.Options{
 		CacheMiB: opts.CacheBytes >> 21,
 		History:  opts.StateHistory,
 		Proofs:   opts.ArchiveProofs,
-		Wipes:    g.Ledger.Imported, // by blocks from before Cancun
+		Wipes:    importing && !g.Config.IsByzantium(common.Big1),
 		Rewinds:  g.Ledger.Cheats,
 	})
 	return err
@@ -83,7 +87,7 @@ func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
 
 // init writes the genesis into an empty store, or checks that the stored genesis is the same.
 func (s *store) init(g *genesis.Genesis) (*types.Header, error) {
-	id, err := g.NetworkID()
+	id, err := g.OriginID() // checkBorder compares the rest
 	if err != nil {
 		return nil, err
 	}
@@ -242,6 +246,11 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, signer types.Signer) er
 	rawdb.WriteRawReceipts(batch, b.block.Hash(), b.block.NumberU64(), receipts)
 	rawdb.WriteCanonicalHash(batch, b.block.Hash(), b.block.NumberU64())
 	rawdb.WriteTxLookupEntriesByBlock(batch, b.block)
+	if b.sealed != nil {
+		if err := batch.Put(sealedKey(b.block.NumberU64()), b.sealed); err != nil {
+			return err
+		}
+	}
 	if err := writeReverts(batch, b); err != nil {
 		return err
 	}

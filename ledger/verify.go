@@ -16,6 +16,7 @@ import (
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/statestore"
 	"ledgerd/vm"
+	"ledgerd/vm/foreign"
 )
 
 // A BadBlockError reports the first bad block that Verify found. The verified blocks before it are
@@ -80,7 +81,7 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		return v, fmt.Errorf("verify blocks %d to %d: the head is block %d", q.From, q.To, head)
 	}
 	check := verification{Ledger: l, query: &q}
-	if l.forkPoint() != nil { // earlier blocks are another chain's
+	if l.forkPoint() != nil || l.base() > 0 { // earlier blocks are another chain's
 		q.From = max(q.From, l.firstBlock())
 		if check.parent = l.HeaderByNumber(q.From - 1); q.From > q.To {
 			return v, nil
@@ -135,7 +136,7 @@ func (c *verification) block(ctx context.Context, v *Verified, number uint64, ha
 	if header == nil {
 		return nil, corrupt("its header is missing")
 	}
-	if err := c.header(header, number, hash); err != nil || number == 0 {
+	if err := c.header(header, number, hash); err != nil || number <= c.base() {
 		return header, err
 	}
 	block, err := c.content(header, hash)
@@ -167,16 +168,18 @@ func (c *verification) header(h *types.Header, number uint64, hash common.Hash) 
 		return corrupt("its header has number %v", h.Number)
 	case number == 0 && hash != c.first.Hash():
 		return corrupt("it is not the genesis block %v", c.first.Hash())
-	case number == 0:
+	case c.hasSeals(h) && !c.sealsMatch(h):
+		return corrupt("its seals are missing or from another block")
+	case number <= c.base():
 		return nil
 	case h.ParentHash != c.parent.Hash():
 		return corrupt("its parent is %v, block %d is %v", h.ParentHash, number-1, c.parent.Hash())
-	case h.Time < c.parent.Time:
+	case foreign.Seconds(h) < foreign.Seconds(c.parent):
 		return corrupt("its timestamp %d is before its parent's, %d", h.Time, c.parent.Time)
 	}
 	at, ok := c.positionOf(h)
 	if !ok {
-		if c.genesis.Ledger.Imported {
+		if number <= c.border() {
 			return nil
 		}
 		return corrupt("its extraData is not a position in the log")
@@ -192,6 +195,14 @@ func (c *verification) header(h *types.Header, number uint64, hash common.Hash) 
 	return nil
 }
 
+// sealsMatch reports whether the stored seals of a block belong to its header. It does not
+// recover their signers.
+func (c *verification) sealsMatch(h *types.Header) bool {
+	engine, sealed := &c.genesis.Ledger.Prefix.Engine, c.Sealed(h)
+	hashed, err := engine.Hashed(sealed)
+	return sealed != h && err == nil && hashed.Hash() == h.Hash()
+}
+
 // content checks a block's body and receipts against its header.
 func (c *verification) content(h *types.Header, hash common.Hash) (*types.Block, error) {
 	number := h.Number.Uint64()
@@ -199,7 +210,7 @@ func (c *verification) content(h *types.Header, hash common.Hash) (*types.Block,
 	if body == nil {
 		return nil, corrupt("its body is missing")
 	}
-	receipts := rawdb.ReadReceipts(c.store.db, hash, number, h.Time, c.genesis.Config)
+	receipts := rawdb.ReadReceipts(c.store.db, hash, number, h.Time, c.config)
 	if len(receipts) != len(body.Transactions) {
 		return nil, corrupt("it has %d transactions and %d receipts", len(body.Transactions), len(receipts))
 	}

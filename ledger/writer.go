@@ -46,7 +46,7 @@ func (w *writer) run(l *Ledger) (err error) {
 			return err
 		}
 		if b.block != nil {
-			if err := l.store.writeBlocks(append(b.before, b), l.executor.Signer()); err != nil {
+			if err := l.store.writeBlocks(append(b.before, b), l.executor.SignerOf(b.block.Number(), b.block.Time())); err != nil {
 				return err
 			}
 		}
@@ -117,6 +117,9 @@ func (l *Ledger) publish(b *executed) {
 	l.recent.receipts.Add(hash, b.receipts)
 	l.head.Store(header)
 	l.unwritten.Delete(hash)
+	if b.imported { // there are no clients yet
+		return
+	}
 	l.pool.Applied(txpool.Applied{Header: l.show(*next, header), Included: b.block.Transactions(), Skipped: b.skipped})
 	l.metrics.transactions.Add(float64(len(b.block.Transactions())))
 	l.metrics.gas.Add(float64(b.block.GasUsed()))

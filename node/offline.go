@@ -5,11 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
+	"ledgerd/node/home"
 )
 
 // openStopped opens the log and the applications of a stopped node. It starts no engine and calls
@@ -27,9 +30,35 @@ func openStopped(ctx context.Context, opts Options) (*Node, error) {
 	return n, n.openStorage(ctx, engines)
 }
 
+// A Stopped node is in the hands of a command, which holds the lock of its home.
+type Stopped struct {
+	App view.App
+	n   *Node
+}
+
+// Unused returns a home.ErrExists if the log has entries.
+func (s Stopped) Unused(ctx context.Context) error { return s.n.unusedLog(ctx) }
+
+// SetGenesis makes the home that of another network with the same members, as if Prepare had made
+// it. It deletes the log, which must be Unused. After an error or a crash it can be repeated.
+func (s Stopped) SetGenesis(ctx context.Context, text []byte) error {
+	g, err := network.Parse(text)
+	if err != nil {
+		return err
+	}
+	h := s.n.opts.Home
+	if err := os.RemoveAll(h.LogDir()); err != nil {
+		return err
+	}
+	if err := Prepare(ctx, s.n.opts.Program, h, g); err != nil && !errors.Is(err, consensus.ErrNotMember) { // an observer
+		return err
+	}
+	return home.WriteFile(h.Genesis(), g.Text, 0o644)
+}
+
 // WithApp calls use with the state of an essential application of a stopped node. It does not open
 // the log. Errors: as of Open and of use.
-func WithApp(ctx context.Context, opts Options, name string, use func(view.App) error) (err error) {
+func WithApp(ctx context.Context, opts Options, name string, use func(Stopped) error) (err error) {
 	defer guard(&err)
 	n := newNode(opts)
 	n.stopped = true
@@ -48,7 +77,7 @@ func WithApp(ctx context.Context, opts Options, name string, use func(view.App) 
 		return err
 	}
 	n.onClose(app.Close)
-	return use(app)
+	return use(Stopped{app, n})
 }
 
 // playStopped plays the log of a stopped node to its end, and then calls do. After a crash, the

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -220,20 +221,8 @@ func (n *Node) restoreTarget() snapshot.Target {
 // unused returns home.ErrExists if the home has an entry or a block after the genesis. A restore
 // may overwrite the log of Prepare, because the restored log does not vote and needs no mark.
 func (n *Node) unused(ctx context.Context) error {
-	used := func(what string, number uint64, err error) error {
-		if err == nil && number > 0 {
-			return fmt.Errorf("%s has %s %d; it %w", n.opts.Home.DataDir(), what, number, home.ErrExists)
-		}
+	if err := n.unusedLog(ctx); err != nil {
 		return err
-	}
-	if _, err := os.Stat(n.at.log); err == nil {
-		store, err := consensus.OpenStore(ctx, storeOptions(n.opts.Genesis, n.at))
-		if err != nil {
-			return err
-		}
-		if err := used("lsn", uint64(store.Next()-1), store.Close()); err != nil {
-			return err
-		}
 	}
 	for name := range n.opts.Genesis.Applications {
 		dir := n.firstDir(name)
@@ -248,9 +237,30 @@ func (n *Node) unused(ctx context.Context) error {
 		if chain, ok := app.(view.Blockchain); ok && number == 0 {
 			what, number = "block", chain.Head().Block
 		}
-		if err := used(what, number, app.Close()); err != nil {
+		if err := cmp.Or(app.Close(), n.used(what, number)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// unusedLog is unused for the log alone.
+func (n *Node) unusedLog(ctx context.Context) error {
+	if !n.exists(n.at.log) {
+		return nil
+	}
+	store, err := consensus.OpenStore(ctx, storeOptions(n.opts.Genesis, n.at))
+	if err != nil {
+		return err
+	}
+	used := n.used("lsn", uint64(store.Next()-1))
+	return cmp.Or(store.Close(), used)
+}
+
+// used returns a home.ErrExists unless the number of something in the home is 0.
+func (n *Node) used(what string, number uint64) error {
+	if number == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s has %s %d; it %w", n.opts.Home.DataDir(), what, number, home.ErrExists)
 }

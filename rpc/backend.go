@@ -25,6 +25,10 @@ type Backend interface {
 
 	// CurrentHeader returns the head: the newest block that can be queried completely.
 	CurrentHeader() *types.Header
+	// OldestBlock returns the block from which on the ledger has all headers.
+	OldestBlock() uint64
+	// Sealed returns a header as clients expect it; see ledger.Ledger.
+	Sealed(h *types.Header) *types.Header
 	// The lookups return nil for unknown blocks and for blocks beyond the head.
 	HeaderByNumber(number uint64) *types.Header
 	HeaderByHash(hash common.Hash) *types.Header

@@ -76,6 +76,7 @@ type parent struct {
 func (p *parent) run(ctx context.Context) (traces []json.RawMessage, err error) {
 	job := &p.job
 	x := vm.NewExecutor(job.Chain, parentChain{parent: p})
+	x.Continue(job.Prefix)
 	if job.Impersonation {
 		x.AllowImpersonation()
 	}

@@ -19,6 +19,7 @@ import (
 
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/vm"
 )
 
 // The engine of JavaScript has no limit of memory, and cannot be interrupted within a built-in
@@ -33,6 +34,7 @@ import (
 // A scriptJob has a call, or some transactions of a block.
 type scriptJob struct {
 	Chain         *params.ChainConfig
+	Prefix        *vm.Prefix
 	Impersonation bool
 	Config        traceCallConfig
 	Timeout       time.Duration // of one trace
@@ -128,7 +130,7 @@ const minScriptMemory = 128 << 20
 
 // runScript completes a job, and returns the traces of a child that has run it on st.
 func (n *node) runScript(ctx context.Context, st *state.StateDB, job scriptJob) (_ []json.RawMessage, err error) {
-	job.Chain, job.Impersonation = n.backend.ChainConfig(), n.backend.Executor().Impersonates()
+	job.Chain, job.Prefix, job.Impersonation = n.backend.ChainConfig(), n.backend.Executor().Prefix(), n.backend.Executor().Impersonates()
 	job.Memory, job.MaxTraceBytes, job.CallGas = max(2*n.opts.MaxTraceBytes, minScriptMemory), n.opts.MaxTraceBytes, n.opts.CallGas
 	if job.Timeout, err = n.traceTimeout(&job.Config.TraceConfig); err != nil {
 		return nil, err

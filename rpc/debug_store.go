@@ -38,7 +38,7 @@ func (api *debugStoreAPI) GetRawHeader(ref gethrpc.BlockNumberOrHash) (hexutil.B
 	if err != nil {
 		return nil, err
 	}
-	return rlp.EncodeToBytes(h)
+	return rlp.EncodeToBytes(api.backend.Sealed(h))
 }
 
 // GetRawBlock returns the RLP of a block.
@@ -47,7 +47,7 @@ func (api *debugStoreAPI) GetRawBlock(ref gethrpc.BlockNumberOrHash) (hexutil.By
 	if err != nil {
 		return nil, err
 	}
-	return rlp.EncodeToBytes(b)
+	return rlp.EncodeToBytes(b.WithSeal(api.backend.Sealed(b.Header())))
 }
 
 // GetRawReceipts returns the receipts of a block in their EIP-2718 encoding.
@@ -89,7 +89,7 @@ func (api *debugStoreAPI) GetBadBlocks() []struct{} { return []struct{}{} }
 // transaction or a header. The node does not record data that contracts hash.
 func (api *debugStoreAPI) Preimage(hash common.Hash) (hexutil.Bytes, error) {
 	if h := api.backend.HeaderByHash(hash); h != nil {
-		return rlp.EncodeToBytes(h)
+		return rlp.EncodeToBytes(api.backend.Sealed(h))
 	}
 	if tx, _, _, _, ok := api.backend.Transaction(hash); ok {
 		return tx.MarshalBinary()

@@ -87,14 +87,6 @@ func (n *node) forked() *fork.Chain {
 	return n.opts.Cheats.Fork()
 }
 
-// first returns the number of the first block that this node has.
-func (n *node) first() uint64 {
-	if chain := n.forked(); chain != nil {
-		return chain.Header().Number.Uint64()
-	}
-	return 0
-}
-
 // toUpstream is the jsonrpc.Hook of a development chain.
 func (n *node) toUpstream(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
 	chain := n.forked()

@@ -3,13 +3,17 @@ package rpc
 import (
 	"sync"
 
+	"github.com/ethereum/go-ethereum/core/types"
+
 	"ledgerd/consensus"
 )
 
-// engineNames caches the name of each epoch's engine, which blocks show.
+// engineNames caches the name of each epoch's engine, which blocks show. It also has what blocks
+// show of an imported engine.
 type engineNames struct {
-	imported bool                       // the blocks come from another chain
-	segments func() []consensus.Segment // nil: no log
+	imported bool                              // block 0 is another client's
+	sealed   func(*types.Header) *types.Header // Backend.Sealed
+	segments func() []consensus.Segment        // nil: no log
 	mu       sync.RWMutex
 	names    map[consensus.Epoch]string
 }

@@ -50,10 +50,13 @@ func keptBlocks(oldest, window uint64) capability {
 }
 
 // Capabilities returns the ranges of blocks about which this node can answer questions. Blocks,
-// receipts and logs are never deleted. Old states may be deleted, and a node that started from a
+// receipts and logs are never deleted, but begin late after the import of a dump. Old states may be deleted, and a node that started from a
 // snapshot has no earlier states.
 func (api *chainAPI) Capabilities() capabilities {
 	head, all := api.backend.CurrentHeader(), keptBlocks(0, 0)
+	if api.forked() == nil { // a fork asks its upstream
+		all = keptBlocks(api.backend.OldestBlock(), 0)
+	}
 	states, proofs := api.backend.StateRetention()
 	return capabilities{
 		Head:        capabilityHead{hexutil.Uint64(head.Number.Uint64()), head.Hash()},
@@ -89,7 +92,7 @@ type forkRules struct {
 
 // Config returns the rules of the chain.
 func (api *chainAPI) Config() chainRules {
-	config, now := api.backend.ChainConfig(), api.backend.CurrentHeader().Time
+	config, now := api.backend.ChainConfig(), api.next(api.backend.CurrentHeader()).Time
 	current, last := config.LatestFork(now), config.LatestFork(^uint64(0))
 	rules := chainRules{Current: api.rulesOf(current)}
 	for next := current + 1; next <= last && rules.Next == nil; next++ {
@@ -103,7 +106,7 @@ func (api *chainAPI) Config() chainRules {
 
 // rulesOf returns nil for a fork that the chain does not have.
 func (n *node) rulesOf(fork forks.Fork) *forkRules {
-	config, genesis := n.backend.ChainConfig(), n.backend.HeaderByNumber(n.first())
+	config, genesis := n.backend.ChainConfig(), n.backend.HeaderByNumber(n.backend.OldestBlock())
 	at := config.Timestamp(fork)
 	if at == nil || genesis == nil {
 		return nil

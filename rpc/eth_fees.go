@@ -70,7 +70,7 @@ func (api *feeAPI) FeeHistory(ctx context.Context, count gethmath.HexOrDecimal64
 	if end > head {
 		return nil, fmt.Errorf("request beyond head block: requested %d, head %d", end, head)
 	}
-	n := min(uint64(count), api.opts.MaxFeeHistory, end+1-min(end, api.first()))
+	n := min(uint64(count), api.opts.MaxFeeHistory, end+1-min(end, api.backend.OldestBlock()))
 	if len(percentiles) > 0 {
 		release, err := api.acquire(ctx)
 		if err != nil {

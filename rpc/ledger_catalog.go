@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/filters"
 
 	"ledgerd/ledger"
+	"ledgerd/vm/foreign"
 )
 
 // catalogAPI has the ledger_ methods that list contracts, tokens, transfers and events, newest
@@ -93,7 +94,7 @@ func (api *catalogAPI) Contracts(ctx context.Context, cursor *hexutil.Bytes, lim
 		for i, p := range places {
 			b := api.backend.BlockByNumber(p.Block)
 			list[i] = listedContract{
-				p.Contract, api.contractName(st, p.Contract), p.Creator, b.Transactions()[p.Transaction].Hash(), hexutil.Uint64(p.Block), hexutil.Uint64(b.Time()),
+				p.Contract, api.contractName(st, p.Contract), p.Creator, b.Transactions()[p.Transaction].Hash(), hexutil.Uint64(p.Block), hexutil.Uint64(foreign.Seconds(b.Header())),
 			}
 		}
 	})

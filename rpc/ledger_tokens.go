@@ -20,6 +20,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/vm"
+	"ledgerd/vm/foreign"
 )
 
 const (
@@ -277,7 +278,7 @@ func (api *catalogAPI) TokenDays(ctx context.Context, account common.Address, da
 		return nil, err
 	}
 	defer release()
-	first, end := api.backend.HeaderByNumber(token.Block).Time/day, api.backend.CurrentHeader().Time/day+1
+	first, end := foreign.Seconds(api.backend.HeaderByNumber(token.Block))/day, foreign.Seconds(api.backend.CurrentHeader())/day+1
 	first = max(first, end-min(end, uint64(days)))
 	var times []uint64
 	for d := first; d <= end; d++ {

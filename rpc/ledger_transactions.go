@@ -8,6 +8,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"ledgerd/vm/foreign"
 )
 
 // maxListedInput is the number of bytes to which the list of transactions cuts the input of a call.
@@ -133,7 +135,7 @@ func (api *catalogAPI) transactionsBefore(at *transactionPlace, kind transaction
 		if one.Input = one.Input[:min(len(one.Input), maxListedInput)]; tx.To() == nil {
 			one.Input = nil
 		}
-		list = append(list, listedTransaction{one, &lessReceipt{receipt: api.newReceipt(r, tx)}, hexutil.Uint64(b.Time())})
+		list = append(list, listedTransaction{one, &lessReceipt{receipt: api.newReceipt(r, tx)}, hexutil.Uint64(foreign.Seconds(b.Header()))})
 	}
 	return list
 }

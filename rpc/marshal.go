@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/ledger"
+	"ledgerd/vm/foreign"
 )
 
 // This file has the JSON forms of blocks, transactions and receipts (invariant 3). They follow the
@@ -40,8 +41,8 @@ type header struct {
 	ParentBeaconBlockRoot *common.Hash     `json:"parentBeaconBlockRoot,omitempty"`
 	RequestsHash          *common.Hash     `json:"requestsHash,omitempty"`
 
-	// Absent in simulated blocks and on a chain that was made elsewhere. The first block has only
-	// the time.
+	// Absent in simulated and imported blocks. The first block has only the time, and so has a block
+	// whose timestamp is in nanoseconds.
 	MilliTimestamp    *hexutil.Uint64 `json:"milliTimestamp,omitempty"` // Unix time in milliseconds
 	LogSequenceNumber *hexutil.Uint64 `json:"logSequenceNumber,omitempty"`
 	Epoch             *hexutil.Uint64 `json:"epoch,omitempty"`
@@ -77,6 +78,12 @@ func newHeader(h *types.Header, engines *engineNames) *header {
 	if h.Number.Sign() == 0 && engines != nil && !engines.imported {
 		j.MilliTimestamp = new(hexutil.Uint64(h.Time * 1000))
 	}
+	if foreign.Seconds(h) != h.Time {
+		j.MilliTimestamp = new(hexutil.Uint64(h.Time / 1e6))
+	}
+	if engines != nil {
+		j.ExtraData = engines.sealed(h).Extra
+	}
 	if p, ok := ledger.PositionOf(h); ok {
 		// The chain's clock may be ahead of the log's, with strict timestamps or by a client's
 		// command.
@@ -105,6 +112,9 @@ func newBlock(b *types.Block, full bool, signer types.Signer, engines *engineNam
 		header: newHeader(b.Header(), engines),
 		Size:   hexutil.Uint64(b.Size()),
 		Uncles: []common.Hash{},
+	}
+	if len(j.ExtraData) != len(b.Extra()) {
+		j.Size = hexutil.Uint64(b.WithSeal(engines.sealed(b.Header())).Size())
 	}
 	for _, uncle := range b.Uncles() {
 		j.Uncles = append(j.Uncles, uncle.Hash())
@@ -142,7 +152,7 @@ type transaction struct {
 	GasPrice             *hexutil.Big `json:"gasPrice"`
 	MaxFeePerGas         *hexutil.Big `json:"maxFeePerGas,omitempty"`
 	MaxPriorityFeePerGas *hexutil.Big `json:"maxPriorityFeePerGas,omitempty"`
-	// Only on imported chains.
+	// Only in imported blocks.
 	MaxFeePerBlobGas    *hexutil.Big                 `json:"maxFeePerBlobGas,omitempty"`
 	BlobVersionedHashes []common.Hash                `json:"blobVersionedHashes,omitempty"`
 	Hash                common.Hash                  `json:"hash"`

@@ -20,6 +20,7 @@ import (
 
 	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
+	"ledgerd/vm/foreign"
 )
 
 // otsAPI is the ots_ namespace for the explorer Otterscan. The forms follow Otterscan's
@@ -212,7 +213,7 @@ func (api *otsAPI) marshalSearch(found []ledger.TransactionPlace, first, last bo
 		tx := b.Transactions()[at.Index]
 		result.Txs = append(result.Txs, newTransaction(tx, api.signer, &place{b.Header(), b.Hash(), uint64(at.Index)}))
 		r := api.newReceipt(api.backend.ReceiptsByHash(b.Hash())[at.Index], tx)
-		result.Receipts = append(result.Receipts, &timeReceipt{r, b.Time()})
+		result.Receipts = append(result.Receipts, &timeReceipt{r, foreign.Seconds(b.Header())})
 	}
 	return result
 }

@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus/view"
-	"ledgerd/ledger"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/registry"
@@ -65,15 +64,11 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 		log:     log,
 		opts:    opts,
 		signer:  backend.Executor().Signer(),
-		engines: new(engineNames),
+		engines: &engineNames{imported: backend.Executor().Prefix() != nil, sealed: backend.Sealed},
 		metrics: m,
 		tokens:  newTokenTable(),
 		chains:  jsonrpc.NewQuota(maxChainTraces, maxChainTraces/2),
 		started: backend.CurrentHeader().Number.Uint64(),
-	}
-	if first := backend.HeaderByNumber(1); first != nil {
-		_, ordered := ledger.PositionOf(first)
-		n.engines.imported = !ordered
 	}
 	if log != nil {
 		n.engines.segments = log.Segments

@@ -225,7 +225,7 @@ func (api *traceAPI) Filter(ctx context.Context, filter traceFilter) ([]*parityT
 	if filter.Count != nil {
 		want = min(want, uint64(*filter.Count))
 	}
-	from = max(from, api.first()+1) // the first block has no executions
+	from = max(from, api.backend.OldestBlock()+1) // the first block has no executions
 	m := traceMatches{filter: &filter, skip: skip, want: want, maxBytes: api.opts.MaxTraceBytes, found: []*parityTrace{}}
 	at, err := api.collect(ctx, &m, from, to)
 	tooMuch := ""

@@ -142,8 +142,7 @@ func ValidateChainConfig(config *params.ChainConfig) error {
 }
 
 // ValidateForeignConfig returns an error with everything in another chain's config that prevents
-// executing its blocks again: blocks sealed by signatures, and forks after Osaka. Proof of work is
-// allowed, since it is not verified.
+// executing its blocks again: forks after Osaka, and forks out of order.
 func ValidateForeignConfig(config *params.ChainConfig) error {
 	if config == nil {
 		return errors.New("chain config: missing")
@@ -152,9 +151,6 @@ func ValidateForeignConfig(config *params.ChainConfig) error {
 	problem := func(format string, args ...any) { problems = append(problems, fmt.Errorf(format, args...)) }
 	if id := config.ChainID; id == nil || id.Sign() <= 0 || !id.IsUint64() {
 		problem("chainId %v: must be between 1 and 2^64-1", id)
-	}
-	if config.Clique != nil {
-		problem("clique: not supported")
 	}
 	for name, time := range map[string]*uint64{"amsterdamTime": config.AmsterdamTime, "bogotaTime": config.BogotaTime, "ubtTime": config.UBTTime} {
 		if time != nil {

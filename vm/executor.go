@@ -9,11 +9,14 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/trie"
 	"github.com/holiman/uint256"
+
+	"ledgerd/vm/foreign"
 )
 
 // errInvalidEnv is the error of Execute for an environment that cannot follow its parent. The
@@ -81,6 +84,7 @@ type Executor struct {
 	config *params.ChainConfig
 	chain  core.ChainContext
 	signer types.Signer
+	prefix *Prefix // nil: none
 	// jumpDests holds the results of JUMPDEST analysis by code hash, for all blocks and calls.
 	jumpDests gethvm.JumpDestCache
 }
@@ -173,7 +177,7 @@ func (x *Executor) newHeader(parent *types.Header, env Env) (*types.Header, erro
 		return nil, fmt.Errorf("%w: number %d does not follow parent %d", errInvalidEnv, env.Number, parent.Number)
 	case parent.Hash() != env.ParentHash:
 		return nil, fmt.Errorf("%w: block %d: parent hash %s, parent is %s", errInvalidEnv, env.Number, env.ParentHash, parent.Hash())
-	case env.Time < parent.Time:
+	case env.Time < foreign.Seconds(parent):
 		return nil, fmt.Errorf("%w: block %d: time %d is before the parent's %d", errInvalidEnv, env.Number, env.Time, parent.Time)
 	case uint64(len(env.Extra)) > params.MaximumExtraDataSize:
 		return nil, fmt.Errorf("%w: block %d: %d bytes of extra data, at most %d", errInvalidEnv, env.Number, len(env.Extra), params.MaximumExtraDataSize)
@@ -230,16 +234,17 @@ type blockRun struct {
 }
 
 func newBlockRun(x *Executor, st *state.StateDB, header *types.Header, limits Limits) *blockRun {
+	seen := x.enter(st, header)
 	r := &blockRun{
 		x:      x,
 		st:     st,
 		header: header,
 		limits: limits,
-		ctx:    core.NewEVMBlockContext(header, x.chain, &header.Coinbase),
-		rules:  x.config.Rules(header.Number, header.Difficulty.Sign() == 0, header.Time),
+		ctx:    core.NewEVMBlockContext(seen, x.chain, &seen.Coinbase),
+		rules:  x.config.Rules(header.Number, seen.Difficulty.Sign() == 0, header.Time),
 		gas:    core.NewGasPool(limits.GasOf(header.GasLimit)),
 
-		accounts: recorder{StateDB: st, coinbase: header.Coinbase},
+		accounts: recorder{StateDB: st, coinbase: seen.Coinbase},
 	}
 	r.newEVM()
 	return r
@@ -322,6 +327,26 @@ const smallRevertBytes = 4 << 10
 // execution in its header. body has the included transactions. The error is the state database's.
 func (r *blockRun) finish(body *types.Body) error {
 	h := r.header
+	if !r.x.signed(h) {
+		r.endAsEthereum(body)
+	} else if reward := r.x.prefix.Engine.Reward(h); reward != nil {
+		r.st.AddBalance(r.ctx.Coinbase, reward, tracing.BalanceIncreaseRewardMineBlock)
+	}
+	r.GasUsed = r.gas.Used()
+	h.GasUsed, h.Root = r.GasUsed, r.st.IntermediateRoot(r.rules)
+	if err := r.st.Error(); err != nil {
+		return err
+	}
+	// NewBlock computes the remaining fields: the roots of transactions, receipts and withdrawals,
+	// the uncles' hash, the bloom.
+	r.Block = types.NewBlock(h, body, r.Receipts, trie.NewStackTrie(nil))
+	setBlockHash(r.Receipts, r.Block.Hash())
+	return nil
+}
+
+// endAsEthereum pays the withdrawals and rewards, and collects the requests.
+func (r *blockRun) endAsEthereum(body *types.Body) {
+	h := r.header
 	var requests [][]byte
 	if r.rules.IsPrague && len(body.Withdrawals) == 0 && queuesIdle(r.st) {
 		r.RequestsErr = core.ParseDepositLogs(&requests, r.Logs, r.x.config)
@@ -337,16 +362,6 @@ func (r *blockRun) finish(body *types.Body) error {
 	if !r.rules.IsMerge {
 		r.x.chain.Engine().Finalize(r.x.chain, h, r.st, body) // pays the rewards
 	}
-	r.GasUsed = r.gas.Used()
-	h.GasUsed, h.Root = r.GasUsed, r.st.IntermediateRoot(r.rules)
-	if err := r.st.Error(); err != nil {
-		return err
-	}
-	// NewBlock computes the remaining fields: the roots of transactions, receipts and withdrawals,
-	// the uncles' hash, the bloom.
-	r.Block = types.NewBlock(h, body, r.Receipts, trie.NewStackTrie(nil))
-	setBlockHash(r.Receipts, r.Block.Hash())
-	return nil
 }
 
 // run applies the message. With a guard, an attempt to create a contract is an error.

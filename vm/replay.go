@@ -47,7 +47,9 @@ func (r *blockRun) replay(ctx context.Context, parent *types.Header, body *types
 	if config.DAOForkSupport && config.DAOForkBlock != nil && config.DAOForkBlock.Cmp(h.Number) == 0 {
 		misc.ApplyDAOHardFork(r.st)
 	}
-	core.PreExecution(ctx, h.ParentBeaconRoot, parent, config, r.evm, h.Number, h.Time)
+	if !r.x.signed(h) {
+		core.PreExecution(ctx, h.ParentBeaconRoot, parent, config, r.evm, h.Number, h.Time)
+	}
 	signer, blobGas := r.x.SignerOf(h.Number, h.Time), uint64(0)
 	for i, tx := range body.Transactions {
 		msg, err := r.x.messageOf(tx, signer, h.BaseFee)

@@ -16,8 +16,11 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/trie"
 	"github.com/holiman/uint256"
+
+	"ledgerd/vm/foreign"
 )
 
 // Limits of one simulation; the values are go-ethereum's.
@@ -162,7 +165,7 @@ func (e limitError) Is(target error) bool { return target == ErrSimulationTooLar
 // between them.
 func fillSimulation(base *types.Header, blocks []SimulateBlock) ([]SimulateBlock, error) {
 	var filled []SimulateBlock
-	number, seconds := base.Number, base.Time
+	number, seconds := base.Number, foreign.Seconds(base)
 	for _, b := range blocks {
 		var overrides BlockOverrides
 		if b.Block != nil {
@@ -324,6 +327,10 @@ type simulatedRun struct {
 }
 
 func (s *simulation) newRun(header *types.Header, in *SimulateBlock) (*simulatedRun, error) {
+	// A prefix under Prague has all that a block needs, and its state root stays comparable with geth's.
+	if s.x.prefix != nil && s.st.GetCodeSize(params.WithdrawalQueueAddress) == 0 {
+		s.x.Install(s.st, header.Number.Uint64()-1)
+	}
 	blockCtx := core.NewEVMBlockContext(header, s.chain, &header.Coinbase)
 	if fee := in.Block.blobBaseFee(); fee != nil {
 		blockCtx.BlobBaseFee = fee

@@ -42,11 +42,16 @@ func (x *Executor) Rerun(ctx context.Context, st *state.StateDB, block *types.Bl
 	if err != nil {
 		return nil, err
 	}
+	signed := x.signed(header)
+	header = x.enter(st, header)
 	r := &Rerun{
 		x: x, st: st, block: block,
 		ctx:    core.NewEVMBlockContext(header, x.chain, &header.Coinbase),
 		signer: x.SignerOf(header.Number, header.Time),
 		gas:    core.NewGasPool(header.GasLimit),
+	}
+	if signed {
+		return r, nil
 	}
 	evm := r.newEVM(nil)
 	defer evm.Release()

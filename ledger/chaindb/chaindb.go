@@ -97,6 +97,11 @@ func (d *DB) use(f func() error) error {
 	return f()
 }
 
+// Checkpoint makes the new folder dir a synced copy of the database, with hard links if it can.
+func (d *DB) Checkpoint(dir string) error {
+	return d.use(func() error { return d.db.Checkpoint(dir, pebble.WithFlushedWAL()) })
+}
+
 // Get returns a copy of a value, or pebble.ErrNotFound.
 func (d *DB) Get(key []byte) (value []byte, err error) {
 	err = d.use(func() error {

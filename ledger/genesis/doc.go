@@ -22,8 +22,9 @@
 //	  }
 //	}
 //
-// The section "ledger" of an imported chain is {"imported": true}, and it has no members. Its
-// rules may be any that go-ethereum knows, up to Osaka.
+// A ledger may continue the chain of another client. The Ethereum part of the file then describes
+// that chain, with any rules up to Osaka, and "ledger" has the key "prefix": the old chain's engine,
+// and its last block. `ledgerd init` and `ledgerd import` write that key.
 //
 // Later segments of the log may change the gas limit, base fee, coinbase, heartbeat and the limits
 // of a transaction.
@@ -31,8 +32,8 @@
 // Invariants:
 //
 //  1. The network id is a hash over everything that defines the network: the chain's rules, its
-//     first block, its allocations and both sections. It does not depend on the order of keys, on
-//     white space or on the spelling of numbers.
+//     first block, its allocations and both sections, with the hash of the last imported block. It
+//     does not depend on the order of keys, on white space or on the spelling of numbers.
 //  2. A genesis that passed Validate cannot make the end of a block fail: the system contracts that
 //     the rules call exist with their canonical code, and no account can emit a log that looks like
 //     an EIP-6110 deposit.

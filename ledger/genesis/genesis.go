@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math/big"
 	"slices"
+	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
@@ -20,6 +21,7 @@ import (
 	"ledgerd/consensus/network"
 	"ledgerd/contracts"
 	"ledgerd/vm"
+	"ledgerd/vm/foreign"
 )
 
 const (
@@ -28,6 +30,12 @@ const (
 
 	// MaxHeartbeat is the largest heartbeat, in seconds.
 	MaxHeartbeat = 24 * 60 * 60
+
+	// maxTime is the latest time of a block that the log continues, in seconds. Later ones could
+	// overflow as milliseconds.
+	maxTime = 1 << 48
+	// maxExcessBlobGas keeps the fee of blobs below 256 bits (EIP-4844).
+	maxExcessBlobGas = 1 << 28
 
 	// AppLedger is the ledger's name in the network's list of applications.
 	AppLedger = "ledger"
@@ -56,8 +64,10 @@ type Ledger struct {
 	// Cheats makes a development chain: its accounts, clock and head obey the commands of package
 	// cheat.
 	Cheats bool `json:"cheats,omitempty"`
-	// Imported marks a chain made elsewhere. Its blocks are imported under the Ethereum rules of
-	// their time, and no new blocks are ordered.
+	// Prefix is the part of the chain that another client has made; nil: there is none.
+	Prefix *Prefix `json:"prefix,omitempty"`
+	// Imported asks ParseForInit for a prefix, even if the file could begin a chain of the log. It
+	// is false afterwards.
 	Imported bool `json:"imported,omitempty"`
 }
 
@@ -86,17 +96,14 @@ func Parse(data []byte) (*Genesis, error) {
 	return g, nil
 }
 
-// ParseForInit parses a file that was not made by ledgerd. Unlike Parse, it adds the missing system
-// contracts, predeployed tools and permissions.
+// ParseForInit parses a file that may not be from ledgerd, and reports all its problems at once.
 //
-// A file of a private chain of Besu, GoQuorum or geth's Clique begins a new chain. The notes say
-// what was taken over, changed and left out.
-//
-// Another file without our sections whose chain began with proof of work describes a chain to
-// import (Ledger.Imported). Nothing is added to such a file, because its first block must not
-// change.
+// A file of Besu, GoQuorum or Clique, or with other rules than a new ledger's, describes a chain
+// that the ledger continues (Ledger.Prefix). Its first block stays as it is. The notes say what was
+// taken over, changed and left out. Any other file gets the missing system contracts, predeployed
+// tools and permissions.
 func ParseForInit(data []byte) (g *Genesis, notes []string, err error) {
-	g, ours, err := decode(data)
+	g, ours, err := decode(tidy(data))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -104,23 +111,26 @@ func ParseForInit(data []byte) (g *Genesis, notes []string, err error) {
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, nil, fmt.Errorf("genesis: %w", err)
 	}
-	leftOut, private, err := checkConfig(file.Config)
+	a := adoption{Genesis: g}
+	a.read(file.Config)
+	imported := g.Ledger.Imported || a.client.kind() != foreign.Ethereum || g.Difficulty.Sign() > 0 || !ours && vm.ValidateChainConfig(g.Config) != nil
+	g.Ledger.Imported = false
 	switch {
-	case err != nil:
-		return nil, nil, err
-	case private && g.Config.ChainID != nil && g.Config.ChainID.IsUint64():
-		notes = g.adopt(leftOut)
-	case !ours && g.Difficulty != nil && g.Difficulty.Sign() > 0:
-		g.Ledger.Imported = true
-	}
-	g.ensureDefaults()
-	if !g.Ledger.Imported {
+	case g.Config == nil || g.Ledger.Prefix != nil:
+	case imported:
+		a.adopt()
+	default:
+		a.adoptLimits()
 		g.Complete()
 	}
-	if err := g.Validate(); err != nil {
+	if len(a.leftOut) > 0 {
+		a.note("left out: %s", strings.Join(a.leftOut, ", "))
+	}
+	g.ensureDefaults()
+	if err := errors.Join(append(a.problems, g.Validate())...); err != nil {
 		return nil, nil, err
 	}
-	return g, notes, nil
+	return g, a.notes, nil
 }
 
 // decode parses data and reports whether the file has one of our sections.
@@ -150,7 +160,7 @@ func decode(data []byte) (g *Genesis, ours bool, err error) {
 }
 
 func (g *Genesis) ensureDefaults() {
-	if !g.Ledger.Imported { // an imported chain keeps its first block
+	if g.Ledger.Prefix == nil { // another chain keeps its first block
 		g.GasLimit = cmp.Or(g.GasLimit, DefaultGasLimit)
 		g.BaseFee = cmp.Or(g.BaseFee, new(big.Int))
 		g.Difficulty = cmp.Or(g.Difficulty, new(big.Int))
@@ -220,27 +230,25 @@ func (g *Genesis) validateChain() error {
 		bad("config is missing")
 		return errors.Join(problems...)
 	}
-	if g.Ledger.Imported {
-		g.validateImported(bad)
-		return errors.Join(problems...)
-	}
-	if err := vm.ValidateChainConfig(g.Config); err != nil {
-		bad("config: %w", err)
+	if g.Ledger.Prefix != nil {
+		g.validatePrefix(bad)
+	} else {
+		g.validateFirstBlock(bad)
 	}
 	if g.Number != 0 {
-		bad("number: %d, want 0", g.Number)
+		bad("number: %d, want 0; `ledgerd import --state` begins at a later block", g.Number)
 	}
-	if g.GasLimit < MinGasLimit {
-		bad("gasLimit: %d is below %d, the gas of a transfer", g.GasLimit, MinGasLimit)
-	}
-	if g.BaseFee.Sign() < 0 || g.BaseFee.BitLen() > 256 {
+	if g.BaseFee != nil && (g.BaseFee.Sign() < 0 || g.BaseFee.BitLen() > 256) {
 		bad("baseFeePerGas: %v is not a 256 bit unsigned number", g.BaseFee)
 	}
-	if g.Difficulty.Sign() != 0 {
-		bad("difficulty: %v, want 0: there is no proof of work here", g.Difficulty)
+	if g.Timestamp > maxTime {
+		bad("timestamp: %d, at most %d", g.Timestamp, uint64(maxTime))
 	}
-	if len(g.ExtraData) > 32 {
-		bad("extraData: %d bytes, at most 32", len(g.ExtraData))
+	if g.ExcessBlobGas != nil && *g.ExcessBlobGas > maxExcessBlobGas {
+		bad("excessBlobGas: %d, at most %d", *g.ExcessBlobGas, maxExcessBlobGas)
+	}
+	if g.Difficulty != nil && g.Difficulty.Sign() < 0 {
+		bad("difficulty: %v is negative", g.Difficulty)
 	}
 	if zero, ok := g.Alloc[common.Address{}]; ok && len(zero.Code) > 0 {
 		bad("alloc: the zero address must not have code, because an invalid EIP-6110 deposit event from it would make every later block fail")
@@ -251,9 +259,6 @@ func (g *Genesis) validateChain() error {
 			bad("alloc %v: balance is not a 256 bit unsigned number", addr)
 		}
 	}
-	if err := vm.ValidateAlloc(g.Alloc); err != nil {
-		bad("alloc: %w (`ledgerd init --genesis` adds missing contracts)", err)
-	}
 	g.validateLedger(bad)
 	if len(g.Network.Applications[AppLedger]) > 0 {
 		bad("network.applications: the ledger's parameters have other keys: gasLimit, baseFeePerGas, coinbase, and those in the section ledger")
@@ -261,17 +266,22 @@ func (g *Genesis) validateChain() error {
 	return errors.Join(problems...)
 }
 
-// validateImported checks the fields that an imported chain must not set. The import itself checks
-// the blocks.
-func (g *Genesis) validateImported(bad func(format string, args ...any)) {
-	if err := vm.ValidateForeignConfig(g.Config); err != nil {
+// validateFirstBlock checks the genesis of a chain without a prefix.
+func (g *Genesis) validateFirstBlock(bad func(format string, args ...any)) {
+	if err := vm.ValidateChainConfig(g.Config); err != nil {
 		bad("config: %w", err)
 	}
-	if n := g.Network; n.Engine != network.DefaultEngine || len(n.Members)+len(n.Administrators) > 0 || len(n.Applications) > 1 {
-		bad("network: an imported chain orders nothing, so it has no network")
+	if g.GasLimit < MinGasLimit {
+		bad("gasLimit: %d is below %d, the gas of a transfer", g.GasLimit, MinGasLimit)
 	}
-	if g.Ledger != (Ledger{Imported: true}) {
-		bad("ledger: with \"imported\" no other key is allowed, because an imported chain orders nothing")
+	if g.Difficulty.Sign() != 0 {
+		bad("difficulty: %v, want 0: there is no proof of work here", g.Difficulty)
+	}
+	if len(g.ExtraData) > 32 {
+		bad("extraData: %d bytes, at most 32", len(g.ExtraData))
+	}
+	if err := vm.ValidateAlloc(g.Alloc); err != nil {
+		bad("alloc: %w (`ledgerd init --genesis` adds missing contracts)", err)
 	}
 }
 
@@ -324,10 +334,5 @@ func (g *Genesis) NetworkID() (consensus.NetworkID, error) {
 	return file.ID, nil
 }
 
-// FixedBaseFee returns the base fee of every block, in wei, until a segment of the log changes it.
-func (g *Genesis) FixedBaseFee() *uint256.Int {
-	if g.BaseFee == nil { // imported, from before London
-		return new(uint256.Int)
-	}
-	return uint256.MustFromBig(g.BaseFee)
-}
+// FixedBaseFee returns the base fee of the log's blocks, in wei, until a segment changes it.
+func (g *Genesis) FixedBaseFee() *uint256.Int { return g.Border().BaseFee }

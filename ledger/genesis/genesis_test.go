@@ -188,6 +188,8 @@ func TestRefusals(t *testing.T) {
 		{"no config", func(f map[string]any) { delete(f, "config") }, "config is missing"},
 		{"low gas limit", func(f map[string]any) { f["gasLimit"] = "0x1000" }, "gasLimit"},
 		{"proof of work", func(f map[string]any) { f["difficulty"] = "0x400" }, "difficulty"},
+		{"end of time", func(f map[string]any) { f["timestamp"] = "0xffffffffffffffff" }, "timestamp"},
+		{"fee of blobs", func(f map[string]any) { f["excessBlobGas"] = "0xffffffffffffffff" }, "excessBlobGas"},
 		{"extra data", func(f map[string]any) { f["extraData"] = "0x" + strings.Repeat("00", 33) }, "extraData"},
 		{"deposit contract", func(f map[string]any) {
 			f["config"].(map[string]any)["depositContractAddress"] = "0x00000000219ab540356cbb839cbe05303d7705fa"
@@ -267,6 +269,7 @@ func TestRefusals(t *testing.T) {
 func FuzzParse(f *testing.F) {
 	f.Add(textOf(f, genesis.Dev(1, nil)))
 	f.Add([]byte(`{"config":{"chainId":1},"alloc":{}}`))
+	f.Add(clientFile(goQuorumForks+`"qbft": {"blockReward": "1"}, "transitions": [{"block": 3, "validators": []}]`, ""))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		g, _, err := genesis.ParseForInit(data)
 		if err != nil {

@@ -1,6 +1,8 @@
 package genesis
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -10,83 +12,356 @@ import (
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/math"
 	"github.com/ethereum/go-ethereum/params"
+	"github.com/holiman/uint256"
 
 	"ledgerd/vm"
+	"ledgerd/vm/foreign"
 )
 
-// Keys of `config` in the genesis files of Besu, GoQuorum and geth's Clique. Like go-ethereum,
-// these clients do not distinguish upper and lower case.
-var (
-	// privateEngines order the blocks of private chains. A file with one of them begins a new chain
-	// on the shared log.
-	privateEngines = []string{"clique", "ibft", "ibft2", "istanbul", "qbft"}
+// This file reads the genesis files of Besu, GoQuorum and geth's Clique. Like go-ethereum, these
+// clients do not distinguish upper and lower case in keys.
 
-	// without have no counterpart here, and their absence changes no contract.
-	without = []string{"discovery", "ethash", "isquorum", "terminaltotaldifficultypassed", "zerobasefee", "enablegaspriceblock", "transitions",
-		"privacyenhancementsblock", "privacyprecompileblock"}
+// A clientConfig has the keys of `config` that go-ethereum lacks and that matter here.
+type clientConfig struct {
+	Clique, Istanbul, IBFT, IBFT2, QBFT *settings
+	Ethash                              *struct{ FixedDifficulty *number }
+	Transitions                         transitions
 
-	// codeSizes limit the size of a contract, in bytes or in KiB.
-	codeSizes = map[string]uint64{"contractsizelimit": 1, "maxcodesize": 1024}
-)
+	IsQuorum                  *bool
+	ZeroBaseFee, FixedBaseFee bool
+	ConstantinopleFixBlock    *big.Int
 
-// configKeys returns the keys of `config` that go-ethereum knows, in lower case.
-func configKeys() (keys []string) {
-	for field := range reflect.TypeFor[params.ChainConfig]().Fields() {
-		name, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-		keys = append(keys, strings.ToLower(name))
-	}
-	return keys
+	TxnSizeLimit      number // KiB
+	MaxCodeSize       number // KiB
+	MaxCodeSizeConfig []struct{ Size number }
+	ContractSizeLimit number // bytes
+
+	EVMStackSize *number
+	ECCurve      *string
 }
 
-// checkConfig returns the keys of `config` that are left out, and whether the file describes a
-// private chain of another client. Any other unknown key is an error: it may change what contracts
-// can do.
-func checkConfig(config map[string]json.RawMessage) (leftOut []string, private bool, err error) {
-	known := configKeys()
+// withoutEffect are the other documented keys. Their absence changes no public contract.
+var withoutEffect = []string{
+	"checkpoint", "discovery", "eip150hash", "enablegaspriceblock", "ismps", "maxcodesizechangeblock", "privacyenhancementsblock",
+	"privacyprecompileblock", "qip714block", "terminalblockhash", "terminalblocknumber", "terminaltotaldifficultypassed",
+	"consolidationrequestcontractaddress", "withdrawalrequestcontractaddress",
+}
+
+// settings are the section of an engine, or a transition. Their other keys only tune the engine.
+type settings struct {
+	Block      number
+	StartBlock *number // Besu changes to QBFT there
+
+	Epoch, EpochLength                                number
+	Period, BlockPeriodSeconds                        *number
+	EmptyBlockPeriodSeconds, XEmptyBlockPeriodSeconds *number
+	CreateEmptyBlocks                                 *bool
+
+	BlockReward              *math.HexOrDecimal256
+	MiningBeneficiary        *string
+	BeneficiaryMode          string
+	Validators               []common.Address
+	ValidatorSelectionMode   string
+	ValidatorContractAddress common.Address
+
+	PerTxGasLimit        *number
+	TransactionSizeLimit number // KiB
+	ContractSizeLimit    number // KiB
+}
+
+// number is a JSON number, or a decimal or hexadecimal string.
+type number = math.HexOrDecimal64
+
+// transitions are one list in GoQuorum, and a list for each engine in Besu.
+type transitions []settings
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *transitions) UnmarshalJSON(text []byte) error {
+	if text[0] != '{' {
+		return json.Unmarshal(text, (*[]settings)(t))
+	}
+	var byEngine map[string][]settings
+	err := json.Unmarshal(text, &byEngine)
+	for _, engine := range slices.Sorted(maps.Keys(byEngine)) {
+		*t = append(*t, byEngine[engine]...)
+	}
+	return err
+}
+
+// An adoption turns the genesis of another client into that of a ledger.
+type adoption struct {
+	*Genesis
+	client   clientConfig
+	leftOut  []string
+	notes    []string
+	problems []error
+}
+
+func (a *adoption) note(format string, args ...any) {
+	a.notes = append(a.notes, fmt.Sprintf(format, args...))
+}
+
+func (a *adoption) object(format string, args ...any) {
+	a.problems = append(a.problems, fmt.Errorf("genesis: config: "+format, args...))
+}
+
+// read decodes the keys one by one, to find all problems. An unknown key is a problem, because it
+// may change what contracts can do.
+func (a *adoption) read(config map[string]json.RawMessage) {
 	for _, name := range slices.Sorted(maps.Keys(config)) {
-		key := strings.ToLower(name)
-		unit, limitsCode := codeSizes[key]
 		switch {
-		case slices.Contains(privateEngines, key):
-			private, leftOut = true, append(leftOut, name)
-		case slices.Contains(known, key):
-		case slices.Contains(without, key):
-			leftOut = append(leftOut, name)
-		case limitsCode:
-			var size uint64
-			if err := json.Unmarshal(config[name], &size); err != nil || size*unit != params.MaxCodeSize {
-				return nil, false, fmt.Errorf("genesis: config: %s %s: a contract can have %d bytes on every ledger (EIP-170); remove the key to accept this limit", name, config[name], params.MaxCodeSize)
+		case hasKey[clientConfig](name):
+			if err := json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, config[name]), &a.client); err != nil {
+				a.object("%s: %w", name, err)
 			}
+		case hasKey[params.ChainConfig](name):
+		case slices.Contains(withoutEffect, strings.ToLower(name)):
+			a.leftOut = append(a.leftOut, name)
 		default:
-			return nil, false, fmt.Errorf("genesis: config: unknown key %q; remove it if the chain can do without", name)
+			a.object("unknown key %q; remove it if the chain can do without", name)
 		}
 	}
-	return leftOut, private, nil
+	if size := a.client.EVMStackSize; size != nil && uint64(*size) != params.StackLimit {
+		a.object("evmStackSize %d: the stack has %d words on every ledger", *size, params.StackLimit)
+	}
+	if curve := a.client.ECCurve; curve != nil && *curve != "secp256k1" {
+		a.object("ecCurve %s: accounts have keys of secp256k1 on every ledger", *curve)
+	}
 }
 
-// adopt makes g, the genesis of a private chain of another client, begin a new chain with the same
-// chain id, accounts and gas limit. It returns what has changed.
-func (g *Genesis) adopt(leftOut []string) (notes []string) {
-	osaka := g.Config.OsakaTime != nil
-	g.Config = vm.OsakaConfig(g.Config.ChainID.Uint64())
-	notes = append(notes, fmt.Sprintf("taken over: chain id %v, %d accounts", g.Config.ChainID, len(g.Alloc)))
-	if g.GasLimit < MinGasLimit {
-		notes = append(notes, fmt.Sprintf("changed: gas limit %d to %d, which a transfer needs", g.GasLimit, MinGasLimit))
-		g.GasLimit = MinGasLimit
+// hasKey reports whether the struct T decodes a key.
+func hasKey[T any](key string) bool {
+	for field := range reflect.TypeFor[T]().Fields() {
+		if name, _, _ := strings.Cut(field.Tag.Get("json"), ","); strings.EqualFold(key, cmp.Or(name, field.Name)) {
+			return true
+		}
 	}
-	if !osaka {
-		notes = append(notes, "changed: contracts run under the rules of Osaka")
+	return false
+}
+
+// goQuorum reports whether the file is GoQuorum's. There isQuorum is true by default.
+func (c *clientConfig) goQuorum() bool {
+	if c.IsQuorum != nil {
+		return *c.IsQuorum
 	}
-	if len(g.ExtraData) > 0 {
-		leftOut = append(leftOut, "extraData")
+	onlyThere := c.Istanbul != nil || c.IBFT != nil || c.TxnSizeLimit > 0 || c.MaxCodeSize > 0 || c.MaxCodeSizeConfig != nil
+	return onlyThere && (c.QBFT == nil || c.QBFT.StartBlock == nil)
+}
+
+func (c *clientConfig) kind() foreign.Kind {
+	switch {
+	case cmp.Or(c.Istanbul, c.IBFT, c.IBFT2, c.QBFT) != nil:
+		return foreign.BFT
+	case c.Clique != nil:
+		return foreign.Clique
+	case c.goQuorum(), c.ZeroBaseFee, c.FixedBaseFee, c.Ethash != nil && c.Ethash.FixedDifficulty != nil:
+		return foreign.Unsealed
 	}
-	if g.BaseFee == nil {
-		notes = append(notes, "changed: gas is free; baseFeePerGas sets a fee")
+	return foreign.Ethereum
+}
+
+// history returns the engines' sections and the transitions, in the order in which they apply.
+func (c *clientConfig) history() (all []settings) {
+	for _, s := range []*settings{c.Clique, c.Istanbul, c.IBFT, c.IBFT2, c.QBFT} {
+		if s == nil {
+			continue
+		}
+		if all = append(all, *s); s.StartBlock != nil {
+			all[len(all)-1].Block = *s.StartBlock
+		}
 	}
-	g.Difficulty, g.ExtraData, g.Mixhash, g.Nonce, g.Coinbase = new(big.Int), nil, common.Hash{}, 0, common.Address{}
-	if len(leftOut) > 0 {
-		notes = append(notes, "left out: "+strings.Join(leftOut, ", "))
+	all = append(all, c.Transitions...)
+	slices.SortStableFunc(all, func(a, b settings) int { return cmp.Compare(a.Block, b.Block) })
+	return all
+}
+
+// adopt makes block 0 the prefix of the ledger, unchanged, so that an import can extend it.
+func (a *adoption) adopt() {
+	c := &a.client
+	a.Ledger.Prefix = &Prefix{Engine: foreign.Engine{Kind: c.kind(), GoQuorum: c.goQuorum(), FixedFee: c.ZeroBaseFee || c.FixedBaseFee}}
+	switch engine := &a.Ledger.Prefix.Engine; engine.Kind {
+	case foreign.Clique:
+		engine.Epoch = uint64(cmp.Or(c.Clique.Epoch, c.Clique.EpochLength, 30_000))
+	case foreign.BFT:
+		for _, s := range c.history() {
+			if change := a.changeOf(s); !reflect.DeepEqual(change, foreign.Change{From: change.From}) {
+				engine.Changes = append(engine.Changes, change)
+			}
+		}
 	}
-	return notes
+	a.completeForks()
+	a.Ledger.Prefix.Border = Border{GasLimit: MinGasLimit, BaseFee: new(uint256.Int)}
+	if a.validateChain() == nil { // otherwise go-ethereum may panic, and the caller reports why
+		a.Ledger.Prefix.Border = a.BorderAt(a.ToBlock().Header())
+	}
+	a.note("taken over: chain id %v, block 0 with %d accounts; `ledgerd import` adds the other blocks, or a dump of the state", a.Config.ChainID, len(a.Alloc))
+	if a.BaseFee == nil || c.ZeroBaseFee {
+		a.Ledger.Prefix.Border.BaseFee = new(uint256.Int)
+		a.note("taken over: gas is free, unless the imported blocks have a base fee")
+	}
+	a.adoptPeriod()
+	a.adoptLimits()
+	if a.Config.OsakaTime == nil || *a.Config.OsakaTime > a.Timestamp {
+		a.note("changed: new blocks run under the rules of Osaka")
+	}
+	if c.goQuorum() && c.kind() == foreign.Unsealed {
+		a.note("changed: new blocks count seconds; contracts have seen nanoseconds in block.timestamp under Raft")
+	}
+	if slices.ContainsFunc(a.Ledger.Prefix.Engine.Changes, func(c foreign.Change) bool { return c.Reward != nil && !c.Reward.IsZero() }) {
+		a.note("changed: new blocks have no reward")
+	}
+}
+
+func (a *adoption) changeOf(s settings) foreign.Change {
+	change := foreign.Change{From: uint64(s.Block)}
+	if len(s.Validators) > 0 {
+		change.Validators = s.Validators
+	}
+	if reward := (*big.Int)(s.BlockReward); reward != nil && reward.Sign() < 0 {
+		a.object("blockReward %v is negative", reward)
+	} else if reward != nil {
+		change.Reward = uint256.MustFromBig(reward) // the decoder allows 256 bits
+	}
+	switch to := s.MiningBeneficiary; {
+	case strings.HasPrefix(strings.ToLower(s.BeneficiaryMode), "validator"), to != nil && *to == "":
+		change.Beneficiary = new(common.Address)
+	case to != nil && common.IsHexAddress(*to):
+		change.Beneficiary = new(common.HexToAddress(*to))
+	case to != nil:
+		a.object("miningBeneficiary %q is not an address", *to)
+	}
+	if strings.EqualFold(s.ValidatorSelectionMode, "blockheader") {
+		change.Contract = new(common.Address)
+	} else if s.ValidatorContractAddress != (common.Address{}) {
+		change.Contract = &s.ValidatorContractAddress
+	}
+	return change
+}
+
+// completeForks states the forks as go-ethereum wants them. In Besu a fork implies all earlier ones.
+func (a *adoption) completeForks() {
+	c := a.Config
+	c.Clique, c.PetersburgBlock = nil, cmp.Or(c.PetersburgBlock, a.client.ConstantinopleFixBlock)
+	if a.client.goQuorum() { // it ends with Berlin, and ignores the keys of later forks
+		c.LondonBlock, c.ArrowGlacierBlock, c.GrayGlacierBlock, c.MergeNetsplitBlock, c.TerminalTotalDifficulty = nil, nil, nil, nil, nil
+		c.ShanghaiTime, c.CancunTime, c.PragueTime, c.OsakaTime = nil, nil, nil, nil
+	}
+	c.PragueTime = cmp.Or(c.PragueTime, c.OsakaTime)
+	c.CancunTime = cmp.Or(c.CancunTime, c.PragueTime)
+	c.ShanghaiTime = cmp.Or(c.ShanghaiTime, c.CancunTime)
+	if c.CancunTime != nil {
+		c.BlobScheduleConfig = vm.BlobSchedule(c)
+	}
+	next := cmp.Or(c.ArrowGlacierBlock, c.GrayGlacierBlock, c.MergeNetsplitBlock)
+	if c.ShanghaiTime != nil && *c.ShanghaiTime <= a.Timestamp {
+		next = new(big.Int)
+	}
+	for _, block := range []**big.Int{
+		&c.LondonBlock, &c.BerlinBlock, &c.IstanbulBlock, &c.PetersburgBlock, &c.ConstantinopleBlock, &c.ByzantiumBlock, &c.EIP158Block, &c.EIP155Block,
+		&c.EIP150Block, &c.HomesteadBlock,
+	} {
+		switch {
+		case block == &c.IstanbulBlock:
+			next = cmp.Or(c.MuirGlacierBlock, next)
+		case block == &c.PetersburgBlock && a.client.goQuorum(): // as in go-ethereum
+			next = cmp.Or(c.ConstantinopleBlock, next)
+		}
+		*block = cmp.Or(*block, next)
+		next = *block
+	}
+}
+
+// adoptPeriod turns the last time between two empty blocks into the heartbeat.
+func (a *adoption) adoptPeriod() {
+	period, idle, empty := number(0), number(0), true
+	if a.client.kind() == foreign.BFT {
+		period = 1 // the clients' default
+	}
+	for _, s := range a.client.history() {
+		period = *cmp.Or(s.BlockPeriodSeconds, s.Period, &period)
+		idle = *cmp.Or(s.EmptyBlockPeriodSeconds, s.XEmptyBlockPeriodSeconds, &idle)
+		empty = *cmp.Or(s.CreateEmptyBlocks, &empty)
+	}
+	if seconds := min(uint64(max(period, idle)), MaxHeartbeat); empty && seconds > 0 && a.Ledger.Heartbeat == 0 {
+		a.Ledger.Heartbeat = seconds
+		a.note("taken over: the block period, as a heartbeat of %d s; transactions do not wait for it", seconds)
+	}
+}
+
+// adoptLimits takes over the last limits of transactions.
+func (a *adoption) adoptLimits() {
+	c := &a.client
+	var gas *number
+	size, code := c.TxnSizeLimit, max(c.ContractSizeLimit, c.MaxCodeSize<<10)
+	if c.goQuorum() {
+		code = cmp.Or(code, 32<<10) // its default
+	}
+	for _, s := range c.MaxCodeSizeConfig {
+		code = s.Size << 10
+	}
+	for _, s := range c.history() {
+		gas, size, code = cmp.Or(s.PerTxGasLimit, gas), cmp.Or(s.TransactionSizeLimit, size), cmp.Or(s.ContractSizeLimit<<10, code)
+	}
+	switch {
+	case a.Ledger.MaxTxGas != 0:
+	case gas != nil:
+		a.Ledger.MaxTxGas = uint64(cmp.Or(*gas, 1<<63-1))
+		a.note("taken over: pertxgaslimit %d, as ledger.maxTxGas", *gas)
+	case a.Ledger.Prefix != nil:
+		a.note("changed: a transaction can have %d gas; ledger.maxTxGas raises that", vm.DefaultTxGas)
+	}
+	if size != 0 && a.Ledger.MaxTxBytes == 0 {
+		a.Ledger.MaxTxBytes = uint64(size) << 10
+		a.note("taken over: %d KiB for a transaction, as ledger.maxTxBytes", size)
+	}
+	if code != 0 && code != params.MaxCodeSize {
+		a.note("changed: a new contract can have %d bytes, not %d; existing contracts of any size run", params.MaxCodeSize, code)
+	}
+}
+
+// tidy rewrites what Besu accepts and go-ethereum does not: missing balances and difficulty, and
+// hashes and slots without their leading zeros. It leaves all errors to the decoder.
+func tidy(data []byte) []byte {
+	var file map[string]any
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	if !json.Valid(data) || decoder.Decode(&file) != nil || file == nil {
+		return data
+	}
+	pad := func(text string) string { return fmt.Sprintf("0x%064s", strings.TrimPrefix(text, "0x")) }
+	tidied := map[string]any{"difficulty": "0x0", "alloc": map[string]any{}}
+	for key, value := range file {
+		switch text, isText := value.(string); strings.ToLower(key) {
+		case "mixhash", "parenthash":
+			if isText {
+				value = pad(text)
+			}
+		case "difficulty", "alloc":
+			key = strings.ToLower(key)
+		}
+		tidied[key] = value
+	}
+	alloc, _ := tidied["alloc"].(map[string]any)
+	for _, value := range alloc {
+		account, ok := value.(map[string]any)
+		if ok && account["balance"] == nil {
+			account["balance"] = "0x0"
+		}
+		if storage, ok := account["storage"].(map[string]any); ok {
+			padded := make(map[string]any, len(storage))
+			for key, value := range storage {
+				if text, ok := value.(string); ok {
+					value = pad(text)
+				}
+				padded[pad(key)] = value
+			}
+			account["storage"] = padded
+		}
+	}
+	if text, err := json.Marshal(tidied); err == nil {
+		return text
+	}
+	return data
 }

@@ -1,61 +1,139 @@
 package genesis_test
 
 import (
-	"fmt"
+	"cmp"
+	"math/big"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger/genesis"
+	"ledgerd/vm/foreign"
 )
 
-// TestPrivateChains: the genesis file of a private chain of another client begins a new chain with
-// the same accounts.
+func clientFile(config, rest string) []byte {
+	return []byte(`{"config": {"chainId": 1337, ` + config + `}, ` + cmp.Or(rest, `"difficulty": "0x1"`) + `, "gasLimit": "0xf7b760", "timestamp": "0x58ee40ba",
+		"alloc": {"0xfe3b557e8fb62b89f4916b721be55ceb828dbd73": {"balance": "90000000000000000000000", "privateKey": "ignored", "comment": "too"}}}`)
+}
+
+const (
+	// The forks in the files of Consensys' quorum-dev-quickstart.
+	besuForks = `"homesteadBlock": 0, "daoForkBlock": 0, "eip150Block": 0, "eip155Block": 0, "eip158Block": 0, "byzantiumBlock": 0, "constantinopleBlock": 0,
+		"constantinoplefixblock": 0, "muirGlacierBlock": 0, "berlinBlock": 0, "londonBlock": 0, "arrowGlacierBlock": 0, "grayGlacierBlock": 0, `
+	goQuorumForks = `"homesteadBlock": 0, "eip150Block": 0, "eip150Hash": "0x00", "eip155Block": 0, "eip158Block": 0, "byzantiumBlock": 0, "constantinopleBlock": 0,
+		"petersburgBlock": 0, "istanbulBlock": 0, "muirGlacierBlock": 0, "berlinBlock": 10000000, "londonBlock": 0, "arrowGlacierBlock": 0, "isQuorum": true, `
+)
+
+// TestPrivateChains: the genesis file of another client keeps its block 0, and its settings become
+// those of the ledger.
 func TestPrivateChains(t *testing.T) {
-	const alloc = `"alloc": {"fe3b557e8fb62b89f4916b721be55ceb828dbd73": {"balance": "0xad78ebc5ac6200000", "privateKey": "ignored"}}`
-	for name, test := range map[string]struct{ file, notes string }{
-		"besu": {
-			`{"config": {"chainId": 1981, "berlinBlock": 0, "londonBlock": 0, "zeroBaseFee": true, "contractSizeLimit": 24576, "qbft": {"blockperiodseconds": 2, "epochlength": 30000}},
-			"nonce": "0x0", "timestamp": "0x58ee40ba", "extraData": "0xf83aa0", "gasLimit": "0x1fffffffffffff", "difficulty": "0x1",
-			"mixHash": "0x63746963616c2062797a616e74696e65206661756c7420746f6c6572616e6365", "coinbase": "0x0000000000000000000000000000000000000000", ` + alloc + `}`,
-			"[taken over: chain id 1981, 1 accounts changed: contracts run under the rules of Osaka changed: gas is free; baseFeePerGas sets a fee left out: qbft, zeroBaseFee, extraData]",
+	beneficiary := common.Address{19: 0xb}
+	for name, test := range map[string]struct {
+		config, rest string
+		engine       foreign.Engine
+		ledger       genesis.Ledger
+		london       bool // at block 0
+		baseFee      uint64
+		note         string
+	}{
+		"Besu's Clique": {
+			config: `"londonBlock": 0, "zeroBaseFee": true, "clique": {"blockperiodseconds": 15, "epochlength": 100}`,
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 100, FixedFee: true}, ledger: genesis.Ledger{Heartbeat: 15}, london: true, note: "gas is free",
 		},
-		"goquorum": {
-			`{"config": {"homesteadBlock": 0, "chainId": 10, "isQuorum": true, "maxCodeSize": 24, "istanbul": {"epoch": 30000, "policy": 0}},
-			"gasLimit": "0xE00000", "difficulty": "0x1", ` + alloc + `}`,
-			"[taken over: chain id 10, 1 accounts changed: contracts run under the rules of Osaka changed: gas is free; baseFeePerGas sets a fee left out: isQuorum, istanbul]",
+		"Besu's Clique without empty blocks": {
+			config: `"berlinBlock": 0, "clique": {"blockperiodseconds": 15, "createemptyblocks": false}`,
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30000}, note: "rules of Osaka",
 		},
-		"clique": {
-			`{"config": {"chainId": 5, "homesteadBlock": 0, "clique": {"period": 5, "epoch": 30000}}, "baseFeePerGas": "0x7", "gasLimit": "0x8000000", "difficulty": "1", ` + alloc + `}`,
-			"[taken over: chain id 5, 1 accounts changed: contracts run under the rules of Osaka left out: clique]",
+		"geth's Clique": {
+			config: `"londonBlock": 0, "clique": {"period": 5, "epoch": 30}`, rest: `"difficulty": "1", "baseFeePerGas": "0x7"`,
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30}, ledger: genesis.Ledger{Heartbeat: 5}, london: true, baseFee: 7, note: "heartbeat of 5 s",
+		},
+		"Besu's IBFT 2.0 with a large code size": {
+			config: besuForks + `"zeroBaseFee": true, "contractSizeLimit": 2147483647, "ibft2": {"blockperiodseconds": 5, "requesttimeoutseconds": 10}`,
+			engine: foreign.Engine{Kind: foreign.BFT, FixedFee: true}, ledger: genesis.Ledger{Heartbeat: 5}, london: true,
+			note: "a new contract can have 24576 bytes, not 2147483647",
+		},
+		"Besu's QBFT with transitions": {
+			config: `"cancunTime": 0, "ecCurve": "secp256k1", "discovery": {}, "qbft": {"blockperiodseconds": 2, "blockreward": "5000", "pertxgaslimit": 0},
+				"transitions": {"qbft": [{"block": 9, "xemptyblockperiodseconds": 60, "miningbeneficiary": "` + beneficiary.Hex() + `"}, {"block": 20, "miningbeneficiary": ""}]}`,
+			engine: foreign.Engine{Kind: foreign.BFT, Changes: []foreign.Change{
+				{Reward: uint256.NewInt(5000)}, {From: 9, Beneficiary: &beneficiary}, {From: 20, Beneficiary: new(common.Address)},
+			}},
+			ledger: genesis.Ledger{Heartbeat: 60, MaxTxGas: 1<<63 - 1}, london: true, note: "new blocks have no reward",
+		},
+		"GoQuorum's Istanbul": {
+			config: `"homesteadBlock": 0, "constantinopleBlock": 0, "istanbul": {"epoch": 30000, "policy": 0, "ceil2Nby3Block": 0}, "txnSizeLimit": 64,
+				"maxCodeSizeConfig": [{"block": 0, "size": 64}], "privacyEnhancementsBlock": 0`,
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 1, MaxTxBytes: 64 << 10}, note: "left out: privacyEnhancementsBlock",
+		},
+		"GoQuorum's QBFT": {
+			config: goQuorumForks + `"qbft": {"epochLength": 30000, "blockPeriodSeconds": 5}, "transitions": [{"block": 0, "transactionSizeLimit": 96, "contractSizeLimit": 64}]`,
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 5, MaxTxBytes: 96 << 10}, note: "not 65536",
+		},
+		"GoQuorum's Raft": {
+			config: goQuorumForks + `"maxCodeSizeConfig": [{"block": 0, "size": 64}]`, rest: `"difficulty": "0x0", "mixhash": "0x647572616c65787365646c6578"`,
+			engine: foreign.Engine{Kind: foreign.Unsealed, GoQuorum: true}, note: "nanoseconds",
+		},
+		"with a section of ours": {
+			config: `"londonBlock": 0, "clique": {"period": 5}`, rest: `"difficulty": "1", "ledger": {"imported": true, "heartbeat": 9}`,
+			engine: foreign.Engine{Kind: foreign.Clique, Epoch: 30000}, ledger: genesis.Ledger{Heartbeat: 9}, london: true, note: "block 0 with 1 accounts",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			g, notes, err := genesis.ParseForInit([]byte(test.file))
+			g, notes, err := genesis.ParseForInit(clientFile(test.config, test.rest))
 			require.NoError(t, err)
-			require.Equal(t, test.notes, fmt.Sprint(notes))
-			require.False(t, g.Ledger.Imported)
-			require.Equal(t, "200000000000000000000", g.Alloc[common.HexToAddress("0xfe3b557e8fb62b89f4916b721be55ceb828dbd73")].Balance.String())
+			require.Contains(t, strings.Join(notes, "\n"), test.note)
+			first := g.ToBlock()
+			test.ledger.Prefix = &genesis.Prefix{Engine: test.engine, Border: genesis.Border{
+				Hash: first.Hash(), Time: 0x58ee40ba, GasLimit: 0xf7b760, BaseFee: uint256.NewInt(test.baseFee),
+			}}
+			require.Equal(t, test.ledger, g.Ledger)
+			require.Len(t, g.Alloc, 1)
+			require.Equal(t, test.london, first.BaseFee() != nil)
+			rules, _ := g.Rules()
+			require.True(t, rules.Rules(big.NewInt(1), true, first.Time()+1).IsOsaka)
+
 			text := textOf(t, g)
-			_, err = genesis.Parse(text)
-			require.NoError(t, err, "the home's own file")
+			again, notes, err := genesis.ParseForInit(text)
+			require.NoError(t, err)
+			require.Empty(t, notes)
+			require.Equal(t, string(text), string(textOf(t, again)), "another member can use the home's own file")
 		})
 	}
 }
 
-// TestUnknownRules: a key that may change what contracts can do is never dropped silently.
-func TestUnknownRules(t *testing.T) {
-	for key, text := range map[string]string{
-		`"contractSizeLimit": 2147483647`: "contractSizeLimit 2147483647: a contract can have 24576 bytes on every ledger",
-		`"maxCodeSize": 64`:               "maxCodeSize 64: a contract can have 24576 bytes",
-		`"evmStackSize": 2048`:            `unknown key "evmStackSize"`,
-		`"futureEips": [1, 2]`:            `unknown key "futureEips"`,
+// TestShortHexadecimal: Besu needs neither balances nor leading zeros.
+func TestShortHexadecimal(t *testing.T) {
+	g, _, err := genesis.ParseForInit([]byte(`{"config": {"chainId": 1, "ibft2": {}}, "gasLimit": 30000000, "difficulty": "0x1", "mixHash": "0x1",
+		"alloc": {"0x0000000000000000000000000000000000008888": {"code": "0x00", "storage": {"0x4": "0x123"}}}}`))
+	require.NoError(t, err)
+	require.Equal(t, common.Hash{31: 1}, g.Mixhash)
+	require.Equal(t, map[common.Hash]common.Hash{{31: 4}: {30: 1, 31: 0x23}}, g.Alloc[common.HexToAddress("0x8888")].Storage)
+}
+
+// TestAllObjectionsAtOnce: a key that may change what contracts can do is never dropped silently.
+func TestAllObjectionsAtOnce(t *testing.T) {
+	_, _, err := genesis.ParseForInit(clientFile(`"evmStackSize": 2048, "ecCurve": "secp256r1", "futureEipsTime": 0, "zeroBaseFee": "yes", "amsterdamTime": 5,
+		"qbft": {"miningbeneficiary": "bank"}`, `"difficulty": "0x1", "number": "0x1000"`))
+	for _, want := range []string{
+		"evmStackSize 2048", "ecCurve secp256r1", `unknown key "futureEipsTime"`, "zeroBaseFee: json", "amsterdamTime", `miningBeneficiary "bank"`, "number: 4096",
 	} {
-		for _, engine := range []string{"", `, "ibft2": {}`} {
-			_, _, err := genesis.ParseForInit([]byte(`{"config": {"chainId": 1` + engine + `, ` + key + `}, "gasLimit": "0x8000000", "difficulty": "0x1", "alloc": {}}`))
-			require.Error(t, err, key)
-			require.ErrorContains(t, err, text)
-		}
+		require.ErrorContains(t, err, want)
 	}
+}
+
+// TestBorderIsInTheNetworkID: nodes with different prefixes are not one network.
+func TestBorderIsInTheNetworkID(t *testing.T) {
+	g, _, err := genesis.ParseForInit(clientFile(`"qbft": {}`, ""))
+	require.NoError(t, err)
+	border := g.Border()
+	border.Hash[0]++
+	id, err := g.NetworkID()
+	require.NoError(t, err)
+	other, err := g.WithBorder(border).NetworkID()
+	require.NoError(t, err)
+	require.NotEqual(t, id, other)
 }

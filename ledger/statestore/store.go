@@ -45,8 +45,8 @@ type Options struct {
 	History uint64
 	// Proofs keeps the tries of every block whose state is kept.
 	Proofs bool
-	// Wipes is for imported blocks, which may be invalid, and may delete a contract between two roots
-	// of one block (before Byzantium). It costs a mark for each block. Without it, only a block that
+	// Wipes is for imported blocks from before Byzantium, which may delete a contract between two roots
+	// of one block. It costs a mark for each block. Without it, only a block that
 	// deletes an account with storage has that cost.
 	Wipes bool
 	// Rewinds keeps what is needed to return to every state that can be read, not only to recent

@@ -164,6 +164,8 @@ func (c *testChain) Segments() []consensus.Segment {
 
 func (c *testChain) ChainConfig() *params.ChainConfig { return c.config }
 
+func (c *testChain) OldestBlock() uint64 { return 0 }
+
 func (c *testChain) CurrentHeader() *types.Header {
 	c.mu.Lock()
 	defer c.mu.Unlock()

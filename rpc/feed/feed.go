@@ -32,6 +32,8 @@ import (
 // be called concurrently. The results are shared and must not be changed.
 type Backend interface {
 	ChainConfig() *params.ChainConfig
+	// OldestBlock returns the block from which on the ledger has all headers.
+	OldestBlock() uint64
 	// CurrentHeader returns the head: the newest block that can be queried completely.
 	CurrentHeader() *types.Header
 	// The lookups return nil for unknown blocks and for blocks beyond the head.
@@ -264,7 +266,7 @@ func (f *Feed) checkSegments(ctx context.Context) error {
 }
 
 // segment returns the form of a segment. If the log does not list the segment, the form only has
-// the epoch (an imported chain has no segments).
+// the epoch.
 func (f *Feed) segment(epoch consensus.Epoch) any {
 	for _, s := range f.opts.Segments() {
 		if s.Epoch == epoch {

@@ -186,6 +186,9 @@ func (f *Feed) start(q *protocol.Request) (protocol.Position, error) {
 		if block > number+1 {
 			return protocol.Position{}, beyondHead(block, number)
 		}
+		if oldest := f.backend.OldestBlock(); block == 0 && oldest > 0 { // earlier events are another chain's
+			block = oldest + 1
+		}
 		return f.held(protocol.Position{Block: block}, number)
 	}
 	c, err := protocol.ParseCursor(q.Cursor)

@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 
@@ -20,25 +21,24 @@ import (
 	"ledgerd/test/process"
 )
 
-func importedGenesis(t *testing.T) *genesis.Genesis {
+// genesisUpTo returns the genesis of a ledger that continues a chain after its last block.
+func genesisUpTo(t testing.TB, first *core.Genesis, blocks []*types.Block) *genesis.Genesis {
 	t.Helper()
-	text, err := makeChain().genesis.MarshalJSON()
+	text, err := first.MarshalJSON()
 	require.NoError(t, err)
 	g, _, err := genesis.ParseForInit(text)
 	require.NoError(t, err)
-	require.Equal(t, makeChain().genesis.ToBlock().Hash(), g.ToBlock().Hash(), "nothing is added to it")
-	canonical, err := g.File()
+	canonical, err := g.WithBorder(g.BorderAt(blocks[len(blocks)-1].Header())).File()
 	require.NoError(t, err)
-	again, err := genesis.Parse(canonical.Text)
+	g, err = genesis.Parse(canonical.Text)
 	require.NoError(t, err)
-	require.True(t, again.Ledger.Imported)
-	require.Equal(t, g.ToBlock().Hash(), again.ToBlock().Hash())
+	require.Equal(t, first.ToBlock().Hash(), g.ToBlock().Hash(), "nothing is added to it")
 	return g
 }
 
 func openImported(t *testing.T, dir string) *ledger.Ledger {
 	t.Helper()
-	l, err := ledger.Open(dir, importedGenesis(t), ledger.Options{CacheBytes: 16 << 20})
+	l, err := ledger.Open(dir, genesisUpTo(t, makeChain().genesis, makeChain().blocks), ledger.Options{CacheBytes: 16 << 20})
 	require.NoError(t, err)
 	return l
 }
@@ -81,7 +81,8 @@ func TestImport(t *testing.T) {
 	}
 	candidates := 0
 	require.NoError(t, l.AccountBlocks(t.Context(), [][]common.Address{{{0xee, 1}}}, 1, headBlock, func(uint64) (bool, error) { candidates++; return true, nil }))
-	require.Equal(t, headBlock, candidates, "the index lacks the inner calls of imported blocks")
+	require.Positive(t, candidates, "the index lacks the inner calls of blocks before Berlin")
+	require.Less(t, uint64(candidates), c.genesis.Config.BerlinBlock.Uint64())
 }
 
 // TestImportRefuses: the error names the first block that does not match its header or its parent.
@@ -147,7 +148,7 @@ func TestImportRefuses(t *testing.T) {
 	require.NoError(t, err)
 	defer own.Close()
 	_, err = own.Import(context.Background(), sequence(c.blocks))
-	require.ErrorIs(t, err, ledger.ErrNotImported)
+	require.ErrorContains(t, err, "this genesis begins a new chain")
 }
 
 // TestImportCommand runs init, import and start, and checks the errors of each.
@@ -157,12 +158,12 @@ func TestImportCommand(t *testing.T) {
 	home := filepath.Join(dir, "home")
 	p := binary(process.Binary(t))
 	out := p.run(t, 0, "init", "--home", home, "--genesis", genesisFile)
-	require.Contains(t, out, "This is the chain of another network")
+	require.Contains(t, out, "`ledgerd import` adds the other blocks")
 	bad := filepath.Join(dir, "bad.rlp")
 	text, err := os.ReadFile(chainFile)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(bad, text[:len(text)-10], 0o600))
-	require.Contains(t, p.run(t, 1, "import", "--home", home, bad), "is not a block")
+	require.Contains(t, p.run(t, 1, "import", "--home", home, bad), "the file is cut off")
 	var done struct {
 		Blocks int         `json:"blocks"`
 		Block  uint64      `json:"block"`
@@ -170,10 +171,10 @@ func TestImportCommand(t *testing.T) {
 	}
 	require.NoError(t, json.Unmarshal([]byte(p.run(t, 0, "import", "--home", home, "--json", chainFile)), &done))
 	require.EqualValues(t, headBlock, done.Block)
-	require.Equal(t, 1, done.Blocks, "the last one: the others came before the bad file's end")
+	require.Equal(t, headBlock, done.Blocks, "the bad file has left nothing")
 	require.Equal(t, c.blocks[headBlock-1].Hash(), done.Head)
 
-	require.Contains(t, p.run(t, 1, "verify", "--home", home), "the chain was imported")
+	require.Contains(t, p.run(t, 0, "verify", "--home", home), "equal")
 	url := p.start(t, home)
 	for _, tag := range []string{"latest", "safe", "finalized"} {
 		answer := ask(t, url, request{method: "eth_getBlockByNumber", params: args(tag, false)}.body(t))
@@ -185,7 +186,7 @@ func TestImportCommand(t *testing.T) {
 
 	other := filepath.Join(dir, "other")
 	p.run(t, 0, "init", "--home", other)
-	require.Contains(t, p.run(t, 1, "import", "--home", other, chainFile), "cannot import blocks")
+	require.Contains(t, p.run(t, 1, "import", "--home", other, chainFile), "this genesis begins a new chain")
 }
 
 // binary is ledgerd, built.
@@ -205,7 +206,6 @@ func (b binary) start(t *testing.T, home string) (url string) {
 	cmd := exec.Command(string(b), "start", "--home", home)
 	cmd.Env = append(os.Environ(), "LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0")
 	n := process.Start(t, cmd)
-	require.Contains(t, n.Stderr(), "this chain was imported")
 	t.Cleanup(func() { n.Terminate(t) })
 	return n.URL
 }

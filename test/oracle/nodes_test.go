@@ -19,7 +19,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
-	"ledgerd/ledger/genesis"
 	"ledgerd/rpc"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
@@ -73,12 +72,7 @@ func awaitLogIndex(t testing.TB, backend *eth.Ethereum, head uint64) {
 // startLedgerd serves an imported chain.
 func startLedgerd(t testing.TB, g *core.Genesis, blocks []*types.Block) (url string) {
 	t.Helper()
-	text, err := g.MarshalJSON()
-	require.NoError(t, err)
-	ours, _, err := genesis.ParseForInit(text)
-	require.NoError(t, err)
-	require.True(t, ours.Ledger.Imported)
-	l, err := ledger.Open(t.TempDir(), ours, ledger.Options{CacheBytes: 16 << 20, ArchiveProofs: true})
+	l, err := ledger.Open(t.TempDir(), genesisUpTo(t, g, blocks), ledger.Options{CacheBytes: 16 << 20, ArchiveProofs: true})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, l.Close()) })
 	n, err := l.Import(context.Background(), sequence(blocks))
@@ -86,11 +80,18 @@ func startLedgerd(t testing.TB, g *core.Genesis, blocks []*types.Block) (url str
 	require.Equal(t, len(blocks), n)
 	server, err := jsonrpc.New(jsonrpc.Options{})
 	require.NoError(t, err)
-	_, err = rpc.New(server, l, l.Pool(), nil, rpc.Options{})
+	_, err = rpc.New(server, stoppedClock{l}, l.Pool(), nil, rpc.Options{})
 	require.NoError(t, err)
 	web := httptest.NewServer(server)
 	t.Cleanup(web.Close)
 	return web.URL
+}
+
+// stoppedClock is a ledger whose pending block can be recorded, because its time is fixed.
+type stoppedClock struct{ *ledger.Ledger }
+
+func (l stoppedClock) NextHeader(head *types.Header, _ time.Time) *types.Header {
+	return l.Ledger.NextHeader(head, time.Unix(int64(head.Time), 0))
 }
 
 func sequence(blocks []*types.Block) iter.Seq2[*types.Block, error] {

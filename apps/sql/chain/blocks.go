@@ -53,6 +53,14 @@ func inBlocks(f *filter, expand func(number uint64) ([]row, error)) rows {
 // A blockTime is the value of a column of times, in seconds since 1970.
 type blockTime uint64
 
+// timeOf converts the timestamp of a block. Imported blocks of GoQuorum's Raft have nanoseconds.
+func timeOf(timestamp uint64) blockTime {
+	if timestamp >= 1e18 {
+		timestamp /= 1e9
+	}
+	return blockTime(timestamp)
+}
+
 func (t blockTime) appendText(out []byte) []byte {
 	return functions.AppendTime(out, time.Unix(int64(t), 0))
 }
@@ -163,7 +171,7 @@ func (r *blockRow) value(column int) any {
 	case blockHash:
 		return &r.hash
 	case blockMoment:
-		return blockTime(r.time)
+		return timeOf(r.time)
 	}
 	if r.header == nil {
 		if err := rlp.DecodeBytes(r.raw, &r.header); err != nil {

@@ -108,7 +108,10 @@ func (f *filter) boundTime(op string, t time.Time) {
 	first := func(late func(blockTime int64) bool) int64 {
 		return int64(sort.Search(int(f.newest)+1, func(n int) bool {
 			h := f.chain.Ledger.HeaderByNumber(uint64(n))
-			return h == nil || late(int64(h.Time))
+			if h == nil { // after the head of a development chain, or before the blocks that the node has
+				return uint64(n) > f.chain.Ledger.CurrentHeader().Number.Uint64()
+			}
+			return late(int64(timeOf(h.Time)))
 		}))
 	}
 	if op != "<" && op != "<=" {

@@ -114,7 +114,7 @@ func (r *logRow) value(column int) any {
 	case logHash:
 		return &r.TxHash
 	case logMoment:
-		return blockTime(r.BlockTimestamp)
+		return timeOf(r.BlockTimestamp)
 	case logAddress:
 		return &r.Address
 	case logData:

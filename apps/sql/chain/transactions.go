@@ -136,7 +136,7 @@ func (r *transactionRow) value(column int) any {
 	case txHash:
 		return r.tx.Hash()
 	case txMoment:
-		return blockTime(r.block.Time())
+		return timeOf(r.block.Time())
 	case txFrom:
 		return senderOf(r.view, r.block, r.tx)
 	case txTo:

@@ -70,10 +70,9 @@ type Chain interface {
 
 // Adopted is the result of Chain.Adopt.
 type Adopted struct {
-	Genesis  []byte
-	ChainID  *big.Int
-	Imported bool     // the file describes another network's chain, for `import`
-	Notes    []string // what was changed
+	Genesis []byte
+	ChainID *big.Int
+	Notes   []string // what was changed
 }
 
 // chain returns the Chain of the extensions, or nil.

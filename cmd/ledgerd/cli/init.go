@@ -114,15 +114,11 @@ func (c Console) runInit(cmd *cobra.Command, f initFlags) error {
 		return err
 	}
 	return c.Print(f.json, map[string]any{
-		"home": string(h), "chainId": chain.ChainID, "engine": g.Engine, "networkId": g.ID, "imported": chain.Imported, "notes": append([]string{}, chain.Notes...),
+		"home": string(h), "chainId": chain.ChainID, "engine": g.Engine, "networkId": g.ID, "notes": append([]string{}, chain.Notes...),
 	}, func(w io.Writer) {
 		fmt.Fprintf(w, "home        %s\n", h)
 		if chain.ChainID != nil {
 			fmt.Fprintf(w, "chain id    %v\n", chain.ChainID)
-		}
-		if chain.Imported {
-			fmt.Fprintf(w, "network id  %v\nThis is the chain of another network: add its blocks with `ledgerd import`. The node cannot include new transactions.\n", g.ID)
-			return
 		}
 		fmt.Fprintf(w, "engine      %s\nnetwork id  %v\n", g.Engine, g.ID)
 		for _, note := range chain.Notes {

@@ -51,8 +51,8 @@ func (p *Progress) count(bytes uint64) {
 	}
 }
 
-// stage is Set for work in several stages, each with a bar of its own.
-func (p *Progress) stage(what string, done, total uint64) {
+// Stage is Set for work in several stages, each with a bar of its own.
+func (p *Progress) Stage(what string, done, total uint64) {
 	if what != p.what {
 		p.End()
 		*p = Progress{w: p.w, what: what, begin: time.Now()}

@@ -80,7 +80,7 @@ that orders alone continues from the snapshot and lacks later entries.`,
 		}
 		bar := NewProgress(c.Stderr, "")
 		defer bar.End()
-		restored, err := node.Restore(ctx, opts, args[0], trust, bar.stage)
+		restored, err := node.Restore(ctx, opts, args[0], trust, bar.Stage)
 		if errors.Is(err, snapshot.ErrUnproven) {
 			err = fmt.Errorf("%w; if you trust the file's maker, add --trust", err)
 		}

@@ -22,7 +22,7 @@ compares the fingerprint of each application's state with the stored one. The fi
 head, which covers the transactions, receipts and state of all blocks. If an application differs, the command names it, and
 the first different block of the ledger, and exits with code 76.
 
-It also checks every entry of the log against the digest of the previous entry.`,
+It also checks every entry of the log against the digest of the previous entry, and executes imported blocks again.`,
 		Example: "  ledgerd verify --home ./node",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.stoppedNode(dir)
@@ -30,7 +30,7 @@ It also checks every entry of the log against the digest of the previous entry.`
 				return err
 			}
 			bar := NewProgress(c.Stderr, "")
-			all, err := node.Verify(cmd.Context(), opts, func(app string, done, total uint64) { bar.stage("replaying "+app, done, total) })
+			all, err := node.Verify(cmd.Context(), opts, func(app string, done, total uint64) { bar.Stage("replaying "+app, done, total) })
 			bar.End()
 			if err != nil {
 				return err

@@ -2,45 +2,56 @@ package ledgercli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
 
 	"ledgerd/cmd/ledgerd/cli"
-	"ledgerd/consensus/view"
 	"ledgerd/ledger"
 	"ledgerd/node"
 )
 
 func (c commands) importChain() *cobra.Command {
-	return cli.Offline(c.Console, &cobra.Command{
-		Use:   "import --home DIR FILE",
-		Short: "Import the blocks of another chain, to serve them",
-		Long: `Adds the blocks of FILE, which is in the format of geth's export, to the chain in DIR. First make DIR with
-` + "`ledgerd init --genesis`" + ` and the genesis file of that chain. The command executes and verifies each block under its own
-rules, from proof of work to Osaka, but does not check proofs of work and signatures of blocks. It skips blocks that it
-already has. After a bad block, it keeps the blocks before it.
+	var move ledger.Move
+	cmd := cli.Offline(c.Console, &cobra.Command{
+		Use:   "import --home DIR [--state DUMP] FILE",
+		Short: "Import the chain of geth, Besu or GoQuorum, which the log then continues",
+		Long: `Adds the blocks of FILE to the chain in DIR. First make DIR with ` + "`ledgerd init --genesis`" + ` and the genesis file of that chain.
+FILE is from "geth export" or "besu blocks export", with or without gzip. The command executes each block under its own rules, and
+verifies the seals of Clique, IBFT and QBFT. It does not check proofs of work.
 
-Then ` + "`ledgerd start`" + ` serves the chain. Its last block is latest, safe and finalized. The node cannot include new
-transactions.`,
-		Example: `  ledgerd init --home ./copy --genesis genesis.json
-  ledgerd import --home ./copy chain.rlp
-  ledgerd start --home ./copy`,
+With --state, it executes nothing: the state comes from "geth dump", and must have the root in the last block of FILE. That file then
+needs only the last 256 blocks, or the JSON of the last one. The network will not have the old transactions.
+
+The command writes the last block's hash into DIR/genesis.json, which changes the network id. So only nodes with the same chain can
+form a network. If genesis.json names a last block that DIR lacks, FILE must have that block.
+
+Until the node first starts, a second import can add newer blocks. After an error in a file, DIR is as before. After an
+interruption, the node refuses to start, and the same command goes on. docs/migration.md has the steps of a move.`,
+		Example: `  ledgerd init --home ./node --genesis genesis.json
+  ledgerd import --home ./node chain.rlp
+  ledgerd start --home ./node`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, opts node.Options, args []string) (done ledger.Imported, err error) {
-		bar := cli.NewProgress(c.Stderr, "importing")
+		bar := cli.NewProgress(c.Stderr, "")
 		defer bar.End()
-		err = node.WithApp(ctx, opts, ledger.App, func(app view.App) (err error) {
-			done, err = ledger.Of(app).ImportFile(ctx, args[0], bar.Set)
+		err = node.WithApp(ctx, opts, ledger.App, func(n node.Stopped) (err error) {
+			move.Blocks, move.Progress = args[0], bar.Stage
+			move.SetGenesis = func(text []byte) error { return n.SetGenesis(ctx, text) }
+			move.Unused = func() error {
+				if err := n.Unused(ctx); err != nil {
+					return fmt.Errorf("the node has run, so import into a new home: %w", err)
+				}
+				return nil
+			}
+			done, err = ledger.Of(n.App).ImportFiles(ctx, move)
 			return err
 		})
-		if errors.Is(err, ledger.ErrNotImported) {
-			err = fmt.Errorf("%s: %w; `ledgerd init --genesis` makes a home for the chain of another network", opts.Home, ledger.ErrNotImported)
-		}
 		return done, err
 	}, func(w io.Writer, done ledger.Imported) {
-		fmt.Fprintf(w, "blocks  %d\nblock   %d\nhead    %v\n", done.Blocks, done.Block, done.Head)
+		fmt.Fprintf(w, "blocks      %d\nblock       %d\nhead        %v\nnetwork id  %v\n", done.Blocks, done.Block, done.Head, done.Network)
 	})
+	cmd.Flags().StringVar(&move.State, "state", "", "file with a `DUMP` of the state after the last block")
+	return cmd
 }

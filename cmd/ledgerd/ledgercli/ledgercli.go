@@ -1,5 +1,5 @@
-// Package ledgercli has the commands of a program with the ledger: dev, import, permissions and
-// registry. It also teaches init, testnet and log reconfigure the ledger's genesis and parameters.
+// Package ledgercli has the commands of a program with the ledger: dev, import, compare,
+// permissions and registry. It also teaches init, testnet and log reconfigure the ledger's genesis and parameters.
 package ledgercli
 
 import (
@@ -45,7 +45,7 @@ func Extension(devApps ...string) cli.Extension {
 		},
 		Commands: func(console cli.Console, root *cobra.Command) {
 			c := commands{console, devApps}
-			root.AddCommand(c.dev(), c.importChain(), c.permissions(), c.registry(), &cobra.Command{
+			root.AddCommand(c.dev(), c.importChain(), c.compare(), c.permissions(), c.registry(), &cobra.Command{
 				Use: rpc.TracerCommand, Short: "Run a tracer in JavaScript for the node that has started this process", Hidden: true,
 				RunE: func(cmd *cobra.Command, _ []string) error { return rpc.RunTracer(cmd.InOrStdin(), c.Stdout) },
 			})
@@ -58,9 +58,9 @@ func Extension(devApps ...string) cli.Extension {
 }
 
 const initHelp = `With a chain, --genesis takes the format of geth's init and Hardhat, with the optional sections "network" and "ledger". The
-command adds the contracts that the Ethereum rules and the usual tools need. It does not change the genesis of a proof-of-work chain,
-which is for ` + "`ledgerd import`" + `. The genesis of a private chain of Besu, GoQuorum or geth's Clique begins a new chain; the command prints what
-it took over, changed and left out. Without --genesis, the node gets the chain of ` + "`ledgerd dev`" + `, whose keys are public.
+command adds the contracts that the Ethereum rules and the usual tools need. The genesis of another client's chain (Besu, GoQuorum,
+geth) keeps its block 0, so that ` + "`ledgerd import`" + ` can add the other blocks; the command prints what it took over, changed and left
+out. Without --genesis, the node gets the chain of ` + "`ledgerd dev`" + `, whose keys are public.
 --chain=false makes a network without the ledger.`
 
 // chain implements cli.Chain.
@@ -81,7 +81,7 @@ func (chain) Adopt(text []byte, chainID uint64) (a cli.Adopted, err error) {
 	if err != nil {
 		return a, err
 	}
-	a.Genesis, a.ChainID, a.Imported = file.Text, g.Config.ChainID, g.Ledger.Imported
+	a.Genesis, a.ChainID = file.Text, g.Config.ChainID
 	return a, nil
 }
 

@@ -1,0 +1,142 @@
+package ledger_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"math/big"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view/viewtest"
+	"ledgerd/ledger"
+	"ledgerd/ledger/batch"
+	"ledgerd/ledger/genesis"
+)
+
+// moved imports a chain of test/move into dir, and returns the genesis afterwards.
+func moved(t *testing.T, dir, chain, dump string) *genesis.Genesis {
+	t.Helper()
+	chain = filepath.Join("../test/move/testdata", chain)
+	text, err := os.ReadFile(filepath.Join(chain, "genesis.json"))
+	require.NoError(t, err)
+	g, _, err := genesis.ParseForInit(text)
+	require.NoError(t, err)
+	g.Ledger.Heartbeat = 0 // it would add entries to the logs of the tests
+	m := ledger.Move{
+		Blocks: filepath.Join(chain, "blocks.rlp.gz"), Progress: func(string, uint64, uint64) {}, Unused: func() error { return nil },
+		SetGenesis: func(changed []byte) error { text = changed; return nil },
+	}
+	if dump != "" {
+		m.State = filepath.Join(chain, dump)
+	}
+	_, err = openWith(t, dir, g).ImportFiles(t.Context(), m)
+	require.NoError(t, err)
+	g, err = genesis.Parse(text)
+	require.NoError(t, err)
+	return g
+}
+
+func openWith(t *testing.T, dir string, g *genesis.Genesis) *ledger.Ledger {
+	t.Helper()
+	l, err := ledger.Open(dir, g, ledger.Options{CacheBytes: 16 << 20})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
+	return l
+}
+
+// TestAcrossTheBorder: a ledger with a prefix verifies itself, gives a snapshot to a node without the
+// prefix, and rolls back to the border.
+func TestAcrossTheBorder(t *testing.T) {
+	for _, test := range []struct{ chain, dump string }{{"clique", ""}, {"raft", ""}, {"bft", "dump.json"}} {
+		t.Run(test.chain, func(t *testing.T) {
+			dir := filepath.Join(t.TempDir(), "ledger")
+			g := moved(t, dir, test.chain, test.dump)
+			l, border := openWith(t, dir, g), g.Border()
+			id, err := g.NetworkID()
+			require.NoError(t, err)
+			user := crypto.ToECDSAUnsafe(common.FromHex("ac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"))
+			logOf := func(values ...int64) *viewtest.Log {
+				log := viewtest.NewLog(id)
+				nonce := nonceAt(t, l, border.Block, crypto.PubkeyToAddress(user.PublicKey))
+				for i, value := range values {
+					raw, err := types.MustSignNewTx(user, l.Executor().Signer(), &types.DynamicFeeTx{
+						Nonce: nonce + uint64(i), To: &common.Address{1}, Value: big.NewInt(value), Gas: 21_000, GasFeeCap: big.NewInt(1e9),
+					}).MarshalBinary()
+					require.NoError(t, err)
+					log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: batch.Encode([][]byte{raw})})
+				}
+				return log
+			}
+			log := logOf(1, 2)
+			require.NoError(t, runTo(t, l, log))
+			require.Equal(t, border.Hash, l.HeaderByNumber(border.Block+1).ParentHash)
+			verified, err := l.Verify(t.Context(), ledger.VerifyQuery{To: border.Block + 2, Log: readable{log}, Execute: true})
+			require.NoError(t, err)
+			require.Equal(t, border.Block+2-l.OldestBlock(), verified.StateRoots)
+			require.EqualValues(t, 2, verified.Entries)
+
+			joining := openWith(t, filepath.Join(t.TempDir(), "ledger"), g)
+			require.ErrorContains(t, runTo(t, joining, log), "this node lacks that block")
+			require.NoError(t, joining.Restore(t.Context(), bytes.NewReader(stored(t, l))))
+			require.NoError(t, runTo(t, joining, logOf(1, 2, 3)))
+			require.Equal(t, l.CurrentHeader().Hash(), joining.CurrentHeader().ParentHash)
+			last := l.HeaderByNumber(border.Block)
+			require.Equal(t, l.Sealed(last), joining.Sealed(last))
+
+			var back *ledger.RollBack
+			other := recoveredLog{logOf(7), 1}
+			require.ErrorAs(t, runTo(t, l, other), &back)
+			require.NoError(t, l.RollBack(back))
+			require.NoError(t, l.Close())
+			l = openWith(t, dir, g)
+			require.Equal(t, border.Hash, l.CurrentHeader().Hash())
+			require.NoError(t, runTo(t, l, other))
+			require.EqualValues(t, 7, l.BlockByNumber(border.Block + 1).Transactions()[0].Value().Int64())
+			require.NoError(t, l.Close())
+
+			border.Hash[0]++
+			_, err = ledger.Open(dir, g.WithBorder(border), ledger.Options{CacheBytes: 16 << 20})
+			require.ErrorIs(t, err, consensus.ErrWrongNetwork)
+		})
+	}
+}
+
+// readable is a log of the ledger's entries as a ledger.LogReader.
+type readable struct{ *viewtest.Log }
+
+func (r readable) Read(ctx context.Context, lo, hi consensus.LSN) ([]consensus.Entry, error) {
+	return r.FollowApp(ctx, ledger.App, lo, int(hi-lo))
+}
+
+func nonceAt(t *testing.T, l *ledger.Ledger, number uint64, account common.Address) (nonce uint64) {
+	require.NoError(t, l.WithState(t.Context(), l.HeaderByNumber(number), func(st *state.StateDB) error {
+		nonce = st.GetNonce(account)
+		return nil
+	}))
+	return nonce
+}
+
+// TestForgedPrefix: a snapshot cannot change what BLOCKHASH sees before a dump, or omit the seals.
+func TestForgedPrefix(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "ledger")
+	g := moved(t, dir, "bft", "dump.json")
+	l, number := openWith(t, dir, g), g.Border().Block
+	for want, key := range map[string][]byte{
+		"is missing from the store": append(binary.BigEndian.AppendUint64([]byte("h"), number-1), l.CurrentHeader().ParentHash[:]...),
+		"its seals are missing":     binary.BigEndian.AppendUint64([]byte("\xf0sealed-"), number),
+	} {
+		forged := forge(t, stored(t, l), key, func([]byte) ([]byte, []byte) { return nil, nil })
+		err := openWith(t, filepath.Join(t.TempDir(), "ledger"), g).Restore(t.Context(), bytes.NewReader(forged))
+		require.ErrorIs(t, err, ledger.ErrBadSnapshot)
+		require.ErrorContains(t, err, want)
+	}
+}
