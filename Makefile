@@ -149,6 +149,15 @@ test/postgres/programs/node_modules/.ledgerd-installed: test/postgres/programs/p
 	cd test/postgres/programs && $(NPM_CI)
 	touch $@
 
+# An older go-ethereum in a module of its own, and an indexer.
+.PHONY: move-programs
+move-programs: node-present test/move/indexer/node_modules/.ledgerd-installed
+	cd test/move/testdata/generator && $(GO) build -o $(CURDIR)/bin/clique-generator .
+
+test/move/indexer/node_modules/.ledgerd-installed: test/move/indexer/package-lock.json
+	cd test/move/indexer && $(NPM_CI)
+	touch $@
+
 # The parts of e2e for one application.
 .PHONY: etcd
 etcd: etcd-programs ## the key-value store, judged by etcd's own programs
@@ -208,6 +217,7 @@ generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/n
 	cd test/etcd/programs && $(GO) mod tidy -diff
 	cd test/postgres/programs && $(GO) mod tidy -diff
 	cd test/outside && $(GO) mod tidy -diff
+	cd test/move/testdata/generator && $(GO) mod tidy -diff
 	$(GO) run ./rpc/internal/apidoc -check
 	consensus/peer/peerpb/generate.sh --check
 	cd contracts && npm run check
@@ -262,6 +272,10 @@ bench-fixtures: node-present build test/clients/node_modules/.ledgerd-installed 
 geth:
 	$(GO) build -modfile=.ci/tools/geth.mod -o bin/geth github.com/ethereum/go-ethereum/cmd/geth
 
+.PHONY: bench-import
+bench-import: geth move-programs ## ledgerd import beside geth import, on the same Clique chains
+	$(GO) test ./test/move -run '^$$' -bench Import -benchtime $${COUNT:-3}x -timeout 1h
+
 .PHONY: bench-peers
 bench-peers: geth etcd-programs test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
@@ -274,7 +288,7 @@ long: ## what takes longer than a landing may: see .ci/long --list
 
 .PHONY: clean
 clean: ## remove what was built and fetched
-	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/postgres/programs/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
+	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
 
 .PHONY: node-present
 node-present:
