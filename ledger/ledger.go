@@ -218,7 +218,7 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 	if l.dev != nil {
 		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
 	}
-	g.Go(func() error { l.pool.Run(ctx); return nil })
+	g.Go(func() error { l.pool.Run(ctx, player.Quorum); return nil })
 	g.Go(func() error { return l.keepDurable(ctx) })
 	g.Go(func() error { return l.buildCatalog(ctx) })
 	return g.Wait()

@@ -55,7 +55,7 @@ func (p *Pool) Applied(a Applied) {
 	p.head.Store(a.Header)
 	p.mu.applied++
 	now := p.opts.Now()
-	if p.mu.progress = now; p.mu.moved != nil {
+	if p.mu.moved != nil {
 		close(p.mu.moved)
 		p.mu.moved = nil
 	}

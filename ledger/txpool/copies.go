@@ -19,11 +19,11 @@ import (
 // This file decides which transactions a node shares, and what it does with the copies of others.
 
 const (
-	// stalled is the time without a block after which a node shares its executable transactions.
-	stalled = time.Second
-	// takeOverAfter is the time for which a sender's next transaction is left to the node that has
-	// promised it.
-	takeOverAfter = time.Second
+	// A sender's next transaction is left to the node that has promised it: for absentWait if that
+	// node has no link, and otherwise for presentWait. The latter is long, because a busy node may
+	// need seconds, and duplicates would add to the load.
+	absentWait  = time.Second
+	presentWait = 15 * time.Second
 	// maxStampLead bounds how far another node's stamp may be ahead of this node's clock, so that
 	// a higher stamp always exists.
 	maxStampLead = 24 * time.Hour
@@ -56,18 +56,6 @@ func (p *Pool) shareFor(q Query) {
 	}
 	if q.All {
 		for _, e := range p.mu.unshared {
-			p.shareSender(p.mu.senders[e.from])
-		}
-	}
-}
-
-// shareStalled shares the transactions that wait for a log which orders nothing.
-func (p *Pool) shareStalled(now time.Time) {
-	if now.Sub(p.mu.progress) < stalled {
-		return
-	}
-	for _, e := range p.mu.unshared {
-		if now.Sub(e.added) >= stalled {
 			p.shareSender(p.mu.senders[e.from])
 		}
 	}
@@ -243,9 +231,14 @@ func (p *Pool) yields(s *sender, executable bool) bool {
 
 // takeOver lets the Batcher append the copies that their nodes have not appended in time.
 func (p *Pool) takeOver(now time.Time) {
-	for s := p.mu.yielding.front; s != nil && now.Sub(s.yielded) >= takeOverAfter; s = p.mu.yielding.front {
-		s.overdue = true
-		p.refresh(s)
+	for s := p.mu.yielding.front; s != nil && now.Sub(s.yielded) >= absentWait; {
+		next, from := p.mu.yielding.next(s), s.list[0].room
+		present := from.relayed || slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == from.node })
+		if !present || now.Sub(s.yielded) >= presentWait {
+			s.overdue = true
+			p.refresh(s)
+		}
+		s = next
 	}
 	p.signal(false)
 }

@@ -51,11 +51,11 @@
 //
 //	at once        it follows a gap, fills one or replaces another, or its sender has copies here
 //	on a question  a client of another node asks for its sender, its hash or the whole pool (Sync)
-//	after 1 s      the log orders nothing
+//	in an outage   the node reaches no quorum
 //
 // The node that owns a sender's first transaction appends all executable ones, copies included. So
-// nonces that arrive at different nodes share a batch, and only one node appends it. If the first
-// transaction stays for a second, every node appends it; the log skips the duplicates.
+// nonces that arrive at different nodes share a batch, and only one node appends it. If that node
+// is gone for a second, or does nothing for 15, every node appends them; the log skips duplicates.
 //
 // docs/adr/016-one-pool.md has the alternatives, and the powers of a lying member.
 //
@@ -81,7 +81,8 @@
 //  6. Work under the lock is proportional to the operation: a transaction, a batch, the
 //     transactions of a block, or the queued transactions of one expiring sender, but never the
 //     whole pool. The exceptions are Content, Inspect, a new link, a question for all transactions
-//     and a rewrite of the journal. Also, take visits every sender with a long backlog.
+//     and a rewrite of the journal. Also, take visits every sender with a long backlog, and
+//     takeOver every sender that has waited a second for another node.
 //  7. Each other node has its own room for copies. So its flood displaces and blocks neither own
 //     transactions nor the copies of a third node.
 //  8. Among the transactions for a nonce, every node keeps the one with the highest fee cap, then

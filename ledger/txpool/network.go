@@ -173,8 +173,9 @@ func (p *Pool) awaitStart(ctx context.Context) {
 	}
 }
 
-// Run keeps a link to each member until ctx ends. Without a Network it returns at once.
-func (p *Pool) Run(ctx context.Context) {
+// Run keeps a link to each member until ctx ends. Without a Network it returns at once. quorum returns
+// an error while this node's appends cannot be ordered; the node then shares all its transactions.
+func (p *Pool) Run(ctx context.Context, quorum func() error) {
 	if !p.Networked() {
 		return
 	}
@@ -182,7 +183,7 @@ func (p *Pool) Run(ctx context.Context) {
 	defer running.Wait()
 	var dialling sync.Map // has the nodeID of each member with a dial or a dialled link
 	connect := func(tried *sync.WaitGroup) {
-		for _, key := range p.tend() {
+		for _, key := range p.tend(quorum() != nil) {
 			if _, busy := dialling.LoadOrStore(nodeID(key), nil); !busy {
 				tried.Add(1)
 				running.Go(func() {
@@ -204,7 +205,7 @@ func (p *Pool) Run(ctx context.Context) {
 }
 
 // tend does what is due by the clock, and returns the members without a link.
-func (p *Pool) tend() (missing []ed25519.PublicKey) {
+func (p *Pool) tend(stalled bool) (missing []ed25519.PublicKey) {
 	roster := p.opts.Network.Roster()
 	p.mu.Lock()
 	links := slices.Clone(p.mu.links)
@@ -227,7 +228,7 @@ func (p *Pool) tend() (missing []ed25519.PublicKey) {
 			l.end(errors.New("no answer"))
 		}
 	}
-	p.shareStalled(p.opts.Now())
+	p.shareFor(Query{All: stalled})
 	p.takeOver(p.opts.Now())
 	return slices.DeleteFunc(slices.Clone(roster.Members), func(key ed25519.PublicKey) bool {
 		return slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == nodeID(key) })

@@ -12,6 +12,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -36,6 +37,14 @@ type town struct {
 	opts    Options
 	nodes   []*townNode
 	serving sync.WaitGroup
+	outage  atomic.Bool
+}
+
+func (w *town) quorum() error {
+	if w.outage.Load() {
+		return errors.New("no quorum")
+	}
+	return nil
 }
 
 // A townNode is one node, which may be down. It implements Network.
@@ -93,7 +102,7 @@ func (n *townNode) start() {
 	n.mu.Lock()
 	n.fixture, n.running, n.stop = f, ctx, cancel
 	n.mu.Unlock()
-	n.town.serving.Go(func() { f.Run(ctx) })
+	n.town.serving.Go(func() { f.Run(ctx, n.town.quorum) })
 }
 
 func (n *townNode) kill() {
@@ -194,7 +203,7 @@ func TestPlainTransactionsAreNotSent(t *testing.T) {
 		u, heard := newUser(1), make(chan []*types.Transaction, 10)
 		defer n[3].SubscribeTransactions(heard).Unsubscribe()
 		n[0].accepts(u.transfers(0, 3)...)
-		settle()
+		time.Sleep(time.Minute)
 		for _, other := range n[1:] {
 			other.wantStats(0, 0)
 		}
@@ -229,6 +238,7 @@ func TestStalledTransactionsAreAnnouncedOnce(t *testing.T) {
 		u, heard := newUser(1), make(chan []*types.Transaction, 10)
 		defer n[1].SubscribeTransactions(heard).Unsubscribe()
 		n[0].accepts(u.transfer(0))
+		w.outage.Store(true)
 		wantNonces(t, "announced while the log stalls", <-heard, 0)
 		w.order(u.transfer(0))
 		require.Empty(t, heard)
@@ -297,10 +307,28 @@ func TestOthersTakeOverFromALostNode(t *testing.T) {
 		n[1].start() // gets the copy from node 2
 		n[1].accepts(u.transfer(0))
 		w.order(u.transfer(0))
-		require.Nil(t, n[1].takeAll())
-		time.Sleep(takeOverAfter)
+		require.Nil(t, n[2].takeAll())
+		time.Sleep(absentWait)
 		settle()
+		wantNonces(t, "batch", n[2].takeAll().txs, 1)
+		require.Nil(t, n[1].takeAll(), "the owner of a relayed copy may be there")
+		time.Sleep(presentWait)
 		wantNonces(t, "batch", n[1].takeAll().txs, 1)
+	})
+}
+
+func TestOthersLeaveTimeToABusyNode(t *testing.T) {
+	w := &town{members: 2}
+	inTown(t, w, 0, func(t *testing.T, n []*townNode) {
+		u := newUser(1)
+		n[0].accepts(u.transfers(0, 2)...)
+		n[1].accepts(u.transfer(2))
+		time.Sleep(presentWait - time.Second)
+		w.order(u.transfer(0))
+		time.Sleep(presentWait - time.Second)
+		require.Nil(t, n[1].takeAll())
+		time.Sleep(2 * time.Second) // but it cannot block a promise of another node
+		wantNonces(t, "batch", n[1].takeAll().txs, 1, 2)
 	})
 }
 

@@ -179,8 +179,7 @@ type Pool struct {
 		givers map[nodeID]bool                               // the nodes that had a link and the right to append
 		votes  map[nodeID]*lru.BasicLRU[common.Hash, uint64] // stamps, by member
 
-		moved    chan struct{} // closed at the next Applied; nil: nobody waits
-		progress time.Time     // of the last Applied
+		moved chan struct{} // closed at the next Applied; nil: nobody waits
 
 		paused  bool   // no transaction is given to the Batcher
 		applied uint64 // number of calls of Applied: the version of the pool's knowledge
