@@ -37,7 +37,7 @@ type executed struct {
 	before    []*executed   // earlier blocks of the same entry, which a development chain's command made
 	imported  bool          // block is of the prefix
 	sealed    []byte        // its extraData with the seals; nil if its header has them
-	idle      bool          // block is idle (dev_mine.go)
+	amended   *amendment    // of block, or of idle blocks (dev_idle.go) if block is nil
 	lsn       consensus.LSN // of the last entry
 	block     *types.Block  // nil if nothing was included
 	state     uint64        // the number of the state after block; see dev_cheats.go

@@ -90,9 +90,9 @@ func (l *Ledger) ScanHeaders(from, to uint64, f func(number uint64, hash common.
 		if err != nil {
 			return fmt.Errorf("ledger: header %d: %w", number, err)
 		}
-		if number == 0 { // a fork at block 0 has two headers with this number
-			hash = l.canonicalHash(0)
-			header = rawdb.ReadHeaderRLP(l.store.db, hash, 0)
+		if number == 0 || header == nil { // a fork at block 0 has two such headers, and an idle block has none
+			hash = l.canonicalHash(number)
+			header = rawdb.ReadHeaderRLP(l.store.db, hash, number)
 		}
 		if header == nil {
 			continue // a development chain has returned to an earlier block

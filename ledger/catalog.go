@@ -358,6 +358,10 @@ func (l *Ledger) extendCatalog(ctx context.Context, n uint64) error {
 	c := l.store.catalog
 	batch := c.db.NewBatch()
 	for range n {
+		if next := l.skipIdle(c.next); next != c.next { // the store has their sums
+			c.next = next
+			break
+		}
 		hash := rawdb.ReadCanonicalHash(c.db, c.next)
 		block := rawdb.ReadBlock(c.db, hash, c.next)
 		if block == nil {

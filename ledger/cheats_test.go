@@ -117,8 +117,9 @@ func (d *devChain) verify() {
 	head := d.CurrentHeader().Number.Uint64()
 	v, err := d.Verify(context.Background(), ledger.VerifyQuery{To: head, Log: entries{list: list}, Execute: true})
 	require.NoError(d.t, err)
-	require.Equal(d.t, []uint64{head, head}, []uint64{v.Entries, v.Executed})
-	require.GreaterOrEqual(d.t, v.StateRoots, min(head, 50)) // the tries of the newest states are kept
+	executed := head - d.IdleBlocks()
+	require.Equal(d.t, []uint64{head + 1, executed, executed}, []uint64{v.Blocks, v.Entries, v.Executed})
+	require.GreaterOrEqual(d.t, v.StateRoots, min(executed, 50)) // the tries of the newest states are kept
 }
 
 func ptr[T any](v T) *T { return &v }
@@ -180,9 +181,9 @@ func TestCheats(t *testing.T) {
 }
 
 // TestIdleBlocks: many blocks of one command are a chain like others, and contracts read their
-// hashes and beacon roots. That is so as well after a return into the middle of them.
+// hashes. That is so as well after a return into the middle of them.
 func TestIdleBlocks(t *testing.T) {
-	many := uint64(blocks(t, testenv.Size(50, 500, 9000))) // 9,000 is more than a ring has slots
+	many := uint64(blocks(t, testenv.Size(100, 500, 9000))) // 9,000 is more than a ring has slots
 	dir, log := filepath.Join(t.TempDir(), "ledger"), newDevLog(t)
 	d := runDev(t, dir, log, ledger.Options{Catalog: true})
 	heads := make(chan ledger.HeadEvent, 10_000)
@@ -196,17 +197,12 @@ func TestIdleBlocks(t *testing.T) {
 				h := d.HeaderByNumber(n)
 				require.Equal(t, h.ParentHash, d.HeaderByNumber(n-1).Hash())
 				require.Equal(t, h.ParentHash, st.GetState(params.HistoryStorageAddress, common.BigToHash(new(big.Int).SetUint64((n-1)%vm.RingLength))), "block %d", n)
-				if n < head.Number.Uint64() && d.HeaderByNumber(n+1).Time == h.Time {
-					continue // the later block has the place
-				}
-				at := common.BigToHash(new(big.Int).SetUint64(h.Time%vm.RingLength + vm.RingLength))
-				require.Equal(t, *h.ParentBeaconRoot, st.GetState(params.BeaconRootsAddress, at), "block %d", n)
 			}
 			return nil
 		}))
 	}
 	start := d.CurrentHeader()
-	first, err := d.Mine(t.Context(), many, 12, start.Time+50)
+	first, err := d.Mine(t.Context(), cheat.Mine{Blocks: many, Later: 12, Time: start.Time + 50})
 	require.NoError(t, err)
 	require.Equal(t, []uint64{2, start.Time + 50}, []uint64{first.Number.Uint64(), first.Time})
 	head := d.CurrentHeader()
@@ -287,9 +283,9 @@ func TestRandomCheats(t *testing.T) {
 			same := func(other *devChain, what string) {
 				t.Helper()
 				require.Equal(t, headers(d.Ledger), headers(other.Ledger), what)
-				want, err := d.Accounts(t.Context())
+				want, err := d.DumpState(t.Context())
 				require.NoError(t, err)
-				got, err := other.Accounts(t.Context())
+				got, err := other.DumpState(t.Context())
 				require.NoError(t, err)
 				require.Equal(t, want, got, what)
 			}
@@ -305,7 +301,7 @@ func TestRandomCheats(t *testing.T) {
 				case 3:
 					d.do(cheat.Command{Set: map[common.Address]cheat.Account{account: {Nonce: ptr(uint64(1)), Storage: map[common.Hash]common.Hash{word(): word()}}}})
 				case 4:
-					_, err := d.Mine(t.Context(), 1+rng.Uint64N(20)*rng.Uint64N(20), rng.Uint64N(100), 0)
+					_, err := d.Mine(t.Context(), cheat.Mine{Blocks: 1 + rng.Uint64N(20)*rng.Uint64N(20), Later: rng.Uint64N(100)})
 					require.NoError(t, err)
 				case 5, 6:
 					snapshots = d.do(cheat.Command{Snapshot: true}).Snapshot + 1

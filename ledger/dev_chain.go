@@ -2,11 +2,16 @@ package ledger
 
 import (
 	"context"
+	"math"
 	"math/big"
+	"slices"
 	"sort"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -24,12 +29,17 @@ type devChain struct {
 	cheats  atomic.Pointer[cheats]     // written under exec
 	forked  atomic.Pointer[fork.Chain] // the chain that this one continues; nil: none
 	rewinds atomic.Pointer[[]uint64]   // the blocks to which commands have returned since Open
+
+	idleNumbers *lru.Cache[common.Hash, uint64] // of the idle blocks that were read recently
+	working     chan struct{}                   // closed once the ledger takes commands
+	begin       sync.Once                       // closes working
 }
 
 func newDevChain(l *Ledger) *devChain {
-	l.executor.AllowImpersonation()
+	d := &devChain{Ledger: l, working: make(chan struct{}), idleNumbers: lru.NewCache[common.Hash, uint64](1 << 16)}
+	l.executor.Develop(d.chainIDAt)
 	l.opts.Pool.Signer = l.executor.Signer()
-	d := &devChain{Ledger: l}
+	l.store.db = rawdb.NewDatabase(idleStore{l.store.kv, d})
 	d.cheats.Store(new(cheats)) // until openCheats
 	d.rewinds.Store(new([]uint64))
 	return d
@@ -79,29 +89,48 @@ func (d *devChain) runOnAmended(ctx context.Context, env vm.Env, txs []*types.Tr
 	return out, before + 1, d.commit(out.Block, before+1, func(rules params.Rules, number uint64) (common.Hash, error) {
 		root, update, err := st.CommitWithUpdate(rules, number)
 		if err == nil {
-			err = d.storeNames(update)
+			err = d.storeNames(update, keysOf(out, idle))
 		}
 		return root, err
 	})
 }
 
-// useUp removes the cheats that were meant for the new block alone.
-func (d *devChain) useUp(done *executed, e consensus.Entry) {
-	done.cheats = d.cheats.Load().after(d.exec.head, d.exec.parameters, e.UnixMilli/1000)
-	d.cheats.Store(done.cheats)
-}
-
-// setCreated sets the contracts that impersonated senders have created. go-ethereum does not know
-// these senders.
-func setCreated(receipts types.Receipts, block *types.Block) {
+// setCreated sets the contracts that the transactions of a block have created. go-ethereum knows
+// neither impersonated senders nor those with another chain id.
+func (d *devChain) setCreated(receipts types.Receipts, block *types.Block) {
 	if block == nil {
 		return
 	}
 	for i, tx := range block.Transactions() {
-		if from, ok := vm.Impersonated(tx); ok && tx.To() == nil {
+		if tx.To() == nil {
+			from, _ := types.Sender(d.executor.Signer(), tx) // the block has it
 			receipts[i].ContractAddress = crypto.CreateAddress(from, tx.Nonce())
 		}
 	}
+}
+
+// chainIDAt returns the chain id of a block.
+func (d *devChain) chainIDAt(number uint64) uint64 {
+	for _, change := range slices.Backward(d.cheats.Load().ChainIDs) {
+		if change.From <= number {
+			return change.ID
+		}
+	}
+	return d.config.ChainID.Uint64()
+}
+
+// nextConfig returns the rules with the chain id of the next block.
+func (d *devChain) nextConfig() *params.ChainConfig {
+	config := *d.config
+	config.ChainID = new(big.Int).SetUint64(d.chainIDAt(math.MaxUint64))
+	return &config
+}
+
+// StateRoot returns the root of the state after h's block. It differs from the root in the header if
+// commands have set accounts after the block.
+func (l *Ledger) StateRoot(h *types.Header) common.Hash {
+	_, root := l.stateAfter(h)
+	return root
 }
 
 // Every chain has the following methods.
@@ -141,16 +170,19 @@ func (l *Ledger) stateAfter(h *types.Header) (number uint64, root common.Hash) {
 		return number, h.Root
 	}
 	c := l.dev.cheats.Load()
+	if run, last := c.idleRunOf(number); run != nil && number < last {
+		return run.State, h.Root
+	}
 	number -= c.Fork.number()
-	i := sort.Search(len(c.amended), func(i int) bool { return c.amended[i].block > h.Number.Uint64() })
+	i := sort.Search(len(c.amended), func(i int) bool { return c.amended[i].Block > h.Number.Uint64() })
 	if i == 0 {
 		return number, h.Root
 	}
 	a := c.amended[i-1]
-	if a.block == h.Number.Uint64() {
-		return number + a.extra, a.root
+	if a.Block == h.Number.Uint64() {
+		return number + a.Extra, a.Root
 	}
-	return number + a.extra, h.Root
+	return number + a.Extra, h.Root
 }
 
 // blockOfState returns the first block whose state has at least a number.
@@ -158,9 +190,18 @@ func (l *Ledger) blockOfState(number uint64) uint64 {
 	if l.dev == nil {
 		return number
 	}
-	base := l.base()
-	return base + uint64(sort.Search(int(number), func(i int) bool {
+	base := max(l.base(), l.loaded())
+	return base + uint64(sort.Search(int(max(base, l.CurrentHeader().Number.Uint64())-base), func(i int) bool {
 		after, _ := l.stateAfter(&types.Header{Number: new(big.Int).SetUint64(base + uint64(i))})
 		return after >= number
 	}))
+}
+
+// loaded returns the newest block that comes from a state file; 0 if there is none. The states of
+// earlier blocks are unknown.
+func (l *Ledger) loaded() uint64 {
+	if l.dev == nil {
+		return 0
+	}
+	return l.dev.cheats.Load().Loaded
 }

@@ -11,7 +11,6 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -36,20 +35,28 @@ import (
 //	command                     set   set
 //	state          0    1    2    3     4   5
 //
-// The amendments say which blocks have such states. Their roots are not in the headers.
+// The amendments say which blocks have such states. Their roots are not in the headers. Idle blocks
+// (dev_idle.go) have no states of their own, so they take an amendment too.
 
 // cheats is what a development chain has besides blocks and accounts. Its values never change: each
 // command makes another one. It is stored in the batch of the command or block that has made it.
 type cheats struct {
-	Parameters Parameters `json:"parameters"` // of the next block
+	Parameters Parameters      `json:"parameters"` // of the next block
+	Manner     cheat.Manner    `json:"manner,omitempty"`
+	ChainIDs   []chainIDChange `json:"chainIds,omitempty"` // by block
 
 	Offset     int64        `json:"offset"`               // seconds by which the chain's clock is ahead of the log's
 	NextTime   uint64       `json:"nextTime,omitempty"`   // of the next block; 0: by the clock
 	Interval   uint64       `json:"interval,omitempty"`   // between the times of two blocks; 0: by the clock
+	SetTo      uint64       `json:"setTo,omitempty"`      // a command set the clock to this time after the head; Interval counts from it
 	PrevRandao *common.Hash `json:"prevRandao,omitempty"` // of the next block
 
-	Manual    bool   `json:"manual,omitempty"`    // transactions wait for a command
-	MineEvery uint64 `json:"mineEvery,omitempty"` // milliseconds
+	// See cheat.Settings.
+	Manual          bool   `json:"manual,omitempty"` // transactions wait for a client's command
+	MineEvery       uint64 `json:"mineEvery,omitempty"`
+	Jitter          uint64 `json:"jitter,omitempty"`
+	ByArrival       bool   `json:"byArrival,omitempty"`
+	MaxTransactions uint64 `json:"maxTransactions,omitempty"`
 
 	Impersonated   []common.Address `json:"impersonated,omitempty"`
 	ImpersonateAll bool             `json:"impersonateAll,omitempty"`
@@ -60,10 +67,24 @@ type cheats struct {
 	// Fork is the last block of another chain that this one continues; nil: there is none.
 	Fork *forkPoint `json:"fork,omitempty"`
 
-	// Root is the root of the state to which the last command has returned.
-	Root common.Hash `json:"root"`
+	// Loaded is the newest block from a state file, and Origin is the hash of that file's block 0.
+	Loaded uint64       `json:"loaded,omitempty"`
+	Origin *common.Hash `json:"origin,omitempty"`
 
 	amended []amendment // by block; stored under keys of their own
+}
+
+// A chainIDChange gives the chain another id from a block on.
+type chainIDChange struct {
+	From uint64 `json:"from"`
+	ID   uint64 `json:"id"`
+}
+
+// A chainReturn is the stored order to return to a state (rollback.go).
+type chainReturn struct {
+	Cheats *cheats     `json:"cheats"`
+	Head   common.Hash `json:"head"`
+	Top    amendment   `json:"top"` // of the head
 }
 
 // A chainSnapshot is a state of the chain to which a command can return.
@@ -74,19 +95,35 @@ type chainSnapshot struct {
 	Root       common.Hash `json:"root"`
 	Offset     int64       `json:"offset"`
 	Parameters Parameters  `json:"parameters"`
+
+	// Only Hardhat Network returns to these.
+	Taken      int64        `json:"taken,omitempty"` // the log's time, in seconds
+	NextTime   uint64       `json:"nextTime,omitempty"`
+	PrevRandao *common.Hash `json:"prevRandao,omitempty"`
 }
 
-// An amendment says that commands have changed the state after a block.
+// An amendment says that the state after a block has another number or root than the block.
 type amendment struct {
-	block uint64
-	extra uint64      // states without a block, up to this block
-	root  common.Hash // of the last state after the block
+	Block uint64      `json:"block"`
+	Extra uint64      `json:"extra"`          // states without a block, less idle blocks, up to this block; modulo 2^64
+	Root  common.Hash `json:"root"`           // of the last state after the block
+	Idle  *idleRun    `json:"idle,omitempty"` // the run that ends with the block
+}
+
+// amend makes a block the newest amended one, and returns its amendment.
+func (c *cheats) amend(block, state uint64, root common.Hash, run *idleRun) amendment {
+	kept := len(c.amended)
+	for kept > 0 && c.amended[kept-1].Block >= block {
+		kept--
+	}
+	made := amendment{block, state - (block - c.Fork.number()), root, run}
+	c.amended = append(c.amended[:kept:kept], made)
+	return made
 }
 
 var (
 	keyCheats = []byte("\xf0cheats") // JSON of cheats
-	// An amendment: the key ends with the block, 8 bytes. The value is extra, 8 bytes, and the
-	// root.
+	// JSON of an amendment. The key ends with the block, 8 bytes.
 	keyAmendment = []byte("\xf0cheats-amendment-")
 )
 
@@ -113,22 +150,28 @@ func (d *devChain) openCheats() error {
 	it := db.NewIterator(keyAmendment, nil)
 	defer it.Release()
 	for it.Next() {
-		k, v := it.Key()[len(keyAmendment):], it.Value()
-		c.amended = append(c.amended, amendment{binary.BigEndian.Uint64(k), binary.BigEndian.Uint64(v), common.Hash(v[8:])})
+		var a amendment
+		if err := json.Unmarshal(it.Value(), &a); err != nil {
+			return fmt.Errorf("ledger: %w: cheats: %w", consensus.ErrCorrupt, err)
+		}
+		c.amended = append(c.amended, a)
 	}
 	d.cheats.Store(c)
 	return errors.Join(it.Error(), d.openFork())
 }
 
 // timeOf returns the time of the next block, if its entry is ordered at a time of the log. Both are
-// in seconds. As in Anvil, time may stand still but never goes back.
+// in seconds. Time never goes back. It may stand still in Anvil's manner, but not in Hardhat's.
 func (c *cheats) timeOf(parent *types.Header, ordered uint64) uint64 {
 	next := uint64(max(0, int64(ordered)+c.Offset))
 	switch {
 	case c.NextTime > 0:
 		next = c.NextTime
 	case c.Interval > 0:
-		next = parent.Time + c.Interval
+		next = max(parent.Time, c.SetTo) + c.Interval
+	}
+	if c.Manner == cheat.Hardhat {
+		return max(next, parent.Time+1)
 	}
 	return max(next, parent.Time)
 }
@@ -144,15 +187,17 @@ func (c *cheats) adjust(env *vm.Env, parent *types.Header, ordered uint64) {
 // after returns the cheats after a new block, which has used up what was meant for it alone.
 func (c *cheats) after(h *types.Header, p Parameters, ordered uint64) *cheats {
 	next := *c
-	if c.NextTime > 0 {
+	if c.NextTime > 0 || c.Manner == cheat.Hardhat {
 		next.Offset = int64(h.Time) - int64(ordered)
 	}
-	next.NextTime, next.PrevRandao, next.Parameters = 0, nil, p
+	next.NextTime, next.SetTo, next.PrevRandao, next.Parameters = 0, 0, nil, p
 	return &next
 }
 
-func (c *cheats) encode() []byte {
-	text, err := json.Marshal(c)
+func (c *cheats) encode() []byte { return mustJSON(c) }
+
+func mustJSON(v any) []byte {
+	text, err := json.Marshal(v)
 	if err != nil {
 		panic(fmt.Sprintf("ledger: cheats: %v", err)) // no field can fail
 	}
@@ -171,6 +216,11 @@ type CheatResult struct {
 // Cheat orders a command and returns its outcome, which can then be read on this node. Only a
 // development chain has this method; see HasCheats.
 func (l *Ledger) Cheat(ctx context.Context, c *cheat.Command) (CheatResult, error) {
+	select {
+	case <-l.dev.working: // a node may have caught up with the log a moment earlier
+	case <-ctx.Done():
+		return CheatResult{}, ctx.Err()
+	}
 	player := l.player.Load()
 	if player == nil {
 		return CheatResult{}, view.ErrStopped
@@ -242,7 +292,7 @@ func (d *devChain) change(ctx context.Context, c *cheats, e consensus.Entry, com
 		return new(CheatResult), d.retryUpstream(ctx, func() error { return d.setAccounts(c, e.LSN, command.Set) })
 	case command.Snapshot:
 		state, root := d.stateAfter(d.exec.head)
-		made := chainSnapshot{c.NextID, d.exec.head.Number.Uint64(), state, root, c.Offset, d.exec.parameters}
+		made := chainSnapshot{c.NextID, d.exec.head.Number.Uint64(), state, root, c.Offset, d.exec.parameters, int64(e.UnixMilli / 1000), c.NextTime, c.PrevRandao}
 		c.Snapshots, c.NextID = append(slices.Clip(c.Snapshots), made), c.NextID+1
 		return &CheatResult{Snapshot: made.ID}, errors.Join(d.storeCheats(c, e.LSN), d.useCheats(c))
 	case command.Revert != nil:
@@ -260,10 +310,12 @@ func (d *devChain) change(ctx context.Context, c *cheats, e consensus.Entry, com
 			return &CheatResult{Err: fmt.Errorf("block %d does not exist", *command.RollBack)}, nil
 		}
 		state, root := d.stateAfter(h)
-		if state < d.store.state.Oldest() {
+		if state < d.store.state.Oldest() || *command.RollBack < c.Loaded {
 			return &CheatResult{Err: fmt.Errorf("%w: that of block %d", ErrStateUnavailable, h.Number)}, nil
 		}
-		return new(CheatResult), d.returnTo(ctx, c, e, chainSnapshot{c.NextID, h.Number.Uint64(), state, root, c.Offset, d.exec.parameters})
+		return new(CheatResult), d.returnTo(ctx, c, e, chainSnapshot{ID: c.NextID, Block: *command.RollBack, State: state, Root: root, Offset: c.Offset, Parameters: d.exec.parameters})
+	case len(command.Load) > 0:
+		return d.load(ctx, c, e, command.Load)
 	}
 	if d.store.state.Oldest() > 0 {
 		return &CheatResult{Err: fmt.Errorf("%w: that of the genesis", ErrStateUnavailable)}, nil
@@ -276,6 +328,9 @@ func (d *devChain) change(ctx context.Context, c *cheats, e consensus.Entry, com
 
 func (d *devChain) returnToGenesis(ctx context.Context, c *cheats, e consensus.Entry) error {
 	c.Fork = nil
+	if c.Manner == cheat.Hardhat {
+		c.NextID, c.Impersonated = 0, nil
+	}
 	p, _ := d.parametersOf(d.first)
 	return d.returnTo(ctx, c, e, chainSnapshot{Root: d.first.Root, Parameters: p})
 }
@@ -285,16 +340,24 @@ func (c *cheats) set(s *cheat.Settings, head *types.Header, now int64) error {
 	if s.NextTime != nil && *s.NextTime < head.Time {
 		return fmt.Errorf("timestamp %d is before that of the head, %d", *s.NextTime, head.Time)
 	}
-	c.Offset += int64(s.Later)
+	for _, seconds := range []*uint64{&s.Later, &s.NotBefore, s.Clock, s.NextTime, s.Interval} {
+		if seconds != nil && *seconds > maxNumber {
+			return fmt.Errorf("%d seconds exceed the latest time of a block, %d", *seconds, uint64(maxNumber))
+		}
+	}
+	if s.ChainID != nil {
+		c.ChainIDs = append(slices.Clip(c.ChainIDs), chainIDChange{head.Number.Uint64() + 1, *s.ChainID})
+	}
+	c.Offset = max(c.Offset+int64(s.Later), int64(s.NotBefore)-now)
 	if s.Clock != nil {
-		c.Offset, c.NextTime = int64(*s.Clock)-now, 0
+		c.Offset, c.NextTime, c.SetTo = int64(*s.Clock)-now, 0, *s.Clock
 	}
-	if s.NextTime != nil {
-		c.NextTime = *s.NextTime
-	}
-	if s.Interval != nil {
-		c.Interval = *s.Interval
-	}
+	assign(&c.NextTime, s.NextTime)
+	assign(&c.Interval, s.Interval)
+	assign(&c.Manner, s.Manner)
+	assign(&c.ByArrival, s.ByArrival)
+	assign(&c.MaxTransactions, s.MaxTransactions)
+	assign(&c.ImpersonateAll, s.ImpersonateAll)
 	if s.PrevRandao != nil {
 		c.PrevRandao = s.PrevRandao
 	}
@@ -304,10 +367,10 @@ func (c *cheats) set(s *cheat.Settings, head *types.Header, now int64) error {
 	}
 	c.Parameters = c.Parameters.with(change)
 	if s.Automine != nil {
-		c.Manual, c.MineEvery = !*s.Automine, 0
+		c.Manual = !*s.Automine
 	}
 	if s.MineEvery != nil {
-		c.Manual, c.MineEvery = true, *s.MineEvery
+		c.MineEvery, c.Jitter = *s.MineEvery, s.Jitter
 	}
 	if s.Impersonate != nil && !slices.Contains(c.Impersonated, *s.Impersonate) {
 		c.Impersonated = append(slices.Clip(c.Impersonated), *s.Impersonate)
@@ -315,10 +378,14 @@ func (c *cheats) set(s *cheat.Settings, head *types.Header, now int64) error {
 	if s.StopImpersonating != nil {
 		c.Impersonated = slices.DeleteFunc(slices.Clone(c.Impersonated), func(a common.Address) bool { return a == *s.StopImpersonating })
 	}
-	if s.ImpersonateAll != nil {
-		c.ImpersonateAll = *s.ImpersonateAll
-	}
 	return nil
+}
+
+// assign sets a field, unless value is nil.
+func assign[T any](field, value *T) {
+	if value != nil {
+		*field = *value
+	}
 }
 
 // storeCheats stores the cheats after the command at lsn.
@@ -331,7 +398,7 @@ func (d *devChain) storeCheats(c *cheats, lsn consensus.LSN) error {
 func (d *devChain) useCheats(c *cheats) error {
 	d.cheats.Store(c)
 	d.exec.parameters = c.Parameters
-	d.pool.Pause(c.Manual)
+	d.pool.Pause(c.paused())
 	return d.announceParameters()
 }
 
@@ -363,11 +430,8 @@ func (d *devChain) amend(batch ethdb.Batch, c *cheats, lsn consensus.LSN, on cha
 	if err != nil {
 		return err
 	}
-	made := amendment{on.Block, number - (on.Block - c.Fork.number()), root}
-	if last := len(c.amended) - 1; last >= 0 && c.amended[last].block == made.block {
-		c.amended = c.amended[:last]
-	}
-	c.amended = append(slices.Clip(c.amended), made)
+	run, _ := c.idleRunOf(on.Block)
+	made := c.amend(on.Block, number, root, run)
 	err = errors.Join(d.store.state.Write(batch, number), putAmendment(batch, made), putNames(batch, accounts), batch.Put(keyCheats, c.encode()), putApplied(batch, lsn), batch.Write())
 	if err == nil {
 		d.store.state.Written(number)
@@ -391,19 +455,18 @@ func setAccount(st *state.StateDB, address common.Address, a cheat.Account) {
 }
 
 func putAmendment(w ethdb.KeyValueWriter, a amendment) error {
-	return w.Put(amendmentKey(a.block), append(binary.BigEndian.AppendUint64(nil, a.extra), a.root[:]...))
+	return w.Put(amendmentKey(a.Block), mustJSON(a))
 }
 
-// rollBackCheats stores the cheats after a command that returns to a state of a block.
-func (s *store) rollBackCheats(batch ethdb.Batch, block, state uint64, text []byte) (c cheats, err error) {
-	if err := json.Unmarshal(text, &c); err != nil {
-		return c, fmt.Errorf("%w: cheats: %w", consensus.ErrCorrupt, err)
+// rollBackCheats stores the cheats after a command that returns to a state of a block. text is the JSON
+// of a chainReturn.
+func (s *store) rollBackCheats(batch ethdb.Batch, block uint64, text []byte) (head common.Hash, err error) {
+	var r chainReturn
+	if err := json.Unmarshal(text, &r); err != nil {
+		return head, fmt.Errorf("%w: cheats: %w", consensus.ErrCorrupt, err)
 	}
-	err = errors.Join(batch.DeleteRange(amendmentKey(block), append(slices.Clone(keyAmendment), bytes.Repeat([]byte{0xff}, 9)...)), batch.Put(keyCheats, text))
-	if extra := state - (block - c.Fork.number()); extra > 0 {
-		err = errors.Join(err, putAmendment(batch, amendment{block, extra, c.Root}))
-	}
-	return c, err
+	later := batch.DeleteRange(amendmentKey(block), append(slices.Clone(keyAmendment), bytes.Repeat([]byte{0xff}, 9)...))
+	return r.Head, errors.Join(later, batch.Put(keyCheats, r.Cheats.encode()), putAmendment(batch, r.Top))
 }
 
 // Rewound returns how often a development chain has returned to an earlier block since Open. If
@@ -416,20 +479,28 @@ func (l *Ledger) Rewound(since int) (times int, lowest uint64) {
 	return len(rewinds), slices.Min(rewinds[since:])
 }
 
-// returnTo makes c what it is after a return to a snapshot, whose block is h. now is the log's
-// time.
-func (c *cheats) returnTo(s chainSnapshot, h *types.Header, now int64) {
-	c.Offset, c.NextTime, c.PrevRandao, c.Parameters, c.Root = s.Offset, 0, nil, s.Parameters, s.Root
-	if h.Time > 0 { // the clock returns too, as in Anvil
+// returnTo makes c what it is after the command at e has returned to a snapshot, whose block is h. It
+// returns the order for the store.
+func (c *cheats) returnTo(s chainSnapshot, h *types.Header, e consensus.Entry) rollbackTarget {
+	now := int64(e.UnixMilli / 1000)
+	c.Offset, c.NextTime, c.SetTo, c.PrevRandao, c.Parameters = s.Offset, 0, 0, nil, s.Parameters
+	switch {
+	case c.Manner == cheat.Hardhat && s.Taken > 0: // the clock returns to the time of the snapshot
+		c.Offset, c.NextTime, c.PrevRandao = s.Offset+s.Taken-now, s.NextTime, s.PrevRandao
+	case h.Time > 0: // the clock returns to the time of the block
 		c.Offset = int64(h.Time) - now
 	}
 	c.Snapshots = slices.DeleteFunc(slices.Clone(c.Snapshots), func(other chainSnapshot) bool {
 		return other.ID >= s.ID || other.Block > s.Block || other.State > s.State
 	})
-	c.amended = slices.DeleteFunc(slices.Clone(c.amended), func(a amendment) bool { return a.block >= s.Block })
-	if extra := s.State - (s.Block - c.Fork.number()); extra > 0 {
-		c.amended = append(c.amended, amendment{s.Block, extra, s.Root})
+	c.ChainIDs = slices.Clone(c.ChainIDs)
+	for i := range c.ChainIDs { // the newest id stays
+		c.ChainIDs[i].From = min(c.ChainIDs[i].From, s.Block+1)
 	}
+	c.Loaded = min(c.Loaded, s.Block)
+	run, _ := c.idleRunOf(s.Block)
+	top := c.amend(s.Block, s.State, s.Root, run)
+	return rollbackTarget{Block: s.Block, LSN: e.LSN, state: s.State, dev: &chainReturn{c, h.Hash(), top}}
 }
 
 // returnTo removes the blocks and states after a snapshot, with all later snapshots. The command at
@@ -437,13 +508,12 @@ func (c *cheats) returnTo(s chainSnapshot, h *types.Header, now int64) {
 func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s chainSnapshot) error {
 	target := d.HeaderByNumber(s.Block)
 	if c.Fork == nil && s.Block == 0 {
-		target = d.first // block 0 may be that of a fork, which ends here
+		target, c.Origin = d.first, nil // block 0 may be that of a fork or of a state file, which ends here
 	}
 	if target == nil {
 		return fmt.Errorf("%w: block %d is missing", consensus.ErrCorrupt, s.Block)
 	}
-	c.returnTo(s, target, int64(e.UnixMilli/1000))
-	back := rollbackTarget{Block: s.Block, LSN: e.LSN, state: s.State, cheats: c}
+	back := c.returnTo(s, target, e)
 	if err := d.store.db.Put(keyRollBack, back.encode()); err != nil { // from here on, Open does the rest after a crash
 		return err
 	}
@@ -475,16 +545,9 @@ func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s
 
 // dropBlocks is removeBlocks for a development chain, which returns often and over many blocks. It keeps
 // the lookup entries, which lead nowhere then or to a block without the transaction.
-func (d *devChain) dropBlocks(to uint64, fork *forkPoint) error {
+func (d *devChain) dropBlocks(to uint64, head common.Hash) error {
 	batch := d.store.db.NewBatch()
-	switch {
-	case fork != nil && to == fork.Number:
-		writeHead(batch, fork.Hash)
-	case to == 0:
-		writeHead(batch, d.first.Hash())
-	default:
-		writeHead(batch, rawdb.ReadCanonicalHash(d.store.db, to))
-	}
+	writeHead(batch, head)
 	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts} {
 		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
@@ -492,4 +555,13 @@ func (d *devChain) dropBlocks(to uint64, fork *forkPoint) error {
 	}
 	d.recent.purge()
 	return batch.Write()
+}
+
+// Snapshots returns the newest block of each snapshot of a development chain, by the snapshot's id.
+func (l *Ledger) Snapshots() map[uint64]uint64 {
+	blocks := make(map[uint64]uint64)
+	for _, s := range l.dev.cheats.Load().Snapshots {
+		blocks[s.ID] = s.Block
+	}
+	return blocks
 }

@@ -8,10 +8,13 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/ethdb"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/cheat"
+	"ledgerd/vm"
 )
 
 // The state is stored under hashes of addresses and slots. A development chain also stores the
@@ -26,9 +29,24 @@ func nameKey(address common.Address, slot ...byte) []byte {
 	return append(append([]byte{namePrefix}, address[:]...), slot...)
 }
 
+// keysOf returns the keys of all slots that a block may have set, by their hashes. idle are the blocks
+// for which it has caught up.
+func keysOf(out *vm.Result, idle []*types.Header) map[common.Hash]common.Hash {
+	keys := make(map[common.Hash]common.Hash, len(out.Written)+3)
+	for _, key := range out.Written {
+		keys[crypto.Keccak256Hash(key[:])] = key
+	}
+	for _, h := range append(idle, out.Block.Header()) {
+		for _, slot := range vm.RingSlots(h.Number.Uint64(), h.Time) {
+			keys[crypto.Keccak256Hash(slot.Key[:])] = slot.Key
+		}
+	}
+	return keys
+}
+
 // storeNames stores the names of what a block has created. An older value has its name already,
-// unless it comes from another chain.
-func (d *devChain) storeNames(u *state.StateUpdate) (err error) {
+// unless it comes from another chain. u has the hashes of slots, and keys has the slots.
+func (d *devChain) storeNames(u *state.StateUpdate, keys map[common.Hash]common.Hash) (err error) {
 	foreign := d.forked.Load() != nil
 	batch := d.store.db.NewBatch()
 	defer batch.Close()
@@ -37,12 +55,10 @@ func (d *devChain) storeNames(u *state.StateUpdate) (err error) {
 			err = errors.Join(err, batch.Put(nameKey(address), nil))
 		}
 	}
-	if u.StorageKeyType == state.StorageKeyPlain {
-		for address, slots := range u.StoragesOrigin {
-			for slot, before := range slots {
-				if before == (common.Hash{}) || foreign {
-					err = errors.Join(err, batch.Put(nameKey(address, slot[:]...), nil))
-				}
+	for address, slots := range u.StoragesOrigin {
+		for hash, before := range slots {
+			if slot, set := keys[hash]; set && (before == (common.Hash{}) || foreign) {
+				err = errors.Join(err, batch.Put(nameKey(address, slot[:]...), nil))
 			}
 		}
 	}
@@ -62,10 +78,31 @@ func putNames(w ethdb.KeyValueWriter, accounts map[common.Address]cheat.Account)
 	return err
 }
 
-// Accounts returns all accounts of a development chain after the head's block, with everything that
-// is not zero.
-func (l *Ledger) Accounts(ctx context.Context) (accounts map[common.Address]cheat.Account, err error) {
-	err = l.WithState(ctx, l.CurrentHeader(), func(st *state.StateDB) error {
+// DumpState returns the accounts of a development chain after the head, and its blocks. Idle blocks
+// and those of a chain that this one continues are left out.
+func (l *Ledger) DumpState(ctx context.Context) (*cheat.State, error) {
+	head := l.CurrentHeader()
+	accounts, err := l.accounts(ctx, head)
+	if err != nil {
+		return nil, err
+	}
+	s, last := cheat.NewState(head, accounts), head.Number.Uint64()
+	for n := l.base(); n <= last; n++ {
+		n = min(l.skipIdle(n), last)
+		block := l.BlockByNumber(n)
+		if block == nil {
+			return nil, fmt.Errorf("the chain has returned to a block before %d meanwhile", n)
+		}
+		if err := errors.Join(s.AddBlock(block, l.ReceiptsByHash(block.Hash()), l.executor.Signer()), ctx.Err()); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// accounts returns all accounts after h's block, with everything that is not zero.
+func (l *Ledger) accounts(ctx context.Context, h *types.Header) (accounts map[common.Address]cheat.Account, err error) {
+	err = l.WithState(ctx, h, func(st *state.StateDB) error {
 		accounts = make(map[common.Address]cheat.Account)
 		for address, a := range l.genesis.Alloc {
 			addAccount(accounts, st, address)

@@ -78,6 +78,20 @@ func (l *Ledger) StartFork(ctx context.Context, url string, number *uint64) erro
 	return err
 }
 
+// SetUpstream makes a fork read from another URL, which must serve the same chain.
+func (l *Ledger) SetUpstream(ctx context.Context, url string) error {
+	chain := l.Fork()
+	if chain == nil {
+		return nil
+	}
+	last := chain.Header()
+	found, err := l.opts.Forks.Dial(ctx, url, new(last.Number.Uint64()))
+	if err == nil && found != chain {
+		err = fmt.Errorf("the node at this URL has another block %d than %v; reset the chain to continue that one", last.Number, last.Hash())
+	}
+	return err
+}
+
 // accountsOn returns what the accounts of the genesis have on another chain. Funded accounts keep
 // their balance, and have no code, because others know their keys and may have delegated them. The
 // predeployed contracts are the other chain's if they exist there.

@@ -3,64 +3,169 @@ package ledger
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"math/big"
+	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/ethereum/go-ethereum/consensus/misc/eip1559"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
+	"github.com/holiman/uint256"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
+	"ledgerd/ledger/batch"
 	"ledgerd/ledger/cheat"
 	"ledgerd/vm"
 )
 
 // This file makes the blocks that clients of a development chain ask for.
 
-// Mine makes a number of blocks, each a number of seconds later than the clock says. The first one
-// has the given time, unless that is 0. While transactions wait for a command, it also has those of
-// the pool that fit. Mine returns the first block.
-func (l *Ledger) Mine(ctx context.Context, blocks, later, at uint64) (first *types.Header, err error) {
-	if blocks == 0 {
-		return nil, nil
-	}
-	m := cheat.Mine{Later: later, Time: at}
-	if l.dev.cheats.Load().Manual {
-		m.Transactions = l.pool.Best()
-	}
-	for ; blocks > 0; blocks -= m.Blocks {
-		m.Blocks = min(blocks, cheat.MaxBlocks)
+// maxNumber bounds the number and the time of a block, so that JavaScript can represent both, the
+// time also in milliseconds.
+const maxNumber = (1<<53 - 1) / 1000
+
+// Mine makes the blocks that m describes, none if m.Blocks is 0, and returns the first one. While
+// transactions wait for a command, each block has those that fit by the gas that they use.
+func (l *Ledger) Mine(ctx context.Context, m cheat.Mine) (first *types.Header, err error) {
+	for left, waiting := m.Blocks, true; left > 0; left -= m.Blocks {
+		m.Blocks, m.Transactions = left, nil
+		if waiting && l.dev.cheats.Load().paused() {
+			if m.Transactions, err = encodeAll(l.dev.waiting()); err != nil {
+				return first, err
+			}
+		}
+		if len(m.Transactions) > 0 {
+			m.Blocks = 1
+		}
 		made, err := l.Cheat(ctx, &cheat.Command{Mine: &m})
 		if err != nil {
 			return first, err
 		}
-		first = cmp.Or(first, made.Header)
-		m.Time, m.Transactions = 0, nil
+		first, waiting, m.Time = cmp.Or(first, made.Header), made.Header.GasUsed > 0, 0
+		if m.Step > 0 {
+			m.Time = made.Header.Time + m.Step
+		}
 	}
 	return first, nil
 }
 
-// busyBlocks is the number of blocks that a command makes before the others are idle.
-const busyBlocks = 64
+// MineWaiting makes blocks until no executable transaction waits, if transactions get their blocks at
+// once and the pool does not order them itself.
+func (l *Ledger) MineWaiting(ctx context.Context) error {
+	for c := l.dev.cheats.Load(); !c.Manual && c.paused() && len(l.dev.waiting()) > 0; {
+		if made, err := l.Mine(ctx, cheat.Mine{Blocks: 1}); err != nil || made.GasUsed == 0 {
+			return err
+		}
+	}
+	return nil
+}
+
+// paused reports whether commands order the transactions. Otherwise the pool does, and transactions
+// that arrive together share a block.
+func (c *cheats) paused() bool { return c.Manual || c.Manner == cheat.Hardhat || c.MaxTransactions > 0 }
+
+func encodeAll(txs []*types.Transaction) (raws [][]byte, err error) {
+	raws = make([][]byte, len(txs))
+	for i := 0; i < len(txs) && err == nil; i++ {
+		raws[i], err = txs[i].MarshalBinary()
+	}
+	return raws, err
+}
+
+// waiting returns the executable transactions of the pool in the order of the next block, as many as
+// one command holds.
+func (d *devChain) waiting() (txs []*types.Transaction) {
+	c, next := d.cheats.Load(), d.NextParameters()
+	before := func(a, b *types.Transaction) int {
+		byFee := 0
+		switch {
+		case c.ByArrival:
+		case c.Manner == cheat.Hardhat:
+			byFee = b.EffectiveGasTipCmp(a, next.BaseFee)
+		default:
+			byFee = b.GasFeeCapCmp(a)
+		}
+		return cmp.Or(byFee, a.Time().Compare(b.Time()), a.Hash().Cmp(b.Hash()))
+	}
+	// A transaction cannot overtake a lower nonce, so it takes the rank of the worst one before it.
+	type ranked struct{ tx, as *types.Transaction }
+	var all []ranked
+	pending, _ := d.pool.Content()
+	for _, list := range pending {
+		var worst *types.Transaction
+		for _, tx := range list {
+			if tx.Gas() > next.GasLimit || tx.GasFeeCapIntCmp(next.BaseFee.ToBig()) < 0 {
+				break // execution would drop it, but the base fee may fall
+			}
+			if worst == nil || before(worst, tx) < 0 {
+				worst = tx
+			}
+			all = append(all, ranked{tx, worst})
+		}
+	}
+	slices.SortStableFunc(all, func(a, b ranked) int { return before(a.as, b.as) })
+	size := uint64(0)
+	for _, r := range all {
+		full := !c.Manual && c.MaxTransactions > 0 && uint64(len(txs)) == c.MaxTransactions
+		if size += r.tx.Size(); full || size > batch.MaxBytes && len(txs) > 0 {
+			break
+		}
+		txs = append(txs, r.tx)
+	}
+	return txs
+}
+
+// WithPending calls f with the block that the waiting transactions of a development chain would make
+// now, and with the state after that block. f may run several times, and the errors are as in
+// WithState.
+func (l *Ledger) WithPending(ctx context.Context, f func(*types.Block, *state.StateDB) error) error {
+	txs, head := l.dev.waiting(), l.CurrentHeader()
+	return l.WithState(ctx, head, func(st *state.StateDB) error {
+		block, err := l.executor.Preview(st, head, l.NextHeader(head, time.Now()), l.Limits(), txs)
+		if err != nil {
+			return err
+		}
+		return f(block, st)
+	})
+}
+
+// checkMine returns an error if the blocks of a command would pass maxNumber. The caller holds exec.
+func (d *devChain) checkMine(m *cheat.Mine, e consensus.Entry) error {
+	c, head, blocks := d.cheats.Load(), d.exec.head, max(m.Blocks, 1)
+	first := max(c.timeOf(head, e.UnixMilli/1000), m.Time)
+	if blocks > maxNumber-min(maxNumber, head.Number.Uint64()) || max(m.Later, m.Step, c.Interval) > (maxNumber-min(maxNumber, first))/blocks || first > maxNumber {
+		return fmt.Errorf("the number or the time of the last block would exceed %d", uint64(maxNumber))
+	}
+	return nil
+}
 
 // executeMine is executeBlock for a command, which may make many blocks. After the first ones, all but
-// the last one are idle (vm.IdleBlock).
+// the last one are idle (dev_idle.go).
 func (d *devChain) executeMine(ctx context.Context, done *executed, results []*batchResult, e consensus.Entry, prepared []*preparation) error {
 	mine := prepared[0].command.Mine
+	if results[0].Err = d.checkMine(mine, e); results[0].Err != nil {
+		return nil //nolint:nilerr // the command fails, and the ledger goes on
+	}
 	for n := uint64(1); ; n++ {
 		c := *d.cheats.Load()
 		c.Offset += int64(mine.Later)
-		if n == 1 && mine.Time > 0 {
+		switch {
+		case n == 1 && mine.Time > 0:
 			c.NextTime = mine.Time
+		case n > 1 && mine.Step > 0:
+			c.NextTime = d.exec.head.Time + mine.Step
 		}
 		d.cheats.Store(&c)
-		var err error
 		if busyBlocks < n && n < mine.Blocks {
-			err = d.idle(done, e)
-		} else {
-			err = d.executeBlock(ctx, done, results, e, prepared)
+			done.before = append(done.before, d.mineIdle(c, e, mine, mine.Blocks-n))
+			n = mine.Blocks - 1
+			continue
 		}
-		if err != nil || n >= mine.Blocks {
+		if err := d.executeBlock(ctx, done, results, e, prepared); err != nil || n >= mine.Blocks {
 			return err
 		}
 		// Only the first block has transactions, and its header is the command's result.
@@ -71,55 +176,47 @@ func (d *devChain) executeMine(ctx context.Context, done *executed, results []*b
 	}
 }
 
-// idle makes an idle block. The state store counts it, but nothing changes there.
-func (d *devChain) idle(done *executed, e consensus.Entry) error {
-	parent := d.exec.head
-	before, root := d.stateAfter(parent)
-	done.idle, done.block, done.state = true, vm.IdleBlock(d.envOf(parent, e), root), before+1
-	if err := d.store.state.Commit(&state.StateUpdate{OriginRoot: root, Root: root, BlockNumber: done.state}); err != nil {
-		return err
+// mineIdle makes the idle blocks of a command. c has the time of the first one.
+func (d *devChain) mineIdle(c cheats, e consensus.Entry, mine *cheat.Mine, blocks uint64) *executed {
+	state, root := d.stateAfter(d.exec.head)
+	first := vm.IdleHeader(d.envOf(d.exec.head, e), root)
+	step := cmp.Or(mine.Step, c.Interval, mine.Later)
+	if c.Manner == cheat.Hardhat {
+		step = max(step, 1)
 	}
-	d.take(done)
+	c.Offset += int64((blocks - 1) * mine.Later)
+	done := d.addIdle(&c, first, blocks, step, state)
+	d.cheats.Store(&c)
 	d.useUp(done, e)
-	return nil
+	return done
 }
 
-// isIdle reports whether a block of a development chain is idle. Other blocks change the state,
-// because they store their parent's hash.
-func isIdle(h, parent *types.Header) bool { return parent != nil && h.Root == parent.Root }
-
-// idleBefore returns the idle blocks directly before the next block on parent, the oldest first.
-func (d *devChain) idleBefore(parent *types.Header) (idle []*types.Header) {
-	for h := parent; len(idle) < vm.RingLength && h.Number.Uint64() > d.base(); {
-		before := d.GetHeader(h.ParentHash, h.Number.Uint64()-1)
-		if !isIdle(h, before) {
-			break
-		}
-		idle, h = append(idle, h), before
+// baseFeeAfter returns the base fee of the block after h in a development chain. It follows EIP-1559,
+// except that free gas stays free, as in Anvil.
+func baseFeeAfter(h *types.Header) *big.Int {
+	if h.BaseFee == nil || h.BaseFee.Sign() == 0 {
+		return new(big.Int)
 	}
-	slices.Reverse(idle)
-	return idle
+	return eip1559.CalcBaseFee(params.MergedTestChainConfig, h)
 }
 
-// catchUp lets the next block do what idle blocks before it have left out.
-func (d *devChain) catchUp(st *state.StateDB, idle []*types.Header) {
-	if len(idle) > 0 {
-		vm.CatchUp(st, idle)
-		last := idle[len(idle)-1]
-		st.Finalise(d.config.Rules(last.Number, true, last.Time))
-	}
+// useUp removes the cheats that were meant for the newest block alone, and sets the next base fee.
+func (d *devChain) useUp(done *executed, e consensus.Entry) {
+	d.exec.parameters.BaseFee, _ = uint256.FromBig(baseFeeAfter(d.exec.head)) // a sender has paid the old fee many times
+	done.cheats, done.next = d.cheats.Load().after(d.exec.head, d.exec.parameters, e.UnixMilli/1000), new(d.exec.parameters)
+	d.cheats.Store(done.cheats)
 }
 
 // mineOften makes blocks at the interval that a command has set.
 func (d *devChain) mineOften(ctx context.Context) error {
-	for last := time.Now(); ; {
-		pause := heartbeatWait / 10 // until the next look
-		if every := time.Duration(d.cheats.Load().MineEvery) * time.Millisecond; every > 0 {
+	for last, share := time.Now(), rand.Float64(); ; {
+		pause, c := heartbeatWait/10, d.cheats.Load() // until the next look
+		if every := time.Duration(c.MineEvery+uint64(share*float64(c.Jitter))) * time.Millisecond; c.MineEvery > 0 {
 			if pause = min(pause, time.Until(last.Add(every))); pause <= 0 {
-				if _, err := d.Mine(ctx, 1, 0, 0); err != nil && ctx.Err() == nil {
+				last, share = time.Now(), rand.Float64()
+				if _, err := d.Mine(ctx, cheat.Mine{Blocks: 1}); err != nil && ctx.Err() == nil {
 					d.opts.Logger.Warn("block was not ordered", "err", err)
 				}
-				last = time.Now()
 			}
 		} else {
 			last = time.Now()
@@ -130,9 +227,20 @@ func (d *devChain) mineOften(ctx context.Context) error {
 	}
 }
 
-// Mining returns when a development chain makes blocks: at once for each transaction, at an
-// interval, or, if neither, only when a client asks.
-func (l *Ledger) Mining() (automatic bool, every time.Duration) {
+// Mining says when and how a development chain makes blocks.
+type Mining struct {
+	Manner    cheat.Manner
+	Automatic bool          // each transaction gets a block at once
+	Every     time.Duration // between the blocks that the node makes by itself; 0: it makes none
+
+	// See cheat.Settings.
+	ByArrival       bool
+	MaxTransactions uint64
+	ImpersonateAll  bool
+}
+
+// Mining returns the current settings.
+func (l *Ledger) Mining() Mining {
 	c := l.dev.cheats.Load()
-	return !c.Manual, time.Duration(c.MineEvery) * time.Millisecond
+	return Mining{cmp.Or(c.Manner, cheat.Anvil), !c.Manual, time.Duration(c.MineEvery) * time.Millisecond, c.ByArrival, c.MaxTransactions, c.ImpersonateAll}
 }

@@ -61,8 +61,7 @@ var (
 func (l *Ledger) OrderRevert(id int, lsn consensus.LSN) error {
 	c := *l.dev.cheats.Load()
 	s := c.Snapshots[id]
-	c.returnTo(s, l.HeaderByNumber(s.Block), 0)
-	back := rollbackTarget{Block: s.Block, LSN: lsn, state: s.State, cheats: &c}
+	back := c.returnTo(s, l.HeaderByNumber(s.Block), consensus.Entry{LSN: lsn})
 	return errors.Join(l.store.db.Put(keyRollBack, back.encode()), l.store.db.SyncKeyValue())
 }
 
@@ -99,4 +98,14 @@ func (l *Ledger) CommitNext(change func(*state.StateDB)) (common.Hash, error) {
 	}
 	change(st)
 	return st.Commit(l.Config().Rules(common.Big1, true, 0), 1)
+}
+
+// IdleBlocks returns the number of idle blocks of a development chain.
+func (l *Ledger) IdleBlocks() (n uint64) {
+	for _, a := range l.dev.cheats.Load().amended {
+		if a.Idle != nil {
+			n += a.Block + 1 - a.Idle.first()
+		}
+	}
+	return n
 }

@@ -51,7 +51,7 @@ func PositionOf(h *types.Header) (Position, bool) {
 // positionOf is PositionOf for the headers of this chain. Blocks from another chain have no positions
 // here, whatever their extraData is.
 func (l *Ledger) positionOf(h *types.Header) (Position, bool) {
-	if h.Number.Uint64() <= l.border() {
+	if h.Number.Uint64() <= max(l.border(), l.loaded()) {
 		return Position{}, false
 	}
 	return PositionOf(h)

@@ -69,7 +69,7 @@ func openApp(env view.AppEnv) (view.App, error) {
 		return nil, err
 	}
 	if g.Ledger.Cheats {
-		opts.Forks = fork.NewStore(env.Dir+".forks", opts.ForkURL, env.Logger)
+		opts.Forks = fork.NewStore(env.Dir+".forks", opts.Upstream, env.Logger)
 	}
 	l, err := Open(env.Dir, g, opts)
 	if err != nil && opts.Forks != nil {

@@ -50,8 +50,8 @@ type Options struct {
 	// Forks has what was read from other chains, which a development chain can continue. nil: it
 	// cannot.
 	Forks *fork.Store
-	// ForkURL is the upstream of the Forks that Kind opens; "": the upstream of the last run.
-	ForkURL string
+	// Upstream has the options of the Forks that Kind opens.
+	Upstream fork.Options
 
 	Pool    txpool.Options        `section:"pool" doc:"Transactions that wait to be ordered. All nodes should have the same settings."`
 	Batcher txpool.BatcherOptions `section:"batcher" doc:"How the node combines waiting transactions into records of the shared log."`
@@ -175,7 +175,7 @@ func (l *Ledger) open() (err error) {
 		return err
 	}
 	if l.dev != nil {
-		l.pool.Pause(l.dev.cheats.Load().Manual)
+		l.pool.Pause(l.dev.cheats.Load().paused())
 	}
 	l.writer.start(l, l.opts.PipelineDepth)
 	return nil
@@ -216,6 +216,7 @@ func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 	g.Go(func() error { return ignoreEnd(ctx, l.runBatcher(ctx, player, batching)) })
 	g.Go(func() error { l.beat(ctx, log); return nil })
 	if l.dev != nil {
+		l.dev.begin.Do(func() { close(l.dev.working) })
 		g.Go(func() error { return ignoreEnd(ctx, l.dev.mineOften(ctx)) })
 	}
 	g.Go(func() error { l.pool.Run(ctx, player.Quorum); return nil })
@@ -365,7 +366,12 @@ func (l *Ledger) Applied() consensus.LSN { return consensus.LSN(l.applied.Load()
 func (l *Ledger) Durable() consensus.LSN { return consensus.LSN(l.durable.Load()) }
 
 // ChainConfig returns the rules of the chain.
-func (l *Ledger) ChainConfig() *params.ChainConfig { return l.config }
+func (l *Ledger) ChainConfig() *params.ChainConfig {
+	if l.dev != nil {
+		return l.dev.nextConfig()
+	}
+	return l.config
+}
 
 // Executor returns the executor, for calls and estimates.
 func (l *Ledger) Executor() *vm.Executor { return l.executor }

@@ -6,14 +6,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
+	"ledgerd/ledger/cheat"
 )
 
-// BenchmarkMine makes as many blocks as a test of a vote's end does.
+// BenchmarkMine makes a million blocks.
 func BenchmarkMine(b *testing.B) {
 	d := runDev(b, b.TempDir(), newDevLog(b), ledger.Options{Catalog: true})
 	defer d.stop()
 	for b.Loop() {
-		_, err := d.Mine(b.Context(), 45_000, 12, 0)
+		_, err := d.Mine(b.Context(), cheat.Mine{Blocks: 1e6, Step: 12})
 		require.NoError(b, err)
 	}
 }

@@ -69,6 +69,11 @@ func (l *Ledger) canonicalHash(number uint64) common.Hash {
 		}
 		return last.Hash
 	}
+	if number == 0 && l.dev != nil {
+		if origin := l.dev.cheats.Load().Origin; origin != nil {
+			return *origin
+		}
+	}
 	return rawdb.ReadCanonicalHash(l.store.db, number)
 }
 
@@ -84,6 +89,9 @@ func (l *Ledger) HeaderByNumber(number uint64) *types.Header {
 // HeaderByHash returns a header, nil if it is unknown.
 func (l *Ledger) HeaderByHash(hash common.Hash) *types.Header {
 	h := l.readHead(hash)
+	if h != nil && hash == aliasOf(h.Number.Uint64()) { // an idle block
+		hash = h.Hash()
+	}
 	if h == nil || l.canonicalHash(h.Number.Uint64()) != hash {
 		return nil
 	}
@@ -158,7 +166,7 @@ func (l *Ledger) ReceiptsByHash(hash common.Hash) types.Receipts {
 	}
 	r := rawdb.ReadReceipts(l.store.db, hash, header.Number.Uint64(), header.Time, l.config)
 	if l.dev != nil && r != nil {
-		setCreated(r, l.BlockByHash(hash))
+		l.dev.setCreated(r, l.BlockByHash(hash))
 	}
 	if r != nil {
 		l.recent.receipts.Add(hash, r)
@@ -212,6 +220,9 @@ func (l *Ledger) TransactionStatus(hash common.Hash) TransactionStatus {
 func (l *Ledger) WithState(ctx context.Context, h *types.Header, f func(*state.StateDB) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
+	}
+	if h.Number.Uint64() < l.loaded() {
+		return fmt.Errorf("%w: block %d is from a state file, which has only the state of block %d", ErrStateUnavailable, h.Number, l.loaded())
 	}
 	var unreadable error
 	number, root := l.stateAfter(h)

@@ -34,7 +34,7 @@ func (l *Ledger) recover() error {
 	if head == nil {
 		return fmt.Errorf("ledger: %w: the head block is missing from the store", consensus.ErrCorrupt)
 	}
-	if err := l.store.checkChain(l.firstBlock(), head.Number.Uint64()); err != nil {
+	if err := l.store.checkChain(max(l.firstBlock(), l.afterIdle()), head.Number.Uint64()); err != nil {
 		return err
 	}
 	if err := l.checkBorder(head); err != nil && !errors.Is(err, errIncomplete) { // an import or a snapshot may follow

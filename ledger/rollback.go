@@ -38,19 +38,19 @@ type rollbackTarget struct {
 	LSN   consensus.LSN // the applied LSN after the roll back
 	Head  uint64        // the newest block now
 
-	// In a development chain, a command returns to a state, and these are the cheats from then on.
-	state  uint64
-	cheats *cheats
+	// In a development chain, a command returns to a state, and dev has the cheats from then on.
+	state uint64
+	dev   *chainReturn
 }
 
 // encode returns the stored form: block, LSN, and for a development chain the state, 8 bytes each,
 // and the cheats.
 func (r *rollbackTarget) encode() []byte {
 	order := binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, r.Block), uint64(r.LSN))
-	if r.cheats == nil {
+	if r.dev == nil {
 		return order
 	}
-	return append(binary.BigEndian.AppendUint64(order, r.state), r.cheats.encode()...)
+	return append(binary.BigEndian.AppendUint64(order, r.state), mustJSON(r.dev)...)
 }
 
 func (r *rollbackTarget) Error() string {
@@ -195,19 +195,19 @@ func (l *Ledger) rollBack() error {
 	}
 	to, lsn := binary.BigEndian.Uint64(order), consensus.LSN(binary.BigEndian.Uint64(order[8:]))
 	state, batch := to, db.NewBatch()
-	var c cheats
+	var head common.Hash
 	if len(order) == 16 {
 		l.opts.Logger.Warn("removing the newest blocks: the log was recovered without their entries", "after", to, "lsn", uint64(lsn))
 	} else {
 		state = binary.BigEndian.Uint64(order[16:])
-		if c, err = l.store.rollBackCheats(batch, to, state, order[24:]); err != nil {
+		if head, err = l.store.rollBackCheats(batch, to, order[24:]); err != nil {
 			return fmt.Errorf("ledger: roll back: %w", err)
 		}
 	}
 	var g errgroup.Group // in any order, since each step can be repeated
 	g.Go(func() error {
 		if len(order) > 16 {
-			return l.dev.dropBlocks(to, c.Fork)
+			return l.dev.dropBlocks(to, head)
 		}
 		return l.removeBlocks(to)
 	})

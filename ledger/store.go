@@ -211,6 +211,14 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 		defer c.mu.Unlock()
 	}
 	for _, b := range blocks {
+		if b.amended != nil {
+			if err := putAmendment(batch, *b.amended); err != nil {
+				return fmt.Errorf("ledger: block %d: %w", b.amended.Block, err)
+			}
+		}
+		if b.block == nil {
+			continue
+		}
 		if err := s.addBlock(batch, b, signer); err != nil {
 			return fmt.Errorf("ledger: block %d: %w", b.block.NumberU64(), err)
 		}
@@ -228,7 +236,9 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 		return fmt.Errorf("ledger: block %d: %w: %w", last.block.NumberU64(), consensus.ErrFailed, err)
 	}
 	for _, b := range blocks {
-		s.state.Written(b.state)
+		if b.block != nil {
+			s.state.Written(b.state)
+		}
 	}
 	return nil
 }

@@ -81,8 +81,8 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 		return v, fmt.Errorf("verify blocks %d to %d: the head is block %d", q.From, q.To, head)
 	}
 	check := verification{Ledger: l, query: &q}
-	if l.forkPoint() != nil || l.base() > 0 { // earlier blocks are another chain's
-		q.From = max(q.From, l.firstBlock())
+	if l.forkPoint() != nil || l.base() > 0 || l.loaded() > 0 { // earlier blocks are another chain's
+		q.From = max(q.From, l.firstBlock(), l.loaded()+1)
 		if check.parent = l.HeaderByNumber(q.From - 1); q.From > q.To {
 			return v, nil
 		}
@@ -94,6 +94,13 @@ func (l *Ledger) Verify(ctx context.Context, q VerifyQuery) (v Verified, err err
 	for n := q.From; n <= q.To; n++ {
 		if err := ctx.Err(); err != nil {
 			return v, err
+		}
+		if last := min(l.skipIdle(n)-1, q.To); n > 0 && last >= n { // idle blocks are not stored, so nothing can be damaged
+			if check.parent = l.HeaderByNumber(last); check.parent == nil {
+				return v, fmt.Errorf("verify block %d: the chain has returned to an earlier block", last)
+			}
+			v.Hash, v.Blocks, n = check.parent.Hash(), v.Blocks+last-n+1, last
+			continue
 		}
 		hash := rawdb.ReadCanonicalHash(l.store.db, n)
 		header, err := check.block(ctx, &v, n, hash)
@@ -367,12 +374,6 @@ func sameEntries(b *types.Block, at Position, e consensus.Entry, raws [][]byte, 
 func (c *verification) execution(ctx context.Context, b *types.Block) (executed, rooted bool, err error) {
 	if !c.query.Execute {
 		return false, false, nil
-	}
-	if c.dev != nil && isIdle(b.Header(), c.parent) {
-		if len(b.Transactions()) > 0 {
-			return false, false, fmt.Errorf("%w: it has transactions and changes nothing", view.ErrDivergence)
-		}
-		return true, true, nil
 	}
 	err = c.WithState(ctx, c.parent, func(st *state.StateDB) error {
 		_, root := c.stateAfter(c.parent)

@@ -51,11 +51,9 @@ func (w *writer) run(l *Ledger) (err error) {
 			}
 		}
 		for _, before := range b.before {
-			if before.idle { // the head after it announces it too
-				l.unwritten.Delete(before.block.Hash())
-				continue
+			if before.block != nil { // the head after idle blocks announces them too
+				l.publish(before)
 			}
-			l.publish(before)
 		}
 		l.publish(b)
 		close(b.published)

@@ -78,7 +78,7 @@ func (p *parent) run(ctx context.Context) (traces []json.RawMessage, err error) 
 	x := vm.NewExecutor(job.Chain, parentChain{parent: p})
 	x.Continue(job.Prefix)
 	if job.Impersonation {
-		x.AllowImpersonation()
+		x.Develop(nil)
 	}
 	n := &node{backend: parentBackend{chain: job.Chain, executor: x}, opts: Options{
 		JSTracers: true, MaxTraceBytes: job.MaxTraceBytes, CallGas: job.CallGas, CallTimeout: job.Timeout, TraceTimeout: job.Timeout,

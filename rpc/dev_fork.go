@@ -19,7 +19,7 @@ import (
 	"ledgerd/vm"
 )
 
-// A development chain may continue another chain, whose blocks it does not have. The hook
+// A development chain may continue another chain, whose blocks it does not have. The method
 // toUpstream hands requests about these blocks to the upstream.
 
 // A subject says how a method names what it is about.
@@ -87,7 +87,7 @@ func (n *node) forked() *fork.Chain {
 	return n.opts.Cheats.Fork()
 }
 
-// toUpstream is the jsonrpc.Hook of a development chain.
+// toUpstream calls next, unless the upstream has the answer.
 func (n *node) toUpstream(ctx context.Context, method string, params []json.RawMessage, next jsonrpc.Func) (any, error) {
 	chain := n.forked()
 	about, ok := upstreamMethods[method]

@@ -16,6 +16,8 @@ const (
 	codeSyncTimeout = 4    // EIP-7966: not included in time; data holds the transaction hash
 	codePruned      = 4444 // existed, but this node has deleted it
 
+	codeNotSupported = -32004 // EIP-1474: a development chain knows the method, and refuses it
+
 	// Block access lists (EIP-7928) do not exist before the fork that introduces them.
 	codeNoBlockAccessList = 4445
 )

@@ -28,9 +28,6 @@ func (api *submitAPI) Accounts() []common.Address {
 	if api.opts.KeyStore != nil {
 		all = append(all, api.opts.KeyStore.Accounts()...)
 	}
-	if api.opts.Cheats != nil {
-		all = append(all, api.opts.Cheats.ImpersonatedAccounts()...)
-	}
 	return all
 }
 
@@ -122,6 +119,11 @@ func (api *submitAPI) signAndSubmit(ctx context.Context, args callArgs, before f
 		api.signing.Lock()
 		defer api.signing.Unlock()
 	}
+	if api.dev != nil {
+		if err := api.dev.complete(ctx, &args, nil); err != nil {
+			return common.Hash{}, err
+		}
+	}
 	tx, err := api.fill(ctx, &args)
 	if err != nil {
 		return common.Hash{}, err
@@ -135,9 +137,9 @@ func (api *submitAPI) signAndSubmit(ctx context.Context, args callArgs, before f
 }
 
 // awaitBlock waits until a development chain has a transaction that gets a block at once, but for a
-// second at most. Suites for Hardhat Network read the result without waiting for the receipt.
+// second at most. Scripts read the result without waiting for the receipt.
 func (api *submitAPI) awaitBlock(ctx context.Context, hash common.Hash, included <-chan *receipt) {
-	automatic, _ := api.opts.Cheats.Mining()
+	automatic := api.opts.Cheats.Mining().Automatic
 	s := api.backend.TransactionStatus(hash)
 	if !automatic || s.State != ledger.TransactionInFlight && (s.State != ledger.TransactionPending || s.Reason != "") {
 		return
@@ -200,15 +202,16 @@ func (api *submitAPI) FillTransaction(ctx context.Context, args callArgs) (*enco
 }
 
 func (api *submitAPI) signTransaction(from common.Address, tx *types.Transaction) (*types.Transaction, error) {
+	signer := types.LatestSigner(api.backend.ChainConfig()) // the id of a development chain may change
 	if !api.known(from) && api.opts.Cheats != nil {
-		return tx.WithSignature(api.signer, vm.Impersonate(from))
+		return tx.WithSignature(signer, vm.Impersonate(from))
 	}
-	hash := api.signer.Hash(tx)
+	hash := signer.Hash(tx)
 	signature, err := api.signHash(from, hash[:])
 	if err != nil {
 		return nil, err
 	}
-	return tx.WithSignature(api.signer, signature)
+	return tx.WithSignature(signer, signature)
 }
 
 // fill makes a transaction of args. Defaults are the pool's next nonce, the estimated gas, no tip,

@@ -36,10 +36,14 @@ func (n *node) blockByNumber(bn gethrpc.BlockNumber) *types.Block {
 }
 
 // blockOrPending is blockByNumber, except that "pending" is the next block: without transactions,
-// which only the log can order, and with the state root of the head.
+// which only the log can order, and with the state root of the head. On a development chain, it has
+// the waiting transactions.
 func (n *node) blockOrPending(bn gethrpc.BlockNumber) *types.Block {
 	if bn != gethrpc.PendingBlockNumber {
 		return n.blockByNumber(bn)
+	}
+	if n.dev != nil {
+		return n.dev.pendingBlock()
 	}
 	head := n.backend.CurrentHeader()
 	next := n.next(head)
@@ -70,8 +74,8 @@ func (n *node) header(ref *gethrpc.BlockNumberOrHash) (*types.Header, error) {
 }
 
 // GetBlockByNumber returns a block with its transactions, in full or as hashes. "pending" is the
-// next block, without transactions. Its number, time, gas limit and fees are the same as in a call
-// on "pending".
+// next block, without transactions except on a development chain. Its number, time, gas limit and
+// fees are the same as in a call on "pending".
 func (api *blockAPI) GetBlockByNumber(number gethrpc.BlockNumber, full bool) *block {
 	return api.marshalBlock(api.blockOrPending(number), full)
 }

@@ -170,6 +170,9 @@ func (api *callAPI) CreateAccessList(ctx context.Context, args callArgs, ref *ge
 }
 
 func (n *node) estimate(ctx context.Context, args *callArgs, ref *gethrpc.BlockNumberOrHash, overrides *vm.StateOverride, blockOverrides *vm.BlockOverrides) (gas uint64, err error) {
+	if ref == nil && n.dev != nil && !n.dev.cheats.Mining().Automatic { // the message follows those that wait
+		ref = new(gethrpc.BlockNumberOrHashWithNumber(gethrpc.PendingBlockNumber))
+	}
 	err = n.execute(ctx, args, ref, n.toBeSent, func(ctx context.Context, st *state.StateDB, h *types.Header) (err error) {
 		opts := n.callOptions(overrides, blockOverrides)
 		opts.Limits = n.backend.Limits()
@@ -233,5 +236,10 @@ func (n *node) execute(ctx context.Context, args *callArgs, ref *gethrpc.BlockNu
 		return err
 	}
 	defer release()
-	return n.backend.WithState(ctx, h, func(st *state.StateDB) error { return f(ctx, st, in(ref, h)) })
+	return n.withState(ctx, ref, h, func(st *state.StateDB) error {
+		if n.dev != nil {
+			n.dev.prepareCall(ctx, args, st)
+		}
+		return f(ctx, st, in(ref, h))
+	})
 }

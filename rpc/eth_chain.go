@@ -19,11 +19,7 @@ type web3API struct{ *node }
 func (api *web3API) ClientVersion() string { return api.clientVersion() }
 
 func (n *node) clientVersion() string {
-	name := "ledgerd"
-	if n.opts.Cheats != nil {
-		name = "anvil-compatible-ledgerd" // Hardhat's network helpers want a name that begins with "anvil"
-	}
-	return fmt.Sprintf("%s/%s/%s-%s/%s", name, n.opts.Version, runtime.GOOS, runtime.GOARCH, runtime.Version())
+	return fmt.Sprintf("ledgerd/%s/%s-%s/%s", n.opts.Version, runtime.GOOS, runtime.GOARCH, runtime.Version())
 }
 
 // Sha3 returns the Keccak-256 hash of the input.

@@ -20,11 +20,16 @@ const maxPercentiles = 100
 // reconfiguration changes, so there is nothing to predict. Transactions are included without a tip.
 type feeAPI struct{ *node }
 
-// GasPrice returns the base fee, which is the lowest possible gas price.
-func (api *feeAPI) GasPrice() *hexutil.Big { return (*hexutil.Big)(api.backend.BaseFee()) }
+// GasPrice returns the base fee, which is the lowest possible gas price. A development chain adds its
+// tip.
+func (api *feeAPI) GasPrice() *hexutil.Big {
+	tip := api.tip()
+	return (*hexutil.Big)(tip.Add(tip, api.backend.BaseFee()))
+}
 
-// MaxPriorityFeePerGas returns 0, because tips are not needed.
-func (api *feeAPI) MaxPriorityFeePerGas() *hexutil.Big { return new(hexutil.Big) }
+// MaxPriorityFeePerGas returns 0, because tips are not needed. A development chain suggests 1 gwei,
+// unless its gas is free.
+func (api *feeAPI) MaxPriorityFeePerGas() *hexutil.Big { return (*hexutil.Big)(api.tip()) }
 
 // BaseFee returns the base fee of the next block.
 func (api *feeAPI) BaseFee() *hexutil.Big { return (*hexutil.Big)(api.backend.BaseFee()) }

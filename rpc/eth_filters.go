@@ -112,6 +112,7 @@ func (n *node) newLogs(ctx context.Context, f *filter) ([]*types.Log, error) {
 func (n *node) newBlocks(f *filter) []common.Hash {
 	hashes := []common.Hash{}
 	for head := n.backend.CurrentHeader().Number.Uint64(); f.next <= head; f.next++ {
+		f.next = n.announced(f.next, true)
 		if h := n.backend.HeaderByNumber(f.next); h != nil {
 			hashes = append(hashes, h.Hash())
 		}

@@ -100,6 +100,10 @@ func (api *stateAPI) GetProof(ctx context.Context, account common.Address, stora
 		return nil, err
 	}
 	defer release()
+	if api.dev != nil { // commands may have changed the state after the block
+		h = types.CopyHeader(h)
+		h.Root = api.dev.cheats.StateRoot(h)
+	}
 	var proof *accountProof
 	err = api.backend.WithState(ctx, h, func(st *state.StateDB) (err error) {
 		proof, err = proveAccount(ctx, st, h, account, keys)

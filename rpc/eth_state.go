@@ -20,7 +20,7 @@ func (n *node) read(ctx context.Context, ref *gethrpc.BlockNumberOrHash, f func(
 	if err != nil {
 		return err
 	}
-	return n.backend.WithState(ctx, h, func(st *state.StateDB) error {
+	return n.withState(ctx, ref, h, func(st *state.StateDB) error {
 		f(st)
 		return st.Error()
 	})

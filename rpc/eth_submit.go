@@ -72,6 +72,13 @@ func (n *node) submit(ctx context.Context, tx *types.Transaction) (common.Hash, 
 
 // accept gives a transaction to the pool, and promises nothing.
 func (n *node) accept(ctx context.Context, tx *types.Transaction) error {
+	if n.dev != nil {
+		return n.dev.accept(ctx, tx)
+	}
+	return n.add(ctx, tx)
+}
+
+func (n *node) add(ctx context.Context, tx *types.Transaction) error {
 	if !tx.Protected() && !n.opts.AllowUnprotected {
 		return errors.New("only replay-protected (EIP-155) transactions allowed over RPC")
 	}
@@ -125,13 +132,6 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 	if err != nil {
 		return nil, err
 	}
-	wait := api.opts.SyncTimeout
-	if timeout != nil && *timeout > 0 {
-		wait = api.opts.MaxSyncTimeout
-		if uint64(*timeout) < uint64(wait/time.Millisecond) {
-			wait = time.Duration(*timeout) * time.Millisecond
-		}
-	}
 	included, forget := api.hub.await(tx.Hash())
 	defer forget()
 	// A receipt needs no journal. Every other answer after an accepted transaction does.
@@ -141,17 +141,29 @@ func (api *submitAPI) SendRawTransactionSync(ctx context.Context, raw hexutil.By
 	} else if err != nil {
 		return nil, err
 	}
+	return api.awaitReceipt(ctx, hash, included, timeout)
+}
+
+// awaitReceipt waits for the receipt that the hub sends to included, for at most timeout milliseconds.
+func (n *node) awaitReceipt(ctx context.Context, hash common.Hash, included <-chan *receipt, timeout *gethmath.HexOrDecimal64) (*receipt, error) {
+	wait := n.opts.SyncTimeout
+	if timeout != nil && *timeout > 0 {
+		wait = n.opts.MaxSyncTimeout
+		if uint64(*timeout) < uint64(wait/time.Millisecond) {
+			wait = time.Duration(*timeout) * time.Millisecond
+		}
+	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {
 	case r := <-included:
 		return r, nil
 	case <-timer.C:
-		if r := api.receipt(hash); r != nil {
+		if r := n.receipt(hash); r != nil {
 			return r, nil
 		}
-		return nil, cmp.Or[error](api.journal(ctx), syncTimeoutError(hash, wait))
-	case <-api.hub.done:
+		return nil, cmp.Or[error](n.journal(ctx), syncTimeoutError(hash, wait))
+	case <-n.hub.done:
 		return nil, jsonrpc.ErrStopping
 	case <-ctx.Done():
 		return nil, ctx.Err()

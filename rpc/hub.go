@@ -177,7 +177,7 @@ func (h *hub) dispatchFrom(next uint64, ev ledger.HeadEvent) uint64 {
 	if !h.listened() {
 		next = max(next, number)
 	}
-	for ; next < number; next++ {
+	for next = h.announced(next, h.subscribed()); next < number; next = h.announced(next+1, h.subscribed()) {
 		missed, ok := h.load(next)
 		if !ok {
 			// Only blocks from before an installed snapshot can be missing.
@@ -199,6 +199,13 @@ func (h *hub) listened() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return len(h.mu.subscribers)+len(h.mu.waiters) > 0
+}
+
+// subscribed is listened without the requests that wait for a receipt.
+func (h *hub) subscribed() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return len(h.mu.subscribers) > 0
 }
 
 // load returns the announcement of a stored block.

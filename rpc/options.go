@@ -42,6 +42,8 @@ type Options struct {
 	// Cheats is the chain, if it is a development chain whose clients may change it. Nil: they may
 	// not.
 	Cheats Cheats
+	// Dev says how such a chain answers.
+	Dev DevOptions
 	// Reverted is told of each eth_call and eth_estimateGas that reverted with output. It must not
 	// wait for the node. Nil: nobody is told.
 	Reverted func(method string, to *common.Address, input, output []byte)

@@ -33,6 +33,7 @@ type node struct {
 	opts    Options
 	signer  types.Signer
 	engines *engineNames
+	dev     *development // nil, except in a development chain
 	hub     *hub
 	filters *filterTable
 	tokens  *tokenTable
@@ -79,9 +80,12 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 	if err := s.addFeed(); err != nil {
 		return nil, err
 	}
-	n.register()
-	n.registerFrequent()
-	if pool.Networked() && opts.Cheats == nil { // a development chain has a hook of its own, and no peers
+	submit := newSubmitAPI(n)
+	n.register(submit)
+	n.registerFrequent(submit)
+	if opts.Cheats != nil {
+		n.develop(submit)
+	} else if pool.Networked() {
 		server.SetHook(newCatchUp(n).hook)
 	}
 	server.Handle("/registry", http.HandlerFunc(s.serveRegistry))
@@ -104,7 +108,7 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 // register adds all namespaces to the server.
-func (n *node) register() {
+func (n *node) register(submit *submitAPI) {
 	add := func(namespace string, receivers ...any) {
 		for _, r := range receivers {
 			n.rpc.Register(namespace, r)
@@ -112,7 +116,7 @@ func (n *node) register() {
 	}
 	add("web3", &web3API{n})
 	add("net", &netAPI{n})
-	add("eth", &chainAPI{n}, &blockAPI{n}, &stateAPI{n}, &callAPI{n}, &feeAPI{n}, newSubmitAPI(n), &filterAPI{n}, &subscribeAPI{n})
+	add("eth", &chainAPI{n}, &blockAPI{n}, &stateAPI{n}, &callAPI{n}, &feeAPI{n}, submit, &filterAPI{n}, &subscribeAPI{n})
 	add("txpool", &txpoolAPI{n})
 	add("ledger", &ledgerAPI{n}, &registryAPI{n}, &catalogAPI{n})
 	add("debug", &debugTraceAPI{n}, &debugStoreAPI{n})
@@ -123,22 +127,13 @@ func (n *node) register() {
 	add("rpc", &discoverAPI{n})
 	n.rpc.RegisterFunc("rpc.discover", jsonrpc.Getter0(n.document))
 	if n.opts.KeyStore != nil {
-		add("personal", &personalAPI{newSubmitAPI(n)})
-	}
-	if n.opts.Cheats != nil {
-		cheats := newCheatAPI(n)
-		add("anvil", cheats)
-		add("hardhat", cheats)
-		add("evm", &evmAPI{cheats})
-		add("eth", &unsignedAPI{newSubmitAPI(n)})
-		add("ledger", &forkAPI{n})
-		n.rpc.SetHook(n.toUpstream)
+		add("personal", &personalAPI{submit})
 	}
 }
 
 // registerFrequent makes the server call the most frequent methods without reflection.
-func (n *node) registerFrequent() {
-	submit, state, call, chain, block := newSubmitAPI(n), &stateAPI{n}, &callAPI{n}, &chainAPI{n}, &blockAPI{n}
+func (n *node) registerFrequent(submit *submitAPI) {
+	state, call, chain, block := &stateAPI{n}, &callAPI{n}, &chainAPI{n}, &blockAPI{n}
 	for name, f := range map[string]jsonrpc.Func{
 		"eth_sendRawTransaction":     jsonrpc.Func1(submit.SendRawTransaction),
 		"eth_sendRawTransactionSync": jsonrpc.Func2(submit.SendRawTransactionSync),

@@ -30,6 +30,7 @@ type AccessList struct {
 // follows; nil: the account's nonce. Message and options are as for Call, except that blocks are
 // not overridden, precompiles cannot be moved, and nothing is traced. Only opts.State changes st.
 func (x *Executor) AccessList(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, nonce *uint64, opts CallOptions) (*AccessList, error) {
+	x = x.after(header)
 	opts, header = opts.withDefaults(), x.enter(st, header)
 	if err := opts.State.apply(st, nil); err != nil {
 		return nil, err

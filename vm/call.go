@@ -96,6 +96,7 @@ func (o CallOptions) aborted(ctx context.Context) error {
 // go-ethereum's sentinel and text ("err: insufficient funds … (supplied gas …)"); a timeout
 // ("execution aborted (timeout = 5s)"); invalid overrides; and errors of the state database.
 func (x *Executor) Call(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, opts CallOptions) (*core.ExecutionResult, error) {
+	x = x.after(header)
 	opts, header = opts.withDefaults(), x.enter(st, header)
 	blockCtx := core.NewEVMBlockContext(header, x.chain, &header.Coinbase)
 	if err := opts.Block.apply(&blockCtx); err != nil {
@@ -154,6 +155,7 @@ func (x *Executor) Call(ctx context.Context, st *state.StateDB, header *types.He
 //
 // A reverted execution gives a *RevertError.
 func (x *Executor) EstimateGas(ctx context.Context, st *state.StateDB, header *types.Header, msg CallMsg, opts CallOptions) (uint64, error) {
+	x = x.after(header)
 	opts, header = opts.withDefaults(), x.enter(st, header)
 	if err := opts.Block.check(); err != nil {
 		return 0, err

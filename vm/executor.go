@@ -58,6 +58,9 @@ type Result struct {
 	// Created holds the contracts that the transactions of Block have created, at any depth. It is
 	// for a local index too.
 	Created []Creation
+	// Written holds the keys of the slots that contracts have set, with repetitions. Only a development
+	// chain has them.
+	Written []common.Hash
 	// Reverts holds the data of each transaction that ended in REVERT, by its index in Block. Empty
 	// and very long data is left out (smallRevertBytes). It does not influence the chain either.
 	Reverts map[int][]byte
@@ -87,6 +90,7 @@ type Executor struct {
 	prefix *Prefix // nil: none
 	// jumpDests holds the results of JUMPDEST analysis by code hash, for all blocks and calls.
 	jumpDests gethvm.JumpDestCache
+	chainID   func(number uint64) uint64 // nil, except in a development chain
 }
 
 // NewExecutor returns an executor for the chain with the given rules (see [ValidateChainConfig]).
@@ -101,11 +105,7 @@ func NewExecutor(config *params.ChainConfig, chain core.ChainContext) *Executor 
 	}
 }
 
-// AllowImpersonation makes the executor accept transactions with the signature of [Impersonate].
-// It must be called before the executor is used.
-func (x *Executor) AllowImpersonation() { x.signer = impersonating{x.signer} }
-
-// Impersonates reports whether AllowImpersonation was called.
+// Impersonates reports whether Develop was called.
 func (x *Executor) Impersonates() bool {
 	_, ok := x.signer.(impersonating)
 	return ok
@@ -139,6 +139,7 @@ func (x *Executor) Signer() types.Signer { return x.signer }
 // Errors: errInvalidEnv, or an error of the state database. Neither depends on a transaction or on
 // the content of the state.
 func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs []*types.Transaction) (*Result, error) {
+	x = x.at(env.Number)
 	header, err := x.newHeader(parent, env)
 	if err != nil {
 		return nil, err
@@ -245,6 +246,9 @@ func newBlockRun(x *Executor, st *state.StateDB, header *types.Header, limits Li
 		gas:    core.NewGasPool(limits.GasOf(header.GasLimit)),
 
 		accounts: recorder{StateDB: st, coinbase: seen.Coinbase},
+	}
+	if x.Impersonates() {
+		r.accounts.written = &r.Written
 	}
 	r.newEVM()
 	return r

@@ -7,24 +7,23 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
-	"github.com/ethereum/go-ethereum/trie"
 )
 
-// A development chain makes thousands of empty blocks at once. Most of them are idle: they are not
+// A development chain makes millions of empty blocks at once. Most of them are idle: they are not
 // executed, so their state is their parent's. Under Ethereum's rules, each block also stores its
 // parent's hash (EIP-2935) and its beacon root (EIP-4788) in ring buffers of 8191 places. The next
-// block that is executed does this for the idle ones before it (CatchUp). So contracts never see a
-// difference.
+// block that is executed stores the hashes for the idle ones before it (CatchUp). It leaves out their
+// beacon roots, which are all equal and would take two thirds of the time.
 
 // RingLength is the number of blocks whose hashes and beacon roots contracts can read.
 const RingLength = params.HistoryServeWindow
 
-// IdleBlock returns the block that env describes, without transactions. root is the state root of
-// its parent.
-func IdleBlock(env Env, root common.Hash) *types.Block {
+// IdleHeader returns the header of the block that env describes, without transactions. root is the
+// state root of its parent.
+func IdleHeader(env Env, root common.Hash) *types.Header {
 	h := HeaderOf(env)
-	h.Root, h.RequestsHash = root, &types.EmptyRequestsHash
-	return types.NewBlock(h, &types.Body{Withdrawals: types.Withdrawals{}}, nil, trie.NewStackTrie(nil))
+	h.Root, h.TxHash, h.ReceiptHash, h.RequestsHash = root, types.EmptyTxsHash, types.EmptyReceiptsHash, &types.EmptyRequestsHash
+	return h
 }
 
 // A RingSlot is a place in one of the ring buffers.
@@ -52,13 +51,14 @@ func fillRings(st *state.StateDB, h *types.Header) {
 	}
 }
 
-// CatchUp stores what the idle blocks have left out, the oldest first. A contract that somebody has put
+// CatchUp stores the parent hashes of idle blocks, the oldest first. A contract that somebody has put
 // in the place of Ethereum's keeps its storage.
 func CatchUp(st *state.StateDB, idle []*types.Header) {
 	if !hasRings(st) {
 		return
 	}
 	for _, h := range idle {
-		fillRings(st, h)
+		slot := RingSlots(h.Number.Uint64(), h.Time)[0]
+		st.SetState(slot.Contract, slot.Key, h.ParentHash)
 	}
 }

@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"fmt"
 	"math/big"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -32,13 +33,17 @@ func Impersonated(tx *types.Transaction) (from common.Address, ok bool) {
 	return common.BigToAddress(r), true
 }
 
-// impersonating is a signer that accepts the signature of Impersonate.
+// impersonating is a signer that accepts the signature of Impersonate. It also accepts every chain
+// id, because the id of a development chain may change; messageOf checks the id.
 type impersonating struct{ types.Signer }
 
 // Sender implements types.Signer.
 func (s impersonating) Sender(tx *types.Transaction) (common.Address, error) {
 	if from, ok := Impersonated(tx); ok {
 		return from, nil
+	}
+	if id := tx.ChainId(); id.Sign() > 0 && id.Cmp(s.ChainID()) != 0 {
+		return types.LatestSignerForChainID(id).Sender(tx)
 	}
 	return s.Signer.Sender(tx)
 }
@@ -57,6 +62,9 @@ func (x *Executor) messageOf(tx *types.Transaction, signer types.Signer, baseFee
 		return nil, err
 	}
 	if _, ok := signer.(impersonating); ok {
+		if tx.Protected() && tx.ChainId().Cmp(x.config.ChainID) != 0 {
+			return nil, fmt.Errorf("%w: have %d want %d", types.ErrInvalidChainId, tx.ChainId(), x.config.ChainID)
+		}
 		if _, ok := Impersonated(tx); ok {
 			msg.SkipEOACheck()
 		}

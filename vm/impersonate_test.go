@@ -24,7 +24,7 @@ func TestImpersonation(t *testing.T) {
 
 	c := newChain(t, alloc)
 	require.Len(t, c.try(tx).Skipped, 1)
-	c.x.AllowImpersonation()
+	c.x.Develop(nil)
 	result, err := c.x.Execute(c.state(), c.head, c.env(), []*types.Transaction{tx})
 	require.NoError(t, err)
 	require.Empty(t, result.Skipped)

@@ -25,6 +25,7 @@ var errBlockMismatch = errors.New("block does not replay to its header")
 // If the header differs, the error wraps errBlockMismatch and names the fields. Replay does not
 // check a header against its parent (time, gas limit, base fee), as a consensus engine would.
 func (x *Executor) Replay(ctx context.Context, st *state.StateDB, block *types.Block) (*Result, error) {
+	x = x.at(block.NumberU64())
 	parent, err := x.parentOf(block.Header())
 	if err != nil {
 		return nil, err

@@ -109,6 +109,7 @@ type SimulatedCall struct {
 // Errors: the sentinels above; *InvalidCallError, which wraps go-ethereum's sentinel; errors for
 // invalid overrides; and errors of the state database.
 func (x *Executor) Simulate(ctx context.Context, st *state.StateDB, base *types.Header, blocks []SimulateBlock, opts SimulateOptions) ([]SimulatedBlock, error) {
+	x = x.after(base)
 	if err := checkSimulation(blocks); err != nil {
 		return nil, err
 	}

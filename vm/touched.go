@@ -23,6 +23,7 @@ type recorder struct {
 	touched  []common.Address // of the running transaction, with repetitions
 	creator  common.Address   // of the newest contract
 	created  []Creation       // by the running transaction, even if undone later
+	written  *[]common.Hash   // receives the keys of SetState; nil: nobody needs them
 }
 
 // A Creation is a contract that a transaction has created.

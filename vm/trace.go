@@ -37,6 +37,7 @@ type Rerun struct {
 //
 // Errors: errNotTraceable, or an error of the state database.
 func (x *Executor) Rerun(ctx context.Context, st *state.StateDB, block *types.Block) (*Rerun, error) {
+	x = x.at(block.NumberU64())
 	header := block.Header()
 	parent, err := x.parentOf(header)
 	if err != nil {

@@ -171,14 +171,14 @@ func TestImpersonation(t *testing.T) {
 	contract, to := common.HexToAddress("0xc0de"), devkeys.Accounts()[1].Address
 	p.ask("anvil_setBalance", contract, "0xde0b6b3a7640000")
 	p.ask("anvil_setCode", contract, "0x00")
-	require.Equal(t, "unknown account", p.refusal("eth_sendTransaction", map[string]any{"from": contract, "to": to}))
+	require.Equal(t, "No Signer available", p.refusal("eth_sendTransaction", map[string]any{"from": contract, "to": to}))
 	p.ask("anvil_impersonateAccount", contract)
 	require.Equal(t, types.ReceiptStatusSuccessful, p.send(map[string]any{"from": contract, "to": to, "value": "0x1"}).Status)
 	created := p.send(map[string]any{"from": contract, "data": "0x600160005360016000f3"}).ContractAddress
 	require.Equal(t, `"0x01"`, p.ask("eth_getCode", created, "latest"))
 	p.ask("debug_traceBlockByNumber", "latest")
 	p.ask("anvil_stopImpersonatingAccount", contract)
-	require.Equal(t, "unknown account", p.refusal("eth_sendTransaction", map[string]any{"from": contract, "to": to}))
+	require.Equal(t, "No Signer available", p.refusal("eth_sendTransaction", map[string]any{"from": contract, "to": to}))
 }
 
 // TestFeedAfterRevert: a subscription ends if it has sent events that no longer exist, and a cursor

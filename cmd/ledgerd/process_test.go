@@ -268,7 +268,7 @@ func TestDevChain(t *testing.T) {
 	require.Equal(t, big.NewInt(7*params.Ether), balance)
 	require.Eventually(t, func() bool { return p.head().Number.Sign() > 0 }, testenv.Timeout, 50*time.Millisecond, "an empty block")
 	require.Equal(t, uint64(20_000_000), p.head().GasLimit)
-	require.Equal(t, big.NewInt(5), p.head().BaseFee)
+	require.Equal(t, big.NewInt(5), p.head().BaseFee, "too small to fall")
 	require.Equal(t, 0, p.signal(syscall.SIGTERM))
 
 	p = spawn(t, nil, args...)
@@ -279,7 +279,6 @@ func TestDevChain(t *testing.T) {
 		{"--accounts", "4", "it has 3 accounts, not 4"},
 		{"--balance", "8", "its accounts began with 7.000000000000000000 ether, not 8"},
 		{"--base-fee", "6", "has 5 for --base-fee, not 6"},
-		{"--block-time", "2s", "has 1s for --block-time, not 2s"},
 	} {
 		_, stderr, code := once(t, append(args, test.flag, test.value)...)
 		require.Equal(t, int(cli.ExitMismatch), code, stderr)

@@ -16,9 +16,14 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rlp"
+
+	"ledgerd/vm"
 )
 
 const version byte = 0x02
+
+// MaxTxBytes is the size of the largest transaction that fits into a command.
+const MaxTxBytes = vm.MaxTxBytes
 
 // A Command has one of these fields.
 type Command struct {
@@ -30,6 +35,23 @@ type Command struct {
 	RollBack *uint64                    `json:"rollBack,omitempty"` // to a block
 	Reset    bool                       `json:"reset,omitempty"`    // to the genesis
 	Fork     *Fork                      `json:"fork,omitempty"`
+	Load     []Block                    `json:"load,omitempty"` // ascending
+}
+
+// A Manner is the program that a development chain imitates where the two differ.
+type Manner string
+
+// The manners. A new chain has Anvil's.
+const (
+	Anvil   Manner = "anvil"
+	Hardhat Manner = "hardhat"
+)
+
+// A Block is a block of a state file. A chain without blocks of its own stores such blocks, and does
+// not execute them.
+type Block struct {
+	Block    []byte `json:"block"`    // RLP
+	Receipts []byte `json:"receipts"` // RLP, as go-ethereum stores them
 }
 
 // Fork returns to the genesis, and then continues another chain after one of its blocks.
@@ -49,22 +71,24 @@ func (f *Fork) Block() (*types.Header, error) {
 	return h, nil
 }
 
-// MaxBlocks is the largest number of blocks that one command makes. They reach the store together.
-const MaxBlocks = 50_000
-
 // Mine makes blocks. Only the first one has transactions, and most of the others are idle (ledger's
-// dev_mine.go).
+// dev_idle.go).
 type Mine struct {
 	Blocks       uint64   `json:"blocks,omitempty"` // 0: one
 	Later        uint64   `json:"later,omitempty"`  // seconds by which the clock is advanced before each block
 	Time         uint64   `json:"time,omitempty"`   // of the first block, seconds since 1970; 0: by the clock
+	Step         uint64   `json:"step,omitempty"`   // seconds from each block to the next one; 0: by the clock
 	Transactions [][]byte `json:"transactions,omitempty"`
 }
 
 // Settings are changes of what the next blocks have in common. A nil field changes nothing.
 type Settings struct {
+	Manner  *Manner `json:"manner,omitempty"`
+	ChainID *uint64 `json:"chainId,omitempty"`
+
 	Later      uint64       `json:"later,omitempty"`      // seconds by which the clock is advanced
 	Clock      *uint64      `json:"clock,omitempty"`      // seconds since 1970
+	NotBefore  uint64       `json:"notBefore,omitempty"`  // the clock is advanced to this time, if it is earlier
 	NextTime   *uint64      `json:"nextTime,omitempty"`   // of the next block
 	Interval   *uint64      `json:"interval,omitempty"`   // seconds between two blocks, whatever the clock says; 0: by the clock
 	PrevRandao *common.Hash `json:"prevRandao,omitempty"` // of the next block
@@ -74,9 +98,15 @@ type Settings struct {
 	Coinbase *common.Address `json:"coinbase,omitempty"`
 
 	// Without Automine, transactions wait for a Mine. MineEvery is the time between two of them
-	// that the node orders by itself, in milliseconds; 0: none.
+	// that the node orders by itself, in milliseconds; 0: none. Each such time is longer by a random
+	// part of Jitter, which is set together with MineEvery.
 	Automine  *bool   `json:"automine,omitempty"`
 	MineEvery *uint64 `json:"mineEvery,omitempty"`
+	Jitter    uint64  `json:"jitter,omitempty"`
+	// ByArrival orders waiting transactions by their arrival, not by their fees. MaxTransactions
+	// bounds the blocks of Automine; 0: no bound.
+	ByArrival       *bool   `json:"byArrival,omitempty"`
+	MaxTransactions *uint64 `json:"maxTransactions,omitempty"`
 
 	// The node sends transactions of impersonated accounts without their keys.
 	Impersonate       *common.Address `json:"impersonate,omitempty"`
@@ -123,16 +153,13 @@ func Decode(payload []byte) (*Command, error) {
 
 func (c *Command) validate() error {
 	fields := 0
-	for _, there := range []bool{c.Mine != nil, c.Change != nil, c.Set != nil, c.Snapshot, c.Revert != nil, c.RollBack != nil, c.Reset, c.Fork != nil} {
+	for _, there := range []bool{c.Mine != nil, c.Change != nil, c.Set != nil, c.Snapshot, c.Revert != nil, c.RollBack != nil, c.Reset, c.Fork != nil, len(c.Load) > 0} {
 		if there {
 			fields++
 		}
 	}
 	if fields != 1 {
 		return fmt.Errorf("command of a development chain: it has %d fields, want 1", fields)
-	}
-	if c.Mine != nil && c.Mine.Blocks > MaxBlocks {
-		return fmt.Errorf("command of a development chain: %d blocks, at most %d", c.Mine.Blocks, MaxBlocks)
 	}
 	return nil
 }
@@ -157,6 +184,8 @@ func (c *Command) String() string {
 		return "change " + string(text)
 	case c.Set != nil:
 		return fmt.Sprintf("set %d accounts", len(c.Set))
+	case len(c.Load) > 0:
+		return fmt.Sprintf("load %d blocks of a state file", len(c.Load))
 	case c.Snapshot:
 		return "take a snapshot"
 	case c.Revert != nil:

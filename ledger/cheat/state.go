@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -15,20 +16,19 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 )
 
-// A State is all accounts of a chain in the format of Anvil's dumps, which also have the chain's
-// blocks. Those are left out, and ignored when a dump is read. So the numbers of blocks are 0:
-// Anvil looks for the newest block in the dump or, as its first one, in its own chain.
+// A State is a chain in the format of Anvil's state files: all accounts after the newest block, and
+// the blocks with their receipts.
 type State struct {
 	Block           StateBlock                      `json:"block"`
 	Accounts        map[common.Address]StateAccount `json:"accounts"`
 	BestBlockNumber uint64                          `json:"best_block_number"`
-	Blocks          []struct{}                      `json:"blocks"`
-	Transactions    []struct{}                      `json:"transactions"`
+	Blocks          []fileBlock                     `json:"blocks"`
+	Transactions    []fileOutcome                   `json:"transactions"`
 }
 
 type number = gethmath.HexOrDecimal64
 
-// StateBlock is the environment of the newest block, except for its number.
+// StateBlock is the environment of the newest block.
 type StateBlock struct {
 	Number      number         `json:"number"`
 	Beneficiary common.Address `json:"beneficiary"`
@@ -53,15 +53,15 @@ type StateAccount struct {
 	Storage map[common.Hash]common.Hash `json:"storage"`
 }
 
-// NewState returns the state after a block. Each account has all its values.
+// NewState returns the state after a block, without blocks. Each account has all its values.
 func NewState(h *types.Header, accounts map[common.Address]Account) *State {
 	s := &State{
 		Block: StateBlock{
-			Beneficiary: h.Coinbase, Timestamp: number(h.Time), GasLimit: h.GasLimit, BaseFee: h.BaseFee.Uint64(),
+			Number: number(h.Number.Uint64()), Beneficiary: h.Coinbase, Timestamp: number(h.Time), GasLimit: h.GasLimit, BaseFee: h.BaseFee.Uint64(),
 			Difficulty: "0x0", PrevRandao: h.MixDigest, BlobGas: stateBlobGas{Price: 1},
 		},
 		Accounts: make(map[common.Address]StateAccount, len(accounts)),
-		Blocks:   []struct{}{}, Transactions: []struct{}{},
+		Blocks:   []fileBlock{}, Transactions: []fileOutcome{}, BestBlockNumber: h.Number.Uint64(),
 	}
 	for address, a := range accounts {
 		s.Accounts[address] = StateAccount{*a.Nonce, a.Balance, *a.Code, a.Storage}
@@ -72,8 +72,8 @@ func NewState(h *types.Header, accounts map[common.Address]Account) *State {
 // maxSetBytes bounds the values of one command, so that it fits into a record.
 const maxSetBytes = 256 << 10
 
-// Commands returns commands that set all accounts of the state.
-func (s *State) Commands() (all []Command) {
+// SetAccounts returns commands that set all accounts of the state.
+func (s *State) SetAccounts() (all []Command) {
 	set, size := make(map[common.Address]Account), 0
 	flush := func() {
 		if len(set) > 0 {
@@ -129,7 +129,7 @@ func ParseState(raw []byte) (*State, error) {
 		return nil, fmt.Errorf("state: %w", err)
 	}
 	if s.Accounts == nil {
-		return nil, fmt.Errorf("state: it has no accounts")
+		return nil, errors.New("state: it has no accounts")
 	}
 	return s, nil
 }

@@ -32,7 +32,8 @@ type Chain struct {
 	accounts *lru.Cache[common.Address, Account]
 	slots    *lru.Cache[slotKey, common.Hash]
 	answers  *lru.Cache[string, json.RawMessage]
-	missed   atomic.Uint64 // headers that Ancestor could not read
+	missed   atomic.Uint64          // headers that Ancestor could not read
+	dialled  atomic.Pointer[string] // the URL of the last Dial; nil: there was none
 
 	mu struct {
 		sync.Mutex
@@ -70,7 +71,12 @@ func newChain(s *Store, db ethdb.KeyValueStore, hash common.Hash, head *types.He
 func (c *Chain) Header() *types.Header { return c.head }
 
 // URL returns the address of the upstream; "" if there is none.
-func (c *Chain) URL() string { return cmp.Or(c.store.url, string(c.get('u'))) }
+func (c *Chain) URL() string {
+	if url := c.dialled.Load(); url != nil {
+		return *url
+	}
+	return cmp.Or(c.store.opts.URL, string(c.get('u')))
+}
 
 func (c *Chain) connect(up *upstream) {
 	c.mu.Lock()
@@ -101,7 +107,7 @@ func (c *Chain) upstream(ctx context.Context) (*upstream, error) {
 	if url == "" {
 		return nil, fmt.Errorf("%w: the node does not know its URL any more; start it with --fork-url", ErrUpstream)
 	}
-	up, err := dial(ctx, url)
+	up, err := dial(ctx, url, c.store.opts)
 	if err == nil {
 		c.mu.up = up
 	}

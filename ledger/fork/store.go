@@ -31,7 +31,7 @@ import (
 // Its methods may be called concurrently. It makes its directory with the first fork.
 type Store struct {
 	dir    string
-	url    string // see NewStore
+	opts   Options
 	logger *slog.Logger
 	ctx    context.Context // of the requests for the state, which have none of their own
 	stop   context.CancelFunc
@@ -44,11 +44,10 @@ type Store struct {
 	}
 }
 
-// NewStore returns a store in a directory. url takes the place of the upstreams that Dial has been
-// given earlier, unless it is empty.
-func NewStore(dir, url string, logger *slog.Logger) *Store {
+// NewStore returns a store in a directory.
+func NewStore(dir string, opts Options, logger *slog.Logger) *Store {
 	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
-	s := &Store{dir: dir, url: url, logger: logger}
+	s := &Store{dir: dir, opts: opts, logger: logger}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.mu.chains = make(map[common.Hash]*Chain)
 	return s
@@ -93,7 +92,7 @@ func (s *Store) Sync() error {
 // Dial returns the chain behind a URL up to a block; nil: up to its newest one. The error is
 // ErrUpstream, unless the chain has no such block.
 func (s *Store) Dial(ctx context.Context, url string, number *uint64) (*Chain, error) {
-	up, err := dial(ctx, url)
+	up, err := dial(ctx, url, s.opts)
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +102,7 @@ func (s *Store) Dial(ctx context.Context, url string, number *uint64) (*Chain, e
 		return nil, err
 	}
 	c.connect(up)
+	c.dialled.Store(&url)
 	return c, nil
 }
 

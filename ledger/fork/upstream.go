@@ -1,6 +1,7 @@
 package fork
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -26,42 +27,56 @@ var (
 	errNoBlock = errors.New("the upstream of the fork has no such block")
 )
 
-const (
-	attempts       = 4
-	firstPause     = 200 * time.Millisecond // between two attempts; doubled after each
-	requestTimeout = 20 * time.Second
-)
+// Options say how an upstream is asked. Zero means the default.
+type Options struct {
+	// URL takes the place of the upstreams that an earlier process has dialled. "": it does not.
+	URL      string
+	Header   http.Header   // of each request
+	Attempts int           // of each request. Default 4
+	Pause    time.Duration // between the first two attempts; doubled after each. Default 200 ms
+	Timeout  time.Duration // of each attempt. Default 20 s
+}
 
 // upstream asks a node by JSON-RPC.
 type upstream struct {
 	client  *rpc.Client
 	address string
 	name    string // the address without the path, which may have a key
+	opts    Options
 }
 
-func dial(ctx context.Context, address string) (*upstream, error) {
+func dial(ctx context.Context, address string, opts Options) (*upstream, error) {
+	opts.Attempts, opts.Pause, opts.Timeout = cmp.Or(opts.Attempts, 4), cmp.Or(opts.Pause, 200*time.Millisecond), cmp.Or(opts.Timeout, 20*time.Second)
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || !strings.HasPrefix(u.Scheme, "http") && !strings.HasPrefix(u.Scheme, "ws") {
 		return nil, fmt.Errorf("%w: the URL has no form such as http://127.0.0.1:8545", ErrUpstream)
 	}
 	name := u.Scheme + "://" + u.Host
-	client, err := rpc.DialOptions(ctx, address, rpc.WithHTTPClient(&http.Client{Timeout: requestTimeout}))
+	client, err := rpc.DialOptions(ctx, address, rpc.WithHTTPClient(&http.Client{Timeout: opts.Timeout}), rpc.WithHeaders(opts.Header))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", ErrUpstream, name, hide(err, address))
 	}
-	return &upstream{client, address, name}, nil
+	return &upstream{client, address, name, opts}, nil
 }
 
 func (u *upstream) close() { u.client.Close() }
 
-// ChainID returns the id of the chain behind a URL. The error is ErrUpstream.
-func ChainID(ctx context.Context, address string) (uint64, error) {
-	u, err := dial(ctx, address)
+// Probe returns the id of the chain behind opts.URL, and the number of its newest block. The error is
+// ErrUpstream.
+func Probe(ctx context.Context, opts Options) (chainID, head uint64, err error) {
+	u, err := dial(ctx, opts.URL, opts)
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer u.close()
-	return u.chainID(ctx)
+	if chainID, err = u.chainID(ctx); err != nil {
+		return 0, 0, err
+	}
+	h, err := u.header(ctx, nil)
+	if err != nil {
+		return 0, 0, err
+	}
+	return chainID, h.Number.Uint64(), nil
 }
 
 func (u *upstream) chainID(ctx context.Context) (uint64, error) {
@@ -87,13 +102,13 @@ func hide(err error, address string) error {
 // ask sends calls in one request, and repeats it if it fails. Each call's Error is set if the
 // upstream refuses it. The error is ErrUpstream.
 func (u *upstream) ask(ctx context.Context, calls []rpc.BatchElem) error {
-	pause := firstPause
+	pause := u.opts.Pause
 	for attempt := 1; ; attempt++ {
 		err := u.once(ctx, calls)
 		if err == nil {
 			return nil
 		}
-		if attempt == attempts || ctx.Err() != nil {
+		if attempt >= u.opts.Attempts || ctx.Err() != nil {
 			return fmt.Errorf("%w: %s: %s: %w", ErrUpstream, u.name, calls[0].Method, hide(err, u.address))
 		}
 		wait.Backoff(ctx, nil, &pause, time.Hour)
@@ -102,7 +117,7 @@ func (u *upstream) ask(ctx context.Context, calls []rpc.BatchElem) error {
 
 // once returns an error if another attempt may succeed.
 func (u *upstream) once(ctx context.Context, calls []rpc.BatchElem) error {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, u.opts.Timeout)
 	defer cancel()
 	var err error
 	if len(calls) > 1 {

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/holiman/uint256"
 
 	"ledgerd/ledger/batch"
 )
@@ -113,50 +112,6 @@ func (p *Pool) take(limits batch.Limits) *taken {
 		t.weigh(head.GasLimit, limits)
 	}
 	return t
-}
-
-// Best returns the encodings of the executable transactions that fit into a block and into a
-// payload: those with the highest tip first, then the oldest. It leaves them in the pool. Only a
-// paused pool may be asked, since others are in flight.
-func (p *Pool) Best() (raws [][]byte) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	head := p.head.Load()
-	baseFee := uint256.MustFromBig(head.BaseFee)
-	next := make(map[*sender]int)
-	for s := p.mu.line.front; s != nil; s = p.mu.line.next(s) {
-		next[s] = 0
-	}
-	t := new(taken)
-	for len(next) > 0 {
-		var best *sender
-		for s, i := range next {
-			if best == nil || s.list[i].before(best.list[next[best]], baseFee) {
-				best = s
-			}
-		}
-		e := best.list[next[best]]
-		if next[best]++; next[best] == best.ready {
-			delete(next, best)
-		}
-		if e.fits(head) != nil {
-			delete(next, best)
-		} else if !t.add(e, head.GasLimit, batch.Limits{Transactions: batch.MaxTransactions, Bytes: batch.MaxBytes}) {
-			break
-		}
-	}
-	return t.raws()
-}
-
-// before reports whether e is ordered before another transaction.
-func (e *entry) before(other *entry, baseFee *uint256.Int) bool {
-	if c := e.tx.EffectiveGasTipCmp(other.tx, baseFee); c != 0 {
-		return c > 0
-	}
-	if c := e.added.Compare(other.added); c != 0 {
-		return c < 0
-	}
-	return e.hash.Cmp(other.hash) < 0
 }
 
 // release ends the flight of t. Transactions still in the pool are executable again. Their senders

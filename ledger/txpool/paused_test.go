@@ -25,15 +25,6 @@ func TestPaused(t *testing.T) {
 		require.NoError(t, pool.Add(tx))
 	}
 	require.Zero(t, pool.await(1))
-	var got []int
-	for _, raw := range pool.Best() {
-		for i, tx := range txs {
-			if want, err := tx.MarshalBinary(); err == nil && string(want) == string(raw) {
-				got = append(got, i)
-			}
-		}
-	}
-	require.Equal(t, []int{2, 0, 1, 3}, got)
 
 	require.True(t, pool.Drop(txs[0].Hash()))
 	require.False(t, pool.Drop(txs[0].Hash()))

@@ -10,6 +10,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha512"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/big"
 	"strconv"
@@ -47,6 +48,18 @@ var Accounts = sync.OnceValue(func() []Account {
 	}
 	return all
 })
+
+// RandomMnemonic returns a new phrase of 12, 15, 18, 21 or 24 words.
+func RandomMnemonic(words int) (string, error) {
+	if words < 12 || words > 24 || words%3 != 0 {
+		return "", errors.New("want 12, 15, 18, 21 or 24 words")
+	}
+	entropy, err := bip39.NewEntropy(words / 3 * 32)
+	if err != nil {
+		return "", err
+	}
+	return bip39.NewMnemonic(entropy)
+}
 
 // Derive returns the first n accounts of a mnemonic. The path may end with a slash or not.
 func Derive(mnemonic, path string, n int) ([]Account, error) {

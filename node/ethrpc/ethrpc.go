@@ -37,7 +37,8 @@ type Options struct {
 	// Artifacts are build folders for the registry of contracts.
 	Artifacts []string
 	// Transcript receives a description of each transaction, for people. Nil: nothing is described.
-	Transcript io.Writer
+	Transcript        io.Writer
+	TranscriptOptions transcript.Options
 }
 
 // CheckConfig refuses traces that are larger than an answer.
@@ -102,6 +103,7 @@ func open(n *node.Node, _ view.Port) (_ node.Runner, err error) {
 	}
 	if settings.Transcript != nil {
 		s.transcript = transcript.New(settings.Transcript)
+		s.transcript.Options = settings.TranscriptOptions
 		s.transcript.Client, opts.Reverted = server.Client(), s.transcript.Reverted
 		s.transcript.Head = func() (uint64, <-chan struct{}) {
 			changed := s.Changed()

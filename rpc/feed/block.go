@@ -74,7 +74,7 @@ func (f *Feed) load(number uint64) (*block, error) {
 		if parent == nil {
 			return nil, errPruned
 		}
-		b.parent, b.first = header.ParentHash, epochOf(parent)+1
+		b.parent, b.first = parent.Hash(), epochOf(parent)+1
 		b.segments = uint32(epochOf(header) - epochOf(parent))
 	} else {
 		b.parent = b.hash

@@ -45,7 +45,7 @@ func checkToken(token string, secret []byte, now time.Time) (ends time.Time, err
 // of the request gets the Caller.
 func (s *Server) authenticate(h http.Handler, w http.ResponseWriter, r *http.Request) {
 	secured, certified := s.opts.JWTSecret != nil, r.TLS != nil && len(r.TLS.VerifiedChains) > 0
-	r = r.WithContext(WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Authenticated: secured || certified}))
+	r = r.WithContext(WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Authenticated: secured || certified, Agent: r.UserAgent()}))
 	if !secured {
 		h.ServeHTTP(w, r)
 		return

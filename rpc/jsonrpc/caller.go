@@ -11,6 +11,7 @@ import (
 type Caller struct {
 	Addr          string // host:port
 	Authenticated bool   // by a token, a session or a certificate
+	Agent         string // the header User-Agent
 
 	socket *socket // nil: not a websocket
 }

@@ -64,6 +64,9 @@ func (s *Server) RegisterFunc(name string, f Func) {
 	}
 }
 
+// Func returns the method with a name, nil if there is none.
+func (s *Server) Func(name string) Func { return s.methods[name] }
+
 // SetHook sets the server's only Hook.
 func (s *Server) SetHook(h Hook) { s.hook = h }
 

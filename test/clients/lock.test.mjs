@@ -122,7 +122,7 @@ describe('a chain with a heartbeat', () => {
   let node, provider
 
   before(async () => {
-    node = await startNode('--block-time', '1s')
+    node = await startNode('--block-time', '1s', '--mixed-mining')
     provider = new JsonRpcProvider(node.http, CHAIN_ID, { staticNetwork: true, pollingInterval: 50, cacheTimeout: -1 })
   })
 

@@ -16,7 +16,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/params"
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -60,10 +59,10 @@ func ledgerd(name, binary string) kind {
 
 func startDev(t testing.TB, name, binary, dir string) (*server, *process.Node) {
 	t.Helper()
-	n := process.Start(t, exec.Command(binary, "dev", "--datadir", filepath.Join(dir, "data"), "--http", "127.0.0.1:0", "--silent"))
+	n := process.Start(t, exec.Command(binary, "dev", "--datadir", filepath.Join(dir, "data"), "--http", "127.0.0.1:0", "--silent", "--balance", "1000000000"))
 	return &server{
 		name: name, about: aboutLedgerd(t, binary, "dev"), dir: dir, urls: []string{n.URL}, socket: "ws" + strings.TrimPrefix(n.URL, "http"),
-		pids: []int{n.Cmd.Process.Pid}, rich: rich, feeCap: big.NewInt(2 * params.GWei), funds: 10,
+		pids: []int{n.Cmd.Process.Pid}, rich: rich, feeCap: big.NewInt(1e13), funds: 1_000_000, // full blocks raise the base fee
 	}, n
 }
 

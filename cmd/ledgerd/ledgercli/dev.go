@@ -3,10 +3,13 @@ package ledgercli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +21,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/config"
 	"ledgerd/node/ethrpc"
+	"ledgerd/node/ethrpc/transcript"
 	"ledgerd/node/home"
 	"ledgerd/rpc/listen"
 )
@@ -27,14 +31,21 @@ const defaultDevHTTP = "127.0.0.1:8545"
 
 // devFlags are the flags of `ledgerd dev`. Their names are Anvil's where Anvil has the same.
 type devFlags struct {
-	chain     devChainFlags
-	fork      devForkFlags
-	state     devStateFlags
-	datadir   string
-	host      string
-	port      uint16
-	silent    bool
-	artifacts []string
+	chain      devChainFlags
+	mining     devMiningFlags
+	fork       devForkFlags
+	state      devStateFlags
+	transcript transcript.Options
+	datadir    string
+	host       string
+	port       uint16
+	ipc        string
+	history    string
+	configOut  string
+	threads    uint16
+	artifacts  []string
+
+	silent, noCORS, anySize bool
 }
 
 func (c commands) dev() *cobra.Command {
@@ -42,10 +53,13 @@ func (c commands) dev() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dev",
 		Short: "Run one node with funded accounts, for development",
-		Long: `Runs one node with ten accounts of 10,000 ether each. It prints their keys and signs for them (eth_sendTransaction).
+		Long: `Runs one node with accounts of 10,000 ether each. It prints their keys and signs for them (eth_sendTransaction).
 HTTP, websocket, /metrics, /healthz and /readyz are on one port. The key-value store, for clients of etcd, has another,
 and so has SQL: the database ledger shows the chain, and the database postgres is real PostgreSQL, if that is installed.
 --zookeeper adds a port for clients of ZooKeeper.
+
+The node answers Hardhat as Hardhat Network does, and every other client as Anvil does. --manner chooses one of the two
+for all clients. Anvil's other flags and aliases are accepted too, or refused with the reason.
 
 Without --datadir, the chain is gone when the node stops. With --datadir, the first start makes the folder with a
 config.toml and a genesis.json, and later starts use them. Everything acknowledged is durable.
@@ -56,17 +70,22 @@ After that it prints each transaction with its call, the output of console.log, 
 --artifacts adds the names of your contracts and functions.
 The keys are public: never use them on a chain that matters.`,
 		Example: `  ledgerd dev
+  ledgerd dev --manner hardhat
   ledgerd dev --port 8546 --block-time 1s --accounts 20
   ledgerd dev --datadir ./chain --http 127.0.0.1:0 --chain-id 31337
   ledgerd dev --artifacts out
   ledgerd dev --fork-url https://rpc.example.org --fork-block-number 23000000
   ledgerd dev --cors http://localhost:5173 --log-format json 2> dev.log`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.runDev(cmd, f)
+			return c.runDev(cmd, &f)
 		},
 	}
 	flags := cmd.Flags()
-	f.chain.register(flags)
+	optional := &optionalValues{flags, make(map[int]*string)}
+	cmd.Args = func(_ *cobra.Command, args []string) error { return optional.take(args) }
+	registerForeign(flags)
+	f.chain.register(flags, optional)
+	f.mining.register(flags)
 	f.fork.register(flags)
 	f.state.register(flags)
 	flags.StringVar(&f.datadir, "datadir", "", "`DIR` of the chain; without it, the chain is temporary")
@@ -80,7 +99,15 @@ The keys are public: never use them on a chain that matters.`,
 			flags.String(name, "", "adds the application "+name+", with an address for its clients, such as "+port.Address)
 		}
 	}
-	flags.BoolVar(&f.silent, "silent", false, "print only the ready line on stdout")
+	optional.add(&f.ipc, "ipc", "/tmp/anvil.ipc", "also serve JSON-RPC on a Unix socket at `PATH`")
+	optional.add(&f.history, "prune-history", "128", "keep only the states of the newest `N` blocks, at least 128")
+	flags.BoolVarP(&f.silent, "silent", "q", false, "print only the ready line on stdout")
+	flags.BoolVar(&f.transcript.NoConsole, "disable-console-log", false, "do not print the output of console.log")
+	flags.BoolVar(&f.transcript.Calls, "print-traces", false, "also print the calls between contracts in each transaction")
+	flags.StringVar(&f.configOut, "config-out", "", "write the accounts and their keys to `FILE`, in JSON")
+	flags.Uint16VarP(&f.threads, "threads", "j", 0, "number of cores to use; 0: all")
+	flags.BoolVar(&f.noCORS, "no-cors", false, "let no web page of another origin call the node")
+	flags.BoolVar(&f.anySize, "no-request-size-limit", false, "take requests of up to 128 MiB")
 	flags.StringSlice("cors", []string{"*"}, "origins of web pages that may call the node")
 	flags.StringSlice("hosts", []string{"localhost"}, "names that a request's Host header may have, besides IP addresses")
 	flags.StringSliceVar(&f.artifacts, "artifacts", nil, "`DIR` with the output of a compiler, such as out or artifacts, to name the contracts of the chain")
@@ -90,12 +117,15 @@ The keys are public: never use them on a chain that matters.`,
 }
 
 // runDev makes the chain if it does not exist, prints the accounts and serves the chain.
-func (c commands) runDev(cmd *cobra.Command, f devFlags) error {
+func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 	flags, h := cmd.Flags(), home.Home(f.datadir)
 	if flags.Changed("datadir") && h == "" {
 		return cli.Usagef("--datadir is empty; omit it for a temporary chain")
 	}
-	if err := errors.Join(f.useHostAndPort(flags), f.state.check(f.datadir)); err != nil {
+	if err := errors.Join(checkForeign(flags, c.Stderr), f.useHostAndPort(flags), f.state.check(f.datadir), f.mining.check()); err != nil {
+		return err
+	}
+	if err := f.chain.check(flags, f.mining.want.Manner); err != nil {
 		return err
 	}
 	if err := f.fork.check(cmd.Context(), flags, h, &f.chain); err != nil {
@@ -118,28 +148,82 @@ func (c commands) runDev(cmd *cobra.Command, f devFlags) error {
 	if err != nil {
 		return err
 	}
-	settings.Settings(ledger.App).(*ledger.Options).ForkURL = f.fork.url
+	if err := f.adjust(settings); err != nil {
+		return err
+	}
+	if f.configOut != "" {
+		if err := chain.writeConfig(f.configOut); err != nil {
+			return fmt.Errorf("--config-out: %w", err)
+		}
+	}
+	return c.serveDev(cmd.Context(), f, chain, settings)
+}
+
+// adjust changes the node's settings for the flags that are not settings themselves.
+func (f *devFlags) adjust(settings *config.Config) error {
+	runtime.GOMAXPROCS(int(f.threads)) // 0 changes nothing
+	store := settings.Settings(ledger.App).(*ledger.Options)
+	store.Upstream = f.fork.upstream
+	if f.history != "" {
+		blocks, err := strconv.ParseUint(f.history, 10, 32)
+		if err != nil {
+			return cli.Usagef("--prune-history %q: want a number of blocks", f.history)
+		}
+		store.StateHistory = max(blocks, 1)
+	}
+	if f.noCORS {
+		settings.RPC.CORS = nil
+	}
+	if f.anySize {
+		settings.RPC.Server.MaxBodyBytes = 128 << 20
+	}
 	eth := ethrpc.Settings(settings)
-	eth.KeyStore, eth.Artifacts = signer(chain.accounts), f.artifacts
-	opened := func() {}
+	eth.Dev, eth.Artifacts, eth.TranscriptOptions = f.mining.options(), f.artifacts, f.transcript
+	return nil
+}
+
+// serveDev prints the accounts, and serves the chain until ctx ends.
+func (c commands) serveDev(ctx context.Context, f *devFlags, chain *devChain, settings *config.Config) error {
+	eth, opened := ethrpc.Settings(settings), func() {}
+	eth.KeyStore, eth.Dev.AnvilAccounts = signer(chain.accounts), len(chain.shown())
 	if !f.silent {
 		eth.Transcript, opened = c.Stdout, func() { chain.print(c.Stdout) }
 	}
-	return c.Serve(cmd.Context(), node.Options{
-		Config: settings, Genesis: chain.file, Home: h, OnePort: true,
+	var background sync.WaitGroup
+	running, cancel := context.WithCancel(ctx)
+	stop := func() { cancel(); background.Wait() }
+	defer stop()
+	return c.Serve(ctx, node.Options{
+		Config: settings, Genesis: chain.file, Home: home.Home(f.datadir), OnePort: true,
 		Prepare: func(ctx context.Context, n *node.Node) error {
+			l, logger := ethrpc.Of(n).Ledger, n.Options().Logger
 			if public, _ := listen.Reachable(settings.RPC.Listen); public {
-				n.Options().Logger.Warn("other machines can reach this address, and the keys of this chain are public", "listen", settings.RPC.Listen)
+				logger.Warn("other machines can reach this address, and the keys of this chain are public", "listen", settings.RPC.Listen)
 			}
-			if err := f.fork.start(ctx, ethrpc.Of(n).Ledger); err != nil {
-				return err
+			for _, start := range []func(context.Context, *ledger.Ledger) error{f.fork.start, f.chain.start, f.state.loadInto, f.mining.start} {
+				if err := start(ctx, l); err != nil {
+					return err
+				}
 			}
 			if !f.silent {
 				f.fork.print(c.Stdout)
 			}
-			return f.state.loadInto(ctx, ethrpc.Of(n).Ledger)
+			if f.state.seconds > 0 {
+				background.Go(func() { f.state.dumpOften(running, l, logger) })
+			}
+			if f.ipc == "" {
+				return nil
+			}
+			socket, err := listenIPC(ctx, f.ipc)
+			if err == nil {
+				background.Go(func() { serveIPC(running, socket, "ws"+strings.TrimPrefix(n.URL("rpc"), "http"), logger) })
+			}
+			return err
 		},
-		Finish: func(ctx context.Context, n *node.Node) error { return f.state.dumpFrom(ctx, ethrpc.Of(n).Ledger) },
+		Finish: func(ctx context.Context, n *node.Node) error {
+			stop()
+			return f.state.dumpFrom(ctx, ethrpc.Of(n).Ledger)
+		},
 	}, opened)
 }
 

@@ -1,14 +1,21 @@
 package ledgercli
 
 import (
+	"cmp"
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/big"
-	"strings"
+	"os"
+	"strconv"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	gethmath "github.com/ethereum/go-ethereum/common/math"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
@@ -16,6 +23,9 @@ import (
 
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/consensus/network"
+	"ledgerd/contracts"
+	"ledgerd/ledger"
+	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
@@ -27,33 +37,154 @@ const (
 	defaultDevBaseFee = params.GWei
 
 	maxDevAccounts = 10_000
+
+	// The default numbers of accounts.
+	anvilAccounts   = 10
+	hardhatAccounts = 20
 )
 
 // devChainFlags describe a new development chain. An existing chain must agree with those that are
 // given.
 type devChainFlags struct {
 	chainID   uint64
-	blockTime string
 	accounts  int
+	listed    int    // the most accounts that the banner and Anvil's manner list
 	balance   uint64 // ether
 	mnemonic  string
+	words     string // of a random mnemonic; "": the mnemonic is not random
 	path      string
 	baseFee   uint64 // wei
 	gasLimit  uint64
-	timestamp uint64   // seconds; 0: now
-	apps      []string // beside the ledger
+	timestamp uint64 // seconds; 0: now
+	number    uint64 // of the first head
+	initFile  string
+
+	anyGas, capGas, noDeployer bool
+
+	coinbase common.Address
+	alloc    types.GenesisAlloc // of initFile
+	apps     []string           // beside the ledger
 }
 
-func (f *devChainFlags) register(flags *pflag.FlagSet) {
+func (f *devChainFlags) register(flags *pflag.FlagSet, optional *optionalValues) {
 	flags.Uint64Var(&f.chainID, "chain-id", cli.DefaultChainID, "chain id; only for a new chain")
-	flags.StringVarP(&f.blockTime, "block-time", "b", "0s", "make an empty block after `TIME` without a block, such as 1s; 0s: never; only for a new chain")
-	flags.IntVarP(&f.accounts, "accounts", "a", 10, "number of funded accounts; only for a new chain")
+	flags.IntVarP(&f.accounts, "accounts", "a", 0, "number of funded accounts; by default 20 for Hardhat, and the first 10 for other clients; only for a new chain")
 	flags.Uint64Var(&f.balance, "balance", 10_000, "ether of each account; only for a new chain")
 	flags.StringVarP(&f.mnemonic, "mnemonic", "m", devkeys.Mnemonic, "phrase from which the accounts' keys are derived (BIP-39)")
 	flags.StringVar(&f.path, "derivation-path", devkeys.Path, "path of the keys, without the account's number (BIP-32)")
-	flags.Uint64Var(&f.baseFee, "base-fee", defaultDevBaseFee, "base fee of every block in wei; only for a new chain")
+	flags.Uint64Var(&f.baseFee, "base-fee", defaultDevBaseFee, "base fee of the first block in wei; 0 makes gas free; only for a new chain")
 	flags.Uint64Var(&f.timestamp, "timestamp", 0, "time of the first block, in seconds since 1970; 0: now; only for a new chain")
 	flags.Uint64Var(&f.gasLimit, "gas-limit", genesis.DefaultGasLimit, "gas limit of a block; only for a new chain")
+	flags.BoolVar(&f.anyGas, "disable-block-gas-limit", false, "give blocks the greatest gas limit; only for a new chain")
+	flags.BoolVar(&f.capGas, "enable-tx-gas-limit", false, "refuse transactions above 16,777,216 gas (EIP-7825); only for a new chain")
+	flags.BoolVar(&f.noDeployer, "disable-default-create2-deployer", false, "leave out the deterministic deployment proxy; only for a new chain")
+	flags.Uint64Var(&f.number, "number", 0, "begin at block `N`, after empty blocks; only for a new chain")
+	flags.StringVar(&f.initFile, "init", "", "take accounts, chain id, gas limit, base fee, coinbase, number and time from the genesis in `FILE`; only for a new chain")
+	optional.add(&f.words, "mnemonic-random", "12", "make a random mnemonic of so many `WORDS`")
+}
+
+// maxDevNumber is the greatest integer of JavaScript.
+const maxDevNumber = 1<<53 - 1
+
+// check fills in what the manner and other flags mean for the chain. A flag that is given wins over
+// --init, and that wins over the manner.
+func (f *devChainFlags) check(flags *pflag.FlagSet, manner cheat.Manner) (err error) {
+	defaults := map[string]uint64{}
+	switch manner {
+	case cheat.Anvil:
+		defaults = map[string]uint64{"chain-id": 31337, "gas-limit": 30_000_000}
+	case cheat.Hardhat:
+		defaults = map[string]uint64{"chain-id": 31337, "gas-limit": 60_000_000}
+		f.coinbase = common.HexToAddress("0xc014ba5ec014ba5ec014ba5ec014ba5ec014ba5e")
+	}
+	if f.listed = maxDevAccounts; !flags.Changed("accounts") {
+		switch f.accounts = hardhatAccounts; manner {
+		case cheat.Anvil:
+			f.accounts = anvilAccounts
+		case "":
+			f.listed = anvilAccounts
+		}
+	}
+	if f.initFile != "" {
+		if err := f.readInit(defaults); err != nil {
+			return cli.Usagef("--init %s: %w", f.initFile, err)
+		}
+	}
+	if f.anyGas {
+		if flags.Changed("gas-limit") {
+			return cli.Usagef("--disable-block-gas-limit and --gas-limit exclude each other")
+		}
+		defaults["gas-limit"] = maxDevNumber
+	}
+	for name, field := range map[string]*uint64{"chain-id": &f.chainID, "gas-limit": &f.gasLimit, "base-fee": &f.baseFee, "timestamp": &f.timestamp, "number": &f.number} {
+		if value, ok := defaults[name]; ok && !flags.Changed(name) {
+			*field = value
+		}
+	}
+	if f.timestamp > maxDevNumber/1000 {
+		return cli.Usagef("--timestamp %d: want at most %d", f.timestamp, uint64(maxDevNumber/1000))
+	}
+	if f.words == "" {
+		return nil
+	}
+	if flags.Changed("mnemonic") {
+		return cli.Usagef("--mnemonic-random and --mnemonic exclude each other")
+	}
+	words, _ := strconv.Atoi(f.words) // 0 is refused too
+	if f.mnemonic, err = devkeys.RandomMnemonic(words); err != nil {
+		return cli.Usagef("--mnemonic-random %s: %w", f.words, err)
+	}
+	return nil
+}
+
+// readInit reads the file of --init, and adds its numbers to values by the names of their flags. As in
+// Anvil, the file's forks do not count.
+func (f *devChainFlags) readInit(values map[string]uint64) error {
+	text, err := os.ReadFile(f.initFile)
+	if err != nil {
+		return err
+	}
+	var file struct {
+		Config                                     struct{ ChainID *gethmath.HexOrDecimal64 }
+		GasLimit, BaseFeePerGas, Timestamp, Number *gethmath.HexOrDecimal64
+		Coinbase                                   *common.Address
+		Alloc                                      types.GenesisAlloc
+	}
+	if err := json.Unmarshal(text, &file); err != nil {
+		return err
+	}
+	for name, value := range map[string]*gethmath.HexOrDecimal64{
+		"chain-id": file.Config.ChainID, "gas-limit": file.GasLimit, "base-fee": file.BaseFeePerGas, "timestamp": file.Timestamp, "number": file.Number,
+	} {
+		if value != nil {
+			values[name] = uint64(*value)
+		}
+	}
+	f.alloc, f.coinbase = file.Alloc, *cmp.Or(file.Coinbase, &f.coinbase)
+	return nil
+}
+
+// start sets the clock and the head of a chain without blocks.
+func (f *devChainFlags) start(ctx context.Context, l *ledger.Ledger) error {
+	if l.CurrentHeader().Number.Sign() > 0 {
+		return nil
+	}
+	var settings cheat.Settings
+	if f.timestamp > 0 {
+		settings.Clock = &f.timestamp
+		if _, err := l.Cheat(ctx, &cheat.Command{Change: &settings}); err != nil {
+			return err
+		}
+	}
+	if f.number == 0 {
+		return nil
+	}
+	settings.BaseFee = (*hexutil.Big)(l.BaseFee())
+	if _, err := l.Mine(ctx, cheat.Mine{Blocks: f.number}); err != nil {
+		return fmt.Errorf("--number: %w", err)
+	}
+	_, err := l.Cheat(ctx, &cheat.Command{Change: &settings})
+	return err
 }
 
 // A devChain is a development chain and its accounts.
@@ -61,6 +192,7 @@ type devChain struct {
 	genesis  *genesis.Genesis
 	file     *network.Genesis
 	accounts []devkeys.Account
+	listed   int
 	mnemonic string
 	path     string
 }
@@ -68,8 +200,8 @@ type devChain struct {
 // open returns the chain of a home, or a new one if there is no home. It makes the home if it does
 // not exist.
 func (f *devChainFlags) open(c commands, flags *pflag.FlagSet, h home.Home) (*devChain, error) {
-	if f.chainID == 0 || f.chainID > 1<<53-1 {
-		return nil, cli.Usagef("--chain-id %d: want 1 to %d, which JavaScript can represent", f.chainID, uint64(1<<53-1))
+	if f.chainID == 0 || f.chainID > maxDevNumber {
+		return nil, cli.Usagef("--chain-id %d: want 1 to %d, which JavaScript can represent", f.chainID, uint64(maxDevNumber))
 	}
 	if f.accounts < 1 || f.accounts > maxDevAccounts {
 		return nil, cli.Usagef("--accounts %d: want 1 to %d", f.accounts, maxDevAccounts)
@@ -85,7 +217,7 @@ func (f *devChainFlags) open(c commands, flags *pflag.FlagSet, h home.Home) (*de
 	if err := c.Program.Catalog().Complete(&g.Network); err != nil {
 		return nil, err
 	}
-	chain := &devChain{genesis: g, accounts: accounts, mnemonic: f.mnemonic, path: f.path}
+	chain := &devChain{genesis: g, accounts: accounts, listed: f.listed, mnemonic: f.mnemonic, path: f.path}
 	if chain.file, err = g.File(); err != nil || h == "" {
 		return chain, err
 	}
@@ -111,20 +243,18 @@ func (f *devChainFlags) open(c commands, flags *pflag.FlagSet, h home.Home) (*de
 }
 
 func (f *devChainFlags) newGenesis(accounts []devkeys.Account) (*genesis.Genesis, error) {
-	text := f.blockTime
-	if strings.Trim(text, "0123456789") == "" {
-		text += "s" // as Anvil has it
-	}
-	blockTime, err := heartbeatSeconds(text)
-	if err != nil {
-		return nil, fmt.Errorf("--block-time %q: %w", text, err)
-	}
 	g := genesis.Dev(f.chainID, devkeys.AddressesOf(accounts))
 	for _, a := range accounts {
 		g.Alloc[a.Address] = types.Account{Balance: new(big.Int).Mul(new(big.Int).SetUint64(f.balance), big.NewInt(params.Ether))}
 	}
-	g.Ledger.Heartbeat = blockTime
-	g.Ledger.Cheats = true
+	maps.Copy(g.Alloc, f.alloc)
+	if f.noDeployer {
+		delete(g.Alloc, contracts.DeterministicProxyAddress)
+	}
+	g.Coinbase, g.Ledger.Cheats, g.Ledger.MaxTxBytes = f.coinbase, true, cheat.MaxTxBytes
+	if !f.capGas {
+		g.Ledger.MaxTxGas = maxDevNumber // only the block bounds a transaction
+	}
 	if g.Timestamp = f.timestamp; g.Timestamp == 0 {
 		g.Timestamp = uint64(time.Now().Unix()) // suites take the head's time as the present
 	}
@@ -141,7 +271,6 @@ func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Gene
 		stored, want any
 	}{
 		{"chain-id", stored.Config.ChainID, want.Config.ChainID},
-		{"block-time", time.Duration(stored.Ledger.Heartbeat) * time.Second, time.Duration(want.Ledger.Heartbeat) * time.Second},
 		{"base-fee", stored.FixedBaseFee(), want.FixedBaseFee()},
 		{"gas-limit", stored.GasLimit, want.GasLimit},
 		{"timestamp", stored.Timestamp, want.Timestamp},
@@ -186,19 +315,39 @@ func (f *devChainFlags) funded(stored *genesis.Genesis) ([]devkeys.Account, erro
 	return accounts, nil
 }
 
+func (c *devChain) shown() []devkeys.Account { return c.accounts[:min(c.listed, len(c.accounts))] }
+
 // print writes the accounts in Anvil's format, which scripts already parse.
 func (c *devChain) print(w io.Writer) {
 	fmt.Fprintf(w, "Available Accounts\n==================\n\n")
-	for i, a := range c.accounts {
+	for i, a := range c.shown() {
 		fmt.Fprintf(w, "(%d) %s (%s ETH)\n", i, a.Address, ether(c.genesis.Alloc[a.Address].Balance))
 	}
 	fmt.Fprintf(w, "\nPrivate Keys\n==================\n\n")
-	for i, a := range c.accounts {
+	for i, a := range c.shown() {
 		fmt.Fprintf(w, "(%d) %s\n", i, a.Hex())
 	}
 	fmt.Fprintf(w, "\nWallet\n==================\nMnemonic:          %s\nDerivation path:   %s\n", c.mnemonic, c.path)
 	fmt.Fprintf(w, "\nChain ID\n==================\n\n%v\n\nBase Fee\n==================\n\n%v\n\nGas Limit\n==================\n\n%d\n\n",
 		c.genesis.Config.ChainID, c.genesis.FixedBaseFee(), c.genesis.GasLimit)
+}
+
+// writeConfig writes the accounts and the parameters to a file, in the format of Anvil's --config-out.
+func (c *devChain) writeConfig(name string) error {
+	keys := make([]string, len(c.shown()))
+	for i, a := range c.shown() {
+		keys[i] = a.Hex()
+	}
+	fee := c.genesis.FixedBaseFee().Dec()
+	text, err := json.Marshal(map[string]any{
+		"available_accounts": devkeys.AddressesOf(c.shown()), "private_keys": keys,
+		"wallet":   map[string]string{"mnemonic": c.mnemonic, "derivation_path": c.path},
+		"base_fee": fee, "gas_price": fee, "gas_limit": fmt.Sprint(c.genesis.GasLimit), "genesis_timestamp": fmt.Sprint(c.genesis.Timestamp),
+	})
+	if err != nil {
+		return err
+	}
+	return home.WriteFile(name, text, 0o600)
 }
 
 // ether returns an amount of wei in ether, with all 18 digits after the point.

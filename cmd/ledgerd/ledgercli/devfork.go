@@ -4,6 +4,10 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/spf13/pflag"
@@ -17,59 +21,111 @@ import (
 
 // devForkFlags name another chain that a development chain continues.
 type devForkFlags struct {
-	url   string
-	block uint64
-	given bool // block
-	fee   *uint64
+	urls, headers    []string
+	number           int64 // negative: before the newest block
+	chainID          uint64
+	retries          uint8
+	backoff, timeout uint32 // milliseconds
+
+	// Set by check.
+	upstream fork.Options
+	block    *uint64 // nil: the newest one
+	fee      *uint64
 
 	chain *fork.Chain // set by start
 }
 
 func (f *devForkFlags) register(flags *pflag.FlagSet) {
-	flags.StringVarP(&f.url, "fork-url", "f", "", "continue the chain of the node at `URL`")
-	flags.Uint64Var(&f.block, "fork-block-number", 0, "continue that chain after block `N`, not after its newest one")
+	flags.StringArrayVarP(&f.urls, "fork-url", "f", nil, "continue the chain of the node at `URL`; URL@N also gives the block")
+	flags.Int64Var(&f.number, "fork-block-number", 0, "continue that chain after block `N`, not after its newest one; if negative, so many blocks before that")
+	flags.Uint64Var(&f.chainID, "fork-chain-id", 0, "id of that chain, so that its node is not asked for it")
+	flags.StringArrayVar(&f.headers, "fork-header", nil, "`HEADER` of the requests to that node, such as \"Authorization: Bearer TOKEN\"")
+	flags.Uint8Var(&f.retries, "retries", 3, "how often a failed request to that node is repeated")
+	flags.Uint32Var(&f.backoff, "fork-retry-backoff", 200, "milliseconds before the first repetition")
+	flags.Uint32Var(&f.timeout, "timeout", 20_000, "milliseconds for a request to that node")
 }
 
 // check fills in what other flags mean for a fork. A new chain takes the other chain's id, as in
 // Anvil.
-func (f *devForkFlags) check(ctx context.Context, flags *pflag.FlagSet, h home.Home, chain *devChainFlags) (err error) {
-	f.given = flags.Changed("fork-block-number")
-	if f.url == "" {
-		if f.given {
-			return cli.Usagef("--fork-block-number needs --fork-url")
-		}
-		return nil
+func (f *devForkFlags) check(ctx context.Context, flags *pflag.FlagSet, h home.Home, chain *devChainFlags) error {
+	given, err := f.parse(flags)
+	if err != nil || f.upstream.URL == "" {
+		return err
+	}
+	if chain.number > 0 || chain.initFile != "" {
+		return cli.Usagef("a fork has the other chain's genesis; omit --init and --number")
 	}
 	if flags.Changed("base-fee") {
 		f.fee = &chain.baseFee
 	}
-	if flags.Changed("chain-id") || h != "" && h.Exists() {
-		return nil
+	needsID, head := !flags.Changed("chain-id") && (h == "" || !h.Exists()), uint64(0)
+	if needsID && f.chainID == 0 || f.number < 0 {
+		if f.chainID, head, err = fork.Probe(ctx, f.upstream); err != nil {
+			return err
+		}
 	}
-	chain.chainID, err = fork.ChainID(ctx, f.url)
-	return err
+	if needsID {
+		chain.chainID = f.chainID
+	}
+	switch {
+	case f.number < 0:
+		f.block = new(head - min(head, uint64(-f.number)))
+	case given:
+		f.block = new(uint64(f.number))
+	}
+	return nil
+}
+
+// parse sets upstream, and reports whether the flags give a block.
+func (f *devForkFlags) parse(flags *pflag.FlagSet) (given bool, err error) {
+	given = flags.Changed("fork-block-number")
+	f.upstream = fork.Options{
+		Header: http.Header{}, Attempts: int(f.retries) + 1,
+		Pause: time.Duration(f.backoff) * time.Millisecond, Timeout: time.Duration(f.timeout) * time.Millisecond,
+	}
+	for _, header := range f.headers {
+		name, value, ok := strings.Cut(header, ":")
+		if !ok {
+			return false, cli.Usagef("--fork-header: want a name, a colon and a value")
+		}
+		f.upstream.Header.Add(strings.TrimSpace(name), strings.TrimSpace(value))
+	}
+	switch {
+	case len(f.urls) > 1:
+		return false, cli.Usagef("several --fork-url are not supported: a fork reads from one node; name a load balancer")
+	case len(f.urls) == 0 && given:
+		return false, cli.Usagef("--fork-block-number needs --fork-url")
+	case len(f.urls) == 0:
+		return false, nil
+	}
+	url := f.urls[0]
+	if at := strings.LastIndex(url, "@"); at >= 0 {
+		if number, err := strconv.ParseUint(url[at+1:], 10, 63); err == nil {
+			if url = url[:at]; !given {
+				f.number, given = int64(number), true
+			}
+		}
+	}
+	f.upstream.URL = url
+	return given, nil
 }
 
 // start continues the other chain, unless the stored chain does so already.
 func (f *devForkFlags) start(ctx context.Context, l *ledger.Ledger) error {
 	f.chain = l.Fork()
-	if f.url == "" {
+	if f.upstream.URL == "" {
 		return nil
 	}
 	if f.chain != nil {
-		if last := f.chain.Header().Number.Uint64(); f.given && last != f.block {
-			return fmt.Errorf("%w: it continues another chain after block %d, not %d; use another --datadir", cli.ErrOtherChain, last, f.block)
+		if last := f.chain.Header().Number.Uint64(); f.number >= 0 && f.block != nil && last != *f.block {
+			return fmt.Errorf("%w: it continues another chain after block %d, not %d; use another --datadir", cli.ErrOtherChain, last, *f.block)
 		}
 		return nil
 	}
 	if head := l.CurrentHeader().Number; head.Sign() > 0 {
 		return fmt.Errorf("%w: it has %d blocks and continues no other chain; use another --datadir", cli.ErrOtherChain, head)
 	}
-	var block *uint64
-	if f.given {
-		block = &f.block
-	}
-	if err := l.StartFork(ctx, f.url, block); err != nil {
+	if err := l.StartFork(ctx, f.upstream.URL, f.block); err != nil {
 		return err
 	}
 	f.chain = l.Fork()

@@ -6,27 +6,32 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/spf13/pflag"
 
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
 	"ledgerd/node/home"
 )
 
-// devStateFlags name files with the accounts of a development chain: one to load at the start, one
+// devStateFlags name files with the accounts and blocks of a development chain: one to load at the start, one
 // to write at the end. The format is Anvil's.
 type devStateFlags struct {
 	both, load, dump string
+	seconds          uint32 // between two dumps; 0: only the one at the end
 }
 
 func (f *devStateFlags) register(flags *pflag.FlagSet) {
 	flags.StringVar(&f.both, "state", "", "`FILE` for --load-state, if it exists, and --dump-state")
-	flags.StringVar(&f.load, "load-state", "", "start with the accounts in `FILE`, a dump of this program or of Anvil")
-	flags.StringVar(&f.dump, "dump-state", "", "write all accounts to `FILE` when the node stops")
+	flags.StringVar(&f.load, "load-state", "", "start with the accounts and blocks in `FILE`, a dump of this program or of Anvil")
+	flags.StringVar(&f.dump, "dump-state", "", "write all accounts and blocks to `FILE` when the node stops")
+	flags.Uint32VarP(&f.seconds, "state-interval", "s", 0, "also write that file every so many `SECONDS`")
 }
 
 // check fills in --state, and returns an error for flags that exclude each other.
@@ -40,6 +45,9 @@ func (f *devStateFlags) check(datadir string) error {
 	if f.both != "" {
 		f.load, f.dump = f.both, f.both
 	}
+	if f.seconds > 0 && f.dump == "" {
+		return cli.Usagef("--state-interval needs --state or --dump-state")
+	}
 	return nil
 }
 
@@ -51,7 +59,7 @@ func stateFile(name string) string {
 	return name
 }
 
-// loadInto sets the accounts of the file.
+// loadInto loads the file.
 func (f *devStateFlags) loadInto(ctx context.Context, l *ledger.Ledger) error {
 	if f.load == "" {
 		return nil
@@ -64,28 +72,34 @@ func (f *devStateFlags) loadInto(ctx context.Context, l *ledger.Ledger) error {
 		return err
 	}
 	s, err := cheat.ParseState(raw)
+	if err == nil {
+		err = l.LoadState(ctx, s)
+	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", f.load, err)
-	}
-	for _, c := range s.Commands() {
-		if _, err := l.Cheat(ctx, &c); err != nil {
-			return fmt.Errorf("%s: %w", f.load, err)
-		}
 	}
 	return nil
 }
 
-// dumpFrom writes the accounts to the file.
+// dumpOften writes the file at the interval, until ctx ends.
+func (f *devStateFlags) dumpOften(ctx context.Context, l *ledger.Ledger, logger *slog.Logger) {
+	for range wait.Ticks(ctx, time.Duration(f.seconds)*time.Second) {
+		if err := f.dumpFrom(ctx, l); err != nil && ctx.Err() == nil {
+			logger.Warn("state file was not written", "err", err)
+		}
+	}
+}
+
+// dumpFrom writes the file.
 func (f *devStateFlags) dumpFrom(ctx context.Context, l *ledger.Ledger) error {
 	if f.dump == "" {
 		return nil
 	}
-	head := l.CurrentHeader()
-	accounts, err := l.Accounts(ctx)
+	s, err := l.DumpState(ctx)
 	if err != nil {
 		return err
 	}
-	text, err := json.Marshal(cheat.NewState(head, accounts))
+	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}

@@ -37,9 +37,16 @@ type Transcript struct {
 	// Head returns the number of the newest block, and a channel that is closed when there is another
 	// one. Run needs it.
 	Head func() (uint64, <-chan struct{})
+	Options
 
 	mu  sync.Mutex // serialises writes
 	out io.Writer
+}
+
+// Options select what is printed for each transaction.
+type Options struct {
+	NoConsole bool // leave out the lines of console.log
+	Calls     bool // add the calls between contracts
 }
 
 // New returns a transcript that writes to out. Nothing happens until Run.
@@ -56,9 +63,13 @@ func (t *Transcript) Run(ctx context.Context) error {
 		case <-changed:
 			var head uint64
 			head, changed = t.Head()
+			if shown+maxTransactions < head {
+				first, last = cmp.Or(first, shown+1), head-maxTransactions
+				shown = last
+			}
 			for shown = min(shown, head); shown < head; shown++ {
 				number := shown + 1
-				if head-number >= maxTransactions || left <= 0 {
+				if left <= 0 {
 					first, last = cmp.Or(first, number), number
 					continue
 				}
@@ -100,6 +111,7 @@ type receipt struct {
 
 // frame is a call in the answer of the callTracer.
 type frame struct {
+	Type   string
 	To     *common.Address
 	Input  hexutil.Bytes
 	Output hexutil.Bytes
@@ -150,13 +162,32 @@ func (t *Transcript) describe(ctx context.Context, number hexutil.Uint64, tx tra
 			fmt.Fprintf(&b, " with %s", amount(tx.Value.ToInt()))
 		}
 	}
-	for _, line := range consoleLines(root) {
-		fmt.Fprintf(&b, "\n  console.log: %s", visible(line))
+	if t.Calls {
+		t.writeCalls(ctx, &b, root.Calls, 2)
+	}
+	if !t.NoConsole {
+		for _, line := range consoleLines(root) {
+			fmt.Fprintf(&b, "\n  console.log: %s", visible(line))
+		}
 	}
 	if r.Status == 0 {
 		fmt.Fprintf(&b, "\n  failed: %s", t.reason(ctx, root.Error, root.Output))
 	}
 	return b.String()
+}
+
+// writeCalls adds a line for each call, indented by its depth.
+func (t *Transcript) writeCalls(ctx context.Context, b *strings.Builder, calls []frame, depth int) {
+	for _, f := range calls {
+		fmt.Fprintf(b, "\n%s%s", strings.Repeat("  ", depth), f.Type)
+		if f.To != nil {
+			fmt.Fprintf(b, " %s%s.%s", t.name(ctx, *f.To), f.To, t.call(ctx, f.Input))
+		}
+		if f.Error != "" {
+			fmt.Fprintf(b, " failed: %s", t.reason(ctx, f.Error, f.Output))
+		}
+		t.writeCalls(ctx, b, f.Calls, depth+1)
+	}
 }
 
 // amount returns an amount in ether, or in wei if it is small.
