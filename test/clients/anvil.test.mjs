@@ -1,198 +1,93 @@
-// The methods that change a development chain, called on Anvil and on ledgerd. The answers must be equal,
-// field by field.
+// Anvil's command line and state files, compared with the real program.
 
 import assert from 'node:assert/strict'
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { readdirSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
-import { after, before, test } from 'node:test'
-import { accounts, post, startNode, within } from './node.mjs'
+import { after, test } from 'node:test'
+import { anvil, startAnvil } from './imitated.mjs'
+import { accounts, binary, post, startDev } from './node.mjs'
 
-const [alice, bob] = accounts.map((account) => account.address.toLowerCase())
+const dir = mkdtempSync(join(tmpdir(), 'ledgerd-anvil-'))
+after(() => rmSync(dir, { recursive: true, force: true }))
+
+const from = accounts[0].address
 const someone = '0x00000000000000000000000000000000000000aa'
-const word = (n) => `0x${n.toString(16).padStart(64, '0')}`
-const later = 4_000_000_000
+const programs = { anvil: startAnvil, ledgerd: (...args) => startDev('--manner', 'anvil', '--kv', '', '--sql', '', ...args) }
 
-let nodes, stop
+async function call(node, method, ...params) {
+  const { result, error } = await post(node.http, { jsonrpc: '2.0', id: 1, method, params })
+  assert.equal(error, undefined, method)
+  return result
+}
 
-before(async () => {
-  const anvil = await startAnvil()
-  const ledgerd = await startNode('--base-fee', '1000000000', '--chain-id', '31337')
-  nodes = { anvil: anvil.http, ledgerd: ledgerd.http }
-  stop = () => Promise.all([anvil.stop(), ledgerd.stop()])
+test('dev knows every flag of Anvil, with its aliases', () => {
+  const help = execFileSync(anvil(), ['--help'], { encoding: 'utf8' })
+  const args = []
+  for (const block of help.split(/\n(?= {2}-\w, --| {6}--)/).slice(1)) {
+    const [, short, long, value] = /^\s*(-\w)?(?:, )?(--[\w-]+)(?:\.\.\.)?( \[?<)?/.exec(block)
+    const aliases = /\[aliases: ([^\]]+)\]/.exec(block)?.[1].split(', ') ?? []
+    if (!['--help', '--version'].includes(long)) args.push(...[short, long, ...aliases].filter(Boolean).flatMap((name) => (value ? [name, '1'] : [name])))
+  }
+  assert.ok(args.length > 120, args.join(' '))
+  const { status, stderr } = spawnSync(binary(dir), ['dev', ...args], { encoding: 'utf8' })
+  assert.equal(status, 2)
+  assert.match(stderr, /--hardfork is not supported: .*--code-size-limit is not supported: /s, 'all flags were parsed, and all refusals are reported')
 })
 
-after(() => stop?.())
+test('flags give both programs the same chain', async (t) => {
+  const genesis = join(dir, 'genesis.json')
+  const alloc = { [someone]: { balance: '0x7', nonce: '0x2', code: '0x4400', storage: { [`0x${'0'.repeat(64)}`]: `0x${'1'.repeat(64)}` } } }
+  writeFileSync(genesis, JSON.stringify({ config: { chainId: 77 }, gasLimit: '0x1c9c380', timestamp: '0x64', difficulty: '0x0', alloc }))
+  for (const flags of [
+    ['--init', genesis, '--no-mining', '--order', 'fifo', '--accounts', '3', '--auto-impersonate', '--steps-tracing', '--gas-price', '7'],
+    ['--block-time', '3600', '--block-base-fee-per-gas', '5000', '--disable-min-priority-fee', '--number', '300', '--disable-default-create2-deployer'],
+  ]) {
+    const nodes = await Promise.all(Object.values(programs).map((start) => start(...flags)))
+    t.after(() => Promise.all(nodes.map((node) => node.stop())))
+    const [want, got] = await Promise.all(
+      nodes.map(async (node) => {
+        const { environment, transactionOrder, currentBlockNumber } = await call(node, 'anvil_nodeInfo')
+        const seen = { environment, transactionOrder, currentBlockNumber }
+        for (const method of ['eth_accounts', 'anvil_getAutomine', 'anvil_getIntervalMining']) seen[method] = await call(node, method)
+        seen.deployer = await call(node, 'eth_getCode', '0x4e59b44847b379578588920ca78fbf26c0b4956c', 'latest')
+        seen.someone = await call(node, 'eth_getAccountInfo', someone, 'latest')
+        return seen
+      }),
+    )
+    assert.deepEqual(got, want, flags.join(' '))
+  }
+})
 
-/** Starts Anvil on a free port. */
-async function startAnvil() {
-  const folder = join(import.meta.dirname, 'node_modules/@foundry-rs')
-  const platform = readdirSync(folder).find((name) => name.startsWith('anvil-'))
-  const child = spawn(join(folder, platform, 'bin/anvil'), ['--port', '0'], { stdio: ['ignore', 'pipe', 'inherit'] })
-  const ended = once(child, 'exit')
-  const listening = new Promise((resolve) => {
-    createInterface(child.stdout).on('line', (line) => {
-      const match = /^Listening on (\S+)/.exec(line)
-      if (match) resolve(`http://${match[1]}`)
+for (const [writer, reader] of [['anvil', 'ledgerd'], ['ledgerd', 'anvil']]) {
+  test(`${reader} continues the state file of ${writer}`, async (t) => {
+    const file = join(dir, `${writer}.json`)
+    const first = await programs[writer]('--dump-state', file)
+    // The contract stores 7 in slot 3. Its code logs the block's number.
+    const created = await call(first, 'eth_sendTransactionSync', { from, data: '0x600760035563435f5fa15f526004601cf3' })
+    const contract = created.contractAddress
+    await call(first, 'anvil_mine', '0x50')
+    await call(first, 'anvil_setBalance', someone, '0xde0b6b3a7640000')
+    await call(first, 'anvil_impersonateAccount', someone)
+    await call(first, 'eth_sendTransactionSync', { from: someone, to: contract })
+    const called = await call(first, 'eth_sendTransactionSync', { from, to: contract, gasPrice: '0x77359400' })
+    const read = async (node) => ({
+      head: (({ hash, number, timestamp }) => ({ hash, number, timestamp }))(await call(node, 'eth_getBlockByNumber', 'latest', false)),
+      accounts: await Promise.all([from, someone, contract].map((account) => call(node, 'eth_getAccountInfo', account, 'latest'))),
+      slot: await call(node, 'eth_getStorageAt', contract, '0x3', 'latest'),
+      logs: (await call(node, 'eth_getLogs', { fromBlock: '0x52' })).map(({ address, topics, blockHash }) => ({ address, topics, blockHash })),
+      receipts: (await Promise.all([created, called].map((r) => call(node, 'eth_getTransactionReceipt', r.transactionHash)))).map(
+        ({ status, gasUsed, contractAddress, from, blockNumber }) => ({ status, gasUsed, contractAddress, from, blockNumber }),
+      ),
     })
+    const want = await read(first).finally(first.stop)
+    assert.equal(want.logs.length, 2)
+
+    const second = await programs[reader]('--load-state', file)
+    t.after(second.stop)
+    assert.deepEqual(await read(second), want)
+    const { logs } = await call(second, 'eth_sendTransactionSync', { from, to: contract })
+    assert.equal(Number(logs[0].topics[0]), Number(want.head.number) + 1)
   })
-  const http = await within(20_000, 'the address of anvil', listening)
-  return { http, stop: () => (child.kill('SIGTERM'), ended) }
 }
-
-async function call(url, method, params) {
-  const { result, error } = await post(url, { jsonrpc: '2.0', id: 1, method, params })
-  return error ? { error } : { result }
-}
-
-/** Calls a method on both nodes and returns {anvil, ledgerd}. */
-const both = async (method, ...params) =>
-  Object.fromEntries(await Promise.all(Object.entries(nodes).map(async ([name, url]) => [name, await call(url, method, params)])))
-
-/** Calls a method on both nodes, whose answers must be equal. */
-async function same(method, ...params) {
-  const { anvil, ledgerd } = await both(method, ...params)
-  assert.deepEqual(ledgerd, anvil, `${method} ${JSON.stringify(params)}`)
-  return anvil.result
-}
-
-/** The type of each field. */
-function shape(value) {
-  if (value === null || typeof value !== 'object') return value === null ? 'null' : typeof value
-  return Object.fromEntries(Object.entries(value).map(([key, field]) => [key, shape(field)]))
-}
-
-async function sameShape(method, ...params) {
-  const { anvil, ledgerd } = await both(method, ...params)
-  assert.deepEqual(shape(ledgerd), shape(anvil), method)
-}
-
-async function sameTime() {
-  const { anvil, ledgerd } = await both('eth_getBlockByNumber', 'latest', false)
-  assert.equal(ledgerd.result.timestamp, anvil.result.timestamp)
-}
-
-test('snapshots', async () => {
-  assert.equal(await same('evm_snapshot'), '0x0')
-  await same('anvil_setBalance', someone, '0x10')
-  assert.equal(await same('anvil_snapshot'), '0x1')
-  await same('anvil_mine', '0x3')
-  await same('eth_blockNumber')
-  await same('evm_revert', '0x7')
-  await same('evm_revert', '0x0')
-  await same('eth_blockNumber')
-  await same('eth_getBalance', someone, 'latest')
-  await same('evm_revert', '0x1')
-  await same('evm_revert', '0x0')
-})
-
-test('blocks and time', async () => {
-  await same('evm_mine')
-  await same('evm_mine', { timestamp: later, blocks: 2 })
-  await same('evm_mine', later + 100)
-  await same('evm_mine', '0x1')
-  await same('hardhat_mine', '0x2', '0xa')
-  await same('evm_setNextBlockTimestamp', 16)
-  await same('anvil_setNextBlockTimestamp', later + 1000)
-  await same('anvil_mine')
-  await sameTime()
-  await same('anvil_setBlockTimestampInterval', 5)
-  await same('anvil_mine', 3)
-  await sameTime()
-  await same('anvil_removeBlockTimestampInterval')
-  await same('anvil_removeBlockTimestampInterval')
-  for (const [method, n] of [['evm_increaseTime', 100], ['evm_increaseTime', '0x64'], ['evm_setTime', later + 10_000]]) {
-    const { anvil, ledgerd } = await both(method, n)
-    assert.ok(Math.abs(anvil.result - ledgerd.result) <= 2, `${method}: ${ledgerd.result}, Anvil says ${anvil.result}`)
-  }
-})
-
-test('mining', async () => {
-  await same('anvil_getAutomine')
-  await same('evm_setAutomine', false)
-  await same('hardhat_getAutomine')
-  await both('eth_sendTransaction', { from: alice, to: bob, value: '0x1' })
-  await same('txpool_status')
-  await same('evm_snapshot')
-  await same('evm_revert', '0x2')
-  await same('txpool_status')
-  await same('evm_mine')
-  await same('txpool_status')
-  await same('eth_getTransactionCount', alice, 'latest')
-  await same('eth_getBlockTransactionCountByNumber', 'latest')
-  const { anvil, ledgerd } = await both('eth_sendTransaction', { from: alice, to: bob, value: '0x1' })
-  for (const method of ['anvil_dropTransaction', 'hardhat_dropTransaction']) {
-    const dropped = await Promise.all([call(nodes.anvil, method, [anvil.result]), call(nodes.ledgerd, method, [ledgerd.result])])
-    assert.deepEqual(dropped.map((d) => d.result === null), Array(2).fill(method === 'hardhat_dropTransaction'))
-  }
-  await same('anvil_dropAllTransactions')
-  await same('anvil_removePoolTransactions', alice)
-  await same('evm_setIntervalMining', 3600)
-  await same('anvil_getIntervalMining')
-  await same('anvil_getAutomine')
-  await same('evm_setIntervalMining', 0)
-  await same('anvil_getIntervalMining')
-  await same('evm_setAutomine', true)
-  await same('anvil_getAutomine')
-})
-
-test('accounts', async () => {
-  await same('hardhat_setBalance', someone, '0xde0b6b3a7640000')
-  await same('anvil_addBalance', someone, '0x5')
-  await same('eth_getBalance', someone, 'latest')
-  await same('anvil_setNonce', someone, '0x7')
-  await same('eth_getTransactionCount', someone, 'latest')
-  await same('anvil_setCode', someone, '0x600160005260206000f3')
-  await same('eth_getCode', someone, 'latest')
-  await same('eth_call', { to: someone }, 'latest')
-  await same('anvil_setStorageAt', someone, '0x3', word(9))
-  await same('eth_getStorageAt', someone, '0x3', 'latest')
-  await same('anvil_impersonateAccount', someone)
-  await same('eth_accounts')
-  await same('anvil_stopImpersonatingAccount', someone)
-  await same('eth_accounts')
-  await same('anvil_autoImpersonateAccount', true)
-  await same('anvil_autoImpersonateAccount', false)
-})
-
-test('parameters of the next block', async () => {
-  await same('anvil_setNextBlockBaseFeePerGas', '0x5')
-  await same('anvil_setCoinbase', someone)
-  await same('evm_setBlockGasLimit', '0x1000000')
-  await same('evm_mine')
-  const { anvil, ledgerd } = await both('eth_getBlockByNumber', 'latest', false)
-  for (const field of ['number', 'miner', 'baseFeePerGas', 'gasLimit', 'gasUsed']) assert.equal(ledgerd.result[field], anvil.result[field], field)
-})
-
-test('descriptions', async () => {
-  await sameShape('anvil_nodeInfo')
-  await same('anvil_setLoggingEnabled', true)
-})
-
-test('reset and rollback', async () => {
-  await same('anvil_rollback', 2)
-  await same('eth_blockNumber')
-  await same('anvil_reset')
-  await same('eth_blockNumber')
-  await same('anvil_rollback', 1)
-  await same('eth_getBalance', someone, 'latest')
-  await same('eth_getTransactionCount', alice, 'latest')
-})
-
-test('each node loads the state of the other', async () => {
-  await same('anvil_setStorageAt', someone, '0x3', word(9))
-  await same('anvil_setCode', someone, '0x600160005260206000f3')
-  await same('anvil_setBalance', bob, '0x7')
-  const dumps = await both('anvil_dumpState')
-  await same('anvil_reset')
-  for (const [name, url] of Object.entries(nodes)) {
-    const other = name === 'anvil' ? dumps.ledgerd : dumps.anvil
-    assert.deepEqual(await call(url, 'anvil_loadState', [other.result]), { result: true }, name)
-  }
-  assert.equal(await same('eth_getStorageAt', someone, '0x3', 'latest'), word(9))
-  assert.equal(await same('eth_getCode', someone, 'latest'), '0x600160005260206000f3')
-  assert.equal(await same('eth_getBalance', bob, 'latest'), '0x7')
-  await same('evm_mine')
-})

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { Contract, JsonRpcProvider } from 'ethers'
 import { missing, openProject } from './hardhat.mjs'
-import { CHAIN_ID, accounts, startNode } from './node.mjs'
+import { CHAIN_ID, accounts, longOnly, startDev } from './node.mjs'
 
 const [alice, bob] = accounts
 
@@ -16,7 +16,7 @@ if (missing) {
   let node, project
 
   before(async () => {
-    node = await startNode('--base-fee', '1000000000') // the default of dev
+    node = await startDev()
     project = openProject({ url: node.http, keys: [alice.privateKey, bob.privateKey] })
   })
 
@@ -56,6 +56,19 @@ if (missing) {
   test('the network helpers set time and accounts, and return to a fixture', async () => {
     assert.match(await hardhat('run', 'scripts/helpers.js', '--network', 'ledgerd'), /^ok$/m)
   })
+
+  const suite = (...args) => ['--config', 'suite.config.js', 'test', 'mocha', ...args]
+
+  test('a suite with ethers and viem passes on localhost, with the command of the guide', async (t) => {
+    const own = await startDev('--manner', 'hardhat')
+    const other = openProject({ url: own.http, keys: [], env: { LEDGERD_TEST_OUT: project.dir } }) // compiled already
+    t.after(() => own.stop().then(other.close))
+    assert.match(await other.hardhat(...suite('--network', 'localhost')), /10 passing/)
+  })
+
+  for (const [name, args] of [['plain dev', ['--network', 'localhost']], ['Hardhat Network', []]]) {
+    test(`the suite passes on ${name}`, { skip: longOnly }, async () => assert.match(await hardhat(...suite(...args)), /10 passing/))
+  }
 
   const deployments = () => join(project.deployments, 'here')
   after(() => rmSync(deployments(), { recursive: true, force: true }))

@@ -50,7 +50,12 @@ export async function startNode(...args) {
     const http = process.env.LEDGERD_URL
     return { http, ws: http.replace(/^http/, 'ws'), stop: async () => {} }
   }
-  const { ready, stop } = await start(['dev', '--http', '127.0.0.1:0', '--base-fee', '0', ...args], 1)
+  return startDev('--base-fee', '0', ...args)
+}
+
+/** Starts `ledgerd dev` on a free port, with no other flags than these. Returns {http, ws, stop}. */
+export async function startDev(...args) {
+  const { ready, stop } = await start(['dev', '--http', '127.0.0.1:0', ...args], 1)
   return { ...ready[0], stop }
 }
 

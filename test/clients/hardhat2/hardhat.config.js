@@ -19,5 +19,5 @@ subtask(TASK_COMPILE_SOLIDITY_GET_SOLC_BUILD, async () => ({
 module.exports = {
   solidity: { version, settings: { evmVersion: 'cancun' } },
   paths: { root: process.env.LEDGERD_TEST_OUT },
-  networks: { ledgerd: { url: process.env.LEDGERD_URL ?? 'http://127.0.0.1:8545' } },
+  networks: { localhost: { url: process.env.LEDGERD_URL ?? 'http://127.0.0.1:8545' } },
 }
