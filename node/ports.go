@@ -92,7 +92,15 @@ func (n *Node) URL(name string) string {
 
 // servePorts starts the servers of all ports that belong to no service.
 func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
-	g.Go(func() error { return n.rpc.Serve(ctx, n.port("rpc")) })
+	serving, stop := context.WithCancel(context.WithoutCancel(ctx))
+	g.Go(func() error { return n.rpc.Serve(serving, n.port("rpc")) })
+	g.Go(func() error {
+		defer stop()
+		if <-ctx.Done(); n.ports["rpc"] != nil {
+			n.ports["rpc"].Drain()
+		}
+		return nil
+	})
 	for name, handler := range map[string]http.Handler{"metrics": n.operatorHandler(), "apps": n.appsHandler()} {
 		if port := n.ports[name]; port != nil {
 			g.Go(func() error { return serveHTTP(ctx, port, handler) })

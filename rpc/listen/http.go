@@ -135,6 +135,7 @@ func socketOf(c net.Conn) *socket {
 // the connection while next runs.
 func (p *Port) guard(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Context().Value(socketKey{}).(*socket).used.Store(true)
 		if !p.web.allowsHost(r.Host) {
 			p.refuse("host")
 			http.Error(w, "invalid host specified: allow it with the key "+p.name+".hosts", http.StatusForbidden)

@@ -8,6 +8,7 @@ import (
 	"math"
 	"net"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"ledgerd/consensus/view"
@@ -52,6 +53,7 @@ type socket struct {
 	port    *Port
 	client  *client
 	timeout *time.Timer // closes a stranger
+	used    atomic.Bool // a request has reached the handler of ServeWeb
 
 	// Guarded by Front.mu.
 	class  class

@@ -9,6 +9,7 @@ import (
 	"net"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -88,6 +89,8 @@ type Port struct {
 	accepted chan net.Conn // closed when accept ends
 	closed   chan struct{}
 	close    func() error
+	unlisten func() error // closes listener, once
+	draining atomic.Bool
 
 	// Guarded by front.mu.
 	quota
@@ -125,9 +128,10 @@ func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions
 	}
 	limit := cmp.Or(opts.MaxConnections, DefaultOptions().MaxConnections)
 	p.limit = counts{stranger: max(limit, minStrangers), established: limit}
+	p.unlisten = sync.OnceValue(l.Close)
 	p.close = sync.OnceValue(func() error {
 		close(p.closed)
-		err := l.Close()
+		err := p.unlisten()
 		for raw := range p.accepted {
 			raw.Close()
 		}
@@ -195,6 +199,34 @@ func (p *Port) Refuse(ctx context.Context) {
 	p.ServePlain(ctx, func(view.Conn) { p.refuse("not serving") })
 }
 
+// drainTime bounds Drain, and drainPoll is the time between its looks at the connections.
+const drainTime, drainPoll = 500 * time.Millisecond, 2 * time.Millisecond
+
+// Drain prepares the end of ServeWeb. The system refuses new connections from now on, so a proxy
+// sends their requests to another node. Drain returns once the accepted connections have delivered a
+// request, because net/http would close them without an answer.
+func (p *Port) Drain() {
+	p.draining.Store(true)
+	_ = p.unlisten() // Close returns the error
+	for deadline := time.Now().Add(drainTime); time.Now().Before(deadline); {
+		if time.Sleep(drainPoll); !p.hasFresh() {
+			return
+		}
+	}
+}
+
+// hasFresh reports whether a connection has not brought its first request to a handler.
+func (p *Port) hasFresh() bool {
+	p.front.mu.Lock()
+	defer p.front.mu.Unlock()
+	for s := range p.sockets {
+		if !s.used.Load() {
+			return true
+		}
+	}
+	return false
+}
+
 // Close closes the port. A running Serve method closes its connections and returns.
 func (p *Port) Close() error { return p.close() }
 
@@ -207,6 +239,12 @@ func (p *Port) serve(ctx context.Context, handle func(*socket)) {
 		select {
 		case raw, open := <-p.accepted:
 			if !open {
+				if p.draining.Load() {
+					select {
+					case <-ctx.Done():
+					case <-p.closed:
+					}
+				}
 				return
 			}
 			s := p.admit(raw)
