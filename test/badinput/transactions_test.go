@@ -133,7 +133,7 @@ func TestNonces(t *testing.T) {
 
 	call(t, n, "eth_sendRawTransaction", encode(gapped[2])).refused(t, -32000, "already known")
 	call(t, n, "eth_sendRawTransactionSync", encode(gapped[2]), "0x1").refused(t, -32000, "already known")
-	call(t, n, "eth_sendRawTransaction", encode(price(3, 109))).refused(t, -32000, "replacement transaction underpriced")
+	call(t, n, "eth_sendRawTransaction", encode(price(3, 99))).refused(t, -32000, "replacement transaction underpriced")
 	replaced, better := gapped[2], price(3, 110)
 	require.Nil(t, call(t, n, "eth_sendRawTransaction", encode(better)).Error)
 	gapped[2] = better

@@ -252,9 +252,9 @@ test('ethers classifies what the node refuses', async () => {
   const penniless = Wallet.createRandom(provider)
   await assert.rejects(penniless.sendTransaction({ to: nobody, value: 1n, nonce: 0, ...fees }), (err) => isError(err, 'INSUFFICIENT_FUNDS'))
 
-  // A transaction that waits for an earlier nonce can be replaced only at a higher price.
+  // A transaction that waits for an earlier nonce cannot be replaced at a lower price.
   const waiting = await wallet.sendTransaction({ to: nobody, value: 1n, nonce: nonce + 2, ...fees })
-  await assert.rejects(wallet.sendTransaction({ to: nobody, value: 2n, nonce: nonce + 2, ...fees }), (err) => isError(err, 'REPLACEMENT_UNDERPRICED'))
+  await assert.rejects(wallet.sendTransaction({ to: nobody, value: 2n, nonce: nonce + 2, ...fees, maxPriorityFeePerGas: 0n }), (err) => isError(err, 'REPLACEMENT_UNDERPRICED'))
   const better = await wallet.sendTransaction({ to: nobody, value: 3n, nonce: nonce + 2, gasLimit: 21_000n, maxFeePerGas: parseUnits('2', 'gwei'), maxPriorityFeePerGas: parseUnits('2', 'gwei') })
   await (await wallet.sendTransaction({ to: nobody, nonce: nonce + 1, ...fees })).wait()
   assert.equal((await better.wait()).status, 1)

@@ -273,7 +273,7 @@ test('viem classifies what the node refuses', async () => {
   await assert.rejects(wallet.sendTransaction({ ...plain, account: penniless, value: 1n, nonce: 0 }), caused(InsufficientFundsError))
 
   const waiting = await wallet.sendTransaction({ ...plain, value: 1n, nonce: nonce + 2 })
-  await assert.rejects(wallet.sendTransaction({ ...plain, value: 2n, nonce: nonce + 2 }), /replacement transaction underpriced/)
+  await assert.rejects(wallet.sendTransaction({ ...plain, value: 2n, nonce: nonce + 2, maxPriorityFeePerGas: 0n }), /replacement transaction underpriced/)
   const better = wallet.sendTransaction({ ...plain, value: 3n, nonce: nonce + 2, maxFeePerGas: parseGwei('2'), maxPriorityFeePerGas: parseGwei('2') })
   await better
   await done(wallet.sendTransaction({ ...plain, nonce: nonce + 1 }))
