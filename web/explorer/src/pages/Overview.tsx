@@ -93,7 +93,7 @@ function Way({ status, waiting, latency }: { status: LogStatus; waiting: number;
   return (
     <div class="way" role="group" aria-label="The way of a transaction">
       <div>
-        <span class="dim">Pool of this node</span>
+        <span class="dim">Pool</span>
         <b>{count(waiting)}</b>waiting
       </div>
       <div class="arrow">

@@ -82,7 +82,7 @@ function Waiting({ sender: { address, transactions } }: { sender: Sender }) {
   )
 }
 
-/** What waits on this node, by sender. */
+/** What waits in the network, by sender. */
 export function Pool(_: { id: string }) {
   useTitle('Pool')
   const answer = useAnswer('pool', () => rpc<Content>('txpool_content'), `${beat.value} ${useEvery(2000)}`)
@@ -94,12 +94,12 @@ export function Pool(_: { id: string }) {
         const late = senders.flatMap((s) => s.transactions).filter((t) => !t.ready).length
         return (
           <>
-            <h1>{total === 0 ? 'Nothing waits on this node.' : `${counted(total, 'transaction')} ${total === 1 ? 'waits' : 'wait'} on this node.`}</h1>
+            <h1>{total === 0 ? 'Nothing waits.' : `${counted(total, 'transaction')} ${total === 1 ? 'waits' : 'wait'}.`}</h1>
             <p class="lead">
               {late > 0
                 ? `${counted(late, 'transaction')} of them cannot go on: an earlier one of the same sender is missing. `
                 : 'Transactions stay here until the log has ordered them, usually for some milliseconds. '}
-              Every node has its own pool.
+              All nodes show the same pool.
             </p>
             {total > 0 && (
               <section>

@@ -80,7 +80,7 @@ function Outside({ hash, tx, status }: { hash: string; tx: Form | null; status: 
       <div class="crumb">Transaction</div>
       <h1>
         {waiting
-          ? 'Waiting in the pool of this node.'
+          ? 'Waiting in the pool.'
           : status.status === 'dropped'
             ? 'Not in any block, and it will not be.'
             : 'This node does not know this transaction.'}
