@@ -148,7 +148,7 @@ func (d *devChain) checkMine(m *cheat.Mine, e consensus.Entry) error {
 func (d *devChain) executeMine(ctx context.Context, done *executed, results []*batchResult, e consensus.Entry, prepared []*preparation) error {
 	mine := prepared[0].command.Mine
 	if results[0].Err = d.checkMine(mine, e); results[0].Err != nil {
-		return nil //nolint:nilerr // the command fails, and the ledger goes on
+		return nil // the command fails, and the ledger goes on
 	}
 	for n := uint64(1); ; n++ {
 		c := *d.cheats.Load()

@@ -179,6 +179,9 @@ func (h *hub) dispatchFrom(next uint64, ev ledger.HeadEvent) uint64 {
 	}
 	for next = h.announced(next, h.subscribed()); next < number; next = h.announced(next+1, h.subscribed()) {
 		missed, ok := h.load(next)
+		if !ok && next > h.backend.CurrentHeader().Number.Uint64() {
+			return next // a development chain has removed the blocks, and announces that next
+		}
 		if !ok {
 			// Only blocks from before an installed snapshot can be missing.
 			h.opts.Logger.Warn("head not announced", "block", next)

@@ -83,6 +83,13 @@ func TestAMillionBlocks(t *testing.T) {
 	require.Equal(t, 0, p.signal(os.Interrupt))
 	p = spawnDev(t, "--datadir", dir)
 	require.Equal(t, middle, p.ask("eth_getBlockByNumber", "0x80000", false))
+
+	// The announcements lag behind, and must not look for each block that is gone.
+	p.ask("eth_newPendingTransactionFilter")
+	p.ask("anvil_mine", 1_000_000_000)
+	p.ask("anvil_reset")
+	require.Contains(t, p.ask("eth_sendTransactionSync", tx), `"blockNumber":"0x1"`)
+	require.Equal(t, 0, p.signal(os.Interrupt))
 }
 
 // TestFlagsOfAnvil checks the flags whose effect test/clients/anvil.test.mjs does not compare.

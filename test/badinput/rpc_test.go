@@ -74,7 +74,7 @@ func TestBadBodies(t *testing.T) {
 		{"block is a float", "application/json", request("eth_getBalance", `[`+address+`,1.5]`), 200, `"code":-32602`},
 		{"block of 100 digits", "application/json", request("eth_getBalance", `[`+address+`,"0x`+strings.Repeat("f", 100)+`"]`), 200, `"code":-32602`},
 		{"block with zeros in front", "application/json", request("eth_getBalance", `[`+address+`,"0x00"]`), 200, `"code":-32602`},
-		{"block of the future", "application/json", request("eth_getBalance", `[`+address+`,"0xffffff"]`), 200, `"code":-32000,"message":"header not found"`},
+		{"block of the future", "application/json", request("eth_getBalance", `[`+address+`,"0xffffff"]`), 200, `"code":-32602,"message":"BlockOutOfRangeError`},
 		{"block hash that is not there", "application/json", request("eth_getBalance", `[`+address+`,{"blockHash":"0x`+strings.Repeat("11", 32)+`"}]`), 200, `"code":-32000,"message":"header for hash not found"`},
 		{"slot too long", "application/json", request("eth_getStorageAt", `[`+address+`,"0x`+strings.Repeat("1", 65)+`","latest"]`), 200, `"code":-32602`},
 		{"transaction hash too short", "application/json", request("eth_getTransactionReceipt", `["0x12"]`), 200, `"code":-32602`},
@@ -97,7 +97,7 @@ func TestBadBodies(t *testing.T) {
 		{"log_read, upside down", "application/json", request("log_read", `["0x2","0x1"]`), 200, `"code":-32602`},
 		{"log_read from 0", "application/json", request("log_read", `["0x0","0x1"]`), 200, `"code":-32602`},
 		{"log_read of the future", "application/json", request("log_read", `["0xffffff","0xfffffff"]`), 200, `"code":-32001`},
-		{"sign for a stranger", "application/json", request("eth_sendTransaction", `[{"from":"0x`+strings.Repeat("11", 20)+`","to":`+address+`}]`), 200, `"code":-32000,"message":"unknown account"`},
+		{"sign for a stranger", "application/json", request("eth_sendTransaction", `[{"from":"0x`+strings.Repeat("11", 20)+`","to":`+address+`}]`), 200, `"code":-32602,"message":"No Signer available"`},
 	}
 	for _, tc := range cases {
 		t.Run(tc.name, func(t *testing.T) {

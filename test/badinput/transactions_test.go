@@ -21,7 +21,7 @@ import (
 func TestBadTransactions(t *testing.T) {
 	t.Setenv("LEDGERD_RPC_ALLOW_UNPROTECTED", "false") // as on every node but a development node
 	home := newHome(t)
-	n := process.Dev(t, process.Binary(t), home)
+	n := process.Dev(t, process.Binary(t), home, "--enable-tx-gas-limit")
 	var c canary
 	c.sing(t, n)
 	to := common.HexToAddress("0x70")
@@ -70,23 +70,23 @@ func TestBadTransactions(t *testing.T) {
 		{"blob", encode(types.MustSignNewTx(senderKey, signer, &types.BlobTx{ChainID: uint256.NewInt(process.ChainID), Nonce: 1, To: to, Gas: 21000, BlobHashes: []common.Hash{{1}}})),
 			-32000, "blob transactions"},
 
-		{"other chain, typed", dynamic(func(tx *types.DynamicFeeTx) { tx.ChainID = common.Big1 }), -32000, "invalid sender"},
-		{"other chain, legacy", encode(types.MustSignNewTx(senderKey, otherSigner, &types.LegacyTx{Nonce: 1, To: &to, Gas: 21000, GasPrice: new(big.Int)})), -32000, "invalid sender"},
+		{"other chain, typed", dynamic(func(tx *types.DynamicFeeTx) { tx.ChainID = common.Big1 }), -32003, "invalid chain id"},
+		{"other chain, legacy", encode(types.MustSignNewTx(senderKey, otherSigner, &types.LegacyTx{Nonce: 1, To: &to, Gas: 21000, GasPrice: new(big.Int)})), -32003, "invalid chain id"},
 		{"unprotected", encode(types.MustSignNewTx(senderKey, types.HomesteadSigner{}, &types.LegacyTx{Nonce: 1, To: &to, Gas: 21000, GasPrice: new(big.Int)})), -32000, "only replay-protected (EIP-155) transactions allowed"},
 		{"no signature", encode(types.NewTx(&types.DynamicFeeTx{ChainID: big.NewInt(process.ChainID), Nonce: 1, To: &to, Gas: 21000})), -32000, "invalid sender"},
 
-		{"nonce used", legacy(func(tx *types.LegacyTx) { tx.Nonce = 0 }), -32000, "nonce too low: next nonce 1, tx nonce 0"},
+		{"nonce used", legacy(func(tx *types.LegacyTx) { tx.Nonce = 0 }), -32003, "nonce too low"},
 		{"nonce at its end", legacy(func(tx *types.LegacyTx) { tx.Nonce = 1<<64 - 1 }), -32000, "nonce has max value"},
-		{"more than it has", legacy(func(tx *types.LegacyTx) { tx.Value = ether(10_001) }), -32000, "insufficient funds for gas * price + value"},
-		{"fee that it does not have", legacy(func(tx *types.LegacyTx) { tx.GasPrice = ether(1) }), -32000, "insufficient funds for gas * price + value"},
-		{"owns nothing", encode(transfer(poor("owns nothing"), 0, to)), -32000, "insufficient funds for gas * price + value"},
+		{"more than it has", legacy(func(tx *types.LegacyTx) { tx.Value = ether(10_001) }), -32003, "Insufficient funds for gas * price + value"},
+		{"fee that it does not have", legacy(func(tx *types.LegacyTx) { tx.GasPrice = ether(1) }), -32003, "Insufficient funds for gas * price + value"},
+		{"owns nothing", encode(transfer(poor("owns nothing"), 0, to)), -32003, "Insufficient funds for gas * price + value"},
 		{"tip above the cap", dynamic(func(tx *types.DynamicFeeTx) { tx.GasTipCap = common.Big1 }), -32000, "max priority fee per gas higher than max fee per gas"},
 		{"too little gas", legacy(func(tx *types.LegacyTx) { tx.Gas = 20_999 }), -32000, "intrinsic gas too low"},
 		{"too little gas for its data", legacy(func(tx *types.LegacyTx) { tx.Gas, tx.Data = 21_000+16*100, noise("data", 100) }), -32000, "insufficient gas for floor data gas cost"},
 		{"more gas than a block", legacy(func(tx *types.LegacyTx) { tx.Gas = 1 << 40 }), -32000, "transaction gas limit too high"},
 		{"more gas than EIP-7825 allows", legacy(func(tx *types.LegacyTx) { tx.Gas = 1<<24 + 1 }), -32000, "transaction gas limit too high"},
 		{"init code too large", legacy(func(tx *types.LegacyTx) { tx.To, tx.Gas, tx.Data = nil, 1<<24, make([]byte, params.MaxInitCodeSize+1) }), -32000, "max initcode size exceeded"},
-		{"larger than 128 KiB", legacy(func(tx *types.LegacyTx) { tx.Gas, tx.Data = 1<<24, make([]byte, 128<<10) }), -32000, "oversized data"},
+		{"larger than 500 KiB", legacy(func(tx *types.LegacyTx) { tx.Gas, tx.Data = 1<<24, make([]byte, 500<<10) }), -32000, "oversized data"},
 		{"no authorization in a 7702", encode(types.MustSignNewTx(senderKey, signer, &types.SetCodeTx{ChainID: uint256.NewInt(process.ChainID), Nonce: 1, To: to, Gas: 100_000})), -32000, "set code tx must have at least one authorization tuple"},
 	}
 	for _, tc := range cases {
@@ -131,9 +131,9 @@ func TestNonces(t *testing.T) {
 	require.JSONEq(t, `{"pending":"0x0","queued":"0x5"}`, string(call(t, n, "txpool_status").Result))
 	require.JSONEq(t, `"0x0"`, string(call(t, n, "eth_getTransactionCount", addressOf(senderKey), "pending").Result), "none is executable")
 
-	call(t, n, "eth_sendRawTransaction", encode(gapped[2])).refused(t, -32000, "already known")
-	call(t, n, "eth_sendRawTransactionSync", encode(gapped[2]), "0x1").refused(t, -32000, "already known")
-	call(t, n, "eth_sendRawTransaction", encode(price(3, 99))).refused(t, -32000, "replacement transaction underpriced")
+	call(t, n, "eth_sendRawTransaction", encode(gapped[2])).refused(t, -32003, "transaction already imported")
+	call(t, n, "eth_sendRawTransactionSync", encode(gapped[2]), "0x1").refused(t, -32003, "transaction already imported")
+	call(t, n, "eth_sendRawTransaction", encode(price(3, 99))).refused(t, -32003, "replacement transaction underpriced")
 	replaced, better := gapped[2], price(3, 110)
 	require.Nil(t, call(t, n, "eth_sendRawTransaction", encode(better)).Error)
 	gapped[2] = better
@@ -158,7 +158,7 @@ func TestNonces(t *testing.T) {
 	testenv.Eventually(t, "the one after the second gap too", func() bool {
 		return strings.Contains(status(price(7, 100)), "included")
 	})
-	call(t, n, "eth_sendRawTransaction", encode(price(7, 200))).refused(t, -32000, "nonce too low: next nonce 8, tx nonce 7")
+	call(t, n, "eth_sendRawTransaction", encode(price(7, 200))).refused(t, -32003, "nonce too low")
 	balance, err := n.Client.BalanceAt(t.Context(), to, nil)
 	require.NoError(t, err)
 	require.EqualValues(t, 8, balance.Uint64(), "each executed once")

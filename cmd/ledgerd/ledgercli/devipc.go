@@ -56,10 +56,11 @@ func serveIPC(ctx context.Context, l net.Listener, url string, logger *slog.Logg
 // relay passes JSON values between conn and a new websocket, until one of them closes.
 func relay(ctx context.Context, conn net.Conn, url string) error {
 	defer conn.Close()
-	ws, _, err := websocket.DefaultDialer.DialContext(ctx, url, nil) //nolint:bodyclose // the websocket owns the connection
+	ws, handshake, err := websocket.DefaultDialer.DialContext(ctx, url, nil)
 	if err != nil {
 		return err
 	}
+	defer handshake.Body.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	var answering sync.WaitGroup
 	defer answering.Wait()
