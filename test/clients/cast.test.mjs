@@ -113,7 +113,7 @@ test('publish of a signed transaction, and its status by ledger_transactionStatu
   assert.deepEqual(JSON.parse(await cast('rpc', 'ledger_transactionStatus', transactionHash)), { status: 'included', blockHash })
   const unknown = `0x${'11'.repeat(32)}`
   assert.deepEqual(JSON.parse(await cast('rpc', 'ledger_transactionStatus', unknown)), { status: 'unknown' })
-  await assert.rejects(cast('publish', raw), (err) => /nonce too low|already known/.test(err.stderr))
+  await assert.rejects(cast('publish', raw), (err) => /nonce too low|already imported/.test(err.stderr))
 })
 
 test('the log below the chain', async () => {

@@ -215,6 +215,7 @@ const ofBoth = {
   },
   async refused(p) {
     const wrong = [{ value: hex(10n ** 30n) }, { gas: '0x10' }, { from: address(0x1234) }]
+    if (!p.hardhat) wrong.push({ gas: hex(1e9) })
     if (p.automine || !p.hardhat) wrong.push({ gasPrice: '0x1' })
     if (p.automine && p.hardhat) wrong.push({ nonce: '0xffffff' }, { chainId: '0x5' }, { maxFeePerGas: hex(1e10), maxPriorityFeePerGas: hex(2e10) })
     for (const field of wrong) assert.equal(await p.send('eth_sendTransaction', { from: senders[0], to: strangers[0], gas: hex(50_000), ...field }), undefined)
