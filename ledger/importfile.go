@@ -146,20 +146,27 @@ func (l *Ledger) genesisAfter(m Move, tail []oldHeader, extends bool) (*genesis.
 	return l.genesis, nil
 }
 
-// stageBlocks imports the blocks into a copy of the store, or into the copy of an interrupted import.
-func (l *Ledger) stageBlocks(ctx context.Context, m Move, g *genesis.Genesis) (added int, err error) {
+// openStaging opens the store of an interrupted import, if it suits g, or else a new copy of the store.
+func (l *Ledger) openStaging(g *genesis.Genesis) (*Ledger, error) {
 	staging := l.dir + importingSuffix
-	staged, err := (*Ledger)(nil), os.ErrNotExist
 	if unfinished(l.dir) != nil {
-		staged, err = Open(staging, g, l.aside())
+		staged, err := Open(staging, g, l.aside())
+		if err == nil {
+			return staged, nil
+		}
+		l.opts.Logger.Warn("the interrupted import does not suit this one, which begins again", "err", err)
 	}
-	if err != nil { // there is no copy, or one of another import
-		if err := errors.Join(os.RemoveAll(staging), l.store.copyTo(staging)); err != nil {
-			return 0, err
-		}
-		if staged, err = Open(staging, g, l.aside()); err != nil {
-			return 0, err
-		}
+	if err := errors.Join(os.RemoveAll(staging), l.store.copyTo(staging)); err != nil {
+		return nil, err
+	}
+	return Open(staging, g, l.aside())
+}
+
+// stageBlocks imports the blocks into the store beside the ledger's.
+func (l *Ledger) stageBlocks(ctx context.Context, m Move, g *genesis.Genesis) (added int, err error) {
+	staged, err := l.openStaging(g)
+	if err != nil {
+		return 0, err
 	}
 	err = readFile(m.Blocks, "importing", m.Progress, func(r *bufio.Reader) (err error) {
 		added, err = staged.Import(ctx, blocksUpTo(r, g.Border().Block))

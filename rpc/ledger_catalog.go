@@ -209,7 +209,7 @@ func transfersIn(l *types.Log) (all []tokenTransfer) {
 		return nil
 	}
 	one := tokenTransfer{
-		Token: l.Address, Kind: kind.String(), To: to, BlockNumber: hexutil.Uint64(l.BlockNumber), Timestamp: hexutil.Uint64(l.BlockTimestamp),
+		Token: l.Address, Kind: kind.String(), To: to, BlockNumber: hexutil.Uint64(l.BlockNumber), Timestamp: hexutil.Uint64(foreign.SecondsOf(l.BlockTimestamp)),
 		TransactionHash: l.TxHash, LogIndex: hexutil.Uint64(l.Index), Amount: (*hexutil.Big)(big.NewInt(1)),
 	}
 	number := func(raw []byte) *hexutil.Big { return (*hexutil.Big)(new(big.Int).SetBytes(raw)) }

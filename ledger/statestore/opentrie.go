@@ -25,8 +25,8 @@ type openTrie struct {
 // its goroutines.
 const directUpdates = 32
 
-// defers counts an update and reports whether it belongs to the batch. An imported block has no
-// batch: its root is checked before Store.Commit, so a failed read would make it look invalid.
+// defers counts an update and reports whether it belongs to the batch. With Options.Wipes there is
+// none, because a block from before Byzantium computes a root after each transaction.
 func (t *openTrie) defers() bool {
 	t.updates++
 	return t.updates > directUpdates && !t.s.opts.Wipes

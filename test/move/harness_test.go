@@ -39,11 +39,11 @@ func exported(t testing.TB, chain string) (blocks []*types.Block) {
 	require.NoError(t, err)
 	for stream := rlp.NewStream(plain, 0); ; {
 		b := new(types.Block)
-		if err := stream.Decode(b); errors.Is(err, io.EOF) {
+		err := stream.Decode(b)
+		if errors.Is(err, io.EOF) {
 			return blocks
-		} else {
-			require.NoError(t, err)
 		}
+		require.NoError(t, err)
 		blocks = append(blocks, b)
 	}
 }

@@ -170,16 +170,16 @@ func (n node) checkReaders(transfers int, last *types.Receipt) {
 	require.NoError(t, conn.QueryRow(t.Context(), "SELECT count(*) FROM chain.logs WHERE time BETWEEN '2020-01-01' AND '2100-01-01'").Scan(&rows))
 	require.Equal(t, transfers, rows)
 
-	testenv.Retry(t, "the catalog has the token", func() error {
-		var listed json.RawMessage
-		if err := n.Client.Client().Call(&listed, "ledger_tokens"); err != nil {
-			return err
-		}
-		if !bytes.Contains(bytes.ToLower(listed), []byte(hexutil.Encode(token[:]))) {
-			return fmt.Errorf("it has %s", listed)
-		}
-		return nil
+	var listed struct {
+		Items []struct{ Timestamp hexutil.Uint64 }
+	}
+	testenv.Retry(t, "the catalog is built", func() error {
+		return n.Client.Client().Call(&listed, "ledger_transfers", map[string]any{"token": token})
 	})
+	require.Len(t, listed.Items, min(transfers, 25))
+	for _, transfer := range listed.Items {
+		require.LessOrEqual(t, uint64(transfer.Timestamp), uint64(time.Now().Add(time.Hour).Unix()), "seconds")
+	}
 }
 
 // TestMoveWithDump: a network begins after the old head, with the state of a dump.

@@ -180,11 +180,19 @@ func (e *Engine) Private(config *params.ChainConfig, tx *types.Transaction) bool
 
 // Seconds returns the time of a block in seconds since 1970. GoQuorum's Raft counts nanoseconds.
 func Seconds(h *types.Header) uint64 {
-	const earliestNano = 1e18 // September 2001
-	if h.Time >= earliestNano && h.Difficulty.Sign() > 0 {
-		return h.Time / 1e9
+	if h.Difficulty == nil || h.Difficulty.Sign() == 0 { // a development chain may have any time
+		return h.Time
 	}
-	return h.Time
+	return SecondsOf(h.Time)
+}
+
+// SecondsOf is Seconds for a timestamp without its header.
+func SecondsOf(timestamp uint64) uint64 {
+	const earliestNano = 1e18 // September 2001
+	if timestamp >= earliestNano {
+		return timestamp / 1e9
+	}
+	return timestamp
 }
 
 func withExtra(h *types.Header, extra []byte) *types.Header {
