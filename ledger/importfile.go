@@ -172,12 +172,13 @@ func (l *Ledger) stageBlocks(ctx context.Context, m Move, g *genesis.Genesis) (a
 		added, err = staged.Import(ctx, blocksUpTo(r, g.Border().Block))
 		return err
 	})
-	if err != nil {
-		err = fmt.Errorf("%s: %w", m.Blocks, err)
-	} else {
-		err = errors.Join(staged.checkBorder(staged.CurrentHeader()), staged.store.db.SyncKeyValue())
+	if last := staged.CurrentHeader().Number.Uint64(); err == nil && last < g.Border().Block {
+		err = fmt.Errorf("%w: it now ends with block %d; the file is read twice, so it must not change or be a pipe", ErrBadBlock, last)
 	}
-	return added, errors.Join(err, staged.Close())
+	if err != nil {
+		return added, errors.Join(fmt.Errorf("%s: %w", m.Blocks, err), staged.Close())
+	}
+	return added, errors.Join(staged.store.db.SyncKeyValue(), staged.Close())
 }
 
 // An oldHeader is a header in the two forms of package foreign.

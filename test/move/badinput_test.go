@@ -4,16 +4,16 @@ import (
 	"bytes"
 	"io/fs"
 	"math/big"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/process"
@@ -114,21 +114,36 @@ func TestBadDumps(t *testing.T) {
 // killed one has stopped.
 func TestKilledImport(t *testing.T) {
 	t.Parallel()
-	genesis, blocks := besuChain(t, testenv.Size(3000, 3000, 50_000), func(int, *core.BlockGen) {})
-	home, export := newHome(t, genesis), file(t, encode(t, blocks...))
-	killed := process.Launch(t, nil, exec.Command(process.Binary(t), "import", "--home", home, export))
-	for ctx := testenv.Context(t); size(staging(home)) < 200<<10; {
-		require.NoError(t, ctx.Err(), "the import has ended before the test could kill it")
-		require.Empty(t, killed.Stderr())
-		time.Sleep(time.Millisecond)
+	genesis, blocks := besuChain(t, testenv.Size(1000, 1000, 50_000), func(int, *core.BlockGen) {})
+	home, export, pipe := newHome(t, genesis), encode(t, blocks...), filepath.Join(t.TempDir(), "pipe")
+	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
+	// halfway starts an import from the pipe, and gives it half of the blocks at its second reading.
+	halfway := func() (*process.Process, *os.File) {
+		p := process.Launch(t, nil, exec.Command(process.Binary(t), "import", "--home", home, pipe))
+		require.NoError(t, os.WriteFile(pipe, export, 0))
+		testenv.Eventually(t, "the import has read the headers", func() bool { return size(staging(home)) > 0 })
+		w, err := os.OpenFile(pipe, os.O_WRONLY, 0)
+		require.NoError(t, err)
+		_, err = w.Write(encode(t, blocks[:len(blocks)/2]...))
+		require.NoError(t, err)
+		return p, w
 	}
+	short, w := halfway()
+	require.NoError(t, w.Close())
+	require.NotZero(t, short.Wait(t, testenv.Timeout))
+	require.Contains(t, short.Stderr(), "the file is read twice")
+	require.NoDirExists(t, staging(home))
+
+	killed, w := halfway()
+	defer w.Close()
+	testenv.Eventually(t, "blocks are on the disk", func() bool { return size(staging(home)) > 200<<10 })
 	killed.Kill()
 	require.Contains(t, refusesToStart(t, home), "an import was interrupted")
 
-	done := importInto(t, home, export)
+	done := importInto(t, home, file(t, export))
 	require.EqualValues(t, len(blocks), done.Block)
 	require.Less(t, done.Blocks, len(blocks))
-	start(t, home).send(new(crypto.CreateAddress(user, 9)), nil)
+	start(t, home).send(&user, nil)
 }
 
 // size returns the bytes of the files in a folder that changes meanwhile.
