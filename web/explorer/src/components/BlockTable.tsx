@@ -40,7 +40,7 @@ export function BlockTable({ rows, more }: { rows: BlockRow[]; more?: boolean })
                       <Engine engine={block.engine} /> <span class="dim">epoch {count(block.epoch ?? '0x0')}</span>
                     </>
                   ) : (
-                    <span class="dim">genesis</span>
+                    <span class="dim">{BigInt(block.number) === 0n ? 'genesis' : 'imported'}</span>
                   )}
                 </td>
               )}

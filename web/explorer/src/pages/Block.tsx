@@ -35,9 +35,18 @@ async function find(id: string): Promise<Found | null> {
   return { block, before: number === 0n ? null : await rpc<Header>('eth_getBlockByNumber', `0x${(number - 1n).toString(16)}`, false) }
 }
 
-/** A block that does not exist yet: the page waits for it. */
+/** A block that the node lacks. If it does not exist yet, the page waits for it. */
 function Ahead({ id }: { id: string }) {
   useTitle(`Block ${id}`)
+  if (id.length !== 66 && BigInt(id) < BigInt(head.value?.number ?? 0)) {
+    return (
+      <>
+        <div class="crumb">Block</div>
+        <h1>This node does not have block {count(BigInt(id))}.</h1>
+        <p class="lead">The network began after it, with the state of another chain.</p>
+      </>
+    )
+  }
   return (
     <>
       <div class="crumb">Block</div>
