@@ -236,10 +236,10 @@ func TestIntakeOverflow(t *testing.T) {
 	require.Len(t, heads, maxIntakeHeads)
 	next := uint64(1)
 	for _, ev := range heads {
-		next = hub.dispatchFrom(next, ev)
+		next = hub.dispatchFrom(t.Context(), next, ev)
 	}
 	require.EqualValues(t, blocks+1, next)
-	require.Equal(t, next, hub.dispatchFrom(next, heads[0]), "an old head is not announced again")
+	require.Equal(t, next, hub.dispatchFrom(t.Context(), next, heads[0]), "an old head is not announced again")
 	require.EqualValues(t, 20, testutil.ToFloat64(server.metrics.reloaded))
 	for _, m := range sub.takeAll() {
 		got = append(got, string(m))

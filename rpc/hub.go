@@ -93,7 +93,7 @@ func (h *hub) run(ctx context.Context) error {
 				events, transactions := h.takeIntake()
 				h.dispatchTransactions(transactions)
 				for _, ev := range events {
-					next = h.dispatchFrom(next, ev)
+					next = h.dispatchFrom(ctx, next, ev)
 				}
 			case <-ctx.Done():
 				return nil
@@ -169,7 +169,7 @@ func (h *hub) takeIntake() (heads []ledger.HeadEvent, txs []*types.Transaction) 
 }
 
 // dispatchFrom announces the blocks from next up to ev's, and returns the number after it.
-func (h *hub) dispatchFrom(next uint64, ev ledger.HeadEvent) uint64 {
+func (h *hub) dispatchFrom(ctx context.Context, next uint64, ev ledger.HeadEvent) uint64 {
 	number := ev.Block.NumberU64()
 	if ev.Rewound {
 		return number + 1
@@ -177,7 +177,7 @@ func (h *hub) dispatchFrom(next uint64, ev ledger.HeadEvent) uint64 {
 	if !h.listened() {
 		next = max(next, number)
 	}
-	for next = h.announced(next, h.subscribed()); next < number; next = h.announced(next+1, h.subscribed()) {
+	for next = h.announced(next, h.subscribed()); next < number && ctx.Err() == nil; next = h.announced(next+1, h.subscribed()) {
 		missed, ok := h.load(next)
 		if !ok && next > h.backend.CurrentHeader().Number.Uint64() {
 			return next // a development chain has removed the blocks, and announces that next
@@ -204,11 +204,16 @@ func (h *hub) listened() bool {
 	return len(h.mu.subscribers)+len(h.mu.waiters) > 0
 }
 
-// subscribed is listened without the requests that wait for a receipt.
+// subscribed reports whether a subscriber wants to hear of heads.
 func (h *hub) subscribed() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return len(h.mu.subscribers) > 0
+	for s := range h.mu.subscribers {
+		if s.onHead != nil {
+			return true
+		}
+	}
+	return false
 }
 
 // load returns the announcement of a stored block.

@@ -367,7 +367,12 @@ const ofBoth = {
     if (!p.hardhat) await p.same('evm_mine')
     await p.same(p.hardhat ? 'evm_revert' : p.any(['evm_revert', 'anvil_revert']), p.any([...p.snapshots.slice(-3), '0xfff']))
     p.drift++
-    if (!p.hardhat) await p.pinFee() // Anvil keeps the base fee of the blocks that it has removed
+    if (!p.hardhat) {
+      // Anvil keeps these fields of the blocks that it has removed.
+      await p.pinFee()
+      await p.cheat('setCoinbase', p.any(strangers))
+      await p.same('evm_setBlockGasLimit', hex(30e6))
+    }
     p.first = Math.min(p.first, (await p.head()).number)
   },
 }
@@ -480,6 +485,7 @@ const ofAnvil = {
     await (p.int(2) ? p.cheat('removePoolTransactions', p.any(senders)) : p.cheat('dropAllTransactions'))
   },
   async reorg(p) {
+    p.snapshots = [] // Anvil loses them
     await p.cheat('mine', '0x4')
     await p.same('anvil_reorg', 1e9, [])
     await p.same('anvil_rollback', 1e9)
