@@ -103,6 +103,16 @@ func (l *Ledger) skipIdle(number uint64) uint64 {
 	return number
 }
 
+// firstIdleWith returns the first header of h's run of idle blocks; h if its block is not idle.
+func (l *Ledger) firstIdleWith(h *types.Header) *types.Header {
+	if l.dev != nil {
+		if run, _ := l.dev.cheats.Load().idleRunOf(h.Number.Uint64()); run != nil {
+			return run.First
+		}
+	}
+	return h
+}
+
 // afterIdle returns the first block after all idle ones; 0 if there are none.
 func (l *Ledger) afterIdle() uint64 {
 	if l.dev != nil {

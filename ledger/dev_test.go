@@ -4,12 +4,14 @@ import (
 	"encoding/json"
 	"math"
 	"math/big"
+	"sync"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/ledger"
@@ -61,7 +63,18 @@ func TestABillionBlocks(t *testing.T) {
 	d.setLogger()
 	d.call(1337, 0)
 	snapshot := d.do(cheat.Command{Snapshot: true}).Snapshot
+	// Fingerprint walks back over the blocks that are executed and not yet published.
+	before, lsn := d.CurrentHeader().Hash(), d.Applied()
+	var asking sync.WaitGroup
+	asking.Go(func() {
+		for d.CurrentHeader().Number.Uint64() < many && t.Context().Err() == nil {
+			digest, err := d.Fingerprint(lsn)
+			assert.NoError(t, err)
+			assert.Equal(t, before, common.Hash(digest))
+		}
+	})
 	start := d.mineMany(cheat.Mine{Blocks: many, Step: 7}).Time
+	asking.Wait()
 	require.EqualValues(t, many+2, d.call(1337, 1).BlockNumber.Uint64())
 
 	readable := func(d *devChain, numbers ...uint64) {

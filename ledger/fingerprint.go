@@ -31,6 +31,7 @@ func (l *Ledger) Fingerprint(lsn consensus.LSN) (consensus.Digest, error) {
 	published := l.CurrentHeader().Number.Uint64()
 	h := l.newest.Load()
 	for h != nil && h.Number.Uint64() > published && l.lsnOf(h) > lsn {
+		h = l.firstIdleWith(h)
 		h = l.GetHeader(h.ParentHash, h.Number.Uint64()-1)
 	}
 	if h != nil && l.lsnOf(h) > lsn {
