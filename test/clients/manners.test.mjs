@@ -365,7 +365,9 @@ const ofBoth = {
   },
   async revert(p) {
     if (!p.hardhat) await p.same('evm_mine')
-    await p.same(p.hardhat ? 'evm_revert' : p.any(['evm_revert', 'anvil_revert']), p.any([...p.snapshots.slice(-3), '0xfff']))
+    const id = p.any([...p.snapshots.slice(-3), '0xfff'])
+    await p.same(p.hardhat ? 'evm_revert' : p.any(['evm_revert', 'anvil_revert']), id)
+    if (!p.hardhat && id !== '0xfff') p.snapshots.length = p.snapshots.indexOf(id) + 1 // Anvil has an error for later ones
     p.drift++
     if (!p.hardhat) {
       // Anvil keeps these fields of the blocks that it has removed.
