@@ -90,6 +90,9 @@ func (n *node) queryLogs(ctx context.Context, crit filters.FilterCriteria) ([]*t
 		if q.To, err = logBound(crit.ToBlock, head); err != nil {
 			return nil, err
 		}
+		if crit.FromBlock != nil && crit.FromBlock.Int64() == gethrpc.EarliestBlockNumber.Int64() {
+			q.From = min(n.firstComplete(), head) // as on a pruned geth
+		}
 		if q.From > q.To {
 			return nil, errInvalidBlockRange
 		}
@@ -100,7 +103,32 @@ func (n *node) queryLogs(ctx context.Context, crit filters.FilterCriteria) ([]*t
 			return nil, tryRange(fmt.Sprintf("query exceeds max block range %d", n.opts.MaxLogBlocks), q.From, q.From+n.opts.MaxLogBlocks-1)
 		}
 	}
+	if err := n.checkComplete(q.From); err != nil {
+		return nil, err
+	}
 	return n.searchLogs(ctx, q)
+}
+
+// firstComplete returns the block from which on the node knows all transactions. It is above 0 on a
+// chain that began with a state dump.
+func (n *node) firstComplete() uint64 {
+	oldest := n.backend.OldestBlock()
+	if oldest == 0 || n.opts.Cheats != nil { // a fork asks the other chain's node
+		return 0
+	}
+	if n.backend.HeaderByNumber(oldest).GasUsed == 0 {
+		return oldest
+	}
+	return oldest + 1
+}
+
+// checkComplete refuses a search from a block before firstComplete, because its answer would lack
+// results without saying so.
+func (n *node) checkComplete(from uint64) error {
+	if first := n.firstComplete(); from < first {
+		return &jsonrpc.Error{Code: codePruned, Message: fmt.Sprintf("pruned history unavailable: this chain began with a state dump, so search from block %d on", first)}
+	}
+	return nil
 }
 
 // logBound resolves an end of a range; the default is the head.

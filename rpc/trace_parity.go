@@ -187,8 +187,8 @@ func (f *traceFilter) lists() [][]common.Address {
 // bounds resolves the range and validates the filter.
 func (f *traceFilter) bounds(n *node) (from, to uint64, err error) {
 	head := n.backend.CurrentHeader().Number.Uint64()
-	to = head
-	if f.FromBlock != nil {
+	from, to = min(n.firstComplete(), head), head
+	if f.FromBlock != nil && f.FromBlock.rpc() != gethrpc.EarliestBlockNumber {
 		from = n.number(f.FromBlock.rpc())
 	}
 	if f.ToBlock != nil {
@@ -212,6 +212,9 @@ func (f *traceFilter) bounds(n *node) (from, to uint64, err error) {
 // are.
 func (api *traceAPI) Filter(ctx context.Context, filter traceFilter) ([]*parityTrace, error) {
 	from, to, err := filter.bounds(api.node)
+	if err == nil {
+		err = api.checkComplete(from)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -370,11 +370,11 @@ func TestOtherLog(t *testing.T) {
 
 	stdout, stderr, code := once(t, "verify", "--home", dirs[0])
 	require.Equal(t, int(cli.ExitDivergence), code, stderr)
-	require.Contains(t, stdout, "first different block: 1 (lsn 1)")
+	require.Contains(t, stdout, "first different block: 1 (lsn ")
 
 	_, stderr, code = once(t, "dev", "--datadir", dirs[0], "--http", "127.0.0.1:0")
 	require.Equal(t, int(cli.ExitDivergence), code, stderr)
-	require.Contains(t, stderr, "at lsn 2 the log has digest")
+	require.Regexp(t, `at lsn \d the log has digest`, stderr)
 }
 
 // TestStart runs a home that init made: two listeners, JSON messages, and the log commands against

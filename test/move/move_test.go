@@ -196,6 +196,12 @@ func TestMoveWithDump(t *testing.T) {
 			require.Zero(t, n.hashOf(done.Block-1), "older blocks are null")
 			receipt := n.checkToken(done.Block)
 			n.checkReaders(1, receipt)
+			var logs []any
+			n.ask(&logs, "eth_getLogs", map[string]string{"fromBlock": "earliest"})
+			require.Len(t, logs, len(receipt.Logs))
+			for _, method := range []string{"eth_getLogs", "trace_filter"} {
+				require.ErrorContains(t, n.Client.Client().Call(&logs, method, map[string]string{"fromBlock": "0x1"}), "pruned history unavailable")
+			}
 			if older := receipt.BlockNumber.Uint64() - 4; older < done.Block {
 				require.Equal(t, blocks[older+1].ParentHash(), n.view(older+4, "olderHash()"))
 			}
