@@ -367,7 +367,19 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 // serveRequests runs the ports and the services.
 func (n *Node) serveRequests(ctx context.Context, started func()) error {
 	g, ctx := errgroup.WithContext(ctx)
-	n.servePorts(ctx, g)
+	// A node without members keeps its first clients waiting until it has applied its log again. Else
+	// they would miss acknowledged writes, and no other node could tell. A long replay is served.
+	openPorts := sync.OnceFunc(func() { n.servePorts(ctx, g) })
+	if n.peers != nil {
+		openPorts()
+	}
+	replaying, replayed := context.WithCancel(ctx)
+	g.Go(func() error {
+		if wait.Sleep(replaying, leaderWait) == nil {
+			openPorts()
+		}
+		return nil
+	})
 	for _, r := range n.runners {
 		g.Go(func() error { return r.Run(ctx) })
 	}
@@ -380,7 +392,9 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 		}
 	})
 	g.Go(func() error {
+		defer openPorts()
 		err := n.catchUp(ctx)
+		replayed()
 		if err != nil && ctx.Err() != nil {
 			return nil // the node was stopped before it had caught up
 		}
@@ -388,6 +402,7 @@ func (n *Node) serveRequests(ctx context.Context, started func()) error {
 			err = n.opts.Prepare(ctx, n)
 		}
 		if err == nil && started != nil {
+			openPorts()
 			started()
 		}
 		return err
