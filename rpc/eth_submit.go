@@ -105,8 +105,8 @@ func (n *node) journal(ctx context.Context) error {
 func (n *node) awaitOrder(ctx context.Context, hash common.Hash) error {
 	bounded, cancel := context.WithDeadline(ctx, jsonrpc.Arrival(ctx).Add(n.opts.SyncTimeout))
 	defer cancel()
-	if n.pool.Await(bounded, hash) != nil {
-		if err := n.journal(ctx); err != nil {
+	if n.pool.Await(bounded, hash) != nil { // also if the node stops
+		if err := n.journal(context.WithoutCancel(ctx)); err != nil {
 			return err
 		}
 	}
@@ -114,7 +114,7 @@ func (n *node) awaitOrder(ctx context.Context, hash common.Hash) error {
 	case ledger.TransactionIncluded:
 		return nil
 	case ledger.TransactionPending, ledger.TransactionInFlight:
-		err := syncTimeoutError(hash, n.opts.SyncTimeout)
+		err := syncTimeoutError(hash, min(n.opts.SyncTimeout, time.Since(jsonrpc.Arrival(ctx)).Round(time.Millisecond)))
 		if s.Reason != "" {
 			err.Message += ": it " + s.Reason
 		}

@@ -152,6 +152,9 @@ func (p *Pool) insert(e *entry, r *reading, decide decision) error {
 // admit is the decision about a client's transaction.
 func (p *Pool) admit(s *sender, sub *submission, read bool) error {
 	e, old := sub.entry, s.pooled(sub.nonce)
+	if !sub.arrived.IsZero() && !p.mayAppend() {
+		return errNoMember
+	}
 	refusal := e.admit(s.account, &s.cost, old)
 	if refusal != nil && !read {
 		return errStale
@@ -194,13 +197,15 @@ func (p *Pool) stampFor(e, old *entry) uint64 {
 }
 
 // mayReplace returns the reason why a client cannot replace old by e, or nil. Where gas is free the
-// same price suffices, as in Besu, because the sender may have no funds for a higher one.
+// same price suffices, as in Besu, because the sender may have no funds for a higher one. But it does
+// not for a replaced transaction, which anybody could send again.
 func (p *Pool) mayReplace(s *sender, old, e *entry) error {
 	if s.ordering(old) {
 		return errReplaceInFlight
 	}
 	baseFee := p.head.Load().BaseFee
-	free := baseFee == nil || baseFee.Sign() == 0
+	reason, _ := p.mu.dropped.Peek(e.hash)
+	free := (baseFee == nil || baseFee.Sign() == 0) && !errors.Is(reason, errReplaced)
 	if outbids(e.tx, old.tx, p.opts.PriceBump) || free && e.tx.GasFeeCapCmp(old.tx) >= 0 && e.tx.GasTipCapCmp(old.tx) >= 0 {
 		return nil
 	}
@@ -227,6 +232,7 @@ func (p *Pool) replace(s *sender, old, e *entry, r *room) error {
 	s.replace(old, e)
 	p.leave(s, old, fmt.Errorf("%w by %v", errReplaced, e.hash))
 	e.announced = old.announced
+	e.replaced = append(old.replaced[max(0, len(old.replaced)+1-maxReplaced):], old.hash)
 	p.accept(s, e, r)
 	if old.announced {
 		p.feed.send([]*types.Transaction{e.tx})

@@ -215,9 +215,9 @@ func (e *entry) outranks(other *entry) bool {
 }
 
 // yields reports whether a sender with executable transactions is left to another node, and keeps
-// the list of these senders.
+// the list of these senders. A copy that has become invalid is not, so that take drops it here too.
 func (p *Pool) yields(s *sender, executable bool) bool {
-	theirs := executable && !s.list[0].own()
+	theirs := executable && !s.list[0].own() && s.list[0].fits(p.head.Load()) == nil
 	if !theirs {
 		s.yielded = time.Time{}
 	} else if s.yielded.IsZero() || s.yieldedAt != s.nonce {

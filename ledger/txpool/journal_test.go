@@ -266,6 +266,10 @@ func TestDamagedJournal(t *testing.T) {
 				_, _, err := parseJournal(damaged)
 				require.ErrorIs(t, err, consensus.ErrCorrupt, "byte %d", at)
 			}
+			last := slices.Clone(file)
+			last[offsets[2]+40]++
+			_, _, damage := parseJournal(last)
+			require.ErrorContains(t, damage, "the last record")
 			file[offsets[1]+20]++
 			fs := withJournal(t, file)
 			_, err := Open(newChain(), Options{FS: fs, Dir: "/"})

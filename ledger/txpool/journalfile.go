@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math/rand/v2"
+	"slices"
 
 	"ledgerd/consensus"
 )
@@ -24,7 +25,7 @@ import (
 // the frame was written.
 //
 // A crash cuts the last frame. A power failure may also leave sectors of zeros between frames, but
-// only after the durable part. Every other bad frame before a good one is damage.
+// only after the durable part. Every other bad frame is damage if it is whole, or if a good one follows.
 const (
 	journalMagic   = "ledgerd pool\n"
 	journalVersion = 1
@@ -86,7 +87,18 @@ func parseJournal(file []byte) (records [][]byte, cut int, err error) {
 	if s.damagedAt(file, at) {
 		return nil, 0, fmt.Errorf("%w: the record at byte %d is damaged, and good records follow", consensus.ErrCorrupt, at)
 	}
+	if isWhole(file, at) {
+		return nil, 0, fmt.Errorf("%w: the last record, at byte %d, is damaged", consensus.ErrCorrupt, at)
+	}
 	return records, len(file) - at, nil
+}
+
+// isWhole reports whether the frame at an offset ends with the file, and has no unwritten sector.
+func isWhole(file []byte, at int) bool {
+	if len(file)-at <= frameBytes || int64(binary.BigEndian.Uint32(file[at+4:])) != int64(len(file)-at-frameBytes) {
+		return false
+	}
+	return !hasZeroSector(append(slices.Clip(file), make([]byte, -len(file)&(sectorBytes-1))...), at)
 }
 
 // damagedAt reports whether the first bad frame is damage, and not the beginning of a cut tail.

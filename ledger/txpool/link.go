@@ -30,6 +30,7 @@ type message struct {
 	Question *question `rlp:"nil"` // a node has one unanswered question at most
 	Answers  bool      // this message and the earlier ones have what the question asked for
 	Head     uint64    // with an answer: the number of the newest published block
+	Takes    bool      // the sending node lets the receiving one append
 }
 
 // A txCopy is a waiting transaction.
@@ -77,6 +78,7 @@ type link struct {
 
 	// Guarded by Pool.mu.
 	member, gives bool          // the other node may vote; it may append
+	takes, tell   bool          // it lets this node append; it has not been told of gives
 	head          uint64        // in its last answer
 	outbox        []common.Hash // transactions to send, if they are still in the pool
 	limit         int           // of outbox
@@ -98,7 +100,7 @@ type round struct {
 
 // link adds a link, and ends an earlier one of the same node and direction. The caller calls serve.
 func (p *Pool) link(ctx context.Context, conn net.Conn, key ed25519.PublicKey, dialled bool) *link {
-	l := &link{pool: p, node: nodeID(key), dialled: dialled, conn: conn, wake: make(chan struct{}, 1)}
+	l := &link{pool: p, node: nodeID(key), dialled: dialled, conn: conn, tell: true, wake: make(chan struct{}, 1)}
 	l.running, l.end = context.WithCancelCause(ctx)
 	roster, gives := p.opts.Network.Roster(), p.opts.Network.MayAppend(key)
 	p.mu.Lock()
@@ -200,9 +202,9 @@ func (l *link) write() error {
 		case <-l.running.Done():
 			return nil
 		}
-		hashes, votes, last := l.takeQueued()
-		for more := len(hashes)+len(votes) > 0 || last.Answers || last.Question != nil; more; {
-			var m message
+		hashes, votes, last, more := l.takeQueued()
+		for more {
+			m := message{Takes: last.Takes}
 			n := min(len(votes), chunkItems)
 			m.Votes, votes = votes[:n], votes[n:]
 			m.Copies, hashes = l.pool.copies(hashes)
@@ -219,7 +221,7 @@ func (l *link) write() error {
 	}
 }
 
-func (l *link) takeQueued() (hashes []common.Hash, votes []vote, last message) {
+func (l *link) takeQueued() (hashes []common.Hash, votes []vote, last message, some bool) {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
 	hashes, votes, l.outbox, l.votes = l.outbox, l.votes, nil, nil
@@ -230,7 +232,9 @@ func (l *link) takeQueued() (hashes []common.Hash, votes []vote, last message) {
 	if l.answer {
 		last.Answers, l.answer, l.asked = true, false, false
 	}
-	return hashes, votes, last
+	some = len(hashes)+len(votes) > 0 || last.Answers || last.Question != nil || l.tell
+	last.Takes, l.tell = l.gives, false
+	return hashes, votes, last, some
 }
 
 // copies returns the transactions for one message, and the remaining hashes.
@@ -295,6 +299,7 @@ func (l *link) converse(m message) error {
 	p := l.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	l.takes = m.Takes
 	if m.Answers {
 		if l.open == nil {
 			return fmt.Errorf("%w: an answer without a question", errProtocol)

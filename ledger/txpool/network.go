@@ -237,9 +237,20 @@ func (p *Pool) tend(stalled bool) (missing []ed25519.PublicKey) {
 
 // grant sets the rights of a link's node.
 func (p *Pool) grant(l *link, gives bool) {
+	if gives != l.gives {
+		l.tell = true
+		wait.Notify(l.wake)
+	}
 	if l.member, l.gives = p.mu.roster.has(l.node), gives; gives {
 		p.mu.givers[l.node] = true
 	}
+}
+
+// mayAppend reports whether this node's transactions can reach the log. A member's can, at least
+// later. An observer, such as a removed member, needs a member that says so. The caller holds mu.
+func (p *Pool) mayAppend() bool {
+	return p.mu.roster.Member || len(p.mu.roster.Members) == 0 ||
+		slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.member && l.takes })
 }
 
 // dial serves a link to a member until it breaks. It calls tried when the link exists or the dial

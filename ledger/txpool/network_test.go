@@ -38,6 +38,7 @@ type town struct {
 	nodes   []*townNode
 	serving sync.WaitGroup
 	outage  atomic.Bool
+	closed  atomic.Bool // observers may not append
 }
 
 func (w *town) quorum() error {
@@ -74,7 +75,9 @@ func (n *townNode) Roster() Roster {
 	return r
 }
 
-func (n *townNode) MayAppend(key ed25519.PublicKey) bool { return !key.Equal(readerKey) }
+func (n *townNode) MayAppend(key ed25519.PublicKey) bool {
+	return !key.Equal(readerKey) && (!n.town.closed.Load() || int(key[0]) < n.town.members)
+}
 
 func (n *townNode) Dial(_ context.Context, key ed25519.PublicKey) (net.Conn, error) {
 	return n.town.nodes[key[0]].accept(n.key)
@@ -366,10 +369,11 @@ func TestReplacementsAgree(t *testing.T) {
 	inTown(t, w, 2, func(t *testing.T, n []*townNode) {
 		u := newUser(1)
 		version := func(i int) *types.Transaction { return u.transfer(1, gas(30_000+uint64(i))) }
-		for i := range 12 { // the last one wins, whatever its hash, and an earlier one may return
-			n[i%5].accepts(version(i % 7))
-			w.wantEverywhere(u, version(i%7))
+		for i := range 12 { // the last one wins, whatever its hash
+			n[i%5].accepts(version(i))
+			w.wantEverywhere(u, version(i))
 		}
+		require.ErrorIs(t, n[0].send(version(10)), txpool.ErrReplaceUnderpriced, "a stranger replays a replaced one")
 		n[2].wantStatus(version(3), StateDropped, "replaced by "+version(4).Hash().Hex())
 
 		var clients sync.WaitGroup
@@ -433,6 +437,67 @@ func TestDropHoldsEverywhereAndAcrossRestarts(t *testing.T) {
 		n[1].start()
 		settle()
 		w.wantEverywhere(u, u.transfer(1), u.transfer(2))
+	})
+}
+
+func TestDropCoversReplacedTransactions(t *testing.T) {
+	w := &town{members: 3}
+	inTown(t, w, 0, func(t *testing.T, n []*townNode) {
+		u := newUser(1)
+		replacement := u.transfer(1, gas(30_000))
+		n[0].accepts(u.transfer(1))
+		synctest.Wait()
+		n[0].kill()
+		n[1].accepts(replacement)
+		require.NoError(t, n[2].drops(replacement))
+		n[0].start()
+		settle()
+		w.wantEverywhere(u)
+	})
+}
+
+func TestDropOfARelayedCopyNeedsVotesToo(t *testing.T) {
+	inTown(t, &town{members: 4, mayLie: 1}, 0, func(t *testing.T, n []*townNode) {
+		tx := newUser(1).transfer(1)
+		n[0].accepts(tx)
+		synctest.Wait()
+		n[0].kill()
+		n[1].kill()
+		n[1].start()
+		require.ErrorContains(t, n[1].drops(tx), "1 more")
+		require.NoError(t, n[2].drops(tx))
+	})
+}
+
+func TestEveryNodeDropsWhatHasBecomeInvalid(t *testing.T) {
+	w := &town{members: 2}
+	inTown(t, w, 0, func(t *testing.T, n []*townNode) {
+		u := newUser(1)
+		n[0].accepts(u.transfer(1, gas(100_000)))
+		synctest.Wait()
+		for _, at := range n {
+			a := at.state.execute([]*types.Transaction{u.transfer(0)})
+			a.Header = types.CopyHeader(a.Header)
+			a.Header.GasLimit = 50_000
+			at.Applied(a)
+			require.Nil(t, at.takeAll())
+		}
+		w.wantEverywhere(u)
+	})
+}
+
+func TestObserverPromisesOnlyWhatAMemberTakes(t *testing.T) {
+	w := &town{members: 1}
+	inTown(t, w, 1, func(t *testing.T, n []*townNode) {
+		u := newUser(1)
+		w.closed.Store(true)
+		settle()
+		require.ErrorIs(t, n[1].send(u.transfer(0)), errNoMember)
+		w.closed.Store(false)
+		settle()
+		n[1].accepts(u.transfer(0))
+		n[0].kill()
+		require.ErrorIs(t, n[1].send(u.transfer(1)), errNoMember)
 	})
 }
 

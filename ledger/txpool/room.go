@@ -41,7 +41,12 @@ type custody struct {
 	sent  bool          // another node has it, or may have it
 	joint bool          // several nodes have promised it
 	left  chan struct{} // closed when it leaves the pool; nil until Await needs it
+	// replaced has the newest transactions for this nonce that this one has replaced.
+	replaced []common.Hash
 }
+
+// maxReplaced is the largest length of custody.replaced.
+const maxReplaced = 4
 
 // own reports whether this node has promised the transaction. All others are copies.
 func (c *custody) own() bool { return c.room.node == self }

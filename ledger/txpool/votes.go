@@ -45,7 +45,7 @@ func (p *Pool) DropEverywhere(ctx context.Context, hash common.Hash) (bool, erro
 	return err == nil, err
 }
 
-// voteAgainst casts this node's vote. The error says why the transaction is still in the pool.
+// voteAgainst casts this node's vote. The error says why other nodes keep the transaction.
 func (p *Pool) voteAgainst(hash common.Hash) (voted bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -58,13 +58,16 @@ func (p *Pool) voteAgainst(hash common.Hash) (voted bool, err error) {
 	case p.mu.senders[e.from].ordering(e):
 		return false, errDropInFlight
 	}
-	p.tally(self, vote{hash, max(e.stamp, uint64(p.opts.Now().UnixNano()))})
-	if p.mu.all[hash] == nil {
-		return true, nil
+	// A node that is down may still have a transaction that e has replaced.
+	for _, hash := range append(slices.Clip(e.replaced), hash) {
+		p.tally(self, vote{hash, max(e.stamp, uint64(p.opts.Now().UnixNano()))})
 	}
 	stamps := p.stampsAgainst(hash)
 	older, _ := slices.BinarySearch(stamps, e.stamp)
-	return true, fmt.Errorf("members may lie, so the drop needs the same call on %d more of them", p.mu.roster.MayLie+1-len(stamps[older:]))
+	if missing := p.mu.roster.MayLie + 1 - len(stamps[older:]); missing > 0 && (!e.own() || e.joint) {
+		return true, fmt.Errorf("members may lie, so the drop needs the same call on %d more of them", missing)
+	}
+	return true, nil
 }
 
 // tally counts a member's vote, and drops the transaction if that suffices. A member repeats a vote
