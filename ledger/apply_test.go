@@ -8,12 +8,15 @@ import (
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/txpool"
+	"ledgerd/vm"
 )
 
 // applyBatch applies the next entry, with these transactions, and returns the receipts of the head.
@@ -90,4 +93,18 @@ func TestDeleteAccountWithStorage(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A sponsor's transaction uses the nonce for which a pooled transaction waits (EIP-7702).
+func TestAuthorizationFillsAGap(t *testing.T) {
+	l := open(t, t.TempDir(), ledger.Options{})
+	defer l.Close()
+	waiting, err := vm.DecodeTransaction(sign(0, &types.LegacyTx{Nonce: 1, Gas: 21_000, To: new(address(2))}))
+	require.NoError(t, err)
+	require.NoError(t, l.Pool().Add(waiting))
+	authorization, err := types.SignSetCode(key(0), types.SetCodeAuthorization{Address: emitterAddress})
+	require.NoError(t, err)
+	applyBatch(t, l, sign(1, &types.SetCodeTx{ChainID: uint256.NewInt(1337), Gas: 100_000, To: address(2), AuthList: []types.SetCodeAuthorization{authorization}}))
+	require.EqualValues(t, 2, l.Pool().Nonce(address(0)))
+	require.Equal(t, txpool.StatePending, l.Pool().Status(waiting.Hash()).State)
 }

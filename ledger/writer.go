@@ -118,7 +118,7 @@ func (l *Ledger) publish(b *executed) {
 	if b.imported { // there are no clients yet
 		return
 	}
-	l.pool.Applied(txpool.Applied{Header: l.show(*next, header), Included: b.block.Transactions(), Skipped: b.skipped})
+	l.pool.Applied(txpool.Applied{Header: l.show(*next, header), Included: b.block.Transactions(), Skipped: b.skipped, Touched: b.touched})
 	l.metrics.transactions.Add(float64(len(b.block.Transactions())))
 	l.metrics.gas.Add(float64(b.block.GasUsed()))
 	position, _ := l.positionOf(header)

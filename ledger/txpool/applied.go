@@ -21,6 +21,8 @@ type Applied struct {
 	Included []*types.Transaction
 	// Skipped are the transactions that were not valid at their turn.
 	Skipped []Skipped
+	// Touched are the accounts that each included transaction has involved (vm.Result.Touched).
+	Touched [][]common.Address
 }
 
 // Skipped is a transaction that was not valid at its turn.
@@ -46,10 +48,21 @@ type Skipped struct {
 //	anything else: permissions, gas, type  dropped as permanently invalid
 //
 // A nonce can also advance without a transaction of the account: by an EIP-7702 authorization, or
-// when the account's delegated code creates a contract. The pool is not notified of that, but
-// discovers it through the first two reasons.
+// when the account's delegated code creates a contract. The pool discovers that through the first
+// two reasons. A sender that waits for its next nonce has nothing to skip, so Applied reads its nonce
+// if a transaction has touched it.
 func (p *Pool) Applied(a Applied) {
 	defer p.writeRewindable()
+	if gapped := p.apply(a); len(gapped) > 0 {
+		if err := p.Changed(gapped...); err != nil {
+			p.opts.Logger.Error("read the nonces of waiting senders", "err", err)
+		}
+	}
+}
+
+// apply does the work of Applied that needs no state. It returns the touched senders that wait for
+// their next nonce.
+func (p *Pool) apply(a Applied) (gapped []common.Address) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.head.Store(a.Header)
@@ -84,6 +97,18 @@ func (p *Pool) Applied(a Applied) {
 	}
 	p.expire(now)
 	p.signal(true)
+	if p.mu.counts.queued == 0 {
+		return nil
+	}
+	for _, accounts := range a.Touched {
+		for _, address := range accounts {
+			if s := p.mu.senders[address]; s != nil && s.ready == 0 && s.flight == nil {
+				gapped = append(gapped, address)
+			}
+		}
+	}
+	slices.SortFunc(gapped, common.Address.Cmp)
+	return slices.Compact(gapped)
 }
 
 // announceUnseen announces the transactions of a block that reach this node only now.
@@ -114,7 +139,7 @@ func (p *Pool) writeRewindable() {
 }
 
 // Changed tells the pool that accounts have changed in another way than Applied says; without
-// addresses, any account. Only a development chain does that. The state must not change meanwhile.
+// addresses, any account. The state must not change meanwhile.
 func (p *Pool) Changed(addresses ...common.Address) error {
 	if len(addresses) == 0 {
 		p.mu.Lock()
