@@ -255,7 +255,7 @@ func newBlockRun(x *Executor, st *state.StateDB, header *types.Header, limits Li
 }
 
 func (r *blockRun) newEVM() {
-	r.evm = gethvm.NewEVM(r.ctx, &r.accounts, r.x.config, gethvm.Config{})
+	r.evm = gethvm.NewEVM(r.ctx, r.x.paying(&r.accounts, r.header), r.x.config, gethvm.Config{})
 	r.evm.SetJumpDestCache(r.x.jumpDests)
 }
 
@@ -334,7 +334,7 @@ func (r *blockRun) finish(body *types.Body) error {
 	if !r.x.signed(h) {
 		r.endAsEthereum(body)
 	} else if reward := r.x.prefix.Engine.Reward(h); reward != nil {
-		r.st.AddBalance(r.ctx.Coinbase, reward, tracing.BalanceIncreaseRewardMineBlock)
+		r.evm.StateDB.AddBalance(r.ctx.Coinbase, reward, tracing.BalanceIncreaseRewardMineBlock)
 	}
 	r.GasUsed = r.gas.Used()
 	h.GasUsed, h.Root = r.GasUsed, r.st.IntermediateRoot(r.rules)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/big"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -90,6 +91,30 @@ func (x *Executor) enter(st *state.StateDB, h *types.Header) *types.Header {
 	}
 	x.Install(st, h.Number.Uint64()-1)
 	return h
+}
+
+// paying returns st as the EVM of h's block must see it: the fees and the reward go to the block's
+// beneficiary, which may differ from the coinbase.
+func (x *Executor) paying(st gethvm.StateDB, h *types.Header) gethvm.StateDB {
+	if x.signed(h) {
+		if to := x.prefix.Engine.Beneficiary(h); to != nil {
+			return redirected{st, *to}
+		}
+	}
+	return st
+}
+
+type redirected struct {
+	gethvm.StateDB
+	beneficiary common.Address
+}
+
+// AddBalance implements gethvm.StateDB.
+func (r redirected) AddBalance(to common.Address, amount *uint256.Int, reason tracing.BalanceChangeReason) uint256.Int {
+	if reason == tracing.BalanceIncreaseRewardTransactionFee || reason == tracing.BalanceIncreaseRewardMineBlock {
+		to = r.beneficiary
+	}
+	return r.StateDB.AddBalance(to, amount, reason)
 }
 
 // Install creates the contracts of a ledger in st if it is the state after the last block of the

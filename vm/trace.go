@@ -26,6 +26,7 @@ type Rerun struct {
 	x      *Executor
 	st     *state.StateDB
 	block  *types.Block
+	header *types.Header // of block
 	ctx    gethvm.BlockContext
 	signer types.Signer
 	gas    *core.GasPool
@@ -46,7 +47,7 @@ func (x *Executor) Rerun(ctx context.Context, st *state.StateDB, block *types.Bl
 	signed := x.signed(header)
 	header = x.enter(st, header)
 	r := &Rerun{
-		x: x, st: st, block: block,
+		x: x, st: st, block: block, header: block.Header(),
 		ctx:    core.NewEVMBlockContext(header, x.chain, &header.Coinbase),
 		signer: x.SignerOf(header.Number, header.Time),
 		gas:    core.NewGasPool(header.GasLimit),
@@ -89,7 +90,7 @@ func (r *Rerun) newEVM(hooks *tracing.Hooks) *gethvm.EVM {
 	if hooks != nil {
 		st = state.NewHookedState(r.st, hooks)
 	}
-	evm := gethvm.NewEVM(r.ctx, st, r.x.config, gethvm.Config{Tracer: hooks})
+	evm := gethvm.NewEVM(r.ctx, r.x.paying(st, r.header), r.x.config, gethvm.Config{Tracer: hooks})
 	evm.SetJumpDestCache(r.x.jumpDests)
 	return evm
 }

@@ -63,6 +63,23 @@ func TestMoveWithBlocks(t *testing.T) {
 	}
 }
 
+// TestBeneficiaryOfGoQuorum: a fixed account gets the fees and rewards, while contracts see the
+// proposer as the coinbase.
+func TestBeneficiaryOfGoQuorum(t *testing.T) {
+	t.Parallel()
+	home, blocks := newHome(t, genesisOf("paid")), exported(t, "paid")
+	importInto(t, home, "testdata/paid/blocks.rlp.gz")
+	n := start(t, home, "LEDGERD_RPC_NAMESPACES=eth,debug")
+	last := len(blocks) - 1
+	for len(blocks[last].Transactions()) == 0 {
+		last--
+	}
+	require.Equal(t, common.BytesToHash(validator[:]), n.view(uint64(last), "coinbase()"))
+	var roots []common.Hash
+	n.ask(&roots, "debug_intermediateRoots", n.hashOf(uint64(last)))
+	require.Equal(t, []common.Hash{blocks[last].Root()}, roots, "a trace pays the same account")
+}
+
 // startWithAll starts a node with tracers and SQL. The node's URL for SQL has a password.
 func startWithAll(t *testing.T, home string) node {
 	roles, address := filepath.Join(home, "roles"), testenv.FreeAddress(t)

@@ -7,7 +7,7 @@
 //	           seals, which differ from node to node
 //	hashed     without these two, so that keccak(RLP) is the hash that the client gave the block.
 //	           The ledger stores this form, and types.Header.Hash is then right everywhere
-//	executed   as go-ethereum's EVM must see it: the coinbase is the account that gets the fees,
+//	executed   as go-ethereum's EVM must see it: the coinbase is the one that contracts have seen,
 //	           and the difficulty is 0 from Shanghai on
 //
 // The extraData of a BFT header shows its protocol, so a chain may have changed the protocol:

@@ -114,23 +114,32 @@ func (e *Engine) Executed(config *params.ChainConfig, h *types.Header) *types.He
 		return h
 	}
 	executed := types.CopyHeader(h)
-	executed.Coinbase = e.beneficiary(h)
+	executed.Coinbase = e.coinbase(h)
 	if config.IsShanghai(h.Number, h.Time) { // go-ethereum has these forks only after the merge
 		executed.Difficulty = new(big.Int)
 	}
 	return executed
 }
 
-// beneficiary returns the account that gets the fees and the reward. Block 0 has no seal, so its
-// coinbase counts.
-func (e *Engine) beneficiary(h *types.Header) common.Address {
-	if _, fixed, _ := e.at(h); fixed != (common.Address{}) {
+// coinbase returns the result of the instruction COINBASE. Block 0 has no seal, so its coinbase
+// counts.
+func (e *Engine) coinbase(h *types.Header) common.Address {
+	if _, fixed, _ := e.at(h); fixed != (common.Address{}) && !e.GoQuorum {
 		return fixed
 	}
 	if author, err := e.author(h); err == nil {
 		return author
 	}
 	return h.Coinbase
+}
+
+// Beneficiary returns the account that gets the fees and the reward of a signed block, or nil if
+// the proposer gets them. Besu shows that account to contracts as the coinbase; GoQuorum does not.
+func (e *Engine) Beneficiary(h *types.Header) *common.Address {
+	if _, fixed, _ := e.at(h); fixed != (common.Address{}) {
+		return &fixed
+	}
+	return nil
 }
 
 // author returns the proposer of a block. Clique and Istanbul use the coinbase for votes.
@@ -147,7 +156,7 @@ func (e *Engine) author(h *types.Header) (common.Address, error) {
 	return signerOf(crypto.Keccak256(withExtra(h, x.hashed()).Hash().Bytes()), seal)
 }
 
-// Reward returns the wei that a signed block pays to the coinbase of its executed form, or nil.
+// Reward returns the wei that a signed block pays to its beneficiary, or nil.
 func (e *Engine) Reward(h *types.Header) *uint256.Int {
 	reward, _, _ := e.at(h)
 	if reward.IsZero() {

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Makes the chains in bft/ and raft/ with GoQuorum 24.4, whose program is the argument. It uses the ports 23001 to 23003.
+# Makes the chains in bft/, paid/ and raft/ with GoQuorum 24.4, whose program is the argument. It uses the ports 23001 to 23003.
 #
 # bft    Istanbul, and QBFT with a reward from block 12 on. Gas has a price. A second validator is voted in. The last
 #        transaction deploys 30,000 bytes.
+# paid   QBFT whose fees, and rewards up to block 3, go to a fixed account.
 # raft   timestamps in nanoseconds.
 set -euo pipefail
 geth=$(realpath "$1")
@@ -50,6 +51,9 @@ run bft 1000 "
   send(null, '0x6175306000f3');
   admin.sleepBlocks(1)"
 "$geth" --datadir "$work/bft1" --cache.preimages dump "$("$geth" --datadir "$work/bft1" --maxpeers 0 --port 23001 --nodiscover --exec eth.blockNumber console 2>>"$work/log")" >bft/dump.json 2>>"$work/log"
+
+start paid 1 --mine
+run paid 1000 "while (eth.blockNumber < 4) transfer(); transfer()"
 
 start raft 1 --raft --raftport 23003
 run raft 0 "for (var i = 0; i < 5; i++) transfer()"
