@@ -61,14 +61,13 @@ func (l *Ledger) ImportFiles(ctx context.Context, m Move) (done Imported, err er
 	if l.genesis.Ledger.Prefix == nil {
 		return done, errNoPrefix
 	}
-	before, staging := l.genesis.Border(), l.dir+importingSuffix
+	staging := l.dir + importingSuffix
 	extends := l.checkBorder(l.CurrentHeader()) == nil
 	tail, err := l.readTail(ctx, m, extends)
 	if err != nil {
 		return done, fmt.Errorf("%s: %w", m.Blocks, err)
 	}
-	head := tail[len(tail)-1].hashed
-	if known := l.HeaderByHash(head.Hash()) != nil && head.Number.Uint64() <= before.Block; extends && known && before.Dump == (m.State != "") {
+	if extends && l.repeats(m, tail) {
 		return importedOf(l.genesis, 0, os.RemoveAll(staging))
 	}
 	g, err := l.genesisAfter(m, tail, extends)
@@ -96,6 +95,15 @@ func (l *Ledger) ImportFiles(ctx context.Context, m Move) (done Imported, err er
 	return importedOf(g, added, replaceDir(l.dir, staging))
 }
 
+// repeats reports whether an import that ends with tail would add nothing to the ledger.
+func (l *Ledger) repeats(m Move, tail []oldHeader) bool {
+	border, head := l.genesis.Border(), tail[len(tail)-1].hashed
+	if border.Dump { // the number of headers is in the network id, which is final once the log has begun
+		return m.State != "" && head.Hash() == border.Hash && (uint64(len(tail)-1) == border.Ancestors || l.Applied() > 0)
+	}
+	return m.State == "" && head.Number.Uint64() <= border.Block && l.HeaderByHash(head.Hash()) != nil
+}
+
 func importedOf(g *genesis.Genesis, blocks int, failed error) (Imported, error) {
 	id, err := g.NetworkID()
 	return Imported{blocks, g.Border().Block, g.Border().Hash, id}, errors.Join(failed, err)
@@ -120,14 +128,19 @@ func (l *Ledger) genesisAfter(m Move, tail []oldHeader, extends bool) (*genesis.
 	before, after := l.genesis.Border(), l.genesis.BorderAt(tail[len(tail)-1].hashed)
 	if after.Dump = m.State != ""; after.Dump {
 		after.Ancestors = uint64(len(tail) - 1)
+		if err := foreign.CheckForks(l.genesis.Config, tail[len(tail)-1].hashed); err != nil {
+			return nil, fmt.Errorf("%s: block %d: %w: %w", m.Blocks, after.Block, ErrBadBlock, err)
+		}
 	}
 	switch {
 	case before.Dump && !after.Dump:
 		return nil, fmt.Errorf("the network begins with a dump of the state after block %d, so the import needs --state", before.Block)
 	case extends && l.Applied() > 0:
 		return nil, fmt.Errorf("the log has continued the chain after block %d; import into a new home", before.Block)
+	case extends && after.Dump && !before.Dump && before.Block > 0:
+		return nil, fmt.Errorf("the home has the blocks up to %d, which a dump would discard; import the dump into a new home", before.Block)
 	case extends && !after.Dump && after.Block <= before.Block:
-		return nil, fmt.Errorf("%s: block %d (%v): %w: the chain has another block %[2]d%[5]s", m.Blocks, after.Block, after.Hash, ErrBadBlock, otherGenesis(after.Block))
+		return nil, fmt.Errorf("%s: block %d (%v): %w: the chain has another block %[2]d", m.Blocks, after.Block, after.Hash, ErrBadBlock)
 	case after.Block == 0:
 		return nil, fmt.Errorf("%s ends with block 0, whose state is in the genesis file", m.Blocks)
 	case extends:
@@ -198,13 +211,19 @@ func (l *Ledger) readTail(ctx context.Context, m Move, extends bool) (tail []old
 	err = readFile(m.Blocks, "reading", m.Progress, func(r *bufio.Reader) error {
 		if start, _ := r.Peek(1); string(start) == "{" && m.State != "" {
 			head, err := headerOfJSON(engine, r)
+			if err != nil {
+				return err
+			}
 			tail = []oldHeader{head}
-			return err
+			return l.checkOrigin(head.hashed)
 		}
 		for raw, err := range itemsOf(r) {
 			var h oldHeader
 			if err = errors.Join(err, ctx.Err()); err == nil {
 				h, err = nextHeader(engine, raw, tail)
+			}
+			if err == nil {
+				err = l.checkOrigin(h.hashed)
 			}
 			if err != nil {
 				return err
@@ -219,6 +238,18 @@ func (l *Ledger) readTail(ctx context.Context, m Move, extends bool) (tail []old
 		err = errors.New("the file has no blocks")
 	}
 	return tail, err
+}
+
+// checkOrigin returns an error if h is block 0 or 1 of a chain with another genesis.
+func (l *Ledger) checkOrigin(h *types.Header) error {
+	origin := h.ParentHash
+	if h.Number.Sign() == 0 {
+		origin = h.Hash()
+	}
+	if h.Number.Cmp(common.Big1) <= 0 && origin != l.first.Hash() {
+		return fmt.Errorf("%w: the file's block 0 is %v, and the home's is %v%s", ErrBadBlock, origin, l.first.Hash(), otherGenesis(0))
+	}
+	return nil
 }
 
 // nextHeader decodes the header of a block, which must follow the tail.
@@ -278,17 +309,17 @@ func itemsOf(r *bufio.Reader) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		stream := rlp.NewStream(r, 0)
 		for i := 0; ; i++ {
-			_, size, err := stream.Kind()
-			if errors.Is(err, io.EOF) {
+			if _, err := r.Peek(1); errors.Is(err, io.EOF) { // Kind gives io.EOF also for a cut
 				return
 			}
+			_, size, err := stream.Kind()
 			var raw []byte
 			if err == nil && size > maxImportedBlock {
 				err = fmt.Errorf("%d bytes, at most %d", size, maxImportedBlock)
 			} else if err == nil {
 				raw, err = stream.Raw()
 			}
-			if errors.Is(err, io.ErrUnexpectedEOF) {
+			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 				err = fmt.Errorf("%w: the file is cut off after %d blocks", ErrBadBlock, i)
 			} else if err != nil {
 				err = fmt.Errorf("%w: item %d of the file is not a block: %w", ErrBadBlock, i, err)

@@ -61,6 +61,8 @@ func TestBadBlocks(t *testing.T) {
 		"no blocks":     {blocks: read(t, genesisOf("clique")), want: "is not a block"},
 		"cut":           {blocks: whole[:len(whole)-9], want: "the file is cut off after 64 blocks"},
 		"cut gzip":      {blocks: compressed[:len(compressed)/2], want: "the file is cut off"},
+		"cut length":    {blocks: slices.Concat(whole, whole[:2]), want: "the file is cut off after 65 blocks"},
+		"cut trailer":   {blocks: compressed[:len(compressed)-8], want: "the file is cut off after 65 blocks"},
 		"gap":           {blocks: encode(t, slices.Concat(blocks[:9], blocks[10:])...), want: "block 10: bad block: it follows block 8 in the file, so there is a gap"},
 		"late start":    {blocks: encode(t, blocks[9:]...), want: "the block before it is missing, the chain ends with block 0"},
 		"wrong parent":  {blocks: withChanged(t, blocks, 9, func(h *types.Header) { h.ParentHash[0]++ }), want: "block 9: bad block: its parent is"},
@@ -101,7 +103,18 @@ func TestBadDumps(t *testing.T) {
 		"no dump":            {head, []byte("[]"), "it is not a dump"},
 		"head of other JSON": {[]byte(`{"result": null}`), dump, "it is not a block of eth_getBlockByNumber"},
 	})
-	importInto(t, home, "--state", file(t, dump), file(t, encode(t, blocks[60:]...)))
+	short := importInto(t, home, "--state", file(t, dump), file(t, head))
+	require.NotEqual(t, short.Network, importInto(t, home, "--state", file(t, dump), file(t, encode(t, blocks[60:]...))).Network, "more headers")
+
+	withBlocks := newHome(t, genesisOf("clique"))
+	importInto(t, withBlocks, file(t, encode(t, blocks[:3]...)))
+	require.Contains(t, fails(t, "import", "--home", withBlocks, "--state", file(t, dump), file(t, head)), "which a dump would discard")
+
+	refuses(t, genesisOf("raft"), map[string]badImport{
+		"another block 0": {encode(t, blocks...), dump, "the genesis of another chain"},
+		"another parent":  {encode(t, blocks[1:]...), dump, "the genesis of another chain"},
+		"other forks":     {head, dump, "contradicts londonBlock"},
+	})
 
 	refuses(t, filepath.Join(home, "genesis.json"), map[string]badImport{
 		"blocks for a network with a dump": {blocks: encode(t, blocks...), want: "the import needs --state"},

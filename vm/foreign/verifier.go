@@ -52,20 +52,29 @@ func (e *Engine) NewVerifier(chain Chain, head *types.Header) (v *Verifier, err 
 // Verify checks the hashed header of the next block, with the result of Signers. After an error the
 // verifier must not be used.
 func (v *Verifier) Verify(parent, h *types.Header, signers []common.Address) error {
-	config := v.chain.Config()
+	forks := CheckForks(v.chain.Config(), h)
 	switch {
 	case h.Difficulty.Sign() == 0 || parent.Difficulty.Sign() == 0 && parent.Number.Sign() > 0:
 		return fmt.Errorf("it has the difficulty %v after %v, and the genesis names no change to proof of stake", h.Difficulty, parent.Difficulty)
 	case h.Time < parent.Time:
 		return fmt.Errorf("its timestamp %d is before its parent's, %d", h.Time, parent.Time)
-	case config.IsLondon(h.Number) != (h.BaseFee != nil):
-		return fmt.Errorf("its base fee is %v, which contradicts londonBlock in the genesis", h.BaseFee)
-	case config.IsCancun(h.Number, h.Time) != (h.ExcessBlobGas != nil):
-		return errors.New("its fields for blobs contradict cancunTime in the genesis")
+	case forks != nil:
+		return forks
 	case v.engine.Kind == Clique:
 		return v.clique.verify(h, signers[0])
 	case v.engine.Kind == BFT:
 		return v.verifyBFT(parent, h, signers)
+	}
+	return nil
+}
+
+// CheckForks returns an error if the fields of a header show other forks than config has there.
+func CheckForks(config *params.ChainConfig, h *types.Header) error {
+	switch {
+	case config.IsLondon(h.Number) != (h.BaseFee != nil):
+		return fmt.Errorf("its base fee is %v, which contradicts londonBlock in the genesis", h.BaseFee)
+	case config.IsCancun(h.Number, h.Time) != (h.ExcessBlobGas != nil):
+		return errors.New("its fields for blobs contradict cancunTime in the genesis")
 	}
 	return nil
 }
