@@ -103,16 +103,17 @@ func Parse(data []byte) (*Genesis, error) {
 // taken over, changed and left out. Any other file gets the missing system contracts, predeployed
 // tools and permissions.
 func ParseForInit(data []byte) (g *Genesis, notes []string, err error) {
-	g, ours, err := decode(tidy(data))
-	if err != nil {
-		return nil, nil, err
-	}
 	var file struct{ Config map[string]json.RawMessage }
 	if err := json.Unmarshal(data, &file); err != nil {
 		return nil, nil, fmt.Errorf("genesis: %w", err)
 	}
-	a := adoption{Genesis: g}
+	var a adoption
 	a.read(file.Config)
+	g, ours, err := decode(a.withoutMalformed(tidy(data)))
+	if err != nil {
+		return nil, nil, errors.Join(append(a.problems, err)...)
+	}
+	a.Genesis = g
 	imported := g.Ledger.Imported || a.client.kind() != foreign.Ethereum || g.Difficulty.Sign() > 0 || !ours && vm.ValidateChainConfig(g.Config) != nil
 	g.Ledger.Imported = false
 	switch {
@@ -133,7 +134,8 @@ func ParseForInit(data []byte) (g *Genesis, notes []string, err error) {
 	return g, a.notes, nil
 }
 
-// decode parses data and reports whether the file has one of our sections.
+// decode parses data and reports whether the file has the section network, as all files of
+// ledgerd do.
 func decode(data []byte) (g *Genesis, ours bool, err error) {
 	g = new(Genesis)
 	if err := json.Unmarshal(data, &g.Genesis); err != nil {
@@ -156,7 +158,7 @@ func decode(data []byte) (g *Genesis, ours bool, err error) {
 			return nil, false, fmt.Errorf("genesis: section ledger: %w", err)
 		}
 	}
-	return g, file["network"] != nil || file["ledger"] != nil, nil
+	return g, file["network"] != nil, nil
 }
 
 func (g *Genesis) ensureDefaults() {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/math"
+	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
@@ -131,6 +132,38 @@ func (a *adoption) read(config map[string]json.RawMessage) {
 	}
 }
 
+// withoutMalformed objects to each value that go-ethereum cannot decode, and returns the file without
+// these values. go-ethereum stops at the first one, and does not name its key.
+func (a *adoption) withoutMalformed(data []byte) []byte {
+	if json.Unmarshal(data, new(core.Genesis)) == nil {
+		return data
+	}
+	return a.sift(data, "", "%s")
+}
+
+// sift is withoutMalformed for the object at a path. The format place puts a key with its value
+// there.
+func (a *adoption) sift(text []byte, path, place string) []byte {
+	var object map[string]json.RawMessage
+	if json.Unmarshal(text, &object) != nil {
+		return text
+	}
+	for _, key := range slices.Sorted(maps.Keys(object)) {
+		if path == "" && (key == "alloc" || strings.EqualFold(key, "config")) {
+			object[key] = a.sift(object[key], key+": ", `"`+key+`": {%s}`)
+		}
+		alone := fmt.Sprintf(place, fmt.Sprintf("%q: %s", key, object[key]))
+		if err := json.Unmarshal(fmt.Appendf(nil, `{"gasLimit": 1, "difficulty": 1, "alloc": {}, %s}`, alone), new(core.Genesis)); err != nil {
+			a.problems = append(a.problems, fmt.Errorf("genesis: %s%s: %w", path, key, err))
+			delete(object, key)
+		}
+	}
+	if sifted, err := json.Marshal(object); err == nil {
+		return sifted
+	}
+	return text
+}
+
 // hasKey reports whether the struct T decodes a key.
 func hasKey[T any](key string) bool {
 	for field := range reflect.TypeFor[T]().Fields() {
@@ -206,6 +239,7 @@ func (a *adoption) adopt() {
 	if a.Config.OsakaTime == nil || *a.Config.OsakaTime > a.Timestamp {
 		a.note("changed: new blocks run under the rules of Osaka")
 	}
+	a.note("changed: a new transaction needs a chain id (EIP-155), unless its node has rpc.allow_unprotected")
 	if c.goQuorum() && c.kind() == foreign.Unsealed {
 		a.note("changed: new blocks count seconds; contracts have seen nanoseconds in block.timestamp under Raft")
 	}
@@ -321,8 +355,8 @@ func (a *adoption) adoptLimits() {
 	}
 }
 
-// tidy rewrites what Besu accepts and go-ethereum does not: missing balances and difficulty, and
-// hashes and slots without their leading zeros. It leaves all errors to the decoder.
+// tidy rewrites what Besu accepts and go-ethereum does not: missing balances and difficulty, code
+// without 0x, and hashes and slots without their leading zeros. The decoder reports errors.
 func tidy(data []byte) []byte {
 	var file map[string]any
 	decoder := json.NewDecoder(bytes.NewReader(data))
@@ -348,6 +382,9 @@ func tidy(data []byte) []byte {
 		account, ok := value.(map[string]any)
 		if ok && account["balance"] == nil {
 			account["balance"] = "0x0"
+		}
+		if code, ok := account["code"].(string); ok {
+			account["code"] = "0x" + strings.TrimPrefix(strings.ToLower(code), "0x")
 		}
 		if storage, ok := account["storage"].(map[string]any); ok {
 			padded := make(map[string]any, len(storage))

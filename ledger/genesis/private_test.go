@@ -105,10 +105,17 @@ func TestPrivateChains(t *testing.T) {
 	}
 }
 
+// TestLimitsForOlderRules: the section ledger does not turn another client's file into a wrong one of ours.
+func TestLimitsForOlderRules(t *testing.T) {
+	g, _, err := genesis.ParseForInit(clientFile(`"berlinBlock": 0`, `"difficulty": "0x0", "ledger": {"maxTxGas": 30000000}`))
+	require.NoError(t, err)
+	require.EqualValues(t, 30_000_000, g.Ledger.MaxTxGas)
+}
+
 // TestShortHexadecimal: Besu needs neither balances nor leading zeros.
 func TestShortHexadecimal(t *testing.T) {
 	g, _, err := genesis.ParseForInit([]byte(`{"config": {"chainId": 1, "ibft2": {}}, "gasLimit": 30000000, "difficulty": "0x1", "mixHash": "0x1",
-		"alloc": {"0x0000000000000000000000000000000000008888": {"code": "0x00", "storage": {"0x4": "0x123"}}}}`))
+		"alloc": {"0x0000000000000000000000000000000000008888": {"code": "00", "storage": {"0x4": "0x123"}}}}`))
 	require.NoError(t, err)
 	require.Equal(t, common.Hash{31: 1}, g.Mixhash)
 	require.Equal(t, map[common.Hash]common.Hash{{31: 4}: {30: 1, 31: 0x23}}, g.Alloc[common.HexToAddress("0x8888")].Storage)
@@ -122,6 +129,17 @@ func TestAllObjectionsAtOnce(t *testing.T) {
 		"evmStackSize 2048", "ecCurve secp256r1", `unknown key "futureEipsTime"`, "zeroBaseFee: json", "amsterdamTime", `miningBeneficiary "bank"`, "number: 4096",
 	} {
 		require.ErrorContains(t, err, want)
+	}
+}
+
+// TestMalformedValues: each is named, and hides no other objection.
+func TestMalformedValues(t *testing.T) {
+	for gasLimit, last := range map[string]string{`"zz"`: "genesis: gasLimit: ", "30000000": "number: 7"} {
+		_, _, err := genesis.ParseForInit([]byte(`{"config": {"chainId": 1, "berlinBlock": "0", "evmStackSize": 2048, "qbft": {}}, "gasLimit": ` + gasLimit + `,
+			"coinbase": "", "number": 7, "alloc": {"0x123": {}, "0x0000000000000000000000000000000000008888": {"balance": "much"}}}`))
+		for _, want := range []string{"config: berlinBlock: ", "evmStackSize 2048", "genesis: coinbase: ", "alloc: 0x123: ", "8888: ", last} {
+			require.ErrorContains(t, err, want)
+		}
 	}
 }
 
