@@ -283,7 +283,7 @@ func TestCompare(t *testing.T) {
 	require.Regexp(t, `blocks +63\nreceipts +45\naccounts +4\nequal`, run(t, "compare", short.URL, long.URL))
 	require.Contains(t, fails(t, "compare", long.URL, short.URL), "the import has not ended with block 64")
 	short.transfer()
-	require.Contains(t, fails(t, "compare", long.URL, short.URL), "the chains differ in eth_getBlockByNumber[0x40 false]")
+	require.Contains(t, fails(t, "compare", long.URL, short.URL), "the chains differ in eth_getBlockByNumber[0x40 false]:\nold: {\"Hash\":")
 }
 
 // TestWithoutImport: the genesis of another client also begins a chain, with the permissions that it

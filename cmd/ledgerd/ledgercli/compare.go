@@ -2,6 +2,7 @@ package ledgercli
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -167,7 +168,9 @@ func same[T any](ctx context.Context, p *comparison, method string, args ...any)
 		}
 	}
 	if !reflect.DeepEqual(answers[0], answers[1]) {
-		return answers[0], fmt.Errorf("the chains differ in %s%v:\nold: %+v\nnew: %+v", method, args, answers[0], answers[1])
+		old, _ := json.Marshal(answers[0]) // both have come from JSON
+		moved, _ := json.Marshal(answers[1])
+		return answers[0], fmt.Errorf("the chains differ in %s%v:\nold: %s\nnew: %s", method, args, old, moved)
 	}
 	return answers[0], nil
 }
