@@ -29,7 +29,7 @@ func (n *node) blockOf(ref gethrpc.BlockNumberOrHash) (*types.Block, error) {
 	if err != nil {
 		return nil, err
 	}
-	return n.backend.BlockByHash(h.Hash()), nil
+	return n.backend.BlockByHash(h.Hash()), n.checkBody(h.Number.Uint64())
 }
 
 // GetRawHeader returns the RLP of a header.
@@ -54,6 +54,9 @@ func (api *debugStoreAPI) GetRawBlock(ref gethrpc.BlockNumberOrHash) (hexutil.By
 func (api *debugStoreAPI) GetRawReceipts(ref gethrpc.BlockNumberOrHash) ([]hexutil.Bytes, error) {
 	h, err := api.header(&ref)
 	if err != nil {
+		return nil, err
+	}
+	if err := api.checkBody(h.Number.Uint64()); err != nil {
 		return nil, err
 	}
 	encoded := []hexutil.Bytes{}

@@ -86,6 +86,9 @@ func (n *node) traceBlock(ctx context.Context, block *types.Block, config *trace
 	if _, err := n.checkTracer(config); err != nil {
 		return nil, err
 	}
+	if err := n.checkBody(block.NumberU64()); err != nil {
+		return nil, err
+	}
 	err = n.replay(ctx, block, func(ctx context.Context, r *replay) error {
 		traces, err := r.traceRange(ctx, 0, len(block.Transactions()), config)
 		results = make([]transactionTrace, len(traces))

@@ -113,20 +113,29 @@ func (n *node) marshalHeader(h *types.Header) *header {
 }
 
 // GetBlockTransactionCountByNumber counts a block's transactions.
-func (api *blockAPI) GetBlockTransactionCountByNumber(number gethrpc.BlockNumber) *hexutil.Uint {
-	return transactionCount(api.blockOrPending(number))
+func (api *blockAPI) GetBlockTransactionCountByNumber(number gethrpc.BlockNumber) (*hexutil.Uint, error) {
+	return api.transactionCount(api.blockOrPending(number))
 }
 
 // GetBlockTransactionCountByHash counts a block's transactions.
-func (api *blockAPI) GetBlockTransactionCountByHash(hash common.Hash) *hexutil.Uint {
-	return transactionCount(api.backend.BlockByHash(hash))
+func (api *blockAPI) GetBlockTransactionCountByHash(hash common.Hash) (*hexutil.Uint, error) {
+	return api.transactionCount(api.backend.BlockByHash(hash))
 }
 
-func transactionCount(b *types.Block) *hexutil.Uint {
+func (n *node) transactionCount(b *types.Block) (*hexutil.Uint, error) {
 	if b == nil {
-		return nil
+		return nil, nil
 	}
-	return new(hexutil.Uint(len(b.Transactions())))
+	return new(hexutil.Uint(len(b.Transactions()))), n.checkBody(b.NumberU64())
+}
+
+// checkBody returns an error for the block of a state dump, if it had transactions. The node has only
+// its header.
+func (n *node) checkBody(number uint64) error {
+	if number > 0 && number < n.firstComplete() {
+		return &jsonrpc.Error{Code: codePruned, Message: fmt.Sprintf("pruned history unavailable: this chain began with a state dump, and lacks the transactions of block %d", number)}
+	}
+	return nil
 }
 
 // GetUncleCountByBlockNumber counts a block's uncles. Only blocks of an imported chain from before
@@ -168,20 +177,20 @@ func (n *node) uncleAt(b *types.Block, index uint64) *block {
 
 // GetBlockReceipts returns the receipts of a block in the order of its transactions. "pending" has
 // none.
-func (api *blockAPI) GetBlockReceipts(ref gethrpc.BlockNumberOrHash) []*receipt {
+func (api *blockAPI) GetBlockReceipts(ref gethrpc.BlockNumberOrHash) ([]*receipt, error) {
 	if isPending(&ref) {
-		return []*receipt{}
+		return []*receipt{}, nil
 	}
 	h, err := api.header(&ref)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
 	hash := h.Hash()
 	b := api.backend.BlockByHash(hash)
 	if b == nil {
-		return nil
+		return nil, nil
 	}
-	return api.newReceipts(api.backend.ReceiptsByHash(hash), b.Transactions())
+	return api.newReceipts(api.backend.ReceiptsByHash(hash), b.Transactions()), api.checkBody(h.Number.Uint64())
 }
 
 // GetTransactionByHash returns an included transaction, or a pending one.

@@ -329,8 +329,8 @@ type holderPage struct {
 	Items []tokenHolder  `json:"items"`
 	Next  *hexutil.Bytes `json:"next"`  // the cursor for the following page
 	Total int            `json:"total"` // number of holders
-	// Whether all accounts were read. If it is false, the token has more than 20,000, and larger
-	// holders may be missing.
+	// Whether all accounts were read. If it is false, the token has more than 20,000, or the chain
+	// began with a state dump, and larger holders may be missing.
 	Complete bool `json:"complete"`
 }
 
@@ -357,7 +357,7 @@ func (api *catalogAPI) Holders(ctx context.Context, token common.Address, cursor
 	if err != nil {
 		return nil, err
 	}
-	complete := len(accounts) <= maxHolders
+	complete := len(accounts) <= maxHolders && api.backend.OldestBlock() == 0
 	all, err := api.balances(ctx, token, h, accounts[:min(len(accounts), maxHolders)])
 	if err != nil {
 		return nil, err

@@ -133,6 +133,9 @@ func (api *otsAPI) GetBlockTransactions(number plainNumber, page, size plainUint
 	if b == nil {
 		return nil, nil
 	}
+	if err := api.checkBody(b.NumberU64()); err != nil {
+		return nil, err
+	}
 	count := uint64(len(b.Transactions()))
 	end := count - min(count, uint64(min(page, plainUint(count)))*uint64(size))
 	start := end - min(end, uint64(size))

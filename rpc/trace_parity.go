@@ -111,6 +111,9 @@ func (api *traceAPI) Block(ctx context.Context, ref plainRef) ([]*parityTrace, e
 	if err != nil {
 		return nil, nil
 	}
+	if err := api.checkBody(h.Number.Uint64()); err != nil {
+		return nil, err
+	}
 	return api.blockTracesOf(ctx, api.backend.BlockByHash(h.Hash()))
 }
 

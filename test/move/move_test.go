@@ -84,7 +84,7 @@ func TestBeneficiaryOfGoQuorum(t *testing.T) {
 func startWithAll(t *testing.T, home string) node {
 	roles, address := filepath.Join(home, "roles"), testenv.FreeAddress(t)
 	password := strings.TrimSpace(run(t, "keys", "sql", roles, "reader", "--read"))
-	n := start(t, home, "LEDGERD_SQL_LISTEN="+address, "LEDGERD_SQL_ROLES="+roles, "LEDGERD_RPC_JS_TRACERS=true", "LEDGERD_RPC_NAMESPACES=eth,debug,ledger")
+	n := start(t, home, "LEDGERD_SQL_LISTEN="+address, "LEDGERD_SQL_ROLES="+roles, "LEDGERD_RPC_JS_TRACERS=true", "LEDGERD_RPC_NAMESPACES=eth,debug,trace,ledger")
 	n.SQL = (&url.URL{Scheme: "postgres", User: url.UserPassword("reader", password), Host: address, Path: "ledger"}).String()
 	return n
 }
@@ -219,6 +219,18 @@ func TestMoveWithDump(t *testing.T) {
 			for _, method := range []string{"eth_getLogs", "trace_filter"} {
 				require.ErrorContains(t, n.Client.Client().Call(&logs, method, map[string]string{"fromBlock": "0x1"}), "pruned history unavailable")
 			}
+			for _, method := range []string{
+				"eth_getBlockReceipts", "eth_getBlockTransactionCountByNumber", "debug_getRawBlock", "debug_getRawReceipts", "debug_traceBlockByNumber", "trace_block",
+			} {
+				if err := n.Client.Client().Call(new(any), method, hexutil.Uint64(done.Block)); chain == "clique" { // its border has transactions
+					require.ErrorContains(t, err, "pruned history unavailable", method)
+				} else if !strings.Contains(method, "trace") { // tracers need the parent's state
+					require.NoError(t, err, method)
+				}
+			}
+			var holders struct{ Complete *bool }
+			n.ask(&holders, "ledger_holders", token)
+			require.Equal(t, new(false), holders.Complete)
 			if older := receipt.BlockNumber.Uint64() - 4; older < done.Block {
 				require.Equal(t, blocks[older+1].ParentHash(), n.view(older+4, "olderHash()"))
 			}
