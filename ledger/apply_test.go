@@ -95,16 +95,18 @@ func TestDeleteAccountWithStorage(t *testing.T) {
 	}
 }
 
-// A sponsor's transaction uses the nonce for which a pooled transaction waits (EIP-7702).
+// An authorization uses the nonce for which a pooled transaction waits (EIP-7702).
 func TestAuthorizationFillsAGap(t *testing.T) {
-	l := open(t, t.TempDir(), ledger.Options{})
-	defer l.Close()
-	waiting, err := vm.DecodeTransaction(sign(0, &types.LegacyTx{Nonce: 1, Gas: 21_000, To: new(address(2))}))
-	require.NoError(t, err)
-	require.NoError(t, l.Pool().Add(waiting))
-	authorization, err := types.SignSetCode(key(0), types.SetCodeAuthorization{Address: emitterAddress})
-	require.NoError(t, err)
-	applyBatch(t, l, sign(1, &types.SetCodeTx{ChainID: uint256.NewInt(1337), Gas: 100_000, To: address(2), AuthList: []types.SetCodeAuthorization{authorization}}))
-	require.EqualValues(t, 2, l.Pool().Nonce(address(0)))
-	require.Equal(t, txpool.StatePending, l.Pool().Status(waiting.Hash()).State)
+	for sponsor, gap := range []uint64{1, 0} { // account 0 sends the authorization itself, or account 1 does
+		l := open(t, t.TempDir(), ledger.Options{})
+		waiting, err := vm.DecodeTransaction(sign(0, &types.LegacyTx{Nonce: gap + 1, Gas: 21_000, To: new(address(2))}))
+		require.NoError(t, err)
+		require.NoError(t, l.Pool().Add(waiting))
+		authorization, err := types.SignSetCode(key(0), types.SetCodeAuthorization{Address: emitterAddress, Nonce: gap})
+		require.NoError(t, err)
+		applyBatch(t, l, sign(sponsor, &types.SetCodeTx{ChainID: uint256.NewInt(1337), Gas: 100_000, To: address(2), AuthList: []types.SetCodeAuthorization{authorization}}))
+		require.Equal(t, gap+2, l.Pool().Nonce(address(0)))
+		require.Equal(t, txpool.StatePending, l.Pool().Status(waiting.Hash()).State)
+		require.NoError(t, l.Close())
+	}
 }

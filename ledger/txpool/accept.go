@@ -145,6 +145,9 @@ func (p *Pool) insert(e *entry, r *reading, decide decision) error {
 	if r != nil {
 		s.account, s.fresh = r.account, !overtaken
 		s.account.nonce = max(s.account.nonce, s.nonce)
+		if len(s.list) == 0 { // an append has not returned yet; its authorizations may have used nonces
+			s.nonce = s.account.nonce
+		}
 	}
 	return decide(s, r != nil)
 }

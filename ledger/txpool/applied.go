@@ -50,7 +50,7 @@ type Skipped struct {
 // A nonce can also advance without a transaction of the account: by an EIP-7702 authorization, or
 // when the account's delegated code creates a contract. The pool discovers that through the first
 // two reasons. A sender that waits for its next nonce has nothing to skip, so Applied reads its nonce
-// if a transaction has touched it.
+// if it has sent a transaction, or if one has touched it.
 func (p *Pool) Applied(a Applied) {
 	defer p.writeRewindable()
 	if gapped := p.apply(a); len(gapped) > 0 {
@@ -102,9 +102,12 @@ func (p *Pool) apply(a Applied) (gapped []common.Address) {
 	}
 	for _, accounts := range a.Touched {
 		for _, address := range accounts {
-			if s := p.mu.senders[address]; s != nil && s.ready == 0 && s.flight == nil {
-				gapped = append(gapped, address)
-			}
+			touched = append(touched, p.mu.senders[address])
+		}
+	}
+	for _, s := range touched {
+		if s != nil && s.ready == 0 && len(s.list) > 0 {
+			gapped = append(gapped, s.address)
 		}
 	}
 	slices.SortFunc(gapped, common.Address.Cmp)
