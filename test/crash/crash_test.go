@@ -174,6 +174,11 @@ func (w *world) load(t *testing.T, n *process.Node, killAfter int) int {
 // first new block covers the earlier blocks. After rewind, it reads all blocks again.
 func (w *world) verify(t *testing.T, n *process.Node) {
 	ctx := context.Background()
+	testenv.Eventually(t, "the transactions of the journal are included", func() bool {
+		var pool struct{ Pending hexutil.Uint }
+		require.NoError(t, n.Client.Client().Call(&pool, "txpool_status"))
+		return pool.Pending == 0
+	})
 	head, err := n.Client.BlockNumber(ctx)
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, head+1, uint64(len(w.blocks)), "the chain became shorter")
