@@ -319,7 +319,7 @@ func (l *Ledger) AccountBlocks(ctx context.Context, lists [][]common.Address, fr
 	if len(criteria) == 0 {
 		all = to + 1
 	}
-	for ; from < all; from++ {
+	for from = l.skipIdle(from); from < all; from = l.skipIdle(from + 1) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}

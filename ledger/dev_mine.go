@@ -33,24 +33,39 @@ const maxNumber = (1<<53 - 1) / 1000
 func (l *Ledger) Mine(ctx context.Context, m cheat.Mine) (first *types.Header, err error) {
 	for left, waiting := m.Blocks, true; left > 0; left -= m.Blocks {
 		m.Blocks, m.Transactions = left, nil
+		underpriced := false
 		if waiting && l.dev.cheats.Load().paused() {
+			underpriced = l.dev.underpriced()
 			if m.Transactions, err = encodeAll(l.dev.waiting()); err != nil {
 				return first, err
 			}
 		}
-		if len(m.Transactions) > 0 {
+		if len(m.Transactions) > 0 || underpriced {
 			m.Blocks = 1
 		}
 		made, err := l.Cheat(ctx, &cheat.Command{Mine: &m})
 		if err != nil {
 			return first, err
 		}
-		first, waiting, m.Time = cmp.Or(first, made.Header), made.Header.GasUsed > 0, 0
+		first, waiting, m.Time = cmp.Or(first, made.Header), made.Header.GasUsed > 0 || underpriced, 0
 		if m.Step > 0 {
 			m.Time = made.Header.Time + m.Step
 		}
 	}
 	return first, nil
+}
+
+// underpriced reports whether a transaction waits for a lower base fee that empty blocks can reach.
+func (d *devChain) underpriced() bool {
+	const lowest = params.DefaultBaseFeeChangeDenominator - 1 // wei; an eighth of it is rounded to 0
+	fee := d.BaseFee()
+	pending, _ := d.pool.Content()
+	for _, list := range pending {
+		if len(list) > 0 && list[0].GasFeeCapIntCmp(fee) < 0 && list[0].GasFeeCapIntCmp(big.NewInt(lowest)) >= 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // MineWaiting makes blocks until no executable transaction waits, if transactions get their blocks at

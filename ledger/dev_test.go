@@ -102,6 +102,10 @@ func TestABillionBlocks(t *testing.T) {
 	logs, _, err := d.SearchLogs(t.Context(), ledger.LogQuery{To: math.MaxUint64})
 	require.NoError(t, err)
 	require.Len(t, logs, 2)
+	require.NoError(t, d.AccountBlocks(t.Context(), nil, 0, many+2, func(n uint64) (bool, error) {
+		require.True(t, n <= 65 || n > many, "block %d is idle", n)
+		return true, nil
+	}))
 	verified, err := d.Verify(t.Context(), ledger.VerifyQuery{To: many + 2})
 	require.NoError(t, err)
 	require.EqualValues(t, many+3, verified.Blocks)
