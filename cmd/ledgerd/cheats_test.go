@@ -19,6 +19,7 @@ import (
 	gethrpc "github.com/ethereum/go-ethereum/rpc"
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"ledgerd/node"
 	"ledgerd/node/devkeys"
@@ -260,4 +261,46 @@ func TestState(t *testing.T) {
 	require.Equal(t, `"0x"`, p.ask("eth_getCode", created, "latest"))
 	require.Equal(t, `true`, p.ask("hardhat_loadState", dump))
 	require.Equal(t, `"0x01"`, p.ask("eth_getCode", created, "latest"))
+}
+
+// TestEarlyClientSeesTheState: a request that arrives while the node loads its file waits. The file is
+// a pipe, so the test decides when the load ends.
+func TestEarlyClientSeesTheState(t *testing.T) {
+	pipe, address := filepath.Join(t.TempDir(), "pipe"), testenv.FreeAddress(t)
+	_, stderr, _ := once(t, "dev", "--dump-state", filepath.Join(pipe, "state.json"))
+	require.Contains(t, stderr, "the state cannot be written")
+	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
+	client, err := ethclient.Dial("http://" + address)
+	require.NoError(t, err)
+	defer client.Close()
+
+	var early errgroup.Group
+	var nonce uint64
+	early.Go(func() error {
+		w, err := os.OpenFile(pipe, os.O_WRONLY, 0) // returns when the node begins to read
+		if err != nil {
+			return err
+		}
+		early.Go(func() (err error) {
+			nonce, err = client.NonceAt(t.Context(), common.Address{1}, nil)
+			return err
+		})
+		time.Sleep(200 * time.Millisecond) // time for a wrong answer
+		_, err = fmt.Fprintf(w, `{"accounts": {"%v": {"nonce": 7, "balance": "0x1", "code": "0x", "storage": {}}}}`, common.Address{1})
+		return errors.Join(err, w.Close())
+	})
+	spawnDev(t, "--http", address, "--load-state", pipe)
+	require.NoError(t, early.Wait())
+	require.EqualValues(t, 7, nonce)
+}
+
+// TestMiningLowersTheBaseFee: a waiting transaction gets into the first of many blocks that it can pay.
+func TestMiningLowersTheBaseFee(t *testing.T) {
+	p := spawnDev(t, "--manner", "hardhat", "--no-mining")
+	account := devkeys.Accounts()[0].Address
+	hash := p.ask("eth_sendTransaction", map[string]any{"from": account, "to": account, "gasPrice": hexutil.Uint64(2e9)})
+	p.ask("hardhat_setNextBlockBaseFeePerGas", hexutil.Uint64(4e9))
+	p.ask("hardhat_mine", "0x3b9aca00")
+	require.Contains(t, p.ask("eth_getTransactionReceipt", json.RawMessage(hash)), `"blockNumber":"0x7"`)
+	require.Equal(t, `"0x3b9aca00"`, p.ask("eth_blockNumber"))
 }

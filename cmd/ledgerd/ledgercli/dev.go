@@ -205,6 +205,7 @@ func (c commands) serveDev(ctx context.Context, f *devFlags, chain *devChain, se
 					return err
 				}
 			}
+			f.state.loaded = true
 			if !f.silent {
 				f.fork.print(c.Stdout)
 			}

@@ -25,6 +25,7 @@ import (
 type devStateFlags struct {
 	both, load, dump string
 	seconds          uint32 // between two dumps; 0: only the one at the end
+	loaded           bool   // the chain has the content of load, so a dump may replace that file
 }
 
 func (f *devStateFlags) register(flags *pflag.FlagSet) {
@@ -47,6 +48,9 @@ func (f *devStateFlags) check(datadir string) error {
 	}
 	if f.seconds > 0 && f.dump == "" {
 		return cli.Usagef("--state-interval needs --state or --dump-state")
+	}
+	if _, err := os.Stat(filepath.Dir(f.dump)); err != nil {
+		return cli.Usagef("the state cannot be written to %s: %w", f.dump, err)
 	}
 	return nil
 }
@@ -92,7 +96,7 @@ func (f *devStateFlags) dumpOften(ctx context.Context, l *ledger.Ledger, logger 
 
 // dumpFrom writes the file.
 func (f *devStateFlags) dumpFrom(ctx context.Context, l *ledger.Ledger) error {
-	if f.dump == "" {
+	if f.dump == "" || !f.loaded {
 		return nil
 	}
 	s, err := l.DumpState(ctx)
