@@ -218,6 +218,9 @@ func (a *adoption) adopt() {
 	case foreign.Clique:
 		engine.Epoch = uint64(cmp.Or(c.Clique.Epoch, c.Clique.EpochLength, 30_000))
 	case foreign.BFT:
+		if engine.GoQuorum {
+			c.dropIgnoredPayments()
+		}
 		for _, s := range c.history() {
 			if change := a.changeOf(s); !reflect.DeepEqual(change, foreign.Change{From: change.From}) {
 				engine.Changes = append(engine.Changes, change)
@@ -248,6 +251,16 @@ func (a *adoption) adopt() {
 	}
 }
 
+// dropIgnoredPayments removes the rewards and beneficiaries that GoQuorum ignores. It reads them
+// only from qbft and the transitions (GetRewardAccount in its params/config.go).
+func (c *clientConfig) dropIgnoredPayments() {
+	for _, s := range []*settings{c.Istanbul, c.IBFT} {
+		if s != nil {
+			s.BlockReward, s.MiningBeneficiary, s.BeneficiaryMode = nil, nil, ""
+		}
+	}
+}
+
 func (a *adoption) changeOf(s settings) foreign.Change {
 	change := foreign.Change{From: uint64(s.Block)}
 	if len(s.Validators) > 0 {
@@ -257,6 +270,9 @@ func (a *adoption) changeOf(s settings) foreign.Change {
 		a.object("blockReward %v is negative", reward)
 	} else if reward != nil {
 		change.Reward = uint256.MustFromBig(reward) // the decoder allows 256 bits
+	}
+	if !slices.Contains([]string{"", "fixed", "validator", "validators"}, strings.ToLower(s.BeneficiaryMode)) {
+		a.note("left out: beneficiaryMode %q; if blocks have paid fees or rewards under it, the import needs a dump of the state", s.BeneficiaryMode)
 	}
 	switch to := s.MiningBeneficiary; {
 	case strings.HasPrefix(strings.ToLower(s.BeneficiaryMode), "validator"), to != nil && *to == "":

@@ -73,6 +73,10 @@ func TestPrivateChains(t *testing.T) {
 			config: goQuorumForks + `"qbft": {"epochLength": 30000, "blockPeriodSeconds": 5}, "transitions": [{"block": 0, "transactionSizeLimit": 96, "contractSizeLimit": 64}]`,
 			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 5, MaxTxBytes: 96 << 10}, note: "not 65536",
 		},
+		"payments that GoQuorum ignores": {
+			config: goQuorumForks + `"ibft": {"miningBeneficiary": "` + beneficiary.Hex() + `"}, "qbft": {"beneficiaryMode": "list"}`,
+			engine: foreign.Engine{Kind: foreign.BFT, GoQuorum: true}, ledger: genesis.Ledger{Heartbeat: 1}, note: `beneficiaryMode "list"`,
+		},
 		"GoQuorum's Raft": {
 			config: goQuorumForks + `"maxCodeSizeConfig": [{"block": 0, "size": 64}]`, rest: `"difficulty": "0x0", "mixhash": "0x647572616c65787365646c6578"`,
 			engine: foreign.Engine{Kind: foreign.Unsealed, GoQuorum: true}, note: "nanoseconds",
