@@ -91,7 +91,9 @@ func (n *node) queryLogs(ctx context.Context, crit filters.FilterCriteria) ([]*t
 			return nil, err
 		}
 		if crit.FromBlock != nil && crit.FromBlock.Int64() == gethrpc.EarliestBlockNumber.Int64() {
-			q.From = min(n.firstComplete(), head) // as on a pruned geth
+			if q.From = n.firstComplete(); q.From > head && q.To == head { // as on a pruned geth
+				return []*types.Log{}, nil
+			}
 		}
 		if q.From > q.To {
 			return nil, errInvalidBlockRange

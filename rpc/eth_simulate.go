@@ -126,7 +126,7 @@ func (api *callAPI) SimulateV1(ctx context.Context, sim simulation, ref *gethrpc
 		if err != nil {
 			return err
 		}
-		if next := api.asNamed(ref, h); next.Time > foreign.Seconds(h) && len(in) > 0 {
+		if next := api.asNamed(ref, h); foreign.Seconds(next) > foreign.Seconds(h) && len(in) > 0 {
 			in[0].Block = atTime(in[0].Block, next.Time)
 		}
 		out, err := api.backend.Executor().Simulate(ctx, st, h, in, vm.SimulateOptions{

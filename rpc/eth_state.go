@@ -21,6 +21,9 @@ func (n *node) read(ctx context.Context, ref *gethrpc.BlockNumberOrHash, f func(
 		return err
 	}
 	return n.withState(ctx, ref, h, func(st *state.StateDB) error {
+		if isPending(ref) {
+			n.backend.Executor().Install(st, h.Number.Uint64())
+		}
 		f(st)
 		return st.Error()
 	})

@@ -57,7 +57,12 @@ type accountPermissions struct {
 // Permissions returns the permissions of an account after a block (default: the head), from the
 // Permissions contract. The pool and the executor enforce them.
 func (api *ledgerAPI) Permissions(ctx context.Context, account common.Address, block *gethrpc.BlockNumberOrHash) (answer accountPermissions, err error) {
-	err = api.read(ctx, block, func(st *state.StateDB) {
+	h, err := api.header(block)
+	if err != nil {
+		return answer, err
+	}
+	err = api.withState(ctx, block, h, func(st *state.StateDB) error {
+		api.backend.Executor().Install(st, h.Number.Uint64()) // after an import, the next block creates the contract
 		p := vm.PermissionsOf(st, account)
 		answer = accountPermissions{
 			MaySend:        !p.RestrictSend || p.Send,
@@ -66,6 +71,7 @@ func (api *ledgerAPI) Permissions(ctx context.Context, account common.Address, b
 			RestrictSend:   p.RestrictSend,
 			RestrictDeploy: p.RestrictDeploy,
 		}
+		return st.Error()
 	})
 	return answer, err
 }

@@ -211,6 +211,7 @@ func TestMoveWithDump(t *testing.T) {
 			n := startWithAll(t, home)
 			require.Equal(t, done.Head, n.hashOf(done.Block))
 			require.Zero(t, n.hashOf(done.Block-1), "older blocks are null")
+			run(t, "permissions", "show", "--rpc", n.URL) // searches the logs
 			receipt := n.checkToken(done.Block)
 			n.checkReaders(1, receipt)
 			var logs []any
@@ -311,6 +312,26 @@ func TestWithoutImport(t *testing.T) {
 	testenv.Eventually(t, "two heartbeats", func() bool { return n.hashOf(2) != common.Hash{} })
 	n.Terminate(t)
 	require.Contains(t, fails(t, "import", "--home", home, file(t, encode(t, beforeLargeContract(t)...))), "import into a new home")
+}
+
+// TestPermissionsAtTheBorder: the administrator's first command works, although no block has created
+// the contract yet.
+func TestPermissionsAtTheBorder(t *testing.T) {
+	t.Parallel()
+	section := fmt.Appendf(nil, `{"ledger": {"permissions": {"restrictSend": true, "administrators": ["%v"], "senders": ["%[1]v"]}},`, user)
+	home, other := newHome(t, file(t, bytes.Replace(read(t, genesisOf("raft")), []byte("{"), section, 1))), common.Address{1}
+	done := importInto(t, home, "testdata/raft/blocks.rlp.gz")
+	n := start(t, home, "LEDGERD_RPC_NAMESPACES=eth,ledger")
+	var may struct{ MaySend, RestrictSend bool }
+	n.ask(&may, "ledger_permissions", other)
+	require.True(t, may.RestrictSend && !may.MaySend)
+	var simulated []struct{ Timestamp hexutil.Uint64 }
+	n.ask(&simulated, "eth_simulateV1", map[string]any{"blockStateCalls": []any{struct{}{}}})
+	require.Less(t, uint64(simulated[0].Timestamp), uint64(1e10), "seconds")
+	require.Regexp(t, "may send +listed accounts", run(t, "permissions", "show", "--rpc", n.URL))
+	require.Zero(t, n.hashOf(done.Block+1))
+	run(t, "permissions", "grant", other.Hex(), "send", "--rpc", n.URL, "--key", file(t, fmt.Appendf(nil, "%x", crypto.FromECDSA(userKey))))
+	require.Regexp(t, other.Hex()+" +send", run(t, "permissions", "show", "--rpc", n.URL))
 }
 
 // newKey makes a key and returns its public half.

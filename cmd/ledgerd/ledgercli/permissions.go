@@ -15,6 +15,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"github.com/ethereum/go-ethereum"
 	"github.com/ethereum/go-ethereum/accounts/abi/bind/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -249,22 +250,32 @@ func (p *permissionsClient) show(accounts []common.Address) (*permissionsAnswer,
 	return answer, nil
 }
 
-func (p *permissionsClient) callOpts() *bind.CallOpts { return &bind.CallOpts{Context: p.ctx} }
+// callOpts names the next block, because after an import that block creates the contract.
+func (p *permissionsClient) callOpts() *bind.CallOpts {
+	return &bind.CallOpts{Context: p.ctx, Pending: true}
+}
 
 // changed returns the accounts whose rights have changed since the first block, in the order of
 // their addresses.
 func (p *permissionsClient) changed() ([]common.Address, error) {
-	events, err := bind.FilterEvents(p.instance, &bind.FilterOpts{Context: p.ctx}, p.contract.UnpackPermissionsChangedEvent)
+	logs, err := p.FilterLogs(p.ctx, ethereum.FilterQuery{
+		FromBlock: big.NewInt(gethrpc.EarliestBlockNumber.Int64()), // after a state dump, that is not block 0
+		Addresses: []common.Address{contracts.PermissionsAddress},
+		Topics:    [][]common.Hash{{p.contract.GetABI().Events[permissions.PermissionsPermissionsChangedEventName].ID}},
+	})
 	if err != nil {
 		return nil, fmt.Errorf("search the changes of permissions: %w", err)
 	}
-	defer events.Close()
 	var accounts []common.Address
-	for events.Next() {
-		accounts = append(accounts, events.Value().Account)
+	for _, l := range logs {
+		event, err := p.contract.UnpackPermissionsChangedEvent(&l)
+		if err != nil {
+			return nil, fmt.Errorf("a change of permissions in block %d: %w", l.BlockNumber, err)
+		}
+		accounts = append(accounts, event.Account)
 	}
 	slices.SortFunc(accounts, common.Address.Cmp)
-	return slices.Compact(accounts), events.Error()
+	return slices.Compact(accounts), nil
 }
 
 // send sends a transaction to the contract and waits for its receipt.
