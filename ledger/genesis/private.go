@@ -232,6 +232,9 @@ func (a *adoption) adopt() {
 	if a.validateChain() == nil { // otherwise go-ethereum may panic, and the caller reports why
 		a.Ledger.Prefix.Border = a.BorderAt(a.ToBlock().Header())
 	}
+	if a.GasLimit > 0 && a.GasLimit < MinGasLimit { // the old chain may have raised it
+		a.note("changed: if the last old block has a gas limit below %d too, new blocks get that much, the gas of a transfer", MinGasLimit)
+	}
 	a.note("taken over: chain id %v, block 0 with %d accounts; `ledgerd import` adds the other blocks, or a dump of the state", a.Config.ChainID, len(a.Alloc))
 	if a.BaseFee == nil || c.ZeroBaseFee {
 		a.Ledger.Prefix.Border.BaseFee = new(uint256.Int)

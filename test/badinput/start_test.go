@@ -113,7 +113,7 @@ func TestBadGenesis(t *testing.T) {
 		{"a list", `[]`, ""},
 		{"no config", `{"x":0` + rest + `}`, "config"},
 		{"chain id 0", `{"config":{"chainId":0}` + rest + `}`, "chainId"},
-		{"gas limit too low", `{"config":{"chainId":7}` + strings.Replace(rest, "2000000", "5207", 1) + `}`, "gasLimit"},
+		{"gas of a transaction too low", `{"config":{"chainId":7}` + rest + `,"ledger":{"maxTxGas":20999}}`, "maxTxGas"},
 		{"unknown key of ours", `{"config":{"chainId":7}` + rest + `,"network":{"engin":"local"}}`, "engin"},
 		{"bad address", `{"config":{"chainId":7}` + strings.Replace(rest, "{}", `{"0x12":{"balance":"1"}}`, 1) + `}`, ""},
 		{"negative balance", `{"config":{"chainId":7}` + strings.Replace(rest, "{}", `{"0x0000000000000000000000000000000000000012":{"balance":"-1"}}`, 1) + `}`, ""},
