@@ -16,6 +16,7 @@ import (
 
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
+	"ledgerd/test/testenv"
 	"ledgerd/vm"
 )
 
@@ -56,6 +57,7 @@ func (d *devChain) call(chainID, nonce uint64) *types.Receipt {
 // TestABillionBlocks: one command makes them. Every reader finds them, also after a return into their
 // middle, a crash and a replay. Work for each block would take days.
 func TestABillionBlocks(t *testing.T) {
+	testenv.NotShort(t)
 	const many, middle = 1_000_000_000, 500_000_000
 	dir, log := t.TempDir(), newDevLog(t)
 	d := runDev(t, dir, log, ledger.Options{Catalog: true})

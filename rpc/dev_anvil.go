@@ -443,7 +443,9 @@ func (api *anvilAPI) Metadata() anvilMetadata {
 }
 
 // GetGenesisTime returns the time of the first block, in seconds since 1970.
-func (api *anvilAPI) GetGenesisTime() uint64 { return api.backend.HeaderByNumber(api.backend.OldestBlock()).Time }
+func (api *anvilAPI) GetGenesisTime() uint64 {
+	return api.backend.HeaderByNumber(api.backend.OldestBlock()).Time
+}
 
 // GetBlobByHash returns null, because the chain has no blobs.
 func (api *anvilAPI) GetBlobByHash(hash common.Hash) *hexutil.Bytes { return nil }

@@ -66,6 +66,7 @@ func TestEachClientGetsItsManner(t *testing.T) {
 
 // TestAMillionBlocks: subscriptions, traces, the explorer's methods and a restart cope with them.
 func TestAMillionBlocks(t *testing.T) {
+	testenv.NotShort(t)
 	dir := filepath.Join(t.TempDir(), "chain")
 	p := spawnDev(t, "--manner", "hardhat", "--datadir", dir)
 	tx := map[string]any{"from": devkeys.Accounts()[0].Address, "to": common.Address{0xaa}}
