@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"crypto/ed25519"
+	"io"
 	"log/slog"
 	"time"
 
@@ -22,6 +23,9 @@ type EngineKind struct {
 	// Validate returns everything that keeps the engine from ordering a segment with that spec,
 	// joined, each an ErrInvalid. nil: the fields above say all that the engine needs.
 	Validate func(Spec) error
+	// Quorums returns the Quorums that a spec's parameters and nodes call for, or an ErrInvalid.
+	// nil: always the zero Quorums.
+	Quorums func(Spec) (Quorums, error)
 	// Verify returns an ErrInvalid unless the proof (Attester) shows that a quorum of the segment's
 	// members ordered a log with that digest at that LSN. nil: the engine has no proofs.
 	Verify func(seg Segment, lsn LSN, digest Digest, proof []byte) error
@@ -42,6 +46,35 @@ type EngineKind struct {
 	// entries below it before it can rejoin the segment. ok is false if there is no gap. nil: a
 	// member that has missed entries cannot rejoin from a snapshot.
 	MissingBefore func(*Store, Segment) (before LSN, ok bool, err error)
+
+	// Serve starts a log server's part in a segment, whose base need not be known. The data lie in
+	// store.EngineArea(area). The caller uses one area for one segment, with this disk for ever. Of
+	// env, Serve uses NodeKey, Now, Transport and Registerer. nil: the engine has no log servers.
+	Serve func(env EngineEnv, store *Store, area Epoch, seg Segment) (LogServer, error)
+	// Export writes what a log server or a stopped member has accepted after the engine's position
+	// after (Position.Applied). nil: a single member's Unapplied is all that a recovery needs.
+	Export func(area *EngineArea, seg Segment, after uint64, to io.Writer) error
+	// Import merges the output of Export into the area of a stopped member, whose Unapplied then
+	// includes it. ErrInvalid if the data is damaged, or belongs to another segment.
+	Import func(store *Store, seg Segment, from io.Reader) error
+}
+
+// A LogServer is a log server's part in one segment. Its methods may be called concurrently.
+type LogServer interface {
+	Stopper
+	// Status describes the server. It never blocks on I/O.
+	Status() ServerStatus
+	// Close stops the server, and keeps its data.
+	Close() error
+	// Remove stops the server, and deletes its data. It must never serve the segment again.
+	Remove() error
+}
+
+// ServerStatus is the state of a log server in one segment.
+type ServerStatus struct {
+	Leader uint64 // id of the member that leads; 0: none is heard
+	Slots  uint64 // number of slots that the server stores, because too few members hold them
+	Bytes  uint64 // of the values in these slots
 }
 
 // An EngineEnv is what a node offers an engine that is opened on it.

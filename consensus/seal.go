@@ -35,7 +35,7 @@ type Ready struct {
 
 const readyBytes = ed25519.PublicKeySize + 8 + 32 + 32 + len(MemberSet{}) + ed25519.SignatureSize
 
-// A MemberSet is a set of members of a spec, by their index in Spec.Members.
+// A MemberSet is a set of members and log servers of a spec, by their index in Spec.Nodes.
 type MemberSet [maxMembers / 8]byte
 
 // Everyone returns the set of all members of any spec.
@@ -46,10 +46,10 @@ func Everyone() (s MemberSet) {
 	return s
 }
 
-// Add adds the member at an index of Spec.Members.
+// Add adds the node at an index of Spec.Nodes.
 func (s *MemberSet) Add(place int) { s[place/8] |= 1 << (place % 8) }
 
-// Has reports whether the set has the member at an index of Spec.Members.
+// Has reports whether the set has the node at an index of Spec.Nodes.
 func (s *MemberSet) Has(place int) bool { return s[place/8]&(1<<(place%8)) != 0 }
 
 // SignReady signs a statement for a request.

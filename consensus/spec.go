@@ -325,14 +325,14 @@ func (s Spec) encode(w *writer) {
 	w.str(s.Engine)
 	w.u8(byte(s.Faults))
 	encodeStrings(w, s.Params)
-	w.u32(uint32(len(s.Members)))
-	for _, m := range s.Members {
-		w.u64(m.ID)
-		w.str(m.Name)
-		w.bytes(m.NodeKey)
-		w.bytes(m.ConsensusKey)
-		w.str(m.PeerAddress)
-		encodeStrings(w, m.EngineData)
+	encodeMembers(w, s.Members)
+	encodeMembers(w, s.Servers)
+	w.u32(uint32(s.Quorums.Copies))
+	w.u32(uint32(s.Quorums.Zones))
+	if s.Quorums.ServersOnly {
+		w.u8(1)
+	} else {
+		w.u8(0)
 	}
 	w.u32(uint32(len(s.Admins)))
 	for i, k := range s.Admins {
@@ -354,6 +354,34 @@ func (s Spec) encode(w *writer) {
 		w.bytes(s.Apps[name])
 		w.u32(s.Rules[name])
 	}
+}
+
+func encodeMembers(w *writer, members []Member) {
+	w.u32(uint32(len(members)))
+	for _, m := range members {
+		w.u64(m.ID)
+		w.str(m.Name)
+		w.bytes(m.NodeKey)
+		w.bytes(m.ConsensusKey)
+		w.str(m.PeerAddress)
+		w.str(m.Zone)
+		encodeStrings(w, m.EngineData)
+	}
+}
+
+func decodeMembers(r *reader) (members []Member) {
+	for range r.count(8 + 6*4) {
+		members = append(members, Member{
+			ID:           r.u64(),
+			Name:         r.str(),
+			NodeKey:      r.owned(),
+			ConsensusKey: r.owned(),
+			PeerAddress:  r.str(),
+			Zone:         r.str(),
+			EngineData:   decodeStrings(r, "data of engine"),
+		})
+	}
+	return members
 }
 
 func encodeStrings(w *writer, values map[string]string) {
@@ -421,15 +449,12 @@ func decodeSpec(r *reader) (s Spec) {
 	s.Engine = r.str()
 	s.Faults = FaultModel(r.u8())
 	s.Params = decodeStrings(r, "parameter")
-	for range r.count(8 + 5*4) {
-		s.Members = append(s.Members, Member{
-			ID:           r.u64(),
-			Name:         r.str(),
-			NodeKey:      r.owned(),
-			ConsensusKey: r.owned(),
-			PeerAddress:  r.str(),
-			EngineData:   decodeStrings(r, "data of engine"),
-		})
+	s.Members = decodeMembers(r)
+	s.Servers = decodeMembers(r)
+	s.Quorums.Copies, s.Quorums.Zones = int(r.u32()), int(r.u32())
+	acceptors := r.u8()
+	if s.Quorums.ServersOnly = acceptors == 1; acceptors > 1 {
+		r.fail("kind %d of acceptors is unknown", acceptors)
 	}
 	for range r.count(4 + ed25519.PublicKeySize + 4) {
 		s.Admins = append(s.Admins, r.owned())

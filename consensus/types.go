@@ -199,10 +199,14 @@ type Entry struct {
 // A Spec is the configuration of a segment: its engine, its members, and its administrators. The
 // administrators can end the segment. They sign the Spec of the next one as a part of a Request.
 type Spec struct {
-	Engine  string              // "local", "raft" or "comet"
-	Faults  FaultModel          // that the engine tolerates; determines Quorum
-	Params  map[string]string   // of the engine
-	Members []Member            // that order the segment
+	Engine  string            // "local", "raft" or "comet"
+	Faults  FaultModel        // that the engine tolerates; determines Quorum
+	Params  map[string]string // of the engine
+	Members []Member          // that order the segment
+	// Servers are the log servers: nodes that store the engine's data, but play no log and never
+	// lead. Ids, names and keys are unique among the members and the servers.
+	Servers []Member
+	Quorums Quorums             // the sets of members and servers that can order
 	Admins  []ed25519.PublicKey // keys that may sign the request for the next segment
 	// AdminNames are the names of the Admins, in the same order; nil if no administrator has a
 	// name. "" stands for an administrator without a name. The other names are unique and spelled
@@ -258,6 +262,7 @@ type Member struct {
 	NodeKey      ed25519.PublicKey // transport identity; may be absent if the engine has no peers
 	ConsensusKey ed25519.PublicKey // signs votes; may be absent if the engine has no votes
 	PeerAddress  string            // host:port
+	Zone         string            // nodes of one zone may fail together; spelled like Name, or empty
 	// EngineData is what else an engine needs of the member, by the engine's name. Only that engine
 	// reads it (EngineKind.Addresses). A member may have data for the engines of later segments.
 	EngineData map[string]string
