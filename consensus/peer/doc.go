@@ -20,9 +20,9 @@
 // connections use mutual TLS 1.3 and reach one listener. Both ends consult their Roster, which maps
 // keys to rights. A reconfiguration or a new list of observers changes it.
 //
-// A Node listens and dials. It has one link to each member of its epochs. A link is a connection that
-// carries frames in one direction (stream.go), and those of all epochs. So two engines that run side
-// by side during a switch share it. The log service has connections of its
+// A Node listens and dials. It has one link to each other node of its epochs, except that two log
+// servers have none. A link carries frames in one direction (stream.go), for all epochs. So two
+// engines that run side by side during a switch share it. The log service has connections of its
 // own, so that a bulk read does not delay a vote. It uses HTTP/2 and the Connect protocol, so gRPC
 // clients can call it, and so can curl with the right certificate. peerpb/peer.proto defines the
 // messages. A tunnel connects two replicas of an application, for nodes that may read (tunnel.go).
@@ -52,6 +52,8 @@
 //	former member                  reads; a member of the segment before the last also stays
 //	                               connected to that segment's engine until it has ended
 //	member of a prepared request   reads, and connects its engine to the others'
+//	log server                     orders wherever a member would; reads the status and the chain
+//	                               of segments, but no entry, snapshot or tunnel; appends nothing
 //	listed observer                reads, appends
 //	bootstrap node                 reads
 //	banned node                    nothing, even if another line applies (Spec.Banned, which

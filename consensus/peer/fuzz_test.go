@@ -26,9 +26,9 @@ func FuzzFrames(f *testing.F) {
 	node, err := Listen(Options{Key: testKey(1), Network: testNetwork, Roster: directory, Address: "127.0.0.1:0", MaxFrameBytes: 64})
 	require.NoError(f, err)
 	f.Cleanup(func() { require.NoError(f, node.Close()) })
-	m := &channel{node: node, identity: seg.Identity, self: 1, members: map[uint64]publicKey{}}
+	m := &channel{mesh: &mesh{identity: seg.Identity, keys: map[uint64]publicKey{}}, node: node, self: 1}
 	for _, member := range seg.Spec.Members {
-		m.members[member.ID] = publicKey(member.NodeKey)
+		m.keys[member.ID] = publicKey(member.NodeKey)
 	}
 	node.mu.joined[seg.Identity] = m
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/ed25519"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -15,14 +14,40 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// A channel carries an engine's frames between this node and the other members of one epoch.
-type channel struct {
-	node     *Node
+// A mesh holds this node's links to the other nodes of one epoch: its members and log servers.
+type mesh struct {
 	identity consensus.Digest
-	self     uint64
-	members  map[uint64]publicKey
-	links    map[uint64]*link // to the others
-	deliver  func(frame []byte)
+	keys     map[uint64]publicKey // of all nodes, by id
+	links    map[uint64]*link     // by id
+}
+
+// newMesh starts the links of an epoch. The caller holds n.mu, and calls letGo in the end.
+func (n *Node) newMesh(seg consensus.Segment) *mesh {
+	m := &mesh{identity: seg.Identity, keys: make(map[uint64]publicKey), links: make(map[uint64]*link)}
+	for i, node := range seg.Spec.Nodes() {
+		key, ok := keyOf(node.NodeKey)
+		if !ok {
+			continue
+		}
+		if m.keys[node.ID] = key; key != n.key && !n.bothServe(seg.Spec, i) {
+			m.links[node.ID] = n.useLink(key, n.opts.Resolve(node))
+		}
+	}
+	return m
+}
+
+// bothServe reports whether this node and the node at an index of spec.Nodes are log servers. Two
+// servers have no frames for each other.
+func (n *Node) bothServe(spec consensus.Spec, i int) bool {
+	return i >= len(spec.Members) && slices.ContainsFunc(spec.Servers, func(s consensus.Member) bool { return n.key.is(s.NodeKey) })
+}
+
+// A channel carries an engine's frames between this node and the other nodes of one epoch.
+type channel struct {
+	*mesh
+	node    *Node
+	self    uint64
+	deliver func(frame []byte)
 
 	// delivering is held shared while deliver runs. Close holds it exclusively, so that nothing is
 	// delivered afterwards.
@@ -30,26 +55,22 @@ type channel struct {
 	closed     bool // guarded by delivering
 }
 
-// Join makes the node reachable as member self of the segment. It uses only the segment's identity
-// and members, so the base need not be known yet. From then on, deliver is called with the frames
-// that members of that epoch send to self, also concurrently. deliver owns the frame. It must not
+// Join makes the node reachable as self, a member or log server of the segment. It does not use the
+// segment's base, so the base need not be known yet. From then on, deliver is called with the frames
+// that nodes of that epoch send to self, also concurrently. deliver owns the frame. It must not
 // block or call Close.
 //
-// ErrInvalid if self is not a member with this node's key, if a member has no node key, or if the
-// epoch was joined before; ErrClosed after Node.Close.
+// ErrInvalid if self does not have this node's key, if a node has no key, or if the epoch was joined
+// before; ErrClosed after Node.Close.
 func (n *Node) Join(seg consensus.Segment, self uint64, deliver func(frame []byte)) (consensus.Channel, error) {
-	c := &channel{
-		node: n, identity: seg.Identity, self: self, deliver: deliver,
-		members: make(map[uint64]publicKey), links: make(map[uint64]*link),
-	}
-	for _, member := range seg.Spec.Members {
-		key, ok := keyOf(member.NodeKey)
-		if !ok {
-			return nil, fmt.Errorf("join epoch %d: %w: %v has no node key", seg.Epoch, consensus.ErrInvalid, member)
+	named := false
+	for _, node := range seg.Spec.Nodes() {
+		if _, ok := keyOf(node.NodeKey); !ok {
+			return nil, fmt.Errorf("join epoch %d: %w: %v has no node key", seg.Epoch, consensus.ErrInvalid, node)
 		}
-		c.members[member.ID] = key
+		named = named || node.ID == self && n.key.is(node.NodeKey)
 	}
-	if key, ok := c.members[self]; !ok || key != n.key {
+	if !named {
 		return nil, fmt.Errorf("join epoch %d: %w: this node is not its member %d", seg.Epoch, consensus.ErrInvalid, self)
 	}
 	n.mu.Lock()
@@ -57,34 +78,24 @@ func (n *Node) Join(seg consensus.Segment, self uint64, deliver func(frame []byt
 		n.mu.Unlock()
 		return nil, fmt.Errorf("join epoch %d: %w", seg.Epoch, consensus.ErrClosed)
 	}
-	if n.mu.joined[c.identity] != nil {
+	if n.mu.joined[seg.Identity] != nil {
 		n.mu.Unlock()
 		return nil, fmt.Errorf("join epoch %d: %w: joined already", seg.Epoch, consensus.ErrInvalid)
 	}
-	for _, member := range seg.Spec.Members {
-		if member.ID != self && c.members[member.ID] != n.key {
-			c.links[member.ID] = n.useLink(c.members[member.ID], n.opts.Resolve(member))
-		}
-	}
-	n.mu.joined[c.identity] = c
-	// The channel holds the mesh's links now.
-	meshed := n.dropMesh(func(i int) bool { return n.mu.meshes[i].identity == c.identity })
+	c := &channel{mesh: n.newMesh(seg), node: n, self: self, deliver: deliver}
+	n.mu.joined[seg.Identity] = c
+	// The channel holds the links now.
+	meshed := n.dropMeshes(func(i int) bool { return n.mu.meshes[i].identity == seg.Identity })
 	n.mu.Unlock()
-	n.letGo(meshed)
+	n.letGo(meshed...)
 	return c, nil
-}
-
-// A mesh holds the links to the members of an epoch that this node has not joined.
-type mesh struct {
-	identity consensus.Digest
-	links    []*link
 }
 
 // maxMeshes bounds how many epochs are meshed at a time. Usually it is one; racing requests ask for
 // more.
 const maxMeshes = 4
 
-// Mesh connects this node to the members of an epoch that it may join soon, so that no frame waits
+// Mesh connects this node to the nodes of an epoch that it may join soon, so that no frame waits
 // for a handshake then. The connections stay until the epoch is joined, the node is closed, or
 // maxMeshes later epochs have been meshed. Meshing an epoch again does nothing.
 func (n *Node) Mesh(next consensus.Segment) error {
@@ -93,47 +104,51 @@ func (n *Node) Mesh(next consensus.Segment) error {
 		n.mu.Unlock()
 		return fmt.Errorf("mesh epoch %d: %w", next.Epoch, consensus.ErrClosed)
 	}
-	known := slices.ContainsFunc(n.mu.meshes, func(m mesh) bool { return m.identity == next.Identity })
-	if known || n.mu.joined[next.Identity] != nil {
-		n.mu.Unlock()
-		return nil
+	if n.meshOf(next.Identity) == nil {
+		n.mu.meshes = append(n.mu.meshes, n.newMesh(next))
 	}
-	m := mesh{identity: next.Identity}
-	for _, member := range next.Spec.Members {
-		if key, ok := keyOf(member.NodeKey); ok && key != n.key {
-			m.links = append(m.links, n.useLink(key, n.opts.Resolve(member)))
-		}
-	}
-	n.mu.meshes = append(n.mu.meshes, m)
-	oldest := n.dropMesh(func(i int) bool { return i < len(n.mu.meshes)-maxMeshes })
+	oldest := n.dropMeshes(func(i int) bool { return i < len(n.mu.meshes)-maxMeshes })
 	n.mu.Unlock()
-	n.letGo(oldest)
+	n.letGo(oldest...)
 	return nil
 }
 
-// dropMesh removes the meshes for which drop returns true, and returns their links for letGo. The
-// caller holds mu.
-func (n *Node) dropMesh(drop func(i int) bool) (links []*link) {
-	var kept []mesh
+// meshOf returns the mesh of a joined or meshed epoch, or nil. The caller holds mu.
+func (n *Node) meshOf(identity consensus.Digest) *mesh {
+	if c := n.mu.joined[identity]; c != nil {
+		return c.mesh
+	}
+	if i := slices.IndexFunc(n.mu.meshes, func(m *mesh) bool { return m.identity == identity }); i >= 0 {
+		return n.mu.meshes[i]
+	}
+	return nil
+}
+
+// dropMeshes removes the meshes for which drop returns true, and returns them for letGo. The caller
+// holds mu.
+func (n *Node) dropMeshes(drop func(i int) bool) (dropped []*mesh) {
+	var kept []*mesh
 	for i, m := range n.mu.meshes {
 		if drop(i) {
-			links = append(links, m.links...)
+			dropped = append(dropped, m)
 		} else {
 			kept = append(kept, m)
 		}
 	}
 	n.mu.meshes = kept
-	return links
+	return dropped
 }
 
-// letGo releases one use of each link, and closes unused links.
-func (n *Node) letGo(links []*link) {
+// letGo releases the links of meshes, and closes unused links.
+func (n *Node) letGo(meshes ...*mesh) {
 	n.mu.Lock()
 	var unused []*link
-	for _, l := range links {
-		if l.users--; l.users == 0 {
-			delete(n.mu.links, place{l.key, l.address})
-			unused = append(unused, l)
+	for _, m := range meshes {
+		for _, l := range m.links {
+			if l.users--; l.users == 0 {
+				delete(n.mu.links, place{l.key, l.address})
+				unused = append(unused, l)
+			}
 		}
 	}
 	n.mu.Unlock()
@@ -165,7 +180,7 @@ func (c *channel) Close() error {
 	n.mu.Lock()
 	delete(n.mu.joined, c.identity)
 	n.mu.Unlock()
-	n.letGo(slices.Collect(maps.Values(c.links)))
+	n.letGo(c.mesh)
 	return nil
 }
 
@@ -199,7 +214,7 @@ func (n *Node) deliver(key publicKey, rights *Rights, identity consensus.Digest,
 	case f.GetTo() != c.self:
 		return dropReceiver
 	// An unknown member id has the zero key, which no node can own.
-	case c.members[f.GetFrom()] != key:
+	case c.keys[f.GetFrom()] != key:
 		return dropSender
 	case !rights.orders(identity):
 		return dropRight
@@ -229,19 +244,22 @@ func (n *Node) carries(key publicKey) (ended func()) {
 	}
 }
 
-// Reach returns the connections to the members of an epoch that this node has joined or meshed. A
-// member is reached if frames can pass both ways, at the member's address in that epoch.
+// Reach returns the connections to the nodes of an epoch that this node has joined or meshed, in the
+// order of Spec.Nodes. A node is reached if frames can pass both ways, at its address in that epoch.
 func (n *Node) Reach(seg consensus.Segment) []consensus.Link {
-	all := make([]consensus.Link, len(seg.Spec.Members))
+	nodes := seg.Spec.Nodes()
+	all := make([]consensus.Link, len(nodes))
 	n.mu.RLock()
 	defer n.mu.RUnlock()
-	for i, m := range seg.Spec.Members {
+	for i, m := range nodes {
 		all[i] = consensus.Link{Member: m, Address: n.opts.Resolve(m)}
 		key, ok := keyOf(m.NodeKey)
 		l := n.mu.links[place{key, all[i].Address}]
 		switch {
 		case key == n.key:
 			all[i].Up = true
+		case n.bothServe(seg.Spec, i):
+			all[i].Err = "log servers do not connect to each other"
 		case !ok || l == nil:
 			all[i].Err = "it was not dialled"
 		default:
@@ -280,7 +298,7 @@ type link struct {
 	node    *Node
 	key     publicKey
 	address string // at which the peer is dialled
-	users   int    // number of channels and meshes; guarded by node.mu
+	users   int    // number of meshes; guarded by node.mu
 
 	wake   chan struct{} // holds a token if there are frames
 	again  chan struct{} // holds a token if run should dial now

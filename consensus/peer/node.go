@@ -169,7 +169,7 @@ type Node struct {
 		joined   map[consensus.Digest]*channel // by epoch identity
 		links    map[place]*link               // to members of joined and meshed epochs
 		carriers map[publicKey]int             // streams of frames by caller; no zeros
-		meshes   []mesh                        // oldest first
+		meshes   []*mesh                       // of epochs that are not joined; oldest first
 		logs     map[publicKey]*logPeer        // nodes that a LogClient has called
 		sessions map[*session]struct{}         // calls that are being served
 	}
@@ -242,9 +242,7 @@ func (n *Node) Close() error {
 		for _, m := range channels {
 			n.err = errors.Join(n.err, m.Close())
 		}
-		for _, m := range meshes {
-			n.letGo(m.links)
-		}
+		n.letGo(meshes...)
 		for _, p := range logs {
 			p.transport.CloseIdleConnections()
 		}
@@ -590,6 +588,9 @@ func rightTo(path string) func(Rights) bool {
 	switch path {
 	case peerpbconnect.LogAppendProcedure:
 		return func(r Rights) bool { return r.append || r.read } // Append also checks the record
+	case peerpbconnect.LogStatusProcedure, peerpbconnect.LogTailProcedure, peerpbconnect.LogSegmentsProcedure,
+		peerpbconnect.LogSegmentEndProcedure, peerpbconnect.LogBegunProcedure:
+		return func(r Rights) bool { return r.chain || r.read }
 	default:
 		return func(r Rights) bool { return r.read }
 	}

@@ -537,6 +537,29 @@ func TestReach(t *testing.T) {
 	require.True(t, first(next).Up)
 }
 
+// serve turns the last n members into log servers.
+func (c *cluster) serve(n int) {
+	spec := &c.seg.Spec
+	spec.Members, spec.Servers = spec.Members[:len(spec.Members)-n], spec.Members[len(spec.Members)-n:]
+	c.directory.Set(View{Segments: []consensus.Segment{c.seg}})
+}
+
+func TestLogServersConnectOnlyToMembers(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	c.serve(2)
+	member, toMember := c.join(t, 1, c.seg)
+	server, toServer := c.join(t, 2, c.seg)
+	c.join(t, 3, c.seg)
+	reach(t, member, 2, toServer, "accept")
+	reach(t, server, 1, toMember, "accepted")
+	require.Len(t, c.nodes[2].Links(), 1)
+	testenv.Eventually(t, "the member reaches all", func() bool {
+		links := c.nodes[1].Reach(c.seg)
+		return len(links) == 3 && links[1].Up && links[2].Up
+	})
+	require.Equal(t, "log servers do not connect to each other", c.nodes[2].Reach(c.seg)[2].Err)
+}
+
 func TestConcurrentClose(t *testing.T) {
 	for range 10 {
 		c := newCluster(t, 3, nil)

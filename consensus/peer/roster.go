@@ -12,13 +12,14 @@ import (
 // Rights are what another node may do on this node. The zero value is for strangers, who may not
 // even connect.
 type Rights struct {
-	read   bool               // read the log
+	chain  bool               // read the status and the chain of segments, but no entry
+	read   bool               // read all of the log, and the snapshots
 	append bool               // append records
 	order  []consensus.Digest // identities of the epochs in which it may order
 }
 
 // stranger reports whether r grants nothing.
-func (r Rights) stranger() bool { return !r.read && !r.append && len(r.order) == 0 }
+func (r Rights) stranger() bool { return !r.chain && !r.read && !r.append && len(r.order) == 0 }
 
 // MayAppend reports whether r grants appending records.
 func (r Rights) MayAppend() bool { return r.append }
@@ -41,11 +42,12 @@ type Roster interface {
 type View struct {
 	// Segments is the chain, by epoch. Members of the last segment read, append and order. Former
 	// members read. Members of the segment before the last also stay connected to its engine, which
-	// runs until all its members know the Seal. The last segment's banned nodes have no rights,
-	// whatever else they are.
+	// runs until all its members know the Seal. Log servers order like members, but read only the
+	// chain and append nothing. The last segment's banned nodes have no rights, whatever else they
+	// are.
 	Segments []consensus.Segment
 	// Prepared are the segments of signed requests without a Seal yet. Only their identities and
-	// members are used. These members read, and connect their engines.
+	// nodes are used. These nodes connect their engines; the members among them read.
 	Prepared []consensus.Segment
 	// Observers read and append.
 	Observers []ed25519.PublicKey
@@ -103,36 +105,36 @@ func (d *Directory) Changed() <-chan struct{} {
 
 func (v View) rights() map[publicKey]Rights {
 	all := make(map[publicKey]Rights)
-	grant := func(key ed25519.PublicKey, mayAppend bool, order ...consensus.Digest) {
-		k, ok := keyOf(key)
-		if !ok {
-			return // a member without a node key has no peers
+	grant := func(key ed25519.PublicKey, more Rights) {
+		if k, ok := keyOf(key); ok { // a member without a node key has no peers
+			r := all[k]
+			all[k] = Rights{r.chain || more.chain, r.read || more.read, r.append || more.append, append(r.order, more.order...)}
 		}
-		r := all[k]
-		r.read, r.append = true, r.append || mayAppend
-		r.order = append(r.order, order...)
-		all[k] = r
+	}
+	grantNodes := func(spec consensus.Spec, mayAppend bool, order ...consensus.Digest) {
+		for _, m := range spec.Members {
+			grant(m.NodeKey, Rights{read: true, append: mayAppend, order: order})
+		}
+		for _, s := range spec.Servers {
+			grant(s.NodeKey, Rights{chain: true, order: order})
+		}
 	}
 	last := len(v.Segments) - 1
 	for i, seg := range v.Segments {
-		for _, m := range seg.Spec.Members {
-			if i >= last-1 {
-				grant(m.NodeKey, i == last, seg.Identity)
-			} else {
-				grant(m.NodeKey, false)
-			}
+		if i >= last-1 {
+			grantNodes(seg.Spec, i == last, seg.Identity)
+		} else {
+			grantNodes(seg.Spec, false)
 		}
 	}
 	for _, seg := range v.Prepared {
-		for _, m := range seg.Spec.Members {
-			grant(m.NodeKey, false, seg.Identity)
-		}
+		grantNodes(seg.Spec, false, seg.Identity)
 	}
 	for _, key := range v.Observers {
-		grant(key, true)
+		grant(key, Rights{read: true, append: true})
 	}
 	for _, m := range v.Bootstrap {
-		grant(m.NodeKey, false)
+		grant(m.NodeKey, Rights{read: true})
 	}
 	if last >= 0 {
 		for _, key := range v.Segments[last].Spec.Banned {

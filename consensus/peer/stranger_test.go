@@ -343,6 +343,7 @@ func TestRights(t *testing.T) {
 		read, append, carry bool
 	}{
 		{"reader", Rights{read: true}, true, false, false},
+		{"log server", Rights{chain: true, order: []consensus.Digest{identity(1)}}, false, false, true},
 		{"writer", Rights{append: true}, false, true, false},
 		{"orderer", Rights{order: []consensus.Digest{identity(1)}}, false, false, true},
 	} {
@@ -363,7 +364,11 @@ func TestRights(t *testing.T) {
 					require.Equal(t, connect.CodePermissionDenied, connect.CodeOf(err))
 				}
 			}
-			_, err := log.Tail(ctx, connect.NewRequest(&peerpb.TailRequest{}))
+			_, err := log.SegmentEnd(ctx, connect.NewRequest(&peerpb.SegmentEndRequest{}))
+			verdict(test.read || test.rights.chain, err)
+			_, err = log.Read(ctx, connect.NewRequest(&peerpb.ReadRequest{}))
+			verdict(test.read, err)
+			_, err = log.SnapshotChunk(ctx, connect.NewRequest(&peerpb.SnapshotChunkRequest{}))
 			verdict(test.read, err)
 			_, err = log.Append(ctx, connect.NewRequest(&peerpb.AppendRequest{}))
 			verdict(test.append, err)
@@ -418,8 +423,10 @@ func TestDirectory(t *testing.T) {
 	withoutKey := segment(3, 3, 4)
 	withoutKey.Spec.Members = append(withoutKey.Spec.Members, consensus.Member{ID: 9})
 	withoutKey.Spec.Banned = []ed25519.PublicKey{publicOf(10), publicOf(11)}
+	first := segment(1, 1, 10)
+	first.Spec.Servers, withoutKey.Spec.Servers = segment(0, 12).Spec.Members, segment(0, 13).Spec.Members
 	d.Set(View{
-		Segments:  []consensus.Segment{segment(1, 1, 10), segment(2, 2, 3, 11), withoutKey},
+		Segments:  []consensus.Segment{first, segment(2, 2, 3, 11), withoutKey},
 		Prepared:  []consensus.Segment{segment(4, 4, 5, 11)},
 		Observers: []ed25519.PublicKey{publicOf(6), publicOf(4), publicOf(10)},
 		Bootstrap: []consensus.Member{{NodeKey: publicOf(8)}, {NodeKey: publicOf(6)}, {NodeKey: publicOf(10)}, {}},
@@ -433,6 +440,8 @@ func TestDirectory(t *testing.T) {
 	require.True(t, d.Rights(publicOf(10)).stranger(), "banned: a former member, which is also a listed observer and a bootstrap node")
 	require.True(t, d.Rights(publicOf(11)).stranger(), "banned: a member of the last segment but one, which a request names")
 	require.Equal(t, Rights{read: true, append: true}, d.Rights(publicOf(6)), "observer")
+	require.Equal(t, Rights{chain: true}, d.Rights(publicOf(12)), "former log server")
+	require.Equal(t, Rights{chain: true, order: []consensus.Digest{identity(3)}}, d.Rights(publicOf(13)), "log server")
 	require.True(t, d.Rights(publicOf(7)).stranger())
 	require.Equal(t, Rights{read: true}, d.Rights(publicOf(8)), "bootstrap")
 	require.True(t, d.Rights(nil).stranger(), "no key is nobody's, though a member has none")
