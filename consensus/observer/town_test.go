@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/raft"
@@ -125,10 +126,10 @@ func (n *townsman) raft(ctx context.Context, store *consensus.Store, seg consens
 	if !ok {
 		return nil, consensus.ErrNotMember
 	}
-	return raft.Engine(raft.Options{
+	return leader.Engine{NewDriver: raft.NewDriver, Options: leader.Options{
 		Self: self.ID, Transport: n.node, Fetcher: n.node.LogClient(func() []consensus.Member { return seg.Spec.Members }),
 		Tick: 5 * time.Millisecond, ElectionTicks: 20,
-	}).Open(ctx, store, seg)
+	}}.Open(ctx, store, seg)
 }
 
 func (w *town) stop(id uint64) {

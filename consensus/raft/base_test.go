@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"ledgerd/consensus/leader"
+
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -10,7 +12,6 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
 )
@@ -71,7 +72,7 @@ func TestBaseOfAnotherLog(t *testing.T) {
 			s.opts.HeartbeatTicks, s.opts.ElectionTicks = 1, 10
 			defer s.close()
 			stopped := map[uint64]bool{}
-			step := func(a *actor, in Inputs) {
+			step := func(a *actor, in leader.Inputs) {
 				if stopped[a.id] {
 					return
 				}
@@ -87,35 +88,35 @@ func TestBaseOfAnotherLog(t *testing.T) {
 					s.frames[way] = append(s.frames[way], f.Data)
 				}
 				if act.Write != nil {
-					a.write = act.Write
+					a.write = a.driver.writing
 				}
 				if act.Apply != nil {
-					a.apply = act.Apply
+					a.apply = a.driver.applying
 				}
 			}
 			for _, a := range s.actors {
 				s.open(a)
-				step(a, Inputs{})
+				step(a, leader.Inputs{})
 			}
 			for range 500 {
 				for _, a := range s.actors {
 					if w := a.write; w != nil {
 						a.write = nil
 						require.NoError(t, w.Persist())
-						step(a, Inputs{Written: w})
+						step(a, leader.Inputs{Written: w.Write})
 					}
 					if p := a.apply; p != nil {
 						a.apply = nil
 						require.NoError(t, p.Perform(a.replica), "member %d applies", a.id)
-						step(a, Inputs{Applied: p})
+						step(a, leader.Inputs{Applied: &p.Apply})
 					}
 					for _, b := range s.actors {
 						way := [2]uint64{a.id, b.id}
 						frames := s.frames[way]
 						delete(s.frames, way)
-						step(a, Inputs{Frames: frames})
+						step(a, leader.Inputs{Frames: frames})
 					}
-					step(a, Inputs{Ticks: 1})
+					step(a, leader.Inputs{Ticks: 1})
 				}
 			}
 			require.Equal(t, minority, stopped)
@@ -134,7 +135,7 @@ func TestBaseDropped(t *testing.T) {
 	s.opts.HeartbeatTicks, s.opts.ElectionTicks = 1, 10
 	defer s.close()
 	diverged := map[uint64]bool{}
-	step := func(a *actor, in Inputs) {
+	step := func(a *actor, in leader.Inputs) {
 		if diverged[a.id] {
 			return
 		}
@@ -146,23 +147,15 @@ func TestBaseDropped(t *testing.T) {
 		}
 		require.NoError(t, err)
 		for _, f := range act.Send {
-			_, body, err := decodeHeader(f.Data)
-			require.NoError(t, err)
-			ms, err := decodeMessages(body)
-			require.NoError(t, err)
-			lost := false
-			for _, m := range ms {
-				lost = lost || m.kind == kindRaft && m.raft.GetType() == raftpb.MsgTimeoutNow
-			}
-			if !lost {
+			if !transfers(t, f.Data) {
 				s.frames[[2]uint64{f.To, a.id}] = append(s.frames[[2]uint64{f.To, a.id}], f.Data)
 			}
 		}
 		if act.Write != nil {
-			a.write = act.Write
+			a.write = a.driver.writing
 		}
 		if act.Apply != nil {
-			a.apply = act.Apply
+			a.apply = a.driver.applying
 		}
 	}
 	deliver := func() {
@@ -171,7 +164,7 @@ func TestBaseDropped(t *testing.T) {
 				way := [2]uint64{a.id, b.id}
 				if frames := s.frames[way]; len(frames) > 0 {
 					delete(s.frames, way)
-					step(a, Inputs{Frames: frames})
+					step(a, leader.Inputs{Frames: frames})
 				}
 			}
 		}
@@ -181,7 +174,7 @@ func TestBaseDropped(t *testing.T) {
 			if w := a.write; w != nil && a.id != but {
 				a.write = nil
 				require.NoError(t, w.Persist())
-				step(a, Inputs{Written: w})
+				step(a, leader.Inputs{Written: w.Write})
 			}
 			if p := a.apply; p != nil {
 				a.apply = nil
@@ -189,18 +182,18 @@ func TestBaseDropped(t *testing.T) {
 					diverged[a.id] = true
 					continue
 				}
-				step(a, Inputs{Applied: p})
+				step(a, leader.Inputs{Applied: &p.Apply})
 			}
 		}
 	}
 	for _, a := range s.actors {
 		s.open(a)
-		step(a, Inputs{})
+		step(a, leader.Inputs{})
 	}
 	clear(s.frames) // at first, only the first member is up
 	first := s.actors[0]
 	for range 12 {
-		step(first, Inputs{Ticks: 1})
+		step(first, leader.Inputs{Ticks: 1})
 		clear(s.frames)
 		disks(0)
 	}
@@ -208,7 +201,7 @@ func TestBaseDropped(t *testing.T) {
 		if first.driver.role == raft.StateLeader {
 			break
 		}
-		step(first, Inputs{Ticks: 1})
+		step(first, leader.Inputs{Ticks: 1})
 		for range 4 {
 			deliver()
 			if first.driver.role == raft.StateLeader {
@@ -219,13 +212,13 @@ func TestBaseDropped(t *testing.T) {
 	}
 	require.Equal(t, raft.StateLeader, first.driver.role)
 	require.NotNil(t, first.write, "the first entry is being synced")
-	step(first, Inputs{Ticks: 1, Lag: 1 << 20}) // the application lags, so the leader hands over
+	step(first, leader.Inputs{Ticks: 1, Lag: 1 << 20}) // the application lags, so the leader hands over
 	require.NotZero(t, first.driver.rn.Status().LeadTransferee)
 	disks(0)
 	for i := range 60 {
-		in := Inputs{Ticks: 1}
+		in := leader.Inputs{Ticks: 1}
 		if i >= 20 && i < 25 {
-			in.Appends = []*Append{s.append(first, uint64(i))}
+			in.Appends = []*leader.Append{s.append(first, uint64(i))}
 		}
 		step(first, in)
 		for range 3 {

@@ -15,7 +15,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
-	"ledgerd/consensus/raft"
 )
 
 // One body for all engines: durable appends of 1 KiB on one disk. Each appender waits for its
@@ -86,7 +85,7 @@ func openBench(b *testing.B, net *network, members int, memory bool) []consensus
 		engine := local.Engine(local.Options{})
 		if members > 0 {
 			require.NoError(b, store.Vouch(1))
-			engine = raft.Engine(raft.Options{Self: uint64(i) + 1, Transport: net, Tick: 10 * time.Millisecond})
+			engine = newEngine(Options{Self: uint64(i) + 1, Transport: net, Tick: 10 * time.Millisecond})
 		}
 		l, err := engine.Open(context.Background(), store, store.Segments()[0])
 		require.NoError(b, err)

@@ -21,7 +21,7 @@ import (
 )
 
 // TestBubble is the second layer of the simulation. Package sim plays the step functions in one
-// goroutine, and replaces virtual.Log, raft.Loglet and the observer by callbacks. Here the real
+// goroutine, and replaces virtual.Log, Loglet and the observer by callbacks. Here the real
 // ones run, with all their goroutines and pebble's, in a bubble of synctest, whose clock moves only
 // when all goroutines wait. A seed decides the faults: which node stops right before which write or
 // fsync, the remaining content of its disk, the messages that the network loses, doubles, delays or

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/raft"
 	"ledgerd/test/testenv"
 )
 
@@ -26,7 +25,7 @@ type cluster struct {
 	net     *network
 	rng     *rand.Rand
 	spec    consensus.Spec
-	options func(id uint64, o *raft.Options) // may change a member's
+	options func(id uint64, o *Options) // may change a member's
 	seq     atomic.Uint64
 
 	mu    sync.Mutex
@@ -36,11 +35,11 @@ type cluster struct {
 type node struct {
 	disk   vfs.FS
 	store  *consensus.Store
-	loglet *raft.Loglet // nil: down
+	loglet *Loglet // nil: down
 }
 
 // newCluster makes a cluster, not open yet.
-func newCluster(t *testing.T, members int, options func(uint64, *raft.Options)) *cluster {
+func newCluster(t *testing.T, members int, options func(uint64, *Options)) *cluster {
 	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
 	c := &cluster{T: t, ctx: ctx, net: newNetwork(7), rng: rand.New(rand.NewPCG(7, 7)), spec: spec(members), options: options, nodes: map[uint64]*node{}}
 	for _, m := range c.spec.Members {
@@ -54,7 +53,7 @@ func newCluster(t *testing.T, members int, options func(uint64, *raft.Options)) 
 	return c
 }
 
-func startCluster(t *testing.T, members int, options func(uint64, *raft.Options)) *cluster {
+func startCluster(t *testing.T, members int, options func(uint64, *Options)) *cluster {
 	t.Helper()
 	c := newCluster(t, members, options)
 	c.start(c.ids()...)
@@ -87,7 +86,7 @@ func (c *cluster) openStore(id uint64, onFatal func(error)) *consensus.Store {
 	return store
 }
 
-func (c *cluster) optionsOf(id uint64) raft.Options {
+func (c *cluster) optionsOf(id uint64) Options {
 	o := quick()
 	o.Self, o.Transport, o.Fetcher = id, c.net, c
 	if c.options != nil {
@@ -102,7 +101,7 @@ func (c *cluster) start(ids ...uint64) {
 	for _, id := range ids {
 		store := c.openStore(id, nil)
 		require.NoError(c, store.Vouch(1))
-		l, err := raft.Open(store, store.Segments()[0], c.optionsOf(id))
+		l, err := open(store, store.Segments()[0], c.optionsOf(id))
 		require.NoError(c, err)
 		c.mu.Lock()
 		c.nodes[id].store, c.nodes[id].loglet = store, l
@@ -110,7 +109,7 @@ func (c *cluster) start(ids ...uint64) {
 	}
 }
 
-func (c *cluster) loglet(id uint64) *raft.Loglet {
+func (c *cluster) loglet(id uint64) *Loglet {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[id].loglet
@@ -187,7 +186,7 @@ func (c *cluster) leader(not ...uint64) (leader uint64) {
 	c.Helper()
 	c.eventually(fmt.Sprintf("a leader but for %v", not), func() bool {
 		for _, id := range c.others(not...) {
-			if l := c.loglet(id); l != nil && l.Members().Role == "leader" {
+			if l := c.loglet(id); l != nil && l.DriverStatus().Role == "leader" {
 				leader = id
 				return true
 			}

@@ -3,34 +3,12 @@
 //
 // # Model
 //
-//	Append ─► own appends ─┐ on the leader: propose                ┌─► every node: Replica.Apply,
-//	                       ├───────────────► raft log ─► committed ┤   answer its own appends
-//	peers ─► forwarded ────┘ elsewhere: forward to the leader      └─► the raft entry becomes
-//	                                                                   a reference to the log's
+// Package leader forwards appends and reads, gives entries their time, and runs the protocol. This
+// package supplies the leader.Driver: it feeds the raft library, and stores raft's log.
 //
-// A node answers an append once it has applied the record itself, so the leader need not return a
-// result. The node forwards the same record again after a while, or to the next leader. Copies that
-// are ordered twice are void by the rule that all engines share (package consensus, sequencer). So
-// the fate of an append is unknown only to a caller that does not wait for it.
+//	group ─► raft log ─► committed ─► Replica.Apply ─► the raft entry becomes a reference to the log's
 //
-// The protocol is the Driver: a step function that takes messages and completed writes, and returns
-// messages and writes. It has no clock, no goroutine and no lock. The Loglet runs it with three
-// goroutines: one steps the Driver, one writes and syncs the raft log, one applies entries.
-//
-//	frames, appends, reads, ticks
-//	     │
-//	     ▼           Write                     Apply
-//	  Driver ─────────────────► writer (fsync)   ·
-//	   ▲ │ ▲ ◄──────────────── written           ·
-//	   │ │ └──────────────────────────────── applied ◄── applier (Replica.Apply)
-//	   │ ▼
-//	frames, answers
-//
-// A lone append is proposed at once; no timer delays it. While a write is in progress, new appends
-// gather, and the next proposal takes them all. So one fsync, one message to each follower and one
-// batch serve all appends that arrived during the last fsync.
-//
-// # Invariants, in addition to package consensus
+// # Invariants, in addition to packages consensus and leader
 //
 //  1. A vote, or the acknowledgement of an entry, leaves a node only after the promised state has
 //     been synced. (Messages wait for their Write.)
@@ -38,65 +16,31 @@
 //     is written once, while the disk is vouched for (consensus.Store.Vouch), so a wiped disk does
 //     not vote with an empty past. A node that has followed the segment as an observer never takes
 //     part in it again, because its raft log lacks the observed entries.
-//  3. A frame is refused before its messages are decoded, unless it has this epoch's identity and
-//     comes from another member to this one.
-//  4. Members are static: raft's log holds no configuration changes, and a message with one is
+//  3. Members are static: raft's log holds no configuration changes, and a message with one is
 //     refused.
-//  5. An entry is applied only after it is synced here. A crash may take later entries from the
+//  4. An entry is applied only after it is synced here. A crash may take later entries from the
 //     raft log, but the mark never leads it.
-//  6. After it was applied, a raft entry is replaced by a reference to the log's entries, in a
+//  5. After it was applied, a raft entry is replaced by a reference to the log's entries, in a
 //     later write. So payloads are stored once. A raft entry with a void record is kept as it is,
 //     until the store drops payloads up to there; then the raft log is compacted.
-//  7. Every queue is bounded: appends by MaxQueueBytes (further ones wait), forwarded appends by
-//     MaxForwardedBytes (further ones are refused, and sent again later), frames by MaxInboxBytes
-//     (further ones are dropped, as by a network), reads by MaxReads (further ones get
-//     errOverloaded).
-//  8. A leader stamps entries by its monotonic clock, but stays within the span of a quorum's wall
-//     clocks, if it hears that many (clock.go). So a minority of wrong clocks, the leader's
-//     included, cannot move the log's time ahead or back. Ordering never waits for a clock.
-//  9. A node does not follow a leader that begins the segment from another log than the node's. So
+//  6. A node does not follow a leader that begins the segment from another log than the node's. So
 //     a Base is committed only if a quorum has the same log; members with a different log then stop
 //     (ErrDiverged). A single diverged member stops only itself, even if it leads first.
-//  10. A leader hands the lead over if its disk hangs or its application lags, and another member
+//  7. A leader hands the lead over if its disk hangs or its application lags, and another member
 //     is fitter (lead.go). The disk hangs if a write has been in progress for two election
 //     timeouts; a quorum must then have working disks. The application lags if it is more than
 //     MaxLag entries behind.
-//  11. While a snapshot is being installed, only fetched entries are applied, in the order of the
+//  8. While a snapshot is being installed, only fetched entries are applied, in the order of the
 //     log. The pending snapshot is stored, so this holds across a restart. Meanwhile the node
 //     votes and acknowledges according to its raft log, but does not campaign.
-//  12. A consistent read waits for the commit index of a leader that has committed in its term. A
+//  9. A consistent read waits for the commit index of a leader that has committed in its term. A
 //     quorum was still in that term after the read had begun (reads.go).
 //
-// # Raft entry
+// # Entries and messages
 //
-// The data of a raft entry is empty (the first entry of a new leader) or an envelope, which
-// holds a group: records that the leader proposed together. The time is the leader's, and may be
-// before the previous entry's. The Base is a group of its own.
-//
-//	0   1   version = 2
-//	1   8   milliseconds since 1970 UTC
-//	9   .   at least one record (package consensus), each after its length in 4 bytes
-//
-// # Frame
-//
-// A frame carries messages from one member to another. It may be lost, doubled or reordered.
-//
-//	0   1   version = 2
-//	1   32  epoch identity
-//	33  8   sender
-//	41  8   receiver
-//	49  8   sender's wall clock, milliseconds since 1970 UTC
-//	57  8   sender's monotonic clock in nanoseconds, plus a random number of its process
-//	65  8   echo of field 57 in the last frame from the receiver; 0: none
-//	73  8   nanoseconds since the sender got that frame
-//	81  8   raft index up to which the sender has applied
-//	89  8   number of entries by which the sender's application lags
-//	97  1   1 if a write of the sender hangs, else 0
-//	98  .   messages, each: kind 1 | length 4 | body
-//
-//	kind 1  raft    a raftpb.Message in protobuf; in a MsgReadIndex, LogTerm is the sender's term
-//	kind 2  append  record, forwarded to the leader
-//	kind 3  refuse  record key 16: a forwarded append was refused; it may be sent again
+// The data of a raft entry is empty (the first entry of a new leader), or a group of package leader.
+// The engine's messages in a frame are raftpb.Messages in protobuf. In a MsgReadIndex, LogTerm is
+// the sender's term.
 //
 // # Snapshot
 //
@@ -135,10 +79,6 @@
 //	'p'         index 8 | term 8 | snapshot's data        a snapshot that is being installed, and
 //	            | lsn 8                                   the next lsn when that began
 //	'l' index   term 8 | kind 1 | .                       raft entry; kind 0: data, 1: lsn 8 | count 4
-//
-// The file synced-raft-EPOCH is a consensus.SyncMarker with the number of the last synced write and
-// the epoch's identity. A member whose stored number is lower has forgotten votes or
-// acknowledgements, and does not take part.
 //
 // An engine's data is removed when the engine of a sealed segment is closed, or, after a crash,
 // when the engine of a later segment is opened. Several engines may have data at the same time,

@@ -8,7 +8,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/raft"
 )
 
 // TestRetryOutsideWindow: an append is not ordered twice even if its member was cut off while more
@@ -24,7 +23,7 @@ func TestRetryOutsideWindow(t *testing.T) {
 					store, err := consensus.OpenStore(c.ctx, consensus.StoreOptions{FS: c.nodes[id].disk, Dir: "log", NetworkID: testNetwork, Genesis: c.spec, Window: window})
 					require.NoError(t, err)
 					require.NoError(t, store.Vouch(1))
-					l, err := raft.Open(store, store.Segments()[0], c.optionsOf(id))
+					l, err := open(store, store.Segments()[0], c.optionsOf(id))
 					require.NoError(t, err)
 					c.nodes[id].store, c.nodes[id].loglet = store, l
 				}

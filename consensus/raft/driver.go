@@ -1,11 +1,12 @@
 package raft
 
 import (
+	"ledgerd/consensus/leader"
+
 	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
-	"time"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -13,10 +14,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// A Driver is the protocol as one node takes part in it: a state machine that is given inputs and
-// returns what is to be done. It sees no clock, starts no goroutine and waits for nothing; the only
-// I/O in it is reading raft entries that have left its cache. The same inputs give the same
-// actions, but for the election timeouts, which the raft library draws from crypto/rand.Reader.
+// A driver is the leader.Driver of Raft. The same inputs give the same actions, but for the election
+// timeouts, which the raft library draws from crypto/rand.Reader.
 //
 // One step:
 //
@@ -25,143 +24,61 @@ import (
 //	hand appends over: propose them if leading, else forward them to the leader
 //	collect what raft wants: writes, items to apply, messages
 //	answer
-//
-// There is at most one Write, one Apply and one Fetch under way at a time, and the Driver must be
-// given each back before it asks for the next. What comes up meanwhile gathers, and goes into the
-// next one together.
-//
-// Not safe for concurrent use, nor are its actions to be changed. A storage or a peer's state that
-// contradicts what it has promised makes Step panic with a raftPanic, in the words of the raft
-// library.
-type Driver struct {
-	opts   Options
+type driver struct {
+	node   *leader.Node
+	opts   leader.Options
 	seg    consensus.Segment
 	self   uint64
 	voters []uint64
 	logger *slog.Logger
 	log    *storage
 	rn     *raft.RawNode
-	judge  func(consensus.Record) (consensus.Offset, error) // of a record offered to the sealed segment
 
-	started bool
-	greeted bool // a member of a new segment was heard of for the first time in this step
-	clock   clock
-	elapsed time.Duration // Inputs.Elapsed
-	appLag  uint64
-	tick    uint64 // since the start
-	leader  uint64 // 0: unknown
-	term    uint64
-	role    raft.StateType
-	commit  uint64
+	started   bool
+	appLag    uint64
+	leader    uint64 // 0: unknown
+	term      uint64
+	role      raft.StateType
+	commit    uint64
+	elections uint64 // in which this node has stood
+	diverged  error  // a quorum of the members has begun from another log than this node's
 
-	elections     uint64 // in which this node has stood
-	leaderChanges uint64
-	lastLeader    uint64 // who led last; 0: nobody yet
-
-	sealed uint64 // applied index at which the segment was known to be sealed here; 0: it is not
-
-	// Own appends, in the order in which they came, up to their answer. Those before cursor have
-	// been handed over, or are done.
-	own       []*Append
-	cursor    int
-	byKey     map[consensus.RecordKey][]*Append
-	handed    int    // bytes of records that were handed to another leader and not answered
-	unsure    uint64 // tick of the last look at appends that are overdue
-	doubts    uint64 // how often the fate of an own append became unknown
-	resolving uint64 // doubts at the last question of resolve
-	forwarded []consensus.Record
-	forwBytes int
-	proposed  map[consensus.RecordKey]struct{} // by this leader in this term, not yet applied
-	baseTerm  uint64                           // in which this leader proposed the Base; 0: in none
-	diverged  error                            // a quorum of the members has begun from another log than this node's
-
-	writes   []*raftpb.Message // MsgStorageAppend, to go into the next Write
-	writing  *Write
+	writes   []*raftpb.Message // MsgStorageAppend, to go into the next write
+	writing  *write
 	begun    uint64            // tick at which that was asked for
 	applies  []*raftpb.Message // MsgStorageApply
-	applying *Apply
+	applying *apply
 	refs     []ref
-
-	reads     []*Read // waiting for a round to begin
-	round     *round
-	confirmed []*round // waiting for their index to be applied
-	roundSeq  uint64
-	nonce     uint64
 
 	install   *incoming // what is being fetched; applying waits for it
 	rebase    *rebase   // raft's log is to begin anew; raft stands still until it does
 	refused   int       // campaigns in a row, not held because this node lags
-	wrong     uint64
-	transfers uint64          // tick before which the lead is not handed over again
-	clocksOff map[uint64]bool // members whose wall clocks are off, as this leader has reported
+	transfers uint64    // tick before which the lead is not handed over again
 
 	peers map[uint64]*peer
-	out   []outgoing
-	act   Actions
+	act   leader.Actions
 }
 
-// Inputs of a step. All of it may be empty.
-type Inputs struct {
-	Now     time.Time     // the wall clock, which may jump
-	Elapsed time.Duration // the monotonic clock, which never does: time since any moment before the first step
-	Ticks   int
-	Lag     uint64 // by how many entries the application is behind the log's tail on this node
-	Frames  [][]byte
-	Appends []*Append
-	Reads   []*Read
-	Written *Write // what the last Actions.Write asked for is stored
-	Applied *Apply // what the last Actions.Apply asked for is done
-	Fetched *Fetch // what the last Actions.Fetch asked for has ended
-}
-
-// Actions are what a step asks for.
-type Actions struct {
-	Write *Write
-	Apply *Apply
-	Fetch *Fetch
-	Send  []Frame
-}
-
-// An Apply is a batch of committed items for the replica. Perform it, then give it back in
-// Inputs.Applied.
-type Apply struct {
-	batch     consensus.Batch
+// An apply is a leader.Apply with its raft entries.
+type apply struct {
+	leader.Apply
 	entries   []*raftpb.Entry
 	responses []*raftpb.Message
-	verdicts  []consensus.Verdict
-	position  consensus.Position
 }
 
-// Perform applies the batch. It may run beside Driver.Step.
-func (a *Apply) Perform(r *consensus.Replica) error {
-	var err error
-	if a.verdicts, err = r.Apply(a.batch); err == nil {
-		a.position = r.Position()
-	}
-	return err
-}
-
-// NewDriver returns the driver of a member of the replica's segment, which goes on where its store
-// stands. consensus.ErrNotMember if that does not hold the segment's identity and is not vouched
-// for. nonce must differ from every earlier driver's nonce on this member.
-func NewDriver(store *consensus.Store, replica *consensus.Replica, opts Options, nonce uint64) (*Driver, error) {
-	opts.ensureDefaults()
+// NewDriver is the engine's leader.Opener.
+func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (leader.Driver, error) {
+	opts.EnsureDefaults()
 	log, err := openStorage(store, replica, opts.Self, opts.CacheBytes)
 	if err != nil {
 		return nil, err
 	}
-	d := &Driver{
-		opts: opts, seg: replica.Segment(), self: opts.Self, voters: log.members, logger: log.logger, log: log, judge: replica.AnswerSealed,
-		byKey: map[consensus.RecordKey][]*Append{}, proposed: map[consensus.RecordKey]struct{}{}, nonce: nonce, peers: map[uint64]*peer{},
-		clock: newClock(), clocksOff: map[uint64]bool{},
+	d := &driver{
+		node: leader.NewNode(replica.Segment(), replica, opts, nonce, log.logger),
+		opts: opts, seg: replica.Segment(), self: opts.Self, voters: log.members, logger: log.logger, log: log, peers: map[uint64]*peer{},
 	}
-	for _, id := range log.members {
-		if id != d.self {
-			d.peers[id] = &peer{}
-		}
-	}
-	if log.position.Sealed {
-		d.sealed = max(1, log.position.Applied)
+	for _, p := range d.node.Peers {
+		d.peers[p.ID] = &peer{Peer: p}
 	}
 	if p := log.pending; p != nil {
 		d.install = &incoming{pendingSnapshot: *p, stored: true, fetched: log.position.Applied >= p.index}
@@ -172,16 +89,8 @@ func NewDriver(store *consensus.Store, replica *consensus.Replica, opts Options,
 	return d, nil
 }
 
-// name returns what messages call a member.
-func (d *Driver) name(id uint64) string {
-	if id == 0 {
-		return "nobody"
-	}
-	return d.seg.Spec.NameOf(id)
-}
-
 // restart makes a raft node of what is stored.
-func (d *Driver) restart() error {
+func (d *driver) restart() error {
 	config := &raft.Config{
 		ID:                        d.self,
 		ElectionTick:              d.opts.ElectionTicks,
@@ -195,7 +104,7 @@ func (d *Driver) restart() error {
 		CheckQuorum:               true,
 		PreVote:                   true,
 		ReadOnlyOption:            raft.ReadOnlySafe,
-		Logger:                    raftLogger{d.logger.With("segment", d.seg.Epoch, "member", d.name(d.self))},
+		Logger:                    raftLogger{d.logger.With("segment", d.seg.Epoch, "member", d.node.Name(d.self))},
 		DisableProposalForwarding: true,
 	}
 	config.Applied = max(d.log.compacted.index, min(d.log.position.Applied, d.log.last)) // it lies past the end if the log is to begin anew
@@ -204,69 +113,81 @@ func (d *Driver) restart() error {
 		return fmt.Errorf("start raft: %w", err)
 	}
 	d.rn, d.writes, d.applies = rn, nil, nil
-	d.askAgain()
+	d.node.AskAgain()
 	d.observe()
 	return nil
 }
 
-// Step takes in what has happened and returns what is to be done. An error means that this node
-// cannot go on.
-func (d *Driver) Step(in Inputs) (Actions, error) {
-	d.act, d.elapsed, d.appLag = Actions{}, in.Elapsed, in.Lag
-	d.clock.step(in.Now, in.Elapsed)
-	if err := d.completed(in); err != nil {
-		return d.act, err
-	}
-	d.clock.entry(d.log.position.UnixMilli)
-	for _, f := range in.Frames {
-		if err := d.frame(f); err != nil {
-			if d.wrong++; d.wrong&(d.wrong-1) == 0 { // 1, 2, 4, ...
-				d.logger.Warn("frame refused", "segment", d.seg.Epoch, "count", d.wrong, "err", err)
-			}
+// Step implements leader.Driver. The raft library panics when the disk or a peer contradicts its
+// earlier statements. Step returns that as an ErrCorrupt, which ends this node's part in the
+// segment, not the process.
+func (d *driver) Step(in leader.Inputs) (act leader.Actions, err error) {
+	defer func() {
+		switch p := recover().(type) {
+		case nil:
+		case raftPanic:
+			err = fmt.Errorf("%w: raft: %s", consensus.ErrCorrupt, string(p))
+		default:
+			panic(p)
 		}
+	}()
+	d.act, d.appLag = leader.Actions{}, in.Lag
+	if err := d.completed(in); err != nil {
+		return act, err
 	}
-	switch {
-	case !d.started:
+	d.node.Begin(in)
+	greeted := d.node.Receive(in.Frames, d.message)
+	if !d.started && d.term == 0 {
+		// The member that campaigns in a new segment may have opened its engine before this one. It
+		// then need not wait for a tick to ask for this member's vote.
+		d.node.Greet()
+	}
+	if greeted || !d.started {
 		d.started = true
-		d.greet()
-		d.begin()
-	case d.greeted:
 		d.begin()
 	}
-	d.greeted = false
 	if d.diverged != nil {
-		return d.act, d.diverged
+		return act, d.diverged
 	}
 	for range in.Ticks {
 		d.ticked()
 	}
-	for _, a := range in.Appends {
-		d.own = append(d.own, a)
-		a.key = a.Record.Key()
-		d.byKey[a.key] = append(d.byKey[a.key], a)
-	}
-	d.queueReads(in.Reads)
+	d.node.Offer(in.Appends, in.Reads)
 	for {
-		d.answerReads()
-		d.resolve()
-		d.hand()
-		d.beginRound()
+		d.node.Answer()
+		if d.install == nil {
+			d.hand()
+			d.beginRound()
+		}
 		more, err := d.collect()
 		if err != nil {
-			return d.act, err
+			return act, err
 		}
 		if !more && !d.startWrite(in.Ticks > 0) && !d.startApply() {
 			break
 		}
 	}
 	d.startFetch()
-	d.send(in.Ticks > 0)
+	d.act.Send = d.node.Send(d.lag(), d.hangs())
 	return d.act, nil
 }
 
+// hand gives the appends to the leader. While a write is under way, a leader lets them gather.
+func (d *driver) hand() {
+	if d.writing != nil || len(d.writes) > 0 {
+		d.node.Hand(nil)
+		return
+	}
+	// Raft drops a proposal if its log is full of uncommitted entries, or the lead is being handed over.
+	d.node.Hand(func(group []byte) bool {
+		entry := &raftpb.Entry{Type: raftpb.EntryNormal.Enum(), Data: group}
+		return d.rn.Step(&raftpb.Message{Type: raftpb.MsgProp.Enum(), From: new(d.self), Entries: []*raftpb.Entry{entry}}) == nil
+	})
+}
+
 // completed takes in what was done outside.
-func (d *Driver) completed(in Inputs) error {
-	if w := in.Written; w != nil {
+func (d *driver) completed(in leader.Inputs) error {
+	if w := d.writing; in.Written != nil {
 		d.writing = nil
 		d.log.written(w)
 		if i := d.install; i != nil && w.pending == &i.pendingSnapshot {
@@ -277,12 +198,12 @@ func (d *Driver) completed(in Inputs) error {
 				return err
 			}
 		} else if w.installed {
-			d.installed()
+			d.install = nil
 		}
 		d.respond(w.responses)
 	}
-	if a := in.Applied; a != nil {
-		d.applied(a)
+	if in.Applied != nil {
+		d.applied(d.applying)
 	}
 	if f := in.Fetched; f != nil {
 		d.fetched(f)
@@ -292,7 +213,7 @@ func (d *Driver) completed(in Inputs) error {
 
 // respond delivers messages that waited for the disk. When raft's log is about to begin anew they
 // are dropped, as a network might.
-func (d *Driver) respond(ms []*raftpb.Message) {
+func (d *driver) respond(ms []*raftpb.Message) {
 	if d.rebase != nil {
 		return
 	}
@@ -306,7 +227,7 @@ func (d *Driver) respond(ms []*raftpb.Message) {
 }
 
 // step gives raft a message. raft returns an error if it ignores the message.
-func (d *Driver) step(m *raftpb.Message) {
+func (d *driver) step(m *raftpb.Message) {
 	if d.rebase != nil {
 		return
 	}
@@ -316,79 +237,47 @@ func (d *Driver) step(m *raftpb.Message) {
 
 // observe notes what raft has come to, and begins anew with the appends when another term or leader
 // has.
-func (d *Driver) observe() {
+func (d *driver) observe() {
 	st := d.rn.BasicStatus()
-	leader, term := st.Lead, st.HardState.GetTerm()
+	lead, term := st.Lead, st.HardState.GetTerm()
 	if st.RaftState == raft.StateCandidate && (d.role != raft.StateCandidate || term != d.term) {
 		d.elections++
 	}
 	d.commit, d.role = st.HardState.GetCommit(), st.RaftState
-	if leader != 0 && leader != d.lastLeader {
-		d.lastLeader = leader
-		d.leaderChanges++
-	}
-	if leader == d.leader && term == d.term {
+	if lead == d.leader && term == d.term {
 		return
 	}
-	if leader != d.leader {
-		d.logger.Info("raft leader", "segment", d.seg.Epoch, "member", d.name(d.self), "leader", d.name(leader), "term", term)
-	}
-	d.leader, d.term = leader, term
-	if leader != 0 {
+	d.leader, d.term = lead, term
+	if lead != 0 {
 		d.refused = 0
 	}
-	clear(d.proposed)
-	d.forwarded, d.forwBytes = nil, 0 // their senders see the change too, or ask again
 	for _, p := range d.peers {
 		p.snap = 0
 	}
-	d.sweep()
-	for _, a := range d.own {
-		d.doubt(a)
-		a.after = 0
-	}
-	d.cursor = 0
-	d.askAgain()
+	d.node.Follow(lead)
 }
 
 // ticked is one tick of the clock.
-func (d *Driver) ticked() {
-	d.tick++
+func (d *driver) ticked() {
+	d.node.Tick()
 	if d.rebase == nil {
 		d.begin()
 		d.rn.Tick()
 		d.observe()
 	}
 	d.fitness()
-	if d.tick-d.unsure >= uint64(d.opts.ElectionTicks) {
-		d.unsure = d.tick
-		d.overdue()
-	}
-	if r := d.round; r != nil && d.tick-r.begun >= uint64(d.opts.ElectionTicks) { // lost on the way
-		d.askAgain()
+	if d.refused > 0 && d.leader == 0 && d.node.Ticks%uint64(d.opts.HeartbeatTicks) == 0 {
+		d.node.Greet() // the others learn that this member lags
 	}
 	for _, id := range d.voters { // not over the map, whose order would be another input
 		p := d.peers[id]
 		if p != nil && p.delayed != nil {
-			d.out = append(d.out, outgoing{id, message{kind: kindRaft, raft: p.delayed}})
+			d.node.Post(p.Peer, wire{p.delayed})
 			p.delayed = nil
 		}
-		if p != nil && p.snap != 0 && d.tick-p.snap >= 4*uint64(d.opts.ElectionTicks) {
+		if p != nil && p.snap != 0 && d.node.Ticks-p.snap >= 4*uint64(d.opts.ElectionTicks) {
 			p.snap = 0
 			d.rn.ReportSnapshot(id, raft.SnapshotFailure) // it may be; raft looks again how far the member is
-		}
-	}
-}
-
-// greet tells the other members of a new segment that this one is up. The member that campaigns
-// may have opened its engine before them, and then need not wait for a tick to ask for their votes.
-func (d *Driver) greet() {
-	if d.term != 0 {
-		return
-	}
-	for _, id := range d.voters {
-		if id != d.self {
-			d.out = append(d.out, outgoing{to: id})
 		}
 	}
 }
@@ -397,9 +286,9 @@ func (d *Driver) greet() {
 // one member, and in a segment in which nobody has voted yet. There the first member of the spec
 // campaigns, again with every tick and every member that comes up, and the others in their turn if
 // those before them do not come up.
-func (d *Driver) begin() {
+func (d *driver) begin() {
 	alone := len(d.voters) == 1 && d.role == raft.StateFollower
-	first := d.term == 0 && d.leader == 0 && d.tick >= d.turn() && d.tick <= uint64(d.opts.ElectionTicks)
+	first := d.term == 0 && d.leader == 0 && d.node.Ticks >= d.turn() && d.node.Ticks <= uint64(d.opts.ElectionTicks)
 	if (alone || first) && d.install == nil {
 		_ = d.rn.Campaign()
 		d.observe()
@@ -407,13 +296,13 @@ func (d *Driver) begin() {
 }
 
 // turn returns the tick from which on this member campaigns in a segment in which nobody has voted.
-func (d *Driver) turn() uint64 {
+func (d *driver) turn() uint64 {
 	rank := slices.IndexFunc(d.seg.Spec.Members, func(m consensus.Member) bool { return m.ID == d.self })
 	return uint64(rank) * uint64(d.opts.HeartbeatTicks+1)
 }
 
 // collect takes what raft has ready. It reports whether there was anything.
-func (d *Driver) collect() (bool, error) {
+func (d *driver) collect() (bool, error) {
 	if d.rebase != nil || !d.rn.HasReady() {
 		return false, nil
 	}
@@ -443,7 +332,7 @@ func (d *Driver) collect() (bool, error) {
 
 // startWrite asks for the next write, if none is under way. A commit index alone is not worth one:
 // whatever waited for it is released at once, and startWrite reports that raft may have more.
-func (d *Driver) startWrite(idle bool) bool {
+func (d *driver) startWrite(idle bool) bool {
 	if d.writing != nil || d.act.Write != nil {
 		return false
 	}
@@ -451,7 +340,7 @@ func (d *Driver) startWrite(idle bool) bool {
 		d.rebaseWrite(d.rebase)
 		return false
 	}
-	w := d.log.newWrite()
+	w := &write{hard: d.log.hard}
 	for _, m := range d.writes {
 		w.merge(m)
 	}
@@ -463,25 +352,25 @@ func (d *Driver) startWrite(idle bool) bool {
 		}
 		w.installed = i.fetched || i.needless
 	}
-	w.Sync = len(w.entries) > 0 || w.hard.term != d.log.hard.term || w.hard.vote != d.log.hard.vote || w.pending != nil || w.installed
-	if !w.Sync && more {
+	w.sync = len(w.entries) > 0 || w.hard.term != d.log.hard.term || w.hard.vote != d.log.hard.vote || w.pending != nil || w.installed
+	if !w.sync && more {
 		d.log.hard = w.hard
 		d.respond(w.responses)
 		return true
 	}
-	if !w.Sync && !(idle && d.applying == nil && len(d.refs) > 0) {
+	if !w.sync && !(idle && d.applying == nil && len(d.refs) > 0) {
 		return false
 	}
 	if len(w.entries) > 0 && w.entries[0].GetIndex() <= d.log.last {
 		w.cut = w.entries[0].GetIndex()
 	}
 	d.housekeeping(w)
-	d.writing, d.act.Write, d.begun = w, w, d.tick
+	d.writing, d.act.Write, d.begun = w, d.log.begin(w), d.node.Ticks
 	return false
 }
 
 // merge adds a MsgStorageAppend. Later entries replace earlier ones.
-func (w *Write) merge(m *raftpb.Message) {
+func (w *write) merge(m *raftpb.Message) {
 	if m.Term != nil {
 		w.hard = hardState{m.GetTerm(), m.GetVote(), m.GetCommit()}
 	}
@@ -501,7 +390,7 @@ func (w *Write) merge(m *raftpb.Message) {
 
 // housekeeping lets references and compaction ride along with a write. After an install, this node
 // has applied more than raft has handed out for it; what raft is still to hand out must stay.
-func (d *Driver) housekeeping(w *Write) {
+func (d *driver) housekeeping(w *write) {
 	keep := uint64(d.opts.KeepEntries)
 	applied := min(d.log.position.Applied, d.rn.BasicStatus().Applied)
 	at := min(d.log.shed(), applied)
@@ -522,28 +411,24 @@ func (d *Driver) housekeeping(w *Write) {
 	d.refs = nil
 }
 
-// Flush returns the write that ends the driver: what would have ridden along with the next one.
-// Nothing may be under way, and Step is not called any more. nil: there is nothing to write.
-func (d *Driver) Flush() *Write {
-	if len(d.refs) == 0 || d.rebase != nil {
-		return nil
+// Close implements leader.Driver. It writes what would have ridden along with the next write.
+func (d *driver) Close(reason error) error {
+	d.node.End(reason)
+	if errors.Is(reason, consensus.ErrClosed) && len(d.refs) > 0 && d.rebase == nil {
+		w := &write{hard: d.log.hard}
+		d.housekeeping(w)
+		_ = d.log.begin(w).Persist() // only saves space; the store reports a failure
 	}
-	w := d.log.newWrite()
-	d.housekeeping(w)
-	return w
+	return d.log.close()
 }
-
-// Close lets go of what the driver holds. Nothing may be under way, and Step is not called any
-// more.
-func (d *Driver) Close() error { return d.log.close() }
 
 // startApply asks for the next batch to be applied, if none is. It reports whether there was one of
 // entries that a snapshot has brought: then raft may have more.
-func (d *Driver) startApply() bool {
+func (d *driver) startApply() bool {
 	if d.applying != nil || len(d.applies) == 0 || d.install != nil {
 		return false
 	}
-	a := &Apply{}
+	a := &apply{}
 	for _, m := range d.applies {
 		a.entries = append(a.entries, m.GetEntries()...)
 		a.responses = append(a.responses, m.GetResponses()...)
@@ -558,49 +443,39 @@ func (d *Driver) startApply() bool {
 		if len(e.GetData()) == 0 {
 			continue
 		}
-		group, err := decodeEnvelope(e.GetData())
+		group, err := leader.DecodeGroup(e.GetData())
 		if err != nil { // frame and propose let nothing else in, and the disk has its checksums
 			panic(raftPanic(fmt.Sprintf("committed entry %d: %v", e.GetIndex(), err)))
 		}
-		a.batch.Items = append(a.batch.Items, group...)
+		a.Batch.Items = append(a.Batch.Items, group...)
 	}
-	a.batch.Applied = a.entries[len(a.entries)-1].GetIndex()
-	d.applying, d.act.Apply = a, a
+	a.Batch.Applied = a.entries[len(a.entries)-1].GetIndex()
+	d.applying, d.act.Apply = a, &a.Apply
 	return false
 }
 
 // applied answers the own appends of a batch, and makes references of its entries.
-func (d *Driver) applied(a *Apply) {
+func (d *driver) applied(a *apply) {
 	d.applying = nil
-	d.log.position = a.position
+	d.log.position = a.Position
 	first := 0 // item of the raft entry
 	for _, e := range a.entries {
 		if len(e.GetData()) == 0 {
 			continue
 		}
 		end := first + 1
-		for a.batch.Items[end-1].More {
+		for a.Batch.Items[end-1].More {
 			end++
 		}
-		verdicts := a.verdicts[first:end]
+		verdicts := a.Verdicts[first:end]
 		void := func(v consensus.Verdict) bool { return v.Kind != consensus.Data }
 		if slices.ContainsFunc(verdicts, void) { // the log does not hold the whole group
-			d.log.whole = append(d.log.whole, whole{e.GetIndex(), a.position.Next - 1})
+			d.log.whole = append(d.log.whole, whole{e.GetIndex(), a.Position.Next - 1})
 		} else {
 			d.refs = append(d.refs, ref{e.GetIndex(), e.GetTerm(), verdicts[0].LSN, uint32(len(verdicts))})
 		}
-		for _, v := range verdicts {
-			d.ordered(v.Key, v)
-		}
 		first = end
 	}
-	if a.position.Sealed && d.sealed == 0 {
-		d.sealed = a.position.Applied
-		d.logger.Info("raft segment sealed", "segment", d.seg.Epoch, "lsn", a.position.Next-1)
-		d.answerSealed()
-	}
+	d.node.Advance(a.Position, a.Verdicts)
 	d.respond(a.responses)
-	if len(d.own) > 64 && d.cursor > len(d.own)/2 {
-		d.trimOwn()
-	}
 }

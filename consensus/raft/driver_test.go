@@ -1,6 +1,10 @@
 package raft
 
 import (
+	"errors"
+
+	"ledgerd/consensus/leader"
+
 	"cmp"
 	"context"
 	crand "crypto/rand"
@@ -63,9 +67,12 @@ func (late) Read(b []byte) (int, error) {
 // answer matches the lines that run prints: the results of appends and reads.
 var answer = regexp.MustCompile(`^\d+ (append|read)`)
 
+// errCrashed is the reason for closing a driver without a last write.
+var errCrashed = errors.New("crashed")
+
 type stage struct {
 	t      *testing.T
-	opts   Options
+	opts   leader.Options
 	actors []*actor
 	frames map[[2]uint64][][]byte // to, from
 	out    strings.Builder
@@ -76,15 +83,15 @@ type actor struct {
 	keep    int // KeepEntries, if it differs from the stage's
 	store   *consensus.Store
 	replica *consensus.Replica
-	driver  *Driver
-	write   *Write
-	apply   *Apply
-	fetch   *Fetch
+	driver  *driver
+	write   *write
+	apply   *apply
+	fetch   *leader.Fetch
 }
 
 func (s *stage) close() {
 	for _, a := range s.actors {
-		require.NoError(s.t, a.driver.Close())
+		require.NoError(s.t, a.driver.Close(errCrashed))
 		a.replica.Close()
 		require.NoError(s.t, a.store.Close())
 	}
@@ -112,16 +119,16 @@ func (s *stage) command(t *testing.T, d *datadriven.TestData) string {
 		if len(ids) > 1 {
 			n = ids[1]
 		}
-		s.step(at(), Inputs{Ticks: int(n)})
+		s.step(at(), leader.Inputs{Ticks: int(n)})
 	case "append":
-		var in Inputs
+		var in leader.Inputs
 		for _, seq := range ids[1:] {
 			in.Appends = append(in.Appends, s.append(at(), seq))
 		}
 		s.step(at(), in)
 	case "read":
 		id := ids[0]
-		s.step(at(), Inputs{Reads: []*Read{{Done: func(err error) { s.say("%d read: %v", id, err) }}}})
+		s.step(at(), leader.Inputs{Reads: []*leader.Read{{Done: func(err error) { s.answer(err, "%d read: %v", id, err) }}}})
 	case "write":
 		if at().write == nil {
 			return "nothing\n"
@@ -159,7 +166,7 @@ func (s *stage) command(t *testing.T, d *datadriven.TestData) string {
 	case "restart":
 		d.MaybeScanArgs(t, "keep", &at().keep)
 		s.open(at())
-		s.step(at(), Inputs{})
+		s.step(at(), leader.Inputs{})
 	case "tail":
 		p := at().replica.Position()
 		s.say("%d is at lsn %d, raft index %d, leader %d", ids[0], p.Next, p.Applied, at().driver.leader)
@@ -173,6 +180,19 @@ func (s *stage) command(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *stage) say(format string, args ...any) { fmt.Fprintf(&s.out, format+"\n", args...) }
+
+// answer prints the result of an append or a read, unless its caller has crashed.
+func (s *stage) answer(err error, format string, args ...any) {
+	if !errors.Is(err, errCrashed) {
+		s.say(format, args...)
+	}
+}
+
+func newDriver(store *consensus.Store, replica *consensus.Replica, opts leader.Options, nonce uint64) (*driver, error) {
+	d, err := NewDriver(store, replica, opts, nonce)
+	own, _ := d.(*driver)
+	return own, err
+}
 
 func (s *stage) start(members, keep int) {
 	s.frames = map[[2]uint64][][]byte{}
@@ -190,7 +210,7 @@ func (s *stage) start(members, keep int) {
 		require.NoError(s.t, err)
 		s.actors = append(s.actors, a)
 		s.open(a)
-		s.step(a, Inputs{})
+		s.step(a, leader.Inputs{})
 	}
 }
 
@@ -206,30 +226,30 @@ func (s *stage) open(a *actor) {
 	opts.Self, opts.KeepEntries = a.id, cmp.Or(a.keep, opts.KeepEntries)
 	var err error
 	if a.driver != nil {
-		require.NoError(s.t, a.driver.Close())
+		require.NoError(s.t, a.driver.Close(errCrashed))
 	}
-	a.driver, err = NewDriver(a.store, a.replica, opts, 1)
+	a.driver, err = newDriver(a.store, a.replica, opts, 1)
 	require.NoError(s.t, err)
 	a.write, a.apply, a.fetch = nil, nil, nil
 }
 
-func (s *stage) append(a *actor, seq uint64) *Append {
+func (s *stage) append(a *actor, seq uint64) *leader.Append {
 	r := consensus.Record{App: "test", ID: consensus.RecordID{Session: a.id, Seq: seq}, Payload: fmt.Append(nil, seq)}
-	return &Append{Record: r, Done: func(o consensus.Offset, err error) { s.say("%d append %d: %d, %v", a.id, seq, o, err) }}
+	return &leader.Append{Record: r, Done: func(o consensus.Offset, err error) { s.answer(err, "%d append %d: %d, %v", a.id, seq, o, err) }}
 }
 
 // step prints the requests of a step, and keeps them.
-func (s *stage) step(a *actor, in Inputs) {
+func (s *stage) step(a *actor, in leader.Inputs) {
 	in.Now = time.UnixMilli(1_700_000_000_000)
 	act, err := a.driver.Step(in)
 	require.NoError(s.t, err)
-	if w := act.Write; w != nil {
+	if w := a.driver.writing; act.Write != nil {
 		a.write = w
 		s.say("%d write: %s", a.id, w.describe())
 	}
-	if p := act.Apply; p != nil {
+	if p := a.driver.applying; act.Apply != nil {
 		a.apply = p
-		s.say("%d apply: %d to %d", a.id, p.entries[0].GetIndex(), p.batch.Applied)
+		s.say("%d apply: %d to %d", a.id, p.entries[0].GetIndex(), p.Batch.Applied)
 	}
 	if f := act.Fetch; f != nil {
 		a.fetch = f
@@ -238,12 +258,9 @@ func (s *stage) step(a *actor, in Inputs) {
 	for _, f := range act.Send {
 		way := [2]uint64{f.To, a.id}
 		s.frames[way] = append(s.frames[way], f.Data)
-		_, body, err := decodeHeader(f.Data)
-		require.NoError(s.t, err)
-		ms, err := decodeMessages(body)
-		require.NoError(s.t, err)
-		for _, m := range ms {
-			s.say("%d to %d: %s", a.id, f.To, m.describe())
+		_, texts := messagesOf(s.t, f.Data)
+		for _, text := range texts {
+			s.say("%d to %d: %s", a.id, f.To, text)
 		}
 	}
 }
@@ -252,14 +269,14 @@ func (s *stage) write(a *actor) {
 	w := a.write
 	a.write = nil
 	require.NoError(s.t, w.Persist())
-	s.step(a, Inputs{Written: w})
+	s.step(a, leader.Inputs{Written: w.Write})
 }
 
 func (s *stage) apply(a *actor) {
 	p := a.apply
 	a.apply = nil
 	require.NoError(s.t, p.Perform(a.replica))
-	s.step(a, Inputs{Applied: p})
+	s.step(a, leader.Inputs{Applied: &p.Apply})
 }
 
 func (s *stage) fetch(a, from *actor, upto consensus.LSN) {
@@ -269,7 +286,7 @@ func (s *stage) fetch(a, from *actor, upto consensus.LSN) {
 	if f.Err != nil {
 		s.say("%d has fetched up to lsn %d", a.id, f.Position.Next-1)
 	}
-	s.step(a, Inputs{Fetched: f})
+	s.step(a, leader.Inputs{Fetched: f})
 }
 
 type reader struct {
@@ -292,7 +309,7 @@ func (s *stage) deliver(to, from uint64) {
 	way := [2]uint64{to, from}
 	frames := s.frames[way]
 	delete(s.frames, way)
-	s.step(s.actors[to-1], Inputs{Frames: frames})
+	s.step(s.actors[to-1], leader.Inputs{Frames: frames})
 }
 
 func (s *stage) run(without uint64) {
@@ -325,7 +342,7 @@ func (s *stage) run(without uint64) {
 	}
 }
 
-func (w *Write) describe() string {
+func (w *write) describe() string {
 	var parts []string
 	if w.Sync {
 		parts = append(parts, "sync")
@@ -364,7 +381,7 @@ func describeEntries(es []*raftpb.Entry) string {
 	for _, e := range es {
 		what := "-"
 		if len(e.GetData()) > 0 {
-			group, err := decodeEnvelope(e.GetData())
+			group, err := leader.DecodeGroup(e.GetData())
 			if err != nil {
 				return err.Error()
 			}
@@ -379,14 +396,7 @@ func describeEntries(es []*raftpb.Entry) string {
 	return "[" + strings.Join(parts, " ") + "]"
 }
 
-func (m message) describe() string {
-	switch m.kind {
-	case kindAppend:
-		return fmt.Sprintf("append %d.%d", m.record.ID.Session, m.record.ID.Seq)
-	case kindRefuse:
-		return fmt.Sprintf("refuse %v", m.key)
-	}
-	r := m.raft
+func describe(r *raftpb.Message) string {
 	out := fmt.Sprintf("%v term %d", r.GetType(), r.GetTerm())
 	switch r.GetType() {
 	case raftpb.MsgApp:

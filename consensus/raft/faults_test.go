@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/raft"
 )
 
 // TestLeaderCrash: the leader's power fails several times, under appends. No acknowledged record is
@@ -77,7 +76,7 @@ func TestLeaderPartition(t *testing.T) {
 	tail, err := c.loglet(next).Tail(c.ctx, consensus.Consistent)
 	require.NoError(t, err)
 	require.EqualValues(t, 10, tail.Offset)
-	c.eventually("the old leader steps down", func() bool { return c.loglet(old).Members().Role != "leader" })
+	c.eventually("the old leader steps down", func() bool { return c.loglet(old).DriverStatus().Role != "leader" })
 	cancel()
 	wait.Wait()
 	require.ErrorIs(t, appendErr, consensus.ErrUnknownFate)
@@ -105,13 +104,13 @@ func TestAsymmetricCut(t *testing.T) {
 		}
 		next := c.leader(old)
 		c.append(next, 3)
-		term := c.loglet(next).Members().Term
+		term := c.loglet(next).DriverStatus().Term
 		for range 20 { // while the cut lasts
 			c.append(next, 1)
 			_, err := c.loglet(next).Tail(c.ctx, consensus.Consistent)
 			require.NoError(t, err)
 		}
-		require.LessOrEqual(t, c.loglet(next).Members().Term, term+2)
+		require.LessOrEqual(t, c.loglet(next).DriverStatus().Term, term+2)
 		c.net.mend()
 		c.append(old, 1)
 		c.agree(nil)
@@ -132,12 +131,12 @@ func TestLossy(t *testing.T) {
 }
 
 // small keeps only a few entries in raft's log, and nearly none in memory.
-func small(_ uint64, o *raft.Options) { o.KeepEntries, o.CacheBytes = 8, 1 }
+func small(_ uint64, o *Options) { o.KeepEntries, o.CacheBytes = 8, 1 }
 
 // TestAwayByLog: a member that was away briefly gets the missing entries from raft's log, even if
 // they are references to the log by now.
 func TestAwayByLog(t *testing.T) {
-	c := startCluster(t, 3, func(_ uint64, o *raft.Options) { o.CacheBytes, o.Fetcher = 1, nil })
+	c := startCluster(t, 3, func(_ uint64, o *Options) { o.CacheBytes, o.Fetcher = 1, nil })
 	away := c.others(c.leader())[0]
 	c.append(away, 3)
 	c.stop(away)
@@ -159,7 +158,7 @@ func TestAwayByLog(t *testing.T) {
 func TestAwayBySnapshot(t *testing.T) {
 	var fetches, fail atomic.Int64
 	var c *cluster
-	c = newCluster(t, 3, func(id uint64, o *raft.Options) {
+	c = newCluster(t, 3, func(id uint64, o *Options) {
 		small(id, o)
 		o.Fetcher = fetcher(func(ctx context.Context, hint uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
 			if fetches.Add(1) > fail.Load() {
@@ -179,13 +178,13 @@ func TestAwayBySnapshot(t *testing.T) {
 	c.eventually("some entries", func() bool { return c.tail(away) > 30 })
 	c.eventually("the fetches fail", func() bool { return fetches.Load() > 6 })
 	s := c.loglet(away).Status()
-	require.Equal(t, raft.StateInstalling, s.State)
+	require.Equal(t, stateInstalling, s.State)
 	require.EqualValues(t, 38, s.Tail)
 	for range 2 { // a crash, and a stop
 		c.crash(away)
 		c.append(up, 20) // the snapshot is older now
 		c.start(away)
-		require.True(t, c.loglet(away).Members().Installing)
+		require.True(t, c.loglet(away).DriverStatus().Installing)
 	}
 	fetches.Store(0)
 	fail.Store(1 << 40)
@@ -202,7 +201,7 @@ func TestAwayBySnapshot(t *testing.T) {
 // TestAwayWithoutPayloads: the other members no longer have the payloads that a member missed. It
 // catches up without them, and has the same log.
 func TestAwayWithoutPayloads(t *testing.T) {
-	c := startCluster(t, 3, func(_ uint64, o *raft.Options) { o.CacheBytes = 1 })
+	c := startCluster(t, 3, func(_ uint64, o *Options) { o.CacheBytes = 1 })
 	away := c.others(c.leader())[0]
 	c.append(away, 3)
 	c.stop(away)
@@ -234,7 +233,7 @@ func TestForgedFetch(t *testing.T) {
 	var forged atomic.Bool
 	forged.Store(true)
 	var c *cluster
-	c = newCluster(t, 3, func(id uint64, o *raft.Options) {
+	c = newCluster(t, 3, func(id uint64, o *Options) {
 		small(id, o)
 		o.Fetcher = fetcher(func(ctx context.Context, hint uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
 			entries, err := c.Fetch(ctx, hint, from, end)
@@ -250,7 +249,7 @@ func TestForgedFetch(t *testing.T) {
 	c.stop(away)
 	c.append(c.leader(away), 40)
 	c.start(away)
-	c.eventually("a snapshot", func() bool { return c.loglet(away).Status().State == raft.StateInstalling })
+	c.eventually("a snapshot", func() bool { return c.loglet(away).Status().State == stateInstalling })
 	require.Zero(t, c.tail(away))
 	forged.Store(false)
 	c.append(away, 1)
@@ -275,7 +274,7 @@ func TestStrangers(t *testing.T) {
 	c.net.mu.Lock()
 	port := c.net.members[place{c.nodes[1].store.Segments()[0].Identity, 1}]
 	c.net.mu.Unlock()
-	refused := c.loglet(1).Members().Refused
+	refused := c.loglet(1).DriverStatus().Refused
 	require.Zero(t, refused)
 	mu.Lock()
 	n := uint64(0)
@@ -288,7 +287,7 @@ func TestStrangers(t *testing.T) {
 		}
 	}
 	mu.Unlock()
-	c.eventually("all are refused", func() bool { return c.loglet(1).Members().Refused == n })
+	c.eventually("all are refused", func() bool { return c.loglet(1).DriverStatus().Refused == n })
 	c.append(1, 5)
 	require.Len(t, c.agree(nil), 10)
 }
@@ -296,7 +295,7 @@ func TestStrangers(t *testing.T) {
 // TestLag: a node whose application lags hands the lead over, and does not take it back.
 func TestLag(t *testing.T) {
 	var lagging atomic.Uint64
-	c := startCluster(t, 3, func(id uint64, o *raft.Options) {
+	c := startCluster(t, 3, func(id uint64, o *Options) {
 		o.MaxLag = 10
 		o.Applied = func() consensus.LSN {
 			if lagging.Load() == id {
@@ -310,7 +309,7 @@ func TestLag(t *testing.T) {
 	lagging.Store(old)
 	next := c.leader(old)
 	c.append(old, 1)
-	require.Equal(t, "follower", c.loglet(old).Members().Role)
+	require.Equal(t, "follower", c.loglet(old).DriverStatus().Role)
 
 	// Without a leader, the third member campaigns, and the lagging one does not.
 	third := c.others(old, next)[0]
@@ -330,7 +329,7 @@ func TestLag(t *testing.T) {
 
 // TestLagAlone: if all members lag, they still have a leader.
 func TestLagAlone(t *testing.T) {
-	c := startCluster(t, 3, func(_ uint64, o *raft.Options) {
+	c := startCluster(t, 3, func(_ uint64, o *Options) {
 		o.MaxLag = 10
 		o.Applied = func() consensus.LSN { return 0 }
 	})
@@ -344,9 +343,9 @@ func TestLagAlone(t *testing.T) {
 // TestNotMember: a disk takes no part if it has no identity of the segment, or another member's.
 func TestNotMember(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	open := func(id uint64, o raft.Options) error {
+	open := func(id uint64, o Options) error {
 		store := c.openStore(id, nil)
-		l, err := raft.Open(store, store.Segments()[0], o)
+		l, err := open(store, store.Segments()[0], o)
 		if err == nil {
 			require.NoError(t, l.Close())
 		}
@@ -397,7 +396,7 @@ func TestSlowFollower(t *testing.T) {
 	}
 	c.append(leader, 1)
 	c.agree(nil)
-	term := c.loglet(leader).Members().Term
+	term := c.loglet(leader).DriverStatus().Term
 	slow.Store(true)
 	begun := time.Now()
 	const n = 100
@@ -406,7 +405,7 @@ func TestSlowFollower(t *testing.T) {
 	slow.Store(false)
 	c.append(3, 1)
 	c.agree(nil)
-	require.Equal(t, term, c.loglet(leader).Members().Term)
+	require.Equal(t, term, c.loglet(leader).DriverStatus().Term)
 }
 
 // TestFailedSync: a failed write ends the loglet, through the store's fatal path. Nothing is
@@ -424,7 +423,7 @@ func TestFailedSync(t *testing.T) {
 	fatal := make(chan error, 1)
 	store := c.openStore(1, func(err error) { fatal <- err })
 	require.NoError(t, store.Vouch(1))
-	l, err := raft.Open(store, store.Segments()[0], c.optionsOf(1))
+	l, err := open(store, store.Segments()[0], c.optionsOf(1))
 	require.NoError(t, err)
 	_, err = l.Append(c.ctx, c.record())
 	require.NoError(t, err)
@@ -467,7 +466,7 @@ func TestLostWrites(t *testing.T) {
 
 	c.nodes[victim].disk = old
 	store := c.openStore(victim, nil)
-	_, err = raft.Open(store, store.Segments()[0], c.optionsOf(victim))
+	_, err = open(store, store.Segments()[0], c.optionsOf(victim))
 	require.ErrorIs(t, err, consensus.ErrCorrupt)
 	require.NoError(t, store.Close())
 	c.append(c.leader(victim), 5)

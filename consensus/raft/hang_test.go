@@ -85,13 +85,13 @@ func TestLeaderDiskHangs(t *testing.T) {
 		for i := 0; time.Since(begun) < 4*time.Second; i++ {
 			c.append(healthy[i%2], 1)
 			acked++
-			require.NotEqual(t, "leader", c.loglet(old).Members().Role)
+			require.NotEqual(t, "leader", c.loglet(old).DriverStatus().Role)
 		}
 		require.Greater(t, acked, 200)
 		// No quorum of disks works, so nobody orders. The hanging member does not lead either.
 		c.stop(c.leader(old))
 		time.Sleep(3 * time.Second)
-		require.NotEqual(t, "leader", c.loglet(old).Members().Role)
+		require.NotEqual(t, "leader", c.loglet(old).DriverStatus().Role)
 		disks[old].release()
 		c.leader()
 		for _, id := range c.ids() {
@@ -117,10 +117,10 @@ func TestNoBetterDisk(t *testing.T) {
 				}
 				ctx, cancel := context.WithTimeout(c.ctx, 10*time.Second)
 				defer cancel()
-				before := c.loglet(leader).Members()
+				before := c.loglet(leader).DriverStatus()
 				_, err := c.loglet(leader).Append(ctx, c.record())
 				require.ErrorIs(t, err, context.DeadlineExceeded)
-				after := c.loglet(leader).Members()
+				after := c.loglet(leader).DriverStatus()
 				require.Equal(t, []uint64{leader, before.Term}, []uint64{after.Leader, after.Term})
 				for _, d := range disks {
 					d.release()

@@ -1,7 +1,8 @@
 package raft
 
 import (
-	"context"
+	"ledgerd/consensus/leader"
+
 	"fmt"
 	"slices"
 
@@ -31,26 +32,9 @@ type rebase struct {
 	last    bool            // nothing is to be fetched any more
 }
 
-// A Fetch asks for the entries up to a place, to be verified and applied. Perform it, then give it
-// back in Inputs.Fetched; or set Err without.
-type Fetch struct {
-	Hint     uint64
-	Next     consensus.LSN // the first LSN not wanted
-	Digest   consensus.Digest
-	Index    uint64 // raft's, to apply the last of it under
-	Position consensus.Position
-	Err      error
-}
-
-// Perform brings the entries and applies them. It may run beside Driver.Step. What became of it is
-// in Position and Err; what was applied before an error stays applied.
-func (f *Fetch) Perform(ctx context.Context, r *consensus.Replica, from consensus.Fetcher) {
-	f.Position, f.Err = install(ctx, r, from, f)
-}
-
 // snapshot decides about a snapshot: whether it is one of this segment, whether it is needed, and
 // whether raft need only be told of its index.
-func (d *Driver) snapshot(from uint64, m *raftpb.Message) error {
+func (d *driver) snapshot(from uint64, m *raftpb.Message) error {
 	meta := m.GetSnapshot().GetMetadata()
 	at, err := decodePlace(m.GetSnapshot().GetData())
 	if err != nil {
@@ -81,13 +65,13 @@ func (d *Driver) snapshot(from uint64, m *raftpb.Message) error {
 	case d.opts.Fetcher == nil:
 		return fmt.Errorf("%w: a snapshot is needed, and there is no fetcher", consensus.ErrInvalid)
 	case i == nil:
-		d.logger.Info("raft snapshot", "segment", d.seg.Epoch, "member", d.name(d.self), "index", in.index, "lsn", at.next, "from", d.name(from))
+		d.logger.Info("raft snapshot", "segment", d.seg.Epoch, "member", d.node.Name(d.self), "index", in.index, "lsn", at.next, "from", d.node.Name(from))
 		d.install = in
 	case i.fetch || i.fetched:
 	case in.index <= i.index && at.next <= p.Next:
 		d.rebase = &rebase{mark: in.mark, message: m}
 	case in.index > i.index && at.next >= i.next && i.unserved != nil, in.index < i.index:
-		d.logger.Debug("another raft snapshot", "segment", d.seg.Epoch, "member", d.name(d.self), "index", in.index, "lsn", at.next, "from", d.name(from), "instead", i.index, "err", i.unserved)
+		d.logger.Debug("another raft snapshot", "segment", d.seg.Epoch, "member", d.node.Name(d.self), "index", in.index, "lsn", at.next, "from", d.node.Name(from), "instead", i.index, "err", i.unserved)
 		in.after, in.unserved, in.since = i.after, i.unserved, i.since
 		d.install = in
 	}
@@ -96,7 +80,7 @@ func (d *Driver) snapshot(from uint64, m *raftpb.Message) error {
 
 // planRebase plans a new raft log after the snapshot that is being installed, if all its entries
 // have been fetched and the present raft log does not continue it. No write may be under way.
-func (d *Driver) planRebase() {
+func (d *driver) planRebase() {
 	i := d.install
 	if i == nil || !i.fetched || d.rebase != nil {
 		return
@@ -109,22 +93,22 @@ func (d *Driver) planRebase() {
 // rebaseWrite is the write with which raft's log begins anew. What raft has not written by then is
 // dropped: nobody was promised it. Of what is dropped with the old log, entries up to the mark are
 // in the log, and one behind it could not be committed any more, or the log would have the mark.
-func (d *Driver) rebaseWrite(r *rebase) {
+func (d *driver) rebaseWrite(r *rebase) {
 	if d.applying != nil {
 		return
 	}
 	d.writes, d.applies, d.refs = nil, nil, nil
-	w := d.log.newWrite()
-	w.Sync, w.rebased, w.compacted, w.installed = true, r.mark, r.mark, r.last
+	w := &write{hard: d.log.hard}
+	w.sync, w.rebased, w.compacted, w.installed = true, r.mark, r.mark, r.last
 	if w.hard.term < r.term {
 		w.hard.term, w.hard.vote = r.term, 0
 	}
 	w.hard.commit = r.index
-	d.writing, d.act.Write, d.begun = w, w, d.tick
+	d.writing, d.act.Write, d.begun = w, d.log.begin(w), d.node.Ticks
 }
 
 // rebased goes on behind the mark.
-func (d *Driver) rebased() error {
+func (d *driver) rebased() error {
 	r := d.rebase
 	if d.rebase = nil; r.last {
 		d.install = nil
@@ -132,36 +116,22 @@ func (d *Driver) rebased() error {
 	if err := d.restart(); err != nil {
 		return err
 	}
-	if r.last {
-		d.installed()
-	}
 	if r.message != nil {
 		d.step(r.message) // raft knows it now, and tells the leader
 	}
 	return nil
 }
 
-// installed ends an install: applying goes on.
-func (d *Driver) installed() {
-	d.install = nil
-	if d.log.position.Sealed && d.sealed == 0 {
-		d.sealed = d.log.position.Applied
-	}
-	if d.sealed != 0 {
-		d.answerSealed()
-	}
-}
-
-func (d *Driver) startFetch() {
+func (d *driver) startFetch() {
 	i := d.install
-	if i == nil || !i.stored || i.fetch || i.fetched || i.needless || d.rebase != nil || d.applying != nil || d.tick < i.after || d.opts.Fetcher == nil {
+	if i == nil || !i.stored || i.fetch || i.fetched || i.needless || d.rebase != nil || d.applying != nil || d.node.Ticks < i.after || d.opts.Fetcher == nil {
 		return
 	}
 	if i.needless = d.outgrown(i); i.needless {
 		return // the next write ends the install
 	}
 	i.fetch = true
-	d.act.Fetch = &Fetch{Hint: i.from, Next: i.next, Digest: i.digest, Index: i.index}
+	d.act.Fetch = &leader.Fetch{Hint: i.from, Next: i.next, Digest: i.digest, Index: i.index}
 }
 
 // outgrown reports whether the raft log holds every entry that a snapshot stands for. That happens
@@ -169,7 +139,7 @@ func (d *Driver) startFetch() {
 // entries are then applied from the raft log, and need no peer that still has them. This works only
 // if nothing of the snapshot has been fetched: otherwise the log is ahead of the applied raft
 // index.
-func (d *Driver) outgrown(i *incoming) bool {
+func (d *driver) outgrown(i *incoming) bool {
 	p := d.log.position
 	if p.Next != i.since || d.log.compacted.index > p.Applied || d.commit < i.index {
 		return false
@@ -178,66 +148,21 @@ func (d *Driver) outgrown(i *incoming) bool {
 	return err == nil && term == i.term
 }
 
-func (d *Driver) fetched(f *Fetch) {
+func (d *driver) fetched(f *leader.Fetch) {
 	i := d.install
 	i.fetch = false
 	before := d.log.position
 	if f.Position != (consensus.Position{}) {
 		d.log.position = f.Position
+		d.node.Advance(f.Position, nil)
 	}
 	if f.Err == nil {
 		i.fetched, i.unserved = true, nil
 		return
 	}
 	d.logger.Warn("fetch entries", "segment", d.seg.Epoch, "lsn", d.log.position.Next, "before", i.next, "err", f.Err)
-	i.after = d.tick + uint64(d.opts.ElectionTicks)
+	i.after = d.node.Ticks + uint64(d.opts.ElectionTicks)
 	if i.unserved = nil; d.log.position.Next == before.Next {
 		i.unserved = f.Err
-	}
-}
-
-// install applies fetched entries up to a snapshot's position. They keep the raft index that was
-// applied before; only the last one gets the snapshot's. Each entry is verified against its
-// predecessor's digest, and all entries of a chunk before any of them is applied.
-func install(ctx context.Context, r *consensus.Replica, fetcher consensus.Fetcher, f *Fetch) (consensus.Position, error) {
-	for {
-		at := r.Position()
-		var entries []consensus.Entry
-		if at.Next < f.Next {
-			var err error
-			if entries, err = fetcher.Fetch(ctx, f.Hint, at.Next, f.Next); err != nil {
-				return at, err
-			}
-			if entries = consensus.WholeGroups(entries); len(entries) == 0 {
-				return at, fmt.Errorf("%w: no whole group from lsn %d", consensus.ErrInvalid, at.Next)
-			}
-		}
-		next, digest := at.Next, at.Digest
-		b := consensus.Batch{Applied: at.Applied, Started: true}
-		for _, e := range entries {
-			if e.LSN != next || e.Epoch != r.Segment().Epoch || e.LSN >= f.Next {
-				return at, fmt.Errorf("%w: got lsn %d of epoch %d instead of lsn %d", consensus.ErrInvalid, e.LSN, e.Epoch, next)
-			}
-			if err := e.Verify(digest); err != nil {
-				return at, err
-			}
-			next, digest = next+1, e.Digest
-			b.Items = append(b.Items, consensus.ItemOf(e))
-		}
-		if next == f.Next {
-			if digest != f.Digest {
-				return at, &consensus.CorruptError{LSN: next - 1, Cause: fmt.Errorf("digest is %v, the snapshot says %v", digest, f.Digest)}
-			}
-			b.Applied = max(at.Applied, f.Index)
-		}
-		if _, err := r.Apply(b); err != nil {
-			return at, err
-		}
-		if got := r.Position(); got.Next != next || got.Digest != digest {
-			panic(fmt.Sprintf("raft: entries verified up to lsn %d and digest %v became lsn %d and digest %v", next-1, digest, got.Next-1, got.Digest))
-		}
-		if next == f.Next {
-			return r.Position(), nil
-		}
 	}
 }

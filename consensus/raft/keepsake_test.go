@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // TestRejoinRemembers: a member's log is replaced by one that is restored from a snapshot. The
@@ -17,34 +18,33 @@ func TestRejoinRemembers(t *testing.T) {
 	s := &stage{t: t}
 	defer s.close()
 	s.start(3, 2)
-	leader, away := s.actors[0], s.actors[2]
+	first, away := s.actors[0], s.actors[2]
 	s.run(0)
-	s.step(leader, Inputs{Appends: []*Append{s.append(leader, 1)}})
+	s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, 1)}})
 	s.run(0)
 	for seq := range uint64(9) {
-		s.step(leader, Inputs{Appends: []*Append{s.append(leader, seq+2)}})
+		s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, seq+2)}})
 		s.run(away.id)
 	}
 	for away.write == nil {
-		s.step(leader, Inputs{Ticks: 1})
-		s.deliver(away.id, leader.id)
-		s.deliver(leader.id, away.id)
+		s.step(first, leader.Inputs{Ticks: 1})
+		s.deliver(away.id, first.id)
+		s.deliver(first.id, away.id)
 	}
 	s.write(away)
-	vote := func(d *Driver, candidate uint64) Actions {
-		frame, err := appendMessage(header{identity: d.seg.Identity, from: candidate, to: 3}.append(nil), message{kind: kindRaft, raft: &raftpb.Message{
+	vote := func(d *driver, candidate uint64) leader.Actions {
+		frame := frameOf(d.seg, &raftpb.Message{
 			Type: raftpb.MsgVote.Enum(), From: new(candidate), To: new(uint64(3)), Term: new(uint64(5)), LogTerm: new(uint64(1)), Index: new(uint64(11)),
 			// Without this context, the vote would be ignored while there is a leader.
 			Context: []byte("CampaignTransfer"),
-		}})
-		require.NoError(t, err)
-		act, err := d.Step(Inputs{Frames: [][]byte{frame}})
+		})
+		act, err := d.Step(leader.Inputs{Frames: [][]byte{frame}})
 		require.NoError(t, err)
 		return act
 	}
 	act := vote(away.driver, 2)
 	require.NoError(t, act.Write.Persist())
-	_, err := away.driver.Step(Inputs{Written: act.Write})
+	_, err := away.driver.Step(leader.Inputs{Written: act.Write})
 	require.NoError(t, err)
 	was := away.driver.log
 	require.Equal(t, hardState{5, 2, was.hard.commit}, was.hard)
@@ -53,9 +53,9 @@ func TestRejoinRemembers(t *testing.T) {
 	before, ok, err := MissingBefore(away.store, away.driver.seg)
 	require.NoError(t, err)
 	require.True(t, ok)
-	state, err := leader.store.Snapshot(context.Background(), before-2)
+	state, err := first.store.Snapshot(context.Background(), before-2)
 	require.NoError(t, err)
-	rejoin := func(keep bool) (*Driver, error) {
+	rejoin := func(keep bool) (*driver, error) {
 		opts := away.store.Options()
 		opts.FS = vfs.NewMem()
 		require.NoError(t, consensus.RejoinStore(context.Background(), opts, state, away.store, keep))
@@ -67,29 +67,26 @@ func TestRejoinRemembers(t *testing.T) {
 		require.Equal(t, state.LSN+1, replica.Position().Next)
 		o := s.opts
 		o.Self = away.id
-		return NewDriver(store, replica, o, 2)
+		return newDriver(store, replica, o, 2)
 	}
 	_, err = rejoin(false)
 	require.ErrorIs(t, err, consensus.ErrNotMember)
 	d, err := rejoin(true)
 	require.NoError(t, err)
-	defer d.Close()
+	defer d.Close(errCrashed)
 	is := d.log
 	require.Equal(t, []any{was.hard, was.writes, was.compacted, was.last, was.runs, was.pending}, []any{is.hard, is.writes, is.compacted, is.last, is.runs, is.pending})
 	require.Equal(t, was.position.Applied, is.position.Applied)
 	act = vote(d, 1)
 	require.Nil(t, act.Write)
 	require.Len(t, act.Send, 1)
-	_, body, err := decodeHeader(act.Send[0].Data)
-	require.NoError(t, err)
-	answers, err := decodeMessages(body)
-	require.NoError(t, err)
-	require.Equal(t, []any{1, raftpb.MsgVoteResp, true}, []any{len(answers), answers[0].raft.GetType(), answers[0].raft.GetReject()}, "it has voted for another in that term")
+	answers, _ := messagesOf(t, act.Send[0].Data)
+	require.Equal(t, []any{1, raftpb.MsgVoteResp, true}, []any{len(answers), answers[0].GetType(), answers[0].GetReject()}, "it has voted for another in that term")
 
 	// A state that is not ahead of the log is refused.
 	opts := away.store.Options()
 	opts.FS = vfs.NewMem()
-	early, err := leader.store.Snapshot(context.Background(), 1)
+	early, err := first.store.Snapshot(context.Background(), 1)
 	require.NoError(t, err)
 	require.ErrorIs(t, consensus.RejoinStore(context.Background(), opts, early, away.store, true), consensus.ErrInvalid)
 }

@@ -16,17 +16,16 @@ import (
 // fitness hands the lead over if another member is fitter. During a transfer, raft takes no
 // proposals, and gives up after an election timeout. The next attempt comes several election
 // timeouts later, so that repeated failures do not stop the log.
-func (d *Driver) fitness() {
+func (d *driver) fitness() {
 	if d.role != raft.StateLeader {
 		return
 	}
-	d.watchClocks()
-	if d.tick < d.transfers {
+	if d.node.Ticks < d.transfers {
 		return
 	}
 	if to := d.fitter(); to != 0 {
 		d.logger.Warn("raft lead is handed over", "segment", d.seg.Epoch, "from", d.self, "to", to, "lag", d.lag(), "hangs", d.hangs())
-		d.transfers = d.tick + 4*uint64(d.opts.ElectionTicks)
+		d.transfers = d.node.Ticks + 4*uint64(d.opts.ElectionTicks)
 		d.rn.TransferLeader(to)
 		d.observe()
 	}
@@ -34,13 +33,13 @@ func (d *Driver) fitness() {
 
 // hangs reports whether a write of this node has been in progress for more than an election
 // timeout. Frames tell the other members.
-func (d *Driver) hangs() bool {
-	return d.writing != nil && d.tick-d.begun > uint64(d.opts.ElectionTicks)
+func (d *driver) hangs() bool {
+	return d.writing != nil && d.node.Ticks-d.begun > uint64(d.opts.ElectionTicks)
 }
 
-func (d *Driver) lags() bool { return d.lag() > d.opts.MaxLag }
+func (d *driver) lags() bool { return d.lag() > d.opts.MaxLag }
 
-func (d *Driver) lag() uint64 {
+func (d *driver) lag() uint64 {
 	unapplied := uint64(0)
 	if d.commit > d.log.position.Applied {
 		unapplied = d.commit - d.log.position.Applied
@@ -54,15 +53,15 @@ func (d *Driver) lag() uint64 {
 // A leader whose disk hangs stays unless a quorum of the members has working disks, because
 // otherwise nobody could order. The others have one more election timeout to report that their
 // disks hang too, since one cause may block all disks.
-func (d *Driver) fitter() uint64 {
-	stuck := d.hangs() && d.tick-d.begun > 2*uint64(d.opts.ElectionTicks)
+func (d *driver) fitter() uint64 {
+	stuck := d.hangs() && d.node.Ticks-d.begun > 2*uint64(d.opts.ElectionTicks)
 	if !stuck && !d.lags() {
 		return 0
 	}
 	var able, current []uint64 // current: the able ones without lag
 	for _, id := range d.voters {
-		if p := d.peers[id]; p != nil && d.recent(p) && !p.hangs {
-			if able = append(able, id); p.lag <= d.opts.MaxLag {
+		if p := d.peers[id]; p != nil && d.node.Heard(p.Peer, 2*d.opts.ElectionTicks) && !p.Hangs {
+			if able = append(able, id); p.Lag <= d.opts.MaxLag {
 				current = append(current, id)
 			}
 		}
@@ -90,7 +89,7 @@ const maxSkipped = 3
 // over, which first brings the next leader up to date. A node whose disk hangs never campaigns,
 // because it could not store its own vote. Nor does a node that is installing a snapshot, because a
 // quorum without it has the entries that it lacks.
-func (d *Driver) fit() bool {
+func (d *driver) fit() bool {
 	if d.install != nil || d.hangs() {
 		return false
 	}
@@ -98,6 +97,6 @@ func (d *Driver) fit() bool {
 		return true
 	}
 	d.refused++
-	d.logger.Warn("raft campaign is left to others", "segment", d.seg.Epoch, "member", d.name(d.self), "lag", d.lag())
+	d.logger.Warn("raft campaign is left to others", "segment", d.seg.Epoch, "member", d.node.Name(d.self), "lag", d.lag())
 	return false
 }

@@ -2,12 +2,13 @@ package raft
 
 import (
 	crand "crypto/rand"
+	"errors"
 	"testing"
 
 	"github.com/stretchr/testify/require"
-	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // TestTransferStalls: a leader that fails to hand over orders nearly as much as a normal leader,
@@ -20,28 +21,23 @@ func TestTransferStalls(t *testing.T) {
 	defer s.close()
 	s.start(3, 1000)
 	s.run(0)
-	leader := s.actors[0]
+	first := s.actors[0]
 	const ticks = 200
 	answered, asked := 0, 0
 	for seq := range uint64(ticks) {
-		a := s.append(leader, seq)
+		a := s.append(first, seq)
 		a.Done = func(_ consensus.Offset, err error) {
-			require.NoError(t, err)
-			answered++
+			if !errors.Is(err, errCrashed) {
+				require.NoError(t, err)
+				answered++
+			}
 		}
-		s.step(leader, Inputs{Ticks: 1, Lag: leader.driver.opts.MaxLag + 1, Appends: []*Append{a}})
+		s.step(first, leader.Inputs{Ticks: 1, Lag: first.driver.opts.MaxLag + 1, Appends: []*leader.Append{a}})
 		for way, frames := range s.frames {
 			for i, f := range frames {
-				header, body, err := decodeHeader(f)
-				require.NoError(t, err)
-				ms, err := decodeMessages(body)
-				require.NoError(t, err)
-				for _, m := range ms {
-					// The message that starts the transfer is always lost.
-					if m.kind == kindRaft && m.raft.GetType() == raftpb.MsgTimeoutNow {
-						asked++
-						s.frames[way][i] = header.append(nil)
-					}
+				if transfers(t, f) { // the message that starts the transfer is always lost
+					asked++
+					s.frames[way][i] = f[:frameHeaderBytes]
 				}
 			}
 		}

@@ -7,7 +7,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/consensus/raft"
 	"ledgerd/test/testenv"
 )
 
@@ -15,7 +14,7 @@ import (
 // those of an open loglet.
 func TestMetrics(t *testing.T) {
 	registries := map[uint64]*prometheus.Registry{1: prometheus.NewPedanticRegistry(), 2: prometheus.NewPedanticRegistry(), 3: prometheus.NewPedanticRegistry()}
-	c := startCluster(t, 3, func(id uint64, o *raft.Options) { o.Registerer = registries[id] })
+	c := startCluster(t, 3, func(id uint64, o *Options) { o.Registerer = registries[id] })
 	leader := c.leader()
 	c.append(leader, 10)
 	away := c.others(leader)[0]

@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"ledgerd/consensus/leader"
+
 	"context"
 	"testing"
 
@@ -17,14 +19,14 @@ func TestObserved(t *testing.T) {
 		require.NoError(t, other.store.Close())
 	}
 	a := actors[0]
-	d, err := NewDriver(a.store, a.replica, Options{Self: 1}, 1)
+	d, err := newDriver(a.store, a.replica, leader.Options{Self: 1}, 1)
 	require.NoError(t, err)
-	require.NoError(t, d.Close())
+	require.NoError(t, d.Close(errCrashed))
 	_, err = a.replica.Apply(consensus.Batch{Applied: 100, Observed: true, Sync: true, Items: []consensus.Item{
 		{Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: 2}}},
 	}})
 	require.NoError(t, err)
-	_, err = NewDriver(a.store, a.replica, Options{Self: 1}, 2)
+	_, err = newDriver(a.store, a.replica, leader.Options{Self: 1}, 2)
 	require.ErrorIs(t, err, consensus.ErrNotMember)
 
 	require.NoError(t, a.store.Close()) // the disk remembers it
@@ -34,6 +36,6 @@ func TestObserved(t *testing.T) {
 	defer func() { require.NoError(t, store.Close()) }()
 	replica, err := store.Replica(2)
 	require.NoError(t, err)
-	_, err = NewDriver(store, replica, Options{Self: 1}, 3)
+	_, err = newDriver(store, replica, leader.Options{Self: 1}, 3)
 	require.ErrorIs(t, err, consensus.ErrNotMember)
 }

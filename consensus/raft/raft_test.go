@@ -9,6 +9,7 @@ import (
 	"go.uber.org/goleak"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/raft"
 	"ledgerd/test/testenv"
@@ -16,10 +17,28 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
+// These tests have many variables named leader, which hide the package.
+type (
+	Options = leader.Options
+	Loglet  = leader.Loglet
+)
+
+const stateInstalling = leader.StateInstalling
+
+func newEngine(opts Options) consensus.Engine {
+	return leader.Engine{NewDriver: raft.NewDriver, Options: opts}
+}
+
+func open(store *consensus.Store, seg consensus.Segment, opts Options) (*Loglet, error) {
+	l, err := newEngine(opts).Open(context.Background(), store, seg)
+	own, _ := l.(*Loglet)
+	return own, err
+}
+
 // quick are options for tests. A tick must not be too short: on a busy machine, a follower would
 // give up its leader.
-func quick() raft.Options {
-	return raft.Options{Tick: 5 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20}
+func quick() Options {
+	return Options{Tick: 5 * time.Millisecond, HeartbeatTicks: 2, ElectionTicks: 20}
 }
 
 func spec(members int) consensus.Spec {
@@ -31,7 +50,7 @@ func spec(members int) consensus.Spec {
 }
 
 // engine is the engine of a member that was initialised.
-func engine(opts raft.Options) consensus.Engine {
+func engine(opts Options) consensus.Engine {
 	return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
 		if err := store.Vouch(1); err != nil {
 			return nil, err
@@ -39,11 +58,11 @@ func engine(opts raft.Options) consensus.Engine {
 		if len(seg.Spec.Members) == 0 { // the suite seals with a spec without members
 			seg.Spec.Members = spec(1).Members
 		}
-		return raft.Engine(opts).Open(ctx, store, seg)
+		return newEngine(opts).Open(ctx, store, seg)
 	})
 }
 
-func harness(members int, opts raft.Options, f faults) logtest.Harness {
+func harness(members int, opts Options, f faults) logtest.Harness {
 	return logtest.Harness{Members: members, Switch: true, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
 		n := newNetwork(1)
 		n.set(f)

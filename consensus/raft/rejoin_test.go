@@ -15,7 +15,7 @@ import (
 // same member with a log that is restored from a snapshot.
 func TestRejoin(t *testing.T) {
 	var c *cluster
-	c = newCluster(t, 3, func(id uint64, o *raft.Options) {
+	c = newCluster(t, 3, func(id uint64, o *Options) {
 		small(id, o)
 		o.Fetcher = fetcher(func(ctx context.Context, hint uint64, from, end consensus.LSN) ([]consensus.Entry, error) {
 			entries, err := c.Fetch(ctx, hint, from, end)

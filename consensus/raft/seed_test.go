@@ -1,6 +1,10 @@
 package raft
 
 import (
+	"errors"
+
+	"ledgerd/consensus/leader"
+
 	crand "crypto/rand"
 	"crypto/sha256"
 	"fmt"
@@ -60,11 +64,11 @@ func playSeed(t *testing.T, seed uint64) [32]byte {
 		if i == 200 {
 			for _, a := range p.actors {
 				p.seq++
-				p.step(a, Inputs{Appends: []*Append{p.offer(a, consensus.RecordID{Session: 1, Seq: p.seq})}})
+				p.step(a, leader.Inputs{Appends: []*leader.Append{p.offer(a, consensus.RecordID{Session: 1, Seq: p.seq})}})
 			}
 		}
 		for _, a := range p.actors {
-			p.step(a, Inputs{Ticks: 1})
+			p.step(a, leader.Inputs{Ticks: 1})
 		}
 		p.run(0)
 	}
@@ -78,13 +82,13 @@ func (p *play) chance() {
 	a := p.actors[p.rng.IntN(3)]
 	switch p.rng.IntN(20) {
 	case 0, 1, 2:
-		p.step(a, Inputs{Ticks: 1})
+		p.step(a, leader.Inputs{Ticks: 1})
 	case 3, 4:
 		p.seq++
-		p.step(a, Inputs{Appends: []*Append{p.offer(a, consensus.RecordID{Session: 1, Seq: p.seq})}})
+		p.step(a, leader.Inputs{Appends: []*leader.Append{p.offer(a, consensus.RecordID{Session: 1, Seq: p.seq})}})
 	case 5: // an append that was offered before, maybe to another member
 		if p.seq > 0 {
-			p.step(a, Inputs{Appends: []*Append{p.offer(a, consensus.RecordID{Session: 1, Seq: 1 + p.rng.Uint64N(p.seq)})}})
+			p.step(a, leader.Inputs{Appends: []*leader.Append{p.offer(a, consensus.RecordID{Session: 1, Seq: 1 + p.rng.Uint64N(p.seq)})}})
 		}
 	case 6, 7, 8, 9:
 		if a.write != nil {
@@ -122,7 +126,7 @@ func (p *play) hop(a *actor) {
 		p.frames[way] = append(frames[:i:i], frames[i+1:]...)
 	}
 	if fate > 1 {
-		p.step(a, Inputs{Frames: [][]byte{frame}})
+		p.step(a, leader.Inputs{Frames: [][]byte{frame}})
 	}
 }
 
@@ -142,12 +146,15 @@ func (p *play) crash(a *actor) {
 		}
 	}
 	p.stage.open(a)
-	p.step(a, Inputs{})
+	p.step(a, leader.Inputs{})
 }
 
-func (p *play) offer(a *actor, id consensus.RecordID) *Append {
+func (p *play) offer(a *actor, id consensus.RecordID) *leader.Append {
 	p.owner[id] = a.id
-	return &Append{Record: consensus.Record{App: "test", ID: id, Payload: []byte(id.String())}, Done: func(o consensus.Offset, err error) {
+	return &leader.Append{Record: consensus.Record{App: "test", ID: id, Payload: []byte(id.String())}, Done: func(o consensus.Offset, err error) {
+		if errors.Is(err, errCrashed) {
+			return
+		}
 		require.NoError(p.t, err)
 		p.say("%d append %v: %d", a.id, id, o)
 		if was, ok := p.acked[id]; ok {

@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"ledgerd/consensus/leader"
+
 	"bytes"
 	crand "crypto/rand"
 	"fmt"
@@ -34,9 +36,7 @@ func TestSnapshotRefused(t *testing.T) {
 		}
 	}
 	deliver := func(m *raftpb.Message) {
-		frame, err := appendMessage(header{identity: a.driver.seg.Identity, from: 1, to: 3}.append(nil), message{kind: kindRaft, raft: m})
-		require.NoError(t, err)
-		s.step(a, Inputs{Frames: [][]byte{frame}})
+		s.step(a, leader.Inputs{Frames: [][]byte{frameOf(a.driver.seg, m)}})
 	}
 	for name, change := range map[string]func(*raftpb.Message){
 		"no data":         func(m *raftpb.Message) { m.Snapshot.Data = nil },
@@ -52,11 +52,11 @@ func TestSnapshotRefused(t *testing.T) {
 			m.Snapshot.Data = place{next: 1, digest: consensus.Digest{9}}.encode()
 		},
 	} {
-		refused := a.driver.wrong
+		refused := a.driver.Status().Refused
 		m := good()
 		change(m)
 		deliver(m)
-		require.Equal(t, refused+1, a.driver.wrong, name)
+		require.Equal(t, refused+1, a.driver.Status().Refused, name)
 		require.Nil(t, a.driver.install, name)
 	}
 	deliver(good())
@@ -77,34 +77,34 @@ func TestInstallUnserved(t *testing.T) {
 				s := &stage{t: t}
 				defer s.close()
 				s.start(3, 2)
-				leader, other, away := s.actors[0], s.actors[1], s.actors[2]
+				first, other, away := s.actors[0], s.actors[1], s.actors[2]
 				s.run(0)
 				for seq := range uint64(7) {
-					s.step(leader, Inputs{Appends: []*Append{s.append(leader, seq+1)}})
+					s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, seq+1)}})
 					s.run(away.id)
 				}
 				// The other follower acknowledges three more entries, but does not learn that they
 				// are committed.
 				for seq := range uint64(3) {
-					s.step(leader, Inputs{Appends: []*Append{s.append(leader, seq+8)}})
-					s.write(leader)
-					s.deliver(other.id, leader.id)
+					s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, seq+8)}})
+					s.write(first)
+					s.deliver(other.id, first.id)
 					s.write(other)
-					s.deliver(leader.id, other.id)
-					s.apply(leader)
-					delete(s.frames, [2]uint64{other.id, leader.id})
+					s.deliver(first.id, other.id)
+					s.apply(first)
+					delete(s.frames, [2]uint64{other.id, first.id})
 				}
 				require.EqualValues(t, 8, other.replica.Position().Next)
-				require.EqualValues(t, 11, leader.replica.Position().Next)
+				require.EqualValues(t, 11, first.replica.Position().Next)
 				for away.write == nil {
-					s.step(leader, Inputs{Ticks: 1})
-					s.deliver(away.id, leader.id)
-					s.deliver(leader.id, away.id)
+					s.step(first, leader.Inputs{Ticks: 1})
+					s.deliver(away.id, first.id)
+					s.deliver(first.id, away.id)
 				}
 				s.write(away)
 				require.NotNil(t, away.fetch)
 				if fetched > 0 {
-					s.fetch(away, leader, fetched)
+					s.fetch(away, first, fetched)
 					require.EqualValues(t, fetched+1, away.replica.Position().Next)
 				}
 
@@ -112,17 +112,17 @@ func TestInstallUnserved(t *testing.T) {
 				if restart {
 					for _, a := range alone {
 						s.open(a)
-						s.step(a, Inputs{})
+						s.step(a, leader.Inputs{})
 					}
 				}
 				s.frames = map[[2]uint64][][]byte{}
 				s.out.Reset()
-				s.step(away, Inputs{Appends: []*Append{s.append(away, 1)}})
+				s.step(away, leader.Inputs{Appends: []*leader.Append{s.append(away, 1)}})
 				for range 40 * other.driver.opts.ElectionTicks {
 					for _, a := range alone {
-						s.step(a, Inputs{Ticks: 1})
+						s.step(a, leader.Inputs{Ticks: 1})
 					}
-					s.run(leader.id)
+					s.run(first.id)
 					if away.fetch != nil {
 						s.fetch(away, other, 0)
 					}
@@ -140,51 +140,6 @@ func TestInstallUnserved(t *testing.T) {
 	}
 }
 
-// TestReadsBounded: a bounded number of reads waits for a leader. A read is dropped when its caller
-// has gone.
-func TestReadsBounded(t *testing.T) {
-	s := &stage{t: t, opts: Options{MaxReads: 2}}
-	defer s.close()
-	s.start(3, 100)
-	d := s.actors[1].driver
-	gone := false
-	var answers []error
-	read := func() *Read {
-		return &Read{Done: func(err error) { answers = append(answers, err) }, Gone: func() bool { return gone }}
-	}
-	s.step(s.actors[1], Inputs{Reads: []*Read{read(), read(), read()}})
-	require.Len(t, answers, 1)
-	require.ErrorIs(t, answers[0], errOverloaded)
-	gone = true
-	s.step(s.actors[1], Inputs{Ticks: d.opts.ElectionTicks})
-	require.Empty(t, d.reads)
-}
-
-// TestWithdraw: an append that was not handed over can be withdrawn for sure. One that was handed
-// over cannot, and is dropped after a while.
-func TestWithdraw(t *testing.T) {
-	s := &stage{t: t}
-	defer s.close()
-	s.start(3, 100)
-	a := s.actors[1]
-	var early, late *Append
-	early = s.append(a, 1)
-	s.step(a, Inputs{Appends: []*Append{early}}) // there is no leader yet
-	require.True(t, early.Withdraw())
-	s.run(0)
-	late = s.append(a, 2)
-	s.step(a, Inputs{Appends: []*Append{late}})
-	require.False(t, late.Withdraw())
-	require.Len(t, a.driver.byKey, 1)
-	require.Equal(t, late.Record.Size(), a.driver.handed)
-	s.step(a, Inputs{Ticks: a.driver.opts.ElectionTicks})
-	require.Empty(t, a.driver.own)
-	require.Empty(t, a.driver.byKey)
-	require.Zero(t, a.driver.handed)
-	s.run(0)
-	require.EqualValues(t, 2, a.replica.Position().Next, "it was on its way, and the early one was not")
-}
-
 // TestCache: entries are the same whether they come from memory, the disk, or references.
 func TestCache(t *testing.T) {
 	s := &stage{t: t}
@@ -197,7 +152,7 @@ func TestCache(t *testing.T) {
 		if i%7 == 0 {
 			seq = 1 // a duplicate, which becomes no reference
 		}
-		s.step(a, Inputs{Appends: []*Append{s.append(a, seq)}})
+		s.step(a, leader.Inputs{Appends: []*leader.Append{s.append(a, seq)}})
 		s.run(0)
 	}
 	log := a.driver.log

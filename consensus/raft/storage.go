@@ -1,6 +1,8 @@
 package raft
 
 import (
+	"ledgerd/consensus/leader"
+
 	"context"
 	"encoding/binary"
 	"errors"
@@ -56,7 +58,7 @@ type run struct{ from, term uint64 }
 type hardState struct{ term, vote, commit uint64 }
 
 // storage is raft's log on this node: a raft.Storage, with an image in memory of the durable state.
-// Only the Driver touches the image. Write.Persist writes to the disk only; the Driver adds the
+// Only the driver touches the image. Write.Persist writes to the disk only; the driver adds the
 // write to the image afterwards. So the image never leads the disk.
 type storage struct {
 	store   *consensus.Store
@@ -65,9 +67,7 @@ type storage struct {
 	logger  *slog.Logger
 	members []uint64
 
-	release   func()           // releases the area
-	identity  consensus.Digest // of the epoch
-	synced    *consensus.SyncMarker
+	disk      *leader.Disk
 	writes    uint64 // number of the last persisted write
 	hard      hardState
 	compacted mark
@@ -102,69 +102,26 @@ func openStorage(store *consensus.Store, replica *consensus.Replica, self uint64
 	if _, err := replica.Enter(self, storageVersion, false); err != nil {
 		return nil, err
 	}
-	if err := s.openMarker(store, seg); err != nil {
+	var err error
+	if s.disk, err = leader.OpenDisk(store, Name, seg.Epoch, seg.Identity); err != nil {
 		return nil, err
 	}
-	s.release = s.area.Hold()
 	if err := s.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("load raft log: %w", err), s.close())
 	}
-	if err := forget(store, seg.Epoch-1); err != nil {
+	if err := leader.Forget(store, seg, storageVersion); err != nil {
 		return nil, errors.Join(err, s.close())
 	}
 	return s, nil
 }
 
-func markerPath(o consensus.StoreOptions, epoch consensus.Epoch) string {
-	return o.FS.PathJoin(o.Dir, fmt.Sprintf("synced-raft-%d", epoch))
-}
-
-func (s *storage) openMarker(store *consensus.Store, seg consensus.Segment) (err error) {
-	s.identity = seg.Identity
-	s.synced, err = consensus.OpenSyncMarker(store.Options().FS, markerPath(store.Options(), seg.Epoch))
-	return err
-}
-
 // close releases the store. It removes the data of a sealed segment, whose engine is not opened
 // again.
 func (s *storage) close() error {
-	s.release()
-	err := s.synced.Close()
 	if s.position.Sealed {
-		err = errors.Join(err, drop(s.store, s.replica.Segment().Epoch))
+		return s.disk.Remove()
 	}
-	return err
-}
-
-// forget removes the data of raft's engines up to an epoch, except for running ones. It finds some
-// only after a crash. Otherwise an engine removes its own data when it ends, after all members have
-// heard of the segment's end.
-func forget(store *consensus.Store, upTo consensus.Epoch) error {
-	chain := store.Segments()
-	for epoch := upTo; epoch > 0; epoch-- {
-		area := store.EngineArea(epoch)
-		if chain[epoch-1].Spec.Engine != Name || area.Held() {
-			continue
-		}
-		entered, err := area.Entered(chain[epoch-1].Identity, storageVersion)
-		if err != nil {
-			return err
-		}
-		if entered == 0 {
-			break
-		}
-		if err := drop(store, epoch); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// drop removes the stored data of an engine.
-func drop(store *consensus.Store, epoch consensus.Epoch) error {
-	// A marker that remains is harmless, because the writes that it is about are gone.
-	_ = store.Options().FS.Remove(markerPath(store.Options(), epoch))
-	return store.EngineArea(epoch).Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) })
+	return s.disk.Close()
 }
 
 func (s *storage) load() error {
@@ -190,10 +147,8 @@ func (s *storage) load() error {
 	if err != nil {
 		return err
 	}
-	if synced, identity, err := s.synced.Read(); err != nil {
+	if err := s.disk.Resume(s.writes); err != nil {
 		return err
-	} else if identity == s.identity && synced > s.writes {
-		return fmt.Errorf("%w: write %d was synced, but the last stored write is %d: the end of the write-ahead log is damaged", consensus.ErrCorrupt, synced, s.writes)
 	}
 	applied := s.position.Applied
 	if p := s.pending; p != nil && s.position.Next > p.next {
@@ -270,10 +225,10 @@ func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 	if err != nil || member == 0 || s.position.Observed {
 		return tail, err
 	}
-	if err := s.openMarker(store, seg); err != nil {
+	if s.disk, err = leader.OpenDisk(store, Name, seg.Epoch, seg.Identity); err != nil {
 		return tail, err
 	}
-	defer s.synced.Close()
+	defer s.disk.Close()
 	if err := s.load(); err != nil || s.pending != nil || s.last <= s.position.Applied {
 		return tail, err
 	}
@@ -290,7 +245,7 @@ func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 		if became.count != 0 {
 			return fmt.Errorf("%w: raft entry %d refers to lsn %d, but was not applied", consensus.ErrCorrupt, index, became.lsn)
 		}
-		group, err := decodeEnvelope(slices.Clone(e.GetData()))
+		group, err := leader.DecodeGroup(slices.Clone(e.GetData()))
 		if err != nil {
 			return fmt.Errorf("%w: raft entry %d: %v", consensus.ErrCorrupt, index, err)
 		}
@@ -357,13 +312,11 @@ func decodeSlot(index uint64, v []byte) (e *raftpb.Entry, became ref, err error)
 	return e, became, nil
 }
 
-// A Write is an atomic batch that the Driver wants to have stored. Persist it, then return it in
-// Inputs.Written.
-type Write struct {
-	Sync bool
+// A write is the content of a leader.Write.
+type write struct {
+	*leader.Write // set by storage.begin
 
-	store     *storage
-	number    uint64
+	sync      bool
 	hard      hardState
 	cut       uint64 // remove the stored entries from this index on; 0: none
 	entries   []*raftpb.Entry
@@ -375,61 +328,50 @@ type Write struct {
 	responses []*raftpb.Message
 }
 
-// newWrite returns an empty write with the next number.
-func (s *storage) newWrite() *Write {
-	return &Write{store: s, number: s.writes + 1, hard: s.hard}
+// begin returns the action that stores a write.
+func (s *storage) begin(w *write) *leader.Write {
+	w.Write = s.disk.NewWrite(w.fill)
+	w.Sync = w.sync
+	for _, e := range w.entries {
+		w.Groups = append(w.Groups, e.GetData())
+	}
+	return w.Write
 }
 
-// Persist stores the write. An error means that the storage has failed, or was closed. Persist may
-// run concurrently with Driver.Step.
-func (w *Write) Persist() error {
-	err := w.commit()
-	if err != nil || !w.Sync {
-		return err
+func (w *write) fill(b *consensus.EngineBatch) error {
+	var errs []error
+	add := func(err error) { errs = append(errs, err) }
+	if w.rebased != (mark{}) {
+		add(b.DeleteRange([]byte{keyLog}, slotEnd))
 	}
-	defer w.store.store.Watch()()
-	if err := w.store.synced.Write(w.number, w.store.identity); err != nil {
-		return w.store.area.Fail(err)
+	if w.installed {
+		add(b.Delete([]byte{keyPending}))
 	}
-	return nil
-}
-
-func (w *Write) commit() error {
-	return w.store.area.Write(w.Sync, func(b *consensus.EngineBatch) error {
-		var errs []error
-		add := func(err error) { errs = append(errs, err) }
-		if w.rebased != (mark{}) {
-			add(b.DeleteRange([]byte{keyLog}, slotEnd))
-		}
-		if w.installed {
-			add(b.Delete([]byte{keyPending}))
-		}
-		if w.compacted != (mark{}) {
-			add(b.DeleteRange([]byte{keyLog}, slotKey(w.compacted.index+1)))
-			add(b.Set([]byte{keyCompacted}, encodeNumbers(w.compacted.index, w.compacted.term)))
-		}
-		if p := w.pending; p != nil {
-			add(b.Set([]byte{keyPending}, encodeNumbers(p.index, p.term), p.place.encode(), binary.BigEndian.AppendUint64(nil, uint64(p.since))))
-		}
-		for _, r := range w.refs {
-			add(b.Set(slotKey(r.index), r.encode()))
-		}
-		if w.cut != 0 {
-			add(b.DeleteRange(slotKey(w.cut), slotEnd))
-		}
-		for _, e := range w.entries {
-			var head [9]byte
-			binary.BigEndian.PutUint64(head[:], e.GetTerm())
-			add(b.Set(slotKey(e.GetIndex()), head[:], e.GetData()))
-		}
-		add(b.Set([]byte{keyHard}, encodeNumbers(w.hard.term, w.hard.vote, w.hard.commit, w.number)))
-		return errors.Join(errs...)
-	})
+	if w.compacted != (mark{}) {
+		add(b.DeleteRange([]byte{keyLog}, slotKey(w.compacted.index+1)))
+		add(b.Set([]byte{keyCompacted}, encodeNumbers(w.compacted.index, w.compacted.term)))
+	}
+	if p := w.pending; p != nil {
+		add(b.Set([]byte{keyPending}, encodeNumbers(p.index, p.term), p.place.encode(), binary.BigEndian.AppendUint64(nil, uint64(p.since))))
+	}
+	for _, r := range w.refs {
+		add(b.Set(slotKey(r.index), r.encode()))
+	}
+	if w.cut != 0 {
+		add(b.DeleteRange(slotKey(w.cut), slotEnd))
+	}
+	for _, e := range w.entries {
+		var head [9]byte
+		binary.BigEndian.PutUint64(head[:], e.GetTerm())
+		add(b.Set(slotKey(e.GetIndex()), head[:], e.GetData()))
+	}
+	add(b.Set([]byte{keyHard}, encodeNumbers(w.hard.term, w.hard.vote, w.hard.commit, w.Number)))
+	return errors.Join(errs...)
 }
 
 // written adds a persisted write to the image.
-func (s *storage) written(w *Write) {
-	s.hard, s.writes = w.hard, w.number
+func (s *storage) written(w *write) {
+	s.hard, s.writes = w.hard, w.Number
 	if r := w.rebased; r != (mark{}) {
 		s.last, s.runs, s.cache, s.bytes = r.index, nil, nil, 0
 	}
@@ -622,7 +564,7 @@ func (s *storage) stored(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 				}
 				return fmt.Errorf("%w: payloads from lsn %d on were dropped", consensus.ErrTrimmed, group[0].LSN)
 			}
-			e.Data, ahead = envelopeOf(group), ahead[became.count:]
+			e.Data, ahead = leader.GroupOf(group), ahead[became.count:]
 		}
 		if size += uint64(len(e.GetData())) + 24; len(entries) > 0 && size > maxSize {
 			return errEnough
@@ -654,21 +596,6 @@ func (s *storage) readAhead(ahead []consensus.Entry, r ref) ([]consensus.Entry, 
 		ahead = append(ahead, more...)
 	}
 	return ahead, nil
-}
-
-// envelopeOf returns the envelope of a group of the log. It has the entries' time, not the leader's
-// original stamp. Replicas derive the same entries from both, because an entry's time is the
-// maximum of its stamp and the previous entry's time.
-func envelopeOf(group []consensus.Entry) []byte {
-	size := envelopeHeaderBytes
-	for _, e := range group {
-		size += lengthBytes + e.Record.Size()
-	}
-	b := appendEnvelope(make([]byte, 0, size), group[0].UnixMilli)
-	for _, e := range group {
-		b = appendToEnvelope(b, e.Record)
-	}
-	return b
 }
 
 // had reports whether the log has passed through a position. It returns true if this node has

@@ -192,7 +192,7 @@ func (e memberEngine) Open(ctx context.Context, s *consensus.Store, seg consensu
 	}
 	o := quick()
 	o.Self, o.Transport, o.Fetcher = self.ID, e.n.village.net, e.n
-	return raft.Engine(o).Open(ctx, s, seg)
+	return newEngine(o).Open(ctx, s, seg)
 }
 
 func (memberEngine) Prepare(context.Context, *consensus.Store, consensus.Segment) error { return nil }

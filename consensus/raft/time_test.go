@@ -10,14 +10,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/raft"
 	"ledgerd/test/testenv"
 )
 
 // clocks are the wall clocks of a cluster's members. Tests set them.
 type clocks [8]atomic.Int64
 
-func (c *clocks) options(id uint64, o *raft.Options) {
+func (c *clocks) options(id uint64, o *Options) {
 	o.Now = func() time.Time { return time.Now().Add(time.Duration(c[id].Load())) }
 }
 

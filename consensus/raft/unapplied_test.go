@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // TestUnapplied: the acknowledged but unapplied entries of a stopped member can be read, and are
@@ -15,8 +16,8 @@ func TestUnapplied(t *testing.T) {
 	defer s.close()
 	s.start(3, 100)
 	s.run(0)
-	leader, survivor := s.actors[0], s.actors[1]
-	s.step(leader, Inputs{Appends: []*Append{s.append(leader, 1)}})
+	first, survivor := s.actors[0], s.actors[1]
+	s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, 1)}})
 	s.run(0)
 	tail, err := Unapplied(survivor.store, survivor.driver.seg)
 	require.NoError(t, err)
@@ -25,15 +26,15 @@ func TestUnapplied(t *testing.T) {
 	// learn that they are committed.
 	for seq := range uint64(3) {
 		// The second append, of record 1, is a duplicate.
-		s.step(leader, Inputs{Appends: []*Append{s.append(leader, seq+2), s.append(leader, 1)}})
-		s.write(leader)
-		s.deliver(survivor.id, leader.id)
+		s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, seq+2), s.append(first, 1)}})
+		s.write(first)
+		s.deliver(survivor.id, first.id)
 		s.write(survivor)
-		s.deliver(leader.id, survivor.id)
-		s.apply(leader)
-		delete(s.frames, [2]uint64{survivor.id, leader.id})
+		s.deliver(first.id, survivor.id)
+		s.apply(first)
+		delete(s.frames, [2]uint64{survivor.id, first.id})
 	}
-	require.EqualValues(t, 5, leader.replica.Position().Next)
+	require.EqualValues(t, 5, first.replica.Position().Next)
 	before := survivor.replica.Position()
 	require.EqualValues(t, 2, before.Next)
 
@@ -51,7 +52,7 @@ func TestUnapplied(t *testing.T) {
 		}
 	}
 	require.Equal(t, 3, data)
-	require.Equal(t, leader.replica.Position().Digest, last.Entry.Digest)
+	require.Equal(t, first.replica.Position().Digest, last.Entry.Digest)
 	require.Equal(t, before, survivor.replica.Position(), "nothing has been applied")
 
 	behind := s.actors[2]

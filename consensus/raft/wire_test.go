@@ -1,6 +1,13 @@
 package raft
 
 import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"time"
+
+	"ledgerd/consensus/leader"
+
 	"bytes"
 	"testing"
 
@@ -11,49 +18,65 @@ import (
 	"ledgerd/consensus"
 )
 
-func sampleMessages() []message {
+func sampleMessage() *raftpb.Message {
 	r := consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: 2}, Payload: []byte("payload")}
-	return []message{
-		{kind: kindRaft, raft: &raftpb.Message{
-			Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5)), Index: new(uint64(7)), LogTerm: new(uint64(4)),
-			Entries: []*raftpb.Entry{
-				{Type: raftpb.EntryNormal.Enum(), Index: new(uint64(8)), Term: new(uint64(5))},
-				{Type: raftpb.EntryNormal.Enum(), Index: new(uint64(9)), Term: new(uint64(5)), Data: appendEnvelope(nil, 99, r)},
-			},
-		}},
-		{kind: kindAppend, record: r},
-		{kind: kindRefuse, key: r.Key()},
+	return &raftpb.Message{
+		Type: raftpb.MsgApp.Enum(), From: new(uint64(1)), To: new(uint64(2)), Term: new(uint64(5)), Index: new(uint64(7)), LogTerm: new(uint64(4)),
+		Entries: []*raftpb.Entry{
+			{Type: raftpb.EntryNormal.Enum(), Index: new(uint64(8)), Term: new(uint64(5))},
+			{Type: raftpb.EntryNormal.Enum(), Index: new(uint64(9)), Term: new(uint64(5)), Data: leader.AppendGroup(nil, 99, r)},
+		},
 	}
 }
 
-func sampleFrame(t testing.TB) []byte {
-	frame := header{identity: consensus.Digest{1, 2}, from: 1, to: 2, unixMilli: 3, sent: 6, echo: 7, held: 8, applied: 4, lag: 5, hangs: true}.append(nil)
-	var err error
-	for _, m := range sampleMessages() {
-		frame, err = appendMessage(frame, m)
-		require.NoError(t, err)
-	}
-	return frame
+// frameHeaderBytes is the size of a frame without messages (package leader).
+const frameHeaderBytes = 98
+
+// frameOf returns the frame in which the sender of a message would send it.
+func frameOf(seg consensus.Segment, m *raftpb.Message) []byte {
+	sender := leader.NewNode(seg, nil, leader.Options{Self: m.GetFrom()}, 1, nil)
+	sender.Begin(leader.Inputs{Now: time.UnixMilli(1_700_000_000_000)})
+	sender.Post(sender.Peer(m.GetTo()), wire{m})
+	return sender.Send(0, false)[0].Data
 }
 
-func TestFrame(t *testing.T) {
-	frame := sampleFrame(t)
-	h, body, err := decodeHeader(frame)
-	require.NoError(t, err)
-	require.Equal(t, header{identity: consensus.Digest{1, 2}, from: 1, to: 2, unixMilli: 3, sent: 6, echo: 7, held: 8, applied: 4, lag: 5, hangs: true}, h)
-	ms, err := decodeMessages(body)
-	require.NoError(t, err)
-	want := sampleMessages()
-	require.Len(t, ms, len(want))
-	require.True(t, proto.Equal(want[0].raft, ms[0].raft))
-	require.Equal(t, want[1:], ms[1:])
-	for n := range frame { // a prefix yields only the whole messages in it
-		if h, body, err := decodeHeader(frame[:n]); err == nil {
-			ms, err := decodeMessages(body)
-			require.Equal(t, uint64(2), h.to)
-			require.True(t, err != nil || len(ms) < len(want), "%d bytes", n)
+// messagesOf returns the raft messages in a frame, and descriptions of all its messages.
+func messagesOf(t *testing.T, frame []byte) (ms []*raftpb.Message, texts []string) {
+	for rest := frame[frameHeaderBytes:]; len(rest) > 0; {
+		kind, body := rest[0], rest[5:5+binary.BigEndian.Uint32(rest[1:])]
+		rest = rest[5+len(body):]
+		switch kind {
+		case 1:
+			m, err := decodeMessage(body)
+			require.NoError(t, err)
+			ms, texts = append(ms, m), append(texts, describe(m))
+		case 2:
+			r, err := consensus.DecodeRecord(body)
+			require.NoError(t, err)
+			texts = append(texts, fmt.Sprintf("append %d.%d", r.ID.Session, r.ID.Seq))
+		default:
+			texts = append(texts, fmt.Sprintf("refuse %x", body))
 		}
 	}
+	return ms, texts
+}
+
+// transfers reports whether a frame hands over the lead.
+func transfers(t *testing.T, frame []byte) bool {
+	ms, _ := messagesOf(t, frame)
+	return slices.ContainsFunc(ms, func(m *raftpb.Message) bool { return m.GetType() == raftpb.MsgTimeoutNow })
+}
+
+// FuzzMessage: no message makes the decoder panic, and a decoded message can be encoded again.
+func FuzzMessage(f *testing.F) {
+	f.Add(wire{sampleMessage()}.Encode(nil))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if m, err := decodeMessage(b); err == nil {
+			again, err := decodeMessage(wire{m}.Encode(nil))
+			require.NoError(t, err)
+			require.True(t, proto.Equal(m, again))
+		}
+	})
 }
 
 func TestRefusedMessages(t *testing.T) {
@@ -67,63 +90,14 @@ func TestRefusedMessages(t *testing.T) {
 		"gap":               func(m *raftpb.Message) { m.Entries[1].Index = new(uint64(10)) },
 		"term goes back":    func(m *raftpb.Message) { m.Entries[1].Term = new(uint64(4)) },
 		"term to come":      func(m *raftpb.Message) { m.Entries[1].Term = new(uint64(6)) },
-		"unknown envelope":  func(m *raftpb.Message) { m.Entries[1].Data[0] = 77 },
+		"unknown group":     func(m *raftpb.Message) { m.Entries[1].Data[0] = 77 },
 		"heartbeat and all": func(m *raftpb.Message) { m.Type, m.Snapshot = raftpb.MsgHeartbeat.Enum(), &raftpb.Snapshot{} },
 	} {
-		m := sampleMessages()[0].raft
+		m := sampleMessage()
 		require.NoError(t, validRaft(m))
 		change(m)
 		require.ErrorIs(t, validRaft(m), consensus.ErrInvalid, name)
 	}
-}
-
-// FuzzFrame: no frame makes the decoder panic. The messages of a decoded frame stay the same after
-// encoding and decoding them again.
-func FuzzFrame(f *testing.F) {
-	f.Add(sampleFrame(f))
-	f.Add(header{}.append(nil))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		h, body, err := decodeHeader(b)
-		if err != nil {
-			return
-		}
-		ms, err := decodeMessages(body)
-		if err != nil {
-			return
-		}
-		again := h.append(nil)
-		for _, m := range ms {
-			again, err = appendMessage(again, m)
-			require.NoError(t, err)
-		}
-		h2, body2, err := decodeHeader(again)
-		require.NoError(t, err)
-		require.Equal(t, h, h2)
-		ms2, err := decodeMessages(body2)
-		require.NoError(t, err)
-		require.Len(t, ms2, len(ms))
-	})
-}
-
-func FuzzEnvelope(f *testing.F) {
-	r := sampleMessages()[1].record
-	f.Add(appendEnvelope(nil, 5, r))
-	f.Add(appendEnvelope(nil, 5, r, r, r))
-	f.Add(appendEnvelope(nil, 5))
-	f.Fuzz(func(t *testing.T, b []byte) {
-		group, err := decodeEnvelope(b)
-		if err != nil {
-			return
-		}
-		var records []consensus.Record
-		for i, item := range group {
-			records = append(records, item.Record)
-			require.Equal(t, i < len(group)-1, item.More)
-			require.Equal(t, group[0].UnixMilli, item.UnixMilli)
-		}
-		require.NotEmpty(t, group)
-		require.Equal(t, b, appendEnvelope(nil, group[0].UnixMilli, records...), "two encodings of one group")
-	})
 }
 
 func FuzzPlace(f *testing.F) {

@@ -11,7 +11,7 @@
 //	┌──────────────────────── node ────────────────────────┐      ┌─────────┐
 //	│ append, tail, prepare, attempts (log.go)             │ ◄──► │ network │ ◄──► other nodes
 //	│ Appending · Switcher · Attempt · Claimant     app    │      └─────────┘
-//	│ raft.Driver per live epoch │ observer        (toy)   │
+//	│ leader.Driver per epoch    │ observer        (toy)   │
 //	│ consensus.Store over pebble                          │
 //	└───────────────┬──────────────────────────────────────┘
 //	                ▼            every entry that a store takes, every answer that a client gets
@@ -29,9 +29,9 @@
 //
 // # What is real
 //
-// Real are the Store on pebble, Replica and sequencer, raft.Driver with its storage and frames,
+// Real are the Store on pebble, Replica and sequencer, Raft's driver with its storage and frames,
 // Switcher, Attempt, Appending and Claimant, the encodings of messages between nodes, and all
-// signatures. virtual.Log, raft.Loglet and package observer run these with goroutines and channels.
+// signatures. virtual.Log, leader.Runner and package observer run these with goroutines and channels.
 // Here callbacks do the same, under the same names. (TestBubble in package raft runs the real ones
 // with all their goroutines; there a seed decides the faults, but not every order of events.)
 //

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"ledgerd/consensus/leader"
+
 	"context"
 	"errors"
 	"fmt"
@@ -12,26 +14,26 @@ import (
 
 const raftTick = 100 * time.Millisecond
 
-// engine runs a raft.Driver as raft.Loglet does, but the seed decides when the driver's requests
+// engine runs a leader.Driver as leader.Runner does, but the seed decides when the driver's requests
 // are done, and when the driver learns of it.
 type engine struct {
 	n       *node
 	seg     consensus.Segment
 	self    uint64
 	replica *consensus.Replica
-	driver  *raft.Driver
-	status  *raft.DriverStatus
+	driver  leader.Driver
+	status  *leader.Status
 
-	in       raft.Inputs // for the next step
-	stepping bool        // a step is scheduled
-	busy     int         // writes, applies and fetches in progress
+	in       leader.Inputs // for the next step
+	stepping bool          // a step is scheduled
+	busy     int           // writes, applies and fetches in progress
 	offers   []*offer
 	closing  func() // set once the engine refuses new requests
 }
 
 // offer is an append or a read that waits for the driver's answer.
 type offer struct {
-	record   *raft.Append // nil: a read
+	record   *leader.Append // nil: a read
 	answered bool
 	answer   func(consensus.Offset, error)
 }
@@ -45,7 +47,7 @@ func newEngine(n *node, seg consensus.Segment) (*engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := raft.NewDriver(n.store, replica, raft.Options{
+	d, err := raft.NewDriver(n.store, replica, leader.Options{
 		Self: m.ID, Fetcher: fetcher{n}, HeartbeatTicks: 1, ElectionTicks: 5, KeepEntries: n.w.mix.keep, MaxLag: 40,
 	}, n.w.rng.Uint64())
 	if err != nil {
@@ -78,7 +80,7 @@ func (e *engine) step() {
 		return
 	}
 	in := e.in
-	e.in = raft.Inputs{}
+	e.in = leader.Inputs{}
 	// A monotonic clock may begin anywhere.
 	in.Now, in.Elapsed = e.n.wall(), e.n.mono().Sub(time.UnixMilli(0))
 	if e.n.w.opts.Plant == WrongTime {
@@ -143,20 +145,20 @@ func (e *engine) perform(mean time.Duration, do func() error, report func()) {
 	})
 }
 
-func (e *engine) write(w *raft.Write) {
+func (e *engine) write(w *leader.Write) {
 	if e.n.w.opts.Plant == SkipSync {
 		w.Sync = false
 	}
 	e.perform(e.n.w.mix.write, w.Persist, func() { e.in.Written = w })
 }
 
-func (e *engine) apply(a *raft.Apply) {
+func (e *engine) apply(a *leader.Apply) {
 	e.perform(e.n.w.mix.apply, func() error {
 		return e.n.applies(func() error { return a.Perform(e.replica) })
 	}, func() { e.in.Applied = a })
 }
 
-func (e *engine) fetch(f *raft.Fetch) {
+func (e *engine) fetch(f *leader.Fetch) {
 	e.perform(20*e.n.w.mix.apply, func() error {
 		e.n.w.stats.Fetches++
 		err := e.n.applies(func() error { f.Perform(context.Background(), e.replica, fetcher{e.n}); return nil })
@@ -188,7 +190,7 @@ func (f fetcher) Fetch(_ context.Context, _ uint64, from, end consensus.LSN) ([]
 }
 
 // send hands a frame to the network.
-func (e *engine) send(f raft.Frame) {
+func (e *engine) send(f leader.Frame) {
 	m, _ := e.seg.Spec.MemberByID(f.To)
 	to := e.n.w.operator.node(m)
 	data := f.Data
@@ -205,7 +207,7 @@ func (e *engine) send(f raft.Frame) {
 
 func (e *engine) append(r consensus.Record, done func(consensus.Offset, error)) func() {
 	o := &offer{}
-	o.record = &raft.Append{Record: r, Done: func(at consensus.Offset, err error) { e.answer(o, at, err) }}
+	o.record = &leader.Append{Record: r, Done: func(at consensus.Offset, err error) { e.answer(o, at, err) }}
 	if !e.offer(o, done) {
 		return func() {}
 	}
@@ -238,7 +240,7 @@ func (e *engine) tail(done func(consensus.Tail, error)) func() {
 		e.answer(o, 0, nil)
 		return func() {}
 	}
-	e.in.Reads = append(e.in.Reads, &raft.Read{Done: func(err error) { e.answer(o, 0, err) }, Gone: func() bool { return o.answered }})
+	e.in.Reads = append(e.in.Reads, &leader.Read{Done: func(err error) { e.answer(o, 0, err) }, Gone: func() bool { return o.answered }})
 	return func() { e.answer(o, 0, context.DeadlineExceeded) }
 }
 
@@ -277,21 +279,14 @@ func (e *engine) close(done func()) {
 	e.end()
 }
 
-// end does the work of raft.Loglet when it stops, once nothing is in progress.
+// end does the work of leader.Runner when it stops, once nothing is in progress.
 func (e *engine) end() {
 	if e.busy > 0 {
 		return
 	}
-	if w := e.driver.Flush(); w != nil {
-		e.n.w.must(w.Persist(), "%v flushes epoch %d", e.n, e.seg.Epoch)
-	}
-	e.n.w.must(e.driver.Close(), "%v closes epoch %d", e.n, e.seg.Epoch)
-	for _, o := range e.offers {
-		if o.record == nil || o.record.Withdraw() {
-			e.answer(o, 0, consensus.ErrClosed)
-		} else {
-			e.answer(o, 0, unknown(consensus.ErrClosed))
-		}
+	e.n.w.must(e.driver.Close(consensus.ErrClosed), "%v closes epoch %d", e.n, e.seg.Epoch)
+	for _, o := range e.offers { // those that the driver has not seen
+		e.answer(o, 0, consensus.ErrClosed)
 	}
 	e.replica.Close()
 	e.n.after(0, e.closing)
@@ -302,3 +297,11 @@ func (e *engine) lost() bool {
 }
 
 func (e *engine) drained() bool { return e.status.Drained }
+
+// discard ends the engine with its process. Nobody hears an answer.
+func (e *engine) discard() {
+	for _, o := range e.offers {
+		o.answered = true
+	}
+	_ = e.driver.Close(consensus.ErrFailed)
+}

@@ -226,7 +226,7 @@ func (n *node) discard() {
 	}
 	for epoch := consensus.Epoch(1); epoch <= n.epoch; epoch++ {
 		if e, ok := n.engines[epoch].(*engine); ok {
-			_ = e.driver.Close()
+			e.discard()
 		}
 	}
 	n.engines = nil

@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
+	"ledgerd/consensus/leader"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/raft"
@@ -78,7 +79,7 @@ func (s *site) open() (log *virtual.Log, closeLog func()) {
 	case local.Name:
 		opts.Engines[s.engine] = local.Engine(local.Options{Now: s.now})
 	case raft.Name:
-		opts.Engines[s.engine] = raft.Engine(raft.Options{Self: 1, Now: s.now, Tick: 5 * time.Millisecond})
+		opts.Engines[s.engine] = leader.Engine{NewDriver: raft.NewDriver, Options: leader.Options{Self: 1, Now: s.now, Tick: 5 * time.Millisecond}}
 	case comet.Name:
 		e, err := comet.New(comet.Options{NodeKey: nodeKey, ConsensusKey: consensusKey, Dir: s.dir, Now: s.now})
 		require.NoError(s.t, err)

@@ -1,4 +1,4 @@
-package raft
+package leader
 
 import (
 	"math/rand/v2"

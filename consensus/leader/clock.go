@@ -1,4 +1,4 @@
-package raft
+package leader
 
 import (
 	"context"
@@ -96,51 +96,53 @@ func (r reading) off(span reading) time.Duration {
 
 // readClock updates the reading of a peer's wall clock from a frame. The frame echoes this node's
 // last frame, which gives the round trip.
-func (d *Driver) readClock(p *peer, h header) {
-	sent := time.Duration(h.echo - d.nonce)
-	if h.echo == 0 || sent < 0 || sent > d.elapsed {
+func (n *Node) readClock(p *Peer, h header) {
+	sent := time.Duration(h.echo - n.nonce)
+	if h.echo == 0 || sent < 0 || sent > n.elapsed {
 		return // it echoes nothing, or a frame of an earlier process
 	}
-	p.clock, p.read = d.clock.read(h.unixMilli, d.elapsed-sent-time.Duration(h.held)), d.tick+1
+	p.clock, p.read = n.clock.read(h.unixMilli, n.elapsed-sent-time.Duration(h.held)), n.Ticks+1
 }
 
-// window returns the span of the wall clocks of a quorum, according to recent frames.
-func (d *Driver) window() (span reading, ok bool) {
-	clocks := append(make([]reading, 0, len(d.voters)), reading{d.clock.own, d.clock.own})
-	for _, id := range d.voters { // a map would have a random order
-		if p := d.peers[id]; p != nil && d.lately(p.read) {
+// window returns the span of the wall clocks of a majority of the nodes, according to recent frames.
+func (n *Node) window() (span reading, ok bool) {
+	clocks := append(make([]reading, 0, 1+len(n.Peers)), reading{n.clock.own, n.clock.own})
+	for _, p := range n.Peers {
+		if n.lately(p.read) {
 			clocks = append(clocks, p.clock)
 		}
 	}
-	return agreed(clocks, len(d.voters)/2+1)
+	return agreed(clocks, (1+len(n.Peers))/2+1)
 }
 
 // maxClockOff is how far a member's wall clock may be off the clocks of a quorum before the leader
 // reports it.
 const maxClockOff = time.Second
 
-// watchClocks reports members whose wall clocks are off, this node included. The log's time does
-// not depend on these clocks.
-func (d *Driver) watchClocks() {
-	span, ok := d.window()
+// watchClocks reports nodes whose wall clocks are off, this node included. The log's time does not
+// depend on these clocks.
+func (n *Node) watchClocks() {
+	span, ok := n.window()
 	if !ok {
 		return
 	}
-	for _, id := range d.voters {
-		clock := reading{d.clock.own, d.clock.own}
-		if p := d.peers[id]; p != nil {
-			if clock = p.clock; !d.lately(p.read) {
-				continue
-			}
-		}
-		by := clock.off(span)
-		if off := by.Abs() > maxClockOff; off != d.clocksOff[id] {
-			d.clocksOff[id] = off
-			level, text := slog.LevelWarn, "a member's clock is off those of a quorum"
-			if !off {
-				level, text = slog.LevelInfo, "a member's clock is right again"
-			}
-			d.logger.Log(context.Background(), level, text, "segment", d.seg.Epoch, "member", d.name(id), "by", by)
+	n.watchClock(n.opts.Self, reading{n.clock.own, n.clock.own}.off(span))
+	for _, p := range n.Peers {
+		if n.lately(p.read) {
+			n.watchClock(p.ID, p.clock.off(span))
 		}
 	}
+}
+
+func (n *Node) watchClock(id uint64, by time.Duration) {
+	off := by.Abs() > maxClockOff
+	if off == n.clocksOff[id] {
+		return
+	}
+	n.clocksOff[id] = off
+	level, text := slog.LevelWarn, "a member's clock is off those of a quorum"
+	if !off {
+		level, text = slog.LevelInfo, "a member's clock is right again"
+	}
+	n.logger.Log(context.Background(), level, text, "segment", n.seg.Epoch, "member", n.Name(id), "by", by)
 }

@@ -1,4 +1,4 @@
-package raft
+package leader
 
 // An append that was handed over but not answered may be in the log: the message that would bring
 // it here is late, or the leader is gone. It is handed over again. The second copy is void if the
@@ -12,28 +12,28 @@ package raft
 // ordered more than W entries before the second one.
 
 // doubt marks an append that was handed over as in doubt.
-func (d *Driver) doubt(a *Append) {
+func (n *Node) doubt(a *Append) {
 	if a.handed {
 		a.handed = false
-		d.doubts++
-		a.doubt = d.doubts
-		d.uncount(a)
+		n.doubts++
+		a.doubt = n.doubts
+		n.uncount(a)
 	}
 }
 
 // resolve begins a consistent read if there are appends in doubt that no earlier read covers. This
 // read does not count towards MaxReads.
-func (d *Driver) resolve() {
-	if d.resolving == d.doubts {
+func (n *Node) resolve() {
+	if n.resolving == n.doubts {
 		return
 	}
-	d.resolving = d.doubts
-	upTo := d.doubts
-	d.reads = append(d.reads, &Read{Done: func(err error) {
-		for i, a := range d.own {
+	n.resolving = n.doubts
+	upTo := n.doubts
+	n.reads = append(n.reads, &Read{Done: func(err error) {
+		for i, a := range n.own {
 			if err == nil && a.doubt != 0 && a.doubt <= upTo {
 				a.doubt = 0
-				d.cursor = min(d.cursor, i)
+				n.cursor = min(n.cursor, i)
 			}
 		}
 	}})

@@ -1,0 +1,113 @@
+package leader
+
+import (
+	"errors"
+	"fmt"
+
+	"ledgerd/consensus"
+)
+
+// A Disk is where a Driver stores its promises: an area of the log store, and the file
+// synced-ENGINE-EPOCH beside the store. The file is a consensus.SyncMarker with the number of the
+// last synced write.
+type Disk struct {
+	*consensus.EngineArea
+
+	store    *consensus.Store
+	identity consensus.Digest // of the epoch
+	path     string           // of the marker
+	synced   *consensus.SyncMarker
+	writes   uint64 // number of the last write
+	release  func()
+}
+
+// OpenDisk opens an engine's area for the epoch with an identity. Resume must follow.
+func OpenDisk(store *consensus.Store, engine string, area consensus.Epoch, identity consensus.Digest) (d *Disk, err error) {
+	o := store.Options()
+	d = &Disk{EngineArea: store.EngineArea(area), store: store, identity: identity, path: o.FS.PathJoin(o.Dir, fmt.Sprintf("synced-%s-%d", engine, area))}
+	if d.synced, err = consensus.OpenSyncMarker(o.FS, d.path); err != nil {
+		return nil, err
+	}
+	d.release = d.Hold()
+	return d, nil
+}
+
+// Resume continues after the last write whose Number the engine has found in its area; 0: none.
+// ErrCorrupt if a later write was synced: the node has forgotten promises (invariant 4).
+func (d *Disk) Resume(last uint64) error {
+	synced, identity, err := d.synced.Read()
+	if err == nil && identity == d.identity && synced > last {
+		err = fmt.Errorf("%w: write %d was synced, but the last stored write is %d: the end of the write-ahead log is damaged", consensus.ErrCorrupt, synced, last)
+	}
+	d.writes = last
+	return err
+}
+
+// Close releases the area.
+func (d *Disk) Close() error {
+	d.release()
+	return d.synced.Close()
+}
+
+// Remove releases the area, and deletes its data.
+func (d *Disk) Remove() error {
+	err := d.Close()
+	// A marker that remains is harmless, because the epoch is never opened again.
+	_ = d.store.Options().FS.Remove(d.path)
+	return errors.Join(err, d.Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) }))
+}
+
+// Forget removes an engine's data of the epochs before seg, except for running engines. It finds
+// data only after a crash. Otherwise an engine removes its own data when it ends. version is as in
+// Replica.Enter.
+func Forget(store *consensus.Store, seg consensus.Segment, version byte) error {
+	chain := store.Segments()
+	for epoch := seg.Epoch - 1; epoch > 0; epoch-- {
+		old, area := chain[epoch-1], store.EngineArea(epoch)
+		if old.Spec.Engine != seg.Spec.Engine || area.Held() {
+			continue
+		}
+		if entered, err := area.Entered(old.Identity, version); err != nil || entered == 0 {
+			return err
+		}
+		d, err := OpenDisk(store, old.Spec.Engine, epoch, old.Identity)
+		if err != nil {
+			return err
+		}
+		if err := d.Remove(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A Write is an atomic batch that a Driver wants to have stored. Persist it, then give it back in
+// Inputs.Written.
+type Write struct {
+	Sync   bool
+	Number uint64   // ascending; the batch must store it, for Resume
+	Groups [][]byte // the groups in the batch; their signatures are verified while the disk syncs
+
+	disk *Disk
+	fill func(*consensus.EngineBatch) error
+}
+
+// NewWrite returns the next write. fill puts the changes into the batch, beside Driver.Step.
+func (d *Disk) NewWrite(fill func(*consensus.EngineBatch) error) *Write {
+	d.writes++
+	return &Write{Number: d.writes, disk: d, fill: fill}
+}
+
+// Persist stores the write. An error means that the storage has failed, or was closed. Persist may
+// run beside Driver.Step.
+func (w *Write) Persist() error {
+	d := w.disk
+	if err := d.Write(w.Sync, w.fill); err != nil || !w.Sync {
+		return err
+	}
+	defer d.store.Watch()()
+	if err := d.synced.Write(w.Number, d.identity); err != nil {
+		return d.Fail(err)
+	}
+	return nil
+}

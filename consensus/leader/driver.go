@@ -1,0 +1,78 @@
+package leader
+
+import (
+	"time"
+
+	"ledgerd/consensus"
+)
+
+// A Driver is an engine's protocol as one node takes part in it: a state machine that is given
+// inputs and returns actions. It sees no clock, starts no goroutine and waits for nothing. Its only
+// I/O is reading from the store.
+//
+// At most one Write, one Apply and one Fetch are in progress at a time. The Driver must be given
+// each back before it asks for the next. Work that comes up meanwhile goes into the next one.
+//
+// Not safe for concurrent use.
+type Driver interface {
+	// Step takes in what has happened and returns what is to be done. After an error, this node
+	// cannot go on.
+	Step(Inputs) (Actions, error)
+	// Status returns the state after the last step.
+	Status() *Status
+	// Close answers the waiting appends and reads with the reason, and releases the store. No
+	// action may be in progress. With consensus.ErrClosed as the reason, Close may write to the
+	// store, to save space.
+	Close(reason error) error
+}
+
+// Inputs of a step. All fields may be empty.
+type Inputs struct {
+	Now     time.Time     // the wall clock, which may jump
+	Elapsed time.Duration // the monotonic clock: time since any moment before the first step
+	Ticks   int
+	Lag     uint64 // by how many entries the application is behind the log's tail on this node
+	Frames  [][]byte
+	Appends []*Append
+	Reads   []*Read
+	Written *Write // the last Actions.Write, which is stored
+	Applied *Apply // the last Actions.Apply, which is done
+	Fetched *Fetch // the last Actions.Fetch, which has ended
+}
+
+// Actions are what a step asks for.
+type Actions struct {
+	Write *Write
+	Apply *Apply
+	Fetch *Fetch
+	Send  []Frame
+}
+
+// A Frame is for consensus.Channel.Send.
+type Frame struct {
+	To   uint64
+	Data []byte
+}
+
+// An Apply is a batch of decided items for the replica. Perform it, then give it back in
+// Inputs.Applied.
+type Apply struct {
+	Batch consensus.Batch
+	// Then, if not nil, is called by Perform after the batch was applied.
+	Then func(consensus.Position) error
+
+	// Results of Perform.
+	Verdicts []consensus.Verdict
+	Position consensus.Position
+}
+
+// Perform applies the batch. It may run beside Driver.Step. Errors as in Replica.Apply.
+func (a *Apply) Perform(r *consensus.Replica) (err error) {
+	if a.Verdicts, err = r.Apply(a.Batch); err != nil {
+		return err
+	}
+	if a.Position = r.Position(); a.Then != nil {
+		return a.Then(a.Position)
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package leader
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"ledgerd/consensus"
+)
+
+// The format is drawn in doc.go.
+const (
+	groupVersion     = 2
+	groupHeaderBytes = 1 + 8
+	lengthBytes      = 4 // before each record of a group
+)
+
+// AppendGroup appends the encoding of a group: records with one time, in milliseconds since 1970.
+func AppendGroup(dst []byte, unixMilli uint64, group ...consensus.Record) []byte {
+	dst = append(dst, groupVersion)
+	dst = binary.BigEndian.AppendUint64(dst, unixMilli)
+	for _, r := range group {
+		dst = appendToGroup(dst, r)
+	}
+	return dst
+}
+
+// appendToGroup adds a record to the end of an encoded group.
+func appendToGroup(dst []byte, r consensus.Record) []byte {
+	return consensus.AppendRecord(binary.BigEndian.AppendUint32(dst, uint32(r.Size())), r)
+}
+
+// DecodeGroup returns the items of an encoded group, at least one. The payloads point
+// into b. The error is ErrInvalid or ErrTooLarge.
+func DecodeGroup(b []byte) ([]consensus.Item, error) {
+	if len(b) <= groupHeaderBytes {
+		return nil, fmt.Errorf("%w: group of %d bytes", consensus.ErrInvalid, len(b))
+	}
+	if b[0] != groupVersion {
+		return nil, fmt.Errorf("%w: group of version %d, want %d", consensus.ErrInvalid, b[0], groupVersion)
+	}
+	var group []consensus.Item
+	for rest := b[groupHeaderBytes:]; len(rest) > 0; {
+		if len(rest) < lengthBytes || uint64(len(rest)-lengthBytes) < uint64(binary.BigEndian.Uint32(rest)) {
+			return nil, fmt.Errorf("%w: group ends within record %d", consensus.ErrInvalid, len(group))
+		}
+		end := lengthBytes + int(binary.BigEndian.Uint32(rest))
+		r, err := consensus.DecodeRecord(rest[lengthBytes:end:end])
+		if err != nil {
+			return nil, fmt.Errorf("group: %w", err)
+		}
+		group, rest = append(group, consensus.Item{UnixMilli: binary.BigEndian.Uint64(b[1:]), Record: r, More: end < len(rest)}), rest[end:]
+	}
+	return group, nil
+}
+
+// GroupOf encodes a group of the log. The result has the entries' time, not the leader's
+// original stamp. Replicas derive the same entries from both, because an entry's time is the
+// maximum of its stamp and the previous entry's time.
+func GroupOf(group []consensus.Entry) []byte {
+	size := groupHeaderBytes
+	for _, e := range group {
+		size += lengthBytes + e.Record.Size()
+	}
+	b := AppendGroup(make([]byte, 0, size), group[0].UnixMilli)
+	for _, e := range group {
+		b = appendToGroup(b, e.Record)
+	}
+	return b
+}
