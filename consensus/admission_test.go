@@ -22,7 +22,7 @@ func TestWitnesses(t *testing.T) {
 			require.LessOrEqual(t, want, others)
 			require.Greater(t, 2*want-others, s.MaxByzantine(), "%v, %d members: two sets of %d", faults, n, want)
 			require.LessOrEqual(t, 2*(want-1)-others, s.MaxByzantine(), "%v, %d members: fewer would do", faults, n)
-			require.LessOrEqual(t, want, s.Quorum(), "%v, %d members: a quorum without the new one is enough", faults, n)
+			require.LessOrEqual(t, want, s.Majority(), "%v, %d members: a quorum without the new one is enough", faults, n)
 		}
 	}
 }

@@ -41,8 +41,8 @@ func DecodeBegun(b []byte) (Begun, error) {
 }
 
 // HasBegun reports whether the statements prove that the members have committed the segment's Base.
-// It takes more signers than may be faulty. So a faulty minority cannot forge the proof, and any
-// quorum can provide it.
+// It takes more signers than may be faulty, so that a faulty minority cannot forge the proof. But
+// any nodes that go on ordering must be able to provide it, even if they include few members.
 func (s Segment) HasBegun(statements []Begun) bool {
 	signed := make(map[uint64]bool)
 	for _, b := range statements {
@@ -50,7 +50,7 @@ func (s Segment) HasBegun(statements []Begun) bool {
 			signed[m.ID] = true
 		}
 	}
-	return len(signed) > len(s.Spec.Members)-s.Spec.Quorum()
+	return len(signed) >= min(len(s.Spec.Members)-s.Spec.Majority()+1, s.Spec.fewestMembers())
 }
 
 // SignBegun returns this node's statement that a segment of its chain has begun. ErrUnwritten if

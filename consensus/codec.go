@@ -13,7 +13,7 @@ import (
 const (
 	recordVersion  = 4
 	entryVersion   = 4
-	segmentVersion = 5
+	segmentVersion = 6
 	markVersion    = 2
 
 	recordIDBytes     = 16

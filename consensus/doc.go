@@ -120,9 +120,25 @@
 //  14. Each member has one vote on the log's history (Claim). A node stops only if enough members
 //     claim the same other history that they cannot all be wrong: a majority where members may
 //     crash, more than may lie where members may lie.
-//  15. The statements in a Seal agree, and each signer names all the others as connected to it, at
-//     their addresses of the next epoch. So a quorum of the next members could order together
-//     shortly before the segment was sealed.
+//  15. The signers of a Seal's statements may begin the next segment (Spec.MayBegin). The members
+//     among them agree. Each signer names the others as connected to it, at their addresses of the
+//     next epoch; two log servers need not. So the signers could elect a leader and write shortly
+//     before the segment was sealed.
+//
+// # Quorums
+//
+// A segment may have log servers beside its members. They store the engine's data, but play no log,
+// sign no records and claim no history. The spec answers three separate questions:
+//
+//	who orders          Quorums, which the engine derives from its parameters. By default a
+//	                    Majority of the members.
+//	who must be ready   Nodes that may order, with enough members to hold the entries before the
+//	                    segment (HoldsHistory), because log servers never get these entries.
+//	whom to believe     Members only. It takes a ClaimQuorum to declare a node wrong, whatever the
+//	                    Quorums are. It takes no more Confirmations to let a node join than members
+//	                    must be up for a write.
+//
+// EngineKind.Terms puts the first answer into words.
 //
 // # Groups
 //
@@ -189,9 +205,11 @@
 //
 // The proof is a set of statements, each signed with the node key of a member of epoch e+1, that
 // the member holds the committed Base (Begun). It takes n-q+1 statements, for n members and a
-// quorum of q. A faulty minority cannot make that many, so it cannot keep a dead segment from being
-// recovered. Any quorum can: as long as epoch e+1 orders, the old keys are worth nothing. The same
-// rule holds for all engines.
+// Majority of q. A faulty minority cannot make that many, so it cannot keep a dead segment from being
+// recovered. Any quorum can: as long as epoch e+1 orders, the old keys are worth nothing. Some
+// segments go on writing with fewer than n-q+1 members, because of few copies, log servers or a
+// host. The proof then takes only that many statements, which is safe because these members do not
+// lie. Log servers sign none, because they do not learn what is committed.
 //
 // Of several recoveries of a segment, the one with the highest count holds. Running nodes accept it
 // instead of an earlier recovery, unless the same proof shows that the earlier recovery's segment
@@ -288,14 +306,17 @@
 //	spec        engine string | fault model 1
 //	            | parameters: list of (name string, value string), by ascending name
 //	            | members: list of (id 8, name string, node key bytes, consensus key bytes,
-//	              peer address string, data for engines: list of (engine string, data string))
+//	              peer address string, zone string,
+//	              data for engines: list of (engine string, data string))
+//	            | log servers: as the members
+//	            | quorums: copies 4, zones 4, flags 1 (1: only servers are acceptors, 2: hosted)
 //	            | administrators: list of (key bytes, name string) | threshold 4
 //	            | banned: list of node key bytes, ascending
 //	            | applications: list of (name string, parameters bytes, rules 4), by ascending name
 //
 //	  hash      SHA-256 of "ledgerd/spec/1" 0x00 | spec
 //
-//	request     version = 6 | network id 32 | epoch 8 | last LSN for its Seal 8, 0: none
+//	request     version = 7 | network id 32 | epoch 8 | last LSN for its Seal 8, 0: none
 //	            | last time for its Seal, milliseconds 8, 0: none
 //	            | hash of the spec that it changes 32, or zeros | spec
 //	  hash      SHA-256 of "ledgerd/request/1" 0x00 | request
@@ -303,22 +324,22 @@
 //	  identity  SHA-256 of "ledgerd/epoch/1" 0x00 | network id 32 | epoch 8 | hash 32
 //	            | recovery count 8, of the epoch that the request asks for
 //
-//	ready       key 32 | lsn 8 | digest 32 | head 32 | members reached 32 | signature 64
+//	ready       key 32 | lsn 8 | digest 32 | head 32 | nodes reached 32 | signature 64
 //	  signed    "ledgerd/ready/3" 0x00 | hash of the request | lsn | digest | head
-//	            | members reached                           (ed25519, a node key)
-//	            Members reached are bits: bit i%8 of byte i/8, the lowest bit being 0, is that of
-//	            the member at place i of the spec, from 0.
+//	            | nodes reached                             (ed25519, a node key)
+//	            Nodes reached are bits: bit i%8 of byte i/8, the lowest bit being 0, stands for
+//	            Spec.Nodes()[i]. A log server's digest and head are zeros.
 //
-//	prepare     version = 2 | request bytes
+//	prepare     version = 3 | request bytes
 //	            | signatures: list of (key 32, signature 64), by ascending key | lsn 8
 //
-//	segment     version = 5 | network id 32 | epoch 8 | recovery count 8 | base 8 | base digest 32
+//	segment     version = 6 | network id 32 | epoch 8 | recovery count 8 | base 8 | base digest 32
 //	            | base milliseconds 8 | identity 32 | spec
 //
 //	its end     1 | entry of the Seal, bytes | proof of the engine, bytes
 //	            2 | signed recovery
 //
-//	recovery    version = 5 | network id 32 | epoch 8 | count 8 | base 8 | base digest 32
+//	recovery    version = 6 | network id 32 | epoch 8 | count 8 | base 8 | base digest 32
 //	            | base milliseconds 8 | hash of the dead segment's spec 32, or zeros | spec
 //	  hash      SHA-256 of "ledgerd/recovery/1" 0x00 | recovery
 //	  signed    "ledgerd/recover/1" 0x00 | hash
@@ -336,7 +357,7 @@
 //
 // The first byte of the payload is the kind, the second the version of that kind.
 //
-//	Seal        1, 4 | request bytes | signatures: list of (key 32, signature 64), by ascending key
+//	Seal        1, 5 | request bytes | signatures: list of (key 32, signature 64), by ascending key
 //	            | list of ready, by ascending key
 //	            The id is made of the request's hash: its first eight bytes with the lowest bit set,
 //	            and the next eight.
@@ -352,7 +373,7 @@
 // One pebble instance holds the whole log. A key is one byte, followed by an eight-byte number for
 // the kinds that have one:
 //
-//	'f'            version = 6 | network id 32 | W 8
+//	'f'            version = 7 | network id 32 | W 8
 //	's' epoch      segment
 //	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 started, 4 observed
@@ -387,7 +408,7 @@
 // the original: the same records are duplicates, and new ones get the same LSNs, times and digests.
 // A store that is restored for a lagging node also takes over that node's promises (RejoinStore).
 //
-//	version = 3 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
+//	version = 4 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
 //	| segments: list of segment bytes, up to the one that lsn+1 falls into
 //	| their ends: list of end bytes, one fewer
 //	| list of (record key 16, digest 32), of the last min(W, lsn) entries, ascending

@@ -26,6 +26,8 @@ type EngineKind struct {
 	// Quorums returns the Quorums that a spec's parameters and nodes call for, or an ErrInvalid.
 	// nil: always the zero Quorums.
 	Quorums func(Spec) (Quorums, error)
+	// Describe says what a segment with a valid spec needs and survives. nil: Spec.Terms.
+	Describe func(Spec) Terms
 	// Verify returns an ErrInvalid unless the proof (Attester) shows that a quorum of the segment's
 	// members ordered a log with that digest at that LSN. nil: the engine has no proofs.
 	Verify func(seg Segment, lsn LSN, digest Digest, proof []byte) error

@@ -68,7 +68,7 @@ type LogletStatus struct {
 	// Awaits is the first LSN that this node still receives from the engine, if its State is
 	// StateTrimmed: a snapshot to go on from must end before it. 0: any later snapshot will do.
 	Awaits  LSN
-	Members []MemberStatus // in the order of the spec; empty if this node orders alone, or observes
+	Members []MemberStatus // in the order of Spec.Nodes; empty if this node orders alone, or observes
 
 	// Texts for people.
 	Problem string            // why the loglet does not order, or does not follow; "": nothing is known
@@ -76,7 +76,7 @@ type LogletStatus struct {
 	Detail  map[string]string // whatever else the engine tells, such as its term and the lengths of its queues
 }
 
-// MemberStatus is what a node knows of a member of its segment.
+// MemberStatus is what a node knows of a member or log server of its segment.
 type MemberStatus struct {
 	ID      uint64
 	State   string // MemberPresent, …
@@ -153,8 +153,8 @@ type Engine interface {
 	// Prepare does in advance what would slow down Open, such as connecting to the other members.
 	// next has no base yet, and may never begin. Prepare may be called again for the same epoch.
 	Prepare(ctx context.Context, store *Store, next Segment) error
-	// Reach returns this node's connections to the members of an epoch that was prepared or opened:
-	// one Link for each member, in the order of the spec. It does not block.
+	// Reach returns this node's connections to the nodes of an epoch that was prepared or opened:
+	// one Link for each of Spec.Nodes, in that order. It does not block.
 	Reach(seg Segment) []Link
 }
 
@@ -197,8 +197,8 @@ func (EngineFunc) Prepare(context.Context, *Store, Segment) error { return nil }
 
 // Reach is Engine.Reach. Every member counts as connected, because the engine needs no connections.
 func (EngineFunc) Reach(seg Segment) []Link {
-	links := make([]Link, len(seg.Spec.Members))
-	for i, m := range seg.Spec.Members {
+	links := make([]Link, len(seg.Spec.Nodes()))
+	for i, m := range seg.Spec.Nodes() {
 		links[i] = Link{Member: m, Address: m.PeerAddress, Up: true}
 	}
 	return links

@@ -1,6 +1,17 @@
 package consensus
 
-import "slices"
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// This file answers three questions about a segment:
+//
+//	who orders           MayWrite, MayElect, MayOrder
+//	who must be ready    MayBegin, HoldsHistory
+//	whom to believe      Majority, MaxByzantine, ClaimQuorum, Confirmations, Witnesses
 
 // Quorums say which sets of a segment's nodes may write, and which may elect a leader (Flexible
 // Paxos, Howard et al., OPODIS '16). The engine derives them from its parameters
@@ -9,9 +20,12 @@ import "slices"
 // The zero value stands for the fault model's quorum of the members: a majority with CrashFaults,
 // more than two thirds with ByzantineFaults.
 type Quorums struct {
-	Copies      int  // number of acceptors that store a write
-	Zones       int  // number of zones that these acceptors span; 0: zones do not matter
-	ServersOnly bool // only the log servers are acceptors; otherwise the members are, too
+	Copies      int  `json:"copies,omitempty"`      // number of acceptors that store a write
+	Zones       int  `json:"zones,omitempty"`       // number of zones that these acceptors span; 0: zones do not matter
+	ServersOnly bool `json:"serversOnly,omitempty"` // only the log servers are acceptors
+	// Hosted: another system orders and stores the log, so any one member can write. The other
+	// fields are zero.
+	Hosted bool `json:"hosted,omitempty"`
 }
 
 // Nodes returns the members, and then the log servers. A MemberSet holds indexes of this list.
@@ -26,18 +40,30 @@ func (s Spec) node(place int) *Member {
 }
 
 // Accepts reports whether the node at an index of Nodes is an acceptor: it counts in quorums.
-func (s Spec) Accepts(place int) bool { return !s.Quorums.ServersOnly || place >= len(s.Members) }
+func (s Spec) Accepts(place int) bool { return !s.Quorums.ServersOnly || s.IsServer(place) }
+
+// IsServer reports whether the node at an index of Nodes is a log server.
+func (s Spec) IsServer(place int) bool { return place >= len(s.Members) }
+
+// Linked reports whether the nodes at two indexes of Nodes exchange messages. Two log servers do not.
+func (s Spec) Linked(a, b int) bool { return !s.IsServer(a) || !s.IsServer(b) }
+
+// SetOf returns the set of the nodes that satisfy a condition.
+func (s Spec) SetOf(in func(Member) bool) (set MemberSet) {
+	for place := range len(s.Members) + len(s.Servers) {
+		if in(*s.node(place)) {
+			set.Add(place)
+		}
+	}
+	return set
+}
 
 // Copies returns the number of acceptors that store a write; 0 without members.
 func (s Spec) Copies() int {
-	switch n := len(s.Members); {
-	case s.Quorums.Copies != 0 || n == 0:
+	if s.Quorums.Copies != 0 {
 		return s.Quorums.Copies
-	case s.Faults == ByzantineFaults:
-		return 2*n/3 + 1
-	default:
-		return n/2 + 1
 	}
+	return s.Majority()
 }
 
 // MayWrite reports whether a set has Copies acceptors, in at least Quorums.Zones zones.
@@ -65,4 +91,143 @@ func (s Spec) Redundant(holds func(place int) bool) bool {
 		}
 	}
 	return copies >= s.Copies() && len(zones) >= s.Quorums.Zones
+}
+
+// MayOrder reports whether the nodes of a set can order without any other node: they have a member
+// to lead, may elect it, and may write.
+func (s Spec) MayOrder(set MemberSet) bool {
+	return len(s.membersIn(set)) > 0 && (s.Quorums.Hosted || s.MayElect(set) && s.MayWrite(set))
+}
+
+// MayBegin reports whether a Seal may begin the segment with the statements of a set. A node that
+// orders alone without a key cannot sign, so the empty set may begin its segment.
+func (s Spec) MayBegin(set MemberSet) bool {
+	return s.keyless() || s.MayOrder(set) && s.HoldsHistory(set)
+}
+
+// HoldsHistory reports whether the entries before the segment are safe once the members in a set
+// store them. Log servers never get these entries. So they need as many members as a write needs
+// acceptors, in as many zones, or else all members and all their zones.
+func (s Spec) HoldsHistory(set MemberSet) bool {
+	members := s.membersIn(set)
+	return s.keyless() || len(members) >= s.holders() && len(zoneSizes(members)) >= s.holderZones()
+}
+
+func (s Spec) holders() int     { return min(s.Copies(), len(s.Members)) }
+func (s Spec) holderZones() int { return min(s.Quorums.Zones, len(zoneSizes(s.Members))) }
+
+// keyless reports whether a node without a node key orders the segment alone.
+func (s Spec) keyless() bool {
+	return len(s.Members) == 0 || len(s.Members) == 1 && len(s.Members[0].NodeKey) == 0
+}
+
+func (s Spec) membersIn(set MemberSet) (members []Member) {
+	for place, m := range s.Members {
+		if set.Has(place) {
+			members = append(members, m)
+		}
+	}
+	return members
+}
+
+// acceptors returns the nodes that count in quorums.
+func (s Spec) acceptors() []Member {
+	if s.Quorums.ServersOnly {
+		return s.Servers
+	}
+	return s.Nodes()
+}
+
+// zoneSizes returns the number of nodes in each zone, largest first. Nodes without a zone share one.
+func zoneSizes(nodes []Member) []int {
+	sizes := make(map[string]int)
+	for _, m := range nodes {
+		sizes[m.Zone]++
+	}
+	return slices.SortedFunc(maps.Values(sizes), func(a, b int) int { return b - a })
+}
+
+// Majority returns the fault model's quorum of the members: more than half with CrashFaults, more
+// than two thirds with ByzantineFaults. 0 without members.
+func (s Spec) Majority() int {
+	switch n := len(s.Members); {
+	case n == 0:
+		return 0
+	case s.Faults == ByzantineFaults:
+		return 2*n/3 + 1
+	default:
+		return n/2 + 1
+	}
+}
+
+// MaxByzantine returns how many members may lie.
+func (s Spec) MaxByzantine() int {
+	if s.Faults != ByzantineFaults {
+		return 0
+	}
+	return len(s.Members) - s.Majority()
+}
+
+// ClaimQuorum returns how many members cannot all be wrong about a state: a majority where members
+// may only crash, one more than may lie where members may lie. Quorums do not change it.
+func (s Spec) ClaimQuorum() int {
+	if s.Faults == ByzantineFaults {
+		return s.MaxByzantine() + 1
+	}
+	return s.Majority()
+}
+
+// Confirmations returns how many members must confirm a fact about the log, such as a digest. It is
+// a Majority, unless the segment can go on writing with fewer members up.
+func (s Spec) Confirmations() int { return min(s.Majority(), s.fewestMembers()) }
+
+// fewestMembers returns the number of members that an elected leader needs to go on writing, itself
+// included, while all log servers are up.
+func (s Spec) fewestMembers() int {
+	if s.Quorums.Hosted || s.Quorums.ServersOnly {
+		return 1
+	}
+	return max(1, s.Copies()-len(s.Servers), s.Quorums.Zones-len(zoneSizes(s.Servers)))
+}
+
+// Witnesses returns how many of the other members and log servers must have stored the name of a
+// new disk before it may vote. Any two sets of that many nodes share an honest node. It is 0 for a
+// node without others, and for hosted members, which do not vote.
+func (s Spec) Witnesses() int {
+	others := len(s.Members) + len(s.Servers) - 1
+	if others < 1 || s.Quorums.Hosted {
+		return 0
+	}
+	return (others+s.MaxByzantine())/2 + 1
+}
+
+// validateQuorums returns an ErrInvalid unless all nodes together may order.
+func (s Spec) validateQuorums() error {
+	q, acceptors := s.Quorums, s.acceptors()
+	unplaced := slices.IndexFunc(acceptors, func(m Member) bool { return m.Zone == "" })
+	var err error
+	switch zones := len(zoneSizes(acceptors)); {
+	case q == Quorums{} || q == Quorums{Hosted: true}:
+		if len(s.Servers) > 0 {
+			err = errors.New("log servers need an engine that sets the number of copies")
+		}
+	case q.Hosted:
+		err = errors.New("a hosted log has no copies, zones or acceptors")
+	case s.Faults != CrashFaults:
+		err = fmt.Errorf("the quorums for %s faults cannot be changed", s.Faults)
+	case len(acceptors) == 0 && q.ServersOnly:
+		err = errors.New("only log servers are acceptors, and there are none")
+	case q.Copies < 1 || q.Copies > len(acceptors):
+		err = fmt.Errorf("%d copies; want 1 to %d, the number of acceptors", q.Copies, len(acceptors))
+	case q.Zones < 0 || q.Zones > q.Copies:
+		err = fmt.Errorf("%d copies cannot span %d zones", q.Copies, q.Zones)
+	case q.Zones > 1 && unplaced >= 0:
+		err = fmt.Errorf("a write must span %d zones, and %v has no zone", q.Zones, acceptors[unplaced])
+	case q.Zones > zones:
+		err = fmt.Errorf("a write must span %d zones, and the acceptors are in %d", q.Zones, zones)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: spec: %w", ErrInvalid, err)
+	}
+	return nil
 }

@@ -36,7 +36,7 @@ type Recovery struct {
 	Spec   Spec // of the new segment
 }
 
-const recoveryVersion = 5
+const recoveryVersion = 6
 
 // Encode returns the canonical encoding of the recovery.
 func (r Recovery) Encode() []byte {

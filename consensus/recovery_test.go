@@ -323,7 +323,7 @@ func TestHasBegun(t *testing.T) {
 			}
 			other := seg
 			other.BaseDigest[0]++
-			want := n - seg.Spec.Quorum() + 1
+			want := n - seg.Spec.Majority() + 1
 			var told []Begun
 			for i, key := range keys {
 				require.Equal(t, i >= want, seg.HasBegun(told), "%v, %d of %d members", faults, i, n)

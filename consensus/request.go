@@ -25,7 +25,7 @@ type Request struct {
 	Before Digest
 }
 
-const requestVersion = 6
+const requestVersion = 7
 
 // Encode returns the canonical encoding of the request.
 func (q Request) Encode() []byte {

@@ -15,21 +15,24 @@ const (
 	logKindBase  = 2
 	logKindClaim = 3
 
-	sealVersion = 4
+	sealVersion = 5
 )
 
 // A Ready is a next member's signed statement that it is ready to order the requested segment. The
 // member has prepared the epoch, its disk is vouched for, it holds the log up to At, and its
 // application has applied the log up to At.
 //
-// Reach names the next members that can exchange messages with the signer, at the addresses of the
-// next epoch. The signers in a Seal must all name each other, so that a quorum can begin to order.
+// Reach names the next nodes that can exchange messages with the signer, at the addresses of the
+// next epoch. The signers in a Seal must all name each other, so that they can begin to order. Only
+// two log servers need not, because they never exchange messages.
+//
+// A log server signs a Ready too. It has neither log nor application, so Digest and Head are zero.
 type Ready struct {
 	Key    ed25519.PublicKey // node key
-	At     LSN               // the same for all members
+	At     LSN               // the same for all signers
 	Digest Digest            // of the log up to At
 	Head   Digest            // Application.Fingerprint at At
-	Reach  MemberSet         // next members connected to the signer, and the signer itself
+	Reach  MemberSet         // next nodes connected to the signer, and the signer itself
 	Bytes  [ed25519.SignatureSize]byte
 }
 
@@ -112,7 +115,7 @@ func decodeReady(r *reader) Ready {
 }
 
 // A Seal ends a segment and names the next. It holds a request, the signatures that authorise it,
-// and the statements of a quorum of the next members.
+// and the statements of enough of the next nodes (Spec.MayBegin).
 type Seal struct {
 	Request    Request
 	Signatures []Signature // by ascending key, each key once
@@ -211,38 +214,38 @@ func (s Seal) valid(seg Segment, lsn LSN, unixMilli uint64) error {
 	if err := s.Request.inTime(lsn, unixMilli); err != nil {
 		return err
 	}
-	if want := s.Request.Spec.ReadyQuorum(); len(s.Ready) < want {
-		return fmt.Errorf("%w: %d members of epoch %d say that they are ready, want %d", ErrInvalid, len(s.Ready), s.Request.Epoch, want)
-	}
 	return s.ready(lsn)
 }
 
-// ReadyQuorum returns how many statements a Seal needs to begin a segment with this spec: a quorum,
-// or none for a single member without a node key, which cannot sign.
-func (s Spec) ReadyQuorum() int {
-	if len(s.Members) == 1 && len(s.Members[0].NodeKey) == 0 {
-		return 0
-	}
-	return s.Quorum()
-}
-
-// ready returns what is wrong with the statements. Their signers must be next members that are
-// connected to each other, and their content must agree.
+// ready returns what is wrong with the statements. Their signers must be next nodes that may begin
+// the segment and are connected to each other. The members' statements must agree.
 func (s Seal) ready(lsn LSN) error {
-	request := s.Request.Hash()
+	spec, request := s.Request.Spec, s.Request.Hash()
+	var signers MemberSet
+	var history Ready // of a member
 	places := make([]int, len(s.Ready))
 	for i, r := range s.Ready { // the keys are distinct: DecodeSeal
-		places[i] = s.Request.Spec.place(r.Key)
-		if places[i] < 0 || r.At >= lsn || !r.Agrees(s.Ready[0]) || !r.Verify(request) {
-			return fmt.Errorf("%w: the statement of node %x about lsn %d does not come from a next member, is not about an entry before the Seal, or contradicts the others",
-				ErrInvalid, []byte(r.Key), r.At)
+		if places[i] = spec.Place(r.Key); places[i] < 0 || !r.Verify(request) {
+			return fmt.Errorf("%w: the statement of node %x does not come from a node of epoch %d", ErrInvalid, []byte(r.Key), s.Request.Epoch)
+		}
+		if signers.Add(places[i]); !spec.IsServer(places[i]) {
+			history = r
 		}
 	}
+	if !spec.MayBegin(signers) {
+		return fmt.Errorf("%w: epoch %d needs %s; ready: %s", ErrInvalid, s.Request.Epoch, spec.NeedsToBegin(), spec.Names(signers))
+	}
 	for i, r := range s.Ready {
+		want := history
+		if spec.IsServer(places[i]) {
+			want = Ready{At: history.At}
+		}
+		if r.At >= lsn || !r.Agrees(want) {
+			return fmt.Errorf("%w: the statement of %v about lsn %d is not about an entry before the Seal, or contradicts the others", ErrInvalid, spec.node(places[i]), r.At)
+		}
 		for _, place := range places {
-			if !r.Reach.Has(place) {
-				return fmt.Errorf("%w: %v and %v of epoch %d do not reach each other",
-					ErrInvalid, s.Request.Spec.Members[places[i]], s.Request.Spec.Members[place], s.Request.Epoch)
+			if !r.Reach.Has(place) && spec.Linked(places[i], place) {
+				return fmt.Errorf("%w: %v and %v of epoch %d do not reach each other", ErrInvalid, spec.node(places[i]), spec.node(place), s.Request.Epoch)
 			}
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 // Bounds of a Spec. They keep a Seal with its signatures well inside MaxRecordBytes.
 const (
-	maxMembers      = 256
+	maxMembers      = 256 // together with the log servers
 	maxAdmins       = 256
 	maxBanned       = 1024
 	maxParams       = 256
@@ -44,7 +44,7 @@ func (s Spec) Validate() error {
 			bad("parameter %.32q: name and value take at most %d bytes, and the name at least 1", k, maxParamBytes)
 		}
 	}
-	errs = append(errs, s.validateMembers(), s.validateAdmins(), s.validateBanned())
+	errs = append(errs, s.validateNodes(), s.validateQuorums(), s.validateAdmins(), s.validateBanned())
 	errs = append(errs, s.validateApps())
 	return errors.Join(errs...)
 }
@@ -80,19 +80,28 @@ func (s Spec) Plays(app string) bool {
 	return listed || len(s.Apps) == 0
 }
 
-func (s Spec) validateMembers() error {
-	if len(s.Members) > maxMembers {
-		return fmt.Errorf("%w: spec: %d members, at most %d", ErrInvalid, len(s.Members), maxMembers)
+func (s Spec) validateNodes() error {
+	switch n := len(s.Members) + len(s.Servers); {
+	case n > maxMembers:
+		return fmt.Errorf("%w: spec: %d members and log servers, at most %d", ErrInvalid, n, maxMembers)
+	case len(s.Servers) > 0 && len(s.Members) == 0:
+		return fmt.Errorf("%w: spec: log servers need a member, which leads and plays the log", ErrInvalid)
 	}
 	seen, keys, names := make(map[uint64]bool), make(map[string]Member), make(map[string]bool)
-	for i, m := range s.Members {
-		if err := optionalName("member", m.Name, names); err != nil {
+	for place, m := range s.Nodes() {
+		what := "member"
+		if s.IsServer(place) {
+			what = "node"
+		}
+		if err := errors.Join(optionalName(what, m.Name, names), optionalName("zone", m.Zone, map[string]bool{})); err != nil {
 			return err
 		}
 		other, twice := keys[string(m.NodeKey)]
 		switch {
 		case m.ID == 0 || seen[m.ID]:
-			return fmt.Errorf("%w: spec: member %d of the list has the id %d; ids are unique and not 0", ErrInvalid, i+1, m.ID)
+			return fmt.Errorf("%w: spec: %s %d of the list has the id %d; ids are unique and not 0", ErrInvalid, what, place+1, m.ID)
+		case len(s.Servers) > 0 && len(m.NodeKey) == 0:
+			return fmt.Errorf("%w: spec: %v has no node key; with log servers, every node needs one", ErrInvalid, m)
 		case !optionalKey(m.NodeKey) || !optionalKey(m.ConsensusKey):
 			return fmt.Errorf("%w: spec: %v has a key that is not %d bytes", ErrInvalid, m, ed25519.PublicKeySize)
 		case len(m.NodeKey) > 0 && twice:
@@ -137,11 +146,11 @@ func optionalName(what, name string, taken map[string]bool) error {
 	return nil
 }
 
-// Unnamed returns an ErrInvalid if a member has no name. A genesis and a request must name all
-// members, so that people can refer to them. Validate accepts members without names, because
+// Unnamed returns an ErrInvalid if a member or a log server has no name. A genesis and a request
+// must name them, so that people can refer to them. Validate accepts nodes without names, because
 // engines need none.
 func (s Spec) Unnamed() error {
-	for _, m := range s.Members {
+	for _, m := range s.Nodes() {
 		if m.Name == "" {
 			return fmt.Errorf("%w: spec: %v has no name", ErrInvalid, m)
 		}
@@ -201,51 +210,11 @@ func (s Spec) validateBanned() error {
 		if i > 0 && bytes.Compare(s.Banned[i-1], k) >= 0 {
 			return fmt.Errorf("%w: spec: the keys of banned nodes do not ascend at %x", ErrInvalid, k)
 		}
-		if m, ok := s.Member(k); ok {
-			return fmt.Errorf("%w: spec: node %x is banned, and is %v", ErrInvalid, []byte(k), m)
+		if place := s.Place(k); place >= 0 {
+			return fmt.Errorf("%w: spec: node %x is banned, and is %v", ErrInvalid, []byte(k), s.node(place))
 		}
 	}
 	return nil
-}
-
-// Quorum returns how many members must agree to order: a majority with CrashFaults, more than two
-// thirds with ByzantineFaults. 0 without members.
-func (s Spec) Quorum() int {
-	switch n := len(s.Members); {
-	case n == 0:
-		return 0
-	case s.Faults == ByzantineFaults:
-		return 2*n/3 + 1
-	default:
-		return n/2 + 1
-	}
-}
-
-// MaxByzantine returns how many members may lie.
-func (s Spec) MaxByzantine() int {
-	if s.Faults != ByzantineFaults {
-		return 0
-	}
-	return len(s.Members) - s.Quorum()
-}
-
-// ClaimQuorum returns how many members cannot all be wrong about a state: a majority where members
-// may only crash, one more than may lie where members may lie.
-func (s Spec) ClaimQuorum() int {
-	if s.Faults == ByzantineFaults {
-		return s.MaxByzantine() + 1
-	}
-	return s.Quorum()
-}
-
-// Witnesses returns how many of the other members must have stored the name of a new disk before it
-// may vote. Any two sets of that many members share an honest member.
-func (s Spec) Witnesses() int {
-	others := len(s.Members) - 1
-	if others < 1 {
-		return 0
-	}
-	return (others+s.MaxByzantine())/2 + 1
 }
 
 // Member returns the member with a node key.
@@ -278,15 +247,17 @@ func (s Spec) AdminName(key ed25519.PublicKey) string {
 	return ""
 }
 
-// place returns the index in Members of the member with a node key, or -1.
-func (s Spec) place(nodeKey ed25519.PublicKey) int {
-	return slices.IndexFunc(s.Members, func(m Member) bool { return len(m.NodeKey) > 0 && bytes.Equal(m.NodeKey, nodeKey) })
+// Place returns the index in Nodes of the member or log server with a node key, or -1.
+func (s Spec) Place(nodeKey ed25519.PublicKey) int {
+	return slices.IndexFunc(s.Nodes(), func(m Member) bool { return len(m.NodeKey) > 0 && bytes.Equal(m.NodeKey, nodeKey) })
 }
 
-// NameOf returns a name for messages of the member with an id, also of a former member.
+// NameOf returns a name for messages of the member or log server with an id, also of a former one.
 func (s Spec) NameOf(id uint64) string {
-	if m, ok := s.MemberByID(id); ok {
-		return m.String()
+	for _, m := range s.Nodes() {
+		if m.ID == id {
+			return m.String()
+		}
 	}
 	return Member{ID: id}.String()
 }
@@ -329,11 +300,7 @@ func (s Spec) encode(w *writer) {
 	encodeMembers(w, s.Servers)
 	w.u32(uint32(s.Quorums.Copies))
 	w.u32(uint32(s.Quorums.Zones))
-	if s.Quorums.ServersOnly {
-		w.u8(1)
-	} else {
-		w.u8(0)
-	}
+	w.u8(flag(s.Quorums.ServersOnly) | flag(s.Quorums.Hosted)<<1)
 	w.u32(uint32(len(s.Admins)))
 	for i, k := range s.Admins {
 		w.bytes(k)
@@ -452,9 +419,9 @@ func decodeSpec(r *reader) (s Spec) {
 	s.Members = decodeMembers(r)
 	s.Servers = decodeMembers(r)
 	s.Quorums.Copies, s.Quorums.Zones = int(r.u32()), int(r.u32())
-	acceptors := r.u8()
-	if s.Quorums.ServersOnly = acceptors == 1; acceptors > 1 {
-		r.fail("kind %d of acceptors is unknown", acceptors)
+	flags := r.u8()
+	if s.Quorums.ServersOnly, s.Quorums.Hosted = flags&1 != 0, flags&2 != 0; flags > 3 {
+		r.fail("quorums with the flags %x", flags)
 	}
 	for range r.count(4 + ed25519.PublicKeySize + 4) {
 		s.Admins = append(s.Admins, r.owned())

@@ -334,7 +334,7 @@ const (
 	keyWeight  = 'w' // lsn -> bytes of payloads, application
 	keySealed  = 'z' // epoch -> SegmentEnd
 
-	storeVersion = 6
+	storeVersion = 7
 	keyBytes     = 1 + 8
 	pastBytes    = recordKeyBytes + len(Digest{})
 )

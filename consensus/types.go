@@ -199,8 +199,8 @@ type Entry struct {
 // A Spec is the configuration of a segment: its engine, its members, and its administrators. The
 // administrators can end the segment. They sign the Spec of the next one as a part of a Request.
 type Spec struct {
-	Engine  string            // "local", "raft" or "comet"
-	Faults  FaultModel        // that the engine tolerates; determines Quorum
+	Engine  string            // EngineKind.Name
+	Faults  FaultModel        // that the engine tolerates
 	Params  map[string]string // of the engine
 	Members []Member          // that order the segment
 	// Servers are the log servers: nodes that store the engine's data, but play no log and never
@@ -215,7 +215,7 @@ type Spec struct {
 	// Threshold is the number of Admins that must sign a request. It is 0 if there are no Admins;
 	// the segment can then never be sealed.
 	Threshold int
-	// Banned are the node keys without any rights, in ascending order. No member has such a key.
+	// Banned are the node keys without any rights, in ascending order. No member or server has one.
 	Banned []ed25519.PublicKey
 	// Apps are the applications that play the segment, each with the parameters that change at the
 	// segment's base (nil: none). The log does not interpret them. Records of other applications

@@ -26,7 +26,7 @@ const joinPause = 2 * time.Second
 //
 //	the bytes have the advertised checksum and the checksum in the file
 //	the chain of segments starts at this node's genesis, and administrators signed each Seal
-//	a quorum of the last segment's members confirms the digest at the end of the snapshot
+//	enough of the last segment's members confirm the digest at the end of the snapshot
 //	one more member than may lie has signed the fingerprint of each part (proof.go)
 //	each application accepts its part, and then has that fingerprint
 //
@@ -90,12 +90,12 @@ func (n *Node) goesOn(state consensus.LogState) []consensus.Segment {
 	return state.Segments
 }
 
-// errUnconfirmed means that fewer members than a quorum have confirmed the digest of a snapshot.
+// errUnconfirmed means that too few members have confirmed the digest of a snapshot.
 var errUnconfirmed = errors.New("the members do not confirm the snapshot")
 
 // confirm proves the content of a file. It then asks the members of the last segment (see goesOn) for
-// the digest at the file's LSN. A quorum must have the same digest. The signatures of administrators
-// in the file prove who the members are.
+// the digest at the file's LSN. Enough of them must have the same digest (Spec.Confirmations), and
+// more than have another one. The signatures of administrators in the file prove who the members are.
 func (n *Node) confirm(ctx context.Context, f *snapshot.File) error {
 	if err := n.proveAll(ctx, f); err != nil {
 		return err
@@ -103,19 +103,20 @@ func (n *Node) confirm(ctx context.Context, f *snapshot.File) error {
 	state := f.State
 	chain := n.goesOn(state)
 	spec := chain[len(chain)-1].Spec
-	good, errs := 0, []error(nil)
+	good, against, errs := 0, 0, []error(nil)
 	for _, m := range spec.Members {
 		digest, err := n.digestAt(ctx, m, state.LSN)
 		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%v: %w", m, err))
 		case digest != state.Digest():
+			against++
 			errs = append(errs, fmt.Errorf("%v has digest %v at lsn %d, the snapshot %v", m, digest, state.LSN, state.Digest()))
 		default:
 			good++
 		}
 	}
-	if want := spec.Quorum(); good < want {
+	if want := max(spec.Confirmations(), against+1); good < want && len(spec.Members) > 0 {
 		return fmt.Errorf("%w: %d have confirmed it, %d must: %w", errUnconfirmed, good, want, errors.Join(errs...))
 	}
 	return nil

@@ -266,6 +266,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 		Genesis:      g.Spec(),
 		Window:       int(g.DedupWindow),
 		Engines:      engines,
+		Terms:        n.catalog.Terms,
 		Checkpoint:   n.checkpoint,
 		Version:      n.opts.Version,
 		Chain:        n.chain,

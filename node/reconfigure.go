@@ -36,6 +36,7 @@ type reconfigurable interface {
 	Check(q consensus.Request) error
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
 	Status() consensus.Status
+	Terms(consensus.Spec) consensus.Terms
 }
 
 // reconfigurations implements logapi.Reconfigurer. It runs this node's attempts to change the chain of
@@ -152,7 +153,7 @@ func (r *reconfigurations) run(a *attempt, q consensus.Request, signatures []con
 	if last.Err != nil {
 		err = last.Err // without epoch and stage, which the caller knows
 	}
-	if errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil { // not a single node's timeout
 		err = fmt.Errorf("no result after %v: %w", attemptTimeout, err)
 	}
 	if errors.Is(err, consensus.ErrUnknownFate) {
@@ -186,17 +187,21 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 	if err := r.log.Check(q); err != nil {
 		return logapi.RequestCheck{}, err
 	}
-	check := logapi.RequestCheck{Members: make([]logapi.NextMember, len(q.Spec.Members))}
+	check := logapi.RequestCheck{Members: make([]logapi.NextMember, len(q.Spec.Nodes()))}
 	var asking errgroup.Group
 	asking.SetLimit(membersAsked)
 	asking.Go(func() error {
 		check.Log = r.orders(ctx)
 		return nil
 	})
-	for i, m := range q.Spec.Members {
+	for i, m := range q.Spec.Nodes() {
 		asking.Go(func() error {
 			_, err := r.statusOf(ctx, m, checkTimeout)
-			check.Members[i] = logapi.NextMember{Member: m, Err: withHint(err)}
+			if q.Spec.IsServer(i) && errors.Is(err, consensus.ErrUnknownNode) { // only a signed request lets it be dialled
+				check.Members[i] = logapi.NextMember{Member: m, Unasked: true}
+			} else {
+				check.Members[i] = logapi.NextMember{Member: m, Err: withHint(err)}
+			}
 			return nil
 		})
 	}
@@ -206,7 +211,7 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 
 // orders returns the reason why the log cannot order now, or nil.
 func (r *reconfigurations) orders(ctx context.Context) error {
-	if err := r.log.Status().Ordering(lastSpec(r.log)); err != nil {
+	if err := r.log.Status().Ordering(lastSpec(r.log), r.log.Terms); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
@@ -256,28 +261,25 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 		})
 	}
 	_ = asking.Wait() // a member that does not answer has epoch 0
-	over := 0
-	for _, m := range members {
-		if m.InSegment && m.Epoch >= last.Epoch {
-			over++
-		}
-	}
+	over := last.Spec.SetOf(func(m consensus.Member) bool {
+		return slices.ContainsFunc(members, func(s logapi.MemberStatus) bool { return s.InSegment && s.ID == m.ID && s.Epoch >= last.Epoch })
+	})
 	for i := range members {
-		members[i].MayStop = !members[i].InSegment && over >= last.Spec.Quorum()
+		members[i].MayStop = !members[i].InSegment && last.Spec.HoldsHistory(over)
 	}
 	return members
 }
 
-// everMembers returns all current and former members, each from the newest segment that has it, and
-// all banned nodes.
+// everMembers returns all current and former members and log servers, each from the newest segment
+// that has it, and all banned nodes.
 func everMembers(segments []consensus.Segment) (all []logapi.MemberStatus) {
 	for i, seg := range slices.Backward(segments) {
-		for _, m := range seg.Spec.Members {
+		for place, m := range seg.Spec.Nodes() {
 			same := func(other logapi.MemberStatus) bool {
 				return other.NodeKey.Equal(m.NodeKey) && (len(m.NodeKey) > 0 || other.ID == m.ID)
 			}
 			if !slices.ContainsFunc(all, same) {
-				all = append(all, logapi.MemberStatus{Member: m, InSegment: i == len(segments)-1})
+				all = append(all, logapi.MemberStatus{Member: m, Server: seg.Spec.IsServer(place), InSegment: i == len(segments)-1})
 			}
 		}
 	}

@@ -53,6 +53,8 @@ func (l *scriptedLog) Segments() []consensus.Segment { return l.segments }
 func (l *scriptedLog) Status() consensus.Status      { return l.status }
 func (l *scriptedLog) Check(consensus.Request) error { return l.refused }
 
+func (l *scriptedLog) Terms(s consensus.Spec) consensus.Terms { return s.Terms() }
+
 func (l *scriptedLog) Tail(ctx context.Context, _ consensus.Consistency) (consensus.LSN, error) {
 	if l.silent {
 		<-ctx.Done()
@@ -302,6 +304,6 @@ func TestCheckRequest(t *testing.T) {
 		}}}
 		now, err = check(&scriptedLog{status: electing}, answers{})
 		require.NoError(t, err)
-		require.ErrorContains(t, now.Log, "2 of the 3 members must be up; missing: bank-b, bank-c")
+		require.ErrorContains(t, now.Log, "it needs 2 of 3 members; missing: bank-b, bank-c")
 	})
 }

@@ -27,7 +27,7 @@ func (s *Service) addFeed() (err error) {
 	if s.log != nil {
 		opts.Segments = s.log.Segments
 	}
-	if s.feed, err = feed.New(s.backend, feedForms{s.node}, opts); err != nil {
+	if s.feed, err = feed.New(s.backend, feedForms{s.node, s.log}, opts); err != nil {
 		return err
 	}
 	s.rpc.Handle("/feed", s.feed)
@@ -42,7 +42,10 @@ func feedPeer(r *http.Request) (name string, local bool) {
 }
 
 // feedForms are the JSON forms of this package (invariant 3).
-type feedForms struct{ *node }
+type feedForms struct {
+	*node
+	shared SharedLog // nil: the feed has no segments
+}
 
 func (f feedForms) Header(h *types.Header) any { return newHeader(h, f.engines) }
 
@@ -61,5 +64,5 @@ func (f feedForms) Segment(s consensus.Segment) any {
 		logapi.Segment
 		End   *struct{} `json:"end,omitempty"`
 		Proof *struct{} `json:"proof,omitempty"`
-	}{Segment: logapi.NewSegment(s)}
+	}{Segment: logapi.NewSegment(s, f.shared.Terms(s.Spec))}
 }

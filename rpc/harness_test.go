@@ -569,3 +569,5 @@ func (n *testNode) hasWebsockets(t *testing.T, want float64) bool {
 	got, ok := testenv.Metrics(t, n.metrics)["ledgerd_rpc_websockets"]
 	return ok && got == want
 }
+
+func (fakeLog) Terms(s logconsensus.Spec) logconsensus.Terms { return s.Terms() }

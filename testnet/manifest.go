@@ -16,19 +16,21 @@ import (
 
 // A Manifest describes a network on one machine.
 type Manifest struct {
-	Nodes        int           `toml:"nodes"`     // members
-	Observers    int           `toml:"observers"` // nodes that order nothing, numbered after the members
-	Engine       string        `toml:"engine"`
-	Chain        bool          `toml:"chain"` // the network has the ledger; false: only Apps
-	ChainID      uint64        `toml:"chain_id"`
-	Hosts        netip.Prefix  `toml:"hosts"` // network of the nodes' hosts; zero: all nodes share loopback
-	BasePort     int           `toml:"base_port"`
-	Accounts     int           `toml:"accounts"`     // funded
-	Permissioned bool          `toml:"permissioned"` // only Accounts may send and deploy
-	DedupWindow  uint64        `toml:"dedup_window"` // W; 0: the default of a genesis. The last W entries are never trimmed
-	Apps         []string      `toml:"apps"`         // the applications beside the ledger
-	Heartbeat    time.Duration `toml:"heartbeat"`    // an idle chain makes an empty block after this time; whole seconds, 0: never
-	Faults       []Fault       `toml:"fault"`        // in order
+	Nodes        int               `toml:"nodes"`     // members
+	Observers    int               `toml:"observers"` // nodes that order nothing, numbered after the members
+	Engine       string            `toml:"engine"`
+	Params       map[string]string `toml:"params"` // of the engine
+	Zones        []string          `toml:"zones"`  // which the nodes get in turn; empty: no zones
+	Chain        bool              `toml:"chain"`  // the network has the ledger; false: only Apps
+	ChainID      uint64            `toml:"chain_id"`
+	Hosts        netip.Prefix      `toml:"hosts"` // network of the nodes' hosts; zero: all nodes share loopback
+	BasePort     int               `toml:"base_port"`
+	Accounts     int               `toml:"accounts"`     // funded
+	Permissioned bool              `toml:"permissioned"` // only Accounts may send and deploy
+	DedupWindow  uint64            `toml:"dedup_window"` // W; 0: the default of a genesis. The last W entries are never trimmed
+	Apps         []string          `toml:"apps"`         // the applications beside the ledger
+	Heartbeat    time.Duration     `toml:"heartbeat"`    // an idle chain makes an empty block after this time; whole seconds, 0: never
+	Faults       []Fault           `toml:"fault"`        // in order
 }
 
 // A Fault is a fault of nodes or of the connections between them.
@@ -149,6 +151,14 @@ func (m Manifest) Validate() error {
 
 // All returns the number of nodes, including observers.
 func (m Manifest) All() int { return m.Nodes + m.Observers }
+
+// Zone returns the zone of a node, or "".
+func (m Manifest) Zone(node int) string {
+	if len(m.Zones) == 0 {
+		return ""
+	}
+	return m.Zones[node%len(m.Zones)]
+}
 
 // Port returns a port of a node.
 func (m Manifest) Port(node, distance int) int { return m.BasePort + PortsPerNode*node + distance }

@@ -144,7 +144,7 @@ func (n *fakeNode) CheckRequest(request hexutil.Bytes) (map[string]any, error) {
 		}
 		members = append(members, form)
 	}
-	return map[string]any{"log": nil, "members": members, "answer": answer, "quorum": q.Spec.Quorum()}, nil
+	return map[string]any{"log": nil, "members": members, "answer": answer, "needs": q.Spec.NeedsToBegin(), "enough": answer >= q.Spec.Majority()}, nil
 }
 
 func (n *fakeNode) Reconfiguration(hexutil.Uint64) map[string]any {

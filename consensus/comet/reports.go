@@ -47,7 +47,7 @@ func (l *loglet) stranded() bool {
 	l.mu.Lock()
 	waited := l.mu.offer.look(height, heard, time.Now())
 	l.mu.Unlock()
-	return blockGone(height, heard, len(l.seg.Spec.Members)-l.seg.Spec.Quorum(), waited)
+	return blockGone(height, heard, l.seg.Spec.MaxByzantine(), waited)
 }
 
 // An offer is the next block that this node needs, while connected members report that they have

@@ -57,7 +57,7 @@ func (l *loglet) Status() consensus.LogletStatus {
 	case s.State != consensus.StateOrdering:
 	case l.stranded():
 		s.State = consensus.StateTrimmed
-	case present(s.Members) < l.seg.Spec.Quorum():
+	case present(s.Members) < l.seg.Spec.Majority():
 		s.State = consensus.StateElecting
 	}
 	return s

@@ -19,9 +19,13 @@ const Name = "local"
 // Kind declares the engine.
 func Kind() consensus.EngineKind {
 	return consensus.EngineKind{
-		Name: Name, Faults: consensus.CrashFaults, SingleNode: true,
+		Name: Name, Faults: consensus.CrashFaults, SingleNode: true, Describe: describe,
 		New: func(s consensus.EngineEnv) (consensus.Engine, error) { return Engine(Options{Now: s.Now}), nil },
 	}
+}
+
+func describe(consensus.Spec) consensus.Terms {
+	return consensus.Terms{Needs: "its one node", Survives: "a restart, but no lost disk"}
 }
 
 // Options of the engine. Zero means the default.

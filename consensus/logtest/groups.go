@@ -21,7 +21,7 @@ func checkGroups(tb TB, h Harness) {
 	w.sameGroups()
 	w.reopen()
 	w.sameGroups()
-	if h.members() > 1 && w.stores[0].Segments()[0].Spec.Quorum() < h.members() {
+	if spec := w.stores[0].Segments()[0].Spec; spec.MayOrder(spec.SetOf(func(m consensus.Member) bool { return m.ID != spec.Members[0].ID })) {
 		w.closeMember(0) // the first leader, where the first member tends to lead
 		w.appendGroups(everybody[1:])
 		w.openMember(0)

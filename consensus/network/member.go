@@ -10,13 +10,14 @@ import (
 	"ledgerd/consensus"
 )
 
-// Member is a member of the first segment: a consensus.Member in the file's form.
+// Member is a member or a log server of the first segment: a consensus.Member in the file's form.
 type Member struct {
 	ID           uint64            `json:"id,omitempty"`           // for engines; Parse fills it in
 	Name         string            `json:"name,omitempty"`         // for people: [a-z0-9-], unique
 	NodeKey      HexKey            `json:"nodeKey,omitempty"`      // identifies the member
 	ConsensusKey HexKey            `json:"consensusKey,omitempty"` // signs votes, if there are any
 	PeerAddress  string            `json:"peerAddress,omitempty"`  // host:port for other members
+	Zone         string            `json:"zone,omitempty"`         // nodes of one zone may fail together
 	EngineData   map[string]string `json:"engineData,omitempty"`   // for an engine, by its name
 }
 
@@ -24,14 +25,15 @@ type Member struct {
 func (m Member) Log() consensus.Member {
 	return consensus.Member{
 		ID: m.ID, Name: m.Name, NodeKey: ed25519.PublicKey(m.NodeKey), ConsensusKey: ed25519.PublicKey(m.ConsensusKey), PeerAddress: m.PeerAddress,
-		EngineData: m.EngineData,
+		Zone: m.Zone, EngineData: m.EngineData,
 	}
 }
 
 // NewMember returns m in the file's form.
 func NewMember(m consensus.Member) Member {
 	return Member{
-		ID: m.ID, Name: m.Name, NodeKey: HexKey(m.NodeKey), ConsensusKey: HexKey(m.ConsensusKey), PeerAddress: m.PeerAddress, EngineData: m.EngineData,
+		ID: m.ID, Name: m.Name, NodeKey: HexKey(m.NodeKey), ConsensusKey: HexKey(m.ConsensusKey), PeerAddress: m.PeerAddress,
+		Zone: m.Zone, EngineData: m.EngineData,
 	}
 }
 

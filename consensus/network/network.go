@@ -3,20 +3,24 @@
 //
 //	{"network": {
 //	  "engine": "raft",                      the engine of the first segment; default: local
+//	  "params": {"copies": "2"},             the engine's parameters
 //	  "members": [{                          order the first segment
 //	    "name": "bank-a",                    for people: [a-z0-9-], at most 64 bytes
 //	    "nodeKey": "<ed25519 hex>",          public half of the member's node.key
 //	    "consensusKey": "<ed25519 hex>",     public half of its consensus.key, for votes
 //	    "peerAddress": "10.0.0.1:9000",      where the other members dial it
+//	    "zone": "east",                      nodes of one zone may fail together; optional
 //	    "engineData": {"comet": "…"}         what else an engine needs, by the engine's name
 //	  }, …],
+//	  "servers": [{…}, …],                   log servers, with name, nodeKey, peerAddress and zone
 //	  "administrators": ["bank-a=<hex>", …], may sign a reconfiguration; the name is optional
 //	  "threshold": 1,                        how many administrators must sign
 //	  "applications": {"kv": {}},            each with its parameters, such as {"name": "value"}
 //	  "dedupWindow": 65536,                  W: for how many LSNs record ids are remembered
 //
-//	  "format": 2,                           `ledgerd init` fills in these three: the version of
+//	  "format": 2,                           `ledgerd init` fills in the rest: the version of
 //	  "faults": "crash",                     this section, the faults that the engine tolerates,
+//	  "quorums": {"copies": 2},              its quorums, unless they are the default,
 //	  "rules": {"kv": 2}                     and the version of each application's rules
 //	}}
 //
@@ -31,6 +35,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
@@ -50,7 +55,10 @@ type Config struct {
 	Format         uint32                       `json:"format,omitempty"`
 	Engine         string                       `json:"engine,omitempty"`
 	Faults         consensus.FaultModel         `json:"faults,omitempty"`
+	Params         map[string]string            `json:"params,omitempty"`
+	Quorums        consensus.Quorums            `json:"quorums,omitzero"`
 	Members        []Member                     `json:"members,omitempty"`
+	Servers        []Member                     `json:"servers,omitempty"`
 	Administrators []Administrator              `json:"administrators,omitempty"`
 	Threshold      int                          `json:"threshold,omitempty"`
 	Applications   map[string]map[string]string `json:"applications,omitempty"`
@@ -59,18 +67,20 @@ type Config struct {
 }
 
 // EnsureDefaults fills in the format, the engine and the window. It gives the next free ids to
-// members without an id.
+// members and log servers without an id.
 func (c *Config) EnsureDefaults() {
 	c.Format, c.Engine = cmp.Or(c.Format, format), cmp.Or(c.Engine, DefaultEngine)
 	c.DedupWindow = cmp.Or(c.DedupWindow, defaultDedupWindow)
 	highest := uint64(0)
-	for _, m := range c.Members {
+	for _, m := range slices.Concat(c.Members, c.Servers) {
 		highest = max(highest, m.ID)
 	}
-	for i := range c.Members {
-		if c.Members[i].ID == 0 {
-			highest++
-			c.Members[i].ID = highest
+	for _, nodes := range [][]Member{c.Members, c.Servers} {
+		for i := range nodes {
+			if nodes[i].ID == 0 {
+				highest++
+				nodes[i].ID = highest
+			}
 		}
 	}
 }
@@ -101,9 +111,15 @@ func (c *Config) Validate() error {
 
 // Spec returns the configuration of the log's first segment.
 func (c *Config) Spec() consensus.Spec {
-	spec := consensus.Spec{Engine: c.Engine, Faults: c.Faults, Threshold: c.Threshold, Rules: c.Rules}
+	spec := consensus.Spec{Engine: c.Engine, Faults: c.Faults, Quorums: c.Quorums, Threshold: c.Threshold, Rules: c.Rules}
+	if len(c.Params) > 0 { // nil otherwise, as after encoding and decoding
+		spec.Params = c.Params
+	}
 	for _, m := range c.Members {
 		spec.Members = append(spec.Members, m.Log())
+	}
+	for _, m := range c.Servers {
+		spec.Servers = append(spec.Servers, m.Log())
 	}
 	SetAdministrators(&spec, c.Administrators)
 	spec.Apps = make(map[string][]byte)

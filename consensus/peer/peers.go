@@ -100,7 +100,7 @@ func (p *Peers) SegmentEnds(ctx context.Context, seg consensus.Segment) ([]conse
 		}
 		return nil
 	})
-	if n := len(refusals); seal == nil && recovery == nil && n > 0 && n >= seg.Spec.Quorum() {
+	if n := len(refusals); seal == nil && recovery == nil && n > 0 && n >= seg.Spec.Majority() {
 		return nil, fmt.Errorf("%d of the %d members of epoch %d refuse this node: %w", n, len(seg.Spec.Members), seg.Epoch, refusals[0])
 	}
 	if answers == 0 {

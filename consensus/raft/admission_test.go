@@ -74,7 +74,7 @@ func TestFreshNetwork(t *testing.T) {
 		for _, n := range v.nodes {
 			n.stop()
 		}
-		quorum := v.spec.Quorum()
+		quorum := v.spec.Majority()
 		for _, n := range v.nodes[:quorum] {
 			n.start()
 			require.NotEqual(t, consensus.StateJoining, v.status(n.id).Loglet.State)

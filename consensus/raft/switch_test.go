@@ -613,8 +613,8 @@ func TestRefusedRequests(t *testing.T) {
 	q, sigs := v.request(2, impatient)
 	_, err = log.Reconfigure(v.ctx, q, sigs, nil)
 	require.ErrorIs(t, err, consensus.ErrUnreachable)
-	require.ErrorContains(t, err, "0 of the next members are ready and reach each other, 4 are needed")
-	require.ErrorContains(t, err, "member 1: prepare epoch 2: members do not reach each other: this node is connected to 3 of 6, itself included, but needs 4; missing: member 8 at house 8")
+	require.ErrorContains(t, err, "epoch 2 needs 4 of 6 members; ready and connected: none")
+	require.ErrorContains(t, err, "member 1: prepare epoch 2: members do not reach each other: the epoch needs 4 of 6 members; this node is not connected to member 8 at house 8")
 	require.Len(t, log.Segments(), 1)
 
 	// An abandoned preparation prevents nothing.

@@ -168,7 +168,7 @@ func (w *world) rightClocks(epoch consensus.Epoch) bool {
 			right++
 		}
 	}
-	return right >= spec.Quorum()
+	return right >= spec.Majority()
 }
 
 // time compares an entry's time with the true time: it must lie between the first offer of the
@@ -338,7 +338,7 @@ func (c *checker) attempted(q consensus.Request, p virtual.Progress) {
 			hold++
 		}
 	}
-	if hold < q.Spec.Quorum() {
+	if hold < q.Spec.Majority() {
 		c.w.fail("epoch %d is said to be complete, and %d of its members hold what is below it", q.Epoch, hold)
 	}
 }

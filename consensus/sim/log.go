@@ -294,7 +294,7 @@ func (n *node) connect(next consensus.Segment, timeout time.Duration, done func(
 			return
 		}
 		switch {
-		case up >= next.Spec.Quorum():
+		case up >= next.Spec.Majority():
 			done(reach, nil)
 		case timeout <= round:
 			done(reach, consensus.ErrUnreachable)

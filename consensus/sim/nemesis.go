@@ -342,7 +342,7 @@ func (o *operator) mayWipe(n *node) bool {
 			return false
 		}
 	}
-	return c.voters(last, n) >= last.Spec.Quorum()
+	return c.voters(last, n) >= last.Spec.Majority()
 }
 
 // forge appends an invalid Seal.

@@ -72,5 +72,5 @@ func (w *world) well() bool {
 			linked++
 		}
 	}
-	return linked >= last.Spec.Quorum()
+	return linked >= last.Spec.Majority()
 }

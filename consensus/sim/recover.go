@@ -22,7 +22,7 @@ func (w *world) disaster() {
 		return
 	}
 	last := c.chain[len(c.chain)-1]
-	lose := len(last.Spec.Members) - last.Spec.Quorum() + 1
+	lose := len(last.Spec.Members) - last.Spec.Majority() + 1
 	var victims, others []*node
 	for _, i := range w.rng.Perm(len(w.nodes)) {
 		n := w.nodes[i]

@@ -90,7 +90,10 @@ func (v *Log) apply(ctx context.Context) {
 // applyFor asks the other members until enough have stored the disk's name or refused it.
 func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk consensus.Disk) (consensus.DiskState, error) {
 	others, want := v.others(seg), seg.Spec.Witnesses()
-	told := false
+	told, witnesses := false, "members"
+	if len(seg.Spec.Servers) > 0 {
+		witnesses = "members and log servers"
+	}
 	for pause := minBackoff; ; {
 		// Ask without Bind until enough members are up. So a disk that is abandoned before the
 		// network begins leaves no trace.
@@ -107,8 +110,8 @@ func (v *Log) applyFor(ctx context.Context, seg consensus.Segment, disk consensu
 			v.logger.Error("the other members know this node with another disk; this one must not vote", "disk", disk, "err", errors.Join(got.errs...))
 			return consensus.DiskRefused, v.decideDisk(seg, consensus.DiskRefused)
 		}
-		waits := fmt.Sprintf("the disk is new: before it votes, %d of the other members must confirm that they have not seen this node with another one; %d have confirmed it (%s)",
-			want, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
+		waits := fmt.Sprintf("the disk is new: before it votes, %d of the other %s must confirm that they have not seen this node with another one; %d have confirmed it (%s)",
+			want, witnesses, got.granted, strings.ReplaceAll(errors.Join(got.errs...).Error(), "\n", "; "))
 		v.applicant.waits.Store(&waits)
 		if !told && pause >= maxApplyPause {
 			told = true
@@ -150,8 +153,9 @@ func (v *Log) tellOthers(ctx context.Context, seg consensus.Segment, disk consen
 	}
 }
 
+// others returns the witnesses of this node's disk: the other members, and the log servers.
 func (v *Log) others(seg consensus.Segment) []consensus.Member {
-	return slices.DeleteFunc(slices.Clone(seg.Spec.Members), v.isSelf)
+	return slices.DeleteFunc(seg.Spec.Nodes(), v.isSelf)
 }
 
 // admissionAnswers are the answers of one round.

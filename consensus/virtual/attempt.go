@@ -35,8 +35,8 @@ type Attempt struct {
 	seal     *consensus.Record // the Seal, once it is appended
 	unsealed bool              // the last append of seal has failed; the Seal may still be in the log
 	again    time.Time         // when seal may be appended again
-	members  []*nextMember
-	agreed   []*nextMember // the largest set of members that agree and reach each other
+	members  []*nextMember     // and log servers, in the order of Spec.Nodes
+	agreed   []*nextMember     // the best set of them that agree and reach each other
 	begun    time.Time
 	tried    time.Time // when every member had answered once, with or without an error
 	enough   time.Time // when a quorum was ready
@@ -55,7 +55,7 @@ const (
 	Sealing                 // the Seal is being ordered
 	Switching               // the Seal is ordered; the next segment does not order yet
 	Completing              // the next segment orders; old members may still be needed
-	Complete                // a quorum of the next members has stored everything before the base
+	Complete                // enough of the next members have stored everything before the base
 	Abandoned               // the attempt has failed, and nothing was sealed
 )
 
@@ -66,10 +66,10 @@ func (s Stage) String() string {
 // MarshalText returns the stage's name, for JSON.
 func (s Stage) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// nextMember is a member of the next segment, with its answers.
+// nextMember is a member or log server of the next segment, with its answers.
 type nextMember struct {
 	consensus.Member
-	place  int // in the spec
+	place  int // in Spec.Nodes
 	asking bool
 	asked  time.Time // when the member was last asked
 	after  time.Time // when the member may be asked again
@@ -146,7 +146,7 @@ type AttemptActions struct {
 func NewAttempt(opts AttemptOptions, chain []consensus.Segment, q consensus.Request, sigs []consensus.Signature, at consensus.LSN, now time.Time) (*Attempt, error) {
 	opts.ensureDefaults()
 	a := &Attempt{opts: opts, request: q, sigs: sigs, hash: q.Hash(), next: q.Segment(), at: at, begun: now}
-	for i, m := range q.Spec.Members {
+	for i, m := range q.Spec.Nodes() {
 		a.members = append(a.members, &nextMember{Member: m, place: i})
 	}
 	last := chain[len(chain)-1]
@@ -238,7 +238,7 @@ func (a *Attempt) answers(in AttemptInputs) {
 		if m := a.member(p.Member); m != nil {
 			m.asking, m.tried, m.after = false, true, in.Now.Add(a.opts.Retry)
 			if m.err = p.Err; m.err == nil {
-				m.err = a.good(m.Member, p.Ready)
+				m.err = a.good(m, p.Ready)
 			}
 			m.lost = errors.Is(m.err, consensus.ErrUnknownNode) || errors.Is(m.err, consensus.ErrUnreachable) && a.allHadTried(m.asked)
 			m.ready = nil
@@ -281,12 +281,14 @@ func (a *Attempt) allHadTried(before time.Time) bool {
 	return !a.tried.IsZero() && !before.Before(a.tried)
 }
 
-func (a *Attempt) good(m consensus.Member, r consensus.Ready) error {
+func (a *Attempt) good(m *nextMember, r consensus.Ready) error {
 	switch {
 	case !bytes.Equal(r.Key, m.NodeKey) || !r.Verify(a.hash):
 		return fmt.Errorf("%w: the statement is not the member's", consensus.ErrInvalid)
 	case r.At != a.at:
 		return fmt.Errorf("%w: the statement is about lsn %d, asked for %d", consensus.ErrInvalid, r.At, a.at)
+	case a.isServer(m) && !r.Agrees(consensus.Ready{At: a.at}):
+		return fmt.Errorf("%w: the statement of a log server describes a history", consensus.ErrInvalid)
 	}
 	return nil
 }
@@ -298,14 +300,26 @@ func (a *Attempt) member(id uint64) *nextMember {
 	return nil
 }
 
+func (a *Attempt) isServer(m *nextMember) bool { return a.request.Spec.IsServer(m.place) }
+
+// mayBegin reports whether the statements of some nodes are enough for the Seal.
+func (a *Attempt) mayBegin(some []*nextMember) bool { return a.request.Spec.MayBegin(setOf(some)) }
+
+func setOf(some []*nextMember) (set consensus.MemberSet) {
+	for _, m := range some {
+		set.Add(m.place)
+	}
+	return set
+}
+
+func pick(all []*nextMember, keep func(*nextMember) bool) []*nextMember {
+	return slices.DeleteFunc(slices.Clone(all), func(m *nextMember) bool { return !keep(m) })
+}
+
 // prepare asks members until a quorum is ready, and then waits up to Grace for the others.
 func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
-	want, possible := a.request.Spec.ReadyQuorum(), 0
-	enough := len(a.agreed) >= want
+	enough := a.mayBegin(a.agreed)
 	for _, m := range a.members {
-		if !m.lost {
-			possible++
-		}
 		// A ready member is asked again only if more connections could complete a quorum.
 		finished := m.ready != nil && (enough || a.reachesAll(m))
 		if !finished && !m.lost && !m.asking && !now.Before(m.after) && len(m.NodeKey) > 0 {
@@ -317,7 +331,7 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 		if a.enough.IsZero() {
 			a.enough = now
 		}
-		if want == 0 || !a.tried.IsZero() || len(a.agreed) == len(a.members) || now.Sub(a.enough) >= a.opts.Grace {
+		if a.mayBegin(nil) || !a.tried.IsZero() || len(a.agreed) == len(a.members) || now.Sub(a.enough) >= a.opts.Grace {
 			seal := consensus.Seal{Request: a.request, Signatures: a.sigs}
 			for _, m := range a.agreed {
 				seal.Ready = append(seal.Ready, *m.ready)
@@ -328,50 +342,54 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 		return
 	}
 	a.enough = time.Time{}
-	if possible < want || now.Sub(a.begun) >= a.opts.Timeout {
+	if possible := pick(a.members, func(m *nextMember) bool { return !m.lost }); !a.mayBegin(possible) || now.Sub(a.begun) >= a.opts.Timeout {
 		a.abandon(a.unready())
 	}
 }
 
 func (a *Attempt) reachesAll(m *nextMember) bool {
-	return !slices.ContainsFunc(a.members, func(other *nextMember) bool { return !m.ready.Reach.Has(other.place) })
+	return !slices.ContainsFunc(a.members, func(other *nextMember) bool { return !a.reaches(m, other) })
 }
 
-// agree returns the largest set of members whose statements agree and that reach each other.
-func (a *Attempt) agree() (most []*nextMember) {
-	for i, m := range a.members {
-		if m.ready == nil || slices.ContainsFunc(a.members[:i], func(b *nextMember) bool { return b.ready != nil && b.ready.Agrees(*m.ready) }) {
+// agree returns the best set of nodes that reach each other, and whose members' statements agree.
+func (a *Attempt) agree() (best []*nextMember) {
+	ready := pick(a.members, func(m *nextMember) bool { return m.ready != nil && a.reaches(m, m) })
+	for i, m := range ready {
+		agrees := func(other *nextMember) bool { return a.isServer(other) || other.ready.Agrees(*m.ready) }
+		if slices.ContainsFunc(ready[:i], agrees) {
 			continue
 		}
-		var same []*nextMember
-		for _, other := range a.members[i:] {
-			if other.ready != nil && other.ready.Agrees(*m.ready) && other.ready.Reach.Has(other.place) {
-				same = append(same, other)
-			}
-		}
 		steps := maxMeshSteps
-		if same = meshed(same, &steps); len(same) > len(most) {
-			most = same
+		if same := a.meshed(pick(ready, agrees), &steps); a.better(same, best) {
+			best = same
 		}
 	}
-	return most
+	return best
+}
+
+// better reports whether some nodes make a better Seal than others. A set that may begin the
+// segment beats any set that may not. Otherwise the larger set is better.
+func (a *Attempt) better(some, others []*nextMember) bool {
+	if may := a.mayBegin(some); may != a.mayBegin(others) {
+		return may
+	}
+	return len(some) > len(others)
 }
 
 // maxMeshSteps bounds the search for members that reach each other. The search is exhaustive for up
 // to about ten missing connections. Beyond the bound it stops backtracking, and may miss the
-// largest set.
+// best set.
 const maxMeshSteps = 200
 
-// meshed returns the largest set of members that all reach each other. It takes the member with the
-// most missing connections, and tries both without this member and without the members that it does
-// not reach.
-func meshed(members []*nextMember, steps *int) []*nextMember {
+// meshed returns the best set of nodes that all reach each other. It takes the node with the most
+// missing connections, and tries both without this node and without the nodes that it does not reach.
+func (a *Attempt) meshed(members []*nextMember, steps *int) []*nextMember {
 	var worst *nextMember
 	most := 0
 	for _, m := range members {
 		apart := 0
 		for _, other := range members {
-			if !reachEachOther(m, other) {
+			if !a.reachEachOther(m, other) {
 				apart++
 			}
 		}
@@ -382,30 +400,29 @@ func meshed(members []*nextMember, steps *int) []*nextMember {
 	if most == 0 {
 		return members
 	}
-	pick := func(keep func(*nextMember) bool) (some []*nextMember) {
-		for _, m := range members {
-			if keep(m) {
-				some = append(some, m)
-			}
-		}
-		return some
-	}
-	best := meshed(pick(func(m *nextMember) bool { return m != worst }), steps)
-	if *steps--; *steps > 0 && len(members)-most > len(best) {
-		if with := meshed(pick(func(m *nextMember) bool { return reachEachOther(m, worst) }), steps); len(with) > len(best) {
+	best := a.meshed(pick(members, func(m *nextMember) bool { return m != worst }), steps)
+	reached := pick(members, func(m *nextMember) bool { return a.reachEachOther(m, worst) })
+	if *steps--; *steps > 0 && a.better(reached, best) {
+		if with := a.meshed(reached, steps); a.better(with, best) {
 			return with
 		}
 	}
 	return best
 }
 
-func reachEachOther(a, b *nextMember) bool {
-	return a.ready.Reach.Has(b.place) && b.ready.Reach.Has(a.place)
+// reaches reports whether a ready node has the connection to another node that a Seal demands.
+func (a *Attempt) reaches(m, other *nextMember) bool {
+	return m.ready.Reach.Has(other.place) || !a.request.Spec.Linked(m.place, other.place)
+}
+
+func (a *Attempt) reachEachOther(m, other *nextMember) bool {
+	return a.reaches(m, other) && a.reaches(other, m)
 }
 
 // unready returns an error that explains why no quorum is ready.
 func (a *Attempt) unready() error {
-	errs := []error{fmt.Errorf("%d of the next members are ready and reach each other, %d are needed", len(a.agreed), a.request.Spec.ReadyQuorum())}
+	spec := a.request.Spec
+	errs := []error{fmt.Errorf("epoch %d needs %s; ready and connected: %s", a.request.Epoch, spec.NeedsToBegin(), spec.Names(setOf(a.agreed)))}
 	for i, m := range a.members {
 		switch {
 		case m.err != nil:
@@ -414,12 +431,12 @@ func (a *Attempt) unready() error {
 		case m.ready == nil:
 			errs = append(errs, fmt.Errorf("%v does not answer", m.Member))
 			continue
-		case len(a.agreed) > 0 && !m.ready.Agrees(*a.agreed[0].ready):
+		case len(a.agreed) > 0 && !a.isServer(m) && !a.isServer(a.agreed[0]) && !m.ready.Agrees(*a.agreed[0].ready):
 			errs = append(errs, fmt.Errorf("%v has another history: at lsn %d digest %v, head %v",
 				m.Member, m.ready.At, m.ready.Digest, m.ready.Head))
 		}
 		for _, other := range a.members[i+1:] {
-			if other.ready != nil && !reachEachOther(m, other) {
+			if other.ready != nil && !a.reachEachOther(m, other) {
 				errs = append(errs, fmt.Errorf("%w: %v at %s and %v at %s",
 					consensus.ErrUnreachable, m.Member, a.opts.Address(m.Member), other.Member, a.opts.Address(other.Member)))
 			}
@@ -428,16 +445,10 @@ func (a *Attempt) unready() error {
 	return errors.Join(errs...)
 }
 
-// complete asks members until a quorum of them is known to have stored the Seal, and so everything
+// complete asks members until enough of them are known to have stored the Seal, and so everything
 // before it.
 func (a *Attempt) complete(now time.Time, act *AttemptActions) {
-	over := 0
-	for _, m := range a.members {
-		if m.over {
-			over++
-		}
-	}
-	if over >= a.request.Spec.ReadyQuorum() {
+	if a.request.Spec.HoldsHistory(setOf(pick(a.members, func(m *nextMember) bool { return m.over }))) {
 		a.stage = Complete
 		return
 	}
@@ -446,7 +457,7 @@ func (a *Attempt) complete(now time.Time, act *AttemptActions) {
 
 // ask asks for the status of members that are not known to be in the new epoch.
 func (a *Attempt) ask(now time.Time, act *AttemptActions) {
-	for _, m := range a.members {
+	for _, m := range a.members[:len(a.request.Spec.Members)] {
 		if (!m.over || a.stage == Switching) && !m.asking && !now.Before(m.after) && len(m.NodeKey) > 0 {
 			m.asking = true
 			act.Ask = append(act.Ask, m.Member)
@@ -457,7 +468,7 @@ func (a *Attempt) ask(now time.Time, act *AttemptActions) {
 // Progress describes the state of an attempt.
 type Progress struct {
 	Stage    Stage
-	Ready    []uint64      // ids of the members that are ready
+	Ready    []uint64      // ids of the members and log servers that are ready
 	CaughtUp []uint64      // ids of the members known to hold everything before the base
 	Base     consensus.LSN // of the new segment; 0 before it is sealed
 	// Gap is the time from the Seal to the new segment's first item, as this node saw them; 0 if it

@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -152,4 +153,76 @@ func TestAttemptGivesUp(t *testing.T) {
 	step(17*time.Second, 1)
 	require.Equal(t, Abandoned, a.Progress().Stage)
 	require.ErrorIs(t, a.Progress().Err, consensus.ErrUnreachable)
+}
+
+// TestAttemptWithFlexibleQuorums: an attempt seals only with nodes that can elect and write, and
+// completes only when enough members hold the earlier entries.
+func TestAttemptWithFlexibleQuorums(t *testing.T) {
+	seg, now := request(1, 1).Segment(), time.Unix(1000, 0)
+	for name, tt := range map[string]struct {
+		members, servers int
+		quorums          consensus.Quorums
+		zones            string
+		absent           []int    // places
+		apart            [][2]int // places
+		sealed           int      // statements in the Seal; 0: there is none
+	}{
+		"a majority cannot elect":      {5, 0, consensus.Quorums{Copies: 2}, "", []int{3, 4}, nil, 0},
+		"four of five":                 {5, 0, consensus.Quorums{Copies: 2}, "", []int{3}, nil, 4},
+		"without the server":           {2, 1, consensus.Quorums{Copies: 2}, "", []int{2}, nil, 2},
+		"without a member":             {2, 1, consensus.Quorums{Copies: 2}, "", []int{1}, nil, 0},
+		"the member reaches three":     {1, 4, consensus.Quorums{Copies: 2, ServersOnly: true}, "", nil, [][2]int{{0, 1}}, 4},
+		"the servers alone are larger": {1, 5, consensus.Quorums{Copies: 3, ServersOnly: true}, "", nil, [][2]int{{0, 1}, {0, 2}}, 4},
+		"the member reaches too few":   {1, 4, consensus.Quorums{Copies: 2, ServersOnly: true}, "", nil, [][2]int{{0, 1}, {0, 2}}, 0},
+		"the smaller set spans zones":  {5, 0, consensus.Quorums{Copies: 2, Zones: 2}, "aaabc", nil, [][2]int{{0, 3}, {1, 3}, {2, 3}, {0, 4}, {1, 4}, {2, 4}}, 2},
+	} {
+		q := request(2, tt.members+tt.servers)
+		for i, zone := range tt.zones {
+			q.Spec.Members[i].Zone = string(zone)
+		}
+		q.Spec.Members, q.Spec.Servers, q.Spec.Quorums = q.Spec.Members[:tt.members], q.Spec.Members[tt.members:], tt.quorums
+		a, err := NewAttempt(AttemptOptions{}, []consensus.Segment{seg}, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
+		require.NoError(t, err, name)
+		in := AttemptInputs{Now: now, Segments: []consensus.Segment{seg}}
+		require.Len(t, a.Step(in).Prepare, tt.members+tt.servers, name)
+		for place, m := range q.Spec.Nodes() {
+			var r consensus.Ready
+			for other := range q.Spec.Nodes() {
+				if other == place || q.Spec.Linked(place, other) && !slices.Contains(tt.apart, [2]int{place, other}) {
+					r.Reach.Add(other)
+				}
+			}
+			if !q.Spec.IsServer(place) {
+				r.Digest = consensus.Digest{1}
+			}
+			answer := PrepareAnswer{Member: m.ID, Ready: consensus.SignReady(testKey(place+1), q.Hash(), 5, r.Digest, r.Head, r.Reach)}
+			if slices.Contains(tt.absent, place) {
+				answer = PrepareAnswer{Member: m.ID, Err: errors.New("connection refused")}
+			}
+			in.Prepared = append(in.Prepared, answer)
+		}
+		record := a.Step(in).Append
+		if tt.sealed == 0 {
+			require.Nil(t, record, name)
+			a.Step(AttemptInputs{Now: now.Add(time.Minute), Segments: in.Segments})
+			require.ErrorContains(t, a.Progress().Err, "epoch 2 needs "+q.Spec.NeedsToBegin(), name)
+			continue
+		}
+		require.NotNil(t, record, name)
+		end := consensus.SegmentEnd{Seal: consensus.Entry{LSN: 50, Epoch: 1, Record: *record}}
+		require.NoError(t, end.Verify(seg), name)
+		s, err := consensus.DecodeSeal(record.Payload)
+		require.NoError(t, err)
+		require.Len(t, s.Ready, tt.sealed, name)
+
+		in = AttemptInputs{Now: now, Segments: []consensus.Segment{seg, *end.Next(seg)}, Started: true}
+		require.Equal(t, q.Spec.Members, a.Step(in).Ask, "%s: only members hold entries", name)
+		holders := q.Spec.Members[max(0, tt.members-tt.quorums.Copies):]
+		for _, m := range holders {
+			require.Equal(t, Completing, a.Progress().Stage, name)
+			in.Statuses = []StatusAnswer{{Member: m.ID, Epoch: 2}}
+			a.Step(in)
+		}
+		require.Equal(t, Complete, a.Progress().Stage, name)
+	}
 }

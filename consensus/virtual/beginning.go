@@ -65,17 +65,11 @@ func (v *Log) watchBeginning(ctx context.Context) {
 
 // notBegun returns why a segment does not begin, as this member sees it.
 func (v *Log) notBegun(seg consensus.Segment, links []consensus.Link) error {
-	up := 0
-	for _, l := range links {
-		if l.Up {
-			up++
-		}
+	c := connectionsOf(seg.Spec, v.self, links)
+	if seg.Spec.MayOrder(c.up) {
+		return v.beginningError(seg, fmt.Errorf("this node is connected to enough nodes (%s); check the other nodes", seg.Spec.Names(c.up)))
 	}
-	quorum := seg.Spec.Quorum()
-	if up >= quorum {
-		return v.beginningError(seg, fmt.Errorf("this node is connected to %d of %d members, itself included, which is a quorum; check the other members", up, len(links)))
-	}
-	return v.beginningError(seg, fmt.Errorf("%w; open these addresses for the members", unreachable(links, quorum)))
+	return v.beginningError(seg, fmt.Errorf("%w; open these addresses for the members", c.unreachable(v.Terms(seg.Spec).Needs)))
 }
 
 // askBeginning asks the members of a segment why it does not begin. It returns nil if a member says

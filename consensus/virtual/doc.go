@@ -17,20 +17,21 @@
 //	1 prepare    Each next member learns from a quorum that the epoch has not begun, and catches up.
 //	             It connects to the other next members, at their addresses of the next epoch. Its
 //	             disk is vouched for. It signs a Ready: its log and its application's state at one
-//	             LSN, the same LSN for all members, and the members that it is connected to.
+//	             LSN, the same LSN for all members, and the nodes that it is connected to. A log
+//	             server only connects to the members, and signs whom it reaches (Connect).
 //	             After a crash: nothing has changed, except that the disk stays vouched for, which
 //	             is harmless if the epoch never comes.
-//	2 seal       The Seal is appended. It holds the request, the signatures, and the statements of a
-//	             quorum of the next members (Spec.Quorum) that all reach each other. Without such a
-//	             quorum nothing is sealed (ErrUnreachable). The first valid Seal wins. The record's
+//	2 seal       The Seal is appended. It holds the request, the signatures, and the statements of
+//	             nodes that reach each other, and can elect and write (Spec.MayBegin). Without such
+//	             nodes nothing is sealed (ErrUnreachable). The first valid Seal wins. The record's
 //	             key is made of the request, so any node may append the Seal again.
 //	             After a crash: either nothing has changed, or the segment has ended on every
 //	             replica that reaches the Seal.
 //	3 base       Each member that has applied the Seal opens the next engine, which orders the Base
 //	             first. A replica whose log differs from the Base stops (ErrDiverged). The new
 //	             segment then orders records ("switched").
-//	4 complete   A quorum of the next members is known to have stored the Seal, and so everything
-//	             before it.
+//	4 complete   Enough of the next members are known to have stored the Seal, and so everything
+//	             before it (Spec.HoldsHistory).
 //
 // An Attempt performs these steps as a step function. A second Attempt for the same request, on any
 // node, continues where the first one stopped.
@@ -67,6 +68,10 @@
 //
 // Let n be the number of members, f how many of them may lie, and w = ⌊(n-1+f)/2⌋ + 1. So w is
 // ⌊(n-1)/2⌋ + 1 where members only crash, and 2f+1 of n = 3f+1 members of which f may lie.
+//
+// Log servers answer like members, and count in n. So a single member with servers cannot vote
+// again with an empty disk. A server needs no admission itself, because its key is lost with its
+// disk.
 //
 // At most one disk of a member ever votes in the first segment. Before the first vote with D, w of
 // the n-1 others have stored D. A second disk E would need w others that store E. The two sets

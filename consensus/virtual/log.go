@@ -29,6 +29,8 @@ type Options struct {
 
 	// Engines maps the names of engines to the engines, for segments that this node orders.
 	Engines map[string]consensus.Engine
+	// Terms returns the words of a spec's engine (EngineKind.Terms). Default Spec.Terms.
+	Terms func(consensus.Spec) consensus.Terms
 	// Observe opens the loglets of segments that this node does not order. nil: only members can
 	// open the log (ErrNotMember).
 	Observe consensus.Engine
@@ -155,6 +157,9 @@ const (
 func Open(ctx context.Context, opts Options) (*Log, error) {
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	opts.BeginTimeout = cmp.Or(opts.BeginTimeout, 10*time.Second)
+	if opts.Terms == nil {
+		opts.Terms = consensus.Spec.Terms
+	}
 	m, err := newMetrics(opts.Registerer)
 	if err != nil {
 		return nil, fmt.Errorf("open log: %w", err)
@@ -500,8 +505,11 @@ func (v *Log) Status() consensus.Status {
 // Ordering is consensus.Status.Ordering for this node now.
 func (v *Log) Ordering() error {
 	s := v.Status()
-	return s.Ordering(v.Segments()[s.Epoch-1].Spec)
+	return s.Ordering(v.Segments()[s.Epoch-1].Spec, v.Terms)
 }
+
+// Terms says in the words of its engine what a segment with a spec needs and survives.
+func (v *Log) Terms(spec consensus.Spec) consensus.Terms { return v.opts.Terms(spec) }
 
 // Close closes the engine and the store, and returns after the last goroutine has ended. Later
 // calls return the same error.

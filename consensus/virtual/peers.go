@@ -17,11 +17,11 @@ type Peers interface {
 	SegmentEnds(ctx context.Context, seg consensus.Segment) ([]consensus.SegmentEnd, error)
 	// Begun calls Log.Begun on a member of seg: its statement that the segment has begun.
 	Begun(ctx context.Context, m consensus.Member, seg consensus.Segment) (consensus.Begun, error)
-	// Prepare calls Log.Prepare on a member of the next segment. ErrUnknownNode if this node
-	// has no right to call that member.
+	// Prepare calls Log.Prepare on a member of the next segment, or asks one of its log servers for
+	// its statement. ErrUnknownNode if this node has no right to call that node.
 	Prepare(ctx context.Context, m consensus.Member, p consensus.Prepare) (consensus.Ready, error)
-	// Admit calls Log.Admit on a member of the first segment, with this node's key: has the
-	// member seen this node with another disk?
+	// Admit calls Log.Admit on a member of the first segment, or asks one of its log servers, with
+	// this node's key: has that node seen this node with another disk?
 	Admit(ctx context.Context, m consensus.Member, a consensus.Admission) error
 	// Status calls Log.Status on a member.
 	Status(ctx context.Context, m consensus.Member) (consensus.Status, error)

@@ -2,6 +2,7 @@ package virtual
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
@@ -22,7 +23,7 @@ const (
 
 // Reconfigure ends the last segment and begins the requested one, with other members, another
 // engine, other administrators or parameters. The log accepts appends throughout. Reconfigure
-// returns when a quorum of the next members holds everything before the new segment, so that former
+// returns when enough of the next members hold everything before the new segment, so that former
 // members can be turned off. progress, if not nil, is called after each change.
 //
 // It may be called on any node. A second call with the same request, on any node, continues where
@@ -37,9 +38,13 @@ func (v *Log) Reconfigure(ctx context.Context, q consensus.Request, signatures [
 	if err != nil {
 		return Progress{Stage: Abandoned, Err: err}, fmt.Errorf("reconfigure: %w", err)
 	}
-	if a.stage == Preparing && slices.ContainsFunc(q.Spec.Members, v.isSelf) {
+	switch {
+	case a.stage != Preparing:
+	case slices.ContainsFunc(q.Spec.Members, v.isSelf):
 		// Make the other next members known here before they are asked. Prepare reports errors.
 		_ = v.enlist(ctx, q.Segment())
+	case len(q.Spec.Servers) > 0: // a new server is on nobody's list of observers
+		v.expect(q.Segment())
 	}
 	v.logger.Info("reconfigure", "segment", q.Epoch, "engine", q.Spec.Engine, "members", len(q.Spec.Members), "lsn", a.at)
 	last, err := v.runAttempt(ctx, a, progress)
@@ -230,7 +235,7 @@ func (v *Log) isSelf(m consensus.Member) bool {
 //	learn from a quorum that the epoch has not begun, and catch up with the log
 //	let the other next members connect, and the engine prepare
 //	note that this disk may take on a membership from that epoch on
-//	wait for connections to a quorum of the next members, at their addresses of that epoch
+//	wait for connections to nodes that may begin the epoch, at their addresses of that epoch
 //	wait until the application has reached p.At
 //
 // ErrInvalid: the request is not for the next epoch, not authorised, does not name this node, or is
@@ -280,73 +285,91 @@ func (v *Log) prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready
 	if err := v.store.Vouch(q.Epoch); err != nil {
 		return consensus.Ready{}, err
 	}
-	reach, err := v.connect(ctx, q.Segment())
+	next := q.Segment()
+	reach, err := connect(ctx, v.closing, v.opts.Attempt, q.Spec, v.self, func() []consensus.Link { return v.opts.Engines[q.Spec.Engine].Reach(next) })
 	if err != nil {
 		return consensus.Ready{}, err
 	}
 	return v.state(ctx, q, p.At, reach)
 }
 
-// connect waits for connections to a quorum of the next members, and then for half of
-// AttemptOptions.Grace to give the other members time to connect. It returns the connected members.
-// ErrUnreachable if there is no quorum after AttemptOptions.Connect.
-func (v *Log) connect(ctx context.Context, next consensus.Segment) (reach consensus.MemberSet, err error) {
-	opts := v.opts.Attempt
+// Connect waits until the node with the key self is connected to nodes that may begin a segment,
+// and then for half of opts.Grace to give the other nodes time to connect. It returns the Reach of
+// the node's Ready. links returns one Link for each of next.Spec.Nodes. ErrUnreachable if too few
+// are connected after opts.Connect. A log server calls Connect; Log.Prepare does the same.
+func Connect(ctx context.Context, opts AttemptOptions, next consensus.Segment, self ed25519.PublicKey, links func() []consensus.Link) (consensus.MemberSet, error) {
+	return connect(ctx, nil, opts, next.Spec, self, links)
+}
+
+func connect(ctx context.Context, closing <-chan struct{}, opts AttemptOptions, spec consensus.Spec, self ed25519.PublicKey, links func() []consensus.Link) (consensus.MemberSet, error) {
 	opts.ensureDefaults()
-	engine, quorum := v.opts.Engines[next.Spec.Engine], next.Spec.Quorum()
-	var links []consensus.Link
-	up, begun, enough := 0, time.Now(), time.Time{}
-	err = v.waitFor(ctx, func() bool {
-		links, up = engine.Reach(next), 0
-		for _, l := range links {
-			if l.Up {
-				up++
-			}
-		}
+	var c connections
+	begun, enough := time.Now(), time.Time{}
+	err := poll(ctx, closing, func() bool {
+		c = connectionsOf(spec, self, links())
 		now := time.Now()
-		if up < quorum {
+		if !spec.MayBegin(c.usable) {
 			enough = time.Time{}
 			return now.Sub(begun) >= opts.Connect
 		}
 		if enough.IsZero() {
 			enough = now
 		}
-		return up == len(links) || now.Sub(enough) >= opts.Grace/2
+		return len(c.missing) == 0 || now.Sub(enough) >= opts.Grace/2
 	})
 	switch {
-	case up < quorum && err == nil:
-		return reach, unreachable(links, quorum)
-	case up < quorum: // ctx ended before AttemptOptions.Connect had passed
-		return reach, fmt.Errorf("%w: %v", err, unreachable(links, quorum))
+	case spec.MayBegin(c.usable):
+		return c.up, err
+	case err != nil: // ctx ended before opts.Connect had passed
+		return consensus.MemberSet{}, fmt.Errorf("%w: %v", err, c.unreachable(spec.NeedsToBegin()))
 	}
-	for place, l := range links {
-		if l.Up {
-			reach.Add(place)
-		}
-	}
-	return reach, err
+	return consensus.MemberSet{}, c.unreachable(spec.NeedsToBegin())
 }
 
-// unreachable returns an ErrUnreachable that names the members without a connection to this node,
-// and their addresses.
-func unreachable(links []consensus.Link, quorum int) error {
-	var missing []string
-	for _, l := range links {
-		if l.Up {
-			continue
+// connections sorts a node's links to the nodes of an epoch.
+type connections struct {
+	up      consensus.MemberSet
+	usable  consensus.MemberSet // up, or no connection is needed
+	missing []consensus.Link    // the others
+}
+
+func connectionsOf(spec consensus.Spec, self ed25519.PublicKey, links []consensus.Link) (c connections) {
+	own := spec.Place(self)
+	for place, l := range links {
+		switch {
+		case l.Up:
+			c.up.Add(place)
+			c.usable.Add(place)
+		case !spec.Linked(own, place):
+			c.usable.Add(place)
+		default:
+			c.missing = append(c.missing, l)
 		}
+	}
+	return c
+}
+
+// unreachable returns an ErrUnreachable that names the missing nodes and their addresses.
+func (c connections) unreachable(needs string) error {
+	var missing []string
+	for _, l := range c.missing {
 		text := fmt.Sprintf("%v at %s", l.Member, l.Address)
 		if l.Err != "" {
 			text += " (" + l.Err + ")"
 		}
 		missing = append(missing, text)
 	}
-	return fmt.Errorf("%w: this node is connected to %d of %d, itself included, but needs %d; missing: %s",
-		consensus.ErrUnreachable, len(links)-len(missing), len(links), quorum, strings.Join(missing, ", "))
+	return fmt.Errorf("%w: the epoch needs %s; this node is not connected to %s", consensus.ErrUnreachable, needs, strings.Join(missing, ", "))
 }
 
 // enlist adds an epoch to the prepared ones, and has its engine prepare.
 func (v *Log) enlist(ctx context.Context, next consensus.Segment) error {
+	v.expect(next)
+	return v.opts.Engines[next.Spec.Engine].Prepare(ctx, v.store, next)
+}
+
+// expect adds an epoch to the prepared ones, so that this node and the epoch's nodes may connect.
+func (v *Log) expect(next consensus.Segment) {
 	v.mu.Lock()
 	known := slices.ContainsFunc(v.mu.prepared, func(s consensus.Segment) bool { return s.Identity == next.Identity })
 	if !known {
@@ -360,7 +383,6 @@ func (v *Log) enlist(ctx context.Context, next consensus.Segment) error {
 	if !known {
 		v.announce()
 	}
-	return v.opts.Engines[next.Spec.Engine].Prepare(ctx, v.store, next)
 }
 
 // state waits until the application has reached an LSN, and signs the statement.
@@ -379,20 +401,27 @@ func (v *Log) state(ctx context.Context, q consensus.Request, at consensus.LSN, 
 	return consensus.SignReady(v.opts.Self, q.Hash(), at, digest, head, reach), nil
 }
 
-// waitFor polls until done returns true.
+// waitFor polls until done returns true, or the log is closed.
 func (v *Log) waitFor(ctx context.Context, done func() bool) error {
+	if err := poll(ctx, v.closing, done); err != nil {
+		return err
+	}
+	return v.live()
+}
+
+func poll(ctx context.Context, closing <-chan struct{}, done func() bool) error {
 	ticker := time.NewTicker(attemptTick)
 	defer ticker.Stop()
 	for !done() {
 		select {
 		case <-ticker.C:
-		case <-v.closing:
+		case <-closing:
 			return consensus.ErrClosed
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
-	return v.live()
+	return nil
 }
 
 // Attest returns a proof of the log up to and including an LSN, for nodes that do not trust this

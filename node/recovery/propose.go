@@ -174,7 +174,7 @@ func survives(survivors []Status, m consensus.Member) bool {
 
 func (p *Proposal) warn(survivors []Status) {
 	alive := len(p.surviving(survivors))
-	if quorum := p.Dead.Spec.Quorum(); alive >= quorum {
+	if quorum := p.Dead.Spec.Majority(); alive >= quorum {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("%d of the %d members of epoch %d survive, and %d are a quorum: start them, and nothing is lost",
 			alive, len(p.Dead.Spec.Members), p.Dead.Epoch, quorum))
 	} else {

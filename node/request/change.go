@@ -25,9 +25,14 @@ type Change struct {
 	// in this order.
 	Names   []string         // current or former members
 	Members []network.Member // a current member may lack its id and name
-	Remove  []string
-	Replace []network.Member // members with a new disk, machine, key or address; missing fields keep their value
+	Remove  []string         // members or log servers
+	Replace []network.Member // nodes with a new disk, machine, key or address; missing fields keep their value
 	Add     []network.Member
+	// AddServers has new log servers. A former server needs only its name. The log servers stay,
+	// unless the next engine has none.
+	AddServers []network.Member
+	// Zones has the zones to set, by the name of a member or log server; an empty zone removes one.
+	Zones map[string]string
 	// Params has the parameters to set; an empty value removes one.
 	Params map[string]string
 	// Admins, if not empty, replaces all administrators.
@@ -75,11 +80,14 @@ func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consens
 	if len(spec.Params) == 0 {
 		spec.Params = nil // as after encoding and decoding
 	}
-	if spec.Members, err = c.members(chain); err != nil {
+	if spec.Members, spec.Servers, err = c.nodes(chain, kind); err != nil {
 		return consensus.Spec{}, err
 	}
 	if len(spec.Members) == 0 {
 		return consensus.Spec{}, errors.New("no members are left")
+	}
+	if spec.Quorums, err = catalog.Quorums(spec); err != nil {
+		return consensus.Spec{}, err
 	}
 	if spec.Banned, err = c.banned(chain, spec); err != nil {
 		return consensus.Spec{}, err
@@ -140,9 +148,99 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 	return apps, nil
 }
 
-// members returns the members of the next segment.
-func (c Change) members(chain []consensus.Segment) ([]consensus.Member, error) {
+// nodes returns the members and the log servers of the next segment, which an engine of this kind
+// orders.
+func (c Change) nodes(chain []consensus.Segment, kind consensus.EngineKind) (members, servers []consensus.Member, err error) {
 	ids := newIDs(chain)
+	servers = slices.Clone(chain[len(chain)-1].Spec.Servers)
+	ofMembers, ofServers := c.split(servers)
+	if members, err = ofMembers.members(chain, ids); err != nil {
+		return nil, nil, err
+	}
+	if servers, err = ofServers.keptServers(servers, ids); err != nil {
+		return nil, nil, err
+	}
+	if kind.Serve == nil || len(servers) == 0 {
+		servers = nil // as after encoding and decoding
+	}
+	for _, given := range c.AddServers {
+		next, err := newServer(chain, given, slices.Concat(members, servers))
+		if err != nil {
+			return nil, nil, err
+		}
+		next.ID = ids.draw()
+		servers = append(servers, next)
+	}
+	return members, servers, c.setZones(members, servers)
+}
+
+// split divides Remove and Replace by whether they name one of the log servers.
+func (c Change) split(servers []consensus.Member) (ofMembers, ofServers Change) {
+	ofMembers = Change{Names: c.Names, Members: c.Members, Add: c.Add}
+	of := func(name string) *Change {
+		if _, err := find(servers, name); err == nil {
+			return &ofServers
+		}
+		return &ofMembers
+	}
+	for _, name := range c.Remove {
+		of(name).Remove = append(of(name).Remove, name)
+	}
+	for _, m := range c.Replace {
+		of(m.Name).Replace = append(of(m.Name).Replace, m)
+	}
+	return ofMembers, ofServers
+}
+
+// keptServers applies Remove and Replace to the log servers.
+func (c Change) keptServers(servers []consensus.Member, ids *memberIDs) ([]consensus.Member, error) {
+	servers = slices.DeleteFunc(servers, func(m consensus.Member) bool { return slices.Contains(c.Remove, m.Name) })
+	for _, given := range c.Replace {
+		i, err := find(servers, given.Name)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("log server %s cannot be both removed and replaced", given.Name)
+		case len(given.NodeKey) == 0:
+			return nil, fmt.Errorf("log server %s has a new key with its new disk: use --replace %[1]s=KEY@HOST:PORT", given.Name)
+		}
+		servers[i] = complete(given.Log(), servers[i])
+		servers[i].ID = ids.draw()
+	}
+	return servers, nil
+}
+
+// newServer returns a log server, without an id, that joins the other nodes.
+func newServer(chain []consensus.Segment, given network.Member, others []consensus.Member) (consensus.Member, error) {
+	if _, err := find(others, given.Name); err == nil {
+		return consensus.Member{}, fmt.Errorf("%s cannot be added: a member or log server has this name; if it has a new disk or machine, use --replace", given.Name)
+	}
+	if len(given.NodeKey) > 0 {
+		return given.Log(), nil
+	}
+	for _, seg := range slices.Backward(chain) {
+		if i, err := find(seg.Spec.Servers, given.Name); err == nil {
+			return seg.Spec.Servers[i], nil
+		}
+	}
+	return consensus.Member{}, fmt.Errorf("%q was never a log server; write NAME=KEY@HOST:PORT for a new one", given.Name)
+}
+
+// setZones applies Zones.
+func (c Change) setZones(members, servers []consensus.Member) error {
+	for _, name := range slices.Sorted(maps.Keys(c.Zones)) {
+		if i, err := find(servers, name); err == nil {
+			servers[i].Zone = c.Zones[name]
+		} else if i, err = find(members, name); err == nil {
+			members[i].Zone = c.Zones[name]
+		} else {
+			return fmt.Errorf("zone of %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// members returns the members of the next segment.
+func (c Change) members(chain []consensus.Segment, ids *memberIDs) ([]consensus.Member, error) {
 	members, err := c.base(chain, ids)
 	if err != nil {
 		return nil, err
@@ -196,7 +294,7 @@ func (c Change) base(chain []consensus.Segment, ids *memberIDs) (members []conse
 	for _, given := range c.Members {
 		m := given.Log()
 		if known, ok := last.Member(m.NodeKey); ok {
-			m.ID, m.Name = cmp.Or(m.ID, known.ID), cmp.Or(m.Name, known.Name)
+			m.ID, m.Name, m.Zone = cmp.Or(m.ID, known.ID), cmp.Or(m.Name, known.Name), cmp.Or(m.Zone, known.Zone)
 		}
 		if key, taken := ids.used[m.ID]; taken && !key.Equal(m.NodeKey) {
 			return nil, fmt.Errorf("%v: id %d belongs to node key %x; omit the id to get a new one", m, m.ID, []byte(key))
@@ -237,14 +335,14 @@ func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed2551
 		if err != nil {
 			return nil, err
 		}
-		if m, ok := next.Member(key); ok {
-			return nil, fmt.Errorf("node %x cannot be banned while it is a member: remove %v too", []byte(key), m)
+		if m, ok := holder(next.Nodes(), key); ok {
+			return nil, fmt.Errorf("node %x cannot be banned while it is a member or log server: remove %v too", []byte(key), m)
 		}
 		if at(list, key) < 0 {
 			list = append(list, key)
 		}
 	}
-	for _, m := range next.Members {
+	for _, m := range next.Nodes() {
 		if at(last, m.NodeKey) >= 0 {
 			return nil, fmt.Errorf("node %x is banned: unban it in a separate request first", []byte(m.NodeKey))
 		}
@@ -256,12 +354,13 @@ func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed2551
 	return list, nil
 }
 
-// nodeKey returns the key of a node. node is this key, or the name of a current or former member.
-// If several members had the name, the newest one counts.
+// nodeKey returns the key of a node. node is this key, or the name of a current or former member or
+// log server. If several nodes had the name, the newest one counts.
 func nodeKey(chain []consensus.Segment, node string) (ed25519.PublicKey, error) {
 	for _, seg := range slices.Backward(chain) {
-		if m, ok := seg.Spec.MemberByName(node); ok && len(m.NodeKey) > 0 {
-			return m.NodeKey, nil
+		nodes := seg.Spec.Nodes()
+		if i, err := find(nodes, node); err == nil && len(nodes[i].NodeKey) > 0 {
+			return nodes[i].NodeKey, nil
 		}
 	}
 	key, err := config.ParseKey(node)
@@ -295,8 +394,9 @@ func holder(members []consensus.Member, key ed25519.PublicKey) (consensus.Member
 }
 
 // complete fills missing fields of a member with their old values. If the node key is new, it is
-// another node, and complete takes no other old value.
+// another node, and complete takes only the old zone.
 func complete(given, was consensus.Member) consensus.Member {
+	given.Zone = cmp.Or(given.Zone, was.Zone)
 	if len(given.NodeKey) == 0 {
 		given.NodeKey = was.NodeKey
 	}
@@ -324,7 +424,7 @@ type memberIDs struct {
 func newIDs(chain []consensus.Segment) *memberIDs {
 	ids := &memberIDs{used: make(map[uint64]ed25519.PublicKey), next: 1}
 	for _, seg := range chain {
-		for _, m := range seg.Spec.Members {
+		for _, m := range seg.Spec.Nodes() {
 			ids.used[m.ID] = m.NodeKey
 			ids.next = max(ids.next, m.ID+1)
 		}

@@ -21,5 +21,6 @@
 //     engine, an id stands for a disk. A replaced disk has forgotten its votes, so it must not use
 //     the old id.
 //  3. The result of Apply differs from the last segment only in the requested changes. If the
-//     engine changes, the engine's parameters start empty.
+//     engine changes, the engine's parameters start empty. If the next engine has no log servers,
+//     the servers leave. The description of the request lists both.
 package request

@@ -18,7 +18,7 @@ import (
 
 // Names of the formats, with their versions.
 const (
-	fileFormat      = "ledgerd request 3"
+	fileFormat      = "ledgerd request 4"
 	signatureFormat = "ledgerd signature 1"
 )
 
@@ -47,7 +47,9 @@ type specForm struct {
 	Engine         string                  `json:"engine"`
 	Faults         string                  `json:"faults"`
 	Params         map[string]string       `json:"params,omitempty"`
+	Quorums        consensus.Quorums       `json:"quorums,omitzero"`
 	Members        []network.Member        `json:"members"`
+	Servers        []network.Member        `json:"servers,omitempty"`
 	Administrators []network.Administrator `json:"administrators"`
 	Threshold      int                     `json:"threshold"`
 	Banned         []network.HexKey        `json:"banned,omitempty"`
@@ -76,11 +78,14 @@ func timeOf(unixMilli uint64) string {
 
 func newSpec(s consensus.Spec) specForm {
 	spec := specForm{
-		Engine: s.Engine, Faults: s.Faults.String(), Params: s.Params, Rules: s.Rules, Threshold: s.Threshold,
+		Engine: s.Engine, Faults: s.Faults.String(), Params: s.Params, Quorums: s.Quorums, Rules: s.Rules, Threshold: s.Threshold,
 		Members: []network.Member{}, Administrators: network.Administrators(s),
 	}
 	for _, m := range s.Members {
 		spec.Members = append(spec.Members, network.NewMember(m))
+	}
+	for _, m := range s.Servers {
+		spec.Servers = append(spec.Servers, network.NewMember(m))
 	}
 	for _, k := range s.Banned {
 		spec.Banned = append(spec.Banned, network.HexKey(k))

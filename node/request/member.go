@@ -14,11 +14,15 @@ import (
 // FormatMember returns a member as one line, the output of `ledgerd keys member` and the input of
 // --add and --replace:
 //
-//	bank-e=NODE-KEY@HOST:PORT,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT
+//	bank-e=NODE-KEY@HOST:PORT,zone=east,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT
 //
-// The consensus key and the addresses of engines, by the engine's name, are optional.
+// The zone, the consensus key and the addresses of engines, by the engine's name, are optional. A
+// log server has the same form.
 func FormatMember(catalog specs.Catalog, m network.Member) string {
 	text := fmt.Sprintf("%s=%x@%s", m.Name, []byte(m.NodeKey), m.PeerAddress)
+	if m.Zone != "" {
+		text += ",zone=" + m.Zone
+	}
 	if len(m.ConsensusKey) > 0 {
 		text += fmt.Sprintf(",consensus=%x", []byte(m.ConsensusKey))
 	}
@@ -31,8 +35,8 @@ func FormatMember(catalog specs.Catalog, m network.Member) string {
 	return text
 }
 
-// ParseReplacement reads the value of --replace: NAME if only the disk is new, otherwise the line
-// of FormatMember.
+// ParseReplacement reads the value of --replace or --add-server: the NAME of a known node, or the
+// line of FormatMember.
 func ParseReplacement(catalog specs.Catalog, text string) (network.Member, error) {
 	if text != "" && !strings.ContainsAny(text, "=@,") {
 		return network.Member{Name: text}, nil
@@ -55,6 +59,13 @@ func ParseMember(catalog specs.Catalog, text string) (network.Member, error) {
 	addresses := make(map[string][]string) // by engine
 	for _, part := range parts[1:] {
 		what, value, _ := strings.Cut(part, "=")
+		if what == "zone" {
+			if m.Zone != "" || value == "" {
+				return m, fmt.Errorf("%s: want one zone, with a name", name)
+			}
+			m.Zone = value
+			continue
+		}
 		if what == "consensus" {
 			if len(m.ConsensusKey) > 0 {
 				return m, fmt.Errorf("%s: there are two consensus keys", name)
@@ -69,7 +80,7 @@ func ParseMember(catalog specs.Catalog, text string) (network.Member, error) {
 		addresses[what] = append(addresses[what], value)
 	}
 	if m.EngineData, err = catalog.EngineData(addresses); err != nil {
-		return m, fmt.Errorf("%s: want consensus=KEY or ENGINE=HOST:PORT: %w", name, err)
+		return m, fmt.Errorf("%s: want zone=NAME, consensus=KEY or ENGINE=HOST:PORT: %w", name, err)
 	}
 	return m, nil
 }

@@ -88,16 +88,16 @@ func TestApply(t *testing.T) {
 		"nothing":         {Change{}, []string{"no change"}, ""},
 		"the same engine": {Change{Engine: "raft"}, []string{"no change"}, ""},
 		"another engine": {Change{Engine: "comet", Params: map[string]string{"timeout_max": "3s"}, Members: voters},
-			[]string{"engine: raft (2 of 3", "parameter in: timeout_max=3s", "leaves", "leaves", "leaves", "joins: w", "joins: x", "joins: y", "joins: z"}, ""},
-		"names of any segment":  {Change{Names: []string{"bank-b", "bank-c"}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: bank-c at c:1", "quorum: 2 of 3 -> 2 of 2"}, ""},
-		"remove":                {Change{Remove: []string{"bank-a"}}, []string{"leaves: bank-a ", "quorum"}, ""},
-		"add":                   {Change{Add: []network.Member{fresh, peerAt("h", 8, "h:1")}}, []string{"joins: fresh at g:1", "joins: h at h:1", "quorum: 2 of 3 -> 3 of 5"}, ""},
-		"add one of the past":   {Change{Add: []network.Member{peerAt("bank-c", 3, "c:1")}}, []string{"joins: bank-c at c:1", "quorum"}, ""},
+			[]string{"engine: raft (tolerates crash faults) -> comet", "parameter in: timeout_max=3s", "leaves", "leaves", "leaves", "joins: w", "joins: x", "joins: y", "joins: z", "needs", "survives"}, ""},
+		"names of any segment":  {Change{Names: []string{"bank-b", "bank-c"}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: bank-c at c:1", "needs: 2 of 3 members -> 2 of 2 members", "survives: 1 member down; 1 lost disk -> no member down; 1 lost disk"}, ""},
+		"remove":                {Change{Remove: []string{"bank-a"}}, []string{"leaves: bank-a ", "needs", "survives"}, ""},
+		"add":                   {Change{Add: []network.Member{fresh, peerAt("h", 8, "h:1")}}, []string{"joins: fresh at g:1", "joins: h at h:1", "needs: 2 of 3 members -> 3 of 5 members", "survives"}, ""},
+		"add one of the past":   {Change{Add: []network.Member{peerAt("bank-c", 3, "c:1")}}, []string{"joins: bank-c at c:1", "needs", "survives"}, ""},
 		"a new disk":            {Change{Replace: []network.Member{{Name: "bank-b"}}}, []string{"replaced: bank-b: its disk is new"}, ""},
 		"a new machine":         {Change{Replace: []network.Member{peerAt("bank-b", 7, "g:1")}}, []string{"replaced: bank-b: its disk is new; address b:2 -> g:1; node key " + hex.EncodeToString(public(2)) + " -> " + hex.EncodeToString(public(7))}, ""},
-		"one alone":             {Change{Engine: "local", Names: []string{"bank-e"}}, []string{"engine: raft (2 of 3 members order; tolerates crash faults) -> local (1 of 1", "leaves: bank-a ", "leaves: bank-b "}, ""},
-		"a list":                {Change{Members: []network.Member{fresh, peerAt("bank-b", 2, "b:3")}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: fresh at g:1", "changes: bank-b: address b:2 -> b:3", "quorum"}, ""},
-		"a list with known key": {Change{Members: []network.Member{{NodeKey: network.HexKey(public(5)), PeerAddress: "e:1"}}}, []string{"leaves: bank-a ", "leaves: bank-b ", "quorum"}, ""},
+		"one alone":             {Change{Engine: "local", Names: []string{"bank-e"}}, []string{"engine: raft (tolerates crash faults) -> local", "leaves: bank-a ", "leaves: bank-b ", "needs: 2 of 3 members -> its one node", "survives"}, ""},
+		"a list":                {Change{Members: []network.Member{fresh, peerAt("bank-b", 2, "b:3")}}, []string{"leaves: bank-a ", "leaves: bank-e ", "joins: fresh at g:1", "changes: bank-b: address b:2 -> b:3", "needs", "survives"}, ""},
+		"a list with known key": {Change{Members: []network.Member{{NodeKey: network.HexKey(public(5)), PeerAddress: "e:1"}}}, []string{"leaves: bank-a ", "leaves: bank-b ", "needs", "survives"}, ""},
 		"administrators": {Change{Admins: append(admins(102, 104), network.Administrator{Name: "bank-c", Key: network.HexKey(public(103))}), Threshold: 3},
 			[]string{"administrator out: key " + hex.EncodeToString(public(101)), "administrator in: key", "administrator in: bank-c (key ", "threshold: 2 of 2 -> 3 of 3"}, ""},
 		"ledger": {Change{AppParams: map[string]map[string]string{"ledger": {"baseFee": "0x7"}}}, []string{"base fee: 7 wei"}, ""},
@@ -126,7 +126,7 @@ func TestApply(t *testing.T) {
 		"params of nothing":   {Change{AppParams: map[string]map[string]string{"counter": {"a": "1"}}}, nil, "the network has no application counter to set parameters of"},
 		"unknown ledger":      {Change{AppParams: map[string]map[string]string{"ledger": {"gas": "1"}}}, nil, "gas: unknown parameter; the ledger has baseFee, coinbase, gasLimit, heartbeat"},
 		"ban":                 {Change{Ban: []string{hex.EncodeToString(public(8)), hex.EncodeToString(public(7))}}, []string{"ban: ", "ban: "}, ""},
-		"ban and remove":      {Change{Remove: []string{"bank-a"}, Ban: []string{hex.EncodeToString(public(1))}}, []string{"leaves: ", "quorum: ", "ban: "}, ""},
+		"ban and remove":      {Change{Remove: []string{"bank-a"}, Ban: []string{hex.EncodeToString(public(1))}}, []string{"leaves: ", "needs", "survives", "ban: "}, ""},
 		"ban by name":         {Change{Ban: []string{"bank-c"}}, []string{"ban: " + hex.EncodeToString(public(3))}, ""},
 		"ban nobody":          {Change{Ban: []string{"bank-z"}}, nil, "bank-z is neither the name of a current or former member nor a key"},
 		"ban a member":        {Change{Ban: []string{hex.EncodeToString(public(1))}}, nil, "cannot be banned while it is a member"},
@@ -246,9 +246,9 @@ func TestTampering(t *testing.T) {
 		{`"hash": "`, `"hash": "00`, "hash"},
 		{`joins: `, `stays: `, "stays"},
 		{`"before": "` + hex.EncodeToString(ask(t).Last.Encode()), `"before": "` + hex.EncodeToString(ask(t).Spec.Encode()), "does not change the configuration in"},
-		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 3\""},
+		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 4\""},
 		{`"request": "`, `"request": "zz`, "not hexadecimal"},
-		{`"request": "06`, `"request": "99`, "version 153"},
+		{`"request": "07`, `"request": "99`, "version 153"},
 		{"\n}\n", "\n}\n{}", "not a"},
 	} {
 		changed := strings.Replace(text, c.old, c.new, 1)
@@ -299,7 +299,7 @@ func TestDescribe(t *testing.T) {
 		all.WriteString(l.String() + "\n")
 	}
 	want := []string{
-		q.Hash().String(), q.NetworkID.String(), "epoch 3", "lsn 100123", "2023-11-14T22:13:20.123Z", "comet (3 of 4 members order; tolerates byzantine faults)", "a=1",
+		q.Hash().String(), q.NetworkID.String(), "epoch 3", "lsn 100123", "2023-11-14T22:13:20.123Z", "comet (tolerates byzantine faults)", "needs: 3 of 4 members", "survives: 1 member down or lying", "a=1",
 		`b="1\x1b[2K\radministrator: none"`, `"b:2\nmember: 9"`, "a at a:1", "e at e:1", "joins: g at g:1", "consensus key " + hex.EncodeToString(public(57)), "a:2 and a:3",
 		"2 of these must sign", hex.EncodeToString(public(101)), hex.EncodeToString(public(102)), "gas limit: 150000000",
 	}
@@ -318,7 +318,7 @@ func TestDescribe(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	spec := consensus.Spec{Engine: "local", Apps: map[string][]byte{"ledger": []byte(`{"gasLimit":"0x8f0d180"}`)}}
 	f.Add(Encode(catalog, Asked{consensus.Request{Epoch: 2, Spec: spec, Before: spec.Hash()}, spec}))
-	f.Add([]byte(`{"format":"ledgerd request 3","request":"02"}`))
+	f.Add([]byte(`{"format":"ledgerd request 4","request":"02"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		q, err := Decode(catalog, text)
 		if err != nil {

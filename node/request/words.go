@@ -1,6 +1,7 @@
 package request
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"fmt"
 	"maps"
@@ -61,7 +62,8 @@ func DescribeRecovery(catalog specs.Catalog, r consensus.Recovery) []Line {
 }
 
 func describe(catalog specs.Catalog, s consensus.Spec) []Line {
-	lines := []Line{{"engine", engine(s)}}
+	terms := catalog.Terms(s)
+	lines := []Line{{"engine", engine(s)}, {"needs", terms.Needs}, {"survives", terms.Survives}}
 	for _, name := range slices.Sorted(maps.Keys(s.Params)) {
 		lines = append(lines, Line{"parameter", parameter(name, s.Params[name])})
 	}
@@ -70,6 +72,9 @@ func describe(catalog specs.Catalog, s consensus.Spec) []Line {
 	}
 	for _, m := range s.Members {
 		lines = append(lines, Line{"member", member(catalog, m)})
+	}
+	for _, m := range s.Servers {
+		lines = append(lines, Line{"log server", member(catalog, m)})
 	}
 	if s.Threshold == 0 {
 		lines = append(lines, Line{"administrators", "none: this configuration can never be changed"})
@@ -91,7 +96,9 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 		lines = append(lines, Line{"engine", engine(last) + " -> " + engine(next)})
 	}
 	lines = append(lines, compareParams(last.Params, next.Params)...)
-	lines = append(lines, compareMembers(catalog, last, next)...)
+	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
+	lines = append(lines, compareNodes(catalog, "log server ", last.Servers, next.Servers)...)
+	lines = append(lines, compareTerms(catalog.Terms(last), catalog.Terms(next))...)
 	lines = append(lines, compareAdmins(last, next)...)
 	lines = append(lines, compareKeys("ban", "ban lifted", last.Banned, next.Banned)...)
 	lines = append(lines, compareApps(last, next)...)
@@ -127,11 +134,14 @@ func Administrator(s consensus.Spec, key ed25519.PublicKey) string {
 }
 
 func engine(s consensus.Spec) string {
-	return fmt.Sprintf("%s (%d of %d members order; tolerates %s faults)", s.Engine, s.Quorum(), len(s.Members), s.Faults)
+	return fmt.Sprintf("%s (tolerates %s faults)", s.Engine, s.Faults)
 }
 
 func member(catalog specs.Catalog, m consensus.Member) string {
 	text := fmt.Sprintf("%v at %s, node key %x", m, address(m.PeerAddress), []byte(m.NodeKey))
+	if m.Zone != "" {
+		text += ", zone " + plain(m.Zone)
+	}
 	if len(m.ConsensusKey) > 0 {
 		text += fmt.Sprintf(", consensus key %x", []byte(m.ConsensusKey))
 	}
@@ -174,13 +184,14 @@ func compareParams(last, next map[string]string) (lines []Line) {
 	return lines
 }
 
-// compareMembers lists the members that leave or join, and those with a new disk, key, address or
-// name.
-func compareMembers(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
+// compareNodes lists the members or log servers that leave or join, and those with a new disk, key,
+// address, zone or name. role begins each line.
+func compareNodes(catalog specs.Catalog, role string, lastNodes, nextNodes []consensus.Member) (lines []Line) {
+	last, next := consensus.Spec{Members: lastNodes}, consensus.Spec{Members: nextNodes}
 	for _, was := range last.Members {
 		if _, stays := next.MemberByID(was.ID); !stays {
 			if _, replaced := next.MemberByName(was.Name); !replaced {
-				lines = append(lines, Line{"leaves", member(catalog, was)})
+				lines = append(lines, Line{role + "leaves", member(catalog, was)})
 			}
 		}
 	}
@@ -189,16 +200,28 @@ func compareMembers(catalog specs.Catalog, last, next consensus.Spec) (lines []L
 		before, replaced := last.MemberByName(m.Name)
 		switch {
 		case stays && member(catalog, was) != member(catalog, m):
-			lines = append(lines, Line{"changes", was.String() + ": " + strings.Join(differences(catalog, was, m), "; ")})
+			lines = append(lines, Line{role + "changes", was.String() + ": " + strings.Join(differences(catalog, was, m), "; ")})
 		case stays:
 		case replaced:
-			lines = append(lines, Line{"replaced", m.String() + ": " + strings.Join(append([]string{"its disk is new"}, differences(catalog, before, m)...), "; ")})
+			changes := differences(catalog, before, m)
+			if role == "" || !before.NodeKey.Equal(m.NodeKey) { // a server's key is on its disk
+				changes = slices.Insert(changes, 0, "its disk is new")
+			}
+			lines = append(lines, Line{role + "replaced", m.String() + ": " + cmp.Or(strings.Join(changes, "; "), "only its id is new")})
 		default:
-			lines = append(lines, Line{"joins", member(catalog, m)})
+			lines = append(lines, Line{role + "joins", member(catalog, m)})
 		}
 	}
-	if len(last.Members) != len(next.Members) && last.Engine == next.Engine { // otherwise the line of the engine has the quorum
-		lines = append(lines, Line{"quorum", fmt.Sprintf("%d of %d -> %d of %d", last.Quorum(), len(last.Members), next.Quorum(), len(next.Members))})
+	return lines
+}
+
+// compareTerms lists the changes of what the segment needs and survives.
+func compareTerms(last, next consensus.Terms) (lines []Line) {
+	if last.Needs != next.Needs {
+		lines = append(lines, Line{"needs", last.Needs + " -> " + next.Needs})
+	}
+	if last.Survives != next.Survives {
+		lines = append(lines, Line{"survives", last.Survives + " -> " + next.Survives})
 	}
 	return lines
 }
@@ -212,6 +235,7 @@ func differences(catalog specs.Catalog, was, is consensus.Member) (all []string)
 	}
 	compare("name", was.String(), is.String())
 	compare("address", address(was.PeerAddress), address(is.PeerAddress))
+	compare("zone", cmp.Or(was.Zone, "none"), cmp.Or(is.Zone, "none"))
 	compare("node key", key(was.NodeKey), key(is.NodeKey))
 	compare("consensus key", key(was.ConsensusKey), key(is.ConsensusKey))
 	for _, engine := range keysOfBoth(was.EngineData, is.EngineData) {

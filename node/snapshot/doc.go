@@ -12,7 +12,7 @@
 //
 // # File
 //
-//	0     24  "ledgerd node snapshot 4\n"     name and version
+//	0     24  "ledgerd node snapshot 5\n"     name and version
 //	24    4   n
 //	28    n   state of the log at the LSN     see package consensus, Log state
 //	28+n  .   snapshots of the applications   each in a format of its own

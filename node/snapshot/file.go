@@ -42,7 +42,7 @@ var (
 // A file begins with its name and the version of its format.
 const (
 	magicPrefix = "ledgerd node snapshot "
-	format      = 4
+	format      = 5
 	magic       = magicPrefix + "4\n"
 )
 

@@ -78,7 +78,8 @@ func (c Catalog) Supports(s consensus.Spec) error {
 }
 
 // Complete fills in what a new network takes from this program: the faults that the engine
-// tolerates, and the missing versions of rules. It returns all problems of the result, joined.
+// tolerates, its quorums, and the missing versions of rules. It returns all problems of the result,
+// joined.
 func (c Catalog) Complete(n *network.Config) error {
 	n.EnsureDefaults()
 	engine, err := c.Engine(n.Engine)
@@ -86,6 +87,9 @@ func (c Catalog) Complete(n *network.Config) error {
 		return err
 	}
 	n.Faults = engine.Faults
+	if n.Quorums, err = c.Quorums(n.Spec()); err != nil {
+		return err
+	}
 	for name := range n.Applications {
 		if kind, err := c.App(name); err == nil && n.Rules[name] == 0 {
 			if n.Rules == nil {
@@ -95,6 +99,42 @@ func (c Catalog) Complete(n *network.Config) error {
 		}
 	}
 	return c.Validate(n.Spec())
+}
+
+// Quorums returns the quorums that the engine of a spec derives from its parameters and nodes. The
+// errors are those of Validate.
+func (c Catalog) Quorums(s consensus.Spec) (q consensus.Quorums, err error) {
+	kind, err := c.Engine(s.Engine)
+	switch {
+	case err != nil:
+	case len(s.Servers) > 0 && kind.Serve == nil:
+		err = c.noServers(s)
+	case kind.Quorums != nil:
+		q, err = kind.Quorums(s)
+	}
+	return q, errors.Join(problems(err)...)
+}
+
+// noServers returns the error for a spec with log servers whose engine has none.
+func (c Catalog) noServers(s consensus.Spec) error {
+	var servers []string
+	for _, m := range s.Servers {
+		servers = append(servers, m.String())
+	}
+	advice := "leave out " + strings.Join(servers, ", ")
+	for _, k := range c.Engines {
+		if k.Serve != nil {
+			advice += ", or use --engine " + k.Name
+		}
+	}
+	return fmt.Errorf("%w: engine %s has no log servers; %s", consensus.ErrInvalid, s.Engine, advice)
+}
+
+// Terms says in the words of its engine what a segment with a valid spec needs and survives. For an
+// engine that this program lacks, it describes the spec's quorums.
+func (c Catalog) Terms(s consensus.Spec) consensus.Terms {
+	kind, _ := c.Engine(s.Engine)
+	return kind.Terms(s)
 }
 
 func (c Catalog) validateApps(s consensus.Spec) error {

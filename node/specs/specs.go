@@ -65,7 +65,12 @@ func (c Catalog) validate(s consensus.Spec) error {
 	case !kind.SingleNode && n == 0:
 		errs = append(errs, fmt.Errorf("%w: engine %s needs members, and there are none (`ledgerd testnet init` makes a network with members)", consensus.ErrInvalid, s.Engine))
 	}
-	if kind.Validate != nil {
+	switch q, err := c.Quorums(s); {
+	case err != nil:
+		errs = append(errs, err)
+	case q != s.Quorums:
+		errs = append(errs, fmt.Errorf("%w: the spec has the quorums %+v, and the parameters of engine %s call for %+v", consensus.ErrInvalid, s.Quorums, s.Engine, q))
+	case kind.Validate != nil:
 		errs = append(errs, kind.Validate(s))
 	}
 	if !kind.SingleNode {
@@ -97,15 +102,16 @@ func incomplete(s consensus.Spec, kind consensus.EngineKind) error {
 		consensus.ErrInvalid, strings.Join(names, ", "))
 }
 
-// reachable returns an error for each member without a node key, or that the others cannot dial.
+// reachable returns an error for each member or log server without a node key, or that the others
+// cannot dial.
 func reachable(s consensus.Spec) error {
 	var errs []error
 	addresses := make(map[string]consensus.Member)
-	for _, m := range s.Members {
+	for _, m := range s.Nodes() {
 		if len(m.NodeKey) == 0 {
 			errs = append(errs, fmt.Errorf("%w: %v has no node key; `ledgerd keys show node.key` prints it", consensus.ErrInvalid, m))
 		}
-		if len(s.Members) == 1 {
+		if len(s.Members) == 1 && len(s.Servers) == 0 {
 			break // nobody dials it
 		}
 		if err := config.ValidDialAddress(m.PeerAddress); err != nil {

@@ -16,6 +16,8 @@ type SharedLog interface {
 	Segments() []consensus.Segment
 	SegmentEnd(ctx context.Context, epoch consensus.Epoch) (consensus.SegmentEnd, bool, error)
 	Status() consensus.Status
+	// Terms says in the words of its engine what a segment with a spec needs and survives.
+	Terms(consensus.Spec) consensus.Terms
 	// Applications returns the status of the applications on this node, sorted by name.
 	Applications() []AppStatus
 	// Describe returns a line for people about each of the first commands in a record of an
@@ -50,8 +52,8 @@ type Reconfigurer interface {
 	CheckRequest(ctx context.Context, q consensus.Request) (RequestCheck, error)
 	// Reconfiguration returns the newest attempt at an epoch, if this node still remembers one.
 	Reconfiguration(epoch consensus.Epoch) (Reconfiguration, bool)
-	// Members asks all present and past members for their status. Members of the last segment come
-	// first.
+	// Members asks all present and past members and log servers for their status. The last
+	// segment's come first.
 	Members(ctx context.Context) []MemberStatus
 }
 
@@ -66,22 +68,25 @@ type Reconfiguration struct {
 // A RequestCheck is the expected outcome of a request if it were signed now.
 type RequestCheck struct {
 	Log     error        // why the log could not order the request's Seal, or nil
-	Members []NextMember // of the next segment; a quorum must get ready
+	Members []NextMember // of the next segment, in the order of Spec.Nodes
 }
 
-// A NextMember is a member of the requested segment.
+// A NextMember is a member or log server of the requested segment.
 type NextMember struct {
 	consensus.Member
-	Err error // why the member could not get ready now; nil: it answers
+	Err error // why the member could not get ready now; nil: it answers, or is Unasked
+	// Unasked: a new log server, which this node dials only for a signed request.
+	Unasked bool
 }
 
-// MemberStatus is the status of a present or past member of the log.
+// MemberStatus is the status of a present or past member or log server.
 type MemberStatus struct {
 	consensus.Member
 	Epoch     consensus.Epoch // the last epoch it knows; 0: it does not answer
 	Version   string          // of its program; "": it does not answer
-	InSegment bool            // it is a member of the last segment
-	// It is no member, and a quorum of the members holds all earlier entries.
+	Server    bool            // it is or was a log server
+	InSegment bool            // it belongs to the last segment
+	// It has left, and enough members hold all earlier entries.
 	MayStop bool
 	Banned  bool // it has no rights; id 0 if it never was a member
 }

@@ -137,7 +137,7 @@ func (c Client) Snapshots(ctx context.Context) ([]SnapshotInfo, error) {
 func (a Segment) segment() (consensus.Segment, error) {
 	seg := consensus.Segment{
 		Epoch: consensus.Epoch(a.Epoch), Base: consensus.LSN(a.Base),
-		Spec: consensus.Spec{Engine: a.Engine, Params: a.Params, Threshold: a.Threshold},
+		Spec: consensus.Spec{Engine: a.Engine, Params: a.Params, Quorums: consensus.Quorums(a.Quorums), Threshold: a.Threshold},
 	}
 	if err := seg.Spec.Faults.UnmarshalText([]byte(a.Faults)); err != nil {
 		return seg, err
@@ -155,12 +155,7 @@ func (a Segment) segment() (consensus.Segment, error) {
 		return seg, fmt.Errorf("a network id of %d bytes", len(a.Network))
 	}
 	copy(seg.Network[:], a.Network)
-	for _, m := range a.Members {
-		seg.Spec.Members = append(seg.Spec.Members, consensus.Member{
-			ID: uint64(m.ID), Name: m.Name, NodeKey: ed25519.PublicKey(m.NodeKey), ConsensusKey: ed25519.PublicKey(m.ConsensusKey),
-			PeerAddress: m.PeerAddress, EngineData: m.EngineData,
-		})
-	}
+	seg.Spec.Members, seg.Spec.Servers = nodesOf(a.Members), nodesOf(a.Servers)
 	for _, k := range a.Admins {
 		seg.Spec.Admins = append(seg.Spec.Admins, ed25519.PublicKey(k))
 	}
@@ -171,4 +166,14 @@ func (a Segment) segment() (consensus.Segment, error) {
 		seg.Spec.AdminNames = a.AdminNames
 	}
 	return seg, seg.Spec.Validate()
+}
+
+func nodesOf(forms []Member) (nodes []consensus.Member) {
+	for _, m := range forms {
+		nodes = append(nodes, consensus.Member{
+			ID: uint64(m.ID), Name: m.Name, NodeKey: ed25519.PublicKey(m.NodeKey), ConsensusKey: ed25519.PublicKey(m.ConsensusKey),
+			PeerAddress: m.PeerAddress, Zone: m.Zone, EngineData: m.EngineData,
+		})
+	}
+	return nodes
 }

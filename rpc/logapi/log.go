@@ -142,10 +142,16 @@ type Segment struct {
 	Identity           Bytes     `json:"identity"`
 	Engine             string    `json:"engine"`
 	// Faults that the engine tolerates: "crash" or "byzantine".
-	Faults  string            `json:"faults"`
-	Params  map[string]string `json:"params"`
-	Members []Member          `json:"members"`
-	Admins  []Bytes           `json:"admins"`
+	Faults string `json:"faults"`
+	// What the segment needs to order, and what it survives, in the engine's words.
+	Needs    string            `json:"needs"`
+	Survives string            `json:"survives"`
+	Params   map[string]string `json:"params"`
+	// The quorums that follow from params; absent for the fault model's quorum of the members.
+	Quorums Quorums  `json:"quorums,omitzero"`
+	Members []Member `json:"members"`
+	Servers []Member `json:"servers"` // log servers
+	Admins  []Bytes  `json:"admins"`
 	// In the order of admins; "" if unnamed.
 	AdminNames []string `json:"adminNames"`
 	Threshold  int      `json:"threshold"`
@@ -159,13 +165,22 @@ type Segment struct {
 	Proof *Bytes `json:"proof"`
 }
 
-// Member is the JSON form of a member.
+// Quorums is the JSON form of a segment's quorums.
+type Quorums struct {
+	Copies      int  `json:"copies,omitempty"`      // number of acceptors that store a write
+	Zones       int  `json:"zones,omitempty"`       // number of zones that they span
+	ServersOnly bool `json:"serversOnly,omitempty"` // only the log servers are acceptors
+	Hosted      bool `json:"hosted,omitempty"`      // another system orders and stores the log
+}
+
+// Member is the JSON form of a member or a log server.
 type Member struct {
 	ID           Quantity          `json:"id"`
 	Name         string            `json:"name"`
 	NodeKey      Bytes             `json:"nodeKey"`
 	ConsensusKey Bytes             `json:"consensusKey"`
 	PeerAddress  string            `json:"peerAddress"`
+	Zone         string            `json:"zone,omitempty"`       // nodes of one zone may fail together
 	EngineData   map[string]string `json:"engineData,omitempty"` // for an engine, by its name
 }
 
@@ -174,7 +189,7 @@ func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
 	segments := api.log.Segments()
 	forms := make([]Segment, len(segments))
 	for i, s := range segments {
-		forms[i] = NewSegment(s)
+		forms[i] = NewSegment(s, api.log.Terms(s.Spec))
 		if i == 0 {
 			continue
 		}
@@ -192,7 +207,7 @@ func (api *logAPI) Segments(ctx context.Context) ([]Segment, error) {
 }
 
 // NewSegment returns the JSON form of a segment, without End and Proof.
-func NewSegment(s consensus.Segment) Segment {
+func NewSegment(s consensus.Segment, terms consensus.Terms) Segment {
 	form := Segment{
 		Network:            s.Network[:],
 		Epoch:              Quantity(s.Epoch),
@@ -204,7 +219,11 @@ func NewSegment(s consensus.Segment) Segment {
 		Engine:             s.Spec.Engine,
 		Faults:             s.Spec.Faults.String(),
 		Params:             s.Spec.Params,
-		Members:            make([]Member, len(s.Spec.Members)),
+		Needs:              terms.Needs,
+		Survives:           terms.Survives,
+		Quorums:            Quorums(s.Spec.Quorums),
+		Members:            newMembers(s.Spec.Members),
+		Servers:            newMembers(s.Spec.Servers),
 		Admins:             make([]Bytes, len(s.Spec.Admins)),
 		AdminNames:         make([]string, len(s.Spec.Admins)),
 		Threshold:          s.Spec.Threshold,
@@ -219,9 +238,6 @@ func NewSegment(s consensus.Segment) Segment {
 	for name, params := range s.Spec.Apps {
 		form.Apps[name] = params
 	}
-	for i, m := range s.Spec.Members {
-		form.Members[i] = newMember(m)
-	}
 	for i, k := range s.Spec.Admins {
 		form.Admins[i], form.AdminNames[i] = Bytes(k), s.Spec.AdminName(k)
 	}
@@ -231,8 +247,16 @@ func NewSegment(s consensus.Segment) Segment {
 	return form
 }
 
+func newMembers(nodes []consensus.Member) []Member {
+	forms := make([]Member, len(nodes))
+	for i, m := range nodes {
+		forms[i] = newMember(m)
+	}
+	return forms
+}
+
 func newMember(m consensus.Member) Member {
-	return Member{Quantity(m.ID), m.Name, Bytes(m.NodeKey), Bytes(m.ConsensusKey), m.PeerAddress, m.EngineData}
+	return Member{Quantity(m.ID), m.Name, Bytes(m.NodeKey), Bytes(m.ConsensusKey), m.PeerAddress, m.Zone, m.EngineData}
 }
 
 // Status is the answer of log_status.
@@ -241,7 +265,9 @@ type Status struct {
 	Epoch     Quantity  `json:"epoch"`
 	Base      Quantity  `json:"base"`
 	Engine    string    `json:"engine"`
-	Role      string    `json:"role"` // of this node: "orders" or "observes"
+	Needs     string    `json:"needs"`    // what the last segment needs to order, in the engine's words
+	Survives  string    `json:"survives"` // the faults that it survives
+	Role      string    `json:"role"`     // of this node: "orders" or "observes"
 	Tail      Quantity  `json:"tail"`
 	Trimmed   Quantity  `json:"trimmed"` // the last trimmed LSN; 0x0: none
 	Applied   Quantity  `json:"applied"` // the last LSN that the chain has applied; without a chain, all applications
@@ -287,17 +313,18 @@ type Loglet struct {
 	Sealed  bool              `json:"sealed"`
 	Leads   bool              `json:"leads"`            // this node proposes what is ordered next
 	Leader  string            `json:"leader,omitempty"` // name of the member that does, as far as this node knows
-	Quorum  Quantity          `json:"quorum"`           // how many of the members it takes to order; 0x0: the node orders alone
 	Members []LogletMember    `json:"members,omitempty"`
 	Problem string            `json:"problem,omitempty"` // why the engine does not order, or the node does not follow
 	Warning string            `json:"warning,omitempty"` // what an operator should look into, such as evidence that a member lies
 	Detail  map[string]string `json:"detail,omitempty"`  // whatever else the engine tells people
 }
 
-// LogletMember is what the asked node knows of a member.
+// LogletMember is what the asked node knows of a member or a log server.
 type LogletMember struct {
 	Member  Quantity `json:"member"` // id
 	Name    string   `json:"name"`
+	Server  bool     `json:"server,omitempty"` // it is a log server
+	Zone    string   `json:"zone,omitempty"`
 	State   string   `json:"state"`            // "present", "disk hangs", "missing" or "unknown"
 	Applied Quantity `json:"applied"`          // its position, as the engine counts it
 	Detail  string   `json:"detail,omitempty"` // for people
@@ -306,13 +333,18 @@ type LogletMember struct {
 func newLoglet(s consensus.LogletStatus, spec consensus.Spec) Loglet {
 	form := Loglet{
 		Engine: s.Engine, Epoch: Quantity(s.Epoch), State: s.State, Tail: Quantity(s.Tail), Sealed: s.Sealed,
-		Leads: s.Leads, Quorum: Quantity(spec.Quorum()), Problem: s.Problem, Warning: s.Warning, Detail: s.Detail,
+		Leads: s.Leads, Problem: s.Problem, Warning: s.Warning, Detail: s.Detail,
 	}
 	if s.Leader != 0 {
 		form.Leader = spec.NameOf(s.Leader)
 	}
+	nodes := spec.Nodes()
 	for _, m := range s.Members {
-		form.Members = append(form.Members, LogletMember{Quantity(m.ID), spec.NameOf(m.ID), m.State, Quantity(m.Applied), m.Detail})
+		one := LogletMember{Member: Quantity(m.ID), Name: spec.NameOf(m.ID), State: m.State, Applied: Quantity(m.Applied), Detail: m.Detail}
+		if place := slices.IndexFunc(nodes, func(n consensus.Member) bool { return n.ID == m.ID }); place >= 0 {
+			one.Server, one.Zone = spec.IsServer(place), nodes[place].Zone
+		}
+		form.Members = append(form.Members, one)
 	}
 	return form
 }
@@ -321,11 +353,14 @@ func newLoglet(s consensus.LogletStatus, spec consensus.Spec) Loglet {
 func (api *logAPI) Status() Status {
 	s, segments := api.log.Status(), api.log.Segments()
 	spec := segments[len(segments)-1].Spec
+	terms := api.log.Terms(spec)
 	form := Status{
 		Network:    s.NetworkID[:],
 		Epoch:      Quantity(s.Epoch),
 		Base:       Quantity(s.Base),
 		Engine:     s.Engine,
+		Needs:      terms.Needs,
+		Survives:   terms.Survives,
 		Role:       s.Role,
 		Tail:       Quantity(s.Tail),
 		Trimmed:    Quantity(s.Trimmed),

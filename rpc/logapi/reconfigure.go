@@ -24,7 +24,7 @@ type Attempt struct {
 	Engine   string   `json:"engine"`
 	// One of preparing, sealing, switching, completing, complete or abandoned.
 	Stage    string    `json:"stage"`
-	Ready    []string  `json:"ready"`    // names of the next members that are ready
+	Ready    []string  `json:"ready"`    // names of the next members and log servers that are ready
 	CaughtUp []string  `json:"caughtUp"` // next members that hold everything below base
 	Base     *Quantity `json:"base"`     // null before the Seal
 	// GapMilliseconds is the time from the Seal to the first item of the new segment on this node;
@@ -96,16 +96,19 @@ func (api *logAPI) Reconfigure(ctx context.Context, request Bytes, signatures []
 // Check is the answer of log_checkRequest.
 type Check struct {
 	Log     *string         `json:"log"`     // why the log cannot order it now; null if it can
-	Members []CheckedMember `json:"members"` // of the next segment
-	Answer  int             `json:"answer"`  // number of members that could get ready now
-	Quorum  int             `json:"quorum"`  // number of members that must get ready
+	Members []CheckedMember `json:"members"` // of the next segment, and then its log servers
+	Answer  int             `json:"answer"`  // number of them that answer
+	Needs   string          `json:"needs"`   // which of them must get ready, in words
+	Enough  bool            `json:"enough"`  // enough of them could get ready now
 }
 
-// CheckedMember is a member of the requested segment.
+// CheckedMember is a member or log server of the requested segment.
 type CheckedMember struct {
 	ID    Quantity `json:"id"`
 	Name  string   `json:"name"`
-	Error *string  `json:"error"` // why it could not get ready now; null: it answers
+	Error *string  `json:"error"` // why it could not get ready now; null: it answers, or is unasked
+	// A new log server, which the node dials only for a signed request.
+	Unasked bool `json:"unasked,omitempty"`
 }
 
 // CheckRequest makes the same checks as log_reconfigure, except for signatures, so that
@@ -120,13 +123,18 @@ func (api *logAPI) CheckRequest(ctx context.Context, request Bytes) (*Check, err
 	if err != nil {
 		return nil, logError(err)
 	}
-	check := &Check{Log: reason(now.Log), Members: make([]CheckedMember, len(now.Members)), Quorum: q.Spec.Quorum()}
+	check := &Check{Log: reason(now.Log), Members: make([]CheckedMember, len(now.Members)), Needs: q.Spec.NeedsToBegin()}
+	var possible consensus.MemberSet
 	for i, m := range now.Members {
-		check.Members[i] = CheckedMember{Quantity(m.ID), m.Name, reason(m.Err)}
+		check.Members[i] = CheckedMember{Quantity(m.ID), m.Name, reason(m.Err), m.Unasked}
 		if m.Err == nil {
+			possible.Add(i)
+		}
+		if m.Err == nil && !m.Unasked {
 			check.Answer++
 		}
 	}
+	check.Enough = q.Spec.MayBegin(possible)
 	return check, nil
 }
 
@@ -153,18 +161,19 @@ type MemberInfo struct {
 	Member
 	Epoch     *Quantity `json:"epoch"`             // the last epoch it knows; null: it does not answer
 	Version   string    `json:"version,omitempty"` // of its program
+	Server    bool      `json:"server,omitempty"`  // it is or was a log server
 	InSegment bool      `json:"inSegment"`
 	Reachable bool      `json:"reachable"`
 	MayStop   bool      `json:"mayStop"`
 	Banned    bool      `json:"banned"`
 }
 
-// Members returns all present and past members with their current status.
+// Members returns all present and past members and log servers with their current status.
 func (api *logAPI) Members(ctx context.Context) []MemberInfo {
 	members := api.log.Members(ctx)
 	forms := make([]MemberInfo, len(members))
 	for i, m := range members {
-		forms[i] = MemberInfo{Member: newMember(m.Member), Version: m.Version, InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
+		forms[i] = MemberInfo{Member: newMember(m.Member), Version: m.Version, Server: m.Server, InSegment: m.InSegment, Reachable: m.Epoch > 0, MayStop: m.MayStop, Banned: m.Banned}
 		if m.Epoch > 0 {
 			forms[i].Epoch = (*Quantity)(&members[i].Epoch)
 		}

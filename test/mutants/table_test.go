@@ -85,10 +85,10 @@ var table = []mutant{
 		test: "TestSequencer",
 	},
 	{
-		id: "consensus-6c", bug: "a Seal is valid with one statement too few",
+		id: "consensus-6c", bug: "a Seal is valid with too few statements",
 		file: "consensus/seal.go",
-		old:  `len(s.Ready) < want {`,
-		new:  `len(s.Ready) < want-1 {`,
+		old:  `if !spec.MayBegin(signers) {`,
+		new:  `if len(s.Ready) == 0 {`,
 		test: "TestReadyQuorum",
 	},
 	{
@@ -179,7 +179,7 @@ var table = []mutant{
 	{
 		id: "consensus-15", bug: "a Seal is valid though the next members do not reach each other",
 		file: "consensus/seal.go",
-		old:  `if !r.Reach.Has(place) {`,
+		old:  `if !r.Reach.Has(place) && spec.Linked(places[i], place) {`,
 		new:  `if !r.Reach.Has(place) && false {`,
 		test: "TestReadyQuorum",
 	},

@@ -14,6 +14,9 @@ import (
 func soloKind() consensus.EngineKind {
 	return consensus.EngineKind{
 		Name: "solo", Faults: consensus.CrashFaults, SingleNode: true,
+		Describe: func(consensus.Spec) consensus.Terms {
+			return consensus.Terms{Needs: "the node that holds the lock", Survives: "a power failure"}
+		},
 		New: func(env consensus.EngineEnv) (consensus.Engine, error) { return soloEngine(env.Now), nil },
 	}
 }

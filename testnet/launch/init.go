@@ -119,6 +119,7 @@ func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, 
 		n.peer = config.PeerAddress{Key: key.Public().(ed25519.PublicKey), Address: m.Address(i, testnet.PortPeer)}
 		n.member = network.Member{
 			Name: name(i), NodeKey: network.HexKey(n.peer.Key), ConsensusKey: network.HexKey(votes.Public().(ed25519.PublicKey)), PeerAddress: n.peer.Address,
+			Zone: m.Zone(i),
 		}
 		if n.member.EngineData, err = catalog.EngineData(catalog.EnginePorts(n.peer.Address)); err != nil {
 			return nil, err
@@ -145,6 +146,7 @@ func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, 
 		return nil, err
 	}
 	c.Engine, c.Members, c.DedupWindow, c.Threshold = m.Engine, members, m.DedupWindow, 1
+	c.Params = m.Params
 	c.Administrators = []network.Administrator{{Name: "admin", Key: network.HexKey(admin.Public().(ed25519.PublicKey))}}
 	c.Add(m.Apps...)
 	if result.NetworkID, err = create(ctx, p, nodes, m, c, file); err != nil {

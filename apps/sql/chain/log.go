@@ -74,12 +74,16 @@ var segmentsTable = &table{
 	schema: "log", name: "segments", key: []int{0}, rows: 10,
 	columns: []column{
 		{"epoch", whole, none}, {"base", whole, none}, {"time", moment, none}, {"engine", text, none}, {"faults", text, none},
-		{"members", whole, none}, {"quorum", whole, none}, {"identity", hexa, none},
+		{"members", whole, none}, {"servers", whole, none}, {"needs", text, none}, {"survives", text, none}, {"identity", hexa, none},
 	},
 	open: func(f *filter) (rows, error) {
 		var all listed
 		for _, s := range f.snapshot.segments() {
-			r := fixedRow{uint64(s.Epoch), uint64(s.Base), nil, s.Spec.Engine, s.Spec.Faults.String(), len(s.Spec.Members), s.Spec.Quorum(), s.Identity[:]}
+			terms := f.chain.Log.Terms(s.Spec)
+			r := fixedRow{
+				uint64(s.Epoch), uint64(s.Base), nil, s.Spec.Engine, s.Spec.Faults.String(),
+				len(s.Spec.Members), len(s.Spec.Servers), terms.Needs, terms.Survives, s.Identity[:],
+			}
 			if s.BaseUnixMilli > 0 {
 				r[2] = milliTime(s.BaseUnixMilli)
 			}
@@ -91,12 +95,22 @@ var segmentsTable = &table{
 
 var membersTable = &table{
 	schema: "log", name: "members", key: []int{0, 1}, rows: 100,
-	columns: []column{{"epoch", whole, none}, {"id", whole, none}, {"name", text, none}, {"node_key", hexa, none}, {"address", text, none}},
+	columns: []column{
+		{"epoch", whole, none}, {"id", whole, none}, {"name", text, none}, {"node_key", hexa, none}, {"address", text, none},
+		{"role", text, none}, {"zone", text, none},
+	},
 	open: func(f *filter) (rows, error) {
 		var all listed
 		for _, s := range f.snapshot.segments() {
-			for _, m := range s.Spec.Members {
-				all = append(all, fixedRow{uint64(s.Epoch), m.ID, m.Name, []byte(m.NodeKey), m.PeerAddress})
+			for place, m := range s.Spec.Nodes() {
+				r := fixedRow{uint64(s.Epoch), m.ID, m.Name, []byte(m.NodeKey), m.PeerAddress, "member", nil}
+				if s.Spec.IsServer(place) {
+					r[5] = "server"
+				}
+				if m.Zone != "" {
+					r[6] = m.Zone
+				}
+				all = append(all, r)
 			}
 		}
 		return &all, nil

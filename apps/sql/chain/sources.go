@@ -70,6 +70,7 @@ type Log interface {
 	Segments() []consensus.Segment
 	Status() consensus.Status
 	Tail(ctx context.Context, c consensus.Consistency) (consensus.LSN, error)
+	Terms(consensus.Spec) consensus.Terms
 }
 
 // An Event is an event of a contract whose ABI this node knows.

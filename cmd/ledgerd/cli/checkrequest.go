@@ -13,7 +13,7 @@ import (
 // Usage of the flags that `log reconfigure` and `log recover propose` have in common.
 const (
 	membersUsage = "`NAMES` of current or former members, such as bank-a,bank-c; or a JSON file: [{\"name\": …, \"nodeKey\": …, \"peerAddress\": …}, …]"
-	addUsage     = "new `MEMBER`, as printed by \"ledgerd keys member\": NAME=KEY@HOST:PORT[,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT]; may be repeated"
+	addUsage     = "new `MEMBER`, as printed by \"ledgerd keys member\": NAME=KEY@HOST:PORT[,zone=ZONE,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT]; may be repeated"
 	adminUsage   = "public `KEY` of an administrator, or NAME=KEY; replaces all earlier administrators; may be repeated"
 )
 
@@ -41,8 +41,8 @@ func (r requestCheck) problems() []string {
 	if r.Log != nil {
 		problems = append(problems, "the log cannot order the request: "+*r.Log)
 	}
-	if r.Answer < r.Quorum {
-		problems = append(problems, fmt.Sprintf("%d of the %d next members answer, but %d must", r.Answer, len(r.Members), r.Quorum))
+	if !r.Enough {
+		problems = append(problems, fmt.Sprintf("%d of the %d next nodes answer, but the switch needs %s", r.Answer, len(r.Members), r.Needs))
 	}
 	return problems
 }
@@ -55,7 +55,9 @@ func (r requestCheck) lines() (lines []request.Line) {
 	for _, m := range r.Members {
 		if m.Error != nil {
 			lines = append(lines, request.Line{About: "not ready", Text: m.Name + ": " + *m.Error})
+		} else if m.Unasked {
+			lines = append(lines, request.Line{About: "not asked", Text: m.Name + ": a new log server is dialled only for a signed request"})
 		}
 	}
-	return append(lines, request.Line{About: "next members", Text: fmt.Sprintf("%d of %d answer now; %d must", r.Answer, len(r.Members), r.Quorum)})
+	return append(lines, request.Line{About: "next nodes", Text: fmt.Sprintf("%d of %d answer now; the switch needs %s", r.Answer, len(r.Members), r.Needs)})
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -23,7 +24,8 @@ import (
 // initFlags are the flags of `ledgerd init`.
 type initFlags struct {
 	dir, genesis, engine, checkpoint string
-	apps, members, admins            []string
+	apps, members, servers, admins   []string
+	params                           []string
 	threshold                        int
 	chainID                          uint64
 	chain, observe, json             bool
@@ -31,6 +33,9 @@ type initFlags struct {
 
 // DefaultChainID is the chain id of `geth --dev` and ganache. Wallets know it as a local chain.
 const DefaultChainID = 1337
+
+// ParamUsage is the usage of --param for a new network.
+const ParamUsage = "parameter of the engine, `NAME=VALUE`; may be repeated"
 
 // defaultAppsAddress is where `init` lets a node serve the applications with an HTTP interface.
 const defaultAppsAddress = "127.0.0.1:8550"
@@ -55,8 +60,10 @@ If the genesis has members, one of them must have the key of this node. So make 
 	flags := cmd.Flags()
 	flags.StringVar(&f.genesis, "genesis", "", "genesis `FILE`; - means stdin")
 	flags.StringVar(&f.engine, "engine", "", "engine of the log's first segment ("+strings.Join(c.Program.Catalog().EngineNames(), ", ")+"); default: as in the genesis file, or local")
+	flags.StringArrayVar(&f.params, "param", nil, ParamUsage)
 	flags.StringSliceVar(&f.apps, "apps", nil, "`NAMES` of applications to add: "+strings.Join(c.optionalApps(), ", "))
 	flags.StringArrayVar(&f.members, "member", nil, "a `MEMBER`, as printed by \"ledgerd keys member\"; may be repeated, in any order")
+	flags.StringArrayVar(&f.servers, "server", nil, "a log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated, in any order")
 	flags.StringArrayVar(&f.admins, "admin", nil, "public `KEY` of an administrator, or NAME=KEY; may be repeated, in any order")
 	flags.IntVar(&f.threshold, "threshold", 1, "how many administrators of --admin must sign a reconfiguration")
 	if c.chain() != nil {
@@ -183,12 +190,16 @@ func (f initFlags) read(cmd *cobra.Command) ([]byte, error) {
 func (f initFlags) apply(catalog specs.Catalog, section *network.Config) error {
 	section.Engine = cmp.Or(f.engine, section.Engine)
 	section.Add(f.apps...)
-	for _, text := range slices.Sorted(slices.Values(f.members)) {
-		m, err := request.ParseMember(catalog, text)
-		if err != nil {
-			return fmt.Errorf("--member: %w", err)
-		}
-		section.Members = append(section.Members, m)
+	params, err := Assignments("param", f.params)
+	if err != nil {
+		return err
+	}
+	section.Params = overlay(section.Params, params)
+	if section.Members, err = appendNodes(catalog, section.Members, f.members); err != nil {
+		return fmt.Errorf("--member: %w", err)
+	}
+	if section.Servers, err = appendNodes(catalog, section.Servers, f.servers); err != nil {
+		return fmt.Errorf("--server: %w", err)
 	}
 	for _, text := range slices.Sorted(slices.Values(f.admins)) {
 		var admin network.Administrator
@@ -198,4 +209,25 @@ func (f initFlags) apply(catalog specs.Catalog, section *network.Config) error {
 		section.Administrators, section.Threshold = append(section.Administrators, admin), f.threshold
 	}
 	return nil
+}
+
+// appendNodes appends the members or log servers of some lines, in sorted order.
+func appendNodes(catalog specs.Catalog, nodes []network.Member, lines []string) ([]network.Member, error) {
+	for _, text := range slices.Sorted(slices.Values(lines)) {
+		m, err := request.ParseMember(catalog, text)
+		if err != nil {
+			return nil, err
+		}
+		nodes = append(nodes, m)
+	}
+	return nodes, nil
+}
+
+// overlay returns the parameters of a file with those of the flags on top. An empty value removes one.
+func overlay(file, flags map[string]string) map[string]string {
+	all := make(map[string]string)
+	maps.Copy(all, file)
+	maps.Copy(all, flags)
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
+	return all
 }

@@ -27,8 +27,8 @@ const memberPort = 9000
 
 // memberFlags are the flags of `ledgerd keys member`.
 type memberFlags struct {
-	home, name, host string
-	port             uint16
+	home, name, host, zone string
+	port                   uint16
 }
 
 func (c Console) keysMember() *cobra.Command {
@@ -49,6 +49,7 @@ consensus.key.`,
 	flags := cmd.Flags()
 	flags.StringVar(&f.name, "name", "", "`NAME` of the member: [a-z0-9-]; default: its name in the genesis, or node.name")
 	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members reach the node")
+	flags.StringVar(&f.zone, "zone", "", "`ZONE` of the member, such as its data centre: [a-z0-9-]; default: its zone in the genesis")
 	flags.Uint16Var(&f.port, "port", 0, "port for the other members; CometBFT uses the next two")
 	homeFlag(cmd, &f.home)
 	return cmd
@@ -88,8 +89,8 @@ func (f memberFlags) member(c Console) (m network.Member, err error) {
 	if m.Name = cmp.Or(f.name, m.Name); m.Name == "" {
 		return m, Usagef("--name is missing: the name of the member, such as bank-e")
 	}
-	m.ID = 0 // the reconfiguration draws one
-	check := consensus.Spec{Engine: network.DefaultEngine, Members: []consensus.Member{{ID: 1, Name: m.Name}}}
+	m.ID, m.Zone = 0, cmp.Or(f.zone, m.Zone) // the reconfiguration draws an id
+	check := consensus.Spec{Engine: network.DefaultEngine, Members: []consensus.Member{{ID: 1, Name: m.Name, Zone: m.Zone}}}
 	if err := check.Validate(); err != nil {
 		return m, usageError{err}
 	}
@@ -128,7 +129,7 @@ func (f memberFlags) configured(c Console, h home.Home, m *network.Member) (map[
 	m.PeerAddress = settings.Peer.Listen
 	known, ok := opts.Genesis.Spec().Member(ed25519.PublicKey(m.NodeKey))
 	if ok {
-		m.Name, m.PeerAddress = known.Name, known.PeerAddress
+		m.Name, m.PeerAddress, m.Zone = known.Name, known.PeerAddress, known.Zone
 	}
 	if m.PeerAddress == "" {
 		return nil, Usagef("peer.listen is not set in %s: a new member needs an address where the other members reach it; set it and restart the node", h.Config())

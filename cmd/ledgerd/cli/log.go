@@ -141,14 +141,15 @@ func (c Console) logStatus() *cobra.Command {
 	return asking(c, &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of the log, its engine and the ledger",
-		Long: `Shows the state of the log on the asked node. If the engine has members, it also shows the leader, the size of a quorum
-and the missing members. For each member, BEHIND is the number of entries that it lacks compared with the most advanced
-member.`,
+		Long: `Shows the state of the log on the asked node, and what the last segment needs and survives. If the engine has members,
+it also shows the leader, and the missing members and log servers. For each member, BEHIND is the number of entries that
+it lacks compared with the most advanced member.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
 	}, logapi.Client.Status, func(w io.Writer, s logapi.Status) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 		fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
 		fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
+		fmt.Fprintf(t, "needs\t%s\nsurvives\t%s\n", s.Needs, s.Survives)
 		fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
 		fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
 		for _, identity := range s.Prepared {
@@ -185,7 +186,7 @@ member.`,
 	})
 }
 
-// printLoglet prints the leader, the size of a quorum, the members' states and the engine's details.
+// printLoglet prints the leader, the nodes' states and the engine's details.
 func printLoglet(w io.Writer, a logapi.Loglet) {
 	if a.Problem != "" {
 		fmt.Fprintf(w, "problem\t%s\n", a.Problem)
@@ -203,11 +204,11 @@ func printLoglet(w io.Writer, a logapi.Loglet) {
 		for _, m := range a.Members {
 			states[m.State] = append(states[m.State], m.Name)
 		}
-		fmt.Fprintf(w, "quorum\t%d of %d", a.Quorum, len(a.Members))
+		var groups []string
 		for _, state := range slices.Sorted(maps.Keys(states)) { // disk hangs, missing, present, unknown
-			fmt.Fprintf(w, "; %s: %s", state, strings.Join(states[state], ", "))
+			groups = append(groups, state+": "+strings.Join(states[state], ", "))
 		}
-		fmt.Fprintln(w)
+		fmt.Fprintf(w, "nodes\t%s\n", strings.Join(groups, "; "))
 	}
 	var details []string
 	for _, about := range slices.Sorted(maps.Keys(a.Detail)) {
@@ -230,18 +231,30 @@ func printMembers(w io.Writer, a logapi.Loglet) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "\nMEMBER\tSTATE\tAPPLIED\tBEHIND\tDETAIL\n")
 	for _, m := range a.Members {
+		name := withZone(m.Name, m.Zone)
 		switch {
 		case m.State != consensus.MemberPresent:
-			fmt.Fprintf(t, "%s\t%s\t-\t-\t-\n", m.Name, m.State)
+			fmt.Fprintf(t, "%s\t%s\t-\t-\t-\n", name, m.State)
+			continue
+		case m.Server: // it applies nothing
+			fmt.Fprintf(t, "%s\tlog server\t-\t-\t%s\n", name, cmp.Or(m.Detail, "-"))
 			continue
 		case m.Name == a.Leader:
 			m.State = "leads"
 		default:
 			m.State = "follows"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\n", m.Name, m.State, m.Applied, first-m.Applied, cmp.Or(m.Detail, "-"))
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\n", name, m.State, m.Applied, first-m.Applied, cmp.Or(m.Detail, "-"))
 	}
 	t.Flush()
+}
+
+// withZone returns "bank-a (east)", or only the name.
+func withZone(name, zone string) string {
+	if zone == "" {
+		return name
+	}
+	return name + " (" + zone + ")"
 }
 
 func (c Console) logSegments() *cobra.Command {
@@ -271,8 +284,9 @@ func (c Console) logMembers() *cobra.Command {
 alone with the local engine may have no members.
 
   orders             the node is a member of the last segment
-  may be turned off  a former member; a quorum of the current members has all earlier entries
-  still needed       a former member; the current members lack entries or do not answer: do not turn it off
+  log server         the node is a log server of the last segment
+  may be turned off  a former member or log server; enough current members have all earlier entries
+  still needed       a former member or log server; the current members lack entries or do not answer
   banned             the node may not connect to the others; includes nodes that never were members
 
 EPOCH is the last epoch that the node knows. "-" means that it does not answer.`,
@@ -285,28 +299,36 @@ EPOCH is the last epoch that the node knows. "-" means that it does not answer.`
 			if m.Epoch != nil {
 				epoch = fmt.Sprint(uint64(*m.Epoch))
 			}
-			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\t%.40s\n", m.Name, epoch, memberState(m), m.PeerAddress, []byte(m.NodeKey), version)
+			fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%x\t%.40s\n", withZone(m.Name, m.Zone), epoch, memberState(m), m.PeerAddress, []byte(m.NodeKey), version)
 		}
 		t.Flush()
 	})
 }
 
-// memberNames lists the members' names.
+// memberNames lists the names of the members and the log servers.
 func memberNames(a logapi.Segment) string {
 	if len(a.Members) == 0 {
 		return "-" // the local engine's node orders alone
 	}
-	names := make([]string, len(a.Members))
-	for i, m := range a.Members {
-		names[i] = m.Name
+	list := func(nodes []logapi.Member) string {
+		names := make([]string, len(nodes))
+		for i, m := range nodes {
+			names[i] = withZone(m.Name, m.Zone)
+		}
+		return strings.Join(names, ", ")
 	}
-	return strings.Join(names, ", ")
+	if len(a.Servers) == 0 {
+		return list(a.Members)
+	}
+	return list(a.Members) + "; log servers: " + list(a.Servers)
 }
 
 func memberState(m logapi.MemberInfo) string {
 	switch {
 	case m.Banned:
 		return "banned"
+	case m.InSegment && m.Server:
+		return "log server"
 	case m.InSegment:
 		return "orders"
 	case m.MayStop:

@@ -38,7 +38,7 @@ type reconfigureFlags struct {
 	engine                        string
 	members                       string
 	remove, replace, add          []string
-	params                        []string
+	addServers, zones, params     []string
 	admins, apps, appParams       []string
 	threshold                     int
 	ban, unban                    []string
@@ -52,7 +52,7 @@ type reconfigureFlags struct {
 
 // shapingFlags describe the change. signingFlags are about its signatures.
 var (
-	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "param", "apps", "app-param", "admin", "threshold", "ban", "unban"}
+	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban"}
 	signingFlags = []string{"key", "sig"}
 )
 
@@ -75,6 +75,9 @@ you may turn off members that have left; ` + "`ledgerd log members`" + ` lists t
 Use the names of members from ` + "`ledgerd log status`" + `. For --add, run ` + "`ledgerd keys member`" + ` on the new member's machine and
 copy its output. If a member has lost its disk, admit it again with --replace NAME.
 
+With another --engine, the old engine's parameters end. The log servers leave if the new engine has none; --add-server NAME
+brings one back later. --dry-run shows all of this, and what the next segment needs and survives.
+
 Administrators of the last segment must sign. If one signature is enough, sign with --key. Otherwise write the request to
 a file with --out. Each administrator signs it with ` + "`ledgerd keys sign`" + `, and one of them sends it with --request and
 --sig.
@@ -87,6 +90,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
   ledgerd log reconfigure --remove bank-b --ban bank-b --key admin.key
   ledgerd log reconfigure --replace bank-c --key admin.key
   ledgerd log reconfigure --engine local --members bank-a --key admin.key --dry-run
+  ledgerd log reconfigure --engine paxos --add-server arbiter=9b1e…@10.0.0.9:9000 --param copies=2 --key admin.key
   ledgerd log reconfigure --apps +kv --out req.json
   ledgerd log reconfigure --request req.json --sig a.json --sig b.json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -104,9 +108,11 @@ continue. If you give several --rpc, the command asks the next node when one sto
 
 	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
 	flags.StringVar(&f.members, "members", "", membersUsage)
-	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member to remove; may be repeated")
+	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member or log server to remove; may be repeated")
 	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine, key or address, the output of \"ledgerd keys member\"; may be repeated")
 	flags.StringArrayVar(&f.add, "add", nil, addUsage)
+	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE], or the NAME of a former one; may be repeated")
+	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; an empty zone removes it; may be repeated")
 	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
 	flags.StringSliceVar(&f.apps, "apps", nil, "applications to add and remove, such as `+NAME,-NAME`")
 	flags.StringArrayVar(&f.appParams, "app-param", nil, "parameter of an application, `APP.NAME=VALUE`, such as ledger.gasLimit=0x3938700; may be repeated")
@@ -272,15 +278,18 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 		}
 		c.Add = append(c.Add, m)
 	}
-	for _, text := range f.params {
-		name, value, ok := strings.Cut(text, "=")
-		if !ok || name == "" {
-			return c, fmt.Errorf("--param %q: want NAME=VALUE", text)
+	for _, text := range f.addServers {
+		m, err := request.ParseReplacement(f.catalog, text)
+		if err != nil {
+			return c, fmt.Errorf("--add-server: %w", err)
 		}
-		if c.Params == nil {
-			c.Params = make(map[string]string)
-		}
-		c.Params[name] = value
+		c.AddServers = append(c.AddServers, m)
+	}
+	if c.Zones, err = Assignments("zone", f.zones); err != nil {
+		return c, err
+	}
+	if c.Params, err = Assignments("param", f.params); err != nil {
+		return c, err
 	}
 	for _, text := range f.admins {
 		var admin network.Administrator
@@ -292,6 +301,24 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 	c.Apps = f.apps
 	c.AppParams, err = f.appParameters()
 	return c, err
+}
+
+// Assignments reads the values of a repeated flag of the form NAME=VALUE. It returns nil for none.
+func Assignments(flag string, texts []string) (values map[string]string, err error) {
+	for _, text := range texts {
+		name, value, ok := strings.Cut(text, "=")
+		if !ok || name == "" {
+			return nil, fmt.Errorf("--%s %q: want NAME=VALUE", flag, text)
+		}
+		if _, twice := values[name]; twice {
+			return nil, fmt.Errorf("--%s %q: another flag sets %s too", flag, text, name)
+		}
+		if values == nil {
+			values = make(map[string]string)
+		}
+		values[name] = value
+	}
+	return values, nil
 }
 
 // appParameters returns the parameters to set, by application.

@@ -36,6 +36,7 @@ type testnetFlags struct {
 	dir      string
 	file     string
 	manifest testnet.Manifest // what the flags say
+	params   []string
 	json     bool
 }
 
@@ -44,6 +45,8 @@ var shape = map[string]func(m, flags *testnet.Manifest){
 	"nodes":        func(m, flags *testnet.Manifest) { m.Nodes = flags.Nodes },
 	"observers":    func(m, flags *testnet.Manifest) { m.Observers = flags.Observers },
 	"engine":       func(m, flags *testnet.Manifest) { m.Engine = flags.Engine },
+	"zones":        func(m, flags *testnet.Manifest) { m.Zones = flags.Zones },
+	"param":        func(m, flags *testnet.Manifest) { m.Params = overlay(m.Params, flags.Params) },
 	"chain":        func(m, flags *testnet.Manifest) { m.Chain = flags.Chain },
 	"chain-id":     func(m, flags *testnet.Manifest) { m.ChainID = flags.ChainID },
 	"base-port":    func(m, flags *testnet.Manifest) { m.BasePort = flags.BasePort },
@@ -69,6 +72,8 @@ func (f *testnetFlags) add(c Console, cmd *cobra.Command) {
 	flags.IntVar(&f.manifest.Nodes, "nodes", d.Nodes, "number of members, which order the log")
 	flags.IntVar(&f.manifest.Observers, "observers", d.Observers, "number of observers, which read the log, serve clients and can become members")
 	flags.StringVar(&f.manifest.Engine, "engine", d.Engine, "engine of the log's first segment: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
+	flags.StringArrayVar(&f.params, "param", nil, ParamUsage)
+	flags.StringSliceVar(&f.manifest.Zones, "zones", nil, "`NAMES` of zones, which the nodes get in turn, such as east,west")
 	flags.IntVar(&f.manifest.BasePort, "base-port", d.BasePort, "HTTP and websocket port of node 0; node i uses the 10 ports from base-port + 10 i on")
 	flags.StringSliceVar(&f.manifest.Apps, "apps", d.Apps, "applications, among "+strings.Join(c.optionalApps(), ", ")+"; \"\" for none")
 	if !d.Chain {
@@ -84,8 +89,11 @@ func (f *testnetFlags) add(c Console, cmd *cobra.Command) {
 // load returns the manifest of the file. Flags override it.
 func (f *testnetFlags) load(c Console, cmd *cobra.Command) (testnet.Manifest, error) {
 	m := c.defaultManifest()
+	var err error
+	if f.manifest.Params, err = Assignments("param", f.params); err != nil {
+		return m, usageError{err}
+	}
 	if f.file != "" {
-		var err error
 		if m, err = testnet.Load(f.file, m); err != nil {
 			return m, usageError{err}
 		}
