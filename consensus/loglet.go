@@ -137,11 +137,20 @@ type Status struct {
 	// Dissent maps the members that claim another history than this node's to the LSN of their last
 	// claim.
 	Dissent map[uint64]LSN
+	// Cuts are the cut links between the nodes of the last segment, as far as this node knows.
+	Cuts []CutLink
 	// Notice says why this node observes a segment that names it as a member; empty otherwise.
 	Notice string
 	// Problem says why the last segment's engine is not running, or why its members do not begin to
 	// order; empty otherwise.
 	Problem string
+}
+
+// A CutLink says that one node of a segment gets no answer from another node on their direct
+// connection. The fields are ids of members or log servers.
+type CutLink struct {
+	From, To uint64
+	Relay    uint64 // carries the frames instead; 0: no node does, perhaps because To is down
 }
 
 // An Engine opens loglets of one kind.

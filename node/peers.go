@@ -190,29 +190,33 @@ func (l sharedLog) Describe(app string, payload []byte, most int) (lines []strin
 // askLeader is the time for which Status waits for the leader's status.
 const askLeader = 500 * time.Millisecond
 
-// Status returns the status of this node. A follower hears only from its leader, so Status asks the
-// leader for the state of the other members. If the leader does not answer, their state is
-// MemberUnknown.
+// Status returns the status of this node, with the cut links. A follower hears only from its leader,
+// so Status asks the leader for the state of the other members. If the leader does not answer, their
+// state is MemberUnknown. An observer has no links, so it reports the cut links that the leader knows.
 func (l sharedLog) Status() consensus.Status {
 	s := l.Log.Status()
+	if l.peers == nil {
+		return s
+	}
+	segments := l.Segments()
+	last := segments[len(segments)-1]
+	s.Cuts = l.peers.node.Cuts(last)
+	observes := s.Role == consensus.Observes.String()
 	unknown := func(m consensus.MemberStatus) bool { return m.State == consensus.MemberUnknown }
-	leader, ok := l.member(s.Loglet.Leader)
-	if !ok || s.Loglet.Leads || l.peers == nil || !slices.ContainsFunc(s.Loglet.Members, unknown) {
+	leader, ok := last.Spec.MemberByID(s.Loglet.Leader)
+	if !ok || s.Loglet.Leads || !observes && !slices.ContainsFunc(s.Loglet.Members, unknown) {
 		return s
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), askLeader)
 	defer cancel()
-	theirs, err := l.peers.all.Status(ctx, leader)
-	if err == nil && theirs.Epoch == s.Epoch && len(theirs.Loglet.Members) == len(s.Loglet.Members) {
+	switch theirs, err := l.peers.all.Status(ctx, leader); {
+	case err != nil || theirs.Epoch != s.Epoch:
+	case observes:
+		s.Cuts = theirs.Cuts
+	case len(theirs.Loglet.Members) == len(s.Loglet.Members):
 		s.Loglet.Members = theirs.Loglet.Members
 	}
 	return s
-}
-
-// member returns the member of the newest segment with an id.
-func (l sharedLog) member(id uint64) (consensus.Member, bool) {
-	segments := l.Segments()
-	return segments[len(segments)-1].Spec.MemberByID(id)
 }
 
 // lastSpec returns the spec of the newest segment.

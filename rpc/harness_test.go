@@ -363,6 +363,7 @@ func (l fakeLog) Status() logconsensus.Status {
 	return logconsensus.Status{
 		Epoch: 2, Base: 5, Engine: "raft", Role: "orders", Tail: tail, Trimmed: fakeTrimmed,
 		Prepared: []logconsensus.Digest{{1, 2}}, Dissent: map[uint64]logconsensus.LSN{9: 17, 3: 16},
+		Cuts: []logconsensus.CutLink{{From: 3, To: 9, Relay: 4}, {From: 9, To: 3}},
 	}
 }
 

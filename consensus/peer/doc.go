@@ -85,6 +85,9 @@
 //     accept records from others.
 //  9. A fetched snapshot is a file with the SHA-256 that a node offered. Its bytes may come from
 //     several nodes.
+//  10. A connection has at most one relay, and TLS runs from end to end. So invariants 1 and 2 hold
+//     on a circuit too. A relay connects only two nodes of one epoch with crash faults, at an
+//     address from that epoch's spec.
 //
 // # Threats
 //
@@ -94,6 +97,11 @@
 // record. It cannot speak for another member, or in an epoch of which it is not a member. A
 // sentinel in a peer's error describes that peer's log, not this node's: ErrCorrupt from a peer is
 // no reason to stop.
+//
+// A relay can drop or delay a circuit's bytes, and can attract circuits by false reports. It can
+// neither read nor forge the bytes, so a log server that relays learns no application data. Nothing
+// detects a relay that is slow on purpose, so epochs whose nodes may lie have no relays.
+// Reports are not verified: a node can make Cuts name its own links falsely.
 //
 // A stranger gets no further than the TLS handshake, whose time (DialTimeout) and number are
 // bounded. A dialler greets in the first message of TLS (package gate, in the list of protocols).
@@ -136,4 +144,22 @@
 // The pause doubles up to a second, with jitter. It ends early if the other node connects first.
 // Frames that have waited longer than MaxQueueAge are dropped, because the engine has sent newer
 // ones since.
+//
+// # Cut links
+//
+// Two nodes may lose each other while a third node reaches both. In an epoch with crash faults, the
+// third node relays (relay.go, ADR 020):
+//
+//	report   Each node tells its peers which nodes it reaches directly, in its answers to pings.
+//	         It sends the list only after a change.
+//	cut      A link is cut after three ping intervals without an answer. The node keeps trying
+//	         the direct connection.
+//	relay    The node asks a peer that reports the far end for a circuit, and makes its usual TLS
+//	         connection through it. Frames, new calls and new tunnels now take that way.
+//	hang up  When the direct stream times out too, the node closes its direct calls and tunnels to
+//	         the far end, so that their users dial again.
+//	heal     The first direct answer brings the frames back. Open tunnels keep their way.
+//
+// No node reports a dead peer, so no circuit is tried for it. Observers have no links, and so no
+// relays: they ask another member.
 package peer

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"math/big"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -62,8 +63,8 @@ func newCertificate(network consensus.NetworkID, key ed25519.PrivateKey, version
 // and network, and be within its dates. Its own signature and issuer are ignored. A versionError
 // comes with the key.
 func (n *Node) peerKey(state tls.ConnectionState) (publicKey, error) {
-	if p := state.NegotiatedProtocol; state.Version != tls.VersionTLS13 || p != "h2" && p != streamProtocol && p != tunnelProtocol {
-		return publicKey{}, fmt.Errorf("speaks %s and %q, want TLS 1.3 and h2, %s or %s", tls.VersionName(state.Version), p, streamProtocol, tunnelProtocol)
+	if p := state.NegotiatedProtocol; state.Version != tls.VersionTLS13 || !slices.Contains(protocols(), p) {
+		return publicKey{}, fmt.Errorf("speaks %s and %q, want TLS 1.3 and one of %q", tls.VersionName(state.Version), p, protocols())
 	}
 	if len(state.PeerCertificates) != 1 {
 		return publicKey{}, fmt.Errorf("shows %d certificates, want one", len(state.PeerCertificates))

@@ -69,6 +69,16 @@ func (n *Node) logPeer(m consensus.Member) (*logPeer, error) {
 	return p, nil
 }
 
+// closeIdleCalls closes the unused connections to a node's log service, so that the next call dials.
+func (n *Node) closeIdleCalls(key publicKey) {
+	n.mu.RLock()
+	p := n.mu.logs[key]
+	n.mu.RUnlock()
+	if p != nil {
+		p.transport.CloseIdleConnections()
+	}
+}
+
 // candidates returns the nodes to ask, best first: the hint, the node that answered last, the
 // others.
 func (c *LogClient) candidates(hint uint64) []consensus.Member {

@@ -340,6 +340,9 @@ func (s logService) Status(ctx context.Context, _ *connect.Request[peerpb.Status
 	var status consensus.Status
 	err := s.node.use(ctx, func(_ context.Context, log Log) error {
 		status = log.Status()
+		if chain := log.Segments(); len(chain) > 0 {
+			status.Cuts = append(status.Cuts, s.node.Cuts(chain[len(chain)-1])...)
+		}
 		return nil
 	})
 	if err != nil {
@@ -356,6 +359,9 @@ func encodeStatus(s consensus.Status) *peerpb.StatusResponse {
 	}
 	for _, identity := range s.Prepared {
 		out.Prepared = append(out.Prepared, identity[:])
+	}
+	for _, c := range s.Cuts {
+		out.Cuts = append(out.Cuts, &peerpb.CutLink{From: c.From, To: c.To, Relay: c.Relay})
 	}
 	for member, lsn := range s.Dissent {
 		if out.Dissent == nil {
@@ -404,6 +410,9 @@ func decodeStatus(in *peerpb.StatusResponse) (consensus.Status, error) {
 			return consensus.Status{}, fmt.Errorf("%w: epoch identity of %d bytes", consensus.ErrInvalid, len(identity))
 		}
 		s.Prepared = append(s.Prepared, consensus.Digest(identity))
+	}
+	for _, c := range in.GetCuts() {
+		s.Cuts = append(s.Cuts, consensus.CutLink{From: c.GetFrom(), To: c.GetTo(), Relay: c.GetRelay()})
 	}
 	for member, lsn := range in.GetDissent() {
 		if s.Dissent == nil {

@@ -24,6 +24,9 @@ type metrics struct {
 	refused   prometheus.Counter
 
 	sentFrames, receivedFrames, sentBytes, receivedBytes prometheus.Counter
+
+	relayedLinks              prometheus.Gauge
+	relayedFrames, relayBytes prometheus.Counter
 }
 
 // newMetrics registers the collectors. Nodes with the same registerer share their collectors.
@@ -35,9 +38,21 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		sentFrames: frames.WithLabelValues("sent"), receivedFrames: frames.WithLabelValues("received"),
 		sentBytes: bytes.WithLabelValues("sent"), receivedBytes: bytes.WithLabelValues("received"),
 		drops:     set.Counters("dropped_frames_total", "Engine frames that were not carried, by reason.", "reason"),
-		connected: set.Gauge("connected", "Members to which this node has a stream for frames."),
+		connected: set.Gauge("connected", "Nodes to which this node has a direct stream for frames."),
 		refused:   set.Counter("refused_total", "Handshakes refused: strangers, other networks, wrong certificates."),
+
+		relayedLinks:  set.Gauge("relayed_links", "Nodes to which this node has a stream for frames through a relay."),
+		relayedFrames: set.Counter("relayed_frames_total", "Engine frames that this node has sent through a relay."),
+		relayBytes:    set.Counter("relay_bytes_total", "Bytes that this node has relayed between other nodes."),
 	}, set.Err()
+}
+
+func (m *metrics) sent(frames, bytes int, relayed bool) {
+	m.sentFrames.Add(float64(frames))
+	m.sentBytes.Add(float64(bytes))
+	if relayed {
+		m.relayedFrames.Add(float64(frames))
+	}
 }
 
 func (m *metrics) dropped(reason string, frames int) {

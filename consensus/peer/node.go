@@ -53,11 +53,12 @@ type Options struct {
 	// A node pings a connection on which it has received nothing for PingInterval, and closes it if
 	// there is no answer within PingTimeout. Links, which carry frames, have shorter times. After a
 	// partition an engine then gets a new connection, instead of waiting for TCP's retransmissions,
-	// whose pauses double.
+	// whose pauses double. A link is pinged always, and tries a relay after three intervals
+	// without an answer.
 	PingInterval     time.Duration // default 10 s
 	PingTimeout      time.Duration // default 5 s
-	LinkPingInterval time.Duration // default 1 s
-	LinkPingTimeout  time.Duration // default 2 s
+	LinkPingInterval time.Duration // default 250 ms
+	LinkPingTimeout  time.Duration // default 2.75 s
 
 	DialTimeout time.Duration // of a TCP connect, and of a TLS handshake; default 3 s
 	CallTimeout time.Duration // of a LogClient's call to a member, except Follow; default 10 s
@@ -83,8 +84,8 @@ func (o *Options) ensureDefaults() {
 	o.MaxQueueAge = cmp.Or(o.MaxQueueAge, 2*time.Second)
 	o.PingInterval = cmp.Or(o.PingInterval, 10*time.Second)
 	o.PingTimeout = cmp.Or(o.PingTimeout, 5*time.Second)
-	o.LinkPingInterval = cmp.Or(o.LinkPingInterval, time.Second)
-	o.LinkPingTimeout = cmp.Or(o.LinkPingTimeout, 2*time.Second)
+	o.LinkPingInterval = cmp.Or(o.LinkPingInterval, 250*time.Millisecond)
+	o.LinkPingTimeout = cmp.Or(o.LinkPingTimeout, 2750*time.Millisecond)
 	o.DialTimeout = cmp.Or(o.DialTimeout, 3*time.Second)
 	o.CallTimeout = cmp.Or(o.CallTimeout, 10*time.Second)
 }
@@ -159,6 +160,7 @@ type Node struct {
 	snapshots slot[SnapshotSource] // served by the log service
 	witness   slot[Witness]        // served by the log service
 	tunnels   slot[TunnelServer]
+	routes    signal // of changes to the meshes, to a link's paths, or to a peer's routes
 
 	warned       atomic.Int64 // Unix nanoseconds of the last warning about a stranger
 	otherVersion sync.Map     // has the keys of the peers whose other version was logged
@@ -265,7 +267,7 @@ func (n *Node) newServer() *http.Server {
 		Handler:           n.guard(mux),
 		TLSConfig:         n.serverTLS(),
 		Protocols:         only2,
-		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){streamProtocol: n.serveStream, tunnelProtocol: n.serveTunnel},
+		TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){streamProtocol: n.serveStream, tunnelProtocol: n.serveTunnel, relayProtocol: n.serveRelay},
 		ReadHeaderTimeout: n.opts.DialTimeout, // of the handshake too
 		MaxHeaderBytes:    16 << 10,
 		HTTP2: &http.HTTP2Config{
@@ -280,6 +282,9 @@ func (n *Node) newServer() *http.Server {
 	}
 }
 
+// protocols returns the protocols that a listener offers (ALPN).
+func protocols() []string { return []string{"h2", streamProtocol, tunnelProtocol, relayProtocol} }
+
 // serverTLS refuses strangers in the handshake. It checks first whether the dialler wanted this
 // node, before it looks at any key. A dialler of another version gets as far as the certificates,
 // so that both sides learn the reason.
@@ -288,7 +293,7 @@ func (n *Node) serverTLS() *tls.Config {
 		MinVersion:             tls.VersionTLS13,
 		Certificates:           []tls.Certificate{n.cert},
 		ClientAuth:             tls.RequireAnyClientCert, // VerifyConnection decides
-		NextProtos:             []string{"h2", streamProtocol, tunnelProtocol},
+		NextProtos:             protocols(),
 		SessionTicketsDisabled: true, // each connection proves its key again
 
 		DynamicRecordSizingDisabled: true, // a message in one record
@@ -427,7 +432,7 @@ func (n *Node) newTransport(key publicKey, address func() string, ping, dead tim
 		},
 	}
 	t.DialTLSContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-		c, err := n.dialTLS(ctx, address(), key, "h2")
+		c, err := n.dialTLS(ctx, n.target(place{key, address()}), "h2")
 		if err != nil {
 			return nil, err
 		}
@@ -436,13 +441,19 @@ func (n *Node) newTransport(key publicKey, address func() string, ping, dead tim
 	return t
 }
 
-// dialTLS connects to the node with a key. It believes that the node has another version only after
+// dialTLS connects to a node. It believes that the node has another version only after
 // the handshake, which proves the key.
-func (n *Node) dialTLS(ctx context.Context, address string, key publicKey, protocol string) (*tls.Conn, error) {
-	raw, err := n.dial(ctx, address, key)
+func (n *Node) dialTLS(ctx context.Context, to target, protocol string) (_ *tls.Conn, err error) {
+	var raw net.Conn
+	if to.relay == nil {
+		raw, err = n.dial(ctx, to.place, protocol)
+	} else {
+		raw, err = n.dialCircuit(ctx, to)
+	}
 	if err != nil {
 		return nil, err
 	}
+	key := to.key
 	c := tls.Client(raw, n.clientTLS(key, protocol))
 	_ = c.SetDeadline(time.Now().Add(n.opts.DialTimeout))
 	if err = c.HandshakeContext(ctx); err == nil {
@@ -458,7 +469,7 @@ func (n *Node) dialTLS(ctx context.Context, address string, key publicKey, proto
 	return c, c.SetDeadline(time.Time{})
 }
 
-func (n *Node) dial(ctx context.Context, address string, key publicKey) (net.Conn, error) {
+func (n *Node) dial(ctx context.Context, to place, protocol string) (net.Conn, error) {
 	if !n.begin() {
 		return nil, fmt.Errorf("dial peer: %w", consensus.ErrClosed)
 	}
@@ -467,12 +478,12 @@ func (n *Node) dial(ctx context.Context, address string, key publicKey) (net.Con
 	defer cancel()
 	ctx, stop := wait.Until(ctx, n.closing)
 	defer stop()
-	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	raw, err := new(net.Dialer).DialContext(ctx, "tcp", to.address)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotServing, err)
 	}
-	c := &conn{Conn: raw, set: &n.conns}
-	c.key.Store(&key)
+	c := &conn{Conn: raw, set: &n.conns, dialled: to, protocol: protocol}
+	c.key.Store(&to.key)
 	if !n.conns.add(c) {
 		return nil, fmt.Errorf("dial peer: %w", consensus.ErrClosed)
 	}
@@ -580,6 +591,26 @@ func (n *Node) guard(next http.Handler) http.Handler {
 	})
 }
 
+// serveConn is guard for a connection with a protocol of its own. If the caller loses its right, the
+// connection is closed and ctx ends.
+func (n *Node) serveConn(c *tls.Conn, allowed func(Rights) bool, serve func(ctx context.Context, caller *session)) {
+	key, err := n.peerKey(c.ConnectionState())
+	if err != nil {
+		panic(fmt.Sprintf("peer: %s on a connection that should not be: %v", c.ConnectionState().NegotiatedProtocol, err))
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
+	s := &session{key: key, allowed: allowed, cancel: cancel}
+	if !n.enter(s) {
+		return
+	}
+	defer n.leave(s)
+	if s.refresh(n.opts.Roster.Rights(key[:])) {
+		serve(ctx, s)
+	}
+}
+
 // mayOrder reports whether rights suffice to send frames.
 func mayOrder(r Rights) bool { return len(r.order) > 0 }
 
@@ -633,6 +664,9 @@ type conn struct {
 	set   *conns
 	visit *gate.Visit               // of an accepted connection; nil if it was dialled
 	key   atomic.Pointer[publicKey] // nil until the handshake has proved it
+
+	dialled  place  // zero for an accepted connection
+	protocol string // for which it was dialled
 }
 
 func (c *conn) Close() error {

@@ -83,6 +83,10 @@ func (c *cluster) listen(t testing.TB, id uint64, address string) *Node {
 	return node
 }
 
+func (c *cluster) target(id uint64) target {
+	return target{place: place{publicKey(publicOf(id)), c.nodes[id].Addr().String()}}
+}
+
 func (c *cluster) members() []consensus.Member { return c.seg.Spec.Members }
 
 // An inbox holds delivered frames, and never blocks.
@@ -294,9 +298,9 @@ func TestDeadPeerIsNoticed(t *testing.T) {
 	_, in := c.join(t, 2, c.seg)
 	reach(t, sender, 2, in, "before")
 	p := proxies[c.members()[1].PeerAddress]
-	p.cut(true)
+	p.cut(dropBoth)
 	testenv.Eventually(t, "a silent connection is given up", func() bool { return !c.nodes[1].Links()[0].Connected })
-	p.cut(false)
+	p.cut(0)
 	reach(t, sender, 2, in, "after")
 }
 
@@ -378,7 +382,7 @@ type raw struct {
 // raw opens a stream to a node with the key of another.
 func (c *cluster) raw(t *testing.T, from, to uint64) raw {
 	t.Helper()
-	s, err := c.nodes[from].openStream(t.Context(), c.nodes[to].Addr().String(), publicKey(publicOf(to)))
+	s, err := c.nodes[from].openStream(t.Context(), c.target(to))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = s.NetConn().Close() })
 	return raw{c.seg, s}
@@ -396,9 +400,11 @@ func (r raw) send(t *testing.T, frames *peerpb.Frames) {
 func (r raw) end(t *testing.T) error {
 	t.Helper()
 	require.NoError(t, r.stream.SetReadDeadline(time.Now().Add(testenv.Timeout)))
-	err := r.stream.await()
-	require.Error(t, err)
-	return err
+	for {
+		if err := r.stream.await(); err != nil {
+			return err
+		}
+	}
 }
 
 // TestForeignFrames: frames for other engines, or with a false sender, do not reach the engine.
@@ -582,80 +588,5 @@ func TestConcurrentClose(t *testing.T) {
 			}
 		}
 		wait.Wait()
-	}
-}
-
-// A proxy passes bytes on, until it is cut: then it swallows them and keeps the connections open.
-type proxy struct {
-	listener net.Listener
-	mu       struct {
-		sync.Mutex
-		down  bool
-		conns []net.Conn
-	}
-}
-
-func newProxy(t *testing.T, target string) *proxy {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	p := &proxy{listener: listener}
-	var wait sync.WaitGroup
-	wait.Go(func() {
-		for {
-			in, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			out, err := net.Dial("tcp", target)
-			if err != nil {
-				_ = in.Close()
-				continue
-			}
-			p.mu.Lock()
-			p.mu.conns = append(p.mu.conns, in, out)
-			p.mu.Unlock()
-			wait.Go(func() { p.pump(out, in) })
-			wait.Go(func() { p.pump(in, out) })
-		}
-	})
-	t.Cleanup(func() {
-		_ = listener.Close()
-		p.mu.Lock()
-		for _, c := range p.mu.conns {
-			_ = c.Close()
-		}
-		p.mu.Unlock()
-		wait.Wait()
-	})
-	return p
-}
-
-func (p *proxy) address() string { return p.listener.Addr().String() }
-
-func (p *proxy) cut(down bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.mu.down = down
-}
-
-// pump remembers for each connection whether it was ever cut: what has a hole stays silent.
-func (p *proxy) pump(dst, src net.Conn) {
-	buf := make([]byte, 32<<10)
-	silent := false
-	for {
-		n, err := src.Read(buf)
-		p.mu.Lock()
-		silent = silent || p.mu.down
-		p.mu.Unlock()
-		if err != nil {
-			_ = dst.Close()
-			return
-		}
-		if !silent {
-			if _, err := dst.Write(buf[:n]); err != nil {
-				_ = src.Close()
-				return
-			}
-		}
 	}
 }

@@ -376,7 +376,7 @@ func TestRights(t *testing.T) {
 			require.NoError(t, err)
 			require.False(t, follow.Receive())
 			verdict(test.read, follow.Err())
-			carry, err := c.nodes[1].openStream(ctx, c.nodes[2].Addr().String(), publicKey(publicOf(2)))
+			carry, err := c.nodes[1].openStream(ctx, c.target(2))
 			if test.carry {
 				require.NoError(t, err)
 				require.NoError(t, carry.NetConn().Close())

@@ -27,7 +27,11 @@ import (
 //	dialler   0 bytes        ping, also at the start
 //	          Frames         the frames that were waiting
 //	listener  0 bytes        the answer to a ping
-//	          Ended          the reason why it ends the connection; the last message
+//	          Reply.Routes   the same, if the listener's routes have changed; also the first answer
+//	          Reply.Ended    the reason why it ends the connection; the last message
+//
+// A ping may wait behind many frames on a slow connection. So the listener also answers unasked
+// while bytes arrive, and a slow link does not look cut.
 const streamProtocol = "ledgerd-frames/1"
 
 // A stream is one end of a connection that carries frames. One goroutine may send while another
@@ -37,6 +41,8 @@ type stream struct {
 	in       *bufio.Reader
 	out      []byte // the last message that was sent, reused
 	received []byte // the last message that was received, reused
+
+	routes *peerpb.Routes // the last ones that the listener has reported
 }
 
 // maxReused bounds the memory that a stream keeps between messages.
@@ -85,8 +91,8 @@ func (s *stream) receive(most int) ([]byte, error) {
 }
 
 // openStream connects to a node and returns after its first answer.
-func (n *Node) openStream(ctx context.Context, address string, key publicKey) (*stream, error) {
-	c, err := n.dialTLS(ctx, address, key, streamProtocol)
+func (n *Node) openStream(ctx context.Context, to target) (*stream, error) {
+	c, err := n.dialTLS(ctx, to, streamProtocol)
 	if err != nil {
 		return nil, err
 	}
@@ -111,19 +117,66 @@ func (n *Node) openStream(ctx context.Context, address string, key publicKey) (*
 
 // await returns after the next answer to a ping, or why the listener has ended the connection.
 func (s *stream) await() error {
-	m, err := s.receive(maxEndedBytes)
+	m, err := s.receive(maxReplyBytes)
 	if err != nil || len(m) == 0 {
 		return err
 	}
-	var ended peerpb.Ended
-	if err := proto.Unmarshal(m, &ended); err != nil {
+	var reply peerpb.Reply
+	if err := proto.Unmarshal(m, &reply); err != nil {
 		return fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
+	}
+	ended := reply.GetEnded()
+	if ended == nil {
+		s.routes = reply.GetRoutes()
+		return nil
 	}
 	return &remoteError{text: ended.GetReason(), kinds: kindsOf(ended.GetFailure(), ended.GetReason())}
 }
 
-// maxEndedBytes bounds the reason for an end.
-const maxEndedBytes = 64 << 10
+// maxReplyBytes covers the reason for an end, and the routes to the nodes of several epochs.
+const maxReplyBytes = 256 << 10
+
+// A tap reports the size of each successful read.
+type tap struct {
+	io.Reader
+	read func(bytes int)
+}
+
+func (t tap) Read(p []byte) (int, error) {
+	n, err := t.Reader.Read(p)
+	if n > 0 {
+		t.read(n)
+	}
+	return n, err
+}
+
+// An answerer answers the pings of one stream.
+type answerer struct {
+	node   *Node
+	stream *stream
+	last   time.Time       // of the last answer
+	routes *peerpb.Routes  // as the dialler knows them
+	fresh  <-chan struct{} // open until the node's routes change; nil before the first answer
+}
+
+func (a *answerer) answer() error {
+	a.last = time.Now()
+	if fresh := a.node.routes.changed(); fresh != a.fresh {
+		a.fresh = fresh
+		if routes := a.node.ownRoutes(); !proto.Equal(routes, a.routes) {
+			a.routes = routes
+			return a.stream.send(&peerpb.Reply{Routes: routes})
+		}
+	}
+	return a.stream.send(nil)
+}
+
+// arrived answers unasked if the next ping is late.
+func (a *answerer) arrived(int) {
+	if time.Since(a.last) > a.node.opts.LinkPingInterval*3/2 {
+		_ = a.answer() // the next read or answer fails too
+	}
+}
 
 // serveStream receives a peer's frames until either side ends the connection.
 func (n *Node) serveStream(_ *http.Server, c *tls.Conn, _ http.Handler) {
@@ -149,6 +202,8 @@ func (n *Node) serveStream(_ *http.Server, c *tls.Conn, _ http.Handler) {
 }
 
 func (n *Node) receiveFrames(s *stream, served *session) error {
+	a := &answerer{node: n, stream: s, last: time.Now()}
+	s.in.Reset(tap{s.Conn, a.arrived})
 	for {
 		// A dialler pings, so silence means that it is gone. The rights are checked after the
 		// deadline is set, because session.end stores the rights and then ends the read.
@@ -165,7 +220,7 @@ func (n *Node) receiveFrames(s *stream, served *session) error {
 		case err != nil:
 			return err
 		case len(m) == 0:
-			if err := s.send(nil); err != nil {
+			if err := a.answer(); err != nil {
 				return err
 			}
 			continue
@@ -187,7 +242,7 @@ func (n *Node) receiveFrames(s *stream, served *session) error {
 func (s *stream) end(err error) {
 	failure, _ := failureOf(err)
 	_ = s.SetDeadline(time.Now().Add(goodbye))
-	if s.send(&peerpb.Ended{Failure: failure, Reason: toWire(err).Message()}) == nil && s.CloseWrite() == nil {
+	if s.send(&peerpb.Reply{Ended: &peerpb.Ended{Failure: failure, Reason: toWire(err).Message()}}) == nil && s.CloseWrite() == nil {
 		_, _ = io.Copy(io.Discard, s.NetConn())
 	}
 }

@@ -33,7 +33,7 @@ func (n *Node) Tunnel(ctx context.Context, to consensus.Member, app string) (net
 	if !ok {
 		return nil, fmt.Errorf("%w: %v has no node key", ErrNotServing, to)
 	}
-	c, err := n.dialTLS(ctx, n.opts.Resolve(to), key, tunnelProtocol)
+	c, err := n.dialTLS(ctx, n.target(place{key, n.opts.Resolve(to)}), tunnelProtocol)
 	if err != nil {
 		return nil, err
 	}
@@ -46,33 +46,21 @@ func (n *Node) Tunnel(ctx context.Context, to consensus.Member, app string) (net
 
 // serveTunnel serves a tunnel until either side ends it, or the dialler loses its right to read.
 func (n *Node) serveTunnel(_ *http.Server, c *tls.Conn, _ http.Handler) {
-	key, err := n.peerKey(c.ConnectionState())
-	if err != nil {
-		panic(fmt.Sprintf("peer: a tunnel on a connection that should not be: %v", err))
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	s := &session{key: key, allowed: func(r Rights) bool { return r.read }, cancel: cancel}
-	if !n.enter(s) {
-		return
-	}
-	defer n.leave(s)
-	if !s.refresh(n.opts.Roster.Rights(key[:])) {
-		return
-	}
-	_ = n.tunnels.use(ctx, func(ctx context.Context, serve TunnelServer) error { // the dialler sees the end
-		defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
-		_ = c.SetDeadline(time.Now().Add(n.opts.DialTimeout))
-		var length [1]byte
-		if _, err := io.ReadFull(c, length[:]); err != nil {
-			return err
-		}
-		app := make([]byte, length[0])
-		if _, err := io.ReadFull(c, app); err != nil {
-			return err
-		}
-		_ = c.SetDeadline(time.Time{})
-		serve(ctx, string(app), key[:], c)
-		return nil
+	n.serveConn(c, func(r Rights) bool { return r.read }, func(ctx context.Context, caller *session) {
+		_ = n.tunnels.use(ctx, func(ctx context.Context, serve TunnelServer) error { // the dialler sees the end
+			defer context.AfterFunc(ctx, func() { _ = c.NetConn().Close() })()
+			_ = c.SetDeadline(time.Now().Add(n.opts.DialTimeout))
+			var length [1]byte
+			if _, err := io.ReadFull(c, length[:]); err != nil {
+				return err
+			}
+			app := make([]byte, length[0])
+			if _, err := io.ReadFull(c, app); err != nil {
+				return err
+			}
+			_ = c.SetDeadline(time.Time{})
+			serve(ctx, string(app), caller.key[:], c)
+			return nil
+		})
 	})
 }

@@ -283,6 +283,8 @@ type Status struct {
 	// Dissent are the members that claim a different history than this node, with the LSN of their
 	// last claim.
 	Dissent []Dissent `json:"dissent,omitempty"`
+	// Cuts are the cut links between the segment's nodes, as far as this node knows.
+	Cuts []CutLink `json:"cuts,omitempty"`
 	// Why this node only observes a segment of which it is a member.
 	Notice  string `json:"notice,omitempty"`
 	Problem string `json:"problem,omitempty"`
@@ -302,6 +304,14 @@ type Dissent struct {
 	Member Quantity `json:"member"` // id
 	Name   string   `json:"name"`
 	LSN    Quantity `json:"lsn"`
+}
+
+// CutLink says that one node gets no answer from another node on their direct connection. The
+// fields are names of members or log servers.
+type CutLink struct {
+	From  string `json:"from"`
+	To    string `json:"to"`
+	Relay string `json:"relay,omitempty"` // carries the frames instead; absent if no node does
 }
 
 // Loglet is the state of the engine on this node.
@@ -389,6 +399,13 @@ func (api *logAPI) Status() Status {
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.Dissent)) {
 		form.Dissent = append(form.Dissent, Dissent{Quantity(id), spec.NameOf(id), Quantity(s.Dissent[id])})
+	}
+	for _, c := range s.Cuts {
+		cut := CutLink{From: spec.NameOf(c.From), To: spec.NameOf(c.To)}
+		if c.Relay != 0 {
+			cut.Relay = spec.NameOf(c.Relay)
+		}
+		form.Cuts = append(form.Cuts, cut)
 	}
 	return form
 }

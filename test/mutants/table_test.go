@@ -495,14 +495,14 @@ var table = []mutant{
 	},
 	{
 		id: "peer-2", bug: "a member may send frames in the name of another",
-		file: "consensus/peer/link.go",
-		old:  `case c.members[f.GetFrom()] != key:`,
+		file: "consensus/peer/channel.go",
+		old:  `case c.keys[f.GetFrom()] != key:`,
 		new:  `case false:`,
 		test: "TestForeignFrames",
 	},
 	{
 		id: "peer-2b", bug: "a member whose right to order is gone still reaches the engine",
-		file: "consensus/peer/link.go",
+		file: "consensus/peer/channel.go",
 		old:  `case !rights.orders(identity):`,
 		new:  `case false:`,
 		test: "TestForeignFrames",
@@ -576,5 +576,19 @@ var table = []mutant{
 		old:  `if got == f.info.SHA256 {`,
 		new:  `if true {`,
 		test: "TestRottenSnapshot",
+	},
+	{
+		id: "peer-10", bug: "nodes that may lie relay for each other",
+		file: "consensus/peer/channel.go",
+		old:  `if seg.Spec.Faults == consensus.CrashFaults {`,
+		new:  `if true {`,
+		test: "TestByzantineSegmentHasNoRelay",
+	},
+	{
+		id: "peer-10b", bug: "a relay serves a node of another epoch",
+		file: "consensus/peer/relay.go",
+		old:  ` && caller.rights.Load().orders(m.identity) {`,
+		new:  ` {`,
+		test: "TestRelayRefuses",
 	},
 }

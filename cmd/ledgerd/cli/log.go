@@ -177,6 +177,7 @@ it lacks compared with the most advanced member.`,
 		for _, d := range s.Dissent {
 			fmt.Fprintf(t, "dissent\t%s claims another history at lsn %d\n", d.Name, d.LSN)
 		}
+		printCuts(t, s.Cuts)
 		if s.Problem != "" {
 			fmt.Fprintf(t, "problem\t%s\n", s.Problem)
 		}
@@ -184,6 +185,23 @@ it lacks compared with the most advanced member.`,
 		t.Flush()
 		printMembers(w, s.Loglet)
 	})
+}
+
+// printCuts prints the cut links. Links to the same node with the same relay share a line, so a dead
+// node takes one line.
+func printCuts(w io.Writer, cuts []logapi.CutLink) {
+	from := make(map[[2]string][]string)
+	for _, c := range cuts {
+		line := [2]string{c.To, c.Relay}
+		from[line] = append(from[line], c.From)
+	}
+	for _, line := range slices.SortedFunc(maps.Keys(from), func(a, b [2]string) int { return slices.Compare(a[:], b[:]) }) {
+		relay := "no relay"
+		if line[1] != "" {
+			relay = "relayed by " + line[1]
+		}
+		fmt.Fprintf(w, "cut\tto %s from %s: %s\n", line[0], strings.Join(from[line], ", "), relay)
+	}
 }
 
 // printLoglet prints the leader, the nodes' states and the engine's details.

@@ -128,7 +128,7 @@ func (x Failure_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Kind.Descriptor instead.
 func (Failure_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{33, 0}
+	return file_peer_proto_rawDescGZIP(), []int{38, 0}
 }
 
 // Frames are all frames that were waiting for the receiver, in the order in which they were sent.
@@ -245,6 +245,218 @@ func (x *Frame) GetFrame() []byte {
 	return nil
 }
 
+// Reply is a message from the receiver of frames. It has one of its fields.
+type Reply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ended         *Ended                 `protobuf:"bytes,1,opt,name=ended,proto3" json:"ended,omitempty"`
+	Routes        *Routes                `protobuf:"bytes,2,opt,name=routes,proto3" json:"routes,omitempty"` // answers a ping
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reply) Reset() {
+	*x = Reply{}
+	mi := &file_peer_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reply) ProtoMessage() {}
+
+func (x *Reply) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reply.ProtoReflect.Descriptor instead.
+func (*Reply) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Reply) GetEnded() *Ended {
+	if x != nil {
+		return x.Ended
+	}
+	return nil
+}
+
+func (x *Reply) GetRoutes() *Routes {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+// Routes are all routes of a node. A link that is still being dialled has none.
+type Routes struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Routes        []*Route               `protobuf:"bytes,1,rep,name=routes,proto3" json:"routes,omitempty"` // by key
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Routes) Reset() {
+	*x = Routes{}
+	mi := &file_peer_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Routes) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Routes) ProtoMessage() {}
+
+func (x *Routes) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Routes.ProtoReflect.Descriptor instead.
+func (*Routes) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Routes) GetRoutes() []*Route {
+	if x != nil {
+		return x.Routes
+	}
+	return nil
+}
+
+// Route says how a node's frames get to a peer.
+type Route struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`     // of the peer
+	Cut           bool                   `protobuf:"varint,2,opt,name=cut,proto3" json:"cut,omitempty"`    // the direct connection does not answer
+	Relay         []byte                 `protobuf:"bytes,3,opt,name=relay,proto3" json:"relay,omitempty"` // key of the node that carries the frames instead; empty: none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Route) Reset() {
+	*x = Route{}
+	mi := &file_peer_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Route) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Route) ProtoMessage() {}
+
+func (x *Route) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Route.ProtoReflect.Descriptor instead.
+func (*Route) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Route) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Route) GetCut() bool {
+	if x != nil {
+		return x.Cut
+	}
+	return false
+}
+
+func (x *Route) GetRelay() []byte {
+	if x != nil {
+		return x.Relay
+	}
+	return nil
+}
+
+// Relay asks a node for a connection to another node: see relay.go of package peer.
+type Relay struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // as in the spec
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Relay) Reset() {
+	*x = Relay{}
+	mi := &file_peer_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Relay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Relay) ProtoMessage() {}
+
+func (x *Relay) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Relay.ProtoReflect.Descriptor instead.
+func (*Relay) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Relay) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Relay) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 // Ended says why the receiver of frames ends the connection.
 type Ended struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -256,7 +468,7 @@ type Ended struct {
 
 func (x *Ended) Reset() {
 	*x = Ended{}
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_peer_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -268,7 +480,7 @@ func (x *Ended) String() string {
 func (*Ended) ProtoMessage() {}
 
 func (x *Ended) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[2]
+	mi := &file_peer_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -281,7 +493,7 @@ func (x *Ended) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ended.ProtoReflect.Descriptor instead.
 func (*Ended) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{2}
+	return file_peer_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Ended) GetFailure() *Failure {
@@ -307,7 +519,7 @@ type AppendRequest struct {
 
 func (x *AppendRequest) Reset() {
 	*x = AppendRequest{}
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_peer_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -319,7 +531,7 @@ func (x *AppendRequest) String() string {
 func (*AppendRequest) ProtoMessage() {}
 
 func (x *AppendRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[3]
+	mi := &file_peer_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -332,7 +544,7 @@ func (x *AppendRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendRequest.ProtoReflect.Descriptor instead.
 func (*AppendRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{3}
+	return file_peer_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AppendRequest) GetRecord() []byte {
@@ -351,7 +563,7 @@ type AppendResponse struct {
 
 func (x *AppendResponse) Reset() {
 	*x = AppendResponse{}
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_peer_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +575,7 @@ func (x *AppendResponse) String() string {
 func (*AppendResponse) ProtoMessage() {}
 
 func (x *AppendResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[4]
+	mi := &file_peer_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +588,7 @@ func (x *AppendResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendResponse.ProtoReflect.Descriptor instead.
 func (*AppendResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{4}
+	return file_peer_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AppendResponse) GetLsn() uint64 {
@@ -396,7 +608,7 @@ type ReadRequest struct {
 
 func (x *ReadRequest) Reset() {
 	*x = ReadRequest{}
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_peer_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -408,7 +620,7 @@ func (x *ReadRequest) String() string {
 func (*ReadRequest) ProtoMessage() {}
 
 func (x *ReadRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[5]
+	mi := &file_peer_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -421,7 +633,7 @@ func (x *ReadRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadRequest.ProtoReflect.Descriptor instead.
 func (*ReadRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{5}
+	return file_peer_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReadRequest) GetFrom() uint64 {
@@ -448,7 +660,7 @@ type FollowRequest struct {
 
 func (x *FollowRequest) Reset() {
 	*x = FollowRequest{}
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_peer_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +672,7 @@ func (x *FollowRequest) String() string {
 func (*FollowRequest) ProtoMessage() {}
 
 func (x *FollowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[6]
+	mi := &file_peer_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +685,7 @@ func (x *FollowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowRequest.ProtoReflect.Descriptor instead.
 func (*FollowRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{6}
+	return file_peer_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *FollowRequest) GetFrom() uint64 {
@@ -499,7 +711,7 @@ type Entries struct {
 
 func (x *Entries) Reset() {
 	*x = Entries{}
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_peer_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -511,7 +723,7 @@ func (x *Entries) String() string {
 func (*Entries) ProtoMessage() {}
 
 func (x *Entries) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[7]
+	mi := &file_peer_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -524,7 +736,7 @@ func (x *Entries) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Entries.ProtoReflect.Descriptor instead.
 func (*Entries) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{7}
+	return file_peer_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Entries) GetEntries() [][]byte {
@@ -543,7 +755,7 @@ type TailRequest struct {
 
 func (x *TailRequest) Reset() {
 	*x = TailRequest{}
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_peer_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -555,7 +767,7 @@ func (x *TailRequest) String() string {
 func (*TailRequest) ProtoMessage() {}
 
 func (x *TailRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[8]
+	mi := &file_peer_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -568,7 +780,7 @@ func (x *TailRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailRequest.ProtoReflect.Descriptor instead.
 func (*TailRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{8}
+	return file_peer_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *TailRequest) GetConsistent() bool {
@@ -587,7 +799,7 @@ type TailResponse struct {
 
 func (x *TailResponse) Reset() {
 	*x = TailResponse{}
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_peer_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +811,7 @@ func (x *TailResponse) String() string {
 func (*TailResponse) ProtoMessage() {}
 
 func (x *TailResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[9]
+	mi := &file_peer_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +824,7 @@ func (x *TailResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TailResponse.ProtoReflect.Descriptor instead.
 func (*TailResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{9}
+	return file_peer_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TailResponse) GetLsn() uint64 {
@@ -630,7 +842,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_peer_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +854,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[10]
+	mi := &file_peer_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +867,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{10}
+	return file_peer_proto_rawDescGZIP(), []int{14}
 }
 
 type StatusResponse struct {
@@ -675,13 +887,14 @@ type StatusResponse struct {
 	Notice        string                 `protobuf:"bytes,13,opt,name=notice,proto3" json:"notice,omitempty"`                                                                                 // why the node observes a segment that names it
 	Applied       uint64                 `protobuf:"fixed64,14,opt,name=applied,proto3" json:"applied,omitempty"`                                                                             // the last LSN that all applications have applied
 	Version       string                 `protobuf:"bytes,15,opt,name=version,proto3" json:"version,omitempty"`                                                                               // of the node's program, for people
+	Cuts          []*CutLink             `protobuf:"bytes,16,rep,name=cuts,proto3" json:"cuts,omitempty"`                                                                                     // between the nodes of the last segment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_peer_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -693,7 +906,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[11]
+	mi := &file_peer_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -706,7 +919,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{11}
+	return file_peer_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StatusResponse) GetNetworkId() []byte {
@@ -814,6 +1027,74 @@ func (x *StatusResponse) GetVersion() string {
 	return ""
 }
 
+func (x *StatusResponse) GetCuts() []*CutLink {
+	if x != nil {
+		return x.Cuts
+	}
+	return nil
+}
+
+// CutLink has ids of members or log servers.
+type CutLink struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	From          uint64                 `protobuf:"fixed64,1,opt,name=from,proto3" json:"from,omitempty"`
+	To            uint64                 `protobuf:"fixed64,2,opt,name=to,proto3" json:"to,omitempty"`
+	Relay         uint64                 `protobuf:"fixed64,3,opt,name=relay,proto3" json:"relay,omitempty"` // 0: none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CutLink) Reset() {
+	*x = CutLink{}
+	mi := &file_peer_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CutLink) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CutLink) ProtoMessage() {}
+
+func (x *CutLink) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CutLink.ProtoReflect.Descriptor instead.
+func (*CutLink) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *CutLink) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *CutLink) GetTo() uint64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *CutLink) GetRelay() uint64 {
+	if x != nil {
+		return x.Relay
+	}
+	return 0
+}
+
 type LogletStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Engine        string                 `protobuf:"bytes,1,opt,name=engine,proto3" json:"engine,omitempty"`
@@ -834,7 +1115,7 @@ type LogletStatus struct {
 
 func (x *LogletStatus) Reset() {
 	*x = LogletStatus{}
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_peer_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +1127,7 @@ func (x *LogletStatus) String() string {
 func (*LogletStatus) ProtoMessage() {}
 
 func (x *LogletStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[12]
+	mi := &file_peer_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +1140,7 @@ func (x *LogletStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogletStatus.ProtoReflect.Descriptor instead.
 func (*LogletStatus) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{12}
+	return file_peer_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *LogletStatus) GetEngine() string {
@@ -958,7 +1239,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_peer_proto_msgTypes[13]
+	mi := &file_peer_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -970,7 +1251,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[13]
+	mi := &file_peer_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -983,7 +1264,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{13}
+	return file_peer_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MemberStatus) GetId() uint64 {
@@ -1022,7 +1303,7 @@ type SegmentsRequest struct {
 
 func (x *SegmentsRequest) Reset() {
 	*x = SegmentsRequest{}
-	mi := &file_peer_proto_msgTypes[14]
+	mi := &file_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1034,7 +1315,7 @@ func (x *SegmentsRequest) String() string {
 func (*SegmentsRequest) ProtoMessage() {}
 
 func (x *SegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[14]
+	mi := &file_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1047,7 +1328,7 @@ func (x *SegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentsRequest.ProtoReflect.Descriptor instead.
 func (*SegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{14}
+	return file_peer_proto_rawDescGZIP(), []int{19}
 }
 
 type SegmentsResponse struct {
@@ -1059,7 +1340,7 @@ type SegmentsResponse struct {
 
 func (x *SegmentsResponse) Reset() {
 	*x = SegmentsResponse{}
-	mi := &file_peer_proto_msgTypes[15]
+	mi := &file_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1071,7 +1352,7 @@ func (x *SegmentsResponse) String() string {
 func (*SegmentsResponse) ProtoMessage() {}
 
 func (x *SegmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[15]
+	mi := &file_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1084,7 +1365,7 @@ func (x *SegmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentsResponse.ProtoReflect.Descriptor instead.
 func (*SegmentsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{15}
+	return file_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SegmentsResponse) GetSegments() [][]byte {
@@ -1103,7 +1384,7 @@ type SegmentEndRequest struct {
 
 func (x *SegmentEndRequest) Reset() {
 	*x = SegmentEndRequest{}
-	mi := &file_peer_proto_msgTypes[16]
+	mi := &file_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1115,7 +1396,7 @@ func (x *SegmentEndRequest) String() string {
 func (*SegmentEndRequest) ProtoMessage() {}
 
 func (x *SegmentEndRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[16]
+	mi := &file_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1128,7 +1409,7 @@ func (x *SegmentEndRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEndRequest.ProtoReflect.Descriptor instead.
 func (*SegmentEndRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{16}
+	return file_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SegmentEndRequest) GetEpoch() uint64 {
@@ -1148,7 +1429,7 @@ type SegmentEndResponse struct {
 
 func (x *SegmentEndResponse) Reset() {
 	*x = SegmentEndResponse{}
-	mi := &file_peer_proto_msgTypes[17]
+	mi := &file_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1160,7 +1441,7 @@ func (x *SegmentEndResponse) String() string {
 func (*SegmentEndResponse) ProtoMessage() {}
 
 func (x *SegmentEndResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[17]
+	mi := &file_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1173,7 +1454,7 @@ func (x *SegmentEndResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEndResponse.ProtoReflect.Descriptor instead.
 func (*SegmentEndResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{17}
+	return file_peer_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SegmentEndResponse) GetEnded() bool {
@@ -1199,7 +1480,7 @@ type BegunRequest struct {
 
 func (x *BegunRequest) Reset() {
 	*x = BegunRequest{}
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1211,7 +1492,7 @@ func (x *BegunRequest) String() string {
 func (*BegunRequest) ProtoMessage() {}
 
 func (x *BegunRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1224,7 +1505,7 @@ func (x *BegunRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BegunRequest.ProtoReflect.Descriptor instead.
 func (*BegunRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{18}
+	return file_peer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BegunRequest) GetEpoch() uint64 {
@@ -1243,7 +1524,7 @@ type BegunResponse struct {
 
 func (x *BegunResponse) Reset() {
 	*x = BegunResponse{}
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1255,7 +1536,7 @@ func (x *BegunResponse) String() string {
 func (*BegunResponse) ProtoMessage() {}
 
 func (x *BegunResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1268,7 +1549,7 @@ func (x *BegunResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BegunResponse.ProtoReflect.Descriptor instead.
 func (*BegunResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{19}
+	return file_peer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BegunResponse) GetBegun() []byte {
@@ -1287,7 +1568,7 @@ type AttestRequest struct {
 
 func (x *AttestRequest) Reset() {
 	*x = AttestRequest{}
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1580,7 @@ func (x *AttestRequest) String() string {
 func (*AttestRequest) ProtoMessage() {}
 
 func (x *AttestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1593,7 @@ func (x *AttestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestRequest.ProtoReflect.Descriptor instead.
 func (*AttestRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{20}
+	return file_peer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AttestRequest) GetLsn() uint64 {
@@ -1331,7 +1612,7 @@ type AttestResponse struct {
 
 func (x *AttestResponse) Reset() {
 	*x = AttestResponse{}
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1624,7 @@ func (x *AttestResponse) String() string {
 func (*AttestResponse) ProtoMessage() {}
 
 func (x *AttestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1637,7 @@ func (x *AttestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestResponse.ProtoReflect.Descriptor instead.
 func (*AttestResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{21}
+	return file_peer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *AttestResponse) GetProof() []byte {
@@ -1375,7 +1656,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1387,7 +1668,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1400,7 +1681,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{22}
+	return file_peer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PrepareRequest) GetPrepare() []byte {
@@ -1419,7 +1700,7 @@ type PrepareResponse struct {
 
 func (x *PrepareResponse) Reset() {
 	*x = PrepareResponse{}
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1431,7 +1712,7 @@ func (x *PrepareResponse) String() string {
 func (*PrepareResponse) ProtoMessage() {}
 
 func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1444,7 +1725,7 @@ func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareResponse.ProtoReflect.Descriptor instead.
 func (*PrepareResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{23}
+	return file_peer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PrepareResponse) GetReady() []byte {
@@ -1464,7 +1745,7 @@ type AdmitRequest struct {
 
 func (x *AdmitRequest) Reset() {
 	*x = AdmitRequest{}
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1476,7 +1757,7 @@ func (x *AdmitRequest) String() string {
 func (*AdmitRequest) ProtoMessage() {}
 
 func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1489,7 +1770,7 @@ func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
 func (*AdmitRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{24}
+	return file_peer_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AdmitRequest) GetDisk() []byte {
@@ -1516,7 +1797,7 @@ type AdmitResponse struct {
 
 func (x *AdmitResponse) Reset() {
 	*x = AdmitResponse{}
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +1809,7 @@ func (x *AdmitResponse) String() string {
 func (*AdmitResponse) ProtoMessage() {}
 
 func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +1822,7 @@ func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitResponse.ProtoReflect.Descriptor instead.
 func (*AdmitResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{25}
+	return file_peer_proto_rawDescGZIP(), []int{30}
 }
 
 type SnapshotsRequest struct {
@@ -1552,7 +1833,7 @@ type SnapshotsRequest struct {
 
 func (x *SnapshotsRequest) Reset() {
 	*x = SnapshotsRequest{}
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1845,7 @@ func (x *SnapshotsRequest) String() string {
 func (*SnapshotsRequest) ProtoMessage() {}
 
 func (x *SnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1858,7 @@ func (x *SnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{26}
+	return file_peer_proto_rawDescGZIP(), []int{31}
 }
 
 type SnapshotsResponse struct {
@@ -1589,7 +1870,7 @@ type SnapshotsResponse struct {
 
 func (x *SnapshotsResponse) Reset() {
 	*x = SnapshotsResponse{}
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1601,7 +1882,7 @@ func (x *SnapshotsResponse) String() string {
 func (*SnapshotsResponse) ProtoMessage() {}
 
 func (x *SnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1614,7 +1895,7 @@ func (x *SnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{27}
+	return file_peer_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -1636,7 +1917,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1929,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1942,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{28}
+	return file_peer_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Snapshot) GetLsn() uint64 {
@@ -1703,7 +1984,7 @@ type SnapshotChunkRequest struct {
 
 func (x *SnapshotChunkRequest) Reset() {
 	*x = SnapshotChunkRequest{}
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1715,7 +1996,7 @@ func (x *SnapshotChunkRequest) String() string {
 func (*SnapshotChunkRequest) ProtoMessage() {}
 
 func (x *SnapshotChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1728,7 +2009,7 @@ func (x *SnapshotChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunkRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotChunkRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{29}
+	return file_peer_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SnapshotChunkRequest) GetLsn() uint64 {
@@ -1761,7 +2042,7 @@ type SnapshotChunkResponse struct {
 
 func (x *SnapshotChunkResponse) Reset() {
 	*x = SnapshotChunkResponse{}
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1773,7 +2054,7 @@ func (x *SnapshotChunkResponse) String() string {
 func (*SnapshotChunkResponse) ProtoMessage() {}
 
 func (x *SnapshotChunkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1786,7 +2067,7 @@ func (x *SnapshotChunkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunkResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotChunkResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{30}
+	return file_peer_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SnapshotChunkResponse) GetData() []byte {
@@ -1806,7 +2087,7 @@ type WitnessRequest struct {
 
 func (x *WitnessRequest) Reset() {
 	*x = WitnessRequest{}
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1818,7 +2099,7 @@ func (x *WitnessRequest) String() string {
 func (*WitnessRequest) ProtoMessage() {}
 
 func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1831,7 +2112,7 @@ func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessRequest.ProtoReflect.Descriptor instead.
 func (*WitnessRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{31}
+	return file_peer_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WitnessRequest) GetLsn() uint64 {
@@ -1858,7 +2139,7 @@ type WitnessResponse struct {
 
 func (x *WitnessResponse) Reset() {
 	*x = WitnessResponse{}
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2151,7 @@ func (x *WitnessResponse) String() string {
 func (*WitnessResponse) ProtoMessage() {}
 
 func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2164,7 @@ func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessResponse.ProtoReflect.Descriptor instead.
 func (*WitnessResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{32}
+	return file_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WitnessResponse) GetFingerprint() []byte {
@@ -1912,7 +2193,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1924,7 +2205,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1937,7 +2218,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{33}
+	return file_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Failure) GetKinds() []Failure_Kind {
@@ -1966,7 +2247,19 @@ const file_peer_proto_rawDesc = "" +
 	"\x05epoch\x18\x01 \x01(\fR\x05epoch\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x06R\x04from\x12\x0e\n" +
 	"\x02to\x18\x03 \x01(\x06R\x02to\x12\x14\n" +
-	"\x05frame\x18\x04 \x01(\fR\x05frame\"S\n" +
+	"\x05frame\x18\x04 \x01(\fR\x05frame\"f\n" +
+	"\x05Reply\x12,\n" +
+	"\x05ended\x18\x01 \x01(\v2\x16.ledgerd.peer.v1.EndedR\x05ended\x12/\n" +
+	"\x06routes\x18\x02 \x01(\v2\x17.ledgerd.peer.v1.RoutesR\x06routes\"8\n" +
+	"\x06Routes\x12.\n" +
+	"\x06routes\x18\x01 \x03(\v2\x16.ledgerd.peer.v1.RouteR\x06routes\"A\n" +
+	"\x05Route\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x10\n" +
+	"\x03cut\x18\x02 \x01(\bR\x03cut\x12\x14\n" +
+	"\x05relay\x18\x03 \x01(\fR\x05relay\"3\n" +
+	"\x05Relay\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"S\n" +
 	"\x05Ended\x122\n" +
 	"\afailure\x18\x01 \x01(\v2\x18.ledgerd.peer.v1.FailureR\afailure\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\"'\n" +
@@ -1988,7 +2281,7 @@ const file_peer_proto_rawDesc = "" +
 	"consistent\" \n" +
 	"\fTailResponse\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\"\x0f\n" +
-	"\rStatusRequest\"\x8a\x04\n" +
+	"\rStatusRequest\"\xb8\x04\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"network_id\x18\x01 \x01(\fR\tnetworkId\x12\x14\n" +
@@ -2006,10 +2299,15 @@ const file_peer_proto_rawDesc = "" +
 	"\astarted\x18\f \x01(\bR\astarted\x12\x16\n" +
 	"\x06notice\x18\r \x01(\tR\x06notice\x12\x18\n" +
 	"\aapplied\x18\x0e \x01(\x06R\aapplied\x12\x18\n" +
-	"\aversion\x18\x0f \x01(\tR\aversion\x1a:\n" +
+	"\aversion\x18\x0f \x01(\tR\aversion\x12,\n" +
+	"\x04cuts\x18\x10 \x03(\v2\x18.ledgerd.peer.v1.CutLinkR\x04cuts\x1a:\n" +
 	"\fDissentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xaf\x03\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"C\n" +
+	"\aCutLink\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x0e\n" +
+	"\x02to\x18\x02 \x01(\x06R\x02to\x12\x14\n" +
+	"\x05relay\x18\x03 \x01(\x06R\x05relay\"\xaf\x03\n" +
 	"\fLogletStatus\x12\x16\n" +
 	"\x06engine\x18\x01 \x01(\tR\x06engine\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x06R\x05epoch\x12\x14\n" +
@@ -2133,88 +2431,97 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_peer_proto_goTypes = []any{
 	(Failure_Kind)(0),             // 0: ledgerd.peer.v1.Failure.Kind
 	(*Frames)(nil),                // 1: ledgerd.peer.v1.Frames
 	(*Frame)(nil),                 // 2: ledgerd.peer.v1.Frame
-	(*Ended)(nil),                 // 3: ledgerd.peer.v1.Ended
-	(*AppendRequest)(nil),         // 4: ledgerd.peer.v1.AppendRequest
-	(*AppendResponse)(nil),        // 5: ledgerd.peer.v1.AppendResponse
-	(*ReadRequest)(nil),           // 6: ledgerd.peer.v1.ReadRequest
-	(*FollowRequest)(nil),         // 7: ledgerd.peer.v1.FollowRequest
-	(*Entries)(nil),               // 8: ledgerd.peer.v1.Entries
-	(*TailRequest)(nil),           // 9: ledgerd.peer.v1.TailRequest
-	(*TailResponse)(nil),          // 10: ledgerd.peer.v1.TailResponse
-	(*StatusRequest)(nil),         // 11: ledgerd.peer.v1.StatusRequest
-	(*StatusResponse)(nil),        // 12: ledgerd.peer.v1.StatusResponse
-	(*LogletStatus)(nil),          // 13: ledgerd.peer.v1.LogletStatus
-	(*MemberStatus)(nil),          // 14: ledgerd.peer.v1.MemberStatus
-	(*SegmentsRequest)(nil),       // 15: ledgerd.peer.v1.SegmentsRequest
-	(*SegmentsResponse)(nil),      // 16: ledgerd.peer.v1.SegmentsResponse
-	(*SegmentEndRequest)(nil),     // 17: ledgerd.peer.v1.SegmentEndRequest
-	(*SegmentEndResponse)(nil),    // 18: ledgerd.peer.v1.SegmentEndResponse
-	(*BegunRequest)(nil),          // 19: ledgerd.peer.v1.BegunRequest
-	(*BegunResponse)(nil),         // 20: ledgerd.peer.v1.BegunResponse
-	(*AttestRequest)(nil),         // 21: ledgerd.peer.v1.AttestRequest
-	(*AttestResponse)(nil),        // 22: ledgerd.peer.v1.AttestResponse
-	(*PrepareRequest)(nil),        // 23: ledgerd.peer.v1.PrepareRequest
-	(*PrepareResponse)(nil),       // 24: ledgerd.peer.v1.PrepareResponse
-	(*AdmitRequest)(nil),          // 25: ledgerd.peer.v1.AdmitRequest
-	(*AdmitResponse)(nil),         // 26: ledgerd.peer.v1.AdmitResponse
-	(*SnapshotsRequest)(nil),      // 27: ledgerd.peer.v1.SnapshotsRequest
-	(*SnapshotsResponse)(nil),     // 28: ledgerd.peer.v1.SnapshotsResponse
-	(*Snapshot)(nil),              // 29: ledgerd.peer.v1.Snapshot
-	(*SnapshotChunkRequest)(nil),  // 30: ledgerd.peer.v1.SnapshotChunkRequest
-	(*SnapshotChunkResponse)(nil), // 31: ledgerd.peer.v1.SnapshotChunkResponse
-	(*WitnessRequest)(nil),        // 32: ledgerd.peer.v1.WitnessRequest
-	(*WitnessResponse)(nil),       // 33: ledgerd.peer.v1.WitnessResponse
-	(*Failure)(nil),               // 34: ledgerd.peer.v1.Failure
-	nil,                           // 35: ledgerd.peer.v1.StatusResponse.DissentEntry
-	nil,                           // 36: ledgerd.peer.v1.LogletStatus.DetailEntry
+	(*Reply)(nil),                 // 3: ledgerd.peer.v1.Reply
+	(*Routes)(nil),                // 4: ledgerd.peer.v1.Routes
+	(*Route)(nil),                 // 5: ledgerd.peer.v1.Route
+	(*Relay)(nil),                 // 6: ledgerd.peer.v1.Relay
+	(*Ended)(nil),                 // 7: ledgerd.peer.v1.Ended
+	(*AppendRequest)(nil),         // 8: ledgerd.peer.v1.AppendRequest
+	(*AppendResponse)(nil),        // 9: ledgerd.peer.v1.AppendResponse
+	(*ReadRequest)(nil),           // 10: ledgerd.peer.v1.ReadRequest
+	(*FollowRequest)(nil),         // 11: ledgerd.peer.v1.FollowRequest
+	(*Entries)(nil),               // 12: ledgerd.peer.v1.Entries
+	(*TailRequest)(nil),           // 13: ledgerd.peer.v1.TailRequest
+	(*TailResponse)(nil),          // 14: ledgerd.peer.v1.TailResponse
+	(*StatusRequest)(nil),         // 15: ledgerd.peer.v1.StatusRequest
+	(*StatusResponse)(nil),        // 16: ledgerd.peer.v1.StatusResponse
+	(*CutLink)(nil),               // 17: ledgerd.peer.v1.CutLink
+	(*LogletStatus)(nil),          // 18: ledgerd.peer.v1.LogletStatus
+	(*MemberStatus)(nil),          // 19: ledgerd.peer.v1.MemberStatus
+	(*SegmentsRequest)(nil),       // 20: ledgerd.peer.v1.SegmentsRequest
+	(*SegmentsResponse)(nil),      // 21: ledgerd.peer.v1.SegmentsResponse
+	(*SegmentEndRequest)(nil),     // 22: ledgerd.peer.v1.SegmentEndRequest
+	(*SegmentEndResponse)(nil),    // 23: ledgerd.peer.v1.SegmentEndResponse
+	(*BegunRequest)(nil),          // 24: ledgerd.peer.v1.BegunRequest
+	(*BegunResponse)(nil),         // 25: ledgerd.peer.v1.BegunResponse
+	(*AttestRequest)(nil),         // 26: ledgerd.peer.v1.AttestRequest
+	(*AttestResponse)(nil),        // 27: ledgerd.peer.v1.AttestResponse
+	(*PrepareRequest)(nil),        // 28: ledgerd.peer.v1.PrepareRequest
+	(*PrepareResponse)(nil),       // 29: ledgerd.peer.v1.PrepareResponse
+	(*AdmitRequest)(nil),          // 30: ledgerd.peer.v1.AdmitRequest
+	(*AdmitResponse)(nil),         // 31: ledgerd.peer.v1.AdmitResponse
+	(*SnapshotsRequest)(nil),      // 32: ledgerd.peer.v1.SnapshotsRequest
+	(*SnapshotsResponse)(nil),     // 33: ledgerd.peer.v1.SnapshotsResponse
+	(*Snapshot)(nil),              // 34: ledgerd.peer.v1.Snapshot
+	(*SnapshotChunkRequest)(nil),  // 35: ledgerd.peer.v1.SnapshotChunkRequest
+	(*SnapshotChunkResponse)(nil), // 36: ledgerd.peer.v1.SnapshotChunkResponse
+	(*WitnessRequest)(nil),        // 37: ledgerd.peer.v1.WitnessRequest
+	(*WitnessResponse)(nil),       // 38: ledgerd.peer.v1.WitnessResponse
+	(*Failure)(nil),               // 39: ledgerd.peer.v1.Failure
+	nil,                           // 40: ledgerd.peer.v1.StatusResponse.DissentEntry
+	nil,                           // 41: ledgerd.peer.v1.LogletStatus.DetailEntry
 }
 var file_peer_proto_depIdxs = []int32{
 	2,  // 0: ledgerd.peer.v1.Frames.frames:type_name -> ledgerd.peer.v1.Frame
-	34, // 1: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
-	13, // 2: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
-	35, // 3: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
-	14, // 4: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
-	36, // 5: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
-	29, // 6: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
-	0,  // 7: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
-	4,  // 8: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
-	6,  // 9: ledgerd.peer.v1.Log.Read:input_type -> ledgerd.peer.v1.ReadRequest
-	7,  // 10: ledgerd.peer.v1.Log.Follow:input_type -> ledgerd.peer.v1.FollowRequest
-	9,  // 11: ledgerd.peer.v1.Log.Tail:input_type -> ledgerd.peer.v1.TailRequest
-	11, // 12: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
-	15, // 13: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
-	17, // 14: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
-	19, // 15: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
-	21, // 16: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
-	23, // 17: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
-	25, // 18: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
-	27, // 19: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
-	30, // 20: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
-	32, // 21: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
-	5,  // 22: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
-	8,  // 23: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
-	8,  // 24: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
-	10, // 25: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
-	12, // 26: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
-	16, // 27: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
-	18, // 28: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
-	20, // 29: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
-	22, // 30: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
-	24, // 31: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
-	26, // 32: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
-	28, // 33: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
-	31, // 34: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
-	33, // 35: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
-	22, // [22:36] is the sub-list for method output_type
-	8,  // [8:22] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	7,  // 1: ledgerd.peer.v1.Reply.ended:type_name -> ledgerd.peer.v1.Ended
+	4,  // 2: ledgerd.peer.v1.Reply.routes:type_name -> ledgerd.peer.v1.Routes
+	5,  // 3: ledgerd.peer.v1.Routes.routes:type_name -> ledgerd.peer.v1.Route
+	39, // 4: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
+	18, // 5: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
+	40, // 6: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
+	17, // 7: ledgerd.peer.v1.StatusResponse.cuts:type_name -> ledgerd.peer.v1.CutLink
+	19, // 8: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
+	41, // 9: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
+	34, // 10: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
+	0,  // 11: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
+	8,  // 12: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
+	10, // 13: ledgerd.peer.v1.Log.Read:input_type -> ledgerd.peer.v1.ReadRequest
+	11, // 14: ledgerd.peer.v1.Log.Follow:input_type -> ledgerd.peer.v1.FollowRequest
+	13, // 15: ledgerd.peer.v1.Log.Tail:input_type -> ledgerd.peer.v1.TailRequest
+	15, // 16: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
+	20, // 17: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
+	22, // 18: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
+	24, // 19: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
+	26, // 20: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
+	28, // 21: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
+	30, // 22: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
+	32, // 23: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
+	35, // 24: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
+	37, // 25: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
+	9,  // 26: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
+	12, // 27: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
+	12, // 28: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
+	14, // 29: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
+	16, // 30: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
+	21, // 31: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
+	23, // 32: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
+	25, // 33: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
+	27, // 34: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
+	29, // 35: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
+	31, // 36: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
+	33, // 37: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
+	36, // 38: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
+	38, // 39: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
+	26, // [26:40] is the sub-list for method output_type
+	12, // [12:26] is the sub-list for method input_type
+	12, // [12:12] is the sub-list for extension type_name
+	12, // [12:12] is the sub-list for extension extendee
+	0,  // [0:12] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -2228,7 +2535,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   36,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
