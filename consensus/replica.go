@@ -186,7 +186,7 @@ func (r *Replica) Limit() LSN {
 // an entry, but duplicates of entries are still recognised.
 func (r *Replica) sealedSequencer(head sequencerState) *sequencer {
 	m := r.mark()
-	return &sequencer{seg: r.seg, state: sequencerState{Next: m.next, Digest: m.digest, UnixMilli: m.unixMilli, Window: head.Window, Sealed: true}}
+	return &sequencer{seg: r.seg, state: sequencerState{Next: m.next, Digest: m.digest, UnixMilli: m.unixMilli, Window: head.Window, Sealed: true, Started: m.started}}
 }
 
 func (r *Replica) mark() mark {
