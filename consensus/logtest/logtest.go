@@ -63,7 +63,7 @@ type Env struct {
 // A Cluster is a network of members.
 type Cluster struct {
 	// Spec of the segment. The suite fills in the administrators and, where segments are switched,
-	// the members' node keys.
+	// the node keys of the members and log servers.
 	Spec consensus.Spec
 	// Engine opens the loglet of a member, from 0. It is called again for a member that restarts.
 	Engine func(member int) consensus.Engine
@@ -196,6 +196,9 @@ func newDisks(tb TB, h Harness, window int) *world {
 		w.admins = append(w.admins, ed25519.NewKeyFromSeed(seed[:]))
 	}
 	w.cluster = h.New(tb, Env{Members: h.members(), Now: w.clock.Now})
+	if len(w.cluster.Spec.Servers) > 0 {
+		w.giveKeys()
+	}
 	w.cluster.Spec.Threshold = 2
 	for _, k := range w.admins {
 		w.cluster.Spec.Admins = append(w.cluster.Spec.Admins, k.Public().(ed25519.PublicKey))
@@ -384,7 +387,9 @@ func (w *world) seal(n int, change func(*consensus.Request)) consensus.Record {
 	segments := w.stores[0].Segments()
 	seg := segments[len(segments)-1]
 	next := w.cluster.Spec
-	next.Members = nil
+	if len(next.Servers) == 0 { // otherwise the nodes have keys, and sign that they are ready
+		next.Members, next.Quorums = nil, consensus.Quorums{}
+	}
 	return w.sealRecord(seg.Epoch+1, next, n, change)
 }
 
@@ -397,12 +402,25 @@ func (w *world) sealRecord(epoch consensus.Epoch, next consensus.Spec, n int, ch
 	for _, k := range w.admins[:n] {
 		s.Signatures = append(s.Signatures, q.Sign(k))
 	}
-	for i, m := range q.Spec.Members {
+	for i, m := range q.Spec.Nodes() {
 		if len(m.NodeKey) > 0 {
 			s.Ready = append(s.Ready, consensus.SignReady(nodeKey(i), q.Hash(), 0, consensus.Digest{}, consensus.Digest{}, consensus.Everyone()))
 		}
 	}
 	return s.Record()
+}
+
+// giveKeys gives the members and log servers their node keys, with which they sign that they are ready.
+func (w *world) giveKeys() {
+	spec := w.cluster.Spec
+	for place := range spec.Nodes() {
+		key := nodeKey(place).Public().(ed25519.PublicKey)
+		if spec.IsServer(place) {
+			spec.Servers[place-len(spec.Members)].NodeKey = key
+		} else {
+			spec.Members[place].NodeKey = key
+		}
+	}
 }
 
 // nodeKey is a member's.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -84,8 +86,8 @@ func (w *world) load(ctx context.Context, wait *sync.WaitGroup, got *acks, appen
 }
 
 // checkCrash: power fails in the middle of concurrent appends, again and again. What was
-// acknowledged before is there, at its place and with its digest; whatever else is there is what
-// was ordered, without a gap.
+// acknowledged before is there, at its place and with its digest; on a single node, whatever else
+// is there is what was ordered, without a gap.
 func checkCrash(tb TB, h Harness) {
 	w := newWorld(tb, h)
 	got := newAcks()
@@ -122,8 +124,12 @@ func checkCrash(tb TB, h Harness) {
 
 		left := w.all(0, w.tail(0).Offset)
 		w.verifyFirst(left)
-		require.LessOrEqual(tb, len(left), len(ordered), "round %d", round)
-		require.Equal(tb, ordered[:len(left)], left, "round %d: not a prefix of what was ordered", round)
+		decided := len(left)
+		if len(w.cluster.Spec.Nodes()) > 1 { // a new leader may order the unacknowledged records otherwise
+			decided = min(decided, int(slices.Max(slices.Collect(maps.Values(acked)))))
+		}
+		require.LessOrEqual(tb, decided, len(ordered), "round %d", round)
+		require.Equal(tb, ordered[:decided], left[:decided], "round %d: not a prefix of what was ordered", round)
 		for id, lsn := range acked {
 			require.LessOrEqual(tb, int(lsn), len(left), "round %d: lsn %d was acknowledged and is gone", round, lsn)
 			require.Equal(tb, id, left[lsn-1].Record.ID, "round %d", round)

@@ -18,12 +18,8 @@ import (
 func newLogs(tb TB, h Harness, window int) *world {
 	tb.Helper()
 	w := newDisks(tb, h, window)
-	if h.members() == 1 {
-		return w
-	}
-	spec := w.cluster.Spec
-	for i := range spec.Members { // who is ready has to sign it
-		spec.Members[i].NodeKey = nodeKey(i).Public().(ed25519.PublicKey)
+	if h.members() > 1 {
+		w.giveKeys()
 	}
 	for i := 1; i < h.members(); i++ {
 		v, err := w.openLogOf(i, nil)
@@ -152,7 +148,7 @@ func checkAuthors(tb TB, h Harness) {
 	require.ErrorIs(tb, err, consensus.ErrInvalid)
 	_, err = v.Append(w.ctx, r)
 	require.NoError(tb, err)
-	require.Equal(tb, h.members() > 1, r.Author != 0, "members have node keys if there are several")
+	require.Equal(tb, len(w.cluster.Spec.Nodes()) > 1, r.Author != 0, "nodes have keys if there are several")
 	entries := w.entries(v)
 	w.verifyFirst(entries)
 	w.same(entries)

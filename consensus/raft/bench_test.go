@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/logtest"
 )
 
 // One body for all engines: durable appends of 1 KiB on one disk. Each appender waits for its
@@ -37,8 +38,8 @@ func BenchmarkAppend(b *testing.B) {
 }
 
 func benchmarkAppend(b *testing.B, members, appenders int, memory bool) {
-	net := newNetwork(1)
-	defer net.close()
+	net := logtest.NewNetwork(1)
+	defer net.Close()
 	loglets := openBench(b, net, members, memory)
 	payload := make([]byte, 1<<10)
 	_, err := rand.Read(payload)
@@ -68,7 +69,7 @@ func benchmarkAppend(b *testing.B, members, appenders int, memory bool) {
 }
 
 // openBench opens a loglet on each member; no members means the local engine.
-func openBench(b *testing.B, net *network, members int, memory bool) []consensus.Loglet {
+func openBench(b *testing.B, net *logtest.Network, members int, memory bool) []consensus.Loglet {
 	var loglets []consensus.Loglet
 	genesis := spec(members)
 	if members == 0 {

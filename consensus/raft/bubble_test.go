@@ -63,7 +63,7 @@ func (s *bubbleStats) add(o bubbleStats) {
 
 // Time in a bubble costs only the work that is done in it.
 const (
-	troubled = 20 * time.Second // of faults
+	troubled = 20 * time.Second // of logtest.Faults
 	atRest   = time.Minute      // time until everything must be well again
 )
 
@@ -95,7 +95,7 @@ func playBubble(t *testing.T, seed uint64) bubbleStats {
 		b.disks, n.disk = append(b.disks, d), d.FS
 		n.start()
 	}
-	v.net.set(faults{drop: 0.1 * b.rng.Float64(), double: 0.1 * b.rng.Float64(), min: time.Millisecond, max: time.Millisecond * time.Duration(2+b.rng.IntN(60))})
+	v.net.Set(logtest.Faults{Drop: 0.1 * b.rng.Float64(), Double: 0.1 * b.rng.Float64(), Min: time.Millisecond, Max: time.Millisecond * time.Duration(2+b.rng.IntN(60))})
 	clients := make([]*bubbleClient, 4)
 	for i := range clients {
 		clients[i] = b.client(uint64(i)+100, rand.New(rand.NewPCG(seed, uint64(i)+3)))
@@ -104,8 +104,8 @@ func playBubble(t *testing.T, seed uint64) bubbleStats {
 		b.trouble()
 		time.Sleep(time.Duration(50+b.rng.IntN(1000)) * time.Millisecond)
 	}
-	v.net.mend()
-	v.net.set(faults{min: time.Millisecond, max: 2 * time.Millisecond})
+	v.net.Mend()
+	v.net.Set(logtest.Faults{Min: time.Millisecond, Max: 2 * time.Millisecond})
 	b.asked.Wait()
 	begun := time.Now()
 	var acked []consensus.RecordID
@@ -132,11 +132,11 @@ func (b *bubble) trouble() {
 			b.crash(id)
 		}
 	case 4:
-		b.net.split([]uint64{uint64(n)}, b.others(n))
+		b.net.Split([]uint64{uint64(n)}, b.others(n))
 	case 5:
-		b.net.sever([]uint64{uint64(n)}, b.others(n))
+		b.net.Sever([]uint64{uint64(n)}, b.others(n))
 	case 6:
-		b.net.mend()
+		b.net.Mend()
 	case 7:
 		b.ask(n)
 	}
@@ -156,7 +156,7 @@ func (b *bubble) others(n int) (all []uint64) {
 func (b *bubble) crash(id int) {
 	n, d := b.nodes[id-1], b.disks[id-1]
 	left, caught := d.Stop(1+b.rng.IntN(20), vfs.CrashCloneCfg{UnsyncedDataPercent: []int{0, 50, 100}[b.rng.IntN(3)], RNG: rand.New(rand.NewPCG(b.rng.Uint64(), 0))})
-	b.net.silence(n.id)
+	b.net.Silence(n.id)
 	n.mu.Lock()
 	log := n.log
 	n.log = nil

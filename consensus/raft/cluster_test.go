@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/logtest"
 	"ledgerd/test/testenv"
 )
 
@@ -22,7 +23,7 @@ import (
 type cluster struct {
 	*testing.T
 	ctx     context.Context
-	net     *network
+	net     *logtest.Network
 	rng     *rand.Rand
 	spec    consensus.Spec
 	options func(id uint64, o *Options) // may change a member's
@@ -41,14 +42,14 @@ type node struct {
 // newCluster makes a cluster, not open yet.
 func newCluster(t *testing.T, members int, options func(uint64, *Options)) *cluster {
 	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
-	c := &cluster{T: t, ctx: ctx, net: newNetwork(7), rng: rand.New(rand.NewPCG(7, 7)), spec: spec(members), options: options, nodes: map[uint64]*node{}}
+	c := &cluster{T: t, ctx: ctx, net: logtest.NewNetwork(7), rng: rand.New(rand.NewPCG(7, 7)), spec: spec(members), options: options, nodes: map[uint64]*node{}}
 	for _, m := range c.spec.Members {
 		c.nodes[m.ID] = &node{disk: vfs.NewCrashableMem()}
 	}
 	t.Cleanup(func() {
 		cancel()
 		c.stop(c.ids()...)
-		c.net.close()
+		c.net.Close()
 	})
 	return c
 }
@@ -140,11 +141,11 @@ func (c *cluster) stop(ids ...uint64) {
 // crash ends a member as if its power had failed: a part of its unsynced data is lost.
 func (c *cluster) crash(id uint64) {
 	all := c.others(id)
-	c.net.split([]uint64{id}, all) // nobody hears what it does from now on
+	c.net.Split([]uint64{id}, all) // nobody hears what it does from now on
 	disk := c.nodes[id].disk.(*vfs.MemFS).CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 50, RNG: c.rng})
 	c.stop(id)
 	c.nodes[id].disk = disk
-	c.net.mend()
+	c.net.Mend()
 }
 
 // Fetch implements consensus.Fetcher. It asks any member that is up.

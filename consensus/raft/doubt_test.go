@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/logtest"
 )
 
 // TestRetryOutsideWindow: an append is not ordered twice even if its member was cut off while more
@@ -18,7 +19,7 @@ func TestRetryOutsideWindow(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, nil)
-				c.net.set(faults{min: time.Millisecond, max: 2 * time.Millisecond})
+				c.net.Set(logtest.Faults{Min: time.Millisecond, Max: 2 * time.Millisecond})
 				for _, id := range c.ids() {
 					store, err := consensus.OpenStore(c.ctx, consensus.StoreOptions{FS: c.nodes[id].disk, Dir: "log", NetworkID: testNetwork, Genesis: c.spec, Window: window})
 					require.NoError(t, err)
@@ -33,7 +34,7 @@ func TestRetryOutsideWindow(t *testing.T) {
 				rest := c.others(lone)
 				r, before := c.record(), c.tail(leader)
 				// The lone member's messages reach the leader, but no answers come back.
-				c.net.sever(rest, []uint64{lone})
+				c.net.Sever(rest, []uint64{lone})
 				type answer struct {
 					at  consensus.Offset
 					err error
@@ -44,15 +45,15 @@ func TestRetryOutsideWindow(t *testing.T) {
 					answers <- answer{at, err}
 				}()
 				c.eventually("it is ordered", func() bool { return c.tail(leader) > before })
-				c.net.split([]uint64{lone}, rest)
+				c.net.Split([]uint64{lone}, rest)
 				c.append(leader, 2*window)
 				if change {
-					c.net.mend()
+					c.net.Mend()
 					// The lone member cannot win, because the third has more of the log.
-					c.net.split([]uint64{leader}, c.others(leader))
+					c.net.Split([]uint64{leader}, c.others(leader))
 					c.leader(leader)
 				}
-				c.net.mend()
+				c.net.Mend()
 				got := <-answers
 				require.NoError(t, got.err)
 				require.Equal(t, before, got.at)

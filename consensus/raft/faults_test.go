@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/logtest"
 )
 
 // TestLeaderCrash: the leader's power fails several times, under appends. No acknowledged record is
@@ -63,7 +64,7 @@ func TestLeaderPartition(t *testing.T) {
 	c := startCluster(t, 3, nil)
 	old := c.leader()
 	c.append(old, 5)
-	c.net.split([]uint64{old}, c.others(old))
+	c.net.Split([]uint64{old}, c.others(old))
 
 	ctx, cancel := context.WithCancel(c.ctx)
 	r := c.record()
@@ -83,7 +84,7 @@ func TestLeaderPartition(t *testing.T) {
 	require.ErrorIs(t, tailErr, context.Canceled)
 	require.EqualValues(t, 5, c.tail(old))
 
-	c.net.mend()
+	c.net.Mend()
 	o, err := c.loglet(old).Append(c.ctx, r) // again, under the same id
 	require.NoError(t, err)
 	require.GreaterOrEqual(t, int(o), 10)
@@ -98,9 +99,9 @@ func TestAsymmetricCut(t *testing.T) {
 		old := c.leader()
 		c.append(old, 3)
 		if mute {
-			c.net.sever([]uint64{old}, c.others(old))
+			c.net.Sever([]uint64{old}, c.others(old))
 		} else {
-			c.net.sever(c.others(old), []uint64{old})
+			c.net.Sever(c.others(old), []uint64{old})
 		}
 		next := c.leader(old)
 		c.append(next, 3)
@@ -111,7 +112,7 @@ func TestAsymmetricCut(t *testing.T) {
 			require.NoError(t, err)
 		}
 		require.LessOrEqual(t, c.loglet(next).DriverStatus().Term, term+2)
-		c.net.mend()
+		c.net.Mend()
 		c.append(old, 1)
 		c.agree(nil)
 	}
@@ -120,12 +121,12 @@ func TestAsymmetricCut(t *testing.T) {
 // TestLossy: a bad network only costs time.
 func TestLossy(t *testing.T) {
 	c := startCluster(t, 5, nil)
-	c.net.set(faults{drop: 0.1, double: 0.1, max: 4 * time.Millisecond})
+	c.net.Set(logtest.Faults{Drop: 0.1, Double: 0.1, Max: 4 * time.Millisecond})
 	end := c.load(8)
 	leader := c.leader()
 	c.eventually("appends", func() bool { return c.tail(leader) > 200 })
 	acked := end()
-	c.net.set(faults{})
+	c.net.Set(logtest.Faults{})
 	require.NotEmpty(t, acked)
 	c.agree(acked)
 }
@@ -261,19 +262,16 @@ func TestStrangers(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	var mu sync.Mutex
 	var seen [][]byte
-	c.net.spy = func(_, to uint64, frame []byte) {
+	c.net.Spy(func(_, to uint64, frame []byte) {
 		mu.Lock()
 		defer mu.Unlock()
 		if to == 1 && len(seen) < 50 {
 			seen = append(seen, append([]byte(nil), frame...))
 		}
-	}
+	})
 	c.start(c.ids()...)
 	c.append(1, 5)
 	c.agree(nil)
-	c.net.mu.Lock()
-	port := c.net.members[place{c.nodes[1].store.Segments()[0].Identity, 1}]
-	c.net.mu.Unlock()
 	refused := c.loglet(1).DriverStatus().Refused
 	require.Zero(t, refused)
 	mu.Lock()
@@ -282,7 +280,7 @@ func TestStrangers(t *testing.T) {
 		for _, at := range []int{0, 1, 33 + 7, 41 + 7} { // version, identity, sender, receiver
 			f := append([]byte(nil), frame...)
 			f[at] ^= 0x40
-			port.deliver(f)
+			c.net.Inject(c.nodes[1].store.Segments()[0].Identity, 1, f)
 			n++
 		}
 	}
@@ -508,7 +506,7 @@ func TestDrained(t *testing.T) {
 	c.append(1, 3)
 	leader := c.leader()
 	behind := c.others(leader)[0]
-	c.net.split([]uint64{behind}, c.others(behind))
+	c.net.Split([]uint64{behind}, c.others(behind))
 
 	request := consensus.Request{NetworkID: testNetwork, Epoch: 2, Spec: consensus.Spec{Engine: "other"}, NotAfter: 100}
 	seal := consensus.Seal{Request: request, Signatures: []consensus.Signature{request.Sign(admin)}}.Record()
@@ -524,7 +522,7 @@ func TestDrained(t *testing.T) {
 	default:
 	}
 
-	c.net.mend()
+	c.net.Mend()
 	for _, id := range c.ids() {
 		select {
 		case <-c.loglet(id).Drained():

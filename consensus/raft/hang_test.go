@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"ledgerd/consensus/logtest"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	"github.com/stretchr/testify/require"
@@ -61,7 +63,7 @@ func onSlowDisks(t *testing.T, members int, test func(*cluster, map[uint64]*slow
 			c.nodes[id].disk = errorfs.Wrap(vfs.NewMem(), disks[id])
 			t.Cleanup(disks[id].release) // a failed test must end, too
 		}
-		c.net.set(faults{min: time.Millisecond, max: 2 * time.Millisecond})
+		c.net.Set(logtest.Faults{Min: time.Millisecond, Max: 2 * time.Millisecond})
 		c.start(c.ids()...)
 		test(c, disks)
 	})

@@ -62,14 +62,14 @@ func engine(opts Options) consensus.Engine {
 	})
 }
 
-func harness(members int, opts Options, f faults) logtest.Harness {
+func harness(members int, opts Options, f logtest.Faults) logtest.Harness {
 	return logtest.Harness{Members: members, Switch: true, New: func(tb logtest.TB, env logtest.Env) logtest.Cluster {
-		n := newNetwork(1)
-		n.set(f)
-		tb.Cleanup(n.close)
+		n := logtest.NewNetwork(1)
+		n.Set(f)
+		tb.Cleanup(n.Close)
 		return logtest.Cluster{
 			Spec:   spec(members),
-			Freeze: n.freeze,
+			Freeze: n.Freeze,
 			Engine: func(member int) consensus.Engine {
 				opts := opts
 				opts.Self, opts.Now, opts.Transport = uint64(member)+1, env.Now, n
@@ -82,7 +82,7 @@ func harness(members int, opts Options, f faults) logtest.Harness {
 func TestLoglet(t *testing.T) {
 	for _, members := range testenv.Size([]int{3}, []int{1, 3}, []int{1, 3, 5}) {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
-			h := harness(members, quick(), faults{})
+			h := harness(members, quick(), logtest.Faults{})
 			logtest.Run(t, h)
 		})
 	}
@@ -95,7 +95,7 @@ func TestLogletSmall(t *testing.T) {
 	opts := quick()
 	opts.MaxBatchBytes, opts.MaxMessageBytes, opts.MaxInflight, opts.CacheBytes = 100, 150, 1, 1
 	opts.MaxQueueBytes, opts.MaxForwardedBytes = consensus.MaxRecordBytes, consensus.MaxRecordBytes
-	h := harness(3, opts, faults{})
+	h := harness(3, opts, logtest.Faults{})
 	logtest.Run(t, h)
 }
 
@@ -103,7 +103,7 @@ func TestLogletSmall(t *testing.T) {
 // and reorders frames.
 func TestLogletLossy(t *testing.T) {
 	testenv.NotShort(t)
-	h := harness(3, quick(), faults{drop: 0.05, double: 0.05, max: 3 * time.Millisecond})
+	h := harness(3, quick(), logtest.Faults{Drop: 0.05, Double: 0.05, Max: 3 * time.Millisecond})
 	for _, c := range logtest.Checks(h) {
 		switch c.Name {
 		case "AppendAndRead", "ConcurrentAppends", "SealUnderLoad", "Duplicates", "DuplicatesAtOnce", "Cancel", "Close", "Switch", "SwitchUnderLoad":

@@ -17,6 +17,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/logtest"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/virtual"
@@ -27,7 +28,7 @@ import (
 type village struct {
 	testing.TB
 	ctx    context.Context
-	net    *network
+	net    *logtest.Network
 	admin  ed25519.PrivateKey
 	spec   consensus.Spec // of the first segment
 	nodes  []*villager
@@ -71,8 +72,8 @@ func newVillage(t testing.TB, nodes int, members ...uint64) *village {
 func newVillageWindow(t testing.TB, window, nodes int, members ...uint64) *village {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testenv.Timeout)
 	t.Cleanup(cancel)
-	v := &village{TB: t, ctx: ctx, net: newNetwork(1), admin: key("administrator", 0), epoch: 1, window: window, grace: 100 * time.Millisecond, remedy: "ask an administrator"}
-	t.Cleanup(v.net.close)
+	v := &village{TB: t, ctx: ctx, net: logtest.NewNetwork(1), admin: key("administrator", 0), epoch: 1, window: window, grace: 100 * time.Millisecond, remedy: "ask an administrator"}
+	t.Cleanup(v.net.Close)
 	for i := range nodes {
 		v.nodes = append(v.nodes, &villager{village: v, id: uint64(i) + 1, key: key("node", i), disk: vfs.NewCrashableMem(), diverged: make(chan error, 1)})
 	}
@@ -203,9 +204,7 @@ func (e memberEngine) Reach(seg consensus.Segment) []consensus.Link {
 	for i, m := range seg.Spec.Members {
 		links[i] = consensus.Link{Member: m, Address: fmt.Sprintf("house %d", m.ID)}
 		_, _, off := v.by(m)
-		v.net.mu.Lock()
-		cut := v.net.cut[[2]uint64{e.n.id, m.ID}] || v.net.cut[[2]uint64{m.ID, e.n.id}]
-		v.net.mu.Unlock()
+		cut := v.net.IsCut(e.n.id, m.ID) || v.net.IsCut(m.ID, e.n.id)
 		if links[i].Up = off == nil && !cut; cut {
 			links[i].Err = "the line is cut"
 		} else if off != nil {
@@ -792,7 +791,7 @@ func TestAppendedOnce(t *testing.T) {
 	}
 
 	// The lone member's messages arrive, but it gets no answers.
-	v.net.sever(rest, []uint64{lone.id})
+	v.net.Sever(rest, []uint64{lone.id})
 	type answer struct {
 		lsn consensus.LSN
 		err error
@@ -804,14 +803,14 @@ func TestAppendedOnce(t *testing.T) {
 	}()
 	_, err := other.log.Follow(v.ctx, first+1, 1)
 	require.NoError(t, err)
-	v.net.split([]uint64{lone.id}, rest)
+	v.net.Split([]uint64{lone.id}, rest)
 	for n := range uint64(2 * window) {
 		_, err := other.log.Append(v.ctx, record(100+n))
 		require.NoError(t, err)
 	}
 	require.Eventually(t, func() bool { return lone.log.Status().Loglet.State == consensus.StateElecting }, testenv.Timeout, time.Millisecond,
 		"the lone member gives its leader up, so that it hands the record to the next one")
-	v.net.mend()
+	v.net.Mend()
 	got := <-answers
 	require.NoError(t, got.err)
 	last, err := lone.log.Append(v.ctx, record(3))

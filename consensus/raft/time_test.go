@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/logtest"
 	"ledgerd/test/testenv"
 )
 
@@ -45,7 +46,7 @@ func inTime(t *testing.T, members int, test func(*cluster, *clocks)) {
 	synctest.Test(t, func(t *testing.T) {
 		var wall clocks
 		c := newCluster(t, members, wall.options)
-		c.net.set(faults{min: time.Millisecond, max: 2 * time.Millisecond})
+		c.net.Set(logtest.Faults{Min: time.Millisecond, Max: 2 * time.Millisecond})
 		c.start(c.ids()...)
 		test(c, &wall)
 	})
