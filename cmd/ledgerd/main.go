@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/view"
 	"ledgerd/ledger"
@@ -26,7 +27,7 @@ func main() { cli.Main(program(), extensions()...) }
 func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
-		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), raft.Kind()},
+		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind()},
 		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), zookeeper.Kind(), sqlport.Postgres(), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service()},
 	}

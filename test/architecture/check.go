@@ -27,6 +27,7 @@ type room struct {
 
 const (
 	local = "consensus/local"
+	paxos = "consensus/paxos"
 	raft  = "consensus/raft"
 	comet = "consensus/comet"
 
@@ -55,12 +56,12 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, raft, comet}, tests: []string{"vm", "consensus/view/viewtest", "test/process"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, paxos, raft, comet}, tests: []string{"vm", "consensus/view/viewtest", "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus"}},
 	{dir: "testnet", imports: []string{"node", "consensus"}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", listen, "ledger", "consensus", applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", "contracts", "web"}},
-	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, raft, comet, listentest, "consensus/view/viewtest"}},
+	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, listentest, "consensus/view/viewtest"}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest}},
 	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest}},
 	{dir: listen, imports: []string{"consensus"}, tests: []string{listentest}},
@@ -72,17 +73,18 @@ var rooms = []room{
 	{dir: "web"},
 	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest}},
 
-	{dir: "consensus", tests: []string{applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
+	{dir: "consensus", tests: []string{applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: raft, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"go.etcd.io/raft"}},
+	{dir: paxos, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: comet, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"github.com/cometbft"}},
 	{dir: "consensus/logtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
 	{dir: "consensus/view/viewtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
-	{dir: "consensus/sim", imports: []string{"consensus", local, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
+	{dir: "consensus/sim", imports: []string{"consensus", local, paxos, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
 	{dir: "test/process", imports: []string{"testnet"}, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd", "test/process"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd", "test/process"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.
@@ -235,7 +237,9 @@ func application(dir string) string {
 	return path.Join(parts[:min(2, len(parts))]...)
 }
 
-func (r *room) engine() bool { return r.dir == local || r.dir == raft || r.dir == comet }
+func (r *room) engine() bool {
+	return r.dir == local || r.dir == paxos || r.dir == raft || r.dir == comet
+}
 
 // roomOf returns the room that the package in dir belongs to, nil if there is none.
 func roomOf(dir string) *room {

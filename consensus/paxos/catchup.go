@@ -1,0 +1,200 @@
+package paxos
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
+)
+
+// A member that has missed a chosen value fetches entries from the log of another member. They come
+// in frames, so they pass wherever votes do. Each answer ends with a slot, and is applied in one
+// batch. So the log never stops between two slots, and the member can continue with votes alone if
+// the other member dies. For this each member has an index: the LSN after every few slots.
+//
+// Only a snapshot leaves the log between two slots. The member is then adrift: it votes, but applies
+// no values and does not campaign, until another member has sent it the entries up to a slot.
+
+// indexBytes is the size of the entries between two marks of the index, and so of an answer. A single
+// batch may be larger.
+const indexBytes = 1 << 20
+
+// catchUp is the state of a member's fetches, and of its index.
+type catchUp struct {
+	adrift    bool
+	stalled   int      // ticks for which another member is ahead, and nothing was applied
+	fetching  bool     // the last batch was fetched
+	asked     uint64   // tick of the unanswered fetch, plus one; 0: there is none
+	turn      int      // selects the member to ask
+	fetched   *entries // waits to be applied
+	trimmed   []int    // places of the members that no longer have the next entries
+	unindexed int      // bytes applied since the last mark
+}
+
+func (c *catchUp) advanced() { c.adrift, c.stalled, c.trimmed = false, 0, nil }
+
+// status returns leader.Status.Installing and Missing.
+func (c *catchUp) status() (installing bool, missing error) {
+	if len(c.trimmed) > 0 {
+		return true, fmt.Errorf("the next entries are missing here, and other members have dropped them: %w", consensus.ErrTrimmed)
+	}
+	return c.adrift, nil
+}
+
+// isAhead reports whether a peer is a member that is up, and has applied more than this one.
+func (d *driver) isAhead(p *leader.Peer) bool {
+	return d.isMember(p.Place) && p.Applied > d.position.Applied && d.node.Heard(p, 2*d.opts.ElectionTicks)
+}
+
+func (d *driver) tickCatchUp() {
+	c := &d.catchUp
+	if c.stalled++; !slices.ContainsFunc(d.node.Peers, d.isAhead) {
+		c.stalled, c.fetching, c.trimmed = 0, false, nil
+	}
+}
+
+// fetch asks for entries if this member has stalled. The next value is usually on its way, so a member
+// waits for two ticks, unless it knows better.
+func (d *driver) fetch() {
+	c := &d.catchUp
+	skipped := d.proposer != nil && d.position.Applied < d.proposer.dropped
+	if d.applying || d.within(c.asked, d.opts.ElectionTicks) || c.stalled < 2 && !c.fetching && !skipped {
+		return
+	}
+	var sources, others []int
+	for _, p := range d.node.Peers {
+		if d.isAhead(p) && !slices.Contains(c.trimmed, p.Place) {
+			sources = append(sources, p.Place)
+		} else if d.isMember(p.Place) {
+			others = append(others, p.Place)
+		}
+	}
+	if c.asked != 0 { // the last one has not answered
+		c.turn++
+	}
+	switch {
+	case len(sources) > 0:
+		sources = sources[c.turn%len(sources):][:1]
+	case len(c.trimmed) > 0 || skipped: // a follower does not hear how far the other followers are
+		sources = others
+	default:
+		return
+	}
+	c.asked = d.node.Ticks + 1
+	for _, place := range sources {
+		d.send(place, &fetch{d.position.Applied, d.position.Next})
+	}
+}
+
+// answerFetch sends the entries up to the next mark of the index, or up to the end of the log.
+func (d *driver) answerFetch(from int, m *fetch) error {
+	if d.catchUp.adrift || !d.position.Started || d.position.Applied <= m.applied || d.position.Next < m.next {
+		return nil
+	}
+	end, ok, err := d.disk.markAfter(mark{m.applied, m.next})
+	if err != nil {
+		return err
+	}
+	if !ok {
+		end = markOf(d.position)
+	}
+	answer := &entries{base: d.seg.BaseDigest, applied: end.slot, next: end.next}
+	if first := max(m.next, d.seg.Base); first < end.next {
+		answer.list, err = d.store.Read(context.Background(), first, end.next)
+	}
+	switch {
+	case err == nil:
+		d.send(from, answer)
+	case errors.Is(err, consensus.ErrTrimmed):
+		d.send(from, &trimmed{})
+	default:
+		return fmt.Errorf("read the entries for a lagging member: %w", err)
+	}
+	return nil
+}
+
+func (d *driver) takeTrimmed(from int) {
+	if c := &d.catchUp; c.asked != 0 && !slices.Contains(c.trimmed, from) {
+		c.trimmed, c.asked = append(c.trimmed, from), 0
+	}
+}
+
+// takeEntries verifies the answer to a fetch, and keeps it for the next batch.
+func (d *driver) takeEntries(from int, m *entries) error {
+	at := d.position
+	if m.base != d.seg.BaseDigest && !at.Started { // the sender has applied the chosen Base
+		d.failed = fmt.Errorf("%w: %v began epoch %d with digest %v, here it is %v", consensus.ErrDiverged, d.nodes[from], d.seg.Epoch, m.base, d.seg.BaseDigest)
+		return nil
+	}
+	if d.catchUp.asked = 0; d.applying || m.applied <= at.Applied {
+		return nil // the values have arrived meanwhile
+	}
+	m.list = slices.DeleteFunc(m.list, func(e consensus.Entry) bool { return e.LSN < at.Next })
+	next, digest, more := at.Next, at.Digest, false
+	for _, e := range m.list {
+		if e.LSN != next || e.Epoch != d.seg.Epoch {
+			return fmt.Errorf("%w: got lsn %d of epoch %d instead of lsn %d", consensus.ErrInvalid, e.LSN, e.Epoch, next)
+		}
+		if err := e.Verify(digest); err != nil {
+			return err
+		}
+		next, digest, more = next+1, e.Digest, e.More
+	}
+	if next != m.next || more {
+		return fmt.Errorf("%w: the entries end before lsn %d, and slot %d before %d", consensus.ErrInvalid, next, m.applied, m.next)
+	}
+	d.catchUp.fetched = m
+	return nil
+}
+
+// fetchedBatch returns the batch of the fetched entries, or nil.
+func (d *driver) fetchedBatch() *leader.Apply {
+	c := &d.catchUp
+	m := c.fetched
+	if m == nil {
+		return nil
+	}
+	c.fetched, c.fetching = nil, true
+	a := &leader.Apply{Batch: consensus.Batch{Applied: m.applied, Started: true}}
+	for _, e := range m.list {
+		a.Batch.Items = append(a.Batch.Items, consensus.ItemOf(e))
+	}
+	return a
+}
+
+// indexBefore makes an Apply add the present position to the index, if its entries would make the
+// stretch since the last mark too long.
+func (d *driver) indexBefore(a *leader.Apply) {
+	c, size := &d.catchUp, 0
+	for _, item := range a.Batch.Items {
+		size += consensus.EntryHeaderBytes + item.Record.Size()
+	}
+	if c.unindexed += size; c.unindexed > indexBytes && d.position.Started && !c.adrift {
+		before := markOf(d.position)
+		c.unindexed, a.Then = size, func(consensus.Position) error { return d.disk.index(before) }
+	}
+}
+
+// MissingBefore is consensus.EngineKind.MissingBefore. A member may continue from any later snapshot
+// of its segment. For that, MissingBefore stores an anchor: the slot and the LSN at which the log
+// stands. A driver that finds another LSN for that slot is adrift.
+func MissingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
+	replica, err := store.Replica(seg.Epoch)
+	if err != nil {
+		return 0, false, err
+	}
+	defer replica.Close()
+	at, area := replica.Position(), store.EngineArea(seg.Epoch)
+	if member, err := area.Entered(seg.Identity, storageVersion); err != nil || member == 0 || at.Observed {
+		return 0, false, err
+	}
+	already, err := adrift(area, at)
+	if anchor := markOf(at); err == nil && !already {
+		err = area.Write(true, func(to *consensus.EngineBatch) error { return to.Set([]byte{keyAnchor}, encode(nil, &anchor)) })
+	}
+	return math.MaxUint64, err == nil, err
+}
