@@ -45,6 +45,9 @@ type StoreOptions struct {
 	// without touching the disk. 0: 16 MiB.
 	CacheBytes int64
 
+	// Small makes pebble's cache and memtables small, for a log server, which seldom reads.
+	Small bool
+
 	// MaxWrite bounds the time of a write with its fsync. A slower disk counts as failed. 0: 20 s.
 	MaxWrite time.Duration
 
@@ -222,6 +225,9 @@ func (s *Store) pebbleOptions() *pebble.Options {
 		MemTableSize:       16 << 20,
 		MaxOpenFiles:       StoreFiles(),
 		Logger:             storeLogger{s},
+	}
+	if s.opts.Small {
+		o.CacheSize, o.MemTableSize = 1<<20, 4<<20
 	}
 	// By default pebble ends the process when a read finds corruption. Here the reader gets the
 	// error, and names the LSN.

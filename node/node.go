@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,8 +16,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sync/errgroup"
 
@@ -190,7 +187,7 @@ func newNode(opts Options) *Node {
 		opts.Fatal = func(err error) { panic(err) }
 	}
 	return &Node{
-		opts: opts, catalog: opts.Program.Catalog(), registry: newRegistry(opts), failed: make(chan error, 1), clock: consensus.NewClock(nil, opts.Logger),
+		opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: consensus.NewClock(nil, opts.Logger),
 	}
 }
 
@@ -248,6 +245,13 @@ func guard(err *error) {
 	default:
 		panic(p)
 	}
+}
+
+// Guarded calls f, which uses a store. It returns a panic after a failed write or sync as a
+// consensus.ErrFailed.
+func Guarded(f func() error) (err error) {
+	defer guard(&err)
+	return f()
 }
 
 // storageFailed reports whether err comes from a failed write or sync.
@@ -476,40 +480,15 @@ func (n *Node) onClose(f func() error) { n.closers = append(n.closers, f) }
 func (n *Node) Close() error {
 	var errs []error
 	for _, f := range slices.Backward(n.closers) {
-		errs = append(errs, closeGuarded(f))
+		errs = append(errs, Guarded(f))
 	}
 	n.closers = nil
 	return errors.Join(errs...)
 }
 
-func closeGuarded(f func() error) (err error) {
-	defer guard(&err)
-	return f()
-}
+// gather returns the node's own metrics and the metrics of its applications.
+func (n *Node) gather() ([]*dto.MetricFamily, error) { return n.gatherers().Gather() }
 
-func (n *Node) operatorHandler() http.Handler {
-	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", n.metricsHandler())
-	// A process that answers is healthy, because it ends after a divergence or a disk failure.
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
-	ready := func(w http.ResponseWriter, r *http.Request) {
-		if err := n.ready(r.Context(), r.PathValue("app")); err != nil {
-			http.Error(w, err.Error(), http.StatusServiceUnavailable)
-			return
-		}
-		fmt.Fprintln(w, "ready")
-	}
-	mux.HandleFunc("GET /readyz", ready)
-	mux.HandleFunc("GET /readyz/{app}", ready)
-	return mux
-}
-
-func (n *Node) metricsHandler() http.Handler {
-	all := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) { return n.gatherers().Gather() })
-	return promhttp.HandlerFor(all, promhttp.HandlerOpts{Registry: n.registry, EnableOpenMetrics: true})
-}
-
-// gatherers returns the node's own metrics and the metrics of its applications.
 func (n *Node) gatherers() prometheus.Gatherers {
 	all := prometheus.Gatherers{n.registry}
 	n.apps.mu.Lock()
@@ -520,18 +499,4 @@ func (n *Node) gatherers() prometheus.Gatherers {
 		}
 	}
 	return all
-}
-
-// newRegistry returns a registry with the metrics of the Go runtime, of the process and of the
-// build.
-func newRegistry(opts Options) *prometheus.Registry {
-	r := prometheus.NewRegistry()
-	info := prometheus.NewGauge(prometheus.GaugeOpts{
-		Name:        "ledgerd_build_info",
-		Help:        "1, labelled with the version of the program and the name of the node.",
-		ConstLabels: prometheus.Labels{"version": opts.Version, "node": opts.Config.Node.Name},
-	})
-	info.Set(1)
-	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), info)
-	return r
 }

@@ -48,9 +48,7 @@ func (n *Node) openPeersAt(address string) error {
 	}
 	id := n.opts.Genesis.ID
 	p := &peers{key: key, catalog: n.catalog, directory: peer.NewDirectory(), observers: n.opts.Config.Peer.ObserverKeys()}
-	for _, b := range n.opts.Config.Peer.BootstrapPeers() {
-		p.bootstrap = append(p.bootstrap, consensus.Member{NodeKey: b.Key, PeerAddress: b.Address})
-	}
+	p.bootstrap = n.opts.Config.Peer.BootstrapNodes()
 	// The stored chain is not known yet. Until then, the members of the first segment may connect.
 	begin := consensus.Request{NetworkID: id, Epoch: 1, Spec: first}.Segment()
 	begin.Base = 1
@@ -58,7 +56,7 @@ func (n *Node) openPeersAt(address string) error {
 	self, _ := first.Member(p.publicKey())
 	address = cmp.Or(address, n.opts.Config.Peer.Listen, self.PeerAddress, anyLoopback)
 	p.node, err = peer.Listen(peer.Options{
-		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: p.verifyEnd, FromObserver: p.fromObserver,
+		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: n.catalog.VerifyEnd, FromObserver: p.fromObserver,
 		Logger: n.opts.Logger.With("part", "peer"), Registerer: n.registry,
 	})
 	if err != nil {
@@ -89,26 +87,7 @@ func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.
 	if err != nil {
 		return nil, err
 	}
-	return proof, p.verify(seg, lsn, digest, proof)
-}
-
-// verify returns what is wrong with a proof, if the segment's engine has proofs.
-func (p *peers) verify(seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest, proof []byte) error {
-	kind, err := p.catalog.Engine(seg.Spec.Engine)
-	if err != nil || kind.Verify == nil {
-		return err
-	}
-	return kind.Verify(seg, lsn, digest, proof)
-}
-
-// verifyEnd verifies the end of a segment from another node. The administrators must have signed
-// it. If the segment's engine has proofs, a proof must also show that a quorum of the members has
-// ordered the Seal. A recovery has only the signatures.
-func (p *peers) verifyEnd(seg consensus.Segment, end consensus.SegmentEnd) error {
-	if err := end.Verify(seg); err != nil || end.Recovery != nil {
-		return err
-	}
-	return p.verify(seg, end.Seal.LSN, end.Seal.Digest, end.Proof)
+	return proof, p.catalog.VerifyProof(seg, lsn, digest, proof)
 }
 
 // fromObserver implements peer.Options.FromObserver.
@@ -119,24 +98,9 @@ func (p *peers) fromObserver(chain []consensus.Segment, app string) error {
 	return view.ObserversWrite(chain, app)
 }
 
-// known returns the nodes that this node may ask: the members of all segments, newest first, and
-// the nodes of peer.bootstrap.
+// known returns the nodes that this node may ask.
 func (p *peers) known() []consensus.Member {
-	var all []consensus.Member
-	seen := make(map[string]bool)
-	add := func(members []consensus.Member) {
-		for _, m := range members {
-			if !seen[string(m.NodeKey)] {
-				seen[string(m.NodeKey)] = true
-				all = append(all, m)
-			}
-		}
-	}
-	for _, seg := range slices.Backward(*p.chain.Load()) {
-		add(seg.Spec.Members)
-	}
-	add(p.bootstrap)
-	return all
+	return peer.View{Segments: *p.chain.Load(), Bootstrap: p.bootstrap}.Known()
 }
 
 // serveLog lets the other nodes read the log and append to it.

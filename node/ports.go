@@ -101,10 +101,11 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 		}
 		return nil
 	})
-	for name, handler := range map[string]http.Handler{"metrics": n.operatorHandler(), "apps": n.appsHandler()} {
-		if port := n.ports[name]; port != nil {
-			g.Go(func() error { return serveHTTP(ctx, port, handler) })
-		}
+	if port := n.ports["metrics"]; port != nil {
+		g.Go(func() error { return ServeOperator(ctx, port, n.registry, n.gather, n.ready) })
+	}
+	if port := n.ports["apps"]; port != nil {
+		g.Go(func() error { return serveHTTP(ctx, port, n.appsHandler()) })
 	}
 	for _, kind := range n.catalog.Apps {
 		if port := n.ports[kind.Name]; port != nil && kind.Port != nil {

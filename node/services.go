@@ -32,7 +32,7 @@ func (n *Node) openServer(context.Context) (err error) {
 		return err
 	}
 	if n.opts.OnePort {
-		n.rpc.Handle("/metrics", n.metricsHandler())
+		n.rpc.Handle("/metrics", metricsHandler(n.registry, n.gather))
 	}
 	logOpts := logapi.Options{Exposes: n.opts.Config.Apps.Exposes}
 	if n.snapshots != nil {

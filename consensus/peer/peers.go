@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -299,4 +300,23 @@ func (p *Peers) call(ctx context.Context, m consensus.Member, bound time.Duratio
 		return err
 	}
 	return p.client.attempt(ctx, m, bound, call)
+}
+
+// Known returns the nodes that may be asked for the log: the members of all segments, newest first,
+// and the bootstrap nodes.
+func (v View) Known() (all []consensus.Member) {
+	seen := make(map[string]bool)
+	add := func(members []consensus.Member) {
+		for _, m := range members {
+			if !seen[string(m.NodeKey)] {
+				seen[string(m.NodeKey)] = true
+				all = append(all, m)
+			}
+		}
+	}
+	for _, seg := range slices.Backward(v.Segments) {
+		add(seg.Spec.Members)
+	}
+	add(v.Bootstrap)
+	return all
 }

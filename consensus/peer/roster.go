@@ -21,6 +21,9 @@ type Rights struct {
 // stranger reports whether r grants nothing.
 func (r Rights) stranger() bool { return !r.chain && !r.read && !r.append && len(r.order) == 0 }
 
+// MayRead reports whether r grants reading the log.
+func (r Rights) MayRead() bool { return r.read }
+
 // MayAppend reports whether r grants appending records.
 func (r Rights) MayAppend() bool { return r.append }
 

@@ -132,13 +132,14 @@ func (p Peer) ObserverKeys() []ed25519.PublicKey {
 	return keys
 }
 
-// BootstrapPeers are the peers of Bootstrap. p must be valid.
-func (p Peer) BootstrapPeers() []PeerAddress {
-	peers := make([]PeerAddress, len(p.Bootstrap))
+// BootstrapNodes are the nodes of Bootstrap. p must be valid.
+func (p Peer) BootstrapNodes() []consensus.Member {
+	nodes := make([]consensus.Member, len(p.Bootstrap))
 	for i, text := range p.Bootstrap {
-		peers[i], _ = ParsePeerAddress(text)
+		peer, _ := ParsePeerAddress(text)
+		nodes[i] = consensus.Member{NodeKey: peer.Key, PeerAddress: peer.Address}
 	}
-	return peers
+	return nodes
 }
 
 // Apps is the section of the port that applications with an HTTP interface share.
@@ -189,6 +190,22 @@ func Default() *Config {
 	c.RPC.authenticates = true
 	c.ports = map[string]*Port{"rpc": &c.RPC.Port, "metrics": &c.Metrics, "apps": &c.Apps.Port}
 	c.declare("", reflect.ValueOf(c).Elem())
+	return c
+}
+
+// ForServer returns the settings for an empty config.toml of a log server. They have only the keys
+// that a log server uses.
+func ForServer() *Config {
+	c := Default()
+	c.RPC.Listen = ""
+	c.sections = []section{
+		{"node", "The process itself, a log server."},
+		{"peer", "The listener for the members, with mutual TLS and data/server.key."},
+		{"metrics", "The operator's port: /metrics (Prometheus), /healthz and /readyz."},
+		{"log", "The process's messages on stderr, and the storage of the slots."},
+	}
+	used := []string{"node.name", "peer.listen", "peer.observers", "peer.bootstrap", "peer.checkpoint", "log.format", "log.level", "log.max_write"}
+	c.keys = slices.DeleteFunc(c.keys, func(k key) bool { return k.section != "metrics" && !slices.Contains(used, k.name()) })
 	return c
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
@@ -59,9 +60,8 @@ func TestPeers(t *testing.T) {
 	require.NoError(t, err)
 	key := ed25519.PublicKey(bytes.Repeat([]byte{0xab}, 32))
 	require.Equal(t, []ed25519.PublicKey{key}, c.Peer.ObserverKeys())
-	peers := c.Peer.BootstrapPeers()
-	require.Equal(t, []PeerAddress{{key, "[::1]:9000"}}, peers)
-	require.Equal(t, nodeKey+"@[::1]:9000", peers[0].String())
+	require.Equal(t, []consensus.Member{{NodeKey: key, PeerAddress: "[::1]:9000"}}, c.Peer.BootstrapNodes())
+	require.Equal(t, nodeKey+"@[::1]:9000", PeerAddress{key, "[::1]:9000"}.String())
 }
 
 func TestByteSize(t *testing.T) {

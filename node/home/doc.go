@@ -11,6 +11,11 @@
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id
 //
+// A log server has config.toml, genesis.json, data/log, LOCK, and:
+//
+//	H/card            its name, public key and address               0644
+//	H/data/server.key ed25519 key that identifies it and its store   0600
+//
 // Invariants:
 //
 //  1. At most one process uses a home. The kernel releases the lock when the process ends, so a

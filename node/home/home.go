@@ -41,6 +41,19 @@ func (h Home) NodeKey() string { return filepath.Join(string(h), "node.key") }
 // ConsensusKey is the file with the key for votes under CometBFT.
 func (h Home) ConsensusKey() string { return filepath.Join(string(h), "consensus.key") }
 
+// ServerKey is the file with the key of a log server. It lies in DataDir, because it must be lost
+// together with the server's votes.
+func (h Home) ServerKey() string { return filepath.Join(h.DataDir(), "server.key") }
+
+// Card is the file with a log server's name, public key and address. Only a log server has it.
+func (h Home) Card() string { return filepath.Join(string(h), "card") }
+
+// IsServer reports whether the home belongs to a log server.
+func (h Home) IsServer() bool {
+	_, err := os.Stat(h.Card())
+	return err == nil
+}
+
 // DataDir is the folder that a restore replaces.
 func (h Home) DataDir() string { return filepath.Join(string(h), "data") }
 
@@ -77,15 +90,12 @@ func (h Home) Create(config, genesis []byte, prepare func() error) error {
 	if h.Exists() {
 		return fmt.Errorf("directory %s %w", h, ErrExists)
 	}
-	if err := os.MkdirAll(string(h), 0o755); err != nil {
-		return fmt.Errorf("%w %s: %w", ErrCannotCreate, h, unwrapPath(err))
-	}
-	lock, err := h.lock()
+	lock, err := h.Make()
 	if err != nil {
 		return err
 	}
 	defer lock.Close()
-	if h.Exists() { // another process made it between the first check and the lock
+	if h.Exists() || h.IsServer() { // another process made it between the first check and the lock
 		return fmt.Errorf("directory %s %w", h, ErrExists)
 	}
 	if _, err := os.Stat(h.Config()); errors.Is(err, fs.ErrNotExist) {
@@ -106,6 +116,14 @@ func (h Home) Create(config, genesis []byte, prepare func() error) error {
 		}
 	}
 	return WriteFile(h.Genesis(), genesis, 0o644)
+}
+
+// Make makes the directory unless it exists, and locks it like Open.
+func (h Home) Make() (*Lock, error) {
+	if err := os.MkdirAll(string(h), 0o755); err != nil {
+		return nil, fmt.Errorf("%w %s: %w", ErrCannotCreate, h, unwrapPath(err))
+	}
+	return h.lock()
 }
 
 // MakeDataDir makes the directory of the data, unless it exists. The directory itself is durable

@@ -56,16 +56,12 @@ func (c Console) LoadHome(h home.Home) (opts node.Options, err error) {
 	if !h.Exists() {
 		return opts, Usagef("%s %w", h, home.ErrNotHome)
 	}
-	text, err := os.ReadFile(h.Genesis())
-	if err != nil {
-		return opts, err
+	if h.IsServer() {
+		return opts, Usagef("%s is the home of a log server; see `ledgerd logserver --help`", h)
 	}
 	opts = node.Options{Home: h, Config: c.Program.Config()}
-	if opts.Genesis, err = network.Parse(text); err == nil {
-		err = opts.Genesis.Validate()
-	}
-	if err != nil {
-		return opts, Usagef("%s: %w", h.Genesis(), err)
+	if opts.Genesis, err = readGenesis(h.Genesis()); err != nil {
+		return opts, err
 	}
 	if err := opts.Config.Load(h.Config(), c.Getenv); err != nil {
 		return opts, err
@@ -74,6 +70,22 @@ func (c Console) LoadHome(h home.Home) (opts node.Options, err error) {
 	// permissions before the node gets peers.
 	_, err = home.ReadKey(h.NodeKey())
 	return opts, err
+}
+
+// readGenesis reads a genesis file that `ledgerd init` has written.
+func readGenesis(path string) (*network.Genesis, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	g, err := network.Parse(text)
+	if err == nil {
+		err = g.Validate()
+	}
+	if err != nil {
+		return nil, Usagef("%s: %w", path, err)
+	}
+	return g, nil
 }
 
 // stoppedNode returns the options to open the home of a stopped node.
