@@ -6,6 +6,8 @@
 //
 //	nodes        = 4       # members
 //	observers    = 0       # further nodes, which read the log and serve clients
+//	servers      = 0       # log servers; their ports and hosts follow the nodes'
+//	spare_servers = 0      # further log servers, which run and wait to be added
 //	engine       = "raft"
 //	apps         = ["kv"]  # beside the ledger
 //	chain        = true    # false: a network without the ledger

@@ -16,8 +16,10 @@ import (
 
 // A Manifest describes a network on one machine.
 type Manifest struct {
-	Nodes        int               `toml:"nodes"`     // members
-	Observers    int               `toml:"observers"` // nodes that order nothing, numbered after the members
+	Nodes        int               `toml:"nodes"`         // members
+	Observers    int               `toml:"observers"`     // nodes that order nothing, numbered after the members
+	Servers      int               `toml:"servers"`       // log servers of the first segment
+	SpareServers int               `toml:"spare_servers"` // log servers that a reconfiguration may add, numbered after Servers
 	Engine       string            `toml:"engine"`
 	Params       map[string]string `toml:"params"` // of the engine
 	Zones        []string          `toml:"zones"`  // which the nodes get in turn; empty: no zones
@@ -123,6 +125,9 @@ func (m Manifest) Validate() error {
 	if m.Observers < 0 || m.Observers > maxNodes {
 		bad("observers: %d, want 0 to %d", m.Observers, maxNodes)
 	}
+	if min(m.Servers, m.SpareServers) < 0 || max(m.Servers, m.SpareServers) > maxNodes {
+		bad("servers and spare_servers: %d and %d, want 0 to %d", m.Servers, m.SpareServers, maxNodes)
+	}
 	if m.Engine == "" {
 		bad("engine: missing")
 	}
@@ -132,7 +137,7 @@ func (m Manifest) Validate() error {
 	if m.Hosts.IsValid() && (!m.Hosts.Addr().Is4() || m.Hosts != m.Hosts.Masked() || m.Hosts.Bits() < 16 || m.Hosts.Bits() > 24) {
 		bad("hosts: %v, want a network of IPv4, such as 198.18.0.0/24, of 16 to 24 bits", m.Hosts)
 	}
-	if last := m.Port(m.All(), 0) - 1; m.BasePort < 1024 || last > 65535 {
+	if last := m.Port(m.Processes(), 0) - 1; m.BasePort < 1024 || last > 65535 {
 		bad("base_port: %d, and the last port %d; want them between 1024 and 65535", m.BasePort, last)
 	}
 	if m.Heartbeat < 0 || m.Heartbeat%time.Second != 0 {
@@ -159,6 +164,10 @@ func (m Manifest) Zone(node int) string {
 	}
 	return m.Zones[node%len(m.Zones)]
 }
+
+// Processes returns the number of nodes and log servers. For ports and hosts, log server i has the
+// number All() + i.
+func (m Manifest) Processes() int { return m.All() + m.Servers + m.SpareServers }
 
 // Port returns a port of a node.
 func (m Manifest) Port(node, distance int) int { return m.BasePort + PortsPerNode*node + distance }

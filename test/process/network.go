@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -31,6 +32,7 @@ const (
 type Network struct {
 	Accounts string // the path of accounts.json
 	Nodes    []struct{ Home, HTTP string }
+	Servers  []*Server
 
 	binary string
 }
@@ -38,8 +40,16 @@ type Network struct {
 // Init makes a network in dir, on free ports unless flags has a --base-port. It starts no node.
 func Init(t testing.TB, binary, dir string, members int, flags ...string) *Network {
 	t.Helper()
+	processes := members
+	for i, flag := range flags {
+		if slices.Contains([]string{"--observers", "--servers", "--spare-servers"}, flag) {
+			more, err := strconv.Atoi(flags[i+1])
+			require.NoError(t, err)
+			processes += more
+		}
+	}
 	stdout, stderr, code := Run(t, binary, append([]string{
-		"testnet", "init", "--dir", dir, "--json", "--nodes", fmt.Sprint(members), "--base-port", fmt.Sprint(testenv.FreePorts(t, 10*members)),
+		"testnet", "init", "--dir", dir, "--json", "--nodes", fmt.Sprint(members), "--base-port", fmt.Sprint(testenv.FreePorts(t, 10*processes)),
 	}, flags...)...)
 	require.Zero(t, code, stderr)
 	n := &Network{binary: binary}
@@ -68,10 +78,32 @@ func (n *Network) Keys(t testing.TB) (keys []*ecdsa.PrivateKey) {
 	return keys
 }
 
-// Start starts all nodes at the same time, because a node is ready only after a quorum has started.
-// A wrapper, such as env or prlimit with its arguments, runs each node.
+// A Server is a log server of a Network.
+type Server struct {
+	Name, Home, Card string
+	Metrics          string     // the URL of /metrics
+	*Process         `json:"-"` // the newest; nil before the first start
+}
+
+// Start runs `ledgerd logserver start` on a host (nil: this machine), and returns after the ready line.
+// command is the binary, after a wrapper if there is one. If the process ends before, the error is an
+// *Ended.
+func (s *Server) Start(t testing.TB, host Host, command ...string) error {
+	t.Helper()
+	n, err := Spawn(t, host, exec.Command(command[0], slices.Concat(command[1:], []string{"logserver", "start", "--home", s.Home})...), testenv.Timeout)
+	if err == nil {
+		s.Process = n.Process
+	}
+	return err
+}
+
+// Start starts the log servers, and then all nodes at the same time, because a node is ready only
+// after a quorum has started. A wrapper, such as env or prlimit with its arguments, runs each process.
 func (n *Network) Start(t testing.TB, wrapper ...string) []*Node {
 	t.Helper()
+	for _, s := range n.Servers {
+		require.NoError(t, s.Start(t, nil, slices.Concat(wrapper, []string{n.binary})...))
+	}
 	nodes := make([]*Node, len(n.Nodes))
 	var starting errgroup.Group
 	for i, node := range n.Nodes {

@@ -187,8 +187,11 @@ func Spawn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (*Node
 	urls := n.readReady(stdout)
 	go io.Copy(later, stdout) //nolint:errcheck // it ends with the process
 	require.True(t, late.Stop(), "not ready after %v", timeout)
-	if n.URL, n.KV, n.SQL = urls["http"], urls["kv"], urls["sql"]; n.URL == "" {
+	if len(urls) == 0 {
 		return nil, &Ended{Code: n.Wait(t, timeout), Stderr: n.Stderr()}
+	}
+	if n.URL, n.KV, n.SQL = urls["http"], urls["kv"], urls["sql"]; n.URL == "" { // a log server
+		return n, nil
 	}
 	var err error
 	n.Client, err = dial(host, n.URL)

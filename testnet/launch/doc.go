@@ -2,6 +2,7 @@
 // Up runs the nodes as child processes.
 //
 //	D/node0 …            homes (package home); Up writes the log of each node to its ledgerd.log
+//	D/server0 …          homes of the log servers
 //	D/admin.key          ed25519 key that signs reconfigurations              0600
 //	D/accounts.json      [{address, privateKey}], funded in the genesis       0600
 //

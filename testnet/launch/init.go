@@ -36,6 +36,7 @@ type Network struct {
 	AdminKey  string              `json:"adminKey"`           // file
 	Accounts  string              `json:"accounts,omitempty"` // file; "" without a chain
 	Nodes     []Node              `json:"nodes"`
+	Servers   []Server            `json:"servers,omitempty"`
 }
 
 // A Node is a node of a Network.
@@ -149,7 +150,15 @@ func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, 
 	c.Params = m.Params
 	c.Administrators = []network.Administrator{{Name: "admin", Key: network.HexKey(admin.Public().(ed25519.PublicKey))}}
 	c.Add(m.Apps...)
-	if result.NetworkID, err = create(ctx, p, nodes, m, c, file); err != nil {
+	if c.Servers, err = serverKeys(ctx, aside, m, nodes); err != nil {
+		return nil, err
+	}
+	g, err := create(ctx, p, nodes, m, c, file)
+	if err != nil {
+		return nil, err
+	}
+	result.NetworkID = g.ID
+	if result.Servers, err = createServers(ctx, aside, dir, m, nodes, g); err != nil {
 		return nil, err
 	}
 	for i, of := range nodes {
@@ -179,10 +188,10 @@ type made struct {
 }
 
 // create validates the genesis and finishes the homes.
-func create(ctx context.Context, p node.Program, nodes []made, m testnet.Manifest, c network.Config, file []byte) (id consensus.NetworkID, err error) {
+func create(ctx context.Context, p node.Program, nodes []made, m testnet.Manifest, c network.Config, file []byte) (*network.Genesis, error) {
 	g, err := p.Genesis(c, file)
 	if err != nil {
-		return id, err
+		return nil, err
 	}
 	for i, n := range nodes {
 		prepare := func() error { return node.Prepare(ctx, p, n.home, g) }
@@ -190,10 +199,10 @@ func create(ctx context.Context, p node.Program, nodes []made, m testnet.Manifes
 			prepare = nil // an observer does not vote
 		}
 		if err := n.home.Create(settings(p, m, nodes, i).TOML(), g.Text, prepare); err != nil {
-			return id, err
+			return nil, err
 		}
 	}
-	return g.ID, nil
+	return g, nil
 }
 
 // appPorts returns the addresses of a node for the manifest's applications with a port. A program's

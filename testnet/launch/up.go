@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,7 +25,7 @@ var ErrNoNetwork = errors.New("has no network; make one with `ledgerd testnet in
 
 // Ended is the error of a node that ended by itself or did not stop cleanly.
 type Ended struct {
-	Node int
+	Name string // of its home: node0, server0 …
 	Told bool   // Up had told it to stop
 	Code int    // its exit code; -1: a signal ended it
 	How  string // exit status, in words
@@ -41,14 +42,14 @@ func (e *Ended) Error() string {
 	if e.Told {
 		what = "did not stop cleanly"
 	}
-	return fmt.Sprintf("%s %s (%s)%s; its messages are in %s", name(e.Node), what, e.How, said, e.Log)
+	return fmt.Sprintf("%s %s (%s)%s; its messages are in %s", e.Name, what, e.How, said, e.Log)
 }
 
 // Options of Up.
 type Options struct {
 	Dir     string
 	Program string        // the ledgerd that is run
-	Stdout  io.Writer     // gets a line `ready node=i http=… ws=… pid=…` for each node
+	Stdout  io.Writer     // gets a line `ready node=i http=… ws=… pid=…` for each node, and `ready server=i …`
 	Stderr  io.Writer     // gets a line for a node that ends by itself
 	Grace   time.Duration // time between the request to stop and the kill; 0: 40 s, longer than node.stop_timeout
 }
@@ -75,8 +76,9 @@ type up struct {
 	out sync.Mutex // for lines to Stdout
 }
 
-// child is a running node.
+// child is a running node or log server.
 type child struct {
+	kind  string // "node" or "server"
 	index int
 	cmd   *exec.Cmd
 	log   *os.File
@@ -85,34 +87,39 @@ type child struct {
 	gone  bool          // the child was received from ended
 }
 
-// start starts the nodes, in the order of their numbers.
+// start starts the nodes and the log servers, in the order of their numbers.
 func (u *up) start() error {
-	for i := 0; ; i++ {
-		h := home.Home(filepath.Join(u.opts.Dir, name(i)))
-		if !h.Exists() {
-			break
-		}
-		c, err := u.launch(i, h)
-		if err != nil {
-			return fmt.Errorf("start %s: %w", name(i), err)
-		}
-		u.children = append(u.children, c)
-	}
-	if len(u.children) == 0 {
+	if !home.Home(filepath.Join(u.opts.Dir, name(0))).Exists() {
 		return fmt.Errorf("%s %w", u.opts.Dir, ErrNoNetwork)
 	}
-	return nil
+	if err := u.startAll("server", "logserver", "start"); err != nil {
+		return err
+	}
+	return u.startAll("node", "start")
+}
+
+func (u *up) startAll(kind string, command ...string) error {
+	for i := 0; ; i++ {
+		c := &child{kind: kind, index: i, ready: make(chan struct{})}
+		h := home.Home(filepath.Join(u.opts.Dir, c.name()))
+		if !h.Exists() {
+			return nil
+		}
+		if err := u.launch(c, h, command); err != nil {
+			return fmt.Errorf("start %s: %w", c.name(), err)
+		}
+	}
 }
 
 // launch starts a node. The node writes its messages directly to its log file, so that they do not
 // depend on this process.
-func (u *up) launch(i int, h home.Home) (*child, error) {
+func (u *up) launch(c *child, h home.Home, command []string) error {
 	path := filepath.Join(string(h), "ledgerd.log")
 	log, err := os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
-		return nil, fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
+		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
 	}
-	c := &child{index: i, cmd: exec.Command(u.opts.Program, "start", "--home", string(h)), log: log, ready: make(chan struct{})}
+	c.cmd, c.log = exec.Command(u.opts.Program, append(command, "--home", string(h))...), log
 	c.cmd.Stderr = log
 	c.cmd.SysProcAttr = childAttributes()
 	stdout, err := c.cmd.StdoutPipe()
@@ -120,10 +127,11 @@ func (u *up) launch(i int, h home.Home) (*child, error) {
 		err = c.cmd.Start()
 	}
 	if err != nil {
-		return nil, errors.Join(err, log.Close())
+		return errors.Join(err, log.Close())
 	}
+	u.children = append(u.children, c)
 	go u.watch(c, stdout)
-	return c, nil
+	return nil
 }
 
 // watch prints a node's ready line, and reports its end on u.ended.
@@ -133,13 +141,13 @@ func (u *up) watch(c *child, stdout io.Reader) {
 		fmt.Fprintln(c.log, lines.Text())
 		if rest, ok := strings.CutPrefix(lines.Text(), "ready "); ok {
 			u.out.Lock()
-			fmt.Fprintf(u.opts.Stdout, "ready node=%d %s pid=%d\n", c.index, rest, c.cmd.Process.Pid)
+			fmt.Fprintf(u.opts.Stdout, "ready %s=%d %s pid=%d\n", c.kind, c.index, rest, c.cmd.Process.Pid)
 			u.out.Unlock()
 			close(c.ready)
 		}
 	}
 	if err := c.cmd.Wait(); err != nil || lines.Err() != nil {
-		c.err = &Ended{Node: c.index, Code: c.cmd.ProcessState.ExitCode(), How: c.cmd.ProcessState.String(), Said: lastWords(c.log.Name()), Log: c.log.Name()}
+		c.err = &Ended{Name: c.name(), Code: c.cmd.ProcessState.ExitCode(), How: c.cmd.ProcessState.String(), Said: lastWords(c.log.Name()), Log: c.log.Name()}
 	}
 	c.log.Close()
 	u.ended <- c
@@ -174,7 +182,7 @@ func (u *up) run(ctx context.Context) error {
 		case c := <-u.ended:
 			c.gone = true
 			if c.err == nil { // somebody stopped it
-				c.err = &Ended{Node: c.index, How: "it was stopped", Log: c.log.Name()}
+				c.err = &Ended{Name: c.name(), How: "it was stopped", Log: c.log.Name()}
 			}
 			errs = append(errs, c.err)
 			if !c.served() {
@@ -189,6 +197,8 @@ func (u *up) run(ctx context.Context) error {
 	}
 	return errors.Join(errs...)
 }
+
+func (c *child) name() string { return c.kind + strconv.Itoa(c.index) }
 
 func (c *child) served() bool {
 	select {

@@ -42,18 +42,20 @@ type testnetFlags struct {
 
 // shape has the flags that describe a new network, and the part of the manifest that each one sets.
 var shape = map[string]func(m, flags *testnet.Manifest){
-	"nodes":        func(m, flags *testnet.Manifest) { m.Nodes = flags.Nodes },
-	"observers":    func(m, flags *testnet.Manifest) { m.Observers = flags.Observers },
-	"engine":       func(m, flags *testnet.Manifest) { m.Engine = flags.Engine },
-	"zones":        func(m, flags *testnet.Manifest) { m.Zones = flags.Zones },
-	"param":        func(m, flags *testnet.Manifest) { m.Params = overlay(m.Params, flags.Params) },
-	"chain":        func(m, flags *testnet.Manifest) { m.Chain = flags.Chain },
-	"chain-id":     func(m, flags *testnet.Manifest) { m.ChainID = flags.ChainID },
-	"base-port":    func(m, flags *testnet.Manifest) { m.BasePort = flags.BasePort },
-	"accounts":     func(m, flags *testnet.Manifest) { m.Accounts = flags.Accounts },
-	"apps":         func(m, flags *testnet.Manifest) { m.Apps = flags.Apps },
-	"heartbeat":    func(m, flags *testnet.Manifest) { m.Heartbeat = flags.Heartbeat },
-	"permissioned": func(m, flags *testnet.Manifest) { m.Permissioned = flags.Permissioned },
+	"nodes":         func(m, flags *testnet.Manifest) { m.Nodes = flags.Nodes },
+	"observers":     func(m, flags *testnet.Manifest) { m.Observers = flags.Observers },
+	"servers":       func(m, flags *testnet.Manifest) { m.Servers = flags.Servers },
+	"spare-servers": func(m, flags *testnet.Manifest) { m.SpareServers = flags.SpareServers },
+	"engine":        func(m, flags *testnet.Manifest) { m.Engine = flags.Engine },
+	"zones":         func(m, flags *testnet.Manifest) { m.Zones = flags.Zones },
+	"param":         func(m, flags *testnet.Manifest) { m.Params = overlay(m.Params, flags.Params) },
+	"chain":         func(m, flags *testnet.Manifest) { m.Chain = flags.Chain },
+	"chain-id":      func(m, flags *testnet.Manifest) { m.ChainID = flags.ChainID },
+	"base-port":     func(m, flags *testnet.Manifest) { m.BasePort = flags.BasePort },
+	"accounts":      func(m, flags *testnet.Manifest) { m.Accounts = flags.Accounts },
+	"apps":          func(m, flags *testnet.Manifest) { m.Apps = flags.Apps },
+	"heartbeat":     func(m, flags *testnet.Manifest) { m.Heartbeat = flags.Heartbeat },
+	"permissioned":  func(m, flags *testnet.Manifest) { m.Permissioned = flags.Permissioned },
 }
 
 // defaultManifest returns the network without flags. Without a chain, or without the default
@@ -71,6 +73,8 @@ func (f *testnetFlags) add(c Console, cmd *cobra.Command) {
 	flags.StringVar(&f.file, "manifest", "", "`FILE` that describes the network; other flags override it")
 	flags.IntVar(&f.manifest.Nodes, "nodes", d.Nodes, "number of members, which order the log")
 	flags.IntVar(&f.manifest.Observers, "observers", d.Observers, "number of observers, which read the log, serve clients and can become members")
+	flags.IntVar(&f.manifest.Servers, "servers", d.Servers, "number of log servers, which store copies of the log and run no applications")
+	flags.IntVar(&f.manifest.SpareServers, "spare-servers", d.SpareServers, "number of log servers that run, and wait to be added")
 	flags.StringVar(&f.manifest.Engine, "engine", d.Engine, "engine of the log's first segment: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
 	flags.StringArrayVar(&f.params, "param", nil, ParamUsage)
 	flags.StringSliceVar(&f.manifest.Zones, "zones", nil, "`NAMES` of zones, which the nodes get in turn, such as east,west")
@@ -108,8 +112,10 @@ func (f *testnetFlags) load(c Console, cmd *cobra.Command) (testnet.Manifest, er
 	}
 	if kind, err := c.Program.Catalog().Engine(m.Engine); err != nil {
 		return m, usageError{err}
-	} else if kind.SingleNode && m.All() > 1 {
-		return m, Usagef("%d nodes on engine %s, which supports only 1", m.All(), m.Engine)
+	} else if kind.SingleNode && m.Processes() > 1 {
+		return m, Usagef("%d nodes on engine %s, which supports only 1", m.Processes(), m.Engine)
+	} else if kind.Serve == nil && m.Servers > 0 {
+		return m, Usagef("engine %s has no log servers; --spare-servers makes some for a later segment", m.Engine)
 	}
 	return m, nil
 }
@@ -151,19 +157,22 @@ func (c Console) testnetInit() *cobra.Command {
 		Long: `Makes the files of a network in DIR, which must be empty or not exist:
 
   node0, node1 …   the home of each node: first the members, then the observers
+  server0 …        the home of each log server: first those of the genesis, then the spare ones
   admin.key        the administrator's key, which signs reconfigurations
   accounts.json    the keys of funded accounts: [{"address": …, "privateKey": …}]
 
 A chain is permissioned: only these accounts may send and deploy, and the first one administers the permissions.
 Observers order nothing. They read the log, serve RPC and forward transactions; ` + "`ledgerd log reconfigure --add`" + `
-makes them members.
+makes them members. ` + "`ledgerd log reconfigure --add-server \"$(cat DIR/serverI/card)\"`" + ` adds a spare log server.
 
 Node i listens on 127.0.0.1: HTTP and websocket on base-port + 10 i, peers on + 1, CometBFT on + 2 and + 3, metrics on
-+ 4, applications with an HTTP interface on + 5, and those with another protocol from + 6 on.
++ 4, applications with an HTTP interface on + 5, and those with another protocol from + 6 on. The ports of the log
+servers follow those of the last node.
 
 Run one node with ` + "`ledgerd start --home DIR/nodeI`" + `, or all with ` + "`ledgerd testnet up --dir DIR`" + `.`,
 		Example: `  ledgerd testnet init --dir ./net --nodes 4 --engine raft --base-port 18545
   ledgerd testnet init --dir ./net --nodes 3 --observers 2
+  ledgerd testnet init --dir ./net --nodes 2 --servers 1 --engine paxos
   ledgerd testnet init --dir ./net --manifest testnet/raft4.toml --permissioned=false --json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.dir == "" {
@@ -200,6 +209,14 @@ func printNetwork(w io.Writer, n *launch.Network) {
 		fmt.Fprintf(t, "peers %s\n", peer)
 	}
 	t.Flush()
+	for _, s := range n.Servers {
+		peer := s.Peer
+		if s.Spare {
+			peer += "  spare"
+		}
+		fmt.Fprintf(t, "%s\t%s\tpeers %s\n", s.Name, s.Home, peer)
+	}
+	t.Flush()
 }
 
 func (c Console) testnetUp() *cobra.Command {
@@ -208,13 +225,15 @@ func (c Console) testnetUp() *cobra.Command {
 		Use:   "up [--dir DIR]",
 		Short: "Run all nodes of a network until Ctrl-C",
 		Long: `Runs the nodes of the network in DIR as child processes. For each node that is ready, it prints a line:
-ready node=0 http=… ws=… pid=…  The nodes log to DIR/nodeI/ledgerd.log. For a new network it also prints the key of an account that has all rights.
+ready node=0 http=… ws=… pid=…, and for each log server: ready server=0 peer=… metrics=… pid=…  Each process logs to
+ledgerd.log in its home. For a new network the command also prints the key of an account that has all rights.
 
 If DIR has no network and flags describe one, the command makes it first. Without --dir, it makes a temporary network,
 which is gone at the end.
 
 SIGINT and SIGTERM stop all nodes cleanly. If a node ends by itself, the command reports it and the others continue.
-Restart it with ` + "`ledgerd start --home DIR/nodeI`" + `. When all nodes have ended, the exit code is that of the first.`,
+Restart it with ` + "`ledgerd start --home DIR/nodeI`" + `, or ` + "`ledgerd logserver start --home DIR/serverI`" + `. When all
+have ended, the exit code is that of the first.`,
 		Example: `  ledgerd testnet up --dir ./net
   ledgerd testnet up --nodes 4 --engine raft --base-port 20000`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runTestnetUp(cmd, f) },
