@@ -101,6 +101,11 @@ type Unapplied struct {
 	Indexes []uint64 // Batch.Applied of each item
 	Term    uint64
 	Index   uint64
+	// Rest returns the items after these; nil if there are none. It may be called after Items were
+	// applied.
+	Rest func() (Unapplied, error)
+	// Unplaced: the engine holds items, but cannot tell which of them follow the node's log.
+	Unplaced bool
 }
 
 // Batch returns the batch that applies the items up to one of them, and the rest of its group.

@@ -162,6 +162,16 @@ func (r *Replica) Judge(b Batch) ([]Verdict, error) {
 	return seq.Batch(b.Items), nil
 }
 
+// Rehearse returns a function that judges consecutive batches as if it applied them, from the
+// present end of the log on. Its memory does not grow with their number.
+func (r *Replica) Rehearse() func([]Item) []Verdict {
+	r.store.apply.Lock()
+	defer r.store.apply.Unlock()
+	seq := *r.sequencer()
+	seq.state.Window = seq.state.Window.clone()
+	return seq.Batch
+}
+
 // recovery returns the recovery that ends the segment at an LSN which this node has not reached, or
 // nil.
 func (r *Replica) recovery() *SignedRecovery {

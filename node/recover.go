@@ -10,7 +10,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
-	"ledgerd/node/home"
 	"ledgerd/node/recovery"
 	"ledgerd/node/snapshot"
 )
@@ -39,85 +38,38 @@ func (n *Node) openStore(ctx context.Context) (*consensus.Store, error) {
 }
 
 // RecoveryStatus returns the status of a stopped node's log. at has further LSNs whose digests it
-// includes.
-func RecoveryStatus(ctx context.Context, opts Options, at []consensus.LSN) (s recovery.Status, err error) {
-	defer guard(&err)
-	n := newNode(opts)
-	defer func() { err = errors.Join(err, n.Close()) }()
-	key, err := home.ReadKey(opts.Home.NodeKey())
-	if err != nil {
-		return s, err
-	}
-	store, err := n.openStore(ctx)
-	if err != nil {
-		return s, err
-	}
-	if s, err = recovery.ReadStatus(store, key.Public().(ed25519.PublicKey), at...); err != nil {
-		return s, err
-	}
-	if _, waits := store.Pending(); waits {
-		return s, nil // a recovery has already set the end of this segment
-	}
-	chain := store.Segments()
-	tail, verdicts, err := n.unapplied(store, chain[len(chain)-1])
-	if err == nil {
-		s.GoOn(verdicts, tail.Term, tail.Index)
-	}
-	return s, err
-}
-
-// unapplied returns what a stopped member's engine has promised but not applied, with the
-// sequencer's verdicts on it.
-func (n *Node) unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, verdicts []consensus.Verdict, err error) {
-	kind, err := n.catalog.Engine(seg.Spec.Engine)
-	if err != nil || kind.Unapplied == nil {
-		return tail, nil, err
-	}
-	if tail, err = kind.Unapplied(store, seg); err != nil || len(tail.Items) == 0 {
-		return tail, nil, err
-	}
-	replica, err := store.Replica(seg.Epoch)
-	if err != nil {
-		return tail, nil, err
-	}
-	defer replica.Close()
-	verdicts, err = replica.Judge(consensus.Batch{Items: tail.Items})
-	return tail, verdicts, err
-}
-
-// salvageable returns the batch of unapplied raft entries with which a stopped member reaches the
-// base of a recovery. ok is false if these entries differ from the recovered log, or if the member
-// needs none.
-func (n *Node) salvageable(store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (b consensus.Batch, ok bool, err error) {
-	if !plan.Pending || plan.Cuts() {
-		return b, false, nil
-	}
-	tail, verdicts, err := n.unapplied(store, plan.Dead)
-	for i, v := range verdicts {
-		if v.Kind == consensus.Data && v.LSN+1 == r.Base {
-			same := v.Next == nil && v.Entry.Digest == r.Digest && v.Entry.UnixMilli == r.UnixMilli
-			return tail.Batch(i), same, err
+// includes. First it merges the slots of the sources, and of the log servers that answer, into the
+// node's store; this changes no entry that the node has. ErrWrongNetwork if a source belongs to
+// another network.
+func RecoveryStatus(ctx context.Context, opts Options, at []consensus.LSN, sources ...recovery.Source) (s recovery.Status, err error) {
+	for _, source := range sources {
+		if source.Network != opts.Genesis.ID {
+			return s, fmt.Errorf("%w: the slots of node %x belong to network %v", consensus.ErrWrongNetwork, []byte(source.NodeKey), source.Network)
 		}
 	}
-	return b, false, err
-}
-
-// salvage applies the batch of salvageable. The store waits for the recovery's base, so it ends the
-// segment in the same batch, and the segment's engine never runs again.
-func salvage(store *consensus.Store, dead consensus.Epoch, b consensus.Batch) error {
-	replica, err := store.Replica(dead)
-	if err != nil {
-		return err
-	}
-	defer replica.Close()
-	_, err = replica.Apply(b)
-	return err
+	err = withStore(ctx, opts, func(n *Node, store *consensus.Store, self ed25519.PublicKey) error {
+		merged, err := n.mergeSlots(ctx, store, sources)
+		if err != nil {
+			return err
+		}
+		if s, err = recovery.ReadStatus(store, self, at...); err != nil {
+			return err
+		}
+		if s.Merged = merged; s.Pending != "" {
+			return nil // a recovery has already set the end of this segment
+		}
+		return n.rehearse(store, lastOf(store), func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
+			s.Unplaced = page.Unplaced
+			return s.GoOn(verdicts, page.Term, page.Index)
+		})
+	})
+	return s, err
 }
 
 // Recovered describes the effect of a recovery on a node.
 type Recovered struct {
 	consensus.RecoveryPlan
-	Salvaged  bool     // the missing entries come from this node's raft log
+	Salvaged  bool     // the missing entries come from the unapplied items of this node's engine
 	Vouched   bool     // the disk may vote in the new segment
 	Asked     bool     // another node has answered whether the dead segment has a successor
 	Snapshots []string // snapshots with removed entries, which get another name
@@ -157,8 +109,7 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 	if done.Snapshots, err = snapshot.After(n.opts.Home.SnapshotsDir(), done.Cut); err != nil {
 		return done, err
 	}
-	var rest consensus.Batch
-	if rest, done.Salvaged, err = n.salvageable(store, r.Recovery, done.RecoveryPlan); err != nil {
+	if done.Salvaged, err = n.salvageable(store, r.Recovery, done.RecoveryPlan); err != nil {
 		return done, err
 	}
 	done.Pending = done.Pending && !done.Salvaged
@@ -175,25 +126,33 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 		}
 	}
 	if _, err = store.Recover(r); err == nil && done.Salvaged {
-		err = salvage(store, r.Epoch-1, rest)
+		err = n.salvage(store, done.Dead)
 	}
 	return done, err
+}
+
+// callFrom lets a stopped node call the nodes in the chain of its store, if it has peers.
+func (n *Node) callFrom(store *consensus.Store) (err error) {
+	if n.peers == nil {
+		err = n.openPeersAt(anyLoopback)
+	}
+	if n.peers != nil {
+		n.peers.follow(store.Segments(), nil)
+	}
+	return err
 }
 
 // askFinished asks the other nodes whether the segment to recover was sealed and the next one has
 // begun. If so, it returns consensus.ErrInvalid. asked is false if no node answers. Package
 // consensus has the rules.
 func (n *Node) askFinished(ctx context.Context, store *consensus.Store, dead consensus.Segment) (asked bool, err error) {
-	if n.peers == nil {
-		if err := n.openPeersAt(anyLoopback); err != nil {
-			return false, err
-		}
+	if err := n.callFrom(store); err != nil {
+		return false, err
 	}
 	if n.peers == nil {
 		return true, nil // the network has one node
 	}
 	chain := store.Segments()
-	n.peers.follow(chain, nil)
 	asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	ends, err := n.peers.all.SegmentEnds(asking, dead)

@@ -85,11 +85,12 @@ func Import(store *consensus.Store, seg consensus.Segment, from io.Reader) (err 
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
+	// The writes are not counted as synced, because a member that enters the epoch later empties the area.
 	for page := (exportPage{more: true}); page.more; {
 		if page, err = readExportPage(from, seg); err != nil {
 			return err
 		}
-		b := &batch{promised: s.head.promised, dropped: s.head.dropped, sync: !page.more}
+		b := &batch{promised: s.head.promised, dropped: s.head.dropped}
 		for _, v := range page.votes {
 			higher := true
 			if err := scanVotes(s.EngineArea, v.slot, v.slot+1, func(own vote) bool { higher = own.ballot.below(v.ballot); return false }); err != nil {
@@ -107,15 +108,12 @@ func Import(store *consensus.Store, seg consensus.Segment, from io.Reader) (err 
 		}
 		s.written()
 	}
-	return nil
+	return store.Probe()
 }
 
-// Unapplied is consensus.EngineKind.Unapplied: the values of a stopped member's votes, from the next
-// slot up to the first hole. Nothing after a hole was acknowledged, unless all copies of that slot
+// Unapplied is consensus.EngineKind.Unapplied: the values of a stopped member's votes, from the end of
+// its log up to the first hole. Nothing after a hole was acknowledged, unless all copies of that slot
 // are lost.
-//
-// If the log is ahead of the applied slot, because it came from a snapshot or an observer, the first
-// values are in it already. Their records are then void, as duplicates or as expired.
 func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
@@ -127,20 +125,88 @@ func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 		return tail, err
 	}
 	defer s.Close()
-	next := replica.Position().Applied + 1
-	var damaged error
-	err = scanVotes(s.EngineArea, next, everything, func(v vote) bool {
-		var items []consensus.Item
-		if v.slot != next {
-			return false
+	at := replica.Position()
+	member, err := s.Entered(seg.Identity, storageVersion)
+	if err != nil {
+		return tail, err
+	}
+	switch moved, err := adrift(s.EngineArea, at); {
+	case err != nil:
+		return tail, err
+	case member != 0 && !at.Observed && !moved:
+		return unappliedFrom(s.EngineArea, at.Applied+1, 0)
+	case at.Next == seg.Base:
+		return unappliedFrom(s.EngineArea, 1, 0)
+	}
+	slot, item, err := lastEntry(s.EngineArea, replica)
+	if err != nil || slot == 0 {
+		return consensus.Unapplied{Unplaced: s.head.votes > 0}, err
+	}
+	return unappliedFrom(s.EngineArea, slot, item+1)
+}
+
+// unappliedPageBytes is the size from which a page of unapplied values ends.
+const unappliedPageBytes = 4 << 20
+
+// unappliedFrom returns the items from a slot on, without the first skip of them.
+func unappliedFrom(area *consensus.EngineArea, slot uint64, skip int) (tail consensus.Unapplied, err error) {
+	votes, more, err := pages(area, unappliedPageBytes)(slot)
+	if err != nil {
+		return tail, err
+	}
+	for _, v := range votes {
+		if v.slot != slot {
+			return tail, nil
 		}
-		if items, damaged = itemsOf(slices.Clone(v.value)); damaged != nil {
-			damaged = fmt.Errorf("%w: vote for slot %d: %v", consensus.ErrCorrupt, v.slot, damaged)
-			return false
+		items, err := storedItems(v)
+		if err != nil {
+			return tail, err
 		}
-		tail.Items, tail.Indexes = append(tail.Items, items...), append(tail.Indexes, slices.Repeat([]uint64{v.slot}, len(items))...)
-		tail.Term, tail.Index, next = max(tail.Term, v.ballot.round), v.slot, next+1
-		return true
-	})
-	return tail, errors.Join(err, damaged)
+		items, skip = items[skip:], 0
+		tail.Items, tail.Indexes = append(tail.Items, items...), append(tail.Indexes, slices.Repeat([]uint64{slot}, len(items))...)
+		tail.Term, tail.Index, slot = max(tail.Term, v.ballot.round), slot, slot+1
+	}
+	if more {
+		tail.Rest = func() (consensus.Unapplied, error) { return unappliedFrom(area, slot, 0) }
+	}
+	return tail, nil
+}
+
+// lastEntry finds the item that became the last entry of a log from a snapshot or an observer, which
+// does not know its slot. slot is 0 if no vote has the item. Several slots may have the record, because
+// it was proposed again. The entry has the time of its own item, or a later one.
+func lastEntry(area *consensus.EngineArea, replica *consensus.Replica) (slot uint64, item int, err error) {
+	at, newest := replica.Position(), uint64(0)
+	for from, more := uint64(1), true; more; {
+		var votes []vote
+		if votes, more, err = pages(area, unappliedPageBytes)(from); err != nil {
+			return 0, 0, err
+		}
+		for _, v := range votes {
+			from = v.slot + 1
+			items, err := storedItems(v)
+			if err != nil {
+				return 0, 0, err
+			}
+			if len(items) == 0 || items[0].UnixMilli > at.UnixMilli || slot != 0 && items[0].UnixMilli <= newest {
+				continue
+			}
+			verdicts, err := replica.Judge(consensus.Batch{Items: items})
+			if err != nil {
+				return 0, 0, err
+			}
+			if i := slices.IndexFunc(verdicts, func(v consensus.Verdict) bool { return v.Kind == consensus.Duplicate && v.LSN+1 == at.Next }); i >= 0 {
+				slot, item, newest = v.slot, i, items[0].UnixMilli
+			}
+		}
+	}
+	return slot, item, nil
+}
+
+func storedItems(v vote) ([]consensus.Item, error) {
+	items, err := itemsOf(v.value)
+	if err != nil {
+		return nil, fmt.Errorf("%w: vote for slot %d: %v", consensus.ErrCorrupt, v.slot, err)
+	}
+	return items, nil
 }

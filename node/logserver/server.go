@@ -185,6 +185,7 @@ func (s *Server) listen(ctx context.Context) (err error) {
 		return err
 	}
 	s.node.Serve(service{s})
+	s.node.ServeTunnels(s.serveTunnel)
 	set := metric.NewSet(s.registry, "logserver")
 	set.GaugeFunc("slots", "Slots that this server stores, because too few members hold them.", func() float64 { return float64(s.now().held().Slots) })
 	set.GaugeFunc("slot_bytes", "Bytes of the values in these slots.", func() float64 { return float64(s.now().held().Bytes) })

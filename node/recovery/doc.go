@@ -3,6 +3,8 @@
 //	survivor 1: ReadStatus ──► status file ─┐
 //	                                        ├──► Propose ──► consensus.Recovery ──► sign, apply
 //	survivor 2: ReadStatus ──► status file ─┘
+//	    ▲ slots
+//	log servers and other members (Source)
 //
 // Invariants:
 //
@@ -11,7 +13,10 @@
 //     entries, and of earlier LSNs at increasing distances. A warning names an LSN range without
 //     common digests. Applying the recovery, and fetching missing entries, verifies the logs
 //     completely.
-//  2. The proposal also takes entries that are only in the raft log of one survivor (Unapplied):
-//     the survivor that would win an election. Applying the recovery there adds them to its log.
-//  3. Each proposal says which entries may be lost, and which members must be fenced.
+//  2. The proposal also takes entries that one survivor has not applied (Unapplied). Applying the
+//     recovery there adds them to its log. With Raft, this survivor would win an election. With
+//     Paxos, no single survivor need have all slots, so it has merged the slots of all surviving
+//     members, and of the log servers that could be read.
+//  3. Each proposal says which log servers were read, which entries may be lost, and which members
+//     must be fenced.
 package recovery

@@ -2,6 +2,7 @@ package recovery
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
@@ -16,17 +17,20 @@ import (
 // other.
 var errContradiction = errors.New("the survivors' logs contradict each other")
 
+// errUnmerged means that no status has the slots of all surviving members.
+var errUnmerged = errors.New("the survivors' slots are not merged")
+
 // A Proposal is a recovery with information for the administrators who sign it.
 type Proposal struct {
 	consensus.Recovery
 	Dead     consensus.Segment
-	From     Status   // the survivor with the longest log
+	From     Status   // the survivor that has the whole recovered log
 	Warnings []string // what may be lost, and what to do
 }
 
 // Propose makes a recovery from the longest log of the survivors. The surviving members become the
-// next members, unless the change has others. Errors: errContradiction, and those of invalid
-// arguments.
+// next members, unless the change has others. Only the log servers that were read stay. Errors:
+// errContradiction, errUnmerged, and those of invalid arguments.
 func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (Proposal, error) {
 	if len(survivors) == 0 {
 		return Proposal{}, errors.New("no status file given")
@@ -51,22 +55,64 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 			return Proposal{}, fmt.Errorf("no survivor is a member of epoch %d: set --members or --add", p.Dead.Epoch)
 		}
 	}
-	spec, err := change.Apply(catalog, chain)
-	if err != nil {
-		return Proposal{}, err
-	}
 	p.Recovery = consensus.Recovery{
 		NetworkID: best.Network, Epoch: p.Dead.Epoch + 1, Count: count + 1, Base: best.Tail, Digest: best.Digest, UnixMilli: best.UnixMilli,
-		Before: p.Dead.Spec.Hash(), Spec: spec,
+		Before: p.Dead.Spec.Hash(),
 	}
-	p.salvage(survivors, best)
+	if kind, err := catalog.Engine(p.Dead.Spec.Engine); err == nil && kind.Import != nil {
+		merged, err := p.merged(survivors)
+		if err != nil {
+			return Proposal{}, err
+		}
+		p.From = merged
+		p.salvage([]Status{merged}, best)
+	} else {
+		p.salvage(survivors, best)
+	}
+	if p.Spec, err = p.withoutLostServers(change).Apply(catalog, chain); err != nil {
+		return Proposal{}, fmt.Errorf("the next segment: %w", err)
+	}
 	p.warn(survivors)
 	return p, nil
 }
 
-// salvage appends the unapplied raft entries of one survivor to the longest log. It takes the
-// survivor that would win an election, because its raft log has every committed entry that any
-// survivor has. The lost members may have acknowledged some of them.
+// merged returns the survivor whose slots continue the recovery, for an engine in which no single
+// member need have all. It has the slots of all surviving members of the dead segment, and among such
+// survivors the most slots of other nodes and the longest log.
+func (p *Proposal) merged(survivors []Status) (Status, error) {
+	current := slices.DeleteFunc(slices.Clone(survivors), func(s Status) bool { return len(s.Segments) != int(p.Dead.Epoch) })
+	members := slices.DeleteFunc(slices.Clone(p.Dead.Spec.Members), func(m consensus.Member) bool { return !survives(current, m) })
+	longest := consensus.LSN(0) // among the members; a shorter log may end before the first slot
+	for _, s := range current {
+		if _, member := p.Dead.Spec.Member(ed25519.PublicKey(s.NodeKey)); member && !s.Unplaced {
+			longest = max(longest, s.Tail)
+		}
+	}
+	complete := slices.DeleteFunc(current, func(s Status) bool {
+		return s.Tail < longest || slices.ContainsFunc(members, func(m consensus.Member) bool { return !s.has(m) })
+	})
+	if len(complete) == 0 {
+		return Status{}, fmt.Errorf("%w: run `ledgerd log recover export` on each surviving member, and make each status again with --slots for the files of the others", errUnmerged)
+	}
+	return slices.MaxFunc(complete, func(a, b Status) int {
+		return cmp.Or(cmp.Compare(a.usable(), b.usable()), cmp.Compare(a.Tail, b.Tail))
+	}), nil
+}
+
+// withoutLostServers adds the log servers that cannot serve the next segment to those that a change
+// removes.
+func (p *Proposal) withoutLostServers(change request.Change) request.Change {
+	for _, m := range p.Dead.Spec.Servers {
+		if !listed(p.From.Read, m) || listed(p.From.Ahead, m) {
+			change.Remove = append(slices.Clip(change.Remove), m.Name)
+		}
+	}
+	return change
+}
+
+// salvage appends the unapplied entries of one survivor to the longest log. It takes the survivor
+// that would win Raft's election, because its log has every committed entry that any survivor has.
+// The lost members may have acknowledged some of them.
 func (p *Proposal) salvage(survivors []Status, best Status) {
 	var most *Unapplied
 	for _, s := range survivors {
@@ -86,7 +132,7 @@ func (p *Proposal) salvage(survivors []Status, best Status) {
 		return
 	}
 	p.Base, p.Digest, p.UnixMilli = most.Tail, most.Digest, most.UnixMilli
-	p.Warnings = append(p.Warnings, fmt.Sprintf("lsn %d to %d are only in the raft log of %s. The recovery includes them, because some of them may have been acknowledged. Apply the recovery on that node too, or the other nodes wait for these entries",
+	p.Warnings = append(p.Warnings, fmt.Sprintf("lsn %d to %d are only among the unapplied entries of %s. The recovery includes them, because some of them may have been acknowledged. Apply the recovery on that node too, or the other nodes wait for these entries",
 		best.Tail, most.Tail-1, p.who(p.From)))
 }
 
@@ -160,26 +206,20 @@ func (p *Proposal) surviving(survivors []Status) (names []string) {
 	return names
 }
 
-// who returns the member name of a survivor, or its key.
-func (p *Proposal) who(s Status) string {
-	if m, ok := p.Dead.Spec.Member(ed25519.PublicKey(s.NodeKey)); ok {
-		return m.String()
-	}
-	return consensus.Member{NodeKey: ed25519.PublicKey(s.NodeKey)}.String()
-}
+// who returns the name of a survivor, or its key.
+func (p *Proposal) who(s Status) string { return Name(p.Dead.Spec, s.NodeKey).Name }
 
 func survives(survivors []Status, m consensus.Member) bool {
 	return slices.ContainsFunc(survivors, func(s Status) bool { return bytes.Equal(s.NodeKey, m.NodeKey) })
 }
 
 func (p *Proposal) warn(survivors []Status) {
-	alive := len(p.surviving(survivors))
-	if quorum := p.Dead.Spec.Majority(); alive >= quorum {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("%d of the %d members of epoch %d survive, and %d are a quorum: start them, and nothing is lost",
-			alive, len(p.Dead.Spec.Members), p.Dead.Epoch, quorum))
-	} else {
-		p.Warnings = append(p.Warnings, fmt.Sprintf("%d of the %d members of epoch %d survive: acknowledged entries after lsn %d may be lost",
-			alive, len(p.Dead.Spec.Members), p.Dead.Epoch, p.Base-1))
+	p.Warnings = append(p.Warnings, p.loss(survivors))
+	if len(p.From.Read) > 0 {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("%s has read the slots of %s", p.who(p.From), Names(p.From.Read)))
+	}
+	for _, why := range p.From.Unread {
+		p.Warnings = append(p.Warnings, "a log server was not read, and leaves the network; start it or use --slots, and make the status again: "+why)
 	}
 	for _, m := range p.Dead.Spec.Members {
 		if !survives(survivors, m) {
@@ -191,4 +231,49 @@ func (p *Proposal) warn(survivors []Status) {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%v does not vote unless you apply the recovery there with --vouch: it may have voted with another disk", m))
 		}
 	}
+}
+
+// loss says which nodes survive, and whether the recovery loses acknowledged entries.
+func (p *Proposal) loss(survivors []Status) string {
+	spec, from := p.Dead.Spec, p.From
+	// A member with a new disk has forgotten its votes.
+	voters := slices.DeleteFunc(slices.Clone(survivors), func(s Status) bool { return !s.Vouched })
+	members := spec.SetOf(func(m consensus.Member) bool { return survives(voters, m) })
+	servers := spec.SetOf(func(m consensus.Member) bool { return spec.IsServer(spec.Place(m.NodeKey)) && listed(from.Read, m) })
+	both := spec.SetOf(func(m consensus.Member) bool { return survives(voters, m) || servers.Has(spec.Place(m.NodeKey)) })
+	// The nodes of a set hold each acknowledged entry, if the others could neither write it nor let the
+	// servers drop it.
+	holdAll := func(set consensus.MemberSet) bool {
+		return !from.Unplaced && spec.MayElect(set) && !spec.Redundant(func(place int) bool { return !set.Has(place) && !spec.IsServer(place) })
+	}
+	count := func(set consensus.MemberSet) (n int) {
+		for place := range spec.Nodes() {
+			if set.Has(place) {
+				n++
+			}
+		}
+		return n
+	}
+	left := fmt.Sprintf("%d of the %d members", count(members), len(spec.Members))
+	if len(spec.Servers) > 0 {
+		left += fmt.Sprintf(" and %d of the %d log servers", count(servers), len(spec.Servers))
+	}
+	left += fmt.Sprintf(" of epoch %d survive", p.Dead.Epoch)
+	switch {
+	case len(from.Ahead) > 0:
+		return fmt.Sprintf("%s, and %s know that it has ended: all entries after lsn %d are lost, and these servers leave the network; find a newer backup, or the missing servers",
+			left, Names(from.Ahead), p.Base-1)
+	case spec.MayOrder(both):
+		return left + ", and they can order: start them, and nothing is lost. This does not hold if a member's disk comes from a backup; then " + lossOf(holdAll(servers), p.Base)
+	case holdAll(both) && !holdAll(servers):
+		return left + ": no acknowledged entry is lost, unless a member's disk comes from a backup"
+	}
+	return left + ": " + lossOf(holdAll(servers), p.Base)
+}
+
+func lossOf(none bool, base consensus.LSN) string {
+	if none {
+		return "the log servers hold every acknowledged entry"
+	}
+	return fmt.Sprintf("acknowledged entries after lsn %d may be lost", base-1)
 }

@@ -194,7 +194,7 @@ func TestProposeSalvage(t *testing.T) {
 	p := propose(promised(t, short, 2, 1, 105, 1), promised(t, long, 4, 1, 103, 1))
 	require.Equal(t, consensus.LSN(106), p.Base, "it is not the one that has applied most")
 	require.Equal(t, []byte(public(2)), []byte(p.From.NodeKey))
-	require.Contains(t, strings.Join(p.Warnings, "\n"), "lsn 101 to 105 are only in the raft log of bank-2")
+	require.Contains(t, strings.Join(p.Warnings, "\n"), "lsn 101 to 105 are only among the unapplied entries of bank-2")
 	whole := node(t, 1, 105)
 	require.Equal(t, status(t, whole, 1).Digest, p.Digest)
 

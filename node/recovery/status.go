@@ -8,15 +8,19 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 )
 
-const statusFormat = "ledgerd recovery status 2"
+const statusFormat = "ledgerd recovery status 3"
 
-// nearDigests is the number of last entries whose digests are in a status.
-const nearDigests = 128
+// The digests in a status.
+const (
+	nearDigests      = 128     // of the last entries
+	unappliedDigests = 1 << 14 // of the first unapplied entries
+)
 
 // A Status describes the log on one node.
 type Status struct {
@@ -32,16 +36,52 @@ type Status struct {
 	Pending   string              `json:"pending,omitempty"` // a signed recovery whose base the node has not reached, in hexadecimal
 	Digests   []At                `json:"digests"`           // by ascending LSN
 	Unapplied *Unapplied          `json:"unapplied,omitempty"`
+	Merged
 }
 
-// Unapplied describes how a member's log would continue with all entries of its raft log. Clients
+// Merged says whose slots of the last segment a node has merged into its own.
+type Merged struct {
+	Read   []Named  `json:"read,omitempty"`   // log servers and other members
+	Unread []string `json:"unread,omitempty"` // why each other log server was not read, for people
+	// Ahead has the log servers that know an end of the segment, which the node cannot
+	// reach.
+	Ahead []Named `json:"ahead,omitempty"`
+	// Unplaced: the slots do not continue the node's log (consensus.Unapplied).
+	Unplaced bool `json:"unplaced,omitempty"`
+}
+
+// Named is a node with its name in the last segment, which is for people.
+type Named struct {
+	Name    string         `json:"name"`
+	NodeKey network.HexKey `json:"nodeKey"`
+}
+
+// Name returns a node of a segment. Any other node has its key as its name.
+func Name(spec consensus.Spec, key network.HexKey) Named {
+	m := consensus.Member{NodeKey: ed25519.PublicKey(key)}
+	if place := spec.Place(m.NodeKey); place >= 0 {
+		m = spec.Nodes()[place]
+	}
+	return Named{m.String(), key}
+}
+
+// Names returns the names of nodes: "site-c, site-d".
+func Names(nodes []Named) string {
+	names := make([]string, len(nodes))
+	for i, n := range nodes {
+		names[i] = n.Name
+	}
+	return strings.Join(names, ", ")
+}
+
+// Unapplied describes how a member's log would continue with all items that its engine holds. Clients
 // may have received acknowledgements for some of these entries.
 type Unapplied struct {
 	Tail      consensus.LSN    `json:"tail"`
 	Digest    consensus.Digest `json:"digest"`
 	UnixMilli uint64           `json:"unixMilli"`
-	Term      uint64           `json:"term"`  // of the last raft entry; term and index decide which survivor would win an election
-	Index     uint64           `json:"index"` // of the last raft entry
+	Term      uint64           `json:"term"` // as in consensus.Unapplied
+	Index     uint64           `json:"index"`
 	Digests   []At             `json:"digests"`
 }
 
@@ -99,23 +139,36 @@ func ReadStatus(store *consensus.Store, node ed25519.PublicKey, at ...consensus.
 	return s, nil
 }
 
-// GoOn sets Unapplied from the verdicts on the unapplied items and the end of the raft log. It
-// stops at a Seal, because only the members of the next segment know whether that Seal was
-// committed.
-func (s *Status) GoOn(verdicts []consensus.Verdict, term, index uint64) {
-	u := &Unapplied{Tail: s.Tail, Digest: s.Digest, UnixMilli: s.UnixMilli, Term: term, Index: index}
+// GoOn continues Unapplied with the verdicts on the next unapplied items. term and index are as in
+// consensus.Unapplied. It returns false at a Seal, because only the members of the next segment know
+// whether that Seal was committed.
+func (s *Status) GoOn(verdicts []consensus.Verdict, term, index uint64) bool {
 	for _, v := range verdicts {
 		if v.Next != nil {
-			break
+			return false
 		}
-		if v.Kind == consensus.Data {
-			u.Tail, u.Digest, u.UnixMilli = v.LSN+1, v.Entry.Digest, v.Entry.UnixMilli
+		if v.Kind != consensus.Data {
+			continue
+		}
+		if s.Unapplied == nil {
+			s.Unapplied = &Unapplied{Term: term, Index: index}
+		}
+		u := s.Unapplied
+		u.Tail, u.Digest, u.UnixMilli = v.LSN+1, v.Entry.Digest, v.Entry.UnixMilli
+		if len(u.Digests) < unappliedDigests {
 			u.Digests = append(u.Digests, At{v.LSN, v.Entry.Digest})
 		}
 	}
-	if u.Tail > s.Tail {
-		s.Unapplied = u
-	}
+	return true
+}
+
+// has reports whether a node is the status's node, or its slots were merged.
+func (s Status) has(m consensus.Member) bool {
+	return bytes.Equal(s.NodeKey, m.NodeKey) || listed(s.Read, m)
+}
+
+func listed(nodes []Named, m consensus.Member) bool {
+	return slices.ContainsFunc(nodes, func(n Named) bool { return bytes.Equal(n.NodeKey, m.NodeKey) })
 }
 
 // digestAt returns the digest up to an LSN, if the status has it.
@@ -207,4 +260,12 @@ func (s Status) pending(epoch consensus.Epoch) (uint64, error) {
 		return 0, err
 	}
 	return r.Count, nil
+}
+
+// usable returns the number of nodes whose slots can continue the node's log; -1 if not even its own.
+func (s Status) usable() int {
+	if s.Unplaced {
+		return -1
+	}
+	return len(s.Read)
 }

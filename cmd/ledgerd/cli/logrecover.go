@@ -3,6 +3,7 @@ package cli
 import (
 	"bufio"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -12,6 +13,8 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/node"
+	"ledgerd/node/home"
+	"ledgerd/node/logserver"
 	"ledgerd/node/recovery"
 	"ledgerd/node/request"
 	"ledgerd/rpc/logapi"
@@ -25,9 +28,10 @@ func (c Console) logRecover() *cobra.Command {
 its own end. The administrators sign where the segment ended (at the end of the longest surviving log) and who the next
 members are. Acknowledged entries that no survivor has are lost.
 
-Stop all nodes. Then:
+Stop all nodes, but leave the log servers running. Then:
 
-  status     on each survivor, writes the state of its log to a file
+  export     with paxos, on each surviving member and each stopped log server, writes its slots to a file
+  status     on each survivor, reads these files and the log servers, and writes the state of its log to a file
   propose    makes a recovery from these files; administrators sign it with ` + "`ledgerd keys sign`" + `
   apply      on each survivor, applies the recovery; without --yes it only shows what it would do
   entries    prints the entries that ` + "`apply`" + ` has removed from a log
@@ -41,30 +45,108 @@ docs/operations.md has the runbook.`,
   ledgerd log recover propose --status node3.json --out recovery.json
   ledgerd keys sign recovery.json --key admin.key --out admin.sig.json
   ledgerd log recover apply --home ./node3 recovery.json --sig admin.sig.json --alone --yes`,
-	}, c.recoverStatus(), c.recoverPropose(), c.recoverApply(), c.recoverEntries())
+	}, c.recoverExport(), c.recoverStatus(), c.recoverPropose(), c.recoverApply(), c.recoverEntries())
 }
 
 func (c Console) recoverStatus() *cobra.Command {
 	var at []uint
+	var slots []string
 	cmd := Offline(c, &cobra.Command{
 		Use:   "status --home DIR",
 		Short: "Show the state of a stopped node's log",
 		Long: `Shows which part of the log a stopped node has. With --json it prints the input of ` + "`propose`" + `: the chain of segments, and
-digests of the log at its last LSNs and at increasing distances before them.`,
-		Example: "  ledgerd log recover status --home ./node --json > node.json",
+digests of the log at its last LSNs and at increasing distances before them.
+
+First the command reads the slots of the log servers that run, and of the files in --slots, and stores them in the home.
+If they complete a segment that has ended, it adds their entries to the log. The node may have an empty data folder, or
+one from a backup.`,
+		Example: `  ledgerd log recover status --home ./node --json > node.json
+  ledgerd log recover status --home ./node --slots bank-b.slots --slots site-c.slots --json > node.json`,
 	}, func(ctx context.Context, opts node.Options, _ []string) (recovery.Status, error) {
 		var lsns []consensus.LSN
 		for _, n := range at {
 			lsns = append(lsns, consensus.LSN(n))
 		}
-		return node.RecoveryStatus(ctx, opts, lsns)
+		var sources []recovery.Source
+		for _, path := range slots {
+			file, err := os.Open(path)
+			if err != nil {
+				return recovery.Status{}, usageError{err}
+			}
+			defer file.Close()
+			source, err := readSlots(file)
+			if err != nil {
+				return recovery.Status{}, Usagef("--slots %s: %w", path, err)
+			}
+			sources = append(sources, source)
+		}
+		return node.RecoveryStatus(ctx, opts, lsns, sources...)
 	}, func(w io.Writer, s recovery.Status) {
 		last := s.Segments[len(s.Segments)-1]
 		fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
 			s.Network, []byte(s.NodeKey), last.Epoch, last.Engine, strings.Join(last.Members, ", "), last.Base, s.Tail, s.Trimmed, s.Digest, s.Vouched, s.Pending != "")
+		if len(s.Read) > 0 {
+			fmt.Fprintf(w, "read     %s\n", recovery.Names(s.Read))
+		}
+		for _, why := range s.Unread {
+			fmt.Fprintf(w, "not read %s\n", why)
+		}
+		if s.Unapplied != nil {
+			fmt.Fprintf(w, "further  entries up to lsn %d, which the node has not applied\n", s.Unapplied.Tail-1)
+		}
 	})
+	cmd.Flags().StringArrayVar(&slots, "slots", nil, "`FILE` that \"ledgerd log recover export\" has written on another member or a log server; may be repeated")
 	cmd.Flags().UintSliceVar(&at, "at", nil, "also print the digest at this LSN; may be repeated")
 	return cmd
+}
+
+func readSlots(file *os.File) (recovery.Source, error) {
+	info, err := file.Stat()
+	if err != nil {
+		return recovery.Source{}, err
+	}
+	return recovery.ReadFile(file, info.Size())
+}
+
+func (c Console) recoverExport() *cobra.Command {
+	var dir, out string
+	cmd := &cobra.Command{
+		Use:   "export --home DIR --out FILE",
+		Short: "Write the slots of a stopped member or log server to a file",
+		Long: `Writes what a stopped member or log server has accepted, for --slots of ` + "`status`" + ` on the surviving members. With
+paxos, no single survivor need have every acknowledged write. A log server that runs needs no file.
+
+The file contains the payloads of writes, so only its owner may read it.`,
+		Example: "  ledgerd log recover export --home ./server --out site-c.slots",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if out == "" {
+				return Usagef("--out is missing; see `%s --help`", cmd.CommandPath())
+			}
+			return c.runExport(cmd.Context(), home.Home(dir), out)
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write, which must not exist (required)")
+	homeFlag(cmd, &dir)
+	return cmd
+}
+
+func (c Console) runExport(ctx context.Context, h home.Home, out string) error {
+	load, export := func(h home.Home) (node.Options, error) { return c.stoppedNode(string(h)) }, node.ExportSlots
+	if h.IsServer() {
+		load, export = c.loadServer, logserver.Export
+	}
+	opts, err := load(h)
+	if err != nil {
+		return err
+	}
+	file, err := os.OpenFile(out, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, out, err)
+	}
+	if err := errors.Join(export(ctx, opts, file), file.Sync(), file.Close()); err != nil {
+		return errors.Join(err, os.Remove(out))
+	}
+	return nil
 }
 
 // recoverFlags are the flags of `ledgerd log recover propose`.
@@ -79,8 +161,8 @@ func (c Console) recoverPropose() *cobra.Command {
 		Use:   "propose --status FILE",
 		Short: "Make a recovery from the survivors' logs",
 		Long: `Makes a recovery file from the status files of all survivors. It takes the longest log; every other log must be a prefix
-of it. By default, the new segment has the surviving members of the dead segment and the same engine. The command changes
-nothing. It prints what may be lost and which old members you must fence first.`,
+of it. By default, the new segment has the surviving members of the dead segment, the log servers that were read, and the
+same engine. The command changes nothing. It prints what may be lost and which old members you must fence first.`,
 		Example: `  ledgerd log recover propose --status node3.json --out recovery.json
   ledgerd log recover propose --status a.json --status b.json --members bank-b,bank-c --out recovery.json`,
 		RunE: func(*cobra.Command, []string) error { return c.runPropose(f) },
@@ -92,7 +174,9 @@ nothing. It prints what may be lost and which old members you must fence first.`
 	flags.StringVar(&f.engine, "engine", "", "engine of the next segment")
 	flags.StringVar(&f.members, "members", "", membersUsage)
 	flags.StringArrayVar(&f.add, "add", nil, addUsage)
-	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; may be repeated")
+	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: its card, NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated")
+	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; may be repeated")
+	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
 	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
 	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
 	return cmd
@@ -239,7 +323,7 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 			add("leaves", "epoch %d (%s), which began at lsn %d", seg.Epoch, seg.Spec.Engine, seg.Base)
 		}
 		if done.Salvaged {
-			add("salvaged", "the entries up to lsn %d come from this node's raft log", r.Base-1)
+			add("salvaged", "the entries up to lsn %d come from the unapplied entries of this node's engine", r.Base-1)
 		}
 		if done.Pending {
 			add("fetch", "`ledgerd start` fetches the entries up to lsn %d from the other nodes", r.Base-1)
