@@ -1,0 +1,192 @@
+package servers
+
+import (
+	"bufio"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// needed returns a network whose server stores each write, because the second member is down.
+func needed(t *testing.T, prepare func(*network)) (*network, *process.Server) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 2, 1)
+	prepare(n)
+	n.run().write(0, 10, 1000)
+	n.nodes[1].Kill()
+	n.write(0, 10, 1000)
+	return n, n.Servers[0]
+}
+
+// onlyCopy checks that the server has all writes that the second member has missed.
+func (n *network) onlyCopy() {
+	n.t.Helper()
+	n.loseDisk(0)
+	n.startServer(n.Servers[0])
+	n.startNode(1)
+	n.verify(1)
+}
+
+// TestDamagedServerNeverVotes damages copies of a killed server's data. Each copy is refused by
+// name. Then the server is replaced, as the message says.
+func TestDamagedServerNeverVotes(t *testing.T) {
+	n, server := needed(t, func(*network) {})
+	n.stopServer(server) // now it has tables too
+	n.startServer(server)
+	n.write(0, 10, 1000)
+	server.Kill()
+	data := filepath.Join(server.Home, "data")
+	require.NoError(t, os.Rename(data, n.at("intact")))
+
+	glob := func(pattern string) []string {
+		files, err := filepath.Glob(filepath.Join(data, pattern))
+		require.NoError(t, err)
+		require.NotEmpty(t, files, pattern)
+		return files
+	}
+	remove := func(patterns ...string) func() {
+		return func() {
+			for _, pattern := range patterns {
+				for _, path := range glob(pattern) {
+					require.NoError(t, os.RemoveAll(path))
+				}
+			}
+		}
+	}
+	rot := func(pattern, near string) func() {
+		return func() {
+			path := slices.Max(glob(pattern))
+			content, err := os.ReadFile(path)
+			require.NoError(t, err)
+			at := strings.LastIndex(string(content), near)
+			require.Positive(t, at)
+			content[at] ^= 1
+			require.NoError(t, os.WriteFile(path, content, 0o600))
+		}
+	}
+	for name, damage := range map[string]func(){
+		"the folder is gone":            remove(""),
+		"the folder is empty":           remove("*"),
+		"the key is gone":               remove("server.key"),
+		"the store is gone":             remove("log"),
+		"the store is empty":            remove("log/*"),
+		"the tables are gone":           remove("log/*.sst"),
+		"the manifest is gone":          remove("log/MANIFEST-*", "log/marker.manifest.*"),
+		"the write-ahead log is gone":   remove("log/*.log"),
+		"and the markers too":           remove("log/*.log", "log/synced*"),
+		"and the engine's marker too":   remove("log/*.log", "log/synced-paxos-*"),
+		"the last vote has rotted away": rot("log/*.log", "key-"),
+		"another key": func() {
+			remove("server.key")()
+			n.must("keys", "new", filepath.Join(data, "server.key"))
+		},
+	} {
+		require.NoError(t, os.CopyFS(data, os.DirFS(n.at("intact"))))
+		require.NoError(t, os.Chmod(filepath.Join(data, "server.key"), 0o600))
+		damage()
+		for range 2 { // the first start must not repair anything
+			var ended *process.Ended
+			require.ErrorAs(t, server.Start(t, nil, process.Binary(t)), &ended, name)
+			require.Contains(t, []int{int(cli.ExitNotMember), int(cli.ExitData)}, ended.Code, "%s: %s", name, ended.Stderr)
+			require.Contains(t, ended.Stderr, "log server server0 must not vote", name)
+			require.Contains(t, ended.Stderr, "log reconfigure --replace", name)
+		}
+		require.NoError(t, os.RemoveAll(data))
+	}
+
+	n.startNode(1)
+	card := strings.TrimSpace(n.must("logserver", "init", "--home", server.Home))
+	require.NotEqual(t, server.Card, card)
+	n.startServer(server)
+	n.reconfigure(0, "--replace", card)
+	n.verify(1)
+	n.nodes[1].Kill()
+	n.write(0, 10, 1000)
+	server.Kill()
+	n.onlyCopy()
+}
+
+// TestRottenTableEndsTheServer changes a byte of a stored slot, which the server reads only when a
+// new leader asks for it.
+func TestRottenTableEndsTheServer(t *testing.T) {
+	n, server := needed(t, func(*network) {})
+	n.write(0, 100, 10_000)
+	n.stopServer(server)
+	n.nodes[0].Terminate(t)
+	tables, err := filepath.Glob(filepath.Join(server.Home, "data", "log", "*.sst"))
+	require.NoError(t, err)
+	content, err := os.ReadFile(slices.Max(tables))
+	require.NoError(t, err)
+	content[len(content)/2] ^= 1
+	require.NoError(t, os.WriteFile(slices.Max(tables), content, 0o600))
+
+	n.startServer(server)
+	process.Launch(t, nil, exec.Command(process.Binary(t), "start", "--home", n.Nodes[1].Home))
+	require.Equal(t, int(cli.ExitData), server.Wait(t, testenv.Timeout), server.Stderr())
+	require.Contains(t, server.Stderr(), "log server server0 must not vote")
+	n.startNode(0)
+	n.verify(0)
+}
+
+// TestFullDiskEndsTheServer: the server acknowledges nothing that it has not stored.
+func TestFullDiskEndsTheServer(t *testing.T) {
+	var data string
+	n, server := needed(t, func(n *network) {
+		data = filepath.Join(n.Servers[0].Home, "data")
+		require.NoError(t, os.CopyFS(n.at("data"), os.DirFS(data)))
+		if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=32m", "ledgerd-test", data).CombinedOutput(); err != nil {
+			testenv.Missing(t, "the right to mount a tmpfs, which root has: %v: %s", err, out)
+		}
+		t.Cleanup(func() { _ = exec.Command("umount", "--lazy", data).Run() })
+		require.NoError(t, os.CopyFS(data, os.DirFS(n.at("data"))))
+		require.NoError(t, os.Chmod(filepath.Join(data, "server.key"), 0o600))
+	})
+	c := n.dial(0)
+	defer c.Close()
+	testenv.Eventually(t, "the disk is full", func() bool {
+		return n.put(t.Context(), c, 200_000) != nil && strings.Contains(server.Stderr(), "no space left on device")
+	})
+	require.Equal(t, int(cli.ExitStorage), server.Wait(t, testenv.Timeout))
+	require.NoError(t, exec.Command("mount", "-o", "remount,size=256m", data).Run())
+	n.onlyCopy()
+}
+
+// TestHangingDiskEndsTheServer: no fsync of the server returns.
+func TestHangingDiskEndsTheServer(t *testing.T) {
+	n, server := needed(t, func(*network) { testenv.Need(t, "strace") })
+	n.stopServer(server)
+	n.startServer(server, "LEDGERD_LOG_MAX_WRITE=4s")
+	n.write(0, 10, 1000)
+	hang := exec.Command("strace", "-f", "-e", "trace=fsync,fdatasync,sync_file_range", "-e", "inject=fsync,fdatasync,sync_file_range:delay_enter=600000000",
+		"-p", strconv.Itoa(server.Cmd.Process.Pid))
+	said, err := hang.StderrPipe()
+	require.NoError(t, err)
+	require.NoError(t, hang.Start())
+	t.Cleanup(func() { _ = hang.Process.Kill(); _ = hang.Wait() })
+	lines := bufio.NewScanner(said)
+	if !lines.Scan() || !strings.Contains(lines.Text(), "attached") {
+		testenv.Missing(t, "the right to trace a process, which root has: %s", lines.Text())
+	}
+	go func() {
+		for lines.Scan() { // or strace would wait
+		}
+	}()
+	c := n.dial(0)
+	defer c.Close()
+	require.Error(t, n.put(t.Context(), c, 1000), "one copy is not enough")
+	testenv.Eventually(t, "the server gives up", func() bool { return strings.Contains(server.Stderr(), "the process ends") })
+	require.NoError(t, hang.Process.Kill()) // or it holds the threads of a process that has ended
+	require.Equal(t, int(cli.ExitStorage), server.Wait(t, testenv.Timeout))
+	require.Contains(t, server.Stderr(), "the disk hangs")
+	n.onlyCopy()
+}

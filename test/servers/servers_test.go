@@ -1,0 +1,179 @@
+package servers
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+const (
+	slots    = "logserver_slots"
+	epoch    = "logserver_epoch"
+	segments = "logserver_segments"
+	received = `peer_frame_bytes_total{direction="received"}`
+)
+
+// TestAnyOneOfThreeMayDie kills each of two members and a server under load. At last one member is
+// away, and the other one loses its disk: the server has the only copy of the newest writes.
+func TestAnyOneOfThreeMayDie(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	n := newNetwork(t, 2, 1).run()
+	server := n.Servers[0]
+	n.says(server, "ready")
+
+	stop := n.load(0)
+	n.write(0, 10, 1000)
+	server.Kill()
+	n.write(1, 10, 1000)
+	n.startServer(server)
+
+	n.nodes[0].Kill()
+	stop()
+	n.write(1, 10, 1000)
+	require.Positive(t, n.metric(server, slots))
+	n.startNode(0)
+	n.await(server, slots, 0)
+	n.verify(0)
+
+	stop = n.load(1)
+	n.write(0, 10, 1000)
+	n.nodes[1].Kill()
+	stop()
+	n.write(0, testenv.Size(0, 100, 5000), 10_000)
+	n.loseDisk(0)
+	server.Kill()
+	n.startServer(server)
+	n.startNode(1)
+	n.verify(1)
+	n.write(1, 10, 1000)
+}
+
+// TestServerStaysSmall measures a server while both members are up, while one is away, and after
+// its return.
+func TestServerStaysSmall(t *testing.T) {
+	testenv.LongOnly(t)
+	const size = 100_000
+	n := newNetwork(t, 2, 1).run()
+	server, count := n.Servers[0], testenv.Number(t, "LEDGERD_SERVER_MB", 500)*1_000_000/size
+	report := func(when string) (memory, disk int64) {
+		memory, disk = process.PeakResident(server.Cmd.Process.Pid), diskBytes(server.Home)
+		t.Logf("%s: at most %d MB of memory, %d MB on disk, %.1f MB received", when, memory/1e6, disk/1e6, n.metric(server, received)/1e6)
+		return memory, disk
+	}
+	n.write(0, count, size)
+	memory, disk := report("both members up")
+	require.Less(t, max(memory, disk), int64(100e6))
+
+	n.nodes[1].Kill()
+	n.write(0, count, size)
+	memory, disk = report("one member away")
+	require.Less(t, memory, int64(200e6))
+	require.Greater(t, disk, int64(count*size))
+
+	n.startNode(1)
+	n.await(server, slots, 0)
+	testenv.Eventually(t, "the server frees its disk", func() bool { return diskBytes(server.Home) < 30e6 })
+	memory, _ = report("both members up again")
+	require.Less(t, memory, int64(200e6))
+	n.verify(1)
+}
+
+// newServer makes the home of a server as an operator does, and does not start it.
+func (n *network) newServer(name string, flags ...string) *process.Server {
+	n.t.Helper()
+	_, port, _ := net.SplitHostPort(testenv.FreeAddress(n.t))
+	s := &process.Server{Name: name, Home: n.at(name)}
+	s.Card = strings.TrimSpace(n.must(append([]string{
+		"logserver", "init", "--home", s.Home, "--genesis", filepath.Join(n.Nodes[0].Home, "genesis.json"), "--name", name, "--host", "127.0.0.1", "--port", port,
+	}, flags...)...))
+	config, operator := filepath.Join(s.Home, "config.toml"), testenv.FreeAddress(n.t)
+	text, err := os.ReadFile(config)
+	require.NoError(n.t, err)
+	require.NoError(n.t, os.WriteFile(config, []byte(strings.Replace(string(text), "[metrics]\n", fmt.Sprintf("[metrics]\nlisten = %q\n", operator), 1)), 0o600))
+	s.Metrics = "http://" + operator + "/metrics"
+	return s
+}
+
+// TestServersComeAndGo adds and removes servers under load, and switches between Raft and Paxos.
+func TestServersComeAndGo(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 2, 0, "--engine", "raft", "--spare-servers", "1").run()
+	first, second := n.Servers[0], n.newServer("site-c")
+	n.startServer(second)
+	n.says(second, "is not a log server")
+	stop := n.load(0)
+
+	n.reconfigure(0, "--engine", "paxos", "--add-server", first.Card)
+	n.nodes[1].Kill()
+	n.write(0, 20, 1000)
+	n.startNode(1)
+	n.reconfigure(1, "--add-server", second.Card, "--remove", first.Name)
+	n.says(first, "may be turned off")
+	n.await(first, segments, 0)
+	n.stopServer(first)
+
+	// A server is away for several segments, and returns when it is needed.
+	n.stopServer(second)
+	for _, flags := range [][]string{{"--engine", "raft"}, {"--engine", "paxos", "--add-server", second.Name}, {"--param", "prefer=node0"}} {
+		n.reconfigure(0, flags...)
+	}
+	n.nodes[1].Kill()
+	n.startServer(second)
+	n.write(0, 20, 1000)
+	n.await(second, epoch, 6)
+	stop()
+
+	// Only one member has the last writes, so the server keeps them, and the segment before.
+	n.await(second, segments, 2)
+	n.startNode(1)
+	n.await(second, segments, 1)
+	n.await(second, slots, 0)
+	n.verify(1)
+}
+
+// TestServerJoinsAnOldNetwork adds a server after all members of the genesis have left.
+func TestServerJoinsAnOldNetwork(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 1, 0, "--engine", "raft", "--observers", "2").run()
+	card := func(node int) string { return strings.TrimSpace(n.must("keys", "member", "--home", n.Nodes[node].Home)) }
+	n.reconfigure(0, "--add", card(1), "--add", card(2))
+	n.reconfigure(1, "--remove", "node0")
+	n.nodes[0].Kill()
+
+	member, _, _ := strings.Cut(strings.TrimPrefix(card(2), "node2="), ",")
+	server := n.newServer("site-c", "--bootstrap", member)
+	n.startServer(server)
+	n.reconfigure(1, "--engine", "paxos", "--add-server", server.Card)
+	n.says(server, "ready")
+	n.nodes[2].Kill()
+	n.write(1, 20, 1000)
+	require.Positive(t, n.metric(server, slots))
+}
+
+// TestStrangersAreRefused: the members refuse a server that no request names, and a server does not
+// give its slots to a node that merely has the genesis.
+func TestStrangersAreRefused(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 1, 2).run()
+	n.write(0, 20, 1000)
+	stranger := n.newServer("stranger")
+	n.startServer(stranger)
+	testenv.Eventually(t, "the member refuses it", func() bool { return strings.Contains(n.nodes[0].Stderr(), "is a stranger") })
+	n.says(stranger, "is not a log server")
+
+	n.must("init", "--home", n.at("thief"), "--genesis", filepath.Join(n.Nodes[0].Home, "genesis.json"), "--observer")
+	status := n.must("log", "recover", "status", "--home", n.at("thief"))
+	require.Contains(t, status, "not read server0")
+	require.NotContains(t, status, "further")
+	require.Positive(t, n.metric(n.Servers[0], "peer_refused_total"))
+	n.write(0, 20, 1000)
+}
