@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
 	"slices"
 	"strconv"
@@ -140,7 +141,15 @@ func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 	f.chain.apps = slices.DeleteFunc(f.chain.apps, func(name string) bool { // the port of a service
 		return !slices.ContainsFunc(c.Program.Apps, func(k view.AppKind) bool { return k.Name == name })
 	})
-	chain, err := f.chain.open(c, flags, h)
+	if h == "" && f.chain.needsHome(c.Program.Catalog()) {
+		dir, err := os.MkdirTemp("", "ledgerd-dev-")
+		if err != nil {
+			return fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
+		}
+		defer func() { _ = os.RemoveAll(dir) }()
+		f.datadir, h = dir, home.Home(dir)
+	}
+	chain, err := f.chain.open(cmd.Context(), c, flags, h)
 	if err != nil {
 		return err
 	}

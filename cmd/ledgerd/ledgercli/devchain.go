@@ -3,10 +3,12 @@ package ledgercli
 import (
 	"cmp"
 	"context"
+	"crypto/ed25519"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"math/big"
 	"os"
@@ -27,8 +29,10 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/genesis"
+	"ledgerd/node"
 	"ledgerd/node/devkeys"
 	"ledgerd/node/home"
+	"ledgerd/node/specs"
 	"ledgerd/rpc"
 )
 
@@ -58,6 +62,8 @@ type devChainFlags struct {
 	timestamp uint64 // seconds; 0: now
 	number    uint64 // of the first head
 	initFile  string
+	engine    string
+	params    []string // of the engine
 
 	anyGas, capGas, noDeployer bool
 
@@ -80,6 +86,8 @@ func (f *devChainFlags) register(flags *pflag.FlagSet, optional *optionalValues)
 	flags.BoolVar(&f.noDeployer, "disable-default-create2-deployer", false, "leave out the deterministic deployment proxy; only for a new chain")
 	flags.Uint64Var(&f.number, "number", 0, "begin at block `N`, after empty blocks; only for a new chain")
 	flags.StringVar(&f.initFile, "init", "", "take accounts, chain id, gas limit, base fee, coinbase, number and time from the genesis in `FILE`; only for a new chain")
+	flags.StringVar(&f.engine, "engine", network.DefaultEngine, "engine of the log, with this node as its one member; only for a new chain")
+	flags.StringArrayVar(&f.params, "param", nil, cli.ParamUsage+"; only for a new chain")
 	optional.add(&f.words, "mnemonic-random", "12", "make a random mnemonic of so many `WORDS`")
 }
 
@@ -199,7 +207,7 @@ type devChain struct {
 
 // open returns the chain of a home, or a new one if there is no home. It makes the home if it does
 // not exist.
-func (f *devChainFlags) open(c commands, flags *pflag.FlagSet, h home.Home) (*devChain, error) {
+func (f *devChainFlags) open(ctx context.Context, c commands, flags *pflag.FlagSet, h home.Home) (*devChain, error) {
 	if f.chainID == 0 || f.chainID > maxDevNumber {
 		return nil, cli.Usagef("--chain-id %d: want 1 to %d, which JavaScript can represent", f.chainID, uint64(maxDevNumber))
 	}
@@ -214,14 +222,15 @@ func (f *devChainFlags) open(c commands, flags *pflag.FlagSet, h home.Home) (*de
 	if err != nil {
 		return nil, cli.UsageError(err)
 	}
-	if err := c.Program.Catalog().Complete(&g.Network); err != nil {
-		return nil, err
+	if err := f.setEngine(c.Program.Catalog(), &g.Network, h); err != nil {
+		return nil, cli.UsageError(err)
 	}
 	chain := &devChain{genesis: g, accounts: accounts, listed: f.listed, mnemonic: f.mnemonic, path: f.path}
 	if chain.file, err = g.File(); err != nil || h == "" {
 		return chain, err
 	}
-	if err := h.Create(c.devConfig().TOML(), chain.file.Text, nil); err != nil && !errors.Is(err, home.ErrExists) {
+	prepare := func() error { return node.Prepare(ctx, c.Program, h, chain.file) }
+	if err := h.Create(c.devConfig().TOML(), chain.file.Text, prepare); err != nil && !errors.Is(err, home.ErrExists) {
 		return nil, err
 	}
 	stored, err := c.LoadHome(h)
@@ -240,6 +249,37 @@ func (f *devChainFlags) open(c commands, flags *pflag.FlagSet, h home.Home) (*de
 		return nil, fmt.Errorf("%s %w", h, err)
 	}
 	return chain, nil
+}
+
+// needsHome reports whether the engine has members, whose keys lie in a home.
+func (f *devChainFlags) needsHome(catalog specs.Catalog) bool {
+	kind, err := catalog.Engine(f.engine)
+	return err == nil && !kind.SingleNode
+}
+
+// setEngine completes the section of a new network. If the engine has members, this node is the only
+// one, and setEngine makes its key.
+func (f *devChainFlags) setEngine(catalog specs.Catalog, n *network.Config, h home.Home) (err error) {
+	if n.Params, err = cli.Assignments("param", f.params); err != nil {
+		return err
+	}
+	n.Engine = f.engine
+	if kind, _ := catalog.Engine(f.engine); kind.Addresses > 0 {
+		return fmt.Errorf("--engine %s needs ports of its own; use `ledgerd testnet up --nodes 1 --engine %[1]s`", f.engine)
+	}
+	if f.needsHome(catalog) {
+		key, err := home.ReadKey(h.NodeKey())
+		if errors.Is(err, fs.ErrNotExist) {
+			if err = os.MkdirAll(string(h), 0o755); err == nil {
+				key, err = home.NewKey(h.NodeKey())
+			}
+		}
+		if err != nil {
+			return err
+		}
+		n.Members = []network.Member{{Name: "dev", NodeKey: network.HexKey(key.Public().(ed25519.PublicKey))}}
+	}
+	return catalog.Complete(n)
 }
 
 func (f *devChainFlags) newGenesis(accounts []devkeys.Account) (*genesis.Genesis, error) {
@@ -273,6 +313,8 @@ func (f *devChainFlags) compare(flags *pflag.FlagSet, want, stored *genesis.Gene
 		{"chain-id", stored.Config.ChainID, want.Config.ChainID},
 		{"base-fee", stored.FixedBaseFee(), want.FixedBaseFee()},
 		{"gas-limit", stored.GasLimit, want.GasLimit},
+		{"engine", stored.Network.Engine, want.Network.Engine},
+		{"param", stored.Network.Params, want.Network.Params},
 		{"timestamp", stored.Timestamp, want.Timestamp},
 	} {
 		if s, w := fmt.Sprint(c.stored), fmt.Sprint(c.want); flags.Changed(c.flag) && s != w {
