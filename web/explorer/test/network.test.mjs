@@ -49,12 +49,16 @@ describe('a network', { skip: missing }, () => {
       'reconfigure',
       '--engine',
       'comet',
+      '--zone',
+      'node0=east',
       '--key',
       join(network.folder, 'admin.key'),
       '--rpc',
       network.nodes[0].http,
     ])
-    await log.page.getByText('Epoch 2 is ordered by CometBFT').waitFor()
+    await log.page.getByText('Epoch 2 is ordered by CometBFT, which needs 3 of 4 members').waitFor()
+    await log.page.getByText('1 member down or lying').waitFor()
+    await log.page.getByText('node0 in east').waitFor()
     await log.page.getByText('Seal of epoch 1.').waitFor()
     await log.page.getByRole('link', { name: 'Epoch 2, comet' }).waitFor()
     await overview.page.getByRole('heading', { name: 'CometBFT orders this chain' }).waitFor()

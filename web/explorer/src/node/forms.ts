@@ -1,8 +1,6 @@
 // The forms of JSON-RPC that the pages use. Quantities are hexadecimal: BigInt(quantity) is their value.
 
 export type Hex = `0x${string}`
-export type Engine = 'local' | 'raft' | 'comet'
-
 export interface Header {
   number: Hex
   hash: Hex
@@ -67,6 +65,7 @@ export interface Member {
   id: Hex
   name: string
   nodeKey: Hex
+  zone?: string
 }
 
 export interface Segment {
@@ -79,7 +78,12 @@ export interface Segment {
   baseMilliTimestamp: Hex
   engine: string
   faults: 'crash' | 'byzantine'
+  /** What the segment needs and survives, in the words of its engine. */
+  needs: string
+  survives: string
+  params: Record<string, string>
   members: Member[]
+  servers: Member[]
   admins: Hex[]
   adminNames: string[]
   threshold: number
@@ -99,7 +103,7 @@ export interface LogStatus {
   checkpoint: string
   loglet: {
     state: string
-    quorum: Hex
+    members?: { name: string; state: string }[]
     problem?: string
     warning?: string
   }

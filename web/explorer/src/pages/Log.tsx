@@ -6,26 +6,17 @@ import { EntryTable } from '../components/EntryTable'
 import { LogLine, type Scale } from '../components/LogLine'
 import { Shown } from '../components/Shown'
 import { useEvery } from '../components/useEvery'
-import { count, inWords } from '../format/number'
+import { count } from '../format/number'
 import { duration, momentInFull } from '../format/time'
 import { useHere, useTitle } from '../here'
 import { useAnswer } from '../node/answers'
 import { entriesIn, type Entry, turnBefore } from '../node/entries'
-import type { Hex, LogStatus, Segment } from '../node/forms'
+import type { Hex, LogStatus, Member, Segment } from '../node/forms'
 import { beat, head, held, segments, toggleHold } from '../node/live'
 import { inStep, membersProgress, type Progress } from '../node/members'
 import { rpc } from '../node/rpc'
 import { go, place } from '../place'
 import { entryURL, logURL, withQuery } from '../url'
-
-/** How many members of a segment may fail, or lie, while it goes on. */
-function tolerance({ faults, members }: Segment): string {
-  const n = members.length
-  if (n < 2) return 'which stops while this node is down'
-  const f = faults === 'byzantine' ? Math.floor((n - 1) / 3) : Math.floor((n - 1) / 2)
-  const what = faults === 'byzantine' ? 'lying' : 'crashed'
-  return `which tolerates ${inWords(f).toLowerCase()} ${what} ${f === 1 ? 'member' : 'members'} of ${inWords(n).toLowerCase()}`
-}
 
 /** The window of entries to which "who has what" refers. */
 const trackLength = 1000
@@ -69,12 +60,34 @@ function Members({ members, engine }: { members: Progress[]; engine: string }) {
   )
 }
 
+/** The members or log servers of a segment with their zones. With a status, the missing ones are marked. */
+function Nodes({ title, nodes, status }: { title: string; nodes: Member[]; status: LogStatus | undefined }) {
+  if (nodes.length === 0) return null
+  const missing = (name: string): boolean => status?.loglet.members?.some((m) => m.name === name && m.state === 'missing') ?? false
+  return (
+    <>
+      <dt>{title}</dt>
+      <dd>
+        {nodes.map(({ name, zone }, i) => (
+          <span key={name}>
+            {i > 0 && ', '}
+            {name}
+            {zone && <span class="dim"> in {zone}</span>}
+            {missing(name) && <span class="bad"> ✕ missing</span>}
+          </span>
+        ))}
+      </dd>
+    </>
+  )
+}
+
 function Epoch({ segment, before, status }: { segment: Segment; before: Segment | undefined; status: LogStatus }) {
   const turn = useAnswer(`turn ${segment.epoch}`, async () => (before ? turnBefore(segment) : null), segment.end === null ? beat.value : 0)
   const { seal, pause } = turn.value ?? {}
   const began = Number(BigInt(segment.baseMilliTimestamp))
   const signers = seal?.seal?.signers.map((s) => s.name || `${s.key.slice(0, 10)}…`)
   const now = segment.end === null
+  const params = Object.entries(segment.params).map(([name, value]) => `${name}=${value}`)
   return (
     <section>
       <header>
@@ -99,17 +112,14 @@ function Epoch({ segment, before, status }: { segment: Segment; before: Segment 
               <a href={entryURL(BigInt(segment.base))}>{count(segment.base)}</a>, {duration(pause)} after the Seal
             </dd>
           )}
-          {segment.members.length > 0 && <dt>Goes on with</dt>}
-          {segment.members.length > 0 && (
-            <dd>
-              {now
-                ? count(status.loglet.quorum)
-                : inWords(
-                    segment.faults === 'byzantine' ? Math.floor((2 * segment.members.length) / 3) + 1 : Math.floor(segment.members.length / 2) + 1,
-                  ).toLowerCase()}{' '}
-              of {segment.members.length} members
-            </dd>
-          )}
+          {params.length > 0 && <dt>Parameters</dt>}
+          {params.length > 0 && <dd>{params.join(', ')}</dd>}
+          <dt>Needs</dt>
+          <dd>{segment.needs}</dd>
+          <dt>Survives</dt>
+          <dd>{segment.survives}</dd>
+          <Nodes title="Members" nodes={segment.members} status={now ? status : undefined} />
+          <Nodes title="Log servers" nodes={segment.servers} status={now ? status : undefined} />
           {signers && signers.length > 0 && <dt>Changed by</dt>}
           {signers && signers.length > 0 && (
             <dd>
@@ -274,7 +284,7 @@ function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) 
       <h1>The shared log</h1>
       <p class="lead">
         Everything on this chain was first an entry here, in one order. Epoch {count(now.epoch)} is ordered by{' '}
-        <Engine engine={now.engine}>{engineName(now.engine)}</Engine>, {tolerance(now)}.
+        <Engine engine={now.engine}>{engineName(now.engine)}</Engine>, which needs {now.needs}.
       </p>
       <LogLine scale={scale} epoch={epoch} began={began.value ?? Date.now()} />
       {all.length > 1 && (

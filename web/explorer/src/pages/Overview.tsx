@@ -35,15 +35,8 @@ function membersInWords(members: Progress[]): string {
 /** Entries that may be ordered and not executed at the moment of the question. */
 const stepTolerance = 20n
 
-/** When a transaction is final, by engine. */
-function finality(segment: Segment, quorum: number): string {
-  const members = segment.members.length
-  if (segment.engine === 'local') return 'A transaction is final once it is on the disk of this node.'
-  const some = `${inWords(quorum).toLowerCase()} of the ${inWords(members).toLowerCase()}`
-  return segment.faults === 'byzantine'
-    ? `A transaction is final once ${some} have signed its block.`
-    : `A transaction is final once ${some} members have it on disk.`
-}
+/** When a transaction is final, and what the engine needs for it. */
+const finality = ({ needs }: Segment): string => `A transaction is final once it is in the log, which needs ${needs}.`
 
 /** What was before the last switch. */
 function Before({ last, now }: { last: Segment; now: Segment }) {
@@ -77,7 +70,7 @@ function Lead({ status, members }: { status: LogStatus; members: Progress[] }) {
         {now.engine === 'local' ? ' alone' : ''}. {membersInWords(members)}
       </h1>
       <p class="lead">
-        {finality(now, Number(status.loglet.quorum))}
+        {finality(now)}
         {last && <Before last={last} now={now} />}
         {status.problem && <span class="bad"> ✕ {status.problem}</span>}
       </p>
