@@ -9,6 +9,8 @@
 //	servers      = 0       # log servers; their ports and hosts follow the nodes'
 //	spare_servers = 0      # further log servers, which run and wait to be added
 //	engine       = "raft"
+//	params       = {}      # of the engine, such as { copies = "2" }
+//	zones        = []      # which the nodes get in turn, such as ["east", "west"]
 //	apps         = ["kv"]  # beside the ledger
 //	chain        = true    # false: a network without the ledger
 //	chain_id     = 1337

@@ -2,10 +2,14 @@ package request
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/ed25519"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -380,4 +384,73 @@ func TestRecoveryFile(t *testing.T) {
 	_, err = DecodeSignature(consensus.Request{NetworkID: r.NetworkID, Epoch: 3, Spec: r.Spec}, sig)
 	require.Error(t, err)
 	require.Contains(t, fmt.Sprint(DescribeRecovery(catalog, r.Recovery)), "epoch 2 after lsn 76")
+}
+
+// withServers is the catalog with an engine that has log servers and the parameter copies.
+func withServers() specs.Catalog {
+	kind := consensus.EngineKind{
+		Name: "striped", Params: []string{"copies"},
+		Serve: func(consensus.EngineEnv, *consensus.Store, consensus.Epoch, consensus.Segment) (consensus.LogServer, error) {
+			return nil, errors.ErrUnsupported
+		},
+		Quorums: func(s consensus.Spec) (consensus.Quorums, error) {
+			copies, err := strconv.Atoi(cmp.Or(s.Params["copies"], strconv.Itoa(len(s.Nodes())/2+1)))
+			return consensus.Quorums{Copies: copies}, err
+		},
+	}
+	return specs.Catalog{Engines: append(slices.Clone(catalog.Engines), kind), Apps: catalog.Apps}
+}
+
+// TestLogServers applies one change after the other. Each step has the description or the error.
+func TestLogServers(t *testing.T) {
+	catalog, chain := withServers(), chain()
+	s1, err := ParseMember(catalog, fmt.Sprintf("s1=%x@s:1,zone=north", []byte(public(20))))
+	require.NoError(t, err)
+	require.True(t, strings.HasSuffix(FormatMember(catalog, s1), "@s:1,zone=north"))
+	servers := func(m ...network.Member) []network.Member { return m }
+	for _, step := range []struct {
+		change Change
+		want   string // a regular expression
+	}{
+		{Change{AddServers: servers(s1)}, "engine raft has no log servers; leave out s1, or use --engine striped"},
+		{Change{Engine: "striped", AddServers: servers(peerAt("bank-a", 20, "s:1"))}, "a member or log server has this name"},
+		{Change{Engine: "striped", AddServers: servers(peerAt("s1", 1, "s:1"))}, "bank-a and s1 have the same node key"},
+		{Change{Engine: "striped", AddServers: servers(peerAt("s1", 20, "a:1"))}, "bank-a and s1 have the same peer address"},
+		{Change{Engine: "striped", AddServers: servers(network.Member{Name: "s1"})}, `"s1" was never a log server`},
+		{Change{Engine: "striped", Params: map[string]string{"copies": "4"}}, "4 copies; want 1 to 3"},
+		{
+			Change{Engine: "striped", Remove: []string{"bank-e"}, AddServers: servers(s1), Params: map[string]string{"copies": "2"}},
+			"parameter in: copies=2 leaves: bank-e .* log server joins: s1 at s:1, .*, zone north needs: 2 of 3 members -> 2 of 3 nodes; and a member to lead",
+		},
+		{Change{Zones: map[string]string{"nobody": "east"}}, `zone of nobody: "nobody" is not a member`},
+		{
+			Change{Zones: map[string]string{"bank-a": "east", "bank-b": "west", "s1": "south"}},
+			"changes: bank-a: zone none -> east .* log server changes: s1: zone north -> south survives: .* -> 1 node down, or 1 whole zone",
+		},
+		{Change{Replace: servers(network.Member{Name: "s1"})}, "log server s1 has a new key with its new disk"},
+		{Change{Replace: servers(peerAt("s1", 21, "s:1"))}, `^\[log server replaced: s1: its disk is new; node key \w+ -> \w+\]$`},
+		{Change{Ban: []string{"s1"}}, "remove s1 too"},
+		{Change{Remove: []string{"bank-a", "bank-b"}}, "no members are left"},
+		{Change{Engine: "raft"}, "engine: striped .* -> raft .* parameter out: copies=2 log server leaves: s1 .* -> 2 of 2 members"},
+		{Change{Engine: "striped", AddServers: servers(network.Member{Name: "s1"})}, fmt.Sprintf("log server joins: s1 at s:1, node key %x, zone south", []byte(public(21)))},
+		{Change{Remove: []string{"s1"}, Ban: []string{"s1"}}, fmt.Sprintf("log server leaves: s1 .* ban: %x", []byte(public(21)))},
+	} {
+		last := chain[len(chain)-1]
+		spec, err := step.change.Apply(catalog, chain)
+		if err != nil {
+			require.Regexp(t, step.want, err.Error())
+			continue
+		}
+		require.Regexp(t, step.want, fmt.Sprint(Compare(catalog, last.Spec, spec)))
+		q := Asked{consensus.Request{Epoch: last.Epoch + 1, Before: last.Spec.Hash(), Spec: spec}, last.Spec}
+		again, err := Decode(catalog, Encode(catalog, q))
+		require.NoError(t, err)
+		require.Equal(t, q, again)
+		chain = append(chain, q.Segment())
+	}
+	require.Len(t, chain, 8)
+
+	forged := chain[2].Spec
+	forged.Quorums.Copies = 1
+	require.ErrorContains(t, catalog.Validate(forged), "the parameters of engine striped call for {Copies:2")
 }

@@ -133,7 +133,7 @@ func loseQuorum(t *testing.T, manifest string) {
 	a, z := c.nodes[(leader+1)%4], c.nodes[(leader+2)%4]
 	asked := c.nodes[(leader+3)%4]
 	c.do(testnet.Kill, a)
-	missing := regexp.MustCompile(fmt.Sprintf(`(?m)^quorum +3 of 4; missing: node%d; present: `, a.index))
+	missing := regexp.MustCompile(fmt.Sprintf(`(?ms)^needs +3 of 4 members$.*^nodes +missing: node%d; present: `, a.index))
 	testenv.Retry(t, "log status names who is missing", func() error {
 		stdout, stderr, code := process.Run(t, process.Binary(t), "log", "status", "--rpc", asked.url)
 		if code != 0 || !missing.MatchString(stdout) {
