@@ -132,8 +132,8 @@
 //
 //	who orders          Quorums, which the engine derives from its parameters. By default a
 //	                    Majority of the members.
-//	who must be ready   Nodes that may order, with enough members to hold the entries before the
-//	                    segment (HoldsHistory), because log servers never get these entries.
+//	who must be ready   Nodes that may elect and write, with enough members to hold the entries
+//	                    before the segment (HoldsHistory), because log servers never get them.
 //	whom to believe     Members only. It takes a ClaimQuorum to declare a node wrong, whatever the
 //	                    Quorums are. It takes no more Confirmations to let a node join than members
 //	                    must be up for a write.

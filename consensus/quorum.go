@@ -93,16 +93,20 @@ func (s Spec) Redundant(holds func(place int) bool) bool {
 	return copies >= s.Copies() && len(zones) >= s.Quorums.Zones
 }
 
-// MayOrder reports whether the nodes of a set can order without any other node: they have a member
-// to lead, may elect it, and may write.
+// MayOrder reports whether the nodes of a set can order, whatever has happened before: they have a
+// member to lead, may elect it, and may write. The other members must be too few to hold the only
+// copies of entries that the log servers have dropped.
 func (s Spec) MayOrder(set MemberSet) bool {
-	return len(s.membersIn(set)) > 0 && (s.Quorums.Hosted || s.MayElect(set) && s.MayWrite(set))
+	if len(s.membersIn(set)) == 0 || s.Quorums.Hosted {
+		return len(s.membersIn(set)) > 0
+	}
+	return s.MayElect(set) && s.MayWrite(set) && !s.Redundant(func(place int) bool { return !s.IsServer(place) && !set.Has(place) })
 }
 
 // MayBegin reports whether a Seal may begin the segment with the statements of a set. A node that
 // orders alone without a key cannot sign, so the empty set may begin its segment.
 func (s Spec) MayBegin(set MemberSet) bool {
-	return s.keyless() || s.MayOrder(set) && s.HoldsHistory(set)
+	return s.keyless() || s.MayElect(set) && s.MayWrite(set) && s.HoldsHistory(set)
 }
 
 // HoldsHistory reports whether the entries before the segment are safe once the members in a set

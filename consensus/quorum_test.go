@@ -54,8 +54,12 @@ func TestTerms(t *testing.T) {
 		},
 		{
 			layout("-", "-----", Quorums{Copies: 2, ServersOnly: true}), "2 of 5 log servers for a write, and 4 for an election; and a member to lead",
-			"1 log server down, while a member is up; 1 lost disk, while a member keeps its disk",
+			"1 log server and no member down; 1 lost disk, while a member keeps its disk",
 			"2 of 5 log servers for a write, and 4 for an election; and 1 of 1 member to hold the earlier entries",
+		},
+		{
+			layout("---", "---", Quorums{Copies: 2, ServersOnly: true}), "2 of 3 log servers; and 2 of 3 members to have every entry",
+			"1 log server and 1 member down; 1 lost disk", "2 of 3 log servers; and 2 of 3 members to hold the earlier entries",
 		},
 		{
 			layout("aabbcc", "", Quorums{Copies: 2, Zones: 2}), "2 of 6 members in 2 zones for a write, and for an election any 5, or all outside 1 zone",

@@ -48,8 +48,11 @@ func (s Spec) NeedsToBegin() string {
 }
 
 func (s Spec) needs() string {
-	if len(s.Servers) == 0 {
+	switch n := len(s.Members); {
+	case len(s.Servers) == 0:
 		return s.acceptorsNeeded()
+	case s.Quorums.ServersOnly && n > s.Copies():
+		return s.acceptorsNeeded() + "; and " + s.some(n-s.Copies()+1) + " to have every entry"
 	}
 	return s.acceptorsNeeded() + "; and a member to lead"
 }
@@ -72,10 +75,13 @@ func (s Spec) survives() string {
 	if s.Faults == ByzantineFaults {
 		down += " or lying"
 	}
+	if s.Quorums.ServersOnly {
+		down = fmt.Sprintf("%s and %s down", counted(s.mayBeDown(), s.acceptor()), counted(s.holders()-1, "member"))
+	}
 	if zones := s.zonesMayBeDown(); zones > 0 {
 		down += ", or " + counted(zones, "whole zone")
 	}
-	if s.Quorums.ServersOnly || s.mayBeDown() >= len(s.Members) {
+	if !s.Quorums.ServersOnly && s.mayBeDown() >= len(s.Members) {
 		down += ", while a member is up"
 	}
 	if s.Faults == ByzantineFaults {
@@ -105,11 +111,11 @@ func (s Spec) zonesMayBeDown() (down int) {
 	if slices.ContainsFunc(s.Nodes(), func(m Member) bool { return m.Zone == "" }) {
 		return 0
 	}
-	sizes := zoneSizes(s.acceptors())
-	for ; down+1 < min(len(sizes), len(zoneSizes(s.Members))); down++ {
+	sizes, members := zoneSizes(s.acceptors()), zoneSizes(s.Members)
+	for ; down+1 < min(len(sizes), len(members)); down++ {
 		gone := sum(sizes[:down+1])
 		writes := sum(sizes)-gone >= s.Copies() && len(sizes)-down-1 >= s.Quorums.Zones
-		if elects := gone < s.Copies() || down+1 < s.Quorums.Zones; !writes || !elects {
+		if elects := max(gone, sum(members[:down+1])) < s.Copies() || down+1 < s.Quorums.Zones; !writes || !elects {
 			break
 		}
 	}

@@ -66,7 +66,7 @@ func (v *Log) watchBeginning(ctx context.Context) {
 // notBegun returns why a segment does not begin, as this member sees it.
 func (v *Log) notBegun(seg consensus.Segment, links []consensus.Link) error {
 	c := connectionsOf(seg.Spec, v.self, links)
-	if seg.Spec.MayOrder(c.up) {
+	if seg.Spec.MayElect(c.up) && seg.Spec.MayWrite(c.up) {
 		return v.beginningError(seg, fmt.Errorf("this node is connected to enough nodes (%s); check the other nodes", seg.Spec.Names(c.up)))
 	}
 	return v.beginningError(seg, fmt.Errorf("%w; open these addresses for the members", c.unreachable(v.Terms(seg.Spec).Needs)))
