@@ -155,7 +155,7 @@ func TestStopTimeout(t *testing.T) {
 
 func TestUnknownEngine(t *testing.T) {
 	opts := options(t, "")
-	opts.Genesis.Engine = "paxos"
+	opts.Genesis.Engine = "pigeon"
 	_, err := Open(t.Context(), opts)
 	require.ErrorIs(t, err, specs.ErrUnknown)
 	require.ErrorContains(t, err, "local")

@@ -150,7 +150,7 @@ func TestTestnetOpen(t *testing.T) {
 func TestFailedInitLeavesNothing(t *testing.T) {
 	parent := t.TempDir()
 	m := testnet.Default()
-	m.Engine = "paxos"
+	m.Engine = "pigeon"
 	_, err := initNetwork(t, filepath.Join(parent, "net"), m)
 	require.ErrorIs(t, err, specs.ErrUnknown)
 	m.Engine = "local"

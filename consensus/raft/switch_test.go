@@ -590,7 +590,7 @@ func TestRefusedRequests(t *testing.T) {
 			*s = []consensus.Signature{q.Sign(v.admin)}
 		},
 		"an unknown engine": func(q *consensus.Request, s *[]consensus.Signature) {
-			q.Spec.Engine = "paxos"
+			q.Spec.Engine = "pigeon"
 			*s = []consensus.Signature{q.Sign(v.admin)}
 		},
 		"nobody to order it": func(q *consensus.Request, s *[]consensus.Signature) {

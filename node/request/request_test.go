@@ -106,7 +106,7 @@ func TestApply(t *testing.T) {
 			[]string{"administrator out: key " + hex.EncodeToString(public(101)), "administrator in: key", "administrator in: bank-c (key ", "threshold: 2 of 2 -> 3 of 3"}, ""},
 		"ledger": {Change{AppParams: map[string]map[string]string{"ledger": {"baseFee": "0x7"}}}, []string{"base fee: 7 wei"}, ""},
 
-		"unknown engine":      {Change{Engine: "paxos"}, nil, "has no engine"},
+		"unknown engine":      {Change{Engine: "pigeon"}, nil, "has no engine"},
 		"unknown name":        {Change{Names: []string{"bank-x"}}, nil, `"bank-x" was never a member; the members are bank-a, bank-b, bank-e`},
 		"member twice":        {Change{Names: []string{"bank-a", "bank-a"}}, nil, "two members have the name bank-a"},
 		"id of another":       {Change{Members: []network.Member{{ID: 3, Name: "x", NodeKey: network.HexKey(public(7)), PeerAddress: "g:1"}}}, nil, "omit the id"},

@@ -58,7 +58,7 @@ func TestValidate(t *testing.T) {
 		change func(*consensus.Spec)
 		want   string
 	}{
-		"unknown engine":         {"raft", func(s *consensus.Spec) { s.Engine = "paxos" }, `has no engine "paxos"; it has comet, local, raft`},
+		"unknown engine":         {"raft", func(s *consensus.Spec) { s.Engine = "pigeon" }, `has no engine "pigeon"; it has comet, local, raft`},
 		"another fault model":    {"raft", func(s *consensus.Spec) { s.Faults = consensus.ByzantineFaults }, "engine raft tolerates crash faults"},
 		"several on local":       {"local", func(*consensus.Spec) {}, "keep one of them with --members NAME"},
 		"no name":                {"raft", func(s *consensus.Spec) { s.Members[1].Name = "" }, "member 2 has no name"},
@@ -78,7 +78,7 @@ func TestValidate(t *testing.T) {
 		"one CometBFT address":     {"comet", func(s *consensus.Spec) { s.Members[1].EngineData["comet"] = "h:1" }, "comet: bank-b: there are 1 CometBFT addresses"},
 		"no port for later":        {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["comet"] = "h:1,h:0" }, `bank-b: the CometBFT address is "h:0"`},
 		"data of nothing":          {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["raft"] = "h:1" }, "bank-b: engine raft needs no addresses of its own"},
-		"data of the unknown":      {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["paxos"] = "h:1" }, `bank-b: this program has no engine "paxos"`},
+		"data of the unknown":      {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["pigeon"] = "h:1" }, `bank-b: this program has no engine "pigeon"`},
 		"what is missing is named": {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey = nil }, "`ledgerd keys member`"},
 	} {
 		s := spec(tc.engine)
@@ -94,7 +94,7 @@ func TestSentinels(t *testing.T) {
 	s := spec("comet")
 	s.Members[1].ConsensusKey = nil
 	require.ErrorIs(t, catalog.Validate(s), consensus.ErrInvalid)
-	s.Engine = "paxos"
+	s.Engine = "pigeon"
 	require.ErrorIs(t, catalog.Validate(s), ErrUnknown)
 }
 
