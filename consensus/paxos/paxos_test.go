@@ -121,7 +121,7 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 }
 
 func TestLoglet(t *testing.T) {
-	witness, striped := shape{members: 2, servers: 1}, shape{members: 1, servers: 5, params: "copies=2 acceptors=servers"}
+	striped := shape{members: 1, servers: 5, params: "copies=2 acceptors=servers"}
 	usual := []shape{{members: 1}, {members: 3}, {members: 5}, witness, striped}
 	more := []shape{{members: 5, params: "copies=2"}, {members: 1, servers: 5, params: "copies=2"}, {members: 3, servers: 3, params: "copies=3 zones=2", zones: "aabbcc"}}
 	for _, s := range testenv.Size([]shape{witness}, usual, append(usual, more...)) {
@@ -134,7 +134,7 @@ func TestLogletSmall(t *testing.T) {
 	testenv.LongOnly(t)
 	opts := quick()
 	opts.MaxBatchBytes, opts.MaxMessageBytes, opts.MaxInflight = 100, 150, 1
-	logtest.Run(t, harness(shape{members: 2, servers: 1}, opts, logtest.Faults{}))
+	logtest.Run(t, harness(witness, opts, logtest.Faults{}))
 }
 
 // TestLogletLossy runs the suite's tests of order and duplicates over a network that loses, doubles

@@ -1,0 +1,333 @@
+package paxos
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/logtest"
+)
+
+var witness = shape{members: 2, servers: 1}
+
+// TestFailover: the next member leads an election timeout after the leader has died.
+func TestFailover(t *testing.T) {
+	for _, s := range []shape{{members: 3}, witness, {members: 5, params: "copies=2"}, {members: 2, servers: 3, params: "acceptors=servers"}} {
+		inCluster(t, s, func(c *cluster) {
+			c.append(2, 5, 10)
+			c.crash(1)
+			require.Less(c, c.append(2, 1, 10), 650*time.Millisecond, s)
+			require.EqualValues(c, 2, c.leaderAt(2))
+			c.start(1)
+			require.Less(c, c.append(1, 5, 10), 500*time.Millisecond, s)
+			require.EqualValues(c, 2, c.leaderAt(1), "a member that returns does not interrupt the leader")
+		})
+	}
+}
+
+// TestShortLogLeads: a member that has missed entries is the only one that reaches an electing set
+// (the constrained election of Omni-Paxos, EuroSys '23, §2).
+func TestShortLogLeads(t *testing.T) {
+	inCluster(t, shape{members: 5}, func(c *cluster) {
+		const hub = 4
+		c.net.Split([]uint64{1}, []uint64{hub})
+		c.append(1, 30, 10)
+		c.net.Split(c.others(hub), c.others(hub))
+		require.Less(c, c.append(hub, 1, 10), 3*time.Second)
+		require.EqualValues(c, hub, c.leaderAt(hub))
+		for _, id := range c.others(1) {
+			require.Less(c, c.append(id, 1, 10), time.Second)
+		}
+	})
+}
+
+// TestSmallCopysets: with two copies of five, a write waits for the nearest member, and goes on with
+// two members. An election needs four.
+func TestSmallCopysets(t *testing.T) {
+	inCluster(t, shape{members: 5, params: "copies=2 prefer=node4,node5"}, func(c *cluster) {
+		c.net.Set(logtest.Faults{Distance: func(from, to uint64) time.Duration {
+			if from >= 4 && to >= 4 {
+				return time.Millisecond / 2
+			}
+			return 40 * time.Millisecond
+		}})
+		time.Sleep(5 * time.Second)
+		require.EqualValues(c, 4, c.leaderAt(1))
+		require.Equal(c, time.Millisecond, c.append(4, 10, 10))
+		require.Equal(c, 2*time.Millisecond, c.append(5, 10, 10))
+
+		c.crash(1, 2, 3)
+		c.append(5, 10, 10)
+		c.net.Split([]uint64{4}, []uint64{5})
+		c.stands(4)
+		require.Equal(c, consensus.StateElecting, c.nodes[4].loglet.Status().State)
+		c.net.Mend()
+		c.append(5, 1, 10) // the leader has kept its ballot
+
+		c.crash(4)
+		c.start(1, 2)
+		c.stands(5)
+		c.start(3)
+		c.append(1, 1, 10)
+		require.EqualValues(c, 5, c.leaderAt(1))
+	})
+}
+
+// TestPreferredReturns: a preferred member takes the lead back.
+func TestPreferredReturns(t *testing.T) {
+	inCluster(t, shape{members: 3, params: "prefer=node3"}, func(c *cluster) {
+		require.EqualValues(c, 3, c.leaderAt(1))
+		c.crash(3)
+		c.append(1, 600, 10)
+		c.start(3)
+		for begun := time.Now(); time.Since(begun) < 5*time.Second; time.Sleep(50 * time.Millisecond) {
+			require.Less(c, c.append(1, 1, 10), 200*time.Millisecond)
+		}
+		require.EqualValues(c, 3, c.leaderAt(1))
+		require.EqualValues(c, 1, c.nodes[3].loglet.DriverStatus().Elections)
+	})
+}
+
+// TestLaggingLeader: a member takes over from a leader whose application lags.
+func TestLaggingLeader(t *testing.T) {
+	inCluster(t, shape{members: 3}, func(c *cluster) {
+		c.stop(c.others()...)
+		c.opts.MaxLag, c.opts.Applied = 5, func() consensus.LSN { return 0 }
+		c.start(1)
+		c.opts.Applied = nil
+		c.start(2)
+		c.net.Sever([]uint64{2}, []uint64{1})
+		time.Sleep(time.Second)
+		c.start(3)
+		c.net.Mend()
+		c.append(1, 20, 10)
+		time.Sleep(3 * time.Second)
+		require.NotContains(c, []uint64{0, 1}, c.leaderAt(1))
+	})
+}
+
+// TestWitness: the log server gets values only while a member is away, and drops them afterwards.
+func TestWitness(t *testing.T) {
+	inCluster(t, witness, func(c *cluster) {
+		const n, size = 500, 1000
+		quiet := func() {
+			time.Sleep(time.Second)
+			got := c.bytesDuring(func() {
+				for range n {
+					c.append(2, 1, size)
+					_, err := c.nodes[1].loglet.Tail(c.Context(), consensus.Consistent)
+					require.NoError(c, err)
+				}
+			})
+			require.Less(c, got[3], n*size/100)
+			require.Equal(c, consensus.ServerStatus{Leader: c.leaderAt(1)}, c.nodes[3].server.Status())
+		}
+		quiet()
+		for _, id := range []uint64{2, 1} {
+			c.crash(id)
+			require.Less(c, c.append(3-id, n, size), time.Second)
+			time.Sleep(time.Second)
+			stored := c.nodes[3].server.Status()
+			require.GreaterOrEqual(c, stored.Slots, uint64(n))
+			require.Greater(c, stored.Bytes, uint64(n*size))
+			c.crash(3)
+			c.start(3, id)
+			c.append(id, 1, size)
+			quiet()
+		}
+		c.crash(3)
+		require.Less(c, c.append(2, 10, size), 10*time.Millisecond)
+	})
+}
+
+// TestOnlyTheServerKnows: one member was away, and the other dies before it has caught up, or while
+// it does. The first continues with the server's votes, in many pages.
+func TestOnlyTheServerKnows(t *testing.T) {
+	for _, overlap := range []time.Duration{0, 110 * time.Millisecond, 210 * time.Millisecond, 260 * time.Millisecond} {
+		inCluster(t, witness, func(c *cluster) {
+			c.crash(2)
+			c.append(1, 60, 100<<10)
+			c.net.Set(logtest.Faults{Min: 10 * time.Millisecond})
+			c.start(2)
+			time.Sleep(overlap)
+			c.crash(1)
+			c.append(2, 1, 10)
+		})
+	}
+}
+
+// TestSkippedSlotsAreLost: a new leader has skipped the slots that another member had applied. That
+// member dies before it has sent them.
+func TestSkippedSlotsAreLost(t *testing.T) {
+	inCluster(t, witness, func(c *cluster) {
+		c.crash(2)
+		c.append(1, 20, 10)
+		c.stop(1)
+		c.net.Spy(func(from, _ uint64, frame []byte) {
+			if from == 1 && len(frame) > 1000 {
+				clear(frame) // the entries never arrive
+			}
+		})
+		c.net.Split([]uint64{3}, []uint64{1, 2})
+		c.start(2, 1)
+		time.Sleep(300 * time.Millisecond)
+		require.EqualValues(c, 2, c.leaderAt(2))
+		c.crash(1)
+		c.net.Mend()
+		require.Less(c, c.append(2, 1, 10), 3*time.Second)
+	})
+}
+
+// TestStriping: each log server gets its share of the bytes, also with values of unequal sizes, and
+// after one was away.
+func TestStriping(t *testing.T) {
+	for _, servers := range []int{3, 5, 9} {
+		inCluster(t, shape{members: 1, servers: servers, params: "copies=2 acceptors=servers"}, func(c *cluster) {
+			c.crash(2)
+			require.Less(c, c.append(1, 200, 10_000), 500*time.Millisecond)
+			c.start(2)
+			time.Sleep(time.Second)
+			total := 0
+			got := c.bytesDuring(func() {
+				for i := range 300 {
+					size := 1000 + 20_000*(i%servers/(servers-1))
+					c.append(1, 1, size)
+					total += size
+				}
+			})
+			for _, id := range c.others(1) {
+				require.InEpsilon(c, 2*total/servers, got[id], 0.2, "server %d of %d", id, servers)
+			}
+			c.crash(1)
+			c.start(1)
+		})
+	}
+}
+
+// TestZones: two copies in one zone are not enough.
+func TestZones(t *testing.T) {
+	inCluster(t, shape{members: 2, servers: 3, params: "copies=2 zones=2", zones: "aaabb"}, func(c *cluster) {
+		time.Sleep(time.Second)
+		got := c.bytesDuring(func() { c.append(1, 100, 1000) })
+		require.Less(c, got[3], 5000)
+		require.Greater(c, min(got[4], got[5]), 45_000)
+		time.Sleep(time.Second)
+		require.GreaterOrEqual(c, c.nodes[4].server.Status().Slots, uint64(45), "the members are in one zone, so the servers keep their copies")
+		c.crash(4, 5)
+		c.stands(1)
+		c.start(5)
+		c.append(2, 1, 10)
+	})
+}
+
+// TestHungDisk: the log goes on while the fsyncs of any one node hang.
+func TestHungDisk(t *testing.T) {
+	for _, s := range []shape{witness, {members: 2, servers: 3, params: "copies=2 acceptors=servers"}} {
+		for hung := range uint64(3) {
+			inCluster(t, s, func(c *cluster) {
+				defer c.hang(hung + 1)()
+				through := 2 - hung%2
+				require.Less(c, c.append(through, 5, 10), 2*time.Second, "node %d", hung+1)
+				time.Sleep(2 * time.Second)
+				c.append(through, 1, 10)
+				require.Less(c, c.append(through, 20, 10), 20*time.Millisecond, "node %d", hung+1)
+			})
+		}
+	}
+}
+
+// TestDeposedLeader: a leader that is cut off answers no consistent read.
+func TestDeposedLeader(t *testing.T) {
+	inCluster(t, witness, func(c *cluster) {
+		c.net.Split([]uint64{1}, c.others(1))
+		ctx, cancel := context.WithTimeout(c.Context(), 10*time.Second)
+		defer cancel()
+		_, err := c.nodes[1].loglet.Tail(ctx, consensus.Consistent)
+		require.ErrorIs(c, err, context.DeadlineExceeded)
+		require.False(c, c.nodes[1].loglet.Status().Leads)
+		c.append(2, 1, 10)
+	})
+}
+
+// TestRejoin: a member whose next entries are trimmed continues from a snapshot, and still votes.
+func TestRejoin(t *testing.T) {
+	inCluster(t, shape{members: 3}, func(c *cluster) {
+		c.stop(3)
+		c.append(1, 40, 100<<10)
+		require.NoError(c, c.nodes[1].store.Trim(12))
+		c.start(3)
+		c.append(3, 1, 10) // member 2 has the entries
+		c.stop(3)
+
+		c.append(1, 40, 100<<10)
+		state, err := c.nodes[1].store.Snapshot(c.Context(), 55)
+		require.NoError(c, err)
+		time.Sleep(time.Second)
+		require.NoError(c, errors.Join(c.nodes[1].store.Trim(50), c.nodes[2].store.Trim(50)))
+		c.start(3)
+		time.Sleep(2 * time.Second)
+		require.Equal(c, consensus.StateTrimmed, c.nodes[3].loglet.Status().State)
+		c.stop(3)
+
+		old, disk := c.openStore(3), vfs.NewCrashableMem()
+		_, ok, err := MissingBefore(old, old.Segments()[0])
+		require.NoError(c, err)
+		require.True(c, ok)
+		require.NoError(c, consensus.RejoinStore(c.Context(), c.storeOptions(disk), state, old, true))
+		require.NoError(c, old.Close())
+		c.nodes[3].disk = disk
+		c.crash(1)
+		c.start(3)
+		c.append(3, 5, 10)
+	})
+}
+
+// TestRecovery: the only member loses its disk. The votes of all servers but one give the whole log.
+func TestRecovery(t *testing.T) {
+	inCluster(t, shape{members: 1, servers: 4, params: "copies=2 acceptors=servers"}, func(c *cluster) {
+		c.append(1, 30, 100<<10)
+		c.net.Split([]uint64{1}, c.others(1, 2)) // this value gets one vote, and is replaced
+		c.stands(1)
+		c.crash(1)
+		c.net.Mend()
+		c.net.Split([]uint64{1}, []uint64{2})
+		c.start(1)
+		c.append(1, 10, 10)
+		want, err := c.nodes[1].store.DigestAt(41)
+		require.NoError(c, err)
+		c.stop(1)
+
+		store, err := consensus.OpenStore(c.Context(), c.storeOptions(vfs.NewMem()))
+		require.NoError(c, err)
+		defer store.Close()
+		seg := store.Segments()[0]
+		for _, id := range []uint64{3, 4, 2} {
+			var votes bytes.Buffer
+			require.NoError(c, Export(c.nodes[id].store.EngineArea(1), seg, 0, &votes))
+			damaged := bytes.Clone(votes.Bytes())
+			damaged[len(damaged)/2]++
+			require.ErrorIs(c, Import(store, seg, bytes.NewReader(damaged)), consensus.ErrInvalid)
+			require.ErrorIs(c, Import(store, seg, bytes.NewReader(votes.Bytes()[:votes.Len()-1])), consensus.ErrInvalid)
+			require.NoError(c, Import(store, seg, &votes))
+		}
+		replica, err := store.Replica(1)
+		require.NoError(c, err)
+		defer replica.Close()
+		for {
+			tail, err := Unapplied(store, seg)
+			require.NoError(c, err)
+			if len(tail.Items) == 0 {
+				break
+			}
+			_, err = replica.Apply(consensus.Batch{Applied: tail.Indexes[len(tail.Indexes)-1], Items: tail.Items})
+			require.NoError(c, err)
+		}
+		require.Equal(c, want, replica.Position().Digest)
+	})
+}
