@@ -118,6 +118,20 @@ func TestRefused(t *testing.T) {
 	}
 }
 
+// TestHighestBallot: a proposer repairs a slot with the value of the highest ballot, and a hole with a
+// no-op. TestExplore has too few ballots to see two votes for one slot.
+func TestHighestBallot(t *testing.T) {
+	spec := shape{members: 3, params: "copies=1"}.spec(t)
+	p := newProposer(&spec, ballot{round: 9}, 0)
+	for place, round := range []uint64{2, 3, 1} {
+		require.False(t, p.repair())
+		p.promised(place, &promise{from: 1, votes: []vote{{2, ballot{round: round}, []byte{byte(round)}}}})
+	}
+	for p.repair() {
+	}
+	require.Equal(t, []proposal{{}, {value: []byte{3}}}, p.proposals)
+}
+
 // TestEmptyDisk: a member does not vote with a disk that nobody has vouched for.
 func TestEmptyDisk(t *testing.T) {
 	_, err := newBench(t, vfs.NewMem(), 2)

@@ -1,7 +1,7 @@
 package mutants
 
 // packages are the folders whose doc.go is covered: each of its numbered invariants has a mutant.
-var packages = []string{"consensus", "consensus/leader", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer"}
+var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer"}
 
 // without are the invariants that no mutant can break, with the reason.
 var without = map[string]string{}
@@ -338,6 +338,90 @@ var table = []mutant{
 		old:  `if p := w.pending; p != nil {`,
 		new:  `if p := w.pending; false {`,
 		test: "TestInstallUnserved",
+	},
+	{
+		id: "paxos-1", bug: "a set that may write also elects, as a majority does",
+		file: "consensus/paxos/proposer.go",
+		old:  `case !p.spec.MayElect(`,
+		new:  `case !p.spec.MayWrite(`,
+		test: "TestExplore",
+	},
+	{
+		id: "paxos-1b", bug: "a proposer takes the first vote that it hears of, not that of the highest ballot",
+		file: "consensus/paxos/proposer.go",
+		old:  `p.found[v.slot].ballot.below(v.ballot)`,
+		new:  `p.found[v.slot].ballot == (ballot{})`,
+		test: "TestHighestBallot",
+	},
+	{
+		id: "paxos-2", bug: "a dropped slot looks empty",
+		file: "consensus/paxos/acceptor.go",
+		old:  `from: m.from, dropped: a.dropped}`,
+		new:  `from: m.from}`,
+		test: "TestExplore",
+	},
+	{
+		id: "paxos-3", bug: "an empty disk votes",
+		file: "consensus/paxos/driver.go",
+		old:  `storageVersion, false); err != nil {`,
+		new:  `storageVersion, false); err != nil && false {`,
+		test: "TestEmptyDisk",
+	},
+	{
+		id: "paxos-4", bug: "a ballot is used twice",
+		file: "consensus/paxos/protocol.go",
+		old:  `p.self, p.nonce}`,
+		new:  `p.self, 0}`,
+		test: "TestExplore",
+	},
+	{
+		id: "paxos-5", bug: "an answer comes before the fsync",
+		file: "consensus/paxos/acceptor.go",
+		old:  `sync || b.asked()`,
+		new:  `sync`,
+		test: "TestExplore",
+	},
+	{
+		id: "paxos-6", bug: "a deposed leader answers a read",
+		file: "consensus/paxos/proposer.go",
+		old:  `return f.confirmed >= r.heartbeat ||`,
+		new:  `return true ||`,
+		test: "TestExplore",
+	},
+	{
+		id: "paxos-6b", bug: "a new leader answers a read before the slots of earlier leaders are chosen",
+		file: "consensus/paxos/proposer.go",
+		old:  `if !p.repaired || p.chosen < p.last {`,
+		new:  `if !p.repaired {`,
+		test: "TestExplore",
+	},
+	{
+		id: "paxos-7", bug: "a log server drops a slot that one member holds",
+		file: "consensus/paxos/proposer.go",
+		old:  `if f.synced > slot && p.spec.Redundant(func(place int) bool { return place < len(members) && members[place].synced >= f.synced }) {`,
+		new:  `if f.synced > slot {`,
+		test: "TestWitness",
+	},
+	{
+		id: "paxos-8", bug: "a log server may lead",
+		file: "consensus/paxos/driver.go",
+		old:  `!d.isMember(from.Place) || m.in().member`,
+		new:  `m.in().member`,
+		test: "TestRefused",
+	},
+	{
+		id: "paxos-9", bug: "a node supports a member although the leader works",
+		file: "consensus/paxos/election.go",
+		old:  `if (leaderless || m.fitter) &&`,
+		new:  `if (leaderless || true) &&`,
+		test: "TestFailover",
+	},
+	{
+		id: "paxos-9b", bug: "a member supports a member that continues another log",
+		file: "consensus/paxos/election.go",
+		old:  `m.base == d.seg.BaseDigest`,
+		new:  `true`,
+		test: "TestAnotherLog",
 	},
 	{
 		id: "comet-1", bug: "a vote leaves before the note that it was signed is synced",
