@@ -117,10 +117,23 @@ func setGenesis(m Move, g *genesis.Genesis) error {
 	return m.SetGenesis(file.Text)
 }
 
-// replaceDir replaces dir by fresh. After a crash, fresh is still there or has become dir.
+// replaceDir replaces dir by fresh. After a crash, fresh is still there or has become dir. After an
+// error, dir is as it was, or has been replaced.
 func replaceDir(dir, fresh string) error {
 	old := dir + ".empty"
-	return errors.Join(os.RemoveAll(old), os.Rename(dir, old), os.Rename(fresh, dir), os.RemoveAll(old), consensus.SyncDir(vfs.Default, filepath.Dir(dir)))
+	if err := os.RemoveAll(old); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, old); err != nil {
+		return err
+	}
+	if err := os.Rename(fresh, dir); err != nil {
+		return errors.Join(err, os.Rename(old, dir))
+	}
+	if err := consensus.SyncDir(vfs.Default, filepath.Dir(dir)); err != nil {
+		return err
+	}
+	return os.RemoveAll(old)
 }
 
 // genesisAfter returns the genesis of the network after an import that ends with tail.
