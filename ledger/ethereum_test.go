@@ -1,7 +1,6 @@
 package ledger_test
 
 import (
-	"context"
 	"encoding/json"
 	"io/fs"
 	"maps"
@@ -18,10 +17,8 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/math"
 	"github.com/ethereum/go-ethereum/core"
-	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/types"
-	gethvm "github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/ethereum/go-ethereum/tests"
@@ -168,31 +165,6 @@ func (f *fixture) applyTransactions(t *testing.T, name string) {
 	require.NoError(t, l.Drain(t.Context()), name)
 	require.NoError(t, l.VerifyState(t.Context()), name)
 	requireAsGoEthereum(t, l, g.Alloc, name)
-}
-
-// requireAsGoEthereum executes the ledger's blocks with go-ethereum's state transition, without
-// EIP-7825's cap, and compares the state roots.
-func requireAsGoEthereum(t *testing.T, l *ledger.Ledger, alloc types.GenesisAlloc, name string) {
-	pre := tests.MakePreState(rawdb.NewMemoryDatabase(), alloc, false, rawdb.HashScheme)
-	defer pre.Close()
-	ctx, st, config := context.Background(), pre.StateDB, l.Config()
-	for n := range l.CurrentHeader().Number.Uint64() {
-		block := l.BlockByNumber(n + 1)
-		evm := gethvm.NewEVM(core.NewEVMBlockContext(block.Header(), l, nil), st, config, gethvm.Config{})
-		core.PreExecution(ctx, block.BeaconRoot(), l.HeaderByNumber(n), config, evm, block.Number(), block.Time())
-		gas := core.NewGasPool(block.GasLimit())
-		for i, tx := range block.Transactions() {
-			msg, err := core.TransactionToMessage(tx, types.LatestSigner(config), block.BaseFee())
-			require.NoError(t, err, name)
-			st.SetTxContext(tx.Hash(), i, uint32(i+1))
-			_, _, err = core.ApplyTransactionWithEVM(ctx, msg.SkipGasLimitCapCheck(), gas, st, block.Number(), block.Hash(), block.Time(), tx, evm)
-			require.NoError(t, err, name)
-		}
-		_, _, err := core.PostExecution(ctx, config, block.Number(), block.Time(), nil, nil, evm, 0)
-		require.NoError(t, err, name)
-		require.Equal(t, st.IntermediateRoot(evm.GetRules()), block.Root(), "%s: block %d", name, n+1)
-		evm.Release()
-	}
 }
 
 // execute runs the transaction of a state test, and commits the state. Execute takes what a ledger

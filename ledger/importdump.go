@@ -171,7 +171,7 @@ func (d *dumpReader) field(key string) error {
 	return d.json.Decode(new(json.RawMessage))
 }
 
-// account reads an account. name is its key in "accounts", if it has one.
+// account reads an account. name is the account's key in "accounts", or empty.
 func (d *dumpReader) account(name string) error {
 	var a dumpedAccount
 	if err := errors.Join(d.json.Decode(&a), d.ctx.Err()); err != nil {

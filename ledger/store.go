@@ -76,11 +76,11 @@ func openKeyValues(dir string, opts *Options) (*store, error) {
 func (s *store) openState(opts *Options, g *genesis.Genesis) (err error) {
 	importing := g.Border().Block > 0 && rawdb.ReadCanonicalHash(s.db, g.Border().Block) == common.Hash{}
 	s.state, err = statestore.Open(s.db, statestore.Options{
-		CacheMiB: opts.CacheBytes >> 21,
-		History:  opts.StateHistory,
-		Proofs:   opts.ArchiveProofs,
-		Wipes:    importing && !g.Config.IsByzantium(common.Big1),
-		Rewinds:  g.Ledger.Cheats,
+		CacheMiB:  opts.CacheBytes >> 21,
+		History:   opts.StateHistory,
+		Proofs:    opts.ArchiveProofs,
+		RootPerTx: importing && !g.Config.IsByzantium(common.Big1),
+		Rewinds:   g.Ledger.Cheats,
 	})
 	return err
 }

@@ -62,8 +62,8 @@ func (n *Node) checked() bool {
 }
 
 // durable returns the LSN up to which no application needs the log's entries. A failed application
-// still needs the entries that it has not applied. If another member can provide its state, it needs
-// only those within log.hold of tail.
+// still needs its unapplied entries. If another member can provide the application's state, only the
+// last log.hold entries before tail are kept.
 func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 	least, hold := tail-1, n.opts.Config.Log.Hold
 	open, failed := n.appsNow()

@@ -32,8 +32,8 @@ type RingSlot struct {
 	Key      common.Hash
 }
 
-// RingSlots returns the three places that a block sets. They have its parent's hash, its time and its
-// beacon root.
+// RingSlots returns the three slots that a block sets: for the parent's hash, the time and the beacon
+// root.
 func RingSlots(number, time uint64) [3]RingSlot {
 	at := func(place uint64) common.Hash { return common.BigToHash(new(big.Int).SetUint64(place)) }
 	return [3]RingSlot{

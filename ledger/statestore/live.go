@@ -155,7 +155,7 @@ func (s *Store) OpenTrie(root common.Hash) (state.Trie, error) {
 func (t *openTries) close() { t.accounts, t.storage, t.lent, t.failed = nil, nil, false, nil }
 
 // markEach reports whether each block is a mark.
-func (s *Store) markEach() bool { return s.opts.Proofs || s.opts.Wipes }
+func (s *Store) markEach() bool { return s.opts.Proofs || s.opts.RootPerTx }
 
 // OpenStorageTrie implements state.Database.
 func (s *Store) OpenStorageTrie(stateRoot common.Hash, a common.Address, root common.Hash, _ state.Trie) (state.Trie, error) {
@@ -297,7 +297,7 @@ func (s *Store) markAt(b *changes, deleted *trienode.MergedNodeSet) error {
 			if _, set := storage.StateTrie.Commit(false); set != nil {
 				err = nodes.Merge(set)
 			}
-		case !s.opts.Wipes && nodes.Sets[owner] == nil:
+		case !s.opts.RootPerTx && nodes.Sets[owner] == nil:
 			err = fmt.Errorf("account %x has storage root %v, its trie has %v", owner, a.root, storage.root)
 		}
 		if err != nil {

@@ -25,11 +25,11 @@ type openTrie struct {
 // its goroutines.
 const directUpdates = 32
 
-// defers counts an update and reports whether it belongs to the batch. With Options.Wipes there is
+// defers counts an update and reports whether it belongs to the batch. With Options.RootPerTx there is
 // none, because a block from before Byzantium computes a root after each transaction.
 func (t *openTrie) defers() bool {
 	t.updates++
-	return t.updates > directUpdates && !t.s.opts.Wipes
+	return t.updates > directUpdates && !t.s.opts.RootPerTx
 }
 
 // hashAfter returns the root after a batch. Hash cannot return the batch's error; Store.Commit does.

@@ -45,10 +45,10 @@ type Options struct {
 	History uint64
 	// Proofs keeps the tries of every block whose state is kept.
 	Proofs bool
-	// Wipes is for imported blocks from before Byzantium, which may delete a contract between two roots
-	// of one block. It costs a mark for each block. Without it, only a block that
-	// deletes an account with storage has that cost.
-	Wipes bool
+	// RootPerTx is for imported blocks from before Byzantium, which have a state root after each
+	// transaction. Such a block may delete a contract between two roots. The option costs a mark for
+	// each block. Without it, only a block that deletes an account with storage has that cost.
+	RootPerTx bool
 	// Rewinds keeps what is needed to return to every state that can be read, not only to recent
 	// ones.
 	Rewinds bool

@@ -340,15 +340,15 @@ func TestAgainstPathDatabase(t *testing.T) {
 		"proofs":           {Proofs: true},
 		"pruned":           {History: 200, MarkInterval: 10 * time.Millisecond},
 		"pruned, proofs":   {History: 200, Proofs: true},
-		"before Cancun":    {Wipes: true},
+		"before Cancun":    {RootPerTx: true},
 		"wipes, few marks": {MarkInterval: time.Hour},
-		"wipes, proofs":    {Wipes: true, Proofs: true},
-		"wipes and prune":  {Wipes: true, History: 150},
+		"wipes, proofs":    {RootPerTx: true, Proofs: true},
+		"wipes and prune":  {RootPerTx: true, History: 150},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(uint64(len(name)), 12)
-			w.wipes = strings.Contains(name, "wipes") || opts.Wipes
+			w.wipes = strings.Contains(name, "wipes") || opts.RootPerTx
 			p := newPair(t, w, opts)
 			for len(p.roots) < blocks {
 				p.play(t, 1+w.rng.IntN(60), w.rng.IntN(5))
@@ -438,13 +438,13 @@ func TestRollBack(t *testing.T) {
 		"few marks":        {MarkInterval: time.Hour},
 		"proofs":           {Proofs: true},
 		"pruned":           {History: 300},
-		"wipes":            {Wipes: true},
+		"wipes":            {RootPerTx: true},
 		"wipes, few marks": {MarkInterval: time.Hour},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(7, 12)
-			w.wipes = strings.Contains(name, "wipes") || opts.Wipes
+			w.wipes = strings.Contains(name, "wipes") || opts.RootPerTx
 			p := newPair(t, w, opts)
 			p.play(t, 300, 2)
 			for range testenv.Size(2, 2, 6) {

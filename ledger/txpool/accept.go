@@ -21,9 +21,9 @@ func (p *Pool) Add(tx *types.Transaction) error {
 	return p.Submit(context.Background(), tx, time.Time{})
 }
 
-// Submit is Add for a client whose request has arrived at a time. If the decision may depend on a
-// transaction or block that another node had by then, Submit first asks the other nodes. After a
-// replacement it waits until they know of it. Both waits are bounded as in Sync.
+// Submit is Add for a client's request, with the time of its arrival. Submit first asks the other
+// nodes if their transactions or blocks of that time may change the decision. After a replacement,
+// Submit waits until the other nodes have the new transaction. Both waits are bounded as in Sync.
 //
 // The node may give the client a hash after Write, Flush or Await.
 func (p *Pool) Submit(ctx context.Context, tx *types.Transaction, arrived time.Time) error {

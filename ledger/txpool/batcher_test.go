@@ -257,7 +257,7 @@ func TestMinInterval(t *testing.T) {
 	})
 }
 
-// A batcher that ends releases its transactions, and another run continues with them.
+// The end of a run releases the batcher's transactions, and the next run appends them.
 func TestRunEnds(t *testing.T) {
 	runBatcher(t, BatcherOptions{Linger: time.Millisecond}, func(t *testing.T, f *batcherFixture) {
 		f.add(newUser(1).transfer(0))

@@ -72,8 +72,8 @@ type link struct {
 	end     context.CancelCauseFunc
 	wake    chan struct{} // tells write that there is something to send
 	tasks   sync.WaitGroup
-	// doubted is a head of the other node that this node has not reached in time. Until it has,
-	// nobody waits for that node's heads.
+	// doubted is a peer's head that the local chain did not reach in time. Until the chain reaches
+	// it, no read waits for this peer's heads.
 	doubted atomic.Uint64
 
 	// Guarded by Pool.mu.

@@ -27,8 +27,8 @@ var (
 	errDropObserver = errors.New("an observer cannot drop transactions; ask a member")
 )
 
-// DropEverywhere drops a waiting transaction on all nodes, for an operator. It returns false if no
-// node has the transaction. Nodes that are down drop it when they return.
+// DropEverywhere drops a waiting transaction on all nodes, for an operator. The result is false
+// if no node has the transaction. Absent nodes drop the transaction after their return.
 //
 // If members may lie and another node has promised the transaction, the call is only this member's
 // vote. The error then says how many votes are missing.
