@@ -21,7 +21,6 @@ import (
 // No two members may apply different values in a slot, and no read may miss an applied slot.
 func TestExplore(t *testing.T) {
 	models := []model{
-		{params: "copies=2", campaigns: 2, slots: 2, page: 1},
 		{params: "copies=2", campaigns: 2, slots: 1, crashes: 1},
 		{params: "copies=1", campaigns: 2, slots: 1, crashes: 1},
 		{params: "copies=3", campaigns: 2, slots: 1, crashes: 1},
@@ -29,6 +28,7 @@ func TestExplore(t *testing.T) {
 	}
 	if testenv.Long() {
 		models = append(models,
+			model{params: "copies=2", campaigns: 2, slots: 2, page: 1},
 			model{params: "copies=2", campaigns: 2, slots: 2, crashes: 1},
 			model{params: "copies=2", campaigns: 2, slots: 1, heartbeats: 1, reads: 1},
 			model{params: "copies=2", campaigns: 2, slots: 1, heartbeats: 2})
@@ -292,7 +292,7 @@ type letter struct {
 }
 
 // letters is a set of messages, by their numbers.
-type letters [8]uint64
+type letters [16]uint64
 
 func (s *letters) add(id int) { s[id/64] |= 1 << (id % 64) }
 

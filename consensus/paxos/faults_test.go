@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/logtest"
+	"ledgerd/test/testenv"
 )
 
 var witness = shape{members: 2, servers: 1}
@@ -114,6 +115,7 @@ func TestLaggingLeader(t *testing.T) {
 
 // TestWitness: the log server gets values only while a member is away, and drops them afterwards.
 func TestWitness(t *testing.T) {
+	testenv.NotShort(t)
 	inCluster(t, witness, func(c *cluster) {
 		const n, size = 500, 1000
 		quiet := func() {
@@ -149,6 +151,7 @@ func TestWitness(t *testing.T) {
 // TestOnlyTheServerKnows: one member was away, and the other dies before it has caught up, or while
 // it does. The first continues with the server's votes, in many pages.
 func TestOnlyTheServerKnows(t *testing.T) {
+	testenv.NotShort(t)
 	for _, overlap := range []time.Duration{0, 110 * time.Millisecond, 210 * time.Millisecond, 260 * time.Millisecond} {
 		inCluster(t, witness, func(c *cluster) {
 			c.crash(2)
@@ -187,6 +190,7 @@ func TestSkippedSlotsAreLost(t *testing.T) {
 // TestStriping: each log server gets its share of the bytes, also with values of unequal sizes, and
 // after one was away.
 func TestStriping(t *testing.T) {
+	testenv.NotShort(t)
 	for _, servers := range []int{3, 5, 9} {
 		inCluster(t, shape{members: 1, servers: servers, params: "copies=2 acceptors=servers"}, func(c *cluster) {
 			c.crash(2)
@@ -257,6 +261,7 @@ func TestDeposedLeader(t *testing.T) {
 
 // TestRejoin: a member whose next entries are trimmed continues from a snapshot, and still votes.
 func TestRejoin(t *testing.T) {
+	testenv.NotShort(t)
 	inCluster(t, shape{members: 3}, func(c *cluster) {
 		c.stop(3)
 		c.append(1, 40, 100<<10)
@@ -290,6 +295,7 @@ func TestRejoin(t *testing.T) {
 
 // TestRecovery: the only member loses its disk. The votes of all servers but one give the whole log.
 func TestRecovery(t *testing.T) {
+	testenv.NotShort(t)
 	inCluster(t, shape{members: 1, servers: 4, params: "copies=2 acceptors=servers"}, func(c *cluster) {
 		c.append(1, 30, 100<<10)
 		c.net.Split([]uint64{1}, c.others(1, 2)) // this value gets one vote, and is replaced
