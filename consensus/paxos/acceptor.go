@@ -28,7 +28,7 @@ type batch struct {
 
 // prepare queues the answer to a prepare whose ballot is promised.
 func (a *acceptor) prepare(m prepare) {
-	// A proposer that repeats its question gets one answer.
+	// A repeated question gets one answer.
 	a.pending.prepares = slices.DeleteFunc(a.pending.prepares, func(old prepare) bool { return old.ballot.member == m.ballot.member })
 	a.pending.prepares = append(a.pending.prepares, m)
 }

@@ -80,5 +80,5 @@
 //	'i' slot 8  slot | next lsn                           index: the log's position after the slot
 //	'a'         slot | next lsn                           anchor: see MissingBefore
 //
-// A message is its kind in one byte, and then its fields in the order of its code method.
+// A message begins with one byte for the kind. The method code lists the fields that follow.
 package paxos

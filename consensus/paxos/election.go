@@ -61,7 +61,10 @@ func (d *driver) observe(from int, m message) {
 		e.ballot, e.quiet, e.canvassing = d.acceptor.promised, 0, false
 		d.follow(nobody)
 	}
+	_, proposes := m.(*accept)
 	switch h, ok := m.(*heartbeat); {
+	case proposes && e.leader == from: // the next heartbeat may wait behind large values
+		e.quiet = 0
 	case !ok || h.ballot != e.ballot:
 	case h.working:
 		e.quiet = 0
@@ -118,7 +121,7 @@ func (d *driver) rank() int {
 }
 
 // due reports whether this member should canvass. A lagging member leaves the campaign to others for
-// a while, but not for ever: it may be the only one that hears enough acceptors.
+// a while, but not for ever: perhaps no other member hears enough acceptors.
 func (d *driver) due() bool {
 	e, timeout := &d.election, d.opts.ElectionTicks
 	if d.proposer != nil || e.quiet < timeout && e.fitter < 2*timeout {

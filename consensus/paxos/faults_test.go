@@ -187,6 +187,15 @@ func TestSkippedSlotsAreLost(t *testing.T) {
 	})
 }
 
+// TestSlowLink: values that take long to arrive are not sent again.
+func TestSlowLink(t *testing.T) {
+	inCluster(t, shape{members: 2}, func(c *cluster) {
+		c.net.Set(logtest.Faults{Min: 240 * time.Millisecond})
+		got := c.bytesDuring(func() { c.append(1, 5, 100_000) })
+		require.Less(c, got[2], 600_000)
+	})
+}
+
 // TestStriping: each log server gets its share of the bytes, also with values of unequal sizes, and
 // after one was away.
 func TestStriping(t *testing.T) {

@@ -29,10 +29,11 @@ type link struct {
 
 // A flight is a proposal that was sent, and is not in the chosen prefix.
 type flight struct {
-	slot  uint64
-	to    consensus.MemberSet
-	again uint64 // tick from which on it is sent again
-	tries int
+	slot      uint64
+	to        consensus.MemberSet
+	heartbeat uint64 // number of the last heartbeat before it was last sent
+	again     uint64 // tick from which on it is sent again
+	tries     int
 }
 
 func newLead(nodes int, tick uint64) lead { return lead{begun: tick + 1, links: make([]link, nodes)} }
@@ -175,14 +176,24 @@ func (d *driver) retransmit() {
 }
 
 // fly sends a proposal to the members and a copyset. The pause until the next try doubles twice.
+//
+// A node gets the value again only after the node has confirmed a later heartbeat. Until then the
+// first copy may still wait on a slow link, which further copies would only clog.
 func (d *driver) fly(f *flight) {
 	proposal := d.proposer.proposal(f.slot)
-	f.to = d.copyset(proposal.accepted, uint64(len(proposal.value)+voteOverhead))
-	for place := range d.spec.Members {
-		f.to.Add(place)
+	copyset := d.copyset(proposal.accepted, uint64(len(proposal.value)+voteOverhead))
+	to := d.proposer.those(func(place int, node follower) bool {
+		waits := f.to.Has(place) && node.confirmed <= f.heartbeat
+		return (copyset.Has(place) || d.isMember(place)) && !proposal.accepted.Has(place) && !waits
+	})
+	for place := range d.nodes {
+		if to.Has(place) {
+			f.to.Add(place)
+			f.heartbeat = d.proposer.heartbeat
+		}
 	}
 	f.again, f.tries = d.node.Ticks+uint64(d.patience())<<min(f.tries, 2), f.tries+1
-	d.sendAccept(f.slot, f.to)
+	d.sendAccept(f.slot, to)
 }
 
 // confirmReads sends a heartbeat to a copyset if a read waits for one.
@@ -239,8 +250,8 @@ func (d *driver) nextServer(set consensus.MemberSet) int {
 	return best
 }
 
-// addLoad counts bytes for a log server. Absent servers keep up with it, so that they do not get all
-// values when they return.
+// addLoad counts bytes for a log server. The load of absent servers rises too. Otherwise a returning
+// server would get all values for a long time.
 func (d *driver) addLoad(server int, size uint64) {
 	links := d.lead.links
 	for place := len(d.spec.Members); place < len(d.nodes); place++ {

@@ -80,7 +80,7 @@ func (p *proposer) those(holds func(place int, f follower) bool) (set consensus.
 // Phase 1.
 
 // needsPage reports whether the proposer waits for an acceptor's promise, or its next page of votes.
-// It asks for a page only after it has used the previous one, so that its memory is bounded.
+// The previous page must be used up first, which bounds the memory of a repair.
 func (p *proposer) needsPage(place int) bool {
 	return !p.repaired && p.spec.Accepts(place) && p.followers[place].reported <= p.next()
 }

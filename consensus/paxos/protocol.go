@@ -122,12 +122,11 @@ func (p *protocol) repair() bool {
 // sendPrepare asks an acceptor for its promise, and its votes from the next slot on.
 func (p *protocol) sendPrepare(to int) { p.send(to, &prepare{p.proposer.ballot, p.proposer.next()}) }
 
-// sendAccept sends the proposal for a slot to those nodes of a set that have not accepted it.
+// sendAccept sends the proposal for a slot to a set of nodes.
 func (p *protocol) sendAccept(slot uint64, to consensus.MemberSet) {
-	proposal := p.proposer.proposal(slot)
-	m := &accept{vote{slot, p.proposer.ballot, proposal.value}, p.proposer.chosen}
+	m := &accept{vote{slot, p.proposer.ballot, p.proposer.proposal(slot).value}, p.proposer.chosen}
 	for place := range p.proposer.followers {
-		if to.Has(place) && !proposal.accepted.Has(place) {
+		if to.Has(place) {
 			p.send(place, m)
 		}
 	}
