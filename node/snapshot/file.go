@@ -43,7 +43,7 @@ var (
 const (
 	magicPrefix = "ledgerd node snapshot "
 	format      = 5
-	magic       = magicPrefix + "4\n"
+	magic       = magicPrefix + "5\n"
 )
 
 // lengthBytes is the number of bytes before the state of the log.
