@@ -50,7 +50,7 @@ func TestRejoinRemembers(t *testing.T) {
 	require.Equal(t, hardState{5, 2, was.hard.commit}, was.hard)
 	require.NotZero(t, was.last)
 
-	before, ok, err := MissingBefore(away.store, away.driver.seg)
+	before, ok, err := missingBefore(away.store, away.driver.seg)
 	require.NoError(t, err)
 	require.True(t, ok)
 	state, err := first.store.Snapshot(context.Background(), before-2)

@@ -11,7 +11,7 @@ const Name = "raft"
 // Kind declares the engine.
 func Kind() consensus.EngineKind {
 	return consensus.EngineKind{
-		Name: Name, Faults: consensus.CrashFaults, Unapplied: Unapplied, MissingBefore: MissingBefore,
+		Name: Name, Faults: consensus.CrashFaults, Unapplied: unapplied, MissingBefore: missingBefore,
 		New: func(env consensus.EngineEnv) (consensus.Engine, error) { return leader.NewEngine(env, NewDriver), nil },
 	}
 }

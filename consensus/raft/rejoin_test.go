@@ -45,7 +45,7 @@ func TestRejoin(t *testing.T) {
 
 	old := c.openStore(away, nil)
 	seg := old.Segments()[0]
-	before, ok, err := raft.MissingBefore(old, seg)
+	before, ok, err := raft.Kind().MissingBefore(old, seg)
 	require.NoError(t, err)
 	require.True(t, ok)
 	require.Greater(t, before, consensus.LSN(90))

@@ -185,12 +185,12 @@ func (s *storage) loadMarks() error {
 	return nil
 }
 
-// MissingBefore returns the LSN before which a stopped member lacks entries, because it is installing a
+// missingBefore returns the LSN before which a stopped member lacks entries, because it is installing a
 // snapshot. The member may get some of them from a log state instead of a Fetcher
 // (consensus.RejoinStore): the state's LSN must be below the returned one, and the engine's area
 // must be kept. ok is false if the member waits for nothing, and if this store's node is no member
 // or observes the segment by now.
-func MissingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
+func missingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return 0, false, err
@@ -210,11 +210,11 @@ func MissingBefore(store *consensus.Store, seg consensus.Segment) (before consen
 	return s.pending.next, true, nil
 }
 
-// Unapplied returns what a stopped member has acknowledged to a leader and not applied. It may be
+// unapplied returns what a stopped member has acknowledged to a leader and not applied. It may be
 // committed. There are no items if the node is no member of the segment. Nor are there any during
 // the installation of a snapshot, because the raft log then does not continue the log. The error is
 // ErrCorrupt if the stored data is damaged.
-func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
+func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return tail, err

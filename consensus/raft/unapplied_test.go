@@ -19,7 +19,7 @@ func TestUnapplied(t *testing.T) {
 	first, survivor := s.actors[0], s.actors[1]
 	s.step(first, leader.Inputs{Appends: []*leader.Append{s.append(first, 1)}})
 	s.run(0)
-	tail, err := Unapplied(survivor.store, survivor.driver.seg)
+	tail, err := unapplied(survivor.store, survivor.driver.seg)
 	require.NoError(t, err)
 	require.Empty(t, tail)
 	// Two members acknowledge these entries. The leader applies them, but the follower does not
@@ -38,7 +38,7 @@ func TestUnapplied(t *testing.T) {
 	before := survivor.replica.Position()
 	require.EqualValues(t, 2, before.Next)
 
-	tail, err = Unapplied(survivor.store, survivor.driver.seg)
+	tail, err = unapplied(survivor.store, survivor.driver.seg)
 	require.NoError(t, err)
 	require.Equal(t, []uint64{1, survivor.driver.log.last}, []uint64{tail.Term, tail.Index})
 	require.Len(t, tail.Indexes, len(tail.Items))
@@ -56,7 +56,7 @@ func TestUnapplied(t *testing.T) {
 	require.Equal(t, before, survivor.replica.Position(), "nothing has been applied")
 
 	behind := s.actors[2]
-	tail, err = Unapplied(behind.store, behind.driver.seg)
+	tail, err = unapplied(behind.store, behind.driver.seg)
 	require.NoError(t, err)
 	require.Empty(t, tail.Items)
 }

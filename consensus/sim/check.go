@@ -9,6 +9,7 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/virtual"
 )
 
@@ -94,6 +95,13 @@ func (c *checker) cut(r consensus.Recovery, from consensus.LSN) {
 	}
 }
 
+// keeps checks that a recovery keeps every entry that any node has stored.
+func (c *checker) keeps(r consensus.Recovery) {
+	if r.Base < c.tail() {
+		c.w.fail("the recovery ends at lsn %d, though enough disks have survived for all entries up to %d", r.Base-1, c.tail()-1)
+	}
+}
+
 // before returns the entry before an LSN.
 func (c *checker) before(lsn consensus.LSN) consensus.Entry {
 	if lsn == 1 {
@@ -160,15 +168,15 @@ func (c *checker) entry(n *node, e consensus.Entry) {
 	c.log = append(c.log, stored{e, fold(c.head(e.LSN-1), e)})
 }
 
-// rightClocks reports whether the clocks of a quorum of an epoch's members are up and right.
+// rightClocks reports whether the clocks of a majority of an epoch's nodes are up and right.
 func (w *world) rightClocks(epoch consensus.Epoch) bool {
-	right, spec := 0, w.check.chain[epoch-1].Spec
-	for _, m := range spec.Members {
-		if n := w.operator.node(m); n.up && n.offset == 0 {
+	right, seg := 0, w.check.chain[epoch-1]
+	for _, m := range seg.Spec.Nodes() {
+		if n := w.operator.node(m); n.up && n.offset == 0 && n.engineOf(seg) != nil {
 			right++
 		}
 	}
-	return right >= spec.Majority()
+	return 2*right > len(seg.Spec.Nodes())
 }
 
 // time compares an entry's time with the true time: it must lie between the first offer of the
@@ -240,7 +248,25 @@ func (c *checker) segment(n *node, seg consensus.Segment) {
 		c.w.stats.Switches++
 		c.w.say("epoch %d begins at lsn %d: %s", seg.Epoch, seg.Base, c.w.operator.names(seg.Spec))
 	}
+	c.count(seg.Spec)
 	c.chain = append(c.chain, seg)
+}
+
+// count adds the next segment to the statistics.
+func (c *checker) count(s consensus.Spec) {
+	stats := &c.w.stats
+	if n := len(c.chain); n > 0 && c.chain[n-1].Spec.Engine != s.Engine {
+		stats.Changes++
+	}
+	if s.Engine == paxos.Name {
+		stats.Paxos++
+	}
+	if len(s.Servers) > 0 {
+		stats.WithServers++
+	}
+	if 2*s.Copies() <= len(s.Nodes()) || s.Quorums.Zones > 1 {
+		stats.Flexible++
+	}
 }
 
 // booted checks a node's log after a start.
@@ -278,16 +304,28 @@ func (c *checker) orders(n *node, seg consensus.Segment) {
 	c.disks[s] = n.wipes
 }
 
-// voters counts the members of an epoch that have taken part in it and still have the same disk. It
-// leaves out one node.
-func (c *checker) voters(seg consensus.Segment, without *node) (count int) {
-	for _, n := range c.w.nodes {
-		was, ok := c.disks[seat{n.index, seg.Epoch}]
-		if ok && was == n.wipes && n != without && n.gone == nil && n.strayed == 0 {
-			count++
-		}
+// voters returns the members of an epoch that have taken part in it and still have the same disk,
+// and its log servers that have the same disk. It leaves out one node.
+func (c *checker) voters(seg consensus.Segment, without *node) consensus.MemberSet {
+	return seg.Spec.SetOf(func(m consensus.Member) bool {
+		n := c.w.operator.node(m)
+		return n != without && c.keepsDisk(seg, m) && n.gone == nil && n.strayed == 0 && !n.adrift
+	})
+}
+
+// keepsDisk reports whether a node has the disk with which it takes part in an epoch.
+func (c *checker) keepsDisk(seg consensus.Segment, m consensus.Member) bool {
+	n := c.w.operator.node(m)
+	if n.server {
+		return m.NodeKey.Equal(n.public())
 	}
-	return count
+	was, ok := c.disks[seat{n.index, seg.Epoch}]
+	return ok && was == n.wipes
+}
+
+// held reports whether enough members of an epoch durably hold the entries before it.
+func (c *checker) held(spec consensus.Spec, epoch consensus.Epoch) bool {
+	return spec.HoldsHistory(spec.SetOf(func(m consensus.Member) bool { return c.w.operator.node(m).durable >= epoch }))
 }
 
 // offered notes that a record is about to be appended.
@@ -332,14 +370,8 @@ func (c *checker) attempted(q consensus.Request, p virtual.Progress) {
 	if p.Stage != virtual.Complete || c.w.operator.recovering {
 		return
 	}
-	hold := 0
-	for _, m := range q.Spec.Members {
-		if c.w.operator.node(m).durable >= q.Epoch {
-			hold++
-		}
-	}
-	if hold < q.Spec.Majority() {
-		c.w.fail("epoch %d is said to be complete, and %d of its members hold what is below it", q.Epoch, hold)
+	if !c.held(q.Spec, q.Epoch) {
+		c.w.fail("epoch %d is said to be complete, and too few of its members hold what is below it", q.Epoch)
 	}
 }
 

@@ -99,10 +99,14 @@ func (w *world) stray() {
 }
 
 // undetected reports whether the node should have noticed by now that its application has diverged.
-// It should after the appends at the end of the run, if there are at least two members to make
-// claims about them.
+// It should after the appends at the end of the run, if enough other members make claims about
+// them.
 func (n *node) undetected() bool {
 	c := n.w.check
 	last := c.chain[len(c.chain)-1]
-	return n.w.last && n.strayed != 0 && n.gone == nil && len(last.Spec.Members) > 1
+	others := len(last.Spec.Members)
+	if last.Spec.Place(n.public()) >= 0 {
+		others--
+	}
+	return n.w.last && n.strayed != 0 && n.gone == nil && len(last.Spec.Members) > 1 && others >= last.Spec.ClaimQuorum()
 }

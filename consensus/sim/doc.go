@@ -1,6 +1,7 @@
-// Package sim runs whole networks in one goroutine, decided by one seed: three to five nodes with
-// their disks and clocks, the network between them, clients, an operator, and a nemesis that breaks
-// things. It tests the rules of a reconfiguration, which only rare orders of events can break.
+// Package sim runs whole networks in one goroutine, decided by one seed: three to five nodes and
+// up to four log servers with their disks and clocks, the network between them, clients, an operator,
+// and a nemesis that breaks things. It tests the engines and the rules of a reconfiguration, which
+// only rare orders of events can break.
 //
 // # Model
 //
@@ -18,24 +19,27 @@
 //	     disk: what is synced, what is not  ─────────────────────────────────────────────► checker
 //
 // The world is a queue of events, ordered by a simulated clock. Each request of a step function in
-// package consensus or raft (a write, a batch to apply, a frame to send, an engine to open, a peer
+// package virtual or an engine (a write, a batch to apply, a frame to send, an engine to open, a peer
 // to ask) becomes an event at a time that the seed picks. The report of its completion is another
 // event. Any node may crash between two events. A run has faults for some seconds of simulated
 // time. Then all faults end, and the network must come to rest: all nodes with one tail and one
 // chain, every append answered, every attempt over. Then an append through each node must succeed.
 //
 // Each seed draws the rate of each kind of fault (mix), so some runs have many faults of one kind
-// and none of another. A seed gives the same run each time, to the byte of its trace.
+// and none of another. It also draws each segment's engine, Raft or Paxos, and for Paxos the log
+// servers, the zones and all parameters. A seed gives the same run each time, to the byte of its trace.
 //
 // # What is real
 //
-// Real are the Store on pebble, Replica and sequencer, Raft's driver with its storage and frames,
+// Real are the Store on pebble, Replica and sequencer, the drivers of Raft and Paxos with their
+// storage and frames, the engines' part in a recovery,
 // Switcher, Attempt, Appending and Claimant, the encodings of messages between nodes, and all
 // signatures. virtual.Log, leader.Runner and package observer run these with goroutines and channels.
 // Here callbacks do the same, under the same names. (TestBubble in package raft runs the real ones
 // with all their goroutines; there a seed decides the faults, but not every order of events.)
 //
-// Not simulated: package peer (connections, identities, rights), package local, the transfer and
+// Not simulated: package peer (connections, identities, rights, relays), package local, the admission
+// to the first segment, how a log server verifies and stores the chain, the transfer and
 // confirmation of snapshots, and synced data that rots. CometBFT is not a step function. It has a
 // simulation of its own, with all its goroutines: TestByzantineBubble of package comet.
 //
@@ -43,7 +47,8 @@
 //
 //	crash       keeps the synced data, and of the rest all (the process was killed), nothing, or
 //	            some blocks (the power failed); also in the middle of a write
-//	wipe        the disk is lost. The node joins again with an empty log or by a snapshot.
+//	wipe        the disk is lost. The node joins again with an empty log or by a snapshot. A log
+//	            server returns with another key.
 //	hang        writes take no effect for up to a minute. After 8 s the watchdog ends the process.
 //	fsync       fails. The process must acknowledge nothing more; it ends, and starts again.
 //	full disk   the same, and each start fails until there is room
@@ -61,7 +66,7 @@
 // crash that keeps unsynced data happens there: in the current write, or in an extra one. Old
 // write-ahead logs are not reused, but created anew.
 //
-// The nemesis wipes a disk only if a quorum of the last segment's members keeps theirs, apart from
+// The nemesis wipes a disk only if the other nodes of the last segment may still order, apart from
 // one disaster in a run. It sets only one clock wrong at a time, because nobody can tell the time
 // if most clocks are wrong.
 //
@@ -79,17 +84,19 @@
 //     of a single log (porcupine).
 //  5. The chain has only segments that enough administrators asked for, sealed while the request
 //     was good. A forged Seal (unsigned, under-signed, signed by others, expired, for another epoch
-//     or network, without statements, or with stale, future or contradicting ones) seals nothing.
+//     or network, without statements, with stale, future or contradicting ones, or from nodes that
+//     cannot elect and write) seals nothing.
 //  6. A node does not vote in an epoch with two disks. A stored chain does not get shorter.
-//  7. An attempt is complete only if a quorum of the next members holds what lies below the base.
+//  7. An attempt is complete only if enough of the next members hold what lies below the base.
 //  8. The application has the same state on all nodes. After a crash it replays the entries that
 //     its saved state lacks. After a recovery it goes back, if the recovery has removed entries
 //     that it had applied.
 //  9. The log's time is never more than two seconds ahead of the true time. It is behind only for a
 //     moment after an outage, or while fewer clocks than a quorum are right.
-//  10. A recovery loses nothing that a reachable survivor holds.
+//  10. A recovery loses nothing that a reachable survivor holds. If the lost disks are too few for
+//     all copies of a write, a recovery from all survivors loses nothing at all.
 //  11. A node whose application has diverged stops, and no other node does.
-//  12. While clients wait, and a quorum of the last segment's members is up with disks and links
+//  12. While clients wait, and nodes that may order the last segment are up with disks and links
 //     that work, the log does not stand still for five seconds, or 20 s where a network loses more
 //     than 5% of the messages or applications lag.
 //  13. The network comes to rest within a bound after the faults. No assertion of the code fails,

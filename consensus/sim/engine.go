@@ -1,18 +1,27 @@
 package sim
 
 import (
-	"ledgerd/consensus/leader"
-
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
+	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
 )
 
-const raftTick = 100 * time.Millisecond
+const engineTick = 100 * time.Millisecond
+
+// engines has what the simulation needs of each engine, by name.
+var engines = map[string]struct {
+	consensus.EngineKind
+	open leader.Opener
+}{
+	raft.Name:  {raft.Kind(), raft.NewDriver},
+	paxos.Name: {paxos.Kind(), paxos.NewDriver},
+}
 
 // engine runs a leader.Driver as leader.Runner does, but the seed decides when the driver's requests
 // are done, and when the driver learns of it.
@@ -20,7 +29,7 @@ type engine struct {
 	n       *node
 	seg     consensus.Segment
 	self    uint64
-	replica *consensus.Replica
+	replica *consensus.Replica // nil on a log server
 	driver  leader.Driver
 	status  *leader.Status
 
@@ -47,16 +56,32 @@ func newEngine(n *node, seg consensus.Segment) (*engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := raft.NewDriver(n.store, replica, leader.Options{
-		Self: m.ID, Fetcher: fetcher{n}, HeartbeatTicks: 1, ElectionTicks: 5, KeepEntries: n.w.mix.keep, MaxLag: 40,
-	}, n.w.rng.Uint64())
+	d, err := engines[seg.Spec.Engine].open(n.store, replica, n.engineOptions(m.ID), n.w.rng.Uint64())
 	if err != nil {
 		return nil, err
 	}
-	e := &engine{n: n, seg: seg, self: m.ID, replica: replica, driver: d, status: d.Status()}
-	n.every(raftTick, e.tick)
+	return n.run(seg, m.ID, replica, d), nil
+}
+
+func (n *node) engineOptions(self uint64) leader.Options {
+	return leader.Options{Self: self, Fetcher: fetcher{n}, HeartbeatTicks: 1, ElectionTicks: 5, KeepEntries: n.w.mix.keep, MaxLag: 40}
+}
+
+// run starts to step a driver.
+func (n *node) run(seg consensus.Segment, self uint64, replica *consensus.Replica, d leader.Driver) *engine {
+	e := &engine{n: n, seg: seg, self: self, replica: replica, driver: d, status: d.Status()}
+	n.every(engineTick, e.tick)
 	e.wake()
-	return e, nil
+	return e
+}
+
+// engineOf returns the node's running engine for a segment's epoch, or nil.
+func (n *node) engineOf(seg consensus.Segment) *engine {
+	if d := n.duty(seg); d != nil {
+		return d.engine
+	}
+	e, _ := n.engines[seg.Epoch].(*engine)
+	return e
 }
 
 func (e *engine) tick() {
@@ -86,8 +111,9 @@ func (e *engine) step() {
 	if e.n.w.opts.Plant == WrongTime {
 		in.Now = in.Now.Add(time.Hour)
 	}
-	if next, applied := e.replica.Position().Next, e.n.app.applied; next > applied+1 {
-		in.Lag = uint64(next - applied - 1)
+	if e.replica != nil {
+		last := e.replica.Position().Next - 1
+		in.Lag = uint64(last - min(last, e.n.app.applied))
 	}
 	act, err := e.driver.Step(in)
 	if errors.Is(err, consensus.ErrDiverged) {
@@ -117,6 +143,13 @@ func (e *engine) note() {
 	e.status = e.driver.Status()
 	if was.Leader != e.status.Leader || was.Term != e.status.Term {
 		e.n.say("epoch %d: member %d follows %d in term %d", e.seg.Epoch, e.self, e.status.Leader, e.status.Term)
+	}
+	if e.seg.Spec.Engine == paxos.Name && e.seg.Epoch == e.n.epoch { // it fetches by itself
+		e.n.adrift = e.status.Installing
+		e.n.watchBehind(errors.Is(e.status.Missing, consensus.ErrTrimmed), e.status.Missing == nil)
+	}
+	if e.status.Stored.Slots > was.Stored.Slots && e.replica == nil {
+		e.n.w.stats.ServerVotes++
 	}
 }
 
@@ -191,11 +224,10 @@ func (f fetcher) Fetch(_ context.Context, _ uint64, from, end consensus.LSN) ([]
 
 // send hands a frame to the network.
 func (e *engine) send(f leader.Frame) {
-	m, _ := e.seg.Spec.MemberByID(f.To)
-	to := e.n.w.operator.node(m)
+	to := e.n.w.operator.node(consensus.Member{ID: f.To})
 	data := f.Data
 	e.n.w.net.send(e.n, to, func() {
-		if other, ok := to.engines[e.seg.Epoch].(*engine); ok && other.closing == nil {
+		if other := to.engineOf(e.seg); other != nil && other.closing == nil {
 			if e.n.w.opts.Plant == BaseUnchecked {
 				data = to.forgeBase(e.seg, data)
 			}
@@ -288,7 +320,9 @@ func (e *engine) end() {
 	for _, o := range e.offers { // those that the driver has not seen
 		e.answer(o, 0, consensus.ErrClosed)
 	}
-	e.replica.Close()
+	if e.replica != nil {
+		e.replica.Close()
+	}
 	e.n.after(0, e.closing)
 }
 

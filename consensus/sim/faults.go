@@ -13,7 +13,7 @@ type Fault int
 
 const (
 	None          Fault = iota
-	SkipSync            // raft's writes are reported as synced, but are not
+	SkipSync            // the engine's writes are reported as synced, but are not
 	AckEarly            // the leader acknowledges entries that are not committed
 	AcceptSealed        // an append after the Seal is acknowledged
 	LoseReappend        // an append that met a Seal is not repeated in the next segment

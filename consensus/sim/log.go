@@ -231,6 +231,10 @@ func (n *node) applied() consensus.LSN { return min(n.store.Next()-1, n.app.appl
 
 // prepare does the work of virtual.Log.Prepare.
 func (n *node) prepare(p consensus.Prepare, done func(consensus.Ready, error)) {
+	if n.server {
+		n.prepareServer(p, done)
+		return
+	}
 	q := p.Request
 	refuse := func(err error) { done(consensus.Ready{}, err) }
 	if _, ok := q.Spec.Member(n.public()); !ok {
@@ -279,22 +283,21 @@ func (n *node) vouch(p consensus.Prepare, done func(consensus.Ready, error)) {
 	})
 }
 
-// connect finds out which of the next members have prepared the epoch too, and answer. That takes
-// both directions of the network. It repeats the question until they are a quorum.
+// connect finds out which of the next nodes have prepared the epoch too, and answer. That takes both
+// directions of the network. It repeats the question until they may begin the epoch.
 func (n *node) connect(next consensus.Segment, timeout time.Duration, done func(consensus.MemberSet, error)) {
 	const round = 200 * time.Millisecond
 	var reach consensus.MemberSet
-	up, left := 0, len(next.Spec.Members)
+	self, left := next.Spec.Place(n.public()), len(next.Spec.Nodes())
 	heard := func(place int, connected bool) {
 		if connected {
 			reach.Add(place)
-			up++
 		}
 		if left--; left > 0 {
 			return
 		}
 		switch {
-		case up >= next.Spec.Majority():
+		case next.Spec.MayBegin(reach):
 			done(reach, nil)
 		case timeout <= round:
 			done(reach, consensus.ErrUnreachable)
@@ -302,13 +305,13 @@ func (n *node) connect(next consensus.Segment, timeout time.Duration, done func(
 			n.after(n.w.about(5*time.Millisecond), func() { n.connect(next, timeout-round, done) })
 		}
 	}
-	for place, m := range next.Spec.Members {
+	for place, m := range next.Spec.Nodes() {
 		to := n.w.operator.node(m)
-		if to == n {
+		if to == n || !next.Spec.Linked(self, place) {
 			heard(place, true)
 			continue
 		}
-		n.call(to, round, func(reply func(any)) { reply(to.prepared[next.Identity]) }, func(v any, err error) {
+		n.call(to, round, func(reply func(any)) { reply(to.prepared[next.Identity] || to.duty(next) != nil) }, func(v any, err error) {
 			connected, _ := v.(bool)
 			heard(place, err == nil && connected)
 		})

@@ -4,9 +4,13 @@ import (
 	"crypto/ed25519"
 	"crypto/sha256"
 	"fmt"
+	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
 )
 
@@ -14,9 +18,11 @@ import (
 // one fault and none of another, because frequent faults can hide rare ones.
 type mix struct {
 	nodes, members, clients int
-	window                  int // the dedup window
-	keep                    int // raft entries that are kept after they are applied
-	chunk                   int // entries that an observer gets at a time, at most
+	servers                 int
+	paxos                   float64 // share of the segments; the others have Raft
+	window                  int     // the dedup window
+	keep                    int     // raft entries that are kept after they are applied
+	chunk                   int     // entries that an observer gets at a time, at most
 
 	think                            time.Duration // of a client between two operations
 	latency                          time.Duration // of the network, mean
@@ -73,6 +79,15 @@ func newMix(w *world) mix {
 		m.members, m.stray = max(3, m.members), 0
 	}
 	m.disaster = sometimes(0.15, 5*time.Second)
+	if m.paxos = pick(w, []float64{0, 0.5, 0.5, 1}); w.opts.Engine != "" {
+		m.paxos = map[string]float64{paxos.Name: 1}[w.opts.Engine]
+	}
+	if m.paxos > 0 {
+		m.servers = pick(w, []int{0, 1, 1, 2, 3, 4})
+	}
+	if m.clock == 0 && m.paxos == 1 && w.chance(0.3) {
+		m.members = 2
+	}
 	if w.opts.rot() {
 		m.nodes, m.members, m.wipe, m.disaster, m.stray, m.reconfigure = 5, 3, 0, 0, 0, time.Second
 	}
@@ -101,12 +116,12 @@ func (w *world) trouble() {
 	})
 	w.repeat(w.mix.clock, w.jump)
 	w.repeat(w.mix.hang, func() {
-		if n := pick(w, w.nodes); n.up && n.hung < w.now {
+		if n := pick(w, w.all); n.up && n.hung < w.now {
 			n.hang(w.about(pick(w, []time.Duration{time.Second, 5 * time.Second, time.Minute})))
 		}
 	})
 	w.repeat(w.mix.wipe, func() {
-		if n := pick(w, w.nodes); n.up && w.operator.mayWipe(n) {
+		if n := pick(w, w.all); n.up && w.operator.mayWipe(n) {
 			n.wipe()
 			w.restart(n)
 		}
@@ -135,9 +150,9 @@ func (w *world) repeat(mean time.Duration, f func()) {
 
 // crashes takes down one node, or all that are up.
 func (w *world) crashes() {
-	victims := []*node{pick(w, w.nodes)}
+	victims := []*node{pick(w, w.all)}
 	if w.chance(0.1) {
-		victims = w.nodes
+		victims = w.all
 	}
 	for _, n := range victims {
 		if n.up {
@@ -150,12 +165,12 @@ func (w *world) crashes() {
 // jump sets one clock wrong for a while: one at a time, and only if there are at least three
 // members, because nobody can tell the time if most clocks are wrong.
 func (w *world) jump() {
-	for _, n := range w.nodes {
+	for _, n := range w.all {
 		if n.offset != 0 || w.now < n.right+2*time.Second {
 			return
 		}
 	}
-	n, chain := pick(w, w.nodes), w.check.chain
+	n, chain := pick(w, w.all), w.check.chain
 	r := w.operator.recovery
 	// After a recovery, the chain may still lack the new segment.
 	if len(chain) == 0 || len(chain[len(chain)-1].Spec.Members) < 3 || r != nil && len(chain) < int(r.Epoch) {
@@ -189,7 +204,7 @@ func (w *world) heal() {
 	w.calm = true
 	w.net.cut = nil
 	w.mix.drop, w.mix.double, w.mix.late, w.mix.stall, w.mix.latency = 0, 0, 0, 0, 2*time.Millisecond
-	for _, n := range w.nodes {
+	for _, n := range w.all {
 		n.offset, n.hung, n.full = 0, 0, 0
 		if !n.up && n.gone == nil {
 			n.boot()
@@ -223,42 +238,81 @@ func newOperator(w *world) *operator {
 		seed := sha256.Sum256(fmt.Appendf(nil, "administrator %d", i))
 		o.admins = append(o.admins, ed25519.NewKeyFromSeed(seed[:]))
 	}
-	var members []*node
-	for i := range w.mix.members {
-		members = append(members, newNode(w, i))
-	}
-	o.genesis = o.spec(members)
+	o.genesis = o.spec(w.nodes[:w.mix.members])
 	return o
 }
 
-// spec returns a spec with these nodes as members. A node that has lost a disk becomes a new
-// member.
+// spec returns a spec with these nodes as members, and draws its engine.
 func (o *operator) spec(nodes []*node) consensus.Spec {
 	s := consensus.Spec{Engine: raft.Name, Threshold: 2}
 	for _, a := range o.admins {
 		s.Admins = append(s.Admins, a.Public().(ed25519.PublicKey))
 	}
 	for _, n := range nodes {
-		s.Members = append(s.Members, consensus.Member{ID: uint64(100*n.wipes + n.index + 1), NodeKey: n.public()})
+		s.Members = append(s.Members, o.member(n))
+	}
+	if o.w.chance(o.w.mix.paxos) {
+		o.drawPaxos(&s)
 	}
 	return s
 }
 
-// node returns the node of a member.
-func (o *operator) node(m consensus.Member) *node {
-	for _, n := range o.w.nodes {
-		if m.NodeKey.Equal(n.public()) {
-			return n
-		}
+// member returns a node as a part of a spec, in one of three zones. A node that has lost a disk gets
+// a new id.
+func (o *operator) member(n *node) consensus.Member {
+	return consensus.Member{
+		ID: uint64(idsPerDisk*n.wipes + n.index + 1), Name: strings.ToLower(n.String()), NodeKey: n.public(), Zone: pick(o.w, []string{"x", "y", "z"}),
 	}
-	panic(fmt.Sprintf("sim: member %d is no node", m.ID))
 }
 
-func (o *operator) names(s consensus.Spec) (names string) {
-	for _, m := range s.Members {
-		names += o.node(m).String()
+const idsPerDisk = 100
+
+// drawPaxos changes a spec to Paxos, with some of the log servers and any valid parameters.
+func (o *operator) drawPaxos(s *consensus.Spec) {
+	w := o.w
+	s.Engine = paxos.Name
+	for _, n := range w.servers {
+		if w.chance(0.75) {
+			s.Servers = append(s.Servers, o.member(n))
+		}
 	}
-	return names
+	for {
+		s.Params = map[string]string{}
+		if w.chance(0.6) {
+			s.Params["copies"] = strconv.Itoa(pick(w, []int{1, 2, 2, 2, 2, 3, 3, 4, 5}))
+		}
+		if w.chance(0.3) {
+			s.Params["zones"] = strconv.Itoa(2 + w.rng.IntN(2))
+		}
+		if w.chance(0.3) {
+			s.Params["acceptors"] = "servers"
+		}
+		if w.chance(0.3) {
+			s.Params["prefer"] = pick(w, s.Members).Name
+		}
+		var err error
+		if s.Quorums, err = engines[paxos.Name].Quorums(*s); err == nil {
+			w.must(s.Validate(), "the engine's quorums")
+			return
+		}
+	}
+}
+
+// node returns the node of a member or log server, which may have lost its disk since.
+func (o *operator) node(m consensus.Member) *node { return o.w.all[(m.ID-1)%idsPerDisk] }
+
+// names describes a spec for the trace.
+func (o *operator) names(s consensus.Spec) string {
+	text := s.Engine
+	for _, m := range s.Nodes() {
+		if text += " " + o.node(m).String(); s.Quorums.Zones > 1 {
+			text += "/" + m.Zone
+		}
+	}
+	if len(s.Params) > 0 {
+		text += fmt.Sprint(" ", s.Params)
+	}
+	return text
 }
 
 // sign signs with some of the administrators' keys.
@@ -323,9 +377,9 @@ func (o *operator) request(n *node) signed {
 // sealing notes that an attempt is about to append its Seal.
 func (o *operator) sealing(q consensus.Request) { o.open = append(o.open, q) }
 
-// mayWipe reports whether the network tolerates the loss of a node's disk. A quorum of the last
-// epoch's members must keep the disks with which they take part. No Seal that may still be appended
-// may count on this node.
+// mayWipe reports whether the network tolerates the loss of a node's disk. The nodes of the last
+// epoch that keep the disks with which they take part must be able to order. No Seal that may still
+// be appended may count on this node.
 func (o *operator) mayWipe(n *node) bool {
 	c := o.w.check
 	if len(c.chain) == 0 {
@@ -338,11 +392,11 @@ func (o *operator) mayWipe(n *node) bool {
 		}
 	}
 	for _, q := range o.open {
-		if _, member := q.Spec.Member(n.public()); member && q.Epoch > last.Epoch && q.NotAfter >= c.tail() {
+		if q.Spec.Place(n.public()) >= 0 && q.Epoch > last.Epoch && q.NotAfter >= c.tail() {
 			return false
 		}
 	}
-	return c.voters(last, n) >= last.Spec.Majority()
+	return last.Spec.MayOrder(c.voters(last, n))
 }
 
 // forge appends an invalid Seal.
@@ -358,13 +412,16 @@ func (o *operator) forge() {
 	digest, err := n.store.DigestAt(at)
 	o.w.must(err, "%v forges", n)
 	statements := func(q consensus.Request, at consensus.LSN, digest consensus.Digest) (ready []consensus.Ready) {
-		for _, m := range q.Spec.Members {
-			ready = append(ready, consensus.SignReady(o.node(m).key, q.Hash(), at, digest, consensus.Digest{1}, consensus.Everyone()))
+		for place, m := range q.Spec.Nodes() {
+			if q.Spec.IsServer(place) { // and so are all further nodes
+				digest = consensus.Digest{}
+			}
+			ready = append(ready, consensus.SignReady(o.node(m).key, q.Hash(), at, digest, consensus.Digest{}, consensus.Everyone()))
 		}
 		return ready
 	}
 	seal := consensus.Seal{Request: q, Signatures: o.sign(q, 0, 1), Ready: statements(q, at, digest)}
-	kind := o.w.rng.IntN(10)
+	kind := o.w.rng.IntN(11)
 	switch kind {
 	case 0: // unsigned
 		seal.Signatures = nil
@@ -388,12 +445,19 @@ func (o *operator) forge() {
 	case 8: // statements about future entries
 		seal.Ready = statements(q, at+10_000, digest)
 	case 9: // too few agree
-		for i := range seal.Ready {
-			m, _ := q.Spec.Member(seal.Ready[i].Key)
+		for i, m := range q.Spec.Members {
 			seal.Ready[i] = consensus.SignReady(o.node(m).key, q.Hash(), at, consensus.Digest{byte(i)}, consensus.Digest{}, consensus.Everyone())
 		}
-		if len(seal.Ready) == 1 {
+		if len(q.Spec.Members) == 1 {
 			seal.Ready = nil
+		}
+	case 10: // the ready nodes cannot elect, or cannot write
+		for signers := consensus.Everyone(); q.Spec.MayElect(signers) && q.Spec.MayWrite(signers); {
+			i := o.w.rng.IntN(len(seal.Ready))
+			seal.Ready = slices.Delete(seal.Ready, i, i+1)
+			signers = q.Spec.SetOf(func(m consensus.Member) bool {
+				return slices.ContainsFunc(seal.Ready, func(r consensus.Ready) bool { return r.Key.Equal(m.NodeKey) })
+			})
 		}
 	}
 	if kind == 3 || kind == 4 || kind == 5 {

@@ -69,7 +69,7 @@ func (n *node) call(to *node, timeout time.Duration, serve func(reply func(any))
 func (net *network) partition() {
 	w := net.w
 	net.cut = map[[2]int]bool{}
-	all := len(w.nodes)
+	all := len(w.all)
 	switch w.rng.IntN(4) {
 	case 0: // one node alone
 		lone := w.rng.IntN(all)
@@ -107,10 +107,10 @@ func (net *network) partition() {
 
 func (net *network) String() string {
 	s := ""
-	for i := range net.w.nodes {
-		for j := range net.w.nodes {
+	for i := range net.w.all {
+		for j := range net.w.all {
 			if i != j && net.cut[[2]int{i, j}] {
-				s += " " + net.w.nodes[i].String() + ">" + net.w.nodes[j].String()
+				s += " " + net.w.all[i].String() + ">" + net.w.all[j].String()
 			}
 		}
 	}

@@ -21,11 +21,14 @@ const (
 )
 
 // node is a member or observer of the network. It works like virtual.Log, and its methods have the
-// same names.
+// same names. A node may also be a log server (server.go).
 type node struct {
 	w     *world
 	index int
 	key   ed25519.PrivateKey
+
+	server bool
+	duties []*duty // of a server
 
 	disk    *disk
 	wipes   int             // number of disks that it has lost
@@ -45,6 +48,7 @@ type node struct {
 	strayed  consensus.LSN // after which its application has diverged; 0: it has not
 
 	snapshot *snapshot     // the newest on its disk, if any
+	adrift   bool          // it orders under Paxos, and needs another member before it can apply a slot
 	behind   time.Duration // since when all others have trimmed its next entry; 0: not so
 
 	hung time.Duration // until when its disk hangs
@@ -86,13 +90,23 @@ type loglet interface {
 }
 
 func newNode(w *world, index int) *node {
-	seed := sha256.Sum256(fmt.Appendf(nil, "node %d", index))
-	n := &node{w: w, index: index, key: ed25519.NewKeyFromSeed(seed[:]), disk: emptyDisk(), rate: 1 + (w.rng.Float64()-0.5)/10}
+	n := &node{w: w, index: index, server: index >= w.mix.nodes, key: keyOf(index, 0), disk: emptyDisk(), rate: 1 + (w.rng.Float64()-0.5)/10}
 	n.app = newApp(n)
 	return n
 }
 
-func (n *node) String() string { return string(rune('A' + n.index)) }
+func keyOf(index, disk int) ed25519.PrivateKey {
+	seed := sha256.Sum256(fmt.Appendf(nil, "node %d, disk %d", index, disk))
+	return ed25519.NewKeyFromSeed(seed[:])
+}
+
+// String returns A, B, … for the nodes with a log, and s1, s2, … for the log servers.
+func (n *node) String() string {
+	if n.server {
+		return fmt.Sprint("s", n.index-n.w.mix.nodes+1)
+	}
+	return string(rune('A' + n.index))
+}
 
 func (n *node) public() ed25519.PublicKey { return n.key.Public().(ed25519.PublicKey) }
 
@@ -130,7 +144,9 @@ func (n *node) create() {
 	if _, ok := n.w.operator.genesis.Member(n.public()); ok {
 		n.w.must(n.store.Vouch(1), "%v vouches", n)
 	}
-	n.start()
+	if n.start(); n.server {
+		n.takeOn(n.store.Segments()[0])
+	}
 }
 
 // boot starts a node that was down.
@@ -144,6 +160,12 @@ func (n *node) boot() {
 	}
 	if n.full > n.w.now {
 		n.openFull()
+		return
+	}
+	if n.server {
+		n.open()
+		n.say("boots with disk %d", n.wipes)
+		n.start()
 		return
 	}
 	if n.fresh && n.w.mix.trim > 0 {
@@ -184,6 +206,10 @@ func (n *node) storeOptions() consensus.StoreOptions {
 }
 
 func (n *node) start() {
+	if n.server {
+		n.startServer()
+		return
+	}
 	n.switcher = virtual.NewSwitcher(virtual.SwitcherOptions{Self: n.public(), Linger: 3 * time.Second, AskAfter: 500 * time.Millisecond})
 	n.epoch, n.link = 0, link{}
 	n.engines, n.drained = map[consensus.Epoch]loglet{}, map[consensus.Epoch]bool{}
@@ -229,6 +255,12 @@ func (n *node) discard() {
 			e.discard()
 		}
 	}
+	for _, d := range n.duties {
+		if d.engine != nil {
+			d.engine.discard()
+			d.engine = nil
+		}
+	}
 	n.engines = nil
 	_ = n.store.EngineArea(noEpoch).Fail(errCrashed) // so that Close writes nothing
 	_ = n.store.Close()
@@ -236,7 +268,9 @@ func (n *node) discard() {
 
 // wipe ends the process and loses the disk.
 func (n *node) wipe() {
-	n.w.stats.Wipes++
+	if n.w.stats.Wipes++; n.server {
+		n.w.stats.ServerWipes++
+	}
 	n.say("loses its disk")
 	n.discard()
 	n.loseDisk()
@@ -245,8 +279,10 @@ func (n *node) wipe() {
 // loseDisk gives a node that is down an empty disk.
 func (n *node) loseDisk() {
 	n.disk, n.durable, n.rotten = emptyDisk(), 0, 0
-	n.missed = false
-	n.wipes++
+	n.missed, n.adrift = false, false
+	if n.wipes++; n.server { // its key lies on its disk
+		n.key, n.duties = keyOf(n.index, n.wipes), nil
+	}
 	n.fresh, n.snapshot, n.full, n.hung, n.strayed = true, nil, 0, 0, 0
 	n.app.wipe()
 }
@@ -316,6 +352,7 @@ func (n *node) step(in virtual.SwitchInputs) {
 
 // shelve lets the stored copy serve the segments that have ended.
 func (n *node) shelve(segments []consensus.Segment) {
+	n.adrift = n.adrift && n.epoch == 0 // after a start, the engine reports it again
 	n.epoch = segments[len(segments)-1].Epoch
 	n.link = link{}
 	if n.epoch > 1 {

@@ -1,6 +1,11 @@
 package sim
 
-import "time"
+import (
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+)
 
 // standstill is how long the log may have no new entry while clients wait and a quorum of the
 // members is well. It leaves time for elections, lost messages, and a client that tries a dead node
@@ -41,8 +46,8 @@ func (w *world) waiting() bool {
 	return false
 }
 
-// well reports whether a quorum of the last segment's members is up and connected, with working
-// disks, which are still those with which the members take part. A member that installs a snapshot
+// well reports whether nodes that may order the last segment are up and connected, with working
+// disks, which are still those with which the nodes take part. A member that installs a snapshot
 // acknowledges nothing, and does not count.
 func (w *world) well() bool {
 	c := w.check
@@ -50,27 +55,16 @@ func (w *world) well() bool {
 		return false
 	}
 	last := c.chain[len(c.chain)-1]
-	var members []*node
-	for _, m := range last.Spec.Members {
+	works := func(m consensus.Member) bool {
 		n := w.operator.node(m)
-		disk, entered := c.disks[seat{n.index, last.Epoch}]
-		e, _ := n.engines[last.Epoch].(*engine)
-		installs := e != nil && e.status.Installing
-		if n.up && n.gone == nil && n.hung < w.now && entered && disk == n.wipes && !installs {
-			members = append(members, n)
-		}
+		e := n.engineOf(last)
+		return n.up && n.gone == nil && n.hung < w.now && c.keepsDisk(last, m) && (e == nil || !e.status.Installing)
 	}
-	linked := 0
-	for _, n := range members {
-		ways := 0
-		for _, other := range members {
-			if !w.net.cut[[2]int{n.index, other.index}] && !w.net.cut[[2]int{other.index, n.index}] {
-				ways++
-			}
-		}
-		if ways == len(members) {
-			linked++
-		}
-	}
-	return linked >= last.Spec.Majority()
+	return last.Spec.MayOrder(last.Spec.SetOf(func(m consensus.Member) bool {
+		n := w.operator.node(m)
+		return works(m) && !slices.ContainsFunc(last.Spec.Nodes(), func(peer consensus.Member) bool {
+			other := w.operator.node(peer)
+			return works(peer) && !(n.server && other.server) && (w.net.cut[[2]int{n.index, other.index}] || w.net.cut[[2]int{other.index, n.index}])
+		})
+	}))
 }

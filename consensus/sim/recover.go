@@ -1,20 +1,20 @@
 package sim
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"slices"
 	"time"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/raft"
 )
 
 // This file destroys a quorum, and recovers the log as the operator does with `ledgerd log
 // recover`: stop the survivors, take the longest log among them, apply the recovery to each.
 // Survivors that the operator does not reach learn of the recovery from their peers.
 
-// disaster destroys so many members' disks that the others can never order again. A run has at most
+// disaster destroys so many nodes' disks that the others can never order again. A run has at most
 // one.
 func (w *world) disaster() {
 	c := w.check
@@ -22,20 +22,24 @@ func (w *world) disaster() {
 		return
 	}
 	last := c.chain[len(c.chain)-1]
-	lose := len(last.Spec.Members) - last.Spec.Majority() + 1
 	var victims, others []*node
-	for _, i := range w.rng.Perm(len(w.nodes)) {
-		n := w.nodes[i]
+	left := func() consensus.MemberSet {
+		return last.Spec.SetOf(func(m consensus.Member) bool { return !slices.Contains(victims, w.operator.node(m)) })
+	}
+	for _, i := range w.rng.Perm(len(w.all)) {
+		n := w.all[i]
 		if n.gone != nil || n.strayed != 0 {
 			return
 		}
-		if _, member := last.Spec.Member(n.public()); member && len(victims) < lose {
+		// Without a member, the other nodes may elect and write, but have nobody to lead.
+		leads := slices.ContainsFunc(last.Spec.Members, func(m consensus.Member) bool { return !slices.Contains(victims, w.operator.node(m)) })
+		if last.Spec.Place(n.public()) >= 0 && leads && last.Spec.MayElect(left()) && last.Spec.MayWrite(left()) {
 			victims = append(victims, n)
-		} else {
+		} else if !n.server {
 			others = append(others, n)
 		}
 	}
-	if len(victims) < lose || len(others) == 0 {
+	if len(others) == 0 || last.Spec.MayOrder(left()) {
 		return
 	}
 	w.say("a quorum of epoch %d is lost: %v", last.Epoch, victims)
@@ -72,6 +76,12 @@ func (o *operator) recover(nodes []*node) {
 		}
 		reached = append(reached, o.survey(n))
 	}
+	for _, n := range w.servers {
+		if n.hung, n.full, n.offset = 0, 0, 0; n.up {
+			n.crash(pick(w, []loss{none, some, most}))
+		}
+		n.fenced = true
+	}
 	// As the runbook demands, the operator reaches at least one node that holds the last Base and
 	// the longest chain. Nodes with a longer log may be out of reach.
 	few := (w.chance(0.4) || w.opts.Plant == StayAhead) && w.opts.Plant != RecoverShortest
@@ -89,7 +99,7 @@ func (o *operator) recover(nodes []*node) {
 		}
 		return s.n.missed
 	})
-	r := o.propose(reached)
+	r := o.propose(reached, len(reached) == len(nodes))
 	w.say("epoch %d is recovered up to lsn %d, %d nodes are reached, members %s", r.Epoch-1, r.Base-1, len(reached), o.names(r.Spec))
 	o.recovery = &r
 	held := consensus.LSN(1) // the first LSN that no survivor within reach has applied
@@ -105,7 +115,7 @@ func (o *operator) recover(nodes []*node) {
 		s.n.recover(r, s.isMember(r))
 	}
 	o.recovering, o.recent, o.open = false, nil, nil
-	for _, n := range w.nodes {
+	for _, n := range w.all {
 		n.fenced = false
 		w.restart(n)
 	}
@@ -132,15 +142,15 @@ func (o *operator) survey(n *node) *survivor {
 // promised returns the items that a stopped member's engine has promised but not applied, up to a
 // Seal.
 func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus.Verdict) {
-	tail, err := raft.Unapplied(n.store, seg)
-	n.w.must(err, "%v reads its raft log", n)
+	tail, err := engines[seg.Spec.Engine].Unapplied(n.store, seg)
+	n.w.must(err, "%v reads its promises", n)
 	if len(tail.Items) == 0 {
 		return tail, nil
 	}
 	replica, err := n.store.Replica(seg.Epoch)
-	n.w.must(err, "%v reads its raft log", n)
+	n.w.must(err, "%v reads its promises", n)
 	verdicts, err := replica.Judge(consensus.Batch{Items: tail.Items})
-	n.w.must(err, "%v judges its raft log", n)
+	n.w.must(err, "%v judges its promises", n)
 	for i, v := range verdicts {
 		if v.Next != nil {
 			return tail, verdicts[:i]
@@ -149,9 +159,58 @@ func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus
 	return tail, verdicts
 }
 
-// propose makes a recovery from the longest log, followed by the promised entries of the survivor
-// that would win an election.
-func (o *operator) propose(reached []*survivor) consensus.SignedRecovery {
+// mostPromised returns the survivor in the dead segment whose promises a recovery takes over. Under
+// Raft it would win an election. Under Paxos it is the most advanced member, after it has imported
+// the votes of the others and of the log servers.
+func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *survivor {
+	w, kind := o.w, engines[dead.Spec.Engine]
+	reached = slices.DeleteFunc(slices.Clone(reached), func(s *survivor) bool { return len(s.segments) != int(dead.Epoch) })
+	if kind.Export == nil {
+		return slices.MaxFunc(reached, func(a, b *survivor) int {
+			return cmp.Or(cmp.Compare(a.tail.Term, b.tail.Term), cmp.Compare(a.tail.Index, b.tail.Index))
+		})
+	}
+	// An observer's position is no slot.
+	members := slices.DeleteFunc(slices.Clone(reached), func(s *survivor) bool { return s.at.Observed })
+	if len(members) == 0 {
+		return &survivor{}
+	}
+	most := slices.MaxFunc(members, func(a, b *survivor) int { return cmp.Compare(a.at.Applied, b.at.Applied) })
+	take := func(from *node, area *consensus.EngineArea) {
+		var votes bytes.Buffer
+		w.must(kind.Export(area, dead, most.at.Applied, &votes), "%v exports its votes", from)
+		w.must(kind.Import(most.store, dead, &votes), "%v imports the votes of %v", most.n, from)
+	}
+	for _, s := range reached {
+		if s != most {
+			take(s.n, s.store.EngineArea(dead.Epoch))
+		}
+	}
+	for _, n := range w.servers {
+		if d := n.duty(dead); d != nil {
+			n.openStore()
+			take(n, n.store.EngineArea(d.area))
+			w.must(n.store.Close(), "%v closes its store", n)
+		}
+	}
+	most.tail, most.verdicts = most.n.promised(dead)
+	return most
+}
+
+// lossless reports whether a recovery from all survivors must keep every acknowledged record, because
+// too few disks are lost to have held all copies of one. This is the promise of Spec.Terms.
+func (o *operator) lossless(dead consensus.Segment) bool {
+	c, nodes := o.w.check, dead.Spec.Nodes()
+	member := slices.ContainsFunc(dead.Spec.Members, func(m consensus.Member) bool {
+		n := o.node(m)
+		return c.keepsDisk(dead, m) && !n.adrift
+	})
+	return member && int(dead.Epoch) == len(c.chain) && !dead.Spec.Redundant(func(place int) bool { return !c.keepsDisk(dead, nodes[place]) })
+}
+
+// propose makes a recovery from the longest log, followed by the survivors' promised entries. all
+// says that the operator has reached every survivor.
+func (o *operator) propose(reached []*survivor, all bool) consensus.SignedRecovery {
 	best := reached[0]
 	for _, s := range reached {
 		if s.at.Next > best.at.Next || s.at.Next == best.at.Next && len(s.segments) > len(best.segments) {
@@ -169,16 +228,20 @@ func (o *operator) propose(reached []*survivor) consensus.SignedRecovery {
 	r := consensus.Recovery{
 		NetworkID: o.network, Epoch: dead.Epoch + 1, Count: 1, Base: best.at.Next, Digest: best.at.Digest, UnixMilli: best.at.UnixMilli,
 	}
-	var most *survivor
-	for _, s := range reached {
-		if len(s.segments) == len(best.segments) && (most == nil || s.tail.Term > most.tail.Term || s.tail.Term == most.tail.Term && s.tail.Index > most.tail.Index) {
-			most = s
-		}
-	}
+	most := o.mostPromised(reached, dead)
+	continues := most.at.Next == r.Base
 	for _, v := range most.verdicts {
-		if v.Kind == consensus.Data && v.LSN >= r.Base {
+		switch {
+		case v.Kind != consensus.Data:
+		case v.LSN+1 == best.at.Next:
+			continues = v.Entry.Digest == best.at.Digest
+		case v.LSN >= r.Base && continues:
 			r.Base, r.Digest, r.UnixMilli = v.LSN+1, v.Entry.Digest, v.Entry.UnixMilli
 		}
+	}
+	if all && o.lossless(dead) {
+		o.w.stats.Lossless++
+		o.w.check.keeps(r)
 	}
 	var members []*node
 	for _, s := range reached {

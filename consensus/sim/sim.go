@@ -17,9 +17,10 @@ import (
 
 // Options of a run.
 type Options struct {
-	Seed  uint64
-	Plant Fault     // a fault that the checks are to find; None: the real system
-	Trace io.Writer // receives the whole trace; nil: only a Failure has its last lines
+	Seed   uint64
+	Engine string    // of all segments; "": the seed draws it for each
+	Plant  Fault     // a fault that the checks are to find; None: the real system
+	Trace  io.Writer // receives the whole trace; nil: only a Failure has its last lines
 }
 
 // A Result is the outcome of a run.
@@ -52,6 +53,13 @@ type Stats struct {
 	RolledBack  int // applications that went back after a recovery
 	LostAcked   int // acknowledged records that a recovery has lost
 	SmallWindow int // runs with a small dedup window
+	Paxos       int // segments
+	Flexible    int // among these: whose writes need no majority, or span zones
+	WithServers int // among these: with log servers
+	ServerVotes int // times that a log server has stored further slots
+	ServerWipes int
+	Changes     int // of the engine
+	Lossless    int // recoveries that had to keep every acknowledged record
 	Repeated    int // records that were ordered again after the window
 
 	Entries int
@@ -92,6 +100,13 @@ func (s *Stats) Add(o Stats) {
 	s.RolledBack += o.RolledBack
 	s.LostAcked += o.LostAcked
 	s.SmallWindow += o.SmallWindow
+	s.Paxos += o.Paxos
+	s.Flexible += o.Flexible
+	s.WithServers += o.WithServers
+	s.ServerVotes += o.ServerVotes
+	s.ServerWipes += o.ServerWipes
+	s.Changes += o.Changes
+	s.Lossless += o.Lossless
 	s.Repeated += o.Repeated
 	s.Entries += o.Entries
 	s.Virtual += o.Virtual
@@ -100,13 +115,15 @@ func (s *Stats) Add(o Stats) {
 // A Failure reports that a check has failed.
 type Failure struct {
 	Seed   uint64
+	Engine string
 	Plant  Fault
 	What   string
 	Recent []string // the last lines of the trace
 }
 
 func (f *Failure) Error() string {
-	text := fmt.Sprintf("seed %d: %s\nrun it alone: LEDGERD_SIM_SEED=%d LEDGERD_SIM_PLANT=%d go test ./consensus/sim -run TestSeeds -v\n", f.Seed, f.What, f.Seed, f.Plant)
+	text := fmt.Sprintf("seed %d: %s\nrun it alone: LEDGERD_SIM_SEED=%d LEDGERD_SIM_ENGINE=%s LEDGERD_SIM_PLANT=%d go test ./consensus/sim -run TestSeeds -v\n",
+		f.Seed, f.What, f.Seed, f.Engine, f.Plant)
 	for _, line := range f.Recent {
 		text += "  " + line + "\n"
 	}
@@ -137,7 +154,7 @@ func Run(opts Options) (res Result) {
 	w := newWorld(opts)
 	defer func() {
 		if p := recover(); p != nil {
-			f := &Failure{Seed: opts.Seed, Plant: opts.Plant, Recent: w.recent()}
+			f := &Failure{Seed: opts.Seed, Engine: opts.Engine, Plant: opts.Plant, Recent: w.recent()}
 			if v, ok := p.(violation); ok {
 				f.What = string(v)
 			} else { // the code's own assertions, and the raft library's
@@ -185,7 +202,9 @@ type world struct {
 	lines  int
 
 	net      *network
-	nodes    []*node
+	nodes    []*node // with a log
+	servers  []*node
+	all      []*node // nodes, then servers
 	clients  []*client
 	operator *operator
 	check    *checker
@@ -196,10 +215,11 @@ func newWorld(opts Options) *world {
 	w.mix = newMix(w)
 	w.check = newChecker(w)
 	w.net = &network{w: w}
-	w.operator = newOperator(w)
-	for i := range w.mix.nodes {
-		w.nodes = append(w.nodes, newNode(w, i))
+	for i := range w.mix.nodes + w.mix.servers {
+		w.all = append(w.all, newNode(w, i))
 	}
+	w.nodes, w.servers = w.all[:w.mix.nodes], w.all[w.mix.nodes:]
+	w.operator = newOperator(w)
 	for i := range w.mix.clients {
 		w.clients = append(w.clients, newClient(w, i))
 	}
@@ -210,10 +230,11 @@ func newWorld(opts Options) *world {
 // node, and rest again.
 func (w *world) play() {
 	w.say("mix %+v", w.mix)
+	w.say("genesis: %s", w.operator.names(w.operator.genesis))
 	if w.mix.window < defaultWindow {
 		w.stats.SmallWindow++
 	}
-	for _, n := range w.nodes {
+	for _, n := range w.all {
 		n.create()
 	}
 	for _, c := range w.clients {
@@ -279,7 +300,7 @@ func (w *world) restless() string {
 }
 
 func (w *world) close() {
-	for _, n := range w.nodes {
+	for _, n := range w.all {
 		n.discard()
 	}
 }

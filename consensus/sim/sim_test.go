@@ -14,9 +14,12 @@ import (
 //
 //	LEDGERD_SIM_SEEDS=5000 LEDGERD_SIM_FIRST=1000000 go test ./consensus/sim -run TestSeeds -timeout 1h
 //	LEDGERD_SIM_SEED=913 go test ./consensus/sim -run TestSeeds -v      with its whole trace
+//	LEDGERD_SIM_ENGINE=paxos go test ./consensus/sim -run TestSeeds     only with this engine
 func TestSeeds(t *testing.T) {
+	engine := os.Getenv("LEDGERD_SIM_ENGINE")
+	require.Contains(t, []string{"", "raft", "paxos"}, engine, "LEDGERD_SIM_ENGINE")
 	if os.Getenv("LEDGERD_SIM_SEED") != "" {
-		opts := sim.Options{Seed: testenv.Number[uint64](t, "LEDGERD_SIM_SEED", 0), Plant: sim.Fault(testenv.Number[uint64](t, "LEDGERD_SIM_PLANT", 0))}
+		opts := sim.Options{Seed: testenv.Number[uint64](t, "LEDGERD_SIM_SEED", 0), Engine: engine, Plant: sim.Fault(testenv.Number[uint64](t, "LEDGERD_SIM_PLANT", 0))}
 		if testing.Verbose() {
 			opts.Trace = os.Stdout
 		}
@@ -28,13 +31,13 @@ func TestSeeds(t *testing.T) {
 	seeds, first := testenv.Number[uint64](t, "LEDGERD_SIM_SEEDS", testenv.Size[uint64](2, 20, 200)), testenv.Number[uint64](t, "LEDGERD_SIM_FIRST", 1)
 	var all sim.Stats
 	for seed := first; seed < first+seeds; seed++ {
-		got := sim.Run(sim.Options{Seed: seed})
+		got := sim.Run(sim.Options{Seed: seed, Engine: engine})
 		if all.Add(got.Stats); got.Err != nil {
 			t.Error(got.Err)
 		}
 	}
 	t.Logf("%+v", all)
-	if seeds >= 200 { // the runs must have had faults
+	if seeds >= 200 && engine == "" { // the runs must have had faults
 		for what, count := range map[string]int{
 			"crashes": all.Crashes, "torn writes": all.Torn, "wipes": all.Wipes, "switches": all.Switches, "forged seals": all.Forged,
 			"appends given up": all.Unknown, "entries observed": all.Observed, "fetches": all.Fetches, "reads": all.Reads,
@@ -43,6 +46,8 @@ func TestSeeds(t *testing.T) {
 			"small dedup windows": all.SmallWindow, "lost quorums": all.Disasters, "recovered nodes": all.Recovered, "salvaged logs": all.Salvaged,
 			"claims": all.Claims, "false claims": all.Lies, "diverged applications": all.Strays,
 			"trims": all.Trims, "joins by a snapshot": all.Joins, "rejoins by a snapshot": all.Rejoins,
+			"segments of Paxos": all.Paxos, "flexible quorums": all.Flexible, "segments with log servers": all.WithServers, "changes of the engine": all.Changes,
+			"votes of log servers": all.ServerVotes, "wiped log servers": all.ServerWipes, "recoveries without loss": all.Lossless,
 		} {
 			require.Positive(t, count, what)
 		}
@@ -58,22 +63,24 @@ func TestSame(t *testing.T) {
 	}
 }
 
-// TestPlanted checks the checks: each fault that is planted is found.
+// TestPlanted checks the checks: each fault that is planted is found, under each engine.
 func TestPlanted(t *testing.T) {
 	testenv.LongOnly(t)
 	for _, fault := range []sim.Fault{
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongBase, sim.WipedVotes, sim.StaleTail, sim.BaseUnchecked,
 		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoClaims, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
 	} {
-		t.Run(fault.String(), func(t *testing.T) {
-			for seed := range uint64(60) {
-				if got := sim.Run(sim.Options{Seed: seed + 1, Plant: fault}); got.Err != nil {
-					t.Logf("found by seed %d: %.150s", seed+1, got.Err.(*sim.Failure).What)
-					return
+		for _, engine := range []string{"raft", "paxos"} {
+			t.Run(fault.String()+"/"+engine, func(t *testing.T) {
+				for seed := range uint64(60) {
+					if got := sim.Run(sim.Options{Seed: seed + 1, Engine: engine, Plant: fault}); got.Err != nil {
+						t.Logf("found by seed %d: %.150s", seed+1, got.Err.(*sim.Failure).What)
+						return
+					}
 				}
-			}
-			t.Error("60 seeds do not find it")
-		})
+				t.Error("60 seeds do not find it")
+			})
+		}
 	}
 }
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/raft"
+	"ledgerd/consensus/paxos"
 )
 
 // This file trims logs, and lets nodes join and rejoin by snapshots, as cmd/ledgerd does. The
@@ -99,12 +99,8 @@ func (n *node) rejoin() {
 	w := n.w
 	segments := n.store.Segments()
 	last, next := segments[len(segments)-1], n.store.Next()
-	before, waits := consensus.LSN(0), false
-	if last.Spec.Engine == raft.Name {
-		var err error
-		before, waits, err = raft.MissingBefore(n.store, last)
-		w.must(err, "%v rejoins", n)
-	}
+	before, waits, err := engines[last.Spec.Engine].MissingBefore(n.store, last)
+	w.must(err, "%v rejoins", n)
 	s := n.offered(func(log consensus.LogState) bool {
 		return log.LSN >= next && (!waits || log.LSN < before || len(log.Segments) != len(segments))
 	})
@@ -131,7 +127,7 @@ func (n *node) rejoin() {
 	}
 	w.must(err, "%v rejoins", n)
 	w.must(n.disk.fs.RemoveAll(n.disk.dir), "%v removes its old store", n)
-	n.disk.dir = to.Dir
+	n.disk.dir, n.adrift = to.Dir, engine && last.Spec.Engine == paxos.Name
 	n.app.restore(s)
 	n.boot()
 }
