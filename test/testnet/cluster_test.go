@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/BurntSushi/toml"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/stretchr/testify/require"
 
@@ -80,7 +81,7 @@ func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Ito
 // starts no nodes.
 func newCluster(t testing.TB, name string, flags ...string) *cluster {
 	t.Helper()
-	file := filepath.Join("..", "..", "testnet", name)
+	file := manifestFile(name)
 	m, err := testnet.Load(file, testnet.Default())
 	require.NoError(t, err)
 	hosts := newHosts(t, m)
@@ -98,6 +99,27 @@ func newCluster(t testing.TB, name string, flags ...string) *cluster {
 		}
 	}
 	return c
+}
+
+// manifestFile returns the path of a manifest in the folder testnet, or of a variant.
+func manifestFile(name string) string {
+	if filepath.IsAbs(name) {
+		return name
+	}
+	return filepath.Join("..", "..", "testnet", name)
+}
+
+// variant writes a changed copy of a manifest, and returns its name for newCluster.
+func variant(t testing.TB, name string, change func(*testnet.Manifest)) string {
+	t.Helper()
+	m, err := testnet.Load(manifestFile(name), testnet.Default())
+	require.NoError(t, err)
+	change(&m)
+	text, err := toml.Marshal(m)
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), name)
+	require.NoError(t, os.WriteFile(file, text, 0o600))
+	return file
 }
 
 // newHosts makes the hosts of a manifest, if it has some. If this machine cannot make hosts, it

@@ -66,12 +66,21 @@ const attempt = time.Second
 
 // submit sends the next transfer of a client, as send does.
 func (b *book) submit(ctx context.Context, client, at int) (int, error) {
-	return b.send(ctx, client, at, &types.LegacyTx{To: &sink, Value: big.NewInt(1), Gas: 21000})
+	return b.send(ctx, client, at, newTransfer())
+}
+
+func newTransfer() *types.LegacyTx {
+	return &types.LegacyTx{To: &sink, Value: big.NewInt(1), Gas: 21000}
 }
 
 // send signs the next transaction of a client, and sends it until a node has answered with its
 // receipt. It starts with the node at and returns the one that answered.
 func (b *book) send(ctx context.Context, client, at int, next *types.LegacyTx) (int, error) {
+	return b.sendAmong(ctx, b.c.nodes, client, at, next)
+}
+
+// sendAmong is send for some of the nodes. at is an index of these.
+func (b *book) sendAmong(ctx context.Context, nodes []*node, client, at int, next *types.LegacyTx) (int, error) {
 	next.Nonce, next.GasPrice = b.nonces[client], new(big.Int)
 	tx := types.MustSignNewTx(b.c.accounts[client].key, b.signer, next)
 	raw, err := tx.MarshalBinary()
@@ -79,8 +88,8 @@ func (b *book) send(ctx context.Context, client, at int, next *types.LegacyTx) (
 		return at, err
 	}
 	begun := time.Now()
-	for ; ; at = (at + 1) % len(b.c.nodes) {
-		receipt, err := b.try(ctx, b.c.nodes[at], tx.Hash(), raw)
+	for ; ; at = (at + 1) % len(nodes) {
+		receipt, err := b.try(ctx, nodes[at], tx.Hash(), raw)
 		if err == nil {
 			return at, b.record(client, begun, tx.Hash(), receipt)
 		}

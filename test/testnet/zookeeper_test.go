@@ -1,11 +1,11 @@
 package testnet
 
 import (
-	"bytes"
+	"fmt"
 	"os/exec"
-	"regexp"
+	"slices"
 	"strings"
-	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -43,7 +43,10 @@ func TestZooKeeper(t *testing.T) {
 		c.reconfigure(c.nodes[0], "--engine", "comet")
 		pause()
 		c.do(testnet.Kill, c.nodes[1])()
-		c.reconfigure(c.nodes[2], "--engine", "raft")
+		c.reconfigure(c.nodes[2], "--engine", "paxos")
+		pause()
+		c.do(testnet.Kill, c.target(testnet.Leader)...)()
+		c.reconfigure(c.nodes[3], "--engine", "raft")
 		pause()
 	}
 
@@ -57,7 +60,8 @@ func TestZooKeeper(t *testing.T) {
 }
 
 // TestOnePlatform is the demonstration of the README: one network runs the ledger, PostgreSQL and
-// ZooKeeper, and moves from Raft to CometBFT and back under the load of all three.
+// ZooKeeper, and switches between Raft, Paxos and CometBFT under the load of all three. No client
+// loses a write or its connection. The long tier switches 20 times between Paxos and Raft.
 func TestOnePlatform(t *testing.T) {
 	pgbench, python := postgres.Program(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "postgres,zookeeper")
@@ -70,32 +74,34 @@ func TestOnePlatform(t *testing.T) {
 	}
 	out, err := sql("--initialize", "--quiet").CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	b := newBook(c)
-	stop := b.load()
-	locks := exec.CommandContext(t.Context(), python, "testdata/lock.py", strings.Join(c.zookeepers(), ","))
-	end, err := locks.StdinPipe()
+	const rate = 300 // transactions a second
+	l, begun := c.flood(rate), time.Now()
+	cmd := exec.Command(python, "testdata/lock.py", strings.Join(c.zookeepers(), ","))
+	end, err := cmd.StdinPipe()
 	require.NoError(t, err)
-	var locked bytes.Buffer
-	locks.Stdout, locks.Stderr = &locked, &locked
-	require.NoError(t, locks.Start())
+	locks, payments := process.Launch(t, nil, cmd), process.Launch(t, nil, sql("--client=4", "--time=3600", "--no-vacuum"))
+	testenv.Eventually(t, "all clients of ZooKeeper count", func() bool { return strings.Count(locks.Stderr(), "counting") == 4 })
 
-	var payments sync.WaitGroup
-	payments.Go(func() { out, err = sql("--client=4", "--time=10").CombinedOutput() })
-	for _, engine := range []string{"comet", "raft"} {
-		time.Sleep(2 * time.Second) // of load
-		c.reconfigure(c.nodes[0], "--engine", engine)
+	paid := func() int { return postgres.Value[int](t, db, "SELECT count(*) FROM pgbench_history") }
+	work := func() { // for a second
+		included, rows := l.included.Load(), paid()
+		testenv.Eventually(t, "the ledger works", func() bool { return l.included.Load() >= included+rate })
+		testenv.Eventually(t, "PostgreSQL works", func() bool { return paid() > rows })
 	}
-	payments.Wait()
-	require.NoError(t, err, "%s", out)
+	work()
+	for i, engine := range append(slices.Repeat([]string{"paxos", "raft"}, testenv.Size(1, 1, 10)), "comet", "raft") {
+		r := c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
+		t.Logf("to %-5s gap %.1f ms", engine, r.GapMilliseconds)
+		work()
+	}
+	t.Logf("%.0f transactions a second", float64(l.included.Load())/time.Since(begun).Seconds())
+	require.NoError(t, payments.Cmd.Process.Signal(syscall.SIGALRM)) // pgbench's time is over
 	require.NoError(t, end.Close())
-	require.NoError(t, locks.Wait(), "%s", &locked)
-	require.NoError(t, stop())
-	t.Logf("%s%s", out, &locked)
+	require.Zero(t, payments.Wait(t, testenv.Timeout))
+	require.Zero(t, locks.Wait(t, testenv.Timeout))
+	t.Log(payments.Stderr(), locks.Stderr())
 
-	b.verify()
-	processed := regexp.MustCompile(`actually processed: (\d+)`).FindSubmatch(out)
-	require.NotNil(t, processed, "%s", out)
+	require.Contains(t, payments.Stderr(), fmt.Sprintf("actually processed: %d\n", paid()))
 	postgres.CheckBalances(t, db)
-	require.Equal(t, string(processed[1]), postgres.Value[string](t, db, "SELECT count(*)::text FROM pgbench_history"))
-	c.stop(c.nodes...)
+	c.complete(l)
 }

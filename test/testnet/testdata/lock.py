@@ -1,6 +1,7 @@
 """Counts under a lock in ZooKeeper, with four clients of kazoo, until the standard input ends.
 
-Without the lock, or if a session expired, two clients would write the same number.
+Without the lock, or if a session expired, two clients would write the same number. A client that
+loses its connection is a failure too.
 """
 import sys
 import threading
@@ -19,10 +20,11 @@ def count(i):
         retry = KazooRetry(max_tries=-1, max_delay=1)
         client = KazooClient(hosts=hosts, timeout=10, connection_retry=retry.copy(), command_retry=retry.copy())
         client.start(timeout=60)
-        client.add_listener(lambda state: failures.append("session %d expired" % i) if state == KazooState.LOST and not done.is_set() else None)
+        client.add_listener(lambda state: failures.append("client %d: %s" % (i, state)) if state != KazooState.CONNECTED and not done.is_set() else None)
         session = client.client_id[0]
         client.ensure_path("/count")
         lock = client.Lock("/lock", "client %d" % i)
+        print("client %d is counting" % i, flush=True)
         while not done.is_set():
             with lock:
                 value, stat = client.retry(client.get, "/count")
@@ -39,7 +41,6 @@ def count(i):
 threads = [threading.Thread(target=count, args=(i,)) for i in range(len(counted))]
 for t in threads:
     t.start()
-print("counting", flush=True)
 sys.stdin.read()
 done.set()
 for t in threads:

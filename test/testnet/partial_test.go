@@ -1,0 +1,169 @@
+package testnet
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+	"ledgerd/testnet"
+)
+
+// A partialCut is a scenario of Omni-Paxos (EuroSys '23). In each one, the hub still reaches a quorum.
+type partialCut struct {
+	name    string
+	members int
+	sample  string // the engine with which it runs outside of the long tier
+	// cut returns the members that still have a path to a quorum.
+	cut func(b *book, leader, hub *node) []*node
+}
+
+var partialCuts = []partialCut{
+	{"isolated leader", 3, "", func(b *book, leader, _ *node) []*node {
+		b.c.do(testnet.Cut, leader)
+		return without(b.c.nodes, []*node{leader})
+	}},
+	{"chained", 3, "paxos", func(b *book, _, hub *node) []*node {
+		b.c.star(hub)
+		return b.c.nodes
+	}},
+	{"quorum loss", 5, "", func(b *book, _, hub *node) []*node {
+		b.c.star(hub)
+		return b.c.nodes
+	}},
+	{"constrained election", 5, "raft", func(b *book, leader, hub *node) []*node {
+		b.c.sever(leader, hub)
+		b.acknowledges(leader) // the hub misses this entry
+		b.c.star(hub)
+		return without(b.c.nodes, []*node{leader})
+	}},
+}
+
+// TestPartialConnectivity: after each cut, every member with a path to a quorum acknowledges a
+// transaction. In the long tier it must do so within 3 s.
+func TestPartialConnectivity(t *testing.T) {
+	for _, engine := range []string{"raft", "paxos"} {
+		for _, s := range partialCuts {
+			if !testenv.Long() && s.sample != engine {
+				continue
+			}
+			t.Run(engine+"/"+s.name, func(t *testing.T) {
+				b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Engine = s.members, engine })
+				leader := b.c.nodes[b.c.leader()]
+				connected := s.cut(b, leader, b.c.nodes[(leader.index+1)%s.members])
+				b.acknowledgesSoon(connected...)
+				require.NoError(t, b.c.hosts.Heal())
+				b.verify()
+			})
+		}
+	}
+}
+
+// TestRelayedLink cuts each link among three members in turn, in one direction. The third member
+// relays. Clients of the ledger and of PostgreSQL are served, and the engine can be switched.
+func TestRelayedLink(t *testing.T) {
+	testenv.LongOnly(t)
+	postgres.Program(t, "postgres")
+	b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Observers, m.Apps = 3, 1, []string{"postgres"} })
+	c := b.c
+	write := func(sql string) {
+		for _, n := range c.nodes[:3] {
+			url := postgres.URL(c.relay(n, address(c.manifest.Port(n.index, process.PortSQL))), "postgres")
+			postgres.Exec(t, postgres.Connect(t, url), sql)
+		}
+	}
+	write("CREATE TABLE IF NOT EXISTS t (i int)")
+	for hub := range 3 { // so the writer of PostgreSQL is cut off twice
+		from, to := c.nodes[(hub+1)%3], c.nodes[(hub+2)%3]
+		require.NoError(t, c.hosts.Cut([]int{from.index}, []int{to.index}))
+		b.acknowledgesSoon(c.nodes[:3]...)
+		for _, n := range c.nodes {
+			c.showsCuts(n, fmt.Sprintf("to %s from %s: relayed by node%d", from.name(), to.name(), hub), fmt.Sprintf("to %s from %s: relayed by node%d", to.name(), from.name(), hub))
+		}
+		write("INSERT INTO t VALUES (1)")
+		c.reconfigure(from, "--engine", []string{"paxos", "raft"}[hub%2])
+		b.acknowledges(c.nodes...)
+		require.NoError(t, c.hosts.Heal())
+		c.showsCuts(c.nodes[hub])
+	}
+	b.verify()
+	c.stop(c.nodes...)
+}
+
+// startOnHosts starts a network whose links can be cut, and returns when each node has acknowledged
+// a transaction.
+func startOnHosts(t *testing.T, change func(*testnet.Manifest)) *book {
+	c := newCluster(t, variant(t, "partitions.toml", func(m *testnet.Manifest) {
+		m.Observers, m.Faults = 0, nil
+		change(m)
+	}))
+	c.start(c.nodes...)
+	b := newBook(c)
+	b.acknowledges(c.nodes...)
+	return b
+}
+
+// sever cuts all links among some nodes.
+func (c *cluster) sever(nodes ...*node) {
+	require.NoError(c.t, c.hosts.Cut(indexes(nodes), indexes(nodes)))
+}
+
+// star cuts all links except the hub's.
+func (c *cluster) star(hub *node) { c.sever(without(c.nodes, []*node{hub})...) }
+
+// acknowledges sends a transaction to each node at once, and waits for the receipt from that node.
+// It returns the times.
+func (b *book) acknowledges(nodes ...*node) []time.Duration {
+	b.c.t.Helper()
+	ctx, cancel := context.WithTimeout(b.c.t.Context(), testenv.Timeout)
+	defer cancel()
+	begun, times, errs := time.Now(), make([]time.Duration, len(nodes)), make([]error, len(nodes))
+	var sending sync.WaitGroup
+	for i, n := range nodes {
+		sending.Go(func() {
+			_, errs[i] = b.sendAmong(ctx, []*node{n}, n.index, 0, newTransfer())
+			times[i] = time.Since(begun).Round(time.Millisecond)
+		})
+	}
+	sending.Wait()
+	require.NoError(b.c.t, errors.Join(errs...))
+	return times
+}
+
+// acknowledgesSoon is acknowledges right after a cut. The time counts only in the long tier.
+func (b *book) acknowledgesSoon(nodes ...*node) {
+	b.c.t.Helper()
+	times := b.acknowledges(nodes...)
+	b.c.t.Logf("nodes %v acknowledge after %v", indexes(nodes), times)
+	if testenv.Long() {
+		require.LessOrEqual(b.c.t, slices.Max(times), 3*time.Second)
+	}
+}
+
+// showsCuts waits until `log status` at a node has exactly these cut links.
+func (c *cluster) showsCuts(n *node, want ...string) {
+	c.t.Helper()
+	slices.Sort(want)
+	testenv.Retry(c.t, fmt.Sprintf("%s shows the cuts %q", n.name(), want), func() error {
+		stdout, stderr, code := process.RunOn(c.t, n.host, process.Binary(c.t), "log", "status", "--rpc", n.url)
+		var got []string
+		for line := range strings.Lines(stdout) {
+			if cut, ok := strings.CutPrefix(line, "cut "); ok {
+				got = append(got, strings.TrimSpace(cut))
+			}
+		}
+		if code != 0 || !slices.Equal(got, want) {
+			return errors.New(stdout + stderr)
+		}
+		return nil
+	})
+}
