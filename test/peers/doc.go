@@ -15,5 +15,6 @@
 // the balances of all receivers are checked.
 //
 // Further benchmarks compare with etcd, PostgreSQL and ZooKeeper, and measure networks, a large
-// chain, an overload and idle applications. docs/performance.md has their tables.
+// chain, an overload, idle applications, and Paxos beside Raft.
+// docs/performance.md has their tables.
 package peers

@@ -76,14 +76,19 @@ func members(name, binary string, n int, flags ...string) kind {
 	flags = append([]string{"--nodes", strconv.Itoa(n), "--permissioned=false"}, flags...)
 	return kind{name, n, true, func(t testing.TB, dir string) *server {
 		made := process.Init(t, binary, filepath.Join(dir, "net"), n, flags...)
-		s := &server{name: name, dir: dir, rich: made.Keys(t)[0], feeCap: new(big.Int)}
-		s.about = aboutLedgerd(t, binary, "testnet init "+strings.Join(flags, " "))
-		for _, n := range made.Start(t) {
-			s.urls, s.pids = append(s.urls, n.URL), append(s.pids, n.Cmd.Process.Pid)
-		}
-		s.socket = "ws" + strings.TrimPrefix(s.urls[0], "http")
+		s := serverOf(t, name, made, made.Start(t))
+		s.dir, s.about = dir, aboutLedgerd(t, binary, "testnet init "+strings.Join(flags, " "))
 		return s
 	}}
+}
+
+// serverOf returns the running nodes of a network as a server.
+func serverOf(t testing.TB, name string, made *process.Network, nodes []*process.Node) *server {
+	s := &server{name: name, rich: made.Keys(t)[0], feeCap: new(big.Int), socket: "ws" + strings.TrimPrefix(nodes[0].URL, "http")}
+	for _, n := range nodes {
+		s.urls, s.pids = append(s.urls, n.URL), append(s.pids, n.Cmd.Process.Pid)
+	}
+	return s
 }
 
 // blockGas is the gas limit of every node's blocks, and ledgerd's default.

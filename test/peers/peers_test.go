@@ -90,7 +90,7 @@ func BenchmarkPeers(b *testing.B) {
 // BenchmarkNetworks runs the scenarios on networks of four members, with the same variables.
 func BenchmarkNetworks(b *testing.B) {
 	binary := build(b)
-	all := []kind{network("ledgerd", "raft", binary), network("ledgerd", "comet", binary)}
+	all := []kind{network("ledgerd", "raft", binary), network("ledgerd", "paxos", binary), network("ledgerd", "comet", binary)}
 	if other := os.Getenv("LEDGERD_OTHER"); other != "" {
 		all = append(all, network("ledgerd, other", "raft", other), network("ledgerd, other", "comet", other))
 	}
