@@ -8,6 +8,7 @@
 //
 //	                     ┌─► local ─► ledger ─┐
 //	records, a clock ────┼─► raft  ─► ledger ─┼─► compared
+//	                     ├─► paxos ─► ledger ─┤
 //	                     └─► comet ─► ledger ─┘
 //
 // The tests check:

@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
 	"ledgerd/consensus/virtual"
 	"ledgerd/ledger"
@@ -25,7 +26,7 @@ import (
 )
 
 // engineNames has the compared engines. The first one is compared with all others.
-var engineNames = []string{local.Name, raft.Name, comet.Name}
+var engineNames = []string{local.Name, raft.Name, paxos.Name, comet.Name}
 
 // A site has the disk and the clock of a member that orders alone.
 type site struct {
@@ -58,6 +59,9 @@ func newSite(t testing.TB, engine string, now func() time.Time) *site {
 		Engine:  engine,
 		Members: []consensus.Member{{ID: 1, NodeKey: public(nodeKey)}},
 	}}
+	if engine == paxos.Name {
+		s.spec.Quorums.Copies = 1
+	}
 	if engine == comet.Name {
 		s.spec.Faults = consensus.ByzantineFaults
 		s.spec.Members[0].ConsensusKey = public(consensusKey)
@@ -78,8 +82,12 @@ func (s *site) open() (log *virtual.Log, closeLog func()) {
 	switch s.engine {
 	case local.Name:
 		opts.Engines[s.engine] = local.Engine(local.Options{Now: s.now})
-	case raft.Name:
-		opts.Engines[s.engine] = leader.Engine{NewDriver: raft.NewDriver, Options: leader.Options{Self: 1, Now: s.now, Tick: 5 * time.Millisecond}}
+	case raft.Name, paxos.Name:
+		e := leader.Engine{NewDriver: raft.NewDriver, Options: leader.Options{Self: 1, Now: s.now, Tick: 5 * time.Millisecond}}
+		if s.engine == paxos.Name {
+			e.NewDriver = paxos.NewDriver
+		}
+		opts.Engines[s.engine] = e
 	case comet.Name:
 		e, err := comet.New(comet.Options{NodeKey: nodeKey, ConsensusKey: consensusKey, Dir: s.dir, Now: s.now})
 		require.NoError(s.t, err)

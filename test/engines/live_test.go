@@ -17,6 +17,7 @@ import (
 
 	"ledgerd/consensus/comet"
 	"ledgerd/consensus/local"
+	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
 	"ledgerd/ledger"
 	"ledgerd/ledger/txpool"
@@ -190,6 +191,7 @@ func TestLive(t *testing.T) {
 		{local.Name, txpool.BatcherOptions{MaxTransactions: 1, MaxInFlight: 1}}, // a block for each transaction
 		{local.Name, txpool.BatcherOptions{}},
 		{raft.Name, txpool.BatcherOptions{MaxTransactions: 11}},
+		{paxos.Name, txpool.BatcherOptions{MaxTransactions: 13}},
 		{comet.Name, txpool.BatcherOptions{MaxTransactions: 17, MaxInFlight: 2}},
 		{comet.Name, txpool.BatcherOptions{}},
 	}

@@ -12,9 +12,9 @@ import (
 
 // targets are what is compared with etcd, or used in its place:
 //
-//	dev          ledgerd dev
-//	raft, comet  three members with this engine; each command goes to another member
-//	etcd         a second etcd: a judge that refuses it is wrong
+//	dev                 ledgerd dev
+//	raft, paxos, comet  three members with this engine; each command goes to another member
+//	etcd                a second etcd: a judge that refuses it is wrong
 var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ETCD_TARGETS"), "dev"))
 
 // A server answers etcd's clients.

@@ -40,7 +40,7 @@ type storeNetwork struct {
 
 // forEngines runs a test on a network of each engine. env has settings for all nodes.
 func forEngines(t *testing.T, members int, env []string, test func(*testing.T, storeNetwork)) {
-	for _, engine := range []string{"raft", "comet"} {
+	for _, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		t.Run(engine, func(t *testing.T) {
 			n := storeNetwork{Network: process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), members, "--engine", engine, "--apps", "kv,zookeeper")}
 			n.nodes = n.Start(t, append([]string{"env"}, env...)...)

@@ -105,7 +105,11 @@ func (s site) says(t *testing.T, wanted bool) (err error) {
 // observer must say so, and recover. In the long tier, the engine is switched first, and the time
 // counts.
 func TestLostQuorumShowsOnEveryPort(t *testing.T) {
-	for engine, other := range map[string]string{"raft": "comet", "comet": "raft"} {
+	others := map[string]string{"raft": "comet", "comet": "raft"}
+	if testenv.Long() {
+		others["paxos"] = "raft"
+	}
+	for engine, other := range others {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			sites, configure := startSites(t, testenv.Size(engine, engine, other), 4)

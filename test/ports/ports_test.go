@@ -170,7 +170,7 @@ func TestHostAndOrigin(t *testing.T) {
 func TestFewDescriptors(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "prlimit")
-	for _, engine := range []string{"raft", "comet"} {
+	for _, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
 			n := start(t, setup{engine: engine, files: 384})

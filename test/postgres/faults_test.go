@@ -85,7 +85,7 @@ func TestFaults(t *testing.T) {
 	w := startWorkload(t, r)
 	r.settle(t)
 	for n := range count {
-		if engine := map[int]string{count / 3: "comet", 2 * count / 3: "raft"}[n]; engine != "" {
+		if engine := map[int]string{count / 3: "comet", 2 * count / 3: "paxos"}[n]; engine != "" {
 			ledgerd(t, r.reconfiguration("--engine", engine)...)
 		}
 		writer := r.writer(t)

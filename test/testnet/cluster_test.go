@@ -65,7 +65,7 @@ func (n *node) running() *process.Node {
 }
 
 // freePorts returns a base port for a manifest. Each node has ten ports.
-func freePorts(t testing.TB, m testnet.Manifest) int { return testenv.FreePorts(t, 10*m.All()) }
+func freePorts(t testing.TB, m testnet.Manifest) int { return testenv.FreePorts(t, 10*m.Processes()) }
 
 // must runs a command of ledgerd that succeeds, and returns its output.
 func must(t testing.TB, args ...string) string {
@@ -78,7 +78,7 @@ func must(t testing.TB, args ...string) string {
 func address(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }
 
 // newCluster makes the network of a manifest. Flags of `testnet init` override the manifest. It
-// starts no nodes.
+// starts the log servers, and no nodes.
 func newCluster(t testing.TB, name string, flags ...string) *cluster {
 	t.Helper()
 	file := manifestFile(name)
@@ -97,6 +97,13 @@ func newCluster(t testing.TB, name string, flags ...string) *cluster {
 		if hosts != nil {
 			c.nodes[i].host = hosts.Host(i)
 		}
+	}
+	for i, s := range made.Servers {
+		var host process.Host
+		if hosts != nil {
+			host = hosts.Host(m.All() + i)
+		}
+		require.NoError(t, s.Start(t, host, process.Binary(t)))
 	}
 	return c
 }
@@ -129,7 +136,7 @@ func newHosts(t testing.TB, m testnet.Manifest) *netns.Network {
 	if !m.Hosts.IsValid() {
 		return nil
 	}
-	hosts, err := netns.New(m.Hosts, m.All())
+	hosts, err := netns.New(m.Hosts, m.Processes())
 	if errors.Is(err, netns.ErrUnavailable) {
 		testenv.Missing(t, "%v", err)
 	}

@@ -26,15 +26,15 @@ import (
 // TestComet plays the faults of comet4.toml.
 func TestComet(t *testing.T) { play(t, "comet4.toml") }
 
-// TestSwitchEngines moves a network from Raft to CometBFT and back, twice, under load. After each
-// switch, it kills a member, and at the end all members. After the restart, they run the engine of
+// TestSwitchEngines moves a network from Raft to CometBFT, Paxos, CometBFT and Raft, under load. After
+// each switch, it kills a member, and at the end all members. After the restart, they run the engine of
 // the stored chain.
 func TestSwitchEngines(t *testing.T) {
 	c := newCluster(t, "reconfigure.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
 	orders, observes := c.nodes[:4], c.nodes[4:]
-	for i, engine := range []string{"comet", "raft", "comet", "raft"} {
+	for i, engine := range []string{"comet", "paxos", "comet", "raft"} {
 		before := b.count()
 		stop := b.load()
 		testenv.Retry(t, "the load runs", func() error { return b.more(before, 2*len(c.accounts)) })
@@ -80,8 +80,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
-	for round := range 6 {
-		engine := []string{"comet", "raft"}[round%2]
+	for round, engine := range []string{"comet", "raft", "paxos", "comet", "paxos", "raft"} { // each pair of engines
 		file := filepath.Join(t.TempDir(), "req.json")
 		must(t, "log", "reconfigure", "--engine", engine, "--out", file, "--rpc", c.nodes[3].url)
 		before := b.count()
@@ -123,8 +122,8 @@ func TestTwentySwitches(t *testing.T) {
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
-	engine := func(i int) string { return []string{"comet", "raft"}[i%2] }
-	for i := range 2 { // what is made once
+	engine := func(i int) string { return []string{"comet", "paxos", "raft"}[i%3] }
+	for i := range 3 { // what is made once
 		c.reconfigure(c.nodes[0], "--engine", engine(i))
 	}
 	goroutines, files := make([]float64, 4), make([]float64, 4)

@@ -36,7 +36,7 @@ func TestFeedOverSegmentsAndNodes(t *testing.T) {
 	testenv.Retry(t, "the load runs", func() error { return b.more(0, len(c.accounts)) })
 	reverse := members(c.nodes[3], c.nodes[2], c.nodes[1], c.nodes[0])
 	for i, flags := range [][]string{
-		{reverse}, {"--engine", "comet"}, {members(c.nodes...)}, {"--engine", "raft"}, {"--engine", "comet"},
+		{reverse}, {"--engine", "comet"}, {members(c.nodes...)}, {"--engine", "paxos"}, {"--engine", "comet"},
 	} {
 		before := b.count()
 		c.reconfigure(c.nodes[3], flags...)

@@ -25,12 +25,12 @@ const idleFor = 15 * time.Second
 // eth_chainId shows the share of HTTP and of the machine. At the end, the benchmark reports the CPU
 // time of the idle nodes, as a share of one core per node.
 func BenchmarkIdle(b *testing.B) {
-	networks := []*idleNetwork{{engine: "raft"}, {engine: "comet"}}
+	networks := []*idleNetwork{{engine: "raft"}, {engine: "paxos"}, {engine: "comet"}}
 	for _, n := range networks {
 		n.start(b)
 	}
 	for i := 0; b.Loop(); i++ {
-		for k := range networks { // neither is always the first after a pause
+		for k := range networks { // none is always the first after a pause
 			networks[(i+k)%len(networks)].sample(b, i)
 		}
 	}
@@ -69,7 +69,7 @@ type idleNetwork struct {
 }
 
 func (n *idleNetwork) start(b *testing.B) {
-	n.c = newCluster(b, n.engine+"4.toml")
+	n.c = newCluster(b, "raft4.toml", "--engine", n.engine)
 	n.c.start(n.c.nodes...)
 	n.book = newBook(n.c)
 	for i := range 5 * len(n.c.nodes) { // connections, caches, code that is run for the first time

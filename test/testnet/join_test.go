@@ -93,7 +93,7 @@ func joinBySnapshot(t *testing.T, manifest string) {
 // reaches the same head. The observer verifies the proofs of CometBFT.
 func TestObserverCatchesUp(t *testing.T) {
 	testenv.LongOnly(t)
-	for engine, blocks := range map[string]uint64{"raft": 2000, "comet": 500} {
+	for engine, blocks := range map[string]uint64{"raft": 2000, "paxos": 2000, "comet": 500} {
 		t.Run(engine, func(t *testing.T) { catchUp(t, engine, blocks) })
 	}
 }

@@ -72,7 +72,7 @@ func TestKeyValueStore(t *testing.T) {
 		}
 		c.reconfigure(c.nodes[0], "--engine", "comet")
 		kill(c.nodes[1])
-		c.reconfigure(c.nodes[2], "--engine", "raft")
+		c.reconfigure(c.nodes[2], "--engine", []string{"paxos", "raft"}[round%2])
 	}
 	stop()
 	writing.Wait()
@@ -156,10 +156,10 @@ func TestLeaseThroughSwitches(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 	})
-	for range rounds(t) {
+	for round := range rounds(t) {
 		c.reconfigure(c.nodes[0], "--engine", "comet")
 		time.Sleep(2 * time.Second)
-		c.reconfigure(c.nodes[1], "--engine", "raft")
+		c.reconfigure(c.nodes[1], "--engine", []string{"raft", "paxos"}[round%2])
 		time.Sleep(2 * time.Second)
 	}
 	stop()

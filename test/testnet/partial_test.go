@@ -68,6 +68,19 @@ func TestPartialConnectivity(t *testing.T) {
 	}
 }
 
+// TestLogServerRelays cuts the link between two sites. Both still reach the small third machine.
+func TestLogServerRelays(t *testing.T) {
+	testenv.LongOnly(t)
+	b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Servers, m.Engine = 2, 1, "paxos" })
+	c := b.c
+	c.sever(c.nodes...)
+	b.acknowledgesSoon(c.nodes...)
+	c.showsCuts(c.nodes[0], "to node0 from node1: relayed by server0", "to node1 from node0: relayed by server0")
+	require.NoError(t, c.hosts.Heal())
+	c.showsCuts(c.nodes[0])
+	b.verify()
+}
+
 // TestRelayedLink cuts each link among three members in turn, in one direction. The third member
 // relays. Clients of the ledger and of PostgreSQL are served, and the engine can be switched.
 func TestRelayedLink(t *testing.T) {

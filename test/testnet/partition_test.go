@@ -21,9 +21,18 @@ func TestPartitionsComet(t *testing.T) {
 	play(t, "partitions.toml", "--engine", "comet")
 }
 
+// TestPartitionsPaxos is the same for Paxos.
+func TestPartitionsPaxos(t *testing.T) {
+	testenv.LongOnly(t)
+	play(t, "partitions.toml", "--engine", "paxos")
+}
+
 // disconnect cuts the connections between nodes and the others, in one or both directions.
 func (c *cluster) disconnect(what string, nodes []*node) error {
 	some, rest := indexes(nodes), indexes(without(c.nodes, nodes))
+	for server := c.manifest.All(); server < c.manifest.Processes(); server++ {
+		rest = append(rest, server)
+	}
 	var errs []error
 	if what != testnet.Deafen {
 		errs = append(errs, c.hosts.Cut(some, rest))

@@ -21,7 +21,7 @@ func TestPatroni(t *testing.T) {
 		endpoints = append(endpoints, address(c.manifest.Port(n.index, process.PortKV)))
 	}
 	pair := etcd.StartPair(t, endpoints...)
-	for _, engine := range []string{"comet", "raft"} {
+	for _, engine := range []string{"comet", "paxos", "raft"} {
 		pair.Write(pair.Primary(""), 10)
 		var switching sync.WaitGroup
 		switching.Go(func() { c.reconfigure(c.nodes[1], "--engine", engine) })

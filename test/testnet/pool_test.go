@@ -86,7 +86,7 @@ func (c *cluster) drop(node int, tx *types.Transaction) error {
 // withAdmin makes a node serve admin_dropTransaction.
 const withAdmin = "LEDGERD_RPC_NAMESPACES=eth,net,log,ledger,txpool,admin"
 
-// TestOnePool sends to four members and two observers in turn, under both engines.
+// TestOnePool sends to four members and two observers in turn, under each engine.
 func TestOnePool(t *testing.T) {
 	testenv.NotShort(t)
 	c := newCluster(t, "reconfigure.toml")
@@ -95,7 +95,7 @@ func TestOnePool(t *testing.T) {
 	c.awaitLinks()
 	across := c.accounts[19]
 	c.sendTo(5, c.transfer(across, 1, 1))
-	for i, engine := range []string{"raft", "comet"} {
+	for i, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		if i > 0 {
 			c.reconfigure(c.nodes[0], "--engine="+engine)
 		}

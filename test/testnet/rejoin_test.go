@@ -16,7 +16,13 @@ import (
 // votes, so the network tolerates the loss of another member.
 func TestRejoin(t *testing.T) {
 	testenv.LongOnly(t)
-	c, b, stop := leaveBehind(t, "raft")
+	for _, engine := range []string{"raft", "paxos"} {
+		t.Run(engine, func(t *testing.T) { rejoin(t, engine) })
+	}
+}
+
+func rejoin(t *testing.T, engine string) {
+	c, b, stop := leaveBehind(t, engine)
 	staying, away, observer := c.nodes[:3], c.nodes[3], c.nodes[4]
 	// A leader has recent entries in memory. The other nodes must not get them from there.
 	for _, n := range staying {
@@ -88,7 +94,7 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 	testenv.Retry(t, "everybody has trimmed", func() error {
 		for _, n := range c.nodes[:3] {
 			// CometBFT drops its blocks up to 64 heights after their entries.
-			if err := trimmed(t, n, map[string]uint64{"raft": 300, "comet": 2500}[engine]); err != nil {
+			if err := trimmed(t, n, map[string]uint64{"raft": 300, "paxos": 300, "comet": 2500}[engine]); err != nil {
 				return err
 			}
 		}

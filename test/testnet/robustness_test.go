@@ -13,25 +13,39 @@ import (
 	"ledgerd/test/internal/etcd"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
+	"ledgerd/testnet"
 )
 
-// engines has the engine to which the log moves after a fault of kv.toml.
-var engines = map[int]string{1: "comet", 3: "raft"}
+// A judgedNetwork is a variant of kv.toml.
+type judgedNetwork struct {
+	name   string
+	change func(*testnet.Manifest)
+	moves  map[int]string // the engine to which the log moves after a fault, by the fault's index
+}
 
-// TestRobustness has etcd's own robustness test judge the key-value store, while members fail and
-// the log moves from Raft to CometBFT and back. Each round has a new network, because the judge
-// needs an empty store, and its time grows faster than the history.
+var judgedNetworks = []judgedNetwork{
+	{"raft", func(*testnet.Manifest) {}, map[int]string{1: "comet", 3: "raft"}},
+	{"paxos", func(m *testnet.Manifest) { m.Engine = "paxos" }, map[int]string{4: "raft", 5: "paxos"}},
+	{"paxos, 2 copies of 5", func(m *testnet.Manifest) { m.Engine, m.Nodes, m.Params = "paxos", 5, map[string]string{"copies": "2"} }, nil},
+	{"paxos, 2 members and a server", func(m *testnet.Manifest) { m.Engine, m.Nodes, m.Servers = "paxos", 2, 1 }, nil},
+}
+
+// TestRobustness has etcd's own robustness test judge the key-value store, while members and links
+// fail and the log moves between engines. Each round has a new network, because the judge needs an
+// empty store, and its time grows faster than the history.
 func TestRobustness(t *testing.T) {
 	testenv.LongOnly(t)
 	etcd.Program(t, "robustness") // or skip before the network starts
 	for round := range rounds(t) {
-		traffic := []string{"leases", "kubernetes"}[round%2]
-		t.Run(traffic, func(t *testing.T) { judge(t, traffic) })
+		for i, n := range judgedNetworks {
+			traffic := []string{"leases", "kubernetes"}[(round+i)%2]
+			t.Run(n.name+"/"+traffic, func(t *testing.T) { n.judge(t, traffic) })
+		}
 	}
 }
 
-func judge(t *testing.T, traffic string) {
-	c := newCluster(t, "kv.toml")
+func (j judgedNetwork) judge(t *testing.T, traffic string) {
+	c := newCluster(t, variant(t, "kv.toml", j.change))
 	c.start(c.nodes...)
 	var endpoints []string
 	for _, n := range c.nodes {
@@ -46,10 +60,13 @@ func judge(t *testing.T, traffic string) {
 		time.Sleep(f.For) // part of the scenario
 		undo()
 		time.Sleep(500 * time.Millisecond) // with requests and without faults
-		if engine, ok := engines[i]; ok {
+		if engine, ok := j.moves[i]; ok {
 			c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
 		}
 	}
+	c.sever(c.nodes[c.leader()], c.target(testnet.Follower)[0])
+	time.Sleep(2 * time.Second) // so that a relay carries requests
+	require.NoError(t, c.hosts.Heal())
 	require.NoError(t, test.Finish())
 	c.stop(c.nodes...)
 }

@@ -18,7 +18,8 @@ import (
 // targets are the servers under test:
 //
 //	dev          ledgerd dev
-//	raft, comet  three members with Raft, or four with CometBFT
+//	raft, paxos  three members with this engine
+//	comet        four members with CometBFT
 //	zookeeper    an ensemble of Debian's ZooKeeper: a judge that refuses it is wrong
 var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ZOOKEEPER_TARGETS"), "dev"))
 
@@ -50,7 +51,7 @@ func start(t testing.TB, target string) []*server {
 		address, dir := testenv.FreeAddress(t), t.TempDir()
 		servers = append(servers, newNode(t, address, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--zookeeper", address))
 	default:
-		size := map[string]int{"raft": 3, "comet": 4}[target] // the fewest that tolerate the loss of one
+		size := map[string]int{"raft": 3, "paxos": 3, "comet": 4}[target] // the fewest that tolerate the loss of one
 		network := process.Init(t, process.Binary(t), t.TempDir(), size, "--engine", target, "--apps", "zookeeper")
 		for i, address := range network.Addresses(process.PortZooKeeper) {
 			servers = append(servers, newNode(t, address, "start", "--home", network.Nodes[i].Home))
