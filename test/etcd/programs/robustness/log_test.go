@@ -77,10 +77,15 @@ func readLog(url string) (commands [][]byte, err error) {
 
 // split returns the commands of a record. consensus/view/record.go has the format.
 func split(payload []byte) (commands [][]byte) {
-	if payload[0] != 1 {
-		return nil
+	rest := payload[1:]
+	switch payload[0] {
+	case 1:
+	case 2: // with a reading of the clock, while there are leases
+		rest = rest[8:]
+	default:
+		panic(fmt.Sprintf("a record of kind %d", payload[0]))
 	}
-	for rest := payload[1:]; len(rest) > 0; {
+	for len(rest) > 0 {
 		length, n := binary.Uvarint(rest)
 		commands, rest = append(commands, rest[n:n+int(length)]), rest[n+int(length):]
 	}
