@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"ledgerd/test/testenv"
+
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/stretchr/testify/require"
 )
@@ -31,6 +33,7 @@ func groupEnds(list []Item) (ends []int) {
 // TestGroups: replicas that cut the ordered items into other batches, that restart, or that copy
 // the entries from another node hold the same marks.
 func TestGroups(t *testing.T) {
+	testenv.NotShort(t)
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		history := grouped(rng, mixedHistory())

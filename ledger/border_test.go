@@ -20,6 +20,7 @@ import (
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
 )
 
 // moved imports a chain of test/move into dir, and returns the genesis afterwards.
@@ -56,6 +57,7 @@ func openWith(t *testing.T, dir string, g *genesis.Genesis) *ledger.Ledger {
 // TestAcrossTheBorder: a ledger with a prefix verifies itself, gives a snapshot to a node without the
 // prefix, and rolls back to the border.
 func TestAcrossTheBorder(t *testing.T) {
+	testenv.NotShort(t)
 	for _, test := range []struct{ chain, dump string }{{"clique", ""}, {"raft", ""}, {"bft", "dump.json"}} {
 		t.Run(test.chain, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "ledger")

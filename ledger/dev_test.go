@@ -131,6 +131,7 @@ func TestABillionBlocks(t *testing.T) {
 
 // TestCatalogOfIdleBlocks: a catalog that is switched on later passes idle blocks in one step.
 func TestCatalogOfIdleBlocks(t *testing.T) {
+	testenv.NotShort(t)
 	dir, log := t.TempDir(), newDevLog(t)
 	d := runDev(t, dir, log, ledger.Options{})
 	d.mineMany(cheat.Mine{Blocks: 1e9})
@@ -230,6 +231,7 @@ func TestChainIDChanges(t *testing.T) {
 // TestStateFile: a new chain takes the accounts, blocks, receipts and logs of a dump, goes on after them,
 // and is the same after a replay and a crash.
 func TestStateFile(t *testing.T) {
+	testenv.NotShort(t)
 	from := runDev(t, t.TempDir(), newDevLog(t), ledger.Options{})
 	defer from.stop()
 	from.setLogger()

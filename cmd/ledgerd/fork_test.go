@@ -73,6 +73,7 @@ func slotOf(value byte) string { return `"` + common.BytesToHash([]byte{value}).
 // TestFork: a fork answers requests for earlier blocks like the upstream. The fork stores the
 // upstream's answers, so a restart can replay the log without the upstream.
 func TestFork(t *testing.T) {
+	testenv.NotShort(t)
 	alice, someone := devkeys.Accounts()[0].Address, common.HexToAddress("0xaa")
 	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "", "--chain-id", "4242")
 	contract := up.send(map[string]any{"from": alice, "data": counting}).ContractAddress

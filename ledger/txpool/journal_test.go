@@ -21,6 +21,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/contracts"
+	"ledgerd/test/testenv"
 )
 
 const journalPath = "/" + journalName
@@ -143,6 +144,7 @@ func TestJournalOutlastsAnOlderStateAndLowerLimits(t *testing.T) {
 }
 
 func TestJournalStaysSmall(t *testing.T) {
+	testenv.NotShort(t)
 	fs, chain, u, waiter := vfs.NewCrashableMem(), newChain(), newUser(1), newUser(2)
 	chain.header.GasLimit = 10_000_000
 	f := openFixture(t, chain, fs, Options{})

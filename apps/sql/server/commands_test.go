@@ -13,11 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/test/testenv"
 )
 
 // TestSessions runs the commands in testdata/sessions. The answers were recorded from PostgreSQL, as
 // those of TestAnswers.
 func TestSessions(t *testing.T) {
+	testenv.NotShort(t)
 	url := os.Getenv("LEDGERD_POSTGRES")
 	if url == "" {
 		url = serve(t, nil)
