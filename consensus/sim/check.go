@@ -168,9 +168,9 @@ func (c *checker) entry(n *node, e consensus.Entry) {
 	c.log = append(c.log, stored{e, fold(c.head(e.LSN-1), e)})
 }
 
-// rightClocks reports whether the clocks of a majority of an epoch's nodes are up and right.
-func (w *world) rightClocks(epoch consensus.Epoch) bool {
-	right, seg := 0, w.check.chain[epoch-1]
+// rightClocks reports whether the clocks of a majority of a segment's nodes are up and right.
+func (w *world) rightClocks(seg consensus.Segment) bool {
+	right := 0
 	for _, m := range seg.Spec.Nodes() {
 		if n := w.operator.node(m); n.up && n.offset == 0 && n.engineOf(seg) != nil {
 			right++
@@ -194,7 +194,7 @@ func (c *checker) time(n *node, e consensus.Entry) {
 	}
 	behind := start.Add(o.since).Sub(at)
 	switch {
-	case behind <= timeTolerance, !c.w.rightClocks(e.Epoch):
+	case behind <= timeTolerance, !c.w.rightClocks(n.store.Segments()[e.Epoch-1]):
 		c.lags = 0
 		return
 	case c.lags == 0 || c.w.now-c.lagged > timeTolerance/4: // a new outage
