@@ -6,6 +6,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // A clock decides the time with which a leader stamps entries. Any single wall clock can be wrong:
@@ -105,6 +107,8 @@ func (n *Node) readClock(p *Peer, h header) {
 }
 
 // window returns the span of the wall clocks of a majority of the nodes, according to recent frames.
+// With flexible quorums, fewer nodes may be enough to elect and write. The window then holds all
+// their clocks, so that a new leader has a window.
 func (n *Node) window() (span reading, ok bool) {
 	clocks := append(make([]reading, 0, 1+len(n.Peers)), reading{n.clock.own, n.clock.own})
 	for _, p := range n.Peers {
@@ -112,7 +116,14 @@ func (n *Node) window() (span reading, ok bool) {
 			clocks = append(clocks, p.clock)
 		}
 	}
-	return agreed(clocks, (1+len(n.Peers))/2+1)
+	majority, spec := (1+len(n.Peers))/2+1, &n.seg.Spec
+	if len(clocks) < majority {
+		heard := spec.SetOf(func(m consensus.Member) bool { return m.ID == n.opts.Self || n.lately(n.Peer(m.ID).read) })
+		if spec.MayElect(heard) && spec.MayWrite(heard) {
+			return agreed(clocks, len(clocks))
+		}
+	}
+	return agreed(clocks, majority)
 }
 
 // maxClockOff is how far a member's wall clock may be off the clocks of a quorum before the leader

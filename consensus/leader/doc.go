@@ -39,7 +39,8 @@
 //     (further ones are dropped, as by a network), reads by MaxReads (further ones get an error).
 //  3. A leader stamps entries by its monotonic clock, but stays within the span of a majority's wall
 //     clocks, if it hears that many (clock.go). So a minority of wrong clocks, the leader's
-//     included, cannot move the log's time ahead or back. Ordering never waits for a clock.
+//     included, cannot move the log's time ahead or back. Ordering never waits for a clock. Where a
+//     minority may elect and write, one right clock among those nodes is enough.
 //  4. A Write with Sync is durable when Persist returns. If a later start finds an older write as
 //     the last one, the disk has rotted, and the node does not take part (Disk.Resume).
 //

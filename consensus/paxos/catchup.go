@@ -179,10 +179,10 @@ func (d *driver) indexBefore(a *leader.Apply) {
 	}
 }
 
-// MissingBefore is consensus.EngineKind.MissingBefore. A member may continue from any later snapshot
-// of its segment. For that, MissingBefore stores an anchor: the slot and the LSN at which the log
+// missingBefore is consensus.EngineKind.MissingBefore. A member may continue from any later snapshot
+// of its segment. For that, missingBefore stores an anchor: the slot and the LSN at which the log
 // stands. A driver that finds another LSN for that slot is adrift.
-func MissingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
+func missingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return 0, false, err

@@ -105,7 +105,7 @@ func (c *cluster) start(ids ...uint64) {
 		n.store, opts.Self, opts.Transport = c.openStore(id), id, c.net
 		seg := n.store.Segments()[0]
 		if _, member := c.spec.MemberByID(id); !member {
-			server, err := Serve(n.store, 1, seg, opts)
+			server, err := startServer(n.store, 1, seg, opts)
 			require.NoError(c, err)
 			n.server = server
 			continue
@@ -179,6 +179,14 @@ func (c *cluster) stands(id uint64) {
 	c.Helper()
 	_, err := c.try(id, 1, 10*time.Second)
 	require.ErrorIs(c, err, context.DeadlineExceeded)
+}
+
+// last returns the last entry of a member's log.
+func (c *cluster) last(id uint64) consensus.Entry {
+	store := c.nodes[id].store
+	entries, err := store.Read(c.Context(), store.Next()-1, store.Next())
+	require.NoError(c, err)
+	return entries[0]
 }
 
 func (c *cluster) leaderAt(id uint64) uint64 { return c.nodes[id].loglet.Status().Leader }

@@ -78,7 +78,7 @@
 //	            | highest slot with a vote | number of votes | bytes of their values
 //	'v' slot 8  ballot | value bytes                      a vote
 //	'i' slot 8  slot | next lsn                           index: the log's position after the slot
-//	'a'         slot | next lsn                           anchor: see MissingBefore
+//	'a'         slot | next lsn                           anchor: see missingBefore
 //
 // A message begins with one byte for the kind. The method code lists the fields that follow.
 package paxos

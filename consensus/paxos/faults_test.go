@@ -239,6 +239,17 @@ func TestZones(t *testing.T) {
 	})
 }
 
+// TestTimeWithoutMajority: a member and the only acceptor know the time, although they are a minority.
+func TestTimeWithoutMajority(t *testing.T) {
+	inCluster(t, shape{members: 4, servers: 1, params: "acceptors=servers"}, func(c *cluster) {
+		c.stop(c.others()...)
+		time.Sleep(time.Hour)
+		c.start(1, 5)
+		c.append(1, 1, 10)
+		require.WithinDuration(c, time.Now(), time.UnixMilli(int64(c.last(1).UnixMilli)), time.Second)
+	})
+}
+
 // TestHungDisk: the log goes on while the fsyncs of any one node hang.
 func TestHungDisk(t *testing.T) {
 	for _, s := range []shape{witness, {members: 2, servers: 3, params: "copies=2 acceptors=servers"}} {
@@ -290,7 +301,7 @@ func TestRejoin(t *testing.T) {
 		c.stop(3)
 
 		old, disk := c.openStore(3), vfs.NewCrashableMem()
-		_, ok, err := MissingBefore(old, old.Segments()[0])
+		_, ok, err := missingBefore(old, old.Segments()[0])
 		require.NoError(c, err)
 		require.True(c, ok)
 		require.NoError(c, consensus.RejoinStore(c.Context(), c.storeOptions(disk), state, old, true))
@@ -324,18 +335,18 @@ func TestRecovery(t *testing.T) {
 		seg := store.Segments()[0]
 		for _, id := range []uint64{3, 4, 2} {
 			var votes bytes.Buffer
-			require.NoError(c, Export(c.nodes[id].store.EngineArea(1), seg, 0, &votes))
+			require.NoError(c, exportVotes(c.nodes[id].store.EngineArea(1), seg, 0, &votes))
 			damaged := bytes.Clone(votes.Bytes())
 			damaged[len(damaged)/2]++
-			require.ErrorIs(c, Import(store, seg, bytes.NewReader(damaged)), consensus.ErrInvalid)
-			require.ErrorIs(c, Import(store, seg, bytes.NewReader(votes.Bytes()[:votes.Len()-1])), consensus.ErrInvalid)
-			require.NoError(c, Import(store, seg, &votes))
+			require.ErrorIs(c, importVotes(store, seg, bytes.NewReader(damaged)), consensus.ErrInvalid)
+			require.ErrorIs(c, importVotes(store, seg, bytes.NewReader(votes.Bytes()[:votes.Len()-1])), consensus.ErrInvalid)
+			require.NoError(c, importVotes(store, seg, &votes))
 		}
 		replica, err := store.Replica(1)
 		require.NoError(c, err)
 		defer replica.Close()
 		for {
-			tail, err := Unapplied(store, seg)
+			tail, err := unapplied(store, seg)
 			require.NoError(c, err)
 			if len(tail.Items) == 0 {
 				break

@@ -33,7 +33,7 @@ func Kind() consensus.EngineKind {
 			_, err := preferred(s)
 			return err
 		},
-		Unapplied: Unapplied, MissingBefore: MissingBefore, Export: Export, Import: Import,
+		Unapplied: unapplied, MissingBefore: missingBefore, Export: exportVotes, Import: importVotes,
 	}
 }
 
@@ -105,11 +105,11 @@ func serve(env consensus.EngineEnv, store *consensus.Store, area consensus.Epoch
 	if i < 0 {
 		return nil, fmt.Errorf("%w: no log server of epoch %d has the key %x", consensus.ErrNotMember, seg.Epoch, []byte(key))
 	}
-	return Serve(store, area, seg, leader.Options{Self: seg.Spec.Servers[i].ID, Now: env.Now, Transport: env.Transport, Registerer: env.Registerer})
+	return startServer(store, area, seg, leader.Options{Self: seg.Spec.Servers[i].ID, Now: env.Now, Transport: env.Transport, Registerer: env.Registerer})
 }
 
-// Serve starts the log server opts.Self of a segment, with its votes in store.EngineArea(area).
-func Serve(store *consensus.Store, area consensus.Epoch, seg consensus.Segment, opts leader.Options) (consensus.LogServer, error) {
+// startServer starts the log server opts.Self of a segment, with its votes in store.EngineArea(area).
+func startServer(store *consensus.Store, area consensus.Epoch, seg consensus.Segment, opts leader.Options) (consensus.LogServer, error) {
 	r, err := leader.Run(store, seg, nil, opts, func(opts leader.Options, nonce uint64) (leader.Driver, error) {
 		return NewServerDriver(store, area, seg, opts, nonce)
 	})

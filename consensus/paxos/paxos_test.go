@@ -106,7 +106,7 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 				own, err := consensus.OpenStore(ctx, consensus.StoreOptions{FS: o.FS, Dir: fmt.Sprint(m.Name, "-", seg.Epoch), NetworkID: o.NetworkID, Genesis: o.Genesis})
 				require.NoError(tb, err)
 				opts.Self = m.ID
-				server, err := Serve(own, 1, seg, opts)
+				server, err := startServer(own, 1, seg, opts)
 				require.NoError(tb, err)
 				l.stop = append(l.stop, server.Close, own.Close)
 			}

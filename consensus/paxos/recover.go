@@ -32,8 +32,8 @@ const (
 	maxExportPage   = exportPageBytes + 2*consensus.MaxRecordBytes
 )
 
-// Export is consensus.EngineKind.Export: it writes the votes for the slots after one.
-func Export(area *consensus.EngineArea, seg consensus.Segment, after uint64, to io.Writer) error {
+// exportVotes is consensus.EngineKind.Export: it writes the votes for the slots after one.
+func exportVotes(area *consensus.EngineArea, seg consensus.Segment, after uint64, to io.Writer) error {
 	if _, err := readHead(area, seg); err != nil {
 		return err
 	}
@@ -77,9 +77,9 @@ func readExportPage(from io.Reader, seg consensus.Segment) (page exportPage, err
 	return page, validVotes(page.votes, 1)
 }
 
-// Import is consensus.EngineKind.Import: for each slot, the vote with the highest ballot stays. That
+// importVotes is consensus.EngineKind.Import: for each slot, the vote with the highest ballot stays. That
 // is safe even if the segment goes on after all, because phase 1 may be told of any proposal.
-func Import(store *consensus.Store, seg consensus.Segment, from io.Reader) (err error) {
+func importVotes(store *consensus.Store, seg consensus.Segment, from io.Reader) (err error) {
 	s, err := openStorage(store, seg.Epoch, seg)
 	if err != nil {
 		return err
@@ -111,10 +111,10 @@ func Import(store *consensus.Store, seg consensus.Segment, from io.Reader) (err 
 	return store.Probe()
 }
 
-// Unapplied is consensus.EngineKind.Unapplied: the values of a stopped member's votes, from the end of
+// unapplied is consensus.EngineKind.Unapplied: the values of a stopped member's votes, from the end of
 // its log up to the first hole. Nothing after a hole was acknowledged, unless all copies of that slot
 // are lost.
-func Unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
+func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Unapplied, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
 		return tail, err

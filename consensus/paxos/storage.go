@@ -221,7 +221,7 @@ func (s *storage) markAfter(m mark) (found mark, ok bool, err error) {
 	return mark{}, false, err
 }
 
-// adrift reports whether a snapshot has moved the log ahead of the applied slot (MissingBefore).
+// adrift reports whether a snapshot has moved the log ahead of the applied slot (missingBefore).
 func adrift(area *consensus.EngineArea, at consensus.Position) (bool, error) {
 	b, err := area.Get([]byte{keyAnchor})
 	if err != nil || b == nil {
