@@ -304,3 +304,23 @@ func TestMiningLowersTheBaseFee(t *testing.T) {
 	require.Contains(t, p.ask("eth_getTransactionReceipt", json.RawMessage(hash)), `"blockNumber":"0x7"`)
 	require.Equal(t, `"0x3b9aca00"`, p.ask("eth_blockNumber"))
 }
+
+// TestDevOnAnotherEngine: a development chain runs on an engine with members, of which it is the only
+// one. Cheats work there too, and a later start needs no flags.
+func TestDevOnAnotherEngine(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "chain")
+	p := spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--engine", "paxos", "--param", "prefer=dev")
+	require.Contains(t, p.ask("log_segments"), `"params":{"prefer":"dev"}`)
+	p.transfer(1)
+	id := p.ask("evm_snapshot")
+	p.transfer(1)
+	require.Equal(t, "true", p.ask("evm_revert", json.RawMessage(id)))
+	p.signal(syscall.SIGKILL)
+
+	_, stderr, code := once(t, "dev", "--datadir", dir, "--engine", "raft")
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "has paxos for --engine, not raft")
+	p = spawn(t, nil, "dev", "--datadir", dir, "--http", "127.0.0.1:0")
+	p.transfer(1)
+	require.Equal(t, uint64(2), p.head().Number.Uint64())
+}

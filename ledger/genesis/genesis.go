@@ -300,8 +300,8 @@ func (g *Genesis) validateLedger(bad func(format string, args ...any)) {
 	if g.Ledger.StrictTimestamps && g.Network.Engine != network.DefaultEngine {
 		bad("ledger.strictTimestamps: needs the %s engine, not %q", network.DefaultEngine, g.Network.Engine)
 	}
-	if g.Ledger.Cheats && g.Network.Engine != network.DefaultEngine {
-		bad("ledger.cheats: needs the %s engine, not %q, because a development chain has one node", network.DefaultEngine, g.Network.Engine)
+	if g.Ledger.Cheats && g.Network.Engine != network.DefaultEngine && len(g.Network.Members) != 1 {
+		bad("ledger.cheats: needs the %s engine, not %q, or a single member, because a development chain has one node", network.DefaultEngine, g.Network.Engine)
 	}
 	if p := g.Ledger.Permissions; p != nil {
 		if (p.RestrictSend || p.RestrictDeploy) && len(p.Administrators) == 0 {
