@@ -82,9 +82,13 @@ func (p Program) Validate() error {
 }
 
 // Genesis returns the genesis of a new network with the section c, which it completes, and the other
-// keys of rest, a JSON object or nil. The error joins all problems of the section.
+// keys of rest, a JSON object or nil. The error joins the problems of the first segment's spec, or
+// else those of the rest of the section.
 func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error) {
-	if err := errors.Join(p.Catalog().Complete(&c), c.Validate()); err != nil {
+	if err := p.Catalog().Complete(&c); err != nil {
+		return nil, err
+	}
+	if err := c.Validate(); err != nil {
 		return nil, err
 	}
 	return network.New(c, rest)
