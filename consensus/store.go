@@ -208,7 +208,9 @@ func (s *Store) openDB() (err error) {
 			return err
 		}
 	}
-	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); err != nil {
+	if s.db, err = pebble.Open(s.opts.Dir, s.pebbleOptions()); crdberrors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: a file is missing: %w", ErrCorrupt, err)
+	} else if err != nil {
 		return openError(err)
 	}
 	return nil

@@ -125,7 +125,7 @@ func (s *Store) Purge(ctx context.Context, pruned bool) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("purge dropped payloads: %w", err)
+		return fmt.Errorf("purge dropped payloads: %w", openError(err))
 	}
 	return nil
 }
