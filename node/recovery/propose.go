@@ -104,7 +104,7 @@ func (p *Proposal) merged(survivors []Status) (Status, error) {
 func (p *Proposal) withoutLostServers(change request.Change) request.Change {
 	for _, m := range p.Dead.Spec.Servers {
 		if !listed(p.From.Read, m) || listed(p.From.Ahead, m) {
-			change.Remove = append(slices.Clip(change.Remove), m.Name)
+			change.Remove = append(slices.Clip(change.Remove), m.Name) // Apply accepts a server twice
 		}
 	}
 	return change
@@ -261,7 +261,7 @@ func (p *Proposal) loss(survivors []Status) string {
 	left += fmt.Sprintf(" of epoch %d survive", p.Dead.Epoch)
 	switch {
 	case len(from.Ahead) > 0:
-		return fmt.Sprintf("%s, and %s know that it has ended: all entries after lsn %d are lost, and these servers leave the network; find a newer backup, or the missing servers",
+		return fmt.Sprintf("%s, but it has ended, as log servers know (%s): all entries after lsn %d are lost, and these servers leave the network; find a newer backup, or the missing servers",
 			left, Names(from.Ahead), p.Base-1)
 	case spec.MayOrder(both):
 		return left + ", and they can order: start them, and nothing is lost. This does not hold if a member's disk comes from a backup; then " + lossOf(holdAll(servers), p.Base)

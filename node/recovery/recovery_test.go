@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 	"testing"
 
@@ -206,4 +207,67 @@ func TestProposeSalvage(t *testing.T) {
 	require.Equal(t, consensus.LSN(101), p.Base)
 	require.Contains(t, strings.Join(p.Warnings, "\n"), "do not continue the longest log")
 	require.Nil(t, promised(t, short, 2, 1, 90, 1).Unapplied)
+}
+
+// TestLoss checks what a proposal promises, for two members and three log servers with two copies.
+func TestLoss(t *testing.T) {
+	dead := spec()
+	dead.Members, dead.Servers, dead.Quorums.Copies = dead.Members[:2], dead.Members[2:], 2
+	lone := dead
+	lone.Members = dead.Members[:1]
+	named := func(ids ...int) (all []Named) {
+		for _, id := range ids {
+			all = append(all, Name(dead, network.HexKey(public(id))))
+		}
+		return all
+	}
+	for _, c := range []struct {
+		spec    consensus.Spec
+		vouched bool
+		merged  Merged
+		want    string
+	}{
+		{dead, true, Merged{Read: named(3, 4, 5)}, "they can order: start them"},
+		{dead, true, Merged{Read: named(3, 4)}, "1 of the 2 members and 2 of the 3 log servers of epoch 1 survive: acknowledged entries after lsn 9 may be lost"},
+		{dead, false, Merged{Read: named(3, 4, 5)}, "may be lost"}, // the servers have dropped what both members held
+		{lone, false, Merged{Read: named(3, 4, 5)}, "the log servers hold every acknowledged entry"},
+		{lone, false, Merged{Read: named(3, 4)}, "may be lost"},
+		{lone, false, Merged{Read: named(3, 4, 5), Unplaced: true}, "may be lost"},
+		{lone, false, Merged{Read: named(3, 4, 5), Ahead: named(4)}, "(bank-4): all entries after lsn 9 are lost"},
+	} {
+		from := Status{NodeKey: network.HexKey(public(1)), Vouched: c.vouched, Merged: c.merged}
+		p := Proposal{Recovery: consensus.Recovery{Base: 10}, Dead: consensus.Segment{Epoch: 1, Spec: c.spec}, From: from}
+		require.Contains(t, p.loss([]Status{from}), c.want)
+	}
+}
+
+// TestDamagedFileOfSlots: no changed byte gives other slots, or another inventory.
+func TestDamagedFileOfSlots(t *testing.T) {
+	seg := consensus.Segment{Identity: consensus.Digest{7}}
+	source := Source{NewInventory(networkID, network.HexKey(public(1))), func(_ consensus.Digest, to io.Writer) error {
+		_, err := io.WriteString(to, "slots")
+		return err
+	}}
+	source.Segments[seg.Identity] = true
+	var file bytes.Buffer
+	require.NoError(t, source.WriteFile(&file))
+	refused := 0
+	for i := range file.Len() {
+		damaged, got := bytes.Clone(file.Bytes()), make([]byte, len("slots"))
+		damaged[i] ^= 1
+		read, err := ReadFile(bytes.NewReader(damaged), int64(len(damaged)))
+		if err == nil {
+			err = read.Import(consensus.EngineKind{Import: func(_ *consensus.Store, _ consensus.Segment, from io.Reader) error {
+				_, err := io.ReadFull(from, got)
+				return err
+			}}, nil, seg)
+		}
+		if err != nil {
+			refused++
+			continue
+		}
+		require.Equal(t, source.Inventory, read.Inventory, "byte %d", i)
+		require.Equal(t, "slots", string(got), "byte %d", i)
+	}
+	require.Less(t, refused, file.Len(), "some bytes of an archive have no meaning")
 }

@@ -53,7 +53,11 @@ func NewInventory(id consensus.NetworkID, node network.HexKey) Inventory {
 }
 
 func decodeInventory(r io.Reader) (i Inventory, err error) {
-	if err := json.NewDecoder(io.LimitReader(r, maxInventoryBytes)).Decode(&i); err != nil {
+	text, err := io.ReadAll(io.LimitReader(r, maxInventoryBytes)) // to the end, where a file's checksum is verified
+	if err == nil {
+		err = json.Unmarshal(text, &i)
+	}
+	if err != nil {
 		return i, fmt.Errorf("read the inventory: %w", err)
 	}
 	return i, consensus.CheckVersion("the format of the slots", i.Version, inventoryVersion)
@@ -164,7 +168,7 @@ func (s Source) Import(kind consensus.EngineKind, store *consensus.Store, seg co
 	copied := make(chan error, 1)
 	go func() {
 		err := s.Copy(seg.Identity, w)
-		w.CloseWithError(err)
+		_ = w.CloseWithError(err) // never fails
 		copied <- err
 	}()
 	err := kind.Import(store, seg, r)

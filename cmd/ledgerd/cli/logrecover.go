@@ -174,6 +174,7 @@ same engine. The command changes nothing. It prints what may be lost and which o
 	flags.StringVar(&f.engine, "engine", "", "engine of the next segment")
 	flags.StringVar(&f.members, "members", "", membersUsage)
 	flags.StringArrayVar(&f.add, "add", nil, addUsage)
+	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member or log server to remove; may be repeated")
 	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: its card, NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated")
 	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; may be repeated")
 	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
