@@ -204,8 +204,21 @@ func ForServer() *Config {
 		{"metrics", "The operator's port: /metrics (Prometheus), /healthz and /readyz."},
 		{"log", "The process's messages on stderr, and the storage of the slots."},
 	}
-	used := []string{"node.name", "peer.listen", "peer.observers", "peer.bootstrap", "peer.checkpoint", "log.format", "log.level", "log.max_write"}
-	c.keys = slices.DeleteFunc(c.keys, func(k key) bool { return k.section != "metrics" && !slices.Contains(used, k.name()) })
+	docs := map[string]string{ // "": as for a node
+		"node.name": "", "log.format": "", "log.level": "", "log.max_write": "",
+		"peer.listen":     "Address of the listener. The members dial the address in the server's card.",
+		"peer.observers":  "Node keys, in hexadecimal, of further nodes that may read the slots for 'ledgerd log recover'. Current and former members always may.",
+		"peer.bootstrap":  "Current members to ask, as \"KEY@HOST:PORT\", when all members that this server knows are gone. They may also read the slots.",
+		"peer.checkpoint": "A checkpoint from 'ledgerd log status' of a node that you trust. This server accepts only a chain that contains it. \"\" for none.",
+	}
+	var keys []key
+	for _, k := range c.keys {
+		if doc, used := docs[k.name()]; used || k.section == "metrics" {
+			k.doc = cmp.Or(doc, k.doc)
+			keys = append(keys, k)
+		}
+	}
+	c.keys = keys
 	return c
 }
 

@@ -106,12 +106,12 @@ func openDisk(ctx context.Context, opts node.Options) (*disk, ed25519.PrivateKey
 func complete(h home.Home) error {
 	for _, path := range []string{h.ServerKey(), h.LogDir(), markerPath(h.LogDir())} {
 		if !exists(path) {
-			return fmt.Errorf("%w: %s is missing", consensus.ErrNotMember, path)
+			return incomplete{fmt.Errorf("%s is missing", path)}
 		}
 	}
 	files, err := os.ReadDir(h.LogDir())
 	if err == nil && !slices.ContainsFunc(files, func(f os.DirEntry) bool { return filepath.Ext(f.Name()) == ".log" }) {
-		err = fmt.Errorf("%w: the write-ahead log in %s is missing", consensus.ErrNotMember, h.LogDir())
+		err = incomplete{fmt.Errorf("the write-ahead log in %s is missing", h.LogDir())}
 	}
 	return err
 }
@@ -126,7 +126,7 @@ func (d *disk) check(key ed25519.PublicKey) error {
 		return consensus.CheckVersion("the format of the log server's data", uint32(owner[0]), diskVersion)
 	}
 	if len(owner) == 0 || !bytes.Equal(owner[1:], key) {
-		return fmt.Errorf("%w: the store was not made for the key %x", consensus.ErrNotMember, []byte(key))
+		return incomplete{fmt.Errorf("the store was not made for the key %x", []byte(key))}
 	}
 	writes, err := d.own.Get([]byte{keyWrites})
 	if err != nil {

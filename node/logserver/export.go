@@ -3,6 +3,7 @@ package logserver
 import (
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -24,7 +25,9 @@ func (s *Server) serveTunnel(_ context.Context, name string, from ed25519.Public
 	if name != recovery.Tunnel {
 		return
 	}
-	if err := s.source().ServeTunnel(conn); err != nil {
+	if err := s.source().ServeTunnel(conn); errors.Is(err, consensus.ErrCorrupt) {
+		s.damaged.Store(&err)
+	} else if err != nil {
 		s.logger.Warn("a node has not received the slots for a recovery", "peer", fmt.Sprintf("%x", []byte(from)), "err", err)
 	}
 }

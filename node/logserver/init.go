@@ -65,7 +65,7 @@ func readOrMakeKey(h home.Home, name string) (ed25519.PrivateKey, error) {
 	case exists(h.ServerKey()) && exists(h.LogDir()):
 		return home.ReadKey(h.ServerKey())
 	case exists(h.ServerKey()), exists(h.LogDir()) && !exists(unusedKey(h)):
-		return nil, lost(h, name, fmt.Errorf("%w: %s is incomplete", consensus.ErrNotMember, h.DataDir()))
+		return nil, lost(h, name, incomplete{fmt.Errorf("%s is incomplete", h.DataDir())})
 	case exists(unusedKey(h)):
 		return home.ReadKey(unusedKey(h))
 	}
@@ -94,6 +94,11 @@ func bind(ctx context.Context, h home.Home, g *network.Genesis, key ed25519.Priv
 func storeOptions(h home.Home, g *network.Genesis) consensus.StoreOptions {
 	return consensus.StoreOptions{Dir: h.LogDir(), NetworkID: g.ID, Genesis: g.Spec(), Window: 1, Small: true} // it has no entries
 }
+
+// incomplete is the consensus.ErrNotMember of a data folder.
+type incomplete struct{ error }
+
+func (incomplete) Is(target error) bool { return target == consensus.ErrNotMember }
 
 // lost adds the remedy to the reason why a server's data cannot be used.
 func lost(h home.Home, name string, reason error) error {

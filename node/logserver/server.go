@@ -33,8 +33,9 @@ type Server struct {
 	directory  *peer.Directory
 	node       *peer.Node // nil if the server only reads its disk
 	peers      *peer.Peers
-	operator   *listen.Port  // nil without an address
-	wake       chan struct{} // holds a token if the chain may have changed
+	operator   *listen.Port          // nil without an address
+	wake       chan struct{}         // holds a token if the chain may have changed
+	damaged    atomic.Pointer[error] // what a tunnel has found in the store
 	closers    []func() error
 
 	// change serialises the changes of disk and state, including their fsyncs.
@@ -285,8 +286,11 @@ func (s *Server) watch(ctx context.Context) error {
 	return nil
 }
 
-// stopped returns the error of a part that has stopped by itself.
+// stopped returns the error of a part that has stopped by itself, or whose slots are damaged.
 func (s *Server) stopped(context.Context) error {
+	if err := s.damaged.Load(); err != nil {
+		return *err
+	}
 	for _, p := range s.now().parts {
 		switch err := p.Stopped(); {
 		case errors.Is(err, consensus.ErrCorrupt), errors.Is(err, consensus.ErrFailed):

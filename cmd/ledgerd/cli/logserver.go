@@ -3,12 +3,9 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 
@@ -109,7 +106,7 @@ func (f serverFlags) init(ctx context.Context, c Console) (network.Member, error
 	if err := settings.Validate(); err != nil {
 		return self, err
 	}
-	if _, err := os.Stat(h.Config()); !errors.Is(err, fs.ErrNotExist) && (f.host != "" || f.port != 0 || f.bootstrap != nil) {
+	if h.IsServer() && (f.host != "" || f.port != 0 || f.bootstrap != nil) {
 		fmt.Fprintf(c.Stderr, "%s stays as it is: check its peer.listen and peer.bootstrap\n", h.Config())
 	}
 	var g *network.Genesis
