@@ -87,6 +87,9 @@ func (p *Process) Wait(t testing.TB, within time.Duration) int {
 // Resident returns the resident memory of the process in bytes on Linux, and 0 on other systems.
 func (p *Process) Resident() int64 { return memory(p.Cmd.Process.Pid, "VmRSS:") }
 
+// Private returns the part of [Process.Resident] that is not mapped from files, such as the program.
+func (p *Process) Private() int64 { return memory(p.Cmd.Process.Pid, "RssAnon:") }
+
 // PeakResident returns the most that [Process.Resident] has been for a process.
 func PeakResident(pid int) int64 { return memory(pid, "VmHWM:") }
 

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -108,6 +110,41 @@ func TestLoneMemberReturnsFromABackup(t *testing.T) {
 			n.write(0, 10, 1000)
 		})
 	}
+}
+
+// TestLoneMemberNeedsARecovery: the servers remember the member's first disk, so it cannot begin an
+// empty log on another one. Then its key is lost too, and a new machine takes its place.
+func TestLoneMemberNeedsARecovery(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 1, 2).run()
+	n.write(0, 20, 1000)
+	n.loseDisk(0)
+	home, file := n.Nodes[0].Home, n.at("genesis.json")
+	require.NoError(t, os.Rename(filepath.Join(home, "genesis.json"), file))
+	n.must("init", "--home", home, "--genesis", file)
+	again := process.Launch(t, nil, exec.Command(process.Binary(t), "start", "--home", home))
+	testenv.Eventually(t, "the disk is refused", func() bool { return strings.Contains(again.Stderr(), "know this node with another disk") })
+	again.Kill()
+	require.Contains(t, n.must("log", "recover", "status", "--home", home), "further  entries")
+
+	for _, name := range []string{"data", "genesis.json", "node.key"} {
+		require.NoError(t, os.RemoveAll(filepath.Join(home, name)))
+	}
+	n.must("init", "--home", home, "--genesis", file, "--observer")
+	t.Setenv("LEDGERD_PEER_LISTEN", testenv.FreeAddress(t))
+	card := strings.TrimSpace(n.must("keys", "member", "--home", home, "--name", "heir"))
+	t.Setenv("LEDGERD_PEER_LISTEN", "")
+	heir, _, _ := strings.Cut(strings.TrimPrefix(card, "heir="), ",")
+	for _, s := range n.Servers {
+		n.stopServer(s)
+		n.startServer(s, "LEDGERD_PEER_BOOTSTRAP="+heir)
+	}
+	require.Contains(t, n.recover(append(n.status(0), "--add", card, "--remove", "node0"), 0), "fence node0")
+	_, address, _ := strings.Cut(heir, "@")
+	t.Setenv("LEDGERD_PEER_LISTEN", address)
+	n.startNode(0)
+	n.verify(0)
+	n.write(0, 10, 1000)
 }
 
 // TestRecoveryCrossesASealThatNoServerKnows: the member is lost right after a switch. The servers

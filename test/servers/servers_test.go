@@ -58,15 +58,16 @@ func TestAnyOneOfThreeMayDie(t *testing.T) {
 }
 
 // TestServerStaysSmall measures a server while both members are up, while one is away, and after
-// its return.
+// its return. The resident memory also has pages of the binary, as many as the kernel has mapped.
 func TestServerStaysSmall(t *testing.T) {
 	testenv.LongOnly(t)
 	const size = 100_000
 	n := newNetwork(t, 2, 1).run()
 	server, count := n.Servers[0], testenv.Number(t, "LEDGERD_SERVER_MB", 500)*1_000_000/size
 	report := func(when string) (memory, disk int64) {
-		memory, disk = process.PeakResident(server.Cmd.Process.Pid), diskBytes(server.Home)
-		t.Logf("%s: at most %d MB of memory, %d MB on disk, %.1f MB received", when, memory/1e6, disk/1e6, n.metric(server, received)/1e6)
+		memory, disk = server.Private(), diskBytes(server.Home)
+		t.Logf("%s: %d MB of private memory, at most %d MB resident, %d MB on disk, %.1f MB received",
+			when, memory/1e6, process.PeakResident(server.Cmd.Process.Pid)/1e6, disk/1e6, n.metric(server, received)/1e6)
 		return memory, disk
 	}
 	n.write(0, count, size)
@@ -76,14 +77,14 @@ func TestServerStaysSmall(t *testing.T) {
 	n.nodes[1].Kill()
 	n.write(0, count, size)
 	memory, disk = report("one member away")
-	require.Less(t, memory, int64(200e6))
+	require.Less(t, memory, int64(100e6))
 	require.Greater(t, disk, int64(count*size))
 
 	n.startNode(1)
 	n.await(server, slots, 0)
 	testenv.Eventually(t, "the server frees its disk", func() bool { return diskBytes(server.Home) < 30e6 })
 	memory, _ = report("both members up again")
-	require.Less(t, memory, int64(200e6))
+	require.Less(t, memory, int64(100e6))
 	n.verify(1)
 }
 
@@ -132,8 +133,8 @@ func TestServersComeAndGo(t *testing.T) {
 	n.await(second, epoch, 6)
 	stop()
 
-	// Only one member has the last writes, so the server keeps them, and the segment before.
-	n.await(second, segments, 2)
+	// Only one member has the last writes, so the server keeps them, and its earlier segments.
+	n.await(second, segments, 3)
 	n.startNode(1)
 	n.await(second, segments, 1)
 	n.await(second, slots, 0)
@@ -144,7 +145,9 @@ func TestServersComeAndGo(t *testing.T) {
 func TestServerJoinsAnOldNetwork(t *testing.T) {
 	testenv.LongOnly(t)
 	n := newNetwork(t, 1, 0, "--engine", "raft", "--observers", "2").run()
-	card := func(node int) string { return strings.TrimSpace(n.must("keys", "member", "--home", n.Nodes[node].Home)) }
+	card := func(node int) string {
+		return strings.TrimSpace(n.must("keys", "member", "--home", n.Nodes[node].Home))
+	}
 	n.reconfigure(0, "--add", card(1), "--add", card(2))
 	n.reconfigure(1, "--remove", "node0")
 	n.nodes[0].Kill()
