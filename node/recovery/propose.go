@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"ledgerd/consensus"
 	"ledgerd/node/request"
@@ -69,8 +70,13 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 	} else {
 		p.salvage(survivors, best)
 	}
-	if p.Spec, err = p.withoutLostServers(change).Apply(catalog, chain); err != nil {
-		return Proposal{}, fmt.Errorf("the next segment: %w", err)
+	lost := p.lostServers()
+	change.Remove = slices.Concat(change.Remove, lost) // Apply accepts a server twice
+	if p.Spec, err = change.Apply(catalog, chain); err != nil {
+		if len(lost) > 0 {
+			err = fmt.Errorf("%s. The next segment, without %s: %w", p.loss(survivors), strings.Join(lost, ", "), err)
+		}
+		return Proposal{}, err
 	}
 	p.warn(survivors)
 	return p, nil
@@ -99,15 +105,14 @@ func (p *Proposal) merged(survivors []Status) (Status, error) {
 	}), nil
 }
 
-// withoutLostServers adds the log servers that cannot serve the next segment to those that a change
-// removes.
-func (p *Proposal) withoutLostServers(change request.Change) request.Change {
+// lostServers returns the names of the log servers that cannot serve the next segment.
+func (p *Proposal) lostServers() (names []string) {
 	for _, m := range p.Dead.Spec.Servers {
 		if !listed(p.From.Read, m) || listed(p.From.Ahead, m) {
-			change.Remove = append(slices.Clip(change.Remove), m.Name) // Apply accepts a server twice
+			names = append(names, m.Name)
 		}
 	}
-	return change
+	return names
 }
 
 // salvage appends the unapplied entries of one survivor to the longest log. It takes the survivor

@@ -65,7 +65,7 @@ func TestLoneMemberReturnsFromItsServers(t *testing.T) {
 		n.loseDisk(0)
 		stop()
 		n.stopServer(n.Servers[2])
-		said := n.must(append([]string{"log", "recover", "propose"}, n.status(0)...)...)
+		said := n.must(append([]string{"log", "recover", "propose", "--param", "copies=1"}, n.status(0)...)...)
 		require.Contains(t, said, "a log server was not read")
 		require.Regexp(t, "may be lost|are lost", said)
 
