@@ -25,14 +25,14 @@ func newStoppedNode(t *testing.T) stoppedNode {
 	return stoppedNode{store, t, store.Segments()[0]}
 }
 
-// numbered returns a record of 1 MiB, so that a few fill a page.
-func numbered(seq uint64) consensus.Record {
+// largeRecord returns a numbered record of 1 MiB, so that a few fill a page.
+func largeRecord(seq uint64) consensus.Record {
 	return consensus.Record{App: "test", ID: consensus.RecordID{Session: 1, Seq: seq}, Payload: make([]byte, 1<<20)}
 }
 
 // voteFor returns a vote for a numbered record, whose time is the slot's number.
 func voteFor(slot, round, seq uint64) vote {
-	return vote{slot, ballot{round: round}, leader.AppendGroup(nil, slot, numbered(seq))}
+	return vote{slot, ballot{round: round}, leader.AppendGroup(nil, slot, largeRecord(seq))}
 }
 
 // merge imports the export of an acceptor with some votes.
@@ -86,7 +86,7 @@ func TestCopiedLogFindsItsSlot(t *testing.T) {
 	replica, err := s.Replica(1)
 	require.NoError(t, err)
 	defer replica.Close()
-	_, err = replica.Apply(consensus.Batch{Applied: 2, Observed: true, Items: []consensus.Item{{UnixMilli: 12, Record: numbered(1)}, {UnixMilli: 13, Record: numbered(2)}}})
+	_, err = replica.Apply(consensus.Batch{Applied: 2, Observed: true, Items: []consensus.Item{{UnixMilli: 12, Record: largeRecord(1)}, {UnixMilli: 13, Record: largeRecord(2)}}})
 	require.NoError(t, err)
 
 	s.merge(voteFor(14, 1, 3), voteFor(15, 1, 2), voteFor(16, 1, 4))
