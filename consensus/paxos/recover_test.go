@@ -43,13 +43,13 @@ func (s stoppedNode) merge(votes ...vote) {
 	require.NoError(s.t, disk.begin(&batch{votes: votes}).Persist())
 	require.NoError(s.t, disk.Close())
 	var export bytes.Buffer
-	require.NoError(s.t, Export(from.EngineArea(1), s.seg, 0, &export))
-	require.NoError(s.t, Import(s.Store, s.seg, &export))
+	require.NoError(s.t, Kind().Export(from.EngineArea(1), s.seg, 0, &export))
+	require.NoError(s.t, Kind().Import(s.Store, s.seg, &export))
 }
 
 // unapplied returns the numbers of the unapplied records, and the number of their pages.
 func (s stoppedNode) unapplied() (seqs []uint64, pages int) {
-	for page, err := Unapplied(s.Store, s.seg); ; page, err = page.Rest() {
+	for page, err := Kind().Unapplied(s.Store, s.seg); ; page, err = page.Rest() {
 		require.NoError(s.t, err)
 		for _, item := range page.Items {
 			seqs = append(seqs, item.Record.ID.Seq)
@@ -90,7 +90,7 @@ func TestCopiedLogFindsItsSlot(t *testing.T) {
 	require.NoError(t, err)
 
 	s.merge(voteFor(14, 1, 3), voteFor(15, 1, 2), voteFor(16, 1, 4))
-	page, err := Unapplied(s.Store, s.seg)
+	page, err := Kind().Unapplied(s.Store, s.seg)
 	require.NoError(t, err)
 	require.Equal(t, consensus.Unapplied{Unplaced: true}, page)
 
