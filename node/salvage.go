@@ -82,7 +82,8 @@ func (n *Node) mergeSlots(ctx context.Context, store *consensus.Store, sources [
 			if _, ended := s.End(seg, n.catalog.VerifyEnd); ended {
 				merged.Ahead = append(merged.Ahead, who)
 			}
-			if kind.Import == nil {
+			_, holds := s.Segments[seg.Identity]
+			if kind.Import == nil || !holds && seg.Spec.Place(ed25519.PublicKey(s.NodeKey)) < 0 {
 				continue
 			}
 			switch err := s.Import(kind, store, seg); {
