@@ -193,7 +193,7 @@ func (l loss) String() string { return [...]string{"none", "some", "most"}[l] }
 
 // after returns the disk as a crash leaves it.
 func (d *disk) after(store *consensus.Store, l loss, dice uint64) *disk {
-	if l == most {
+	if l == most || d.lying() {
 		return newDisk(d.mem.CrashClone(vfs.CrashCloneCfg{}), d.dir)
 	}
 	d.mu.Lock()

@@ -91,6 +91,9 @@ func newMix(w *world) mix {
 	if w.opts.rot() {
 		m.nodes, m.members, m.wipe, m.disaster, m.stray, m.reconfigure = 5, 3, 0, 0, 0, time.Second
 	}
+	if w.opts.Plant == TrustFailedSync { // it shows only if the forgotten write was needed
+		m.fail = 0.01
+	}
 	// These need several survivors, some of them lagging observers.
 	if w.opts.Plant == RecoverShortest || w.opts.Plant == StayAhead {
 		m.nodes, m.members, m.disaster = 5, 3, time.Second
