@@ -282,6 +282,11 @@ func (n *Node) ordered(v consensus.Verdict) {
 	}
 }
 
+// Fetched reports that this node has applied entries of another member's log. They lack the
+// duplicates and void records, so this node may have missed the verdicts on its proposals. It
+// proposes these records again when they are repeated.
+func (n *Node) Fetched() { clear(n.proposed) }
+
 // trimOwn forgets the answered appends at the front.
 func (n *Node) trimOwn() {
 	i := 0

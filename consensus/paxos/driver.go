@@ -105,6 +105,9 @@ func (d *driver) Step(in leader.Inputs) (act leader.Actions, err error) {
 	if a := in.Applied; a != nil {
 		d.applying = false
 		d.advance(a.Position, a.Verdicts)
+		if a.Batch.Started { // only in fetchedBatch
+			d.node.Fetched()
+		}
 	}
 	d.node.Begin(in)
 	greeted := d.node.Receive(in.Frames, d.receiveFrame) || !d.started
