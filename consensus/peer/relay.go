@@ -10,7 +10,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -102,7 +101,7 @@ func (l *link) watchDetour(ctx context.Context, relay *link) {
 	for ctx.Err() == nil {
 		changed := l.node.routes.changed()
 		l.mu.Lock()
-		cut, relayed, lost := l.mu.cut, l.detour.connected, errors.Is(l.mu.err, os.ErrDeadlineExceeded)
+		cut, relayed, lost := l.mu.cut, l.detour.connected, !l.direct.connected
 		l.mu.Unlock()
 		switch {
 		case !cut && relayed:

@@ -3,6 +3,7 @@ package peer
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
@@ -231,22 +232,25 @@ func TestCallsAndTunnelsUseTheRelay(t *testing.T) {
 		}
 		return err
 	}
-	connect := func() (err error) {
+	connect := func(relayed bool) (err error) {
 		if tunnel, err = w.nodes[1].Tunnel(t.Context(), w.members()[1], "app"); err != nil {
 			return err
+		}
+		if _, is := tunnel.(*tls.Conn).NetConn().(circuit); is != relayed {
+			return fmt.Errorf("relayed: %v", is)
 		}
 		if _, _, err = w.nodes[1].Peers(w.members).Witness(t.Context(), w.members()[1], "state", 1); err != nil {
 			return err
 		}
 		return echo()
 	}
-	testenv.Retry(t, "directly", connect)
+	testenv.Retry(t, "directly", func() error { return connect(false) })
 	w.cut(1, 2, dropBoth, dropBoth)
 	require.NoError(t, tunnel.SetDeadline(time.Now().Add(testenv.Timeout)))
 	err := echo()
 	require.Error(t, err)
 	require.NotErrorIs(t, err, os.ErrDeadlineExceeded)
-	testenv.Retry(t, "through the relay", connect)
+	testenv.Retry(t, "through the relay", func() error { return connect(true) })
 }
 
 // TestSlowMessageIsAnswered: a dialler whose ping waits behind a large message still gets answers.
