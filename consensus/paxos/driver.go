@@ -223,8 +223,8 @@ func (d *driver) serveClients() {
 	d.confirmReads()
 }
 
-// nextWrite returns the acceptor's next write, if one is due. Deleting dropped votes rides along
-// with other writes, or waits for a beat. Log servers drop slots only after the members' fsyncs, so a
+// nextWrite returns the acceptor's next write, if one is due. Dropped votes are deleted at a beat,
+// or together with other writes. Log servers drop slots only after the members' fsyncs, so a
 // member with log servers syncs at a beat.
 func (d *driver) nextWrite(beat bool) *leader.Write {
 	a := &d.acceptor

@@ -123,8 +123,12 @@ func openStorage(store *consensus.Store, area consensus.Epoch, seg consensus.Seg
 
 // begin returns the action that stores a batch. Only one write may be in progress.
 func (s *storage) begin(b *batch) *leader.Write {
-	w := s.NewWrite(func(to *consensus.EngineBatch) error {
-		return errors.Join(s.sweep(to), s.store(to, b.votes), to.Set([]byte{keyHead}, encode(nil, &s.next)))
+	lazy := b.asked() && s.head.votes < lazyVotes && s.head.bytes < lazyBytes
+	w := s.NewWrite(func(to *consensus.EngineBatch) (err error) {
+		if !lazy {
+			err = s.sweep(to)
+		}
+		return errors.Join(err, s.store(to, b.votes), to.Set([]byte{keyHead}, encode(nil, &s.next)))
 	})
 	w.Sync = b.sync
 	for _, v := range b.votes {
@@ -141,8 +145,13 @@ func (s *storage) written() { s.head = s.next }
 // unswept reports whether votes up to a dropped slot may still be stored.
 func (s *storage) unswept(dropped uint64) bool { return s.head.votes > 0 && s.head.swept < dropped }
 
-// maxSweepBytes bounds the votes that one write deletes.
-const maxSweepBytes = 16 << 20
+// A sweep reads the store. So a write that requests wait for sweeps only if many votes or bytes have
+// piled up.
+const (
+	lazyVotes     = 64
+	lazyBytes     = 4 << 20
+	maxSweepBytes = 16 << 20 // of the votes that one write deletes
+)
 
 // sweep deletes votes for dropped slots.
 func (s *storage) sweep(to *consensus.EngineBatch) error {
