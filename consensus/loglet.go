@@ -67,7 +67,10 @@ type LogletStatus struct {
 	Leader uint64 // id of the member that does, as far as this node knows; 0: unknown, or this node has no members
 	// Awaits is the first LSN that this node still receives from the engine, if its State is
 	// StateTrimmed: a snapshot to go on from must end before it. 0: any later snapshot will do.
-	Awaits  LSN
+	Awaits LSN
+	// Keep is the first LSN whose payload this node must not drop, because too few members have it
+	// yet. 0: any payload may go. Other nodes are not told.
+	Keep    LSN
 	Members []MemberStatus // in the order of Spec.Nodes; empty if this node orders alone, or observes
 
 	// Texts for people.

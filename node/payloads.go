@@ -45,7 +45,11 @@ func (n *Node) boundPayloads(ctx context.Context, name string) error {
 			n.snapshots.Discard(old)
 		}
 	}
-	if point := p.point(min(n.snapshots.Oldest(name), r.player.Durable())); point > p.gone {
+	covered := min(n.snapshots.Oldest(name), r.player.Durable())
+	if keep := n.log.Status().Loglet.Keep; keep != 0 {
+		covered = min(covered, keep-1)
+	}
+	if point := p.point(covered); point > p.gone {
 		if err := n.log.DropPayloads(ctx, name, point); err != nil {
 			return err
 		}

@@ -93,3 +93,20 @@ func TestWithdraw(t *testing.T) {
 	require.Len(t, leader.forwarded, 1)
 	require.Equal(t, late.Record.ID, leader.forwarded[0].ID)
 }
+
+// TestProposedAgainAfterFetch: a leader proposes a repeated record once, unless it has fetched entries
+// meanwhile, and so may have missed the verdict.
+func TestProposedAgainAfterFetch(t *testing.T) {
+	n, groups := newNode(1, Options{}), 0
+	n.Follow(1)
+	offer := func() {
+		n.takeForwarded(n.Peer(2), record(1))
+		n.Hand(func([]byte) bool { groups++; return true })
+	}
+	offer()
+	offer()
+	require.Equal(t, 1, groups)
+	n.Fetched()
+	offer()
+	require.Equal(t, 2, groups)
+}

@@ -32,6 +32,7 @@ type Status struct {
 	// snapshot, which must end before Awaits, unless that is 0.
 	Missing error
 	Awaits  consensus.LSN
+	Keep    consensus.LSN          // as in consensus.LogletStatus
 	Stored  consensus.ServerStatus // on a log server
 }
 

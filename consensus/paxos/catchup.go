@@ -33,6 +33,9 @@ type catchUp struct {
 	fetched   *entries // waits to be applied
 	trimmed   []int    // places of the members that no longer have the next entries
 	unindexed int      // bytes applied since the last mark
+
+	keep    consensus.LSN // consensus.LogletStatus.Keep
+	pending mark          // keep moves there once its slot is stable
 }
 
 func (c *catchUp) advanced() { c.adrift, c.stalled, c.trimmed = false, 0, nil }
@@ -43,6 +46,23 @@ func (c *catchUp) status() (installing bool, missing error) {
 		return true, fmt.Errorf("the next entries are missing here, and other members have dropped them: %w", consensus.ErrTrimmed)
 	}
 	return c.adrift, nil
+}
+
+// keepFrom returns the first LSN whose payload a member must keep, until it hears of stable slots.
+// Entries without payloads must not replace the last whole copies on the log servers (invariant 7).
+// If the members are too few for that, the servers never drop a slot.
+func keepFrom(seg consensus.Segment) consensus.LSN {
+	if len(seg.Spec.Servers) > 0 && seg.Spec.Redundant(func(place int) bool { return !seg.Spec.IsServer(place) }) {
+		return seg.Base
+	}
+	return 0
+}
+
+// noteStable lets the payloads of stable slots go, one heartbeat late.
+func (d *driver) noteStable(slot uint64) {
+	if c := &d.catchUp; c.keep != 0 && slot >= c.pending.slot && !c.adrift {
+		c.keep, c.pending = max(c.keep, c.pending.next), markOf(d.position)
+	}
 }
 
 // isAhead reports whether a peer is a member that is up, and has applied more than this one.

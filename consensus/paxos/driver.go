@@ -46,7 +46,7 @@ func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.O
 		return nil, err
 	}
 	d.advance(replica.Position(), nil)
-	d.catchUp.unindexed = indexBytes
+	d.catchUp.unindexed, d.catchUp.keep = indexBytes, keepFrom(seg)
 	if d.catchUp.adrift, err = adrift(d.disk.EngineArea, d.position); err == nil {
 		err = leader.Forget(store, seg, storageVersion)
 	}
@@ -181,6 +181,9 @@ func (d *driver) dispatch(from int, m message) error {
 		d.takeTrimmed(from)
 	case *tail:
 		d.node.Confirm(m.id, m.chosen)
+	case *heartbeat:
+		d.receive(from, m)
+		d.noteStable(m.stable)
 	case *accept:
 		if from != d.self && d.acceptor.pending.bytes > d.opts.MaxUncommittedBytes {
 			return nil // the disk is too slow; the leader sends it again, or to another acceptor
@@ -300,6 +303,7 @@ func (d *driver) Status() *leader.Status {
 	s := d.node.Status(d.lag(), d.hangs(1))
 	s.Term, s.Committed, s.Elections = d.acceptor.promised.round, max(d.learner.chosen, d.position.Applied), d.election.campaigns
 	s.Installing, s.Missing = d.catchUp.status()
+	s.Keep = d.catchUp.keep
 	s.Stored = consensus.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
 	switch {
 	case d.election.leader == d.self:

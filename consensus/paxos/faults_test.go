@@ -128,6 +128,8 @@ func TestWitness(t *testing.T) {
 				}
 			})
 			require.Less(c, got[3], n*size/100)
+			time.Sleep(time.Second)
+			require.Equal(c, c.last(2).LSN+1, c.nodes[2].loglet.Status().Keep)
 			require.Equal(c, consensus.ServerStatus{Leader: c.leaderAt(1)}, c.nodes[3].server.Status())
 		}
 		quiet()
@@ -136,6 +138,7 @@ func TestWitness(t *testing.T) {
 			require.Less(c, c.append(3-id, n, size), time.Second)
 			time.Sleep(time.Second)
 			stored := c.nodes[3].server.Status()
+			require.LessOrEqual(c, c.nodes[3-id].loglet.Status().Keep, c.last(3-id).LSN+1-n, "the other member still needs the payloads")
 			require.GreaterOrEqual(c, stored.Slots, uint64(n))
 			require.Greater(c, stored.Bytes, uint64(n*size))
 			c.crash(3)

@@ -5,8 +5,10 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -179,4 +181,24 @@ func TestStrangersAreRefused(t *testing.T) {
 	require.NotContains(t, status, "further")
 	require.Positive(t, n.metric(n.Servers[0], "peer_refused_total"))
 	n.write(0, 20, 1000)
+}
+
+// TestPayloadsWaitForTheAbsentMember: a member keeps the payloads that the other one lacks, beyond its
+// limit. Otherwise the log server would drop its copies for entries without payloads.
+func TestPayloadsWaitForTheAbsentMember(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Setenv("LEDGERD_APPS_RETAIN_BYTES", "1MiB")
+	n := newNetwork(t, 2, 1).run()
+	n.write(0, 1, 10)
+	n.nodes[1].Kill()
+	for range 5 { // the node looks at its payloads once a second
+		n.write(0, 100, 10_000)
+		time.Sleep(1200 * time.Millisecond)
+	}
+	require.NotRegexp(t, `payloads dropped.* to=\d{3}`, n.nodes[0].Stderr())
+	n.startNode(1)
+	n.await(n.Servers[0], slots, 0)
+	testenv.Eventually(t, "the payloads go", func() bool { return regexp.MustCompile(`payloads dropped.* to=\d{3}`).MatchString(n.nodes[0].Stderr()) })
+	n.loseDisk(0)
+	n.verify(1)
 }
