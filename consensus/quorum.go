@@ -93,6 +93,20 @@ func (s Spec) Redundant(holds func(place int) bool) bool {
 	return copies >= s.Copies() && len(zones) >= s.Quorums.Zones
 }
 
+// MembersSuffice reports whether the members can store a write often enough without the log servers.
+// If not, the servers have the further copies of the log, and never drop a slot.
+func (s Spec) MembersSuffice() bool {
+	return s.Redundant(func(place int) bool { return !s.IsServer(place) })
+}
+
+// NeedsBackup reports whether the entries before a segment with this spec have fewer copies than its
+// own entries will. last is the spec before it. Log servers never get earlier entries, and the slots
+// of a removed server are not copied.
+func (s Spec) NeedsBackup(last Spec) bool {
+	gone := func(server Member) bool { return s.Place(server.NodeKey) < 0 }
+	return len(s.Servers) > 0 && !s.MembersSuffice() && (last.MembersSuffice() || slices.ContainsFunc(last.Servers, gone))
+}
+
 // MayOrder reports whether the nodes of a set can order, whatever has happened before: they have a
 // member to lead, may elect it, and may write. The other members must be too few to hold the only
 // copies of entries that the log servers have dropped.

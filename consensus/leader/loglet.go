@@ -152,7 +152,7 @@ func (l *Loglet) Status() consensus.LogletStatus {
 	l.inbox.Unlock()
 	s := l.replica.Status(l.seg.Spec.Engine, stopped)
 	s.Leads, s.Leader, s.Members, s.Detail = d.Role == RoleLeader, d.Leader, d.members(), d.detail()
-	if s.Keep = d.Keep; d.Missing != nil {
+	if s.Keep, s.Warning = d.Keep, d.Warning; d.Missing != nil {
 		s.Problem = d.Missing.Error()
 	}
 	switch {

@@ -33,6 +33,7 @@ type Status struct {
 	Missing error
 	Awaits  consensus.LSN
 	Keep    consensus.LSN          // as in consensus.LogletStatus
+	Warning string                 // likewise
 	Stored  consensus.ServerStatus // on a log server
 }
 

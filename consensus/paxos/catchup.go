@@ -52,7 +52,7 @@ func (c *catchUp) status() (installing bool, missing error) {
 // Entries without payloads must not replace the last whole copies on the log servers (invariant 7).
 // If the members are too few for that, the servers never drop a slot.
 func keepFrom(seg consensus.Segment) consensus.LSN {
-	if len(seg.Spec.Servers) > 0 && seg.Spec.Redundant(func(place int) bool { return !seg.Spec.IsServer(place) }) {
+	if len(seg.Spec.Servers) > 0 && seg.Spec.MembersSuffice() {
 		return seg.Base
 	}
 	return 0

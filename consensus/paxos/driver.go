@@ -31,6 +31,7 @@ type driver struct {
 	lead     lead // valid while there is a proposer
 	catchUp  catchUp
 
+	warning string // for the status
 	started bool
 	failed  error
 }
@@ -45,6 +46,7 @@ func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.O
 	if err != nil {
 		return nil, err
 	}
+	d.warning = backupWarning(store.Segments())
 	d.advance(replica.Position(), nil)
 	d.catchUp.unindexed, d.catchUp.keep = indexBytes, keepFrom(seg)
 	if d.catchUp.adrift, err = adrift(d.disk.EngineArea, d.position); err == nil {
@@ -303,7 +305,7 @@ func (d *driver) Status() *leader.Status {
 	s := d.node.Status(d.lag(), d.hangs(1))
 	s.Term, s.Committed, s.Elections = d.acceptor.promised.round, max(d.learner.chosen, d.position.Applied), d.election.campaigns
 	s.Installing, s.Missing = d.catchUp.status()
-	s.Keep = d.catchUp.keep
+	s.Keep, s.Warning = d.catchUp.keep, d.warning
 	s.Stored = consensus.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
 	switch {
 	case d.election.leader == d.self:

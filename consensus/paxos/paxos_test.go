@@ -150,6 +150,34 @@ func TestLogletLossy(t *testing.T) {
 	}
 }
 
+// TestBackupWarning: a lone member is told of the last change after which its servers lack entries.
+func TestBackupWarning(t *testing.T) {
+	lone := func(servers ...byte) consensus.Spec {
+		spec := shape{members: 1, servers: len(servers), params: "copies=2"}.spec(t)
+		for i, key := range servers {
+			spec.Servers[i].NodeKey = []byte{key}
+		}
+		return spec
+	}
+	three := shape{members: 3}.spec(t)
+	for name, c := range map[string]struct {
+		specs []consensus.Spec
+		want  string
+	}{
+		"from the beginning":   {[]consensus.Spec{lone(1, 2)}, "^$"},
+		"a server is added":    {[]consensus.Spec{lone(1, 2), lone(1, 2, 3)}, "^$"},
+		"a server is replaced": {[]consensus.Spec{lone(1, 2), lone(1, 3), lone(1, 3, 4)}, "before lsn 100 "},
+		"members leave":        {[]consensus.Spec{lone(1), three, lone(1, 2)}, "before lsn 200 "},
+		"members join":         {[]consensus.Spec{lone(1, 2), lone(1, 3), three}, "^$"},
+	} {
+		var chain []consensus.Segment
+		for i, spec := range c.specs {
+			chain = append(chain, consensus.Segment{Base: consensus.LSN(100 * i), Spec: spec})
+		}
+		require.Regexp(t, c.want, backupWarning(chain), name)
+	}
+}
+
 func TestParameters(t *testing.T) {
 	for s, want := range map[shape]any{
 		{members: 3}:             consensus.Quorums{Copies: 2},

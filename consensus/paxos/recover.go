@@ -210,3 +210,15 @@ func storedItems(v vote) ([]consensus.Item, error) {
 	}
 	return items, nil
 }
+
+// backupWarning says which entries a recovery cannot get from the log servers, if the members are too
+// few to keep them safe; otherwise "".
+func backupWarning(chain []consensus.Segment) string {
+	for i := len(chain) - 1; i > 0 && !chain[i].Spec.MembersSuffice(); i-- {
+		if chain[i].Spec.NeedsBackup(chain[i-1].Spec) {
+			return fmt.Sprintf("the entries before lsn %d may have fewer than %d copies, because log servers get no earlier entries; keep a backup from after that lsn",
+				chain[i].Base, chain[i].Spec.Copies())
+		}
+	}
+	return ""
+}

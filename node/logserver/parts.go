@@ -104,14 +104,9 @@ func (s *Server) release(ctx context.Context) error {
 	return nil
 }
 
-// membersSuffice reports whether the members of a segment can store a write without its servers.
-func membersSuffice(spec consensus.Spec) bool {
-	return spec.Redundant(func(place int) bool { return !spec.IsServer(place) })
-}
-
 // membersHold reports whether enough members of the last segment have synced the log before it.
 func (s *Server) membersHold(ctx context.Context, last consensus.Segment) bool {
-	if !membersSuffice(last.Spec) {
+	if !last.Spec.MembersSuffice() {
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)

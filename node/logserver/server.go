@@ -316,7 +316,7 @@ func (s *Server) notice() string {
 		return fmt.Sprintf("%s is not a log server of epoch %d; `ledgerd log reconfigure --add-server` with the line in %s adds it", name, last.Epoch, s.opts.Home.Card())
 	case !needed:
 		return name + " was removed from the network, and may be turned off"
-	case membersSuffice(last.Spec):
+	case last.Spec.MembersSuffice():
 		return name + " was removed from the network; keep it running until enough members hold its slots"
 	}
 	return name + " was removed from the network, but the members are too few to replace its copies of earlier entries; back up a member before you turn it off"

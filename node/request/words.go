@@ -99,6 +99,9 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
 	lines = append(lines, compareNodes(catalog, "log server ", last.Servers, next.Servers)...)
 	lines = append(lines, compareTerms(catalog.Terms(last), catalog.Terms(next))...)
+	if next.NeedsBackup(last) {
+		lines = append(lines, Line{"backup", "make one afterwards: the log servers get no copies of earlier entries, and the members are too few to keep them safe"})
+	}
 	lines = append(lines, compareAdmins(last, next)...)
 	lines = append(lines, compareKeys("ban", "ban lifted", last.Banned, next.Banned)...)
 	lines = append(lines, compareApps(last, next)...)
