@@ -247,7 +247,7 @@ func (n *Node) carries(key publicKey) (ended func()) {
 
 // Reach returns the connections to the nodes of an epoch that this node has joined or meshed, in the
 // order of Spec.Nodes. A node is reached if frames can pass both ways, at its address in that epoch,
-// directly or through a relay.
+// directly or through a relay. Only the epoch's own nodes count as relays, because others may leave.
 func (n *Node) Reach(seg consensus.Segment) []consensus.Link {
 	nodes := seg.Spec.Nodes()
 	all := make([]consensus.Link, len(nodes))
@@ -264,6 +264,8 @@ func (n *Node) Reach(seg consensus.Segment) []consensus.Link {
 			all[i].Err = "log servers do not connect to each other"
 		case !ok || l == nil:
 			all[i].Err = "it was not dialled"
+		case l.needsRelayOutside(n.meshOf(seg.Identity)):
+			all[i].Err = "the link is cut, and no node of that epoch can relay it"
 		default:
 			s := l.status()
 			all[i].Up = s.Connected && n.mu.carriers[key] > 0

@@ -139,16 +139,28 @@ func (l *link) relays() (relays []*link) {
 		return nil
 	}
 	for _, m := range l.node.meshes() {
-		if !slices.Contains(m.relays, l) {
-			continue
-		}
-		for _, r := range m.relays {
-			if own, theirs := r.routes(); isDirect(own) && isDirect(routeTo(theirs, l.key)) {
-				relays = append(relays, r)
-			}
+		relays = append(relays, l.relaysIn(m)...)
+	}
+	return relays
+}
+
+// relaysIn returns the relays for a link among the nodes of one mesh.
+func (l *link) relaysIn(m *mesh) (relays []*link) {
+	if m == nil || !slices.Contains(m.relays, l) {
+		return nil
+	}
+	for _, r := range m.relays {
+		if own, theirs := r.routes(); isDirect(own) && isDirect(routeTo(theirs, l.key)) {
+			relays = append(relays, r)
 		}
 	}
 	return relays
+}
+
+// needsRelayOutside reports whether a link goes through a relay, and a mesh has none for it.
+func (l *link) needsRelayOutside(m *mesh) bool {
+	own, _ := l.routes()
+	return own.GetRelay() != nil && len(l.relaysIn(m)) == 0
 }
 
 // refusal reports whether a connection has ended with the peer's own error, or with its TLS alert.

@@ -161,6 +161,22 @@ func TestNextRelayTakesOver(t *testing.T) {
 	w.reports(1, [3]uint64{1, 2, 4}, [3]uint64{2, 1, 4}, [3]uint64{2, 3, 4}, [3]uint64{3, 2, 4})
 }
 
+// TestLeavingRelayDoesNotCount: the nodes of the next epoch do not reach each other through a node that
+// the epoch lacks.
+func TestLeavingRelayDoesNotCount(t *testing.T) {
+	w := newWired(t, 3, time.Hour)
+	w.joinAll()
+	w.cut(1, 2, dropBoth, dropBoth)
+	w.reports(1, [3]uint64{1, 2, 3}, [3]uint64{2, 1, 3})
+	next := w.seg
+	next.Identity[0]++
+	next.Spec.Members = next.Spec.Members[:2]
+	require.NoError(t, w.nodes[1].Mesh(next))
+	testenv.Eventually(t, "the relayed node is reached", func() bool { return w.nodes[1].Reach(w.seg)[1].Up })
+	require.Equal(t, "the link is cut, and no node of that epoch can relay it", w.nodes[1].Reach(next)[1].Err)
+	require.False(t, w.nodes[1].Reach(next)[1].Up)
+}
+
 func TestRelayIsOneHop(t *testing.T) {
 	w := newWired(t, 4, time.Hour)
 	w.joinAll()
