@@ -32,6 +32,7 @@ type catchUp struct {
 	turn      int      // selects the member to ask
 	fetched   *entries // waits to be applied
 	trimmed   []int    // places of the members that no longer have the next entries
+	skipped   uint64   // the highest slot that a proposer of this member has skipped
 	unindexed int      // bytes applied since the last mark
 
 	keep    consensus.LSN // consensus.LogletStatus.Keep
@@ -40,12 +41,17 @@ type catchUp struct {
 
 func (c *catchUp) advanced() { c.adrift, c.stalled, c.trimmed = false, 0, nil }
 
-// status returns leader.Status.Installing and Missing.
-func (c *catchUp) status() (installing bool, missing error) {
-	if len(c.trimmed) > 0 {
-		return true, fmt.Errorf("the next entries are missing here, and other members have dropped them: %w", consensus.ErrTrimmed)
+// missing returns why this member does not get the entries that it lacks, or nil.
+func (d *driver) missing() error {
+	switch c := &d.catchUp; {
+	case len(c.trimmed) > 0:
+		return fmt.Errorf("the next entries are missing here, and other members have dropped them: %w", consensus.ErrTrimmed)
+	case d.position.Applied < c.skipped && !slices.ContainsFunc(d.node.Peers, d.isAhead):
+		return fmt.Errorf("only members that are down have the entries from lsn %d on; start one of them", d.position.Next)
+	case c.adrift:
+		return errors.New("this member has continued from a snapshot, and needs another member to tell it the slot")
 	}
-	return c.adrift, nil
+	return nil
 }
 
 // keepFrom returns the first LSN whose payload a member must keep, until it hears of stable slots.

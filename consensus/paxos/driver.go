@@ -304,7 +304,7 @@ func (d *driver) lag() uint64 {
 func (d *driver) Status() *leader.Status {
 	s := d.node.Status(d.lag(), d.hangs(1))
 	s.Term, s.Committed, s.Elections = d.acceptor.promised.round, max(d.learner.chosen, d.position.Applied), d.election.campaigns
-	s.Installing, s.Missing = d.catchUp.status()
+	s.Installing, s.Missing = d.catchUp.adrift || len(d.catchUp.trimmed) > 0, d.missing()
 	s.Keep, s.Warning = d.catchUp.keep, d.warning
 	s.Stored = consensus.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
 	switch {

@@ -127,7 +127,7 @@ func (d *driver) due() bool {
 	if d.proposer != nil || e.quiet < timeout && e.fitter < 2*timeout {
 		return false
 	}
-	if _, missing := d.catchUp.status(); d.hangs(1) || d.catchUp.adrift || missing != nil {
+	if d.hangs(1) || d.catchUp.adrift || len(d.catchUp.trimmed) > 0 {
 		return false
 	}
 	turn := d.rank() * d.opts.HeartbeatTicks

@@ -183,10 +183,33 @@ func TestSkippedSlotsAreLost(t *testing.T) {
 		c.net.Split([]uint64{3}, []uint64{1, 2})
 		c.start(2, 1)
 		time.Sleep(300 * time.Millisecond)
-		require.EqualValues(c, 2, c.leaderAt(2))
+		require.Equal(c, "candidate", c.nodes[2].loglet.DriverStatus().Role)
 		c.crash(1)
 		c.net.Mend()
 		require.Less(c, c.append(2, 1, 10), 3*time.Second)
+	})
+}
+
+// TestEntriesOnlyOnAbsentMembers: a member that the log servers elect does not claim to order while
+// it lacks entries that they have dropped.
+func TestEntriesOnlyOnAbsentMembers(t *testing.T) {
+	inCluster(t, shape{members: 3, servers: 3, params: "acceptors=servers"}, func(c *cluster) {
+		c.stop(3)
+		c.append(1, 10, 10)
+		time.Sleep(time.Second)
+		c.crash(1, 2)
+		c.start(3)
+		time.Sleep(time.Second)
+		for range 100 {
+			time.Sleep(50 * time.Millisecond)
+			s := c.nodes[3].loglet.Status()
+			require.Equal(c, consensus.StateElecting, s.State)
+			require.Contains(c, s.Problem, "only members that are down have the entries")
+			require.Zero(c, c.nodes[4].server.Status().Leader)
+		}
+		c.start(2)
+		require.Less(c, c.append(3, 1, 10), 2*time.Second)
+		require.Empty(c, c.nodes[3].loglet.Status().Problem)
 	})
 }
 

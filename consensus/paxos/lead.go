@@ -11,7 +11,7 @@ import "ledgerd/consensus"
 // A lead has the timers of a proposer. A tick in it is stored plus one, so that 0 stands for never.
 type lead struct {
 	begun      uint64 // tick of the campaign
-	progressed uint64 // tick at which a slot was last repaired or applied
+	progressed uint64 // tick at which a slot was last proposed again, or applied
 	working    bool   // as in the last heartbeat
 	serversAt  uint64 // tick of the last heartbeat to the log servers
 	links      []link // by place
@@ -63,9 +63,12 @@ func (d *driver) runLead(beat, greeted bool) {
 		return
 	}
 	for d.hasRoom() && d.repair() {
-		d.lead.progressed = d.node.Ticks + 1
+		if len(d.proposer.proposals) > 0 { // a skip brings no entries
+			d.lead.progressed = d.node.Ticks + 1
+		}
 		d.transmit()
 	}
+	d.catchUp.skipped = max(d.catchUp.skipped, d.proposer.dropped)
 	d.askForPages(greeted)
 	d.retransmit()
 	// A repair stands still if acceptors have gone, or the member that had reported slots as dropped.
@@ -87,7 +90,7 @@ func (d *driver) repairing() bool {
 // working reports whether this proposer can order, or is getting there. A leader that does not work
 // keeps its ballot: with small copysets, the acceptors that return may write long before they may elect.
 func (d *driver) working() bool {
-	if d.hangs(2) || !d.proposer.repaired && !d.within(d.lead.progressed, d.opts.ElectionTicks) {
+	if d.hangs(2) || d.repairing() && !d.within(d.lead.progressed, d.opts.ElectionTicks) {
 		return false
 	}
 	return d.spec.MayWrite(d.proposer.those(func(place int, _ follower) bool { return d.present(place) }))
