@@ -89,14 +89,15 @@ func TestLongHistory(t *testing.T) {
 	n.awaitMemory("the events are released", unused)
 }
 
-// rawCalls begins some calls on a new connection, and sends the same bytes for each. It reads nothing.
-func (n *testNode) rawCalls(method string, calls int, message []byte) {
+// rawCalls begins some calls on a new connection, and sends the same bytes for each. It returns
+// at the server's first frame of some type, and never opens its windows.
+func (n *testNode) rawCalls(method string, calls int, message []byte, until http2.FrameType) {
 	conn, err := net.Dial("tcp", n.port.Addr().String())
 	require.NoError(n.t, err)
 	n.t.Cleanup(func() { conn.Close() })
 	_, err = io.WriteString(conn, http2.ClientPreface)
 	require.NoError(n.t, err)
-	frames := http2.NewFramer(conn, nil)
+	frames := http2.NewFramer(conn, conn)
 	require.NoError(n.t, frames.WriteSettings())
 	for i := range calls {
 		var block bytes.Buffer
@@ -110,6 +111,14 @@ func (n *testNode) rawCalls(method string, calls int, message []byte) {
 			require.NoError(n.t, frames.WriteData(stream, len(message) < 100, part))
 		}
 	}
+	require.NoError(n.t, frames.WritePing(false, [8]byte{}))
+	for {
+		frame, err := frames.ReadFrame()
+		require.NoError(n.t, err)
+		if frame.Header().Type == until {
+			return
+		}
+	}
 }
 
 // TestSlowClients: incomplete requests and unread answers count, and make way for other clients.
@@ -117,14 +126,14 @@ func TestSlowClients(t *testing.T) {
 	n, c := startFilled(t, 60_000)
 	for i, stall := range []func(){
 		func() {
-			n.rawCalls(etcdserverpb.KV_Put_FullMethodName, 50, append([]byte{0, 0, 0x10, 0, 0}, make([]byte, 200_000)...))
+			n.rawCalls(etcdserverpb.KV_Put_FullMethodName, 50, append([]byte{0, 0, 0x10, 0, 0}, make([]byte, 200_000)...), http2.FramePing)
 		},
 		func() {
-			n.rawCalls(etcdserverpb.KV_Range_FullMethodName, 1, []byte{0, 0, 0, 0, 6, 0x0a, 1, 'k', 0x12, 1, 'l'})
+			n.rawCalls(etcdserverpb.KV_Range_FullMethodName, 1, []byte{0, 0, 0, 0, 6, 0x0a, 1, 'k', 0x12, 1, 'l'}, http2.FrameData)
 		},
 	} {
 		n.awaitMemory("nothing is reserved", unused)
-		stall()
+		stall() // a client that still reserves would be refused instead of evicted
 		n.awaitMemory("the slow client holds memory", func(s view.MemoryStats) bool { return s.Used > 9<<20 })
 		testenv.Retry(t, "another client reads", func() error { return second(c.Get(t.Context(), "k", clientv3.WithPrefix())) })
 		n.awaitMemory("the slow client is evicted", func(s view.MemoryStats) bool { return s.Evicted > int64(i) })
