@@ -163,12 +163,17 @@ func (l *Loglet) Status() consensus.LogletStatus {
 		s.State, s.Awaits = consensus.StateTrimmed, d.Awaits
 	case d.Installing:
 		s.State = StateInstalling
+	case d.Recovering:
+		s.State = StateRecovering
 	}
 	return s
 }
 
-// StateInstalling: this node fetches entries from the logs of other members.
-const StateInstalling = "installing"
+// The states of a loglet besides those of package consensus.
+const (
+	StateInstalling = "installing" // this node fetches entries from the logs of other members
+	StateRecovering = "recovering" // this node leads, and first decides the slots of earlier leaders
+)
 
 // Close implements consensus.Loglet.
 func (l *Loglet) Close() error {

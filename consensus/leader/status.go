@@ -27,6 +27,7 @@ type Status struct {
 	Term       uint64 // Raft's term, or the round of Paxos' ballot
 	Committed  uint64 // position
 	Elections  uint64 // in which this node has stood, since the start
+	Recovering bool   // this node leads, and has been deciding the slots of earlier leaders for long
 	Installing bool   // this node gets entries from the other members' logs
 	// Missing says why it gets none at present, or is nil. consensus.ErrTrimmed: the node needs a
 	// snapshot, which must end before Awaits, unless that is 0.

@@ -309,7 +309,7 @@ func (d *driver) Status() *leader.Status {
 	s.Stored = consensus.ServerStatus{Leader: s.Leader, Slots: d.disk.head.votes, Bytes: d.disk.head.bytes}
 	switch {
 	case d.election.leader == d.self:
-		s.Role = leader.RoleLeader
+		s.Role, s.Recovering = leader.RoleLeader, d.recovering()
 		for place, p := range d.peers[:len(d.spec.Members)] {
 			if p != nil {
 				s.Nodes[place].Behind = s.Committed - min(s.Committed, p.Applied)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 	"ledgerd/consensus/logtest"
 	"ledgerd/test/testenv"
 )
@@ -166,6 +167,21 @@ func TestOnlyTheServerKnows(t *testing.T) {
 			c.append(2, 1, 10)
 		})
 	}
+}
+
+// TestLongRecovery: a leader that reads many slots from the server does not claim to order meanwhile.
+func TestLongRecovery(t *testing.T) {
+	inCluster(t, witness, func(c *cluster) {
+		c.crash(2)
+		c.append(1, 30, 100<<10)
+		c.crash(1)
+		c.net.Set(logtest.Faults{Min: 150 * time.Millisecond})
+		c.start(2)
+		for _, state := range []string{leader.StateRecovering, consensus.StateOrdering} {
+			require.Eventually(c, func() bool { return c.nodes[2].loglet.Status().State == state }, time.Minute, 10*time.Millisecond, state)
+		}
+		require.Less(c, c.append(2, 1, 10), time.Second)
+	})
 }
 
 // TestSkippedSlotsAreLost: a new leader has skipped the slots that another member had applied. That

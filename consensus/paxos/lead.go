@@ -87,6 +87,12 @@ func (d *driver) repairing() bool {
 	return !d.proposer.repaired || d.position.Applied < d.proposer.dropped
 }
 
+// recovering reports whether this member has been applying the slots of earlier ballots for more than
+// an election timeout. Appends wait until it is done.
+func (d *driver) recovering() bool {
+	return d.proposer != nil && !d.within(d.lead.begun, d.opts.ElectionTicks) && (d.repairing() || d.position.Applied < d.proposer.last)
+}
+
 // working reports whether this proposer can order, or is getting there. A leader that does not work
 // keeps its ballot: with small copysets, the acceptors that return may write long before they may elect.
 func (d *driver) working() bool {
