@@ -264,8 +264,8 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 	over := last.Spec.SetOf(func(m consensus.Member) bool {
 		return slices.ContainsFunc(members, func(s logapi.MemberStatus) bool { return s.InSegment && s.ID == m.ID && s.Epoch >= last.Epoch })
 	})
-	for i := range members {
-		members[i].MayStop = !members[i].InSegment && last.Spec.HoldsHistory(over)
+	for i, m := range members {
+		members[i].MayStop = !m.InSegment && last.Spec.HoldsHistory(over) && (!m.Server || last.Spec.MembersSuffice())
 	}
 	return members
 }

@@ -234,16 +234,24 @@ func TestMembers(t *testing.T) {
 		{Epoch: 1, Spec: consensus.Spec{Members: []consensus.Member{member(1), member(2), member(3)}}},
 		{Epoch: 2, Spec: consensus.Spec{Members: []consensus.Member{member(3), member(4), member(5), renamed}}},
 	}
+	withServers := func(copies int) []consensus.Segment { // server 4 leaves
+		spec := func(servers ...consensus.Member) consensus.Spec {
+			return consensus.Spec{Members: []consensus.Member{member(3)}, Servers: servers, Quorums: consensus.Quorums{Copies: copies}}
+		}
+		return []consensus.Segment{{Epoch: 1, Spec: spec(member(4), member(5))}, {Epoch: 2, Spec: spec(member(5))}}
+	}
 	const in, out, mayGo = "in", "out", "may go"
 	for name, tc := range map[string]struct {
 		segments []consensus.Segment
 		answers  virtual.Peers
 		want     string
 	}{
-		"a quorum is over":     {segments, answers{4: 2, 5: 2, 1: 1}, "[3:2 in][4:2 in][5:2 in][6:0 in][1:1 may go]"},
-		"no quorum is over":    {segments, answers{4: 2, 5: 1, 1: 2}, "[3:2 in][4:2 in][5:1 in][6:0 in][1:2 out]"},
-		"nobody answers":       {segments, answers{}, "[3:2 in][4:0 in][5:0 in][6:0 in][1:0 out]"},
-		"a node without peers": {segments, nil, "[3:2 in][4:0 in][5:0 in][6:0 in][1:0 out]"},
+		"a quorum is over":               {segments, answers{4: 2, 5: 2, 1: 1}, "[3:2 in][4:2 in][5:2 in][6:0 in][1:1 may go]"},
+		"no quorum is over":              {segments, answers{4: 2, 5: 1, 1: 2}, "[3:2 in][4:2 in][5:1 in][6:0 in][1:2 out]"},
+		"nobody answers":                 {segments, answers{}, "[3:2 in][4:0 in][5:0 in][6:0 in][1:0 out]"},
+		"a node without peers":           {segments, nil, "[3:2 in][4:0 in][5:0 in][6:0 in][1:0 out]"},
+		"a member is enough":             {withServers(1), answers{5: 2}, "[3:2 in][5:2 in][4:0 may go]"},
+		"a server has the second copies": {withServers(2), answers{5: 2}, "[3:2 in][5:2 in][4:0 out]"},
 		"a node by itself": {[]consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: []consensus.Member{{ID: 1}}}}}, nil,
 			"[1:1 in]"},
 		"no members": {[]consensus.Segment{{Epoch: 1}}, nil, ""},

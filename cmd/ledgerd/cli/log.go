@@ -304,7 +304,9 @@ alone with the local engine may have no members.
   orders             the node is a member of the last segment
   log server         the node is a log server of the last segment
   may be turned off  a former member or log server; enough current members have all earlier entries
-  still needed       a former member or log server; the current members lack entries or do not answer
+  still needed       a former member or log server; the current members lack entries or do not answer.
+                     A former log server stays so if the members are fewer than a write has copies: back up a member
+                     before you turn it off
   banned             the node may not connect to the others; includes nodes that never were members
 
 EPOCH is the last epoch that the node knows. "-" means that it does not answer.`,
