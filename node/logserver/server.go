@@ -313,7 +313,11 @@ func (s *Server) notice() string {
 	case s.serves(last):
 		return fmt.Sprintf("%s has removed its votes of epoch %d, and serves again from the next reconfiguration on", name, last.Epoch)
 	case !slices.ContainsFunc(st.segments, s.serves):
-		return fmt.Sprintf("%s is not a log server of epoch %d; `ledgerd log reconfigure --add-server` with the line in %s adds it", name, last.Epoch, s.opts.Home.Card())
+		flag := "--add-server"
+		if slices.ContainsFunc(last.Spec.Servers, func(m consensus.Member) bool { return m.Name == name }) {
+			flag = "--replace" // the name is taken by the key of its former disk
+		}
+		return fmt.Sprintf("%s is not a log server of epoch %d; `ledgerd log reconfigure %s` with the line in %s adds it", name, last.Epoch, flag, s.opts.Home.Card())
 	case !needed:
 		return name + " was removed from the network, and may be turned off"
 	case last.Spec.MembersSuffice():

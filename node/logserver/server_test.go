@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"fmt"
 	"log/slog"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -103,6 +104,9 @@ func TestPrepareChecksTheRequest(t *testing.T) {
 			require.ErrorIs(t, err, consensus.ErrInvalid, want)
 			require.ErrorContains(t, err, want)
 		}
+		without.Spec.Members = slices.Concat(first.Spec.Members, first.Spec.Servers)
+		_, err := service{s}.Prepare(t.Context(), asking(without, 0, admin))
+		require.ErrorIs(t, err, consensus.ErrUnfit, "a server cannot be a member")
 		require.Len(t, s.now().parts, 1)
 	})
 }

@@ -84,6 +84,9 @@ const learnTimeout = 5 * time.Second
 
 func (s service) prepare(ctx context.Context, p consensus.Prepare) error {
 	q, next := p.Request, p.Request.Segment()
+	if _, member := next.Spec.Member(s.key.Public().(ed25519.PublicKey)); member {
+		return fmt.Errorf("%w: %s is a log server; add it with --add-server", consensus.ErrUnfit, s.opts.Config.Node.Name)
+	}
 	if !s.serves(next) {
 		return fmt.Errorf("%w: %s is a log server, and the request does not name it as one", consensus.ErrInvalid, s.opts.Config.Node.Name)
 	}
