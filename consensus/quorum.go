@@ -235,6 +235,8 @@ func (s Spec) validateQuorums() error {
 		err = fmt.Errorf("the quorums for %s faults cannot be changed", s.Faults)
 	case len(acceptors) == 0 && q.ServersOnly:
 		err = errors.New("only log servers are acceptors, and there are none")
+	case len(acceptors) == 0:
+		err = errors.New("the engine needs at least one member")
 	case q.Copies < 1 || q.Copies > len(acceptors):
 		err = fmt.Errorf("%d copies; want 1 to %d, the number of acceptors", q.Copies, len(acceptors))
 	case q.Zones < 0 || q.Zones > q.Copies:

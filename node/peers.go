@@ -122,7 +122,10 @@ func (n *Node) logPeers(o *virtual.Options) {
 }
 
 // takeInAgain returns the command that admits a member with a new disk again, under a new id.
-func takeInAgain(_ consensus.Segment, m consensus.Member) string {
+func takeInAgain(seg consensus.Segment, m consensus.Member) string {
+	if len(seg.Spec.Members) == 1 {
+		return "no other member can admit it, so the network needs `ledgerd log recover`"
+	}
 	return fmt.Sprintf("`ledgerd log reconfigure --replace %v` admits it again", m)
 }
 

@@ -55,7 +55,7 @@ func DescribeRecovery(catalog specs.Catalog, r consensus.Recovery) []Line {
 	return append([]Line{
 		{"recovery", r.Hash().String()},
 		{"network", r.NetworkID.String()},
-		{"ends", fmt.Sprintf("epoch %d after lsn %d; entries after it are removed; recovery %d of this epoch", r.Epoch-1, r.Base-1, r.Count)},
+		{"ends", fmt.Sprintf("epoch %d after lsn %d; entries after it are removed; recovery %d of this network", r.Epoch-1, r.Base-1, r.Count)},
 		{"log", fmt.Sprintf("digest %v, time %d ms", r.Digest, r.UnixMilli)},
 		{"begins", fmt.Sprintf("epoch %d at lsn %d", r.Epoch, r.Base)},
 	}, describe(catalog, r.Spec)...)

@@ -159,6 +159,9 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 	if err != nil {
 		return nil, chain, fmt.Errorf("%s: %w", f.genesis, err)
 	}
+	if q, err := c.Program.Catalog().Quorums(section.Spec()); err == nil && section.Quorums != q && section.Quorums != (consensus.Quorums{}) {
+		return nil, chain, Usagef(`%s: "quorums" differs from what the engine's parameters and the members give; remove it, and set the parameters`, f.genesis)
+	}
 	if err := f.apply(c.Program.Catalog(), &section); err != nil {
 		return nil, chain, err
 	}

@@ -101,8 +101,11 @@ func (f memberFlags) member(c Console) (m network.Member, err error) {
 func (f memberFlags) dialled(address string) (string, error) {
 	host, port, _ := net.SplitHostPort(address)
 	host = cmp.Or(f.host, host)
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	switch unspecified := host == "" || net.ParseIP(host).IsUnspecified(); {
+	case unspecified && f.host == "":
 		return "", Usagef("--host is missing: the other members cannot dial %s", address)
+	case unspecified:
+		return "", Usagef("--host: the other members cannot dial %s", host)
 	}
 	dialled := net.JoinHostPort(host, port)
 	if err := config.ValidDialAddress(dialled); err != nil {

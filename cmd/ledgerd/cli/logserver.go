@@ -18,6 +18,7 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/logserver"
 	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 func (c Console) logServer() *cobra.Command {
@@ -107,11 +108,15 @@ func (f serverFlags) init(ctx context.Context, c Console) (network.Member, error
 		return self, err
 	}
 	if h.IsServer() && (f.host != "" || f.port != 0 || f.bootstrap != nil) {
-		fmt.Fprintf(c.Stderr, "%s stays as it is: check its peer.listen and peer.bootstrap\n", h.Config())
+		fmt.Fprintf(c.Stderr, "warning: the flags do not change %s; edit peer.listen and peer.bootstrap there\n", h.Config())
 	}
 	var g *network.Genesis
 	if f.genesis != "" || h.Exists() {
 		if g, err = readGenesis(cmp.Or(f.genesis, h.Genesis())); err != nil {
+			return self, err
+		}
+		// A server runs no applications, and a later segment may have another engine.
+		if err := c.Program.Catalog().Validate(g.Spec()); err != nil && !is(consensus.ErrVersion, specs.ErrUnknown)(err) {
 			return self, err
 		}
 	}
