@@ -31,7 +31,8 @@ var testSpec = consensus.Spec{
 func (fakeLog) Segments() []consensus.Segment {
 	return []consensus.Segment{{Epoch: 1, Base: 1, Spec: testSpec}}
 }
-func (fakeLog) Status() consensus.Status { return consensus.Status{Epoch: 1, Tail: 10} }
+func (fakeLog) Status() consensus.Status               { return consensus.Status{Epoch: 1, Tail: 10} }
+func (fakeLog) Terms(s consensus.Spec) consensus.Terms { return s.Terms() }
 func (fakeLog) Applications() []AppStatus {
 	return []AppStatus{{Name: "a", Applied: 7}, {Name: "b", Applied: 9}}
 }
