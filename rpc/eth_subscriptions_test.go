@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -291,4 +292,20 @@ func TestSyncingSubscription(t *testing.T) {
 	behind(64)
 	for string(testenv.Receive(t, states)) != "false" {
 	}
+}
+
+// TestHeadBeforeRun: a client may subscribe, and a block may come, before the hub has begun to run.
+func TestHeadBeforeRun(t *testing.T) {
+	c := newChain(t, true)
+	s := newService(t, c, c.Pool(), fakeLog{c}, Options{}, jsonrpc.Options{})
+	sub := &subscriber{kind: "newHeads", onHead: func(a *announcement) []json.RawMessage { return []json.RawMessage{a.encodedHeader()} }}
+	s.hub.subscribe(sub)
+	c.mine(allTypes()...)
+	ctx, cancel := context.WithCancel(t.Context())
+	ended := make(chan error, 1)
+	go func() { ended <- s.hub.run(ctx) }()
+	testenv.Receive(t, sub.wake)
+	require.Len(t, sub.takeAll(), 1)
+	cancel()
+	require.NoError(t, testenv.Receive(t, ended))
 }

@@ -65,8 +65,14 @@ func (h *hub) run(ctx context.Context) error {
 	txs := make(chan []*types.Transaction, maxIntakeTransactions) // another node may send its whole pool at once
 	txSub := h.pool.SubscribeTransactions(txs)
 	defer txSub.Unsubscribe()
-	// Read after subscribing, so that no head is missed.
-	next := h.backend.CurrentHeader().Number.Uint64() + 1
+	// Read after subscribing, so that no head is missed. Clients may have subscribed before run began.
+	head := h.backend.CurrentHeader().Number.Uint64()
+	next := min(h.started, head) + 1
+	if head >= next {
+		if ev, ok := h.load(head); ok {
+			h.takeHead(ev)
+		}
+	}
 
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
