@@ -68,8 +68,8 @@ type LogletStatus struct {
 	// Awaits is the first LSN that this node still receives from the engine, if its State is
 	// StateTrimmed: a snapshot to go on from must end before it. 0: any later snapshot will do.
 	Awaits LSN
-	// Keep is the first LSN whose payload this node must not drop, because too few members have it
-	// yet. 0: any payload may go. Other nodes are not told.
+	// Keep is the first entry that this node must keep, with its payload, because too few members
+	// have it yet. 0: any entry may go. Other nodes are not told.
 	Keep    LSN
 	Members []MemberStatus // in the order of Spec.Nodes; empty if this node orders alone, or observes
 

@@ -45,11 +45,7 @@ func (n *Node) boundPayloads(ctx context.Context, name string) error {
 			n.snapshots.Discard(old)
 		}
 	}
-	covered := min(n.snapshots.Oldest(name), r.player.Durable())
-	if keep := n.log.Status().Loglet.Keep; keep != 0 {
-		covered = min(covered, keep-1)
-	}
-	if point := p.point(covered); point > p.gone {
+	if point := p.point(n.spare(min(n.snapshots.Oldest(name), r.player.Durable()))); point > p.gone {
 		if err := n.log.DropPayloads(ctx, name, point); err != nil {
 			return err
 		}

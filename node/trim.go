@@ -133,6 +133,7 @@ func (n *Node) trim(ctx context.Context) error {
 		retain:   n.opts.Config.Log.Retain,
 		window:   n.opts.Genesis.DedupWindow,
 	}.point()
+	point = n.spare(point)
 	trimmed := n.log.Trimmed()
 	if point < trimmed+trimStep(n.opts.Config.Log.Retain) {
 		return nil
@@ -142,6 +143,14 @@ func (n *Node) trim(ctx context.Context) error {
 	}
 	n.opts.Logger.Info("log trimmed", "part", "log", "from", trimmed+1, "to", point)
 	return nil
+}
+
+// spare returns upTo, or a lower LSN if the engine needs the entries after that one for other members.
+func (n *Node) spare(upTo consensus.LSN) consensus.LSN {
+	if keep := n.log.Status().Loglet.Keep; keep != 0 {
+		return min(upTo, keep-1)
+	}
+	return upTo
 }
 
 // trimStep is the minimum number of entries of a trim, a hundredth of the kept entries, because

@@ -54,8 +54,9 @@ func (d *driver) missing() error {
 	return nil
 }
 
-// keepFrom returns the first LSN whose payload a member must keep, until it hears of stable slots.
+// keepFrom returns the first entry that a member must keep whole, until it hears of stable slots.
 // Entries without payloads must not replace the last whole copies on the log servers (invariant 7).
+// And a member that returns must not need a snapshot: adrift, it could not go on with the servers alone.
 // If the members are too few for that, the servers never drop a slot.
 func keepFrom(seg consensus.Segment) consensus.LSN {
 	if len(seg.Spec.Servers) > 0 && seg.Spec.MembersSuffice() {
@@ -64,7 +65,7 @@ func keepFrom(seg consensus.Segment) consensus.LSN {
 	return 0
 }
 
-// noteStable lets the payloads of stable slots go, one heartbeat late.
+// noteStable lets the entries of stable slots go, one heartbeat late.
 func (d *driver) noteStable(slot uint64) {
 	if c := &d.catchUp; c.keep != 0 && slot >= c.pending.slot && !c.adrift {
 		c.keep, c.pending = max(c.keep, c.pending.next), markOf(d.position)

@@ -63,8 +63,8 @@
 //  6. A leader answers a consistent read only after a set that may write has confirmed its ballot,
 //     later than the read began, and after all slots of earlier leaders are chosen.
 //  7. A member drops a slot after it has applied the slot. A log server drops a slot after `copies`
-//     members in `zones` zones have synced its entries. Until then, members keep the entries'
-//     payloads. So dropping never lowers the number of copies.
+//     members in `zones` zones have synced its entries. Until then, members keep the entries
+//     and their payloads. So dropping never lowers the number of copies.
 //  8. Only members propose. A log server's prepare, accept, commit or heartbeat is refused.
 //  9. A member campaigns only if a set that may elect and write has no working leader, or if the
 //     member is fitter than the leader. Members that continue another log do not support it.

@@ -202,3 +202,24 @@ func TestPayloadsWaitForTheAbsentMember(t *testing.T) {
 	n.loseDisk(0)
 	n.verify(1)
 }
+
+// TestEntriesWaitForTheAbsentMember: a member keeps the entries that the other one lacks, beyond
+// log.retain. After a snapshot, the other one could not go on with the log server alone.
+func TestEntriesWaitForTheAbsentMember(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Setenv("LEDGERD_LOG_RETAIN", "100")
+	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "100")
+	manifest := filepath.Join(t.TempDir(), "manifest.toml")
+	require.NoError(t, os.WriteFile(manifest, []byte("dedup_window = 1024\n"), 0o644))
+	n := newNetwork(t, 2, 1, "--manifest", manifest).run()
+	n.write(0, 1, 10)
+	n.nodes[1].Kill()
+	n.write(0, 1500, 10)
+	time.Sleep(3 * time.Second) // the node trims once a second
+	require.NotContains(t, n.nodes[0].Stderr(), "log trimmed")
+	n.startNode(1)
+	testenv.Eventually(t, "the entries go", func() bool { n.write(0, 1, 10); return strings.Contains(n.nodes[0].Stderr(), "log trimmed") })
+	require.NotContains(t, n.nodes[1].Stderr(), "continuing from a snapshot")
+	n.loseDisk(0)
+	n.verify(1)
+}
