@@ -103,7 +103,8 @@ func (incomplete) Is(target error) bool { return target == consensus.ErrNotMembe
 // lost adds the remedy to the reason why a server's data cannot be used.
 func lost(h home.Home, name string, reason error) error {
 	return fmt.Errorf("log server %s must not vote, because it may have forgotten its votes: %w; to make it another server, move %s away, "+
-		"run `ledgerd logserver init --home %s`, start it, and give the new card to `ledgerd log reconfigure --replace`", name, reason, h.DataDir(), h)
+		"run `ledgerd logserver init --home %s`, start it, and give the new card to `ledgerd log reconfigure --replace`; "+
+		"keep the old folder while the log does not order, because it may have the only copies of writes", name, reason, h.DataDir(), h)
 }
 
 func exists(path string) bool {
