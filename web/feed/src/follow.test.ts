@@ -175,8 +175,9 @@ for (const code of ['invalid_request', 'cursor_other_chain', 'cursor_other_histo
 
 test('a cursor beyond the head is borne for a while', async () => {
   const { url, requests } = await script((p) => p.error('cursor_beyond_head'))
+  const begun = Date.now()
   await assert.rejects(take(follow(url, options({ cursor: cursor(1), behind: 50 })), 1), /cursor_beyond_head/)
-  assert.ok(requests.length > 3)
+  assert.ok(requests.length > 1 && Date.now() - begun >= 50)
 })
 
 test('with several nodes it goes on with the next', async () => {
