@@ -96,7 +96,8 @@ func Run(store *consensus.Store, seg consensus.Segment, replica *consensus.Repli
 // alone reports whether a segment has only one node.
 func alone(seg consensus.Segment) bool { return len(seg.Spec.Members)+len(seg.Spec.Servers) <= 1 }
 
-// DriverStatus returns the Driver's status, as of its last tick or Apply.
+// DriverStatus returns the Driver's status, as of its last tick or Apply. A log server's status also
+// counts every vote that the server has acknowledged.
 func (r *Runner) DriverStatus() *Status { return r.status.Load() }
 
 // put adds to the inputs of the driver's next step, unless the Runner has stopped.
@@ -170,6 +171,9 @@ func (r *Runner) step(ctx context.Context, d Driver, in Inputs) error {
 	act, err := d.Step(in)
 	if err != nil {
 		return err
+	}
+	if r.replica == nil && in.Written != nil {
+		r.publish(d) // before the answers leave
 	}
 	for _, f := range act.Send {
 		r.peers.Send(f.To, f.Data)
