@@ -240,7 +240,7 @@ func TestStatusOfOne(t *testing.T) {
 		NetworkID: testNetwork, Epoch: 1, Base: 2, Engine: "local", Tail: 3, Applied: 2, Trimmed: 4, Role: "orders", Started: true,
 		Prepared: []consensus.Digest{{1}, {2}}, Dissent: map[uint64]consensus.LSN{3: 4, 5: 6}, Problem: "none", Notice: "so", Version: "v1",
 		Cuts: []consensus.CutLink{{From: 1, To: 2, Relay: 3}},
-		Loglet: consensus.LogletStatus{Engine: "raft", Epoch: 7, State: "failed", Tail: 8, Sealed: true, Leads: true, Leader: 3, Awaits: 9,
+		Loglet: consensus.LogletStatus{Engine: "raft", Epoch: 7, State: "failed", Tail: 8, Sealed: true, Leads: true, Leader: 3, Awaits: 9, Keep: 6,
 			Members: []consensus.MemberStatus{{ID: 3, State: consensus.MemberPresent, Applied: 4, Detail: "busy"}},
 			Problem: "c", Warning: "d", Detail: map[string]string{"a": "b"}},
 	}
@@ -250,6 +250,7 @@ func TestStatusOfOne(t *testing.T) {
 		}
 	}
 	c.nodes[3].Serve(telling{v, want})
+	want.Loglet.Keep = 0 // concerns only the node's own trimming
 	status, err := peers.Status(ctx, c.members()[2])
 	require.NoError(t, err)
 	require.Equal(t, want, status)
