@@ -5,8 +5,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -123,17 +121,7 @@ func checkCrash(tb TB, h Harness) {
 		w.open()
 
 		left := w.all(0, w.tail(0).Offset)
-		w.verifyFirst(left)
-		decided := len(left)
-		if len(w.cluster.Spec.Nodes()) > 1 { // a new leader may order the unacknowledged records otherwise
-			decided = min(decided, int(slices.Max(slices.Collect(maps.Values(acked)))))
-		}
-		require.LessOrEqual(tb, decided, len(ordered), "round %d", round)
-		require.Equal(tb, ordered[:decided], left[:decided], "round %d: not a prefix of what was ordered", round)
-		for id, lsn := range acked {
-			require.LessOrEqual(tb, int(lsn), len(left), "round %d: lsn %d was acknowledged and is gone", round, lsn)
-			require.Equal(tb, id, left[lsn-1].Record.ID, "round %d", round)
-		}
+		w.survived(round, acked, ordered, left)
 		// Whoever does not know better appends again: what survived is told from what did not.
 		if n := len(left); n > 0 {
 			o, err := w.loglets[0].Append(w.ctx, left[n-1].Record)
@@ -145,6 +133,27 @@ func checkCrash(tb TB, h Harness) {
 			<-got.count
 		}
 	}
+}
+
+// survived compares the entries that are left after a crash with the entries that the network went
+// on to order without the crash. It returns the length of the prefix that must be equal.
+//
+// With several nodes, that prefix ends with the last acknowledged record. A new leader may order
+// later records otherwise: Paxos fills a lost slot with a no-op, and keeps the slots after it.
+func (w *world) survived(round int, acked map[consensus.RecordID]consensus.LSN, ordered, left []consensus.Entry) (decided int) {
+	w.Helper()
+	w.verifyFirst(left)
+	for id, lsn := range acked {
+		require.LessOrEqual(w, int(lsn), len(left), "round %d: lsn %d was acknowledged and is gone", round, lsn)
+		require.Equal(w, id, left[lsn-1].Record.ID, "round %d", round)
+		decided = max(decided, int(lsn))
+	}
+	if len(w.cluster.Spec.Nodes()) <= 1 {
+		decided = len(left)
+	}
+	require.LessOrEqual(w, decided, len(ordered), "round %d", round)
+	require.Equal(w, ordered[:decided], left[:decided], "round %d: not a prefix of what was ordered", round)
+	return decided
 }
 
 // checkTime: the log's clock follows the members' wall clocks forwards, and never goes back, also

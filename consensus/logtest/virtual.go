@@ -388,21 +388,21 @@ func checkSwitchCrash(tb TB, h Harness) {
 
 		v = w.mustOpenLog()
 		left := w.entries(v)
-		w.verifyFirst(left)
-		require.Equal(tb, ordered[:len(left)], left, "round %d", round)
-		for id, lsn := range acked {
-			require.LessOrEqual(tb, int(lsn), len(left), "round %d: lsn %d was acknowledged and is gone", round, lsn)
-			require.Equal(tb, id, left[lsn-1].Record.ID)
-		}
-		seals := 0
+		decided := w.survived(round, acked, ordered, left)
+		bases := []consensus.LSN{1}
 		for _, e := range left {
 			if e.Record.App == consensus.AppLog {
-				seals++
+				bases = append(bases, e.LSN+1)
 			}
 		}
 		chain := v.Segments()
-		require.Len(tb, chain, seals+1, "round %d: the chain is not that of the entries", round)
-		require.Equal(tb, segments[:len(chain)], chain)
+		require.Len(tb, chain, len(bases), "round %d: the chain is not that of the entries", round)
+		for i, seg := range chain {
+			require.Equal(tb, bases[i], seg.Base, "round %d", round)
+			if int(seg.Base) <= decided+1 {
+				require.Equal(tb, segments[i], seg, "round %d", round)
+			}
+		}
 		require.NoError(tb, v.Close())
 		got.at = acked
 		for len(got.count) > 0 {
