@@ -45,8 +45,7 @@ type Options struct {
 	CacheBytes          int // of groups kept in memory. Default 16 MiB
 	KeepEntries         int // applied Raft entries, kept for absent members. Default 131,072
 
-	// Registerer gets the engine's metrics. They are those of the newest segment that this node
-	// orders. nil: no metrics.
+	// Registerer gets the engine's metrics, for this node's newest segment. nil: no metrics.
 	Registerer prometheus.Registerer
 
 	MaxLag uint64 // entries by which a leader's application may lag. Default 10,000

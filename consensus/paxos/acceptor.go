@@ -6,7 +6,7 @@ import "slices"
 //
 //	prepare, accept ─► pending ─► beginWrite ─► writing ─► fsync ─► written ─► promise, accepted
 //
-// A member that is no acceptor gets no prepare or accept, but uses the two numbers all the same.
+// With acceptors=servers, a member does not vote, but still tracks promised and dropped.
 type acceptor struct {
 	promised ballot // requests below it are rejected; may be ahead of the disk
 	dropped  uint64 // all slots up to here are chosen, and their votes may be deleted
@@ -16,7 +16,7 @@ type acceptor struct {
 	writing *batch // nil: no write is in progress
 }
 
-// A batch is the content of one write, and the requests that wait for it.
+// A batch is the content of a write, with the requests waiting for its fsync.
 type batch struct {
 	promised ballot
 	dropped  uint64

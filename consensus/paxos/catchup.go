@@ -85,7 +85,7 @@ func (d *driver) tickCatchUp() {
 }
 
 // fetch asks for entries if this member has stalled. The next value is usually on its way, so a member
-// waits for two ticks, unless it knows better.
+// waits for two ticks, except after a fetch or a skip.
 func (d *driver) fetch() {
 	c := &d.catchUp
 	skipped := d.proposer != nil && d.position.Applied < d.proposer.dropped
@@ -208,7 +208,7 @@ func (d *driver) indexBefore(a *leader.Apply) {
 
 // missingBefore is consensus.EngineKind.MissingBefore. A member may continue from any later snapshot
 // of its segment. For that, missingBefore stores an anchor: the slot and the LSN at which the log
-// stands. A driver that finds another LSN for that slot is adrift.
+// stands. If the log later has another LSN at the anchor's slot, the member is adrift.
 func missingBefore(store *consensus.Store, seg consensus.Segment) (before consensus.LSN, ok bool, err error) {
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {

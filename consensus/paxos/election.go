@@ -9,7 +9,7 @@ import (
 
 // Safety does not depend on this file. It keeps members from interrupting each other (invariant 9).
 //
-// A new ballot ends the old one at every node that hears of it. So a member first canvasses, which
+// A node rejects the old leader after hearing of a new ballot. So a member first canvasses, which
 // changes nothing (PreVote, Raft thesis §9.6). A node supports it if the node has heard no working
 // leader for a while. The member campaigns once its supporters may elect and write. Unlike in Raft,
 // the length of its log does not matter (as in Omni-Paxos, EuroSys '23).
@@ -20,7 +20,7 @@ import (
 // nobody is the place of an unknown leader.
 const nobody = -1
 
-// An election is a node's opinion of who leads.
+// An election is a node's view of the leader, and the state of the node's own canvass.
 type election struct {
 	preferred []int // places of the members in the parameter prefer
 
@@ -157,8 +157,8 @@ func (d *driver) canvass(repeat bool) {
 	d.deliver()
 }
 
-// answerCanvass supports a member, unless this node has a reason against it. The timeouts of two
-// nodes end up to a heartbeat apart. A log server does not know the base.
+// answerCanvass supports a member with the same log, if the leader is silent or the member is fitter.
+// The timeouts of two nodes end up to a heartbeat apart. A log server does not know the base.
 func (d *driver) answerCanvass(from int, m *canvass) {
 	e := &d.election
 	leaderless := e.quiet >= d.opts.ElectionTicks-d.opts.HeartbeatTicks || e.leader == from

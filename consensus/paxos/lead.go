@@ -8,7 +8,7 @@ import "ledgerd/consensus"
 // If it is not chosen in time, the silent acceptors are late, and the value goes to another copyset.
 // A late acceptor stays out of copysets until it confirms a later heartbeat.
 
-// A lead has the timers of a proposer. A tick in it is stored plus one, so that 0 stands for never.
+// A lead has the timers of a proposer. Ticks are stored plus 1, so 0 means never.
 type lead struct {
 	begun      uint64 // tick of the campaign
 	progressed uint64 // tick at which a slot was last proposed again, or applied
@@ -93,8 +93,8 @@ func (d *driver) recovering() bool {
 	return d.proposer != nil && !d.within(d.lead.begun, d.opts.ElectionTicks) && (d.repairing() || d.position.Applied < d.proposer.last)
 }
 
-// working reports whether this proposer can order, or is getting there. A leader that does not work
-// keeps its ballot: with small copysets, the acceptors that return may write long before they may elect.
+// working reports whether this proposer can order, or makes progress in its repair. A leader without
+// a quorum keeps its ballot, because returning acceptors may form a copyset before an electing set.
 func (d *driver) working() bool {
 	if d.hangs(2) || d.repairing() && !d.within(d.lead.progressed, d.opts.ElectionTicks) {
 		return false
@@ -127,7 +127,7 @@ func (d *driver) askForPages(again bool) {
 	}
 }
 
-// hasRoom reports whether this member may have another proposal that it has not applied.
+// hasRoom reports whether the unapplied proposals are below their limits in number and bytes.
 func (d *driver) hasRoom() bool {
 	return d.proposer.next() <= d.position.Applied+uint64(d.opts.MaxInflight) && d.learner.bytes < d.opts.MaxUncommittedBytes
 }

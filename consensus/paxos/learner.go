@@ -33,7 +33,7 @@ func (l *learner) value(slot uint64) ([]byte, bool) {
 	return v, ok && slot <= l.chosen
 }
 
-// advance notes that the slots up to one are in the log.
+// advance notes that all slots through applied are in the log.
 func (l *learner) advance(applied uint64) {
 	l.applied = applied
 	for slot := range l.values {

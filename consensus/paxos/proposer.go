@@ -31,7 +31,7 @@ type proposer struct {
 	last      uint64          // the highest slot that an earlier ballot may have chosen
 	dropped   uint64          // the highest slot that is reported as dropped
 	repaired  bool            // all slots up to last are proposed or skipped
-	heartbeat uint64          // number of the last one
+	heartbeat uint64          // number of the last heartbeat
 	reads     []pendingRead   // at most one for each member
 }
 
@@ -56,7 +56,7 @@ type pendingRead struct {
 	confirms  bool   // the reader had promised no higher ballot after its read began
 }
 
-// newProposer returns the proposer of a member that has applied the slots up to one.
+// newProposer returns the proposer of a member whose log ends with the slot applied.
 func newProposer(spec *consensus.Spec, b ballot, applied uint64) *proposer {
 	return &proposer{
 		spec: spec, ballot: b, chosen: applied, found: map[uint64]vote{},

@@ -12,8 +12,8 @@ type envelope struct {
 }
 
 // A protocol is Paxos on one node, as a step function: each method takes one event, and adds
-// messages to out. It is safe whenever its methods are called, and whatever becomes of the messages.
-// The driver decides when to call them, so that the log makes progress.
+// messages to out. Any order of calls is safe, and messages may be lost, doubled or reordered.
+// The driver times the calls, so that the log makes progress.
 type protocol struct {
 	spec  *consensus.Spec
 	self  int // place in the spec
@@ -30,7 +30,7 @@ func (p *protocol) send(to int, m message) { p.out = append(p.out, envelope{to, 
 
 func (p *protocol) isMember(place int) bool { return place < len(p.spec.Members) }
 
-// receive takes in a message. Messages of elections and of catching up are not its business.
+// receive handles a message of the two phases. The driver handles elections and catching up.
 func (p *protocol) receive(from int, m message) {
 	if r, ok := m.(request); ok {
 		if r.in().below(p.acceptor.promised) {
@@ -66,7 +66,7 @@ func (p *protocol) receive(from int, m message) {
 	}
 }
 
-// raise promises a ballot, if it is higher than the promised one. That ends this node's proposer.
+// raise promises b, if b is above the last promise. A new promise ends this node's proposer.
 func (p *protocol) raise(b ballot) {
 	if p.acceptor.promised.below(b) {
 		p.acceptor.promised, p.proposer = b, nil
@@ -113,7 +113,7 @@ func (p *protocol) campaign(round uint64) {
 
 // The next four methods need a proposer.
 
-// repair is proposer.repair.
+// repair repairs the next slot, announces skipped slots, and reports whether it has made progress.
 func (p *protocol) repair() bool {
 	defer p.announce(p.proposer.chosen)
 	return p.proposer.repair()
@@ -153,7 +153,7 @@ func (p *protocol) written(page pageReader) error {
 	return err
 }
 
-// applied notes that this member's log holds the slots up to one (invariant 7).
+// applied notes that this member's log holds all slots through slot (invariant 7).
 func (p *protocol) applied(slot uint64) {
 	p.learner.advance(slot)
 	p.acceptor.drop(slot)

@@ -32,7 +32,7 @@ const (
 	maxExportPage   = exportPageBytes + 2*consensus.MaxRecordBytes
 )
 
-// exportVotes is consensus.EngineKind.Export: it writes the votes for the slots after one.
+// exportVotes is consensus.EngineKind.Export: it writes the votes with a slot above after.
 func exportVotes(area *consensus.EngineArea, seg consensus.Segment, after uint64, to io.Writer) error {
 	if _, err := readHead(area, seg); err != nil {
 		return err

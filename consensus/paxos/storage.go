@@ -62,7 +62,7 @@ func (v *storedVote) code(c *codec) { c.ballot(&v.ballot).bytes(&v.value) }
 // errEnough ends a scan.
 var errEnough = errors.New("enough")
 
-// scanVotes calls take with the stored votes for the slots from one on, until take returns false.
+// scanVotes calls take with the stored votes for the slots in [from, end), until take returns false.
 // The values are valid only during the call.
 func scanVotes(area *consensus.EngineArea, from, end uint64, take func(vote) bool) error {
 	err := area.Scan(slotKey(keyVote, from), slotKey(keyVote, end), func(k, b []byte) error {
