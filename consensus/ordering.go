@@ -21,7 +21,7 @@ func (s Status) Ordering(spec Spec, describe func(Spec) Terms) error {
 	case l.State == StateJoining:
 		return fmt.Errorf("this node does not order yet: %s", cmp.Or(l.Problem, "the disk is new, and the other members have not confirmed it yet"))
 	case l.State == StateTrimmed:
-		return errors.New("the other nodes have trimmed the next entries; this node waits for one of them to have a newer snapshot")
+		return errors.New("the other nodes have trimmed the next entries; this node waits for a newer snapshot that enough members confirm")
 	case l.State != StateFollowing:
 		return fmt.Errorf("the log does not order: its engine is %s", l.State)
 	case l.Problem != "":
@@ -48,5 +48,5 @@ func electing(s LogletStatus, spec Spec, terms Terms) error {
 	if s.Problem != "" {
 		why += "; " + s.Problem
 	}
-	return errors.New("the log does not order: " + why)
+	return errors.New("the log does not order on this node: " + why)
 }

@@ -74,6 +74,7 @@ type Peer struct {
 	Hangs   bool   // a write to its disk takes longer than an election timeout
 
 	heard uint64        // tick of the last frame, plus one; 0: none yet
+	told  uint64        // likewise, of the last frame to it
 	sent  uint64        // header.sent of the last frame
 	got   time.Duration // Inputs.Elapsed when that frame came
 	clock reading       // its wall clock
@@ -239,6 +240,9 @@ func (n *Node) receive(from *Peer, h header, ms []message, take func(*Peer, []by
 	from.heard, from.sent, from.got = n.Ticks+1, h.sent, n.elapsed
 	from.Applied, from.Lag, from.Hangs = h.applied, h.lag, h.hangs
 	n.readClock(from, h)
+	if len(ms) > 0 && !n.within(from.told, n.opts.ElectionTicks/2) {
+		n.Post(from, nil) // a candidate whom the engine ignores must not report this node as missing
+	}
 	for _, m := range ms {
 		switch {
 		case m.kind == kindEngine:
@@ -285,6 +289,7 @@ func (n *Node) Send(lag uint64, hangs bool) (frames []Frame) {
 			if h.to, h.echo, h.held = o.to.ID, 0, 0; o.to.heard != 0 {
 				h.echo, h.held = o.to.sent, uint64(n.elapsed-o.to.got)
 			}
+			o.to.told = n.Ticks + 1
 			frames = append(frames, Frame{h.to, h.append(make([]byte, 0, 2*frameHeaderBytes))})
 		}
 		if f := &frames[len(frames)-1]; o.m.kind != 0 {

@@ -110,3 +110,32 @@ func TestProposedAgainAfterFetch(t *testing.T) {
 	offer()
 	require.Equal(t, 2, groups)
 }
+
+// TestIgnoredPeerIsAnswered: a peer hears this node although the engine ignores the peer's messages.
+// The answer is not answered again.
+func TestIgnoredPeerIsAnswered(t *testing.T) {
+	candidate, follower := newNode(1, Options{}), newNode(2, Options{})
+	pass := func(from, to *Node) int {
+		frames := from.Send(0, false)
+		for _, f := range frames {
+			to.Receive([][]byte{f.Data}, func(*Peer, []byte) error { return nil })
+		}
+		return len(frames)
+	}
+	for _, answers := range []int{1, 0} { // at most one in half an election timeout
+		candidate.Post(candidate.Peer(2), encoded("vote for me"))
+		pass(candidate, follower)
+		candidate.waitForElection()
+		require.Equal(t, answers, pass(follower, candidate))
+		require.Equal(t, consensus.MemberPresent, candidate.Status(0, false).members()[1].State)
+		require.Zero(t, pass(candidate, follower))
+	}
+}
+
+func TestAnsweredAppendsAreNotQueued(t *testing.T) {
+	n, a := newNode(2, Options{}), &Append{Record: record(1), Done: func(consensus.Offset, error) {}}
+	n.Offer([]*Append{a}, nil)
+	require.Equal(t, 1, n.Status(0, false).Queued)
+	n.finish(a, 0, nil)
+	require.Zero(t, n.Status(0, false).Queued)
+}

@@ -16,7 +16,7 @@ type Status struct {
 	Leader        uint64 // 0: unknown
 	LeaderChanges uint64 // to another leader than before, since the start
 	Applied       uint64 // position
-	Queued        int    // unanswered own appends
+	Queued        int    // records of unanswered own appends
 	Proposed      int    // records that this node has proposed as a leader, and not applied
 	Refused       uint64 // frames
 	Drained       bool   // sealed, and every member has applied the Seal
@@ -57,7 +57,7 @@ type NodeStatus struct {
 // Status returns the Node's part of the status. lag and hangs are as in Send.
 func (n *Node) Status(lag uint64, hangs bool) *Status {
 	s := &Status{
-		Leader: n.leader, LeaderChanges: n.leaderChanges, Applied: n.position.Applied, Queued: len(n.own), Proposed: len(n.proposed),
+		Leader: n.leader, LeaderChanges: n.leaderChanges, Applied: n.position.Applied, Queued: len(n.byKey), Proposed: len(n.proposed),
 		Refused: n.refused, Drained: n.sealed != 0,
 	}
 	self := 0
