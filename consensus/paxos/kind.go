@@ -91,7 +91,7 @@ func preferred(s consensus.Spec) (places []int, err error) {
 	for name := range strings.SplitSeq(names, ",") {
 		place := slices.IndexFunc(s.Members, func(m consensus.Member) bool { return m.Name == name })
 		if place < 0 || slices.Contains(places, place) {
-			return nil, invalid("%s: %.64q is no member, or is named twice; only members lead", paramPrefer, name)
+			return nil, invalid("%s: %.64q is no member, or is named twice; name the next members that should lead with --param prefer=NAMES, or none with --param prefer=", paramPrefer, name)
 		}
 		places = append(places, place)
 	}
