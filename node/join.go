@@ -116,7 +116,11 @@ func (n *Node) confirm(ctx context.Context, f *snapshot.File) error {
 			good++
 		}
 	}
-	if want := max(spec.Confirmations(), against+1); good < want && len(spec.Members) > 0 {
+	want := spec.Confirmations()
+	if _, member := spec.Member(n.peers.publicKey()); member && spec.Faults == consensus.CrashFaults {
+		want-- // this node may be part of the only quorum
+	}
+	if want = max(want, against+1); good < want && len(spec.Members) > 0 {
 		return fmt.Errorf("%w: %d have confirmed it, %d must: %w", errUnconfirmed, good, want, errors.Join(errs...))
 	}
 	return nil

@@ -25,8 +25,8 @@ import (
 //	        exchange the two directories                     after a crash: the old or the new data
 //	        open the node as usual                           (snapshot.CleanUp)
 //
-// A member of a Raft segment stays a member, if the snapshot ends before the entries that its
-// leader has told it to fetch. Any other node becomes an observer.
+// A member stays a member, if its engine can continue from the snapshot (EngineKind.MissingBefore).
+// Any other node becomes an observer.
 
 // A Rejoin is the error of Run if the node must continue from a snapshot. The caller opens the node
 // again with it (Options.Rejoin).
@@ -73,7 +73,7 @@ func (n *Node) watchBehind(ctx context.Context) error {
 			n.fail(r)
 			return nil
 		case !told:
-			n.opts.Logger.Warn("the other nodes have trimmed the next entries, and none has a newer snapshot yet", "lsn", uint64(s.Tail), "err", err)
+			n.opts.Logger.Warn("the other nodes have trimmed the next entries, and no newer snapshot is confirmed yet", "lsn", uint64(s.Tail), "err", err)
 			told = true
 		}
 	}

@@ -203,15 +203,35 @@ func TestPayloadsWaitForTheAbsentMember(t *testing.T) {
 	n.verify(1)
 }
 
-// TestEntriesWaitForTheAbsentMember: a member keeps the entries that the other one lacks, beyond
-// log.retain. After a snapshot, the other one could not go on with the log server alone.
-func TestEntriesWaitForTheAbsentMember(t *testing.T) {
-	testenv.LongOnly(t)
+// newTrimmingNetwork runs a network whose members keep about 1,000 entries.
+func newTrimmingNetwork(t *testing.T, members, servers int) *network {
 	t.Setenv("LEDGERD_LOG_RETAIN", "100")
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "100")
 	manifest := filepath.Join(t.TempDir(), "manifest.toml")
 	require.NoError(t, os.WriteFile(manifest, []byte("dedup_window = 1024\n"), 0o644))
-	n := newNetwork(t, 2, 1, "--manifest", manifest).run()
+	return newNetwork(t, members, servers, "--manifest", manifest).run()
+}
+
+// TestRejoinWithOneOtherMember: a member that needs a snapshot is part of the only quorum.
+func TestRejoinWithOneOtherMember(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newTrimmingNetwork(t, 3, 0)
+	n.write(0, 1, 10)
+	n.nodes[2].Kill()
+	n.write(0, 1500, 10)
+	testenv.Eventually(t, "the entries go", func() bool { n.write(0, 1, 10); return strings.Contains(n.nodes[1].Stderr(), "log trimmed") })
+	n.nodes[0].Kill()
+	n.startNode(2)
+	n.write(2, 1, 10)
+	require.Contains(t, n.nodes[2].Stderr(), "continued from a snapshot")
+	n.verify(2)
+}
+
+// TestEntriesWaitForTheAbsentMember: a member keeps the entries that the other one lacks, beyond
+// log.retain. After a snapshot, the other one could not go on with the log server alone.
+func TestEntriesWaitForTheAbsentMember(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newTrimmingNetwork(t, 2, 1)
 	n.write(0, 1, 10)
 	n.nodes[1].Kill()
 	n.write(0, 1500, 10)
