@@ -38,6 +38,16 @@ type Recovery struct {
 
 const recoveryVersion = 6
 
+// Recoverable returns the last segment of a chain, and the segments before it whose recovery can be
+// repeated, because no Seal has followed.
+func Recoverable(chain []Segment) []Segment {
+	first := len(chain) - 1
+	for first > 0 && chain[first].Recovery != 0 {
+		first--
+	}
+	return chain[first:]
+}
+
 // Encode returns the canonical encoding of the recovery.
 func (r Recovery) Encode() []byte {
 	w := &writer{b: []byte{recoveryVersion}}

@@ -24,6 +24,8 @@
 //  4. Slots are removed only when the members of the last segment store their entries as often as
 //     that segment stores a write. With fewer members than copies, they stay.
 //  5. A removed part is never opened again, because it has forgotten its votes.
+//  6. The slots of a recovered segment stay while the recovery can be repeated. They stay for good if
+//     the recovery has gone on without this server, because they may be the only copies of writes.
 //
 // # Store
 //

@@ -89,7 +89,7 @@ func (s *Server) release(ctx context.Context) error {
 	stored := sync.OnceValue(func() bool { return s.membersHold(ctx, st.last()) })
 	for _, p := range st.parts {
 		abandoned := !st.has(p.seg) && p.seg.Epoch <= st.final(s.begun) && p.Status().Slots == 0
-		if !st.over(p.seg) || !abandoned && !stored() {
+		if !st.over(p.seg) || s.keepsForRecovery(st, p) || !abandoned && !stored() {
 			continue
 		}
 		s.change.Lock()
@@ -102,6 +102,20 @@ func (s *Server) release(ctx context.Context) error {
 		s.logger.Info("removed the slots of a segment", "segment", p.seg.Epoch, "abandoned", abandoned)
 	}
 	return nil
+}
+
+// keepsForRecovery reports whether a part may have writes that a recovery has left out (invariant 6).
+func (s *Server) keepsForRecovery(st *state, p part) bool {
+	return s.unread(st, p) || p.Status().Slots > 0 && p.seg.Epoch >= consensus.Recoverable(st.segments)[0].Epoch
+}
+
+// unread reports whether a part has slots, and a recovery has cut its segment off the chain, or has
+// ended the segment and gone on without this server.
+func (s *Server) unread(st *state, p part) bool {
+	if !st.over(p.seg) || p.Status().Slots == 0 {
+		return false
+	}
+	return !st.has(p.seg) || st.segments[p.seg.Epoch].Recovery != 0 && !s.serves(st.segments[p.seg.Epoch])
 }
 
 // membersHold reports whether enough members of the last segment have synced the log before it.

@@ -307,9 +307,14 @@ func (s *Server) notice() string {
 	st := s.now()
 	last, name := st.last(), s.opts.Config.Node.Name
 	_, has := st.part(last.Identity)
+	unread := slices.IndexFunc(st.parts, func(p part) bool { return s.unread(st, p) })
 	switch needed := slices.ContainsFunc(st.parts, func(p part) bool { return st.over(p.seg) }); {
 	case has:
 		return ""
+	case unread >= 0:
+		p := st.parts[unread]
+		return fmt.Sprintf("%s has %d slots of epoch %d, and a recovery has gone on without this server; keep its data, because the slots may have acknowledged writes that the log lacks (`ledgerd log recover status --epoch %[3]d`)",
+			name, p.Status().Slots, p.seg.Epoch)
 	case s.serves(last):
 		return fmt.Sprintf("%s has removed its votes of epoch %d, and serves again from the next reconfiguration on", name, last.Epoch)
 	case !slices.ContainsFunc(st.segments, s.serves):
