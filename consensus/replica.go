@@ -162,14 +162,51 @@ func (r *Replica) Judge(b Batch) ([]Verdict, error) {
 	return seq.Batch(b.Items), nil
 }
 
-// Rehearse returns a function that judges consecutive batches as if it applied them, from the
-// present end of the log on. Its memory does not grow with their number.
-func (r *Replica) Rehearse() func([]Item) []Verdict {
-	r.store.apply.Lock()
-	defer r.store.apply.Unlock()
-	seq := *r.sequencer()
-	seq.state.Window = seq.state.Window.clone()
-	return seq.Batch
+// Rehearse returns a function that judges consecutive batches as if it applied them, after the
+// segment's last entry on this node. It ignores a recovery of the segment, which a later recovery may
+// replace. Its memory does not grow with the number of batches. ErrTrimmed if the keys of the
+// segment's last W entries are gone.
+func (r *Replica) Rehearse() (func([]Item) []Verdict, error) {
+	s := r.store
+	if err := s.enter(); err != nil {
+		return nil, err
+	}
+	defer s.leave()
+	s.apply.Lock()
+	defer s.apply.Unlock()
+	m, chain := r.mark(), s.Segments()
+	if !s.knows(LSN(max(1, int64(m.next)-int64(s.opts.Window))), m.next) {
+		return nil, fmt.Errorf("%w: continuing epoch %d needs the record keys of the %d entries before lsn %d", ErrTrimmed, r.seg.Epoch, s.opts.Window, m.next)
+	}
+	window, err := s.loadWindow(m, key(keyRecord, m.next))
+	if err != nil {
+		return nil, err
+	}
+	seq := newSequencer(r.seg, sequencerState{
+		Next: m.next, Digest: m.digest, UnixMilli: m.unixMilli, Window: window, Started: m.started,
+		Sealed: m.sealed && chain[r.index+1].Recovery == 0, Recovery: lastRecovery(chain[:r.index+1]),
+	})
+	seq.signatures = &s.signatures
+	return seq.Batch, nil
+}
+
+// LastKey returns the record key of the entry before Position.Next. ErrTrimmed if it is gone.
+func (r *Replica) LastKey() (RecordKey, error) {
+	if err := r.store.enter(); err != nil {
+		return RecordKey{}, err
+	}
+	defer r.store.leave()
+	lsn := r.mark().next - 1
+	switch v, err := r.store.get(key(keyRecord, lsn)); {
+	case errors.Is(err, pebble.ErrNotFound):
+		return RecordKey{}, fmt.Errorf("record key of lsn %d: %w", lsn, ErrTrimmed)
+	case err != nil:
+		return RecordKey{}, readError(lsn, err)
+	case len(v) != pastBytes:
+		return RecordKey{}, corrupt(lsn, "its record key has %d bytes", len(v))
+	default:
+		return pastEntry(v).Key, nil
+	}
 }
 
 // recovery returns the recovery that ends the segment at an LSN which this node has not reached, or

@@ -2,8 +2,6 @@ package consensus
 
 import (
 	"fmt"
-	"maps"
-	"slices"
 )
 
 // A Kind says what the sequencer made of an item.
@@ -237,11 +235,6 @@ func newWindow(size int, next LSN) *window {
 // fork returns a copy of w. Adding to the copy leaves w unchanged. It is valid until w changes.
 func (w *window) fork() *window {
 	return &window{lsn: map[RecordKey]LSN{}, next: w.next, parent: w}
-}
-
-// clone returns an independent copy of w, which must not be a fork.
-func (w *window) clone() *window {
-	return &window{lsn: maps.Clone(w.lsn), ring: slices.Clone(w.ring), first: w.first, next: w.next}
 }
 
 // Size returns W.

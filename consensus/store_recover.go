@@ -210,6 +210,7 @@ func (s *Store) locate(r Recovery, c *cutback, trimmed LSN) error {
 			return err
 		}
 		c.mark.next, c.mark.digest = c.Cut, digest
+		c.mark.observed = true // the engine's position lies beyond the cut
 		if c.mark.unixMilli, err = s.clockBefore(c.Dead, c.Cut, trimmed, r.UnixMilli); err != nil {
 			return err
 		}

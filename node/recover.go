@@ -37,28 +37,37 @@ func (n *Node) openStore(ctx context.Context) (*consensus.Store, error) {
 	return store, nil
 }
 
-// RecoveryStatus returns the status of a stopped node's log. at has further LSNs whose digests it
-// includes. First it merges the slots of the sources, and of the log servers that answer, into the
-// node's store; this changes no entry that the node has. ErrWrongNetwork if a source belongs to
-// another network.
-func RecoveryStatus(ctx context.Context, opts Options, at []consensus.LSN, sources ...recovery.Source) (s recovery.Status, err error) {
-	for _, source := range sources {
+// StatusOptions select the content of a RecoveryStatus.
+type StatusOptions struct {
+	// Epoch is a recovered segment whose recovery is to be repeated. The status then describes the log
+	// without that recovery and the later entries. 0: the whole log.
+	Epoch consensus.Epoch
+	At    []consensus.LSN   // further LSNs whose digests the status includes
+	Files []recovery.Source // exported slots of other nodes
+}
+
+// RecoveryStatus returns the status of a stopped node's log. First it merges the slots of the files,
+// and of the log servers that answer, into the node's store; this changes no entry that the node has.
+// ErrWrongNetwork if a file belongs to another network. ErrInvalid if the epoch can no longer be
+// recovered, or if a file is of use only for another epoch.
+func RecoveryStatus(ctx context.Context, opts Options, want StatusOptions) (s recovery.Status, err error) {
+	for _, source := range want.Files {
 		if source.Network != opts.Genesis.ID {
 			return s, fmt.Errorf("%w: the slots of node %x belong to network %v", consensus.ErrWrongNetwork, []byte(source.NodeKey), source.Network)
 		}
 	}
 	err = withStore(ctx, opts, func(n *Node, store *consensus.Store, self ed25519.PublicKey) error {
-		merged, err := n.mergeSlots(ctx, store, sources)
+		m, err := n.mergeSlots(ctx, store, want)
 		if err != nil {
 			return err
 		}
-		if s, err = recovery.ReadStatus(store, self, at...); err != nil {
+		if s, err = recovery.ReadStatus(store, m.seg, self, want.At...); err != nil {
 			return err
 		}
-		if s.Merged = merged; s.Pending != "" {
+		if s.Merged, s.Count = m.Merged, max(s.Count, m.count); s.Pending != "" && want.Epoch != m.seg.Epoch {
 			return nil // a recovery has already set the end of this segment
 		}
-		return n.rehearse(store, lastOf(store), func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
+		return n.rehearse(store, m.seg, func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
 			s.Unplaced = page.Unplaced
 			return s.GoOn(verdicts, page.Term, page.Index)
 		})

@@ -65,7 +65,7 @@ func TestRecoverSalvages(t *testing.T) {
 	replica.Close()
 	require.NoError(t, store.Close())
 
-	status, err := RecoveryStatus(t.Context(), opts, nil)
+	status, err := RecoveryStatus(t.Context(), opts, StatusOptions{})
 	require.NoError(t, err)
 	require.Equal(t, []consensus.LSN{2, 4}, []consensus.LSN{status.Tail, status.Unapplied.Tail})
 	p, err := recovery.Propose(testProgram.Catalog(), []recovery.Status{status}, request.Change{Names: []string{"node1"}})

@@ -20,21 +20,26 @@ import (
 // promises, and in the slots of log servers and other members.
 
 // ExportSlots writes what a stopped member has accepted and not applied, for the recovery on another
-// node (recovery.Source.WriteFile). ErrInvalid if the last segment's engine needs no such file.
+// node (recovery.Source.WriteFile). ErrInvalid if no recoverable segment's engine needs such a file.
 func ExportSlots(ctx context.Context, opts Options, to io.Writer) error {
 	return withStore(ctx, opts, func(n *Node, store *consensus.Store, self ed25519.PublicKey) error {
-		seg := lastOf(store)
-		kind, err := n.catalog.Engine(seg.Spec.Engine)
-		if err != nil {
-			return err
+		exports := make(map[consensus.Digest]func(io.Writer) error)
+		source := recovery.Source{
+			Inventory: recovery.NewInventory(opts.Genesis.ID, network.HexKey(self)),
+			Copy:      func(identity consensus.Digest, to io.Writer) error { return exports[identity](to) },
 		}
-		if kind.Export == nil {
-			return fmt.Errorf("%w: engine %s has no slots to merge; the status of this node is enough", consensus.ErrInvalid, kind.Name)
+		for _, seg := range consensus.Recoverable(store.Segments()) {
+			kind, err := n.catalog.Engine(seg.Spec.Engine)
+			if err != nil {
+				return err
+			}
+			if kind.Export != nil {
+				source.Segments[seg.Identity] = false
+				exports[seg.Identity] = func(to io.Writer) error { return kind.Export(store.EngineArea(seg.Epoch), seg, 0, to) }
+			}
 		}
-		source := recovery.Source{Inventory: recovery.NewInventory(seg.Network, network.HexKey(self))}
-		source.Segments[seg.Identity] = false
-		source.Copy = func(_ consensus.Digest, to io.Writer) error {
-			return kind.Export(store.EngineArea(seg.Epoch), seg, 0, to)
+		if len(exports) == 0 {
+			return fmt.Errorf("%w: engine %s has no slots to merge; the status of this node is enough", consensus.ErrInvalid, lastOf(store).Spec.Engine)
 		}
 		return source.WriteFile(to)
 	})
@@ -61,77 +66,116 @@ func lastOf(store *consensus.Store) consensus.Segment {
 	return chain[len(chain)-1]
 }
 
-// mergeSlots merges the slots of the sources, and of the log servers that answer, into a stopped
-// node's store. If they complete a segment that has ended, it applies them, and continues with the
-// next segment. The result is about the store's last segment.
-func (n *Node) mergeSlots(ctx context.Context, store *consensus.Store, sources []recovery.Source) (merged recovery.Merged, err error) {
-	files := len(sources)
-	for {
-		seg := lastOf(store)
-		kind, err := n.catalog.Engine(seg.Spec.Engine)
-		if err != nil {
-			return merged, err
-		}
-		dialled, unread, err := n.dialServers(ctx, store, sources)
-		if err != nil {
-			return merged, err
-		}
-		sources, merged = append(sources, dialled...), recovery.Merged{Unread: unread}
-		for i, s := range sources {
-			who := recovery.Name(seg.Spec, s.NodeKey)
-			if _, ended := s.End(seg, n.catalog.VerifyEnd); ended {
-				merged.Ahead = append(merged.Ahead, who)
-			}
-			_, holds := s.Segments[seg.Identity]
-			if kind.Import == nil || !holds && seg.Spec.Place(ed25519.PublicKey(s.NodeKey)) < 0 {
-				continue
-			}
-			switch err := s.Import(kind, store, seg); {
-			case err == nil:
-				merged.Read = append(merged.Read, who)
-			case i < files || storageFailed(err) || ctx.Err() != nil:
-				return merged, fmt.Errorf("slots of %s: %w", who.Name, err)
-			default:
-				merged.Unread = append(merged.Unread, fmt.Sprintf("%s: %v", who.Name, err))
-			}
-		}
-		if len(merged.Read) == 0 {
-			return merged, nil
-		}
-		if finished, err := n.finish(store, seg, sources); err != nil || !finished {
-			return merged, err
-		}
-	}
+// A merge is the result of reading other nodes' slots of one segment.
+type merge struct {
+	recovery.Merged
+	seg   consensus.Segment
+	count uint64 // of the segment's newest recovery that a source knows
 }
 
-// dialServers returns the log servers of the last segment that answer and are not among the sources.
-// unread says why each other server is missing.
-func (n *Node) dialServers(ctx context.Context, store *consensus.Store, sources []recovery.Source) (dialled []recovery.Source, unread []string, err error) {
-	servers := slices.DeleteFunc(slices.Clone(lastOf(store).Spec.Servers), func(m consensus.Member) bool {
-		return slices.ContainsFunc(sources, func(s recovery.Source) bool { return m.NodeKey.Equal(ed25519.PublicKey(s.NodeKey)) })
-	})
+// mergeSlots merges the slots of the files, and of the log servers that answer, into a stopped
+// node's store. If they complete a segment that has ended before want.Epoch, it applies them, and
+// continues with the next segment.
+func (n *Node) mergeSlots(ctx context.Context, store *consensus.Store, want StatusOptions) (m merge, err error) {
+	if first := consensus.Recoverable(store.Segments())[0].Epoch; want.Epoch != 0 && want.Epoch < first {
+		return m, fmt.Errorf("%w: epoch %d can no longer be recovered, because a reconfiguration has begun epoch %d", consensus.ErrInvalid, want.Epoch, first)
+	}
+	var servers []recovery.Source
+	for finished := true; finished; {
+		if m = (merge{seg: lastOf(store)}); want.Epoch != 0 && want.Epoch < m.seg.Epoch {
+			m.seg = store.Segments()[want.Epoch-1]
+		}
+		if servers, err = n.dialServers(ctx, store, &m, want.Files, servers); err != nil {
+			return m, err
+		}
+		sources := slices.Concat(want.Files, servers)
+		for i, s := range sources {
+			if err := n.mergeSource(store, &m, s, want.Epoch == m.seg.Epoch); err != nil {
+				if i < len(want.Files) || storageFailed(err) || ctx.Err() != nil {
+					return m, fmt.Errorf("slots of %w", err)
+				}
+				m.Unread = append(m.Unread, err.Error())
+			}
+		}
+		if len(m.Read) == 0 || want.Epoch == m.seg.Epoch {
+			break
+		}
+		if finished, err = n.finish(store, m.seg, sources); err != nil {
+			return m, err
+		}
+	}
+	return m, refuseLateFiles(store.Segments()[:m.seg.Epoch], want.Files)
+}
+
+// mergeSource merges the slots of one source. With repeat, a recovery does not count as the segment's end.
+func (n *Node) mergeSource(store *consensus.Store, m *merge, s recovery.Source, repeat bool) error {
+	who := recovery.Name(m.seg.Spec, s.NodeKey)
+	if end, ended := s.End(m.seg, n.catalog.VerifyEnd); ended && repeat && end.Recovery != nil {
+		m.count = max(m.count, end.Recovery.Count)
+	} else if ended {
+		m.Ahead = who.AddTo(m.Ahead)
+	}
+	kind, err := n.catalog.Engine(m.seg.Spec.Engine)
+	if err == nil {
+		if _, holds := s.Segments[m.seg.Identity]; kind.Import == nil || !holds && m.seg.Spec.Place(ed25519.PublicKey(s.NodeKey)) < 0 {
+			return nil
+		}
+		err = s.Import(kind, store, m.seg)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", who.Name, err)
+	}
+	m.Read = who.AddTo(m.Read)
+	return nil
+}
+
+// refuseLateFiles returns an ErrInvalid if a file has slots of a recovered segment, and the recovery
+// has gone on without the file's node. A status of the last segment would ignore these slots.
+func refuseLateFiles(chain []consensus.Segment, files []recovery.Source) error {
+	open := consensus.Recoverable(chain)
+	for i, dead := range open[:len(open)-1] {
+		for _, f := range files {
+			if _, holds := f.Segments[dead.Identity]; holds && open[i+1].Spec.Place(ed25519.PublicKey(f.NodeKey)) < 0 {
+				return fmt.Errorf("%w: %s has slots of epoch %d, which was recovered without it; add --epoch %[3]d to repeat that recovery, or leave the file out",
+					consensus.ErrInvalid, recovery.Name(dead.Spec, f.NodeKey).Name, dead.Epoch)
+			}
+		}
+	}
+	return nil
+}
+
+// dialServers adds the log servers of a merge's segment that answer to the dialled ones, and notes
+// the others in the merge. It also dials a server with a file, because the file may be old.
+func (n *Node) dialServers(ctx context.Context, store *consensus.Store, m *merge, files, dialled []recovery.Source) ([]recovery.Source, error) {
+	among := func(sources []recovery.Source, server consensus.Member) bool {
+		return slices.ContainsFunc(sources, func(s recovery.Source) bool { return server.NodeKey.Equal(ed25519.PublicKey(s.NodeKey)) })
+	}
+	servers := slices.DeleteFunc(slices.Clone(m.seg.Spec.Servers), func(server consensus.Member) bool { return among(dialled, server) })
 	if len(servers) == 0 {
-		return nil, nil, nil
+		return dialled, nil
 	}
 	if err := n.callFrom(store); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	all, errs := make([]recovery.Source, len(servers)), make([]error, len(servers))
 	var dialling sync.WaitGroup
-	for i, m := range servers {
+	for i, server := range servers {
 		dialling.Go(func() {
-			all[i], errs[i] = recovery.Dial(func() (net.Conn, error) { return n.peers.node.Tunnel(ctx, m, recovery.Tunnel) })
+			all[i], errs[i] = recovery.Dial(func() (net.Conn, error) { return n.peers.node.Tunnel(ctx, server, recovery.Tunnel) })
 		})
 	}
 	dialling.Wait()
-	for i, m := range servers {
-		if errs[i] == nil {
+	for i, server := range servers {
+		switch {
+		case errs[i] == nil:
 			dialled = append(dialled, all[i])
-		} else {
-			unread = append(unread, fmt.Sprintf("%v: %v", m, errs[i]))
+		case among(files, server):
+			m.Files = append(m.Files, recovery.Name(m.seg.Spec, network.HexKey(server.NodeKey)))
+		default:
+			m.Unread = append(m.Unread, fmt.Sprintf("%v: %v", server, errs[i]))
 		}
 	}
-	return dialled, unread, ctx.Err()
+	return dialled, ctx.Err()
 }
 
 // finish applies the unapplied items of a segment, if the sources prove that they lead to its end.
@@ -202,9 +246,11 @@ func (n *Node) eachUnapplied(store *consensus.Store, seg consensus.Segment, visi
 // rehearse is eachUnapplied with the sequencer's verdicts on each page. It applies nothing.
 func (n *Node) rehearse(store *consensus.Store, seg consensus.Segment, visit func(consensus.Unapplied, []consensus.Verdict) bool) error {
 	var judge func([]consensus.Item) []consensus.Verdict
-	return n.eachUnapplied(store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (bool, error) {
+	return n.eachUnapplied(store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (more bool, err error) {
 		if judge == nil {
-			judge = replica.Rehearse()
+			if judge, err = replica.Rehearse(); err != nil {
+				return false, err
+			}
 		}
 		return visit(page, judge(page.Items)), nil
 	})
@@ -224,7 +270,7 @@ func (n *Node) findUnapplied(store *consensus.Store, seg consensus.Segment, is f
 // salvageable reports whether a stopped member needs its unapplied items to reach the base of a
 // recovery, and whether they lead to the recovered log.
 func (n *Node) salvageable(store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (bool, error) {
-	if !plan.Pending || plan.Cuts() {
+	if !plan.Pending {
 		return false, nil
 	}
 	v, found, err := n.findUnapplied(store, plan.Dead, func(v consensus.Verdict) bool { return v.Kind == consensus.Data && v.LSN+1 == r.Base })

@@ -57,20 +57,26 @@ func (d *Disk) Remove() error {
 	return errors.Join(err, d.Write(false, func(b *consensus.EngineBatch) error { return b.DeleteRange([]byte{0}, []byte{0xff}) }))
 }
 
-// Forget removes an engine's data of the epochs before seg, except for running engines. It finds
-// data only after a crash. Otherwise an engine removes its own data when it ends. version is as in
+// Forget removes the data that a crash or a recovery has left of the epochs before seg, except for
+// running engines. Otherwise an engine removes its own data when it ends. version is as in
 // Replica.Enter.
 func Forget(store *consensus.Store, seg consensus.Segment, version byte) error {
 	chain := store.Segments()
-	for epoch := seg.Epoch - 1; epoch > 0; epoch-- {
-		old, area := chain[epoch-1], store.EngineArea(epoch)
-		if old.Spec.Engine != seg.Spec.Engine || area.Held() {
+	for _, old := range chain[:seg.Epoch-1] {
+		area := store.EngineArea(old.Epoch)
+		// Paxos keeps the votes of a recovered segment until the next Seal, which may change the engine.
+		left := seg.Recovery == 0 && chain[old.Epoch].Recovery != 0 && old.Spec.Faults == consensus.CrashFaults
+		if !left && old.Spec.Engine == seg.Spec.Engine {
+			member, err := area.Entered(old.Identity, version)
+			if err != nil {
+				return err
+			}
+			left = member != 0
+		}
+		if !left || area.Held() {
 			continue
 		}
-		if entered, err := area.Entered(old.Identity, version); err != nil || entered == 0 {
-			return err
-		}
-		d, err := OpenDisk(store, old.Spec.Engine, epoch, old.Identity)
+		d, err := OpenDisk(store, old.Spec.Engine, old.Epoch, old.Identity)
 		if err != nil {
 			return err
 		}

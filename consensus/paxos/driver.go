@@ -49,7 +49,8 @@ func NewDriver(store *consensus.Store, replica *consensus.Replica, opts leader.O
 	d.warning = backupWarning(store.Segments())
 	d.advance(replica.Position(), nil)
 	d.catchUp.unindexed, d.catchUp.keep = indexBytes, keepFrom(seg)
-	if d.catchUp.adrift, err = adrift(d.disk.EngineArea, d.position); err == nil {
+	d.catchUp.adrift, err = adrift(d.disk.EngineArea, d.position)
+	if err == nil && seg.Recovery == 0 { // a repeated recovery needs the votes of the dead segment
 		err = leader.Forget(store, seg, storageVersion)
 	}
 	if err != nil {
@@ -323,11 +324,11 @@ func (d *driver) Status() *leader.Status {
 	return s
 }
 
-// Close implements leader.Driver. It removes the votes of a sealed segment, whose engine is not
-// opened again.
+// Close implements leader.Driver. It removes the votes of a segment that a Seal has ended, whose
+// engine is not opened again.
 func (d *driver) Close(reason error) error {
 	d.node.End(reason)
-	if d.position.Sealed {
+	if d.position.Sealed && d.seg.Epoch < consensus.Recoverable(d.store.Segments())[0].Epoch {
 		return d.disk.Remove()
 	}
 	return d.disk.Close()

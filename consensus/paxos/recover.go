@@ -176,6 +176,10 @@ func unappliedFrom(area *consensus.EngineArea, slot uint64, skip int) (tail cons
 // does not know its slot. slot is 0 if no vote has the item. Several slots may have the record, because
 // it was proposed again. The entry has the time of its own item, or a later one.
 func lastEntry(area *consensus.EngineArea, replica *consensus.Replica) (slot uint64, item int, err error) {
+	key, err := replica.LastKey()
+	if err != nil {
+		return 0, 0, err
+	}
 	at, newest := replica.Position(), uint64(0)
 	for from, more := uint64(1), true; more; {
 		var votes []vote
@@ -191,11 +195,7 @@ func lastEntry(area *consensus.EngineArea, replica *consensus.Replica) (slot uin
 			if len(items) == 0 || items[0].UnixMilli > at.UnixMilli || slot != 0 && items[0].UnixMilli <= newest {
 				continue
 			}
-			verdicts, err := replica.Judge(consensus.Batch{Items: items})
-			if err != nil {
-				return 0, 0, err
-			}
-			if i := slices.IndexFunc(verdicts, func(v consensus.Verdict) bool { return v.Kind == consensus.Duplicate && v.LSN+1 == at.Next }); i >= 0 {
+			if i := slices.IndexFunc(items, func(item consensus.Item) bool { return item.Record.Key() == key }); i >= 0 {
 				slot, item, newest = v.slot, i, items[0].UnixMilli
 			}
 		}

@@ -27,6 +27,8 @@ type Proposal struct {
 	Dead     consensus.Segment
 	From     Status   // the survivor that has the whole recovered log
 	Warnings []string // what may be lost, and what to do
+
+	repeated bool // it replaces an earlier recovery of the dead segment
 }
 
 // Propose makes a recovery from the longest log of the survivors. The surviving members become the
@@ -51,6 +53,7 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 	if err != nil {
 		return Proposal{}, err
 	}
+	p.repeated = count > 0 && !slices.ContainsFunc(chain, func(s consensus.Segment) bool { return s.Recovery == count })
 	if len(change.Names) == 0 && len(change.Members) == 0 {
 		if change.Names = p.surviving(survivors); len(change.Names) == 0 && len(change.Add) == 0 {
 			return Proposal{}, fmt.Errorf("no survivor is a member of epoch %d: set --members or --add", p.Dead.Epoch)
@@ -157,9 +160,6 @@ func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count
 				return 0, fmt.Errorf("%w: %s has another epoch %d; if this epoch was recovered, apply that recovery to all survivors first", errContradiction, p.who(s), e+1)
 			}
 		}
-		for _, seg := range other {
-			count = max(count, seg.Recovery)
-		}
 		end := min(s.Tail, p.From.Tail)
 		if len(other) > len(chain) {
 			next := other[len(chain)]
@@ -172,7 +172,7 @@ func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count
 		if err != nil {
 			return 0, fmt.Errorf("survivor %d: pending recovery: %w", i+1, err)
 		}
-		count = max(count, pending)
+		count = max(count, s.Count, pending)
 		if err := p.compareDigests(s, end); err != nil {
 			return 0, err
 		}
@@ -223,6 +223,12 @@ func (p *Proposal) warn(survivors []Status) {
 	if len(p.From.Read) > 0 {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("%s has read the slots of %s", p.who(p.From), Names(p.From.Read)))
 	}
+	if len(p.From.Files) > 0 {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("the slots of %s come only from a file; if a server has run since its export, the recovery loses acknowledged entries: export it again", Names(p.From.Files)))
+	}
+	if p.repeated {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("this replaces an earlier recovery of epoch %d: all entries that were ordered since then leave the log, and are kept in files", p.Dead.Epoch))
+	}
 	for _, why := range p.From.Unread {
 		p.Warnings = append(p.Warnings, "a log server was not read, and leaves the network; start it or use --slots, and make the status again: "+why)
 	}
@@ -268,6 +274,7 @@ func (p *Proposal) loss(survivors []Status) string {
 	case len(from.Ahead) > 0:
 		return fmt.Sprintf("%s, but it has ended, as log servers know (%s): all entries after lsn %d are lost, and these servers leave the network; find a newer backup, or the missing servers",
 			left, Names(from.Ahead), p.Base-1)
+	case p.repeated: // the members cannot order in the dead segment, and may have new disks
 	case spec.MayOrder(both):
 		return left + ", and they can order: start them, and nothing is lost. This does not hold if a member's disk comes from a backup; then " + lossOf(holdAll(servers), p.Base)
 	case holdAll(both) && !holdAll(servers):

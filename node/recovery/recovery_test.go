@@ -67,7 +67,7 @@ func fill(t *testing.T, s *consensus.Store, session, from, to uint64) {
 // status goes through a file.
 func status(t *testing.T, s *consensus.Store, id int, at ...consensus.LSN) Status {
 	t.Helper()
-	st, err := ReadStatus(s, public(id), at...)
+	st, err := ReadStatus(s, s.Segments()[len(s.Segments())-1], public(id), at...)
 	require.NoError(t, err)
 	text, err := json.Marshal(st)
 	require.NoError(t, err)

@@ -14,7 +14,7 @@ import (
 	"ledgerd/consensus/network"
 )
 
-const statusFormat = "ledgerd recovery status 3"
+const statusFormat = "ledgerd recovery status 4"
 
 // The digests in a status.
 const (
@@ -34,6 +34,7 @@ type Status struct {
 	Vouched   bool                `json:"vouched"` // the disk may vote in the next epoch
 	Segments  []Segment           `json:"segments"`
 	Pending   string              `json:"pending,omitempty"` // a signed recovery whose base the node has not reached, in hexadecimal
+	Count     uint64              `json:"count,omitempty"`   // of the newest recovery in the node's whole chain, or known to a source
 	Digests   []At                `json:"digests"`           // by ascending LSN
 	Unapplied *Unapplied          `json:"unapplied,omitempty"`
 	Merged
@@ -43,6 +44,8 @@ type Status struct {
 type Merged struct {
 	Read   []Named  `json:"read,omitempty"`   // log servers and other members
 	Unread []string `json:"unread,omitempty"` // why each other log server was not read, for people
+	// Files has the log servers that were read only from a file.
+	Files []Named `json:"files,omitempty"`
 	// Ahead has the log servers that know an end of the segment, which the node cannot
 	// reach.
 	Ahead []Named `json:"ahead,omitempty"`
@@ -63,6 +66,14 @@ func Name(spec consensus.Spec, key network.HexKey) Named {
 		m = spec.Nodes()[place]
 	}
 	return Named{m.String(), key}
+}
+
+// AddTo appends the node to a list that lacks it.
+func (n Named) AddTo(nodes []Named) []Named {
+	if listed(nodes, consensus.Member{NodeKey: ed25519.PublicKey(n.NodeKey)}) {
+		return nodes
+	}
+	return append(nodes, n)
 }
 
 // Names returns the names of nodes: "site-c, site-d".
@@ -101,10 +112,9 @@ type At struct {
 	Digest consensus.Digest `json:"digest"`
 }
 
-// ReadStatus returns the status of a store. at has further LSNs whose digests it includes.
-func ReadStatus(store *consensus.Store, node ed25519.PublicKey, at ...consensus.LSN) (Status, error) {
-	chain := store.Segments()
-	last := chain[len(chain)-1]
+// ReadStatus returns the status of a store's log up to the end of its segment last. at has further
+// LSNs whose digests it includes.
+func ReadStatus(store *consensus.Store, last consensus.Segment, node ed25519.PublicKey, at ...consensus.LSN) (Status, error) {
 	replica, err := store.Replica(last.Epoch)
 	if err != nil {
 		return Status{}, err
@@ -117,7 +127,10 @@ func ReadStatus(store *consensus.Store, node ed25519.PublicKey, at ...consensus.
 	if s.Vouched, err = store.Vouched(last.Epoch + 1); err != nil {
 		return Status{}, err
 	}
-	for _, seg := range chain {
+	for _, seg := range store.Segments() {
+		if s.Count = max(s.Count, seg.Recovery); seg.Epoch > last.Epoch {
+			continue
+		}
 		form := Segment{Epoch: seg.Epoch, Base: seg.Base, Engine: seg.Spec.Engine, Recovery: seg.Recovery, Bytes: hex.EncodeToString(seg.Encode())}
 		for _, m := range seg.Spec.Members {
 			form.Members = append(form.Members, m.String())

@@ -3,6 +3,7 @@ package servers
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -196,6 +197,94 @@ func TestSurvivorCannotElect(t *testing.T) {
 	n.startNode(1)
 	n.verify(1)
 	n.write(1, 10, 1000)
+}
+
+// TestLateServerRepeatsTheRecovery: a server with the only copies of writes is away during a recovery.
+// It keeps them, and a second recovery puts them in the place of the entries after the first.
+func TestLateServerRepeatsTheRecovery(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	for _, since := range testenv.Size(nil, []int{5}, []int{5, 100}) { // fewer and more than the late writes
+		n := newNetwork(t, 2, 1).run()
+		server := n.Servers[0]
+		n.write(1, 10, 1000)
+		n.nodes[1].Terminate(t)
+		n.write(0, 50, 1000)
+		n.loseDisk(0)
+		server.Kill()
+		require.Contains(t, n.recover(n.status(1), 1), "may be lost")
+		n.startNode(1)
+		before := maps.Clone(n.acked)
+		n.write(1, since, 1000)
+		n.acked = before
+
+		file := n.export(server.Home)
+		n.startServer(server)
+		n.says(server, "slots of epoch 1, and a recovery has gone on without this server")
+		testenv.Eventually(t, "the server has decided what to remove", func() bool { return strings.Contains(server.Stderr(), "keep its data") })
+		n.nodes[1].Terminate(t)
+		_, stderr, code := process.Run(t, process.Binary(t), append([]string{"log", "recover", "status", "--home", n.Nodes[1].Home}, file...)...)
+		require.NotZero(t, code)
+		require.Contains(t, stderr, "add --epoch 1")
+
+		said := n.recover(n.status(1, "--epoch", "1"), 1)
+		require.Contains(t, said, "replaces an earlier recovery of epoch 1")
+		require.NotContains(t, said, "nothing is lost")
+		n.startNode(1)
+		n.verify(1)
+		n.write(1, 10, 1000)
+
+		n.reconfigure(1, "--engine", "raft")
+		n.says(server, "may be turned off")
+		n.nodes[1].Terminate(t)
+		_, stderr, _ = process.Run(t, process.Binary(t), "log", "recover", "status", "--home", n.Nodes[1].Home, "--epoch", "1")
+		require.Contains(t, stderr, "epoch 1 can no longer be recovered")
+	}
+}
+
+// TestLateServerOfALoneMember: the first recovery ends at the first slot of the missing server. The
+// second one continues there, from the recovered disk or from an empty one.
+func TestLateServerOfALoneMember(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, empty := range []bool{false, true} {
+		n := newNetwork(t, 1, 3, "--param", "copies=2").run()
+		late := n.Servers[2]
+		n.stopServer(late)
+		n.write(0, 20, 1000)
+		n.startServer(late)
+		testenv.Eventually(t, "the server gets slots", func() bool { n.write(0, 20, 1000); return n.metric(late, slots) > 3 })
+		n.loseDisk(0)
+		late.Kill()
+		n.recover(n.status(0), 0)
+		n.startNode(0)
+		before := maps.Clone(n.acked)
+		n.write(0, 5, 1000)
+		n.acked = before
+		if n.nodes[0].Terminate(t); empty {
+			n.loseDisk(0)
+		}
+		said := n.recover(n.status(0, append(n.export(late.Home), "--epoch", "1")...), 0)
+		require.Contains(t, said, "the slots of server2 come only from a file")
+		n.startServer(late)
+		n.startNode(0)
+		n.verify(0)
+		n.write(0, 10, 1000)
+	}
+}
+
+// TestOldFileHidesNoServer: a recovery reads a running server, although it has an export of it.
+func TestOldFileHidesNoServer(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 1, 1).run()
+	n.write(0, 10, 1000)
+	n.stopServer(n.Servers[0])
+	old := n.export(n.Servers[0].Home)
+	n.startServer(n.Servers[0])
+	n.write(0, 30, 1000)
+	n.loseDisk(0)
+	require.NotContains(t, n.recover(n.status(0, old...), 0), "only from a file")
+	n.startNode(0)
+	n.verify(0)
 }
 
 // TestSurvivorsSlotsAreMerged: two of five members survive. A proposal needs the slots of both.

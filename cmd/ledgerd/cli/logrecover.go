@@ -49,6 +49,7 @@ docs/operations.md has the runbook.`,
 }
 
 func (c Console) recoverStatus() *cobra.Command {
+	var epoch uint64
 	var at []uint
 	var slots []string
 	cmd := Offline(c, &cobra.Command{
@@ -59,15 +60,16 @@ digests of the log at its last LSNs and at increasing distances before them.
 
 First the command reads the slots of the log servers that run, and of the files in --slots, and stores them in the home.
 If they complete a segment that has ended, it adds their entries to the log. The node may have an empty data folder, or
-one from a backup.`,
+one from a backup.
+
+If a node with further entries turns up after a recovery, repeat the recovery with --epoch on all nodes.`,
 		Example: `  ledgerd log recover status --home ./node --json > node.json
   ledgerd log recover status --home ./node --slots bank-b.slots --slots site-c.slots --json > node.json`,
 	}, func(ctx context.Context, opts node.Options, _ []string) (recovery.Status, error) {
-		var lsns []consensus.LSN
+		want := node.StatusOptions{Epoch: consensus.Epoch(epoch)}
 		for _, n := range at {
-			lsns = append(lsns, consensus.LSN(n))
+			want.At = append(want.At, consensus.LSN(n))
 		}
-		var sources []recovery.Source
 		for _, path := range slots {
 			file, err := os.Open(path)
 			if err != nil {
@@ -78,9 +80,9 @@ one from a backup.`,
 			if err != nil {
 				return recovery.Status{}, Usagef("--slots %s: %w", path, err)
 			}
-			sources = append(sources, source)
+			want.Files = append(want.Files, source)
 		}
-		return node.RecoveryStatus(ctx, opts, lsns, sources...)
+		return node.RecoveryStatus(ctx, opts, want)
 	}, func(w io.Writer, s recovery.Status) {
 		last := s.Segments[len(s.Segments)-1]
 		fmt.Fprintf(w, "network  %v\nnode     %x\nepoch    %d (%s, members %s)\nbase     %d\ntail     %d\ntrimmed  %d\ndigest   %v\nvouched  %v\npending  %v\n",
@@ -96,6 +98,7 @@ one from a backup.`,
 		}
 	})
 	cmd.Flags().StringArrayVar(&slots, "slots", nil, "`FILE` that \"ledgerd log recover export\" has written on another member or a log server; may be repeated")
+	cmd.Flags().Uint64Var(&epoch, "epoch", 0, "repeat the recovery that has ended this `EPOCH`: leave out that recovery and all later entries")
 	cmd.Flags().UintSliceVar(&at, "at", nil, "also print the digest at this LSN; may be repeated")
 	return cmd
 }
