@@ -61,23 +61,35 @@ func (n *Node) target(at place) target {
 
 // runDetours keeps a stream through a relay while the link is cut, until ctx ends. If an attempt
 // fails, the next relay has its turn.
+//
+// A growing pause follows every attempt, also an abandoned one. On an overloaded machine, late pings
+// make all links look cut by turns, and immediate handshakes would keep the machine overloaded.
 func (l *link) runDetours(ctx context.Context) {
+	var ended time.Time // of the last attempt
 	for failures, pause := 0, minRedial; ctx.Err() == nil; {
 		changed := l.node.routes.changed()
 		relays := l.relays()
-		switch {
-		case len(relays) == 0:
-			failures, pause = 0, minRedial
+		if len(relays) == 0 {
+			failures = 0
 			select {
 			case <-changed:
 			case <-ctx.Done():
 			}
-		case l.detourThrough(ctx, relays[failures%len(relays)]):
-			rest(ctx, pause, nil)
-			failures, pause = failures+1, min(2*pause, maxRedial)
+			continue
 		}
+		if l.detourThrough(ctx, relays[failures%len(relays)]) {
+			failures++
+		}
+		if pause = min(2*pause, maxRedial); time.Since(ended) > calmAfter {
+			pause = minRedial
+		}
+		ended = time.Now()
+		rest(ctx, pause, nil)
 	}
 }
+
+// calmAfter is the time between the ends of two detours after which the pause is short again.
+const calmAfter = 5 * maxRedial
 
 // detourThrough carries frames through a relay, until the stream fails or the relay is of no use
 // any more. It reports whether the stream has failed.

@@ -36,7 +36,7 @@ func newWired(t *testing.T, n int, timeout time.Duration) *wired {
 	w.cluster = newCluster(t, n, func(o *Options) {
 		id++
 		from := id
-		o.LinkPingInterval, o.LinkPingTimeout, o.DialTimeout = 20*time.Millisecond, timeout, timeout
+		o.LinkPingInterval, o.LinkPingTimeout, o.DialTimeout = 100*time.Millisecond, timeout, timeout
 		o.Resolve = func(m consensus.Member) string { return w.proxies[[2]uint64{from, m.ID}].address() }
 	})
 	for _, from := range w.members() {
