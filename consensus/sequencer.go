@@ -1,8 +1,6 @@
 package consensus
 
-import (
-	"fmt"
-)
+import "fmt"
 
 // A Kind says what the sequencer made of an item.
 type Kind int
