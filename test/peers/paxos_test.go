@@ -146,6 +146,10 @@ func p50(times []time.Duration) float64 {
 	return milliseconds(quantile(slices.Sorted(slices.Values(times)), 0.5))
 }
 
+func p99(times []time.Duration) float64 {
+	return milliseconds(quantile(slices.Sorted(slices.Values(times)), 0.99))
+}
+
 // BenchmarkPaxosThroughput compares three members. Both networks run side by side and take short
 // turns. The clients are spread evenly over the members.
 func BenchmarkPaxosThroughput(b *testing.B) {
@@ -169,9 +173,10 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 					times[i], took[i] = append(times[i], more...), took[i]+lasted
 				}
 				for i, d := range networks {
-					name := fmt.Sprintf("puts of 100 bytes, %d clients", clients)
+					name := fmt.Sprintf("puts of 100 bytes, %d at a time", clients)
 					r.add(d.name, name, "1/s", float64(len(times[i]))/took[i].Seconds())
 					r.add(d.name, name+", p50", "ms", p50(times[i]))
+					r.add(d.name, name+", p99", "ms", p99(times[i]))
 				}
 			}
 			for _, d := range networks {
@@ -179,6 +184,7 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 				l.throughput(b, r, "transfers", 150, 1)
 				latencies, _ := l.open(b, 200, 2*time.Second)
 				r.add(d.name, "200 transfers a second, p50", "ms", p50(latencies))
+				r.add(d.name, "200 transfers a second, p99", "ms", p99(latencies))
 				l.check(b)
 			}
 		})
