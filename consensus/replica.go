@@ -164,8 +164,7 @@ func (r *Replica) Judge(b Batch) ([]Verdict, error) {
 
 // Rehearse returns a function that judges consecutive batches as if it applied them, after the
 // segment's last entry on this node. It ignores a recovery of the segment, which a later recovery may
-// replace. Its memory does not grow with the number of batches. ErrTrimmed if the keys of the
-// segment's last W entries are gone.
+// replace. Its memory does not grow with the number of batches. ErrTrimmed as in Store.CanCut.
 func (r *Replica) Rehearse() (func([]Item) []Verdict, error) {
 	s := r.store
 	if err := s.enter(); err != nil {
@@ -175,8 +174,8 @@ func (r *Replica) Rehearse() (func([]Item) []Verdict, error) {
 	s.apply.Lock()
 	defer s.apply.Unlock()
 	m, chain := r.mark(), s.Segments()
-	if !s.knows(LSN(max(1, int64(m.next)-int64(s.opts.Window))), m.next) {
-		return nil, fmt.Errorf("%w: continuing epoch %d needs the record keys of the %d entries before lsn %d", ErrTrimmed, r.seg.Epoch, s.opts.Window, m.next)
+	if err := s.canCut(m.next); err != nil {
+		return nil, err
 	}
 	window, err := s.loadWindow(m, key(keyRecord, m.next))
 	if err != nil {

@@ -199,10 +199,8 @@ func (s *Store) final(from Epoch) error {
 // locate sets the dead segment's mark to the cut, after checking that the cut is possible and that
 // the log before it is the recovered log.
 func (s *Store) locate(r Recovery, c *cutback, trimmed LSN) error {
-	if c.Cut < c.Held {
-		if from := LSN(max(1, int64(c.Cut)-int64(s.opts.Window))); c.Cut <= trimmed || !s.knows(from, c.Cut) {
-			return fmt.Errorf("%w up to lsn %d: cutting the log back to lsn %d needs the record keys of the %d entries before", ErrTrimmed, trimmed, c.Cut-1, s.opts.Window)
-		}
+	if err := s.canCut(c.Cut); err != nil {
+		return err
 	}
 	if c.Cut < c.mark.next {
 		digest, err := s.digestAt(c.Cut - 1)
@@ -219,6 +217,24 @@ func (s *Store) locate(r Recovery, c *cutback, trimmed LSN) error {
 		return nil
 	}
 	return r.continues(c.mark.digest, c.mark.unixMilli)
+}
+
+// CanCut returns an ErrTrimmed if a recovery could not remove the entries from an LSN on, because
+// too much is trimmed.
+func (s *Store) CanCut(cut LSN) error {
+	if err := s.enter(); err != nil {
+		return err
+	}
+	defer s.leave()
+	return s.canCut(cut)
+}
+
+func (s *Store) canCut(cut LSN) error {
+	from, trimmed := LSN(max(1, int64(cut)-int64(s.opts.Window))), s.Trimmed()
+	if cut < s.Next() && (cut <= trimmed || !s.knows(from, cut)) {
+		return fmt.Errorf("%w up to lsn %d: cutting the log back to lsn %d needs the record keys of the %d entries before", ErrTrimmed, trimmed, cut-1, s.opts.Window)
+	}
+	return nil
 }
 
 // knows reports whether the store has the record keys of [from, to). If it has the first, it has

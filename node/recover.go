@@ -17,7 +17,7 @@ import (
 // advise adds the command that helps a node with entries outside of the recovered log.
 func advise(err error) error {
 	if errors.Is(err, consensus.ErrCutOff) {
-		return fmt.Errorf("%w; `ledgerd log recover apply` moves them to a file", err)
+		return fmt.Errorf("%w; `ledgerd log recover apply` moves them to a file for good; to bring them back instead, repeat the recovery (`ledgerd log recover status --epoch`)", err)
 	}
 	return err
 }
@@ -64,7 +64,8 @@ func RecoveryStatus(ctx context.Context, opts Options, want StatusOptions) (s re
 		if s, err = recovery.ReadStatus(store, m.seg, self, want.At...); err != nil {
 			return err
 		}
-		if s.Merged, s.Count = m.Merged, max(s.Count, m.count); s.Pending != "" && want.Epoch != m.seg.Epoch {
+		s.Merged, s.Count, s.Repeats = m.Merged, max(s.Count, m.count), want.Epoch
+		if s.Pending != "" && want.Epoch != m.seg.Epoch {
 			return nil // a recovery has already set the end of this segment
 		}
 		return n.rehearse(store, m.seg, func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
@@ -185,6 +186,9 @@ func (n *Node) askFinished(ctx context.Context, store *consensus.Store, dead con
 	begun, _ := virtual.AskBegun(ctx, *next, func(ctx context.Context, m consensus.Member) (consensus.Begun, error) {
 		return n.peers.all.Begun(ctx, m, *next)
 	})
+	if begun && next.Recovery != 0 {
+		return true, fmt.Errorf("%w: members of epoch %d still run; stop them before you replace the recovery that began it", consensus.ErrInvalid, next.Epoch)
+	}
 	if begun {
 		return true, fmt.Errorf("%w: epoch %d was sealed, and the members of epoch %d say that it has begun; start this node to follow them",
 			consensus.ErrInvalid, dead.Epoch, next.Epoch)

@@ -135,8 +135,9 @@ func refuseLateFiles(chain []consensus.Segment, files []recovery.Source) error {
 	open := consensus.Recoverable(chain)
 	for i, dead := range open[:len(open)-1] {
 		for _, f := range files {
-			if _, holds := f.Segments[dead.Identity]; holds && open[i+1].Spec.Place(ed25519.PublicKey(f.NodeKey)) < 0 {
-				return fmt.Errorf("%w: %s has slots of epoch %d, which was recovered without it; add --epoch %[3]d to repeat that recovery, or leave the file out",
+			key := ed25519.PublicKey(f.NodeKey)
+			if _, holds := f.Segments[dead.Identity]; holds && dead.Spec.Place(key) >= 0 && open[i+1].Spec.Place(key) < 0 {
+				return fmt.Errorf("%w: %s has slots of epoch %d, whose recovery has removed it; add --epoch %[3]d to repeat that recovery, or leave the file out",
 					consensus.ErrInvalid, recovery.Name(dead.Spec, f.NodeKey).Name, dead.Epoch)
 			}
 		}

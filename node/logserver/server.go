@@ -313,7 +313,7 @@ func (s *Server) notice() string {
 		return ""
 	case unread >= 0:
 		p := st.parts[unread]
-		return fmt.Sprintf("%s has %d slots of epoch %d, and a recovery has gone on without this server; keep its data, because the slots may have acknowledged writes that the log lacks (`ledgerd log recover status --epoch %[3]d`)",
+		return fmt.Sprintf("%s has %d slots of epoch %d, and a recovery has gone on without this server; keep its data unless that recovery has read them, because they may have acknowledged writes (`ledgerd log recover status --epoch %[3]d` shows further entries)",
 			name, p.Status().Slots, p.seg.Epoch)
 	case s.serves(last):
 		return fmt.Sprintf("%s has removed its votes of epoch %d, and serves again from the next reconfiguration on", name, last.Epoch)

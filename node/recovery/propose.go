@@ -21,6 +21,8 @@ var errContradiction = errors.New("the survivors' logs contradict each other")
 // errUnmerged means that no status has the slots of all surviving members.
 var errUnmerged = errors.New("the survivors' slots are not merged")
 
+const howToRepeat = "to repeat a recovery, make every status with --epoch and the epoch that lost its quorum"
+
 // A Proposal is a recovery with information for the administrators who sign it.
 type Proposal struct {
 	consensus.Recovery
@@ -28,7 +30,8 @@ type Proposal struct {
 	From     Status   // the survivor that has the whole recovered log
 	Warnings []string // what may be lost, and what to do
 
-	repeated bool // it replaces an earlier recovery of the dead segment
+	repeated bool                // it replaces an earlier recovery of the dead segment
+	replaced []consensus.Segment // the survivors' segments after the dead one
 }
 
 // Propose makes a recovery from the longest log of the survivors. The surviving members become the
@@ -44,7 +47,7 @@ func Propose(catalog specs.Catalog, survivors []Status, change request.Change) (
 			best = s
 		}
 	}
-	chain, err := best.chain()
+	chain, _, err := best.chain()
 	if err != nil {
 		return Proposal{}, err
 	}
@@ -148,13 +151,17 @@ func (p *Proposal) salvage(survivors []Status, best Status) {
 // highest recovery count that a survivor knows.
 func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count uint64, err error) {
 	for i, s := range survivors {
-		other, err := s.chain()
+		other, replaced, err := s.chain()
 		if err != nil {
 			return 0, fmt.Errorf("survivor %d: %w", i+1, err)
 		}
 		if s.Network != p.From.Network {
 			return 0, fmt.Errorf("%w: survivor %d is of network %v, another of %v", consensus.ErrWrongNetwork, i+1, s.Network, p.From.Network)
 		}
+		if s.Repeats != 0 && s.Repeats != p.Dead.Epoch {
+			return 0, fmt.Errorf("%w: the status of %s repeats the recovery of epoch %d, but the longest log ends in epoch %d; %s", consensus.ErrInvalid, p.who(s), s.Repeats, p.Dead.Epoch, howToRepeat)
+		}
+		p.replaced = slices.Concat(p.replaced, other[min(len(chain), len(other)):], replaced)
 		for e := range min(len(chain), len(other)) {
 			if chain[e].Identity != other[e].Identity || chain[e].Base != other[e].Base {
 				return 0, fmt.Errorf("%w: %s has another epoch %d; if this epoch was recovered, apply that recovery to all survivors first", errContradiction, p.who(s), e+1)
@@ -174,6 +181,9 @@ func (p *Proposal) compare(survivors []Status, chain []consensus.Segment) (count
 		}
 		count = max(count, s.Count, pending)
 		if err := p.compareDigests(s, end); err != nil {
+			if len(other) < len(chain) && chain[len(other)].Recovery != 0 {
+				err = fmt.Errorf("%w; %s", err, howToRepeat)
+			}
 			return 0, err
 		}
 	}
@@ -229,12 +239,18 @@ func (p *Proposal) warn(survivors []Status) {
 	if p.repeated {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("this replaces an earlier recovery of epoch %d: all entries that were ordered since then leave the log, and are kept in files", p.Dead.Epoch))
 	}
+	if len(p.replaced) > 0 && p.Base <= p.replaced[0].Base {
+		p.Warnings = append(p.Warnings, "this recovery brings back no entry that the earlier one lacks")
+	}
 	for _, why := range p.From.Unread {
 		p.Warnings = append(p.Warnings, "a log server was not read, and leaves the network; start it or use --slots, and make the status again: "+why)
 	}
-	for _, m := range p.Dead.Spec.Members {
-		if !survives(survivors, m) {
-			p.Warnings = append(p.Warnings, fmt.Sprintf("fence %v (%s) first: if it runs, the old members may continue without the new ones", m, m.PeerAddress))
+	for _, seg := range append([]consensus.Segment{p.Dead}, p.replaced...) {
+		for _, m := range seg.Spec.Members {
+			fence := fmt.Sprintf("fence %v (%s) first: if it runs, the old members may continue without the new ones", m, m.PeerAddress)
+			if !survives(survivors, m) && !slices.Contains(p.Warnings, fence) {
+				p.Warnings = append(p.Warnings, fence)
+			}
 		}
 	}
 	for _, s := range survivors {

@@ -56,7 +56,7 @@ func fill(t *testing.T, s *consensus.Store, session, from, to uint64) {
 	r, err := s.Replica(consensus.Epoch(len(s.Segments())))
 	require.NoError(t, err)
 	defer r.Close()
-	b := consensus.Batch{Applied: to, Sync: true}
+	b := consensus.Batch{Applied: to, Sync: true, Started: true}
 	for seq := from; seq <= to; seq++ {
 		b.Items = append(b.Items, consensus.Item{UnixMilli: seq, Record: consensus.Record{App: "test", ID: consensus.RecordID{Session: session, Seq: seq}}})
 	}
@@ -180,6 +180,38 @@ func promised(t *testing.T, s *consensus.Store, id int, session, to, term uint64
 	require.NoError(t, err)
 	require.Equal(t, st, again)
 	return again
+}
+
+// TestProposeRepeated: the log has grown beyond a late member's, after a recovery without that member.
+func TestProposeRepeated(t *testing.T) {
+	first, late := node(t, 1, 10), node(t, 1, 15)
+	p, err := Propose(catalog, []Status{status(t, first, 1)}, request.Change{Add: []network.Member{{Name: "bank-9", NodeKey: network.HexKey(public(9)), PeerAddress: "n9:1"}}})
+	require.NoError(t, err)
+	_, err = first.Recover(sign(p.Recovery))
+	require.NoError(t, err)
+	fill(t, first, 2, 11, 100)
+	repeating := func(s *consensus.Store, id int) Status {
+		st, err := ReadStatus(s, p.Dead, public(id))
+		require.NoError(t, err)
+		st.Repeats = 1
+		return st
+	}
+	for _, other := range []Status{status(t, late, 2), repeating(late, 2)} {
+		_, err = Propose(catalog, []Status{status(t, first, 1), other}, request.Change{})
+		require.ErrorContains(t, err, "make every status with --epoch")
+	}
+
+	again, err := Propose(catalog, []Status{repeating(first, 1), repeating(late, 2)}, request.Change{})
+	require.NoError(t, err)
+	require.Equal(t, []any{consensus.Epoch(2), uint64(2), consensus.LSN(16)}, []any{again.Epoch, again.Count, again.Base})
+	require.Contains(t, strings.Join(again.Warnings, "\n"), "fence bank-9")
+	again, err = Propose(catalog, []Status{repeating(first, 1)}, request.Change{})
+	require.NoError(t, err)
+	require.Contains(t, strings.Join(again.Warnings, "\n"), "brings back no entry")
+
+	require.NoError(t, first.Trim(50))
+	_, err = ReadStatus(first, p.Dead, public(1))
+	require.ErrorIs(t, err, consensus.ErrTrimmed)
 }
 
 // TestProposeSalvage: the proposal appends the unapplied raft entries of the survivor that would

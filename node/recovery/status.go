@@ -38,6 +38,11 @@ type Status struct {
 	Digests   []At                `json:"digests"`           // by ascending LSN
 	Unapplied *Unapplied          `json:"unapplied,omitempty"`
 	Merged
+
+	// Repeats is the epoch whose recovery is to be repeated, or 0. Replaced has the node's segments
+	// after that epoch, which the other fields leave out.
+	Repeats  consensus.Epoch `json:"repeats,omitempty"`
+	Replaced []Segment       `json:"replaced,omitempty"`
 }
 
 // Merged says whose slots of the last segment a node has merged into its own.
@@ -113,7 +118,7 @@ type At struct {
 }
 
 // ReadStatus returns the status of a store's log up to the end of its segment last. at has further
-// LSNs whose digests it includes.
+// LSNs whose digests it includes. consensus.ErrTrimmed if the store cannot return to that end.
 func ReadStatus(store *consensus.Store, last consensus.Segment, node ed25519.PublicKey, at ...consensus.LSN) (Status, error) {
 	replica, err := store.Replica(last.Epoch)
 	if err != nil {
@@ -124,18 +129,23 @@ func ReadStatus(store *consensus.Store, last consensus.Segment, node ed25519.Pub
 	s := Status{
 		Format: statusFormat, Network: last.Network, NodeKey: network.HexKey(node), Tail: p.Next, Digest: p.Digest, UnixMilli: p.UnixMilli, Trimmed: store.Trimmed(),
 	}
-	if s.Vouched, err = store.Vouched(last.Epoch + 1); err != nil {
+	chain := store.Segments()
+	if s.Vouched, err = store.Vouched(consensus.Epoch(len(chain)) + 1); err != nil { // a cut keeps the vote
 		return Status{}, err
 	}
-	for _, seg := range store.Segments() {
-		if s.Count = max(s.Count, seg.Recovery); seg.Epoch > last.Epoch {
-			continue
-		}
+	if err := store.CanCut(p.Next); err != nil {
+		return Status{}, fmt.Errorf("this node cannot repeat the recovery of epoch %d, and would need a new home: %w", last.Epoch, err)
+	}
+	for _, seg := range chain {
 		form := Segment{Epoch: seg.Epoch, Base: seg.Base, Engine: seg.Spec.Engine, Recovery: seg.Recovery, Bytes: hex.EncodeToString(seg.Encode())}
 		for _, m := range seg.Spec.Members {
 			form.Members = append(form.Members, m.String())
 		}
-		s.Segments = append(s.Segments, form)
+		if s.Count = max(s.Count, seg.Recovery); seg.Epoch > last.Epoch {
+			s.Replaced = append(s.Replaced, form)
+		} else {
+			s.Segments = append(s.Segments, form)
+		}
 	}
 	if r, ok := store.Pending(); ok {
 		s.Pending = hex.EncodeToString(r.Encode())
@@ -242,24 +252,23 @@ func DecodeStatus(text []byte) (Status, error) {
 	return s, nil
 }
 
-// chain decodes the segments.
-func (s Status) chain() ([]consensus.Segment, error) {
-	var chain []consensus.Segment
-	for i, form := range s.Segments {
+// chain decodes the segments, and the replaced ones.
+func (s Status) chain() (chain, replaced []consensus.Segment, err error) {
+	for i, form := range slices.Concat(s.Segments, s.Replaced) {
 		raw, err := hex.DecodeString(form.Bytes)
 		if err != nil {
-			return nil, fmt.Errorf("segment %d: %w", i+1, err)
+			return nil, nil, fmt.Errorf("segment %d: %w", i+1, err)
 		}
 		seg, err := consensus.DecodeSegment(raw)
 		if err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if seg.Epoch != consensus.Epoch(i+1) || seg.Network != s.Network {
-			return nil, fmt.Errorf("segment %d of the chain is epoch %d of network %v", i+1, seg.Epoch, seg.Network)
+			return nil, nil, fmt.Errorf("segment %d of the chain is epoch %d of network %v", i+1, seg.Epoch, seg.Network)
 		}
 		chain = append(chain, seg)
 	}
-	return chain, nil
+	return chain[:len(s.Segments)], chain[len(s.Segments):], nil
 }
 
 // pending returns the count of a pending recovery of this epoch, or 0.

@@ -229,7 +229,7 @@ func TestLateServerRepeatsTheRecovery(t *testing.T) {
 
 		said := n.recover(n.status(1, "--epoch", "1"), 1)
 		require.Contains(t, said, "replaces an earlier recovery of epoch 1")
-		require.NotContains(t, said, "nothing is lost")
+		require.NotRegexp(t, "nothing is lost|--vouch|brings back no entry", said)
 		n.startNode(1)
 		n.verify(1)
 		n.write(1, 10, 1000)
