@@ -240,8 +240,9 @@ func (n *Node) receive(from *Peer, h header, ms []message, take func(*Peer, []by
 	from.heard, from.sent, from.got = n.Ticks+1, h.sent, n.elapsed
 	from.Applied, from.Lag, from.Hangs = h.applied, h.lag, h.hangs
 	n.readClock(from, h)
-	if len(ms) > 0 && !n.within(from.told, n.opts.ElectionTicks/2) {
-		n.Post(from, nil) // a candidate whom the engine ignores must not report this node as missing
+	// A node with a leader ignores candidates, which would then report the node as missing.
+	if len(ms) > 0 && n.leader != 0 && n.leader != from.ID && !n.within(from.told, n.opts.ElectionTicks/2) {
+		n.Post(from, nil)
 	}
 	for _, m := range ms {
 		switch {

@@ -115,6 +115,7 @@ func TestProposedAgainAfterFetch(t *testing.T) {
 // The answer is not answered again.
 func TestIgnoredPeerIsAnswered(t *testing.T) {
 	candidate, follower := newNode(1, Options{}), newNode(2, Options{})
+	follower.Follow(3)
 	pass := func(from, to *Node) int {
 		frames := from.Send(0, false)
 		for _, f := range frames {
