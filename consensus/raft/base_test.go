@@ -1,8 +1,6 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -14,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // successors returns the stores of three members that begin a second epoch. The last entry of the

@@ -1,8 +1,6 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"errors"
 	"fmt"
 	"log/slog"
@@ -12,6 +10,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // A driver is the leader.Driver of Raft. The same inputs give the same actions, but for the election

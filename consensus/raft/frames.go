@@ -1,8 +1,6 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"errors"
 	"fmt"
 
@@ -10,6 +8,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // peer is what is known of another member.

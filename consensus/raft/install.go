@@ -1,14 +1,13 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"fmt"
 	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // incoming is a snapshot that this node is fetching. Raft learns of the snapshot only after all

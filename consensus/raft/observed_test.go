@@ -1,14 +1,13 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"context"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // TestObserved: an engine does not know the entries that its node has observed. It would order them

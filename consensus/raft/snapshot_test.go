@@ -1,8 +1,6 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"bytes"
 	crand "crypto/rand"
 	"fmt"
@@ -13,6 +11,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // TestSnapshotRefused: a snapshot is refused if it does not fit this segment, or contradicts this

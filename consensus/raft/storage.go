@@ -1,8 +1,6 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"context"
 	"encoding/binary"
 	"errors"
@@ -14,6 +12,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // Keys in the engine's area; doc.go draws them with their values.

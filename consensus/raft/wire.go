@@ -1,8 +1,6 @@
 package raft
 
 import (
-	"ledgerd/consensus/leader"
-
 	"encoding/binary"
 	"fmt"
 
@@ -10,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
 )
 
 // The formats are drawn in doc.go.
