@@ -8,6 +8,7 @@ import (
 
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
+	"gorm.io/gorm/logger"
 )
 
 type Product struct {
@@ -24,7 +25,8 @@ type Review struct {
 }
 
 func main() {
-	db, err := gorm.Open(postgres.Open(os.Getenv("DATABASE_URL")))
+	// The default logger prints slow queries to the output that the test compares.
+	db, err := gorm.Open(postgres.Open(os.Getenv("DATABASE_URL")), &gorm.Config{Logger: logger.Discard})
 	check(err)
 	map[string]func(*gorm.DB){"migrate": migrate, "tutorial": tutorial}[os.Args[1]](db)
 }
