@@ -212,7 +212,8 @@ func (n *Network) Mend() {
 	clear(n.cut)
 }
 
-// Spy makes the Network call f with each frame that is sent, one call at a time.
+// Spy makes the Network call f with each frame that is sent, in place of the previous spy; nil
+// means none. f runs under the Network's lock, so f must not wait for a caller of the Network.
 func (n *Network) Spy(f func(from, to uint64, frame []byte)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -260,11 +260,8 @@ func TestForgedFetch(t *testing.T) {
 // TestStrangers: a frame has no effect if its epoch identity, sender or receiver is wrong.
 func TestStrangers(t *testing.T) {
 	c := newCluster(t, 3, nil)
-	var mu sync.Mutex
 	var seen [][]byte
 	c.net.Spy(func(_, to uint64, frame []byte) {
-		mu.Lock()
-		defer mu.Unlock()
 		if to == 1 && len(seen) < 50 {
 			seen = append(seen, append([]byte(nil), frame...))
 		}
@@ -274,7 +271,7 @@ func TestStrangers(t *testing.T) {
 	c.agree(nil)
 	refused := c.loglet(1).DriverStatus().Refused
 	require.Zero(t, refused)
-	mu.Lock()
+	c.net.Spy(nil)
 	n := uint64(0)
 	for _, frame := range seen {
 		for _, at := range []int{0, 1, 33 + 7, 41 + 7} { // version, identity, sender, receiver
@@ -284,7 +281,6 @@ func TestStrangers(t *testing.T) {
 			n++
 		}
 	}
-	mu.Unlock()
 	c.eventually("all are refused", func() bool { return c.loglet(1).DriverStatus().Refused == n })
 	c.append(1, 5)
 	require.Len(t, c.agree(nil), 10)
