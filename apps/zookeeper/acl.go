@@ -16,6 +16,7 @@ const (
 	schemeDigest = "digest"
 	schemeIP     = "ip"
 	schemeX509   = "x509"
+	schemeSASL   = "sasl"
 	schemeSuper  = "super"
 )
 
@@ -91,7 +92,7 @@ func expandACL(acl []jute.ACL, ids []jute.ID) (all []jute.ACL, ok bool) {
 		switch {
 		case a.ID.Scheme == schemeAuth:
 			for _, id := range ids {
-				if id.Scheme == schemeDigest || id.Scheme == schemeX509 {
+				if id.Scheme == schemeDigest || id.Scheme == schemeX509 || id.Scheme == schemeSASL {
 					all = append(all, jute.ACL{Perms: a.Perms, ID: id})
 				}
 			}
@@ -115,6 +116,9 @@ func validID(id jute.ID) bool {
 		return err == nil
 	case schemeX509:
 		return id.ID != ""
+	case schemeSASL: // a name, or a principal of Kerberos: NAME[/HOST]@REALM
+		name, realm, found := strings.Cut(id.ID, "@")
+		return !found || strings.Count(name, "/") < 2 && !strings.ContainsAny(realm, "/@")
 	}
 	return false
 }

@@ -81,6 +81,7 @@ func (w writer) acl() []zookeeper.ACL {
 		[]zookeeper.ACL{{Permissions: 31, Scheme: "unknown", ID: "x"}},
 		[]zookeeper.ACL{{Permissions: 31, Scheme: "world", ID: "someone"}},
 		[]zookeeper.ACL{{Permissions: 31, Scheme: "world", ID: "anyone"}, {Permissions: 31, Scheme: "world", ID: "anyone"}},
+		[]zookeeper.ACL{{Permissions: 31, Scheme: "sasl", ID: pick(w, "kafka", "a/b@C", "a@b@c", "a/b/c@D")}, {Permissions: 9, Scheme: "world", ID: "anyone"}},
 		[]zookeeper.ACL{},
 	)
 }
