@@ -78,8 +78,13 @@ type PortKind struct {
 	URL     string // for another protocol, a format with %s for the address; "": the address alone
 	// The defaults of max_connections and max_client_connections. 0: 1024, and no limit.
 	MaxConnections, MaxClientConnections int
-	// Authenticates means that the application's settings check whether the address may be public.
+	// Authenticates means that the application logs its clients in at Port.Gate, and checks their
+	// rights. Otherwise the port does: an HTTP request as in access.Gate.Protect, and another
+	// connection needs a certificate with the right to write.
 	Authenticates bool
+	// CheckLimit returns why the port cannot follow a limit of a client (access.Record.Limits). nil:
+	// the port has no such limits.
+	CheckLimit func(name, value string) error
 	// App names the application whose clients use the port of a service, if there is one. A test
 	// network with this application opens the port, and the service runs even without an address.
 	App string

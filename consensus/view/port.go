@@ -5,7 +5,8 @@ import (
 	"crypto/tls"
 	"net"
 	"net/http"
-	"net/netip"
+
+	"ledgerd/consensus/access"
 )
 
 // A Port accepts the clients of an application. The node sets its address, TLS and limits.
@@ -22,6 +23,8 @@ type Port interface {
 	// Memory returns the memory that the requests on all ports share. ServeWeb opens an Account for
 	// each HTTP request. Other protocols open their own.
 	Memory() *Memory
+	// Gate returns the gate at which the port's clients log in (PortKind.Authenticates).
+	Gate() *access.Gate
 
 	// Serve calls handle for each connection in a new goroutine, after the TLS handshake if the
 	// port has a certificate. It closes the connection when handle returns or panics, and it waits
@@ -63,15 +66,4 @@ type Conn interface {
 //
 // The name of this machine is "". It has no limits of its own, because a proxy carries many
 // clients, and a local user could do worse anyway.
-func ClientName(remote string) string {
-	at, err := netip.ParseAddrPort(remote)
-	address := at.Addr().Unmap()
-	switch {
-	case err != nil || address.IsLoopback():
-		return ""
-	case address.Is4():
-		return address.String()
-	}
-	network, _ := address.WithZone("").Prefix(64)
-	return network.String()
-}
+func ClientName(remote string) string { return access.Network(remote) }

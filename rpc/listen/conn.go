@@ -39,6 +39,9 @@ func (c conn) handshake(protocols []string) (conn, error) {
 	secure := tls.Server(c.Conn, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		config := p.tls.current()
 		config.NextProtos = protocols
+		if config.ClientAuth == tls.NoClientCert && p.gate.Enforced() {
+			config.ClientAuth = tls.RequestClientCert // the gate verifies it
+		}
 		return config, nil
 	}})
 	err := secure.Handshake() // strangerTimeout bounds it

@@ -20,6 +20,8 @@ type Options struct {
 
 	// AnyPort takes a free port if the port of Listen is in use, as by a second development node.
 	AnyPort bool
+	// App is the application that the port serves, if it has only one (access.GateOptions).
+	App string
 }
 
 // DefaultOptions returns the settings of a port that is switched off.

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -26,6 +27,7 @@ var ErrListen = errors.New("cannot listen")
 // A Front opens the ports of a process, which share its file descriptors and its memory.
 type Front struct {
 	budget           *view.Memory
+	guard            *access.Guard
 	logger           *slog.Logger
 	connections      *prometheus.GaugeVec
 	refused, evicted *prometheus.CounterVec
@@ -45,7 +47,7 @@ const reservedFiles = 512
 func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registerer) *Front {
 	metrics := promauto.With(registerer)
 	f := &Front{
-		budget: budget,
+		budget: budget, guard: access.NewGuard(access.Options{}),
 		logger: cmp.Or(logger, slog.New(slog.DiscardHandler)),
 		connections: metrics.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "ledgerd_port_connections", Help: "Open connections. A stranger has neither logged in nor sent a request.",
@@ -77,6 +79,9 @@ func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registe
 	return f
 }
 
+// SetGuard sets the guard of the ports that are opened later. The default is that of an open network.
+func (f *Front) SetGuard(g *access.Guard) { f.guard = g }
+
 // A Port implements view.Port. It stays open between the calls of its Serve methods; new clients
 // then wait.
 type Port struct {
@@ -85,6 +90,7 @@ type Port struct {
 	opts     Options
 	web      HTTPOptions
 	tls      *certificates // nil: no TLS
+	gate     *access.Gate
 	listener net.Listener
 	accepted chan net.Conn // closed when accept ends
 	closed   chan struct{}
@@ -119,6 +125,7 @@ func (f *Front) Adopt(name string, l net.Listener, opts Options, web HTTPOptions
 	p := &Port{
 		front: f, name: name, opts: opts, web: web, listener: l, accepted: make(chan net.Conn), closed: make(chan struct{}),
 		clients: make(map[string]*client), sockets: make(map[*socket]struct{}),
+		gate: f.guard.Gate(access.GateOptions{Public: opts.Public, App: opts.App}),
 	}
 	if opts.Cert != "" {
 		p.tls = &certificates{name: name, opts: opts, logger: f.logger}
@@ -160,6 +167,9 @@ func (p *Port) MaxClientConnections() int { return p.opts.MaxClientConnections }
 
 // Memory implements view.Port.
 func (p *Port) Memory() *view.Memory { return p.front.budget }
+
+// Gate implements view.Port.
+func (p *Port) Gate() *access.Gate { return p.gate }
 
 // URL returns the address of a port that speaks HTTP, with http:// or https://.
 func (p *Port) URL() string {

@@ -41,6 +41,8 @@ const (
 	listen     = "rpc/listen"
 	listentest = "rpc/listen/listentest"
 
+	accesstest = "consensus/access/accesstest"
+
 	// These work without a chain.
 	cli     = "cmd/ledgerd/cli"
 	jsonrpc = "rpc/jsonrpc"
@@ -62,18 +64,19 @@ var rooms = []room{
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", listen, "ledger", "consensus", applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", "contracts", "web"}},
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, listentest, "consensus/view/viewtest"}},
-	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest}},
-	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest}},
+	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest, accesstest}},
+	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest, accesstest}},
 	{dir: listen, imports: []string{"consensus"}, tests: []string{listentest}},
-	{dir: listentest, imports: []string{listen, "consensus"}, testOnly: true},
-	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", listen}, tests: []string{listentest, "contracts", local, "consensus/view/viewtest"}},
+	{dir: listentest, imports: []string{listen, "consensus", accesstest}, testOnly: true},
+	{dir: accesstest, imports: []string{"consensus"}, testOnly: true},
+	{dir: "rpc", imports: []string{logapi, jsonrpc, "ledger", "vm", "consensus", listen}, tests: []string{listentest, accesstest, "contracts", local, "consensus/view/viewtest"}},
 	{dir: "ledger", imports: []string{"vm", "consensus", "contracts"}, tests: []string{local, "consensus/view/viewtest"}},
 	{dir: "vm", imports: []string{"contracts"}},
 	{dir: "contracts"},
 	{dir: "web"},
-	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest}},
+	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest, accesstest}},
 
-	{dir: "consensus", tests: []string{applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
+	{dir: "consensus", tests: []string{accesstest, applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: raft, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"go.etcd.io/raft"}},
 	{dir: paxos, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/access/accesstest"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/listen"
 )
@@ -15,10 +16,11 @@ import (
 // A Port is a port on loopback whose clients can pose as other machines.
 type Port struct {
 	*listen.Port
-	from *atomic.Pointer[net.TCPAddr] // nil: the true address
+	Clients *accesstest.Clients
+	from    *atomic.Pointer[net.TCPAddr] // nil: the true address
 }
 
-// Open opens a port on a free address until the test ends. It ignores opts.Listen.
+// Open opens a port on a free address until the test ends. It ignores opts.Listen, and is public.
 func Open(t testing.TB, opts listen.Options) Port {
 	t.Helper()
 	return OpenWithin(t, opts, 1<<30)
@@ -30,10 +32,13 @@ func OpenWithin(t testing.TB, opts listen.Options, memory int64) Port {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	d := &disguising{Listener: l}
-	port, err := listen.New(view.NewMemory(memory), nil, nil).Adopt("test", d, opts, listen.DefaultHTTPOptions())
+	front, clients := listen.New(view.NewMemory(memory), nil, nil), accesstest.New(t)
+	front.SetGuard(clients.Guard)
+	opts.Public = true
+	port, err := front.Adopt("test", d, opts, listen.DefaultHTTPOptions())
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, port.Close()) })
-	return Port{port, &d.from}
+	return Port{port, clients, &d.from}
 }
 
 // From makes the connections that the port accepts from now on come from an IP address.

@@ -1,0 +1,179 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// Each error of Login and Check wraps one of these. Their texts are meant for the client.
+var (
+	// ErrLogin means that the proof is missing, wrong, expired or revoked.
+	ErrLogin = errors.New("not authenticated")
+	// ErrDenied means that a named client lacks a right.
+	ErrDenied = errors.New("permission denied")
+	// ErrThrottled means that the password was not tried. It is an ErrLogin.
+	ErrThrottled = fmt.Errorf("%w: too many wrong passwords; try again later", ErrLogin)
+	// ErrUnavailable means that this node does not know the clients now (invariant 5).
+	ErrUnavailable = errors.New("this node cannot check clients now; ask another node")
+
+	errUnknown = fmt.Errorf("%w: the credential is wrong or revoked", ErrLogin)
+	errExpired = fmt.Errorf("%w: the credential has expired", ErrLogin)
+	errEnded   = fmt.Errorf("%w: the client was revoked, or has lost a right", ErrLogin)
+)
+
+// A Client is the result of a login. Its methods may be called concurrently. The nil Client is this
+// process: it is anonymous, has all rights, and never ends.
+type Client struct {
+	*grant
+	expires time.Time // zero: never
+}
+
+// A grant is what all logins with one credential share.
+type grant struct {
+	name       string
+	credential Credential
+	anonymous  bool
+	operator   bool
+	visitor    bool   // this node is not the client's member
+	advice     string // for an anonymous client that lacks a right
+	limits     map[string]string
+	rights     atomic.Pointer[Rights]
+	live       context.Context // belongs to the grant, not to a request
+	end        context.CancelFunc
+	logger     *slog.Logger
+}
+
+// Name returns the client's name, Anonymous, or "operator@NODE".
+func (c *Client) Name() string {
+	if c == nil {
+		return Anonymous
+	}
+	return c.name
+}
+
+// Anonymous reports whether the client has proved no name.
+func (c *Client) Anonymous() bool { return c == nil || c.anonymous }
+
+// Bound returns the value of Change.Within for the client's changes.
+func (c *Client) Bound() *Rights {
+	if c == nil || c.operator {
+		return nil
+	}
+	return c.rights.Load()
+}
+
+// Limits returns the client's limits at a port, by name.
+func (c *Client) Limits(port string) map[string]string {
+	if c == nil {
+		return nil
+	}
+	limits := make(map[string]string)
+	for name, value := range c.limits {
+		if name, ok := strings.CutPrefix(name, port+"."); ok {
+			limits[name] = value
+		}
+	}
+	return limits
+}
+
+// Err returns an ErrLogin after the client has ended. A new login may succeed.
+func (c *Client) Err() error {
+	switch {
+	case c == nil:
+		return nil
+	case c.live.Err() != nil:
+		return errEnded
+	case !c.expires.IsZero() && !time.Now().Before(c.expires):
+		return errExpired
+	}
+	return nil
+}
+
+// Check returns nil if the client has a level in a scope now. Otherwise the error wraps ErrDenied, or
+// ErrLogin if the client is anonymous or has ended. Admin in App and in Log holds only at the node of
+// the client's member.
+func (c *Client) Check(scope string, level Level) error {
+	switch err := c.Err(); {
+	case c == nil || err != nil:
+		return err
+	case !c.rights.Load().Allows(scope, level):
+		return c.refuse("the right " + Right{scope, level}.String())
+	case c.visitor && level == Admin && (scope == App || scope == Log):
+		return c.refuse("the right " + Right{scope, level}.String() + " at the node of another member")
+	}
+	return nil
+}
+
+// CheckMethod is Check for a method of JSON-RPC, such as "eth_call". The method needs a Right too.
+func (c *Client) CheckMethod(name string) error {
+	if c != nil && !c.rights.Load().allowsMethod(name) {
+		return c.refuse("the right " + rpcScope + ":" + name)
+	}
+	return nil
+}
+
+// CheckAny is Check for any right, so that a port can refuse a client before it reads a request.
+func (c *Client) CheckAny() error {
+	if c != nil && len(c.rights.Load().list) == 0 {
+		return c.refuse("all rights")
+	}
+	return c.Err()
+}
+
+func (c *Client) refuse(what string) error {
+	if c.anonymous {
+		return fmt.Errorf("%w: an anonymous client lacks %s; %s", ErrLogin, what, c.advice)
+	}
+	return fmt.Errorf("%w: the client %s lacks %s", ErrDenied, c.name, what)
+}
+
+// Watch calls f once, in a new goroutine, when the client ends (invariant 2), unless stop was called
+// before. A port then closes the client's connection or stream.
+func (c *Client) Watch(f func()) (stop func()) {
+	if c == nil {
+		return func() {}
+	}
+	live, release := c.live, func() {}
+	if !c.expires.IsZero() {
+		live, release = context.WithDeadline(live, c.expires)
+	}
+	unwatch := context.AfterFunc(live, f)
+	return func() { unwatch(); release() }
+}
+
+// Audit logs an administrative call with the client's name. attributes are as for slog, and must
+// have no secrets.
+func (c *Client) Audit(call string, attributes ...any) {
+	if c != nil {
+		c.logger.Info("administrative call", append([]any{"client", c.name, "call", call}, attributes...)...)
+	}
+}
+
+// until returns the client with an end at t, or earlier.
+func (c *Client) until(t time.Time) *Client { return &Client{c.grant, earlier(c.expires, t)} }
+
+// earlier returns the earlier of two ends. Only a may be zero, which means never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || b.Before(a) {
+		return b
+	}
+	return a
+}
+
+type clientKey struct{}
+
+// WithClient returns the context of a client's request.
+func WithClient(ctx context.Context, c *Client) context.Context {
+	return context.WithValue(ctx, clientKey{}, c)
+}
+
+// ClientOf returns the client of a request, or nil.
+func ClientOf(ctx context.Context) *Client {
+	c, _ := ctx.Value(clientKey{}).(*Client)
+	return c
+}

@@ -1,0 +1,20 @@
+// Package access names the clients of a network, and decides what they may do. It knows no protocol.
+//
+//	administrators ── parameters ──► the allowance of each member
+//	a member ─────────── Change ───► its Records in the Table, which the log replicates
+//	                                        │ Guard.Set
+//	a port ── Gate.Login(Proof) ──► Client ◄┘ ── Check, for each request
+//
+// A network enforces access if it has the application App. Otherwise it is open: it has no named
+// clients, and each port admits by address. docs/access.md is the guide, and ADR 021 has the reasons.
+//
+// # Invariants
+//
+//  1. A Client has a right only if its Record, its member's allowance and the allowance of the
+//     serving node all have it. The clients of a former member have no rights.
+//  2. A Client ends when it loses its credential or any right. It gains rights without ending.
+//  3. Only the member that has added a name can change it, also after a revocation. So another
+//     member cannot inherit what an application has granted to the name.
+//  4. The Table has no token and no password, and no client may read its commands in the log.
+//  5. A node that does not know the Table admits only its operator.
+package access

@@ -1,0 +1,241 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/xdg-go/scram"
+)
+
+// A Proof is what a client has shown. The first of Response, Secret and the certificate decides.
+type Proof struct {
+	Remote string               // host:port
+	TLS    *tls.ConnectionState // nil: no TLS
+	Name   string               // that the client claims; a token or a certificate needs none
+	Secret string               // a token, a token of an Issuer, or a password
+	// Response reports whether the client's answer to a challenge fits a secret of Name. Login stops
+	// at the first secret that fits.
+	Response func(Verifier) bool
+}
+
+// GateOptions say whom a port admits in an open network. Clients on this machine, and those whose
+// certificate the handshake has verified, may administer everything there.
+type GateOptions struct {
+	Public bool   // all other clients may read and write
+	App    string // and may administer this application, which has rules of its own; "": none
+}
+
+// A Gate is the Guard of one port.
+type Gate struct {
+	guard *Guard
+	opts  GateOptions
+}
+
+// Gate returns the gate for a port.
+func (g *Guard) Gate(opts GateOptions) *Gate { return &Gate{g, opts} }
+
+// Enforced reports whether the network has App.
+func (g *Gate) Enforced() bool { return g.guard.Enforced() }
+
+// KeyFactors returns the salt and the iterations of SCRAM for a name, also for an unknown one.
+func (g *Gate) KeyFactors(name string) scram.KeyFactors {
+	return keyFactors(g.guard.opts.Network, name)
+}
+
+// syncTime bounds the wait for a grant that this node has not applied yet.
+const syncTime = 2 * time.Second
+
+// Login returns the client that a proof names. The client is anonymous if the proof has no secret and
+// no known certificate, and in an open network. Login may wait for some seconds before it fails.
+// Errors: ErrLogin, ErrThrottled, ErrUnavailable.
+func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
+	r := g.guard.roster.Load()
+	if !r.Enforced {
+		return g.open(r, p), nil
+	}
+	c, err := g.guard.prove(r, p)
+	if err == nil {
+		return c, nil
+	}
+	certified := p.Secret == "" && p.Response == nil && errors.Is(err, errUnknown)
+	if certified && r.anonymous.CheckAny() == nil {
+		return r.anonymous, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, syncTime)
+	defer cancel()
+	if errors.Is(err, ErrThrottled) {
+		<-ctx.Done()
+	} else if sync := g.guard.opts.Sync; sync != nil && (errors.Is(err, ErrUnavailable) || errors.Is(err, errUnknown) && g.guard.syncs.Allow()) {
+		sync(ctx)
+	}
+	if newer := g.guard.roster.Load(); newer != r {
+		r = newer
+		c, err = g.guard.prove(r, p)
+	}
+	if certified && errors.Is(err, errUnknown) {
+		return r.anonymous, nil
+	}
+	return c, err
+}
+
+// Vouched returns the client with a name that a trusted part of the network has logged in, or the
+// anonymous one. In an open network, it returns the client of this machine.
+func (g *Gate) Vouched(name string) *Client {
+	r := g.guard.roster.Load()
+	for _, c := range r.named[name] {
+		if c.Err() == nil {
+			return c
+		}
+	}
+	return cmp.Or(r.local, r.anonymous)
+}
+
+// open is Login in an open network. It ignores all secrets but the operator's.
+func (g *Gate) open(r *roster, p Proof) *Client {
+	if Network(p.Remote) == "" || p.TLS != nil && len(p.TLS.VerifiedChains) > 0 {
+		return r.local
+	}
+	if isJWT(p.Secret) {
+		if operator, err := g.guard.prove(r, p); err == nil {
+			return operator
+		}
+	}
+	switch {
+	case !g.opts.Public:
+		return r.anonymous
+	case g.opts.App == "":
+		return r.public
+	}
+	c := &Client{grant: &grant{name: Anonymous, anonymous: true, advice: r.public.advice, live: r.public.live, logger: r.public.logger}}
+	c.rights.Store(&Rights{list: []Right{{anyScope, Write}, {g.opts.App, Admin}}})
+	return c
+}
+
+func (g *Guard) prove(r *roster, p Proof) (c *Client, err error) {
+	switch {
+	case p.Response == nil && isJWT(p.Secret):
+		c, err = g.cached("jwt", []byte(p.Secret), func() (*Client, error) { return g.byJWT(r, p.Secret) })
+	case r.Table == nil:
+		return nil, ErrUnavailable
+	case p.Response != nil:
+		c, err = g.byResponse(r, p)
+	case strings.HasPrefix(p.Secret, tokenPrefix):
+		c, err = r.byToken(p.Secret)
+	case p.Secret != "":
+		c, err = g.byPassword(r, p)
+	case p.TLS != nil && len(p.TLS.PeerCertificates) > 0:
+		chain := p.TLS.PeerCertificates
+		c, err = g.cached("certificate", chain[0].Raw, func() (*Client, error) { return r.byCertificate(chain) })
+	default:
+		return r.anonymous, nil
+	}
+	if err == nil && p.Name != "" && p.Name != c.name {
+		err = fmt.Errorf("%w, or is not for %.80q", errUnknown, p.Name)
+	} else if err == nil {
+		err = c.Err()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// cached returns the client of a proof that was verified before, or calls verify.
+func (g *Guard) cached(kind string, proof []byte, verify func() (*Client, error)) (*Client, error) {
+	key := proofKey{kind, sha256.Sum256(proof)}
+	if c, ok := g.proven.Get(key); ok && c.Err() == nil {
+		return c, nil
+	}
+	c, err := verify()
+	if err == nil && !c.operator { // its client outlives its token
+		g.proven.Add(key, c)
+	}
+	return c, err
+}
+
+// bySecret returns the client with a name whose password, or one of whose tokens, fits.
+func (r *roster) bySecret(name string, password bool, fits func(Verifier) bool) (*Client, error) {
+	for _, c := range r.named[name] {
+		if v := c.credential.Verifier; v != nil && c.credential.isPassword() == password && fits(*v) {
+			return c, nil
+		}
+	}
+	return nil, errUnknown
+}
+
+func (r *roster) byToken(token string) (*Client, error) {
+	_, name, _ := strings.Cut(token[len(tokenPrefix):], "_")
+	hash := sha256.Sum256([]byte(token))
+	return r.bySecret(name, false, func(v Verifier) bool { return hmac.Equal(v.Token, hash[:]) })
+}
+
+// byResponse does not throttle tokens. Nobody can guess them, so guessing must not lock them out.
+func (g *Guard) byResponse(r *roster, p Proof) (*Client, error) {
+	if c, err := r.bySecret(p.Name, false, p.Response); err == nil {
+		return c, nil
+	}
+	return g.throttle.attempt(p, func() (*Client, error) { return r.bySecret(p.Name, true, p.Response) })
+}
+
+func (g *Guard) byPassword(r *roster, p Proof) (*Client, error) {
+	if p.Name == "" || len(p.Secret) > maxPassword {
+		return nil, errUnknown
+	}
+	return g.throttle.attempt(p, func() (*Client, error) {
+		return g.cached("password", []byte(p.Name+":"+p.Secret), func() (*Client, error) {
+			shown, _ := newVerifier(g.opts.Network, p.Name, p.Secret) // after an error, it fits nothing
+			return r.bySecret(p.Name, true, func(v Verifier) bool { return hmac.Equal(v.StoredKey, shown.StoredKey) })
+		})
+	})
+}
+
+func (r *roster) byCertificate(chain []*x509.Certificate) (*Client, error) {
+	for _, c := range r.named[chain[0].Subject.CommonName] {
+		if expires, err := verifyChain(chain, c.credential.Certificate); err == nil && c.Err() == nil {
+			return c.until(expires), nil
+		}
+	}
+	return nil, errUnknown
+}
+
+func (g *Guard) byJWT(r *roster, token string) (*Client, error) {
+	s, err := parseJWT(token)
+	switch c := r.subjects[[2]string{s.Issuer, s.Subject}]; {
+	case err != nil:
+		return nil, err
+	case s.Issuer == operatorIssuer && g.opts.NodeKey != nil && s.token.Claims(g.opts.NodeKey) == nil:
+		return r.operator, nil // a command may run for longer than its token is valid
+	case s.Issuer == operatorIssuer:
+		return nil, fmt.Errorf("%w: the token is of another node's operator", ErrLogin)
+	case r.Table == nil:
+		return nil, ErrUnavailable
+	case c != nil && c.credential.Issuer.issued(s):
+		return c.until(s.Expiry.Time()), nil
+	}
+	return nil, errUnknown
+}
+
+// Network returns the name under which limits count a remote host:port. It is the IPv4 address, or
+// the /64 network of an IPv6 address, because a client usually has a whole network. It is "" for this
+// machine.
+func Network(remote string) string {
+	at, err := netip.ParseAddrPort(remote)
+	address := at.Addr().Unmap()
+	switch {
+	case err != nil || address.IsLoopback():
+		return ""
+	case address.Is4():
+		return address.String()
+	}
+	network, _ := address.WithZone("").Prefix(64)
+	return network.String()
+}

@@ -1,0 +1,165 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/time/rate"
+
+	"ledgerd/consensus"
+)
+
+// Options of NewGuard. All are optional.
+type Options struct {
+	Network consensus.NetworkID
+	NodeKey ed25519.PublicKey // signs the operator's tokens; nil: the node has no operator
+	// Expose names the applications whose payloads local clients of an open network may read.
+	Expose []string
+	// Sync returns once Set has had every change that any node has acknowledged, or when ctx ends.
+	Sync   func(ctx context.Context)
+	Logger *slog.Logger // gets the administrative calls
+}
+
+// State is what a node knows about the clients. The zero State is an open network.
+type State struct {
+	Enforced bool              // the network has App
+	Table    Table             // nil: unknown (invariant 5)
+	Params   map[string]string // of App
+	Node     string            // this node's name in the spec
+	Members  []string          // their names; none in a network without members
+}
+
+// A Guard admits the clients of one node. Its methods may be called concurrently.
+type Guard struct {
+	opts     Options
+	setting  sync.Mutex // orders the calls of Set
+	roster   atomic.Pointer[roster]
+	proven   *lru.Cache[proofKey, *Client] // saves the check of a signature or a password
+	syncs    *rate.Limiter
+	throttle *throttle
+}
+
+// A proofKey identifies a proof of a kind, and has no secret.
+type proofKey struct {
+	kind string
+	hash [sha256.Size]byte
+}
+
+const (
+	maxProven = 4096
+	maxSyncs  = 20 // a second, because strangers cause them
+)
+
+// NewGuard returns the guard of an open network.
+func NewGuard(opts Options) *Guard {
+	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
+	g := &Guard{opts: opts, syncs: rate.NewLimiter(maxSyncs, maxSyncs), throttle: newThrottle()}
+	g.proven, _ = lru.New[proofKey, *Client](maxProven) // the size is positive
+	g.roster.Store(&roster{})
+	g.Set(State{})
+	return g
+}
+
+// A roster has the clients of one State. Only their rights change after Set.
+type roster struct {
+	State
+	grants    map[string]*grant     // by everything but their rights
+	named     map[string][]*Client  // one for each credential
+	subjects  map[[2]string]*Client // by the claims iss and sub
+	operator  *Client
+	anonymous *Client
+	// The anonymous clients of an open network; see GateOptions.
+	local, public *Client
+}
+
+// Set replaces the state, which the caller must not change afterwards. It ends the clients that have
+// lost their credential or a right.
+func (g *Guard) Set(s State) {
+	g.setting.Lock()
+	defer g.setting.Unlock()
+	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string]*Client)}
+	own := []Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}
+	r.operator = g.enrol(r, &grant{name: "operator@" + s.Node, operator: true}, Rights{list: append(own, Allowance(s.Params, s.Node).list...)})
+	if s.Enforced {
+		g.enrolTable(r)
+	} else {
+		g.enrolOpen(r)
+	}
+	for key, old := range g.roster.Swap(r).grants {
+		if r.grants[key] != old {
+			old.end()
+		}
+	}
+}
+
+func (g *Guard) enrolOpen(r *roster) {
+	anonymous := func(advice string, rights ...Right) *Client {
+		return g.enrol(r, &grant{name: Anonymous, anonymous: true, advice: advice}, Rights{list: rights})
+	}
+	local := []Right{{anyScope, Admin}}
+	for _, app := range g.opts.Expose {
+		local = append(local, Right{app, Raw})
+	}
+	r.local = anonymous("see apps.expose", local...)
+	r.public = anonymous("only clients on the node's machine have it", Right{anyScope, Write})
+	r.anonymous = anonymous("the network does not have the application access, so this port serves only its own machine")
+}
+
+func (g *Guard) enrolTable(r *roster) {
+	here := Allowance(r.Params, r.Node)
+	bounds := map[string]Rights{}
+	if len(r.Members) == 0 {
+		bounds[""] = here
+	}
+	for _, member := range r.Members {
+		bounds[member] = Allowance(r.Params, member).intersect(here)
+	}
+	for name, record := range r.Table {
+		bound, current := bounds[record.Member]
+		if !current {
+			continue
+		}
+		for _, credential := range record.Credentials {
+			c := g.enrol(r, &grant{name: name, credential: credential, visitor: record.Member != r.Node, limits: record.Limits}, record.Rights.intersect(bound))
+			if credential.Expires != 0 {
+				c.expires = time.Unix(credential.Expires, 0)
+			}
+			if r.named[name] = append(r.named[name], c); credential.Issuer != nil {
+				r.subjects[[2]string{credential.Issuer.URL, credential.Issuer.Subject}] = c
+			}
+		}
+	}
+	record := r.Table[AnonymousAt(r.Node)]
+	if record.Member != r.Node && slices.Contains(r.Members, r.Node) { // a member decides for itself
+		record = Record{}
+	}
+	anonymous := &grant{name: Anonymous, anonymous: true, advice: "show a token, a password or a certificate of a client", limits: record.Limits}
+	r.anonymous = g.enrol(r, anonymous, record.Rights.intersect(bounds[record.Member]))
+}
+
+// enrol adds a grant to r. It continues the equal grant of the previous roster, unless that would lose
+// a right (invariant 2).
+func (g *Guard) enrol(r *roster, next *grant, rights Rights) *Client {
+	key := fmt.Sprintf("%s %x %t %s %q", next.name, next.credential.hash(), next.visitor, next.advice, next.limits)
+	if old := cmp.Or(r.grants[key], g.roster.Load().grants[key]); old != nil && rights.lacks(*old.rights.Load()) == "" {
+		next = old
+	} else {
+		next.logger = g.opts.Logger
+		next.live, next.end = context.WithCancel(context.Background())
+	}
+	next.rights.Store(&rights)
+	r.grants[key] = next
+	return &Client{grant: next}
+}
+
+// Enforced reports whether the network has App.
+func (g *Guard) Enforced() bool { return g.roster.Load().Enforced }

@@ -1,0 +1,66 @@
+package access
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+)
+
+// ProofOf returns the proof of an HTTP request: a bearer token (RFC 6750 §2.1), a name with a secret
+// (RFC 7617), or a token in the query's access_token (RFC 6750 §2.3), for wallets that take only a URL.
+func ProofOf(r *http.Request) Proof {
+	p := Proof{Remote: r.RemoteAddr, TLS: r.TLS}
+	switch scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); {
+	case strings.EqualFold(scheme, "Bearer"):
+		p.Secret = strings.TrimSpace(token)
+	case scheme != "":
+		p.Name, p.Secret, _ = r.BasicAuth()
+	case r.URL.RawQuery != "":
+		p.Secret = r.URL.Query().Get("access_token")
+	}
+	return p
+}
+
+// Refuse answers an HTTP request after an error of Login or Check, with status 401, 403, 429 or 503.
+func Refuse(w http.ResponseWriter, err error) {
+	status := http.StatusServiceUnavailable
+	switch {
+	case errors.Is(err, ErrThrottled):
+		status = http.StatusTooManyRequests
+	case errors.Is(err, ErrLogin):
+		status = http.StatusUnauthorized
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	case errors.Is(err, ErrDenied):
+		status = http.StatusForbidden
+	}
+	http.Error(w, err.Error(), status)
+}
+
+// Protect returns a handler that lets only clients with a right in a scope reach h. GET and HEAD need
+// Read. Other methods and upgrades need Write.
+func (g *Gate) Protect(scope string, h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		level := Write
+		if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.Header.Get("Upgrade") == "" {
+			level = Read
+		}
+		c, err := g.Login(r.Context(), ProofOf(r))
+		if err == nil {
+			err = c.Check(scope, level)
+		}
+		if err != nil {
+			Refuse(w, err)
+			return
+		}
+		c.Serve(h, w, r)
+	})
+}
+
+// Serve calls h with a request whose context has the client, and ends with the client.
+func (c *Client) Serve(h http.Handler, w http.ResponseWriter, r *http.Request) {
+	ctx, cancel := context.WithCancel(WithClient(r.Context(), c))
+	defer cancel()
+	defer c.Watch(cancel)()
+	h.ServeHTTP(w, r.WithContext(ctx))
+}

@@ -1,0 +1,80 @@
+package access
+
+import (
+	"crypto/md5"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/xdg-go/scram"
+
+	"ledgerd/consensus"
+)
+
+// A Verifier checks a token or a password, and does not reveal it.
+type Verifier struct {
+	Token []byte `json:"token,omitempty"` // the SHA-256 of a token; none for a password
+	// The keys of SCRAM-SHA-256 (RFC 5802 §3), made with Gate.KeyFactors.
+	StoredKey []byte `json:"storedKey"`
+	ServerKey []byte `json:"serverKey"`
+	// DigestMD5 is MD5(name ":" DigestRealm ":" token) (RFC 2831 §3.9). It is enough to answer a
+	// challenge of DIGEST-MD5. A password has it only on request, because MD5 makes guessing cheap.
+	DigestMD5 []byte `json:"digestMD5,omitempty"`
+}
+
+// DigestRealm is the realm of DIGEST-MD5, as ZooKeeper's clients expect it.
+const DigestRealm = "zk-sasl-md5"
+
+const (
+	tokenPrefix = "ldg_" // a token is ldg_RANDOM_NAME, with 130 random bits
+	iterations  = 4096   // of PBKDF2, as in PostgreSQL
+
+	minPassword, maxPassword = 8, 256 // bytes
+)
+
+// NewToken returns a random secret for the client with a name, and its credential. The secret also
+// works where a protocol asks for a password.
+func NewToken(network consensus.NetworkID, name string) (string, Credential, error) {
+	token := tokenPrefix + rand.Text() + "_" + name
+	v, err := newVerifier(network, name, token)
+	hash := sha256.Sum256([]byte(token))
+	v.Token = hash[:]
+	return token, Credential{Verifier: &v}, err
+}
+
+// NewPassword returns the credential of a password with 8 to 256 bytes. digest adds DigestMD5.
+func NewPassword(network consensus.NetworkID, name, password string, digest bool) (Credential, error) {
+	if len(password) < minPassword || len(password) > maxPassword {
+		return Credential{}, fmt.Errorf("a password has %d to %d bytes", minPassword, maxPassword)
+	}
+	if IsToken(password) {
+		return Credential{}, errors.New("a password must not look like a token")
+	}
+	v, err := newVerifier(network, name, password)
+	if !digest {
+		v.DigestMD5 = nil
+	}
+	return Credential{Verifier: &v}, err
+}
+
+// IsToken reports whether a secret has the form of a token, which proves a name by itself.
+func IsToken(secret string) bool { return strings.HasPrefix(secret, tokenPrefix) || isJWT(secret) }
+
+func newVerifier(network consensus.NetworkID, name, secret string) (Verifier, error) {
+	client, err := scram.SHA256.NewClient("", secret, "")
+	if err != nil { // its text has the secret
+		return Verifier{}, errors.New("the secret has characters that SASLprep (RFC 4013) forbids")
+	}
+	stored, err := client.GetStoredCredentialsWithError(keyFactors(network, name))
+	digest := md5.Sum([]byte(name + ":" + DigestRealm + ":" + secret))
+	return Verifier{StoredKey: stored.StoredKey, ServerKey: stored.ServerKey, DigestMD5: digest[:]}, err
+}
+
+// keyFactors derives the salt from the name. So one exchange can try all secrets of a client, and it
+// does not show whether the client exists.
+func keyFactors(network consensus.NetworkID, name string) scram.KeyFactors {
+	salt := sha256.Sum256(append(network[:], name...))
+	return scram.KeyFactors{Salt: string(salt[:16]), Iters: iterations}
+}

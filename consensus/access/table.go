@@ -1,0 +1,193 @@
+package access
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A Record is a client in the Table.
+type Record struct {
+	// Name has 1 to 63 letters, digits, dots, dashes or underscores. AnonymousAt gives the other form.
+	Name        string       `json:"name"`
+	Member      string       `json:"member"` // manages the client; "" in a network without members
+	Rights      Rights       `json:"rights"`
+	Credentials []Credential `json:"credentials,omitempty"`
+	// Limits has values by PORT.NAME, such as sql.timeout. Each port reads its own.
+	Limits  map[string]string `json:"limits,omitempty"`
+	Revoked bool              `json:"revoked,omitempty"` // only Name and Member remain (invariant 3)
+}
+
+// Anonymous is the name of a client without a proof.
+const Anonymous = "anonymous"
+
+// AnonymousAt returns the name of the Record with the rights of anonymous clients at one node.
+func AnonymousAt(node string) string { return Anonymous + "@" + node }
+
+const (
+	maxNameBytes   = 63 // as in PostgreSQL
+	maxCredentials = 8
+	maxRecordBytes = 32 << 10
+	maxMemberBytes = 256 << 10 // of all records of a member, so that others have room for theirs
+)
+
+var nameForm = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._-]{0,62}|anonymous@[a-z0-9-]{0,64})$`)
+
+// Validate returns why the record cannot be in a Table, or nil.
+func (r Record) Validate() error {
+	switch {
+	case !nameForm.MatchString(r.Name) || r.Name == Anonymous:
+		return fmt.Errorf("%.80q cannot name a client; use 1 to 63 letters, digits, dots, dashes or underscores", r.Name)
+	case r.anonymous() && len(r.Credentials) > 0:
+		return errors.New("the anonymous client has no credentials")
+	case r.anonymous() && slices.ContainsFunc(r.Rights.list, func(r Right) bool { return r.Level > Write }):
+		return errors.New("the anonymous client may at most read and write")
+	case len(r.Credentials) > maxCredentials:
+		return fmt.Errorf("a client has at most %d credentials; drop one", maxCredentials)
+	case r.size() > maxRecordBytes:
+		return fmt.Errorf("a client takes at most %d bytes with its credentials", maxRecordBytes)
+	}
+	for _, c := range r.Credentials {
+		if err := c.validate(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r Record) anonymous() bool { return strings.HasPrefix(r.Name, AnonymousAt("")) }
+
+// size returns the bytes of the record in JSON.
+func (r Record) size() int {
+	encoded, _ := json.Marshal(r) // all fields can be encoded
+	return len(encoded)
+}
+
+// A Table has the clients of a network by name. Its records are replaced and never changed, so a
+// shallow copy is a snapshot.
+type Table map[string]Record
+
+// An Op is the kind of a Change.
+type Op string
+
+// The kinds of changes.
+const (
+	Add    Op = "add"    // makes a client, or makes a revoked one again
+	Set    Op = "set"    // changes a client
+	Revoke Op = "revoke" // takes all rights and credentials
+)
+
+// A Change is a command of App.
+type Change struct {
+	Op          Op                `json:"op"`
+	Name        string            `json:"name"`
+	Rights      *Rights           `json:"rights,omitempty"`      // nil: as before
+	Limits      map[string]string `json:"limits,omitempty"`      // replace all; none: as before
+	Credentials []Credential      `json:"credentials,omitempty"` // are added
+	Drop        []string          `json:"drop,omitempty"`        // by Credential.ID
+	By          string            `json:"by"`                    // the client that asks for the change
+	// Within has the rights of By, which can neither make nor change a client with other rights.
+	// Nil: By is the member's operator.
+	Within *Rights `json:"within,omitempty"`
+	// Nonce is random, because the hash of the command in the log must not confirm a guessed password.
+	Nonce string `json:"nonce"`
+}
+
+// Apply performs a change by a member with an allowance. After an error the table is as before. The
+// error wraps ErrDenied if the member or the asking client lacks a right. work is the number of bytes
+// that Apply has encoded.
+func (t Table) Apply(c Change, member string, allowance Rights) (work int, err error) {
+	old, exists := t[c.Name]
+	if c.Name == AnonymousAt(member) && old.Member != member { // from the node's time as an observer
+		old, exists = Record{}, false
+	}
+	switch active := exists && !old.Revoked; {
+	case c.Op != Add && c.Op != Set && c.Op != Revoke:
+		return 0, fmt.Errorf("unknown change %.32q", c.Op)
+	case exists && old.Member != member:
+		return 0, fmt.Errorf("%w: the name %s belongs to the member %s", ErrDenied, c.Name, old.Member)
+	case c.Op == Add && active:
+		return 0, fmt.Errorf("the client %s exists", c.Name)
+	case c.Op != Add && !active:
+		return 0, fmt.Errorf("there is no client %.80q", c.Name)
+	}
+	if err := c.permit(old, member, allowance); err != nil {
+		return 0, err
+	}
+	next := Record{Name: c.Name, Member: member, Revoked: c.Op == Revoke}
+	if !next.Revoked {
+		if err := c.fill(&next, old); err != nil {
+			return maxRecordBytes, err
+		}
+		if work, err = t.admit(next); err != nil {
+			return work, err
+		}
+	}
+	t[c.Name] = next
+	return work, nil
+}
+
+// permit checks that nobody grants more than it has.
+func (c Change) permit(old Record, member string, allowance Rights) error {
+	var granted Rights
+	if c.Rights != nil {
+		granted = *c.Rights
+	}
+	if right := allowance.lacks(granted); right != "" {
+		return fmt.Errorf("%w: the administrators do not allow the member %s to grant %s; it has %v", ErrDenied, member, right, allowance)
+	}
+	for _, rights := range []Rights{old.Rights, granted} {
+		if c.Within != nil && c.Within.lacks(rights) != "" {
+			return fmt.Errorf("%w: %.80s cannot manage a client with %s, which it lacks itself", ErrDenied, c.By, c.Within.lacks(rights))
+		}
+	}
+	return nil
+}
+
+// fill gives next the content of old after the change.
+func (c Change) fill(next *Record, old Record) error {
+	next.Rights, next.Limits, next.Credentials = old.Rights, old.Limits, slices.Clone(old.Credentials)
+	if c.Rights != nil {
+		next.Rights = *c.Rights
+	}
+	if len(c.Limits) > 0 {
+		next.Limits = c.Limits
+	}
+	for _, id := range c.Drop {
+		i := slices.IndexFunc(next.Credentials, func(c Credential) bool { return c.ID() == id })
+		if i < 0 {
+			return fmt.Errorf("the client %s has no credential %.32q", c.Name, id)
+		}
+		next.Credentials = slices.Delete(next.Credentials, i, i+1)
+	}
+	for _, added := range c.Credentials[:min(len(c.Credentials), maxCredentials+1)] {
+		next.Credentials = append(slices.DeleteFunc(next.Credentials, added.replaces), added)
+	}
+	return next.Validate()
+}
+
+// admit checks a record against the others, and returns the size of its member's records.
+func (t Table) admit(r Record) (size int, err error) {
+	size, taken := r.size(), false
+	for _, other := range t {
+		if other.Name == r.Name {
+			continue
+		}
+		if other.Member == r.Member {
+			size += other.size()
+		}
+		for _, c := range r.Credentials {
+			taken = taken || c.Issuer != nil && slices.ContainsFunc(other.Credentials, c.replaces)
+		}
+	}
+	switch {
+	case taken:
+		return size, errors.New("another client has this subject of the issuer")
+	case size > maxMemberBytes:
+		return size, fmt.Errorf("the clients of one member take at most %d bytes", maxMemberBytes)
+	}
+	return size, nil
+}
