@@ -13,7 +13,7 @@ import (
 const (
 	recordVersion  = 4
 	entryVersion   = 4
-	segmentVersion = 6
+	segmentVersion = 7
 	markVersion    = 2
 
 	recordIDBytes     = 16

@@ -308,7 +308,7 @@
 //	            | members: list of (id 8, name string, node key bytes, consensus key bytes,
 //	              peer address string, zone string,
 //	              data for engines: list of (engine string, data string))
-//	            | log servers: as the members
+//	            | log servers: as the members | observers: as the members
 //	            | quorums: copies 4, zones 4, flags 1 (1: only servers are acceptors, 2: hosted)
 //	            | administrators: list of (key bytes, name string) | threshold 4
 //	            | banned: list of node key bytes, ascending
@@ -316,7 +316,7 @@
 //
 //	  hash      SHA-256 of "ledgerd/spec/1" 0x00 | spec
 //
-//	request     version = 7 | network id 32 | epoch 8 | last LSN for its Seal 8, 0: none
+//	request     version = 8 | network id 32 | epoch 8 | last LSN for its Seal 8, 0: none
 //	            | last time for its Seal, milliseconds 8, 0: none
 //	            | hash of the spec that it changes 32, or zeros | spec
 //	  hash      SHA-256 of "ledgerd/request/1" 0x00 | request
@@ -330,16 +330,16 @@
 //	            Nodes reached are bits: bit i%8 of byte i/8, the lowest bit being 0, stands for
 //	            Spec.Nodes()[i]. A log server's digest and head are zeros.
 //
-//	prepare     version = 3 | request bytes
+//	prepare     version = 4 | request bytes
 //	            | signatures: list of (key 32, signature 64), by ascending key | lsn 8
 //
-//	segment     version = 6 | network id 32 | epoch 8 | recovery count 8 | base 8 | base digest 32
+//	segment     version = 7 | network id 32 | epoch 8 | recovery count 8 | base 8 | base digest 32
 //	            | base milliseconds 8 | identity 32 | spec
 //
 //	its end     1 | entry of the Seal, bytes | proof of the engine, bytes
 //	            2 | signed recovery
 //
-//	recovery    version = 6 | network id 32 | epoch 8 | count 8 | base 8 | base digest 32
+//	recovery    version = 7 | network id 32 | epoch 8 | count 8 | base 8 | base digest 32
 //	            | base milliseconds 8 | hash of the dead segment's spec 32, or zeros | spec
 //	  hash      SHA-256 of "ledgerd/recovery/1" 0x00 | recovery
 //	  signed    "ledgerd/recover/1" 0x00 | hash
@@ -357,7 +357,7 @@
 //
 // The first byte of the payload is the kind, the second the version of that kind.
 //
-//	Seal        1, 5 | request bytes | signatures: list of (key 32, signature 64), by ascending key
+//	Seal        1, 6 | request bytes | signatures: list of (key 32, signature 64), by ascending key
 //	            | list of ready, by ascending key
 //	            The id is made of the request's hash: its first eight bytes with the lowest bit set,
 //	            and the next eight.
@@ -373,7 +373,7 @@
 // One pebble instance holds the whole log. A key is one byte, followed by an eight-byte number for
 // the kinds that have one:
 //
-//	'f'            version = 7 | network id 32 | W 8
+//	'f'            version = 8 | network id 32 | W 8
 //	's' epoch      segment
 //	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 started, 4 observed
@@ -408,7 +408,7 @@
 // the original: the same records are duplicates, and new ones get the same LSNs, times and digests.
 // A store that is restored for a lagging node also takes over that node's promises (RejoinStore).
 //
-//	version = 4 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
+//	version = 5 | network id 32 | W 8 | lsn 8 | milliseconds at it 8
 //	| segments: list of segment bytes, up to the one that lsn+1 falls into
 //	| their ends: list of end bytes, one fewer
 //	| list of (record key 16, digest 32), of the last min(W, lsn) entries, ascending

@@ -82,8 +82,8 @@ var (
 	ErrOtherDisk = errors.New("seen with another disk")
 
 	// ErrUnknownNode: the node to be asked is neither a member of a segment that this node knows
-	// nor on this node's list of observers.
-	ErrUnknownNode = errors.New("unknown node: neither a member nor on this node's list of observers")
+	// nor an observer.
+	ErrUnknownNode = errors.New("unknown node: neither a member nor an observer")
 
 	// ErrUnreachable: the members of an epoch do not reach each other at their addresses of that
 	// epoch. The error names the members and the addresses. Either the network must be repaired, or

@@ -11,7 +11,7 @@ type Prepare struct {
 	At         LSN
 }
 
-const prepareVersion = 3
+const prepareVersion = 4
 
 // Encode returns the form that is sent to other nodes.
 func (p Prepare) Encode() []byte {

@@ -36,7 +36,7 @@ type Recovery struct {
 	Spec   Spec // of the new segment
 }
 
-const recoveryVersion = 6
+const recoveryVersion = 7
 
 // Recoverable returns the last segment of a chain, and the segments before it whose recovery can be
 // repeated, because no Seal has followed.

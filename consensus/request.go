@@ -25,7 +25,7 @@ type Request struct {
 	Before Digest
 }
 
-const requestVersion = 7
+const requestVersion = 8
 
 // Encode returns the canonical encoding of the request.
 func (q Request) Encode() []byte {

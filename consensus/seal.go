@@ -15,7 +15,7 @@ const (
 	logKindBase  = 2
 	logKindClaim = 3
 
-	sealVersion = 5
+	sealVersion = 6
 )
 
 // A Ready is a next member's signed statement that it is ready to order the requested segment. The

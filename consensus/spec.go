@@ -13,6 +13,7 @@ import (
 // Bounds of a Spec. They keep a Seal with its signatures well inside MaxRecordBytes.
 const (
 	maxMembers      = 256 // together with the log servers
+	maxObservers    = 256
 	maxAdmins       = 256
 	maxBanned       = 1024
 	maxParams       = 256
@@ -86,11 +87,15 @@ func (s Spec) validateNodes() error {
 		return fmt.Errorf("%w: spec: %d members and log servers, at most %d", ErrInvalid, n, maxMembers)
 	case len(s.Servers) > 0 && len(s.Members) == 0:
 		return fmt.Errorf("%w: spec: log servers need a member, which leads and plays the log", ErrInvalid)
+	case len(s.Observers) > maxObservers:
+		return fmt.Errorf("%w: spec: %d observers, at most %d", ErrInvalid, len(s.Observers), maxObservers)
+	case len(s.Observers) > 0 && !(s.HasNodeKeys() && Spec{Members: s.Observers}.HasNodeKeys()):
+		return fmt.Errorf("%w: spec: observers need members, and all of them need node keys", ErrInvalid)
 	}
 	seen, keys, names := make(map[uint64]bool), make(map[string]Member), make(map[string]bool)
-	for place, m := range s.Nodes() {
+	for place, m := range s.All() {
 		what := "member"
-		if s.IsServer(place) {
+		if place >= len(s.Members) {
 			what = "node"
 		}
 		if err := errors.Join(optionalName(what, m.Name, names), optionalName("zone", m.Zone, map[string]bool{})); err != nil {
@@ -146,11 +151,11 @@ func optionalName(what, name string, taken map[string]bool) error {
 	return nil
 }
 
-// Unnamed returns an ErrInvalid if a member or a log server has no name. A genesis and a request
+// Unnamed returns an ErrInvalid if a node has no name. A genesis and a request
 // must name them, so that people can refer to them. Validate accepts nodes without names, because
 // engines need none.
 func (s Spec) Unnamed() error {
-	for _, m := range s.Nodes() {
+	for _, m := range s.All() {
 		if m.Name == "" {
 			return fmt.Errorf("%w: spec: %v has no name", ErrInvalid, m)
 		}
@@ -203,6 +208,7 @@ func (s Spec) validateBanned() error {
 	if len(s.Banned) > maxBanned {
 		return fmt.Errorf("%w: spec: %d banned nodes, at most %d", ErrInvalid, len(s.Banned), maxBanned)
 	}
+	all := Spec{Members: s.All()}
 	for i, k := range s.Banned {
 		if len(k) != ed25519.PublicKeySize {
 			return fmt.Errorf("%w: spec: banned node %d has a key of %d bytes", ErrInvalid, i, len(k))
@@ -210,8 +216,8 @@ func (s Spec) validateBanned() error {
 		if i > 0 && bytes.Compare(s.Banned[i-1], k) >= 0 {
 			return fmt.Errorf("%w: spec: the keys of banned nodes do not ascend at %x", ErrInvalid, k)
 		}
-		if place := s.Place(k); place >= 0 {
-			return fmt.Errorf("%w: spec: node %x is banned, and is %v", ErrInvalid, []byte(k), s.node(place))
+		if m, ok := all.Member(k); ok {
+			return fmt.Errorf("%w: spec: node %x is banned, and is %v", ErrInvalid, []byte(k), m)
 		}
 	}
 	return nil
@@ -225,6 +231,19 @@ func (s Spec) Member(nodeKey ed25519.PublicKey) (Member, bool) {
 		}
 	}
 	return Member{}, false
+}
+
+// Observer returns the observer with a node key.
+func (s Spec) Observer(nodeKey ed25519.PublicKey) (Member, bool) {
+	return Spec{Members: s.Observers}.Member(nodeKey)
+}
+
+// All returns the members, then the log servers, then the observers, in a new slice.
+func (s Spec) All() []Member { return slices.Concat(s.Members, s.Servers, s.Observers) }
+
+// Find returns the member, log server or observer with a node key.
+func (s Spec) Find(nodeKey ed25519.PublicKey) (Member, bool) {
+	return Spec{Members: s.All()}.Member(nodeKey)
 }
 
 // MemberByName returns the member with a name.
@@ -252,9 +271,9 @@ func (s Spec) Place(nodeKey ed25519.PublicKey) int {
 	return slices.IndexFunc(s.Nodes(), func(m Member) bool { return len(m.NodeKey) > 0 && bytes.Equal(m.NodeKey, nodeKey) })
 }
 
-// NameOf returns a name for messages of the member or log server with an id, also of a former one.
+// NameOf returns a name for messages of the node with an id, also of a former one.
 func (s Spec) NameOf(id uint64) string {
-	for _, m := range s.Nodes() {
+	for _, m := range s.All() {
 		if m.ID == id {
 			return m.String()
 		}
@@ -298,6 +317,7 @@ func (s Spec) encode(w *writer) {
 	encodeStrings(w, s.Params)
 	encodeMembers(w, s.Members)
 	encodeMembers(w, s.Servers)
+	encodeMembers(w, s.Observers)
 	w.u32(uint32(s.Quorums.Copies))
 	w.u32(uint32(s.Quorums.Zones))
 	w.u8(flag(s.Quorums.ServersOnly) | flag(s.Quorums.Hosted)<<1)
@@ -418,6 +438,7 @@ func decodeSpec(r *reader) (s Spec) {
 	s.Params = decodeStrings(r, "parameter")
 	s.Members = decodeMembers(r)
 	s.Servers = decodeMembers(r)
+	s.Observers = decodeMembers(r)
 	s.Quorums.Copies, s.Quorums.Zones = int(r.u32()), int(r.u32())
 	flags := r.u8()
 	if s.Quorums.ServersOnly, s.Quorums.Hosted = flags&1 != 0, flags&2 != 0; flags > 3 {

@@ -342,7 +342,7 @@ const (
 	keyWeight  = 'w' // lsn -> bytes of payloads, application
 	keySealed  = 'z' // epoch -> SegmentEnd
 
-	storeVersion = 7
+	storeVersion = 8
 	keyBytes     = 1 + 8
 	pastBytes    = recordKeyBytes + len(Digest{})
 )

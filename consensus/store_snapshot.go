@@ -38,7 +38,7 @@ func (p PastEntry) put(b []byte) { copy(b[copy(b, p.Key[:]):], p.Digest[:]) }
 // pastEntry is the inverse of put.
 func pastEntry(b []byte) PastEntry { return PastEntry{RecordKey(b), Digest(b[recordKeyBytes:])} }
 
-const logStateVersion = 4
+const logStateVersion = 5
 
 // Fingerprint returns a hash of the time and the dedup window, which nothing else proves.
 func (s LogState) Fingerprint() Digest {

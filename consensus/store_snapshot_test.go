@@ -366,7 +366,7 @@ func TestLogStateFormat(t *testing.T) {
 		Last: []PastEntry{{RecordKey{4, 5}, Digest{6}}, {RecordKey{7, 8}, Digest{9}}},
 	}
 	seg := c.segment().Encode()
-	want := "04" + c.network.String() + "0000000000000010" + "0000000000000002" + "0000000000000003" +
+	want := "05" + c.network.String() + "0000000000000010" + "0000000000000002" + "0000000000000003" +
 		"00000001" + fmt.Sprintf("%08x", len(seg)) + hex.EncodeToString(seg) + "00000000" +
 		"00000002" + RecordKey{4, 5}.String() + Digest{6}.String() + RecordKey{7, 8}.String() + Digest{9}.String()
 	require.Equal(t, want, hex.EncodeToString(state.Encode()))

@@ -206,8 +206,11 @@ type Spec struct {
 	// Servers are the log servers: nodes that store the engine's data, but play no log and never
 	// lead. Ids, names and keys are unique among the members and the servers.
 	Servers []Member
-	Quorums Quorums             // the sets of members and servers that can order
-	Admins  []ed25519.PublicKey // keys that may sign the request for the next segment
+	// Observers read the log and forward records to the members, but count in no quorum. Each has a
+	// node key, and its id, name and key differ from those of all other nodes.
+	Observers []Member
+	Quorums   Quorums             // the sets of members and servers that can order
+	Admins    []ed25519.PublicKey // keys that may sign the request for the next segment
 	// AdminNames are the names of the Admins, in the same order; nil if no administrator has a
 	// name. "" stands for an administrator without a name. The other names are unique and spelled
 	// like members' names.
@@ -215,7 +218,7 @@ type Spec struct {
 	// Threshold is the number of Admins that must sign a request. It is 0 if there are no Admins;
 	// the segment can then never be sealed.
 	Threshold int
-	// Banned are the node keys without any rights, in ascending order. No member or server has one.
+	// Banned are the node keys without any rights, in ascending order. No node of the spec has one.
 	Banned []ed25519.PublicKey
 	// Apps are the applications that play the segment, each with the parameters that change at the
 	// segment's base (nil: none). The log does not interpret them. Records of other applications

@@ -94,8 +94,7 @@ func TestTestnetInit(t *testing.T) {
 	require.ErrorIs(t, err, launch.ErrNotEmpty)
 }
 
-// TestTestnetObservers: observers are not members. The genesis has the members, and the configuration
-// of every node lists the observers.
+// TestTestnetObservers: observers are not members. The genesis names both.
 func TestTestnetObservers(t *testing.T) {
 	m := testnet.Default()
 	m.Nodes, m.Observers, m.BasePort = 3, 2, 20000
@@ -114,14 +113,14 @@ func TestTestnetObservers(t *testing.T) {
 		require.Equal(t, i >= 3, made.Observer)
 
 		c := opts.Config
-		var observers, bootstrap []string
+		var bootstrap []string
 		for _, other := range n.Nodes[3:] {
 			if other.Index != i {
-				observers = append(observers, other.NodeKey)
 				bootstrap = append(bootstrap, other.NodeKey+"@"+other.Peer)
 			}
 		}
-		require.Equal(t, observers, c.Peer.Observers)
+		_, observer := g.Network.Spec().Observer(key.Public().(ed25519.PublicKey))
+		require.Equal(t, made.Observer, observer)
 		require.Equal(t, bootstrap, c.Peer.Bootstrap)
 		require.Equal(t, fmt.Sprint("127.0.0.1:", 20001+10*i), made.Peer)
 		listen := ""

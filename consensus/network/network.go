@@ -13,6 +13,7 @@
 //	    "engineData": {"comet": "…"}         what else an engine needs, by the engine's name
 //	  }, …],
 //	  "servers": [{…}, …],                   log servers, with name, nodeKey, peerAddress and zone
+//	  "observers": [{…}, …],                 follow the log and serve clients; like the members
 //	  "administrators": ["bank-a=<hex>", …], may sign a reconfiguration; the name is optional
 //	  "threshold": 1,                        how many administrators must sign
 //	  "applications": {"kv": {}},            each with its parameters, such as {"name": "value"}
@@ -24,7 +25,7 @@
 //	  "rules": {"kv": 2}                     and the version of each application's rules
 //	}}
 //
-// `ledgerd keys member --json` prints a node as an element of "members". Later segments of the log
+// `ledgerd genesis` makes the file from the cards of the members. Later segments of the log
 // may change the engine, the members, the administrators and the applications.
 package network
 
@@ -59,6 +60,7 @@ type Config struct {
 	Quorums        consensus.Quorums            `json:"quorums,omitzero"`
 	Members        []Member                     `json:"members,omitempty"`
 	Servers        []Member                     `json:"servers,omitempty"`
+	Observers      []Member                     `json:"observers,omitempty"`
 	Administrators []Administrator              `json:"administrators,omitempty"`
 	Threshold      int                          `json:"threshold,omitempty"`
 	Applications   map[string]map[string]string `json:"applications,omitempty"`
@@ -67,15 +69,15 @@ type Config struct {
 }
 
 // EnsureDefaults fills in the format, the engine and the window. It gives the next free ids to
-// members and log servers without an id.
+// nodes without an id.
 func (c *Config) EnsureDefaults() {
 	c.Format, c.Engine = cmp.Or(c.Format, format), cmp.Or(c.Engine, DefaultEngine)
 	c.DedupWindow = cmp.Or(c.DedupWindow, defaultDedupWindow)
 	highest := uint64(0)
-	for _, m := range slices.Concat(c.Members, c.Servers) {
+	for _, m := range slices.Concat(c.Members, c.Servers, c.Observers) {
 		highest = max(highest, m.ID)
 	}
-	for _, nodes := range [][]Member{c.Members, c.Servers} {
+	for _, nodes := range [][]Member{c.Members, c.Servers, c.Observers} {
 		for i := range nodes {
 			if nodes[i].ID == 0 {
 				highest++
@@ -120,6 +122,9 @@ func (c *Config) Spec() consensus.Spec {
 	}
 	for _, m := range c.Servers {
 		spec.Servers = append(spec.Servers, m.Log())
+	}
+	for _, m := range c.Observers {
+		spec.Observers = append(spec.Observers, m.Log())
 	}
 	SetAdministrators(&spec, c.Administrators)
 	spec.Apps = make(map[string][]byte)

@@ -54,7 +54,7 @@
 //	member of a prepared request   reads, and connects its engine to the others'
 //	log server                     orders wherever a member would; reads the status and the chain
 //	                               of segments, but no entry, snapshot or tunnel; appends nothing
-//	listed observer                reads, appends
+//	observer                       reads, appends (of the last segment, or View.Observers)
 //	bootstrap node                 reads
 //	banned node                    nothing, even if another line applies (Spec.Banned, which
 //	                               administrators sign)

@@ -46,13 +46,13 @@ type View struct {
 	// Segments is the chain, by epoch. Members of the last segment read, append and order. Former
 	// members read. Members of the segment before the last also stay connected to its engine, which
 	// runs until all its members know the Seal. Log servers order like members, but read only the
-	// chain and append nothing. The last segment's banned nodes have no rights, whatever else they
-	// are.
+	// chain and append nothing. The last segment's observers read and append. Its banned nodes have
+	// no rights, whatever else they are.
 	Segments []consensus.Segment
 	// Prepared are the segments of signed requests without a Seal yet. Only their identities and
 	// nodes are used. These nodes connect their engines; the members among them read.
 	Prepared []consensus.Segment
-	// Observers read and append.
+	// Observers are further nodes that read and append, from the configuration.
 	Observers []ed25519.PublicKey
 	// Bootstrap are nodes from the configuration, with their addresses. They help if no node in the
 	// stored chain can be reached any more: see "Coming back after a long time" in doc.go. They
@@ -140,6 +140,9 @@ func (v View) rights() map[publicKey]Rights {
 		grant(m.NodeKey, Rights{read: true})
 	}
 	if last >= 0 {
+		for _, m := range v.Segments[last].Spec.Observers {
+			grant(m.NodeKey, Rights{read: true, append: true})
+		}
 		for _, key := range v.Segments[last].Spec.Banned {
 			if k, ok := keyOf(key); ok {
 				delete(all, k)

@@ -72,7 +72,7 @@ func (r *RPC) CheckSettings(bad func(key, format string, args ...any)) {
 type Peer struct {
 	Listen       string   `setting:"listen" doc:"Address of the listener; \"\" for this node's address in the log's list of members. A node that is not a member must set it."`
 	EngineListen []string `setting:"engine_listen" doc:"Addresses of engines with listeners of their own, as \"ENGINE=HOST:PORT\"; comet has two, for even and odd epochs. [] for this node's addresses in the log's list of members."`
-	Observers    []string `setting:"observers" doc:"Node keys, in hexadecimal, of observers that may read the log from this node and forward transactions. Members always may."`
+	Observers    []string `setting:"observers" doc:"Node keys, in hexadecimal, of further nodes that may read the log from this node and forward transactions. The members and observers of the network always may; 'ledgerd log reconfigure --add-observer' admits one at all nodes."`
 	Bootstrap    []string `setting:"bootstrap" doc:"Nodes to ask, as \"KEY@HOST:PORT\", when all nodes in this node's log are gone. They may also read the log from this node."`
 	Checkpoint   string   `setting:"checkpoint" doc:"A checkpoint from 'ledgerd log status' of a node that you trust. This node accepts only a log that contains it. \"\" for none: then a new node starts only if all nodes of peer.bootstrap have the same log."`
 }

@@ -24,7 +24,7 @@ const (
 	keyPart    = 'p'
 	keyRemoved = 'r'
 
-	diskVersion = 1
+	diskVersion = 2
 )
 
 // A disk is the store of a server, with the server's own state in it. Writes must not overlap.

@@ -31,7 +31,7 @@
 //
 // The server's own state is the area of epoch 0 in a consensus.Store:
 //
-//	'k'            version = 1 | public key 32
+//	'k'            version = 2 | public key 32
 //	'n'            number of writes 8; the file `synced-server` is its consensus.SyncMarker
 //	'z' epoch 8    the segment's end
 //	'p' identity   segment of a part, as it was requested

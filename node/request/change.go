@@ -25,9 +25,14 @@ type Change struct {
 	// in this order.
 	Names   []string         // current or former members
 	Members []network.Member // a current member may lack its id and name
-	Remove  []string         // members or log servers
+	Remove  []string         // members, log servers or observers
 	Replace []network.Member // nodes with a new disk, machine, key or address; missing fields keep their value
-	Add     []network.Member
+	Add     []network.Member // an observer needs only its name
+	// AddObservers has new observers. A current or former member needs only its name.
+	AddObservers []network.Member
+	// Update has members and observers that keep their disk and id, and get other keys or addresses.
+	// Missing fields keep their value. A replaced node key is banned.
+	Update []network.Member
 	// AddServers has new log servers. A former server needs only its name. The log servers stay,
 	// unless the next engine has none.
 	AddServers []network.Member
@@ -80,9 +85,18 @@ func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consens
 	if len(spec.Params) == 0 {
 		spec.Params = nil // as after encoding and decoding
 	}
-	if spec.Members, spec.Servers, err = c.nodes(chain, kind); err != nil {
+	ids := newIDs(chain)
+	if spec.Members, spec.Servers, err = c.nodes(chain, kind, ids); err != nil {
 		return consensus.Spec{}, err
 	}
+	if spec.Observers, err = c.observers(chain, spec.Members, ids); err != nil {
+		return consensus.Spec{}, err
+	}
+	retired, err := c.update(spec.Members, spec.Observers)
+	if err != nil {
+		return consensus.Spec{}, err
+	}
+	c.Ban = slices.Concat(c.Ban, retired)
 	if len(spec.Members) == 0 {
 		return consensus.Spec{}, errors.New("no members are left")
 	}
@@ -150,8 +164,7 @@ func (c Change) applications(last consensus.Spec) (map[string][]byte, error) {
 
 // nodes returns the members and the log servers of the next segment, which an engine of this kind
 // orders.
-func (c Change) nodes(chain []consensus.Segment, kind consensus.EngineKind) (members, servers []consensus.Member, err error) {
-	ids := newIDs(chain)
+func (c Change) nodes(chain []consensus.Segment, kind consensus.EngineKind, ids *memberIDs) (members, servers []consensus.Member, err error) {
 	servers = slices.Clone(chain[len(chain)-1].Spec.Servers)
 	ofMembers, ofServers := c.split(servers)
 	if members, err = ofMembers.members(chain, ids); err != nil {
@@ -245,7 +258,11 @@ func (c Change) members(chain []consensus.Segment, ids *memberIDs) ([]consensus.
 	if err != nil {
 		return nil, err
 	}
+	last := chain[len(chain)-1].Spec
 	for _, name := range c.Remove {
+		if _, err := find(last.Observers, name); err == nil {
+			continue
+		}
 		i, err := find(members, name)
 		if err != nil {
 			return nil, err
@@ -271,11 +288,11 @@ func (c Change) members(chain []consensus.Segment, ids *memberIDs) ([]consensus.
 		if _, err := find(members, given.Name); err == nil {
 			return nil, fmt.Errorf("%s cannot be added: a member has this name; if it has a new disk or machine, use --replace", given.Name)
 		}
-		next := given.Log()
-		if was, ok := lastSeen(chain, next.NodeKey); ok { // a former member keeps its consensus key and addresses by default
-			next = complete(next, was)
+		next, err := newcomer(chain, given)
+		if err != nil {
+			return nil, err
 		}
-		next.ID = ids.draw()
+		next.ID = ids.ofNewMember(last, next.NodeKey)
 		members = append(members, next)
 	}
 	return members, nil
@@ -300,7 +317,7 @@ func (c Change) base(chain []consensus.Segment, ids *memberIDs) (members []conse
 			return nil, fmt.Errorf("%v: id %d belongs to node key %x; omit the id to get a new one", m, m.ID, []byte(key))
 		}
 		if m.ID == 0 {
-			m.ID = ids.draw()
+			m.ID = ids.ofNewMember(last, m.NodeKey)
 		}
 		ids.next = max(ids.next, m.ID+1)
 		members = append(members, m)
@@ -335,14 +352,14 @@ func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed2551
 		if err != nil {
 			return nil, err
 		}
-		if m, ok := holder(next.Nodes(), key); ok {
-			return nil, fmt.Errorf("node %x cannot be banned while it is a member or log server: remove %v too", []byte(key), m)
+		if m, ok := next.Find(key); ok {
+			return nil, fmt.Errorf("node %x cannot be banned while it is a member, log server or observer: remove %v too", []byte(key), m)
 		}
 		if at(list, key) < 0 {
 			list = append(list, key)
 		}
 	}
-	for _, m := range next.Nodes() {
+	for _, m := range next.All() {
 		if at(last, m.NodeKey) >= 0 {
 			return nil, fmt.Errorf("node %x is banned: unban it in a separate request first", []byte(m.NodeKey))
 		}
@@ -354,11 +371,11 @@ func (c Change) banned(chain []consensus.Segment, next consensus.Spec) ([]ed2551
 	return list, nil
 }
 
-// nodeKey returns the key of a node. node is this key, or the name of a current or former member or
-// log server. If several nodes had the name, the newest one counts.
+// nodeKey returns the key of a node. node is this key, or the name of a current or former
+// node. If several nodes had the name, the newest one counts.
 func nodeKey(chain []consensus.Segment, node string) (ed25519.PublicKey, error) {
 	for _, seg := range slices.Backward(chain) {
-		nodes := seg.Spec.Nodes()
+		nodes := seg.Spec.All()
 		if i, err := find(nodes, node); err == nil && len(nodes[i].NodeKey) > 0 {
 			return nodes[i].NodeKey, nil
 		}
@@ -424,7 +441,7 @@ type memberIDs struct {
 func newIDs(chain []consensus.Segment) *memberIDs {
 	ids := &memberIDs{used: make(map[uint64]ed25519.PublicKey), next: 1}
 	for _, seg := range chain {
-		for _, m := range seg.Spec.Nodes() {
+		for _, m := range seg.Spec.All() {
 			ids.used[m.ID] = m.NodeKey
 			ids.next = max(ids.next, m.ID+1)
 		}
@@ -437,6 +454,15 @@ func (ids *memberIDs) draw() uint64 {
 	return ids.next - 1
 }
 
+// ofNewMember returns the id of a node that becomes a member. An observer keeps its id, because no
+// vote was cast with it.
+func (ids *memberIDs) ofNewMember(last consensus.Spec, key ed25519.PublicKey) uint64 {
+	if m, ok := last.Observer(key); ok {
+		return m.ID
+	}
+	return ids.draw()
+}
+
 // everMember finds a member by name, in the newest segment that has it.
 func everMember(chain []consensus.Segment, name string) (consensus.Member, bool) {
 	for _, seg := range slices.Backward(chain) {
@@ -447,10 +473,10 @@ func everMember(chain []consensus.Segment, name string) (consensus.Member, bool)
 	return consensus.Member{}, false
 }
 
-// lastSeen finds a member by node key, in the newest segment that has it.
+// lastSeen finds a node by its key, in the newest segment that has it.
 func lastSeen(chain []consensus.Segment, key ed25519.PublicKey) (consensus.Member, bool) {
 	for _, seg := range slices.Backward(chain) {
-		if m, ok := seg.Spec.Member(key); ok {
+		if m, ok := seg.Spec.Find(key); ok {
 			return m, true
 		}
 	}

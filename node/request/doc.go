@@ -17,9 +17,9 @@
 //
 //  1. Administrators see what they sign, because the description comes from the signed bytes.
 //     Decode refuses a file whose readable part differs from these bytes.
-//  2. A member's id never belongs to another node key, and a new member gets a new id. To an
-//     engine, an id stands for a disk. A replaced disk has forgotten its votes, so it must not use
-//     the old id.
+//  2. A new member gets an id that has never voted. To an engine, an id stands for a disk. A
+//     replaced disk has forgotten its votes, so it must not use the old id. Only Update gives an id
+//     another node key.
 //  3. The result of Apply differs from the last segment only in the requested changes. If the
 //     engine changes, the engine's parameters start empty. If the next engine has no log servers,
 //     the servers leave. The description of the request lists both.

@@ -18,7 +18,7 @@ import (
 
 // Names of the formats, with their versions.
 const (
-	fileFormat      = "ledgerd request 4"
+	fileFormat      = "ledgerd request 5"
 	signatureFormat = "ledgerd signature 1"
 )
 
@@ -50,6 +50,7 @@ type specForm struct {
 	Quorums        consensus.Quorums       `json:"quorums,omitzero"`
 	Members        []network.Member        `json:"members"`
 	Servers        []network.Member        `json:"servers,omitempty"`
+	Observers      []network.Member        `json:"observers,omitempty"`
 	Administrators []network.Administrator `json:"administrators"`
 	Threshold      int                     `json:"threshold"`
 	Banned         []network.HexKey        `json:"banned,omitempty"`
@@ -86,6 +87,9 @@ func newSpec(s consensus.Spec) specForm {
 	}
 	for _, m := range s.Servers {
 		spec.Servers = append(spec.Servers, network.NewMember(m))
+	}
+	for _, m := range s.Observers {
+		spec.Observers = append(spec.Observers, network.NewMember(m))
 	}
 	for _, k := range s.Banned {
 		spec.Banned = append(spec.Banned, network.HexKey(k))

@@ -11,7 +11,7 @@ import (
 	"ledgerd/node/specs"
 )
 
-const recoveryFormat = "ledgerd recovery 4"
+const recoveryFormat = "ledgerd recovery 5"
 
 // An AskedRecovery is a recovery with the spec of the dead segment. Recovery.Before is the hash of
 // this spec, so administrators without a node can trust the list of administrators.

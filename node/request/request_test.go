@@ -250,7 +250,7 @@ func TestTampering(t *testing.T) {
 		{`"hash": "`, `"hash": "00`, "hash"},
 		{`joins: `, `stays: `, "stays"},
 		{`"before": "` + hex.EncodeToString(ask(t).Last.Encode()), `"before": "` + hex.EncodeToString(ask(t).Spec.Encode()), "does not change the configuration in"},
-		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 4\""},
+		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 5\""},
 		{`"request": "`, `"request": "zz`, "not hexadecimal"},
 		{`"request": "07`, `"request": "99`, "version 153"},
 		{"\n}\n", "\n}\n{}", "not a"},
@@ -322,7 +322,7 @@ func TestDescribe(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	spec := consensus.Spec{Engine: "local", Apps: map[string][]byte{"ledger": []byte(`{"gasLimit":"0x8f0d180"}`)}}
 	f.Add(Encode(catalog, Asked{consensus.Request{Epoch: 2, Spec: spec, Before: spec.Hash()}, spec}))
-	f.Add([]byte(`{"format":"ledgerd request 4","request":"02"}`))
+	f.Add([]byte(`{"format":"ledgerd request 5","request":"02"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		q, err := Decode(catalog, text)
 		if err != nil {

@@ -76,6 +76,9 @@ func describe(catalog specs.Catalog, s consensus.Spec) []Line {
 	for _, m := range s.Servers {
 		lines = append(lines, Line{"log server", member(catalog, m)})
 	}
+	for _, m := range s.Observers {
+		lines = append(lines, Line{"observer", member(catalog, m)})
+	}
 	if s.Threshold == 0 {
 		lines = append(lines, Line{"administrators", "none: this configuration can never be changed"})
 	} else {
@@ -98,6 +101,7 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	lines = append(lines, compareParams(last.Params, next.Params)...)
 	lines = append(lines, compareNodes(catalog, "", last.Members, next.Members)...)
 	lines = append(lines, compareNodes(catalog, "log server ", last.Servers, next.Servers)...)
+	lines = append(lines, compareNodes(catalog, "observer ", without(last.Observers, next.Members), next.Observers)...)
 	lines = append(lines, compareTerms(catalog.Terms(last), catalog.Terms(next))...)
 	if next.NeedsBackup(last) {
 		lines = append(lines, Line{"backup", "make one afterwards: the log servers get no copies of earlier entries, and the members are too few to keep them safe"})

@@ -155,7 +155,7 @@ func (a Segment) segment() (consensus.Segment, error) {
 		return seg, fmt.Errorf("a network id of %d bytes", len(a.Network))
 	}
 	copy(seg.Network[:], a.Network)
-	seg.Spec.Members, seg.Spec.Servers = nodesOf(a.Members), nodesOf(a.Servers)
+	seg.Spec.Members, seg.Spec.Servers, seg.Spec.Observers = nodesOf(a.Members), nodesOf(a.Servers), nodesOf(a.Observers)
 	for _, k := range a.Admins {
 		seg.Spec.Admins = append(seg.Spec.Admins, ed25519.PublicKey(k))
 	}

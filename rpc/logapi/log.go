@@ -157,6 +157,8 @@ type Segment struct {
 	Threshold  int      `json:"threshold"`
 	// Node keys without rights from this segment on.
 	Banned []Bytes `json:"banned"`
+	// Observers follow the log and serve clients, but count in no quorum.
+	Observers []Member `json:"observers,omitempty"`
 	// Applications of the segment, with their parameter changes.
 	Apps map[string]Bytes `json:"apps"`
 	// Version of each application's rules; an absent application has version 0.
@@ -224,6 +226,7 @@ func NewSegment(s consensus.Segment, terms consensus.Terms) Segment {
 		Quorums:            Quorums(s.Spec.Quorums),
 		Members:            newMembers(s.Spec.Members),
 		Servers:            newMembers(s.Spec.Servers),
+		Observers:          newMembers(s.Spec.Observers),
 		Admins:             make([]Bytes, len(s.Spec.Admins)),
 		AdminNames:         make([]string, len(s.Spec.Admins)),
 		Threshold:          s.Spec.Threshold,

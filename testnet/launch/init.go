@@ -147,6 +147,9 @@ func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, 
 		return nil, err
 	}
 	c.Engine, c.Members, c.DedupWindow, c.Threshold = m.Engine, members, m.DedupWindow, 1
+	for _, n := range nodes[m.Nodes:] {
+		c.Observers = append(c.Observers, n.member)
+	}
 	c.Params = m.Params
 	c.Administrators = []network.Administrator{{Name: "admin", Key: network.HexKey(admin.Public().(ed25519.PublicKey))}}
 	c.Add(m.Apps...)
@@ -221,8 +224,8 @@ func appPorts(p node.Program, m testnet.Manifest, i int) map[string]string {
 	return addresses
 }
 
-// settings returns the configuration of a node. It lists all observers, because they may ask any
-// node for the log, and because they may later be the only members.
+// settings returns the configuration of a node. The observers are its bootstrap nodes, because they
+// may later be the only members.
 func settings(p node.Program, m testnet.Manifest, nodes []made, i int) *config.Config {
 	c := p.Config()
 	c.Node.Name = name(i)
@@ -234,7 +237,6 @@ func settings(p node.Program, m testnet.Manifest, nodes []made, i int) *config.C
 	}
 	for j, other := range nodes {
 		if other.observer && j != i {
-			c.Peer.Observers = append(c.Peer.Observers, hex.EncodeToString(other.peer.Key))
 			c.Peer.Bootstrap = append(c.Peer.Bootstrap, other.peer.String())
 		}
 	}

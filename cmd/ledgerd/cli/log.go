@@ -337,10 +337,14 @@ func memberNames(a logapi.Segment) string {
 		}
 		return strings.Join(names, ", ")
 	}
-	if len(a.Servers) == 0 {
-		return list(a.Members)
+	text := list(a.Members)
+	if len(a.Servers) > 0 {
+		text += "; log servers: " + list(a.Servers)
 	}
-	return list(a.Members) + "; log servers: " + list(a.Servers)
+	if len(a.Observers) > 0 {
+		text += "; observers: " + list(a.Observers)
+	}
+	return text
 }
 
 func memberState(m logapi.MemberInfo) string {

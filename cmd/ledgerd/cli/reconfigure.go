@@ -38,6 +38,7 @@ type reconfigureFlags struct {
 	engine                        string
 	members                       string
 	remove, replace, add          []string
+	addObservers, update          []string
 	addServers, zones, params     []string
 	admins, apps, appParams       []string
 	threshold                     int
@@ -52,7 +53,7 @@ type reconfigureFlags struct {
 
 // shapingFlags describe the change. signingFlags are about its signatures.
 var (
-	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban"}
+	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban"}
 	signingFlags = []string{"key", "sig"}
 )
 
@@ -108,10 +109,12 @@ continue. If you give several --rpc, the command asks the next node when one sto
 
 	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
 	flags.StringVar(&f.members, "members", "", membersUsage)
-	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member or log server to remove; may be repeated")
+	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member, log server or observer to remove; may be repeated")
 	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine, key or address, the output of \"ledgerd keys member\"; may be repeated")
 	flags.StringArrayVar(&f.add, "add", nil, addUsage)
 	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE], or the NAME of a former one; may be repeated")
+	flags.StringArrayVar(&f.addObservers, "add-observer", nil, "new `OBSERVER`, in the form of --add; may be repeated")
+	flags.StringArrayVar(&f.update, "update", nil, "`NODE` that keeps its disk and gets other addresses, in the form of --add; may be repeated")
 	flags.StringArrayVar(&f.zones, "zone", nil, "zone of a member or log server, `NAME=ZONE`; an empty zone removes it; may be repeated")
 	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
 	flags.StringSliceVar(&f.apps, "apps", nil, "applications to add and remove, such as `+NAME,-NAME`")
@@ -264,26 +267,18 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 		return c, fmt.Errorf("--members %s: %w", f.members, err)
 	}
 	c.Remove = f.remove
-	for _, text := range f.replace {
-		m, err := request.ParseReplacement(f.catalog, text)
-		if err != nil {
-			return c, fmt.Errorf("--replace: %w", err)
+	nodes := func(flag string, texts []string) (all []network.Member) {
+		for _, text := range texts {
+			m, bad := request.ParseReplacement(f.catalog, text)
+			if all = append(all, m); bad != nil {
+				err = errors.Join(err, fmt.Errorf("--%s: %w", flag, bad))
+			}
 		}
-		c.Replace = append(c.Replace, m)
+		return all
 	}
-	for _, text := range f.add {
-		m, err := request.ParseMember(f.catalog, text)
-		if err != nil {
-			return c, fmt.Errorf("--add: %w", err)
-		}
-		c.Add = append(c.Add, m)
-	}
-	for _, text := range f.addServers {
-		m, err := request.ParseReplacement(f.catalog, text)
-		if err != nil {
-			return c, fmt.Errorf("--add-server: %w", err)
-		}
-		c.AddServers = append(c.AddServers, m)
+	c.Replace, c.Add, c.Update = nodes("replace", f.replace), nodes("add", f.add), nodes("update", f.update)
+	if c.AddServers, c.AddObservers = nodes("add-server", f.addServers), nodes("add-observer", f.addObservers); err != nil {
+		return c, err
 	}
 	if c.Zones, err = Assignments("zone", f.zones); err != nil {
 		return c, err
