@@ -120,11 +120,10 @@
 // signatures of the administrators, and the log verifies them; the caller needs no right of its
 // own.
 //
-// The nodes know each other already. The caller is a member of a segment of the chain, or an
-// observer. A next member that was never a member follows the log first, so every node has it in
-// its list of observers. From the preparation until the Seal, the members of the request may
-// connect to each other (View.Prepared). If the request names a node that is unknown here, this
-// node does not dial it, and returns consensus.ErrUnknownNode at once.
+// The caller is a member of a segment of the chain, or an observer. From the preparation until the
+// Seal, the members of the request may read and connect to each other (View.Prepared). So the signed
+// request alone lets a new member catch up. A node never dials an unknown node, and returns
+// consensus.ErrUnknownNode at once.
 //
 // # Coming back after a long time
 //

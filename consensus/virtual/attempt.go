@@ -77,6 +77,7 @@ type nextMember struct {
 	ready  *consensus.Ready
 	err    error
 	lost   bool // the member cannot get ready in this attempt
+	needed bool // the Seal waits for the member (AttemptOptions.AwaitNew)
 	over   bool // the member has the new segment in its chain
 }
 
@@ -89,6 +90,9 @@ type AttemptOptions struct {
 	// Connect is how long a next member waits for connections to a quorum, before it answers that
 	// it is not ready. After a quorum it waits half of Grace for the other members. Default 5 s.
 	Connect time.Duration
+	// AwaitNew delays the Seal until all members with a new id are ready, and abandons the attempt
+	// if one is not. Such a member could not vote in the segment, because nothing vouches for its disk.
+	AwaitNew bool
 	// Address returns the address at which the next members reach a member, for errors. Default:
 	// its PeerAddress.
 	Address func(consensus.Member) string
@@ -147,7 +151,8 @@ func NewAttempt(opts AttemptOptions, chain []consensus.Segment, q consensus.Requ
 	opts.ensureDefaults()
 	a := &Attempt{opts: opts, request: q, sigs: sigs, hash: q.Hash(), next: q.Segment(), at: at, begun: now}
 	for i, m := range q.Spec.Nodes() {
-		a.members = append(a.members, &nextMember{Member: m, place: i})
+		known := slices.ContainsFunc(chain, func(seg consensus.Segment) bool { _, ok := seg.Spec.MemberByID(m.ID); return ok })
+		a.members = append(a.members, &nextMember{Member: m, place: i, needed: opts.AwaitNew && !known && !q.Spec.IsServer(i) && len(m.NodeKey) > 0})
 	}
 	last := chain[len(chain)-1]
 	if q.Epoch < 2 || q.Epoch > last.Epoch+1 || q.NetworkID != last.Network {
@@ -327,6 +332,9 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 			act.Prepare = append(act.Prepare, m.Member)
 		}
 	}
+	if enough && a.awaits(now) {
+		return
+	}
 	if enough {
 		if a.enough.IsZero() {
 			a.enough = now
@@ -345,6 +353,19 @@ func (a *Attempt) prepare(now time.Time, act *AttemptActions) {
 	if possible := pick(a.members, func(m *nextMember) bool { return !m.lost }); !a.mayBegin(possible) || now.Sub(a.begun) >= a.opts.Timeout {
 		a.abandon(a.unready())
 	}
+}
+
+// awaits reports whether a needed member is not ready. It abandons the attempt if the member cannot
+// get ready any more.
+func (a *Attempt) awaits(now time.Time) bool {
+	late := pick(a.members, func(m *nextMember) bool {
+		return m.needed && (m.ready == nil || len(a.agreed) > 0 && !m.ready.Agrees(*a.agreed[0].ready))
+	})
+	if slices.ContainsFunc(late, func(m *nextMember) bool { return m.lost || m.ready != nil || now.Sub(a.begun) >= a.opts.Timeout }) {
+		a.abandon(fmt.Errorf("%s would not vote, because a new member must run and catch up first; then send the same request again\n%w",
+			a.request.Spec.Names(setOf(late)), a.unready()))
+	}
+	return len(late) > 0
 }
 
 func (a *Attempt) reachesAll(m *nextMember) bool {

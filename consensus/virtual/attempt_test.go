@@ -226,3 +226,23 @@ func TestAttemptWithFlexibleQuorums(t *testing.T) {
 		require.Equal(t, Complete, a.Progress().Stage, name)
 	}
 }
+
+// TestAttemptAwaitsNewMembers: a quorum does not seal without a new member, which could never vote.
+func TestAttemptAwaitsNewMembers(t *testing.T) {
+	chain, q, now := []consensus.Segment{request(1, 2).Segment()}, request(2, 3), time.Unix(1000, 0)
+	ready := func(id int, head byte) PrepareAnswer {
+		return PrepareAnswer{Member: uint64(id), Ready: consensus.SignReady(testKey(id), q.Hash(), 5, consensus.Digest{1}, consensus.Digest{head}, consensus.Everyone())}
+	}
+	refused := PrepareAnswer{Member: 3, Err: errors.New("connection refused")}
+	after := func(d time.Duration, answer PrepareAnswer) Progress {
+		a, err := NewAttempt(AttemptOptions{AwaitNew: true}, chain, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
+		require.NoError(t, err)
+		a.Step(AttemptInputs{Now: now, Segments: chain, Prepared: []PrepareAnswer{ready(1, 0), ready(2, 0), refused}})
+		a.Step(AttemptInputs{Now: now.Add(d), Segments: chain, Prepared: []PrepareAnswer{answer}})
+		return a.Progress()
+	}
+	require.Equal(t, Preparing, after(10*time.Second, refused).Stage)
+	require.Equal(t, Sealing, after(10*time.Second, ready(3, 0)).Stage)
+	require.ErrorContains(t, after(time.Second, ready(3, 1)).Err, "member 3 has another history")
+	require.Regexp(t, "(?s)member 3 would not vote.*member 3: connection refused", after(time.Minute, refused).Err.Error())
+}

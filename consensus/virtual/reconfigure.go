@@ -43,7 +43,7 @@ func (v *Log) Reconfigure(ctx context.Context, q consensus.Request, signatures [
 	case slices.ContainsFunc(q.Spec.Members, v.isSelf):
 		// Make the other next members known here before they are asked. Prepare reports errors.
 		_ = v.enlist(ctx, q.Segment())
-	case len(q.Spec.Servers) > 0: // a new server is on nobody's list of observers
+	default: // new members and log servers are strangers until now
 		v.expect(q.Segment())
 	}
 	v.logger.Info("reconfigure", "segment", q.Epoch, "engine", q.Spec.Engine, "members", len(q.Spec.Members), "lsn", a.at)
