@@ -148,7 +148,6 @@ type Node struct {
 	conns   conns
 	gate    *gate.Gate // for accepted connections
 	server  *http.Server
-	address net.Addr
 
 	closing chan struct{}
 	cancel  context.CancelFunc
@@ -168,6 +167,7 @@ type Node struct {
 	mu struct {
 		sync.RWMutex
 		closed   bool
+		listener net.Listener
 		joined   map[consensus.Digest]*channel // by epoch identity
 		links    map[place]*link               // to members of joined and meshed epochs
 		carriers map[publicKey]int             // streams of frames by caller; no zeros
@@ -199,7 +199,7 @@ func Listen(opts Options) (*Node, error) {
 	key := publicKey(opts.Key.Public().(ed25519.PublicKey))
 	n := &Node{
 		opts: opts, key: key, name: serverName(opts.Network, key), cert: cert, metrics: m,
-		address: listener.Addr(), closing: make(chan struct{}), gate: gate.New(),
+		closing: make(chan struct{}), gate: gate.New(),
 	}
 	n.mu.joined = make(map[consensus.Digest]*channel)
 	n.mu.links, n.mu.carriers = make(map[place]*link), make(map[publicKey]int)
@@ -209,17 +209,44 @@ func Listen(opts Options) (*Node, error) {
 	running, cancel := context.WithCancel(context.Background())
 	n.cancel = cancel
 	n.wait.Go(func() { n.watchRoster(running) })
-	n.wait.Go(func() {
-		err := n.server.ServeTLS(trackedListener{listener, n}, "", "")
-		if !errors.Is(err, http.ErrServerClosed) {
-			n.opts.Logger.Error("peer listener ended", "err", err)
-		}
-	})
+	n.accept(listener)
 	return n, nil
 }
 
+// accept serves a listener in place of the previous one, which it returns.
+func (n *Node) accept(listener net.Listener) (previous net.Listener) {
+	n.wait.Go(func() {
+		err := n.server.ServeTLS(trackedListener{listener, n}, "", "")
+		if !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
+			n.opts.Logger.Error("peer listener ended", "err", err)
+		}
+	})
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	previous, n.mu.listener = n.mu.listener, listener
+	return previous
+}
+
+// Move makes the node listen on another host:port. Open connections stay. If the address cannot be
+// used, the node keeps the previous one.
+func (n *Node) Move(address string) error {
+	if !n.begin() {
+		return consensus.ErrClosed
+	}
+	defer n.wait.Done()
+	listener, err := net.Listen("tcp", address)
+	if err == nil {
+		_ = n.accept(listener).Close()
+	}
+	return err
+}
+
 // Addr returns the address on which the node listens.
-func (n *Node) Addr() net.Addr { return n.address }
+func (n *Node) Addr() net.Addr {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.mu.listener.Addr()
+}
 
 // Close closes all connections, channels and clients, and returns after the last served call has
 // ended. Later calls return the same error.
@@ -239,7 +266,9 @@ func (n *Node) Close() error {
 		n.snapshots.close()
 		n.witness.close()
 		n.tunnels.close()
-		n.err = n.server.Close()
+		if err := n.server.Close(); !errors.Is(err, net.ErrClosed) { // Move has just closed a listener
+			n.err = err
+		}
 		n.conns.closeAll()
 		for _, m := range channels {
 			n.err = errors.Join(n.err, m.Close())
