@@ -41,7 +41,7 @@
 //	sessions.go      who lives, and for how long
 //	acl.go, path.go  ZooKeeper's rules for permissions and names
 //	watch.go         events for the clients of this node
-//	view.go          reads
+//	view.go          reads; lists.go for operators
 //	persist.go       the copy on disk, in package viewdb
 //	tables.go        the tree for SQL clients
 //	quota.go         how large a part of the tree is

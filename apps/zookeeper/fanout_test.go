@@ -10,8 +10,8 @@ import (
 
 type countingClient struct{ events, lost int }
 
-func (c *countingClient) Notify(EventType, string, []jute.ACL) { c.events++ }
-func (c *countingClient) Lose()                                { c.lost++ }
+func (c *countingClient) Notify(int64, EventType, string, []jute.ACL) { c.events++ }
+func (c *countingClient) Lose()                                       { c.lost++ }
 
 // TestFanOutIsBounded: a client gets all events of a change, or else loses its connection once.
 func TestFanOutIsBounded(t *testing.T) {
@@ -25,7 +25,7 @@ func TestFanOutIsBounded(t *testing.T) {
 		for i := range events {
 			events[i] = event{nodeDeleted, "/a", make([]jute.ACL, entries)}
 		}
-		w.trigger(events)
+		w.trigger(1, events)
 		work := 0
 		for _, c := range clients {
 			require.Equal(t, lost, c.lost)

@@ -1,6 +1,9 @@
 package zookeeper
 
-import "strings"
+import (
+	"iter"
+	"strings"
+)
 
 // The nodes of an empty tree. They cannot be deleted.
 const (
@@ -53,4 +56,15 @@ func validPath(path string) bool {
 		}
 	}
 	return true
+}
+
+// ancestors returns the paths above a path, beginning with the root.
+func ancestors(path string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for i := range len(path) - 1 {
+			if path[i] == '/' && !yield(orRoot(path[:i])) {
+				return
+			}
+		}
+	}
 }

@@ -222,7 +222,7 @@ func (p *player) request(id int64, conn uint64, ids []jute.ID, op jute.Op, recor
 	} else {
 		result = t.request(op, record)
 	}
-	p.watches.trigger(t.events)
+	p.watches.trigger(t.zxid, t.events)
 	result.Zxid = t.zxid
 	return result
 }
@@ -248,7 +248,7 @@ func (p *player) passTime() {
 	for one := p.sessions.expired(p.now); one != nil && p.meter.Err() == nil; one = p.sessions.expired(p.now) {
 		t := p.begin()
 		t.end(one)
-		p.watches.trigger(t.events)
+		p.watches.trigger(t.zxid, t.events)
 		p.watches.moved(one.id, 0)
 	}
 	if p.now < p.Swept+sweepEvery {
@@ -262,7 +262,7 @@ func (p *player) passTime() {
 		if p.nodes[path].end() < p.now { // the batch may have changed the node
 			t := p.begin()
 			t.drop(path)
-			p.watches.trigger(t.events)
+			p.watches.trigger(t.zxid, t.events)
 		}
 		p.schedule(path)
 	}

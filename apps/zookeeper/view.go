@@ -186,7 +186,7 @@ func (v View) Rewatch(path string, mode WatchMode, seen bool, zxid int64) {
 		v.Watch(path, mode)
 		return
 	}
-	v.client.Notify(kind, path, openACL) // as in ZooKeeper's DataTree.setWatches, the node's ACL does not apply
+	v.client.Notify(v.Zxid(), kind, path, openACL) // as in ZooKeeper's DataTree.setWatches, the node's ACL does not apply
 }
 
 // Sizes has numbers for monitoring.

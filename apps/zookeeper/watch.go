@@ -27,8 +27,9 @@ type event struct {
 // A Client is a connection to this node. The store calls its methods while the tree changes, so
 // they must not block, or call the store.
 type Client interface {
-	// Notify sends an event before any answer that shows the change. acl is the node's ACL.
-	Notify(kind EventType, path string, acl []jute.ACL)
+	// Notify sends an event of a transaction: after the answers to earlier writes, and before any
+	// answer that shows the change. acl is the node's ACL.
+	Notify(zxid int64, kind EventType, path string, acl []jute.ACL)
 	// Lose ends the connection. The session has expired, or has another connection now.
 	Lose()
 }
@@ -67,7 +68,7 @@ func (w *watches) init() {
 	w.clients, w.bytes = make(map[int64]map[uint64]Client), make(map[Client]int)
 }
 
-// add adds a watch of a client, unless there is one. It returns the number of the client's watches.
+// add adds a watch of a client, unless there is one.
 func (w *watches) add(c Client, one watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -132,7 +133,7 @@ const maxTriggerWork = 1 << 20
 
 // trigger sends events to the clients that watch. Each client gets an event once. Beyond
 // maxTriggerWork, a client loses its connection instead, and sets its watches again.
-func (w *watches) trigger(events []event) {
+func (w *watches) trigger(zxid int64, events []event) {
 	if len(events) == 0 {
 		return
 	}
@@ -143,11 +144,11 @@ func (w *watches) trigger(events []event) {
 	}
 	work := 0
 	for _, e := range events {
-		w.triggerOne(e, &work)
+		w.triggerOne(zxid, e, &work)
 	}
 }
 
-func (w *watches) triggerOne(e event, work *int) {
+func (w *watches) triggerOne(zxid int64, e event, work *int) {
 	var told map[Client]struct{}
 	tell := func(mode WatchMode, path string) {
 		for c := range w.all[watch{mode, path}] {
@@ -161,7 +162,7 @@ func (w *watches) triggerOne(e event, work *int) {
 					told = make(map[Client]struct{})
 				}
 				told[c] = struct{}{}
-				c.Notify(e.kind, e.path, e.acl)
+				c.Notify(zxid, e.kind, e.path, e.acl)
 			}
 			if mode == WatchData || mode == WatchChildren {
 				w.removeLocked(c, watch{mode, path})

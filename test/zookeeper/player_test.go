@@ -1,7 +1,9 @@
 package zookeeper
 
 import (
+	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -18,6 +20,11 @@ type player struct {
 	conns   [sessions]*zookeeper.Conn
 	owners  map[int64]string // names of the sessions, by id
 	changes []int64          // zxids of the script's writes
+
+	// forgets means that a watch that fires once replaces a persistent watch, as in ZooKeeper 3.8. The
+	// player then adds the persistent watch again. ledgerd must keep it without that help.
+	forgets bool
+	lasting [sessions]map[string]int32 // as in step
 }
 
 // play returns what the servers answered to each step, with the events that the step caused in all
@@ -36,13 +43,17 @@ func (p *player) play(script []step) ([]string, error) {
 	if _, err := p.settle(); err != nil { // the servers of the other sessions may not have the root yet
 		return nil, err
 	}
-	answers := make([]string, len(script))
-	for i, s := range script {
-		answer, err := p.step(s)
-		if err != nil {
-			return nil, fmt.Errorf("%v: %w", s, err)
+	var answers []string
+	for len(script) > 0 {
+		n := 1
+		for n < len(script) && script[n].follows(script[n-1]) {
+			n++
 		}
-		answers[i] = answer
+		more, err := p.steps(script[:n])
+		if err != nil {
+			return nil, fmt.Errorf("%v: %w", script[:n], err)
+		}
+		answers, script = append(answers, more...), script[n:]
 	}
 	return rank(answers), nil
 }
@@ -54,40 +65,57 @@ func (p *player) begin(i int, s zookeeper.Session) error {
 	if err != nil {
 		return err
 	}
-	p.conns[i] = c
+	p.conns[i], p.lasting[i] = c, make(map[string]int32)
 	if p.owners[c.Session.ID] == "" {
 		p.owners[c.Session.ID] = fmt.Sprintf("session %d of %d", i, len(p.owners))
 	}
 	return nil
 }
 
-func (p *player) step(s step) (string, error) {
-	var out strings.Builder
-	c := p.conns[s.session]
-	switch s.op {
+// pipeline sends all requests of a session before it reads the answers. Each answer comes with the
+// events before it.
+func (p *player) pipeline(session int, steps []step) ([]string, error) {
+	c, xids, answers := p.conns[session], make([][]int32, len(steps)), make([]string, len(steps))
+	for i, s := range steps {
+		xid, _ := c.Send(s.op, s.body(p)) // after an error, Receive fails too
+		xids[i] = append(xids[i], xid)
+		maps.Copy(p.lasting[session], s.lasting)
+		for path, mode := range p.lasting[session] {
+			if p.forgets && mode != noMode {
+				xid, _ = c.Send(zookeeper.OpAddWatch, zookeeper.Request(nil).Text(p.root+path).Int(mode))
+				xids[i] = append(xids[i], xid)
+			}
+		}
+	}
+	for i, s := range steps {
+		for j, xid := range xids[i] {
+			a, err := c.Receive(xid)
+			if err != nil {
+				answers[i] = "the connection ended"
+				return answers, p.begin(session, c.Session)
+			}
+			if answers[i] += p.events(a); j == 0 {
+				answers[i] += p.answer(s.op, a)
+			}
+		}
+	}
+	return answers, nil
+}
+
+// steps plays a step with those that follow it at once.
+func (p *player) steps(steps []step) (answers []string, err error) {
+	s, c := steps[0], p.conns[steps[0].session]
+	switch answers = []string{""}; s.op {
 	case opRenew:
-		if err := c.End(); err != nil {
-			return "", err
-		}
-		if err := p.begin(s.session, zookeeper.Session{}); err != nil {
-			return "", err
-		}
+		err = errors.Join(c.End(), p.begin(s.session, zookeeper.Session{}))
 	case opReconnect:
 		c.Drop()
-		if err := p.begin(s.session, c.Session); err != nil {
-			return "", err
-		}
+		err = p.begin(s.session, c.Session)
 	default:
-		a, err := c.Do(s.op, s.body(p))
-		if err != nil {
-			fmt.Fprint(&out, "the connection ended") // the server refuses the session's next requests, too
-			if err := p.begin(s.session, c.Session); err != nil {
-				return "", err
-			}
-			break
-		}
-		out.WriteString(p.events(a))
-		out.WriteString(p.answer(s.op, a))
+		answers, err = p.pipeline(s.session, steps)
+	}
+	if err != nil {
+		return nil, err
 	}
 	events, err := p.settle()
 	for i, text := range events {
@@ -97,10 +125,10 @@ func (p *player) step(s step) (string, error) {
 			text = strings.Join(lines, "")
 		}
 		if text != "" {
-			fmt.Fprintf(&out, "\n  session %d: %s", i, strings.TrimSpace(text))
+			answers[len(steps)-1] += fmt.Sprintf("\n  session %d: %s", i, strings.TrimSpace(text))
 		}
 	}
-	return out.String(), err
+	return answers, err
 }
 
 // settle returns the events that the sessions have not received yet. They must arrive before a read

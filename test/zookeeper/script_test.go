@@ -15,9 +15,24 @@ type step struct {
 	text    string // for people
 	op      zookeeper.Op
 	body    func(p *player) zookeeper.Request
+
+	eager   bool             // the session does not wait for the answer to the step before
+	lasting map[string]int32 // by path, the mode of a persistent watch that the step adds, or noMode if it removes it
 }
 
-func (s step) String() string { return fmt.Sprintf("session %d: %s", s.session, s.text) }
+func (s step) String() string {
+	if s.eager {
+		return fmt.Sprintf("session %d, without waiting: %s", s.session, s.text)
+	}
+	return fmt.Sprintf("session %d: %s", s.session, s.text)
+}
+
+// follows reports whether a step is sent before the answer to the step before it. ZooKeeper performs
+// OpAuth out of order, and checks requests against the old ACL until OpSetACL is on its disk.
+func (s step) follows(before step) bool {
+	alone := []zookeeper.Op{opReconnect, opRenew, zookeeper.OpAuth}
+	return s.eager && s.session == before.session && !slices.Contains(alone, s.op) && !slices.Contains(alone, before.op) && before.op != zookeeper.OpSetACL
+}
 
 // These steps are not requests.
 const (
@@ -29,13 +44,20 @@ const (
 const sessions = 3
 
 // A writer writes random steps. Few names make it likely that steps meet.
-type writer struct{ *rand.Rand }
+type writer struct {
+	*rand.Rand
+	session int // of the next step
+}
 
 func (w writer) script(steps int) []step {
 	script := make([]step, steps)
 	for i := range script {
+		eager := w.IntN(3) != 0
+		if !eager {
+			w.session = w.IntN(sessions)
+		}
 		script[i] = w.step()
-		script[i].session = w.IntN(sessions)
+		script[i].session, script[i].eager = w.session, eager
 	}
 	return script
 }
@@ -48,9 +70,19 @@ func (w writer) path() string {
 	return pick(w, "", "/a", "/a", "/a", "/b", "/b", "/a/c", "/a/c", "/a/c/d", "/b/e", "/a/n0000000000", "/a/n0000000001", "/b/n0000000002")
 }
 
-// persistent are the paths for persistent watches. The second watch is recursive.
-// ZooKeeper 3.8 allows a session only one kind of watch at each path (ZOOKEEPER-4466).
-var persistent = []string{"/b", "/a/c"}
+// The modes of OpAddWatch.
+const (
+	persistent int32 = iota
+	recursive
+	noMode
+)
+
+// mode returns the mode of the session's persistent watches at a path. Watches that fire once overlap
+// with them, except that a session does not watch the children at the path of its recursive watch.
+// ZooKeeper 3.8 cannot represent that, or both modes at one path (ZOOKEEPER-4466).
+func (w writer) mode(path string) int32 {
+	return []int32{recursive, persistent, recursive, noMode, persistent}[(w.session+len(path)+strings.Count(path, "b"))%5]
+}
 
 // anyPath returns a path, which is not valid in rare cases.
 func (w writer) anyPath() string {
@@ -184,7 +216,7 @@ func (w writer) read() step {
 		zookeeper.OpGetData, zookeeper.OpExists, zookeeper.OpGetChildren, zookeeper.OpGetChildren2,
 		zookeeper.OpGetACL, zookeeper.OpGetEphemerals, zookeeper.OpCountAllChildren, zookeeper.OpWhoAmI)
 	if name, ok := watched[op]; ok {
-		watch := w.IntN(2) == 0 && !slices.Contains(persistent, path)
+		watch := w.IntN(2) == 0 && (w.mode(path) != recursive || op == zookeeper.OpGetData || op == zookeeper.OpExists)
 		return step{text: fmt.Sprintf("%s %q, watch: %v", name, path, watch), op: op,
 			body: at(path, func(r zookeeper.Request) zookeeper.Request { return r.Bool(watch) })}
 	}
@@ -235,22 +267,31 @@ func (w writer) children() step {
 
 // watch adds, removes or checks watches, or restores those of an earlier connection.
 func (w writer) watch() step {
-	path := w.path()
+	path, lasting := w.path(), make(map[string]int32)
 	switch w.IntN(4) {
-	case 0:
-		mode := pick[int32](w, 0, 1, 1, 2)
-		path = persistent[mode%2]
+	case 0, 2:
+		mode := w.mode(path)
 		return step{text: fmt.Sprintf("addWatch %q, %s", path, []string{"persistent", "recursive", "an unknown mode"}[mode]), op: zookeeper.OpAddWatch,
-			body: at(path, func(r zookeeper.Request) zookeeper.Request { return r.Int(mode) })}
+			lasting: map[string]int32{path: mode},
+			body:    at(path, func(r zookeeper.Request) zookeeper.Request { return r.Int(mode) })}
 	case 1:
 		kind := pick[int32](w, 1, 2, 3)
 		op := pick(w, zookeeper.OpRemoveWatches, zookeeper.OpCheckWatches)
-		return step{text: fmt.Sprintf("watches (%d) %q of kind %d", op, path, kind), op: op,
+		if w.mode(path) != noMode {
+			kind = 3 // with the others, ZooKeeper 3.8 removes half of a persistent watch (ZOOKEEPER-4471)
+		}
+		if op == zookeeper.OpRemoveWatches {
+			lasting[path] = noMode
+		}
+		return step{text: fmt.Sprintf("watches (%d) %q of kind %d", op, path, kind), op: op, lasting: lasting,
 			body: at(path, func(r zookeeper.Request) zookeeper.Request { return r.Int(kind) })}
 	}
 	lists := make([][]string, pick(w, 3, 5)) // for data, existence, children; persistent, recursive
 	for i := range lists {
-		if path := w.path(); w.IntN(2) == 0 && slices.Index(persistent, path) == max(-1, i-3) {
+		switch path := w.path(); {
+		case int(w.mode(path)) == i-3:
+			lists[i], lasting[path] = []string{path}, w.mode(path)
+		case w.IntN(2) == 0 && (i < 2 || i == 2 && w.mode(path) != recursive):
 			lists[i] = []string{path}
 		}
 	}
@@ -259,7 +300,7 @@ func (w writer) watch() step {
 	if len(lists) == 5 {
 		op = zookeeper.OpSetWatches2
 	}
-	return step{text: fmt.Sprintf("setWatches %q as of %d changes ago", lists, back), op: op, body: func(p *player) zookeeper.Request {
+	return step{text: fmt.Sprintf("setWatches %q as of %d changes ago", lists, back), op: op, lasting: lasting, body: func(p *player) zookeeper.Request {
 		r := zookeeper.Request(nil).Long(p.before(back))
 		for _, list := range lists {
 			var paths []string

@@ -31,11 +31,12 @@ func TestScripts(t *testing.T) {
 			for _, s := range start(t, target) {
 				c.target = append(c.target, s.address)
 				if target == "zookeeper" {
+					c.forgets = true
 					keepAwake(t, s.address)
 				}
 			}
 			for i := range count {
-				script := writer{rand.New(rand.NewPCG(seed, uint64(i)))}.script(60)
+				script := writer{Rand: rand.New(rand.NewPCG(seed, uint64(i)))}.script(60)
 				if difference := c.differs(script); difference != "" {
 					t.Fatalf("LEDGERD_SEED=%d, script %d: %s", seed, i, c.shorten(script, difference))
 				}
@@ -75,6 +76,7 @@ type comparison struct {
 	run               string // path; each script has one of its own
 	plays             int
 	reference, target []string // addresses
+	forgets           bool     // as in player, of the target
 }
 
 // differs plays a script up to the first different answer, and returns the steps up to there. It
@@ -86,8 +88,8 @@ func (c *comparison) differs(script []step) string {
 	var want, got []string
 	var refused, err error
 	var playing sync.WaitGroup
-	playing.Go(func() { want, refused = (&player{servers: c.reference, root: root}).play(script) })
-	got, err = (&player{servers: c.target, root: root}).play(script)
+	playing.Go(func() { want, refused = (&player{servers: c.reference, root: root, forgets: true}).play(script) })
+	got, err = (&player{servers: c.target, root: root, forgets: c.forgets}).play(script)
 	playing.Wait()
 	require.NoError(c.t, refused, "ZooKeeper")
 	if err != nil {
@@ -112,7 +114,7 @@ func describe(script []step, want, got string) string {
 // allowed reports whether a different answer is right.
 func allowed(s step, want, got string) bool {
 	// ZooKeeper also finds the watches of other sessions at the same server (WatchManager.containsWatcher).
-	return s.op == zookeeper.OpCheckWatches && want == "code 0" && got == "code -121"
+	return s.op == zookeeper.OpCheckWatches && strings.Replace(want, "code 0", "code -121", 1) == got
 }
 
 // shorten leaves out steps as long as there is a difference, and returns the last one.

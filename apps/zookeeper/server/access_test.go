@@ -98,10 +98,9 @@ func TestUnsupported(t *testing.T) {
 	require.ErrorIs(t, err, io.EOF)
 }
 
-// TestLimits: a node refuses sessions and watches beyond its limits, and requests beyond the rate
-// wait.
+// TestLimits: a node refuses sessions beyond its limit, and requests beyond the rate wait.
 func TestLimits(t *testing.T) {
-	address := node(t, newLog(), settings{MaxSessions: 2, MaxWatches: 2, MaxRate: 20})
+	address := node(t, newLog(), settings{MaxSessions: 2, MaxRate: 20})
 	c := connect(t, address, nil)
 	begin := time.Now()
 	for range 40 {
@@ -110,11 +109,7 @@ func TestLimits(t *testing.T) {
 	}
 	require.Greater(t, time.Since(begin), 900*time.Millisecond)
 
-	watcher := connect(t, address, nil)
-	for _, path := range []string{"/1", "/2", "/1"} {
-		code, _ := watcher.call(jute.OpExists, getting(path, true))
-		require.Equal(t, jute.NoNode, code)
-	}
+	connect(t, address, nil)
 	third, err := net.Dial("tcp", address)
 	require.NoError(t, err)
 	defer third.Close()
@@ -122,8 +117,4 @@ func TestLimits(t *testing.T) {
 	require.NoError(t, err)
 	_, err = third.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF, "a third session")
-
-	watcher.send(jute.OpExists, getting("/3", true))
-	_, err = io.Copy(io.Discard, watcher.conn)
-	require.NoError(t, err)
 }

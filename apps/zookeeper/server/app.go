@@ -17,13 +17,12 @@ type settings struct {
 	// A request must fit into a record of the log, which has 2 MiB.
 	MaxRequest  int `setting:"max_request,bytes" range:"1KiB..1536KiB" doc:"Largest request, and so the largest node (jute.maxbuffer)."`
 	MaxSessions int `setting:"max_sessions" range:"1..262144" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
-	MaxWatches  int `setting:"max_watches" range:"1..10000000" doc:"Watches of one connection."`
 	MaxRate     int `setting:"max_rate" range:"0..10000000" doc:"Requests of one connection in a second; further ones wait. 0 for no limit."`
 }
 
 // defaultSettings returns the defaults. The timeouts and MaxRequest are ZooKeeper's.
 func defaultSettings() settings {
-	return settings{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000, MaxWatches: 100_000}
+	return settings{MinTimeout: 4 * time.Second, MaxTimeout: 40 * time.Second, MaxRequest: 1<<20 - 1, MaxSessions: 100_000}
 }
 
 // CheckSettings reports timeouts in the wrong order.

@@ -21,6 +21,7 @@ import (
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
+	"ledgerd/test/testenv"
 )
 
 func newLog() *viewtest.Log {
@@ -42,8 +43,9 @@ func start(t *testing.T, log *viewtest.Log, o settings) (app, string) {
 func startOn(t *testing.T, port view.Port, log *viewtest.Log, o settings) (app, string) {
 	t.Helper()
 	o.fillDefaults()
+	lines := new(testenv.Buffer)
 	opened, err := Kind().Open(view.AppEnv{
-		Settings: &o, FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(slog.DiscardHandler),
+		Settings: &o, FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(recorder{slog.NewTextHandler(lines, nil), lines}),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	})
 	require.NoError(t, err)
@@ -60,6 +62,14 @@ func startOn(t *testing.T, port view.Port, log *viewtest.Log, o settings) (app, 
 	})
 	return a, port.Addr().String()
 }
+
+// A recorder keeps the lines that a node logs.
+type recorder struct {
+	slog.Handler
+	lines *testenv.Buffer
+}
+
+func (a app) logged() string { return a.site.Logger.Handler().(recorder).lines.String() }
 
 // A client speaks the protocol packet by packet.
 type client struct {
@@ -184,5 +194,4 @@ func (o *settings) fillDefaults() {
 	o.MaxTimeout = cmp.Or(o.MaxTimeout, d.MaxTimeout)
 	o.MaxRequest = cmp.Or(o.MaxRequest, d.MaxRequest)
 	o.MaxSessions = cmp.Or(o.MaxSessions, d.MaxSessions)
-	o.MaxWatches = cmp.Or(o.MaxWatches, d.MaxWatches)
 }

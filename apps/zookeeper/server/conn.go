@@ -5,10 +5,10 @@ import (
 	"errors"
 	"io"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
 
-	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
@@ -30,8 +30,9 @@ type conn struct {
 	out output
 
 	watches     *view.Account
-	watched     bool // the current request has added a watch
-	answerBytes int  // the data and names in the current request's answer
+	warned      sync.Once // of a refused watch
+	backlog     backlog
+	answerBytes int // the data and names in the current request's answer
 
 	ids   atomic.Pointer[[]jute.ID] // of the client; Notify reads them, too
 	heard atomic.Int64              // server.clock of the last request
@@ -134,23 +135,6 @@ func (c *conn) await(ctx context.Context, f func(context.Context) error) error {
 
 // hear notes that the client is alive.
 func (c *conn) hear() { c.heard.Store(int64(c.clock())) }
-
-// Notify implements zookeeper.Client.
-func (c *conn) Notify(kind zookeeper.EventType, path string, acl []jute.ACL) {
-	if !zookeeper.Permits(acl, jute.PermRead, *c.ids.Load()) {
-		return
-	}
-	c.out.add(func(w *jute.Writer) {
-		w.Int(xidEvent)
-		w.Long(-1)
-		w.Int(int32(jute.OK))
-		w.Int(int32(kind))
-		w.Int(stateConnected)
-		w.String(path)
-	})
-	c.stats.events.Add(1)
-	c.out.flushLater()
-}
 
 // Lose implements zookeeper.Client. What waits for the client is sent first.
 func (c *conn) Lose() {

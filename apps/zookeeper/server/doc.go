@@ -14,8 +14,10 @@
 //	observer.go    sessions at a node that only reads
 //	requests.go    requests that go through the log
 //	reads.go       requests that this node answers by itself
+//	watches.go     requests about watches, and their memory
+//	events.go      the order of events and answers
 //	stream.go      frames from and to a client
-//	words.go       four-letter words
+//	words.go       four-letter words; lists.go for those that show paths
 //	admin.go       the commands of ZooKeeper's admin server, over HTTP
 //	stats.go       numbers for monitoring
 //	import.go      snapshots of ZooKeeper

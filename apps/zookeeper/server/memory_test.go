@@ -39,15 +39,21 @@ func TestLargeAnswers(t *testing.T) {
 	testenv.Eventually(t, "an idle connection holds nothing", func() bool { return port.Memory().Stats().Used == 0 })
 }
 
-// TestWatchedPathsCount: watches with long paths end their connection before they take the budget.
+// TestWatchedPathsCount: a watch without memory is refused with a line in the log. A client that
+// restores it loses its connection.
 func TestWatchedPathsCount(t *testing.T) {
 	port := listentest.OpenWithin(t, listen.Options{}, 16<<20)
-	_, address := startOn(t, port, newLog(), settings{})
+	a, address := startOn(t, port, newLog(), settings{})
 	c, long := connect(t, address, nil), "/"+strings.Repeat("x", 1_000_000)
 	for i := range 8 {
 		code, _ := c.call(jute.OpExists, getting(long[:len(long)-i], true))
 		require.Equal(t, jute.NoNode, code)
 	}
-	c.send(jute.OpExists, getting(long+"y", true))
+	for path, want := range map[string]jute.Code{long + "y": jute.Throttled, long + "z": jute.Throttled, long: jute.NoNode} {
+		code, _ := c.call(jute.OpExists, getting(path, true))
+		require.Equal(t, want, code)
+	}
+	require.Equal(t, 1, strings.Count(a.logged(), "no memory for further watches"))
+	c.send(jute.OpSetWatches, awaiting(long+"y"))
 	testenv.Eventually(t, "the connection has ended", func() bool { return port.Memory().Stats().Used == 0 })
 }

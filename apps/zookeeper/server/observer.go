@@ -27,6 +27,7 @@ func (c *conn) beginLocally(ctx context.Context, h hello) error {
 		return errExpired
 	}
 	c.session &^= 1
+	c.Store.Connect(c.session, c.id, c)
 	c.timeout = min(max(h.timeout, c.opts.MinTimeout), c.opts.MaxTimeout)
 	c.mu.Lock()
 	defer c.mu.Unlock()

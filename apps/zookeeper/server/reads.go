@@ -1,19 +1,13 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strings"
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
-)
-
-// The types of watches in OpCheckWatches and OpRemoveWatches.
-const (
-	typeChildren = 1
-	typeData     = 2
-	typeAny      = 3
 )
 
 const (
@@ -29,12 +23,9 @@ func (c *conn) read(h header, record []byte) error {
 	var code jute.Code
 	c.View(c, *c.ids.Load(), func(v zookeeper.View) {
 		var answer func(*jute.Writer)
-		c.answerBytes, c.watched = 0, false
+		c.answerBytes = 0
 		if answer, code = c.look(v, h.op, r); r.Err() != nil {
 			answer, code = nil, jute.MarshallingError
-		}
-		if c.watched {
-			c.chargeWatches(v)
 		}
 		if code == jute.OK && c.answerBytes > largeBuffer {
 			if c.in.account.Reserve(c.answerBytes) == nil {
@@ -61,7 +52,7 @@ func (c *conn) look(v zookeeper.View, op jute.Op, r *jute.Reader) (answer func(*
 			return nil, jute.BadArguments
 		}
 		if watch && r.Err() == nil {
-			c.watch(v, path, zookeeper.WatchData)
+			code = cmp.Or(c.watch(v, path, zookeeper.WatchData), code)
 		}
 		return func(w *jute.Writer) { w.Stat(&s) }, code
 	case jute.OpGetData, jute.OpGetChildren, jute.OpGetChildren2:
@@ -118,7 +109,7 @@ func (c *conn) get(v zookeeper.View, op jute.Op, path string, watch bool) (answe
 		}
 	}
 	if watch && code == jute.OK {
-		c.watch(v, path, mode)
+		code = c.watch(v, path, mode)
 	}
 	return answer, code
 }
@@ -152,80 +143,6 @@ func (c *conn) multiRead(v zookeeper.View, r *jute.Reader) (answer func(*jute.Wr
 		}
 		w.MultiHeader(jute.MultiHeader{Type: jute.OpError, Done: true, Err: -1})
 	}, jute.OK
-}
-
-// watch adds a watch unless the client has too many.
-func (c *conn) watch(v zookeeper.View, path string, mode zookeeper.WatchMode) {
-	if v.Watches() >= c.opts.MaxWatches && !v.Watching(path, mode) {
-		c.refuseWatch()
-		return
-	}
-	v.Watch(path, mode)
-	c.watched = true
-}
-
-// chargeWatches makes the account of the watches agree with them.
-func (c *conn) chargeWatches(v zookeeper.View) {
-	if c.watches.Resize(v.WatchBytes()) != nil {
-		c.refuseWatch()
-	}
-}
-
-// refuseWatch ends the connection, because a client without its watch would wait for ever.
-func (c *conn) refuseWatch() {
-	c.stats.refusedWatches.Add(1)
-	go c.Close()
-}
-
-// setWatches restores the watches that the client had on an earlier connection.
-func (c *conn) setWatches(v zookeeper.View, op jute.Op, r *jute.Reader) {
-	zxid := r.Long()
-	c.watched = true
-	restore := func(mode zookeeper.WatchMode, seen bool) {
-		for _, path := range r.Strings() {
-			v.Rewatch(path, mode, seen, zxid)
-		}
-	}
-	restore(zookeeper.WatchData, true)
-	restore(zookeeper.WatchData, false)
-	restore(zookeeper.WatchChildren, true)
-	if op == jute.OpSetWatches2 {
-		restore(zookeeper.WatchPersistent, true)
-		restore(zookeeper.WatchRecursive, true)
-	}
-	if v.Watches() > c.opts.MaxWatches {
-		c.refuseWatch()
-	}
-}
-
-func (c *conn) addWatch(v zookeeper.View, path string, mode int32) (answer func(*jute.Writer), code jute.Code) {
-	switch mode {
-	case 0:
-		c.watch(v, path, zookeeper.WatchPersistent)
-	case 1:
-		c.watch(v, path, zookeeper.WatchRecursive)
-	default:
-		return nil, jute.MarshallingError
-	}
-	return func(w *jute.Writer) { w.Int(int32(jute.OK)) }, jute.OK
-}
-
-// eachWatch calls f for the modes of watches that a type means.
-func eachWatch(path string, kind int32, f func(path string, mode zookeeper.WatchMode) bool) jute.Code {
-	modes := []zookeeper.WatchMode{zookeeper.WatchPersistent, zookeeper.WatchRecursive}
-	if kind == typeData || kind == typeAny {
-		modes = append(modes, zookeeper.WatchData)
-	}
-	if kind == typeChildren || kind == typeAny {
-		modes = append(modes, zookeeper.WatchChildren)
-	}
-	code := jute.NoWatcher
-	for _, mode := range modes {
-		if f(path, mode) {
-			code = jute.OK
-		}
-	}
-	return code
 }
 
 func (c *conn) whoAmI(w *jute.Writer) {

@@ -60,7 +60,7 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 		err = c.change(ctx, h, record)
 	case h.op == jute.OpPing:
 		c.View(c, nil, func(v zookeeper.View) {
-			c.chargeWatches(v) // some may have fired
+			_ = c.chargeWatches(v) // it only releases the watches that have fired
 			c.answer(header{xidPing, h.op}, v.Zxid(), jute.OK, nil)
 		})
 	case h.op == jute.OpSync:
@@ -100,6 +100,8 @@ func (c *conn) answer(h header, zxid int64, code jute.Code, record func(*jute.Wr
 
 // change sends a request through the log, with the changes that have arrived directly after it.
 func (c *conn) change(ctx context.Context, first header, record []byte) error {
+	c.holdEventsAfter(holdAll)
+	defer c.holdEventsAfter(holdNone)
 	if _, refused := c.refusal(first, record); refused {
 		if answered, err := c.refuse(ctx, first, record); answered || err != nil {
 			return err
@@ -130,7 +132,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 			return err
 		}
 		for _, r := range results {
-			c.answer(headers[done], r.Zxid, r.Err, func(w *jute.Writer) { writeResult(w, r) })
+			c.answerChange(headers[done], r)
 			done++
 		}
 		if done < len(headers) { // the budget has not paid for all
@@ -186,7 +188,8 @@ func (c *conn) refuse(ctx context.Context, h header, record []byte) (answered bo
 	empty.Add(jute.OpError, nil)
 	results, err := c.propose(ctx, empty.Command())
 	if err == nil {
-		c.answer(h, results[0].Zxid, r.Err, func(w *jute.Writer) { writeResult(w, r) })
+		r.Zxid = results[0].Zxid
+		c.answerChange(h, r)
 	}
 	return true, err
 }

@@ -187,6 +187,22 @@ func TestWords(t *testing.T) {
 	require.Contains(t, ask(t, address, "conf"), "clientPort="+strings.TrimPrefix(address, "127.0.0.1:")+"\n")
 	require.Contains(t, ask(t, address, "envi"), "zookeeper.version=3.8.0-")
 	require.Equal(t, "1 connections watching 1 paths\nTotal watches:1\n", ask(t, address, "wchs"))
+
+	c.call(jute.OpCreate, creating("/closed", jute.Persistent))
+	c.call(jute.OpCreate, creating("/closed/secret", jute.Ephemeral))
+	c.call(jute.OpGetData, getting("/closed/secret", true))
+	c.call(jute.OpSetACL, func(w *jute.Writer) {
+		w.String("/closed")
+		w.ACLs([]jute.ACL{{Perms: jute.PermAll, ID: jute.ID{Scheme: "sasl", ID: "kafka"}}})
+		w.Int(-1)
+	})
+	id := fmt.Sprintf("%#x", c.session)
+	require.Equal(t, id+"\n\t/n\n\n", ask(t, address, "wchc"))
+	require.Equal(t, "/n\n\t"+id+"\n\n", ask(t, address, "wchp"))
+	require.Contains(t, ask(t, address, "dump"), id+"\t4000ms\nephemeral nodes dump:\nSessions with Ephemerals (1):\n"+id+":\n\t/n\nConnections dump:\n")
+	require.Regexp(t, `^datadir_size: [1-9]\d*\nlogdir_size: 0\n$`, ask(t, address, "dirs"))
+	require.Equal(t, "Connection stats reset.\n", ask(t, address, "crst"))
+	require.Contains(t, ask(t, address, "cons"), "recved=0,")
 }
 
 // TestAdminServer: the commands over HTTP and the metrics have the numbers of `mntr`.

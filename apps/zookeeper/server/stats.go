@@ -115,7 +115,7 @@ func (s *server) numbers() []number {
 		{"uptime", "Milliseconds since this node serves clients.", float64(s.clock().Milliseconds()), false},
 		{"connection_rejected", "Connections that this node has refused.", float64(s.stats.rejected.Load()), true},
 		{"malformed_requests", "Connections that ended because of a malformed packet.", float64(s.stats.malformed.Load()), true},
-		{"refused_watches", "Connections that ended because they had too many watches.", float64(s.stats.refusedWatches.Load()), true},
+		{"refused_watches", "Watches for which there was no memory.", float64(s.stats.refusedWatches.Load()), true},
 	}
 }
 

@@ -143,8 +143,27 @@ func (o *output) add(write func(*jute.Writer)) {
 	o.waiting.Int(0)
 	write(&o.waiting)
 	binary.BigEndian.PutUint32(o.waiting[start:], uint32(len(o.waiting)-start-4))
-	if o.err = o.account.Reserve(charged(o.waiting) - before); o.err != nil {
-		o.waiting = nil
+	o.fail(o.account.Reserve(charged(o.waiting) - before))
+}
+
+// reserve reserves memory for a later frame, or ends the connection.
+func (o *output) reserve(n int) bool {
+	err := o.account.Reserve(n)
+	o.abort(err)
+	return err == nil
+}
+
+// abort ends the connection without a further frame, unless err is nil.
+func (o *output) abort(err error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.fail(err)
+}
+
+// fail is abort for a caller that holds mu.
+func (o *output) fail(err error) {
+	if err != nil && o.err == nil {
+		o.err, o.waiting = err, nil
 		go o.conn.Close() // which may block
 	}
 }

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bufio"
 	"cmp"
 	"fmt"
 	"io"
@@ -8,9 +9,10 @@ import (
 	"os"
 	"runtime"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
@@ -25,17 +27,22 @@ const version = "3.8.0-ledgerd, built on 2026-12-23 00:00 UTC"
 const notServing = "This ZooKeeper instance is not currently serving requests"
 
 // words are ZooKeeper's commands of four letters, which a client sends instead of a request.
-var words = map[string]func(*server, io.Writer){
-	"ruok": func(_ *server, w io.Writer) { fmt.Fprint(w, "imok") },
-	"isro": func(_ *server, w io.Writer) { fmt.Fprint(w, "rw") },
-	"srvr": (*server).writeServer,
-	"stat": (*server).writeStat,
-	"cons": (*server).writeConns,
-	"mntr": (*server).writeNumbers,
-	"conf": (*server).writeConf,
-	"envi": (*server).writeEnvironment,
-	"wchs": (*server).writeWatches,
-	"srst": (*server).resetStats,
+var words = map[string]func(*conn, io.Writer){
+	"ruok": func(_ *conn, w io.Writer) { fmt.Fprint(w, "imok") },
+	"isro": func(_ *conn, w io.Writer) { fmt.Fprint(w, "rw") },
+	"srvr": (*conn).writeServer,
+	"stat": (*conn).writeStat,
+	"cons": (*conn).writeConns,
+	"mntr": (*conn).writeNumbers,
+	"conf": (*conn).writeConf,
+	"envi": (*conn).writeEnvironment,
+	"wchs": (*conn).writeWatches,
+	"srst": (*conn).resetStats,
+	"crst": (*conn).resetConns,
+	"dirs": (*conn).writeDirs,
+	"dump": (*conn).writeDump,
+	"wchc": (*conn).writeWatchesBySession,
+	"wchp": (*conn).writeWatchesByPath,
 }
 
 // word answers a command of four letters. answered is false if the client begins a session.
@@ -50,17 +57,16 @@ func (c *conn) word() (answered bool, err error) {
 	if write == nil {
 		return false, nil
 	}
-	var text strings.Builder
+	text := bufio.NewWriter(c.Conn)
 	switch {
 	case word == "ruok", word == "envi", c.player.Quorum() == nil:
-		write(c.server, &text)
+		write(c, text)
 	case word == "isro":
-		text.WriteString("null")
+		fmt.Fprint(text, "null")
 	default:
-		text.WriteString(notServing + "\n")
+		fmt.Fprintln(text, notServing)
 	}
-	_, err = io.WriteString(c.Conn, text.String())
-	return true, err
+	return true, text.Flush()
 }
 
 func (s *server) writeServer(w io.Writer) {
@@ -169,6 +175,31 @@ func (s *server) resetStats(w io.Writer) {
 	s.stats.sent.Store(0)
 	s.stats.events.Store(0)
 	fmt.Fprintln(w, "Server stats reset.")
+}
+
+func (s *server) resetConns(w io.Writer) {
+	for _, c := range s.connections() {
+		c.trace.received.Store(0)
+		c.trace.sent.Store(0)
+	}
+	fmt.Fprintln(w, "Connection stats reset.")
+}
+
+// writeDirs writes the size of the tree's files. The tree has no log of its own.
+func (s *server) writeDirs(w io.Writer) {
+	fmt.Fprintf(w, "datadir_size: %d\nlogdir_size: 0\n", diskUsage(s.site.FS, s.site.Dir))
+}
+
+// diskUsage returns the bytes of the files below a path. Files may disappear meanwhile.
+func diskUsage(fs vfs.FS, path string) (bytes int64) {
+	if info, err := fs.Stat(path); err == nil && !info.IsDir() {
+		return info.Size()
+	}
+	names, _ := fs.List(path)
+	for _, name := range names {
+		bytes += diskUsage(fs, fs.PathJoin(path, name))
+	}
+	return bytes
 }
 
 // connections returns the connections with a session, the oldest first.

@@ -60,6 +60,7 @@ func Start(t testing.TB, n int, more ...string) []*Member {
 		lines := append([]string{
 			"tickTime=2000", "initLimit=10", "syncLimit=5", "dataDir=" + data, // as in the example of the package
 			"clientPort=" + strconv.Itoa(base+3*i), "clientPortAddress=127.0.0.1", "maxClientCnxns=0", "admin.enableServer=false",
+			"authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider", // for ACLs of the scheme sasl
 		}, append(more, peers...)...)
 		require.NoError(t, os.WriteFile(filepath.Join(m.Dir, "zoo.cfg"), []byte(strings.Join(lines, "\n")+"\n"), 0o600))
 		m.Start()
