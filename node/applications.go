@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
@@ -188,6 +189,7 @@ func (n *Node) remove(app string, dirs ...string) {
 // setPace updates apps.pace. The caller holds apps.changing.
 func (n *Node) setPace() {
 	open, _ := n.appsNow()
+	delete(open, access.App) // it has little to do, so it would hide a node that lags
 	all := slices.Collect(maps.Values(open))
 	if slices.ContainsFunc(all, func(r running) bool { return r.kind.Essential }) {
 		all = slices.DeleteFunc(all, func(r running) bool { return !r.kind.Essential })

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/logapi"
@@ -91,6 +92,12 @@ func (n *Node) appStatuses() (all []logapi.AppStatus) {
 	for name, f := range failed {
 		all = append(all, logapi.AppStatus{Name: name, Applied: f.applied, Durable: f.durable, Err: f.err})
 	}
+	for i, s := range all {
+		// The reason may name a key, and everybody may ask /readyz.
+		if s.Err != nil && n.door != nil && n.door.guard.Enforced() {
+			all[i].Err = fmt.Errorf("application %s does not advance beyond lsn %d; the node's log has the reason", s.Name, s.Applied)
+		}
+	}
 	slices.SortFunc(all, func(a, b logapi.AppStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
@@ -113,6 +120,8 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 			return fmt.Errorf("the network does not have the application %.32q", name)
 		}
 		applied, all = all[i].Applied, all[i:i+1]
+	} else {
+		all = slices.DeleteFunc(all, func(s logapi.AppStatus) bool { return s.Name == access.App })
 	}
 	if len(all) > 0 && !slices.ContainsFunc(all, func(s logapi.AppStatus) bool { return s.Err == nil }) {
 		return all[0].Err

@@ -99,6 +99,7 @@ type Node struct {
 
 	ports   map[string]*listen.Port // the open ports for clients, by section
 	budget  *view.Memory            // of their requests
+	door    *doorkeeper
 	rpc     *jsonrpc.Server
 	logAPI  *logapi.Service
 	runners map[string]Runner // the open services, by name
@@ -173,7 +174,7 @@ func Open(ctx context.Context, opts Options) (*Node, error) {
 		}
 		return n.openStorage(ctx, engines)
 	}
-	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openPorts, n.openServer, n.openServices} {
+	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openGuard, n.openPorts, n.openServer, n.openServices} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
@@ -353,6 +354,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	var applications errgroup.Group
 	applications.Go(func() error { defer stop(); return n.play(below) })
 	applications.Go(func() error { defer stop(); return n.followChain(below) })
+	applications.Go(func() error { return n.door.follow(below) })
 	applications.Go(func() error { return n.boundDisk(below) })
 	applications.Go(func() error { return n.repairApps(below) })
 	applications.Go(func() error { return n.audit(below) })
@@ -449,6 +451,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 			return fmt.Errorf("catch up: %w", err)
 		}
 	}
+	n.door.await(ctx)
 	if tail > from+1 {
 		n.opts.Logger.Info("caught up with the log", "from", from+1, "tail", tail, "took", time.Since(begin).Round(time.Millisecond))
 	}
@@ -466,7 +469,7 @@ func (n *Node) ready(ctx context.Context, app string) error {
 	if app != "" {
 		space = n.log.SpaceFor(app)
 	}
-	if err := errors.Join(n.appReady(app, tail), space); err != nil {
+	if err := errors.Join(n.appReady(app, tail), space, n.door.ready()); err != nil {
 		return err
 	}
 	return n.host.Quorum()

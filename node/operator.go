@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"ledgerd/consensus/access"
 	"ledgerd/rpc/listen"
 )
 
@@ -17,7 +18,7 @@ import (
 // other than "", is not ready.
 func ServeOperator(ctx context.Context, port *listen.Port, registry prometheus.Registerer, gather prometheus.GathererFunc, ready func(ctx context.Context, app string) error) error {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", metricsHandler(registry, gather))
+	mux.Handle("GET /metrics", port.Gate().Protect(access.Metrics, metricsHandler(registry, gather)))
 	// A process that answers is healthy, because it ends after a divergence or a disk failure.
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	readyz := func(w http.ResponseWriter, r *http.Request) {

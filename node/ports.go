@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -10,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
@@ -36,13 +38,18 @@ func (n *Node) openPorts(ctx context.Context) error {
 	}
 	n.budget = view.NewMemory(c.RequestBudget())
 	front := listen.New(n.budget, n.opts.Logger.With("part", "ports"), n.registry)
+	front.SetGuard(n.door.guard)
 	n.ports = make(map[string]*listen.Port)
 	for _, name := range c.Ports() {
 		p := c.Port(name)
 		if p.Listen == "" || name == "metrics" && n.opts.OnePort {
 			continue
 		}
-		port, err := front.Open(ctx, name, p.Options, p.HTTPOptions)
+		opts := p.Options
+		if _, err := n.catalog.App(name); err == nil {
+			opts.App = name
+		}
+		port, err := front.Open(ctx, name, opts, p.HTTPOptions)
 		if err != nil {
 			return err
 		}
@@ -57,10 +64,14 @@ func (n *Node) openPorts(ctx context.Context) error {
 
 // port returns the port of a section, or nil if it has no address.
 func (n *Node) port(name string) view.Port {
-	if p := n.ports[name]; p != nil {
-		return p
+	p := n.ports[name]
+	if p == nil {
+		return nil
 	}
-	return nil
+	if kind, declared := n.opts.Program.Ports()[name]; declared && !kind.Authenticates {
+		return p.Protected(cmp.Or(kind.App, name))
+	}
+	return p
 }
 
 // idlePort reports whether a port belongs to an application that the network does not have.
@@ -105,7 +116,7 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 		g.Go(func() error { return ServeOperator(ctx, port, n.registry, n.gather, n.ready) })
 	}
 	if port := n.ports["apps"]; port != nil {
-		g.Go(func() error { return serveHTTP(ctx, port, n.appsHandler()) })
+		g.Go(func() error { return serveHTTP(ctx, port, n.appsHandler(port.Gate())) })
 	}
 	for _, kind := range n.catalog.Apps {
 		if port := n.ports[kind.Name]; port != nil && kind.Port != nil {
@@ -131,13 +142,13 @@ func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) err
 }
 
 // appsHandler serves the clients of the applications in apps.serve, each under its path.
-func (n *Node) appsHandler() http.Handler {
+func (n *Node) appsHandler(gate *access.Gate) http.Handler {
 	mux, serve := http.NewServeMux(), n.opts.Config.Apps.Serve
 	for _, kind := range n.catalog.Apps {
 		if kind.Path == "" || len(serve) > 0 && !slices.Contains(serve, kind.Name) {
 			continue
 		}
-		mux.HandleFunc(kind.Path, func(w http.ResponseWriter, r *http.Request) {
+		mux.Handle(kind.Path, gate.Protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
 				app.handler().ServeHTTP(w, r)
 			} else if lastSpec(n.log).Plays(kind.Name) {
@@ -145,7 +156,7 @@ func (n *Node) appsHandler() http.Handler {
 			} else {
 				http.Error(w, n.absent(kind.Name), http.StatusNotFound)
 			}
-		})
+		})))
 	}
 	return mux
 }
@@ -178,7 +189,7 @@ func (n *Node) serveClients(ctx context.Context, name string, port *listen.Port)
 			refuse(100 * time.Millisecond)
 			continue
 		}
-		if err := serveWhilePlayed(ctx, app, player, port); err != nil && ctx.Err() == nil {
+		if err := serveWhilePlayed(ctx, app, player, n.port(name)); err != nil && ctx.Err() == nil {
 			n.opts.Logger.Error("cannot serve the clients of an application; trying again", "app", name, "err", err)
 			refuse(time.Second)
 		}

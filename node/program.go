@@ -10,6 +10,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
+	"ledgerd/node/clients"
 	"ledgerd/node/config"
 	"ledgerd/node/specs"
 )
@@ -43,8 +44,10 @@ type Runner interface {
 	Run(ctx context.Context) error
 }
 
-// Catalog returns the engines and applications.
-func (p Program) Catalog() specs.Catalog { return specs.Catalog{Engines: p.Engines, Apps: p.Apps} }
+// Catalog returns the engines and applications, with the application access.
+func (p Program) Catalog() specs.Catalog {
+	return specs.Catalog{Engines: p.Engines, Apps: append(slices.Clip(p.Apps), clients.Kind())}
+}
 
 // Validate returns all mistakes in the lists, joined, such as two applications of one name.
 func (p Program) Validate() error {
@@ -62,7 +65,7 @@ func (p Program) Validate() error {
 	for _, k := range p.Engines {
 		claim("engine name", k.Name)
 	}
-	for _, k := range p.Apps {
+	for _, k := range p.Catalog().Apps {
 		claim("application name", k.Name)
 		if k.Path != "" {
 			claim("path", k.Path)
@@ -91,7 +94,11 @@ func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	return network.New(c, rest)
+	g, err := network.New(c, rest)
+	if err == nil {
+		_, err = clients.OfGenesis(g.Text)
+	}
+	return g, err
 }
 
 // Ports returns the ports of the applications and services, by name.

@@ -3,15 +3,14 @@ package node
 import (
 	"context"
 	"crypto/ed25519"
-	"fmt"
 	"io"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
-	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
@@ -23,23 +22,20 @@ func (n *Node) openServer(context.Context) (err error) {
 	c := &n.opts.Config.RPC
 	opts := c.Server
 	opts.Ready, opts.MaxConnections, opts.Logger, opts.Registerer = n.ready, c.MaxConnections, n.opts.Logger.With("part", "rpc"), n.registry
-	if c.JWTSecret != "" {
-		if opts.JWTSecret, err = home.ReadJWTSecret(c.JWTSecret); err != nil {
-			return fmt.Errorf("rpc.jwt_secret: %w", err)
-		}
-	}
+	opts.Gate = n.door.guard.Gate(access.GateOptions{Public: c.Public})
 	if n.rpc, err = jsonrpc.New(opts); err != nil {
 		return err
 	}
 	if n.opts.OnePort {
 		n.rpc.Handle("/metrics", metricsHandler(n.registry, n.gather))
 	}
-	logOpts := logapi.Options{Exposes: n.opts.Config.Apps.Exposes}
+	var logOpts logapi.Options
 	if n.snapshots != nil {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
 	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name}}
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
+	logapi.RegisterClients(n.rpc, n.door, n.opts.Genesis.ID)
 	return nil
 }
 

@@ -4,14 +4,11 @@ import (
 	"context"
 	"crypto/ed25519"
 	"encoding/hex"
-	"errors"
 	"net"
 	"strconv"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
-
-	"ledgerd/rpc/jsonrpc"
 )
 
 // Network is the part of the connections to other nodes that admin_ and net_peerCount use. Its
@@ -147,12 +144,8 @@ func (api *adminAPI) Peers() []peerInfo {
 // DropTransaction removes a waiting transaction from all nodes, also from those that are down. It
 // returns false if the transaction does not wait. The sender's later transactions then wait for the
 // free nonce. Under an engine that tolerates lies, the error may ask for the same call on more
-// members. Only authenticated or local clients may call this
-// method, and only on a member.
+// members. It needs the right ledger:admin, and works only on a member.
 func (api *adminAPI) DropTransaction(ctx context.Context, hash common.Hash) (bool, error) {
-	if !jsonrpc.CallerOf(ctx).Trusted() {
-		return false, errors.New("only authenticated or local clients may drop a transaction")
-	}
 	dropped, err := api.pool.DropEverywhere(ctx, hash)
 	if dropped {
 		api.opts.Logger.Info("transaction dropped by an operator", "tx", hash)

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -28,6 +29,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	logconsensus "ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/consensus/virtual"
@@ -499,9 +501,9 @@ func startNode(t *testing.T, opts Options, more ...any) *testNode {
 		}
 	}
 	opts.Logger = slog.New(slog.NewTextHandler(t.Output(), nil))
+	serverOpts.Gate = cmp.Or(serverOpts.Gate, openGate())
 	serverOpts.Logger, serverOpts.Registerer = opts.Logger, n.metrics
 	n.server = newService(t, n.testChain, n.Pool(), fakeLog{n.testChain}, opts, serverOpts)
-	logOpts.Exposes = func(string) bool { return true }
 	logapi.Register(n.server.rpc, fakeLog{n.testChain}, logOpts).SetChain(n.server.Chain())
 	if l == nil {
 		l = loopback(t)
@@ -526,9 +528,14 @@ func loopback(t *testing.T) net.Listener {
 	return l
 }
 
+func openGate() *access.Gate {
+	return access.NewGuard(access.Options{Expose: []string{"*"}}).Gate(access.GateOptions{Public: true})
+}
+
 // contextOf returns the context of a request from an address.
 func contextOf(remote string) context.Context {
-	return jsonrpc.WithCaller(context.Background(), jsonrpc.Caller{Addr: remote})
+	client, _ := openGate().Login(context.Background(), access.Proof{Remote: remote})
+	return jsonrpc.WithCaller(access.WithClient(context.Background(), client), jsonrpc.Caller{Addr: remote})
 }
 
 func (n *testNode) dial(t *testing.T, scheme string) *gethrpc.Client {

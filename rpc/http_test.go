@@ -11,6 +11,8 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/access/accesstest"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/test/testenv"
 )
@@ -76,10 +78,9 @@ func (n *testNode) websocket(t *testing.T, header http.Header) (*websocket.Conn,
 
 // TestHandlers: the feed and the registry are behind the server's authentication and the port's checks.
 func TestHandlers(t *testing.T) {
-	secret := make([]byte, 32)
-	n := startNode(t, Options{}, jsonrpc.Options{JWTSecret: secret})
-	token, err := jsonrpc.Token(secret, time.Time{})
-	require.NoError(t, err)
+	clients := accesstest.New(t)
+	token := clients.Token("tester", "ledger:admin,log:read")
+	n := startNode(t, Options{}, jsonrpc.Options{Gate: clients.Gate(access.GateOptions{})})
 	for path, want := range map[string]int{"/feed": 426, "/feed/sse": 400, "/feed/schema.json": 200, "/registry": 405, "/sourcify/v2/": 404} {
 		status, _, _ := n.do(t, exchange{"GET", path, "", nil})
 		require.Equal(t, 401, status, path)

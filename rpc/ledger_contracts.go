@@ -34,8 +34,6 @@ const (
 	uploadWait     = 10 * time.Second // for another upload
 )
 
-var errUntrustedWriter = errors.New("only clients with a token, or on the node's machine, may add to its registry of contracts")
-
 // contractInfo is the answer of ledger_contract.
 type contractInfo struct {
 	Address  common.Address `json:"address"`
@@ -199,12 +197,9 @@ func (n *node) contractName(st *state.StateDB, a common.Address) string {
 
 // SetName gives an account a name, which all users of this node see. The name has at most 64
 // characters; "" removes it.
-func (api *registryAPI) SetName(ctx context.Context, account common.Address, name string) (bool, error) {
+func (api *registryAPI) SetName(account common.Address, name string) (bool, error) {
 	name = strings.TrimSpace(name)
-	switch {
-	case !jsonrpc.CallerOf(ctx).Trusted():
-		return false, errUntrustedWriter
-	case !utf8.ValidString(name) || utf8.RuneCountInString(name) > registry.MaxLabelLength:
+	if !utf8.ValidString(name) || utf8.RuneCountInString(name) > registry.MaxLabelLength {
 		return false, invalidParams("a name has at most %d characters", registry.MaxLabelLength)
 	}
 	return true, api.opts.Registry.SetLabel(account, name)
@@ -213,9 +208,6 @@ func (api *registryAPI) SetName(ctx context.Context, account common.Address, nam
 // SetContract gives the code of an account a name and an ABI, for contracts without a build folder.
 // It returns false if the registry knows the code from a compiler.
 func (api *registryAPI) SetContract(ctx context.Context, account common.Address, name string, contractABI json.RawMessage) (bool, error) {
-	if !jsonrpc.CallerOf(ctx).Trusted() {
-		return false, errUntrustedWriter
-	}
 	if name == "" || len(name) > maxNameLength || !utf8.ValidString(name) {
 		return false, invalidParams("a name has 1 to %d bytes", maxNameLength)
 	}
@@ -234,10 +226,7 @@ func (api *registryAPI) SetContract(ctx context.Context, account common.Address,
 
 // AddSignature lets the node name the calls, errors and events with a signature, such as
 // "transfer(address,uint256)", for contracts without an ABI.
-func (api *registryAPI) AddSignature(ctx context.Context, signature string) (bool, error) {
-	if !jsonrpc.CallerOf(ctx).Trusted() {
-		return false, errUntrustedWriter
-	}
+func (api *registryAPI) AddSignature(signature string) (bool, error) {
 	err := api.opts.Registry.AddSignature(signature)
 	if errors.Is(err, registry.ErrSignature) {
 		return false, invalidParams("%v", err)
@@ -277,9 +266,6 @@ func (s *Service) serveRegistry(w http.ResponseWriter, r *http.Request) {
 		return
 	case !s.rpc.CheckOwnPage(r):
 		http.Error(w, "only pages of this node may add to its registry", http.StatusForbidden)
-		return
-	case !jsonrpc.CallerOf(r.Context()).Trusted():
-		http.Error(w, errUntrustedWriter.Error(), http.StatusForbidden)
 		return
 	}
 	select {

@@ -17,6 +17,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
 
+	"ledgerd/consensus/access"
+	"ledgerd/ledger"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/registry"
 )
@@ -179,10 +181,12 @@ type verifyRequest struct {
 }
 
 func (s *Service) beginVerification(w http.ResponseWriter, r *http.Request, a common.Address) {
-	if !s.rpc.CheckOwnPage(r) || !jsonrpc.CallerOf(r.Context()).Trusted() {
-		refuseSourcify(w, http.StatusForbidden, "forbidden", errUntrustedWriter.Error())
+	client := access.ClientOf(r.Context())
+	if !s.rpc.CheckOwnPage(r) || client.Check(ledger.App, access.Admin) != nil {
+		refuseSourcify(w, http.StatusForbidden, "forbidden", "only clients with the right ledger:admin may add to the node's registry of contracts")
 		return
 	}
+	client.Audit("verify a contract", "address", a)
 	if len(s.opts.Registry.Solc()) == 0 { // at once, because forge does not wait for the job by default
 		refuseSourcify(w, http.StatusNotImplemented, "unsupported_compiler_version", registry.ErrNoCompiler.Error()+": set registry.solc, or add the build folder with `ledgerd registry add`")
 		return

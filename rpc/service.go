@@ -81,6 +81,7 @@ func New(server *jsonrpc.Server, backend Backend, pool Pool, log SharedLog, opts
 		return nil, err
 	}
 	submit := newSubmitAPI(n)
+	requireRights(server)
 	n.register(submit)
 	n.registerFrequent(submit)
 	if opts.Cheats != nil {

@@ -19,8 +19,8 @@ type server struct {
 	player  *view.Player
 }
 
-// Handler returns the network interface of the counters that p plays. It has no authentication, so
-// the node decides who can reach it.
+// Handler returns the network interface of the counters that p plays. The node checks the rights of
+// the clients.
 func (c *Counter) Handler(p *view.Player) http.Handler {
 	s := server{c, p}
 	mux := http.NewServeMux()

@@ -147,9 +147,9 @@ func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
 	return m.String(), member && mayWrite(params, m.String())
 }
 
-// MayWrite reports whether this node is a member that may write. Only such a node can vouch for a
+// mayWrite reports whether this node is a member that may write. Only such a node can vouch for a
 // client (Login), because it could write any row anyway.
-func (a *App) MayWrite() bool {
+func (a *App) mayWrite() bool {
 	_, may := a.writerWith(a.env.NodeKey)
 	return may
 }
@@ -160,7 +160,7 @@ func (a *App) Writes() bool { return a.leading.Load() != 0 }
 // alone reports whether no other member could write.
 func (a *App) alone() bool {
 	spec, _ := a.rules()
-	return len(spec.Members) <= 1 && a.MayWrite()
+	return len(spec.Members) <= 1 && a.mayWrite()
 }
 
 // Usable returns why this node cannot run PostgreSQL, with the remedy, or nil.

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -18,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -25,13 +25,13 @@ import (
 // embeddedDatabase is the name of the database that the node serves by itself.
 const embeddedDatabase = "ledger"
 
-// A Login says who checks the identity of a client. A node that may not write must use Password.
-type Login int
+// A login says who checks the identity of a client. A node that may not write must use byWriter.
+type login int
 
 const (
-	Password Login = iota // PostgreSQL asks for the role's password
-	Vouched               // this node has checked that the client is that role
-	Local                 // the client is trusted, but a role with a password must still give it
+	byWriter login = iota // its node in a network with clients, otherwise PostgreSQL by the role's password
+	vouched               // this node has checked that the client is that role
+	local                 // the client is trusted, but a role with a password must still give it
 )
 
 // How long a new client waits for a writer. The port closes a connection without a login after ten
@@ -44,16 +44,28 @@ const (
 // standbyOption chooses the node's own standby, in the startup parameter "options".
 var standbyOption = regexp.MustCompile(`(?:-c\s*|--)ledger\.standby=(\S*)`)
 
-// Forward serves a client that has sent its first message, until either side ends the session. It
-// passes the bytes to the writer, or to this node's standby. Errors go to the client.
-func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.StartupMessage, login Login) {
-	params := startup.Parameters
-	r := request{Kind: askSession, Login: login, User: params["user"], Database: cmp.Or(params["database"], params["user"])}
-	choice := params["ledger.standby"]
+// wantsStandby returns the choice in a client's startup parameters.
+func wantsStandby(params map[string]string) (standby, valid bool) {
 	if m := standbyOption.FindStringSubmatch(params["options"]); m != nil {
-		choice = m[1]
+		return parseBool(m[1])
 	}
-	standby, valid := parseBool(choice)
+	return parseBool(params["ledger.standby"])
+}
+
+// Vouches reports whether the server of a session trusts this node to authenticate the client.
+func (a *App) Vouches(startup *pgproto3.StartupMessage) bool {
+	standby, _ := wantsStandby(startup.Parameters)
+	return a.mayWrite() || standby && a.enforced()
+}
+
+// Forward serves a client that has sent its first message, until either side ends the session. It
+// passes the bytes to the writer, or to this node's standby. Errors go to the client. who is nil
+// unless this node Vouches, and anonymous for a local client of an open network.
+func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.StartupMessage, who *access.Client) {
+	params := startup.Parameters
+	r, denied := sessionRequest(params, who)
+	standby, valid := wantsStandby(params)
+	standby = standby || r.Level == access.Read
 	if standby {
 		params["default_transaction_read_only"] = "on" // this node's server may be the writer
 	}
@@ -64,6 +76,9 @@ func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.S
 		return name == "wal_level" && value == "logical"
 	})
 	switch {
+	case denied != nil:
+		refuse(client, "42501", denied.Error())
+		return
 	case !valid:
 		refuse(client, "22023", "ledger.standby must be on or off")
 		return
@@ -73,14 +88,17 @@ func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.S
 	case physical || !plain && !logical: // replication=database can stream WAL too
 		refuse(client, "0A000", "physical replication is not supported; add a node to the network, or use `ledgerd snapshot`")
 		return
-	case login != Password && client.Hold() != nil:
+	case who != nil && client.Hold() != nil:
 		refuse(client, "53300", tooMany)
 		return
-	case login != Password:
+	case who != nil:
 		timeout = patience
 	}
 	l, err := a.awaitLink(ctx, r, standby, timeout)
-	if err != nil {
+	if final, ok := errors.AsType[*refusal](err); ok {
+		refuse(client, final.code, final.text)
+		return
+	} else if err != nil {
 		code := "57P03"
 		if errors.Is(err, errNotInstalled) {
 			code = "0A000"
@@ -136,8 +154,8 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 	a.wanted.Store(true)
 	for first := true; ; first = false {
 		l, err := a.link(ctx, r, standby)
-		if err == nil {
-			return l, nil
+		if err == nil || errors.As(err, new(*refusal)) {
+			return l, err
 		}
 		if first && (standby || a.alone()) { // only this node's server can answer
 			if err := a.Usable(ctx); err != nil {
@@ -157,6 +175,9 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 	now, ended := a.term()
 	if e := a.endpoint.Load(); e != nil && (standby || e.writer != nil) {
+		if r.Login != vouched && r.User != "" && a.enforced() { // this node has become the writer since
+			return link{}, errNotWriter
+		}
 		return e.open(ctx, r)
 	} else if standby {
 		return link{}, errors.New("this node's standby does not run")
@@ -212,6 +233,13 @@ func (e *endpoint) closeCatalogue() {
 // lookUp returns the OID of a request's database, or "", and whether its role has a password. The
 // casts cut long names as the server does at the login.
 func (e *endpoint) lookUp(ctx context.Context, r request) (oid string, password bool, err error) {
+	found, err := e.ask(ctx, `SELECT (SELECT oid FROM pg_database WHERE datname = $1::name AND datallowconn),
+		EXISTS (SELECT FROM pg_authid WHERE rolname = $2::name AND rolpassword IS NOT NULL)`, r.Database, r.User)
+	return field(found, 0), field(found, 1) != "f", err
+}
+
+// ask runs a query on the server's catalogue.
+func (e *endpoint) ask(ctx context.Context, sql string, args ...string) (_ [][]string, err error) {
 	c := &e.catalogue
 	c.Lock()
 	defer c.Unlock()
@@ -220,13 +248,12 @@ func (e *endpoint) lookUp(ctx context.Context, r request) (oid string, password 
 		fresh := c.conn == nil || c.conn.IsClosed()
 		if fresh {
 			if c.conn, err = e.server.connectAny(ctx); err != nil {
-				return "", false, err
+				return nil, err
 			}
 		}
-		found, err := rows(ctx, c.conn, `SELECT (SELECT oid FROM pg_database WHERE datname = $1::name AND datallowconn),
-			EXISTS (SELECT FROM pg_authid WHERE rolname = $2::name AND rolpassword IS NOT NULL)`, r.Database, r.User)
+		found, err := rows(ctx, c.conn, sql, args...)
 		if fresh || !c.conn.IsClosed() { // a superuser may have ended the old connection
-			return field(found, 0), field(found, 1) != "f", err
+			return found, err
 		}
 	}
 }
@@ -235,13 +262,16 @@ func (e *endpoint) lookUp(ctx context.Context, r request) (oid string, password 
 func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 	ctx, cancel := e.context(ctx)
 	defer cancel()
-	trusted := r.Login == Vouched
-	if r.Login == Local || r.Database != "" && e.writer != nil {
+	if err := e.permit(ctx, r); err != nil {
+		return l, err
+	}
+	trusted := r.Login == vouched
+	if r.Login == local || r.Database != "" && e.writer != nil {
 		oid, password, err := e.lookUp(ctx, r)
 		if _, refused := errors.AsType[*pgconn.PgError](err); err != nil && (!refused || e.writer == nil) {
 			return l, err
 		}
-		trusted = trusted || r.Login == Local && err == nil && !password
+		trusted = trusted || r.Login == local && err == nil && !password
 		if oid != "" && e.writer != nil {
 			e.writer.importInto(ctx, oid, r.Database, r.User, loginImportTimeout)
 		}

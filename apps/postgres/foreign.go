@@ -33,7 +33,10 @@ type Embedded interface {
 	// ForeignTables returns all tables that the database has now.
 	ForeignTables() []ForeignTable
 	// ServeForeign serves one connection of postgres_fdw from its first message on, without a password.
-	ServeForeign(ctx context.Context, conn net.Conn)
+	// client is the name with which the reading session has logged in, or "".
+	ServeForeign(ctx context.Context, conn net.Conn, client string)
+	// ServeRelayed logs in a client that another node has passed on, and then calls App.Forward.
+	ServeRelayed(ctx context.Context, conn net.Conn)
 }
 
 // A ForeignTable is a table of the embedded database. The columns have types of PostgreSQL. The

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/wait"
 )
 
@@ -23,7 +24,8 @@ type request struct {
 	Term uint64
 
 	// Of a session.
-	Login          Login
+	Login          login
+	Level          access.Level // of a client for which the node vouches
 	Database, User string
 }
 
@@ -84,6 +86,8 @@ func (a *App) call(ctx context.Context, now status, r request) (net.Conn, error)
 		err = ctx.Err()
 	case answer == errNotWriter.Error():
 		err = errNotWriter
+	case answer == errPrivileged.Error():
+		err = errPrivileged
 	case answer != "":
 		err = errors.New(answer)
 	}
@@ -126,8 +130,12 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		answer(e.writer.barrier(ctx))
 	case r.Kind == askBackup:
 		a.serveBackup(ctx, e, timedConn{conn}, answer)
-	case r.Kind != askSession || r.Login != Password && !trusted:
+	case r.Kind != askSession || r.Login != byWriter && !trusted:
 		answer(consensus.ErrRefused)
+	case r.Login != vouched && a.enforced():
+		if embedded, ok := a.embedded(); answer(nil) && ok {
+			embedded.ServeRelayed(ctx, conn)
+		}
 	default:
 		l, err := e.open(ctx, r)
 		if answer(err) {

@@ -14,16 +14,29 @@ const inheritedHome = "/proc/self/fd/3"
 // checkListener returns an error unless the user uid listens at the other end of conn. A hostile
 // server could replace its socket by a link to a socket of root.
 func checkListener(conn *net.UnixConn, uid int) error {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return err
-	}
-	var peer *syscall.Ucred
-	failed := raw.Control(func(fd uintptr) {
-		peer, err = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
-	})
-	if err = cmp.Or(failed, err); err == nil && int(peer.Uid) != uid {
+	peer, err := peerOf(conn)
+	if err == nil && int(peer.Uid) != uid {
 		err = fmt.Errorf("the server's socket belongs to user %d", peer.Uid)
 	}
 	return err
+}
+
+// peerProcess returns the id of the process at the other end of conn.
+func peerProcess(conn *net.UnixConn) (int, error) {
+	peer, err := peerOf(conn)
+	if err != nil {
+		return 0, err
+	}
+	return int(peer.Pid), nil
+}
+
+func peerOf(conn *net.UnixConn) (peer *syscall.Ucred, _ error) {
+	raw, err := conn.SyscallConn()
+	if err != nil {
+		return nil, err
+	}
+	failed := raw.Control(func(fd uintptr) {
+		peer, err = syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED)
+	})
+	return peer, cmp.Or(failed, err)
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/wait"
 )
 
@@ -61,7 +62,7 @@ func (t *attempt) rewind(ctx context.Context, m mark) error {
 func (t *attempt) runRewind(ctx context.Context, now status) error {
 	s := t.server
 	dial := func(ctx context.Context) (net.Conn, error) {
-		return t.call(ctx, now, request{Kind: askSession, Login: Vouched})
+		return t.call(ctx, now, request{Kind: askSession, Login: vouched, Level: access.Admin})
 	}
 	ctx, stop := t.watch(ctx, func() error { return t.sameTerm(now.Term) })
 	defer stop()

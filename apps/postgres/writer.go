@@ -86,7 +86,7 @@ func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Cont
 
 // check returns an error if this node must not write any more.
 func (w *writer) check() error {
-	if !w.MayWrite() {
+	if !w.mayWrite() {
 		return errors.New("this node may no longer write")
 	}
 	return cmp.Or(w.sameTerm(w.term), w.permitted())

@@ -76,7 +76,6 @@ func TestBadConfigs(t *testing.T) {
 		{"peer twice", "[peer]\nbootstrap = [\"" + nodeKey + "@a:1\", \"" + nodeKey + "@b:1\"]", []string{"peer.bootstrap", "twice"}},
 		{"public metrics", "[metrics]\nlisten = \"0.0.0.0:9545\"", []string{"metrics.listen", "public = true"}},
 		{"metrics on the RPC port", "[metrics]\nlisten = \"127.0.0.1:8545\"", []string{"rpc.listen", "used by metrics.listen"}},
-		{"SQL without passwords", "[sql]\nlisten = \":5432\"\npublic = true\ntrust_local = true", []string{"sql.listen: :5432 needs passwords"}},
 		{"public key-value store", "[kv]\nlisten = \":2379\"", []string{"kv.listen", "without authentication"}},
 		{"timeouts in the wrong order", "[zookeeper]\nmin_timeout = \"1m\"", []string{"zookeeper.max_timeout"}},
 		{"join", "[node]\njoin = \"fast\"", []string{"node.join: must be one of full, snapshot, is \"fast\""}},
@@ -111,16 +110,16 @@ func TestBadConfigs(t *testing.T) {
 
 func TestGoodConfigs(t *testing.T) {
 	for name, text := range map[string]string{
-		"empty":                "",
-		"all defaults":         regexp.MustCompile(`(?m)^# (\w+ = [\["\dtf])`).ReplaceAllString(string(program().Config().TOML()), "$1"),
-		"public with a secret": "[rpc]\nlisten = \":8545\"\njwt_secret = \"jwt.hex\"",
-		"any origin":           "[rpc]\ncors = [\"*\"]",
-		"IPv6 loopback":        "[rpc]\nlisten = \"[::1]:8545\"",
-		"localhost":            "[rpc]\nlisten = \"localhost:0\"\n[metrics]\nlisten = \"localhost:0\"",
-		"public peers":         "[peer]\nlisten = \"0.0.0.0:9000\"",
-		"no metrics":           "[metrics]\nlisten = \"\"",
-		"public metrics":       "[metrics]\nlisten = \":9545\"\npublic = true",
-		"extension origin":     "[rpc]\ncors = [\"chrome-extension://abcdef\", \"http://localhost:5173\"]",
+		"empty":            "",
+		"all defaults":     regexp.MustCompile(`(?m)^# (\w+ = [\["\dtf])`).ReplaceAllString(string(program().Config().TOML()), "$1"),
+		"public with TLS":  "[rpc]\nlisten = \":8545\"\ncert = \"c\"\nkey = \"k\"",
+		"any origin":       "[rpc]\ncors = [\"*\"]",
+		"IPv6 loopback":    "[rpc]\nlisten = \"[::1]:8545\"",
+		"localhost":        "[rpc]\nlisten = \"localhost:0\"\n[metrics]\nlisten = \"localhost:0\"",
+		"public peers":     "[peer]\nlisten = \"0.0.0.0:9000\"",
+		"no metrics":       "[metrics]\nlisten = \"\"",
+		"public metrics":   "[metrics]\nlisten = \":9545\"\npublic = true",
+		"extension origin": "[rpc]\ncors = [\"chrome-extension://abcdef\", \"http://localhost:5173\"]",
 	} {
 		_, err := loadConfig(t, text, nil)
 		require.NoError(t, err, name)

@@ -49,6 +49,4 @@ a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's 
 ` + root.Example
 	c := commands{console}
 	root.AddCommand(c.kv(), c.zookeeper())
-	keys, _, _ := root.Find([]string{"keys"})
-	keys.AddCommand(c.keysSQL())
 }

@@ -481,28 +481,25 @@ func TestTokens(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), os.Args[0], args...).CombinedOutput()
 		return string(out), err
 	}
-	out, err := run("init", "--home", dir)
+	out, err := run("init", "--home", dir, "--apps", "access")
 	require.NoError(t, err, out)
 	env := []string{"LEDGERD_RPC_LISTEN=0.0.0.0:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}
 	refused := exec.CommandContext(t.Context(), os.Args[0], "start", "--home", dir)
 	refused.Env = append(os.Environ(), env...)
 	text, err := refused.CombinedOutput()
 	require.Error(t, err)
-	require.Contains(t, string(text), "rpc.listen: other machines can reach 0.0.0.0:0 without authentication")
+	require.Contains(t, string(text), "rpc.listen: other machines can reach 0.0.0.0:0 without TLS")
 
-	secret := filepath.Join(dir, "jwt.hex")
-	out, err = run("keys", "jwt", secret)
-	require.NoError(t, err, out)
-	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_RPC_JWT_SECRET=jwt.hex"}, "start", "--home", dir)
+	p := spawn(t, []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}, "start", "--home", dir)
 	for _, url := range []string{p.URL, strings.Replace(p.URL, "http", "ws", 1)} {
 		out, err = run("log", "tail", "--rpc", url)
 		require.Error(t, err)
 		require.Regexp(t, "401|bad handshake", out)
-		out, err = run("log", "status", "--rpc", url, "--jwt-secret", secret)
+		out, err = run("log", "status", "--rpc", url, "--home", dir)
 		require.NoError(t, err, out)
 		require.Contains(t, out, "local")
 	}
-	token, err := exec.CommandContext(t.Context(), os.Args[0], "keys", "token", secret, "--valid", "1h").Output()
+	token, err := exec.CommandContext(t.Context(), os.Args[0], "clients", "add", "browser", "log:read", "--home", dir, "--rpc", p.URL, "--valid", "1h").Output()
 	require.NoError(t, err)
 	answer, err := http.Post(p.URL+"/session", "application/json", strings.NewReader(`{"token":"`+strings.TrimSpace(string(token))+`"}`))
 	require.NoError(t, err)

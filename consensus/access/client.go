@@ -59,6 +59,14 @@ func (c *Client) Name() string {
 // Anonymous reports whether the client has proved no name.
 func (c *Client) Anonymous() bool { return c == nil || c.anonymous }
 
+// Rights returns the client's rights at this node.
+func (c *Client) Rights() Rights {
+	if c == nil {
+		return Allowance(nil, "")
+	}
+	return *c.rights.Load()
+}
+
 // Bound returns the value of Change.Within for the client's changes.
 func (c *Client) Bound() *Rights {
 	if c == nil || c.operator {
@@ -154,8 +162,11 @@ func (c *Client) Audit(call string, attributes ...any) {
 	}
 }
 
+// EndsBy returns t, or the time at which the client expires if that is earlier.
+func (c *Client) EndsBy(t time.Time) time.Time { return earlier(c.expires, t) }
+
 // until returns the client with an end at t, or earlier.
-func (c *Client) until(t time.Time) *Client { return &Client{c.grant, earlier(c.expires, t)} }
+func (c *Client) until(t time.Time) *Client { return &Client{c.grant, c.EndsBy(t)} }
 
 // earlier returns the earlier of two ends. Only a may be zero, which means never.
 func earlier(a, b time.Time) time.Time {

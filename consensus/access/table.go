@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -34,7 +35,10 @@ const (
 	maxMemberBytes = 256 << 10 // of all records of a member, so that others have room for theirs
 )
 
-var nameForm = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._-]{0,62}|anonymous@[a-z0-9-]{0,64})$`)
+var (
+	limitForm = regexp.MustCompile(`^[\w.-]{1,128}=[\w.]{1,64}$`)
+	nameForm  = regexp.MustCompile(`^([A-Za-z0-9][A-Za-z0-9._-]{0,62}|anonymous@[a-z0-9-]{0,64})$`)
+)
 
 // Validate returns why the record cannot be in a Table, or nil.
 func (r Record) Validate() error {
@@ -49,6 +53,11 @@ func (r Record) Validate() error {
 		return fmt.Errorf("a client has at most %d credentials; drop one", maxCredentials)
 	case r.size() > maxRecordBytes:
 		return fmt.Errorf("a client takes at most %d bytes with its credentials", maxRecordBytes)
+	}
+	for name, value := range r.Limits {
+		if !limitForm.MatchString(name + "=" + value) {
+			return errors.New("a limit is PORT.NAME=VALUE, with letters, digits and dots")
+		}
 	}
 	for _, c := range r.Credentials {
 		if err := c.validate(); err != nil {
@@ -85,7 +94,7 @@ type Change struct {
 	Op          Op                `json:"op"`
 	Name        string            `json:"name"`
 	Rights      *Rights           `json:"rights,omitempty"`      // nil: as before
-	Limits      map[string]string `json:"limits,omitempty"`      // replace all; none: as before
+	Limits      map[string]string `json:"limits,omitempty"`      // the value "" removes one
 	Credentials []Credential      `json:"credentials,omitempty"` // are added
 	Drop        []string          `json:"drop,omitempty"`        // by Credential.ID
 	By          string            `json:"by"`                    // the client that asks for the change
@@ -149,13 +158,13 @@ func (c Change) permit(old Record, member string, allowance Rights) error {
 
 // fill gives next the content of old after the change.
 func (c Change) fill(next *Record, old Record) error {
-	next.Rights, next.Limits, next.Credentials = old.Rights, old.Limits, slices.Clone(old.Credentials)
+	next.Rights, next.Limits, next.Credentials = old.Rights, make(map[string]string), slices.Clone(old.Credentials)
 	if c.Rights != nil {
 		next.Rights = *c.Rights
 	}
-	if len(c.Limits) > 0 {
-		next.Limits = c.Limits
-	}
+	maps.Copy(next.Limits, old.Limits)
+	maps.Copy(next.Limits, c.Limits)
+	maps.DeleteFunc(next.Limits, func(_, value string) bool { return value == "" })
 	for _, id := range c.Drop {
 		i := slices.IndexFunc(next.Credentials, func(c Credential) bool { return c.ID() == id })
 		if i < 0 {

@@ -52,20 +52,12 @@ const JoinSnapshot = "snapshot"
 type Port struct {
 	listen.Options
 	listen.HTTPOptions
-
-	authenticates bool // the owner of the port checks whether its address may be public
 }
 
 // RPC is the section of the JSON-RPC port.
 type RPC struct {
 	Port
-	Server    jsonrpc.Options `section:"rpc"`
-	JWTSecret string          `setting:"jwt_secret,file" doc:"File with a secret, made by 'ledgerd keys jwt'. Requests then need a token signed with it (JWT, HS256). \"\" for no authentication. Tokens do not encrypt: outside of a private network, set cert and key too."`
-}
-
-// CheckSettings implements invariant 4.
-func (r *RPC) CheckSettings(bad func(key, format string, args ...any)) {
-	r.CheckWithAuth(bad, r.JWTSecret != "", "make a secret with `ledgerd keys jwt` and set rpc.jwt_secret to its file")
+	Server jsonrpc.Options `section:"rpc"`
 }
 
 // Peer is the section of the listener for the other nodes of the network.
@@ -146,7 +138,7 @@ func (p Peer) BootstrapNodes() []consensus.Member {
 type Apps struct {
 	Port
 	Serve       []string      `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
-	Expose      []string      `setting:"expose" doc:"Applications whose data all clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
+	Expose      []string      `setting:"expose" doc:"Only for a network without the application access: the applications whose data local clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
 	Retain      uint64        `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
 	RetainBytes int64         `setting:"retain_bytes,bytes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
 	RetainTime  time.Duration `setting:"retain_time" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`
@@ -187,7 +179,6 @@ func Default() *Config {
 		Snapshot: Snapshot{Keep: 2},
 		added:    make(map[string]any),
 	}
-	c.RPC.authenticates = true
 	c.ports = map[string]*Port{"rpc": &c.RPC.Port, "metrics": &c.Metrics, "apps": &c.Apps.Port}
 	c.declare("", reflect.ValueOf(c).Elem())
 	return c
@@ -241,7 +232,7 @@ func (c *Config) Add(name, doc string, settings any) {
 // AddPort adds the keys of a port, which is switched off, to a section.
 func (c *Config) AddPort(name, doc string, kind view.PortKind) {
 	p := new(newPort("", kind.MaxConnections, kind.MaxClientConnections))
-	p.authenticates, c.ports[name] = kind.Authenticates, p
+	c.ports[name] = p
 	c.declare(c.section(name, doc), reflect.ValueOf(&p.Options).Elem())
 	if kind.HTTP {
 		c.declare(name, reflect.ValueOf(&p.HTTPOptions).Elem())
@@ -334,7 +325,6 @@ func (c *Config) Validate() error {
 	}
 	for _, check := range c.checks {
 		switch s := check.settings.(type) {
-		case *listen.Options: // below, with its owner's authentication
 		case interface {
 			CheckSettings(func(string, string, ...any))
 		}:
@@ -348,7 +338,6 @@ func (c *Config) Validate() error {
 	taken := map[string]string{c.Peer.Listen: "peer"}
 	for _, name := range c.Ports() {
 		p := c.ports[name]
-		p.CheckWithAuth(in(name), p.authenticates, "")
 		if other, used := taken[p.Listen]; used && p.Listen != "" && !strings.HasSuffix(p.Listen, ":0") {
 			in(name)("listen", "%s is already used by %s.listen; use another port", p.Listen, other)
 		}

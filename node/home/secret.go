@@ -4,14 +4,12 @@ import (
 	"crypto/ed25519"
 	"crypto/rand"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"runtime"
-	"strings"
 )
 
 // ErrTooOpen is returned for a secret that other users can read.
@@ -40,32 +38,6 @@ func readSecret(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	return data, nil
-}
-
-// jwtSecretBytes is the length of a new secret.
-const jwtSecretBytes = 32
-
-// NewJWTSecret writes a random secret to a file that must not exist: 32 bytes in hexadecimal.
-func NewJWTSecret(path string) error {
-	if err := absent(path); err != nil {
-		return err
-	}
-	secret := make([]byte, jwtSecretBytes)
-	rand.Read(secret) // never fails
-	return WriteFile(path, []byte(hex.EncodeToString(secret)+"\n"), 0o600)
-}
-
-// ReadJWTSecret reads a secret of at least 32 bytes in hexadecimal, with or without 0x.
-func ReadJWTSecret(path string) ([]byte, error) {
-	data, err := readSecret(path)
-	if err != nil {
-		return nil, err
-	}
-	secret, err := hex.DecodeString(strings.TrimPrefix(strings.TrimSpace(string(data)), "0x"))
-	if err != nil || len(secret) < jwtSecretBytes {
-		return nil, fmt.Errorf("JWT secret %s: want at least %d bytes in hexadecimal; `ledgerd keys jwt FILE` makes one", path, jwtSecretBytes)
-	}
-	return secret, nil
 }
 
 // absent returns an error if the file exists.

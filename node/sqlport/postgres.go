@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps/postgres"
 	"ledgerd/apps/sql/server"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -31,11 +32,8 @@ func (s *service) others() server.Databases {
 	return nil
 }
 
-// Vouches implements server.Databases.
-func (d databases) Vouches() bool { return d.MayWrite() }
-
 // Forward implements server.Databases. A session ends with the application.
-func (d databases) Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, proof server.Proof) {
+func (d databases) Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, who *access.Client) {
 	if d.player.Err() != nil {
 		refusal, _ := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P03", Message: "the application postgres has stopped on this node; use another node"}).Encode(nil)
 		_, _ = client.Write(refusal) // the session ends anyway
@@ -43,8 +41,7 @@ func (d databases) Forward(ctx context.Context, client view.Conn, first *pgproto
 	}
 	ctx, cancel := wait.Until(ctx, d.player.Done())
 	defer cancel()
-	logins := map[server.Proof]postgres.Login{server.NoProof: postgres.Password, server.RolePassword: postgres.Vouched, server.Loopback: postgres.Local}
-	d.App.Forward(ctx, client, first, logins[proof])
+	d.App.Forward(ctx, client, first, who)
 }
 
 // writeHint implements server.Options.WriteHint.
@@ -71,9 +68,14 @@ func (s *service) ForeignTables() (all []postgres.ForeignTable) {
 
 // ServeForeign implements postgres.Embedded. The writer has clients of all nodes, which must see what
 // their own node has acknowledged. A standby also answers without a quorum.
-func (s *service) ServeForeign(ctx context.Context, conn net.Conn) {
+func (s *service) ServeForeign(ctx context.Context, conn net.Conn, client string) {
 	d, runs := s.others().(databases)
-	s.server.ServeForeign(ctx, conn, runs && d.Writes())
+	s.server.ServeForeign(access.WithClient(ctx, s.gate.Vouched(client)), conn, runs && d.Writes())
+}
+
+// ServeRelayed implements postgres.Embedded.
+func (s *service) ServeRelayed(ctx context.Context, conn net.Conn) {
+	s.server.ServeRelayed(ctx, conn, s.gate)
 }
 
 var _ postgres.Embedded = (*service)(nil)

@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"sync"
 	"time"
@@ -20,30 +19,17 @@ import (
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/server"
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/node"
-	"ledgerd/node/config"
 	"ledgerd/node/ethrpc"
-	"ledgerd/rpc/listen"
 	"ledgerd/rpc/registry"
 )
 
 // Options are the settings of the section [sql], beside the port's settings.
-type Options struct {
-	RolesFile  string `setting:"roles,file" doc:"File with the names that clients log in with, and their passwords; 'ledgerd keys sql' adds one."`
-	TrustLocal bool   `setting:"trust_local" doc:"Without sql.roles, let everybody on this machine connect, without a password."`
-	server.Options
-}
-
-// CheckConfig refuses a port without passwords, unless it is local and trusted.
-func (o *Options) CheckConfig(c *config.Config, bad func(key, format string, args ...any)) {
-	address := c.Port(name).Listen
-	if public, err := listen.Reachable(address); err == nil && o.RolesFile == "" && (public || !o.TrustLocal) {
-		bad("listen", "%s needs passwords; make a role with `ledgerd keys sql` and set sql.roles to its file", address)
-	}
-}
+type Options struct{ server.Options }
 
 // Develop lets local clients of a development network connect without a password.
 func (o *Options) Develop() { o.TrustLocal = true }
@@ -56,7 +42,7 @@ func Service() node.Service {
 	return node.Service{
 		Name: name, Doc: "SQL for clients of PostgreSQL (docs/sql.md): the chain and the applications as tables.",
 		Settings: func() any { return &Options{Options: server.DefaultOptions()} },
-		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true, App: postgres.Name},
+		Port:     &view.PortKind{Address: "127.0.0.1:5432", URL: "postgres://%s/ledger", MaxConnections: 100, Authenticates: true, CheckLimit: server.CheckLimit, App: postgres.Name},
 		Open:     open,
 	}
 }
@@ -65,13 +51,13 @@ type service struct {
 	node   *node.Node
 	ledger chain.Ledger // nil without a chain
 	server *server.Server
-	port   view.Port // nil: only the foreign tables are served
+	gate   *access.Gate // for the sessions that do not come through port
+	port   view.Port    // nil: only the foreign tables are served
 }
 
-func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
-	s := &service{node: n, port: port}
-	settings := n.Options().Config.Settings(name).(*Options)
-	opts := settings.Options
+func open(n *node.Node, port view.Port) (node.Runner, error) {
+	s := &service{node: n, port: port, gate: n.Guard().Gate(access.GateOptions{})}
+	opts := n.Options().Config.Settings(name).(*Options).Options
 	sources := chain.Sources{Log: n.Log(), Applications: s.tableSources}
 	if eth := ethrpc.Of(n); eth != nil {
 		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
@@ -80,15 +66,7 @@ func open(n *node.Node, port view.Port) (_ node.Runner, err error) {
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
 	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()
 	opts.Version, opts.Logger = n.Options().Version, n.Options().Logger.With("part", name)
-	if settings.RolesFile != "" {
-		opts.Roles, err = os.ReadFile(settings.RolesFile)
-	}
-	if err == nil {
-		s.server, err = server.New(opts)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("sql.roles: %w", err)
-	}
+	s.server = server.New(opts)
 	return s, nil
 }
 
@@ -105,7 +83,7 @@ func (s *service) tableSources() (all []chain.Application) {
 	private := func(t view.Table) bool { return !t.Public }
 	for _, p := range s.node.Players() {
 		switch tables := p.Tables(); {
-		case slices.ContainsFunc(tables, private) && !s.node.Options().Config.Apps.Exposes(p.Name()):
+		case !s.gate.Enforced() && slices.ContainsFunc(tables, private) && !s.node.Options().Config.Apps.Exposes(p.Name()):
 			all = append(all, unexposed{p})
 		case tables != nil:
 			all = append(all, p)

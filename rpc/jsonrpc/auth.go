@@ -1,82 +1,109 @@
 package jsonrpc
 
 import (
-	"errors"
-	"fmt"
+	"cmp"
+	"context"
+	"maps"
 	"net/http"
+	"slices"
 	"strings"
-	"time"
 
-	"github.com/golang-jwt/jwt/v4"
+	"ledgerd/consensus/access"
 )
 
-// minJWTSecret is the shortest length of a secret in bytes: the hash's size (RFC 7518 §3.2).
-const minJWTSecret = 32
-
-// tokenWindow is the largest accepted age of a token without exp, and the largest difference
-// between the two clocks, as in Ethereum's engine API.
-const tokenWindow = time.Minute
-
-// checkToken returns nil for a JSON Web Token (RFC 7519) that was signed with secret by HS256 and
-// is valid now: from its nbf until its exp, or within a minute of its iat if it has no exp. ends is
-// the exp, or zero.
-func checkToken(token string, secret []byte, now time.Time) (ends time.Time, err error) {
-	var claims jwt.RegisteredClaims
-	parser := jwt.NewParser(jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Name}), jwt.WithoutClaimsValidation())
-	if _, err := parser.ParseWithClaims(token, &claims, func(*jwt.Token) (any, error) { return secret, nil }); err != nil {
-		return ends, err
+// Require sets the right that clients need for namespaces, for methods, or for the patterns of
+// Handle. A method's right replaces its namespace's, and the zero Right admits every client with any
+// right. Without a call of Require, clients need log:admin. Calls that need access.Admin are audited.
+func (s *Server) Require(right access.Right, names ...string) {
+	for _, name := range names {
+		s.rights[name] = right
 	}
-	switch {
-	case claims.NotBefore != nil && now.Before(claims.NotBefore.Time):
-		return ends, errors.New("token is not valid yet")
-	case claims.ExpiresAt != nil && now.Before(claims.ExpiresAt.Time):
-		return claims.ExpiresAt.Time, nil
-	case claims.ExpiresAt != nil:
-		return ends, errors.New("token is expired")
-	case claims.IssuedAt == nil:
-		return ends, errors.New("token has neither exp nor iat")
-	case now.Sub(claims.IssuedAt.Time).Abs() > tokenWindow:
-		return ends, fmt.Errorf("token without exp was issued at %v, more than %v from now", claims.IssuedAt.UTC().Format(time.RFC3339), tokenWindow)
-	}
-	return ends, nil
 }
 
-// authenticate calls h for a request with a valid token or session, and refuses others. The context
-// of the request gets the Caller.
-func (s *Server) authenticate(h http.Handler, w http.ResponseWriter, r *http.Request) {
-	secured, certified := s.opts.JWTSecret != nil, r.TLS != nil && len(r.TLS.VerifiedChains) > 0
-	r = r.WithContext(WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Authenticated: secured || certified, Agent: r.UserAgent()}))
-	if !secured {
-		h.ServeHTTP(w, r)
-		return
-	}
-	if session, _ := s.sessionOf(r); session != nil {
-		session.serve(h, w, r)
-		return
-	}
-	err := errors.New("missing token")
-	if scheme, token, ok := strings.Cut(r.Header.Get("Authorization"), " "); ok && strings.EqualFold(scheme, "Bearer") {
-		_, err = checkToken(strings.TrimSpace(token), s.opts.JWTSecret, time.Now())
-	}
-	if err == nil {
-		h.ServeHTTP(w, r)
-		return
-	}
-	s.refused("token")
-	w.Header().Set("WWW-Authenticate", "Bearer")
-	http.Error(w, err.Error(), http.StatusUnauthorized)
+// Enforced reports whether the network has named clients.
+func (s *Server) Enforced() bool { return s.opts.Gate.Enforced() }
+
+// Knows reports whether the right rpc:name may mean something: a method, a namespace, or a handler's
+// path without slashes. A namespace that only other nodes serve counts with any method.
+func (s *Server) Knows(name string) bool {
+	namespace, method, _ := strings.Cut(name, "_")
+	_, declared := s.rights[namespace]
+	handled := slices.ContainsFunc(slices.Collect(maps.Keys(s.handlers)), func(pattern string) bool { return handlerName(pattern) == name })
+	return s.methods[name] != nil || handled || !s.Serves(namespace) || declared && (method == "" || method == "subscribe")
 }
 
-// Token returns a token that is valid until expires. The zero time makes a token that is valid for
-// a minute from now.
-func Token(secret []byte, expires time.Time) (string, error) {
-	claims := jwt.RegisteredClaims{IssuedAt: jwt.NewNumericDate(time.Now())}
-	if !expires.IsZero() {
-		claims.ExpiresAt = jwt.NewNumericDate(expires)
+func handlerName(pattern string) string {
+	name, _, _ := strings.Cut(pattern[1:], "/")
+	return name
+}
+
+// authorize returns the error for a client that may not call a method, or nil.
+func (s *Server) authorize(ctx context.Context, method string) error {
+	key := method
+	if _, own := s.rights[method]; !own {
+		key, _, _ = strings.Cut(method, "_")
 	}
-	token, err := jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString(secret)
+	if err := s.check(access.ClientOf(ctx), key, method); err != nil {
+		return Errorf(CodeUnauthorized, "%v", err)
+	}
+	return nil
+}
+
+// check tests the right that Require has set for key, and the right rpc:name.
+func (s *Server) check(client *access.Client, key, name string) error {
+	right, declared := s.rights[key]
+	if !declared {
+		right = access.Right{Scope: access.Log, Level: access.Admin}
+	} else if right == (access.Right{}) {
+		return client.CheckAny()
+	}
+	err := cmp.Or(client.Check(right.Scope, right.Level), client.CheckMethod(name))
 	if err != nil {
-		return "", fmt.Errorf("sign token: %w", err)
+		s.refused("rights")
+	} else if right.Level == access.Admin {
+		client.Audit(name)
 	}
-	return token, nil
+	return err
+}
+
+// login returns the client of a proof, unless the client has no right at all.
+func (s *Server) login(ctx context.Context, proof access.Proof) (*access.Client, error) {
+	client, err := s.opts.Gate.Login(ctx, proof)
+	if err == nil {
+		err = client.CheckAny()
+	}
+	if err != nil {
+		s.refused("token")
+	}
+	return client, err
+}
+
+// authenticate calls h for a request with a valid proof or session, and refuses others. The context
+// of the request gets the Caller and the access.Client. If the request lasts, as a stream does, the
+// context ends with the client.
+func (s *Server) authenticate(h http.HandlerFunc, lasts bool, w http.ResponseWriter, r *http.Request) {
+	ctx := WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent()})
+	if session, _ := s.sessionOf(r); session != nil {
+		session.serve(h, w, r.WithContext(ctx))
+		return
+	}
+	switch client, err := s.login(ctx, access.ProofOf(r)); {
+	case err != nil:
+		access.Refuse(w, err)
+	case lasts:
+		client.Serve(h, w, r.WithContext(ctx))
+	default:
+		h(w, r.WithContext(access.WithClient(ctx, client)))
+	}
+}
+
+// guarded returns the handler of a pattern, behind the check of its right.
+func (s *Server) guarded(pattern string) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if err := s.check(access.ClientOf(r.Context()), pattern, handlerName(pattern)); err != nil {
+			access.Refuse(w, err)
+			return
+		}
+		s.handlers[pattern].ServeHTTP(w, r)
+	}
 }

@@ -1,70 +1,37 @@
 package jsonrpc
 
 import (
-	"bytes"
 	"encoding/base64"
 	"net/http"
-	"strings"
 	"testing"
-	"time"
 
-	"github.com/golang-jwt/jwt/v4"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/access/accesstest"
+
 	"github.com/stretchr/testify/require"
 )
 
-var testSecret = bytes.Repeat([]byte{7}, minJWTSecret)
-
-// token returns a token with signed claims.
-func token(t *testing.T, method jwt.SigningMethod, key any, claims jwt.MapClaims) string {
-	t.Helper()
-	s, err := jwt.NewWithClaims(method, claims).SignedString(key)
-	require.NoError(t, err)
-	return s
+// startSecured starts a node with one client, and returns the client's token.
+func startSecured(t *testing.T) (*testNode, *accesstest.Clients, string) {
+	clients := accesstest.New(t)
+	token := clients.Token("tester", "*:read")
+	return startNode(t, Options{Gate: clients.Gate(access.GateOptions{})}), clients, token
 }
 
-// TestTokens checks which tokens are valid, and when.
-func TestTokens(t *testing.T) {
-	now := time.Unix(1_800_000_000, 0)
-	at := func(d time.Duration) int64 { return now.Add(d).Unix() }
-	hs256 := func(claims jwt.MapClaims) string { return token(t, jwt.SigningMethodHS256, testSecret, claims) }
-	fresh := hs256(jwt.MapClaims{"iat": at(0)})
-	header, rest, _ := strings.Cut(fresh, ".")
-	for _, tc := range []struct {
-		name, token, want string
-	}{
-		{"fresh", fresh, ""},
-		{"clock behind", hs256(jwt.MapClaims{"iat": at(-time.Minute)}), ""},
-		{"clock ahead", hs256(jwt.MapClaims{"iat": at(time.Minute)}), ""},
-		{"stale", hs256(jwt.MapClaims{"iat": at(-61 * time.Second)}), "more than 1m0s from now"},
-		{"from the future", hs256(jwt.MapClaims{"iat": at(61 * time.Second)}), "more than 1m0s from now"},
-		{"with an end", hs256(jwt.MapClaims{"exp": at(time.Hour), "iat": at(-time.Hour)}), ""},
-		{"after its end", hs256(jwt.MapClaims{"exp": at(0), "iat": at(0)}), "token is expired"},
-		{"before its beginning", hs256(jwt.MapClaims{"exp": at(time.Hour), "nbf": at(time.Second)}), "token is not valid yet"},
-		{"no times", hs256(jwt.MapClaims{"sub": "x"}), "token has neither exp nor iat"},
-		{"other key", token(t, jwt.SigningMethodHS256, []byte("another"), jwt.MapClaims{"iat": at(0)}), "signature is invalid"},
-		{"other hash", token(t, jwt.SigningMethodHS512, testSecret, jwt.MapClaims{"iat": at(0)}), "signing method HS512 is invalid"},
-		{"unsigned", token(t, jwt.SigningMethodNone, jwt.UnsafeAllowNoneSignatureType, jwt.MapClaims{"iat": at(0)}), "signing method none is invalid"},
-		{"relabelled", base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + rest, "signing method none is invalid"},
-		{"cut off", header, "token contains an invalid number of segments"},
-		{"empty", "", "token contains an invalid number of segments"},
-	} {
-		t.Run(tc.name, func(t *testing.T) {
-			_, err := checkToken(tc.token, testSecret, now)
-			if tc.want == "" {
-				require.NoError(t, err)
-				return
-			}
-			require.ErrorContains(t, err, tc.want)
-		})
-	}
+// TestUndeclaredRight: a method for which nobody has called Require is closed to ordinary clients.
+func TestUndeclaredRight(t *testing.T) {
+	server, err := New(Options{})
+	require.NoError(t, err)
+	server.Register("test", &testAPI{})
+	client, err := server.login(t.Context(), access.Proof{Remote: "192.0.2.1:1"})
+	require.NoError(t, err)
+	require.ErrorContains(t, server.Client().Call(access.WithClient(t.Context(), client), nil, "test_ping"), "log:admin")
 }
 
 // TestAuthentication: without a token, HTTP and websocket clients only learn whether the node is
 // healthy.
 func TestAuthentication(t *testing.T) {
-	n := startNode(t, Options{JWTSecret: testSecret})
-	good, err := Token(testSecret, time.Time{})
-	require.NoError(t, err)
+	n, _, good := startSecured(t)
 	bearer := "Bearer " + good
 	page := "https://dapp.example"
 	for _, tc := range []struct {
@@ -77,6 +44,8 @@ func TestAuthentication(t *testing.T) {
 		{"other scheme", exchange{"POST", "/", pingRequest, map[string]string{"Authorization": "Basic " + bearer[7:]}}, 401},
 		{"of a page", exchange{"POST", "/", pingRequest, map[string]string{"Origin": page}}, 401},
 		{"good", exchange{"POST", "/", pingRequest, map[string]string{"Authorization": bearer}}, 200},
+		{"in the URL", exchange{"POST", "/?access_token=" + good, pingRequest, nil}, 200},
+		{"as a password", exchange{"POST", "/", pingRequest, map[string]string{"Authorization": "Basic " + base64.StdEncoding.EncodeToString([]byte("tester:"+good))}}, 200},
 		{"lower case", exchange{"POST", "/", pingRequest, map[string]string{"Authorization": "bearer " + bearer[7:]}}, 200},
 		{"good for metrics", exchange{"GET", "/metrics", "", map[string]string{"Authorization": bearer}}, 200},
 		{"none below a pattern", exchange{"GET", "/feed/sse?kind=block", "", nil}, 401},

@@ -9,9 +9,8 @@ import (
 
 // A Caller is the origin of a request. The zero Caller is this process.
 type Caller struct {
-	Addr          string // host:port
-	Authenticated bool   // by a token, a session or a certificate
-	Agent         string // the header User-Agent
+	Addr  string // host:port
+	Agent string // the header User-Agent
 
 	socket *socket // nil: not a websocket
 }
@@ -27,12 +26,6 @@ func WithCaller(ctx context.Context, c Caller) context.Context {
 func CallerOf(ctx context.Context) Caller {
 	c, _ := ctx.Value(callerKey{}).(Caller)
 	return c
-}
-
-// Trusted reports whether the caller is authenticated or on this machine.
-func (c Caller) Trusted() bool {
-	at, err := netip.ParseAddrPort(c.Addr)
-	return c.Authenticated || c.Addr == "" || err == nil && at.Addr().Unmap().IsLoopback()
 }
 
 // QuotaKey returns the caller's name in limits that exempt this machine; see view.ClientName.

@@ -15,8 +15,8 @@ import (
 
 // ClientOptions are the credentials and the transport of a client.
 type ClientOptions struct {
-	// JWTSecret is the server's secret. Each request gets a fresh bearer token. Nil: no token.
-	JWTSecret []byte
+	// Token returns the bearer token of a request. Nil: no token.
+	Token func() (string, error)
 	// TLS is the configuration for https URLs. Nil: the system's authorities, and no certificate.
 	TLS *tls.Config
 	// Timeout bounds each request, including its answer. 0: no limit.
@@ -30,22 +30,22 @@ type ClientOptions struct {
 func (o ClientOptions) HTTPClient() *http.Client {
 	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DialContext: o.Dial, TLSClientConfig: o.TLS, IdleConnTimeout: time.Minute}
 	return &http.Client{
-		Transport:     bearerTransport{transport, o.JWTSecret},
+		Transport:     bearerTransport{transport, o.Token},
 		Timeout:       o.Timeout,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }
 
-// bearerTransport adds a token to each request, unless secret is nil.
+// bearerTransport adds a token to each request, unless token is nil.
 type bearerTransport struct {
 	*http.Transport
-	secret []byte
+	token func() (string, error)
 }
 
 // RoundTrip implements http.RoundTripper.
 func (t bearerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	if t.secret != nil {
-		token, err := Token(t.secret, time.Time{})
+	if t.token != nil {
+		token, err := t.token()
 		if err != nil {
 			return nil, err
 		}

@@ -219,6 +219,9 @@ func (s *Server) dispatch(ctx context.Context, r *request, c call) (any, error) 
 	case c.invalid != nil:
 		return nil, c.invalid
 	case method != nil:
+		if err := s.authorize(ctx, c.method); err != nil {
+			return nil, err
+		}
 	case len(c.method) > maxMethodName:
 		return nil, Errorf(CodeInvalidRequest, "method name too long: %d > %d", len(c.method), maxMethodName)
 	case strings.HasSuffix(c.method, "_subscribe"):

@@ -99,8 +99,8 @@ func TestHookAndNamespaces(t *testing.T) {
 		}
 		require.Equal(t, want, string(result), method)
 	}
-	_, err = New(Options{Namespaces: []string{"personal"}, MaxHeavy: -1, JWTSecret: testSecret[1:]})
-	for _, problem := range []string{`unknown namespace "personal"`, "a limit is negative", "JWTSecret has 31 bytes"} {
+	_, err = New(Options{Namespaces: []string{"personal"}, MaxHeavy: -1})
+	for _, problem := range []string{`unknown namespace "personal"`, "a limit is negative"} {
 		require.ErrorContains(t, err, problem)
 	}
 }

@@ -18,6 +18,7 @@ const (
 	CodeTimeout          = -32002
 	CodeResponseTooLarge = -32003
 	CodeLimitExceeded    = -32005
+	CodeUnauthorized     = 4100 // the client lacks a right (EIP-1193)
 )
 
 // ErrStopping means that the server is stopping and starts no new work.

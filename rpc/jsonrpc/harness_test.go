@@ -16,6 +16,7 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/listen"
 	"ledgerd/test/testenv"
@@ -82,6 +83,7 @@ func startNode(t *testing.T, opts Options) *testNode {
 	api := &testAPI{leave: make(chan struct{})}
 	server.Register("test", api)
 	server.Register("test", ticksAPI{})
+	server.Require(access.Right{Scope: "test", Level: access.Read}, "test", "/feed/")
 	server.RegisterFunc("test_direct", Func2(api.Echo))
 	for _, pattern := range []string{"/", "/metrics", "/feed/"} {
 		server.Handle(pattern, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, pattern) }))

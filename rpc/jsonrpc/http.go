@@ -8,8 +8,8 @@ import (
 )
 
 // Handle adds or replaces the handler of a path, or of all paths below a pattern that ends with a
-// slash. Its clients need a token or a session, as for JSON-RPC. The request's context has the
-// Caller, and ends with the session.
+// slash. Its clients need the right that Require sets. The request's context has the Caller and the
+// access.Client, and ends with the client.
 //
 // The pattern "/" is the exception. It gets all other paths, also from clients without a token,
 // because a browser must load the files of a page before its user can sign in.
@@ -19,9 +19,9 @@ func (s *Server) Handle(pattern string, h http.Handler) { s.handlers[pattern] = 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch path := r.URL.Path; {
 	case path == "/" && websocket.IsWebSocketUpgrade(r):
-		s.authenticate(http.HandlerFunc(s.serveWebsocket), w, r)
+		s.authenticate(s.serveWebsocket, true, w, r)
 	case path == "/" && r.Method != http.MethodGet && r.Method != http.MethodHead:
-		s.authenticate(http.HandlerFunc(s.servePost), w, r)
+		s.authenticate(s.servePost, false, w, r)
 	case path == "/healthz":
 		text(w, http.StatusOK, "ok")
 	case path == "/readyz", strings.HasPrefix(path, "/readyz/"):
@@ -30,7 +30,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.serveSession(w, r)
 	default:
 		if pattern := s.match(path); pattern != "/" {
-			s.authenticate(s.handlers[pattern], w, r)
+			s.authenticate(s.guarded(pattern), true, w, r)
 			return
 		}
 		s.handlers["/"].ServeHTTP(w, r)

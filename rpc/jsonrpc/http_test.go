@@ -57,16 +57,17 @@ func TestHTTP(t *testing.T) {
 
 // TestClient: the client shows its token over TLS, and tells a refused call from a refused request.
 func TestClient(t *testing.T) {
-	web := httptest.NewTLSServer(startNode(t, Options{JWTSecret: testSecret}).server)
+	n, _, token := startSecured(t)
+	web := httptest.NewTLSServer(n.server)
 	defer web.Close()
 	opts := ClientOptions{TLS: web.Client().Transport.(*http.Transport).TLSClientConfig}
-	require.EqualError(t, NewClient(web.URL, opts).Call(t.Context(), nil, "test_ping"), "test_ping: 401 Unauthorized: missing token")
-	opts.JWTSecret = testSecret
+	require.ErrorContains(t, NewClient(web.URL, opts).Call(t.Context(), nil, "test_ping"), "test_ping: 401 Unauthorized: not authenticated")
+	opts.Token = func() (string, error) { return token, nil }
 	c := NewClient(strings.Replace(web.URL, "https", "wss", 1), opts)
 	defer c.Close()
 	var caller Caller
 	require.NoError(t, c.Call(t.Context(), &caller, "test_caller"))
-	require.True(t, caller.Authenticated)
+	require.NotEmpty(t, caller.Addr)
 	require.ErrorContains(t, c.Call(t.Context(), &caller, "test_ping"), "does not understand")
 	var refused *Error
 	require.ErrorAs(t, c.Call(t.Context(), nil, "test_fail"), &refused)
@@ -76,18 +77,16 @@ func TestClient(t *testing.T) {
 func TestCaller(t *testing.T) {
 	for _, tc := range []struct {
 		addr, client, quotaKey string
-		trusted                bool
 	}{
-		{"", "", "", true},
-		{"[::1]:1", "::1", "", true},
-		{"[::ffff:127.0.0.2]:1", "127.0.0.2", "", true},
-		{"[::ffff:10.0.0.1]:99", "10.0.0.1", "10.0.0.1", false},
-		{"[2001:db8:1:2:3::4%eth0]:99", "2001:db8:1:2::/64", "2001:db8:1:2::/64", false},
-		{"pipe", "pipe", "", false},
+		{"", "", ""},
+		{"[::1]:1", "::1", ""},
+		{"[::ffff:127.0.0.2]:1", "127.0.0.2", ""},
+		{"[::ffff:10.0.0.1]:99", "10.0.0.1", "10.0.0.1"},
+		{"[2001:db8:1:2:3::4%eth0]:99", "2001:db8:1:2::/64", "2001:db8:1:2::/64"},
+		{"pipe", "pipe", ""},
 	} {
 		c := Caller{Addr: tc.addr}
-		require.Equal(t, []any{tc.client, tc.quotaKey, tc.trusted}, []any{c.Client(), c.QuotaKey(), c.Trusted()}, tc.addr)
-		require.True(t, Caller{Addr: tc.addr, Authenticated: true}.Trusted())
+		require.Equal(t, []any{tc.client, tc.quotaKey}, []any{c.Client(), c.QuotaKey()}, tc.addr)
 	}
 }
 

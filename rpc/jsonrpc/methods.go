@@ -38,7 +38,7 @@ var (
 // result, an error, or both; Register panics for other signatures. A client may omit parameters
 // that are pointers.
 //
-// Register, RegisterFunc, SetHook and Handle must be called before Serve.
+// Register, RegisterFunc, SetHook, Handle and Require must be called before Serve.
 func (s *Server) Register(namespace string, receiver any) {
 	if !s.Serves(namespace) {
 		return

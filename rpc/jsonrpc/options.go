@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"ledgerd/consensus/access"
+
 	"github.com/prometheus/client_golang/prometheus"
 )
 
@@ -20,7 +22,7 @@ type Options struct {
 	// Namespaces selects among the namespaces in its doc tag. Other namespaces are always served.
 	// Nil: all.
 	Namespaces  []string      `setting:"namespaces" doc:"Groups of methods to serve: admin, debug, erigon, eth, ledger, log, net, ots, trace, txpool, web3."`
-	SessionTime time.Duration `setting:"session" range:"1m..2160h" doc:"Time after which a browser needs another token (ledgerd keys token). Without rpc.jwt_secret it needs none."`
+	SessionTime time.Duration `setting:"session" range:"1m..2160h" doc:"Time after which a browser must show its token again."`
 
 	MaxBodyBytes           int `setting:"max_body,bytes" range:"1KiB..128MiB" doc:"Largest request, HTTP or websocket."`
 	MaxResponseBytes       int `setting:"max_response,bytes" range:"64KiB..4GiB" doc:"Largest answer to one call."`
@@ -39,9 +41,8 @@ type Options struct {
 	IdleTimeout     time.Duration // between requests of one connection. Default 2 min
 	ShutdownTimeout time.Duration // for requests in progress when Serve ends. Default 3 s
 
-	// JWTSecret is the key of the clients' tokens (HS256), at least 32 bytes. Nil: every client that
-	// reaches the port is served.
-	JWTSecret []byte
+	// Gate logs the clients in. Nil: the gate of a public port in an open network.
+	Gate *access.Gate
 	// Ready returns the reason why the node should get no traffic now, which /readyz answers with
 	// 503. app is the NAME of /readyz/NAME, or "". Nil: the node is always ready.
 	Ready      func(ctx context.Context, app string) error
@@ -97,6 +98,9 @@ func (o *Options) ensureDefaults() {
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 90*time.Second)
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 2*time.Minute)
 	o.ShutdownTimeout = cmp.Or(o.ShutdownTimeout, 3*time.Second)
+	if o.Gate == nil {
+		o.Gate = access.NewGuard(access.Options{}).Gate(access.GateOptions{Public: true})
+	}
 	if o.Ready == nil {
 		o.Ready = func(context.Context, string) error { return nil }
 	}
@@ -110,9 +114,6 @@ func (o *Options) validate() error {
 	if min(o.MaxBodyBytes, o.MaxResponseBytes, o.MaxBatchItems, o.MaxBatchBytes, o.MaxSubscriptions, o.MaxClientSubscriptions,
 		o.MaxSubscribers, o.MaxHeavy, o.MaxHeavyQueue, o.MaxClientHeavy) < 0 {
 		errs = append(errs, errors.New("a limit is negative"))
-	}
-	if o.JWTSecret != nil && len(o.JWTSecret) < minJWTSecret {
-		errs = append(errs, fmt.Errorf("JWTSecret has %d bytes, at least %d are needed", len(o.JWTSecret), minJWTSecret))
 	}
 	return errors.Join(errs...)
 }

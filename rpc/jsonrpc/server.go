@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 )
@@ -29,6 +30,7 @@ type Server struct {
 	registered    []Method
 	hook          Hook                    // nil: none
 	handlers      map[string]http.Handler // by pattern
+	rights        map[string]access.Right // see Require
 
 	requests    *Quota // HTTP requests in progress
 	subscribers *Quota // subscriptions of all websockets
@@ -57,6 +59,7 @@ func New(opts Options) (*Server, error) {
 			"/":        http.HandlerFunc(serveGreeting),
 			"/metrics": http.NotFoundHandler(), // a handler of "/" might answer a scraper with a page
 		},
+		rights:      map[string]access.Right{"rpc": {}, "/metrics": {Scope: access.Metrics, Level: access.Read}},
 		requests:    NewQuota(requests, requests/2),
 		subscribers: NewQuota(opts.MaxSubscribers, opts.MaxClientSubscriptions),
 		heavy:       newHeavyPool(opts.MaxHeavy, opts.MaxHeavyQueue, opts.MaxClientHeavy),

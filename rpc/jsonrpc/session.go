@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"ledgerd/consensus/access"
 )
 
 // Browsers cannot send a token with a page, a websocket or an EventSource. So a page of this node
@@ -27,8 +29,9 @@ const (
 	maxSessionBytes = 16 << 10 // of a request to begin one
 )
 
-// session is open until it expires or its user ends it.
+// session is open until it expires, or its user or its client ends.
 type session struct {
+	client  *access.Client
 	expires time.Time
 	open    context.Context // belongs to the session, not to a request
 	end     context.CancelFunc
@@ -42,7 +45,7 @@ type sessionTable struct {
 
 // begin opens a session and returns its id. If there are too many, the session that would end first
 // ends now.
-func (t *sessionTable) begin(expires time.Time) (id string) {
+func (t *sessionTable) begin(client *access.Client, expires time.Time) (id string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.open == nil {
@@ -59,10 +62,11 @@ func (t *sessionTable) begin(expires time.Time) (id string) {
 		delete(t.open, first)
 	}
 	id = rand.Text()
-	s := &session{expires: expires}
+	s := &session{client: client, expires: expires}
 	s.open, s.end = context.WithDeadline(context.Background(), expires)
 	t.open[id] = s
-	context.AfterFunc(s.open, func() { t.end(id) })
+	unwatch := client.Watch(s.end)
+	context.AfterFunc(s.open, func() { unwatch(); t.end(id) })
 	return id
 }
 
@@ -70,7 +74,7 @@ func (t *sessionTable) begin(expires time.Time) (id string) {
 func (t *sessionTable) find(id string) *session {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s := t.open[id]; s != nil && s.open.Err() == nil {
+	if s := t.open[id]; s != nil && s.open.Err() == nil && s.client.Err() == nil {
 		return s
 	}
 	return nil
@@ -96,7 +100,7 @@ func (t *sessionTable) endAll() {
 
 // serve serves a request. The request's context ends with the session.
 func (s *session) serve(h http.Handler, w http.ResponseWriter, r *http.Request) {
-	ctx, cancel := context.WithCancel(r.Context())
+	ctx, cancel := context.WithCancel(access.WithClient(r.Context(), s.client))
 	defer cancel()
 	defer context.AfterFunc(s.open, cancel)()
 	h.ServeHTTP(w, r.WithContext(ctx))
@@ -114,6 +118,9 @@ func sessionCookie(r *http.Request) string {
 // sessionOf returns the session of a request and its id; nil if there is none, or if the request
 // comes from a page of another origin.
 func (s *Server) sessionOf(r *http.Request) (*session, string) {
+	if r.Header["Cookie"] == nil {
+		return nil, ""
+	}
 	cookie, err := r.Cookie(sessionCookie(r))
 	if err != nil || !fromOwnPage(r) {
 		return nil, ""
@@ -144,7 +151,7 @@ func (s *Server) CheckOwnPage(r *http.Request) bool {
 
 // sessionStatus is the answer to GET and POST.
 type sessionStatus struct {
-	Required bool  `json:"required"` // the node only serves clients with a token or a session
+	Required bool  `json:"required"` // without a session, the client may not read the log
 	SignedIn bool  `json:"signedIn"`
 	Expires  int64 `json:"expires,omitempty"` // in seconds since 1970
 }
@@ -157,7 +164,8 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 	}
 	switch r.Method {
 	case http.MethodGet, http.MethodHead:
-		status := sessionStatus{Required: s.opts.JWTSecret != nil}
+		client, err := s.opts.Gate.Login(r.Context(), access.ProofOf(r))
+		status := sessionStatus{Required: err != nil || client.Check(access.Log, access.Read) != nil}
 		if session, _ := s.sessionOf(r); session != nil {
 			status.SignedIn, status.Expires = true, session.expires.Unix()
 		}
@@ -177,7 +185,7 @@ func (s *Server) serveSession(w http.ResponseWriter, r *http.Request) {
 
 // beginSession requires JSON, which a form of another site cannot send.
 func (s *Server) beginSession(w http.ResponseWriter, r *http.Request) {
-	if s.opts.JWTSecret == nil {
+	if !s.Enforced() {
 		WriteJSON(w, http.StatusOK, sessionStatus{})
 		return
 	}
@@ -192,21 +200,19 @@ func (s *Server) beginSession(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, `want {"token": "…"}: `+err.Error(), http.StatusBadRequest)
 		return
 	}
-	now := time.Now()
-	ends, err := checkToken(strings.TrimSpace(login.Token), s.opts.JWTSecret, now)
+	client, err := s.login(r.Context(), access.Proof{Remote: r.RemoteAddr, Secret: strings.TrimSpace(login.Token)})
+	if err == nil {
+		err = client.Check(access.Log, access.Read) // every page shows the state of the log
+	}
 	if err != nil {
-		s.refused("token")
-		http.Error(w, err.Error(), http.StatusUnauthorized)
+		access.Refuse(w, err)
 		return
 	}
-	expires := now.Add(s.opts.SessionTime)
-	if !ends.IsZero() && ends.Before(expires) {
-		expires = ends
-	}
+	expires := client.EndsBy(time.Now().Add(s.opts.SessionTime))
 	if _, old := s.sessionOf(r); old != "" {
 		s.sessions.end(old)
 	}
-	setSession(w, r, s.sessions.begin(expires), expires)
+	setSession(w, r, s.sessions.begin(client, expires), expires)
 	WriteJSON(w, http.StatusOK, sessionStatus{Required: true, SignedIn: true, Expires: expires.Unix()})
 }
 

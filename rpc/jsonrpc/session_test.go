@@ -7,9 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/golang-jwt/jwt/v4"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/test/testenv"
 )
 
@@ -28,7 +29,7 @@ func (n *testNode) login(t *testing.T, token string, header map[string]string) (
 // TestSession: a browser exchanges a token for a cookie, which is as good as a token for the pages
 // of this node, and for no others.
 func TestSession(t *testing.T) {
-	n := startNode(t, Options{JWTSecret: testSecret})
+	n, _, good := startSecured(t)
 	for _, path := range []string{"/", "/tx/0x12", "/assets/index.js"} {
 		status, _, body := n.do(t, exchange{"GET", path, "", nil})
 		require.Equal(t, 200, status)
@@ -38,8 +39,6 @@ func TestSession(t *testing.T) {
 	require.Equal(t, 200, status)
 	require.JSONEq(t, `{"required":true,"signedIn":false}`, body)
 
-	good, err := Token(testSecret, time.Time{})
-	require.NoError(t, err)
 	for _, tc := range []struct {
 		name   string
 		in     exchange
@@ -113,18 +112,23 @@ func TestSession(t *testing.T) {
 
 // TestSessionExpires: a session ends with its token, and the table is bounded.
 func TestSessionExpires(t *testing.T) {
-	n := startNode(t, Options{JWTSecret: testSecret})
-	expires := time.Now().Add(time.Hour)
-	_, state := n.login(t, token(t, jwt.SigningMethodHS256, testSecret, jwt.MapClaims{"exp": expires.Unix()}), nil)
-	require.Equal(t, expires.Unix(), state.Expires)
+	n, clients, _ := startSecured(t)
+	token, credential, err := access.NewToken(consensus.NetworkID{}, "guest")
+	require.NoError(t, err)
+	credential.Expires = time.Now().Add(time.Hour).Unix()
+	clients.Grant("guest", "*:read", credential)
+	cookie, state := n.login(t, token, nil)
+	require.Equal(t, credential.Expires, state.Expires)
+	clients.Revoke("guest")
+	require.Nil(t, n.server.sessions.find(cookie.Value))
 
 	var table sessionTable
 	t.Cleanup(table.endAll)
-	soon := table.begin(time.Now().Add(time.Millisecond))
+	soon := table.begin(nil, time.Now().Add(time.Millisecond))
 	require.Eventually(t, func() bool { return table.find(soon) == nil }, testenv.Timeout, time.Millisecond)
-	first := table.begin(time.Now().Add(time.Hour))
+	first := table.begin(nil, time.Now().Add(time.Hour))
 	for range maxSessions {
-		table.begin(time.Now().Add(2 * time.Hour))
+		table.begin(nil, time.Now().Add(2*time.Hour))
 	}
 	require.Nil(t, table.find(first))
 	table.mu.Lock()
@@ -132,7 +136,7 @@ func TestSessionExpires(t *testing.T) {
 	require.Len(t, table.open, maxSessions)
 }
 
-// TestNoSession: a node without a secret needs no session.
+// TestNoSession: an open network needs no session.
 func TestNoSession(t *testing.T) {
 	n := startNode(t, Options{})
 	for _, in := range []exchange{{"GET", "/session", "", nil}, {"POST", "/session", `{}`, nil}} {

@@ -51,6 +51,9 @@ func (s *Server) subscribe(ctx context.Context, r *request, c call) (id string, 
 	if method == nil {
 		return "", Errorf(CodeMethodNotFound, "no %q subscription in %s namespace", name, namespace)
 	}
+	if err := s.authorize(ctx, namespace+"_subscribe"); err != nil {
+		return "", err
+	}
 	if err := sock.acquireSubscription(); err != nil {
 		return "", err
 	}

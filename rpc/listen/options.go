@@ -10,10 +10,10 @@ import (
 // Options are the settings that the sections of all ports share.
 type Options struct {
 	Listen               string `setting:"listen" doc:"Address for clients, as HOST:PORT; \"\" for none."`
-	Public               bool   `setting:"public" doc:"Allows an address that other machines can reach, although the port does not authenticate its clients."`
+	Public               bool   `setting:"public" doc:"Allows an address that other machines can reach without TLS. In a network without the application access, these machines may then read and write."`
 	Cert                 string `setting:"cert,file" doc:"File with the certificate for TLS, in PEM; \"\" for no TLS. A renewed file takes effect without a restart."`
 	Key                  string `setting:"key,file" doc:"File with the certificate's key, in PEM."`
-	ClientCA             string `setting:"client_ca,file" doc:"File with the authorities of the clients' certificates, in PEM. Each client then needs TLS and a certificate. \"\" for clients without certificates."`
+	ClientCA             string `setting:"client_ca,file" doc:"File with the authorities of the clients' certificates, in PEM. Each client then needs TLS and such a certificate. \"\" for none; the certificates of 'ledgerd clients' need none."`
 	RequireTLS           bool   `setting:"require_tls" doc:"Refuses clients without TLS. Only protocols that negotiate TLS, such as PostgreSQL's, accept them on a port with a certificate."`
 	MaxConnections       int    `setting:"max_connections" range:"1..100000" doc:"Maximum number of connections that have logged in or sent a request."`
 	MaxClientConnections int    `setting:"max_client_connections" range:"0..1000000" doc:"Connections of one client (IP address), except from this machine; 0 for no limit."`
@@ -27,14 +27,8 @@ type Options struct {
 // DefaultOptions returns the settings of a port that is switched off.
 func DefaultOptions() Options { return Options{MaxConnections: 1024} }
 
-// CheckSettings reports the invalid settings of a port without authentication of its own.
+// CheckSettings reports the invalid settings of a port.
 func (o Options) CheckSettings(bad func(key, format string, args ...any)) {
-	o.CheckWithAuth(bad, false, "")
-}
-
-// CheckWithAuth is CheckSettings for a port whose protocol can authenticate clients. enabled says
-// whether it does. Otherwise advice tells the operator how to enable it, as in "set rpc.jwt_secret".
-func (o Options) CheckWithAuth(bad func(key, format string, args ...any), enabled bool, advice string) {
 	switch {
 	case (o.Cert == "") != (o.Key == ""):
 		bad("cert", "cert and key belong together; set both or none")
@@ -46,14 +40,11 @@ func (o Options) CheckWithAuth(bad func(key, format string, args ...any), enable
 	if o.Listen == "" {
 		return
 	}
-	if advice != "" {
-		advice += ", "
-	}
 	switch public, err := Reachable(o.Listen); {
 	case err != nil:
 		bad("listen", "%v", err)
-	case public && !enabled && o.ClientCA == "" && !o.Public:
-		bad("listen", "other machines can reach %s without authentication; use a loopback address, %sdemand certificates with client_ca, or set public = true", o.Listen, advice)
+	case public && o.Cert == "" && !o.Public:
+		bad("listen", "other machines can reach %s without TLS; use a loopback address, set cert and key, or set public = true", o.Listen)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"sort"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -70,7 +71,8 @@ type SealSigner struct {
 
 // Entries returns the entries from lo up to, not including, hi, without their payloads: at least
 // one, and at most 100. The caller continues after the last one. An LSN that was trimmed is 4444,
-// an LSN beyond the tail -32001. An entry has a summary only if log_read would show its payload.
+// an LSN beyond the tail -32001. An entry has a summary only if log_read would show its payload,
+// or if it is the ledger's and the client may read the ledger.
 func (api *logAPI) Entries(ctx context.Context, lo, hi Quantity) ([]EntrySummary, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -125,7 +127,7 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySumma
 		form.Seal = newSealSummary(seg.Spec, r.Payload, ended && end.Seal.LSN == e.LSN)
 		return form, nil
 	}
-	if !api.mayRead(ctx, r.App) {
+	if inBlocks := api.isChain(r.App) && access.ClientOf(ctx).Check(r.App, access.Read) == nil; !inBlocks && !api.mayRead(ctx, r.App) {
 		return form, nil // a summary names keys and sessions
 	}
 	lines, commands := api.log.Describe(r.App, r.Payload, maxSummary)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -62,8 +63,7 @@ const readStep = 8
 
 // Read returns entries from lo up to, not including, hi: at least one, and as many as the limits
 // allow. The caller continues after the last one. An LSN that was trimmed is 4444, an LSN beyond
-// the tail -32001. Of applications other than the ledger, clients get only the hashes of the
-// payloads, unless the operator exposes them (apps.expose) and the client is authenticated or local.
+// the tail -32001. Without the right APP:raw, a client gets only the hash of a payload.
 func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -100,10 +100,9 @@ func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 }
 
 // mayRead reports whether the client of a request may see the content of an application's entries.
-// The other applications have users of their own, whom this server does not know.
 func (api *logAPI) mayRead(ctx context.Context, app string) bool {
-	return api.isChain(app) || app == consensus.AppLog || app == consensus.AppClock ||
-		api.opts.Exposes != nil && api.opts.Exposes(app) && jsonrpc.CallerOf(ctx).Trusted()
+	return app == consensus.AppLog || app == consensus.AppClock || api.isChain(app) && !api.server.Enforced() ||
+		access.ClientOf(ctx).Check(app, access.Raw) == nil
 }
 
 func (api *logAPI) isChain(app string) bool { return api.chain != nil && app == api.chain.App() }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 )
@@ -72,7 +73,9 @@ func newService(t *testing.T, app string, opts Options) (*Service, Client) {
 }
 
 func from(t *testing.T, addr string) context.Context {
-	return jsonrpc.WithCaller(t.Context(), jsonrpc.Caller{Addr: addr})
+	client, err := access.NewGuard(access.Options{Expose: []string{"kv"}}).Gate(access.GateOptions{Public: true}).Login(t.Context(), access.Proof{Remote: addr})
+	require.NoError(t, err)
+	return access.WithClient(t.Context(), client)
 }
 
 func TestWithoutAChain(t *testing.T) {
@@ -106,7 +109,7 @@ func TestWhoMayReadPayloads(t *testing.T) {
 		{"ledger", "192.0.2.1:1", true},
 		{consensus.AppLog, "192.0.2.1:1", true},
 	} {
-		s, c := newService(t, tc.app, Options{Exposes: func(app string) bool { return app == "kv" }})
+		s, c := newService(t, tc.app, Options{})
 		s.SetChain(fakeChain{})
 		entries, err := c.Read(from(t, tc.remote), 3, 4)
 		require.NoError(t, err)
@@ -128,7 +131,7 @@ func TestCallersShareASnapshot(t *testing.T) {
 		snapshots := make(fakeSnapshots)
 		s, c := newService(t, "kv", Options{Snapshots: snapshots})
 		_, err := c.Snapshot(from(t, "192.0.2.1:1"))
-		require.ErrorContains(t, err, errNotTrusted.Error())
+		require.ErrorContains(t, err, "log:admin")
 		first, leave := context.WithCancel(t.Context())
 		made := make(chan Quantity)
 		for _, ctx := range []context.Context{first, t.Context(), t.Context()} {

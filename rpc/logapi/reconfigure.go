@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/virtual"
 )
 
@@ -78,6 +79,7 @@ func (api *logAPI) Reconfigure(ctx context.Context, request Bytes, signatures []
 	if err != nil {
 		return nil, logError(err)
 	}
+	access.ClientOf(ctx).Audit("log_reconfigure", "epoch", uint64(q.Epoch))
 	var sigs []consensus.Signature
 	for i, s := range signatures {
 		if len(s.Key) != ed25519.PublicKeySize || len(s.Signature) != ed25519.SignatureSize {

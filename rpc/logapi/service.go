@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -13,9 +14,6 @@ import (
 type Options struct {
 	// Snapshots makes and keeps snapshots of the node. Nil: none.
 	Snapshots Snapshots
-	// Exposes reports whether clients may read the entries of an application other than the chain.
-	// Nil: they may not.
-	Exposes func(app string) bool
 
 	MaxReadEntries int           // of one log_read. Default 1000
 	MaxReadBytes   int           // of payload in one log_read. Default 4 MiB
@@ -41,6 +39,9 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	opts.TailTimeout = cmp.Or(opts.TailTimeout, time.Minute)
 	s := &Service{logAPI{server: server, log: log, opts: opts}}
 	server.Register("log", &s.api)
+	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
+	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
+	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot")
 	server.ExtendTimeout(opts.TailTimeout)
 	return s
 }
@@ -51,7 +52,7 @@ func (s *Service) SetChain(c Chain) { s.api.chain = c }
 // A Chain is the application that makes blocks of the log's entries. Its methods may be called
 // concurrently.
 type Chain interface {
-	// App returns the application's name. Every client may read its entries.
+	// App returns the application's name. In an open network, every client may read its entries.
 	App() string
 	// Applied returns the LSN of the newest executed entry.
 	Applied() consensus.LSN

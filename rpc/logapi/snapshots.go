@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc/jsonrpc"
 )
 
 // Snapshots makes and keeps the snapshots of a node. Its methods may be called concurrently.
@@ -27,10 +26,7 @@ type Snapshot struct {
 	Apps   []string // in the file
 }
 
-var (
-	errNoSnapshots = errors.New("this node keeps no snapshots because it has no home folder")
-	errNotTrusted  = errors.New("only authenticated or local clients may request a snapshot")
-)
+var errNoSnapshots = errors.New("this node keeps no snapshots because it has no home folder")
 
 // SnapshotInfo is the answer of log_snapshot, and an element of the answer of log_snapshots.
 type SnapshotInfo struct {
@@ -60,14 +56,10 @@ type snapshotAttempt struct {
 // Snapshot makes a snapshot of the node: a file in its home that serves as a backup and as the
 // start of another node. If the newest snapshot is up to date, it is returned instead. Concurrent
 // callers share one snapshot. If the snapshot takes longer than an answer may, it continues after
-// the request, and log_snapshots returns it later. Only authenticated or local clients may call
-// this method.
+// the request, and log_snapshots returns it later. It needs the right log:admin.
 func (api *logAPI) Snapshot(ctx context.Context) (*SnapshotInfo, error) {
-	switch {
-	case api.opts.Snapshots == nil:
+	if api.opts.Snapshots == nil {
 		return nil, errNoSnapshots
-	case !jsonrpc.CallerOf(ctx).Trusted():
-		return nil, errNotTrusted
 	}
 	attempt, err := api.makeSnapshot(ctx)
 	if err != nil {

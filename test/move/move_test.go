@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math/big"
 	"net/http"
-	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -80,13 +79,9 @@ func TestBeneficiaryOfGoQuorum(t *testing.T) {
 	require.Equal(t, []common.Hash{blocks[last].Root()}, roots, "a trace pays the same account")
 }
 
-// startWithAll starts a node with tracers and SQL. The node's URL for SQL has a password.
+// startWithAll starts a node with tracers and SQL.
 func startWithAll(t *testing.T, home string) node {
-	roles, address := filepath.Join(home, "roles"), testenv.FreeAddress(t)
-	password := strings.TrimSpace(run(t, "keys", "sql", roles, "reader", "--read"))
-	n := start(t, home, "LEDGERD_SQL_LISTEN="+address, "LEDGERD_SQL_ROLES="+roles, "LEDGERD_RPC_JS_TRACERS=true", "LEDGERD_RPC_NAMESPACES=eth,debug,trace,ledger")
-	n.SQL = (&url.URL{Scheme: "postgres", User: url.UserPassword("reader", password), Host: address, Path: "ledger"}).String()
-	return n
+	return start(t, home, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_RPC_JS_TRACERS=true", "LEDGERD_RPC_NAMESPACES=eth,debug,trace,ledger")
 }
 
 // checkOldBlocks compares the node's blocks with the export, and returns the token's logs in them.

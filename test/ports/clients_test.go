@@ -22,7 +22,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"ledgerd/apps/sql/server"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -54,13 +53,13 @@ func eachPort(t *testing.T, test func(*testing.T, port)) {
 // A node is the first member of a network with all applications.
 type node struct {
 	*process.Node
-	network  *process.Network
-	password string // of the SQL role "tester"
+	network *process.Network
 }
 
 // A setup describes a network.
 type setup struct {
 	engine   string            // "": one member under Raft; otherwise two members
+	access   bool              // anonymous clients of other machines may read and write
 	files    int               // RLIMIT_NOFILE; 0: as in this process
 	settings map[string]string // for the sections of all ports
 }
@@ -70,17 +69,18 @@ func start(t *testing.T, s setup) *node {
 	if s.engine == "" {
 		s.engine, members = "raft", 1
 	}
-	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", "kv,zookeeper")
+	apps := "kv,zookeeper"
+	if s.access {
+		apps += ",access"
+	}
+	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", apps)
 	// A test network opens the SQL port only for the application postgres.
 	path := filepath.Join(network.Nodes[0].Home, "config.toml")
 	settings, err := os.ReadFile(path)
 	require.NoError(t, err)
 	section := fmt.Sprintf("\n[sql]\nlisten = %q\n", network.Addresses(process.PortSQL)[0])
 	require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(settings), "\n[sql]\n", section, 1)), 0o600))
-	roles, password, err := server.AddRole(nil, "tester")
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(filepath.Join(dir, "roles"), roles, 0o600))
-	env := []string{"env", "LEDGERD_SQL_ROLES=" + filepath.Join(dir, "roles")}
+	env := []string{"env", "LEDGERD_SQL_TRUST_LOCAL=true"}
 	for key, value := range s.settings {
 		for _, p := range ports {
 			if p.path != "" || key != "hosts" && key != "cors" {
@@ -91,7 +91,12 @@ func start(t *testing.T, s setup) *node {
 	if s.files > 0 {
 		env = append(env, "prlimit", fmt.Sprint("--nofile=", s.files))
 	}
-	return &node{network.Start(t, env...)[0], network, password}
+	n := &node{network.Start(t, env...)[0], network}
+	if s.access {
+		_, stderr, code := process.Run(t, process.Binary(t), "clients", "add", "anonymous", "*:write", "--home", network.Nodes[0].Home)
+		require.Zero(t, code, stderr)
+	}
+	return n
 }
 
 // await waits until every port serves a client, because applications start after the ready line.
@@ -165,7 +170,7 @@ func (n *node) login(t *testing.T, p port, conn net.Conn) (ping func() error, er
 			return err
 		}
 	case "postgres":
-		config, err := pgconn.ParseConfig("postgres://tester:" + n.password + "@127.0.0.1/ledger?sslmode=disable")
+		config, err := pgconn.ParseConfig("postgres://anonymous@127.0.0.1/ledger?sslmode=disable")
 		require.NoError(t, err)
 		config.DialFunc = func(context.Context, string, string) (net.Conn, error) { return conn, nil }
 		c, err := pgconn.ConnectConfig(t.Context(), config)

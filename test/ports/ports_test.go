@@ -106,7 +106,7 @@ func TestClientCertificates(t *testing.T) {
 func TestClientLimit(t *testing.T) {
 	t.Parallel()
 	other := otherAddress(t)
-	n := start(t, setup{settings: map[string]string{"max_client_connections": "2"}})
+	n := start(t, setup{access: true, settings: map[string]string{"max_client_connections": "2"}})
 	n.await(t, nil)
 	eachPort(t, func(t *testing.T, p port) {
 		served := 0

@@ -308,11 +308,8 @@ func TestSingleNode(t *testing.T) {
 	node.Kill()
 	awaitEnd(t, server)
 
-	roles, authority := filepath.Join(home, "roles"), testenv.NewAuthority(t)
-	password := strings.TrimSpace(ledgerd(t, "keys", "sql", roles, "postgres"))
-	reader := strings.TrimSpace(ledgerd(t, "keys", "sql", roles, "anna", "--read"))
-	cert, key := authority.Issue("node")
-	start(home, "LEDGERD_SQL_ROLES="+roles, "LEDGERD_SQL_CERT="+cert, "LEDGERD_SQL_KEY="+key, "LEDGERD_SQL_REQUIRE_TLS=true")
+	cert, key := testenv.NewAuthority(t).Issue("node")
+	start(home, "LEDGERD_SQL_CERT="+cert, "LEDGERD_SQL_KEY="+key, "LEDGERD_SQL_REQUIRE_TLS=true")
 	login := func(user, mode string) error {
 		ctx, cancel := context.WithTimeout(t.Context(), testenv.Timeout)
 		defer cancel()
@@ -322,13 +319,13 @@ func TestSingleNode(t *testing.T) {
 		}
 		return err
 	}
-	require.NoError(t, login("postgres:"+password, "require"))
+	require.NoError(t, login("postgres", "require"))
 	require.NoError(t, login("anna:right", "require"))
-	requireCode(t, login("postgres:"+password, "disable"), "28000", "TLS")
-	for _, user := range []string{"postgres", "postgres:wrong", "anna:" + reader, "unknown:" + password} {
+	requireCode(t, login("postgres", "disable"), "28000", "TLS")
+	for _, user := range []string{"anna", "anna:wrong"} {
 		requireCode(t, login(user, "require"), "28P01", "password authentication failed")
 	}
-	rows := postgres.Run(t, "psql", "-Atc", "SELECT count(*) FROM logged", fmt.Sprintf("postgres://postgres:%s@%s/postgres?sslmode=require", password, address))
+	rows := postgres.Run(t, "psql", "-Atc", "SELECT count(*) FROM logged", fmt.Sprintf("postgres://postgres@%s/postgres?sslmode=require", address))
 	require.Equal(t, "2\n", rows)
 }
 

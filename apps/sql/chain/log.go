@@ -7,6 +7,7 @@ import (
 
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 )
 
 // ledgerApp is the name of the ledger in the log.
@@ -40,7 +41,7 @@ var entriesTable = &table{
 					return nil, false, err
 				}
 				for _, e := range entries {
-					page = append(page, entryRow(e))
+					page = append(page, entryRow(e, access.ClientOf(f.ctx)))
 				}
 				lo += consensus.LSN(len(entries))
 			}
@@ -56,7 +57,7 @@ func milliTime(ms uint64) string {
 	return functions.FormatTime(time.UnixMilli(int64(min(ms, math.MaxInt64))))
 }
 
-func entryRow(e consensus.Entry) row {
+func entryRow(e consensus.Entry, client *access.Client) row {
 	r := fixedRow{uint64(e.LSN), uint64(e.Epoch), milliTime(e.UnixMilli), e.Record.App, nil, len(e.Record.Payload), e.Record.Payload, e.Digest[:]}
 	if e.Record.Author != 0 {
 		r[4] = e.Record.Author
@@ -64,7 +65,7 @@ func entryRow(e consensus.Entry) row {
 	if e.Record.Dropped != nil {
 		r[5], r[6] = nil, nil
 	}
-	if app := e.Record.App; app != ledgerApp && app != consensus.AppLog {
+	if app := e.Record.App; app != consensus.AppLog && (app != ledgerApp || client.Check(app, access.Raw) != nil) {
 		r[6] = nil // the application decides what SQL clients see of it (view.TableSource)
 	}
 	return r

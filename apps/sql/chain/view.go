@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"ledgerd/consensus/access"
+
 	"github.com/ncruces/go-sqlite3"
 )
 
@@ -90,4 +92,13 @@ func (v *View) create(db *sqlite3.Conn, t *table) error {
 		v.made[path] = module
 	}
 	return err
+}
+
+// MayRead returns the error of access.Client.Check if the client of ctx may not read the tables of a
+// schema. Each search of a table calls it.
+func MayRead(ctx context.Context, schema string) error {
+	if schema == "chain" || schema == "events" {
+		schema = ledgerApp
+	}
+	return access.ClientOf(ctx).Check(schema, access.Read)
 }

@@ -61,17 +61,18 @@ func (c *session) relations() []relation {
 type catalogueKey struct {
 	version uint64 // of package chain's tables
 	path    string // search_path
+	events  bool   // the client may see the names of contracts
 }
 
 // readTables brings c.known and c.named up to date.
 func (c *session) readTables() catalogueKey {
 	tables, version := c.server.opts.Chain.Tables()
-	key := catalogueKey{version, c.settings["search_path"]}
+	key := catalogueKey{version, c.settings["search_path"], chain.MayRead(c.ctx, "events") == nil}
 	if key == c.catalogue {
 		return key
 	}
-	if version != c.catalogue.version {
-		c.known = describeTables(tables)
+	if version != c.catalogue.version || key.events != c.catalogue.events {
+		c.known = slices.DeleteFunc(describeTables(tables), func(r relation) bool { return r.Schema == "events" && !key.events })
 	}
 	c.catalogue, c.named = key, make(map[string]relation)
 	for _, r := range c.known {

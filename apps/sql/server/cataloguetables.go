@@ -161,18 +161,10 @@ func (c *session) typeRows() (all []record) {
 	return all
 }
 
-func (c *session) roles() (all []record) {
-	roles := []role{*c.role}
-	for _, r := range c.server.roles {
-		if r.name != c.role.name {
-			roles = append(roles, r)
-		}
-	}
-	for i, r := range roles {
-		all = append(all, record{
-			"oid": ownerOID + i, "rolname": r.name, "rolsuper": false, "rolinherit": true, "rolcreaterole": false, "rolcreatedb": false, "rolcanlogin": true, "rolreplication": false,
-			"rolconnlimit": cmp.Or(r.limits.connections, -1), "rolpassword": "********", "rolbypassrls": false,
-		})
-	}
-	return all
+// roles has only the session's own role, because the names of clients need the right access:read.
+func (c *session) roles() []record {
+	return []record{{
+		"oid": ownerOID, "rolname": c.role.name, "rolsuper": false, "rolinherit": true, "rolcreaterole": false, "rolcreatedb": false, "rolcanlogin": true, "rolreplication": false,
+		"rolconnlimit": cmp.Or(c.role.limits.connections, -1), "rolpassword": "********", "rolbypassrls": false,
+	}}
 }

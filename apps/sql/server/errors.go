@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -31,7 +32,11 @@ func asError(err error) *dialect.Error {
 		return &dialect.Error{Code: dialect.SerializationFailure, Message: err.Error(), Hint: "Read the tables of other applications with the first statement of a transaction."}
 	case errors.Is(err, view.ErrNoMemory):
 		return &dialect.Error{Code: dialect.OutOfMemory, Message: err.Error()}
-	case errors.Is(err, view.ErrRestricted):
+	case errors.Is(err, access.ErrLogin):
+		return &dialect.Error{Code: dialect.InvalidAuthorization, Message: err.Error()}
+	case errors.Is(err, access.ErrUnavailable):
+		return &dialect.Error{Code: "57P03", Message: err.Error()}
+	case errors.Is(err, view.ErrRestricted), errors.Is(err, access.ErrDenied):
 		return &dialect.Error{Code: dialect.InsufficientRights, Message: err.Error()}
 	case errors.Is(err, chain.ErrUnknownBlock):
 		return &dialect.Error{Code: dialect.InvalidParameter, Message: err.Error()}

@@ -6,7 +6,9 @@ import (
 	"errors"
 	"math"
 	"net"
+	"time"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -41,11 +43,31 @@ func (s *Server) Tables() (all []Table) {
 
 // ServeForeign serves a connection of postgres_fdw until the session or ctx ends, and closes the
 // connection. There is no password, so only the node's PostgreSQL may reach the socket.
-// linearizable chooses that value of ledger.read.
+// The session has the rights of the access.Client in ctx. linearizable chooses that
+// value of ledger.read.
 func (s *Server) ServeForeign(ctx context.Context, conn net.Conn, linearizable bool) {
 	defer conn.Close()
 	s.handle(ctx, privateConn{conn}, entrance{foreign: true, linearizable: linearizable})
 }
+
+// ServeRelayed is ServeForeign for a client of the other databases, whose own node cannot vouch for
+// it. The client logs in at gate.
+func (s *Server) ServeRelayed(ctx context.Context, conn net.Conn, gate *access.Gate) {
+	defer conn.Close()
+	relayed := relayedConn{privateConn{conn}, time.AfterFunc(loginTime, func() { conn.Close() })}
+	defer relayed.stranger.Stop()
+	s.handle(ctx, relayed, entrance{gate: gate, relayed: true})
+}
+
+// loginTime bounds the login of a relayed client, as a port does for its own.
+const loginTime = 10 * time.Second
+
+type relayedConn struct {
+	privateConn
+	stranger *time.Timer
+}
+
+func (c relayedConn) Hold() error { c.stranger.Stop(); return nil }
 
 // A privateConn is a view.Conn that belongs to no port, so it has no TLS and no limit of connections.
 type privateConn struct{ net.Conn }

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -15,6 +16,20 @@ type limits struct {
 	memory      int64         // of a session, in bytes
 	rows        int64         // of a result
 	connections int64         // of the role; Options.MaxConnections applies as well
+}
+
+// CheckLimit implements view.PortKind.CheckLimit.
+func CheckLimit(name, value string) error { return new(limits).set(name, value) }
+
+// newRole returns the role of a client's session.
+func newRole(user string, client *access.Client) (*role, error) {
+	r := &role{name: user}
+	for name, value := range client.Limits("sql") {
+		if err := r.limits.set(name, value); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
 }
 
 // set reads one limit. It has the same name and range as in the node's configuration.
@@ -37,7 +52,7 @@ func (l *limits) set(name, value string) (err error) {
 		l.connections, err = strconv.ParseInt(value, 10, 64)
 		want, within = "a number from 1 to 10000", l.connections >= 1 && l.connections <= 10_000
 	default:
-		return fmt.Errorf("unknown option %q: want read, timeout, max_memory, max_rows or max_connections", name)
+		return fmt.Errorf("the SQL port has no limit %q: want timeout, max_memory, max_rows or max_connections", name)
 	}
 	if err != nil || !within {
 		return fmt.Errorf("%s: want %s, have %q", name, want, value)

@@ -9,25 +9,22 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/consensus/access"
 	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
 )
 
 // serveRoles starts a server with roles such as "anna max_rows=5", and returns their URLs by name.
 // The server allows three connections.
 func serveRoles(t *testing.T, change func(*Options), roles ...string) map[string]string {
-	var file []byte
-	passwords := make(map[string]string)
+	port := listentest.Open(t, listen.Options{MaxConnections: 3})
+	url, urls := serveAt(t, port, change), make(map[string]string)
 	for _, line := range roles {
-		var err error
-		fields := strings.Fields(line)
-		file, passwords[fields[0]], err = AddRole(file, fields[0], fields[1:]...)
-		require.NoError(t, err)
-	}
-	url := serveOn(t, listen.Options{MaxConnections: 3}, func(o *Options) { o.Roles = file; change(o) })
-	urls := make(map[string]string)
-	for name, password := range passwords {
-		urls[name] = strings.Replace(url, "tester@", name+":"+password+"@", 1)
+		name, limit, _ := strings.Cut(line, " ")
+		key, value, _ := strings.Cut(limit, "=")
+		urls[name] = strings.Replace(url, "tester@", name+":"+port.Clients.Token(name, "ledger:read")+"@", 1)
+		port.Clients.Apply(access.Change{Op: access.Set, Name: name, Limits: map[string]string{"sql." + key: value}})
 	}
 	return urls
 }
@@ -102,12 +99,9 @@ func TestAggregateMemory(t *testing.T) {
 	}
 }
 
-func TestBadRoleOptions(t *testing.T) {
-	file, _, err := AddRole([]byte("# people\n"), "anna")
-	require.NoError(t, err)
-	for options, want := range map[string]string{
-		"write":                     `unknown option "write"`,
-		"read=no":                   "read takes no value",
+func TestBadLimits(t *testing.T) {
+	for limit, want := range map[string]string{
+		"write":                     `no limit "write"`,
 		"timeout":                   `timeout: want a time from 10ms to 24h, have ""`,
 		"timeout=5":                 "timeout: want a time",
 		"timeout=-1s":               "timeout: want a time",
@@ -116,11 +110,8 @@ func TestBadRoleOptions(t *testing.T) {
 		"max_memory=17179869185GiB": "max_memory: want a size",
 		"max_rows=0":                "max_rows: want a number",
 		"max_connections=many":      "max_connections: want a number",
-		"max_rows=1 max_rows=2":     "max_rows is given twice",
 	} {
-		_, _, err := AddRole(nil, "anna", strings.Fields(options)...)
-		require.ErrorContains(t, err, want)
-		_, err = New(Options{Roles: []byte(strings.TrimSpace(string(file)) + " " + options)})
-		require.ErrorContains(t, err, "line 2: "+want)
+		name, value, _ := strings.Cut(limit, "=")
+		require.ErrorContains(t, CheckLimit(name, value), want)
 	}
 }

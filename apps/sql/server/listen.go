@@ -6,6 +6,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 )
 
@@ -21,6 +22,9 @@ type listening struct {
 func (c *session) listen(p *portal) error {
 	channel, err := lastName(p.statement.rest())
 	if err != nil {
+		return err
+	}
+	if err := chain.MayRead(c.ctx, "chain"); err != nil {
 		return err
 	}
 	if !c.server.opts.Chain.Announces(channel) {

@@ -2,15 +2,16 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -19,22 +20,14 @@ const ownDatabase = "ledger"
 
 // Databases serves the other databases of a port.
 type Databases interface {
-	// Vouches reports whether the databases trust this server's authentication.
-	Vouches() bool
-	// Forward serves a client after its first message, until the session ends.
-	Forward(ctx context.Context, client view.Conn, first *pgproto3.StartupMessage, proof Proof)
+	// Vouches reports whether the databases trust this server to authenticate a client.
+	Vouches(first *pgproto3.StartupMessage) bool
+	// Forward serves a client after its first message, until the session or ctx ends. client is nil if
+	// the databases must authenticate it, and anonymous for a local client of an open network.
+	Forward(ctx context.Context, conn view.Conn, first *pgproto3.StartupMessage, client *access.Client)
 	// Cancel passes on a cancel request with an unknown key.
 	Cancel(ctx context.Context, m *pgproto3.CancelRequest)
 }
-
-// A Proof says how a forwarded client was authenticated.
-type Proof int
-
-const (
-	NoProof      Proof = iota
-	RolePassword       // the password of its name in Options.Roles
-	Loopback           // an address of this machine, on a server without roles
-)
 
 func (s *Server) others() Databases {
 	if s.opts.Others == nil {
@@ -61,10 +54,9 @@ func receiveFirst(r io.Reader) (pgproto3.FrontendMessage, error) {
 	return pgproto3.NewBackend(bytes.NewReader(message), nil).ReceiveStartupMessage()
 }
 
-// forward passes a client to another database. That database checks the password itself, unless this
-// server knows the client.
-func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, first *pgproto3.StartupMessage, database string) error {
-	others, user, proof := s.others(), first.Parameters["user"], NoProof
+// forward passes a client to another database.
+func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, via entrance, first *pgproto3.StartupMessage, database string) error {
+	others := s.others()
 	if others == nil {
 		refusal := dialect.Errorf("3D000", "database %q does not exist; this node has the database %s", database, ownDatabase)
 		if s.opts.WriteHint != nil {
@@ -72,21 +64,22 @@ func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, first 
 		}
 		return refuse(b, refusal)
 	}
-	switch {
-	case !others.Vouches():
-	case len(s.roles) == 0:
-		proof = Loopback
-	case slices.ContainsFunc(s.roles, func(r role) bool { return r.name == user && !r.readOnly }):
-		proof = RolePassword
+	enforced, vouches := via.gate.Enforced(), others.Vouches(first)
+	if enforced && !vouches {
+		others.Forward(ctx, conn, first, nil)
+		return nil
 	}
-	if proof != NoProof || len(s.roles) == 0 {
-		if _, err := s.authenticate(b, conn.RemoteAddr(), user); err != nil {
-			return refuse(b, err)
-		}
-		if err := b.Flush(); err != nil {
-			return err
-		}
+	client, err := s.authenticate(ctx, b, conn, via, first.Parameters["user"])
+	if err == nil && via.gate.Enforced() && client.Anonymous() {
+		err = fmt.Errorf("%w: an anonymous client may only use the database %s", access.ErrLogin, ownDatabase)
 	}
-	others.Forward(ctx, conn, first, proof)
+	if err = cmp.Or(err, b.Flush()); err != nil {
+		return refuse(b, err)
+	}
+	defer client.Watch(func() { conn.Close() })()
+	if !vouches {
+		client = nil
+	}
+	others.Forward(ctx, conn, first, client)
 	return nil
 }

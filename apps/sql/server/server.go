@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -30,11 +31,12 @@ type Options struct {
 	Others func() Databases
 
 	Memory  *view.Memory // of the sessions' memory; nil: only MaxMemory limits each
-	Roles   []byte       // a file of roles (AddRole); nil: everybody on this machine may connect
 	Version string       // of the program
 	Logger  *slog.Logger
 
-	// A role may have its own limits.
+	TrustLocal bool `setting:"trust_local" doc:"Only for a network without the application access: everybody on this machine may connect, without a password."`
+
+	// A client may have its own limits (CheckLimit).
 	Timeout   time.Duration `setting:"timeout" range:"10ms..24h" doc:"Time of one statement. A client can lower it with statement_timeout."`
 	MaxMemory int64         `setting:"max_memory,bytes" range:"8MiB..2GiB" doc:"Memory of one client's statements, with everything that they sort or keep for a while."`
 	MaxRows   int64         `setting:"max_rows" range:"1..1000000000000" doc:"Rows of one result."`
@@ -47,9 +49,7 @@ func DefaultOptions() Options {
 
 // A Server serves clients. Serve may be called once.
 type Server struct {
-	opts   Options
-	roles  []role
-	secret []byte // makes the salts of unknown roles
+	opts Options
 
 	mu struct {
 		sync.Mutex
@@ -58,30 +58,27 @@ type Server struct {
 	}
 }
 
-// New returns a server. It returns an error if Options.Roles cannot be parsed.
-func New(opts Options) (*Server, error) {
+// New returns a server.
+func New(opts Options) *Server {
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
-	s := &Server{opts: opts, secret: []byte(rand.Text())}
+	s := &Server{opts: opts}
 	s.mu.sessions = make(map[uint32]*session)
-	if opts.Roles == nil {
-		return s, nil
-	}
-	var err error
-	s.roles, err = parseRoles(opts.Roles)
-	return s, err
+	return s
 }
 
 // Serve serves the clients of a port until ctx ends, and returns after the last session has ended.
 func (s *Server) Serve(ctx context.Context, port view.Port) {
 	port.ServePlain(ctx, func(conn view.Conn) {
 		offered, required := port.TLS()
-		s.handle(ctx, conn, entrance{offersTLS: offered, requiresTLS: required})
+		s.handle(ctx, conn, entrance{gate: port.Gate(), offersTLS: offered, requiresTLS: required})
 	})
 }
 
 // An entrance says how a client has reached the server.
 type entrance struct {
+	gate                   *access.Gate
 	offersTLS, requiresTLS bool
+	relayed                bool // see ServeRelayed
 	foreign, linearizable  bool // see ServeForeign
 }
 
@@ -139,7 +136,7 @@ func refuse(backend *backend, err error) error {
 
 // begin authenticates a client and runs the session, or forwards the client to another database.
 func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *watchedConn, via entrance, first *pgproto3.StartupMessage) (err error) {
-	backend, role, user := newBackend(conn), foreignRole, first.Parameters["user"]
+	backend, role, client, user := newBackend(conn), foreignRole, access.ClientOf(ctx), first.Parameters["user"]
 	backend.SetMaxBodyLen(maxStrangerMessage)
 	switch database := cmp.Or(first.Parameters["database"], user); {
 	case via.foreign:
@@ -148,14 +145,18 @@ func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *wat
 		}
 	case via.requiresTLS && conn.TLS() == nil:
 		return refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))
-	case database != ownDatabase:
-		return s.forward(ctx, conn.Conn, backend, first, database)
+	case database != ownDatabase || via.relayed:
+		return s.forward(ctx, conn.Conn, backend, via, first, database)
 	default:
-		if role, err = s.authenticate(backend, conn.RemoteAddr(), user); err != nil {
+		if client, err = s.authenticate(ctx, backend, conn, via, user); err == nil {
+			role, err = newRole(user, client)
+		}
+		if err != nil {
 			return refuse(backend, err)
 		}
 	}
-	c := newSession(ctx, cancel, s, conn, backend, role)
+	defer client.Watch(cancel)()
+	c := newSession(access.WithClient(ctx, client), cancel, s, conn, backend, role)
 	defer s.remove(c)
 	defer c.close()
 	if err = c.initSettings(first.Parameters); err == nil {
@@ -189,7 +190,7 @@ func (s *Server) add(c *session) error {
 // sessionsOf counts the sessions of a role. The caller holds s.mu.
 func (s *Server) sessionsOf(r *role) (n int64) {
 	for _, c := range s.mu.sessions {
-		if c.role == r {
+		if c.role.name == r.name {
 			n++
 		}
 	}

@@ -71,20 +71,22 @@ func serve(t testing.TB, change func(*Options)) string {
 }
 
 func serveOn(t testing.TB, front listen.Options, change func(*Options)) string {
+	return serveAt(t, listentest.Open(t, front), change)
+}
+
+func serveAt(t testing.TB, port listentest.Port, change func(*Options)) string {
 	t.Helper()
 	opts := Options{
 		Sync: func(context.Context) error { return nil }, Changed: func() <-chan struct{} { return nil },
 		Chain: chain.New(chain.Sources{
 			Ledger: emptyLedger{}, Log: emptyLog{}, Events: func() ([]chain.Event, uint64) { return nil, 1 }, Applications: func() []chain.Application { return nil },
 		}),
-		Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test",
+		Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test", TrustLocal: true,
 	}
 	if change != nil {
 		change(&opts)
 	}
-	port := listentest.Open(t, front)
-	server, err := New(opts)
-	require.NoError(t, err)
+	server := New(opts)
 	ctx, cancel := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
 	serving.Go(func() { server.Serve(ctx, port) })

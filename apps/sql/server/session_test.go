@@ -15,6 +15,7 @@ import (
 
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/rpc/listen"
+	"ledgerd/rpc/listen/listentest"
 	"ledgerd/test/testenv"
 )
 
@@ -89,11 +90,10 @@ func TestDisconnect(t *testing.T) {
 }
 
 func TestRoles(t *testing.T) {
-	file, password, err := AddRole([]byte("# people\n"), "anna")
-	require.NoError(t, err)
-	file, other, err := AddRole(file, "grafana", "read")
-	require.NoError(t, err)
-	url := serve(t, func(o *Options) { o.Roles = file })
+	port := listentest.Open(t, listen.Options{})
+	password, second, other := port.Clients.Token("anna", "kv:read"), port.Clients.Token("anna", "kv:read"), port.Clients.Token("grafana", "kv:read")
+	port.Clients.Password("anna", "kv:read", "her-own-password")
+	url := serveAt(t, port, nil)
 	as := func(name, password string) error {
 		c, err := pgconn.Connect(t.Context(), strings.Replace(url, "tester@", name+":"+password+"@", 1))
 		if err == nil {
@@ -109,17 +109,16 @@ func TestRoles(t *testing.T) {
 		require.ErrorAs(t, err, &e)
 		require.Equal(t, dialect.InvalidPassword, e.Code)
 	}
-	file, renewed, err := AddRole(file, "anna")
-	require.NoError(t, err)
-	require.NotEqual(t, password, renewed)
-	require.Equal(t, 1, strings.Count(string(file), "anna"))
+	require.NoError(t, as("anna", second))
+	require.NoError(t, as("anna", "her-own-password"))
+	require.ErrorContains(t, as("anonymous", ""), dialect.InvalidAuthorization)
+	url = serve(t, func(o *Options) { o.TrustLocal = false })
+	require.ErrorContains(t, as("anna", ""), "sql.trust_local")
 }
 
 // TestStranger: a client that has not logged in cannot make the server keep a large message.
 func TestStranger(t *testing.T) {
-	file, _, err := AddRole(nil, "anna")
-	require.NoError(t, err)
-	url := serve(t, func(o *Options) { o.Roles = file })
+	url := serveRoles(t, nil, "anna")["anna"]
 	conn, err := net.Dial("tcp", strings.Split(strings.Split(url, "@")[1], "/")[0])
 	require.NoError(t, err)
 	defer conn.Close()
@@ -133,21 +132,6 @@ func TestStranger(t *testing.T) {
 	answer, err := f.Receive()
 	require.NoError(t, err)
 	require.IsType(t, new(pgproto3.ErrorResponse), answer)
-}
-
-// TestVerifier uses the password, the salt and the keys of RFC 7677, section 3.
-func TestVerifier(t *testing.T) {
-	const text = "SCRAM-SHA-256$4096:W22ZaJ0SNY7soEsUEjb6gQ==$WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=:wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU="
-	v, err := parseVerifier(text)
-	require.NoError(t, err)
-	require.Equal(t, text, v.String())
-	made, err := newVerifier("pencil", v.KeyFactors)
-	require.NoError(t, err)
-	require.Equal(t, v, made)
-	for _, bad := range []string{"", "md5abc", "SCRAM-SHA-256$0:YQ==$YQ==:YQ==", text[:60]} {
-		_, err := parseVerifier(bad)
-		require.Error(t, err, bad)
-	}
 }
 
 func TestTLS(t *testing.T) {

@@ -102,7 +102,7 @@ func (c Console) Run(ctx context.Context, args []string) ExitCode {
 		root.SetArgs(append([]string{}, args...)) // cobra takes nil for "look at os.Args"
 		root.SetOut(c.Stdout)
 		root.SetErr(c.Stderr)
-		err = root.ExecuteContext(ctx)
+		err = root.ExecuteContext(context.WithValue(ctx, consoleKey{}, c))
 	}
 	if errors.Is(err, consensus.ErrVersion) {
 		err = fmt.Errorf("%w; nothing was changed: use the version of the program that the network runs", err)
@@ -131,7 +131,7 @@ func (c Console) Root() *cobra.Command {
 		return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.AddCommand(c.start(), c.init(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.testnet(), c.keys(), c.version(), exitCodesTopic())
+	root.AddCommand(c.start(), c.init(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.testnet(), c.keys(), c.clients(), c.version(), exitCodesTopic())
 	for _, e := range c.Extensions {
 		if e.Commands != nil {
 			e.Commands(c, root)

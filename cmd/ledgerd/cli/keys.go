@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,7 +17,6 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/node/request"
 	"ledgerd/node/specs"
-	"ledgerd/rpc/jsonrpc"
 )
 
 func (c Console) keys() *cobra.Command {
@@ -30,10 +28,8 @@ wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.`,
 		Example: `  ledgerd keys new admin.key
   ledgerd keys show ./node/node.key --json
   ledgerd keys member --home ./node --name bank-e --host 10.0.0.5
-  ledgerd keys sign req.json --key admin.key
-  ledgerd keys jwt ./node/jwt.hex
-  ledgerd keys token ./node/jwt.hex`,
-	}, c.keysNew(), c.keysShow(), c.keysMember(), c.keysSign(), c.keysJWT(), c.keysToken())
+  ledgerd keys sign req.json --key admin.key`,
+	}, c.keysNew(), c.keysShow(), c.keysMember(), c.keysSign())
 }
 
 func (c Console) keysNew() *cobra.Command {
@@ -48,50 +44,6 @@ func (c Console) keysNew() *cobra.Command {
 		}
 		return publicKeyOf(args[0], home.NewKey)
 	}, printKey)
-}
-
-func (c Console) keysJWT() *cobra.Command {
-	return &cobra.Command{
-		Use:   "jwt FILE",
-		Short: "Make a secret for the tokens of clients (rpc.jwt_secret) in a new file",
-		Long: `Writes 32 random bytes in hexadecimal, as geth does, to a file that only its owner can read. Set rpc.jwt_secret to
-this file. Then the node answers only clients with a token signed with the secret (HS256), and it may listen on
-addresses that other machines can reach.`,
-		Example: `  ledgerd keys jwt ./node/jwt.hex
-  ledgerd log status --rpc http://10.0.0.1:8545 --jwt-secret ./node/jwt.hex`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error { return home.NewJWTSecret(args[0]) },
-	}
-}
-
-func (c Console) keysToken() *cobra.Command {
-	var lifetime time.Duration
-	cmd := &cobra.Command{
-		Use:   "token FILE",
-		Short: "Print a token for a person who opens a node in a browser",
-		Long: `Prints a token, signed with a secret of ` + "`ledgerd keys jwt`" + `. The first page of the node asks for it. The token gives its
-holder all rights of a client until it expires, and only another secret revokes it.`,
-		Example: `  ledgerd keys token ./node/jwt.hex
-  ledgerd keys token ./node/jwt.hex --valid 720h`,
-		Args: cobra.ExactArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
-			if lifetime <= 0 {
-				return Usagef("--valid %v: want a positive time, such as 12h", lifetime)
-			}
-			secret, err := home.ReadJWTSecret(args[0])
-			if err != nil {
-				return err
-			}
-			token, err := jsonrpc.Token(secret, time.Now().Add(lifetime))
-			if err != nil {
-				return err
-			}
-			fmt.Fprintln(c.Stdout, token)
-			return nil
-		},
-	}
-	cmd.Flags().DurationVar(&lifetime, "valid", 12*time.Hour, "`TIME` until the token expires")
-	return cmd
 }
 
 func (c Console) keysShow() *cobra.Command {

@@ -3,16 +3,12 @@ package cli
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
-	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
 	"math"
-	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,83 +18,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
-	"ledgerd/node/home"
-	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
-
-// clientFlags say how a command connects to nodes.
-type clientFlags struct {
-	secret                 string // file; "": none
-	tlsCA, tlsCert, tlsKey string // files; "": none
-	timeout                time.Duration
-}
-
-func (f *clientFlags) addTo(cmd *cobra.Command) {
-	flags := cmd.Flags()
-	flags.StringVar(&f.secret, "jwt-secret", "", "`FILE` with the node's rpc.jwt_secret, if it has one")
-	flags.StringVar(&f.tlsCA, "tls-ca", "", "`FILE` with the authorities of the node's certificate, in PEM; default: the system's")
-	flags.StringVar(&f.tlsCert, "tls-cert", "", "`FILE` with a certificate, in PEM, if the node has rpc.client_ca")
-	flags.StringVar(&f.tlsKey, "tls-key", "", "`FILE` with the key of --tls-cert, in PEM")
-	flags.DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of the node")
-}
-
-// options reads the files that the flags name, for requests to urls.
-func (f *clientFlags) options(urls ...string) (opts jsonrpc.ClientOptions, err error) {
-	for _, url := range urls {
-		switch url := jsonrpc.HTTPURL(url); {
-		case strings.HasPrefix(url, "https://"):
-		case !strings.HasPrefix(url, "http://"):
-			return opts, Usagef("--rpc %q: want a URL, such as http://127.0.0.1:8545", url)
-		case f.tlsCA != "" || f.tlsCert != "":
-			return opts, Usagef("--rpc %q: --tls-ca and --tls-cert need a URL that begins with https://", url)
-		}
-	}
-	opts = jsonrpc.ClientOptions{Timeout: f.timeout, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
-	if f.tlsCA != "" {
-		pem, err := os.ReadFile(f.tlsCA)
-		if err != nil {
-			return opts, Usagef("--tls-ca: %w", err)
-		}
-		if opts.TLS.RootCAs = x509.NewCertPool(); !opts.TLS.RootCAs.AppendCertsFromPEM(pem) {
-			return opts, Usagef("--tls-ca: %s has no certificate", f.tlsCA)
-		}
-	}
-	if f.tlsCert != "" || f.tlsKey != "" {
-		pair, err := tls.LoadX509KeyPair(f.tlsCert, f.tlsKey)
-		if err != nil {
-			return opts, Usagef("--tls-cert and --tls-key: %w", err)
-		}
-		opts.TLS.Certificates = []tls.Certificate{pair}
-	}
-	if f.secret != "" {
-		opts.JWTSecret, err = home.ReadJWTSecret(f.secret)
-	}
-	return opts, err
-}
-
-// RPCFlags are the common flags of the commands that ask one node.
-type RPCFlags struct {
-	clientFlags
-	URL string
-}
-
-// Add adds the flags to a command.
-func (f *RPCFlags) Add(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.URL, "rpc", "http://127.0.0.1:8545", "`URL` of the node")
-	f.addTo(cmd)
-}
-
-// HTTPClient returns a client with the token and the certificates of the flags, and the node's URL.
-func (f *RPCFlags) HTTPClient() (_ *http.Client, url string, err error) {
-	opts, err := f.options(f.URL)
-	return opts.HTTPClient(), jsonrpc.HTTPURL(f.URL), err
-}
-
-func (f *RPCFlags) dial() (logapi.Client, error) {
-	opts, err := f.options(f.URL)
-	return logapi.NewClient(f.URL, opts), err
-}
 
 // logClock returns the time of the newest entry, or 0 if the node has no entry.
 func logClock(ctx context.Context, c logapi.Client, tail consensus.LSN) (uint64, error) {

@@ -152,7 +152,7 @@ func (f *reconfigureFlags) check() (err error) {
 	case len(f.urls) == 0:
 		return Usagef("--rpc is missing")
 	}
-	f.client, err = f.options(f.urls...)
+	f.client, err = f.options(f.urls)
 	return err
 }
 

@@ -32,7 +32,7 @@ func (c commands) registryAdd() *cobra.Command {
 to the registry of a running node. The registry finds contracts by their code. So one build folder names every copy of a
 contract, whoever has deployed it, and also later copies. Each node has a registry of its own.`,
 		Example: `  ledgerd registry add ./out
-  ledgerd registry add ./artifacts --rpc http://10.0.0.1:8545 --jwt-secret ./node/jwt.hex`,
+  ledgerd registry add ./artifacts --home ./node`,
 		Args: cobra.ExactArgs(1),
 	}, func(ctx context.Context, args []string) (*uploaded, error) { return upload(ctx, &f, args[0]) }, func(w io.Writer, added *uploaded) {
 		fmt.Fprintf(w, "%d contracts added, %d were known\n", len(added.Added), len(added.Known))

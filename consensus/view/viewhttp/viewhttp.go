@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -23,6 +24,9 @@ const Timeout = 10 * time.Second
 // Propose is Player.Propose for a request. It returns the command's result, or the error if the
 // result is view.ErrBudget, view.ErrQuota or a view.Panic.
 func Propose(r *http.Request, p *view.Player, command []byte) (any, error) {
+	if err := access.ClientOf(r.Context()).Check(p.Name(), access.Write); err != nil { // a handler of GET may propose too
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), Timeout)
 	defer cancel()
 	outcome, err := p.Propose(ctx, command)
@@ -72,6 +76,9 @@ func Unavailable(w http.ResponseWriter, err error) {
 		return
 	case errors.Is(err, view.ErrObserver):
 		Fail(w, http.StatusForbidden, err.Error())
+		return
+	case errors.Is(err, access.ErrDenied), errors.Is(err, access.ErrLogin):
+		access.Refuse(w, err)
 		return
 	case errors.Is(err, view.ErrBusy):
 		status, text = http.StatusTooManyRequests, "too many requests wait for the log; nothing has changed"

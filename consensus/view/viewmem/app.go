@@ -3,18 +3,16 @@ package viewmem
 import (
 	"cmp"
 	"context"
-	"net/http"
 	"sync"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
-// An app is a Machine as a view.Server.
+// An app is a Machine as a view.App.
 type app[M Machine] struct {
 	env    view.AppEnv
 	create func(view.AppEnv) M
-	routes func(*http.ServeMux, Replica[M])
 
 	epoch  consensus.Epoch // of params; only Apply uses both
 	params []byte

@@ -36,19 +36,25 @@ type Machine interface {
 func Kind[M Machine](kind view.AppKind, create func(view.AppEnv) M, routes func(*http.ServeMux, Replica[M])) view.AppKind {
 	kind.Rules, kind.Format, kind.Path = cmp.Or(kind.Rules, 1), cmp.Or(kind.Format, 1), cmp.Or(kind.Path, "/"+kind.Name+"/")
 	kind.Open = func(env view.AppEnv) (view.App, error) {
-		a := &app[M]{env: env, create: create, routes: routes}
-		if err := a.open(); err != nil {
+		a, err := Open(env, create)
+		if err != nil {
 			return nil, err
 		}
-		return a, nil
+		return server[M]{a.(*app[M]), routes}, nil
 	}
 	return kind
 }
 
+// A server is a Machine as a view.Server.
+type server[M Machine] struct {
+	*app[M]
+	routes func(*http.ServeMux, Replica[M])
+}
+
 // Handler implements view.Server.
-func (a *app[M]) Handler(p *view.Player) http.Handler {
+func (s server[M]) Handler(p *view.Player) http.Handler {
 	mux := http.NewServeMux()
-	a.routes(mux, Replica[M]{a.env, a, p})
+	s.routes(mux, Replica[M]{s.env, s.app, p})
 	return mux
 }
 

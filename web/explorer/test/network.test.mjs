@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { execFile, execFileSync } from 'node:child_process'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { privateKeyToAccount } from 'viem/accounts'
-import { binary, freePorts, startNetwork, startNode } from '../../../test/clients/ledgerd.mjs'
+import { binary, freePorts, startHome, startNetwork, startNode } from '../../../test/clients/ledgerd.mjs'
 import { audit, launch, missing, open, settled } from './browser.mjs'
 import { client } from './chain.mjs'
 
@@ -103,12 +103,11 @@ describe('a node', { skip: missing }, () => {
 
   test('wants a token, and changes it into a session', async () => {
     const folder = mkdtempSync(join(tmpdir(), 'ledgerd-explorer-'))
-    const secret = join(folder, 'jwt.hex')
-    const ledgerd = binary(folder)
-    execFileSync(ledgerd, ['keys', 'jwt', secret])
-    process.env.LEDGERD_RPC_JWT_SECRET = secret
-    const node = await startNode('--datadir', join(folder, 'chain'))
-    delete process.env.LEDGERD_RPC_JWT_SECRET
+    const home = join(folder, 'chain')
+    execFileSync(binary(folder), ['init', '--home', home, '--apps', 'access'])
+    writeFileSync(join(home, 'config.toml'), '[rpc]\nlisten = "127.0.0.1:0"\n[metrics]\nlisten = ""\n')
+    const node = await startHome(home)
+    const add = ['clients', 'add', 'browser', 'ledger:read', 'log:read', '--home', home, '--rpc', node.http]
     try {
       const { page, close } = await open(browser, node.http, '/', { allowed: [/401|WebSocket/] })
       await page.getByRole('heading', { name: 'This node serves its members only.' }).waitFor()
@@ -116,7 +115,7 @@ describe('a node', { skip: missing }, () => {
       await page.getByLabel('Token').fill('nonsense')
       await page.getByRole('button', { name: 'Sign in' }).click()
       await page.getByRole('alert').getByText('✕').waitFor()
-      await page.getByLabel('Token').fill(execFileSync(ledgerd, ['keys', 'token', secret], { encoding: 'utf8' }).trim())
+      await page.getByLabel('Token').fill(execFileSync(binary(folder), add, { encoding: 'utf8' }).trim())
       await page.getByRole('button', { name: 'Sign in' }).click()
       await page.getByRole('heading', { name: 'This node orders this chain alone.' }).waitFor()
       await close()

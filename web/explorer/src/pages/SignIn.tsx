@@ -23,7 +23,7 @@ export function SignIn() {
     <>
       <h1>This node serves its members only.</h1>
       <p class="lead">Paste a token. The operator makes one with a command on the node's machine:</p>
-      <pre>ledgerd keys token jwt.hex</pre>
+      <pre>ledgerd clients add NAME ledger:read log:read --home DIR</pre>
       <form onSubmit={(event) => void signIn(event)}>
         <label class="field">
           <span>Token</span>

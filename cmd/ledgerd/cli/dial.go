@@ -1,0 +1,166 @@
+package cli
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+	"ledgerd/node/home"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
+)
+
+// consoleKey finds the Console in the context of a command.
+type consoleKey struct{}
+
+// clientFlags say how a command connects to nodes.
+type clientFlags struct {
+	cmd                    *cobra.Command
+	home, token            string // "": none
+	tlsCA, tlsCert, tlsKey string // files; "": none
+	timeout                time.Duration
+}
+
+func (f *clientFlags) addTo(cmd *cobra.Command) {
+	f.cmd = cmd
+	flags := cmd.Flags()
+	flags.StringVar(&f.home, "home", "", "home `DIR` of a running node; the command asks this node as its operator")
+	flags.StringVar(&f.token, "token", "", "`TOKEN` of a client; default: the variable LEDGERD_TOKEN")
+	flags.StringVar(&f.tlsCA, "tls-ca", "", "`FILE` with the authorities of the node's certificate, in PEM; default: the system's")
+	flags.StringVar(&f.tlsCert, "tls-cert", "", "`FILE` with a certificate of a client, in PEM")
+	flags.StringVar(&f.tlsKey, "tls-key", "", "`FILE` with the key of --tls-cert, in PEM")
+	flags.DurationVar(&f.timeout, "timeout", 10*time.Second, "time to wait for each answer of the node")
+}
+
+// options reads the files that the flags name, for requests to urls. With --home and without --rpc, it
+// replaces the default in urls by the node's address.
+func (f *clientFlags) options(urls []string) (opts jsonrpc.ClientOptions, err error) {
+	opts = jsonrpc.ClientOptions{Timeout: f.timeout, TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
+	c := f.cmd.Context().Value(consoleKey{}).(Console)
+	if f.home != "" {
+		if err := f.asOperator(c, &opts, urls); err != nil {
+			return opts, err
+		}
+	} else if f.token == "" {
+		f.token = c.Getenv("LEDGERD_TOKEN")
+	}
+	if f.token != "" {
+		opts.Token = func() (string, error) { return f.token, nil }
+	}
+	for _, url := range urls {
+		switch url := jsonrpc.HTTPURL(url); {
+		case strings.HasPrefix(url, "https://"):
+		case !strings.HasPrefix(url, "http://"):
+			return opts, Usagef("--rpc %q: want a URL, such as http://127.0.0.1:8545", url)
+		case f.tlsCA != "" || f.tlsCert != "":
+			return opts, Usagef("--rpc %q: --tls-ca and --tls-cert need a URL that begins with https://", url)
+		}
+	}
+	if f.tlsCA != "" {
+		text, err := os.ReadFile(f.tlsCA)
+		if err != nil {
+			return opts, Usagef("--tls-ca: %w", err)
+		}
+		if opts.TLS.RootCAs = x509.NewCertPool(); !opts.TLS.RootCAs.AppendCertsFromPEM(text) {
+			return opts, Usagef("--tls-ca: %s has no certificate", f.tlsCA)
+		}
+	}
+	if f.tlsCert != "" || f.tlsKey != "" {
+		pair, err := tls.LoadX509KeyPair(f.tlsCert, f.tlsKey)
+		if err != nil {
+			return opts, Usagef("--tls-cert and --tls-key: %w", err)
+		}
+		opts.TLS.Certificates = []tls.Certificate{pair}
+	}
+	return opts, nil
+}
+
+// asOperator takes the address, the certificate and the key of a node from its home.
+func (f *clientFlags) asOperator(c Console, opts *jsonrpc.ClientOptions, urls []string) error {
+	if len(urls) != 1 {
+		return Usagef("--home names one node; for several --rpc, use --token")
+	}
+	node, err := c.LoadHome(home.Home(f.home))
+	if err != nil {
+		return err
+	}
+	port := node.Config.RPC
+	if !f.cmd.Flags().Changed("rpc") {
+		host, number, _ := net.SplitHostPort(port.Listen)
+		if number == "" || number == "0" {
+			return Usagef("rpc.listen of %s is %q; set it to a fixed address, or add --rpc", f.home, port.Listen)
+		}
+		if host == "" || net.ParseIP(host).IsUnspecified() {
+			host = "127.0.0.1"
+		}
+		urls[0] = view.PortKind{HTTP: true}.Format(net.JoinHostPort(host, number), port.Cert != "")
+	}
+	if port.Cert != "" {
+		if err := pin(opts.TLS, port.Cert); err != nil {
+			return err
+		}
+	}
+	key, err := home.ReadKey(node.Home.NodeKey())
+	opts.Token = func() (string, error) { return access.OperatorToken(key) }
+	return err
+}
+
+// pin makes config accept only the first certificate in a file, under any host name. So the operator's
+// token reaches no other server, which could pass it on.
+func pin(config *tls.Config, file string) error {
+	text, err := os.ReadFile(file)
+	own, rest := pem.Decode(text)
+	for own != nil && own.Type != "CERTIFICATE" {
+		own, rest = pem.Decode(rest)
+	}
+	config.InsecureSkipVerify = true // VerifyConnection replaces the check
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		if own == nil || !bytes.Equal(s.PeerCertificates[0].Raw, own.Bytes) {
+			return fmt.Errorf("the server does not have the certificate in %s, so it is not the node of --home", file)
+		}
+		return nil
+	}
+	return err
+}
+
+// RPCFlags are the common flags of the commands that ask one node.
+type RPCFlags struct {
+	clientFlags
+	URL string
+}
+
+// Add adds the flags to a command.
+func (f *RPCFlags) Add(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.URL, "rpc", "http://127.0.0.1:8545", "`URL` of the node")
+	f.addTo(cmd)
+}
+
+// HTTPClient returns a client with the token and the certificates of the flags, and the node's URL.
+func (f *RPCFlags) HTTPClient() (_ *http.Client, url string, err error) {
+	opts, err := f.resolve()
+	return opts.HTTPClient(), jsonrpc.HTTPURL(f.URL), err
+}
+
+func (f *RPCFlags) dial() (logapi.Client, error) {
+	opts, err := f.resolve()
+	return logapi.NewClient(f.URL, opts), err
+}
+
+// resolve is options for URL.
+func (f *RPCFlags) resolve() (jsonrpc.ClientOptions, error) {
+	urls := []string{f.URL}
+	opts, err := f.options(urls)
+	f.URL = urls[0]
+	return opts, err
+}

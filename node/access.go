@@ -1,0 +1,248 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+	"ledgerd/node/clients"
+	"ledgerd/node/home"
+)
+
+// A doorkeeper gives the ports' guard the replicated clients. It implements logapi.Clients.
+type doorkeeper struct {
+	node  *Node
+	key   ed25519.PublicKey // nil: the node has no home
+	guard *access.Guard
+
+	mu struct {
+		sync.Mutex
+		// player's table counts once it has applied the log up to tail. An older table may have
+		// clients that were revoked while this node was down.
+		player *view.Player
+		tail   consensus.LSN
+
+		given   version         // to the guard
+		changed <-chan struct{} // of clients.Read
+	}
+}
+
+// A version identifies an access.State.
+type version struct {
+	segment, table consensus.Digest // the table's is zero while it is unknown
+}
+
+// openGuard makes the guard. If the network has clients, the guard knows them only after Run.
+func (n *Node) openGuard(context.Context) error {
+	d := &doorkeeper{node: n}
+	if n.peers != nil {
+		d.key = n.peers.publicKey()
+	} else if n.opts.Home != "" {
+		key, err := home.ReadKey(n.opts.Home.NodeKey())
+		if err != nil {
+			return err
+		}
+		d.key = key.Public().(ed25519.PublicKey)
+	}
+	d.guard = access.NewGuard(access.Options{
+		Network: n.opts.Genesis.ID, NodeKey: d.key, Sync: d.sync, Logger: n.opts.Logger.With("part", "audit"),
+		Expose: slices.Concat(n.opts.Config.Apps.Expose, n.essentialNames()),
+	})
+	n.door = d
+	if d.refresh(); d.key == nil && d.guard.Enforced() {
+		return errors.New("the application access needs a node with a home, whose operator can add clients")
+	}
+	return nil
+}
+
+// Guard returns the guard of all ports.
+func (n *Node) Guard() *access.Guard { return n.door.guard }
+
+// follow keeps the guard up to date until ctx ends.
+func (d *doorkeeper) follow(ctx context.Context) error {
+	tick := time.NewTicker(100 * time.Millisecond) // for a new segment, and a stopped application
+	defer tick.Stop()
+	var followed *view.Player
+	for {
+		changed, _ := d.refresh()
+		if _, player := d.node.App(access.App); player != nil && player != followed {
+			followed = player
+			d.begin(ctx, player)
+		}
+		select {
+		case <-changed:
+		case <-tick.C:
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// begin decides from when a new player's table counts. Without a quorum, this node's log must do.
+func (d *doorkeeper) begin(ctx context.Context, player *view.Player) {
+	ctx, cancel := context.WithTimeout(ctx, leaderWait)
+	defer cancel()
+	tail, err := d.node.log.Tail(ctx, consensus.Consistent)
+	if err != nil {
+		tail = d.node.log.Status().Tail
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.player, d.mu.tail = player, tail
+}
+
+// refresh gives the guard the state of this moment. known is false if the network has clients, and
+// this node does not know them.
+func (d *doorkeeper) refresh() (changed <-chan struct{}, known bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	chain := d.node.log.Segments()
+	last := chain[len(chain)-1]
+	_, enforced := last.Spec.Apps[access.App]
+	app, player := d.node.App(access.App)
+	now := version{segment: last.Identity}
+	if known = player != nil && player == d.mu.player && player.Err() == nil && player.Checked() && player.Applied()+1 >= d.mu.tail; known {
+		now.table, _ = app.Digest() // viewmem has no error
+	}
+	if now != d.mu.given {
+		s := access.State{Enforced: enforced, Params: view.Params(chain, access.App, last.Epoch), Node: d.name(last.Spec)}
+		for _, m := range last.Spec.Members {
+			s.Members = append(s.Members, m.Name)
+		}
+		if known {
+			s.Table, d.mu.changed, _ = clients.Read(app) // after an error, the table is unknown
+		}
+		d.guard.Set(s)
+		d.mu.given = now
+	}
+	return d.mu.changed, known || !enforced
+}
+
+// name returns this node's name in a spec, or "".
+func (d *doorkeeper) name(s consensus.Spec) string {
+	for _, m := range slices.Concat(s.Members, s.Observers) {
+		if m.NodeKey.Equal(d.key) {
+			return m.Name
+		}
+	}
+	return ""
+}
+
+// ready returns why this node refuses all clients, or nil.
+func (d *doorkeeper) ready() error {
+	if _, known := d.refresh(); !known {
+		return errors.New("the application access does not run or has not caught up, so this node admits no clients")
+	}
+	return nil
+}
+
+// await returns when this node knows the clients, when their application has failed, or when ctx ends.
+func (d *doorkeeper) await(ctx context.Context) {
+	for d.ready() != nil {
+		if _, runs := d.node.awaitApp(ctx, access.App); !runs || wait.Sleep(ctx, 5*time.Millisecond) != nil {
+			return
+		}
+	}
+}
+
+// sync implements access.Options.Sync.
+func (d *doorkeeper) sync(ctx context.Context) {
+	if _, player := d.node.App(access.App); player != nil {
+		_, _ = player.Sync(ctx) // without a quorum, the known table decides
+	}
+	d.await(ctx)
+}
+
+func (d *doorkeeper) app(ctx context.Context) (running, error) {
+	switch r, runs := d.node.awaitApp(ctx, access.App); {
+	case runs:
+		return r, nil
+	case lastSpec(d.node.log).Plays(access.App):
+		return r, access.ErrUnavailable
+	}
+	return running{}, errors.New(d.node.absent(access.App))
+}
+
+// Table implements logapi.Clients.
+func (d *doorkeeper) Table(ctx context.Context) (table access.Table, err error) {
+	r, err := d.app(ctx)
+	if err == nil {
+		_, err = r.player.Sync(ctx)
+	}
+	if err == nil {
+		table, _, err = clients.Read(r.app)
+	}
+	return table, err
+}
+
+// Change implements logapi.Clients. The name access.Anonymous stands for this node's record.
+func (d *doorkeeper) Change(ctx context.Context, c access.Change) (access.Record, error) {
+	r, err := d.app(ctx)
+	if err != nil {
+		return access.Record{}, err
+	}
+	spec := lastSpec(d.node.log)
+	if c.Name == access.Anonymous {
+		c.Name = access.AnonymousAt(d.name(spec))
+	}
+	if err := cmp.Or(d.checkName(spec, c), d.checkRights(c.Rights), d.checkLimits(c.Limits)); err != nil {
+		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
+	}
+	defer d.refresh()
+	return clients.Propose(ctx, r.player, c)
+}
+
+// The checks below refuse changes that would have no effect.
+
+func (d *doorkeeper) checkName(spec consensus.Spec, c access.Change) error {
+	if _, member := spec.Member(d.key); !member && len(spec.Members) > 0 {
+		return errors.New("only members manage clients, and this node is none")
+	}
+	node, anonymous := strings.CutPrefix(c.Name, access.AnonymousAt(""))
+	observes := slices.ContainsFunc(spec.Observers, func(m consensus.Member) bool { return m.Name == node })
+	if anonymous && c.Op != access.Revoke && node != d.name(spec) && !observes {
+		return fmt.Errorf("%.80q is neither this node nor an observer", node)
+	}
+	return nil
+}
+
+func (d *doorkeeper) checkRights(rights *access.Rights) error {
+	if rights == nil {
+		return nil
+	}
+	scopes, methods := rights.Names()
+	for _, scope := range scopes {
+		port, declared := d.node.opts.Program.Ports()[scope] // a service's port may be its own scope
+		if _, err := d.node.catalog.App(scope); err != nil && (!declared || port.App != "") && scope != access.Log && scope != access.Metrics {
+			return fmt.Errorf("%v, and rights also for log and metrics", err)
+		}
+	}
+	if i := slices.IndexFunc(methods, func(name string) bool { return !d.node.rpc.Knows(name) }); i >= 0 {
+		return fmt.Errorf("JSON-RPC has no namespace or method %s", methods[i])
+	}
+	return nil
+}
+
+func (d *doorkeeper) checkLimits(limits map[string]string) error {
+	for key, value := range limits {
+		port, name, _ := strings.Cut(key, ".")
+		check := d.node.opts.Program.Ports()[port].CheckLimit
+		if check == nil {
+			return fmt.Errorf("no port has the limit %.80q", key)
+		}
+		if err := check(name, value); value != "" && err != nil {
+			return err
+		}
+	}
+	return nil
+}

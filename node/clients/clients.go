@@ -1,0 +1,134 @@
+// Package clients is the application that replicates an access.Table. Every node.Program has it.
+//
+// A command is an access.Change in JSON, and its author is the member that makes the change. The
+// key "clients" of the genesis may list the first records.
+package clients
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewmem"
+)
+
+// Kind declares the application.
+func Kind() view.AppKind {
+	kind := view.AppKind{Name: access.App, Rules: 1, Format: 1, ValidateParams: validateParams, Describe: describe}
+	kind.Open = func(env view.AppEnv) (view.App, error) {
+		first, changed := access.Table{}, make(chan struct{}, 1)
+		// The first clients do not return when the application is removed and added again.
+		if env.Segments != nil && consensus.FirstOf(env.Segments(), access.App) == 1 {
+			var err error
+			if first, err = OfGenesis(env.Genesis); err != nil {
+				return nil, err
+			}
+		}
+		return viewmem.Open(env, func(env view.AppEnv) *machine { return &machine{maps.Clone(first), env.Params, changed} })
+	}
+	return kind
+}
+
+// OfGenesis returns the first clients of a genesis file. The error is a consensus.ErrInvalid.
+func OfGenesis(genesis []byte) (access.Table, error) {
+	var file struct {
+		Clients []access.Record `json:"clients"`
+	}
+	table, err := access.Table{}, json.Unmarshal(genesis, &file)
+	for _, r := range file.Clients {
+		add := access.Change{Op: access.Add, Name: r.Name, Rights: &r.Rights, Limits: r.Limits, Credentials: r.Credentials}
+		_, refusal := table.Apply(add, r.Member, r.Rights)
+		err = errors.Join(err, refusal)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: the clients of the genesis: %w", consensus.ErrInvalid, err)
+	}
+	return table, nil
+}
+
+func validateParams(raw []byte) error {
+	own := map[string]func(string) error{}
+	params, _ := view.DecodeParams(raw) // CheckParams reports the error
+	for name := range params {
+		if name == access.AllowParam || strings.HasPrefix(name, access.AllowParam+".") {
+			own[name] = func(value string) error { return new(access.Rights).UnmarshalText([]byte(value)) }
+		}
+	}
+	own[view.ObserversParam] = func(string) error { return errors.New("only members manage clients") }
+	return view.CheckParams(access.App, raw, own)
+}
+
+func describe(command []byte) string {
+	var c access.Change
+	if json.Unmarshal(command, &c) != nil {
+		return "malformed change"
+	}
+	return fmt.Sprintf("%.16q of the client %.80q by %.80q", c.Op, c.Name, c.By)
+}
+
+// A machine implements viewmem.Machine.
+type machine struct {
+	table   access.Table
+	params  func(consensus.Epoch) map[string]string
+	changed chan struct{} // capacity 1
+}
+
+const (
+	maxCommandBytes = 64 << 10
+	decodeCost      = 64 // bytes that a byte of JSON may become
+)
+
+var errTooLarge = fmt.Errorf("a change of a client has at most %d bytes", maxCommandBytes)
+
+func (m *machine) Apply(c view.Command) any {
+	if len(c.Payload) > maxCommandBytes {
+		return errTooLarge
+	}
+	if err := c.Meter.Charge(0, decodeCost*len(c.Payload)); err != nil {
+		return err
+	}
+	var change access.Change
+	if json.Unmarshal(c.Payload, &change) != nil {
+		return errors.New("malformed change") // the text enters the digest, so it is not the library's
+	}
+	work, err := m.table.Apply(change, c.Author, access.Allowance(m.params(c.Entry.Epoch), c.Author))
+	if err = errors.Join(err, c.Meter.Charge(len(m.table)/16, 8*work)); err != nil {
+		return err
+	}
+	select {
+	case m.changed <- struct{}{}:
+	default:
+	}
+	return m.table[change.Name]
+}
+
+func (m *machine) Save(w io.Writer) error { return json.NewEncoder(w).Encode(m.table) }
+
+func (m *machine) Load(r io.Reader) error {
+	m.table = access.Table{}
+	return json.NewDecoder(r).Decode(&m.table)
+}
+
+// Read returns a copy of the application's table. One receiver of changed wakes after a later change.
+func Read(app view.App) (table access.Table, changed <-chan struct{}, err error) {
+	err = viewmem.Read(app, func(m *machine) { table, changed = maps.Clone(m.table), m.changed })
+	return table, changed, err
+}
+
+// Propose sends a change through the log, and returns the changed record. The error is the refusal
+// of access.Table.Apply as a text, or one of view.Player.Propose.
+func Propose(ctx context.Context, p *view.Player, c access.Change) (r access.Record, err error) {
+	command, _ := json.Marshal(c) // all fields can be encoded
+	if len(command) > maxCommandBytes {
+		return r, errTooLarge
+	}
+	err = viewmem.Propose(ctx, p, command, &r)
+	return r, err
+}

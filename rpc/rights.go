@@ -1,0 +1,25 @@
+package rpc
+
+import (
+	"ledgerd/consensus/access"
+	"ledgerd/ledger"
+	"ledgerd/rpc/jsonrpc"
+)
+
+// requireRights sets the level in the ledger that each namespace, method and handler needs.
+func requireRights(server *jsonrpc.Server) {
+	for level, names := range map[access.Level][]string{
+		access.Read: {"debug", "erigon", "eth", "ledger", "net", "ots", "trace", "txpool", "web3", "/feed", "/feed/", sourcifyPath},
+		access.Write: {
+			"eth_sendRawTransaction", "eth_sendRawTransactionSync",
+			// These work only on a development chain, whose node has keys and takes commands.
+			"eth_sendTransaction", "eth_sendTransactionSync", "eth_sendUnsignedTransaction", "eth_sign", "eth_signTransaction",
+			"eth_signTypedData", "eth_signTypedData_v3", "eth_signTypedData_v4", "personal", "anvil", "evm", "hardhat",
+		},
+		access.Admin: {"admin", "ledger_addSignature", "ledger_setContract", "ledger_setName", "/registry"},
+	} {
+		server.Require(access.Right{Scope: ledger.App, Level: level}, names...)
+	}
+	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "admin_nodeInfo", "admin_peers")
+	server.Require(access.Right{}, "rpc.discover")
+}
