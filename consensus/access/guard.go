@@ -88,7 +88,7 @@ func (g *Guard) Set(s State) {
 	defer g.setting.Unlock()
 	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string]*Client)}
 	own := []Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}
-	r.operator = g.enrol(r, &grant{name: "operator@" + s.Node, operator: true}, Rights{list: append(own, Allowance(s.Params, s.Node).list...)})
+	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, Rights{list: append(own, Allowance(s.Params, s.Node).list...)})
 	if s.Enforced {
 		g.enrolTable(r)
 	} else {

@@ -22,6 +22,13 @@ import (
 
 // ServeWeb implements view.Port.
 func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error {
+	return p.serveWeb(ctx, server, grpc, func(view.Conn) (func(), error) { return nil, nil })
+}
+
+// A grpcLogin admits a connection of gRPC. logout is called when the connection closes, and may be nil.
+type grpcLogin func(view.Conn) (logout func(), err error)
+
+func (p *Port) serveWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error, login grpcLogin) error {
 	server.Handler, server.ReadTimeout = p.guard(server.Handler), cmp.Or(server.ReadTimeout, strangerTimeout)
 	server.ErrorLog = slog.NewLogLogger(p.front.logger.With("port", p.name).Handler(), slog.LevelDebug)
 	server.Protocols = new(http.Protocols)
@@ -54,7 +61,7 @@ func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.
 		calls = start(grpc)
 	}
 	p.serve(ctx, func(s *socket) {
-		if err := p.route(conn{s, s}, web, calls); err != nil {
+		if err := p.route(conn{s, s}, web, calls, login); err != nil {
 			s.Close()
 		}
 	})
@@ -69,7 +76,7 @@ func (p *Port) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 // route runs the TLS handshake, and hands the connection to its server. grpc may be nil.
-func (p *Port) route(c conn, web, grpc *queue) (err error) {
+func (p *Port) route(c conn, web, grpc *queue, login grpcLogin) (err error) {
 	if p.tls != nil {
 		protocols := []string{"h2", "http/1.1"}
 		if grpc != nil {
@@ -94,19 +101,31 @@ func (p *Port) route(c conn, web, grpc *queue) (err error) {
 		first = buffer[:len(first)+n]
 	}
 	if string(first) != preface {
-		return web.add(&peeked{c, first})
+		return web.add(&peeked{c, first, nil})
 	}
 	if err := c.Hold(); err != nil { // a client of gRPC may connect long before its first call
 		return err
 	}
 	c.Release()
-	return grpc.add(&peeked{c, first})
+	logout, err := login(c)
+	if err != nil {
+		return err
+	}
+	return grpc.add(&peeked{c, first, logout})
 }
 
 // A peeked connection returns its first bytes again.
 type peeked struct {
 	conn
-	first []byte
+	first  []byte
+	logout func() // may be nil
+}
+
+func (c *peeked) Close() error {
+	if c.logout != nil {
+		c.logout()
+	}
+	return c.conn.Close()
 }
 
 func (c *peeked) Read(p []byte) (int, error) {

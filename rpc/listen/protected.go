@@ -2,7 +2,6 @@ package listen
 
 import (
 	"context"
-	"errors"
 	"net"
 	"net/http"
 
@@ -29,22 +28,29 @@ func (p protected) ServePlain(ctx context.Context, handle func(view.Conn)) {
 }
 
 func (p protected) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error {
-	if grpc != nil {
-		return errors.New("a server of gRPC must log its clients in; see view.PortKind.Authenticates")
-	}
 	server.Handler = p.gate.Protect(p.scope, server.Handler)
-	return p.Port.ServeWeb(ctx, server, nil)
+	return p.serveWeb(ctx, server, grpc, func(c view.Conn) (func(), error) { return p.login(ctx, c) })
 }
 
-// admitting calls handle for a client that may write, because the port cannot tell reads from writes.
 func (p protected) admitting(ctx context.Context, handle func(view.Conn)) func(view.Conn) {
 	return func(c view.Conn) {
-		client, err := p.gate.Login(ctx, access.Proof{Remote: c.RemoteAddr().String(), TLS: c.TLS()})
-		if err != nil || client.Check(p.scope, access.Write) != nil {
-			p.refuse("rights")
-			return
+		if logout, err := p.login(ctx, c); err == nil {
+			defer logout()
+			handle(c)
 		}
-		defer client.Watch(func() { c.Close() })()
-		handle(c)
 	}
+}
+
+// login admits a client that may write, because the port cannot tell reads from writes. Until logout,
+// the connection closes when the client ends.
+func (p protected) login(ctx context.Context, c view.Conn) (logout func(), err error) {
+	client, err := p.gate.Login(ctx, access.Proof{Remote: c.RemoteAddr().String(), TLS: c.TLS()})
+	if err == nil {
+		err = client.Check(p.scope, access.Write)
+	}
+	if err != nil {
+		p.refuse("rights")
+		return nil, err
+	}
+	return client.Watch(func() { c.Close() }), nil
 }
