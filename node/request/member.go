@@ -35,10 +35,10 @@ func FormatMember(catalog specs.Catalog, m network.Member) string {
 	return text
 }
 
-// ParseReplacement reads the value of --replace or --add-server: the NAME of a known node, or the
+// ParseReplacement reads the value of --add, --replace or the like: the NAME of a known node, or the
 // line of FormatMember.
 func ParseReplacement(catalog specs.Catalog, text string) (network.Member, error) {
-	if text != "" && !strings.ContainsAny(text, "=@,") {
+	if _, notKey := config.ParseKey(text); notKey != nil && text != "" && !strings.ContainsAny(text, "=@,") {
 		return network.Member{Name: text}, nil
 	}
 	return ParseMember(catalog, text)

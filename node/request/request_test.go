@@ -252,7 +252,7 @@ func TestTampering(t *testing.T) {
 		{`"before": "` + hex.EncodeToString(ask(t).Last.Encode()), `"before": "` + hex.EncodeToString(ask(t).Spec.Encode()), "does not change the configuration in"},
 		{fileFormat, "ledgerd request 9", "not a \"ledgerd request 5\""},
 		{`"request": "`, `"request": "zz`, "not hexadecimal"},
-		{`"request": "07`, `"request": "99`, "version 153"},
+		{`"request": "08`, `"request": "99`, "version 153"},
 		{"\n}\n", "\n}\n{}", "not a"},
 	} {
 		changed := strings.Replace(text, c.old, c.new, 1)
