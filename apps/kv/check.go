@@ -12,9 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// MaxTxnOps is the greatest number of comparisons, or of operations in a branch, of a transaction;
-// etcd's default.
-const MaxTxnOps = 128
+// maxDepth bounds the transactions around an operation, because the checks copy its key for each.
+const maxDepth = defaultTxnOps
 
 // maxToken bounds the secret of a token. A node sends its SHA-256 in hexadecimal.
 const maxToken = 128
@@ -28,7 +27,7 @@ var errLongName = status.Errorf(codes.InvalidArgument, "ledgerd: a name has at m
 // Check returns the error of etcd's server for an invalid request, or nil. etcd's storage relies on
 // these checks and panics without them. So the network interface calls Check before it proposes a
 // command, and each replica calls it again.
-func Check(r *etcdserverpb.InternalRaftRequest) error {
+func (l Limits) Check(r *etcdserverpb.InternalRaftRequest) error {
 	// etcd's applier performs the first request that it finds. Up to Txn, the order is the
 	// applier's. After Txn, all cases that refuse come before those that accept.
 	switch {
@@ -41,7 +40,7 @@ func Check(r *etcdserverpb.InternalRaftRequest) error {
 	case r.DeleteRange != nil:
 		return checkDelete(r.DeleteRange)
 	case r.Txn != nil:
-		return CheckTxn(r.Txn)
+		return l.CheckTxn(r.Txn)
 	case len(r.AuthUserAdd.GetName()) > bbolt.MaxKeySize, len(r.AuthRoleAdd.GetName()) > bbolt.MaxKeySize:
 		return errLongName
 	case len(r.Authenticate.GetSimpleToken()) > maxToken:
@@ -104,8 +103,8 @@ func checkDelete(r *etcdserverpb.DeleteRangeRequest) error {
 }
 
 // CheckTxn is Check for a transaction.
-func CheckTxn(r *etcdserverpb.TxnRequest) error {
-	if err := checkOps(r, MaxTxnOps); err != nil {
+func (l Limits) CheckTxn(r *etcdserverpb.TxnRequest) error {
+	if err := checkOps(r, l.TxnOps, 0); err != nil {
 		return err
 	}
 	for _, branch := range [][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
@@ -161,9 +160,9 @@ func deletedBy(r *etcdserverpb.DeleteRangeRequest) []adt.Interval {
 }
 
 // checkOps checks the operations of a transaction, which may contain transactions, one by one.
-func checkOps(r *etcdserverpb.TxnRequest, most int) error {
+func checkOps(r *etcdserverpb.TxnRequest, most, depth int) error {
 	n := max(len(r.Compare), len(r.Success), len(r.Failure))
-	if n > most {
+	if n > most || depth > maxDepth {
 		return rpctypes.ErrGRPCTooManyOps
 	}
 	for _, c := range r.Compare {
@@ -173,7 +172,7 @@ func checkOps(r *etcdserverpb.TxnRequest, most int) error {
 	}
 	for _, branch := range [][]*etcdserverpb.RequestOp{r.Success, r.Failure} {
 		for _, op := range branch {
-			if err := checkOp(op, most-n); err != nil {
+			if err := checkOp(op, most-n, depth+1); err != nil {
 				return err
 			}
 		}
@@ -181,7 +180,7 @@ func checkOps(r *etcdserverpb.TxnRequest, most int) error {
 	return nil
 }
 
-func checkOp(op *etcdserverpb.RequestOp, most int) error {
+func checkOp(op *etcdserverpb.RequestOp, most, depth int) error {
 	switch one := op.Request.(type) {
 	case *etcdserverpb.RequestOp_RequestRange:
 		return CheckRange(one.RequestRange)
@@ -190,7 +189,7 @@ func checkOp(op *etcdserverpb.RequestOp, most int) error {
 	case *etcdserverpb.RequestOp_RequestDeleteRange:
 		return checkDelete(one.RequestDeleteRange)
 	case *etcdserverpb.RequestOp_RequestTxn:
-		return checkOps(one.RequestTxn, most)
+		return checkOps(one.RequestTxn, most, depth)
 	}
 	return rpctypes.ErrGRPCKeyNotFound // etcd's answer to an empty operation
 }

@@ -83,9 +83,9 @@ func TestCommandsOfLiar(t *testing.T) {
 		"two renewals":     {LeaseCheckpoint: &etcdserverpb.LeaseCheckpointRequest{Checkpoints: two}},
 		"read":             {Range: &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}},
 	} {
-		assert.Equal(t, errInvalid, Check(r), name)
+		assert.Equal(t, errInvalid, LimitsIn(nil, 0).Check(r), name)
 		r.Alarm = new(etcdserverpb.AlarmRequest)
-		assert.Equal(t, errInvalid, Check(r), name)
+		assert.Equal(t, errInvalid, LimitsIn(nil, 0).Check(r), name)
 	}
 }
 

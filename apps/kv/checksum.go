@@ -11,8 +11,8 @@ import (
 
 // bbolt has no checksums for its data, so the store adds two kinds.
 //
-// Versions of keys, users and roles are read while the store runs. Each ends with a seal, which every
-// read verifies. The seal is a field of protobuf that etcd's tools ignore:
+// Versions of keys, users, roles and slots are read while the store runs. Each ends with a seal, which
+// every read verifies. The seal is a field of protobuf that etcd's tools ignore:
 //
 //	value | 0xfa 0x7f 20 | link 16 | CRC-32C of the bucket's name, the key and all before 4
 //
@@ -26,7 +26,8 @@ const (
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func hasSeals(bucket []byte) bool {
-	return bytes.Equal(bucket, schema.Key.Name()) || bytes.Equal(bucket, schema.AuthUsers.Name()) || bytes.Equal(bucket, schema.AuthRoles.Name())
+	return bytes.Equal(bucket, schema.Key.Name()) || bytes.Equal(bucket, schema.AuthUsers.Name()) || bytes.Equal(bucket, schema.AuthRoles.Name()) ||
+		string(bucket) == slots.name
 }
 
 func checksum(bucket, key, value []byte) uint32 {

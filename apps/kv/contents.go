@@ -56,7 +56,7 @@ func changeOf(b backend.Bucket, key, value []byte) (change, bool) {
 		return change{b, key, value, 0}, bytes.Equal(key, schema.ScheduledCompactKeyName)
 	case own.ID():
 		return change{b, key, value, 0}, !bytes.Equal(key, positionKey) && !bytes.Equal(key, linkKey) && !bytes.Equal(key, sumKey)
-	case schema.Lease.ID(), schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
+	case slots.ID(), schema.Lease.ID(), schema.Alarm.ID(), schema.Auth.ID(), schema.AuthUsers.ID(), schema.AuthRoles.ID():
 		return change{b, key, value, 0}, true
 	}
 	return change{}, false
@@ -76,7 +76,7 @@ func (c *contents) load(tx backend.UnsafeReader, sizes *index) error {
 	c.hash, c.elements = view.SetHash{}, make(map[[16]byte]consensus.Digest)
 	compacted, _ := mvcc.UnsafeReadScheduledCompact(tx)
 	versions := lineage{compacted: max(compacted, 1), newest: make(map[[16]byte]version)}
-	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, schema.Lease, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
+	for _, b := range []backend.Bucket{schema.Key, schema.Meta, own, slots, schema.Lease, schema.Alarm, schema.Auth, schema.AuthUsers, schema.AuthRoles} {
 		err := tx.UnsafeForEach(b, func(key, value []byte) (err error) {
 			var previous link
 			if hasSeals(b.Name()) {

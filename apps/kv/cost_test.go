@@ -111,7 +111,7 @@ func (d hostile) request() *request {
 	case n < 16:
 		r.Txn = d.load()
 	case n < 26:
-		r.Txn = d.txn(MaxTxnOps, viewtest.Pick(d.Dice, 1000, 2<<20))
+		r.Txn = d.txn(defaultTxnOps, viewtest.Pick(d.Dice, 1000, 2<<20))
 	case n < 27:
 		key, end := d.span()
 		r.DeleteRange = &etcdserverpb.DeleteRangeRequest{Key: key, RangeEnd: end, PrevKv: d.Rarely(2)}
@@ -142,7 +142,7 @@ func (d hostile) request() *request {
 func fill(t *testing.T, s *Store, prefix string, transactions int, value []byte, lease int64) {
 	for i := range transactions {
 		txn := new(etcdserverpb.TxnRequest)
-		for j := range MaxTxnOps {
+		for j := range defaultTxnOps {
 			txn.Success = append(txn.Success, opPut(&etcdserverpb.PutRequest{Key: fmt.Append(nil, prefix, i, "/", j), Value: value, Lease: lease}))
 		}
 		require.NoError(t, perform(t, s, &request{Txn: txn})[0].Err)
@@ -157,14 +157,14 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 	perform(t, s, &request{Put: &etcdserverpb.PutRequest{Key: large, Value: make([]byte, 1<<20)}})
 	old := s.Keys().Rev()
 	get := func(r *etcdserverpb.RangeRequest) ops {
-		return slices.Repeat(ops{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: r}}}, MaxTxnOps-1)
+		return slices.Repeat(ops{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: r}}}, defaultTxnOps-1)
 	}
 	refused := func(name string, txn *etcdserverpb.TxnRequest) {
 		before := s.Keys().Rev()
 		require.ErrorIs(t, perform(t, s, &request{Txn: txn})[0].Err, view.ErrBudget, name)
 		require.Equal(t, before, s.Keys().Rev(), name)
 	}
-	refused("comparisons", &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{Key: []byte{0}, RangeEnd: []byte{0}}}, MaxTxnOps)})
+	refused("comparisons", &etcdserverpb.TxnRequest{Compare: slices.Repeat([]*etcdserverpb.Compare{{Key: []byte{0}, RangeEnd: []byte{0}}}, defaultTxnOps)})
 	refused("reads", &etcdserverpb.TxnRequest{Success: get(&etcdserverpb.RangeRequest{Key: large})})
 	own := &etcdserverpb.PutRequest{Key: []byte("own"), Value: make([]byte, 1<<20)}
 	refused("reads of its own put", &etcdserverpb.TxnRequest{Success: append(ops{opPut(own)}, get(&etcdserverpb.RangeRequest{Key: own.Key})...)})

@@ -25,7 +25,6 @@ type database struct {
 	backend.Backend
 	dir     string
 	health  *health
-	foreign bool // see Options.Foreign
 	tx      batchTx
 	shared  readTx
 	leases  *lessor
@@ -56,13 +55,16 @@ func (p position) whole() bool { return p.Anchor <= p.Applied && p.Block <= p.Ap
 
 // own is the bucket for what etcd does not store: the position, the checksum, and the deadlines of the
 // leases. etcd ignores it.
-var own = bucket{}
+var own = bucket{1000, "ledgerd"}
 
-type bucket struct{}
+type bucket struct {
+	id   backend.BucketID // above etcd's own
+	name string
+}
 
-func (bucket) ID() backend.BucketID    { return 1000 } // above etcd's own
-func (bucket) Name() []byte            { return []byte("ledgerd") }
-func (bucket) String() string          { return "ledgerd" }
+func (b bucket) ID() backend.BucketID  { return b.id }
+func (b bucket) Name() []byte          { return []byte(b.name) }
+func (b bucket) String() string        { return b.name }
 func (bucket) IsSafeRangeBucket() bool { return false }
 
 // The keys in the bucket own that each commit writes.
@@ -73,17 +75,15 @@ const lockTime = time.Second
 
 // openDatabase verifies and opens the file, or creates it. The leases are written with each commit.
 func openDatabase(path string, leases *lessor, health *health, opts Options, logger *zap.Logger) (db *database, err error) {
-	if !opts.Foreign {
-		if err := verifyFile(path); err != nil {
-			return nil, fmt.Errorf("%w: %s", err, path)
-		}
+	if err := verifyFile(path); err != nil {
+		return nil, fmt.Errorf("%w: %s", err, path)
 	}
 	defer func() {
 		if p := recover(); p != nil { // etcd's way to report that it cannot open a file
 			err = fmt.Errorf("%v: %s", p, path)
 		}
 	}()
-	db = &database{dir: filepath.Dir(path), health: health, foreign: opts.Foreign, leases: leases, closing: make(chan struct{})}
+	db = &database{dir: filepath.Dir(path), health: health, leases: leases, closing: make(chan struct{})}
 	config := backend.DefaultBackendConfig(logger)
 	config.Path, config.Hooks, config.Timeout = path, db, lockTime
 	config.BatchInterval = math.MaxInt64 // keepDurable commits instead, under the guard
@@ -96,21 +96,22 @@ func openDatabase(path string, leases *lessor, health *health, opts Options, log
 		t.UnsafeCreateBucket(b)
 	}
 	for key, value := range map[string]any{string(positionKey): &t.at, string(linkKey): &t.contents.head, string(sumKey): &t.file.sum} {
-		if _, stored := t.UnsafeRange(own, []byte(key), nil, 1); len(stored) > 0 && !opts.Foreign {
+		if _, stored := t.UnsafeRange(own, []byte(key), nil, 1); len(stored) > 0 {
 			if _, err := binary.Decode(stored[0], binary.BigEndian, value); err != nil {
 				health.fail(damage("%s: %v", key, err))
 			}
 		}
 	}
 	t.stored = committed{t.at, t.contents.head, t.file.sum}
+	t.undoInstall()
 	t.Unlock()
 	db.durable.Store(uint64(t.at.Applied))
 	db.syncing.Go(func() { db.keepDurable(opts.CommitInterval) })
 	return db, nil
 }
 
-// allBuckets returns the buckets of a file: all that a file of etcd has, and own.
-func allBuckets() []backend.Bucket { return append([]backend.Bucket{own}, schema.AllBuckets...) }
+// allBuckets returns the buckets of a file: all that a file of etcd has, own and slots.
+func allBuckets() []backend.Bucket { return append([]backend.Bucket{own, slots}, schema.AllBuckets...) }
 
 // syncIntervals is the number of commit intervals after which the position is stored even if no key
 // changes. A node trims the log only below the stored position.

@@ -6,11 +6,16 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"ledgerd/consensus/view/viewimport"
 )
 
 // Describe returns a line for people about a command. It shows keys but neither values nor
 // passwords.
 func Describe(command []byte) string {
+	if viewimport.IsCommand(command) {
+		return viewimport.Describe(command)
+	}
 	var r etcdserverpb.InternalRaftRequest
 	if proto.Unmarshal(command, &r) != nil {
 		return "not a request"

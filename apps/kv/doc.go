@@ -28,6 +28,8 @@
 //
 //	store.go      the state machine, as the log's host sees it
 //	check.go      which commands are valid
+//	params.go     the parameters in the log
+//	import*.go    a snapshot of etcd: read, checked and installed
 //	cost.go       what a command costs
 //	rights.go     who may send a command, and what users cost
 //	index.go      the sizes of the keys, for the meter and the quota

@@ -3,7 +3,6 @@ package kv
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -33,16 +32,6 @@ var evmFirst, evmEnd = []byte("/evm/"), []byte("/evm0")
 
 // errReadOnly refuses a command of a client that could change a key below /evm/.
 var errReadOnly = status.Error(codes.PermissionDenied, "ledgerd: only the contract Registry changes keys below /evm/")
-
-// ValidateParams implements view.AppKind.ValidateParams.
-func ValidateParams(raw []byte) error {
-	return view.CheckParams(App, raw, map[string]func(string) error{evmParam: func(value string) error {
-		if value != "true" {
-			return errors.New("must be true; to turn it off, remove the application and add it again")
-		}
-		return nil
-	}})
-}
 
 // evmFrom returns the first LSN from which on the keys below /evm/ belong to the contract. It
 // returns 0 if they belong to clients. Only Apply and Advance call it.

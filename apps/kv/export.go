@@ -55,7 +55,12 @@ func (s *Store) copyUnsealed(ctx context.Context, to *bbolt.DB) error {
 	from := s.db.Snapshot().(snapshot)
 	defer from.Release()
 	err := from.scan(func(bucket, key, stored []byte) error {
-		if hasSeals(bucket) {
+		switch {
+		case string(bucket) == slots.name:
+			return nil
+		case string(bucket) == own.name && bytes.Equal(key, installingKey):
+			return errors.New("the store is installing an import")
+		case hasSeals(bucket):
 			stored = stored[:len(stored)-sealBytes] // scan has verified the seal
 		}
 		pairs = append(pairs, [3][]byte{bytes.Clone(bucket), bytes.Clone(key), bytes.Clone(stored)})

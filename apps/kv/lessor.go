@@ -165,14 +165,19 @@ func (l *lessor) Grant(id lease.LeaseID, ttl int64) (granted *lease.Lease, err e
 		if l.leases[id] != nil {
 			return lease.ErrLeaseExists
 		}
-		one := &held{lease: lease.NewLease(id, max(ttl, minTTL))}
-		one.deadline = l.deadline(one)
-		l.leases[id] = one
-		l.byTime.Put(one)
-		granted = one.lease
+		granted = l.add(id, ttl)
 		return nil
 	})
 	return granted, err
+}
+
+// add adds a new lease. The caller has locked the database and mu.
+func (l *lessor) add(id lease.LeaseID, ttl int64) *lease.Lease {
+	one := &held{lease: lease.NewLease(id, max(ttl, minTTL))}
+	one.deadline = l.deadline(one)
+	l.leases[id] = one
+	l.byTime.Put(one)
+	return one.lease
 }
 
 // Renewal returns the command that renews a lease for its whole time to live. The node then has

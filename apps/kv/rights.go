@@ -3,6 +3,7 @@ package kv
 import (
 	"slices"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/server/v3/auth"
 	"go.etcd.io/etcd/server/v3/etcdserver/apply"
@@ -152,12 +153,17 @@ func (s *Store) costOfUsers() *userCosts {
 	tx := schema.NewAuthBackend(s.log, s.db).BatchTx()
 	s.db.tx.LockOutsideApply() // tx.Lock would move the position
 	defer s.db.tx.Unlock()
+	s.userCosts = costsOf(tx.UnsafeGetAllRoles(), tx.UnsafeGetAllUsers())
+	return s.userCosts
+}
+
+func costsOf(roles []*authpb.Role, users []*authpb.User) *userCosts {
 	c := &userCosts{check: make(map[string]int), grant: make(map[string]int), holders: make(map[string]int)}
-	for _, role := range tx.UnsafeGetAllRoles() {
+	for _, role := range roles {
 		c.grant[string(role.Name)] = roleCost + 2*proto.Size(role) + permissionCost*len(role.KeyPermission)
 		c.all += c.grant[string(role.Name)]
 	}
-	for _, user := range tx.UnsafeGetAllUsers() {
+	for _, user := range users {
 		merged := 0
 		for _, role := range user.Roles {
 			merged += c.grant[role]
@@ -166,7 +172,6 @@ func (s *Store) costOfUsers() *userCosts {
 		c.all += userCost + 2*proto.Size(user) + merged
 		c.check[string(user.Name)] = proto.Size(user) + merged/32
 	}
-	s.userCosts = c
 	return c
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/pkg/v3/traceutil"
 	"go.etcd.io/etcd/pkg/v3/wait"
@@ -33,6 +34,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewimport"
 )
 
 // App is the name of the application in the log.
@@ -40,8 +42,8 @@ const App = "kv"
 
 // The versions of view.AppKind.
 const (
-	Rules  = 4 // of what Apply does with a command
-	Format = 3 // of the file and of snapshots
+	Rules  = 5 // of what Apply does with a command
+	Format = 4 // of the file and of snapshots
 )
 
 const (
@@ -60,13 +62,11 @@ type Options struct {
 	// Fatal is called after a failed write to the file. It must end the process. It is also called,
 	// from any goroutine, with the consensus.ErrCorrupt of a damaged file; then it may return.
 	Fatal func(error)
-	// Foreign opens a file of etcd for an import. The store verifies nothing, and must not play the log.
-	Foreign bool
 	// Logger receives the messages of etcd's packages. Nil discards them.
 	Logger *slog.Logger
 
 	// Segments returns the chain of the log, and Registry is view.AppEnv.Registry. Without them,
-	// the parameter evm has no effect.
+	// the parameters have no effect.
 	Segments func() []consensus.Segment
 	Registry func(ctx context.Context, from, to consensus.LSN) (b view.RegistryBlock, found bool, err error)
 }
@@ -81,10 +81,12 @@ type Store struct {
 	etcd                    // replaced by Restore
 	applied   wait.WaitTime // wakes the requests with a token from the LSN that made it
 	index     cindex.ConsistentIndexer
-	sizes     *index       // only Apply uses it
-	userCosts *userCosts   // only Apply uses it; nil after a change
-	size      atomic.Int64 // stateSize after the last batch
-	evm       struct {     // the last result of evmFrom
+	sizes     *index          // only Apply uses it
+	userCosts *userCosts      // only Apply uses it; nil after a change
+	size      atomic.Int64    // stateSize after the last batch
+	limits    Limits          // the last result of limitsIn
+	epoch     consensus.Epoch // of limits
+	evm       struct {        // the last result of evmFrom
 		segments int // of the chain that it comes from
 		from     consensus.LSN
 	}
@@ -178,9 +180,8 @@ func (s *Store) load() (err error) {
 		return errors.Join(err, keys.Close(), db.Close())
 	}
 	users := auth.NewAuthStore(s.log, schema.NewAuthBackend(s.log, db), tokens, bcrypt.DefaultCost)
-	if !s.opts.Foreign { // in a new file, etcd has just stored the first revision of the users
-		db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0}, nil)
-	}
+	// In a new file, etcd has just stored the first revision of the users.
+	db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0}, nil)
 	quiet := zap.NewNop() // the applier logs each refused command
 	applier := apply.NewUberApplier(apply.ApplierOptions{
 		Logger: quiet, KV: keys, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
@@ -218,9 +219,7 @@ func (s *Store) loadContents(db *database) (compacted int64, found bool, err err
 	db.tx.LockOutsideApply()
 	defer db.tx.Unlock()
 	s.health.guard(func() {
-		if !s.opts.Foreign {
-			err = db.tx.contents.load(db.tx.BatchTx, s.sizes)
-		}
+		err = db.tx.contents.load(db.tx.BatchTx, s.sizes)
 		compacted, found = mvcc.UnsafeReadScheduledCompact(&db.tx)
 	})
 	return compacted, found, cmp.Or(s.health.err(), err)
@@ -269,7 +268,7 @@ func (s *Store) Clients(member string) []string { return s.members.get(member) }
 // Backend returns the database file.
 func (s *Store) Backend() backend.Backend { return s.db }
 
-// Apply implements view.App. The result of a command is an *apply.Result.
+// Apply implements view.App. The result of a command is an *apply.Result, or a viewimport.Result.
 func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err error) {
 	if err := s.usable(); err != nil {
 		return nil, err
@@ -300,7 +299,11 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 		}
 		next := &s.db.tx.next
 		next.Done, next.Anchor, next.LogDigest = i+1, c.Entry.LSN, c.Entry.Digest
-		results[i] = s.play(c)
+		if viewimport.IsCommand(c.Payload) {
+			results[i] = s.playImport(c)
+		} else {
+			results[i] = s.play(c)
+		}
 	}
 	last := b.Entries[len(b.Entries)-1]
 	if err := s.showBlocks(ctx, last.LSN-1); err != nil {
@@ -363,7 +366,11 @@ func (s *Store) prepare(c view.Command, r *etcdserverpb.InternalRaftRequest) (re
 	if r.ClusterMemberAttrSet != nil {
 		return nil, c.Meter.Charge(putSteps+len(r.ClusterMemberAttrSet.GetMemberAttributes().GetClientUrls()), 0)
 	}
-	if err := Check(r); err != nil {
+	limits := s.limitsIn(c.Entry.Epoch)
+	if len(c.Payload) > limits.RequestBytes {
+		return nil, rpctypes.ErrGRPCRequestTooLarge
+	}
+	if err := limits.Check(r); err != nil {
 		return nil, err
 	}
 	if changesEVM(r) && s.ownsEVM(c.Entry.LSN) {

@@ -214,7 +214,7 @@ func (db *database) readAll(tx backend.UnsafeReader, b backend.Bucket, visit fun
 
 // verified returns a stored value without its seal, or fails the store.
 func (db *database) verified(b backend.Bucket, key, stored []byte) []byte {
-	if db.foreign || !hasSeals(b.Name()) {
+	if !hasSeals(b.Name()) {
 		return stored
 	}
 	value, _, err := unseal(b.Name(), key, stored)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/view/viewimport"
 )
 
 // The commands in the log. Their fields are encoded as in ZooKeeper's protocol.
@@ -153,6 +154,9 @@ func Describe(command []byte) string {
 	if len(command) == 0 {
 		return "invalid command"
 	}
+	if viewimport.IsCommand(command) {
+		return viewimport.Describe(command)
+	}
 	r := jute.NewReader(command[1:])
 	switch command[0] {
 	case commandOpen:
@@ -184,7 +188,6 @@ func describeRequest(session int64, op jute.Op, record []byte) string {
 	verb := map[jute.Op]string{
 		jute.OpCreate: "create", jute.OpCreate2: "create", jute.OpCreateContainer: "create", jute.OpCreateTTL: "create",
 		jute.OpDelete: "delete", jute.OpSetData: "set", jute.OpSetACL: "set ACL of", jute.OpCheck: "check",
-		jute.OpRestore: "import",
 	}[op]
 	switch {
 	case op == jute.OpCloseSession:

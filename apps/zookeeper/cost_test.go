@@ -69,7 +69,7 @@ func (d hostile) change(op jute.Op, room int) jute.Change {
 		return c
 	}
 	c.Path, c.Mode = fmt.Sprint(d.existing(), "/", d.IntN(1000)), d.Int32N(jute.Container+1)
-	if op == jute.OpCreateTTL || op == jute.OpRestore && d.Rarely(2) {
+	if op == jute.OpCreateTTL {
 		c.Mode, c.TTL = viewtest.Pick[int32](d.Dice, jute.PersistentTTL, jute.PersistentSequentialTTL), viewtest.Pick(d.Dice, 1, maxTTL, d.Number())
 	}
 	switch d.IntN(12) {
@@ -78,7 +78,7 @@ func (d hostile) change(op jute.Op, room int) jute.Change {
 	case 1:
 		c.Path = quotas + d.existing() + viewtest.Pick(d.Dice, "", limitsName, statsName)
 	case 2:
-		c.Path, c.Stat.Cversion = orRoot(d.existing()), int32(d.Number())
+		c.Path = orRoot(d.existing())
 	}
 	return c
 }
@@ -116,7 +116,7 @@ func (d hostile) command() []byte {
 	b, requests, room := NewBatch(session, 1, d.ids()), 1+d.Size(viewtest.Pick(d.Dice, 0, 3, 10_000)), viewtest.Pick(d.Dice, 1000, 1000, 2<<20)
 	inMulti := []jute.Op{jute.OpCreate, jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL, jute.OpSetData, jute.OpDelete, jute.OpCheck}
 	for i := 0; i < requests && b.Len() < 1<<20; i++ {
-		switch op := viewtest.Pick(d.Dice, append(inMulti, jute.OpSetACL, jute.OpRestore, jute.OpMulti)...); {
+		switch op := viewtest.Pick(d.Dice, append(inMulti, jute.OpSetACL, jute.OpMulti)...); {
 		case i == requests-1 && d.Rarely(20):
 			b.Add(jute.OpCloseSession, nil)
 		case op == jute.OpMulti:
@@ -154,7 +154,7 @@ func TestSmallRequestsWithLargeCosts(t *testing.T) {
 			{Op: jute.OpCreate, Path: "/copies-of-a-name", ACL: entries(80, jute.ID{Scheme: schemeAuth})},
 			{Op: jute.OpSetACL, Path: "/", ACL: entries(30_000, anyone), Version: -1},
 		},
-		jute.BadArguments: {{Op: jute.OpRestore, Path: "/q", ACL: openACL, Mode: jute.PersistentSequential, TTL: -1}},
+		jute.BadArguments: {{Op: jute.OpCreate, Path: "q", ACL: openACL}},
 	} {
 		for _, c := range changes {
 			b := NewBatch(1, 1, ids)

@@ -12,8 +12,8 @@
 //
 // # Invariants
 //
-//  1. Zxids are dense from 1. Each request in the log takes one, even if the request fails, and so
-//     do the opening, closing and expiry of a session.
+//  1. Zxids are dense from 1, or from an import on. Each request in the log takes one, even if the
+//     request fails, and so do the opening, closing and expiry of a session.
 //  2. A session belongs to the connection that the log has named last. Requests of any other
 //     connection are refused.
 //  3. A session expires at the same entry on every replica, by the log's clock, with all its
@@ -43,6 +43,7 @@
 //	watch.go         events for the clients of this node
 //	view.go          reads; lists.go for operators
 //	persist.go       the copy on disk, in package viewdb
+//	import*.go       ZooKeeper's files: read, replayed, checked and installed
 //	tables.go        the tree for SQL clients
 //	quota.go         how large a part of the tree is
 package zookeeper

@@ -16,10 +16,12 @@ import (
 // The keys in the DB. Parents come before their children. The DB's metadata is a content.
 //
 //	h server   serverState
+//	i number   a slot of package viewimport
 //	n path     stat | log's clock at the last change 8 | ACL | data, as a buffer of jute
 //	s session  sessionState
 const (
 	keyServer  = "h"
+	keySlot    = "i"
 	keyNode    = "n"
 	keySession = "s"
 )
@@ -115,6 +117,7 @@ func (m *image) Put(key string, value []byte, element consensus.Digest) (err err
 		_, err = binary.Decode(value, binary.BigEndian, &one.serverState)
 		m.sessions.servers[one.id] = one
 		m.sessions.byUntil.Put(one)
+	case strings.HasPrefix(key, keySlot):
 	default:
 		err = errors.New("unknown kind")
 	}

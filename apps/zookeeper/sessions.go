@@ -2,6 +2,7 @@ package zookeeper
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"math"
 	"time"
 
@@ -65,6 +66,12 @@ const notQuiet = -1
 
 // A Secret is a hash of a session's password. The log does not have the password.
 type Secret [16]byte
+
+// SecretOf returns the Secret of a password.
+func SecretOf(password []byte) Secret {
+	hash := sha256.Sum256(password)
+	return Secret(hash[:])
+}
 
 // A server is one run of a node with clients.
 type server struct {

@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewdb"
+	"ledgerd/consensus/view/viewimport"
 )
 
 // App is the name of the application in the log.
@@ -18,8 +19,8 @@ const App = "zookeeper"
 
 // The versions of view.AppKind.
 const (
-	Rules  = 4 // of what Apply does with a command
-	Format = 3 // of the files and of snapshots
+	Rules  = 5 // of what Apply does with a command
+	Format = 4 // of the files and of snapshots
 )
 
 // sweepEvery is the interval at which containers without children are deleted, and nodes whose time
@@ -69,11 +70,14 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches}
+	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
 		results[i] = p.play(c.Payload)
+	}
+	if p.slots.err != nil {
+		return nil, p.slots.err
 	}
 	p.meter = b.Meter
 	p.passTime()
@@ -81,7 +85,10 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 		p.Changed = b.LSN()
 	}
 	s.mu.content = p.content
-	return results, s.Update(b, func(tx *viewdb.Tx) { p.store(tx, p.content) })
+	return results, s.Update(b, func(tx *viewdb.Tx) {
+		p.store(tx, p.content)
+		p.storeSlots(tx)
+	})
 }
 
 // Deadline implements view.Timed.
@@ -99,6 +106,7 @@ func (s *Store) Deadline() (time.Duration, bool) {
 type player struct {
 	*tree
 	content
+	slots
 	now     time.Duration // log's clock after the batch
 	unix    int64         // milliseconds, of the entry
 	meter   *view.Meter   // of the command, or of the batch
@@ -109,6 +117,9 @@ type player struct {
 // same on all nodes. A faulty node may have put anything into the log: the result of a malformed
 // command is nil.
 func (p *player) play(command []byte) any {
+	if viewimport.IsCommand(command) {
+		return viewimport.Play(p, command, p.meter)
+	}
 	if p.meter.Charge(changeSteps, len(command)) != nil || len(command) == 0 {
 		return nil
 	}

@@ -24,9 +24,6 @@ func record(c jute.Change) []byte {
 	var w jute.Writer
 	w.String(c.Path)
 	switch c.Op {
-	case jute.OpRestore:
-		w = nil
-		c.WriteRestore(&w)
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL:
 		w.Buffer(c.Data)
 		w.ACLs(c.ACL)

@@ -67,8 +67,6 @@ func (t *transaction) run(c jute.Change) Result {
 	switch c.Op {
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL:
 		r.Path, r.Stat, r.Err = t.create(c)
-	case jute.OpRestore:
-		r.Err = t.restore(c)
 	case jute.OpDelete:
 		r.Err = t.delete(c)
 	case jute.OpSetData:
@@ -190,36 +188,6 @@ func (t *transaction) expand(acl []jute.ACL) ([]jute.ACL, bool) {
 	return all, ok
 }
 
-// restore creates a node with given versions and times, or sets them on an existing node.
-// Stat.Cversion is the number of children that the node has ever had, from which the names of
-// sequential nodes come.
-func (t *transaction) restore(c jute.Change) jute.Code {
-	if t.nodes[c.Path] == nil {
-		if sequential(c.Mode) { // an import has the final names
-			return jute.BadArguments
-		}
-		if _, _, code := t.create(c); code != jute.OK {
-			return code
-		}
-		above, _, _ := split(c.Path)
-		parent := t.get(above)
-		t.change(orRoot(above), parent, func() { parent.Created-- }) // it counts the node already
-	} else {
-		if _, code := t.setData(jute.Change{Path: c.Path, Data: c.Data, Version: -1}); code != jute.OK {
-			return code
-		}
-		if _, code := t.setACL(jute.Change{Path: c.Path, ACL: c.ACL, Version: -1}); code != jute.OK {
-			return code
-		}
-	}
-	n := t.nodes[c.Path]
-	t.change(c.Path, n, func() {
-		n.Version, n.Aversion, n.Created = c.Stat.Version, c.Stat.Aversion, c.Stat.Cversion
-		n.Ctime, n.Mtime = c.Stat.Ctime, c.Stat.Mtime
-	})
-	return jute.OK
-}
-
 // owner returns the owner of a new node. The type of the request decides whether it is a container.
 func (t *transaction) owner(c jute.Change) (int64, jute.Code) {
 	lives := c.Mode == jute.PersistentTTL || c.Mode == jute.PersistentSequentialTTL
@@ -229,7 +197,7 @@ func (t *transaction) owner(c jute.Change) (int64, jute.Code) {
 		return 0, jute.BadArguments
 	case lives:
 		return ttlOwner | c.TTL, jute.OK
-	case c.Op == jute.OpCreateContainer, c.Op == jute.OpRestore && c.Mode == jute.Container:
+	case c.Op == jute.OpCreateContainer:
 		return containerOwner, jute.OK
 	case c.Mode == jute.Ephemeral, c.Mode == jute.EphemeralSequential:
 		return t.session, jute.OK

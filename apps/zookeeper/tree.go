@@ -50,21 +50,6 @@ func (n *node) Stat() jute.Stat {
 	}
 }
 
-// ModeOf returns the mode of a node with this owner in a snapshot of ZooKeeper, and its time to
-// live in milliseconds, -1 for none.
-func ModeOf(owner int64) (mode int32, ttl int64) {
-	n := node{stat: stat{Owner: owner}}
-	switch {
-	case n.container():
-		return jute.Container, -1
-	case n.mortal():
-		return jute.PersistentTTL, n.ttl().Milliseconds()
-	case n.ephemeral():
-		return jute.Ephemeral, -1
-	}
-	return jute.Persistent, -1
-}
-
 func (n *node) ephemeral() bool { return n.Owner != 0 && !n.container() && !n.mortal() }
 func (n *node) container() bool { return n.Owner == containerOwner }
 

@@ -34,19 +34,14 @@ func program() node.Program {
 }
 
 func extensions() []cli.Extension {
-	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres"), {Commands: addCommands}}
+	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres"), {Commands: describe}}
 }
 
-// commands has the commands of single applications as its methods.
-type commands struct{ cli.Console }
-
-func addCommands(console cli.Console, root *cobra.Command) {
+func describe(_ cli.Console, root *cobra.Command) {
 	root.Short = "A shared log with an EVM ledger, etcd's API, ZooKeeper and SQL on top"
 	root.Long = `ledgerd is a shared log. A consensus engine orders it, and each node plays it for the applications of the network:
 a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's API, a ZooKeeper tree, and PostgreSQL.`
 	root.Example = `  ledgerd dev                          # a temporary chain for development
   ledgerd dev --datadir ./chain        # a chain that stays on disk
 ` + root.Example
-	c := commands{console}
-	root.AddCommand(c.kv(), c.zookeeper())
 }

@@ -44,6 +44,8 @@ type AppKind struct {
 	// Trusts is for an application whose Digest cannot cover its snapshots. A node then uses only the
 	// snapshots of members for which Trusts returns true. params are those of AppEnv.Params.
 	Trusts func(params map[string]string, member string) bool
+	// Import declares an import from another system; nil: there is none.
+	Import *ImportKind
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
 

@@ -62,5 +62,6 @@
 //
 // Few applications implement App by themselves. Package viewmem makes an App of a state machine in
 // memory, and package viewdb supplies all methods but Apply for a state in pebble. Package viewhttp
-// has the common parts of HTTP interfaces. Package viewtest is the test suite for the rules above.
+// has the common parts of HTTP interfaces, and package viewimport installs the state of another
+// system. Package viewtest is the test suite for the rules above.
 package view

@@ -2,11 +2,13 @@ package logapi
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/view/viewimport"
 	"ledgerd/rpc/jsonrpc"
 )
 
@@ -14,6 +16,8 @@ import (
 type Options struct {
 	// Snapshots makes and keeps snapshots of the node. Nil: none.
 	Snapshots Snapshots
+	// Import proposes a command of an import to an application. Nil: there are no imports.
+	Import func(ctx context.Context, app string, command []byte) (viewimport.Result, error)
 
 	MaxReadEntries int           // of one log_read. Default 1000
 	MaxReadBytes   int           // of payload in one log_read. Default 4 MiB
@@ -42,6 +46,7 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
 	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot")
+	server.Require(access.Right{}, "log_import") // the right depends on an argument
 	server.ExtendTimeout(opts.TailTimeout)
 	return s
 }

@@ -13,7 +13,7 @@ import (
 var published = []string{
 	virtual,
 	"consensus", "consensus/logtest", "consensus/view", "consensus/view/viewdb",
-	"consensus/view/viewhttp", "consensus/view/viewmem", "consensus/view/viewtest",
+	"consensus/view/viewhttp", "consensus/view/viewimport", "consensus/view/viewmem", "consensus/view/viewtest",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
 	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, cli, "cmd/ledgerd/ledgercli",

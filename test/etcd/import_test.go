@@ -1,10 +1,15 @@
 package etcd
 
 import (
+	"crypto/rand"
+	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -16,7 +21,7 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestImport: `ledgerd kv import` copies the keys, leases and users from a snapshot of a real etcd.
+// TestImport: `ledgerd kv import` installs the revisions, leases and users from a snapshot of a real etcd.
 func TestImport(t *testing.T) {
 	t.Run("3.7", func(t *testing.T) { importFrom(t, etcd.Program(t, "server")) })
 	t.Run("3.4", func(t *testing.T) { importFrom(t, testenv.Need(t, "etcd")) })
@@ -40,26 +45,86 @@ func importFrom(t *testing.T, program string) {
 	} {
 		require.NoError(t, err)
 	}
-	snapshot, err := connect(t, m.address, "root").Snapshot(ctx)
+	root := connect(t, m.address, "root")
+	want, err := root.Get(ctx, "", clientv3.WithPrefix())
 	require.NoError(t, err)
-	text, err := io.ReadAll(snapshot)
-	require.NoError(t, err)
-	file := filepath.Join(t.TempDir(), "snapshot.db")
-	require.NoError(t, os.WriteFile(file, text, 0o600))
-
-	to := start(t, "dev").addresses[0]
-	stdout, stderr, code := process.Run(t, process.Binary(t), "kv", "import", file, "--endpoint", "http://"+to, "--json")
+	file, to := save(t, root), testenv.FreeAddress(t)
+	node := process.Dev(t, process.Binary(t), t.TempDir(), "--kv", to)
+	stdout, stderr, code := process.Run(t, process.Binary(t), "kv", "import", file, "--rpc", node.URL, "--json")
 	require.Zero(t, code, stderr)
 	require.JSONEq(t, `{"keys": 2, "leases": 1, "users": 2, "roles": 1, "revision": 6}`, stdout)
 	got, err := connect(t, to, "root").Get(ctx, "", clientv3.WithPrefix())
 	require.NoError(t, err)
-	require.Len(t, got.Kvs, 2)
-	require.EqualValues(t, granted.ID, got.Kvs[0].Lease)
+	require.Equal(t, fmt.Sprint(want.Header.Revision, want.Kvs), fmt.Sprint(got.Header.Revision, got.Kvs))
 	eve := connect(t, to, "eve")
+	require.EqualValues(t, 5, testenv.Receive(t, eve.Watch(ctx, "public/a", clientv3.WithRev(4))).Events[0].Kv.ModRevision)
+	require.EqualValues(t, 3, testenv.Receive(t, eve.Watch(ctx, "public/a", clientv3.WithRev(2))).CompactRevision)
+	require.NoError(t, second(connect(t, to, "root").KeepAliveOnce(ctx, granted.ID)))
 	got, err = eve.Get(ctx, "public/a")
 	require.NoError(t, err)
 	require.Equal(t, "new", string(got.Kvs[0].Value))
 	require.ErrorIs(t, second(eve.Get(ctx, "leased")), rpctypes.ErrPermissionDenied)
+}
+
+// save returns a file with a snapshot.
+func save(t *testing.T, from *clientv3.Client) string {
+	snapshot, err := from.Snapshot(t.Context())
+	require.NoError(t, err)
+	file, err := os.Create(filepath.Join(t.TempDir(), "snapshot.db"))
+	require.NoError(t, err)
+	require.NoError(t, second(io.Copy(file, snapshot)))
+	require.NoError(t, file.Close())
+	return file.Name()
+}
+
+// TestCutImport: under CometBFT, the command and its node are killed during an import of
+// LEDGERD_IMPORT_MB. The store stays empty, and the same command at another node completes it.
+func TestCutImport(t *testing.T) {
+	testenv.LongOnly(t)
+	m, ctx, binary := newCluster(t, 1)[0], t.Context(), process.Binary(t)
+	m.program = testenv.Need(t, "etcd")
+	m.start()
+	m.ready()
+	from, megabytes := connect(t, m.address, ""), testenv.Number(t, "LEDGERD_IMPORT_MB", 50)
+	for i := range 2 * megabytes {
+		puts := make([]clientv3.Op, 125)
+		for j := range puts {
+			puts[j] = clientv3.OpPut(fmt.Sprint(i, "/", j), strings.Repeat(rand.Text(), 154))
+		}
+		require.NoError(t, second(from.Txn(ctx).Then(puts...).Commit()))
+	}
+	file, network := save(t, from), process.Init(t, binary, t.TempDir(), 4, "--engine", "comet", "--apps", "kv")
+	nodes, addresses := network.Start(t), network.Addresses(process.PortKV)
+	keysAt := func(address string) (count int64) {
+		c := connect(t, address, "")
+		testenv.Retry(t, "the store answers", func() error {
+			got, err := c.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly())
+			if err == nil {
+				count = got.Count
+			}
+			return err
+		})
+		return count
+	}
+
+	cut, first := process.Launch(t, nil, exec.Command(binary, "kv", "import", file, "--rpc", nodes[0].URL)), connect(t, addresses[0], "")
+	testenv.Eventually(t, "some parts are staged", func() bool {
+		status, err := first.Status(ctx, addresses[0])
+		return err == nil && status.DbSize > 2<<20
+	})
+	nodes[0].Kill()
+	cut.Kill()
+	require.Zero(t, keysAt(addresses[1]))
+	process.Start(t, exec.Command(binary, "start", "--home", network.Nodes[0].Home))
+	begun, again := time.Now(), process.Launch(t, nil, exec.Command(binary, "kv", "import", file, "--rpc", nodes[1].URL))
+	require.Zero(t, again.Wait(t, 20*time.Minute))
+	t.Logf("%d MB in %v", megabytes, time.Since(begun))
+	for _, address := range addresses {
+		require.EqualValues(t, 250*megabytes, keysAt(address))
+	}
+	nodes[1].Terminate(t)
+	_, stderr, code := process.Run(t, binary, "verify", "--home", network.Nodes[1].Home)
+	require.Zero(t, code, stderr)
 }
 
 // connect returns a client. A user's password is its name.

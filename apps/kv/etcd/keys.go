@@ -148,7 +148,7 @@ func (s keys) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverp
 }
 
 func (s keys) readTxn(ctx context.Context, r *etcdserverpb.TxnRequest) (resp *etcdserverpb.TxnResponse, err error) {
-	if err := kv.CheckTxn(r); err != nil {
+	if err := s.limits().CheckTxn(r); err != nil {
 		return nil, err
 	}
 	if !txn.IsTxnSerializable(r) {

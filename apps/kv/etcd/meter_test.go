@@ -62,13 +62,14 @@ func TestRefusedWritesTakeNoRecord(t *testing.T) {
 
 // TestLargeDeletions: clients remove in one call what is too much for one command.
 func TestLargeDeletions(t *testing.T) {
-	const keys = 36 * kv.MaxTxnOps
+	const txnOps = 128
+	const keys = 36 * txnOps
 	c, ctx := node(t, newLog(), settings{}), t.Context()
 	granted, err := c.Grant(ctx, 3600)
 	require.NoError(t, err)
 	for prefix, id := range map[string]clientv3.LeaseID{"a": clientv3.NoLease, "b": granted.ID} {
-		for first := 0; first < keys; first += kv.MaxTxnOps {
-			puts := make([]clientv3.Op, kv.MaxTxnOps)
+		for first := 0; first < keys; first += txnOps {
+			puts := make([]clientv3.Op, txnOps)
 			for i := range puts {
 				puts[i] = clientv3.OpPut(fmt.Sprint(prefix, first+i), "", clientv3.WithLease(id))
 			}

@@ -24,9 +24,9 @@ import (
 const (
 	// requestTimeout is the time until a client is told that the log does not answer, as in etcd.
 	requestTimeout = 7 * time.Second
-	// maxRequest is the number of bytes of a request, as in etcd with its default settings.
+	// maxRequest is the number of bytes of a request by default, and of a fragment of an answer.
 	maxRequest = 3 << 19
-	// maxMessage is the number of bytes of a message that gRPC receives.
+	// maxMessage is the number of bytes of a message that gRPC receives. No kv.Limits exceed it.
 	maxMessage = maxRequest + 512<<10
 )
 
@@ -60,9 +60,12 @@ func newServer(a app, p *view.Player, port view.Port) *server {
 type clusterInfo struct {
 	cluster uint64 // the first bytes of the network's id
 	member  uint64
-	term    uint64 // the epoch
-	leader  uint64 // the id of the member that orders; 0 during an election, and without a quorum
+	term    uint64    // the epoch
+	leader  uint64    // the id of the member that orders; 0 during an election, and without a quorum
+	limits  kv.Limits // in the last segment
 }
+
+func (s *server) limits() kv.Limits { return s.info.Load().limits }
 
 // lookEvery is the interval at which the clusterInfo is renewed. Each answer has it, and a long chain
 // of segments takes time to copy.
@@ -80,6 +83,7 @@ func (s *server) look() {
 	now := &clusterInfo{
 		cluster: binary.BigEndian.Uint64(chain[0].Network[:]), member: s.self(chain).ID,
 		term: uint64(chain[len(chain)-1].Epoch), leader: log.Loglet.Leader,
+		limits: kv.LimitsIn(chain, chain[len(chain)-1].Epoch),
 	}
 	if s.player.Quorum() != nil {
 		now.leader = 0
@@ -96,7 +100,7 @@ func (s *server) look() {
 // propose sends a command through the log, and returns what Apply returned for it. The error is one
 // for the client.
 func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftRequest) (*apply.Result, error) {
-	if err := kv.Check(r); err != nil {
+	if err := s.limits().Check(r); err != nil {
 		return nil, err
 	}
 	if s.admit(ctx, r) != nil { // another node may have granted a right, or freed space, a moment ago
@@ -111,7 +115,7 @@ func (s *server) propose(ctx context.Context, r *etcdserverpb.InternalRaftReques
 	if err != nil {
 		return nil, answer(err)
 	}
-	if len(payload) > maxRequest {
+	if len(payload) > s.limits().RequestBytes {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
 	limited, cancel := context.WithTimeout(ctx, requestTimeout)

@@ -36,9 +36,6 @@ const (
 	OpSetWatches2          Op = 105
 	OpAddWatch             Op = 106
 	OpWhoAmI               Op = 107
-
-	// OpRestore is ledgerd's own. It creates a node with given versions and times, for imports.
-	OpRestore Op = 1000
 )
 
 // A Code is the result of a request.
@@ -135,15 +132,6 @@ func (w *Writer) ID(id ID) {
 	w.String(id.ID)
 }
 
-// Stat reads a Stat.
-func (r *Reader) Stat() Stat {
-	return Stat{
-		Czxid: r.Long(), Mzxid: r.Long(), Ctime: r.Long(), Mtime: r.Long(),
-		Version: r.Int(), Cversion: r.Int(), Aversion: r.Int(), EphemeralOwner: r.Long(),
-		DataLength: r.Int(), NumChildren: r.Int(), Pzxid: r.Long(),
-	}
-}
-
 // Stat appends a Stat.
 func (w *Writer) Stat(s *Stat) {
 	w.Long(s.Czxid)
@@ -169,20 +157,16 @@ type Change struct {
 	Mode    int32 // of a new node
 	TTL     int64 // milliseconds; -1: none
 	Version int32 // the expected one; -1: any
-	Stat    Stat  // of OpRestore
 }
 
 // Change reads the record of a request of type op. The error is an ErrMalformed.
 func (r *Reader) Change(op Op) (Change, error) {
 	c := Change{Op: op, Path: r.String(), TTL: -1}
 	switch op {
-	case OpCreate, OpCreate2, OpCreateContainer, OpCreateTTL, OpRestore:
+	case OpCreate, OpCreate2, OpCreateContainer, OpCreateTTL:
 		c.Data, c.ACL, c.Mode = r.Buffer(), r.ACLs(), r.Int()
-		if op == OpCreateTTL || op == OpRestore {
+		if op == OpCreateTTL {
 			c.TTL = r.Long()
-		}
-		if op == OpRestore {
-			c.Stat = r.Stat()
 		}
 	case OpSetData:
 		c.Data, c.Version = r.Buffer(), r.Int()
@@ -194,16 +178,6 @@ func (r *Reader) Change(op Op) (Change, error) {
 		return c, ErrMalformed
 	}
 	return c, r.Err()
-}
-
-// WriteRestore appends the record of an OpRestore.
-func (c Change) WriteRestore(w *Writer) {
-	w.String(c.Path)
-	w.Buffer(c.Data)
-	w.ACLs(c.ACL)
-	w.Int(c.Mode)
-	w.Long(c.TTL)
-	w.Stat(&c.Stat)
 }
 
 // A MultiHeader precedes each part of a multi request and its answer.
@@ -242,7 +216,7 @@ func (r *Reader) Changes() (all []Change, err error) {
 			return nil, ErrMalformed
 		}
 		c, err := r.Change(h.Type)
-		if err != nil || h.Type == OpSetACL || h.Type == OpRestore { // as in ZooKeeper
+		if err != nil || h.Type == OpSetACL { // as in ZooKeeper
 			return nil, ErrMalformed
 		}
 		switch {

@@ -36,6 +36,7 @@ func (o settings) CheckSettings(bad func(key, format string, args ...any)) {
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
+		Import:   zookeeper.Import(),
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2181", MaxConnections: 10_000, MaxClientConnections: 60},

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -105,11 +104,6 @@ func (c *conn) answerHello(h hello, session int64, password []byte) {
 // errExpired means that there is no session with this id and password.
 var errExpired = errors.New("the session has expired")
 
-func secretOf(password []byte) zookeeper.Secret {
-	hash := sha256.Sum256(password)
-	return zookeeper.Secret(hash[:])
-}
-
 // open begins a session.
 func (c *conn) open(ctx context.Context, h hello) (password []byte, err error) {
 	var sessions int
@@ -123,7 +117,7 @@ func (c *conn) open(ctx context.Context, h hello) (password []byte, err error) {
 	c.timeout = min(max(h.timeout, c.opts.MinTimeout), c.opts.MaxTimeout)
 	c.session = int64(random())
 	c.Store.Connect(c.session, c.id, c)
-	out, err := c.player.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, secretOf(password), c.server.id, c.id))
+	out, err := c.player.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(password), c.server.id, c.id))
 	if opened, _ := out.Result.(bool); err == nil && !opened {
 		err = errors.New("the id of the new session was taken, or there are too many sessions")
 	}
@@ -134,7 +128,7 @@ func (c *conn) open(ctx context.Context, h hello) (password []byte, err error) {
 func (c *conn) attach(ctx context.Context, h hello) error {
 	c.session = h.session
 	c.Store.Connect(c.session, c.id, c)
-	out, err := c.player.Propose(ctx, zookeeper.AttachSession(c.session, secretOf(h.password), c.server.id, c.id))
+	out, err := c.player.Propose(ctx, zookeeper.AttachSession(c.session, zookeeper.SecretOf(h.password), c.server.id, c.id))
 	c.timeout, _ = out.Result.(time.Duration)
 	if err == nil && c.timeout == 0 {
 		err = errExpired

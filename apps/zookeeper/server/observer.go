@@ -10,7 +10,9 @@ import (
 
 // An observer that only reads cannot put sessions into the log. Its sessions are local, as with
 // ZooKeeper's localSessionsEnabled: they read, sync and watch. They own nothing, so they need neither
-// a state nor a password. Their ids are even, and those in the log are odd.
+// a state nor a password. Their ids end with localMark. New ids in the log are odd, and imported ids
+// end with a time and a counter.
+const localMark, localMask = 0xfffffe, 0xffffff
 
 // beginLocally gives the client a local session, after the log has refused an observer's command.
 func (c *conn) beginLocally(ctx context.Context, h hello) error {
@@ -18,7 +20,7 @@ func (c *conn) beginLocally(ctx context.Context, h hello) error {
 	if _, err := c.player.Sync(ctx); err != nil {
 		return err
 	}
-	if h.session&1 == 1 {
+	if h.session != 0 && h.session&localMask != localMark {
 		var lives bool
 		c.View(c, nil, func(v zookeeper.View) { lives = v.HasSession(h.session) })
 		if lives {
@@ -26,7 +28,7 @@ func (c *conn) beginLocally(ctx context.Context, h hello) error {
 		}
 		return errExpired
 	}
-	c.session &^= 1
+	c.session = c.session&^localMask | localMark
 	c.Store.Connect(c.session, c.id, c)
 	c.timeout = min(max(h.timeout, c.opts.MinTimeout), c.opts.MaxTimeout)
 	c.mu.Lock()

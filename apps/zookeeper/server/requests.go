@@ -26,7 +26,7 @@ const (
 func changesTree(op jute.Op) bool {
 	switch op {
 	case jute.OpCreate, jute.OpCreate2, jute.OpCreateContainer, jute.OpCreateTTL, jute.OpDelete, jute.OpSetData,
-		jute.OpSetACL, jute.OpCheck, jute.OpMulti, jute.OpRestore, jute.OpCloseSession:
+		jute.OpSetACL, jute.OpCheck, jute.OpMulti, jute.OpCloseSession:
 		return true
 	}
 	return false

@@ -137,6 +137,7 @@ func (c Console) Root() *cobra.Command {
 			e.Commands(c, root)
 		}
 	}
+	root.AddCommand(c.imports()...)
 	asUsage(root)
 	rename(root, strings.NewReplacer("ledgerd ", c.Program.Name+" "))
 	return root
