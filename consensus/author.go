@@ -56,19 +56,19 @@ func (s Segment) stampedBefore(r Record, w int) bool { return r.NotAfter < s.Bas
 // record outlives its segment, because another member can sign it.
 func (s Segment) validAuthor(r Record, w int, valid *signatureCache) error {
 	switch {
-	case r.Author == 0 && r.Forwarded:
+	case r.Author == 0 && r.Forwarded():
 		return fmt.Errorf("%w: no member has signed the forwarded record", ErrInvalid)
 	case r.Author == 0:
 		return nil
 	}
 	old := s.stampedBefore(r, w)
-	if old && !r.Forwarded {
+	if old && !r.Forwarded() {
 		return fmt.Errorf("%w: its author signed the record before epoch %d", ErrExpired, s.Epoch)
 	}
 	err := s.verifyAuthor(r, valid)
 	// A member of an earlier segment may have accepted the record. The stamp does not show that,
 	// because the member may lag behind the writer.
-	if err != nil && r.Forwarded && s.Epoch > 1 {
+	if err != nil && r.Forwarded() && s.Epoch > 1 {
 		return fmt.Errorf("%w: epoch %d needs another signature: %v", ErrExpired, s.Epoch, err)
 	}
 	return err

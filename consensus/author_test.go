@@ -60,9 +60,12 @@ func testAuthors(t *testing.T, own bool) {
 	judge(Duplicate, nil, inHisName.signedAs(original))
 
 	forwarded := plain
-	forwarded.Forwarded = true
+	forwarded.Origin = make([]byte, 32)
 	judge(Void, ErrInvalid, forwarded)
 	judge(Void, ErrInvalid, forwarded.signedAs(original))
+	renamed := seg.Accept(c.keys[3], forwarded)
+	renamed.Origin = publicOf(c.keys[2])
+	judge(Void, ErrInvalid, renamed)
 	judge(Data, nil, seg.Accept(c.keys[3], forwarded))
 	judge(Duplicate, nil, seg.Accept(c.keys[2], forwarded))
 }
@@ -80,7 +83,7 @@ func TestAuthorOfAnotherSegment(t *testing.T) {
 	first := s.seg
 	plain := Record{App: "app", ID: RecordID{1, 1}, NotAfter: 8, Payload: []byte("x")}
 	forwarded := plain
-	forwarded.Forwarded = true
+	forwarded.Origin = make([]byte, 32)
 	c.spec.Members = c.spec.Members[:1]
 	v := s.Next(1, c.seal(2).Record())
 	require.Equal(t, Data, v.Kind, "%v", v.Err)

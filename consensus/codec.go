@@ -20,6 +20,7 @@ const (
 	recordKeyBytes    = len(RecordKey{})
 	recordHeaderBytes = 1 + 1 + recordIDBytes + 8 + 8 + 1 // version, app length, id, NotAfter, Recovery, flags
 	authorBytes       = 8 + ed25519.SignatureSize         // follow the flags if the record has an author
+	originBytes       = ed25519.PublicKeySize
 )
 
 // EntryHeaderBytes is by how much an encoded entry is longer than its record.
@@ -29,7 +30,7 @@ const entryFlags = 1 + 8 + 8 + 8 // offset of the flags in an encoded entry
 
 // Size returns the length of the encoded record.
 func (r Record) Size() int {
-	size := recordHeaderBytes + len(r.App) + len(r.content())
+	size := recordHeaderBytes + len(r.App) + len(r.Origin) + len(r.content())
 	if r.Author != 0 {
 		size += authorBytes
 	}
@@ -39,7 +40,7 @@ func (r Record) Size() int {
 // Flags of a record.
 const (
 	flagSigned    = 1 << iota // author and signature follow
-	flagForwarded             // Record.Forwarded
+	flagForwarded             // the origin follows them
 )
 
 // AppendRecord appends the encoding of r, which must be valid, to dst. Engines and the store use
@@ -84,17 +85,17 @@ func (r Record) bare() Record {
 	return r
 }
 
-// appendAuthor appends the flags of r, and the author with the signature if there is one.
+// appendAuthor appends the flags of r, and its author, signature and origin if it has them.
 func appendAuthor(dst []byte, r Record) []byte {
 	flags := byte(0)
-	if r.Forwarded {
+	if r.Forwarded() {
 		flags |= flagForwarded
 	}
 	if r.Author == 0 {
-		return append(dst, flags)
+		return append(append(dst, flags), r.Origin...)
 	}
 	dst = binary.BigEndian.AppendUint64(append(dst, flags|flagSigned), r.Author)
-	return append(dst, r.Signature...)
+	return append(append(dst, r.Signature...), r.Origin...)
 }
 
 // DecodeRecord decodes a record that fills all of b. The payload of the result points into b. The
@@ -128,9 +129,11 @@ func decodeRecord(b []byte) (Record, error) {
 		Recovery: in.u64(),
 	}
 	flags := in.u8()
-	r.Forwarded = flags&flagForwarded != 0
 	if flags&flagSigned != 0 {
 		r.Author, r.Signature = in.u64(), in.take(ed25519.SignatureSize)
+	}
+	if flags&flagForwarded != 0 {
+		r.Origin = in.take(originBytes)
 	}
 	if flags > flagSigned|flagForwarded || flags&flagSigned != 0 && r.Author == 0 {
 		in.fail("record with the flags %x and author %d", flags, r.Author)
@@ -157,14 +160,15 @@ func (r Record) Key() RecordKey {
 
 // hash returns the hash of the record that Key shortens.
 func (r Record) hash() [sha256.Size]byte {
-	var buf [len(keyTag) + recordHeaderBytes + maxAppBytes + 8 + sha256.Size]byte
+	var buf [len(keyTag) + recordHeaderBytes + maxAppBytes + 8 + originBytes + sha256.Size]byte
 	b := append(append(buf[:0], keyTag...), recordVersion, byte(len(r.App)))
 	b = appendRecordID(append(b, r.App...), r)
 	author := r.Author
-	if r.Forwarded {
+	if r.Forwarded() {
 		author = 0
 	}
-	b = binary.BigEndian.AppendUint64(append(b, flag(r.Forwarded)), author)
+	b = binary.BigEndian.AppendUint64(append(b, flag(r.Forwarded())), author)
+	b = append(b, r.Origin...)
 	if r.App != AppLog {
 		payload := r.payloadHash()
 		b = append(b, payload[:]...)
@@ -249,7 +253,7 @@ func flag(set bool) byte {
 const digestTag = "ledgerd/entry/5\x00"
 
 // digestBytes bounds the input of the hash, so that it fits a buffer on the stack.
-const digestBytes = len(digestTag) + sha256.Size + 8 + 8 + 8 + 1 + 1 + maxAppBytes + recordIDBytes + 8 + 8 + 1 + authorBytes + sha256.Size
+const digestBytes = len(digestTag) + sha256.Size + 8 + 8 + 8 + 1 + 1 + maxAppBytes + recordIDBytes + 8 + 8 + 1 + authorBytes + originBytes + sha256.Size
 
 // NextDigest returns the digest of the log up to and including e, given prev, the digest before e.
 // It ignores e.Digest. The function is injective up to collisions of SHA-256, because the length of

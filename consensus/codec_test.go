@@ -36,11 +36,12 @@ func TestFormats(t *testing.T) {
 	signed := signedEntry.Record
 	signature := strings.Repeat("5a", 64)
 	require.Equal(t, header+"01"+"0000000000000014"+signature+"7061796c6f6164", hex.EncodeToString(AppendRecord(nil, signed)))
-	signed.Forwarded = true
-	require.Equal(t, header+"03"+"0000000000000014"+signature+"7061796c6f6164", hex.EncodeToString(AppendRecord(nil, signed)))
-	require.Equal(t, len(record)/2+8+64, signed.Size())
+	signed.Origin = []byte(strings.Repeat("o", 32))
+	origin := strings.Repeat("6f", 32)
+	require.Equal(t, header+"03"+"0000000000000014"+signature+origin+"7061796c6f6164", hex.EncodeToString(AppendRecord(nil, signed)))
+	require.Equal(t, len(record)/2+8+64+32, signed.Size())
 	signed.Author, signed.Signature = 0, nil
-	require.Equal(t, header+"02"+"7061796c6f6164", hex.EncodeToString(AppendRecord(nil, signed)))
+	require.Equal(t, header+"02"+origin+"7061796c6f6164", hex.EncodeToString(AppendRecord(nil, signed)))
 	const entry = "04" + "0102030405060708" + "0000000000000009" + "0000018bcfe5687b" + "01" +
 		"0102030000000000000000000000000000000000000000000000000000000000" + record
 	require.Equal(t, entry, hex.EncodeToString(AppendEntry(nil, testEntry)))
@@ -88,7 +89,7 @@ func TestNextDigestInjective(t *testing.T) {
 		"sequence":        func(_ *Digest, e *Entry) { e.Record.ID.Seq++ },
 		"not after":       func(_ *Digest, e *Entry) { e.Record.NotAfter++ },
 		"recovery":        func(_ *Digest, e *Entry) { e.Record.Recovery++ },
-		"forwarded":       func(_ *Digest, e *Entry) { e.Record.Forwarded = true },
+		"forwarded":       func(_ *Digest, e *Entry) { e.Record.Origin = make([]byte, 32) },
 		"author":          func(_ *Digest, e *Entry) { e.Record = signedEntry.Record },
 		"other author":    func(_ *Digest, e *Entry) { e.Record = signedEntry.Record; e.Record.Author++ },
 		"signature": func(_ *Digest, e *Entry) {
@@ -127,7 +128,7 @@ func TestDecodeRecordRefuses(t *testing.T) {
 		"recovery":    {AppendRecord(nil, Record{App: "a", ID: RecordID{1, 1}, Recovery: 1}), ErrInvalid},
 		"flags":       {setByte(good, len(good)-8, 4), ErrInvalid},
 		"author 0":    {append(setByte(good, len(good)-8, 1)[:len(good)-7], make([]byte, 100)...), ErrInvalid},
-		"no limit":    {AppendRecord(nil, Record{App: "a", ID: RecordID{1, 1}, Forwarded: true}), ErrInvalid},
+		"no limit":    {AppendRecord(nil, Record{App: "a", ID: RecordID{1, 1}, Origin: make([]byte, 32)}), ErrInvalid},
 		"cut author":  {AppendRecord(nil, signedEntry.Record)[:60], ErrInvalid},
 		"no id":       {AppendRecord(nil, Record{App: "a"}), ErrInvalid},
 		"one too far": {AppendRecord(nil, Record{App: "a", ID: RecordID{1, 1}, Payload: make([]byte, MaxRecordBytes-35)}), ErrTooLarge},

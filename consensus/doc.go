@@ -169,8 +169,8 @@
 // whole record with its node key. virtual.Log.Sign prepares such a record:
 //
 //	on a member       the member signs it
-//	on another node   the record is marked as forwarded, and the member that accepts it from that
-//	                  node signs it
+//	on another node   the record is forwarded: it has the node's key as its origin. A member accepts
+//	                  it only from that node, and signs it with the origin
 //
 // A member signs nothing for other members, so a lying member writes only in its own name:
 //
@@ -268,6 +268,7 @@
 //	    106+a   1      1: an author follows, 2: forwarded, 3: both; else 0
 //	            8      author        only if there is one
 //	            64     signature     only if there is an author
+//	            32     origin        only if forwarded
 //	            32     SHA-256 of the payload
 //
 // All integers, here and below, are big endian.
@@ -288,10 +289,12 @@
 //	                                                         of a dropped payload in its place
 //	          8   author, only if there is one
 //	          64  signature, only if there is one
+//	          32  origin, only if forwarded
 //	          .   payload, to the end
 //
 //	hash of a record   SHA-256 of "ledgerd/record/4" 0x00 | the first 34+a bytes of the record
 //	                   | 1 if forwarded, else 0 | author 8, 0 if none or forwarded
+//	                   | origin 32, only if forwarded
 //	                   | SHA-256 of the payload. For a record of app `log` the payload is left out,
 //	                   because the id is made of its content (see below).
 //	key of a record    first 16 bytes of its hash

@@ -402,8 +402,11 @@ func (s *Store) Sign(key ed25519.PrivateKey, r Record) Record {
 	if !seg.Spec.HasAuthors() {
 		return r
 	}
-	_, member := seg.memberWith(key)
-	r.Forwarded = !member
+	if _, member := seg.memberWith(key); key == nil {
+		r.Origin = make([]byte, originBytes) // no member accepts it
+	} else if !member {
+		r.Origin = publicOf(key)
+	}
 	return s.Accept(seg, key, r)
 }
 
@@ -417,7 +420,7 @@ func (s *Store) Expired(r Record) bool {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	last := s.mu.segments[len(s.mu.segments)-1]
-	signed := r.Author != 0 && !r.Forwarded
+	signed := r.Author != 0 && !r.Forwarded()
 	return s.mu.next > r.NotAfter || r.Recovery < lastRecovery(s.mu.segments) || signed && last.stampedBefore(r, s.opts.Window)
 }
 

@@ -114,9 +114,9 @@ type Record struct {
 	// key; 0: nobody does. virtual.Log.Sign sets it. Applications whose operations carry signatures
 	// of their own need no author.
 	Author uint64
-	// Forwarded: the record comes from a node that is not a member. The first member that receives
-	// the record signs it.
-	Forwarded bool
+	// Origin is the node key of the record's writer, if that node is not a member; otherwise nil. The
+	// member that receives the record from this node signs it, and so vouches for the origin.
+	Origin    ed25519.PublicKey
 	Signature []byte // ed25519, by Author; nil without an Author
 	Payload   []byte // opaque, may be empty; immutable after Append and after a read
 
@@ -125,6 +125,9 @@ type Record struct {
 	// were read from a log have it.
 	Dropped *[sha256.Size]byte
 }
+
+// Forwarded reports whether the record has an Origin.
+func (r Record) Forwarded() bool { return r.Origin != nil }
 
 // Validate returns ErrInvalid or ErrTooLarge, with the reason, for a record that no log accepts.
 func (r Record) Validate() error {
@@ -145,8 +148,11 @@ func (r Record) validateStored() error {
 	if r.NotAfter == 0 && r.Recovery != 0 {
 		return fmt.Errorf("%w: record of recovery %d without a NotAfter", ErrInvalid, r.Recovery)
 	}
-	if (r.Author != 0 || r.Forwarded) && r.NotAfter == 0 {
+	if (r.Author != 0 || r.Forwarded()) && r.NotAfter == 0 {
 		return fmt.Errorf("%w: record with an author, but without a NotAfter", ErrInvalid)
+	}
+	if r.Forwarded() && len(r.Origin) != originBytes {
+		return fmt.Errorf("%w: record with an origin of %d bytes", ErrInvalid, len(r.Origin))
 	}
 	if len(r.Signature) != r.signatureBytes() {
 		return fmt.Errorf("%w: record of author %d with a signature of %d bytes", ErrInvalid, r.Author, len(r.Signature))

@@ -22,6 +22,9 @@ func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
 		if err := n.canSkip(ctx, chain, kind.Name); err != nil {
 			return fmt.Errorf("%s: %w", kind.Name, err)
 		}
+		if err := view.CheckWriters(next.Spec, kind.Name, view.Params(chain, kind.Name, next.Epoch)); err != nil {
+			return err
+		}
 		if kind.Fit == nil || !next.Spec.Plays(kind.Name) {
 			continue
 		}

@@ -90,12 +90,13 @@ func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.
 	return proof, p.catalog.VerifyProof(seg, lsn, digest, proof)
 }
 
-// fromObserver implements peer.Options.FromObserver.
-func (p *peers) fromObserver(chain []consensus.Segment, app string) error {
+// fromObserver implements peer.Options.FromObserver. If this member is not a writer, the observer
+// turns to the next one.
+func (p *peers) fromObserver(chain []consensus.Segment, app string, observer ed25519.PublicKey) error {
 	if kind, err := p.catalog.App(app); err != nil || kind.Unbatched {
 		return err
 	}
-	return view.ObserversWrite(chain, app)
+	return cmp.Or(view.MayWrite(chain, app, observer), view.MayWrite(chain, app, p.publicKey()))
 }
 
 // known returns the nodes that this node may ask.

@@ -144,7 +144,7 @@ func (a *App) writerWith(key ed25519.PublicKey) (name string, may bool) {
 		return "", true
 	}
 	m, member := spec.Member(key)
-	return m.String(), member && mayWrite(params, m.String())
+	return m.String(), member && view.MemberWrites(params, m.String())
 }
 
 // mayWrite reports whether this node is a member that may write. Only such a node can vouch for a

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -21,7 +20,7 @@ const Name = "postgres"
 // service that is an Embedded; without such a service, the databases have no foreign tables.
 func Kind(service string) view.AppKind {
 	return view.AppKind{
-		Name: Name, Rules: 2, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: mayWrite,
+		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: view.MemberWrites,
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },
 		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },
@@ -56,20 +55,11 @@ func splitSetting(line string) (name, value string) {
 	return strings.ToLower(strings.TrimSpace(name)), strings.Trim(value, " '")
 }
 
-// The parameters that administrators sign.
-const (
-	paramWriters = "writers" // names of the members that may write, with commas; "": all members
-	paramVersion = "version" // major version of PostgreSQL; "": the first writer's
-)
+// paramVersion is the parameter with the major version of PostgreSQL; "": the first writer's.
+const paramVersion = "version"
 
 func validateParams(raw []byte) error {
 	return view.CheckParams(Name, raw, map[string]func(string) error{
-		paramWriters: func(names string) error {
-			if names != "" && (slices.Contains(strings.Split(names, ","), "") || strings.ContainsAny(names, " \t")) {
-				return errors.New("want names of members with commas and without spaces")
-			}
-			return nil
-		},
 		view.QuotaParam: func(string) error {
 			return errors.New("PostgreSQL has no quota, because replicas see its WAL and not its tables; postgres.rate bounds its growth")
 		},
@@ -82,12 +72,6 @@ func validateParams(raw []byte) error {
 	})
 }
 
-// mayWrite reports whether a member may write. The only node of a network without members may.
-func mayWrite(params map[string]string, member string) bool {
-	names := params[paramWriters]
-	return names == "" || member == "" || slices.Contains(strings.Split(names, ","), member)
-}
-
 func wantedMajor(params map[string]string) int {
 	major, _ := strconv.Atoi(params[paramVersion]) // 0 without one
 	return major
@@ -97,8 +81,10 @@ func wantedMajor(params map[string]string) int {
 func fit(ctx context.Context, chain []consensus.Segment, settings any, app view.App) error {
 	next := chain[len(chain)-1]
 	params := view.Params(chain, Name, next.Epoch)
-	if !slices.ContainsFunc(next.Spec.Members, func(m consensus.Member) bool { return mayWrite(params, m.String()) }) {
-		return fmt.Errorf("%s names no member: %s", paramWriters, params[paramWriters])
+	for _, m := range next.Spec.Observers {
+		if view.MayWrite(chain, Name, m.NodeKey) == nil {
+			return fmt.Errorf("%s names the observer %v, but only a member can run the writing server", view.WritersParam, m)
+		}
 	}
 	var now state
 	if a, runs := app.(*App); runs {

@@ -154,10 +154,8 @@ func (s *state) apply(c view.Command, params map[string]string, to files) error 
 	}
 	kind, term, body := c.Payload[0], binary.BigEndian.Uint64(c.Payload[1:]), c.Payload[commandHeaderBytes:]
 	switch {
-	case c.Entry.Record.Forwarded: // its author has only passed it on for an observer
+	case c.Origin != "": // its author has only passed it on for an observer
 		return errors.New("only members may write")
-	case kind != kindResign && !mayWrite(params, c.Author):
-		return fmt.Errorf("%s is not among postgres.%s", c.Author, paramWriters)
 	case kind == kindClaim && term != s.Term+1, kind != kindClaim && (term != s.Term || c.Author != s.Writer || s.vacant()):
 		return errDeposed
 	}

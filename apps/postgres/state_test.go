@@ -113,8 +113,9 @@ func newReplica(t testing.TB) *replica {
 
 // apply returns the result of a command. The author "observer" stands for a forwarded record.
 func (r *replica) apply(author string, command []byte) any {
-	e := consensus.Entry{LSN: r.Applied() + 1, Record: consensus.Record{Forwarded: author == "observer"}}
-	results, err := r.Apply(r.t.Context(), view.Batch{Entries: []consensus.Entry{e}, Commands: []view.Command{{Entry: &e, Payload: command, Author: author}}})
+	e := consensus.Entry{LSN: r.Applied() + 1}
+	origin := map[string]string{"observer": "branch"}[author]
+	results, err := r.Apply(r.t.Context(), view.Batch{Entries: []consensus.Entry{e}, Commands: []view.Command{{Entry: &e, Payload: command, Author: author, Origin: origin}}})
 	require.NoError(r.t, err)
 	return results[0]
 }
@@ -157,8 +158,6 @@ func TestFencing(t *testing.T) {
 	r.refuses("bert", newCommand(kindClaim, 3, nil), "taken over")
 	r.refuses("bert", newCommand(kindResign, 1, nil), "taken over")
 	r.refuses("observer", newCommand(kindClaim, 2, nil), "only members")
-	r.params[paramWriters] = "anna,bert"
-	r.refuses("carl", newCommand(kindClaim, 2, nil), "not among")
 
 	r.accepts("bert", newCommand(kindClaim, 2, nil))
 	r.refuses("anna", walCommand(1, 1, at, next), "taken over")
@@ -168,8 +167,6 @@ func TestFencing(t *testing.T) {
 	r.refuses("bert", walCommand(2, 1, at, next), "taken over")
 
 	r.accepts("anna", newCommand(kindClaim, 3, nil), walCommand(3, 1, at, next))
-	r.params[paramWriters] = "bert"
-	r.refuses("anna", walCommand(3, 1, s.end(), nil), "not among")
 	r.accepts("anna", newCommand(kindResign, 3, nil))
 	require.Nil(t, r.status().Leased)
 }

@@ -172,7 +172,7 @@ func TestStrangeRequests(t *testing.T) {
 	r.env.Segments = func() []consensus.Segment {
 		return []consensus.Segment{{Epoch: 1, Spec: consensus.Spec{Members: members}}}
 	}
-	r.params[paramWriters] = "anna"
+	r.params[view.WritersParam] = "anna"
 	r.leading.Store(4)
 	r.endpoint.Store(&endpoint{writer: &writer{term: 4}})
 	for _, c := range []struct {
@@ -219,7 +219,6 @@ func TestFit(t *testing.T) {
 		{old, nil, "", "version 15 or newer"},
 		{none, nil, "", "install it with"},
 		{none, unused.App, "", ""},
-		{same, nil, `{"writers":"bert"}`, "names no member"},
 	} {
 		spec := consensus.Spec{Members: []consensus.Member{{Name: "anna"}}, Apps: map[string][]byte{Name: nil}}
 		next := spec

@@ -42,11 +42,13 @@ func TestAuthors(t *testing.T) {
 	require.Equal(t, uint64(1), author)
 
 	forwarded := w.signedAt(4, 2)
-	require.True(t, forwarded.Forwarded)
+	require.True(t, forwarded.Forwarded())
 	require.Zero(t, forwarded.Author)
 	first, author = w.author(4, forwarded)
 	require.Contains(t, []uint64{1, 2, 3}, author)
-	for id := uint64(1); id <= 5; id++ {
+	_, err := w.nodes[5].log.Append(w.ctx, w.signedAt(4, 9))
+	require.ErrorContains(t, err, "another node as its origin")
+	for id := uint64(1); id <= 4; id++ {
 		again, _ = w.author(id, forwarded)
 		require.Equal(t, first, again, "node %d", id)
 	}

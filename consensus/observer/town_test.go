@@ -72,7 +72,7 @@ func (w *town) specOf(first, last uint64) consensus.Spec {
 func (w *town) listen(id uint64, address string) {
 	w.Helper()
 	node, err := peer.Listen(peer.Options{Key: key(id), Network: network, Roster: w.nodes[id].directory, Address: address,
-		FromObserver: func(_ []consensus.Segment, app string) error {
+		FromObserver: func(_ []consensus.Segment, app string, _ ed25519.PublicKey) error {
 			if app == "closed" {
 				return errors.New("only members write")
 			}

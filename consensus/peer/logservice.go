@@ -174,21 +174,23 @@ func signedSeal(segments []consensus.Segment, r consensus.Record) error {
 }
 
 // mayForward checks a record that no member has written. It returns an ErrRefused if the caller is an
-// observer without the right to the application.
+// observer without the right to the application, or is not the record's origin.
 //
 // It returns an ErrNotServing if this node would have to sign r for another member. A member signs
 // its own records, so that it cannot write in the name of this one. An honest member that was
 // admitted just now learns of it, and then signs.
 func (n *Node) mayForward(log Log, caller ed25519.PublicKey, r consensus.Record) error {
-	if r.App == consensus.AppLog || r.Author != 0 && !r.Forwarded {
+	if r.App == consensus.AppLog || r.Author != 0 && !r.Forwarded() {
 		return nil
 	}
 	segments := log.Segments()
 	switch m, member := segments[len(segments)-1].Spec.Member(caller); {
-	case member && r.Forwarded && r.Author == 0:
+	case member && r.Forwarded() && r.Author == 0:
 		return fmt.Errorf("%w: %v is a member, and signs its records itself", ErrNotServing, m)
+	case r.Forwarded() && r.Author == 0 && !r.Origin.Equal(caller):
+		return fmt.Errorf("append: %w: the record names another node as its origin", consensus.ErrRefused)
 	case !member && n.opts.FromObserver != nil:
-		if err := n.opts.FromObserver(segments, r.App); err != nil {
+		if err := n.opts.FromObserver(segments, r.App, caller); err != nil {
 			return fmt.Errorf("append: %w: %w", consensus.ErrRefused, err)
 		}
 	}

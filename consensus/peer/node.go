@@ -40,7 +40,7 @@ type Options struct {
 	VerifyEnd func(consensus.Segment, consensus.SegmentEnd) error
 	// FromObserver returns why this node refuses an application's records from nodes that are no
 	// members of the chain's last segment. Default: it refuses none.
-	FromObserver func(chain []consensus.Segment, app string) error
+	FromObserver func(chain []consensus.Segment, app string, observer ed25519.PublicKey) error
 
 	MaxFrameBytes int // size of an engine frame; the same on all nodes. Default 8 MiB
 	// MaxQueueBytes bounds the frames that wait for one peer. More frames are dropped. Default 64

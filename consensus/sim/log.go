@@ -74,7 +74,7 @@ func (c *call) again(pause time.Duration, tried link) {
 // append does the work of virtual.Log.Append.
 func (n *node) append(r consensus.Record, timeout time.Duration, done func(consensus.LSN, error)) {
 	var state virtual.Appending
-	accepts := r.Forwarded && r.Author == 0
+	accepts := r.Forwarded() && r.Author == 0
 	c := n.begin(timeout, func(err error) {
 		if errors.Is(err, errCrashed) {
 			done(0, unknown(err)) // the node can report nothing any more

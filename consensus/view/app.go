@@ -180,6 +180,8 @@ type Command struct {
 	// Author is the name of the member that accepted the command and answers for it. It is empty
 	// for an Unbatched application, and in a segment without authors (Spec.HasAuthors).
 	Author string
+	// Origin is the name of the observer from which Author has received the command; otherwise empty.
+	Origin string
 	// Awaited is true if a proposer on this node waits for the result. Otherwise nobody reads the
 	// result, and Apply may leave out its costly parts. Awaited differs from replica to replica, so
 	// neither the state nor a refusal may depend on it.

@@ -38,8 +38,8 @@
 //     holds all of its entries that were ordered together. Its borders are the same on all replicas.
 //  7. A command names the member that accepted it (Command.Author), unless the application is
 //     Unbatched. A record without an author is void, except in a segment without authors. So a lying
-//     member can propose only in its own name. A record from an observer is void too, unless the
-//     administrators allow it (ObserversParam).
+//     member can propose only in its own name. A record is void too unless its author, and the origin
+//     of a forwarded record, are writers of the application (WritersParam).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.
 //

@@ -70,7 +70,7 @@ func DecodeParams(raw []byte) (map[string]string, error) {
 }
 
 // CheckParams returns an error unless the bytes of an application in a Spec hold only the
-// parameters of all applications (skip, observers, rate and quota) and its own. own has a check for
+// parameters of all applications (skip, writers, rate and quota) and its own. own has a check for
 // each of these, and may replace the check of rate or quota.
 func CheckParams(app string, raw []byte, own map[string]func(value string) error) error {
 	params, err := DecodeParams(raw)
@@ -86,8 +86,7 @@ func CheckParams(app string, raw []byte, own map[string]func(value string) error
 			}
 		case known:
 			err = check(params[name])
-		case name == ObserversParam:
-			err = checkObservers(params[name])
+		case name == WritersParam: // CheckWriters needs the spec
 		case name == rateParam, name == QuotaParam:
 			_, err = parseShare(params[name])
 		default:

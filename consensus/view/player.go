@@ -63,7 +63,6 @@ type Player struct {
 	history  *History // nil if the application is a Historian
 	proposer proposer
 	timer    timer
-	authors  authors
 	skipped  []consensus.LSN       // see SkipParam
 	share    share                 // in the epoch of the last batch
 	newest   atomic.Pointer[share] // in the last segment
@@ -441,40 +440,44 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 			b.Commands = append(b.Commands, Command{Entry: e, Payload: e.Record.Payload, Awaited: awaited})
 			continue
 		}
-		commands, author, reading := p.decode(e)
+		if p.share.epoch != e.Epoch {
+			p.share = p.shareIn(e.Epoch)
+		}
+		commands, author, origin, reading := p.decode(e)
 		b.Clock = b.Clock.follow(e, reading)
 		for _, c := range commands {
-			b.Commands = append(b.Commands, Command{Entry: e, Payload: c, Author: author, Awaited: awaited})
+			b.Commands = append(b.Commands, Command{Entry: e, Payload: c, Author: author, Origin: origin, Awaited: awaited})
 		}
 	}
 	if !p.opts.Unbatched {
-		if epoch := entries[0].Epoch; p.share.epoch != epoch {
-			p.share = p.shareIn(epoch)
-		}
 		b.SetMeters(p.share.quota)
 	}
 	return b
 }
 
 // decode returns the content of an entry. A skipped or void entry has none.
-func (p *Player) decode(e *consensus.Entry) (commands [][]byte, author string, reading uint64) {
+func (p *Player) decode(e *consensus.Entry) (commands [][]byte, author, origin string, reading uint64) {
 	if slices.Contains(p.skipped, e.LSN) {
 		p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(e.LSN))
-		return nil, "", 0
+		return nil, "", "", 0
 	}
-	author, err := p.authors.of(p.host.log, p.name, *e)
-	switch {
-	case err != nil:
-	case e.Record.App == consensus.AppClock:
-		reading, _ = readingFor(e.Record.Payload, p.name)
-		p.host.ticker.Store(e.Record.ID.Session)
-	default:
+	var err error
+	tick := e.Record.App == consensus.AppClock
+	if !tick {
 		commands, reading, err = decodeRecord(e.Record.Payload)
+	}
+	if err == nil {
+		author, origin, err = p.share.writers.of(&e.Record, p.app, commands)
 	}
 	if err != nil { // appended by a faulty node; void on every replica
 		p.host.opts.Logger.Warn("record is void", "app", p.name, "lsn", uint64(e.LSN), "err", err)
+		return nil, "", "", 0
 	}
-	return commands, author, reading
+	if tick {
+		reading, _ = readingFor(e.Record.Payload, p.name)
+		p.host.ticker.Store(e.Record.ID.Session)
+	}
+	return commands, author, origin, reading
 }
 
 // advanceThrough advances up to seen, the end of a group. It pauses at a mark.

@@ -72,7 +72,7 @@ func (q *proposer) init(p *Player, session uint64) {
 // caller must not change payload afterwards.
 //
 // Unless the error is a consensus.ErrUnknownFate, the command is surely not in the log, and never
-// will be. Other errors are ErrStopped, ErrBusy, ErrObserver, the context's error, and those of
+// will be. Other errors are ErrStopped, ErrBusy, ErrNotWriter, the context's error, and those of
 // virtual.Log.Append.
 func (p *Player) Propose(ctx context.Context, payload []byte) (Outcome, error) {
 	out, err := p.proposer.propose(ctx, payload)
@@ -87,7 +87,7 @@ func (q *proposer) propose(ctx context.Context, payload []byte) (Outcome, error)
 		return Outcome{}, err
 	}
 	if q.player.opts.Unbatched {
-		s, err := q.append(ctx, payload)
+		s, err := q.append(ctx, payload, nil)
 		if err != nil {
 			return Outcome{}, err
 		}
@@ -253,7 +253,7 @@ func (q *proposer) sendRecord(ctx context.Context, group []*proposal) (again []*
 	for i, one := range group {
 		payloads[i] = one.payload
 	}
-	s, err := q.append(ctx, encodeCommands(payloads, q.player.timer.fresh()))
+	s, err := q.append(ctx, encodeCommands(payloads, q.player.timer.fresh()), payloads)
 	if err != nil {
 		return nil, err
 	}
@@ -288,16 +288,16 @@ func fail(group []*proposal, err error) {
 
 // append appends a record and returns after it was applied here. An expired record is surely not in
 // the log, so append sends its payload again in a new record. Errors as in Player.Propose.
-func (q *proposer) append(ctx context.Context, payload []byte) (*sent, error) {
+func (q *proposer) append(ctx context.Context, payload []byte, commands [][]byte) (*sent, error) {
 	for {
-		s, err := q.appendOnce(ctx, payload)
+		s, err := q.appendOnce(ctx, payload, commands)
 		if !errors.Is(err, consensus.ErrExpired) || errors.Is(err, consensus.ErrUnknownFate) {
 			return s, err
 		}
 	}
 }
 
-func (q *proposer) appendOnce(ctx context.Context, payload []byte) (*sent, error) {
+func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]byte) (*sent, error) {
 	p := q.player
 	q.mu.Lock()
 	q.mu.seq++
@@ -308,9 +308,7 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte) (*sent, error
 		r = p.host.log.Stamp(r)
 	} else {
 		r = p.host.log.Sign(r)
-	}
-	if r.Forwarded {
-		if err := ObserversWrite(p.host.log.Segments(), p.name); err != nil {
+		if err := p.mayPropose(&r, commands); err != nil {
 			return nil, err
 		}
 	}

@@ -42,14 +42,17 @@ func parseShare(value string) (int64, error) {
 	return int64(size), err
 }
 
-// A share has the rate and the quota of an application in an epoch.
+// A share has the rate, the quota and the writers of an application in an epoch.
 type share struct {
 	epoch       consensus.Epoch
 	rate, quota int64
+	writers     *writers
 }
 
 func (p *Player) shareIn(epoch consensus.Epoch) share {
-	s, params := share{epoch, defaultRate, noQuota}, Params(p.host.log.Segments(), p.name, epoch)
+	chain := p.host.log.Segments()
+	chain = chain[:min(epoch, consensus.Epoch(len(chain)))]
+	s, params := share{epoch, defaultRate, noQuota, writersOf(chain, p.name)}, Params(chain, p.name, epoch)
 	if sized, ok := p.app.(Sized); ok {
 		s.quota = sized.DefaultQuota()
 	}

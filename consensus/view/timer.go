@@ -103,7 +103,7 @@ func (h *Host) keepTime() {
 		id.Seq++
 		sent, quiet = time.Now(), tickerQuiet+rand.N(tickerQuiet)
 		r := h.log.Sign(consensus.Record{App: consensus.AppClock, ID: id, Payload: tick})
-		if r.Forwarded {
+		if r.Forwarded() {
 			continue // only members tick, or an observer could expire the leases of all
 		}
 		ctx, cancel := context.WithTimeout(h.running, tickTimeout)

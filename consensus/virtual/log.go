@@ -291,7 +291,7 @@ func (v *Log) append(ctx context.Context, r consensus.Record) (consensus.LSN, er
 	if err := v.SpaceFor(r.App); err != nil {
 		return 0, err
 	}
-	accepts := r.Forwarded && r.Author == 0 // this node answers for r wherever it is a member
+	accepts := r.Forwarded() && r.Author == 0 // this node answers for r wherever it is a member
 	var a Appending
 	for pause := minBackoff; ; {
 		if err := errors.Join(v.live(), ctx.Err()); err != nil {

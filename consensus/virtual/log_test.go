@@ -366,7 +366,7 @@ func TestSharesOfTheDisk(t *testing.T) {
 				require.Equal(t, slices.Contains(want, app), errors.Is(write(app, 10), consensus.ErrNoSpace), "%s at %d MiB", app, freeMiB)
 			}
 			for _, app := range want {
-				_, err := v.Append(t.Context(), v.Stamp(consensus.Record{App: app, ID: newRecord(1).ID, Forwarded: true}))
+				_, err := v.Append(t.Context(), v.Stamp(consensus.Record{App: app, ID: newRecord(1).ID, Origin: make([]byte, 32)}))
 				require.ErrorIs(t, err, consensus.ErrNoSpace)
 			}
 		}

@@ -61,7 +61,7 @@ func validateParams(raw []byte) error {
 			own[name] = func(value string) error { return new(access.Rights).UnmarshalText([]byte(value)) }
 		}
 	}
-	own[view.ObserversParam] = func(string) error { return errors.New("only members manage clients") }
+	own[view.WritersParam] = func(string) error { return errors.New("every member manages its own clients, within access.allow") }
 	return view.CheckParams(access.App, raw, own)
 }
 

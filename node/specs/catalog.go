@@ -151,6 +151,8 @@ func (c Catalog) validateApps(s consensus.Spec) error {
 		default:
 			errs = append(errs, view.CheckParams(name, s.Apps[name], nil))
 		}
+		params, _ := view.DecodeParams(s.Apps[name]) // reported above
+		errs = append(errs, view.CheckWriters(s, name, params))
 	}
 	return errors.Join(errs...)
 }

@@ -2,8 +2,10 @@ package logapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
+	"encoding/hex"
 	"errors"
 	"sort"
 
@@ -28,6 +30,7 @@ type EntrySummary struct {
 	More           bool      `json:"more"` // the next entry is of the same group
 	App            string    `json:"app"`
 	Author         string    `json:"author,omitempty"` // the member that answers for it
+	Origin         string    `json:"origin,omitempty"` // the observer that wrote it: its name, or its node key
 	Size           *Quantity `json:"size"`             // of the payload; null if this node has dropped it
 	// A line for people about each of the first commands, as its application describes them. The
 	// text may be anything that a client has written.
@@ -110,6 +113,10 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySumma
 	seg := api.log.Segments()[e.Epoch-1]
 	if r.Author != 0 {
 		form.Author = seg.Spec.NameOf(r.Author)
+	}
+	if r.Forwarded() {
+		m, _ := seg.Spec.Find(r.Origin)
+		form.Origin = cmp.Or(m.Name, hex.EncodeToString(r.Origin))
 	}
 	if r.Dropped != nil {
 		return form, nil

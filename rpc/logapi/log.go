@@ -45,6 +45,7 @@ type Entry struct {
 	ID             RecordID `json:"id"`
 	NotAfter       Quantity `json:"notAfter"`              // last LSN it may take; 0x0: any
 	Recovery       Quantity `json:"recovery"`              // the log's last recovery then; 0x0: none
+	Origin         Bytes    `json:"origin,omitempty"`      // node key of the observer that wrote it
 	Payload        *Bytes   `json:"payload"`               // null: dropped by this node, or withheld
 	Withheld       bool     `json:"withheld,omitempty"`    // the payload is not for this client
 	PayloadHash    Bytes    `json:"payloadHash,omitempty"` // SHA-256 of a payload that is null
@@ -118,6 +119,7 @@ func NewEntry(e consensus.Entry) Entry {
 		ID:             RecordID{Quantity(e.Record.ID.Session), Quantity(e.Record.ID.Seq)},
 		NotAfter:       Quantity(e.Record.NotAfter),
 		Recovery:       Quantity(e.Record.Recovery),
+		Origin:         Bytes(e.Record.Origin),
 		Digest:         e.Digest[:],
 	}
 	if hash := e.Record.Dropped; hash != nil {

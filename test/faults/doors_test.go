@@ -2,7 +2,9 @@ package faults
 
 import (
 	"encoding/json"
+	"fmt"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -86,7 +88,7 @@ func TestObserverOnlyReads(t *testing.T) {
 	require.Equal(t, "mine", string(got.Kvs[0].Value))
 	must(root.AlarmList(ctx))
 	_, err = root.Put(ctx, "a", "taken")
-	require.ErrorContains(t, err, "kv.observers=write")
+	require.ErrorContains(t, err, "is not among kv.writers")
 	login, err := root.Authenticate(ctx, "root", "password")
 	require.NoError(t, err)
 	_, err = dialStore(t, clientv3.Config{Endpoints: []string{member.KV}, Token: login.Token}).Put(ctx, "a", "taken")
@@ -110,9 +112,24 @@ func TestObserverOnlyReads(t *testing.T) {
 	require.NotErrorIs(t, err, zookeeper.Expired, "the client must try a member")
 	require.NoError(t, reader.End())
 
-	configure("--app-param", "kv.observers=write")
+	writer, name := fmt.Sprint("node", len(sites)-2), fmt.Sprint("node", len(sites)-1)
+	configure("--app-param", "kv.writers="+writer+","+name)
 	must(root.Get(ctx, "a")) // the observer has the new segment
 	must(root.Put(ctx, "a", "shared"))
+	log := logapi.NewClient(observer.URL, jsonrpc.ClientOptions{})
+	tail, err := log.Tail(ctx, consensus.Consistent)
+	require.NoError(t, err)
+	entries, err := log.Entries(ctx, max(tail, 101)-100, tail)
+	require.NoError(t, err)
+	i := slices.IndexFunc(entries, func(e logapi.EntrySummary) bool { return e.Origin == name && e.Author == writer })
+	require.GreaterOrEqual(t, i, 0, entries)
+	raw, err := log.Read(ctx, consensus.LSN(entries[i].LSN), tail)
+	require.NoError(t, err)
+	require.Len(t, raw[0].Origin, 32)
+	if writer != "node0" {
+		_, err = dialStore(t, clientv3.Config{Endpoints: []string{member.KV}, Username: "root", Password: "password"}).Put(ctx, "a", "taken")
+		require.ErrorContains(t, err, "node0 is not among kv.writers")
+	}
 	reader, err = zookeeper.Connect(observer.zookeeper, zookeeper.Session{Timeout: 40 * time.Second})
 	require.NoError(t, err)
 	defer reader.Drop()

@@ -200,7 +200,7 @@ var table = []mutant{
 	{
 		id: "consensus-17b", bug: "a copy in another member's name makes the original a duplicate",
 		file: "consensus/codec.go",
-		old: `if r.Forwarded {
+		old: `if r.Forwarded() {
 		author = 0`,
 		new: `if true {
 		author = 0`,

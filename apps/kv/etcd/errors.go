@@ -77,7 +77,7 @@ func unavailable(ctx context.Context, err error) error {
 		return ctx.Err()
 	case errors.Is(err, context.DeadlineExceeded):
 		return rpctypes.ErrGRPCTimeout
-	case errors.Is(err, view.ErrObserver):
+	case errors.Is(err, view.ErrNotWriter):
 		return observerError{err}
 	case errors.Is(err, view.ErrBusy):
 		return rpctypes.ErrGRPCRequestTooManyRequests
@@ -91,7 +91,7 @@ func unavailable(ctx context.Context, err error) error {
 	return status.Error(codes.Unavailable, err.Error())
 }
 
-// An observerError is a view.ErrObserver for a client. Its code is that of etcd's learners.
+// An observerError is a view.ErrNotWriter for a client. Its code is that of etcd's learners.
 type observerError struct{ error }
 
 func (e observerError) Unwrap() error { return e.error }

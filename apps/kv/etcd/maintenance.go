@@ -33,7 +33,7 @@ func (s maintenance) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*
 		return nil, err
 	}
 	resp, err := respond[*etcdserverpb.AlarmResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{Alarm: r})
-	if errors.Is(err, view.ErrObserver) && r.Action == etcdserverpb.AlarmRequest_GET { // as by `etcdctl endpoint health`
+	if errors.Is(err, view.ErrNotWriter) && r.Action == etcdserverpb.AlarmRequest_GET { // as by `etcdctl endpoint health`
 		err = s.sync(ctx)
 		resp = &etcdserverpb.AlarmResponse{Alarms: s.Alarms()}
 	}

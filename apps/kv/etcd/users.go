@@ -46,7 +46,7 @@ func (s users) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateReq
 		resp, err := respond[*etcdserverpb.AuthenticateResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{
 			Authenticate: &etcdserverpb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: hashSecret(secret)},
 		})
-		if errors.Is(err, view.ErrObserver) {
+		if errors.Is(err, view.ErrNotWriter) {
 			token := s.localToken(auth.AuthInfo{Username: r.Name, Revision: revision}, time.Now().Add(localTokenTTL).Unix())
 			return &etcdserverpb.AuthenticateResponse{Header: s.header(nil), Token: token}, nil
 		}

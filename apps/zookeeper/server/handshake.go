@@ -58,7 +58,7 @@ func (c *conn) handshake(ctx context.Context) error {
 	} else {
 		err = c.attach(limited, h)
 	}
-	if errors.Is(err, view.ErrObserver) {
+	if errors.Is(err, view.ErrNotWriter) {
 		err = c.beginLocally(limited, h)
 	}
 	if errors.Is(err, errExpired) {

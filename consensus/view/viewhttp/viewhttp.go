@@ -74,7 +74,7 @@ func Unavailable(w http.ResponseWriter, err error) {
 	case errors.Is(err, consensus.ErrTooLarge):
 		Fail(w, http.StatusRequestEntityTooLarge, "the command is too large for the log")
 		return
-	case errors.Is(err, view.ErrObserver):
+	case errors.Is(err, view.ErrNotWriter):
 		Fail(w, http.StatusForbidden, err.Error())
 		return
 	case errors.Is(err, access.ErrDenied), errors.Is(err, access.ErrLogin):
