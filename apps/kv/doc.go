@@ -32,6 +32,7 @@
 //	import*.go    a snapshot of etcd: read, checked and installed
 //	cost.go       what a command costs
 //	rights.go     who may send a command, and what users cost
+//	access.go     named clients as users, and members that may not administer
 //	index.go      the sizes of the keys, for the meter and the quota
 //	evm.go        entries of the ledger's Registry contract, as keys
 //	lessor.go     leases

@@ -38,7 +38,7 @@ type target struct {
 
 func (s *Store) playImport(c view.Command) viewimport.Result {
 	t := &target{Store: s, ownsEVM: s.ownsEVM(c.Entry.LSN), changed: make(map[uint32][]byte)}
-	result := viewimport.Play(t, c.Payload, c.Meter)
+	result := viewimport.Play(t, c)
 	s.db.tx.next.Spent += uint64(c.Meter.Used())
 	if t.store(); t.installed != nil && s.db.tx.commit() {
 		s.users.Recover(schema.NewAuthBackend(s.log, s.db)) // first, because the users protect the keys

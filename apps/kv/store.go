@@ -377,6 +377,11 @@ func (s *Store) prepare(c view.Command, r *etcdserverpb.InternalRaftRequest) (re
 		return nil, errReadOnly
 	}
 	s.count()
+	if c.Restricted {
+		if err := s.checkRestricted(c.Meter, r); err != nil {
+			return nil, err
+		}
+	}
 	return s.charge(c.Meter, r)
 }
 

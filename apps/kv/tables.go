@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -41,13 +42,10 @@ type revisions struct {
 // Tables implements view.TableSource.
 func (*Store) Tables() []view.Table { return tables }
 
-// ReadTables implements view.TableSource. Once the store has users, only they may read.
+// ReadTables implements view.TableSource.
 func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 	if err := s.usable(); err != nil {
 		return nil, err
-	}
-	if s.users.IsAuthEnabled() {
-		return nil, fmt.Errorf("%w: the store has users of its own, and SQL does not know them", view.ErrRestricted)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,10 +70,22 @@ const tablePage = 256
 // A page has rows, and a function for the next page; nil after the last one.
 type page struct {
 	rows [][]any
+	keys [][]byte // of the rows
 	next func(context.Context) (page, error)
 }
 
-// Rows implements view.TableReader.
+// keep removes the rows of other keys than the permitted ones.
+func (p *page) keep(permitted func(key []byte) bool) {
+	rows := p.rows[:0]
+	for i, key := range p.keys {
+		if permitted(key) {
+			rows = append(rows, p.rows[i])
+		}
+	}
+	p.rows, p.keys = rows, nil
+}
+
+// Rows implements view.TableReader. It leaves out the keys that the client's roles do not cover.
 func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) iter.Seq2[[]any, error] {
 	next := r.current(keyRange(in))
 	if table == "history" {
@@ -105,7 +115,12 @@ func (r *tableReader) read(ctx context.Context, next func(context.Context) (page
 	if err := errors.Join(ctx.Err(), r.store.usable()); err != nil {
 		return page{}, err
 	}
+	permitted, err := r.store.readableBy(access.ClientOf(ctx))
+	if err != nil {
+		return page{}, err
+	}
 	p, err := next(ctx)
+	p.keep(permitted)
 	if failure := r.store.health.err(); failure != nil {
 		return page{}, failure
 	}
@@ -123,6 +138,7 @@ func (r *tableReader) current(from, end []byte) func(context.Context) (page, err
 			return p, err
 		}
 		for _, kv := range found.KVs {
+			p.keys = append(p.keys, kv.Key)
 			p.rows = append(p.rows, []any{readable(kv.Key), readable(kv.Value), kv.ModRevision, kv.CreateRevision, kv.Version, kv.Lease})
 		}
 		if len(found.KVs) == tablePage {
@@ -158,7 +174,7 @@ func (r *tableReader) history(first, last int64) func(context.Context) (page, er
 			if mvcc.IsTombstone(key) {
 				row = []any{at.Main, readable(kv.Key), nil, nil, nil, nil}
 			}
-			p.rows = append(p.rows, row)
+			p.rows, p.keys = append(p.rows, row), append(p.keys, kv.Key)
 		}
 		if r.store.keys.FirstRev() > r.compacted { // then some may have been missing
 			return p, mvcc.ErrCompacted

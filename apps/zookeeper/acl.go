@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/access"
 )
 
 // The schemes of ids.
@@ -25,10 +26,21 @@ var (
 	openACL    = []jute.ACL{{Perms: jute.PermAll, ID: anyone}}
 	readACL    = []jute.ACL{{Perms: jute.PermRead, ID: anyone}}
 	hiddenPart = "x" // in place of a password's hash
-
-	// Super is the id of a client that may do everything.
-	Super = jute.ID{Scheme: schemeSuper}
 )
+
+// IsSuper reports whether a client passes all ACLs: it has a name and the right to administer.
+func IsSuper(c *access.Client) bool { return !c.Anonymous() && c.Rights().Allows(App, access.Admin) }
+
+// IDsOf returns the ids that follow from a client's name and rights.
+func IDsOf(c *access.Client) (ids []jute.ID) {
+	if !c.Anonymous() {
+		ids = append(ids, jute.ID{Scheme: schemeSASL, ID: c.Name()})
+	}
+	if IsSuper(c) {
+		ids = append(ids, jute.ID{Scheme: schemeSuper})
+	}
+	return ids
+}
 
 // Permits reports whether a client with these ids has one of the permissions.
 func Permits(acl []jute.ACL, perms int32, ids []jute.ID) bool {

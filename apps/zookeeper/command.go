@@ -174,7 +174,7 @@ func Describe(command []byte) string {
 		if n == 0 {
 			break
 		}
-		line := describeRequest(session, jute.Op(r.Int()), r.Buffer())
+		line := DescribeRequest(session, jute.Op(r.Int()), r.Buffer())
 		if n > 1 {
 			line += fmt.Sprintf(", and %d more", n-1)
 		}
@@ -183,7 +183,8 @@ func Describe(command []byte) string {
 	return "invalid command"
 }
 
-func describeRequest(session int64, op jute.Op, record []byte) string {
+// DescribeRequest is Describe for one request of a session.
+func DescribeRequest(session int64, op jute.Op, record []byte) string {
 	r := jute.NewReader(record)
 	verb := map[jute.Op]string{
 		jute.OpCreate: "create", jute.OpCreate2: "create", jute.OpCreateContainer: "create", jute.OpCreateTTL: "create",

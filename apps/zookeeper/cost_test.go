@@ -86,7 +86,7 @@ func (d hostile) change(op jute.Op, room int) jute.Change {
 func (d hostile) ids() []jute.ID {
 	all := make([]jute.ID, d.Size(viewtest.Pick(d.Dice, 2, 2, maxIDs, maxIDs+1)))
 	for i := range all {
-		all[i] = viewtest.Pick(d.Dice, jute.ID{Scheme: schemeIP, ID: fmt.Sprint("11.0.0.", i)}, Super,
+		all[i] = viewtest.Pick(d.Dice, jute.ID{Scheme: schemeIP, ID: fmt.Sprint("11.0.0.", i)}, jute.ID{Scheme: schemeSuper},
 			jute.ID{Scheme: schemeDigest, ID: fmt.Sprintf("u%s:%d", d.Text(viewtest.Pick(d.Dice, 100, 100, 100, 900_000)/len(all)), i)})
 	}
 	return all

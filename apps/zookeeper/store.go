@@ -2,6 +2,7 @@ package zookeeper
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -74,7 +75,7 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
-		results[i] = p.play(c.Payload)
+		results[i] = p.play(c)
 	}
 	if p.slots.err != nil {
 		return nil, p.slots.err
@@ -116,9 +117,10 @@ type player struct {
 // play performs one command. The result depends only on the command and the state, so it is the
 // same on all nodes. A faulty node may have put anything into the log: the result of a malformed
 // command is nil.
-func (p *player) play(command []byte) any {
+func (p *player) play(c view.Command) any {
+	command := c.Payload
 	if viewimport.IsCommand(command) {
-		return viewimport.Play(p, command, p.meter)
+		return viewimport.Play(p, c)
 	}
 	if p.meter.Charge(changeSteps, len(command)) != nil || len(command) == 0 {
 		return nil
@@ -130,7 +132,7 @@ func (p *player) play(command []byte) any {
 	case commandAttach:
 		return p.attach(r)
 	case commandRequest:
-		return p.requests(r)
+		return p.requests(r, c.Restricted)
 	case commandRenew:
 		return p.renew(r)
 	}
@@ -193,8 +195,9 @@ func (p *player) renew(r *jute.Reader) any {
 }
 
 // requests performs requests until the meter is empty. It leaves out the request that empties the
-// meter, unless that is the first, so the node can send it again with a whole budget.
-func (p *player) requests(r *jute.Reader) any {
+// meter, unless that is the first, so the node can send it again with a whole budget. A restricted
+// node has no superuser.
+func (p *player) requests(r *jute.Reader, restricted bool) any {
 	id, conn := r.Long(), uint64(r.Long())
 	ids := make([]jute.ID, min(r.Count(8), maxIDs+1))
 	for i := range ids {
@@ -202,6 +205,9 @@ func (p *player) requests(r *jute.Reader) any {
 	}
 	if !ValidIDs(ids) {
 		return nil
+	}
+	if restricted {
+		ids = slices.DeleteFunc(ids, func(id jute.ID) bool { return id.Scheme == schemeSuper })
 	}
 	var results []Result
 	for n := r.Count(8); n > 0 && p.meter.Charge(requestSteps, 0) == nil; n-- {

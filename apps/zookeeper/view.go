@@ -3,6 +3,7 @@ package zookeeper
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"ledgerd/apps/zookeeper/jute"
 )
@@ -71,6 +72,15 @@ func (v View) Sessions() int { return len(v.store.mu.sessions.all) }
 
 // HasSession reports whether a session has begun and not ended.
 func (v View) HasSession(id int64) bool { return v.store.mu.sessions.all[id] != nil }
+
+// Session returns the timeout of a session, and whether it owns nodes. The timeout is 0 if the session
+// is gone or the secret is wrong.
+func (v View) Session(id int64, secret Secret) (timeout time.Duration, owns bool) {
+	if one := v.store.mu.sessions.living(id); one != nil && one.Secret == secret {
+		return one.Timeout, one.nodes.len() > 0
+	}
+	return 0, false
+}
 
 // Held returns the number of clients that a server has heard of.
 func (v View) Held(server uint64) int {

@@ -445,8 +445,9 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 		}
 		commands, author, origin, reading := p.decode(e)
 		b.Clock = b.Clock.follow(e, reading)
+		restricted := p.share.restricted[author] || p.share.restricted[origin]
 		for _, c := range commands {
-			b.Commands = append(b.Commands, Command{Entry: e, Payload: c, Author: author, Origin: origin, Awaited: awaited})
+			b.Commands = append(b.Commands, Command{Entry: e, Payload: c, Author: author, Origin: origin, Restricted: restricted, Awaited: awaited})
 		}
 	}
 	if !p.opts.Unbatched {

@@ -47,12 +47,13 @@ type share struct {
 	epoch       consensus.Epoch
 	rate, quota int64
 	writers     *writers
+	restricted  map[string]bool // by node, as in Command
 }
 
 func (p *Player) shareIn(epoch consensus.Epoch) share {
 	chain := p.host.log.Segments()
 	chain = chain[:min(epoch, consensus.Epoch(len(chain)))]
-	s, params := share{epoch, defaultRate, noQuota, writersOf(chain, p.name)}, Params(chain, p.name, epoch)
+	s, params := share{epoch, defaultRate, noQuota, writersOf(chain, p.name), restrictedIn(chain, p.name)}, Params(chain, p.name, epoch)
 	if sized, ok := p.app.(Sized); ok {
 		s.quota = sized.DefaultQuota()
 	}

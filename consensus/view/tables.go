@@ -23,14 +23,13 @@ var (
 //
 //	SELECT value FROM counter.counters WHERE name = 'orders'
 //
-// If the operator exposes the application (apps.expose), every client of the node's SQL port can read
-// all rows. So leave out what needs other rights.
+// The SQL port checks the client's right to read the application. An application with rules of its
+// own applies them in TableReader.Rows.
 type TableSource interface {
 	App
 	// Tables describes the tables. The result never changes.
 	Tables() []Table
 	// ReadTables returns the tables at Applied. It must be quick. Apply goes on while clients read.
-	// It returns ErrRestricted if SQL clients have no right to the tables.
 	ReadTables(ctx context.Context) (TableReader, error)
 }
 
@@ -57,6 +56,9 @@ type TableReader interface {
 	Changed() consensus.LSN
 	// Rows returns the rows of a table whose first column is in a range. It may return others too,
 	// because SQL checks all conditions again. An error ends the rows.
+	//
+	// access.ClientOf(ctx) is the client. Rows leaves out the names and values that the application
+	// hides from that client, or returns ErrRestricted.
 	Rows(ctx context.Context, table string, in KeyRange) iter.Seq2[[]any, error]
 	Release()
 }

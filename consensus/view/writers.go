@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 )
 
 // WritersParam is a parameter that every application has, unless it is Unbatched. It names the members
@@ -82,6 +83,16 @@ type writers struct {
 func writersOf(chain []consensus.Segment, app string) *writers {
 	last := chain[len(chain)-1]
 	return &writers{app, last.Spec, writerNames(Params(chain, app, last.Epoch))}
+}
+
+// restrictedIn says for each node of the last segment whether it lacks the right to administer app.
+func restrictedIn(chain []consensus.Segment, app string) map[string]bool {
+	last, restricted := chain[len(chain)-1], make(map[string]bool)
+	params := Params(chain, access.App, last.Epoch)
+	for _, m := range slices.Concat(last.Spec.Members, last.Spec.Observers) {
+		restricted[m.String()] = !access.Allowance(params, m.String()).Allows(app, access.Admin)
+	}
+	return restricted
 }
 
 // node returns the name of a writer, or an ErrNotWriter.

@@ -36,6 +36,9 @@ func (p *Port) serveWeb(ctx context.Context, server *http.Server, grpc func(net.
 	server.Protocols.SetHTTP2(true)
 	server.Protocols.SetUnencryptedHTTP2(true) // for proxies
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		if c, ok := c.(*peeked); ok {
+			ctx = context.WithValue(ctx, tlsKey{}, c.TLS())
+		}
 		return context.WithValue(ctx, socketKey{}, socketOf(c))
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
@@ -139,6 +142,9 @@ func (c *peeked) Read(p []byte) (int, error) {
 
 type socketKey struct{}
 
+// tlsKey has the handshake of a peeked connection, in which net/http sees no TLS.
+type tlsKey struct{}
+
 // socketOf returns the socket below a connection that route has handed to net/http.
 func socketOf(c net.Conn) *socket {
 	switch c := c.(type) {
@@ -180,6 +186,9 @@ func (p *Port) guard(next http.Handler) http.Handler {
 		x := &exchange{ResponseWriter: w, socket: c.socket, account: p.front.budget.Open(c.Client(), c.socket)}
 		defer x.account.Close()
 		r = r.WithContext(view.WithAccount(r.Context(), x.account)) // a copy: net/http looks at the original's body later
+		if state, ok := r.Context().Value(tlsKey{}).(*tls.ConnectionState); ok {
+			r.TLS = state
+		}
 		if r.ContentLength != 0 {
 			x.body = body{Closer: r.Body, from: x.account.Receive(r.Context(), r.Body, r.ContentLength), socket: c.socket, left: r.ContentLength}
 			r.Body = &x.body

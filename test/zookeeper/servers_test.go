@@ -72,7 +72,6 @@ func newNode(t testing.TB, address string, args ...string) *server {
 		address: address,
 		start: func() (err error) {
 			cmd := exec.Command(process.Binary(t), args...)
-			cmd.Env = append(os.Environ(), "LEDGERD_ZOOKEEPER_SUPER_DIGEST="+zookeeper.SuperDigest)
 			running, err = process.TryStart(t, cmd)
 			return err
 		},

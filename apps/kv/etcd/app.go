@@ -36,7 +36,7 @@ func Kind() view.AppKind {
 		Import:   kv.Import(),
 		Doc:      "The key-value store, for clients of etcd (docs/kv.md): gRPC and JSON on one port.",
 		Settings: func() any { return new(defaultSettings()) },
-		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, MaxConnections: 10_000, MaxClientConnections: 2_500},
+		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 2_500},
 		Open: func(site view.AppEnv) (view.App, error) {
 			o := *site.Settings.(*settings)
 			store, err := kv.Open(site.Dir, kv.Options{

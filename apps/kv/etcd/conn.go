@@ -5,12 +5,14 @@ import (
 	"crypto/rand"
 	"net"
 	"net/http"
+	"sync/atomic"
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -29,7 +31,10 @@ func (a accepted) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo
 		return counted, nil, nil
 	}
 	account := a.server.port.Memory().Open(outer.Client(), outer)
-	counted.from, counted.intake = &origin{conn.RemoteAddr(), outer, a.server.clients.named(outer.Client()), account}, newIntake(account)
+	counted.intake, counted.from = newIntake(account), &origin{
+		Addr: conn.RemoteAddr(), conn: outer, client: a.server.clients.named(outer.Client()), account: account,
+		proof: access.Proof{Remote: conn.RemoteAddr().String(), TLS: outer.TLS()},
+	}
 	if state := outer.TLS(); state != nil {
 		return counted, credentials.TLSInfo{State: *state, CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}}, nil
 	}
@@ -45,7 +50,9 @@ type origin struct {
 	net.Addr
 	conn    view.Conn // nil for the gateway
 	client  *client
-	account *view.Account // of the connection's incomplete requests, or of the gateway's request
+	account *view.Account         // of the connection's incomplete requests, or of the gateway's request
+	proof   access.Proof          // without the token of a call
+	login   atomic.Pointer[login] // the last one
 }
 
 // gone is the origin of a call whose request to the gateway has ended.
@@ -57,7 +64,7 @@ const originField = "ledgerd-origin"
 // enter lets the calls of a request to the gateway find their origin, until leave is called.
 func (all *clients) enter(r *http.Request) (leave func()) {
 	key := rand.Text()
-	all.gateway.Store(key, &origin{client: all.named(view.ClientName(r.RemoteAddr)), account: view.AccountOf(r.Context())})
+	all.gateway.Store(key, &origin{client: all.named(view.ClientName(r.RemoteAddr)), account: view.AccountOf(r.Context()), proof: access.ProofOf(r)})
 	r.Header.Set(runtime.MetadataHeaderPrefix+originField, key)
 	return func() { all.gateway.Delete(key) }
 }

@@ -13,6 +13,7 @@
 //	app.go           the application as a node sees it
 //	conn.go          what gRPC learns about a connection
 //	server.go        what all services need: proposals, users, headers
+//	access.go        the right that each method needs; ticket.go for logins with a password
 //	errors.go        etcd's errors
 //	keys.go, watch.go, leases.go, users.go, cluster.go, maintenance.go    the services
 //	locks.go         locks and elections, on the services above

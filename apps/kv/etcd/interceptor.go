@@ -48,12 +48,3 @@ func (s *server) streams(service any, stream grpc.ServerStream, _ *grpc.StreamSe
 	}
 	return err
 }
-
-// A bounded stream has a context that ends earlier.
-type bounded struct {
-	grpc.ServerStream
-	ctx context.Context
-}
-
-// Context implements grpc.ServerStream.
-func (b bounded) Context() context.Context { return b.ctx }

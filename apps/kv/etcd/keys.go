@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"ledgerd/apps/kv"
+	"ledgerd/consensus/access"
 )
 
 // keys is the service KV.
@@ -143,6 +144,9 @@ func (s keys) DeleteRange(ctx context.Context, r *etcdserverpb.DeleteRangeReques
 func (s keys) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
 	if txn.IsTxnReadonly(r) {
 		return s.readTxn(ctx, r)
+	}
+	if err := check(access.ClientOf(ctx), access.Write); err != nil {
+		return nil, err
 	}
 	return respond[*etcdserverpb.TxnResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{Txn: r})
 }

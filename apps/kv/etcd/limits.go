@@ -8,6 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/adt"
 	"google.golang.org/grpc"
+
+	"ledgerd/consensus/access"
 )
 
 // A resource is what a client may hold only so much of.
@@ -70,11 +72,12 @@ func (c *client) take(r resource, n int) bool {
 
 func (c *client) give(r resource, n int) { c.take(r, -n) }
 
-// limited registers services whose calls count towards their client's streams. An interceptor would
-// miss a unary call whose request is incomplete.
+// limited registers services whose calls need a right, and count towards their client's streams. An
+// interceptor would miss a unary call whose request is incomplete.
 type limited struct {
 	server  *grpc.Server
 	clients *clients
+	gate    *access.Gate
 }
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -82,19 +85,19 @@ func (l limited) RegisterService(original *grpc.ServiceDesc, service any) {
 	desc := *original
 	desc.Methods, desc.Streams = slices.Clone(desc.Methods), slices.Clone(desc.Streams)
 	for i, m := range desc.Methods {
-		desc.Methods[i].Handler = l.unary(m.Handler)
+		desc.Methods[i].Handler = l.unary(newMethod(desc.ServiceName, m.MethodName, false), m.Handler)
 	}
 	for i, s := range desc.Streams {
-		desc.Streams[i].Handler = l.stream(s.Handler)
+		desc.Streams[i].Handler = l.stream(newMethod(desc.ServiceName, s.StreamName, true), s.Handler)
 	}
 	l.server.RegisterService(&desc, service)
 }
 
-func (l limited) unary(next grpc.MethodHandler) grpc.MethodHandler {
+func (l limited) unary(m method, next grpc.MethodHandler) grpc.MethodHandler {
 	return func(service any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (answer any, err error) {
 		from := l.clients.origin(ctx)
-		err = from.call(func() error {
-			if answer, err = next(service, ctx, decode, intercept); err == nil {
+		err = l.call(ctx, from, m, func(ctx context.Context) error {
+			if answer, err = next(service, ctx, m.auditing(ctx, decode), intercept); err == nil {
 				answer, err = from.chargeAnswer(answer)
 			}
 			return err
@@ -103,15 +106,21 @@ func (l limited) unary(next grpc.MethodHandler) grpc.MethodHandler {
 	}
 }
 
-func (l limited) stream(next grpc.StreamHandler) grpc.StreamHandler {
+func (l limited) stream(m method, next grpc.StreamHandler) grpc.StreamHandler {
 	return func(service any, stream grpc.ServerStream) error {
 		from := l.clients.origin(stream.Context())
-		return from.call(func() error { return next(service, chargedStream{stream, from.account}) })
+		return l.call(stream.Context(), from, m, func(ctx context.Context) error {
+			if m.level == access.Admin {
+				m.audit(ctx, nil)
+			}
+			return next(service, chargedStream{bounded{stream, ctx}, from.account})
+		})
 	}
 }
 
-// call counts a call, and protects its connection from eviction, while serve runs.
-func (from *origin) call(serve func() error) error {
+// call counts a call, and protects its connection from eviction, while serve runs. The context of
+// serve has the client. A caller without rights gets no protection.
+func (l limited) call(ctx context.Context, from *origin, m method, serve func(context.Context) error) error {
 	if from == gone {
 		return context.Canceled
 	}
@@ -119,11 +128,21 @@ func (from *origin) call(serve func() error) error {
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	defer from.client.give(heldStreams, 1)
+	if m.level == public && l.gate.Enforced() {
+		return serve(ctx)
+	}
+	client, err := from.authorize(ctx, l.gate, max(m.level, access.Read))
+	if err != nil {
+		return err
+	}
 	if from.conn != nil {
 		if err := from.conn.Hold(); err != nil {
 			return err
 		}
 		defer from.conn.Release()
 	}
-	return serve()
+	if ctx = access.WithClient(ctx, client); m.waits {
+		return from.whileAuthorized(ctx, l.gate, m.level, serve)
+	}
+	return serve(ctx)
 }

@@ -15,6 +15,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/access/accesstest"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/listen"
 	"ledgerd/rpc/listen/listentest"
@@ -118,15 +120,15 @@ type idle struct{ view.Conn }
 func (idle) Hold() error { return nil }
 func (idle) Release()    {}
 
-// TestLimitsAllocateNothing: puts and gets pass the limits.
-func TestLimitsAllocateNothing(t *testing.T) {
+// TestLimitsAllocateLittle: puts and gets pass the limits and the rights with one new context.
+func TestLimitsAllocateLittle(t *testing.T) {
 	s := &server{clients: newClients(defaultSettings())}
 	ctx, r := peer.NewContext(t.Context(), &peer.Peer{Addr: &origin{conn: idle{}, client: s.clients.named(greedy)}}), &etcdserverpb.PutRequest{Key: []byte("k")}
-	call := limited{clients: s.clients}.unary(func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+	call := limited{clients: s.clients, gate: accesstest.New(t).Gate(access.GateOptions{})}.unary(method{level: access.Read}, func(_ any, ctx context.Context, _ func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 		return s.unary(ctx, r, nil, func(context.Context, any) (any, error) { return r, nil })
 	})
 	require.NoError(t, second(call(nil, ctx, nil, nil)))
-	require.Zero(t, testing.AllocsPerRun(100, func() { call(nil, ctx, nil, nil) }))
+	require.EqualValues(t, 1, testing.AllocsPerRun(100, func() { call(nil, ctx, nil, nil) }))
 }
 
 // TestOverlappingWatches: only the ranges that cover one key count, in whatever order they come.

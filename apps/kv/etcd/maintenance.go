@@ -1,17 +1,18 @@
 package etcd
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"io"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/version"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"ledgerd/consensus/view"
+	"ledgerd/consensus/access"
 )
 
 // maintenance is the service Maintenance.
@@ -25,23 +26,32 @@ const storageVersion = "3.7.0"
 
 // Alarm implements etcdserverpb.MaintenanceServer.
 func (s maintenance) Alarm(ctx context.Context, r *etcdserverpb.AlarmRequest) (*etcdserverpb.AlarmResponse, error) {
-	check := s.administers
 	if r.Action == etcdserverpb.AlarmRequest_GET {
-		check = s.known
+		return s.listAlarms(ctx, r.Alarm)
 	}
-	if err := check(ctx); err != nil {
+	client := access.ClientOf(ctx)
+	if err := cmp.Or(check(client, access.Admin), s.administers(ctx)); err != nil {
 		return nil, err
 	}
+	client.Audit("kv: Maintenance/Alarm", "action", r.Action, "alarm", r.Alarm)
 	resp, err := respond[*etcdserverpb.AlarmResponse](ctx, s.server, &etcdserverpb.InternalRaftRequest{Alarm: r})
-	if errors.Is(err, view.ErrNotWriter) && r.Action == etcdserverpb.AlarmRequest_GET { // as by `etcdctl endpoint health`
-		err = s.sync(ctx)
-		resp = &etcdserverpb.AlarmResponse{Alarms: s.Alarms()}
-	}
 	if err != nil {
 		return nil, err
 	}
 	resp.Header = s.header(resp.Header)
 	return resp, nil
+}
+
+// listAlarms takes no record, because `etcdctl endpoint health` asks with the right to read.
+func (s maintenance) listAlarms(ctx context.Context, kind etcdserverpb.AlarmType) (*etcdserverpb.AlarmResponse, error) {
+	if err := s.known(ctx); err != nil {
+		return nil, err
+	}
+	if err := s.sync(ctx); err != nil {
+		return nil, err
+	}
+	other := func(a *etcdserverpb.AlarmMember) bool { return kind != etcdserverpb.AlarmType_NONE && a.Alarm != kind }
+	return &etcdserverpb.AlarmResponse{Header: s.header(nil), Alarms: slices.DeleteFunc(s.Alarms(), other)}, nil
 }
 
 // Status implements etcdserverpb.MaintenanceServer. The position in the log stands for Raft's

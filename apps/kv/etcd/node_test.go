@@ -32,6 +32,7 @@ type testNode struct {
 	port     listentest.Port
 	stop     func() error // ends Serve and returns its result
 	stopHost func()
+	player   *view.Player
 }
 
 func startNode(t *testing.T, log *viewtest.Log, o settings, site view.AppEnv) *testNode {
@@ -53,6 +54,7 @@ func startNodeOn(t *testing.T, port listentest.Port, log *viewtest.Log, o settin
 	n := &testNode{app: opened.(app), t: t, port: port}
 	player, stopHost := viewtest.Play(t, log, kv.App, n.app, false)
 	ctx, cancel := context.WithCancel(context.Background())
+	n.player = player
 	served := make(chan error, 1)
 	go func() { served <- n.Serve(ctx, n.port, player) }()
 	n.stop, n.stopHost = sync.OnceValue(func() error { cancel(); return <-served }), stopHost

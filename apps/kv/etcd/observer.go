@@ -2,7 +2,6 @@ package etcd
 
 import (
 	"crypto/hmac"
-	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"strings"
@@ -24,9 +23,7 @@ const (
 
 func (s *server) localToken(user auth.AuthInfo, expiry int64) string {
 	claims := fmt.Sprintf("%s%d.%d.%x.", localPrefix, expiry, user.Revision, user.Username)
-	mac := hmac.New(sha256.New, s.localKey)
-	mac.Write([]byte(claims))
-	return claims + hex.EncodeToString(mac.Sum(nil))
+	return claims + hex.EncodeToString(mac(s.localKey, claims))
 }
 
 // localOwner returns the user of a token from localToken.

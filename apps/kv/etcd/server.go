@@ -17,6 +17,7 @@ import (
 
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -197,7 +198,9 @@ func (s *server) read(ctx context.Context, permitted func(*auth.AuthInfo) error,
 // none, or if there are no users.
 func (s *server) user(ctx context.Context) (user *auth.AuthInfo, err error) {
 	if s.Users().IsAuthEnabled() {
-		if token, found := tokenOf(ctx); found {
+		if s.port.Gate().Enforced() { // the store's passwords and this node's client_ca prove nothing
+			user, err = s.UserOf(access.ClientOf(ctx))
+		} else if token, found := tokenOf(ctx); found {
 			user, err = s.owner(ctx, token)
 		} else {
 			user = s.Users().AuthInfoFromTLS(ctx) // nil without a verified certificate

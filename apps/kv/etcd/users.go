@@ -34,6 +34,9 @@ type users struct {
 // Authenticate implements etcdserverpb.AuthServer. If the users change while the password is
 // checked, it is checked again.
 func (s users) Authenticate(ctx context.Context, r *etcdserverpb.AuthenticateRequest) (*etcdserverpb.AuthenticateResponse, error) {
+	if s.port.Gate().Enforced() {
+		return s.logIn(ctx, r)
+	}
 	if err := s.sync(ctx); err != nil {
 		return nil, err
 	}

@@ -48,20 +48,19 @@ func authenticating(user string) func(*jute.Writer) {
 	}
 }
 
-// TestDigest: a node with an ACL of a user is closed to others, except to the super user.
+// TestDigest: a node with an ACL of a user is closed to others. An open network has no superuser.
 func TestDigest(t *testing.T) {
-	// From ZooKeeper's DigestAuthenticationProvider.generateDigest("super:secret").
-	address := node(t, newLog(), settings{SuperDigest: "super:lK75jTNcA+U9vtVEw5vB51mj/w4="})
-	alice, eve, super := connect(t, address, nil), connect(t, address, nil), connect(t, address, nil)
+	address := node(t, newLog(), settings{})
+	alice, eve := connect(t, address, nil), connect(t, address, nil)
 	code, _ := alice.call(jute.OpCreate, creatingFor("/early", jute.ID{Scheme: "auth"}))
 	require.Equal(t, jute.InvalidACL, code, "she has not authenticated yet")
-	for c, user := range map[*client]string{alice: "alice:1", eve: "alice:2", super: "super:secret"} {
+	for c, user := range map[*client]string{alice: "alice:1", eve: "alice:2"} {
 		code, _ := c.call(jute.OpAuth, authenticating(user))
 		require.Equal(t, jute.OK, code)
 	}
 	code, _ = alice.call(jute.OpCreate, creatingFor("/mine", jute.ID{Scheme: "auth"}))
 	require.Equal(t, jute.OK, code)
-	for c, want := range map[*client]jute.Code{alice: jute.OK, eve: jute.NoAuth, super: jute.OK} {
+	for c, want := range map[*client]jute.Code{alice: jute.OK, eve: jute.NoAuth} {
 		code, _ := c.call(jute.OpSetData, setting("/mine", "x"))
 		require.Equal(t, want, code)
 		code, _ = c.call(jute.OpGetData, getting("/mine", false))
@@ -93,7 +92,8 @@ func TestUnsupported(t *testing.T) {
 	require.Equal(t, jute.Unimplemented, code)
 	code, _ = c.call(jute.OpExists, getting("/", false))
 	require.Equal(t, jute.OK, code)
-	c.send(jute.OpSASL, func(w *jute.Writer) { w.Buffer(nil) })
+	code, _ = c.call(jute.OpSASL, naming(""))
+	require.Equal(t, jute.AuthFailed, code)
 	_, err := c.conn.Read(make([]byte, 1))
 	require.ErrorIs(t, err, io.EOF)
 }

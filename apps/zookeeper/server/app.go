@@ -11,9 +11,8 @@ import (
 
 // settings is the section of config.toml.
 type settings struct {
-	SuperDigest string        `setting:"super_digest" doc:"User who may do everything, as USER:BASE64(SHA1(USER:PASSWORD)); \"\" for none."`
-	MinTimeout  time.Duration `setting:"min_timeout" range:"4s..1h" doc:"Shortest timeout of a session."`
-	MaxTimeout  time.Duration `setting:"max_timeout" range:"4s..24h" doc:"Longest timeout of a session."`
+	MinTimeout time.Duration `setting:"min_timeout" range:"4s..1h" doc:"Shortest timeout of a session."`
+	MaxTimeout time.Duration `setting:"max_timeout" range:"4s..24h" doc:"Longest timeout of a session."`
 	// A request must fit into a record of the log, which has 2 MiB.
 	MaxRequest  int `setting:"max_request,bytes" range:"1KiB..1536KiB" doc:"Largest request, and so the largest node (jute.maxbuffer)."`
 	MaxSessions int `setting:"max_sessions" range:"1..262144" doc:"Maximum number of sessions in the network. At the limit, this node refuses new sessions."`
@@ -39,7 +38,7 @@ func Kind() view.AppKind {
 		Import:   zookeeper.Import(),
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
-		Port:     &view.PortKind{Address: "127.0.0.1:2181", MaxConnections: 10_000, MaxClientConnections: 60},
+		Port:     &view.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
 		Open: func(site view.AppEnv) (view.App, error) {
 			store, err := zookeeper.Open(site.FS, site.Dir, site.Fatal)
 			if err != nil {

@@ -45,6 +45,7 @@ func startOn(t *testing.T, port view.Port, log *viewtest.Log, o settings) (app, 
 	o.fillDefaults()
 	lines := new(testenv.Buffer)
 	opened, err := Kind().Open(view.AppEnv{
+		NodeKey:  make([]byte, 32), // of viewtest.Log.Member
 		Settings: &o, FS: vfs.NewMem(), Dir: "zookeeper", Metrics: prometheus.NewRegistry(), Segments: log.Segments, Logger: slog.New(recorder{slog.NewTextHandler(lines, nil), lines}),
 		Status: func() consensus.Status { return consensus.Status{Epoch: 1, Tail: 1} },
 	})

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -39,6 +39,9 @@ type conn struct {
 	busy  atomic.Bool               // a request waits for the log, and the next ones are not read
 	trace trace
 
+	login
+	hello   hello
+	awaits  access.Level // that a login must bring before the session begins; 0: it has begun
 	session int64
 	timeout time.Duration
 	budget  budget
@@ -62,12 +65,8 @@ func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
 	defer c.out.account.Close()
 	defer c.watches.Close()
 	c.trace.begin = time.Now()
-	host, _, _ := net.SplitHostPort(accepted.RemoteAddr().String())
-	ids := []jute.ID{{Scheme: "ip", ID: host}}
-	if secure := accepted.TLS(); secure != nil && len(secure.PeerCertificates) > 0 {
-		ids = append(ids, jute.ID{Scheme: "x509", ID: secure.PeerCertificates[0].Subject.String()})
-	}
-	c.ids.Store(&ids)
+	c.unwatch = func() {}
+	defer func() { c.unwatch() }()
 	s.admit(c)
 	defer s.forget(c)
 	err := c.run(ctx)
@@ -81,7 +80,7 @@ func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
 
 // run serves the client until the connection ends.
 func (c *conn) run(ctx context.Context) error {
-	if answered, err := c.word(); answered || err != nil {
+	if answered, err := c.word(ctx); answered || err != nil {
 		return err
 	}
 	ctx, cancel := c.player.WhileQuorum(ctx) // without one, the client must try another node
@@ -100,7 +99,7 @@ func (c *conn) run(ctx context.Context) error {
 				return err
 			}
 		}
-		if c.local { // the log ends the other sessions
+		if c.local && c.awaits == 0 { // the log ends the other sessions
 			_ = c.SetReadDeadline(time.Now().Add(c.timeout))
 		}
 		frame, err := c.in.next()

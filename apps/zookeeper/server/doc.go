@@ -11,6 +11,8 @@
 //	server.go      connections, and the heartbeat that keeps their sessions
 //	conn.go        one connection
 //	handshake.go   sessions: new ones, and those that come from another connection
+//	promise.go     sessions of clients that have yet to log in
+//	login.go       who the client is, and its rights; sasl.go for DIGEST-MD5
 //	observer.go    sessions at a node that only reads
 //	requests.go    requests that go through the log
 //	reads.go       requests that this node answers by itself

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"ledgerd/apps/zookeeper"
@@ -27,6 +28,7 @@ func readHello(frame []byte) (h hello, err error) {
 	r := jute.NewReader(frame)
 	_ = r.Int() // version of the protocol
 	h = hello{zxid: r.Long(), timeout: time.Duration(r.Int()) * time.Millisecond, session: r.Long(), password: r.Buffer()}
+	h.password = slices.Clone(h.password[:min(len(h.password), passwordBytes+1)]) // it outlives the frame
 	if len(r.Rest()) > 0 {
 		_, h.readOnly = r.Bool(), true
 	}
@@ -43,27 +45,44 @@ func (c *conn) handshake(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := c.identify(ctx); err != nil {
+		return err
+	}
 	if err := c.Hold(); err != nil {
 		c.stats.rejected.Add(1)
 		return err
 	}
 	c.stats.received.Add(1)
 	c.hear()
-	sent := c.clock()
+	c.session, c.timeout = h.session, min(max(h.timeout, c.opts.MinTimeout), c.opts.MaxTimeout)
+	if h.session == 0 {
+		c.session, h.password = int64(random()), make([]byte, passwordBytes)
+		_, _ = rand.Read(h.password) // never fails
+	}
+	c.hello = h
+	if err = c.beginOrPromise(ctx); err == nil {
+		c.answerHello(h, c.session, h.password)
+	} else if errors.Is(err, errExpired) {
+		c.answerHello(h, 0, make([]byte, passwordBytes))
+	}
+	return err
+}
+
+// begin gives the session of c.hello to the connection, unless the connection has a local one.
+func (c *conn) begin(ctx context.Context) (err error) {
+	h, sent := c.hello, c.clock()
 	limited, cancel := context.WithTimeout(ctx, handshakeTime)
 	defer cancel()
-	password := h.password
-	if h.session == 0 {
-		password, err = c.open(limited, h)
-	} else {
+	switch {
+	case c.local:
+		return nil
+	case h.session == 0:
+		err = c.open(limited, h)
+	default:
 		err = c.attach(limited, h)
 	}
 	if errors.Is(err, view.ErrNotWriter) {
 		err = c.beginLocally(limited, h)
-	}
-	if errors.Is(err, errExpired) {
-		c.answerHello(h, 0, make([]byte, passwordBytes))
-		return err
 	}
 	if err != nil {
 		return err
@@ -80,7 +99,6 @@ func (c *conn) handshake(ctx context.Context) error {
 		// another log.
 		return fmt.Errorf("the client has seen zxid %#x, the last one is %#x", h.zxid, zxid)
 	}
-	c.answerHello(h, c.session, password)
 	return nil
 }
 
@@ -105,28 +123,23 @@ func (c *conn) answerHello(h hello, session int64, password []byte) {
 var errExpired = errors.New("the session has expired")
 
 // open begins a session.
-func (c *conn) open(ctx context.Context, h hello) (password []byte, err error) {
+func (c *conn) open(ctx context.Context, h hello) error {
 	var sessions int
 	c.View(c, nil, func(v zookeeper.View) { sessions = v.Sessions() })
 	if sessions >= c.opts.MaxSessions {
 		c.stats.rejected.Add(1)
-		return nil, fmt.Errorf("there are %d sessions already", sessions)
+		return fmt.Errorf("there are %d sessions already", sessions)
 	}
-	password = make([]byte, passwordBytes)
-	_, _ = rand.Read(password) // never fails
-	c.timeout = min(max(h.timeout, c.opts.MinTimeout), c.opts.MaxTimeout)
-	c.session = int64(random())
 	c.Store.Connect(c.session, c.id, c)
-	out, err := c.player.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(password), c.server.id, c.id))
+	out, err := c.player.Propose(ctx, zookeeper.OpenSession(c.session, c.timeout, zookeeper.SecretOf(h.password), c.server.id, c.id))
 	if opened, _ := out.Result.(bool); err == nil && !opened {
 		err = errors.New("the id of the new session was taken, or there are too many sessions")
 	}
-	return password, err
+	return err
 }
 
 // attach takes the client's session from its earlier connection.
 func (c *conn) attach(ctx context.Context, h hello) error {
-	c.session = h.session
 	c.Store.Connect(c.session, c.id, c)
 	out, err := c.player.Propose(ctx, zookeeper.AttachSession(c.session, zookeeper.SecretOf(h.password), c.server.id, c.id))
 	c.timeout, _ = out.Result.(time.Duration)

@@ -2,12 +2,8 @@ package server
 
 import (
 	"context"
-	"crypto/sha1" //nolint:gosec // ZooKeeper's ids have this hash
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"slices"
-	"strings"
 
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
@@ -54,6 +50,10 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	c.budget.spend(ctx, c.opts.MaxRate)
 	start := c.clock()
 	switch {
+	case h.op == jute.OpAuth, h.op == jute.OpSASL:
+		err = c.authenticate(ctx, h, record)
+	case !c.permitted(h.op):
+		err = c.deny(h)
 	case changesTree(h.op) && c.local:
 		err = c.refuseChange(h)
 	case changesTree(h.op) && zookeeper.Check(h.op, record) == nil:
@@ -65,10 +65,6 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 		})
 	case h.op == jute.OpSync:
 		err = c.sync(ctx, h, record)
-	case h.op == jute.OpAuth:
-		err = c.authenticate(h, record)
-	case h.op == jute.OpSASL:
-		err = errors.New("no SASL") // clients understand the end of the connection
 	default:
 		err = c.read(h, record)
 	}
@@ -89,7 +85,7 @@ func (c *conn) answer(h header, zxid int64, code jute.Code, record func(*jute.Wr
 		w.Int(h.xid)
 		w.Long(zxid)
 		w.Int(int32(code))
-		if code == jute.OK && record != nil {
+		if record != nil && (code == jute.OK || h.op == jute.OpSASL) { // Java reads the token before the code
 			record(w)
 		}
 	})
@@ -110,6 +106,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 	headers := []header{first}
 	batch := zookeeper.NewBatch(c.session, c.id, *c.ids.Load())
 	batch.Add(first.op, record)
+	c.audit(first.op, record)
 	for headers[len(headers)-1].op != jute.OpCloseSession {
 		frame, _ := c.in.peek()
 		h, record, err := readHeader(frame)
@@ -123,6 +120,7 @@ func (c *conn) change(ctx context.Context, first header, record []byte) error {
 		c.received()
 		headers = append(headers, h)
 		batch.Add(h.op, record)
+		c.audit(h.op, record)
 	}
 	c.stats.outstanding.Add(int64(len(headers)))
 	defer c.stats.outstanding.Add(-int64(len(headers)))
@@ -242,44 +240,5 @@ func (c *conn) sync(ctx context.Context, h header, record []byte) error {
 	c.View(c, nil, func(v zookeeper.View) {
 		c.answer(h, v.Zxid(), jute.OK, func(w *jute.Writer) { w.String(path) })
 	})
-	return nil
-}
-
-// authenticate adds an id to the client's ids.
-func (c *conn) authenticate(h header, record []byte) error {
-	r := jute.NewReader(record)
-	_, scheme, secret := r.Int(), r.String(), r.String()
-	if err := r.Err(); err != nil {
-		return err
-	}
-	ids := slices.Clone(*c.ids.Load())
-	add := func(id jute.ID) {
-		if !slices.Contains(ids, id) {
-			ids = append(ids, id)
-		}
-	}
-	code := jute.OK
-	switch scheme {
-	case "digest":
-		user, _, _ := strings.Cut(secret, ":")
-		hash := sha1.Sum([]byte(secret)) //nolint:gosec // see above
-		id := user + ":" + base64.StdEncoding.EncodeToString(hash[:])
-		if c.opts.SuperDigest != "" && id == c.opts.SuperDigest {
-			add(zookeeper.Super)
-		}
-		add(jute.ID{Scheme: scheme, ID: id})
-	case "ip": // which the client has already
-	default:
-		code = jute.AuthFailed
-	}
-	if zookeeper.ValidIDs(ids) {
-		c.ids.Store(&ids)
-	} else {
-		code = jute.AuthFailed
-	}
-	c.answer(h, 0, code, nil)
-	if code != jute.OK {
-		return errors.New("an unknown scheme of authentication, or too many or too long ids")
-	}
 	return nil
 }

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"ledgerd/apps/zookeeper"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
@@ -27,6 +29,8 @@ type server struct {
 	id     uint64 // in commands
 	stats  stats
 
+	complaints rate.Sometimes // about refused logins, because the protocol cannot tell the reason
+
 	// confirmed is the time until which the log counts this node's clients as heard, as a duration
 	// since begin. The next renewal is due then.
 	confirmed atomic.Int64
@@ -43,6 +47,7 @@ type server struct {
 
 func newServer(a app, p *view.Player, port view.Port) *server {
 	s := &server{app: a, player: p, port: port, id: random(), begin: time.Now()}
+	s.complaints.Interval = 10 * time.Second
 	s.mu.conns = make(map[*conn]struct{})
 	return s
 }

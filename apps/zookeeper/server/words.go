@@ -3,6 +3,7 @@ package server
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -17,6 +18,7 @@ import (
 	"ledgerd/apps/zookeeper"
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 )
 
 // version is what clients and monitoring take for the version of the server: they switch features
@@ -46,7 +48,7 @@ var words = map[string]func(*conn, io.Writer){
 }
 
 // word answers a command of four letters. answered is false if the client begins a session.
-func (c *conn) word() (answered bool, err error) {
+func (c *conn) word(ctx context.Context) (answered bool, err error) {
 	for c.in.end-c.in.begin < 4 {
 		if err := c.in.fill(); err != nil {
 			return false, err
@@ -58,7 +60,9 @@ func (c *conn) word() (answered bool, err error) {
 		return false, nil
 	}
 	text := bufio.NewWriter(c.Conn)
-	switch {
+	switch err := c.mayAsk(ctx, word); {
+	case err != nil:
+		fmt.Fprintf(text, "%s is not executed: %v\n", word, err)
 	case word == "ruok", word == "envi", c.player.Quorum() == nil:
 		write(c, text)
 	case word == "isro":
@@ -67,6 +71,28 @@ func (c *conn) word() (answered bool, err error) {
 		fmt.Fprintln(text, notServing)
 	}
 	return true, text.Flush()
+}
+
+// mayAsk checks the right for a word. A word comes without a secret, so only a certificate can name
+// its client.
+func (c *conn) mayAsk(ctx context.Context, word string) error {
+	if word == "ruok" || word == "isro" {
+		return nil
+	}
+	if err := c.identify(ctx); err != nil {
+		return err
+	}
+	if word == "srvr" || word == "mntr" || word == "wchs" { // only numbers
+		if c.client.Check(access.Metrics, access.Read) == nil {
+			return nil
+		}
+		return c.client.Check(zookeeper.App, access.Read)
+	}
+	err := c.client.Check(zookeeper.App, access.Admin)
+	if err == nil && !c.client.Anonymous() { // in an open network, monitoring asks all the time
+		c.client.Audit("zookeeper: " + word)
+	}
+	return err
 }
 
 func (s *server) writeServer(w io.Writer) {

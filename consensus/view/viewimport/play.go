@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -99,9 +100,13 @@ func Describe(command []byte) string {
 }
 
 // Play performs a command of an import, and charges m for it.
-func Play(t Target, command []byte, m *view.Meter) Result {
+func Play(t Target, c view.Command) Result {
+	command, m := c.Payload, c.Meter
 	if err := m.Charge(commandSteps, 4*len(command)); err != nil {
 		return Result{Err: err}
+	}
+	if c.Restricted {
+		return Result{Err: fmt.Errorf("%w: the administrators do not allow this node to administer the application", access.ErrDenied)}
 	}
 	var h header
 	n, err := binary.Decode(command, binary.BigEndian, &h)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -45,7 +46,7 @@ func (l *list) Install(items Items, _ int64) error {
 func (l *list) play(command []byte) (Progress, error) {
 	b := view.Batch{Commands: make([]view.Command, 1)}
 	b.SetMeters(l.quota)
-	r := Play(l, command, b.Commands[0].Meter)
+	r := Play(l, view.Command{Payload: command, Meter: b.Commands[0].Meter})
 	return r.Progress, r.Err
 }
 
@@ -124,4 +125,9 @@ func FuzzStream(f *testing.F) {
 		require.Equal(t, err == nil, at.Installed)
 		require.Equal(t, err == nil, l.items != nil)
 	})
+}
+
+// TestRestrictedNode: an import sets users and ACLs, so its node must be allowed to administer.
+func TestRestrictedNode(t *testing.T) {
+	require.ErrorIs(t, Play(nil, view.Command{Restricted: true}).Err, access.ErrDenied)
 }

@@ -71,13 +71,13 @@ func Start(t testing.TB, n int, more ...string) []*Member {
 	return members
 }
 
-// SuperDigest makes "super" with the password "test" the user who may do everything.
-const SuperDigest = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
+// superDigest makes "super" with the password "test" the user who may do everything.
+const superDigest = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 
 // Start starts the server, and returns before it serves.
 func (m *Member) Start() {
 	m.t.Helper()
-	cmd := exec.Command(m.java, "-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.DigestAuthenticationProvider.superDigest="+SuperDigest,
+	cmd := exec.Command(m.java, "-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.DigestAuthenticationProvider.superDigest="+superDigest,
 		"-cp", Jar, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"))
 	m.Process = process.Launch(m.t, nil, cmd)
 }

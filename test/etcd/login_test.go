@@ -1,0 +1,40 @@
+package etcd
+
+import (
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/etcd"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// TestLogins: etcdctl logs in as a named client, at another node than its member's.
+func TestLogins(t *testing.T) {
+	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "kv,access")
+	program, node := etcd.Program(t, "etcdctl"), network.Start(t)[1]
+	add := func(name, right string) string {
+		stdout, stderr, code := process.Run(t, process.Binary(t), "clients", "add", name, right, "--home", network.Nodes[0].Home)
+		require.Zero(t, code, stderr)
+		return name + ":" + regexp.MustCompile(`ldg_\w+`).FindString(stdout)
+	}
+	etcdctl := func(user string, args ...string) string {
+		args = append(args, "--user="+user, "--endpoints="+network.Addresses(process.PortKV)[1], "--dial-timeout=1m", "--command-timeout=1m")
+		out, _ := exec.CommandContext(testenv.Context(t), program, args...).CombinedOutput()
+		return string(out)
+	}
+	anna, boss, file := add("anna", "kv:write"), add("boss", "kv:admin"), filepath.Join(t.TempDir(), "snapshot")
+	require.Contains(t, etcdctl(anna, "put", "k", "v"), "OK")
+	require.Contains(t, etcdctl(anna, "endpoint", "health"), "is healthy")
+	require.Contains(t, etcdctl(anna, "snapshot", "save", file), "etcdserver: permission denied")
+	require.Contains(t, etcdctl("", "get", "k"), "etcdserver: user name is empty")
+	require.Contains(t, etcdctl("anna:wrong", "get", "k"), "etcdserver: authentication failed")
+	require.Contains(t, etcdctl(boss, "snapshot", "save", file), "Snapshot saved")
+	require.Contains(t, etcdctl(boss, "role", "add", "r"), "Role r created")
+	audited := regexp.MustCompile(`(?s)client=boss call="kv: Maintenance/Snapshot".*client=boss call="kv: Auth/RoleAdd" name=r`)
+	testenv.Eventually(t, "the node has logged the calls", func() bool { return audited.MatchString(node.Stderr()) })
+}
