@@ -42,6 +42,7 @@ func (s *Store) playImport(c view.Command) viewimport.Result {
 	s.db.tx.next.Spent += uint64(c.Meter.Used())
 	if t.store(); t.installed != nil && s.db.tx.commit() {
 		s.users.Recover(schema.NewAuthBackend(s.log, s.db)) // first, because the users protect the keys
+		s.imports.Add(1)
 		if err := s.keys.Restore(s.db); err != nil {
 			panic(fmt.Sprintf("read the imported keys: %v", err))
 		}
@@ -50,6 +51,10 @@ func (s *Store) playImport(c view.Command) viewimport.Result {
 	}
 	return result
 }
+
+// Imports counts the imports since Open. If it changes during a call, the call must show no more
+// keys, because the imported users have not permitted it.
+func (s *Store) Imports() int64 { return s.imports.Load() }
 
 func slotKey(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
 

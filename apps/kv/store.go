@@ -94,6 +94,7 @@ type Store struct {
 	reading sync.RWMutex  // read-locked while a page of a table is read; locked before mu
 
 	exporting chan struct{} // full during Export
+	imports   atomic.Int64  // see Imports
 
 	mu struct {
 		sync.Mutex

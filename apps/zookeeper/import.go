@@ -180,7 +180,8 @@ func (p *player) Install(items viewimport.Items, quota int64) error {
 // install adds an imported node, or overwrites a node of the empty tree.
 func (t *transaction) install(path string, n *node) {
 	if old := t.nodes[path]; old != nil {
-		n.Created = max(n.Created, old.Created)
+		n.Created, n.Version, n.Aversion = max(n.Created, old.Created), max(n.Version, old.Version), max(n.Aversion, old.Aversion)
+		n.Mzxid, n.Pzxid = max(n.Mzxid, old.Mzxid), max(n.Pzxid, old.Pzxid)
 		t.change(path, old, func() { old.stat, old.data, old.acl = n.stat, n.data, n.acl })
 		t.events = append(t.events, event{nodeDataChanged, path, n.acl})
 		return
