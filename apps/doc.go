@@ -47,7 +47,7 @@
 //     If the Kind has ValidateParams, --app-param NAME.PARAMETER=VALUE
 //     sets parameters, which Apply reads with AppEnv.Params.
 //  4. If the state is worth a question in SQL: tables (view.TableSource), as counter/tables.go has them.
-//     If the operator exposes the application (apps.expose), every client of the node's SQL port
+//     A client of the node's SQL port with the right counter:read
 //     can then ask SELECT name, value FROM counter.counters,
 //     also together with the ledger's blocks, all at one position of the log.
 //     The interface has two methods. Tables describes the tables. ReadTables returns the

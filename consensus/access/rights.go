@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -84,9 +85,6 @@ func ParseRights(text string) (r Rights, err error) {
 
 // String returns the text that ParseRights reads.
 func (r Rights) String() string {
-	if len(r.list) == 0 {
-		return "none"
-	}
 	var words []string
 	for _, right := range r.list {
 		words = append(words, right.String())
@@ -97,7 +95,7 @@ func (r Rights) String() string {
 	if r.methods != nil && len(r.methods) == 0 {
 		words = append(words, rpcScope+":none")
 	}
-	return strings.Join(words, ",")
+	return cmp.Or(strings.Join(words, ","), "none")
 }
 
 // MarshalText implements encoding.TextMarshaler.

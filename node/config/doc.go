@@ -29,7 +29,7 @@
 //  3. A quantity has its unit in the value ("5s", "64MiB") or is a plain count. A number without
 //     its unit is an error.
 //  4. A configuration that exposes the node is invalid. A port on a public address needs
-//     authentication, or the setting public.
+//     TLS, or the setting public.
 //  5. In a validated Config, each field has the value that the node uses. Where zero switches
 //     something off, the field's comment says so.
 package config

@@ -1,0 +1,262 @@
+package access
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/node/home"
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+	"ledgerd/testnet"
+)
+
+// A network has three members with all applications. Only node0 may be PostgreSQL's writer.
+type network struct {
+	*postgres.Network
+	operator logapi.Client // of node0
+	root     visit         // has all rights, and is PostgreSQL's superuser
+	put      [2]uint64     // the LSNs between which the secret was put
+}
+
+func TestAccess(t *testing.T) {
+	n := start(t)
+	t.Run("every right at every port", n.testRights)
+	t.Run("methods", n.testMethods)
+	t.Run("privileged roles", n.testPrivileged)
+	t.Run("revocation", n.testRevocation)
+	t.Run("members", n.testMembers)
+	t.Run("revocation during a stop", n.testStop)
+}
+
+func start(t *testing.T) *network {
+	n := &network{Network: postgres.InitNetwork(t, process.Binary(t), "--apps", "access,counter,kv,postgres,zookeeper")}
+	n.Running = n.Start(t, "env", "LEDGERD_APPS_EXPOSE=*") // which must have no effect
+	n.set(t, "postgres.writers=node0")
+	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
+	require.NoError(t, err)
+	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})
+	t.Cleanup(n.operator.Close)
+	tail := func() uint64 {
+		lsn, err := n.operator.Tail(t.Context(), consensus.Consistent)
+		require.NoError(t, err)
+		return uint64(lsn)
+	}
+	n.root, n.put[0] = n.add(t, "postgres", "*:admin *:raw"), tail()
+	testenv.Retry(t, "put", func() error {
+		return invoke("KV/Put", &pb.PutRequest{Key: []byte(secret), Value: []byte(secret)})(n.root)
+	})
+	n.put[1] = tail()
+	testenv.Retry(t, "node0 is the writer", func() error { return query(0, standby, "SELECT pg_current_wal_lsn()")(n.root) })
+	n.exec(t, "CREATE TABLE notes (n int); GRANT ALL ON notes TO PUBLIC")
+	require.NoError(t, tree(func(c *zookeeper.Conn) error {
+		_, err := c.Create("/"+secret, []byte(secret), 0)
+		require.NoError(t, err)
+		_, err = c.Call(zookeeper.OpCreate, zookeeper.Request{}.Text("/closed").Buffer(nil).Int(1).Int(31).Text("sasl").Text("nobody").Int(0))
+		return err
+	})(n.root))
+	return n
+}
+
+func (n *network) add(t *testing.T, name, rights string) visit {
+	info, err := n.operator.ChangeClient(t.Context(), logapi.ClientChange{Op: access.Add, Name: name, Rights: rights, Token: true})
+	require.NoError(t, err)
+	return visit{network: n, t: t, name: name, token: info.Token}
+}
+
+func (n *network) revoke(t *testing.T, name string) {
+	_, err := n.operator.ChangeClient(t.Context(), logapi.ClientChange{Op: access.Revoke, Name: name})
+	require.NoError(t, err)
+}
+
+func (n *network) exec(t *testing.T, sql string) {
+	require.NoError(t, query(0, "postgres", sql)(n.root))
+}
+
+// run runs a command as the operator of a node. It must fail if and only if there is a refusal.
+func (n *network) run(t testing.TB, node int, refusal string, args ...string) string {
+	t.Helper()
+	stdout, stderr, code := process.Run(t, process.Binary(t), append(args, "--home", n.Nodes[node].Home)...)
+	require.Equal(t, refusal != "", code != 0, stderr)
+	require.Contains(t, stderr, refusal)
+	return strings.TrimSpace(stdout)
+}
+
+// set changes a parameter of an application.
+func (n *network) set(t *testing.T, param string) {
+	n.run(t, 0, "", "log", "reconfigure", "--key", filepath.Join(filepath.Dir(n.Accounts), "admin.key"), "--app-param", param)
+}
+
+// has is the rule of docs/access.md, written independently of the node's.
+func has(rights, needs string) bool {
+	enough := map[string][]string{"read": {"read", "write", "admin"}, "write": {"write", "admin"}, "admin": {"admin"}, "raw": {"raw"}}
+	return !slices.ContainsFunc(strings.Fields(needs), func(need string) bool {
+		scope, level, _ := strings.Cut(need, ":")
+		return !slices.ContainsFunc(enough[level], func(level string) bool {
+			return strings.Contains(rights, scope+":"+level) || strings.Contains(rights, "*:"+level)
+		})
+	})
+}
+
+func (n *network) testRights(t *testing.T) {
+	sets := []string{"none", "kv:raw log:read", "zookeeper:raw log:read", "ledger:write log:read postgres:write", "kv:read postgres:write"}
+	for scope := range strings.FieldsSeq("* access counter kv ledger log metrics postgres zookeeper") {
+		sets = append(sets, scope+":read", scope+":write", scope+":admin")
+		if scope != "access" {
+			sets = append(sets, scope+":raw")
+		}
+	}
+	foreign, _, err := access.NewToken(consensus.NetworkID{}, "postgres")
+	require.NoError(t, err)
+	visits := map[string]visit{
+		"anonymous": {network: n, name: "anonymous"}, "foreign": {network: n, name: "postgres", token: foreign}, "revoked": n.add(t, "revoked", "*:admin"),
+	}
+	n.revoke(t, "revoked")
+	roles := "CREATE ROLE anonymous LOGIN; CREATE ROLE revoked LOGIN;"
+	for i, rights := range sets {
+		visits[rights] = n.add(t, fmt.Sprint("client", i), rights)
+		roles += fmt.Sprintf("CREATE ROLE client%d LOGIN;", i)
+	}
+	n.exec(t, roles)
+	testenv.Retry(t, "the standby has the roles", func() error { return query(1, standby, "TABLE chain.blocks")(visits["*:read"]) })
+	for rights, v := range visits {
+		t.Run(rights, func(t *testing.T) {
+			t.Parallel()
+			v.t = t
+			for _, d := range doors {
+				if err := d.try(v); has(rights, d.needs) {
+					assert.NoError(t, err, d.name)
+				} else if assert.Error(t, err, d.name) {
+					assert.Regexp(t, d.refusal, err.Error(), d.name)
+					assert.NotContains(t, err.Error(), secret, d.name)
+				}
+			}
+		})
+	}
+	require.Error(t, call("log_read", fmt.Sprintf(`"0x1","%#x"`, n.put[0]), hex.EncodeToString([]byte("storedKey")))(n.root), "nobody reads the verifiers")
+}
+
+func (n *network) testMethods(t *testing.T) {
+	v := n.add(t, "narrow", "ledger:read rpc:net rpc:eth_chainId rpc:log")
+	for method, want := range map[string]string{"net_version": "result", "eth_chainId": "result", "eth_blockNumber": "lacks the right rpc:", "log_status": "lacks the right log:read"} {
+		require.NoError(t, call(method, "", want)(v))
+	}
+	require.NoError(t, request(0, "GET /feed/schema.json", "", "rpc:feed")(v))
+	n.run(t, 0, "no namespace or method eth_chainid", "clients", "set", "narrow", "ledger:read", "rpc:eth_chainid")
+	n.run(t, 0, `no application "etcd"`, "clients", "set", "narrow", "etcd:read")
+}
+
+func (n *network) testPrivileged(t *testing.T) {
+	n.exec(t, "CREATE ROLE between_ NOINHERIT IN ROLE postgres")
+	for i, option := range []string{"SUPERUSER", "CREATEROLE", "REPLICATION", "IN ROLE pg_read_server_files", "NOINHERIT IN ROLE pg_execute_server_program", "IN ROLE between_"} {
+		v := n.add(t, fmt.Sprint("privileged", i), "postgres:write")
+		n.exec(t, "CREATE ROLE "+v.name+" LOGIN "+option)
+		for node := range 2 {
+			require.ErrorContains(t, query(node, "postgres", "SELECT")(v), "postgres:admin", option)
+		}
+	}
+	n.exec(t, "CREATE ROLE unnamed LOGIN PASSWORD 'its-own'")
+	for node := range 2 {
+		require.ErrorContains(t, query(node, "postgres", "SELECT")(visit{network: n, t: t, name: "unnamed", token: "its-own"}), "28P01")
+	}
+}
+
+// testRevocation opens each kind of lasting connection at each node. A revocation ends them all.
+func (n *network) testRevocation(t *testing.T) {
+	v, ended, open := n.add(t, "leaver", "*:write"), make(chan error, 100), 0
+	n.exec(t, "CREATE ROLE leaver LOGIN")
+	until := func(next func() error) {
+		open++
+		go func() {
+			err := next()
+			for ; err == nil; err = next() {
+			}
+			ended <- err
+		}()
+	}
+	for v.node = range n.Nodes {
+		socket, err := v.subscribe()
+		require.NoError(t, err)
+		until(func() error { _, _, err := socket.ReadMessage(); return err })
+		events, err := http.Get("http://" + v.address(0) + "/feed/sse?kind=block&access_token=" + v.token)
+		require.NoError(t, err)
+		defer events.Body.Close()
+		require.Equal(t, http.StatusOK, events.StatusCode)
+		until(func() error { _, err := io.CopyN(io.Discard, events.Body, 1); return err })
+		next, err := v.watch()
+		require.NoError(t, err)
+		until(next)
+		require.NoError(t, tree(func(c *zookeeper.Conn) error {
+			until(func() error { time.Sleep(10 * time.Millisecond); return c.Ping() })
+			return nil
+		})(v))
+		for _, database := range []string{"ledger", "postgres"} {
+			c, err := v.connect(database)
+			require.NoError(t, err)
+			until(func() error { _, err := c.WaitForNotification(context.Background()); return err })
+		}
+	}
+	require.Empty(t, ended)
+	begin := time.Now()
+	n.revoke(t, v.name)
+	for range open {
+		require.Error(t, testenv.Receive(t, ended))
+	}
+	t.Logf("%d connections at %d nodes ended %v after the request", open, len(n.Nodes), time.Since(begin))
+	testenv.Eventually(t, "the call is logged", func() bool {
+		return strings.Contains(n.Running[0].Stderr(), `client=operator@node0 call="clients revoke" name=leaver`)
+	})
+}
+
+func (n *network) testMembers(t *testing.T) {
+	theirs := visit{network: n, t: t, token: n.run(t, 2, "", "clients", "add", "theirs", "counter:write", "access:admin")}
+	add := request(testnet.PortApps, "POST /counters/c", "", "^200")
+	require.NoError(t, add(theirs))
+	n.run(t, 0, "belongs to the member node2", "clients", "revoke", "theirs")
+	n.run(t, 0, "at the node of another member", "clients", "add", "x", "counter:read", "--token", theirs.token)
+	n.run(t, 2, "which it lacks itself", "clients", "add", "x", "kv:read", "--token", theirs.token)
+
+	n.set(t, "access.allow.node2=counter:read,ledger:write")
+	testenv.Eventually(t, "the allowance bounds the older client", func() bool { return add(theirs) != nil })
+	n.run(t, 2, "do not allow the member node2 to grant kv:read", "clients", "add", "x", "kv:read")
+
+	n.run(t, 2, "", "clients", "add", "anonymous", "ledger:read")
+	for node := range n.Nodes {
+		require.Equal(t, node == 2, call("eth_chainId", "", "result")(visit{network: n, t: t, node: node}) == nil)
+	}
+}
+
+// testStop: a node that was down during a revocation never serves the client again.
+func (n *network) testStop(t *testing.T) {
+	v := n.add(t, "late", "ledger:read")
+	v.node = 2
+	require.NoError(t, call("eth_chainId", "", "result")(v))
+	n.Running[2].Terminate(t)
+	n.revoke(t, v.name)
+	process.Launch(t, nil, exec.Command(process.Binary(t), "start", "--home", n.Nodes[2].Home))
+	c := jsonrpc.NewClient(n.Nodes[2].HTTP+"/?access_token="+v.token, jsonrpc.ClientOptions{})
+	defer c.Close()
+	testenv.Eventually(t, "the node knows the clients", func() bool {
+		err := c.Call(t.Context(), nil, "eth_chainId")
+		require.Error(t, err)
+		return strings.Contains(err.Error(), "revoked")
+	})
+}
