@@ -127,10 +127,10 @@ func TestOrderedAcknowledgement(t *testing.T) {
 
 func TestOnlyTrustedClientsDrop(t *testing.T) {
 	n := startNode(t, Options{})
-	tx, api := alice.transfer(1), &adminAPI{n.server.node}
+	tx := alice.transfer(1)
 	require.NoError(t, n.Pool().Add(tx))
-	_, err := api.DropTransaction(contextOf("192.0.2.1:1"), tx.Hash())
-	require.ErrorContains(t, err, "only authenticated or local clients")
+	err := n.server.rpc.Client().Call(contextOf("192.0.2.1:1"), nil, "admin_dropTransaction", tx.Hash())
+	require.ErrorContains(t, err, "ledger:admin")
 	for _, want := range []string{"true", "false"} {
 		require.Equal(t, want, askService(t, n.server, "admin_dropTransaction", tx.Hash()))
 	}

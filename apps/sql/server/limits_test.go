@@ -56,7 +56,7 @@ func TestRoleConnections(t *testing.T) {
 	urls := serveRoles(t, func(*Options) {}, "one max_connections=1", "many max_connections=9")
 	connect(t, urls["many"])
 	c := connect(t, urls["one"])
-	require.Equal(t, "rolconnlimit:int4\n9\n1\n", perform(t, c, "SELECT rolconnlimit FROM pg_roles ORDER BY rolname"))
+	require.Equal(t, "rolconnlimit:int4\n1\n", perform(t, c, "SELECT rolconnlimit FROM pg_roles ORDER BY rolname"))
 	_, err := pgconn.Connect(t.Context(), urls["one"])
 	require.ErrorContains(t, err, `too many connections for role "one" (SQLSTATE 53300)`)
 	connect(t, urls["many"])
