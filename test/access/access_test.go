@@ -196,7 +196,7 @@ func (n *network) testRevocation(t *testing.T) {
 		socket, err := v.subscribe()
 		require.NoError(t, err)
 		until(func() error { _, _, err := socket.ReadMessage(); return err })
-		events, err := http.Get("http://" + v.address(0) + "/feed/sse?kind=block&access_token=" + v.token)
+		events, err := http.Get("http://" + v.address(0) + "/feed/sse?kind=block&start=earliest&access_token=" + v.token)
 		require.NoError(t, err)
 		defer events.Body.Close()
 		require.Equal(t, http.StatusOK, events.StatusCode)

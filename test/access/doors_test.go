@@ -41,7 +41,7 @@ type door struct {
 
 const (
 	httpRefusal = `^40[13] `
-	rpcRefusal  = `^401 |"code":4100`
+	rpcRefusal  = `^40[13] |"code":4100`
 	grpcRefusal = `PermissionDenied|Unauthenticated|user name is empty`
 	sqlRefusal  = `SQLSTATE (42501|28000|28P01)`
 	treeRefusal = `error -(102|115|124)`

@@ -173,6 +173,9 @@ func TryStartOn(t testing.TB, host Host, cmd *exec.Cmd, timeout time.Duration) (
 		if _, answered := errors.AsType[rpc.Error](err); answered { // a network without a chain
 			return n, nil
 		}
+		if refusal, _ := errors.AsType[rpc.HTTPError](err); refusal.StatusCode == http.StatusUnauthorized { // a network with clients
+			return n, nil
+		}
 		require.NoError(t, err, "it said that it serves")
 	}
 	return n, err
