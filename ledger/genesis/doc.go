@@ -13,7 +13,8 @@
 //	  "network":  {…},                         see package consensus/network
 //	  "ledger": {
 //	    "permissions": {                       who may send and deploy; default: everybody
-//	      "restrictSend": true, …},
+//	      "restrictSend": true, "restrictDeploy": true,
+//	      "administrators": ["0x…"], "senders": ["0x…"], "deployers": ["0x…"]},
 //	    "heartbeat": 0,                        seconds until an idle chain makes an empty block;
 //	                                           0: never
 //	    "maxTxGas": 16777216,                  the largest gas limit of a transaction

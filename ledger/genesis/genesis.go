@@ -52,6 +52,8 @@ type Genesis struct {
 	core.Genesis
 	Network network.Config // section "network"
 	Ledger  Ledger         // section "ledger"
+
+	founders map[string]json.RawMessage // the keys "cards" and "clients", which only nodes read
 }
 
 // Ledger is the file's section "ledger": the settings of the EVM chain that Ethereum does not have.
@@ -158,7 +160,11 @@ func decode(data []byte) (g *Genesis, ours bool, err error) {
 			return nil, false, fmt.Errorf("genesis: section ledger: %w", err)
 		}
 	}
-	return g, file["network"] != nil, nil
+	ours = file["network"] != nil
+	if maps.DeleteFunc(file, func(key string, _ json.RawMessage) bool { return key != "cards" && key != "clients" }); len(file) > 0 {
+		g.founders = file
+	}
+	return g, ours, nil
 }
 
 func (g *Genesis) ensureDefaults() {
@@ -324,7 +330,11 @@ func (g *Genesis) File() (*network.Genesis, error) {
 	if err != nil {
 		return nil, fmt.Errorf("genesis: section ledger: %w", err)
 	}
-	return network.New(g.Network, fmt.Appendf(ethereum[:len(ethereum)-1], `,"ledger":%s}`, ledger))
+	file := fmt.Appendf(ethereum[:len(ethereum)-1], `,"ledger":%s`, ledger)
+	for key, value := range g.founders { // New sorts the keys
+		file = fmt.Appendf(file, ",%q:%s", key, value)
+	}
+	return network.New(g.Network, append(file, '}'))
 }
 
 // NetworkID returns the network's unique id (invariant 1). A chain id such as 1337 is not unique.

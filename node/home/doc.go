@@ -11,6 +11,16 @@
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id
 //
+// `ledgerd card` and the genesis from the cards add these files:
+//
+//	H/member.card     the node's card (package card)                 0644
+//	H/admin.key       key of an administrator; no node reads it      0600
+//	H/account.key     key of an account; no node reads it            0600
+//	H/tls.crt, .key   certificate of the ports for clients
+//	H/client.crt, .key  certificate of the first client; no node reads it
+//	H/network.crt     certificates of all founders, for clients      0644
+//	H/next            node.key and consensus.key of a pending rotation
+//
 // A log server has config.toml, genesis.json, data/log, LOCK, and:
 //
 //	H/card            its name, public key and address               0644
@@ -24,5 +34,5 @@
 //     written under another name, synced and renamed, and the directory is synced.
 //  3. Only the owner can read a file with a secret. A file that others can read is refused and not
 //     repaired, because only the operator can judge whether the secret is known.
-//  4. Nothing is overwritten. Create fails if the home exists.
+//  4. Create overwrites nothing, and fails if the home exists. Only UseNextKeys replaces a key.
 package home

@@ -1,0 +1,129 @@
+package card
+
+import (
+	"crypto/ed25519"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"ledgerd/consensus/network"
+	"ledgerd/node/request"
+	"ledgerd/node/specs"
+)
+
+const (
+	signTag     = "ledgerd/card/1\x00"
+	signedField = ",signed="
+	maxBytes    = 16 << 10
+)
+
+// A Card describes a node. Only a founder needs the fields after Member.
+type Card struct {
+	network.Member
+	Admin       network.HexKey
+	TLS, Client []byte // certificates, in DER
+	Account     string
+	Text        string // the line that Parse has read
+}
+
+// Host returns the name or IP address of the node's machine.
+func (c Card) Host() string {
+	host, _, _ := net.SplitHostPort(c.PeerAddress)
+	return host
+}
+
+// Sign returns the card's line. keys are the private halves of the card's keys, in the order of the
+// package comment.
+func (c Card) Sign(catalog specs.Catalog, keys ...ed25519.PrivateKey) string {
+	text, encode := request.FormatMember(catalog, c.Member), base64.RawURLEncoding.EncodeToString
+	for _, field := range [][2]string{{"admin", fmt.Sprintf("%x", []byte(c.Admin))}, {"tls", encode(c.TLS)}, {"client", encode(c.Client)}, {"account", c.Account}} {
+		if field[1] != "" {
+			text += "," + field[0] + "=" + field[1]
+		}
+	}
+	var signatures []byte
+	for _, key := range keys {
+		signatures = append(signatures, ed25519.Sign(key, []byte(signTag+text))...)
+	}
+	return text + signedField + encode(signatures)
+}
+
+// Read is Parse for a file. It also returns the errors of os.ReadFile.
+func Read(catalog specs.Catalog, path string) (Card, error) {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return Card{}, err
+	}
+	c, err := Parse(catalog, string(text))
+	if err != nil {
+		return c, fmt.Errorf("card %s: %w", path, err)
+	}
+	return c, nil
+}
+
+// Parse reads a card, and verifies its signatures and certificates. A card without signatures has
+// only a Member.
+func Parse(catalog specs.Catalog, text string) (c Card, err error) {
+	if c.Text = strings.TrimSpace(text); len(c.Text) > maxBytes || strings.Contains(c.Text, "\n") {
+		return c, errors.New("want the one line that `ledgerd card` prints")
+	}
+	body, signatures, signed := strings.Cut(c.Text, signedField)
+	node, founder, founds := strings.Cut(body, ",admin=")
+	if c.Member, err = request.ParseMember(catalog, node); err != nil {
+		return c, err
+	}
+	if founds {
+		err = c.parseFounder("admin=" + founder)
+	}
+	if err == nil && (signed || founds) {
+		err = c.verify(body, signatures)
+	}
+	if err == nil && founds {
+		err = c.checkCertificates()
+	}
+	return c, err
+}
+
+func (c *Card) parseFounder(text string) (err error) {
+	for field := range strings.SplitSeq(text, ",") {
+		name, value, _ := strings.Cut(field, "=")
+		switch {
+		case name == "admin" && c.Admin == nil:
+			err = c.Admin.UnmarshalText([]byte(value))
+		case name == "tls" && c.TLS == nil:
+			c.TLS, err = base64.RawURLEncoding.DecodeString(value)
+		case name == "client" && c.Client == nil:
+			c.Client, err = base64.RawURLEncoding.DecodeString(value)
+		case name == "account" && c.Account == "":
+			c.Account = value
+		default:
+			err = errors.New("it is unknown or repeated")
+		}
+		if err != nil {
+			return fmt.Errorf("field %.32q: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// keys returns the keys that sign the card.
+func (c Card) keys() []network.HexKey {
+	return slices.DeleteFunc([]network.HexKey{c.NodeKey, c.ConsensusKey, c.Admin}, func(k network.HexKey) bool { return len(k) == 0 })
+}
+
+func (c Card) verify(body, encoded string) error {
+	signatures, err := base64.RawURLEncoding.DecodeString(encoded)
+	if err != nil || len(signatures) != len(c.keys())*ed25519.SignatureSize {
+		return errors.New("its signatures are missing or cut; ask its owner for the card again")
+	}
+	for i, key := range c.keys() {
+		if !ed25519.Verify(ed25519.PublicKey(key), []byte(signTag+body), signatures[i*ed25519.SignatureSize:][:ed25519.SignatureSize]) {
+			return fmt.Errorf("the key %x has not signed it, so the card was changed or has a wrong key", []byte(key))
+		}
+	}
+	return nil
+}

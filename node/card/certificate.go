@@ -1,0 +1,71 @@
+package card
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+)
+
+// ClientName returns the name of the first client of the card's organisation.
+func (c Card) ClientName() string { return c.Name + "-admin" }
+
+// NewCertificate returns a self-signed certificate for the ports on the card's host, and its key,
+// both in PEM. It is valid for ten years, because every client must learn its successor.
+func (c Card) NewCertificate() (certificate, key []byte, err error) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	template := &x509.Certificate{
+		Subject: c.subject(), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(10, 0, 0),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
+	}
+	if ip := net.ParseIP(c.Host()); ip != nil {
+		template.IPAddresses = []net.IP{ip}
+	} else {
+		template.DNSNames = []string{c.Host()}
+	}
+	if certificate, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private); err != nil {
+		return nil, nil, err
+	}
+	key, err = x509.MarshalPKCS8PrivateKey(private)
+	return toPEM(certificate), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), err
+}
+
+// subject has the member's name, because OpenSSL finds a trusted certificate by its subject. The
+// common name is not the member's, because some clients take it for a host name.
+func (c Card) subject() pkix.Name {
+	return pkix.Name{Organization: []string{c.Name}, CommonName: "ledgerd node"}
+}
+
+// checkCertificates implements invariant 1.
+func (c Card) checkCertificates() error {
+	server, err := x509.ParseCertificate(c.TLS)
+	client, clientErr := x509.ParseCertificate(c.Client)
+	if err := errors.Join(err, clientErr); err != nil {
+		return fmt.Errorf("fields tls and client: %w", err)
+	}
+	hosts := server.DNSNames
+	for _, ip := range server.IPAddresses {
+		hosts = append(hosts, ip.String())
+	}
+	switch {
+	case server.IsCA || !server.BasicConstraintsValid || client.IsCA:
+		return errors.New("its certificates must not be authorities")
+	case len(hosts) != 1 || strings.Contains(hosts[0], "*") || server.VerifyHostname(c.Host()) != nil:
+		return fmt.Errorf("its certificate is for %q, and must be for %q alone", hosts, c.Host())
+	case server.Subject.String() != c.subject().String() || client.Subject.CommonName != c.ClientName():
+		return fmt.Errorf("its certificates belong to another member than %q", c.Name)
+	}
+	return nil
+}
+
+func toPEM(der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}) }
