@@ -66,7 +66,7 @@ func (n *Node) checked() bool {
 // still needs its unapplied entries. If another member can provide the application's state, only the
 // last log.hold entries before tail are kept.
 func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
-	least, hold := tail-1, n.opts.Config.Log.Hold
+	least, hold := tail-1, n.opts.Config.Now().Log.Hold
 	open, failed := n.appsNow()
 	for name := range lastSpec(n.log).Apps {
 		r, runs := open[name]

@@ -32,7 +32,7 @@ func (n *Node) boundPayloads(ctx context.Context, name string) error {
 		return err
 	}
 	p := payloads{
-		limits: n.opts.Config.Apps, keep: n.opts.Config.Snapshot.Keep, now: n.clock.Now(),
+		limits: n.opts.Config.Now().Apps, keep: n.opts.Config.Snapshot.Keep, now: n.clock.Now(),
 		gone: max(dropped, n.log.Trimmed(), r.from-1), applied: r.player.Applied(), snapshots: n.snapshots.Of(name),
 		bytes: func(after consensus.LSN) int64 { return n.log.PayloadBytes(name, after) },
 		time:  func(lsn consensus.LSN) time.Time { return n.timeOf(ctx, lsn) },

@@ -73,7 +73,7 @@ func (s madeSnapshots) shown(i snapshot.Info) logapi.Snapshot {
 
 // makeDue makes a snapshot of all applications if snapshot.every asks for one.
 func (n *Node) makeDue(ctx context.Context) error {
-	every, newest, applied := n.opts.Config.Snapshot.Every, n.snapshots.Newest(n.runningApps()...), min(n.executed(), n.log.Status().Tail-1)
+	every, newest, applied := n.opts.Config.Now().Snapshot.Every, n.snapshots.Newest(n.runningApps()...), min(n.executed(), n.log.Status().Tail-1)
 	if every == 0 || applied < newest || uint64(applied-newest) < every {
 		return nil
 	}

@@ -118,7 +118,7 @@ func before(lsn consensus.LSN, n uint64) consensus.LSN {
 
 // trim trims the log as trimPolicy allows.
 func (n *Node) trim(ctx context.Context) error {
-	if n.opts.Config.Log.Retain == 0 || !n.checked() {
+	if n.opts.Config.Now().Log.Retain == 0 || !n.checked() {
 		return nil // an application that goes back needs the log from there
 	}
 	tail, err := n.log.Tail(ctx, consensus.Fast)
@@ -130,12 +130,12 @@ func (n *Node) trim(ctx context.Context) error {
 		durable:  durable,
 		snapshot: oldest,
 		tail:     tail,
-		retain:   n.opts.Config.Log.Retain,
+		retain:   n.opts.Config.Now().Log.Retain,
 		window:   n.opts.Genesis.DedupWindow,
 	}.point()
 	point = n.spare(point)
 	trimmed := n.log.Trimmed()
-	if point < trimmed+trimStep(n.opts.Config.Log.Retain) {
+	if point < trimmed+trimStep(n.opts.Config.Now().Log.Retain) {
 		return nil
 	}
 	if err := n.log.Trim(ctx, point); err != nil {

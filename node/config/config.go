@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"ledgerd/consensus"
@@ -34,13 +35,16 @@ type Config struct {
 	checks   []check
 	added    map[string]any   // the settings of Add, by section
 	ports    map[string]*Port // by section
+
+	reloaded atomic.Pointer[Config]
+	onReload atomic.Pointer[func()]
 }
 
 // Node is the section of the process itself.
 type Node struct {
 	Name        string        `setting:"name" doc:"Name of this node in its messages and metrics."`
 	Memory      int64         `setting:"memory,bytes" doc:"Memory budget of the process, including the caches of applications. Near it, the node collects garbage more often. If its live data needs more, it exceeds the budget and warns. The environment variable GOMEMLIMIT overrides it."`
-	GCPercent   int           `setting:"gc_percent" range:"10..10000" doc:"Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."`
+	GCPercent   int           `setting:"gc_percent" reload:"yes" range:"10..10000" doc:"Growth of the heap between two garbage collections, in percent. Higher values use less CPU time and more memory. The environment variable GOGC overrides it."`
 	StopTimeout time.Duration `setting:"stop_timeout" range:"1s..1h" doc:"Time for a clean stop. After it, the process ends anyway; the log loses nothing acknowledged, and the next start replays the end of the log."`
 	Join        string        `setting:"join" range:"full|snapshot" doc:"How a node without data starts: \"full\" applies the whole log, \"snapshot\" fetches another node's snapshot and has no earlier history."`
 }
@@ -62,10 +66,10 @@ type RPC struct {
 
 // Peer is the section of the listener for the other nodes of the network.
 type Peer struct {
-	Listen       string   `setting:"listen" doc:"Address of the listener; \"\" for this node's address in the log's list of members. A node that is not a member must set it."`
+	Listen       string   `setting:"listen" doc:"Address of the listener; \"\" for this node's address in the newest segment of the log, or else in its card."`
 	EngineListen []string `setting:"engine_listen" doc:"Addresses of engines with listeners of their own, as \"ENGINE=HOST:PORT\"; comet has two, for even and odd epochs. [] for this node's addresses in the log's list of members."`
-	Observers    []string `setting:"observers" doc:"Node keys, in hexadecimal, of further nodes that may read the log from this node and forward transactions. The members and observers of the network always may; 'ledgerd log reconfigure --add-observer' admits one at all nodes."`
-	Bootstrap    []string `setting:"bootstrap" doc:"Nodes to ask, as \"KEY@HOST:PORT\", when all nodes in this node's log are gone. They may also read the log from this node."`
+	Observers    []string `setting:"observers" reload:"yes" doc:"Node keys, in hexadecimal, of further nodes that may read the log from this node and forward transactions. The members and observers of the network always may; 'ledgerd log reconfigure --add-observer' admits one at all nodes."`
+	Bootstrap    []string `setting:"bootstrap" reload:"yes" doc:"Nodes to ask, as \"KEY@HOST:PORT\", when all nodes in this node's log are gone. They may also read the log from this node."`
 	Checkpoint   string   `setting:"checkpoint" doc:"A checkpoint from 'ledgerd log status' of a node that you trust. This node accepts only a log that contains it. \"\" for none: then a new node starts only if all nodes of peer.bootstrap have the same log."`
 }
 
@@ -139,9 +143,9 @@ type Apps struct {
 	Port
 	Serve       []string      `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
 	Expose      []string      `setting:"expose" doc:"Only for a network without the application access: the applications whose data local clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
-	Retain      uint64        `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
-	RetainBytes int64         `setting:"retain_bytes,bytes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
-	RetainTime  time.Duration `setting:"retain_time" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`
+	Retain      uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
+	RetainBytes int64         `setting:"retain_bytes,bytes" reload:"yes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
+	RetainTime  time.Duration `setting:"retain_time" reload:"yes" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`
 }
 
 // Exposes reports whether clients of other ports may read an application's data.
@@ -152,9 +156,9 @@ func (a *Apps) Exposes(app string) bool {
 // Log is the section of the process's messages and of the storage of the shared log.
 type Log struct {
 	Format   string        `setting:"format" range:"text|json" doc:"text or json."`
-	Level    string        `setting:"level" range:"debug|info|warn|error" doc:"debug, info, warn or error."`
-	Retain   uint64        `setting:"retain" range:"0..1000000000000000" doc:"Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every too."`
-	Hold     uint64        `setting:"hold" range:"0..1000000000000000" doc:"Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. They are dropped only if another member runs the application, which then continues from a snapshot of that member."`
+	Level    string        `setting:"level" reload:"yes" range:"debug|info|warn|error" doc:"debug, info, warn or error."`
+	Retain   uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every too."`
+	Hold     uint64        `setting:"hold" reload:"yes" range:"0..1000000000000000" doc:"Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. They are dropped only if another member runs the application, which then continues from a snapshot of that member."`
 	MaxWrite time.Duration `setting:"max_write" range:"1s..1h" doc:"Time for a write to the shared log, with its fsync. If a write takes longer, the disk hangs, and the process ends with exit code 74."`
 	Reserve  int64         `setting:"reserve,bytes" doc:"Minimum of free disk space. Below it, the node accepts no writes, so that the log does not fill the disk. Applications beside the ledger are refused earlier, from twice this value on. \"0B\" for no limit."`
 }
@@ -164,7 +168,7 @@ const DefaultHold = 1_000_000
 
 // Snapshot is the section of the snapshots.
 type Snapshot struct {
-	Every uint64 `setting:"every" range:"0..1000000000000000" doc:"Number of log entries between two snapshots of all applications; 0 for none. apps.retain_bytes and apps.retain_time make snapshots of single applications."`
+	Every uint64 `setting:"every" reload:"yes" range:"0..1000000000000000" doc:"Number of log entries between two snapshots of all applications; 0 for none. apps.retain_bytes and apps.retain_time make snapshots of single applications."`
 	Keep  int    `setting:"keep" range:"1..100" doc:"Number of newest snapshots to keep of each application."`
 }
 
@@ -189,6 +193,7 @@ func Default() *Config {
 func ForServer() *Config {
 	c := Default()
 	c.RPC.Listen = ""
+	c.Node.GCPercent = 100 // a server has more time than memory
 	c.sections = []section{
 		{"node", "The process itself, a log server."},
 		{"peer", "The listener for the members, with mutual TLS and data/server.key."},

@@ -12,6 +12,8 @@
 //	Format  string        `setting:"format" range:"text|json" doc:"…"`
 //	Pool    PoolOptions   `section:"pool" doc:"…"`            // another section
 //
+// The tag reload:"yes" marks a setting whose users read it from [Config.Now], so that SIGHUP changes it.
+//
 // Fields may be string, bool, int, int64, uint64, time.Duration and []string. Embedded structs
 // belong to the same section. A struct may have one of the first two methods, and the third:
 //

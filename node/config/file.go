@@ -135,6 +135,9 @@ func (c *Config) TOML() []byte {
 			if k.section != s.name {
 				continue
 			}
+			if k.reload {
+				k.doc += " SIGHUP reloads it."
+			}
 			off := ""
 			if k.literal() == k.initial {
 				off = "# "

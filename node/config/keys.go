@@ -26,6 +26,7 @@ type key struct {
 	section, leaf string
 	field         reflect.Value
 	bytes, file   bool // options of the tag
+	reload        bool // its users read it from Config.Now
 	doc           string
 	initial       string          // the default, as TOML
 	bounds        []reflect.Value // none, or the lowest and the highest value
@@ -72,6 +73,7 @@ func (c *Config) declare(section string, v reflect.Value) {
 func newKey(section string, tag reflect.StructTag, field reflect.Value) (key, error) {
 	leaf, option, _ := strings.Cut(tag.Get("setting"), ",")
 	k := key{section: section, leaf: leaf, field: field, bytes: option == "bytes", file: option == "file", doc: tag.Get("doc")}
+	k.reload = tag.Get("reload") != ""
 	if !field.CanSet() {
 		return k, errors.New("its field is not exported")
 	}

@@ -100,6 +100,12 @@ func Serve(ctx context.Context, opts node.Options, started func(*Server)) error 
 		if err := s.listen(ctx); err != nil {
 			return err
 		}
+		opts.Config.OnReload(func() {
+			s.change.Lock()
+			defer s.change.Unlock()
+			s.directory.Set(s.view(s.now()))
+			wait.Notify(s.wake)
+		})
 		started(s)
 		g, running := errgroup.WithContext(ctx)
 		g.Go(func() error { return s.watch(running) })
@@ -225,7 +231,7 @@ func (s *Server) publish(change func(*state)) {
 }
 
 func (s *Server) view(st *state) peer.View {
-	c := s.opts.Config.Peer
+	c := s.opts.Config.Now().Peer
 	return peer.View{Segments: st.segments, Prepared: append(st.prepared(), st.asked...), Observers: c.ObserverKeys(), Bootstrap: c.BootstrapNodes()}
 }
 

@@ -1,0 +1,46 @@
+package config
+
+import "log/slog"
+
+// Now returns the settings of the last Reload, or else c. Only keys with the tag reload may be read
+// from the result. It may be called concurrently.
+func (c *Config) Now() *Config {
+	if next := c.reloaded.Load(); next != nil {
+		return next
+	}
+	return c
+}
+
+// Level implements slog.Leveler with the current log.level.
+func (c *Config) Level() slog.Level {
+	switch c.Now().Log.Level {
+	case "debug":
+		return slog.LevelDebug
+	case "warn":
+		return slog.LevelWarn
+	case "error":
+		return slog.LevelError
+	}
+	return slog.LevelInfo
+}
+
+// OnReload makes Reload call f, in place of an earlier function.
+func (c *Config) OnReload(f func()) { c.onReload.Store(&f) }
+
+// Reload makes next, which must be valid and have the keys of c, the result of Now. It returns the
+// keys that have changed by this call, and the keys whose new values need a restart.
+func (c *Config) Reload(next *Config) (applied, restart []string) {
+	for i, k := range next.keys {
+		switch {
+		case k.reload && k.literal() != c.Now().keys[i].literal():
+			applied = append(applied, k.name())
+		case !k.reload && k.literal() != c.keys[i].literal():
+			restart = append(restart, k.name())
+		}
+	}
+	c.reloaded.Store(next)
+	if f := c.onReload.Load(); f != nil {
+		(*f)()
+	}
+	return applied, restart
+}
