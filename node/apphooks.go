@@ -58,6 +58,10 @@ func (n *Node) mayAppend(key ed25519.PublicKey) bool {
 
 // serveTunnel implements peer.TunnelServer. A tunnel ends with its application.
 func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.PublicKey, conn net.Conn) {
+	if name == probeTunnel {
+		n.serveProbe(ctx, from, conn)
+		return
+	}
 	app, player := n.App(name)
 	if server, ok := app.(view.PeerServer); ok {
 		ctx, cancel := wait.Until(ctx, player.Done())

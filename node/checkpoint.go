@@ -34,13 +34,13 @@ func (n *Node) learnChain(ctx context.Context) error {
 			return err
 		}
 	}
-	if n.peers == nil || len(n.peers.bootstrap) == 0 && n.checkpoint.Epoch == 0 {
+	if n.peers == nil || len(n.peers.bootstrap()) == 0 && n.checkpoint.Epoch == 0 {
 		return nil
 	}
 	if _, err := os.Stat(n.at.log); !errors.Is(err, fs.ErrNotExist) {
 		return err // nil: the node has data, and the log compares them with the checkpoint
 	}
-	ask := n.peers.bootstrap
+	ask := n.peers.bootstrap()
 	if n.checkpoint.Epoch != 0 {
 		ask = n.peers.known()
 	}

@@ -161,6 +161,9 @@ func (n *Node) essentialNames() (names []string) {
 // the segment's engine has them.
 func (n *Node) observer() consensus.Engine {
 	return consensus.EngineFunc(func(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Loglet, error) {
+		if err := n.rotate(seg); err != nil {
+			return nil, err
+		}
 		opts := observer.Options{Peers: n.peers.all, Needs: n.essentialNames()}
 		if kind, err := n.catalog.Engine(seg.Spec.Engine); err == nil && kind.Verify != nil {
 			opts.Prove = n.peers.prove

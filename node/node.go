@@ -106,14 +106,17 @@ type Node struct {
 	closers []func() error
 }
 
-// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin or a view.Rollback.
-// It calls opened once before the node serves, and started once when the node has caught up. Both may
-// be nil. Errors: as of Open and Run.
+// Serve opens and runs a node until ctx ends, and opens it again after a Rejoin, a view.Rollback or a
+// rotation of its keys. It calls opened once before the node serves, and started once when the node
+// has caught up. Both may be nil. Errors: as of Open and Run.
 func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)) error {
 	for {
 		n, err := Open(ctx, opts)
 		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 			return nil
+		} else if errors.Is(err, errNewKeys) {
+			opts.Rejoin = nil
+			continue
 		} else if err != nil {
 			return err
 		}
@@ -132,7 +135,7 @@ func Serve(ctx context.Context, opts Options, opened func(), started func(*Node)
 			n.opts.Logger.Info("stopped")
 		}
 		opts.Rejoin = nil
-		if _, back := errors.AsType[*view.Rollback](err); !back && !errors.As(err, &opts.Rejoin) {
+		if _, back := errors.AsType[*view.Rollback](err); !back && !errors.Is(err, errNewKeys) && !errors.As(err, &opts.Rejoin) {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -174,7 +177,7 @@ func Open(ctx context.Context, opts Options) (*Node, error) {
 		}
 		return n.openStorage(ctx, engines)
 	}
-	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.openSnapshots, n.openGuard, n.openPorts, n.openServer, n.openServices} {
+	for _, step := range []func(context.Context) error{n.place, n.openPeers, n.learnChain, n.rejoin, n.join, openStorage, n.checkAddress, n.openSnapshots, n.openGuard, n.openPorts, n.openServer, n.openServices} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, n.Close())
 		}
@@ -358,6 +361,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { return n.boundDisk(below) })
 	applications.Go(func() error { return n.repairApps(below) })
 	applications.Go(func() error { return n.audit(below) })
+	applications.Go(func() error { return n.watchRotation(below) })
 	applications.Go(func() error { return n.watchHangs(below) })
 	applications.Go(func() error { return n.watchBehind(below) })
 	err := n.serveRequests(ctx, started)
@@ -451,7 +455,9 @@ func (n *Node) catchUp(ctx context.Context) error {
 			return fmt.Errorf("catch up: %w", err)
 		}
 	}
-	n.door.await(ctx)
+	if n.door != nil { // a stopped node has no ports
+		n.door.await(ctx)
+	}
 	if tail > from+1 {
 		n.opts.Logger.Info("caught up with the log", "from", from+1, "tail", tail, "took", time.Since(begin).Round(time.Millisecond))
 	}

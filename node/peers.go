@@ -4,8 +4,12 @@ import (
 	"cmp"
 	"context"
 	"crypto/ed25519"
+	"errors"
 	"fmt"
+	"io/fs"
+	"log/slog"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,6 +17,8 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/card"
+	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/specs"
 	"ledgerd/rpc/listen"
@@ -22,21 +28,37 @@ import (
 // peers has the other nodes of the network, and the listener for them.
 type peers struct {
 	catalog   specs.Catalog
-	key       ed25519.PrivateKey  // of this node
-	observers []ed25519.PublicKey // keys of non-members that may read and append
-	bootstrap []consensus.Member
+	key       ed25519.PrivateKey // of this node
+	settings  *config.Config
+	logger    *slog.Logger
 	directory *peer.Directory
 	node      *peer.Node // nil if this node has no peers
 	all       *peer.Peers
 	client    *peer.LogClient
 	chain     atomic.Pointer[[]consensus.Segment]
+
+	// roster serialises the changes of directory and listener.
+	roster struct {
+		sync.Mutex
+		prepared []consensus.Segment
+		fixed    bool   // the listener's address does not come from the log
+		fallback string // for a node that no segment names
+		address  string // of the listener
+		moved    error  // of the last change of the address
+	}
+	// rotation serialises the moves of the key files.
+	rotation struct {
+		sync.Mutex
+		ended error // why the node must not go on with key; nil: it may
+	}
 }
 
 // openPeers opens the listener for the other nodes, if the genesis has members. Until the log is
 // open, the listener only serves messages of the engines.
 func (n *Node) openPeers(context.Context) error { return n.openPeersAt("") }
 
-// openPeersAt is openPeers with an address for the listener. "" means the configured address.
+// openPeersAt is openPeers with an address for the listener. "" means peer.listen, or else the
+// address that the log names once it is open.
 func (n *Node) openPeersAt(address string) error {
 	first := n.opts.Genesis.Spec()
 	if n.opts.Home == "" || len(first.Members) == 0 {
@@ -47,14 +69,17 @@ func (n *Node) openPeersAt(address string) error {
 		return err
 	}
 	id := n.opts.Genesis.ID
-	p := &peers{key: key, catalog: n.catalog, directory: peer.NewDirectory(), observers: n.opts.Config.Peer.ObserverKeys()}
-	p.bootstrap = n.opts.Config.Peer.BootstrapNodes()
-	// The stored chain is not known yet. Until then, the members of the first segment may connect.
-	begin := consensus.Request{NetworkID: id, Epoch: 1, Spec: first}.Segment()
-	begin.Base = 1
-	p.follow([]consensus.Segment{begin}, nil)
-	self, _ := first.Member(p.publicKey())
-	address = cmp.Or(address, n.opts.Config.Peer.Listen, self.PeerAddress, anyLoopback)
+	own, err := card.Read(n.catalog, n.opts.Home.File(home.MemberCard))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	p := &peers{key: key, catalog: n.catalog, directory: peer.NewDirectory(), settings: n.opts.Config, logger: n.opts.Logger}
+	// The stored chain is not known yet. Until then, the nodes of the first segment may connect.
+	p.chain.Store(new(n.opts.FirstChain()))
+	p.admit()
+	address = cmp.Or(address, n.opts.Config.Peer.Listen)
+	p.roster.fixed, p.roster.fallback = address != "", cmp.Or(own.PeerAddress, anyLoopback)
+	address = cmp.Or(address, anyLoopback)
 	p.node, err = peer.Listen(peer.Options{
 		Key: key, Network: id, Roster: p.directory, Address: address, VerifyEnd: n.catalog.VerifyEnd, FromObserver: p.fromObserver,
 		Logger: n.opts.Logger.With("part", "peer"), Registerer: n.registry,
@@ -65,8 +90,26 @@ func (n *Node) openPeersAt(address string) error {
 	n.peers = p
 	n.onClose(p.node.Close)
 	p.all, p.client = p.node.Peers(p.known), p.node.LogClient(p.known)
-	n.opts.Logger.Info("peers", "listen", p.node.Addr().String(), "nodeKey", fmt.Sprintf("%x", []byte(p.publicKey())))
+	p.settings.OnReload(func() {
+		p.roster.Lock()
+		defer p.roster.Unlock()
+		p.admit()
+	})
+	if p.roster.fixed {
+		p.logAddress()
+	}
 	return nil
+}
+
+// FirstChain returns the chain of a log that has only its genesis.
+func (o Options) FirstChain() []consensus.Segment {
+	first := consensus.Request{NetworkID: o.Genesis.ID, Epoch: 1, Spec: o.Genesis.Spec()}.Segment()
+	first.Base = 1
+	return []consensus.Segment{first}
+}
+
+func (p *peers) logAddress() {
+	p.logger.Info("peers", "listen", p.node.Addr().String(), "nodeKey", fmt.Sprintf("%x", []byte(p.publicKey())))
 }
 
 // anyLoopback is the address of a node without a configured address. Other nodes cannot reach it,
@@ -75,11 +118,47 @@ const anyLoopback = "127.0.0.1:0"
 
 func (p *peers) publicKey() ed25519.PublicKey { return p.key.Public().(ed25519.PublicKey) }
 
-// follow updates the list of nodes that may connect, from the current chain.
+// follow updates the nodes that may connect, and this node's address, from the current chain.
 func (p *peers) follow(chain, prepared []consensus.Segment) {
+	r := &p.roster
+	r.Lock()
+	defer r.Unlock()
 	p.chain.Store(&chain)
-	p.directory.Set(peer.View{Segments: chain, Prepared: prepared, Observers: p.observers, Bootstrap: p.bootstrap})
+	r.prepared = prepared
+	p.admit()
+	address := r.fallback
+	for _, seg := range chain {
+		self, _ := seg.Spec.Find(p.publicKey())
+		address = cmp.Or(self.PeerAddress, address)
+	}
+	if r.moved = nil; r.fixed || address == r.address {
+		return
+	}
+	if err := p.node.Move(address); err != nil {
+		r.moved = fmt.Errorf("%w on %s (peer.listen): %w", listen.ErrListen, address, err)
+		p.logger.Error("the other nodes cannot dial this node", "err", r.moved)
+		return
+	}
+	r.address = address
+	p.logAddress()
 }
+
+// checkAddress returns an error if the node could not listen on its address in the log.
+func (n *Node) checkAddress(context.Context) error {
+	if n.peers == nil {
+		return nil
+	}
+	n.peers.roster.Lock()
+	defer n.peers.roster.Unlock()
+	return n.peers.roster.moved
+}
+
+// admit sets the rights of the other nodes. The caller holds the roster.
+func (p *peers) admit() {
+	p.directory.Set(peer.View{Segments: *p.chain.Load(), Prepared: p.roster.prepared, Observers: p.settings.Now().Peer.ObserverKeys(), Bootstrap: p.bootstrap()})
+}
+
+func (p *peers) bootstrap() []consensus.Member { return p.settings.Now().Peer.BootstrapNodes() }
 
 // prove asks a node for its engine's proof of the log's digest at an LSN, and verifies the proof.
 func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {
@@ -101,7 +180,7 @@ func (p *peers) fromObserver(chain []consensus.Segment, app string, observer ed2
 
 // known returns the nodes that this node may ask.
 func (p *peers) known() []consensus.Member {
-	return peer.View{Segments: *p.chain.Load(), Bootstrap: p.bootstrap}.Known()
+	return peer.View{Segments: *p.chain.Load(), Bootstrap: p.bootstrap()}.Known()
 }
 
 // serveLog lets the other nodes read the log and append to it.
@@ -120,6 +199,7 @@ func (n *Node) logPeers(o *virtual.Options) {
 	}
 	o.Self, o.Peers, o.OnChain = n.peers.key, n.peers.all, n.peers.follow
 	o.Observe, o.Remedy = n.observer(), takeInAgain
+	o.Attempt.AwaitNew = true
 }
 
 // takeInAgain returns the command that admits a member with a new disk again, under a new id.

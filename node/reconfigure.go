@@ -121,7 +121,7 @@ func (r *reconfigurations) take(q consensus.Request, signatures []consensus.Sign
 	}
 	hash := q.Hash()
 	for _, a := range r.mu.attempts {
-		if a.hash == hash && (a.state.Running || a.state.Progress.Stage == virtual.Complete) {
+		if a.hash == hash && (a.state.Running || a.state.Progress.Stage == virtual.Complete && a.state.Err == nil) {
 			return a, nil
 		}
 	}
@@ -147,9 +147,15 @@ func (r *reconfigurations) run(a *attempt, q consensus.Request, signatures []con
 	last, err := r.log.Reconfigure(ctx, q, signatures, func(p virtual.Progress) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
+		if p.Stage == virtual.Complete {
+			p.Stage = virtual.Completing // until the new members vote
+		}
 		a.state.Progress = p
 		a.open()
 	})
+	if err == nil {
+		err = r.awaitVotes(ctx, q)
+	}
 	if last.Err != nil {
 		err = last.Err // without epoch and stage, which the caller knows
 	}
@@ -197,10 +203,10 @@ func (r *reconfigurations) CheckRequest(ctx context.Context, q consensus.Request
 	for i, m := range q.Spec.Nodes() {
 		asking.Go(func() error {
 			_, err := r.statusOf(ctx, m, checkTimeout)
-			if q.Spec.IsServer(i) && errors.Is(err, consensus.ErrUnknownNode) { // only a signed request lets it be dialled
+			if errors.Is(err, consensus.ErrUnknownNode) { // only a signed request lets it be dialled
 				check.Members[i] = logapi.NextMember{Member: m, Unasked: true}
 			} else {
-				check.Members[i] = logapi.NextMember{Member: m, Err: withHint(err)}
+				check.Members[i] = logapi.NextMember{Member: m, Err: err}
 			}
 			return nil
 		})
@@ -220,14 +226,6 @@ func (r *reconfigurations) orders(ctx context.Context) error {
 		return fmt.Errorf("no quorum of the members has answered within %v: %w", checkTimeout, err)
 	}
 	return nil
-}
-
-// withHint adds advice to an error of a next member.
-func withHint(err error) error {
-	if errors.Is(err, consensus.ErrUnknownNode) {
-		return fmt.Errorf("%w; a new member must first follow the log: add its node key to peer.observers in the members' config.toml", err)
-	}
-	return err
 }
 
 // Reconfiguration implements logapi.Reconfigurer.

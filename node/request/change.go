@@ -97,7 +97,7 @@ func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consens
 		return consensus.Spec{}, err
 	}
 	c.Ban = slices.Concat(c.Ban, retired)
-	if len(spec.Members) == 0 {
+	if len(spec.Members) == 0 && len(last.Spec.Members) > 0 {
 		return consensus.Spec{}, errors.New("no members are left")
 	}
 	if spec.Quorums, err = catalog.Quorums(spec); err != nil {

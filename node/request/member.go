@@ -11,7 +11,7 @@ import (
 	"ledgerd/node/specs"
 )
 
-// FormatMember returns a member as one line, the output of `ledgerd keys member` and the input of
+// FormatMember returns a member as one line, the output of `ledgerd card` and the input of
 // --add and --replace:
 //
 //	bank-e=NODE-KEY@HOST:PORT,zone=east,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT
@@ -49,7 +49,7 @@ func ParseMember(catalog specs.Catalog, text string) (network.Member, error) {
 	parts := strings.Split(text, ",")
 	name, node, named := strings.Cut(parts[0], "=")
 	if !named || name == "" {
-		return network.Member{}, fmt.Errorf("%q is not a member; write NAME=KEY@HOST:PORT, or the output of `ledgerd keys member` on its machine", text)
+		return network.Member{}, fmt.Errorf("%q is not a member; write NAME=KEY@HOST:PORT, or the output of `ledgerd card` on its machine", text)
 	}
 	p, err := config.ParsePeerAddress(node)
 	if err != nil {

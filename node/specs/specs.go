@@ -98,7 +98,7 @@ func incomplete(s consensus.Spec, kind consensus.EngineKind) error {
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: run `ledgerd keys member` on the machines of %s, and use its output with --add, or with --replace for current members",
+	return fmt.Errorf("%w: run `ledgerd card` on the machines of %s, and use its output with --add, or with --replace for current members",
 		consensus.ErrInvalid, strings.Join(names, ", "))
 }
 

@@ -74,12 +74,12 @@ func TestValidate(t *testing.T) {
 		"no consensus key":       {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey = nil }, "bank-b has no consensus key"},
 		"no CometBFT address":    {"comet", func(s *consensus.Spec) { s.Members[1].EngineData = nil }, "bank-b has no CometBFT addresses"},
 		"nothing but the node key": {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey, s.Members[1].EngineData = nil, nil },
-			"comet: bank-b has no consensus key, and no CometBFT addresses\nrun `ledgerd keys member` on the machines of bank-b,"},
+			"comet: bank-b has no consensus key, and no CometBFT addresses\nrun `ledgerd card` on the machines of bank-b,"},
 		"one CometBFT address":     {"comet", func(s *consensus.Spec) { s.Members[1].EngineData["comet"] = "h:1" }, "comet: bank-b: there are 1 CometBFT addresses"},
 		"no port for later":        {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["comet"] = "h:1,h:0" }, `bank-b: the CometBFT address is "h:0"`},
 		"data of nothing":          {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["raft"] = "h:1" }, "bank-b: engine raft needs no addresses of its own"},
 		"data of the unknown":      {"raft", func(s *consensus.Spec) { s.Members[1].EngineData["pigeon"] = "h:1" }, `bank-b: this program has no engine "pigeon"`},
-		"what is missing is named": {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey = nil }, "`ledgerd keys member`"},
+		"what is missing is named": {"comet", func(s *consensus.Spec) { s.Members[1].ConsensusKey = nil }, "`ledgerd card`"},
 	} {
 		s := spec(tc.engine)
 		tc.change(&s)

@@ -75,7 +75,7 @@ type RequestCheck struct {
 type NextMember struct {
 	consensus.Member
 	Err error // why the member could not get ready now; nil: it answers, or is Unasked
-	// Unasked: a new log server, which this node dials only for a signed request.
+	// Unasked: a node with a new key, which this node dials only for a signed request.
 	Unasked bool
 }
 

@@ -109,7 +109,7 @@ type CheckedMember struct {
 	ID    Quantity `json:"id"`
 	Name  string   `json:"name"`
 	Error *string  `json:"error"` // why it could not get ready now; null: it answers, or is unasked
-	// A new log server, which the node dials only for a signed request.
+	// A node with a new key, which the node dials only for a signed request.
 	Unasked bool `json:"unasked,omitempty"`
 }
 
