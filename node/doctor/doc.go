@@ -1,0 +1,6 @@
+// Package doctor checks what a node needs of its machine and its network, and says what to do.
+//
+// The checks run beside a running node, or in place of a stopped one. They use the node's key to ask
+// the members for their time, and to be dialled by them (node.Probe). They change no setting, key or
+// entry.
+package doctor

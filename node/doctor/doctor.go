@@ -1,0 +1,105 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/home"
+)
+
+// Levels of a Finding.
+const (
+	fine    = "ok"
+	warning = "warning"
+	problem = "problem"
+)
+
+// A Finding is one result of a check.
+type Finding struct {
+	Level  string `json:"level"` // ok, warning or problem
+	Check  string `json:"check"`
+	Text   string `json:"text"`
+	Advice string `json:"advice,omitempty"` // what to do; empty for ok
+}
+
+// A Report has the findings of all checks.
+type Report []Finding
+
+// Err returns an error if the report has a problem.
+func (r Report) Err() error {
+	if n := len(slices.DeleteFunc(slices.Clone(r), func(f Finding) bool { return f.Level != problem })); n > 0 {
+		return fmt.Errorf("%d of %d findings are problems", n, len(r))
+	}
+	return nil
+}
+
+func (r *Report) add(level, check, advice, format string, args ...any) {
+	*r = append(*r, Finding{level, check, fmt.Sprintf(format, args...), advice})
+}
+
+// otherwise reports a check as fine, unless it has a finding.
+func (r *Report) otherwise(check, format string, args ...any) {
+	if !slices.ContainsFunc(*r, func(f Finding) bool { return f.Check == check }) {
+		r.add(fine, check, "", format, args...)
+	}
+}
+
+// An exam is one run of the checks.
+type exam struct {
+	node.Options
+	Report
+	running bool
+	spec    consensus.Spec   // of the newest known segment
+	self    consensus.Member // zero if spec does not name the node
+}
+
+// Examine runs all checks. opts needs Program, Home, Genesis and Config. invalid is the error of
+// loading the settings and the node key; with one, only the files are checked. ask returns the chain
+// of the node if it runs.
+func Examine(ctx context.Context, opts node.Options, invalid error, ask func(context.Context) ([]consensus.Segment, error)) Report {
+	e := &exam{Options: opts}
+	e.checkKeys()
+	e.checkDisk()
+	if invalid != nil {
+		e.add(problem, "node", "correct this, and run the remaining checks again", "cannot start: %v", invalid)
+		return e.Report
+	}
+	chain := e.chain(ctx, ask)
+	if e.spec = chain[len(chain)-1].Spec; e.spec.HasNodeKeys() {
+		if err := e.checkNetwork(ctx, chain); err != nil {
+			e.add(problem, "peers", "correct this, and run the checks again", "not checked: %v", err)
+		}
+	}
+	e.checkPorts(ctx)
+	e.checkCertificates()
+	why := e.Ineffective(e.spec)
+	for _, key := range slices.Sorted(maps.Keys(why)) {
+		e.add(warning, "settings", "do that, or remove the setting from "+e.Home.Config(), "%s lacks its effect: %s", key, why[key])
+	}
+	e.otherwise("settings", "valid, and none is known to lack its effect")
+	return e.Report
+}
+
+// chain returns the node's chain, or else the first segment.
+func (e *exam) chain(ctx context.Context, ask func(context.Context) ([]consensus.Segment, error)) []consensus.Segment {
+	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
+	chain, err := node.StoredChain(ctx, e.Options)
+	if e.running = errors.Is(err, home.ErrInUse); e.running {
+		if state, advice = "runs", "read the node's messages, and check rpc.listen"; e.Config.RPC.Listen == "" {
+			e.add(fine, "node", "", "runs without rpc.listen")
+			return e.FirstChain()
+		}
+		chain, err = ask(ctx)
+	}
+	if err != nil {
+		e.add(problem, "node", advice, "%s, and its log cannot be read: %v", state, err)
+		return e.FirstChain()
+	}
+	e.add(fine, "node", "", "%s, in epoch %d", state, len(chain))
+	return chain
+}

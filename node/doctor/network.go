@@ -1,0 +1,168 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer"
+	"ledgerd/node"
+	"ledgerd/node/home"
+)
+
+// maxClockOff is the difference between two clocks from which an engine's leader warns too.
+const maxClockOff = time.Second
+
+// checkPorts checks that the ports for clients answer, or that a stopped node could open them.
+func (e *exam) checkPorts(ctx context.Context) {
+	var open []string
+	for _, name := range e.Config.Ports() {
+		address := e.Config.Port(name).Listen
+		if address == "" || strings.HasSuffix(address, ":0") {
+			continue
+		}
+		if open = append(open, name+" at "+address); !e.running {
+			e.occupy(name+".listen", address)()
+		} else if err := node.Knock(ctx, address); err != nil {
+			e.add(problem, "ports", "restart the node if the setting has changed", "%s.listen does not answer: %v", name, err)
+		}
+	}
+	e.otherwise("ports", "%s", cmp.Or(strings.Join(open, ", "), "none has a fixed address"))
+}
+
+// occupy listens on an address until release is called. Only a running node may have taken it.
+func (e *exam) occupy(setting, address string) (release func()) {
+	l, err := net.Listen("tcp", address)
+	if err == nil {
+		return func() { l.Close() }
+	}
+	if !e.running {
+		e.add(problem, "ports", "stop the program on that port, or set "+setting+" to a free address of this machine", "the node cannot listen: %v", err)
+	}
+	return func() {}
+}
+
+// checkNetwork checks the connections from and to all nodes that order, and their clocks.
+func (e *exam) checkNetwork(ctx context.Context, chain []consensus.Segment) error {
+	key, err := home.ReadKey(e.Home.NodeKey())
+	if err != nil {
+		return err
+	}
+	scout, chain, err := node.Scout(ctx, e.Options, key, chain)
+	if err != nil {
+		return err
+	}
+	defer scout.Close()
+	e.spec = chain[len(chain)-1].Spec
+	var named bool
+	if e.self, named = e.spec.Find(key.Public().(ed25519.PublicKey)); !named {
+		e.add(warning, "peers", "admit it with --add or --add-observer of `ledgerd log reconfigure`", "epoch %d does not name this node, so no member dials it", len(chain))
+	}
+	if own := e.addresses(e.self); own != nil {
+		if !e.running {
+			defer e.occupy("peer.listen", cmp.Or(e.Config.Peer.Listen, own[0]))()
+		}
+		copy(own[1:], e.Config.Peer.EngineAddresses()[e.spec.Engine])
+		for _, address := range own[1:] {
+			defer e.occupy("peer.engine_listen", address)()
+		}
+	}
+	e.visitAll(ctx, scout)
+	return nil
+}
+
+func (e *exam) addresses(m consensus.Member) []string {
+	return node.Addresses(e.Program.Catalog(), e.spec, m.NodeKey)
+}
+
+func (e *exam) visitAll(ctx context.Context, scout *peer.Node) {
+	others := slices.DeleteFunc(e.spec.Nodes(), func(m consensus.Member) bool { return m.ID == e.self.ID })
+	reports, clocks := make([]Report, len(others)), make([]*time.Duration, len(others))
+	var visiting sync.WaitGroup
+	for i, m := range others {
+		visiting.Go(func() { reports[i], clocks[i] = e.visit(ctx, scout, m) })
+	}
+	visiting.Wait()
+	e.Report = append(e.Report, slices.Concat(reports...)...)
+	e.checkClocks(others, clocks)
+}
+
+// visit checks both directions between this node and another one. ahead is nil without an answer.
+func (e *exam) visit(ctx context.Context, scout *peer.Node, m consensus.Member) (r Report, ahead *time.Duration) {
+	const out = "start that node, or let the firewalls pass this machine to that address"
+	if err := node.Knock(ctx, m.PeerAddress); err != nil {
+		r.add(problem, "peers", out, "this machine does not reach %v: %v", m, err)
+		return r, nil
+	}
+	if _, member := e.spec.Member(m.NodeKey); !member {
+		r.otherwise("peers", "this machine reaches the log server %v; the way back is not checked", m)
+		return r, nil
+	}
+	seen, err := node.Probe(ctx, scout, m)
+	if err != nil {
+		r.add(problem, "peers", "compare the fingerprints and the programs' versions, and check with `ledgerd log segments` there that this node is admitted",
+			"%v at %s refuses this node: %v", m, m.PeerAddress, err)
+		return r, nil
+	}
+	if _, member := e.spec.Member(e.self.NodeKey); member {
+		if err := knockAny(ctx, e.addresses(m)[1:]); err != nil {
+			r.add(problem, "peers", out, "this machine does not reach the engine of %v: %v", m, err)
+		}
+	}
+	for _, address := range e.addresses(e.self) {
+		if reason, dialled := seen.Dials[address]; reason != "" || !dialled {
+			r.add(problem, "peers", "let the firewalls pass that member to this address, and check peer.listen and peer.engine_listen",
+				"%v does not reach this node at %s: %.200q", m, address, cmp.Or(reason, "its log lacks the address"))
+		}
+	}
+	if e.self.PeerAddress == "" {
+		r.otherwise("peers", "this node reaches %v", m)
+	}
+	r.otherwise("peers", "this node and %v reach each other", m)
+	return r, &seen.Ahead
+}
+
+// knockAny returns an error if none of an engine's addresses answers. An engine need not use all at
+// a time.
+func knockAny(ctx context.Context, addresses []string) (all error) {
+	for _, address := range addresses {
+		err := node.Knock(ctx, address)
+		if err == nil {
+			return nil
+		}
+		all = errors.Join(all, err)
+	}
+	return all
+}
+
+// checkClocks blames this machine if its clock differs from most of the others.
+func (r *Report) checkClocks(others []consensus.Member, ahead []*time.Duration) {
+	var off []string
+	compared := 0
+	for i, d := range ahead {
+		if d == nil {
+			continue
+		}
+		if compared++; d.Abs() > maxClockOff {
+			off = append(off, others[i].String()+" by "+d.Round(time.Millisecond).String())
+		}
+	}
+	switch {
+	case len(others) == 0:
+	case compared == 0:
+		r.add(warning, "clock", "run the checks again when a member answers", "not compared")
+	case 2*len(off) > compared:
+		r.add(problem, "clock", "set this machine's clock, and keep it right with NTP", "most clocks differ from this one: %s", strings.Join(off, ", "))
+	case len(off) > 0:
+		r.add(warning, "clock", "ask these members to set their clocks", "some clocks differ from this one: %s", strings.Join(off, ", "))
+	default:
+		r.add(fine, "clock", "", "within %v of %d members", maxClockOff, compared)
+	}
+}
