@@ -33,7 +33,7 @@ func TestNetworkWithoutChain(t *testing.T) {
 	for i, home := range homes {
 		ledgerd("keys", "new", filepath.Join(home, "node.key"))
 		ledgerd("keys", "new", filepath.Join(home, "consensus.key"))
-		flags = append(flags, "--member", ledgerd("keys", "member", "--home", home, fmt.Sprint("--name=host", i), "--host=127.0.0.1", fmt.Sprint("--port=", port+3*i)))
+		flags = append(flags, "--member", ledgerd("card", "--home", home, fmt.Sprint("--name=host", i), "--host=127.0.0.1", fmt.Sprint("--port=", port+3*i)))
 	}
 	nodes, kv := make([]*daemon, len(homes)), testenv.FreePorts(t, 2*len(homes))
 	var starting sync.WaitGroup

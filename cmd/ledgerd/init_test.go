@@ -46,7 +46,7 @@ func TestInitWithServers(t *testing.T) {
 	h := home.Home(filepath.Join(t.TempDir(), "a"))
 	must(t, "keys", "new", h.NodeKey())
 	must(t, "keys", "new", h.ConsensusKey())
-	member := strings.TrimSpace(must(t, "keys", "member", "--home", string(h), "--name", "a", "--host", "10.0.0.1", "--zone", "east"))
+	member := strings.TrimSpace(must(t, "card", "--home", string(h), "--name", "a", "--host", "10.0.0.1", "--zone", "east"))
 	run := func(engine, param string) (string, cli.ExitCode) {
 		_, stderr, code := command(t, "init", "--home", string(h), "--chain=false", "--apps", "kv", "--engine", engine, "--param", param,
 			"--member", member, "--server", "s="+strings.Repeat("ab", 32)+"@10.0.0.2:9000,zone=west")

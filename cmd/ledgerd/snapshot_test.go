@@ -23,10 +23,8 @@ func TestSnapshotCommands(t *testing.T) {
 	first, second, other := filepath.Join(dir, "first"), filepath.Join(dir, "second"), filepath.Join(dir, "other")
 	file := filepath.Join(dir, "node.snapshot")
 	ports := []string{"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0"}
-	for _, home := range []string{first, second} {
-		_, stderr, code := once(t, "init", "--home", home)
-		require.Zero(t, code, stderr)
-	}
+	must(t, "init", "--home", first)
+	must(t, "init", "--home", second, "--genesis", filepath.Join(first, "genesis.json"))
 	p := spawn(t, ports, "start", "--home", first)
 	p.transfer(3)
 	_, stderr, code := once(t, "snapshot", "create", "--home", first, "--out", file)

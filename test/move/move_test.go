@@ -345,7 +345,7 @@ func TestConsortium(t *testing.T) {
 		home := t.TempDir()
 		newKey(t, home, "node.key")
 		newKey(t, home, "consensus.key")
-		member := run(t, "keys", "member", "--home", home, "--name", fmt.Sprint("bank-", i), "--host", "127.0.0.1", "--port", fmt.Sprint(port+3*i))
+		member := run(t, "card", "--home", home, "--name", fmt.Sprint("bank-", i), "--host", "127.0.0.1", "--port", fmt.Sprint(port+3*i))
 		homes, flags = append(homes, home), append(flags, "--member", strings.TrimSpace(member))
 	}
 	var ids []string

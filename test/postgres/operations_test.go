@@ -168,7 +168,7 @@ func (r *rig) testJoin(t *testing.T) {
 	r.start(3, "LEDGERD_POSTGRES_BIN="+other)
 	r.exec(t, 3, "SELECT") // its clients still reach the writer
 	host, port, _ := net.SplitHostPort(r.Addresses(testnet.PortPeer)[3])
-	member := strings.TrimSpace(ledgerd(t, "keys", "member", "--home", r.Nodes[3].Home, "--host", host, "--port", port))
+	member := strings.TrimSpace(ledgerd(t, "card", "--home", r.Nodes[3].Home, "--host", host, "--port", port))
 	_, stderr, code := process.Run(t, process.Binary(t), r.reconfiguration("--add", member)...)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "found version 99")

@@ -44,7 +44,7 @@ func TestOneMemberAndAServerAreEnough(t *testing.T) {
 	require.Contains(t, n.nodes[2].Stderr(), "joined by a snapshot")
 	n.verify(2)
 
-	n.reconfigure(0, "--remove", "node1", "--add", strings.TrimSpace(n.must("keys", "member", "--home", n.Nodes[2].Home)))
+	n.reconfigure(0, "--remove", "node1", "--add", strings.TrimSpace(n.must("card", "--home", n.Nodes[2].Home)))
 	require.Regexp(t, `node1 \(west\) +- +may be turned off`, n.must(append([]string{"log", "members"}, rpc...)...))
 	n.write(2, 10, 100)
 	n.verify(0)

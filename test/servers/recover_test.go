@@ -133,7 +133,7 @@ func TestLoneMemberNeedsARecovery(t *testing.T) {
 	}
 	n.must("init", "--home", home, "--genesis", file, "--observer")
 	t.Setenv("LEDGERD_PEER_LISTEN", testenv.FreeAddress(t))
-	card := strings.TrimSpace(n.must("keys", "member", "--home", home, "--name", "heir"))
+	card := strings.TrimSpace(n.must("card", "--home", home, "--name", "heir"))
 	t.Setenv("LEDGERD_PEER_LISTEN", "")
 	heir, _, _ := strings.Cut(strings.TrimPrefix(card, "heir="), ",")
 	for _, s := range n.Servers {

@@ -148,7 +148,7 @@ func TestServerJoinsAnOldNetwork(t *testing.T) {
 	testenv.LongOnly(t)
 	n := newNetwork(t, 1, 0, "--engine", "raft", "--observers", "2").run()
 	card := func(node int) string {
-		return strings.TrimSpace(n.must("keys", "member", "--home", n.Nodes[node].Home))
+		return strings.TrimSpace(n.must("card", "--home", n.Nodes[node].Home))
 	}
 	n.reconfigure(0, "--add", card(1), "--add", card(2))
 	n.reconfigure(1, "--remove", "node0")

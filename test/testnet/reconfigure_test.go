@@ -54,7 +54,7 @@ func (n *node) name() string { return fmt.Sprintf("node%d", n.index) }
 // addition returns the value of --add for a node that is no member yet.
 func (c *cluster) addition(n *node) string {
 	c.t.Helper()
-	line := must(c.t, "keys", "member", "--home", n.home)
+	line := must(c.t, "card", "--home", n.home)
 	return strings.TrimSpace(line)
 }
 

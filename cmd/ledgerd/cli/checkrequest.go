@@ -13,7 +13,7 @@ import (
 // Usage of the flags that `log reconfigure` and `log recover propose` have in common.
 const (
 	membersUsage = "`NAMES` of current or former members, such as bank-a,bank-c; or a JSON file: [{\"name\": …, \"nodeKey\": …, \"peerAddress\": …}, …]"
-	addUsage     = "new `MEMBER`, as printed by \"ledgerd keys member\": NAME=KEY@HOST:PORT[,zone=ZONE,consensus=KEY,comet=HOST:PORT,comet=HOST:PORT]; may be repeated"
+	addUsage     = "new `MEMBER`: the line of \"ledgerd card\", a file with that line, or the name of an observer; may be repeated"
 	adminUsage   = "public `KEY` of an administrator, or NAME=KEY; replaces all earlier administrators; may be repeated"
 )
 
@@ -56,7 +56,7 @@ func (r requestCheck) lines() (lines []request.Line) {
 		if m.Error != nil {
 			lines = append(lines, request.Line{About: "not ready", Text: m.Name + ": " + *m.Error})
 		} else if m.Unasked {
-			lines = append(lines, request.Line{About: "not asked", Text: m.Name + ": a new log server is dialled only for a signed request"})
+			lines = append(lines, request.Line{About: "not asked", Text: m.Name + ": a new key is dialled only for a signed request"})
 		}
 	}
 	return append(lines, request.Line{About: "next nodes", Text: fmt.Sprintf("%d of %d answer now; the switch needs %s", r.Answer, len(r.Members), r.Needs)})

@@ -19,6 +19,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/node"
+	"ledgerd/node/card"
 	"ledgerd/testnet"
 )
 
@@ -62,6 +63,10 @@ type Extension struct {
 type Chain interface {
 	// Adopt completes a user's genesis file. If file is nil, it makes one with the chain id.
 	Adopt(file []byte, chainID uint64) (Adopted, error)
+	// Account returns the account whose key is in a file. It makes the file if that is missing.
+	Account(keyFile string) (string, error)
+	// Found returns the genesis file of a chain that only the founders' accounts may use.
+	Found(chainID uint64, founders card.Founders) ([]byte, error)
 	// Testnet is a launch.Chain.
 	Testnet(m testnet.Manifest, accountsFile string) (genesis []byte, err error)
 	// Validate returns the problems of a whole genesis file.
@@ -131,7 +136,7 @@ func (c Console) Root() *cobra.Command {
 		return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.AddCommand(c.start(), c.init(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.testnet(), c.keys(), c.clients(), c.version(), exitCodesTopic())
+	root.AddCommand(c.start(), c.init(), c.card(), c.genesis(), c.doctor(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.testnet(), c.keys(), c.clients(), c.version(), exitCodesTopic())
 	for _, e := range c.Extensions {
 		if e.Commands != nil {
 			e.Commands(c, root)

@@ -132,6 +132,8 @@ func (l *follower) run(ctx context.Context) error {
 // another node may continue.
 func (l *follower) ended() (done bool, err error) {
 	switch a := l.last; {
+	case a.Complete && a.Error != nil:
+		return true, fmt.Errorf("switched to epoch %d, but %s; run `ledgerd doctor` on that machine", a.Epoch, a.reason())
 	case a.Complete:
 		return true, nil
 	case a.Superseded || a.Stage == virtual.Abandoned.String():
@@ -160,7 +162,11 @@ func (l *follower) fate() string {
 
 // at sends the request to a node and follows it there until it ends or the node stops answering.
 func (l *follower) at(ctx context.Context, url string) (err error) {
-	client := logapi.NewClient(url, l.f.client)
+	opts, err := l.f.options(l.f.urls) // again, because the request may rotate the operator's key
+	if err != nil {
+		return err
+	}
+	client := logapi.NewClient(url, opts)
 	defer client.Close()
 	hash, begin := l.request.Hash(), true
 	for {

@@ -16,8 +16,8 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/node"
+	"ledgerd/node/card"
 	"ledgerd/node/home"
-	"ledgerd/node/request"
 	"ledgerd/node/specs"
 )
 
@@ -25,6 +25,9 @@ import (
 type initFlags struct {
 	dir, genesis, engine, checkpoint string
 	apps, members, servers, admins   []string
+	fingerprint, bind                string
+	bootstrap                        []string
+	founders                         card.Founders // of `ledgerd genesis`
 	params                           []string
 	threshold                        int
 	chainID                          uint64
@@ -47,34 +50,41 @@ func (c Console) init() *cobra.Command {
 		Short: "Make the home of a node: config.toml, genesis.json and keys",
 		Long: `Makes DIR with a commented config.toml, the genesis.json of the network and new keys. It overwrites nothing.
 
---genesis names the genesis file of an existing network. For a new network, the flags --apps, --member and --admin are
-enough: run the same command on each host. The node serves the applications of --apps at their usual local addresses.
+--genesis names the genesis file of an existing network. For a new network of several hosts, make it with ` + "`ledgerd card`" + `
+and ` + "`ledgerd genesis`" + `; the node then serves all applications with TLS. Otherwise it serves those of --apps on loopback.
 
-If the genesis has members, one of them must have the key of this node. So make the key first, with
-` + "`ledgerd keys new DIR/node.key`" + `. With --observer, the node is not a member: it follows the log, and
-` + "`ledgerd log reconfigure`" + ` can make it a member later.`,
-		Example: `  ledgerd init --home ./node --genesis genesis.json
-  ledgerd init --home ./node --engine raft --apps kv --admin "$ADMIN" --member "$A" --member "$B" --member "$C"`,
+Every network needs an administrator. For a single node without --admin, the command makes DIR/admin.key.
+
+If the genesis has members, one of them must have the key of this node. With --observer, the node is not a member: it
+follows the log once ` + "`ledgerd log reconfigure`" + ` has admitted it.`,
+		Example: `  ledgerd init --home ./node
+  ledgerd init --home ./node --genesis genesis.json --fingerprint 5be1…`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runInit(cmd, f) },
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.genesis, "genesis", "", "genesis `FILE`; - means stdin")
+	joinFlags(cmd, &f)
+	c.networkFlags(cmd, &f)
 	flags.StringVar(&f.engine, "engine", "", "engine of the log's first segment ("+strings.Join(c.Program.Catalog().EngineNames(), ", ")+"); default: as in the genesis file, or local")
-	flags.StringArrayVar(&f.params, "param", nil, ParamUsage)
-	flags.StringSliceVar(&f.apps, "apps", nil, "`NAMES` of applications to add: "+strings.Join(c.optionalApps(), ", "))
-	flags.StringArrayVar(&f.members, "member", nil, "a `MEMBER`, as printed by \"ledgerd keys member\"; may be repeated, in any order")
-	flags.StringArrayVar(&f.servers, "server", nil, "a log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated, in any order")
+	flags.StringArrayVar(&f.members, "member", nil, "a `MEMBER`, as printed by \"ledgerd card\"; may be repeated, in any order")
 	flags.StringArrayVar(&f.admins, "admin", nil, "public `KEY` of an administrator, or NAME=KEY; may be repeated, in any order")
 	flags.IntVar(&f.threshold, "threshold", 1, "how many administrators of --admin must sign a reconfiguration")
 	if c.chain() != nil {
-		flags.BoolVar(&f.chain, "chain", true, "the network has the ledger; =false needs no Ethereum genesis")
 		flags.Uint64Var(&f.chainID, "chain-id", DefaultChainID, "chain id; only without --genesis")
 	}
-	flags.BoolVar(&f.observe, "observer", false, "the node is not a member in the genesis, but follows the members")
-	flags.StringVar(&f.checkpoint, "checkpoint", "", "`EPOCH:DIGEST` from \"ledgerd log status\" of a node that you trust; the node joins only a log that contains it")
 	flags.BoolVar(&f.json, "json", false, "print JSON")
 	homeFlag(cmd, &f.dir)
 	return cmd
+}
+
+// networkFlags adds the flags for a new network that `init` and `genesis` share.
+func (c Console) networkFlags(cmd *cobra.Command, f *initFlags) {
+	flags := cmd.Flags()
+	flags.StringArrayVar(&f.params, "param", nil, ParamUsage)
+	flags.StringSliceVar(&f.apps, "apps", nil, "`NAMES` of applications to add: "+strings.Join(c.optionalApps(), ", "))
+	flags.StringArrayVar(&f.servers, "server", nil, "a log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE]; may be repeated, in any order")
+	if c.chain() != nil {
+		flags.BoolVar(&f.chain, "chain", true, "the network has the ledger; =false needs no Ethereum genesis")
+	}
 }
 
 // optionalApps returns the names of the applications that are not essential.
@@ -86,38 +96,65 @@ func (c Console) optionalApps() []string {
 	})
 }
 
-func (c Console) runInit(cmd *cobra.Command, f initFlags) error {
+// makeHome makes the home of the flags, and returns its genesis.
+func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, chain Adopted, err error) {
 	h := home.Home(f.dir)
-	if h.Exists() {
-		return fmt.Errorf("%s %w", h, home.ErrExists)
+	if h.Exists() || h.IsServer() {
+		return nil, chain, fmt.Errorf("%s %w", h, home.ErrExists)
 	}
 	if c.chain() == nil && f.genesis == "" && f.apps == nil {
 		f.apps = c.optionalApps()
 	}
-	g, chain, err := c.initGenesis(cmd, f)
+	if g, chain, err = c.initGenesis(cmd, f); err != nil {
+		return nil, chain, usageError{err}
+	}
+	if f.observe && len(g.Members) == 0 {
+		return nil, chain, Usagef("--observer: the genesis has no members to follow")
+	}
+	if err := f.compare(g); err != nil {
+		return nil, chain, err
+	}
+	settings, err := c.adopt(&f, g)
+	if err == nil {
+		err = settings.Validate()
+	}
+	if err == nil && len(g.Administrators) == 0 {
+		g, err = f.administered(g)
+		chain.Notes = append(chain.Notes, "admin key   "+h.File(home.AdminKey))
+	}
 	if err != nil {
-		return usageError{err}
+		return nil, chain, err
 	}
 	prepare := func() error { return node.Prepare(cmd.Context(), c.Program, h, g) }
 	if f.observe {
-		if len(g.Members) == 0 {
-			return Usagef("--observer: the genesis has no members to follow")
-		}
 		prepare = nil // only the disk of a member is vouched for
 	}
-	settings := c.Program.Config()
-	settings.Peer.Checkpoint = f.checkpoint
-	for _, name := range f.apps {
-		if kind, _ := c.Program.Catalog().App(name); kind.Port != nil {
-			settings.Port(name).Listen = kind.Port.Address
-		} else if kind.Path != "" {
-			settings.Apps.Listen = defaultAppsAddress
-		}
+	return g, chain, h.Create(settings.TOML(), g.Text, prepare)
+}
+
+// administered returns a genesis with an administrator whose key is in the home. That is only possible
+// for a single member, because each host would get another genesis.
+func (f initFlags) administered(g *network.Genesis) (*network.Genesis, error) {
+	if len(g.Members) > 1 || f.observe || f.fingerprint != "" {
+		return nil, Usagef("the network has no administrator, so nobody could ever change or recover it; make it with `ledgerd genesis`, or add --admin")
 	}
-	if err := settings.Validate(); err != nil {
-		return err
+	lock, err := home.Home(f.dir).Make()
+	if err != nil {
+		return nil, err
 	}
-	if err := h.Create(settings.TOML(), g.Text, prepare); err != nil {
+	defer lock.Close()
+	key, err := home.EnsureKey(home.Home(f.dir).File(home.AdminKey))
+	if err != nil {
+		return nil, err
+	}
+	g.Administrators, g.Threshold = []network.Administrator{{Name: "admin", Key: publicHalf(key)}}, 1
+	return network.New(g.Config, g.Text)
+}
+
+func (c Console) runInit(cmd *cobra.Command, f initFlags) error {
+	h := home.Home(f.dir)
+	g, chain, err := c.makeHome(cmd, f)
+	if err != nil {
 		return err
 	}
 	return c.Print(f.json, map[string]any{
@@ -141,13 +178,18 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 		return nil, chain, err
 	}
 	var keys map[string]json.RawMessage
-	if json.Unmarshal(text, &keys) == nil && len(keys) == 1 && keys["network"] != nil {
+	if json.Unmarshal(text, &keys) == nil && keys["network"] != nil && !slices.ContainsFunc(slices.Collect(maps.Keys(keys)), ofChain) {
 		f.chain = false // the file has no chain
 	}
 	switch {
 	case cmd.Flags().Changed("chain-id") && (text != nil || !f.chain):
 		return nil, chain, errors.New("--chain-id is only for a new chain without --genesis")
 	case f.chain:
+		if text == nil && f.founders != nil && f.chainID != 0 {
+			if text, err = c.chain().Found(f.chainID, f.founders); err != nil {
+				return nil, chain, err
+			}
+		}
 		if chain, err = c.chain().Adopt(text, f.chainID); err != nil {
 			return nil, chain, fmt.Errorf("%s: %w", cmp.Or(f.genesis, "--chain-id"), err)
 		}
@@ -162,6 +204,12 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 	if q, err := c.Program.Catalog().Quorums(section.Spec()); err == nil && section.Quorums != q && section.Quorums != (consensus.Quorums{}) {
 		return nil, chain, Usagef(`%s: "quorums" differs from what the engine's parameters and the members give; remove it, and set the parameters`, f.genesis)
 	}
+	if f.founders != nil {
+		if text, err = f.founders.Apply(&section, text); err != nil {
+			return nil, chain, err
+		}
+		section.Threshold = f.threshold
+	}
 	if err := f.apply(c.Program.Catalog(), &section); err != nil {
 		return nil, chain, err
 	}
@@ -172,11 +220,14 @@ func (c Console) initGenesis(cmd *cobra.Command, f initFlags) (g *network.Genesi
 	}
 	if g, err = c.Program.Genesis(section, text); err == nil && f.chain {
 		err = c.chain().Validate(g.Text)
-	} else if f.observe && is(consensus.ErrVersion, specs.ErrUnknown)(err) {
+	} else if (f.observe || f.fingerprint != "") && is(consensus.ErrVersion, specs.ErrUnknown)(err) {
 		g, err = network.Parse(text) // a later segment may have removed the application
 	}
 	return g, chain, err
 }
+
+// ofChain reports whether a key of a genesis file belongs to a chain.
+func ofChain(key string) bool { return key != "network" && key != "clients" && key != "cards" }
 
 // read returns the file of --genesis, or nil.
 func (f initFlags) read(cmd *cobra.Command) ([]byte, error) {
@@ -214,15 +265,17 @@ func (f initFlags) apply(catalog specs.Catalog, section *network.Config) error {
 	return nil
 }
 
-// appendNodes appends the members or log servers of some lines, in sorted order.
+// appendNodes appends the members or log servers of some cards, sorted by name.
 func appendNodes(catalog specs.Catalog, nodes []network.Member, lines []string) ([]network.Member, error) {
-	for _, text := range slices.Sorted(slices.Values(lines)) {
-		m, err := request.ParseMember(catalog, text)
+	first := len(nodes)
+	for _, text := range lines {
+		m, err := nodeOf(catalog, text)
 		if err != nil {
 			return nil, err
 		}
 		nodes = append(nodes, m)
 	}
+	slices.SortFunc(nodes[first:], func(a, b network.Member) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, nil
 }
 

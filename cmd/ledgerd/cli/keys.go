@@ -27,9 +27,9 @@ func (c Console) keys() *cobra.Command {
 wider mode. ` + "`openssl pkey -in FILE -noout -text`" + ` shows them too.`,
 		Example: `  ledgerd keys new admin.key
   ledgerd keys show ./node/node.key --json
-  ledgerd keys member --home ./node --name bank-e --host 10.0.0.5
+  ledgerd keys rotate --home ./node --key admin.key
   ledgerd keys sign req.json --key admin.key`,
-	}, c.keysNew(), c.keysShow(), c.keysMember(), c.keysSign())
+	}, c.keysNew(), c.keysShow(), c.keysRotate(), c.keysSign())
 }
 
 func (c Console) keysNew() *cobra.Command {
@@ -167,7 +167,7 @@ func publicKeyOf(file string, open func(string) (ed25519.PrivateKey, error)) (pu
 	if err != nil {
 		return publicKey{}, err
 	}
-	return publicKey{file, network.HexKey(key.Public().(ed25519.PublicKey))}, nil
+	return publicKey{file, publicHalf(key)}, nil
 }
 
 func printKey(w io.Writer, k publicKey) { fmt.Fprintf(w, "%x\n", []byte(k.Key)) }

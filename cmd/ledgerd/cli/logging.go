@@ -11,13 +11,9 @@ import (
 	"ledgerd/consensus"
 )
 
-// NewLogger makes the logger of a node. format and level are values that config.Validate accepts.
-func NewLogger(w io.Writer, format, level string) (*slog.Logger, error) {
-	var l slog.Level
-	if err := l.UnmarshalText([]byte(level)); err != nil {
-		return nil, Usagef("log level %q: %w", level, err)
-	}
-	options := &slog.HandlerOptions{Level: l}
+// NewLogger makes the logger of a node. format is text or json.
+func NewLogger(w io.Writer, format string, level slog.Leveler) (*slog.Logger, error) {
+	options := &slog.HandlerOptions{Level: level}
 	switch format {
 	case "text":
 		return slog.New(slog.NewTextHandler(w, options)), nil

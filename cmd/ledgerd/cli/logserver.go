@@ -48,7 +48,7 @@ func (c Console) logServerInit() *cobra.Command {
 		Use:   "init --home DIR",
 		Short: "Make the home of a log server, and print its card",
 		Long: `Makes DIR with a commented config.toml and a new key, and prints the server's card: its name, public key and address.
-Use the card with --add-server of ` + "`ledgerd log reconfigure`" + `, or with --server of ` + "`ledgerd init`" + `. With --json, the
+Use the card with --add-server of ` + "`ledgerd log reconfigure`" + `, or with --server of ` + "`ledgerd genesis`" + `. With --json, the
 output is an element of "servers" in a genesis file. The file DIR/card has the card too.
 
 For a new network, run the command without --genesis first, and again when the genesis file exists.
@@ -131,13 +131,14 @@ func (c Console) logServerStart() *cobra.Command {
 		Long: `Runs the log server in DIR. Environment variables override config.toml: LEDGERD_METRICS_LISTEN is metrics.listen.
 
 When the server listens, it prints one line on stdout: ready peer=… metrics=…  A server that the network does not have
-yet waits until ` + "`ledgerd log reconfigure --add-server`" + ` adds it. SIGTERM stops it cleanly.`,
+yet waits until ` + "`ledgerd log reconfigure --add-server`" + ` adds it. SIGTERM stops it cleanly. SIGHUP reloads config.toml.`,
 		Example: "  ledgerd logserver start --home ./server",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			opts, err := c.loadServer(home.Home(dir))
 			if err != nil {
 				return err
 			}
+			defer c.reloadOnHangup(opts, config.ForServer)()
 			return logserver.Serve(cmd.Context(), opts, func(s *logserver.Server) { fmt.Fprintln(c.Stdout, "ready", s) })
 		},
 	}
@@ -157,6 +158,5 @@ func (c Console) loadServer(h home.Home) (opts node.Options, err error) {
 	if err := opts.Config.Load(h.Config(), c.Getenv); err != nil {
 		return opts, err
 	}
-	opts.Config.Node.GCPercent = 100 // a server has more time than memory
-	return c.complete(opts, opts.Config.Log.Level)
+	return c.complete(opts, opts.Config)
 }

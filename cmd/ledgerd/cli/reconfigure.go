@@ -73,8 +73,9 @@ accepts appends all the time. The command prints a line for each stage:
 The last line is: epoch=2 base=1042 gap=12.3ms switched complete. The gap is the time without ordering. After this line,
 you may turn off members that have left; ` + "`ledgerd log members`" + ` lists them.
 
-Use the names of members from ` + "`ledgerd log status`" + `. For --add, run ` + "`ledgerd keys member`" + ` on the new member's machine and
-copy its output. If a member has lost its disk, admit it again with --replace NAME.
+Use the names of members from ` + "`ledgerd log status`" + `. For --add, run ` + "`ledgerd card`" + ` on the new member's machine and
+start its node. The command ends when the member votes, or says why it does not. If a member has lost its disk, admit it again
+with --replace NAME.
 
 With another --engine, the old engine's parameters end. The log servers leave if the new engine has none; --add-server NAME
 brings one back later. --dry-run shows all of this, and what the next segment needs and survives.
@@ -102,15 +103,12 @@ continue. If you give several --rpc, the command asks the next node when one sto
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.urls, "rpc", []string{"http://127.0.0.1:8545"}, "`URL` of a node; repeat the flag for nodes to ask if the first does not answer")
-	f.addTo(cmd)
-	flags.BoolVar(&f.json, "json", false, "print one JSON object at the end")
-	flags.DurationVar(&f.wait, "wait", 5*time.Minute, "time to wait for the end")
+	f.addSending(cmd)
 
 	flags.StringVar(&f.engine, "engine", "", "engine: "+strings.Join(c.Program.Catalog().EngineNames(), ", "))
 	flags.StringVar(&f.members, "members", "", membersUsage)
 	flags.StringArrayVar(&f.remove, "remove", nil, "`NAME` of a member, log server or observer to remove; may be repeated")
-	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine, key or address, the output of \"ledgerd keys member\"; may be repeated")
+	flags.StringArrayVar(&f.replace, "replace", nil, "`NAME` of a member with a new disk; for a new machine, its card; may be repeated")
 	flags.StringArrayVar(&f.add, "add", nil, addUsage)
 	flags.StringArrayVar(&f.addServers, "add-server", nil, "new log `SERVER`: NAME=KEY@HOST:PORT[,zone=ZONE], or the NAME of a former one; may be repeated")
 	flags.StringArrayVar(&f.addObservers, "add-observer", nil, "new `OBSERVER`, in the form of --add; may be repeated")
@@ -123,11 +121,8 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
 	flags.StringArrayVar(&f.ban, "ban", nil, "key or name of a `NODE` that may no longer connect, not even to read; may be repeated")
 	flags.StringArrayVar(&f.unban, "unban", nil, "key or name of a `NODE` to unban; may be repeated")
-	flags.DurationVar(&f.expires, "expires", 7*24*time.Hour, "time after which the request is void, by the log's clock")
 	flags.Uint64Var(&f.expiresEntries, "expires-entries", 0, "number of further entries after which the request is void; 0: no limit")
 
-	flags.StringArrayVar(&f.keys, "key", nil, "`FILE` with an administrator's key, to sign with; may be repeated")
-	flags.StringVar(&f.out, "out", "", "write the request to this `FILE` and do not send it")
 	flags.StringVar(&f.file, "request", "", "`FILE` with the request to send")
 	flags.StringArrayVar(&f.signatures, "sig", nil, "`FILE` with a signature over --request; may be repeated")
 	flags.BoolVar(&f.dryRun, "dry-run", false, "show what would change and send nothing")
@@ -269,7 +264,7 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 	c.Remove = f.remove
 	nodes := func(flag string, texts []string) (all []network.Member) {
 		for _, text := range texts {
-			m, bad := request.ParseReplacement(f.catalog, text)
+			m, bad := nodeOf(f.catalog, text)
 			if all = append(all, m); bad != nil {
 				err = errors.Join(err, fmt.Errorf("--%s: %w", flag, bad))
 			}

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -13,10 +14,15 @@ import (
 // Serve runs a node of the program until ctx ends. It calls opened after the node has opened and
 // before it serves requests. When the node has caught up, Serve prints one line to stdout.
 func (c Console) Serve(ctx context.Context, opts node.Options, opened func()) error {
-	opts, err := c.complete(opts, opts.Config.Log.Level)
+	opts, err := c.complete(opts, opts.Config)
 	if err != nil {
 		return err
 	}
+	return c.serve(ctx, opts, opened)
+}
+
+// serve is Serve with complete options.
+func (c Console) serve(ctx context.Context, opts node.Options, opened func()) error {
 	if c.Getenv("GOMEMLIMIT") == "" {
 		defer keepBudget(opts.Config, opts.Logger)()
 	}
@@ -35,7 +41,7 @@ func (c Console) Serve(ctx context.Context, opts node.Options, opened func()) er
 }
 
 // complete adds the program, its version and a logger to the options, and prepares the process.
-func (c Console) complete(opts node.Options, level string) (_ node.Options, err error) {
+func (c Console) complete(opts node.Options, level slog.Leveler) (_ node.Options, err error) {
 	if opts.Logger, err = NewLogger(c.Stderr, opts.Config.Log.Format, level); err != nil {
 		return opts, err
 	}

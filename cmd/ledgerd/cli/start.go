@@ -3,6 +3,7 @@ package cli
 import (
 	"log/slog"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -12,7 +13,7 @@ import (
 )
 
 func (c Console) start() *cobra.Command {
-	var dir string
+	f := initFlags{chain: c.chain() != nil}
 	var without []string
 	cmd := &cobra.Command{
 		Use:   "start --home DIR",
@@ -21,21 +22,51 @@ func (c Console) start() *cobra.Command {
 LEDGERD_RPC_LISTEN is rpc.listen.
 
 When the node has applied its log and serves clients, it prints one line on stdout: ready http=… ws=…
-SIGTERM stops it cleanly. A second SIGTERM ends it at once.`,
+SIGTERM stops it cleanly. A second SIGTERM ends it at once. SIGHUP reloads config.toml, and logs the settings that need
+a restart.
+
+With --genesis and --fingerprint, the first start completes the home of ` + "`ledgerd card`" + `, as ` + "`ledgerd init`" + ` does. Later
+starts only compare the fingerprint.`,
 		Example: `  ledgerd start --home ./node
+  ledgerd start --home ./node --genesis genesis.json --fingerprint 5be1…
   LEDGERD_LOG_LEVEL=debug ledgerd start --home ./node`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			opts, err := c.LoadHome(home.Home(dir))
+			opts, err := c.startingNode(cmd, f)
 			if err != nil {
 				return err
 			}
 			opts.Without = without
-			return c.Serve(cmd.Context(), opts, func() {})
+			defer c.reloadOnHangup(opts, c.Program.Config)()
+			return c.serve(cmd.Context(), opts, func() {})
 		},
 	}
 	cmd.Flags().StringSliceVar(&without, "without", nil, "leave out the application `NAME`; the node still orders the log")
-	homeFlag(cmd, &dir)
+	joinFlags(cmd, &f)
+	homeFlag(cmd, &f.dir)
 	return cmd
+}
+
+// startingNode returns the complete options of a home, which first takes --genesis if it has none.
+func (c Console) startingNode(cmd *cobra.Command, f initFlags) (opts node.Options, err error) {
+	switch {
+	case f.genesis == "" && slices.ContainsFunc([]string{"bind", "bootstrap", "checkpoint", "observer"}, cmd.Flags().Changed):
+		return opts, Usagef("--bind, --bootstrap, --checkpoint and --observer need --genesis; after the first start, edit config.toml")
+	case f.genesis != "" && f.fingerprint == "":
+		return opts, Usagef("--genesis needs --fingerprint, which `ledgerd genesis` has printed; compare it with the other members first")
+	case f.genesis != "" && !home.Home(f.dir).Exists():
+		g, chain, err := c.makeHome(cmd, f)
+		if err != nil {
+			return opts, err
+		}
+		printLines(c.Stderr, c.describeGenesis(g, chain.ChainID))
+	}
+	if opts, err = c.LoadHome(home.Home(f.dir)); err == nil {
+		err = f.compare(opts.Genesis)
+	}
+	if err != nil {
+		return opts, err
+	}
+	return c.complete(opts, opts.Config)
 }
 
 // homeFlag adds the required flag --home. It has no default, because a node in the wrong folder
@@ -94,5 +125,5 @@ func (c Console) stoppedNode(dir string) (node.Options, error) {
 	if err != nil {
 		return opts, err
 	}
-	return c.complete(opts, slog.LevelWarn.String())
+	return c.complete(opts, slog.LevelWarn)
 }

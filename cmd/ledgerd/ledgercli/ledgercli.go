@@ -60,7 +60,8 @@ func Extension(devApps ...string) cli.Extension {
 const initHelp = `With a chain, --genesis takes the format of geth's init and Hardhat, with the optional sections "network" and "ledger". The
 command adds the contracts that the Ethereum rules and the usual tools need. The genesis of another client's chain (Besu, GoQuorum,
 geth) keeps its block 0, so that ` + "`ledgerd import`" + ` can add the other blocks; the command prints what it took over, changed and left
-out. Without --genesis, the node gets the chain of ` + "`ledgerd dev`" + `, whose keys are public.
+out. Without --genesis, the node gets the chain of ` + "`ledgerd dev`" + `, whose keys are public; so its members must
+be on loopback.
 --chain=false makes a network without the ledger.`
 
 // chain implements cli.Chain.
@@ -87,8 +88,11 @@ func (chain) Adopt(text []byte, chainID uint64) (a cli.Adopted, err error) {
 
 // Validate implements cli.Chain.
 func (chain) Validate(text []byte) error {
-	_, err := genesis.Parse(text)
-	return err
+	g, err := genesis.Parse(text)
+	if err != nil {
+		return err
+	}
+	return refusePublicAccounts(g)
 }
 
 // Testnet implements cli.Chain. All accounts are funded, and the first one administers the

@@ -15,7 +15,7 @@ import (
 // A "crit" message ends the process with the exit code for failed storage.
 func TestLibraryMessages(t *testing.T) {
 	var out bytes.Buffer
-	logger, err := cli.NewLogger(&out, "text", "info")
+	logger, err := cli.NewLogger(&out, "text", slog.LevelInfo)
 	require.NoError(t, err)
 	var exited []cli.ExitCode
 	library := gethlog.NewLogger(libraryHandler{logger.Handler(), func(code cli.ExitCode) { exited = append(exited, code) }})
@@ -35,15 +35,13 @@ func TestLibraryMessages(t *testing.T) {
 
 func TestLoggerOptions(t *testing.T) {
 	var out bytes.Buffer
-	logger, err := cli.NewLogger(&out, "json", "warn")
+	logger, err := cli.NewLogger(&out, "json", slog.LevelWarn)
 	require.NoError(t, err)
 	logger.Info("a")
 	require.Empty(t, out.String())
 	logger.Warn("b", slog.Int("lsn", 7))
 	require.Contains(t, out.String(), `"msg":"b","lsn":7`)
 
-	_, err = cli.NewLogger(&out, "xml", "warn")
-	require.Equal(t, cli.ExitUsage, cli.CodeOf(err))
-	_, err = cli.NewLogger(&out, "text", "loud")
+	_, err = cli.NewLogger(&out, "xml", slog.LevelWarn)
 	require.Equal(t, cli.ExitUsage, cli.CodeOf(err))
 }

@@ -11,57 +11,87 @@ import (
 	"maps"
 	"net"
 	"os"
+	"reflect"
 	"strconv"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node/card"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/request"
+	"ledgerd/node/specs"
 )
 
 // memberPort is the default port for the other members. Engines use the next ones.
 const memberPort = 9000
 
-// memberFlags are the flags of `ledgerd keys member`.
+// memberFlags are the flags of `ledgerd card`.
 type memberFlags struct {
 	home, name, host, zone string
 	port                   uint16
 }
 
-func (c Console) keysMember() *cobra.Command {
+// printedCard is the JSON form of a card.
+type printedCard struct {
+	Card    string         `json:"card"`
+	Member  network.Member `json:"member"`
+	Account string         `json:"account,omitempty"`
+}
+
+func (c Console) card() *cobra.Command {
 	var f memberFlags
 	cmd := Printing(c, &cobra.Command{
-		Use:   "member --home DIR",
-		Short: "Print a node's name, public keys and addresses in one line",
-		Long: `Prints the node's name, its public keys and the addresses where the other members reach it. Use the line with --add
-and --replace of ` + "`ledgerd log reconfigure`" + `. With --json, the output is an element of "members" in a genesis file.
+		Use:   "card --home DIR",
+		Short: "Make the keys of a node and its organisation, and print the node's card",
+		Long: `Prints one signed line with the node's name, addresses and public keys. It has no secrets. Use it with ` + "`ledgerd genesis`" + `
+for a new network, or with --add and --add-observer of ` + "`ledgerd log reconfigure`" + `.
 
-If the node is a member in its genesis file, the addresses come from there, otherwise from peer.listen and
-peer.engine_listen. --host and --port override them. Before there is a genesis file, DIR needs only node.key and
-consensus.key.`,
-		Example: `  ledgerd keys member --home ./node --name bank-e --host 10.0.0.5
-  ledgerd keys member --home ./node --name bank-e --host 10.0.0.5 --port 9000 --json`,
-	}, func(context.Context, []string) (network.Member, error) { return f.member(c) },
-		func(w io.Writer, m network.Member) { fmt.Fprintln(w, request.FormatMember(c.Program.Catalog(), m)) })
+In a new DIR, the command makes the node's keys, an administrator's key, a certificate for all ports, the certificate of a
+first client, and an account if the program has a chain. It keeps what exists.
+
+Without --host and --port, the addresses come from the node's last card, from the genesis, or from peer.listen.`,
+		Example: "  ledgerd card --home ./node --name bank-a --host 10.0.0.1 > bank-a.card",
+	}, func(context.Context, []string) (printedCard, error) {
+		own, err := f.issue(c)
+		return printedCard{own.Text, own.Member, own.Account}, err
+	}, func(w io.Writer, p printedCard) { fmt.Fprintln(w, p.Card) })
 	flags := cmd.Flags()
 	flags.StringVar(&f.name, "name", "", "`NAME` of the member: [a-z0-9-]; default: its name in the genesis, or node.name")
-	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members reach the node")
+	flags.StringVar(&f.host, "host", "", "`HOST` name or IP address where the other members and the clients reach the node")
 	flags.StringVar(&f.zone, "zone", "", "`ZONE` of the member, such as its data centre: [a-z0-9-]; default: its zone in the genesis")
 	flags.Uint16Var(&f.port, "port", 0, "port for the other members; CometBFT uses the next two")
 	homeFlag(cmd, &f.home)
 	return cmd
 }
 
-// member collects the member's data from the home and the flags.
-func (f memberFlags) member(c Console) (m network.Member, err error) {
+// issue returns the home's card. It signs a new one if the keys or the flags differ from the last.
+func (f memberFlags) issue(c Console) (card.Card, error) {
 	h := home.Home(f.home)
-	if m.NodeKey, err = publicHalf(h.NodeKey()); err != nil {
+	if h.IsServer() {
+		return card.Card{}, Usagef("%s is the home of a log server; its card is %s", h, h.Card())
+	}
+	last, err := card.Read(c.Program.Catalog(), h.File(home.MemberCard))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return last, err
+	}
+	m, err := f.member(c, last.Member)
+	if err != nil || reflect.DeepEqual(m, last.Member) {
+		return last, err
+	}
+	return c.issue(h, m)
+}
+
+// member updates the member of the last card, which may be zero, from the home and the flags.
+func (f memberFlags) member(c Console, m network.Member) (_ network.Member, err error) {
+	h := home.Home(f.home)
+	if m.NodeKey, err = existingKey(h.NodeKey()); err != nil {
 		return m, err
 	}
-	if m.ConsensusKey, err = publicHalf(h.ConsensusKey()); err != nil {
+	if m.ConsensusKey, err = existingKey(h.ConsensusKey()); err != nil {
 		return m, err
 	}
 	engines, err := f.configured(c, h, &m)
@@ -117,6 +147,9 @@ func (f memberFlags) dialled(address string) (string, error) {
 // configured sets the name and the peer address as far as the home knows them, and returns the
 // addresses of the engines that have their own.
 func (f memberFlags) configured(c Console, h home.Home, m *network.Member) (map[string][]string, error) {
+	if m.PeerAddress != "" {
+		return c.Program.Catalog().EngineAddresses(m.EngineData)
+	}
 	if !h.Exists() {
 		m.PeerAddress = net.JoinHostPort("", strconv.Itoa(memberPort))
 		return c.Program.Catalog().EnginePorts(m.PeerAddress), nil
@@ -130,13 +163,11 @@ func (f memberFlags) configured(c Console, h home.Home, m *network.Member) (map[
 		m.Name = name
 	}
 	m.PeerAddress = settings.Peer.Listen
-	known, ok := opts.Genesis.Spec().Member(ed25519.PublicKey(m.NodeKey))
+	known, ok := opts.Genesis.Spec().Find(ed25519.PublicKey(m.NodeKey))
 	if ok {
 		m.Name, m.PeerAddress, m.Zone = known.Name, known.PeerAddress, known.Zone
 	}
-	if m.PeerAddress == "" {
-		return nil, Usagef("peer.listen is not set in %s: a new member needs an address where the other members reach it; set it and restart the node", h.Config())
-	}
+	m.PeerAddress = cmp.Or(m.PeerAddress, net.JoinHostPort("", strconv.Itoa(memberPort)))
 	engines := c.Program.Catalog().EnginePorts(m.PeerAddress)
 	maps.Copy(engines, settings.Peer.EngineAddresses())
 	named, err := c.Program.Catalog().EngineAddresses(known.EngineData)
@@ -144,13 +175,27 @@ func (f memberFlags) configured(c Console, h home.Home, m *network.Member) (map[
 	return engines, err
 }
 
-// publicHalf reads the public key of a key file.
-func publicHalf(path string) (network.HexKey, error) {
+// existingKey returns the public key of a key file, or nil if there is no such file.
+func existingKey(path string) (network.HexKey, error) {
 	k, err := publicKeyOf(path, home.ReadKey)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, Usagef("%s is missing; `ledgerd keys new %s` makes it", path, path)
+		return nil, nil
 	}
 	return k.Key, err
+}
+
+// nodeOf reads the value of a flag with a card: its line, or the name of a file with a dot or a slash.
+// Other text is the name of a known node.
+func nodeOf(catalog specs.Catalog, text string) (network.Member, error) {
+	read := card.Read
+	switch {
+	case strings.Contains(text, "@"):
+		read = card.Parse
+	case strings.Contains(text, "=") || !strings.ContainsAny(text, `./\`):
+		return request.ParseReplacement(catalog, text)
+	}
+	c, err := read(catalog, text)
+	return c.Member, err
 }
 
 // makeParent makes the folder of a new key: for a node, its home, before `ledgerd init` fills it.

@@ -1,0 +1,75 @@
+package ledgercli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"ledgerd/consensus"
+	"ledgerd/ledger/genesis"
+	"ledgerd/node/card"
+	"ledgerd/node/devkeys"
+	"ledgerd/node/home"
+	"ledgerd/rpc/listen"
+)
+
+// Account implements cli.Chain. The file has the key in hexadecimal, as wallets import it.
+func (chain) Account(keyFile string) (string, error) {
+	key, err := readAccountKey(keyFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		if key, err = crypto.GenerateKey(); err == nil {
+			err = home.WriteFile(keyFile, fmt.Appendf(nil, "0x%x\n", crypto.FromECDSA(key)), 0o600)
+		}
+	}
+	if err != nil {
+		return "", err
+	}
+	return crypto.PubkeyToAddress(key.PublicKey).Hex(), nil
+}
+
+// Found implements cli.Chain.
+func (chain) Found(chainID uint64, founders card.Founders) ([]byte, error) {
+	var accounts []common.Address
+	for _, c := range founders {
+		account := common.HexToAddress(c.Account)
+		if account.Hex() != c.Account {
+			return nil, fmt.Errorf("the card of %q has no valid account; make it with a program that has the ledger", c.Name)
+		}
+		accounts = append(accounts, account)
+	}
+	g := genesis.Dev(chainID, accounts)
+	g.Ledger.Permissions = &genesis.Permissions{RestrictSend: true, RestrictDeploy: true, Administrators: accounts, Senders: accounts, Deployers: accounts}
+	g.Complete()
+	file, err := g.File()
+	if err != nil {
+		return nil, err
+	}
+	return file.Text, nil
+}
+
+// refusePublicAccounts returns an error if a network beyond this machine gives funds or rights to an
+// account of `ledgerd dev`. The first block of another client's chain cannot change, so it may.
+func refusePublicAccounts(g *genesis.Genesis) error {
+	nodes := g.Network.Spec().All()
+	remote := slices.IndexFunc(nodes, func(m consensus.Member) bool {
+		reachable, _ := listen.Reachable(m.PeerAddress)
+		return reachable
+	})
+	if remote < 0 {
+		return nil
+	}
+	var permitted []common.Address
+	if p := g.Ledger.Permissions; p != nil {
+		permitted = slices.Concat(p.Administrators, p.Senders, p.Deployers)
+	}
+	for _, account := range devkeys.Addresses() {
+		if _, funded := g.Alloc[account]; funded && g.Ledger.Prefix == nil || slices.Contains(permitted, account) {
+			return fmt.Errorf("everybody knows the key of the account %v, and %v is not on a loopback address; make the genesis with `ledgerd card` and `ledgerd genesis`", account, nodes[remote])
+		}
+	}
+	return nil
+}
