@@ -4,8 +4,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/etcd"
@@ -13,10 +15,12 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestLogins: etcdctl logs in as a named client, at another node than its member's.
+// TestLogins: etcdctl logs in as a named client, at another node than its member's. SQL follows
+// the roles that it sets.
 func TestLogins(t *testing.T) {
 	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "kv,access")
-	program, node := etcd.Program(t, "etcdctl"), network.Start(t)[1]
+	program, sql := etcd.Program(t, "etcdctl"), "LEDGERD_SQL_LISTEN=127.0.0.1:0"
+	node := network.Start(t, "env", sql)[1]
 	add := func(name, right string) string {
 		stdout, stderr, code := process.Run(t, process.Binary(t), "clients", "add", name, right, "--home", network.Nodes[0].Home)
 		require.Zero(t, code, stderr)
@@ -27,7 +31,7 @@ func TestLogins(t *testing.T) {
 		out, _ := exec.CommandContext(testenv.Context(t), program, args...).CombinedOutput()
 		return string(out)
 	}
-	anna, boss, file := add("anna", "kv:write"), add("boss", "kv:admin"), filepath.Join(t.TempDir(), "snapshot")
+	anna, boss, file := add("anna", "kv:write,ledger:read"), add("boss", "kv:admin"), filepath.Join(t.TempDir(), "snapshot")
 	require.Contains(t, etcdctl(anna, "put", "k", "v"), "OK")
 	require.Contains(t, etcdctl(anna, "endpoint", "health"), "is healthy")
 	require.Contains(t, etcdctl(anna, "snapshot", "save", file), "etcdserver: permission denied")
@@ -37,4 +41,23 @@ func TestLogins(t *testing.T) {
 	require.Contains(t, etcdctl(boss, "role", "add", "r"), "Role r created")
 	audited := regexp.MustCompile(`(?s)client=boss call="kv: Maintenance/Snapshot".*client=boss call="kv: Auth/RoleAdd" name=r`)
 	testenv.Eventually(t, "the node has logged the calls", func() bool { return audited.MatchString(node.Stderr()) })
+
+	for _, command := range []string{
+		"put secret s", "role grant-permission r read k", "user add anna --no-password", "user grant-role anna r",
+		"user add root --no-password", "user grant-role root root", "auth enable",
+	} {
+		require.NotContains(t, etcdctl(boss, strings.Fields(command)...), "Error:")
+	}
+	keys := func(user string) (all string, err error) {
+		conn, err := pgx.Connect(t.Context(), strings.Replace(node.SQL, "//", "//"+user+"@", 1))
+		require.NoError(t, err)
+		defer conn.Close(t.Context())
+		err = conn.QueryRow(t.Context(), "SELECT string_agg(key, ',') FROM kv.current").Scan(&all)
+		return all, err
+	}
+	all, err := keys(anna)
+	require.NoError(t, err)
+	require.Equal(t, "k", all)
+	_, err = keys(add("root", "kv:write,ledger:read"))
+	require.ErrorContains(t, err, "SQLSTATE 42501")
 }

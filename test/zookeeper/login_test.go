@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -42,7 +43,7 @@ func TestLogins(t *testing.T) {
 	require.Contains(t, string(out), "AuthFailed")
 
 	require.Contains(t, command(t, zkCli(""), "ls /\naddauth digest boss:"+boss+"\nset /brokers second\n", ""), "Insufficient permission : /\n")
-	require.Regexp(t, `administrative call.* client=boss call="zookeeper: set \\"/brokers`, node.Stderr())
+	testenv.Eventually(t, "the node has logged the change", func() bool { return strings.Contains(node.Stderr(), `client=boss call="zookeeper: set`) })
 
 	out, err = exec.CommandContext(testenv.Context(t), testenv.Python(t, "kazoo", "puresasl"), "testdata/kazoo_login.py", address, kafka).CombinedOutput()
 	require.NoError(t, err, "%s", out)

@@ -203,3 +203,17 @@ func TestSASL(t *testing.T) {
 	c, _ = respond(nil)
 	c.expect(jute.AuthFailed, jute.OpSASL, naming(right))
 }
+
+// TestLocalLogin: a local session needs a login too, also on its next connection.
+func TestLocalLogin(t *testing.T) {
+	port, log := listentest.Open(t, listen.Options{}), newLog()
+	log.Member, log.Apps = "acme", map[string][]byte{zookeeper.App: view.EncodeParams(map[string]string{view.WritersParam: "other"})}
+	_, address := startOn(t, port, log, settings{MinTimeout: testenv.Timeout, MaxTimeout: testenv.Timeout})
+	first := named(t, port, "anna", "zookeeper:write")
+	first.expect(jute.NotReadOnly, jute.OpCreate, creating("/n", 0))
+	second := connect(t, address, first)
+	require.Equal(t, first.session, second.session)
+	second.expect(jute.NoAuth, jute.OpExists, getting("/", false))
+	second.expect(jute.OK, jute.OpAuth, authenticating("anna:"+port.Clients.Token("anna", "zookeeper:write")))
+	second.expect(jute.OK, jute.OpExists, getting("/", false))
+}
