@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/ed25519"
 	"errors"
+	"fmt"
 	"io/fs"
 	"slices"
 	"time"
@@ -19,7 +20,7 @@ import (
 // votes in that segment, unless it has observed an entry of the segment under the old key.
 
 // errNewKeys ends Open or Run after the node has replaced its keys.
-var errNewKeys = errors.New("the network has accepted this node's next keys, and the home has them now; run the command again")
+var errNewKeys = fmt.Errorf("%w: the node has taken its next keys, and must open again", consensus.ErrClosed)
 
 // nextKey returns the node key of the pending rotation, or nil.
 func (n *Node) nextKey() (ed25519.PrivateKey, error) {

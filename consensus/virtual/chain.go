@@ -69,7 +69,7 @@ func (v *Log) switchSegments(ctx context.Context) {
 			}
 			return
 		}
-		if err := v.step(ctx, event); err != nil && ctx.Err() == nil {
+		if err := v.step(ctx, event); err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrClosed) {
 			v.logger.Error("open loglet", "err", err)
 		}
 		v.watchBeginning(ctx)

@@ -87,6 +87,7 @@ func TestChanges(t *testing.T) {
 			require.Contains(t, w.run("a$ ledgerd log members --home node"), "banned")
 			w.run("b$ ledgerd clients revoke wallet --home node")
 
+			require.NotContains(t, w.nodes['b'].Stderr(), "open loglet")
 			w.rotateWhileDown()
 			w.run("d$ ledgerd card --home node --port 9100 > moved.card", "a$ ledgerd log reconfigure --home node --update moved.card"+w.signed())
 			w.run("d$ ledgerd doctor --home node")
@@ -104,17 +105,23 @@ func TestChanges(t *testing.T) {
 	}
 }
 
-// rotateWhileDown seals a rotation that the node misses. The home is as after a crash between the
-// moves of the two keys.
+// rotateWhileDown seals a rotation that the node misses. The home is then as after a crash between
+// the moves of the two keys: first without the Seal in its log, and then with it.
 func (w *world) rotateWhileDown() {
 	w.run("c$ ledgerd keys rotate --home node --out down.json")
 	w.nodes['c'].Kill()
+	require.NoError(w.t, os.Link(w.file('c', "node.key"), w.file('c', "old.key")))
 	sending := w.launch("a$ ledgerd log reconfigure --home node --request down.json" + w.signed())
 	w.says(sending, "completing")
 	require.NoError(w.t, os.Rename(w.file('c', "next/consensus.key"), w.file('c', "consensus.key")))
 	w.run("c$ ledgerd start --home node")
 	require.Zero(w.t, sending.Wait(w.t, 2*testenv.Timeout))
 	require.Contains(w.t, w.run("c$ ledgerd log status --home node"), "this node orders")
+
+	w.nodes['c'].Kill()
+	require.NoError(w.t, os.Rename(w.file('c', "node.key"), w.file('c', "next/node.key")))
+	require.NoError(w.t, os.Rename(w.file('c', "old.key"), w.file('c', "node.key")))
+	require.Contains(w.t, w.run("c$ ledgerd start --home node", "c$ ledgerd log status --home node"), "this node orders")
 }
 
 // observe admits an observer, rotates its keys, and removes it.
