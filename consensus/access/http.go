@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 )
+
+const tokenParam = "access_token"
 
 // ProofOf returns the proof of an HTTP request: a bearer token (RFC 6750 §2.1), a name with a secret
 // (RFC 7617), or a token in the query's access_token (RFC 6750 §2.3), for wallets that take only a URL.
@@ -17,7 +20,7 @@ func ProofOf(r *http.Request) Proof {
 	case scheme != "":
 		p.Name, p.Secret, _ = r.BasicAuth()
 	case r.URL.RawQuery != "":
-		p.Secret = r.URL.Query().Get("access_token")
+		p.Secret = r.URL.Query().Get(tokenParam)
 	}
 	return p
 }
@@ -57,10 +60,15 @@ func (g *Gate) Protect(scope string, h http.Handler) http.Handler {
 	})
 }
 
-// Serve calls h with a request whose context has the client, and ends with the client.
+// Serve calls h with a request whose context has the client, and ends with the client. The
+// request's URL has no token, because h may refuse unknown parameters.
 func (c *Client) Serve(h http.Handler, w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(WithClient(r.Context(), c))
 	defer cancel()
 	defer c.Watch(cancel)()
-	h.ServeHTTP(w, r.WithContext(ctx))
+	r = r.WithContext(ctx)
+	r.URL = new(*r.URL)
+	isToken := func(pair string) bool { return strings.HasPrefix(pair, tokenParam+"=") }
+	r.URL.RawQuery = strings.Join(slices.DeleteFunc(strings.Split(r.URL.RawQuery, "&"), isToken), "&")
+	h.ServeHTTP(w, r)
 }
