@@ -42,7 +42,7 @@ func TestFailedInterface(t *testing.T) {
 	require.NoError(t, err)
 	player, stopHost := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), counter.App, app, false)
 	port := listentest.Open(t, listen.Options{})
-	n := &Node{opts: Options{Logger: slog.New(slog.DiscardHandler)}}
+	n := &Node{opts: Options{Logger: slog.New(slog.DiscardHandler)}, ports: map[string]*listen.Port{"greeter": port.Port}}
 	n.apps.running = map[string]running{"greeter": {app: &greeter{App: app}, player: player}}
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan struct{})

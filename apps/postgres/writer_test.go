@@ -181,7 +181,7 @@ func TestStrangeRequests(t *testing.T) {
 		want error
 	}{
 		{"bert", request{Kind: askSession, Term: 4, Login: vouched, Level: access.Admin}, consensus.ErrRefused},
-		{"observer", request{Kind: askSession, Term: 4, Login: Local}, consensus.ErrRefused},
+		{"observer", request{Kind: askSession, Term: 4, Login: local}, consensus.ErrRefused},
 		{"anna", request{Kind: "unknown", Term: 4}, consensus.ErrRefused},
 		{"anna", request{Kind: askSession, Term: 3}, errNotWriter},
 	} {

@@ -19,8 +19,8 @@ type Credential struct {
 	Expires     int64   `json:"expires,omitempty"` // in seconds since 1970; 0: never
 }
 
-// Kind returns "token", "password", "certificate" or "issuer".
-func (c Credential) Kind() string {
+// kind returns "token", "password", "certificate" or "issuer".
+func (c Credential) kind() string {
 	switch {
 	case c.Issuer != nil:
 		return "issuer"
@@ -36,10 +36,10 @@ func (c Credential) Kind() string {
 // because a hash would help to guess the password.
 func (c Credential) ID() string {
 	if c.isPassword() {
-		return c.Kind()
+		return c.kind()
 	}
 	hash := c.hash()
-	return c.Kind() + "-" + hex.EncodeToString(hash[:4])
+	return c.kind() + "-" + hex.EncodeToString(hash[:4])
 }
 
 func (c Credential) isPassword() bool { return c.Verifier != nil && len(c.Verifier.Token) == 0 }
