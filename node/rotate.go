@@ -15,7 +15,7 @@ import (
 	"ledgerd/node/home"
 )
 
-// This file completes a rotation of the node's keys (docs/adr/023-cards-and-keys.md). The node takes
+// This file completes a rotation of the node's keys (docs/adr/022-cards-and-keys.md). The node takes
 // the keys of home.Next once a segment names them, and opens again. Its disk is vouched for, so it
 // votes in that segment, unless it has observed an entry of the segment under the old key.
 
