@@ -150,7 +150,7 @@ func (n *Node) logOpen() {
 		attributes = append(attributes, "block", head.Block, "hash", head.Hash)
 	}
 	n.opts.Logger.Info("node open", attributes...)
-	for key, reason := range n.ineffective() {
+	for key, reason := range n.opts.Ineffective(lastSpec(n.log)) {
 		n.opts.Logger.Warn("a setting does not have its full effect", "setting", key, "reason", reason)
 	}
 	if url := n.URL("metrics"); url != "" {

@@ -27,8 +27,6 @@ func (n *Node) openPorts(ctx context.Context) error {
 	for _, name := range c.Apps.Serve {
 		if _, err := n.catalog.App(name); err != nil {
 			return &config.Error{Key: "apps.serve", Reason: err.Error()}
-		} else if !lastSpec(n.log).Plays(name) {
-			n.opts.Logger.Warn("apps.serve is set, but " + n.absent(name))
 		}
 	}
 	for _, name := range c.Apps.Expose {
@@ -55,9 +53,6 @@ func (n *Node) openPorts(ctx context.Context) error {
 		}
 		n.ports[name] = port
 		n.onClose(port.Close)
-		if n.idlePort(name) {
-			n.opts.Logger.Warn(name + ".listen is set, but " + n.absent(name))
-		}
 	}
 	return nil
 }

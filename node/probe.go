@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"net"
 	"os"
 	"time"
@@ -15,6 +16,7 @@ import (
 	"ledgerd/consensus/access"
 	"ledgerd/consensus/peer"
 	"ledgerd/node/specs"
+	"ledgerd/rpc/listen"
 )
 
 // A probe is a tunnel in which a node tells the caller its time, and then dials the caller. It dials
@@ -95,6 +97,15 @@ func Knock(ctx context.Context, address string) error {
 func (o Options) Ineffective(s consensus.Spec) map[string]string {
 	n, c := &Node{opts: o}, o.Config
 	why := n.ineffective()
+	for _, name := range c.Ports() {
+		p := c.Port(name)
+		if reachable, _ := listen.Reachable(p.Listen); reachable && !p.Public && p.ClientCA == "" && !s.Plays(access.App) {
+			why[name+".listen"] = "other machines are refused, because " + n.absent(access.App)
+		}
+		if settings, ok := c.Settings(name).(PortSettings); ok && p.Listen != "" {
+			maps.Copy(why, settings.Ineffective(s))
+		}
+	}
 	for _, kind := range o.Program.Apps {
 		if kind.Port != nil && c.Port(kind.Name).Listen != "" && !s.Plays(kind.Name) {
 			why[kind.Name+".listen"] = n.absent(kind.Name)
@@ -114,6 +125,12 @@ func (o Options) Ineffective(s consensus.Spec) map[string]string {
 		why["peer.listen"] = "the network has no other nodes"
 	}
 	return why
+}
+
+// PortSettings are the settings of a section with a port, if their effect depends on the network.
+type PortSettings interface {
+	// Ineffective is as Options.Ineffective. It is called only if the port has an address.
+	Ineffective(s consensus.Spec) map[string]string
 }
 
 // StoredChain returns the chain of segments of a stopped node. A node without a log has only the

@@ -58,7 +58,7 @@ func TestNetworkWithoutChain(t *testing.T) {
 	}
 
 	etcd(0, "put", `{"key":"a2V5","value":"dGVh"}`)
-	require.Contains(t, nodes[0].Stderr(), "zookeeper.listen is set, but the network does not have the application zookeeper; `ledgerd log reconfigure --apps +zookeeper` adds it")
+	require.Contains(t, nodes[0].Stderr(), "setting=zookeeper.listen reason=\"the network does not have the application zookeeper; `ledgerd log reconfigure --apps +zookeeper` adds it")
 	ledgerd("log", "reconfigure", "--rpc", nodes[0].URL, "--key", admin, "--apps=+zookeeper", "--engine=comet")
 	require.Regexp(t, `engine +comet`, ledgerd("log", "status", "--rpc", nodes[0].URL))
 	require.Contains(t, etcd(1, "range", `{"key":"a2V5"}`), "dGVh")

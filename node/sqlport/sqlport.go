@@ -31,6 +31,19 @@ import (
 // Options are the settings of the section [sql], beside the port's settings.
 type Options struct{ server.Options }
 
+var _ node.PortSettings = (*Options)(nil)
+
+// Ineffective implements node.PortSettings.
+func (o *Options) Ineffective(s consensus.Spec) map[string]string {
+	switch enforced := s.Plays(access.App); {
+	case enforced && o.TrustLocal:
+		return map[string]string{"sql.trust_local": "in a network with the application access, every client logs in"}
+	case !enforced && !o.TrustLocal:
+		return map[string]string{"sql.listen": "nobody can log in; add the application access, or set sql.trust_local"}
+	}
+	return nil
+}
+
 // Develop lets local clients of a development network connect without a password.
 func (o *Options) Develop() { o.TrustLocal = true }
 

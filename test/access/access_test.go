@@ -51,6 +51,7 @@ func start(t *testing.T) *network {
 	n := &network{Network: postgres.InitNetwork(t, process.Binary(t), "--apps", "access,counter,kv,postgres,zookeeper")}
 	n.Running = n.Start(t, "env", "LEDGERD_APPS_EXPOSE=*") // which must have no effect
 	n.set(t, "postgres.writers=node0")
+	require.Contains(t, n.Running[0].Stderr(), "setting=sql.trust_local")
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
 	require.NoError(t, err)
 	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})
