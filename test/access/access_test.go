@@ -235,6 +235,7 @@ func (n *network) testMembers(t *testing.T) {
 	n.run(t, 0, "at the node of another member", "clients", "add", "x", "counter:read", "--token", theirs.token)
 	n.run(t, 2, "which it lacks itself", "clients", "add", "x", "kv:read", "--token", theirs.token)
 
+	n.run(t, 0, "neither a member nor an observer", "log", "reconfigure", "--dry-run", "--app-param", "access.allow.node9=none")
 	n.set(t, "access.allow.node2=counter:read,ledger:write")
 	testenv.Eventually(t, "the allowance bounds the older client", func() bool { return add(theirs) != nil })
 	n.run(t, 2, "do not allow the member node2 to grant kv:read", "clients", "add", "x", "kv:read")
