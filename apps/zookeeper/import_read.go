@@ -48,9 +48,14 @@ func readZooKeeper(ctx context.Context, dirs []string, add func(item []byte) err
 		return nil, err
 	}
 	from.countQuotas()
-	return []view.Fact{
+	facts := []view.Fact{
 		{Name: "zxid", Value: fmt.Sprintf("%#x", from.zxid)}, {Name: "nodes", Value: len(from.nodes)}, {Name: "sessions", Value: len(from.timeouts)},
-	}, from.items(add)
+	}
+	if from.jumps != nil {
+		facts = append(facts, view.Fact{Name: "warning", Value: "no digest shows whether transactions are missing " + strings.Join(from.jumps, ", or ") +
+			"; make sure that the folder is the leader's and has all its files"})
+	}
+	return facts, from.items(add)
 }
 
 // A folder has the files of a ZooKeeper server.
@@ -113,7 +118,12 @@ func (f *folder) read(ctx context.Context) (*source, error) {
 			return nil, err
 		}
 	}
-	s.zxid = max(s.zxid, f.epoch<<32) // clients see this zxid after an election
+	if err := s.checkJumps(); err != nil {
+		return nil, err
+	}
+	if elected := f.epoch << 32; elected > s.zxid { // clients see this zxid after an election
+		s.jump(elected)
+	}
 	return s, nil
 }
 

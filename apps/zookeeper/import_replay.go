@@ -21,6 +21,8 @@ type source struct {
 	nodes    map[string]*node
 	timeouts map[int64]int32    // milliseconds, by session
 	owned    map[int64][]string // the paths that a session has or had
+	jumps    []string           // between epochs, where the zxids cannot show a gap
+	digest   []byte             // of the tree at zxid, from the log; nil if unknown
 }
 
 func newSource(zxid int64) *source {
@@ -78,7 +80,7 @@ func (s *source) put(path string, n *node) {
 
 // readLog replays the transactions after s.zxid. Zeros fill the rest of the file.
 //
-//	Adler-32 8 | length 4 | session 8 | xid 4 | zxid 8 | time 8 | type 4 | record | 'B'
+//	Adler-32 8 | length 4 | session 8 | xid 4 | zxid 8 | time 8 | type 4 | record | [digest 12] | 'B'
 func (s *source) readLog(text []byte) error {
 	r, err := openFile(text, "ZKLG")
 	for err == nil && !isPadding(r.Rest()) {
@@ -103,10 +105,15 @@ func (s *source) replay(r *jute.Reader) error {
 		return r.Err()
 	case zxid != s.zxid+1 && uint32(zxid) != 1: // each epoch counts from 1
 		return fmt.Errorf("the transactions between zxid %#x and %#x are missing", s.zxid, zxid)
+	case zxid != s.zxid+1:
+		s.jump(zxid)
 	}
 	s.zxid = zxid
 	if err := (replayer{s, session, unix}).apply(op, r); err != nil {
 		return fmt.Errorf("zxid %#x: %w", zxid, err)
+	}
+	if op != jute.OpError { // which changes nothing
+		s.digest = readDigest(r)
 	}
 	return nil
 }
@@ -137,7 +144,7 @@ func (p replayer) apply(op jute.Op, r *jute.Reader) error {
 	case txnCreateSession:
 		p.timeouts[p.session] = r.Int()
 	case jute.OpCloseSession:
-		p.closeSession(jute.NewReader(r.Rest()))
+		p.closeSession(r)
 	case jute.OpCheck, jute.OpError:
 	default:
 		return fmt.Errorf("a transaction of the unknown type %d", op)
@@ -189,7 +196,9 @@ func (p replayer) multi(r *jute.Reader) error {
 
 // closeSession deletes a session with its nodes. Since ZooKeeper 3.6, the record may list them.
 func (p replayer) closeSession(r *jute.Reader) {
-	if paths := r.Strings(); r.Err() == nil {
+	list := jute.NewReader(r.Rest())
+	if paths := list.Strings(); list.Err() == nil {
+		*r = *list
 		for _, path := range paths {
 			p.delete(path)
 		}

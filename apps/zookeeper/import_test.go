@@ -1,6 +1,9 @@
 package zookeeper
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -58,4 +61,20 @@ func TestImport(t *testing.T) {
 	require.Contains(t, s.mu.nodes, "/lock/4")
 	(&player{tree: s.mu.tree, now: deadline, watches: &s.watches}).passTime()
 	require.NotContains(t, s.mu.nodes, "/lock/4", "its client has not come")
+}
+
+// TestImportMissingEpoch reads the compressed files of a real follower, which got 50 nodes in each
+// of three epochs.
+func TestImportMissingEpoch(t *testing.T) {
+	for removed, want := range map[string]string{
+		"nothing":          "{nodes 154} {sessions 0}] <nil>",
+		"log.100000001.gz": "seem to be missing between zxid 0x0 and 0x200000001",
+		"log.200000001.gz": "between zxid 0x100000034 and 0x300000001; restart",
+		"log.300000001.gz": "{warning no digest shows whether transactions are missing between zxid 0x200000034 and 0x300000000;",
+	} {
+		dir := t.TempDir()
+		require.NoError(t, os.CopyFS(dir, os.DirFS("testdata/epochs")))
+		require.NoError(t, os.RemoveAll(filepath.Join(dir, removed)))
+		require.Contains(t, fmt.Sprint(readZooKeeper(t.Context(), []string{dir}, func([]byte) error { return nil })), want)
+	}
 }

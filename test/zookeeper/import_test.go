@@ -51,6 +51,7 @@ func importFrom(t *testing.T, servers int, settings ...string) {
 		stdout, stderr, code := process.Run(t, process.Binary(t), "zookeeper", "import", folder, "--rpc", node.URL)
 		require.Equal(t, succeeds, code == 0, stderr)
 		require.Contains(t, stdout+stderr, wantText)
+		require.NotContains(t, stdout, "warning")
 	}
 	remove := func(files ...string) {
 		for _, file := range files {
