@@ -11,6 +11,8 @@ import (
 	"io"
 	"math"
 	"os"
+	"slices"
+	"strings"
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/storage/backend"
@@ -51,10 +53,25 @@ func readEtcd(ctx context.Context, paths []string, add func(item []byte) error) 
 	if err = cmp.Or(file.err(), err, in.end()); err != nil {
 		return nil, fmt.Errorf("%s: %w", paths[0], err)
 	}
-	return []view.Fact{
+	facts = []view.Fact{
 		{Name: "revision", Value: max(in.versions.last.Main, in.versions.compacted)}, {Name: "keys", Value: len(in.sizes.sizes)},
 		{Name: "leases", Value: len(in.leases)}, {Name: "users", Value: len(in.users)}, {Name: "roles", Value: len(in.roles)},
-	}, nil
+	}
+	if in.AuthEnabled {
+		facts = append(facts, view.Fact{Name: "note", Value: in.neededClients()})
+	}
+	return facts, nil
+}
+
+// neededClients names the users, who cannot log in to a network with named clients by themselves.
+func (in *imported) neededClients() string {
+	names := make([]string, len(in.users))
+	for i, user := range in.users {
+		if names[i] = fmt.Sprintf("%q", user.Name); slices.Contains(user.Roles, "root") {
+			names[i] += " with kv:admin"
+		}
+	}
+	return "in a network with named clients, the old passwords do not work, and each user needs `ledgerd clients add`: " + strings.Join(names, ", ")
 }
 
 // verifySnapshot compares the SHA-256 at the end of a snapshot. The database in a data directory has

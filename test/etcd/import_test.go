@@ -54,7 +54,8 @@ func importFrom(t *testing.T, program string) {
 	require.True(t, testenv.Receive(t, early).Created)
 	stdout, stderr, code := process.Run(t, process.Binary(t), "kv", "import", file, "--rpc", node.URL, "--json")
 	require.Zero(t, code, stderr)
-	require.JSONEq(t, `{"keys": 2, "leases": 1, "users": 2, "roles": 1, "revision": 6}`, stdout)
+	note := "in a network with named clients, the old passwords do not work, and each user needs `ledgerd clients add`: " + `"eve", "root" with kv:admin`
+	require.JSONEq(t, fmt.Sprintf(`{"keys": 2, "leases": 1, "users": 2, "roles": 1, "revision": 6, "note": %q}`, note), stdout)
 	require.Empty(t, testenv.Receive(t, early).Events, "the imported roles hold for an open watch")
 	got, err := connect(t, to, "root").Get(ctx, "", clientv3.WithPrefix())
 	require.NoError(t, err)
