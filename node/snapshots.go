@@ -114,13 +114,15 @@ func MakeSnapshot(ctx context.Context, opts Options, out string, written func(by
 	defer guard(&err)
 	n, err := openStopped(ctx, opts)
 	defer func() { err = errors.Join(err, n.Close()) }()
-	if err != nil {
-		return m, err
+	if err == nil {
+		err = n.playStopped(ctx, func(ctx context.Context) (err error) {
+			m, err = n.makeSnapshot(ctx, out, written)
+			return err
+		})
 	}
-	err = n.playStopped(ctx, func(ctx context.Context) (err error) {
-		m, err = n.makeSnapshot(ctx, out, written)
-		return err
-	})
+	if errors.Is(err, view.ErrLogBehind) {
+		err = fmt.Errorf("%w (after a crash, start the node once)", err)
+	}
 	return m, err
 }
 

@@ -181,6 +181,17 @@ func TestNodeFromSnapshot(t *testing.T) {
 	require.Equal(t, want, extend(t, to, end, nil))
 }
 
+func TestSnapshotOfAShortLog(t *testing.T) {
+	opts, old := snapshotOptions(t, nil), t.TempDir()
+	extend(t, opts, 1, nil)
+	require.NoError(t, os.CopyFS(old, os.DirFS(opts.Home.LogDir())))
+	extend(t, opts, 2, nil)
+	require.NoError(t, os.RemoveAll(opts.Home.LogDir()))
+	require.NoError(t, os.Rename(old, opts.Home.LogDir()))
+	_, err := MakeSnapshot(t.Context(), opts, "", func(uint64) {})
+	require.ErrorContains(t, err, "start the node once")
+}
+
 // TestRestoreLeavesNothing: a failed restore leaves the home unchanged, and a later restore
 // succeeds.
 func TestRestoreLeavesNothing(t *testing.T) {
