@@ -96,7 +96,7 @@ func (e *exam) visitAll(ctx context.Context, scout *peer.Node) {
 
 // visit checks both directions between this node and another one. ahead is nil without an answer.
 func (e *exam) visit(ctx context.Context, scout *peer.Node, m consensus.Member) (r Report, ahead *time.Duration) {
-	const out = "start that node, or let the firewalls pass this machine to that address"
+	const out = "start that node, or let the firewalls pass this machine to that address; if all members have moved, set peer.bootstrap"
 	if err := node.Knock(ctx, m.PeerAddress); err != nil {
 		r.add(problem, "peers", out, "this machine does not reach %v: %v", m, err)
 		return r, nil
@@ -107,7 +107,8 @@ func (e *exam) visit(ctx context.Context, scout *peer.Node, m consensus.Member) 
 	}
 	seen, err := node.Probe(ctx, scout, m)
 	if err != nil {
-		r.add(problem, "peers", "compare the fingerprints and the programs' versions, and check with `ledgerd log segments` there that this node is admitted",
+		r.add(problem, "peers", "compare the fingerprints and the programs' versions, and check with `ledgerd log segments` there that this node is admitted; "+
+			"if that member has new keys, add its KEY@HOST:PORT to peer.bootstrap here",
 			"%v at %s refuses this node: %v", m, m.PeerAddress, err)
 		return r, nil
 	}

@@ -135,7 +135,7 @@ func (w *world) observe() {
 	w.says(w.nodes['f'], "continues with its next keys")
 	w.until("f$ ledgerd doctor --home node", "this node and bank-a reach each other")
 	w.run("a$ ledgerd log reconfigure --home node --remove audit" + w.signed())
-	require.Regexp(w.t, "bank-a at .* refuses this node", w.ends(1, "f$ ledgerd doctor --home node"))
+	require.Regexp(w.t, "bank-a at .* refuses this node.*\n.*peer.bootstrap", w.ends(1, "f$ ledgerd doctor --home node"))
 }
 
 func TestDoctor(t *testing.T) {

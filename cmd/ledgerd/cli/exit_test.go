@@ -21,3 +21,9 @@ func TestExitCodes(t *testing.T) {
 	require.Equal(t, ExitUsage, CodeOf(fmt.Errorf("a: %w", Usagef("b"))))
 	require.Equal(t, ExitInUse, CodeOf(fmt.Errorf("a: %w", home.ErrInUse)))
 }
+
+func TestExplainStranger(t *testing.T) {
+	err := explainStranger(fmt.Errorf("%w: n5: unavailable: remote error: tls: bad certificate", errNotReconfigured))
+	require.ErrorContains(t, err, "peer.bootstrap")
+	require.Equal(t, ExitUnchanged, CodeOf(err))
+}

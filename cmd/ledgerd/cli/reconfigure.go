@@ -26,6 +26,15 @@ import (
 // errNotReconfigured means that a request failed and has changed nothing.
 var errNotReconfigured = errors.New("not reconfigured")
 
+// explainStranger adds the cure if a node has refused a member's key. Only the error's text comes
+// through JSON-RPC.
+func explainStranger(err error) error {
+	if !errors.Is(err, errNotReconfigured) || !strings.Contains(err.Error(), "tls: bad certificate") {
+		return err
+	}
+	return fmt.Errorf("%w\nthat node may not know the members' current keys; add a member's KEY@HOST:PORT to its peer.bootstrap, and send it SIGHUP", err)
+}
+
 // reconfigureFlags are the flags of `ledgerd log reconfigure`.
 type reconfigureFlags struct {
 	catalog specs.Catalog
@@ -99,7 +108,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
 			f.shaped = slices.ContainsFunc(shapingFlags, cmd.Flags().Changed)
 			f.signing = slices.ContainsFunc(signingFlags, cmd.Flags().Changed)
 			f.expiresGiven = cmd.Flags().Changed("expires") || cmd.Flags().Changed("expires-entries")
-			return c.runReconfigure(cmd.Context(), f)
+			return explainStranger(c.runReconfigure(cmd.Context(), f))
 		},
 	}
 	flags := cmd.Flags()
