@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/tls"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -54,6 +55,16 @@ func TestCeremonyRefusals(t *testing.T) {
 		refused(cli.ExitUsage, reason, "genesis", "--out", at("genesis.json"), a, b, write("bad.card", text))
 	}
 	refused(cli.ExitUsage, `must be for "10.0.0.9" alone`, "card", "--home", at("a"), "--host", "10.0.0.9")
+	for _, host := range []string{"10.0.0.7:9000", "https://x", "a b", "10.0.0.256"} {
+		refused(cli.ExitUsage, "not an IP address or a DNS name", "card", "--home", at("x"), "--name", "x", "--host", host)
+	}
+	for _, port := range []string{"8545", "2379", "9544"} {
+		refused(cli.ExitUsage, "another --port", "card", "--home", at("a"), "--port", port)
+	}
+	local := write("x.card", must(t, "card", "--home", at("x"), "--name", "x", "--host", "::1"))
+	refused(cli.ExitUsage, "cannot dial loopback", "genesis", "--out", at("genesis.json"), a, local)
+	refused(cli.ExitUsage, "start --genesis", "doctor", "--home", at("a"))
+	refused(cli.ExitCannotMake, write(home.Bundle, "older"), "genesis", "--out", at("genesis.json"), a, b)
 
 	file, fingerprint := found(a, b)
 	_, again := found(b, a)
@@ -72,6 +83,34 @@ func TestCeremonyRefusals(t *testing.T) {
 
 	file, fingerprint = found(a, b, "--from", "../../test/move/testdata/bft/genesis.json")
 	require.Contains(t, must(t, "init", "--home", at("a"), "--genesis", file, "--fingerprint", fingerprint), fingerprint)
+}
+
+// TestLaterAddresses: a complete home follows --bind and a new host. No machine has these addresses,
+// so each start ends when it listens.
+func TestLaterAddresses(t *testing.T) {
+	h, file := home.Home(t.TempDir()), filepath.Join(t.TempDir(), "genesis.json")
+	says := func(want string, args ...string) {
+		t.Helper()
+		_, stderr, _ := command(t, append(args, "--home", string(h))...)
+		require.Contains(t, stderr, want)
+	}
+	must(t, "card", "--home", string(h), "--name", "a", "--host", "203.0.113.1")
+	words := strings.Fields(must(t, "genesis", h.File(home.MemberCard), "--chain=false", "--apps", "kv", "--out", file))
+	start := []string{"start", "--genesis", file, "--fingerprint", words[len(words)-1]}
+	says("listen on 203.0.113.1:", start...)
+	for range 2 {
+		says("listen on 203.0.113.2:", append(start, "--bind", "203.0.113.2")...)
+	}
+	says(`set peer.listen to "203.0.113.3:9000"`, append(start, "--bind", "203.0.113.3")...)
+	says("to peer.bootstrap", append(start, "--bootstrap", h.File(home.MemberCard))...)
+	says("set peer.checkpoint", append(start, "--checkpoint", "1:"+strings.Repeat("a", 64))...)
+
+	says("names the old host", "card", "--host", "a.example.org")
+	require.NoError(t, os.Remove(h.File(home.TLSCert)))
+	says("clients the new", "card")
+	pair, err := tls.LoadX509KeyPair(h.File(home.Bundle), h.File(home.TLSKey))
+	require.NoError(t, err)
+	require.NoError(t, pair.Leaf.VerifyHostname("a.example.org"))
 }
 
 // TestInitMakesAnAdministrator: the network of a plain `init` can get another application.

@@ -1,12 +1,14 @@
 package card
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"net"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -34,6 +36,21 @@ type Card struct {
 func (c Card) Host() string {
 	host, _, _ := net.SplitHostPort(c.PeerAddress)
 	return host
+}
+
+// The last label of a name is not a number, so a mistyped IP address is no name.
+var dnsName = regexp.MustCompile(`^([\w-]{1,63}\.)*[\w-]*[a-zA-Z][\w-]*\.?$`)
+
+// ValidHost returns an error unless host is an IP address or a DNS name.
+func ValidHost(host string) error {
+	if net.ParseIP(host) == nil && !dnsName.MatchString(host) {
+		return fmt.Errorf("the host %q is not an IP address or a DNS name; write it without a scheme and a port", host)
+	}
+	return nil
+}
+
+func (c Card) loopback() bool {
+	return strings.EqualFold(c.Host(), "localhost") || net.ParseIP(c.Host()).IsLoopback()
 }
 
 // Sign returns the card's line. keys are the private halves of the card's keys, in the order of the
@@ -83,7 +100,7 @@ func Parse(catalog specs.Catalog, text string) (c Card, err error) {
 		err = c.verify(body, signatures)
 	}
 	if err == nil && founds {
-		err = c.checkCertificates()
+		err = cmp.Or(ValidHost(c.Host()), c.checkCertificates())
 	}
 	return c, err
 }

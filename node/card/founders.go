@@ -19,13 +19,16 @@ const firstRights = "*:admin"
 // Founders are the cards of a network's first members, sorted by name.
 type Founders []Card
 
-// NewFounders sorts cards of Parse. It refuses a card without a founder's fields, and a name, key or
-// account that occurs twice.
+// NewFounders sorts cards of Parse. It refuses a card without a founder's fields, a name, key or
+// account that occurs twice, and loopback beside other hosts.
 func NewFounders(cards []Card) (Founders, error) {
 	owners := make(map[string]string)
 	for _, c := range cards {
 		if c.Admin == nil {
 			return nil, fmt.Errorf("the card of %q has no administrator and no certificates; make it with `ledgerd card` in a new home", c.Name)
+		}
+		if c.loopback() != cards[0].loopback() {
+			return nil, fmt.Errorf("the cards have the hosts %q and %q, but other machines cannot dial loopback", cards[0].Host(), c.Host())
 		}
 		unique := []string{fmt.Sprintf("name %q", c.Name)}
 		if c.Account != "" {

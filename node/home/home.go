@@ -21,7 +21,7 @@ var (
 	// ErrExists is returned by Create if the home exists.
 	ErrExists = errors.New("already has a node; nothing was overwritten")
 	// ErrNotHome is returned by Open for a directory that Create has not completed.
-	ErrNotHome = errors.New("is not the home of a node; make it with `ledgerd init`")
+	ErrNotHome = errors.New("is not the home of a node")
 	// ErrCannotCreate wraps the reason why a directory or a file could not be made.
 	ErrCannotCreate = errors.New("cannot create")
 )
@@ -80,6 +80,17 @@ func (h Home) EngineDir(engine string) string { return filepath.Join(h.DataDir()
 func (h Home) Exists() bool {
 	_, err := os.Stat(h.Genesis())
 	return err == nil
+}
+
+// Check returns an ErrNotHome with the next step, unless the home Exists.
+func (h Home) Check() error {
+	if h.Exists() {
+		return nil
+	}
+	if _, err := os.Stat(h.File(MemberCard)); err == nil {
+		return fmt.Errorf("%s %w yet; complete it with `ledgerd start --genesis FILE --fingerprint FINGERPRINT`", h, ErrNotHome)
+	}
+	return fmt.Errorf("%s %w; make it with `ledgerd init`", h, ErrNotHome)
 }
 
 // Create makes the home. It makes a node key and a consensus key unless they exist. If the home is
@@ -146,8 +157,8 @@ type Lock struct {
 
 // Open locks the home for this process until Close. Errors: ErrInUse, ErrNotHome.
 func (h Home) Open() (*Lock, error) {
-	if !h.Exists() {
-		return nil, fmt.Errorf("%s %w", h, ErrNotHome)
+	if err := h.Check(); err != nil {
+		return nil, err
 	}
 	return h.lock()
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/ed25519"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"io/fs"
 	"maps"
 	"net"
+	"os"
 	"slices"
 	"strings"
 
@@ -15,6 +17,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
+	"ledgerd/node"
 	"ledgerd/node/card"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
@@ -106,25 +109,26 @@ func (c Console) settings(f initFlags) (*config.Config, error) {
 }
 
 // adopt returns the settings of a new home with a genesis. If the genesis has cards, the node serves
-// all applications with TLS, and observes unless it is a founder.
-func (c Console) adopt(f *initFlags, g *network.Genesis) (*config.Config, error) {
+// all applications with TLS, and observes unless it is a founder; bundle is its network.crt.
+func (c Console) adopt(f *initFlags, g *network.Genesis) (settings *config.Config, bundle []byte, err error) {
 	founders, err := card.OfGenesis(c.Program.Catalog(), g)
 	switch {
 	case err != nil:
-		return nil, usageError{err}
+		return nil, nil, usageError{err}
 	case founders == nil && f.bind != "":
-		return nil, Usagef("--bind needs a genesis of `ledgerd genesis`; set the addresses in config.toml")
+		return nil, nil, Usagef("--bind needs a genesis of `ledgerd genesis`; set the addresses in config.toml")
 	case founders == nil:
-		return c.settings(*f)
+		settings, err = c.settings(*f)
+		return settings, nil, err
 	}
 	own, founder, err := c.ownCard(*f, founders)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	f.observe, f.apps = f.observe || !founder, slices.Collect(maps.Keys(g.Applications))
-	settings, err := c.settings(*f)
+	settings, err = c.settings(*f)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for name, kind := range c.Program.Ports() {
 		if slices.Contains(f.apps, kind.App) {
@@ -135,5 +139,58 @@ func (c Console) adopt(f *initFlags, g *network.Genesis) (*config.Config, error)
 	if f.observe && own.TLS != nil {
 		founders = append(slices.DeleteFunc(founders, func(other card.Card) bool { return other.Name == own.Name }), own)
 	}
-	return settings, home.WriteFile(home.Home(f.dir).File(home.Bundle), founders.Bundle(), 0o644)
+	return settings, founders.Bundle(), nil
+}
+
+// adoptAgain gives a complete home the settings of joinFlags. It never overwrites an operator's choice.
+func (c Console) adoptAgain(f initFlags, opts node.Options) (node.Options, error) {
+	if f.bind == "" && f.bootstrap == nil && f.checkpoint == "" {
+		return opts, nil
+	}
+	f.observe = true // the home's card may have changed since the genesis
+	want, _, err := c.adopt(&f, opts.Genesis)
+	if err == nil {
+		err = want.Validate()
+	}
+	if err != nil {
+		return opts, err
+	}
+	lacking := f.lacking(opts.Config, want)
+	if lacking == nil {
+		return opts, nil
+	}
+	lock, err := opts.Home.Open()
+	if err != nil {
+		return opts, err
+	}
+	defer lock.Close()
+	plain, _, err := c.adopt(&initFlags{dir: f.dir, observe: true}, opts.Genesis)
+	text, readErr := os.ReadFile(opts.Home.Config())
+	if err := cmp.Or(err, readErr); err != nil {
+		return opts, err
+	}
+	if !bytes.Equal(text, plain.TOML()) {
+		return opts, Usagef("%s differs from the flags; omit them, or edit it: %s", opts.Home.Config(), strings.Join(lacking, "; "))
+	}
+	if err := home.WriteFile(opts.Home.Config(), want.TOML(), 0o644); err != nil {
+		return opts, err
+	}
+	return c.LoadHome(opts.Home)
+}
+
+// lacking returns the edits that give a home's settings the effect of joinFlags, which want has.
+func (f initFlags) lacking(have, want *config.Config) (edits []string) {
+	if host, _, _ := net.SplitHostPort(have.Peer.Listen); f.bind != "" && host != f.bind {
+		edits = append(edits, fmt.Sprintf("set peer.listen to %q, peer.engine_listen to %s, and the host of each other listen to %s",
+			want.Peer.Listen, strings.ReplaceAll(fmt.Sprintf("%q", want.Peer.EngineListen), " ", ", "), f.bind))
+	}
+	for _, address := range want.Peer.Bootstrap {
+		if !slices.Contains(have.Peer.Bootstrap, address) {
+			edits = append(edits, fmt.Sprintf("add %q to peer.bootstrap", address))
+		}
+	}
+	if f.checkpoint != "" && f.checkpoint != have.Peer.Checkpoint {
+		edits = append(edits, fmt.Sprintf("set peer.checkpoint to %q", f.checkpoint))
+	}
+	return edits
 }

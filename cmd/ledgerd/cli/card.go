@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -79,10 +80,38 @@ func (f memberFlags) issue(c Console) (card.Card, error) {
 		return last, err
 	}
 	m, err := f.member(c, last.Member)
-	if err != nil || reflect.DeepEqual(m, last.Member) {
+	if err == nil && !h.Exists() { // later, config.toml may have other ports
+		err = c.checkPorts(m)
+	}
+	if err != nil {
 		return last, err
 	}
-	return c.issue(h, m)
+	own := last
+	if !reflect.DeepEqual(m, last.Member) || !h.Exists() && missing(h.File(home.TLSCert)) {
+		own, err = c.issue(h, m)
+	}
+	if err != nil || !h.Exists() || missing(h.File(home.Bundle)) {
+		return own, err
+	}
+	return own, c.followCard(h, last, own)
+}
+
+// checkPorts refuses a member that would take one of the usual ports for clients.
+func (c Console) checkPorts(m network.Member) error {
+	settings := c.Program.Config()
+	settings.Apps.Listen = defaultAppsAddress
+	for name, kind := range c.Program.Ports() {
+		settings.Port(name).Listen = kind.Address
+	}
+	engines, err := c.Program.Catalog().EngineAddresses(m.EngineData)
+	addresses := append(slices.Concat(slices.Collect(maps.Values(engines))...), m.PeerAddress)
+	for _, name := range settings.Ports() {
+		_, port, _ := net.SplitHostPort(settings.Port(name).Listen)
+		if slices.ContainsFunc(addresses, func(address string) bool { return strings.HasSuffix(address, ":"+port) }) {
+			return Usagef("%s would take the port %s of %s.listen; make its card with another --port", m.Name, port, name)
+		}
+	}
+	return err
 }
 
 // member updates the member of the last card, which may be zero, from the home and the flags.
@@ -138,7 +167,7 @@ func (f memberFlags) dialled(address string) (string, error) {
 		return "", Usagef("--host: the other members cannot dial %s", host)
 	}
 	dialled := net.JoinHostPort(host, port)
-	if err := config.ValidDialAddress(dialled); err != nil {
+	if err := cmp.Or(card.ValidHost(host), config.ValidDialAddress(dialled)); err != nil {
 		return "", usageError{err}
 	}
 	return dialled, nil

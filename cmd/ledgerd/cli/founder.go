@@ -4,6 +4,7 @@ import (
 	"crypto/ed25519"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 
@@ -63,7 +64,7 @@ func (c Console) equip(h home.Home, own *card.Card) (err error) {
 // ensureCertificate returns the certificate of a file in DER. If the file is missing, it makes a
 // certificate and its key.
 func ensureCertificate(certFile, keyFile string, create func() (cert, key []byte, err error)) ([]byte, error) {
-	if _, err := os.Stat(certFile); errors.Is(err, fs.ErrNotExist) {
+	if missing(certFile) {
 		cert, key, err := create()
 		if err == nil {
 			err = home.WriteFile(keyFile, key, 0o600)
@@ -80,6 +81,36 @@ func ensureCertificate(certFile, keyFile string, create func() (cert, key []byte
 		return nil, err
 	}
 	return pair.Certificate[0], nil
+}
+
+// followCard makes a removed tls.crt of a complete home again, and names the steps that clients need
+// after a change of the host.
+func (c Console) followCard(h home.Home, last, own card.Card) error {
+	certFile := h.File(home.TLSCert)
+	if last.Host() != own.Host() {
+		fmt.Fprintf(c.Stderr, "note: for clients, replace %q by %q in %s, and restart the node\n", last.Host(), own.Host(), h.Config())
+		if !missing(certFile) {
+			fmt.Fprintf(c.Stderr, "note: if %s names the old host, remove it, and repeat this command\n", certFile)
+		}
+	}
+	if !missing(certFile) {
+		return nil
+	}
+	bundle, err := os.ReadFile(h.File(home.Bundle))
+	if err != nil {
+		return err
+	}
+	der, err := ensureCertificate(certFile, h.File(home.TLSKey), own.NewCertificate)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(c.Stderr, "note: made %s; give this node's clients the new %s\n", certFile, h.File(home.Bundle))
+	return home.WriteFile(h.File(home.Bundle), own.Rebundle(bundle, der), 0o644)
+}
+
+func missing(path string) bool {
+	_, err := os.Stat(path)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
 func publicHalf(key ed25519.PrivateKey) network.HexKey {

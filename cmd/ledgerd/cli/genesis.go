@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/big"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -80,6 +82,9 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 		if cards[i], err = card.Read(c.Program.Catalog(), file); err != nil {
 			return made, usageError{err}
 		}
+		if err := c.checkPorts(cards[i].Member); err != nil {
+			return made, err
+		}
 	}
 	if f.founders, err = card.NewFounders(cards); err != nil {
 		return made, usageError{err}
@@ -103,10 +108,20 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 		return made, usageError{err}
 	}
 	made = founded{out, filepath.Join(filepath.Dir(out), home.Bundle), chain.ChainID, chain.Notes, g.ID, g}
-	if err := writeNew(out, g.Text); err != nil {
-		return made, err
+	return made, made.write(f.founders.Bundle())
+}
+
+// write makes both files or neither.
+func (f founded) write(bundle []byte) error {
+	_, absent := os.Lstat(f.File)
+	if err := writeNew(f.File, f.genesis.Text); err != nil {
+		return err
 	}
-	return made, writeNew(made.Bundle, f.founders.Bundle())
+	err := writeNew(f.Bundle, bundle)
+	if err != nil && absent != nil {
+		return errors.Join(err, os.Remove(f.File))
+	}
+	return err
 }
 
 // describeGenesis lists what the founders agree on. chainID is nil without a chain.

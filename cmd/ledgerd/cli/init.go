@@ -114,9 +114,12 @@ func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, 
 	if err := f.compare(g); err != nil {
 		return nil, chain, err
 	}
-	settings, err := c.adopt(&f, g)
+	settings, bundle, err := c.adopt(&f, g)
 	if err == nil {
 		err = settings.Validate()
+	}
+	if err == nil && bundle != nil {
+		err = home.WriteFile(h.File(home.Bundle), bundle, 0o644)
 	}
 	if err == nil && len(g.Administrators) == 0 {
 		g, err = f.administered(g)

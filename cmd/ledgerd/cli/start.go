@@ -26,7 +26,8 @@ SIGTERM stops it cleanly. A second SIGTERM ends it at once. SIGHUP reloads confi
 a restart.
 
 With --genesis and --fingerprint, the first start completes the home of ` + "`ledgerd card`" + `, as ` + "`ledgerd init`" + ` does. Later
-starts only compare the fingerprint.`,
+starts compare the fingerprint. They add --bind, --bootstrap and --checkpoint to a config.toml that has only the
+defaults. Otherwise they refuse a flag that differs from config.toml, and print the settings to change.`,
 		Example: `  ledgerd start --home ./node
   ledgerd start --home ./node --genesis genesis.json --fingerprint 5be1…
   LEDGERD_LOG_LEVEL=debug ledgerd start --home ./node`,
@@ -63,6 +64,9 @@ func (c Console) startingNode(cmd *cobra.Command, f initFlags) (opts node.Option
 	if opts, err = c.LoadHome(home.Home(f.dir)); err == nil {
 		err = f.compare(opts.Genesis)
 	}
+	if err == nil && f.genesis != "" {
+		opts, err = c.adoptAgain(f, opts)
+	}
 	if err != nil {
 		return opts, err
 	}
@@ -84,8 +88,8 @@ func homeFlag(cmd *cobra.Command, dir *string) {
 
 // LoadHome returns options with the configuration and the genesis of a home.
 func (c Console) LoadHome(h home.Home) (opts node.Options, err error) {
-	if !h.Exists() {
-		return opts, Usagef("%s %w", h, home.ErrNotHome)
+	if err := h.Check(); err != nil {
+		return opts, usageError{err}
 	}
 	if h.IsServer() {
 		return opts, Usagef("%s is the home of a log server; see `ledgerd logserver --help`", h)
