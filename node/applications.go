@@ -287,10 +287,10 @@ func (n *Node) openApp(kind view.AppKind, dir, local string, metrics prometheus.
 	env := view.AppEnv{
 		FS: n.at.fs, Dir: filepath.Join(dir, "state"), Genesis: n.opts.Genesis.Text,
 		Settings: n.opts.Config.Settings(kind.Name), Offline: n.stopped, Name: n.opts.Config.Node.Name,
-		Params:    func(epoch consensus.Epoch) map[string]string { return view.Params(n.log.Segments(), kind.Name, epoch) },
+		Params:    func(epoch consensus.Epoch) map[string]string { return view.Params(n.segments(), kind.Name, epoch) },
 		Registry:  n.registryBlock,
 		Status:    func() consensus.Status { return n.log.Status() },
-		Segments:  func() []consensus.Segment { return n.log.Segments() },
+		Segments:  n.segments,
 		Dial:      n.dialer(kind.Name),
 		MayAppend: n.mayAppend,
 		LocalDir:  local,
@@ -301,6 +301,15 @@ func (n *Node) openApp(kind view.AppKind, dir, local string, metrics prometheus.
 		env.NodeKey = n.peers.publicKey()
 	}
 	return kind.Open(env)
+}
+
+// segments returns the log's chain. A node that restores a snapshot has no log yet, and knows only
+// the first segment.
+func (n *Node) segments() []consensus.Segment {
+	if n.log == nil {
+		return n.opts.FirstChain()
+	}
+	return n.log.Segments()
 }
 
 // openAside opens a state that the node does not serve, with metrics of its own.

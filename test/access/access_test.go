@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -38,6 +39,7 @@ type network struct {
 }
 
 func TestAccess(t *testing.T) {
+	t.Parallel()
 	n := start(t)
 	t.Run("every right at every port", n.testRights)
 	t.Run("methods", n.testMethods)
@@ -261,4 +263,20 @@ func (n *network) testStop(t *testing.T) {
 		require.Error(t, err)
 		return strings.Contains(err.Error(), "revoked")
 	})
+}
+
+// TestRestore: a backup has the clients.
+func TestRestore(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := &network{Network: &postgres.Network{Network: process.Init(t, process.Binary(t), filepath.Join(dir, "net"), 1, "--engine", "local", "--apps", "access")}}
+	node := n.Start(t)[0]
+	token := n.run(t, 0, "", "clients", "add", "kept", "ledger:read")
+	node.Terminate(t)
+	n.run(t, 0, "", "verify")
+	n.run(t, 0, "", "snapshot", "create", "--out", filepath.Join(dir, "backup"))
+	require.NoError(t, os.RemoveAll(home.Home(n.Nodes[0].Home).DataDir()))
+	n.run(t, 0, "", "snapshot", "restore", filepath.Join(dir, "backup"))
+	n.Start(t)
+	require.Equal(t, "kept ledger:read", n.run(t, 0, "", "clients", "whoami", "--token", token))
 }
