@@ -93,7 +93,8 @@ func TestChanges(t *testing.T) {
 	}{
 		{"a", access.Change{Op: access.Add, Name: "shop", Rights: rights(t, "kv:write"), Credentials: issuer}, ""},
 		{"a", access.Change{Op: access.Add, Name: "shop"}, "exists"},
-		{"b", access.Change{Op: access.Add, Name: "other", Credentials: issuer}, "another client has this subject"},
+		{"a", access.Change{Op: access.Add, Name: "other", Credentials: issuer}, "another client has this subject"},
+		{"b", access.Change{Op: access.Add, Name: "other", Credentials: issuer}, ""},
 		{"b", access.Change{Op: access.Revoke, Name: "shop"}, "belongs to the member a"},
 		{"a", access.Change{Op: access.Set, Name: "shop", Rights: rights(t, "kv:admin")}, "to grant kv:admin"},
 		{"a", access.Change{Op: access.Set, Name: "shop", Rights: rights(t, "*:read")}, "to grant *:read"},
@@ -180,6 +181,13 @@ func TestIssuer(t *testing.T) {
 	} {
 		_, err := login(t, clients.Guard, access.Proof{Secret: token})
 		require.ErrorIs(t, err, access.ErrLogin, what)
+	}
+	same := []access.Credential{{Issuer: &access.Issuer{URL: "i", Audience: "a", Subject: "s", Keys: string(keys)}}}
+	for node, want := range map[string]string{"a": "of-a", "b": "of-b", "c": access.Anonymous} {
+		g := access.NewGuard(access.Options{})
+		g.Set(access.State{Enforced: true, Node: node, Members: []string{"a", "b", "c"}, Table: access.Table{"of-a": {Member: "a", Credentials: same}, "of-b": {Member: "b", Credentials: same}}})
+		c, err := login(t, g, access.Proof{Secret: good})
+		require.Equal(t, []any{want, node == "c"}, []any{c.Name(), err != nil})
 	}
 	clients.Revoke("c")
 	_, err = login(t, clients.Guard, access.Proof{Secret: good})

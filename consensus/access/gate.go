@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -209,7 +210,7 @@ func (r *roster) byCertificate(chain []*x509.Certificate) (*Client, error) {
 
 func (g *Guard) byJWT(r *roster, token string) (*Client, error) {
 	s, err := parseJWT(token)
-	switch c := r.subjects[[2]string{s.Issuer, s.Subject}]; {
+	switch {
 	case err != nil:
 		return nil, err
 	case s.Issuer == operatorIssuer && g.opts.NodeKey != nil && s.token.Claims(g.opts.NodeKey) == nil:
@@ -218,8 +219,16 @@ func (g *Guard) byJWT(r *roster, token string) (*Client, error) {
 		return nil, fmt.Errorf("%w: the token is of another node's operator", ErrLogin)
 	case r.Table == nil:
 		return nil, ErrUnavailable
-	case c != nil && c.credential.Issuer.issued(s):
-		return c.until(s.Expiry.Time()), nil
+	}
+	// Several members may know a subject, of one issuer or of namesakes. This node's member comes first.
+	fitting := slices.DeleteFunc(slices.Clone(r.subjects[[2]string{s.Issuer, s.Subject}]), func(c *Client) bool { return !c.credential.Issuer.issued(s) })
+	for _, c := range fitting {
+		if !c.visitor || len(fitting) == 1 {
+			return c.until(s.Expiry.Time()), nil
+		}
+	}
+	if len(fitting) > 1 {
+		return nil, fmt.Errorf("%w: the token fits clients of several members; use the node of yours", ErrLogin)
 	}
 	return nil, errUnknown
 }

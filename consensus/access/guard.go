@@ -72,9 +72,9 @@ func NewGuard(opts Options) *Guard {
 // A roster has the clients of one State. Only their rights change after Set.
 type roster struct {
 	State
-	grants    map[string]*grant     // by everything but their rights
-	named     map[string][]*Client  // one for each credential
-	subjects  map[[2]string]*Client // by the claims iss and sub
+	grants    map[string]*grant       // by everything but their rights
+	named     map[string][]*Client    // one for each credential
+	subjects  map[[2]string][]*Client // by the claims iss and sub
 	operator  *Client
 	anonymous *Client
 	// The anonymous clients of an open network; see GateOptions.
@@ -86,7 +86,7 @@ type roster struct {
 func (g *Guard) Set(s State) {
 	g.setting.Lock()
 	defer g.setting.Unlock()
-	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string]*Client)}
+	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string][]*Client)}
 	own := []Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}
 	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, Rights{list: append(own, Allowance(s.Params, s.Node).list...)})
 	if s.Enforced {
@@ -134,7 +134,8 @@ func (g *Guard) enrolTable(r *roster) {
 				c.expires = time.Unix(credential.Expires, 0)
 			}
 			if r.named[name] = append(r.named[name], c); credential.Issuer != nil {
-				r.subjects[[2]string{credential.Issuer.URL, credential.Issuer.Subject}] = c
+				subject := [2]string{credential.Issuer.URL, credential.Issuer.Subject}
+				r.subjects[subject] = append(r.subjects[subject], c)
 			}
 		}
 	}

@@ -178,16 +178,14 @@ func (c Change) fill(next *Record, old Record) error {
 	return next.Validate()
 }
 
-// admit checks a record against the others, and returns the size of its member's records.
+// admit checks a record against the others of its member, and returns their total size.
 func (t Table) admit(r Record) (size int, err error) {
 	size, taken := r.size(), false
 	for _, other := range t {
-		if other.Name == r.Name {
+		if other.Name == r.Name || other.Member != r.Member {
 			continue
 		}
-		if other.Member == r.Member {
-			size += other.size()
-		}
+		size += other.size()
 		for _, c := range r.Credentials {
 			taken = taken || c.Issuer != nil && slices.ContainsFunc(other.Credentials, c.replaces)
 		}
