@@ -59,6 +59,15 @@ func (c *Client) Name() string {
 // Anonymous reports whether the client has proved no name.
 func (c *Client) Anonymous() bool { return c == nil || c.anonymous }
 
+// Credential returns what the client has proved; the zero value for the operator and for an anonymous
+// client. The caller must not change it.
+func (c *Client) Credential() Credential {
+	if c == nil {
+		return Credential{}
+	}
+	return c.credential
+}
+
 // Rights returns the client's rights at this node.
 func (c *Client) Rights() Rights {
 	if c == nil {

@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 	"maps"
 	"slices"
+	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/access"
@@ -99,6 +100,10 @@ func (api *accessAPI) Change(ctx context.Context, change ClientChange) (*ClientI
 		return nil, invalidParams("%v", err)
 	}
 	by := access.ClientOf(ctx)
+	if end := by.Credential().Expires; end != 0 && len(c.Credentials) > 0 && (change.Expires == 0 || change.Expires > end) {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "%v: a new credential must not outlive that of %s, which expires at %s",
+			access.ErrDenied, by.Name(), time.Unix(end, 0).UTC().Format(time.RFC3339))
+	}
 	c.By, c.Within = by.Name(), by.Bound()
 	record, err := api.clients.Change(ctx, c)
 	if err != nil {
