@@ -163,10 +163,11 @@ func (d *doorkeeper) sync(ctx context.Context) {
 	d.await(ctx)
 }
 
+// app returns the application, or why the clients can be neither listed nor changed.
 func (d *doorkeeper) app(ctx context.Context) (running, error) {
 	switch r, runs := d.node.awaitApp(ctx, access.App); {
 	case runs:
-		return r, nil
+		return r, d.node.host.Quorum()
 	case lastSpec(d.node.log).Plays(access.App):
 		return r, access.ErrUnavailable
 	}

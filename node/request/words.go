@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/node/specs"
 )
@@ -124,7 +125,9 @@ func compareApps(last, next consensus.Spec) (lines []Line) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(last.Apps)) {
-		if _, stays := next.Apps[name]; !stays {
+		if _, stays := next.Apps[name]; !stays && name == access.App {
+			lines = append(lines, Line{"application removed", name + ": all clients are deleted, and the network becomes open. Any member can later take their names, with their roles and ACLs"})
+		} else if !stays {
 			lines = append(lines, Line{"application removed", plain(name) + ": its state is deleted"})
 		}
 	}
