@@ -44,6 +44,7 @@ func TestAccess(t *testing.T) {
 	t.Run("every right at every port", n.testRights)
 	t.Run("methods", n.testMethods)
 	t.Run("privileged roles", n.testPrivileged)
+	t.Run("password in an ACL", n.testPasswordInACL)
 	t.Run("revocation", n.testRevocation)
 	t.Run("members", n.testMembers)
 	t.Run("revocation during a stop", n.testStop)
@@ -180,6 +181,21 @@ func (n *network) testPrivileged(t *testing.T) {
 	for node := range 2 {
 		require.ErrorContains(t, query(node, "postgres", "SELECT")(visit{network: n, t: t, name: "unnamed", token: "its-own"}), "28P01")
 	}
+}
+
+// testPasswordInACL: the scheme auth must not store a hash of the password.
+func (n *network) testPasswordInACL(t *testing.T) {
+	v := visit{network: n, t: t, name: "person", token: "a-weak-password"}
+	_, err := n.operator.ChangeClient(t.Context(), logapi.ClientChange{Op: access.Add, Name: v.name, Rights: "zookeeper:write", Password: v.token})
+	require.NoError(t, err)
+	require.NoError(t, tree(func(c *zookeeper.Conn) error {
+		_, err := c.Call(zookeeper.OpCreate, zookeeper.Request{}.Text("/own").Buffer(nil).Int(1).Int(31).Text("auth").Text("").Int(0))
+		require.NoError(t, err)
+		answer, err := c.Do(zookeeper.OpGetACL, zookeeper.Request{}.Text("/own"))
+		require.Contains(t, string(answer.Body), "sasl")
+		require.NotContains(t, string(answer.Body), "digest")
+		return err
+	})(v))
 }
 
 // testRevocation opens each kind of lasting connection at each node. A revocation ends them all.

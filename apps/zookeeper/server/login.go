@@ -162,6 +162,10 @@ func (c *conn) addAuth(ctx context.Context, scheme, secret string) error {
 			return err
 		}
 	}
+	// An ACL with this id would let every reader guess the client's password, at any rate.
+	if v := c.client.Credential().Verifier; name == c.client.Name() && v != nil && len(v.DigestMD5) == 0 {
+		return nil
+	}
 	hash := sha1.Sum([]byte(secret))
 	if id := (jute.ID{Scheme: scheme, ID: name + ":" + base64.StdEncoding.EncodeToString(hash[:])}); !slices.Contains(c.shown, id) {
 		c.shown = append(c.shown, id)

@@ -85,7 +85,7 @@ func (c Console) changeClient(op access.Op, cmd *cobra.Command) *cobra.Command {
 		flags.StringVar(&f.newCert, "new-cert", "", "make a certificate and its key in `PATH`.crt and PATH.key")
 		flags.StringVar(&f.certFile, "cert", "", "`FILE` with the client's certificate or its authority, in PEM; the common name must be NAME")
 		flags.StringVar(&f.passwordFile, "password-file", "", "`FILE` with a password, such as /dev/stdin")
-		flags.BoolVar(&f.DigestMD5, "digest-md5", false, "let the password work for SASL DIGEST-MD5, which stores a weak hash of it on all nodes")
+		flags.BoolVar(&f.DigestMD5, "digest-md5", false, "let the password work for ZooKeeper's SASL and digest ACLs, whose weak hashes make guessing cheap")
 		flags.StringVar(&f.issuer.URL, "issuer", "", "accept JSON Web Tokens with this `URL` in the claim iss")
 		flags.StringVar(&f.keysFile, "issuer-keys", "", "`FILE` with the issuer's JWK Set")
 		flags.StringVar(&f.issuer.Audience, "audience", "", "`VALUE` of the claim aud in the issuer's tokens")
