@@ -119,6 +119,9 @@ func (d *doorkeeper) refresh() (changed <-chan struct{}, known bool) {
 		for _, m := range last.Spec.Members {
 			s.Members = append(s.Members, m.Name)
 		}
+		for _, m := range last.Spec.Observers {
+			s.Observers = append(s.Observers, m.Name)
+		}
 		if known {
 			s.Table, d.mu.changed, _ = clients.Read(app) // after an error, the table is unknown
 		}

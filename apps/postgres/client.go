@@ -65,7 +65,7 @@ func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.S
 	params := startup.Parameters
 	r, denied := sessionRequest(params, who)
 	standby, valid := wantsStandby(params)
-	standby = standby || r.Level == access.Read
+	standby = standby || r.level == access.Read
 	if standby {
 		params["default_transaction_read_only"] = "on" // this node's server may be the writer
 	}
@@ -190,10 +190,11 @@ func (a *App) link(ctx context.Context, r request, standby bool) (link, error) {
 
 // An endpoint is this node's server while it admits clients.
 type endpoint struct {
-	server *server
-	feed   *feed
-	writer *writer // nil: the server is a standby
-	closed chan struct{}
+	server  *server
+	feed    *feed
+	writer  *writer // nil: the server is a standby
+	closed  chan struct{}
+	clients sync.Map // the *access.Client of each named session, by the id of its server process
 
 	catalogue struct {
 		sync.Mutex
@@ -276,7 +277,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 			e.writer.importInto(ctx, oid, r.Database, r.User, loginImportTimeout)
 		}
 	}
-	l = link{ended: e.closed, writer: e.writer}
+	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client}
 	l.Conn, err = e.server.dial(ctx, trusted)
 	return l, err
 }
@@ -287,6 +288,10 @@ type link struct {
 	ended  <-chan struct{} // closed when the server's role ends
 	writer *writer         // holds the answers; nil unless this node is the writer
 	login  view.Conn       // is held when the server accepts the login; may be nil
+
+	// Of a server on this node.
+	endpoint *endpoint
+	named    *access.Client // nil: the session has no named client
 }
 
 // relay passes bytes in both directions until one side ends, and closes both.
@@ -298,18 +303,27 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 	defer cancel()
 	defer hangUp()
 	defer context.AfterFunc(ctx, hangUp)()
+	answers, running := bufio.NewReaderSize(l.Conn, 32<<10), true
+	if l.named != nil { // before the client can start any work
+		end, err := l.endpoint.follow(ctx, l.named, answers)
+		if err != nil {
+			_, _ = io.CopyN(client, answers, int64(answers.Buffered())) // the refusal
+			return
+		}
+		defer func() { end(running) }()
+	}
 	sending.Go(func() {
 		_, err := io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
 		if half, ok := l.Conn.(interface{ CloseWrite() error }); err != nil || !ok || half.CloseWrite() != nil {
 			l.Close()
 		}
 	})
-	answers := bufio.NewReaderSize(l.Conn, 32<<10)
 	if l.login != nil && !l.relayLogin(answers) {
 		return
 	}
 	for {
 		if _, err := answers.Peek(1); err != nil || l.writer != nil && l.writer.hold(ctx) != nil {
+			running = !errors.Is(err, io.EOF)
 			return
 		}
 		answer, _ := answers.Peek(answers.Buffered())

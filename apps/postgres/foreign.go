@@ -13,6 +13,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
@@ -33,10 +34,11 @@ type Embedded interface {
 	// ForeignTables returns all tables that the database has now.
 	ForeignTables() []ForeignTable
 	// ServeForeign serves one connection of postgres_fdw from its first message on, without a password.
-	// client is the name with which the reading session has logged in, or "".
-	ServeForeign(ctx context.Context, conn net.Conn, client string)
+	// client has opened the reading session; nil: the session is anonymous.
+	ServeForeign(ctx context.Context, conn net.Conn, client *access.Client)
 	// ServeRelayed logs in a client that another node has passed on, and then calls App.Forward.
-	ServeRelayed(ctx context.Context, conn net.Conn)
+	// vouched is as in access.Proof, or "".
+	ServeRelayed(ctx context.Context, conn net.Conn, node, vouched string)
 }
 
 // A ForeignTable is a table of the embedded database. The columns have types of PostgreSQL. The

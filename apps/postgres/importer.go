@@ -46,7 +46,7 @@ func (a *App) embedded() (e Embedded, ok bool) {
 
 func (a *App) serveForeign(ctx context.Context, conn net.Conn) {
 	if e, ok := a.embedded(); ok {
-		e.ServeForeign(ctx, conn, a.loginOf(ctx, conn))
+		e.ServeForeign(ctx, conn, a.clientOf(conn))
 	}
 }
 

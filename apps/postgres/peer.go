@@ -25,8 +25,11 @@ type request struct {
 
 	// Of a session.
 	Login          login
-	Level          access.Level // of a client for which the node vouches
+	Credential     string // the id of what a named client has proved to a node that vouches
 	Database, User string
+
+	client *access.Client // nil unless it is named, and has logged in at this node
+	level  access.Level   // of client, at the login
 }
 
 // The kinds of requests, and what follows the answer.
@@ -86,8 +89,6 @@ func (a *App) call(ctx context.Context, now status, r request) (net.Conn, error)
 		err = ctx.Err()
 	case answer == errNotWriter.Error():
 		err = errNotWriter
-	case answer == errPrivileged.Error():
-		err = errPrivileged
 	case answer != "":
 		err = errors.New(answer)
 	}
@@ -130,11 +131,13 @@ func (a *App) ServePeer(ctx context.Context, conn net.Conn, from ed25519.PublicK
 		answer(e.writer.barrier(ctx))
 	case r.Kind == askBackup:
 		a.serveBackup(ctx, e, timedConn{conn}, answer)
-	case r.Kind != askSession || r.Login != byWriter && !trusted:
+	case r.Kind != askSession || (r.Login != byWriter || r.Credential != "") && !trusted:
 		answer(consensus.ErrRefused)
-	case r.Login != vouched && a.enforced():
+	case r.Credential != "" || r.Login != vouched && a.enforced():
+		spec, _ := a.rules()
+		node, _ := spec.Find(from)
 		if embedded, ok := a.embedded(); answer(nil) && ok {
-			embedded.ServeRelayed(ctx, conn)
+			embedded.ServeRelayed(ctx, conn, node.Name, r.Credential)
 		}
 	default:
 		l, err := e.open(ctx, r)

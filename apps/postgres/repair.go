@@ -8,7 +8,6 @@ import (
 	"io"
 	"net"
 
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/wait"
 )
 
@@ -62,7 +61,7 @@ func (t *attempt) rewind(ctx context.Context, m mark) error {
 func (t *attempt) runRewind(ctx context.Context, now status) error {
 	s := t.server
 	dial := func(ctx context.Context) (net.Conn, error) {
-		return t.call(ctx, now, request{Kind: askSession, Login: vouched, Level: access.Admin})
+		return t.call(ctx, now, request{Kind: askSession, Login: vouched})
 	}
 	ctx, stop := t.watch(ctx, func() error { return t.sameTerm(now.Term) })
 	defer stop()

@@ -1,10 +1,16 @@
 package postgres
 
 import (
+	"bufio"
 	"cmp"
 	"context"
+	"encoding/binary"
+	"errors"
 	"net"
 	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"ledgerd/consensus/access"
 )
@@ -40,12 +46,15 @@ func sessionRequest(params map[string]string, who *access.Client) (request, erro
 	case who.Anonymous():
 		r.Login = local
 	case who.Check(Name, access.Admin) == nil:
-		r.Level = access.Admin
+		r.level = access.Admin
 		who.Audit("PostgreSQL session", "database", r.Database)
 	case who.Check(Name, access.Write) == nil:
-		r.Level = access.Write
+		r.level = access.Write
 	default:
-		r.Level = access.Read
+		r.level = access.Read
+	}
+	if !who.Anonymous() {
+		r.client, r.Credential = who, who.Credential().ID()
 	}
 	return r, who.Check(Name, access.Read)
 }
@@ -61,9 +70,9 @@ func (a *App) enforced() bool {
 // session from writing.
 func (e *endpoint) permit(ctx context.Context, r request) error {
 	switch {
-	case r.Login != vouched || r.Level == access.Admin:
+	case r.client == nil || r.level == access.Admin:
 		return nil
-	case r.Level != access.Write && e.writer != nil:
+	case r.level != access.Write && e.writer != nil:
 		return errNoStandby
 	}
 	found, err := e.ask(ctx, isPrivileged, r.User)
@@ -73,20 +82,67 @@ func (e *endpoint) permit(ctx context.Context, r request) error {
 	return err
 }
 
-// loginOf returns the role with which the session behind a connection of postgres_fdw has logged in,
-// or "". It asks the kernel for the process, because the session can change all that postgres_fdw sends.
-func (a *App) loginOf(ctx context.Context, conn net.Conn) string {
+// follow notes the server process of a named client's session, from the answers to its login. It
+// consumes none of them. The caller calls end when the session is over, with running unless the
+// process has closed the connection: a process can go on without its client, as in a DO block.
+func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *bufio.Reader) (end func(running bool), _ error) {
+	pid, err := backendOf(answers)
+	if err != nil {
+		return nil, err
+	}
+	e.clients.Store(pid, client)
+	return func(running bool) {
+		if e.clients.CompareAndDelete(pid, client); !running {
+			return
+		}
+		// After the endpoint has closed, the server stops, or clientsGone ends the process.
+		ctx, cancel := e.context(context.WithoutCancel(ctx))
+		defer cancel()
+		defer time.AfterFunc(hangTimeout, cancel).Stop()
+		_, _ = e.ask(ctx, terminate+"pid = $1::int AND usename = $2::name", strconv.Itoa(pid), client.Name()) // a server that does not answer is replaced
+	}, nil
+}
+
+const terminate = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND "
+
+// backendOf peeks at the answers to a login without a password, and returns the process in
+// BackendKeyData. After a refused login, the error is io.EOF.
+func backendOf(answers *bufio.Reader) (pid int, _ error) {
+	for at := 0; ; {
+		seen, err := answers.Peek(at + 1 + 4 + 4) // type, length, and perhaps the process
+		if err != nil {
+			return 0, err
+		}
+		if seen[at] == 'K' {
+			return int(binary.BigEndian.Uint32(seen[at+5:])), nil
+		}
+		at += 1 + int(binary.BigEndian.Uint32(seen[at+1:]))
+	}
+}
+
+// clientsGone ends the sessions on a standby, and reports whether none was left. After the promotion,
+// a session of a client that may only read could write.
+func (t *attempt) clientsGone(ctx context.Context) bool {
+	if !t.enforced() {
+		return true
+	}
+	found, err := t.server.query(ctx, terminate+"usename IS DISTINCT FROM current_user")
+	refusal, refused := errors.AsType[*pgconn.PgError](err)
+	return err == nil && len(found) == 0 || refused && refusal.Code == "57P03" // the server has admitted nobody yet
+}
+
+// clientOf returns the named client behind a connection of postgres_fdw, or nil. It asks the kernel for
+// the process, because a session can change all that postgres_fdw sends.
+func (a *App) clientOf(conn net.Conn) *access.Client {
 	e := a.endpoint.Load()
 	if e == nil || !a.enforced() {
-		return ""
+		return nil
 	}
 	pid, err := peerProcess(conn.(*net.UnixConn))
-	var found [][]string
-	if err == nil {
-		found, err = e.ask(ctx, "SELECT usename FROM pg_stat_activity WHERE pid = $1::int", strconv.Itoa(pid))
-	}
 	if err != nil {
 		a.env.Logger.Warn("cannot find the client of a foreign table; it counts as anonymous", "err", err)
 	}
-	return field(found, 0)
+	found, _ := e.clients.Load(pid)
+	client, _ := found.(*access.Client)
+	return client
 }

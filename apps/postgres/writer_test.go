@@ -18,7 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
@@ -70,7 +69,7 @@ func (s single) client(t *testing.T) *pgconn.PgConn {
 	var relaying sync.WaitGroup
 	t.Cleanup(relaying.Wait)
 	conn, err := connect(t.Context(), "postgres", func(ctx context.Context) (net.Conn, error) {
-		l, err := s.awaitLink(ctx, request{Login: vouched, Level: access.Admin}, false, testenv.Timeout)
+		l, err := s.awaitLink(ctx, request{Login: vouched}, false, testenv.Timeout)
 		near, far := net.Pipe()
 		if err == nil {
 			relaying.Go(func() { l.relay(t.Context(), far) })
@@ -180,7 +179,8 @@ func TestStrangeRequests(t *testing.T) {
 		ask  request
 		want error
 	}{
-		{"bert", request{Kind: askSession, Term: 4, Login: vouched, Level: access.Admin}, consensus.ErrRefused},
+		{"bert", request{Kind: askSession, Term: 4, Login: vouched}, consensus.ErrRefused},
+		{"bert", request{Kind: askSession, Term: 4, Credential: "password"}, consensus.ErrRefused},
 		{"observer", request{Kind: askSession, Term: 4, Login: local}, consensus.ErrRefused},
 		{"anna", request{Kind: "unknown", Term: 4}, consensus.ErrRefused},
 		{"anna", request{Kind: askSession, Term: 3}, errNotWriter},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -31,6 +32,7 @@ var (
 type Client struct {
 	*grant
 	expires time.Time // zero: never
+	relay   *Client   // has the allowance of the node that has passed the client on; nil: none
 }
 
 // A grant is what all logins with one credential share.
@@ -108,7 +110,7 @@ func (c *Client) Err() error {
 	case !c.expires.IsZero() && !time.Now().Before(c.expires):
 		return errExpired
 	}
-	return nil
+	return c.relay.Err()
 }
 
 // Check returns nil if the client has a level in a scope now. Otherwise the error wraps ErrDenied, or
@@ -122,6 +124,8 @@ func (c *Client) Check(scope string, level Level) error {
 		return c.refuse("the right " + Right{scope, level}.String())
 	case c.visitor && level == Admin && (scope == App || scope == Log):
 		return c.refuse("the right " + Right{scope, level}.String() + " at the node of another member")
+	case c.relay.Check(scope, level) != nil:
+		return c.refuse("the right " + Right{scope, level}.String() + " at the node that it uses")
 	}
 	return nil
 }
@@ -159,8 +163,9 @@ func (c *Client) Watch(f func()) (stop func()) {
 	if !c.expires.IsZero() {
 		live, release = context.WithDeadline(live, c.expires)
 	}
-	unwatch := context.AfterFunc(live, f)
-	return func() { unwatch(); release() }
+	f = sync.OnceFunc(f)
+	unwatch, unwatchRelay := context.AfterFunc(live, f), c.relay.Watch(f)
+	return func() { unwatch(); unwatchRelay(); release() }
 }
 
 // Audit logs an administrative call with the client's name. attributes are as for slog, and must
@@ -175,7 +180,7 @@ func (c *Client) Audit(call string, attributes ...any) {
 func (c *Client) EndsBy(t time.Time) time.Time { return earlier(c.expires, t) }
 
 // until returns the client with an end at t, or earlier.
-func (c *Client) until(t time.Time) *Client { return &Client{c.grant, c.EndsBy(t)} }
+func (c *Client) until(t time.Time) *Client { return &Client{c.grant, c.EndsBy(t), c.relay} }
 
 // earlier returns the earlier of two ends. Only a may be zero, which means never.
 func earlier(a, b time.Time) time.Time {

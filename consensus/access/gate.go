@@ -17,7 +17,7 @@ import (
 	"github.com/xdg-go/scram"
 )
 
-// A Proof is what a client has shown. The first of Response, Secret and the certificate decides.
+// A Proof is what a client has shown. The first of Vouched, Response, Secret and the certificate decides.
 type Proof struct {
 	Remote string               // host:port
 	TLS    *tls.ConnectionState // nil: no TLS
@@ -26,6 +26,8 @@ type Proof struct {
 	// Response reports whether the client's answer to a challenge fits a secret of Name. Login stops
 	// at the first secret that fits.
 	Response func(Verifier) bool
+	// Vouched is the Credential.ID that Name has proved to another node, which this node trusts.
+	Vouched string
 }
 
 // GateOptions say whom a port admits in an open network. Clients on this machine, and those whose
@@ -67,7 +69,7 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	if err == nil {
 		return c, nil
 	}
-	certified := p.Secret == "" && p.Response == nil && errors.Is(err, errUnknown)
+	certified := p.Secret == "" && p.Response == nil && p.Vouched == "" && errors.Is(err, errUnknown)
 	if certified && r.anonymous.CheckAny() == nil {
 		return r.anonymous, nil
 	}
@@ -88,16 +90,11 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	return c, err
 }
 
-// Vouched returns the client with a name that a trusted part of the network has logged in, or the
-// anonymous one. In an open network, it returns the client of this machine.
-func (g *Gate) Vouched(name string) *Client {
-	r := g.guard.roster.Load()
-	for _, c := range r.named[name] {
-		if c.Err() == nil {
-			return c
-		}
-	}
-	return cmp.Or(r.local, r.anonymous)
+// Via returns a client that another node has passed on to this one. That node's allowance bounds the
+// result too.
+func (g *Gate) Via(node string, c *Client) *Client {
+	relays := g.guard.roster.Load().relays
+	return &Client{c.grant, c.expires, cmp.Or(relays[node], relays[""])}
 }
 
 // open is Login in an open network. It ignores all secrets but the operator's.
@@ -127,6 +124,8 @@ func (g *Guard) prove(r *roster, p Proof) (c *Client, err error) {
 		c, err = g.cached("jwt", []byte(p.Secret), func() (*Client, error) { return g.byJWT(r, p.Secret) })
 	case r.Table == nil:
 		return nil, ErrUnavailable
+	case p.Vouched != "":
+		c, err = r.byID(p.Name, p.Vouched)
 	case p.Response != nil:
 		c, err = g.byResponse(r, p)
 	case strings.HasPrefix(p.Secret, tokenPrefix):
@@ -167,6 +166,15 @@ func (g *Guard) cached(kind string, proof []byte, verify func() (*Client, error)
 func (r *roster) bySecret(name string, password bool, fits func(Verifier) bool) (*Client, error) {
 	for _, c := range r.named[name] {
 		if v := c.credential.Verifier; v != nil && c.credential.isPassword() == password && fits(*v) {
+			return c, nil
+		}
+	}
+	return nil, errUnknown
+}
+
+func (r *roster) byID(name, id string) (*Client, error) {
+	for _, c := range r.named[name] {
+		if c.credential.ID() == id {
 			return c, nil
 		}
 	}

@@ -31,11 +31,12 @@ type Options struct {
 
 // State is what a node knows about the clients. The zero State is an open network.
 type State struct {
-	Enforced bool              // the network has App
-	Table    Table             // nil: unknown (invariant 5)
-	Params   map[string]string // of App
-	Node     string            // this node's name in the spec
-	Members  []string          // their names; none in a network without members
+	Enforced  bool              // the network has App
+	Table     Table             // nil: unknown (invariant 5)
+	Params    map[string]string // of App
+	Node      string            // this node's name in the spec
+	Members   []string          // their names; none in a network without members
+	Observers []string          // their names
 }
 
 // A Guard admits the clients of one node. Its methods may be called concurrently.
@@ -75,6 +76,7 @@ type roster struct {
 	grants    map[string]*grant       // by everything but their rights
 	named     map[string][]*Client    // one for each credential
 	subjects  map[[2]string][]*Client // by the claims iss and sub
+	relays    map[string]*Client      // by the name of a node; "": any other node
 	operator  *Client
 	anonymous *Client
 	// The anonymous clients of an open network; see GateOptions.
@@ -89,6 +91,10 @@ func (g *Guard) Set(s State) {
 	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string][]*Client)}
 	own := []Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}
 	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, Rights{list: append(own, Allowance(s.Params, s.Node).list...)})
+	r.relays = make(map[string]*Client)
+	for _, node := range slices.Concat(s.Members, s.Observers, []string{""}) {
+		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, Allowance(s.Params, node))
+	}
 	if s.Enforced {
 		g.enrolTable(r)
 	} else {

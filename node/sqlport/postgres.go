@@ -68,14 +68,21 @@ func (s *service) ForeignTables() (all []postgres.ForeignTable) {
 
 // ServeForeign implements postgres.Embedded. The writer has clients of all nodes, which must see what
 // their own node has acknowledged. A standby also answers without a quorum.
-func (s *service) ServeForeign(ctx context.Context, conn net.Conn, client string) {
+func (s *service) ServeForeign(ctx context.Context, conn net.Conn, client *access.Client) {
+	if client == nil {
+		var err error
+		if client, err = s.gate.Login(ctx, access.Proof{}); err != nil {
+			conn.Close()
+			return
+		}
+	}
 	d, runs := s.others().(databases)
-	s.server.ServeForeign(access.WithClient(ctx, s.gate.Vouched(client)), conn, runs && d.Writes())
+	s.server.ServeForeign(access.WithClient(ctx, client), conn, runs && d.Writes())
 }
 
 // ServeRelayed implements postgres.Embedded.
-func (s *service) ServeRelayed(ctx context.Context, conn net.Conn) {
-	s.server.ServeRelayed(ctx, conn, s.gate)
+func (s *service) ServeRelayed(ctx context.Context, conn net.Conn, node, vouched string) {
+	s.server.ServeRelayed(ctx, conn, s.gate, node, vouched)
 }
 
 var _ postgres.Embedded = (*service)(nil)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -47,6 +48,7 @@ func TestAccess(t *testing.T) {
 	t.Run("password in an ACL", n.testPasswordInACL)
 	t.Run("revocation", n.testRevocation)
 	t.Run("members", n.testMembers)
+	t.Run("takeover", n.testTakeover)
 	t.Run("revocation during a stop", n.testStop)
 }
 
@@ -227,22 +229,70 @@ func (n *network) testRevocation(t *testing.T) {
 			until(func() error { time.Sleep(10 * time.Millisecond); return c.Ping() })
 			return nil
 		})(v))
+		v.linger("postgres")
 		for _, database := range []string{"ledger", "postgres"} {
 			c, err := v.connect(database)
 			require.NoError(t, err)
 			until(func() error { _, err := c.WaitForNotification(context.Background()); return err })
 		}
 	}
+	n.await(t, v.name, len(n.Nodes))
 	require.Empty(t, ended)
 	begin := time.Now()
 	n.revoke(t, v.name)
 	for range open {
 		require.Error(t, testenv.Receive(t, ended))
 	}
+	n.await(t, v.name, 0)
 	t.Logf("%d connections at %d nodes ended %v after the request", open, len(n.Nodes), time.Since(begin))
 	testenv.Eventually(t, "the call is logged", func() bool {
 		return strings.Contains(n.Running[0].Stderr(), `client=operator@node0 call="clients revoke" name=leaver`)
 	})
+}
+
+// linger leaves a server process behind that ignores the loss of its client.
+func (v visit) linger(database string) {
+	c, err := v.connect(database)
+	require.NoError(v.t, err)
+	v.t.Cleanup(func() { c.PgConn().Conn().Close() })
+	postgres.Exec(v.t, c, "SET client_connection_check_interval = 0")
+	c.PgConn().Frontend().Send(&pgproto3.Query{String: "SELECT pg_sleep(1000)"})
+	require.NoError(v.t, c.PgConn().Frontend().Flush())
+}
+
+// await waits until the writer has a number of lingering processes of a client.
+func (n *network) await(t *testing.T, client string, processes int) {
+	testenv.Retry(t, "the processes are counted", func() error { return query(0, "postgres", lingering(client, processes))(n.root) })
+}
+
+// lingering returns a query that fails unless the server has a number of lingering processes of a client.
+func lingering(client string, processes int) string {
+	return fmt.Sprintf("SELECT 1 / (count(*) = %d)::int FROM pg_stat_activity WHERE usename = '%s' AND wait_event = 'PgSleep'", processes, client)
+}
+
+// testTakeover: no session of a standby outlives its promotion. Afterwards node0 vouches for its
+// clients at another writer, which keeps them within node0's allowance.
+func (n *network) testTakeover(t *testing.T) {
+	v := n.add(t, "reader", "postgres:read")
+	n.exec(t, "CREATE ROLE reader LOGIN")
+	testenv.Retry(t, "the standby has the role", func() error { return query(1, standby, "SELECT")(v) })
+	v.node = 1
+	v.linger(standby)
+	testenv.Retry(t, "the session sleeps", func() error { return query(1, standby, lingering(v.name, 1))(n.root) })
+	n.set(t, "postgres.writers=node1")
+	testenv.Retry(t, "node1 is the writer", func() error { return query(1, standby, "SELECT pg_current_wal_lsn()")(n.root) })
+	n.await(t, v.name, 0)
+
+	n.set(t, "postgres.writers=node0,node1")
+	n.set(t, "access.allow.node0=postgres:admin,ledger:read")
+	theirs := visit{network: n, t: t, name: "visitor", token: n.run(t, 1, "", "clients", "add", "visitor", "*:write")}
+	testenv.Retry(t, "a role", func() error {
+		return query(0, "postgres", "DROP ROLE IF EXISTS visitor; CREATE ROLE visitor LOGIN")(n.root)
+	})
+	require.NoError(t, query(1, "postgres", "TABLE kv.current")(theirs))
+	require.NoError(t, query(0, "postgres", "TABLE chain.blocks")(theirs))
+	require.ErrorContains(t, query(0, "postgres", "TABLE kv.current")(theirs), "kv:read")
+	require.ErrorContains(t, query(2, "postgres", "SELECT")(theirs), "at the node that it uses") // see testMembers
 }
 
 func (n *network) testMembers(t *testing.T) {

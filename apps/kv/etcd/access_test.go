@@ -169,7 +169,7 @@ func TestRolesInsideRights(t *testing.T) {
 	tables, err := n.ReadTables(ctx)
 	require.NoError(t, err)
 	rows := func(name, table string) (text string) {
-		for row, err := range tables.Rows(access.WithClient(ctx, n.port.Gate().Vouched(name)), table, view.KeyRange{}) {
+		for row, err := range tables.Rows(access.WithClient(ctx, n.port.Clients.Named(name)), table, view.KeyRange{}) {
 			if err != nil {
 				require.ErrorIs(t, err, view.ErrRestricted)
 				return "refused"

@@ -6,7 +6,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/access/accesstest"
 )
 
@@ -20,5 +19,5 @@ func TestPayloads(t *testing.T) {
 	}
 	clients := accesstest.New(t)
 	clients.Token("reader", "*:admin")
-	require.Nil(t, entryRow(consensus.Entry{Record: consensus.Record{App: "ledger", Payload: []byte("abc")}}, clients.Gate(access.GateOptions{}).Vouched("reader")).value(payload))
+	require.Nil(t, entryRow(consensus.Entry{Record: consensus.Record{App: "ledger", Payload: []byte("abc")}}, clients.Named("reader")).value(payload))
 }

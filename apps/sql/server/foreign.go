@@ -50,13 +50,13 @@ func (s *Server) ServeForeign(ctx context.Context, conn net.Conn, linearizable b
 	s.handle(ctx, privateConn{conn}, entrance{foreign: true, linearizable: linearizable})
 }
 
-// ServeRelayed is ServeForeign for a client of the other databases, whose own node cannot vouch for
-// it. The client logs in at gate.
-func (s *Server) ServeRelayed(ctx context.Context, conn net.Conn, gate *access.Gate) {
+// ServeRelayed is ServeForeign for a client of the other databases, which another node has passed on.
+// The client logs in at gate. vouched is as in access.Proof, or "" to ask for the password.
+func (s *Server) ServeRelayed(ctx context.Context, conn net.Conn, gate *access.Gate, node, vouched string) {
 	defer conn.Close()
 	relayed := relayedConn{privateConn{conn}, time.AfterFunc(loginTime, func() { conn.Close() })}
 	defer relayed.stranger.Stop()
-	s.handle(ctx, relayed, entrance{gate: gate, relayed: true})
+	s.handle(ctx, relayed, entrance{gate: gate, relayed: true, node: node, vouched: vouched})
 }
 
 // loginTime bounds the login of a relayed client, as a port does for its own.

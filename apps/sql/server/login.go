@@ -25,7 +25,7 @@ const mechanism = "SCRAM-SHA-256"
 // authenticate returns the client behind a user's name. A client with a certificate of that name needs
 // no password. An open network has no passwords, and admits only this machine.
 func (s *Server) authenticate(ctx context.Context, b *backend, conn view.Conn, via entrance, user string) (*access.Client, error) {
-	proof := access.Proof{Remote: conn.RemoteAddr().String(), TLS: conn.TLS(), Name: user}
+	proof := access.Proof{Remote: conn.RemoteAddr().String(), TLS: conn.TLS(), Name: user, Vouched: via.vouched}
 	client, err := via.gate.Login(ctx, proof)
 	switch {
 	case err != nil:
@@ -33,11 +33,14 @@ func (s *Server) authenticate(ctx context.Context, b *backend, conn view.Conn, v
 		if !s.opts.TrustLocal || conn.Client() != "" || via.relayed {
 			err = fmt.Errorf("%w: without the application access there are no passwords, so only this machine may connect, and only with sql.trust_local", access.ErrLogin)
 		}
-	case client.Name() != user || via.relayed:
+	case client.Name() != user:
 		client, err = exchange(ctx, b, via.gate, proof)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if via.relayed {
+		client = via.gate.Via(via.node, client)
 	}
 	return client, client.CheckAny()
 }

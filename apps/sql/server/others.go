@@ -76,7 +76,9 @@ func (s *Server) forward(ctx context.Context, conn view.Conn, b *backend, via en
 	if err = cmp.Or(err, b.Flush()); err != nil {
 		return refuse(b, err)
 	}
-	defer client.Watch(func() { conn.Close() })()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer client.Watch(cancel)()
 	if !vouches {
 		client = nil
 	}

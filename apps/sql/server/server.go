@@ -79,6 +79,7 @@ type entrance struct {
 	gate                   *access.Gate
 	offersTLS, requiresTLS bool
 	relayed                bool // see ServeRelayed
+	node, vouched          string
 	foreign, linearizable  bool // see ServeForeign
 }
 

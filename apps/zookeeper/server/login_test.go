@@ -155,7 +155,7 @@ func TestTable(t *testing.T) {
 	require.NoError(t, err)
 	defer r.Release()
 	rows := func(name, from string) (text string) {
-		for row, err := range r.Rows(access.WithClient(t.Context(), port.Gate().Vouched(name)), "nodes", view.KeyRange{From: from, To: "/b"}) {
+		for row, err := range r.Rows(access.WithClient(t.Context(), port.Clients.Named(name)), "nodes", view.KeyRange{From: from, To: "/b"}) {
 			require.NoError(t, err)
 			text += fmt.Sprint(row[:2])
 		}

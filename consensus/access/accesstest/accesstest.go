@@ -74,3 +74,15 @@ func (c *Clients) Certificate(name, rights string) tls.Certificate {
 
 // Revoke revokes a client.
 func (c *Clients) Revoke(name string) { c.Apply(access.Change{Op: access.Revoke, Name: name}) }
+
+// Named logs a client in with its first credential. An unknown name gives the anonymous client.
+func (c *Clients) Named(name string) *access.Client {
+	c.t.Helper()
+	var proof access.Proof
+	if credentials := c.table[name].Credentials; len(credentials) > 0 {
+		proof = access.Proof{Name: name, Vouched: credentials[0].ID()}
+	}
+	client, err := c.Gate(access.GateOptions{}).Login(c.t.Context(), proof)
+	require.NoError(c.t, err)
+	return client
+}
