@@ -77,7 +77,7 @@ func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	defer cancel()
 	if errors.Is(err, ErrThrottled) {
 		<-ctx.Done()
-	} else if sync := g.guard.opts.Sync; sync != nil && (errors.Is(err, ErrUnavailable) || errors.Is(err, errUnknown) && g.guard.syncs.Allow()) {
+	} else if sync := g.guard.opts.Sync; sync != nil && (errors.Is(err, ErrUnavailable) || errors.Is(err, errUnknown) && g.guard.syncs.Wait(ctx) == nil) {
 		sync(ctx)
 	}
 	if newer := g.guard.roster.Load(); newer != r {

@@ -57,7 +57,7 @@ type proofKey struct {
 
 const (
 	maxProven = 4096
-	maxSyncs  = 20 // a second, because strangers cause them
+	maxSyncs  = 100 // a second, because strangers cause them
 )
 
 // NewGuard returns the guard of an open network.
