@@ -255,7 +255,9 @@ func TestFormsOfDumps(t *testing.T) {
 	t.Parallel()
 	blocks, lines := exported(t, "clique"), read(t, "testdata/clique/dump.jsonl")
 	head := blocks[len(blocks)-1]
-	want := importInto(t, newHome(t, genesisOf("clique")), "--state", file(t, lines), file(t, encode(t, head)))
+	first := newHome(t, genesisOf("clique"))
+	second := newHome(t, filepath.Join(first, "genesis.json")) // with the same administrator
+	want := importInto(t, first, "--state", file(t, lines), file(t, encode(t, head)))
 	asJSON, err := json.Marshal(map[string]any{"result": head.Header()})
 	require.NoError(t, err)
 
@@ -275,7 +277,7 @@ func TestFormsOfDumps(t *testing.T) {
 	}
 	dump, err := json.Marshal(map[string]any{"id": 1, "result": map[string]any{"root": head.Root(), "accounts": accounts}})
 	require.NoError(t, err)
-	require.Equal(t, want, importInto(t, newHome(t, genesisOf("clique")), "--state", file(t, dump), file(t, asJSON)))
+	require.Equal(t, want, importInto(t, second, "--state", file(t, dump), file(t, asJSON)))
 }
 
 // TestCompare: the command finds a chain that has grown since the export, and another chain.
