@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -54,8 +55,8 @@ func TestRefusedWritesStayOutOfTheLog(t *testing.T) {
 // TestPipelineBeyondTheBudget: requests that share a command are all performed, in their order, also
 // if they need several budgets together.
 func TestPipelineBeyondTheBudget(t *testing.T) {
-	const parents = 20 // a new child stores its parent again
-	c := connect(t, node(t, newLog(), settings{}), nil)
+	const parents = 20                                                              // a new child stores its parent again
+	c := connect(t, node(t, newLog(), settings{MinTimeout: 40 * time.Second}), nil) // the session's timeout bounds the command
 	anyone := jute.ID{Scheme: "world", ID: "anyone"}
 	var frames []byte
 	for i := range parents {
