@@ -31,6 +31,9 @@ type AppKind struct {
 	// ValidateParams returns an error unless the application can follow its bytes in a Spec, which
 	// DecodeParams reads. nil: the application has no parameters.
 	ValidateParams func(raw []byte) error
+	// ValidateSpec returns an error unless the parameters fit the rest of their Spec, such as the names
+	// of its nodes. nil: they always do.
+	ValidateSpec func(s consensus.Spec, params map[string]string) error
 	// DescribeParams returns the parameters in words, as pairs of a subject and a text, for the
 	// administrators who sign a request. nil: they see NAME=VALUE.
 	DescribeParams func(raw []byte) [][2]string

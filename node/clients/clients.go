@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 	"strings"
 
 	"ledgerd/consensus"
@@ -21,7 +22,7 @@ import (
 
 // Kind declares the application.
 func Kind() view.AppKind {
-	kind := view.AppKind{Name: access.App, Rules: 1, Format: 1, ValidateParams: validateParams, Describe: describe}
+	kind := view.AppKind{Name: access.App, Rules: 1, Format: 1, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe}
 	kind.Open = func(env view.AppEnv) (view.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.
@@ -63,6 +64,19 @@ func validateParams(raw []byte) error {
 	}
 	own[view.WritersParam] = func(string) error { return errors.New("every member manages its own clients, within access.allow") }
 	return view.CheckParams(access.App, raw, own)
+}
+
+// validateSpec refuses the allowance of an unknown node. After a misspelled name, the intended node
+// would keep all its rights.
+func validateSpec(s consensus.Spec, params map[string]string) error {
+	for _, param := range slices.Sorted(maps.Keys(params)) {
+		node, ok := strings.CutPrefix(param, access.AllowParam+".")
+		named := slices.ContainsFunc(slices.Concat(s.Members, s.Observers), func(m consensus.Member) bool { return m.Name == node })
+		if ok && !named && params[param] != "" {
+			return fmt.Errorf("%w: %s.%s: %q is neither a member nor an observer", consensus.ErrInvalid, access.App, param, node)
+		}
+	}
+	return nil
 }
 
 func describe(command []byte) string {

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
 )
@@ -144,7 +143,8 @@ func (c Catalog) validateApps(s consensus.Spec) error {
 	}
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(s.Apps)) {
-		switch kind, err := c.Plays(s, name); {
+		kind, err := c.Plays(s, name)
+		switch {
 		case err != nil:
 			errs = append(errs, fmt.Errorf("%w: %w", consensus.ErrInvalid, err))
 		case kind.ValidateParams != nil:
@@ -154,22 +154,11 @@ func (c Catalog) validateApps(s consensus.Spec) error {
 		}
 		params, _ := view.DecodeParams(s.Apps[name]) // reported above
 		errs = append(errs, view.CheckWriters(s, name, params))
-	}
-	return errors.Join(append(errs, checkAllowances(s))...)
-}
-
-// checkAllowances refuses the allowance of an unknown node. After a misspelled name, the intended node
-// would keep all its rights.
-func checkAllowances(s consensus.Spec) error {
-	params, _ := view.DecodeParams(s.Apps[access.App]) // the caller reports the error
-	for _, param := range slices.Sorted(maps.Keys(params)) {
-		node, ok := strings.CutPrefix(param, access.AllowParam+".")
-		named := slices.ContainsFunc(slices.Concat(s.Members, s.Observers), func(m consensus.Member) bool { return m.Name == node })
-		if ok && !named && params[param] != "" {
-			return fmt.Errorf("%w: %s.%s: %q is neither a member nor an observer", consensus.ErrInvalid, access.App, param, node)
+		if kind.ValidateSpec != nil {
+			errs = append(errs, kind.ValidateSpec(s, params))
 		}
 	}
-	return nil
+	return errors.Join(errs...)
 }
 
 // ValidateNext is Validate for the spec that follows last. Essential applications must stay as they
