@@ -9,19 +9,34 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net"
 	"time"
 )
 
 // NewCertificate returns a self-signed certificate for the client with a name, and its key, both in
 // PEM. It is valid for ten years, because the Table can revoke it at any time.
 func NewCertificate(name string) (certificate, key []byte, err error) {
+	return SelfSigned(pkix.Name{CommonName: name}, "")
+}
+
+// SelfSigned returns a certificate for ten years and its new P-256 key, both in PEM. The certificate
+// is for a server with a host name or an IP address, or for a client if host is "".
+func SelfSigned(subject pkix.Name, host string) (certificate, key []byte, err error) {
 	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(10, 0, 0),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, BasicConstraintsValid: true,
+		Subject: subject, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(10, 0, 0),
+		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
+	}
+	switch ip := net.ParseIP(host); {
+	case host == "":
+		template.ExtKeyUsage[0] = x509.ExtKeyUsageClientAuth
+	case ip != nil:
+		template.IPAddresses = []net.IP{ip}
+	default:
+		template.DNSNames = []string{host}
 	}
 	if certificate, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private); err != nil {
 		return nil, nil, err

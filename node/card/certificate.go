@@ -1,17 +1,14 @@
 package card
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
-	"time"
+
+	"ledgerd/consensus/access"
 )
 
 // ClientName returns the name of the first client of the card's organisation.
@@ -20,24 +17,7 @@ func (c Card) ClientName() string { return c.Name + "-admin" }
 // NewCertificate returns a self-signed certificate for the ports on the card's host, and its key,
 // both in PEM. It is valid for ten years, because every client must learn its successor.
 func (c Card) NewCertificate() (certificate, key []byte, err error) {
-	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, nil, err
-	}
-	template := &x509.Certificate{
-		Subject: c.subject(), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(10, 0, 0),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, BasicConstraintsValid: true,
-	}
-	if ip := net.ParseIP(c.Host()); ip != nil {
-		template.IPAddresses = []net.IP{ip}
-	} else {
-		template.DNSNames = []string{c.Host()}
-	}
-	if certificate, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private); err != nil {
-		return nil, nil, err
-	}
-	key, err = x509.MarshalPKCS8PrivateKey(private)
-	return toPEM(certificate), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), err
+	return access.SelfSigned(c.subject(), c.Host())
 }
 
 // subject has the member's name, because OpenSSL finds a trusted certificate by its subject. The
