@@ -75,6 +75,6 @@ func TestIneffectiveSettings(t *testing.T) {
 		for key, value := range c.settings {
 			require.NoError(t, n.opts.Config.Set(key, value))
 		}
-		require.Equal(t, c.want, slices.Sorted(maps.Keys(n.ineffective())), name)
+		require.Equal(t, c.want, slices.Sorted(maps.Keys(n.opts.ineffectiveRetention())), name)
 	}
 }

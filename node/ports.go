@@ -75,8 +75,8 @@ func (n *Node) idlePort(port string) bool {
 	return kind.Port != nil && !lastSpec(n.log).Plays(port)
 }
 
-func (n *Node) absent(app string) string {
-	return fmt.Sprintf("the network does not have the application %s; `%s log reconfigure --apps +%[1]s` adds it", app, n.opts.Program.Name)
+func (o Options) absent(app string) string {
+	return fmt.Sprintf("the network does not have the application %s; `%s log reconfigure --apps +%[1]s` adds it", app, o.Program.Name)
 }
 
 // URL returns where clients reach the port of a section, such as "rpc", or "" if this node serves
@@ -149,7 +149,7 @@ func (n *Node) appsHandler(gate *access.Gate) http.Handler {
 			} else if lastSpec(n.log).Plays(kind.Name) {
 				http.Error(w, fmt.Sprintf("the application %s does not run on this node; /readyz/%[1]s has the reason", kind.Name), http.StatusServiceUnavailable)
 			} else {
-				http.Error(w, n.absent(kind.Name), http.StatusNotFound)
+				http.Error(w, n.opts.absent(kind.Name), http.StatusNotFound)
 			}
 		})))
 	}

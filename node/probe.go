@@ -28,7 +28,7 @@ const (
 	dialTimeout  = 3 * time.Second
 )
 
-// Probed is what another node sees of this one.
+// Probed is the answer of another node to a probe.
 type Probed struct {
 	// Ahead is by how much the other node's clock is at least ahead; negative: at least behind.
 	Ahead time.Duration
@@ -95,12 +95,11 @@ func Knock(ctx context.Context, address string) error {
 
 // Ineffective returns the settings that lack their full effect under a spec, each with the reason.
 func (o Options) Ineffective(s consensus.Spec) map[string]string {
-	n, c := &Node{opts: o}, o.Config
-	why := n.ineffective()
+	c, why := o.Config, o.ineffectiveRetention()
 	for _, name := range c.Ports() {
 		p := c.Port(name)
 		if reachable, _ := listen.Reachable(p.Listen); reachable && !p.Public && p.ClientCA == "" && !s.Plays(access.App) {
-			why[name+".listen"] = "other machines are refused, because " + n.absent(access.App)
+			why[name+".listen"] = "other machines are refused, because " + o.absent(access.App)
 		}
 		if settings, ok := c.Settings(name).(PortSettings); ok && p.Listen != "" {
 			maps.Copy(why, settings.Ineffective(s))
@@ -108,13 +107,13 @@ func (o Options) Ineffective(s consensus.Spec) map[string]string {
 	}
 	for _, kind := range o.Program.Apps {
 		if kind.Port != nil && c.Port(kind.Name).Listen != "" && !s.Plays(kind.Name) {
-			why[kind.Name+".listen"] = n.absent(kind.Name)
+			why[kind.Name+".listen"] = o.absent(kind.Name)
 		}
 	}
 	for key, apps := range map[string][]string{"apps.serve": c.Apps.Serve, "apps.expose": c.Apps.Expose} {
 		for _, name := range apps {
 			if name != "*" && !s.Plays(name) {
-				why[key] = n.absent(name)
+				why[key] = o.absent(name)
 			}
 		}
 	}

@@ -63,10 +63,10 @@ func (n *Node) repeat(ctx context.Context, name string, chore func(context.Conte
 	return nil
 }
 
-// ineffective returns the settings that do less than an operator would expect, with the reasons.
-func (n *Node) ineffective() map[string]string {
-	c, why := n.opts.Config, make(map[string]string)
-	switch window := n.opts.Genesis.DedupWindow; {
+// ineffectiveRetention is the part of Ineffective about snapshots and trimming.
+func (o Options) ineffectiveRetention() map[string]string {
+	c, why := o.Config, make(map[string]string)
+	switch window := o.Genesis.DedupWindow; {
 	case c.Log.Retain == 0 && c.Log.Hold != config.DefaultHold:
 		why["log.hold"] = "the log is never trimmed, because log.retain is 0"
 	case c.Log.Retain == 0:
@@ -79,7 +79,7 @@ func (n *Node) ineffective() map[string]string {
 		why["apps.retain"] = "payloads are dropped only below a snapshot; set snapshot.every"
 	}
 	for key, value := range map[string]uint64{"snapshot.every": c.Snapshot.Every, "log.retain": c.Log.Retain, "apps.retain": c.Apps.Retain} {
-		if value > 0 && n.opts.Home == "" {
+		if value > 0 && o.Home == "" {
 			why[key] = "a node without a home makes no snapshots"
 		}
 	}

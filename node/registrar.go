@@ -1,0 +1,102 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/node/clients"
+)
+
+// A registrar lists and changes the clients. It implements logapi.Clients.
+type registrar struct{ *doorkeeper }
+
+// app returns the application, or why the clients can be neither listed nor changed.
+func (d registrar) app(ctx context.Context) (running, error) {
+	switch r, runs := d.node.awaitApp(ctx, access.App); {
+	case runs:
+		return r, d.node.host.Quorum()
+	case lastSpec(d.node.log).Plays(access.App):
+		return r, access.ErrUnavailable
+	}
+	return running{}, errors.New(d.node.opts.absent(access.App))
+}
+
+// Table implements logapi.Clients.
+func (d registrar) Table(ctx context.Context) (table access.Table, err error) {
+	r, err := d.app(ctx)
+	if err == nil {
+		_, err = r.player.Sync(ctx)
+	}
+	if err == nil {
+		table, _, err = clients.Read(r.app)
+	}
+	return table, err
+}
+
+// Change implements logapi.Clients. The name access.Anonymous stands for this node's record.
+func (d registrar) Change(ctx context.Context, c access.Change) (access.Record, error) {
+	r, err := d.app(ctx)
+	if err != nil {
+		return access.Record{}, err
+	}
+	spec := lastSpec(d.node.log)
+	if c.Name == access.Anonymous {
+		c.Name = access.AnonymousAt(d.name(spec))
+	}
+	if err := cmp.Or(d.checkName(spec, c), d.checkRights(c.Rights), d.checkLimits(c.Limits)); err != nil {
+		return access.Record{}, fmt.Errorf("%w: %w", consensus.ErrInvalid, err)
+	}
+	defer d.refresh()
+	return clients.Propose(ctx, r.player, c)
+}
+
+// The checks below refuse changes that would have no effect.
+
+func (d registrar) checkName(spec consensus.Spec, c access.Change) error {
+	if _, member := spec.Member(d.key); !member && len(spec.Members) > 0 {
+		return errors.New("only members manage clients, and this node is none")
+	}
+	node, anonymous := strings.CutPrefix(c.Name, access.AnonymousAt(""))
+	observes := slices.ContainsFunc(spec.Observers, func(m consensus.Member) bool { return m.Name == node })
+	if anonymous && c.Op != access.Revoke && node != d.name(spec) && !observes {
+		return fmt.Errorf("%.80q is neither this node nor an observer", node)
+	}
+	return nil
+}
+
+func (d registrar) checkRights(rights *access.Rights) error {
+	if rights == nil {
+		return nil
+	}
+	scopes, methods := rights.Names()
+	for _, scope := range scopes {
+		port, declared := d.node.opts.Program.Ports()[scope] // a service's port may be its own scope
+		if _, err := d.node.catalog.App(scope); err != nil && (!declared || port.App != "") && scope != access.Log && scope != access.Metrics {
+			return fmt.Errorf("%v, and rights also for log and metrics", err)
+		}
+	}
+	if i := slices.IndexFunc(methods, func(name string) bool { return !d.node.rpc.Knows(name) }); i >= 0 {
+		return fmt.Errorf("JSON-RPC has no namespace or method %s", methods[i])
+	}
+	return nil
+}
+
+func (d registrar) checkLimits(limits map[string]string) error {
+	for key, value := range limits {
+		port, name, _ := strings.Cut(key, ".")
+		check := d.node.opts.Program.Ports()[port].CheckLimit
+		if check == nil {
+			return fmt.Errorf("no port has the limit %.80q", key)
+		}
+		if err := check(name, value); value != "" && err != nil {
+			return err
+		}
+	}
+	return nil
+}
