@@ -187,7 +187,8 @@ func (r *roster) byToken(token string) (*Client, error) {
 	return r.bySecret(name, false, func(v Verifier) bool { return hmac.Equal(v.Token, hash[:]) })
 }
 
-// byResponse does not throttle tokens. Nobody can guess them, so guessing must not lock them out.
+// byResponse does not throttle tokens. Tokens cannot be guessed, and a throttle would let a stranger
+// lock their clients out.
 func (g *Guard) byResponse(r *roster, p Proof) (*Client, error) {
 	if c, err := r.bySecret(p.Name, false, p.Response); err == nil {
 		return c, nil
@@ -243,7 +244,7 @@ func (g *Guard) byJWT(r *roster, token string) (*Client, error) {
 
 // Network returns the name under which limits count a remote host:port. It is the IPv4 address, or
 // the /64 network of an IPv6 address, because a client usually has a whole network. It is "" for this
-// machine.
+// machine, which has no limits of its own, because a proxy there may carry many clients.
 func Network(remote string) string {
 	at, err := netip.ParseAddrPort(remote)
 	address := at.Addr().Unmap()

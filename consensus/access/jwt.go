@@ -33,8 +33,8 @@ const (
 // algorithms has no HMAC, because every node could forge such a token.
 var algorithms = []jose.SignatureAlgorithm{jose.EdDSA, jose.ES256, jose.ES384, jose.ES512, jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512}
 
-// OperatorToken returns a token that is valid for a minute, and only at the node with this key. It
-// proves that its bearer operates the node.
+// OperatorToken returns a token for the operator of a node. Only the node with this key accepts the
+// token, and only for a minute.
 func OperatorToken(nodeKey ed25519.PrivateKey) (string, error) {
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: nodeKey}, nil)
 	if err != nil {

@@ -139,7 +139,7 @@ func (t Table) Apply(c Change, member string, allowance Rights) (work int, err e
 	return work, nil
 }
 
-// permit checks that nobody grants more than it has.
+// permit refuses a grant beyond the rights of the member or the manager.
 func (c Change) permit(old Record, member string, allowance Rights) error {
 	var granted Rights
 	if c.Rights != nil {

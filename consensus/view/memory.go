@@ -77,7 +77,7 @@ func NewMemory(size int64) *Memory {
 	return b
 }
 
-// Open returns an empty account of a client (ClientName). To evict the account, the budget closes
+// Open returns an empty account of a client (access.Network). To evict the account, the budget closes
 // conn, which must be comparable. A nil budget returns a nil account.
 func (b *Memory) Open(client string, conn io.Closer) *Account {
 	if b == nil {

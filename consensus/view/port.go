@@ -46,7 +46,7 @@ type Port interface {
 // stranger after ten seconds, or earlier to make room for other strangers.
 type Conn interface {
 	net.Conn
-	// Client returns the ClientName of the remote address.
+	// Client returns the access.Network of the remote address.
 	Client() string
 	// TLS returns the result of the handshake, or nil for a connection without TLS.
 	TLS() *tls.ConnectionState
@@ -60,10 +60,3 @@ type Conn interface {
 	// in favour of a new one.
 	Release()
 }
-
-// ClientName returns the name under which limits count a remote host:port. It is the IPv4 address,
-// or the /64 network of an IPv6 address, because a client usually has a whole network.
-//
-// The name of this machine is "". It has no limits of its own, because a proxy carries many
-// clients, and a local user could do worse anyway.
-func ClientName(remote string) string { return access.Network(remote) }

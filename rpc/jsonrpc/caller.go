@@ -4,7 +4,7 @@ import (
 	"context"
 	"net/netip"
 
-	"ledgerd/consensus/view"
+	"ledgerd/consensus/access"
 )
 
 // A Caller is the origin of a request. The zero Caller is this process.
@@ -28,8 +28,8 @@ func CallerOf(ctx context.Context) Caller {
 	return c
 }
 
-// QuotaKey returns the caller's name in limits that exempt this machine; see view.ClientName.
-func (c Caller) QuotaKey() string { return view.ClientName(c.Addr) }
+// QuotaKey returns the caller's name in limits that exempt this machine; see access.Network.
+func (c Caller) QuotaKey() string { return access.Network(c.Addr) }
 
 // Client returns the caller's name in limits that also apply to this machine. It is "" only for
 // this process.

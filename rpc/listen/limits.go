@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"ledgerd/consensus/view"
+	"ledgerd/consensus/access"
 )
 
 const (
@@ -40,7 +40,7 @@ type quota struct{ open, limit counts }
 
 func (q *quota) full(c class) bool { return q.open[c] >= q.limit[c] }
 
-// A client has the connections of one view.ClientName to one port.
+// A client has the connections of one access.Network to one port.
 type client struct {
 	name string
 	quota
@@ -66,7 +66,7 @@ type socket struct {
 
 // admit adds a stranger, and evicts another one if necessary (invariant 1).
 func (p *Port) admit(raw net.Conn) *socket {
-	name := view.ClientName(raw.RemoteAddr().String())
+	name := access.Network(raw.RemoteAddr().String())
 	var victim *socket
 	defer func() { victim.evict() }()
 	p.front.mu.Lock()

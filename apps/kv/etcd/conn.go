@@ -64,7 +64,7 @@ const originField = "ledgerd-origin"
 // enter lets the calls of a request to the gateway find their origin, until leave is called.
 func (all *clients) enter(r *http.Request) (leave func()) {
 	key := rand.Text()
-	all.gateway.Store(key, &origin{client: all.named(view.ClientName(r.RemoteAddr)), account: view.AccountOf(r.Context()), proof: access.ProofOf(r)})
+	all.gateway.Store(key, &origin{client: all.named(access.Network(r.RemoteAddr)), account: view.AccountOf(r.Context()), proof: access.ProofOf(r)})
 	r.Header.Set(runtime.MetadataHeaderPrefix+originField, key)
 	return func() { all.gateway.Delete(key) }
 }

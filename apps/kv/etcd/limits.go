@@ -29,7 +29,7 @@ type clients struct {
 
 	mu struct {
 		sync.Mutex
-		held map[string][resources]int // by view.ClientName; no zeros
+		held map[string][resources]int // by access.Network; no zeros
 	}
 }
 

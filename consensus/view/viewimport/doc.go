@@ -11,7 +11,7 @@
 //
 // # Invariants
 //
-//  1. The parts wait in slots of the application's state. So its digest and its snapshots cover them,
+//  1. The parts wait in slots of the application's state. So digest and snapshots cover the parts,
 //     and an import continues after any restart, at any node. Clients do not see the slots.
 //  2. Only the command install changes what clients see, and only if the parts have the SHA-256 that
 //     the command begin has named.
