@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
 
@@ -19,8 +20,8 @@ const firstRights = "*:admin"
 // Founders are the cards of a network's first members, sorted by name.
 type Founders []Card
 
-// NewFounders sorts cards of Parse. It refuses a card without a founder's fields, a name, key or
-// account that occurs twice, and loopback beside other hosts.
+// NewFounders sorts cards of Parse. It refuses a card without a founder's fields, a name, host, key
+// or account that occurs twice, and loopback beside other hosts.
 func NewFounders(cards []Card) (Founders, error) {
 	owners := make(map[string]string)
 	for _, c := range cards {
@@ -31,6 +32,9 @@ func NewFounders(cards []Card) (Founders, error) {
 			return nil, fmt.Errorf("the cards have the hosts %q and %q, but other machines cannot dial loopback", cards[0].Host(), c.Host())
 		}
 		unique := []string{fmt.Sprintf("name %q", c.Name)}
+		if !c.loopback() { // clients trust each founder's certificate for all ports of its host
+			unique = append(unique, fmt.Sprintf("host %q", canonicalHost(c.Host())))
+		}
 		if c.Account != "" {
 			unique = append(unique, fmt.Sprintf("account %q", strings.ToLower(c.Account)))
 		}
@@ -45,6 +49,13 @@ func NewFounders(cards []Card) (Founders, error) {
 		}
 	}
 	return slices.SortedFunc(slices.Values(cards), func(a, b Card) int { return strings.Compare(a.Name, b.Name) }), nil
+}
+
+func canonicalHost(host string) string {
+	if ip := net.ParseIP(host); ip != nil {
+		return ip.String()
+	}
+	return strings.ToLower(strings.TrimSuffix(host, "."))
 }
 
 // Apply makes the founders the members and administrators of a section, and adds the application

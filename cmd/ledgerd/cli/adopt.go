@@ -34,6 +34,7 @@ func joinFlags(cmd *cobra.Command, f *initFlags) {
 	flags.StringArrayVar(&f.bootstrap, "bootstrap", nil, "`CARD` of a current member, if no member has its key and address of the genesis any more; may be repeated")
 	flags.StringVar(&f.checkpoint, "checkpoint", "", "`EPOCH:DIGEST` from \"ledgerd log status\" of a node that you trust; the node joins only a log that contains it")
 	flags.BoolVar(&f.observe, "observer", false, "the node is not a member in the genesis, but follows the members")
+	flags.BoolVar(&f.cardless, "without-cards", false, "accept a genesis that was not made from cards; nobody has signed its members, administrators and clients")
 }
 
 // compare returns an error if --fingerprint names another genesis.
@@ -117,6 +118,9 @@ func (c Console) adopt(f *initFlags, g *network.Genesis) (settings *config.Confi
 		return nil, nil, usageError{err}
 	case founders == nil && f.bind != "":
 		return nil, nil, Usagef("--bind needs a genesis of `ledgerd genesis`; set the addresses in config.toml")
+	case founders == nil && !f.cardless && !f.observe && !missing(home.Home(f.dir).File(home.MemberCard)):
+		return nil, nil, Usagef("this home has a card, but the genesis has none, so its administrators and clients cannot be checked; " +
+			"make it with `ledgerd genesis`, or read it and pass --without-cards")
 	case founders == nil:
 		settings, err = c.settings(*f)
 		return settings, nil, err

@@ -23,6 +23,7 @@ import (
 
 // initFlags are the flags of `ledgerd init`.
 type initFlags struct {
+	cardless                         bool
 	dir, genesis, engine, checkpoint string
 	apps, members, servers, admins   []string
 	fingerprint, bind                string
