@@ -91,6 +91,7 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 		return nil, err
 	}
 	e.clients.Store(pid, client)
+	begun := time.Now().Add(time.Second).Format(time.RFC3339Nano) // tells a later process with this pid apart; a role can be renamed
 	return func(running bool) {
 		if e.clients.CompareAndDelete(pid, client); !running {
 			return
@@ -99,7 +100,7 @@ func (e *endpoint) follow(ctx context.Context, client *access.Client, answers *b
 		ctx, cancel := e.context(context.WithoutCancel(ctx))
 		defer cancel()
 		defer time.AfterFunc(hangTimeout, cancel).Stop()
-		_, _ = e.ask(ctx, terminate+"pid = $1::int AND usename = $2::name", strconv.Itoa(pid), client.Name()) // a server that does not answer is replaced
+		_, _ = e.ask(ctx, terminate+"pid = $1::int AND backend_start <= $2::timestamptz", strconv.Itoa(pid), begun) // a server that does not answer is replaced
 	}, nil
 }
 
