@@ -100,7 +100,7 @@ func (api *accessAPI) Change(ctx context.Context, change ClientChange) (*ClientI
 		return nil, invalidParams("%v", err)
 	}
 	by := access.ClientOf(ctx)
-	if end := by.Credential().Expires; end != 0 && len(c.Credentials) > 0 && (change.Expires == 0 || change.Expires > end) {
+	if end := mandate(by); end != 0 && len(c.Credentials) > 0 && (change.Expires == 0 || change.Expires > end) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeUnauthorized, "%v: a new credential must not outlive that of %s, which expires at %s",
 			access.ErrDenied, by.Name(), time.Unix(end, 0).UTC().Format(time.RFC3339))
 	}
@@ -113,6 +113,15 @@ func (api *accessAPI) Change(ctx context.Context, change ClientChange) (*ClientI
 	info := newClientInfo(record)
 	info.Token = token
 	return &info, nil
+}
+
+// mandate returns when a manager's login ends, in seconds since 1970; 0: never. Every certificate
+// ends some day, so a certificate or an issuer's token for more than a year counts as lasting.
+func mandate(manager *access.Client) int64 {
+	if far := time.Now().AddDate(1, 0, 0); manager != nil && manager.EndsBy(far).Before(far) {
+		return manager.EndsBy(far).Unix()
+	}
+	return manager.Credential().Expires
 }
 
 // command returns the change for the log, which has verifiers in place of secrets.
