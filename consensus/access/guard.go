@@ -149,7 +149,7 @@ func (g *Guard) enrolTable(r *roster) {
 	if record.Member != r.Node && slices.Contains(r.Members, r.Node) { // a member decides for itself
 		record = Record{}
 	}
-	anonymous := &grant{name: Anonymous, anonymous: true, advice: "show a token, a password or a certificate of a client", limits: record.Limits}
+	anonymous := &grant{name: Anonymous, anonymous: true, advice: "show a token, a password or a certificate of a client (an unknown, expired or revoked certificate counts as none)", limits: record.Limits}
 	r.anonymous = g.enrol(r, anonymous, record.Rights.intersect(bounds[record.Member]))
 }
 

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/xdg-go/scram"
 
@@ -51,6 +52,9 @@ func NewPassword(network consensus.NetworkID, name, password string, digest bool
 	}
 	if IsToken(password) {
 		return Credential{}, errors.New("a password must not look like a token")
+	}
+	if digest && utf8.RuneCountInString(password) != len(password) {
+		return Credential{}, errors.New("a password for DIGEST-MD5 must be ASCII, because clients encode other characters differently")
 	}
 	v, err := newVerifier(network, name, password)
 	if !digest {
