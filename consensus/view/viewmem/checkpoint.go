@@ -66,15 +66,15 @@ func (a *app[M]) load(r io.Reader) (loaded *state[M], at position, b []byte, err
 	if b, err = io.ReadAll(r); err != nil {
 		return nil, at, nil, err
 	}
-	if len(b) > 0 && b[0] != version {
-		return nil, at, nil, consensus.CheckVersion("the format of the checkpoint", uint32(b[0]), version)
-	}
 	var p prefix
 	begin, end := 1+binary.Size(p), len(b)-sha256.Size
-	if end < begin || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
+	if end < 1 || sha256.Sum256(b[:end]) != [sha256.Size]byte(b[end:]) {
 		return nil, at, nil, fmt.Errorf("%w: the state does not match its hash", consensus.ErrCorrupt)
 	}
-	if _, err := binary.Decode(b[1:], binary.BigEndian, &p); err != nil || p.Image > uint64(end-begin) {
+	if b[0] != version { // all versions end with the hash
+		return nil, at, nil, consensus.CheckVersion("the format of the checkpoint", uint32(b[0]), version)
+	}
+	if _, err := binary.Decode(b[1:end], binary.BigEndian, &p); err != nil || p.Image > uint64(end-begin) {
 		return nil, at, nil, fmt.Errorf("%w: the image is cut off", consensus.ErrCorrupt)
 	}
 	rest, loaded := b[begin:end], &state[M]{env: a.env, create: a.create}

@@ -223,5 +223,14 @@ func TestDamagedCheckpoint(t *testing.T) {
 	_, err = f.WriteAt([]byte{9}, 0)
 	require.NoError(t, err)
 	_, err = kind().Open(env)
+	require.ErrorIs(t, err, consensus.ErrCorrupt, "damage in the version's place")
+
+	info, err := f.Stat()
+	require.NoError(t, err)
+	other := bytes.Repeat([]byte{9}, int(info.Size()))
+	sum := sha256.Sum256(other)
+	_, err = f.WriteAt(append(other, sum[:]...), 0)
+	require.NoError(t, err)
+	_, err = kind().Open(env)
 	require.ErrorIs(t, err, consensus.ErrVersion)
 }
