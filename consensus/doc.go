@@ -376,7 +376,7 @@
 // One pebble instance holds the whole log. A key is one byte, followed by an eight-byte number for
 // the kinds that have one:
 //
-//	'f'            version = 8 | network id 32 | W 8
+//	'f'            version = 9 | network id 32 | W 8
 //	's' epoch      segment
 //	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 started, 4 observed

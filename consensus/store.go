@@ -342,7 +342,7 @@ const (
 	keyWeight  = 'w' // lsn -> bytes of payloads, application
 	keySealed  = 'z' // epoch -> SegmentEnd
 
-	storeVersion = 8
+	storeVersion = 9
 	keyBytes     = 1 + 8
 	pastBytes    = recordKeyBytes + len(Digest{})
 )

@@ -21,7 +21,7 @@ import (
 // protocolVersion covers everything that nodes exchange, also the frames and proofs of the engines.
 // Nodes of different versions refuse each other. To say why, all versions must share the handshake:
 // the names of the protocols, and the version's place in the greeting and in the certificate.
-const protocolVersion = 6
+const protocolVersion = 7
 
 // A versionError says that a peer has another protocol version. It does not wrap
 // consensus.ErrVersion, because a single peer must not be able to stop this node.

@@ -36,3 +36,8 @@ func TestDescribeTick(t *testing.T) {
 	require.Equal(t, "tick of the clock for kv, zookeeper", DescribeTick(tick))
 	require.Equal(t, "tick of the clock for kv", DescribeTick(tick[:len(tick)-1]))
 }
+
+func TestEqualCommandsHaveDifferentPayloads(t *testing.T) {
+	pin := [][]byte{[]byte("7351")}
+	require.NotEqual(t, encodeCommands(pin, 0), encodeCommands(pin, 0))
+}

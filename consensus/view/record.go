@@ -1,6 +1,7 @@
 package view
 
 import (
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,6 +19,9 @@ import (
 //	│ 0x02 │ reading │ length │ command │ …               a reading has 8 bytes, big-endian
 //	└──────┴─────────┴────────┴─────────┴───
 //
+// A host sets the bit 0x80 in the first byte, and puts 16 random bytes after that byte. Clients without
+// a right to a payload see its hash, and could otherwise confirm a guess of the commands.
+//
 // The payload of a tick has a reading for each application that gets the tick:
 //
 //	┌──────────┬──────┬─────────┬───
@@ -26,6 +30,8 @@ import (
 const (
 	kindCommands = 0x01
 	kindTimed    = 0x02
+	kindSalted   = 0x80
+	saltBytes    = 16
 )
 
 // Bounds of a record with several commands. A record beyond them is void.
@@ -42,13 +48,16 @@ var errMalformed = errors.New("malformed record")
 
 // encodeCommands returns the payload of a record. reading is 0 for none.
 func encodeCommands(commands [][]byte, reading uint64) []byte {
-	size := 1 + 8
+	size := 1 + saltBytes + 8
 	for _, c := range commands {
 		size += binary.MaxVarintLen32 + len(c)
 	}
-	b := append(make([]byte, 0, size), kindCommands)
+	b := make([]byte, 1+saltBytes, size)
+	b[0] = kindSalted | kindCommands
+	rand.Read(b[1:])
 	if reading != 0 {
-		b = binary.BigEndian.AppendUint64(append(b[:0], kindTimed), reading)
+		b[0] = kindSalted | kindTimed
+		b = binary.BigEndian.AppendUint64(b, reading)
 	}
 	for _, c := range commands {
 		b = append(binary.AppendUvarint(b, uint64(len(c))), c...)
@@ -62,7 +71,11 @@ func decodeRecord(payload []byte) (commands [][]byte, reading uint64, err error)
 	if len(payload) == 0 {
 		return nil, 0, fmt.Errorf("%w: empty", errMalformed)
 	}
-	switch kind, rest := payload[0], payload[1:]; kind {
+	kind, rest := payload[0], payload[1:]
+	if kind&kindSalted != 0 && len(rest) >= saltBytes {
+		kind, rest = kind&^kindSalted, rest[saltBytes:]
+	}
+	switch kind {
 	case kindTimed:
 		if len(rest) < 8 {
 			return nil, 0, fmt.Errorf("%w: its reading is cut off", errMalformed)
