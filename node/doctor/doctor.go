@@ -10,6 +10,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node"
 	"ledgerd/node/home"
+	"ledgerd/rpc/logapi"
 )
 
 // Levels of a Finding.
@@ -58,10 +59,13 @@ type exam struct {
 	self    consensus.Member // zero if spec does not name the node
 }
 
+// Ask asks a running node for its chain and its applications.
+type Ask func(context.Context) ([]consensus.Segment, []logapi.App, error)
+
 // Examine runs all checks. opts needs Program, Home, Genesis and Config. invalid is the error of
 // loading the settings and the node key; with one, only the files are checked. ask returns the chain
-// of the node if it runs.
-func Examine(ctx context.Context, opts node.Options, invalid error, ask func(context.Context) ([]consensus.Segment, error)) Report {
+// and the applications of the node if it runs.
+func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Report {
 	e := &exam{Options: opts}
 	e.checkKeys()
 	e.checkDisk()
@@ -79,14 +83,14 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask func(con
 	e.checkCertificates()
 	why := e.Ineffective(e.spec)
 	for _, key := range slices.Sorted(maps.Keys(why)) {
-		e.add(warning, "settings", "do that, or remove the setting from "+e.Home.Config(), "%s lacks its effect: %s", key, why[key])
+		e.add(warning, "settings", "remove the cause, or remove the setting from "+e.Home.Config(), "%s lacks its effect: %s", key, why[key])
 	}
 	e.otherwise("settings", "valid, and none is known to lack its effect")
 	return e.Report
 }
 
 // chain returns the node's chain, or else the first segment.
-func (e *exam) chain(ctx context.Context, ask func(context.Context) ([]consensus.Segment, error)) []consensus.Segment {
+func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
 	chain, err := node.StoredChain(ctx, e.Options)
 	if e.running = errors.Is(err, home.ErrInUse); e.running {
@@ -94,7 +98,13 @@ func (e *exam) chain(ctx context.Context, ask func(context.Context) ([]consensus
 			e.add(fine, "node", "", "runs without rpc.listen")
 			return e.FirstChain()
 		}
-		chain, err = ask(ctx)
+		var apps []logapi.App
+		chain, apps, err = ask(ctx)
+		for _, app := range apps {
+			if app.Problem != "" {
+				e.add(problem, "applications", "see docs/operations.md on stopped applications", "%s does not run: %s", app.Name, app.Problem)
+			}
+		}
 	}
 	if err != nil {
 		e.add(problem, "node", advice, "%s, and its log cannot be read: %v", state, err)

@@ -42,6 +42,9 @@ func (e *exam) checkKeys() {
 			e.add(problem, "keys", "run chmod o-w "+path, "all users can change %s", path)
 		}
 	}
+	if _, err := home.ReadKey(h.ConsensusKey()); err != nil && slices.Contains(secrets, h.ConsensusKey()) && !permits(h.ConsensusKey(), 0o077) {
+		e.add(problem, "keys", "restore the file from a backup", "%v", err)
+	}
 	e.otherwise("keys", "only their owner can read them")
 	if _, err := os.Stat(h.File(home.AdminKey)); err == nil {
 		e.add(warning, "keys", "move it to another machine; `ledgerd keys sign` needs no node", "the administrator's key is in the node's home, %s", h.File(home.AdminKey))

@@ -150,8 +150,11 @@ func TestDoctor(t *testing.T) {
 	require.NoError(t, w.Cut([]int{3}, []int{0}))
 	stopped := w.ends(1, doctor)
 	t.Log(stopped)
-	w.run("d$ ledgerd start --home node")
-	for _, report := range []string{stopped, w.ends(1, doctor)} {
+	w.run("d$ ledgerd start --home node --without access")
+	require.NoError(t, os.WriteFile(w.file('d', "consensus.key"), []byte("junk"), 0o600))
+	running := w.ends(1, doctor)
+	require.Regexp(t, "(?s)consensus.key.*access does not run", running)
+	for _, report := range []string{stopped, running} {
 		for _, finding := range []string{
 			"this machine does not reach bank-a", "bank-b does not reach this node at 10.0.0.4:9000", "chmod 600 node/tls.key", "less than log.reserve", "set snapshot.every",
 		} {

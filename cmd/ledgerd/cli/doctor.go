@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/node/doctor"
 	"ledgerd/node/home"
+	"ledgerd/rpc/logapi"
 )
 
 func (c Console) doctor() *cobra.Command {
@@ -35,13 +36,18 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 		if opts.Program = c.Program; opts.Genesis == nil {
 			return invalid
 		}
-		report := doctor.Examine(cmd.Context(), opts, invalid, func(ctx context.Context) ([]consensus.Segment, error) {
+		report := doctor.Examine(cmd.Context(), opts, invalid, func(ctx context.Context) ([]consensus.Segment, []logapi.App, error) {
 			client, err := f.dial()
 			if err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 			defer client.Close()
-			return client.Chain(ctx)
+			status, err := client.Status(ctx)
+			if err != nil {
+				return nil, nil, err
+			}
+			chain, err := client.Chain(ctx)
+			return chain, status.Apps, err
 		})
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {
 			return err
