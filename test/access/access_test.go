@@ -238,12 +238,13 @@ func (n *network) testRevocation(t *testing.T) {
 	}
 	n.await(t, v.name, len(n.Nodes))
 	require.Empty(t, ended)
+	n.exec(t, "ALTER ROLE leaver RENAME TO renamed")
 	begin := time.Now()
 	n.revoke(t, v.name)
 	for range open {
 		require.Error(t, testenv.Receive(t, ended))
 	}
-	n.await(t, v.name, 0)
+	n.await(t, "renamed", 0)
 	t.Logf("%d connections at %d nodes ended %v after the request", open, len(n.Nodes), time.Since(begin))
 	testenv.Eventually(t, "the call is logged", func() bool {
 		return strings.Contains(n.Running[0].Stderr(), `client=operator@node0 call="clients revoke" name=leaver`)
