@@ -118,7 +118,7 @@ func (c Console) adopt(f *initFlags, g *network.Genesis) (settings *config.Confi
 		return nil, nil, usageError{err}
 	case founders == nil && f.bind != "":
 		return nil, nil, Usagef("--bind needs a genesis of `ledgerd genesis`; set the addresses in config.toml")
-	case founders == nil && !f.cardless && !f.observe && !missing(home.Home(f.dir).File(home.MemberCard)):
+	case founders == nil && !f.cardless && !f.observe && f.genesis != "" && f.members == nil && !missing(home.Home(f.dir).File(home.MemberCard)):
 		return nil, nil, Usagef("this home has a card, but the genesis has none, so its administrators and clients cannot be checked; " +
 			"make it with `ledgerd genesis`, or read it and pass --without-cards")
 	case founders == nil:

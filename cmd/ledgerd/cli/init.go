@@ -23,7 +23,6 @@ import (
 
 // initFlags are the flags of `ledgerd init`.
 type initFlags struct {
-	cardless                         bool
 	dir, genesis, engine, checkpoint string
 	apps, members, servers, admins   []string
 	fingerprint, bind                string
@@ -32,7 +31,7 @@ type initFlags struct {
 	params                           []string
 	threshold                        int
 	chainID                          uint64
-	chain, observe, json             bool
+	chain, observe, cardless, json   bool
 }
 
 // DefaultChainID is the chain id of `geth --dev` and ganache. Wallets know it as a local chain.
