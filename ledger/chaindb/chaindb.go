@@ -38,6 +38,9 @@ const maxMemTable = 32 << 20
 
 func (o Options) pebble() *pebble.Options {
 	p := view.PebbleOptions(tableFS{cmp.Or(o.FS, vfs.Default)}, o.Fatal)
+	if o.Fatal != nil {
+		p.Logger = fatalLogger{p.Logger, o.Fatal}
+	}
 	p.FormatMajorVersion = pebble.FormatFlushableIngest
 	p.CacheSize = int64(o.CacheMiB) << 20
 	p.WALBytesPerSync = 512 << 10
@@ -57,6 +60,17 @@ func (o Options) pebble() *pebble.Options {
 	p.Levels[0].IndexBlockSize = 256 << 10            // so that most tables need no second index level
 	p.Experimental.ReadSamplingMultiplier = -1        // reads start no compactions
 	return p
+}
+
+// A fatalLogger reports a refused write before pebble panics, because many goroutines write.
+type fatalLogger struct {
+	pebble.Logger
+	fatal func(error)
+}
+
+func (l fatalLogger) Fatalf(format string, args ...any) {
+	l.fatal(fmt.Errorf("store of the ledger: %w: %s", consensus.ErrFailed, fmt.Sprintf(format, args...)))
+	l.Logger.Fatalf(format, args...)
 }
 
 // A DB implements ethdb.KeyValueStore. Its methods may be called concurrently. After Close they
