@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"maps"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/stretchr/testify/require"
 
@@ -53,10 +54,10 @@ func (c *Clients) Token(name, rights string) string {
 	return token
 }
 
-// Password is Grant with a password.
+// Password is Grant with a password. One in ASCII works for DIGEST-MD5 too.
 func (c *Clients) Password(name, rights, password string) {
 	c.t.Helper()
-	credential, err := access.NewPassword(consensus.NetworkID{}, name, password, true)
+	credential, err := access.NewPassword(consensus.NetworkID{}, name, password, utf8.RuneCountInString(password) == len(password))
 	require.NoError(c.t, err)
 	c.Grant(name, rights, credential)
 }
