@@ -52,9 +52,8 @@ func play(t *testing.T, manifest string, flags ...string) {
 	c.start(c.nodes...)
 	b := newBook(c)
 	for i := range c.accounts {
-		at, err := b.submit(t.Context(), i, i%len(c.nodes))
-		require.NoError(t, err)
-		require.Equal(t, i%len(c.nodes), at, "the node that was asked did not answer")
+		_, err := b.sendAmong(testenv.Context(t), []*node{c.nodes[i%len(c.nodes)]}, i, 0, newTransfer())
+		require.NoError(t, err, "the node that was asked did not answer")
 	}
 	b.verify()
 	for range rounds(t) {
