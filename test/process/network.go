@@ -26,6 +26,7 @@ const (
 	PortKV = testnet.PortApps + 1 + iota
 	PortSQL
 	PortZooKeeper
+	PortKafka
 )
 
 // A Network is the result of `ledgerd testnet init`.
