@@ -242,7 +242,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 	if err != nil {
 		return err
 	}
-	opts := view.AppOptions{Unbatched: kind.Unbatched, Describe: kind.Describe}
+	opts := view.AppOptions{Unbatched: kind.Unbatched, Resources: kind.Resources, Describe: kind.Describe}
 	if !kind.Essential && !n.stopped && n.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
 			return err

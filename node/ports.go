@@ -143,7 +143,11 @@ func (n *Node) appsHandler(gate *access.Gate) http.Handler {
 		if kind.Path == "" || len(serve) > 0 && !slices.Contains(serve, kind.Name) {
 			continue
 		}
-		mux.Handle(kind.Path, gate.Protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		protect := gate.Protect
+		if len(kind.Resources) > 0 {
+			protect = gate.ProtectSome
+		}
+		mux.Handle(kind.Path, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
 				app.handler().ServeHTTP(w, r)
 			} else if lastSpec(n.log).Plays(kind.Name) {

@@ -77,8 +77,14 @@ func (d registrar) checkRights(rights *access.Rights) error {
 	scopes, methods := rights.Names()
 	for _, scope := range scopes {
 		port, declared := d.node.opts.Program.Ports()[scope] // a service's port may be its own scope
-		if _, err := d.node.catalog.App(scope); err != nil && (!declared || port.App != "") && scope != access.Log && scope != access.Metrics {
+		app, err := d.node.catalog.App(scope)
+		if err != nil && (!declared || port.App != "") && scope != access.Log && scope != access.Metrics {
 			return fmt.Errorf("%v, and rights also for log and metrics", err)
+		}
+		for _, kind := range rights.Kinds(scope) {
+			if !slices.Contains(app.Resources, kind) {
+				return fmt.Errorf("%s has no resources of the kind %s; its kinds: %s", scope, kind, cmp.Or(strings.Join(app.Resources, ", "), "none"))
+			}
 		}
 	}
 	if i := slices.IndexFunc(methods, func(name string) bool { return !d.node.rpc.Knows(name) }); i >= 0 {

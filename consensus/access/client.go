@@ -117,15 +117,19 @@ func (c *Client) Err() error {
 // ErrLogin if the client is anonymous or has ended. Admin in App and in Log holds only at the node of
 // the client's member.
 func (c *Client) Check(scope string, level Level) error {
+	return c.check(resourceRight{Right: Right{scope, level}})
+}
+
+func (c *Client) check(r resourceRight) error {
 	switch err := c.Err(); {
 	case c == nil || err != nil:
 		return err
-	case !c.rights.Load().Allows(scope, level):
-		return c.refuse("the right " + Right{scope, level}.String())
-	case c.visitor && level == Admin && (scope == App || scope == Log):
-		return c.refuse("the right " + Right{scope, level}.String() + " at the node of another member")
-	case c.relay.Check(scope, level) != nil:
-		return c.refuse("the right " + Right{scope, level}.String() + " at the node that it uses")
+	case !c.rights.Load().covers(r):
+		return c.refuse("the right " + r.String())
+	case c.visitor && r.Level == Admin && (r.Scope == App || r.Scope == Log):
+		return c.refuse("the right " + r.String() + " at the node of another member")
+	case c.relay.check(r) != nil:
+		return c.refuse("the right " + r.String() + " at the node that it uses")
 	}
 	return nil
 }
@@ -140,7 +144,7 @@ func (c *Client) CheckMethod(name string) error {
 
 // CheckAny is Check for any right, so that a port can refuse a client before it reads a request.
 func (c *Client) CheckAny() error {
-	if c != nil && len(c.rights.Load().list) == 0 {
+	if c != nil && c.rights.Load().empty() {
 		return c.refuse("all rights")
 	}
 	return c.Err()

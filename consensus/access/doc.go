@@ -17,4 +17,5 @@
 //     member cannot inherit what an application has granted to the name.
 //  4. The Table has no token and no password, and no client may read its commands in the log.
 //  5. A node that does not know the Table admits only its operator.
+//  6. A right that names resources counts only in CheckResource, CheckSome and CheckAny.
 package access

@@ -89,8 +89,9 @@ func (g *Guard) Set(s State) {
 	g.setting.Lock()
 	defer g.setting.Unlock()
 	r := &roster{State: s, grants: make(map[string]*grant), named: make(map[string][]*Client), subjects: make(map[[2]string][]*Client)}
-	own := []Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}
-	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, Rights{list: append(own, Allowance(s.Params, s.Node).list...)})
+	allowed := Allowance(s.Params, s.Node)
+	own := Rights{list: append([]Right{{App, Admin}, {Log, Admin}, {Metrics, Read}}, allowed.list...), resources: allowed.resources}
+	r.operator = g.enrol(r, &grant{name: "operator@" + cmp.Or(s.Node, "node"), operator: true}, own)
 	r.relays = make(map[string]*Client)
 	for _, node := range slices.Concat(s.Members, s.Observers, []string{""}) {
 		r.relays[node] = g.enrol(r, &grant{name: "relay@" + node}, Allowance(s.Params, node))

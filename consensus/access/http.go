@@ -43,14 +43,25 @@ func Refuse(w http.ResponseWriter, err error) {
 // Protect returns a handler that lets only clients with a right in a scope reach h. GET and HEAD need
 // Read. Other methods and upgrades need Write.
 func (g *Gate) Protect(scope string, h http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		level := Write
+	return g.protect(h, func(c *Client, r *http.Request) error {
 		if (r.Method == http.MethodGet || r.Method == http.MethodHead) && r.Header.Get("Upgrade") == "" {
-			level = Read
+			return c.Check(scope, Read)
 		}
+		return c.Check(scope, Write)
+	})
+}
+
+// ProtectSome is Protect for an application with resources. It admits every request of a client
+// that may read any resource, so h must check all rights.
+func (g *Gate) ProtectSome(scope string, h http.Handler) http.Handler {
+	return g.protect(h, func(c *Client, _ *http.Request) error { return c.CheckSome(scope, Read) })
+}
+
+func (g *Gate) protect(h http.Handler, check func(*Client, *http.Request) error) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		c, err := g.Login(r.Context(), ProofOf(r))
 		if err == nil {
-			err = c.Check(scope, level)
+			err = check(c, r)
 		}
 		if err != nil {
 			Refuse(w, err)

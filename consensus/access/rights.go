@@ -44,11 +44,12 @@ type Right struct {
 
 func (r Right) String() string { return r.Scope + ":" + r.Level.String() }
 
-// Rights are a set of rights, which may be narrowed to some methods of JSON-RPC. The zero value
-// allows nothing. Rights are immutable.
+// Rights are a set of rights, which may be narrowed to some resources, and to some methods of
+// JSON-RPC. The zero value allows nothing. Rights are immutable.
 type Rights struct {
-	list    []Right
-	methods []string // namespaces and methods; nil: all, empty: none
+	list      []Right
+	resources []resourceRight
+	methods   []string // namespaces and methods; nil: all, empty: none
 }
 
 const maxRights = 128
@@ -70,6 +71,12 @@ func ParseRights(text string) (r Rights, err error) {
 		scope, what, _ := strings.Cut(word, ":")
 		switch level := slices.Index(levelNames, what); {
 		case word == "none":
+		case strings.Contains(what, ":"):
+			right, err := parseResourceRight(word)
+			if err != nil {
+				return Rights{}, err
+			}
+			r.resources = append(r.resources, right)
 		case scope == rpcScope && methodForm.MatchString(what):
 			r.methods = append(r.methods, what)
 		case scope == App && what == Raw.String():
@@ -77,7 +84,7 @@ func ParseRights(text string) (r Rights, err error) {
 		case level > 0 && scopeForm.MatchString(scope):
 			r.list = append(r.list, Right{scope, Level(level)})
 		default:
-			return Rights{}, fmt.Errorf("%.80q is not a right; write APP:read, APP:write, APP:admin, APP:raw, rpc:NAMESPACE or rpc:METHOD", word)
+			return Rights{}, fmt.Errorf("%.80q is not a right; write APP:read, APP:write, APP:admin, APP:raw, APP:LEVEL:KIND/NAME, rpc:NAMESPACE or rpc:METHOD", word)
 		}
 	}
 	return r, nil
@@ -86,7 +93,7 @@ func ParseRights(text string) (r Rights, err error) {
 // String returns the text that ParseRights reads.
 func (r Rights) String() string {
 	var words []string
-	for _, right := range r.list {
+	for _, right := range r.all() {
 		words = append(words, right.String())
 	}
 	for _, method := range r.methods {
@@ -110,7 +117,7 @@ func (r *Rights) UnmarshalText(text []byte) (err error) {
 // Names returns the scopes other than "*", and the namespaces and methods, so that the caller can
 // refuse a misspelled one. The caller must not change them.
 func (r Rights) Names() (scopes, methods []string) {
-	for _, right := range r.list {
+	for _, right := range r.all() {
 		if right.Scope != anyScope {
 			scopes = append(scopes, right.Scope)
 		}
@@ -118,7 +125,17 @@ func (r Rights) Names() (scopes, methods []string) {
 	return scopes, r.methods
 }
 
-// Allows reports whether the rights include a level in a scope.
+// all returns the rights for whole scopes, and then the narrowed ones.
+func (r Rights) all() (all []resourceRight) {
+	for _, right := range r.list {
+		all = append(all, resourceRight{Right: right})
+	}
+	return append(all, r.resources...)
+}
+
+func (r Rights) empty() bool { return len(r.list)+len(r.resources) == 0 }
+
+// Allows reports whether the rights include a level in a whole scope (invariant 6).
 func (r Rights) Allows(scope string, level Level) bool {
 	for _, right := range r.list {
 		if (right.Scope == scope || right.Scope == anyScope) && right.Level.includes(level) {
@@ -139,12 +156,12 @@ func (r Rights) allowsMethod(name string) bool {
 
 // lacks returns a right of wanted that r does not have, or "".
 func (r Rights) lacks(wanted Rights) string {
-	for _, right := range wanted.list {
-		if !r.Allows(right.Scope, right.Level) {
+	for _, right := range wanted.all() {
+		if !r.covers(right) {
 			return right.String()
 		}
 	}
-	if len(wanted.list) > 0 && wanted.methods == nil && r.methods != nil {
+	if !wanted.empty() && wanted.methods == nil && r.methods != nil {
 		return "all methods of JSON-RPC"
 	}
 	for _, method := range wanted.methods {
@@ -161,6 +178,14 @@ func (r Rights) intersect(other Rights) (both Rights) {
 		for level := Raw; level >= Read; level-- {
 			if r.Allows(right.Scope, level) && other.Allows(right.Scope, level) && !both.Allows(right.Scope, level) {
 				both.list = append(both.list, Right{right.Scope, level})
+			}
+		}
+	}
+	// Two sets of resources are disjoint, or one includes the other.
+	for _, right := range slices.Concat(r.resources, other.resources) {
+		for ; right.Level >= Read; right.Level-- {
+			if r.covers(right) && other.covers(right) && !both.covers(right) {
+				both.resources = append(both.resources, right)
 			}
 		}
 	}

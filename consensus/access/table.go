@@ -47,7 +47,7 @@ func (r Record) Validate() error {
 		return fmt.Errorf("%.80q cannot name a client; use 1 to 63 letters, digits, dots, dashes or underscores", r.Name)
 	case r.anonymous() && len(r.Credentials) > 0:
 		return errors.New("the anonymous client has no credentials")
-	case r.anonymous() && slices.ContainsFunc(r.Rights.list, func(r Right) bool { return r.Level > Write }):
+	case r.anonymous() && slices.ContainsFunc(r.Rights.all(), func(r resourceRight) bool { return r.Level > Write }):
 		return errors.New("the anonymous client may at most read and write")
 	case len(r.Credentials) > maxCredentials:
 		return fmt.Errorf("a client has at most %d credentials; drop one", maxCredentials)

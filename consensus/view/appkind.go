@@ -51,6 +51,10 @@ type AppKind struct {
 	Import *ImportKind
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
+	// Resources has the kinds of resources that a right may name, such as "topic" for the right
+	// topics:read:topic/orders. The node then admits each client that may read any resource. The
+	// handler and TableReader.Rows must check all rights, with access.Client.CheckResource.
+	Resources []string
 
 	// Essential means that a node cannot serve without the application, and ends if it stops. The
 	// application must be in the genesis and cannot be removed. The log keeps its payloads.

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 )
 
 var (
@@ -45,6 +46,8 @@ type AppOptions struct {
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
 	Unbatched bool
+	// Resources is AppKind.Resources.
+	Resources []string
 	// Describe is AppKind.Describe, for the watchdog. It may be nil.
 	Describe func(command []byte) string
 	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
@@ -114,6 +117,15 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 
 // Name returns the name of the application, as in its records.
 func (p *Player) Name() string { return p.name }
+
+// Admit returns nil if the client of ctx may reach the application with a level. With
+// AppKind.Resources, a right for any resource is enough, because the application checks the rest.
+func (p *Player) Admit(ctx context.Context, level access.Level) error {
+	if len(p.opts.Resources) > 0 {
+		return access.ClientOf(ctx).CheckSome(p.name, level)
+	}
+	return access.ClientOf(ctx).Check(p.name, level)
+}
 
 // Applied returns the LSN up to which the log has been played. It follows the entries of other
 // applications after some milliseconds, or at once for WaitApplied and CatchUp.

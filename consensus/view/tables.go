@@ -24,7 +24,7 @@ var (
 //	SELECT value FROM counter.counters WHERE name = 'orders'
 //
 // The SQL port checks the client's right to read the application. An application with rules of its
-// own applies them in TableReader.Rows.
+// own, or with AppKind.Resources, applies them in TableReader.Rows.
 type TableSource interface {
 	App
 	// Tables describes the tables. The result never changes.

@@ -11,12 +11,14 @@ import (
 
 	"ledgerd/apps/sql/functions"
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 )
 
 // An Application shows its state as tables. A *view.Player is one.
 type Application interface {
 	Name() string // the schema of the tables
+	Admit(ctx context.Context, level access.Level) error
 	Tables() []view.Table
 	TablesAt(ctx context.Context, lsn consensus.LSN) (view.TableReader, error)
 	TablesSince(ctx context.Context, lsn consensus.LSN) (view.TableReader, error)
@@ -28,7 +30,7 @@ var kinds = map[string]string{"text": text, "bytea": "BYTEA BLOB", "bigint": who
 // applicationTables returns the tables of an application.
 func applicationTables(app Application) (all []*table) {
 	for _, source := range app.Tables() {
-		t := &table{schema: app.Name(), name: source.Name, rows: 1e6, ofApplication: true}
+		t := &table{schema: app.Name(), name: source.Name, rows: 1e6, ofApplication: true, admit: app.Admit}
 		for i, c := range source.Columns {
 			t.columns = append(t.columns, column{name: c.Name, kind: kinds[c.Type]})
 			if i < max(source.KeyColumns, 1) {

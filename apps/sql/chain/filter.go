@@ -32,7 +32,7 @@ type filter struct {
 
 func newFilter(v *View, t *table) (filter, error) {
 	f := filter{View: v, to: math.MaxInt64, used: math.MaxUint64}
-	if err := MayRead(v.ctx, t.schema); err != nil {
+	if err := t.mayRead(v.ctx); err != nil {
 		return f, err
 	}
 	if v.chain.Ledger == nil || t.ofApplication {

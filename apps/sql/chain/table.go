@@ -1,11 +1,14 @@
 package chain
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/ncruces/go-sqlite3"
+
+	"ledgerd/consensus/access"
 )
 
 // The types of columns, as SQLite knows them; see package functions. Hashes, addresses and data are
@@ -36,6 +39,8 @@ type table struct {
 	signature []byte
 	// ofApplication is true if the schema names an application. Such a table ignores the blocks.
 	ofApplication bool
+	// admit is Application.Admit for such a table.
+	admit func(context.Context, access.Level) error
 }
 
 // column returns the position of a column.

@@ -95,10 +95,18 @@ func (v *View) create(db *sqlite3.Conn, t *table) error {
 }
 
 // MayRead returns the error of access.Client.Check if the client of ctx may not read the tables of a
-// schema. Each search of a table calls it.
+// schema.
 func MayRead(ctx context.Context, schema string) error {
 	if schema == "chain" || schema == "events" {
 		schema = ledgerApp
 	}
 	return access.ClientOf(ctx).Check(schema, access.Read)
+}
+
+// mayRead is called for each search of a table.
+func (t *table) mayRead(ctx context.Context) error {
+	if t.ofApplication {
+		return t.admit(ctx, access.Read)
+	}
+	return MayRead(ctx, t.schema)
 }

@@ -23,7 +23,8 @@ import (
 
 const rightsHelp = `A RIGHT is APP:read, APP:write or APP:admin, where each includes the previous ones, or APP:raw for the payloads in the
 log. APP is an application, log, metrics, access, or * for all. rpc:NAMESPACE and rpc:METHOD allow only these parts of
-JSON-RPC. The NAME anonymous stands for everybody who shows no proof to this node.`
+JSON-RPC. The NAME anonymous stands for everybody who shows no proof to this node. If an application has resources,
+APP:LEVEL:KIND/NAME and APP:LEVEL:KIND/PREFIX* allow only these, as in 'topics:write:topic/billing.*'.`
 
 func (c Console) clients() *cobra.Command {
 	return Group(&cobra.Command{

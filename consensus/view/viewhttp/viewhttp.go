@@ -24,7 +24,7 @@ const Timeout = 10 * time.Second
 // Propose is Player.Propose for a request. It returns the command's result, or the error if the
 // result is view.ErrBudget, view.ErrQuota or a view.Panic.
 func Propose(r *http.Request, p *view.Player, command []byte) (any, error) {
-	if err := access.ClientOf(r.Context()).Check(p.Name(), access.Write); err != nil { // a handler of GET may propose too
+	if err := p.Admit(r.Context(), access.Write); err != nil { // a handler of GET may propose too
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), Timeout)
