@@ -3,6 +3,7 @@ package access
 import (
 	"bytes"
 	"crypto/sha256"
+	"crypto/sha512"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
@@ -64,7 +65,8 @@ func (c Credential) replaces(old Credential) bool {
 func (c Credential) validate() error {
 	switch v, i := c.Verifier, c.Issuer; {
 	case v != nil && i == nil && c.Certificate == "":
-		if len(v.StoredKey) != sha256.Size || len(v.ServerKey) != sha256.Size {
+		long := len(v.StoredKey512)
+		if len(v.StoredKey) != sha256.Size || len(v.ServerKey) != sha256.Size || long != len(v.ServerKey512) || long != 0 && long != sha512.Size {
 			return errors.New("the verifier is malformed")
 		}
 	case i != nil && v == nil && c.Certificate == "":

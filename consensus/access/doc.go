@@ -1,4 +1,5 @@
-// Package access names the clients of a network, and decides what they may do. It knows no protocol.
+// Package access names the clients of a network, and decides what they may do. It knows no protocol
+// except the logins of HTTP and SCRAM.
 //
 //	administrators ── parameters ──► the allowance of each member
 //	a member ─────────── Change ───► its Records in the Table, which the log replicates

@@ -202,7 +202,7 @@ func (g *Guard) byPassword(r *roster, p Proof) (*Client, error) {
 	}
 	return g.throttle.attempt(p, func() (*Client, error) {
 		return g.cached("password", []byte(p.Name+":"+p.Secret), func() (*Client, error) {
-			shown, _ := newVerifier(g.opts.Network, p.Name, p.Secret) // after an error, it fits nothing
+			shown, _ := scramKeys(scram.SHA256, g.opts.Network, p.Name, p.Secret) // after an error, it fits nothing
 			return r.bySecret(p.Name, true, func(v Verifier) bool { return hmac.Equal(v.StoredKey, shown.StoredKey) })
 		})
 	})

@@ -20,6 +20,9 @@ type Verifier struct {
 	// The keys of SCRAM-SHA-256 (RFC 5802 §3), made with Gate.KeyFactors.
 	StoredKey []byte `json:"storedKey"`
 	ServerKey []byte `json:"serverKey"`
+	// The keys of SCRAM-SHA-512. A verifier without them fails for that mechanism.
+	StoredKey512 []byte `json:"storedKey512,omitempty"`
+	ServerKey512 []byte `json:"serverKey512,omitempty"`
 	// DigestMD5 is MD5(name ":" DigestRealm ":" token) (RFC 2831 §3.9). It is enough to answer a
 	// challenge of DIGEST-MD5. A password has it only on request, because MD5 makes guessing cheap.
 	DigestMD5 []byte `json:"digestMD5,omitempty"`
@@ -67,13 +70,24 @@ func NewPassword(network consensus.NetworkID, name, password string, digest bool
 func IsToken(secret string) bool { return strings.HasPrefix(secret, tokenPrefix) || isJWT(secret) }
 
 func newVerifier(network consensus.NetworkID, name, secret string) (Verifier, error) {
-	client, err := scram.SHA256.NewClient("", secret, "")
-	if err != nil { // its text has the secret
-		return Verifier{}, errors.New("the secret has characters that SASLprep (RFC 4013) forbids")
+	short, err := scramKeys(scram.SHA256, network, name, secret)
+	if err != nil {
+		return Verifier{}, err
 	}
-	stored, err := client.GetStoredCredentialsWithError(keyFactors(network, name))
+	long, err := scramKeys(scram.SHA512, network, name, secret)
 	digest := md5.Sum([]byte(name + ":" + DigestRealm + ":" + secret))
-	return Verifier{StoredKey: stored.StoredKey, ServerKey: stored.ServerKey, DigestMD5: digest[:]}, err
+	return Verifier{
+		StoredKey: short.StoredKey, ServerKey: short.ServerKey, DigestMD5: digest[:],
+		StoredKey512: long.StoredKey, ServerKey512: long.ServerKey,
+	}, err
+}
+
+func scramKeys(hash scram.HashGeneratorFcn, network consensus.NetworkID, name, secret string) (scram.StoredCredentials, error) {
+	client, err := hash.NewClient("", secret, "")
+	if err != nil { // its text has the secret
+		return scram.StoredCredentials{}, errors.New("the secret has characters that SASLprep (RFC 4013) forbids")
+	}
+	return client.GetStoredCredentialsWithError(keyFactors(network, name))
 }
 
 // keyFactors derives the salt from the name. So one exchange can try all secrets of a client, and it

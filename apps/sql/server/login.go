@@ -2,12 +2,10 @@ package server
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgproto3"
-	"github.com/xdg-go/scram"
 
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus/access"
@@ -20,7 +18,7 @@ type role struct {
 	limits limits
 }
 
-const mechanism = "SCRAM-SHA-256"
+const mechanism = access.SCRAMSHA256
 
 // authenticate returns the client behind a user's name. A client with a certificate of that name needs
 // no password. An open network has no passwords, and admits only this machine.
@@ -56,49 +54,24 @@ func exchange(ctx context.Context, b *backend, gate *access.Gate, proof access.P
 	if !ok || first.AuthMechanism != mechanism {
 		return nil, dialect.Errorf(dialect.ProtocolViolation, "expected a SASL response for %s", mechanism)
 	}
-	o := opening{gate.KeyFactors(proof.Name), string(first.Data), rand.Text()}
-	conversation, answer, err := o.play(access.Verifier{})
-	if err != nil || conversation.AuthzID() != "" {
-		return nil, dialect.Errorf(dialect.ProtocolViolation, "malformed SCRAM message")
+	scram, answer, err := gate.BeginSCRAM(mechanism, proof, first.Data)
+	if err != nil || proof.Name == "" { // the message must not choose the user
+		return nil, dialect.Errorf(dialect.ProtocolViolation, "malformed SCRAM message, or no user")
 	}
-	if message, err = challenge(b, pgproto3.AuthTypeSASLContinue, &pgproto3.AuthenticationSASLContinue{Data: []byte(answer)}); err != nil {
+	if message, err = challenge(b, pgproto3.AuthTypeSASLContinue, &pgproto3.AuthenticationSASLContinue{Data: answer}); err != nil {
 		return nil, err
 	}
 	last, ok := message.(*pgproto3.SASLResponse)
 	if !ok {
 		return nil, dialect.Errorf(dialect.ProtocolViolation, "expected a SASL response")
 	}
-	proof.Response = func(v access.Verifier) bool {
-		conversation, _, _ := o.play(v) // it has succeeded above
-		answer, _ = conversation.Step(string(last.Data))
-		return conversation.Valid()
-	}
-	client, err := gate.Login(ctx, proof)
+	client, answer, err := scram.Finish(ctx, last.Data)
 	if errors.Is(err, access.ErrLogin) {
 		return nil, &dialect.Error{Code: dialect.InvalidPassword, Message: fmt.Sprintf("password authentication failed for user %q", proof.Name), Hint: err.Error()}
 	} else if err == nil {
-		b.Send(&pgproto3.AuthenticationSASLFinal{Data: []byte(answer)})
+		b.Send(&pgproto3.AuthenticationSASLFinal{Data: answer})
 	}
 	return client, err
-}
-
-// An opening is the first step of SCRAM, which is the same for all secrets of a client.
-type opening struct {
-	factors        scram.KeyFactors
-	message, nonce string
-}
-
-// play begins a conversation about one secret, and returns the server's first message.
-func (o opening) play(v access.Verifier) (_ *scram.ServerConversation, answer string, err error) {
-	server, err := scram.SHA256.NewServer(func(string) (scram.StoredCredentials, error) {
-		return scram.StoredCredentials{KeyFactors: o.factors, StoredKey: v.StoredKey, ServerKey: v.ServerKey}, nil
-	})
-	if err != nil {
-		return nil, "", err
-	}
-	conversation := server.WithNonceGenerator(func() string { return o.nonce }).NewConversation()
-	answer, err = conversation.Step(o.message)
-	return conversation, answer, err
 }
 
 // challenge sends a step of the exchange, and returns the client's answer.
