@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,6 +82,12 @@ func (p Program) Validate() error {
 	for _, s := range p.Services {
 		claim("section", s.Name)
 	}
+	for _, name := range []string{"http", "ws", "apps"} {
+		claim("port name", name) // these are in the ready line
+	}
+	for _, port := range p.Ports() {
+		claim("port name", port.Name)
+	}
 	return errors.Join(errs...)
 }
 
@@ -101,12 +108,15 @@ func (p Program) Genesis(c network.Config, rest []byte) (*network.Genesis, error
 	return g, err
 }
 
-// Ports returns the ports of the applications and services, by name.
+// Ports returns the ports of the applications and services, by the names of their sections. Each
+// has a Name.
 func (p Program) Ports() map[string]view.PortKind {
 	ports := make(map[string]view.PortKind)
 	for _, s := range p.sections() {
 		if s.Port != nil {
-			ports[s.Name] = *s.Port
+			port := *s.Port
+			port.Name = cmp.Or(port.Name, s.Name)
+			ports[s.Name] = port
 		}
 	}
 	return ports

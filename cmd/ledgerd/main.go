@@ -28,7 +28,7 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), zookeeper.Kind(), sqlport.Postgres(), counter.Kind()},
+		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service()},
 	}
 }

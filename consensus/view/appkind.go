@@ -82,6 +82,9 @@ type AppKind struct {
 
 // A PortKind declares a port for clients. It is closed unless the operator sets its address.
 type PortKind struct {
+	// Name is the port's key in the ready line and in a test network, and its flag of `dev`, such as
+	// "kafka". "": the name of its section. The settings stay in that section.
+	Name    string
 	Address string // the usual one, such as 127.0.0.1:2379
 	HTTP    bool   // the port checks Host and Origin, and its URL begins with http or https
 	URL     string // for another protocol, a format with %s for the address; "": the address alone

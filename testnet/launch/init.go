@@ -172,7 +172,8 @@ func write(ctx context.Context, p node.Program, chain Chain, aside, dir string, 
 			Ports:   make(map[string]string),
 		}
 		for app, at := range appPorts(p, m, i) {
-			n.Ports[app] = p.Ports()[app].Format(at, false)
+			port := p.Ports()[app]
+			n.Ports[port.Name] = port.Format(at, false)
 		}
 		if members != nil {
 			n.Peer = of.peer.Address
@@ -208,13 +209,22 @@ func create(ctx context.Context, p node.Program, nodes []made, m testnet.Manifes
 	return g, nil
 }
 
-// appPorts returns the addresses of a node for the manifest's applications with a port. A program's
-// ports follow each other in the order of their names. Those beyond the node's ten are any free port.
+// appPorts returns the addresses of a node for the manifest's applications with a port, by section.
+// The ports follow each other as the program lists their applications, so a new application at the
+// end moves no port. Those beyond the node's ten are any free port.
 func appPorts(p node.Program, m testnet.Manifest, i int) map[string]string {
-	addresses := make(map[string]string)
-	for n, app := range slices.Sorted(maps.Keys(p.Ports())) {
+	addresses, ports := make(map[string]string), p.Ports()
+	var sections []string
+	for _, kind := range p.Apps {
+		for _, section := range slices.Sorted(maps.Keys(ports)) {
+			if cmp.Or(ports[section].App, section) == kind.Name {
+				sections = append(sections, section)
+			}
+		}
+	}
+	for n, app := range sections {
 		switch offset := testnet.PortApps + 1 + n; {
-		case !slices.Contains(m.Apps, cmp.Or(p.Ports()[app].App, app)):
+		case !slices.Contains(m.Apps, cmp.Or(ports[app].App, app)):
 		case offset < testnet.PortsPerNode:
 			addresses[app] = address(m.Port(i, offset))
 		default:

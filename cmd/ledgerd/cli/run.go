@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -31,9 +32,10 @@ func (c Console) serve(ctx context.Context, opts node.Options, opened func()) er
 		if url := n.URL("rpc"); url != "" {
 			line += " http=" + url + " ws=ws" + strings.TrimPrefix(url, "http")
 		}
-		for _, name := range append(slices.Sorted(maps.Keys(c.Program.Ports())), "apps") {
-			if url := n.URL(name); url != "" {
-				line += " " + name + "=" + url
+		ports := c.Program.Ports()
+		for _, section := range append(slices.Sorted(maps.Keys(ports)), "apps") {
+			if url := n.URL(section); url != "" {
+				line += " " + cmp.Or(ports[section].Name, section) + "=" + url
 			}
 		}
 		fmt.Fprintln(c.Stdout, line)

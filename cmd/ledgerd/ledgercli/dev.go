@@ -95,9 +95,9 @@ The keys are public: never use them on a chain that matters.`,
 	flags.Uint16VarP(&f.port, "port", "p", 0, "port of --http")
 	for name, port := range c.Program.Ports() {
 		if slices.Contains(c.devApps, name) {
-			flags.String(name, port.Address, "address for clients of the application "+name+"; a free port if the default is taken; \"\": none")
+			flags.String(port.Name, port.Address, "address for clients of the application "+name+"; a free port if the default is taken; \"\": none")
 		} else {
-			flags.String(name, "", "adds the application "+name+", with an address for its clients, such as "+port.Address)
+			flags.String(port.Name, "", "adds the application "+name+", with an address for its clients, such as "+port.Address)
 		}
 	}
 	optional.add(&f.ipc, "ipc", "/tmp/anvil.ipc", "also serve JSON-RPC on a Unix socket at `PATH`")
@@ -133,8 +133,8 @@ func (c commands) runDev(cmd *cobra.Command, f *devFlags) error {
 		return err
 	}
 	f.chain.apps = slices.Clone(c.devApps)
-	for name := range c.Program.Ports() {
-		if flags.Lookup(name).Value.String() != "" {
+	for name, port := range c.Program.Ports() {
+		if flags.Lookup(port.Name).Value.String() != "" {
 			f.chain.apps = append(f.chain.apps, name)
 		}
 	}
@@ -266,8 +266,8 @@ func (c commands) devSettings(flags *pflag.FlagSet, h home.Home) (*config.Config
 		settings = stored.Config
 	}
 	names := map[string]string{"rpc.listen": "http", "rpc.cors": "cors", "rpc.hosts": "hosts", "log.format": "log-format", "log.level": "log-level"}
-	for name := range c.Program.Ports() {
-		names[name+".listen"], settings.Port(name).AnyPort = name, !flags.Changed(name)
+	for name, port := range c.Program.Ports() {
+		names[name+".listen"], settings.Port(name).AnyPort = port.Name, !flags.Changed(port.Name)
 	}
 	var errs []error
 	for key, name := range names {
