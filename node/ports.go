@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewhttp"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
 	"ledgerd/rpc/listen"
@@ -120,16 +121,13 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 	}
 }
 
-// requestTime is the deadline of a request on the ports "apps" and "metrics".
+// requestTime is the deadline of a request on the ports "apps" and "metrics". A stream of
+// viewhttp.Events has it for each write.
 const requestTime = 30 * time.Second
 
 func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) error {
 	return port.ServeWeb(ctx, &http.Server{
-		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			ctx, cancel := context.WithTimeout(r.Context(), requestTime)
-			defer cancel()
-			handler.ServeHTTP(w, r.WithContext(ctx))
-		}),
+		Handler:        viewhttp.Deadline(handler, requestTime),
 		WriteTimeout:   requestTime,
 		IdleTimeout:    time.Minute,
 		MaxHeaderBytes: 16 << 10,

@@ -1,5 +1,5 @@
 // Package viewhttp has the parts that the HTTP interfaces of applications share: requests to the
-// log with a timeout, and answers in JSON.
+// log with a timeout, answers in JSON, and streams of events.
 //
 // After status 429 or 503 nothing has changed, and the client may try again or ask another node.
 // Status 504 means that the log did not answer in time, so the command may have been applied, or may
