@@ -41,8 +41,8 @@ type Options struct {
 	Program Program
 	Config  *config.Config // made by Program.Config
 	Genesis *network.Genesis
-	// Home is the node's home directory. If it is empty, the log is in memory and the rest in a
-	// temporary folder, which Close deletes.
+	// Home is the node's home directory. If it is empty, all files are in a temporary folder, which
+	// Close deletes. They are not synced, and the node makes no snapshots.
 	Home home.Home
 	// Prepare runs after the node has caught up with the log, before Run reports that it has
 	// started. Finish runs after the last request. Nil: nothing is to be done.
@@ -228,7 +228,7 @@ func (n *Node) place(context.Context) error {
 		return fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
 	}
 	n.onClose(func() error { return os.RemoveAll(dir) })
-	n.at = places{vfs.NewMem(), "log", filepath.Join(dir, "apps")}
+	n.at = places{scratchFS{vfs.Default}, filepath.Join(dir, "log"), filepath.Join(dir, "apps")}
 	return nil
 }
 

@@ -91,6 +91,9 @@ func TestNothingIsLeft(t *testing.T) {
 	resp.Body.Close()
 	require.Equal(t, http.StatusOK, resp.StatusCode)
 	http.DefaultClient.CloseIdleConnections()
+	logs, err := filepath.Glob(filepath.Join(os.Getenv("TMPDIR"), "*", "log"))
+	require.NoError(t, err)
+	require.Len(t, logs, 1, "the log is not in memory")
 	require.NoError(t, stop())
 
 	left, err := os.ReadDir(os.Getenv("TMPDIR"))
