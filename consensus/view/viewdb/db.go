@@ -43,6 +43,8 @@ type Options struct {
 	// Image. Open then computes the fingerprint on the way, so no write has to store its 2 KiB.
 	// The application changes its image first, so it charges, undoes and counts its Size by itself.
 	NewImage func() Image
+	// Files is for an application with an Image that keeps a part of its state in files of its own.
+	Files Files
 }
 
 // An Image is a copy of the whole state in memory, while it is loaded. An error of Put or Finish
@@ -64,6 +66,7 @@ type DB struct {
 	db   *pebble.DB
 	dir  string
 	opts Options
+	held held // with Options.Files
 
 	life struct {
 		sync.Mutex
@@ -165,7 +168,7 @@ func (d *DB) load() error {
 	if err != nil {
 		return err
 	}
-	d.mu.durable = d.mu.applied
+	d.mu.durable, d.held.from = d.mu.applied, d.mu.applied
 	if d.opts.NewImage == nil {
 		if stored != nil {
 			if stored, err = get(d.db, fingerprintKey); err == nil {
@@ -245,6 +248,9 @@ func (d *DB) update(change func(*Tx)) error {
 
 // commit writes a batch together with the state after it. It syncs if forced to, or if a sync is due.
 func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
+	if d.opts.Files != nil {
+		return d.hold(batch, next, force)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.mu.failed {

@@ -10,10 +10,12 @@
 //  1. The changes of a batch are stored together with its position, completely or not at all.
 //  2. The digest covers all pairs, the metadata and the clock. Restore computes it from the content
 //     of the snapshot, so a forged snapshot has another digest than the honest replicas.
-//  3. Durable lags Applied by less than 256 LSNs, also if the application gets no commands.
+//  3. Durable lags Applied by less than 256 LSNs, also if the application gets no commands. With
+//     Options.Files it lags twice as far, because the DB syncs in the background.
 //  4. Pebble is closed only after its last reader has finished.
 //  5. Tx.Run charges the meter for reads and writes. It undoes a command that exceeds its budget or
 //     the quota, or that panics.
+//  6. With Options.Files, no pair reaches the disk before the application's files that it describes.
 //
 // # Formats
 //

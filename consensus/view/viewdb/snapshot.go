@@ -19,13 +19,16 @@ import (
 
 // Capture implements view.App.
 func (d *DB) Capture(context.Context) (view.Snapshot, error) {
-	r, err := d.Read()
-	if err != nil {
+	if err := d.use(); err != nil {
 		return nil, err
 	}
+	defer d.life.users.Done()
 	batch, now := d.db.NewBatch(), d.now() // a sync lets the node drop the payloads that the snapshot covers
 	if err := errors.Join(d.commit(batch, &now, true), batch.Close()); err != nil {
-		r.Release()
+		return nil, err
+	}
+	r, err := d.Read()
+	if err != nil {
 		return nil, err
 	}
 	return r, nil

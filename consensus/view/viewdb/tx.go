@@ -86,6 +86,9 @@ func (tx *Tx) Run(m *view.Meter, size int, f func()) (err error) {
 	return nil
 }
 
+// Fail makes DB.Update return err, after a failure of the application's own Files.
+func (tx *Tx) Fail(err error) { tx.err = cmp.Or(tx.err, err) }
+
 func (tx *Tx) charge(steps, bytes int) {
 	if err := tx.meter.Charge(steps, bytes); err != nil {
 		panic(err)
