@@ -1,6 +1,15 @@
 package topics
 
-import "context"
+import (
+	"cmp"
+	"context"
+	"math"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"ledgerd/consensus/view"
+)
 
 // A Message is a record of a partition.
 type Message struct {
@@ -8,6 +17,15 @@ type Message struct {
 	UnixMilli  int64
 	Key, Value []byte // nil is not the same as empty; a nil Value is a tombstone
 	Headers    []Header
+}
+
+// bytes returns about the memory of the message.
+func (m *Message) bytes() int {
+	size := 96 + len(m.Key) + len(m.Value)
+	for _, h := range m.Headers {
+		size += 48 + len(h.Key) + len(h.Value)
+	}
+	return size
 }
 
 // A Header is a pair that a Message carries beside its value. Keys may repeat.
@@ -45,4 +63,49 @@ type Source interface {
 	Search(ctx context.Context, unixMilli int64) (offset, found int64, err error)
 	// Watch makes the source call wait.Notify(wake) when it may have new messages, until stop.
 	Watch(wake chan<- struct{}) (stop func())
+}
+
+// mayBeSource reports whether a name begins as those of sources do.
+func mayBeSource(name string) bool {
+	return strings.HasPrefix(name, "chain.") || strings.HasPrefix(name, "events.") || strings.HasPrefix(name, "changes.")
+}
+
+// sourceBatchBytes is about the size of a batch with the messages of a Source.
+const sourceBatchBytes = 256 << 10
+
+// readSource is Partition.Read for a Source.
+func (p Partition) readSource(ctx context.Context, q Query) (s Slice, err error) {
+	if s.Bounds, err = p.Bounds(ctx); err != nil || q.From < s.Start || q.From > s.End {
+		return s, cmp.Or(err, error(kerr.OffsetOutOfRange))
+	}
+	if s.More = q.From < s.End; !s.More || q.MaxBytes <= 0 && !q.AtLeastOne {
+		return s, nil
+	}
+	account := view.AccountOf(ctx)
+	if err := account.Await(ctx, 3*q.MaxBytes); err != nil {
+		return s, err
+	}
+	messages, err := p.Source.Read(ctx, q.From, max(q.MaxBytes, 1))
+	if account.Release(3 * q.MaxBytes); err != nil || len(messages) == 0 {
+		return Slice{Bounds: s.Bounds}, err
+	}
+	total := 0
+	for i := range messages {
+		total += messages[i].bytes()
+	}
+	if err := account.Reserve(2 * total); err != nil {
+		return s, err
+	}
+	next, epoch := messages[len(messages)-1].Offset+1, p.request.LeaderEpoch()
+	s.Batches = make([]byte, 0, total)
+	for len(messages) > 0 {
+		n := 0
+		for size := 0; n < len(messages) && size < sourceBatchBytes && messages[n].Offset-messages[0].Offset < math.MaxInt32; n++ {
+			size += messages[n].bytes()
+		}
+		s.Batches, messages = appendBatch(s.Batches, messages[:n], 0, noProducer, epoch), messages[n:]
+	}
+	s.End = max(s.End, next)
+	s.Stable, s.More = s.End, next < s.End
+	return s, nil
 }

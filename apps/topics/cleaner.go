@@ -1,0 +1,230 @@
+package topics
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+)
+
+// A pass compacts a partition once, as Kafka's log cleaner does. It runs on one node, outside of Apply:
+//
+//	read the segments from cleaning.cleaned on, and note the newest offset of each key
+//	for each segment from the start:
+//	    drop aborted batches, older messages of the noted keys, and expired tombstones and markers
+//	    propose these edits (rewrite), and merge the rest into the segment before if both are small
+//	propose the new cleaning.cleaned (finishCleaning)
+//
+// So all replicas keep equal files, and no replica keeps the keys in its state. A pass may end at any
+// point, or run on two nodes at once, because each rewrite is correct by itself.
+type pass struct {
+	Partition
+	before  *frozen
+	aborted aborts
+	newest  map[keyHash]int64
+	finish  finishCleaning
+}
+
+// A keyHash stands for a key. Nobody can find another key with the hash of a given one.
+type keyHash [16]byte
+
+func hashKey(key []byte) keyHash {
+	sum := sha256.Sum256(key)
+	return keyHash(sum[:])
+}
+
+const (
+	maxKeys  = 1 << 19 // of a pass, and those of one more batch; about 25 MB
+	maxEdits = 512     // dropped markers and edits in one rewrite
+)
+
+// cleanable returns the offset up to which a partition can be compacted at a time, and whether that is due.
+func (p *partition) cleanable(now int64) (to int64, due bool) {
+	policy, total, dirty := &p.topic.Policy, int64(0), int64(0)
+	to, due = p.cleaned, p.expired(policy, now)
+	for i, s := range p.segments {
+		active := i == len(p.segments)-1 && now < after(s.opened, policy.segmentMillis)
+		if active || s.end > p.stable() || now < after(s.written, policy.minLag) {
+			break
+		}
+		if total += s.size; s.end > p.cleaned {
+			to, dirty, due = s.end, dirty+s.size, due || now >= after(s.opened, policy.maxLag)
+		}
+	}
+	return to, due || dirty > 0 && float64(dirty) >= policy.dirtyRatio*float64(total)
+}
+
+func (cl cleaning) expired(policy *Policy, now int64) bool {
+	return cl.horizon > 0 && now >= after(cl.horizonTime, policy.tombstoneMillis)
+}
+
+// clean makes a pass over a partition if one is due at a time.
+func (p Partition) clean(ctx context.Context, now int64) error {
+	c := &pass{Partition: p, newest: make(map[keyHash]int64)}
+	err := p.view(func(stored *partition) {
+		if to, due := stored.cleanable(now); due {
+			c.before = stored.freeze()
+			c.finish = finishCleaning{partition: stored.id, before: stored.cleaning, cleaned: to, expired: stored.expired(&stored.topic.Policy, now)}
+		}
+	})
+	if c.before == nil {
+		return err
+	}
+	c.aborted = indexAborts(c.before.aborted)
+	err = c.noteKeys(ctx)
+	p.request.files.unpin(c.before.segments)
+	for from := int64(0); err == nil && from < c.finish.cleaned; {
+		from, err = c.step(ctx, from)
+	}
+	if err != nil {
+		return err
+	}
+	return p.request.Do(ctx, &c.finish)[0].Err
+}
+
+// noteKeys fills newest. With too many keys, it shortens the pass.
+func (c *pass) noteKeys(ctx context.Context) error {
+	for _, e := range c.before.segments {
+		if e.end <= c.before.cleaned || e.base >= c.finish.cleaned {
+			continue
+		}
+		data, err := c.request.files.load(e)
+		if err != nil {
+			return err
+		}
+		for b := range batches(data) {
+			if err := ctx.Err(); err != nil || b.base() >= c.finish.cleaned {
+				return err
+			}
+			if b.end() <= c.before.cleaned || b.is(controlBit) || c.aborted.cover(b) {
+				continue
+			}
+			if len(c.newest) >= maxKeys {
+				c.finish.cleaned = b.base()
+				return nil
+			}
+			var keys []keyHash // they count only if the whole batch is well-formed
+			var offsets []int64
+			if _, err := b.scan(func(r *record) error {
+				if r.Key != nil {
+					keys, offsets = append(keys, hashKey(r.Key)), append(offsets, r.Offset)
+				}
+				return nil
+			}); err == nil {
+				for i, key := range keys {
+					c.newest[key] = offsets[i]
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// step compacts the segment with an offset, or a part of it, and returns the offset for the next step.
+func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
+	var run []extent // the segment, and before it the previous one
+	err = c.view(func(p *partition) {
+		if i := p.segmentAt(from); i < len(p.segments) {
+			for _, s := range p.segments[max(i-1, 0) : i+1] {
+				run = append(run, s.extent)
+			}
+		}
+		pin(run)
+	})
+	if run == nil {
+		return never, err
+	}
+	defer c.request.files.unpin(run)
+	e := run[len(run)-1]
+	data, err := c.request.files.load(e)
+	if err != nil {
+		return 0, err
+	}
+	op := &rewrite{partition: c.Key(), base: e.base, files: []int64{e.file.id}}
+	size, next, err := c.plan(op, data, from)
+	if next = min(next, e.end); err != nil {
+		return 0, err
+	}
+	// With retention, a merged segment would keep old messages for as long as new ones.
+	if previous := run[0]; len(run) == 2 && !c.delete && e.end <= c.finish.cleaned && size > 0 &&
+		previous.size+size <= c.segmentBytes && previous.size+e.size <= maxRewriteBytes {
+		op.base, op.files = previous.base, []int64{previous.file.id, e.file.id}
+	}
+	if len(op.edits) == 0 && len(op.files) == 1 {
+		return next, ctx.Err()
+	}
+	return next, c.request.Do(ctx, op)[0].Err
+}
+
+// plan adds the edits for the batches of a segment from an offset on, as many as fit into a command. It
+// returns the segment's size after them, and the offset of the first batch that it has not looked at.
+func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err error) {
+	size = int64(len(data))
+	edits, bytes, dropping := 0, 0, false
+	for b := range batches(data) {
+		if b.end() <= from {
+			continue
+		}
+		if b.base() >= c.finish.cleaned {
+			break
+		}
+		kept, err := c.filter(b)
+		switch {
+		case err != nil:
+			return 0, 0, err
+		case kept != nil && kept.count() == b.count():
+			dropping = false
+			continue
+		case edits >= maxEdits || edits > 0 && bytes+len(kept) > commandBytes:
+			return size, b.base(), nil
+		case kept == nil && dropping:
+			op.edits[len(op.edits)-1].to = b.end()
+		default:
+			op.edits = append(op.edits, edit{b.base(), b.end(), kept})
+		}
+		if kept != nil || !dropping || b.is(controlBit) {
+			edits++
+		}
+		size, bytes, dropping = size+int64(len(kept)-len(b)), bytes+len(kept), kept == nil
+	}
+	return size, never, nil
+}
+
+// filter returns what stays of a batch, or nil. The partition's last batch stays even without records,
+// because consumers could not reach the end otherwise.
+func (c *pass) filter(b Batch) (Batch, error) {
+	last, expired := b.end() >= c.before.End, c.finish.expired && b.end() <= c.before.horizon
+	switch {
+	case b.is(controlBit) && (last || !expired):
+		c.finish.remaining = c.finish.remaining || !last
+		return b, nil
+	case b.is(controlBit), c.aborted.cover(b):
+		return nil, nil
+	}
+	var plain []byte
+	count := int32(0)
+	_, err := b.scan(func(r *record) error {
+		if r.Key != nil && (c.newest[hashKey(r.Key)] > r.Offset || r.Value == nil && expired) {
+			return nil
+		}
+		c.finish.remaining = c.finish.remaining || r.Key != nil && r.Value == nil
+		plain, count = append(plain, r.raw...), count+1
+		return nil
+	})
+	switch {
+	case err == nil && count == 0 && !last:
+		return nil, nil
+	case err != nil || count == b.count(): // a malformed batch of a lying member stays
+		return b, nil
+	}
+	kept := slices.Clone(b[:headerBytes])
+	if order.PutUint32(kept[57:], uint32(count)); count == 0 {
+		kept[22] &^= compressionBits
+	}
+	if kept, err = compress(kept, kept.compression(), plain); err != nil {
+		return nil, err
+	} else if len(kept) > MaxBatchBytes {
+		return nil, fmt.Errorf("the rest of the batch at offset %d has %d bytes, which is too much for a command", b.base(), len(kept))
+	}
+	return kept.seal(), nil
+}

@@ -1,0 +1,154 @@
+package topics
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"ledgerd/consensus/view"
+)
+
+// An Op is one change of the state, such as a *Produce. It has its whole effect or none (invariant 2).
+// A command in the log is a list of operations:
+//
+//	kind | fields | kind | fields | …      kind is an index into kinds; see codec for the encoding
+type Op interface {
+	structure
+	fmt.Stringer // a line for people who read the log
+	// apply checks the operation, pays for it, and only then changes the state.
+	apply(m *machine, r *Result) error
+}
+
+// kinds has the types of operations. Their order is a part of the log's format.
+func kinds() []Op {
+	return []Op{
+		(*Produce)(nil), (*CreateTopic)(nil), (*DeleteTopic)(nil), (*AddPartitions)(nil), (*Configure)(nil), (*DeleteRecords)(nil),
+		(*InitProducer)(nil), (*AddToTransaction)(nil), (*CommitInTransaction)(nil), (*EndTransaction)(nil),
+		(*Join)(nil), (*Assign)(nil), (*Leave)(nil), (*renew)(nil), (*Commit)(nil), (*DeleteOffsets)(nil), (*DeleteGroup)(nil),
+		(*rewrite)(nil), (*finishCleaning)(nil),
+	}
+}
+
+// maxOps bounds the operations of a command.
+const maxOps = 512
+
+// A Result is the outcome of an Op. Each operation names the fields that it sets.
+type Result struct {
+	Err error // nil, or a refusal that wraps a *kerr.Error
+
+	Offset, Start int64
+	UnixMilli     int64
+	Topic         Topic
+	Producer      Producer
+
+	Member, Leader string
+	Generation     int32
+}
+
+// commandBytes is the size beyond which a command takes no further operation.
+const commandBytes = 1 << 20
+
+// encodeCommand returns a command with the first n operations, at least one if there is any.
+func encodeCommand(ops []Op) (command []byte, n int) {
+	size := 0
+	for _, op := range ops[:min(len(ops), maxOps)] {
+		next := 64
+		if produce, ok := op.(*Produce); ok {
+			next += len(produce.Batch) + len(produce.Transaction)
+		}
+		if n > 0 && size+next > commandBytes {
+			break
+		}
+		size, n = size+next, n+1
+	}
+	c, all := codec{b: make([]byte, 0, size)}, kinds()
+	for i, op := range ops[:n] {
+		before := c.b
+		kind := int32(slices.IndexFunc(all, func(k Op) bool { return reflect.TypeOf(k) == reflect.TypeOf(op) }))
+		if c.walk(&kind, op); i > 0 && (len(c.b) > commandBytes || c.items > maxItems) {
+			return before, i
+		}
+	}
+	return c.b, n
+}
+
+var errMalformed = Refuse(kerr.InvalidRequest, "the command is malformed, or has too many items")
+
+// decodeCommand also returns the number of items in the operations' lists.
+func decodeCommand(command []byte) (ops []Op, items int, err error) {
+	c, all := codec{b: command, reading: true}, kinds()
+	for len(c.b) > 0 {
+		var kind int32
+		if c.walk(&kind); kind < 0 || int(kind) >= len(all) || len(ops) == maxOps {
+			return nil, c.items, errMalformed
+		}
+		op := reflect.New(reflect.TypeOf(all[kind]).Elem()).Interface().(Op)
+		if op.fields(&c); c.bad {
+			return nil, c.items, errMalformed
+		}
+		ops = append(ops, op)
+	}
+	return ops, c.items, nil
+}
+
+// play applies a command. Its result is an error, or a Result for each operation.
+func (m *machine) play(c view.Command) any {
+	m.meter, m.restricted = c.Meter, c.Restricted
+	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
+		return err
+	}
+	ops, items, err := decodeCommand(c.Payload)
+	if err := errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err); err != nil {
+		return err
+	}
+	results := make([]Result, len(ops))
+	for i, op := range ops {
+		if results[i].Err = m.meter.Err(); results[i].Err == nil {
+			results[i].Err = op.apply(m, &results[i])
+		}
+	}
+	return results
+}
+
+// Describe implements view.AppKind.Describe.
+func Describe(command []byte) string {
+	ops, _, err := decodeCommand(command)
+	switch {
+	case err != nil:
+		return "malformed command"
+	case len(ops) == 0:
+		return "delete what has expired"
+	case len(ops) == 1:
+		return ops[0].String()
+	}
+	return fmt.Sprintf("%v, and %d more", ops[0], len(ops)-1)
+}
+
+// A refusal is one of Kafka's errors with a text of our own.
+type refusal struct {
+	code *kerr.Error
+	text string
+}
+
+func (r refusal) Error() string { return r.text }
+func (r refusal) Unwrap() error { return r.code }
+
+// Refuse returns an error that wraps one of Kafka's errors, and has only its own text.
+func Refuse(code *kerr.Error, format string, args ...any) error {
+	return refusal{code, fmt.Sprintf(format, args...)}
+}
+
+// maxName bounds the bytes of a group's name, a transactional id, and the names in a group.
+const maxName = 1024
+
+// printable reports whether names fit into SQL's text and into the labels of metrics.
+func printable(names ...string) bool {
+	return !slices.ContainsFunc(names, func(name string) bool {
+		return len(name) > maxName || !utf8.ValidString(name) || strings.ContainsRune(name, 0)
+	})
+}

@@ -1,0 +1,179 @@
+package topics
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// cleaning is how far the compaction of a partition has come.
+type cleaning struct {
+	cleaned int64 // below this offset, each key has at most one message
+	// Tombstones and markers below horizon were there after a pass at the log's time horizonTime. They go
+	// delete.retention.ms later. horizon is 0 if the last pass has left none.
+	horizon, horizonTime int64
+}
+
+func (cl *cleaning) fields(c *codec) { c.walk(&cl.cleaned, &cl.horizon, &cl.horizonTime) }
+
+// maxRewriteBytes bounds the segments before and after a rewrite, so that one command can pay for it.
+const maxRewriteBytes = 5 << 20
+
+// rewrite replaces one segment of a compacted topic, or two adjacent ones, by a new segment. A cleaner
+// has planned the edits. Apply does not judge them, because a writer could also delete or replace any
+// key with a message of its own.
+type rewrite struct {
+	partition PartitionID
+	base      int64   // of the first segment
+	files     []int64 // that the segments had for the cleaner
+	edits     []edit  // ascending
+}
+
+// An edit drops the batches that begin in a range of offsets. If it has a batch, the range is exactly
+// one batch, which the new one replaces.
+type edit struct {
+	from, to int64
+	batch    []byte
+}
+
+func (e *edit) fields(c *codec)    { c.walk(&e.from, &e.to, &e.batch) }
+func (op *rewrite) String() string { return fmt.Sprintf("compact %v at %d", op.partition, op.base) }
+
+func (op *rewrite) fields(c *codec) {
+	c.walk(&op.partition, &op.base)
+	list(c, &op.files)
+	list(c, &op.edits)
+}
+
+var errOutdated = Refuse(kerr.InvalidRequest, "the partition has changed since its cleaner has read it")
+
+// compacted returns the partition of a cleaner's operation.
+func (m *machine) compacted(id PartitionID) (*partition, error) {
+	p := m.partition(id)
+	if p == nil || !p.topic.Compact {
+		return nil, errOutdated
+	}
+	return p, cmp.Or(m.administer(), m.meter.Charge(p.steps()+len(p.segments)/64+len(p.aborts)/64, 0))
+}
+
+func (op *rewrite) apply(m *machine, _ *Result) error {
+	p, err := m.compacted(op.partition)
+	if err != nil {
+		return err
+	}
+	first := p.segmentAt(op.base)
+	old, size := p.segments[first:min(first+len(op.files), len(p.segments))], int64(0)
+	if len(old) == 0 || len(old) > 2 || !slices.EqualFunc(old, op.files, func(s *segment, id int64) bool { size += s.size; return s.file.id == id }) || size > maxRewriteBytes {
+		return errOutdated
+	}
+	if err := m.meter.Charge(2*appendSteps+3*rowSteps, int(size)); err != nil {
+		return err
+	}
+	data, markers, err := op.edit(m, p, old, size)
+	if err != nil {
+		return err
+	}
+	if len(data) > maxRewriteBytes {
+		return Refuse(kerr.MessageTooLarge, "the segment would grow to %d bytes", len(data))
+	}
+	if err := cmp.Or(m.meter.Charge(len(markers)*rowSteps, len(data)), m.room(messagePool, int64(len(data))-size)); err != nil {
+		return err
+	}
+
+	last := old[len(old)-1]
+	next := &segment{id: p.id, extent: extent{content: contentOf(data), base: old[0].base, end: last.end, maxTime: -1, opened: old[0].opened, written: last.written}}
+	for _, s := range old {
+		p.retire(m, s)
+	}
+	if p.segments = slices.Delete(p.segments, first, first+len(old)); len(data) > 0 {
+		for b := range batches(data) {
+			next.maxTime = max(next.maxTime, b.maxTime())
+		}
+		next.file = m.newFile()
+		m.failed = cmp.Or(m.failed, m.files.write(next.file.id, 0, data))
+		m.add(next)
+		p.segments = slices.Insert(p.segments[:len(p.segments)-1], first, next) // add has put it last
+	}
+	p.aborts = slices.DeleteFunc(p.aborts, func(a *abort) bool {
+		_, dropped := slices.BinarySearch(markers, a.last)
+		if dropped {
+			m.remove(a)
+		}
+		return dropped
+	})
+	m.touch(p)
+	return nil
+}
+
+// edit returns the bytes of the new segment, and the offsets of the markers that it lacks.
+func (op *rewrite) edit(m *machine, p *partition, old []*segment, size int64) (data []byte, markers []int64, err error) {
+	edits := op.edits
+	data = make([]byte, 0, size)
+	for _, s := range old {
+		loaded, err := m.files.load(s.extent)
+		if err != nil {
+			m.failed = cmp.Or(m.failed, err)
+			return nil, nil, kerr.KafkaStorageError
+		}
+		for b := range batches(loaded) {
+			for len(edits) > 0 && edits[0].to <= b.base() {
+				edits = edits[1:]
+			}
+			if len(edits) == 0 || edits[0].from > b.base() {
+				data = append(data, b...)
+				continue
+			}
+			switch next := Batch(edits[0].batch); {
+			case b.end() > p.stable() || next != nil && !next.replaces(b):
+				return nil, nil, errOutdated
+			case next != nil:
+				data = append(data, next...)
+			case b.is(controlBit):
+				markers = append(markers, b.base())
+			}
+		}
+	}
+	return data, markers, nil
+}
+
+// replaces reports whether b can be old with fewer records.
+func (b Batch) replaces(old Batch) bool {
+	return len(b) >= headerBytes && b.base() == old.base() && b.end() == old.end() && b[22]&^compressionBits == old[22]&^compressionBits &&
+		b.producer() == old.producer() && !b.is(controlBit) && b.count() >= 0 && b.count() < old.count() && b.check() == nil
+}
+
+// finishCleaning notes that a cleaner has passed over a partition.
+type finishCleaning struct {
+	partition PartitionID
+	before    cleaning // as the cleaner has found it
+	cleaned   int64
+	expired   bool // the pass has dropped the tombstones and markers below the horizon
+	remaining bool // it has left others
+}
+
+func (op *finishCleaning) String() string {
+	return fmt.Sprintf("%v is compacted below %d", op.partition, op.cleaned)
+}
+
+func (op *finishCleaning) fields(c *codec) {
+	c.walk(&op.partition, &op.before, &op.cleaned, &op.expired, &op.remaining)
+}
+
+func (op *finishCleaning) apply(m *machine, _ *Result) error {
+	p, err := m.compacted(op.partition)
+	if err != nil {
+		return err
+	}
+	if p.cleaning != op.before || op.cleaned < p.cleaned || op.cleaned > p.stable() {
+		return errOutdated
+	}
+	if p.cleaned = op.cleaned; op.expired || p.horizon == 0 {
+		if p.horizon, p.horizonTime = 0, 0; op.remaining {
+			p.horizon, p.horizonTime = op.cleaned, m.unix
+		}
+	}
+	m.touch(p)
+	return nil
+}

@@ -1,0 +1,115 @@
+package topics
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"sync"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/s2"
+	"github.com/klauspost/compress/snappy/xerial"
+	"github.com/klauspost/compress/zstd"
+	"github.com/pierrec/lz4/v4"
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// The compressions of a batch. Apply uses none of them (invariant 4).
+const (
+	uncompressed = iota
+	gzipped
+	snappy
+	lz4Frame
+	zstandard
+)
+
+// maxPlainBytes bounds the records of a batch after decompression.
+const maxPlainBytes = 16 << 20
+
+var errBomb = Refuse(kerr.MessageTooLarge, "the records of a batch have more than %d MiB after decompression", maxPlainBytes>>20)
+
+// The process decompresses few batches at a time, so its memory does not depend on its clients.
+var (
+	decompressing = make(chan struct{}, 4)
+	plainBuffers  = sync.Pool{New: func() any { return new([maxPlainBytes + 1]byte) }}
+	zstdDecoder   = sync.OnceValues(func() (*zstd.Decoder, error) {
+		return zstd.NewReader(nil, zstd.WithDecodeAllCapLimit(true))
+	})
+	zstdEncoder = sync.OnceValues(func() (*zstd.Encoder, error) { return zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1)) })
+)
+
+// decompress returns the plain records of a batch, which are valid until release. After an error,
+// their length stands for the work that was done.
+func decompress(compression byte, packed []byte) (plain []byte, release func(), err error) {
+	if compression == uncompressed || len(packed) == 0 {
+		return packed, func() {}, nil
+	}
+	decompressing <- struct{}{}
+	buffer := plainBuffers.Get().(*[maxPlainBytes + 1]byte)
+	release = func() { plainBuffers.Put(buffer); <-decompressing }
+	switch compression {
+	case gzipped:
+		var r io.Reader
+		if r, err = gzip.NewReader(bytes.NewReader(packed)); err == nil {
+			plain, err = readInto(buffer[:], r)
+		}
+	case snappy:
+		plain, err = xerial.DecodeCapped(buffer[:0], packed)
+	case lz4Frame:
+		plain, err = readInto(buffer[:], lz4.NewReader(bytes.NewReader(packed)))
+	default:
+		var d *zstd.Decoder
+		if d, err = zstdDecoder(); err == nil {
+			plain, err = d.DecodeAll(packed, buffer[:0])
+		}
+	}
+	switch {
+	case len(plain) > maxPlainBytes || errors.Is(err, xerial.ErrDstTooSmall) || errors.Is(err, zstd.ErrDecoderSizeExceeded):
+		return buffer[:], release, errBomb
+	case err != nil:
+		return buffer[:], release, Refuse(kerr.InvalidRecord, "the records of the batch cannot be decompressed: %v", err)
+	}
+	return plain, release, nil
+}
+
+// readInto reads until the input ends or the buffer is full. Unlike io.ReadFull, it tells an input that
+// is cut off from a short one.
+func readInto(buffer []byte, r io.Reader) (_ []byte, err error) {
+	size := 0
+	for n := 0; size < len(buffer) && err == nil; size += n {
+		n, err = r.Read(buffer[size:])
+	}
+	if err == io.EOF { //nolint:errorlint // only the plain EOF is the end
+		err = nil
+	}
+	return buffer[:size], err
+}
+
+// compress appends the compressed records to dst.
+func compress(dst []byte, compression byte, plain []byte) ([]byte, error) {
+	out := bytes.NewBuffer(dst)
+	var w io.WriteCloser
+	switch compression {
+	case uncompressed:
+		return append(dst, plain...), nil
+	case gzipped:
+		w = gzip.NewWriter(out)
+	case snappy:
+		return append(dst, s2.EncodeSnappyBetter(nil, plain)...), nil
+	case lz4Frame:
+		frame := lz4.NewWriter(out)
+		if err := frame.Apply(lz4.BlockSizeOption(lz4.Block64Kb)); err != nil {
+			return nil, err
+		}
+		w = frame
+	default:
+		e, err := zstdEncoder()
+		if err != nil {
+			return nil, err
+		}
+		return e.EncodeAll(plain, dst), nil
+	}
+	_, err := w.Write(plain)
+	err = errors.Join(err, w.Close())
+	return out.Bytes(), err
+}

@@ -1,0 +1,216 @@
+package topics
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A Config has the options that were set for a topic, by name. It never changes.
+type Config map[string]string
+
+// An Option is a key of Kafka's topic configuration.
+type Option struct {
+	Name, Default string
+	Type          kmsg.ConfigType
+	// NoEffect means that the option tunes a part of Kafka that does not exist here, such as its
+	// replication. The value is checked and stored, so that programs that set it run unchanged.
+	NoEffect bool
+
+	least, most int64    // of a number
+	words       []string // of a string or a list; nil: any
+}
+
+// Options returns the options of a topic, by ascending name.
+func Options() []Option { return slices.Clone(options) }
+
+const (
+	week            = "604800000"
+	maxSegmentBytes = 4 << 20 // whatever segment.bytes says, so that one command can rewrite a segment
+)
+
+var options = []Option{
+	{Name: "cleanup.policy", Default: "delete", Type: kmsg.ConfigTypeList, words: []string{"compact", "delete"}},
+	{Name: "compression.type", Default: "producer", Type: kmsg.ConfigTypeString, NoEffect: true, words: []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}},
+	{Name: "delete.retention.ms", Default: "86400000", Type: kmsg.ConfigTypeLong, most: never},
+	{Name: "file.delete.delay.ms", Default: "60000", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "flush.messages", Default: "1", Type: kmsg.ConfigTypeLong, NoEffect: true, least: 1, most: never},
+	{Name: "flush.ms", Default: "0", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "index.interval.bytes", Default: "16384", Type: kmsg.ConfigTypeInt, NoEffect: true, most: math.MaxInt32},
+	{Name: "max.compaction.lag.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, least: 1, most: never},
+	{Name: "max.message.bytes", Default: "1048588", Type: kmsg.ConfigTypeInt, most: MaxBatchBytes},
+	{Name: "message.downconversion.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
+	{Name: "message.timestamp.type", Default: "CreateTime", Type: kmsg.ConfigTypeString, words: []string{"CreateTime", "LogAppendTime"}},
+	{Name: "min.cleanable.dirty.ratio", Default: "0.5", Type: kmsg.ConfigTypeDouble},
+	{Name: "min.compaction.lag.ms", Default: "0", Type: kmsg.ConfigTypeLong, most: never},
+	{Name: "min.insync.replicas", Default: "1", Type: kmsg.ConfigTypeInt, NoEffect: true, least: 1, most: math.MaxInt32},
+	{Name: "preallocate", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
+	{Name: "retention.bytes", Default: "-1", Type: kmsg.ConfigTypeLong, least: math.MinInt64, most: never},
+	{Name: "retention.ms", Default: week, Type: kmsg.ConfigTypeLong, least: -1, most: never},
+	{Name: "segment.bytes", Default: strconv.Itoa(maxSegmentBytes), Type: kmsg.ConfigTypeInt, least: 14, most: math.MaxInt32},
+	{Name: "segment.index.bytes", Default: "10485760", Type: kmsg.ConfigTypeInt, NoEffect: true, least: 4, most: math.MaxInt32},
+	{Name: "segment.jitter.ms", Default: "0", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "segment.ms", Default: week, Type: kmsg.ConfigTypeLong, least: 1, most: never},
+	{Name: "unclean.leader.election.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
+}
+
+const maxOptionBytes = 64 // of a value
+
+func findOption(name string) *Option {
+	if i, found := slices.BinarySearchFunc(options, name, func(o Option, name string) int { return strings.Compare(o.Name, name) }); found {
+		return &options[i]
+	}
+	return nil
+}
+
+func (o *Option) check(value string) error {
+	if len(value) > maxOptionBytes {
+		return errors.New("the value is too long")
+	}
+	words := []string{value}
+	switch o.Type {
+	case kmsg.ConfigTypeInt, kmsg.ConfigTypeLong:
+		if n, err := strconv.ParseInt(value, 10, 64); err != nil || n < o.least || n > o.most {
+			return fmt.Errorf("want a number from %d to %d", o.least, o.most)
+		}
+		return nil
+	case kmsg.ConfigTypeDouble:
+		if x, err := strconv.ParseFloat(value, 64); err != nil || !(x >= 0 && x <= 1) {
+			return errors.New("want a number from 0 to 1")
+		}
+		return nil
+	case kmsg.ConfigTypeBoolean:
+		words[0] = strings.ToLower(value)
+	case kmsg.ConfigTypeList:
+		words = splitList(value)
+	}
+	if slices.ContainsFunc(words, func(word string) bool { return !slices.Contains(o.words, word) }) {
+		return fmt.Errorf("want one of %s", strings.Join(o.words, ", "))
+	}
+	return nil
+}
+
+func splitList(value string) []string {
+	return strings.FieldsFunc(value, func(c rune) bool { return c == ',' || c == ' ' })
+}
+
+// Value returns the value of an option, which must exist.
+func (c Config) Value(name string) string {
+	if value, set := c[name]; set {
+		return value
+	}
+	return findOption(name).Default
+}
+
+// A Change changes one option of a Config (KIP-339).
+type Change struct {
+	Name, Value string
+	Op          kmsg.IncrementalAlterConfigOp
+}
+
+func (ch *Change) fields(c *codec) {
+	c.walk(&ch.Name, &ch.Value)
+	integer(c, &ch.Op)
+}
+
+// with returns the Config after some changes.
+func (c Config) with(changes []Change) (Config, error) {
+	next, seen := make(Config), make(map[string]bool)
+	maps.Copy(next, c)
+	for _, ch := range changes {
+		o, value := findOption(ch.Name), strings.TrimSpace(ch.Value)
+		switch {
+		case o == nil:
+			return nil, Refuse(kerr.InvalidConfig, "unknown option of a topic: %.80q", ch.Name)
+		case seen[ch.Name] || ch.Op < 0 || ch.Op > kmsg.IncrementalAlterConfigOpSubtract:
+			return nil, Refuse(kerr.InvalidRequest, "%s is changed twice, or in an unknown way", ch.Name)
+		case ch.Op >= kmsg.IncrementalAlterConfigOpAppend && o.Type != kmsg.ConfigTypeList:
+			return nil, Refuse(kerr.InvalidConfig, "%s is not a list", ch.Name)
+		}
+		if seen[ch.Name] = true; ch.Op == kmsg.IncrementalAlterConfigOpDelete {
+			delete(next, ch.Name)
+			continue
+		}
+		if err := o.check(value); err != nil {
+			return nil, Refuse(kerr.InvalidConfig, "%s=%.80s: %v", ch.Name, value, err)
+		}
+		if ch.Op != kmsg.IncrementalAlterConfigOpSet {
+			value = editList(splitList(next.Value(ch.Name)), splitList(value), ch.Op == kmsg.IncrementalAlterConfigOpAppend)
+		}
+		next[ch.Name] = value
+	}
+	return next, nil
+}
+
+func editList(have, words []string, add bool) string {
+	for _, word := range words {
+		if !add {
+			have = slices.DeleteFunc(have, func(w string) bool { return w == word })
+		} else if !slices.Contains(have, word) {
+			have = append(have, word)
+		}
+	}
+	return strings.Join(have, ",")
+}
+
+// Policy has the options of a Config that have an effect. Durations are in milliseconds.
+type Policy struct {
+	Compact         bool
+	MaxMessageBytes int
+
+	delete, appendTime              bool
+	retentionMillis, retentionBytes int64 // never: no limit
+	segmentMillis, segmentBytes     int64
+	tombstoneMillis, minLag, maxLag int64
+	dirtyRatio                      float64 // Apply does not use it
+}
+
+func (c Config) policy() Policy {
+	number := func(name string) int64 {
+		if n, _ := strconv.ParseInt(c.Value(name), 10, 64); n >= 0 { // check has parsed it
+			return n
+		}
+		return never
+	}
+	cleanup := splitList(c.Value("cleanup.policy"))
+	p := Policy{
+		Compact: slices.Contains(cleanup, "compact"), delete: slices.Contains(cleanup, "delete"),
+		MaxMessageBytes: int(number("max.message.bytes")), appendTime: c.Value("message.timestamp.type") == "LogAppendTime",
+		retentionMillis: number("retention.ms"), retentionBytes: number("retention.bytes"),
+		segmentMillis: number("segment.ms"), segmentBytes: min(number("segment.bytes"), maxSegmentBytes),
+		tombstoneMillis: number("delete.retention.ms"), minLag: number("min.compaction.lag.ms"), maxLag: number("max.compaction.lag.ms"),
+	}
+	p.dirtyRatio, _ = strconv.ParseFloat(c.Value("min.cleanable.dirty.ratio"), 64)
+	if p.Compact {
+		p.segmentMillis = min(p.segmentMillis, p.maxLag)
+	}
+	if p.delete { // or a slow topic would keep a message for a week, whatever its retention
+		p.segmentMillis = min(p.segmentMillis, max(p.retentionMillis, 1000))
+	}
+	return p
+}
+
+func sortedKeys[K comparable, V any](m map[K]V, compare func(K, K) int) []K {
+	return slices.SortedFunc(maps.Keys(m), compare)
+}
+
+func (cf *Config) fields(c *codec) {
+	var pairs []Change
+	for _, name := range sortedKeys(*cf, cmp.Compare) {
+		pairs = append(pairs, Change{Name: name, Value: (*cf)[name]})
+	}
+	if list(c, &pairs); c.reading {
+		*cf = make(Config)
+		for _, pair := range pairs {
+			(*cf)[pair.Name] = pair.Value
+		}
+	}
+}

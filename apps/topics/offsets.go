@@ -1,0 +1,280 @@
+package topics
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// A Position names a partition by the name of its topic, as groups do.
+type Position struct {
+	Topic     string
+	Partition int32
+}
+
+func (p *Position) fields(c *codec) { c.walk(&p.Topic, &p.Partition) }
+
+func (p Position) compare(other Position) int {
+	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Partition, other.Partition))
+}
+
+// An Offset is how far a group has read a partition.
+type Offset struct {
+	Position
+	TopicID     TopicID // the offset ends with this topic; zero for a Source
+	Next        int64   // the offset of the next message
+	LeaderEpoch int32
+	Metadata    string
+}
+
+// Limits of offsets.
+const (
+	MaxMetadata = 4096   // offset.metadata.max.bytes
+	maxOffsets  = 16_384 // of a group, so that one command can delete it
+)
+
+func (o *Offset) fields(c *codec) {
+	c.walk(&o.Position, o.TopicID[:], &o.Next, &o.LeaderEpoch, &o.Metadata)
+}
+func (o *Offset) bytes() int { return 96 + len(o.Topic) + len(o.Metadata) }
+
+// counts reports whether the topic of an offset still exists.
+func (s *state) counts(o *Offset) bool { return o.TopicID == TopicID{} || s.find(o.TopicID) != nil }
+
+type offset struct {
+	row
+	group string
+	Offset
+	lsn       int64 // of the command that had the offset
+	committed int64 // the log's time
+	review    int64 // the log's time at which the offset may expire
+}
+
+func (o *offset) fields(c *codec)      { c.walk(&o.group, &o.Offset, &o.lsn, &o.committed, &o.review) }
+func (o *offset) weigh() (pool, int64) { return groupPool, 0 }
+func (o *offset) due() (line, int64)   { return idle, o.review }
+
+func (o *offset) key() string {
+	return offsetKey + o.group + "\x00" + o.Topic + "\x00" + string(order.AppendUint32(nil, uint32(o.Partition)))
+}
+
+func (o *offset) link(s *state) bool {
+	g := s.groups[o.group]
+	if g != nil {
+		g.offsets[o.Position] = o
+	}
+	return g != nil
+}
+
+// expire removes an offset whose group has had no members and no commit for the retention (KIP-211).
+func (o *offset) expire(m *machine) error {
+	if err := m.meter.Charge(rowSteps, o.bytes()); err != nil {
+		return err
+	}
+	g := m.groups[o.group]
+	if o.review = after(max(o.committed, g.emptied), m.offsetRetention); g.State != Empty {
+		o.review = after(m.unix, m.offsetRetention)
+	}
+	if m.touch(o); o.review <= m.unix || !m.counts(&o.Offset) {
+		m.removeOffset(g, o)
+	}
+	return nil
+}
+
+func (m *machine) removeOffset(g *Group, o *offset) {
+	m.remove(o)
+	if delete(g.offsets, o.Position); len(g.offsets) == 0 {
+		m.schedule(&g.row)
+	}
+}
+
+// commit stores an offset, unless a later command has stored another. It creates the group.
+func (m *machine) commit(group string, next Offset, lsn int64) {
+	if m.groups[group] == nil {
+		m.add(&Group{Name: group, emptied: m.unix})
+	}
+	g := m.groups[group]
+	o := g.offsets[next.Position]
+	if o == nil {
+		o = &offset{group: group, Offset: next}
+		if m.add(o); len(g.offsets) == 1 {
+			m.schedule(&g.row)
+		}
+	}
+	if lsn >= o.lsn {
+		o.Offset, o.lsn, o.committed, o.review = next, lsn, m.unix, after(m.unix, m.offsetRetention)
+		m.touch(o)
+	}
+}
+
+// Commit stores offsets of a group. A caller with a negative generation is no member, and may commit
+// only while the group has none.
+type Commit struct {
+	Caller
+	Offsets []Offset
+}
+
+func (op *Commit) String() string {
+	return fmt.Sprintf("commit %d offsets of the group %.80s", len(op.Offsets), op.Group)
+}
+
+func (op *Commit) fields(c *codec) {
+	c.walk(&op.Caller)
+	list(c, &op.Offsets)
+}
+
+func (op *Commit) apply(m *machine, _ *Result) error {
+	if err := op.prepare(m, false); err != nil {
+		return err
+	}
+	for _, o := range op.Offsets {
+		m.commit(op.Group, o, m.changed)
+	}
+	return nil
+}
+
+// prepare checks the caller and the offsets, and pays for them.
+func (op *Commit) prepare(m *machine, transactional bool) error {
+	g := cmp.Or(m.groups[op.Group], &Group{})
+	if err := cmp.Or(checkGroupName(op.Group), m.meter.Charge((len(op.Offsets)+1)*rowSteps+len(g.Members)/16, 4*len(op.Offsets)*len(op.Group))); err != nil {
+		return err
+	}
+	if err := op.checkCaller(g, transactional); err != nil {
+		return err
+	}
+	var added, addedBytes, grownBytes int
+	for _, o := range op.Offsets {
+		if CheckName(o.Topic) != nil || o.Partition < 0 || len(o.Metadata) > MaxMetadata {
+			return Refuse(kerr.InvalidRequest, "an offset names no partition, or has too much metadata")
+		}
+		if old := g.offsets[o.Position]; old != nil {
+			grownBytes += max(len(o.Metadata)-len(old.Metadata), 0)
+		} else {
+			added, addedBytes = added+1, addedBytes+rowBytes+2*len(op.Group)+o.bytes()
+		}
+	}
+	switch {
+	case added > 0 && len(g.offsets)+added > maxOffsets:
+		return Refuse(kerr.InvalidCommitOffsetSize, "a group has at most %d offsets", maxOffsets)
+	case len(g.Members) == 0:
+		return cmp.Or(m.room(groupPool, int64(addedBytes)), m.roomToGrow(groupPool, int64(grownBytes)))
+	}
+	return m.roomToGrow(groupPool, int64(addedBytes+grownBytes))
+}
+
+func (op *Commit) checkCaller(g *Group, transactional bool) error {
+	switch claims := op.Generation >= 0 || op.Member != "" || op.Instance != ""; {
+	case op.Generation < 0 && g.State == Empty, transactional && !claims:
+		return nil
+	case g.Name == "":
+		return kerr.IllegalGeneration
+	}
+	if _, err := g.Current(op.Caller); err != nil {
+		return err
+	}
+	if g.State == CompletingRebalance && !transactional {
+		return kerr.RebalanceInProgress
+	}
+	return nil
+}
+
+// DeleteOffsets deletes offsets of a group. The caller has checked that no member of Generation reads
+// these topics.
+type DeleteOffsets struct {
+	Group      string
+	Generation int32
+	Positions  []Position
+}
+
+func (op *DeleteOffsets) String() string {
+	return fmt.Sprintf("delete %d offsets of the group %.80s", len(op.Positions), op.Group)
+}
+
+func (op *DeleteOffsets) fields(c *codec) {
+	c.walk(&op.Group, &op.Generation)
+	list(c, &op.Positions)
+}
+
+const removeSteps = 3 // of an offset
+
+func (op *DeleteOffsets) apply(m *machine, _ *Result) error {
+	g := m.groups[op.Group]
+	switch err := cmp.Or(m.administer(), m.meter.Charge(len(op.Positions)*removeSteps, 0)); {
+	case err != nil:
+		return err
+	case g == nil:
+		return kerr.GroupIDNotFound
+	case g.Generation != op.Generation:
+		return kerr.RebalanceInProgress
+	}
+	for _, at := range op.Positions {
+		if o := g.offsets[at]; o != nil {
+			m.removeOffset(g, o)
+		}
+	}
+	return nil
+}
+
+// DeleteGroup deletes a group without members, and its offsets.
+type DeleteGroup struct{ Group string }
+
+func (op *DeleteGroup) String() string  { return fmt.Sprintf("delete the group %.80s", op.Group) }
+func (op *DeleteGroup) fields(c *codec) { c.walk(&op.Group) }
+
+func (op *DeleteGroup) apply(m *machine, _ *Result) error {
+	g := m.groups[op.Group]
+	switch err := cmp.Or(m.administer(), checkGroupName(op.Group)); {
+	case err != nil:
+		return err
+	case g == nil:
+		return kerr.GroupIDNotFound
+	case g.State != Empty:
+		return kerr.NonEmptyGroup
+	}
+	if err := m.meter.Charge(rowSteps+min(len(g.offsets), maxOffsets)*removeSteps, 0); err != nil {
+		return err
+	}
+	m.removeGroup(g)
+	return nil
+}
+
+func (m *machine) removeGroup(g *Group) {
+	for _, o := range g.offsets { // the order has no effect
+		m.remove(o)
+	}
+	m.remove(g)
+	delete(m.groups, g.Name)
+}
+
+// A Committed is an offset as a consumer fetches it.
+type Committed struct {
+	Offset // Next and LeaderEpoch are -1 if the group has committed none
+	// Unstable means that an open transaction has an offset for the partition (KIP-447).
+	Unstable bool
+}
+
+// Offsets returns offsets of a group. With nil positions it returns all, ascending.
+func (s *Store) Offsets(group string, positions []Position) (all []Committed) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	offsets := cmp.Or(s.mu.groups[group], &Group{}).offsets
+	if positions == nil {
+		positions = slices.DeleteFunc(sortedKeys(offsets, Position.compare), func(at Position) bool { return !s.mu.counts(&offsets[at].Offset) })
+	}
+	unstable := make(map[Position]bool)
+	for t := range s.mu.committing[group] {
+		for _, o := range t.offsets {
+			unstable[o.Position] = unstable[o.Position] || o.group == group
+		}
+	}
+	for _, at := range positions {
+		found := Committed{Offset{Position: at, Next: -1, LeaderEpoch: -1}, unstable[at]}
+		if o := offsets[at]; o != nil && s.mu.counts(&o.Offset) {
+			found.Offset = o.Offset
+		}
+		all = append(all, found)
+	}
+	return all
+}

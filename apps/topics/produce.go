@@ -1,0 +1,250 @@
+package topics
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// A Producer is the id and the epoch of an idempotent producer (KIP-98).
+type Producer struct {
+	ID    int64 // negative: none
+	Epoch int16
+}
+
+var noProducer = Producer{-1, -1}
+
+func (p *Producer) fields(c *codec) { c.walk(&p.ID, &p.Epoch) }
+
+// Produce appends a batch to a partition. It sets Result.Offset to the batch's first offset, Start to
+// the partition's, and UnixMilli to the time of the append if the topic has LogAppendTime, else -1. A
+// batch that its producer has sent before is not appended again, and gets its first offset.
+type Produce struct {
+	Partition PartitionID
+	Batch     []byte // that has passed Batch.Inspect
+
+	Transaction string // the transactional id, for a batch in a transaction
+	Adds        bool   // the partition joins the transaction by itself (KIP-890)
+
+	// With Conditional, the batch is appended only at the offset Expect. Otherwise the error is
+	// ErrConflict, and Result.Offset is the partition's end.
+	Conditional bool
+	Expect      int64
+}
+
+// ErrConflict means that a conditional append has found another offset.
+var ErrConflict = Refuse(kerr.OffsetOutOfRange, "the partition has another next offset")
+
+func (op *Produce) String() string {
+	count := int32(0)
+	if len(op.Batch) >= headerBytes {
+		count = Batch(op.Batch).count()
+	}
+	return fmt.Sprintf("append %d messages with %d bytes to %v", count, len(op.Batch), op.Partition)
+}
+
+func (op *Produce) fields(c *codec) {
+	c.walk(&op.Partition, &op.Transaction, &op.Adds, &op.Conditional, &op.Expect, &op.Batch)
+}
+
+// maxOpen bounds the open transactions of a partition, which are a part of its row.
+const maxOpen = 256
+
+func (op *Produce) apply(m *machine, r *Result) error {
+	p, b := m.partition(op.Partition), Batch(op.Batch)
+	if p == nil {
+		return kerr.UnknownTopicOrPartition
+	}
+	if err := cmp.Or(m.meter.Charge(appendSteps+p.steps()+rowSteps, len(b)), p.topic.CheckSize(b), b.checkNew()); err != nil {
+		return err
+	}
+	t, err := op.transaction(m, p)
+	if err != nil {
+		return err
+	}
+	r.Offset, r.Start, r.UnixMilli = p.end, p.start, -1
+	w := m.windows[p.id][b.producer().ID]
+	if earlier, err := w.admit(b, p); earlier != nil {
+		r.Offset, r.UnixMilli = earlier.offset, earlier.appendTime
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if op.Conditional && op.Expect != p.end {
+		return ErrConflict
+	}
+	if err := op.reserve(m, p, t, w); err != nil {
+		return err
+	}
+
+	if t != nil {
+		t.addPartitions(m, p.id)
+		if p.opened(t.ID) < 0 {
+			p.open = append(p.open, openStart{t.ID, p.end})
+		}
+	}
+	if b = append(m.files.scratch[:0], b...); p.topic.appendTime {
+		r.UnixMilli, b[22] = m.unix, b[22]|appendTimeBit
+		order.PutUint64(b[35:], uint64(m.unix))
+		b.seal()
+	}
+	m.files.scratch = b
+	p.append(m, b)
+	if b.producer().ID >= 0 {
+		w.note(m, p.id, b, r.UnixMilli)
+	}
+	return nil
+}
+
+// CheckSize returns kerr.MessageTooLarge for a batch beyond max.message.bytes.
+func (t Topic) CheckSize(b Batch) error {
+	if len(b) > t.MaxMessageBytes {
+		return Refuse(kerr.MessageTooLarge, "the batch has %d bytes, and the topic's max.message.bytes is %d", len(b), t.MaxMessageBytes)
+	}
+	return nil
+}
+
+// transaction returns the transaction of the batch, or nil.
+func (op *Produce) transaction(m *machine, p *partition) (*transaction, error) {
+	b := Batch(op.Batch)
+	if !b.is(transactionalBit) {
+		if p.opened(b.producer().ID) >= 0 {
+			return nil, Refuse(kerr.InvalidTxnState, "the producer has an open transaction in the partition")
+		}
+		return nil, nil
+	}
+	t, err := m.owned(op.Transaction, b.producer(), kerr.InvalidProducerEpoch)
+	switch {
+	case err != nil:
+		return nil, err
+	case !op.Adds && !t.has(p.id):
+		return nil, Refuse(kerr.InvalidTxnState, "the partition was not added to the transaction")
+	case len(p.open) >= maxOpen && p.opened(t.ID) < 0:
+		return nil, Refuse(kerr.PolicyViolation, "the partition has %d open transactions", maxOpen)
+	}
+	return t, nil
+}
+
+// reserve finds room for everything that the append adds.
+func (op *Produce) reserve(m *machine, p *partition, t *transaction, w *window) error {
+	bytes := int64(len(op.Batch))
+	if p.rolls(m, len(op.Batch)) {
+		bytes += fileBytes + rowBytes
+	}
+	if err := m.room(messagePool, bytes); err != nil {
+		return err
+	}
+	if t != nil && !t.has(p.id) {
+		if err := t.prepareAdd(m, 1, nil); err != nil {
+			return err
+		}
+	}
+	if w != nil || Batch(op.Batch).producer().ID < 0 {
+		return nil
+	}
+	err := m.room(producerPool, rowBytes+128)
+	if q := m.queues[producers]; err != nil && len(q) > 0 && !q[0].dirty && q[0].at-producerExpiry+producerRetries <= m.unix {
+		return q[0].object.(*window).expire(m) // the new window takes the place of the oldest
+	}
+	return err
+}
+
+const (
+	// windowBatches is the number of requests that an idempotent producer may have in flight.
+	windowBatches = 5
+	// producerExpiry is how long a partition remembers a quiet producer (producer.id.expiration.ms).
+	producerExpiry = int64(24 * time.Hour / time.Millisecond)
+	// producerRetries is the least such time while the pool is full. Clients retry for at most five
+	// minutes by default.
+	producerRetries = int64(10 * time.Minute / time.Millisecond)
+)
+
+// A window has the last batches of a producer in a partition.
+type window struct {
+	row
+	id PartitionID
+	Producer
+	written int64  // the log's time at the last batch
+	sent    []sent // the oldest first
+}
+
+// sent describes a batch in a window.
+type sent struct {
+	sequence, count    int32
+	offset, appendTime int64
+}
+
+// next returns the sequence number after the batch. The numbers begin again at 0.
+func (s sent) next() int32 { return (s.sequence + s.count) & math.MaxInt32 }
+
+func (s *sent) fields(c *codec) { c.walk(&s.sequence, &s.count, &s.offset, &s.appendTime) }
+
+func (w *window) fields(c *codec) {
+	c.walk(&w.id, &w.Producer, &w.written)
+	list(c, &w.sent)
+}
+
+func (w *window) key() string          { return w.id.key(windowKey, w.ID) }
+func (w *window) weigh() (pool, int64) { return producerPool, 0 }
+func (w *window) due() (line, int64)   { return producers, w.written + producerExpiry }
+
+func (w *window) link(s *state) bool {
+	if s.windows[w.id] == nil {
+		s.windows[w.id] = make(map[int64]*window)
+	}
+	s.windows[w.id][w.ID] = w
+	return len(w.sent) > 0
+}
+
+func (w *window) expire(m *machine) error {
+	if err := m.meter.Charge(rowSteps, 0); err != nil {
+		return err
+	}
+	if delete(m.windows[w.id], w.ID); len(m.windows[w.id]) == 0 {
+		delete(m.windows, w.id)
+	}
+	m.remove(w)
+	m.schedule(&w.row)
+	return nil
+}
+
+// admit checks the sequence number of a batch, and returns its entry if it is a duplicate. As in
+// Kafka, an unknown producer may begin with any number, because its window may have expired.
+func (w *window) admit(b Batch, p *partition) (duplicate *sent, err error) {
+	want := int32(0)
+	switch producer := b.producer(); {
+	case producer.ID < 0, w == nil && p.end > 0:
+		return nil, nil
+	case w == nil || producer.Epoch > w.Epoch:
+	case producer.Epoch < w.Epoch:
+		return nil, kerr.InvalidProducerEpoch
+	default:
+		for i, s := range w.sent {
+			if want = s.next(); s.sequence == b.sequence() && s.count == b.count() {
+				return &w.sent[i], nil
+			}
+		}
+	}
+	if b.sequence() != want {
+		return nil, Refuse(kerr.OutOfOrderSequenceNumber, "the batch has the sequence number %d, want %d", b.sequence(), want)
+	}
+	return nil, nil
+}
+
+// note adds an appended batch to a window, or to a new one if w is nil.
+func (w *window) note(m *machine, id PartitionID, b Batch, appendTime int64) {
+	if w == nil {
+		w = &window{id: id, Producer: b.producer()}
+		m.add(w)
+	}
+	if w.Producer != b.producer() {
+		w.sent = w.sent[:0]
+	} else if len(w.sent) == windowBatches {
+		w.sent = append(w.sent[:0], w.sent[1:]...)
+	}
+	w.Producer, w.written, w.sent = b.producer(), m.unix, append(w.sent, sent{b.sequence(), b.count(), b.base(), appendTime})
+	m.touch(w)
+}

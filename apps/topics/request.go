@@ -1,0 +1,303 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// The kinds of resources that a right can name, as in topics:read:group/billing-*.
+const (
+	TopicResource       = "topic"
+	GroupResource       = "group"
+	TransactionResource = "transaction"
+)
+
+// logTimeout bounds each wait for the log.
+const logTimeout = 30 * time.Second
+
+// A Request is one request of a client at this node. It checks the client's rights, and lets the node
+// catch up at most once (invariant 5). Only one goroutine uses it.
+//
+// An error that wraps a *kerr.Error is the answer for the client. Any other error means that this
+// node cannot answer, and the client should ask another one.
+type Request struct {
+	*Store
+	Client *access.Client
+	player *view.Player
+
+	synced    map[string]error // the results of Sync: "" for the topics, else by the name of a Source
+	sourceIDs map[TopicID]string
+}
+
+// NewRequest begins a request to the store, which p plays.
+func (s *Store) NewRequest(p *view.Player, client *access.Client) *Request {
+	return &Request{Store: s, Client: client, player: p}
+}
+
+// Check returns Kafka's error for a resource unless the client has a level on it. The error also
+// wraps the one of package access.
+func (r *Request) Check(resource, name string, level access.Level) error {
+	err := r.Client.CheckResource(App, level, resource, name)
+	switch {
+	case err == nil:
+		return nil
+	case resource == GroupResource:
+		return denial{kerr.GroupAuthorizationFailed, err}
+	case resource == TransactionResource:
+		return denial{kerr.TransactionalIDAuthorizationFailed, err}
+	}
+	return denial{kerr.TopicAuthorizationFailed, err}
+}
+
+type denial struct {
+	code  *kerr.Error
+	cause error
+}
+
+func (d denial) Error() string   { return d.cause.Error() }
+func (d denial) Unwrap() []error { return []error{d.code, d.cause} }
+
+// Sync waits until this node has everything that was acknowledged before the request.
+func (r *Request) Sync(ctx context.Context) error { return r.sync(ctx, Topic{}) }
+
+// sync is Sync for the messages of a topic.
+func (r *Request) sync(ctx context.Context, t Topic) error {
+	if t.Source == nil {
+		t.Name = ""
+	}
+	err, done := r.synced[t.Name]
+	if done {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	if t.Source != nil {
+		err = t.Source.Sync(ctx)
+	} else {
+		_, err = r.player.Sync(ctx)
+	}
+	if r.synced == nil {
+		r.synced = make(map[string]error)
+	}
+	r.synced[t.Name] = err
+	return err
+}
+
+// confirm returns the result of look. After an error, it catches up and looks again.
+func (r *Request) confirm(ctx context.Context, look func() error) error {
+	if look() == nil {
+		return nil
+	}
+	if err := r.Sync(ctx); err != nil {
+		return err
+	}
+	return look()
+}
+
+// Do appends operations to the log in their order, with as few commands as possible, and returns a
+// Result for each. After an error of the log, all further results have that error. If it is a
+// consensus.ErrUnknownFate, some of these operations may still be applied.
+func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
+	results := make([]Result, 0, len(ops))
+	for len(results) < len(ops) {
+		command, n := encodeCommand(ops[len(results):])
+		done, err := r.propose(ctx, command)
+		if _, refused := errors.AsType[*kerr.Error](err); err != nil && !refused {
+			n = len(ops) - len(results)
+		}
+		if err != nil {
+			done = slices.Repeat([]Result{{Err: err}}, n)
+		}
+		if unpaid := slices.IndexFunc(done, func(r Result) bool { return errors.Is(r.Err, view.ErrBudget) }); unpaid > 0 {
+			done = done[:unpaid] // the next command has a new budget
+		} else if unpaid == 0 {
+			done = []Result{{Err: Refuse(kerr.PolicyViolation, "%v", view.ErrBudget)}}
+		}
+		results = append(results, done...)
+	}
+	return results
+}
+
+func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error) {
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	for {
+		out, err := r.player.Propose(ctx, command)
+		switch results, ok := out.Result.([]Result); {
+		case ok:
+			return results, nil
+		case err == nil:
+			return nil, out.Result.(error)
+		case errors.Is(err, view.ErrNotWriter):
+			return nil, denial{kerr.ClusterAuthorizationFailed, err}
+		case errors.Is(err, consensus.ErrTooLarge):
+			return nil, Refuse(kerr.MessageTooLarge, "the request is too large for the log")
+		case !errors.Is(err, view.ErrBusy) || wait.Sleep(ctx, 50*time.Millisecond) != nil:
+			return nil, err
+		}
+	}
+}
+
+func (s *Store) sources() Sources {
+	if s.env.Service == nil {
+		return nil
+	}
+	sources, _ := s.env.Service(s.source).(Sources)
+	return sources
+}
+
+// sourceTopic returns the topic of a Source. It hides a stored topic of that name, because otherwise
+// any member could forge blocks and events.
+func (s *Store) sourceTopic(name string) (_ Topic, found bool) {
+	sources := s.sources()
+	if sources == nil {
+		return Topic{}, false
+	}
+	source := sources.Source(name)
+	if source == nil {
+		return Topic{}, false
+	}
+	return Topic{Name: name, ID: sourceID(name), Partitions: 1, Config: Config{"retention.ms": "-1"}, Source: source}, true
+}
+
+func sourceID(name string) TopicID {
+	hash := sha256.Sum256([]byte("source " + name))
+	return TopicID(hash[:])
+}
+
+// IsSource reports whether a topic without a producer has a name.
+func (s *Store) IsSource(name string) bool {
+	_, found := s.sourceTopic(name)
+	return found
+}
+
+// Topic returns a topic on which the client has a level. Nobody may change a Source.
+// Errors: kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.InvalidTopicException.
+func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t Topic, err error) {
+	if err := r.Check(TopicResource, name, level); err != nil {
+		return t, err
+	}
+	err = r.confirm(ctx, func() error {
+		var found bool
+		if t, found = r.sourceTopic(name); found {
+			return nil
+		}
+		r.mu.RLock()
+		defer r.mu.RUnlock()
+		if stored := r.mu.topics[name]; stored != nil {
+			t = stored.Topic
+			return nil
+		}
+		return kerr.UnknownTopicOrPartition
+	})
+	switch {
+	case err != nil || t.Source == nil:
+	case level != access.Read:
+		err = Refuse(kerr.InvalidTopicException, "the topic %s has no producer, and cannot be changed", name)
+	default:
+		if cause := t.Source.Check(access.WithClient(ctx, r.Client)); cause != nil {
+			err = denial{kerr.TopicAuthorizationFailed, cause}
+		}
+	}
+	if err != nil {
+		return Topic{}, err
+	}
+	return t, nil
+}
+
+// TopicByID is Topic for an id. The error for an unknown one is kerr.UnknownTopicID.
+func (r *Request) TopicByID(ctx context.Context, id TopicID, level access.Level) (Topic, error) {
+	var name string
+	err := r.confirm(ctx, func() error {
+		if name = r.nameOf(id); name == "" {
+			return kerr.UnknownTopicID
+		}
+		return nil
+	})
+	if err != nil {
+		return Topic{}, err
+	}
+	t, err := r.Topic(ctx, name, level)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) || err == nil && t.ID != id {
+		return Topic{}, kerr.UnknownTopicID
+	}
+	return t, err
+}
+
+func (r *Request) nameOf(id TopicID) string {
+	r.mu.RLock()
+	t := r.mu.find(id)
+	r.mu.RUnlock()
+	if t != nil {
+		return t.Name // it never changes
+	}
+	if sources := r.sources(); r.sourceIDs == nil && sources != nil {
+		r.sourceIDs = make(map[TopicID]string)
+		for _, name := range sources.Names() {
+			r.sourceIDs[sourceID(name)] = name
+		}
+	}
+	return r.sourceIDs[id]
+}
+
+// Topics returns all topics that the client may read, by ascending name.
+func (r *Request) Topics(ctx context.Context) (all []Topic, err error) {
+	if err := r.Sync(ctx); err != nil {
+		return nil, err
+	}
+	r.mu.RLock()
+	names := sortedKeys(r.mu.topics, cmp.Compare)
+	r.mu.RUnlock()
+	if sources := r.sources(); sources != nil {
+		names = append(names, sources.Names()...)
+		slices.Sort(names)
+	}
+	for _, name := range slices.Compact(names) {
+		if t, err := r.Topic(ctx, name, access.Read); err == nil {
+			all = append(all, t)
+		}
+	}
+	return all, nil
+}
+
+// CreateOnUse is Topic, but creates an unknown topic if the client may write to it
+// (auto.create.topics.enable). It creates no name that a Source could get later.
+func (r *Request) CreateOnUse(ctx context.Context, name string, level access.Level, partitions int32) (Topic, error) {
+	t, err := r.Topic(ctx, name, level)
+	if !errors.Is(err, kerr.UnknownTopicOrPartition) || r.Check(TopicResource, name, access.Write) != nil || mayBeSource(name) {
+		return t, err
+	}
+	if err := CheckName(name); err != nil {
+		return t, err
+	}
+	if err := r.Do(ctx, &CreateTopic{Name: name, Partitions: partitions})[0].Err; err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+		return t, err
+	}
+	return r.Topic(ctx, name, level)
+}
+
+// ViewGroup calls look with a group, or with nil if there is none. look must be quick. If it returns
+// an error, the node catches up and calls it again. The caller checks the client's right.
+func (r *Request) ViewGroup(ctx context.Context, name string, look func(*Group) error) error {
+	return r.confirm(ctx, func() error {
+		r.mu.RLock()
+		defer r.mu.RUnlock()
+		return look(r.mu.groups[name])
+	})
+}
+
+// WatchGroup makes Apply notify wake after each change of a group's members, until stop.
+func (s *Store) WatchGroup(name string, wake chan<- struct{}) (stop func()) {
+	return s.watch(groupKey+name, wake)
+}

@@ -1,0 +1,318 @@
+package topics
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/queue"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
+)
+
+// state is everything but the messages. It is in memory, and each of its objects is a pair in viewdb.
+type state struct {
+	meta
+	topics       map[string]*topic  // without the deleted ones
+	byID         map[TopicID]*topic // with them
+	groups       map[string]*Group
+	windows      map[PartitionID]map[int64]*window // by producer
+	transactions map[string]*transaction
+	committing   map[string]map[*transaction]bool // the open transactions, by each of their groups
+
+	used   [pools]int64 // the sum of row.weight
+	queues [queues]queue.Queue[*row]
+}
+
+// meta is viewdb.Tx.Meta.
+type meta struct {
+	changed     int64 // the LSN of the last entry
+	serial      int64 // the last number that a file or a topic has got
+	producer    int64 // the last id of a producer
+	leaderEpoch int32 // the number of recoveries of the log
+}
+
+func (m *meta) fields(c *codec) { c.walk(&m.changed, &m.serial, &m.producer, &m.leaderEpoch) }
+
+func newState() *state {
+	return &state{
+		topics: make(map[string]*topic), byID: make(map[TopicID]*topic), groups: make(map[string]*Group),
+		windows:      make(map[PartitionID]map[int64]*window),
+		transactions: make(map[string]*transaction), committing: make(map[string]map[*transaction]bool),
+	}
+}
+
+// An object is a part of the state that is stored as one pair.
+type object interface {
+	structure
+	stored() *row
+	// key returns the key of the pair. Its first byte tells the type, and a parent sorts before its
+	// children.
+	key() string
+	// link adds a new or a loaded object to the maps and lists of the state. It returns false if the
+	// object's parent is missing.
+	link(*state) bool
+	// weigh returns the object's pool, and the bytes that it counts for there beside its pair.
+	weigh() (pool, int64)
+}
+
+// A mortal is an object that changes or ends with time.
+type mortal interface {
+	// due returns the next time for expire on the clock of a queue, or never. It depends only on the
+	// stored state, so that a restarted replica has the same queues.
+	due() (line, int64)
+	// expire does a part of the work that is due, and pays for it. The error is the meter's.
+	expire(*machine) error
+}
+
+const never = math.MaxInt64
+
+// after returns the time at the end of a duration, or never if that is too far.
+func after(t, duration int64) int64 { return t + min(duration, never-t) }
+
+// A line names a queue of mortals. Times are in milliseconds.
+type line int8
+
+const (
+	timeouts  line = iota // on the view.Clock, which stands still during an outage; the host ticks for them
+	retention             // on the log's time; a node appends an empty command for them
+	idle                  // on the log's time; they wait for the next entry, so they cost no entry
+	producers             // as idle; the first may go early to make room
+	queues
+)
+
+// A pool is a part of the state with its own limit, so that one kind of object cannot starve another.
+type pool int8
+
+const (
+	messagePool  pool = iota // segments and aborted transactions; its limit is view.QuotaParam
+	topicPool                // topics and partitions
+	groupPool                // groups and offsets
+	producerPool             // sequence numbers and transactions
+	pools
+)
+
+const (
+	defaultQuota = 4 << 30
+	// Each other pool has a quarter of the quota, within these bounds, because it is in memory.
+	minPool, maxPool = 1 << 20, 64 << 20
+	rowBytes         = 384 // what an object takes of the memory beside its pair
+	rowSteps         = 8   // of the meter, to store an object
+)
+
+// A row is what the state knows of an object's pair.
+type row struct {
+	queue.Place
+	object      object
+	name        string           // the key
+	pairHash    consensus.Digest // for viewdb.Tx.Replace
+	weight      int64            // in its pool, in bytes
+	at          int64            // when it is due
+	line        line
+	dirty, gone bool
+}
+
+func (r *row) stored() *row { return r }
+
+// Compare implements queue.Item.
+func (r *row) Compare(other *row) int {
+	return cmp.Or(cmp.Compare(r.at, other.at), strings.Compare(r.name, other.name))
+}
+
+// account updates the pools and queues for an object whose value has some bytes.
+func (s *state) account(r *row, bytes int) {
+	pool, size := r.object.weigh()
+	if size += int64(rowBytes + len(r.name) + bytes); r.gone {
+		size = 0
+	}
+	s.used[pool] += size - r.weight
+	r.weight = size
+	s.schedule(r)
+}
+
+func (s *state) schedule(r *row) {
+	if m, ok := r.object.(mortal); ok {
+		s.queues[r.line].Remove(r)
+		if r.line, r.at = m.due(); r.at != never && !r.gone {
+			s.queues[r.line].Put(r)
+		}
+	}
+}
+
+// next returns the first time in a queue, or never.
+func (s *state) next(l line) int64 {
+	if len(s.queues[l]) == 0 {
+		return never
+	}
+	return s.queues[l][0].at
+}
+
+// A machine applies one entry to the state.
+type machine struct {
+	*state
+	files *files
+	tx    *viewdb.Tx
+	entry *consensus.Entry
+
+	now, unix       int64 // milliseconds on the view.Clock, and of the entry
+	offsetRetention int64 // in milliseconds
+	meter           *view.Meter
+	restricted      bool // as in view.Command
+
+	dirty   []*row
+	growth  [pools]int64 // since the last flush; an estimate
+	flushed []string     // the keys of all changed objects
+	retired []*file      // that the state no longer names
+	failed  error        // of the disk; it stops the application
+}
+
+// add makes a new object a part of the state.
+func (m *machine) add(o object) {
+	r := o.stored()
+	r.object, r.name = o, o.key()
+	o.link(m.state)
+	m.touch(o)
+}
+
+// touch notes that an object changes.
+func (m *machine) touch(o object) {
+	if r := o.stored(); !r.dirty {
+		r.dirty, m.dirty = true, append(m.dirty, r)
+	}
+}
+
+// remove deletes the pair of an object. The caller unlinks the object.
+func (m *machine) remove(o object) {
+	o.stored().gone = true
+	m.touch(o)
+}
+
+// flush stores the changed objects. An object that many commands of an entry change is stored once.
+func (m *machine) flush() {
+	buffer := make([]byte, 0, 256)
+	for _, r := range m.dirty {
+		var value []byte
+		if !r.gone {
+			buffer = encode(buffer[:0], r.object)
+			value = buffer
+		}
+		r.pairHash, r.dirty = m.tx.Replace(r.name, r.pairHash, value), false
+		m.account(r, len(value))
+		m.flushed = append(m.flushed, r.name)
+	}
+	m.dirty, m.growth = m.dirty[:0], [pools]int64{}
+}
+
+// expire does the work that is due, as far as the meter allows.
+func (m *machine) expire() {
+	for l, now := range [queues]int64{timeouts: m.now, retention: m.unix, idle: m.unix, producers: m.unix} {
+		for m.next(line(l)) <= now && m.meter.Err() == nil && m.failed == nil {
+			_ = m.queues[l][0].object.(mortal).expire(m) // the meter keeps its error
+			m.flush()
+		}
+	}
+}
+
+// room reserves bytes in a pool for new objects, or refuses them.
+func (m *machine) room(p pool, bytes int64) error { return m.reserve(p, bytes, m.limit(p)) }
+
+// roomToGrow is room for an object that exists. A full pool has a reserve for them, so that the
+// present groups and transactions go on.
+func (m *machine) roomToGrow(p pool, bytes int64) error { return m.reserve(p, bytes, m.limit(p)/4*5) }
+
+func (m *machine) limit(p pool) int64 {
+	if p == messagePool {
+		return m.meter.Quota()
+	}
+	return min(max(m.meter.Quota()/4, minPool), maxPool)
+}
+
+func (m *machine) reserve(p pool, bytes, limit int64) error {
+	switch {
+	case bytes <= 0 || m.used[p]+m.growth[p]+bytes <= limit:
+		m.growth[p] += max(bytes, 0)
+		return nil
+	case p == messagePool:
+		return errQuota
+	}
+	what := [pools]string{topicPool: "topics and partitions", groupPool: "groups and offsets", producerPool: "producers and transactions"}[p]
+	return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, view.ByteSize(m.limit(p)))
+}
+
+var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, view.QuotaParam)
+
+// administer refuses what only an administrator may do, if the command's node lacks that right.
+func (m *machine) administer() error {
+	if m.restricted {
+		return Refuse(kerr.ClusterAuthorizationFailed, "this node may not administer topics")
+	}
+	return nil
+}
+
+// An image loads a state. It implements viewdb.Image.
+type image struct {
+	*state
+	store *Store
+	rows  []*row
+	sizes []int // of the rows' values
+}
+
+// Put implements viewdb.Image.
+func (i *image) Put(key string, value []byte, hash consensus.Digest) error {
+	var o object
+	switch key[:min(len(key), 1)] {
+	case topicKey:
+		o = new(topic)
+	case partitionKey:
+		o = new(partition)
+	case segmentKey:
+		o = new(segment)
+	case abortKey:
+		o = new(abort)
+	case groupKey:
+		o = new(Group)
+	case offsetKey:
+		o = new(offset)
+	case windowKey:
+		o = new(window)
+	case transactionKey:
+		o = new(transaction)
+	}
+	if o == nil || !decode(bytes.Clone(value), o) || o.key() != key || !o.link(i.state) {
+		return fmt.Errorf("%w: the pair %q", consensus.ErrCorrupt, key)
+	}
+	r := o.stored()
+	r.object, r.name, r.pairHash = o, key, hash
+	i.rows, i.sizes = append(i.rows, r), append(i.sizes, len(value))
+	return nil
+}
+
+// The first bytes of keys.
+const (
+	topicKey, partitionKey, segmentKey, abortKey = "a", "b", "c", "d"
+	groupKey, offsetKey                          = "g", "h"
+	windowKey, transactionKey                    = "p", "t"
+)
+
+// Finish implements viewdb.Image.
+func (i *image) Finish(meta []byte) error {
+	if len(meta) > 0 && !decode(meta, &i.meta) {
+		return fmt.Errorf("%w: the counters of the topics", consensus.ErrCorrupt)
+	}
+	for n, r := range i.rows {
+		i.account(r, i.sizes[n])
+	}
+	return i.store.checkStaged(i.state)
+}
+
+// Show implements viewdb.Image.
+func (i *image) Show() {
+	i.store.mu.Lock()
+	defer i.store.mu.Unlock()
+	i.store.mu.state = i.state
+}

@@ -1,0 +1,186 @@
+package topics
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewdb"
+	"ledgerd/consensus/wait"
+)
+
+// The name and the versions of the application, for its view.AppKind.
+const (
+	App    = "topics"
+	Rules  = 1
+	Format = 1
+)
+
+// The parameter for how long a group without members keeps its offsets (offsets.retention.minutes).
+const (
+	offsetRetentionParam   = "offset_retention"
+	defaultOffsetRetention = 7 * 24 * time.Hour
+)
+
+// ValidateParams implements view.AppKind.ValidateParams.
+func ValidateParams(raw []byte) error {
+	return view.CheckParams(App, raw, map[string]func(string) error{offsetRetentionParam: func(value string) error {
+		_, err := parseOffsetRetention(value)
+		return err
+	}})
+}
+
+func parseOffsetRetention(value string) (time.Duration, error) {
+	d, err := time.ParseDuration(value)
+	if err != nil || d < time.Minute {
+		return defaultOffsetRetention, fmt.Errorf("want a duration of at least a minute, such as 720h, have %q", value)
+	}
+	return d, nil
+}
+
+// A Store is the state machine. Its methods may be called as those of view.App.
+type Store struct {
+	*viewdb.DB
+	env    view.AppEnv
+	source string // the name of the service that has the Sources
+	files  *files
+	staged map[int64]content // the files of the snapshot that Restore reads; otherwise nil
+
+	heartbeats *heartbeats
+
+	epoch struct { // of the last entry
+		consensus.Epoch
+		offsetRetention time.Duration
+		recoveries      int32
+	}
+	mu struct {
+		sync.RWMutex // Apply holds it while it writes to the files, but not while they are synced
+		*state
+	}
+	watchers struct {
+		sync.Mutex
+		byKey map[string]map[*chan<- struct{}]bool
+	}
+}
+
+// Open opens the state in env.Dir, and creates it if there is none. The error for missing or short
+// segment files is a consensus.ErrCorrupt. sources names the node's service with the Sources, if any.
+func Open(env view.AppEnv, sources string) (_ *Store, err error) {
+	s := &Store{env: env, source: sources, heartbeats: newHeartbeats(), files: newFiles(env.FS, env.Dir+".segments", env.Fatal)}
+	s.watchers.byKey = make(map[string]map[*chan<- struct{}]bool)
+	s.DB, err = viewdb.Open(env.Dir, viewdb.Options{
+		FS: env.FS, Fatal: env.Fatal, Quota: defaultQuota, Files: s.files,
+		NewImage: func() viewdb.Image { return &image{state: newState(), store: s} },
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := s.files.match(s.mu.extents()); err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	return s, nil
+}
+
+// Close implements view.App.
+func (s *Store) Close() error {
+	defer s.files.closed.Store(true)
+	return s.DB.Close()
+}
+
+// Apply implements view.App. The result of a command is an error, or a []Result.
+func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
+	entry := &b.Entries[len(b.Entries)-1]
+	s.enter(entry.Epoch)
+	m := &machine{
+		files: s.files, entry: entry, now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli),
+		offsetRetention: s.epoch.offsetRetention.Milliseconds(),
+	}
+	results := make([]any, len(b.Commands))
+	err := s.Update(b, func(tx *viewdb.Tx) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		m.state, m.tx = s.mu.state, tx
+		m.changed, m.leaderEpoch = int64(entry.LSN), s.epoch.recoveries
+		for i, c := range b.Commands {
+			results[i] = m.play(c)
+		}
+		m.flush()
+		m.meter, m.restricted = b.Meter, false
+		m.expire()
+		tx.Meta = encode(nil, &m.meta)
+		if err := errors.Join(m.failed, s.files.endWrites()); err != nil {
+			tx.Fail(err)
+			return
+		}
+		s.files.retire(m.retired)
+	})
+	s.notify(m.flushed)
+	return results, err
+}
+
+// enter reads what an epoch sets for all of its entries.
+func (s *Store) enter(epoch consensus.Epoch) {
+	if s.epoch.Epoch == epoch && epoch != 0 {
+		return
+	}
+	s.epoch.Epoch, s.epoch.recoveries = epoch, 0
+	s.epoch.offsetRetention, _ = parseOffsetRetention(s.env.Params(epoch)[offsetRetentionParam]) // the default if it is not set
+	if s.env.Segments == nil {
+		return
+	}
+	for _, segment := range s.env.Segments() { // those up to an applied entry are the same on all replicas
+		if segment.Epoch <= epoch && segment.Recovery != 0 {
+			s.epoch.recoveries++
+		}
+	}
+}
+
+// Size implements view.Sized.
+func (s *Store) Size() (size int64) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for _, used := range s.mu.used {
+		size += used
+	}
+	return size
+}
+
+// Deadline implements view.Timed.
+func (s *Store) Deadline() (time.Duration, bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	at := s.mu.next(timeouts)
+	return time.Duration(at) * time.Millisecond, at != never
+}
+
+// watch makes Apply notify wake after each change of the object with a key, until stop.
+func (s *Store) watch(key string, wake chan<- struct{}) (stop func()) {
+	w := &s.watchers
+	w.Lock()
+	defer w.Unlock()
+	if w.byKey[key] == nil {
+		w.byKey[key] = make(map[*chan<- struct{}]bool)
+	}
+	w.byKey[key][&wake] = true
+	return func() {
+		w.Lock()
+		defer w.Unlock()
+		if delete(w.byKey[key], &wake); len(w.byKey[key]) == 0 {
+			delete(w.byKey, key)
+		}
+	}
+}
+
+func (s *Store) notify(keys []string) {
+	s.watchers.Lock()
+	defer s.watchers.Unlock()
+	for _, key := range keys {
+		for wake := range s.watchers.byKey[key] {
+			wait.Notify(*wake)
+		}
+	}
+}

@@ -1,0 +1,174 @@
+package topics
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"iter"
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+)
+
+// Tables implements view.TableSource. messages has what a consumer with read_committed sees, without the
+// topics of Sources. groups has a row for each committed offset.
+func (*Store) Tables() []view.Table {
+	return []view.Table{
+		{Name: "messages", KeyColumns: 3, Columns: []view.Column{
+			{Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "offset", Type: "bigint"}, {Name: "time", Type: "timestamptz"},
+			{Name: "key", Type: "bytea"}, {Name: "value", Type: "bytea"}, {Name: "headers", Type: "text"},
+		}},
+		{Name: "groups", KeyColumns: 3, Columns: []view.Column{
+			{Name: "name", Type: "text"}, {Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "offset", Type: "bigint"},
+			{Name: "lag", Type: "bigint"}, {Name: "state", Type: "text"}, {Name: "members", Type: "bigint"},
+		}},
+	}
+}
+
+// A progress is a committed offset with its group.
+type progress struct {
+	group   string
+	state   GroupState
+	members int
+	Position
+	next int64
+	lag  int64 // in offsets; -1 for a Source
+}
+
+// progress returns the offsets of all groups, in no order.
+func (s *state) progress() (all []progress) {
+	for _, g := range s.groups {
+		for _, o := range g.offsets {
+			one := progress{g.Name, g.State, len(g.Members), o.Position, o.Next, -1}
+			if p := s.partition(PartitionID{o.TopicID, o.Partition}); p != nil {
+				one.lag = max(p.end-max(o.Next, p.start), 0)
+			}
+			if s.counts(&o.Offset) {
+				all = append(all, one)
+			}
+		}
+	}
+	return all
+}
+
+// ReadTables implements view.TableSource.
+func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	r := &tableReader{files: s.files, changed: consensus.LSN(s.mu.changed), offsets: s.mu.progress()}
+	for _, name := range sortedKeys(s.mu.topics, cmp.Compare) {
+		for _, p := range s.mu.topics[name].partitions {
+			if len(p.segments) > 0 {
+				r.partitions = append(r.partitions, p.freeze())
+			}
+		}
+	}
+	return r, nil
+}
+
+type tableReader struct {
+	files      *files
+	changed    consensus.LSN
+	partitions []*frozen
+	offsets    []progress
+}
+
+// Changed implements view.TableReader.
+func (r *tableReader) Changed() consensus.LSN { return r.changed }
+
+// Release implements view.TableReader.
+func (r *tableReader) Release() {
+	for _, p := range r.partitions {
+		r.files.unpin(p.segments)
+	}
+	r.partitions = nil
+}
+
+// Rows implements view.TableReader. It omits the topics and groups that the client may not read.
+func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) iter.Seq2[[]any, error] {
+	may := func(resource, name string) bool {
+		return access.ClientOf(ctx).CheckResource(App, access.Read, resource, name) == nil
+	}
+	wanted := func(name string) bool {
+		from, _ := in.From.(string)
+		to, limited := in.To.(string)
+		return name >= from && (!limited || name <= to)
+	}
+	return func(yield func([]any, error) bool) {
+		if table == "messages" {
+			for _, p := range r.partitions {
+				if wanted(p.Name) && may(TopicResource, p.Name) && !r.messages(ctx, p, yield) {
+					return
+				}
+			}
+			return
+		}
+		slices.SortFunc(r.offsets, func(a, b progress) int { return cmp.Or(cmp.Compare(a.group, b.group), a.compare(b.Position)) })
+		for _, o := range r.offsets {
+			row := []any{o.group, o.Topic, int64(o.Partition), o.next, nil, o.state.String(), int64(o.members)}
+			if o.lag >= 0 {
+				row[4] = o.lag
+			}
+			if wanted(o.group) && may(GroupResource, o.group) && may(TopicResource, o.Topic) && !yield(row, nil) {
+				return
+			}
+		}
+	}
+}
+
+// messages yields the rows of a partition, and reports whether more rows are wanted.
+func (r *tableReader) messages(ctx context.Context, p *frozen, yield func([]any, error) bool) bool {
+	aborted := indexAborts(p.aborted)
+	for _, e := range p.segments {
+		for from := max(p.Start, e.base); from < min(e.end, p.Stable); {
+			data, next, err := r.files.cut(context.Background(), e, Query{From: from, MaxBytes: 256 << 10, AtLeastOne: true}, p.Stable)
+			if err = cmp.Or(err, ctx.Err()); err != nil {
+				yield(nil, err)
+				return false
+			}
+			var messages []Message
+			if len(data) > 0 {
+				messages, next, _ = visible(data, aborted, from, 4<<20)
+			} else if next <= from { // only open transactions follow
+				return true
+			}
+			for _, m := range messages {
+				if !yield(m.row(p), nil) {
+					return false
+				}
+			}
+			from = next
+		}
+	}
+	return true
+}
+
+// maxTime is the last millisecond of the year 9999.
+const maxTime = 253_402_300_799_999
+
+func (m *Message) row(p *frozen) []any {
+	row := []any{p.Name, int64(p.index), m.Offset, nil, nil, nil, nil}
+	if m.UnixMilli >= 0 && m.UnixMilli <= maxTime {
+		row[3] = time.UnixMilli(m.UnixMilli).UTC()
+	}
+	if m.Key != nil {
+		row[4] = m.Key
+	}
+	if m.Value != nil {
+		row[5] = m.Value
+	}
+	if len(m.Headers) > 0 {
+		headers := make(map[string]*string) // the last value of each key
+		for _, h := range m.Headers {
+			if headers[h.Key] = nil; h.Value != nil {
+				headers[h.Key] = new(string(h.Value))
+			}
+		}
+		text, _ := json.Marshal(headers) // strings can be encoded
+		row[6] = string(text)
+	}
+	return row
+}

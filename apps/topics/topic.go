@@ -1,0 +1,276 @@
+package topics
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// A TopicID tells a topic from earlier ones with its name (KIP-516).
+type TopicID [16]byte
+
+func (id TopicID) compare(other TopicID) int { return bytes.Compare(id[:], other[:]) }
+
+// A Topic describes a topic at one moment.
+type Topic struct {
+	Name       string
+	ID         TopicID
+	Partitions int32
+	Config     Config
+	Policy
+	Source Source // nil: the topic has producers
+}
+
+type topic struct {
+	row
+	Topic
+	deleted    bool // its partitions go one by one, the last first
+	partitions []*partition
+}
+
+// MaxPartitions bounds the partitions of a topic, so that one command can create them.
+const MaxPartitions = 4096
+
+func (t *topic) fields(c *codec)      { c.walk(&t.Name, t.ID[:], &t.Partitions, &t.Config, &t.deleted) }
+func (t *topic) key() string          { return topicKey + string(t.ID[:]) }
+func (t *topic) weigh() (pool, int64) { return topicPool, 0 }
+
+func (t *topic) link(s *state) bool {
+	if t.Policy, s.byID[t.ID] = t.Config.policy(), t; !t.deleted {
+		s.topics[t.Name] = t
+	}
+	return true
+}
+
+func (t *topic) due() (line, int64) {
+	if t.deleted {
+		return retention, 0
+	}
+	return retention, never
+}
+
+func (t *topic) expire(m *machine) error {
+	for _, p := range slices.Backward(t.partitions) {
+		if err := cmp.Or(p.dropBelow(m, never), m.meter.Charge(rowSteps, 0)); err != nil {
+			return err
+		}
+		m.remove(p)
+		t.partitions = t.partitions[:p.id.Index]
+	}
+	m.remove(t)
+	delete(m.byID, t.ID)
+	return nil
+}
+
+// find returns a topic that is not deleted, or nil.
+func (s *state) find(id TopicID) *topic {
+	if t := s.byID[id]; t != nil && !t.deleted {
+		return t
+	}
+	return nil
+}
+
+// CheckName returns kerr.InvalidTopicException unless Kafka allows a name for a topic.
+func CheckName(name string) error {
+	illegal := func(c rune) bool {
+		return !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-')
+	}
+	if name == "" || name == "." || name == ".." || len(name) > 249 || strings.ContainsFunc(name, illegal) {
+		return Refuse(kerr.InvalidTopicException, "the name of a topic has 1 to 249 ASCII letters, digits, '.', '_' and '-'")
+	}
+	return nil
+}
+
+// CreateTopic creates a topic. It sets Result.Topic.
+type CreateTopic struct {
+	Name         string
+	Partitions   int32
+	Config       []Change
+	ValidateOnly bool
+}
+
+func (op *CreateTopic) String() string { return fmt.Sprintf("create the topic %.249s", op.Name) }
+
+func (op *CreateTopic) fields(c *codec) {
+	c.walk(&op.Name, &op.Partitions, &op.ValidateOnly)
+	list(c, &op.Config)
+}
+
+const configSteps = 64
+
+func (op *CreateTopic) apply(m *machine, r *Result) error {
+	if err := cmp.Or(m.meter.Charge(configSteps, 0), CheckName(op.Name)); err != nil {
+		return err
+	}
+	if m.topics[op.Name] != nil {
+		return Refuse(kerr.TopicAlreadyExists, "the topic %s exists already", op.Name)
+	}
+	config, err := Config{}.with(op.Config)
+	if err == nil && len(config) > 0 { // a producer may create a topic with the defaults
+		err = m.administer()
+	}
+	if err != nil {
+		return err
+	}
+	t := &topic{Topic: Topic{Name: op.Name, Config: config}}
+	if err := t.prepareGrowth(m, op.Partitions); err != nil {
+		return err
+	}
+	if !op.ValidateOnly {
+		m.serial++
+		hash := sha256.Sum256(order.AppendUint64(m.entry.Digest[:len(m.entry.Digest):len(m.entry.Digest)], uint64(m.serial)))
+		t.ID = TopicID(hash[:])
+		m.add(t)
+		t.grow(m, op.Partitions)
+	}
+	r.Topic = t.Topic
+	r.Topic.Partitions = op.Partitions
+	return nil
+}
+
+// prepareGrowth checks a new number of partitions, and pays for them.
+func (t *topic) prepareGrowth(m *machine, count int32) error {
+	if count <= t.Partitions || count > MaxPartitions {
+		return Refuse(kerr.InvalidPartitions, "the topic %s can have from %d to %d partitions, not %d", t.Name, t.Partitions+1, MaxPartitions, count)
+	}
+	rows := int(count-t.Partitions) + 1
+	return cmp.Or(m.meter.Charge(rows*rowSteps, 0), m.room(topicPool, int64(rows)*(rowBytes+64)))
+}
+
+func (t *topic) grow(m *machine, count int32) {
+	for ; t.Partitions < count; t.Partitions++ {
+		m.add(&partition{id: PartitionID{t.ID, t.Partitions}})
+	}
+	m.touch(t)
+}
+
+// administered returns the topic that an administrator changes, and pays for its row.
+func (m *machine) administered(id TopicID) (*topic, error) {
+	t := m.find(id)
+	if t == nil {
+		return nil, kerr.UnknownTopicOrPartition
+	}
+	return t, cmp.Or(m.administer(), m.meter.Charge(configSteps, 0))
+}
+
+// DeleteTopic deletes a topic with its messages. The offsets that groups have committed for it no
+// longer count.
+type DeleteTopic struct{ Topic TopicID }
+
+func (op *DeleteTopic) String() string  { return fmt.Sprintf("delete the topic %x", op.Topic) }
+func (op *DeleteTopic) fields(c *codec) { c.walk(op.Topic[:]) }
+
+func (op *DeleteTopic) apply(m *machine, _ *Result) error {
+	t, err := m.administered(op.Topic)
+	if err != nil {
+		return err
+	}
+	t.deleted = true
+	delete(m.topics, t.Name)
+	m.touch(t)
+	return nil
+}
+
+// AddPartitions raises the number of a topic's partitions to Count.
+type AddPartitions struct {
+	Topic        TopicID
+	Count        int32
+	ValidateOnly bool
+}
+
+func (op *AddPartitions) String() string {
+	return fmt.Sprintf("give the topic %x %d partitions", op.Topic, op.Count)
+}
+
+func (op *AddPartitions) fields(c *codec) { c.walk(op.Topic[:], &op.Count, &op.ValidateOnly) }
+
+func (op *AddPartitions) apply(m *machine, _ *Result) error {
+	t, err := m.administered(op.Topic)
+	if err == nil {
+		err = t.prepareGrowth(m, op.Count)
+	}
+	if err == nil && !op.ValidateOnly {
+		t.grow(m, op.Count)
+	}
+	return err
+}
+
+// Configure changes the options of a topic.
+type Configure struct {
+	Topic        TopicID
+	Changes      []Change
+	Replace      bool // all other options return to their defaults
+	ValidateOnly bool
+}
+
+func (op *Configure) String() string { return fmt.Sprintf("configure the topic %x", op.Topic) }
+
+func (op *Configure) fields(c *codec) {
+	c.walk(op.Topic[:], &op.Replace, &op.ValidateOnly)
+	list(c, &op.Changes)
+}
+
+func (op *Configure) apply(m *machine, _ *Result) error {
+	t, err := m.administered(op.Topic)
+	if err != nil {
+		return err
+	}
+	config := t.Config
+	if op.Replace {
+		config = nil
+	}
+	if config, err = config.with(op.Changes); err != nil {
+		return err
+	}
+	growth := len(encode(nil, &config)) - len(encode(nil, &t.Config))
+	if err := cmp.Or(m.meter.Charge(2*len(t.partitions), 0), m.roomToGrow(topicPool, int64(growth))); err != nil || op.ValidateOnly {
+		return err
+	}
+	t.Config, t.Policy = config, config.policy()
+	m.touch(t)
+	for _, p := range t.partitions {
+		m.schedule(&p.row)
+	}
+	return nil
+}
+
+// DeleteRecords deletes the messages of a partition below an offset; -1 stands for its end. It sets
+// Result.Start.
+type DeleteRecords struct {
+	Partition PartitionID
+	Offset    int64
+}
+
+func (op *DeleteRecords) String() string {
+	return fmt.Sprintf("delete the messages of %v below %d", op.Partition, op.Offset)
+}
+
+func (op *DeleteRecords) fields(c *codec) { c.walk(&op.Partition, &op.Offset) }
+
+func (op *DeleteRecords) apply(m *machine, r *Result) error {
+	p := m.partition(op.Partition)
+	if p == nil {
+		return kerr.UnknownTopicOrPartition
+	}
+	offset := op.Offset
+	if offset == -1 {
+		offset = p.end
+	}
+	switch err := cmp.Or(m.administer(), m.meter.Charge(p.steps(), 0)); {
+	case err != nil:
+		return err
+	case !p.topic.delete:
+		return Refuse(kerr.PolicyViolation, "the cleanup.policy of the topic %s does not allow deletion", p.topic.Name)
+	case offset < 0 || offset > p.end:
+		return kerr.OffsetOutOfRange
+	}
+	p.start = max(p.start, offset)
+	m.touch(p)
+	r.Start = p.start
+	return nil
+}

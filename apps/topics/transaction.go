@@ -1,0 +1,431 @@
+package topics
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"ledgerd/consensus/view"
+)
+
+// A TransactionState is one of Kafka's states of a transactional id. One command ends a transaction,
+// so there are no prepared states.
+type TransactionState int8
+
+const (
+	unused TransactionState = iota
+	ongoing
+	committed
+	aborted
+)
+
+func (s TransactionState) String() string {
+	return [...]string{"Empty", "Ongoing", "CompleteCommit", "CompleteAbort"}[s&3]
+}
+
+// Limits of a transaction. With them, the meter of one entry can always pay for its end.
+const (
+	maxTransactionMillis = 15 * 60 * 1000 // transaction.max.timeout.ms
+	maxPartitionsInOne   = 512
+	maxGroupsInOne       = 64
+	maxOffsetsInOne      = 2048
+	maxTransactionBytes  = 512 << 10
+	// transactionExpiry is how long an unused transactional id stays (transactional.id.expiration.ms).
+	transactionExpiry = int64(7 * 24 * time.Hour / time.Millisecond)
+)
+
+// A Transaction describes a transactional id, and its open transaction if there is one.
+type Transaction struct {
+	Name string
+	Producer
+	State         TransactionState
+	TimeoutMillis int32
+	Started       int64         // the log's time at the start of the open transaction; else -1
+	Partitions    []PartitionID // ascending
+}
+
+type transaction struct {
+	row
+	Transaction
+	// previous is the producer before the last change of the epoch. It may repeat the request that has
+	// changed the epoch, and may recover from a timeout (KIP-360). It is noProducer after a fencing.
+	previous Producer
+	deadline int64 // of the open transaction, on the view.Clock
+	used     int64 // the log's time of the last change
+	groups   []string
+	offsets  []pendingOffset // ascending
+}
+
+// A pendingOffset takes effect when its transaction commits.
+type pendingOffset struct {
+	group string
+	Offset
+	lsn int64 // of its command
+}
+
+func (o *pendingOffset) fields(c *codec) { c.walk(&o.group, &o.Offset, &o.lsn) }
+
+func (o pendingOffset) compare(other pendingOffset) int {
+	return cmp.Or(cmp.Compare(o.group, other.group), o.Position.compare(other.Position))
+}
+
+func (t *transaction) fields(c *codec) {
+	c.walk(&t.Name, &t.Producer, &t.previous, &t.TimeoutMillis, &t.Started, &t.deadline, &t.used)
+	integer(c, &t.State)
+	list(c, &t.Partitions)
+	list(c, &t.groups)
+	list(c, &t.offsets)
+}
+
+func (t *transaction) key() string { return transactionKey + t.Name }
+func (t *transaction) weigh() (pool, int64) {
+	return producerPool, 64 * int64(len(t.groups)+len(t.offsets))
+}
+
+func (t *transaction) link(s *state) bool {
+	s.transactions[t.Name] = t
+	for _, group := range t.groups {
+		if s.committing[group] == nil {
+			s.committing[group] = make(map[*transaction]bool)
+		}
+		s.committing[group][t] = true
+	}
+	return true
+}
+
+func (t *transaction) due() (line, int64) {
+	if t.State == ongoing {
+		return timeouts, t.deadline
+	}
+	return idle, t.used + transactionExpiry
+}
+
+func (t *transaction) expire(m *machine) error {
+	if err := t.payEnd(m, false); err != nil {
+		return err
+	}
+	if t.State == ongoing {
+		t.end(m, false, true)
+	} else {
+		delete(m.transactions, t.Name)
+		m.remove(t)
+	}
+	return nil
+}
+
+func (t *transaction) has(id PartitionID) bool {
+	_, found := slices.BinarySearchFunc(t.Partitions, id, PartitionID.compare)
+	return found
+}
+
+// bytes bounds the size of the row, also in the middle of an entry.
+func (t *transaction) bytes() int {
+	size := len(t.Name) + 24*len(t.Partitions)
+	for _, group := range t.groups {
+		size += len(group) + 64
+	}
+	for _, o := range t.offsets {
+		size += len(o.group) + o.bytes()
+	}
+	return size
+}
+
+// owned returns the transactional id of a producer, or stale if the producer has another epoch.
+func (m *machine) owned(name string, p Producer, stale error) (*transaction, error) {
+	t := m.transactions[name]
+	switch {
+	case t == nil || t.ID != p.ID && (t.previous.ID != p.ID || p.ID < 0):
+		return nil, kerr.InvalidProducerIDMapping
+	case t.Producer != p:
+		return t, stale
+	}
+	return t, nil
+}
+
+// prepareAdd checks and pays for a number of new partitions, and for groups that may be new.
+func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) error {
+	if err := m.meter.Charge(rowSteps+len(t.offsets)/4+len(groups), t.bytes()); err != nil {
+		return err
+	}
+	growth, count := 24*partitions, len(t.groups)
+	for _, group := range groups {
+		if !slices.Contains(t.groups, group) {
+			growth, count = growth+len(group)+64, count+1
+		}
+		if err := checkGroupName(group); err != nil {
+			return err
+		}
+	}
+	if len(t.Partitions)+partitions > maxPartitionsInOne || count > maxGroupsInOne {
+		return Refuse(kerr.PolicyViolation, "a transaction has at most %d partitions and %d groups", maxPartitionsInOne, maxGroupsInOne)
+	}
+	// The markers are written even beyond the quota, so they need their room now.
+	return cmp.Or(m.room(messagePool, int64(partitions)*fileBytes), m.roomToGrow(producerPool, int64(growth)))
+}
+
+// begin opens a transaction, unless one is open.
+func (t *transaction) begin(m *machine) {
+	if t.State != ongoing {
+		t.State, t.Started, t.deadline = ongoing, m.unix, m.now+int64(t.TimeoutMillis)+view.MaxStep.Milliseconds()
+	}
+	t.used = m.unix
+	m.touch(t)
+}
+
+func (t *transaction) addPartitions(m *machine, ids ...PartitionID) {
+	for _, id := range ids {
+		if i, found := slices.BinarySearchFunc(t.Partitions, id, PartitionID.compare); !found {
+			t.Partitions = slices.Insert(t.Partitions, i, id)
+			t.begin(m)
+		}
+	}
+}
+
+func (t *transaction) addGroup(m *machine, group string) {
+	if t.begin(m); !slices.Contains(t.groups, group) {
+		t.groups = append(t.groups, group)
+		t.link(m.state)
+	}
+}
+
+// payEnd pays for end.
+func (t *transaction) payEnd(m *machine, commit bool) error {
+	steps := rowSteps + len(t.groups) + len(t.offsets)/4 + len(t.Partitions)*(appendSteps+2*rowSteps+maxOpen/16)
+	if commit {
+		steps += (len(t.offsets) + len(t.groups)) * rowSteps
+	}
+	return m.meter.Charge(steps, 2*t.bytes())
+}
+
+// end ends the open transaction, if there is one: it writes all markers, and commits or drops the
+// offsets. bump then raises the epoch, so that late requests of the transaction are refused.
+func (t *transaction) end(m *machine, commit, bump bool) {
+	signer := t.Producer
+	if bump {
+		signer.Epoch++
+	}
+	for _, id := range t.Partitions {
+		if p := m.partition(id); p != nil {
+			p.endTransaction(m, signer, commit)
+		}
+	}
+	for _, o := range t.offsets {
+		if commit {
+			m.commit(o.group, o.Offset, o.lsn)
+		}
+	}
+	for _, group := range t.groups {
+		if delete(m.committing[group], t); len(m.committing[group]) == 0 {
+			delete(m.committing, group)
+		}
+	}
+	if t.State, t.Started, t.Partitions, t.groups, t.offsets, t.used = aborted, -1, nil, nil, nil, m.unix; commit {
+		t.State = committed
+	}
+	if bump {
+		if t.previous, t.Producer = t.Producer, signer; t.Epoch == math.MaxInt16 {
+			t.Producer = m.newProducer()
+		}
+	}
+	m.touch(t)
+}
+
+func (p *partition) endTransaction(m *machine, producer Producer, commit bool) {
+	p.append(m, marker(producer, commit, m.unix))
+	if i := p.opened(producer.ID); i >= 0 {
+		first := p.open[i].offset
+		if p.open = slices.Delete(p.open, i, i+1); !commit {
+			m.add(&abort{id: p.id, Abort: Abort{producer.ID, first, p.end - 1, p.stable()}})
+		}
+	}
+}
+
+// newProducer returns an id that no producer has had, even in entries that a recovery has cut off.
+func (m *machine) newProducer() Producer {
+	m.producer = max(m.producer, int64(m.leaderEpoch)<<40) + 1
+	return Producer{ID: m.producer}
+}
+
+// InitProducer gives a producer its id and epoch, in Result.Producer. With a transactional id, it
+// aborts the open transaction and fences the earlier producers.
+type InitProducer struct {
+	Transaction   string // "": the producer is only idempotent
+	TimeoutMillis int32
+	Current       Producer // of a producer that recovers from an error; else it has a negative ID
+}
+
+func (op *InitProducer) String() string {
+	return fmt.Sprintf("start a producer %.80s", op.Transaction)
+}
+
+func (op *InitProducer) fields(c *codec) { c.walk(&op.Transaction, &op.TimeoutMillis, &op.Current) }
+
+func (op *InitProducer) apply(m *machine, r *Result) error {
+	t := m.transactions[op.Transaction]
+	switch {
+	case op.Transaction == "":
+		r.Producer = m.newProducer()
+		return nil
+	case !printable(op.Transaction):
+		return Refuse(kerr.InvalidRequest, "a transactional id has at most %d bytes of UTF-8", maxName)
+	case op.TimeoutMillis <= 0 || op.TimeoutMillis > maxTransactionMillis:
+		return kerr.InvalidTransactionTimeout
+	case t == nil:
+		if err := cmp.Or(m.meter.Charge(rowSteps, 0), m.room(producerPool, int64(rowBytes+2*len(op.Transaction)+32))); err != nil {
+			return err
+		}
+		r.Producer = m.newProducer()
+		m.add(&transaction{Transaction: Transaction{op.Transaction, r.Producer, unused, op.TimeoutMillis, -1, nil}, previous: noProducer, used: m.unix})
+		return nil
+	case op.Current.ID >= 0 && op.Current == t.previous:
+		r.Producer = t.Producer
+		return nil
+	case op.Current.ID >= 0 && op.Current != t.Producer:
+		return kerr.ProducerFenced
+	}
+	if err := t.payEnd(m, false); err != nil {
+		return err
+	}
+	if t.end(m, false, true); op.Current.ID < 0 {
+		t.previous = noProducer
+	}
+	t.State, t.TimeoutMillis, r.Producer = unused, op.TimeoutMillis, t.Producer
+	return nil
+}
+
+// AddToTransaction adds partitions or groups to a transaction, and begins it if need be. Only the
+// protocol before KIP-890 needs it.
+type AddToTransaction struct {
+	Transaction string
+	Producer    Producer
+	Partitions  []PartitionID
+	Groups      []string
+}
+
+func (op *AddToTransaction) String() string {
+	return fmt.Sprintf("add %d partitions and %d groups to the transaction %.80s", len(op.Partitions), len(op.Groups), op.Transaction)
+}
+
+func (op *AddToTransaction) fields(c *codec) {
+	c.walk(&op.Transaction, &op.Producer)
+	list(c, &op.Partitions)
+	list(c, &op.Groups)
+}
+
+func (op *AddToTransaction) apply(m *machine, _ *Result) error {
+	t, err := m.owned(op.Transaction, op.Producer, kerr.ProducerFenced)
+	if err != nil {
+		return err
+	}
+	added := 0
+	for _, id := range op.Partitions {
+		if m.partition(id) == nil {
+			return kerr.UnknownTopicOrPartition
+		} else if !t.has(id) {
+			added++
+		}
+	}
+	if err := t.prepareAdd(m, added, op.Groups); err != nil {
+		return err
+	}
+	t.begin(m)
+	t.addPartitions(m, op.Partitions...)
+	for _, group := range op.Groups {
+		t.addGroup(m, group)
+	}
+	return nil
+}
+
+// CommitInTransaction commits offsets together with a transaction (KIP-447).
+type CommitInTransaction struct {
+	Transaction string
+	Producer    Producer
+	Adds        bool // the group joins the transaction by itself (KIP-890)
+	Commit
+}
+
+func (op *CommitInTransaction) String() string {
+	return fmt.Sprintf("%v in the transaction %.80s", &op.Commit, op.Transaction)
+}
+
+func (op *CommitInTransaction) fields(c *codec) {
+	c.walk(&op.Transaction, &op.Producer, &op.Adds, &op.Commit)
+}
+
+func (op *CommitInTransaction) apply(m *machine, _ *Result) error {
+	t, err := m.owned(op.Transaction, op.Producer, kerr.InvalidProducerEpoch)
+	if err != nil {
+		return err
+	}
+	if !op.Adds && !slices.Contains(t.groups, op.Group) {
+		return Refuse(kerr.InvalidTxnState, "the group was not added to the transaction")
+	}
+	if err := cmp.Or(op.prepare(m, true), t.prepareAdd(m, 0, []string{op.Group}), m.meter.Charge(2*len(t.offsets), 0)); err != nil {
+		return err
+	}
+	next := transaction{offsets: make([]pendingOffset, 0, len(t.offsets)+len(op.Offsets))}
+	for _, o := range slices.Backward(op.Offsets) { // the newest first, because Compact keeps the first
+		next.offsets = append(next.offsets, pendingOffset{op.Group, o, m.changed})
+	}
+	next.offsets = append(next.offsets, t.offsets...)
+	slices.SortStableFunc(next.offsets, pendingOffset.compare)
+	next.offsets = slices.CompactFunc(next.offsets, func(a, b pendingOffset) bool { return a.compare(b) == 0 })
+	if len(next.offsets) > maxOffsetsInOne || next.bytes() > maxTransactionBytes {
+		return Refuse(kerr.InvalidCommitOffsetSize, "a transaction has at most %d offsets with %d KiB", maxOffsetsInOne, maxTransactionBytes>>10)
+	}
+	if err := m.roomToGrow(producerPool, int64(next.bytes()-(&transaction{offsets: t.offsets}).bytes())); err != nil {
+		return err
+	}
+	t.addGroup(m, op.Group)
+	t.offsets = slices.Clone(next.offsets)
+	return nil
+}
+
+// EndTransaction commits or aborts a transaction. It sets Result.Producer.
+type EndTransaction struct {
+	Transaction string
+	Producer    Producer
+	Commit      bool
+	// Bumps gives the producer a new epoch, so that a delayed request cannot reach into its next
+	// transaction (KIP-890).
+	Bumps bool
+}
+
+func (op *EndTransaction) String() string {
+	if op.Commit {
+		return fmt.Sprintf("commit the transaction %.80s", op.Transaction)
+	}
+	return fmt.Sprintf("abort the transaction %.80s", op.Transaction)
+}
+
+func (op *EndTransaction) fields(c *codec) {
+	c.walk(&op.Transaction, &op.Producer, &op.Commit, &op.Bumps)
+}
+
+func (op *EndTransaction) apply(m *machine, r *Result) error {
+	t, err := m.owned(op.Transaction, op.Producer, kerr.ProducerFenced)
+	repeated := t != nil && op.Bumps && op.Producer == t.previous && (t.State == committed || t.State == aborted)
+	switch {
+	case err != nil && !repeated:
+		return err
+	case repeated, !op.Bumps && t.State != ongoing:
+		if t.State == unused || op.Commit != (t.State == committed) {
+			return Refuse(kerr.InvalidTxnState, "the transaction is in the state %v", t.State)
+		}
+	case t.State != ongoing && op.Commit:
+		return Refuse(kerr.InvalidTxnState, "the producer has no open transaction")
+	default:
+		if err := t.payEnd(m, op.Commit); err != nil {
+			return err
+		}
+		if t.end(m, op.Commit, op.Bumps); !op.Bumps {
+			t.previous = noProducer
+		}
+	}
+	r.Producer = t.Producer
+	return nil
+}

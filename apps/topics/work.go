@@ -1,0 +1,121 @@
+package topics
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// Any writer may propose retention and compaction. Each waits by its rank among the members, so the
+// first one that runs does the work.
+const (
+	workPoll       = time.Second
+	retentionDelay = 2 * time.Second  // for each rank
+	cleanerDelay   = 10 * time.Second // for each rank
+	cleanerPause   = time.Minute      // after a failed pass
+)
+
+// Attach implements view.Worker.
+func (*Store) Attach(context.Context, view.Log) error { return nil }
+
+// Work implements view.Worker. It renews the members of groups, and proposes retention and compaction.
+func (s *Store) Work(ctx context.Context, p *view.Player) error {
+	if s.env.Offline {
+		return nil
+	}
+	unregister, err := s.registerMetrics()
+	if err != nil {
+		return err
+	}
+	defer unregister()
+	var workers sync.WaitGroup
+	workers.Go(func() { s.heartbeats.renew(ctx, s.NewRequest(p, nil)) })
+	workers.Go(func() { s.NewRequest(p, nil).retain(ctx) })
+	workers.Go(func() { s.NewRequest(p, nil).compact(ctx) })
+	workers.Wait()
+	return nil
+}
+
+// rank returns the place of this node among the members, and whether it can propose now.
+func (r *Request) rank() (rank time.Duration, writes bool) {
+	if r.env.NodeKey == nil {
+		return 0, true
+	}
+	chain := r.env.Segments()
+	members := chain[len(chain)-1].Spec.Members
+	i := slices.IndexFunc(members, func(m consensus.Member) bool { return m.NodeKey.Equal(r.env.NodeKey) })
+	return time.Duration(i), i >= 0 && view.MayWrite(chain, App, r.env.NodeKey) == nil && r.player.Quorum() == nil
+}
+
+// retain proposes an empty command when a segment has expired, because Apply knows only the time of
+// entries. If the command deletes nothing, this node's clock is ahead, and it waits longer.
+func (r *Request) retain(ctx context.Context) {
+	next := func() (due, size int64) {
+		r.mu.RLock()
+		defer r.mu.RUnlock()
+		return r.mu.next(retention), r.mu.used[messagePool] + r.mu.used[topicPool]
+	}
+	for pause := workPoll; wait.Sleep(ctx, pause) == nil; {
+		due, size := next()
+		now := time.Now().UnixMilli()
+		if due > now {
+			pause = workPoll
+			continue
+		}
+		if rank, writes := r.rank(); !writes || due > now-(rank*retentionDelay).Milliseconds() {
+			pause = workPoll
+			continue
+		}
+		_, err := r.propose(ctx, nil)
+		if dueAfter, sizeAfter := next(); err == nil && (dueAfter != due || sizeAfter != size) {
+			pause = 0
+		} else {
+			pause = min(max(2*pause, workPoll), time.Hour)
+		}
+	}
+}
+
+// compact makes a pass over each partition that needs one.
+func (r *Request) compact(ctx context.Context) {
+	type task struct {
+		id PartitionID
+		cleaning
+	}
+	var turns map[task]time.Time
+	for now := range wait.Ticks(ctx, workPoll) {
+		due := make(map[task]Partition)
+		r.mu.RLock()
+		for _, t := range r.mu.topics {
+			for i := 0; t.Compact && i < len(t.partitions); i++ {
+				if _, is := t.partitions[i].cleanable(now.UnixMilli()); is {
+					due[task{t.partitions[i].id, t.partitions[i].cleaning}] = Partition{t.Topic, int32(i), r}
+				}
+			}
+		}
+		r.mu.RUnlock()
+		next := make(map[task]time.Time)
+		for task, p := range due {
+			rank, writes := r.rank()
+			turn, known := turns[task]
+			if !known {
+				turn = now.Add(rank * cleanerDelay)
+			}
+			if writes && !now.Before(turn) {
+				if err := p.clean(ctx, now.UnixMilli()); err != nil && ctx.Err() == nil && !errors.Is(err, errOutdated) {
+					r.env.Logger.Warn("cannot compact a partition", "topic", p.Name, "partition", p.Index, "err", err)
+					turn = time.Now().Add(cleanerPause)
+				} else if err != nil {
+					turn = time.Now().Add(rank * cleanerDelay) // another node is at work
+				}
+			}
+			next[task] = turn
+		}
+		turns = next
+	}
+}
