@@ -1,5 +1,6 @@
-// Command ledgerd runs a node of a shared log with an EVM ledger, etcd's API, ZooKeeper and SQL on
-// top. It is the only code that names all engines and applications; package cli has the commands.
+// Command ledgerd runs a node of a shared log with an EVM ledger, etcd's API, ZooKeeper, SQL and
+// Kafka's topics on top. It is the only code that names all engines and applications; package cli has
+// the commands.
 package main
 
 import (
@@ -7,6 +8,7 @@ import (
 
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv/etcd"
+	"ledgerd/apps/topics/kafka"
 	zookeeper "ledgerd/apps/zookeeper/server"
 	"ledgerd/cmd/ledgerd/cli"
 	"ledgerd/cmd/ledgerd/ledgercli"
@@ -28,19 +30,20 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), counter.Kind()},
+		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind("sources"), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service()},
 	}
 }
 
 func extensions() []cli.Extension {
-	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres"), {Commands: describe}}
+	return []cli.Extension{ledgercli.Extension("kv", "sql", "postgres", "topics"), {Commands: describe}}
 }
 
 func describe(_ cli.Console, root *cobra.Command) {
-	root.Short = "A shared log with an EVM ledger, etcd's API, ZooKeeper and SQL on top"
+	root.Short = "A shared log with an EVM ledger, etcd's API, ZooKeeper, SQL and Kafka's topics on top"
 	root.Long = `ledgerd is a shared log. A consensus engine orders it, and each node plays it for the applications of the network:
-a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's API, a ZooKeeper tree, and PostgreSQL.`
+a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's API, a ZooKeeper tree, PostgreSQL, and
+topics for the clients of Kafka.`
 	root.Example = `  ledgerd dev                          # a temporary chain for development
   ledgerd dev --datadir ./chain        # a chain that stays on disk
 ` + root.Example

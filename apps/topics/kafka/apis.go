@@ -1,0 +1,99 @@
+package kafka
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// An api is a kind of request that the server answers.
+type api struct {
+	key, min, max int16 // the versions
+	handle        func(context.Context, *request, kmsg.Response)
+}
+
+// on declares an api. Its handler fills the answer, or calls request.fail.
+func on[In kmsg.Request, Out kmsg.Response](from, to int16, handler func(*request, context.Context, In, Out)) api {
+	var in In
+	return api{in.Key(), from, to, func(ctx context.Context, r *request, out kmsg.Response) { handler(r, ctx, r.body.(In), out.(Out)) }}
+}
+
+func apis() map[int16]api {
+	byKey := make(map[int16]api)
+	for _, a := range []api{
+		// Versions 0 to 2 get an error. They are announced as in Kafka 4, because librdkafka would stop
+		// compressing without them (KAFKA-18659). conn.produce handles all versions.
+		{key: produceKey, min: 0, max: 13},
+		on(4, 18, (*request).fetch),
+		on(1, 10, (*request).listOffsets),
+		on(2, 4, (*request).offsetForLeaderEpoch),
+		on(0, 13, (*request).metadata),
+		on(0, 6, (*request).findCoordinator),
+		on(0, 2, (*request).describeCluster),
+
+		on(0, 4, (*request).apiVersions),
+		on(0, 1, (*request).saslHandshake),
+		on(0, 2, (*request).saslAuthenticate),
+
+		on(0, 9, (*request).joinGroup),
+		on(0, 5, (*request).syncGroup),
+		on(0, 4, (*request).heartbeat),
+		on(0, 5, (*request).leaveGroup),
+		on(0, 6, (*request).describeGroups),
+		on(0, 5, (*request).listGroups),
+		on(0, 2, (*request).deleteGroups),
+		on(1, 9, (*request).offsetCommit),
+		on(1, 9, (*request).offsetFetch),
+		on(0, 0, (*request).offsetDelete),
+
+		on(0, 5, (*request).initProducerID),
+		on(0, 3, (*request).addPartitionsToTxn), // later versions are for brokers
+		on(0, 4, (*request).addOffsetsToTxn),
+		on(0, 5, (*request).txnOffsetCommit),
+		on(0, 5, (*request).endTxn),
+		on(0, 0, (*request).describeProducers),
+		on(0, 0, (*request).describeTransactions),
+		on(0, 1, (*request).listTransactions),
+
+		on(0, 7, (*request).createTopics),
+		on(0, 6, (*request).deleteTopics),
+		on(0, 3, (*request).createPartitions),
+		on(0, 2, (*request).deleteRecords),
+		on(0, 4, (*request).describeLogDirs),
+		on(0, 4, (*request).describeConfigs),
+		on(0, 2, (*request).alterConfigs),
+		on(0, 1, (*request).incrementalAlterConfigs),
+	} {
+		byKey[a.key] = a
+	}
+	return byKey
+}
+
+// The keys of the requests that a connection treats specially.
+const (
+	produceKey          = int16(kmsg.Produce)
+	apiVersionsKey      = int16(kmsg.ApiVersions)
+	saslHandshakeKey    = int16(kmsg.SASLHandshake)
+	saslAuthenticateKey = int16(kmsg.SASLAuthenticate)
+)
+
+// apiVersions answers a version that is too new with version 0, so that the client can try again
+// (KIP-511).
+func (r *request) apiVersions(_ context.Context, in *kmsg.ApiVersionsRequest, out *kmsg.ApiVersionsResponse) {
+	for _, key := range slices.Sorted(maps.Keys(r.conn.apis)) {
+		a := r.conn.apis[key]
+		out.ApiKeys = append(out.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key, MinVersion: a.min, MaxVersion: a.max})
+	}
+	if own := r.conn.apis[apiVersionsKey]; in.Version > own.max {
+		out.Version, out.ErrorCode = 0, kerr.UnsupportedVersion.Code
+		out.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: apiVersionsKey, MinVersion: own.min, MaxVersion: own.max}}
+		return
+	}
+	const feature = "transaction.version" // level 2 is KIP-890
+	out.SupportedFeatures = []kmsg.ApiVersionsResponseSupportedFeature{{Name: feature, MinVersion: 1, MaxVersion: 2}}
+	out.FinalizedFeatures = []kmsg.ApiVersionsResponseFinalizedFeature{{Name: feature, MinVersionLevel: 2, MaxVersionLevel: 2}}
+	out.FinalizedFeaturesEpoch = 1
+}

@@ -1,0 +1,103 @@
+package kafka
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/time/rate"
+
+	"ledgerd/apps/topics"
+	"ledgerd/apps/topics/topicshttp"
+	"ledgerd/consensus/metric"
+	"ledgerd/consensus/view"
+)
+
+// settings is the section of config.toml.
+type settings struct {
+	AutoCreate bool     `setting:"auto_create" doc:"A client that may write to an unknown topic creates it by asking for it (auto.create.topics.enable)."`
+	Partitions int      `setting:"partitions" range:"1..4096" doc:"Partitions of a topic that is created without a number (num.partitions)."`
+	Advertise  string   `setting:"advertise" doc:"HOST:PORT at which clients reach this port, if there is a proxy or NAT. \"\": the address to which the client has connected."`
+	Brokers    []string `setting:"brokers" doc:"Other members to which this node sends clients while they serve topics, by name; \"*\" for all. Clients then share the nodes, and move on when one fails. The members get the clients' credentials."`
+}
+
+// CheckSettings reports a malformed address.
+func (o *settings) CheckSettings(bad func(key, format string, args ...any)) {
+	if host, _, err := splitAddress(o.Advertise); o.Advertise != "" && (err != nil || host == "") {
+		bad("advertise", "want HOST:PORT, have %q", o.Advertise)
+	}
+}
+
+// Develop lets the nodes of a test network name each other.
+func (o *settings) Develop() { o.Brokers = []string{allMembers} }
+
+// Kind declares the topics with this interface and with HTTP to a program. sources names the node's
+// service that implements topics.Sources; it need not exist.
+func Kind(sources string) view.AppKind {
+	return view.AppKind{
+		Name: topics.App, Rules: topics.Rules, Format: topics.Format, Describe: topics.Describe, ValidateParams: topics.ValidateParams,
+		Resources: []string{topics.TopicResource, topics.GroupResource, topics.TransactionResource},
+		Doc:       "Topics for clients of Kafka (docs/topics.md).",
+		Settings:  func() any { return &settings{AutoCreate: true, Partitions: 1} },
+		Path:      topicshttp.Path,
+		Port:      &view.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
+		Open: func(env view.AppEnv) (view.App, error) {
+			store, err := topics.Open(env, sources)
+			if err != nil {
+				return nil, err
+			}
+			return &app{Store: store, opts: *env.Settings.(*settings), env: env}, nil
+		},
+	}
+}
+
+// An app is the topics with their network interfaces.
+type app struct {
+	*topics.Store
+	opts    settings
+	env     view.AppEnv
+	serving atomic.Pointer[server] // nil: this node serves no clients of Kafka now
+}
+
+// Handler implements view.Server.
+func (a *app) Handler(p *view.Player) http.Handler {
+	return topicshttp.New(a.Store, p, topicshttp.Options{AutoCreate: a.opts.AutoCreate, Partitions: int32(a.opts.Partitions)})
+}
+
+// A server serves the clients of a node.
+type server struct {
+	*app
+	player *view.Player
+	port   view.Port
+	apis   map[int16]api
+	peers  peers
+
+	decoding   chan struct{}  // held while a large frame is decoded
+	complaints rate.Sometimes // about clients that get no reason
+	requests   *prometheus.CounterVec
+	malformed  prometheus.Counter
+}
+
+// Serve implements view.Listener.
+func (a *app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
+	metrics := metric.NewSet(a.env.Metrics, topics.App)
+	s := &server{
+		app: a, player: p, port: port, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
+		requests:  metrics.Counters("requests_total", "Requests of Kafka's clients.", "api"),
+		malformed: metrics.Counter("malformed_total", "Connections that were closed for a malformed or unsupported request."),
+	}
+	if err := metrics.Err(); err != nil {
+		return err
+	}
+	a.serving.Store(s)
+	defer a.serving.Store(nil)
+	port.Serve(ctx, func(accepted view.Conn) { s.serveConn(ctx, accepted) })
+	return nil
+}
+
+func (s *server) complain(message string, client net.Addr, err error) {
+	s.complaints.Do(func() { s.env.Logger.Warn(message, "client", client.String(), "err", err) })
+}

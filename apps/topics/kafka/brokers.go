@@ -1,0 +1,142 @@
+package kafka
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"ledgerd/consensus"
+)
+
+// Any node serves any request. So the brokers, leaders and coordinators in an answer only spread the
+// clients, and nodes may disagree about them without harm.
+
+// A broker is a node as Kafka's clients know it.
+type broker struct {
+	id   int32
+	host string
+	port int32
+}
+
+const (
+	allMembers = "*" // in settings.Brokers
+	// peerTime is how long a node waits for the address of another one, and how long it keeps the answer.
+	peerTime = time.Second
+)
+
+// peers are the other brokers. The node asks for them only when a client does.
+type peers struct {
+	sync.Mutex // held while they are asked
+	asked      time.Time
+	found      []broker
+}
+
+func splitAddress(address string) (host string, port int32, err error) {
+	host, digits, err := net.SplitHostPort(address)
+	number, bad := strconv.ParseUint(digits, 10, 16)
+	return host, int32(number), cmp.Or(err, bad)
+}
+
+func (a *app) members() []consensus.Member {
+	if a.env.NodeKey == nil {
+		return nil
+	}
+	chain := a.env.Segments()
+	return chain[len(chain)-1].Spec.Members
+}
+
+func brokerID(m consensus.Member) int32 { return int32(m.ID & math.MaxInt32) }
+
+// self returns this node, at the address that the client has used unless topics.advertise has another.
+func (c *conn) self() broker {
+	b := broker{id: 1}
+	if c.env.NodeKey != nil {
+		b.id = 1000 + int32(crc32.ChecksumIEEE(c.env.NodeKey)%1_000_000) // of an observer
+	}
+	for _, m := range c.members() {
+		if m.NodeKey.Equal(c.env.NodeKey) {
+			b.id = brokerID(m)
+		}
+	}
+	b.host, b.port, _ = splitAddress(cmp.Or(c.opts.Advertise, c.LocalAddr().String())) // both are valid
+	if secure := c.TLS(); secure != nil && secure.ServerName != "" && c.opts.Advertise == "" {
+		b.host = secure.ServerName // the certificate may lack the IP address
+	}
+	return b
+}
+
+// brokers returns this node, and the members in topics.brokers that serve clients now, by ascending id.
+func (c *conn) brokers(ctx context.Context) []broker {
+	c.peers.Lock()
+	defer c.peers.Unlock()
+	if time.Since(c.peers.asked) > peerTime {
+		members := c.members()
+		found := make([]broker, len(members))
+		var asking sync.WaitGroup
+		for i, m := range members {
+			if !m.NodeKey.Equal(c.env.NodeKey) && (slices.Contains(c.opts.Brokers, allMembers) || slices.Contains(c.opts.Brokers, m.String())) {
+				asking.Go(func() { found[i] = c.ask(context.WithoutCancel(ctx), m) })
+			}
+		}
+		asking.Wait()
+		c.peers.asked, c.peers.found = time.Now(), slices.DeleteFunc(found, func(b broker) bool { return b.port == 0 })
+	}
+	all := append(slices.Clone(c.peers.found), c.self())
+	slices.SortFunc(all, func(a, b broker) int { return cmp.Compare(a.id, b.id) })
+	return all
+}
+
+// ask returns the broker of another member, or the zero broker if that member serves no clients.
+func (s *server) ask(ctx context.Context, m consensus.Member) broker {
+	ctx, cancel := context.WithTimeout(ctx, peerTime)
+	defer cancel()
+	tunnel, err := s.env.Dial(ctx, m)
+	if err != nil {
+		return broker{}
+	}
+	defer tunnel.Close()
+	defer context.AfterFunc(ctx, func() { tunnel.Close() })()
+	line, err := bufio.NewReader(io.LimitReader(tunnel, 512)).ReadString('\n')
+	host, port, bad := splitAddress(strings.TrimSpace(line))
+	if err != nil || bad != nil {
+		return broker{}
+	}
+	if net.ParseIP(host).IsUnspecified() { // the port is on all of the member's addresses
+		host, _, _ = net.SplitHostPort(m.PeerAddress)
+	}
+	return broker{brokerID(m), host, port}
+}
+
+// ServePeer implements view.PeerServer. It tells another node the address for clients, in one line.
+func (a *app) ServePeer(_ context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
+	if s := a.serving.Load(); s != nil && s.player.Quorum() == nil {
+		fmt.Fprintln(tunnel, cmp.Or(a.opts.Advertise, s.port.Addr().String()))
+		tunnel.SetReadDeadline(time.Now().Add(peerTime))
+		_, _ = tunnel.Read(make([]byte, 1)) // until the other node has read the line, and closes
+	}
+}
+
+// choose returns the index of the broker for a partition, a group or a transactional id. With
+// rendezvous hashing, only the share of a failed broker moves.
+func choose(brokers []broker, name string, partition int32) (best int) {
+	seed, highest := uint64(crc32.ChecksumIEEE([]byte(name)))<<32|uint64(uint32(partition)), uint64(0)
+	for i, b := range brokers {
+		weight := seed + uint64(b.id)*0x9e3779b97f4a7c15 // the mixer of SplitMix64
+		weight = (weight ^ weight>>30) * 0xbf58476d1ce4e5b9
+		if weight = (weight ^ weight>>27) * 0x94d049bb133111eb; weight >= highest {
+			best, highest = i, weight
+		}
+	}
+	return best
+}

@@ -1,0 +1,299 @@
+package kafka
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"golang.org/x/sync/semaphore"
+
+	"ledgerd/apps/topics"
+	"ledgerd/consensus/view"
+)
+
+const (
+	// What a connection reads ahead, including the requests that it works on.
+	aheadFrames, aheadBytes = 64, 8 << 20
+	writeTimeout            = time.Minute
+	smallFrame              = 16 << 10 // larger ones are decoded one at a time
+)
+
+// A conn is a connection of a client.
+type conn struct {
+	*server
+	view.Conn
+	login
+
+	frames chan frame
+	ahead  *semaphore.Weighted
+	gone   chan struct{} // closed when no further frame will come
+}
+
+// A frame is a request before it is decoded. Its account pays for everything that follows from it.
+type frame struct {
+	bytes   []byte
+	account *view.Account
+}
+
+func (f frame) isProduce() bool {
+	return len(f.bytes) >= 2 && int16(binary.BigEndian.Uint16(f.bytes)) == produceKey
+}
+
+func (c *conn) release(f frame) {
+	f.account.Close()
+	c.ahead.Release(int64(min(len(f.bytes), aheadBytes)))
+}
+
+func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
+	c := &conn{server: s, Conn: accepted, frames: make(chan frame, aheadFrames), ahead: semaphore.NewWeighted(aheadBytes), gone: make(chan struct{})}
+	ctx, cancel := s.player.WhileQuorum(ctx)
+	defer cancel()
+	context.AfterFunc(ctx, func() { c.Close() })
+	err := cmp.Or(context.Cause(ctx), c.identify(ctx))
+	if err == nil {
+		defer func() { c.unwatch() }()
+		var reading sync.WaitGroup
+		var readErr error
+		reading.Go(func() { readErr = c.read(ctx) })
+		defer func() { // also after a panic
+			for f := range c.frames {
+				f.account.Close()
+			}
+		}()
+		defer cancel()
+		err = c.run(ctx)
+		cancel()
+		reading.Wait()
+		err = cmp.Or(err, readErr)
+	}
+	switch {
+	case errors.Is(err, errMalformed):
+		s.malformed.Inc()
+		s.complain("connection closed", c.RemoteAddr(), err)
+	case !errors.Is(err, io.EOF):
+		s.env.Logger.Debug("connection ended", "client", c.RemoteAddr().String(), "err", err)
+	}
+}
+
+// read passes frames to run until the client has sent its last. Those are still handled, because a
+// producer with acks=0 does not wait.
+func (c *conn) read(ctx context.Context) error {
+	defer close(c.frames)
+	defer close(c.gone)
+	for in := bufio.NewReaderSize(c, 8<<10); ; {
+		length, err := frameLength(in, c.trusted.Load)
+		if err == nil {
+			err = c.ahead.Acquire(ctx, int64(min(length, aheadBytes)))
+		}
+		if err != nil {
+			return err
+		}
+		f := frame{account: c.port.Memory().Open(c.Conn.Client(), c.Conn)}
+		if len(c.frames) > 0 { // a connection has its free bytes only once
+			err = f.account.Await(ctx, view.FreeBytes)
+		}
+		if err == nil {
+			f.bytes, err = readFrame(ctx, in, length, f.account)
+		}
+		if err == nil {
+			select {
+			case c.frames <- f:
+				continue
+			case <-ctx.Done():
+			}
+		}
+		f.account.Close()
+		return cmp.Or(err, ctx.Err())
+	}
+}
+
+// run answers the frames in their order.
+func (c *conn) run(ctx context.Context) error {
+	for f, more := <-c.frames; more; {
+		together, waiting := []frame{f}, false
+		for f.isProduce() && !c.rawTokens && !waiting && len(c.frames) > 0 && len(together) < aheadFrames {
+			if f = <-c.frames; f.isProduce() {
+				together = append(together, f)
+			} else {
+				waiting = true
+			}
+		}
+		if err := c.handle(ctx, together); err != nil {
+			f.account.Close()
+			return err
+		}
+		if !waiting {
+			f, more = <-c.frames
+		}
+	}
+	return nil
+}
+
+// handle answers one frame, or several Produce requests.
+func (c *conn) handle(ctx context.Context, frames []frame) error {
+	for _, f := range frames {
+		defer c.release(f)
+	}
+	if c.rawTokens {
+		return c.rawToken(ctx, frames[0])
+	}
+	requests := make([]*request, len(frames))
+	for i, f := range frames {
+		var err error
+		if requests[i], err = c.open(ctx, f); err != nil {
+			return err
+		}
+	}
+	if c.trusted.Load() { // a stranger remains one, and the port closes it soon
+		if err := c.Hold(); err != nil {
+			return err
+		}
+		defer c.Release()
+	}
+	r := requests[0]
+	if r.key == produceKey {
+		return c.produce(ctx, requests)
+	}
+	answer := r.body.ResponseKind()
+	if c.apis[r.key].handle(view.WithAccount(ctx, r.account), r, answer); r.failed != nil {
+		return r.failed
+	}
+	return cmp.Or(c.write(r.account, appendAnswer(make([]byte, 0, 256+r.answerBytes), r.header, answer)), r.last)
+}
+
+func (c *conn) write(account *view.Account, answer []byte) error {
+	return account.Send(len(answer), func() error {
+		c.SetWriteDeadline(time.Now().Add(writeTimeout))
+		_, err := c.Write(answer)
+		return err
+	})
+}
+
+// A request is a decoded frame.
+type request struct {
+	*topics.Request
+	conn *conn
+	header
+	body    kmsg.Request
+	account *view.Account
+
+	answerBytes int   // about the size of a large answer
+	failed      error // closes the connection without an answer (invariant 2)
+	last        error // closes it after the answer
+}
+
+func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
+	if len(f.bytes) > smallFrame && !f.isProduce() {
+		c.decoding <- struct{}{}
+		defer func() { <-c.decoding }()
+	}
+	r, items := &request{Request: c.NewRequest(c.player, c.client), conn: c, account: f.account}, 0
+	if r.header, r.body, items, err = decode(f.bytes, c.apis); err != nil {
+		return nil, err
+	}
+	c.requests.WithLabelValues(kmsg.NameForKey(r.key)).Inc()
+	if r.key != apiVersionsKey && r.key != saslHandshakeKey && r.key != saslAuthenticateKey {
+		if err := c.admit(); err != nil {
+			c.complain("request refused", c.RemoteAddr(), err)
+			return nil, fmt.Errorf("%s: %w", kmsg.NameForKey(r.key), err)
+		}
+	}
+	// A command has two copies on its way into the log.
+	return r, cmp.Or(ctx.Err(), f.account.Reserve(items*itemBytes+2*min(len(f.bytes), topics.MaxBatchBytes)))
+}
+
+// code returns Kafka's code for an error, or 0 for nil. Any other error fails the request.
+func (r *request) code(err error) int16 {
+	if known, ok := errors.AsType[*kerr.Error](err); ok {
+		return known.Code
+	} else if err != nil {
+		r.failed = cmp.Or(r.failed, err)
+		return kerr.RequestTimedOut.Code
+	}
+	return 0
+}
+
+// explain is code with the error's text.
+func (r *request) explain(err error) (int16, *string) {
+	if err == nil {
+		return 0, nil
+	}
+	return r.code(err), new(err.Error())
+}
+
+// sync lets this node catch up, and reports whether it has.
+func (r *request) sync(ctx context.Context) bool { return r.code(r.Sync(ctx)) == 0 }
+
+// reserve finds memory for a part of the answer that can be larger than its part of the request, and
+// reports whether the request goes on.
+func (r *request) reserve(bytes int) bool {
+	return r.failed == nil && r.code(r.account.Reserve(bytes)) == 0
+}
+
+// A plan is the operations of a request, each with what its result does to the answer.
+type plan struct {
+	ops  []topics.Op
+	then []func(topics.Result)
+}
+
+// add adds an operation. After an error of its preparation, add calls then with that error instead.
+func (p *plan) add(err error, op topics.Op, then func(topics.Result)) {
+	if err != nil {
+		then(topics.Result{Err: err})
+		return
+	}
+	p.ops, p.then = append(p.ops, op), append(p.then, then)
+}
+
+func (r *request) run(ctx context.Context, p *plan) {
+	if r.failed == nil {
+		for i, result := range r.Do(ctx, p.ops...) {
+			p.then[i](result)
+		}
+	}
+}
+
+// do is Do for one operation, unless its preparation has an error.
+func (r *request) do(ctx context.Context, err error, op topics.Op) topics.Result {
+	if err = cmp.Or(err, r.failed); err != nil {
+		return topics.Result{Err: err}
+	}
+	return r.Do(ctx, op)[0]
+}
+
+// pause waits until wake or the timer fires. It fails the request if the client or the quorum is gone.
+func (r *request) pause(ctx context.Context, wake <-chan struct{}, timer <-chan time.Time) (woken bool) {
+	select {
+	case <-wake:
+		return true
+	case <-timer:
+	case <-r.conn.gone:
+		r.code(io.EOF)
+	case <-ctx.Done():
+		r.code(context.Cause(ctx))
+	}
+	return false
+}
+
+func text(s *string) string {
+	if s == nil {
+		return ""
+	}
+	return *s
+}
+
+// nullable is the inverse of text.
+func nullable(s string) *string {
+	if s == "" {
+		return nil
+	}
+	return &s
+}
