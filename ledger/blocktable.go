@@ -2,6 +2,8 @@ package ledger
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"encoding/binary"
 	"fmt"
 
@@ -104,6 +106,24 @@ func (l *Ledger) ScanHeaders(from, to uint64, f func(number uint64, hash common.
 		f(number, hash, time, header)
 	}
 	return nil
+}
+
+// ScanUsedBlocks calls f for the published blocks in [from, to] that have transactions, ascending,
+// until f returns false. An empty block costs less than a microsecond, and an idle block nothing.
+func (l *Ledger) ScanUsedBlocks(ctx context.Context, from, to uint64, f func(number uint64) bool) error {
+	to = min(to, l.CurrentHeader().Number.Uint64())
+	receipts := l.store.kv.Iterate([]byte{tableReceipts}, number8(from))
+	defer receipts.Release()
+	for ctx.Err() == nil && receipts.Next() {
+		if len(receipts.Key()) != blockKeyLen {
+			continue
+		}
+		number := binary.BigEndian.Uint64(receipts.Key()[1:])
+		if number > to || len(receipts.Value()) > len(rlp.EmptyList) && !f(number) {
+			return nil
+		}
+	}
+	return cmp.Or(receipts.Error(), ctx.Err())
 }
 
 // timeOf returns the time of a header in RLP, its twelfth field (Yellow Paper §4.3).

@@ -48,6 +48,17 @@ func PositionOf(h *types.Header) (Position, bool) {
 	}, true
 }
 
+// UnixMilliOf returns the time of a block in milliseconds since 1970. The seconds are the block's
+// timestamp, because the chain's clock may be ahead of the log's, with strict timestamps or by a
+// client's command.
+func UnixMilliOf(h *types.Header) uint64 {
+	if foreign.Seconds(h) != h.Time {
+		return h.Time / 1e6
+	}
+	p, _ := PositionOf(h)
+	return 1000*h.Time + p.UnixMilli%1000
+}
+
 // positionOf is PositionOf for the headers of this chain. Blocks from another chain have no positions
 // here, whatever their extraData is.
 func (l *Ledger) positionOf(h *types.Header) (Position, bool) {

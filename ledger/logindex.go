@@ -136,7 +136,7 @@ func (q *LogQuery) Matches(l *types.Log) bool {
 	if len(q.Addresses) > 0 && !slices.Contains(q.Addresses, l.Address) {
 		return false
 	}
-	if len(q.Topics) > len(l.Topics) {
+	if !q.allows(len(l.Topics)) {
 		return false
 	}
 	for i, topics := range q.Topics {
@@ -145,6 +145,11 @@ func (q *LogQuery) Matches(l *types.Log) bool {
 		}
 	}
 	return true
+}
+
+// allows reports whether a log with a number of topics can match.
+func (q *LogQuery) allows(topics int) bool {
+	return topics == len(q.Topics) || topics > len(q.Topics) && !q.NoMore
 }
 
 // candidates calls f with the number of every block in [from, to] that may hold a match, ascending,

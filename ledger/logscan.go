@@ -3,10 +3,12 @@ package ledger
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -24,6 +26,11 @@ type logScan struct {
 	queries                   []LogQuery
 	omit                      LogParts
 	receipts, bodies, headers blockTable
+
+	// The scan leaves out the logs before from. If room is not nil, the scan subtracts the
+	// SizeOfLogs that it finds, and ends when nothing is left.
+	from LogPlace
+	room *int
 
 	found  []*types.Log // of the last block
 	memory logMemory
@@ -44,13 +51,40 @@ func (s *logScan) release() {
 	s.headers.release()
 }
 
+// ScanLogs calls f with the matching logs of each block that has some, ascending, until f returns
+// false. It begins at the log with the index first in block q.From. It ends after about q.MaxBytes,
+// but not before the first match. Unlike SearchLogs it may end within a block, so its memory does
+// not depend on the size of blocks. It ignores q.Limit. The slice is valid only during the call.
+func (l *Ledger) ScanLogs(ctx context.Context, q LogQuery, first uint, f func(*types.Header, []*types.Log) bool) error {
+	to := min(q.To, l.CurrentHeader().Number.Uint64())
+	if q.From > to {
+		return nil
+	}
+	scan, room := l.scanLogs(q), cmp.Or(q.MaxBytes, math.MaxInt)
+	defer scan.release()
+	scan.from, scan.room, scan.omit = LogPlace{q.From, first}, &room, q.Omit|LogTime
+	return q.candidates(ctx, l.store.db, q.From, to, new(uint64), func(number uint64, h hint) (bool, error) {
+		if _, err := scan.block(number, h); err != nil {
+			return false, err
+		}
+		header := new(types.Header)
+		err := scan.complete(&scan.headers, func(logs []*types.Log, stored []byte) error {
+			return cmp.Or(rlp.DecodeBytes(stored, header), setTimes(logs, stored))
+		})
+		return err == nil && (len(scan.found) == 0 || f(header, scan.found)) && room > 0, err
+	})
+}
+
 // block returns the matching logs of a block. The hint may be nil. The slice
 // is valid until the next call.
 func (s *logScan) block(number uint64, h hint) ([]*types.Log, error) {
 	s.found = s.found[:0]
 	hash, receipts, err := s.receipts.read(number)
 	if receipts != nil {
-		err = malformed(s.search(number, hash, receipts, h))
+		if err = s.search(number, hash, receipts, h); errors.Is(err, errNoRoom) {
+			err = nil
+		}
+		err = malformed(err)
 	}
 	if err == nil && s.omit&LogTxHash == 0 {
 		err = s.complete(&s.bodies, setTxHashes)
@@ -71,11 +105,20 @@ func malformed(err error) error {
 	return nil
 }
 
+// errNoRoom ends the search of a block.
+var errNoRoom = errors.New("no room for more logs")
+
 // search finds the matching logs in a block's receipts.
 func (s *logScan) search(number uint64, hash common.Hash, receipts []byte, h hint) error {
 	match := func(stored *storedLog, at logSpot) error {
-		if !stored.matchesAny(s.queries) {
+		if number == s.from.Block && at.index < uint64(s.from.Index) || !stored.matchesAny(s.queries) {
 			return nil
+		}
+		if s.room != nil {
+			if *s.room <= 0 {
+				return errNoRoom
+			}
+			*s.room -= logOverhead + len(stored.topics) + len(stored.data)
 		}
 		l := &s.memory.logs.take(1, 63)[0]
 		s.found = append(s.found, l)
@@ -288,7 +331,7 @@ func (l *storedLog) matchesAny(queries []LogQuery) bool {
 
 // matches is LogQuery.Matches.
 func (l *storedLog) matches(q *LogQuery) bool {
-	if len(q.Topics)*storedTopicLen > len(l.topics) {
+	if !q.allows(len(l.topics) / storedTopicLen) {
 		return false
 	}
 	for i, wanted := range q.Topics {

@@ -34,6 +34,7 @@ type LogQuery struct {
 	From, To  uint64           // block numbers, inclusive; a To beyond the head means the head
 	Addresses []common.Address // the log's emitter is one of these; empty: any
 	Topics    [][]common.Hash  // topic i is in Topics[i]; an empty list matches any
+	NoMore    bool             // the log has no topics beyond len(Topics)
 	Limit     int              // largest number of logs; 0: no limit
 	MaxBytes  int              // largest SizeOfLogs of a SearchLogs result; 0: no limit
 	Omit      LogParts         // what the caller does not need, which makes a search faster
