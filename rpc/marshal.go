@@ -75,20 +75,15 @@ func newHeader(h *types.Header, engines *engineNames) *header {
 		ParentBeaconBlockRoot: h.ParentBeaconRoot,
 		RequestsHash:          h.RequestsHash,
 	}
-	if h.Number.Sign() == 0 && engines != nil && !engines.imported {
-		j.MilliTimestamp = new(hexutil.Uint64(h.Time * 1000))
-	}
-	if foreign.Seconds(h) != h.Time {
-		j.MilliTimestamp = new(hexutil.Uint64(h.Time / 1e6))
+	p, positioned := ledger.PositionOf(h)
+	if positioned || foreign.Seconds(h) != h.Time || h.Number.Sign() == 0 && engines != nil && !engines.imported {
+		j.MilliTimestamp = new(hexutil.Uint64(ledger.UnixMilliOf(h)))
 	}
 	if engines != nil {
 		j.ExtraData = engines.sealed(h).Extra
 	}
-	if p, ok := ledger.PositionOf(h); ok {
-		// The chain's clock may be ahead of the log's, with strict timestamps or by a client's
-		// command.
-		milli := 1000*h.Time + p.UnixMilli%1000
-		j.MilliTimestamp, j.LogSequenceNumber, j.Epoch = new(hexutil.Uint64(milli)), new(hexutil.Uint64(p.LSN)), new(hexutil.Uint64(p.Epoch))
+	if positioned {
+		j.LogSequenceNumber, j.Epoch = new(hexutil.Uint64(p.LSN)), new(hexutil.Uint64(p.Epoch))
 		if engines != nil {
 			j.Engine = engines.of(p.Epoch)
 		}
@@ -302,6 +297,28 @@ func (n *node) newReceipts(rs types.Receipts, txs types.Transactions) []*receipt
 		js[i] = n.newReceipt(r, txs[i])
 	}
 	return js
+}
+
+// BlockJSON returns a block as eth_getBlockByNumber does, with the hashes of its transactions.
+func (s *Service) BlockJSON(b *types.Block) []byte {
+	return encode(newBlock(b, false, s.signer, s.engines))
+}
+
+// TransactionJSON returns a transaction of a block as eth_getTransactionByHash does, with the
+// outcome from its receipt: status, gasUsed, contractAddress and revertReason. It also returns the
+// sender.
+func (s *Service) TransactionJSON(tx *types.Transaction, block *types.Header, r *types.Receipt) ([]byte, common.Address) {
+	outcome := s.newReceipt(r, tx)
+	return encode(struct {
+		*transaction
+		Status          *hexutil.Uint64 `json:"status,omitempty"`
+		GasUsed         hexutil.Uint64  `json:"gasUsed"`
+		ContractAddress *common.Address `json:"contractAddress"`
+		RevertReason    hexutil.Bytes   `json:"revertReason,omitempty"`
+	}{
+		newTransaction(tx, s.signer, &place{block, r.BlockHash, uint64(r.TransactionIndex)}),
+		outcome.Status, outcome.GasUsed, outcome.ContractAddress, outcome.RevertReason,
+	}), outcome.From
 }
 
 // encode returns the JSON of one of this package's forms, which always succeeds.

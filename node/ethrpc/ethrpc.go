@@ -62,8 +62,8 @@ func Service() node.Service {
 type Server struct {
 	Ledger    *ledger.Ledger
 	Contracts *registry.Registry
+	Methods   *rpc.Service
 
-	methods    *rpc.Service
 	transcript *transcript.Transcript        // nil: none
 	next       atomic.Pointer[chan struct{}] // closed with the next block
 }
@@ -110,10 +110,10 @@ func open(n *node.Node, _ view.Port) (_ node.Runner, err error) {
 			return s.Ledger.CurrentHeader().Number.Uint64(), changed
 		}
 	}
-	if s.methods, err = rpc.New(server, s.Ledger, spacedPool{s.Ledger.Pool(), n.Log()}, n.Log(), opts); err != nil {
+	if s.Methods, err = rpc.New(server, s.Ledger, spacedPool{s.Ledger.Pool(), n.Log()}, n.Log(), opts); err != nil {
 		return nil, err
 	}
-	logAPI.SetChain(s.methods.Chain())
+	logAPI.SetChain(s.Methods.Chain())
 	return s, nil
 }
 
@@ -125,7 +125,7 @@ func (s *Server) Run(ctx context.Context) error {
 	heads := make(chan ledger.HeadEvent, 16)
 	subscription := s.Ledger.SubscribeHeads(heads)
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.methods.Run(ctx) })
+	g.Go(func() error { return s.Methods.Run(ctx) })
 	if s.transcript != nil {
 		g.Go(func() error { return s.transcript.Run(ctx) })
 	}
