@@ -74,7 +74,7 @@ func open(n *node.Node, port view.Port) (node.Runner, error) {
 	sources := chain.Sources{Log: n.Log(), Applications: s.tableSources}
 	if eth := ethrpc.Of(n); eth != nil {
 		s.ledger = chainLedger{eth.Ledger, eth.Contracts}
-		sources.Ledger, sources.Events, opts.Changed = s.ledger, eventsOf(eth.Contracts), eth.Changed
+		sources.Ledger, sources.Events, opts.Changed = s.ledger, EventsOf(eth.Contracts), eth.Changed
 	}
 	opts.Chain, opts.Sync = chain.New(sources), s.sync
 	opts.Others, opts.WriteHint, opts.Memory = s.others, s.writeHint, n.Memory()
@@ -194,8 +194,9 @@ func (l chainLedger) Contract(codeHash common.Hash, code []byte) string {
 	return found.Name
 }
 
-// eventsOf returns a function for the events of all contracts in a registry.
-func eventsOf(r *registry.Registry) func() ([]chain.Event, uint64) {
+// EventsOf returns a function for the events of all contracts in a registry, as
+// chain.Sources.Events.
+func EventsOf(r *registry.Registry) func() ([]chain.Event, uint64) {
 	var mu sync.Mutex
 	var events []chain.Event
 	var version uint64

@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode"
 	"unicode/utf8"
@@ -16,6 +17,7 @@ import (
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/math"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
@@ -57,7 +59,7 @@ func eventTable(name string, e abi.Event) *table {
 	}
 	return &table{
 		schema: "events", name: name, columns: columns, order: []int{logBlock, logIndex}, rows: 1e6,
-		signature: crypto.Keccak256([]byte(e.String()))[:8],
+		signature: crypto.Keccak256([]byte(e.String()))[:8], event: &e,
 		open: func(f *filter) (rows, error) {
 			search := make([][]common.Hash, 1+len(topics))
 			search[0] = []common.Hash{e.ID}
@@ -73,6 +75,60 @@ func eventTable(name string, e abi.Event) *table {
 		},
 	}
 }
+
+// A Decoder shows logs as the rows of one table of the schema events, for other ports.
+type Decoder struct {
+	Name string // of the table
+	// Topics selects the table's logs, as in a LogQuery. They have exactly so many topics.
+	Topics [][]common.Hash
+
+	table *table
+}
+
+// Decoders returns a Decoder for each table of the events.
+func Decoders(events []Event) (all []Decoder) {
+	for _, t := range eventTables(events) {
+		topics := make([][]common.Hash, 1+len(t.event.Inputs)-len(t.event.Inputs.NonIndexed()))
+		topics[0] = []common.Hash{t.event.ID}
+		all = append(all, Decoder{t.name, topics, t})
+	}
+	return all
+}
+
+// AppendJSON appends the row of a log that d.Topics selects, as an object with a field for each
+// column. A numeric is a decimal string, because many readers of JSON round large numbers. The time
+// is in seconds since 1970.
+func (d Decoder) AppendJSON(out []byte, l *types.Log) ([]byte, error) {
+	row, separator := eventRow{logRow: (*logRow)(l), event: d.table.event}, byte('{')
+	var v Value
+	for i, c := range d.table.columns {
+		if err := v.set(row.value(i)); err != nil {
+			return nil, err
+		}
+		out, separator = append(appendQuoted(append(out, separator), c.name), ':'), ','
+		switch {
+		case v.Kind == Null:
+			out = append(out, "null"...)
+		case c.kind == truth:
+			out = strconv.AppendBool(out, v.Int != 0)
+		case v.Kind != Text:
+			out = strconv.AppendInt(out, v.Int, 10)
+		case c.kind == document:
+			out = append(out, v.Text...)
+		default:
+			out = appendQuoted(out, string(v.Text))
+		}
+	}
+	return append(out, '}'), nil
+}
+
+func appendQuoted(out []byte, s string) []byte {
+	quoted, _ := json.Marshal(s) // a string always has an encoding
+	return append(out, quoted...)
+}
+
+// document is the type of an argument that is an array or a tuple.
+const document = "JSONB TEXT"
 
 // maxArguments bounds the columns of an event's table. PostgreSQL allows 1,600.
 const maxArguments = 1000
@@ -119,7 +175,7 @@ func kindOf(in abi.Argument) string {
 	if in.Indexed {
 		return hexa
 	}
-	return "JSONB TEXT"
+	return document
 }
 
 // topicsOf returns the topics for the values of an indexed argument, nil if a value needs a scan.
@@ -247,8 +303,8 @@ func columnValue(in abi.Argument, v any) any {
 		return raw
 	}
 	out, err := json.Marshal(v)
-	if document, ok := functions.Normalize(withoutZeros.Replace(string(out))); ok && err == nil {
-		return document
+	if normal, ok := functions.Normalize(withoutZeros.Replace(string(out))); ok && err == nil {
+		return normal
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/stretchr/testify/require"
 )
 
@@ -56,4 +57,17 @@ func TestSmallTypes(t *testing.T) {
 	data, err := e.Inputs.Pack(uint8(255), int16(-2), uint32(1<<31), int64(-4), uint64(1<<63), [2]byte{1, 2})
 	require.NoError(t, err)
 	require.Equal(t, []any{int64(255), int64(-2), int64(1 << 31), int64(-4), new(big.Int).SetUint64(1 << 63), []byte{1, 2}}, decodeEvent(&e, nil, data))
+}
+
+func TestDecoder(t *testing.T) {
+	e := newEvent(t, "Paid", "bool indexed ok", "uint8 indexed small", "uint256 amount", "string \"", "uint16[] list")
+	data, err := e.Inputs.NonIndexed().Pack(big.NewInt(7), "a\n", []uint16{1, 2})
+	require.NoError(t, err)
+	d := Decoders([]Event{{"Bank", e}})[0]
+	require.Equal(t, "bank_paid", d.Name)
+	require.Equal(t, [][]common.Hash{{e.ID}, nil, nil}, d.Topics)
+	row, err := d.AppendJSON(nil, &types.Log{Topics: []common.Hash{e.ID, {31: 1}, common.MaxHash}, Data: data, BlockNumber: 3, BlockTimestamp: 9})
+	require.NoError(t, err)
+	require.JSONEq(t, `{"block_number": 3, "log_index": 0, "transaction_index": 0, "transaction_hash": "`+common.Hash{}.Hex()+`", "time": 9,
+		"address": "`+common.Address{}.Hex()+`", "ok": true, "small": null, "amount": "7", "\"": "a\n", "list": [1, 2]}`, string(row))
 }
