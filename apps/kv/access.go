@@ -58,11 +58,11 @@ func administers(field protoreflect.Name, root bool) bool {
 	return true
 }
 
-// readableBy returns a test for the keys that the roles of a client's user may read, or a
-// view.ErrRestricted.
-func (s *Store) readableBy(c *access.Client) (func(key []byte) bool, error) {
+// readableBy returns a test for the ranges of keys that the roles of a client's user may read, or a
+// view.ErrRestricted. A nil end means one key.
+func (s *Store) readableBy(c *access.Client) (func(key, end []byte) bool, error) {
 	if !s.users.IsAuthEnabled() {
-		return func([]byte) bool { return true }, nil
+		return func(_, _ []byte) bool { return true }, nil
 	}
 	user, err := s.UserOf(c)
 	if err != nil {
@@ -72,5 +72,5 @@ func (s *Store) readableBy(c *access.Client) (func(key []byte) bool, error) {
 		return nil, fmt.Errorf("%w: the store has users, and %s is not among them", view.ErrRestricted, c.Name())
 	}
 	user.Revision = math.MaxUint64 // a change of another user must not hide rows
-	return func(key []byte) bool { return s.users.IsRangePermitted(user, key, nil) == nil }, nil
+	return func(key, end []byte) bool { return s.users.IsRangePermitted(user, key, end) == nil }, nil
 }

@@ -46,4 +46,5 @@
 //	shrink.go     a smaller file after a compaction
 //	snapshot.go   copies of the state for other nodes
 //	tables.go     the keys as tables, for SQL
+//	changes.go    the history as a stream, for topics
 package kv

@@ -91,10 +91,12 @@ type Store struct {
 		from     consensus.LSN
 	}
 	history *view.History // of the digest
-	reading sync.RWMutex  // read-locked while a page of a table is read; locked before mu
+	reading sync.RWMutex  // read-locked by whileOpen; locked before mu
 
 	exporting chan struct{} // full during Export
 	imports   atomic.Int64  // see Imports
+
+	bounds atomic.Pointer[changeBounds] // the last result of ChangeBounds
 
 	mu struct {
 		sync.Mutex

@@ -12,8 +12,6 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
-	"go.etcd.io/etcd/server/v3/storage/schema"
-	"google.golang.org/protobuf/proto"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/access"
@@ -75,10 +73,10 @@ type page struct {
 }
 
 // keep removes the rows of other keys than the permitted ones.
-func (p *page) keep(permitted func(key []byte) bool) {
+func (p *page) keep(permitted func(key, end []byte) bool) {
 	rows := p.rows[:0]
 	for i, key := range p.keys {
-		if permitted(key) {
+		if permitted(key, nil) {
 			rows = append(rows, p.rows[i])
 		}
 	}
@@ -108,22 +106,16 @@ func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) 
 	}
 }
 
-// read reads a page. The store is not closed meanwhile.
-func (r *tableReader) read(ctx context.Context, next func(context.Context) (page, error)) (page, error) {
-	r.store.reading.RLock()
-	defer r.store.reading.RUnlock()
-	if err := errors.Join(ctx.Err(), r.store.usable()); err != nil {
-		return page{}, err
-	}
-	permitted, err := r.store.readableBy(access.ClientOf(ctx))
-	if err != nil {
-		return page{}, err
-	}
-	p, err := next(ctx)
-	p.keep(permitted)
-	if failure := r.store.health.err(); failure != nil {
-		return page{}, failure
-	}
+// read reads a page.
+func (r *tableReader) read(ctx context.Context, next func(context.Context) (page, error)) (p page, err error) {
+	err = r.store.whileOpen(ctx, func() error {
+		permitted, err := r.store.readableBy(access.ClientOf(ctx))
+		if err == nil {
+			p, err = next(ctx)
+			p.keep(permitted)
+		}
+		return err
+	})
 	if errors.Is(err, mvcc.ErrCompacted) {
 		err = fmt.Errorf("%w: they were compacted", view.ErrPassed)
 	}
@@ -155,26 +147,16 @@ func (r *tableReader) history(first, last int64) func(context.Context) (page, er
 		if first >= end {
 			return p, nil
 		}
-		tx := r.store.db.ConcurrentReadTx()
-		tx.RLock()
-		defer tx.RUnlock()
-		keys, values := tx.UnsafeRange(schema.Key, bytesOf(first), bytesOf(end), 0)
-		var before mvcc.Revision
-		for i, key := range keys {
-			at := mvcc.BytesToRev(key)
-			if !at.GreaterThan(before) { // etcd returns some twice: from its buffer and from the file
-				continue
-			}
-			before = at
-			var kv mvccpb.KeyValue
-			if err := proto.Unmarshal(values[i], &kv); err != nil {
-				return p, fmt.Errorf("%w: revision %x: %w", consensus.ErrCorrupt, key, err)
-			}
+		err = r.store.eachVersion(mvcc.Revision{Main: first}, end, func(at mvcc.Revision, kv *mvccpb.KeyValue, deleted bool) bool {
 			row := []any{at.Main, readable(kv.Key), readable(kv.Value), kv.CreateRevision, kv.Version, kv.Lease}
-			if mvcc.IsTombstone(key) {
+			if deleted {
 				row = []any{at.Main, readable(kv.Key), nil, nil, nil, nil}
 			}
 			p.rows, p.keys = append(p.rows, row), append(p.keys, kv.Key)
+			return true
+		})
+		if err != nil {
+			return p, err
 		}
 		if r.store.keys.FirstRev() > r.compacted { // then some may have been missing
 			return p, mvcc.ErrCompacted
