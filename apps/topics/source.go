@@ -44,7 +44,11 @@ type Sources interface {
 }
 
 // A Source is a topic with one partition, which is read from another application without a copy. Its
-// offsets ascend with gaps, and are the same on all nodes. Its methods may be called concurrently.
+// offsets ascend with gaps, also above 2³², and are the same on all nodes. Its methods may be called
+// concurrently.
+//
+// An error that wraps a *kerr.Error has the code for the client. From Check, such an error is no
+// refusal: the source cannot answer now, and the client should try again.
 type Source interface {
 	// Check returns an error unless access.ClientOf(ctx) may read the data in the other application.
 	// The other methods do not check it.
@@ -56,7 +60,8 @@ type Source interface {
 	Bounds(ctx context.Context) (start, end int64, err error)
 	// Read returns the next messages at or after an offset, with about maxBytes of keys and values. It
 	// returns at least one, unless from is the end or beyond. Below the start, the error is
-	// kerr.OffsetOutOfRange.
+	// kerr.OffsetOutOfRange. The messages may lie beyond the end of an earlier Bounds. They may share
+	// their headers, and their UnixMilli is -1 if the source knows no time.
 	Read(ctx context.Context, from int64, maxBytes int) ([]Message, error)
 	// Search returns the offset and the time of the first message at or after a time in milliseconds
 	// since 1970. offset is -1 if there is none.

@@ -22,6 +22,7 @@ import (
 	"ledgerd/node"
 	"ledgerd/node/ethrpc"
 	"ledgerd/node/sqlport"
+	"ledgerd/node/topicsources"
 )
 
 func main() { cli.Main(program(), extensions()...) }
@@ -30,8 +31,8 @@ func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
 		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind()},
-		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind("sources"), counter.Kind()},
-		Services: []node.Service{ethrpc.Service(), sqlport.Service()},
+		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
+		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
 	}
 }
 

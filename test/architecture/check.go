@@ -51,6 +51,7 @@ const (
 	// These services are the only parts of node that know applications.
 	ethrpc  = "node/ethrpc"
 	sqlport = "node/sqlport"
+	sources = "node/topicsources"
 
 	// testenv is the one room that all tests may import.
 	testenv = "test/testenv"
@@ -58,9 +59,10 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, paxos, raft, comet}, tests: []string{"vm", "consensus/view/viewtest", "test/process"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, paxos, raft, comet}, tests: []string{"vm", "consensus/view/viewtest", "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus"}},
 	{dir: "testnet", imports: []string{"node", "consensus"}},
+	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", applications}, tests: []string{"contracts", local, accesstest}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", listen, "ledger", "consensus", applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", "contracts", "web"}},
 	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, listentest, "consensus/view/viewtest"}},

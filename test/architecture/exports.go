@@ -16,7 +16,7 @@ var published = []string{
 	"consensus/view/viewhttp", "consensus/view/viewimport", "consensus/view/viewmem", "consensus/view/viewtest",
 	"consensus/metric", "consensus/queue", "consensus/wait",
 	"rpc/feed/feedclient", "rpc/feed/protocol", jsonrpc, logapi, listen,
-	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, cli, "cmd/ledgerd/ledgercli",
+	"consensus/network", "node", "node/config", "node/specs", ethrpc, sqlport, sources, cli, "cmd/ledgerd/ledgercli",
 }
 
 // Exports returns the exported names, methods and fields of the module in dir that break rule 8.

@@ -1,0 +1,176 @@
+package topicsources
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"ledgerd/apps/kv"
+	"ledgerd/apps/topics"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+	"ledgerd/node"
+)
+
+// errUnavailable has a code after which clients try again, perhaps at another node (invariant 4).
+var errUnavailable = fmt.Errorf("%w: this node cannot read the topic's source now", kerr.NotLeaderForPartition)
+
+// changes is the topic changes.kv. It keeps no store, because the node may replace it at any time.
+type changes struct{ node *node.Node }
+
+// A store is the part of *kv.Store that changes reads. After Close, its methods return errors.
+type store interface {
+	MayReadAll(ctx context.Context) error
+	ChangeBounds(ctx context.Context) (start, end mvcc.Revision, err error)
+	Changes(ctx context.Context, from mvcc.Revision, maxBytes int) ([]kv.Change, error)
+}
+
+// with calls f with the running store, and gives f's error a code for Kafka's clients.
+func (c *changes) with(f func(store, *view.Player) error) error {
+	app, player := c.node.App(kv.App)
+	s, ok := app.(store)
+	if !ok || player.Err() != nil {
+		return errUnavailable
+	}
+	switch err := f(s, player); {
+	case err == nil || errors.Is(err, view.ErrRestricted):
+		return err
+	case errors.Is(err, mvcc.ErrCompacted):
+		return fmt.Errorf("%w: %w", kerr.OffsetOutOfRange, err)
+	default:
+		return fmt.Errorf("%w: %w", errUnavailable, err)
+	}
+}
+
+// catchUpTime is how long Check waits for a store that lags.
+const catchUpTime = 2 * time.Second
+
+// Check implements topics.Source. It refuses a client whose roles cover only some keys, because the
+// offsets would reveal the changes of the others.
+func (c *changes) Check(ctx context.Context) error {
+	client := access.ClientOf(ctx)
+	if err := client.Check(kv.App, access.Read); err != nil {
+		return err
+	}
+	// In an open network, only local clients have Raw, and only for the exposed applications.
+	if !c.node.Guard().Enforced() && client.Check(kv.App, access.Raw) != nil {
+		return fmt.Errorf("%w: only local clients may read %s, and only with apps.expose", view.ErrRestricted, kv.App)
+	}
+	return c.with(func(s store, player *view.Player) error {
+		// A store that is being rebuilt has the users of the past.
+		if received := c.node.Log().Status().Tail - 1; player.Applied() < received {
+			bounded, cancel := context.WithTimeout(ctx, catchUpTime)
+			defer cancel()
+			if err := player.WaitApplied(bounded, received); err != nil {
+				return err
+			}
+		}
+		return s.MayReadAll(ctx)
+	})
+}
+
+// Sync implements topics.Source.
+func (c *changes) Sync(ctx context.Context) error {
+	return c.with(func(_ store, player *view.Player) error {
+		_, err := player.Sync(ctx)
+		return err
+	})
+}
+
+// Bounds implements topics.Source.
+func (c *changes) Bounds(ctx context.Context) (start, end int64, err error) {
+	var first, next mvcc.Revision
+	err = c.with(func(s store, _ *view.Player) (err error) {
+		first, next, err = s.ChangeBounds(ctx)
+		return err
+	})
+	start, badStart := offsetOf(uint64(first.Main), uint64(first.Sub))
+	end, badEnd := offsetOf(uint64(next.Main), uint64(next.Sub))
+	return start, end, cmp.Or(err, badStart, badEnd)
+}
+
+// An envelope is Debezium's form of a change, without a schema.
+type envelope struct {
+	Before *kv.Version `json:"before"`
+	After  *kv.Version `json:"after"`
+	Source struct {
+		Connector string `json:"connector"`
+		Name      string `json:"name"`
+		Revision  int64  `json:"revision"`
+		Index     int64  `json:"index"`
+	} `json:"source"`
+	Op        string `json:"op"`
+	UnixMilli *int64 `json:"ts_ms"` // always null
+}
+
+// Read implements topics.Source. The messages have no time and no LSN, because etcd's history has
+// neither.
+func (c *changes) Read(ctx context.Context, from int64, maxBytes int) ([]topics.Message, error) {
+	var found []kv.Change
+	err := c.with(func(s store, _ *view.Player) (err error) {
+		if from < 0 {
+			return mvcc.ErrCompacted
+		}
+		found, err = s.Changes(ctx, mvcc.Revision{Main: from / stride, Sub: from % stride}, maxBytes)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	p := page{room: maxBytes}
+	for _, change := range found {
+		e := envelope{Before: change.Before, After: change.After, Op: "u"}
+		if change.After == nil {
+			e.Op = "d"
+		} else if change.Before == nil {
+			e.Op = "c"
+		}
+		e.Source.Connector, e.Source.Name, e.Source.Revision, e.Source.Index = "ledgerd", kv.App, change.At.Main, change.At.Sub
+		value, badValue := json.Marshal(&e)
+		offset, badOffset := offsetOf(uint64(change.At.Main), uint64(change.At.Sub))
+		if err := cmp.Or(badValue, badOffset); err != nil {
+			return nil, err
+		}
+		if !p.add(topics.Message{Offset: offset, UnixMilli: -1, Key: change.Key, Value: value}) {
+			break
+		}
+	}
+	return p.messages, nil
+}
+
+// Search implements topics.Source. It refuses, as Kafka does for messages without times. The answer
+// "none" would send a consumer to the end, past the changes that it has asked for.
+func (*changes) Search(context.Context, int64) (offset, found int64, err error) {
+	return -1, -1, fmt.Errorf("%w: the changes of %s have no times", kerr.UnsupportedForMessageFormat, kv.App)
+}
+
+// reopenTime is the time after which a watch looks again for a store that does not run.
+const reopenTime = 200 * time.Millisecond
+
+// Watch implements topics.Source. It follows the log, and wakes the reader only if the end has
+// moved.
+func (c *changes) Watch(wake chan<- struct{}) (stop func()) {
+	_, seen, _ := c.Bounds(context.Background())
+	return watch(func(ctx context.Context) {
+		for ctx.Err() == nil {
+			err := c.with(func(_ store, player *view.Player) error {
+				applied := player.Applied()
+				if _, end, _ := c.Bounds(ctx); end != seen && ctx.Err() == nil {
+					seen = end
+					wait.Notify(wake)
+				}
+				return player.WaitApplied(ctx, applied+1)
+			})
+			if err != nil {
+				_ = wait.Sleep(ctx, reopenTime) // the loop checks ctx
+			}
+		}
+	})
+}
