@@ -71,7 +71,7 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # Go's test cache does not notice a new version of an installed program, hence -count=1. The
 # networks take longest and start first.
 .PHONY: e2e
-e2e: build etcd-programs postgres-programs ## the Go tests in test/: real processes, and the clients of etcd, PostgreSQL and ZooKeeper
+e2e: build etcd-programs kafka-programs postgres-programs ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
 	$(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: outside
@@ -149,6 +149,16 @@ test/postgres/programs/node_modules/.ledgerd-installed: test/postgres/programs/p
 	cd test/postgres/programs && $(NPM_CI)
 	touch $@
 
+# The clients of Kafka, and the tests of franz-go, have a Go module and an npm package of their own.
+.PHONY: kafka-programs
+kafka-programs: node-present test/kafka/programs/node_modules/.ledgerd-installed
+	cd test/kafka/programs && $(GO) build -o $(CURDIR)/bin/kafka/ ./kafka-go ./sarama
+	cd test/kafka/programs && $(GO) test -c -vet=off -o $(CURDIR)/bin/kafka/kgo github.com/twmb/franz-go/pkg/kgo
+
+test/kafka/programs/node_modules/.ledgerd-installed: test/kafka/programs/package-lock.json
+	cd test/kafka/programs && $(NPM_CI)
+	touch $@
+
 # An older go-ethereum in a module of its own, and an indexer.
 .PHONY: move-programs
 move-programs: node-present test/move/indexer/node_modules/.ledgerd-installed
@@ -162,6 +172,10 @@ test/move/indexer/node_modules/.ledgerd-installed: test/move/indexer/package-loc
 .PHONY: etcd
 etcd: etcd-programs ## the key-value store, judged by etcd's own programs
 	$(GOTEST) -count=1 ./test/etcd
+
+.PHONY: kafka
+kafka: kafka-programs ## the topics, judged by clients of Kafka and by random requests, and under faults
+	$(GOTEST) -count=1 ./test/kafka
 
 .PHONY: sql
 sql: ## the SQL interface, judged by psql and other clients of PostgreSQL
@@ -215,6 +229,7 @@ lint:
 generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/node_modules/.ledgerd-installed
 	$(GO) mod tidy -diff
 	cd test/etcd/programs && $(GO) mod tidy -diff
+	cd test/kafka/programs && $(GO) mod tidy -diff
 	cd test/postgres/programs && $(GO) mod tidy -diff
 	cd test/outside && $(GO) mod tidy -diff
 	cd test/move/testdata/generator && $(GO) mod tidy -diff
@@ -272,12 +287,20 @@ bench-fixtures: node-present build test/clients/node_modules/.ledgerd-installed 
 geth:
 	$(GO) build -modfile=.ci/tools/geth.mod -o bin/geth github.com/ethereum/go-ethereum/cmd/geth
 
+.PHONY: nats
+nats:
+	cd test/kafka/programs && $(GO) build -o $(CURDIR)/bin/kafka/ ./load tool
+
+.PHONY: bench-topics
+bench-topics: nats ## the topics beside NATS JetStream: a part of bench-peers that writes no file
+	$(GO) test ./test/peers -run '^$$' -bench Topics -benchtime 1x -timeout 1h
+
 .PHONY: bench-import
 bench-import: geth move-programs ## ledgerd import beside geth import, on the same Clique chains
 	$(GO) test ./test/move -run '^$$' -bench Import -benchtime $${COUNT:-3}x -timeout 1h
 
 .PHONY: bench-peers
-bench-peers: geth etcd-programs test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
+bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, NATS, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
 	GETH=$(CURDIR)/bin/geth ANVIL=$$(ls $(CURDIR)/test/clients/node_modules/@foundry-rs/anvil-*/bin/anvil) LEDGERD_REPORT=$(CURDIR)/docs/performance.md \
 		$(GO) test ./test/peers -run '^$$' -bench '$(or $(PEERS),.)' -benchtime 1x -timeout 3h
@@ -288,7 +311,7 @@ long: ## what takes longer than a landing may: see .ci/long --list
 
 .PHONY: clean
 clean: ## remove what was built and fetched
-	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
+	rm -rf bin test/clients/node_modules test/clients/hardhat/node_modules test/clients/hardhat2/node_modules test/kafka/programs/node_modules test/postgres/programs/node_modules test/move/indexer/node_modules contracts/node_modules web/feed/node_modules web/feed/dist web/explorer/node_modules
 
 .PHONY: node-present
 node-present:

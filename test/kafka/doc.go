@@ -5,5 +5,5 @@
 //
 // LEDGERD_KAFKA_TARGETS selects what the clients use (targets). kfake checks the tests themselves:
 //
-//	LEDGERD_KAFKA_TARGETS=kfake GOTESTFLAGS='-run TestClients' make kafka
+//	LEDGERD_KAFKA_TARGETS=kfake GOTESTFLAGS='-run TestScripts' make kafka
 package kafka

@@ -1,0 +1,61 @@
+package kafka
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"ledgerd/test/testenv"
+)
+
+// franzTests are the tests of franz-go's package kgo that need a broker. The others need share
+// groups, KIP-848, OAUTHBEARER, or a broker that does not announce Produce v2.
+var franzTests = strings.Fields(`
+	TestAddRemovePartitions TestClient_Produce TestClient_ProduceLargeMessages TestConsumeMaxDecompressBatchBytes TestConsumeRegex
+	TestConsumeTopicRetrieval TestConsumeTopicRetrieval_Many TestDirectPartitionPurge TestGroupSimple TestHookPollStart TestIssue1034
+	TestIssue325 TestIssue337 TestIssue434 TestIssue523 TestIssue648 TestIssue769 TestIssue810 TestIssue831 TestIssue865
+	TestIssueFetchLargerThanBrokerMaxReadBytes TestIssueProduceSyncManualPartitionNegativeDoesNotPanic TestPauseIssue489
+	TestPauseIssueOct2023 TestPing TestPooling TestUnknownGroupOffsetFetchPinned`)
+
+// franzChains pass records through three groups, whose members come and go. They check that each
+// group gets every record once.
+var franzChains = []string{"TestGroupETL", "TestTxnEtl"}
+
+// TestFranzGo runs franz-go's own tests. TestLogins runs them with TLS, and TestFaults with faults.
+func TestFranzGo(t *testing.T) {
+	t.Parallel()
+	for _, target := range targets {
+		t.Run(target, func(t *testing.T) {
+			runFranz(t, start(t, target).addresses(), testenv.Size(1000, 2000, 100_000), slices.Concat(franzTests, franzChains))
+		})
+	}
+}
+
+var franzResult = regexp.MustCompile(`(?m)^\s*--- (PASS|FAIL|SKIP): (\S+)`)
+
+// runFranz runs tests of franz-go, with a number of records for franzChains. It demands that each
+// test has run and passed, and that only the subtests for KIP-848 were skipped.
+func runFranz(t *testing.T, seeds []string, records int, tests []string, env ...string) {
+	env = append(env, "KGO_SEEDS="+strings.Join(seeds, ","), "KGO_TEST_RF=1", fmt.Sprint("KGO_TEST_RECORDS=", records))
+	cmd := command(t.Context(), env, built("kgo")(t), "-test.v", "-test.parallel=32", "-test.timeout="+testenv.Size("5m", "5m", "30m"),
+		"-test.run=^("+strings.Join(tests, "|")+")$")
+	var messages testenv.Buffer
+	cmd.Stderr = &messages
+	out, err := cmd.Output()
+	var passed []string
+	for _, result := range franzResult.FindAllStringSubmatch(string(out), -1) {
+		if name := result[2]; result[1] != "PASS" {
+			assert.True(t, result[1] == "SKIP" && strings.Contains(name, "848"), result[0])
+		} else if !strings.Contains(name, "/") {
+			passed = append(passed, name)
+		}
+	}
+	if assert.ElementsMatch(t, tests, passed); !assert.NoError(t, err) {
+		logged := messages.String()
+		t.Logf("%s\nthe end of the clients' messages:\n%s", out, logged[max(0, len(logged)-30_000):])
+	}
+}
