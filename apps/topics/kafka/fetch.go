@@ -115,8 +115,6 @@ func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []
 		case err != nil && !known: // such as a source that is being rebuilt
 			r.conn.complain("cannot read a partition", r.conn.RemoteAddr(), err)
 			err = kerr.NotLeaderForPartition
-		case in.Version < 10 && topics.HasZstandard(slice.Batches):
-			err = kerr.UnsupportedCompressionType
 		}
 		if *s.out = emptyFetch(s.Index, r.code(err)); err != nil {
 			ready = true
