@@ -194,7 +194,9 @@ func command(ctx context.Context, env, program []string, args ...any) *exec.Cmd 
 }
 
 func built(name string) func(*testing.T) []string {
-	return func(t *testing.T) []string { return []string{needMade(t, process.Bin(t, filepath.Join("kafka", name)))} }
+	return func(t *testing.T) []string {
+		return []string{needMade(t, process.Bin(t, filepath.Join("kafka", name)))}
+	}
 }
 
 func needMade(t *testing.T, path string) string {

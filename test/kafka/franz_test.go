@@ -13,12 +13,16 @@ import (
 )
 
 // franzTests are the tests of franz-go's package kgo that need a broker. The others need share
-// groups, KIP-848, OAUTHBEARER, or a broker that does not announce Produce v2.
+// groups, KIP-848 or OAUTHBEARER, or one of these things:
+//
+//	TestConsumeRegex                            an internal topic, such as __consumer_offsets
+//	TestIssueFetchLargerThanBrokerMaxReadBytes  a message of 5 MiB
+//	TestIssueProduceBrokerTooOldFailsRecords    a broker that does not announce Produce v2
 var franzTests = strings.Fields(`
-	TestAddRemovePartitions TestClient_Produce TestClient_ProduceLargeMessages TestConsumeMaxDecompressBatchBytes TestConsumeRegex
+	TestAddRemovePartitions TestClient_Produce TestClient_ProduceLargeMessages TestConsumeMaxDecompressBatchBytes
 	TestConsumeTopicRetrieval TestConsumeTopicRetrieval_Many TestDirectPartitionPurge TestGroupSimple TestHookPollStart TestIssue1034
 	TestIssue325 TestIssue337 TestIssue434 TestIssue523 TestIssue648 TestIssue769 TestIssue810 TestIssue831 TestIssue865
-	TestIssueFetchLargerThanBrokerMaxReadBytes TestIssueProduceSyncManualPartitionNegativeDoesNotPanic TestPauseIssue489
+	TestIssueProduceSyncManualPartitionNegativeDoesNotPanic TestPauseIssue489
 	TestPauseIssueOct2023 TestPing TestPooling TestUnknownGroupOffsetFetchPinned`)
 
 // franzChains pass records through three groups, whose members come and go. They check that each
