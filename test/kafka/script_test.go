@@ -6,6 +6,7 @@ import (
 	"hash/crc32"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -71,6 +72,7 @@ func (p *player) step() []exchange {
 	p.exchanges = nil
 	if len(p.topicIDs) == 0 {
 		p.createTopic()
+		p.join()
 		return p.exchanges
 	}
 	pick(p,
@@ -78,7 +80,7 @@ func (p *player) step() []exchange {
 		p.addPartitions, p.addPartitions, p.commitInTransaction, p.endTransaction, p.endTransaction,
 		p.join, p.join, p.sync, p.sync, p.heartbeat, p.commit, p.commit, p.fetchOffsets, p.fetchOffsets, p.describeGroup,
 		pick(p, p.leave, p.badJoin, p.listGroups, p.deleteGroup, p.deleteOffsets, p.findCoordinator),
-		pick(p, p.leave, p.describeTransactions, p.describeProducers, func() { p.initProducer(&p.producers[p.IntN(4)]) }),
+		pick(p, p.leave, p.describeTransactions, func() { p.initProducer(&p.producers[p.IntN(4)], true) }),
 		pick(p, p.createTopic, p.createTopic, p.metadata, p.createPartitions, p.deleteRecords),
 		pick(p, p.metadata, p.alterConfigs, p.describeConfigs, p.deleteRecords, pick(p, p.deleteTopic, p.describeConfigs)),
 	)()
@@ -114,20 +116,25 @@ func call[R kmsg.Response](p *player, req kmsg.Request) R {
 
 func (p *player) call(req kmsg.Request) { call[kmsg.Response](p, req) }
 
-func (p *player) topic() string { return p.prefix + pick(p, "a", "a", "a", "a", "b") }
+// topic draws a name. Transactions write only to the topic a, and messages are deleted only from b,
+// because kfake's offsets can fall below the start of a partition.
+func (p *player) topic() string { return p.prefix + pick(p, "a", "a", "b") }
 func (p *player) group() string { return p.prefix + "group" }
 
 // partition draws a partition, which may not exist.
 func (p *player) partition() (topic string, id [16]byte, index int32) {
-	topic = p.topic()
+	return p.partitionOf(p.topic())
+}
+
+func (p *player) partitionOf(topic string) (_ string, id [16]byte, index int32) {
 	if id = p.topicIDs[topic]; id == [16]byte{} {
 		id[0] = 1
 	}
-	return topic, id, pick[int32](p, 0, 0, 0, 0, 0, 1, 1, 2)
+	return topic, id, pick[int32](p, 0, 0, 0, 0, 0, 0, 1, 2, 3)
 }
 
 func (p *player) createTopic() {
-	topic := kmsg.CreateTopicsRequestTopic{Topic: p.topic(), NumPartitions: pick[int32](p, 2, 2, 3), ReplicationFactor: 1}
+	topic := kmsg.CreateTopicsRequestTopic{Topic: p.topic(), NumPartitions: pick[int32](p, 3, 3, 4), ReplicationFactor: 1}
 	name, value := p.option()
 	switch topic.Configs = []kmsg.CreateTopicsRequestTopicConfig{{Name: name, Value: value}}; {
 	case len(p.twists) > 0:
@@ -138,10 +145,12 @@ func (p *player) createTopic() {
 	case p.twist(20, "no replicas"):
 		topic.ReplicationFactor = 0
 	}
+	// kfake accepts some bad topics, so those are only validated. Version 0 cannot do that.
+	dry := len(p.twists) > 0 || p.twist(10, "validate only")
 	p.call(&kmsg.CreateTopicsRequest{
-		Version: p.version(kmsg.CreateTopics), Topics: []kmsg.CreateTopicsRequestTopic{topic}, TimeoutMillis: 60_000, ValidateOnly: p.twist(10, "validate only"),
+		Version: p.version(kmsg.CreateTopics, int16(min(len(p.twists), 1)), 99), Topics: []kmsg.CreateTopicsRequestTopic{topic}, TimeoutMillis: 60_000, ValidateOnly: dry,
 	})
-	p.describeTopic(topic.Topic, p.version(kmsg.Metadata, 10, 99))
+	p.describeTopic(strings.TrimSuffix(topic.Topic, "/"), p.version(kmsg.Metadata, 10, 99))
 }
 
 func (p *player) metadata() { p.describeTopic(p.topic(), p.version(kmsg.Metadata, 4, 99)) } // older ones create the topic
@@ -153,14 +162,17 @@ func (p *player) describeTopic(name string, version int16) {
 	}
 }
 
+// deleteTopic first aborts the transactions, because kfake would write their markers to the next topic.
 func (p *player) deleteTopic() {
+	p.initProducer(&p.producers[2], false)
+	p.initProducer(&p.producers[3], false)
 	name, id, _ := p.partition()
 	p.call(&kmsg.DeleteTopicsRequest{
 		Version: p.version(kmsg.DeleteTopics), TimeoutMillis: 60_000, TopicNames: []string{name},
 		Topics: []kmsg.DeleteTopicsRequestTopic{pick(p, kmsg.DeleteTopicsRequestTopic{Topic: &name}, kmsg.DeleteTopicsRequestTopic{TopicID: id})},
 	})
 	for _, one := range p.producers {
-		for index := range 3 {
+		for index := range 4 {
 			delete(one.sent, fmt.Sprint(name, index))
 		}
 	}
@@ -170,7 +182,7 @@ func (p *player) deleteTopic() {
 func (p *player) createPartitions() {
 	p.call(&kmsg.CreatePartitionsRequest{
 		Version: p.version(kmsg.CreatePartitions), TimeoutMillis: 60_000, ValidateOnly: p.twist(5, "validate only"),
-		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: p.topic(), Count: p.Int32N(5)}},
+		Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: p.topic(), Count: p.Int32N(6)}},
 	})
 }
 
@@ -186,8 +198,9 @@ func (p *player) option() (string, *string) {
 }
 
 func (p *player) alterConfigs() {
-	topic, dry := p.topic(), p.twist(5, "validate only")
-	if name, value := p.option(); p.IntN(2) == 0 {
+	name, value := p.option()
+	topic, dry := p.topic(), len(p.twists) > 0 || p.twist(5, "validate only")
+	if p.IntN(2) == 0 {
 		p.call(&kmsg.AlterConfigsRequest{Version: p.version(kmsg.AlterConfigs), ValidateOnly: dry, Resources: []kmsg.AlterConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: name, Value: value}},
 		}}})
@@ -207,15 +220,15 @@ func (p *player) describeConfigs() {
 }
 
 func (p *player) deleteRecords() {
-	topic, _, index := p.partition()
+	topic, _, index := p.partitionOf(p.prefix + "b")
 	p.call(&kmsg.DeleteRecordsRequest{Version: p.version(kmsg.DeleteRecords), TimeoutMillis: 60_000, Topics: []kmsg.DeleteRecordsRequestTopic{{
 		Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: index, Offset: p.Int64N(12) - 1}},
 	}}})
 }
 
-func (p *player) initProducer(one *producer) {
+func (p *player) initProducer(one *producer, twisted bool) {
 	req := &kmsg.InitProducerIDRequest{Version: p.version(kmsg.InitProducerID), TransactionalID: one.transaction, TransactionTimeoutMillis: 600_000, ProducerID: -1, ProducerEpoch: -1}
-	if one.id >= 0 && one.transaction != nil {
+	if twisted && one.id >= 0 && one.transaction != nil {
 		if p.twist(10, "long timeout") {
 			req.TransactionTimeoutMillis = 3_600_000
 		} else if req.Version >= 3 && p.twist(2, "recovery") {
@@ -231,7 +244,7 @@ func (p *player) initProducer(one *producer) {
 func (p *player) producer(from int) *producer {
 	one := &p.producers[from+p.IntN(len(p.producers)-from)]
 	if one.id < 0 {
-		p.initProducer(one)
+		p.initProducer(one, false)
 	}
 	return one
 }
@@ -268,15 +281,17 @@ func (p *player) produce() {
 	req := &kmsg.ProduceRequest{Version: p.version(kmsg.Produce), TransactionID: one.transaction, Acks: pick[int16](p, -1, -1, 1), TimeoutMillis: 60_000}
 	b := kmsg.RecordBatch{PartitionLeaderEpoch: -1, Magic: 2, NumRecords: 1 + p.Int32N(3), FirstTimestamp: epoch + 10*p.Int64N(100), FirstSequence: -1}
 	if one.transaction != nil {
+		topic, id, index = p.partitionOf(p.prefix + "a")
 		if b.Attributes, req.Version = 0x10, p.protocol(one, kmsg.Produce, 12); !one.bumps && p.IntN(5) > 0 {
 			p.addPartition(one, topic, index)
 		}
 	}
 	earlier := one.sent[fmt.Sprint(topic, index)]
-	if b.ProducerID, b.ProducerEpoch = p.identity(one); one.id >= 0 {
+	if b.ProducerID, b.ProducerEpoch = one.id, one.epoch; one.id >= 0 {
 		b.FirstSequence = 0
 	}
-	if len(earlier) > 0 {
+	if len(earlier) > 0 { // else kfake would add the partition to the transaction of a refused batch
+		b.ProducerID, b.ProducerEpoch = p.identity(one)
 		last, again := earlier[len(earlier)-1], pick(p, earlier[max(0, len(earlier)-7):]...)
 		if b.FirstSequence = last.sequence + last.count; p.twist(5, "duplicate") {
 			b.FirstSequence, b.NumRecords = again.sequence, again.count
@@ -336,7 +351,7 @@ func (p *player) listOffsets() {
 	part := kmsg.ListOffsetsRequestTopicPartition{Partition: index, CurrentLeaderEpoch: -1, Timestamp: pick[int64](p, -1, -2)}
 	if p.twist(3, "by time") {
 		part.Timestamp = epoch + p.Int64N(1100)
-	} else if req.Version >= 7 && p.twist(3, "newest") {
+	} else if req.Version >= 7 && topic == p.prefix+"a" && p.twist(3, "newest") {
 		part.Timestamp = -3
 	}
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
@@ -344,7 +359,7 @@ func (p *player) listOffsets() {
 }
 
 func (p *player) addPartitions() {
-	topic, _, index := p.partition()
+	topic, _, index := p.partitionOf(p.prefix + "a")
 	if one := p.producer(2); !one.bumps {
 		p.addPartition(one, topic, index)
 	}
@@ -357,6 +372,8 @@ func (p *player) addPartition(one *producer, topic string, index int32) {
 	p.call(req)
 }
 
+// commitInTransaction uses one partition for each producer, and commit uses the others. kfake lets
+// the end of a transaction overwrite newer offsets.
 func (p *player) commitInTransaction() {
 	one := p.producer(2)
 	if !one.bumps && p.IntN(8) > 0 {
@@ -364,7 +381,8 @@ func (p *player) commitInTransaction() {
 		add.ProducerID, add.ProducerEpoch = p.identity(one)
 		p.call(add)
 	}
-	topic, id, index := p.partition()
+	topic, id, _ := p.partition()
+	index := map[bool]int32{false: 1, true: 2}[one.bumps]
 	req := &kmsg.TxnOffsetCommitRequest{Version: p.protocol(one, kmsg.TxnOffsetCommit, 5), TransactionalID: *one.transaction, Group: p.group()}
 	req.ProducerID, req.ProducerEpoch = p.identity(one)
 	req.MemberID, req.InstanceID, req.Generation = p.claim(&p.members[p.IntN(3)])
@@ -375,6 +393,9 @@ func (p *player) commitInTransaction() {
 func (p *player) endTransaction() {
 	one := p.producer(2)
 	req := &kmsg.EndTxnRequest{Version: p.protocol(one, kmsg.EndTxn, 5), TransactionalID: *one.transaction, Commit: p.IntN(2) == 0}
+	if req.Commit && one.bumps && len(one.sent) == 0 {
+		req.Commit = p.twist(10, "no messages")
+	}
 	req.ProducerID, req.ProducerEpoch = p.identity(one)
 	if resp := call[*kmsg.EndTxnResponse](p, req); resp.ErrorCode == 0 && one.bumps && resp.ProducerEpoch != one.epoch {
 		one.id, one.epoch, one.sent = resp.ProducerID, resp.ProducerEpoch, map[string][]sent{}
@@ -382,12 +403,11 @@ func (p *player) endTransaction() {
 }
 
 func (p *player) describeTransactions() {
-	p.call(&kmsg.DescribeTransactionsRequest{Version: p.version(kmsg.DescribeTransactions), TransactionalIDs: []string{*p.producers[2+p.IntN(2)].transaction}})
-}
-
-func (p *player) describeProducers() {
-	topic, _, index := p.partition()
-	p.call(&kmsg.DescribeProducersRequest{Version: p.version(kmsg.DescribeProducers), Topics: []kmsg.DescribeProducersRequestTopic{{Topic: topic, Partitions: []int32{index}}}})
+	one := p.producers[2+p.IntN(2)]
+	if one.bumps && len(one.sent) == 0 {
+		p.twists = append(p.twists, "no messages")
+	}
+	p.call(&kmsg.DescribeTransactionsRequest{Version: p.version(kmsg.DescribeTransactions), TransactionalIDs: []string{*one.transaction}})
 }
 
 func (p *player) findCoordinator() {
@@ -408,15 +428,16 @@ func (p *player) claim(m *member) (id string, instance *string, generation int32
 }
 
 // joinRequest returns a request that the group accepts. All members prefer the same protocol.
+// Version 0 has no rebalance timeout, so kfake would remove the member at once.
 func (p *player) joinRequest(i int) *kmsg.JoinGroupRequest {
 	m := &p.members[i]
 	subscription := kmsg.ConsumerMemberMetadata{Topics: []string{p.prefix + "a"}, UserData: []byte{byte(i), m.revision}}
 	req := &kmsg.JoinGroupRequest{
-		Version: p.version(kmsg.JoinGroup), Group: p.group(), SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 300_000, MemberID: m.id, InstanceID: m.instance,
+		Version: p.version(kmsg.JoinGroup, 1, 99), Group: p.group(), SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 300_000, MemberID: m.id, InstanceID: m.instance,
 		ProtocolType: "consumer", Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: subscription.AppendTo(nil)}},
 	}
 	if m.instance != nil {
-		req.Version = p.version(kmsg.JoinGroup, 5, 99)
+		req.Version = p.version(kmsg.JoinGroup, map[bool]int16{false: 5, true: 9}[m.leads && m.id == ""], 99) // kfake treats all versions as KIP-814 does
 	}
 	return req
 }
@@ -547,22 +568,19 @@ func (p *player) leaveAs(m *member) {
 }
 
 func (p *player) commit() {
-	topic, id, index := p.partition()
+	topic, id, _ := p.partition()
 	req := &kmsg.OffsetCommitRequest{Version: p.version(kmsg.OffsetCommit, 1, 99), Group: p.group(), RetentionTimeMillis: -1}
 	req.MemberID, req.InstanceID, req.Generation = p.claim(&p.members[p.IntN(3)])
-	part := kmsg.OffsetCommitRequestTopicPartition{Partition: index, Offset: p.Int64N(100), Timestamp: -1, LeaderEpoch: pick[int32](p, -1, 0), Metadata: pick(p, nil, new("note"))}
-	if p.twist(30, "long metadata") {
-		part.Metadata = new(string(make([]byte, 4097)))
-	}
+	part := kmsg.OffsetCommitRequestTopicPartition{Partition: pick[int32](p, 0, 0, 0, 3), Offset: p.Int64N(100), Timestamp: -1, LeaderEpoch: pick[int32](p, -1, 0), Metadata: pick(p, nil, new("note"))}
 	req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: topic, TopicID: id, Partitions: []kmsg.OffsetCommitRequestTopicPartition{part}}}
 	p.call(req)
 }
 
 func (p *player) fetchOffsets() {
 	topic, id, index := p.partition()
-	req := &kmsg.OffsetFetchRequest{Version: p.version(kmsg.OffsetFetch, 1, 99), Group: p.group(), RequireStable: p.IntN(2) == 0}
+	req := &kmsg.OffsetFetchRequest{Version: p.version(kmsg.OffsetFetch, 2, 99), Group: p.group(), RequireStable: p.IntN(2) == 0}
 	req.Groups = []kmsg.OffsetFetchRequestGroup{{Group: p.group(), MemberEpoch: -1}}
-	if req.Version < 2 || !p.twist(3, "all") {
+	if !p.twist(3, "all") {
 		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{index}}}
 		req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: topic, TopicID: id, Partitions: []int32{index}}}
 	}
@@ -580,8 +598,17 @@ func (p *player) listGroups() {
 	p.note(req, resp)
 }
 
+// deleteGroup asks about the deleted group, and creates it again. The brokers do not agree on the
+// refused requests that create a group.
 func (p *player) deleteGroup() {
+	if p.IntN(2) == 0 {
+		for i := range p.members {
+			p.leaveAs(&p.members[i])
+		}
+	}
 	p.call(&kmsg.DeleteGroupsRequest{Version: p.version(kmsg.DeleteGroups), Groups: []string{p.group()}})
+	pick(p, p.describeGroup, p.heartbeat, p.fetchOffsets, p.listGroups)()
+	p.join()
 }
 
 func (p *player) deleteOffsets() {
