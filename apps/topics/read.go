@@ -283,6 +283,8 @@ func (p Partition) Messages(ctx context.Context, from int64, maxBytes int) (_ []
 	s, err := p.Read(ctx, Query{From: from, MaxBytes: maxBytes, AtLeastOne: true, Committed: true})
 	if err != nil {
 		return nil, from, s.Bounds, err
+	} else if len(s.Batches) == 0 { // compaction may have left a gap before an open transaction
+		return nil, max(from, s.Stable), s.Bounds, nil
 	}
 	messages, next, size := visible(s.Batches, indexAborts(s.Aborted), from, maxBytes)
 	return messages, next, s.Bounds, view.AccountOf(ctx).Reserve(size)

@@ -3,7 +3,7 @@ package topics
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
+	"crypto/rand"
 	"errors"
 	"slices"
 	"time"
@@ -171,10 +171,7 @@ func (s *Store) sourceTopic(name string) (_ Topic, found bool) {
 	return Topic{Name: name, ID: sourceID(name), Partitions: 1, Config: Config{"retention.ms": "-1"}, Source: source}, true
 }
 
-func sourceID(name string) TopicID {
-	hash := sha256.Sum256([]byte("source " + name))
-	return TopicID(hash[:])
-}
+func sourceID(name string) TopicID { return newTopicID("source " + name) }
 
 // IsSource reports whether a topic without a producer has a name.
 func (s *Store) IsSource(name string) bool {
@@ -281,7 +278,7 @@ func (r *Request) CreateOnUse(ctx context.Context, name string, level access.Lev
 	if err := CheckName(name); err != nil {
 		return t, err
 	}
-	if err := r.Do(ctx, &CreateTopic{Name: name, Partitions: partitions})[0].Err; err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
+	if err := r.Do(ctx, &CreateTopic{Name: name, Nonce: rand.Text(), Partitions: partitions})[0].Err; err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 		return t, err
 	}
 	return r.Topic(ctx, name, level)

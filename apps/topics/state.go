@@ -32,7 +32,7 @@ type state struct {
 // meta is viewdb.Tx.Meta.
 type meta struct {
 	changed     int64 // the LSN of the last entry
-	serial      int64 // the last number that a file or a topic has got
+	serial      int64 // the last number that a file has got
 	producer    int64 // the last id of a producer
 	leaderEpoch int32 // the number of recoveries of the log
 }
@@ -157,7 +157,6 @@ type machine struct {
 	*state
 	files *files
 	tx    *viewdb.Tx
-	entry *consensus.Entry
 
 	now, unix       int64 // milliseconds on the view.Clock, and of the entry
 	offsetRetention int64 // in milliseconds

@@ -96,7 +96,7 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	entry := &b.Entries[len(b.Entries)-1]
 	s.enter(entry.Epoch)
 	m := &machine{
-		files: s.files, entry: entry, now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli),
+		files: s.files, now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli),
 		offsetRetention: s.epoch.offsetRetention.Milliseconds(),
 	}
 	results := make([]any, len(b.Commands))

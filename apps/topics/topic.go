@@ -14,6 +14,11 @@ import (
 // A TopicID tells a topic from earlier ones with its name (KIP-516).
 type TopicID [16]byte
 
+func newTopicID(seed string) TopicID {
+	hash := sha256.Sum256([]byte(seed))
+	return TopicID(hash[:])
+}
+
 func (id TopicID) compare(other TopicID) int { return bytes.Compare(id[:], other[:]) }
 
 // A Topic describes a topic at one moment.
@@ -89,6 +94,7 @@ func CheckName(name string) error {
 // CreateTopic creates a topic. It sets Result.Topic.
 type CreateTopic struct {
 	Name         string
+	Nonce        string // random; the topic's id is its hash, so that no member can choose an id
 	Partitions   int32
 	Config       []Change
 	ValidateOnly bool
@@ -97,7 +103,7 @@ type CreateTopic struct {
 func (op *CreateTopic) String() string { return fmt.Sprintf("create the topic %.249s", op.Name) }
 
 func (op *CreateTopic) fields(c *codec) {
-	c.walk(&op.Name, &op.Partitions, &op.ValidateOnly)
+	c.walk(&op.Name, &op.Nonce, &op.Partitions, &op.ValidateOnly)
 	list(c, &op.Config)
 }
 
@@ -109,6 +115,10 @@ func (op *CreateTopic) apply(m *machine, r *Result) error {
 	}
 	if m.topics[op.Name] != nil {
 		return Refuse(kerr.TopicAlreadyExists, "the topic %s exists already", op.Name)
+	}
+	id := newTopicID("topic " + op.Nonce)
+	if m.byID[id] != nil {
+		return Refuse(kerr.InvalidRequest, "the id of the new topic is taken")
 	}
 	config, err := Config{}.with(op.Config)
 	if err == nil && len(config) > 0 { // a producer may create a topic with the defaults
@@ -122,9 +132,7 @@ func (op *CreateTopic) apply(m *machine, r *Result) error {
 		return err
 	}
 	if !op.ValidateOnly {
-		m.serial++
-		hash := sha256.Sum256(order.AppendUint64(m.entry.Digest[:len(m.entry.Digest):len(m.entry.Digest)], uint64(m.serial)))
-		t.ID = TopicID(hash[:])
+		t.ID = id
 		m.add(t)
 		t.grow(m, op.Partitions)
 	}

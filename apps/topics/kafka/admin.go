@@ -3,6 +3,7 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -50,7 +51,7 @@ func (r *request) createTopics(ctx context.Context, in *kmsg.CreateTopicsRequest
 }
 
 func (r *request) creation(t kmsg.CreateTopicsRequestTopic) (op *topics.CreateTopic, err error) {
-	op = &topics.CreateTopic{Name: t.Topic, Partitions: t.NumPartitions}
+	op = &topics.CreateTopic{Name: t.Topic, Nonce: rand.Text(), Partitions: t.NumPartitions}
 	for _, c := range t.Configs {
 		op.Config = append(op.Config, topics.Change{Name: c.Name, Value: text(c.Value)})
 		if c.Value == nil {
