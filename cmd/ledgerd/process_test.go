@@ -59,7 +59,7 @@ type daemon struct {
 	later *testenv.Buffer // stdout after the ready line
 }
 
-var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=(ws://127\.0\.0\.1:[0-9]+)( kv=(http://\S+))?( sql=postgres://\S+)?( apps=\S+)?$`)
+var readyLine = regexp.MustCompile(`^ready http=(http://127\.0\.0\.1:[0-9]+) ws=(ws://127\.0\.0\.1:[0-9]+)( kv=(http://\S+))?( sql=postgres://\S+)?( kafka=\S+)?( apps=\S+)?$`)
 
 // spawn starts a process and returns when it has printed its ready line.
 func spawn(t *testing.T, env []string, args ...string) *daemon {
@@ -319,7 +319,7 @@ func TestDevKeepsItsChain(t *testing.T) {
 	stdout := must(t, "verify", "--home", dir, "--json")
 	var all []node.Verification
 	require.NoError(t, json.Unmarshal([]byte(stdout), &all))
-	require.Len(t, all, 3)
+	require.Len(t, all, 4)
 	require.Equal(t, kv.App, all[0].App)
 	require.True(t, all[0].Equal)
 	require.GreaterOrEqual(t, all[1].LSN, consensus.LSN(5))

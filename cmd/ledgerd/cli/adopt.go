@@ -96,7 +96,7 @@ func (c Console) settings(f initFlags) (*config.Config, error) {
 		if kind, _ := c.Program.Catalog().App(name); kind.Port != nil {
 			settings.Port(name).Listen = kind.Port.Address
 		} else if kind.Path != "" {
-			settings.Apps.Listen = defaultAppsAddress
+			settings.Apps.Listen = DefaultAppsAddress
 		}
 	}
 	nodes, err := appendNodes(c.Program.Catalog(), nil, f.bootstrap)

@@ -99,7 +99,7 @@ func (f memberFlags) issue(c Console) (card.Card, error) {
 // checkPorts refuses a member that would take one of the usual ports for clients.
 func (c Console) checkPorts(m network.Member) error {
 	settings := c.Program.Config()
-	settings.Apps.Listen = defaultAppsAddress
+	settings.Apps.Listen = DefaultAppsAddress
 	for name, kind := range c.Program.Ports() {
 		settings.Port(name).Listen = kind.Address
 	}

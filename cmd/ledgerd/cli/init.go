@@ -40,8 +40,8 @@ const DefaultChainID = 1337
 // ParamUsage is the usage of --param for a new network.
 const ParamUsage = "parameter of the engine, `NAME=VALUE`; may be repeated"
 
-// defaultAppsAddress is where `init` lets a node serve the applications with an HTTP interface.
-const defaultAppsAddress = "127.0.0.1:8550"
+// DefaultAppsAddress is where `init` lets a node serve the applications with an HTTP interface.
+const DefaultAppsAddress = "127.0.0.1:8550"
 
 func (c Console) init() *cobra.Command {
 	var f initFlags

@@ -57,7 +57,7 @@ func (c commands) dev() *cobra.Command {
 		Long: `Runs one node with accounts of 10,000 ether each. It prints their keys and signs for them (eth_sendTransaction).
 HTTP, websocket, /metrics, /healthz and /readyz are on one port. The key-value store, for clients of etcd, has another,
 and so has SQL: the database ledger shows the chain, and the database postgres is real PostgreSQL, if that is installed.
---zookeeper adds a port for clients of ZooKeeper.
+Topics have a port for clients of Kafka, and one for HTTP. --zookeeper adds a port for clients of ZooKeeper.
 
 The node answers Hardhat as Hardhat Network does, and every other client as Anvil does. --manner chooses one of the two
 for all clients. Anvil's other flags and aliases are accepted too, or refused with the reason.
@@ -66,7 +66,7 @@ Without --datadir, the chain is gone when the node stops. With --datadir, the fi
 config.toml and a genesis.json, and later starts use them. Everything acknowledged is durable.
 
 When the node is ready, it prints one line on stdout:
-ready http=http://127.0.0.1:8545 ws=ws://127.0.0.1:8545 kv=http://127.0.0.1:2379 sql=postgres://127.0.0.1:5432/ledger
+ready http=http://127.0.0.1:8545 ws=ws://127.0.0.1:8545 kv=http://127.0.0.1:2379 sql=postgres://127.0.0.1:5432/ledger kafka=127.0.0.1:9092 apps=http://127.0.0.1:8550
 After that it prints each transaction with its call, the output of console.log, and the reason if it failed.
 --artifacts adds the names of your contracts and functions.
 The keys are public: never use them on a chain that matters.`,
@@ -100,6 +100,7 @@ The keys are public: never use them on a chain that matters.`,
 			flags.String(port.Name, "", "adds the application "+name+", with an address for its clients, such as "+port.Address)
 		}
 	}
+	flags.String("apps-http", cli.DefaultAppsAddress, "address for the applications' own HTTP interfaces, such as /topics/; a free port if the default is taken; \"\": none")
 	optional.add(&f.ipc, "ipc", "/tmp/anvil.ipc", "also serve JSON-RPC on a Unix socket at `PATH`")
 	optional.add(&f.history, "prune-history", "128", "keep only the states of the newest `N` blocks, at least 128")
 	flags.BoolVarP(&f.silent, "silent", "q", false, "print only the ready line on stdout")
@@ -247,7 +248,7 @@ func (c commands) devConfig() *config.Config {
 		}
 	}
 	settings.RPC.CORS = []string{"*"} // for pages of a development server; the chain has nothing to protect
-	settings.Apps.Expose = []string{"*"}
+	settings.Apps.Listen, settings.Apps.Expose = cli.DefaultAppsAddress, []string{"*"}
 	eth := ethrpc.Settings(settings)
 	eth.AllowUnprotected, eth.JSTracers = true, true
 	eth.CallTimeout = time.Minute // the state of a fork may come from afar
@@ -269,6 +270,7 @@ func (c commands) devSettings(flags *pflag.FlagSet, h home.Home) (*config.Config
 	for name, port := range c.Program.Ports() {
 		names[name+".listen"], settings.Port(name).AnyPort = port.Name, !flags.Changed(port.Name)
 	}
+	names["apps.listen"], settings.Apps.AnyPort = "apps-http", !flags.Changed("apps-http")
 	var errs []error
 	for key, name := range names {
 		if flags.Changed(name) {
