@@ -146,15 +146,8 @@ func (b Batch) Inspect(keyed bool) (plain int, err error) {
 	return plain, err
 }
 
-// HasZstandard reports whether any of some batches needs a client for Kafka 2.1 (KIP-110).
-func HasZstandard(all []byte) bool {
-	for b := range batches(all) {
-		if b.compression() == zstandard {
-			return true
-		}
-	}
-	return false
-}
+// IsZstandard reports whether the batch has the compression that came with Kafka 2.1 (KIP-110).
+func (b Batch) IsZstandard() bool { return len(b) >= headerBytes && b[16] == 2 && b.compression() == zstandard }
 
 // A record is a message while its batch is scanned. Its Headers are not decoded.
 type record struct {

@@ -203,8 +203,9 @@ func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t
 	case level != access.Read:
 		err = Refuse(kerr.InvalidTopicException, "the topic %s has no producer, and cannot be changed", name)
 	default:
-		if cause := t.Source.Check(access.WithClient(ctx, r.Client)); cause != nil {
-			err = denial{kerr.TopicAuthorizationFailed, cause}
+		err = t.Source.Check(access.WithClient(ctx, r.Client))
+		if errors.Is(err, access.ErrDenied) || errors.Is(err, access.ErrLogin) || errors.Is(err, view.ErrRestricted) {
+			err = denial{kerr.TopicAuthorizationFailed, err}
 		}
 	}
 	if err != nil {

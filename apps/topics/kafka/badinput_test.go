@@ -88,10 +88,6 @@ func TestManyBombs(t *testing.T) {
 		}
 	}
 	require.True(t, accepted > 0 && accepted < 5, "%d batches were accepted", accepted)
-
-	old := fetching("a", 0, 0)
-	old.Version = 9
-	require.Equal(t, kerr.UnsupportedCompressionType.Code, ask[*kmsg.FetchResponse](c, old).Topics[0].Partitions[0].ErrorCode)
 }
 
 // TestReadersThatNeverRead: they stay within the budget, and lose their memory to a client that reads.

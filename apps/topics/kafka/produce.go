@@ -75,7 +75,7 @@ func inspect(t topics.Topic, b topics.Batch, version int16, allowance *int) erro
 	switch err := t.CheckSize(b); {
 	case err != nil:
 		return err
-	case version < 7 && topics.HasZstandard(b):
+	case version < 7 && b.IsZstandard():
 		return kerr.UnsupportedCompressionType
 	case *allowance < 0:
 		return topics.Refuse(kerr.MessageTooLarge, "the batches of the request are too large after decompression")

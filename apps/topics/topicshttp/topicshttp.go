@@ -2,6 +2,7 @@
 // programs in any language:
 //
 //	GET  /topics/               the topics that the client may read
+//	PUT  /topics/NAME           creates a topic
 //	POST /topics/NAME           appends the body as the value of a message
 //	GET  /topics/NAME           reads committed messages, linearizably
 //	GET  /topics/NAME/events    follows them, as server-sent events
@@ -13,6 +14,7 @@ package topicshttp
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -53,6 +55,11 @@ type handler struct {
 func New(store *topics.Store, p *view.Player, opts Options) http.Handler {
 	h, mux := handler{store, p, opts}, http.NewServeMux()
 	mux.Handle("GET "+Path+"{$}", h.route((*request).list))
+	creation := []string{"partitions"}
+	for _, o := range topics.Options() {
+		creation = append(creation, o.Name)
+	}
+	mux.Handle("PUT "+Path+"{topic}", h.route((*request).create, creation...))
 	mux.Handle("POST "+Path+"{topic}", h.route((*request).append, "partition", "key", "header", "tombstone", "expect"))
 	mux.Handle("GET "+Path+"{topic}", h.route((*request).read, "partition", "from", "limit"))
 	mux.Handle("GET "+Path+"{topic}/events", h.route((*request).follow, "partition", "from"))
@@ -95,7 +102,7 @@ func invalid(format string, args ...any) error {
 
 func fail(w http.ResponseWriter, err error) {
 	known, refused := errors.AsType[*kerr.Error](err)
-	if !refused || errors.Is(err, access.ErrLogin) || errors.Is(err, access.ErrDenied) {
+	if !refused || known == kerr.NotLeaderForPartition || errors.Is(err, access.ErrLogin) || errors.Is(err, access.ErrDenied) {
 		viewhttp.Unavailable(w, err)
 		return
 	}
@@ -103,6 +110,7 @@ func fail(w http.ResponseWriter, err error) {
 		kerr.UnknownTopicOrPartition: http.StatusNotFound, kerr.OffsetOutOfRange: http.StatusRequestedRangeNotSatisfiable,
 		kerr.TopicAuthorizationFailed: http.StatusForbidden, kerr.ClusterAuthorizationFailed: http.StatusForbidden,
 		kerr.MessageTooLarge: http.StatusRequestEntityTooLarge, kerr.PolicyViolation: http.StatusInsufficientStorage,
+		kerr.TopicAlreadyExists: http.StatusConflict,
 	}[known]
 	viewhttp.Fail(w, cmp.Or(status, http.StatusBadRequest), err.Error())
 }
@@ -131,14 +139,34 @@ func (r *request) partition(ctx context.Context, t topics.Topic, unknown error) 
 	return r.Partition(ctx, t, int32(index))
 }
 
+type entry struct {
+	Name       string `json:"name"`
+	Partitions int32  `json:"partitions"`
+}
+
+func (r *request) create(ctx context.Context) error {
+	partitions, malformed := r.number("partitions", 1, 32)
+	op := &topics.CreateTopic{Name: r.http.PathValue("topic"), Nonce: rand.Text(), Partitions: int32(partitions)}
+	if err := cmp.Or(r.Check(topics.TopicResource, op.Name, access.Admin), malformed); err != nil {
+		return err
+	} else if r.IsSource(op.Name) {
+		return kerr.TopicAlreadyExists
+	}
+	r.query.Del("partitions")
+	for name := range r.query {
+		op.Config = append(op.Config, topics.Change{Name: name, Value: r.query.Get(name)})
+	}
+	if err := r.Do(ctx, op)[0].Err; err != nil {
+		return err
+	}
+	viewhttp.Answer(r.w, http.StatusCreated, entry{op.Name, op.Partitions})
+	return nil
+}
+
 func (r *request) list(ctx context.Context) error {
 	all, err := r.Topics(ctx)
 	if err != nil {
 		return err
-	}
-	type entry struct {
-		Name       string `json:"name"`
-		Partitions int32  `json:"partitions"`
 	}
 	entries := []entry{}
 	for _, t := range all {

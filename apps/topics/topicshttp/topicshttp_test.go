@@ -26,7 +26,6 @@ type server struct {
 	*testing.T
 	url     string
 	clients *accesstest.Clients
-	direct  *topics.Request
 }
 
 func start(t *testing.T) server {
@@ -38,7 +37,7 @@ func start(t *testing.T) server {
 	p, stop := viewtest.Play(t, viewtest.NewLog(consensus.NetworkID{1}), topics.App, store, false)
 	web := httptest.NewServer(clients.Gate(access.GateOptions{}).ProtectSome(topics.App, New(store, p, Options{true, 1})))
 	t.Cleanup(func() { stop(); web.Close(); store.Close() })
-	return server{t, web.URL + Path, clients, store.NewRequest(p, nil)}
+	return server{t, web.URL + Path, clients}
 }
 
 var times = regexp.MustCompile(`"time":[0-9]+,`)
@@ -65,9 +64,11 @@ func (s server) call(method, path, body string, headers ...string) string {
 
 func TestAppendAndRead(t *testing.T) {
 	s := start(t)
-	s.direct.Do(t.Context(), &topics.CreateTopic{Name: "two", Partitions: 2, Config: []topics.Change{{Name: "cleanup.policy", Value: "compact"}}})
 	for _, c := range [][4]string{
 		{"GET", "a", "", "404"},
+		{"PUT", "two?cleanup.policy=keep", "", "400"},
+		{"PUT", "two?partitions=2&cleanup.policy=compact", "", `201 {"name":"two","partitions":2}`},
+		{"PUT", "two", "", "409"},
 		{"POST", "a?expect=0", "one", `200 {"next":1,"offset":0}`},
 		{"POST", "a?expect=0", "late", `409 {"error":"the next offset is 1, not 0","next":1}`},
 		{"POST", "a?key=k&header=h:1&header=h:2", "\xff", `200 {"next":2,"offset":1}`},
@@ -129,7 +130,7 @@ func TestRights(t *testing.T) {
 	s.call("POST", "secret", "x")
 	token := "Bearer " + s.clients.Token("app", "topics:write:topic/own.*,topics:read:topic/shared")
 	for _, c := range [][3]string{
-		{"POST", "own.a", "200"}, {"GET", "own.a", "200"}, {"POST", "shared", "403"}, {"GET", "secret", "403"}, {"GET", "secret/events", "403"},
+		{"POST", "own.a", "200"}, {"GET", "own.a", "200"}, {"POST", "shared", "403"}, {"PUT", "own.b", "403"}, {"GET", "secret", "403"}, {"GET", "secret/events", "403"},
 		{"GET", "", `200 {"topics":[{"name":"own.a","partitions":1}]}`},
 	} {
 		got := s.call(c[0], c[1], "", "Authorization", token)
