@@ -203,15 +203,22 @@ func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t
 	case level != access.Read:
 		err = Refuse(kerr.InvalidTopicException, "the topic %s has no producer, and cannot be changed", name)
 	default:
-		err = t.Source.Check(access.WithClient(ctx, r.Client))
-		if errors.Is(err, access.ErrDenied) || errors.Is(err, access.ErrLogin) || errors.Is(err, view.ErrRestricted) {
-			err = denial{kerr.TopicAuthorizationFailed, err}
-		}
+		err = r.checkSource(ctx, t.Source)
 	}
 	if err != nil {
 		return Topic{}, err
 	}
 	return t, nil
+}
+
+// checkSource returns Kafka's error unless the client may read a Source. A Source that cannot
+// answer keeps its code, because a refusal would end the consumer.
+func (r *Request) checkSource(ctx context.Context, s Source) error {
+	err := s.Check(access.WithClient(ctx, r.Client))
+	if errors.Is(err, access.ErrDenied) || errors.Is(err, access.ErrLogin) || errors.Is(err, view.ErrRestricted) {
+		return denial{kerr.TopicAuthorizationFailed, err}
+	}
+	return err
 }
 
 // TopicByID is Topic for an id. The error for an unknown one is kerr.UnknownTopicID.

@@ -86,6 +86,10 @@ func (p Partition) readSource(ctx context.Context, q Query) (s Slice, err error)
 	if s.More = q.From < s.End; !s.More || q.MaxBytes <= 0 && !q.AtLeastOne {
 		return s, nil
 	}
+	// The other application's rules may have changed during a long poll or a stream.
+	if err := p.request.checkSource(ctx, p.Source); err != nil {
+		return s, err
+	}
 	account := view.AccountOf(ctx)
 	if err := account.Await(ctx, 3*q.MaxBytes); err != nil {
 		return s, err

@@ -37,6 +37,9 @@ func (r *request) metadata(ctx context.Context, in *kmsg.MetadataRequest, out *k
 	}
 	epoch := r.LeaderEpoch()
 	describe := func(t topics.Topic, name *string, err error) {
+		if errors.Is(err, kerr.NotLeaderForPartition) { // a Source cannot answer now
+			err = kerr.LeaderNotAvailable // the code for which clients repeat this request
+		}
 		one := kmsg.NewMetadataResponseTopic()
 		one.Topic, one.TopicID, one.ErrorCode = name, t.ID, r.code(err)
 		if err == nil && in.IncludeTopicAuthorizedOperations {
