@@ -109,9 +109,9 @@ func (h hostile) op() Op {
 	}
 	switch h.IntN(24) {
 	case 0, 1:
-		return &CreateTopic{h.name(), h.name(), int32(h.Size(MaxPartitions + 1)), viewtest.Pick(h.Dice, nil, changes, []Change{{Name: "cleanup.policy", Value: "compact"}}), false}
+		return &CreateTopic{h.name(), h.name(), int32(h.Size(maxPartitions + 1)), viewtest.Pick(h.Dice, nil, changes, []Change{{Name: "cleanup.policy", Value: "compact"}}), false}
 	case 2:
-		return viewtest.Pick[Op](h.Dice, &DeleteTopic{t.ID}, &AddPartitions{t.ID, int32(h.Size(MaxPartitions)), false}, &DeleteRecords{id, h.Number()})
+		return viewtest.Pick[Op](h.Dice, &DeleteTopic{t.ID}, &AddPartitions{t.ID, int32(h.Size(maxPartitions)), false}, &DeleteRecords{id, h.Number()})
 	case 3:
 		return &Configure{t.ID, changes, h.Rarely(2), false}
 	case 4, 5:
@@ -368,7 +368,7 @@ func TestLimits(t *testing.T) {
 // TestLargestObjectsEnd: the meter can pay for the end of everything that clients can make.
 func TestLargestObjectsEnd(t *testing.T) {
 	w := newWorld(t)
-	w.do(creation("a", MaxPartitions))
+	w.do(creation("a", maxPartitions))
 	for _, commits := range []bool{true, false} {
 		wr := w.writer(strings.Repeat("w", maxName))
 		add := &AddToTransaction{Transaction: wr.name, Producer: wr.Producer}

@@ -38,8 +38,8 @@ type topic struct {
 	partitions []*partition
 }
 
-// MaxPartitions bounds the partitions of a topic, so that one command can create them.
-const MaxPartitions = 4096
+// maxPartitions bounds the partitions of a topic, so that one command can create them.
+const maxPartitions = 4096
 
 func (t *topic) fields(c *codec)      { c.walk(&t.Name, t.ID[:], &t.Partitions, &t.Config, &t.deleted) }
 func (t *topic) key() string          { return topicKey + string(t.ID[:]) }
@@ -143,8 +143,8 @@ func (op *CreateTopic) apply(m *machine, r *Result) error {
 
 // prepareGrowth checks a new number of partitions, and pays for them.
 func (t *topic) prepareGrowth(m *machine, count int32) error {
-	if count <= t.Partitions || count > MaxPartitions {
-		return Refuse(kerr.InvalidPartitions, "the topic %s can have from %d to %d partitions, not %d", t.Name, t.Partitions+1, MaxPartitions, count)
+	if count <= t.Partitions || count > maxPartitions {
+		return Refuse(kerr.InvalidPartitions, "the topic %s can have from %d to %d partitions, not %d", t.Name, t.Partitions+1, maxPartitions, count)
 	}
 	rows := int(count-t.Partitions) + 1
 	return cmp.Or(m.meter.Charge(rows*rowSteps, 0), m.room(topicPool, int64(rows)*(rowBytes+64)))

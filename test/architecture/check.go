@@ -78,7 +78,7 @@ var rooms = []room{
 	{dir: "web"},
 	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest, accesstest}},
 
-	{dir: "consensus", tests: []string{accesstest, applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
+	{dir: "consensus", tests: []string{accesstest, listen, listentest, applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: raft, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"go.etcd.io/raft"}},
 	{dir: paxos, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
