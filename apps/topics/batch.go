@@ -147,7 +147,9 @@ func (b Batch) Inspect(keyed bool) (plain int, err error) {
 }
 
 // IsZstandard reports whether the batch has the compression that came with Kafka 2.1 (KIP-110).
-func (b Batch) IsZstandard() bool { return len(b) >= headerBytes && b[16] == 2 && b.compression() == zstandard }
+func (b Batch) IsZstandard() bool {
+	return len(b) >= headerBytes && b[16] == 2 && b.compression() == zstandard
+}
 
 // A record is a message while its batch is scanned. Its Headers are not decoded.
 type record struct {

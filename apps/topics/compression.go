@@ -79,7 +79,7 @@ func readInto(buffer []byte, r io.Reader) (_ []byte, err error) {
 	for n := 0; size < len(buffer) && err == nil; size += n {
 		n, err = r.Read(buffer[size:])
 	}
-	if err == io.EOF { //nolint:errorlint // only the plain EOF is the end
+	if err == io.EOF {
 		err = nil
 	}
 	return buffer[:size], err
