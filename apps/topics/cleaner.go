@@ -88,7 +88,7 @@ func (c *pass) noteKeys(ctx context.Context) error {
 		if e.end <= c.before.cleaned || e.base >= c.finish.cleaned {
 			continue
 		}
-		data, err := c.request.files.load(e)
+		data, err := c.request.LoadFile(e.described())
 		if err != nil {
 			return err
 		}
@@ -136,11 +136,11 @@ func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
 	}
 	defer c.request.files.unpin(run)
 	e := run[len(run)-1]
-	data, err := c.request.files.load(e)
+	data, err := c.request.LoadFile(e.described())
 	if err != nil {
 		return 0, err
 	}
-	op := &rewrite{partition: c.Key(), base: e.base, files: []int64{e.file.id}}
+	op := &rewrite{partition: c.Key(), base: e.base, files: []int64{e.file.ID}}
 	size, next, err := c.plan(op, data, from)
 	if next = min(next, e.end); err != nil {
 		return 0, err
@@ -148,7 +148,7 @@ func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
 	// With retention, a merged segment would keep old messages for as long as new ones.
 	if previous := run[0]; len(run) == 2 && !c.delete && e.end <= c.finish.cleaned && size > 0 &&
 		previous.size+size <= c.segmentBytes && previous.size+e.size <= maxRewriteBytes {
-		op.base, op.files = previous.base, []int64{previous.file.id, e.file.id}
+		op.base, op.files = previous.base, []int64{previous.file.ID, e.file.ID}
 	}
 	if len(op.edits) == 0 && len(op.files) == 1 {
 		return next, ctx.Err()

@@ -65,7 +65,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 	}
 	first := p.segmentAt(op.base)
 	old, size := p.segments[first:min(first+len(op.files), len(p.segments))], int64(0)
-	if len(old) == 0 || len(old) > 2 || !slices.EqualFunc(old, op.files, func(s *segment, id int64) bool { size += s.size; return s.file.id == id }) || size > maxRewriteBytes {
+	if len(old) == 0 || len(old) > 2 || !slices.EqualFunc(old, op.files, func(s *segment, id int64) bool { size += s.size; return s.file.ID == id }) || size > maxRewriteBytes {
 		return errOutdated
 	}
 	if err := m.meter.Charge(2*appendSteps+3*rowSteps, int(size)); err != nil {
@@ -83,7 +83,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 	}
 
 	last := old[len(old)-1]
-	next := &segment{id: p.id, extent: extent{content: contentOf(data), base: old[0].base, end: last.end, maxTime: -1, opened: old[0].opened, written: last.written}}
+	next := &segment{id: p.id, extent: extent{content: content{int64(len(data)), hashFile(data)}, base: old[0].base, end: last.end, maxTime: -1, opened: old[0].opened, written: last.written}}
 	for _, s := range old {
 		p.retire(m, s)
 	}
@@ -92,7 +92,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 			next.maxTime = max(next.maxTime, b.maxTime())
 		}
 		next.file = m.newFile()
-		m.failed = cmp.Or(m.failed, m.files.write(next.file.id, 0, data))
+		m.tx.WriteFile(&next.file.File, 0, data)
 		m.add(next)
 		p.segments = slices.Insert(p.segments[:len(p.segments)-1], first, next) // add has put it last
 	}
@@ -112,9 +112,8 @@ func (op *rewrite) edit(m *machine, p *partition, old []*segment, size int64) (d
 	edits := op.edits
 	data = make([]byte, 0, size)
 	for _, s := range old {
-		loaded, err := m.files.load(s.extent)
+		loaded, err := m.tx.LoadFile(s.described())
 		if err != nil {
-			m.failed = cmp.Or(m.failed, err)
 			return nil, nil, kerr.KafkaStorageError
 		}
 		for b := range batches(loaded) {

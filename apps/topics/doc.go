@@ -24,7 +24,7 @@
 //  2. An operation has its whole effect or none. It pays the meter first, and no bytes of a command
 //     make Apply fail. So the end of a transaction is atomic.
 //  3. The state reaches the disk only after the files that it names, and a file is deleted only after
-//     the stored state has dropped it (viewdb.Files).
+//     the stored state has dropped it (package viewdb).
 //  4. Apply never decompresses. The accepting node inspects a batch. For compaction, one node reads
 //     the segments and proposes their changes.
 //  5. A node that lags catches up before it says that a topic, an offset or a member does not exist.
@@ -35,7 +35,7 @@
 // # Files
 //
 //	command.go, codec.go             what is in the log
-//	store.go, state.go, snapshot.go  the state machine, its objects and their limits
+//	store.go, state.go               the state machine, its objects and their limits
 //	topic.go, config.go              topics and their options
 //	partition.go, files.go           segments and retention
 //	produce.go, transaction.go       idempotent producers and transactions

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+
+	"ledgerd/consensus/view/viewdb"
 )
 
 // A PartitionID names a partition.
@@ -120,6 +122,10 @@ type extent struct {
 	opened, written int64 // the log's time at its first and its last append
 }
 
+func (e extent) described() viewdb.Extent {
+	return viewdb.Extent{File: &e.file.File, Size: e.size, Hash: e.hash}
+}
+
 // fileBytes is what a segment or an abort counts for in the quota, beside its bytes. It bounds their
 // number, because they take memory and inodes.
 const fileBytes = 8 << 10
@@ -128,7 +134,7 @@ func (s *segment) fields(c *codec) {
 	if s.file == nil {
 		s.file = new(file)
 	}
-	c.walk(&s.id, &s.file.id, &s.size, s.hash[:], &s.base, &s.end, &s.maxTime, &s.opened, &s.written)
+	c.walk(&s.id, &s.file.ID, &s.size, s.hash[:], &s.base, &s.end, &s.maxTime, &s.opened, &s.written)
 }
 
 func (s *segment) key() string          { return s.id.key(segmentKey, s.base) }
@@ -158,14 +164,14 @@ func (p *partition) segmentAt(offset int64) int {
 // pin keeps the files of some segments until unpin. The caller holds the lock of the state.
 func pin(all []extent) []extent {
 	for _, e := range all {
-		e.file.readers.Add(1)
+		e.file.Pin()
 	}
 	return all
 }
 
-func (f *files) unpin(all []extent) {
+func (f files) unpin(all []extent) {
 	for _, e := range all {
-		f.release(e.file)
+		f.Unpin(&e.file.File)
 	}
 }
 
@@ -234,7 +240,7 @@ func (p *partition) append(m *machine, b Batch) {
 		m.add(&segment{id: p.id, extent: extent{file: m.newFile(), base: p.end, maxTime: -1, opened: m.unix}})
 	}
 	s := p.segments[len(p.segments)-1]
-	m.failed = cmp.Or(m.failed, m.files.write(s.file.id, s.size, b))
+	m.tx.WriteFile(&s.file.File, s.size, b)
 	s.add(b)
 	s.end, s.maxTime, s.written = b.end(), max(s.maxTime, b.maxTime()), m.unix
 	p.end, p.bytes = b.end(), p.bytes+int64(len(b))
@@ -244,7 +250,7 @@ func (p *partition) append(m *machine, b Batch) {
 
 func (m *machine) newFile() *file {
 	m.serial++
-	return &file{id: m.serial}
+	return &file{File: viewdb.File{ID: m.serial}}
 }
 
 // due returns when the first segment or abort has to go. Retention counts from the log's time of the
@@ -295,6 +301,7 @@ func (p *partition) dropBelow(m *machine, offset int64) error {
 
 // retire removes a segment's pair and file. The caller unlinks the segment.
 func (p *partition) retire(m *machine, s *segment) {
-	p.bytes, m.retired = p.bytes-s.size, append(m.retired, s.file)
+	p.bytes -= s.size
+	m.tx.DeleteFile(&s.file.File)
 	m.remove(s)
 }

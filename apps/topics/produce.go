@@ -86,12 +86,12 @@ func (op *Produce) apply(m *machine, r *Result) error {
 			p.open = append(p.open, openStart{t.ID, p.end})
 		}
 	}
-	if b = append(m.files.scratch[:0], b...); p.topic.appendTime {
+	if b = append(m.scratch[:0], b...); p.topic.appendTime {
 		r.UnixMilli, b[22] = m.unix, b[22]|appendTimeBit
 		order.PutUint64(b[35:], uint64(m.unix))
 		b.seal()
 	}
-	m.files.scratch = b
+	m.scratch = b
 	p.append(m, b)
 	if b.producer().ID >= 0 {
 		w.note(m, p.id, b, r.UnixMilli)

@@ -158,7 +158,7 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 
 // cut returns the batches of a segment for a query, as far as they lie below limit. next is the
 // offset for the following query.
-func (f *files) cut(ctx context.Context, e extent, q Query, limit int64) (found []byte, next int64, err error) {
+func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found []byte, next int64, err error) {
 	marks, err := f.marks(e)
 	if err != nil {
 		return nil, 0, err
@@ -177,15 +177,15 @@ func (f *files) cut(ctx context.Context, e extent, q Query, limit int64) (found 
 	if err := view.AccountOf(ctx).Await(ctx, 2*int(to-from)); err != nil {
 		return nil, 0, err
 	}
-	data, err := f.read(f.path(e.file.id), from, to)
+	data, err := f.ReadFile(&e.file.File, from, to)
 	if err != nil {
-		return nil, 0, f.report(err)
+		return nil, 0, err
 	}
 	begin, size := 0, 0
 	for next = q.From; begin+size < len(data); {
 		switch b, _ := cutBatch(data[begin+size:]); {
 		case b == nil || b.check() != nil:
-			return nil, 0, f.damaged(e)
+			return nil, 0, f.Damaged(&e.file.File)
 		case b.end() <= q.From:
 			begin += len(b)
 		case b.base() >= limit, size+len(b) > q.MaxBytes && (size > 0 || !q.AtLeastOne):
@@ -232,7 +232,7 @@ func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found i
 }
 
 // search looks at a few batches of a segment. If offset is -1, the search goes on at next.
-func (f *files) search(e extent, from, unixMilli int64) (offset, found, next int64, err error) {
+func (f files) search(e extent, from, unixMilli int64) (offset, found, next int64, err error) {
 	marks, err := f.marks(e)
 	if err != nil {
 		return -1, -1, 0, err

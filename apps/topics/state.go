@@ -25,8 +25,9 @@ type state struct {
 	transactions map[string]*transaction
 	committing   map[string]map[*transaction]bool // the open transactions, by each of their groups
 
-	used   [pools]int64 // the sum of row.weight
-	queues [queues]queue.Queue[*row]
+	used    [pools]int64 // the sum of row.weight
+	queues  [queues]queue.Queue[*row]
+	scratch []byte // a copy of the batch that is appended
 }
 
 // meta is viewdb.Tx.Meta.
@@ -155,8 +156,7 @@ func (s *state) next(l line) int64 {
 // A machine applies one entry to the state.
 type machine struct {
 	*state
-	files *files
-	tx    *viewdb.Tx
+	tx *viewdb.Tx
 
 	now, unix       int64 // milliseconds on the view.Clock, and of the entry
 	offsetRetention int64 // in milliseconds
@@ -166,8 +166,6 @@ type machine struct {
 	dirty   []*row
 	growth  [pools]int64 // since the last flush; an estimate
 	flushed []string     // the keys of all changed objects
-	retired []*file      // that the state no longer names
-	failed  error        // of the disk; it stops the application
 }
 
 // add makes a new object a part of the state.
@@ -210,7 +208,7 @@ func (m *machine) flush() {
 // expire does the work that is due, as far as the meter allows.
 func (m *machine) expire() {
 	for l, now := range [queues]int64{timeouts: m.now, retention: m.unix, idle: m.unix, producers: m.unix} {
-		for m.next(line(l)) <= now && m.meter.Err() == nil && m.failed == nil {
+		for m.next(line(l)) <= now && m.meter.Err() == nil {
 			_ = m.queues[l][0].object.(mortal).expire(m) // the meter keeps its error
 			m.flush()
 		}
@@ -253,7 +251,7 @@ func (m *machine) administer() error {
 	return nil
 }
 
-// An image loads a state. It implements viewdb.Image.
+// An image loads a state. It implements viewdb.FileImage.
 type image struct {
 	*state
 	store *Store
@@ -306,7 +304,20 @@ func (i *image) Finish(meta []byte) error {
 	for n, r := range i.rows {
 		i.account(r, i.sizes[n])
 	}
-	return i.store.checkStaged(i.state)
+	i.rows, i.sizes = nil, nil
+	return nil
+}
+
+// Files implements viewdb.FileImage.
+func (i *image) Files() (all []viewdb.Extent) {
+	for _, id := range sortedKeys(i.byID, TopicID.compare) {
+		for _, p := range i.byID[id].partitions {
+			for _, s := range p.segments {
+				all = append(all, s.described())
+			}
+		}
+	}
+	return all
 }
 
 // Show implements viewdb.Image.

@@ -2,7 +2,6 @@ package topics
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -45,11 +44,9 @@ func parseOffsetRetention(value string) (time.Duration, error) {
 // A Store is the state machine. Its methods may be called as those of view.App.
 type Store struct {
 	*viewdb.DB
-	env    view.AppEnv
-	source string // the name of the service that has the Sources
-	files  *files
-	staged map[int64]content // the files of the snapshot that Restore reads; otherwise nil
-
+	env        view.AppEnv
+	source     string // the name of the service that has the Sources
+	files      files
 	heartbeats *heartbeats
 
 	epoch struct { // of the last entry
@@ -70,35 +67,24 @@ type Store struct {
 // Open opens the state in env.Dir, and creates it if there is none. The error for missing or short
 // segment files is a consensus.ErrCorrupt. sources names the node's service with the Sources, if any.
 func Open(env view.AppEnv, sources string) (_ *Store, err error) {
-	s := &Store{env: env, source: sources, heartbeats: newHeartbeats(), files: newFiles(env.FS, env.Dir+".segments", env.Fatal)}
+	s := &Store{env: env, source: sources, heartbeats: newHeartbeats()}
 	s.watchers.byKey = make(map[string]map[*chan<- struct{}]bool)
 	s.DB, err = viewdb.Open(env.Dir, viewdb.Options{
-		FS: env.FS, Fatal: env.Fatal, Quota: defaultQuota, Files: s.files,
+		FS: env.FS, Fatal: env.Fatal, Quota: defaultQuota, HashFile: hashFile,
 		NewImage: func() viewdb.Image { return &image{state: newState(), store: s} },
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := s.files.match(s.mu.extents()); err != nil {
-		return nil, errors.Join(err, s.Close())
-	}
+	s.files = files{s.DB}
 	return s, nil
-}
-
-// Close implements view.App.
-func (s *Store) Close() error {
-	defer s.files.closed.Store(true)
-	return s.DB.Close()
 }
 
 // Apply implements view.App. The result of a command is an error, or a []Result.
 func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	entry := &b.Entries[len(b.Entries)-1]
 	s.enter(entry.Epoch)
-	m := &machine{
-		files: s.files, now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli),
-		offsetRetention: s.epoch.offsetRetention.Milliseconds(),
-	}
+	m := &machine{now: b.Clock.Now().Milliseconds(), unix: int64(entry.UnixMilli), offsetRetention: s.epoch.offsetRetention.Milliseconds()}
 	results := make([]any, len(b.Commands))
 	err := s.Update(b, func(tx *viewdb.Tx) {
 		s.mu.Lock()
@@ -112,11 +98,6 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 		m.meter, m.restricted = b.Meter, false
 		m.expire()
 		tx.Meta = encode(nil, &m.meta)
-		if err := errors.Join(m.failed, s.files.endWrites()); err != nil {
-			tx.Fail(err)
-			return
-		}
-		s.files.retire(m.retired)
 	})
 	s.notify(m.flushed)
 	return results, err

@@ -138,7 +138,7 @@ func (h hostile) op() Op {
 	case 16, 17:
 		op := &rewrite{partition: id}
 		for _, s := range p.segments[:min(len(p.segments), h.Size(3))] {
-			op.files = append(op.files, s.file.id)
+			op.files = append(op.files, s.file.ID)
 		}
 		op.edits = several(h, 100, func() edit {
 			return edit{h.Int64N(p.end + 1), viewtest.Pick(h.Dice, h.Int64N(p.end+2), h.Number()), viewtest.Pick(h.Dice, nil, nil, []byte(plainBatch("x")), h.Text(100))}
@@ -229,7 +229,7 @@ func TestDamagedFiles(t *testing.T) {
 		w := newWorld(t)
 		w.do(creation("a", 1))
 		w.do(&Produce{Partition: at("a", 0), Batch: plainBatch("value")})
-		return w, w.files.path(1)
+		return w, w.env.Dir + ".files/000000000001"
 	}
 	flip := func(w *world, path string) {
 		f, err := w.fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)

@@ -70,7 +70,7 @@ func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 }
 
 type tableReader struct {
-	files      *files
+	files      files
 	changed    consensus.LSN
 	partitions []*frozen
 	offsets    []progress

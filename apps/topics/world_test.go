@@ -157,7 +157,7 @@ func (w *world) values(id PartitionID) (all []string) {
 
 func (w *world) fileCount() int {
 	require.NoError(w, w.checkpoint())
-	names, err := w.fs.List(w.files.dir)
+	names, err := w.fs.List(w.env.Dir + ".files")
 	require.NoError(w, err)
 	return len(names)
 }

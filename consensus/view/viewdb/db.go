@@ -43,8 +43,9 @@ type Options struct {
 	// Image. Open then computes the fingerprint on the way, so no write has to store its 2 KiB.
 	// The application changes its image first, so it charges, undoes and counts its Size by itself.
 	NewImage func() Image
-	// Files is for an application with an Image that keeps a part of its state in files of its own.
-	Files Files
+	// HashFile is for an application that keeps bulk data in files, in the folder with the name of the
+	// DB's and ".files". It returns the Extent.Hash of some bytes. NewImage must return a FileImage.
+	HashFile func([]byte) consensus.Digest
 }
 
 // An Image is a copy of the whole state in memory, while it is loaded. An error of Put or Finish
@@ -63,10 +64,11 @@ type Image interface {
 // each other; the other methods may be called at any time. After Close, methods that use the files
 // return consensus.ErrClosed.
 type DB struct {
-	db   *pebble.DB
-	dir  string
-	opts Options
-	held held // with Options.Files
+	db    *pebble.DB
+	dir   string
+	opts  Options
+	files *folder // nil without Options.HashFile
+	held  held    // with files
 
 	life struct {
 		sync.Mutex
@@ -142,13 +144,17 @@ func (s *state) decodeSummary(b []byte) error {
 	return nil
 }
 
-// Open opens the state in a directory, and creates it if there is none.
+// Open opens the state in a directory, and creates it if there is none. The error for a missing or
+// short File is a consensus.ErrCorrupt.
 func Open(dir string, opts Options) (*DB, error) {
 	db, err := view.OpenPebble(dir, view.PebbleOptions(opts.FS, opts.Fatal))
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
 	}
 	d := &DB{db: db, dir: dir, opts: opts}
+	if opts.HashFile != nil {
+		d.files = newFolder(dir, opts)
+	}
 	if err := d.load(); err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, errors.Join(err, db.Close()))
 	}
@@ -185,8 +191,21 @@ func (d *DB) load() error {
 		return err
 	}
 	d.mu.fingerprint = l.fingerprint
-	l.image.Show()
-	return nil
+	d.show(l.image)
+	return d.matchFiles()
+}
+
+func (d *DB) show(image Image) {
+	if image.Show(); d.files != nil {
+		d.files.image = image.(FileImage)
+	}
+}
+
+func (d *DB) matchFiles() error {
+	if d.files == nil {
+		return nil
+	}
+	return d.files.match()
 }
 
 // use keeps pebble open until the caller calls d.life.users.Done.
@@ -236,10 +255,13 @@ func (d *DB) update(change func(*Tx)) error {
 		return err
 	}
 	defer d.life.users.Done()
-	tx := &Tx{batch: d.db.NewIndexedBatch(), next: d.now()}
+	tx := &Tx{batch: d.db.NewIndexedBatch(), next: d.now(), files: d.files}
 	defer tx.batch.Close()
 	tx.Meta = tx.next.meta
-	if change(tx); tx.err != nil {
+	if change(tx); d.files != nil {
+		d.files.endUpdate(tx)
+	}
+	if tx.err != nil {
 		return tx.err
 	}
 	tx.next.meta = tx.Meta
@@ -248,7 +270,7 @@ func (d *DB) update(change func(*Tx)) error {
 
 // commit writes a batch together with the state after it. It syncs if forced to, or if a sync is due.
 func (d *DB) commit(batch *pebble.Batch, next *state, force bool) error {
-	if d.opts.Files != nil {
+	if d.files != nil {
 		return d.hold(batch, next, force)
 	}
 	d.mu.Lock()
@@ -340,6 +362,9 @@ func (d *DB) Close() error {
 	d.life.Unlock()
 	if closed {
 		return consensus.ErrClosed
+	}
+	if d.files != nil {
+		defer d.files.closed.Store(true)
 	}
 	released := make(chan struct{})
 	go func() { d.life.users.Wait(); close(released) }()

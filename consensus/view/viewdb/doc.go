@@ -11,11 +11,12 @@
 //  2. The digest covers all pairs, the metadata and the clock. Restore computes it from the content
 //     of the snapshot, so a forged snapshot has another digest than the honest replicas.
 //  3. Durable lags Applied by less than 256 LSNs, also if the application gets no commands. With
-//     Options.Files it lags twice as far, because the DB syncs in the background.
+//     files it lags twice as far, because the DB syncs in the background.
 //  4. Pebble is closed only after its last reader has finished.
 //  5. Tx.Run charges the meter for reads and writes. It undoes a command that exceeds its budget or
 //     the quota, or that panics.
-//  6. With Options.Files, no pair reaches the disk before the application's files that it describes.
+//  6. With Options.HashFile, no pair reaches the disk before the File that it describes. A file is
+//     deleted only after the stored pairs have dropped it. Restore checks each file against its pair.
 //
 // # Formats
 //
@@ -31,4 +32,9 @@
 //	length 4 | position
 //	length 4 | 'p' key | length 4 | value     for each pair
 //	0 4 | SHA-256 of all bytes before
+//
+// The files of a state precede that:
+//
+//	ID 8 | length 8 | bytes                   for each file
+//	0 8 | 0 8
 package viewdb

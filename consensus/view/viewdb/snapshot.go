@@ -31,6 +31,9 @@ func (d *DB) Capture(context.Context) (view.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	if d.files != nil {
+		return d.files.capture(r), nil
+	}
 	return r, nil
 }
 
@@ -73,7 +76,7 @@ func readField(r io.Reader) ([]byte, error) {
 }
 
 // Restore implements view.App. It checks the whole snapshot and then replaces the state in one
-// write, so the snapshot must fit into memory and into a batch of pebble (MaxSize). The error for a
+// write, so the pairs must fit into memory and into a batch of pebble (MaxSize). The error for a
 // damaged or truncated snapshot is a consensus.ErrCorrupt.
 func (d *DB) Restore(ctx context.Context, r io.Reader) error {
 	if err := d.use(); err != nil {
@@ -82,18 +85,38 @@ func (d *DB) Restore(ctx context.Context, r io.Reader) error {
 	defer d.life.users.Done()
 	batch, l := d.db.NewBatch(), d.newLoader()
 	defer batch.Close()
-	err := l.readSnapshot(ctx, bufio.NewReaderSize(r, 1<<16), batch)
+	err := d.readAll(ctx, bufio.NewReaderSize(r, 1<<16), l, batch)
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = fmt.Errorf("%w: the snapshot ends early", consensus.ErrCorrupt)
 	}
 	if err == nil {
 		err = d.commit(batch, &l.state, true)
 	}
+	if err == nil {
+		d.show(l.image)
+	}
+	if !errors.Is(err, consensus.ErrFailed) { // or the disk may have either state, and the next Open decides
+		err = errors.Join(err, d.matchFiles())
+	}
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", d.dir, err)
 	}
-	l.image.Show()
 	return nil
+}
+
+// readAll is loader.readSnapshot, after the files of the snapshot.
+func (d *DB) readAll(ctx context.Context, r io.Reader, l *loader, batch *pebble.Batch) error {
+	if d.files == nil {
+		return l.readSnapshot(ctx, r, batch)
+	}
+	staged, err := d.files.stage(ctx, r)
+	if err == nil {
+		err = l.readSnapshot(ctx, r, batch)
+	}
+	if err != nil {
+		return err
+	}
+	return checkStaged(staged, l.image.(FileImage))
 }
 
 // A loader builds a state and the application's image from pairs.

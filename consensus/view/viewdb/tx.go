@@ -25,6 +25,9 @@ type Tx struct {
 	next  state
 	err   error
 
+	files   *folder
+	deleted []*File
+
 	meter   *view.Meter // of the running command
 	running bool        // in Run
 	storing bool        // in a call of pebble, whose panic is this replica's fault and not the command's
@@ -85,9 +88,6 @@ func (tx *Tx) Run(m *view.Meter, size int, f func()) (err error) {
 	f()
 	return nil
 }
-
-// Fail makes DB.Update return err, after a failure of the application's own Files.
-func (tx *Tx) Fail(err error) { tx.err = cmp.Or(tx.err, err) }
 
 func (tx *Tx) charge(steps, bytes int) {
 	if err := tx.meter.Charge(steps, bytes); err != nil {
