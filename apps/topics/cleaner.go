@@ -64,7 +64,7 @@ func (p Partition) clean(ctx context.Context, now int64) error {
 	err := p.view(func(stored *partition) {
 		if to, due := stored.cleanable(now); due {
 			c.before = stored.freeze()
-			c.finish = finishCleaning{partition: stored.id, before: stored.cleaning, cleaned: to, expired: stored.expired(&stored.topic.Policy, now)}
+			c.finish = finishCleaning{Partition: stored.id, Before: stored.cleaning, Cleaned: to, Expired: stored.expired(&stored.topic.Policy, now)}
 		}
 	})
 	if c.before == nil {
@@ -73,7 +73,7 @@ func (p Partition) clean(ctx context.Context, now int64) error {
 	c.aborted = indexAborts(c.before.aborted)
 	err = c.noteKeys(ctx)
 	p.request.files.unpin(c.before.segments)
-	for from := int64(0); err == nil && from < c.finish.cleaned; {
+	for from := int64(0); err == nil && from < c.finish.Cleaned; {
 		from, err = c.step(ctx, from)
 	}
 	if err != nil {
@@ -85,7 +85,7 @@ func (p Partition) clean(ctx context.Context, now int64) error {
 // noteKeys fills newest. With too many keys, it shortens the pass.
 func (c *pass) noteKeys(ctx context.Context) error {
 	for _, e := range c.before.segments {
-		if e.end <= c.before.cleaned || e.base >= c.finish.cleaned {
+		if e.end <= c.before.cleaned || e.base >= c.finish.Cleaned {
 			continue
 		}
 		data, err := c.request.LoadFile(e.described())
@@ -93,14 +93,14 @@ func (c *pass) noteKeys(ctx context.Context) error {
 			return err
 		}
 		for b := range batches(data) {
-			if err := ctx.Err(); err != nil || b.base() >= c.finish.cleaned {
+			if err := ctx.Err(); err != nil || b.base() >= c.finish.Cleaned {
 				return err
 			}
 			if b.end() <= c.before.cleaned || b.is(controlBit) || c.aborted.cover(b) {
 				continue
 			}
 			if len(c.newest) >= maxKeys {
-				c.finish.cleaned = b.base()
+				c.finish.Cleaned = b.base()
 				return nil
 			}
 			var keys []keyHash // they count only if the whole batch is well-formed
@@ -140,17 +140,17 @@ func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	op := &rewrite{partition: c.Key(), base: e.base, files: []int64{e.file.ID}}
+	op := &rewrite{Partition: c.Key(), Base: e.base, Files: []int64{e.file.ID}}
 	size, next, err := c.plan(op, data, from)
 	if next = min(next, e.end); err != nil {
 		return 0, err
 	}
 	// With retention, a merged segment would keep old messages for as long as new ones.
-	if previous := run[0]; len(run) == 2 && !c.delete && e.end <= c.finish.cleaned && size > 0 &&
+	if previous := run[0]; len(run) == 2 && !c.delete && e.end <= c.finish.Cleaned && size > 0 &&
 		previous.size+size <= c.segmentBytes && previous.size+e.size <= maxRewriteBytes {
-		op.base, op.files = previous.base, []int64{previous.file.ID, e.file.ID}
+		op.Base, op.Files = previous.base, []int64{previous.file.ID, e.file.ID}
 	}
-	if len(op.edits) == 0 && len(op.files) == 1 {
+	if len(op.Edits) == 0 && len(op.Files) == 1 {
 		return next, ctx.Err()
 	}
 	return next, c.request.Do(ctx, op)[0].Err
@@ -165,7 +165,7 @@ func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err
 		if b.end() <= from {
 			continue
 		}
-		if b.base() >= c.finish.cleaned {
+		if b.base() >= c.finish.Cleaned {
 			break
 		}
 		kept, err := c.filter(b)
@@ -178,9 +178,9 @@ func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err
 		case edits >= maxEdits || edits > 0 && bytes+len(kept) > commandBytes:
 			return size, b.base(), nil
 		case kept == nil && dropping:
-			op.edits[len(op.edits)-1].to = b.end()
+			op.Edits[len(op.Edits)-1].To = b.end()
 		default:
-			op.edits = append(op.edits, edit{b.base(), b.end(), kept})
+			op.Edits = append(op.Edits, edit{b.base(), b.end(), kept})
 		}
 		if kept != nil || !dropping || b.is(controlBit) {
 			edits++
@@ -193,10 +193,10 @@ func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err
 // filter returns what stays of a batch, or nil. The partition's last batch stays even without records,
 // because consumers could not reach the end otherwise.
 func (c *pass) filter(b Batch) (Batch, error) {
-	last, expired := b.end() >= c.before.End, c.finish.expired && b.end() <= c.before.horizon
+	last, expired := b.end() >= c.before.End, c.finish.Expired && b.end() <= c.before.horizon
 	switch {
 	case b.is(controlBit) && (last || !expired):
-		c.finish.remaining = c.finish.remaining || !last
+		c.finish.Remaining = c.finish.Remaining || !last
 		return b, nil
 	case b.is(controlBit), c.aborted.cover(b):
 		return nil, nil
@@ -207,7 +207,7 @@ func (c *pass) filter(b Batch) (Batch, error) {
 		if r.Key != nil && (c.newest[hashKey(r.Key)] > r.Offset || r.Value == nil && expired) {
 			return nil
 		}
-		c.finish.remaining = c.finish.remaining || r.Key != nil && r.Value == nil
+		c.finish.Remaining = c.finish.Remaining || r.Key != nil && r.Value == nil
 		plain, count = append(plain, r.raw...), count+1
 		return nil
 	})

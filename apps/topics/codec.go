@@ -2,19 +2,20 @@ package topics
 
 import (
 	"encoding/binary"
-	"fmt"
+	"reflect"
 )
 
 // maxItems bounds the items of all lists in a command or a row, and so the memory for decoding.
 const maxItems = 1 << 15
 
-// A codec encodes or decodes commands and rows. Each type lists its fields once, for both directions:
+// A codec encodes or decodes commands and rows. The order of a type's fields is a part of the format.
 //
 //	integer          varint with a sign, as in encoding/binary
 //	bool             the integer 0 or 1
 //	string, []byte   length | bytes
 //	array of bytes   bytes
-//	list             length | items
+//	other slice      length | items
+//	struct           all fields, which are exported; or those of a structure
 //
 // Decoded slices of bytes share the memory of the input.
 type codec struct {
@@ -24,40 +25,28 @@ type codec struct {
 	items   int
 }
 
-// A structure calls codec.walk and list for its fields.
+// A structure has unexported fields, and calls codec.walk for the stored ones.
 type structure interface{ fields(*codec) }
 
-func encode(dst []byte, s structure) []byte {
+func encode(dst []byte, pointer any) []byte {
 	c := codec{b: dst}
-	s.fields(&c)
+	c.walk(pointer)
 	return c.b
 }
 
-// decode reports whether b is exactly one s.
-func decode(b []byte, s structure) bool {
+// decode reports whether b is exactly one value.
+func decode(b []byte, pointer any) bool {
 	c := codec{b: b, reading: true}
-	s.fields(&c)
+	c.walk(pointer)
 	return !c.bad && len(c.b) == 0
 }
 
-// walk encodes or decodes the values behind pointers. A plain slice of bytes stands for an array.
-func (c *codec) walk(fields ...any) {
-	for _, field := range fields {
-		switch p := field.(type) {
+// walk encodes or decodes the values behind pointers.
+func (c *codec) walk(pointers ...any) {
+	for _, pointer := range pointers {
+		switch p := pointer.(type) {
 		case *int64:
 			integer(c, p)
-		case *int32:
-			integer(c, p)
-		case *int16:
-			integer(c, p)
-		case *bool:
-			var n int8
-			if *p {
-				n = 1
-			}
-			if integer(c, &n); c.reading {
-				*p = n != 0
-			}
 		case *string:
 			if n := c.length(len(*p)); c.reading {
 				*p = string(c.take(n))
@@ -70,21 +59,55 @@ func (c *codec) walk(fields ...any) {
 			} else {
 				c.b = append(c.b, *p...)
 			}
-		case []byte:
-			if c.reading {
-				copy(p, c.take(len(p)))
-			} else {
-				c.b = append(c.b, p...)
-			}
 		case structure:
 			p.fields(c)
 		default:
-			panic(fmt.Sprintf("topics: no encoding for %T", field))
+			c.reflect(reflect.ValueOf(p).Elem())
 		}
 	}
 }
 
-func integer[T ~int8 | ~int16 | ~int32 | ~int64](c *codec, p *T) {
+func (c *codec) reflect(v reflect.Value) {
+	var n int64
+	switch v.Kind() {
+	case reflect.Struct:
+		for i := range v.NumField() {
+			c.walk(v.Field(i).Addr().Interface())
+		}
+	case reflect.Array:
+		if c.reading {
+			copy(v.Bytes(), c.take(v.Len()))
+		} else {
+			c.b = append(c.b, v.Bytes()...)
+		}
+	case reflect.Slice:
+		n := c.length(v.Len())
+		if c.items += n; c.reading && c.items > maxItems {
+			c.fail()
+		} else if c.reading && n > 0 {
+			v.Set(reflect.MakeSlice(v.Type(), n, n))
+		}
+		for i := range v.Len() {
+			c.walk(v.Index(i).Addr().Interface())
+		}
+	case reflect.Bool:
+		if v.Bool() {
+			n = 1
+		}
+		if integer(c, &n); c.reading {
+			v.SetBool(n != 0)
+		}
+	default:
+		n = v.Int()
+		if integer(c, &n); v.OverflowInt(n) {
+			c.fail()
+		} else if c.reading {
+			v.SetInt(n)
+		}
+	}
+}
+
+func integer[T int32 | int64](c *codec, p *T) {
 	if !c.reading {
 		c.b = binary.AppendVarint(c.b, int64(*p))
 		return
@@ -95,20 +118,6 @@ func integer[T ~int8 | ~int16 | ~int32 | ~int64](c *codec, p *T) {
 		return
 	}
 	*p, c.b = T(v), c.b[n:]
-}
-
-func list[T any](c *codec, p *[]T) {
-	n := c.length(len(*p))
-	if c.items += n; c.reading && c.items > maxItems {
-		c.fail()
-		return
-	}
-	if c.reading && n > 0 {
-		*p = make([]T, n)
-	}
-	for i := range *p {
-		c.walk(&(*p)[i])
-	}
 }
 
 // length writes n, or reads a length that is at most the rest of the input.

@@ -18,8 +18,6 @@ import (
 //
 //	kind | fields | kind | fields | …      kind is an index into kinds; see codec for the encoding
 type Op interface {
-	structure
-	fmt.Stringer // a line for people who read the log
 	// apply checks the operation, pays for it, and only then changes the state.
 	apply(m *machine, r *Result) error
 }
@@ -88,7 +86,7 @@ func decodeCommand(command []byte) (ops []Op, items int, err error) {
 			return nil, c.items, errMalformed
 		}
 		op := reflect.New(reflect.TypeOf(all[kind]).Elem()).Interface().(Op)
-		if op.fields(&c); c.bad {
+		if c.walk(op); c.bad {
 			return nil, c.items, errMalformed
 		}
 		ops = append(ops, op)
@@ -115,7 +113,7 @@ func (m *machine) play(c view.Command) any {
 	return results
 }
 
-// Describe implements view.AppKind.Describe.
+// Describe implements view.AppKind.Describe. It shows the type of the first operation, and its first field.
 func Describe(command []byte) string {
 	ops, _, err := decodeCommand(command)
 	switch {
@@ -123,10 +121,17 @@ func Describe(command []byte) string {
 		return "malformed command"
 	case len(ops) == 0:
 		return "delete what has expired"
-	case len(ops) == 1:
-		return ops[0].String()
 	}
-	return fmt.Sprintf("%v, and %d more", ops[0], len(ops)-1)
+	op := reflect.ValueOf(ops[0]).Elem()
+	subject := op.Field(0)
+	for subject.Kind() == reflect.Struct && subject.Type() != reflect.TypeFor[PartitionID]() {
+		subject = subject.Field(0)
+	}
+	line := fmt.Sprintf("%s %.80v", op.Type().Name(), subject)
+	if len(ops) > 1 {
+		line += fmt.Sprintf(", and %d more", len(ops)-1)
+	}
+	return line
 }
 
 // A refusal is one of Kafka's errors with a text of our own.

@@ -2,7 +2,6 @@ package topics
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,26 +24,17 @@ const maxRewriteBytes = 5 << 20
 // has planned the edits. Apply does not judge them, because a writer could also delete or replace any
 // key with a message of its own.
 type rewrite struct {
-	partition PartitionID
-	base      int64   // of the first segment
-	files     []int64 // that the segments had for the cleaner
-	edits     []edit  // ascending
+	Partition PartitionID
+	Base      int64   // of the first segment
+	Files     []int64 // that the segments had for the cleaner
+	Edits     []edit  // ascending
 }
 
 // An edit drops the batches that begin in a range of offsets. If it has a batch, the range is exactly
 // one batch, which the new one replaces.
 type edit struct {
-	from, to int64
-	batch    []byte
-}
-
-func (e *edit) fields(c *codec)    { c.walk(&e.from, &e.to, &e.batch) }
-func (op *rewrite) String() string { return fmt.Sprintf("compact %v at %d", op.partition, op.base) }
-
-func (op *rewrite) fields(c *codec) {
-	c.walk(&op.partition, &op.base)
-	list(c, &op.files)
-	list(c, &op.edits)
+	From, To int64
+	Batch    []byte
 }
 
 var errOutdated = Refuse(kerr.InvalidRequest, "the partition has changed since its cleaner has read it")
@@ -59,13 +49,13 @@ func (m *machine) compacted(id PartitionID) (*partition, error) {
 }
 
 func (op *rewrite) apply(m *machine, _ *Result) error {
-	p, err := m.compacted(op.partition)
+	p, err := m.compacted(op.Partition)
 	if err != nil {
 		return err
 	}
-	first := p.segmentAt(op.base)
-	old, size := p.segments[first:min(first+len(op.files), len(p.segments))], int64(0)
-	if len(old) == 0 || len(old) > 2 || !slices.EqualFunc(old, op.files, func(s *segment, id int64) bool { size += s.size; return s.file.ID == id }) || size > maxRewriteBytes {
+	first := p.segmentAt(op.Base)
+	old, size := p.segments[first:min(first+len(op.Files), len(p.segments))], int64(0)
+	if len(old) == 0 || len(old) > 2 || !slices.EqualFunc(old, op.Files, func(s *segment, id int64) bool { size += s.size; return s.file.ID == id }) || size > maxRewriteBytes {
 		return errOutdated
 	}
 	if err := m.meter.Charge(2*appendSteps+3*rowSteps, int(size)); err != nil {
@@ -109,7 +99,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 
 // edit returns the bytes of the new segment, and the offsets of the markers that it lacks.
 func (op *rewrite) edit(m *machine, p *partition, old []*segment, size int64) (data []byte, markers []int64, err error) {
-	edits := op.edits
+	edits := op.Edits
 	data = make([]byte, 0, size)
 	for _, s := range old {
 		loaded, err := m.tx.LoadFile(s.described())
@@ -117,14 +107,14 @@ func (op *rewrite) edit(m *machine, p *partition, old []*segment, size int64) (d
 			return nil, nil, kerr.KafkaStorageError
 		}
 		for b := range batches(loaded) {
-			for len(edits) > 0 && edits[0].to <= b.base() {
+			for len(edits) > 0 && edits[0].To <= b.base() {
 				edits = edits[1:]
 			}
-			if len(edits) == 0 || edits[0].from > b.base() {
+			if len(edits) == 0 || edits[0].From > b.base() {
 				data = append(data, b...)
 				continue
 			}
-			switch next := Batch(edits[0].batch); {
+			switch next := Batch(edits[0].Batch); {
 			case b.end() > p.stable() || next != nil && !next.replaces(b):
 				return nil, nil, errOutdated
 			case next != nil:
@@ -145,32 +135,24 @@ func (b Batch) replaces(old Batch) bool {
 
 // finishCleaning notes that a cleaner has passed over a partition.
 type finishCleaning struct {
-	partition PartitionID
-	before    cleaning // as the cleaner has found it
-	cleaned   int64
-	expired   bool // the pass has dropped the tombstones and markers below the horizon
-	remaining bool // it has left others
-}
-
-func (op *finishCleaning) String() string {
-	return fmt.Sprintf("%v is compacted below %d", op.partition, op.cleaned)
-}
-
-func (op *finishCleaning) fields(c *codec) {
-	c.walk(&op.partition, &op.before, &op.cleaned, &op.expired, &op.remaining)
+	Partition PartitionID
+	Before    cleaning // as the cleaner has found it
+	Cleaned   int64
+	Expired   bool // the pass has dropped the tombstones and markers below the horizon
+	Remaining bool // it has left others
 }
 
 func (op *finishCleaning) apply(m *machine, _ *Result) error {
-	p, err := m.compacted(op.partition)
+	p, err := m.compacted(op.Partition)
 	if err != nil {
 		return err
 	}
-	if p.cleaning != op.before || op.cleaned < p.cleaned || op.cleaned > p.stable() {
+	if p.cleaning != op.Before || op.Cleaned < p.cleaned || op.Cleaned > p.stable() {
 		return errOutdated
 	}
-	if p.cleaned = op.cleaned; op.expired || p.horizon == 0 {
-		if p.horizon, p.horizonTime = 0, 0; op.remaining {
-			p.horizon, p.horizonTime = op.cleaned, m.unix
+	if p.cleaned = op.Cleaned; op.Expired || p.horizon == 0 {
+		if p.horizon, p.horizonTime = 0, 0; op.Remaining {
+			p.horizon, p.horizonTime = op.Cleaned, m.unix
 		}
 	}
 	m.touch(p)

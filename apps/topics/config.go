@@ -116,11 +116,6 @@ type Change struct {
 	Op          kmsg.IncrementalAlterConfigOp
 }
 
-func (ch *Change) fields(c *codec) {
-	c.walk(&ch.Name, &ch.Value)
-	integer(c, &ch.Op)
-}
-
 // with returns the Config after some changes.
 func (c Config) with(changes []Change) (Config, error) {
 	next, seen := make(Config), make(map[string]bool)
@@ -202,15 +197,15 @@ func sortedKeys[K comparable, V any](m map[K]V, compare func(K, K) int) []K {
 	return slices.SortedFunc(maps.Keys(m), compare)
 }
 
-func (cf *Config) fields(c *codec) {
+func (c *Config) fields(in *codec) {
 	var pairs []Change
-	for _, name := range sortedKeys(*cf, cmp.Compare) {
-		pairs = append(pairs, Change{Name: name, Value: (*cf)[name]})
+	for _, name := range sortedKeys(*c, cmp.Compare) {
+		pairs = append(pairs, Change{Name: name, Value: (*c)[name]})
 	}
-	if list(c, &pairs); c.reading {
-		*cf = make(Config)
+	if in.walk(&pairs); in.reading {
+		*c = make(Config)
 		for _, pair := range pairs {
-			(*cf)[pair.Name] = pair.Value
+			(*c)[pair.Name] = pair.Value
 		}
 	}
 }

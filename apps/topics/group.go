@@ -3,7 +3,6 @@ package topics
 import (
 	"bytes"
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
@@ -86,19 +85,14 @@ type invitation struct {
 	deadline int64
 }
 
-func (p *Protocol) fields(c *codec)   { c.walk(&p.Name, &p.Metadata) }
 func (i *invitation) fields(c *codec) { c.walk(&i.id, &i.deadline) }
 
 func (m *Member) fields(c *codec) {
-	c.walk(&m.ID, &m.Instance, &m.ClientID, &m.Host, &m.SessionMillis, &m.RebalanceMillis, &m.Assignment, &m.joined, &m.deadline)
-	list(c, &m.Protocols)
+	c.walk(&m.ID, &m.Instance, &m.ClientID, &m.Host, &m.SessionMillis, &m.RebalanceMillis, &m.Assignment, &m.joined, &m.deadline, &m.Protocols)
 }
 
 func (g *Group) fields(c *codec) {
-	c.walk(&g.Name, &g.Generation, &g.ProtocolType, &g.Protocol, &g.Leader, &g.deadline, &g.emptied)
-	integer(c, &g.State)
-	list(c, &g.Members)
-	list(c, &g.invited)
+	c.walk(&g.Name, &g.Generation, &g.ProtocolType, &g.Protocol, &g.Leader, &g.deadline, &g.emptied, &g.State, &g.Members, &g.invited)
 }
 
 func (g *Group) key() string          { return groupKey + g.Name }
@@ -164,8 +158,6 @@ type Caller struct {
 	Member, Instance string
 	Generation       int32
 }
-
-func (who *Caller) fields(c *codec) { c.walk(&who.Group, &who.Member, &who.Instance, &who.Generation) }
 
 // Find returns a caller's member, whatever its generation. g may be nil.
 // Errors: kerr.UnknownMemberID, and kerr.FencedInstanceID if a newer client has the instance.
@@ -328,12 +320,6 @@ type Join struct {
 	Invites             bool   // such a client first gets the id, and then joins again (KIP-394)
 }
 
-func (op *Join) String() string { return fmt.Sprintf("join the group %.80s", op.Group) }
-
-func (op *Join) fields(c *codec) {
-	c.walk(&op.Group, &op.ProtocolType, &op.Member, &op.NewID, &op.Invites)
-}
-
 // newcomer returns the member as the group will have it.
 func (op *Join) newcomer() (Member, error) {
 	one := op.Member
@@ -454,16 +440,6 @@ type Assignment struct {
 	Data   []byte
 }
 
-func (a *Assignment) fields(c *codec) { c.walk(&a.Member, &a.Data) }
-func (op *Assign) String() string {
-	return fmt.Sprintf("assign the partitions of the group %.80s", op.Group)
-}
-
-func (op *Assign) fields(c *codec) {
-	c.walk(&op.Caller)
-	list(c, &op.Assignments)
-}
-
 func (op *Assign) apply(m *machine, _ *Result) error {
 	g, err := m.changedGroup(op.Group)
 	if err == nil {
@@ -499,8 +475,6 @@ func (m *machine) changedGroup(name string) (*Group, error) {
 // instance alone.
 type Leave struct{ Caller }
 
-func (op *Leave) String() string { return fmt.Sprintf("leave the group %.80s", op.Group) }
-
 func (op *Leave) apply(m *machine, _ *Result) error {
 	g, err := m.changedGroup(op.Group)
 	if err != nil {
@@ -525,34 +499,23 @@ func (op *Leave) apply(m *machine, _ *Result) error {
 
 // renew reports the heartbeats that a node has received.
 type renew struct {
-	group string
-	heard []heard
+	Group string
+	Heard []heard
 }
 
 type heard struct {
-	member    string
-	agoMillis int32
-}
-
-func (h *heard) fields(c *codec) { c.walk(&h.member, &h.agoMillis) }
-
-func (op *renew) String() string {
-	return fmt.Sprintf("renew %d members of the group %.80s", len(op.heard), op.group)
-}
-
-func (op *renew) fields(c *codec) {
-	c.walk(&op.group)
-	list(c, &op.heard)
+	Member    string
+	AgoMillis int32
 }
 
 func (op *renew) apply(m *machine, _ *Result) error {
-	g, err := m.changedGroup(op.group)
+	g, err := m.changedGroup(op.Group)
 	if err != nil {
 		return err
 	}
 	ago := make(map[string]int32)
-	for _, h := range op.heard {
-		ago[h.member] = max(h.agoMillis, 0)
+	for _, h := range op.Heard {
+		ago[h.Member] = max(h.AgoMillis, 0)
 	}
 	for i := range g.Members {
 		if millis, ok := ago[g.Members[i].ID]; ok {

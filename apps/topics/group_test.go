@@ -57,9 +57,9 @@ func TestTimeouts(t *testing.T) {
 	is := func(want string) { t.Helper(); require.Equal(t, want, w.group("g")) }
 	live := func(d time.Duration, ids ...string) {
 		for ; d > 0; d -= time.Second {
-			op := &renew{group: "g"}
+			op := &renew{Group: "g"}
 			for _, id := range ids {
-				op.heard = append(op.heard, heard{member: id})
+				op.Heard = append(op.Heard, heard{Member: id})
 			}
 			w.millis += 1000
 			w.do(op)
@@ -125,7 +125,7 @@ func TestOffsetRetention(t *testing.T) {
 	w.do(&Commit{member("a", 1), []Offset{offsetOf("t", 0, 5)}})
 	for range 6 * 24 * 3 {
 		w.millis += (10 * time.Minute).Milliseconds()
-		w.do(&renew{"g", []heard{{member: "a"}}})
+		w.do(&renew{"g", []heard{{Member: "a"}}})
 	}
 	w.do(&Leave{member("a", 1)})
 	w.pass(47 * time.Hour)
@@ -155,7 +155,7 @@ func TestRenewals(t *testing.T) {
 		ops, reported, _ := h.due(now)
 		for i, op := range ops {
 			reported[i][0].of.logged = reported[i][0].at
-			logged[op.(*renew).group] = now.Add(-time.Duration(op.(*renew).heard[0].agoMillis) * time.Millisecond)
+			logged[op.(*renew).Group] = now.Add(-time.Duration(op.(*renew).Heard[0].AgoMillis) * time.Millisecond)
 		}
 		commands += min(len(ops), 1)
 	}

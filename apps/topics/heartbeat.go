@@ -100,10 +100,10 @@ func (h *heartbeats) due(now time.Time) (ops []Op, reported [][]report, empty bo
 		i, known := index[key[0]]
 		if !known {
 			i, index[key[0]] = len(ops), len(ops)
-			ops, reported = append(ops, &renew{group: key[0]}), append(reported, nil)
+			ops, reported = append(ops, &renew{Group: key[0]}), append(reported, nil)
 		}
 		op := ops[i].(*renew)
-		op.heard, reported[i] = append(op.heard, heard{key[1], int32(now.Sub(b.last).Milliseconds())}), append(reported[i], report{b, b.last})
+		op.Heard, reported[i] = append(op.Heard, heard{key[1], int32(now.Sub(b.last).Milliseconds())}), append(reported[i], report{b, b.last})
 	}
 	return ops, reported, false
 }

@@ -2,7 +2,6 @@ package topics
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -13,8 +12,6 @@ type Position struct {
 	Topic     string
 	Partition int32
 }
-
-func (p *Position) fields(c *codec) { c.walk(&p.Topic, &p.Partition) }
 
 func (p Position) compare(other Position) int {
 	return cmp.Or(cmp.Compare(p.Topic, other.Topic), cmp.Compare(p.Partition, other.Partition))
@@ -35,9 +32,6 @@ const (
 	maxOffsets  = 16_384 // of a group, so that one command can delete it
 )
 
-func (o *Offset) fields(c *codec) {
-	c.walk(&o.Position, o.TopicID[:], &o.Next, &o.LeaderEpoch, &o.Metadata)
-}
 func (o *Offset) bytes() int { return 96 + len(o.Topic) + len(o.Metadata) }
 
 // counts reports whether the topic of an offset still exists.
@@ -116,15 +110,6 @@ type Commit struct {
 	Offsets []Offset
 }
 
-func (op *Commit) String() string {
-	return fmt.Sprintf("commit %d offsets of the group %.80s", len(op.Offsets), op.Group)
-}
-
-func (op *Commit) fields(c *codec) {
-	c.walk(&op.Caller)
-	list(c, &op.Offsets)
-}
-
 func (op *Commit) apply(m *machine, _ *Result) error {
 	if err := op.prepare(m, false); err != nil {
 		return err
@@ -188,15 +173,6 @@ type DeleteOffsets struct {
 	Positions  []Position
 }
 
-func (op *DeleteOffsets) String() string {
-	return fmt.Sprintf("delete %d offsets of the group %.80s", len(op.Positions), op.Group)
-}
-
-func (op *DeleteOffsets) fields(c *codec) {
-	c.walk(&op.Group, &op.Generation)
-	list(c, &op.Positions)
-}
-
 const removeSteps = 3 // of an offset
 
 func (op *DeleteOffsets) apply(m *machine, _ *Result) error {
@@ -219,9 +195,6 @@ func (op *DeleteOffsets) apply(m *machine, _ *Result) error {
 
 // DeleteGroup deletes a group without members, and its offsets.
 type DeleteGroup struct{ Group string }
-
-func (op *DeleteGroup) String() string  { return fmt.Sprintf("delete the group %.80s", op.Group) }
-func (op *DeleteGroup) fields(c *codec) { c.walk(&op.Group) }
 
 func (op *DeleteGroup) apply(m *machine, _ *Result) error {
 	g := m.groups[op.Group]

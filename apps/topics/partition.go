@@ -15,8 +15,7 @@ type PartitionID struct {
 	Index int32
 }
 
-func (id *PartitionID) fields(c *codec) { c.walk(id.Topic[:], &id.Index) }
-func (id PartitionID) String() string   { return fmt.Sprintf("partition %d of %x", id.Index, id.Topic) }
+func (id PartitionID) String() string { return fmt.Sprintf("partition %d of %v", id.Index, id.Topic) }
 
 func (id PartitionID) compare(other PartitionID) int {
 	return cmp.Or(id.Topic.compare(other.Topic), cmp.Compare(id.Index, other.Index))
@@ -59,9 +58,7 @@ func (e *epochStart) fields(c *codec) { c.walk(&e.epoch, &e.offset) }
 func (o *openStart) fields(c *codec)  { c.walk(&o.producer, &o.offset) }
 
 func (p *partition) fields(c *codec) {
-	c.walk(&p.id, &p.start, &p.end, &p.cleaning)
-	list(c, &p.epochs)
-	list(c, &p.open)
+	c.walk(&p.id, &p.start, &p.end, &p.cleaning, &p.epochs, &p.open)
 }
 
 func (p *partition) key() string          { return p.id.key(partitionKey) }
@@ -134,7 +131,7 @@ func (s *segment) fields(c *codec) {
 	if s.file == nil {
 		s.file = new(file)
 	}
-	c.walk(&s.id, &s.file.ID, &s.size, s.hash[:], &s.base, &s.end, &s.maxTime, &s.opened, &s.written)
+	c.walk(&s.id, &s.file.ID, &s.size, &s.hash, &s.base, &s.end, &s.maxTime, &s.opened, &s.written)
 }
 
 func (s *segment) key() string          { return s.id.key(segmentKey, s.base) }

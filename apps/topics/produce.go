@@ -2,7 +2,6 @@ package topics
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"time"
 
@@ -16,8 +15,6 @@ type Producer struct {
 }
 
 var noProducer = Producer{-1, -1}
-
-func (p *Producer) fields(c *codec) { c.walk(&p.ID, &p.Epoch) }
 
 // Produce appends a batch to a partition. It sets Result.Offset to the batch's first offset, Start to
 // the partition's, and UnixMilli to the time of the append if the topic has LogAppendTime, else -1. A
@@ -37,18 +34,6 @@ type Produce struct {
 
 // ErrConflict means that a conditional append has found another offset.
 var ErrConflict = Refuse(kerr.OffsetOutOfRange, "the partition has another next offset")
-
-func (op *Produce) String() string {
-	count := int32(0)
-	if len(op.Batch) >= headerBytes {
-		count = Batch(op.Batch).count()
-	}
-	return fmt.Sprintf("append %d messages with %d bytes to %v", count, len(op.Batch), op.Partition)
-}
-
-func (op *Produce) fields(c *codec) {
-	c.walk(&op.Partition, &op.Transaction, &op.Adds, &op.Conditional, &op.Expect, &op.Batch)
-}
 
 // maxOpen bounds the open transactions of a partition, which are a part of its row.
 const maxOpen = 256
@@ -182,10 +167,7 @@ func (s sent) next() int32 { return (s.sequence + s.count) & math.MaxInt32 }
 
 func (s *sent) fields(c *codec) { c.walk(&s.sequence, &s.count, &s.offset, &s.appendTime) }
 
-func (w *window) fields(c *codec) {
-	c.walk(&w.id, &w.Producer, &w.written)
-	list(c, &w.sent)
-}
+func (w *window) fields(c *codec) { c.walk(&w.id, &w.Producer, &w.written, &w.sent) }
 
 func (w *window) key() string          { return w.id.key(windowKey, w.ID) }
 func (w *window) weigh() (pool, int64) { return producerPool, 0 }

@@ -38,7 +38,7 @@ func history(i int) []byte {
 		writer.produce(at(name, 1), batch),
 		joining(group, "", fmt.Sprint("m", i)),
 		&CommitInTransaction{writer.name, writer.Producer, true, Commit{Caller{Group: group, Generation: -1}, []Offset{offsetOf(name, 0, int64(i))}}},
-		[]Op{writer.end(true), writer.end(false), &renew{group: group}}[round%3],
+		[]Op{writer.end(true), writer.end(false), &renew{Group: group}}[round%3],
 		&Commit{Caller{Group: "simple", Generation: -1}, []Offset{offsetOf(name, 1, int64(round))}},
 		&Produce{Partition: at(name, 1), Batch: batch.from(Producer{ID: 1000}, int32(round/3*2), false)},
 		&DeleteRecords{at(name, 0), int64(round / 2)},
@@ -136,11 +136,11 @@ func (h hostile) op() Op {
 	case 15:
 		return &DeleteOffsets{who.Group, g.Generation, slices.Concat(sortedKeys(g.offsets, Position.compare))}
 	case 16, 17:
-		op := &rewrite{partition: id}
+		op := &rewrite{Partition: id}
 		for _, s := range p.segments[:min(len(p.segments), h.Size(3))] {
-			op.files = append(op.files, s.file.ID)
+			op.Files = append(op.Files, s.file.ID)
 		}
-		op.edits = several(h, 100, func() edit {
+		op.Edits = several(h, 100, func() edit {
 			return edit{h.Int64N(p.end + 1), viewtest.Pick(h.Dice, h.Int64N(p.end+2), h.Number()), viewtest.Pick(h.Dice, nil, nil, []byte(plainBatch("x")), h.Text(100))}
 		})
 		return op
@@ -163,7 +163,7 @@ func FuzzApply(f *testing.F) {
 	for i := range 24 {
 		f.Add(history(24+i), history(25+i))
 	}
-	f.Add(command(&rewrite{at("c", 0), 0, []int64{1}, []edit{{0, 1, nil}}}), command(&finishCleaning{partition: at("c", 0), cleaned: 1}))
+	f.Add(command(&rewrite{at("c", 0), 0, []int64{1}, []edit{{0, 1, nil}}}), command(&finishCleaning{Partition: at("c", 0), Cleaned: 1}))
 	f.Fuzz(func(t *testing.T, first, second []byte) {
 		w := newWorld(t)
 		w.play(command(creation("c", 1, "cleanup.policy", "compact"), &Produce{Partition: at("c", 0), Batch: plainBatch("a")}, &Produce{Partition: at("c", 0), Batch: plainBatch("b")}))
@@ -419,7 +419,7 @@ func TestRestrictedMember(t *testing.T) {
 	w.do(&Produce{Partition: id, Batch: plainBatch("x")})
 	for _, op := range []Op{
 		creation("c", 1, "retention.ms", "1"), &DeleteTopic{id.Topic}, &AddPartitions{Topic: id.Topic, Count: 2}, &Configure{Topic: id.Topic}, &DeleteRecords{id, 1},
-		&DeleteGroup{"g"}, &DeleteOffsets{Group: "g"}, &rewrite{id, 0, []int64{1}, []edit{{0, 1, nil}}}, &finishCleaning{partition: id},
+		&DeleteGroup{"g"}, &DeleteOffsets{Group: "g"}, &rewrite{id, 0, []int64{1}, []edit{{0, 1, nil}}}, &finishCleaning{Partition: id},
 	} {
 		w.refuses(op, kerr.ClusterAuthorizationFailed)
 	}

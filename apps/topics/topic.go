@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
-	"fmt"
+	"encoding/hex"
 	"slices"
 	"strings"
 
@@ -19,6 +19,7 @@ func newTopicID(seed string) TopicID {
 	return TopicID(hash[:])
 }
 
+func (id TopicID) String() string            { return hex.EncodeToString(id[:]) }
 func (id TopicID) compare(other TopicID) int { return bytes.Compare(id[:], other[:]) }
 
 // A Topic describes a topic at one moment.
@@ -41,7 +42,7 @@ type topic struct {
 // maxPartitions bounds the partitions of a topic, so that one command can create them.
 const maxPartitions = 4096
 
-func (t *topic) fields(c *codec)      { c.walk(&t.Name, t.ID[:], &t.Partitions, &t.Config, &t.deleted) }
+func (t *topic) fields(c *codec)      { c.walk(&t.Name, &t.ID, &t.Partitions, &t.Config, &t.deleted) }
 func (t *topic) key() string          { return topicKey + string(t.ID[:]) }
 func (t *topic) weigh() (pool, int64) { return topicPool, 0 }
 
@@ -98,13 +99,6 @@ type CreateTopic struct {
 	Partitions   int32
 	Config       []Change
 	ValidateOnly bool
-}
-
-func (op *CreateTopic) String() string { return fmt.Sprintf("create the topic %.249s", op.Name) }
-
-func (op *CreateTopic) fields(c *codec) {
-	c.walk(&op.Name, &op.Nonce, &op.Partitions, &op.ValidateOnly)
-	list(c, &op.Config)
 }
 
 const configSteps = 64
@@ -170,9 +164,6 @@ func (m *machine) administered(id TopicID) (*topic, error) {
 // longer count.
 type DeleteTopic struct{ Topic TopicID }
 
-func (op *DeleteTopic) String() string  { return fmt.Sprintf("delete the topic %x", op.Topic) }
-func (op *DeleteTopic) fields(c *codec) { c.walk(op.Topic[:]) }
-
 func (op *DeleteTopic) apply(m *machine, _ *Result) error {
 	t, err := m.administered(op.Topic)
 	if err != nil {
@@ -191,12 +182,6 @@ type AddPartitions struct {
 	ValidateOnly bool
 }
 
-func (op *AddPartitions) String() string {
-	return fmt.Sprintf("give the topic %x %d partitions", op.Topic, op.Count)
-}
-
-func (op *AddPartitions) fields(c *codec) { c.walk(op.Topic[:], &op.Count, &op.ValidateOnly) }
-
 func (op *AddPartitions) apply(m *machine, _ *Result) error {
 	t, err := m.administered(op.Topic)
 	if err == nil {
@@ -214,13 +199,6 @@ type Configure struct {
 	Changes      []Change
 	Replace      bool // all other options return to their defaults
 	ValidateOnly bool
-}
-
-func (op *Configure) String() string { return fmt.Sprintf("configure the topic %x", op.Topic) }
-
-func (op *Configure) fields(c *codec) {
-	c.walk(op.Topic[:], &op.Replace, &op.ValidateOnly)
-	list(c, &op.Changes)
 }
 
 func (op *Configure) apply(m *machine, _ *Result) error {
@@ -253,12 +231,6 @@ type DeleteRecords struct {
 	Partition PartitionID
 	Offset    int64
 }
-
-func (op *DeleteRecords) String() string {
-	return fmt.Sprintf("delete the messages of %v below %d", op.Partition, op.Offset)
-}
-
-func (op *DeleteRecords) fields(c *codec) { c.walk(&op.Partition, &op.Offset) }
 
 func (op *DeleteRecords) apply(m *machine, r *Result) error {
 	p := m.partition(op.Partition)

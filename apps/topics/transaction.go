@@ -2,7 +2,6 @@ package topics
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
 	"time"
@@ -74,11 +73,8 @@ func (o pendingOffset) compare(other pendingOffset) int {
 }
 
 func (t *transaction) fields(c *codec) {
-	c.walk(&t.Name, &t.Producer, &t.previous, &t.TimeoutMillis, &t.Started, &t.deadline, &t.used)
-	integer(c, &t.State)
-	list(c, &t.Partitions)
-	list(c, &t.groups)
-	list(c, &t.offsets)
+	c.walk(&t.Name, &t.Producer, &t.previous, &t.TimeoutMillis, &t.Started, &t.deadline, &t.used, &t.State)
+	c.walk(&t.Partitions, &t.groups, &t.offsets)
 }
 
 func (t *transaction) key() string { return transactionKey + t.Name }
@@ -258,12 +254,6 @@ type InitProducer struct {
 	Current       Producer // of a producer that recovers from an error; else it has a negative ID
 }
 
-func (op *InitProducer) String() string {
-	return fmt.Sprintf("start a producer %.80s", op.Transaction)
-}
-
-func (op *InitProducer) fields(c *codec) { c.walk(&op.Transaction, &op.TimeoutMillis, &op.Current) }
-
 func (op *InitProducer) apply(m *machine, r *Result) error {
 	t := m.transactions[op.Transaction]
 	switch {
@@ -306,16 +296,6 @@ type AddToTransaction struct {
 	Groups      []string
 }
 
-func (op *AddToTransaction) String() string {
-	return fmt.Sprintf("add %d partitions and %d groups to the transaction %.80s", len(op.Partitions), len(op.Groups), op.Transaction)
-}
-
-func (op *AddToTransaction) fields(c *codec) {
-	c.walk(&op.Transaction, &op.Producer)
-	list(c, &op.Partitions)
-	list(c, &op.Groups)
-}
-
 func (op *AddToTransaction) apply(m *machine, _ *Result) error {
 	t, err := m.owned(op.Transaction, op.Producer, kerr.ProducerFenced)
 	if err != nil {
@@ -346,14 +326,6 @@ type CommitInTransaction struct {
 	Producer    Producer
 	Adds        bool // the group joins the transaction by itself (KIP-890)
 	Commit
-}
-
-func (op *CommitInTransaction) String() string {
-	return fmt.Sprintf("%v in the transaction %.80s", &op.Commit, op.Transaction)
-}
-
-func (op *CommitInTransaction) fields(c *codec) {
-	c.walk(&op.Transaction, &op.Producer, &op.Adds, &op.Commit)
 }
 
 func (op *CommitInTransaction) apply(m *machine, _ *Result) error {
@@ -393,17 +365,6 @@ type EndTransaction struct {
 	// Bumps gives the producer a new epoch, so that a delayed request cannot reach into its next
 	// transaction (KIP-890).
 	Bumps bool
-}
-
-func (op *EndTransaction) String() string {
-	if op.Commit {
-		return fmt.Sprintf("commit the transaction %.80s", op.Transaction)
-	}
-	return fmt.Sprintf("abort the transaction %.80s", op.Transaction)
-}
-
-func (op *EndTransaction) fields(c *codec) {
-	c.walk(&op.Transaction, &op.Producer, &op.Commit, &op.Bumps)
 }
 
 func (op *EndTransaction) apply(m *machine, r *Result) error {
