@@ -45,29 +45,6 @@ func (p Partition) Bytes() (size int64) {
 	return size
 }
 
-// An ActiveProducer is a producer that a partition remembers.
-type ActiveProducer struct {
-	Producer
-	LastSequence int32
-	UnixMilli    int64 // the log's time at its last batch
-	OpenOffset   int64 // the first offset of its open transaction, or -1
-}
-
-// Producers returns the producers of the partition, by ascending id.
-func (p Partition) Producers() (all []ActiveProducer) {
-	_ = p.view(func(stored *partition) { // a Source has none
-		for _, w := range p.request.mu.windows[stored.id] {
-			one := ActiveProducer{w.Producer, w.sent[len(w.sent)-1].next() - 1, w.written, -1}
-			if i := stored.opened(w.ID); i >= 0 {
-				one.OpenOffset = stored.open[i].offset
-			}
-			all = append(all, one)
-		}
-	})
-	slices.SortFunc(all, func(a, b ActiveProducer) int { return cmp.Compare(a.ID, b.ID) })
-	return all
-}
-
 // Groups returns the names of all groups, ascending.
 func (s *Store) Groups() []string {
 	s.mu.RLock()

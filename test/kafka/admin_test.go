@@ -67,8 +67,6 @@ func (c *cluster) testAdmin(t *testing.T) {
 	assert.Contains(t, must(admin.ListTransactions(ctx, nil, []string{"Ongoing"}))(t), name)
 	described := must(admin.DescribeTransactions(ctx, name))(t)[name]
 	assert.Equal(t, at(name, 0).TopicsSet(), described.Topics)
-	active := must(admin.DescribeProducers(ctx, described.Topics))(t)[name].Partitions[0].ActiveProducers
-	assert.EqualValues(t, 10, active[described.ProducerID].CurrentTxnStartOffset)
 	require.NoError(t, producer.EndTransaction(ctx, kgo.TryCommit))
 	assert.EqualValues(t, 12, offset(admin.ListCommittedOffsets(ctx, name)))
 

@@ -98,28 +98,6 @@ func (r *request) endTxn(ctx context.Context, in *kmsg.EndTxnRequest, out *kmsg.
 	}
 }
 
-func (r *request) describeProducers(ctx context.Context, in *kmsg.DescribeProducersRequest, out *kmsg.DescribeProducersResponse) {
-	for i := 0; i < len(in.Topics) && r.sync(ctx); i++ {
-		topic, unknown := r.Topic(ctx, in.Topics[i].Topic, access.Read)
-		answer := kmsg.DescribeProducersResponseTopic{Topic: in.Topics[i].Topic}
-		for _, index := range in.Topics[i].Partitions {
-			one := kmsg.DescribeProducersResponseTopicPartition{Partition: index}
-			p, err := r.partition(ctx, topic, unknown, index)
-			if one.ErrorCode, one.ErrorMessage = r.explain(err); err == nil && r.failed == nil {
-				for _, active := range p.Producers() {
-					one.ActiveProducers = append(one.ActiveProducers, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
-						ProducerID: active.ID, ProducerEpoch: int32(active.Epoch), LastSequence: active.LastSequence,
-						LastTimestamp: active.UnixMilli, CurrentTxnStartOffset: active.OpenOffset,
-					})
-				}
-				r.reserve(192 * len(one.ActiveProducers))
-			}
-			answer.Partitions = append(answer.Partitions, one)
-		}
-		out.Topics = append(out.Topics, answer)
-	}
-}
-
 func (r *request) describeTransactions(ctx context.Context, in *kmsg.DescribeTransactionsRequest, out *kmsg.DescribeTransactionsResponse) {
 	for i := 0; i < len(in.TransactionalIDs) && r.sync(ctx) && r.failed == nil; i++ {
 		one := kmsg.DescribeTransactionsResponseTransactionState{TransactionalID: in.TransactionalIDs[i]}
