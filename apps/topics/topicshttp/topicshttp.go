@@ -266,30 +266,23 @@ func (r *request) read(ctx context.Context) error {
 	if err := cmp.Or(malformed, err); err != nil {
 		return err
 	}
-	var page []topics.Message
+	var page []message
 	var b topics.Bounds
 	// A page may have only aborted transactions. So a client stops when next is end, and not at an empty page.
 	for tries := 0; tries < 16 && len(page) == 0 && (tries == 0 || next < b.Stable); tries++ {
-		if page, next, b, err = p.Messages(ctx, next, pageBytes); err != nil {
+		if page, next, b, err = readPage(ctx, p, next, pageBytes); err != nil {
 			return err
 		}
 	}
 	if int64(len(page)) > limit {
 		page, next = page[:limit], page[limit].Offset
 	}
-	if err := view.AccountOf(ctx).Reserve(2 * view.AccountOf(ctx).Size()); err != nil { // for the JSON
-		return err
-	}
-	shown := []message{}
-	for _, m := range page {
-		shown = append(shown, show(m))
-	}
 	viewhttp.Answer(r.w, http.StatusOK, struct {
 		Messages []message `json:"messages"`
 		Next     int64     `json:"next"`
 		Start    int64     `json:"start"`
 		End      int64     `json:"end"`
-	}{shown, next, b.Start, b.Stable})
+	}{page, next, b.Start, b.Stable})
 	return nil
 }
 
@@ -314,13 +307,13 @@ func (r *request) follow(ctx context.Context) error {
 	wake := make(chan struct{}, 1)
 	defer p.Watch(wake)()
 	for account := view.AccountOf(ctx); ctx.Err() == nil && err == nil; account.Release(account.Size()) {
-		var page []topics.Message
+		var page []message
 		from := next
-		if page, next, _, err = p.Messages(ctx, from, pageBytes/4); err != nil {
+		if page, next, _, err = readPage(ctx, p, from, pageBytes/4); err != nil {
 			break
 		}
 		for _, m := range page {
-			data, _ := json.Marshal(show(m)) // all fields can be encoded
+			data, _ := json.Marshal(m) // all fields can be encoded
 			_ = stream.Send(strconv.FormatInt(m.Offset, 10), data)
 		}
 		if err = stream.Flush(); next > from {
@@ -349,12 +342,44 @@ type message struct {
 	Headers [][2]any `json:"headers,omitempty"`
 }
 
-func show(m topics.Message) message {
-	shown := message{Offset: m.Offset, Time: m.UnixMilli, Key: showBytes(m.Key), Value: showBytes(m.Value)}
-	for _, h := range m.Headers {
-		shown.Headers = append(shown.Headers, [2]any{h.Key, showBytes(h.Value)})
+// readPage is Partition.Messages for an answer. It also reserves the memory for their JSON.
+func readPage(ctx context.Context, p topics.Partition, from int64, maxBytes int) ([]message, int64, topics.Bounds, error) {
+	found, next, bounds, err := p.Messages(ctx, from, maxBytes)
+	size := 0
+	for _, m := range found {
+		size += jsonBytes(m.Key) + jsonBytes(m.Value)
+		for _, h := range m.Headers {
+			size += jsonBytes([]byte(h.Key)) + jsonBytes(h.Value)
+		}
 	}
-	return shown
+	if err == nil {
+		err = view.AccountOf(ctx).Reserve(jsonCopies * size)
+	}
+	if err != nil {
+		return nil, from, bounds, err
+	}
+	page := make([]message, len(found))
+	for i, m := range found {
+		page[i] = message{Offset: m.Offset, Time: m.UnixMilli, Key: showBytes(m.Key), Value: showBytes(m.Value)}
+		for _, h := range m.Headers {
+			page[i].Headers = append(page[i].Headers, [2]any{h.Key, showBytes(h.Value)})
+		}
+	}
+	return page, next, bounds, nil
+}
+
+// jsonCopies counts the encoder's growing buffer twice, its result, and the buffer of a stream.
+const jsonCopies = 4
+
+// jsonBytes returns about the size of some bytes in JSON, where an escape has up to six.
+func jsonBytes(b []byte) int {
+	size := 48 + len(b)*4/3
+	for _, c := range b {
+		if c < ' ' || c == '<' || c == '>' || c == '&' || c == '"' || c == '\\' || c == 0xe2 { // U+2028 begins with 0xe2
+			size += 5
+		}
+	}
+	return size
 }
 
 // showBytes returns null, a string, or {"base64": …} for bytes that are not UTF-8.

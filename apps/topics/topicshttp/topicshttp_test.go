@@ -2,6 +2,7 @@ package topicshttp
 
 import (
 	"bufio"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -137,4 +138,18 @@ func TestRights(t *testing.T) {
 		require.True(t, strings.HasPrefix(got, c[2]), "%s %s: %s", c[0], c[1], got)
 	}
 	require.Equal(t, "401", s.call("GET", "own.a", "")[:3])
+}
+
+// TestJSONIsPaidFor: no byte makes an answer larger than its reservation.
+func TestJSONIsPaidFor(t *testing.T) {
+	values := []string{"\u2028", "é"}
+	for c := range 256 {
+		values = append(values, string([]byte{byte(c)}))
+	}
+	for _, value := range values {
+		b := []byte(strings.Repeat(value, 1000))
+		text, err := json.Marshal(showBytes(b))
+		require.NoError(t, err)
+		require.LessOrEqual(t, len(text), jsonBytes(b), "%q", value)
+	}
 }
