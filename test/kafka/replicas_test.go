@@ -225,3 +225,25 @@ func TestHomeStaysSmall(t *testing.T) {
 	require.Less(t, slices.Max(peaks[:]), int64(2000))
 	require.GreaterOrEqual(t, peaks[4], int64(min(total/2, 256)), "the home does not hold the messages")
 }
+
+// TestOnlyWritersLead: no node sends its clients to a member that would refuse their requests.
+func TestOnlyWritersLead(t *testing.T) {
+	t.Parallel()
+	c := start(t, "raft")
+	ledgerd(t, "log", "reconfigure", "--app-param", "topics.writers=node0,node1", "--rpc", c.nodes[0].URL, "--key", c.adminKey)
+	createTopic(t, c.nodes[0].client(t), "wide", 32)
+	for _, n := range c.nodes {
+		client := n.client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		testenv.Eventually(t, "the node names only the writers", func() bool {
+			found, err := kadm.NewClient(n.client(t)).BrokerMetadata(testenv.Context(t))
+			return err == nil && len(found.Brokers) == 2 && !slices.ContainsFunc(found.Brokers, func(b kadm.BrokerDetail) bool {
+				return fmt.Sprint(b.Host, ":", b.Port) == c.nodes[2].address
+			})
+		})
+		var records []*kgo.Record
+		for partition := range int32(32) {
+			records = append(records, &kgo.Record{Topic: "wide", Partition: partition})
+		}
+		produce(t, client, records...)
+	}
+}

@@ -16,7 +16,9 @@ import (
 	"sync"
 	"time"
 
+	"ledgerd/apps/topics"
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 )
 
 // Any node serves any request. So the brokers, leaders and coordinators in an answer only spread the
@@ -76,7 +78,13 @@ func (c *conn) self() broker {
 	return b
 }
 
+// writes reports whether this node may append for its clients.
+func (a *app) writes() bool {
+	return a.env.NodeKey == nil || view.MayWrite(a.env.Segments(), topics.App, a.env.NodeKey) == nil
+}
+
 // brokers returns this node, and the members in topics.brokers that serve clients now, by ascending id.
+// A node that may not write is a broker only if there is no other.
 func (c *conn) brokers(ctx context.Context) []broker {
 	c.peers.Lock()
 	defer c.peers.Unlock()
@@ -92,7 +100,10 @@ func (c *conn) brokers(ctx context.Context) []broker {
 		asking.Wait()
 		c.peers.asked, c.peers.found = time.Now(), slices.DeleteFunc(found, func(b broker) bool { return b.port == 0 })
 	}
-	all := append(slices.Clone(c.peers.found), c.self())
+	all := slices.Clone(c.peers.found)
+	if len(all) == 0 || c.writes() {
+		all = append(all, c.self())
+	}
 	slices.SortFunc(all, func(a, b broker) int { return cmp.Compare(a.id, b.id) })
 	return all
 }
@@ -120,7 +131,7 @@ func (s *server) ask(ctx context.Context, m consensus.Member) broker {
 
 // ServePeer implements view.PeerServer. It tells another node the address for clients, in one line.
 func (a *app) ServePeer(_ context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
-	if s := a.serving.Load(); s != nil && s.player.Quorum() == nil {
+	if s := a.serving.Load(); s != nil && s.player.Quorum() == nil && a.writes() {
 		fmt.Fprintln(tunnel, cmp.Or(a.opts.Advertise, s.port.Addr().String()))
 		tunnel.SetReadDeadline(time.Now().Add(peerTime))
 		_, _ = tunnel.Read(make([]byte, 1)) // until the other node has read the line, and closes
