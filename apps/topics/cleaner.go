@@ -3,7 +3,6 @@ package topics
 import (
 	"context"
 	"crypto/sha256"
-	"fmt"
 	"slices"
 )
 
@@ -217,14 +216,26 @@ func (c *pass) filter(b Batch) (Batch, error) {
 	case err != nil || count == b.count(): // a malformed batch of a lying member stays
 		return b, nil
 	}
-	kept := slices.Clone(b[:headerBytes])
-	if order.PutUint32(kept[57:], uint32(count)); count == 0 {
-		kept[22] &^= compressionBits
+	return b.keep(count, plain)
+}
+
+// keep returns b with only some of its records. They get the producer's compression, unless that makes the
+// batch grow: the producer may have used a higher level, and a segment that grows cannot be rewritten.
+func (b Batch) keep(count int32, records []byte) (kept Batch, err error) {
+	own := b.compression()
+	if count == 0 {
+		own = uncompressed
 	}
-	if kept, err = compress(kept, kept.compression(), plain); err != nil {
+	for _, compression := range []byte{own, zstandard} {
+		kept = slices.Clone(b[:headerBytes])
+		order.PutUint32(kept[57:], uint32(count))
+		kept[22] = kept[22]&^compressionBits | compression
+		if kept, err = compress(kept, compression, records); err != nil || len(kept) <= min(len(b)+len(b)/8+64, MaxBatchBytes) {
+			break
+		}
+	}
+	if err != nil {
 		return nil, err
-	} else if len(kept) > MaxBatchBytes {
-		return nil, fmt.Errorf("the rest of the batch at offset %d has %d bytes, which is too much for a command", b.base(), len(kept))
 	}
 	return kept.seal(), nil
 }

@@ -226,3 +226,17 @@ func TestReads(t *testing.T) {
 		require.Equal(t, []int64{wantOffset, wantTime}, []int64{offset, found})
 	}
 }
+
+// TestBatchDoesNotGrow: the producer's compression is better than the cleaner's of the same kind.
+func TestBatchDoesNotGrow(t *testing.T) {
+	value := make([]byte, 100_000) // beyond the cleaner's blocks of lz4
+	_, _ = rand.NewChaCha8([32]byte{}).Read(value)
+	plain := plainBatch(slices.Repeat([]string{string(value)}, 40)...)
+	b := plain.packed(zstandard)
+	b[22] = b[22]&^compressionBits | lz4Frame // keep does not read the old records
+	kept, err := b.keep(plain.count(), plain[headerBytes:])
+	require.NoError(t, err)
+	require.LessOrEqual(t, len(kept), len(b))
+	messages, _, _ := visible(kept, nil, 0, 1<<30)
+	require.Len(t, messages, 40)
+}
