@@ -28,16 +28,16 @@ type codec struct {
 // A structure has unexported fields, and calls codec.walk for the stored ones.
 type structure interface{ fields(*codec) }
 
-func encode(dst []byte, pointer any) []byte {
+func encode(dst []byte, pointers ...any) []byte {
 	c := codec{b: dst}
-	c.walk(pointer)
+	c.walk(pointers...)
 	return c.b
 }
 
-// decode reports whether b is exactly one value.
-func decode(b []byte, pointer any) bool {
+// decode reports whether b has exactly these values.
+func decode(b []byte, pointers ...any) bool {
 	c := codec{b: b, reading: true}
-	c.walk(pointer)
+	c.walk(pointers...)
 	return !c.bad && len(c.b) == 0
 }
 

@@ -14,9 +14,9 @@ import (
 )
 
 // An Op is one change of the state, such as a *Produce. It has its whole effect or none (invariant 2).
-// A command in the log is a list of operations:
+// A command in the log is empty, or has the name of its client and a list of operations:
 //
-//	kind | fields | kind | fields | …      kind is an index into kinds; see codec for the encoding
+//	client | kind | fields | kind | fields | …      kind is an index into kinds; see codec for the encoding
 type Op interface {
 	// apply checks the operation, pays for it, and only then changes the state.
 	apply(m *machine, r *Result) error
@@ -32,8 +32,8 @@ func kinds() []Op {
 	}
 }
 
-// maxOps bounds the operations of a command.
-const maxOps = 512
+// maxOps bounds the operations of a command, and maxClientBytes the name of its client.
+const maxOps, maxClientBytes = 512, 128
 
 // A Result is the outcome of an Op. Each operation names the fields that it sets.
 type Result struct {
@@ -52,8 +52,8 @@ type Result struct {
 const commandBytes = 1 << 20
 
 // encodeCommand returns a command with the first n operations, at least one if there is any.
-func encodeCommand(ops []Op) (command []byte, n int) {
-	size := 0
+func encodeCommand(client string, ops []Op) (command []byte, n int) {
+	size := maxClientBytes
 	for _, op := range ops[:min(len(ops), maxOps)] {
 		next := 64
 		if produce, ok := op.(*Produce); ok {
@@ -65,6 +65,7 @@ func encodeCommand(ops []Op) (command []byte, n int) {
 		size, n = size+next, n+1
 	}
 	c, all := codec{b: make([]byte, 0, size)}, kinds()
+	c.walk(new(client[:min(len(client), maxClientBytes)]))
 	for i, op := range ops[:n] {
 		before := c.b
 		kind := int32(slices.IndexFunc(all, func(k Op) bool { return reflect.TypeOf(k) == reflect.TypeOf(op) }))
@@ -78,20 +79,23 @@ func encodeCommand(ops []Op) (command []byte, n int) {
 var errMalformed = Refuse(kerr.InvalidRequest, "the command is malformed, or has too many items")
 
 // decodeCommand also returns the number of items in the operations' lists.
-func decodeCommand(command []byte) (ops []Op, items int, err error) {
+func decodeCommand(command []byte) (client string, ops []Op, items int, err error) {
 	c, all := codec{b: command, reading: true}, kinds()
+	if c.walk(&client); c.bad && len(command) > 0 || len(client) > maxClientBytes {
+		return "", nil, 0, errMalformed
+	}
 	for len(c.b) > 0 {
 		var kind int32
 		if c.walk(&kind); kind < 0 || int(kind) >= len(all) || len(ops) == maxOps {
-			return nil, c.items, errMalformed
+			return "", nil, c.items, errMalformed
 		}
 		op := reflect.New(reflect.TypeOf(all[kind]).Elem()).Interface().(Op)
 		if c.walk(op); c.bad {
-			return nil, c.items, errMalformed
+			return "", nil, c.items, errMalformed
 		}
 		ops = append(ops, op)
 	}
-	return ops, c.items, nil
+	return client, ops, c.items, nil
 }
 
 // play applies a command. Its result is an error, or a Result for each operation.
@@ -100,7 +104,8 @@ func (m *machine) play(c view.Command) any {
 	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
 		return err
 	}
-	ops, items, err := decodeCommand(c.Payload)
+	client, ops, items, err := decodeCommand(c.Payload)
+	m.client = client
 	if err := errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err); err != nil {
 		return err
 	}
@@ -115,7 +120,7 @@ func (m *machine) play(c view.Command) any {
 
 // Describe implements view.AppKind.Describe. It shows the type of the first operation, and its first field.
 func Describe(command []byte) string {
-	ops, _, err := decodeCommand(command)
+	_, ops, _, err := decodeCommand(command)
 	switch {
 	case err != nil:
 		return "malformed command"

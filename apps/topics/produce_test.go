@@ -150,7 +150,8 @@ func TestEpochRunsOut(t *testing.T) {
 	w.do(wr.produce(id, plainBatch("x")))
 	end := wr.end(true)
 	wr.renew(w.do(end))
-	require.Equal(t, Producer{end.Producer.ID + 1, 0}, wr.Producer)
+	require.Greater(t, wr.ID, end.Producer.ID)
+	require.Zero(t, wr.Epoch)
 	require.Equal(t, wr.Producer, w.do(end).Producer)
 	require.Equal(t, []string{"x"}, w.values(id))
 }

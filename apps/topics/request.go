@@ -110,8 +110,12 @@ func (r *Request) confirm(ctx context.Context, look func() error) error {
 // consensus.ErrUnknownFate, some of these operations may still be applied.
 func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 	results := make([]Result, 0, len(ops))
+	client := ""
+	if !r.Client.Anonymous() {
+		client = r.Client.Name()
+	}
 	for len(results) < len(ops) {
-		command, n := encodeCommand(ops[len(results):])
+		command, n := encodeCommand(client, ops[len(results):])
 		done, err := r.propose(ctx, command)
 		if _, refused := errors.AsType[*kerr.Error](err); err != nil && !refused {
 			n = len(ops) - len(results)
@@ -133,6 +137,9 @@ func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error)
 	ctx, cancel := context.WithTimeout(ctx, logTimeout)
 	defer cancel()
 	for {
+		if err := r.player.Quorum(); err != nil { // or the client would wait, and not learn the outcome
+			return nil, err
+		}
 		out, err := r.player.Propose(ctx, command)
 		switch results, ok := out.Result.([]Result); {
 		case ok:

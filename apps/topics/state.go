@@ -25,7 +25,8 @@ type state struct {
 	transactions map[string]*transaction
 	committing   map[string]map[*transaction]bool // the open transactions, by each of their groups
 
-	used    [pools]int64 // the sum of row.weight
+	used    [pools]int64    // the sum of row.weight
+	shares  map[share]int64 // the same for each named client
 	queues  [queues]queue.Queue[*row]
 	scratch []byte // a copy of the batch that is appended
 }
@@ -43,7 +44,7 @@ func (m *meta) fields(c *codec) { c.walk(&m.changed, &m.serial, &m.producer, &m.
 func newState() *state {
 	return &state{
 		topics: make(map[string]*topic), byID: make(map[TopicID]*topic), groups: make(map[string]*Group),
-		windows:      make(map[PartitionID]map[int64]*window),
+		windows: make(map[PartitionID]map[int64]*window), shares: make(map[share]int64),
 		transactions: make(map[string]*transaction), committing: make(map[string]map[*transaction]bool),
 	}
 }
@@ -98,6 +99,13 @@ const (
 	pools
 )
 
+// A share is the part of a pool with the objects that one named client has created. It has at most half
+// of the pool, so that one client cannot lock out the others. Messages have no shares.
+type share struct {
+	pool   pool
+	client string
+}
+
 const (
 	defaultQuota = 4 << 30
 	// Each other pool has a quarter of the quota, within these bounds, because it is in memory.
@@ -111,6 +119,7 @@ type row struct {
 	queue.Place
 	object      object
 	name        string           // the key
+	client      string           // that has created the object; "": none, or without a name
 	pairHash    consensus.Digest // for viewdb.Tx.Replace
 	weight      int64            // in its pool, in bytes
 	at          int64            // when it is due
@@ -132,6 +141,11 @@ func (s *state) account(r *row, bytes int) {
 		size = 0
 	}
 	s.used[pool] += size - r.weight
+	if own := (share{pool, r.client}); r.client != "" {
+		if s.shares[own] += size - r.weight; s.shares[own] == 0 {
+			delete(s.shares, own)
+		}
+	}
 	r.weight = size
 	s.schedule(r)
 }
@@ -161,7 +175,8 @@ type machine struct {
 	now, unix       int64 // milliseconds on the view.Clock, and of the entry
 	offsetRetention int64 // in milliseconds
 	meter           *view.Meter
-	restricted      bool // as in view.Command
+	restricted      bool   // as in view.Command
+	client          string // of the command
 
 	dirty   []*row
 	growth  [pools]int64 // since the last flush; an estimate
@@ -172,6 +187,9 @@ type machine struct {
 func (m *machine) add(o object) {
 	r := o.stored()
 	r.object, r.name = o, o.key()
+	if pool, _ := o.weigh(); pool != messagePool {
+		r.client = m.client
+	}
 	o.link(m.state)
 	m.touch(o)
 }
@@ -195,7 +213,7 @@ func (m *machine) flush() {
 	for _, r := range m.dirty {
 		var value []byte
 		if !r.gone {
-			buffer = encode(buffer[:0], r.object)
+			buffer = encode(buffer[:0], &r.client, r.object)
 			value = buffer
 		}
 		r.pairHash, r.dirty = m.tx.Replace(r.name, r.pairHash, value), false
@@ -230,15 +248,19 @@ func (m *machine) limit(p pool) int64 {
 }
 
 func (m *machine) reserve(p pool, bytes, limit int64) error {
-	switch {
-	case bytes <= 0 || m.used[p]+m.growth[p]+bytes <= limit:
-		m.growth[p] += max(bytes, 0)
-		return nil
-	case p == messagePool:
-		return errQuota
-	}
 	what := [pools]string{topicPool: "topics and partitions", groupPool: "groups and offsets", producerPool: "producers and transactions"}[p]
-	return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, view.ByteSize(m.limit(p)))
+	switch own, growth := m.shares[share{p, m.client}], m.growth[p]+bytes; {
+	case bytes <= 0:
+	case m.used[p]+growth > limit && p == messagePool:
+		return errQuota
+	case m.used[p]+growth > limit:
+		return Refuse(kerr.PolicyViolation, "there are too many %s: they have filled their %v", what, view.ByteSize(m.limit(p)))
+	case own+growth > limit/2 && m.client != "" && p != messagePool:
+		return Refuse(kerr.PolicyViolation, "the client %s has too many %s: they have filled its %v", m.client, what, view.ByteSize(m.limit(p)/2))
+	default:
+		m.growth[p] = growth
+	}
+	return nil
 }
 
 var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, view.QuotaParam)
@@ -280,7 +302,7 @@ func (i *image) Put(key string, value []byte, hash consensus.Digest) error {
 	case transactionKey:
 		o = new(transaction)
 	}
-	if o == nil || !decode(bytes.Clone(value), o) || o.key() != key || !o.link(i.state) {
+	if o == nil || !decode(bytes.Clone(value), &o.stored().client, o) || o.key() != key || !o.link(i.state) {
 		return fmt.Errorf("%w: the pair %q", consensus.ErrCorrupt, key)
 	}
 	r := o.stored()

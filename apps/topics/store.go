@@ -95,7 +95,7 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 			results[i] = m.play(c)
 		}
 		m.flush()
-		m.meter, m.restricted = b.Meter, false
+		m.meter, m.restricted, m.client = b.Meter, false, ""
 		m.expire()
 		tx.Meta = encode(nil, &m.meta)
 	})

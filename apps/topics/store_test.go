@@ -365,6 +365,47 @@ func TestLimits(t *testing.T) {
 	w.do(creation("b", 50))
 }
 
+// TestShares: a named client that fills its share locks out nobody else, also after a restart.
+func TestShares(t *testing.T) {
+	w := newWorld(t)
+	w.quota = 1 << 20
+	w.do(creation("a", 1))
+	try := func(client string, op Op) error {
+		c, _ := encodeCommand(client, []Op{op})
+		return w.play(c)[0].([]Result)[0].Err
+	}
+	for _, object := range []func(name string) Op{
+		func(name string) Op { return creation(name, 20) },
+		func(name string) Op { return joining(name, "", "m") },
+		func(name string) Op {
+			return &Commit{Caller{Group: "-" + name, Generation: -1}, []Offset{offsetOf("a", 0, 0)}}
+		},
+		func(name string) Op { return &InitProducer{name, 1000, noProducer} },
+	} {
+		n := 0
+		for try("greedy", object(fmt.Sprint(n))) == nil {
+			n++
+		}
+		w.restart()
+		require.ErrorContains(t, try("greedy", object(fmt.Sprint(n))), "the client greedy has too many")
+		require.NoError(t, try("modest", object("other")))
+	}
+	w.pass(30 * 24 * time.Hour)
+	w.pass(30 * 24 * time.Hour)
+	require.NoError(t, try("greedy", joining("again", "", "m")))
+}
+
+// TestProducerIDsAfterRemoval: a producer may outlive the application, so a new state repeats no id.
+func TestProducerIDsAfterRemoval(t *testing.T) {
+	old, added := newWorld(t), newWorld(t)
+	last := int64(0)
+	for range 100 {
+		last = old.do(&InitProducer{}).Producer.ID
+	}
+	require.NoError(t, added.Advance(t.Context(), old.Applied()))
+	require.Greater(t, added.do(&InitProducer{}).Producer.ID, last)
+}
+
 // TestLargestObjectsEnd: the meter can pay for the end of everything that clients can make.
 func TestLargestObjectsEnd(t *testing.T) {
 	w := newWorld(t)

@@ -240,9 +240,10 @@ func (p *partition) endTransaction(m *machine, producer Producer, commit bool) {
 	}
 }
 
-// newProducer returns an id that no producer has had, even in entries that a recovery has cut off.
+// newProducer returns an id that no producer has had, even in entries that a recovery has cut off,
+// or before the application was removed and added again. So the id rises with the time and the LSN.
 func (m *machine) newProducer() Producer {
-	m.producer = max(m.producer, int64(m.leaderEpoch)<<40) + 1
+	m.producer = max(m.producer, (m.unix+m.changed)<<10) + 1
 	return Producer{ID: m.producer}
 }
 

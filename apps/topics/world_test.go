@@ -89,7 +89,7 @@ func (w *world) play(commands ...[]byte) []any {
 }
 
 func command(ops ...Op) []byte {
-	c, _ := encodeCommand(ops)
+	c, _ := encodeCommand("", ops)
 	return c
 }
 
