@@ -153,6 +153,9 @@ func Refuse(code *kerr.Error, format string, args ...any) error {
 	return refusal{code, fmt.Sprintf(format, args...)}
 }
 
+// IsRefusal reports whether an error wraps one of Kafka's errors, and so is an answer for the client.
+func IsRefusal(err error) bool { return errors.As(err, new(*kerr.Error)) }
+
 // maxName bounds the bytes of a group's name, a transactional id, and the names in a group.
 const maxName = 1024
 

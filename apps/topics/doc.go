@@ -42,7 +42,7 @@
 //	group.go, offsets.go             consumer groups; heartbeat.go has the node's part
 //	compaction.go, cleaner.go        compaction in Apply, and on the node that plans it
 //	batch.go, compression.go         Kafka's message format
-//	request.go, read.go, describe.go what the network interfaces call
+//	request.go, read.go              what the network interfaces call
 //	source.go                        topics without a producer
 //	work.go, tables.go, metrics.go   background work, SQL and metrics
 package topics

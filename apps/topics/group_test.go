@@ -153,8 +153,10 @@ func TestRenewals(t *testing.T) {
 			}
 		}
 		ops, reported, _ := h.due(now)
-		for i, op := range ops {
-			reported[i][0].of.logged = reported[i][0].at
+		for b, at := range reported {
+			b.logged = at
+		}
+		for _, op := range ops {
 			logged[op.(*renew).Group] = now.Add(-time.Duration(op.(*renew).Heard[0].AgoMillis) * time.Millisecond)
 		}
 		commands += min(len(ops), 1)

@@ -2,11 +2,9 @@ package topics
 
 import (
 	"context"
-	"errors"
+	"slices"
 	"sync"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"ledgerd/consensus/wait"
 )
@@ -50,12 +48,9 @@ func (s *Store) Hear(group string, m *Member) {
 func (h *heartbeats) renew(ctx context.Context, r *Request) {
 	for wait.Sleep(ctx, renewPoll) == nil {
 		ops, reported, empty := h.due(time.Now())
-		for i, result := range r.Do(ctx, ops...) {
-			if _, refused := errors.AsType[*kerr.Error](result.Err); result.Err != nil && !refused {
-				break
-			}
-			for _, one := range reported[i] {
-				one.of.logged = one.at
+		if !slices.ContainsFunc(r.Do(ctx, ops...), func(r Result) bool { return r.Err != nil && !IsRefusal(r.Err) }) {
+			for b, at := range reported {
+				b.logged = at
 			}
 		}
 		if empty {
@@ -67,43 +62,27 @@ func (h *heartbeats) renew(ctx context.Context, r *Request) {
 	}
 }
 
-// A report is a heartbeat in a renewal.
-type report struct {
-	of *heartbeat
-	at time.Time
-}
-
-// due returns an operation for each group with its reports, if any member needs a renewal. It forgets
-// the members that have been quiet for a session.
-func (h *heartbeats) due(now time.Time) (ops []Op, reported [][]report, empty bool) {
+// due returns an operation for each group and the times that they report, if any member needs a renewal.
+// It forgets the members that have been quiet for a session.
+func (h *heartbeats) due(now time.Time) (ops []Op, reported map[*heartbeat]time.Time, empty bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	waited := func(b *heartbeat, part time.Duration) bool {
-		return b.last.After(b.logged) && now.Sub(b.logged) >= b.session/part
-	}
-	needed := false
+	needed, byGroup, reported := false, make(map[string]*renew), make(map[*heartbeat]time.Time)
 	for key, b := range h.members {
-		if now.Sub(b.last) > b.session {
+		switch group, waited := key[0], now.Sub(b.logged); {
+		case now.Sub(b.last) > b.session:
 			delete(h.members, key)
-		} else if waited(b, 3) {
-			needed = true
+		case b.last.After(b.logged) && waited >= b.session/6: // it comes along, and needs no command of its own soon
+			if byGroup[group] == nil {
+				byGroup[group] = &renew{Group: group}
+				ops = append(ops, byGroup[group])
+			}
+			byGroup[group].Heard = append(byGroup[group].Heard, heard{key[1], int32(now.Sub(b.last).Milliseconds())})
+			needed, reported[b] = needed || waited >= b.session/3, b.last
 		}
 	}
 	if !needed {
 		return nil, nil, len(h.members) == 0
-	}
-	index := make(map[string]int)
-	for key, b := range h.members {
-		if !waited(b, 6) { // the others come along, so that they need no command of their own soon
-			continue
-		}
-		i, known := index[key[0]]
-		if !known {
-			i, index[key[0]] = len(ops), len(ops)
-			ops, reported = append(ops, &renew{Group: key[0]}), append(reported, nil)
-		}
-		op := ops[i].(*renew)
-		op.Heard, reported[i] = append(op.Heard, heard{key[1], int32(now.Sub(b.last).Milliseconds())}), append(reported[i], report{b, b.last})
 	}
 	return ops, reported, false
 }

@@ -251,3 +251,10 @@ func (s *Store) Offsets(group string, positions []Position) (all []Committed) {
 	}
 	return all
 }
+
+// Groups returns the names of all groups, ascending. It checks no rights.
+func (s *Store) Groups() []string {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return sortedKeys(s.mu.groups, cmp.Compare)
+}

@@ -68,7 +68,7 @@ func TestRecoveryBeginsALeaderEpoch(t *testing.T) {
 	w.chain = append(w.chain, consensus.Segment{Epoch: 3, Recovery: 1})
 	w.do(&Produce{Partition: id, Batch: plainBatch("z")})
 	p := w.partition(id)
-	require.Equal(t, []int64{2, -1, 0, 1}, []int64{p.NextEpoch(0), p.NextEpoch(1), int64(p.EpochAt(1)), int64(p.EpochAt(2))})
+	require.Equal(t, []int64{2, -1}, []int64{p.NextEpoch(0), p.NextEpoch(1)})
 	require.Greater(t, w.do(&InitProducer{Current: noProducer}).Producer.ID, int64(math.MaxUint32))
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"sort"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -350,4 +351,29 @@ type frozen struct {
 
 func (p *partition) freeze() *frozen {
 	return &frozen{p.topic.Topic, p.id.Index, p.bounds(), p.cleaning, pin(p.extents()), p.abortedIn(0, never)}
+}
+
+// LeaderEpoch returns the number of recoveries of the log. A recovery may cut off messages, and
+// consumers notice that by the epoch (KIP-320).
+func (s *Store) LeaderEpoch() int32 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.mu.leaderEpoch
+}
+
+// NextEpoch returns the first offset that was written after a leader epoch, or -1 if there is none.
+func (p Partition) NextEpoch(epoch int32) (offset int64) {
+	offset = -1
+	_ = p.view(func(stored *partition) { // a Source has none
+		if i := slices.IndexFunc(stored.epochs, func(e epochStart) bool { return e.epoch > epoch }); i >= 0 {
+			offset = stored.epochs[i].offset
+		}
+	})
+	return offset
+}
+
+// Bytes returns the size of the partition's segments.
+func (p Partition) Bytes() (size int64) {
+	_ = p.view(func(stored *partition) { size = stored.bytes }) // a Source has none
+	return size
 }

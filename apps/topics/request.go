@@ -117,7 +117,7 @@ func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 	for len(results) < len(ops) {
 		command, n := encodeCommand(client, ops[len(results):])
 		done, err := r.propose(ctx, command)
-		if _, refused := errors.AsType[*kerr.Error](err); err != nil && !refused {
+		if err != nil && !IsRefusal(err) {
 			n = len(ops) - len(results)
 		}
 		if err != nil {

@@ -391,3 +391,23 @@ func (op *EndTransaction) apply(m *machine, r *Result) error {
 	r.Producer = t.Producer
 	return nil
 }
+
+// Transactions returns all transactional ids, ascending.
+func (s *Store) Transactions() []string {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return sortedKeys(s.mu.transactions, cmp.Compare)
+}
+
+// Transaction describes a transactional id, if it exists.
+func (s *Store) Transaction(name string) (_ Transaction, found bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	t := s.mu.transactions[name]
+	if t == nil {
+		return Transaction{}, false
+	}
+	described := t.Transaction
+	described.Partitions = slices.Clone(t.Partitions)
+	return described, true
+}

@@ -109,10 +109,10 @@ func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []
 	for _, s := range sources {
 		q := topics.Query{From: s.in.FetchOffset, MaxBytes: max(min(int(s.in.PartitionMaxBytes), limit-bytes), 0), AtLeastOne: bytes == 0 && limit >= 0, Committed: committed}
 		slice, err := s.Read(ctx, q)
-		switch _, known := errors.AsType[*kerr.Error](err); {
+		switch {
 		case errors.Is(err, view.ErrNoMemory): // the client asks again
 			slice.Batches, err, limit = nil, nil, -1
-		case err != nil && !known: // such as a source that is being rebuilt
+		case err != nil && !topics.IsRefusal(err): // such as a source that is being rebuilt
 			r.conn.complain("cannot read a partition", r.conn.RemoteAddr(), err)
 			err = kerr.NotLeaderForPartition
 		}
@@ -159,7 +159,7 @@ func (r *request) listOffsets(ctx context.Context, in *kmsg.ListOffsetsRequest, 
 			if asked[topics.Position{Topic: t.Topic, Partition: p.Partition}] > 1 {
 				err = kerr.InvalidRequest
 			} else if err == nil {
-				err = findOffset(ctx, in, partition, p.Timestamp, &one)
+				err = r.findOffset(ctx, in, partition, p.Timestamp, &one)
 			}
 			one.Partition, one.ErrorCode = p.Partition, r.code(err)
 			answer.Partitions = append(answer.Partitions, one)
@@ -168,7 +168,7 @@ func (r *request) listOffsets(ctx context.Context, in *kmsg.ListOffsetsRequest, 
 	}
 }
 
-func findOffset(ctx context.Context, in *kmsg.ListOffsetsRequest, p topics.Partition, at int64, out *kmsg.ListOffsetsResponseTopicPartition) error {
+func (r *request) findOffset(ctx context.Context, in *kmsg.ListOffsetsRequest, p topics.Partition, at int64, out *kmsg.ListOffsetsResponseTopicPartition) error {
 	if err := p.Sync(ctx); err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func findOffset(ctx context.Context, in *kmsg.ListOffsetsRequest, p topics.Parti
 		err = kerr.UnsupportedVersion
 	}
 	if err == nil && offset >= 0 && (found < 0 || offset < limit) {
-		out.Offset, out.Timestamp, out.LeaderEpoch = offset, found, p.EpochAt(offset)
+		out.Offset, out.Timestamp, out.LeaderEpoch = offset, found, r.LeaderEpoch() // no earlier recovery concerns the offset
 	}
 	return err
 }
