@@ -155,3 +155,11 @@ func TestEpochRunsOut(t *testing.T) {
 	require.Equal(t, wr.Producer, w.do(end).Producer)
 	require.Equal(t, []string{"x"}, w.values(id))
 }
+
+// TestRepeatedRecovery: a recovery that replaces another one cuts off messages too.
+func TestRepeatedRecovery(t *testing.T) {
+	w := newWorld(t)
+	w.chain = append(w.chain, consensus.Segment{Epoch: 2, Recovery: 2})
+	w.play()
+	require.EqualValues(t, 2, w.LeaderEpoch())
+}

@@ -114,8 +114,8 @@ func (s *Store) enter(epoch consensus.Epoch) {
 		return
 	}
 	for _, segment := range s.env.Segments() { // those up to an applied entry are the same on all replicas
-		if segment.Epoch <= epoch && segment.Recovery != 0 {
-			s.epoch.recoveries++
+		if segment.Epoch <= epoch {
+			s.epoch.recoveries = max(s.epoch.recoveries, int32(segment.Recovery)) // a repeated recovery counts too
 		}
 	}
 }
