@@ -131,12 +131,14 @@ func (b Batch) Inspect(keyed bool) (plain int, err error) {
 	if err := b.checkNew(); err != nil {
 		return 0, err
 	}
-	latest := int64(math.MinInt64)
+	latest, headers := int64(math.MinInt64), maxHeaders+4*len(b) // headers compress to nothing, but take time
 	plain, err = b.scan(func(r *record) error {
 		if keyed && r.Key == nil {
 			return Refuse(kerr.InvalidRecord, "a compacted topic takes no record without a key")
 		}
-		latest = max(latest, r.UnixMilli)
+		if latest, headers = max(latest, r.UnixMilli), headers-r.headerCount; headers < 0 {
+			return Refuse(kerr.MessageTooLarge, "the batch has too many headers for its size")
+		}
 		return nil
 	})
 	if err == nil && latest != b.maxTime() {
@@ -154,8 +156,9 @@ func (b Batch) IsZstandard() bool {
 // A record is a message while its batch is scanned. Its Headers are not decoded.
 type record struct {
 	Message
-	headers []byte // with their count
-	raw     []byte // the whole record
+	headers     []byte // with their count
+	headerCount int
+	raw         []byte // the whole record
 }
 
 const (
@@ -185,12 +188,12 @@ func (b Batch) scan(visit func(*record) error) (size int, err error) {
 		integer(&c, &offset)
 		r.Key, r.Value = nullable(&c), nullable(&c)
 		r.headers = c.b
-		headers := c.length(0)
-		for range min(headers, maxHeaders) {
+		r.headerCount = c.length(0)
+		for range min(r.headerCount, maxHeaders) {
 			c.take(c.length(0))
 			nullable(&c)
 		}
-		if c.bad || len(c.b) > 0 || headers > maxHeaders || offset <= previous || offset > b.lastDelta() {
+		if c.bad || len(c.b) > 0 || r.headerCount > maxHeaders || offset <= previous || offset > b.lastDelta() {
 			return size, errRecords
 		}
 		previous = offset

@@ -90,3 +90,11 @@ func FuzzInspect(f *testing.F) {
 		}
 	})
 }
+
+func TestBombOfHeaders(t *testing.T) {
+	crowded := Message{Headers: make([]Header, maxHeaders)}
+	_, err := NewBatch([]Message{crowded}).packed(zstandard).Inspect(false)
+	require.NoError(t, err)
+	_, err = NewBatch([]Message{crowded, crowded, crowded}).packed(zstandard).Inspect(false)
+	require.ErrorIs(t, err, kerr.MessageTooLarge)
+}
