@@ -44,15 +44,24 @@ var options = []Option{
 	{Name: "file.delete.delay.ms", Default: "60000", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
 	{Name: "flush.messages", Default: "1", Type: kmsg.ConfigTypeLong, NoEffect: true, least: 1, most: never},
 	{Name: "flush.ms", Default: "0", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "follower.replication.throttled.replicas", Default: "", Type: kmsg.ConfigTypeList, NoEffect: true},
 	{Name: "index.interval.bytes", Default: "16384", Type: kmsg.ConfigTypeInt, NoEffect: true, most: math.MaxInt32},
+	{Name: "leader.replication.throttled.replicas", Default: "", Type: kmsg.ConfigTypeList, NoEffect: true},
+	{Name: "local.retention.bytes", Default: "-2", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -2, most: never},
+	{Name: "local.retention.ms", Default: "-2", Type: kmsg.ConfigTypeLong, NoEffect: true, least: -2, most: never},
 	{Name: "max.compaction.lag.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, least: 1, most: never},
 	{Name: "max.message.bytes", Default: "1048588", Type: kmsg.ConfigTypeInt, most: MaxBatchBytes},
 	{Name: "message.downconversion.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
+	{Name: "message.format.version", Default: "3.0-IV1", Type: kmsg.ConfigTypeString, NoEffect: true},
+	{Name: "message.timestamp.after.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "message.timestamp.before.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
+	{Name: "message.timestamp.difference.max.ms", Default: "9223372036854775807", Type: kmsg.ConfigTypeLong, NoEffect: true, most: never},
 	{Name: "message.timestamp.type", Default: "CreateTime", Type: kmsg.ConfigTypeString, words: []string{"CreateTime", "LogAppendTime"}},
 	{Name: "min.cleanable.dirty.ratio", Default: "0.5", Type: kmsg.ConfigTypeDouble},
 	{Name: "min.compaction.lag.ms", Default: "0", Type: kmsg.ConfigTypeLong, most: never},
 	{Name: "min.insync.replicas", Default: "1", Type: kmsg.ConfigTypeInt, NoEffect: true, least: 1, most: math.MaxInt32},
 	{Name: "preallocate", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"true", "false"}},
+	{Name: "remote.storage.enable", Default: "false", Type: kmsg.ConfigTypeBoolean, NoEffect: true, words: []string{"false"}},
 	{Name: "retention.bytes", Default: "-1", Type: kmsg.ConfigTypeLong, least: math.MinInt64, most: never},
 	{Name: "retention.ms", Default: week, Type: kmsg.ConfigTypeLong, least: -1, most: never},
 	{Name: "segment.bytes", Default: strconv.Itoa(maxSegmentBytes), Type: kmsg.ConfigTypeInt, least: 14, most: math.MaxInt32},
@@ -92,7 +101,7 @@ func (o *Option) check(value string) error {
 	case kmsg.ConfigTypeList:
 		words = splitList(value)
 	}
-	if slices.ContainsFunc(words, func(word string) bool { return !slices.Contains(o.words, word) }) {
+	if o.words != nil && slices.ContainsFunc(words, func(word string) bool { return !slices.Contains(o.words, word) }) {
 		return fmt.Errorf("want one of %s", strings.Join(o.words, ", "))
 	}
 	return nil

@@ -15,7 +15,7 @@ import (
 
 type config = kmsg.DescribeConfigsResponseResourceConfig
 
-const configBytes = 12 << 10 // of memory, for all options of a topic in an answer
+const configBytes = 16 << 10 // of memory, for all options of a topic in an answer
 
 func topicConfigs(t topics.Topic, synonyms bool) (all []config) {
 	for _, o := range topics.Options() {
