@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"ledgerd/test/testenv"
@@ -120,8 +122,13 @@ func (s *stream) consume(t *testing.T, member *kgo.Client) {
 	defer member.AllowRebalance()
 	for ctx := t.Context(); ; member.AllowRebalance() {
 		fetches := member.PollFetches(ctx)
-		if ctx.Err() != nil || fetches.IsClientClosed() || !assert.NoError(t, fetches.Err()) {
+		if ctx.Err() != nil || fetches.IsClientClosed() {
 			return
+		}
+		for _, failed := range fetches.Errors() { // the client reports a coordinator that is gone, and finds another
+			if _, retries := errors.AsType[*kgo.ErrGroupSession](failed.Err); !assert.True(t, retries && !errors.As(failed.Err, new(*kerr.Error)), "%v", failed.Err) {
+				return
+			}
 		}
 		for r := range fetches.RecordsAll() {
 			want := s.received[r.Partition].Add(1) - 1

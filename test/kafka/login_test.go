@@ -42,6 +42,7 @@ func TestLogins(t *testing.T) {
 		// Only two tests of franz-go use SCRAM, and without TLS. The others show a certificate.
 		"franz-go": func(t *testing.T) {
 			tests := testenv.Size(nil, []string{"TestGroupSimple"}, slices.Concat(franzTests, franzChains))
+			tests = slices.DeleteFunc(tests, func(name string) bool { return name == "TestIssue769" }) // its dialer has no TLS
 			runFranz(t, []string{secure.address}, 20_000, append(tests, "TestSCRAMAuth", "TestSCRAMAuthBadCredentials"),
 				fmt.Sprintf("KGO_TEST_TLS=ca:%s,cert:%s,key:%s", authority.File, cert, key), "KGO_TEST_SCRAM=boss:"+password, "KGO_TEST_SCRAM_SEEDS="+plain.address)
 		},
