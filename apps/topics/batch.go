@@ -9,16 +9,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// A Batch is a record batch in Kafka's message format 2 (KIP-98), as clients send it and as it lies in
-// a segment. Numbers are big-endian:
+// A Batch is a record batch in Kafka's message format 2 (KIP-98), on the wire and in a segment.
+// Numbers are big-endian:
 //
 //	 0 base offset 8 │  8 length of the rest 4 │ 12 leader epoch 4 │ 16 magic = 2 │ 17 CRC-32C of the rest 4
 //	21 attributes 2  │ 23 last offset delta 4  │ 27 base time 8    │ 35 max time 8
 //	43 producer id 8 │ 51 producer epoch 2     │ 53 base sequence 4 │ 57 count 4  │ 61 records, maybe compressed
 //
-// A record has varints with a sign, and -1 as the length of nil:
+// A record uses signed varints, and the length -1 for nil. The final pairs are the headers:
 //
-//	length | attributes 1 | time delta | offset delta | key | value | count | (key | value) for each header
+//	length | attributes 1 | time delta | offset delta | key | value | count | (key | value)…
 type Batch []byte
 
 const (
@@ -60,13 +60,13 @@ func (b Batch) seal() Batch {
 	return b
 }
 
-// place sets the two fields that the CRC leaves out.
+// place sets the two fields outside the CRC.
 func (b Batch) place(offset int64, leaderEpoch int32) {
 	order.PutUint64(b, uint64(offset))
 	order.PutUint32(b[12:], uint32(leaderEpoch))
 }
 
-// cutBatch returns the first batch of some bytes, or nil if they do not begin with a whole one.
+// cutBatch returns the first batch of b, or nil unless b begins with a whole batch.
 func cutBatch(b []byte) (first Batch, rest []byte) {
 	if len(b) < headerBytes {
 		return nil, b
@@ -78,7 +78,7 @@ func cutBatch(b []byte) (first Batch, rest []byte) {
 	return b[:size:size], b[size:]
 }
 
-// batches yields the whole batches at the start of some bytes.
+// batches yields the whole batches at the start of b.
 func batches(b []byte) iter.Seq[Batch] {
 	return func(yield func(Batch) bool) {
 		for one, rest := cutBatch(b); one != nil && yield(one); one, rest = cutBatch(rest) {
@@ -86,7 +86,7 @@ func batches(b []byte) iter.Seq[Batch] {
 	}
 }
 
-// check returns an error unless b is one batch with a correct CRC. It does not read the records.
+// check returns an error unless b is a single batch with a correct CRC. Records are not read.
 func (b Batch) check() error {
 	switch first, rest := cutBatch(b); {
 	case len(b) > 16 && b[16] < 2:
@@ -123,10 +123,10 @@ func (b Batch) checkNew() error {
 	return nil
 }
 
-// Inspect decodes a producer's batch, so that consumers get only what they can read. keyed demands a
-// key in each record. plain is the size of the records after decompression, also after an error.
+// Inspect checks that consumers can decode a producer's batch. keyed requires a key in each record.
+// plain is the decompressed size of the records, also after an error.
 //
-// Some clients leave out the batch's greatest timestamp. Inspect then sets it, as Kafka does.
+// Some clients omit the batch's max timestamp. Inspect then sets the field, as Kafka does.
 func (b Batch) Inspect(keyed bool) (plain int, err error) {
 	if err := b.checkNew(); err != nil {
 		return 0, err
@@ -148,12 +148,12 @@ func (b Batch) Inspect(keyed bool) (plain int, err error) {
 	return plain, err
 }
 
-// IsZstandard reports whether the batch has the compression that came with Kafka 2.1 (KIP-110).
+// IsZstandard reports whether the batch uses zstd, new in Kafka 2.1 (KIP-110).
 func (b Batch) IsZstandard() bool {
 	return len(b) >= headerBytes && b[16] == 2 && b.compression() == zstandard
 }
 
-// A record is a message while its batch is scanned. Its Headers are not decoded.
+// A record is a message during a scan. Headers is not decoded.
 type record struct {
 	Message
 	headers     []byte // with their count
@@ -221,7 +221,6 @@ func nullable(c *codec) []byte {
 	return []byte{}
 }
 
-// message returns a copy with headers.
 func (r *record) message() Message {
 	m := Message{Offset: r.Offset, UnixMilli: r.UnixMilli, Key: clone(r.Key), Value: clone(r.Value)}
 	c := codec{b: clone(r.headers), reading: true}
@@ -233,8 +232,8 @@ func (r *record) message() Message {
 
 func clone(b []byte) []byte { return append(b[:0:0], b...) }
 
-// NewBatch returns the batch of a producer without an id. It ignores the offsets of the messages, of
-// which there is at least one.
+// NewBatch returns a batch without a producer id. messages must not be empty. Their offsets are
+// overwritten.
 func NewBatch(messages []Message) Batch {
 	for i := range messages {
 		messages[i].Offset = int64(i)
@@ -277,7 +276,7 @@ func appendNullable(dst, b []byte) []byte {
 	return append(binary.AppendVarint(dst, int64(len(b))), b...)
 }
 
-// marker returns the control batch that ends a transaction in a partition (KIP-98, "Control Messages").
+// marker returns the control batch that ends a transaction (KIP-98, "Control Messages").
 func marker(p Producer, commit bool, unixMilli int64) Batch {
 	key := []byte{0, 0, 0, 0} // version, type
 	if commit {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// A pass compacts a partition once, as Kafka's log cleaner does. It runs on one node, outside of Apply:
+// A pass compacts a partition once, like Kafka's log cleaner, on a single node and outside Apply:
 //
 //	read the segments from cleaning.cleaned on, and note the newest offset of each key
 //	for each segment from the start:
@@ -14,8 +14,8 @@ import (
 //	    propose these edits (rewrite), and merge the rest into the segment before if both are small
 //	propose the new cleaning.cleaned (finishCleaning)
 //
-// So all replicas keep equal files, and no replica keeps the keys in its state. A pass may end at any
-// point, or run on two nodes at once, because each rewrite is correct by itself.
+// So all replicas keep equal files, and no replica keeps the keys in the state. A pass may stop at
+// any point, or run on two nodes at once, because each rewrite is correct by itself.
 type pass struct {
 	Partition
 	before  *frozen
@@ -24,7 +24,7 @@ type pass struct {
 	finish  finishCleaning
 }
 
-// A keyHash stands for a key. Nobody can find another key with the hash of a given one.
+// A keyHash stands for a key. Finding a second key with a given hash is infeasible.
 type keyHash [16]byte
 
 func hashKey(key []byte) keyHash {
@@ -33,11 +33,11 @@ func hashKey(key []byte) keyHash {
 }
 
 const (
-	maxKeys  = 1 << 19 // of a pass, and those of one more batch; about 25 MB
+	maxKeys  = 1 << 19 // per pass, exceeded by at most one batch; about 25 MB
 	maxEdits = 512     // dropped markers and edits in one rewrite
 )
 
-// cleanable returns the offset up to which a partition can be compacted at a time, and whether that is due.
+// cleanable returns the offset where compaction must stop, and whether a pass is due.
 func (p *partition) cleanable(now int64) (to int64, due bool) {
 	policy, total, dirty := &p.topic.Policy, int64(0), int64(0)
 	to, due = p.cleaned, p.expired(policy, now)
@@ -57,7 +57,7 @@ func (cl cleaning) expired(policy *Policy, now int64) bool {
 	return cl.horizon > 0 && now >= after(cl.horizonTime, policy.tombstoneMillis)
 }
 
-// clean makes a pass over a partition if one is due at a time.
+// clean compacts the partition if a pass is due.
 func (p Partition) clean(ctx context.Context, now int64) error {
 	c := &pass{Partition: p, newest: make(map[keyHash]int64)}
 	err := p.view(func(stored *partition) {
@@ -81,7 +81,7 @@ func (p Partition) clean(ctx context.Context, now int64) error {
 	return p.request.Do(ctx, &c.finish)[0].Err
 }
 
-// noteKeys fills newest. With too many keys, it shortens the pass.
+// noteKeys fills newest. Too many keys shorten the pass.
 func (c *pass) noteKeys(ctx context.Context) error {
 	for _, e := range c.before.segments {
 		if e.end <= c.before.cleaned || e.base >= c.finish.Cleaned {
@@ -102,7 +102,7 @@ func (c *pass) noteKeys(ctx context.Context) error {
 				c.finish.Cleaned = b.base()
 				return nil
 			}
-			var keys []keyHash // they count only if the whole batch is well-formed
+			var keys []keyHash // used only if the whole batch is well-formed
 			var offsets []int64
 			if _, err := b.scan(func(r *record) error {
 				if r.Key != nil {
@@ -119,9 +119,9 @@ func (c *pass) noteKeys(ctx context.Context) error {
 	return nil
 }
 
-// step compacts the segment with an offset, or a part of it, and returns the offset for the next step.
+// step compacts all or part of the segment at from, and returns the offset for the next step.
 func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
-	var run []extent // the segment, and before it the previous one
+	var run []extent // the previous segment, if any, and the segment at from
 	err = c.view(func(p *partition) {
 		if i := p.segmentAt(from); i < len(p.segments) {
 			for _, s := range p.segments[max(i-1, 0) : i+1] {
@@ -155,8 +155,8 @@ func (c *pass) step(ctx context.Context, from int64) (next int64, err error) {
 	return next, c.request.Do(ctx, op)[0].Err
 }
 
-// plan adds the edits for the batches of a segment from an offset on, as many as fit into a command. It
-// returns the segment's size after them, and the offset of the first batch that it has not looked at.
+// plan adds edits for the batches at or after from, until the command is full. size is the
+// segment's size after the edits. next is the offset of the first batch left for the next step.
 func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err error) {
 	size = int64(len(data))
 	edits, bytes, dropping := 0, 0, false
@@ -189,8 +189,8 @@ func (c *pass) plan(op *rewrite, data []byte, from int64) (size, next int64, err
 	return size, never, nil
 }
 
-// filter returns what stays of a batch, or nil. The partition's last batch stays even without records,
-// because consumers could not reach the end otherwise.
+// filter returns the retained part of a batch, or nil. The partition's last batch stays even
+// without records, because consumers could not reach the log end offset otherwise.
 func (c *pass) filter(b Batch) (Batch, error) {
 	last, expired := b.end() >= c.before.End, c.finish.Expired && b.end() <= c.before.horizon
 	switch {
@@ -219,8 +219,8 @@ func (c *pass) filter(b Batch) (Batch, error) {
 	return b.keep(count, plain)
 }
 
-// keep returns b with only some of its records. They get the producer's compression, unless that makes the
-// batch grow: the producer may have used a higher level, and a segment that grows cannot be rewritten.
+// keep returns b with only the given records. The producer's codec is used unless the batch would
+// grow, as after a higher compression level. A growing segment cannot be rewritten.
 func (b Batch) keep(count int32, records []byte) (kept Batch, err error) {
 	own := b.compression()
 	if count == 0 {

@@ -8,7 +8,7 @@ import (
 // maxItems bounds the items of all lists in a command or a row, and so the memory for decoding.
 const maxItems = 1 << 15
 
-// A codec encodes or decodes commands and rows. The order of a type's fields is a part of the format.
+// A codec encodes or decodes commands and rows. The order of fields is part of the format.
 //
 //	integer          varint with a sign, as in encoding/binary
 //	bool             the integer 0 or 1
@@ -41,7 +41,6 @@ func decode(b []byte, pointers ...any) bool {
 	return !c.bad && len(c.b) == 0
 }
 
-// walk encodes or decodes the values behind pointers.
 func (c *codec) walk(pointers ...any) {
 	for _, pointer := range pointers {
 		switch p := pointer.(type) {

@@ -13,12 +13,12 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// An Op is one change of the state, such as a *Produce. It has its whole effect or none (invariant 2).
-// A command in the log is empty, or has the name of its client and a list of operations:
+// An Op is an atomic change of the state, such as a *Produce (invariant 2). A command in the log is
+// empty, or has the client's name and a list of operations:
 //
-//	client | kind | fields | kind | fields | …      kind is an index into kinds; see codec for the encoding
+//	client | kind | fields | kind | fields | …      kind indexes kinds; codec has the encoding
 type Op interface {
-	// apply checks the operation, pays for it, and only then changes the state.
+	// apply checks the operation, charges the meter, and only then changes the state.
 	apply(m *machine, r *Result) error
 }
 
@@ -32,10 +32,10 @@ func kinds() []Op {
 	}
 }
 
-// maxOps bounds the operations of a command, and maxClientBytes the name of its client.
+// maxOps bounds the operations of a command, and maxClientBytes the client's name.
 const maxOps, maxClientBytes = 512, 128
 
-// A Result is the outcome of an Op. Each operation names the fields that it sets.
+// A Result is the outcome of an Op. Each Op's comment names the fields set.
 type Result struct {
 	Err error // nil, or a refusal that wraps a *kerr.Error
 
@@ -48,10 +48,10 @@ type Result struct {
 	Generation     int32
 }
 
-// commandBytes is the size beyond which a command takes no further operation.
+// commandBytes is the size limit for adding further operations to a command.
 const commandBytes = 1 << 20
 
-// encodeCommand returns a command with the first n operations, at least one if there is any.
+// encodeCommand returns a command with the first n operations. n > 0 unless ops is empty.
 func encodeCommand(client string, ops []Op) (command []byte, n int) {
 	size := maxClientBytes
 	for _, op := range ops[:min(len(ops), maxOps)] {
@@ -98,7 +98,7 @@ func decodeCommand(command []byte) (client string, ops []Op, items int, err erro
 	return client, ops, c.items, nil
 }
 
-// play applies a command. Its result is an error, or a Result for each operation.
+// play applies a command, and returns an error or a Result for each operation.
 func (m *machine) play(c view.Command) any {
 	m.meter, m.restricted = c.Meter, c.Restricted
 	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
@@ -118,7 +118,7 @@ func (m *machine) play(c view.Command) any {
 	return results
 }
 
-// Describe implements view.AppKind.Describe. It shows the type of the first operation, and its first field.
+// Describe implements view.AppKind.Describe with the first operation's type and first field.
 func Describe(command []byte) string {
 	_, ops, _, err := decodeCommand(command)
 	switch {
@@ -139,7 +139,7 @@ func Describe(command []byte) string {
 	return line
 }
 
-// A refusal is one of Kafka's errors with a text of our own.
+// A refusal is a Kafka error with a custom message.
 type refusal struct {
 	code *kerr.Error
 	text string
@@ -148,12 +148,12 @@ type refusal struct {
 func (r refusal) Error() string { return r.text }
 func (r refusal) Unwrap() error { return r.code }
 
-// Refuse returns an error that wraps one of Kafka's errors, and has only its own text.
+// Refuse returns an error that wraps a Kafka error, but shows only the formatted message.
 func Refuse(code *kerr.Error, format string, args ...any) error {
 	return refusal{code, fmt.Sprintf(format, args...)}
 }
 
-// IsRefusal reports whether an error wraps one of Kafka's errors, and so is an answer for the client.
+// IsRefusal reports whether err wraps a Kafka error, and so is a response for the client.
 func IsRefusal(err error) bool { return errors.As(err, new(*kerr.Error)) }
 
 // maxName bounds the bytes of a group's name, a transactional id, and the names in a group.

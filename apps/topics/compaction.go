@@ -10,28 +10,26 @@ import (
 // cleaning is how far the compaction of a partition has come.
 type cleaning struct {
 	cleaned int64 // below this offset, each key has at most one message
-	// Tombstones and markers below horizon were there after a pass at the log's time horizonTime. They go
-	// delete.retention.ms later. horizon is 0 if the last pass has left none.
+	// Tombstones and markers below horizon survived a pass at log time horizonTime, and expire
+	// delete.retention.ms later. horizon is 0 if the last pass left none.
 	horizon, horizonTime int64
 }
 
 func (cl *cleaning) fields(c *codec) { c.walk(&cl.cleaned, &cl.horizon, &cl.horizonTime) }
 
-// maxRewriteBytes bounds the segments before and after a rewrite, so that one command can pay for it.
+// maxRewriteBytes bounds the input and the output of a rewrite, to fit a command's budget.
 const maxRewriteBytes = 5 << 20
 
-// rewrite replaces one segment of a compacted topic, or two adjacent ones, by a new segment. A cleaner
-// has planned the edits. Apply does not judge them, because a writer could also delete or replace any
-// key with a message of its own.
+// rewrite replaces a compacted segment, or two adjacent segments, with a new segment. Apply trusts
+// the cleaner's edits, because a writer could also delete or replace any key by producing.
 type rewrite struct {
 	Partition PartitionID
 	Base      int64   // of the first segment
-	Files     []int64 // that the segments had for the cleaner
+	Files     []int64 // the segments' file ids, as the cleaner saw them
 	Edits     []edit  // ascending
 }
 
-// An edit drops the batches that begin in a range of offsets. If it has a batch, the range is exactly
-// one batch, which the new one replaces.
+// An edit drops the batches that begin in [From, To). Batch, if set, replaces the only such batch.
 type edit struct {
 	From, To int64
 	Batch    []byte
@@ -39,7 +37,6 @@ type edit struct {
 
 var errOutdated = Refuse(kerr.InvalidRequest, "the partition has changed since its cleaner has read it")
 
-// compacted returns the partition of a cleaner's operation.
 func (m *machine) compacted(id PartitionID) (*partition, error) {
 	p := m.partition(id)
 	if p == nil || !p.topic.Compact {
@@ -97,7 +94,7 @@ func (op *rewrite) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// edit returns the bytes of the new segment, and the offsets of the markers that it lacks.
+// edit returns the bytes of the new segment, and the offsets of the dropped markers.
 func (op *rewrite) edit(m *machine, p *partition, old []*segment, size int64) (data []byte, markers []int64, err error) {
 	edits := op.Edits
 	data = make([]byte, 0, size)
@@ -133,13 +130,13 @@ func (b Batch) replaces(old Batch) bool {
 		b.producer() == old.producer() && !b.is(controlBit) && b.count() >= 0 && b.count() < old.count() && b.check() == nil
 }
 
-// finishCleaning notes that a cleaner has passed over a partition.
+// finishCleaning records the end of a cleaner's pass over a partition.
 type finishCleaning struct {
 	Partition PartitionID
-	Before    cleaning // as the cleaner has found it
+	Before    cleaning // at the start of the pass
 	Cleaned   int64
 	Expired   bool // the pass has dropped the tombstones and markers below the horizon
-	Remaining bool // it has left others
+	Remaining bool // some tombstones or markers remain
 }
 
 func (op *finishCleaning) apply(m *machine, _ *Result) error {

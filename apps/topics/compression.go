@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// The compressions of a batch. Apply uses none of them (invariant 4).
+// The compression codecs of a batch. Apply uses no codec (invariant 4).
 const (
 	uncompressed = iota
 	gzipped
@@ -28,7 +28,7 @@ const maxPlainBytes = 16 << 20
 
 var errBomb = Refuse(kerr.MessageTooLarge, "the records of a batch have more than %d MiB after decompression", maxPlainBytes>>20)
 
-// The process decompresses few batches at a time, so its memory does not depend on its clients.
+// Few batches are decompressed at a time, so memory does not grow with the number of clients.
 var (
 	decompressing = make(chan struct{}, 4)
 	plainBuffers  = sync.Pool{New: func() any { return new([maxPlainBytes + 1]byte) }}
@@ -40,8 +40,8 @@ var (
 	})
 )
 
-// decompress returns the plain records of a batch, which are valid until release. After an error,
-// their length stands for the work that was done.
+// decompress returns the plain records of a batch, valid until release. After an error, len(plain)
+// measures the work done.
 func decompress(compression byte, packed []byte) (plain []byte, release func(), err error) {
 	if compression == uncompressed || len(packed) == 0 {
 		return packed, func() {}, nil
@@ -74,8 +74,7 @@ func decompress(compression byte, packed []byte) (plain []byte, release func(), 
 	return plain, release, nil
 }
 
-// readInto reads until the input ends or the buffer is full. Unlike io.ReadFull, it tells an input that
-// is cut off from a short one.
+// readInto reads until EOF or a full buffer. Unlike io.ReadFull, a short input is not an error.
 func readInto(buffer []byte, r io.Reader) (_ []byte, err error) {
 	size := 0
 	for n := 0; size < len(buffer) && err == nil; size += n {
@@ -87,7 +86,6 @@ func readInto(buffer []byte, r io.Reader) (_ []byte, err error) {
 	return buffer[:size], err
 }
 
-// compress appends the compressed records to dst.
 func compress(dst []byte, compression byte, plain []byte) ([]byte, error) {
 	out := bytes.NewBuffer(dst)
 	var w io.WriteCloser

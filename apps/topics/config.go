@@ -14,15 +14,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// A Config has the options that were set for a topic, by name. It never changes.
+// A Config is an immutable map of the options set for a topic, by name.
 type Config map[string]string
 
 // An Option is a key of Kafka's topic configuration.
 type Option struct {
 	Name, Default string
 	Type          kmsg.ConfigType
-	// NoEffect means that the option tunes a part of Kafka that does not exist here, such as its
-	// replication. The value is checked and stored, so that programs that set it run unchanged.
+	// NoEffect marks an option for a part of Kafka that is absent here, such as replication. The
+	// value is still checked and stored, so existing programs run unchanged.
 	NoEffect bool
 
 	least, most int64    // of a number
@@ -111,7 +111,7 @@ func splitList(value string) []string {
 	return strings.FieldsFunc(value, func(c rune) bool { return c == ',' || c == ' ' })
 }
 
-// Value returns the value of an option, which must exist.
+// Value returns the value of an option. The option must exist.
 func (c Config) Value(name string) string {
 	if value, set := c[name]; set {
 		return value
@@ -125,7 +125,6 @@ type Change struct {
 	Op          kmsg.IncrementalAlterConfigOp
 }
 
-// with returns the Config after some changes.
 func (c Config) with(changes []Change) (Config, error) {
 	next, seen := make(Config), make(map[string]bool)
 	maps.Copy(next, c)
@@ -196,7 +195,7 @@ func (c Config) policy() Policy {
 	if p.Compact {
 		p.segmentMillis = min(p.segmentMillis, p.maxLag)
 	}
-	if p.delete { // or a slow topic would keep a message for a week, whatever its retention
+	if p.delete { // or a slow topic would keep a message for a week despite a shorter retention
 		p.segmentMillis = min(p.segmentMillis, max(p.retentionMillis, 1000))
 	}
 	return p

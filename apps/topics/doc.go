@@ -1,6 +1,5 @@
 // Package topics keeps topics with the semantics of Apache Kafka on the shared log. Package kafka
-// serves them to Kafka's clients, and package topicshttp over HTTP. docs/topics.md is the guide, and
-// ADR 023 has the reasons.
+// serves Kafka's clients, and package topicshttp serves HTTP. See docs/topics.md and ADR 023.
 //
 // # Model
 //
@@ -13,23 +12,22 @@
 //	           ▼                              Package viewdb stores each object as a pair.
 //	client ◄── Partition.Read
 //
-// The log orders everything, so no node leads a partition or coordinates a group. Every node takes
-// every request.
+// The log orders everything, so any node takes any request. No node leads a partition or a group.
 //
 // # Invariants
 //
-//  1. A segment file has the producers' batches unchanged, except for the base offset and the leader
-//     epoch, and the time under LogAppendTime. The segment's pair has their length and their hash. So
-//     the digest covers every message, and replicas have equal files.
-//  2. An operation has its whole effect or none. It pays the meter first, and no bytes of a command
-//     make Apply fail. So the end of a transaction is atomic.
-//  3. The state reaches the disk only after the files that it names, and a file is deleted only after
-//     the stored state has dropped it (package viewdb).
-//  4. Apply never decompresses. The accepting node inspects a batch. For compaction, one node reads
-//     the segments and proposes their changes.
-//  5. A node that lags catches up before it says that a topic, an offset or a member does not exist.
-//  6. Sessions and transactions time out on the view.Clock, so they survive an outage and a change of
-//     the engine. Retention follows the time of the entries.
+//  1. A segment file has the producers' batches unchanged, except for the base offset, the leader
+//     epoch, and the timestamp under LogAppendTime. The segment's pair has the file's length and
+//     hash. So the digest covers every message, and replicas have equal files.
+//  2. An operation, such as the end of a transaction, is atomic: the meter is charged first. No
+//     bytes of a command make Apply fail.
+//  3. The state reaches the disk only after the files named in the state. A file is deleted only
+//     after the stored state has dropped the file (package viewdb).
+//  4. Apply never decompresses. The accepting node inspects a batch. For compaction, a single node
+//     reads the segments and proposes the edits.
+//  5. A lagging node catches up before reporting an unknown topic, offset or member.
+//  6. Sessions and transactions time out on the view.Clock, and so survive an outage and a change
+//     of the engine. Retention follows the time of the entries.
 //  7. Without clients, the only commands delete expired segments and finish compaction.
 //
 // # Files

@@ -12,7 +12,7 @@ import (
 // indexBytes is the distance between two marks of an index.
 const indexBytes = 16 << 10
 
-// files reads the segment files, which have batches and nothing else.
+// files reads the segment files. A segment file holds only batches.
 type files struct{ *viewdb.DB }
 
 // content identifies the bytes of a segment.
@@ -41,12 +41,12 @@ func hashFile(data []byte) consensus.Digest {
 	return c.hash
 }
 
-// A file is what the state and the readers of a segment share.
+// A file is shared by the state and the readers of a segment.
 type file struct {
 	viewdb.File
-	index struct { // built by readers, as far as they need it
+	index struct { // built by readers, on demand
 		sync.Mutex
-		content // that the marks cover
+		content // covered by the marks
 		marks   []mark
 		last    mark // at the end of the content
 	}
@@ -62,7 +62,7 @@ type mark struct {
 // indexing bounds the memory of the readers that build an index.
 var indexing = make(chan struct{}, 4)
 
-// marks returns the index of a segment. The first reader of each byte builds it, and checks the hash.
+// marks returns the index of a segment. The first reader of new bytes indexes and verifies them.
 func (f files) marks(e extent) ([]mark, error) {
 	index := &e.file.index
 	index.Lock()

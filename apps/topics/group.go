@@ -43,8 +43,8 @@ const (
 	emptyExpiry = int64(10 * time.Minute / time.Millisecond)
 )
 
-// A Group is a consumer group. Readers get it from Request.ViewGroup, and must not change it. They may
-// keep its strings and slices of bytes.
+// A Group is a consumer group, read-only in Request.ViewGroup. Readers may keep the group's strings
+// and byte slices.
 type Group struct {
 	row
 	Name                   string
@@ -56,7 +56,7 @@ type Group struct {
 
 	invited  []invitation
 	deadline int64 // of the rebalance, on the view.Clock
-	emptied  int64 // the log's time at which the last member has left
+	emptied  int64 // log time when the last member left
 	offsets  map[Position]*offset
 }
 
@@ -66,20 +66,20 @@ type Member struct {
 	Instance                       string // of a static member (KIP-345); else ""
 	ClientID, Host                 string
 	SessionMillis, RebalanceMillis int32
-	Protocols                      []Protocol // in the order of its preference
+	Protocols                      []Protocol // most preferred first
 	Assignment                     []byte
 
-	joined   bool  // it waits for the rebalance, and does not expire meanwhile
-	deadline int64 // of its session, on the view.Clock
+	joined   bool  // waits for the rebalance, and does not expire meanwhile
+	deadline int64 // of the session, on the view.Clock
 }
 
-// A Protocol is a way to assign partitions, with what a member tells the leader about itself.
+// A Protocol is a partition assignment strategy, with a member's metadata for the leader.
 type Protocol struct {
 	Name     string
 	Metadata []byte
 }
 
-// An invitation is an id that a new member has got, and has not used yet (KIP-394).
+// An invitation is a member id that was issued but not used yet (KIP-394).
 type invitation struct {
 	id       string
 	deadline int64
@@ -103,7 +103,7 @@ func (g *Group) link(s *state) bool {
 	return true
 }
 
-// Metadata returns what the member tells the leader under a protocol, and whether it has the protocol.
+// Metadata returns the member's metadata for a protocol, and whether the protocol is supported.
 func (m *Member) Metadata(protocol string) ([]byte, bool) {
 	for _, p := range m.Protocols {
 		if p.Name == protocol {
@@ -123,7 +123,7 @@ func (m *Member) bytes() int {
 	return size
 }
 
-// Bytes returns about the size of the group without its offsets.
+// Bytes returns the approximate size of the group without offsets.
 func (g *Group) Bytes() (size int) {
 	for i := range g.Members {
 		size += g.Members[i].bytes()
@@ -134,7 +134,7 @@ func (g *Group) Bytes() (size int) {
 	return size
 }
 
-// pay pays for a change of the group, which may include the choice of a protocol.
+// pay charges the meter for a change of the group, including the choice of a protocol.
 func (g *Group) pay(m *machine) error { return m.meter.Charge(rowSteps+2*len(g.Members), 2*g.Bytes()) }
 
 // grow finds room for more bytes in the group.
@@ -159,8 +159,8 @@ type Caller struct {
 	Generation       int32
 }
 
-// Find returns a caller's member, whatever its generation. g may be nil.
-// Errors: kerr.UnknownMemberID, and kerr.FencedInstanceID if a newer client has the instance.
+// Find returns the caller's member, ignoring the generation. g may be nil. Errors:
+// kerr.UnknownMemberID, and kerr.FencedInstanceID if a newer client has the instance id.
 func (g *Group) Find(who Caller) (*Member, error) {
 	if g == nil {
 		return nil, kerr.UnknownMemberID
@@ -193,7 +193,7 @@ func (g *Group) static(instance string) *Member {
 	return nil
 }
 
-// supporters counts the members that have each protocol, without one member.
+// supporters counts the members supporting each protocol, except the member without.
 func (g *Group) supporters(without *Member) (count map[string]int, members int) {
 	count = make(map[string]int)
 	for i := range g.Members {
@@ -207,7 +207,7 @@ func (g *Group) supporters(without *Member) (count map[string]int, members int) 
 	return count, members
 }
 
-// elect returns the protocol that most members prefer among those that all have.
+// elect returns the most preferred protocol among the protocols common to all members.
 func (g *Group) elect() (best string) {
 	count, members := g.supporters(nil)
 	votes := make(map[string]int)
@@ -222,7 +222,7 @@ func (g *Group) elect() (best string) {
 	return best
 }
 
-// rebalance begins a rebalance unless one runs, and completes it if all members have joined.
+// rebalance begins or continues a rebalance. The rebalance completes once all members have joined.
 func (g *Group) rebalance(m *machine) {
 	if g.State != PreparingRebalance {
 		g.State = PreparingRebalance
@@ -309,18 +309,18 @@ func (g *Group) expire(m *machine) error {
 	return nil
 }
 
-// Join adds a member to a group, or lets it take part in a rebalance. It sets Result.Member, also
+// Join adds a member to a group, or rejoins a member for a rebalance. Result.Member is set even
 // with kerr.MemberIDRequired. The member waits until the group has Result.Generation.
 //
-// If a static leader returns without a rebalance, Result.Leader has its former id.
+// If a static leader returns without a rebalance, Result.Leader has the leader's former id.
 type Join struct {
 	Group, ProtocolType string
-	Member              Member // its ID is "" if the client has none
+	Member              Member // ID is "" if the client has no member id
 	NewID               string // for a client without an id
 	Invites             bool   // such a client first gets the id, and then joins again (KIP-394)
 }
 
-// newcomer returns the member as the group will have it.
+// newcomer validates the joining member, and returns the form to store.
 func (op *Join) newcomer() (Member, error) {
 	one := op.Member
 	one.ID, one.Assignment, one.joined, one.deadline = cmp.Or(one.ID, op.NewID), nil, false, 0
@@ -343,7 +343,7 @@ func (op *Join) newcomer() (Member, error) {
 	return one, nil
 }
 
-// predecessor returns the member that joins again, or that a static member replaces; nil for a new one.
+// predecessor returns the rejoining member or the replaced static member; nil for a new member.
 func (op *Join) predecessor(g *Group) (*Member, error) {
 	who := Caller{Member: cmp.Or(op.Member.ID, op.NewID), Instance: op.Member.Instance}
 	_, unknown := g.Find(Caller{Member: who.Member})
@@ -413,7 +413,7 @@ func (op *Join) reserve(m *machine, g *Group, old, one *Member) error {
 	return g.grow(m, one.bytes())
 }
 
-// rejoin replaces a member by its new form, and reports whether the group keeps its generation.
+// rejoin updates an existing member, and reports whether the generation stays the same.
 func (g *Group) rejoin(old *Member, one Member, r *Result) (keeps bool) {
 	restarted, leads := old.ID != one.ID, old.ID == g.Leader
 	same := slices.EqualFunc(old.Protocols, one.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
@@ -428,13 +428,13 @@ func (g *Group) rejoin(old *Member, one Member, r *Result) (keeps bool) {
 	return same && (g.State == CompletingRebalance || g.State == Stable && !leads)
 }
 
-// Assign stores the assignment that the leader has made, and so ends a rebalance.
+// Assign stores the leader's assignment, and so ends a rebalance.
 type Assign struct {
 	Caller
 	Assignments []Assignment
 }
 
-// An Assignment says which partitions a member gets, in the format of the group's protocol.
+// An Assignment lists a member's partitions, in the format of the group's protocol.
 type Assignment struct {
 	Member string
 	Data   []byte
@@ -463,7 +463,7 @@ func (op *Assign) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// changedGroup returns the group of a member's request, and pays for its change.
+// changedGroup returns the group of a member's request, and charges the meter for a change.
 func (m *machine) changedGroup(name string) (*Group, error) {
 	if g := m.groups[name]; g != nil {
 		return g, g.pay(m)
@@ -471,8 +471,7 @@ func (m *machine) changedGroup(name string) (*Group, error) {
 	return nil, cmp.Or(checkGroupName(name), error(kerr.UnknownMemberID))
 }
 
-// Leave removes a member, whatever its generation. An administrator names a static member by its
-// instance alone.
+// Leave removes a member of any generation. For a static member, Instance alone is enough.
 type Leave struct{ Caller }
 
 func (op *Leave) apply(m *machine, _ *Result) error {

@@ -9,12 +9,12 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// renewPoll is the interval at which a node with members of groups looks whether a renewal is due.
+// renewPoll is the interval between checks for due renewals, while the node has group members.
 const renewPoll = 250 * time.Millisecond
 
-// heartbeats has the members that this node has heard of. A heartbeat is no command. The node renews
-// all of its members with one command, when a third of a session has passed since the last heartbeat
-// that the log knows. So a member may send its next heartbeat to any node.
+// heartbeats tracks the members heard by this node. A heartbeat is not a command. A single command
+// renews all these members, a third of a session after the last logged heartbeat. So a member may
+// send each heartbeat to any node.
 type heartbeats struct {
 	arrived chan struct{} // the first member
 
@@ -25,7 +25,7 @@ type heartbeats struct {
 type heartbeat struct {
 	session time.Duration
 	last    time.Time
-	logged  time.Time // of the last heartbeat that the log knows; only the goroutine of renew uses it
+	logged  time.Time // of the last heartbeat in the log; used only by renew's goroutine
 }
 
 func newHeartbeats() *heartbeats {
@@ -62,8 +62,8 @@ func (h *heartbeats) renew(ctx context.Context, r *Request) {
 	}
 }
 
-// due returns an operation for each group and the times that they report, if any member needs a renewal.
-// It forgets the members that have been quiet for a session.
+// due returns an operation per group and the reported times, if any member needs a renewal. Members
+// silent for a whole session are forgotten.
 func (h *heartbeats) due(now time.Time) (ops []Op, reported map[*heartbeat]time.Time, empty bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -72,7 +72,7 @@ func (h *heartbeats) due(now time.Time) (ops []Op, reported map[*heartbeat]time.
 		switch group, waited := key[0], now.Sub(b.logged); {
 		case now.Sub(b.last) > b.session:
 			delete(h.members, key)
-		case b.last.After(b.logged) && waited >= b.session/6: // it comes along, and needs no command of its own soon
+		case b.last.After(b.logged) && waited >= b.session/6: // renewed early, to save a separate command
 			if byGroup[group] == nil {
 				byGroup[group] = &renew{Group: group}
 				ops = append(ops, byGroup[group])

@@ -84,7 +84,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	send(c.openOnes, 0, map[[2]string]int64{{}: open})
 }
 
-// sourceLag returns the lag of an offset in a Source, or -1 if this node does not know it.
+// sourceLag returns the consumer lag in a Source, or -1 if unknown at this node.
 func (c *collector) sourceLag(ctx context.Context, o progress) int64 {
 	if t, found := c.store.sourceTopic(o.Topic); found {
 		if start, end, err := t.Source.Bounds(ctx); err == nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// A Position names a partition by the name of its topic, as groups do.
+// A Position names a partition by topic name, as groups do.
 type Position struct {
 	Topic     string
 	Partition int32
@@ -29,7 +29,7 @@ type Offset struct {
 // Limits of offsets.
 const (
 	MaxMetadata = 4096   // offset.metadata.max.bytes
-	maxOffsets  = 16_384 // of a group, so that one command can delete it
+	maxOffsets  = 16_384 // per group, so that a single command can delete the group
 )
 
 func (o *Offset) bytes() int { return 96 + len(o.Topic) + len(o.Metadata) }
@@ -41,9 +41,9 @@ type offset struct {
 	row
 	group string
 	Offset
-	lsn       int64 // of the command that had the offset
+	lsn       int64 // of the command with the offset
 	committed int64 // the log's time
-	review    int64 // the log's time at which the offset may expire
+	review    int64 // log time of the next expiry check
 }
 
 func (o *offset) fields(c *codec)      { c.walk(&o.group, &o.Offset, &o.lsn, &o.committed, &o.review) }
@@ -62,7 +62,7 @@ func (o *offset) link(s *state) bool {
 	return g != nil
 }
 
-// expire removes an offset whose group has had no members and no commit for the retention (KIP-211).
+// expire removes an offset after the retention time without members and commits (KIP-211).
 func (o *offset) expire(m *machine) error {
 	if err := m.meter.Charge(rowSteps, o.bytes()); err != nil {
 		return err
@@ -84,7 +84,7 @@ func (m *machine) removeOffset(g *Group, o *offset) {
 	}
 }
 
-// commit stores an offset, unless a later command has stored another. It creates the group.
+// commit stores an offset, unless a later command has committed. A missing group is created.
 func (m *machine) commit(group string, next Offset, lsn int64) {
 	if m.groups[group] == nil {
 		m.add(&Group{Name: group, emptied: m.unix})
@@ -103,8 +103,7 @@ func (m *machine) commit(group string, next Offset, lsn int64) {
 	}
 }
 
-// Commit stores offsets of a group. A caller with a negative generation is no member, and may commit
-// only while the group has none.
+// Commit stores offsets of a group. A negative generation (no member) requires an empty group.
 type Commit struct {
 	Caller
 	Offsets []Offset
@@ -120,7 +119,7 @@ func (op *Commit) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// prepare checks the caller and the offsets, and pays for them.
+// prepare checks the caller and the offsets, and charges the meter.
 func (op *Commit) prepare(m *machine, transactional bool) error {
 	g := cmp.Or(m.groups[op.Group], &Group{})
 	if err := cmp.Or(checkGroupName(op.Group), m.meter.Charge((len(op.Offsets)+1)*rowSteps+len(g.Members)/16, 4*len(op.Offsets)*len(op.Group))); err != nil {
@@ -165,8 +164,7 @@ func (op *Commit) checkCaller(g *Group, transactional bool) error {
 	return nil
 }
 
-// DeleteOffsets deletes offsets of a group. The caller has checked that no member of Generation reads
-// these topics.
+// DeleteOffsets deletes offsets of a group. The caller checks the subscriptions of Generation.
 type DeleteOffsets struct {
 	Group      string
 	Generation int32
@@ -193,7 +191,7 @@ func (op *DeleteOffsets) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// DeleteGroup deletes a group without members, and its offsets.
+// DeleteGroup deletes an empty group and the group's offsets.
 type DeleteGroup struct{ Group string }
 
 func (op *DeleteGroup) apply(m *machine, _ *Result) error {
@@ -221,14 +219,14 @@ func (m *machine) removeGroup(g *Group) {
 	delete(m.groups, g.Name)
 }
 
-// A Committed is an offset as a consumer fetches it.
+// A Committed is an offset as fetched by a consumer.
 type Committed struct {
 	Offset // Next and LeaderEpoch are -1 if the group has committed none
 	// Unstable means that an open transaction has an offset for the partition (KIP-447).
 	Unstable bool
 }
 
-// Offsets returns offsets of a group. With nil positions it returns all, ascending.
+// Offsets returns offsets of a group: all, ascending, if positions is nil.
 func (s *Store) Offsets(group string, positions []Position) (all []Committed) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
@@ -252,7 +250,7 @@ func (s *Store) Offsets(group string, positions []Position) (all []Committed) {
 	return all
 }
 
-// Groups returns the names of all groups, ascending. It checks no rights.
+// Groups returns the names of all groups, ascending. No rights are checked.
 func (s *Store) Groups() []string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -21,7 +21,7 @@ func (id PartitionID) compare(other PartitionID) int {
 	return cmp.Or(id.Topic.compare(other.Topic), cmp.Compare(id.Index, other.Index))
 }
 
-// key returns a key that sorts by the partition and then by some numbers, which are not negative.
+// key returns a key ordered by partition and then by numbers. The numbers must not be negative.
 func (id PartitionID) key(kind string, numbers ...int64) string {
 	b := order.AppendUint32(append(append(make([]byte, 0, 32), kind...), id.Topic[:]...), uint32(id.Index))
 	for _, n := range numbers {
@@ -30,11 +30,10 @@ func (id PartitionID) key(kind string, numbers ...int64) string {
 	return string(b)
 }
 
-// A partition is a sequence of batches.
 type partition struct {
 	row
 	id         PartitionID
-	start, end int64        // the first offset that can be read, and the next one to be written
+	start, end int64        // the log start offset and the log end offset
 	epochs     []epochStart // ascending
 	open       []openStart  // of the open transactions; ascending
 	cleaning
@@ -45,7 +44,7 @@ type partition struct {
 	bytes    int64      // of the segments
 }
 
-// An epochStart is the first offset that was written in a leader epoch.
+// An epochStart is the first offset written in a leader epoch.
 type epochStart struct {
 	epoch  int32
 	offset int64
@@ -91,7 +90,7 @@ func (s *state) parent(id PartitionID) *partition {
 	return nil
 }
 
-// stable returns the last stable offset: no transaction is open below it.
+// stable returns the last stable offset. No transaction is open below this offset.
 func (p *partition) stable() int64 {
 	if len(p.open) > 0 {
 		return max(p.open[0].offset, p.start)
@@ -110,21 +109,20 @@ type segment struct {
 	extent
 }
 
-// An extent is a segment at one moment. Later appends do not change its bytes.
+// An extent is a segment at one moment. Later appends do not change the extent's bytes.
 type extent struct {
 	file *file
 	content
-	base, end       int64 // its batches lie in this range of offsets, maybe with gaps
-	maxTime         int64 // of its records
-	opened, written int64 // the log's time at its first and its last append
+	base, end       int64 // the offset range of the batches, maybe with gaps
+	maxTime         int64 // of the records
+	opened, written int64 // log time of the first and the last append
 }
 
 func (e extent) described() viewdb.Extent {
 	return viewdb.Extent{File: &e.file.File, Size: e.size, Hash: e.hash}
 }
 
-// fileBytes is what a segment or an abort counts for in the quota, beside its bytes. It bounds their
-// number, because they take memory and inodes.
+// fileBytes is the quota overhead of a segment or an abort. The overhead bounds memory and inodes.
 const fileBytes = 8 << 10
 
 func (s *segment) fields(c *codec) {
@@ -175,7 +173,7 @@ func (f files) unpin(all []extent) {
 // An Abort is the range of an aborted transaction in a partition.
 type Abort struct {
 	Producer, First int64
-	last            int64 // the offset of its marker
+	last            int64 // the offset of the abort marker
 	stable          int64 // of the partition, after the marker
 }
 
@@ -197,7 +195,7 @@ func (a *abort) link(s *state) bool {
 	return p != nil
 }
 
-// abortAt returns the index of the first abort whose marker is at or after an offset.
+// abortAt returns the index of the first abort with a marker at or after an offset.
 func (p *partition) abortAt(offset int64) int {
 	return sort.Search(len(p.aborts), func(i int) bool { return p.aborts[i].last >= offset })
 }
@@ -227,7 +225,7 @@ func (p *partition) rolls(m *machine, bytes int) bool {
 	return last.size+int64(bytes) > p.topic.segmentBytes || m.unix >= after(last.opened, p.topic.segmentMillis)
 }
 
-// append gives a batch its offsets, and writes it. It changes b.
+// append assigns offsets to b in place, and writes b.
 func (p *partition) append(m *machine, b Batch) {
 	b.place(p.end, m.leaderEpoch)
 	if len(p.epochs) == 0 || p.epochs[len(p.epochs)-1].epoch != m.leaderEpoch {
@@ -250,8 +248,8 @@ func (m *machine) newFile() *file {
 	return &file{File: viewdb.File{ID: m.serial}}
 }
 
-// due returns when the first segment or abort has to go. Retention counts from the log's time of the
-// segment's last append, because the timestamps of clients may be anything.
+// due returns when the first segment or abort expires. Retention counts from the log time of the
+// segment's last append, because client timestamps are arbitrary.
 func (p *partition) due() (line, int64) {
 	if len(p.aborts) > 0 && p.aborts[0].last < p.start {
 		return retention, 0

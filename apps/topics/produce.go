@@ -16,12 +16,12 @@ type Producer struct {
 
 var noProducer = Producer{-1, -1}
 
-// Produce appends a batch to a partition. It sets Result.Offset to the batch's first offset, Start to
-// the partition's, and UnixMilli to the time of the append if the topic has LogAppendTime, else -1. A
-// batch that its producer has sent before is not appended again, and gets its first offset.
+// Produce appends a batch to a partition. Result.Offset is the base offset, and Start the log start
+// offset. UnixMilli is the append time under LogAppendTime, else -1. A duplicate batch is not
+// appended again, and gets the original base offset.
 type Produce struct {
 	Partition PartitionID
-	Batch     []byte // that has passed Batch.Inspect
+	Batch     []byte // checked by Batch.Inspect
 
 	Transaction string // the transactional id, for a batch in a transaction
 	Adds        bool   // the partition joins the transaction by itself (KIP-890)
@@ -32,10 +32,10 @@ type Produce struct {
 	Expect      int64
 }
 
-// ErrConflict means that a conditional append has found another offset.
+// ErrConflict means that a conditional append found a different log end offset.
 var ErrConflict = Refuse(kerr.OffsetOutOfRange, "the partition has another next offset")
 
-// maxOpen bounds the open transactions of a partition, which are a part of its row.
+// maxOpen bounds the open transactions of a partition, because the partition's row lists them.
 const maxOpen = 256
 
 func (op *Produce) apply(m *machine, r *Result) error {
@@ -92,7 +92,6 @@ func (t Topic) CheckSize(b Batch) error {
 	return nil
 }
 
-// transaction returns the transaction of the batch, or nil.
 func (op *Produce) transaction(m *machine, p *partition) (*transaction, error) {
 	b := Batch(op.Batch)
 	if !b.is(transactionalBit) {
@@ -113,7 +112,7 @@ func (op *Produce) transaction(m *machine, p *partition) (*transaction, error) {
 	return t, nil
 }
 
-// reserve finds room for everything that the append adds.
+// reserve finds room for everything the append adds.
 func (op *Produce) reserve(m *machine, p *partition, t *transaction, w *window) error {
 	bytes := int64(len(op.Batch))
 	if p.rolls(m, len(op.Batch)) {
@@ -138,12 +137,12 @@ func (op *Produce) reserve(m *machine, p *partition, t *transaction, w *window) 
 }
 
 const (
-	// windowBatches is the number of requests that an idempotent producer may have in flight.
+	// windowBatches is the maximum of in-flight requests of an idempotent producer.
 	windowBatches = 5
-	// producerExpiry is how long a partition remembers a quiet producer (producer.id.expiration.ms).
+	// producerExpiry is how long a partition remembers idle producers (producer.id.expiration.ms).
 	producerExpiry = int64(24 * time.Hour / time.Millisecond)
-	// producerRetries is the least such time while the pool is full. Clients retry for at most five
-	// minutes by default.
+	// producerRetries replaces producerExpiry in a full pool. By default, clients retry for at most
+	// five minutes.
 	producerRetries = int64(10 * time.Minute / time.Millisecond)
 )
 
@@ -156,13 +155,12 @@ type window struct {
 	sent    []sent // the oldest first
 }
 
-// sent describes a batch in a window.
 type sent struct {
 	sequence, count    int32
 	offset, appendTime int64
 }
 
-// next returns the sequence number after the batch. The numbers begin again at 0.
+// next returns the sequence number after the batch. Sequence numbers wrap to 0.
 func (s sent) next() int32 { return (s.sequence + s.count) & math.MaxInt32 }
 
 func (s *sent) fields(c *codec) { c.walk(&s.sequence, &s.count, &s.offset, &s.appendTime) }
@@ -193,8 +191,8 @@ func (w *window) expire(m *machine) error {
 	return nil
 }
 
-// admit checks the sequence number of a batch, and returns its entry if it is a duplicate. As in
-// Kafka, an unknown producer may begin with any number, because its window may have expired.
+// admit checks a batch's sequence number, and returns the earlier entry for a duplicate. As in
+// Kafka, an unknown producer may begin with any number, because the window may have expired.
 func (w *window) admit(b Batch, p *partition) (duplicate *sent, err error) {
 	want := int32(0)
 	switch producer := b.producer(); {
@@ -216,7 +214,7 @@ func (w *window) admit(b Batch, p *partition) (duplicate *sent, err error) {
 	return nil, nil
 }
 
-// note adds an appended batch to a window, or to a new one if w is nil.
+// note adds an appended batch to w, or to a new window if w is nil.
 func (w *window) note(m *machine, id PartitionID, b Batch, appendTime int64) {
 	if w == nil {
 		w = &window{id: id, Producer: b.producer()}

@@ -12,7 +12,7 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// A Partition is a partition as a Request reads it. After the deletion of its topic, the methods return
+// A Partition reads a partition for a Request. After the topic's deletion, the methods return
 // kerr.UnknownTopicOrPartition.
 type Partition struct {
 	Topic
@@ -44,7 +44,7 @@ func (p Partition) view(look func(*partition)) error {
 	return nil
 }
 
-// Sync waits until this node has every message that was acknowledged before the request.
+// Sync waits until this node has every message acknowledged before the request.
 func (p Partition) Sync(ctx context.Context) error { return p.request.sync(ctx, p.Topic) }
 
 // Watch calls wait.Notify(wake) whenever the partition may have new messages, until stop.
@@ -55,16 +55,16 @@ func (p Partition) Watch(wake chan<- struct{}) (stop func()) {
 	return p.request.watch(p.Key().key(partitionKey), wake)
 }
 
-// Bounds are the offsets that delimit a partition: Start ≤ Stable ≤ End.
+// Bounds are the offsets delimiting a partition: Start ≤ Stable ≤ End.
 type Bounds struct {
-	Start  int64 // the first offset that can be read
-	Stable int64 // no transaction is open below it
+	Start  int64 // the log start offset
+	Stable int64 // the last stable offset
 	End    int64 // the next offset; Kafka's high watermark
 }
 
 func (p *partition) bounds() Bounds { return Bounds{p.start, p.stable(), p.end} }
 
-// Limit returns the offset up to which a consumer reads, with or without read_committed.
+// Limit returns the offset where a consumer stops, with or without read_committed.
 func (b Bounds) Limit(committed bool) int64 {
 	if committed {
 		return b.Stable
@@ -87,7 +87,7 @@ func (p Partition) Bounds(ctx context.Context) (b Bounds, err error) {
 type Query struct {
 	From       int64
 	MaxBytes   int
-	AtLeastOne bool // the first batch is returned even if it exceeds MaxBytes
+	AtLeastOne bool // return the first batch even beyond MaxBytes
 	Committed  bool // read_committed: the batches end at Bounds.Stable
 }
 
@@ -99,8 +99,8 @@ type Slice struct {
 	More    bool    // the partition has further batches now
 }
 
-// Read returns batches. It reserves memory for them and for one copy in view.AccountOf(ctx).
-// Errors: kerr.OffsetOutOfRange with the Slice's Bounds, and view.ErrNoMemory.
+// Read returns batches, and reserves twice their memory in view.AccountOf(ctx). Errors:
+// kerr.OffsetOutOfRange with the Slice's Bounds, and view.ErrNoMemory.
 func (p Partition) Read(ctx context.Context, q Query) (s Slice, err error) {
 	read := p.readStored
 	if p.Source != nil {
@@ -143,7 +143,7 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 		if s.More = next < s.Limit(q.Committed); len(s.Batches) == 0 || !q.Committed {
 			return s, nil
 		}
-		// Retention or compaction may have dropped an abort together with the batches that were read.
+		// Retention or compaction may have dropped an abort together with the batches just read.
 		same := false
 		err = p.view(func(stored *partition) {
 			i := stored.segmentAt(from)
@@ -157,8 +157,7 @@ func (p Partition) readStored(ctx context.Context, q Query) (s Slice, err error)
 	}
 }
 
-// cut returns the batches of a segment for a query, as far as they lie below limit. next is the
-// offset for the following query.
+// cut returns a segment's batches for q, below limit. next is the offset for the following query.
 func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found []byte, next int64, err error) {
 	marks, err := f.marks(e)
 	if err != nil {
@@ -201,8 +200,7 @@ func (f files) cut(ctx context.Context, e extent, q Query, limit int64) (found [
 	return data[begin:], next, nil
 }
 
-// Search returns the offset and the time of the first message at or after a time in milliseconds since
-// 1970. Both are -1 if there is none.
+// Search returns the offset and timestamp of the first message at or after unixMilli, or -1, -1.
 func (p Partition) Search(ctx context.Context, unixMilli int64) (offset, found int64, err error) {
 	if p.Source != nil {
 		if offset, found, err = p.Source.Search(ctx, unixMilli); offset < 0 {
@@ -245,7 +243,7 @@ func (f files) search(e extent, from, unixMilli int64) (offset, found, next int6
 		if b.maxTime() < unixMilli || offset >= 0 {
 			continue
 		}
-		_, _ = b.scan(func(r *record) error { // nobody can read a malformed batch of a lying member
+		_, _ = b.scan(func(r *record) error { // a faulty member's malformed batch is unreadable anyway
 			if offset < 0 && r.Offset >= from && r.UnixMilli >= unixMilli {
 				offset, found = r.Offset, r.UnixMilli
 			}
@@ -277,9 +275,8 @@ func (p Partition) Latest(ctx context.Context) (offset, found int64, err error) 
 	return p.Search(ctx, latest)
 }
 
-// Messages returns the committed messages from an offset on, with about maxBytes, and the offset for
-// the next call. There may be none although next is below Bounds.Stable. Memory and errors are as in
-// Read.
+// Messages returns about maxBytes of committed messages from an offset on, and the offset for the
+// next call. The list may be empty even if next < Bounds.Stable. Memory and errors are as in Read.
 func (p Partition) Messages(ctx context.Context, from int64, maxBytes int) (_ []Message, next int64, _ Bounds, _ error) {
 	s, err := p.Read(ctx, Query{From: from, MaxBytes: maxBytes, AtLeastOne: true, Committed: true})
 	if err != nil {
@@ -291,8 +288,8 @@ func (p Partition) Messages(ctx context.Context, from int64, maxBytes int) (_ []
 	return messages, next, s.Bounds, view.AccountOf(ctx).Reserve(size)
 }
 
-// visible decodes the batches as a consumer with read_committed does, up to about maxBytes. It omits a
-// malformed batch, which only a lying member can have appended.
+// visible decodes about maxBytes of batches like a read_committed consumer. Malformed batches are
+// skipped. Only a faulty member can append such a batch.
 func visible(data []byte, aborted aborts, from int64, maxBytes int) (messages []Message, next int64, size int) {
 	next, work := from, 0
 	for b := range batches(data) {
@@ -339,7 +336,7 @@ func (index aborts) cover(b Batch) bool {
 	return b.is(transactionalBit) && i < len(own) && own[i].First <= b.base()
 }
 
-// A frozen partition is a copy for a long scan. Its segments are pinned.
+// A frozen partition is a copy with pinned segments, for a long scan.
 type frozen struct {
 	Topic
 	index int32
@@ -353,15 +350,15 @@ func (p *partition) freeze() *frozen {
 	return &frozen{p.topic.Topic, p.id.Index, p.bounds(), p.cleaning, pin(p.extents()), p.abortedIn(0, never)}
 }
 
-// LeaderEpoch returns the number of recoveries of the log. A recovery may cut off messages, and
-// consumers notice that by the epoch (KIP-320).
+// LeaderEpoch returns the number of recoveries of the log. Consumers use the epoch to detect
+// truncation by a recovery (KIP-320).
 func (s *Store) LeaderEpoch() int32 {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.mu.leaderEpoch
 }
 
-// NextEpoch returns the first offset that was written after a leader epoch, or -1 if there is none.
+// NextEpoch returns the first offset written after a leader epoch, or -1 if there is none.
 func (p Partition) NextEpoch(epoch int32) (offset int64) {
 	offset = -1
 	_ = p.view(func(stored *partition) { // a Source has none

@@ -26,11 +26,11 @@ const (
 // logTimeout bounds each wait for the log.
 const logTimeout = 30 * time.Second
 
-// A Request is one request of a client at this node. It checks the client's rights, and lets the node
-// catch up at most once (invariant 5). Only one goroutine uses it.
+// A Request is a client's request at this node. A Request checks the client's rights, and lets the
+// node catch up at most once (invariant 5). A Request is not safe for concurrent use.
 //
-// An error that wraps a *kerr.Error is the answer for the client. Any other error means that this
-// node cannot answer, and the client should ask another one.
+// An error wrapping a *kerr.Error is the response for the client. After any other error, this node
+// cannot answer, and the client should ask a different node.
 type Request struct {
 	*Store
 	Client *access.Client
@@ -40,13 +40,13 @@ type Request struct {
 	sourceIDs map[TopicID]string
 }
 
-// NewRequest begins a request to the store, which p plays.
+// NewRequest begins a request. p is the store's player.
 func (s *Store) NewRequest(p *view.Player, client *access.Client) *Request {
 	return &Request{Store: s, Client: client, player: p}
 }
 
-// Check returns Kafka's error for a resource unless the client has a level on it. The error also
-// wraps the one of package access.
+// Check returns Kafka's authorization error unless the client has a level on a resource. The error
+// also wraps the error of package access.
 func (r *Request) Check(resource, name string, level access.Level) error {
 	err := r.Client.CheckResource(App, level, resource, name)
 	switch {
@@ -68,7 +68,7 @@ type denial struct {
 func (d denial) Error() string   { return d.cause.Error() }
 func (d denial) Unwrap() []error { return []error{d.code, d.cause} }
 
-// Sync waits until this node has everything that was acknowledged before the request.
+// Sync waits until this node has everything acknowledged before the request.
 func (r *Request) Sync(ctx context.Context) error { return r.sync(ctx, Topic{}) }
 
 // sync is Sync for the messages of a topic.
@@ -94,7 +94,7 @@ func (r *Request) sync(ctx context.Context, t Topic) error {
 	return err
 }
 
-// confirm returns the result of look. After an error, it catches up and looks again.
+// confirm returns the result of look. After an error, the node catches up and calls look again.
 func (r *Request) confirm(ctx context.Context, look func() error) error {
 	if look() == nil {
 		return nil
@@ -105,8 +105,8 @@ func (r *Request) confirm(ctx context.Context, look func() error) error {
 	return look()
 }
 
-// Do appends operations to the log in their order, with as few commands as possible, and returns a
-// Result for each. After an error of the log, all further results have that error. If it is a
+// Do appends operations to the log in order, with as few commands as possible, and returns a Result
+// for each. After a log error, all further results have the same error. After
 // consensus.ErrUnknownFate, some of these operations may still be applied.
 func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 	results := make([]Result, 0, len(ops))
@@ -164,8 +164,8 @@ func (s *Store) sources() Sources {
 	return sources
 }
 
-// sourceTopic returns the topic of a Source. It hides a stored topic of that name, because otherwise
-// any member could forge blocks and events.
+// sourceTopic returns the topic of a Source. A Source hides a stored topic of the same name,
+// because otherwise any member could forge blocks and events.
 func (s *Store) sourceTopic(name string) (_ Topic, found bool) {
 	sources := s.sources()
 	if sources == nil {
@@ -186,8 +186,8 @@ func (s *Store) IsSource(name string) bool {
 	return found
 }
 
-// Topic returns a topic on which the client has a level. Nobody may change a Source.
-// Errors: kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.InvalidTopicException.
+// Topic returns a topic if the client has the access level. A Source is read-only. Errors:
+// kerr.TopicAuthorizationFailed, kerr.UnknownTopicOrPartition, kerr.InvalidTopicException.
 func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t Topic, err error) {
 	if err := r.Check(TopicResource, name, level); err != nil {
 		return t, err
@@ -218,8 +218,8 @@ func (r *Request) Topic(ctx context.Context, name string, level access.Level) (t
 	return t, nil
 }
 
-// checkSource returns Kafka's error unless the client may read a Source. A Source that cannot
-// answer keeps its code, because a refusal would end the consumer.
+// checkSource returns Kafka's error unless the client may read a Source. The error of an
+// unavailable Source passes unchanged, because an authorization error would stop the consumer.
 func (r *Request) checkSource(ctx context.Context, s Source) error {
 	err := s.Check(access.WithClient(ctx, r.Client))
 	if errors.Is(err, access.ErrDenied) || errors.Is(err, access.ErrLogin) || errors.Is(err, view.ErrRestricted) {
@@ -228,7 +228,7 @@ func (r *Request) checkSource(ctx context.Context, s Source) error {
 	return err
 }
 
-// TopicByID is Topic for an id. The error for an unknown one is kerr.UnknownTopicID.
+// TopicByID is Topic for an id. The error for an unknown id is kerr.UnknownTopicID.
 func (r *Request) TopicByID(ctx context.Context, id TopicID, level access.Level) (Topic, error) {
 	var name string
 	err := r.confirm(ctx, func() error {
@@ -252,7 +252,7 @@ func (r *Request) nameOf(id TopicID) string {
 	t := r.mu.find(id)
 	r.mu.RUnlock()
 	if t != nil {
-		return t.Name // it never changes
+		return t.Name // the name never changes
 	}
 	if sources := r.sources(); r.sourceIDs == nil && sources != nil {
 		r.sourceIDs = make(map[TopicID]string)
@@ -283,8 +283,8 @@ func (r *Request) Topics(ctx context.Context) (all []Topic, err error) {
 	return all, nil
 }
 
-// CreateOnUse is Topic, but creates an unknown topic if the client may write to it
-// (auto.create.topics.enable). It creates no name that a Source could get later.
+// CreateOnUse is Topic, but creates an unknown topic if the client has write access
+// (auto.create.topics.enable). Possible names of Sources are never created.
 func (r *Request) CreateOnUse(ctx context.Context, name string, level access.Level, partitions int32) (Topic, error) {
 	t, err := r.Topic(ctx, name, level)
 	if !errors.Is(err, kerr.UnknownTopicOrPartition) || r.Check(TopicResource, name, access.Write) != nil || mayBeSource(name) {
@@ -299,8 +299,8 @@ func (r *Request) CreateOnUse(ctx context.Context, name string, level access.Lev
 	return r.Topic(ctx, name, level)
 }
 
-// ViewGroup calls look with a group, or with nil if there is none. look must be quick. If it returns
-// an error, the node catches up and calls it again. The caller checks the client's right.
+// ViewGroup calls look with the group, or nil. look must be quick. If look fails, the node catches
+// up and calls look again. The caller checks the client's right.
 func (r *Request) ViewGroup(ctx context.Context, name string, look func(*Group) error) error {
 	return r.confirm(ctx, func() error {
 		r.mu.RLock()

@@ -19,7 +19,7 @@ type Message struct {
 	Headers    []Header
 }
 
-// bytes returns about the memory of the message.
+// bytes estimates the memory of the message.
 func (m *Message) bytes() int {
 	size := 96 + len(m.Key) + len(m.Value)
 	for _, h := range m.Headers {
@@ -28,49 +28,46 @@ func (m *Message) bytes() int {
 	return size
 }
 
-// A Header is a pair that a Message carries beside its value. Keys may repeat.
+// A Header is a key-value pair of a Message. Keys may repeat.
 type Header struct {
 	Key   string
 	Value []byte
 }
 
-// Sources has the topics without a producer. It is a service of the node (view.AppEnv.Service),
-// because applications import neither the ledger nor each other.
+// Sources lists the topics without a producer. The node provides Sources as a service
+// (view.AppEnv.Service), because applications import neither the ledger nor each other.
 type Sources interface {
-	// Names returns the names of all sources, ascending. The caller must not change them.
+	// Names returns the names of all sources, ascending. The slice is read-only.
 	Names() []string
-	// Source returns the source with a name, or nil. It is quick, because each request calls it.
+	// Source returns the named source, or nil. Each request calls Source, so the call is quick.
 	Source(name string) Source
 }
 
-// A Source is a topic with one partition, which is read from another application without a copy. Its
-// offsets ascend with gaps, also above 2³², and are the same on all nodes. Its methods may be called
-// concurrently.
+// A Source is a single-partition topic, read from a different application without a copy. Offsets
+// ascend with gaps, also above 2³², and are equal on all nodes. Methods may run concurrently.
 //
-// An error that wraps a *kerr.Error has the code for the client. From Check, such an error is no
-// refusal: the source cannot answer now, and the client should try again.
+// An error wrapping a *kerr.Error has the code for the client. From Check, such an error is not a
+// denial: the source is unavailable, and the client should retry.
 type Source interface {
-	// Check returns an error unless access.ClientOf(ctx) may read the data in the other application.
-	// The other methods do not check it.
+	// Check returns an error unless access.ClientOf(ctx) may read the other application's data. The
+	// other methods check no rights.
 	Check(ctx context.Context) error
 	// Sync waits until the source has every message that any node had before the call.
 	Sync(ctx context.Context) error
-	// Bounds returns the lowest offset that Read takes, and the offset of the last message + 1. Both
-	// are equal if there is no message.
+	// Bounds returns the lowest offset for Read, and the last offset + 1; both are equal if empty.
 	Bounds(ctx context.Context) (start, end int64, err error)
-	// Read returns the next messages at or after an offset, with about maxBytes of keys and values. It
-	// returns at least one, unless from is the end or beyond. Below the start, the error is
-	// kerr.OffsetOutOfRange. The messages may lie beyond the end of an earlier Bounds. They may share
-	// their headers, and their UnixMilli is -1 if the source knows no time.
+	// Read returns about maxBytes of keys and values at or after from: at least one message, if
+	// from is below the end. Below the start, the error is kerr.OffsetOutOfRange. The messages may
+	// lie beyond the end of an earlier Bounds, and may share headers. UnixMilli is -1 if the source
+	// has no timestamps.
 	Read(ctx context.Context, from int64, maxBytes int) ([]Message, error)
-	// Search returns the offset and the time of the first message at or after a time in milliseconds
-	// since 1970. offset is -1 if there is none.
+	// Search finds the first message at or after unixMilli. offset is -1 if there is none.
 	Search(ctx context.Context, unixMilli int64) (offset, found int64, err error)
-	// Watch makes the source call wait.Notify(wake) when it may have new messages, until stop.
+	// Watch calls wait.Notify(wake) whenever the source may have new messages, until stop.
 	Watch(wake chan<- struct{}) (stop func())
 }
 
-// mayBeSource reports whether a name begins as those of sources do.
+// mayBeSource reports whether a name has the prefix of a source.
 func mayBeSource(name string) bool {
 	return strings.HasPrefix(name, "chain.") || strings.HasPrefix(name, "events.") || strings.HasPrefix(name, "changes.")
 }
@@ -78,7 +75,6 @@ func mayBeSource(name string) bool {
 // sourceBatchBytes is about the size of a batch with the messages of a Source.
 const sourceBatchBytes = 256 << 10
 
-// readSource is Partition.Read for a Source.
 func (p Partition) readSource(ctx context.Context, q Query) (s Slice, err error) {
 	if s.Bounds, err = p.Bounds(ctx); err != nil || q.From < s.Start || q.From > s.End {
 		return s, cmp.Or(err, error(kerr.OffsetOutOfRange))

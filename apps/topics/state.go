@@ -15,11 +15,11 @@ import (
 	"ledgerd/consensus/view/viewdb"
 )
 
-// state is everything but the messages. It is in memory, and each of its objects is a pair in viewdb.
+// state is everything but the messages, kept in memory. Each object is also a pair in viewdb.
 type state struct {
 	meta
-	topics       map[string]*topic  // without the deleted ones
-	byID         map[TopicID]*topic // with them
+	topics       map[string]*topic  // without deleted topics
+	byID         map[TopicID]*topic // with deleted topics
 	groups       map[string]*Group
 	windows      map[PartitionID]map[int64]*window // by producer
 	transactions map[string]*transaction
@@ -28,13 +28,13 @@ type state struct {
 	used    [pools]int64    // the sum of row.weight
 	shares  map[share]int64 // the same for each named client
 	queues  [queues]queue.Queue[*row]
-	scratch []byte // a copy of the batch that is appended
+	scratch []byte // a copy of the batch being appended
 }
 
 // meta is viewdb.Tx.Meta.
 type meta struct {
 	changed     int64 // the LSN of the last entry
-	serial      int64 // the last number that a file has got
+	serial      int64 // the last file id
 	producer    int64 // the last id of a producer
 	leaderEpoch int32 // the number of recoveries of the log
 }
@@ -49,58 +49,56 @@ func newState() *state {
 	}
 }
 
-// An object is a part of the state that is stored as one pair.
+// An object is a part of the state, stored as a single pair.
 type object interface {
 	structure
 	stored() *row
-	// key returns the key of the pair. Its first byte tells the type, and a parent sorts before its
-	// children.
+	// key returns the pair's key. The first byte gives the type. Parents sort before children.
 	key() string
-	// link adds a new or a loaded object to the maps and lists of the state. It returns false if the
-	// object's parent is missing.
+	// link adds a new or loaded object to the state's maps and lists; false: the parent is missing.
 	link(*state) bool
-	// weigh returns the object's pool, and the bytes that it counts for there beside its pair.
+	// weigh returns the object's pool, and the bytes counted there in addition to the pair.
 	weigh() (pool, int64)
 }
 
 // A mortal is an object that changes or ends with time.
 type mortal interface {
-	// due returns the next time for expire on the clock of a queue, or never. It depends only on the
-	// stored state, so that a restarted replica has the same queues.
+	// due returns a queue and the next time for expire, or never. The result depends only on the
+	// stored state, so a restarted replica has the same queues.
 	due() (line, int64)
-	// expire does a part of the work that is due, and pays for it. The error is the meter's.
+	// expire does part of the due work, and charges the meter. The error is the meter's.
 	expire(*machine) error
 }
 
 const never = math.MaxInt64
 
-// after returns the time at the end of a duration, or never if that is too far.
+// after returns t + duration, or never on overflow.
 func after(t, duration int64) int64 { return t + min(duration, never-t) }
 
 // A line names a queue of mortals. Times are in milliseconds.
 type line int8
 
 const (
-	timeouts  line = iota // on the view.Clock, which stands still during an outage; the host ticks for them
-	retention             // on the log's time; a node appends an empty command for them
-	idle                  // on the log's time; they wait for the next entry, so they cost no entry
+	timeouts  line = iota // on the view.Clock, paused during an outage; the host ticks when due
+	retention             // on log time; a node appends an empty command when due
+	idle                  // on log time; waits for the next entry, and so costs no entry
 	producers             // as idle; the first may go early to make room
 	queues
 )
 
-// A pool is a part of the state with its own limit, so that one kind of object cannot starve another.
+// A pool is a part of the state with a separate limit, so no kind of object can starve the rest.
 type pool int8
 
 const (
-	messagePool  pool = iota // segments and aborted transactions; its limit is view.QuotaParam
+	messagePool  pool = iota // segments and aborted transactions; limited by view.QuotaParam
 	topicPool                // topics and partitions
 	groupPool                // groups and offsets
 	producerPool             // sequence numbers and transactions
 	pools
 )
 
-// A share is the part of a pool with the objects that one named client has created. It has at most half
-// of the pool, so that one client cannot lock out the others. Messages have no shares.
+// A share holds the objects created by a named client. A share is limited to half of the pool, so a
+// single client cannot lock out the rest. Messages have no shares.
 type share struct {
 	pool   pool
 	client string
@@ -108,21 +106,21 @@ type share struct {
 
 const (
 	defaultQuota = 4 << 30
-	// Each other pool has a quarter of the quota, within these bounds, because it is in memory.
+	// The other pools are in memory. Each gets a quarter of the quota, within these bounds.
 	minPool, maxPool = 1 << 20, 64 << 20
-	rowBytes         = 384 // what an object takes of the memory beside its pair
+	rowBytes         = 384 // memory of an object in addition to the pair
 	rowSteps         = 8   // of the meter, to store an object
 )
 
-// A row is what the state knows of an object's pair.
+// A row is the bookkeeping for an object's pair.
 type row struct {
 	queue.Place
 	object      object
 	name        string           // the key
-	client      string           // that has created the object; "": none, or without a name
+	client      string           // the object's creator; "": none, or anonymous
 	pairHash    consensus.Digest // for viewdb.Tx.Replace
-	weight      int64            // in its pool, in bytes
-	at          int64            // when it is due
+	weight      int64            // in the pool, in bytes
+	at          int64            // the due time
 	line        line
 	dirty, gone bool
 }
@@ -134,7 +132,7 @@ func (r *row) Compare(other *row) int {
 	return cmp.Or(cmp.Compare(r.at, other.at), strings.Compare(r.name, other.name))
 }
 
-// account updates the pools and queues for an object whose value has some bytes.
+// account updates the pools and queues for an object. bytes is the size of the stored value.
 func (s *state) account(r *row, bytes int) {
 	pool, size := r.object.weigh()
 	if size += int64(rowBytes + len(r.name) + bytes); r.gone {
@@ -183,7 +181,6 @@ type machine struct {
 	flushed []string     // the keys of all changed objects
 }
 
-// add makes a new object a part of the state.
 func (m *machine) add(o object) {
 	r := o.stored()
 	r.object, r.name = o, o.key()
@@ -194,7 +191,7 @@ func (m *machine) add(o object) {
 	m.touch(o)
 }
 
-// touch notes that an object changes.
+// touch marks an object for the next flush.
 func (m *machine) touch(o object) {
 	if r := o.stored(); !r.dirty {
 		r.dirty, m.dirty = true, append(m.dirty, r)
@@ -207,7 +204,7 @@ func (m *machine) remove(o object) {
 	m.touch(o)
 }
 
-// flush stores the changed objects. An object that many commands of an entry change is stored once.
+// flush stores each changed object once, even if many commands of an entry changed the object.
 func (m *machine) flush() {
 	buffer := make([]byte, 0, 256)
 	for _, r := range m.dirty {
@@ -223,7 +220,7 @@ func (m *machine) flush() {
 	m.dirty, m.growth = m.dirty[:0], [pools]int64{}
 }
 
-// expire does the work that is due, as far as the meter allows.
+// expire does the due work, as far as the meter allows.
 func (m *machine) expire() {
 	for l, now := range [queues]int64{timeouts: m.now, retention: m.unix, idle: m.unix, producers: m.unix} {
 		for m.next(line(l)) <= now && m.meter.Err() == nil {
@@ -236,8 +233,8 @@ func (m *machine) expire() {
 // room reserves bytes in a pool for new objects, or refuses them.
 func (m *machine) room(p pool, bytes int64) error { return m.reserve(p, bytes, m.limit(p)) }
 
-// roomToGrow is room for an object that exists. A full pool has a reserve for them, so that the
-// present groups and transactions go on.
+// roomToGrow is room for an existing object. A full pool has a reserve, so existing groups and
+// transactions continue.
 func (m *machine) roomToGrow(p pool, bytes int64) error { return m.reserve(p, bytes, m.limit(p)/4*5) }
 
 func (m *machine) limit(p pool) int64 {
@@ -265,7 +262,7 @@ func (m *machine) reserve(p pool, bytes, limit int64) error {
 
 var errQuota = Refuse(kerr.PolicyViolation, "the topics have reached their quota; delete messages, or raise the parameter %s.%s", App, view.QuotaParam)
 
-// administer refuses what only an administrator may do, if the command's node lacks that right.
+// administer refuses an administrative operation if the command's node lacks the right.
 func (m *machine) administer() error {
 	if m.restricted {
 		return Refuse(kerr.ClusterAuthorizationFailed, "this node may not administer topics")

@@ -41,7 +41,7 @@ func parseOffsetRetention(value string) (time.Duration, error) {
 	return d, nil
 }
 
-// A Store is the state machine. Its methods may be called as those of view.App.
+// A Store is the state machine. The concurrency rules of view.App apply.
 type Store struct {
 	*viewdb.DB
 	env        view.AppEnv
@@ -55,7 +55,7 @@ type Store struct {
 		recoveries      int32
 	}
 	mu struct {
-		sync.RWMutex // Apply holds it while it writes to the files, but not while they are synced
+		sync.RWMutex // held by Apply during file writes, but not during syncs
 		*state
 	}
 	watchers struct {
@@ -64,8 +64,8 @@ type Store struct {
 	}
 }
 
-// Open opens the state in env.Dir, and creates it if there is none. The error for missing or short
-// segment files is a consensus.ErrCorrupt. sources names the node's service with the Sources, if any.
+// Open opens or creates the state in env.Dir. Missing or short segment files give a
+// consensus.ErrCorrupt. sources names the node's Sources service, if any.
 func Open(env view.AppEnv, sources string) (_ *Store, err error) {
 	s := &Store{env: env, source: sources, heartbeats: newHeartbeats()}
 	s.watchers.byKey = make(map[string]map[*chan<- struct{}]bool)
@@ -103,7 +103,7 @@ func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	return results, err
 }
 
-// enter reads what an epoch sets for all of its entries.
+// enter loads the settings shared by all entries of an epoch.
 func (s *Store) enter(epoch consensus.Epoch) {
 	if s.epoch.Epoch == epoch && epoch != 0 {
 		return
@@ -113,7 +113,7 @@ func (s *Store) enter(epoch consensus.Epoch) {
 	if s.env.Segments == nil {
 		return
 	}
-	for _, segment := range s.env.Segments() { // those up to an applied entry are the same on all replicas
+	for _, segment := range s.env.Segments() { // all replicas agree on the segments up to an applied entry
 		if segment.Epoch <= epoch {
 			s.epoch.recoveries = max(s.epoch.recoveries, int32(segment.Recovery)) // a repeated recovery counts too
 		}

@@ -13,8 +13,8 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Tables implements view.TableSource. messages has what a consumer with read_committed sees, without the
-// topics of Sources. groups has a row for each committed offset.
+// Tables implements view.TableSource. messages has the read_committed messages, without Sources.
+// groups has a row for each committed offset.
 func (*Store) Tables() []view.Table {
 	return []view.Table{
 		{Name: "messages", KeyColumns: 3, Columns: []view.Column{
@@ -87,7 +87,7 @@ func (r *tableReader) Release() {
 	r.partitions = nil
 }
 
-// Rows implements view.TableReader. It omits the topics and groups that the client may not read.
+// Rows implements view.TableReader. Topics and groups hidden from the client are omitted.
 func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) iter.Seq2[[]any, error] {
 	may := func(resource, name string) bool {
 		return access.ClientOf(ctx).CheckResource(App, access.Read, resource, name) == nil

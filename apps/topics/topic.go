@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 )
 
-// A TopicID tells a topic from earlier ones with its name (KIP-516).
+// A TopicID distinguishes a topic from earlier topics with the same name (KIP-516).
 type TopicID [16]byte
 
 func newTopicID(seed string) TopicID {
@@ -35,11 +35,11 @@ type Topic struct {
 type topic struct {
 	row
 	Topic
-	deleted    bool // its partitions go one by one, the last first
+	deleted    bool // partitions are then removed in reverse order
 	partitions []*partition
 }
 
-// maxPartitions bounds the partitions of a topic, so that one command can create them.
+// maxPartitions bounds the partitions of a topic, so that creation fits a command's budget.
 const maxPartitions = 4096
 
 func (t *topic) fields(c *codec)      { c.walk(&t.Name, &t.ID, &t.Partitions, &t.Config, &t.deleted) }
@@ -73,7 +73,6 @@ func (t *topic) expire(m *machine) error {
 	return nil
 }
 
-// find returns a topic that is not deleted, or nil.
 func (s *state) find(id TopicID) *topic {
 	if t := s.byID[id]; t != nil && !t.deleted {
 		return t
@@ -92,10 +91,10 @@ func CheckName(name string) error {
 	return nil
 }
 
-// CreateTopic creates a topic. It sets Result.Topic.
+// CreateTopic creates a topic, and sets Result.Topic.
 type CreateTopic struct {
 	Name         string
-	Nonce        string // random; the topic's id is its hash, so that no member can choose an id
+	Nonce        string // random; hashed into the topic id, so no member can choose an id
 	Partitions   int32
 	Config       []Change
 	ValidateOnly bool
@@ -135,7 +134,7 @@ func (op *CreateTopic) apply(m *machine, r *Result) error {
 	return nil
 }
 
-// prepareGrowth checks a new number of partitions, and pays for them.
+// prepareGrowth checks a new partition count, and charges the meter.
 func (t *topic) prepareGrowth(m *machine, count int32) error {
 	if count <= t.Partitions || count > maxPartitions {
 		return Refuse(kerr.InvalidPartitions, "the topic %s can have from %d to %d partitions, not %d", t.Name, t.Partitions+1, maxPartitions, count)
@@ -151,7 +150,7 @@ func (t *topic) grow(m *machine, count int32) {
 	m.touch(t)
 }
 
-// administered returns the topic that an administrator changes, and pays for its row.
+// administered returns the topic of an administrative operation, and charges the meter.
 func (m *machine) administered(id TopicID) (*topic, error) {
 	t := m.find(id)
 	if t == nil {
@@ -160,8 +159,7 @@ func (m *machine) administered(id TopicID) (*topic, error) {
 	return t, cmp.Or(m.administer(), m.meter.Charge(configSteps, 0))
 }
 
-// DeleteTopic deletes a topic with its messages. The offsets that groups have committed for it no
-// longer count.
+// DeleteTopic deletes a topic and the messages. The topic's committed offsets no longer count.
 type DeleteTopic struct{ Topic TopicID }
 
 func (op *DeleteTopic) apply(m *machine, _ *Result) error {
@@ -225,8 +223,7 @@ func (op *Configure) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// DeleteRecords deletes the messages of a partition below an offset; -1 stands for its end. It sets
-// Result.Start.
+// DeleteRecords deletes the messages below Offset (-1: the log end offset), and sets Result.Start.
 type DeleteRecords struct {
 	Partition PartitionID
 	Offset    int64

@@ -11,8 +11,8 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// A TransactionState is one of Kafka's states of a transactional id. One command ends a transaction,
-// so there are no prepared states.
+// A TransactionState is Kafka's state of a transactional id. There are no prepare states, because a
+// single command ends a transaction.
 type TransactionState int8
 
 const (
@@ -26,18 +26,18 @@ func (s TransactionState) String() string {
 	return [...]string{"Empty", "Ongoing", "CompleteCommit", "CompleteAbort"}[s&3]
 }
 
-// Limits of a transaction. With them, the meter of one entry can always pay for its end.
+// Limits of a transaction, so that the meter of a single entry can always pay for the end.
 const (
 	maxTransactionMillis = 15 * 60 * 1000 // transaction.max.timeout.ms
 	maxPartitionsInOne   = 512
 	maxGroupsInOne       = 64
 	maxOffsetsInOne      = 2048
 	maxTransactionBytes  = 512 << 10
-	// transactionExpiry is how long an unused transactional id stays (transactional.id.expiration.ms).
+	// transactionExpiry is the lifetime of an unused id (transactional.id.expiration.ms).
 	transactionExpiry = int64(7 * 24 * time.Hour / time.Millisecond)
 )
 
-// A Transaction describes a transactional id, and its open transaction if there is one.
+// A Transaction describes a transactional id and the open transaction, if any.
 type Transaction struct {
 	Name string
 	Producer
@@ -50,8 +50,8 @@ type Transaction struct {
 type transaction struct {
 	row
 	Transaction
-	// previous is the producer before the last change of the epoch. It may repeat the request that has
-	// changed the epoch, and may recover from a timeout (KIP-360). It is noProducer after a fencing.
+	// previous is the producer before the last epoch bump, or noProducer after fencing. This
+	// producer may retry the bumping request, and may recover from a timeout (KIP-360).
 	previous Producer
 	deadline int64 // of the open transaction, on the view.Clock
 	used     int64 // the log's time of the last change
@@ -59,7 +59,7 @@ type transaction struct {
 	offsets  []pendingOffset // ascending
 }
 
-// A pendingOffset takes effect when its transaction commits.
+// A pendingOffset takes effect when the transaction commits.
 type pendingOffset struct {
 	group string
 	Offset
@@ -130,7 +130,7 @@ func (t *transaction) bytes() int {
 	return size
 }
 
-// owned returns the transactional id of a producer, or stale if the producer has another epoch.
+// owned returns the transactional id of a producer, or stale if the producer's epoch differs.
 func (m *machine) owned(name string, p Producer, stale error) (*transaction, error) {
 	t := m.transactions[name]
 	switch {
@@ -159,11 +159,10 @@ func (t *transaction) prepareAdd(m *machine, partitions int, groups []string) er
 	if len(t.Partitions)+partitions > maxPartitionsInOne || count > maxGroupsInOne {
 		return Refuse(kerr.PolicyViolation, "a transaction has at most %d partitions and %d groups", maxPartitionsInOne, maxGroupsInOne)
 	}
-	// The markers are written even beyond the quota, so they need their room now.
+	// The markers are written even beyond the quota, so room is checked now.
 	return cmp.Or(m.room(messagePool, int64(partitions)*fileBytes), m.roomToGrow(producerPool, int64(growth)))
 }
 
-// begin opens a transaction, unless one is open.
 func (t *transaction) begin(m *machine) {
 	if t.State != ongoing {
 		t.State, t.Started, t.deadline = ongoing, m.unix, m.now+int64(t.TimeoutMillis)+view.MaxStep.Milliseconds()
@@ -188,7 +187,6 @@ func (t *transaction) addGroup(m *machine, group string) {
 	}
 }
 
-// payEnd pays for end.
 func (t *transaction) payEnd(m *machine, commit bool) error {
 	steps := rowSteps + len(t.groups) + len(t.offsets)/4 + len(t.Partitions)*(appendSteps+2*rowSteps+maxOpen/16)
 	if commit {
@@ -197,8 +195,8 @@ func (t *transaction) payEnd(m *machine, commit bool) error {
 	return m.meter.Charge(steps, 2*t.bytes())
 }
 
-// end ends the open transaction, if there is one: it writes all markers, and commits or drops the
-// offsets. bump then raises the epoch, so that late requests of the transaction are refused.
+// end writes all markers of the open transaction, if any, and commits or drops the offsets. bump
+// then raises the epoch to fence late requests of the transaction.
 func (t *transaction) end(m *machine, commit, bump bool) {
 	signer := t.Producer
 	if bump {
@@ -240,19 +238,19 @@ func (p *partition) endTransaction(m *machine, producer Producer, commit bool) {
 	}
 }
 
-// newProducer returns an id that no producer has had, even in entries that a recovery has cut off,
-// or before the application was removed and added again. So the id rises with the time and the LSN.
+// newProducer returns an id never used before, even in entries truncated by a recovery, or before
+// the application was removed and added again. So the id rises with the time and the LSN.
 func (m *machine) newProducer() Producer {
 	m.producer = max(m.producer, (m.unix+m.changed)<<10) + 1
 	return Producer{ID: m.producer}
 }
 
-// InitProducer gives a producer its id and epoch, in Result.Producer. With a transactional id, it
-// aborts the open transaction and fences the earlier producers.
+// InitProducer returns a producer id and epoch in Result.Producer. With a transactional id, the
+// open transaction is aborted and earlier producers are fenced.
 type InitProducer struct {
 	Transaction   string // "": the producer is only idempotent
 	TimeoutMillis int32
-	Current       Producer // of a producer that recovers from an error; else it has a negative ID
+	Current       Producer // of a producer recovering from an error; else ID is negative
 }
 
 func (op *InitProducer) apply(m *machine, r *Result) error {
@@ -288,8 +286,7 @@ func (op *InitProducer) apply(m *machine, r *Result) error {
 	return nil
 }
 
-// AddToTransaction adds partitions or groups to a transaction, and begins it if need be. Only the
-// protocol before KIP-890 needs it.
+// AddToTransaction adds partitions or groups to a new or open transaction (only before KIP-890).
 type AddToTransaction struct {
 	Transaction string
 	Producer    Producer
@@ -358,13 +355,12 @@ func (op *CommitInTransaction) apply(m *machine, _ *Result) error {
 	return nil
 }
 
-// EndTransaction commits or aborts a transaction. It sets Result.Producer.
+// EndTransaction commits or aborts a transaction, and sets Result.Producer.
 type EndTransaction struct {
 	Transaction string
 	Producer    Producer
 	Commit      bool
-	// Bumps gives the producer a new epoch, so that a delayed request cannot reach into its next
-	// transaction (KIP-890).
+	// Bumps raises the epoch, so a delayed request cannot affect the next transaction (KIP-890).
 	Bumps bool
 }
 
@@ -399,7 +395,7 @@ func (s *Store) Transactions() []string {
 	return sortedKeys(s.mu.transactions, cmp.Compare)
 }
 
-// Transaction describes a transactional id, if it exists.
+// Transaction describes a transactional id. found is false for an unknown id.
 func (s *Store) Transaction(name string) (_ Transaction, found bool) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()

@@ -12,8 +12,8 @@ import (
 	"ledgerd/consensus/wait"
 )
 
-// Any writer may propose retention and compaction. Each waits by its rank among the members, so the
-// first one that runs does the work.
+// Any writer may propose retention and compaction. Each member waits by rank, so the first running
+// member does the work.
 const (
 	workPoll       = time.Second
 	retentionDelay = 2 * time.Second  // for each rank
@@ -24,7 +24,7 @@ const (
 // Attach implements view.Worker.
 func (*Store) Attach(context.Context, view.Log) error { return nil }
 
-// Work implements view.Worker. It renews the members of groups, and proposes retention and compaction.
+// Work implements view.Worker: renews group members, and proposes retention and compaction.
 func (s *Store) Work(ctx context.Context, p *view.Player) error {
 	if s.env.Offline {
 		return nil
@@ -42,7 +42,7 @@ func (s *Store) Work(ctx context.Context, p *view.Player) error {
 	return nil
 }
 
-// rank returns the place of this node among the members, and whether it can propose now.
+// rank returns the place of this node among the members, and whether the node can propose now.
 func (r *Request) rank() (rank time.Duration, writes bool) {
 	if r.env.NodeKey == nil {
 		return 0, true
@@ -54,7 +54,7 @@ func (r *Request) rank() (rank time.Duration, writes bool) {
 }
 
 // retain proposes an empty command when a segment has expired, because Apply knows only the time of
-// entries. If the command deletes nothing, this node's clock is ahead, and it waits longer.
+// entries. If the command deletes nothing, this node's clock is ahead, and retain backs off.
 func (r *Request) retain(ctx context.Context) {
 	next := func() (due, size int64) {
 		r.mu.RLock()
@@ -81,7 +81,7 @@ func (r *Request) retain(ctx context.Context) {
 	}
 }
 
-// compact makes a pass over each partition that needs one.
+// compact runs a pass over each partition due for compaction.
 func (r *Request) compact(ctx context.Context) {
 	type task struct {
 		id PartitionID

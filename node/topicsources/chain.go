@@ -19,13 +19,12 @@ import (
 	"ledgerd/node/ethrpc"
 )
 
-// A content reads one kind of messages from the blocks [from, to]. Its methods may be called
+// A content reads a kind of message from the blocks [from, to]. The methods may be called
 // concurrently, also while a development chain removes blocks.
 type content interface {
 	// read adds messages to p, from an index in the first block on, until p is full.
 	read(ctx context.Context, from, index, to uint64, p *page) error
-	// probe finds the first block with messages, and returns the offset of its last message + 1. It
-	// returns 0 if there is no such block.
+	// probe returns the last offset + 1 of the first block with messages, or 0 if there is none.
 	probe(ctx context.Context, from, to uint64) (end int64, err error)
 }
 
@@ -37,7 +36,7 @@ type chainSource struct {
 	stride int64 // offsets of one block
 
 	known     atomic.Pointer[bounds]
-	searching chan struct{} // full during the search for new bounds, which all readers share
+	searching chan struct{} // full during the search for new bounds, shared by all readers
 }
 
 // bounds are the offsets of a topic at one head.
@@ -104,7 +103,7 @@ func (s *chainSource) has(h *types.Header) bool {
 }
 
 // findBounds searches the blocks after the known head. The ledger's indexes are read forwards, so a
-// binary search finds the last block with messages. Its probes do not overlap.
+// binary search finds the last block with messages. The probes do not overlap.
 func (s *chainSource) findBounds(ctx context.Context) (*bounds, error) {
 	b, low := bounds{head: s.eth.Ledger.CurrentHeader()}, s.eth.Ledger.OldestBlock()
 	if low > 0 {
@@ -184,8 +183,7 @@ func (s *chainSource) Watch(wake chan<- struct{}) (stop func()) {
 	})
 }
 
-// messageOf returns what all messages of a block share. A block that is not from the log has no
-// LSN.
+// messageOf returns the fields common to a block's messages. Only blocks from the log have an LSN.
 func messageOf(h *types.Header) topics.Message {
 	m := topics.Message{UnixMilli: int64(ledger.UnixMilliOf(h))}
 	if p, ok := ledger.PositionOf(h); ok {

@@ -19,13 +19,13 @@ import (
 	"ledgerd/node"
 )
 
-// errUnavailable has a code after which clients try again, perhaps at another node (invariant 4).
+// errUnavailable has a retriable code. Clients may retry at a different node (invariant 4).
 var errUnavailable = fmt.Errorf("%w: this node cannot read the topic's source now", kerr.NotLeaderForPartition)
 
-// changes is the topic changes.kv. It keeps no store, because the node may replace it at any time.
+// changes is the topic changes.kv. The store is not cached, because the node may replace the store.
 type changes struct{ node *node.Node }
 
-// A store is the part of *kv.Store that changes reads. After Close, its methods return errors.
+// A store is the part of *kv.Store used by changes. After Close, the methods return errors.
 type store interface {
 	MayReadAll(ctx context.Context) error
 	ChangeBounds(ctx context.Context) (start, end mvcc.Revision, err error)
@@ -49,11 +49,11 @@ func (c *changes) with(f func(store, *view.Player) error) error {
 	}
 }
 
-// catchUpTime is how long Check waits for a store that lags.
+// catchUpTime is how long Check waits for a lagging store.
 const catchUpTime = 2 * time.Second
 
-// Check implements topics.Source. It refuses a client whose roles cover only some keys, because the
-// offsets would reveal the changes of the others.
+// Check implements topics.Source. A client with roles for only some keys is refused, because the
+// offsets would reveal changes to the other keys.
 func (c *changes) Check(ctx context.Context) error {
 	client := access.ClientOf(ctx)
 	if err := client.Check(kv.App, access.Read); err != nil {
@@ -64,7 +64,7 @@ func (c *changes) Check(ctx context.Context) error {
 		return fmt.Errorf("%w: only local clients may read %s, and only with apps.expose", view.ErrRestricted, kv.App)
 	}
 	return c.with(func(s store, player *view.Player) error {
-		// A store that is being rebuilt has the users of the past.
+		// During a rebuild, the store has outdated users.
 		if received := c.node.Log().Status().Tail - 1; player.Applied() < received {
 			bounded, cancel := context.WithTimeout(ctx, catchUpTime)
 			defer cancel()
@@ -145,17 +145,16 @@ func (c *changes) Read(ctx context.Context, from int64, maxBytes int) ([]topics.
 	return p.messages, nil
 }
 
-// Search implements topics.Source. It refuses, as Kafka does for messages without times. The answer
-// "none" would send a consumer to the end, past the changes that it has asked for.
+// Search implements topics.Source, and always fails, as Kafka does for messages without timestamps.
+// The answer "none" would send a consumer to the end, past the requested changes.
 func (*changes) Search(context.Context, int64) (offset, found int64, err error) {
 	return -1, -1, fmt.Errorf("%w: the changes of %s have no times", kerr.UnsupportedForMessageFormat, kv.App)
 }
 
-// reopenTime is the time after which a watch looks again for a store that does not run.
+// reopenTime is how long a watch waits before retrying a stopped store.
 const reopenTime = 200 * time.Millisecond
 
-// Watch implements topics.Source. It follows the log, and wakes the reader only if the end has
-// moved.
+// Watch implements topics.Source. The reader wakes only when a log entry has moved the end.
 func (c *changes) Watch(wake chan<- struct{}) (stop func()) {
 	_, seen, _ := c.Bounds(context.Background())
 	return watch(func(ctx context.Context) {

@@ -1,6 +1,6 @@
 // Package topicsources has the topics without a producer. Applications import neither the ledger
-// nor each other, so this service reads them for package topics. It stores nothing, and does no
-// work while nobody reads.
+// nor each other, so this service reads the data for package topics. The service stores nothing,
+// and is idle without readers.
 //
 //	topic               offset                    key               value
 //	chain.blocks        block                     block hash        as eth_getBlockByNumber
@@ -11,9 +11,9 @@
 //
 // Invariants:
 //
-//  1. An offset depends only on the message's place in its source, so it is the same on all nodes.
+//  1. An offset depends only on the message's place in the source, and so is equal on all nodes.
 //  2. The end of a topic is the last message's offset + 1, because consumers must reach the end.
-//  3. A client may read a topic only if it may read all of the topic's data through another port.
-//  4. A source that cannot answer now returns an error after which Kafka's clients try again. It does
-//     not return kerr.OffsetOutOfRange then, because consumers would jump.
+//  3. A client may read a topic only with the right to read all its data through a different port.
+//  4. An unavailable source returns a retriable error. The error is never kerr.OffsetOutOfRange,
+//     because consumers would reset their offsets.
 package topicsources

@@ -17,10 +17,10 @@ import (
 	"ledgerd/node/sqlport"
 )
 
-// Name is the name of the service, whose runner is a topics.Sources.
+// Name is the name of the service. The service's runner is a topics.Sources.
 const Name = "sources"
 
-// Service declares the sources to a program, which must list ethrpc.Service before it.
+// Service declares the sources to a program. The program must list ethrpc.Service first.
 func Service() node.Service { return node.Service{Name: Name, Open: open} }
 
 const (
@@ -85,7 +85,7 @@ func (s *service) Source(name string) topics.Source {
 	return nil
 }
 
-// events returns the topics of the events that this node's registry of contracts knows.
+// events returns the topics of the events in this node's contract registry.
 func (s *service) events() map[string]topics.Source {
 	if s.eth == nil {
 		return nil
@@ -104,8 +104,8 @@ func (s *service) events() map[string]topics.Source {
 	return s.mu.events
 }
 
-// legal replaces the characters that the name of a topic cannot have, such as Solidity's $. The
-// name of a table has at most 63 bytes, so the length is legal.
+// legal replaces characters illegal in a topic name, such as Solidity's $. The length is always
+// legal, because a table name has at most 63 bytes.
 func legal(c rune) rune {
 	if 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '_' {
 		return c

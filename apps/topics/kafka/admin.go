@@ -27,7 +27,7 @@ func once[T any, K comparable](items []T, key func(T) K) func(T) error {
 	}
 }
 
-// createTopics accepts any replication factor and any brokers, because every node has every partition.
+// createTopics accepts any replication factor and brokers, because every node has every partition.
 func (r *request) createTopics(ctx context.Context, in *kmsg.CreateTopicsRequest, out *kmsg.CreateTopicsResponse) {
 	var all plan
 	unique := once(in.Topics, func(t kmsg.CreateTopicsRequestTopic) string { return t.Topic })
@@ -141,7 +141,7 @@ func (r *request) deleteRecords(ctx context.Context, in *kmsg.DeleteRecordsReque
 	r.run(ctx, &all)
 }
 
-// describeLogDirs has one directory, whose name is not a path of this machine.
+// describeLogDirs reports a single log directory. The name is not a path on this machine.
 func (r *request) describeLogDirs(ctx context.Context, in *kmsg.DescribeLogDirsRequest, out *kmsg.DescribeLogDirsResponse) {
 	asked := make(map[topics.Position]bool)
 	for _, t := range in.Topics {

@@ -9,13 +9,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// An api is a kind of request that the server answers.
+// An api is a supported request type.
 type api struct {
 	key, min, max int16 // the versions
 	handle        func(context.Context, *request, kmsg.Response)
 }
 
-// on declares an api. Its handler fills the answer, or calls request.fail.
+// on declares an api. The handler fills the response, or sets request.failed.
 func on[In kmsg.Request, Out kmsg.Response](from, to int16, handler func(*request, context.Context, In, Out)) api {
 	var in In
 	return api{in.Key(), from, to, func(ctx context.Context, r *request, out kmsg.Response) { handler(r, ctx, r.body.(In), out.(Out)) }}
@@ -24,8 +24,8 @@ func on[In kmsg.Request, Out kmsg.Response](from, to int16, handler func(*reques
 func apis() map[int16]api {
 	byKey := make(map[int16]api)
 	for _, a := range []api{
-		// Versions 0 to 2 get an error. They are announced as in Kafka 4, because librdkafka would stop
-		// compressing without them (KAFKA-18659). conn.produce handles all versions.
+		// Versions 0 to 2 get an error, but are advertised as in Kafka 4, because librdkafka would
+		// otherwise stop compressing (KAFKA-18659). conn.produce handles all versions.
 		{key: produceKey, min: 0, max: 13},
 		on(4, 18, (*request).fetch),
 		on(1, 10, (*request).listOffsets),
@@ -79,8 +79,7 @@ const (
 	saslAuthenticateKey = int16(kmsg.SASLAuthenticate)
 )
 
-// apiVersions answers a version that is too new with version 0, so that the client can try again
-// (KIP-511).
+// apiVersions answers a too new version with version 0, so the client can retry (KIP-511).
 func (r *request) apiVersions(_ context.Context, in *kmsg.ApiVersionsRequest, out *kmsg.ApiVersionsResponse) {
 	for _, key := range slices.Sorted(maps.Keys(r.conn.apis)) {
 		a := r.conn.apis[key]

@@ -34,8 +34,8 @@ func (o *settings) CheckSettings(bad func(key, format string, args ...any)) {
 // Develop lets the nodes of a test network name each other.
 func (o *settings) Develop() { o.Brokers = []string{allMembers} }
 
-// Kind declares the topics with this interface and with HTTP to a program. sources names the node's
-// service that implements topics.Sources; it need not exist.
+// Kind declares the topics application, with the Kafka and HTTP interfaces. sources names the
+// node's optional topics.Sources service.
 func Kind(sources string) view.AppKind {
 	return view.AppKind{
 		Name: topics.App, Rules: topics.Rules, Format: topics.Format, Describe: topics.Describe, ValidateParams: topics.ValidateParams,
@@ -67,7 +67,6 @@ func (a *app) Handler(p *view.Player) http.Handler {
 	return topicshttp.New(a.Store, p, topicshttp.Options{AutoCreate: a.opts.AutoCreate, Partitions: int32(a.opts.Partitions)})
 }
 
-// A server serves the clients of a node.
 type server struct {
 	*app
 	player *view.Player

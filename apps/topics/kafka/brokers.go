@@ -21,10 +21,10 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// Any node serves any request. So the brokers, leaders and coordinators in an answer only spread the
-// clients, and nodes may disagree about them without harm.
+// Any node serves any request. So the brokers, leaders and coordinators in a response only spread
+// the clients, and nodes may disagree without harm.
 
-// A broker is a node as Kafka's clients know it.
+// A broker is a node as seen by Kafka's clients.
 type broker struct {
 	id   int32
 	host string
@@ -33,13 +33,13 @@ type broker struct {
 
 const (
 	allMembers = "*" // in settings.Brokers
-	// peerTime is how long a node waits for the address of another one, and how long it keeps the answer.
+	// peerTime is both the timeout and the cache lifetime for a peer's address.
 	peerTime = time.Second
 )
 
-// peers are the other brokers. The node asks for them only when a client does.
+// peers are the other brokers. The node queries peers only on a client's request.
 type peers struct {
-	sync.Mutex // held while they are asked
+	sync.Mutex // held during the query
 	asked      time.Time
 	found      []broker
 }
@@ -60,7 +60,7 @@ func (a *app) members() []consensus.Member {
 
 func brokerID(m consensus.Member) int32 { return int32(m.ID & math.MaxInt32) }
 
-// self returns this node, at the address that the client has used unless topics.advertise has another.
+// self returns this node, at topics.advertise or else at the address the client used.
 func (c *conn) self() broker {
 	b := broker{id: 1}
 	if c.env.NodeKey != nil {
@@ -78,13 +78,13 @@ func (c *conn) self() broker {
 	return b
 }
 
-// writes reports whether this node may append for its clients.
+// writes reports whether this node may append for clients.
 func (a *app) writes() bool {
 	return a.env.NodeKey == nil || view.MayWrite(a.env.Segments(), topics.App, a.env.NodeKey) == nil
 }
 
-// brokers returns this node, and the members in topics.brokers that serve clients now, by ascending id.
-// A node that may not write is a broker only if there is no other.
+// brokers returns this node and the serving members in topics.brokers, by ascending id. A node
+// without write permission is listed only if there is no other broker.
 func (c *conn) brokers(ctx context.Context) []broker {
 	c.peers.Lock()
 	defer c.peers.Unlock()
@@ -108,7 +108,7 @@ func (c *conn) brokers(ctx context.Context) []broker {
 	return all
 }
 
-// ask returns the broker of another member, or the zero broker if that member serves no clients.
+// ask returns the broker of member m, or the zero broker if m serves no clients.
 func (s *server) ask(ctx context.Context, m consensus.Member) broker {
 	ctx, cancel := context.WithTimeout(ctx, peerTime)
 	defer cancel()
@@ -129,7 +129,7 @@ func (s *server) ask(ctx context.Context, m consensus.Member) broker {
 	return broker{brokerID(m), host, port}
 }
 
-// ServePeer implements view.PeerServer. It tells another node the address for clients, in one line.
+// ServePeer implements view.PeerServer. The peer gets the address for clients, as a line of text.
 func (a *app) ServePeer(_ context.Context, tunnel net.Conn, _ ed25519.PublicKey) {
 	if s := a.serving.Load(); s != nil && s.player.Quorum() == nil && a.writes() {
 		fmt.Fprintln(tunnel, cmp.Or(a.opts.Advertise, s.port.Addr().String()))

@@ -65,7 +65,6 @@ func (r *request) describeConfigs(ctx context.Context, in *kmsg.DescribeConfigsR
 	}
 }
 
-// configured returns the topic that a resource names.
 func (r *request) configured(ctx context.Context, kind kmsg.ConfigResourceType, name string, level access.Level) (topics.Topic, error) {
 	if kind != kmsg.ConfigResourceTypeTopic {
 		return topics.Topic{}, topics.Refuse(kerr.InvalidRequest, "only topics have options here; the settings of a node are in its config.toml")

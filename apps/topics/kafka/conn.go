@@ -20,13 +20,12 @@ import (
 )
 
 const (
-	// What a connection reads ahead, including the requests that it works on.
+	// The read-ahead limits of a connection, including the requests in progress.
 	aheadFrames, aheadBytes = 64, 8 << 20
 	writeTimeout            = time.Minute
-	smallFrame              = 16 << 10 // larger ones are decoded one at a time
+	smallFrame              = 16 << 10 // larger frames are decoded one at a time
 )
 
-// A conn is a connection of a client.
 type conn struct {
 	*server
 	view.Conn
@@ -37,7 +36,7 @@ type conn struct {
 	gone   chan struct{} // closed when no further frame will come
 }
 
-// A frame is a request before it is decoded. Its account pays for everything that follows from it.
+// A frame is an undecoded request. account pays for all memory of the request.
 type frame struct {
 	bytes   []byte
 	account *view.Account
@@ -83,8 +82,8 @@ func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
 	}
 }
 
-// read passes frames to run until the client has sent its last. Those are still handled, because a
-// producer with acks=0 does not wait.
+// read passes frames to run until the client stops sending. Queued frames are still handled,
+// because a producer with acks=0 does not wait.
 func (c *conn) read(ctx context.Context) error {
 	defer close(c.frames)
 	defer close(c.gone)
@@ -152,7 +151,7 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 			return err
 		}
 	}
-	if c.trusted.Load() { // a stranger remains one, and the port closes it soon
+	if c.trusted.Load() { // an untrusted client stays a stranger to the port, and is closed soon
 		if err := c.Hold(); err != nil {
 			return err
 		}
@@ -177,7 +176,6 @@ func (c *conn) write(account *view.Account, answer []byte) error {
 	})
 }
 
-// A request is a decoded frame.
 type request struct {
 	*topics.Request
 	conn *conn
@@ -187,7 +185,7 @@ type request struct {
 
 	answerBytes int   // about the size of a large answer
 	failed      error // closes the connection without an answer (invariant 2)
-	last        error // closes it after the answer
+	last        error // closes the connection after the answer
 }
 
 func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
@@ -229,22 +227,21 @@ func (r *request) explain(err error) (int16, *string) {
 	return r.code(err), new(err.Error())
 }
 
-// sync lets this node catch up, and reports whether it has.
+// sync reports whether this node could catch up.
 func (r *request) sync(ctx context.Context) bool { return r.code(r.Sync(ctx)) == 0 }
 
-// reserve finds memory for a part of the answer that can be larger than its part of the request, and
-// reports whether the request goes on.
+// reserve finds memory for a large part of the response, and reports whether to continue.
 func (r *request) reserve(bytes int) bool {
 	return r.failed == nil && r.code(r.account.Reserve(bytes)) == 0
 }
 
-// A plan is the operations of a request, each with what its result does to the answer.
+// A plan lists the operations of a request, each with a callback to fill the response.
 type plan struct {
 	ops  []topics.Op
 	then []func(topics.Result)
 }
 
-// add adds an operation. After an error of its preparation, add calls then with that error instead.
+// add adds an operation. If err is not nil, add calls then with err instead.
 func (p *plan) add(err error, op topics.Op, then func(topics.Result)) {
 	if err != nil {
 		then(topics.Result{Err: err})
@@ -261,7 +258,7 @@ func (r *request) run(ctx context.Context, p *plan) {
 	}
 }
 
-// do is Do for one operation, unless its preparation has an error.
+// do is Do for a single operation, unless err is set or the request has failed.
 func (r *request) do(ctx context.Context, err error, op topics.Op) topics.Result {
 	if err = cmp.Or(err, r.failed); err != nil {
 		return topics.Result{Err: err}
@@ -269,7 +266,7 @@ func (r *request) do(ctx context.Context, err error, op topics.Op) topics.Result
 	return r.Do(ctx, op)[0]
 }
 
-// pause waits until wake or the timer fires. It fails the request if the client or the quorum is gone.
+// pause waits for wake or the timer. The request fails if the client or the quorum is gone.
 func (r *request) pause(ctx context.Context, wake <-chan struct{}, timer <-chan time.Time) (woken bool) {
 	select {
 	case <-wake:
@@ -290,7 +287,6 @@ func text(s *string) string {
 	return *s
 }
 
-// nullable is the inverse of text.
 func nullable(s string) *string {
 	if s == "" {
 		return nil

@@ -8,10 +8,10 @@
 //
 // # Invariants
 //
-//  1. A connection has at most one command in the log at a time. The host may reorder records, so this
+//  1. A connection has at most one command in flight, because the host may reorder records. This
 //     keeps the order of a producer's batches.
-//  2. An error that is not Kafka's closes the connection, and so does the loss of the quorum. Every
-//     client then retries in order, at this node or at another.
+//  2. A non-Kafka error or the loss of the quorum closes the connection. Every client then retries
+//     in order, at any node.
 //  3. A client without any right to topics gets only the versions and the login.
-//  4. A request reserves memory before its frame, its items and its answer grow (view.Account).
+//  4. A request reserves memory before the frame, the items and the response grow (view.Account).
 package kafka

@@ -16,21 +16,21 @@ import (
 )
 
 const (
-	maxFetchBytes = 8 << 20 // of an answer, whatever the client allows
+	maxFetchBytes = 8 << 20 // per response, even if the client allows more
 	maxFetchWait  = 5 * time.Minute
-	// gatherPause is the least time between two reads of a fetch that has fewer than its minimum of bytes.
+	// gatherPause is the minimum time between two reads of a fetch below fetch.min.bytes.
 	gatherPause   = 20 * time.Millisecond
 	readCommitted = 1 // an isolation level
 )
 
-// A source is a partition of a fetch, with its place in the answer.
+// A source is a partition of a fetch, with the partition's slot in the response.
 type source struct {
 	topics.Partition
 	in  *kmsg.FetchRequestTopicPartition
 	out *kmsg.FetchResponseTopicPartition
 }
 
-// fetch makes no sessions (KIP-227), so each request names all of its partitions.
+// fetch creates no fetch sessions (KIP-227), so each request names all partitions.
 func (r *request) fetch(ctx context.Context, in *kmsg.FetchRequest, out *kmsg.FetchResponse) {
 	if in.SessionEpoch > 0 {
 		out.ErrorCode = kerr.FetchSessionIDNotFound.Code
@@ -61,7 +61,7 @@ func (r *request) fetch(ctx context.Context, in *kmsg.FetchRequest, out *kmsg.Fe
 	}
 }
 
-// sources prepares the answer, and returns the partitions that can be read. refused reports others.
+// sources prepares the response, and returns the readable partitions. refused reports any error.
 func (r *request) sources(ctx context.Context, in *kmsg.FetchRequest, out *kmsg.FetchResponse) (all []source, refused bool) {
 	seen := make(map[topics.PartitionID]bool)
 	for _, t := range in.Topics {
@@ -88,7 +88,7 @@ func emptyFetch(partition int32, code int16) kmsg.FetchResponseTopicPartition {
 	return out
 }
 
-// atEpoch is partition for a request that names the leader epoch which its client knows, or -1.
+// atEpoch is partition with a check of the client's current leader epoch, unless epoch is -1.
 func (r *request) atEpoch(ctx context.Context, t topics.Topic, unknown error, index, epoch int32) (topics.Partition, error) {
 	p, err := r.partition(ctx, t, unknown, index)
 	if err == nil && epoch > r.LeaderEpoch() {
@@ -103,7 +103,7 @@ func (r *request) atEpoch(ctx context.Context, t topics.Topic, unknown error, in
 	return p, kerr.UnknownLeaderEpoch
 }
 
-// readAll fills the answer. ready means that waiting would not add to it.
+// readAll fills the response. ready means the fetch should not wait for more.
 func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []source) (bytes int, ready bool) {
 	limit, committed := min(int(in.MaxBytes), maxFetchBytes), in.IsolationLevel == readCommitted
 	for _, s := range sources {
@@ -134,7 +134,7 @@ func (r *request) readAll(ctx context.Context, in *kmsg.FetchRequest, sources []
 	return bytes, ready
 }
 
-// The times in ListOffsets that name a position.
+// The special timestamps of ListOffsets.
 const (
 	latest        = -1
 	earliest      = -2

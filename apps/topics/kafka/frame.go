@@ -15,7 +15,7 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// A request is a frame. Numbers are big-endian, and the tags are only in flexible versions (KIP-482):
+// A request is a frame. Numbers are big-endian. Only flexible versions have tags (KIP-482):
 //
 //	length 4 | api key 2 | version 2 | correlation id 4 | length 2 | client id | tags | body
 const (
@@ -25,14 +25,13 @@ const (
 	maxOtherBytes = 1 << 20
 	maxItems      = 1 << 16 // in all lists of a request
 	itemBytes     = 512     // of memory for an item: decoded, in a command, and in the answer
-	// firstRead is what a frame gets before its bytes arrive. Its memory then doubles as they do.
+	// firstRead bounds a frame's initial buffer. The buffer doubles as the bytes arrive.
 	firstRead = 2 << 20
 )
 
 var errMalformed = errors.New("malformed request")
 
-// frameLength reads the length of the next frame, and checks it. trusted says whether the client has
-// a right.
+// frameLength reads and checks the length prefix. trusted reports whether the client has a right.
 func frameLength(in *bufio.Reader, trusted func() bool) (int, error) {
 	var prefix [4]byte
 	if _, err := io.ReadFull(in, prefix[:]); err != nil {
@@ -54,7 +53,7 @@ func frameLength(in *bufio.Reader, trusted func() bool) (int, error) {
 	return length, nil
 }
 
-// readFrame reads the rest of a frame, and reserves its memory.
+// readFrame reads the rest of a frame, and reserves the memory.
 func readFrame(ctx context.Context, in io.Reader, length int, account *view.Account) (frame []byte, err error) {
 	for len(frame) < length {
 		size := min(max(2*len(frame), firstRead), length)
@@ -74,14 +73,13 @@ func readFrame(ctx context.Context, in io.Reader, length int, account *view.Acco
 	return frame, nil
 }
 
-// A header is what precedes the body of a request.
 type header struct {
 	key, version int16
 	correlation  int32
 	clientID     string
 }
 
-// decode returns the request in a frame, which shares the frame's memory, and the number of its items.
+// decode returns a frame's request and item count. The request shares the frame's memory.
 func decode(frame []byte, apis map[int16]api) (h header, body kmsg.Request, items int, err error) {
 	in := kbin.Reader{Src: frame}
 	h = header{key: in.Int16(), version: in.Int16(), correlation: in.Int32()}
@@ -128,8 +126,7 @@ func count(v reflect.Value) (items int) {
 	return items
 }
 
-// decodeProduce is ProduceRequest.ReadFrom, but allocates only for items that the frame really has,
-// and stops after too many.
+// decodeProduce is ProduceRequest.ReadFrom, but allocates only for items present, up to maxItems.
 func decodeProduce(in *kbin.Reader, out *kmsg.ProduceRequest) (items int) {
 	length, name, id, records, endOfStruct := in.ArrayLen, in.String, in.NullableString, in.NullableBytes, func() {}
 	if out.IsFlexible() {

@@ -24,7 +24,7 @@ func (r *request) checkGroup(name string, level access.Level) error {
 	return kerr.InvalidGroupID
 }
 
-// awaitGroup calls look after each change of a group and each second, until it is done or fails.
+// awaitGroup calls look after each change of a group and each second, until look is done or fails.
 func (r *request) awaitGroup(ctx context.Context, name string, look func(*topics.Group) (done bool, err error)) error {
 	wake := make(chan struct{}, 1)
 	defer r.WatchGroup(name, wake)()
@@ -62,8 +62,8 @@ func (r *request) joinGroup(ctx context.Context, in *kmsg.JoinGroupRequest, out 
 			return false, err
 		}
 		out.Generation, out.ProtocolType, out.Protocol, out.LeaderID = g.Generation, new(g.ProtocolType), new(g.Protocol), g.Leader
-		// A static leader that returns must not assign again (KIP-814). An older client is told that it
-		// does not lead.
+		// A returning static leader must skip the assignment (KIP-814). An older client is told the
+		// former leader id, and so acts as a follower.
 		if out.SkipAssignment = joined.Leader != ""; out.SkipAssignment && in.Version < 9 {
 			out.LeaderID = joined.Leader
 		}
@@ -76,7 +76,7 @@ func (r *request) joinGroup(ctx context.Context, in *kmsg.JoinGroupRequest, out 
 	}))
 }
 
-// syncGroup is a command only for the leader. The other members wait for its assignment.
+// syncGroup is a command only for the leader. The followers wait for the leader's assignment.
 func (r *request) syncGroup(ctx context.Context, in *kmsg.SyncGroupRequest, out *kmsg.SyncGroupResponse) {
 	who := topics.Caller{Group: in.Group, Member: in.MemberID, Instance: text(in.InstanceID), Generation: in.Generation}
 	assigns, assigned := false, false
@@ -185,7 +185,6 @@ func describeGroup(g *topics.Group, out *kmsg.DescribeGroupsResponseGroup) {
 	}
 }
 
-// passes reports whether a word is in a filter, or the filter is empty.
 func passes(filter []string, word string) bool {
 	return len(filter) == 0 || slices.ContainsFunc(filter, func(w string) bool { return strings.EqualFold(w, word) })
 }

@@ -18,14 +18,14 @@ import (
 	"ledgerd/consensus/access"
 )
 
-// A login says who the client of a connection is. A certificate names it, unless SASL follows.
+// A login identifies a connection's client: by certificate, unless SASL follows.
 type login struct {
 	client  *access.Client
 	unwatch func()
 	trusted atomic.Bool // the client has had a right to topics; the reader of frames uses it too
 
-	mechanism string // of the exchange that runs
-	rawTokens bool   // its messages are bare frames, after a handshake of version 0
+	mechanism string // of the running exchange
+	rawTokens bool   // SASL messages are bare frames, after a handshake of version 0
 	scram     *access.SCRAM
 	done      bool // SASL has succeeded
 }
@@ -48,7 +48,7 @@ func (c *conn) identify(ctx context.Context) error {
 	return err
 }
 
-// become changes the client. The connection ends with it.
+// become switches to a client. The connection closes when the client's login ends.
 func (c *conn) become(client *access.Client) {
 	if c.unwatch != nil {
 		c.unwatch()
@@ -57,7 +57,7 @@ func (c *conn) become(client *access.Client) {
 	c.trusted.Store(client.CheckSome(topics.App, access.Read) == nil)
 }
 
-// admit returns an error unless the client may send other requests than those of the login.
+// admit returns an error unless the client may send requests beyond the login.
 func (c *conn) admit() error {
 	if c.mechanism != "" {
 		return errors.New("the exchange of SASL has not ended")
@@ -67,8 +67,8 @@ func (c *conn) admit() error {
 	return err
 }
 
-// mechanisms returns what this connection may use. SCRAM needs the verifiers of named clients. The
-// others show the secret, so they need TLS or this machine.
+// mechanisms returns the SASL mechanisms for this connection. SCRAM needs the verifiers of named
+// clients. PLAIN and OAUTHBEARER reveal the secret, and so need TLS or a local client.
 func (c *conn) mechanisms() (all []string) {
 	if c.port.Gate().Enforced() {
 		all = append(all, access.SCRAMSHA256, access.SCRAMSHA512)
@@ -107,7 +107,6 @@ func (c *conn) rawToken(ctx context.Context, f frame) error {
 	return c.write(f.account, append(binary.BigEndian.AppendUint32(nil, uint32(len(answer))), answer...))
 }
 
-// authenticate performs the next step of SASL.
 func (c *conn) authenticate(ctx context.Context, message []byte) (answer []byte, err error) {
 	var client *access.Client
 	switch p := c.proof(); {
@@ -147,7 +146,7 @@ func parseSecret(mechanism string, message []byte) (name, secret string, err err
 			}
 		}
 	} else if parts := bytes.SplitN(message, []byte{0}, 3); len(parts) == 3 && len(parts[2]) > 0 {
-		if name = string(parts[1]); cmp.Or(string(parts[0]), name) == name { // nobody acts as another
+		if name = string(parts[1]); cmp.Or(string(parts[0]), name) == name { // no impersonation
 			return name, string(parts[2]), nil
 		}
 	}

@@ -83,7 +83,7 @@ func (r *request) metadata(ctx context.Context, in *kmsg.MetadataRequest, out *k
 // maxCreations bounds the topics that one Metadata request creates, because each costs a command.
 const maxCreations = 64
 
-// named returns the topic of a Metadata request, and creates it if it may.
+// named returns the topic of a Metadata request, and auto-creates the topic if allowed.
 func (r *request) named(ctx context.Context, name string, create bool, creations *int) (topics.Topic, error) {
 	t, err := r.Topic(ctx, name, access.Read)
 	switch {
@@ -100,7 +100,7 @@ func (r *request) named(ctx context.Context, name string, create bool, creations
 	return t, err
 }
 
-// operations returns the client's rights on a topic or a group, as a set of Kafka's operations (KIP-430).
+// operations returns the client's authorized operations on a topic or a group (KIP-430).
 func (r *request) operations(resource, name string) (set int32) {
 	byLevel := [][]kmsg.ACLOperation{access.Read: {kmsg.ACLOperationRead, kmsg.ACLOperationDescribe}, access.Admin: {kmsg.ACLOperationDelete}}
 	if resource == topics.TopicResource {

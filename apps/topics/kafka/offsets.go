@@ -13,7 +13,7 @@ import (
 	"ledgerd/consensus/access"
 )
 
-// A commit collects the valid offsets of a request, each with the place of its error code.
+// A commit collects the valid offsets of a request, and pointers to their error codes.
 type commit struct {
 	*request
 	refused error // for all offsets
@@ -66,7 +66,7 @@ func (r *request) offsetCommit(ctx context.Context, in *kmsg.OffsetCommitRequest
 	c.finish(ctx, who, func(op topics.Commit) topics.Op { return &op })
 }
 
-// offsetFetch answers the versions with one group as those with several (KIP-709).
+// offsetFetch treats a single-group request as a batched request (KIP-709).
 func (r *request) offsetFetch(ctx context.Context, in *kmsg.OffsetFetchRequest, out *kmsg.OffsetFetchResponse) {
 	if in.Version < 8 {
 		g := kmsg.OffsetFetchRequestGroup{Group: in.Group}
@@ -129,7 +129,7 @@ func (r *request) groupOffsets(in *kmsg.OffsetFetchRequest, g kmsg.OffsetFetchRe
 	return out
 }
 
-// offsetDelete refuses the topics that members of the group read (KIP-496).
+// offsetDelete refuses the group's subscribed topics (KIP-496).
 func (r *request) offsetDelete(ctx context.Context, in *kmsg.OffsetDeleteRequest, out *kmsg.OffsetDeleteResponse) {
 	var generation int32
 	var subscriptions [][]byte
@@ -176,8 +176,8 @@ func (r *request) offsetDelete(ctx context.Context, in *kmsg.OffsetDeleteRequest
 	r.run(ctx, &all)
 }
 
-// subscribed returns the topics in subscriptions of the consumer protocol. All of its versions begin
-// with their number and the list of topics.
+// subscribed returns the subscribed topics. Every consumer protocol version begins with the version
+// number and the topic list.
 func subscribed(subscriptions [][]byte) map[string]bool {
 	names := make(map[string]bool)
 	for _, s := range subscriptions {

@@ -13,12 +13,11 @@ import (
 	"ledgerd/consensus/access"
 )
 
-// A request may decompress to plainBytes and plainFactor times its size. That bounds the time that a
-// small request can cost.
+// A request may decompress to plainBytes + plainFactor × its size. This bounds the CPU time.
 const plainBytes, plainFactor = 16 << 20, 200
 
-// produce answers Produce requests with as few commands as possible (invariant 1). acks=1 is as durable
-// as acks=all. After an error of the log, the answers go out and the connection closes.
+// produce answers Produce requests with as few commands as possible (invariant 1). acks=1 is as
+// durable as acks=all. After a log error, the responses are sent and the connection closes.
 func (c *conn) produce(ctx context.Context, requests []*request) error {
 	var all plan
 	answers := make([]*kmsg.ProduceResponse, len(requests))
@@ -69,7 +68,7 @@ func (r *request) planProduce(ctx context.Context, all *plan, in *kmsg.ProduceRe
 	return out
 }
 
-// inspect checks a batch, and takes its plain size from the request's allowance.
+// inspect checks a batch, and deducts the decompressed size from the request's allowance.
 func inspect(t topics.Topic, b topics.Batch, version int16, allowance *int) error {
 	*allowance += plainFactor * len(b)
 	switch err := t.CheckSize(b); {
@@ -99,7 +98,6 @@ func (r *request) produced(in *kmsg.ProduceRequest, partition int32, result topi
 	return out
 }
 
-// lookup returns the topic that a request names by its name or by its id.
 func (r *request) lookup(ctx context.Context, name string, id topics.TopicID, byID bool, level access.Level) (topics.Topic, error) {
 	if byID {
 		return r.TopicByID(ctx, id, level)
@@ -107,7 +105,6 @@ func (r *request) lookup(ctx context.Context, name string, id topics.TopicID, by
 	return r.Topic(ctx, name, level)
 }
 
-// partition returns a partition of a topic, unless the topic's lookup has failed.
 func (r *request) partition(ctx context.Context, t topics.Topic, unknown error, index int32) (topics.Partition, error) {
 	if unknown != nil {
 		return topics.Partition{}, unknown

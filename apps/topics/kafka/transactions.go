@@ -18,7 +18,7 @@ func (r *request) checkTransaction(name string) error {
 	return r.Check(topics.TransactionResource, name, access.Write)
 }
 
-// fencingCode is code for a request that knows PRODUCER_FENCED only from some version on (KIP-588).
+// fencingCode is code, but uses PRODUCER_FENCED only from version since on (KIP-588).
 func (r *request) fencingCode(err error, since int16) int16 {
 	if errors.Is(err, kerr.ProducerFenced) && r.version < since {
 		return kerr.InvalidProducerEpoch.Code
@@ -111,7 +111,7 @@ func (r *request) describeTransactions(ctx context.Context, in *kmsg.DescribeTra
 			one.State, one.TimeoutMillis, one.StartTimestamp, one.ProducerID, one.ProducerEpoch = t.State.String(), t.TimeoutMillis, t.Started, t.ID, t.Epoch
 			for _, id := range t.Partitions {
 				if topic, err := r.TopicByID(ctx, id.Topic, access.Read); err != nil {
-					continue // it is deleted, or hidden from the client
+					continue // the topic is deleted, or hidden from the client
 				} else if len(one.Topics) == 0 || one.Topics[len(one.Topics)-1].Topic != topic.Name {
 					one.Topics = append(one.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: topic.Name})
 				}

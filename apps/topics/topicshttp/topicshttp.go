@@ -39,7 +39,7 @@ import (
 // Path is the path of all requests.
 const Path = "/topics/"
 
-// Options say what an append to an unknown topic does.
+// Options control an append to an unknown topic.
 type Options struct {
 	AutoCreate bool
 	Partitions int32 // of such a topic
@@ -51,7 +51,7 @@ type handler struct {
 	opts   Options
 }
 
-// New returns the handler for a store, which p plays.
+// New returns the handler for a store. p is the store's player.
 func New(store *topics.Store, p *view.Player, opts Options) http.Handler {
 	h, mux := handler{store, p, opts}, http.NewServeMux()
 	mux.Handle("GET "+Path+"{$}", h.route((*request).list))
@@ -115,7 +115,7 @@ func fail(w http.ResponseWriter, err error) {
 	viewhttp.Fail(w, cmp.Or(status, http.StatusBadRequest), err.Error())
 }
 
-// number returns a parameter that is not negative, or a default.
+// number returns a non-negative parameter, or a default.
 func (r *request) number(name string, otherwise int64, bits int) (int64, error) {
 	if !r.query.Has(name) {
 		return otherwise, nil
@@ -127,7 +127,7 @@ func (r *request) number(name string, otherwise int64, bits int) (int64, error) 
 	return int64(n), nil
 }
 
-// partition returns the partition that the request names, unless the topic's lookup has failed.
+// partition returns the requested partition, unless the topic's lookup has failed.
 func (r *request) partition(ctx context.Context, t topics.Topic, unknown error) (topics.Partition, error) {
 	index, err := r.number("partition", 0, 32)
 	if t.Partitions > 1 && !r.query.Has("partition") {
@@ -209,10 +209,9 @@ func (r *request) append(ctx context.Context) error {
 	return nil
 }
 
-// message returns the message of an append.
 func (r *request) message() (m topics.Message, err error) {
 	m.UnixMilli = time.Now().UnixMilli()
-	if m.Value, err = io.ReadAll(io.LimitReader(r.http.Body, topics.MaxBatchBytes)); err != nil { // CheckSize refuses a longer one
+	if m.Value, err = io.ReadAll(io.LimitReader(r.http.Body, topics.MaxBatchBytes)); err != nil { // CheckSize refuses a longer body
 		return m, invalid("the body cannot be read: %v", err)
 	}
 	if r.query.Has("key") {
@@ -234,7 +233,7 @@ func (r *request) message() (m topics.Message, err error) {
 	return m, nil
 }
 
-// position returns the partition of a read and its first offset, after this node has caught up.
+// position returns the partition and the first offset of a read, after this node has caught up.
 func (r *request) position(ctx context.Context) (p topics.Partition, from int64, err error) {
 	t, err := r.Topic(ctx, r.http.PathValue("topic"), access.Read)
 	if p, err = r.partition(ctx, t, err); err != nil {
@@ -268,7 +267,7 @@ func (r *request) read(ctx context.Context) error {
 	}
 	var page []message
 	var b topics.Bounds
-	// A page may have only aborted transactions. So a client stops when next is end, and not at an empty page.
+	// Aborted transactions can leave a page empty. So a client stops only when next is end.
 	for tries := 0; tries < 16 && len(page) == 0 && (tries == 0 || next < b.Stable); tries++ {
 		if page, next, b, err = readPage(ctx, p, next, pageBytes); err != nil {
 			return err
@@ -288,8 +287,8 @@ func (r *request) read(ctx context.Context) error {
 
 const keepAlive = 15 * time.Second
 
-// follow sends each message with its offset as the id, so a browser resumes by itself. After an error
-// it sends a last event {"error": …} without an id.
+// follow sends each message with the offset as the event id, so a browser resumes by itself. After
+// an error, the last event is {"error": …} without an id.
 func (r *request) follow(ctx context.Context) error {
 	if last := r.http.Header.Get("Last-Event-ID"); last != "" {
 		offset, err := strconv.ParseUint(last, 10, 62)
@@ -342,7 +341,7 @@ type message struct {
 	Headers [][2]any `json:"headers,omitempty"`
 }
 
-// readPage is Partition.Messages for an answer. It also reserves the memory for their JSON.
+// readPage is Partition.Messages for a response, and also reserves memory for the JSON.
 func readPage(ctx context.Context, p topics.Partition, from int64, maxBytes int) ([]message, int64, topics.Bounds, error) {
 	found, next, bounds, err := p.Messages(ctx, from, maxBytes)
 	size := 0

@@ -8,8 +8,8 @@ import (
 	"ledgerd/consensus"
 )
 
-// A checkpoint stores the pairs of a state with files. Pebble may write any batch to the disk at any
-// time. So the DB holds all changes back until a checkpoint, which runs beside the next updates:
+// A checkpoint stores the pairs of a state with files. Pebble may write any batch to disk at any
+// time, so the DB holds all changes back until a checkpoint. Later updates run concurrently:
 //
 //	sync the written files ──► store the held changes ──► delete the files that no pair names
 const (
@@ -17,7 +17,7 @@ const (
 	maxWrittenBytes = 32 << 20 // to the files
 )
 
-// held has the changes since the last checkpoint began. Only the goroutine of Update uses it.
+// held has the changes since the last checkpoint began. Used only by the goroutine of Update.
 type held struct {
 	batch   *pebble.Batch // nil: none
 	from    consensus.LSN // of the last checkpoint
@@ -33,7 +33,7 @@ func (h *held) await() error {
 	return h.err
 }
 
-// hold is commit for a state with files. Only with force does it wait for its own checkpoint.
+// hold is commit for a state with files. Only force makes hold wait for the new checkpoint.
 func (d *DB) hold(batch *pebble.Batch, next *state, force bool) error {
 	h, f := &d.held, d.files
 	if h.batch == nil {

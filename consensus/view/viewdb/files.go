@@ -19,30 +19,30 @@ import (
 	"ledgerd/consensus/view"
 )
 
-// A FileImage is the Image of a state with bulk data in files. Such an application reads only its image
-// and its files: Tx.Get, DB.Get and DB.Read miss the changes since the last checkpoint.
+// A FileImage is the Image of a state with bulk data in files. Such an application reads only the
+// image and the files: Tx.Get, DB.Get and DB.Read miss the changes since the last checkpoint.
 type FileImage interface {
 	Image
-	// Files returns the files that the pairs name now, in the same order on all replicas. The DB calls
-	// it between updates, also after Show.
+	// Files returns the files now named by the pairs, in the same order on all replicas. The DB
+	// calls Files between updates, also after Show.
 	Files() []Extent
 }
 
-// A File holds bulk data of a state. Only the pairs know how much of the file counts: after a crash,
-// Apply writes the same bytes to the same places again.
+// A File holds bulk data of a state. Only the pairs record the valid length. After a crash, Apply
+// writes the same bytes to the same places again.
 type File struct {
 	ID      int64        // positive, and never used for another file of the state
 	readers atomic.Int32 // -1 once neither a checkpoint nor a reader needs the file
 }
 
-// An Extent is the start of a file, as a pair describes it.
+// An Extent is a prefix of a file, as described by a pair.
 type Extent struct {
 	File *File
 	Size int64            // in bytes; from 1 to MaxFileBytes
 	Hash consensus.Digest // by Options.HashFile
 }
 
-// MaxFileBytes bounds a file, because the DB loads it into memory to check its hash.
+// MaxFileBytes bounds a file, because the DB loads the whole file to check the hash.
 const MaxFileBytes = 16 << 20
 
 const (
@@ -78,16 +78,16 @@ func newFolder(dir string, opts Options) *folder {
 
 func (f *folder) path(id int64) string { return f.fs.PathJoin(f.dir, fmt.Sprintf("%012d", id)) }
 
-// WriteFile writes at a position of a file, and creates the file if need be. The position must not lie
-// in an Extent that a pair has described. Tx.Run does not undo the write.
+// WriteFile writes at a position of a file, and creates a missing file. The position must not lie
+// in an Extent already described by a pair. Tx.Run does not undo the write.
 func (tx *Tx) WriteFile(file *File, position int64, data []byte) {
 	tx.err = cmp.Or(tx.err, tx.files.write(file.ID, position, data))
 }
 
-// DeleteFile deletes a file that the pairs no longer name, after the next checkpoint and the last Unpin.
+// DeleteFile deletes a file no longer named by any pair, after the next checkpoint and last Unpin.
 func (tx *Tx) DeleteFile(file *File) { tx.deleted = append(tx.deleted, file) }
 
-// LoadFile is DB.LoadFile. DB.Update returns its error too.
+// LoadFile is DB.LoadFile. DB.Update also returns the error.
 func (tx *Tx) LoadFile(e Extent) ([]byte, error) {
 	data, err := tx.files.load(e)
 	tx.err = cmp.Or(tx.err, err)
@@ -116,7 +116,7 @@ func (f *folder) endWrites() (err error) {
 	return err
 }
 
-// endUpdate closes the open file, and notes the deleted ones.
+// endUpdate closes the open file, and records the deleted files.
 func (f *folder) endUpdate(tx *Tx) {
 	f.quiet = f.open == nil
 	if tx.err = cmp.Or(tx.err, f.endWrites()); tx.err == nil {
@@ -154,21 +154,21 @@ func (d *DB) Unpin(file *File) {
 	}
 }
 
-// ReadFile returns the bytes [from, to) of a pinned file, unchecked. The error for a missing or short
-// file is as in Damaged.
+// ReadFile returns the bytes [from, to) of a pinned file, unchecked. A missing or short file is
+// reported as in Damaged.
 func (d *DB) ReadFile(file *File, from, to int64) ([]byte, error) {
 	data, err := d.files.read(d.files.path(file.ID), from, to)
 	return data, d.report(err)
 }
 
-// LoadFile returns the bytes of a pinned extent. The error for other bytes is that of Damaged.
+// LoadFile returns the bytes of a pinned extent. A hash mismatch is reported as in Damaged.
 func (d *DB) LoadFile(e Extent) ([]byte, error) {
 	data, err := d.files.load(e)
 	return data, d.report(err)
 }
 
-// Damaged returns a consensus.ErrCorrupt for a file. It also passes the error to Options.Fatal, so
-// that the node repairs the application.
+// Damaged returns a consensus.ErrCorrupt for a file. Options.Fatal also gets the error, so the node
+// repairs the application.
 func (d *DB) Damaged(file *File) error { return d.report(d.files.mismatch(file)) }
 
 func (d *DB) report(err error) error {
@@ -299,7 +299,7 @@ func (f *folder) capture(pairs *Reader) view.Snapshot {
 	return s
 }
 
-// stage writes the files of a snapshot beside the present ones. It returns their extents, without Files.
+// stage writes a snapshot's files beside the current files. The returned extents have no File.
 func (f *folder) stage(ctx context.Context, r io.Reader) (map[int64]Extent, error) {
 	staged := make(map[int64]Extent)
 	for ctx.Err() == nil {
