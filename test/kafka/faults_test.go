@@ -28,13 +28,14 @@ func TestFaults(t *testing.T) {
 	t.Parallel()
 	c := newNetwork(t, 4, "--chain=false").start(t)
 	s := startStream(t, c.nodes)
-	admin := kadm.NewClient(c.client(t))
+	admin := kadm.NewClient(c.client(t, kgo.AlwaysRetryEOF()))
 
 	var chains sync.WaitGroup
 	var over atomic.Bool
 	defer chains.Wait()
 	defer over.Store(true)
 	if testenv.Long() {
+		built("kgo")(t) // or the loop below would skip its rounds without end
 		chains.Go(func() {
 			for round := 1; !over.Load() && !t.Failed(); round++ {
 				t.Run(fmt.Sprint("chains ", round), func(t *testing.T) { runFranz(t, c.addresses(), 50_000, franzChains) })
@@ -74,8 +75,9 @@ func TestFaults(t *testing.T) {
 
 const partitions = 6 // of a stream
 
-// A stream is an idempotent producer and a group, with their default settings. Message i of each
-// partition has the value i, so it must have the offset i.
+// A stream is an idempotent producer and a group. Message i of each partition has the value i, so
+// it must have the offset i. The clients have their default settings but AlwaysRetryEOF: franz-go
+// otherwise takes a kill during the first request of a connection for a missing login.
 type stream struct {
 	name     string
 	members  []*kgo.Client
@@ -86,12 +88,12 @@ type stream struct {
 
 // startStream starts a stream. Each node is the seed of one member.
 func startStream(t *testing.T, nodes []*node) *stream {
-	s, producer := &stream{name: "stream"}, (&cluster{nodes: nodes}).client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	s, producer := &stream{name: "stream"}, (&cluster{nodes: nodes}).client(t, kgo.AlwaysRetryEOF(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	createTopic(t, producer, s.name, partitions)
 	var members, producing sync.WaitGroup
 	t.Cleanup(members.Wait)
 	for _, n := range nodes {
-		member := n.client(t, kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.name), kgo.BlockRebalanceOnPoll())
+		member := n.client(t, kgo.AlwaysRetryEOF(), kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.name), kgo.BlockRebalanceOnPoll())
 		s.members = append(s.members, member)
 		members.Go(func() { s.consume(t, member) })
 	}

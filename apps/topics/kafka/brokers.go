@@ -35,6 +35,9 @@ const (
 	allMembers = "*" // in settings.Brokers
 	// peerTime is both the timeout and the cache lifetime for a peer's address.
 	peerTime = time.Second
+	// coordinatorAge is the age of these addresses in an answer to FindCoordinator. Clients ask again
+	// soon after a failed dial, and give up after a few tries.
+	coordinatorAge = 100 * time.Millisecond
 )
 
 // peers are the other brokers. The node queries peers only on a client's request.
@@ -85,10 +88,10 @@ func (a *app) writes() bool {
 
 // brokers returns this node and the serving members in topics.brokers, by ascending id. A node
 // without write permission is listed only if there is no other broker.
-func (c *conn) brokers(ctx context.Context) []broker {
+func (c *conn) brokers(ctx context.Context, maxAge time.Duration) []broker {
 	c.peers.Lock()
 	defer c.peers.Unlock()
-	if time.Since(c.peers.asked) > peerTime {
+	if time.Since(c.peers.asked) > maxAge {
 		members := c.members()
 		found := make([]broker, len(members))
 		var asking sync.WaitGroup

@@ -26,7 +26,7 @@ func (r *request) metadata(ctx context.Context, in *kmsg.MetadataRequest, out *k
 	if !r.sync(ctx) {
 		return
 	}
-	brokers := r.conn.brokers(ctx)
+	brokers := r.conn.brokers(ctx, peerTime)
 	out.ClusterID, out.ControllerID = new(r.conn.clusterID()), brokers[0].id
 	replicas := make([][]int32, len(brokers)) // by the leader's index; the leader comes first
 	for i, b := range brokers {
@@ -122,7 +122,7 @@ func (r *request) findCoordinator(ctx context.Context, in *kmsg.FindCoordinatorR
 	if in.Version < 4 {
 		in.CoordinatorKeys = []string{in.CoordinatorKey}
 	}
-	brokers := r.conn.brokers(ctx)
+	brokers := r.conn.brokers(ctx, coordinatorAge)
 	for _, key := range in.CoordinatorKeys {
 		var err error
 		switch in.CoordinatorType {
@@ -150,7 +150,7 @@ func (r *request) describeCluster(ctx context.Context, in *kmsg.DescribeClusterR
 		out.ErrorCode, out.ErrorMessage = r.explain(topics.Refuse(kerr.MismatchedEndpointType, "there are no controllers"))
 		return
 	}
-	brokers := r.conn.brokers(ctx)
+	brokers := r.conn.brokers(ctx, peerTime)
 	out.ClusterID, out.ControllerID = r.conn.clusterID(), brokers[0].id
 	for _, b := range brokers {
 		out.Brokers = append(out.Brokers, kmsg.DescribeClusterResponseBroker{NodeID: b.id, Host: b.host, Port: b.port})
