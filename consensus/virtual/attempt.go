@@ -270,7 +270,8 @@ func (a *Attempt) answers(in AttemptInputs) {
 			}
 		}
 	}
-	if in.Appended != nil && in.Appended.Err != nil && a.stage == Sealing {
+	// If the chain has the epoch, followChain knows the better reason.
+	if in.Appended != nil && in.Appended.Err != nil && a.stage == Sealing && len(in.Segments) < int(a.request.Epoch) {
 		if errors.Is(in.Appended.Err, consensus.ErrInvalid) { // the Seal is not in the log and never will be
 			a.abandon(in.Appended.Err)
 		} else { // the Seal may be in the log: appending it again is harmless

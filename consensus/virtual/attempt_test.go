@@ -246,3 +246,16 @@ func TestAttemptAwaitsNewMembers(t *testing.T) {
 	require.ErrorContains(t, after(time.Second, ready(3, 1)).Err, "member 3 has another history")
 	require.Regexp(t, "(?s)member 3 would not vote.*member 3: connection refused", after(time.Minute, refused).Err.Error())
 }
+
+// TestAttemptSupersededWithRefusal: the refusal of the Seal and the winner's segment come in one step.
+func TestAttemptSupersededWithRefusal(t *testing.T) {
+	chain, q, now := []consensus.Segment{request(1, 1).Segment()}, request(2, 1), time.Unix(1000, 0)
+	a, err := NewAttempt(AttemptOptions{}, chain, q, []consensus.Signature{q.Sign(testKey(0))}, 5, now)
+	require.NoError(t, err)
+	a.Step(AttemptInputs{Now: now, Segments: chain})
+	ready := consensus.SignReady(testKey(1), q.Hash(), 5, consensus.Digest{1}, consensus.Digest{2}, consensus.Everyone())
+	a.Step(AttemptInputs{Now: now, Segments: chain, Prepared: []PrepareAnswer{{Member: 1, Ready: ready}}})
+	require.Equal(t, Sealing, a.Progress().Stage)
+	a.Step(AttemptInputs{Now: now, Segments: append(chain, request(2, 3).Segment()), Appended: &AppendAnswer{Err: consensus.ErrInvalid}})
+	require.ErrorIs(t, a.Progress().Err, ErrSuperseded)
+}
