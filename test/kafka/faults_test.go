@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"sync"
@@ -38,7 +39,7 @@ func TestFaults(t *testing.T) {
 		built("kgo")(t) // or the loop below would skip its rounds without end
 		chains.Go(func() {
 			for round := 1; !over.Load() && !t.Failed(); round++ {
-				t.Run(fmt.Sprint("chains ", round), func(t *testing.T) { runFranz(t, c.addresses(), 50_000, franzChains) })
+				t.Run(fmt.Sprint("chains ", round), func(t *testing.T) { runChains(t, c.addresses(), 50_000) })
 			}
 		})
 	}
@@ -138,7 +139,11 @@ func (s *stream) consume(t *testing.T, member *kgo.Client) {
 				return
 			}
 		}
-		if err := member.CommitUncommittedOffsets(ctx); ctx.Err() == nil && !assert.NoError(t, err) {
+		err := member.CommitUncommittedOffsets(ctx)
+		for errors.As(err, new(*net.OpError)) && ctx.Err() == nil { // the client has dialled a dead node
+			err = member.CommitUncommittedOffsets(ctx)
+		}
+		if ctx.Err() == nil && !assert.NoError(t, err) {
 			return
 		}
 	}

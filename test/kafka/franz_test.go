@@ -44,14 +44,41 @@ var franzResult = regexp.MustCompile(`(?m)^\s*--- (PASS|FAIL|SKIP): (\S+)`)
 // runFranz runs tests of franz-go, with a number of records for franzChains. It demands that each
 // test has run and passed, and that only the subtests for KIP-848 were skipped.
 func runFranz(t *testing.T, seeds []string, records int, tests []string, env ...string) {
+	out, messages, err := execFranz(t, seeds, records, tests, env...)
+	checkFranz(t, tests, out, messages, err)
+}
+
+var (
+	franzFailure = regexp.MustCompile(`(?m)^\s*--- FAIL: \S+/`)
+	franzRefused = regexp.MustCompile(`poll got unexpected errs: \[\{ 0 unable to join group session: unable to dial: `)
+)
+
+// runChains is runFranz for franzChains while nodes are killed. A subtest gives up before its checks if
+// a join meets a dead node. That is no failure, unless no subtest has passed.
+func runChains(t *testing.T, seeds []string, records int) {
+	out, messages, err := execFranz(t, seeds, records, franzChains)
+	failed, passed := len(franzFailure.FindAllString(out, -1)), strings.Count(out, "    --- PASS: ")
+	t.Logf("%d subtests have passed", passed)
+	if failed > 0 && passed > 0 && failed == len(franzRefused.FindAllString(out, -1)) && !strings.Contains(messages, "\npanic: ") {
+		t.Logf("%d subtests have given up at a dead node", failed)
+		return
+	}
+	checkFranz(t, franzChains, out, messages, err)
+}
+
+func execFranz(t *testing.T, seeds []string, records int, tests []string, env ...string) (out, logged string, err error) {
 	env = append(env, "KGO_SEEDS="+strings.Join(seeds, ","), "KGO_TEST_RF=1", fmt.Sprint("KGO_TEST_RECORDS=", records))
 	cmd := command(t.Context(), env, built("kgo")(t), "-test.v", "-test.parallel=32", "-test.timeout="+testenv.Size("5m", "5m", "30m"),
 		"-test.run=^("+strings.Join(tests, "|")+")$")
 	var messages testenv.Buffer
 	cmd.Stderr = &messages
-	out, err := cmd.Output()
+	printed, err := cmd.Output()
+	return string(printed), messages.String(), err
+}
+
+func checkFranz(t *testing.T, tests []string, out, logged string, err error) {
 	var passed []string
-	for _, result := range franzResult.FindAllStringSubmatch(string(out), -1) {
+	for _, result := range franzResult.FindAllStringSubmatch(out, -1) {
 		if name := result[2]; result[1] != "PASS" {
 			assert.True(t, result[1] == "SKIP" && strings.Contains(name, "848"), result[0])
 		} else if !strings.Contains(name, "/") {
@@ -59,7 +86,6 @@ func runFranz(t *testing.T, seeds []string, records int, tests []string, env ...
 		}
 	}
 	if assert.ElementsMatch(t, tests, passed); !assert.NoError(t, err) {
-		logged := messages.String()
 		t.Logf("%s\nthe end of the clients' messages:\n%s", out, logged[max(0, len(logged)-30_000):])
 	}
 }
