@@ -1,9 +1,10 @@
 package topics
 
 import (
-	"crypto/sha256"
 	"sort"
 	"sync"
+
+	"golang.org/x/crypto/blake2b"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view/viewdb"
@@ -18,11 +19,11 @@ type files struct{ *viewdb.DB }
 // content identifies the bytes of a segment.
 type content struct {
 	size int64
-	hash consensus.Digest // a chain: the SHA-256 of the previous hash and the last batch
+	hash consensus.Digest // a chain: the BLAKE2b-256 (RFC 7693) of the previous hash and the last batch
 }
 
 func (c *content) add(b Batch) {
-	h := sha256.New()
+	h, _ := blake2b.New256(nil) // fails only with a long key
 	h.Write(c.hash[:])
 	h.Write(b)
 	h.Sum(c.hash[:0])

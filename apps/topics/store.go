@@ -15,8 +15,8 @@ import (
 // The name and the versions of the application, for its view.AppKind.
 const (
 	App    = "topics"
-	Rules  = 1
-	Format = 1
+	Rules  = 2
+	Format = 2
 )
 
 // The parameter for how long a group without members keeps its offsets (offsets.retention.minutes).
