@@ -1,7 +1,9 @@
 package consensus
 
 import (
+	"context"
 	"crypto/ed25519"
+	"crypto/tls"
 	"io"
 	"log/slog"
 	"time"
@@ -91,6 +93,18 @@ type EngineEnv struct {
 	Fetcher      Fetcher            // nil for an engine that orders alone
 	Logger       *slog.Logger
 	Registerer   prometheus.Registerer
+
+	// Login returns the node's credentials for another system at an address, or the zero Login. They are
+	// bound to the address, so that no request can send them elsewhere. nil: the node has none.
+	Login func(address string) (Login, error)
+	// CatchUp waits until the node's store has every entry that was acknowledged before. It may be nil.
+	CatchUp func(context.Context) error
+}
+
+// A Login is how a node proves itself to another system.
+type Login struct {
+	User, Password string      // "": none; for a bucket, the access key and the secret key
+	TLS            *tls.Config // nil: none, unless the address asks for it
 }
 
 // Unapplied is what a stopped member's engine has promised but not applied. It may be committed.

@@ -90,9 +90,9 @@ var (
 	// a new request must give the right addresses.
 	ErrUnreachable = errors.New("members do not reach each other")
 
-	// ErrUnfit: a member of the next segment cannot run one of its applications. The attempt to
+	// ErrUnfit: a member of the next segment cannot run an application or the engine. The attempt to
 	// reconfigure ends, even if a quorum is ready.
-	ErrUnfit = errors.New("cannot run an application")
+	ErrUnfit = errors.New("cannot run the segment")
 
 	// ErrWrongNetwork: the directory holds the log of another network.
 	ErrWrongNetwork = errors.New("log of another network")

@@ -196,6 +196,20 @@ type Pruner interface {
 	Prune(ctx context.Context, store *Store, seg Segment) (shed bool, err error)
 }
 
+// A HostedEngine is an Engine whose segments another system keeps (Quorums.Hosted). These methods also
+// work on a stopped node. Their errors name the host, and wrap no sentinel of this package but ErrNotMember.
+type HostedEngine interface {
+	Engine
+	// Unapplied returns the items that the host has after the store's entries of a segment, up to a
+	// fence. It fails if the host lacks entries of the store. A later page may fail too.
+	Unapplied(ctx context.Context, store *Store, seg Segment) (Unapplied, error)
+	// Fence keeps all members from writing further entries of a segment. placed is false if the segment
+	// was fenced already, or the host has lost it. ErrNotMember if this node is no member of the segment.
+	Fence(ctx context.Context, seg Segment) (placed bool, err error)
+	// Release deletes a segment that has ended from the host. The caller knows that enough disks hold it.
+	Release(ctx context.Context, seg Segment) error
+}
+
 // An EngineFunc is an Engine that consists of Open alone.
 type EngineFunc func(ctx context.Context, store *Store, seg Segment) (Loglet, error)
 

@@ -34,6 +34,9 @@ func (s Status) Ordering(spec Spec, describe func(Spec) Terms) error {
 
 // electing returns the error of a log without a leader. It names the missing nodes.
 func electing(s LogletStatus, spec Spec, terms Terms) error {
+	if spec.Quorums.Hosted {
+		return errors.New("the log does not order on this node: " + s.Problem)
+	}
 	var missing []string
 	for _, m := range s.Members {
 		if m.State == MemberMissing {

@@ -43,7 +43,7 @@ func TestTerms(t *testing.T) {
 		{layout("---", "", Quorums{}), "2 of 3 members", "1 member down; 1 lost disk", "2 of 3 members"},
 		{layout("aabbc", "", Quorums{}), "3 of 5 members", "2 members down, or 1 whole zone; 2 lost disks", "3 of 5 members"},
 		{lying, "3 of 4 members", "1 member down or lying", "3 of 4 members"},
-		{layout("---", "", Quorums{Hosted: true}), "its host, and 1 of 3 members", "2 members down", "2 of 3 members"},
+		{layout("---", "", Quorums{Hosted: true}), "its host, and 1 of 3 members", "2 members down; 1 lost disk", "2 of 3 members"},
 		{
 			layout("-----", "", Quorums{Copies: 2}), "2 of 5 members for a write, and 4 for an election", "1 member down; 1 lost disk",
 			"2 of 5 members for a write, and 4 for an election",

@@ -30,9 +30,17 @@ func (s Spec) Terms() Terms {
 		return Terms{Needs: "its one node", Survives: "a restart, but no lost disk"}
 	}
 	if s.Quorums.Hosted {
-		return Terms{Needs: "its host, and " + s.some(1), Survives: counted(len(s.Members)-1, "member") + " down"}
+		return Terms{Needs: "its host, and " + s.some(1), Survives: s.survivesHosted()}
 	}
 	return Terms{Needs: s.needs(), Survives: s.survives()}
+}
+
+// survivesHosted counts the members' disks. Only a single member never trims the host.
+func (s Spec) survivesHosted() string {
+	if len(s.Members) == 1 {
+		return "the loss of the member's disk, but no loss of the host's data"
+	}
+	return counted(len(s.Members)-1, "member") + " down; " + counted(s.Majority()-1, "lost disk")
 }
 
 // NeedsToBegin says in words which sets satisfy MayBegin.

@@ -94,6 +94,9 @@ func (n *Node) finish(a *Append, o consensus.Offset, err error) {
 	a.Done(o, err)
 }
 
+// Waiting returns the number of records whose own appends have no answer yet.
+func (n *Node) Waiting() int { return len(n.byKey) }
+
 // Hand gives the waiting appends to the leader. If this node leads, Hand calls propose with encoded
 // groups, up to Options.MaxBatchBytes in all. propose returns false if it has dropped the group. A
 // nil propose makes the appends wait, so that the next group is large.

@@ -1,5 +1,5 @@
-// Package leader has what engines with one leader and crash faults have in common: packages raft
-// and paxos. Such an engine supplies a Driver, which decides the order. This package brings records
+// Package leader has what engines with one leader and crash faults have in common: packages raft,
+// paxos and hosted. Such an engine supplies a Driver, which decides the order. This package brings records
 // and reads to the leader, gives them their time, and runs the Driver as a consensus.Loglet.
 //
 // # Model

@@ -1,6 +1,7 @@
 package leader
 
 import (
+	"context"
 	"time"
 
 	"ledgerd/consensus"
@@ -35,9 +36,10 @@ type Inputs struct {
 	Frames  [][]byte
 	Appends []*Append
 	Reads   []*Read
-	Written *Write // the last Actions.Write, which is stored
-	Applied *Apply // the last Actions.Apply, which is done
-	Fetched *Fetch // the last Actions.Fetch, which has ended
+	Written *Write  // the last Actions.Write, which is stored
+	Applied *Apply  // the last Actions.Apply, which is done
+	Fetched *Fetch  // the last Actions.Fetch, which has ended
+	Called  []*Call // of Actions.Calls, which have ended
 }
 
 // Actions are what a step asks for.
@@ -45,7 +47,16 @@ type Actions struct {
 	Write *Write
 	Apply *Apply
 	Fetch *Fetch
+	Calls []*Call
 	Send  []Frame
+}
+
+// A Call is a request to another system. Any number may be in progress. Perform it, then give it back in
+// Inputs.Called.
+type Call struct {
+	Perform func(context.Context) // runs beside Driver.Step; the context ends when the Driver stops
+	Then    func()                // for the Driver, which calls it in its step
+	Drop    func()                // if not nil, it is called after Perform if no step follows
 }
 
 // A Frame is for consensus.Channel.Send.

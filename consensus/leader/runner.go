@@ -193,10 +193,25 @@ func (r *Runner) step(ctx context.Context, d Driver, in Inputs) error {
 	if act.Fetch != nil {
 		r.work.Go(func() { r.fetch(ctx, act.Fetch) })
 	}
+	for _, c := range act.Calls {
+		r.work.Go(func() {
+			if c.Perform(ctx); r.put(func(in *Inputs) { in.Called = append(in.Called, c) }) != nil {
+				drop(c)
+			}
+		})
+	}
 	if in.Ticks > 0 || act.Apply != nil {
 		r.publish(d)
 	}
 	return nil
+}
+
+func drop(calls ...*Call) {
+	for _, c := range calls {
+		if c.Drop != nil {
+			c.Drop()
+		}
+	}
 }
 
 func (r *Runner) publish(d Driver) {
@@ -303,6 +318,7 @@ func (r *Runner) stop(d Driver, err error) {
 	if e := d.Close(err); e != nil {
 		r.logger.Warn("close the engine's data", "segment", r.seg.Epoch, "err", e)
 	}
+	drop(late.Called...)
 	refuse(late.Appends, late.Reads, err)
 }
 

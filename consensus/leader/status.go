@@ -36,6 +36,8 @@ type Status struct {
 	Keep    consensus.LSN          // as in consensus.LogletStatus
 	Warning string                 // likewise
 	Stored  consensus.ServerStatus // on a log server
+	Meshed  bool                   // every member hears all others, not only the leader
+	Detail  map[string]string      // as in consensus.LogletStatus; nil: the role, the term and the positions
 }
 
 // RoleLeader is the Role of the leader.
@@ -78,6 +80,9 @@ func (n *Node) Status(lag uint64, hangs bool) *Status {
 
 // detail returns what people may want to know besides the nodes' states.
 func (s *Status) detail() map[string]string {
+	if s.Detail != nil {
+		return s.Detail
+	}
 	return map[string]string{
 		"role": s.Role, "term": strconv.FormatUint(s.Term, 10),
 		"committed": strconv.FormatUint(s.Committed, 10), "applied": strconv.FormatUint(s.Applied, 10),
@@ -91,7 +96,7 @@ func (s *Status) members() []consensus.MemberStatus {
 	for i, m := range s.Nodes {
 		all[i] = consensus.MemberStatus{ID: m.ID, State: consensus.MemberPresent, Applied: m.applied}
 		switch {
-		case !m.recent && s.Leader != 0 && s.Role != RoleLeader:
+		case !m.recent && s.Leader != 0 && s.Role != RoleLeader && !s.Meshed:
 			all[i].State = consensus.MemberUnknown
 		case !m.recent:
 			all[i].State = consensus.MemberMissing

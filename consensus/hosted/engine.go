@@ -1,0 +1,275 @@
+package hosted
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/leader"
+	"ledgerd/consensus/metric"
+)
+
+// Parameters of the engine, in Spec.Params.
+const (
+	paramAddress  = "address"  // of the host
+	paramInterval = "interval" // the least time between two puts of a member, such as 100ms
+)
+
+// Kind declares the engine on the hosts of a driver.
+func Kind(d Driver) consensus.EngineKind {
+	return consensus.EngineKind{
+		Name: d.Name, Faults: consensus.CrashFaults, Params: slices.Concat([]string{paramAddress, paramInterval}, d.Params),
+		New:      func(env consensus.EngineEnv) (consensus.Engine, error) { return New(d, env) },
+		Quorums:  func(consensus.Spec) (consensus.Quorums, error) { return consensus.Quorums{Hosted: true}, nil },
+		Validate: d.validate, Describe: d.describe,
+	}
+}
+
+func (d Driver) validate(s consensus.Spec) error {
+	address := s.Params[paramAddress]
+	_, err := d.interval(s)
+	switch {
+	case address == "":
+		err = fmt.Errorf("name the host with --param %s=…", paramAddress)
+	case strings.ContainsAny(address, "@?= \t\r\n"): // the error must not repeat it
+		err = errors.New("the address is public, and must have no user, password or options; credentials belong in config.toml")
+	case len(s.Members) == 0 || !s.HasNodeKeys():
+		err = errors.New("the members sign the frames, so the network needs members with node keys")
+	case err == nil && d.Validate != nil:
+		err = d.Validate(Target{Address: address, Params: s.Params})
+	}
+	if err != nil {
+		return fmt.Errorf("%w: engine %s: %v", consensus.ErrInvalid, d.Name, err)
+	}
+	return nil
+}
+
+func (d Driver) interval(s consensus.Spec) (time.Duration, error) {
+	value, set := s.Params[paramInterval]
+	if !set {
+		return d.Interval, nil
+	}
+	interval, err := time.ParseDuration(value)
+	if err != nil || interval < 0 || interval > time.Second {
+		return 0, fmt.Errorf("%s=%.32s: want a duration from 0 to 1s", paramInterval, value)
+	}
+	return interval, nil
+}
+
+func (d Driver) describe(s consensus.Spec) consensus.Terms {
+	t := s.Terms()
+	t.Needs = strings.Replace(t.Needs, "its host", d.Host, 1)
+	return t
+}
+
+// An Engine is a consensus.HostedEngine. Its loglets are *leader.Loglet.
+type Engine struct {
+	leader.Engine
+	driver  Driver
+	key     ed25519.PrivateKey
+	env     consensus.EngineEnv
+	metrics struct {
+		put   prometheus.Histogram
+		lost  prometheus.Counter
+		bytes prometheus.Gauge
+	}
+	probing struct {
+		sync.Mutex // held during a probe
+		passed     consensus.Digest
+		at         time.Time
+	}
+}
+
+var _ consensus.HostedEngine = (*Engine)(nil)
+
+// New returns the engine on a node. The methods for a stopped node need only env.NodeKey and env.Login.
+func New(d Driver, env consensus.EngineEnv) (*Engine, error) {
+	d.Poll = cmp.Or(d.Poll, 250*time.Millisecond)
+	e := &Engine{driver: d, key: env.NodeKey, env: env}
+	e.Engine = leader.NewEngine(env, e.NewDriver)
+	e.Options.Registerer = nil // terms and elections mean nothing here
+	e.Options.MaxBatchBytes, e.Options.ElectionTicks = 1<<20, 40
+	set := metric.NewSet(env.Registerer, "host")
+	e.metrics.put = set.Histogram("put_seconds", "Time of a conditional write to the log's host.", prometheus.ExponentialBuckets(250e-6, 2, 15))
+	e.metrics.lost = set.Counter("lost_races_total", "Writes to the log's host whose position another member had taken.")
+	e.metrics.bytes = set.Gauge("bytes", "Size of the frames that the log's host keeps of the last hosted segment.")
+	return e, set.Err()
+}
+
+// sequenceName returns the name of a segment's sequence.
+func sequenceName(seg consensus.Segment) string {
+	return fmt.Sprintf("%x-%d-%x", seg.Network[:4], seg.Epoch, seg.Identity[:16])
+}
+
+func (e *Engine) dial(ctx context.Context, seg consensus.Segment, name string) (_ Sequence, err error) {
+	t := Target{Address: seg.Spec.Params[paramAddress], Params: seg.Spec.Params, Name: name}
+	if e.env.Login != nil {
+		if t.Login, err = e.env.Login(t.Address); err != nil {
+			return nil, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return e.driver.Dial(ctx, t)
+}
+
+// with calls use with a connection to a segment's sequence.
+func (e *Engine) with(ctx context.Context, seg consensus.Segment, use func(Sequence) error) error {
+	host, err := e.dial(ctx, seg, sequenceName(seg))
+	if err != nil {
+		return err
+	}
+	defer host.Close()
+	return use(host)
+}
+
+// describe names the host in an error, and adds the remedy. It hides the sentinels, which would speak
+// of this node's log.
+func (e *Engine) describe(seg consensus.Segment, err error) error {
+	remedy := ""
+	if errors.Is(err, ErrLost) {
+		remedy = "; bring back the host's data, or run `ledgerd log recover`"
+	}
+	return fmt.Errorf("%s at %s: %v%s", seg.Spec.Engine, seg.Spec.Params[paramAddress], err, remedy)
+}
+
+// Prepare implements consensus.Engine. It tests the host, and creates the segment's sequence. The error
+// for a host that fails a test is a consensus.ErrUnfit.
+func (e *Engine) Prepare(ctx context.Context, store *consensus.Store, next consensus.Segment) error {
+	if err := e.Engine.Prepare(ctx, store, next); err != nil {
+		return err
+	}
+	if err := e.create(ctx, store, next); err != nil {
+		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w", consensus.ErrUnfit, e.describe(next, err)))
+	}
+	return nil
+}
+
+// create makes a segment's sequence after a probe. store is nil while this network orders nothing.
+func (e *Engine) create(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
+	e.probing.Lock()
+	defer e.probing.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	if e.probing.passed != seg.Identity || time.Since(e.probing.at) > probeTimeout {
+		if err := e.probe(ctx, store, seg); err != nil {
+			return err
+		}
+		e.probing.passed, e.probing.at = seg.Identity, time.Now()
+	}
+	return e.with(ctx, seg, func(host Sequence) error { return host.Create(ctx) })
+}
+
+const (
+	probeTimeout        = 8 * time.Second // less than a peer waits for Prepare
+	racers, probeRounds = 4, 8
+)
+
+// probe tests a host with a sequence of this node's own, of which one small frame stays.
+func (e *Engine) probe(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
+	hosts := make([]Sequence, racers)
+	for i := range hosts {
+		var err error
+		if hosts[i], err = e.dial(ctx, seg, fmt.Sprintf("%x-probe-%x", seg.Network[:4], e.Key[:8])); err != nil {
+			return err
+		}
+		defer hosts[i].Close()
+	}
+	if err := hosts[0].Check(ctx); err != nil {
+		return err
+	}
+	if err := hosts[0].Create(ctx); err != nil {
+		return fmt.Errorf("cannot write: %w", err)
+	}
+	var since consensus.LSN
+	if store != nil {
+		since = store.Next()
+	}
+	nonce, next := []byte(rand.Text()), uint64(0)
+	for range probeRounds {
+		var err error
+		if next, err = race(ctx, hosts, nonce); err != nil {
+			return err
+		}
+	}
+	if _, err := hosts[0].Now(ctx); err != nil {
+		return fmt.Errorf("cannot read the clock: %w", err)
+	}
+	if err := hosts[0].Trim(ctx, Mark{Position: next}); err != nil {
+		return fmt.Errorf("cannot delete: %w", err)
+	}
+	if store == nil {
+		return nil
+	}
+	return e.refuseOwnLog(ctx, store, since, nonce)
+}
+
+// race lets all connections put a frame at the next position, which it returns.
+func race(ctx context.Context, hosts []Sequence, nonce []byte) (uint64, error) {
+	b, err := hosts[0].Bounds(ctx, 0)
+	if err != nil {
+		return 0, fmt.Errorf("cannot read: %w", err)
+	}
+	won := make([][]byte, len(hosts))
+	var racing errgroup.Group
+	for i, host := range hosts {
+		racing.Go(func() error {
+			frame := append(slices.Clone(nonce), byte(i))
+			err := host.Put(ctx, b.Next, frame)
+			if err == nil {
+				won[i] = frame
+			} else if !errors.Is(err, ErrTaken) {
+				return fmt.Errorf("cannot write: %w", err)
+			}
+			return nil
+		})
+	}
+	if err := racing.Wait(); err != nil {
+		return 0, err
+	}
+	won = slices.DeleteFunc(won, func(frame []byte) bool { return frame == nil })
+	if len(won) != 1 {
+		return 0, fmt.Errorf("%d of %d writers have won one conditional put; the host cannot order a log", len(won), len(hosts))
+	}
+	stored, err := hosts[0].Read(ctx, b.Next)
+	if err != nil {
+		return 0, fmt.Errorf("cannot read: %w", err)
+	}
+	if len(stored) == 0 || !bytes.Equal(stored[0], won[0]) {
+		return 0, errors.New("a read does not show the last acknowledged write; the host cannot order a log")
+	}
+	return b.Next, nil
+}
+
+// refuseOwnLog returns an error if a write to the host has appeared in this network's log. Such a host
+// would stop with the Seal, so the next segment could never begin.
+func (e *Engine) refuseOwnLog(ctx context.Context, store *consensus.Store, from consensus.LSN, nonce []byte) error {
+	if e.env.CatchUp != nil {
+		if err := e.env.CatchUp(ctx); err != nil {
+			return err
+		}
+	}
+	for end := store.Next(); from < end; {
+		entries, err := store.Follow(ctx, from, 0)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(entries, func(e consensus.Entry) bool { return bytes.Contains(e.Record.Payload, nonce) }) {
+			return errors.New("the address is a port of this network, which cannot be its own host")
+		}
+		from += consensus.LSN(len(entries))
+	}
+	return nil
+}

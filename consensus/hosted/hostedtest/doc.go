@@ -1,0 +1,2 @@
+// Package hostedtest has a host in memory, and the contract of hosted.Sequence as a test suite.
+package hostedtest

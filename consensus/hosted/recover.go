@@ -1,0 +1,146 @@
+package hosted
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"ledgerd/consensus"
+)
+
+// This file has the engine's work on segments that it does not order: for a recovery, and after their end.
+
+// Unapplied implements consensus.HostedEngine. Each page has a connection of its own.
+func (e *Engine) Unapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Unapplied, error) {
+	replica, err := store.Replica(seg.Epoch)
+	if err != nil {
+		return consensus.Unapplied{}, err
+	}
+	defer replica.Close()
+	at := replica.Position()
+	r := &rest{engine: e, seg: seg, replica: replica, at: pointOf(at)}
+	err = e.with(ctx, seg, func(host Sequence) error {
+		s, err := locate(ctx, host, seg, r.at, at.Applied)
+		r.position, r.end, r.first = s.next, s.Next, s.First.Position
+		return err
+	})
+	if err != nil {
+		return consensus.Unapplied{}, e.describe(seg, err)
+	}
+	page, err := r.page(ctx)
+	if len(page.Items) > 0 && !at.Started { // the Base may lie before the first frame that was read
+		page.Items = slices.Insert(page.Items, 0, consensus.Item{Record: consensus.BaseRecord(seg)})
+		page.Indexes = slices.Insert(page.Indexes, 0, page.Indexes[0])
+	}
+	return page, err
+}
+
+// rest reads the frames after a log, up to the position end.
+type rest struct {
+	engine               *Engine
+	seg                  consensus.Segment
+	replica              *consensus.Replica
+	at                   point
+	first, position, end uint64
+	failed               error // of the frame at position
+}
+
+// page returns the next items. The good frames before a bad one have a page of their own.
+func (r *rest) page(ctx context.Context) (u consensus.Unapplied, err error) {
+	if r.failed == nil && r.position < r.end {
+		r.failed = r.engine.with(ctx, r.seg, func(host Sequence) error { return r.read(ctx, host, &u) })
+	}
+	if errors.Is(r.failed, errFenced) {
+		r.failed, r.end = nil, r.position
+	}
+	if r.failed != nil && len(u.Items) == 0 {
+		return u, r.engine.describe(r.seg, r.failed)
+	}
+	if u.Index = r.end; r.position < r.end {
+		u.Rest = func() (consensus.Unapplied, error) { return r.page(ctx) }
+	}
+	return u, nil
+}
+
+func (r *rest) read(ctx context.Context, host Sequence, u *consensus.Unapplied) error {
+	ctx, cancel := context.WithTimeout(ctx, 4*callTimeout)
+	defer cancel()
+	frames, err := host.Read(ctx, r.position)
+	if err == nil && len(frames) == 0 {
+		err = fmt.Errorf("%w: frame %d is missing", ErrLost, r.position)
+	}
+	for _, raw := range frames {
+		f, err := decodeFrame(r.seg, r.position, raw)
+		if err != nil {
+			return err
+		}
+		items, err := f.after(r.at, r.first, r.replica)
+		if err != nil {
+			return err
+		}
+		r.at, r.position = f.After, r.position+1
+		u.Items, u.Indexes = append(u.Items, items...), append(u.Indexes, slices.Repeat([]uint64{r.position}, len(items))...)
+	}
+	return err
+}
+
+// Fence implements consensus.HostedEngine. A fence is a frame without records.
+func (e *Engine) Fence(ctx context.Context, seg consensus.Segment) (placed bool, err error) {
+	self, member := seg.Spec.Member(e.Key)
+	if !member {
+		return false, fmt.Errorf("%w: only a member of epoch %d can sign a fence", consensus.ErrNotMember, seg.Epoch)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 4*callTimeout)
+	defer cancel()
+	err = e.with(ctx, seg, func(host Sequence) (err error) {
+		placed, err = e.fence(ctx, host, seg, self.ID)
+		return err
+	})
+	if err != nil && !errors.Is(err, ErrLost) { // nobody can write to a sequence that is gone
+		return false, e.describe(seg, err)
+	}
+	return placed, nil
+}
+
+func (e *Engine) fence(ctx context.Context, host Sequence, seg consensus.Segment, self uint64) (placed bool, err error) {
+	b, err := host.Bounds(ctx, 0)
+	if err != nil {
+		return false, err
+	}
+	if b.Next > b.First.Position {
+		if last, err := readFrame(ctx, host, seg, b.Next-1); err == nil && len(last.items) == 0 {
+			return false, nil
+		}
+	}
+	f := &frame{header: header{Mark: Mark{Position: b.Next}, Writer: self}}
+	for f.sign(seg, e.key); ; f.sign(seg, e.key) { // without a read in between, or a busy writer would always win
+		if err := host.Put(ctx, f.Position, f.raw); !errors.Is(err, ErrTaken) {
+			return err == nil, err
+		}
+		if b, err = host.Bounds(ctx, f.Position); err != nil {
+			return false, err
+		}
+		f.Position = b.Next
+	}
+}
+
+// Release implements consensus.HostedEngine. The last frame stays, so that nobody can begin the
+// sequence again (invariant 5).
+func (e *Engine) Release(ctx context.Context, seg consensus.Segment) error {
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	err := e.with(ctx, seg, func(host Sequence) error {
+		b, err := host.Bounds(ctx, 0)
+		if err != nil || b.Next == 0 {
+			return err
+		}
+		return host.Trim(ctx, Mark{Position: b.Next - 1})
+	})
+	if err != nil && !errors.Is(err, ErrLost) {
+		return e.describe(seg, err)
+	}
+	return nil
+}
+
+const releaseTimeout = 120 * callTimeout

@@ -1,0 +1,63 @@
+package hosted
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+)
+
+const (
+	// A member syncs its disk after this time or these bytes, so that the host can be trimmed.
+	syncEvery, syncBytes = time.Second, 8 << 20
+	// The writer trims after this time, or when it frees these bytes or frames.
+	trimEvery, trimBytes, trimFrames = 10 * time.Second, 8 << 20, 4096
+	// spareBytes is how much the host keeps for a present member that lags behind a majority.
+	spareBytes = 64 << 20
+)
+
+// retention is what a member knows for trimming the host.
+type retention struct {
+	first   Mark          // Bounds.First
+	held    Mark          // of the last frame that this member's disk has synced
+	synced  time.Duration // time of the last sync
+	trimmed time.Duration // time of the last trim
+}
+
+// syncDue reports whether the next Apply should sync. After a survey, it also marks the segment as begun.
+func (m *member) syncDue() bool {
+	last := m.queued.last
+	unsynced := last.Writer != 0 && (last.Mark != m.held || !m.replica.Started() && len(m.queue) == 0)
+	return m.host != nil && unsynced && (m.now-m.synced >= syncEvery || last.Bytes >= m.held.Bytes+syncBytes)
+}
+
+// trim lets the writer delete the frames before those that a majority of several members holds
+// (invariant 6).
+func (m *member) trim() {
+	if m.writer != m.self || m.host == nil || m.trimming || len(m.peers) == 0 {
+		return
+	}
+	marks, slowest := []Mark{m.held}, m.held
+	for _, p := range m.peers {
+		if !m.hears(p, maxPause) { // it may have lost its disk since its report
+			marks = append(marks, Mark{})
+			continue
+		}
+		if marks = append(marks, p.Held); p.Held.Position < slowest.Position {
+			slowest = p.Held
+		}
+	}
+	slices.SortFunc(marks, func(a, b Mark) int { return cmp.Compare(b.Position, a.Position) })
+	to := marks[m.seg.Spec.Majority()-1]
+	if slowest.Position >= m.first.Position && to.Bytes <= slowest.Bytes+spareBytes && slowest.Position < to.Position {
+		to = slowest
+	}
+	if to.Position <= m.first.Position || to.Position >= m.queued.Position ||
+		m.now-m.trimmed < trimEvery && to.Bytes < m.first.Bytes+trimBytes && to.Position < m.first.Position+trimFrames {
+		return
+	}
+	m.trimmed = m.now
+	m.call(&m.trimming, func(ctx context.Context, host Sequence) error { return host.Trim(ctx, to) }, func(error) {
+		m.bounded(Bounds{First: to})
+	})
+}
