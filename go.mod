@@ -50,6 +50,8 @@ require (
 	google.golang.org/protobuf v1.36.12
 )
 
+require github.com/go-zookeeper/zk v1.0.4
+
 require (
 	github.com/golang-jwt/jwt/v4 v4.5.2 // indirect
 	github.com/jackc/pgpassfile v1.0.0 // indirect

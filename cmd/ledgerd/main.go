@@ -15,6 +15,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/comet"
 	"ledgerd/consensus/hosted/postgres"
+	ensemble "ledgerd/consensus/hosted/zookeeper"
 	"ledgerd/consensus/local"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
@@ -31,7 +32,7 @@ func main() { cli.Main(program(), extensions()...) }
 func program() node.Program {
 	return node.Program{
 		Name:     "ledgerd",
-		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind()},
+		Engines:  []consensus.EngineKind{comet.Kind(), local.Kind(), paxos.Kind(), raft.Kind(), postgres.Kind(), ensemble.Kind()},
 		Apps:     []view.AppKind{ledger.Kind(), etcd.Kind(), sqlport.Postgres(), zookeeper.Kind(), kafka.Kind(topicsources.Name), counter.Kind()},
 		Services: []node.Service{ethrpc.Service(), sqlport.Service(), topicsources.Service()},
 	}
