@@ -35,6 +35,7 @@ type Config struct {
 	checks   []check
 	added    map[string]any   // the settings of Add, by section
 	ports    map[string]*Port // by section
+	hosts    []host
 
 	reloaded atomic.Pointer[Config]
 	onReload atomic.Pointer[func()]

@@ -26,6 +26,7 @@ func (c *Config) Load(path string, getenv func(string) string) error {
 	if err := errors.Join(c.parse(data), c.override(getenv), c.Validate()); err != nil {
 		return inFile(path, err)
 	}
+	c.placeHosts(filepath.Dir(path))
 	for _, k := range c.keys {
 		if file := k.field.String(); k.file && file != "" && !filepath.IsAbs(file) {
 			k.field.SetString(filepath.Join(filepath.Dir(path), file))
@@ -55,6 +56,9 @@ func (c *Config) parse(data []byte) error {
 	var file map[string]any
 	if _, err := toml.Decode(string(data), &file); err != nil {
 		if perr, ok := errors.AsType[toml.ParseError](err); ok {
+			if hasPassword(data, perr.Position.Line) { // the message may quote it
+				perr.Message = `write password = "…", once for each host`
+			}
 			return &Error{Line: perr.Position.Line, Reason: "not TOML: " + perr.Message}
 		}
 		return &Error{Reason: "not TOML: " + err.Error()}
@@ -72,6 +76,9 @@ func (c *Config) parse(data []byte) error {
 		values, isTable := file[section].(map[string]any)
 		known := slices.Contains(sections, section)
 		switch {
+		case section == hostTable:
+			c.parseHosts(file[section], bad)
+			continue
 		case !known && isTable:
 			if len(values) > 0 { // `init` of a program with more applications writes empty sections
 				bad(section, "unknown section"+suggest(section, sections)+"; remove it, or use a program that has it")
@@ -125,6 +132,7 @@ func (c *Config) override(getenv func(string) string) error {
 
 // TOML returns c as a commented config.toml. Load reads it back to an equal Config. A key with its
 // default value is commented out, so the node uses the default of the running version.
+// The credentials for hosts are left out.
 func (c *Config) TOML() []byte {
 	var b bytes.Buffer
 	b.WriteString(comment(`Settings of one ledgerd node. The settings of the whole network are in genesis.json and in the log. Keys that are
@@ -144,6 +152,9 @@ func (c *Config) TOML() []byte {
 			}
 			fmt.Fprintf(&b, "\n%s%s%s = %s\n", comment(k.doc), off, k.leaf, k.literal())
 		}
+	}
+	if _, isNode := c.key("node.join"); isNode { // not a log server
+		b.WriteString(hostExample)
 	}
 	return b.Bytes()
 }

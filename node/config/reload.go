@@ -1,6 +1,9 @@
 package config
 
-import "log/slog"
+import (
+	"log/slog"
+	"slices"
+)
 
 // Now returns the settings of the last Reload, or else c. Only keys with the tag reload may be read
 // from the result. It may be called concurrently.
@@ -37,6 +40,9 @@ func (c *Config) Reload(next *Config) (applied, restart []string) {
 		case !k.reload && k.literal() != c.keys[i].literal():
 			restart = append(restart, k.name())
 		}
+	}
+	if !slices.Equal(next.hosts, c.Now().hosts) {
+		applied = append(applied, hostTable)
 	}
 	c.reloaded.Store(next)
 	if f := c.onReload.Load(); f != nil {
