@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
 	"ledgerd/consensus/virtual"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
 )
 
@@ -54,6 +56,7 @@ func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, la
 		return env, errNoPeers, nil
 	}
 	env.NodeKey, env.Transport, env.Fetcher, env.Dir = n.peers.key, n.peers.node, n.peers.client, n.opts.Home.EngineDir(kind.Name)
+	env.Login, env.CatchUp = n.opts.Config.Login, n.holdTail
 	if kind.Votes {
 		path := n.opts.Home.ConsensusKey()
 		env.ConsensusKey, err = home.ReadKey(path)
@@ -62,6 +65,15 @@ func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, la
 		}
 	}
 	return env, nil, err
+}
+
+// holdTail implements consensus.EngineEnv.CatchUp.
+func (n *Node) holdTail(ctx context.Context) error {
+	tail, err := n.log.Tail(ctx, consensus.Consistent)
+	for err == nil && n.log.Status().Tail < tail {
+		err = wait.Sleep(ctx, 2*time.Millisecond)
+	}
+	return err
 }
 
 // engineAddresses returns the configured addresses of the engines with listeners of their own.
@@ -112,8 +124,8 @@ func (n *Node) application() virtual.Application {
 
 // Prepare makes the first log of a new home, for a member of the first segment. It marks the disk
 // as new. A single member may vote with this mark. Other members ask each other first
-// (consensus.Store.MarkNew). Errors: consensus.ErrNotMember if no member in the genesis has the
-// node key of this home; specs.ErrUnknown.
+// (consensus.Store.MarkNew). On a host, only a disk with this mark may begin the log. Errors:
+// consensus.ErrNotMember if no member in the genesis has the node key of this home; specs.ErrUnknown.
 func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) error {
 	spec := g.Spec()
 	if kind, err := p.Catalog().Engine(spec.Engine); err != nil || kind.SingleNode {
@@ -134,10 +146,12 @@ func Prepare(ctx context.Context, p Program, h home.Home, g *network.Genesis) er
 	if err != nil {
 		return err
 	}
-	if spec.Witnesses() == 0 {
+	alone := len(spec.Nodes()) == 1
+	if alone {
 		err = store.Vouch(1)
-	} else {
-		err = store.MarkNew()
+	}
+	if !alone || spec.Quorums.Hosted {
+		err = errors.Join(err, store.MarkNew())
 	}
 	return errors.Join(err, store.Close())
 }
