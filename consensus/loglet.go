@@ -200,6 +200,9 @@ type Pruner interface {
 // work on a stopped node. Their errors name the host, and wrap no sentinel of this package but ErrNotMember.
 type HostedEngine interface {
 	Engine
+	// Create is Prepare for a segment that a recovery begins: it tests the host, and creates the segment
+	// there. The caller knows that the segment has not begun.
+	Create(ctx context.Context, seg Segment) error
 	// Unapplied returns the items that the host has after the store's entries of a segment, up to a
 	// fence. It fails if the host lacks entries of the store. A later page may fail too.
 	Unapplied(ctx context.Context, store *Store, seg Segment) (Unapplied, error)

@@ -359,6 +359,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { defer stop(); return n.followChain(below) })
 	applications.Go(func() error { return n.door.follow(below) })
 	applications.Go(func() error { return n.boundDisk(below) })
+	applications.Go(func() error { return n.tidyHosts(below) })
 	applications.Go(func() error { return n.repairApps(below) })
 	applications.Go(func() error { return n.audit(below) })
 	applications.Go(func() error { return n.watchRotation(below) })
@@ -439,7 +440,11 @@ func (n *Node) catchUp(ctx context.Context) error {
 	checked := n.checked
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		checked = func() bool { return true } // without a quorum, an application may never be compared with the log
-		n.opts.Logger.Warn("no quorum; serving the entries that this node has", "engine", n.log.Status().Loglet.State)
+		absent := "no quorum"
+		if lastSpec(n.log).Quorums.Hosted {
+			absent = "no answer from the log's host"
+		}
+		n.opts.Logger.Warn(absent+"; serving the entries that this node has", "engine", n.log.Status().Loglet.State)
 		tail, err = n.log.Tail(ctx, consensus.Fast)
 	}
 	if err != nil {

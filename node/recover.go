@@ -68,10 +68,17 @@ func RecoveryStatus(ctx context.Context, opts Options, want StatusOptions) (s re
 		if s.Pending != "" && want.Epoch != m.seg.Epoch {
 			return nil // a recovery has already set the end of this segment
 		}
-		return n.rehearse(store, m.seg, func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
+		whole := true
+		s.HostProblem, err = hostProblem(n.rehearse(ctx, store, m.seg, func(page consensus.Unapplied, verdicts []consensus.Verdict) bool {
 			s.Unplaced = page.Unplaced
-			return s.GoOn(verdicts, page.Term, page.Index)
-		})
+			whole = s.GoOn(verdicts, page.Term, page.Index)
+			return whole
+		}))
+		if m.seg.Spec.Quorums.Hosted && !whole {
+			s.HostProblem = "the host has the segment's Seal; start the node to follow it"
+		}
+		s.HostRead = m.seg.Spec.Quorums.Hosted && s.HostProblem == ""
+		return err
 	})
 	return s, err
 }
@@ -83,6 +90,10 @@ type Recovered struct {
 	Vouched   bool     // the disk may vote in the new segment
 	Asked     bool     // another node has answered whether the dead segment has a successor
 	Snapshots []string // snapshots with removed entries, which get another name
+
+	Fenced   bool   // the dead segment's host accepts no further entries
+	Unfenced string // why that host could not be fenced
+	Unread   string // why that host could not supply the missing entries
 }
 
 // RecoverOptions has the statements of the operator about a recovery.
@@ -119,12 +130,21 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 	if done.Snapshots, err = snapshot.After(n.opts.Home.SnapshotsDir(), done.Cut); err != nil {
 		return done, err
 	}
-	if done.Salvaged, err = n.salvageable(store, r.Recovery, done.RecoveryPlan); err != nil {
+	done.Salvaged, err = n.salvageable(ctx, store, r.Recovery, done.RecoveryPlan)
+	if done.Unread, err = hostProblem(err); err != nil {
 		return done, err
 	}
 	done.Pending = done.Pending && !done.Salvaged
 	vouched, err := store.Vouched(r.Epoch)
 	if done.Vouched = vouched || say.Vouch && !done.Done || done.Cuts() && vouchedAfter(store); err != nil || say.Dry {
+		return done, err
+	}
+	if !done.Done { // later, the host may have lost the segment, and must not look like a new one
+		if err := n.createNext(ctx, r.Segment()); err != nil {
+			return done, err
+		}
+	}
+	if err := n.fenceDead(ctx, store, r.Recovery, &done); err != nil {
 		return done, err
 	}
 	if err := n.setAside(done.Snapshots); err != nil {
@@ -136,7 +156,9 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 		}
 	}
 	if _, err = store.Recover(r); err == nil && done.Salvaged {
-		err = n.salvage(store, done.Dead)
+		if done.Unread, err = hostProblem(n.salvage(ctx, store, done.Dead)); done.Unread != "" {
+			done.Salvaged, done.Pending = false, true
+		}
 	}
 	return done, err
 }

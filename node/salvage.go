@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"slices"
 
 	"ledgerd/consensus"
@@ -9,11 +10,21 @@ import (
 // This file applies what the engine of a stopped member has promised, for a recovery.
 
 // eachUnapplied calls visit with the pages of what a stopped member's engine has promised but not
-// applied, while visit returns true.
-func (n *Node) eachUnapplied(store *consensus.Store, seg consensus.Segment, visit func(*consensus.Replica, consensus.Unapplied) (bool, error)) error {
+// applied, while visit returns true. For a hosted segment these are the host's further frames, and
+// an error of the host is a hostError.
+func (n *Node) eachUnapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment, visit func(*consensus.Replica, consensus.Unapplied) (bool, error)) error {
 	kind, err := n.catalog.Engine(seg.Spec.Engine)
-	if err != nil || kind.Unapplied == nil {
+	if err != nil || kind.Unapplied == nil && !seg.Spec.Quorums.Hosted {
 		return err
+	}
+	if seg.Spec.Quorums.Hosted {
+		engine, err := n.hostedEngine(seg)
+		if err != nil {
+			return err
+		}
+		kind.Unapplied = func(*consensus.Store, consensus.Segment) (consensus.Unapplied, error) {
+			return engine.Unapplied(ctx, store, seg)
+		}
 	}
 	replica, err := store.Replica(seg.Epoch)
 	if err != nil {
@@ -26,13 +37,16 @@ func (n *Node) eachUnapplied(store *consensus.Store, seg consensus.Segment, visi
 			return err
 		}
 	}
+	if seg.Spec.Quorums.Hosted && ctx.Err() == nil {
+		return hostError{err}
+	}
 	return err
 }
 
 // rehearse is eachUnapplied with the sequencer's verdicts on each page. It applies nothing.
-func (n *Node) rehearse(store *consensus.Store, seg consensus.Segment, visit func(consensus.Unapplied, []consensus.Verdict) bool) error {
+func (n *Node) rehearse(ctx context.Context, store *consensus.Store, seg consensus.Segment, visit func(consensus.Unapplied, []consensus.Verdict) bool) error {
 	var judge func([]consensus.Item) []consensus.Verdict
-	return n.eachUnapplied(store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (more bool, err error) {
+	return n.eachUnapplied(ctx, store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (more bool, err error) {
 		if judge == nil {
 			if judge, err = replica.Rehearse(); err != nil {
 				return false, err
@@ -43,8 +57,8 @@ func (n *Node) rehearse(store *consensus.Store, seg consensus.Segment, visit fun
 }
 
 // findUnapplied returns the first verdict on an unapplied item that satisfies a condition.
-func (n *Node) findUnapplied(store *consensus.Store, seg consensus.Segment, is func(consensus.Verdict) bool) (v consensus.Verdict, found bool, err error) {
-	err = n.rehearse(store, seg, func(_ consensus.Unapplied, verdicts []consensus.Verdict) bool {
+func (n *Node) findUnapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment, is func(consensus.Verdict) bool) (v consensus.Verdict, found bool, err error) {
+	err = n.rehearse(ctx, store, seg, func(_ consensus.Unapplied, verdicts []consensus.Verdict) bool {
 		if i := slices.IndexFunc(verdicts, is); i >= 0 {
 			v, found = verdicts[i], true
 		}
@@ -55,18 +69,18 @@ func (n *Node) findUnapplied(store *consensus.Store, seg consensus.Segment, is f
 
 // salvageable reports whether a stopped member needs its unapplied items to reach the base of a
 // recovery, and whether they lead to the recovered log.
-func (n *Node) salvageable(store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (bool, error) {
+func (n *Node) salvageable(ctx context.Context, store *consensus.Store, r consensus.Recovery, plan consensus.RecoveryPlan) (bool, error) {
 	if !plan.Pending {
 		return false, nil
 	}
-	v, found, err := n.findUnapplied(store, plan.Dead, func(v consensus.Verdict) bool { return v.Kind == consensus.Data && v.LSN+1 == r.Base })
+	v, found, err := n.findUnapplied(ctx, store, plan.Dead, func(v consensus.Verdict) bool { return v.Kind == consensus.Data && v.LSN+1 == r.Base })
 	return found && v.Next == nil && v.Entry.Digest == r.Digest && v.Entry.UnixMilli == r.UnixMilli, err
 }
 
 // salvage applies the unapplied items until the segment ends, by its Seal or at the base of the
 // store's pending recovery. The segment's engine never runs again.
-func (n *Node) salvage(store *consensus.Store, seg consensus.Segment) error {
-	return n.eachUnapplied(store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (bool, error) {
+func (n *Node) salvage(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
+	return n.eachUnapplied(ctx, store, seg, func(replica *consensus.Replica, page consensus.Unapplied) (bool, error) {
 		if len(page.Items) == 0 {
 			return true, nil
 		}

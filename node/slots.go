@@ -113,7 +113,7 @@ func (n *Node) mergeSlots(ctx context.Context, store *consensus.Store, want Stat
 		if len(m.Read) == 0 || want.Epoch == m.seg.Epoch {
 			break
 		}
-		if finished, err = n.finish(store, m.seg, sources); err != nil {
+		if finished, err = n.finish(ctx, store, m.seg, sources); err != nil {
 			return m, err
 		}
 	}
@@ -187,7 +187,7 @@ func (n *Node) dialServers(ctx context.Context, store *consensus.Store, m *merge
 }
 
 // finish applies the unapplied items of a segment, if the sources prove that they lead to its end.
-func (n *Node) finish(store *consensus.Store, seg consensus.Segment, sources []recovery.Source) (bool, error) {
+func (n *Node) finish(ctx context.Context, store *consensus.Store, seg consensus.Segment, sources []recovery.Source) (bool, error) {
 	var sealed []consensus.Digest
 	var newest *consensus.SignedRecovery
 	for _, s := range sources {
@@ -200,9 +200,9 @@ func (n *Node) finish(store *consensus.Store, seg consensus.Segment, sources []r
 		}
 	}
 	if newest != nil {
-		return n.finishRecovered(store, *newest)
+		return n.finishRecovered(ctx, store, *newest)
 	}
-	seal, found, err := n.findUnapplied(store, seg, func(v consensus.Verdict) bool { return v.Next != nil })
+	seal, found, err := n.findUnapplied(ctx, store, seg, func(v consensus.Verdict) bool { return v.Next != nil })
 	if err != nil || !found {
 		return false, err
 	}
@@ -212,20 +212,20 @@ func (n *Node) finish(store *consensus.Store, seg consensus.Segment, sources []r
 	if !slices.Contains(sealed, seal.Entry.Digest) && (len(sealed) > 0 || !begun) {
 		return false, nil
 	}
-	return true, n.salvage(store, seg)
+	return true, n.salvage(ctx, store, seg)
 }
 
 // finishRecovered is finish for a segment that an earlier recovery has ended.
-func (n *Node) finishRecovered(store *consensus.Store, r consensus.SignedRecovery) (bool, error) {
+func (n *Node) finishRecovered(ctx context.Context, store *consensus.Store, r consensus.SignedRecovery) (bool, error) {
 	plan, err := store.PlanRecovery(r)
 	if err != nil {
 		return false, err
 	}
-	if ok, err := n.salvageable(store, r.Recovery, plan); err != nil || plan.Cuts() || plan.Pending && !ok {
+	if ok, err := n.salvageable(ctx, store, r.Recovery, plan); err != nil || plan.Cuts() || plan.Pending && !ok {
 		return false, err
 	}
 	if err := store.AcceptRecovery(r); err != nil || !plan.Pending {
 		return err == nil, err
 	}
-	return true, n.salvage(store, plan.Dead)
+	return true, n.salvage(ctx, store, plan.Dead)
 }

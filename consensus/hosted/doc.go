@@ -26,8 +26,8 @@
 //     (survey.go). So an empty disk, an old backup or a snapshot may go on.
 //  4. A member does not write while it knows entries that the host lacks. It checks that on each new
 //     connection, every ten seconds, and against the reports of its peers.
-//  5. Only Prepare creates a sequence, or the first start of a disk that `init` has made. A sequence
-//     keeps its last frame for ever. So an emptied host does not look like a new log.
+//  5. Only Prepare and a recovery create a sequence, or the first start of a disk that `init` has made.
+//     A sequence keeps its last frame for ever. So an emptied host does not look like a new log.
 //  6. A frame is trimmed only after a majority of several members has synced its entries. A member
 //     behind that point fetches the entries from its peers.
 //  7. A writer stamps entries with its own clock, but within two seconds of the host's.

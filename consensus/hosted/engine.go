@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -141,9 +142,14 @@ func (e *Engine) describe(seg consensus.Segment, err error) error {
 	remedy := ""
 	if errors.Is(err, ErrLost) {
 		remedy = "; bring back the host's data, or run `ledgerd log recover`"
+	} else if e.env.Login != nil && refusal.MatchString(err.Error()) {
+		remedy = "; config.toml needs a [[host]] with this address and the right credentials"
 	}
 	return fmt.Errorf("%s at %s: %v%s", seg.Spec.Engine, seg.Spec.Params[paramAddress], err, remedy)
 }
+
+// refusal matches the hosts' errors about credentials. It only chooses a remedy.
+var refusal = regexp.MustCompile(`(?i)authenticat|password|denied|forbidden|access key|signature we calculated|SQLSTATE 28`)
 
 // Prepare implements consensus.Engine. It tests the host, and creates the segment's sequence. The error
 // for a host that fails a test is a consensus.ErrUnfit.

@@ -11,6 +11,14 @@ import (
 
 // This file has the engine's work on segments that it does not order: for a recovery, and after their end.
 
+// Create implements consensus.HostedEngine.
+func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
+	if err := e.create(ctx, nil, seg); err != nil {
+		return e.describe(seg, err)
+	}
+	return nil
+}
+
 // Unapplied implements consensus.HostedEngine. Each page has a connection of its own.
 func (e *Engine) Unapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Unapplied, error) {
 	replica, err := store.Replica(seg.Epoch)

@@ -459,6 +459,11 @@ func (v *Log) Snapshot(ctx context.Context, lsn consensus.LSN) (consensus.LogSta
 	return v.store.Snapshot(ctx, lsn)
 }
 
+// EngineArea is Store.EngineArea.
+func (v *Log) EngineArea(epoch consensus.Epoch) *consensus.EngineArea {
+	return v.store.EngineArea(epoch)
+}
+
 // Pending is Store.Pending.
 func (v *Log) Pending() (consensus.SignedRecovery, bool) { return v.store.Pending() }
 

@@ -135,7 +135,7 @@ func (p *Proposal) salvage(survivors []Status, best Status) {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%s has unapplied entries up to lsn %d that do not continue the longest log; the recovery omits them", p.who(s), u.Tail-1))
 			continue
 		}
-		if most == nil || u.Term > most.Term || u.Term == most.Term && u.Index > most.Index {
+		if most == nil || u.Term > most.Term || u.Term == most.Term && p.further(u, most) {
 			most, p.From = u, s
 		}
 	}
@@ -143,8 +143,22 @@ func (p *Proposal) salvage(survivors []Status, best Status) {
 		return
 	}
 	p.Base, p.Digest, p.UnixMilli = most.Tail, most.Digest, most.UnixMilli
+	if p.Dead.Spec.Quorums.Hosted {
+		p.Warnings = append(p.Warnings, fmt.Sprintf("lsn %d to %d are only on the host, where %s has read them. The host must still answer when you apply the recovery on that node",
+			best.Tail, most.Tail-1, p.who(p.From)))
+		return
+	}
 	p.Warnings = append(p.Warnings, fmt.Sprintf("lsn %d to %d are only among the unapplied entries of %s. The recovery includes them, because some of them may have been acknowledged. Apply the recovery on that node too, or the other nodes wait for these entries",
 		best.Tail, most.Tail-1, p.who(p.From)))
+}
+
+// further reports whether a's items reach further than b's in the same term. A survivor may have read
+// only a part of a host's frames.
+func (p *Proposal) further(a, b *Unapplied) bool {
+	if p.Dead.Spec.Quorums.Hosted {
+		return a.Tail > b.Tail
+	}
+	return a.Index > b.Index
 }
 
 // compare checks that the other survivors' logs are prefixes of the longest one. It returns the
@@ -254,7 +268,7 @@ func (p *Proposal) warn(survivors []Status) {
 		}
 	}
 	for _, s := range survivors {
-		if m, ok := p.Spec.Member(ed25519.PublicKey(s.NodeKey)); ok && !s.Vouched {
+		if m, ok := p.Spec.Member(ed25519.PublicKey(s.NodeKey)); ok && !s.Vouched && !p.Spec.Quorums.Hosted {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%v does not vote unless you apply the recovery there with --vouch: it may have voted with another disk", m))
 		}
 	}
@@ -263,6 +277,9 @@ func (p *Proposal) warn(survivors []Status) {
 // loss says which nodes survive, and whether the recovery loses acknowledged entries.
 func (p *Proposal) loss(survivors []Status) string {
 	spec, from := p.Dead.Spec, p.From
+	if spec.Quorums.Hosted {
+		return p.hostedLoss(survivors)
+	}
 	// A member with a new disk has forgotten its votes.
 	voters := slices.DeleteFunc(slices.Clone(survivors), func(s Status) bool { return !s.Vouched })
 	members := spec.SetOf(func(m consensus.Member) bool { return survives(voters, m) })
@@ -297,6 +314,29 @@ func (p *Proposal) loss(survivors []Status) string {
 		return left + ": no acknowledged entry is lost, unless a member's disk comes from a backup"
 	}
 	return left + ": " + lossOf(holdAll(servers), p.Base)
+}
+
+// hostedLoss is loss for a segment that a host has kept.
+func (p *Proposal) hostedLoss(survivors []Status) string {
+	reader, problems := "", ""
+	for _, s := range survivors {
+		if len(s.Segments) != int(p.Dead.Epoch) {
+			continue
+		}
+		if s.HostProblem != "" {
+			problems += fmt.Sprintf(". %s reports: %s", p.who(s), s.HostProblem)
+		}
+		// A host that ends before the base has lost frames, even if this survivor has not noticed.
+		if s.HostRead && (s.Unapplied == nil && s.Tail == p.Base || s.Unapplied != nil && s.Unapplied.Tail == p.Base && s.Unapplied.Digest == p.Digest) {
+			reader = p.who(s)
+		}
+	}
+	if reader == "" {
+		return fmt.Sprintf("the host of epoch %d was not read up to the end of the log: %s%s",
+			p.Dead.Epoch, lossOf(false, p.Base), problems)
+	}
+	return fmt.Sprintf("%s has read the host of epoch %d to its end: no acknowledged entry is lost, unless the host has lost frames that no survivor has applied%s",
+		reader, p.Dead.Epoch, problems)
 }
 
 func lossOf(none bool, base consensus.LSN) string {

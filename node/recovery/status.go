@@ -39,6 +39,10 @@ type Status struct {
 	Unapplied *Unapplied          `json:"unapplied,omitempty"`
 	Merged
 
+	// HostRead: the node has read a hosted segment to the host's last frame. Else HostProblem says why not.
+	HostRead    bool   `json:"hostRead,omitempty"`
+	HostProblem string `json:"hostProblem,omitempty"`
+
 	// Repeats is the epoch whose recovery is to be repeated, or 0. Replaced has the node's segments
 	// after that epoch, which the other fields leave out.
 	Repeats  consensus.Epoch `json:"repeats,omitempty"`

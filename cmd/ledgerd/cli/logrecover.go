@@ -26,7 +26,7 @@ func (c Console) logRecover() *cobra.Command {
 		Short: "Recover a log whose members have lost their quorum for good",
 		Long: `This is the last resort: so many members of the last segment are lost for good that the log can order nothing, not even
 its own end. The administrators sign where the segment ended (at the end of the longest surviving log) and who the next
-members are. Acknowledged entries that no survivor has are lost.
+members are. Acknowledged entries that no survivor has are lost. It also leaves a host that is gone or has lost frames.
 
 Stop all nodes, but leave the log servers running. Then:
 
@@ -60,7 +60,7 @@ digests of the log at its last LSNs and at increasing distances before them.
 
 First the command reads the slots of the log servers that run, and of the files in --slots, and stores them in the home.
 If they complete a segment that has ended, it adds their entries to the log. The node may have an empty data folder, or
-one from a backup.
+one from a backup. If a host keeps the log, the command reads the host's further frames, or notes why it cannot.
 
 If a node with further entries turns up after a recovery, repeat the recovery with --epoch on all nodes.`,
 		Example: `  ledgerd log recover status --home ./node --json > node.json
@@ -92,6 +92,11 @@ If a node with further entries turns up after a recovery, repeat the recovery wi
 		}
 		for _, why := range s.Unread {
 			fmt.Fprintf(w, "not read %s\n", why)
+		}
+		if s.HostRead {
+			fmt.Fprintln(w, "host     read to its end")
+		} else if s.HostProblem != "" {
+			fmt.Fprintf(w, "host     not read to its end: %s\n", s.HostProblem)
 		}
 		if s.Unapplied != nil {
 			fmt.Fprintf(w, "further  entries up to lsn %d, which the node has not applied\n", s.Unapplied.Tail-1)
@@ -237,7 +242,7 @@ func (c Console) recoverApply() *cobra.Command {
 		Short: "Apply a signed recovery to a stopped node",
 		Long: `Shows what a recovery changes on a stopped node. With --yes, it applies the recovery. It moves entries that are no longer
 part of the log to a file beside the log. An application that has applied these entries returns to an earlier state when the
-node starts. You may repeat the command.
+node starts. It fences the host of the dead segment, and creates the next segment on its host. You may repeat the command.
 
 A segment that already has a successor must not be recovered, so the command asks the other nodes. If all of them are
 stopped, confirm with --alone that there is no successor.`,
@@ -311,7 +316,11 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 		Snapshots []string        `json:"snapshots,omitempty"`
 		Vouched   bool            `json:"vouched"`
 		Asked     bool            `json:"asked"` // whether another node knows that the segment is finished
-	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.Vouched, done.Asked}
+		Fenced    bool            `json:"fenced,omitempty"`
+		Unfenced  string          `json:"unfenced,omitempty"` // why the host is not fenced
+		Unread    string          `json:"unread,omitempty"`   // why the host has not supplied the missing entries
+	}{yes || done.Done, r.Epoch, r.Base, done.Held, uint64(done.Held - done.Cut), done.File, len(done.Segments), done.Pending, done.Salvaged, done.Snapshots, done.Vouched, done.Asked,
+		done.Fenced, done.Unfenced, done.Unread}
 	return c.Print(asJSON, form, func(w io.Writer) {
 		lines := []request.Line{{About: "log", Text: fmt.Sprintf("this node has entries up to lsn %d; epoch %d ends after lsn %d, then epoch %d begins", done.Held-1, r.Epoch-1, r.Base-1, r.Epoch)}}
 		add := func(about, format string, args ...any) {
@@ -329,6 +338,15 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 		if done.Salvaged {
 			add("salvaged", "the entries up to lsn %d come from the unapplied entries of this node's engine", r.Base-1)
 		}
+		if done.Fenced {
+			add("fenced", "the host accepts no further entries of epoch %d", r.Epoch-1)
+		}
+		if done.Unfenced != "" {
+			add("not fenced", "%s. Keep the old members stopped; a running member of epoch %d fences the host when it answers", done.Unfenced, r.Epoch-1)
+		}
+		if done.Unread != "" {
+			add("not read", "%s. If no other node has the entries up to lsn %d, repeat this command when the host answers, or make the status again", done.Unread, r.Base-1)
+		}
 		if done.Pending {
 			add("fetch", "`ledgerd start` fetches the entries up to lsn %d from the other nodes", r.Base-1)
 		}
@@ -341,7 +359,7 @@ func (c Console) printRecovered(asJSON bool, done node.Recovered, r consensus.Re
 		if !done.Done && !done.Asked {
 			add("not asked", "no other node answers whether epoch %d already has a successor; confirm with --alone that it has none", r.Epoch-1)
 		}
-		if !done.Vouched {
+		if !done.Vouched && !r.Spec.Quorums.Hosted {
 			add("observer", "this disk does not vote in epoch %d; see --vouch", r.Epoch)
 		}
 		if !yes && (!done.Done || done.Salvaged) {
