@@ -30,8 +30,8 @@ const joinPause = 2 * time.Second
 //	one more member than may lie has signed the fingerprint of each part (proof.go)
 //	each application accepts its part, and then has that fingerprint
 //
-// The node is then an observer, because nothing vouches for its disk. join waits until a node has a
-// snapshot and enough members answer.
+// The node is then an observer, because nothing vouches for its disk; only a member of a hosted segment
+// orders at once. join waits until a node has a snapshot and enough members answer.
 func (n *Node) join(ctx context.Context) error {
 	if n.opts.Config.Node.Join != config.JoinSnapshot || n.peers == nil {
 		return nil

@@ -223,6 +223,9 @@ func (r *reconfigurations) orders(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	if _, err := r.log.Tail(ctx, consensus.Consistent); err != nil {
+		if lastSpec(r.log).Quorums.Hosted {
+			return fmt.Errorf("the log's host has not answered within %v: %w", checkTimeout, err)
+		}
 		return fmt.Errorf("no quorum of the members has answered within %v: %w", checkTimeout, err)
 	}
 	return nil

@@ -25,8 +25,8 @@ import (
 //	        exchange the two directories                     after a crash: the old or the new data
 //	        open the node as usual                           (snapshot.CleanUp)
 //
-// A member stays a member, if its engine can continue from the snapshot (EngineKind.MissingBefore).
-// Any other node becomes an observer.
+// A member stays a member, if its engine can continue from the snapshot (EngineKind.MissingBefore),
+// or if a host keeps the segment. Any other node becomes an observer.
 
 // A Rejoin is the error of Run if the node must continue from a snapshot. The caller opens the node
 // again with it (Options.Rejoin).
@@ -138,8 +138,16 @@ func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
 	if _, err := f.Restore(ctx, t, func(uint64, uint64) {}); err != nil {
 		return err
 	}
-	n.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "member", member)
+	n.opts.Logger.Info("continued from a snapshot", "lsn", uint64(f.LSN), "member", member || n.hostedMember(f.State.Segments))
 	return f.Keep(n.opts.Home.SnapshotsDir()) // for repairs
+}
+
+// hostedMember reports whether this node is a member of a hosted last segment. Such a member keeps
+// nothing of its engine, so it orders with any log.
+func (n *Node) hostedMember(chain []consensus.Segment) bool {
+	spec := chain[len(chain)-1].Spec
+	_, member := spec.Member(n.peers.publicKey())
+	return member && spec.Quorums.Hosted
 }
 
 // staysMember reports whether a node stays a member of its last segment with a new log in this

@@ -269,9 +269,10 @@ type Status struct {
 	Epoch     Quantity  `json:"epoch"`
 	Base      Quantity  `json:"base"`
 	Engine    string    `json:"engine"`
-	Needs     string    `json:"needs"`    // what the last segment needs to order, in the engine's words
-	Survives  string    `json:"survives"` // the faults that it survives
-	Role      string    `json:"role"`     // of this node: "orders" or "observes"
+	Needs     string    `json:"needs"`            // what the last segment needs to order, in the engine's words
+	Survives  string    `json:"survives"`         // the faults that it survives
+	Hosted    bool      `json:"hosted,omitempty"` // another system orders and stores the last segment
+	Role      string    `json:"role"`             // of this node: "orders" or "observes"
 	Tail      Quantity  `json:"tail"`
 	Trimmed   Quantity  `json:"trimmed"` // the last trimmed LSN; 0x0: none
 	Applied   Quantity  `json:"applied"` // the last LSN that the chain has applied; without a chain, all applications
@@ -375,6 +376,7 @@ func (api *logAPI) Status() Status {
 		Engine:     s.Engine,
 		Needs:      terms.Needs,
 		Survives:   terms.Survives,
+		Hosted:     spec.Quorums.Hosted,
 		Role:       s.Role,
 		Tail:       Quantity(s.Tail),
 		Trimmed:    Quantity(s.Trimmed),

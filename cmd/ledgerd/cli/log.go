@@ -102,9 +102,9 @@ it lacks compared with the most advanced member.`,
 		if s.Problem != "" {
 			fmt.Fprintf(t, "problem\t%s\n", s.Problem)
 		}
-		printLoglet(t, s.Loglet)
+		printLoglet(t, s.Loglet, s.Hosted)
 		t.Flush()
-		printMembers(w, s.Loglet)
+		printMembers(w, s.Loglet, s.Hosted)
 	})
 }
 
@@ -126,7 +126,7 @@ func printCuts(w io.Writer, cuts []logapi.CutLink) {
 }
 
 // printLoglet prints the leader, the nodes' states and the engine's details.
-func printLoglet(w io.Writer, a logapi.Loglet) {
+func printLoglet(w io.Writer, a logapi.Loglet, hosted bool) {
 	if a.Problem != "" {
 		fmt.Fprintf(w, "problem\t%s\n", a.Problem)
 	}
@@ -138,7 +138,11 @@ func printLoglet(w io.Writer, a logapi.Loglet) {
 		if a.Leads {
 			leader += " (this node)"
 		}
-		fmt.Fprintf(w, "leader\t%s\n", leader)
+		role := "leader"
+		if hosted { // nobody is elected
+			role = "writer"
+		}
+		fmt.Fprintf(w, "%s\t%s\n", role, leader)
 		states := make(map[string][]string)
 		for _, m := range a.Members {
 			states[m.State] = append(states[m.State], m.Name)
@@ -159,7 +163,7 @@ func printLoglet(w io.Writer, a logapi.Loglet) {
 }
 
 // printMembers prints how many entries each member is behind.
-func printMembers(w io.Writer, a logapi.Loglet) {
+func printMembers(w io.Writer, a logapi.Loglet, hosted bool) {
 	if len(a.Members) == 0 {
 		return
 	}
@@ -178,6 +182,8 @@ func printMembers(w io.Writer, a logapi.Loglet) {
 		case m.Server: // it applies nothing
 			fmt.Fprintf(t, "%s\tlog server\t-\t-\t%s\n", name, cmp.Or(m.Detail, "-"))
 			continue
+		case m.Name == a.Leader && hosted:
+			m.State = "writes"
 		case m.Name == a.Leader:
 			m.State = "leads"
 		default:

@@ -102,6 +102,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
   ledgerd log reconfigure --replace bank-c --key admin.key
   ledgerd log reconfigure --engine local --members bank-a --key admin.key --dry-run
   ledgerd log reconfigure --engine paxos --add-server arbiter=9b1e…@10.0.0.9:9000 --param copies=2 --key admin.key
+  ledgerd log reconfigure --engine postgres --param address=10.0.0.7:5432/ledgerd --key admin.key
   ledgerd log reconfigure --apps +kv --out req.json
   ledgerd log reconfigure --request req.json --sig a.json --sig b.json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -306,6 +307,9 @@ func (f *reconfigureFlags) change() (request.Change, error) {
 func Assignments(flag string, texts []string) (values map[string]string, err error) {
 	for _, text := range texts {
 		name, value, ok := strings.Cut(text, "=")
+		if strings.Contains(text, "@") || strings.Contains(text, "password=") { // no error may repeat credentials
+			text = "…"
+		}
 		if !ok || name == "" {
 			return nil, fmt.Errorf("--%s %q: want NAME=VALUE", flag, text)
 		}
