@@ -180,7 +180,7 @@ func (e *Engine) create(ctx context.Context, store *consensus.Store, seg consens
 
 const (
 	probeTimeout        = 8 * time.Second // less than a peer waits for Prepare
-	racers, probeRounds = 4, 8
+	racers, probeRounds = 3, 8
 )
 
 // probe tests a host with a sequence of this node's own, of which one small frame stays.
@@ -204,7 +204,8 @@ func (e *Engine) probe(ctx context.Context, store *consensus.Store, seg consensu
 		since = store.Next()
 	}
 	nonce, next := []byte(rand.Text()), uint64(0)
-	for range probeRounds {
+	// SeaweedFS answers the losers of a race only after seconds, so a slow host gets fewer rounds.
+	for round, begin := 0, time.Now(); round < probeRounds && time.Since(begin) < probeTimeout/4; round++ {
 		var err error
 		if next, err = race(ctx, hosts, nonce); err != nil {
 			return err
