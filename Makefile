@@ -190,6 +190,10 @@ zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by r
 	$(GOTEST) -count=1 ./test/zookeeper
 	$(GOTEST) -count=1 -run '^TestOnePlatform$$' ./test/testnet
 
+.PHONY: hosts
+hosts: ## the drivers of the hosted engines, on real ZooKeeper and PostgreSQL; with LEDGERD_LONG=1 also on SeaweedFS
+	$(GOTEST) -count=1 ./test/hosts
+
 # A copy of the module, with ledgerd where its tests start an etcd.
 .PHONY: kubernetes
 kubernetes: build ## the storage tests of the Kubernetes API server, with ledgerd in place of etcd

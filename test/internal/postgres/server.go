@@ -82,6 +82,8 @@ type Server struct {
 
 	dir     string
 	account *syscall.Credential
+	options string // of the program postgres
+	running bool
 }
 
 // StartServer starts an empty server until the test ends. A setting has the form name=value.
@@ -98,15 +100,68 @@ func StartServer(t testing.TB, settings ...string) *Server {
 // StartStandby starts a synchronous standby of s, and returns when commits on s wait for it.
 func (s *Server) StartStandby(t testing.TB) *Server {
 	t.Helper()
-	primary, standby := URL(s.Address, "postgres"), newServer(t)
-	standby.run(t, "pg_basebackup", "--dbname="+primary, "--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
-	standby.start(t, nil)
-	c := Connect(t, primary)
+	standby, c := s.StartAsyncStandby(t), Connect(t, URL(s.Address, "postgres"))
 	Exec(t, c, "ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
 	testenv.Eventually(t, "the standby is synchronous", func() bool {
 		return Value[bool](t, c, "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')")
 	})
 	return standby
+}
+
+// StartAsyncStandby starts a standby of s, and returns when it streams.
+func (s *Server) StartAsyncStandby(t testing.TB) *Server {
+	t.Helper()
+	primary, standby := URL(s.Address, "postgres"), newServer(t)
+	standby.run(t, "pg_basebackup", "--dbname="+primary, "--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+	standby.start(t, nil)
+	c := Connect(t, primary)
+	testenv.Eventually(t, "the standby streams", func() bool {
+		return Value[bool](t, c, "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE state = 'streaming')")
+	})
+	return standby
+}
+
+// Kill ends the server without a checkpoint, if it runs.
+func (s *Server) Kill(t testing.TB) {
+	t.Helper()
+	if s.running {
+		s.Signal(t, syscall.SIGCONT)
+		s.running = false
+		s.run(t, "pg_ctl", "stop", "--mode=immediate")
+	}
+}
+
+// Start starts the server, unless it runs.
+func (s *Server) Start(t testing.TB) {
+	t.Helper()
+	if !s.running {
+		s.run(t, "pg_ctl", "start", "--log=log", "--options="+s.options)
+		s.running = true
+	}
+}
+
+// Promote makes a standby a primary.
+func (s *Server) Promote(t testing.TB) { s.run(t, "pg_ctl", "promote") }
+
+// Signal sends a signal to the server, if it runs. On Linux, its child processes get the signal too.
+func (s *Server) Signal(t testing.TB, signal syscall.Signal) {
+	t.Helper()
+	if !s.running {
+		return
+	}
+	lock, err := os.ReadFile(filepath.Join(s.dir, "data", "postmaster.pid"))
+	require.NoError(t, err)
+	send := func(process string) {
+		pid, err := strconv.Atoi(process)
+		require.NoError(t, err)
+		_ = syscall.Kill(pid, signal) // a child may have ended
+	}
+	parent, _, _ := strings.Cut(string(lock), "\n")
+	send(parent)
+	children, _ := os.ReadFile(fmt.Sprintf("/proc/%s/task/%[1]s/children", parent))
+	for _, child := range strings.Fields(string(children)) {
+		send(child)
+	}
 }
 
 func newServer(t testing.TB) *Server {
@@ -121,9 +176,9 @@ func newServer(t testing.TB) *Server {
 func (s *Server) start(t testing.TB, settings []string) {
 	t.Helper()
 	host, port, _ := strings.Cut(s.Address, ":")
-	options := fmt.Sprintf("-h %s -p %s -k ''", host, port)
+	s.options = fmt.Sprintf("-h %s -p %s -k ''", host, port)
 	for _, setting := range settings {
-		options += " -c " + setting
+		s.options += " -c " + setting
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -131,8 +186,8 @@ func (s *Server) start(t testing.TB, settings []string) {
 			t.Logf("messages of the server at %s:\n%s", s.Address, messages)
 		}
 	})
-	s.run(t, "pg_ctl", "start", "--log=log", "--options="+options)
-	t.Cleanup(func() { s.run(t, "pg_ctl", "stop", "--mode=immediate") })
+	s.Start(t)
+	t.Cleanup(func() { s.Kill(t) })
 }
 
 // run runs a program as the server's user. It also works in a cleanup, after t.Context has ended.

@@ -1,0 +1,132 @@
+package hosts
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus/hosted"
+	"ledgerd/consensus/hosted/hostedtest"
+	"ledgerd/test/testenv"
+)
+
+// onEach runs a test on each kind of host. The long tier replicates ZooKeeper.
+func onEach(t *testing.T, test func(*testing.T, *Host)) {
+	t.Run("postgres", func(t *testing.T) { test(t, Postgres(t, Synchronous)) })
+	t.Run("zookeeper", func(t *testing.T) { test(t, ZooKeeper(t, testenv.Size(1, 1, 3))) })
+	t.Run("bucket", func(t *testing.T) { test(t, Bucket(t)) })
+}
+
+func TestDrivers(t *testing.T) {
+	onEach(t, func(t *testing.T, h *Host) {
+		hostedtest.Run(t, h.Driver, h.Target(""), func(name string, position uint64) (err error) {
+			switch s := h.Servers.(type) {
+			case *PostgresServers:
+				_, err = s.Admin().Exec(t.Context(), "DELETE FROM ledgerd_frames WHERE name = $1 AND position = $2", name, position)
+			case *ZooKeeperServers:
+				err = s.Admin().Delete(fmt.Sprintf("/ledgerd/%s/%010d", name, position), -1)
+			case *BucketServers:
+				_, err = s.Request(http.MethodDelete, fmt.Sprintf("/ledgerd/%s/frames/%020d", name, position))
+			}
+			return err
+		})
+		require.InDelta(t, 6<<20, h.Bytes(), 8<<20, "the trims have deleted the large frames")
+		refusesWrongPassword(t, h)
+		survivesPause(t, h)
+	})
+}
+
+// open creates a sequence on a host that passes its check.
+func open(t *testing.T, h *Host, target hosted.Target) (hosted.Sequence, error) {
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+	s, err := h.Driver.Dial(ctx, target)
+	if err != nil {
+		return nil, err
+	}
+	t.Cleanup(func() { _ = s.Close() })
+	if err := s.Check(ctx); err != nil {
+		return nil, err
+	}
+	return s, s.Create(ctx)
+}
+
+// await is open for a host that may still be starting.
+func await(t *testing.T, h *Host, name string) (s hosted.Sequence) {
+	testenv.Retry(t, "the host serves", func() (err error) {
+		s, err = open(t, h, h.Target(name))
+		return err
+	})
+	return s
+}
+
+func soon(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func refusesWrongPassword(t *testing.T, h *Host) {
+	t.Setenv("PGPASSWORD", h.Password)
+	target := h.Target("refused")
+	for _, target.Password = range []string{"not-the-secret", ""} {
+		_, err := open(t, h, target)
+		require.Error(t, err)
+		require.Regexp(t, "password|secret key", err.Error())
+		require.NotContains(t, err.Error(), "not-the-secret")
+	}
+}
+
+// survivesPause checks that a call to a silent host ends with its context.
+func survivesPause(t *testing.T, h *Host) {
+	s := await(t, h, "paused")
+	h.Pause()
+	defer h.Resume()
+	require.ErrorIs(t, s.Put(soon(t), 0, []byte("late")), context.DeadlineExceeded)
+	require.NoError(t, s.Close())
+}
+
+func TestFailover(t *testing.T) {
+	testenv.LongOnly(t)
+	onEach(t, func(t *testing.T, h *Host) {
+		s := await(t, h, "kept")
+		require.NoError(t, s.Put(t.Context(), 0, []byte("acknowledged")))
+		h.KillLeader()
+		if h.Driver.Name == "bucket" {
+			h.Restart()
+		} else {
+			await(t, h, "kept")
+			_, err := s.Bounds(t.Context(), 0)
+			require.Error(t, err, "a sequence does not reconnect")
+		}
+		testenv.Retry(t, "the frame is there", func() error {
+			frames, err := await(t, h, "kept").Read(t.Context(), 0)
+			if err == nil {
+				require.Equal(t, [][]byte{[]byte("acknowledged")}, frames)
+			}
+			return err
+		})
+	})
+}
+
+// A put whose wait for the standby is cancelled is committed on the primary alone.
+func TestPostgresHidesUnreplicatedFrames(t *testing.T) {
+	h := Postgres(t, Synchronous)
+	servers := h.Servers.(*PostgresServers)
+	writer, reader, other, admin := await(t, h, "log"), await(t, h, "log"), await(t, h, "log"), servers.Admin()
+	servers.Standby.Kill(t)
+	put := make(chan error, 1)
+	go func() { put <- writer.Put(t.Context(), 0, []byte("on one disk")) }()
+	testenv.Retry(t, "cancel the wait", func() error {
+		return admin.QueryRow(t.Context(), "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND usename = $1", user).Scan(nil)
+	})
+	require.ErrorContains(t, testenv.Receive(t, put), "may not be durable")
+	_, err := reader.Read(soon(t), 0)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+	_, err = other.Bounds(soon(t), 0)
+	require.ErrorIs(t, err, context.DeadlineExceeded)
+}

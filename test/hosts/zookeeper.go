@@ -1,0 +1,120 @@
+package hosts
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/stretchr/testify/require"
+
+	driver "ledgerd/consensus/hosted/zookeeper"
+	"ledgerd/test/internal/zookeeper"
+	"ledgerd/test/testenv"
+)
+
+// ZooKeeperServers are the Servers of [ZooKeeper].
+type ZooKeeperServers struct {
+	Members []*zookeeper.Member
+
+	t testing.TB
+}
+
+// ZooKeeper starts an ensemble of n servers. Only the host's login has access to /ledgerd.
+func ZooKeeper(t testing.TB, n int) *Host {
+	t.Helper()
+	s := &ZooKeeperServers{Members: zookeeper.Start(t, n, "4lw.commands.whitelist=mntr", "tickTime=500"), t: t}
+	_, err := s.Admin().Create("/ledgerd", nil, 0, zk.DigestACL(zk.PermAll, user, password))
+	require.NoError(t, err)
+	return newHost(driver.Driver(), strings.Join(s.addresses(), ","), s)
+}
+
+func (s *ZooKeeperServers) addresses() (all []string) {
+	for _, m := range s.Members {
+		all = append(all, m.Address)
+	}
+	return all
+}
+
+type silent struct{}
+
+func (silent) Printf(string, ...any) {}
+
+// Admin returns a client with the host's login.
+func (s *ZooKeeperServers) Admin() *zk.Conn {
+	c, _, err := zk.Connect(s.addresses(), 10*time.Second, zk.WithLogger(silent{}))
+	require.NoError(s.t, err)
+	s.t.Cleanup(c.Close)
+	testenv.Retry(s.t, "log in to ZooKeeper", func() error { return c.AddAuth("digest", []byte(user+":"+password)) })
+	return c
+}
+
+// leader waits for a leader, and returns it with its metrics.
+func (s *ZooKeeperServers) leader() (leader *zookeeper.Member, metrics string) {
+	testenv.Eventually(s.t, "a ZooKeeper leads", func() bool {
+		for _, leader = range s.Members {
+			if metrics = monitor(leader.Address); strings.Contains(metrics, "state\tleader") || strings.Contains(metrics, "state\tstandalone") {
+				return true
+			}
+		}
+		return false
+	})
+	return leader, metrics
+}
+
+// monitor returns the metrics of a server, or nothing if it does not answer.
+func monitor(address string) string {
+	c, err := net.DialTimeout("tcp", address, time.Second)
+	if err != nil {
+		return ""
+	}
+	defer c.Close()
+	_ = c.SetDeadline(time.Now().Add(time.Second))
+	_, _ = fmt.Fprint(c, "mntr")
+	metrics, _ := io.ReadAll(c)
+	return string(metrics)
+}
+
+func (s *ZooKeeperServers) KillLeader() {
+	leader, _ := s.leader()
+	leader.Kill()
+}
+
+func (s *ZooKeeperServers) Pause() {
+	leader, _ := s.leader()
+	require.NoError(s.t, leader.Cmd.Process.Signal(syscall.SIGSTOP))
+}
+
+func (s *ZooKeeperServers) Resume() {
+	for _, m := range s.Members {
+		_ = m.Cmd.Process.Signal(syscall.SIGCONT) // it may be killed
+	}
+}
+
+func (s *ZooKeeperServers) Restart() {
+	for _, m := range s.Members {
+		m.Kill()
+	}
+	for _, m := range s.Members {
+		m.Start()
+	}
+	for _, m := range s.Members {
+		zookeeper.Await(s.t, m.Address)
+	}
+}
+
+// Bytes includes the names of the nodes.
+func (s *ZooKeeperServers) Bytes() int64 {
+	_, metrics := s.leader()
+	found := regexp.MustCompile(`zk_approximate_data_size\t(\d+)`).FindStringSubmatch(metrics)
+	require.NotNil(s.t, found, metrics)
+	size, err := strconv.ParseInt(found[1], 10, 64)
+	require.NoError(s.t, err)
+	return size
+}
