@@ -31,6 +31,10 @@ const (
 	raft  = "consensus/raft"
 	comet = "consensus/comet"
 
+	// hosted is one engine, with its drivers below it.
+	hosted     = "consensus/hosted"
+	hostedtest = "consensus/hosted/hostedtest"
+
 	// virtual lies between the engines and the applications, and neither may depend on it.
 	virtual = "consensus/virtual"
 
@@ -59,13 +63,13 @@ const (
 
 // rooms lists all allowed imports between rooms. All others are forbidden.
 var rooms = []room{
-	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, paxos, raft, comet}, tests: []string{"vm", "consensus/view/viewtest", "test/process"}},
+	{dir: "cmd/ledgerd", imports: []string{cli, "node", ethrpc, sqlport, sources, "rpc", listen, logapi, jsonrpc, "ledger", "consensus", "contracts", "testnet", applications, local, paxos, raft, comet, hosted}, tests: []string{hostedtest, "vm", "consensus/view/viewtest", "test/process"}},
 	{dir: cli, imports: []string{"node", "testnet", logapi, jsonrpc, listen, "consensus"}},
 	{dir: "testnet", imports: []string{"node", "consensus"}},
 	{dir: sources, imports: []string{"node", ethrpc, sqlport, "ledger", "consensus", applications}, tests: []string{"contracts", local, accesstest}},
 	{dir: sqlport, imports: []string{"node", ethrpc, "rpc", listen, "ledger", "consensus", applications}},
 	{dir: ethrpc, imports: []string{"node", "rpc", jsonrpc, "ledger", "consensus", "contracts", "web"}},
-	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, listentest, "consensus/view/viewtest"}},
+	{dir: "node", imports: []string{logapi, jsonrpc, listen, "consensus"}, tests: []string{ethrpc, "ledger", applications, local, paxos, raft, comet, hosted, hostedtest, listentest, "consensus/view/viewtest"}},
 	{dir: logapi, imports: []string{jsonrpc, "consensus"}, tests: []string{local, listen, listentest, accesstest}},
 	{dir: jsonrpc, imports: []string{listen, "consensus"}, tests: []string{listentest, accesstest}},
 	{dir: listen, imports: []string{"consensus"}, tests: []string{listentest}},
@@ -78,18 +82,20 @@ var rooms = []room{
 	{dir: "web"},
 	{dir: applications, imports: []string{"consensus"}, tests: []string{"consensus/view/viewtest", listen, listentest, accesstest}},
 
-	{dir: "consensus", tests: []string{accesstest, listen, listentest, applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
+	{dir: "consensus", tests: []string{accesstest, listen, listentest, applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim"}},
 	{dir: local, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: raft, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"go.etcd.io/raft"}},
 	{dir: paxos, imports: []string{"consensus"}, tests: []string{"consensus/logtest"}},
 	{dir: comet, imports: []string{"consensus"}, tests: []string{"consensus/logtest", "consensus/sim", local}, foreign: []string{"github.com/cometbft"}},
+	{dir: hosted, imports: []string{"consensus"}, tests: []string{hostedtest, "consensus/logtest", "consensus/sim", local}},
+	{dir: hostedtest, imports: []string{"consensus", hosted, "consensus/logtest"}, testOnly: true},
 	{dir: "consensus/logtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
 	{dir: "consensus/view/viewtest", imports: []string{"consensus"}, tests: []string{local}, testOnly: true},
-	{dir: "consensus/sim", imports: []string{"consensus", local, paxos, raft, comet}, tests: []string{"consensus/logtest"}, testOnly: true},
+	{dir: "consensus/sim", imports: []string{"consensus", local, paxos, raft, comet, hosted, hostedtest}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
 	{dir: "test/process", imports: []string{"testnet"}, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd", "test/process"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd", "test/process"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.
@@ -243,7 +249,7 @@ func application(dir string) string {
 }
 
 func (r *room) engine() bool {
-	return r.dir == local || r.dir == paxos || r.dir == raft || r.dir == comet
+	return r.dir == local || r.dir == paxos || r.dir == raft || r.dir == comet || r.dir == hosted
 }
 
 // roomOf returns the room that the package in dir belongs to, nil if there is none.
