@@ -1,0 +1,223 @@
+package hosts
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// A network has ledgerd processes with etcd's API, and remembers the acknowledged writes.
+type network struct {
+	*process.Network
+	t     *testing.T
+	dir   string
+	nodes []*process.Node
+
+	keys  atomic.Int64 // the number of the last key
+	acked sync.Map     // the keys
+}
+
+// on returns the flags that choose a host.
+func on(h *Host) []string {
+	flags := []string{"--engine", h.Driver.Name, "--param", "address=" + h.Address}
+	for name, value := range h.Params {
+		flags = append(flags, "--param", name+"="+value)
+	}
+	return flags
+}
+
+func newNetwork(t *testing.T, members int, flags ...string) *network {
+	n := &network{t: t, dir: filepath.Join(t.TempDir(), "net")}
+	n.Network = process.Init(t, process.Binary(t), n.dir, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...)
+	return n
+}
+
+// begin starts a network whose first segment is on a host.
+func begin(t *testing.T, members int, h *Host) *network {
+	n := newNetwork(t, members, on(h)...)
+	n.login(h.Address, h.User, h.Password)
+	n.nodes = n.Start(t)
+	return n
+}
+
+// login gives all nodes credentials for a new address or for the last one, and reloads running nodes.
+func (n *network) login(address, user, password string) {
+	for i, node := range n.Nodes {
+		path := filepath.Join(node.Home, "config.toml")
+		text, err := os.ReadFile(path)
+		require.NoError(n.t, err)
+		table := fmt.Sprintf("\n[[host]]\naddress = %q\n", address)
+		others, _, _ := strings.Cut(string(text), table)
+		require.NoError(n.t, os.WriteFile(path, fmt.Appendf(nil, "%s%suser = %q\npassword = %q\n", others, table, user, password), 0o600))
+		if n.nodes != nil {
+			seen := len(n.nodes[i].Stderr())
+			require.NoError(n.t, n.nodes[i].Cmd.Process.Signal(syscall.SIGHUP))
+			testenv.Eventually(n.t, "the node reloads", func() bool { return strings.Contains(n.nodes[i].Stderr()[seen:], "changed=host") })
+		}
+	}
+}
+
+func (n *network) at(name string) string { return filepath.Join(n.dir, name) }
+
+// must runs a command that succeeds, and returns its output.
+func (n *network) must(args ...string) string {
+	n.t.Helper()
+	stdout, stderr, code := process.Run(n.t, process.Binary(n.t), args...)
+	require.Zero(n.t, code, "%v: %s%s", args, stdout, stderr)
+	return stdout
+}
+
+// refused runs a command that fails, and returns its output.
+func (n *network) refused(args ...string) string {
+	n.t.Helper()
+	stdout, stderr, code := process.Run(n.t, process.Binary(n.t), args...)
+	require.NotZero(n.t, code, "%v: %s", args, stdout)
+	return stdout + stderr
+}
+
+// move returns the command that reconfigures the network.
+func (n *network) move(flags ...string) []string {
+	return append([]string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", n.at("admin.key")}, flags...)
+}
+
+func (n *network) start(node int) {
+	n.t.Helper()
+	n.nodes[node] = process.Start(n.t, exec.Command(process.Binary(n.t), "start", "--home", n.Nodes[node].Home))
+}
+
+func (n *network) loseDisk(node int) {
+	n.nodes[node].Kill()
+	require.NoError(n.t, os.RemoveAll(filepath.Join(n.Nodes[node].Home, "data")))
+}
+
+// says waits until a node's `log status` contains a text.
+func (n *network) says(node int, text string) {
+	n.t.Helper()
+	testenv.Retry(n.t, "the status says "+text, func() error {
+		if got := n.must("log", "status", "--rpc", n.Nodes[node].HTTP); !strings.Contains(got, text) {
+			return fmt.Errorf("it says %s", got)
+		}
+		return nil
+	})
+}
+
+// logs waits until a node's messages contain a text.
+func (n *network) logs(node int, text string) {
+	n.t.Helper()
+	testenv.Eventually(n.t, text, func() bool { return strings.Contains(n.nodes[node].Stderr(), text) })
+}
+
+// propose makes and signs a recovery from a stopped node. It returns the proposal's text, and the
+// command that applies it.
+func (n *network) propose(node int, flags ...string) (said string, apply []string) {
+	n.t.Helper()
+	home, file := n.Nodes[node].Home, filepath.Join(n.t.TempDir(), "recovery")
+	require.NoError(n.t, os.WriteFile(file+".status", []byte(n.must("log", "recover", "status", "--json", "--home", home)), 0o600))
+	said = n.must(append([]string{"log", "recover", "propose", "--status", file + ".status", "--out", file}, flags...)...)
+	n.must("keys", "sign", file, "--key", n.at("admin.key"), "--out", file+".sig")
+	return said, []string{"log", "recover", "apply", "--home", home, file, "--sig", file + ".sig", "--alone", "--vouch", "--yes"}
+}
+
+func (n *network) dial(node int) *clientv3.Client {
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{n.nodes[node].KV}, Logger: zap.NewNop()})
+	require.NoError(n.t, err)
+	return c
+}
+
+// put tries to write a new key.
+func (n *network) put(c *clientv3.Client, size int) error {
+	key := fmt.Sprint("key-", n.keys.Add(1))
+	ctx, cancel := context.WithTimeout(n.t.Context(), 3*time.Second)
+	defer cancel()
+	_, err := c.Put(ctx, key, strings.Repeat("v", size))
+	if err == nil {
+		n.acked.Store(key, true)
+	}
+	return err
+}
+
+// write returns when a node has acknowledged count more writes.
+func (n *network) write(node, count int) {
+	n.t.Helper()
+	c := n.dial(node)
+	defer c.Close()
+	for range count {
+		testenv.Retry(n.t, "a write", func() error { return n.put(c, 100) })
+	}
+}
+
+// load sends a node up to 300 writes a second, until stop. pause returns the longest time between two
+// acknowledgements since its last call.
+func (n *network) load(node int) (pause func() time.Duration, stop func()) {
+	c, tick := n.dial(node), time.NewTicker(time.Second/300)
+	ctx, cancel := context.WithCancel(n.t.Context())
+	var (
+		clients sync.WaitGroup
+		mu      sync.Mutex
+		last    = time.Now()
+		longest time.Duration
+	)
+	for range 64 {
+		clients.Go(func() {
+			for {
+				select {
+				case <-ctx.Done():
+					return
+				case <-tick.C:
+				}
+				if n.put(c, 100) == nil {
+					mu.Lock()
+					last, longest = time.Now(), max(longest, time.Since(last))
+					mu.Unlock()
+				}
+			}
+		})
+	}
+	stop = sync.OnceFunc(func() { cancel(); c.Close(); clients.Wait(); tick.Stop() })
+	n.t.Cleanup(stop)
+	return func() time.Duration {
+		mu.Lock()
+		defer mu.Unlock()
+		defer func() { longest = 0 }()
+		return longest.Round(time.Millisecond)
+	}, stop
+}
+
+// verify checks that a node has each acknowledged write, and no write twice.
+func (n *network) verify(node int, options ...clientv3.OpOption) {
+	n.t.Helper()
+	c := n.dial(node)
+	defer c.Close()
+	var all *clientv3.GetResponse
+	testenv.Retry(n.t, "a read", func() (err error) {
+		ctx, cancel := context.WithTimeout(n.t.Context(), 10*time.Second)
+		defer cancel()
+		all, err = c.Get(ctx, "key-", slices.Concat(options, []clientv3.OpOption{clientv3.WithPrefix(), clientv3.WithKeysOnly()})...)
+		return err
+	})
+	has := make(map[any]bool)
+	for _, kv := range all.Kvs {
+		require.EqualValues(n.t, 1, kv.Version, "%s was written twice", kv.Key)
+		has[string(kv.Key)] = true
+	}
+	for key := range n.acked.Range {
+		require.True(n.t, has[key], "node%d lacks %s", node, key)
+	}
+	n.t.Logf("node%d has all acknowledged writes among %d", node, len(has))
+}

@@ -1,0 +1,222 @@
+package hosts
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// TestAnyMemberIsEnough: a network begins on a host, and members lose their processes and disks.
+func TestAnyMemberIsEnough(t *testing.T) {
+	testenv.NotShort(t)
+	n := begin(t, 3, Postgres(t, NoStandby))
+	n.write(0, 20)
+	n.says(0, "writer")
+	n.write(2, 1)
+	n.nodes[0].Kill()
+	n.loseDisk(1)
+	killed := time.Now()
+	n.write(2, 1)
+	t.Logf("the third member acknowledges after %v", time.Since(killed))
+	n.start(1)
+	n.verify(1)
+	n.nodes[2].Kill()
+	n.write(1, 5)
+	n.verify(1)
+}
+
+// TestMoveToAHostAndBack also tries the hosts that a network must refuse.
+func TestMoveToAHostAndBack(t *testing.T) {
+	testenv.NotShort(t)
+	h, n := ZooKeeper(t, 1), newNetwork(t, 2, "--engine", "raft", "--apps", "kv,zookeeper")
+	n.nodes = n.Start(t)
+	said := n.refused(n.move("--engine", "zookeeper", "--param", "address=me:hunter2@"+h.Address)...)
+	require.Contains(t, said, "credentials belong in config.toml")
+	require.NotContains(t, said, "hunter2")
+	require.Contains(t, n.refused(n.move("--engine", "zookeeper", "--param", "address="+n.Addresses(process.PortZooKeeper)[1])...), "its own host")
+	require.Contains(t, n.refused(n.move(on(h)...)...), "config.toml needs a [[host]]")
+	n.login(h.Address, h.User, h.Password)
+	_, stop := n.load(1)
+	n.must(n.move(on(h)...)...)
+	n.write(0, 20)
+	n.must(n.move("--engine", "raft")...)
+	stop()
+	n.logs(0, "ended segment released")
+	n.verify(0)
+}
+
+// TestRecoveryReadsAndFencesTheHost: the survivor lacks entries, and a lost member still writes.
+func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
+	testenv.NotShort(t)
+	h := Postgres(t, NoStandby)
+	n := begin(t, 2, h)
+	n.write(0, 5)
+	n.nodes[0].Kill()
+	n.write(1, 5)
+	said, apply := n.propose(0)
+	require.Contains(t, said, "has read the host of epoch 1 to its end")
+	n.write(1, 5)
+	n.nodes[1].Kill()
+	require.Contains(t, n.refused(apply...), "make the status and the proposal again")
+	_, apply = n.propose(0)
+	require.Contains(t, n.must(apply...), "fenced")
+	n.start(0)
+	n.write(0, 5)
+	n.verify(0)
+
+	// The host is emptied, and the network continues on Raft.
+	_, err := h.Servers.(*PostgresServers).Admin().Exec(t.Context(), "DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION "+user)
+	require.NoError(t, err)
+	n.says(0, "the host has lost frames")
+	n.nodes[0].Terminate(t)
+	said, apply = n.propose(0, "--engine", "raft")
+	require.Contains(t, said, "may be lost")
+	require.NotContains(t, said, "nothing is lost")
+	n.must(apply...)
+	n.start(0)
+	n.write(0, 5)
+	n.verify(0)
+}
+
+func TestThroughAllEngines(t *testing.T) {
+	testenv.LongOnly(t)
+	hosts, n := []*Host{ZooKeeper(t, 1), Postgres(t, NoStandby), Bucket(t)}, newNetwork(t, 3, "--engine", "raft")
+	var steps [][]string
+	for _, h := range hosts {
+		n.login(h.Address, h.User, h.Password)
+		steps = append(steps, on(h))
+	}
+	n.nodes = n.Start(t)
+	pause, stop := n.load(1)
+	for _, flags := range append(steps, []string{"--engine", "paxos"}, []string{"--engine", "comet"}, []string{"--engine", "raft"}) {
+		pause()
+		n.must(n.move(flags...)...)
+		n.write(0, 5)
+		t.Logf("to %s: longest pause %v", flags[1], pause())
+	}
+	stop()
+	for node := range n.nodes {
+		n.verify(node)
+	}
+	for _, epoch := range []string{"2", "3", "4"} {
+		released := regexp.MustCompile("ended segment released.*segment=" + epoch)
+		testenv.Eventually(t, "epoch "+epoch+" leaves its host", func() bool { return released.MatchString(n.nodes[0].Stderr()) })
+	}
+	for _, h := range hosts {
+		require.Less(t, h.Bytes(), int64(16<<10), h.Driver.Name)
+	}
+}
+
+func TestLoneMemberLosesItsDisk(t *testing.T) {
+	testenv.LongOnly(t)
+	n := begin(t, 1, Postgres(t, NoStandby))
+	for range 20 {
+		_, stop := n.load(0)
+		n.write(0, 30)
+		n.loseDisk(0)
+		stop()
+		n.start(0)
+	}
+	n.verify(0)
+}
+
+// TestJoinBySnapshot: a member without data orders again, while only one other member is up.
+func TestJoinBySnapshot(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
+	n := begin(t, 3, Postgres(t, NoStandby))
+	n.write(0, 50)
+	n.nodes[1].Kill()
+	n.loseDisk(2)
+	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[2].Home, "snapshots")))
+	t.Setenv("LEDGERD_NODE_JOIN", "snapshot")
+	n.start(2)
+	n.logs(2, "joined by a snapshot")
+	n.verify(2)
+	n.nodes[0].Kill()
+	n.write(2, 5)
+}
+
+func TestHostIsAway(t *testing.T) {
+	testenv.LongOnly(t)
+	h := Postgres(t, Synchronous)
+	n := begin(t, 1, h)
+	_, stop := n.load(0)
+	n.write(0, 20)
+	h.KillLeader()
+	n.write(0, 20)
+	stop()
+	n.verify(0)
+
+	n.nodes[0].Terminate(t)
+	h.KillLeader()
+	n.start(0)
+	n.says(0, "postgres at "+h.Address)
+	n.verify(0, clientv3.WithSerializable())
+
+	// The recovery cannot fence the host, so the member does that later.
+	n.nodes[0].Terminate(t)
+	_, apply := n.propose(0, "--engine", "raft")
+	require.Contains(t, n.must(apply...), "not fenced")
+	n.start(0)
+	h.Restart()
+	n.logs(0, "ended segment fenced")
+	n.verify(0)
+}
+
+func TestAsynchronousStandbyLosesFrames(t *testing.T) {
+	testenv.LongOnly(t)
+	h := Postgres(t, Asynchronous)
+	n := begin(t, 2, h)
+	n.write(0, 20)
+	h.Servers.(*PostgresServers).Standby.Kill(t)
+	n.write(0, 20)
+	n.verify(1)
+	h.KillLeader()
+	for node := range n.nodes {
+		n.says(node, "the host has lost frames")
+	}
+	c := n.dial(0)
+	defer c.Close()
+	require.Error(t, n.put(c, 100))
+	n.nodes[0].Kill()
+	n.nodes[1].Kill()
+	_, apply := n.propose(0, "--engine", "raft")
+	n.must(apply...)
+	n.start(0)
+	n.write(0, 5)
+	n.verify(0)
+}
+
+func TestStatusNamesBadHosts(t *testing.T) {
+	testenv.LongOnly(t)
+	h := Postgres(t, NoStandby)
+	n := begin(t, 1, h)
+	n.write(0, 20)
+	n.login(h.Address, h.User, "hunter2")
+	h.Restart()
+	n.says(0, "config.toml needs a [[host]]")
+	require.NotContains(t, n.nodes[0].Stderr(), "hunter2")
+	n.login(h.Address, h.User, h.Password)
+	n.write(0, 1)
+
+	admin := h.Servers.(*PostgresServers).Admin()
+	for _, damage := range []struct{ sql, want string }{
+		{"UPDATE ledgerd_frames SET frame = 'junk' WHERE position = 12", "frame 12"},
+		{"DELETE FROM ledgerd_frames WHERE position = 12", "the host has lost frames"},
+	} {
+		n.loseDisk(0)
+		_, err := admin.Exec(t.Context(), damage.sql)
+		require.NoError(t, err)
+		n.start(0)
+		n.says(0, damage.want)
+	}
+}
