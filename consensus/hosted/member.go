@@ -45,6 +45,7 @@ type member struct {
 	retired  Sequence      // the last host, which the next connection closes
 	creates  bool          // this node makes the sequence (invariant 5)
 	problem  error         // nil once the member has connected and has read to the end
+	faults   int           // tells the connections apart
 	retry    time.Duration // time of the next connection
 	pause    time.Duration
 	hostTime time.Time     // the host's clock at the time 0
@@ -180,7 +181,7 @@ func (m *member) advance(at consensus.Position, verdicts []consensus.Verdict) {
 // connects again. Otherwise a step calls then. An answer on an earlier connection counts for nothing.
 func (m *member) call(busy *bool, ask func(context.Context, Sequence) error, then func(error)) {
 	var err error
-	host := m.host
+	host, faults := m.host, m.faults
 	*busy = true
 	m.act.Calls = append(m.act.Calls, &leader.Call{
 		Perform: func(ctx context.Context) {
@@ -190,7 +191,7 @@ func (m *member) call(busy *bool, ask func(context.Context, Sequence) error, the
 		},
 		Then: func() {
 			switch *busy = false; {
-			case host != m.host:
+			case faults != m.faults:
 			case err != nil && !errors.Is(err, ErrTaken):
 				m.fault(err)
 			default:
@@ -205,6 +206,7 @@ func (m *member) fault(err error) {
 	if m.problem == nil || m.problem.Error() != err.Error() && m.pause == maxPause/2 {
 		m.logger.Warn("cannot use the host", "segment", m.seg.Epoch, "engine", m.seg.Spec.Engine, "err", err)
 	}
+	m.faults++
 	m.retired, m.host, m.problem, m.known = cmp.Or(m.host, m.retired), nil, err, 0
 	m.retry, m.pause = m.now+m.pause, min(max(2*m.pause, minPause), maxPause)
 }
@@ -403,7 +405,7 @@ func (m *member) apply() {
 	for _, f := range m.queue {
 		b.Items = append(b.Items, f.items...)
 	}
-	if sync {
+	if m.exposed = !sync; sync {
 		m.synced = m.now
 	}
 	m.applied, m.queue, m.queueBytes, m.applying = m.queued, nil, 0, true

@@ -22,13 +22,18 @@ type retention struct {
 	held    Mark          // of the last frame that this member's disk has synced
 	synced  time.Duration // time of the last sync
 	trimmed time.Duration // time of the last trim
+	exposed bool          // the last Apply has not synced
 }
 
 // syncDue reports whether the next Apply should sync. After a survey, it also marks the segment as begun.
+// After a fault the member syncs at once, because its disk may now have the only copy of some entries.
 func (m *member) syncDue() bool {
+	if m.host == nil {
+		return m.exposed || len(m.queue) > 0
+	}
 	last := m.queued.last
 	unsynced := last.Writer != 0 && (last.Mark != m.held || !m.replica.Started() && len(m.queue) == 0)
-	return m.host != nil && unsynced && (m.now-m.synced >= syncEvery || last.Bytes >= m.held.Bytes+syncBytes)
+	return unsynced && (m.now-m.synced >= syncEvery || last.Bytes >= m.held.Bytes+syncBytes)
 }
 
 // trim lets the writer delete the frames before those that a majority of several members holds
