@@ -41,6 +41,7 @@ func TestPlantedFaults(t *testing.T) {
 		"seals for anybody":                {plantGullible, []string{"InvalidSeals"}},
 		"calls an unknown fate surely not": {plantDenial, []string{"Cancel"}},
 		"has a tail behind its appends":    {plantStale, []string{"Tail"}},
+		"reads its tail only when idle":    {plantPatient, []string{"TailUnderLoad"}},
 		"says closed without closing":      {plantOpen, []string{"Close"}},
 	} {
 		h := logtest.Harness{New: func(_ logtest.TB, env logtest.Env) logtest.Cluster {
@@ -58,6 +59,9 @@ func TestPlantedFaults(t *testing.T) {
 				},
 			}
 		}}
+		if slices.Contains(fault.caught, "TailUnderLoad") {
+			h.Timeout = time.Second
+		}
 		for _, c := range logtest.Checks(h) {
 			want := slices.Contains(fault.caught, c.Name)
 			if !want && name != "none" {
@@ -345,6 +349,20 @@ func (f stale) Tail(ctx context.Context, c consensus.Consistency) (consensus.Tai
 		tail.Offset--
 	}
 	return tail, err
+}
+
+// patient returns a consistent tail only when the log has stopped growing.
+type patient struct{ consensus.Loglet }
+
+func plantPatient(l consensus.Loglet) consensus.Loglet { return patient{l} }
+
+func (f patient) Tail(ctx context.Context, c consensus.Consistency) (tail consensus.Tail, err error) {
+	for last := (consensus.Tail{}); ; last = tail {
+		if tail, err = f.Loglet.Tail(ctx, c); err != nil || tail == last {
+			return tail, err
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
 }
 
 // open acknowledges some appends after Close.

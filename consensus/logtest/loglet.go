@@ -165,6 +165,30 @@ func checkTail(tb TB, h Harness) {
 	require.Equal(tb, consensus.Tail{Offset: consensus.Offset(n)}, w.tail(0))
 }
 
+// checkTailUnderLoad: a consistent tail is a position. It does not wait for a pause of the appends, and
+// it covers every append that was acknowledged before.
+func checkTailUnderLoad(tb TB, h Harness) {
+	w, got := newWorld(tb, h), newAcks()
+	ctx, cancel := context.WithCancel(w.ctx)
+	var wait sync.WaitGroup
+	defer wait.Wait()
+	defer cancel()
+	w.load(ctx, &wait, got, 16, func(ctx context.Context, a int, r consensus.Record) (consensus.LSN, error) {
+		o, err := w.loglets[a%h.members()].Append(ctx, r)
+		return 1 + consensus.LSN(o), err
+	})
+	for i := range 30 {
+		select {
+		case <-got.count:
+		case <-w.ctx.Done():
+		}
+		acked, tail := got.snapshot(), w.tail(i%h.members())
+		for _, lsn := range acked {
+			require.LessOrEqual(tb, consensus.Offset(lsn), tail.Offset, "the tail omits an acknowledged append")
+		}
+	}
+}
+
 // checkDropPayloads: a member without the payloads of one application has the same log. It serves
 // the other members, and they can catch up.
 func checkDropPayloads(tb TB, h Harness) {

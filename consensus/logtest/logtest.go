@@ -58,6 +58,8 @@ type Harness struct {
 type Env struct {
 	Members int
 	Now     func() time.Time // the wall clock to stamp entries with: it may jump, also back
+	// NodeKey returns the key of a member, from 0. An engine that signs puts these keys into Cluster.Spec.
+	NodeKey func(member int) ed25519.PrivateKey
 }
 
 // A Cluster is a network of members.
@@ -89,6 +91,7 @@ func Checks(h Harness) []Check {
 		{"ConcurrentAppends", checkConcurrentAppends},
 		{"Follow", checkFollow},
 		{"Tail", checkTail},
+		{"TailUnderLoad", checkTailUnderLoad},
 		{"Trim", checkTrim},
 		{"DropPayloads", checkDropPayloads},
 		{"InvalidRecords", checkInvalidRecords},
@@ -195,7 +198,7 @@ func newDisks(tb TB, h Harness, window int) *world {
 		seed := sha256.Sum256(fmt.Append(nil, "administrator", i))
 		w.admins = append(w.admins, ed25519.NewKeyFromSeed(seed[:]))
 	}
-	w.cluster = h.New(tb, Env{Members: h.members(), Now: w.clock.Now})
+	w.cluster = h.New(tb, Env{Members: h.members(), Now: w.clock.Now, NodeKey: nodeKey})
 	if len(w.cluster.Spec.Servers) > 0 {
 		w.giveKeys()
 	}
@@ -387,7 +390,7 @@ func (w *world) seal(n int, change func(*consensus.Request)) consensus.Record {
 	segments := w.stores[0].Segments()
 	seg := segments[len(segments)-1]
 	next := w.cluster.Spec
-	if len(next.Servers) == 0 { // otherwise the nodes have keys, and sign that they are ready
+	if !next.HasNodeKeys() { // otherwise the nodes sign that they are ready
 		next.Members, next.Quorums = nil, consensus.Quorums{}
 	}
 	return w.sealRecord(seg.Epoch+1, next, n, change)

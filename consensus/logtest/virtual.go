@@ -148,7 +148,7 @@ func checkAuthors(tb TB, h Harness) {
 	require.ErrorIs(tb, err, consensus.ErrInvalid)
 	_, err = v.Append(w.ctx, r)
 	require.NoError(tb, err)
-	require.Equal(tb, len(w.cluster.Spec.Nodes()) > 1, r.Author != 0, "nodes have keys if there are several")
+	require.Equal(tb, w.cluster.Spec.HasNodeKeys(), r.Author != 0)
 	entries := w.entries(v)
 	w.verifyFirst(entries)
 	w.same(entries)
