@@ -1,0 +1,105 @@
+package hosted_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/hosted"
+	"ledgerd/consensus/hosted/hostedtest"
+)
+
+func TestPrepareTestsTheHost(t *testing.T) {
+	fail := func(name string) func(string, func() error) error {
+		return func(request string, do func() error) error {
+			if request == name {
+				return errors.New("refused")
+			}
+			return do()
+		}
+	}
+	for reason, intercept := range map[string]func(string, func() error) error{
+		"memory at here: refused": fail("Check"),
+		"cannot write":            fail("Put"),
+		"cannot read":             fail("Read"),
+		"cannot delete":           fail("Trim"),
+		"writers have won one conditional put": func(_ string, do func() error) error {
+			if err := do(); !errors.Is(err, hosted.ErrTaken) {
+				return err
+			}
+			return nil
+		},
+		"a read does not show the last acknowledged write": func(request string, do func() error) error {
+			if request == "Read" {
+				return nil
+			}
+			return do()
+		},
+	} {
+		run(t, reason, 1, func(r *rig) {
+			r.write(0, 1)
+			m := r.members[0]
+			next := consensus.Segment{Network: r.id, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.spec}
+			r.with(intercept)
+			err := m.engine.Prepare(r.Context(), m.store.Load(), next)
+			require.ErrorIs(r, err, consensus.ErrUnfit)
+			require.ErrorContains(r, err, reason)
+			r.with(nil)
+			require.NoError(r, m.engine.Prepare(r.Context(), m.store.Load(), next))
+		})
+	}
+}
+
+func TestValidate(t *testing.T) {
+	kind := hosted.Kind(new(hostedtest.Memory).Driver("memory"))
+	validate := func(params map[string]string) error {
+		return kind.Validate(consensus.Spec{Params: params, Members: []consensus.Member{{ID: 1, NodeKey: make([]byte, 32)}}})
+	}
+	require.NoError(t, validate(map[string]string{"address": "here", "interval": "0"}))
+	require.ErrorContains(t, validate(nil), "--param address")
+	require.ErrorContains(t, validate(map[string]string{"address": "here", "interval": "2s"}), "from 0 to 1s")
+	for _, address := range []string{"me:hunter2@here", "here?password=hunter2", "host=here password=hunter2"} {
+		err := validate(map[string]string{"address": address})
+		require.ErrorIs(t, err, consensus.ErrInvalid)
+		require.NotContains(t, err.Error(), "hunter2")
+	}
+}
+
+func TestRecoveryReadsAndFences(t *testing.T) {
+	bubble(t, 2, func(r *rig) {
+		r.write(1, 2)
+		r.agree(2)
+		r.stop(0)
+		r.write(1, 10)
+		engine, store := r.members[0].engine, r.open(0)
+		defer store.Close()
+		seg := store.Segments()[0]
+
+		for _, first := range []bool{true, false} {
+			placed, err := engine.Fence(r.Context(), seg)
+			require.NoError(r, err)
+			require.Equal(r, first, placed)
+		}
+		r.refuses(1, "a recovery has fenced the host")
+
+		var items []consensus.Item
+		page, err := engine.Unapplied(r.Context(), store, seg)
+		for ; err == nil && page.Rest != nil; page, err = page.Rest() {
+			items = append(items, page.Items...)
+		}
+		require.NoError(r, err)
+		items = append(items, page.Items...)
+		require.Len(r, items, 10)
+		for i, e := range r.entries(1)[2:] {
+			require.Equal(r, consensus.ItemOf(e), items[i])
+		}
+
+		require.NoError(r, engine.Release(r.Context(), seg))
+		require.Equal(r, r.bounds().Next-1, r.bounds().First.Position)
+		r.wipe(1)
+		r.start(1)
+		r.refuses(1, "a recovery has fenced the host")
+	})
+}

@@ -1,0 +1,286 @@
+package hosted_test
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/hosted"
+	"ledgerd/consensus/hosted/hostedtest"
+)
+
+// once returns an intercept that performs the first put by a function.
+func once(put func(do func() error) error) func(string, func() error) error {
+	var used atomic.Bool
+	return func(request string, do func() error) error {
+		if request == "Put" && !used.Swap(true) {
+			return put(do)
+		}
+		return do()
+	}
+}
+
+func TestOneMemberIsEnough(t *testing.T) {
+	bubble(t, 3, func(r *rig) {
+		r.write(0, 3)
+		time.Sleep(time.Second)
+		r.write(2, 1)
+		require.EqualValues(r, 1, r.members[2].loglet.Status().Leader, "the member does not forward to the last writer")
+
+		r.crash(0)
+		r.wipe(1)
+		begun := time.Now()
+		r.write(2, 1)
+		require.Less(r, time.Since(begun), 500*time.Millisecond)
+
+		r.stop(2)
+		r.start(1)
+		r.write(1, 1)
+		r.start(0)
+		r.agree(6)
+	})
+}
+
+// TestWriterHangs: the writer reports to its peers, but its put does not end.
+func TestWriterHangs(t *testing.T) {
+	bubble(t, 2, func(r *rig) {
+		r.write(0, 1)
+		time.Sleep(time.Second)
+		r.with(once(func(do func() error) error { time.Sleep(4 * time.Second); return do() }))
+		begun := time.Now()
+		r.write(1, 1)
+		require.Less(r, time.Since(begun), 500*time.Millisecond)
+		time.Sleep(5 * time.Second)
+		r.agree(2)
+	})
+}
+
+func TestPutWithUnknownFate(t *testing.T) {
+	broken := errors.New("no answer")
+	run(t, "stored", 1, func(r *rig) {
+		r.write(0, 1)
+		r.with(once(func(do func() error) error { return errors.Join(do(), broken) }))
+		r.write(0, 2)
+		r.agree(3)
+	})
+	run(t, "stored just before the next put", 1, func(r *rig) {
+		r.write(0, 1)
+		r.with(once(func(late func() error) error {
+			r.with(once(func(do func() error) error { assert.NoError(r, late()); return do() }))
+			return broken
+		}))
+		r.write(0, 2)
+		r.agree(3)
+	})
+}
+
+func TestLargestRecords(t *testing.T) {
+	bubble(t, 2, func(r *rig) {
+		var appending sync.WaitGroup
+		for i := range 12 {
+			appending.Go(func() {
+				_, _, err := r.try(i%2, []int{consensus.MaxRecordBytes - 100, 1<<20 - 1000, 10}[i%3])
+				assert.NoError(r, err)
+			})
+		}
+		appending.Wait()
+		r.agree(12)
+	})
+}
+
+func TestWrongClock(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for name, ahead := range map[string]time.Duration{"ahead": year, "behind": -year} {
+		run(t, name, 2, func(r *rig) {
+			r.write(0, 1)
+			time.Sleep(time.Minute)
+			r.members[0].ahead.Store(int64(ahead))
+			r.write(0, 1)
+			require.WithinDuration(r, time.Now(), time.UnixMilli(int64(r.entries(0)[1].UnixMilli)), 2*time.Second)
+			time.Sleep(time.Second)
+			require.Contains(r, r.members[0].loglet.Status().Warning, "clock")
+		})
+	}
+}
+
+// TestBadFrames tests invariant 2.
+func TestBadFrames(t *testing.T) {
+	const bad = 3
+	flip := func(at int) func(*rig, [][]byte) []byte {
+		return func(_ *rig, frames [][]byte) []byte {
+			frame := bytes.Clone(frames[bad])
+			frame[(at+len(frame))%len(frame)] ^= 1
+			return frame
+		}
+	}
+	for name, c := range map[string]struct {
+		forge   func(r *rig, frames [][]byte) []byte
+		problem string
+	}{
+		"empty":            {func(*rig, [][]byte) []byte { return []byte{} }, "frame 3 has 0 bytes"},
+		"too large":        {func(*rig, [][]byte) []byte { return make([]byte, hosted.MaxFrameBytes+1) }, "frame 3 has 4194305 bytes"},
+		"cut off":          {func(_ *rig, f [][]byte) []byte { return f[bad][:len(f[bad])-1] }, "frame 3 is damaged"},
+		"unsigned":         {func(_ *rig, f [][]byte) []byte { return slices.Concat(f[bad][:len(f[bad])-64], make([]byte, 64)) }, "frame 3 is damaged"},
+		"another version":  {flip(0), "frame 3 has the version 0"},
+		"flipped header":   {flip(30), "frame 3 is damaged"},
+		"flipped payload":  {flip(-65), "frame 3 is damaged"},
+		"another position": {func(_ *rig, f [][]byte) []byte { return f[bad-1] }, "frame 3 was written for the position 2"},
+		"deleted":          {func(*rig, [][]byte) []byte { return nil }, "frame 3 is missing"},
+		"another network":  {func(r *rig, _ [][]byte) []byte { return frameOf(r.T, 2, bad) }, "no member has signed it for this epoch and network"},
+		"another history":  {func(r *rig, _ [][]byte) []byte { time.Sleep(time.Second); return frameOf(r.T, 1, bad) }, "frame 3 belongs to another history"},
+	} {
+		run(t, name, 1, func(r *rig) {
+			r.write(0, 6)
+			want := r.entries(0)
+			r.wipe(0)
+			var frames [][]byte
+			r.edit(func(s *hostedtest.Stored) { frames = slices.Clone(s.Frames) })
+			forged := c.forge(r, frames)
+			r.edit(func(s *hostedtest.Stored) { s.Frames[bad] = forged })
+			r.start(0)
+			r.refuses(0, c.problem)
+			require.Equal(r, want[:bad], r.entries(0))
+
+			r.edit(func(s *hostedtest.Stored) { s.Frames[bad] = frames[bad] })
+			r.write(0, 1)
+			require.Equal(r, want, r.entries(0)[:len(want)])
+		})
+	}
+}
+
+// frameOf returns a frame that the same member has written in a new network.
+func frameOf(t *testing.T, network byte, position int) (frame []byte) {
+	other := newRig(t, 1, network)
+	other.write(0, position+1)
+	other.edit(func(s *hostedtest.Stored) { frame = s.Frames[position] })
+	return frame
+}
+
+// TestHostLosesFrames tests invariants 4 and 5.
+func TestHostLosesFrames(t *testing.T) {
+	const lost = "the host has lost frames"
+	lose := func(r *rig, keep int) {
+		r.edit(func(s *hostedtest.Stored) { s.Frames = s.Frames[:keep] })
+		r.host.Restart(func(map[string]*hostedtest.Stored) {})
+	}
+	run(t, "the member syncs at once", 1, func(r *rig) {
+		r.write(0, 1)
+		time.Sleep(2 * time.Second)
+		r.write(0, 5)
+		lose(r, 3)
+		time.Sleep(300 * time.Millisecond)
+		r.crash(0)
+		r.start(0)
+		require.Len(r, r.entries(0), 6)
+		r.refuses(0, lost)
+	})
+	run(t, "a peer learns of the loss", 2, func(r *rig) {
+		r.write(0, 3)
+		r.agree(3)
+		r.stop(1)
+		r.write(0, 3)
+		lose(r, 3)
+		r.start(1)
+		time.Sleep(time.Second)
+		r.refuses(0, lost)
+		r.refuses(1, lost)
+		require.Equal(r, r.entries(0), r.entries(1))
+	})
+	run(t, "a peer has written another history", 2, func(r *rig) {
+		r.write(0, 3)
+		r.agree(3)
+		r.stop(1)
+		r.write(0, 3)
+		r.stop(0)
+		lose(r, 3)
+		r.start(1)
+		r.write(1, 5)
+		r.start(0)
+		time.Sleep(time.Second)
+		r.refuses(0, "another history")
+		r.refuses(1, "node0 has applied another history")
+	})
+	for name, wipe := range map[string]bool{"an emptied host": false, "an emptied host and an empty disk": true} {
+		run(t, name, 1, func(r *rig) {
+			r.write(0, 3)
+			if r.stop(0); wipe {
+				r.wipe(0)
+			}
+			r.host.Restart(func(all map[string]*hostedtest.Stored) { clear(all) })
+			r.start(0)
+			r.refuses(0, lost)
+		})
+	}
+}
+
+func TestHostIsAway(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.write(0, 3)
+		r.stop(0)
+		r.with(func(string, func() error) error { return errors.New("connection refused") })
+		r.start(0)
+		require.Len(r, r.entries(0), 3)
+		r.refuses(0, "memory at here: connection refused")
+		r.with(nil)
+		r.write(0, 1)
+	})
+}
+
+// TestTrim tests invariant 6.
+func TestTrim(t *testing.T) {
+	run(t, "one member trims nothing", 1, func(r *rig) {
+		r.write(0, 10)
+		time.Sleep(time.Minute)
+		require.Zero(r, r.bounds().First)
+	})
+	run(t, "a majority holds the entries", 3, func(r *rig) {
+		r.stop(1)
+		r.stop(2)
+		r.write(0, 10)
+		time.Sleep(time.Minute)
+		require.Zero(r, r.bounds().First)
+
+		r.start(1)
+		time.Sleep(time.Minute)
+		require.EqualValues(r, 9, r.bounds().First.Position)
+		r.wipe(0)
+		r.crash(1)
+		r.start(2)
+		r.refuses(2, "only other members have them")
+
+		r.start(1)
+		r.write(2, 1)
+		r.start(0)
+		r.agree(int(r.members[2].loglet.Status().Tail))
+		require.GreaterOrEqual(r, len(r.entries(0)), 11)
+	})
+	run(t, "a writer is paused across a trim", 3, func(r *rig) {
+		r.write(0, 1)
+		r.network.Split([]uint64{1}, []uint64{2, 3})
+		r.with(once(func(do func() error) error { time.Sleep(30 * time.Second); return do() }))
+		var paused sync.WaitGroup
+		defer paused.Wait()
+		paused.Go(func() {
+			record, offset, err := r.try(0, 10)
+			if assert.NoError(r, err) && assert.EqualValues(r, 6, offset) {
+				assert.Equal(r, record, r.entries(0)[offset].Record)
+			}
+		})
+		time.Sleep(time.Second)
+		r.write(1, 5)
+		time.Sleep(25 * time.Second)
+		require.EqualValues(r, 5, r.bounds().First.Position)
+		time.Sleep(10 * time.Second)
+		r.network.Mend()
+		paused.Wait()
+		r.agree(7)
+	})
+}
