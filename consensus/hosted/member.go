@@ -271,7 +271,7 @@ func (m *member) connected(s survey, clock time.Time) {
 	if s.last != nil {
 		m.applied.Mark, m.applied.last = s.last.end(), s.last.header
 	}
-	m.queued, m.creates, m.more, m.missing = m.applied, false, true, nil
+	m.queued, m.creates, m.more = m.applied, false, true
 	m.held, m.synced = Mark{}, m.now-syncEvery
 	m.advance(m.replica.Position(), nil)
 }
@@ -366,7 +366,7 @@ func (m *member) readFrames() {
 			if !errors.Is(m.problem, errConnecting) {
 				m.logger.Info("the host works again", "segment", m.seg.Epoch)
 			}
-			m.problem, m.pause = nil, 0
+			m.problem, m.missing, m.pause = nil, nil, 0
 		case m.problem != nil:
 			m.more = len(frames) > 0
 		}

@@ -262,6 +262,20 @@ func TestTrim(t *testing.T) {
 		r.agree(int(r.members[2].loglet.Status().Tail))
 		require.GreaterOrEqual(r, len(r.entries(0)), 11)
 	})
+	run(t, "the peers have trimmed too", 3, func(r *rig) {
+		r.stop(2)
+		r.write(0, 10)
+		time.Sleep(time.Minute)
+		for _, m := range r.members[:2] {
+			require.NoError(r, m.store.Load().Trim(5))
+		}
+		r.start(2)
+		time.Sleep(2 * time.Second)
+		for range 50 { // a node asks for a snapshot only if this state lasts
+			time.Sleep(100 * time.Millisecond)
+			require.Equal(r, consensus.StateTrimmed, r.members[2].loglet.Status().State)
+		}
+	})
 	run(t, "a writer is paused across a trim", 3, func(r *rig) {
 		r.write(0, 1)
 		r.network.Split([]uint64{1}, []uint64{2, 3})
