@@ -84,10 +84,18 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 		}
 		r.refuses(1, "a recovery has fenced the host")
 
+		replica, err := store.Replica(1)
+		require.NoError(r, err)
+		defer replica.Close()
+		_, err = replica.Apply(consensus.Batch{Applied: 100, Observed: true}) // an observer counts entries, not frames
+		require.NoError(r, err)
+
 		var items []consensus.Item
 		page, err := engine.Unapplied(r.Context(), store, seg)
 		for ; err == nil && page.Rest != nil; page, err = page.Rest() {
 			items = append(items, page.Items...)
+			_, err = replica.Apply(page.Batch(len(page.Items) - 1))
+			require.NoError(r, err)
 		}
 		require.NoError(r, err)
 		items = append(items, page.Items...)

@@ -88,7 +88,8 @@ func (r *rest) read(ctx context.Context, host Sequence, u *consensus.Unapplied) 
 			return err
 		}
 		r.at, r.position = f.After, r.position+1
-		u.Items, u.Indexes = append(u.Items, items...), append(u.Indexes, slices.Repeat([]uint64{r.position}, len(items))...)
+		index := max(r.position, r.replica.Applied()) // the store's position is a guess, and must not decrease
+		u.Items, u.Indexes = append(u.Items, items...), append(u.Indexes, slices.Repeat([]uint64{index}, len(items))...)
 	}
 	return err
 }
