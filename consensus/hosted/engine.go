@@ -100,6 +100,9 @@ func New(d Driver, env consensus.EngineEnv) (*Engine, error) {
 	d.Poll = cmp.Or(d.Poll, 250*time.Millisecond)
 	e := &Engine{driver: d, key: env.NodeKey, env: env}
 	e.Engine = leader.NewEngine(env, e.NewDriver)
+	if e.Options.Now == nil {
+		e.Options.Now = time.Now
+	}
 	e.Options.Registerer = nil // terms and elections mean nothing here
 	e.Options.MaxBatchBytes, e.Options.ElectionTicks = 1<<20, 40
 	set := metric.NewSet(env.Registerer, "host")
@@ -169,11 +172,11 @@ func (e *Engine) create(ctx context.Context, store *consensus.Store, seg consens
 	defer e.probing.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	if e.probing.passed != seg.Identity || time.Since(e.probing.at) > probeTimeout {
+	if e.probing.passed != seg.Identity || e.Options.Now().Sub(e.probing.at).Abs() > probeTimeout {
 		if err := e.probe(ctx, store, seg); err != nil {
 			return err
 		}
-		e.probing.passed, e.probing.at = seg.Identity, time.Now()
+		e.probing.passed, e.probing.at = seg.Identity, e.Options.Now()
 	}
 	return e.with(ctx, seg, func(host Sequence) error { return host.Create(ctx) })
 }
