@@ -31,6 +31,8 @@ type checker struct {
 	byID  map[consensus.RecordID]*operation
 	reads []porcupine.Operation
 	disks map[seat]int // the disk with which a node took part in an epoch
+
+	synced map[*node]consensus.LSN // the most that node.synced has been, on any disk
 }
 
 type stored struct {
@@ -52,7 +54,7 @@ type operation struct {
 }
 
 func newChecker(w *world) *checker {
-	return &checker{w: w, floor: 1, at: map[consensus.RecordID]consensus.LSN{}, last: map[consensus.RecordID]consensus.LSN{}, byID: map[consensus.RecordID]*operation{}, disks: map[seat]int{}}
+	return &checker{w: w, floor: 1, at: map[consensus.RecordID]consensus.LSN{}, last: map[consensus.RecordID]consensus.LSN{}, byID: map[consensus.RecordID]*operation{}, disks: map[seat]int{}, synced: map[*node]consensus.LSN{}}
 }
 
 // tail returns the first LSN that no node holds.
@@ -88,6 +90,10 @@ func (c *checker) cut(r consensus.Recovery, from consensus.LSN) {
 	c.log = c.log[:min(len(c.log), int(from-1))]
 	c.again = slices.DeleteFunc(c.again, func(e consensus.Entry) bool { return e.LSN >= from })
 	c.chain = c.chain[:r.Epoch-1]
+	clear(c.synced)
+	for _, n := range c.w.nodes {
+		n.synced, n.owed = 0, min(n.owed, r.Base)
+	}
 	for s := range c.disks {
 		if s.epoch >= r.Epoch {
 			delete(c.disks, s)
@@ -168,7 +174,8 @@ func (c *checker) entry(n *node, e consensus.Entry) {
 	c.log = append(c.log, stored{e, fold(c.head(e.LSN-1), e)})
 }
 
-// rightClocks reports whether the clocks of a majority of a segment's nodes are up and right.
+// rightClocks reports whether the clocks of a majority of a segment's nodes are up and right. A
+// host's clock is always right.
 func (w *world) rightClocks(seg consensus.Segment) bool {
 	right := 0
 	for _, m := range seg.Spec.Nodes() {
@@ -176,7 +183,7 @@ func (w *world) rightClocks(seg consensus.Segment) bool {
 			right++
 		}
 	}
-	return 2*right > len(seg.Spec.Nodes())
+	return seg.Spec.Quorums.Hosted || 2*right > len(seg.Spec.Nodes())
 }
 
 // time compares an entry's time with the true time: it must lie between the first offer of the
@@ -185,7 +192,11 @@ func (w *world) rightClocks(seg consensus.Segment) bool {
 // quorum. They must be right, or the log's time goes on lagging.
 func (c *checker) time(n *node, e consensus.Entry) {
 	at := time.UnixMilli(int64(e.UnixMilli))
-	if ahead := at.Sub(c.w.date()); ahead > timeTolerance {
+	tolerance := timeTolerance
+	if c.w.mix.hosted > 0 && c.w.stats.Jumps > 0 {
+		tolerance += hostDrift
+	}
+	if ahead := at.Sub(c.w.date()); ahead > tolerance {
 		c.w.fail("%v: the log's time is %v ahead of the true time at lsn %d", n, ahead, e.LSN)
 	}
 	o := c.byID[e.Record.ID]
@@ -194,7 +205,7 @@ func (c *checker) time(n *node, e consensus.Entry) {
 	}
 	behind := start.Add(o.since).Sub(at)
 	switch {
-	case behind <= timeTolerance, !c.w.rightClocks(n.store.Segments()[e.Epoch-1]):
+	case behind <= tolerance, !c.w.rightClocks(n.store.Segments()[e.Epoch-1]):
 		c.lags = 0
 		return
 	case c.lags == 0 || c.w.now-c.lagged > timeTolerance/4: // a new outage
@@ -261,6 +272,9 @@ func (c *checker) count(s consensus.Spec) {
 	if s.Engine == paxos.Name {
 		stats.Paxos++
 	}
+	if s.Quorums.Hosted {
+		stats.Hosted++
+	}
 	if len(s.Servers) > 0 {
 		stats.WithServers++
 	}
@@ -298,10 +312,36 @@ func (c *checker) booted(n *node) {
 // orders notes that a node takes part in an epoch.
 func (c *checker) orders(n *node, seg consensus.Segment) {
 	s := seat{n.index, seg.Epoch}
-	if was, ok := c.disks[s]; ok && was != n.wipes {
+	if was, ok := c.disks[s]; ok && was != n.wipes && !seg.Spec.Quorums.Hosted {
 		c.w.fail("%v takes part in epoch %d with its disk %d, and did with disk %d", n, seg.Epoch, n.wipes, was)
 	}
 	c.disks[s] = n.wipes
+}
+
+// syncs notes that a node's disk has synced the entries before an LSN.
+func (c *checker) syncs(n *node, next consensus.LSN) {
+	n.synced, c.synced[n] = next, max(c.synced[n], next)
+}
+
+// put checks that a host's newest frame continues the one before. A writer cannot know of a loss
+// that has broken no connection, until it checks the host.
+func (c *checker) put(n *node, s *sequence) {
+	frames := s.stored().Frames
+	last := len(frames) - 1
+	switch {
+	case last == 0 && len(c.chain) >= int(s.seg.Epoch) && !n.missed && firstLSN(frames[0]) != c.chain[s.seg.Epoch-1].Base,
+		last > 0 && logBefore(frames[last]) != logAfter(frames[last-1]) && !s.silent:
+		c.w.fail("%v has put frame %d of epoch %d, which does not continue the host's frames", n, last, s.seg.Epoch)
+	}
+}
+
+// trimmed checks that a majority of several members has synced the entries that a host has trimmed.
+func (c *checker) trimmed(n *node, s *sequence) {
+	spec := s.seg.Spec
+	holders := spec.SetOf(func(m consensus.Member) bool { return c.synced[c.w.operator.node(m)] >= s.first() })
+	if recovered := c.w.operator.recovery; (recovered == nil || recovered.Epoch <= s.seg.Epoch) && (len(spec.Members) < 2 || !spec.HoldsHistory(holders)) {
+		c.w.fail("%v has trimmed the host before lsn %d, which too few members have synced", n, s.first())
+	}
 }
 
 // voters returns the members of an epoch that have taken part in it and still have the same disk,
@@ -313,14 +353,15 @@ func (c *checker) voters(seg consensus.Segment, without *node) consensus.MemberS
 	})
 }
 
-// keepsDisk reports whether a node has the disk with which it takes part in an epoch.
+// keepsDisk reports whether a node has the disk with which it takes part in an epoch. A hosted
+// member may take part with a new disk, which counts when it has all that the lost one may have had.
 func (c *checker) keepsDisk(seg consensus.Segment, m consensus.Member) bool {
 	n := c.w.operator.node(m)
 	if n.server {
 		return m.NodeKey.Equal(n.public())
 	}
 	was, ok := c.disks[seat{n.index, seg.Epoch}]
-	return ok && was == n.wipes
+	return ok && was == n.wipes && (!seg.Spec.Quorums.Hosted || n.synced >= n.owed)
 }
 
 // held reports whether enough members of an epoch durably hold the entries before it.
@@ -360,6 +401,10 @@ func (c *checker) denied(id consensus.RecordID) { c.byID[id].denied = true }
 func (c *checker) read(n *node, since time.Duration, tail consensus.LSN, digest consensus.Digest) {
 	if have := c.log; tail > 1 && have[tail-2].entry.Digest != digest {
 		c.w.fail("%v reads another history up to lsn %d", n, tail-1)
+	}
+	// After a host has lost frames, a member that does not know of them reads an old tail.
+	if c.w.operator.recovering && slices.ContainsFunc(c.w.sequences, func(s *sequence) bool { return s.lost }) {
+		return
 	}
 	c.reads = append(c.reads, porcupine.Operation{Input: access{}, Call: int64(since), Output: tail, Return: int64(c.w.now)})
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/leader"
 	"ledgerd/consensus/paxos"
 	"ledgerd/consensus/raft"
@@ -17,10 +18,11 @@ const engineTick = 100 * time.Millisecond
 // engines has what the simulation needs of each engine, by name.
 var engines = map[string]struct {
 	consensus.EngineKind
-	open leader.Opener
+	open leader.Opener // nil: node.openHosted
 }{
 	raft.Name:  {raft.Kind(), raft.NewDriver},
 	paxos.Name: {paxos.Kind(), paxos.NewDriver},
+	hostedName: {hosted.Kind(hosted.Driver{Name: hostedName}), nil},
 }
 
 // engine runs a leader.Driver as leader.Runner does, but the seed decides when the driver's requests
@@ -37,6 +39,7 @@ type engine struct {
 	stepping bool          // a step is scheduled
 	busy     int           // writes, applies and fetches in progress
 	offers   []*offer
+	callers  []*caller
 	closing  func() // set once the engine refuses new requests
 }
 
@@ -56,7 +59,11 @@ func newEngine(n *node, seg consensus.Segment) (*engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	d, err := engines[seg.Spec.Engine].open(n.store, replica, n.engineOptions(m.ID), n.w.rng.Uint64())
+	open := engines[seg.Spec.Engine].open
+	if open == nil {
+		open = n.openHosted
+	}
+	d, err := open(n.store, replica, n.engineOptions(m.ID), n.w.rng.Uint64())
 	if err != nil {
 		return nil, err
 	}
@@ -130,6 +137,9 @@ func (e *engine) step() {
 	if act.Fetch != nil {
 		e.fetch(act.Fetch)
 	}
+	for _, c := range act.Calls {
+		e.call(c)
+	}
 	for _, f := range act.Send {
 		e.send(f)
 	}
@@ -147,6 +157,13 @@ func (e *engine) note() {
 	if e.seg.Spec.Engine == paxos.Name && e.seg.Epoch == e.n.epoch { // it fetches by itself
 		e.n.adrift = e.status.Installing
 		e.n.watchBehind(errors.Is(e.status.Missing, consensus.ErrTrimmed), e.status.Missing == nil)
+	}
+	if e.seg.Spec.Quorums.Hosted && e.seg.Epoch == e.n.epoch {
+		if problem := fmt.Sprint(e.status.Missing); problem != fmt.Sprint(was.Missing) {
+			e.n.say("epoch %d: problem: %s", e.seg.Epoch, problem)
+		}
+		trimmed := e.status.Installing && errors.Is(e.status.Missing, consensus.ErrTrimmed)
+		e.n.watchBehind(trimmed, !trimmed) // as a real node, which sees only the status
 	}
 	if e.status.Stored.Slots > was.Stored.Slots && e.replica == nil {
 		e.n.w.stats.ServerVotes++
@@ -186,9 +203,17 @@ func (e *engine) write(w *leader.Write) {
 }
 
 func (e *engine) apply(a *leader.Apply) {
+	skips := e.n.w.opts.Plant == SkipSync && e.seg.Spec.Quorums.Hosted && a.Batch.Sync
 	e.perform(e.n.w.mix.apply, func() error {
+		a.Batch.Sync = a.Batch.Sync && !skips
 		return e.n.applies(func() error { return a.Perform(e.replica) })
-	}, func() { e.in.Applied = a })
+	}, func() {
+		if a.Batch.Sync {
+			e.n.w.check.syncs(e.n, a.Position.Next)
+		}
+		a.Batch.Sync = a.Batch.Sync || skips
+		e.in.Applied = a
+	})
 }
 
 func (e *engine) fetch(f *leader.Fetch) {
@@ -198,8 +223,9 @@ func (e *engine) fetch(f *leader.Fetch) {
 		e.n.say("epoch %d: fetches up to lsn %d: %v", e.seg.Epoch, f.Next-1, f.Err)
 		return err
 	}, func() {
-		e.in.Fetched = f
-		e.n.watchBehind(errors.Is(f.Err, consensus.ErrTrimmed), f.Err == nil)
+		if e.in.Fetched = f; !e.seg.Spec.Quorums.Hosted {
+			e.n.watchBehind(errors.Is(f.Err, consensus.ErrTrimmed), f.Err == nil)
+		}
 	})
 }
 
@@ -308,6 +334,7 @@ func unknown(err error) error { return fmt.Errorf("%w: %w", consensus.ErrUnknown
 
 func (e *engine) close(done func()) {
 	e.closing = done
+	e.hangUp()
 	e.end()
 }
 
@@ -337,5 +364,6 @@ func (e *engine) discard() {
 	for _, o := range e.offers {
 		o.answered = true
 	}
+	e.hangUp()
 	_ = e.driver.Close(consensus.ErrFailed)
 }

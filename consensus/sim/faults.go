@@ -31,12 +31,16 @@ const (
 	RecoverShortest // a recovery does not take over the survivors' longest log
 	WrongTime       // the leaders' clocks are an hour ahead
 	StayAhead       // an application keeps the effects of entries that a recovery has removed
+
+	TwoWinners    // the host acknowledges a put whose position is taken
+	IgnoreHost    // a recovery does not read the host's further frames
+	WrongHostTime // the host's clock is an hour ahead
 )
 
 func (f Fault) String() string {
 	return [...]string{"none", "skip sync", "ack early", "accept sealed", "lose reappend", "apply twice", "wrong base", "wiped votes", "stale tail", "rot", "base unchecked",
 		"trust failed sync", "trim unsaved", "wrong snapshot",
-		"no claims", "recover shortest", "wrong time", "stay ahead"}[f]
+		"no claims", "recover shortest", "wrong time", "stay ahead", "two winners", "ignore host", "wrong host time"}[f]
 }
 
 // answered plants faults in the reaction to a loglet's answer to an append.

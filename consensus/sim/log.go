@@ -273,6 +273,10 @@ func (n *node) vouch(p consensus.Prepare, done func(consensus.Ready, error)) {
 		return
 	}
 	n.w.must(write(), "%v vouches for epoch %d", n, q.Epoch)
+	if err := n.createSequence(q.Segment()); err != nil {
+		done(consensus.Ready{}, fmt.Errorf("%w: %w", consensus.ErrUnfit, err))
+		return
+	}
 	n.prepared[q.Segment().Identity] = true
 	n.connect(q.Segment(), prepareTimeout, func(reach consensus.MemberSet, err error) {
 		if err != nil {

@@ -19,7 +19,8 @@ import (
 type mix struct {
 	nodes, members, clients int
 	servers                 int
-	paxos                   float64 // share of the segments; the others have Raft
+	hosted                  float64 // share of the segments
+	paxos                   float64 // share of the other segments; the rest have Raft
 	window                  int     // the dedup window
 	keep                    int     // raft entries that are kept after they are applied
 	chunk                   int     // entries that an observer gets at a time, at most
@@ -35,6 +36,11 @@ type mix struct {
 	stray, disaster                  time.Duration
 	liar                             int // index of the node with false claims; -1: none
 	minDown, maxDown, minCut, maxCut time.Duration
+
+	hostLatency    time.Duration // of a request or an answer, mean
+	hostFaults     float64       // share of the requests
+	terse          bool          // the host does not say why a read has no frame
+	outage, backup time.Duration // between two faults, mean; 0: never
 }
 
 // defaultWindow is a dedup window that no run fills.
@@ -88,6 +94,19 @@ func newMix(w *world) mix {
 	if m.clock == 0 && m.paxos == 1 && w.chance(0.3) {
 		m.members = 2
 	}
+	// On a host, a member with another history stops the others if it writes first. So Rot has none.
+	if w.opts.Engine == hostedName {
+		m.hosted = 1
+	} else if w.opts.Engine == "" && !w.opts.rot() {
+		m.hosted = pick(w, []float64{0, 0, 0.3, 0.5, 1})
+	}
+	if m.hosted > 0 {
+		m.hostLatency, m.hostFaults, m.terse = w.between(200*time.Microsecond, 15*time.Millisecond), level(0.7, 0.08), w.chance(0.3)
+		m.outage, m.backup, m.disaster = sometimes(0.4, 5*time.Second), sometimes(0.4, time.Second), sometimes(0.3, 5*time.Second)
+		if w.chance(0.3) { // long segments, for the trims of the host
+			m.reconfigure *= 5
+		}
+	}
 	if w.opts.rot() {
 		m.nodes, m.members, m.wipe, m.disaster, m.stray, m.reconfigure = 5, 3, 0, 0, 0, time.Second
 	}
@@ -95,7 +114,7 @@ func newMix(w *world) mix {
 		m.fail = 0.01
 	}
 	// These need several survivors, some of them lagging observers.
-	if w.opts.Plant == RecoverShortest || w.opts.Plant == StayAhead {
+	if w.opts.Plant == RecoverShortest || w.opts.Plant == StayAhead || w.opts.Plant == IgnoreHost {
 		m.nodes, m.members, m.disaster = 5, 3, time.Second
 	}
 	return m
@@ -124,7 +143,7 @@ func (w *world) trouble() {
 		}
 	})
 	w.repeat(w.mix.wipe, func() {
-		if n := pick(w, w.all); n.up && w.operator.mayWipe(n) {
+		if n := pick(w, w.all); n.up && w.operator.mayLose(n) {
 			n.wipe()
 			w.restart(n)
 		}
@@ -133,6 +152,8 @@ func (w *world) trouble() {
 	w.repeat(w.mix.forge, w.operator.forge)
 	w.repeat(w.mix.stray, w.stray)
 	w.repeat(w.mix.disaster, w.disaster)
+	w.repeat(w.mix.outage, w.outage)
+	w.repeat(w.mix.backup, w.backUp)
 	if w.mix.trim > 0 {
 		w.maintain()
 	}
@@ -207,8 +228,9 @@ func (w *world) heal() {
 	w.calm = true
 	w.net.cut = nil
 	w.mix.drop, w.mix.double, w.mix.late, w.mix.stall, w.mix.latency = 0, 0, 0, 0, 2*time.Millisecond
+	w.mix.hostFaults, w.hostAway = 0, 0
 	for _, n := range w.all {
-		n.offset, n.hung, n.full = 0, 0, 0
+		n.offset, n.hung, n.full, n.hostCut = 0, 0, 0, 0
 		if !n.up && n.gone == nil {
 			n.boot()
 		}
@@ -254,7 +276,11 @@ func (o *operator) spec(nodes []*node) consensus.Spec {
 	for _, n := range nodes {
 		s.Members = append(s.Members, o.member(n))
 	}
-	if o.w.chance(o.w.mix.paxos) {
+	switch {
+	case o.w.chance(o.w.mix.hosted):
+		s.Engine, s.Quorums.Hosted = hostedName, true
+		s.Params = map[string]string{"address": "memory", "interval": pick(o.w, []string{"0s", "0s", "20ms", "200ms"})}
+	case o.w.chance(o.w.mix.paxos):
 		o.drawPaxos(&s)
 	}
 	return s
@@ -380,12 +406,35 @@ func (o *operator) request(n *node) signed {
 // sealing notes that an attempt is about to append its Seal.
 func (o *operator) sealing(q consensus.Request) { o.open = append(o.open, q) }
 
-// mayWipe reports whether the network tolerates the loss of a node's disk. The nodes of the last
-// epoch that keep the disks with which they take part must be able to order. No Seal that may still
-// be appended may count on this node.
+// mayWipe reports whether the network tolerates the loss of a node. The nodes of the last epoch that
+// keep the disks with which they take part must be able to order. Hosted members must be a majority,
+// because only a majority surely has the entries that the host has trimmed.
 func (o *operator) mayWipe(n *node) bool {
+	if !o.dispensable(n) {
+		return false
+	}
+	last := o.w.check.chain[len(o.w.check.chain)-1]
+	voters := o.w.check.voters(last, n)
+	return last.Spec.MayOrder(voters) && (!last.Spec.Quorums.Hosted || last.Spec.HoldsHistory(voters))
+}
+
+// mayLose is mayWipe for a node that returns. The only member of a hosted segment trims nothing, so
+// it needs only another node with the earlier segments.
+func (o *operator) mayLose(n *node) bool {
+	if !o.dispensable(n) {
+		return false
+	}
+	last := o.w.check.chain[len(o.w.check.chain)-1]
+	alone := last.Spec.Quorums.Hosted && len(last.Spec.Members) == 1 && last.Spec.Place(n.public()) == 0 && o.w.check.keepsDisk(last, last.Spec.Members[0])
+	return o.mayWipe(n) || alone && slices.ContainsFunc(o.w.nodes, func(other *node) bool {
+		return other != n && other.durable == last.Epoch && other.gone == nil && other.strayed == 0 && !other.missed
+	})
+}
+
+// dispensable reports whether no Seal that may still be appended counts on a node.
+func (o *operator) dispensable(n *node) bool {
 	c := o.w.check
-	if len(c.chain) == 0 {
+	if len(c.chain) == 0 || o.recovering && c.chain[len(c.chain)-1].Spec.Quorums.Hosted {
 		return false
 	}
 	last := c.chain[len(c.chain)-1]
@@ -399,7 +448,7 @@ func (o *operator) mayWipe(n *node) bool {
 			return false
 		}
 	}
-	return last.Spec.MayOrder(c.voters(last, n))
+	return true
 }
 
 // forge appends an invalid Seal.

@@ -51,6 +51,11 @@ type node struct {
 	adrift   bool          // it orders under Paxos, and needs another member before it can apply a slot
 	behind   time.Duration // since when all others have trimmed its next entry; 0: not so
 
+	synced   consensus.LSN // its disk has synced the entries before this one, for a hosted engine
+	owed     consensus.LSN // the log's tail when it last lost a disk
+	hostCut  time.Duration // until when it cannot reach the host
+	hostSlow time.Duration // until when a request of it to the host has a fault
+
 	hung time.Duration // until when its disk hangs
 	full time.Duration // until when its disk is full
 
@@ -143,6 +148,9 @@ func (n *node) create() {
 	n.open()
 	if _, ok := n.w.operator.genesis.Member(n.public()); ok {
 		n.w.must(n.store.Vouch(1), "%v vouches", n)
+		if n.w.operator.genesis.Quorums.Hosted {
+			n.w.must(n.store.MarkNew(), "%v marks its disk", n)
+		}
 	}
 	if n.start(); n.server {
 		n.takeOn(n.store.Segments()[0])
@@ -276,10 +284,19 @@ func (n *node) wipe() {
 	n.loseDisk()
 }
 
+// destroy loses the disk in a disaster. The node stays down until the log is recovered.
+func (n *node) destroy() {
+	if n.fenced = true; n.up {
+		n.wipe()
+	} else {
+		n.loseDisk()
+	}
+}
+
 // loseDisk gives a node that is down an empty disk.
 func (n *node) loseDisk() {
 	n.disk, n.durable, n.rotten = emptyDisk(), 0, 0
-	n.missed, n.adrift = false, false
+	n.missed, n.adrift, n.synced, n.owed = false, false, 0, n.w.check.tail()
 	if n.wipes++; n.server { // its key lies on its disk
 		n.key, n.duties = keyOf(n.index, n.wipes), nil
 	}

@@ -17,10 +17,16 @@ const standstill = 5 * time.Second
 type progress struct {
 	tail  int           // number of entries at the last look
 	since time.Duration // time of the last entry, or when the log could last not grow
+
+	looked, waited time.Duration // in a hosted segment: time of the last look; sum of the waits
 }
 
 // look fails the run when the log stands still.
 func (p *progress) look(w *world) {
+	if chain := w.check.chain; len(chain) > 0 && chain[len(chain)-1].Spec.Quorums.Hosted {
+		p.lookHosted(w, chain[len(chain)-1])
+		return
+	}
 	if tail := len(w.check.log); tail != p.tail || !w.waiting() || !w.well() {
 		p.tail, p.since = tail, w.now
 		return
@@ -32,6 +38,24 @@ func (p *progress) look(w *world) {
 	}
 	if w.now-p.since > bound {
 		w.fail("the log has stood still for %v, and a quorum of its members is well", bound)
+	}
+}
+
+// lookHosted is look for a segment in which any one member is enough. Clients go from node to node,
+// so it adds up the times that they wait at members that are well.
+func (p *progress) lookHosted(w *world, last consensus.Segment) {
+	s := w.sequence(last)
+	well := func(c *client) bool {
+		n := c.at
+		return c.busy && n != nil && n.up && n.hung < w.now && n.engineOf(last) != nil && n.reachesHost() && n.hostSlow < w.now && n.store.Next() >= s.first()
+	}
+	if tail := len(w.check.log); tail != p.tail || s.lost || s.closed || w.now < w.hostAway {
+		p.tail, p.waited = tail, 0
+	} else if slices.ContainsFunc(w.clients, well) {
+		p.waited += w.now - p.looked
+	}
+	if p.looked, p.since = w.now, w.now; p.waited > standstill {
+		w.fail("the log has stood still for %v, and the host and a member are well", standstill)
 	}
 }
 

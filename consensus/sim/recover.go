@@ -22,6 +22,10 @@ func (w *world) disaster() {
 		return
 	}
 	last := c.chain[len(c.chain)-1]
+	if last.Spec.Quorums.Hosted {
+		w.hostDisaster(last)
+		return
+	}
 	var victims, others []*node
 	left := func() consensus.MemberSet {
 		return last.Spec.SetOf(func(m consensus.Member) bool { return !slices.Contains(victims, w.operator.node(m)) })
@@ -46,11 +50,7 @@ func (w *world) disaster() {
 	w.operator.recovering = true
 	w.stats.Disasters++
 	for _, n := range victims {
-		if n.fenced = true; n.up {
-			n.wipe()
-		} else {
-			n.loseDisk()
-		}
+		n.destroy()
 	}
 	w.after(w.about(time.Second), func() { w.operator.recover(others) })
 }
@@ -110,9 +110,15 @@ func (o *operator) recover(nodes []*node) {
 		}
 	}
 	w.check.cut(r.Recovery, min(held, r.Base))
+	if next := r.Segment(); next.Spec.Quorums.Hosted {
+		w.must(reached[0].n.hosted(next).Create(timeless{}, next), "the operator creates epoch %d", next.Epoch)
+	}
 	for _, s := range reached {
 		w.must(s.store.Close(), "%v closes its store", s.n)
 		s.n.recover(r, s.isMember(r))
+	}
+	if dead := w.check.chain[r.Epoch-2]; dead.Spec.Quorums.Hosted {
+		o.fence(dead, reached)
 	}
 	o.recovering, o.recent, o.open = false, nil, nil
 	for _, n := range w.all {
@@ -142,7 +148,7 @@ func (o *operator) survey(n *node) *survivor {
 // promised returns the items that a stopped member's engine has promised but not applied, up to a
 // Seal.
 func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus.Verdict) {
-	tail, err := engines[seg.Spec.Engine].Unapplied(n.store, seg)
+	tail, err := n.unapplied(seg)
 	n.w.must(err, "%v reads its promises", n)
 	if len(tail.Items) == 0 {
 		return tail, nil
@@ -159,12 +165,45 @@ func (n *node) promised(seg consensus.Segment) (consensus.Unapplied, []consensus
 	return tail, verdicts
 }
 
+// unapplied is EngineKind.Unapplied. For a hosted segment it returns the host's further items, as far
+// as the host supplies them.
+func (n *node) unapplied(seg consensus.Segment) (all consensus.Unapplied, err error) {
+	if !seg.Spec.Quorums.Hosted {
+		return engines[seg.Spec.Engine].Unapplied(n.store, seg)
+	}
+	if n.w.opts.Plant == IgnoreHost {
+		return all, nil
+	}
+	page, err := n.hosted(seg).Unapplied(timeless{}, n.store, seg)
+	for ; err == nil; page, err = page.Rest() {
+		if all.Items, all.Indexes = append(all.Items, page.Items...), append(all.Indexes, page.Indexes...); page.Rest == nil {
+			break
+		}
+	}
+	n.say("reads %d items from the host: %v", len(all.Items), err)
+	return all, nil
+}
+
+// reach returns the first LSN that a survivor has neither applied nor promised.
+func (s *survivor) reach() consensus.LSN {
+	next := s.at.Next
+	for _, v := range s.verdicts {
+		if v.Kind == consensus.Data {
+			next = v.LSN + 1
+		}
+	}
+	return next
+}
+
 // mostPromised returns the survivor in the dead segment whose promises a recovery takes over. Under
 // Raft it would win an election. Under Paxos it is the most advanced member, after it has imported
-// the votes of the others and of the log servers.
+// the votes of the others and of the log servers. On a host it has read the furthest.
 func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *survivor {
 	w, kind := o.w, engines[dead.Spec.Engine]
 	reached = slices.DeleteFunc(slices.Clone(reached), func(s *survivor) bool { return len(s.segments) != int(dead.Epoch) })
+	if dead.Spec.Quorums.Hosted {
+		return slices.MaxFunc(reached, func(a, b *survivor) int { return cmp.Compare(a.reach(), b.reach()) })
+	}
 	if kind.Export == nil {
 		return slices.MaxFunc(reached, func(a, b *survivor) int {
 			return cmp.Or(cmp.Compare(a.tail.Term, b.tail.Term), cmp.Compare(a.tail.Index, b.tail.Index))
@@ -198,9 +237,14 @@ func (o *operator) mostPromised(reached []*survivor, dead consensus.Segment) *su
 }
 
 // lossless reports whether a recovery from all survivors must keep every acknowledged record, because
-// too few disks are lost to have held all copies of one. This is the promise of Spec.Terms.
-func (o *operator) lossless(dead consensus.Segment) bool {
+// too few disks are lost to have held all copies of one. This is the promise of Spec.Terms. A host
+// that is well has all records after the longest log, unless it has trimmed them.
+func (o *operator) lossless(dead consensus.Segment, longest consensus.LSN) bool {
 	c, nodes := o.w.check, dead.Spec.Nodes()
+	if dead.Spec.Quorums.Hosted {
+		s := o.w.sequence(dead)
+		return int(dead.Epoch) == len(c.chain) && !s.lost && !s.closed && longest >= s.first()
+	}
 	member := slices.ContainsFunc(dead.Spec.Members, func(m consensus.Member) bool {
 		n := o.node(m)
 		return c.keepsDisk(dead, m) && !n.adrift
@@ -239,7 +283,7 @@ func (o *operator) propose(reached []*survivor, all bool) consensus.SignedRecove
 			r.Base, r.Digest, r.UnixMilli = v.LSN+1, v.Entry.Digest, v.Entry.UnixMilli
 		}
 	}
-	if all && o.lossless(dead) {
+	if (all || dead.Spec.Quorums.Hosted) && o.lossless(dead, best.at.Next) {
 		o.w.stats.Lossless++
 		o.w.check.keeps(r)
 	}

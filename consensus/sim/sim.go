@@ -61,6 +61,15 @@ type Stats struct {
 	Changes     int // of the engine
 	Lossless    int // recoveries that had to keep every acknowledged record
 	Repeated    int // records that were ordered again after the window
+	Hosted      int // segments
+	Outages     int // of the host, or of one node's link to it
+	LostAnswers int // of the host
+	LatePuts    int // frames that were stored after the writer's error or crash
+	HostTrims   int
+	HostLosses  int // times that the host has lost frames
+	Forks       int // among these: a member that did not know has written another frame
+	Fences      int
+	Backups     int // nodes that returned with an old copy of their disk
 
 	Entries int
 	Virtual time.Duration
@@ -108,6 +117,15 @@ func (s *Stats) Add(o Stats) {
 	s.Changes += o.Changes
 	s.Lossless += o.Lossless
 	s.Repeated += o.Repeated
+	s.Hosted += o.Hosted
+	s.Outages += o.Outages
+	s.LostAnswers += o.LostAnswers
+	s.LatePuts += o.LatePuts
+	s.HostTrims += o.HostTrims
+	s.HostLosses += o.HostLosses
+	s.Forks += o.Forks
+	s.Fences += o.Fences
+	s.Backups += o.Backups
 	s.Entries += o.Entries
 	s.Virtual += o.Virtual
 }
@@ -140,6 +158,9 @@ const (
 	// timeTolerance is the largest difference between the log's time and the true time: the error
 	// of a leader's clock, and a little for an entry's way to the nodes.
 	timeTolerance = 2 * time.Second
+	// hostDrift is what a hosted segment adds: a writer continues the host's clock by its own
+	// monotonic clock, which is up to 5% off, for ten seconds and some.
+	hostDrift = time.Second
 
 	recentLines = 120
 )
@@ -208,6 +229,9 @@ type world struct {
 	clients  []*client
 	operator *operator
 	check    *checker
+
+	sequences []*sequence   // on the host
+	hostAway  time.Duration // until when the host is away
 }
 
 func newWorld(opts Options) *world {

@@ -17,7 +17,7 @@ import (
 //	LEDGERD_SIM_ENGINE=paxos go test ./consensus/sim -run TestSeeds     only with this engine
 func TestSeeds(t *testing.T) {
 	engine := os.Getenv("LEDGERD_SIM_ENGINE")
-	require.Contains(t, []string{"", "raft", "paxos"}, engine, "LEDGERD_SIM_ENGINE")
+	require.Contains(t, []string{"", "raft", "paxos", "hosted"}, engine, "LEDGERD_SIM_ENGINE")
 	if os.Getenv("LEDGERD_SIM_SEED") != "" {
 		opts := sim.Options{Seed: testenv.Number[uint64](t, "LEDGERD_SIM_SEED", 0), Engine: engine, Plant: sim.Fault(testenv.Number[uint64](t, "LEDGERD_SIM_PLANT", 0))}
 		if testing.Verbose() {
@@ -48,6 +48,8 @@ func TestSeeds(t *testing.T) {
 			"trims": all.Trims, "joins by a snapshot": all.Joins, "rejoins by a snapshot": all.Rejoins,
 			"segments of Paxos": all.Paxos, "flexible quorums": all.Flexible, "segments with log servers": all.WithServers, "changes of the engine": all.Changes,
 			"votes of log servers": all.ServerVotes, "wiped log servers": all.ServerWipes, "recoveries without loss": all.Lossless,
+			"hosted segments": all.Hosted, "outages of the host": all.Outages, "lost answers": all.LostAnswers, "frames stored late": all.LatePuts,
+			"trims of the host": all.HostTrims, "hosts that lose frames": all.HostLosses, "fences": all.Fences, "old backups": all.Backups,
 		} {
 			require.Positive(t, count, what)
 		}
@@ -66,11 +68,14 @@ func TestSame(t *testing.T) {
 // TestPlanted checks the checks: each fault that is planted is found, under each engine.
 func TestPlanted(t *testing.T) {
 	testenv.LongOnly(t)
-	for _, fault := range []sim.Fault{
+	voting := []sim.Fault{
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongBase, sim.WipedVotes, sim.StaleTail, sim.BaseUnchecked,
 		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoClaims, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,
-	} {
-		for _, engine := range []string{"raft", "paxos"} {
+	}
+	// Hosted members do not vote, and they follow the host's clock.
+	hosted := []sim.Fault{sim.SkipSync, sim.AckEarly, sim.StaleTail, sim.TwoWinners, sim.IgnoreHost, sim.WrongHostTime}
+	for engine, faults := range map[string][]sim.Fault{"raft": voting, "paxos": voting, "hosted": hosted} {
+		for _, fault := range faults {
 			t.Run(fault.String()+"/"+engine, func(t *testing.T) {
 				for seed := range uint64(60) {
 					if got := sim.Run(sim.Options{Seed: seed + 1, Engine: engine, Plant: fault}); got.Err != nil {

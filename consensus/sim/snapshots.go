@@ -99,8 +99,12 @@ func (n *node) rejoin() {
 	w := n.w
 	segments := n.store.Segments()
 	last, next := segments[len(segments)-1], n.store.Next()
-	before, waits, err := engines[last.Spec.Engine].MissingBefore(n.store, last)
-	w.must(err, "%v rejoins", n)
+	before, waits := consensus.LSN(0), false
+	if missing := engines[last.Spec.Engine].MissingBefore; missing != nil { // a hosted engine keeps nothing
+		var err error
+		before, waits, err = missing(n.store, last)
+		w.must(err, "%v rejoins", n)
+	}
 	s := n.offered(func(log consensus.LogState) bool {
 		return log.LSN >= next && (!waits || log.LSN < before || len(log.Segments) != len(segments))
 	})
