@@ -22,10 +22,8 @@ import (
 	"math"
 	"net/http"
 	"net/url"
-	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/signer"
@@ -36,25 +34,16 @@ import (
 
 const paramRegion = "region" // in signatures; default us-east-1
 
-var (
-	addressForm = regexp.MustCompile(`^(https?://(?:[\w.-]+|\[[0-9a-fA-F:.]+\])(?::\d{1,5})?/\w[\w.-]*)((?:/\w[\w.-]*)*)$`)
-	errNoObject = errors.New("no such object")
-)
+var errNoObject = errors.New("no such object")
 
 // Kind declares the engine "bucket".
 func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
 
 // Driver returns the driver for buckets.
 func Driver() hosted.Driver {
-	return hosted.Driver{Name: "bucket", Host: "a bucket", Params: []string{paramRegion}, Validate: validate, Dial: dial,
-		Poll: 2 * time.Second, Interval: 100 * time.Millisecond} // each request costs money
-}
-
-func validate(t hosted.Target) error {
-	if !addressForm.MatchString(t.Address) {
-		return errors.New("the address must be http(s)://HOST[:PORT]/BUCKET[/PREFIX]")
-	}
-	return nil
+	return hosted.Driver{Name: "bucket", Host: "a bucket", Params: []string{paramRegion}, Dial: dial,
+		Validate: hosted.AddressForm(`https?://`+hosted.HostPattern+`(:\d{1,5})?(/\w[\w.-]*)+`, "http(s)://HOST[:PORT]/BUCKET[/PREFIX]"),
+		Poll:     2 * time.Second, Interval: 100 * time.Millisecond} // each request costs money
 }
 
 type sequence struct {
@@ -66,13 +55,13 @@ type sequence struct {
 }
 
 func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
-	if err := cmp.Or(ctx.Err(), validate(t)); err != nil {
+	if err := cmp.Or(ctx.Err(), Driver().Validate(t)); err != nil {
 		return nil, err
 	} else if t.TLS != nil && !strings.HasPrefix(t.Address, "https:") {
 		return nil, errors.New("the login has TLS, but the address does not begin with https")
 	}
-	parts := addressForm.FindStringSubmatch(t.Address)
-	s := &sequence{Target: t, bucket: parts[1], prefix: (parts[2] + "/" + t.Name + "/")[1:]}
+	parts := strings.SplitN(t.Address+"/"+t.Name+"/", "/", 5) // scheme, "", host, bucket, prefix
+	s := &sequence{Target: t, bucket: strings.Join(parts[:4], "/"), prefix: parts[4]}
 	s.transport = &http.Transport{TLSClientConfig: t.TLS.Clone(), MaxIdleConnsPerHost: 10, IdleConnTimeout: 15 * time.Second, DisableCompression: true}
 	s.alive, s.end = context.WithCancel(context.Background())
 	return s, nil
@@ -123,19 +112,24 @@ func (s *sequence) marker(ctx context.Context) (m hosted.Mark, _ http.Header, _ 
 	body, header, err := s.do(ctx, http.MethodGet, "/"+s.prefix+"first", nil)
 	if errors.Is(err, errNoObject) {
 		err = fmt.Errorf("%w: there is no sequence %s", hosted.ErrLost, s.Name)
-	} else if _, bad := fmt.Sscanf(string(body), "%d %d", &m.Position, &m.Bytes); err == nil && bad != nil {
-		err = fmt.Errorf("%sfirst is damaged: %v", s.prefix, bad)
+	} else if err == nil {
+		m, err = hosted.ParseMark(body)
 	}
 	return m, header, err
 }
 
 func (s *sequence) mark(ctx context.Context, m hosted.Mark, condition ...string) error {
-	_, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"first", fmt.Appendf(nil, "%d %d", m.Position, m.Bytes), condition...)
+	_, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"first", m.Text(), condition...)
 	return err
 }
 
-// Check accepts every store. The engine tests the conditional put.
-func (*sequence) Check(ctx context.Context) error { return ctx.Err() }
+// Check tests If-Match, without which a paused trim could lower the marker. The engine tests the rest.
+func (s *sequence) Check(ctx context.Context) error {
+	if _, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"check", nil, "If-Match", `"`+strings.Repeat("0", 32)+`"`); err == nil {
+		return errors.New("the store ignores If-Match; the host cannot order a log")
+	}
+	return ctx.Err()
+}
 
 func (s *sequence) Create(ctx context.Context) (err error) {
 	for range 10 { // a conflict does not say that the other writer has won
@@ -168,31 +162,20 @@ func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error
 	return err
 }
 
-// Read asks for more frames at once the more it has found. Without a frame, it costs one request.
-func (s *sequence) Read(ctx context.Context, from uint64) (frames [][]byte, err error) {
-	for size := 0; err == nil && size <= 16<<20 && len(frames) < 128; {
-		bodies, errs := make([][]byte, min(max(len(frames), 1), 8)), make([]error, 8)
-		var reading sync.WaitGroup
-		for i := range bodies {
-			reading.Go(func() { bodies[i], _, errs[i] = s.do(ctx, http.MethodGet, "/"+s.key(from+uint64(len(frames)+i)), nil) })
-		}
-		reading.Wait()
-		for i, body := range bodies {
-			if size, err = size+len(body), errs[i]; err != nil || size > 16<<20 {
-				break
-			}
-			frames = append(frames, body)
-		}
-	}
-	if len(frames) == 0 && errors.Is(err, errNoObject) {
+// Read costs one request if there is no frame.
+func (s *sequence) Read(ctx context.Context, from uint64) ([][]byte, error) {
+	frames, err := hosted.Gather(from, from+128, func(position uint64) ([]byte, error) {
+		frame, _, err := s.do(ctx, http.MethodGet, "/"+s.key(position), nil)
+		return frame, err
+	})
+	if errors.Is(err, errNoObject) {
 		return nil, nil
-	} else if len(frames) == 0 {
+	} else if err != nil {
 		return nil, err
 	}
-	if first, _, err := s.marker(ctx); err != nil {
+	first, _, err := s.marker(ctx)
+	if err = cmp.Or(err, first.Trimmed(from)); err != nil {
 		return nil, err
-	} else if from < first.Position {
-		return nil, fmt.Errorf("frame %d: %w", from, consensus.ErrTrimmed)
 	}
 	return frames, nil
 }
@@ -247,7 +230,7 @@ func (s *sequence) next(ctx context.Context, guess uint64) (uint64, error) {
 func (s *sequence) Bounds(ctx context.Context, guess uint64) (b hosted.Bounds, err error) {
 	for {
 		if b.Next, err = s.next(ctx, guess); err == nil && b.First.Position > 0 && b.Next <= b.First.Position {
-			err = fmt.Errorf("%w: frame %d is missing", hosted.ErrLost, b.First.Position)
+			err = hosted.Missing(b.First.Position)
 		} else if err == nil {
 			b.First, _, err = s.marker(ctx)
 		}
@@ -261,7 +244,7 @@ func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
 	first, header, err := s.marker(ctx)
 	if err == nil && first.Position < to.Position {
 		if kept, _, err := s.list(ctx, to.Position); len(kept) == 0 {
-			return cmp.Or(err, fmt.Errorf("%w: it ends before frame %d", hosted.ErrLost, to.Position))
+			return cmp.Or(err, hosted.Missing(to.Position))
 		}
 		if first, err = to, s.mark(ctx, to, "If-Match", header.Get("ETag")); errors.Is(err, hosted.ErrTaken) {
 			return s.Trim(ctx, to)

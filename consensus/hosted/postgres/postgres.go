@@ -12,8 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
 
@@ -35,18 +33,11 @@ func Driver() hosted.Driver {
 	return hosted.Driver{Name: "postgres", Host: "a PostgreSQL server", Params: []string{paramAsync}, Validate: validate, Dial: dial}
 }
 
-const server = `([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}`
-
-var addressForm = regexp.MustCompile(`^` + server + `(,` + server + `)*/[\w.-]+$`)
-
 func validate(t hosted.Target) error {
-	if !addressForm.MatchString(t.Address) {
-		return errors.New("the address must be HOST:PORT[,HOST:PORT…]/DATABASE")
-	}
 	if value, set := t.Params[paramAsync]; set && value != "allow" {
 		return fmt.Errorf("%s=%.32s: want allow", paramAsync, value)
 	}
-	return nil
+	return hosted.AddressForm(hosted.ServersPattern+`/[\w.-]+`, "HOST:PORT[,HOST:PORT…]/DATABASE")(t)
 }
 
 // Each lane has its own connection, so that a put waits for no read and no trim.
@@ -67,18 +58,22 @@ type sequence struct {
 }
 
 func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
-	if err := validate(t); err != nil {
-		return nil, err
-	}
+	servers, database, _ := strings.Cut(t.Address, "/")
+	return hosted.DialFirst(ctx, servers, func(ctx context.Context, server string) (hosted.Sequence, error) {
+		return dialServer(ctx, t, server, database)
+	})
+}
+
+func dialServer(ctx context.Context, t hosted.Target, server, database string) (*sequence, error) {
 	// These settings and the fields below override the PG* variables and ~/.pgpass.
-	config, err := pgx.ParseConfig("host=localhost port=1 user=- password=- sslmode=disable sslrootcert='' sslnegotiation=postgres " +
-		"sslcertmode=allow connect_timeout=2 target_session_attrs=read-write channel_binding=prefer require_auth=''")
+	host, port, _ := net.SplitHostPort(server)
+	config, err := pgx.ParseConfig("host=" + host + " port=" + port + " user=- password=- sslmode=disable sslrootcert='' sslnegotiation=postgres " +
+		"sslcertmode=allow connect_timeout=0 target_session_attrs=read-write channel_binding=prefer require_auth=''")
 	if err != nil {
 		return nil, err
 	}
 	s := &sequence{Target: t, config: config}
 	s.alive, s.fail = context.WithCancelCause(context.Background())
-	servers, database, _ := strings.Cut(t.Address, "/")
 	config.User, config.Password, config.Database = cmp.Or(t.User, "ledgerd"), t.Password, database
 	config.RuntimeParams = map[string]string{"application_name": "ledgerd"}
 	config.OnNotice = func(c *pgconn.PgConn, n *pgconn.Notice) {
@@ -86,37 +81,33 @@ func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
 			s.fail(fmt.Errorf("a commit may not be durable: %s", n.Message))
 		}
 	}
-	var failures []string
-	for server := range strings.SplitSeq(servers, ",") {
-		host, port, _ := net.SplitHostPort(server)
-		number, _ := strconv.ParseUint(port, 10, 16)
-		if config.Host, config.Port, config.TLSConfig = host, uint16(number), t.TLS.Clone(); t.TLS != nil {
-			config.TLSConfig.ServerName = cmp.Or(t.TLS.ServerName, host)
-		}
-		var conn *pgx.Conn
-		if conn, s.started, err = s.connect(ctx); err != nil {
-			failures = append(failures, strings.Join(strings.Fields(err.Error()), " "))
-			continue
-		}
-		for i := range s.lanes {
-			s.lanes[i] = make(chan *pgx.Conn, 1)
-			s.lanes[i] <- conn
-			conn = nil
-		}
-		return s, nil
+	if config.TLSConfig = t.TLS.Clone(); t.TLS != nil {
+		config.TLSConfig.ServerName = cmp.Or(t.TLS.ServerName, host)
 	}
-	return nil, cmp.Or(ctx.Err(), errors.New(strings.Join(failures, "; ")))
+	var conn *pgx.Conn
+	if conn, s.started, err = s.connect(ctx); err != nil {
+		return nil, err
+	}
+	for i := range s.lanes {
+		s.lanes[i] = make(chan *pgx.Conn, 1)
+		s.lanes[i] <- conn
+		conn = nil
+	}
+	return s, nil
 }
 
-// connect opens a session, and returns the time at which the server started.
+// connect opens a session, and returns the time at which the server started. It waits for the synchronous
+// standbys, so that Dial passes over a deposed primary that still runs.
 func (s *sequence) connect(ctx context.Context) (conn *pgx.Conn, started time.Time, err error) {
 	if conn, err = pgx.ConnectConfig(ctx, s.config); err != nil {
 		return nil, started, err
 	}
 	if err = conn.QueryRow(ctx, `SELECT pg_postmaster_start_time(), set_config('synchronous_commit', 'on', false),
 		set_config('client_min_messages', 'warning', false), set_config('jit', 'off', false),
-		set_config('default_transaction_isolation', 'read committed', false)`).Scan(&started, nil, nil, nil, nil); err != nil {
-		_ = conn.Close(ctx)
+		set_config('default_transaction_isolation', 'read committed', false), `+barrier).Scan(&started, nil, nil, nil, nil, nil); err != nil {
+		if _ = conn.Close(ctx); ctx.Err() != nil {
+			err = fmt.Errorf("no answer to a commit; the server may wait for a synchronous standby: %w", err)
+		}
 	}
 	return conn, started, err
 }
@@ -217,7 +208,7 @@ func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error
 	case err != nil || won:
 		return err
 	case next < position:
-		return fmt.Errorf("%w: it ends before frame %d", hosted.ErrLost, position)
+		return hosted.Missing(next)
 	}
 	return hosted.ErrTaken
 }
@@ -226,7 +217,7 @@ func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error
 const barrier = `CASE WHEN current_setting('synchronous_standby_names') <> '' THEN pg_logical_emit_message(true, 'ledgerd', '') END`
 
 func (s *sequence) Read(ctx context.Context, from uint64) (frames [][]byte, err error) {
-	var first, next uint64
+	var b hosted.Bounds
 	err = s.query(ctx, readLane, `SELECT first, next, ARRAY(
 			SELECT substring(frame FOR $3) FROM (
 				SELECT frame, position, row_number() OVER w AS n, sum(least(length(frame), $3)) OVER w AS bytes
@@ -234,14 +225,9 @@ func (s *sequence) Read(ctx context.Context, from uint64) (frames [][]byte, err 
 				WINDOW w AS (ORDER BY position)) f
 			WHERE position = $2 + n - 1 AND bytes <= 16 << 20 ORDER BY position),
 		CASE WHEN next > $2 THEN `+barrier+` END FROM ledgerd_sequences s WHERE name = $1`,
-		[]any{s.Name, from, hosted.MaxFrameBytes + 1}, &first, &next, &frames, nil)
-	switch {
-	case err != nil:
-		return nil, err
-	case from < first:
-		return nil, fmt.Errorf("frame %d: %w", from, consensus.ErrTrimmed)
-	case from != next && len(frames) == 0:
-		return nil, fmt.Errorf("%w: frame %d is missing", hosted.ErrLost, from)
+		[]any{s.Name, from, hosted.MaxFrameBytes + 1}, &b.First.Position, &b.Next, &frames, nil)
+	if err != nil || from < b.First.Position || len(frames) == 0 {
+		return nil, cmp.Or(err, b.Absent(from))
 	}
 	return frames, nil
 }
@@ -258,7 +244,7 @@ func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
 	err := s.query(ctx, trimLane, `WITH head AS (UPDATE ledgerd_sequences SET first = $2, first_bytes = $3 WHERE name = $1 AND first < $2 AND $2 < next)
 		SELECT greatest(first, $2), next FROM ledgerd_sequences WHERE name = $1`, []any{s.Name, to.Position, to.Bytes}, &first, &next)
 	if err == nil && to.Position >= next {
-		return fmt.Errorf("%w: it ends before frame %d", hosted.ErrLost, to.Position)
+		return hosted.Missing(to.Position)
 	}
 	for more := true; more && err == nil; {
 		err = s.query(ctx, trimLane, `WITH gone AS (DELETE FROM ledgerd_frames WHERE name = $1 AND position = ANY (ARRAY(

@@ -18,17 +18,13 @@ import (
 	"io"
 	"log"
 	"math"
-	mathrand "math/rand/v2"
 	"net"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/go-zookeeper/zk"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted"
@@ -38,87 +34,63 @@ const (
 	partBytes   = 768 << 10 // ZooKeeper limits a request to 1 MiB
 	headerBytes = 9
 	maxPosition = math.MaxInt32 - 1<<20 // versions have 32 bits
-	server      = `([\w.-]+|\[[0-9a-fA-F:.]+\]):\d{1,5}`
 )
-
-var addressForm = regexp.MustCompile(`^` + server + `(,` + server + `)*(/\w[\w.-]*)*$`)
 
 // Kind declares the engine "zookeeper".
 func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
 
 // Driver returns the driver for ZooKeeper.
 func Driver() hosted.Driver {
-	return hosted.Driver{Name: "zookeeper", Host: "a ZooKeeper ensemble", Dial: dial, Validate: func(t hosted.Target) error {
-		if !addressForm.MatchString(t.Address) {
-			return errors.New("the address must be HOST:PORT[,HOST:PORT…][/PATH]")
-		}
-		return nil
-	}}
+	return hosted.Driver{Name: "zookeeper", Host: "a ZooKeeper ensemble", Dial: dial,
+		Validate: hosted.AddressForm(hosted.ServersPattern+`(/\w[\w.-]*)*`, "HOST:PORT[,HOST:PORT…][/PATH]")}
 }
 
 type sequence struct {
 	conn *zk.Conn
-	end  func() // closes conn, which fails all calls
-	node string // PATH/NAME
+	end  context.CancelFunc // closes conn, which fails all calls
+	node string             // PATH/NAME
 	acl  []zk.ACL
 }
 
-func dial(ctx context.Context, t hosted.Target) (_ hosted.Sequence, err error) {
-	list, path, _ := strings.Cut(t.Address, "/")
-	servers, root := strings.Split(list, ","), "/"+cmp.Or(path, "ledgerd")
-	for i, pick := range mathrand.Perm(len(servers)) {
-		limit := 1500 * time.Millisecond // a paused server accepts connections
-		if i == len(servers)-1 {
-			limit = time.Minute
-		}
-		attempt, cancel := context.WithTimeout(ctx, limit)
-		s := &sequence{node: root + "/" + t.Name}
-		err = s.connect(attempt, servers[pick], root, t.Login)
-		if cancel(); err == nil {
-			return s, nil
-		} else if errors.Is(err, zk.ErrNoAuth) {
-			break
-		}
+func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
+	servers, path, _ := strings.Cut(t.Address, "/")
+	root, open := "/"+cmp.Or(path, "ledgerd"), new(net.Dialer).DialContext
+	if t.TLS != nil {
+		open = (&tls.Dialer{Config: t.TLS}).DialContext
 	}
-	return nil, err
+	return hosted.DialFirst(ctx, servers, func(ctx context.Context, server string) (hosted.Sequence, error) {
+		socket, err := open(ctx, "tcp", server)
+		if err != nil {
+			return nil, err
+		}
+		s := &sequence{node: root + "/" + t.Name}
+		if err = s.connect(socket); err == nil {
+			err = s.call(ctx, func() error { return s.logIn(root, t.Login) })
+		}
+		if err != nil {
+			s.end()
+		}
+		return s, err
+	})
 }
 
-// connect begins a session on one socket. The client gets no other, so it cannot reconnect.
-func (s *sequence) connect(ctx context.Context, server, root string, login consensus.Login) error {
-	open := new(net.Dialer).DialContext
-	if login.TLS != nil {
-		open = (&tls.Dialer{Config: login.TLS}).DialContext
-	}
-	socket, err := open(ctx, "tcp", server)
-	if err != nil {
-		return err
-	}
-	used := false
-	conn, events, err := zk.Connect([]string{socket.RemoteAddr().String()}, 10*time.Second, zk.WithLogger(log.New(io.Discard, "", 0)),
-		zk.WithMaxBufferSize(256<<20), zk.WithDialer(func(string, string, time.Duration) (net.Conn, error) {
-			if used {
-				return nil, net.ErrClosed
+// connect begins a session on a socket. The client gets no other, so it cannot reconnect.
+func (s *sequence) connect(socket net.Conn) (err error) {
+	alive, end := context.WithCancel(context.Background())
+	s.end = end
+	s.conn, _, err = zk.Connect([]string{socket.RemoteAddr().String()}, 10*time.Second,
+		zk.WithLogger(log.New(io.Discard, "", 0)), zk.WithMaxBufferSize(256<<20),
+		zk.WithDialer(func(string, string, time.Duration) (net.Conn, error) { return socket, alive.Err() }),
+		zk.WithEventCallback(func(e zk.Event) {
+			if e.State == zk.StateDisconnected {
+				end()
 			}
-			used = true
-			return socket, nil
 		}))
-	if err != nil {
-		return errors.Join(err, socket.Close())
-	}
-	s.conn, s.end = conn, sync.OnceFunc(func() {
-		go conn.Close() // fails all calls at once, but waits a second for a silent server
-		time.AfterFunc(100*time.Millisecond, func() { _ = socket.Close() })
-	})
-	go func() {
-		for event := range events {
-			if event.State == zk.StateDisconnected {
-				s.end()
-			}
+	context.AfterFunc(alive, func() {
+		if time.AfterFunc(100*time.Millisecond, func() { _ = socket.Close() }); s.conn != nil {
+			s.conn.Close() // fails all calls at once, but waits for a silent server
 		}
-	}()
-	if err = s.call(ctx, func() error { return s.logIn(root, login) }); err != nil {
-		s.end()
-	}
+	})
 	return err
 }
 
@@ -152,6 +124,8 @@ func (s *sequence) call(ctx context.Context, requests func() error) error {
 		return fmt.Errorf("%w: there is no sequence %s", hosted.ErrLost, s.node)
 	case errors.Is(err, zk.ErrNoAuth):
 		return fmt.Errorf("wrong user or password, or the user lacks one of the rights cdrwa for %s: %w", s.node, err)
+	case err != nil && err.Error() == "unknown error: -125": // the client is older than hard quotas
+		return errors.New("the host is full: a hard quota is exceeded")
 	case err != nil:
 		return cmp.Or(ctx.Err(), err)
 	}
@@ -177,7 +151,7 @@ func (s *sequence) Create(ctx context.Context) error {
 				_ = s.multi(s.create(s.node[:i], nil))
 			}
 		}
-		err := s.multi(s.create(s.node, nil), s.create(s.node+"/first", []byte("0 0")), s.create(s.node+"/clock", nil))
+		err := s.multi(s.create(s.node, nil), s.create(s.node+"/first", hosted.Mark{}.Text()), s.create(s.node+"/clock", nil))
 		if errors.Is(err, zk.ErrNodeExists) {
 			return nil
 		} else if errors.Is(err, zk.ErrNoNode) { // a parent was refused
@@ -212,96 +186,52 @@ func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error
 	return s.call(ctx, func() error {
 		head := make([]byte, headerBytes)
 		_, _ = rand.Read(head[1:])
-		var parts errgroup.Group
 		for ; len(frame) > partBytes; frame, head[0] = frame[partBytes:], head[0]+1 {
-			part := s.create(s.part(position, head, head[0]), frame[:partBytes])
-			parts.Go(func() error { return s.multi(part) })
-		}
-		if err := parts.Wait(); err != nil {
-			return err
+			if err := s.multi(s.create(s.part(position, head, head[0]), frame[:partBytes])); err != nil {
+				return err
+			}
 		}
 		err := s.multi(&zk.SetDataRequest{Path: s.node, Version: int32(position)}, s.create(s.frame(position), append(head, frame...)))
-		if !errors.Is(err, zk.ErrBadVersion) {
-			return err
+		if errors.Is(err, zk.ErrBadVersion) {
+			return hosted.ErrTaken
 		}
-		return cmp.Or(s.reaches(position), hosted.ErrTaken)
+		return err
 	})
 }
 
-// next returns the first unwritten position, as far as the connected server knows.
-func (s *sequence) next() (uint64, error) {
-	_, stat, err := s.conn.Get(s.node)
-	if err != nil {
-		return 0, err
+// bounds returns the bounds as far as the connected server knows them, and the version of "first".
+func (s *sequence) bounds() (b hosted.Bounds, version int32, err error) {
+	text, first, errFirst := s.conn.Get(s.node + "/first")
+	_, head, errHead := s.conn.Get(s.node)
+	if err := cmp.Or(errFirst, errHead); err != nil {
+		return b, 0, err
 	}
-	return uint64(stat.Version), nil
-}
-
-// reaches returns ErrLost if the sequence has fewer frames.
-func (s *sequence) reaches(frames uint64) error {
-	next, err := s.next()
-	if err == nil && next < frames {
-		return fmt.Errorf("%w: it ends before frame %d", hosted.ErrLost, frames-1)
-	}
-	return err
-}
-
-func (s *sequence) first() (m hosted.Mark, version int32, err error) {
-	data, stat, err := s.conn.Get(s.node + "/first")
-	if err != nil {
-		return m, 0, err
-	}
-	if _, err := fmt.Sscanf(string(data), "%d %d", &m.Position, &m.Bytes); err != nil {
-		return m, 0, fmt.Errorf("%s/first is damaged: %v", s.node, err)
-	}
-	return m, stat.Version, nil
+	b.Next = uint64(head.Version)
+	b.First, err = hosted.ParseMark(text)
+	return b, first.Version, err
 }
 
 func (s *sequence) Read(ctx context.Context, from uint64) (frames [][]byte, err error) {
 	err = s.call(ctx, func() error {
-		_, syncErr := s.conn.Sync(s.node)
-		next, err := s.next()
-		if err = cmp.Or(syncErr, err); err != nil || from == next {
-			return err
+		_, errSync := s.conn.Sync(s.node)
+		b, _, err := s.bounds()
+		if err = cmp.Or(errSync, err); err != nil || from < b.First.Position || from >= b.Next {
+			return cmp.Or(err, b.Absent(from))
 		}
-		if frames, err = s.fetch(from, min(next, from+1024)); len(frames) > 0 {
-			return nil
-		} else if err != nil && !errors.Is(err, zk.ErrNoNode) {
-			return err
+		if frames, err = hosted.Gather(from, min(b.Next, from+1024), s.get); errors.Is(err, zk.ErrNoNode) {
+			b, _, err = s.bounds() // a trim may have begun meanwhile
+			return cmp.Or(err, b.Absent(from))
 		}
-		first, _, err := s.first()
-		if err == nil && from < first.Position {
-			return fmt.Errorf("frame %d: %w", from, consensus.ErrTrimmed)
-		}
-		return cmp.Or(err, fmt.Errorf("%w: frame %d is missing", hosted.ErrLost, from))
+		return err
 	})
 	return frames, err
 }
 
-// fetch returns the frames before the first error, of at most 16 MiB.
-func (s *sequence) fetch(from, end uint64) (frames [][]byte, err error) {
-	for size := 0; from < end; {
-		heads, errs := make([][]byte, min(end-from, 16)), make([]error, 16)
-		var reading sync.WaitGroup
-		for i := range heads {
-			reading.Go(func() { heads[i], _, errs[i] = s.conn.Get(s.frame(from + uint64(i))) })
-		}
-		reading.Wait()
-		for i, head := range heads {
-			frame, err := s.join(from, head)
-			if size += len(frame); errs[i] != nil || err != nil || size > 16<<20 {
-				return frames, cmp.Or(errs[i], err)
-			}
-			frames, from = append(frames, frame), from+1
-		}
-	}
-	return frames, nil
-}
-
-// join returns a frame with its parts. It returns a malformed node as it is, for the engine to refuse.
-func (s *sequence) join(position uint64, head []byte) (frame []byte, err error) {
+// get returns a frame with its parts. It returns a malformed node as it is, for the engine to refuse.
+func (s *sequence) get(position uint64) (frame []byte, err error) {
+	head, _, err := s.conn.Get(s.frame(position))
 	if len(head) < headerBytes || head[0] > hosted.MaxFrameBytes/partBytes {
-		return head[:min(len(head), hosted.MaxFrameBytes+1)], nil
+		return head[:min(len(head), partBytes)], err
 	}
 	for n := range head[0] {
 		part, _, err := s.conn.Get(s.part(position, head, n))
@@ -317,10 +247,7 @@ func (s *sequence) join(position uint64, head []byte) (frame []byte, err error) 
 func (s *sequence) Bounds(ctx context.Context, _ uint64) (b hosted.Bounds, err error) {
 	err = s.call(ctx, func() (err error) {
 		if err = s.multi(&zk.CheckVersionRequest{Path: s.node, Version: -1}); err == nil {
-			b.First, _, err = s.first()
-		}
-		if err == nil {
-			b.Next, err = s.next()
+			b, _, err = s.bounds()
 		}
 		return err
 	})
@@ -329,16 +256,16 @@ func (s *sequence) Bounds(ctx context.Context, _ uint64) (b hosted.Bounds, err e
 
 func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
 	return s.call(ctx, func() error {
-		_, _ = s.conn.Sync(s.node) // the next call fails too
 		for {
-			first, version, err := s.first()
-			if err = cmp.Or(err, s.reaches(to.Position+1)); err != nil {
-				return err
-			} else if first.Position < to.Position {
-				_, err = s.conn.Set(s.node+"/first", fmt.Appendf(nil, "%d %d", to.Position, to.Bytes), version)
+			_, _ = s.conn.Sync(s.node) // the next call fails too
+			b, version, err := s.bounds()
+			if err != nil || to.Position >= b.Next {
+				return cmp.Or(err, hosted.Missing(to.Position))
+			} else if b.First.Position < to.Position {
+				_, err = s.conn.Set(s.node+"/first", to.Text(), version)
 			}
 			if err == nil {
-				err = s.deleteBelow(max(first.Position, to.Position))
+				err = s.deleteBelow(max(b.First.Position, to.Position))
 			}
 			if !errors.Is(err, zk.ErrBadVersion) && !errors.Is(err, zk.ErrNoNode) { // else another member trims too
 				return err
