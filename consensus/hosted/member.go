@@ -45,6 +45,7 @@ type member struct {
 	retired  Sequence      // the last host, which the next connection closes
 	creates  bool          // this node makes the sequence (invariant 5)
 	problem  error         // nil once the member has connected and has read to the end
+	refusal  error         // of the last put, until the next frame; a full host passes every survey
 	faults   int           // tells the connections apart
 	retry    time.Duration // time of the next connection
 	pause    time.Duration
@@ -107,7 +108,10 @@ func (e *Engine) NewDriver(store *consensus.Store, replica *consensus.Replica, o
 	return m, nil
 }
 
-var errConnecting = errors.New("not connected yet")
+var (
+	errConnecting = errors.New("not connected yet")
+	errPut        = errors.New("the last write has failed")
+)
 
 // Step implements leader.Driver.
 func (m *member) Step(in leader.Inputs) (leader.Actions, error) {
@@ -203,10 +207,12 @@ func (m *member) call(busy *bool, ask func(context.Context, Sequence) error, the
 
 // fault ends the connection. The member writes nothing until a survey has succeeded.
 func (m *member) fault(err error) {
-	if m.problem == nil || m.problem.Error() != err.Error() && m.pause == maxPause/2 {
+	if m.problem == nil && m.pause == 0 || m.problem != nil && m.problem.Error() != err.Error() && m.pause == maxPause/2 {
 		m.logger.Warn("cannot use the host", "segment", m.seg.Epoch, "engine", m.seg.Spec.Engine, "err", err)
 	}
-	m.faults++
+	if m.faults++; errors.Is(err, errPut) {
+		m.refusal = err
+	}
 	m.retired, m.host, m.problem, m.known = cmp.Or(m.host, m.retired), nil, err, 0
 	m.retry, m.pause = m.now+m.pause, min(max(2*m.pause, minPause), maxPause)
 }
@@ -363,10 +369,12 @@ func (m *member) readFrames() {
 		case len(frames) == 0 && ahead != nil:
 			m.fault(fmt.Errorf("%w: frame %d is missing, although %s has applied it", ErrLost, from, m.Name(ahead.ID)))
 		case m.problem != nil && m.queued.Position >= known && m.contradiction() == nil:
-			if !errors.Is(m.problem, errConnecting) {
+			if !errors.Is(m.problem, errConnecting) && m.refusal == nil {
 				m.logger.Info("the host works again", "segment", m.seg.Epoch)
 			}
-			m.problem, m.missing, m.pause = nil, nil, 0
+			if m.problem, m.missing = nil, nil; m.refusal == nil {
+				m.pause = 0
+			}
 		case m.problem != nil:
 			m.more = len(frames) > 0
 		}
@@ -392,6 +400,9 @@ func (m *member) accept(f *frame) {
 	}
 	f.items, m.queue, m.queueBytes = items, append(m.queue, f), m.queueBytes+len(f.raw)
 	m.queued, m.polled, m.waiting = cursor{f.end(), f.After, f.header}, m.now, m.now
+	if m.refusal = nil; m.problem == nil {
+		m.pause = 0
+	}
 }
 
 // apply applies the queue. It needs no fsync, because the host has the frames.
@@ -467,7 +478,10 @@ func (m *member) put(f *frame) {
 	proposal := &m.proposed[0]
 	m.call(&m.putting, func(ctx context.Context, host Sequence) error {
 		f.sign(m.seg, m.engine.key)
-		return host.Put(ctx, f.Position, f.raw)
+		if err := host.Put(ctx, f.Position, f.raw); err != nil {
+			return fmt.Errorf("%w: %w", errPut, err)
+		}
+		return nil
 	}, func(err error) {
 		m.putTime = m.now - m.putAt
 		if m.engine.metrics.put.Observe(m.putTime.Seconds()); err != nil {
@@ -509,6 +523,8 @@ func (m *member) Status() *leader.Status {
 	}
 	if m.problem != nil {
 		s.Missing = m.engine.describe(m.seg, m.problem)
+	} else if m.refusal != nil {
+		s.Missing = m.engine.describe(m.seg, m.refusal)
 	}
 	if m.fetching || errors.Is(m.missing, consensus.ErrTrimmed) && m.source() != nil {
 		s.Leader, s.Installing, s.Missing = m.self, true, m.missing
