@@ -57,14 +57,15 @@ func begin(t *testing.T, members int, h *Host) *network {
 }
 
 // login gives all nodes credentials for a new address or for the last one, and reloads running nodes.
-func (n *network) login(address, user, password string) {
+// more has further lines of the table.
+func (n *network) login(address, user, password string, more ...string) {
 	for i, node := range n.Nodes {
 		path := filepath.Join(node.Home, "config.toml")
 		text, err := os.ReadFile(path)
 		require.NoError(n.t, err)
 		table := fmt.Sprintf("\n[[host]]\naddress = %q\n", address)
 		others, _, _ := strings.Cut(string(text), table)
-		require.NoError(n.t, os.WriteFile(path, fmt.Appendf(nil, "%s%suser = %q\npassword = %q\n", others, table, user, password), 0o600))
+		require.NoError(n.t, os.WriteFile(path, fmt.Appendf(nil, "%s%suser = %q\npassword = %q\n%s", others, table, user, password, strings.Join(more, "")), 0o600))
 		if n.nodes != nil {
 			seen := len(n.nodes[i].Stderr())
 			require.NoError(n.t, n.nodes[i].Cmd.Process.Signal(syscall.SIGHUP))

@@ -35,7 +35,7 @@ func TestAnyMemberIsEnough(t *testing.T) {
 
 // TestMoveToAHostAndBack also tries the hosts that a network must refuse.
 func TestMoveToAHostAndBack(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.LongOnly(t)
 	h, n := ZooKeeper(t, 1), newNetwork(t, 2, "--engine", "raft", "--apps", "kv,zookeeper")
 	n.nodes = n.Start(t)
 	said := n.refused(n.move("--engine", "zookeeper", "--param", "address=me:hunter2@"+h.Address)...)
@@ -129,11 +129,15 @@ func TestLoneMemberLosesItsDisk(t *testing.T) {
 }
 
 // TestJoinBySnapshot: a member without data orders again, while only one other member is up.
+// The host has trimmed its first frames, and the members keep few entries.
 func TestJoinBySnapshot(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
-	n := begin(t, 3, Postgres(t, NoStandby))
+	t.Setenv("LEDGERD_LOG_RETAIN", "5")
+	h := Postgres(t, NoStandby)
+	n := begin(t, 3, h)
 	n.write(0, 50)
+	trimAll(n, h)
 	n.nodes[1].Kill()
 	n.loseDisk(2)
 	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[2].Home, "snapshots")))
@@ -194,29 +198,4 @@ func TestAsynchronousStandbyLosesFrames(t *testing.T) {
 	n.start(0)
 	n.write(0, 5)
 	n.verify(0)
-}
-
-func TestStatusNamesBadHosts(t *testing.T) {
-	testenv.LongOnly(t)
-	h := Postgres(t, NoStandby)
-	n := begin(t, 1, h)
-	n.write(0, 20)
-	n.login(h.Address, h.User, "hunter2")
-	h.Restart()
-	n.says(0, "config.toml needs a [[host]]")
-	require.NotContains(t, n.nodes[0].Stderr(), "hunter2")
-	n.login(h.Address, h.User, h.Password)
-	n.write(0, 1)
-
-	admin := h.Servers.(*PostgresServers).Admin()
-	for _, damage := range []struct{ sql, want string }{
-		{"UPDATE ledgerd_frames SET frame = 'junk' WHERE position = 12", "frame 12"},
-		{"DELETE FROM ledgerd_frames WHERE position = 12", "the host has lost frames"},
-	} {
-		n.loseDisk(0)
-		_, err := admin.Exec(t.Context(), damage.sql)
-		require.NoError(t, err)
-		n.start(0)
-		n.says(0, damage.want)
-	}
 }

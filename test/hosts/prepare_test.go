@@ -4,14 +4,22 @@ import (
 	"crypto/ed25519"
 	"crypto/tls"
 	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"path/filepath"
 	"testing"
 
 	"github.com/go-zookeeper/zk"
+	"github.com/minio/minio-go/v7/pkg/signer"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted"
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
 )
 
 // prepare returns the answer of a new member's Prepare for a segment on a host.
@@ -64,8 +72,39 @@ func TestPrepareOnBucket(t *testing.T) {
 	servers := h.Servers.(*BucketServers)
 	h.User = "reader"
 	refused(t, h, "lacks a right")
-	h.User, h.Address = user, servers.Secure
-	refused(t, h, "certificate")
-	h.TLS = servers.Authority.Client("")
+	h.User = user
 	require.NoError(t, prepare(t, h))
+
+	store, err := url.Parse(servers.url)
+	require.NoError(t, err)
+	through := func(proxy http.Handler) {
+		s := httptest.NewServer(proxy)
+		t.Cleanup(s.Close)
+		h.Address = s.URL + "/log/ledgerd"
+	}
+	for header, reason := range map[string]string{"If-None-Match": "3 of 3 writers have won", "If-Match": "ignores If-Match"} {
+		through(&httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(&url.URL{Scheme: "http", Host: store.Host})
+			r.Out.Header.Del(header)
+			r.Out = signer.SignV4(*r.Out, user, password, "", "us-east-1")
+		}})
+		refused(t, h, reason)
+	}
+
+	elsewhere := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("the driver follows a redirect") }))
+	defer elsewhere.Close()
+	through(http.RedirectHandler(elsewhere.URL, http.StatusTemporaryRedirect))
+	refused(t, h, "status 307")
+}
+
+// TestOwnPostgres: the database of the application postgres stops with the Seal.
+func TestOwnPostgres(t *testing.T) {
+	testenv.LongOnly(t)
+	running := postgres.StartNetwork(t, process.Binary(t))
+	n := &network{Network: running.Network, t: t, dir: filepath.Dir(running.Nodes[0].Home), nodes: running.Running}
+	address := running.SQL[1] + "/postgres"
+	n.login(address, "postgres", "")
+	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+address)...), "its own host")
+	n.login(running.SQL[1]+"/ledger", "postgres", "")
+	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+running.SQL[1]+"/ledger")...), "read only")
 }

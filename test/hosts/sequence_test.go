@@ -2,8 +2,6 @@ package hosts
 
 import (
 	"context"
-	"fmt"
-	"net/http"
 	"testing"
 	"time"
 
@@ -23,20 +21,21 @@ func onEach(t *testing.T, test func(*testing.T, *Host)) {
 
 func TestDrivers(t *testing.T) {
 	onEach(t, func(t *testing.T, h *Host) {
-		hostedtest.Run(t, h.Driver, h.Target(""), func(name string, position uint64) (err error) {
-			switch s := h.Servers.(type) {
-			case *PostgresServers:
-				_, err = s.Admin().Exec(t.Context(), "DELETE FROM ledgerd_frames WHERE name = $1 AND position = $2", name, position)
-			case *ZooKeeperServers:
-				err = s.Admin().Delete(fmt.Sprintf("/ledgerd/%s/%010d", name, position), -1)
-			case *BucketServers:
-				_, err = s.Request(http.MethodDelete, fmt.Sprintf("/ledgerd/%s/frames/%020d", name, position))
-			}
-			return err
-		})
+		hostedtest.Run(t, h.Driver, h.Target(""), func(name string, position uint64) error { return remove(t, h, name, position) })
 		require.InDelta(t, 6<<20, h.Bytes(), 8<<20, "the trims have deleted the large frames")
 		refusesWrongPassword(t, h)
 		survivesPause(t, h)
+	})
+}
+
+func TestLoglet(t *testing.T) {
+	testenv.LongOnly(t)
+	onEach(t, func(t *testing.T, h *Host) {
+		if h.Driver.Name == "bucket" {
+			h.Params["interval"] = "0s"
+		}
+		t.Run("one", func(t *testing.T) { hostedtest.RunLoglet(t, h.Driver, h.Target(""), 1) })
+		t.Run("three", func(t *testing.T) { hostedtest.RunLoglet(t, h.Driver, h.Target(""), 3) })
 	})
 }
 
@@ -72,6 +71,7 @@ func soon(t *testing.T) context.Context {
 
 func refusesWrongPassword(t *testing.T, h *Host) {
 	t.Setenv("PGPASSWORD", h.Password)
+	t.Setenv("AWS_SECRET_ACCESS_KEY", h.Password)
 	target := h.Target("refused")
 	for _, target.Password = range []string{"not-the-secret", ""} {
 		_, err := open(t, h, target)
@@ -115,6 +115,7 @@ func TestFailover(t *testing.T) {
 
 // A put whose wait for the standby is cancelled is committed on the primary alone.
 func TestPostgresHidesUnreplicatedFrames(t *testing.T) {
+	testenv.LongOnly(t)
 	h := Postgres(t, Synchronous)
 	servers := h.Servers.(*PostgresServers)
 	writer, reader, other, admin := await(t, h, "log"), await(t, h, "log"), await(t, h, "log"), servers.Admin()

@@ -26,10 +26,12 @@ type ZooKeeperServers struct {
 	t testing.TB
 }
 
-// ZooKeeper starts an ensemble of n servers. Only the host's login has access to /ledgerd.
-func ZooKeeper(t testing.TB, n int) *Host {
+// ZooKeeper starts an ensemble of n servers. Only the host's login has access to /ledgerd. The
+// settings extend zoo.cfg.
+func ZooKeeper(t testing.TB, n int, settings ...string) *Host {
 	t.Helper()
-	s := &ZooKeeperServers{Members: zookeeper.Start(t, n, "4lw.commands.whitelist=mntr", "tickTime=500"), t: t}
+	settings = append(settings, "4lw.commands.whitelist=mntr", "tickTime=500", "enforceQuota=true")
+	s := &ZooKeeperServers{Members: zookeeper.Start(t, n, settings...), t: t}
 	_, err := s.Admin().Create("/ledgerd", nil, 0, zk.DigestACL(zk.PermAll, user, password))
 	require.NoError(t, err)
 	return newHost(driver.Driver(), strings.Join(s.addresses(), ","), s)

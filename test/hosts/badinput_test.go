@@ -1,0 +1,114 @@
+package hosts
+
+import (
+	"os"
+	"path/filepath"
+	"strconv"
+	"syscall"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus/hosted"
+	"ledgerd/test/testenv"
+)
+
+// TestBadHosts: `log status` names each fault, the process lives, and no acknowledged write changes.
+func TestBadHosts(t *testing.T) {
+	testenv.LongOnly(t)
+	onEach(t, func(t *testing.T, h *Host) {
+		n := begin(t, 1, h)
+		n.write(0, 8)
+		name, c := firstSequence(t, h), n.dial(0)
+		defer c.Close()
+		large := func() { testenv.Retry(t, "a large write", func() error { return n.put(c, 1500_000) }) }
+
+		reason, free := fill(t, h)
+		require.Error(t, n.put(c, 1500_000))
+		n.says(0, reason)
+		n.verify(0)
+		free()
+		large()
+
+		n.login(h.Address, h.User, "hunter2")
+		n.nodes[0].Terminate(t)
+		n.start(0)
+		n.says(0, "config.toml needs a [[host]]")
+		require.NotContains(t, n.nodes[0].Stderr(), "hunter2")
+		n.login(h.Address, h.User, h.Password)
+		n.loseDisk(0)
+		n.start(0)
+		n.verify(0)
+
+		stranger, junk := await(t, h, name), uint64(0)
+		testenv.Retry(t, "a stranger writes", func() error {
+			b, err := stranger.Bounds(t.Context(), 0)
+			require.NoError(t, err)
+			junk = b.Next
+			return stranger.Put(t.Context(), junk, []byte("junk"))
+		})
+		n.says(0, "frame "+strconv.FormatUint(junk, 10)+" has 4 bytes")
+
+		require.NoError(t, remove(t, h, name, 4))
+		n.loseDisk(0)
+		n.start(0)
+		n.says(0, "frame 4 is missing")
+
+		empty(t, h, name)
+		n.says(0, "there is no sequence")
+		require.Error(t, n.put(c, 100))
+		n.nodes[0].Terminate(t)
+	})
+}
+
+// trimAll writes at node0 until the host has trimmed all present frames, and one more.
+func trimAll(n *network, h *Host) {
+	host, c := await(n.t, h, firstSequence(n.t, h)), n.dial(0)
+	defer c.Close()
+	bounds := func() hosted.Bounds {
+		b, err := host.Bounds(n.t.Context(), 0)
+		require.NoError(n.t, err)
+		return b
+	}
+	end := bounds().Next
+	testenv.Eventually(n.t, "the host is trimmed", func() bool {
+		_ = n.put(c, 200_000) // it only needs some writes
+		return bounds().First.Position > end+1
+	})
+}
+
+// TestBehindTheTrim: a paused writer and an old backup go on after the host has trimmed their position.
+func TestBehindTheTrim(t *testing.T) {
+	testenv.LongOnly(t)
+	onEach(t, func(t *testing.T, h *Host) {
+		n := begin(t, 3, h)
+		n.write(2, 3)
+		data, backup := filepath.Join(n.Nodes[2].Home, "data"), filepath.Join(t.TempDir(), "data")
+		n.nodes[2].Terminate(t)
+		require.NoError(t, os.CopyFS(backup, os.DirFS(data)))
+		n.start(2)
+
+		// Alone, node2 is the writer.
+		n.nodes[0].Kill()
+		n.nodes[1].Kill()
+		_, stop := n.load(2)
+		n.write(2, 3)
+		n.start(0)
+		n.start(1)
+		require.NoError(t, n.nodes[2].Cmd.Process.Signal(syscall.SIGSTOP))
+		trimAll(n, h)
+		require.NoError(t, n.nodes[2].Cmd.Process.Signal(syscall.SIGCONT))
+		n.write(2, 3)
+		stop()
+		n.verify(0)
+		n.verify(2)
+
+		n.loseDisk(2)
+		require.NoError(t, os.Rename(backup, data))
+		n.start(2)
+		n.verify(2)
+		n.nodes[0].Kill()
+		n.nodes[1].Kill()
+		n.write(2, 3)
+	})
+}
