@@ -155,8 +155,10 @@ func (m *member) finish(in leader.Inputs) error {
 		}
 	}
 	if f := in.Fetched; f != nil {
-		if m.fetching, m.missing = false, f.Err; f.Err == nil {
-			m.applied.Position, m.retry = m.fetchedTo, m.now
+		m.fetching, m.missing = false, f.Err
+		// The peer's position may be too high, so it must answer no read. It only tells the peers of the Seal.
+		if f.Position.Sealed {
+			m.applied.Position = m.fetchedTo
 		}
 		m.applied.point, m.applied.last = pointOf(f.Position), header{}
 		m.queued = m.applied
@@ -231,6 +233,9 @@ func (m *member) connect() {
 		retired = m.retired
 	)
 	from, creates := m.applied, m.creates
+	if m.fetched && m.missing == nil {
+		from.Position = m.fetchedTo // a better guess
+	}
 	m.connecting, m.retired = true, nil
 	m.act.Calls = append(m.act.Calls, &leader.Call{
 		Perform: func(ctx context.Context) {
