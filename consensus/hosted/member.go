@@ -307,24 +307,25 @@ func (m *member) read() {
 		return
 	}
 	from, poll := m.queued, m.engine.driver.Poll
-	if m.problem == nil && !m.more {
+	// A survey goes first, or steady reads would keep it out.
+	since := m.now - m.checked
+	surveys := m.problem == nil && (since >= max(10*poll, 10*time.Second) || since >= 4*poll && m.skew().Abs() > maxSkew)
+	if m.problem == nil && !m.more && !surveys {
 		if id, due := m.Ask(); due {
 			m.readTail(id)
 			return
 		}
 	}
-	switch since := m.now - m.checked; {
-	case m.queueBytes >= maxQueuedBytes:
-	case m.more || m.behind() && !m.putting:
-		m.readFrames()
-	case since >= max(10*poll, 10*time.Second), since >= 4*poll && m.skew().Abs() > maxSkew:
+	switch {
+	case surveys:
 		var found survey
 		var clock time.Time
 		m.call(&m.reading, func(ctx context.Context, host Sequence) (err error) {
 			found, clock, err = m.survey(ctx, host, from)
 			return err
 		}, func(error) { m.surveyed(found, clock) })
-	case m.now-m.polled >= poll:
+	case m.queueBytes >= maxQueuedBytes:
+	case m.more, m.behind() && !m.putting, m.now-m.polled >= poll:
 		m.readFrames()
 	}
 }

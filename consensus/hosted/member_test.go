@@ -2,6 +2,7 @@ package hosted_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"slices"
 	"sync"
@@ -219,6 +220,27 @@ func TestHostLosesFrames(t *testing.T) {
 			r.refuses(0, lost)
 		})
 	}
+}
+
+// TestSurveyUnderReads tests that invariant 4 holds while consistent reads never pause.
+func TestSurveyUnderReads(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.write(0, 3)
+		var surveyed atomic.Bool
+		r.with(func(request string, do func() error) error {
+			surveyed.CompareAndSwap(false, request == "Now")
+			time.Sleep(70 * time.Millisecond)
+			return do()
+		})
+		ctx, cancel := context.WithTimeout(r.Context(), 15*time.Second)
+		defer cancel()
+		var readers sync.WaitGroup
+		for ; ctx.Err() == nil; time.Sleep(30 * time.Millisecond) {
+			readers.Go(func() { _, _ = r.members[0].loglet.Tail(ctx, consensus.Consistent) })
+		}
+		readers.Wait()
+		require.True(r, surveyed.Load())
+	})
 }
 
 func TestHostIsAway(t *testing.T) {
