@@ -77,8 +77,11 @@ func readLog(url string) (commands [][]byte, err error) {
 
 // split returns the commands of a record. consensus/view/record.go has the format.
 func split(payload []byte) (commands [][]byte) {
-	rest := payload[1:]
-	switch payload[0] {
+	kind, rest := payload[0], payload[1:]
+	if kind&0x80 != 0 { // with a salt
+		kind, rest = kind&^0x80, rest[16:]
+	}
+	switch kind {
 	case 1:
 	case 2: // with a reading of the clock, while there are leases
 		rest = rest[8:]
