@@ -79,7 +79,10 @@ func monitor(address string) string {
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(time.Second))
 	_, _ = fmt.Fprint(c, "mntr")
-	metrics, _ := io.ReadAll(c)
+	metrics, err := io.ReadAll(c)
+	if err != nil { // the answer is incomplete
+		return ""
+	}
 	return string(metrics)
 }
 
