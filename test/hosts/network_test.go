@@ -144,7 +144,7 @@ func (n *network) dial(node int) *clientv3.Client {
 // put tries to write a new key.
 func (n *network) put(c *clientv3.Client, size int) error {
 	key := fmt.Sprint("key-", n.keys.Add(1))
-	ctx, cancel := context.WithTimeout(n.t.Context(), 3*time.Second)
+	ctx, cancel := context.WithTimeout(c.Ctx(), 3*time.Second)
 	defer cancel()
 	_, err := c.Put(ctx, key, strings.Repeat("v", size))
 	if err == nil {

@@ -3,7 +3,6 @@ package hosts
 import (
 	"os"
 	"path/filepath"
-	"regexp"
 	"testing"
 	"time"
 
@@ -86,35 +85,6 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.verify(0)
 }
 
-func TestThroughAllEngines(t *testing.T) {
-	testenv.LongOnly(t)
-	hosts, n := []*Host{ZooKeeper(t, 1), Postgres(t, NoStandby), Bucket(t)}, newNetwork(t, 3, "--engine", "raft")
-	var steps [][]string
-	for _, h := range hosts {
-		n.login(h.Address, h.User, h.Password)
-		steps = append(steps, on(h))
-	}
-	n.nodes = n.Start(t)
-	pause, stop := n.load(1)
-	for _, flags := range append(steps, []string{"--engine", "paxos"}, []string{"--engine", "comet"}, []string{"--engine", "raft"}) {
-		pause()
-		n.must(n.move(flags...)...)
-		n.write(0, 5)
-		t.Logf("to %s: longest pause %v", flags[1], pause())
-	}
-	stop()
-	for node := range n.nodes {
-		n.verify(node)
-	}
-	for _, epoch := range []string{"2", "3", "4"} {
-		released := regexp.MustCompile("ended segment released.*segment=" + epoch)
-		testenv.Eventually(t, "epoch "+epoch+" leaves its host", func() bool { return released.MatchString(n.nodes[0].Stderr()) })
-	}
-	for _, h := range hosts {
-		require.Less(t, h.Bytes(), int64(16<<10), h.Driver.Name)
-	}
-}
-
 func TestLoneMemberLosesItsDisk(t *testing.T) {
 	testenv.LongOnly(t)
 	n := begin(t, 1, Postgres(t, NoStandby))
@@ -123,7 +93,9 @@ func TestLoneMemberLosesItsDisk(t *testing.T) {
 		n.write(0, 30)
 		n.loseDisk(0)
 		stop()
+		begun := time.Now()
 		n.start(0)
+		t.Logf("the node is ready after %v", time.Since(begun).Round(time.Millisecond))
 	}
 	n.verify(0)
 }

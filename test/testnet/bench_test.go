@@ -90,7 +90,7 @@ func BenchmarkSwitchEngines(b *testing.B) {
 func (c *cluster) switchGap(i int, flags ...string) time.Duration {
 	c.t.Helper()
 	return c.longestGap(func() {
-		c.reconfigure(c.nodes[i%4], flags...)
+		c.reconfigure(c.nodes[i%len(c.nodes)], flags...)
 		<-time.After(200 * time.Millisecond) // what waited comes
 	})
 }

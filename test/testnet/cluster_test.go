@@ -129,6 +129,14 @@ func variant(t testing.TB, name string, change func(*testnet.Manifest)) string {
 	return file
 }
 
+// machines returns the number of network namespaces of a manifest. A hosted log has one more, the last.
+func machines(m testnet.Manifest) int {
+	if m.Params["address"] != "" {
+		return m.Processes() + 1
+	}
+	return m.Processes()
+}
+
 // newHosts makes the hosts of a manifest, if it has some. If this machine cannot make hosts, it
 // skips the test with the reason.
 func newHosts(t testing.TB, m testnet.Manifest) *netns.Network {
@@ -136,7 +144,7 @@ func newHosts(t testing.TB, m testnet.Manifest) *netns.Network {
 	if !m.Hosts.IsValid() {
 		return nil
 	}
-	hosts, err := netns.New(m.Hosts, m.Processes())
+	hosts, err := netns.New(m.Hosts, machines(m))
 	if errors.Is(err, netns.ErrUnavailable) {
 		testenv.Missing(t, "%v", err)
 	}

@@ -30,7 +30,7 @@ func TestPartitionsPaxos(t *testing.T) {
 // disconnect cuts the connections between nodes and the others, in one or both directions.
 func (c *cluster) disconnect(what string, nodes []*node) error {
 	some, rest := indexes(nodes), indexes(without(c.nodes, nodes))
-	for server := c.manifest.All(); server < c.manifest.Processes(); server++ {
+	for server := c.manifest.All(); server < machines(c.manifest); server++ {
 		rest = append(rest, server)
 	}
 	var errs []error

@@ -1,6 +1,7 @@
 package testnet
 
 import (
+	"context"
 	"io"
 	"net"
 	"net/url"
@@ -30,6 +31,8 @@ var judgedNetworks = []judgedNetwork{
 	{"paxos, 2 members and a server", func(m *testnet.Manifest) { m.Engine, m.Nodes, m.Servers = "paxos", 2, 1 }, nil},
 }
 
+var traffics = []string{"leases", "kubernetes"}
+
 // TestRobustness has etcd's own robustness test judge the key-value store, while members and links
 // fail and the log moves between engines. Each round has a new network, because the judge needs an
 // empty store, and its time grows faster than the history.
@@ -38,14 +41,17 @@ func TestRobustness(t *testing.T) {
 	etcd.Program(t, "robustness") // or skip before the network starts
 	for round := range rounds(t) {
 		for i, n := range judgedNetworks {
-			traffic := []string{"leases", "kubernetes"}[(round+i)%2]
-			t.Run(n.name+"/"+traffic, func(t *testing.T) { n.judge(t, traffic) })
+			traffic := traffics[(round+i)%len(traffics)]
+			t.Run(n.name+"/"+traffic, func(t *testing.T) {
+				newCluster(t, variant(t, "kv.toml", n.change)).judge(traffic, n.moves, func() {})
+			})
 		}
 	}
 }
 
-func (j judgedNetwork) judge(t *testing.T, traffic string) {
-	c := newCluster(t, variant(t, "kv.toml", j.change))
+// judge starts the nodes, and applies the manifest's faults and then further ones under the traffic.
+func (c *cluster) judge(traffic string, moves map[int]string, further func()) {
+	t := c.t
 	c.start(c.nodes...)
 	var endpoints []string
 	for _, n := range c.nodes {
@@ -60,10 +66,11 @@ func (j judgedNetwork) judge(t *testing.T, traffic string) {
 		time.Sleep(f.For) // part of the scenario
 		undo()
 		time.Sleep(500 * time.Millisecond) // with requests and without faults
-		if engine, ok := j.moves[i]; ok {
+		if engine, ok := moves[i]; ok {
 			c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
 		}
 	}
+	further()
 	c.sever(c.nodes[c.leader()], c.target(testnet.Follower)[0])
 	time.Sleep(2 * time.Second) // so that a relay carries requests
 	require.NoError(t, c.hosts.Heal())
@@ -79,6 +86,12 @@ func (c *cluster) relay(n *node, to string) string {
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(c.t, err)
+	c.forward(l, n.host.DialContext, to)
+	return l.Addr().String()
+}
+
+// forward connects each client of a listener to an address, until the test ends.
+func (c *cluster) forward(l net.Listener, dial func(context.Context, string, string) (net.Conn, error), to string) {
 	c.t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -88,7 +101,7 @@ func (c *cluster) relay(n *node, to string) string {
 			}
 			go func() {
 				defer near.Close()
-				far, err := n.host.DialContext(c.t.Context(), "tcp", to)
+				far, err := dial(c.t.Context(), "tcp", to)
 				if err != nil {
 					return
 				}
@@ -101,5 +114,4 @@ func (c *cluster) relay(n *node, to string) string {
 			}()
 		}
 	}()
-	return l.Addr().String()
 }

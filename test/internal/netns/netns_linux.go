@@ -277,3 +277,12 @@ func (h *Host) DialContext(ctx context.Context, network, address string) (conn n
 	})
 	return conn, err
 }
+
+// Listen listens at a numeric TCP address of the host.
+func (h *Host) Listen(address string) (l net.Listener, err error) {
+	err = h.within(func() error {
+		l, err = net.Listen("tcp", address)
+		return err
+	})
+	return l, err
+}

@@ -30,3 +30,4 @@ func (*Host) Start(*exec.Cmd) error       { return ErrUnavailable }
 func (*Host) DialContext(context.Context, string, string) (net.Conn, error) {
 	return nil, ErrUnavailable
 }
+func (*Host) Listen(string) (net.Listener, error) { return nil, ErrUnavailable }

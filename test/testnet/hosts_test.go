@@ -1,0 +1,160 @@
+package testnet
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/logapi"
+	"ledgerd/test/hosts"
+	"ledgerd/test/internal/etcd"
+	"ledgerd/test/testenv"
+	"ledgerd/testnet"
+)
+
+// In this file, a host is the system that keeps a hosted log, and a machine is a network namespace.
+
+// TestRobustnessOnHosts is TestRobustness for the hosted engines. After the faults of the members,
+// the host fails, and the log moves to Raft and back.
+func TestRobustnessOnHosts(t *testing.T) {
+	testenv.LongOnly(t)
+	etcd.Program(t, "robustness") // or skip before the network starts
+	for round := range rounds(t) {
+		for i, kind := range []struct {
+			name  string
+			start func(testing.TB) *hosts.Host
+		}{
+			{"zookeeper", func(t testing.TB) *hosts.Host { return hosts.ZooKeeper(t, 3) }},
+			{"postgres", func(t testing.TB) *hosts.Host { return hosts.Postgres(t, hosts.Synchronous) }},
+			{"bucket", hosts.Bucket},
+		} {
+			traffic := traffics[(round+i)%len(traffics)]
+			t.Run(kind.name+"/"+traffic, func(t *testing.T) {
+				h := kind.start(t)
+				c, seen := newHostedCluster(t, h)
+				c.judge(traffic, nil, func() {
+					c.failHost(h)
+					c.reconfigure(c.nodes[1], "--engine", "raft")
+					c.reconfigure(c.nodes[2], seen.Flags()...)
+				})
+			})
+		}
+	}
+}
+
+var loopbackAddress = regexp.MustCompile(`127\.0\.0\.1:\d+`)
+
+// newHostedCluster makes the network of kv.toml on a host. The members reach the host's servers through
+// relays on the last machine. seen is the host with that machine's address.
+func newHostedCluster(t *testing.T, h *hosts.Host) (c *cluster, seen hosts.Host) {
+	var gateway string
+	seen = *h
+	c = newCluster(t, variant(t, "kv.toml", func(m *testnet.Manifest) {
+		gateway = netip.MustParseAddrPort(m.Address(m.Processes(), 0)).Addr().String()
+		seen.Address = strings.ReplaceAll(h.Address, "127.0.0.1", gateway)
+		m.Engine, m.Params = h.Driver.Name, map[string]string{"address": seen.Address}
+	}))
+	for _, server := range loopbackAddress.FindAllString(h.Address, -1) {
+		l, err := c.hosts.Host(c.manifest.Processes()).Listen(strings.ReplaceAll(server, "127.0.0.1", gateway))
+		require.NoError(t, err)
+		c.forward(l, new(net.Dialer).DialContext, server)
+	}
+	for _, n := range c.nodes {
+		seen.Admit(t, n.home)
+	}
+	return c, seen
+}
+
+// failHost applies the faults that only a hosted log has. After each one, all members must write again.
+func (c *cluster) failHost(h *hosts.Host) {
+	host := []int{c.manifest.Processes()}
+	cut := func(some, others []int) func() {
+		require.NoError(c.t, c.hosts.Cut(some, others))
+		require.NoError(c.t, c.hosts.Cut(others, some))
+		return func() { require.NoError(c.t, c.hosts.Heal()) }
+	}
+	for _, f := range []struct {
+		name string
+		do   func() (undo func())
+	}{
+		{"the writer is cut off from the members", func() func() { return cut([]int{c.leader()}, indexes(c.nodes)) }},
+		{"the writer is cut off from the host", func() func() { return cut([]int{c.leader()}, host) }},
+		{"the host is cut off from the members", func() func() { return cut(host, indexes(c.nodes)) }},
+		{"the host's leader is paused", func() func() { h.Pause(); return h.Resume }},
+		{"the host's leader is killed", func() func() {
+			h.KillLeader()
+			if _, alone := h.Servers.(*hosts.BucketServers); alone {
+				return h.Restart
+			}
+			return func() {}
+		}},
+		{"all servers of the host are killed", func() func() { h.Restart(); return func() {} }},
+	} {
+		undo := f.do()
+		time.Sleep(3 * time.Second) // part of the scenario; ZooKeeper deposes a silent leader after 2.5 s
+		undo()
+		begun := time.Now()
+		for _, n := range c.nodes {
+			testenv.Retry(c.t, f.name+": "+n.name()+" orders again", n.advances(c.t.Context()))
+		}
+		c.t.Logf("%s: all members are back after %v", f.name, time.Since(begun).Round(time.Millisecond))
+	}
+}
+
+// advances returns a check that passes when the node has a writer, and its log has grown since the
+// first call.
+func (n *node) advances(ctx context.Context) func() error {
+	var first *logapi.Status
+	return func() error {
+		s, err := n.status(ctx)
+		if err != nil {
+			return err
+		}
+		if first = cmp.Or(first, &s); s.Tail == first.Tail || s.Loglet.Leader == "" {
+			return fmt.Errorf("%+v", s)
+		}
+		return nil
+	}
+}
+
+// TestThroughAllEngines moves three members through all engines under 300 transactions a second. It
+// reports the longest pause between two blocks in each move, as the median of the rounds.
+func TestThroughAllEngines(t *testing.T) {
+	testenv.LongOnly(t)
+	all := []*hosts.Host{hosts.ZooKeeper(t, 3), hosts.Postgres(t, hosts.Synchronous), hosts.Bucket(t)}
+	c := newCluster(t, "raft3.toml")
+	var moves [][]string
+	for _, h := range all {
+		moves = append(moves, h.Flags())
+		for _, n := range c.nodes {
+			h.Admit(t, n.home)
+		}
+	}
+	moves = append(moves, []string{"--engine", "paxos"}, []string{"--engine", "comet"}, []string{"--engine", "raft"})
+	c.start(c.nodes...)
+	l := c.flood(300)
+	testenv.Eventually(t, "the load runs", func() bool { return l.included.Load() >= 300 })
+	gaps, begun, before := make([][]time.Duration, len(moves)), time.Now(), l.included.Load()
+	for round := range rounds(t) {
+		for i, flags := range moves {
+			gaps[i] = append(gaps[i], c.switchGap(round+i, flags...))
+		}
+	}
+	t.Logf("%.0f transactions a second", float64(l.included.Load()-before)/time.Since(begun).Seconds())
+	for i, flags := range moves {
+		t.Logf("to %-9s median pause %v of %v", flags[1], slices.Sorted(slices.Values(gaps[i]))[len(gaps[i])/2], gaps[i])
+	}
+	for _, h := range all {
+		testenv.Eventually(t, "the ended segments leave "+h.Driver.Name, func() bool { return h.Bytes() < int64(rounds(t))*16<<10 })
+	}
+	c.complete(l)
+}
