@@ -303,6 +303,11 @@ bench-topics: nats ## the topics beside NATS JetStream: a part of bench-peers th
 bench-import: geth move-programs ## ledgerd import beside geth import, on the same Clique chains
 	$(GO) test ./test/move -run '^$$' -bench Import -benchtime $${COUNT:-3}x -timeout 1h
 
+.PHONY: bench-hosts
+bench-hosts: ## the hosted engines beside Raft, which writes its table of docs/performance.md, and the pauses of moves through all engines
+	LEDGERD_LONG=1 LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Hosts -benchtime 1x -timeout 1h
+	LEDGERD_LONG=1 LEDGERD_TESTNET_ROUNDS=5 $(GO) test ./test/testnet -count=1 -v -run '^TestThroughAllEngines$$' -timeout 1h
+
 .PHONY: bench-peers
 bench-peers: geth etcd-programs nats test/clients/node_modules/.ledgerd-installed ## ledgerd beside geth --dev, Anvil, etcd, NATS, PostgreSQL and ZooKeeper, as users see them; writes the tables of docs/performance.md (PEERS=Etcd: only one)
 	@[ -x test/clients/node_modules/.bin/anvil ] || { set -x; cd test/clients && $(NPM_CI); }
