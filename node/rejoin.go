@@ -146,8 +146,11 @@ func (n *Node) replace(ctx context.Context, r *Rejoin) (err error) {
 // nothing of its engine, so it orders with any log.
 func (n *Node) hostedMember(chain []consensus.Segment) bool {
 	spec := chain[len(chain)-1].Spec
+	if !spec.Quorums.Hosted || n.peers == nil {
+		return false
+	}
 	_, member := spec.Member(n.peers.publicKey())
-	return member && spec.Quorums.Hosted
+	return member
 }
 
 // staysMember reports whether a node stays a member of its last segment with a new log in this
