@@ -111,7 +111,7 @@ func TestBadConfigs(t *testing.T) {
 func TestGoodConfigs(t *testing.T) {
 	for name, text := range map[string]string{
 		"empty":            "",
-		"all defaults":     regexp.MustCompile(`(?m)^# (\w+ = [\["\dtf])`).ReplaceAllString(string(program().Config().TOML()), "$1"),
+		"all defaults":     regexp.MustCompile(`(?m)^# (\w+ = [\["\dtf]|\[\[)`).ReplaceAllString(string(program().Config().TOML()), "$1"),
 		"public with TLS":  "[rpc]\nlisten = \":8545\"\ncert = \"c\"\nkey = \"k\"",
 		"any origin":       "[rpc]\ncors = [\"*\"]",
 		"IPv6 loopback":    "[rpc]\nlisten = \"[::1]:8545\"",

@@ -130,7 +130,7 @@ func TestBadGenesis(t *testing.T) {
 
 	_, stderr, code := process.Run(t, process.Binary(t), "init", "--home", filepath.Join(dir, "home"), "--engine", "pigeon")
 	require.Equal(t, exitUsage, code, stderr)
-	require.Contains(t, stderr, `has no engine "pigeon"; it has comet, local`)
+	require.Contains(t, stderr, `has no engine "pigeon"; it has bucket, comet, local`)
 
 	home := newHome(t)
 	n := process.Dev(t, process.Binary(t), home)
