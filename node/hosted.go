@@ -25,17 +25,21 @@ func hostProblem(err error) (string, error) {
 	return "", err
 }
 
-// hostedEngine returns an engine of a hosted segment that has no transport, and so orders nothing.
 func (n *Node) hostedEngine(seg consensus.Segment) (consensus.HostedEngine, error) {
-	kind, err := n.catalog.Engine(seg.Spec.Engine)
+	return hostedEngine(n.opts, n.clock.Now, seg)
+}
+
+// hostedEngine returns an engine of a hosted segment that has no transport, and so orders nothing.
+func hostedEngine(opts Options, now func() time.Time, seg consensus.Segment) (consensus.HostedEngine, error) {
+	kind, err := opts.Program.Catalog().Engine(seg.Spec.Engine)
 	if err != nil {
 		return nil, err
 	}
-	key, err := home.ReadKey(n.opts.Home.NodeKey())
+	key, err := home.ReadKey(opts.Home.NodeKey())
 	if err != nil {
 		return nil, err
 	}
-	engine, err := kind.New(consensus.EngineEnv{NodeKey: key, Now: n.clock.Now, Logger: n.opts.Logger, Login: n.opts.Config.Login})
+	engine, err := kind.New(consensus.EngineEnv{NodeKey: key, Now: now, Logger: opts.Logger, Login: opts.Config.Login})
 	if err != nil {
 		return nil, err
 	}
@@ -44,6 +48,15 @@ func (n *Node) hostedEngine(seg consensus.Segment) (consensus.HostedEngine, erro
 		return nil, fmt.Errorf("%w: engine %s has no host", consensus.ErrInvalid, kind.Name)
 	}
 	return hosted, nil
+}
+
+// CheckHost is consensus.HostedEngine.Check with the credentials of a running or stopped node.
+func CheckHost(ctx context.Context, opts Options, seg consensus.Segment) error {
+	engine, err := hostedEngine(opts, time.Now, seg)
+	if err != nil {
+		return err
+	}
+	return engine.Check(ctx, seg)
 }
 
 // createNext creates the segment that a recovery begins, if a host is to keep it.

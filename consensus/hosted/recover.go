@@ -19,6 +19,23 @@ func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
 	return nil
 }
 
+// Check implements consensus.HostedEngine.
+func (e *Engine) Check(ctx context.Context, seg consensus.Segment) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
+	defer cancel()
+	err := e.with(ctx, seg, func(host Sequence) error {
+		if err := host.Check(ctx); err != nil {
+			return err
+		}
+		_, err := host.Bounds(ctx, 0)
+		return err
+	})
+	if err != nil {
+		return e.describe(seg, err)
+	}
+	return nil
+}
+
 // Unapplied implements consensus.HostedEngine. Each page has a connection of its own.
 func (e *Engine) Unapplied(ctx context.Context, store *consensus.Store, seg consensus.Segment) (consensus.Unapplied, error) {
 	replica, err := store.Replica(seg.Epoch)

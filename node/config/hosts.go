@@ -95,6 +95,16 @@ func (c *Config) placeHosts(dir string) {
 	}
 }
 
+// HostSecrets returns the files with secrets for hosts. own is the path of config.toml.
+func (c *Config) HostSecrets(own string) (files []string) {
+	for _, h := range c.hosts {
+		if files = append(files, h.passwordFile, h.key); h.password != "" {
+			files = append(files, own)
+		}
+	}
+	return slices.DeleteFunc(files, func(file string) bool { return file == "" })
+}
+
 // Login implements consensus.EngineEnv.Login with the tables of the last Reload. Each call reads the
 // files again.
 func (c *Config) Login(address string) (consensus.Login, error) {

@@ -79,6 +79,7 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 			e.add(problem, "peers", "correct this, and run the checks again", "not checked: %v", err)
 		}
 	}
+	e.checkHost(ctx, chain[len(chain)-1])
 	e.checkPorts(ctx)
 	e.checkCertificates()
 	why := e.Ineffective(e.spec)

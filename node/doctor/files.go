@@ -32,6 +32,7 @@ func (e *exam) checkKeys() {
 	for _, name := range e.Config.Ports() {
 		secrets = append(secrets, e.Config.Port(name).Key)
 	}
+	secrets = append(secrets, e.Config.HostSecrets(h.Config())...)
 	for _, path := range slices.Compact(slices.Sorted(slices.Values(secrets))) {
 		if permits(path, 0o077) {
 			e.add(problem, "keys", "run chmod 600 "+path+", and replace the key if somebody may have read it", "other users can access %s", path)

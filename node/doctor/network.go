@@ -20,6 +20,17 @@ import (
 // maxClockOff is the difference between two clocks from which an engine's leader warns too.
 const maxClockOff = time.Second
 
+// checkHost checks the system that keeps a member's log.
+func (e *exam) checkHost(ctx context.Context, seg consensus.Segment) {
+	if _, member := seg.Spec.Member(e.self.NodeKey); !member || !seg.Spec.Quorums.Hosted {
+		return
+	}
+	if err := node.CheckHost(ctx, e.Options, seg); err != nil {
+		e.add(problem, "host", "see docs/hosts.md; before the network's first start, the host has no frames yet", "%v", err)
+	}
+	e.otherwise("host", "%s answers, and has the log", seg.Spec.Engine)
+}
+
 // checkPorts checks that the ports for clients answer, or that a stopped node could open them.
 func (e *exam) checkPorts(ctx context.Context) {
 	var open []string

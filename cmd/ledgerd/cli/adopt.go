@@ -176,7 +176,7 @@ func (c Console) adoptAgain(f initFlags, opts node.Options) (node.Options, error
 	if !bytes.Equal(text, plain.TOML()) {
 		return opts, Usagef("%s differs from the flags; omit them, or edit it: %s", opts.Home.Config(), strings.Join(lacking, "; "))
 	}
-	if err := home.WriteFile(opts.Home.Config(), want.TOML(), 0o644); err != nil {
+	if err := home.WriteFile(opts.Home.Config(), want.TOML(), 0o600); err != nil {
 		return opts, err
 	}
 	return c.LoadHome(opts.Home)
