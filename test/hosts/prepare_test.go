@@ -106,5 +106,5 @@ func TestOwnPostgres(t *testing.T) {
 	n.login(address, "postgres", "")
 	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+address)...), "its own host")
 	n.login(running.SQL[1]+"/ledger", "postgres", "")
-	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+running.SQL[1]+"/ledger")...), "read only")
+	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+running.SQL[1]+"/ledger")...), "only imitates PostgreSQL")
 }

@@ -107,6 +107,8 @@ func (s *sequence) connect(ctx context.Context) (conn *pgx.Conn, started time.Ti
 		set_config('default_transaction_isolation', 'read committed', false), `+barrier).Scan(&started, nil, nil, nil, nil, nil); err != nil {
 		if _ = conn.Close(ctx); ctx.Err() != nil {
 			err = fmt.Errorf("no answer to a commit; the server may wait for a synchronous standby: %w", err)
+		} else if e, ok := errors.AsType[*pgconn.PgError](err); ok && e.Code == "0A000" {
+			err = fmt.Errorf("the server only imitates PostgreSQL, as a node's database \"ledger\" does: %w", err)
 		}
 	}
 	return conn, started, err
