@@ -33,9 +33,9 @@ func AddressForm(pattern, form string) func(Target) error {
 	}
 }
 
-// DialFirst returns the first connection that dial makes to one of the servers, which commas separate.
-// It tries them in order. Each server has a head start of half a second, because a paused server accepts
-// connections and never answers. The error has the reasons of all servers.
+// DialFirst dials the servers of a list with commas in order, and returns the first connection. Each
+// server has a head start of half a second, because a paused server accepts connections and never
+// answers. The error has the reasons of all servers.
 func DialFirst(ctx context.Context, servers string, dial func(ctx context.Context, server string) (Sequence, error)) (Sequence, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -76,9 +76,9 @@ func DialFirst(ctx context.Context, servers string, dial func(ctx context.Contex
 	return first, nil
 }
 
-// Gather reads consecutive frames for Sequence.Read, on a host that returns one frame a request. The more
-// frames it has found, the more requests it sends at once. It stops at the position end, or at get's first
-// error. It returns that error only if there is no frame before.
+// Gather reads consecutive frames for Sequence.Read, on a host that returns one frame a request.
+// The number of concurrent requests grows with the frames found. Gather stops at the position end,
+// or at the first error of get. Only the error of the first frame is returned.
 func Gather(from, end uint64, get func(position uint64) ([]byte, error)) (frames [][]byte, err error) {
 	for size := 0; from < end; {
 		n := min(end-from, uint64(max(len(frames), 1)), 16)
