@@ -3,6 +3,7 @@ package hosts
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -101,11 +102,10 @@ func TestLoneMemberLosesItsDisk(t *testing.T) {
 }
 
 // TestJoinBySnapshot: a member without data orders again, while only one other member is up.
-// The host has trimmed its first frames, and the members keep few entries.
+// The host has trimmed its first frames.
 func TestJoinBySnapshot(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
-	t.Setenv("LEDGERD_LOG_RETAIN", "5")
 	h := Postgres(t, NoStandby)
 	n := begin(t, 3, h)
 	n.write(0, 50)
@@ -118,6 +118,32 @@ func TestJoinBySnapshot(t *testing.T) {
 	n.logs(2, "joined by a snapshot")
 	n.verify(2)
 	n.nodes[0].Kill()
+	n.write(2, 5)
+}
+
+// TestRejoinBySnapshot: a member returns with its data after the host and the other members have trimmed.
+func TestRejoinBySnapshot(t *testing.T) {
+	testenv.LongOnly(t)
+	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
+	t.Setenv("LEDGERD_LOG_RETAIN", "5")
+	h := Postgres(t, NoStandby)
+	n := begin(t, 3, h)
+	n.write(2, 3)
+	n.nodes[2].Terminate(t)
+	n.write(0, 100)
+	trimAll(n, h)
+	trimmed := func(node int) bool { // at least 100 entries
+		return regexp.MustCompile(`(?m)^trimmed +\d{3}`).MatchString(n.must("log", "status", "--rpc", n.Nodes[node].HTTP))
+	}
+	testenv.Eventually(t, "the other members trim", func() bool {
+		n.write(0, 5)
+		return trimmed(0) && trimmed(1)
+	})
+	n.start(2)
+	n.logs(2, "continued from a snapshot")
+	n.verify(2)
+	n.nodes[0].Kill()
+	n.nodes[1].Kill()
 	n.write(2, 5)
 }
 

@@ -131,3 +131,12 @@ func TestPostgresHidesUnreplicatedFrames(t *testing.T) {
 	_, err = other.Bounds(soon(t), 0)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 }
+
+// The first server of the address still runs after the failover, and its commits wait for ever.
+func TestPostgresPassesOverDeposedPrimary(t *testing.T) {
+	testenv.LongOnly(t)
+	h := Postgres(t, Synchronous)
+	require.NoError(t, await(t, h, "log").Put(t.Context(), 0, []byte("before")))
+	h.Servers.(*PostgresServers).Standby.Promote(t)
+	require.NoError(t, await(t, h, "log").Put(t.Context(), 1, []byte("after")))
+}

@@ -71,6 +71,9 @@ func Start(t testing.TB, n int, more ...string) []*Member {
 	return members
 }
 
+// nettyCodec is necessary for TLS, and Jar does not name it.
+const nettyCodec = "/usr/share/java/netty-codec.jar"
+
 // superDigest makes "super" with the password "test" the user who may do everything.
 const superDigest = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 
@@ -78,7 +81,7 @@ const superDigest = "super:D/InIHSb7yEEbrWz8b9l71RjZJU="
 func (m *Member) Start() {
 	m.t.Helper()
 	cmd := exec.Command(m.java, "-Dfile.encoding=UTF-8", "-Dreadonlymode.enabled=true", "-Dzookeeper.extendedTypesEnabled=true", "-Dzookeeper.DigestAuthenticationProvider.superDigest="+superDigest,
-		"-cp", Jar, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"))
+		"-cp", Jar+":"+nettyCodec, "org.apache.zookeeper.server.quorum.QuorumPeerMain", filepath.Join(m.Dir, "zoo.cfg"))
 	m.Process = process.Launch(m.t, nil, cmd)
 }
 
