@@ -209,7 +209,7 @@ func (m *member) call(busy *bool, ask func(context.Context, Sequence) error, the
 
 // fault ends the connection. The member writes nothing until a survey has succeeded.
 func (m *member) fault(err error) {
-	if m.problem == nil && m.pause == 0 || m.problem != nil && m.problem.Error() != err.Error() && m.pause == maxPause/2 {
+	if m.pause == 0 || m.pause > maxPause/2 && m.pause < maxPause { // at first, and when the fault lasts
 		m.logger.Warn("cannot use the host", "segment", m.seg.Epoch, "engine", m.seg.Spec.Engine, "err", err)
 	}
 	if m.faults++; errors.Is(err, errPut) {

@@ -58,7 +58,7 @@ func locate(ctx context.Context, host Sequence, seg consensus.Segment, at point,
 			s.next = probe + 1
 		}
 	}
-	if s.next >= s.Next && at.Next > seg.Base {
+	if s.next >= s.Next && at.Next > seg.Base || s.Next == 0 { // a frame may hold only the Base
 		return s, fmt.Errorf("%w: it has %d frames, and this node has applied more, up to lsn %d", ErrLost, s.Next, at.Next-1)
 	}
 	return s, nil
