@@ -38,7 +38,7 @@ func (s Spec) Terms() Terms {
 // survivesHosted counts the members' disks. Only a single member never trims the host.
 func (s Spec) survivesHosted() string {
 	if len(s.Members) == 1 {
-		return "the loss of the member's disk, but no loss of the host's data"
+		return "the loss of the member's disk, if a backup has all earlier epochs; no loss of the host's data"
 	}
 	return counted(len(s.Members)-1, "member") + " down; " + counted(s.Majority()-1, "lost disk")
 }
