@@ -49,8 +49,8 @@ func newNetwork(t *testing.T, members int, flags ...string) *network {
 }
 
 // begin starts a network whose first segment is on a host.
-func begin(t *testing.T, members int, h *Host) *network {
-	n := newNetwork(t, members, on(h)...)
+func begin(t *testing.T, members int, h *Host, flags ...string) *network {
+	n := newNetwork(t, members, append(on(h), flags...)...)
 	n.login(h.Address, h.User, h.Password)
 	n.nodes = n.Start(t)
 	return n

@@ -127,7 +127,9 @@ func TestRejoinBySnapshot(t *testing.T) {
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
 	t.Setenv("LEDGERD_LOG_RETAIN", "5")
 	h := Postgres(t, NoStandby)
-	n := begin(t, 3, h)
+	manifest := filepath.Join(t.TempDir(), "manifest.toml")
+	require.NoError(t, os.WriteFile(manifest, []byte("dedup_window = 64\n"), 0o600)) // the log keeps that many entries
+	n := begin(t, 3, h, "--manifest", manifest)
 	n.write(2, 3)
 	n.nodes[2].Terminate(t)
 	n.write(0, 100)
