@@ -128,11 +128,11 @@ func TestRejoinBySnapshot(t *testing.T) {
 	t.Setenv("LEDGERD_LOG_RETAIN", "5")
 	h := Postgres(t, NoStandby)
 	manifest := filepath.Join(t.TempDir(), "manifest.toml")
-	require.NoError(t, os.WriteFile(manifest, []byte("dedup_window = 64\n"), 0o600)) // the log keeps that many entries
+	require.NoError(t, os.WriteFile(manifest, []byte("dedup_window = 1024\n"), 0o600)) // the log keeps that many entries
 	n := begin(t, 3, h, "--manifest", manifest)
 	n.write(2, 3)
 	n.nodes[2].Terminate(t)
-	n.write(0, 100)
+	n.write(0, 1200)
 	trimAll(n, h)
 	trimmed := func(node int) bool { // at least 100 entries
 		return regexp.MustCompile(`(?m)^trimmed +\d{3}`).MatchString(n.must("log", "status", "--rpc", n.Nodes[node].HTTP))

@@ -52,6 +52,7 @@ func TestTLS(t *testing.T) {
 	t.Run("zookeeper", func(t *testing.T) {
 		a := testenv.NewAuthority(t)
 		h := ZooKeeper(t, 1, "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory", "client.portUnification=true",
+			"authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider",
 			"ssl.keyStore.location="+bundle(t, a), "ssl.trustStore.location="+a.File)
 		test(t, h, a)
 	})
