@@ -203,7 +203,7 @@ type HostedEngine interface {
 	// Create is Prepare for a segment that a recovery begins: it tests the host, and creates the segment
 	// there. The caller knows that the segment has not begun.
 	Create(ctx context.Context, seg Segment) error
-	// Check returns an error if the host is out of reach, lacks the segment, or has unsafe settings.
+	// Check returns an error if the host is out of reach, refuses this node, or has unsafe settings.
 	Check(ctx context.Context, seg Segment) error
 	// Unapplied returns the items that the host has after the store's entries of a segment, up to a
 	// fence. It fails if the host lacks entries of the store. A later page may fail too.

@@ -30,7 +30,7 @@ func (e *Engine) Check(ctx context.Context, seg consensus.Segment) error {
 		_, err := host.Bounds(ctx, 0)
 		return err
 	})
-	if err != nil {
+	if err != nil && !errors.Is(err, ErrLost) { // the segment need not have begun
 		return e.describe(seg, err)
 	}
 	return nil

@@ -26,9 +26,9 @@ func (e *exam) checkHost(ctx context.Context, seg consensus.Segment) {
 		return
 	}
 	if err := node.CheckHost(ctx, e.Options, seg); err != nil {
-		e.add(problem, "host", "see docs/hosts.md; before the network's first start, the host has no frames yet", "%v", err)
+		e.add(problem, "host", "check the host, and its [[host]] in "+e.Home.Config(), "%v", err)
 	}
-	e.otherwise("host", "%s answers, and has the log", seg.Spec.Engine)
+	e.otherwise("host", "%s answers, and no unsafe setting is visible", seg.Spec.Engine)
 }
 
 // checkPorts checks that the ports for clients answer, or that a stopped node could open them.

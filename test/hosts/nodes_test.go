@@ -20,6 +20,8 @@ func TestAnyMemberIsEnough(t *testing.T) {
 	n := begin(t, 3, Postgres(t, NoStandby))
 	n.write(0, 20)
 	n.says(0, "writer")
+	findings, _, _ := process.Run(t, process.Binary(t), "doctor", "--home", n.Nodes[0].Home)
+	require.Regexp(t, `(?m)^ok +host`, findings)
 	n.write(2, 1)
 	n.nodes[0].Kill()
 	n.loseDisk(1)
