@@ -83,10 +83,16 @@ func (s *BucketServers) Request(method, path string) ([]byte, error) {
 	return body, err
 }
 
+// KillLeader implements Servers.
 func (s *BucketServers) KillLeader() { s.running.Kill() }
-func (s *BucketServers) Pause()      { require.NoError(s.t, s.running.Cmd.Process.Signal(syscall.SIGSTOP)) }
-func (s *BucketServers) Resume()     { require.NoError(s.t, s.running.Cmd.Process.Signal(syscall.SIGCONT)) }
 
+// Pause implements Servers.
+func (s *BucketServers) Pause() { require.NoError(s.t, s.running.Cmd.Process.Signal(syscall.SIGSTOP)) }
+
+// Resume implements Servers.
+func (s *BucketServers) Resume() { require.NoError(s.t, s.running.Cmd.Process.Signal(syscall.SIGCONT)) }
+
+// Restart implements Servers.
 func (s *BucketServers) Restart() {
 	if s.running != nil {
 		s.running.Kill()
@@ -105,6 +111,7 @@ func (s *BucketServers) Restart() {
 	})
 }
 
+// Bytes implements Servers.
 func (s *BucketServers) Bytes() (size int64) {
 	for after := ""; ; {
 		var page struct {

@@ -51,6 +51,7 @@ func (s *PostgresServers) Admin() *pgx.Conn {
 	return postgres.Connect(s.t, postgres.URL(s.Primary.Address, "log"))
 }
 
+// KillLeader implements Servers.
 func (s *PostgresServers) KillLeader() {
 	s.Primary.Kill(s.t)
 	if s.Standby != nil {
@@ -60,9 +61,13 @@ func (s *PostgresServers) KillLeader() {
 	}
 }
 
-func (s *PostgresServers) Pause()  { s.Primary.Signal(s.t, syscall.SIGSTOP) }
+// Pause implements Servers.
+func (s *PostgresServers) Pause() { s.Primary.Signal(s.t, syscall.SIGSTOP) }
+
+// Resume implements Servers.
 func (s *PostgresServers) Resume() { s.Primary.Signal(s.t, syscall.SIGCONT) }
 
+// Restart implements Servers.
 func (s *PostgresServers) Restart() {
 	s.Primary.Kill(s.t)
 	if s.Standby != nil {
@@ -72,6 +77,7 @@ func (s *PostgresServers) Restart() {
 	s.Primary.Start(s.t)
 }
 
+// Bytes implements Servers.
 func (s *PostgresServers) Bytes() int64 {
 	c := s.Admin()
 	defer c.Close(s.t.Context())

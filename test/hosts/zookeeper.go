@@ -86,22 +86,26 @@ func monitor(address string) string {
 	return string(metrics)
 }
 
+// KillLeader implements Servers.
 func (s *ZooKeeperServers) KillLeader() {
 	leader, _ := s.leader()
 	leader.Kill()
 }
 
+// Pause implements Servers.
 func (s *ZooKeeperServers) Pause() {
 	leader, _ := s.leader()
 	require.NoError(s.t, leader.Cmd.Process.Signal(syscall.SIGSTOP))
 }
 
+// Resume implements Servers.
 func (s *ZooKeeperServers) Resume() {
 	for _, m := range s.Members {
 		_ = m.Cmd.Process.Signal(syscall.SIGCONT) // it may be killed
 	}
 }
 
+// Restart implements Servers.
 func (s *ZooKeeperServers) Restart() {
 	for _, m := range s.Members {
 		m.Kill()
