@@ -78,6 +78,7 @@ func newRig(t *testing.T, members int, network byte) *rig {
 		r.start(i)
 		t.Cleanup(func() { r.stop(i) })
 	}
+	synctest.Wait() // for the probes, whose puts a test must not intercept
 	return r
 }
 
