@@ -27,7 +27,8 @@ type Sequence interface {
 
 	// Put stores a frame of 1 to MaxFrameBytes bytes at the first unwritten position. The caller has seen
 	// the frame before. ErrTaken if the position is written or trimmed, or another put for it is under
-	// way. After any error, the frame may be stored, now or later. After nil, it is the frame at the position.
+	// way. ErrLost or ErrTaken if the host has lost its last frames. After any error, the frame may be
+	// stored, now or later. After nil, it is the frame at the position.
 	Put(ctx context.Context, position uint64, frame []byte) error
 	// Read returns some consecutive frames from a position on, of about 16 MiB at most. It returns none
 	// if the position is unwritten. The error is ErrTrimmed for a trimmed position, and ErrLost for a

@@ -151,11 +151,22 @@ func (s *sequence) Now(ctx context.Context) (time.Time, error) {
 	return now.Add(500 * time.Millisecond), cmp.Or(err, bad) // the header drops the fraction of a second
 }
 
+// Put also looks for the frame before, because no broken connection reveals that a store has lost data.
 func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error {
 	if _, _, err := s.do(ctx, http.MethodPut, "/"+s.key(position), frame, "If-None-Match", "*"); err != nil {
 		return err
 	}
+	before := make(chan error, 1)
+	go func() {
+		_, _, err := s.do(ctx, http.MethodHead, "/"+s.key(max(position, 1)-1), nil)
+		before <- err
+	}()
 	first, _, err := s.marker(ctx)
+	if gap := <-before; !errors.Is(gap, errNoObject) {
+		err = cmp.Or(err, gap)
+	} else if first, _, err = s.marker(ctx); err == nil && first.Position < position { // else a trim has deleted it
+		err = hosted.Missing(position - 1)
+	}
 	if err == nil && position < first.Position {
 		return hosted.ErrTaken // the next trim deletes the object
 	}

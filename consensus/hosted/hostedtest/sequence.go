@@ -31,6 +31,7 @@ func Run(t *testing.T, driver hosted.Driver, target hosted.Target, remove func(n
 	run("Missing", (*trial).missing)
 	run("Create", (*trial).create)
 	run("Race", (*trial).race)
+	run("Gap", (*trial).gap)
 	run("Large", (*trial).large)
 	run("Trim", (*trial).trim)
 	run("Clock", (*trial).clock)
@@ -151,6 +152,13 @@ func (c *trial) race() {
 		c.Equal(int(position)+1, len(won), "each race has one winner")
 	}
 	c.holds(hosted.Mark{}, won)
+}
+
+// gap writes as a member does whose last frame the host has lost.
+func (c *trial) gap() {
+	c.fill(2)
+	err := c.s.Put(c.Context(), 3, small(3))
+	c.True(errors.Is(err, hosted.ErrLost) || errors.Is(err, hosted.ErrTaken), "a put after a gap: %v", err)
 }
 
 func (c *trial) large() {
