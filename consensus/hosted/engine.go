@@ -25,7 +25,7 @@ import (
 // Parameters of the engine, in Spec.Params.
 const (
 	paramAddress  = "address"  // of the host
-	paramInterval = "interval" // the least time between two puts of a member, such as 100ms
+	paramInterval = "interval" // the least time between a member's puts, and between its consistent reads
 )
 
 // Kind declares the engine on the hosts of a driver.

@@ -52,6 +52,7 @@ type member struct {
 	hostTime time.Time     // the host's clock at the time 0
 	checked  time.Duration // time of the last survey
 	polled   time.Duration // time of the last frame or read
+	asked    time.Duration // time of the last round of consistent reads
 
 	// The log. applied ≤ queued, and the frames between them are in the queue or in the Apply.
 	applied, queued cursor
@@ -96,7 +97,8 @@ func (e *Engine) NewDriver(store *consensus.Store, replica *consensus.Replica, o
 	}
 	m := &member{
 		Node: leader.NewNode(seg, replica, opts, nonce, logger), engine: e, seg: seg, self: opts.Self, store: store, replica: replica, logger: logger,
-		interval: interval, putAt: -interval, creates: seg.Epoch == 1 && disk == consensus.DiskNew, problem: errConnecting,
+		interval: interval, putAt: -interval, asked: -interval,
+		creates: seg.Epoch == 1 && disk == consensus.DiskNew, problem: errConnecting,
 		gossip: gossip{canFetch: opts.Fetcher != nil},
 	}
 	for _, p := range m.Peers {
@@ -310,8 +312,9 @@ func (m *member) read() {
 	// A survey goes first, or steady reads would keep it out.
 	since := m.now - m.checked
 	surveys := m.problem == nil && (since >= max(10*poll, 10*time.Second) || since >= 4*poll && m.skew().Abs() > maxSkew)
-	if m.problem == nil && !m.more && !surveys {
+	if m.problem == nil && !m.more && !surveys && m.now-m.asked >= m.interval {
 		if id, due := m.Ask(); due {
+			m.asked = m.now
 			m.readTail(id)
 			return
 		}

@@ -243,6 +243,29 @@ func TestSurveyUnderReads(t *testing.T) {
 	})
 }
 
+func TestIntervalBoundsRequests(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.write(0, 1)
+		var puts, reads atomic.Int64
+		r.with(func(request string, do func() error) error {
+			if counter := map[string]*atomic.Int64{"Put": &puts, "Bounds": &reads}[request]; counter != nil {
+				counter.Add(1)
+			}
+			time.Sleep(time.Millisecond)
+			return do()
+		})
+		for begun := time.Now(); time.Since(begun) < time.Second; {
+			r.write(0, 1)
+		}
+		for begun := time.Now(); time.Since(begun) < time.Second; {
+			_, err := r.members[0].loglet.Tail(r.Context(), consensus.Consistent)
+			require.NoError(r, err)
+		}
+		require.InDelta(r, 10, puts.Load(), 3)
+		require.InDelta(r, 10, reads.Load(), 3)
+	}, func(r *rig) { r.spec.Params["interval"] = "100ms" })
+}
+
 func TestHostIsAway(t *testing.T) {
 	bubble(t, 1, func(r *rig) {
 		r.write(0, 3)

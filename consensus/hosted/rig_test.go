@@ -48,11 +48,12 @@ func run(t *testing.T, name string, members int, test func(*rig)) {
 	t.Run(name, func(t *testing.T) { bubble(t, members, test) })
 }
 
-func bubble(t *testing.T, members int, test func(*rig)) {
-	synctest.Test(t, func(t *testing.T) { test(newRig(t, members, 1)) })
+// bubble is run without a subtest. The setups change the rig before its members start.
+func bubble(t *testing.T, members int, test func(*rig), setups ...func(*rig)) {
+	synctest.Test(t, func(t *testing.T) { test(newRig(t, members, 1, setups...)) })
 }
 
-func newRig(t *testing.T, members int, network byte) *rig {
+func newRig(t *testing.T, members int, network byte, setups ...func(*rig)) *rig {
 	r := &rig{T: t, network: logtest.NewNetwork(1), id: consensus.NetworkID{network}}
 	t.Cleanup(r.network.Close)
 	r.host = &hostedtest.Memory{Intercept: func(_ context.Context, request string, do func() error) error {
@@ -71,6 +72,9 @@ func newRig(t *testing.T, members int, network byte) *rig {
 		r.spec.Members = append(r.spec.Members, consensus.Member{ID: uint64(i + 1), Name: fmt.Sprint("node", i), NodeKey: m.key.Public().(ed25519.PublicKey)})
 	}
 	r.spec.Admins = []ed25519.PublicKey{r.spec.Members[0].NodeKey}
+	for _, setup := range setups {
+		setup(r)
+	}
 	for i := range members {
 		store := r.open(i)
 		require.NoError(t, store.MarkNew())

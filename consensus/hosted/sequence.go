@@ -81,7 +81,8 @@ type Driver struct {
 
 	// Poll is the pause between two reads of an idle member. 0: 250 ms.
 	Poll time.Duration
-	// Interval is the default of the least time between two puts of a member.
+	// Interval is the default of the least time between two puts of a member, and between two of its
+	// rounds of consistent reads.
 	Interval time.Duration
 }
 
