@@ -19,7 +19,7 @@ const (
 	minPause, maxPause = 25 * time.Millisecond, time.Second
 	// patience is how long a member waits for a writer that is silent, or writes nothing.
 	patience = 250 * time.Millisecond
-	// maxSkew is how far the log's time may differ from the host's clock.
+	// maxSkew is how far the log's time may be ahead of the host's clock.
 	maxSkew = 2 * time.Second
 	// maxQueuedBytes bounds the frames that wait to be applied.
 	maxQueuedBytes = 16 << 20
@@ -469,7 +469,7 @@ func (m *member) write() error {
 		return nil
 	}
 	f := &frame{header: header{Mark: m.queued.Mark, Before: m.queued.point, Writer: m.self}}
-	stamp := uint64(max(0, m.wall.Add(min(max(m.skew(), -maxSkew), maxSkew)-m.skew()).UnixMilli()))
+	stamp := m.stamp()
 	for _, item := range m.proposed {
 		item.UnixMilli = stamp
 		f.items = append(f.items, item)
@@ -506,6 +506,15 @@ func (m *member) put(f *frame) {
 	})
 }
 
+// stamp returns the time of new entries, in Unix milliseconds (invariant 7).
+func (m *member) stamp() uint64 {
+	host, stamp := m.hostTime.Add(m.now).UnixMilli(), m.wall.UnixMilli()
+	for _, p := range m.peers {
+		stamp = max(stamp, min(p.Clock, host-maxSkew.Milliseconds()))
+	}
+	return uint64(max(0, min(stamp, host+maxSkew.Milliseconds())))
+}
+
 // skew returns how far this node's wall clock is ahead of the host's.
 func (m *member) skew() time.Duration {
 	const limit = 100 * 365 * 24 * time.Hour // Sub saturates at 292 years
@@ -528,7 +537,11 @@ func (m *member) Status() *leader.Status {
 	}
 	m.engine.metrics.bytes.Set(float64(bytes))
 	if skew := m.skew(); skew.Abs() > maxSkew && m.problem == nil {
-		s.Warning = fmt.Sprintf("this node's clock is off the host's by %v; the log follows the host's", skew.Round(time.Second))
+		side := "ahead of"
+		if skew < 0 {
+			side = "behind"
+		}
+		s.Warning = fmt.Sprintf("this node's clock is %v %s the host's; set the wrong one", skew.Abs().Round(time.Second), side)
 	}
 	if m.problem != nil {
 		s.Missing = m.engine.describe(m.seg, m.problem)

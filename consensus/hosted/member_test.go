@@ -107,8 +107,14 @@ func TestWrongClock(t *testing.T) {
 			r.write(0, 1)
 			require.WithinDuration(r, time.Now(), time.UnixMilli(int64(r.entries(0)[1].UnixMilli)), 2*time.Second)
 			time.Sleep(time.Second)
-			require.Contains(r, r.members[0].loglet.Status().Warning, "clock")
+			require.Regexp(r, "this node's clock is 8760h.* "+name, r.members[0].loglet.Status().Warning)
 		})
+	}
+	for _, members := range []int{1, 2} {
+		bubble(t, members, func(r *rig) {
+			r.write(0, 1)
+			require.WithinDuration(r, time.Now(), time.UnixMilli(int64(r.entries(0)[0].UnixMilli)), time.Second)
+		}, func(r *rig) { r.host.Now = func() time.Time { return time.Now().Add(year) } })
 	}
 }
 

@@ -27,6 +27,7 @@ type report struct {
 	Position uint64        // of its next frame, or a guess
 	Held     Mark          // its disk has synced this frame and all before
 	PutTime  time.Duration // of its last put
+	Clock    int64         // its wall clock, in Unix milliseconds
 	Ready    bool          // it can write
 }
 
@@ -105,7 +106,7 @@ func (m *member) report(due bool) {
 		return
 	}
 	m.reported, m.reportedReady = m.now, ready
-	r := report{pointOf(m.replica.Position()), m.applied.Position, m.held, m.putTime, ready}
+	r := report{pointOf(m.replica.Position()), m.applied.Position, m.held, m.putTime, m.wall.UnixMilli(), ready}
 	for _, p := range m.peers {
 		m.Post(p.Peer, r)
 	}

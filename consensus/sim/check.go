@@ -175,7 +175,7 @@ func (c *checker) entry(n *node, e consensus.Entry) {
 }
 
 // rightClocks reports whether the clocks of a majority of a segment's nodes are up and right. A
-// host's clock is always right.
+// host's clock is always right, and needs one member's.
 func (w *world) rightClocks(seg consensus.Segment) bool {
 	right := 0
 	for _, m := range seg.Spec.Nodes() {
@@ -183,7 +183,7 @@ func (w *world) rightClocks(seg consensus.Segment) bool {
 			right++
 		}
 	}
-	return seg.Spec.Quorums.Hosted || 2*right > len(seg.Spec.Nodes())
+	return seg.Spec.Quorums.Hosted && right > 0 || 2*right > len(seg.Spec.Nodes())
 }
 
 // time compares an entry's time with the true time: it must lie between the first offer of the
