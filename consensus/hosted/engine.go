@@ -1,11 +1,9 @@
 package hosted
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/ed25519"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"regexp"
@@ -15,7 +13,6 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/leader"
@@ -153,133 +150,3 @@ func (e *Engine) describe(seg consensus.Segment, err error) error {
 
 // refusal matches the hosts' errors about credentials. It only chooses a remedy.
 var refusal = regexp.MustCompile(`(?i)authenticat|password|denied|forbidden|access key|signature we calculated|SQLSTATE 28`)
-
-// Prepare implements consensus.Engine. It tests the host, and creates the segment's sequence. The error
-// for a host that fails a test is a consensus.ErrUnfit.
-func (e *Engine) Prepare(ctx context.Context, store *consensus.Store, next consensus.Segment) error {
-	if err := e.Engine.Prepare(ctx, store, next); err != nil {
-		return err
-	}
-	if err := e.create(ctx, store, next); err != nil {
-		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w", consensus.ErrUnfit, e.describe(next, err)))
-	}
-	return nil
-}
-
-// create makes a segment's sequence after a probe. store is nil while this network orders nothing.
-func (e *Engine) create(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
-	e.probing.Lock()
-	defer e.probing.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	if e.probing.passed != seg.Identity || e.Options.Now().Sub(e.probing.at).Abs() > probeTimeout {
-		if err := e.probe(ctx, store, seg); err != nil {
-			return err
-		}
-		e.probing.passed, e.probing.at = seg.Identity, e.Options.Now()
-	}
-	return e.with(ctx, seg, func(host Sequence) error { return host.Create(ctx) })
-}
-
-const (
-	probeTimeout        = 8 * time.Second // less than a peer waits for Prepare
-	racers, probeRounds = 3, 8
-)
-
-// probe tests a host with a sequence of this node's own, of which one small frame stays.
-func (e *Engine) probe(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
-	hosts := make([]Sequence, racers)
-	for i := range hosts {
-		var err error
-		if hosts[i], err = e.dial(ctx, seg, fmt.Sprintf("%x-probe-%x", seg.Network[:4], e.Key[:8])); err != nil {
-			return err
-		}
-		defer hosts[i].Close()
-	}
-	if err := hosts[0].Check(ctx); err != nil {
-		return err
-	}
-	if err := hosts[0].Create(ctx); err != nil {
-		return fmt.Errorf("cannot write: %w", err)
-	}
-	var since consensus.LSN
-	if store != nil {
-		since = store.Next()
-	}
-	nonce, next := []byte(rand.Text()), uint64(0)
-	// SeaweedFS answers the losers of a race only after seconds, so a slow host gets fewer rounds.
-	for round, begin := 0, time.Now(); round < probeRounds && time.Since(begin) < probeTimeout/4; round++ {
-		var err error
-		if next, err = race(ctx, hosts, nonce); err != nil {
-			return err
-		}
-	}
-	if _, err := hosts[0].Now(ctx); err != nil {
-		return fmt.Errorf("cannot read the clock: %w", err)
-	}
-	if err := hosts[0].Trim(ctx, Mark{Position: next}); err != nil {
-		return fmt.Errorf("cannot delete: %w", err)
-	}
-	if store == nil {
-		return nil
-	}
-	return e.refuseOwnLog(ctx, store, since, nonce)
-}
-
-// race lets all connections put a frame at the next position, which it returns.
-func race(ctx context.Context, hosts []Sequence, nonce []byte) (uint64, error) {
-	b, err := hosts[0].Bounds(ctx, 0)
-	if err != nil {
-		return 0, fmt.Errorf("cannot read: %w", err)
-	}
-	won := make([][]byte, len(hosts))
-	var racing errgroup.Group
-	for i, host := range hosts {
-		racing.Go(func() error {
-			frame := append(slices.Clone(nonce), byte(i))
-			err := host.Put(ctx, b.Next, frame)
-			if err == nil {
-				won[i] = frame
-			} else if !errors.Is(err, ErrTaken) {
-				return fmt.Errorf("cannot write: %w", err)
-			}
-			return nil
-		})
-	}
-	if err := racing.Wait(); err != nil {
-		return 0, err
-	}
-	won = slices.DeleteFunc(won, func(frame []byte) bool { return frame == nil })
-	if len(won) != 1 {
-		return 0, fmt.Errorf("%d of %d writers have won one conditional put; the host cannot order a log", len(won), len(hosts))
-	}
-	stored, err := hosts[0].Read(ctx, b.Next)
-	if err != nil {
-		return 0, fmt.Errorf("cannot read: %w", err)
-	}
-	if len(stored) == 0 || !bytes.Equal(stored[0], won[0]) {
-		return 0, errors.New("a read does not show the last acknowledged write; the host cannot order a log")
-	}
-	return b.Next, nil
-}
-
-// refuseOwnLog returns an error if a write to the host has appeared in this network's log. Such a host
-// would stop with the Seal, so the next segment could never begin.
-func (e *Engine) refuseOwnLog(ctx context.Context, store *consensus.Store, from consensus.LSN, nonce []byte) error {
-	if e.env.CatchUp != nil {
-		if err := e.env.CatchUp(ctx); err != nil {
-			return err
-		}
-	}
-	for end := store.Next(); from < end; {
-		entries, err := store.Follow(ctx, from, 0)
-		if err != nil {
-			return err
-		}
-		if slices.ContainsFunc(entries, func(e consensus.Entry) bool { return bytes.Contains(e.Record.Payload, nonce) }) {
-			return errors.New("the address is a port of this network, which cannot be its own host")
-		}
-		from += consensus.LSN(len(entries))
-	}
-	return nil
-}

@@ -2,8 +2,10 @@ package hosted_test
 
 import (
 	"errors"
+	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
@@ -48,6 +50,46 @@ func TestPrepareTestsTheHost(t *testing.T) {
 			require.ErrorContains(r, err, reason)
 			r.with(nil)
 			require.NoError(r, m.engine.Prepare(r.Context(), m.store.Load(), next))
+		})
+	}
+}
+
+// TestMembersReachDifferentData tests that only one place gets a sequence (invariant 5).
+func TestMembersReachDifferentData(t *testing.T) {
+	for name, c := range map[string]struct {
+		apart []int
+		ready []bool
+	}{
+		"none":     {nil, []bool{true, true, true}},
+		"the last": {[]int{2}, []bool{true, true, false}},
+		"each":     {[]int{1, 2}, []bool{false, false, false}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, 3, func(r *rig) {
+				r.write(0, 1)
+				for _, i := range c.apart {
+					r.refuses(i, "node0 uses the host")
+				}
+				next := consensus.Segment{Network: r.id, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.spec}
+				var preparing sync.WaitGroup
+				for i, m := range r.members {
+					preparing.Go(func() {
+						if err := m.engine.Prepare(r.Context(), nil, next); c.ready[i] {
+							assert.NoError(r, err)
+						} else if assert.ErrorIs(r, err, consensus.ErrUnreachable) {
+							assert.ErrorContains(r, err, "different data")
+						}
+					})
+				}
+				preparing.Wait()
+				for _, i := range c.apart {
+					r.members[i].host.Edit(func(all map[string]*hostedtest.Stored) { assert.Len(r, all, 1, "only the probe") })
+				}
+			}, func(r *rig) {
+				for _, i := range c.apart {
+					r.members[i].host = new(hostedtest.Memory)
+				}
+			})
 		})
 	}
 }

@@ -224,7 +224,7 @@ func (m *member) fault(err error) {
 // connect dials the host and makes a survey. If a peer has entries that the host cannot supply, it
 // fetches them first.
 func (m *member) connect() {
-	if m.host != nil || m.connecting || m.fetching || m.applying || m.now < m.retry || m.fetch() {
+	if m.host != nil || m.connecting || m.fetching || m.applying || m.now < m.retry || m.defers() || m.fetch() {
 		return
 	}
 	var (
@@ -245,7 +245,7 @@ func (m *member) connect() {
 				_ = retired.Close() // it has failed before
 			}
 			if creates {
-				if err = m.engine.create(ctx, nil, m.seg); err != nil {
+				if err = m.engine.create(ctx, m.seg); err != nil {
 					return
 				}
 			}
@@ -543,7 +543,9 @@ func (m *member) Status() *leader.Status {
 		}
 		s.Warning = fmt.Sprintf("this node's clock is %v %s the host's; set the wrong one", skew.Abs().Round(time.Second), side)
 	}
-	if m.problem != nil {
+	if p := m.working(); p != nil && errors.Is(m.problem, ErrLost) && m.hostTime.IsZero() { // it has never seen the sequence
+		s.Missing = m.engine.describe(m.seg, fmt.Errorf("%v; %s uses the host, so perhaps %s", m.problem, m.Name(p.ID), otherData))
+	} else if m.problem != nil {
 		s.Missing = m.engine.describe(m.seg, m.problem)
 	} else if m.refusal != nil {
 		s.Missing = m.engine.describe(m.seg, m.refusal)

@@ -112,6 +112,23 @@ func (m *member) report(due bool) {
 	}
 }
 
+// defers reports whether this member leaves the creation of the first sequence to a peer. If all members
+// created it, members that reach different data under one address would fork the log.
+func (m *member) defers() bool {
+	m.creates = m.creates && m.working() == nil
+	return m.creates && slices.ContainsFunc(m.peers, func(p *peer) bool {
+		return !p.told && m.now < maxPause || p.told && p.ID < m.self && m.now < probeTimeout
+	})
+}
+
+// working returns a peer that can write, or nil.
+func (m *member) working() *peer {
+	if i := slices.IndexFunc(m.peers, func(p *peer) bool { return p.Ready && m.hears(p, maxPause) }); i >= 0 {
+		return m.peers[i]
+	}
+	return nil
+}
+
 // ahead returns a peer that has reported entries beyond this member's queue, or nil.
 func (m *member) ahead() *peer {
 	if i := slices.IndexFunc(m.peers, func(p *peer) bool { return p.At.Next > m.queued.Next }); i >= 0 {

@@ -13,7 +13,7 @@ import (
 
 // Create implements consensus.HostedEngine.
 func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
-	if err := e.create(ctx, nil, seg); err != nil {
+	if err := e.create(ctx, seg); err != nil {
 		return e.describe(seg, err)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package hosted_test
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"fmt"
@@ -39,6 +40,7 @@ type member struct {
 	disk   *vfs.MemFS
 	ahead  atomic.Int64 // its clock's error
 	store  atomic.Pointer[consensus.Store]
+	host   *hostedtest.Memory // that it reaches; nil: the rig's
 	engine *hosted.Engine
 	loglet consensus.Loglet // nil while the member is down
 }
@@ -82,7 +84,7 @@ func newRig(t *testing.T, members int, network byte, setups ...func(*rig)) *rig 
 		r.start(i)
 		t.Cleanup(func() { r.stop(i) })
 	}
-	synctest.Wait() // for the probes, whose puts a test must not intercept
+	time.Sleep(2 * time.Second) // for the probes, whose puts a test must not intercept
 	return r
 }
 
@@ -97,7 +99,7 @@ func (r *rig) open(i int) *consensus.Store {
 func (r *rig) start(i int) {
 	m, store := r.members[i], r.open(i)
 	var err error
-	m.engine, err = hosted.New(r.host.Driver("memory"), consensus.EngineEnv{
+	m.engine, err = hosted.New(cmp.Or(m.host, r.host).Driver("memory"), consensus.EngineEnv{
 		NodeKey: m.key, Transport: r.network, Fetcher: r, Now: func() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) },
 	})
 	require.NoError(r, err)
