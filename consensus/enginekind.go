@@ -95,7 +95,8 @@ type EngineEnv struct {
 	Registerer   prometheus.Registerer
 
 	// Login returns the node's credentials for another system at an address, or the zero Login. They are
-	// bound to the address, so that no request can send them elsewhere. nil: the node has none.
+	// bound to the address, so that no request can send them elsewhere. ErrNoLogin if the node has
+	// credentials only for other addresses. nil: the node has none.
 	Login func(address string) (Login, error)
 	// CatchUp waits until the node's store has every entry that was acknowledged before. It may be nil.
 	CatchUp func(context.Context) error

@@ -94,6 +94,10 @@ var (
 	// reconfigure ends, even if a quorum is ready.
 	ErrUnfit = errors.New("cannot run the segment")
 
+	// ErrNoLogin: the node has credentials for other systems, but not for an address, which may
+	// therefore be misspelt.
+	ErrNoLogin = errors.New("no credentials for this address")
+
 	// ErrWrongNetwork: the directory holds the log of another network.
 	ErrWrongNetwork = errors.New("log of another network")
 

@@ -117,7 +117,8 @@ func sequenceName(seg consensus.Segment) string {
 func (e *Engine) dial(ctx context.Context, seg consensus.Segment, name string) (_ Sequence, err error) {
 	t := Target{Address: seg.Spec.Params[paramAddress], Params: seg.Spec.Params, Name: name}
 	if e.env.Login != nil {
-		if t.Login, err = e.env.Login(t.Address); err != nil {
+		// Only a probe refuses ErrNoLogin, or a login for the next host would lock a member out of this one.
+		if t.Login, err = e.env.Login(t.Address); err != nil && !errors.Is(err, consensus.ErrNoLogin) {
 			return nil, err
 		}
 	}

@@ -94,6 +94,19 @@ func TestMembersReachDifferentData(t *testing.T) {
 	}
 }
 
+func TestLoginForAnotherAddress(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.write(0, 1)
+		r.stop(0)
+		r.login = consensus.ErrNoLogin
+		r.start(0)
+		r.write(0, 1)
+		err := r.members[0].engine.Prepare(r.Context(), nil, consensus.Segment{Network: r.id, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.spec})
+		require.ErrorIs(r, err, consensus.ErrUnfit)
+		require.ErrorContains(r, err, "no credentials for this address")
+	})
+}
+
 func TestValidate(t *testing.T) {
 	kind := hosted.Kind(new(hostedtest.Memory).Driver("memory"))
 	validate := func(params map[string]string) error {

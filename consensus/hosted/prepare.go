@@ -114,6 +114,11 @@ func probeName(seg consensus.Segment, member ed25519.PublicKey) string {
 
 // probe tests a host with a sequence of this node's own, of which one small frame stays.
 func (e *Engine) probe(ctx context.Context, store *consensus.Store, seg consensus.Segment) error {
+	if e.env.Login != nil {
+		if _, err := e.env.Login(seg.Spec.Params[paramAddress]); err != nil {
+			return err
+		}
+	}
 	hosts := make([]Sequence, racers)
 	for i := range hosts {
 		var err error

@@ -108,7 +108,8 @@ func (c *Config) HostSecrets(own string) (files []string) {
 // Login implements consensus.EngineEnv.Login with the tables of the last Reload. Each call reads the
 // files again.
 func (c *Config) Login(address string) (consensus.Login, error) {
-	for _, h := range c.Now().hosts {
+	hosts := c.Now().hosts
+	for _, h := range hosts {
 		if h.address == address {
 			login, err := h.login()
 			if err != nil {
@@ -116,6 +117,10 @@ func (c *Config) Login(address string) (consensus.Login, error) {
 			}
 			return login, nil
 		}
+	}
+	if len(hosts) > 0 {
+		return consensus.Login{}, fmt.Errorf("%w: each [[host]] in config.toml has another one; spell it exactly alike, "+
+			"or add a table with only the address to connect without a login", consensus.ErrNoLogin)
 	}
 	return consensus.Login{}, nil
 }

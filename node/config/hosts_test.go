@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
 )
 
 func loadHosts(t *testing.T, text string) (*Config, error) {
@@ -26,7 +28,7 @@ func TestLoginIsBoundToItsAddress(t *testing.T) {
 	require.Equal(t, "hunter2", login.Password)
 	require.NotNil(t, login.TLS)
 	login, err = c.Login("a:1/other")
-	require.NoError(t, err)
+	require.ErrorIs(t, err, consensus.ErrNoLogin)
 	require.Zero(t, login)
 }
 
