@@ -204,7 +204,8 @@ type HostedEngine interface {
 	// there. The caller knows that the segment has not begun.
 	Create(ctx context.Context, seg Segment) error
 	// Check returns an error if the host is out of reach, refuses this node, or has unsafe settings.
-	Check(ctx context.Context, seg Segment) error
+	// If the segment has begun, the host must also have it.
+	Check(ctx context.Context, seg Segment, begun bool) error
 	// Unapplied returns the items that the host has after the store's entries of a segment, up to a
 	// fence. It fails if the host lacks entries of the store. A later page may fail too.
 	Unapplied(ctx context.Context, store *Store, seg Segment) (Unapplied, error)

@@ -51,12 +51,12 @@ func hostedEngine(opts Options, now func() time.Time, seg consensus.Segment) (co
 }
 
 // CheckHost is consensus.HostedEngine.Check with the credentials of a running or stopped node.
-func CheckHost(ctx context.Context, opts Options, seg consensus.Segment) error {
+func CheckHost(ctx context.Context, opts Options, seg consensus.Segment, begun bool) error {
 	engine, err := hostedEngine(opts, time.Now, seg)
 	if err != nil {
 		return err
 	}
-	return engine.Check(ctx, seg)
+	return engine.Check(ctx, seg, begun)
 }
 
 // createNext creates the segment that a recovery begins, if a host is to keep it.

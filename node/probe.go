@@ -132,21 +132,22 @@ type PortSettings interface {
 	Ineffective(s consensus.Spec) map[string]string
 }
 
-// StoredChain returns the chain of segments of a stopped node. A node without a log has only the
-// first segment. Errors: home.ErrInUse, and those of consensus.OpenStore.
-func StoredChain(ctx context.Context, opts Options) (_ []consensus.Segment, err error) {
+// StoredChain returns the chain of segments of a stopped node, and whether the last one has begun to
+// order. A node without a log has only the first segment. Errors: home.ErrInUse, and those of
+// consensus.OpenStore.
+func StoredChain(ctx context.Context, opts Options) (_ []consensus.Segment, begun bool, err error) {
 	defer guard(&err)
 	lock, err := opts.Home.Open()
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	defer lock.Close()
 	if _, err := os.Stat(opts.Home.LogDir()); errors.Is(err, fs.ErrNotExist) {
-		return opts.FirstChain(), nil
+		return opts.FirstChain(), false, nil
 	}
 	store, err := consensus.OpenStore(ctx, storeOptions(opts.Genesis, placeAt(opts.Home)))
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	return store.Segments(), store.Close()
+	return store.Segments(), store.Started(), store.Close()
 }

@@ -20,17 +20,19 @@ func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
 }
 
 // Check implements consensus.HostedEngine.
-func (e *Engine) Check(ctx context.Context, seg consensus.Segment) error {
+func (e *Engine) Check(ctx context.Context, seg consensus.Segment, begun bool) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
 	defer cancel()
 	err := e.with(ctx, seg, func(host Sequence) error {
 		if err := host.Check(ctx); err != nil {
 			return err
 		}
-		_, err := host.Bounds(ctx, 0)
-		return err
+		if _, err := host.Bounds(ctx, 0); begun || !errors.Is(err, ErrLost) {
+			return err
+		}
+		return nil
 	})
-	if err != nil && !errors.Is(err, ErrLost) { // the segment need not have begun
+	if err != nil {
 		return e.describe(seg, err)
 	}
 	return nil

@@ -101,7 +101,7 @@ func (r *rig) start(i int) {
 	m, store := r.members[i], r.open(i)
 	var err error
 	m.engine, err = hosted.New(cmp.Or(m.host, r.host).Driver("memory"), consensus.EngineEnv{
-		Login: func(string) (consensus.Login, error) { return consensus.Login{}, r.login },
+		Login:   func(string) (consensus.Login, error) { return consensus.Login{}, r.login },
 		NodeKey: m.key, Transport: r.network, Fetcher: r, Now: func() time.Time { return time.Now().Add(time.Duration(m.ahead.Load())) },
 	})
 	require.NoError(r, err)

@@ -55,16 +55,18 @@ type exam struct {
 	node.Options
 	Report
 	running bool
+	status  logapi.Status    // of a running node
+	begun   bool             // a stopped node knows that its last segment has begun
 	spec    consensus.Spec   // of the newest known segment
 	self    consensus.Member // zero if spec does not name the node
 }
 
-// Ask asks a running node for its chain and its applications.
-type Ask func(context.Context) ([]consensus.Segment, []logapi.App, error)
+// Ask asks a running node for its chain and its status.
+type Ask func(context.Context) ([]consensus.Segment, logapi.Status, error)
 
 // Examine runs all checks. opts needs Program, Home, Genesis and Config. invalid is the error of
 // loading the settings and the node key; with one, only the files are checked. ask returns the chain
-// and the applications of the node if it runs.
+// and the status of the node if it runs.
 func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Report {
 	e := &exam{Options: opts}
 	e.checkKeys()
@@ -93,15 +95,15 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 // chain returns the node's chain, or else the first segment.
 func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
-	chain, err := node.StoredChain(ctx, e.Options)
+	chain, begun, err := node.StoredChain(ctx, e.Options)
+	e.begun = begun
 	if e.running = errors.Is(err, home.ErrInUse); e.running {
 		if state, advice = "runs", "read the node's messages, and check rpc.listen"; e.Config.RPC.Listen == "" {
 			e.add(fine, "node", "", "runs without rpc.listen")
 			return e.FirstChain()
 		}
-		var apps []logapi.App
-		chain, apps, err = ask(ctx)
-		for _, app := range apps {
+		chain, e.status, err = ask(ctx)
+		for _, app := range e.status.Apps {
 			if app.Problem != "" {
 				e.add(problem, "applications", "see docs/operations.md on stopped applications", "%s does not run: %s", app.Name, app.Problem)
 			}

@@ -25,8 +25,11 @@ func (e *exam) checkHost(ctx context.Context, seg consensus.Segment) {
 	if _, member := seg.Spec.Member(e.self.NodeKey); !member || !seg.Spec.Quorums.Hosted {
 		return
 	}
-	if err := node.CheckHost(ctx, e.Options, seg); err != nil {
-		e.add(problem, "host", "check the host, and its [[host]] in "+e.Home.Config(), "%v", err)
+	advice := "check the host, and its [[host]] in " + e.Home.Config()
+	if err := node.CheckHost(ctx, e.Options, seg, e.begun); err != nil {
+		e.add(problem, "host", advice, "%v", err)
+	} else if e.status.Loglet.Problem != "" {
+		e.add(problem, "host", advice, "%s", e.status.Loglet.Problem)
 	}
 	e.otherwise("host", "%s answers, and no unsafe setting is visible", seg.Spec.Engine)
 }

@@ -151,10 +151,11 @@ func (a Segment) segment() (consensus.Segment, error) {
 		}
 		seg.Spec.Apps[name] = params
 	}
-	if len(a.Network) != len(seg.Network) {
-		return seg, fmt.Errorf("a network id of %d bytes", len(a.Network))
+	if len(a.Network) != len(seg.Network) || len(a.Identity) != len(seg.Identity) {
+		return seg, fmt.Errorf("a network id of %d bytes, and an identity of %d", len(a.Network), len(a.Identity))
 	}
 	copy(seg.Network[:], a.Network)
+	copy(seg.Identity[:], a.Identity)
 	seg.Spec.Members, seg.Spec.Servers, seg.Spec.Observers = nodesOf(a.Members), nodesOf(a.Servers), nodesOf(a.Observers)
 	for _, k := range a.Admins {
 		seg.Spec.Admins = append(seg.Spec.Admins, ed25519.PublicKey(k))

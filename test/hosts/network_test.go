@@ -33,15 +33,6 @@ type network struct {
 	acked sync.Map     // the keys
 }
 
-// on returns the flags that choose a host.
-func on(h *Host) []string {
-	flags := []string{"--engine", h.Driver.Name, "--param", "address=" + h.Address}
-	for name, value := range h.Params {
-		flags = append(flags, "--param", name+"="+value)
-	}
-	return flags
-}
-
 func newNetwork(t *testing.T, members int, flags ...string) *network {
 	n := &network{t: t, dir: filepath.Join(t.TempDir(), "net")}
 	n.Network = process.Init(t, process.Binary(t), n.dir, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...)
@@ -50,7 +41,7 @@ func newNetwork(t *testing.T, members int, flags ...string) *network {
 
 // begin starts a network whose first segment is on a host.
 func begin(t *testing.T, members int, h *Host, flags ...string) *network {
-	n := newNetwork(t, members, append(on(h), flags...)...)
+	n := newNetwork(t, members, append(h.Flags(), flags...)...)
 	n.login(h.Address, h.User, h.Password)
 	n.nodes = n.Start(t)
 	return n
@@ -90,6 +81,11 @@ func (n *network) refused(args ...string) string {
 	stdout, stderr, code := process.Run(n.t, process.Binary(n.t), args...)
 	require.NotZero(n.t, code, "%v: %s", args, stdout)
 	return stdout + stderr
+}
+
+func (n *network) doctor(node int) string {
+	findings, _, _ := process.Run(n.t, process.Binary(n.t), "doctor", "--home", n.Nodes[node].Home)
+	return findings
 }
 
 // move returns the command that reconfigures the network.

@@ -74,6 +74,8 @@ func TestPrepareOnBucket(t *testing.T) {
 	refused(t, h, "lacks a right")
 	h.User = user
 	require.NoError(t, prepare(t, h))
+	h.Address = servers.url + "-misspelt"
+	refused(t, h, "the bucket does not exist")
 
 	store, err := url.Parse(servers.url)
 	require.NoError(t, err)

@@ -33,7 +33,7 @@ func bundle(t *testing.T, a *testenv.Authority) string {
 func TestTLS(t *testing.T) {
 	testenv.LongOnly(t)
 	test := func(t *testing.T, h *Host, a *testenv.Authority) {
-		n := newNetwork(t, 1, on(h)...)
+		n := newNetwork(t, 1, h.Flags()...)
 		cert, key := a.Issue("node")
 		trust := func(a *testenv.Authority) {
 			n.login(h.Address, h.User, h.Password, fmt.Sprintf("ca = %q\ncert = %q\nkey = %q\n", a.File, cert, key))

@@ -36,18 +36,18 @@ The exit code is 1 if there is a problem. Warnings do not count.`,
 		if opts.Program = c.Program; opts.Genesis == nil {
 			return invalid
 		}
-		report := doctor.Examine(cmd.Context(), opts, invalid, func(ctx context.Context) ([]consensus.Segment, []logapi.App, error) {
+		report := doctor.Examine(cmd.Context(), opts, invalid, func(ctx context.Context) ([]consensus.Segment, logapi.Status, error) {
 			client, err := f.dial()
 			if err != nil {
-				return nil, nil, err
+				return nil, logapi.Status{}, err
 			}
 			defer client.Close()
 			status, err := client.Status(ctx)
 			if err != nil {
-				return nil, nil, err
+				return nil, logapi.Status{}, err
 			}
 			chain, err := client.Chain(ctx)
-			return chain, status.Apps, err
+			return chain, status, err
 		})
 		if err := c.Print(*asJSON, report, func(w io.Writer) { c.printReport(w, report) }); err != nil {
 			return err

@@ -98,7 +98,7 @@ func (s *sequence) do(ctx context.Context, method, path string, body []byte, hea
 		err = fmt.Errorf("wrong access key or secret key, or the key lacks a right: %w", err)
 	case http.StatusNotFound:
 		if err = errNoObject; refusal.Code == "NoSuchBucket" {
-			err = fmt.Errorf("%w: the bucket does not exist", hosted.ErrLost)
+			err = errors.New("the bucket does not exist")
 		}
 	}
 	return nil, nil, err
@@ -125,10 +125,11 @@ func (s *sequence) mark(ctx context.Context, m hosted.Mark, condition ...string)
 
 // Check tests If-Match, without which a paused trim could lower the marker. The engine tests the rest.
 func (s *sequence) Check(ctx context.Context) error {
-	if _, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"check", nil, "If-Match", `"`+strings.Repeat("0", 32)+`"`); err == nil {
-		return errors.New("the store ignores If-Match; the host cannot order a log")
+	_, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"check", nil, "If-Match", `"`+strings.Repeat("0", 32)+`"`)
+	if errors.Is(err, hosted.ErrTaken) || errors.Is(err, errNoObject) {
+		return nil
 	}
-	return ctx.Err()
+	return cmp.Or(err, errors.New("the store ignores If-Match; the host cannot order a log"))
 }
 
 func (s *sequence) Create(ctx context.Context) (err error) {
@@ -136,9 +137,7 @@ func (s *sequence) Create(ctx context.Context) (err error) {
 		if _, _, err = s.marker(ctx); errors.Is(err, hosted.ErrLost) {
 			err = s.mark(ctx, hosted.Mark{}, "If-None-Match", "*")
 		}
-		if errors.Is(err, hosted.ErrLost) || errors.Is(err, errNoObject) {
-			return errors.New("the bucket does not exist")
-		} else if !errors.Is(err, hosted.ErrTaken) {
+		if !errors.Is(err, hosted.ErrTaken) {
 			break
 		}
 	}
