@@ -89,6 +89,9 @@ func (s *BucketServers) KillLeader() { s.running.Kill() }
 // Pause implements Servers.
 func (s *BucketServers) Pause() { require.NoError(s.t, s.running.Cmd.Process.Signal(syscall.SIGSTOP)) }
 
+// Isolate implements Servers. It does nothing, because there is one server.
+func (*BucketServers) Isolate() {}
+
 // Resume implements Servers.
 func (s *BucketServers) Resume() { require.NoError(s.t, s.running.Cmd.Process.Signal(syscall.SIGCONT)) }
 

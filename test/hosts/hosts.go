@@ -27,6 +27,9 @@ type Servers interface {
 	// Pause stops that server with SIGSTOP, until Resume.
 	Pause()
 	Resume()
+	// Isolate takes the other servers away from that server, which goes on serving its clients.
+	// ZooKeeper's followers pause until Resume, and PostgreSQL's standby is promoted.
+	Isolate()
 	// Restart kills all servers, and returns when they serve again. A deposed PostgreSQL stays down.
 	Restart()
 	// Bytes returns the size of the stored frames.

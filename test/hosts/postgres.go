@@ -61,6 +61,9 @@ func (s *PostgresServers) KillLeader() {
 	}
 }
 
+// Isolate implements Servers.
+func (s *PostgresServers) Isolate() { s.Standby.Promote(s.t) }
+
 // Pause implements Servers.
 func (s *PostgresServers) Pause() { s.Primary.Signal(s.t, syscall.SIGSTOP) }
 

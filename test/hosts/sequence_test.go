@@ -137,6 +137,6 @@ func TestPostgresPassesOverDeposedPrimary(t *testing.T) {
 	testenv.LongOnly(t)
 	h := Postgres(t, Synchronous)
 	require.NoError(t, await(t, h, "log").Put(t.Context(), 0, []byte("before")))
-	h.Servers.(*PostgresServers).Standby.Promote(t)
+	h.Isolate()
 	require.NoError(t, await(t, h, "log").Put(t.Context(), 1, []byte("after")))
 }

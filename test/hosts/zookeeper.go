@@ -98,6 +98,16 @@ func (s *ZooKeeperServers) Pause() {
 	require.NoError(s.t, leader.Cmd.Process.Signal(syscall.SIGSTOP))
 }
 
+// Isolate implements Servers.
+func (s *ZooKeeperServers) Isolate() {
+	leader, _ := s.leader()
+	for _, m := range s.Members {
+		if m != leader {
+			require.NoError(s.t, m.Cmd.Process.Signal(syscall.SIGSTOP))
+		}
+	}
+}
+
 // Resume implements Servers.
 func (s *ZooKeeperServers) Resume() {
 	for _, m := range s.Members {

@@ -23,8 +23,9 @@ import (
 
 // In this file, a host is the system that keeps a hosted log, and a machine is a network namespace.
 
-// TestRobustnessOnHosts is TestRobustness for the hosted engines. After the faults of the members,
-// the host fails, and the log moves to Raft and back.
+// TestRobustnessOnHosts is TestRobustness for the hosted engines. In one network the members and the
+// links fail, and the log moves to Raft and back. In another one the host's servers are killed. The
+// validator would not finish the search for both, because too many requests get no answer.
 func TestRobustnessOnHosts(t *testing.T) {
 	testenv.LongOnly(t)
 	etcd.Program(t, "robustness") // or skip before the network starts
@@ -38,13 +39,24 @@ func TestRobustnessOnHosts(t *testing.T) {
 			{"bucket", hosts.Bucket},
 		} {
 			traffic := traffics[(round+i)%len(traffics)]
-			t.Run(kind.name+"/"+traffic, func(t *testing.T) {
+			t.Run(kind.name+"/cut/"+traffic, func(t *testing.T) {
 				h := kind.start(t)
 				c, seen := newHostedCluster(t, h)
 				c.judge(traffic, nil, func() {
-					c.failHost(h)
+					c.cutHost(h)
 					c.reconfigure(c.nodes[1], "--engine", "raft")
 					c.reconfigure(c.nodes[2], seen.Flags()...)
+				})
+			})
+			t.Run(kind.name+"/killed/"+traffic, func(t *testing.T) {
+				h := kind.start(t)
+				c, _ := newHostedCluster(t, h)
+				c.manifest.Faults = nil
+				c.judge(traffic, nil, func() {
+					if kind.name != "bucket" { // it has one server
+						c.endure("the host's leader is killed", h.KillLeader, func() {})
+					}
+					c.endure("all servers of the host are killed", h.Restart, func() {})
 				})
 			})
 		}
@@ -74,40 +86,32 @@ func newHostedCluster(t *testing.T, h *hosts.Host) (c *cluster, seen hosts.Host)
 	return c, seen
 }
 
-// failHost applies the faults that only a hosted log has. After each one, all members must write again.
-func (c *cluster) failHost(h *hosts.Host) {
+// cutHost takes the host away from its members and its followers.
+func (c *cluster) cutHost(h *hosts.Host) {
 	host := []int{c.manifest.Processes()}
-	cut := func(some, others []int) func() {
-		require.NoError(c.t, c.hosts.Cut(some, others))
-		require.NoError(c.t, c.hosts.Cut(others, some))
-		return func() { require.NoError(c.t, c.hosts.Heal()) }
+	cut := func(fault string, some, others []int) {
+		c.endure(fault, func() {
+			require.NoError(c.t, c.hosts.Cut(some, others))
+			require.NoError(c.t, c.hosts.Cut(others, some))
+		}, func() { require.NoError(c.t, c.hosts.Heal()) })
 	}
-	for _, f := range []struct {
-		name string
-		do   func() (undo func())
-	}{
-		{"the writer is cut off from the members", func() func() { return cut([]int{c.leader()}, indexes(c.nodes)) }},
-		{"the writer is cut off from the host", func() func() { return cut([]int{c.leader()}, host) }},
-		{"the host is cut off from the members", func() func() { return cut(host, indexes(c.nodes)) }},
-		{"the host's leader is paused", func() func() { h.Pause(); return h.Resume }},
-		{"the host's leader is killed", func() func() {
-			h.KillLeader()
-			if _, alone := h.Servers.(*hosts.BucketServers); alone {
-				return h.Restart
-			}
-			return func() {}
-		}},
-		{"all servers of the host are killed", func() func() { h.Restart(); return func() {} }},
-	} {
-		undo := f.do()
-		time.Sleep(3 * time.Second) // part of the scenario; ZooKeeper deposes a silent leader after 2.5 s
-		undo()
-		begun := time.Now()
-		for _, n := range c.nodes {
-			testenv.Retry(c.t, f.name+": "+n.name()+" orders again", n.advances(c.t.Context()))
-		}
-		c.t.Logf("%s: all members are back after %v", f.name, time.Since(begun).Round(time.Millisecond))
+	cut("the writer is cut off from the members", []int{c.leader()}, indexes(c.nodes))
+	cut("the writer is cut off from the host", []int{c.leader()}, host)
+	cut("the host is cut off from the members", host, indexes(c.nodes))
+	c.endure("the host's leader is paused", h.Pause, h.Resume)
+	c.endure("the host's leader loses its followers", h.Isolate, h.Resume)
+}
+
+// endure applies a fault for a while. Afterwards all members must write again.
+func (c *cluster) endure(fault string, do, undo func()) {
+	do()
+	time.Sleep(3 * time.Second) // part of the scenario; ZooKeeper deposes a silent leader after 2.5 s
+	undo()
+	begun := time.Now()
+	for _, n := range c.nodes {
+		testenv.Retry(c.t, fault+": "+n.name()+" orders again", n.advances(c.t.Context()))
 	}
+	c.t.Logf("%s: all members are back after %v", fault, time.Since(begun).Round(time.Millisecond))
 }
 
 // advances returns a check that passes when the node has a writer, and its log has grown since the
