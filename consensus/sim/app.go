@@ -59,7 +59,8 @@ func (a *app) back(to consensus.LSN) {
 
 // attach compares the log with the log from which the state was made, as Ledger.Run does. They can
 // differ after a recovery: a crash took entries from this node's log, but not from its application,
-// and the recovery removed these entries. The application then goes back.
+// and the recovery removed these entries, or a host has lost them.
+// The application then goes back.
 func (a *app) attach() {
 	n := a.n
 	if next := n.store.Next(); next <= a.applied {
@@ -96,7 +97,7 @@ func (a *app) reattach(end consensus.LSN) {
 		}
 	}
 	if at < a.applied && n.w.opts.Plant != StayAhead {
-		if n.w.operator.recovery == nil && n.rotten == 0 {
+		if n.w.operator.recovery == nil && n.rotten == 0 && n.w.stats.HostLosses == 0 {
 			n.w.fail("%v: the application was made from another log after lsn %d", n, at)
 		}
 		n.say("the application goes back from lsn %d to %d", a.applied, at)
