@@ -4,15 +4,19 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus/hosted"
 	"ledgerd/test/hosts"
 	"ledgerd/test/testenv"
+	"ledgerd/testnet"
 )
 
 // BenchmarkHosts compares three members on each host with three members of Raft. The hosts run through
@@ -80,21 +84,40 @@ func (d *deployment) loneAppends(b *testing.B, r *report, h *hosts.Host) {
 		own = append(own, newOwnSequence(b, h))
 	}
 	var times [3][]time.Duration
+	var means []time.Duration // of the writer's appends, in each turn
 	for range 3 {
 		writer := d.leader(b)
 		for i := range 2 {
+			spent, count := d.appends(b, writer)
 			more, _ := repeat(b, conns[(writer+i)%3:][:1], 1, 250*time.Millisecond, put(100))
-			times[i] = append(times[i], more...)
+			if times[i] = append(times[i], more...); i == 0 {
+				spentAfter, countAfter := d.appends(b, writer)
+				means = append(means, (spentAfter-spent)/time.Duration(countAfter-count))
+			}
 		}
 		more, _ := repeat(b, own, len(own), 250*time.Millisecond, putFrame)
 		times[2] = append(times[2], more...)
 	}
 	r.add(d.name, "a lone put at the writer, p50", "ms", p50(times[0]))
 	r.add(d.name, "a lone put at another member, p50", "ms", p50(times[1]))
+	r.add(d.name, "the append in a lone put at the writer, mean", "ms", p50(means))
 	if h != nil {
 		r.add(d.name, "the host's own conditional write, p50", "ms", p50(times[2]))
-		r.add(d.name, "what ledgerd adds at the writer", "ms", p50(times[0])-p50(times[2]))
+		r.add(d.name, "what the whole put adds to that write", "ms", p50(times[0])-p50(times[2]))
+		r.add(d.name, "what the append adds to that write", "ms", p50(means)-p50(times[2]))
 	}
+}
+
+// appends returns the total time and the number of a node's appends, from its metrics.
+func (d *deployment) appends(b *testing.B, node int) (spent time.Duration, count uint64) {
+	answer, err := http.Get("http://" + d.Addresses(testnet.PortMetrics)[node] + "/metrics")
+	require.NoError(b, err)
+	defer answer.Body.Close()
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(answer.Body)
+	require.NoError(b, err)
+	h := families["ledgerd_log_append_seconds"].GetMetric()[0].GetHistogram()
+	return time.Duration(h.GetSampleSum() * float64(time.Second)), h.GetSampleCount()
 }
 
 // lastMember kills the writer and another member, and at once sends a put to the third.
