@@ -42,7 +42,7 @@ func TestRobustnessOnHosts(t *testing.T) {
 			t.Run(kind.name+"/cut/"+traffic, func(t *testing.T) {
 				h := kind.start(t)
 				c, seen := newHostedCluster(t, h)
-				c.judge(traffic, nil, func() {
+				c.judge(traffic, nil, func(*etcd.Robustness) {
 					c.cutHost(h)
 					c.reconfigure(c.nodes[1], "--engine", "raft")
 					c.reconfigure(c.nodes[2], seen.Flags()...)
@@ -52,11 +52,12 @@ func TestRobustnessOnHosts(t *testing.T) {
 				h := kind.start(t)
 				c, _ := newHostedCluster(t, h)
 				c.manifest.Faults = nil
-				c.judge(traffic, nil, func() {
+				c.judge(traffic, nil, func(test *etcd.Robustness) {
+					c.endure("a history grows", func() {}, func() {})
 					if kind.name != "bucket" { // it has one server
 						c.endure("the host's leader is killed", h.KillLeader, func() {})
 					}
-					c.endure("all servers of the host are killed", h.Restart, func() {})
+					c.endure("all servers of the host are killed", func() { test.Outage(h.Restart) }, func() {})
 				})
 			})
 		}

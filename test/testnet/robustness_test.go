@@ -43,14 +43,14 @@ func TestRobustness(t *testing.T) {
 		for i, n := range judgedNetworks {
 			traffic := traffics[(round+i)%len(traffics)]
 			t.Run(n.name+"/"+traffic, func(t *testing.T) {
-				newCluster(t, variant(t, "kv.toml", n.change)).judge(traffic, n.moves, func() {})
+				newCluster(t, variant(t, "kv.toml", n.change)).judge(traffic, n.moves, func(*etcd.Robustness) {})
 			})
 		}
 	}
 }
 
 // judge starts the nodes, and applies the manifest's faults and then further ones under the traffic.
-func (c *cluster) judge(traffic string, moves map[int]string, further func()) {
+func (c *cluster) judge(traffic string, moves map[int]string, further func(*etcd.Robustness)) {
 	t := c.t
 	c.start(c.nodes...)
 	var endpoints []string
@@ -70,7 +70,7 @@ func (c *cluster) judge(traffic string, moves map[int]string, further func()) {
 			c.reconfigure(c.nodes[i%len(c.nodes)], "--engine", engine)
 		}
 	}
-	further()
+	further(test)
 	c.sever(c.nodes[c.leader()], c.target(testnet.Follower)[0])
 	time.Sleep(2 * time.Second) // so that a relay carries requests
 	require.NoError(t, c.hosts.Heal())

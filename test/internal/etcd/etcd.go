@@ -2,11 +2,13 @@
 package etcd
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -48,6 +50,19 @@ func StartRobustness(t testing.TB, settings ...string) *Robustness {
 	test := process.Launch(t, nil, cmd)
 	testenv.Eventually(t, "etcd's robustness test records", func() bool { return strings.Contains("\n"+test.Stderr(), "\nrecording\n") })
 	return &Robustness{t, test, stdin}
+}
+
+// Outage calls a function during which the cluster cannot answer. The traffic pauses after the first
+// seconds, because the search for an order would not end with more unanswered requests.
+func (r *Robustness) Outage(during func()) {
+	paused := make(chan error, 1)
+	pause := time.AfterFunc(3*time.Second, func() { paused <- r.test.Cmd.Process.Signal(syscall.SIGSTOP) })
+	defer func() {
+		if !pause.Stop() {
+			require.NoError(r.t, errors.Join(<-paused, r.test.Cmd.Process.Signal(syscall.SIGCONT)))
+		}
+	}()
+	during()
 }
 
 // Finish ends the traffic and returns the verdict: an error if the cluster broke a promise of etcd.
