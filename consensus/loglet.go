@@ -203,9 +203,10 @@ type HostedEngine interface {
 	// Create is Prepare for a segment that a recovery begins: it tests the host, and creates the segment
 	// there. The caller knows that the segment has not begun.
 	Create(ctx context.Context, seg Segment) error
-	// Check returns an error if the host is out of reach, refuses this node, or has unsafe settings.
-	// If the segment has begun, the host must also have it.
-	Check(ctx context.Context, seg Segment, begun bool) error
+	// Check returns an error if the host is out of reach, refuses this node, has unsafe settings, or lacks
+	// entries of the store, which may be nil. It then reads the segment's frames for at most a minute,
+	// and returns how many are sound, of how many.
+	Check(ctx context.Context, store *Store, seg Segment) (sound, frames uint64, err error)
 	// Unapplied returns the items that the host has after the store's entries of a segment, up to a
 	// fence. It fails if the host lacks entries of the store. A later page may fail too.
 	Unapplied(ctx context.Context, store *Store, seg Segment) (Unapplied, error)

@@ -50,13 +50,21 @@ func hostedEngine(opts Options, now func() time.Time, seg consensus.Segment) (co
 	return hosted, nil
 }
 
-// CheckHost is consensus.HostedEngine.Check with the credentials of a running or stopped node.
-func CheckHost(ctx context.Context, opts Options, seg consensus.Segment, begun bool) error {
+// CheckHost is consensus.HostedEngine.Check for the last segment of a node. It reads the store only if
+// the node is stopped.
+func CheckHost(ctx context.Context, opts Options, seg consensus.Segment) (sound, frames uint64, err error) {
 	engine, err := hostedEngine(opts, time.Now, seg)
 	if err != nil {
+		return 0, 0, err
+	}
+	check := func(store *consensus.Store) (err error) {
+		sound, frames, err = engine.Check(ctx, store, seg)
 		return err
 	}
-	return engine.Check(ctx, seg, begun)
+	if err = withStoredLog(ctx, opts, check); errors.Is(err, home.ErrInUse) {
+		err = check(nil)
+	}
+	return sound, frames, err
 }
 
 // createNext creates the segment that a recovery begins, if a host is to keep it.

@@ -132,22 +132,33 @@ type PortSettings interface {
 	Ineffective(s consensus.Spec) map[string]string
 }
 
-// StoredChain returns the chain of segments of a stopped node, and whether the last one has begun to
-// order. A node without a log has only the first segment. Errors: home.ErrInUse, and those of
-// consensus.OpenStore.
-func StoredChain(ctx context.Context, opts Options) (_ []consensus.Segment, begun bool, err error) {
+// StoredChain returns the chain of segments of a stopped node. A node without a log has only the
+// first segment. Errors: home.ErrInUse, and those of consensus.OpenStore.
+func StoredChain(ctx context.Context, opts Options) ([]consensus.Segment, error) {
+	chain := opts.FirstChain()
+	err := withStoredLog(ctx, opts, func(store *consensus.Store) error {
+		if store != nil {
+			chain = store.Segments()
+		}
+		return nil
+	})
+	return chain, err
+}
+
+// withStoredLog calls use with the log of a stopped node, or with nil if the node has none.
+func withStoredLog(ctx context.Context, opts Options, use func(*consensus.Store) error) (err error) {
 	defer guard(&err)
 	lock, err := opts.Home.Open()
 	if err != nil {
-		return nil, false, err
+		return err
 	}
 	defer lock.Close()
 	if _, err := os.Stat(opts.Home.LogDir()); errors.Is(err, fs.ErrNotExist) {
-		return opts.FirstChain(), false, nil
+		return use(nil)
 	}
 	store, err := consensus.OpenStore(ctx, storeOptions(opts.Genesis, placeAt(opts.Home)))
 	if err != nil {
-		return nil, false, err
+		return err
 	}
-	return store.Segments(), store.Started(), store.Close()
+	return errors.Join(use(store), store.Close())
 }

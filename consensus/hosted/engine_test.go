@@ -107,6 +107,42 @@ func TestLoginForAnotherAddress(t *testing.T) {
 	})
 }
 
+func TestCheck(t *testing.T) {
+	bubble(t, 1, func(r *rig) {
+		r.write(0, 9)
+		r.stop(0)
+		store := r.open(0)
+		defer store.Close()
+		check := func(store *consensus.Store) (uint64, error) {
+			sound, _, err := r.members[0].engine.Check(r.Context(), store, r.members[0].store.Load().Segments()[0])
+			return sound, err
+		}
+		sound, err := check(store)
+		require.NoError(r, err)
+		require.Equal(r, r.bounds().Next, sound)
+
+		r.edit(func(s *hostedtest.Stored) { s.Frames = s.Frames[:7] })
+		_, err = check(store)
+		require.ErrorContains(r, err, "this node has applied more")
+		r.edit(func(s *hostedtest.Stored) { s.Frames[5] = nil })
+		_, err = check(nil)
+		require.ErrorContains(r, err, "frame 5 is missing")
+		r.edit(func(s *hostedtest.Stored) { s.Frames[2] = []byte("junk") })
+		_, err = check(nil)
+		require.ErrorContains(r, err, "frame 2 has 4 bytes")
+
+		r.host.Restart(func(all map[string]*hostedtest.Stored) { clear(all) })
+		r.wipe(0)
+		empty := r.open(0)
+		defer empty.Close()
+		_, err = check(empty)
+		require.ErrorContains(r, err, "there is no sequence")
+		require.NoError(r, empty.MarkNew())
+		_, err = check(empty)
+		require.NoError(r, err)
+	})
+}
+
 func TestValidate(t *testing.T) {
 	kind := hosted.Kind(new(hostedtest.Memory).Driver("memory"))
 	validate := func(params map[string]string) error {

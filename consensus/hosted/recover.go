@@ -1,10 +1,12 @@
 package hosted
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"ledgerd/consensus"
 )
@@ -20,22 +22,64 @@ func (e *Engine) Create(ctx context.Context, seg consensus.Segment) error {
 }
 
 // Check implements consensus.HostedEngine.
-func (e *Engine) Check(ctx context.Context, seg consensus.Segment, begun bool) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*callTimeout)
+func (e *Engine) Check(ctx context.Context, store *consensus.Store, seg consensus.Segment) (sound, frames uint64, err error) {
+	at, disk := point{Next: seg.Base}, consensus.DiskUnmarked
+	if store != nil {
+		replica, err := store.Replica(seg.Epoch)
+		if err != nil {
+			return 0, 0, err
+		}
+		at = pointOf(replica.Position())
+		replica.Close()
+		if _, disk, err = store.Disk(); err != nil {
+			return 0, 0, err
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, scrubTime+8*callTimeout)
 	defer cancel()
-	err := e.with(ctx, seg, func(host Sequence) error {
-		if err := host.Check(ctx); err != nil {
+	err = e.with(ctx, seg, func(host Sequence) error {
+		asking, cancel := context.WithTimeout(ctx, 4*callTimeout)
+		defer cancel()
+		if err := host.Check(asking); err != nil {
 			return err
 		}
-		if _, err := host.Bounds(ctx, 0); begun || !errors.Is(err, ErrLost) {
-			return err
+		s, err := locate(asking, host, seg, at, 0)
+		if errors.Is(err, ErrLost) && disk == consensus.DiskNew { // the first start creates the sequence
+			return nil
+		} else if err == nil {
+			frames = s.Next - s.First.Position
+			sound, err = scrub(ctx, host, seg, s.Bounds)
 		}
-		return nil
+		return err
 	})
 	if err != nil {
-		return e.describe(seg, err)
+		return 0, 0, e.describe(seg, err)
 	}
-	return nil
+	return sound, frames, nil
+}
+
+const scrubTime = time.Minute
+
+// scrub checks frames until scrubTime has passed, or a trim overtakes it. It returns their number.
+func scrub(ctx context.Context, host Sequence, seg consensus.Segment, b Bounds) (uint64, error) {
+	next := b.First.Position
+	for begun := time.Now(); next < b.Next && time.Since(begun) < scrubTime; {
+		frames, err := host.Read(ctx, next)
+		if err == nil && len(frames) == 0 { // a driver need not tell a trim from a loss
+			now, failed := host.Bounds(ctx, b.Next)
+			err = cmp.Or(failed, now.First.Trimmed(next), Missing(next))
+		}
+		if errors.Is(err, consensus.ErrTrimmed) {
+			break
+		}
+		for ; err == nil && len(frames) > 0; frames, next = frames[1:], next+1 {
+			_, err = decodeFrame(seg, next, frames[0])
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	return min(next, b.Next) - b.First.Position, nil
 }
 
 // Unapplied implements consensus.HostedEngine. Each page has a connection of its own.

@@ -56,7 +56,6 @@ type exam struct {
 	Report
 	running bool
 	status  logapi.Status    // of a running node
-	begun   bool             // a stopped node knows that its last segment has begun
 	spec    consensus.Spec   // of the newest known segment
 	self    consensus.Member // zero if spec does not name the node
 }
@@ -95,8 +94,7 @@ func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Rep
 // chain returns the node's chain, or else the first segment.
 func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 	state, advice := "is stopped", "`ledgerd help exit-codes` explains the errors of a start"
-	chain, begun, err := node.StoredChain(ctx, e.Options)
-	e.begun = begun
+	chain, err := node.StoredChain(ctx, e.Options)
 	if e.running = errors.Is(err, home.ErrInUse); e.running {
 		if state, advice = "runs", "read the node's messages, and check rpc.listen"; e.Config.RPC.Listen == "" {
 			e.add(fine, "node", "", "runs without rpc.listen")

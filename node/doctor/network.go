@@ -26,12 +26,13 @@ func (e *exam) checkHost(ctx context.Context, seg consensus.Segment) {
 		return
 	}
 	advice := "check the host, and its [[host]] in " + e.Home.Config()
-	if err := node.CheckHost(ctx, e.Options, seg, e.begun); err != nil {
+	sound, frames, err := node.CheckHost(ctx, e.Options, seg)
+	if err != nil {
 		e.add(problem, "host", advice, "%v", err)
 	} else if e.status.Loglet.Problem != "" {
 		e.add(problem, "host", advice, "%s", e.status.Loglet.Problem)
 	}
-	e.otherwise("host", "%s answers, and no unsafe setting is visible", seg.Spec.Engine)
+	e.otherwise("host", "%s answers, and no unsafe setting is visible; read %d of its %d frames", seg.Spec.Engine, sound, frames)
 }
 
 // checkPorts checks that the ports for clients answer, or that a stopped node could open them.
