@@ -203,7 +203,7 @@ func (n *Node) restore(ctx context.Context, f *snapshot.File, progress func(done
 		return r, err
 	}
 	last := f.State.Segments[len(f.State.Segments)-1]
-	r = Restored{Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Observer: len(last.Spec.Members) > 0}
+	r = Restored{Network: f.State.Network, LSN: f.LSN, Epoch: last.Epoch, Observer: len(last.Spec.Members) > 0 && !last.Spec.Quorums.Hosted}
 	if head != nil {
 		r.Head = newHead(*head)
 	}
