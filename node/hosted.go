@@ -79,9 +79,10 @@ func (n *Node) createNext(ctx context.Context, next consensus.Segment) error {
 	return engine.Create(ctx, next)
 }
 
-// fenceDead fences the host of the segment that a recovery ends, if it has one. It returns an
-// ErrInvalid if the fence is new and the host has entries after the recovery's base.
-func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensus.Recovery, done *Recovered) error {
+// fenceDead fences the host of the segment that a recovery ends, if there is one. It returns an
+// ErrInvalid if the host has entries after the recovery's base that this node lacks, unless the
+// operator gives them up. Each member checks that, because one member can begin the next segment.
+func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensus.Recovery, say RecoverOptions, done *Recovered) error {
 	if !done.Dead.Spec.Quorums.Hosted {
 		return nil
 	}
@@ -89,12 +90,15 @@ func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensu
 	if err != nil {
 		return err
 	}
-	placed, err := engine.Fence(ctx, done.Dead)
-	if err != nil {
-		done.Unfenced = err.Error()
-		return ctx.Err()
+	fenced := ""
+	if !say.Dry {
+		if _, err := engine.Fence(ctx, done.Dead); err != nil {
+			done.Unfenced = err.Error()
+			return ctx.Err()
+		}
+		done.Fenced, fenced = true, " The host is fenced now."
 	}
-	if done.Fenced = true; !placed || done.Done {
+	if done.Done || say.LoseEntries {
 		return nil
 	}
 	v, found, err := n.findUnapplied(ctx, store, done.Dead, func(v consensus.Verdict) bool {
@@ -103,8 +107,8 @@ func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensu
 	if _, err := hostProblem(err); err != nil || !found || v.Next != nil {
 		return err
 	}
-	return fmt.Errorf("%w: the host has acknowledged entries after lsn %d, which this recovery would lose. The host is fenced now: "+
-		"make the status and the proposal again. To lose the entries, repeat this command", consensus.ErrInvalid, r.Base-1)
+	return fmt.Errorf("%w: the host has acknowledged entries after lsn %d, which this recovery would lose.%s "+
+		"To keep them, make the status and the proposal again; otherwise add --lose-entries", consensus.ErrInvalid, r.Base-1, fenced)
 }
 
 // Keys in the EngineArea of a hosted segment. The value is the segment's identity.

@@ -101,6 +101,8 @@ type RecoverOptions struct {
 	Vouch bool // this node has not applied the recovery with another disk
 	Alone bool // no other node can answer, and the dead segment has no successor
 	Dry   bool // return the effect without applying the recovery
+	// LoseEntries gives up the entries that the dead segment's host has after the recovery's base.
+	LoseEntries bool
 }
 
 // errAlone means that no other node has answered whether the segment to recover has a successor.
@@ -136,15 +138,15 @@ func Recover(ctx context.Context, opts Options, r consensus.SignedRecovery, say 
 	}
 	done.Pending = done.Pending && !done.Salvaged
 	vouched, err := store.Vouched(r.Epoch)
-	if done.Vouched = vouched || say.Vouch && !done.Done || done.Cuts() && vouchedAfter(store); err != nil || say.Dry {
+	if done.Vouched = vouched || say.Vouch && !done.Done || done.Cuts() && vouchedAfter(store); err != nil {
 		return done, err
 	}
-	if !done.Done { // later, the host may have lost the segment, and must not look like a new one
+	if !done.Done && !say.Dry { // later, the host may have lost the segment, and must not look like a new one
 		if err := n.createNext(ctx, r.Segment()); err != nil {
 			return done, err
 		}
 	}
-	if err := n.fenceDead(ctx, store, r.Recovery, &done); err != nil {
+	if err := n.fenceDead(ctx, store, r.Recovery, say, &done); err != nil || say.Dry {
 		return done, err
 	}
 	if err := n.setAside(done.Snapshots); err != nil {

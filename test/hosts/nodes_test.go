@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -66,7 +67,11 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	require.Contains(t, said, "has read the host of epoch 1 to its end")
 	n.write(1, 5)
 	n.nodes[1].Kill()
-	require.Contains(t, n.refused(apply...), "make the status and the proposal again")
+	dry := apply[:len(apply)-1]
+	for _, command := range [][]string{dry, apply, apply} { // the last one finds a fence, as another member would
+		require.Contains(t, n.refused(command...), "make the status and the proposal again")
+	}
+	require.Contains(t, n.must(append(slices.Clip(dry), "--lose-entries")...), "nothing done")
 	_, apply = n.propose(0)
 	require.Contains(t, n.must(apply...), "fenced")
 	n.start(0)

@@ -273,6 +273,7 @@ stopped, confirm with --alone that there is no successor.`,
 	cmd.Flags().StringArrayVar(&signatures, "sig", nil, "`FILE` with a signature over the recovery; may be repeated")
 	cmd.Flags().BoolVar(&yes, "yes", false, "apply the recovery")
 	cmd.Flags().BoolVar(&say.Alone, "alone", false, "confirm that no other node can answer, and that no node has ordered anything in a later segment")
+	cmd.Flags().BoolVar(&say.LoseEntries, "lose-entries", false, "give up the acknowledged entries that the dead segment's host has after the recovery's end")
 	cmd.Flags().BoolVar(&say.Vouch, "vouch", false, "let this disk vote, for a node that was not a member or has a new disk; confirms that the node has not applied this recovery with another disk")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
 	homeFlag(cmd, &dir)
