@@ -121,7 +121,7 @@ func (c *connection) Put(ctx context.Context, position uint64, frame []byte) err
 		switch next := uint64(len(s.Frames)); {
 		case position < next:
 			return hosted.ErrTaken
-		case position > next:
+		case position > next, position > 0 && s.Frames[position-1] == nil:
 			return fmt.Errorf("%w: it ends before frame %d", hosted.ErrLost, position)
 		}
 		s.Frames = append(s.Frames, slices.Clone(frame))

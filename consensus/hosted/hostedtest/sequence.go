@@ -206,6 +206,8 @@ func (c *trial) deleted(remove func(string, uint64) error) {
 	c.Equal(uint64(6), b.Next, "a gap hides no later frame")
 	c.NoError(c.s.Trim(c.Context(), hosted.Mark{Position: 4}))
 	c.holds(hosted.Mark{Position: 4}, want[4:])
+	c.NoError(remove(c.target.Name, 5))
+	c.ErrorIs(c.s.Put(c.Context(), 6, small(6)), hosted.ErrLost, "nobody could read past the gap")
 }
 
 func (c *trial) clock() {

@@ -202,15 +202,16 @@ func (s *sequence) Now(ctx context.Context) (now time.Time, err error) {
 
 func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error {
 	var next uint64
-	var won bool
-	err := s.query(ctx, putLane, `WITH head AS (UPDATE ledgerd_sequences SET next = next + 1 WHERE name = $1 AND next = $2 RETURNING name),
+	var follows, won bool
+	err := s.query(ctx, putLane, `WITH last AS (SELECT $2::bigint = 0 OR EXISTS (SELECT FROM ledgerd_frames WHERE name = $1 AND position = $2 - 1) AS has),
+		head AS (UPDATE ledgerd_sequences SET next = next + 1 WHERE name = $1 AND next = $2 AND (SELECT has FROM last) RETURNING name),
 		put AS (INSERT INTO ledgerd_frames SELECT name, $2, $3 FROM head)
-		SELECT next, EXISTS (SELECT FROM head) FROM ledgerd_sequences WHERE name = $1`, []any{s.Name, position, frame}, &next, &won)
+		SELECT next, has, EXISTS (SELECT FROM head) FROM ledgerd_sequences, last WHERE name = $1`, []any{s.Name, position, frame}, &next, &follows, &won)
 	switch {
 	case err != nil || won:
 		return err
-	case next < position:
-		return hosted.Missing(next)
+	case next <= position && !follows:
+		return hosted.Missing(min(next, position-1))
 	}
 	return hosted.ErrTaken
 }

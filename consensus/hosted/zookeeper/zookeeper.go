@@ -121,7 +121,7 @@ func (s *sequence) call(ctx context.Context, requests func() error) error {
 	defer context.AfterFunc(ctx, s.end)()
 	switch err := requests(); {
 	case errors.Is(err, zk.ErrNoNode):
-		return fmt.Errorf("%w: there is no sequence %s", hosted.ErrLost, s.node)
+		return fmt.Errorf("%w: there is no sequence %s, or its last frame is missing", hosted.ErrLost, s.node)
 	case errors.Is(err, zk.ErrNoAuth):
 		return fmt.Errorf("wrong user or password, or the user lacks one of the rights cdrwa for %s: %w", s.node, err)
 	case err != nil && err.Error() == "unknown error: -125": // the client is older than hard quotas
@@ -191,7 +191,8 @@ func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error
 				return err
 			}
 		}
-		err := s.multi(&zk.SetDataRequest{Path: s.node, Version: int32(position)}, s.create(s.frame(position), append(head, frame...)))
+		err := s.multi(&zk.SetDataRequest{Path: s.node, Version: int32(position)}, s.create(s.frame(position), append(head, frame...)),
+			&zk.CheckVersionRequest{Path: s.frame(max(position, 1) - 1), Version: -1})
 		if errors.Is(err, zk.ErrBadVersion) {
 			return hosted.ErrTaken
 		}
