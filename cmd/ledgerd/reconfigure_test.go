@@ -71,7 +71,8 @@ func (n *fakeNode) Segments() []map[string]any {
 	segment := func(epoch, base int, members ...map[string]any) map[string]any {
 		return map[string]any{
 			"network": hexutil.Bytes(bytes.Repeat([]byte{0xee}, 32)), "epoch": hexutil.Uint64(epoch), "base": hexutil.Uint64(base), "engine": "raft", "faults": "crash",
-			"params": map[string]string{}, "members": members, "admins": []hexutil.Bytes{hexutil.Bytes(publicKey(101)), hexutil.Bytes(publicKey(102))},
+			"identity": hexutil.Bytes(bytes.Repeat([]byte{byte(epoch)}, 32)),
+			"params":   map[string]string{}, "members": members, "admins": []hexutil.Bytes{hexutil.Bytes(publicKey(101)), hexutil.Bytes(publicKey(102))},
 			"threshold": 1, "apps": map[string]string{ledger.App: "0x"}, "rules": map[string]any{ledger.App: ledger.Kind().Rules},
 		}
 	}
