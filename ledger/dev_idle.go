@@ -140,10 +140,11 @@ func (l *Ledger) Announced(number uint64, idle bool) uint64 {
 }
 
 // addIdle appends idle blocks to the newest block, and adds them to c. first is the header of the
-// first one, and state is the number of the newest state. The caller holds exec, and then stores c.
+// first one, and state is the number of the newest state. The caller holds exec.
 func (d *devChain) addIdle(c *cheats, first *types.Header, blocks, step, state uint64) *executed {
 	run := &idleRun{First: first, End: first.Number.Uint64() + blocks - 1, Step: step, State: state}
 	made := c.amend(run.End, state, first.Root, run)
+	d.cheats.Store(new(*c)) // first, because a reader of the newest block finds its parents there
 	d.setNewest(run.header(run.End))
 	return &executed{amended: &made}
 }

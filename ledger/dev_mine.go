@@ -201,7 +201,6 @@ func (d *devChain) mineIdle(c cheats, e consensus.Entry, mine *cheat.Mine, block
 	}
 	c.Offset += int64((blocks - 1) * mine.Later)
 	done := d.addIdle(&c, first, blocks, step, state)
-	d.cheats.Store(&c)
 	d.useUp(done, e)
 	return done
 }
