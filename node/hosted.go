@@ -93,13 +93,13 @@ func (n *Node) fenceDead(ctx context.Context, store *consensus.Store, r consensu
 	fenced := ""
 	if !say.Dry {
 		if _, err := engine.Fence(ctx, done.Dead); err != nil {
-			done.Unfenced = err.Error()
-			return ctx.Err()
+			done.Unfenced = err.Error() // a host that refuses writes may still have entries
+		} else {
+			done.Fenced, fenced = true, " The host is fenced now."
 		}
-		done.Fenced, fenced = true, " The host is fenced now."
 	}
 	if done.Done || say.LoseEntries {
-		return nil
+		return ctx.Err()
 	}
 	v, found, err := n.findUnapplied(ctx, store, done.Dead, func(v consensus.Verdict) bool {
 		return v.Next != nil || v.Kind == consensus.Data && v.LSN >= r.Base

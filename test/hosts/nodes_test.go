@@ -68,6 +68,13 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.write(1, 5)
 	n.nodes[1].Kill()
 	dry := apply[:len(apply)-1]
+	admin := func(sql string) {
+		_, err := h.Servers.(*PostgresServers).Admin().Exec(t.Context(), sql)
+		require.NoError(t, err)
+	}
+	admin("REVOKE INSERT, UPDATE ON ALL TABLES IN SCHEMA public FROM " + user)
+	require.NotContains(t, n.refused(apply...), "fenced", "a host that cannot be fenced has the entries too")
+	admin("GRANT INSERT, UPDATE ON ALL TABLES IN SCHEMA public TO " + user)
 	for _, command := range [][]string{dry, apply, apply} { // the last one finds a fence, as another member would
 		require.Contains(t, n.refused(command...), "make the status and the proposal again")
 	}
@@ -79,8 +86,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 	n.verify(0)
 
 	// The host is emptied, and the network continues on Raft.
-	_, err := h.Servers.(*PostgresServers).Admin().Exec(t.Context(), "DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION "+user)
-	require.NoError(t, err)
+	admin("DROP SCHEMA public CASCADE; CREATE SCHEMA public AUTHORIZATION " + user)
 	n.says(0, "the host has lost frames")
 	require.Regexp(t, `host .*has lost frames`, n.doctor(0))
 	n.nodes[0].Terminate(t)
