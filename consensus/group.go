@@ -8,7 +8,8 @@ const MaxGroupEntries = 256
 
 // LinkGroup sets More and Digest of entries that an engine ordered together. prev is the digest of
 // the log before them. What exceeds the bounds of a group becomes several groups, and a Seal is a
-// group of its own: a Recovery may then end the segment before it.
+// group of its own: a Recovery may then end the segment before it. An atomic entry is a group of its own
+// too, because its applications wait for each other there.
 func LinkGroup(prev Digest, entries []Entry) {
 	records := make([]hashed, len(entries))
 	for i, e := range entries {
@@ -25,7 +26,7 @@ func linkGroup(prev Digest, entries []Entry, records []hashed) {
 		count, size = count+1, size+len(e.Record.Payload)
 		if e.More = false; i+1 < len(entries) {
 			next := entries[i+1].Record
-			e.More = count < MaxGroupEntries && size+len(next.Payload) <= MaxFollowBytes && !IsSeal(next)
+			e.More = count < MaxGroupEntries && size+len(next.Payload) <= MaxFollowBytes && !IsSeal(next) && !IsAtomic(next.App) && !IsAtomic(e.Record.App)
 		}
 		if !e.More {
 			count, size = 0, 0

@@ -161,8 +161,8 @@ func (s *sequencer) judge(unixMilli uint64, r hashed) Verdict {
 	}
 	switch {
 	case r.App != AppLog:
-		if !s.seg.Spec.Plays(r.App) && r.App != AppClock {
-			return Verdict{Kind: Void, Err: fmt.Errorf("%w: epoch %d has no application %q", ErrInvalid, s.seg.Epoch, r.App)}
+		if name := s.seg.Spec.lacks(r.App); name != "" {
+			return Verdict{Kind: Void, Err: fmt.Errorf("%w: epoch %d has no application %q", ErrInvalid, s.seg.Epoch, name)}
 		}
 		if err := s.inTime(r.Record); err != nil {
 			return Verdict{Kind: Void, Err: err}

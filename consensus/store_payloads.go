@@ -56,7 +56,7 @@ func (p *payloads) entry(want LSN, app string) (Entry, error) {
 	if e.LSN != want {
 		return Entry{}, corrupt(want, "the entry says that it is lsn %d", e.LSN)
 	}
-	if apart && (app == "" || app == e.Record.App) {
+	if apart && (app == "" || Names(e.Record.App, app)) {
 		err = p.add(&e)
 	}
 	return e, err
@@ -98,7 +98,7 @@ func (s *Store) DropPayloads(ctx context.Context, app string, upTo LSN) error {
 	if next := s.Next(); upTo >= next {
 		return fmt.Errorf("drop payloads of %s up to lsn %d: tail is %d: %w", app, upTo, next, ErrUnwritten)
 	}
-	if app == AppLog || app == AppClock {
+	if app == AppLog || app == AppClock || app == AppAtomic {
 		return fmt.Errorf("drop payloads of %s: %w: every node needs them", app, ErrInvalid)
 	}
 	for done := false; !done; {
@@ -130,7 +130,26 @@ func (s *Store) dropSome(app string, upTo LSN) (done bool, err error) {
 	if from > upTo {
 		return true, nil
 	}
-	entries, last, err := s.readDropped(app, from, upTo)
+	// The payload of an atomic entry goes when the last of its applications lets it go.
+	marks, failed := make(map[string]LSN), error(nil)
+	allowed := func(apps string) LSN {
+		if !Names(apps, app) {
+			return 0
+		}
+		least, known := marks[apps]
+		if !known {
+			least = upTo
+			for _, other := range AppsOf(apps) {
+				if mark, err := s.dropped(other); other != app {
+					least, failed = min(least, mark), cmp.Or(failed, err)
+				}
+			}
+			marks[apps] = least
+		}
+		return least
+	}
+	entries, last, err := s.readDropped(from, upTo, allowed)
+	err = cmp.Or(err, failed)
 	if err != nil {
 		return false, err
 	}
@@ -143,7 +162,7 @@ func (s *Store) dropSome(app string, upTo LSN) (done bool, err error) {
 		}
 		w := &writer{}
 		w.u64(uint64(last))
-		return errors.Join(b.Set(dropKey(app), w.b, nil), s.weights.remove(b, app, last))
+		return errors.Join(b.Set(dropKey(app), w.b, nil), s.weights.remove(b, func(apps string) LSN { return min(allowed(apps), last) }))
 	})
 	if err != nil {
 		return false, err
@@ -181,10 +200,10 @@ func (s *Store) dropped(app string) (LSN, error) {
 	return lsn, errors.Join(err, r.end())
 }
 
-// readDropped returns the next entries of an application that have payloads, without the payloads,
+// readDropped returns the next entries whose payloads are allowed to go, without the payloads,
 // and the last LSN that it has looked at. It verifies the payloads, because the hash of a wrong one
 // must not be stored.
-func (s *Store) readDropped(app string, from, upTo LSN) (found []Entry, last LSN, err error) {
+func (s *Store) readDropped(from, upTo LSN, allowed func(apps string) LSN) (found []Entry, last LSN, err error) {
 	it, err := s.db.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, from), UpperBound: key(keyEntry, upTo+1)})
 	if err != nil {
 		return nil, 0, err
@@ -202,7 +221,7 @@ func (s *Store) readDropped(app string, from, upTo LSN) (found []Entry, last LSN
 		if err != nil || e.LSN != last {
 			return nil, last, corrupt(last, "the stored entry says that it is lsn %d (%v)", e.LSN, err)
 		}
-		if e.Record.App != app || e.Record.Dropped != nil && !apart {
+		if last > allowed(e.Record.App) || e.Record.Dropped != nil && !apart {
 			continue
 		}
 		past, err := s.get(key(keyRecord, last))

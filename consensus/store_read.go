@@ -347,7 +347,7 @@ func (s *Store) Trim(upTo LSN) error {
 		if w := LSN(s.opts.Window); next-1 > w {
 			keys = b.DeleteRange(key(keyRecord, LSN(0)), key(keyRecord, min(upTo, next-1-w)+1), nil)
 		}
-		return errors.Join(keys, s.dropAreas(b, upTo), s.weights.remove(b, "", upTo),
+		return errors.Join(keys, s.dropAreas(b, upTo), s.weights.remove(b, func(string) LSN { return upTo }),
 			b.DeleteRange(key(keyEntry, LSN(0)), key(keyEntry, upTo+1), nil),
 			b.DeleteRange(key(keyPayload, LSN(0)), key(keyPayload, upTo+1), nil),
 			b.Set([]byte{keyTrim}, point.b, nil))

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -20,7 +19,7 @@ type weight struct {
 	bytes int64
 }
 
-// weights has the weights of each application's payloads, oldest first. The newest is stored once it
+// weights has the weights of the payloads of each Record.App, oldest first. The newest is stored once it
 // has reached weightBytes.
 type weights struct {
 	sync.Mutex
@@ -64,12 +63,12 @@ func (w *weights) add(b *pebble.Batch, entries []Entry) (err error) {
 	return err
 }
 
-// remove forgets the payloads of an application up to an LSN; of all applications if app is "".
-func (w *weights) remove(b *pebble.Batch, app string, upTo LSN) (err error) {
+// remove forgets the payloads of each Record.App up to an LSN.
+func (w *weights) remove(b *pebble.Batch, upTo func(app string) LSN) (err error) {
 	w.Lock()
 	defer w.Unlock()
 	for name, all := range w.of {
-		for ; (app == "" || app == name) && len(all) > 0 && all[0].last <= upTo; all = all[1:] {
+		for last := upTo(name); len(all) > 0 && all[0].last <= last; all = all[1:] {
 			err = errors.Join(err, b.Delete(key(keyWeight, all[0].last), nil))
 		}
 		w.of[name] = all
@@ -81,11 +80,10 @@ func (w *weights) remove(b *pebble.Batch, app string, upTo LSN) (err error) {
 func (s *Store) PayloadBytes(app string, after LSN) (sum int64) {
 	s.weights.Lock()
 	defer s.weights.Unlock()
-	for _, w := range slices.Backward(s.weights.of[app]) {
-		if w.last <= after {
-			break
+	for apps, all := range s.weights.of {
+		for i := len(all) - 1; i >= 0 && all[i].last > after && Names(apps, app); i-- {
+			sum += all[i].bytes
 		}
-		sum += w.bytes
 	}
 	return sum
 }

@@ -139,7 +139,7 @@ func (r Record) Validate() error {
 
 // validateStored is Validate for a record in the log, whose payload may have been dropped.
 func (r Record) validateStored() error {
-	if err := validName("app", r.App, maxAppBytes); err != nil {
+	if err := validApps(r.App); err != nil {
 		return err
 	}
 	if r.ID == (RecordID{}) {

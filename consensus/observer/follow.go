@@ -180,7 +180,8 @@ func (l *loglet) take(ctx context.Context, from consensus.Member, entries []cons
 // whole returns the groups before the first entry whose payload another node may still have.
 func (l *loglet) whole(entries []consensus.Entry) ([]consensus.Entry, error) {
 	for i, e := range entries {
-		if e.Record.Dropped != nil && (e.LSN >= l.dropped || slices.Contains(l.opts.Needs, e.Record.App)) {
+		needed := func(app string) bool { return consensus.Names(e.Record.App, app) }
+		if e.Record.Dropped != nil && (e.LSN >= l.dropped || slices.ContainsFunc(l.opts.Needs, needed)) {
 			return consensus.WholeGroups(entries[:i]), fmt.Errorf("lsn %d of application %s: %w", e.LSN, e.Record.App, errDropped)
 		}
 	}

@@ -158,6 +158,9 @@ func (v *Log) SpaceFor(app string) error {
 		return nil
 	case v.reserve.isEssential(app):
 		return r.all
+	case consensus.IsAtomic(app):
+		first, rest, _ := strings.Cut(app, "+")
+		return cmp.Or(v.SpaceFor(first), v.SpaceFor(rest))
 	default:
 		return cmp.Or(r.all, r.others, r.apps[app])
 	}
