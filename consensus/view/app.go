@@ -191,6 +191,9 @@ type Command struct {
 	Awaited bool
 	// Meter pays for the command. It is nil for an Unbatched application, which bounds its own work.
 	Meter *Meter
+	// Ballot is nil unless the command is a part of a Transaction. Then Author and Origin are set for an
+	// Unbatched application too.
+	Ballot *Ballot
 }
 
 // Outcome is the position of a command in the log, and its result from Apply.

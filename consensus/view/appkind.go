@@ -49,6 +49,8 @@ type AppKind struct {
 	Trusts func(params map[string]string, member string) bool
 	// Import declares an import from another system; nil: there is none.
 	Import *ImportKind
+	// Parts lets the application take part in atomic commits; nil: it refuses all parts.
+	Parts *PartKind
 	// Unbatched gives each proposal its own record. Set it if the application batches by itself.
 	Unbatched bool
 	// Resources has the kinds of resources that a right may name, such as "topic" for the right
@@ -78,6 +80,11 @@ type AppKind struct {
 	Port *PortKind
 	// Metrics gathers the metrics of the application's libraries; nil: none.
 	Metrics prometheus.Gatherer
+}
+
+// Options returns the options with which a host plays the application.
+func (k AppKind) Options() AppOptions {
+	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Resources: k.Resources, Describe: k.Describe, Parts: k.Parts}
 }
 
 // A PortKind declares a port for clients. It is closed unless the operator sets its address.

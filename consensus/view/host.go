@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/wait"
 )
 
@@ -28,6 +29,11 @@ type Options struct {
 	// HangAfter is how long a call of an application may take until Player.Problem reports it.
 	// Default 10 s.
 	HangAfter time.Duration
+	// Votes has this node's votes on atomic entries. nil: the host keeps them in memory.
+	Votes *votes.Local
+	// Verify is the whole log, for a host that replays applications to check them. Their partners' votes
+	// then come from this log and from Votes. So do their own, and another vote stops the application.
+	Verify Log
 
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -40,6 +46,7 @@ func (o *Options) ensureDefaults() {
 		o.Ordering = func(string) bool { return true }
 	}
 	o.HangAfter = cmp.Or(o.HangAfter, 10*time.Second)
+	o.Votes = cmp.Or(o.Votes, new(votes.Local))
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 }
 
@@ -54,6 +61,9 @@ type Host struct {
 	quorum  quorum
 
 	capturing sync.Mutex // held by Capture
+
+	atomicOff  atomic.Pointer[error] // the result of Atomic, since a player has read the last Seal
+	committers sync.Map              // by Record.App
 
 	running context.Context // ends when Run does
 	stop    context.CancelFunc
@@ -87,6 +97,8 @@ func NewHost(log Log, opts Options) (*Host, error) {
 	h.mu.reread = func() {}
 	return h, nil
 }
+
+func (h *Host) verifies() bool { return h.opts.Verify != nil }
 
 // Add makes the host play an application, from App.Applied()+1 on. It replaces a stopped
 // application of the same name. If that application is still running, Add returns ErrInvalid.

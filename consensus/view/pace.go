@@ -55,9 +55,9 @@ func (p *pacer) observe(app string, group []consensus.Entry, now time.Time) {
 	defer p.mu.Unlock()
 	for i := range group {
 		switch r := &group[i].Record; {
-		case r.App == app && len(r.Payload) >= largeBytes:
+		case len(r.Payload) >= largeBytes && consensus.Names(r.App, app):
 			p.mu.senders[r.Author] = now
-		case r.App != app && r.App != consensus.AppLog && r.App != consensus.AppClock:
+		case !consensus.Names(r.App, app) && r.App != consensus.AppLog && r.App != consensus.AppClock && r.App != consensus.AppAtomic:
 			p.mu.others = now
 		}
 	}

@@ -46,8 +46,10 @@ type AppOptions struct {
 	// record. Unbatched is for applications that batch by themselves. An Unbatched application cannot be
 	// Timed. Its records have no author, so its commands must carry signatures if members may lie.
 	Unbatched bool
-	// Resources is AppKind.Resources.
+	// Essential, Resources and Parts are as in AppKind.
+	Essential bool
 	Resources []string
+	Parts     *PartKind
 	// Describe is AppKind.Describe, for the watchdog. It may be nil.
 	Describe func(command []byte) string
 	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
@@ -66,7 +68,8 @@ type Player struct {
 	history  *History // nil if the application is a Historian
 	proposer proposer
 	timer    timer
-	skipped  []consensus.LSN       // see SkipParam
+	first    consensus.LSN // consensus.FirstOf the state
+	skips    skips
 	share    share                 // in the epoch of the last batch
 	newest   atomic.Pointer[share] // in the last segment
 	size     atomic.Int64          // Sized.Size after the last batch, so that metrics never wait for Apply
@@ -75,7 +78,12 @@ type Player struct {
 	checked  atomic.Bool    // begin has succeeded
 	working  sync.WaitGroup // Worker.Work
 
-	readers readers // of its tables
+	readers readers      // of its tables
+	making  sync.RWMutex // read-locked during PartKind.Make
+
+	inquiry  *inquiry
+	waiting  atomic.Pointer[Wait]
+	applying consensus.LSN // the last argument of AppOptions.Applying
 
 	attached bool // the host's reader delivers; guarded by Host.mu
 
@@ -98,7 +106,8 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	}
 	p.applied.Store(uint64(applied))
 	p.durable.Store(uint64(app.Durable()))
-	p.skipped = Skipped(h.log.Segments(), name)
+	life := LifeOf(h.log.Segments(), name) // a removed application plays until its votes are decided
+	p.first, p.skips, p.inquiry = consensus.FirstOf(life, name), skipsOf(life, name), h.newInquiry()
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
 	p.renewShare()
@@ -186,6 +195,8 @@ func (p *Player) run() {
 		p.cancel()
 		p.working.Wait()
 		p.readers.stop()
+		p.making.Lock()
+		defer p.making.Unlock()
 		select {
 		case err = <-p.failed: // the cause, if play only noticed that it has to end
 		default:
@@ -259,6 +270,9 @@ func (p *Player) begin() error {
 	err := p.checkLog(p.running, at)
 	if err == nil && p.history != nil {
 		err = p.remember(at)
+	}
+	if err == nil && !p.host.verifies() {
+		err = p.host.opts.Votes.Begin(p.name, p.first, at)
 	}
 	if err != nil && p.running.Err() == nil {
 		return &StopError{App: p.name, LSN: at, Err: err}
@@ -348,11 +362,11 @@ func (p *Player) own(entries []consensus.Entry) group {
 	}
 	prefetcher, _ := p.app.(Prefetcher)
 	for _, e := range entries {
-		if e.LSN <= seen || e.Record.App != p.name && !p.ticks(&e.Record) {
+		if e.LSN <= seen || !p.plays(&e.Record) {
 			continue
 		}
 		own.entries = append(own.entries, e)
-		if prefetcher == nil || e.Record.Dropped != nil || e.Record.App != p.name {
+		if prefetcher == nil || e.Record.Dropped != nil || !consensus.Names(e.Record.App, p.name) {
 			continue
 		}
 		if err := p.guard(e.LSN, func() error { prefetcher.Prefetch(e); return nil }); err != nil {
@@ -362,9 +376,14 @@ func (p *Player) own(entries []consensus.Entry) group {
 	return own
 }
 
-// ticks reports whether a record is a tick for this application.
-func (p *Player) ticks(r *consensus.Record) bool {
-	if r.App != consensus.AppClock || p.timer.app == nil {
+// plays reports whether a record is for this application: its own, an atomic one, or a tick.
+func (p *Player) plays(r *consensus.Record) bool {
+	switch {
+	case r.App == p.name:
+		return true
+	case consensus.IsAtomic(r.App):
+		return p.name == consensus.AppAtomic || consensus.Names(r.App, p.name)
+	case r.App != consensus.AppClock || p.timer.app == nil:
 		return false
 	}
 	_, named := readingFor(r.Payload, p.name)
@@ -392,20 +411,35 @@ func (p *Player) playGroup(g group) error {
 // it, unless the entry is skipped anyway.
 func (p *Player) apply(entries []consensus.Entry) error {
 	for _, e := range entries {
-		if e.Record.Dropped != nil && !slices.Contains(p.skipped, e.LSN) {
+		if skipped, _ := p.skips.has(e.LSN); e.Record.Dropped != nil && !skipped && consensus.Names(e.Record.App, p.name) {
 			return &StopError{App: p.name, LSN: e.LSN, Err: fmt.Errorf("%w: the payload was dropped", consensus.ErrTrimmed)}
 		}
 	}
-	b := p.batch(entries)
+	var b Batch
+	var poll *poll
+	switch {
+	case !consensus.IsAtomic(entries[0].Record.App):
+		b = p.batch(entries)
+	case p.name == consensus.AppAtomic:
+		b.Entries = entries
+	default:
+		if err := p.guard(entries[0].LSN, func() (err error) { b, poll, err = p.openPoll(entries); return err }); err != nil {
+			return err
+		}
+	}
 	var results []any
 	if p.opts.Applying != nil {
-		p.opts.Applying(b.LSN())
-		defer p.opts.Applying(0)
+		p.applying = b.LSN()
+		p.opts.Applying(p.applying)
+		defer func() { p.applying = 0; p.opts.Applying(0) }()
 	}
 	err := p.step(b.LSN(), b.Commands, func() (err error) {
 		results, err = p.app.Apply(p.running, b)
 		if err == nil && len(results) != len(b.Commands) {
 			err = fmt.Errorf("%d results for %d commands", len(results), len(b.Commands))
+		}
+		if err == nil && poll != nil {
+			err = poll.check(b.Commands)
 		}
 		if err == nil {
 			p.timer.set(b.Clock)
@@ -420,9 +454,13 @@ func (p *Player) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
-	markPostponed(b.Commands, results)
 	p.noteSize()
 	p.reached(b.LSN())
+	if poll != nil {
+		poll.close(b, results)
+		return nil
+	}
+	markPostponed(b.Commands, results)
 	for i, of := 0, 0; i < len(entries); i++ { // the commands of an entry are adjacent
 		first := of
 		for of < len(b.Commands) && b.Commands[of].Entry == &entries[i] {
@@ -457,9 +495,8 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 		}
 		commands, author, origin, reading := p.decode(e)
 		b.Clock = b.Clock.follow(e, reading)
-		restricted := p.share.restricted[author] || p.share.restricted[origin]
 		for _, c := range commands {
-			b.Commands = append(b.Commands, Command{Entry: e, Payload: c, Author: author, Origin: origin, Restricted: restricted, Awaited: awaited})
+			b.Commands = append(b.Commands, p.share.command(e, c, author, origin, awaited))
 		}
 	}
 	if !p.opts.Unbatched {
@@ -470,8 +507,8 @@ func (p *Player) batch(entries []consensus.Entry) Batch {
 
 // decode returns the content of an entry. A skipped or void entry has none.
 func (p *Player) decode(e *consensus.Entry) (commands [][]byte, author, origin string, reading uint64) {
-	if slices.Contains(p.skipped, e.LSN) {
-		p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(e.LSN))
+	if skipped, _ := p.skips.has(e.LSN); skipped {
+		p.warnSkipped(e.LSN)
 		return nil, "", "", 0
 	}
 	var err error

@@ -48,12 +48,21 @@ type share struct {
 	rate, quota int64
 	writers     *writers
 	restricted  map[string]bool // by node, as in Command
+
+	first        consensus.LSN // consensus.FirstOf the application
+	refusesParts error         // why it takes no part in atomic commits, or nil
+}
+
+func (s *share) command(e *consensus.Entry, payload []byte, author, origin string, awaited bool) Command {
+	return Command{Entry: e, Payload: payload, Author: author, Origin: origin, Restricted: s.restricted[author] || s.restricted[origin], Awaited: awaited}
 }
 
 func (p *Player) shareIn(epoch consensus.Epoch) share {
 	chain := p.host.log.Segments()
 	chain = chain[:min(epoch, consensus.Epoch(len(chain)))]
-	s, params := share{epoch, defaultRate, noQuota, writersOf(chain, p.name), restrictedIn(chain, p.name)}, Params(chain, p.name, epoch)
+	s := share{epoch, defaultRate, noQuota, writersOf(chain, p.name), restrictedIn(chain, p.name), consensus.FirstOf(chain, p.name), p.partsIn(chain)}
+	s.writers.anyOrigin = p.opts.Unbatched
+	params := Params(chain, p.name, epoch)
 	if sized, ok := p.app.(Sized); ok {
 		s.quota = sized.DefaultQuota()
 	}
@@ -67,7 +76,10 @@ func (p *Player) shareIn(epoch consensus.Epoch) share {
 }
 
 // renewShare reads the share of the last segment, in which new commands are ordered.
-func (p *Player) renewShare() { p.newest.Store(new(p.shareIn(math.MaxUint64))) }
+func (p *Player) renewShare() {
+	p.newest.Store(new(p.shareIn(math.MaxUint64)))
+	p.host.atomicOff.Store(new(atomicIn(p.host.log.Segments())))
+}
 
 func (p *Player) noteSize() {
 	if sized, ok := p.app.(Sized); ok {

@@ -30,6 +30,20 @@ func ParseSkip(value string) (consensus.LSN, error) {
 // Skipped returns the LSNs that an application passes over, in the order of the segments that say
 // so.
 func Skipped(chain []consensus.Segment, app string) (all []consensus.LSN) {
+	for _, s := range skipsOf(chain, app) {
+		all = append(all, s.lsn)
+	}
+	return all
+}
+
+type skip struct {
+	lsn, base consensus.LSN // base is that of the segment with the parameter
+	forced    bool
+}
+
+type skips []skip
+
+func skipsOf(chain []consensus.Segment, app string) (all skips) {
 	for _, seg := range chain {
 		raw, plays := seg.Spec.Apps[app]
 		if !plays {
@@ -40,10 +54,33 @@ func Skipped(chain []consensus.Segment, app string) (all []consensus.LSN) {
 			continue
 		}
 		if lsn, err := ParseSkip(params[SkipParam]); err == nil {
-			all = append(all, lsn)
+			all = append(all, skip{lsn, seg.Base, strings.HasSuffix(params[SkipParam], ForceSuffix)})
 		}
 	}
 	return all
+}
+
+func (all skips) has(lsn consensus.LSN) (skipped, forced bool) {
+	for _, s := range all {
+		if s.lsn == lsn {
+			skipped, forced = true, forced || s.forced
+		}
+	}
+	return skipped, forced
+}
+
+func (p *Player) warnSkipped(lsn consensus.LSN) {
+	p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
+}
+
+// LifeOf returns the segments of chain up to the last one that has an application; all if none has it.
+func LifeOf(chain []consensus.Segment, app string) []consensus.Segment {
+	for i, seg := range slices.Backward(chain) {
+		if seg.Spec.Plays(app) {
+			return chain[:i+1]
+		}
+	}
+	return chain
 }
 
 // Continues reports whether a state of an application at lsn can continue in the last segment of

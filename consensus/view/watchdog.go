@@ -3,6 +3,7 @@ package view
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,6 +29,15 @@ func (w *watchdog) set(since time.Time, lsn consensus.LSN, commands []Command) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.since, w.mu.lsn, w.mu.commands = since, lsn, commands
+}
+
+// resume begins the time of the running call anew, after it has waited for another application.
+func (w *watchdog) resume() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !w.mu.since.IsZero() {
+		w.mu.since = time.Now()
+	}
 }
 
 // step makes a call of Apply, Advance or Capture under the watchdog. Errors as in guard.
@@ -56,11 +66,14 @@ func (p *Player) Durable() consensus.LSN {
 	return consensus.LSN(p.durable.Load())
 }
 
-// Problem returns Err, or else an ErrHangs that names the entry and its commands, or else nil. An
-// application that hangs has not stopped: if its call returns, it goes on.
+// Problem returns Err, or else an ErrWaits, or else an ErrHangs that names the entry and its commands, or
+// else nil. An application that waits or hangs has not stopped, and may go on.
 func (p *Player) Problem() error {
 	if err := p.Err(); err != nil {
 		return err
+	}
+	if w, waits := p.Waits(); waits && time.Since(w.Since) >= p.host.opts.HangAfter {
+		return fmt.Errorf("application %s at lsn %d: %w for %s", p.name, w.LSN, ErrWaits, strings.Join(w.For, ", "))
 	}
 	if lsn, err := p.hang(); err != nil {
 		return fmt.Errorf("application %s at lsn %d: %w", p.name, lsn, err)
@@ -73,7 +86,7 @@ func (p *Player) hang() (consensus.LSN, error) {
 	w.mu.Lock()
 	since, lsn, commands := w.mu.since, w.mu.lsn, w.mu.commands
 	w.mu.Unlock()
-	if since.IsZero() || time.Since(since) < p.host.opts.HangAfter {
+	if since.IsZero() || time.Since(since) < p.host.opts.HangAfter || p.waiting.Load() != nil {
 		return 0, nil
 	}
 	return lsn, fmt.Errorf("%w for %v%s", ErrHangs, time.Since(since).Round(time.Second), p.describe(commands))

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -78,11 +79,14 @@ type writers struct {
 	app   string
 	spec  consensus.Spec
 	names []string
+	// anyOrigin admits all named observers. It is for the parts of an Unbatched application, which has no
+	// WritersParam.
+	anyOrigin bool
 }
 
 func writersOf(chain []consensus.Segment, app string) *writers {
 	last := chain[len(chain)-1]
-	return &writers{app, last.Spec, writerNames(Params(chain, app, last.Epoch))}
+	return &writers{app: app, spec: last.Spec, names: writerNames(Params(chain, app, last.Epoch))}
 }
 
 // restrictedIn says for each node of the last segment whether it lacks the right to administer app.
@@ -104,7 +108,7 @@ func (w *writers) node(key ed25519.PublicKey) (string, error) {
 	switch {
 	case !named:
 		return "", w.refuse("an observer without a name in the log")
-	case !slices.Contains(w.names, m.String()):
+	case !slices.Contains(w.names, m.String()) && !w.anyOrigin:
 		return "", w.refuse("the observer " + m.String())
 	}
 	return m.String(), nil
@@ -158,5 +162,5 @@ func (p *Player) mayPropose(r *consensus.Record, commands [][]byte) error {
 	if check(p.newest.Load().writers) == nil {
 		return nil
 	}
-	return check(writersOf(p.host.log.Segments(), p.name)) // the player may not have read the last Seal
+	return check(p.shareIn(math.MaxUint64).writers) // the player may not have read the last Seal
 }

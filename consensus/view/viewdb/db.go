@@ -228,13 +228,19 @@ func (d *DB) Get(key string) ([]byte, error) {
 	return get(d.db, pairPrefix+key)
 }
 
-// Play is Apply for an application without work of its own: it calls Tx.Run for each command.
+// Play is Apply for an application without work of its own: it calls Tx.Run for each command. It votes
+// on a part of an atomic commit: a result that is an error refuses the part. It undoes a part that does
+// not commit.
 func (d *DB) Play(b view.Batch, play func(*Tx, view.Command) any) ([]any, error) {
 	results := make([]any, len(b.Commands))
 	return results, d.Update(b, func(tx *Tx) {
 		for i, c := range b.Commands {
+			meta := tx.Meta
 			if err := tx.Run(c.Meter, len(c.Payload), func() { results[i] = play(tx, c) }); err != nil {
 				results[i] = err
+			}
+			if refusal, _ := results[i].(error); c.Ballot != nil && !tx.Vote(c.Ballot, refusal) {
+				tx.rollBack(meta)
 			}
 		}
 	})

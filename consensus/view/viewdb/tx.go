@@ -62,11 +62,12 @@ func pairSize(key string, value []byte) int64 {
 //
 // Run undoes the writes of f if it returns an error: one of m, view.ErrQuota, or a view.Panic.
 func (tx *Tx) Run(m *view.Meter, size int, f func()) (err error) {
+	tx.undo = tx.undo[:0]
 	if err := m.Charge(runSteps, 2*size); err != nil {
 		return err
 	}
 	before, meta := tx.next.size, tx.Meta
-	tx.meter, tx.running, tx.undo = m, true, tx.undo[:0]
+	tx.meter, tx.running = m, true
 	defer func() {
 		tx.meter, tx.running = nil, false
 		if tx.storing {
@@ -79,14 +80,28 @@ func (tx *Tx) Run(m *view.Meter, size int, f func()) (err error) {
 			err = view.ErrQuota
 		}
 		if err != nil {
-			for _, earlier := range slices.Backward(tx.undo) {
-				tx.Set(earlier.key, earlier.value)
-			}
-			tx.Meta = meta
+			tx.rollBack(meta)
 		}
 	}()
 	f()
 	return nil
+}
+
+// rollBack undoes the last Run, before which Meta was meta.
+func (tx *Tx) rollBack(meta []byte) {
+	for _, earlier := range slices.Backward(tx.undo) {
+		tx.Set(earlier.key, earlier.value)
+	}
+	tx.Meta, tx.undo = meta, tx.undo[:0]
+}
+
+// Vote is view.Ballot.Vote. After an error of the Tx it does not vote, because the refusal may be this
+// replica's fault.
+func (tx *Tx) Vote(b *view.Ballot, refusal error) (commit bool) {
+	if tx.err == nil {
+		commit, tx.err = b.Vote(refusal)
+	}
+	return commit
 }
 
 func (tx *Tx) charge(steps, bytes int) {

@@ -3,6 +3,8 @@ package viewmem
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"sync"
 
 	"ledgerd/consensus"
@@ -36,6 +38,9 @@ type position struct {
 	LogDigest consensus.Digest // the log's digest at Anchor
 }
 
+// errInterrupted means that the machine holds a part without an outcome. The last checkpoint stays.
+var errInterrupted = fmt.Errorf("%w during an atomic commit", consensus.ErrClosed)
+
 // use calls f under the lock, unless the machine must not be used.
 func (a *app[M]) use(f func() error) error {
 	a.mu.Lock()
@@ -56,6 +61,9 @@ func (a *app[M]) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 		a.mu.err = consensus.ErrFailed // stays so if the machine cannot be saved or loaded
 		for i, c := range b.Commands {
 			r, refusal, err := a.mu.play(c, a.params)
+			if errors.Is(err, context.Canceled) { // during a vote
+				a.mu.err = errInterrupted
+			}
 			if err != nil {
 				return err
 			}
@@ -143,5 +151,8 @@ func (a *app[M]) Close() (err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	err, a.mu.err = cmp.Or(err, a.mu.err), consensus.ErrClosed
+	if errors.Is(err, errInterrupted) {
+		return nil
+	}
 	return err
 }

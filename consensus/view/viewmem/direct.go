@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"net/http"
 
 	"ledgerd/consensus/view"
 )
@@ -36,10 +35,8 @@ func Propose(ctx context.Context, p *view.Player, command []byte, value any) err
 		return errors.Join(err, refusal)
 	}
 	r := outcome.Result.(result)
-	if r.status == http.StatusOK {
-		return json.Unmarshal(r.body, value)
+	if err := r.refusal(); err != nil {
+		return err
 	}
-	var refusal struct{ Error string }
-	_ = json.Unmarshal(r.body, &refusal) // encodeResult has written it
-	return errors.New(refusal.Error)
+	return json.Unmarshal(r.body, value)
 }

@@ -16,7 +16,8 @@
 //     Each LSN of any application counts as 256 bytes, plus the machine's commands. So the cost for
 //     each entry does not grow with the state, and an idle machine lets the log be trimmed.
 //  5. A command that panics, empties its meter or exceeds the quota is undone: a new machine loads the
-//     image and replays the journal.
+//     image and replays the journal. So is a part of an atomic commit that the machine or a partner
+//     refuses.
 //  6. The quota counts the bytes of the image. Near the quota each command makes an image, and is
 //     undone if the image has grown beyond the quota. A command that adds much more than its own
 //     length can pass the quota before the next image shows that.

@@ -2,6 +2,7 @@ package viewmem
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -54,11 +55,12 @@ func (s *state[M]) newMachine() M {
 	return s.create(env)
 }
 
-// play performs a command. refusal means that the machine is as before. After err it must not be
-// used. params are the encoded parameters of the command's epoch.
+// play performs a command, and votes on a part. refusal means that the machine is as before. After err
+// it must not be used. params are the encoded parameters of the command's epoch.
 func (s *state[M]) play(c view.Command, params []byte) (r result, refusal, err error) {
-	if err := admit(c); err != nil {
-		return r, err, nil
+	if refusal = admit(c); refusal != nil {
+		refusal, err = vote(c.Ballot, r, refusal)
+		return r, refusal, err
 	}
 	work := 0                                                // bytes of images
 	defer func() { _ = c.Meter.Charge(0, imageCost*work) }() // the verdict stands, and the entry has less room
@@ -78,14 +80,29 @@ func (s *state[M]) play(c view.Command, params []byte) (r result, refusal, err e
 			refusal = c.Meter.Resize(int64(len(earlier.image)), int64(len(s.image)))
 		}
 	}
-	if refusal == nil {
-		return r, nil, nil
+	if refusal, err = vote(c.Ballot, r, refusal); refusal == nil || err != nil {
+		return r, nil, err
 	}
 	work += len(earlier.image) + earlier.weight
 	if err = s.rebuild(earlier.before, earlier.image, earlier.journal); err == nil && len(s.journal) > 0 {
 		err = s.renewImage() // the next undo replays nothing
 	}
 	return r, refusal, err
+}
+
+var errAborted = errors.New("another application has refused its part")
+
+// vote returns why a command must be undone, or nil. b is nil unless the command is a part.
+func vote(b *view.Ballot, r result, refusal error) (_, err error) {
+	if b == nil {
+		return refusal, nil
+	}
+	refusal = cmp.Or(refusal, r.refusal())
+	commit, err := b.Vote(refusal)
+	if commit {
+		return nil, nil
+	}
+	return cmp.Or(refusal, errAborted), err
 }
 
 func admit(c view.Command) error { return c.Meter.Charge(commandSteps, commandCost*len(c.Payload)) }
@@ -103,7 +120,8 @@ func (s *state[M]) perform(c view.Command, params []byte) (r result, err error) 
 		return r, err
 	}
 	c.Entry = &consensus.Entry{LSN: c.Entry.LSN, Epoch: c.Entry.Epoch, UnixMilli: c.Entry.UnixMilli} // as in the journal
-	c.Awaited = true                                                                                 // every replica needs the whole result for its digest
+	c.Ballot = nil
+	c.Awaited = true // every replica needs the whole result for its digest
 	r = encodeResult(s.machine.Apply(c), http.StatusConflict)
 	if err := c.Meter.Charge(0, commandCost*len(r.body)); err != nil {
 		return r, err

@@ -3,6 +3,7 @@ package viewmem
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 
@@ -103,6 +104,19 @@ func (n Replica[M]) Read(w http.ResponseWriter, r *http.Request, read func(M) an
 type result struct {
 	status int
 	body   json.RawMessage
+}
+
+// MarshalJSON returns the value, for the client of an atomic commit.
+func (r result) MarshalJSON() ([]byte, error) { return r.body, nil }
+
+// refusal returns the error that the machine has returned, or nil.
+func (r result) refusal() error {
+	if r.status == http.StatusOK {
+		return nil
+	}
+	var refusal struct{ Error string }
+	_ = json.Unmarshal(r.body, &refusal) // encodeResult has written it
+	return errors.New(refusal.Error)
 }
 
 // encodeResult encodes a value. refused is the status for a value that is an error.

@@ -597,7 +597,7 @@ func (l *Log) FollowApp(ctx context.Context, app string, from consensus.LSN, lim
 	entries, err := l.Follow(ctx, from, limit)
 	entries = slices.Clone(entries)
 	for i := range entries {
-		if r := &entries[i].Record; app != "" && r.App != app && r.App != consensus.AppClock && r.Dropped == nil {
+		if r := &entries[i].Record; app != "" && !consensus.Names(r.App, app) && r.App != consensus.AppClock && r.Dropped == nil {
 			r.Payload, r.Dropped = nil, new(sha256.Sum256(r.Payload))
 		}
 	}

@@ -1,0 +1,31 @@
+// Package votes knows how applications have voted on the transactions of atomic entries. Package view
+// has the protocol, and ADR 025 has the reasons. A vote has two sources:
+//
+//	Local   this node has seen the application vote
+//	Tally   members have appended a Claim to the log (the decision record of Tango, SOSP '13, §4.1)
+//
+// A commit needs only the first. The second serves a node on which a partner is stopped, removed or
+// restored from a snapshot.
+//
+// # Invariants
+//
+//  1. A no is synced before its application goes on, and a yes is never written. So an application
+//     that has passed a transaction without a stored no has said yes, also after a power failure.
+//  2. Invariant 1 does not cover the entries in a state that came from a snapshot. Local knows no votes
+//     on them.
+//  3. A Tally is a function of the log. It accepts a vote from one more member than may lie, and
+//     never changes the vote afterwards.
+//  4. The missing votes of a removed application become no only when all members say that it is gone.
+//     A single member that still ran it could have committed.
+//
+// # Formats
+//
+// A command of the application atomic is a list of claims:
+//
+//	LSN, uvarint | place of the application in the entry's names 1 | Cast, plus 128 if Gone 1 | No, uvarint
+//
+// Local has these keys in pebble. Numbers are big-endian.
+//
+//	's' application         LSN 8: the votes after it are known
+//	'n' LSN 8 application   the log's digest 32 | No 8
+package votes

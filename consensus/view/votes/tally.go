@@ -1,0 +1,144 @@
+package votes
+
+import (
+	"encoding/binary"
+	"iter"
+	"math/bits"
+	"slices"
+
+	"ledgerd/consensus"
+)
+
+// MaxTransactions bounds the transactions of an atomic entry.
+const MaxTransactions = 64
+
+// Votes are the known votes of one application on one entry. The zero value has none.
+type Votes struct {
+	Cast int    // on so many transactions, from the first on; MaxTransactions after the entry's end
+	No   uint64 // bit i: the application has refused transaction i
+}
+
+// First returns the bits of the first n transactions.
+func First(n int) uint64 { return 1<<n - 1 }
+
+// Has reports whether the vote on transaction i is known.
+func (v Votes) Has(i int) bool { return i < v.Cast }
+
+// Refuses reports whether the vote on transaction i is known, and is no.
+func (v Votes) Refuses(i int) bool { return v.No>>i&1 == 1 }
+
+// Complete reports whether all votes are known.
+func (v Votes) Complete() bool { return v.Cast == MaxTransactions }
+
+// Or returns v, with the further votes of other.
+func (v Votes) Or(other Votes) Votes {
+	return Votes{max(v.Cast, other.Cast), v.No | other.No&^First(v.Cast)}
+}
+
+// Contradicts reports whether both know a vote, and differ in it.
+func (v Votes) Contradicts(other Votes) bool { return v.shared(other) < min(v.Cast, other.Cast) }
+
+// shared returns the number of equal votes from the first on.
+func (v Votes) shared(other Votes) int {
+	return min(v.Cast, other.Cast, bits.TrailingZeros64(v.No^other.No))
+}
+
+// A Claim is what a member says about the votes of an application.
+type Claim struct {
+	LSN consensus.LSN
+	App int // index in Entry.Apps
+	Votes
+	Gone bool // the application is removed, and will cast no more votes on this member
+}
+
+const goneBit = 0x80
+
+// Append appends the encoded claim to a command.
+func (c Claim) Append(command []byte) []byte {
+	cast := byte(c.Cast)
+	if c.Gone {
+		cast |= goneBit
+	}
+	return binary.AppendUvarint(append(binary.AppendUvarint(command, uint64(c.LSN)), byte(c.App), cast), c.No)
+}
+
+// Claims yields the claims of a command, as far as it is well-formed.
+func Claims(command []byte) iter.Seq[Claim] {
+	return func(yield func(Claim) bool) {
+		for rest := command; ; {
+			lsn, n := binary.Uvarint(rest)
+			if n <= 0 || len(rest) < n+2 {
+				return
+			}
+			no, m := binary.Uvarint(rest[n+2:])
+			c := Claim{consensus.LSN(lsn), int(rest[n]), Votes{int(rest[n+1] &^ goneBit), no}, rest[n+1]&goneBit != 0}
+			if m <= 0 || c.Cast > MaxTransactions || no&^First(c.Cast) != 0 || !yield(c) {
+				return
+			}
+			rest = rest[n+2+m:]
+		}
+	}
+}
+
+// An Entry is an atomic entry, with what the log says about its votes.
+type Entry struct {
+	LSN     consensus.LSN
+	Digest  consensus.Digest
+	Apps    []string
+	Decided []Votes // in the order of Apps
+
+	epoch  consensus.Epoch    // of the claims
+	claims []map[string]Claim // in the order of Apps; the last claim of each member
+}
+
+// NewEntry returns an atomic entry without claims.
+func NewEntry(e *consensus.Entry) *Entry {
+	apps := consensus.AppsOf(e.Record.App)
+	return &Entry{LSN: e.LSN, Digest: e.Digest, Apps: apps, Decided: make([]Votes, len(apps))}
+}
+
+// Complete reports whether all votes are decided.
+func (e *Entry) Complete() bool {
+	return !slices.ContainsFunc(e.Decided, func(v Votes) bool { return !v.Complete() })
+}
+
+// Has reports whether a claim is the member's last one in an epoch.
+func (e *Entry) Has(epoch consensus.Epoch, member string, c Claim) bool {
+	return e.epoch == epoch && e.claims[c.App][member] == c
+}
+
+// A Tally has the atomic entries whose claims are counted, by LSN.
+type Tally map[consensus.LSN]*Entry
+
+// Count counts the claim of a member of seg, and returns the claim's entry or nil. Only the claims of one
+// segment count together, because the next segment may trust a single member.
+func (t Tally) Count(seg *consensus.Segment, member string, c Claim) *Entry {
+	e := t[c.LSN]
+	if e == nil || c.App >= len(e.Apps) || e.Decided[c.App].Complete() {
+		return nil
+	}
+	if e.epoch != seg.Epoch {
+		e.epoch, e.claims = seg.Epoch, make([]map[string]Claim, len(e.Apps))
+	}
+	if e.claims[c.App] == nil {
+		e.claims[c.App] = make(map[string]Claim)
+	}
+	claims, decided := e.claims[c.App], &e.Decided[c.App]
+	claims[member] = c
+	var shared []int
+	gone := 0
+	for _, other := range claims {
+		if shared = append(shared, c.shared(other.Votes)); other.Gone {
+			gone++
+		}
+	}
+	if liars := seg.Spec.MaxByzantine(); len(shared) > liars && !c.Contradicts(*decided) {
+		slices.Sort(shared)
+		cast := shared[len(shared)-1-liars]
+		*decided = decided.Or(Votes{cast, c.No & First(cast)})
+	}
+	if gone >= max(len(seg.Spec.Members), 1) {
+		*decided = decided.Or(Votes{MaxTransactions, First(MaxTransactions)})
+	}
+	return e
+}
