@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewdb"
 )
@@ -61,7 +63,7 @@ func describe(command []byte) string {
 func play(tx *viewdb.Tx, command view.Command) any {
 	var a add
 	if len(command.Payload) > maxBody || json.Unmarshal(command.Payload, &a) != nil || a.check() != nil {
-		return Result{Refused: "invalid command"}
+		return refuse(command, consensus.ErrInvalid, Result{Refused: "invalid command"})
 	}
 	request := sha256.Sum256(command.Payload)
 	if a.Request != "" {
@@ -73,11 +75,11 @@ func play(tx *viewdb.Tx, command view.Command) any {
 	_, owner, owned := strings.Cut(a.Name, "@")
 	switch {
 	case owned && owner != command.Author:
-		return Result{Value: value, Refused: "only " + owner + " adds to this counter"}
+		return refuse(command, access.ErrDenied, Result{Value: value, Refused: "only " + owner + " adds to this counter"})
 	case a.If != nil && *a.If != value:
-		return Result{Value: value, Refused: fmt.Sprintf("the last number is %d, not %d", value, *a.If)}
+		return refuse(command, view.ErrConflict, Result{Value: value, Refused: fmt.Sprintf("the last number is %d, not %d", value, *a.If)})
 	case a.Add > maxValue-value:
-		return Result{Value: value, Refused: fmt.Sprintf("the numbers end at %d", uint64(maxValue))}
+		return refuse(command, consensus.ErrInvalid, Result{Value: value, Refused: fmt.Sprintf("the numbers end at %d", uint64(maxValue))})
 	}
 	value += a.Add
 	tx.Set(counterPrefix+a.Name, bytes8(value))

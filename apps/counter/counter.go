@@ -16,7 +16,7 @@ const App = "counter"
 // Kind declares the application to a program.
 func Kind() view.AppKind {
 	return view.AppKind{
-		Name: App, Rules: 3, Format: 3, Path: "/counters/", Describe: describe,
+		Name: App, Rules: 3, Format: 3, Path: "/counters/", Describe: describe, Parts: &view.PartKind{Make: makePart},
 		Open: func(s view.AppEnv) (view.App, error) { return Open(s.FS, s.Dir, s.Fatal) },
 	}
 }

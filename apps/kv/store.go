@@ -83,6 +83,7 @@ type Store struct {
 	index     cindex.ConsistentIndexer
 	sizes     *index          // only Apply uses it
 	userCosts *userCosts      // only Apply uses it; nil after a change
+	trying    bool            // a part runs without its writes; only Apply uses it
 	size      atomic.Int64    // stateSize after the last batch
 	limits    Limits          // the last result of limitsIn
 	epoch     consensus.Epoch // of limits
@@ -187,7 +188,7 @@ func (s *Store) load() (err error) {
 	db.tx.contents.apply(change{schema.Auth, schema.AuthRevisionKeyName, binary.BigEndian.AppendUint64(nil, users.Revision()), 0}, nil)
 	quiet := zap.NewNop() // the applier logs each refused command
 	applier := apply.NewUberApplier(apply.ApplierOptions{
-		Logger: quiet, KV: keys, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
+		Logger: quiet, KV: trialKeys{keys, &s.trying}, AlarmStore: alarms, AuthStore: users, Lessor: leases, Backend: db,
 		Cluster: membership.NewCluster(quiet), RaftStatus: noRaft{}, ConsistentIndex: s.index,
 		TxnModeWriteWithSharedBuffer: true,
 		QuotaBackendBytesCfg:         -1, // the size of the file differs from replica to replica
@@ -272,6 +273,7 @@ func (s *Store) Clients(member string) []string { return s.members.get(member) }
 func (s *Store) Backend() backend.Backend { return s.db }
 
 // Apply implements view.App. The result of a command is an *apply.Result, or a viewimport.Result.
+// The result of a part is a value for encoding/json.
 func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err error) {
 	if err := s.usable(); err != nil {
 		return nil, err
@@ -300,12 +302,8 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 				return nil, err
 			}
 		}
-		next := &s.db.tx.next
-		next.Done, next.Anchor, next.LogDigest = i+1, c.Entry.LSN, c.Entry.Digest
-		if viewimport.IsCommand(c.Payload) {
-			results[i] = s.playImport(c)
-		} else {
-			results[i] = s.play(c)
+		if results[i], err = s.perform(c, i+1); err != nil {
+			return nil, err
 		}
 	}
 	last := b.Entries[len(b.Entries)-1]
@@ -324,6 +322,25 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 	}
 	s.sizes.sweep(sweepEach)
 	return results, nil
+}
+
+// perform performs any command. done is its number in the batch, from 1 on.
+func (s *Store) perform(c view.Command, done uint64) (result any, err error) {
+	var part *etcdserverpb.InternalRaftRequest
+	if c.Ballot != nil {
+		if part, err = s.tryPart(c); part == nil {
+			return nil, err
+		}
+	}
+	next := &s.db.tx.next
+	next.Done, next.Anchor, next.LogDigest = done, c.Entry.LSN, c.Entry.Digest
+	switch {
+	case part != nil:
+		return s.commitPart(c, part)
+	case viewimport.IsCommand(c.Payload):
+		return s.playImport(c), nil
+	}
+	return s.play(c), nil
 }
 
 // notePanic is deferred. After a panic, a part of the state may be locked for ever.
@@ -365,6 +382,9 @@ func (s *Store) prepare(c view.Command, r *etcdserverpb.InternalRaftRequest) (re
 	}
 	if proto.Unmarshal(c.Payload, r) != nil {
 		return nil, errInvalid
+	}
+	if c.Ballot != nil && checkPart(r) != nil {
+		return nil, errNoTxn
 	}
 	if r.ClusterMemberAttrSet != nil {
 		return nil, c.Meter.Charge(putSteps+len(r.ClusterMemberAttrSet.GetMemberAttributes().GetClientUrls()), 0)

@@ -98,15 +98,24 @@ func decodeCommand(command []byte) (client string, ops []Op, items int, err erro
 	return client, ops, c.items, nil
 }
 
-// play applies a command, and returns an error or a Result for each operation.
-func (m *machine) play(c view.Command) any {
+// begin returns the operations of a command, and pays for their decoding.
+func (m *machine) begin(c view.Command) ([]Op, error) {
 	m.meter, m.restricted = c.Meter, c.Restricted
 	if err := m.meter.Charge(1, 2*len(c.Payload)); err != nil {
-		return err
+		return nil, err
 	}
 	client, ops, items, err := decodeCommand(c.Payload)
 	m.client = client
-	if err := errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err); err != nil {
+	return ops, errors.Join(m.meter.Charge(len(ops)+min(items, maxItems)/2, 0), err)
+}
+
+// play applies a command, and returns an error or a Result for each operation.
+func (m *machine) play(c view.Command) any {
+	if c.Ballot != nil {
+		return m.playPart(c)
+	}
+	ops, err := m.begin(c)
+	if err != nil {
 		return err
 	}
 	results := make([]Result, len(ops))

@@ -38,14 +38,21 @@ var ErrConflict = Refuse(kerr.OffsetOutOfRange, "the partition has another next 
 // maxOpen bounds the open transactions of a partition, because the partition's row lists them.
 const maxOpen = 256
 
-func (op *Produce) apply(m *machine, r *Result) error {
+// check returns the partition, and pays for the append.
+func (op *Produce) check(m *machine) (*partition, error) {
 	p, b := m.partition(op.Partition), Batch(op.Batch)
 	if p == nil {
-		return kerr.UnknownTopicOrPartition
+		return nil, kerr.UnknownTopicOrPartition
 	}
-	if err := cmp.Or(m.meter.Charge(appendSteps+p.steps()+rowSteps, len(b)), p.topic.CheckSize(b), b.checkNew()); err != nil {
+	return p, cmp.Or(m.meter.Charge(appendSteps+p.steps()+rowSteps, len(b)), p.topic.CheckSize(b), b.checkNew())
+}
+
+func (op *Produce) apply(m *machine, r *Result) error {
+	p, err := op.check(m)
+	if err != nil {
 		return err
 	}
+	b := Batch(op.Batch)
 	t, err := op.transaction(m, p)
 	if err != nil {
 		return err
@@ -71,17 +78,23 @@ func (op *Produce) apply(m *machine, r *Result) error {
 			p.open = append(p.open, openStart{t.ID, p.end})
 		}
 	}
-	if b = append(m.scratch[:0], b...); p.topic.appendTime {
-		r.UnixMilli, b[22] = m.unix, b[22]|appendTimeBit
+	if b, r.UnixMilli = m.write(p, b); b.producer().ID >= 0 {
+		w.note(m, p.id, b, r.UnixMilli)
+	}
+	return nil
+}
+
+// write appends a copy of a batch, which is valid until the next call. appendTime is as Result.UnixMilli.
+func (m *machine) write(p *partition, b Batch) (written Batch, appendTime int64) {
+	b, appendTime = append(m.scratch[:0], b...), -1
+	if p.topic.appendTime {
+		appendTime, b[22] = m.unix, b[22]|appendTimeBit
 		order.PutUint64(b[35:], uint64(m.unix))
 		b.seal()
 	}
 	m.scratch = b
 	p.append(m, b)
-	if b.producer().ID >= 0 {
-		w.note(m, p.id, b, r.UnixMilli)
-	}
-	return nil
+	return b, appendTime
 }
 
 // CheckSize returns kerr.MessageTooLarge for a batch beyond max.message.bytes.

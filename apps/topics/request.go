@@ -110,12 +110,8 @@ func (r *Request) confirm(ctx context.Context, look func() error) error {
 // consensus.ErrUnknownFate, some of these operations may still be applied.
 func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 	results := make([]Result, 0, len(ops))
-	client := ""
-	if !r.Client.Anonymous() {
-		client = r.Client.Name()
-	}
 	for len(results) < len(ops) {
-		command, n := encodeCommand(client, ops[len(results):])
+		command, n := encodeCommand(r.clientName(), ops[len(results):])
 		done, err := r.propose(ctx, command)
 		if err != nil && !IsRefusal(err) {
 			n = len(ops) - len(results)
@@ -131,6 +127,13 @@ func (r *Request) Do(ctx context.Context, ops ...Op) []Result {
 		results = append(results, done...)
 	}
 	return results
+}
+
+func (r *Request) clientName() string {
+	if r.Client.Anonymous() {
+		return ""
+	}
+	return r.Client.Name()
 }
 
 func (r *Request) propose(ctx context.Context, command []byte) ([]Result, error) {

@@ -67,9 +67,10 @@ type Source interface {
 	Watch(wake chan<- struct{}) (stop func())
 }
 
-// mayBeSource reports whether a name has the prefix of a source.
+// mayBeSource reports whether a name has the prefix of a source. The changes of tables are ordinary topics.
 func mayBeSource(name string) bool {
-	return strings.HasPrefix(name, "chain.") || strings.HasPrefix(name, "events.") || strings.HasPrefix(name, "changes.")
+	return strings.HasPrefix(name, "chain.") || strings.HasPrefix(name, "events.") ||
+		strings.HasPrefix(name, "changes.") && !strings.HasPrefix(name, "changes.sql.")
 }
 
 // sourceBatchBytes is about the size of a batch with the messages of a Source.

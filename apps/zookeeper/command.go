@@ -17,6 +17,7 @@ import (
 //	request  3 | session | connection | ids: vector | vector of (type int, record buffer)
 //	renew    4 | server | shortest timeout, milliseconds int | vector of (session, connection,
 //	             milliseconds since the client was heard of int; -1: a moment ago)
+//	part     5 | ids: vector | vector of (path, mzxid long) | multi request buffer
 //
 // A session, a server and a connection are longs that the node has drawn at random.
 const (
@@ -24,6 +25,7 @@ const (
 	commandAttach
 	commandRequest
 	commandRenew
+	commandPart // only in an atomic commit
 )
 
 // OpenSession returns a command that begins a session. Its result is a bool: false if there is a
@@ -62,10 +64,7 @@ func NewBatch(session int64, conn uint64, ids []jute.ID) *Batch {
 	w := jute.Writer{commandRequest}
 	w.Long(session)
 	w.Long(int64(conn))
-	w.Int(int32(len(ids)))
-	for _, id := range ids {
-		w.ID(id)
-	}
+	writeIDs(&w, ids)
 	b := &Batch{count: len(w)}
 	w.Int(0)
 	b.w = w
@@ -144,6 +143,27 @@ func Check(op jute.Op, record []byte) error {
 	return err
 }
 
+func writeIDs(w *jute.Writer, ids []jute.ID) {
+	w.Int(int32(len(ids)))
+	for _, id := range ids {
+		w.ID(id)
+	}
+}
+
+// readIDs returns ids for ValidIDs.
+func readIDs(r *jute.Reader) []jute.ID {
+	ids := make([]jute.ID, min(r.Count(8), maxIDs+1))
+	for i := range ids {
+		ids[i] = r.ID()
+	}
+	return ids
+}
+
+// permitted returns the ids that a node may give its client. A restricted node has no superuser.
+func permitted(ids []jute.ID, restricted bool) []jute.ID {
+	return slices.DeleteFunc(ids, func(id jute.ID) bool { return restricted && id.Scheme == schemeSuper })
+}
+
 func readSecret(r *jute.Reader) (s Secret) {
 	copy(s[:], r.Bytes(len(s)))
 	return s
@@ -183,13 +203,15 @@ func Describe(command []byte) string {
 	return "invalid command"
 }
 
+var verbs = map[jute.Op]string{
+	jute.OpCreate: "create", jute.OpCreate2: "create", jute.OpCreateContainer: "create", jute.OpCreateTTL: "create",
+	jute.OpDelete: "delete", jute.OpSetData: "set", jute.OpSetACL: "set ACL of", jute.OpCheck: "check",
+}
+
 // DescribeRequest is Describe for one request of a session.
 func DescribeRequest(session int64, op jute.Op, record []byte) string {
 	r := jute.NewReader(record)
-	verb := map[jute.Op]string{
-		jute.OpCreate: "create", jute.OpCreate2: "create", jute.OpCreateContainer: "create", jute.OpCreateTTL: "create",
-		jute.OpDelete: "delete", jute.OpSetData: "set", jute.OpSetACL: "set ACL of", jute.OpCheck: "check",
-	}[op]
+	verb := verbs[op]
 	switch {
 	case op == jute.OpCloseSession:
 		return fmt.Sprintf("close session %x", uint64(session))

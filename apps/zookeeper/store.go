@@ -2,7 +2,6 @@ package zookeeper
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -68,14 +67,18 @@ func Open(fs vfs.FS, dir string, fatal func(error)) (*Store, error) {
 }
 
 // Apply implements view.App. Clients see the tree before a batch or after it.
-func (s *Store) Apply(_ context.Context, b view.Batch) ([]any, error) {
+func (s *Store) Apply(_ context.Context, b view.Batch) (_ []any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
-		results[i] = p.play(c)
+		if c.Ballot == nil {
+			results[i] = p.play(c)
+		} else if results[i], err = p.playPart(c); err != nil {
+			return nil, err
+		}
 	}
 	if p.slots.err != nil {
 		return nil, p.slots.err
@@ -195,20 +198,14 @@ func (p *player) renew(r *jute.Reader) any {
 }
 
 // requests performs requests until the meter is empty. It leaves out the request that empties the
-// meter, unless that is the first, so the node can send it again with a whole budget. A restricted
-// node has no superuser.
+// meter, unless that is the first, so the node can send it again with a whole budget.
 func (p *player) requests(r *jute.Reader, restricted bool) any {
 	id, conn := r.Long(), uint64(r.Long())
-	ids := make([]jute.ID, min(r.Count(8), maxIDs+1))
-	for i := range ids {
-		ids[i] = r.ID()
-	}
+	ids := readIDs(r)
 	if !ValidIDs(ids) {
 		return nil
 	}
-	if restricted {
-		ids = slices.DeleteFunc(ids, func(id jute.ID) bool { return id.Scheme == schemeSuper })
-	}
+	ids = permitted(ids, restricted)
 	var results []Result
 	for n := r.Count(8); n > 0 && p.meter.Charge(requestSteps, 0) == nil; n-- {
 		zxid, op := p.Zxid, jute.Op(r.Int())

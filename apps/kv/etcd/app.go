@@ -33,7 +33,10 @@ func defaultSettings() settings {
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
-		Import:   kv.Import(),
+		Import: kv.Import(),
+		Parts: &view.PartKind{Make: func(ctx context.Context, a view.App, p *view.Player, request []byte) ([]byte, error) {
+			return a.(app).MakePart(ctx, p, request)
+		}},
 		Doc:      "The key-value store, for clients of etcd (docs/kv.md): gRPC and JSON on one port.",
 		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 2_500},

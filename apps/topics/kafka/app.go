@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/apps/topics"
 	"ledgerd/apps/topics/topicshttp"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 )
@@ -43,6 +44,7 @@ func Kind(sources string) view.AppKind {
 		Doc:       "Topics for clients of Kafka (docs/topics.md).",
 		Settings:  func() any { return &settings{AutoCreate: true, Partitions: 1} },
 		Path:      topicshttp.Path,
+		Parts:     &view.PartKind{Make: makePart, Describe: topics.DescribePart},
 		Port:      &view.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
 		Open: func(env view.AppEnv) (view.App, error) {
 			store, err := topics.Open(env, sources)
@@ -60,6 +62,15 @@ type app struct {
 	opts    settings
 	env     view.AppEnv
 	serving atomic.Pointer[server] // nil: this node serves no clients of Kafka now
+}
+
+// makePart implements view.PartKind.Make.
+func makePart(ctx context.Context, opened view.App, p *view.Player, request []byte) ([]byte, error) {
+	a, partitions := opened.(*app), int32(0)
+	if a.opts.AutoCreate {
+		partitions = int32(a.opts.Partitions)
+	}
+	return a.NewRequest(p, access.ClientOf(ctx)).MakePart(ctx, request, partitions)
 }
 
 // Handler implements view.Server.

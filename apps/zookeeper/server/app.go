@@ -36,6 +36,7 @@ func Kind() view.AppKind {
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Import:   zookeeper.Import(),
+		Parts:    &view.PartKind{Make: zookeeper.MakePart, Describe: zookeeper.DescribePart},
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},

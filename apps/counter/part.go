@@ -1,0 +1,34 @@
+package counter
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// makePart implements view.PartKind.Make. The request is an add, such as {"name":"orders","if":7}.
+func makePart(_ context.Context, _ view.App, _ *view.Player, request []byte) ([]byte, error) {
+	a := add{Add: 1}
+	if err := view.DecodeRequest(request, &a); err != nil {
+		return nil, err
+	}
+	err := a.check()
+	if a.Request != "" {
+		err = errors.New("a part names no request, because the other parts would be repeated")
+	}
+	if err != nil {
+		return nil, view.Classify(consensus.ErrInvalid, err)
+	}
+	return json.Marshal(a)
+}
+
+// refuse returns the result of a command that adds nothing. Only an error refuses a part.
+func refuse(c view.Command, class error, r Result) any {
+	if c.Ballot != nil {
+		return view.Classify(class, errors.New(r.Refused))
+	}
+	return r
+}

@@ -1,0 +1,159 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/pkg/v3/traceutil"
+	"go.etcd.io/etcd/server/v3/auth"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/membership"
+	"go.etcd.io/etcd/server/v3/etcdserver/apply"
+	etcderrors "go.etcd.io/etcd/server/v3/etcdserver/errors"
+	"go.etcd.io/etcd/server/v3/lease"
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+)
+
+// The store's part of an atomic commit is a Txn without a failure branch. etcd cannot undo a write. So
+// the Txn first runs without its writes, through all of etcd's checks: users, leases, alarms, compares.
+
+var (
+	errNoTxn   = errors.New("want a transaction with compare and success; a false compare refuses the whole commit, so there is no failure")
+	errCompare = view.Classify(view.ErrConflict, errors.New("a compare is false: the key has changed"))
+)
+
+// MakePart implements view.PartKind.Make. The request is a TxnRequest in the JSON of etcd's gateway.
+func (s *Store) MakePart(ctx context.Context, p *view.Player, request []byte) ([]byte, error) {
+	r := &etcdserverpb.InternalRaftRequest{Txn: new(etcdserverpb.TxnRequest)}
+	if err := protojson.Unmarshal(request, r.Txn); err != nil {
+		return nil, fmt.Errorf("%w: %.200v", consensus.ErrInvalid, err)
+	}
+	chain := s.opts.Segments()
+	limits := LimitsIn(chain, chain[len(chain)-1].Epoch)
+	if err := cmp.Or(checkPart(r), limits.Check(r)); err != nil {
+		return nil, classify(err)
+	}
+	if proto.Size(r) > limits.RequestBytes {
+		return nil, classify(rpctypes.ErrGRPCRequestTooLarge)
+	}
+	if s.admitPart(ctx, r, p.Quota()) != nil { // another node may have granted a right a moment ago
+		if _, err := p.Sync(ctx); err != nil {
+			return nil, err
+		}
+		if err := s.admitPart(ctx, r, p.Quota()); err != nil {
+			return nil, classify(err)
+		}
+	}
+	return proto.Marshal(r)
+}
+
+// admitPart puts the client's user into a part, and checks the user's rights and the quota.
+func (s *Store) admitPart(ctx context.Context, r *etcdserverpb.InternalRaftRequest, quota int64) error {
+	if r.Header = new(etcdserverpb.RequestHeader); s.users.IsAuthEnabled() {
+		user, err := s.UserOf(access.ClientOf(ctx))
+		if err != nil {
+			return err
+		}
+		r.Header.Username, r.Header.AuthRevision = user.Username, user.Revision
+	}
+	return s.Admit(r, quota)
+}
+
+func checkPart(r *etcdserverpb.InternalRaftRequest) error {
+	for field := range r.ProtoReflect().Range {
+		if name := field.Name(); name != "header" && name != "txn" {
+			return errNoTxn
+		}
+	}
+	if len(r.Txn.GetFailure()) > 0 || len(r.Txn.GetCompare())+len(r.Txn.GetSuccess()) == 0 {
+		return errNoTxn
+	}
+	return nil
+}
+
+// tryPart votes on a part, and returns its request if all applications accept it.
+func (s *Store) tryPart(c view.Command) (*etcdserverpb.InternalRaftRequest, error) {
+	r := new(etcdserverpb.InternalRaftRequest)
+	_, refusal := s.prepare(c, r)
+	if s.db.tx.next.Spent += uint64(c.Meter.Used()); refusal == nil {
+		s.trying = true
+		tried := s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: true}, membership.ApplyBoth)
+		s.trying = false
+		if refusal = tried.Err; refusal == nil && !tried.Resp.(*etcdserverpb.TxnResponse).Succeeded {
+			refusal = errCompare
+		}
+	}
+	if err := s.health.err(); err != nil { // a damaged file looks empty
+		return nil, err
+	}
+	if commit, err := c.Ballot.Vote(classify(refusal)); !commit {
+		return nil, err
+	}
+	return r, nil
+}
+
+// commitPart performs a part that tryPart has returned.
+func (s *Store) commitPart(c view.Command, r *etcdserverpb.InternalRaftRequest) (partResult, error) {
+	done := s.applier.Apply(&apply.InternalRaftRequestWrapper{InternalRaftRequest: r, SkipRangeExecution: !c.Awaited}, membership.ApplyBoth)
+	response, _ := done.Resp.(*etcdserverpb.TxnResponse)
+	return partResult{response}, done.Err
+}
+
+type partResult struct{ response *etcdserverpb.TxnResponse }
+
+// MarshalJSON returns what etcd's gateway would.
+func (r partResult) MarshalJSON() ([]byte, error) {
+	return protojson.MarshalOptions{UseProtoNames: true}.Marshal(r.response)
+}
+
+// classify gives a refusal its class in package view.
+func classify(err error) error {
+	class := consensus.ErrInvalid
+	switch err { //nolint:errorlint // etcd wraps nothing
+	case nil, errCompare, view.ErrQuota, view.ErrBudget, view.ErrPostponed:
+		return err
+	case auth.ErrPermissionDenied, auth.ErrUserEmpty, auth.ErrUserNotFound:
+		class = access.ErrDenied
+	case auth.ErrAuthOldRevision:
+		class = view.ErrConflict
+	case etcderrors.ErrNoSpace:
+		class = view.ErrQuota
+	case rpctypes.ErrGRPCRequestTooLarge:
+		class = consensus.ErrTooLarge
+	}
+	if status.Code(err) == codes.PermissionDenied {
+		class = access.ErrDenied
+	}
+	return view.Classify(class, errors.New(status.Convert(err).Message()))
+}
+
+// trialKeys are the keys as etcd's applier sees them.
+type trialKeys struct {
+	mvcc.WatchableKV
+	trying *bool
+}
+
+func (k trialKeys) Write(trace *traceutil.Trace) mvcc.TxnWrite {
+	if *k.trying {
+		return noWrites{k.Read(mvcc.SharedBufReadTxMode, trace)}
+	}
+	return k.WatchableKV.Write(trace)
+}
+
+type noWrites struct{ mvcc.TxnRead }
+
+func (w noWrites) DeleteRange(_, _ []byte) (n, rev int64) { return 0, w.Rev() }
+func (w noWrites) Put(_, _ []byte, _ lease.LeaseID) int64 { return w.Rev() }
+func (noWrites) Changes() []*mvccpb.KeyValue              { return nil }
