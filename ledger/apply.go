@@ -14,7 +14,6 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
-	"ledgerd/ledger/batch"
 	"ledgerd/ledger/cheat"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
@@ -62,6 +61,8 @@ type preparation struct {
 	command   *cheat.Command   // the record is one, of a development chain
 	skipped   []txpool.Skipped // records that are not transactions
 	err       error            // why the payload is not a batch
+	places    []int            // of txs among the parts of an atomic entry
+	voter     *voter           // of an atomic entry
 	ready     chan struct{}
 }
 
@@ -74,20 +75,21 @@ func (l *Ledger) Prefetch(e consensus.Entry) {
 	l.preparing <- struct{}{}
 	go func() {
 		defer func() { <-l.preparing; close(p.ready) }()
-		l.prepare(p, e.Record.Payload)
+		l.prepare(p, e.Record)
 	}()
 }
 
-func (l *Ledger) prepare(p *preparation, payload []byte) {
-	raws, err := l.decode(p, payload)
+func (l *Ledger) prepare(p *preparation, r consensus.Record) {
+	raws, err := l.decode(p, r)
 	if err != nil {
 		p.err = err
 		return
 	}
 	p.heartbeat = len(raws) == 0
 	p.txs = make([]*types.Transaction, 0, len(raws))
-	for _, raw := range raws {
-		if l.pool != nil {
+	atomic := consensus.IsAtomic(r.App)
+	for i, raw := range raws {
+		if l.pool != nil && !atomic {
 			if tx := l.pool.Get(crypto.Keccak256Hash(raw)); tx != nil {
 				p.txs, p.own = append(p.txs, tx), append(p.own, tx.Time())
 				continue
@@ -98,17 +100,19 @@ func (l *Ledger) prepare(p *preparation, payload []byte) {
 			p.skipped = append(p.skipped, txpool.Skipped{Hash: crypto.Keccak256Hash(raw), Err: err})
 			continue
 		}
-		p.txs = append(p.txs, tx)
+		if p.txs = append(p.txs, tx); atomic {
+			p.places = append(p.places, i)
+		}
 	}
 	vm.RecoverSenders(l.executor.Signer(), p.txs)
 }
 
 // decode returns the transactions of a record.
-func (l *Ledger) decode(p *preparation, payload []byte) (raws [][]byte, err error) {
-	if l.dev == nil || !cheat.Is(payload) {
-		return batch.Decode(payload, batch.Limits{})
+func (l *Ledger) decode(p *preparation, r consensus.Record) (raws [][]byte, err error) {
+	if l.dev == nil || consensus.IsAtomic(r.App) || !cheat.Is(r.Payload) {
+		return transactionsIn(r)
 	}
-	if p.command, err = cheat.Decode(payload); err != nil {
+	if p.command, err = cheat.Decode(r.Payload); err != nil {
 		return nil, err
 	}
 	return p.command.Transactions(), nil
@@ -133,6 +137,9 @@ func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 	}
 	if err := l.enter(b.Entries[0].Epoch); err != nil {
 		return nil, err
+	}
+	if consensus.IsAtomic(b.Entries[0].Record.App) {
+		return l.applyParts(ctx, b, prepared[0])
 	}
 	results := make([]any, 0, len(b.Entries))
 	room, first := l.newSpace(l.exec.parameters.GasLimit), 0
@@ -188,7 +195,9 @@ func (l *Ledger) apply(ctx context.Context, entries []consensus.Entry, prepared 
 	if err != nil {
 		return nil, err
 	}
-	done.refused = refusalsOf(entries, prepared, batches)
+	if done.refused = refusalsOf(entries, prepared, batches); prepared[0].voter != nil {
+		done.skipped = nil // the pool would refuse them from now on
+	}
 	if err := l.writer.hand(done); err != nil {
 		return nil, err
 	}
@@ -203,7 +212,7 @@ func (l *Ledger) takePreparation(e consensus.Entry) *preparation {
 		return p
 	}
 	p := new(preparation)
-	l.prepare(p, e.Record.Payload)
+	l.prepare(p, e.Record)
 	return p
 }
 
@@ -213,6 +222,7 @@ func (l *Ledger) execute(done *executed, results []*batchResult, last consensus.
 	start := time.Now()
 	parent := l.exec.head
 	env := l.envOf(parent, last)
+	env.Referee = l.refereeOf(prepared[0], last.Epoch)
 	var txs []*types.Transaction
 	var of []int // the first transaction of each batch
 	for _, p := range prepared {

@@ -25,7 +25,8 @@ func Kind() view.AppKind {
 	return view.AppKind{
 		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true, Local: true,
 		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe,
-		Doc: "Storage of blocks and state. The node can rebuild all of it from the log.",
+		Parts: &view.PartKind{Make: makePart, Describe: describePart},
+		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
 			o := &Options{Catalog: true, Pool: txpool.DefaultOptions(), Batcher: txpool.DefaultBatcherOptions()}
 			o.ensureDefaults()

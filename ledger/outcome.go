@@ -129,7 +129,7 @@ type SkippedTransaction struct {
 // Outcome returns what an applied entry of the ledger did. An entry that is not a batch did
 // nothing.
 func (l *Ledger) Outcome(e consensus.Entry) Outcome {
-	raws, err := batch.Decode(e.Record.Payload, batch.Limits{})
+	raws, err := transactionsIn(e.Record)
 	if err != nil {
 		return Outcome{}
 	}

@@ -290,7 +290,7 @@ func (c *verification) entry(ctx context.Context, b *types.Block) (compared bool
 			if err := e.Verify(digest); err != nil {
 				return false, err
 			}
-			if e.Record.App == App {
+			if consensus.Names(e.Record.App, App) {
 				more, txs, command := c.transactionsOf(e)
 				if !room.put(txs) || command {
 					raws, heartbeat = nil, false
@@ -319,7 +319,7 @@ func (c *verification) further(ctx context.Context, b *types.Block, at Position)
 		return false, err
 	}
 	var p preparation
-	if _, err := c.decode(&p, entries[0].Record.Payload); err != nil || p.command == nil || p.command.Mine == nil || p.command.Mine.Blocks < 2 {
+	if _, err := c.decode(&p, entries[0].Record); err != nil || p.command == nil || p.command.Mine == nil || p.command.Mine.Blocks < 2 {
 		return false, corrupt("its parent is from lsn %d too, which is no command to make several blocks", at.LSN)
 	}
 	return true, sameEntries(b, at, entries[0], nil, true)
@@ -330,7 +330,7 @@ func (c *verification) further(ctx context.Context, b *types.Block, at Position)
 // is a development chain's command, which shares its block with no other entry.
 func (c *verification) transactionsOf(e consensus.Entry) (raws [][]byte, txs []*types.Transaction, command bool) {
 	var p preparation
-	raws, err := c.decode(&p, e.Record.Payload)
+	raws, err := c.decode(&p, e.Record)
 	if err != nil {
 		return nil, nil, false
 	}
@@ -349,7 +349,7 @@ func sameEntries(b *types.Block, at Position, e consensus.Entry, raws [][]byte, 
 	switch root := b.BeaconRoot(); {
 	case root == nil || consensus.Digest(*root) != e.Digest:
 		return corrupt("its parentBeaconBlockRoot is not %v, the digest of the log at lsn %d", e.Digest, e.LSN)
-	case e.Record.App != App || e.Epoch != at.Epoch || e.UnixMilli != at.UnixMilli:
+	case !consensus.Names(e.Record.App, App) || e.Epoch != at.Epoch || e.UnixMilli != at.UnixMilli:
 		return corrupt("the entry at lsn %d is of %q in epoch %d, millisecond %d; the block says epoch %d, millisecond %d", e.LSN, e.Record.App, e.Epoch, e.UnixMilli, at.Epoch, at.UnixMilli)
 	case len(b.Transactions()) == 0 && !heartbeat:
 		return corrupt("the block is empty, and its entries up to lsn %d have %d transactions and no heartbeat", e.LSN, len(raws))

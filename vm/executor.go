@@ -40,6 +40,8 @@ type Env struct {
 
 	// AllowEmpty makes a block even if no transaction is included. It is not in the header.
 	AllowEmpty bool
+	// Referee may be nil. It is not in the header.
+	Referee Referee
 }
 
 // Result is the outcome of a batch. Its memory belongs to the caller.
@@ -136,7 +138,7 @@ func (x *Executor) Signer() types.Signer { return x.signer }
 // transaction, or a sender without permission. A transaction that is skipped after it has run uses up
 // its gas limit for the later ones, so Env.GasLimit bounds the work of any input.
 //
-// Errors: errInvalidEnv, or an error of the state database. Neither depends on a transaction or on
+// Errors: errInvalidEnv, or an error of the state database or of Env.Referee. None depends on a transaction or on
 // the content of the state.
 func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs []*types.Transaction) (*Result, error) {
 	x = x.at(env.Number)
@@ -152,13 +154,8 @@ func (x *Executor) Execute(st *state.StateDB, parent *types.Header, env Env, txs
 		return nil, fmt.Errorf("block %d: pre-execution: %w", env.Number, err)
 	}
 	for i, tx := range txs {
-		err := run.apply(tx)
-		// Check this before err, because an unreadable state looks like an empty one.
-		if dbErr := st.Error(); dbErr != nil {
-			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", env.Number, i, tx.Hash(), dbErr)
-		}
-		if err != nil {
-			run.Skipped = append(run.Skipped, Skipped{Index: i, Hash: tx.Hash(), Err: err})
+		if err := run.offer(i, tx, env.Referee); err != nil {
+			return nil, fmt.Errorf("block %d: transaction %d (%s): %w", env.Number, i, tx.Hash(), err)
 		}
 	}
 	if len(run.txs) == 0 && !env.AllowEmpty {
@@ -226,6 +223,8 @@ type blockRun struct {
 	gas    *core.GasPool
 	wasted uint64 // sum of the gas limits of the transactions that ran and were then skipped
 
+	last *core.ExecutionResult // of the last included transaction
+
 	accounts recorder // the EVM's view of st
 
 	// Invariant: Receipts[i] and Touched[i] belong to txs[i], and Logs are the receipts' logs in
@@ -260,6 +259,32 @@ func (r *blockRun) newEVM() {
 }
 
 func (r *blockRun) release() { r.evm.Release() }
+
+// offer includes or skips transaction i of the input. The error is the state database's or the referee's.
+func (r *blockRun) offer(i int, tx *types.Transaction, referee Referee) (err error) {
+	var skip error
+	if referee != nil {
+		if skip, err = referee.Admit(i, tx); err != nil {
+			return err
+		}
+	}
+	if skip == nil {
+		skip = r.apply(tx)
+	}
+	if err := r.st.Error(); err != nil { // before skip, because an unreadable state looks like an empty one
+		return err
+	}
+	if skip != nil {
+		r.Skipped = append(r.Skipped, Skipped{Index: i, Hash: tx.Hash(), Err: skip})
+	}
+	switch {
+	case referee == nil:
+		return nil
+	case skip != nil:
+		return referee.Done(i, false, skip)
+	}
+	return referee.Done(i, true, ResultError(r.last))
+}
 
 // apply executes and includes tx, or returns the reason for skipping it. After an error, state and
 // gas pool are unchanged.
@@ -307,6 +332,7 @@ func (r *blockRun) include(tx *types.Transaction, msg *core.Message, result *cor
 		root = r.st.IntermediateRoot(r.rules).Bytes()
 	}
 	index := len(r.txs)
+	r.last = result
 	receipt := core.MakeReceipt(r.evm, result, r.st, r.header.Number, common.Hash{}, r.header.Time, tx, r.gas.CumulativeUsed(), root)
 	receipt.EffectiveGasPrice = msg.GasPrice.ToBig()
 	r.txs = append(r.txs, tx)

@@ -47,6 +47,20 @@ type entry struct {
 // newEntry makes the checks that need no state, and recovers the sender. These take nearly all the
 // time of Add.
 func (p *Pool) newEntry(tx *types.Transaction, hash common.Hash, head *types.Header) (*entry, error) {
+	if _, bound := vm.Binding(tx); bound {
+		return nil, vm.ErrBound
+	}
+	return p.validate(tx, hash, head)
+}
+
+// Check makes the checks of Add that need no state, for a transaction that bypasses the pool. It may be
+// bound to an atomic commit.
+func (p *Pool) Check(tx *types.Transaction) error {
+	_, err := p.validate(tx, tx.Hash(), p.head.Load())
+	return err
+}
+
+func (p *Pool) validate(tx *types.Transaction, hash common.Hash, head *types.Header) (*entry, error) {
 	if tx.Type() == types.BlobTxType {
 		return nil, fmt.Errorf("%w: blob transactions (type 3) cannot be sent to this chain", core.ErrTxTypeNotSupported)
 	}

@@ -1,0 +1,229 @@
+package ledger
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+	"ledgerd/ledger/batch"
+	"ledgerd/vm"
+)
+
+// The ledger's part of an atomic commit is one signed transaction. The ledger votes last, so it undoes
+// nothing, and its blocks stay plain Ethereum:
+//
+//	another part is refused    skipped; the nonce stays free
+//	invalid at its turn        skipped, and refuses the commit
+//	fails in the EVM           included with status 0, and refuses the commit
+//
+// The included parts of an entry make one block.
+
+// makePart implements view.PartKind.Make. The request is the transaction in hexadecimal.
+func makePart(ctx context.Context, a view.App, _ *view.Player, request []byte) ([]byte, error) {
+	l := Of(a)
+	var raw hexutil.Bytes
+	if err := cmp.Or(access.ClientOf(ctx).CheckMethod("eth_sendRawTransaction"), view.DecodeRequest(request, &raw)); err != nil {
+		return nil, err
+	}
+	tx, err := vm.DecodeTransaction(raw)
+	if err == nil {
+		err = l.checkPart(tx)
+	}
+	if err != nil {
+		return nil, view.Classify(consensus.ErrInvalid, err)
+	}
+	if l.genesis.Ledger.StrictTimestamps && l.dev == nil { // otherwise timestamps would run ahead of the clock
+		err = wait.Sleep(ctx, time.Until(time.Unix(int64(l.CurrentHeader().Time), 0)))
+	}
+	return raw, err
+}
+
+func (l *Ledger) checkPart(tx *types.Transaction) error {
+	if _, impersonated := vm.Impersonated(tx); impersonated {
+		return types.ErrInvalidSig
+	} else if !tx.Protected() {
+		return errors.New("only replay-protected (EIP-155) transactions take part")
+	}
+	return l.pool.Check(tx)
+}
+
+func describePart(raw []byte) string { return "transaction " + crypto.Keccak256Hash(raw).Hex() }
+
+// transactionsIn returns the transactions of a batch, or the ledger's parts in an atomic record.
+func transactionsIn(r consensus.Record) ([][]byte, error) {
+	if !consensus.IsAtomic(r.App) {
+		return batch.Decode(r.Payload, batch.Limits{})
+	}
+	parts, err := view.PartsOf(r)
+	return parts[App], err
+}
+
+// applyParts is Apply for an atomic entry. The caller holds exec.
+func (l *Ledger) applyParts(ctx context.Context, b view.Batch, p *preparation) ([]any, error) {
+	v := &voter{commands: b.Commands, prepared: p, gas: l.newSpace(l.exec.parameters.GasLimit).limit}
+	if l.dev != nil && l.dev.forked.Load() != nil { // it repeats an execution until the upstream has answered
+		v.refusal = view.Classify(consensus.ErrInvalid, errors.New("a fork of another chain takes no part in atomic commits"))
+	}
+	if p.voter = v; len(b.Commands) == 0 || v.refusal != nil {
+		p = new(preparation)
+	}
+	if len(p.txs) == 0 {
+		if err := v.refuseUpTo(len(b.Commands)); err != nil {
+			return nil, err
+		}
+	}
+	done, err := l.apply(ctx, b.Entries, []*preparation{p})
+	if err != nil {
+		return nil, err
+	}
+	made, results := done[0].(*batchResult), make([]any, len(b.Commands))
+	v.published = made.Published
+	for _, i := range v.succeeded {
+		result := partResult{published: &v.published, TransactionHash: p.txs[i].Hash(), BlockNumber: hexutil.Uint64(made.Header.Number.Uint64())}
+		if _, bound := vm.Binding(p.txs[i]); !bound {
+			result.Caution = "the transaction is not bound: after a refused commit, a reader of the log could send it alone (docs/atomic.md)"
+		}
+		results[p.places[i]] = result
+	}
+	return results, nil
+}
+
+// A voter is the vm.Referee of an atomic entry.
+type voter struct {
+	commands []view.Command
+	prepared *preparation
+	gas      uint64 // of a block
+	refusal  error  // of all parts, or nil
+
+	next      int   // the first command without a vote
+	succeeded []int // the indexes of the transactions with status 1
+	published published
+}
+
+var errAborted = errors.New("another part of the atomic commit was refused")
+
+// refuseUpTo votes on the commands that are not executed.
+func (v *voter) refuseUpTo(end int) error {
+	for ; v.next < end; v.next++ {
+		if err := v.commands[v.next].Ballot.Cast(cmp.Or(v.refusal, errNoTransaction)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var errNoTransaction = view.Classify(consensus.ErrInvalid, errors.New("the part is no transaction"))
+
+// Admit implements vm.Referee.
+func (v *voter) Admit(i int, tx *types.Transaction) (skip, err error) {
+	if err := v.refuseUpTo(v.prepared.places[i]); err != nil {
+		return nil, err
+	}
+	c := &v.commands[v.next]
+	// A log without authors has one node.
+	if nodes, _ := vm.Binding(tx); len(nodes) > 0 && c.Author != "" {
+		if sender := cmp.Or(c.Origin, c.Author); !slices.Contains(nodes, crypto.Keccak256Hash([]byte(sender))) {
+			return view.Classify(access.ErrDenied, fmt.Errorf("the access list binds the transaction to other nodes than %s", sender)), nil
+		}
+	}
+	if agree, err := c.Ballot.Others(); !agree {
+		return errAborted, err
+	}
+	return nil, nil
+}
+
+// Done implements vm.Referee.
+func (v *voter) Done(i int, included bool, failure error) error {
+	tx := v.prepared.txs[i]
+	switch {
+	case failure == nil:
+		v.succeeded = append(v.succeeded, i)
+	case included:
+		failure = revert{fmt.Errorf("%w (transaction %v is in a block, with status 0)", failure, tx.Hash()), &v.published}
+	case errors.Is(failure, errAborted):
+		failure = nil // so the votes name only the cause
+	case errors.Is(failure, core.ErrGasLimitReached) && tx.Gas() <= v.gas:
+		failure = view.Classify(view.ErrPostponed, failure)
+	}
+	err := v.commands[v.next].Ballot.Cast(failure)
+	if v.next++; err == nil && i == len(v.prepared.txs)-1 { // all votes precede the block
+		err = v.refuseUpTo(len(v.commands))
+	}
+	return err
+}
+
+// published is closed once the block of an entry can be read.
+type published <-chan struct{}
+
+func (p *published) await(ctx context.Context) {
+	select {
+	case <-*p:
+	case <-ctx.Done():
+	}
+}
+
+// A partResult is the result of a committed part.
+type partResult struct {
+	published       *published
+	TransactionHash common.Hash    `json:"transactionHash"`
+	BlockNumber     hexutil.Uint64 `json:"blockNumber"`
+	Caution         string         `json:"warning,omitempty"`
+}
+
+// Warning is as in view.Committed.
+func (r partResult) Warning() string { return r.Caution }
+
+// AwaitPublished implements view.Published.
+func (r partResult) AwaitPublished(ctx context.Context) { r.published.await(ctx) }
+
+// A revert is the refusal by a transaction that has a receipt.
+type revert struct {
+	error
+	published *published
+}
+
+func (r revert) Unwrap() error { return r.error }
+
+// AwaitPublished implements view.Published.
+func (r revert) AwaitPublished(ctx context.Context) { r.published.await(ctx) }
+
+// A bindingGuard is the vm.Referee of batches. It skips bound transactions if it returns true.
+type bindingGuard func() bool
+
+// refereeOf returns the referee of a block in an epoch. Bindings count from the first segment with atomic
+// commits on, so the blocks of older chains stay as they are. The caller holds exec.
+func (l *Ledger) refereeOf(p *preparation, epoch consensus.Epoch) vm.Referee {
+	if p.voter != nil {
+		return p.voter
+	}
+	return bindingGuard(sync.OnceValue(func() bool {
+		return l.exec.segments != nil && slices.ContainsFunc(l.exec.segments(), func(s consensus.Segment) bool {
+			return s.Epoch <= epoch && s.Spec.Plays(consensus.AppAtomic)
+		})
+	}))
+}
+
+// Admit implements vm.Referee.
+func (binds bindingGuard) Admit(_ int, tx *types.Transaction) (skip, err error) {
+	if _, bound := vm.Binding(tx); bound && binds() {
+		return vm.ErrBound, nil
+	}
+	return nil, nil
+}
+
+// Done implements vm.Referee.
+func (bindingGuard) Done(int, bool, error) error { return nil }
