@@ -18,6 +18,9 @@ import (
 // fit implements virtual.Application.Fit.
 func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
 	chain := append(slices.Clone(n.log.Segments()), next)
+	if err := n.keepsVotes(ctx, chain); err != nil {
+		return err
+	}
 	for _, kind := range n.catalog.Apps {
 		if err := n.canSkip(ctx, chain, kind.Name); err != nil {
 			return fmt.Errorf("%s: %w", kind.Name, err)

@@ -25,8 +25,8 @@ import (
 
 // This file runs the applications. The spec of each segment lists the applications. So every node
 // starts a new one at the same LSN, the base of the segment that added it. When a segment omits an
-// application, the node deletes its state. An application that fails is closed, and repair.go
-// starts it again.
+// application, the node deletes its state (but see atomic.go). An application that fails is closed,
+// and repair.go starts it again.
 
 // applications has the state of the applications. Each application of the last segment is either
 // running or failed, except while it is opened.
@@ -36,6 +36,8 @@ type applications struct {
 	mu      sync.Mutex // never held while an application is called
 	running map[string]running
 	failed  map[string]failure
+
+	resumed bool // see resumeRemoved; guarded by changing
 
 	// pace has the applications that say how far this node is: the essential ones, or all in a
 	// network without any. It is nil while they open.
@@ -149,7 +151,7 @@ func (n *Node) matchChain() []consensus.Segment {
 	defer n.setPace()
 	open, _ := n.appsNow()
 	for name, r := range open {
-		if r.dir != n.appDir(chain, name) || r.player.Err() != nil && !r.kind.Essential {
+		if r.dir != n.appDir(chain, name) && !n.lingers(chain, r) || r.player.Err() != nil && !r.kind.Essential {
 			n.retire(r)
 		} else if len(r.earlier) > 0 && r.player.Checked() && r.player.Applied() >= r.caughtUp {
 			n.remove(name, r.earlier...)
@@ -175,6 +177,7 @@ func (n *Node) matchChain() []consensus.Segment {
 			n.start(chain, name)
 		}
 	}
+	n.resumeRemoved(chain)
 	return chain
 }
 
@@ -186,10 +189,14 @@ func (n *Node) remove(app string, dirs ...string) {
 	}
 }
 
+// auxiliary reports whether an application only serves the others. It has little to do, so it would hide
+// a node that lags.
+func auxiliary(name string) bool { return name == access.App || name == consensus.AppAtomic }
+
 // setPace updates apps.pace. The caller holds apps.changing.
 func (n *Node) setPace() {
 	open, _ := n.appsNow()
-	delete(open, access.App) // it has little to do, so it would hide a node that lags
+	maps.DeleteFunc(open, func(name string, _ running) bool { return auxiliary(name) })
 	all := slices.Collect(maps.Values(open))
 	if slices.ContainsFunc(all, func(r running) bool { return r.kind.Essential }) {
 		all = slices.DeleteFunc(all, func(r running) bool { return !r.kind.Essential })
@@ -242,7 +249,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 	if err != nil {
 		return err
 	}
-	opts := view.AppOptions{Unbatched: kind.Unbatched, Resources: kind.Resources, Describe: kind.Describe}
+	opts := kind.Options()
 	if !kind.Essential && !n.stopped && n.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
 			return err

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/logapi"
@@ -87,7 +86,7 @@ func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 func (n *Node) appStatuses() (all []logapi.AppStatus) {
 	open, failed := n.appsNow()
 	for name, r := range open {
-		all = append(all, logapi.AppStatus{Name: name, Applied: r.player.Applied(), Durable: r.player.Durable(), Err: r.player.Problem()})
+		all = append(all, logapi.AppStatus{Name: name, Applied: r.player.Applied(), Durable: r.player.Durable(), Err: r.player.Problem(), Waits: n.waitOf(r.player)})
 	}
 	for name, f := range failed {
 		all = append(all, logapi.AppStatus{Name: name, Applied: f.applied, Durable: f.durable, Err: f.err})
@@ -121,7 +120,7 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 		}
 		applied, all = all[i].Applied, all[i:i+1]
 	} else {
-		all = slices.DeleteFunc(all, func(s logapi.AppStatus) bool { return s.Name == access.App })
+		all = slices.DeleteFunc(all, func(s logapi.AppStatus) bool { return auxiliary(s.Name) })
 	}
 	if len(all) > 0 && !slices.ContainsFunc(all, func(s logapi.AppStatus) bool { return s.Err == nil }) {
 		return all[0].Err
@@ -132,14 +131,18 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 	return nil
 }
 
-// watchHangs logs each entry at which an application hangs, until ctx ends.
+// watchHangs logs each entry at which an application hangs or waits, until ctx ends.
 func (n *Node) watchHangs(ctx context.Context) error {
 	told := make(map[*view.Player]consensus.LSN)
 	for range wait.Ticks(ctx, time.Second) {
 		for _, p := range n.host.Players() {
 			if err, at := p.Problem(), p.Applied()+1; p.Err() == nil && err != nil && told[p] != at {
 				told[p] = at
-				n.opts.Logger.Error("application hangs", "app", p.Name(), "err", err)
+				if w := n.waitOf(p); w != nil {
+					n.opts.Logger.Error("application waits", "app", p.Name(), "lsn", uint64(w.LSN), "for", w.For, "advice", w.Advice)
+				} else {
+					n.opts.Logger.Error("application hangs", "app", p.Name(), "err", err)
+				}
 			}
 		}
 	}

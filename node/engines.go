@@ -164,7 +164,7 @@ func storeOptions(g *network.Genesis, at places) consensus.StoreOptions {
 // essentialNames returns the names of the program's essential applications.
 func (n *Node) essentialNames() (names []string) {
 	for _, kind := range n.catalog.Apps {
-		if kind.Essential {
+		if kind.Essential || kind.Name == consensus.AppAtomic { // a replay of the others may need its decisions
 			names = append(names, kind.Name)
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/config"
@@ -84,6 +85,7 @@ type Node struct {
 	peers    *peers // nil if the genesis has no members
 	log      *virtual.Log
 	host     *view.Host // plays the log for the applications
+	votes    *votes.Local
 	apps     applications
 	failed   chan error // has the error that ends Run
 
@@ -299,7 +301,10 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
 	n.serveLog()
-	n.host, err = view.NewHost(n.log, view.Options{Ordering: n.orders, Logger: logger.With("part", "host"), Registerer: n.registry})
+	if err := n.openVotes(); err != nil {
+		return err
+	}
+	n.host, err = view.NewHost(n.log, view.Options{Ordering: n.orders, Votes: n.votes, Logger: logger.With("part", "host"), Registerer: n.registry})
 	if err != nil {
 		return err
 	}
@@ -450,7 +455,7 @@ func (n *Node) catchUp(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("catch up: %w", err)
 	}
-	for !checked() || n.slowest()+1 < tail {
+	for !checked() || n.slowest()+1 < tail && !n.waits() {
 		if err := wait.Sleep(ctx, 2*time.Millisecond); err != nil {
 			return err
 		}

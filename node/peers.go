@@ -171,11 +171,17 @@ func (p *peers) prove(ctx context.Context, from consensus.Member, seg consensus.
 
 // fromObserver implements peer.Options.FromObserver. If this member is not a writer, the observer
 // turns to the next one.
-func (p *peers) fromObserver(chain []consensus.Segment, app string, observer ed25519.PublicKey) error {
-	if kind, err := p.catalog.App(app); err != nil || kind.Unbatched {
-		return err
+func (p *peers) fromObserver(chain []consensus.Segment, apps string, observer ed25519.PublicKey) error {
+	for _, app := range consensus.AppsOf(apps) {
+		kind, err := p.catalog.App(app)
+		if err == nil && !kind.Unbatched {
+			err = cmp.Or(view.MayWrite(chain, app, observer), view.MayWrite(chain, app, p.publicKey()))
+		}
+		if err != nil {
+			return err
+		}
 	}
-	return cmp.Or(view.MayWrite(chain, app, observer), view.MayWrite(chain, app, p.publicKey()))
+	return nil
 }
 
 // known returns the nodes that this node may ask.

@@ -45,9 +45,9 @@ type Runner interface {
 	Run(ctx context.Context) error
 }
 
-// Catalog returns the engines and applications, with the application access.
+// Catalog returns the engines and applications, with the applications access and atomic.
 func (p Program) Catalog() specs.Catalog {
-	return specs.Catalog{Engines: p.Engines, Apps: append(slices.Clip(p.Apps), clients.Kind())}
+	return specs.Catalog{Engines: p.Engines, Apps: append(slices.Clip(p.Apps), clients.Kind(), view.Decisions(p.Apps...))}
 }
 
 // Validate returns all mistakes in the lists, joined, such as two applications of one name.

@@ -224,6 +224,11 @@ func (r *repairer) replace(ctx context.Context, f failure, file *snapshot.File) 
 		return errors.New("a new segment has changed the application")
 	}
 	var err error
+	if file != nil {
+		if err := n.votes.Restored(name, file.LSN); err != nil {
+			return err
+		}
+	}
 	if old := f.dir + damagedSuffix; n.exists(old) { // an earlier repair has not helped, so the first state stays
 		err = n.at.fs.RemoveAll(f.dir)
 	} else if n.exists(f.dir) {

@@ -20,7 +20,7 @@ func (n *Node) canSkip(ctx context.Context, chain []consensus.Segment, app strin
 	lsn := skipped[len(skipped)-1]
 	if entries, err := n.log.Read(ctx, lsn, lsn+1); err != nil {
 		return fmt.Errorf("cannot skip lsn %d: %w", lsn, err)
-	} else if owner := entries[0].Record.App; owner != app && owner != consensus.AppClock {
+	} else if owner := entries[0].Record.App; !consensus.Names(owner, app) && owner != consensus.AppClock {
 		return fmt.Errorf("cannot skip lsn %d: the entry belongs to %s", lsn, owner)
 	}
 	anchor := n.anchorOf(app)

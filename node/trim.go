@@ -38,7 +38,7 @@ func (n *Node) boundDisk(ctx context.Context) error {
 	start("snapshot", func(ctx context.Context) error { return errors.Join(n.makeDue(ctx), n.trim(ctx)) })
 	start("reclaim", n.log.Reclaim)
 	for _, kind := range n.catalog.Apps {
-		if !kind.Essential {
+		if !kind.Essential && kind.Name != consensus.AppAtomic {
 			start("payloads of "+kind.Name, func(ctx context.Context) error { return n.boundPayloads(ctx, kind.Name) })
 		}
 	}

@@ -37,7 +37,8 @@ type Verification struct {
 // Verify replays the log of a home into new applications in a temporary folder, and compares each
 // with the stored one. The results are in the order of the applications' names. The home must not
 // be in use. Verify calls progress with an application, its current LSN and its last one. Errors:
-// as of Open; consensus.ErrTrimmed if the beginning of the log is trimmed; view.ErrLogBehind if the
+// consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one; those of
+// Open; consensus.ErrTrimmed if the beginning of the log is trimmed; view.ErrLogBehind if the
 // end of the log is missing.
 func Verify(ctx context.Context, opts Options, progress func(app string, done, total uint64)) (all []Verification, err error) {
 	n, err := openStopped(ctx, opts)
@@ -54,7 +55,15 @@ func Verify(ctx context.Context, opts Options, progress func(app string, done, t
 		return nil, fmt.Errorf("%w a temporary folder: %w", home.ErrCannotCreate, err)
 	}
 	n.onClose(func() error { return os.RemoveAll(dir) })
+	for name, r := range n.apps.running {
+		if err := n.votes.Begin(name, r.from, r.app.Applied()); err != nil {
+			return nil, err
+		}
+	}
 	for _, name := range slices.Sorted(maps.Keys(n.apps.running)) {
+		if name == consensus.AppAtomic { // it has no state
+			continue
+		}
 		stored := n.apps.running[name]
 		v, err := n.verifyApp(ctx, stored, filepath.Join(dir, name), func(done, total uint64) { progress(name, done, total) })
 		if v.Dropped = !stored.kind.Essential && errors.Is(err, consensus.ErrTrimmed); err != nil && !v.Dropped {
@@ -103,7 +112,7 @@ func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progre
 	if err := replica.Advance(ctx, stored.from-1); err != nil {
 		return v, err
 	}
-	if err := replay(ctx, stored.kind, replica, prefix{n.log, v.LSN}, progress); err != nil {
+	if err := n.replay(ctx, stored.kind, replica, prefix{n.log, v.LSN}, progress); err != nil {
 		return v, err
 	}
 	was, err := stored.app.Digest()
@@ -140,12 +149,12 @@ func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, l
 }
 
 // replay plays a whole prefix into an application.
-func replay(ctx context.Context, kind view.AppKind, app view.App, log prefix, progress func(done, total uint64)) error {
-	host, err := view.NewHost(log, view.Options{})
+func (n *Node) replay(ctx context.Context, kind view.AppKind, app view.App, log prefix, progress func(done, total uint64)) error {
+	host, err := view.NewHost(log, view.Options{Votes: n.votes, Verify: n.log})
 	if err != nil {
 		return err
 	}
-	player, err := host.Add(kind.Name, app, view.AppOptions{Unbatched: kind.Unbatched})
+	player, err := host.Add(kind.Name, app, kind.Options())
 	if err != nil {
 		return err
 	}

@@ -34,6 +34,7 @@ type AppStatus struct {
 	Applied consensus.LSN // the last entry that the application has applied
 	Durable consensus.LSN // the last entry that the application no longer needs
 	Err     error         // why the application has stopped or hangs, or nil
+	Waits   *Wait
 }
 
 // A Reconfigurer changes the chain of segments. A reconfiguration takes longer than a request

@@ -302,6 +302,14 @@ type App struct {
 	Durable Quantity          `json:"durable"`           // last LSN safe from a power failure
 	Problem string            `json:"problem,omitempty"` // why it has stopped
 	Params  map[string]string `json:"params,omitempty"`  // that segments of the log have set
+	Waits   *Wait             `json:"waits,omitempty"`
+}
+
+// Wait says that an application stands at an atomic entry, because votes are missing.
+type Wait struct {
+	LSN    Quantity `json:"lsn"`
+	For    []string `json:"for"`    // applications
+	Advice string   `json:"advice"` // what ends the wait
 }
 
 // Dissent is a member that claims another history.
@@ -389,7 +397,7 @@ func (api *logAPI) Status() Status {
 	for _, app := range api.log.Applications() {
 		one := App{
 			Name: app.Name, Applied: Quantity(app.Applied), Durable: Quantity(app.Durable),
-			Params: view.Params(segments, app.Name, s.Epoch),
+			Params: view.Params(segments, app.Name, s.Epoch), Waits: app.Waits,
 		}
 		if app.Err != nil {
 			one.Problem = app.Err.Error()

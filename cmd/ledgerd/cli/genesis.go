@@ -98,7 +98,7 @@ func (c Console) found(cmd *cobra.Command, f initFlags, files []string, out stri
 		f.chainID = 1<<29 + binary.BigEndian.Uint64(hash[:])%(1<<29)
 	}
 	if c.chain() == nil && f.apps == nil {
-		f.apps = c.optionalApps()
+		f.apps = c.defaultApps()
 	}
 	if !f.chain && f.apps == nil {
 		return made, Usagef("--chain=false needs --apps, with some of %s", strings.Join(c.optionalApps(), ", "))

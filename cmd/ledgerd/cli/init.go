@@ -96,6 +96,12 @@ func (c Console) optionalApps() []string {
 	})
 }
 
+// defaultApps returns the applications of a network that names none. Atomic commits are a choice of the
+// administrators, because the applications then wait for each other.
+func (c Console) defaultApps() []string {
+	return slices.DeleteFunc(c.optionalApps(), func(name string) bool { return name == consensus.AppAtomic })
+}
+
 // makeHome makes the home of the flags, and returns its genesis.
 func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, chain Adopted, err error) {
 	h := home.Home(f.dir)
@@ -103,7 +109,7 @@ func (c Console) makeHome(cmd *cobra.Command, f initFlags) (g *network.Genesis, 
 		return nil, chain, fmt.Errorf("%s %w", h, home.ErrExists)
 	}
 	if c.chain() == nil && f.genesis == "" && f.apps == nil {
-		f.apps = c.optionalApps()
+		f.apps = c.defaultApps()
 	}
 	if g, chain, err = c.initGenesis(cmd, f); err != nil {
 		return nil, chain, usageError{err}

@@ -80,7 +80,9 @@ it lacks compared with the most advanced member.`,
 		fmt.Fprintf(t, "trimmed\t%d\n", s.Trimmed)
 		fmt.Fprintf(t, "applied\t%d\n", s.Applied)
 		for _, app := range s.Apps {
-			if app.Problem != "" {
+			if w := app.Waits; w != nil {
+				fmt.Fprintf(t, "application\t%s waits at lsn %d for %s: %s\n", app.Name, w.LSN, strings.Join(w.For, ", "), w.Advice)
+			} else if app.Problem != "" {
 				fmt.Fprintf(t, "application\t%s has stopped at lsn %d: %s\n", app.Name, app.Applied, app.Problem)
 			} else {
 				fmt.Fprintf(t, "application\t%s, applied %d\n", app.Name, app.Applied)

@@ -63,7 +63,7 @@ var shape = map[string]func(m, flags *testnet.Manifest){
 func (c Console) defaultManifest() testnet.Manifest {
 	m := testnet.Default()
 	if m.Chain = c.chain() != nil; !m.Chain || !slices.Contains(c.optionalApps(), m.Apps[0]) {
-		m.Apps = c.optionalApps()
+		m.Apps = c.defaultApps()
 	}
 	return m
 }

@@ -12,6 +12,7 @@ import (
 	"maps"
 	"math/big"
 	"os"
+	"slices"
 	"strconv"
 	"time"
 
@@ -24,6 +25,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/contracts"
 	"ledgerd/ledger"
@@ -300,7 +302,8 @@ func (f *devChainFlags) newGenesis(accounts []devkeys.Account) (*genesis.Genesis
 	}
 	g.BaseFee = new(big.Int).SetUint64(f.baseFee)
 	g.GasLimit = f.gasLimit
-	g.Network.Add(f.apps...)
+	g.Network.Add(append(slices.Clip(f.apps), consensus.AppAtomic)...)
+	g.Network.Applications[consensus.AppAtomic][ledger.App] = "true"
 	return g, g.Validate()
 }
 
