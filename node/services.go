@@ -11,6 +11,7 @@ import (
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
+	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
@@ -34,10 +35,28 @@ func (n *Node) openServer(context.Context) (err error) {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
 	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name}}
-	logOpts.Import = n.proposeImport
+	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.host, n.catalog}
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.door}, n.opts.Genesis.ID)
 	return nil
+}
+
+// atomicLog adapts the host to logapi.Atomic.
+type atomicLog struct {
+	*view.Host
+	catalog specs.Catalog
+}
+
+// Verdicts implements logapi.Atomic.
+func (l atomicLog) Verdicts() logapi.Verdicts { return l.Host.Verdicts() }
+
+// DescribePart implements logapi.Atomic.
+func (l atomicLog) DescribePart(app string, command []byte) string {
+	kind, err := l.catalog.App(app)
+	if err != nil {
+		return err.Error()
+	}
+	return kind.DescribePart(command)
 }
 
 func (n *Node) openServices(context.Context) error {

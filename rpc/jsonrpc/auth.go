@@ -82,7 +82,7 @@ func (s *Server) login(ctx context.Context, proof access.Proof) (*access.Client,
 // of the request gets the Caller and the access.Client. If the request lasts, as a stream does, the
 // context ends with the client.
 func (s *Server) authenticate(h http.HandlerFunc, lasts bool, w http.ResponseWriter, r *http.Request) {
-	ctx := WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent()})
+	ctx := WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent(), ForeignPage: !fromOwnPage(r)})
 	if session, _ := s.sessionOf(r); session != nil {
 		session.serve(h, w, r.WithContext(ctx))
 		return

@@ -11,6 +11,8 @@ import (
 type Caller struct {
 	Addr  string // host:port
 	Agent string // the header User-Agent
+	// ForeignPage: a web page of another origin, or a browser's extension, has made the request.
+	ForeignPage bool
 
 	socket *socket // nil: not a websocket
 }

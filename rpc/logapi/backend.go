@@ -2,9 +2,11 @@ package logapi
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 )
 
@@ -26,6 +28,23 @@ type SharedLog interface {
 	// Progress returns the positions of the members. It may wait for their answers.
 	Progress() Progress
 	Reconfigurer
+}
+
+// Atomic makes and explains atomic commits. Its first three methods are those of *view.Host. All
+// may be called concurrently.
+type Atomic interface {
+	Atomic() error
+	MakeParts(ctx context.Context, requests map[string]json.RawMessage) (view.Transaction, error)
+	Commit(ctx context.Context, tx view.Transaction) (view.Committed, error)
+	// Verdicts returns a reader for one request.
+	Verdicts() Verdicts
+	// DescribePart returns a line for people about an application's part of a transaction.
+	DescribePart(app string, command []byte) string
+}
+
+// Verdicts reads the outcomes of atomic entries, in ascending order. *view.Verdicts implements it.
+type Verdicts interface {
+	Of(ctx context.Context, e consensus.Entry, transactions int) ([]view.Verdict, error)
 }
 
 // An AppStatus is the status of an application on this node.

@@ -18,6 +18,7 @@ import (
 const (
 	maxEntries      = 100      // in one answer
 	maxEntriesBytes = 16 << 20 // of payload that is read for one answer
+	maxCommits      = 1000     // of atomic entries, after which an answer ends
 	maxSummary      = 8        // described commands of an entry
 	maxSummaryRunes = 200      // of a description
 )
@@ -37,9 +38,11 @@ type EntrySummary struct {
 	Summary  []string `json:"summary"`
 	Commands Quantity `json:"commands"` // number of commands
 
-	// The rest is null for other applications. For entries of the ledger:
+	// The rest is null for other applications. For entries that name the ledger:
 	Ledger *Outcome     `json:"ledger"`
 	Seal   *SealSummary `json:"seal"`
+	// Only for an entry that names several applications. It replaces the summary.
+	Atomic *AtomicSummary `json:"atomic,omitempty"`
 }
 
 // Outcome is what an entry did to the ledger.
@@ -75,7 +78,8 @@ type SealSigner struct {
 // Entries returns the entries from lo up to, not including, hi, without their payloads: at least
 // one, and at most 100. The caller continues after the last one. An LSN that was trimmed is 4444,
 // an LSN beyond the tail -32001. An entry has a summary only if log_read would show its payload,
-// or if it is the ledger's and the client may read the ledger.
+// or if it is the ledger's and the client may read the ledger. The same holds for each part of an
+// atomic entry.
 func (api *logAPI) Entries(ctx context.Context, lo, hi Quantity) ([]EntrySummary, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -87,27 +91,34 @@ func (api *logAPI) Entries(ctx context.Context, lo, hi Quantity) ([]EntrySummary
 	defer release()
 	end := uint64(lo) + min(uint64(hi-lo), maxEntries)
 	var answer []EntrySummary
-	for next, size := uint64(lo), 0; next < end && size < maxEntriesBytes; {
+	var verdicts Verdicts
+	if api.opts.Atomic != nil {
+		verdicts = api.opts.Atomic.Verdicts()
+	}
+	for next, size, commits := uint64(lo), 0, 0; next < end && size < maxEntriesBytes && commits < maxCommits; {
 		entries, err := api.log.Read(ctx, consensus.LSN(next), consensus.LSN(min(end, next+readStep)))
 		if err != nil {
 			return nil, logError(err)
 		}
 		for _, e := range entries {
-			one, err := api.summarize(ctx, e)
+			one, err := api.summarize(ctx, e, verdicts)
 			if err != nil {
 				return nil, err
 			}
 			answer = append(answer, one)
 			size += len(e.Record.Payload)
+			if one.Atomic != nil {
+				commits += len(one.Atomic.Transactions)
+			}
 		}
 		next += uint64(len(entries))
 	}
 	return answer, nil
 }
 
-func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySummary, error) {
+func (api *logAPI) summarize(ctx context.Context, e consensus.Entry, verdicts Verdicts) (form EntrySummary, err error) {
 	r := e.Record
-	form := EntrySummary{
+	form = EntrySummary{
 		LSN: Quantity(e.LSN), Epoch: Quantity(e.Epoch), MilliTimestamp: Quantity(e.UnixMilli), More: e.More, App: r.App, Summary: []string{},
 	}
 	seg := api.log.Segments()[e.Epoch-1]
@@ -134,18 +145,30 @@ func (api *logAPI) summarize(ctx context.Context, e consensus.Entry) (EntrySumma
 		form.Seal = newSealSummary(seg.Spec, r.Payload, ended && end.Seal.LSN == e.LSN)
 		return form, nil
 	}
-	if inBlocks := api.isChain(r.App) && access.ClientOf(ctx).Check(r.App, access.Read) == nil; !inBlocks && !api.mayRead(ctx, r.App) {
-		return form, nil // a summary names keys and sessions
+	if api.chain != nil && consensus.Names(r.App, api.chain.App()) && api.maySummarize(ctx, api.chain.App()) {
+		form.Ledger = api.chain.Outcome(e)
+	}
+	if consensus.IsAtomic(r.App) && verdicts != nil {
+		if form.Atomic, err = api.summarizeAtomic(ctx, e, verdicts); err == nil {
+			form.Commands = Quantity(len(form.Atomic.Transactions))
+		}
+		return form, err
+	}
+	if !api.maySummarize(ctx, r.App) {
+		return form, nil
 	}
 	lines, commands := api.log.Describe(r.App, r.Payload, maxSummary)
 	for _, line := range lines {
 		form.Summary = append(form.Summary, jsonrpc.Shorten(line, maxSummaryRunes))
 	}
 	form.Commands = Quantity(commands)
-	if api.isChain(r.App) {
-		form.Ledger = api.chain.Outcome(e)
-	}
 	return form, nil
+}
+
+// maySummarize reports whether the client of a request may see descriptions of an application's
+// commands, which name keys and sessions. The chain's commands are in its blocks anyway.
+func (api *logAPI) maySummarize(ctx context.Context, app string) bool {
+	return api.isChain(app) && access.ClientOf(ctx).Check(app, access.Read) == nil || api.mayRead(ctx, app)
 }
 
 // newSealSummary returns nil for a payload that is no Seal. spec belongs to the sealed segment.

@@ -64,7 +64,8 @@ const readStep = 8
 
 // Read returns entries from lo up to, not including, hi: at least one, and as many as the limits
 // allow. The caller continues after the last one. An LSN that was trimmed is 4444, an LSN beyond
-// the tail -32001. Without the right APP:raw, a client gets only the hash of a payload.
+// the tail -32001. Without the right APP:raw, a client gets only the hash of a payload. The
+// payload of an atomic entry needs that right for each of its applications.
 func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 	if lo == 0 || lo >= hi {
 		return nil, invalidParams("empty range [%d, %d): LSNs start at 1", lo, hi)
@@ -101,8 +102,12 @@ func (api *logAPI) Read(ctx context.Context, lo, hi Quantity) ([]Entry, error) {
 }
 
 // mayRead reports whether the client of a request may see the content of an application's entries.
+// An atomic entry needs the right for all of its applications.
 func (api *logAPI) mayRead(ctx context.Context, app string) bool {
-	return app == consensus.AppLog || app == consensus.AppClock || api.isChain(app) && !api.server.Enforced() ||
+	if consensus.IsAtomic(app) {
+		return !slices.ContainsFunc(consensus.AppsOf(app), func(one string) bool { return !api.mayRead(ctx, one) })
+	}
+	return app == consensus.AppLog || app == consensus.AppClock || app == consensus.AppAtomic || api.isChain(app) && !api.server.Enforced() ||
 		access.ClientOf(ctx).Check(app, access.Raw) == nil
 }
 

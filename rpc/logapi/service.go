@@ -18,10 +18,13 @@ type Options struct {
 	Snapshots Snapshots
 	// Import proposes a command of an import to an application. Nil: there are no imports.
 	Import func(ctx context.Context, app string, command []byte) (viewimport.Result, error)
+	// Atomic makes and explains atomic commits. Nil: there are none.
+	Atomic Atomic
 
 	MaxReadEntries int           // of one log_read. Default 1000
 	MaxReadBytes   int           // of payload in one log_read. Default 4 MiB
 	TailTimeout    time.Duration // for a quorum to confirm log_tail. Default 1 min
+	CommitTimeout  time.Duration // for the outcome of log_commit. Default 30 s
 }
 
 // A Service is the namespace log_ on one server.
@@ -41,13 +44,14 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	opts.MaxReadEntries = cmp.Or(opts.MaxReadEntries, 1000)
 	opts.MaxReadBytes = cmp.Or(opts.MaxReadBytes, 4<<20)
 	opts.TailTimeout = cmp.Or(opts.TailTimeout, time.Minute)
+	opts.CommitTimeout = cmp.Or(opts.CommitTimeout, 30*time.Second)
 	s := &Service{logAPI{server: server, log: log, opts: opts}}
 	server.Register("log", &s.api)
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
 	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot")
-	server.Require(access.Right{}, "log_import") // the right depends on an argument
-	server.ExtendTimeout(opts.TailTimeout)
+	server.Require(access.Right{}, "log_import", "log_commit") // the right depends on an argument
+	server.ExtendTimeout(max(opts.TailTimeout, opts.CommitTimeout))
 	return s
 }
 
