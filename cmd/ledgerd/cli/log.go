@@ -316,7 +316,7 @@ func (c Console) logRead() *cobra.Command {
 		Use:   "read",
 		Short: "Print entries of the log",
 		Long: `Prints the entries from --from to --to, without --to itself (default: the tail), at most --limit of them. With --json
-it prints one entry per line, with its payload.`,
+it prints one entry per line, with its payload. An atomic entry has its transactions, each with its outcome and its parts.`,
 		Example: `  ledgerd log read --from 1 --limit 10
   ledgerd log read --from 100 --to 200 --json | jq .digest`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runLogRead(cmd.Context(), f) },
@@ -354,7 +354,11 @@ func (c Console) runLogRead(ctx context.Context, f readFlags) error {
 		if err != nil {
 			return err
 		}
-		for _, e := range entries {
+		explained, err := explainEntries(ctx, client, entries)
+		if err != nil {
+			return err
+		}
+		for _, e := range explained {
 			if err := c.printEntry(f, e); err != nil {
 				return err
 			}
@@ -364,8 +368,8 @@ func (c Console) runLogRead(ctx context.Context, f readFlags) error {
 	return nil
 }
 
-// printEntry writes one entry as a line.
-func (c Console) printEntry(f readFlags, e logapi.Entry) error {
+// printEntry writes one entry as a line. The content of an atomic entry follows in indented lines.
+func (c Console) printEntry(f readFlags, e explainedEntry) error {
 	if f.json {
 		return json.NewEncoder(c.Stdout).Encode(e)
 	}
@@ -381,5 +385,6 @@ func (c Console) printEntry(f readFlags, e logapi.Entry) error {
 		_, err = fmt.Fprintf(c.Stdout, " payload=%s", hex.EncodeToString(*e.Payload))
 	}
 	fmt.Fprintln(c.Stdout)
+	e.printAtomic(c.Stdout)
 	return err
 }

@@ -295,7 +295,7 @@ find out which acknowledged writes were lost.`,
 				return usageError{err}
 			}
 			defer file.Close()
-			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, logapi.NewEntry(e)) })
+			return consensus.ReadCut(bufio.NewReader(file), func(e consensus.Entry) error { return c.printEntry(f, explainedEntry{Entry: logapi.NewEntry(e)}) })
 		},
 	}
 	cmd.Flags().BoolVar(&f.json, "json", false, "print JSON, one entry per line")
