@@ -7,7 +7,7 @@ import { after, before, describe, test } from 'node:test'
 import { longOnly, startNode } from '../../../test/clients/ledgerd.mjs'
 import { encodeFunctionData, parseAbi } from 'viem'
 import { audit, launch, missing, open, settled } from './browser.mjs'
-import { client, Token } from './chain.mjs'
+import { client, script, Token } from './chain.mjs'
 
 const multicall3 = '0xcA11bde05977b3631167028862bE2a173976CA11'
 const maxFirstPage = 140 * 1024
@@ -238,6 +238,28 @@ describe('the explorer of a development node', { skip: missing }, () => {
     await page.goto(`${node.http}/tx/${waiting}`)
     await chain.send({ from: accounts[5], to: accounts[6], value: '0x1' })
     await page.getByText('Included in block').waitFor()
+    await close()
+  })
+
+  test('an atomic entry shows its parts and its outcome, and its transaction links to it', async () => {
+    const pay = async () => {
+      const nonce = await chain.rpc('eth_getTransactionCount', accounts[7], 'latest')
+      return (await chain.rpc('eth_signTransaction', { from: accounts[7], to: accounts[8], value: '0x1', gas: '0x5208', gasPrice: '0x1', nonce })).raw
+    }
+    const put = [{ requestPut: { key: btoa(script), value: btoa('paid') } }]
+    const once = { compare: [{ key: btoa(script), target: 'VERSION', version: '0' }], success: put }
+    const { lsn, results } = await chain.rpc('log_commit', { ledger: await pay(), kv: once })
+    await assert.rejects(chain.rpc('log_commit', { ledger: await pay(), kv: once }), ({ data }) => data.class === 'conflict')
+
+    const { page, close } = await open(browser, node.http, `/tx/${results.ledger.transactionHash}`)
+    await page.getByRole('link', { name: 'atomic commit' }).click()
+    await page.waitForURL(`**/log/${BigInt(lsn)}`)
+    assert.match(await page.locator('tr[aria-current]').innerText(), /1 atomic commit; block \d+, 1 transaction\s+committed\s+kv: .*<img src=x.*\s+ledger: /)
+    await page.goto(`${node.http}/log?app=kv`)
+    await page.getByText('refused by kv', { exact: true }).waitFor()
+    assert.match(await page.locator('main tbody tr').first().innerText(), /no block: 1 transaction skipped: /)
+    await settled(page)
+    await audit(page, 'atomic entries')
     await close()
   })
 

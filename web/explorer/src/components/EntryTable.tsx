@@ -1,6 +1,6 @@
 import { count, counted, inWords, size } from '../format/number'
 import { milliTime } from '../format/time'
-import type { Entry } from '../node/entries'
+import type { Commit, Entry } from '../node/entries'
 import type { Segment } from '../node/forms'
 import { segments } from '../node/live'
 import { blockURL, entryURL } from '../url'
@@ -45,8 +45,9 @@ function Skipped({ entry }: { entry: Entry }) {
   )
 }
 
-function WhatItIs({ entry }: { entry: Entry }) {
-  const { ledger, summary, commands } = entry
+/** What the ledger made of an entry; null if the entry has no transaction. */
+function onChain(entry: Entry) {
+  const { ledger } = entry
   if (ledger?.block) {
     return (
       <>
@@ -63,6 +64,50 @@ function WhatItIs({ entry }: { entry: Entry }) {
       </>
     )
   }
+  return null
+}
+
+function OneCommit({ commit }: { commit: Commit }) {
+  const refused = commit.outcome === 'refused'
+  return (
+    <li>
+      <span class={refused ? 'tag no' : 'tag'}>{refused ? `refused by ${commit.refusedBy?.join(', ')}` : commit.outcome}</span>
+      {commit.parts.map(({ app, summary }) => (
+        <div key={app}>
+          <span class="dim">{app}: </span>
+          {summary === null ? <span class="dim">withheld</span> : <ChainText text={summary} length={100} />}
+        </div>
+      ))}
+    </li>
+  )
+}
+
+/** The commits of an atomic entry that a list shows, unless the reader has asked for this entry. */
+const listedCommits = 3
+
+function Atomic({ entry, commits, all }: { entry: Entry; commits: Commit[]; all: boolean }) {
+  const shown = all ? commits : commits.slice(0, listedCommits)
+  const chain = onChain(entry)
+  return (
+    <>
+      <b>{counted(BigInt(commits.length), 'atomic commit')}</b>
+      {chain && <>; {chain}</>}
+      <ol class="commits">
+        {shown.map((commit, i) => (
+          <OneCommit key={i} commit={commit} />
+        ))}
+      </ol>
+      {shown.length < commits.length && <a href={entryURL(BigInt(entry.lsn))}>and {count(commits.length - shown.length)} more</a>}
+    </>
+  )
+}
+
+function WhatItIs({ entry, marked }: { entry: Entry; marked: boolean }) {
+  const { atomic, summary, commands } = entry
+  if (atomic?.void) return <span class="dim">void: {atomic.void}</span>
+  if (atomic) return <Atomic entry={entry} commits={atomic.transactions} all={marked} />
+  const chain = onChain(entry)
+  if (chain) return chain
   if (summary.length === 0) return <span class="dim">{entry.size === null ? 'this node has dropped its content' : 'no description'}</span>
   return (
     <>
@@ -101,7 +146,7 @@ function Row({ entry, marked, authors }: { entry: Entry; marked: boolean; author
       </td>
       <td class="dim wide">{milliTime(new Date(Number(BigInt(entry.milliTimestamp))))}</td>
       <td class="wide">{entry.app}</td>
-      <td class="cut">{seal ? <Seal entry={entry} /> : <WhatItIs entry={entry} />}</td>
+      <td class="cut">{seal ? <Seal entry={entry} /> : <WhatItIs entry={entry} marked={marked} />}</td>
       <td class="num dim wide">{entry.size ? size(entry.size) : '–'}</td>
       {authors && <td class="dim wide">{entry.author ?? '–'}</td>}
     </tr>

@@ -13,6 +13,14 @@ export interface Seal {
   ready: string[]
 }
 
+/** One commit of an atomic entry: all of its parts take effect, or none. */
+export interface Commit {
+  outcome: 'committed' | 'refused' | 'undecided'
+  refusedBy?: string[]
+  /** A summary may contain text of strangers. null: the reader may not see it. */
+  parts: { app: string; summary: string | null }[]
+}
+
 /** An entry of the shared log, without its payload. */
 export interface Entry {
   lsn: Hex
@@ -29,7 +37,12 @@ export interface Entry {
   /** What the ledger made of it. */
   ledger: { block: Hex | null; transactions: Hex; skippedCount: Hex; skipped: { hash: Hex; reason: string }[] } | null
   seal: Seal | null
+  /** Of an entry that names several applications. void says why it is malformed. */
+  atomic?: { void?: string; transactions: Commit[] }
 }
+
+/** The applications that an entry names: one, or several for an atomic entry. */
+export const appsOf = (entry: Entry): string[] => entry.app.split('+')
 
 const maxEntries = 100n
 const quantity = (n: bigint): Hex => `0x${n.toString(16)}`

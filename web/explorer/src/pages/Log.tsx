@@ -10,7 +10,7 @@ import { count } from '../format/number'
 import { duration, momentInFull } from '../format/time'
 import { useHere, useTitle } from '../here'
 import { useAnswer } from '../node/answers'
-import { entriesIn, type Entry, turnBefore } from '../node/entries'
+import { appsOf, entriesIn, type Entry, turnBefore } from '../node/entries'
 import type { Hex, LogStatus, Member, Segment } from '../node/forms'
 import { beat, head, held, segments, toggleHold } from '../node/live'
 import { inStep, membersProgress, type Progress } from '../node/members'
@@ -198,14 +198,14 @@ async function around(lsn: bigint, tail: bigint): Promise<Entry[][]> {
   return [newestFirst(await entriesIn(from, to))]
 }
 
-/** The newest entries of one application; the log's own are the Seals. */
+/** The newest entries that name one application; the log's own are the Seals. */
 async function ofApp(app: string, tail: bigint, all: Segment[]): Promise<Entry[][]> {
   if (app === 'log') {
     const seals = all.filter((s) => s.end !== null).toReversed()
     return Promise.all(seals.map((s) => entriesIn(BigInt(s.end as Hex) - 1n, BigInt(s.end as Hex)).catch(() => [])))
   }
   const entries = await entriesIn(tail > searched ? tail - searched : 1n, tail)
-  return newestFirst(entries.filter((e) => e.app === app)).map((entry) => [entry])
+  return newestFirst(entries.filter((e) => appsOf(e).includes(app))).map((entry) => [entry])
 }
 
 function Entries({ lsn, status }: { lsn: bigint | undefined; status: LogStatus }) {

@@ -16,6 +16,7 @@ import { shortHash } from '../format/text'
 import { momentInFull } from '../format/time'
 import { useHere, useTitle } from '../here'
 import { type Answer, useAnswer } from '../node/answers'
+import { appsOf, entriesIn } from '../node/entries'
 import { type Header, type Hex, type Receipt, timeOf, type Transaction as Form } from '../node/forms'
 import { beat } from '../node/live'
 import { rpc } from '../node/rpc'
@@ -147,6 +148,21 @@ function RawInput({ input, call }: { input: Hex; call: boolean }) {
   )
 }
 
+/** The other applications of an atomic entry. Nothing for another entry, or if the node does not show it. */
+function Partners({ lsn }: { lsn: bigint }) {
+  const entry = useAnswer(`entry ${lsn}`, async () => (await entriesIn(lsn, lsn + 1n).catch(() => []))[0] ?? null).value
+  const apps = entry ? appsOf(entry) : []
+  if (apps.length < 2) return null
+  return (
+    <>
+      <dt>Together with</dt>
+      <dd>
+        {apps.filter((app) => app !== 'ledger').join(', ')} in an <a href={entryURL(lsn)}>atomic commit</a>
+      </dd>
+    </>
+  )
+}
+
 function Facts({ tx, receipt, block }: { tx: Form; receipt: Receipt | null; block: Header }) {
   const call = tx.to === null || tx.input === '0x' ? undefined : knownCall('function', tx.input, tx.to)
   const price = BigInt(receipt?.effectiveGasPrice ?? tx.gasPrice)
@@ -168,6 +184,7 @@ function Facts({ tx, receipt, block }: { tx: Form; receipt: Receipt | null; bloc
           'imported before the log began'
         )}
       </dd>
+      {block.logSequenceNumber && <Partners lsn={BigInt(block.logSequenceNumber)} />}
       <dt>From</dt>
       <dd>
         <Id address={tx.from} /> <span class="dim">nonce {count(tx.nonce)}</span>
