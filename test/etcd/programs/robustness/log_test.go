@@ -63,6 +63,9 @@ func readLog(url string) (commands [][]byte, err error) {
 		for _, e := range entries {
 			next = e.LSN + 1
 			if e.App != "kv" {
+				if strings.Contains("+"+e.App+"+", "+kv+") {
+					return nil, fmt.Errorf("lsn %d is an atomic entry, which the model of etcd cannot replay", e.LSN)
+				}
 				continue
 			}
 			payload, err := hex.DecodeString(strings.TrimPrefix(e.Payload, "0x"))
