@@ -48,7 +48,7 @@ func routes(mux *http.ServeMux, n viewmem.Replica[votes]) {
 }
 
 func kind() view.AppKind {
-	kind := view.AppKind{Name: "votes", Settings: func() any { return new(settings) }}
+	kind := view.AppKind{Name: "votes", Settings: func() any { return new(settings) }, Parts: parts}
 	return viewmem.Kind(kind, func(view.AppEnv) votes { return votes{} }, routes)
 }
 

@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -24,6 +26,10 @@ func TestGuide(t *testing.T) {
 	guide, err := os.ReadFile("../../docs/applications.md")
 	require.NoError(t, err)
 	require.Contains(t, string(guide), "```go\n"+string(code)+"```")
+	code, err = os.ReadFile("parts.go")
+	require.NoError(t, err)
+	_, declaration, _ := strings.Cut(string(code), ")\n\n") // after the imports
+	require.Contains(t, string(guide), "```go\n"+declaration+"```")
 	linked := succeed(t, "go", "list", "-deps")
 	require.Contains(t, linked, "ledgerd/node\n")
 	require.NotRegexp(t, `go-ethereum|go.etcd.io/etcd|sqlite|cometbft`, linked)
@@ -71,6 +77,40 @@ func TestNetwork(t *testing.T) {
 	nodes[0].end(os.Kill)
 	n.start(votesd, 0)
 	n.expect(0, "POST /votes/tea", "200 4")
+}
+
+// TestAtomicCommit: the poll and the counters change together, or not at all, also after a kill.
+func TestAtomicCommit(t *testing.T) {
+	t.Parallel()
+	votesd := filepath.Join(t.TempDir(), "votesd")
+	succeed(t, "go", "build", "-o", votesd)
+	n := newNetwork(t, votesd, "--nodes=1", "--apps=atomic,counter,votes")
+	p := n.start(votesd, 0)
+	n.expect(0, "POST /votes/tea", "200 1")
+	n.expect(0, "POST /counters/ballots", `200 {"value":1}`)
+	c := logapi.NewClient(strings.TrimPrefix(n.rpc(), "--rpc="), jsonrpc.ClientOptions{})
+	defer c.Close()
+	vote := func(option string, ballots int) (logapi.Committed, error) {
+		return c.Commit(t.Context(), map[string]any{"votes": option, "counter": map[string]any{"name": "ballots", "add": 1, "if": ballots}})
+	}
+	done, err := vote("tea", 1)
+	require.NoError(t, err)
+	require.JSONEq(t, "2", string(done.Results["votes"]))
+	for app, try := range map[string]func() (logapi.Committed, error){
+		"counter": func() (logapi.Committed, error) { return vote("tea", 1) },
+		"votes":   func() (logapi.Committed, error) { return vote(strings.Repeat("tea", 11), 2) },
+	} {
+		_, err = try()
+		refusal, _ := logapi.RefusalOf(err)
+		require.Equal(t, app, refusal.App, err)
+		require.NotNil(t, refusal.LSN, "Apply has refused the part")
+	}
+	for range 2 {
+		n.expect(0, "GET /votes/", `200 {"tea":2}`)
+		n.expect(0, "GET /counters/ballots", `200 {"value":2}`)
+		p.end(os.Kill)
+		p = n.start(votesd, 0)
+	}
 }
 
 // A network is made by `testnet init`.
