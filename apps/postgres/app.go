@@ -63,6 +63,12 @@ func (a *App) Work(ctx context.Context, p *view.Player) error {
 	a.player.Store(p)
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return a.keepSynced(ctx) })
+	g.Go(func() error {
+		for range wait.Ticks(ctx, time.Second) {
+			_ = a.copyOutcomes(ctx) // the next round tries again
+		}
+		return nil
+	})
 	if !a.env.Offline {
 		if err := a.env.Metrics.Register(collector{a}); err == nil {
 			defer a.env.Metrics.Unregister(collector{a})

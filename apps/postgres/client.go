@@ -277,7 +277,7 @@ func (e *endpoint) open(ctx context.Context, r request) (l link, err error) {
 			e.writer.importInto(ctx, oid, r.Database, r.User, loginImportTimeout)
 		}
 	}
-	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client}
+	l = link{ended: e.closed, writer: e.writer, endpoint: e, named: r.client, database: r.Database}
 	l.Conn, err = e.server.dial(ctx, trusted)
 	return l, err
 }
@@ -292,6 +292,7 @@ type link struct {
 	// Of a server on this node.
 	endpoint *endpoint
 	named    *access.Client // nil: the session has no named client
+	database string         // as the client's node says
 }
 
 // relay passes bytes in both directions until one side ends, and closes both.
@@ -312,17 +313,29 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 		}
 		defer func() { end(running) }()
 	}
+	var s *session
+	if l.writer != nil {
+		s = l.newSession(ctx, client)
+	}
 	sending.Go(func() {
-		_, err := io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
+		var err error
+		if s != nil {
+			err = s.requests(ctx, client)
+		} else {
+			_, err = io.Copy(struct{ io.Writer }{l.Conn}, struct{ io.Reader }{client}) // splicing would cost a pipe for each session
+		}
 		if half, ok := l.Conn.(interface{ CloseWrite() error }); err != nil || !ok || half.CloseWrite() != nil {
 			l.Close()
 		}
 	})
 	if l.login != nil && !l.relayLogin(answers) {
 		return
+	} else if s != nil {
+		running = !errors.Is(s.answers(answers), io.EOF)
+		return
 	}
 	for {
-		if _, err := answers.Peek(1); err != nil || l.writer != nil && l.writer.hold(ctx) != nil {
+		if _, err := answers.Peek(1); err != nil {
 			running = !errors.Is(err, io.EOF)
 			return
 		}
@@ -337,7 +350,7 @@ func (l link) relay(ctx context.Context, client net.Conn) {
 // relayLogin passes the server's messages on until it accepts the login, and reports whether the port
 // has room for the session.
 func (l link) relayLogin(answers *bufio.Reader) bool {
-	const headerBytes, authenticationOK = 1 + 4, "R\x00\x00\x00\x08\x00\x00\x00\x00"
+	const authenticationOK = "R\x00\x00\x00\x08\x00\x00\x00\x00"
 	for {
 		start, err := answers.Peek(len(authenticationOK)) // no message of a login is shorter
 		if err != nil {

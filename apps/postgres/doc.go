@@ -20,6 +20,9 @@
 //	     ▲                               ▲                                                │
 //	     └─── pg_rewind fails ───────────┴─────── pg_rewind, or a clean stop ◄────────────┘
 //
+// A transaction may have parts for other applications (atomic.sql). The writer's node then turns its
+// COMMIT (session.go) into PREPARE and an atomic record (commit.go), on which all nodes vote (parts.go).
+//
 // # Invariants
 //
 //  1. Apply accepts WAL only from the author of the last claim, in its term, at the end of the WAL.
@@ -36,6 +39,13 @@
 //  7. A directory that a writer has used is marked with its term. It may be ahead of the log, so it
 //     becomes a standby only after a clean stop or pg_rewind.
 //  8. A copy of the writer's directory is used only after the log has all WAL that the copy needs.
+//  9. Apply votes yes on a part only if the writer of the last claim has sent it, for the first time,
+//     and the log has the WAL of its PREPARE. So every later writer has the prepared transaction.
+//  10. A transaction with parts ends only through the node. The node commits it if the log's outcome
+//     is yes, and rolls it back only if no record can still commit it. A new writer finishes all
+//     such transactions before it admits clients.
+//  11. A transaction is pending until the log has the WAL that finishes it. The store and its
+//     snapshots keep the outcomes of pending transactions.
 //
 // Replicas cannot check that the WAL is the result of any transaction. They trust the writer.
 package postgres

@@ -63,33 +63,39 @@ func (f *feed) lag() position {
 	return whole - min(position(f.replayed.Load()), whole)
 }
 
-// serve answers the commands of a WAL receiver. After any error, the receiver connects again.
-func (f *feed) serve(ctx context.Context, conn net.Conn) {
+// serveQueries accepts a login without a password, and answers simple queries until handle returns false.
+func serveQueries(conn net.Conn, maxBytes int, handle func(b *pgproto3.Backend, query string) bool) {
 	b := pgproto3.NewBackend(conn, conn)
-	b.SetMaxBodyLen(1 << 10)
+	b.SetMaxBodyLen(maxBytes)
 	if _, err := b.ReceiveStartupMessage(); err != nil {
 		return
 	}
 	b.Send(&pgproto3.AuthenticationOk{})
+	b.Send(&pgproto3.ParameterStatus{Name: "client_encoding", Value: "UTF8"})
 	for {
 		b.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
 		if b.Flush() != nil {
 			return
 		}
 		message, _ := b.Receive()
-		query, ok := message.(*pgproto3.Query)
-		if !ok {
+		if query, ok := message.(*pgproto3.Query); !ok || !handle(b, query.String) {
 			return
 		}
+	}
+}
+
+// serve answers the commands of a WAL receiver. After any error, the receiver connects again.
+func (f *feed) serve(ctx context.Context, conn net.Conn) {
+	serveQueries(conn, 1<<10, func(b *pgproto3.Backend, query string) bool {
 		now, _ := f.store.synced()
 		var at string
 		var id int
 		scan := func(format string, args ...any) bool {
-			_, err := fmt.Sscanf(query.String, format, args...)
+			_, err := fmt.Sscanf(query, format, args...)
 			return err == nil && id >= 1 && id <= len(now.Timelines)
 		}
 		switch {
-		case strings.HasPrefix(query.String, "IDENTIFY_SYSTEM"):
+		case strings.HasPrefix(query, "IDENTIFY_SYSTEM"):
 			sendRow(b, strconv.FormatUint(now.Cluster.System, 10), strconv.Itoa(len(now.Timelines)), now.WAL.Whole.String(), "")
 		case scan("TIMELINE_HISTORY %d", &id):
 			sendRow(b, historyFile(id), now.history(id))
@@ -97,11 +103,12 @@ func (f *feed) serve(ctx context.Context, conn net.Conn) {
 			if from, err := parsePosition(at); err == nil && errors.Is(f.stream(ctx, conn, b, id, from), errTrimmed) {
 				f.trimmed.Store(true)
 			}
-			return
+			return false
 		default:
-			return
+			return false
 		}
-	}
+		return true
+	})
 }
 
 func sendRow(b *pgproto3.Backend, values ...string) {

@@ -89,7 +89,11 @@ DROP VIEW %[2]s RESTRICT; DROP FOREIGN TABLE %[1]s RESTRICT;
 
 // The default search_path begins with the schema that has the role's name, so such a schema of ours
 // would receive the role's tables. It stays if it has them already.
-const dropSchema = `BEGIN ALTER EXTENSION plpgsql DROP SCHEMA %[1]s; DROP SCHEMA %[1]s RESTRICT;
+const dropSchema = `DECLARE f regprocedure; BEGIN
+FOR f IN SELECT oid FROM pg_proc WHERE pronamespace = %[2]s::regnamespace AND pg_get_userbyid(proowner) = current_user LOOP
+	EXECUTE format('ALTER EXTENSION plpgsql DROP FUNCTION %%s; DROP FUNCTION %%1$s RESTRICT', f);
+END LOOP;
+ALTER EXTENSION plpgsql DROP SCHEMA %[1]s; DROP SCHEMA %[1]s RESTRICT;
 EXCEPTION WHEN dependent_objects_still_exist THEN END`
 
 // readInventory returns rows of a kind, two names and a truth; see inventory. An object is ours if
@@ -108,6 +112,8 @@ UNION ALL SELECT 'role', rolname::text, '', true FROM pg_roles
 UNION ALL SELECT 'schema', nspname::text, '', ours FROM schemas
 UNION ALL SELECT 'name', nspname::text, relname::text, true FROM pg_class JOIN schemas s ON s.oid = relnamespace WHERE ours
 UNION ALL SELECT 'name', nspname::text, typname::text, true FROM pg_type JOIN schemas s ON s.oid = typnamespace WHERE ours AND typarray <> 0
+UNION ALL SELECT 'function', nspname::text, proname::text, true FROM pg_proc JOIN schemas s ON s.oid = pronamespace WHERE ours AND proowner <> (TABLE me)
+UNION ALL SELECT 'version', obj_description(oid, 'pg_namespace'), '', true FROM schemas WHERE nspname = 'atomic'
 UNION ALL SELECT 'view', f.relname::text, format('"%s"."%s"', replace(nspname, '"', '""'), replace(v.relname, '"', '""')), EXISTS (
 	SELECT FROM pg_depend u WHERE u.deptype = 'n' AND (u.classid, u.objid) <> ('pg_rewrite'::regclass, r.oid) AND (
 		u.refclassid = 'pg_class'::regclass AND u.refobjid IN (v.oid, f.oid) OR u.refclassid = 'pg_type'::regclass AND u.refobjid IN (t.oid, t.typarray)))
@@ -122,7 +128,8 @@ type inventory struct {
 	bytewise bool            // the default collation orders texts as the embedded database does
 	schemas  map[string]bool // whether each one is ours
 	roles    map[string]bool
-	taken    map[string]bool     // the paths of relations and types in our schemas
+	taken    map[string]bool     // the paths of relations and types in our schemas, and with "()" of users' functions
+	version  string              // of the functions
 	views    map[string]imported // by the name of the foreign table
 }
 
@@ -133,14 +140,15 @@ type imported struct {
 
 // importTables makes the foreign tables of the connection's database equal to tables, in one
 // transaction. It writes nothing if they are equal. The connection is the bootstrap superuser's.
+// With atomic, it also installs the functions for atomic commits.
 //
 // It never changes an object of a user. So it leaves out a table whose schema or name is taken,
 // also by a role. It keeps an old table on which a user's object depends. It also leaves out what
 // PostgreSQL cannot hold: unusable names, tables beyond maxForeignTables, and all tables if the encoding is not UTF8.
-func importTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable) error {
+func importTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable, atomic bool) error {
 	err := conn.Exec(ctx, beginImport).Close()
 	if err == nil {
-		err = updateTables(ctx, conn, tables)
+		err = updateTables(ctx, conn, tables, atomic)
 	}
 	if err != nil {
 		return errors.Join(err, conn.Exec(ctx, "ROLLBACK").Close())
@@ -148,7 +156,7 @@ func importTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTabl
 	return conn.Exec(ctx, "COMMIT").Close()
 }
 
-func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable) error {
+func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTable, atomic bool) error {
 	found, err := rows(ctx, conn, readInventory)
 	if err != nil {
 		return err
@@ -164,6 +172,10 @@ func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTabl
 			have.schemas[first] = yes
 		case "name":
 			have.taken[pathOf(first, second)] = true
+		case "function":
+			have.taken[pathOf(first, second)+"()"] = true
+		case "version":
+			have.version = first
 		case "view":
 			have.views[first] = imported{second, yes}
 		}
@@ -177,7 +189,9 @@ func updateTables(ctx context.Context, conn *pgconn.PgConn, tables []ForeignTabl
 	} else if !ours {
 		return fmt.Errorf("the schema %s belongs to a user", foreignSchema)
 	}
-	have.plan(&script, tables)
+	if have.plan(&script, tables); atomic {
+		have.planFunctions(&script)
+	}
 	return conn.Exec(ctx, script.String()).Close()
 }
 
@@ -215,8 +229,8 @@ func (have *inventory) plan(script *strings.Builder, tables []ForeignTable) {
 		}
 	}
 	for _, schema := range slices.Sorted(maps.Keys(have.schemas)) {
-		if have.schemas[schema] && have.roles[schema] && schema != foreignSchema {
-			fmt.Fprintf(script, "DO %s;\n", quoteText(fmt.Sprintf(dropSchema, quoteName(schema))))
+		if have.schemas[schema] && have.roles[schema] && schema != foreignSchema && schema != atomicSchema {
+			fmt.Fprintf(script, "DO %s;\n", quoteText(fmt.Sprintf(dropSchema, quoteName(schema), quoteText(quoteName(schema)))))
 		}
 	}
 	for _, create := range creations {

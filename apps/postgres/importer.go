@@ -6,9 +6,11 @@ import (
 	"net"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
+	"ledgerd/consensus"
 	"ledgerd/consensus/wait"
 )
 
@@ -58,7 +60,12 @@ func (w *writer) importInto(ctx context.Context, oid, database, role string, tim
 		return
 	}
 	tables, f, key := embedded.ForeignTables(), &w.foreign, oid
-	if slices.ContainsFunc(tables, func(t ForeignTable) bool { return t.Schema == role }) {
+	spec, _ := w.rules()
+	_, atomic := spec.Apps[consensus.AppAtomic]
+	if atomic {
+		key += " atomic"
+	}
+	if slices.ContainsFunc(tables, func(t ForeignTable) bool { return t.Schema == role }) || atomic && strings.Contains(functions, "FUNCTION "+role+".") {
 		key += " " + role // the role may be newer than the schema
 	}
 	done := f.due(key, tables)
@@ -78,7 +85,7 @@ func (w *writer) importInto(ctx context.Context, oid, database, role string, tim
 	}
 	conn, err := w.server.connect(ctx, database)
 	if err == nil {
-		err = importTables(ctx, conn, tables)
+		err = importTables(ctx, conn, tables, atomic)
 		_ = conn.Close(ctx) // the result is known
 	}
 	if ctx.Err() != nil {

@@ -21,6 +21,7 @@ const Name = "postgres"
 func Kind(service string) view.AppKind {
 	return view.AppKind{
 		Name: Name, Rules: 3, Format: 1, ValidateParams: validateParams, Fit: fit, Describe: describe, Trusts: view.MemberWrites,
+		Parts:    &view.PartKind{Casts: true, Describe: describePart},
 		Doc:      "This node's PostgreSQL server (docs/postgres.md). Clients reach it through the port of [sql].",
 		Settings: func() any { return &options{MaxWAL: 4 << 30} },
 		Open:     func(env view.AppEnv) (view.App, error) { return open(env, service) },

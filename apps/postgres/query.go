@@ -39,8 +39,11 @@ func connect(ctx context.Context, database string, dial func(context.Context) (n
 	config.Database, config.RuntimeParams = database, map[string]string{
 		"application_name": slot, "search_path": "pg_catalog", "role": "none", "statement_timeout": "0", "default_transaction_read_only": "off",
 		"default_transaction_isolation": "read committed", "synchronous_commit": "on", "client_encoding": "UTF8", "standard_conforming_strings": "on",
+		"local_preload_libraries": "",
 	}
-	if database == "" {
+	if database == embeddedDatabase {
+		clear(config.RuntimeParams)
+	} else if database == "" {
 		config.RuntimeParams = map[string]string{"application_name": slot, "replication": "true"}
 	}
 	config.DialFunc = func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }

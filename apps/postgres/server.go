@@ -30,9 +30,10 @@ const (
 	slot     = "ledgerd"
 
 	// The node's sockets for the server. libpq finds a socket by the number of a port.
-	portFeed    = 1
-	portForeign = 2
-	portRewind  = 3
+	portFeed      = 1
+	portForeign   = 2
+	portRewind    = 3
+	portQuestions = 4 // atomic.sql has this number
 
 	stopTimeout = 10 * time.Second // after it, a server gets the next harder signal
 )

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,7 +59,7 @@ var capacities = []struct {
 	{"max_connections", "max_connections", 200},
 	{"max_worker_processes", "max_worker_processes", 8},
 	{"max_wal_senders", "max_wal_senders", 10},
-	{"max_prepared_transactions", "max_prepared_xacts", 0},
+	{"max_prepared_transactions", "max_prepared_xacts", 0}, // max_connections
 	{"max_locks_per_transaction", "max_locks_per_xact", 64},
 }
 
@@ -77,6 +78,7 @@ func (s *server) configure(ctx context.Context, dir string, standby bool) error 
 		name, value := splitSetting(line)
 		conf, own[name] = conf+fmt.Sprintf("%s = '%s'\n", name, strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(value)), value
 	}
+	own["max_prepared_transactions"] = cmp.Or(own["max_prepared_transactions"], own["max_connections"], strconv.Itoa(capacities[0].value))
 	for _, c := range capacities {
 		if value, err := strconv.Atoi(own[c.name]); err == nil {
 			c.value = value

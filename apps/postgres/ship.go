@@ -151,6 +151,7 @@ func (w *writer) append(ctx context.Context, id int, at position, wal []byte) er
 		}
 		if now := w.status(); now.Wrote == w.term && len(now.Timelines) == id && now.WAL.End == end {
 			w.shipped.Store(uint64(end))
+			close(*w.shipping.Swap(new(make(chan struct{}))))
 			return nil
 		}
 		if errors.As(err, new(refusedError)) || wait.Sleep(ctx, poll) != nil {

@@ -111,7 +111,10 @@ func (a *App) archiveRunning(ctx context.Context, to *os.File) (begin position, 
 }
 
 // Capture implements view.App.
-func (a *App) Capture(context.Context) (view.Snapshot, error) {
+func (a *App) Capture(ctx context.Context) (view.Snapshot, error) {
+	if err := a.copyOutcomes(ctx); err != nil {
+		return nil, err
+	}
 	s := &snapshot{store: a.store, copy: a.staged.Swap(nil)}
 	err := a.use(func() error {
 		a.write.Lock()
@@ -155,6 +158,9 @@ func (s *snapshot) Write(ctx context.Context, w io.Writer) error {
 		}
 		return errors.Join(err, each(s.pairs, first, []byte{keyHead}, pair))
 	})
+	if len(s.Pending) > 0 {
+		err = errors.Join(err, pair([]byte{keyPending}, encodeFixed(s.Pending)))
+	}
 	err = errors.Join(err, pair([]byte{keyHead}, s.head.encode()), pair([]byte{keyProgress}, s.encodeProgress()),
 		binary.Write(out, binary.BigEndian, uint32(0)), out.Close())
 	if err == nil && s.copy != nil { // a second frame of zstd
@@ -218,7 +224,7 @@ func (s *store) restorePairs(ctx context.Context, r io.Reader) (restored status,
 	for k := field(); len(k) > 0 && err == nil; k = field() {
 		switch value := field(); {
 		case err != nil:
-		case len(k) == 1 && (k[0] == keyHead || k[0] == keyProgress):
+		case len(k) == 1 && k[0] >= keyHead && k[0] <= keyPending:
 			err = restored.load(k, value)
 		case len(k) == 9 && (k[0] == prefixImage || k[0] == prefixWAL):
 			err = errors.Join(ctx.Err(), s.use(func() error { return s.db.Set(k, value, pebble.NoSync) }))

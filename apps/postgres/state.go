@@ -22,12 +22,14 @@ import (
 //	create   a cluster, in JSON: the first writer begins a new cluster
 //	image    the next part of the new cluster's data directory, a tar archive in zstd
 //	wal      timeline 4 | position 8 | bytes of WAL, as a block of Snappy
+//	part     only in atomic records (parts.go)
 const (
 	kindClaim = iota + 1
 	kindResign
 	kindCreate
 	kindImage
 	kindWAL
+	kindPart
 
 	commandHeaderBytes = 1 + 8
 	walHeaderBytes     = 4 + 8
@@ -65,6 +67,7 @@ func describe(command []byte) string {
 type state struct {
 	head
 	progress
+	Pending []pending // in the order of the log
 }
 
 // head is the part of the state that changes once or twice in a term.
@@ -120,7 +123,7 @@ func (s *state) history(id int) string {
 func historyFile(id int) string { return fmt.Sprintf("%08X.history", id) }
 
 func (s *state) digest() consensus.Digest {
-	return sha256.Sum256(append(encodeFixed(&s.progress), s.head.encode()...))
+	return sha256.Sum256(slices.Concat(encodeFixed(&s.progress), s.head.encode(), withoutOutcomes(s.Pending)))
 }
 
 func (h *head) encode() []byte {

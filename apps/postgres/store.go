@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,6 +25,7 @@ const (
 	prefixWAL   = 'w' // and the position of a block of Snappy. The next block may replace its end
 	keyHead     = 'x' // head, in JSON
 	keyProgress = 'y' // progress and place, in encoding/binary
+	keyPending  = 'z' // state.Pending, likewise; absent before the first part
 )
 
 func key(prefix byte, n uint64) []byte { return binary.BigEndian.AppendUint64([]byte{prefix}, n) }
@@ -80,10 +82,13 @@ func openStore(env view.AppEnv) (*store, error) {
 	return s, nil
 }
 
-// load reads the value of keyHead or keyProgress.
+// load reads the value of keyHead, keyProgress or keyPending.
 func (s *status) load(key, value []byte) (err error) {
 	if key[0] == keyHead {
 		err = json.Unmarshal(value, &s.head)
+	} else if key[0] == keyPending {
+		s.Pending = make([]pending, len(value)/binary.Size(pending{}))
+		_, err = binary.Decode(value, binary.BigEndian, s.Pending)
 	} else if n, failed := binary.Decode(value, binary.BigEndian, &s.progress); failed != nil {
 		err = failed
 	} else {
@@ -181,6 +186,9 @@ func (s *store) update(edit func(*change)) error {
 		if c.next.Changed != before.Changed {
 			c.set([]byte{keyHead}, c.next.head.encode())
 		}
+		if !slices.Equal(c.next.Pending, before.Pending) {
+			c.set([]byte{keyPending}, encodeFixed(c.next.Pending))
+		}
 		if c.set([]byte{keyProgress}, c.next.encodeProgress()); c.err != nil {
 			return c.err
 		}
@@ -204,7 +212,9 @@ func (s *store) Apply(_ context.Context, b view.Batch) ([]any, error) {
 	defer wait.Notify(s.dirty)
 	return results, s.update(func(c *change) {
 		for i, command := range b.Commands {
-			if err := c.next.apply(command, params, c); err != nil {
+			if command.Ballot != nil {
+				c.err = errors.Join(c.err, command.Ballot.Cast(c.next.vote(command, command.Ballot.Index())))
+			} else if err := c.next.apply(command, params, c); err != nil {
 				results[i] = err
 			} else if command.Payload[0] == kindCreate {
 				c.next.Begin = c.next.Cluster.Begin

@@ -151,7 +151,8 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 	if err := s.open(preparing, a.home); err != nil {
 		return err
 	}
-	if err := errors.Join(s.listen(ctx, portFeed, t.feed.serve), s.listen(ctx, portForeign, a.serveForeign), a.sync()); err != nil {
+	if err := errors.Join(s.listen(ctx, portFeed, t.feed.serve), s.listen(ctx, portForeign, a.serveForeign),
+		s.listen(ctx, portQuestions, a.serveQuestions), a.sync()); err != nil {
 		return err
 	}
 	a.problem.Store(nil)

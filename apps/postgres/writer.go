@@ -41,18 +41,22 @@ type writer struct {
 	term    uint64
 	claimed time.Time
 
-	shipped  atomic.Uint64 // the log has the server's WAL up to here
-	leaseEnd atomic.Int64  // nanoseconds after claimed
-	renew    chan struct{} // has a token when a client needs the lease
-	cleared  atomic.Uint64 // the log has the commits of this many abandoned waits
+	shipped  atomic.Uint64                 // the log has the server's WAL up to here
+	shipping atomic.Pointer[chan struct{}] // closed when shipped rises
+	leaseEnd atomic.Int64                  // nanoseconds after claimed
+	renew    chan struct{}                 // has a token when a client needs the lease
+	cleared  atomic.Uint64                 // the log has the commits of this many abandoned waits
 	clearing sync.Mutex
 
 	foreign importer
+	commits commits
 }
 
 // lead runs a term that this node has just claimed. start makes the server a primary.
 func (t *attempt) lead(ctx context.Context, term uint64, start func(context.Context, *writer) error) (err error) {
 	w := &writer{attempt: t, term: term, claimed: time.Now(), renew: make(chan struct{}, 1), foreign: importer{turn: make(chan struct{}, 1)}}
+	w.shipping.Store(new(make(chan struct{})))
+	w.commits.pool.slots = make(chan struct{}, poolSize)
 	defer func() {
 		w.leaseEnd.Store(0)
 		t.leading.Store(0)
@@ -254,15 +258,20 @@ func (w *writer) serve(ctx context.Context) error {
 	return g.Wait()
 }
 
-// serveClients admits clients once the log has all WAL, and probes the server until ctx ends.
+// serveClients admits clients once the log has all WAL and the former writers' atomic commits are
+// finished. It probes the server until ctx ends.
 func (w *writer) serveClients(ctx context.Context) error {
 	if err := w.barrier(ctx); err != nil {
 		return err
 	}
+	if err := w.sweep(ctx); err != nil {
+		return err
+	}
 	w.env.Logger.Info("this node's server is the writer", "term", w.term, "version", w.server.major)
 	w.worked.Store(true)
-	defer w.admit(w)()
 	g, ctx := errgroup.WithContext(ctx)
+	w.startCommits(ctx, g)
+	defer w.admit(w)()
 	g.Go(func() error { w.importEverywhere(ctx); return nil })
 	g.Go(func() error {
 		for silent := time.Duration(0); wait.Sleep(ctx, probeEvery) == nil; {
@@ -373,7 +382,19 @@ func (w *writer) barrier(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return until(ctx, time.Millisecond, func() bool { return position(w.shipped.Load()) >= flushed })
+	return w.awaitShipped(ctx, flushed)
+}
+
+// awaitShipped returns when the log has the server's WAL before a position.
+func (w *writer) awaitShipped(ctx context.Context, at position) error {
+	for more := w.shipping.Load(); position(w.shipped.Load()) < at; more = w.shipping.Load() {
+		select {
+		case <-*more:
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
 }
 
 // switchPoints returns where each timeline of the server ends, but for the last one.

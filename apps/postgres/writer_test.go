@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"os"
@@ -17,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
@@ -27,10 +29,11 @@ import (
 type stallingLog struct {
 	*viewtest.Log
 	appends, reads atomic.Bool // they wait
+	wal            atomic.Bool // the appends of this application alone wait
 }
 
 func (l *stallingLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
-	if err := until(ctx, time.Millisecond, func() bool { return !l.appends.Load() }); err != nil {
+	if err := until(ctx, time.Millisecond, func() bool { return !l.appends.Load() && (r.App != Name || !l.wal.Load()) }); err != nil {
 		return 0, err
 	}
 	return l.Log.Append(ctx, r)
@@ -46,7 +49,8 @@ func (l *stallingLog) Tail(ctx context.Context, c consensus.Consistency) (consen
 // A single is the only node of a network, with a real server.
 type single struct {
 	*App
-	log *stallingLog
+	log      *stallingLog
+	counters *counter.Counter
 }
 
 func startSingle(t *testing.T) single {
@@ -54,14 +58,24 @@ func startSingle(t *testing.T) single {
 		testenv.Missing(t, "%v", err)
 	}
 	log := &stallingLog{Log: viewtest.NewLog(consensus.NetworkID{1})}
+	log.Apps = map[string][]byte{Name: nil, counter.App: nil, consensus.AppAtomic: nil}
 	app, err := Kind("").Open(view.AppEnv{
 		FS: vfs.NewMem(), Dir: t.TempDir() + "/state", Settings: Kind("").Settings(), Segments: log.Segments, Service: func(string) any { return nil },
 		Params: func(consensus.Epoch) map[string]string { return nil }, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	require.NoError(t, err)
-	_, stop := viewtest.Play(t, log, Name, app, false)
-	t.Cleanup(func() { stop(); require.NoError(t, app.Close()) })
-	return single{app.(*App), log}
+	counters, err := counter.Open(vfs.NewMem(), "counters", nil)
+	require.NoError(t, err)
+	host, err := view.NewHost(log, view.Options{})
+	require.NoError(t, err)
+	_, err = host.Add(Name, app, Kind("").Options())
+	require.NoError(t, err)
+	_, err = host.Add(counter.App, counters, counter.Kind().Options())
+	require.NoError(t, err)
+	ended := make(chan error, 1)
+	go func() { ended <- host.Run(t.Context()) }()
+	t.Cleanup(func() { require.NoError(t, errors.Join(<-ended, app.Close(), counters.Close())) })
+	return single{app.(*App), log, counters}
 }
 
 // client returns a connection whose answers the writer holds.

@@ -1,0 +1,193 @@
+-- The functions for atomic commits (docs/postgres.md). planFunctions runs this text again whenever it
+-- changes, and users' objects may depend on the functions. A paragraph that begins with a function
+-- outside the schema atomic may be left out.
+--
+-- The parts of a transaction are lines in two local settings. So savepoints undo them, and SERIALIZABLE
+-- transactions share no rows. A user can forge the lines, but the node checks rights at COMMIT.
+REVOKE CREATE ON SCHEMA atomic FROM pg_database_owner;
+CREATE UNLOGGED TABLE IF NOT EXISTS atomic.armed (token text, at timestamptz);
+CREATE TABLE IF NOT EXISTS atomic.outbox (topic text COLLATE "C", id bigint GENERATED ALWAYS AS IDENTITY, message text NOT NULL, PRIMARY KEY (topic, id));
+ALTER TABLE atomic.outbox ENABLE ROW LEVEL SECURITY; -- against pg_write_all_data
+
+CREATE OR REPLACE FUNCTION atomic.arm(token text, at timestamptz) RETURNS void LANGUAGE plpgsql SET enable_seqscan = off AS $$
+DECLARE place tid;
+BEGIN
+  SET CONSTRAINTS atomic.guard DEFERRED;
+  INSERT INTO atomic.armed VALUES (token, at) RETURNING ctid INTO place;
+  DELETE FROM atomic.armed WHERE ctid = place; -- the trigger still fires; a scan would take a predicate lock
+END $$;
+
+CREATE OR REPLACE FUNCTION atomic.preparing() RETURNS boolean LANGUAGE sql
+RETURN starts_with(current_query(), 'SET LOCAL synchronous_commit = local; PREPARE TRANSACTION ''ledgerd:');
+
+-- The guard refuses every end of a transaction with parts, except for the node's PREPARE.
+CREATE OR REPLACE FUNCTION atomic.guard() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  IF NEW.token IS DISTINCT FROM current_setting('ledgerd.token', true) THEN
+    RAISE 'RESET has removed the writes of this transaction to other applications' USING ERRCODE = '2D000';
+  ELSIF NEW.at = statement_timestamp() THEN -- deferred once more, and fired again: this is a commit
+    RAISE 'this transaction writes to other applications, and cannot end in this way' USING ERRCODE = '2D000',
+      HINT = 'Use BEGIN, and send COMMIT as a statement of its own. The network must have atomic commits turned on.';
+  ELSIF atomic.preparing() IS NOT TRUE THEN -- perhaps SET CONSTRAINTS ALL IMMEDIATE
+    PERFORM atomic.arm(NEW.token, statement_timestamp());
+  END IF;
+  RETURN NULL;
+END $$;
+DROP TRIGGER IF EXISTS guard ON atomic.armed;
+CREATE CONSTRAINT TRIGGER guard AFTER INSERT ON atomic.armed INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION atomic.guard();
+ALTER TABLE atomic.armed ENABLE ALWAYS TRIGGER guard;
+
+CREATE OR REPLACE FUNCTION atomic.add(app text, request jsonb, slot text DEFAULT NULL) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE parts text := concat(current_setting('ledgerd.parts', true), jsonb_build_array(app, slot, request), E'\n');
+BEGIN
+  IF atomic.preparing() THEN
+    RAISE 'a trigger writes to other applications after the node has read the parts' USING ERRCODE = '2D000';
+  ELSIF coalesce(current_setting('ledgerd.token', true), '') = '' THEN
+    PERFORM atomic.arm(set_config('ledgerd.token', clock_timestamp()::text, true), NULL);
+    RAISE INFO 'parts' USING ERRCODE = 'LD001'; -- hintParts; client_min_messages cannot hide INFO
+  END IF;
+  IF octet_length(parts) > 32768 THEN -- most calls copy only the short setting
+    IF octet_length(set_config('ledgerd.older_parts', concat(current_setting('ledgerd.older_parts', true), parts), true)) > 4194304 THEN
+      RAISE '%: the parts of this transaction are too large', app USING ERRCODE = '54000';
+    END IF;
+    parts := '';
+  END IF;
+  parts := set_config('ledgerd.parts', parts, true);
+END $$;
+
+-- dblink, unlike postgres_fdw, does not forbid PREPARE. The node answers a question (functions.go).
+-- The random name keeps dblink from taking the text for the name of a user's foreign server.
+CREATE OR REPLACE FUNCTION atomic.dblink(text, text) RETURNS SETOF record LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_record';
+CREATE OR REPLACE FUNCTION atomic.ask(question jsonb) RETURNS SETOF jsonb LANGUAGE sql
+BEGIN ATOMIC SELECT answer FROM atomic.dblink('service=ledgerd port=4 application_name=' || gen_random_uuid()::text, question::text) AS t(answer jsonb); END;
+CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql IMMUTABLE RETURN replace(encode(bytes, 'base64'), E'\n', '');
+CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
+CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
+BEGIN ATOMIC SELECT atomic.ask(jsonb_build_object('Query', query, 'Args', array_remove(ARRAY[atomic.base64(argument)], NULL))); END;
+
+CREATE OR REPLACE FUNCTION atomic.read_key(key text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE got jsonb := (SELECT atomic.read('SELECT value, revision FROM kv.current WHERE key = $1',
+  CASE WHEN starts_with(key, E'\\x') THEN E'\\x' || encode(convert_to(key, 'UTF8'), 'hex') ELSE key END));
+BEGIN
+  PERFORM atomic.add('kv', jsonb_build_object('compare', jsonb_build_array(jsonb_build_object('key', atomic.base64(key), 'target', 'MOD',
+    'mod_revision', coalesce(got->>'revision', '0')))), concat('compare ', got->>'revision', ' ', key)) WHERE checked;
+  RETURN got->>'value';
+END $$;
+
+CREATE OR REPLACE FUNCTION atomic.write_key(op text, key text, more jsonb) RETURNS void LANGUAGE sql RETURN atomic.add('kv',
+  jsonb_build_object('success', jsonb_build_array(jsonb_build_object(op, jsonb_build_object('key', atomic.base64(key)) || more))), 'write ' || key);
+
+CREATE OR REPLACE FUNCTION kv.put(key text, value text) RETURNS void LANGUAGE sql RETURN atomic.write_key('request_put', key, jsonb_build_object('value', atomic.base64(value)));
+CREATE OR REPLACE FUNCTION kv.put(key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.write_key('request_put', key, jsonb_build_object('value', atomic.base64(value)));
+
+CREATE OR REPLACE FUNCTION kv.delete(key text) RETURNS void LANGUAGE sql RETURN atomic.write_key('request_delete_range', key, '{}');
+
+CREATE OR REPLACE FUNCTION kv.get(key text) RETURNS text LANGUAGE sql RETURN atomic.read_key(key, false);
+
+CREATE OR REPLACE FUNCTION kv.get_for_update(key text) RETURNS text LANGUAGE sql RETURN atomic.read_key(key, true);
+
+CREATE OR REPLACE FUNCTION atomic.write_node(op text, path text, data text) RETURNS void LANGUAGE sql
+RETURN atomic.add('zookeeper', jsonb_build_array(jsonb_strip_nulls(jsonb_build_object('op', op, 'path', path, 'dataBase64', data))));
+CREATE OR REPLACE FUNCTION atomic.read_node(path text, checked boolean) RETURNS text LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE got jsonb := (SELECT atomic.read('SELECT data, mzxid FROM zookeeper.nodes WHERE path = $1', path));
+BEGIN
+  PERFORM atomic.add('zookeeper', jsonb_build_array(jsonb_build_object('op', 'check', 'path', path, 'mzxid', coalesce((got->>'mzxid')::bigint, 0)))) WHERE checked;
+  RETURN got->>'data';
+END $$;
+
+CREATE OR REPLACE FUNCTION zookeeper.create(path text, data text) RETURNS void LANGUAGE sql RETURN atomic.write_node('create', path, atomic.base64(data));
+CREATE OR REPLACE FUNCTION zookeeper.create(path text, data bytea) RETURNS void LANGUAGE sql RETURN atomic.write_node('create', path, atomic.base64(data));
+
+CREATE OR REPLACE FUNCTION zookeeper.set(path text, data text) RETURNS void LANGUAGE sql RETURN atomic.write_node('set', path, atomic.base64(data));
+CREATE OR REPLACE FUNCTION zookeeper.set(path text, data bytea) RETURNS void LANGUAGE sql RETURN atomic.write_node('set', path, atomic.base64(data));
+
+CREATE OR REPLACE FUNCTION zookeeper.delete(path text) RETURNS void LANGUAGE sql RETURN atomic.write_node('delete', path, NULL);
+
+CREATE OR REPLACE FUNCTION zookeeper.get(path text) RETURNS text LANGUAGE sql RETURN atomic.read_node(path, false);
+
+CREATE OR REPLACE FUNCTION zookeeper.get_for_update(path text) RETURNS text LANGUAGE sql RETURN atomic.read_node(path, true);
+
+CREATE OR REPLACE FUNCTION chain.send(signed text) RETURNS text LANGUAGE sql SECURITY DEFINER BEGIN ATOMIC
+  SELECT atomic.add('ledger', to_jsonb(signed));
+  SELECT atomic.ask(jsonb_build_object('Hash', atomic.base64(decode(substr(coalesce(signed, ''), 3), 'hex')))) #>> '{}';
+END;
+
+CREATE OR REPLACE FUNCTION chain.query(query text) RETURNS SETOF jsonb LANGUAGE sql BEGIN ATOMIC SELECT atomic.read(query); END;
+
+CREATE OR REPLACE FUNCTION atomic.message(topic text, key text, value text) RETURNS jsonb LANGUAGE sql
+RETURN jsonb_strip_nulls(jsonb_build_object('topic', topic, 'keyBase64', atomic.base64(key), 'valueBase64', value));
+CREATE OR REPLACE FUNCTION atomic.store(message jsonb) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+  INSERT INTO atomic.outbox (topic, message) VALUES (message->>'topic', message);
+  IF current_setting('ledgerd.enqueued', true) IS DISTINCT FROM 'on' THEN
+    RAISE INFO '%', set_config('ledgerd.enqueued', 'on', true) USING ERRCODE = 'LD002'; -- hintOutbox
+  END IF;
+END $$;
+CREATE OR REPLACE FUNCTION atomic.enqueue(message jsonb) RETURNS void LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp BEGIN ATOMIC
+  SELECT atomic.ask(jsonb_build_object('Messages', jsonb_build_array(message), 'Role', session_user));
+  SELECT atomic.store(message);
+END;
+
+CREATE OR REPLACE FUNCTION topics.publish(topic text, key text, value text) RETURNS void LANGUAGE sql RETURN atomic.add('topics', jsonb_build_array(atomic.message(topic, key, atomic.base64(value))));
+CREATE OR REPLACE FUNCTION topics.publish(topic text, key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.add('topics', jsonb_build_array(atomic.message(topic, key, atomic.base64(value))));
+
+CREATE OR REPLACE FUNCTION topics.enqueue(topic text, key text, value text) RETURNS void LANGUAGE sql RETURN atomic.enqueue(atomic.message(topic, key, atomic.base64(value)));
+CREATE OR REPLACE FUNCTION topics.enqueue(topic text, key text, value bytea) RETURNS void LANGUAGE sql RETURN atomic.enqueue(atomic.message(topic, key, atomic.base64(value)));
+
+-- A captured table has two triggers, because to_jsonb may run a user's cast. The first one has the
+-- user's rights, and puts keys and envelopes into a setting. The second one stores them.
+CREATE OR REPLACE FUNCTION atomic.describe() RETURNS trigger LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE before jsonb := to_jsonb(OLD); after jsonb := to_jsonb(NEW); old_key jsonb; new_key jsonb; changes jsonb;
+BEGIN
+  SELECT jsonb_object_agg(attname, before->attname) FILTER (WHERE before IS NOT NULL), jsonb_object_agg(attname, after->attname) FILTER (WHERE after IS NOT NULL)
+  INTO old_key, new_key FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) WHERE conrelid = TG_RELID AND contype = 'p';
+  changes := CASE WHEN old_key <> new_key THEN jsonb_build_array(jsonb_build_array(old_key, 'd', before, NULL), jsonb_build_array(new_key, 'c', NULL, after))
+    ELSE jsonb_build_array(jsonb_build_array(coalesce(new_key, old_key), translate(left(TG_OP, 1), 'IUDT', 'cudt'), before, after)) END;
+  PERFORM set_config('ledgerd.changes', jsonb_agg(jsonb_build_array(c->0, jsonb_build_object('op', c->1, 'before', c->2, 'after', c->3,
+    'source', jsonb_build_object('db', current_database(), 'schema', TG_TABLE_SCHEMA, 'table', TG_TABLE_NAME, 'txId', txid_current()),
+    'ts_ms', floor(extract(epoch FROM clock_timestamp()) * 1000))))::text, true) FROM jsonb_array_elements(changes) AS c;
+  RETURN NULL;
+END $$;
+CREATE OR REPLACE FUNCTION atomic.record() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE message jsonb;
+BEGIN
+  FOR message IN SELECT atomic.message(TG_ARGV[0], c->>0, atomic.base64(c->>1)) FROM jsonb_array_elements(current_setting('ledgerd.changes')::jsonb) AS c LOOP
+    IF pg_column_size(message) > 16384 THEN -- a message that is too large would block its topic
+      PERFORM atomic.ask(jsonb_build_object('Messages', jsonb_build_array(message)));
+    END IF;
+    PERFORM atomic.store(message), set_config('ledgerd.changes', '', true);
+  END LOOP;
+  RETURN NULL;
+END $$;
+CREATE OR REPLACE FUNCTION atomic.capture(t regclass, topic text, captured boolean) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE r record;
+BEGIN
+  SELECT coalesce(topic, 'changes.sql.' || concat_ws('.', nullif(nspname, 'public'), relname)) INTO topic
+  FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = t AND pg_has_role(session_user, relowner, 'MEMBER');
+  IF NOT FOUND THEN
+    RAISE 'must be owner of table %', t USING ERRCODE = '42501';
+  END IF;
+  PERFORM atomic.ask(jsonb_build_object('Messages', jsonb_build_array(atomic.message(topic, NULL, '')), 'Role', session_user)) WHERE captured;
+  FOR r IN SELECT * FROM (VALUES ('ROW', 'INSERT OR UPDATE OR DELETE'), ('STATEMENT', 'TRUNCATE')) AS e(level, events),
+      (VALUES (1, 'describe()'), (2, format('record(%L)', topic))) AS f(step, call) LOOP
+    EXECUTE format(CASE WHEN captured THEN 'CREATE OR REPLACE TRIGGER %s AFTER %3$s ON %2$s FOR EACH %4$s EXECUTE FUNCTION atomic.%5$s'
+      ELSE 'DROP TRIGGER IF EXISTS %s ON %s' END, concat('ledgerd_capture_', r.level, r.step), t, r.events, r.level, r.call);
+  END LOOP;
+  RETURN topic;
+END $$;
+
+CREATE OR REPLACE FUNCTION topics.capture(t regclass, topic text DEFAULT NULL) RETURNS text LANGUAGE sql RETURN atomic.capture(t, topic, true);
+
+CREATE OR REPLACE FUNCTION topics.release(t regclass) RETURNS void LANGUAGE plpgsql AS $$ BEGIN PERFORM atomic.capture(t, NULL, false); END $$;
+
+REVOKE ALL ON FUNCTION atomic.arm, atomic.guard, atomic.dblink, atomic.ask, atomic.store, atomic.record FROM PUBLIC;
+DO $$ DECLARE object text; BEGIN -- pg_dump leaves out the members of an extension
+  FOR object IN SELECT kind || name FROM (
+    SELECT 'FUNCTION ', oid::regprocedure::text, tableoid, oid, pronamespace, proowner FROM pg_proc UNION ALL
+    SELECT CASE relkind WHEN 'S' THEN 'SEQUENCE ' ELSE 'TABLE ' END, oid::regclass::text, tableoid, oid, relnamespace, relowner FROM pg_class WHERE relkind IN ('r', 'S')
+  ) AS o(kind, name, class, id, schema, owner)
+  WHERE schema::regnamespace::text IN ('atomic', 'kv', 'zookeeper', 'topics', 'chain') AND pg_get_userbyid(owner) = current_user
+    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = class AND objid = id AND deptype = 'e')
+  LOOP EXECUTE 'ALTER EXTENSION plpgsql ADD ' || object; END LOOP;
+END $$;

@@ -1,0 +1,283 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// This file takes a transaction with parts from PREPARE to its end:
+//
+//	PREPARE ─► the log has that WAL ─► atomic record ─► COMMIT PREPARED or ROLLBACK PREPARED
+
+const (
+	// gidPrefix begins the names of the node's prepared transactions. The xid and a nonce follow.
+	gidPrefix = "ledgerd:"
+	// prepareText does not wait for the log, because a cancel would end that wait with success. The
+	// guard in atomic.sql knows how the text begins.
+	prepareText = "SET LOCAL synchronous_commit = local; PREPARE TRANSACTION '%s'; " + flushedText
+	flushedText = "SELECT pg_catalog.pg_current_wal_flush_lsn()"
+
+	// visibilityTimeout is how long a proposed commit holds up the statements of other sessions.
+	visibilityTimeout = time.Second
+)
+
+// A flight is a transaction that this writer is committing atomically.
+type flight struct {
+	database, gid string
+	parts         view.Transaction
+	part          part
+	deadline      time.Time // of visibilityTimeout
+
+	done   chan struct{} // closed when the transaction is finished
+	result view.Committed
+	err    error
+}
+
+// commits are the atomic commits of a term.
+type commits struct {
+	proposed atomic.Pointer[[]*flight] // unfinished, by ascending serial; replaced under mu
+	pool     pool
+
+	mu struct {
+		sync.Mutex
+		start    func(job func(context.Context) error) // runs a job until the term ends; nil afterwards
+		serial   uint64                                // the last one
+		gids     map[string]bool                       // of the flights, from before their PREPARE
+		draining map[queue]bool                        // true: rows may have arrived since the last look
+	}
+}
+
+func (a *App) host() *view.Host { return a.player.Load().Host() }
+
+// startCommits lets the writer commit atomically until ctx ends.
+func (w *writer) startCommits(ctx context.Context, g *errgroup.Group) {
+	c := &w.commits
+	c.mu.start = func(job func(context.Context) error) { g.Go(func() error { return job(ctx) }) }
+	c.mu.gids, c.mu.draining = make(map[string]bool), make(map[queue]bool)
+	g.Go(func() error { w.scanOutboxes(ctx); return nil })
+	g.Go(func() error {
+		for wait.Sleep(ctx, 2*probeEvery) == nil {
+			_ = w.sweep(ctx) // the next round tries again
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.mu.start = nil
+		return nil
+	})
+}
+
+// launch prepares a transaction, and commits it with its parts in the background. run sends a text to
+// the transaction's session. It returns the text's last value, or no error if only that is missing.
+func (w *writer) launch(database, xid, nonce string, parts view.Transaction, run func(string) (string, error)) (_ *flight, err error) {
+	c, f := &w.commits, &flight{database: database, gid: gidPrefix + xid + ":" + nonce, parts: parts, done: make(chan struct{})}
+	if f.part.Xid, err = strconv.ParseUint(xid, 10, 64); err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	c.mu.gids[f.gid], f.part.Term, f.part.Finished = true, w.term, c.mu.serial
+	if open := c.unfinished(); len(open) > 0 {
+		f.part.Finished = open[0].part.Serial - 1
+	}
+	c.mu.Unlock()
+	flushed, err := run(fmt.Sprintf(prepareText, f.gid))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil || c.mu.start == nil {
+		delete(c.mu.gids, f.gid) // if it is prepared after all, a sweep rolls it back
+		return nil, cmp.Or(err, errDeposed)
+	}
+	c.mu.start(func(ctx context.Context) error { return w.decide(ctx, f, flushed) })
+	return f, nil
+}
+
+// decide proposes a prepared transaction, and finishes it by the outcome (invariant 10). An error ends
+// the term, and the next claim then settles the fate of the record.
+func (w *writer) decide(ctx context.Context, f *flight, flushed string) error {
+	if flushed == "" {
+		found, _ := w.server.query(ctx, flushedText) // parsePosition fails too
+		flushed = field(found, 0)
+	}
+	if f.part.At, f.err = parsePosition(flushed); f.err == nil {
+		f.err = w.awaitShipped(ctx, f.part.At)
+	}
+	for again := f.err == nil; again; again = errors.Is(f.err, view.ErrPostponed) {
+		w.commits.list(f, true)
+		f.parts[Name] = f.part.encode()
+		f.result, f.err = w.host().Commit(ctx, f.parts)
+	}
+	if ctx.Err() == nil && errors.Is(f.err, consensus.ErrUnknownFate) {
+		return fmt.Errorf("an atomic commit: %w", f.err)
+	}
+	if w.finish(ctx, f.database, f.gid, f.err == nil) == nil {
+		w.commits.list(f, false)
+		close(f.done)
+	}
+	return nil
+}
+
+func (c *commits) unfinished() []*flight {
+	if list := c.proposed.Load(); list != nil {
+		return *list
+	}
+	return nil
+}
+
+// list gives a flight the next serial, or forgets the flight.
+func (c *commits) list(f *flight, proposed bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	list := slices.DeleteFunc(slices.Clone(c.unfinished()), func(other *flight) bool { return other == f })
+	if proposed {
+		if f.part.Serial == 0 { // afterwards, others read it without the lock
+			f.deadline = time.Now().Add(visibilityTimeout)
+		}
+		c.mu.serial++
+		f.part.Serial, list = c.mu.serial, append(list, f)
+	} else {
+		delete(c.mu.gids, f.gid)
+	}
+	c.proposed.Store(&list)
+}
+
+// awaitVisible waits for the commits that are proposed now. A client may have seen their messages,
+// and must then see their rows.
+func (c *commits) awaitVisible() {
+	for _, f := range c.unfinished() {
+		select {
+		case <-f.done:
+		case <-time.After(time.Until(f.deadline)):
+		}
+	}
+}
+
+// finish commits a prepared transaction or rolls it back. It tries until ctx ends.
+func (w *writer) finish(ctx context.Context, database, gid string, commit bool) error {
+	text := "ROLLBACK PREPARED " + quoteText(gid)
+	if commit {
+		text = "COMMIT PREPARED " + quoteText(gid)
+	}
+	for pause := poll / 10; ctx.Err() == nil; wait.Backoff(ctx, nil, &pause, time.Second) {
+		err := w.commits.pool.use(ctx, w.server, database, func(conn *pgconn.PgConn) error { return conn.Exec(ctx, text).Close() })
+		if err == nil || stateOf(err) == "42704" { // an earlier try has lost its answer
+			return nil
+		} else if stateOf(err) == "55000" && errors.As(err, new(*pgconn.ConnectError)) { // its owner must not be able to stop a takeover
+			_, _ = w.server.query(ctx, "ALTER DATABASE "+quoteName(database)+" ALLOW_CONNECTIONS true") // the next try tells
+		} else if pause >= time.Second {
+			w.env.Logger.Warn("cannot finish a prepared transaction; trying again", "database", database, "err", err)
+		}
+	}
+	return ctx.Err()
+}
+
+// stateOf returns the SQLSTATE of a server's error, or "".
+func stateOf(err error) string {
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return refusal.Code
+	}
+	return ""
+}
+
+// sweep finishes each prepared transaction that has gidPrefix and no flight: by its outcome if it is
+// pending, and otherwise back. Former writers leave such transactions, and users can forge them.
+func (w *writer) sweep(ctx context.Context) error {
+	found, err := w.server.query(ctx, "SELECT database, gid, transaction FROM pg_prepared_xacts WHERE starts_with(gid, '"+gidPrefix+"')")
+	for _, row := range found {
+		w.commits.mu.Lock()
+		flying := w.commits.mu.gids[row[1]]
+		w.commits.mu.Unlock()
+		if flying {
+			continue
+		}
+		last := pending{Outcome: refused}
+		for _, p := range w.status().Pending {
+			if row[2] == fmt.Sprint(uint32(p.Xid)) && strings.HasPrefix(row[1], fmt.Sprint(gidPrefix, p.Xid, ":")) {
+				last = p
+			}
+		}
+		o, err := w.outcomeOf(ctx, last)
+		if err == nil {
+			err = w.finish(ctx, row[0], row[1], o == committed)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// A pool has the node's connections for prepared transactions. It closes a connection after an idle
+// second, because DROP DATABASE waits for all sessions.
+type pool struct {
+	slots chan struct{} // has a token for each connection in use
+	mu    sync.Mutex
+	idle  []pooled
+}
+
+type pooled struct {
+	database string
+	conn     *pgconn.PgConn
+	expiry   *time.Timer
+}
+
+const poolSize = 4
+
+// use calls f with a connection to a database. Its commits do not wait for the log.
+func (p *pool) use(ctx context.Context, s *server, database string, f func(*pgconn.PgConn) error) (err error) {
+	select {
+	case p.slots <- struct{}{}:
+		defer func() { <-p.slots }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	conn := p.take(func(one pooled) bool { return one.database == database })
+	if conn == nil {
+		if conn, err = s.connect(ctx, database); err != nil {
+			return err
+		}
+		err = conn.Exec(ctx, "SET synchronous_commit = local; SET lock_timeout = '1s'; SET idle_in_transaction_session_timeout = 0").Close()
+	}
+	if err == nil {
+		err = f(conn)
+	}
+	if err != nil {
+		_ = conn.Close(ctx) // also ends its transaction
+		return err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.idle = append(p.idle, pooled{database, conn, time.AfterFunc(time.Second, func() {
+		if p.take(func(one pooled) bool { return one.conn == conn }) != nil {
+			_ = conn.Close(context.WithoutCancel(ctx)) // nothing depends on it
+		}
+	})})
+	return nil
+}
+
+// take removes the newest idle connection that matches, and returns it or nil.
+func (p *pool) take(matches func(pooled) bool) *pgconn.PgConn {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, one := range slices.Backward(p.idle) {
+		if matches(one) {
+			one.expiry.Stop()
+			p.idle = slices.Delete(p.idle, i, i+1)
+			return one.conn
+		}
+	}
+	return nil
+}

@@ -1,0 +1,245 @@
+package postgres
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	_ "embed" // for atomic.sql
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+	"golang.org/x/crypto/sha3"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/consensus/view"
+)
+
+// This file is the node's side of the functions in atomic.sql.
+
+//go:embed atomic.sql
+var functions string
+
+const (
+	atomicSchema = "atomic"
+	// maxPartsBytes bounds the JSON of a transaction's parts, whose bytes are in base64.
+	maxPartsBytes = 2 * consensus.MaxRecordBytes
+)
+
+var functionName = regexp.MustCompile(`^CREATE OR REPLACE FUNCTION (\w+)\.(\w+)`)
+
+// planFunctions writes the statements that install the functions, unless the database has them. It
+// leaves out a function whose schema or name belongs to a user.
+func (have *inventory) planFunctions(script *strings.Builder) {
+	free := func(schema string) bool {
+		if _, exists := have.schemas[schema]; !exists && !have.roles[schema] {
+			fmt.Fprintf(script, makeSchema, schema)
+			have.schemas[schema] = true
+		}
+		return have.schemas[schema] && (schema == atomicSchema || !have.roles[schema])
+	}
+	if !free(atomicSchema) {
+		return
+	}
+	text := strings.Join(slices.DeleteFunc(strings.Split(functions, "\n\n"), func(paragraph string) bool {
+		m := functionName.FindStringSubmatch(paragraph)
+		return m != nil && (!free(m[1]) || have.taken[pathOf(m[1], m[2])+"()"])
+	}), "\n")
+	if version := fmt.Sprintf("%.12x", sha256.Sum256([]byte(text))); version != have.version {
+		fmt.Fprintf(script, "%sCOMMENT ON SCHEMA %s IS '%s';\n", text, atomicSchema, version)
+	}
+}
+
+// mergeParts returns a request for each application. Each line of a transaction's parts is an array of
+// application, slot and request. Of the lines with the same slot, the last one counts.
+func mergeParts(lines []byte) (requests map[string]json.RawMessage, err error) {
+	if len(lines) > maxPartsBytes {
+		return nil, fmt.Errorf("%w: the parts of this transaction", consensus.ErrTooLarge)
+	}
+	var all [][3]any
+	last, merged, d := make(map[string]int), make(map[string]any), json.NewDecoder(bytes.NewReader(lines))
+	for d.UseNumber(); d.More(); {
+		var line [3]any
+		if err := d.Decode(&line); err != nil {
+			return nil, fmt.Errorf("%w: the setting ledgerd.parts: %w", consensus.ErrInvalid, err)
+		}
+		last[fmt.Sprint(line[:2])], all = len(all), append(all, line)
+	}
+	for i, line := range all {
+		if app := fmt.Sprint(line[0]); line[1] == nil || last[fmt.Sprint(line[:2])] == i {
+			if merged[app], err = merge(merged[app], line[2]); err != nil {
+				return nil, &view.PartError{App: app, Err: err}
+			}
+		}
+	}
+	requests = make(map[string]json.RawMessage)
+	for app, request := range merged {
+		requests[app], _ = json.Marshal(request) // it has come from JSON
+	}
+	return requests, nil
+}
+
+// merge concatenates arrays and merges objects.
+func merge(old, more any) (_ any, err error) {
+	switch old := old.(type) {
+	case nil:
+		return more, nil
+	case []any:
+		if more, ok := more.([]any); ok {
+			return append(old, more...), nil
+		}
+	case map[string]any:
+		if more, ok := more.(map[string]any); ok {
+			for name := range more {
+				if old[name], err = merge(old[name], more[name]); err != nil {
+					break
+				}
+			}
+			return old, err
+		}
+	}
+	return nil, fmt.Errorf("%w: a transaction may have at most one such request", consensus.ErrInvalid)
+}
+
+const mayCommit = `SELECT FROM pg_roles login WHERE rolname = $1::name
+	AND (rolsuper OR (SELECT pg_has_role(login.oid, r.oid, 'MEMBER') FROM pg_roles r WHERE r.rolname = 'ledgerd_commit'))`
+
+// permitParts returns why a session may have no parts, or nil. The applications check a named client.
+func (e *endpoint) permitParts(ctx context.Context, client *access.Client, role string) error {
+	if client != nil {
+		return nil
+	} else if e.writer.enforced() {
+		return &refusal{"42501", "permission denied: only a named client may write to other applications; connect again"}
+	}
+	found, err := e.ask(ctx, mayCommit, role)
+	if err == nil && len(found) == 0 {
+		return &refusal{"42501", "permission denied: only superusers and members of the role ledgerd_commit may write to other applications"}
+	}
+	return err
+}
+
+// makeParts returns the parts of a client, if they fit into a record.
+func (a *App) makeParts(ctx context.Context, client *access.Client, requests map[string]json.RawMessage) (view.Transaction, error) {
+	parts, err := a.host().MakeParts(access.WithClient(ctx, client), requests)
+	size := 256 // for the lengths and this application's part
+	for app, command := range parts {
+		if size += len(command); size > view.MaxCommandBytes {
+			return nil, &view.PartError{App: app, Err: consensus.ErrTooLarge}
+		}
+	}
+	return parts, err
+}
+
+var states = []struct {
+	class error
+	code  string
+}{
+	{view.ErrConflict, "40001"}, {access.ErrDenied, "42501"}, {access.ErrLogin, "42501"}, {view.ErrNotWriter, "42501"},
+	{view.ErrExists, "23505"}, {view.ErrQuota, "53100"}, {consensus.ErrNoSpace, "53100"}, {consensus.ErrBusy, "53000"},
+	{view.ErrBudget, "54000"}, {consensus.ErrTooLarge, "54000"}, {consensus.ErrInvalid, "22023"}, {view.ErrStopped, "57P03"},
+}
+
+func errorResponse(err error) *pgproto3.ErrorResponse {
+	m := &pgproto3.ErrorResponse{Severity: "ERROR", SeverityUnlocalized: "ERROR", Code: "P0001", Message: strings.ReplaceAll(err.Error(), "\x00", "")}
+	for _, s := range slices.Backward(states) {
+		if errors.Is(err, s.class) {
+			m.Code = s.code
+		}
+	}
+	if r, ok := errors.AsType[*refusal](err); ok {
+		m.Code = r.code
+	} else if code := stateOf(err); code != "" {
+		m.Code = code
+	} else if p, ok := errors.AsType[*view.PartError](err); ok && p.LSN != 0 {
+		m.Detail = fmt.Sprintf("The refused commit is at LSN %d of the log.", p.LSN)
+	}
+	return m
+}
+
+// A question is the argument of atomic.ask. It has Hash, Messages or Query.
+type question struct {
+	Hash     []byte          // a signed transaction
+	Messages json.RawMessage // to check for the topics
+	Role     *string         // of the session that enqueues them; nil: check only their size
+	Query    string          // for the embedded database; each row becomes an object of texts
+	Args     [][]byte
+}
+
+// questionTimeout bounds an answer, because a cancel does not interrupt dblink.
+const questionTimeout = 30 * time.Second
+
+// serveQuestions serves a connection of atomic.ask.
+func (a *App) serveQuestions(ctx context.Context, conn net.Conn) {
+	ctx, cancel := context.WithTimeout(ctx, questionTimeout)
+	defer cancel()
+	client := a.clientOf(conn)
+	serveQueries(conn, 2*maxPartsBytes, func(b *pgproto3.Backend, text string) bool {
+		var q question
+		var err error
+		b.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, 1)})
+		if json.Unmarshal([]byte(text), &q) == nil { // dblink also sets the encoding
+			err = a.answer(ctx, client, q, func(value any) error {
+				row, _ := json.Marshal(value) // never fails for texts
+				b.Send(&pgproto3.DataRow{Values: [][]byte{row}})
+				return b.Flush()
+			})
+		}
+		if err != nil {
+			b.Send(errorResponse(err))
+		} else {
+			b.Send(&pgproto3.CommandComplete{CommandTag: []byte("SELECT")})
+		}
+		return true
+	})
+}
+
+func (a *App) answer(ctx context.Context, client *access.Client, q question, yield func(any) error) (err error) {
+	embedded, has := a.embedded()
+	switch e := a.endpoint.Load(); {
+	case q.Hash != nil:
+		h := sha3.NewLegacyKeccak256()
+		h.Write(q.Hash)
+		return yield(fmt.Sprintf("%#x", h.Sum(nil)))
+	case q.Messages != nil && e != nil && e.writer != nil:
+		if q.Role == nil {
+			client = nil
+		} else if err := e.permitParts(ctx, client, *q.Role); err != nil {
+			return err
+		}
+		_, err = a.makeParts(ctx, client, map[string]json.RawMessage{topicsApp: q.Messages})
+		return err
+	case q.Messages != nil:
+		return &refusal{"25006", "a standby cannot write to topics"}
+	case q.Query == "" || !has:
+		return fmt.Errorf("%w: nothing to read", consensus.ErrInvalid)
+	}
+	near, far := net.Pipe()
+	served := make(chan struct{})
+	go func() { embedded.ServeForeign(ctx, far, client); close(served) }()
+	defer func() { near.Close(); <-served }()
+	conn, err := connect(ctx, embeddedDatabase, func(context.Context) (net.Conn, error) { return near, nil })
+	if err != nil {
+		return err
+	}
+	result := conn.ExecParams(ctx, q.Query, q.Args, nil, nil, nil)
+	for err == nil && result.NextRow() {
+		row := make(map[string]any)
+		for i, column := range result.FieldDescriptions() {
+			if row[column.Name] = nil; result.Values()[i] != nil {
+				row[column.Name] = string(result.Values()[i])
+			}
+		}
+		err = yield(row)
+	}
+	if err == nil {
+		_, err = result.Close()
+	}
+	return err
+}

@@ -1,0 +1,123 @@
+package postgres
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"ledgerd/consensus/wait"
+)
+
+// The writer deletes the oldest rows of atomic.outbox and publishes them in one atomic commit. So each
+// message arrives once, and there is no position to keep. Logical decoding would show commits that
+// the log may still refuse, and its slots do not survive a takeover.
+
+const topicsApp = "topics"
+
+// A queue is the messages of a topic in a database's outbox. The topic "" stands for the list of topics.
+type queue struct{ database, topic string }
+
+const (
+	// scanEvery is the interval of the search for messages of which no session has given a hint.
+	scanEvery = 15 * time.Second
+
+	// The node must not read a table of a user, because a view would run the user's code.
+	hasOutbox  = `SELECT FROM pg_tables WHERE schemaname = 'atomic' AND tablename = 'outbox' AND tableowner = current_user`
+	listTopics = `WITH RECURSIVE t(topic) AS (SELECT min(topic) FROM atomic.outbox
+	UNION ALL SELECT (SELECT min(topic) FROM atomic.outbox WHERE topic > t.topic) FROM t WHERE topic IS NOT NULL) SELECT topic FROM t WHERE topic IS NOT NULL`
+	takeOldest = `WITH oldest AS (SELECT id, size, sum(size) OVER (ORDER BY id) AS total
+	FROM (SELECT id, octet_length(message) AS size FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT 500) AS o
+), gone AS (DELETE FROM atomic.outbox WHERE topic = $1 AND id = ANY (ARRAY(SELECT id FROM oldest WHERE total = size OR total < 262144)) RETURNING id, message)
+SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned() FROM gone`
+)
+
+func (w *writer) scanOutboxes(ctx context.Context) {
+	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, scanEvery) {
+		if w.host().Atomic() == nil {
+			databases, _ := w.server.query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate") // the next round tries again
+			for _, row := range databases {
+				w.wake(queue{database: row[0]})
+			}
+		}
+	}
+}
+
+// wake drains a queue in the background. Each queue has its own goroutine, so a full topic holds up no other.
+func (w *writer) wake(q queue) {
+	c := &w.commits
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	_, running := c.mu.draining[q]
+	if c.mu.draining[q] = true; running || c.mu.start == nil {
+		return
+	}
+	due := func(more bool) bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		more = more || c.mu.draining[q]
+		if c.mu.draining[q] = false; !more {
+			delete(c.mu.draining, q)
+		}
+		return more
+	}
+	c.mu.start(func(ctx context.Context) error {
+		for more, pause := false, time.Second; due(more) && wait.Sleep(ctx, poll/10) == nil; { // the pause collects messages
+			var err error
+			if more, err = w.drain(ctx, q); err == nil {
+				pause = time.Second
+			} else if q.topic != "" && ctx.Err() == nil {
+				w.env.Logger.Warn("cannot publish the messages of an outbox", "database", q.database, "topic", q.topic, "err", err)
+				wait.Backoff(ctx, nil, &pause, scanEvery)
+			}
+		}
+		return nil
+	})
+}
+
+// drain publishes the oldest messages of a queue, and reports whether there were any.
+func (w *writer) drain(ctx context.Context, q queue) (more bool, err error) {
+	var f *flight
+	err = w.commits.pool.use(ctx, w.server, q.database, func(conn *pgconn.PgConn) error {
+		found, err := rows(ctx, conn, hasOutbox)
+		if len(found) == 0 || w.host().Atomic() != nil {
+			return err
+		} else if q.topic == "" {
+			found, err = rows(ctx, conn, listTopics)
+			for _, row := range found {
+				w.wake(queue{q.database, row[0]})
+			}
+			return err
+		}
+		if _, err = rows(ctx, conn, "BEGIN"); err == nil {
+			found, err = rows(ctx, conn, takeOldest, q.topic)
+		}
+		if err != nil {
+			return err
+		} else if field(found, 0) == "" {
+			return conn.Exec(ctx, "ROLLBACK").Close()
+		}
+		parts, err := w.makeParts(ctx, nil, map[string]json.RawMessage{topicsApp: []byte(field(found, 0))})
+		if err == nil {
+			f, err = w.launch(q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
+				results, err := conn.Exec(ctx, text).ReadAll()
+				if err != nil {
+					return "", err
+				}
+				return string(results[2].Rows[0][0]), nil
+			})
+		}
+		return err
+	})
+	if f == nil {
+		return false, err
+	}
+	select {
+	case <-f.done:
+		return f.err == nil, f.err
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+}

@@ -1,0 +1,144 @@
+package postgres
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
+)
+
+// This file has the replicated state of atomic commits: the vote, and the list of pending transactions.
+
+// A part stands for a prepared transaction in an atomic record. It is kindPart, and then these
+// numbers, big-endian.
+type part struct {
+	Term, Serial uint64 // the serial counts the parts of a term, from 1
+	Xid          uint64
+	At           position // the WAL before it has the PREPARE
+	Finished     uint64   // that WAL also finishes the transactions of all serials up to this one
+}
+
+func (p part) encode() []byte { return append([]byte{kindPart}, encodeFixed(&p)...) }
+
+func decodePart(command []byte) (p part, ok bool) {
+	if len(command) != 1+binary.Size(p) || command[0] != kindPart {
+		return p, false
+	}
+	_, err := binary.Decode(command[1:], binary.BigEndian, &p)
+	return p, err == nil
+}
+
+// describePart implements view.PartKind.Describe.
+func describePart(command []byte) string {
+	if p, ok := decodePart(command); ok {
+		return fmt.Sprintf("term %d: commit the prepared transaction %d", p.Term, p.Xid)
+	}
+	return "invalid part"
+}
+
+// A pending transaction has a yes of this application, and the log's WAL may lack its end.
+type pending struct {
+	part
+	LSN     consensus.LSN
+	Index   uint32
+	Outcome outcome // this node's copy, which the digest leaves out
+}
+
+type outcome byte
+
+const (
+	unknown outcome = iota
+	committed
+	refused
+)
+
+const maxPending = 1024
+
+// vote returns why a part is refused, or notes it as pending (invariant 9).
+func (s *state) vote(c view.Command, index int) error {
+	if err := c.Meter.Charge(8+len(s.Pending)/4, len(c.Payload)); err != nil {
+		return err
+	}
+	p, ok := decodePart(c.Payload)
+	switch {
+	case !ok || p.Finished >= p.Serial:
+		return fmt.Errorf("%w: a malformed part", consensus.ErrInvalid)
+	case c.Origin != "" || c.Author != s.Writer || p.Term != s.Term || s.vacant() || s.Wrote != s.Term:
+		return errDeposed
+	case s.WAL.End < p.At:
+		return fmt.Errorf("the transaction needs the WAL up to %v, but the log is at %v", p.At, s.WAL.End)
+	}
+	// The newest entry is never dropped, so it keeps the highest Finished of its term.
+	kept := make([]pending, 0, len(s.Pending)+1) // copies of s share the old slice
+	for _, old := range s.Pending {
+		if old.Term == p.Term && (old.Serial == p.Serial || old.Finished >= p.Serial) {
+			return errors.New("the part is repeated")
+		} else if old.Term == p.Term {
+			if p.Finished = max(p.Finished, old.Finished); old.Serial > p.Finished {
+				kept = append(kept, old)
+			}
+		}
+	}
+	if len(kept) >= maxPending {
+		return fmt.Errorf("%w: %d atomic commits wait behind an unfinished one", view.ErrQuota, maxPending)
+	}
+	s.Pending = append(kept, pending{part: p, LSN: c.Entry.LSN, Index: uint32(index)})
+	return nil
+}
+
+// withoutOutcomes returns the bytes of a list for the digest.
+func withoutOutcomes(list []pending) []byte {
+	list = slices.Clone(list)
+	for i := range list {
+		list[i].Outcome = unknown
+	}
+	return encodeFixed(list)
+}
+
+// outcomeOf waits for the outcome of a pending transaction.
+func (a *App) outcomeOf(ctx context.Context, p pending) (outcome, error) {
+	player := a.player.Load()
+	if p.Outcome != unknown {
+		return p.Outcome, nil
+	} else if player == nil {
+		return unknown, view.ErrStopped
+	}
+	switch yes, err := player.Host().Outcome(ctx, p.LSN, int(p.Index)); {
+	case err != nil:
+		return unknown, fmt.Errorf("the outcome of the atomic commit at lsn %d: %w", p.LSN, err)
+	case yes:
+		return committed, nil
+	}
+	return refused, nil
+}
+
+// copyOutcomes stores the outcomes of the pending transactions, because a writer may need them after
+// their entries are trimmed (invariant 11). It returns an error if an outcome is missing after 2 s.
+func (a *App) copyOutcomes(ctx context.Context) (missing error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	found := make(map[pending]outcome)
+	for _, p := range a.status().Pending {
+		if o, err := a.outcomeOf(ctx, p); err != nil {
+			missing = err
+		} else if o != p.Outcome {
+			found[p] = o
+		}
+	}
+	if len(found) == 0 {
+		return missing
+	}
+	defer wait.Notify(a.dirty)
+	return errors.Join(missing, a.update(func(c *change) {
+		c.next.Pending = slices.Clone(c.next.Pending)
+		for i, p := range c.next.Pending {
+			c.next.Pending[i].Outcome = max(p.Outcome, found[p])
+		}
+	}))
+}
