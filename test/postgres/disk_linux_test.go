@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/postgres"
 	"ledgerd/test/testenv"
 )
 
@@ -20,7 +21,7 @@ func TestFullDisk(t *testing.T) {
 	victim := r.writer(t)
 	r.settle(t)
 	r.Running[victim].Terminate(t)
-	home := serverHome(t, r.Nodes[victim].Home)
+	home := postgres.ServerHome(t, r.Nodes[victim].Home)
 	if err := syscall.Mount("tmpfs", home, "tmpfs", 0, "size=200m"); err != nil {
 		testenv.Missing(t, "the right to mount a tmpfs: %v", err)
 	}

@@ -30,25 +30,25 @@ type fault struct {
 
 var faults = []fault{
 	{"kill the node", func(r *rig, i int) func() {
-		server := processes(r.t, r.Nodes[i].Home)
+		server := postgres.Processes(r.t, r.Nodes[i].Home)
 		r.Running[i].Kill()
 		return func() { awaitEnd(r.t, server); r.start(i) }
 	}},
-	{"pause the node", func(r *rig, i int) func() { return pause(r.Running[i].Cmd.Process.Pid) }},
+	{"pause the node", func(r *rig, i int) func() { return postgres.Pause(r.Running[i].Cmd.Process.Pid) }},
 	{"kill the server", func(r *rig, i int) func() {
-		signal(syscall.SIGKILL, processes(r.t, r.Nodes[i].Home)[0])
+		postgres.Signal(syscall.SIGKILL, postgres.Processes(r.t, r.Nodes[i].Home)[0])
 		return func() {}
 	}},
 	{"stop the node", func(r *rig, i int) func() {
 		r.Running[i].Terminate(r.t)
 		return func() { r.start(i) }
 	}},
-	{"pause the server", func(r *rig, i int) func() { return pause(processes(r.t, r.Nodes[i].Home)...) }},
+	{"pause the server", func(r *rig, i int) func() { return postgres.Pause(postgres.Processes(r.t, r.Nodes[i].Home)...) }},
 	{"pause node and server", func(r *rig, i int) func() {
-		return pause(append(processes(r.t, r.Nodes[i].Home), r.Running[i].Cmd.Process.Pid)...)
+		return postgres.Pause(append(postgres.Processes(r.t, r.Nodes[i].Home), r.Running[i].Cmd.Process.Pid)...)
 	}},
 	{"kill a process of the server", func(r *rig, i int) func() {
-		signal(syscall.SIGKILL, processes(r.t, r.Nodes[i].Home)[1])
+		postgres.Signal(syscall.SIGKILL, postgres.Processes(r.t, r.Nodes[i].Home)[1])
 		return func() {}
 	}},
 	{"kill all nodes", func(r *rig, _ int) func() {
@@ -58,11 +58,6 @@ var faults = []fault{
 		r.Running = r.Start(r.t, append([]string{"env"}, r.env...)...)
 		return func() {}
 	}},
-}
-
-func pause(pids ...int) (resume func()) {
-	signal(syscall.SIGSTOP, pids...)
-	return func() { signal(syscall.SIGCONT, pids...) }
 }
 
 // TestFaults kills and pauses nodes and servers under pgbench, while clients cancel their commits and

@@ -206,7 +206,7 @@ func overwrite(t *testing.T, name string, offset int64) {
 // damaged WAL files and a damaged control file by itself.
 func (r *rig) testDamage(t *testing.T) {
 	victim := r.writer(t)
-	data := filepath.Join(serverHome(t, r.Nodes[victim].Home), "data")
+	data := filepath.Join(postgres.ServerHome(t, r.Nodes[victim].Home), "data")
 	table := postgres.Value[string](t, postgres.Connect(t, r.url(victim)), "SELECT pg_relation_filepath('items')")
 	r.Running[victim].Terminate(t)
 	overwrite(t, filepath.Join(data, table), 3*8192+4000)
@@ -293,7 +293,7 @@ func TestSingleNode(t *testing.T) {
 	node = start(home)
 	c := postgres.Connect(t, url)
 	postgres.Exec(t, c, "CREATE TABLE logged AS SELECT 1 AS n", "CREATE UNLOGGED TABLE scratch AS SELECT 1", "CREATE ROLE anna LOGIN PASSWORD 'right'")
-	server := processes(t, home)
+	server := postgres.Processes(t, home)
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", server[0]))
 	require.NoError(t, err)
 	require.NotContains(t, string(status), "Uid:\t0\t")
@@ -303,8 +303,8 @@ func TestSingleNode(t *testing.T) {
 	node = start(home)
 	require.Equal(t, []int{1, 1}, counts(), "a clean stop keeps unlogged tables")
 	postgres.Exec(t, postgres.Connect(t, url), "INSERT INTO logged VALUES (2)")
-	server = processes(t, home)
-	signal(syscall.SIGSTOP, server[0])
+	server = postgres.Processes(t, home)
+	postgres.Signal(syscall.SIGSTOP, server[0])
 	node.Kill()
 	awaitEnd(t, server)
 

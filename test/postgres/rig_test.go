@@ -6,9 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -113,36 +111,6 @@ func (r *rig) settle(t *testing.T) {
 	r.exec(t, 0, fmt.Sprintf("CREATE TABLE IF NOT EXISTS marks (n bigint); INSERT INTO marks VALUES (%d)", mark))
 	for i := range 3 {
 		r.expect(t, i, fmt.Sprintf("EXISTS (SELECT FROM marks WHERE n = %d)", mark))
-	}
-}
-
-// serverHome returns the folder of a node's server.
-func serverHome(t *testing.T, home string) string {
-	t.Helper()
-	found, _ := filepath.Glob(filepath.Join(home, "data", "apps", "postgres-*", "state.server"))
-	require.Len(t, found, 1)
-	return found[0]
-}
-
-// processes returns the process ids of a node's server, the postmaster first, or none.
-func processes(t *testing.T, home string) (pids []int) {
-	lock, _ := os.ReadFile(filepath.Join(serverHome(t, home), "data", "postmaster.pid"))
-	postmaster, _, _ := strings.Cut(string(lock), "\n")
-	children, err := os.ReadFile(fmt.Sprintf("/proc/%s/task/%[1]s/children", postmaster))
-	if err != nil {
-		return nil
-	}
-	for word := range strings.FieldsSeq(postmaster + " " + string(children)) {
-		pid, err := strconv.Atoi(word)
-		require.NoError(t, err)
-		pids = append(pids, pid)
-	}
-	return pids
-}
-
-func signal(sig syscall.Signal, pids ...int) {
-	for _, pid := range pids {
-		_ = syscall.Kill(pid, sig) // it may have ended
 	}
 }
 
