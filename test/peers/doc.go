@@ -15,6 +15,6 @@
 // the balances of all receivers are checked.
 //
 // Further benchmarks compare with etcd, NATS, PostgreSQL and ZooKeeper, and measure networks, a large
-// chain, an overload, idle applications, and Paxos beside Raft.
+// chain, an overload, idle applications, atomic commits, and Paxos beside Raft.
 // docs/performance.md has their tables.
 package peers

@@ -58,6 +58,7 @@ type sender struct {
 // A transfer is a signed transaction in the text of its call.
 type transfer struct {
 	hash    common.Hash
+	raw     []byte
 	request []byte
 }
 
@@ -118,7 +119,7 @@ func (l *load) sign(from *sender, to *common.Address, value *big.Int, data []byt
 	if err != nil {
 		panic(err)
 	}
-	return transfer{tx.Hash(), request("eth_sendRawTransaction", hexutil.Encode(raw))}
+	return transfer{tx.Hash(), raw, request("eth_sendRawTransaction", hexutil.Encode(raw))}
 }
 
 func (l *load) send(t testing.TB, from *sender, tx transfer) {

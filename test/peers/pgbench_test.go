@@ -22,6 +22,7 @@ type database struct {
 	name, about string
 	url         string
 	standbys    []string // URLs
+	script      string   // a file for pgbench; "" for its default script
 }
 
 // BenchmarkPgbench compares the application postgres with plain servers of the same PostgreSQL. All
@@ -47,9 +48,9 @@ func BenchmarkPgbench(b *testing.B) {
 		about, writer, others := aboutLedgerd(b, binary, "testnet init --nodes 3 --apps postgres"), n.Writer(b, 0), n.Others(b)
 		standbys := []string{postgres.Standby(url(others[0])), postgres.Standby(url(others[1]))}
 		comparePgbench(b, &replicated,
-			database{"3 × raft, the writer's node", about, url(n.SQL[writer]), standbys},
-			database{"3 × raft, another node", about, url(others[0]), standbys},
-			database{"PostgreSQL and a standby", plain + ", `synchronous_standby_names='*'`", url(primary.Address), []string{url(primary.StartStandby(b).Address)}})
+			database{"3 × raft, the writer's node", about, url(n.SQL[writer]), standbys, ""},
+			database{"3 × raft, another node", about, url(others[0]), standbys, ""},
+			database{"PostgreSQL and a standby", plain + ", `synchronous_standby_names='*'`", url(primary.Address), []string{url(primary.StartStandby(b).Address)}, ""})
 		require.Equal(b, writer, n.Writer(b, 0), "the writer has changed")
 	})
 	publish(b, rounds(b), &single, &replicated)
@@ -85,8 +86,11 @@ func (d database) pgbench(b *testing.B) (perSecond float64, latencies []time.Dur
 	const history = "SELECT count(*) FROM pgbench_history"
 	c, prefix := postgres.Connect(b, d.url), filepath.Join(b.TempDir(), "log")
 	before := postgres.Value[int](b, c, history)
-	out := postgres.Run(b, "pgbench", "--no-vacuum", "--client=8", "--jobs=2", "--log", "--log-prefix="+prefix,
-		fmt.Sprint("--time=", testenv.Number(b, "LEDGERD_PGBENCH_SECONDS", 20)), d.url)
+	args := []string{"--no-vacuum", "--client=8", "--jobs=2", "--log", "--log-prefix=" + prefix, fmt.Sprint("--time=", testenv.Number(b, "LEDGERD_PGBENCH_SECONDS", 20))}
+	if d.script != "" { // pgbench finds the scale only for its own scripts
+		args = append(args, "--file="+d.script, fmt.Sprint("--scale=", postgres.Value[int](b, c, "SELECT count(*) FROM pgbench_branches")))
+	}
+	out := postgres.Run(b, "pgbench", append(args, d.url)...)
 	found := regexp.MustCompile(`tps = ([\d.]+)`).FindStringSubmatch(out)
 	require.NotNil(b, found, out)
 	perSecond, err := strconv.ParseFloat(found[1], 64)
