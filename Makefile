@@ -71,7 +71,7 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # Go's test cache does not notice a new version of an installed program, hence -count=1. The
 # networks take longest and start first.
 .PHONY: e2e
-e2e: build etcd-programs kafka-programs postgres-programs ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
+e2e: build etcd-programs kafka-programs postgres-programs test/clients/node_modules/.ledgerd-installed ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
 	$(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: outside
@@ -184,6 +184,10 @@ sql: ## the SQL interface, judged by psql and other clients of PostgreSQL
 .PHONY: postgres
 postgres: postgres-programs ## PostgreSQL on the log, judged by frameworks, pg_dump and pgbench, and under faults
 	$(GOTEST) -count=1 ./test/postgres
+
+.PHONY: atomic
+atomic: node-present test/clients/node_modules/.ledgerd-installed ## commits across applications, from clients of PostgreSQL and in a bank under faults
+	$(GOTEST) -count=1 ./test/atomic
 
 .PHONY: zookeeper
 zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
@@ -298,6 +302,10 @@ nats:
 .PHONY: bench-topics
 bench-topics: nats ## the topics beside NATS JetStream: a part of bench-peers that writes no file
 	$(GO) test ./test/peers -run '^$$' -bench Topics -benchtime 1x -timeout 1h
+
+.PHONY: bench-atomic
+bench-atomic: ## atomic commits beside their parts alone; writes its tables of docs/performance.md
+	LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Atomic -benchtime 1x -timeout 30m
 
 .PHONY: bench-import
 bench-import: geth move-programs ## ledgerd import beside geth import, on the same Clique chains

@@ -1,0 +1,212 @@
+package atomic
+
+import (
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/testenv"
+)
+
+var (
+	everywhere = []place{inKey, inZnode, inToken, inRow}
+	allNodes   = []int{0, 1, 2}
+)
+
+// A fault hits the node with an index, and returns what ends the fault.
+type fault struct {
+	name   string
+	inject func(b *bank, i int) (heal func())
+}
+
+var faults = []fault{
+	{"kill the node", func(b *bank, i int) func() {
+		b.kill(i)
+		return func() { b.start(i) }
+	}},
+	{"kill all nodes", func(b *bank, _ int) func() {
+		b.kill(allNodes...)
+		b.Running = b.Start(b.t, settings...)
+		return func() {}
+	}},
+	{"pause the node", func(b *bank, i int) func() { return postgres.Pause(b.Running[i].Cmd.Process.Pid) }},
+	{"kill the server", func(b *bank, i int) func() {
+		postgres.Signal(syscall.SIGKILL, postgres.Processes(b.t, b.Nodes[i].Home)...)
+		return func() {}
+	}},
+	{"pause the server", func(b *bank, i int) func() { return postgres.Pause(postgres.Processes(b.t, b.Nodes[i].Home)...) }},
+}
+
+// kill kills nodes. They must not have repaired a state that differed from the other nodes', because
+// the audit would not see that.
+func (b *bank) kill(nodes ...int) {
+	for _, i := range nodes {
+		b.Running[i].Kill()
+	}
+	b.requireAgreed(nodes...)
+}
+
+func (b *bank) requireAgreed(nodes ...int) {
+	for _, i := range nodes {
+		for line := range strings.Lines(b.Running[i].Stderr()) {
+			require.NotContains(b.t, line, consensus.ErrDiverged.Error())
+			require.NotContains(b.t, line, "the members differ")
+		}
+	}
+}
+
+// TestBank kills and pauses nodes and servers under the tellers' work, while the log moves from Raft
+// to CometBFT and to Paxos. Then nodes lose the folder of one application after the other.
+//
+// LEDGERD_ATOMIC_FAULTS is the number of faults. Each kind first hits the writer of PostgreSQL, and
+// later ones are drawn from LEDGERD_SEED.
+func TestBank(t *testing.T) {
+	t.Parallel()
+	count := testenv.Number(t, "LEDGERD_ATOMIC_FAULTS", testenv.Size(3, 3, 50))
+	seed := testenv.Number(t, "LEDGERD_SEED", rand.Uint64()>>1)
+	t.Log("seed", seed)
+	random := rand.New(rand.NewPCG(seed, 0))
+
+	b := newBank(t, everywhere...)
+	b.work(allNodes...)
+	engines, engine := []string{"raft", "comet", "paxos"}, "raft"
+	for n := range count {
+		if next := engines[n*len(engines)/count]; next != engine {
+			engine = next
+			b.reconfigure("--engine", engine)
+			b.awaitCommits()
+		}
+		writer := b.writer(0)
+		f, victim := faults[n%len(faults)], writer
+		if n >= len(faults) {
+			f, victim = faults[random.IntN(len(faults))], (writer+max(0, random.IntN(4)-1))%3
+		}
+		begun, heal := time.Now(), f.inject(b, victim)
+		if engine == "comet" || victim != writer { // three members of CometBFT tolerate no fault
+			time.Sleep(time.Duration(random.IntN(testenv.Size(1000, 1000, 8000))) * time.Millisecond)
+		} else {
+			b.awaitCommits()
+		}
+		heal()
+		b.awaitCommits()
+		b.awaitFinished(victim)
+		b.awaitApplied(victim)
+		t.Logf("%s: %s of node %d, the writer was node %d: over after %v", engine, f.name, victim, writer, time.Since(begun).Round(100*time.Millisecond))
+	}
+
+	apps := []string{"atomic", "kv", "ledger", "postgres", "topics", "zookeeper"}
+	for _, n := range random.Perm(len(apps))[:testenv.Size(1, 1, len(apps))] {
+		victim := (b.writer(0) + random.IntN(2) + testenv.Size(1, 1, 0)) % 3 // a takeover takes seconds
+		t.Logf("node %d loses the folder of %s", victim, apps[n])
+		b.kill(victim)
+		folders, _ := filepath.Glob(filepath.Join(b.Nodes[victim].Home, "data", "apps", apps[n]+"-*"))
+		require.Len(t, folders, 1)
+		testenv.Retry(t, "delete the folder", func() error { return os.RemoveAll(folders[0]) }) // a server may still write
+		b.start(victim)
+		b.awaitApplied(victim)
+		b.awaitCommits()
+	}
+
+	b.awaitOutcomes("SQL 40001", "SQL 23505", "SQL P0001", "SQL "+inDoubt, "log_commit kv conflict", "log_commit zookeeper exists", "log_commit ledger refused", "log_commit "+inDoubt)
+	b.audit(allNodes...)
+	b.requireAgreed(allNodes...)
+	b.verify(allNodes...)
+}
+
+// TestSnapshots: every snapshot under the tellers' work finishes, and has all applications.
+// LEDGERD_ATOMIC_SNAPSHOTS is their number. A network with PostgreSQL makes only a twentieth of
+// them, because each one copies a server.
+func TestSnapshots(t *testing.T) {
+	testenv.LongOnly(t)
+	count := testenv.Number(t, "LEDGERD_ATOMIC_SNAPSHOTS", 1000)
+	for _, c := range []struct {
+		name   string
+		count  int
+		places []place
+	}{{"without PostgreSQL", count, everywhere[:3]}, {"with PostgreSQL", max(3, count/20), everywhere}} {
+		t.Run(c.name, func(t *testing.T) {
+			b := newBank(t, c.places...)
+			b.work(allNodes...)
+			var longest time.Duration
+			for n := range c.count {
+				b.awaitCommits() // a node makes no second snapshot of the same state
+				begun := time.Now()
+				b.snapshot(n % 3)
+				longest = max(longest, time.Since(begun))
+			}
+			t.Logf("%d snapshots; the longest took %v", c.count, longest)
+			b.audit(allNodes...)
+			b.requireAgreed(allNodes...)
+		})
+	}
+}
+
+// snapshot makes a snapshot at a node, and returns its path.
+func (b *bank) snapshot(i int) string {
+	made, err := b.log(i).Snapshot(b.t.Context())
+	require.NoError(b.t, err)
+	require.Subset(b.t, made.Apps, []string{"atomic", "kv", "ledger", "topics", "zookeeper"})
+	require.Equal(b.t, b.hasRows(), slices.Contains(made.Apps, "postgres"))
+	return filepath.Join(b.Nodes[i].Home, "snapshots", made.File)
+}
+
+// TestRestore restores the whole network from one snapshot that was made under the tellers' work.
+func TestRestore(t *testing.T) {
+	testenv.LongOnly(t)
+	b := newBank(t, everywhere...)
+	b.work(allNodes...)
+	b.awaitOutcomes("SQL 40001", "SQL P0001")
+	source, safe := (b.writer(0)+1)%3, b.acknowledgements()
+	b.awaitApplied(source)
+	backup := b.file("backup")
+	require.NoError(t, os.Link(b.snapshot(source), backup))
+	b.awaitCommits()
+	b.kill(allNodes...)
+	b.stop()
+	b.mu.acknowledged = b.mu.acknowledged[:safe]
+
+	for _, node := range b.Nodes {
+		testenv.Retry(t, "delete the data", func() error { return os.RemoveAll(filepath.Join(node.Home, "data")) })
+		require.NoError(t, os.RemoveAll(filepath.Join(node.Home, "snapshots")))
+		b.ledgerd("snapshot", "restore", "--home", node.Home, backup)
+	}
+	b.recoverLog(allNodes, "--vouch")
+	b.Running = b.Start(t, settings...)
+	b.audit(allNodes...)
+	b.work(allNodes...)
+	b.audit(allNodes...)
+	b.requireAgreed(allNodes...)
+}
+
+// TestRecover: under the tellers' work, the network loses its writer and a second member for good.
+// The third member goes on after `log recover`.
+func TestRecover(t *testing.T) {
+	testenv.LongOnly(t)
+	b := newBank(t, everywhere...)
+	b.work(allNodes...)
+	b.awaitOutcomes("SQL 40001", "SQL P0001")
+	writer, safe := b.writer(0), b.acknowledgements()
+	survivor := (writer + 1) % 3
+	b.awaitApplied(survivor)
+	b.kill(survivor)
+	b.awaitCommits() // the survivor lacks these
+	b.kill(writer, (writer+2)%3)
+	b.stop()
+	b.mu.acknowledged = b.mu.acknowledged[:safe]
+
+	b.recoverLog([]int{survivor})
+	b.start(survivor)
+	b.audit(survivor)
+	b.work(survivor)
+	b.audit(survivor)
+	b.verify(survivor)
+}

@@ -1,0 +1,94 @@
+package atomic
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/counter"
+	"ledgerd/apps/kv/etcd"
+	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/consensus"
+	"ledgerd/consensus/raft"
+	"ledgerd/consensus/view"
+	"ledgerd/node"
+	"ledgerd/node/sqlport"
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/testenv"
+)
+
+// TestMain makes the test binary a node if it is called by the name "pausing".
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) != "pausing" {
+		os.Exit(m.Run())
+	}
+	kind := counter.Kind()
+	kind.Open = func(env view.AppEnv) (view.App, error) {
+		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
+		return pausing{c}, err
+	}
+	cli.Main(node.Program{
+		Name: "pausing", Engines: []consensus.EngineKind{raft.Kind()},
+		Apps: []view.AppKind{kind, etcd.Kind(), sqlport.Postgres()}, Services: []node.Service{sqlport.Service()},
+	})
+}
+
+// pausing are counters that apply no command while the binary has a file with the suffix .pause
+// beside it.
+type pausing struct{ *counter.Counter }
+
+func (p pausing) Apply(ctx context.Context, b view.Batch) ([]any, error) {
+	for len(b.Commands) > 0 && ctx.Err() == nil {
+		if _, err := os.Stat(os.Args[0] + ".pause"); err != nil {
+			break
+		}
+		time.Sleep(10 * time.Millisecond)
+	}
+	return p.Counter.Apply(ctx, b)
+}
+
+// TestPausedPartner: while an application of a commit pauses on all nodes, the commit keeps its row
+// locked, and commits on other rows go on after 1 s. LEDGERD_ATOMIC_PAUSE is the pause in seconds.
+func TestPausedPartner(t *testing.T) {
+	testenv.LongOnly(t)
+	self, err := os.Executable()
+	require.NoError(t, err)
+	binary := filepath.Join(t.TempDir(), "pausing")
+	require.NoError(t, os.Symlink(self, binary))
+	r := newRig(t, binary, "--chain=false", "--apps", "atomic,counter,kv,postgres")
+	held, other := postgres.Connect(t, r.url(0)), postgres.Connect(t, r.url(1))
+	postgres.Exec(t, held, "CREATE TABLE tallies AS SELECT generate_series(1, 2) AS id, 0 AS n", "BEGIN",
+		"UPDATE tallies SET n = 1 WHERE id = 1", `SELECT atomic.add('counter', '{"name": "c", "add": 1}')`)
+
+	require.NoError(t, os.WriteFile(binary+".pause", nil, 0o600))
+	begun, ended := time.Now(), make(chan error, 1)
+	go func() { _, err := held.Exec(t.Context(), "COMMIT"); ended <- err }()
+	testenv.Eventually(t, "the commit is prepared", func() bool { return postgres.Value[bool](t, other, "SELECT EXISTS (SELECT FROM pg_prepared_xacts)") })
+	var longest time.Duration
+	for pause := time.Duration(testenv.Number(t, "LEDGERD_ATOMIC_PAUSE", 30)) * time.Second; time.Since(begun) < pause; time.Sleep(100 * time.Millisecond) {
+		for _, sql := range []string{"UPDATE tallies SET n = n + 1 WHERE id = 2", "BEGIN; UPDATE tallies SET n = n + 1 WHERE id = 2; SELECT kv.put('k', 'v'); COMMIT"} {
+			sent := time.Now()
+			_, err := other.Exec(testenv.Context(t), sql)
+			require.NoError(t, err, sql)
+			if sent.Sub(begun) < time.Second {
+				require.Less(t, time.Since(begun), 2*time.Second, "the first second's wait")
+			} else {
+				longest = max(longest, time.Since(sent))
+			}
+		}
+	}
+	t.Logf("the longest commit after the first second took %v", longest)
+	require.Less(t, longest, time.Second)
+	_, err = other.Exec(t.Context(), "SELECT FROM tallies WHERE id = 1 FOR UPDATE NOWAIT")
+	require.ErrorContains(t, err, "55P03")
+
+	require.NoError(t, os.Remove(binary+".pause"))
+	if err := testenv.Receive(t, ended); err != nil { // the node may have given up waiting
+		require.ErrorContains(t, err, "40003")
+	}
+	require.Equal(t, 1, postgres.Value[int](t, other, "SELECT n FROM tallies WHERE id = 1 FOR UPDATE"))
+}
