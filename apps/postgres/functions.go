@@ -142,7 +142,7 @@ var states = []struct {
 	code  string
 }{
 	{view.ErrConflict, "40001"}, {access.ErrDenied, "42501"}, {access.ErrLogin, "42501"}, {view.ErrNotWriter, "42501"},
-	{view.ErrExists, "23505"}, {view.ErrQuota, "53100"}, {consensus.ErrNoSpace, "53100"}, {consensus.ErrBusy, "53000"},
+	{view.ErrExists, "23505"}, {view.ErrQuota, "53100"}, {consensus.ErrNoSpace, "53100"}, {view.ErrBusy, "53000"},
 	{view.ErrBudget, "54000"}, {consensus.ErrTooLarge, "54000"}, {consensus.ErrInvalid, "22023"}, {view.ErrStopped, "57P03"},
 }
 
