@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"math/big"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -37,7 +38,7 @@ func message(topic string) []object { return []object{{"topic": topic, "value": 
 // startAtomic starts a member, and observers, with atomic commits.
 func startAtomic(t *testing.T, apps, observers string) *network {
 	made := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--engine", "raft", "--apps", apps, "--observers", observers)
-	n := &network{Network: &postgres.Network{Network: made, Running: made.Start(t)}}
+	n := &network{Network: &postgres.Network{Network: made, Running: made.Start(t, "env", "LEDGERD_APPS_EXPOSE=counter,kv,zookeeper")}}
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
 	require.NoError(t, err)
 	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})
@@ -190,11 +191,13 @@ func TestAtomicCommits(t *testing.T) {
 // TestAtomicCommitsInAnOpenNetwork: a local client passes neither etcd's users nor ZooKeeper's ACLs.
 func TestAtomicCommitsInAnOpenNetwork(t *testing.T) {
 	t.Parallel()
-	v, c := visit{network: startAtomic(t, "atomic,counter,kv,zookeeper", "0"), t: t}, new(tally)
+	v, c := visit{network: startAtomic(t, "atomic,counter,kv,topics,zookeeper", "0"), t: t}, new(tally)
+	refuses(v, "denied", "topics", message("orders")) // it is not exposed
 	c.accepts(v, "kv", put("k"))
 	enableUsers(v)
 	refuses(v, "denied", "kv", put("k"))
 	createGuarded(v, "/closed", "digest", "alice:c2VjcmV0")
 	refuses(v, "denied", "zookeeper", znode("set", "/closed"))
 	c.accepts(v, "zookeeper", znode("create", "/open"))
+	refuses(v, "limit", "zookeeper", []object{{"op": "set", "path": "/open", "data": strings.Repeat("x", 1<<20)}}) // zookeeper.max_request
 }

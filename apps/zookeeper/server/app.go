@@ -2,10 +2,12 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"sync/atomic"
 	"time"
 
 	"ledgerd/apps/zookeeper"
+	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 )
 
@@ -36,7 +38,7 @@ func Kind() view.AppKind {
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Import:   zookeeper.Import(),
-		Parts:    &view.PartKind{Make: zookeeper.MakePart, Describe: zookeeper.DescribePart},
+		Parts:    &view.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2181", Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 60},
@@ -56,6 +58,15 @@ type app struct {
 	opts    settings
 	site    view.AppEnv
 	serving *atomic.Pointer[server] // nil: this node serves no clients now
+}
+
+// makePart implements view.PartKind.Make. Clients cannot read a node beyond their limit for requests.
+func makePart(ctx context.Context, a view.App, p *view.Player, request []byte) ([]byte, error) {
+	command, err := zookeeper.MakePart(ctx, a, p, request)
+	if most := a.(app).opts.MaxRequest; len(command) > most {
+		return nil, fmt.Errorf("%w: the operations have %d bytes, and zookeeper.max_request is %d", consensus.ErrTooLarge, len(command), most)
+	}
+	return command, err
 }
 
 // Serve implements view.Listener.
