@@ -7,7 +7,7 @@ async function sign(url, key, token, to, amount, accessList) {
   const provider = new JsonRpcProvider(url)
   const wallet = new Wallet(key, provider)
   const { transfer } = new Contract(token, ['function transfer(address, uint256)'])
-  const call = await transfer.populateTransaction(to, amount, { gasLimit: 100_000, accessList: JSON.parse(accessList) })
+  const call = await transfer.populateTransaction(to, amount, { type: 1, gasLimit: 100_000, accessList: JSON.parse(accessList) })
   console.log(await wallet.signTransaction(await wallet.populateTransaction(call)))
   provider.destroy()
 }
