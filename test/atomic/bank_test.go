@@ -90,7 +90,7 @@ func newBank(t *testing.T, places ...place) *bank {
 	if b.hasRows() {
 		apps += ",postgres"
 	}
-	b.rig = newRig(t, process.Binary(t), "--apps", apps)
+	b.rig = newRig(t, process.Binary(t), apps)
 	b.reconfigure("--app-param", "atomic.ledger=true")
 	b.mu.outcomes, b.mu.newest = map[string]int{}, map[string]time.Time{}
 	for _, address := range b.Addresses(process.PortKV) {

@@ -24,7 +24,7 @@ import (
 func TestRowOfMessage(t *testing.T) {
 	testenv.LongOnly(t)
 	count := testenv.Number(t, "LEDGERD_ATOMIC_READS", 10_000)
-	r := newRig(t, process.Binary(t), "--apps", "atomic,postgres,topics")
+	r := newRig(t, process.Binary(t), "atomic,postgres,topics")
 	var readers []*pgx.Conn
 	for i := range r.Nodes {
 		readers = append(readers, postgres.Connect(t, r.url(i)))
@@ -75,7 +75,7 @@ func TestCapture(t *testing.T) {
 	const rows, topic = 300, "changes.sql.tallies"
 	count := testenv.Number(t, "LEDGERD_ATOMIC_CHANGES", 100_000)
 	takeovers := max(1, count/10_000)
-	r := newRig(t, process.Binary(t), "--apps", "atomic,postgres,topics")
+	r := newRig(t, process.Binary(t), "atomic,postgres,topics")
 	postgres.Exec(t, postgres.Connect(t, r.url(0)), "CREATE TABLE tallies (id int PRIMARY KEY, n int)",
 		fmt.Sprintf("INSERT INTO tallies SELECT generate_series(0, %d), 0", rows-1), "SELECT topics.capture('tallies')")
 

@@ -59,7 +59,7 @@ func TestPausedPartner(t *testing.T) {
 	require.NoError(t, err)
 	binary := filepath.Join(t.TempDir(), "pausing")
 	require.NoError(t, os.Symlink(self, binary))
-	r := newRig(t, binary, "--chain=false", "--apps", "atomic,counter,kv,postgres")
+	r := newRig(t, binary, "atomic,counter,kv,postgres")
 	held, other := postgres.Connect(t, r.url(0)), postgres.Connect(t, r.url(1))
 	postgres.Exec(t, held, "CREATE TABLE tallies AS SELECT generate_series(1, 2) AS id, 0 AS n", "BEGIN",
 		"UPDATE tallies SET n = 1 WHERE id = 1", `SELECT atomic.add('counter', '{"name": "c", "add": 1}')`)

@@ -44,9 +44,11 @@ var settings = []string{
 	"env", "LEDGERD_APPS_EXPOSE=*", "LEDGERD_POSTGRES_SAME_USER=true", "LEDGERD_POSTGRES_SETTINGS=max_wal_size=32MB,min_wal_size=32MB",
 }
 
-// newRig starts a network. The flags are for `ledgerd testnet init`.
-func newRig(t *testing.T, binary string, flags ...string) *rig {
-	r := &rig{Network: postgres.InitNetwork(t, binary, flags...), t: t, binary: binary}
+// newRig starts a network with some applications beside the ledger.
+func newRig(t *testing.T, binary, apps string) *rig {
+	postgres.Program(t, "postgres")
+	made := process.Init(t, binary, postgres.TempDir(t)+"/net", 3, "--engine", "raft", "--apps", apps)
+	r := &rig{Network: &postgres.Network{Network: made, SQL: made.Addresses(process.PortSQL)}, t: t, binary: binary}
 	r.Running = r.Start(t, settings...)
 	return r
 }
