@@ -220,7 +220,11 @@ func TestLedgerIsAView(t *testing.T) {
 		Unbatched: true,
 		New:       func(t testing.TB) viewtest.Instance { return &replica{dir: filepath.Join(t.TempDir(), "ledger")} },
 		Payload:   h.payload,
-		Hostile:   func(d viewtest.Dice) []byte { return hostileBatch(t, d) },
+		Parts:     ledger.Kind().Parts,
+		Part: func(i int) []byte { // each of another sender, who pays no fee
+			return sign(accounts+i, &types.DynamicFeeTx{ChainID: big.NewInt(1337), Gas: 100_000, Data: common.FromHex([]string{"00", "00", "5f5ffd"}[i%3])})
+		},
+		Hostile: func(d viewtest.Dice) []byte { return hostileBatch(t, d) },
 	})
 }
 

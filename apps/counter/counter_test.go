@@ -26,6 +26,7 @@ func TestContract(t *testing.T) {
 		App:     App,
 		Records: 300,
 		New:     viewtest.InMemory(Kind()),
+		Parts:   Kind().Parts,
 		Payload: func(i int) []byte {
 			switch i % 7 {
 			case 3:

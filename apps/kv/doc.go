@@ -30,6 +30,7 @@
 //	check.go      which commands are valid
 //	params.go     the parameters in the log
 //	import*.go    a snapshot of etcd: read, checked and installed
+//	part.go       a Txn as a part of an atomic commit
 //	cost.go       what a command costs
 //	rights.go     who may send a command, and what users cost
 //	access.go     named clients as users, and members that may not administer

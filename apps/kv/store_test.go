@@ -75,7 +75,21 @@ func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
 		App:     App,
 		Records: 200,
-		New:     func(t testing.TB) viewtest.Instance { return &instance{dir: t.TempDir()} },
+		Parts:   &view.PartKind{},
+		Part: func(i int) []byte {
+			key, id := []byte(fmt.Sprint("key-", i%7)), int64(i%3*(i/50+1)) // some leases are gone
+			txn := &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{
+				{Request: &etcdserverpb.RequestOp_RequestDeleteRange{RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key}}},
+				{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: put(fmt.Sprint("key-", (i+1)%7), fmt.Sprint(i), id)}},
+			}}
+			if i%4 == 0 {
+				txn.Compare = []*etcdserverpb.Compare{{Key: key, Target: etcdserverpb.Compare_VERSION, TargetUnion: &etcdserverpb.Compare_Version{Version: 1}}}
+			}
+			command, err := proto.Marshal(&etcdserverpb.InternalRaftRequest{Txn: txn})
+			require.NoError(t, err)
+			return command
+		},
+		New: func(t testing.TB) viewtest.Instance { return &instance{dir: t.TempDir()} },
 		Payload: func(i int) []byte {
 			r := new(etcdserverpb.InternalRaftRequest)
 			id := int64(i/20 + 1) // a new lease every 20 commands; it expires within 10

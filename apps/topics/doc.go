@@ -37,6 +37,7 @@
 //	topic.go, config.go              topics and their options
 //	partition.go, files.go           segments and retention
 //	produce.go, transaction.go       idempotent producers and transactions
+//	part.go                          messages as a part of an atomic commit
 //	group.go, offsets.go             consumer groups; heartbeat.go has the node's part
 //	compaction.go, cleaner.go        compaction in Apply, and on the node that plans it
 //	batch.go, compression.go         Kafka's message format

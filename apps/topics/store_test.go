@@ -50,7 +50,10 @@ func history(i int) []byte {
 // TestContract runs the suite that every application must pass.
 func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
-		App: App, New: viewtest.InMemory(kind()), Payload: history, Records: 240,
+		App: App, New: viewtest.InMemory(kind()), Payload: history, Records: 240, Parts: &view.PartKind{},
+		Part: func(i int) []byte {
+			return command(&Produce{Partition: at("t0", 0), Batch: plainBatch(fmt.Sprint(i))}, &Produce{Partition: at(fmt.Sprint("t", i%4), 1), Batch: plainBatch("x")})
+		},
 		Hostile: func(d viewtest.Dice) []byte { return hostile{d, d.App.(*Store).mu.state}.command() },
 	})
 }

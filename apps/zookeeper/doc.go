@@ -36,6 +36,7 @@
 //	command.go       what is in the log
 //	store.go         the state machine, as the log's host sees it
 //	transaction.go   what a request does
+//	part.go          a multi request as a part of an atomic commit
 //	cost.go          limits, what a request costs, and what a node refuses before it proposes
 //	tree.go, set.go  the nodes
 //	sessions.go      who lives, and for how long

@@ -57,6 +57,13 @@ func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
 		App:     App,
 		Records: 400,
+		Parts:   &view.PartKind{},
+		Part: func(i int) []byte {
+			command, err := MakePart(t.Context(), nil, nil, fmt.Appendf(nil, `[{"op":"create","path":"/part-","sequential":true},
+				{"op":"check","path":"/p%d","mzxid":0}, {"op":%q,"path":"/p%d"}]`, i%11, []string{"create", "set", "delete"}[i%3], i%5))
+			require.NoError(t, err)
+			return command
+		},
 		Hostile: func(d viewtest.Dice) []byte { return hostile{d}.command() },
 		New: viewtest.InMemory(view.AppKind{Name: App, Open: func(e view.AppEnv) (view.App, error) {
 			s, err := Open(e.FS, e.Dir, e.Fatal)

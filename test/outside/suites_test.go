@@ -11,7 +11,7 @@ import (
 
 func TestApplication(t *testing.T) {
 	option := func(i int) []byte { return []byte(strings.Repeat("tea", 1+i%12)) } // some are too long
-	viewtest.Run(t, viewtest.Harness{App: "votes", New: viewtest.InMemory(kind()), Payload: option})
+	viewtest.Run(t, viewtest.Harness{App: "votes", New: viewtest.InMemory(kind()), Payload: option, Parts: parts})
 }
 
 func TestEngine(t *testing.T) {

@@ -24,7 +24,7 @@ import (
 
 func TestContract(t *testing.T) {
 	viewtest.Run(t, viewtest.Harness{
-		App: "votes", Records: 300, New: viewtest.InMemory(kind()),
+		App: "votes", Records: 300, New: viewtest.InMemory(kind()), Parts: &view.PartKind{},
 		Payload: func(i int) []byte { return []byte{byte(i * i)} },
 	})
 }

@@ -98,6 +98,11 @@ type Harness struct {
 	// Hostile returns a well-formed command with extreme sizes and counts, from the grammar of the
 	// application's protocol. nil: the hostile client only mutates the commands of Payload.
 	Hostile func(Dice) []byte
+	// Parts is view.AppKind.Parts. Unless it is nil, the suite also plays atomic entries with a partner that
+	// refuses some transactions. An aborted part must leave no trace, and a stop during a vote must be clean.
+	Parts *view.PartKind
+	// Part returns the i-th part, like Payload. nil: the payloads are parts too.
+	Part func(i int) []byte
 }
 
 // Run runs the suite.
@@ -122,6 +127,9 @@ func Run(t *testing.T, h Harness) {
 	t.Run("MissingPayloads", func(t *testing.T) { h.testMissing(t, log, want) })
 	t.Run("ProposeReadsItsOwnWrite", h.testPropose)
 	t.Run("Tables", func(t *testing.T) { h.testTables(t, log) })
+	if h.Parts != nil {
+		t.Run("Parts", h.testParts)
+	}
 	t.Run("HostileClient", h.testHostile)
 }
 
@@ -460,7 +468,7 @@ func (l *Log) first(n int) *Log {
 		n++
 	}
 	part := NewLog(l.network)
-	part.Member, part.entries, part.replayed = l.Member, slices.Clone(l.entries[:n]), true
+	part.Member, part.Apps, part.entries, part.replayed = l.Member, l.Apps, slices.Clone(l.entries[:n]), true
 	return part
 }
 
