@@ -18,7 +18,7 @@
 //	      └──► the result of each command ──► its proposer
 //
 // An application that falls behind reads the log by itself until it has caught up with the host's
-// reader. It never holds up the others, also not during a snapshot.
+// reader. It never holds up the others, also not during a snapshot, except at an atomic entry.
 //
 // # Invariants
 //
@@ -42,6 +42,21 @@
 //     of a forwarded record, are writers of the application (WritersParam).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.
+//
+// # Atomic commits
+//
+// A record may name several applications, and hold transactions with one part for each (Tango §4.1,
+// ADR 025). There is no second append, and no lock between entries:
+//
+//	Host.Commit      appends the record                                               commit.go
+//	each player      waits until its partners have reached the entry                  ballot.go
+//	each Apply       tries its part, votes, and keeps the part if all votes are yes
+//	each member      appends the votes afterwards, as the application atomic          decisions.go
+//	a player         whose partner is absent on this node reads the votes there       inquiry.go
+//
+// A vote depends only on earlier transactions, so the waits have no cycle. If an application stops on
+// all nodes, its partners wait at their next common entry (Player.Waits). That is the exception to
+// invariant 4. Package votes has the rules that make a vote survive a crash.
 //
 // # Shares
 //

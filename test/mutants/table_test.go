@@ -1,7 +1,7 @@
 package mutants
 
 // packages are the folders whose doc.go is covered: each of its numbered invariants has a mutant.
-var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer"}
+var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer", "consensus/view/votes"}
 
 // without are the invariants that no mutant can break, with the reason.
 var without = map[string]string{}
@@ -205,6 +205,34 @@ var table = []mutant{
 		new: `if true {
 		author = 0`,
 		test: "TestAuthors",
+	},
+	{
+		id: "votes-1", bug: "a refusal is not synced",
+		file: "consensus/view/votes/local.go",
+		old:  `b.Commit(pebble.Sync)`,
+		new:  `b.Commit(pebble.NoSync)`,
+		test: "TestPowerFailure", in: "consensus/view",
+	},
+	{
+		id: "votes-2", bug: "a restored application leaves no mark, so its refusals count as a yes",
+		file: "node/repair.go",
+		old:  `err := n.votes.Restored(name, file.LSN); err != nil`,
+		new:  `err := error(nil); err != nil`,
+		test: "TestRestoredPartner", in: "test/repair",
+	},
+	{
+		id: "votes-3", bug: "the claim of one liar decides a vote",
+		file: "consensus/view/votes/tally.go",
+		old:  `liars := seg.Spec.MaxByzantine();`,
+		new:  `liars := 0;`,
+		test: "TestPrefixes",
+	},
+	{
+		id: "votes-4", bug: "one member suffices to refuse for a removed application",
+		file: "consensus/view/votes/tally.go",
+		old:  `gone >= max(len(seg.Spec.Members), 1)`,
+		new:  `gone >= 1`,
+		test: "TestGone",
 	},
 	{
 		id: "raft-1", bug: "a vote in a known term is not written before it leaves",

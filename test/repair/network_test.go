@@ -45,13 +45,13 @@ func TestMain(m *testing.M) {
 }
 
 // faulty are counters that fail at the names "error", "hang" and "exit". With DRIFT in its
-// environment, a node adds to another counter than the others.
+// environment, a node adds to another counter than the others. With FRAIL, it fails at the name "frail".
 type faulty struct{ *counter.Counter }
 
 func (f faulty) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 	for i, c := range b.Commands {
 		switch is := func(name string) bool { return bytes.Contains(c.Payload, []byte(`"`+name+`"`)) }; {
-		case is("error"):
+		case is("error"), is("frail") && os.Getenv("FRAIL") != "":
 			return nil, errors.New("planted")
 		case is("hang"):
 			select {}
