@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -45,6 +46,12 @@ func (s *Store) MakePart(ctx context.Context, p *view.Player, request []byte) ([
 	if err := cmp.Or(checkPart(r), limits.Check(r)); err != nil {
 		return nil, classify(err)
 	}
+	// In an open network, only apps.expose shows the values at other ports than the store's own.
+	if !chain[len(chain)-1].Spec.Plays(access.App) && returnsValues(r.Txn) {
+		if err := access.ClientOf(ctx).Check(App, access.Raw); err != nil {
+			return nil, err
+		}
+	}
 	if proto.Size(r) > limits.RequestBytes {
 		return nil, classify(rpctypes.ErrGRPCRequestTooLarge)
 	}
@@ -57,6 +64,12 @@ func (s *Store) MakePart(ctx context.Context, p *view.Player, request []byte) ([
 		}
 	}
 	return proto.Marshal(r)
+}
+
+func returnsValues(r *etcdserverpb.TxnRequest) bool {
+	return r != nil && slices.ContainsFunc(slices.Concat(r.Success, r.Failure), func(op *etcdserverpb.RequestOp) bool {
+		return op.GetRequestRange() != nil || op.GetRequestPut().GetPrevKv() || op.GetRequestDeleteRange().GetPrevKv() || returnsValues(op.GetRequestTxn())
+	})
 }
 
 // admitPart puts the client's user into a part, and checks the user's rights and the quota.

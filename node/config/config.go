@@ -143,7 +143,7 @@ func (p Peer) BootstrapNodes() []consensus.Member {
 type Apps struct {
 	Port
 	Serve       []string      `setting:"serve" doc:"Applications whose clients this port serves; [] for all."`
-	Expose      []string      `setting:"expose" doc:"Only for a network without the application access: the applications whose data local clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables, and change with log_commit; \"*\" for all. The applications' own users and ACLs do not apply to these reads. The ledger is always exposed."`
+	Expose      []string      `setting:"expose" doc:"Only for a network without the application access: the applications whose data local clients of JSON-RPC and SQL may read at this node, with log_read, in the explorer and as tables; \"*\" for all. The applications' own users and ACLs do not apply there. The ledger is always exposed."`
 	Retain      uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log whose payloads this node keeps; 0 for no limit. Older entries stay in the log without their payloads, after all kept snapshots include them. The payloads of a ledger always stay."`
 	RetainBytes int64         `setting:"retain_bytes,bytes" reload:"yes" doc:"Size of the payloads that this node keeps of each application, or the size of the application's snapshot if that is more. The node makes the snapshots that it needs to drop older ones. \"0B\" for no limit."`
 	RetainTime  time.Duration `setting:"retain_time" reload:"yes" range:"0s..876000h" doc:"Age of the payloads that this node keeps of each application, like retain_bytes. \"0s\" for no limit."`

@@ -148,9 +148,9 @@ func (api *logAPI) admitCommit(ctx context.Context, parts Parts) error {
 		if isEmpty(parts[app]) {
 			err = fmt.Errorf("%w: the part is empty", consensus.ErrInvalid)
 		} else if !api.server.Enforced() && !api.isChain(app) {
-			// In an open network, this port has only the chain and the applications in apps.expose,
-			// and those only for local clients. A part can read too, as a range of etcd does.
-			err = client.Check(app, access.Raw)
+			// In an open network, a public port grants the right to write in every scope. But
+			// its operator has published only the chain.
+			err = client.Check(app, access.Admin)
 		}
 		if err != nil {
 			return &view.PartError{App: app, Err: err}

@@ -120,18 +120,13 @@ func TestUnknownFate(t *testing.T) {
 	require.False(t, UnknownFate(nil))
 }
 
-// TestWhoMayCommit: in an open network, only apps.expose opens other applications, and only to local clients.
+// TestWhoMayCommit: in an open network, neither a public port nor rpc.cors opens other applications.
 func TestWhoMayCommit(t *testing.T) {
 	s, c := newService(t, "kv", Options{Atomic: fakeAtomic{}})
 	s.SetChain(fakeChain{})
 	_, err := c.Commit(from(t, "192.0.2.1:1"), twoParts)
-	require.ErrorContains(t, err, "kv:raw")
-	_, err = c.Commit(from(t, "127.0.0.1:1"), twoParts)
-	require.NoError(t, err)
-	_, err = c.Commit(from(t, "127.0.0.1:1"), map[string]any{"kv": 1, "topics": 1})
-	require.ErrorContains(t, err, "topics:raw")
-	require.ErrorContains(t, err, "apps.expose")
-	for origin, want := range map[string]string{"": "apps.expose", "http://node": "apps.expose", "http://elsewhere": "another origin", "null": "another origin"} {
+	require.ErrorContains(t, err, "kv:admin")
+	for origin, want := range map[string]string{"": `"result"`, "http://node": `"result"`, "http://elsewhere": "another origin", "null": "another origin"} {
 		r := httptest.NewRequest(http.MethodPost, "http://node/", strings.NewReader(`{"jsonrpc":"2.0","id":1,"method":"log_commit","params":[{"a":1,"b":1}]}`))
 		r.RemoteAddr, r.Header = "127.0.0.1:1", http.Header{"Content-Type": {"application/json"}, "Origin": {origin}}
 		w := httptest.NewRecorder()

@@ -38,7 +38,7 @@ func message(topic string) []object { return []object{{"topic": topic, "value": 
 // startAtomic starts a member, and observers, with atomic commits.
 func startAtomic(t *testing.T, apps, observers string) *network {
 	made := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--engine", "raft", "--apps", apps, "--observers", observers)
-	n := &network{Network: &postgres.Network{Network: made, Running: made.Start(t, "env", "LEDGERD_APPS_EXPOSE=counter,kv,zookeeper")}}
+	n := &network{Network: &postgres.Network{Network: made, Running: made.Start(t)}}
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
 	require.NoError(t, err)
 	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})
@@ -192,7 +192,7 @@ func TestAtomicCommits(t *testing.T) {
 func TestAtomicCommitsInAnOpenNetwork(t *testing.T) {
 	t.Parallel()
 	v, c := visit{network: startAtomic(t, "atomic,counter,kv,topics,zookeeper", "0"), t: t}, new(tally)
-	refuses(v, "denied", "topics", message("orders")) // it is not exposed
+	refuses(v, "denied", "kv", object{"success": []object{{"request_range": object{"key": []byte("k")}}}}) // the store is not exposed
 	c.accepts(v, "kv", put("k"))
 	enableUsers(v)
 	refuses(v, "denied", "kv", put("k"))

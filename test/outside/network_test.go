@@ -81,7 +81,7 @@ func TestNetwork(t *testing.T) {
 
 // TestAtomicCommit: the poll and the counters change together, or not at all, also after a kill.
 func TestAtomicCommit(t *testing.T) {
-	t.Setenv("LEDGERD_APPS_EXPOSE", "counter,votes")
+	t.Parallel()
 	votesd := filepath.Join(t.TempDir(), "votesd")
 	succeed(t, "go", "build", "-o", votesd)
 	n := newNetwork(t, votesd, "--nodes=1", "--apps=atomic,counter,votes")
