@@ -276,6 +276,17 @@ func (b *bank) awaitApplied(i int) {
 	})
 }
 
+// awaitServers waits until the servers of some nodes have replayed all WAL so far.
+func (b *bank) awaitServers(nodes ...int) {
+	b.t.Helper()
+	mark := query[string](b.t, b.url(nodes[0]), "SELECT pg_logical_emit_message(true, 'mark', '')::text")
+	for _, i := range nodes {
+		testenv.Eventually(b.t, "the standby catches up", func() bool {
+			return query[bool](b.t, postgres.Standby(b.url(i)), "SELECT NOT pg_is_in_recovery() OR coalesce(pg_last_wal_replay_lsn() >= $1::pg_lsn, false)", mark)
+		})
+	}
+}
+
 // balances reads all accounts from a node's own state.
 func (b *bank) balances(i int) map[account]int64 {
 	t, all, znodes := b.t, map[account]int64{}, b.znodes(i)
@@ -290,11 +301,8 @@ func (b *bank) balances(i int) map[account]int64 {
 		all[account{inToken, number}] = tokens(t, b.Running[i].Client, b.token, addressOf(key))
 	}
 	if b.hasRows() {
-		mark := query[string](t, b.url(i), "SELECT pg_logical_emit_message(true, 'audit', '')::text")
+		b.awaitServers(i)
 		own := postgres.Standby(b.url(i))
-		testenv.Eventually(t, "the standby catches up", func() bool {
-			return query[bool](t, own, "SELECT coalesce(pg_last_wal_replay_lsn() >= $1::pg_lsn, true) OR NOT pg_is_in_recovery()", mark)
-		})
 		require.Zero(t, query[int](t, own, "SELECT count(*) FROM pg_prepared_xacts"), "prepared at node %d", i)
 		for number, balance := range query[[]int64](t, own, "SELECT ARRAY(SELECT balance FROM accounts ORDER BY number)") {
 			all[account{inRow, number}] = balance

@@ -100,6 +100,7 @@ func TestBank(t *testing.T) {
 		b.awaitCommits()
 		b.awaitFinished(victim)
 		b.awaitApplied(victim)
+		b.awaitServers(allNodes...) // a takeover needs a standby
 		t.Logf("%s: %s of node %d, the writer was node %d: over after %v", engine, f.name, victim, writer, time.Since(begun).Round(100*time.Millisecond))
 	}
 
@@ -114,6 +115,7 @@ func TestBank(t *testing.T) {
 		b.start(victim)
 		b.awaitApplied(victim)
 		b.awaitCommits()
+		b.awaitServers(allNodes...)
 	}
 
 	b.awaitOutcomes("SQL 40001", "SQL 23505", "SQL P0001", "SQL "+inDoubt, "log_commit kv conflict", "log_commit zookeeper exists", "log_commit ledger refused", "log_commit "+inDoubt)
