@@ -41,9 +41,11 @@ func BenchmarkAtomic(b *testing.B) {
 	}{{&single, "local", 1}, {&replicated, "raft", 3}} {
 		b.Run("commit/"+c.engine, func(b *testing.B) {
 			s, made := startAtomic(b, binary, c.members, c.engine, "atomic,kv,postgres,topics")
-			writer := (&postgres.Network{SQL: made.Addresses(process.PortSQL)}).Writer(b, 0)
+			sql := made.Addresses(process.PortSQL)
+			postgres.Connect(b, postgres.URL(sql[0], "postgres")) // a single node starts its server for the first client
+			writer := (&postgres.Network{SQL: sql}).Writer(b, 0)
 			s.urls = s.urls[writer:]
-			compareCommits(b, c.r, fmt.Sprint(c.members, " × ", c.engine), s, made.Addresses(process.PortSQL)[writer], scaled(200))
+			compareCommits(b, c.r, fmt.Sprint(c.members, " × ", c.engine), s, sql[writer], scaled(200))
 		})
 	}
 	for round := range rounds(b) {
