@@ -36,11 +36,16 @@ func (n *network) tryCommit(ctx context.Context, i int, key, counter string, val
 	return err
 }
 
-// commit is tryCommit at the first node, once that is ready.
-func (n *network) commit(key, counter string, value int) error {
-	testenv.Retry(n.t, "the counters are ready", func() error { return n.ready(0, "counter") })
-	testenv.Retry(n.t, "the keys are ready", func() error { return n.ready(0, "kv") })
-	return n.tryCommit(n.t.Context(), 0, key, counter, value)
+// commit is tryCommit at the first node, once its applications advance.
+func (n *network) commit(key, counter string, value int) (err error) {
+	testenv.Retry(n.t, "the applications advance", func() error {
+		err = n.tryCommit(n.t.Context(), 0, key, counter, value)
+		if refusal, _ := logapi.RefusalOf(err); refusal.Class == "stopped" {
+			return err
+		}
+		return nil
+	})
+	return err
 }
 
 // poison stops the counters of all nodes within an atomic entry, and returns the advice of `log status`.
