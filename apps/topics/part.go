@@ -56,6 +56,7 @@ func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32
 		return nil, view.Classify(consensus.ErrInvalid, errors.New("want a list of messages"))
 	}
 	var ops []Op
+	topicOf := make(map[PartitionID]Topic)
 	known, messages, now := make(map[string]route), make(map[PartitionID][]Message), time.Now().UnixMilli()
 	for _, p := range all {
 		m, err := p.message(now)
@@ -74,11 +75,16 @@ func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32
 			return nil, classify(p.Topic, err)
 		}
 		if messages[id] = append(messages[id], m); len(messages[id]) == 1 {
-			ops = append(ops, &Produce{Partition: id})
+			ops, topicOf[id] = append(ops, &Produce{Partition: id}), to.Topic
 		}
 	}
 	for _, op := range ops {
-		op.(*Produce).Batch = NewBatch(messages[op.(*Produce).Partition])
+		produce := op.(*Produce)
+		produce.Batch = NewBatch(messages[produce.Partition])
+		topic := topicOf[produce.Partition]
+		if err := topic.CheckSize(produce.Batch); err != nil {
+			return nil, classify(topic.Name, err)
+		}
 	}
 	command, n := encodeCommand(r.clientName(), ops)
 	if n < len(ops) {
