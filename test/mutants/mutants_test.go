@@ -69,14 +69,14 @@ func TestTable(t *testing.T) {
 		}
 	}
 	known := map[string]bool{}
-	for _, folder := range packages {
+	for _, folder := range slices.Concat(packages, partly) {
 		for _, id := range invariants(t, root, folder) {
 			known[id] = true
 			caught := slices.ContainsFunc(table, func(m mutant) bool { return m.invariant() == id })
 			switch reason := without[id]; {
 			case caught && reason != "":
 				t.Errorf("%s has a mutant, and a reason why it has none", id)
-			case !caught && reason == "":
+			case !caught && reason == "" && !slices.Contains(partly, folder):
 				t.Errorf("%s/doc.go has an invariant without a mutant: %s", folder, id)
 			case reason != "":
 				t.Logf("%s has no mutant: %s", id, reason)

@@ -3,6 +3,9 @@ package mutants
 // packages are the folders whose doc.go is covered: each of its numbered invariants has a mutant.
 var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer", "consensus/view/votes"}
 
+// partly are the folders that have mutants for only some of their invariants.
+var partly = []string{"apps/postgres"}
+
 // without are the invariants that no mutant can break, with the reason.
 var without = map[string]string{}
 
@@ -702,5 +705,12 @@ var table = []mutant{
 		old:  ` && caller.rights.Load().orders(m.identity) {`,
 		new:  ` {`,
 		test: "TestRelayRefuses",
+	},
+	{
+		id: "postgres-9", bug: "a cancelled PREPARE: the node takes its success for the log's confirmation",
+		file: "apps/postgres/commit.go",
+		old:  `f.part.At, f.err = parsePosition(flushed); f.err == nil`,
+		new:  `f.part.At = position(w.shipped.Load()); true`,
+		test: "TestCancelledPrepare",
 	},
 }
