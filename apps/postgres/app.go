@@ -221,6 +221,7 @@ var (
 	descTerm    = gauge("term", "Number of claims so far. It rises with each takeover.")
 	descLag     = gauge("standby_lag_bytes", "WAL in the log that this node's standby has not replayed.")
 	descStored  = gauge("stored_wal_bytes", "WAL that the node keeps for its server, before compression.")
+	descBlocked = gauge("blocked_outboxes", "Topics, counted for each database, that refuse the oldest messages in the writer's outbox.")
 )
 
 // Describe implements prometheus.Collector.
@@ -233,9 +234,13 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 	if standby {
 		lag = e.feed.lag()
 	}
+	blocked := 0
+	if e != nil && e.writer != nil {
+		blocked = e.writer.commits.blockedQueues()
+	}
 	for desc, value := range map[*prometheus.Desc]float64{
 		descWriter: metric.Bool(e != nil && e.writer != nil && c.app.player.Load().Quorum() == nil), descStandby: metric.Bool(standby),
-		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin),
+		descTerm: float64(now.Term), descLag: float64(lag), descStored: float64(now.WAL.End - now.Begin), descBlocked: float64(blocked),
 	} {
 		to <- prometheus.MustNewConstMetric(desc, prometheus.GaugeValue, value)
 	}

@@ -4,7 +4,6 @@
 --
 -- The parts of a transaction are lines in two local settings. So savepoints undo them, and SERIALIZABLE
 -- transactions share no rows. A user can forge the lines, but the node checks rights at COMMIT.
-REVOKE CREATE ON SCHEMA atomic FROM pg_database_owner;
 CREATE UNLOGGED TABLE IF NOT EXISTS atomic.armed (token text, at timestamptz);
 CREATE TABLE IF NOT EXISTS atomic.outbox (topic text COLLATE "C", id bigint GENERATED ALWAYS AS IDENTITY, message text NOT NULL, PRIMARY KEY (topic, id));
 ALTER TABLE atomic.outbox ENABLE ROW LEVEL SECURITY; -- against pg_write_all_data
@@ -153,7 +152,7 @@ CREATE OR REPLACE FUNCTION atomic.record() RETURNS trigger LANGUAGE plpgsql SECU
 DECLARE message jsonb;
 BEGIN
   FOR message IN SELECT atomic.message(TG_ARGV[0], c->>0, atomic.base64(c->>1)) FROM jsonb_array_elements(current_setting('ledgerd.changes')::jsonb) AS c LOOP
-    IF pg_column_size(message) > 16384 THEN -- a message that is too large would block its topic
+    IF pg_column_size(message) > 16384 OR TG_OP = 'TRUNCATE' THEN -- too large, or without a key: it might block its topic
       PERFORM atomic.ask(jsonb_build_object('Messages', jsonb_build_array(message)));
     END IF;
     PERFORM atomic.store(message), set_config('ledgerd.changes', '', true);
@@ -168,7 +167,8 @@ BEGIN
   IF NOT FOUND THEN
     RAISE 'must be owner of table %', t USING ERRCODE = '42501';
   END IF;
-  PERFORM atomic.ask(jsonb_build_object('Messages', jsonb_build_array(atomic.message(topic, NULL, '')), 'Role', session_user)) WHERE captured;
+  PERFORM atomic.ask(jsonb_build_object('Messages', jsonb_build_array(atomic.message(topic, -- a compacted topic needs keys
+    (SELECT '' FROM pg_constraint WHERE conrelid = t AND contype = 'p'), '')), 'Role', session_user)) WHERE captured;
   FOR r IN SELECT * FROM (VALUES ('ROW', 'INSERT OR UPDATE OR DELETE'), ('STATEMENT', 'TRUNCATE')) AS e(level, events),
       (VALUES (1, 'describe()'), (2, format('record(%L)', topic))) AS f(step, call) LOOP
     EXECUTE format(CASE WHEN captured THEN 'CREATE OR REPLACE TRIGGER %s AFTER %3$s ON %2$s FOR EACH %4$s EXECUTE FUNCTION atomic.%5$s'

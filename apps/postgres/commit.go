@@ -52,6 +52,7 @@ type flight struct {
 type commits struct {
 	proposed atomic.Pointer[[]*flight] // unfinished, by ascending serial; replaced under mu
 	pool     pool
+	blocked  sync.Map // has each queue whose last commit has failed
 
 	mu struct {
 		sync.Mutex

@@ -71,10 +71,11 @@ ALTER EXTENSION plpgsql ADD FOREIGN DATA WRAPPER ledgerd; ALTER EXTENSION plpgsq
 `
 
 // The owner of a database may add tables to our schemas, because programs use names such as log.
+const grantCreate = "GRANT CREATE ON SCHEMA %[1]s TO pg_database_owner;\n"
+
 const makeSchema = `CREATE SCHEMA %[1]s;
 GRANT USAGE ON SCHEMA %[1]s TO PUBLIC;
-GRANT CREATE ON SCHEMA %[1]s TO pg_database_owner;
-ALTER EXTENSION plpgsql ADD SCHEMA %[1]s;
+` + grantCreate + `ALTER EXTENSION plpgsql ADD SCHEMA %[1]s;
 `
 
 const makeTable = `CREATE FOREIGN TABLE %[1]s %[3]s;

@@ -40,7 +40,11 @@ var functionName = regexp.MustCompile(`^CREATE OR REPLACE FUNCTION (\w+)\.(\w+)`
 func (have *inventory) planFunctions(script *strings.Builder) {
 	free := func(schema string) bool {
 		if _, exists := have.schemas[schema]; !exists && !have.roles[schema] {
-			fmt.Fprintf(script, makeSchema, schema)
+			text := makeSchema
+			if schema == atomicSchema { // pg_dump would show a later REVOKE
+				text = strings.Replace(text, grantCreate, "", 1)
+			}
+			fmt.Fprintf(script, text, schema)
 			have.schemas[schema] = true
 		}
 		return have.schemas[schema] && (schema == atomicSchema || !have.roles[schema])

@@ -4,10 +4,15 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
 
@@ -23,15 +28,18 @@ type queue struct{ database, topic string }
 const (
 	// scanEvery is the interval of the search for messages of which no session has given a hint.
 	scanEvery = 15 * time.Second
+	// maxDrained bounds the messages of a commit, which may have 512 partitions and 1 MiB. takeOldest
+	// also stops at 256 KiB.
+	maxDrained = 500
 
 	// The node must not read a table of a user, because a view would run the user's code.
 	hasOutbox  = `SELECT FROM pg_tables WHERE schemaname = 'atomic' AND tablename = 'outbox' AND tableowner = current_user`
 	listTopics = `WITH RECURSIVE t(topic) AS (SELECT min(topic) FROM atomic.outbox
 	UNION ALL SELECT (SELECT min(topic) FROM atomic.outbox WHERE topic > t.topic) FROM t WHERE topic IS NOT NULL) SELECT topic FROM t WHERE topic IS NOT NULL`
 	takeOldest = `WITH oldest AS (SELECT id, size, sum(size) OVER (ORDER BY id) AS total
-	FROM (SELECT id, octet_length(message) AS size FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT 500) AS o
+	FROM (SELECT id, octet_length(message) AS size FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT $2) AS o
 ), gone AS (DELETE FROM atomic.outbox WHERE topic = $1 AND id = ANY (ARRAY(SELECT id FROM oldest WHERE total = size OR total < 262144)) RETURNING id, message)
-SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned() FROM gone`
+SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned(), count(*), min(id) FROM gone`
 )
 
 func (w *writer) scanOutboxes(ctx context.Context) {
@@ -64,12 +72,19 @@ func (w *writer) wake(q queue) {
 		return more
 	}
 	c.mu.start(func(ctx context.Context) error {
-		for more, pause := false, time.Second; due(more) && wait.Sleep(ctx, poll/10) == nil; { // the pause collects messages
-			var err error
-			if more, err = w.drain(ctx, q); err == nil {
-				pause = time.Second
-			} else if q.topic != "" && ctx.Err() == nil {
-				w.env.Logger.Warn("cannot publish the messages of an outbox", "database", q.database, "topic", q.topic, "err", err)
+		defer c.blocked.Delete(q)
+		for more, limit, pause := false, maxDrained, time.Second; due(more) && wait.Sleep(ctx, poll/10) == nil; { // the pause collects messages
+			count, oldest, err := w.drain(ctx, q, limit)
+			switch more = count > 0; {
+			case err == nil:
+				c.blocked.Delete(q)
+				limit, pause = min(limit+1, maxDrained), time.Second
+			case count > 1 && (errors.Is(err, consensus.ErrTooLarge) || errors.Is(err, consensus.ErrInvalid) || errors.Is(err, view.ErrBudget)):
+				limit = count / 2 // the topic may take fewer, or the ones before a bad one
+			case q.topic != "" && ctx.Err() == nil: // to skip a message would break the order
+				c.blocked.Store(q, nil)
+				w.env.Logger.Warn("cannot publish from an outbox; trying again. Change the topic, or delete the row from atomic.outbox",
+					"database", q.database, "topic", q.topic, "id", oldest, "err", err)
 				wait.Backoff(ctx, nil, &pause, scanEvery)
 			}
 		}
@@ -77,8 +92,17 @@ func (w *writer) wake(q queue) {
 	})
 }
 
-// drain publishes the oldest messages of a queue, and reports whether there were any.
-func (w *writer) drain(ctx context.Context, q queue) (more bool, err error) {
+// blockedQueues returns the number of queues whose last commit has failed.
+func (c *commits) blockedQueues() (n int) {
+	for range c.blocked.Range {
+		n++
+	}
+	return n
+}
+
+// drain publishes at most limit of a queue's oldest messages. It returns how many it has tried, and the
+// id of the first one.
+func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, oldest string, err error) {
 	var f *flight
 	err = w.commits.pool.use(ctx, w.server, q.database, func(conn *pgconn.PgConn) error {
 		found, err := rows(ctx, conn, hasOutbox)
@@ -92,13 +116,15 @@ func (w *writer) drain(ctx context.Context, q queue) (more bool, err error) {
 			return err
 		}
 		if _, err = rows(ctx, conn, "BEGIN"); err == nil {
-			found, err = rows(ctx, conn, takeOldest, q.topic)
+			found, err = rows(ctx, conn, takeOldest, q.topic, fmt.Sprint(limit))
 		}
 		if err != nil {
 			return err
 		} else if field(found, 0) == "" {
 			return conn.Exec(ctx, "ROLLBACK").Close()
 		}
+		count, _ = strconv.Atoi(field(found, 2)) // the server has made the number
+		oldest = field(found, 3)
 		parts, err := w.makeParts(ctx, nil, map[string]json.RawMessage{topicsApp: []byte(field(found, 0))})
 		if err == nil {
 			f, err = w.launch(q.database, field(found, 1), rand.Text(), parts, func(text string) (string, error) {
@@ -112,12 +138,12 @@ func (w *writer) drain(ctx context.Context, q queue) (more bool, err error) {
 		return err
 	})
 	if f == nil {
-		return false, err
+		return count, oldest, err
 	}
 	select {
 	case <-f.done:
-		return f.err == nil, f.err
+		return count, oldest, f.err
 	case <-ctx.Done():
-		return false, ctx.Err()
+		return count, oldest, ctx.Err()
 	}
 }

@@ -129,6 +129,35 @@ func TestCancelledPrepare(t *testing.T) {
 	require.Equal(t, "1", s.direct(t, "SELECT count(*) FROM public.t"))
 }
 
+// TestUndecided: a commit without an outcome holds up other statements only briefly, and survives a
+// foreign ROLLBACK PREPARED and the loss of its client.
+func TestUndecided(t *testing.T) {
+	testenv.NotShort(t)
+	s := startSingle(t)
+	c, other := s.client(t), s.client(t)
+	require.NoError(t, importTables(t.Context(), c, nil, true))
+	testenv.Receive(t, send(t, c, "CREATE TABLE public.t (n int)"))
+	before, _ := s.counters.Digest()
+
+	s.log.parts.Store(true)
+	defer s.log.parts.Store(false)
+	answer := send(t, c, `BEGIN; INSERT INTO public.t VALUES (1); SELECT atomic.add('counter', '{"name": "n", "add": 1}'); COMMIT`)
+	w := s.endpoint.Load().writer
+	testenv.Eventually(t, "the commit is proposed", func() bool { return len(w.commits.unfinished()) == 1 })
+	f := w.commits.unfinished()[0]
+	require.Equal(t, "2", testenv.Receive(t, send(t, other, "INSERT INTO public.t VALUES (2) RETURNING n")))
+	require.False(t, time.Now().Before(f.deadline), "the statement has not waited")
+	require.Contains(t, testenv.Receive(t, send(t, other, "ROLLBACK PREPARED "+quoteText(f.gid))), "only the node")
+	require.NoError(t, c.Conn().Close())
+	require.NotEmpty(t, testenv.Receive(t, answer))
+	require.NoError(t, w.sweep(t.Context()))
+
+	s.log.parts.Store(false)
+	testenv.Eventually(t, "the node commits the row", func() bool { return s.direct(t, "SELECT count(*) FROM public.t") == "2" })
+	after, _ := s.counters.Digest()
+	require.NotEqual(t, before, after)
+}
+
 func TestClassify(t *testing.T) {
 	for want, texts := range map[verb][]string{
 		verbCommit:  {"COMMIT", "end;", " ;; Commit Work ; ", "/* a /* b */ */ COMMIT -- c", "commit transaction and no chain"},

@@ -29,11 +29,13 @@ import (
 type stallingLog struct {
 	*viewtest.Log
 	appends, reads atomic.Bool // they wait
-	wal            atomic.Bool // the appends of this application alone wait
+	wal, parts     atomic.Bool // the appends of this application alone wait; those of atomic records
 }
 
 func (l *stallingLog) Append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {
-	if err := until(ctx, time.Millisecond, func() bool { return !l.appends.Load() && (r.App != Name || !l.wal.Load()) }); err != nil {
+	if err := until(ctx, time.Millisecond, func() bool {
+		return !l.appends.Load() && (r.App != Name || !l.wal.Load()) && (!consensus.IsAtomic(r.App) || !l.parts.Load())
+	}); err != nil {
 		return 0, err
 	}
 	return l.Log.Append(ctx, r)

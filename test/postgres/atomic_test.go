@@ -21,6 +21,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/stretchr/testify/require"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -55,6 +57,7 @@ func TestAtomic(t *testing.T) {
 	t.Run("visibility", r.testVisibility)
 	t.Run("objects", r.testObjects)
 	t.Run("outbox", r.testOutbox)
+	t.Run("limits", r.testOutboxLimits)
 	t.Run("roles", r.testRoles)
 	t.Run("takeovers", r.testTakeovers)
 	t.Run("clients", r.testNamedClients) // closes the network
@@ -131,6 +134,8 @@ func (r *atomicRig) testEnds(t *testing.T) {
 	c := postgres.Connect(t, r.url(r.other))
 	postgres.Exec(t, c, `CREATE TABLE late (n int); CREATE TABLE once (n int UNIQUE INITIALLY DEFERRED);
 		CREATE FUNCTION late() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM kv.put('late', NEW.n::text); RETURN NULL; END $$;
+		CREATE PROCEDURE run(sql text) LANGUAGE plpgsql AS $$ BEGIN EXECUTE sql; COMMIT; END $$;
+		CREATE FUNCTION undo(sql text) RETURNS void LANGUAGE plpgsql AS $$ BEGIN EXECUTE sql; RAISE 'undo'; EXCEPTION WHEN raise_exception THEN END $$;
 		CREATE CONSTRAINT TRIGGER late AFTER INSERT ON late INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION late()`)
 	for _, one := range []struct{ script, want string }{
 		{"BEGIN | PAY | COMMIT", "paid"},
@@ -143,7 +148,11 @@ func (r *atomicRig) testEnds(t *testing.T) {
 		{"BEGIN | PAY | SELECT '" + strings.Repeat("x", 2<<20) + "' | COMMIT", "paid"},
 		{"BEGIN | SAVEPOINT a | PAY | ROLLBACK TO a | COMMIT", ""},
 		{"BEGIN | PAY | ROLLBACK", ""},
+		{"BEGIN | SELECT undo($$PAY$$) | COMMIT", ""},
+		{"BEGIN | SAVEPOINT a | PAY | RELEASE a | SELECT undo($$SELECT zookeeper.delete('/none')$$) | COMMIT", "paid"},
 		{"PAY", "2D000"},
+		{"PAY; COMMIT", "2D000"},
+		{"CALL run($$PAY$$)", "2D000"},
 		{"BEGIN; PAY; COMMIT; SELECT 1", "2D000"},
 		{"BEGIN | PAY | COMMIT AND CHAIN", "2D000"},
 		{"BEGIN | PAY | RESET ALL | SELECT kv.put('other', '') | COMMIT", "2D000"},
@@ -219,6 +228,13 @@ func (r *atomicRig) testDrivers(t *testing.T) {
 	for i, want := range []bool{true, false, false, true} {
 		r.requirePaid(t, ids[i], want)
 	}
+
+	// Without BEGIN, a Sync commits.
+	id, b := r.last.Add(1), new(pgx.Batch)
+	b.Queue(insert, id)
+	b.Queue(write, fmt.Sprint(id))
+	requireCode(t, c.SendBatch(t.Context(), b).Close(), "2D000", "")
+	r.requirePaid(t, id, false)
 
 	// COPY swallows the Sync of the extended protocol.
 	id, pay := r.payment()
@@ -358,12 +374,39 @@ func (r *atomicRig) testOutbox(t *testing.T) {
 	require.Equal(t, "changes.sql.items", postgres.Value[string](t, c, "SELECT topics.capture('items')"))
 	postgres.Exec(t, c, "INSERT INTO items VALUES (1, 'a')", "BEGIN; UPDATE items SET name = 'never'; ROLLBACK", "UPDATE items SET name = 'b'; NOTIFY items",
 		"BEGIN; UPDATE items SET id = 2; SELECT kv.put('items', ''); COMMIT", "DELETE FROM items", "TRUNCATE items")
-	requireCode(t, try(t, c, "INSERT INTO items VALUES (3, repeat('x', 2500000))"), "54000", "topics: ")
+	requireCode(t, try(t, c, "INSERT INTO items VALUES (3, repeat('x', 1500000))"), "54000", "topics: ")
 	requireCode(t, try(t, c, "SELECT topics.enqueue('no name', '', '')"), "22023", "topics: ")
 	postgres.Exec(t, c, "SELECT topics.release('items')", "INSERT INTO items VALUES (4, 'released')", "SELECT topics.enqueue('changes.sql.items', NULL, '{\"op\": \"end\"}')")
 	r.awaitMessages(t, "changes.sql.items", 7)
 	require.Equal(t, "1 c a, 1 u a b, 1 d b, 2 c b, 2 d b, t, end", postgres.Value[string](t, c,
 		`SELECT string_agg(concat_ws(' ', key->'id', v->>'op', v#>>'{before,name}', v#>>'{after,name}'), ', ' ORDER BY "offset") FROM `+changes))
+}
+
+// testOutboxLimits: the outbox adapts to a topic's limit, and reports a message that the topic refuses.
+func (r *atomicRig) testOutboxLimits(t *testing.T) {
+	writer, c := r.writer(t), postgres.Connect(t, r.url(r.other))
+	kafka, err := kgo.NewClient(kgo.SeedBrokers(r.Addresses(process.PortKafka)[writer]))
+	require.NoError(t, err)
+	defer kafka.Close()
+	_, err = kadm.NewClient(kafka).CreateTopic(testenv.Context(t), 1, -1, map[string]*string{"max.message.bytes": new("2000"), "cleanup.policy": new("compact")}, "small")
+	require.NoError(t, err)
+	postgres.Exec(t, c, "CREATE TABLE notes (id int PRIMARY KEY, body text); CREATE TABLE keyless ()", "SELECT topics.capture('notes', 'small')")
+	requireCode(t, try(t, c, "SELECT topics.capture('keyless', 'small')"), "22023", "without a key")
+	requireCode(t, try(t, c, "TRUNCATE notes"), "22023", "without a key")
+	requireCode(t, try(t, c, "SELECT topics.enqueue('small', '', repeat('x', 3000))"), "54000", "max.message.bytes")
+
+	postgres.Exec(t, c, "INSERT INTO notes SELECT g, CASE g WHEN 41 THEN repeat('x', 3000) END FROM generate_series(1, 42) g")
+	r.logged(t, writer, "delete the row from atomic.outbox")
+	r.awaitMessages(t, "small", 40)
+	const blocked = "ledgerd_postgres_blocked_outboxes"
+	testenv.Eventually(t, "the metric shows the topic", func() bool { return r.metric(t, writer, blocked) == 1 })
+	postgres.Exec(t, c, "SELECT topics.enqueue('large', g::text, repeat('x', 900000)) FROM generate_series(1, 3) g")
+	r.awaitMessages(t, "large", 3)
+	postgres.Exec(t, c, "DELETE FROM atomic.outbox WHERE id = (SELECT min(id) FROM atomic.outbox WHERE topic = 'small')")
+	r.awaitMessages(t, "small", 41)
+	require.Equal(t, sortedRows(t, c, "SELECT array_agg(id ORDER BY id) FROM notes WHERE id <> 41"),
+		sortedRows(t, c, `SELECT array_agg(convert_from(key, 'UTF8')::jsonb->>'id' ORDER BY "offset") FROM topics.messages WHERE topic = 'small'`))
+	testenv.Eventually(t, "the metric falls", func() bool { return r.metric(t, writer, blocked) == 0 })
 }
 
 // testRoles checks the rights in an open network.
@@ -459,7 +502,7 @@ func requireWhole(t *testing.T, c *pgx.Conn) {
 // testNamedClients checks the rights in a network with clients.
 func (r *atomicRig) testNamedClients(t *testing.T) {
 	postgres.Exec(t, r.admin, "CREATE ROLE shop LOGIN; CREATE ROLE rows LOGIN IN ROLE ledgerd_commit; GRANT ALL ON paid TO shop, rows")
-	ledgerd(t, r.reconfiguration("--apps", "+access")...)
+	ledgerd(t, "log", "reconfigure", "--home", r.Nodes[r.other].Home, "--key", r.file("admin.key"), "--apps", "+access")
 	login := func(name string, rights ...string) *pgx.Conn {
 		token := ledgerd(t, append([]string{"clients", "add", name, "--home", r.Nodes[r.other].Home}, rights...)...)
 		return postgres.Connect(t, strings.Replace(r.url(r.other), "postgres@", name+":"+strings.TrimSpace(token)+"@", 1))
@@ -474,6 +517,7 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 	r.requirePaid(t, id, false)
 	postgres.Exec(t, shop, "BEGIN; "+pay+"; COMMIT", "SELECT topics.enqueue('shop', '', '')")
 	r.requirePaid(t, id, true)
+	r.awaitMessages(t, "shop", 1)
 }
 
 // TestAtomicBackup restores a node from the files of a moment at which transactions are prepared.
