@@ -133,7 +133,7 @@ func TestServedApplications(t *testing.T) {
 	opts := countingOptions(t)
 	opts.Config.Apps.Serve = []string{"counters"}
 	_, err := Open(t.Context(), opts)
-	require.ErrorContains(t, err, `apps.serve: this program has no application "counters"; it has access, counter, kv, ledger`)
+	require.ErrorContains(t, err, `apps.serve: this program has no application "counters"; it has access, atomic, counter, kv, ledger`)
 
 	opts.Config.Apps.Serve = []string{ledger.App}
 	node, err := Open(t.Context(), opts)

@@ -22,8 +22,8 @@ func TestReadAtomicEntries(t *testing.T) {
 	require.NoError(t, err)
 	pay := func(nonce uint64) (logapi.Committed, error) {
 		return c.Commit(t.Context(), map[string]any{
-			"ledger":  signTransfer(t, devkeys.Accounts()[0].Key, chain, nonce, devkeys.Accounts()[1].Address),
-			"counter": map[string]any{"name": "paid", "add": 1, "if": 0},
+			"ledger": signTransfer(t, devkeys.Accounts()[0].Key, chain, nonce, devkeys.Accounts()[1].Address),
+			"kv":     json.RawMessage(`{"compare":[{"key":"cGFpZA==","target":"VERSION","version":0}],"success":[{"requestPut":{"key":"cGFpZA=="}}]}`),
 		})
 	}
 	read := func(lsn logapi.Quantity, flags ...string) string {
@@ -31,17 +31,17 @@ func TestReadAtomicEntries(t *testing.T) {
 	}
 	done, err := pay(0)
 	require.NoError(t, err)
-	require.Regexp(t, `^lsn=\d+ .* app=counter\+ledger .*\n  transaction 0: committed\n    counter: .*paid.*\n    ledger: .+\n  block 1\n$`, read(done.LSN))
+	require.Regexp(t, `^lsn=\d+ .* app=kv\+ledger .*\n  transaction 0: committed\n    kv: .*paid.*\n    ledger: .+\n  block 1\n$`, read(done.LSN))
 
 	_, err = pay(1)
 	refusal, ok := logapi.RefusalOf(err)
 	require.True(t, ok, err)
-	require.Regexp(t, `\n  transaction 0: refused by counter\n    counter: .+\n    ledger: .+\n  skipped 0x[0-9a-f]{64}: .+\n$`, read(*refusal.LSN))
+	require.Regexp(t, `\n  transaction 0: refused by kv\n    kv: .+\n    ledger: .+\n  skipped 0x[0-9a-f]{64}: .+\n$`, read(*refusal.LSN))
 	var e struct {
 		Payload logapi.Bytes
 		Atomic  logapi.AtomicSummary
 	}
 	require.NoError(t, json.Unmarshal([]byte(read(*refusal.LSN, "--json")), &e))
 	require.NotEmpty(t, e.Payload)
-	require.Equal(t, []string{"counter"}, e.Atomic.Transactions[0].RefusedBy)
+	require.Equal(t, []string{"kv"}, e.Atomic.Transactions[0].RefusedBy)
 }

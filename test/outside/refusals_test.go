@@ -45,7 +45,7 @@ type refusal struct {
 var (
 	older   = refusal{cli.ExitVersion, `has version 1, and this program has version 2.*use the version`}
 	newer   = refusal{cli.ExitVersion, `has version 2, and this program has version 1.*use the version`}
-	noVotes = refusal{cli.ExitMismatch, `no application "votes"; it has access, counter\nuse a program with`}
+	noVotes = refusal{cli.ExitMismatch, `no application "votes"; it has access, atomic, counter\nuse a program with`}
 	noSolo  = refusal{cli.ExitMismatch, `no engine "solo"; it has raft\nuse a program with`}
 )
 
