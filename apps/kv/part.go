@@ -96,6 +96,29 @@ func checkPart(r *etcdserverpb.InternalRaftRequest) error {
 	return nil
 }
 
+// DescribePart implements view.PartKind.Describe. It names the first write.
+func DescribePart(command []byte) string {
+	var r etcdserverpb.InternalRaftRequest
+	if proto.Unmarshal(command, &r) != nil || checkPart(&r) != nil {
+		return "invalid command"
+	}
+	for _, op := range r.Txn.Success {
+		var line string
+		if put := op.GetRequestPut(); put != nil {
+			line = fmt.Sprintf("put %q", put.Key)
+		} else if del := op.GetRequestDeleteRange(); del != nil {
+			line = "delete " + keys(del.Key, del.RangeEnd)
+		} else {
+			continue
+		}
+		if more := len(r.Txn.Compare) + len(r.Txn.Success) - 1; more > 0 {
+			line += fmt.Sprintf(", and %d more", more)
+		}
+		return line
+	}
+	return Describe(command)
+}
+
 // tryPart votes on a part, and returns its request if all applications accept it.
 func (s *Store) tryPart(c view.Command) (*etcdserverpb.InternalRaftRequest, error) {
 	r := new(etcdserverpb.InternalRaftRequest)

@@ -31,7 +31,7 @@ func TestReadAtomicEntries(t *testing.T) {
 	}
 	done, err := pay(0)
 	require.NoError(t, err)
-	require.Regexp(t, `^lsn=\d+ .* app=kv\+ledger .*\n  transaction 0: committed\n    kv: .*paid.*\n    ledger: .+\n  block 1\n$`, read(done.LSN))
+	require.Regexp(t, `^lsn=\d+ .* app=kv\+ledger .*\n  transaction 0: committed\n    kv: put "paid", and 1 more\n    ledger: .+\n  block 1\n$`, read(done.LSN))
 
 	_, err = pay(1)
 	refusal, ok := logapi.RefusalOf(err)

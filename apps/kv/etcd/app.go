@@ -36,7 +36,7 @@ func Kind() view.AppKind {
 		Import: kv.Import(),
 		Parts: &view.PartKind{Make: func(ctx context.Context, a view.App, p *view.Player, request []byte) ([]byte, error) {
 			return a.(app).MakePart(ctx, p, request)
-		}},
+		}, Describe: kv.DescribePart},
 		Doc:      "The key-value store, for clients of etcd (docs/kv.md): gRPC and JSON on one port.",
 		Settings: func() any { return new(defaultSettings()) },
 		Port:     &view.PortKind{Address: "127.0.0.1:2379", HTTP: true, Authenticates: true, MaxConnections: 10_000, MaxClientConnections: 2_500},

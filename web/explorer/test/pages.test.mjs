@@ -244,7 +244,7 @@ describe('the explorer of a development node', { skip: missing }, () => {
   test('an atomic entry shows its parts and its outcome, and its transaction links to it', async () => {
     const pay = async () => {
       const nonce = await chain.rpc('eth_getTransactionCount', accounts[7], 'latest')
-      return (await chain.rpc('eth_signTransaction', { from: accounts[7], to: accounts[8], value: '0x1', gas: '0x5208', gasPrice: '0x1', nonce })).raw
+      return chain.rpc('eth_signTransaction', { from: accounts[7], to: accounts[8], value: '0x1', gas: '0x5208', gasPrice: '0x1', nonce })
     }
     const put = [{ requestPut: { key: btoa(script), value: btoa('paid') } }]
     const once = { compare: [{ key: btoa(script), target: 'VERSION', version: '0' }], success: put }
