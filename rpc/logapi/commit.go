@@ -114,9 +114,17 @@ func (api *logAPI) Commit(ctx context.Context, parts Parts) (*Committed, error) 
 	return form, nil
 }
 
+// elementBytes is the memory of a decoded element of a request, which may have three bytes of JSON.
+const elementBytes = 256
+
 func (api *logAPI) commit(ctx context.Context, parts Parts) (done view.Committed, err error) {
 	if err := api.admitCommit(ctx, parts); err != nil {
 		return done, err
+	}
+	for _, request := range parts {
+		if err := view.AccountOf(ctx).Reserve(len(request) + elementBytes*bytes.Count(request, []byte(","))); err != nil {
+			return done, view.Classify(view.ErrBusy, err)
+		}
 	}
 	tx, err := api.opts.Atomic.MakeParts(ctx, parts)
 	if err != nil {

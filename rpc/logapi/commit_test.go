@@ -183,3 +183,17 @@ func TestAtomicEntries(t *testing.T) {
 	entry, _ := show("192.0.2.1:1", consensus.AppAtomic, []byte("decisions"))
 	require.NotNil(t, entry.Payload)
 }
+
+// TestCommitReservesMemory: a short request with many elements is large once it is decoded.
+func TestCommitReservesMemory(t *testing.T) {
+	s, _ := newService(t, "kv", Options{Atomic: fakeAtomic{}})
+	commit := func(request string) error {
+		account := view.NewMemory(64<<20).Open("client", nil)
+		defer account.Close()
+		_, err := s.api.Commit(view.WithAccount(from(t, "127.0.0.1:1"), account), Parts{"kv": []byte("1"), "topics": []byte(request)})
+		return err
+	}
+	require.NoError(t, commit(`"`+strings.Repeat("abc", 1<<20)+`"`))
+	refusal, _ := RefusalOf(commit("[" + strings.Repeat("{},", 1<<20) + "1]"))
+	require.Equal(t, "busy", refusal.Class)
+}
