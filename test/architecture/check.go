@@ -95,7 +95,7 @@ var rooms = []room{
 
 	{dir: testenv, testOnly: true},
 	{dir: "test/process", imports: []string{"testnet"}, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", "cmd/ledgerd", "test/process"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.
