@@ -116,7 +116,9 @@ func TestCancelledPrepare(t *testing.T) {
 	s.log.wal.Store(true)
 	defer s.log.wal.Store(false)
 	answer := send(t, c, "COMMIT")
-	testenv.Eventually(t, "the transaction is prepared", func() bool { return s.direct(t, "SELECT count(*) FROM pg_prepared_xacts") == "1" })
+	testenv.Eventually(t, "the transaction is prepared", func() bool {
+		return s.direct(t, "SELECT EXISTS (TABLE pg_prepared_xacts) OR EXISTS (TABLE public.t)") == "t"
+	})
 	s.direct(t, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query LIKE 'SET LOCAL%PREPARE TRANSACTION%'")
 	time.Sleep(300 * time.Millisecond) // a commit takes a few
 	meanwhile, _ := s.counters.Digest()

@@ -530,7 +530,7 @@ func TestAtomicBackup(t *testing.T) {
 	start := func(home string) *process.Node {
 		cmd := exec.Command(process.Binary(t), "start", "--home", home)
 		cmd.Env = append(os.Environ(), "LEDGERD_SQL_LISTEN="+address, "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_APPS_EXPOSE=*",
-			"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0")
+			"LEDGERD_RPC_LISTEN=127.0.0.1:0", "LEDGERD_METRICS_LISTEN=127.0.0.1:0", "LEDGERD_KV_LISTEN=127.0.0.1:0", "LEDGERD_TOPICS_LISTEN=127.0.0.1:0")
 		node, err := process.Spawn(t, nil, cmd, testenv.Timeout)
 		require.NoError(t, err)
 		return node
