@@ -23,7 +23,6 @@ import (
 	"ledgerd/ledger/genesis"
 	"ledgerd/node/devkeys"
 	"ledgerd/test/testenv"
-	"ledgerd/vm"
 )
 
 // A payer commits transactions of the first account together with a counter and a key.
@@ -54,7 +53,7 @@ func (p *payer) start() {
 // signed returns a bound transaction that runs code.
 func signed(nonce, gas uint64, code string) *types.Transaction {
 	return types.MustSignNewTx(devkeys.Accounts()[0].Key, types.LatestSignerForChainID(big.NewInt(1337)), &types.DynamicFeeTx{
-		ChainID: big.NewInt(1337), Nonce: nonce, Gas: gas, GasFeeCap: common.Big1, Data: common.FromHex(code), AccessList: types.AccessList{{Address: vm.AtomicAddress}},
+		ChainID: big.NewInt(1337), Nonce: nonce, Gas: gas, GasFeeCap: common.Big1, Data: common.FromHex(code), AccessList: types.AccessList{{Address: common.HexToAddress("0xa70")}},
 	})
 }
 
@@ -98,7 +97,8 @@ func TestLedgerPart(t *testing.T) {
 	require.ErrorIs(t, err, view.ErrConflict)
 	require.Equal(t, -1, p.status(first))
 
-	require.ErrorIs(t, l.Pool().Add(first), vm.ErrBound)
+	bound := l.Pool().Add(first)
+	require.ErrorContains(t, bound, "binds the transaction")
 	lsn, err := p.log.Append(t.Context(), consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: batch.Encode([][]byte{p.raw(first)})})
 	require.NoError(t, err)
 	done, err := p.pay(first, 0)
@@ -109,7 +109,7 @@ func TestLedgerPart(t *testing.T) {
 	require.JSONEq(t, fmt.Sprintf(`{"transactionHash":"%v","blockNumber":"0x1"}`, first.Hash()), string(result))
 	entries, err := p.log.Read(t.Context(), lsn, lsn+1)
 	require.NoError(t, err)
-	require.Equal(t, []ledger.SkippedTransaction{{Hash: first.Hash(), Reason: vm.ErrBound.Error()}}, l.Outcome(entries[0]).Skipped)
+	require.Equal(t, []ledger.SkippedTransaction{{Hash: first.Hash(), Reason: bound.Error()}}, l.Outcome(entries[0]).Skipped)
 
 	reverting := signed(1, 100_000, "5f5ffd")
 	_, err = p.pay(reverting, 1)

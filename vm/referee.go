@@ -17,18 +17,18 @@ type Referee interface {
 	Done(index int, included bool, failure error) error
 }
 
-// AtomicAddress in an access list (EIP-2930) binds a transaction to atomic commits: the ledger skips it in
+// atomicAddress in an access list (EIP-2930) binds a transaction to atomic commits: the ledger skips it in
 // any other record. If the entry has storage keys, the record must be from a node whose name has one of
 // them as its Keccak-256.
-var AtomicAddress = common.HexToAddress("0xa70")
+var atomicAddress = common.HexToAddress("0xa70")
 
 // ErrBound refuses a bound transaction outside an atomic commit.
 var ErrBound = errors.New("the access list binds the transaction to an atomic commit; send it with chain.send or log_commit")
 
-// Binding returns the storage keys of AtomicAddress in a transaction.
+// Binding returns the storage keys of atomicAddress in a transaction.
 func Binding(tx *types.Transaction) (nodes []common.Hash, bound bool) {
 	for _, entry := range tx.AccessList() {
-		if entry.Address == AtomicAddress {
+		if entry.Address == atomicAddress {
 			nodes, bound = append(nodes, entry.StorageKeys...), true
 		}
 	}

@@ -111,7 +111,7 @@ func TestCancelledPrepare(t *testing.T) {
 	require.NoError(t, importTables(t.Context(), c, nil, true))
 	testenv.Receive(t, send(t, c, "CREATE TABLE public.t (n int)"))
 	require.Empty(t, testenv.Receive(t, send(t, c, `BEGIN; INSERT INTO public.t VALUES (1); SELECT atomic.add('counter', '{"name": "n", "add": 1}')`)))
-	before, _ := s.counters.Digest()
+	before := s.counted(t)
 
 	s.log.wal.Store(true)
 	defer s.log.wal.Store(false)
@@ -121,12 +121,12 @@ func TestCancelledPrepare(t *testing.T) {
 	})
 	s.direct(t, "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE query LIKE 'SET LOCAL%PREPARE TRANSACTION%'")
 	time.Sleep(300 * time.Millisecond) // a commit takes a few
-	meanwhile, _ := s.counters.Digest()
+	meanwhile := s.counted(t)
 	require.Equal(t, before, meanwhile, "the part is applied, but the log lacks the row")
 
 	s.log.wal.Store(false)
 	require.Empty(t, testenv.Receive(t, answer))
-	after, _ := s.counters.Digest()
+	after := s.counted(t)
 	require.NotEqual(t, before, after)
 	require.Equal(t, "1", s.direct(t, "SELECT count(*) FROM public.t"))
 }
@@ -139,7 +139,7 @@ func TestUndecided(t *testing.T) {
 	c, other := s.client(t), s.client(t)
 	require.NoError(t, importTables(t.Context(), c, nil, true))
 	testenv.Receive(t, send(t, c, "CREATE TABLE public.t (n int)"))
-	before, _ := s.counters.Digest()
+	before := s.counted(t)
 
 	s.log.parts.Store(true)
 	defer s.log.parts.Store(false)
@@ -156,7 +156,7 @@ func TestUndecided(t *testing.T) {
 
 	s.log.parts.Store(false)
 	testenv.Eventually(t, "the node commits the row", func() bool { return s.direct(t, "SELECT count(*) FROM public.t") == "2" })
-	after, _ := s.counters.Digest()
+	after := s.counted(t)
 	require.NotEqual(t, before, after)
 }
 

@@ -2,7 +2,9 @@ package postgres
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"io"
 	"log/slog"
 	"net"
 	"os"
@@ -18,9 +20,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"ledgerd/apps/counter"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewmem"
 	"ledgerd/consensus/view/viewtest"
 	"ledgerd/test/testenv"
 )
@@ -52,7 +54,19 @@ func (l *stallingLog) Tail(ctx context.Context, c consensus.Consistency) (consen
 type single struct {
 	*App
 	log      *stallingLog
-	counters *counter.Counter
+	counters view.App
+}
+
+// A count is a partner in atomic commits. It counts its parts.
+type count struct{ N int }
+
+func (c *count) Apply(view.Command) any { c.N++; return c.N }
+func (c *count) Save(w io.Writer) error { return json.NewEncoder(w).Encode(c) }
+func (c *count) Load(r io.Reader) error { return json.NewDecoder(r).Decode(c) }
+
+func (s single) counted(t *testing.T) (n int) {
+	require.NoError(t, viewmem.Read(s.counters, func(c *count) { n = c.N }))
+	return n
 }
 
 func startSingle(t *testing.T) single {
@@ -60,19 +74,23 @@ func startSingle(t *testing.T) single {
 		testenv.Missing(t, "%v", err)
 	}
 	log := &stallingLog{Log: viewtest.NewLog(consensus.NetworkID{1})}
-	log.Apps = map[string][]byte{Name: nil, counter.App: nil, consensus.AppAtomic: nil}
+	log.Apps = map[string][]byte{Name: nil, "counter": nil, consensus.AppAtomic: nil}
 	app, err := Kind("").Open(view.AppEnv{
 		FS: vfs.NewMem(), Dir: t.TempDir() + "/state", Settings: Kind("").Settings(), Segments: log.Segments, Service: func(string) any { return nil },
 		Params: func(consensus.Epoch) map[string]string { return nil }, Metrics: prometheus.NewRegistry(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	require.NoError(t, err)
-	counters, err := counter.Open(vfs.NewMem(), "counters", nil)
+	counters, err := viewmem.Open(view.AppEnv{FS: vfs.NewMem(), Dir: "counters"}, func(view.AppEnv) *count { return new(count) })
 	require.NoError(t, err)
 	host, err := view.NewHost(log, view.Options{})
 	require.NoError(t, err)
 	_, err = host.Add(Name, app, Kind("").Options())
 	require.NoError(t, err)
-	_, err = host.Add(counter.App, counters, counter.Kind().Options())
+	_, err = host.Add("counter", counters, view.AppOptions{Parts: &view.PartKind{
+		Make: func(_ context.Context, _ view.App, _ *view.Player, request []byte) ([]byte, error) {
+			return request, nil
+		},
+	}})
 	require.NoError(t, err)
 	ended := make(chan error, 1)
 	go func() { ended <- host.Run(t.Context()) }()
