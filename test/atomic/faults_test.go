@@ -1,6 +1,7 @@
 package atomic
 
 import (
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
 	"ledgerd/test/internal/postgres"
@@ -124,9 +126,9 @@ func TestBank(t *testing.T) {
 	b.verify(allNodes...)
 }
 
-// TestSnapshots: every snapshot under the tellers' work finishes, and has all applications.
-// LEDGERD_ATOMIC_SNAPSHOTS is their number. A network with PostgreSQL makes only a twentieth of
-// them, because each one copies a server.
+// TestSnapshots: every snapshot under the tellers' work finishes, and has all applications. The three
+// nodes make them at the same time. LEDGERD_ATOMIC_SNAPSHOTS is their number. A network with
+// PostgreSQL makes only a twentieth of them, because each one copies a server.
 func TestSnapshots(t *testing.T) {
 	testenv.LongOnly(t)
 	count := testenv.Number(t, "LEDGERD_ATOMIC_SNAPSHOTS", 1000)
@@ -139,13 +141,18 @@ func TestSnapshots(t *testing.T) {
 			b := newBank(t, c.places...)
 			b.work(allNodes...)
 			var longest time.Duration
-			for n := range c.count {
+			made := 0
+			for ; made < c.count; made += len(allNodes) {
 				b.awaitCommits() // a node makes no second snapshot of the same state
 				begun := time.Now()
-				b.snapshot(n % 3)
+				var nodes errgroup.Group
+				for _, i := range allNodes {
+					nodes.Go(func() error { _, err := b.snapshot(i); return err })
+				}
+				require.NoError(t, nodes.Wait())
 				longest = max(longest, time.Since(begun))
 			}
-			t.Logf("%d snapshots; the longest took %v", c.count, longest)
+			t.Logf("%d snapshots; the longest took %v", made, longest)
 			b.audit(allNodes...)
 			b.requireAgreed(allNodes...)
 		})
@@ -153,12 +160,16 @@ func TestSnapshots(t *testing.T) {
 }
 
 // snapshot makes a snapshot at a node, and returns its path.
-func (b *bank) snapshot(i int) string {
+func (b *bank) snapshot(i int) (string, error) {
 	made, err := b.log(i).Snapshot(b.t.Context())
-	require.NoError(b.t, err)
-	require.Subset(b.t, made.Apps, []string{"atomic", "kv", "ledger", "topics", "zookeeper"})
-	require.Equal(b.t, b.hasRows(), slices.Contains(made.Apps, "postgres"))
-	return filepath.Join(b.Nodes[i].Home, "snapshots", made.File)
+	want := []string{"atomic", "kv", "ledger", "topics", "zookeeper"}
+	if b.hasRows() {
+		want = append(want, "postgres")
+	}
+	if err == nil && !slices.Equal(slices.Sorted(slices.Values(made.Apps)), slices.Sorted(slices.Values(want))) {
+		err = fmt.Errorf("the snapshot of node %d has the applications %v", i, made.Apps)
+	}
+	return filepath.Join(b.Nodes[i].Home, "snapshots", made.File), err
 }
 
 // TestRestore restores the whole network from one snapshot that was made under the tellers' work.
@@ -170,7 +181,9 @@ func TestRestore(t *testing.T) {
 	source, safe := (b.writer(0)+1)%3, b.acknowledgements()
 	b.awaitApplied(source)
 	backup := b.file("backup")
-	require.NoError(t, os.Link(b.snapshot(source), backup))
+	made, err := b.snapshot(source)
+	require.NoError(t, err)
+	require.NoError(t, os.Link(made, backup))
 	b.awaitCommits()
 	b.kill(allNodes...)
 	b.stop()

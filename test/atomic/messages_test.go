@@ -114,7 +114,7 @@ func TestCapture(t *testing.T) {
 	cancel()
 	clients.Wait()
 
-	testenv.Eventually(t, "the outbox is empty", func() bool { return query[bool](t, r.url(0), "SELECT NOT EXISTS (SELECT FROM topics.outbox)") })
+	testenv.Eventually(t, "the outbox is empty", func() bool { return query[bool](t, r.url(0), "SELECT NOT EXISTS (SELECT FROM atomic.outbox)") })
 	seen, all := make([]int, rows), messages(t, r.Addresses(process.PortKafka)[0], topic)
 	for offset, message := range all {
 		var change struct{ After struct{ ID, N int } }
