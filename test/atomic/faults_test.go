@@ -30,6 +30,7 @@ type fault struct {
 	inject func(b *bank, i int) (heal func())
 }
 
+// The kills come first, because `make test` injects three faults, and a pause takes longer to notice.
 var faults = []fault{
 	{"kill the node", func(b *bank, i int) func() {
 		b.kill(i)
@@ -40,11 +41,11 @@ var faults = []fault{
 		b.Running = b.Start(b.t, settings...)
 		return func() {}
 	}},
-	{"pause the node", func(b *bank, i int) func() { return postgres.Pause(b.Running[i].Cmd.Process.Pid) }},
 	{"kill the server", func(b *bank, i int) func() {
 		postgres.Signal(syscall.SIGKILL, postgres.Processes(b.t, b.Nodes[i].Home)...)
 		return func() {}
 	}},
+	{"pause the node", func(b *bank, i int) func() { return postgres.Pause(b.Running[i].Cmd.Process.Pid) }},
 	{"pause the server", func(b *bank, i int) func() { return postgres.Pause(postgres.Processes(b.t, b.Nodes[i].Home)...) }},
 }
 
