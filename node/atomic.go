@@ -110,7 +110,7 @@ func (n *Node) waits() bool {
 	return pace != nil && slices.ContainsFunc(*pace, func(r running) bool { _, waits := r.player.Waits(); return waits })
 }
 
-// waitOf returns for whom an application waits, and what ends that; nil if it does not wait.
+// waitOf returns the missing partners of a waiting application, with advice; nil: there is no wait.
 func (n *Node) waitOf(p *view.Player) *logapi.Wait {
 	w, waits := p.Waits()
 	if !waits {

@@ -168,9 +168,8 @@ func (t *poll) settle() (err error) {
 	return err
 }
 
-// commands returns the parts that the application votes on, and its reading. Of a skipped entry these
-// are the parts that it has accepted before, because its partners may have committed them. A forced skip
-// drops these too.
+// commands returns the parts that the application votes on, and its reading. A skipped entry keeps
+// only the parts with an earlier yes, because the partners may have committed. A forced skip keeps none.
 func (t *poll) commands(e *consensus.Entry) (commands []Command, reading uint64) {
 	p := t.player
 	parts, reading, malformed := decodeParts(&e.Record, p.name)

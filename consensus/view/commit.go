@@ -177,8 +177,8 @@ func (h *Host) Commit(ctx context.Context, tx Transaction) (Committed, error) {
 	return Committed{out.LSN, out.Result.(map[string]any)}, nil
 }
 
-// A committer appends the transactions of one set of applications. So an application never waits for
-// one with which it shares no transaction.
+// A committer appends the transactions of one set of applications. So an application waits only for
+// the partners of its own transactions.
 type committer struct {
 	batcher
 	names   []string

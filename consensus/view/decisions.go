@@ -21,7 +21,7 @@ import (
 )
 
 // Decisions declares the application atomic, which every program has. Its members append the votes that
-// the log lacks. Its parameters may admit those of the other applications that are Essential.
+// the log lacks. Each Essential application among the others gets a parameter.
 func Decisions(others ...AppKind) AppKind {
 	var essential []string
 	for _, k := range others {
