@@ -46,6 +46,8 @@ func (p publication) message(unixMilli int64) (Message, error) {
 	return m, nil
 }
 
+var errLargePart = fmt.Errorf("%w: a commit has messages for at most %d partitions, and at most %v of them", consensus.ErrTooLarge, maxOps, view.ByteSize(commandBytes))
+
 // MakePart implements view.PartKind.Make. The request is a list of messages. An unknown topic is created
 // with so many partitions, unless they are 0. It stays if the commit is refused.
 func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32) ([]byte, error) {
@@ -54,6 +56,12 @@ func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32
 		return nil, err
 	} else if len(all) == 0 {
 		return nil, view.Classify(consensus.ErrInvalid, errors.New("want a list of messages"))
+	}
+	names := make(map[string]bool)
+	for _, p := range all {
+		if names[p.Topic] = true; len(names) > maxOps { // before any is created
+			return nil, errLargePart
+		}
 	}
 	var ops []Op
 	topicOf := make(map[PartitionID]Topic)
@@ -88,7 +96,7 @@ func (r *Request) MakePart(ctx context.Context, request []byte, partitions int32
 	}
 	command, n := encodeCommand(r.clientName(), ops)
 	if n < len(ops) {
-		return nil, fmt.Errorf("%w: a commit has messages for at most %d partitions, and at most %v of them", consensus.ErrTooLarge, maxOps, view.ByteSize(commandBytes))
+		return nil, errLargePart
 	}
 	return command, nil
 }
