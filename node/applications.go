@@ -37,7 +37,7 @@ type applications struct {
 	running map[string]running
 	failed  map[string]failure
 
-	resumed bool // see resumeRemoved; guarded by changing
+	resumed bool // see resume; guarded by changing
 
 	// pace has the applications that say how far this node is: the essential ones, or all in a
 	// network without any. It is nil while they open.
@@ -51,6 +51,7 @@ type failure struct {
 	from    consensus.LSN // the first LSN of the application
 	applied consensus.LSN // 0 if the application was not open
 	durable consensus.LSN // as applied
+	epochs  int           // as in running
 	seen    consensus.LSN // the log's tail at the failure
 	closed  bool          // the application was open
 }
@@ -60,6 +61,7 @@ type running struct {
 	app     view.App
 	player  *view.Player
 	from    consensus.LSN // the first LSN of the application
+	epochs  int           // of the chain with which it was opened
 	dir     string
 	handler func() http.Handler // of a view.Server; made at the first call
 	marker  *marker             // nil: none
@@ -149,6 +151,7 @@ func (n *Node) matchChain() []consensus.Segment {
 		return chain
 	}
 	defer n.setPace()
+	n.resume(chain)
 	open, _ := n.appsNow()
 	for name, r := range open {
 		if r.dir != n.appDir(chain, name) && !n.lingers(chain, r) || r.player.Err() != nil && !r.kind.Essential {
@@ -162,8 +165,11 @@ func (n *Node) matchChain() []consensus.Segment {
 	open, failed := n.appsNow()
 	for name, f := range failed {
 		if consensus.FirstOf(chain, name) != f.from {
+			if f.untried() && n.owesVotes(chain, name, f.epochs) {
+				continue
+			}
 			n.host.Remove(name)
-			n.remove(name, f.dir, f.dir+damagedSuffix)
+			n.remove(name, append(n.earlierDirs(chain[:f.epochs], name), f.dir)...)
 			n.opts.Logger.Info("application removed", "app", name)
 		}
 		if f.dir != n.appDir(chain, name) { // also after a skip
@@ -177,7 +183,6 @@ func (n *Node) matchChain() []consensus.Segment {
 			n.start(chain, name)
 		}
 	}
-	n.resumeRemoved(chain)
 	return chain
 }
 
@@ -208,7 +213,7 @@ func (n *Node) setPace() {
 // ends the node for an essential application, or for a state of another version. The caller holds
 // apps.changing.
 func (n *Node) start(chain []consensus.Segment, name string) {
-	r := running{from: consensus.FirstOf(chain, name), dir: n.appDir(chain, name), caughtUp: n.log.Status().Tail - 1}
+	r := running{epochs: len(chain), from: consensus.FirstOf(chain, name), dir: n.appDir(chain, name), caughtUp: n.log.Status().Tail - 1}
 	var unplayed error
 	r.kind, unplayed = n.catalog.Plays(chain[len(chain)-1].Spec, name) // followChain decides whether that ends the node
 	err := unplayed
@@ -222,7 +227,7 @@ func (n *Node) start(chain []consensus.Segment, name string) {
 		n.opts.Logger.Info("application", "app", name, "lsn", uint64(r.from))
 		return
 	}
-	f := failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), dir: r.dir, from: r.from, seen: r.caughtUp + 1}
+	f := failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), dir: r.dir, from: r.from, epochs: r.epochs, seen: r.caughtUp + 1}
 	if errors.Is(err, errWithout) || errors.Is(err, errRebuild) || errors.Is(err, view.ErrStopped) {
 		f.err = fmt.Errorf("application %s does not run: %w", name, err)
 	}
@@ -250,6 +255,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 		return err
 	}
 	opts := kind.Options()
+	opts.Chain = chain
 	if !kind.Essential && !n.stopped && n.opts.Home != "" {
 		if r.marker, err = openMarker(r.dir, kind.Name, n.opts.Version); err != nil {
 			return err
@@ -368,7 +374,7 @@ const closeTimeout = 5 * time.Second
 func (n *Node) retire(r running) {
 	name := r.kind.Name
 	r.player.Stop(nil)
-	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), n.log.Status().Tail, true}
+	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), r.epochs, n.log.Status().Tail, true}
 	if f.err == nil { // the host has not begun to play
 		n.host.Remove(name)
 		f.err = view.ErrStopped

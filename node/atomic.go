@@ -45,29 +45,52 @@ func (n *Node) failVotes(err error) {
 	}
 }
 
-// owesVotes reports whether an application is removed from chain, and the log may lack some of its votes.
-// life ends with the application's last segment.
-func (n *Node) owesVotes(chain []consensus.Segment, name string) (life []consensus.Segment, owes bool) {
-	life = view.LifeOf(chain, name)
-	return life, len(life) < len(chain) && n.host.Undecided(name, chain[len(life)].Base)
+// A yes is never written, so after a crash only a replay shows that this node has committed. Therefore a
+// state that a removal or a skip has replaced runs on while the log lacks its votes, also after a restart.
+// The node gives it up only if it fails, or if the operator deletes its folder.
+
+// owesVotes reports whether the log may lack votes of a replaced state. The state was opened with the first
+// epochs of chain.
+func (n *Node) owesVotes(chain []consensus.Segment, name string, epochs int) bool {
+	for i := epochs; i < len(chain); i++ {
+		if view.Replaces(chain, i, name) {
+			return n.host.Undecided(name, chain[i].Base)
+		}
+	}
+	return false
 }
 
-// lingers reports whether a removed application has to go on, because it owes votes and can cast them.
+// lingers reports whether a replaced state has to go on, because it owes votes and can cast them.
 func (n *Node) lingers(chain []consensus.Segment, r running) bool {
-	life, owes := n.owesVotes(chain, r.kind.Name)
-	return owes && r.dir == n.appDir(life, r.kind.Name) && !errors.Is(r.player.Problem(), view.ErrHangs)
+	return n.owesVotes(chain, r.kind.Name, r.epochs) && !errors.Is(r.player.Problem(), view.ErrHangs)
 }
 
-// resumeRemoved opens the applications that lingered when the node stopped. It does so once, before the
-// host runs and reports them as gone. The caller holds apps.changing.
-func (n *Node) resumeRemoved(chain []consensus.Segment) {
-	if n.apps.resumed {
+// untried reports whether a state has not got to its entries, because it is left out or cannot be opened.
+func (f failure) untried() bool { return !f.closed && !errors.Is(f.err, view.ErrStopped) }
+
+// keptState implements view.Options.Kept.
+func (n *Node) keptState(name string) consensus.Epoch {
+	chain := n.log.Segments()
+	for i := len(chain); i > 0; i-- {
+		last := i == len(chain) && chain[i-1].Spec.Plays(name) || i < len(chain) && view.Replaces(chain, i, name)
+		if last && n.exists(n.appDir(chain[:i], name)) {
+			return consensus.Epoch(i)
+		}
+	}
+	return 0
+}
+
+// resume opens the application atomic, and the states that lingered when the node stopped. It does so only
+// at its first call. The caller holds apps.changing.
+func (n *Node) resume(chain []consensus.Segment) {
+	first := !n.apps.resumed
+	if n.apps.resumed = true; !first || !chain[len(chain)-1].Spec.Plays(consensus.AppAtomic) {
 		return
 	}
-	n.apps.resumed = true
+	n.start(chain, consensus.AppAtomic)
 	for _, kind := range n.catalog.Apps {
-		if life, owes := n.owesVotes(chain, kind.Name); owes && n.exists(n.appDir(life, kind.Name)) {
-			n.start(life, kind.Name)
+		if kept := int(n.keptState(kind.Name)); kept > 0 && n.owesVotes(chain, kind.Name, kept) && !n.stopped {
+			n.start(chain[:kept], kind.Name)
 		}
 	}
 }
@@ -88,7 +111,7 @@ func (n *Node) keepsVotes(ctx context.Context, chain []consensus.Segment) error 
 	}
 	undecided := func() bool {
 		for name := range next.Apps {
-			if _, owes := n.owesVotes(before, name); owes {
+			if !last.Spec.Plays(name) && n.host.Undecided(name, last.Base) {
 				return true
 			}
 		}
@@ -118,7 +141,7 @@ func (n *Node) waitOf(p *view.Player) *logapi.Wait {
 	}
 	var advice []string
 	for _, name := range w.For {
-		if one := n.adviceOn(name); one != "" {
+		if one := n.adviceOn(name, w.LSN); one != "" {
 			advice = append(advice, one)
 		}
 	}
@@ -128,21 +151,28 @@ func (n *Node) waitOf(p *view.Player) *logapi.Wait {
 	return &logapi.Wait{LSN: logapi.Quantity(w.LSN), For: w.For, Advice: strings.Join(advice, "; ")}
 }
 
-// adviceOn returns what ends the wait for an application that has stopped or hangs here, or "".
-func (n *Node) adviceOn(name string) string {
+// adviceOn returns what ends the wait for an application at an entry, or "" if it only lags.
+func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 	open, failed := n.appsNow()
 	problem := failed[name].err
 	if r, runs := open[name]; runs {
 		problem = r.player.Problem()
 	}
 	stop, stopped := errors.AsType[*view.StopError](problem)
+	replaced := view.ReplacedAt(n.log.Segments(), name, lsn) != 0
 	switch {
-	case !lastSpec(n.log).Plays(name):
-		return name + " is removed, and all members must be online to confirm that; remove a lost member with `ledgerd log reconfigure --remove`"
+	case errors.Is(problem, errWithout):
+		return fmt.Sprintf("start this node or another member with %s, that is, not with --without", name)
+	case replaced && problem != nil && failed[name].untried() && !lastSpec(n.log).Plays(name):
+		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
+	case replaced:
+		return fmt.Sprintf("each member must confirm that %s has not voted there; start all members with it, and remove a lost one with `ledgerd log reconfigure --remove`", name)
 	case problem == nil, errors.Is(problem, view.ErrWaits):
 		return ""
 	case stopped:
 		return fmt.Sprintf("if %s has stopped on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, view.SkipParam, stop.LSN)
+	case errors.Is(problem, view.ErrHangs):
+		return fmt.Sprintf("if %s hangs on all nodes, run `ledgerd log reconfigure --app-param %[1]s.%s=%d`", name, view.SkipParam, open[name].player.Hangs())
 	}
-	return fmt.Sprintf("if %s runs on no node, and no skip helps, `ledgerd log reconfigure --apps -%[1]s` removes it with its data", name)
+	return fmt.Sprintf("if %s runs on no node and cannot be mended, `ledgerd log reconfigure --apps -%[1]s` removes it with its data", name)
 }

@@ -304,7 +304,7 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	if err := n.openVotes(); err != nil {
 		return err
 	}
-	n.host, err = view.NewHost(n.log, view.Options{Ordering: n.orders, Votes: n.votes, Logger: logger.With("part", "host"), Registerer: n.registry})
+	n.host, err = view.NewHost(n.log, view.Options{Ordering: n.orders, Votes: n.votes, Kept: n.keptState, Logger: logger.With("part", "host"), Registerer: n.registry})
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,9 @@ func (b *Ballot) Vote(refusal error) (commit bool, err error) {
 func (b *Ballot) Cast(refusal error) error {
 	t, no := b.poll, refusal != nil
 	p := t.player
+	if err := p.running.Err(); err != nil { // Apply has hung, and the node has given the state up
+		return err
+	}
 	b.cast, b.refusal = true, refusal
 	if t.settled.Has(b.index) && t.settled.Refuses(b.index) != no {
 		if !t.lenient {
@@ -103,8 +106,8 @@ func (p *Player) openPoll(entries []consensus.Entry) (b Batch, t *poll, err erro
 	if p.share.epoch != e.Epoch {
 		p.share = p.shareIn(e.Epoch)
 	}
-	if p.share.first != p.first {
-		return b, nil, fmt.Errorf("%w: the application was removed and added again", ErrStopped)
+	if p.share.first != p.first || p.share.skips > len(p.skips) {
+		return b, nil, fmt.Errorf("%w: a removal or a skip has replaced this state", ErrStopped)
 	}
 	t = &poll{player: p, entry: votes.NewEntry(e), awaited: p.proposer.recognize(e)}
 	t.own = slices.Index(t.entry.Apps, p.name)
@@ -127,10 +130,10 @@ func (p *Player) openPoll(entries []consensus.Entry) (b Batch, t *poll, err erro
 		unplayed &^= 1 << c.Ballot.index
 	}
 	no := unplayed
-	if t.refusal == nil {
+	if t.lenient {
+		no &= t.settled.No
+	} else if t.refusal == nil {
 		no = 0 // there are no such transactions
-	} else if t.lenient {
-		no &= t.settled.No | ^votes.First(t.settled.Cast)
 	}
 	if err := p.host.opts.Votes.Reach(p.name, t.entry, unplayed, no); err != nil || len(commands) == 0 || p.opts.Parts.Casts {
 		return b, t, err
@@ -147,25 +150,29 @@ func (p *Player) openPoll(entries []consensus.Entry) (b Batch, t *poll, err erro
 	return b, t, err
 }
 
-// settle finds the application's earlier votes, if it replays the entry after a skip or for a
-// verification.
-func (t *poll) settle() (err error) {
+// settle finds the application's earlier votes, if it replays the entry for a verification or after a skip.
+// After a skip it casts none of its own, because the earlier state of any member may have voted.
+func (t *poll) settle() error {
 	p, lsn := t.player, t.entry.LSN
-	var horizon consensus.LSN
-	for _, s := range p.skips {
-		if s.lsn <= lsn && lsn < s.base {
-			horizon, t.lenient = s.base, true
+	t.lenient = slices.ContainsFunc(p.skips, func(s skip) bool { return s.lsn <= lsn && lsn < s.base })
+	switch {
+	case p.host.verifies():
+		tail, err := p.inquiry.log.Tail(p.running, consensus.Fast)
+		if err == nil {
+			err = p.inquiry.readTo(p.running, t.entry, tail)
 		}
-	}
-	if p.host.verifies() {
-		horizon, err = p.inquiry.log.Tail(p.running, consensus.Fast)
-	}
-	if horizon == 0 || err != nil {
+		t.settled, _ = p.inquiry.votes(t.entry, t.own)
 		return err
+	case t.lenient:
+		p.inquiry.remote = true
+		return t.await(func() []string {
+			if t.settled = p.inquiry.decided(t.entry, t.own); t.settled.Complete() {
+				return nil
+			}
+			return []string{p.name}
+		})
 	}
-	err = p.inquiry.readTo(p.running, t.entry, horizon)
-	t.settled, _ = p.inquiry.votes(t.entry, t.own)
-	return err
+	return nil
 }
 
 // commands returns the parts that the application votes on, and its reading. A skipped entry keeps

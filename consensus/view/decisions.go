@@ -258,10 +258,12 @@ func (d *decisions) claims(h *Host) (command []byte) {
 			self = last.Spec.Members[rank].String()
 		}
 	}
-	players := h.Players()
 	gone := func(app string, lsn consensus.LSN) bool {
-		first := consensus.FirstOf(chain, app)
-		return (first == 0 || first > lsn) && !slices.ContainsFunc(players, func(p *Player) bool { return p.name == app && p.first <= lsn && p.Err() == nil })
+		if end := ReplacedAt(chain, app, lsn); end != 0 && h.opts.Kept != nil {
+			kept := h.opts.Kept(app)
+			return kept == 0 || kept >= end
+		}
+		return false
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -31,6 +31,10 @@ type Options struct {
 	HangAfter time.Duration
 	// Votes has this node's votes on atomic entries. nil: the host keeps them in memory.
 	Votes *votes.Local
+	// Kept returns the last epoch of the newest state of an application that this node runs or could run,
+	// or 0 without such a state. A member that keeps a replaced state may have acted on its votes, and so
+	// does not say that they are gone. nil: the node keeps all states.
+	Kept func(app string) consensus.Epoch
 	// Verify is the whole log, for a host that replays applications to check them. Their partners' votes
 	// then come from this log and from Votes. So do their own, and another vote stops the application.
 	Verify Log

@@ -50,6 +50,9 @@ type AppOptions struct {
 	Essential bool
 	Resources []string
 	Parts     *PartKind
+	// Chain has the segments whose skips the state follows; nil: all that the log has now. A state may go
+	// on after its removal or after a skip, to cast the votes that the log lacks.
+	Chain []consensus.Segment
 	// Describe is AppKind.Describe, for the watchdog. It may be nil.
 	Describe func(command []byte) string
 	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
@@ -106,8 +109,11 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	}
 	p.applied.Store(uint64(applied))
 	p.durable.Store(uint64(app.Durable()))
-	life := LifeOf(h.log.Segments(), name) // a removed application plays until its votes are decided
-	p.first, p.skips, p.inquiry = consensus.FirstOf(life, name), skipsOf(life, name), h.newInquiry()
+	chain := opts.Chain
+	if chain == nil {
+		chain = h.log.Segments()
+	}
+	p.first, p.skips, p.inquiry = consensus.FirstOf(chain, name), skipsOf(chain, name), h.newInquiry()
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
 	p.renewShare()

@@ -50,6 +50,7 @@ type share struct {
 	restricted  map[string]bool // by node, as in Command
 
 	first        consensus.LSN // consensus.FirstOf the application
+	skips        int           // up to this epoch
 	refusesParts error         // why it takes no part in atomic commits, or nil
 }
 
@@ -60,7 +61,7 @@ func (s *share) command(e *consensus.Entry, payload []byte, author, origin strin
 func (p *Player) shareIn(epoch consensus.Epoch) share {
 	chain := p.host.log.Segments()
 	chain = chain[:min(epoch, consensus.Epoch(len(chain)))]
-	s := share{epoch, defaultRate, noQuota, writersOf(chain, p.name), restrictedIn(chain, p.name), consensus.FirstOf(chain, p.name), p.partsIn(chain)}
+	s := share{epoch, defaultRate, noQuota, writersOf(chain, p.name), restrictedIn(chain, p.name), consensus.FirstOf(chain, p.name), len(skipsOf(chain, p.name)), p.partsIn(chain)}
 	s.writers.anyOrigin = p.opts.Unbatched
 	params := Params(chain, p.name, epoch)
 	if sized, ok := p.app.(Sized); ok {

@@ -73,14 +73,21 @@ func (p *Player) warnSkipped(lsn consensus.LSN) {
 	p.host.opts.Logger.Warn("record skipped, as the administrators decided", "app", p.name, "lsn", uint64(lsn))
 }
 
-// LifeOf returns the segments of chain up to the last one that has an application; all if none has it.
-func LifeOf(chain []consensus.Segment, app string) []consensus.Segment {
-	for i, seg := range slices.Backward(chain) {
-		if seg.Spec.Plays(app) {
-			return chain[:i+1]
+// Replaces reports whether segment i of chain ends the state that an application had before: by a removal
+// or by a skip.
+func Replaces(chain []consensus.Segment, i int, app string) bool {
+	return i > 0 && chain[i-1].Spec.Plays(app) && (!chain[i].Spec.Plays(app) || skipsOf(chain[i:i+1], app) != nil)
+}
+
+// ReplacedAt returns the epoch that has removed an application after an entry, or has skipped that entry or
+// an earlier one; 0 if there is none. Only an earlier state could vote on the entry.
+func ReplacedAt(chain []consensus.Segment, app string, lsn consensus.LSN) consensus.Epoch {
+	for i, seg := range chain {
+		if seg.Base > lsn && Replaces(chain, i, app) && (!seg.Spec.Plays(app) || skipsOf(chain[i:i+1], app)[0].lsn <= lsn) {
+			return seg.Epoch
 		}
 	}
-	return chain
+	return 0
 }
 
 // Continues reports whether a state of an application at lsn can continue in the last segment of

@@ -81,6 +81,12 @@ func (p *Player) Problem() error {
 	return nil
 }
 
+// Hangs returns the LSN of the entry at which the application hangs, or 0.
+func (p *Player) Hangs() consensus.LSN {
+	lsn, _ := p.hang()
+	return lsn
+}
+
 func (p *Player) hang() (consensus.LSN, error) {
 	w := &p.watchdog
 	w.mu.Lock()

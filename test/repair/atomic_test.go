@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -199,4 +200,58 @@ func TestDroppedParts(t *testing.T) {
 	n.awaitKey(2, "first", "set")
 	n.awaitKey(2, "refused", "")
 	n.awaitCounter(2, "c", 2)
+}
+
+// unseen leaves a commit that only the last member has seen, because only that member runs the counters.
+// The member is killed at once, mostly before it has appended its votes.
+func (n *network) unseen() (lsn uint64) {
+	for i := range 2 {
+		n.running[i].Terminate(n.t)
+		require.NoError(n.t, os.RemoveAll(n.folders(i, "counter")[0]))
+		n.running[i] = process.Start(n.t, n.command(i, nil, "--without", "counter"))
+	}
+	testenv.Retry(n.t, "the counters are ready", func() error { return n.ready(2, "counter") })
+	require.NoError(n.t, n.tryCommit(n.t.Context(), 2, "acknowledged", "c", 0))
+	n.running[2].Kill()
+	var entries []struct {
+		LSN logapi.Quantity
+		App string
+	}
+	testenv.Eventually(n.t, "the commit is in the log", func() bool {
+		n.rpc(0, &entries, "log_read", 1, n.tail(0))
+		for _, e := range entries {
+			if e.App == "counter+kv" {
+				lsn = uint64(e.LSN)
+			}
+		}
+		return lsn != 0
+	})
+	return lsn
+}
+
+// TestUnseenCommit: neither a skip nor a removal undoes an acknowledged commit whose votes are not in the
+// log. The others wait for the member that may have voted, until it runs the application again.
+func TestUnseenCommit(t *testing.T) {
+	for _, way := range []string{"skip", "removal"} {
+		t.Run(way, func(t *testing.T) {
+			n := newAtomic(t)
+			flags := []string{"--app-param", fmt.Sprint("counter.skip=", n.unseen())}
+			if way == "removal" {
+				flags = []string{"--apps", "-counter"}
+			}
+			n.running[2] = process.Start(t, n.command(2, nil, "--without", "counter"))
+			require.Empty(t, n.reconfigure(flags...))
+			time.Sleep(1500 * time.Millisecond) // members say after 400 ms that an application is gone
+			n.running[2].Terminate(t)
+			n.start(2)
+			for i := range n.running {
+				n.awaitKey(i, "acknowledged", "set")
+			}
+			if way == "skip" {
+				n.awaitCounter(2, "c", 1)
+			} else {
+				testenv.Eventually(t, "the counters are deleted", func() bool { return n.folders(2, "counter") == nil })
+			}
+		})
+	}
 }

@@ -15,8 +15,8 @@
 //     on them.
 //  3. A Tally is a function of the log. It accepts a vote from one more member than may lie, and
 //     never changes the vote afterwards.
-//  4. The missing votes of a removed application become no only when all members say that it is gone.
-//     A single member that still ran it could have committed.
+//  4. After a removal or a skip, the missing votes become no only when all members say that the earlier
+//     state is gone. A single member that ran it could have committed.
 //
 // # Formats
 //

@@ -48,7 +48,7 @@ type Claim struct {
 	LSN consensus.LSN
 	App int // index in Entry.Apps
 	Votes
-	Gone bool // the application is removed, and will cast no more votes on this member
+	Gone bool // the state is removed or replaced, and will cast no more votes on this member
 }
 
 const goneBit = 0x80
