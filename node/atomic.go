@@ -162,7 +162,7 @@ func (n *Node) adviceOn(name string, lsn consensus.LSN) string {
 	replaced := view.ReplacedAt(n.log.Segments(), name, lsn) != 0
 	switch {
 	case errors.Is(problem, errWithout):
-		return fmt.Sprintf("start this node or another member with %s, that is, not with --without", name)
+		return fmt.Sprintf("this node was started with --without %s; start one member without that flag", name)
 	case replaced && problem != nil && failed[name].untried() && !lastSpec(n.log).Plays(name):
 		return fmt.Sprintf("%s is removed, but may have voted here; mend its state, or delete %s and risk half a commit", name, failed[name].dir)
 	case replaced:
