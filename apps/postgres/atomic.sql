@@ -3,8 +3,10 @@
 -- outside the schema atomic may be left out.
 --
 -- The parts of a transaction are lines in two local settings. So savepoints undo them, and SERIALIZABLE
--- transactions share no rows. A user can forge the lines, but the node checks rights at COMMIT.
+-- transactions share no rows. Users can change settings, so the transaction also has a row in atomic.armed,
+-- whose seal is a checksum of the lines. ledgerd.token has the place of that row. No row is ever committed.
 CREATE UNLOGGED TABLE IF NOT EXISTS atomic.armed (token text, at timestamptz);
+ALTER TABLE atomic.armed ADD IF NOT EXISTS seal bigint;
 CREATE TABLE IF NOT EXISTS atomic.outbox (topic text COLLATE "C", id bigint GENERATED ALWAYS AS IDENTITY, message text NOT NULL, PRIMARY KEY (topic, id));
 ALTER TABLE atomic.outbox ENABLE ROW LEVEL SECURITY; -- against pg_write_all_data
 
@@ -19,16 +21,23 @@ END $$;
 CREATE OR REPLACE FUNCTION atomic.preparing() RETURNS boolean LANGUAGE sql
 RETURN starts_with(current_query(), 'SET LOCAL synchronous_commit = local; PREPARE TRANSACTION ''ledgerd:');
 
+CREATE OR REPLACE FUNCTION atomic.place() RETURNS tid LANGUAGE sql STABLE
+RETURN CASE WHEN current_setting('ledgerd.token', true) ~ '^[(][0-9]{1,9},[0-9]{1,4}[)]$' THEN current_setting('ledgerd.token', true)::tid END;
+CREATE OR REPLACE FUNCTION atomic.seal(older text, parts text) RETURNS bigint LANGUAGE sql IMMUTABLE RETURN hashtextextended(older, 1) # hashtextextended(parts, 2);
+
 -- The guard refuses every end of a transaction with parts, except for the node's PREPARE.
-CREATE OR REPLACE FUNCTION atomic.guard() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+CREATE OR REPLACE FUNCTION atomic.guard() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE place tid := atomic.place(); found_seal bigint := atomic.seal(current_setting('ledgerd.older_parts', true), current_setting('ledgerd.parts', true));
 BEGIN
-  IF NEW.token IS DISTINCT FROM current_setting('ledgerd.token', true) THEN
-    RAISE 'RESET has removed the writes of this transaction to other applications' USING ERRCODE = '2D000';
+  IF NOT EXISTS (SELECT FROM atomic.armed WHERE ctid = place AND token = NEW.token AND seal = found_seal) THEN
+    RAISE 'SET or RESET has changed the writes of this transaction to other applications' USING ERRCODE = '2D000';
   ELSIF NEW.at = statement_timestamp() THEN -- deferred once more, and fired again: this is a commit
     RAISE 'this transaction writes to other applications, and cannot end in this way' USING ERRCODE = '2D000',
       HINT = 'Use BEGIN, and send COMMIT as a statement of its own. The network must have atomic commits turned on.';
   ELSIF atomic.preparing() IS NOT TRUE THEN -- perhaps SET CONSTRAINTS ALL IMMEDIATE
     PERFORM atomic.arm(NEW.token, statement_timestamp());
+  ELSE
+    DELETE FROM atomic.armed WHERE ctid = place;
   END IF;
   RETURN NULL;
 END $$;
@@ -37,22 +46,34 @@ CREATE CONSTRAINT TRIGGER guard AFTER INSERT ON atomic.armed INITIALLY DEFERRED 
 ALTER TABLE atomic.armed ENABLE ALWAYS TRIGGER guard;
 
 CREATE OR REPLACE FUNCTION atomic.add(app text, request jsonb, slot text DEFAULT NULL) RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE parts text := concat(current_setting('ledgerd.parts', true), jsonb_build_array(app, slot, request), E'\n');
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE place tid := atomic.place(); line text := concat(jsonb_build_array(app, slot, request), E'\n');
+  parts text := coalesce(current_setting('ledgerd.parts', true), ''); older text; change bigint;
 BEGIN
   IF atomic.preparing() THEN
     RAISE 'a trigger writes to other applications after the node has read the parts' USING ERRCODE = '2D000';
-  ELSIF coalesce(current_setting('ledgerd.token', true), '') = '' THEN
-    PERFORM atomic.arm(set_config('ledgerd.token', clock_timestamp()::text, true), NULL);
+  ELSIF place IS NOT NULL THEN -- a seal that is wrong stays wrong
+    change := atomic.seal('', parts) # atomic.seal('', parts || line);
+    UPDATE atomic.armed SET seal = seal # change WHERE ctid = place RETURNING ctid INTO place;
+  END IF;
+  IF place IS NULL THEN -- the first part; otherwise the guard of the earlier ones will miss its row
+    parts := set_config('ledgerd.older_parts', '', true);
+    SET CONSTRAINTS atomic.guard DEFERRED;
+    INSERT INTO atomic.armed VALUES (gen_random_uuid(), NULL, atomic.seal('', line)) RETURNING ctid INTO place;
     RAISE INFO 'parts' USING ERRCODE = 'LD001'; -- hintParts; client_min_messages cannot hide INFO
   END IF;
+  parts := parts || line;
   IF octet_length(parts) > 32768 THEN -- most calls copy only the short setting
-    IF octet_length(set_config('ledgerd.older_parts', concat(current_setting('ledgerd.older_parts', true), parts), true)) > 4194304 THEN
+    older := current_setting('ledgerd.older_parts');
+    IF octet_length(set_config('ledgerd.older_parts', older || parts, true)) > 4194304 THEN
       RAISE '%: the parts of this transaction are too large', app USING ERRCODE = '54000';
     END IF;
+    change := atomic.seal(older, parts) # atomic.seal(older || parts, '');
+    UPDATE atomic.armed SET seal = seal # change WHERE ctid = place RETURNING ctid INTO place;
     parts := '';
   END IF;
   parts := set_config('ledgerd.parts', parts, true);
+  parts := set_config('ledgerd.token', place::text, true);
 END $$;
 
 -- dblink, unlike postgres_fdw, does not forbid PREPARE. The node answers a question (functions.go).

@@ -156,6 +156,14 @@ func (r *atomicRig) testEnds(t *testing.T) {
 		{"BEGIN; PAY; COMMIT; SELECT 1", "2D000"},
 		{"BEGIN | PAY | COMMIT AND CHAIN", "2D000"},
 		{"BEGIN | PAY | RESET ALL | SELECT kv.put('other', '') | COMMIT", "2D000"},
+		{"SET ledgerd.token = 'x' | BEGIN | PAY | COMMIT", "paid"},
+		{"SET ledgerd.token = '(0,1)'; SET ledgerd.parts = ']'; SET ledgerd.older_parts = ']' | BEGIN | PAY | COMMIT | RESET ALL", "paid"},
+		{"BEGIN | PAY | RESET ledgerd.parts | SELECT kv.put('other', '') | COMMIT", "2D000"},
+		{"BEGIN | PAY | RESET ledgerd.token | SELECT kv.put('other', '') | COMMIT", "2D000"},
+		{"BEGIN | PAY | SET LOCAL ledgerd.older_parts = ']' | COMMIT", "2D000"},
+		{"BEGIN | PAY | SELECT kv.put('other', repeat('x', 40000)) | RESET ledgerd.older_parts | SELECT kv.put('other', repeat('x', 40000)) | COMMIT", "2D000"},
+		{`BEGIN | SELECT kv.put('other', '') | SELECT set_config('my.' || n, current_setting('ledgerd.' || n), true) FROM unnest('{token,parts}'::text[]) n | PAY` +
+			` | SELECT set_config('ledgerd.' || n, current_setting('my.' || n), true) FROM unnest('{token,parts}'::text[]) n | COMMIT`, "2D000"},
 		{"BEGIN | PAY | PREPARE TRANSACTION 'mine'", "2D000"},
 		{"DO $$ BEGIN PERFORM kv.put('late', 'do'); COMMIT; END $$", "2D000"},
 		{"BEGIN | INSERT INTO late VALUES (8) | COMMIT", "2D000"},
@@ -177,6 +185,7 @@ func (r *atomicRig) testEnds(t *testing.T) {
 		})
 	}
 	require.Equal(t, "7", postgres.Value[string](t, c, "SELECT kv.get('late')"))
+	require.Zero(t, postgres.Value[int](t, c, "SELECT count(*) FROM atomic.armed"))
 }
 
 func (r *atomicRig) testDrivers(t *testing.T) {
