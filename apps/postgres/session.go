@@ -264,7 +264,7 @@ func (s *session) requests(ctx context.Context, client io.Reader) error {
 func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bool, err error) {
 	name, rest := cutName(m[headerBytes:])
 	second, _ := cutName(rest)
-	v := verbOther
+	var v verb
 	switch m[0] {
 	case 'Q':
 		return s.query(ctx, name, whole)
