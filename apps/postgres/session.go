@@ -285,7 +285,7 @@ func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bo
 	case 'E':
 		v = s.portals[string(name)]
 		if delete(s.portals, string(name)); v == verbCommit && s.intercepts() {
-			return s.execute(ctx)
+			return s.execute(ctx, bytes.Clone(name))
 		}
 		s.unsynced, s.executed = true, true
 		return true, nil
@@ -406,17 +406,39 @@ func (s *session) query(ctx context.Context, text []byte, whole bool) (forward b
 	return false, s.tell(err, &pgproto3.ReadyForQuery{TxStatus: status})
 }
 
-// execute handles the Execute of a COMMIT, and reports whether the server should get it.
-func (s *session) execute(ctx context.Context) (forward bool, err error) {
-	if _, err = s.ask(ctx, &pgproto3.Sync{}, false); err == nil {
-		if _, marked, status := s.state(); !marked && status != 'I' { // the portal has outlived the Sync
-			s.unsynced = true
-			return true, nil
-		}
+// execute handles the Execute of what seems to be a COMMIT, and reports whether the server should get it.
+func (s *session) execute(ctx context.Context, portal []byte) (forward bool, err error) {
+	_, err = s.ask(ctx, &pgproto3.Sync{}, false)
+	_, marked, status := s.state()
+	ours := status == 'I' // otherwise the portal has outlived the Sync
+	if err == nil && marked && status == 'T' {
+		ours, err = s.isCommit(ctx, portal)
+	}
+	if err == nil && !ours {
+		s.unsynced = true
+		return true, nil
+	} else if err == nil {
 		err = s.commit(ctx)
 	}
 	s.skipping = err != nil
 	return false, s.tell(err)
+}
+
+// isCommit asks the server whether a portal has a COMMIT. The noted verb is only a hint: a Parse may
+// have failed, and SQL can give a name to another statement. A Query would destroy the unnamed portal.
+func (s *session) isCommit(ctx context.Context, portal []byte) (bool, error) {
+	name := rand.Text()
+	if err := errors.Join(
+		s.send(&pgproto3.Parse{Name: name, Query: "SELECT statement FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) $1"}),
+		s.send(&pgproto3.Bind{DestinationPortal: name, PreparedStatement: name, Parameters: [][]byte{portal}}),
+		s.send(&pgproto3.Execute{Portal: name}),
+		s.send(&pgproto3.Close{ObjectType: 'P', Name: name}),
+		s.send(&pgproto3.Close{ObjectType: 'S', Name: name}),
+	); err != nil {
+		return false, err
+	}
+	e, err := s.ask(ctx, &pgproto3.Sync{}, true)
+	return classify(bytes.Join(e.row.Values, nil), true) == verbCommit, err
 }
 
 // readParts fires the deferred triggers, which may add parts. It calls nothing that a user could own.

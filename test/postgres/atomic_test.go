@@ -245,6 +245,22 @@ func (r *atomicRig) testDrivers(t *testing.T) {
 	requireCode(t, c.SendBatch(t.Context(), b).Close(), "2D000", "")
 	r.requirePaid(t, id, false)
 
+	// The server has another statement under a name that came with COMMIT.
+	for _, name := range []string{"duplicate", "replaced"} {
+		if name == "duplicate" {
+			postgres.Exec(t, c, "PREPARE duplicate AS SELECT 43")
+		}
+		_, err := c.PgConn().Prepare(t.Context(), name, "COMMIT", nil)
+		if require.Equal(t, name == "duplicate", err != nil, err); err == nil {
+			postgres.Exec(t, c, "DEALLOCATE replaced; PREPARE replaced AS SELECT 43")
+		}
+		id, pay := r.payment()
+		postgres.Exec(t, c, "BEGIN", pay)
+		require.Equal(t, [][][]byte{{[]byte("43")}}, c.PgConn().ExecPrepared(t.Context(), name, nil, nil, nil).Read().Rows, name)
+		require.NoError(t, try(t, c, "ROLLBACK"))
+		r.requirePaid(t, id, false)
+	}
+
 	// COPY swallows the Sync of the extended protocol.
 	id, pay := r.payment()
 	postgres.Exec(t, c, "BEGIN", pay)
