@@ -221,7 +221,7 @@ var (
 	descTerm    = gauge("term", "Number of claims so far. It rises with each takeover.")
 	descLag     = gauge("standby_lag_bytes", "WAL in the log that this node's standby has not replayed.")
 	descStored  = gauge("stored_wal_bytes", "WAL that the node keeps for its server, before compression.")
-	descBlocked = gauge("blocked_outboxes", "Topics, counted for each database, that refuse the oldest messages in the writer's outbox.")
+	descBlocked = gauge("blocked_outboxes", "Topics, counted for each database, to which the writer cannot publish the oldest messages of its outbox.")
 )
 
 // Describe implements prometheus.Collector.

@@ -42,10 +42,15 @@ const (
 SELECT '[' || string_agg(message, ',' ORDER BY id) || ']', pg_current_xact_id_if_assigned(), count(*), min(id) FROM gone`
 )
 
+// errOff blocks the queues of a network without atomic commits.
+var errOff = errors.New("atomic commits are off; turn them on, or end the capture of tables with topics.release")
+
+// scanOutboxes wakes all queues. Without atomic commits it does so only once, to report what waits.
 func (w *writer) scanOutboxes(ctx context.Context) {
-	for ; ctx.Err() == nil; _ = wait.Sleep(ctx, scanEvery) {
-		if w.host().Atomic() == nil {
-			databases, _ := w.server.query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate") // the next round tries again
+	for scanned := false; ctx.Err() == nil; _ = wait.Sleep(ctx, scanEvery) {
+		if !scanned || w.host().Atomic() == nil {
+			databases, err := w.server.query(ctx, "SELECT datname FROM pg_database WHERE datallowconn AND NOT datistemplate")
+			scanned = err == nil
 			for _, row := range databases {
 				w.wake(queue{database: row[0]})
 			}
@@ -106,12 +111,18 @@ func (w *writer) drain(ctx context.Context, q queue, limit int) (count int, olde
 	var f *flight
 	err = w.commits.pool.use(ctx, w.server, q.database, func(conn *pgconn.PgConn) error {
 		found, err := rows(ctx, conn, hasOutbox)
-		if len(found) == 0 || w.host().Atomic() != nil {
+		if len(found) == 0 {
 			return err
 		} else if q.topic == "" {
 			found, err = rows(ctx, conn, listTopics)
 			for _, row := range found {
 				w.wake(queue{q.database, row[0]})
+			}
+			return err
+		} else if w.host().Atomic() != nil {
+			found, err = rows(ctx, conn, "SELECT id FROM atomic.outbox WHERE topic = $1 ORDER BY id LIMIT 1", q.topic)
+			if count, oldest = len(found), field(found, 0); count > 0 {
+				return errOff
 			}
 			return err
 		}

@@ -432,6 +432,14 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 	require.Equal(t, sortedRows(t, c, "SELECT array_agg(id ORDER BY id) FROM notes WHERE id <> 41"),
 		sortedRows(t, c, `SELECT array_agg(convert_from(key, 'UTF8')::jsonb->>'id' ORDER BY "offset") FROM topics.messages WHERE topic = 'small'`))
 	testenv.Eventually(t, "the metric falls", func() bool { return r.metric(t, writer, blocked) == 0 })
+
+	ledgerd(t, r.reconfiguration("--app-param", "atomic.enabled=false")...)
+	testenv.Eventually(t, "the writer has atomic commits off", func() bool { return try(t, c, "BEGIN", "SELECT kv.put('off', '')", "COMMIT") != nil })
+	postgres.Exec(t, c, "INSERT INTO notes VALUES (43)")
+	r.logged(t, writer, "atomic commits are off; turn them on")
+	require.EqualValues(t, 1, r.metric(t, writer, blocked))
+	ledgerd(t, r.reconfiguration("--app-param", "atomic.enabled=true")...)
+	r.awaitMessages(t, "small", 42)
 }
 
 // testRoles checks the rights in an open network.
