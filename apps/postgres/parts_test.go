@@ -179,7 +179,7 @@ func TestClassify(t *testing.T) {
 	}
 	const long = "/* x */ ROLLBACK /* y */ PREPARED 'mine'"
 	for n := range len(long) + 1 {
-		require.Equal(t, verbForbidden, classify([]byte(long[:n]), false), "a text that begins with %q", long[:n])
+		require.NotEmpty(t, refusals[classify([]byte(long[:n]), false)], "a text that begins with %q", long[:n])
 	}
 	require.Equal(t, verbOther, classify([]byte("INSERT INTO t VALUES ("), false))
 

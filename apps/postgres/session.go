@@ -270,9 +270,9 @@ func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bo
 		return s.query(ctx, name, whole)
 	case 'P':
 		v = classify(second, whole || len(second) < len(rest))
-		if note(s.statements, name, v); v == verbForbidden {
+		if note(s.statements, name, v); refusals[v] != "" {
 			s.unsynced = true
-			return false, s.send(&pgproto3.Parse{Name: string(name), Query: forbiddenText})
+			return false, s.send(&pgproto3.Parse{Name: string(name), Query: refusals[v]})
 		}
 	case 'B':
 		v = s.statements[string(second)]
@@ -381,9 +381,9 @@ func (s *session) query(ctx context.Context, text []byte, whole bool) (forward b
 	s.awaitVisible(v)
 	var before pgproto3.FrontendMessage
 	switch head, found := cutCommit(text); {
-	case v == verbForbidden:
+	case refusals[v] != "":
 		s.expect(1, nil)
-		return false, s.send(&pgproto3.Query{String: forbiddenText})
+		return false, s.send(&pgproto3.Query{String: refusals[v]})
 	case v == verbCommit && s.intercepts():
 		if busy, _, _ := s.state(); busy || s.unsynced {
 			before = &pgproto3.Sync{}
@@ -529,10 +529,16 @@ const (
 	verbControl        // BEGIN or ROLLBACK, which read no rows
 	verbCommit         // without AND CHAIN
 	verbForbidden      // it might finish one of the node's prepared transactions, as their roles could
+	verbUnread         // the start of the text does not tell whether it is forbidden
 )
 
-const forbiddenText = `DO $$ BEGIN RAISE 'only the node may finish a prepared transaction whose name begins with "` + gidPrefix + `"'
-USING ERRCODE = '42501', HINT = 'Give the name of any other one as a plain literal, without comments.'; END $$`
+// refusals has the texts that the server gets in place of a statement.
+var refusals = map[verb]string{
+	verbForbidden: `DO $$ BEGIN RAISE 'only the node may finish a prepared transaction whose name begins with "` + gidPrefix + `"'
+USING ERRCODE = '42501', HINT = 'Give the name of any other one as a plain literal, without comments.'; END $$`,
+	verbUnread: `DO $$ BEGIN RAISE 'the first words of a query must lie within its first MiB'
+USING ERRCODE = '54000', HINT = 'Shorten the comments and white space at its start.'; END $$`,
+}
 
 var (
 	commitWords  = regexp.MustCompile(`^(commit|end) (work |transaction )?(and no chain )?(; )*$`)
@@ -563,7 +569,9 @@ func classify(text []byte, whole bool) verb {
 		}
 	}
 	switch {
-	case !whole && len(rest) == 0 && count <= 3, finishWords.Match(words) && (!whole || !plainFinish.Match(text) || bytes.Contains(text, []byte(gidPrefix))):
+	case !whole && len(rest) == 0 && count <= 3:
+		return verbUnread
+	case finishWords.Match(words) && (!whole || !plainFinish.Match(text) || bytes.Contains(text, []byte(gidPrefix))):
 		return verbForbidden
 	case !whole || len(rest) > 0:
 	case commitWords.Match(words):
