@@ -186,6 +186,8 @@ func TestClassify(t *testing.T) {
 	for text, want := range map[string]string{
 		"BEGIN; SELECT 1;\ncommit ;\n": "BEGIN; SELECT 1", "SELECT 1 -- a\n; COMMIT": "SELECT 1 -- a\n",
 		"SELECT 1 -- ; COMMIT": "", "SELECT 1 AS commit": "", "COPY t FROM STDIN; COMMIT": "", "COMMIT": "",
+		"SELECT 1; END": "SELECT 1", "SELECT 1; COMMIT WORK": "SELECT 1", "SELECT 1; COMMIT; -- c; end": "SELECT 1", "SELECT 'a; COMMIT; -- c'": "",
+		"SELECT 1 /* ; END -- */": "", "DO $$ BEGIN NULL; END -- $$": "", "CREATE PROCEDURE p() BEGIN ATOMIC SELECT 1; END": "", "SELECT 1; COMMIT AND CHAIN": "",
 	} {
 		head, found := cutCommit([]byte(text))
 		require.Equal(t, want != "", found, text)

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -546,6 +547,7 @@ var (
 	finishWords  = regexp.MustCompile(`^(commit|rollback) prepared `)
 	plainFinish  = regexp.MustCompile(`(?i)^\s*(commit|rollback)\s+prepared\s+'[^'\\]*'[\s;]*$`)
 	copiesIn     = regexp.MustCompile(`(?is)\bcopy\b.*\bstd(in|out)\b`)
+	beginsBody   = regexp.MustCompile(`(?i)\batomic\b[^.]`)
 )
 
 // classify returns the verb of a text, or of its start.
@@ -603,14 +605,19 @@ func skipBlanks(text []byte) []byte {
 	return nil
 }
 
-// cutCommit returns a text without its last "; COMMIT". In a valid text, that cannot lie in a string
-// or a block comment. A text that may need the client's rows for COPY stays whole.
+// cutCommit returns a text without its last statement, if that is a COMMIT. In a valid text, an end
+// without quotes and stars cannot lie in a string or a block comment. A text stays whole if it may need
+// the client's rows for COPY, or if its END may belong to BEGIN ATOMIC.
 func cutCommit(text []byte) (head []byte, found bool) {
 	text = bytes.TrimRight(text, "; \t\r\n")
-	at := len(text) - len("commit")
-	if at < 0 || !bytes.EqualFold(text[at:], []byte("commit")) {
-		return nil, false
+	for at := len(text) - 1; at >= max(len(text)-256, 0) && strings.IndexByte(`'"$*`, text[at]) < 0; at-- {
+		if text[at] != ';' || classify(text[at:], true) != verbCommit {
+			continue
+		}
+		if head = text[:at]; !bytes.Contains(head[bytes.LastIndexByte(head, '\n')+1:], []byte("--")) {
+			isEnd := bytes.Contains(bytes.ToLower(text[at:]), []byte("end"))
+			return head, !copiesIn.Match(head) && (!isEnd || !beginsBody.Match(head))
+		}
 	}
-	head, found = bytes.CutSuffix(bytes.TrimRight(text[:at], " \t\r\n"), []byte{';'})
-	return head, found && !bytes.Contains(head[bytes.LastIndexByte(head, '\n')+1:], []byte("--")) && !copiesIn.Match(head)
+	return nil, false
 }

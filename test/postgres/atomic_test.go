@@ -140,6 +140,7 @@ func (r *atomicRig) testEnds(t *testing.T) {
 	for _, one := range []struct{ script, want string }{
 		{"BEGIN | PAY | COMMIT", "paid"},
 		{"BEGIN; PAY; COMMIT", "paid"},
+		{"BEGIN; PAY; END WORK; -- done", "paid"},
 		{"BEGIN | PAY | /* now */ end work;", "paid"},
 		{"BEGIN | SAVEPOINT a | SELECT zookeeper.delete('/none') | ROLLBACK TO a | PAY | COMMIT", "paid"},
 		{"BEGIN | SET CONSTRAINTS ALL IMMEDIATE | PAY | SET CONSTRAINTS ALL IMMEDIATE | CREATE TABLE made () | COMMIT", "paid"},
