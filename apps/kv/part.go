@@ -157,16 +157,19 @@ func (r partResult) MarshalJSON() ([]byte, error) {
 // classify gives a refusal its class in package view.
 func classify(err error) error {
 	class := consensus.ErrInvalid
-	switch err { //nolint:errorlint // etcd wraps nothing
-	case nil, errCompare, view.ErrQuota, view.ErrBudget, view.ErrPostponed:
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+	}
+	switch {
+	case is(nil, errCompare, view.ErrQuota, view.ErrBudget, view.ErrPostponed):
 		return err
-	case auth.ErrPermissionDenied, auth.ErrUserEmpty, auth.ErrUserNotFound:
+	case is(auth.ErrPermissionDenied, auth.ErrUserEmpty, auth.ErrUserNotFound):
 		class = access.ErrDenied
-	case auth.ErrAuthOldRevision:
+	case is(auth.ErrAuthOldRevision):
 		class = view.ErrConflict
-	case etcderrors.ErrNoSpace:
+	case is(etcderrors.ErrNoSpace):
 		class = view.ErrQuota
-	case rpctypes.ErrGRPCRequestTooLarge:
+	case is(rpctypes.ErrGRPCRequestTooLarge, rpctypes.ErrGRPCTooManyOps):
 		class = consensus.ErrTooLarge
 	}
 	if status.Code(err) == codes.PermissionDenied {

@@ -300,6 +300,7 @@ func (r *atomicRig) testRefusals(t *testing.T) {
 		{`atomic.add('zookeeper', '[{"op": "create", "path": "/e", "ephemeral": true}]')`, "", "22023", "zookeeper: "},
 		{"atomic.add('nothing', '{}')", "", "22023", "nothing: "},
 		{"atomic.add('postgres', '{}')", "", "22023", "postgres: "},
+		{"kv.put(g::text, '') FROM generate_series(1, 128) g", "", "54000", "too many operations"},
 		{"chain.send('0x00')", "", "22023", "ledger: "},
 		{"chain.send('" + revert + "'), chain.send('" + revert + "')", "", "22023", "at most one"},
 		{"topics.publish('paid', g::text, repeat('x', 800000)) FROM generate_series(1, 3) g", "", "54000", "topics: "},
