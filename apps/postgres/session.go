@@ -34,7 +34,7 @@ type session struct {
 	toServer            *bufio.Writer
 	statements, portals map[string]verb // by name, without verbOther
 	arrived             bool            // bytes have come since the last awaitVisible
-	unsynced, executed  bool            // since the last Sync: any message of the extended protocol; an Execute
+	unsynced, executed  bool            // since the last Sync: any message of the extended protocol; an Execute that may be in a block
 	skipping            bool            // up to the next Sync, as the server does after an error
 	permitted, warned   bool
 
@@ -288,7 +288,8 @@ func (s *session) request(ctx context.Context, m []byte, whole bool) (forward bo
 		if delete(s.portals, string(name)); v == verbCommit && s.intercepts() {
 			return s.execute(ctx, bytes.Clone(name))
 		}
-		s.unsynced, s.executed = true, true
+		busy, _, status := s.state()
+		s.unsynced, s.executed = true, s.executed || busy || status != 'I' || v == verbControl
 		return true, nil
 	case 'S', 'F':
 		s.expect(1, nil)

@@ -260,6 +260,13 @@ func (r *atomicRig) testDrivers(t *testing.T) {
 		require.Equal(t, [][][]byte{{[]byte("43")}}, c.PgConn().ExecPrepared(t.Context(), name, nil, nil, nil).Read().Rows, name)
 		require.NoError(t, try(t, c, "ROLLBACK"))
 		r.requirePaid(t, id, false)
+
+		var implicit pgconn.Batch
+		implicit.ExecParams(fmt.Sprintf("INSERT INTO paid VALUES (%d)", id), nil, nil, nil, nil)
+		implicit.ExecPrepared(name, nil, nil, nil)
+		implicit.ExecParams("SELECT 1/0", nil, nil, nil, nil)
+		requireCode(t, c.PgConn().ExecBatch(t.Context(), &implicit).Close(), "22012", "")
+		r.requirePaid(t, id, false)
 	}
 
 	// COPY swallows the Sync of the extended protocol.
