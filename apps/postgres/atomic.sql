@@ -79,8 +79,8 @@ END $$;
 -- dblink, unlike postgres_fdw, does not forbid PREPARE. The node answers a question (functions.go).
 -- The random name keeps dblink from taking the text for the name of a user's foreign server.
 CREATE OR REPLACE FUNCTION atomic.dblink(text, text) RETURNS SETOF record LANGUAGE c STRICT AS '$libdir/dblink', 'dblink_record';
-CREATE OR REPLACE FUNCTION atomic.ask(question jsonb) RETURNS SETOF jsonb LANGUAGE sql
-BEGIN ATOMIC SELECT answer FROM atomic.dblink('service=ledgerd port=4 application_name=' || gen_random_uuid()::text, question::text) AS t(answer jsonb); END;
+CREATE OR REPLACE FUNCTION atomic.ask(question jsonb) RETURNS SETOF jsonb LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN RETURN QUERY SELECT answer FROM atomic.dblink('service=ledgerd port=4 application_name=' || gen_random_uuid()::text, question::text) AS t(answer jsonb); END $$;
 CREATE OR REPLACE FUNCTION atomic.base64(bytes bytea) RETURNS text LANGUAGE sql IMMUTABLE RETURN replace(encode(bytes, 'base64'), E'\n', '');
 CREATE OR REPLACE FUNCTION atomic.base64(t text) RETURNS text LANGUAGE sql STABLE RETURN atomic.base64(convert_to(t, 'UTF8'));
 CREATE OR REPLACE FUNCTION atomic.read(query text, argument text DEFAULT NULL) RETURNS SETOF jsonb LANGUAGE sql SECURITY DEFINER
@@ -128,10 +128,11 @@ CREATE OR REPLACE FUNCTION zookeeper.get(path text) RETURNS text LANGUAGE sql RE
 
 CREATE OR REPLACE FUNCTION zookeeper.get_for_update(path text) RETURNS text LANGUAGE sql RETURN atomic.read_node(path, true);
 
-CREATE OR REPLACE FUNCTION chain.send(signed text) RETURNS text LANGUAGE sql SECURITY DEFINER BEGIN ATOMIC
-  SELECT atomic.add('ledger', to_jsonb(signed));
-  SELECT atomic.ask(jsonb_build_object('Hash', atomic.base64(decode(substr(coalesce(signed, ''), 3), 'hex')))) #>> '{}';
-END;
+CREATE OR REPLACE FUNCTION chain.send(signed text) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+  PERFORM atomic.add('ledger', to_jsonb(signed));
+  RETURN (SELECT atomic.ask(jsonb_build_object('Hash', atomic.base64(decode(substr(coalesce(signed, ''), 3), 'hex')))) #>> '{}');
+END $$;
 
 CREATE OR REPLACE FUNCTION chain.query(query text) RETURNS SETOF jsonb LANGUAGE sql BEGIN ATOMIC SELECT atomic.read(query); END;
 
