@@ -38,6 +38,7 @@ type applications struct {
 	failed  map[string]failure
 
 	resumed bool // see resume; guarded by changing
+	ending  bool // see endWaits; guarded by changing
 
 	// pace has the applications that say how far this node is: the essential ones, or all in a
 	// network without any. It is nil while they open.
@@ -147,7 +148,7 @@ func (n *Node) matchChain() []consensus.Segment {
 	defer n.apps.changing.Unlock()
 	chain := n.log.Segments()
 	last := chain[len(chain)-1].Spec
-	if n.supports(chain) != nil && !n.mayPass(chain) {
+	if n.apps.ending || n.supports(chain) != nil && !n.mayPass(chain) {
 		return chain
 	}
 	defer n.setPace()
@@ -263,7 +264,7 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 		opts.Applying = r.marker.set
 	}
 	damaged, report := context.WithCancelCause(context.Background())
-	r.app, err = n.openApp(kind, r.dir, local, n.registry, report)
+	r.app, err = n.openApp(kind, r.dir, local, n.metricsOf(kind.Name), report)
 	r.marker.opened()
 	if err != nil {
 		return errors.Join(err, r.marker.close())

@@ -121,6 +121,11 @@ func (n *Node) appReady(name string, tail consensus.LSN) error {
 		applied, all = all[i].Applied, all[i:i+1]
 	} else {
 		all = slices.DeleteFunc(all, func(s logapi.AppStatus) bool { return auxiliary(s.Name) })
+		for _, r := range n.essentials() {
+			if w, waits := r.player.Waits(); waits {
+				return fmt.Errorf("application %s waits at lsn %d for %v", r.kind.Name, w.LSN, w.For)
+			}
+		}
 	}
 	if len(all) > 0 && !slices.ContainsFunc(all, func(s logapi.AppStatus) bool { return s.Err == nil }) {
 		return all[0].Err

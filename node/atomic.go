@@ -133,6 +133,23 @@ func (n *Node) waits() bool {
 	return pace != nil && slices.ContainsFunc(*pace, func(r running) bool { _, waits := r.player.Waits(); return waits })
 }
 
+// endWaits stops the applications that wait for a partner, until ctx ends. A stopping node calls it, because
+// their ports would wait for the locks that they hold. They have not failed, so the node leaves them as they are.
+func (n *Node) endWaits(ctx context.Context) error {
+	for range wait.Ticks(ctx, 100*time.Millisecond) {
+		open, _ := n.appsNow()
+		for _, r := range open {
+			if _, waits := r.player.Waits(); waits && !r.kind.Essential {
+				n.apps.changing.Lock()
+				n.apps.ending = true
+				n.apps.changing.Unlock()
+				r.player.Stop(nil)
+			}
+		}
+	}
+	return nil
+}
+
 // waitOf returns the missing partners of a waiting application, with advice; nil: there is no wait.
 func (n *Node) waitOf(p *view.Player) *logapi.Wait {
 	w, waits := p.Waits()

@@ -1,23 +1,29 @@
 package node
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io"
 	"math/big"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/types"
 	gethvm "github.com/ethereum/go-ethereum/core/vm"
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/counter"
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/view/viewmem"
 	"ledgerd/ledger"
 	"ledgerd/ledger/batch"
 	"ledgerd/ledger/genesis"
@@ -164,6 +170,50 @@ func TestLedgerStaysOut(t *testing.T) {
 	require.Equal(t, -1, p.status(tx))
 	require.NoError(t, p.stop())
 }
+
+// mute counters stop at their first part, without a vote.
+type mute struct{ *counter.Counter }
+
+func (mute) Apply(context.Context, view.Batch) ([]any, error) { return nil, errors.New("planted") }
+
+// TestWaitWithinAnEntry: the ledger and another application wait for a vote while they hold their locks. The node
+// still reports that, and stops in time.
+func TestWaitWithinAnEntry(t *testing.T) {
+	opts := snapshotOptions(t, func(g *genesis.Genesis) {
+		g.Network.Add(counter.App, consensus.AppAtomic, kv.App)
+		g.Network.Applications[consensus.AppAtomic][ledger.App] = "true"
+	})
+	failing, locking := counter.Kind(), view.AppKind{Name: kv.App, Rules: kv.Rules, Format: 1, Parts: &view.PartKind{}}
+	failing.Open = func(env view.AppEnv) (view.App, error) {
+		c, err := counter.Open(env.FS, env.Dir, env.Fatal)
+		return mute{c}, err
+	}
+	var read func()
+	locking.Open = func(env view.AppEnv) (view.App, error) {
+		app, err := viewmem.Open(env, func(view.AppEnv) stateless { return stateless{} })
+		read = func() { _ = viewmem.Read(app, func(stateless) {}) }
+		env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "locked"}, func() float64 { read(); return 1 }))
+		return app, err
+	}
+	opts.Program.Apps = []view.AppKind{failing, locking, ledger.Kind()}
+	opts.Finish = func(context.Context, *Node) error { read(); return nil } // as a port's last request
+	p := &payer{T: t, opts: opts}
+	p.start()
+	app, payload := view.EncodeParts(map[string][][]byte{ledger.App: {p.raw(signed(0, 100_000, ""))}, counter.App: {{1}}, kv.App: {{1}}})
+	_, err := p.log.Append(t.Context(), consensus.Record{App: app, ID: consensus.RecordID{Session: 1, Seq: 1}, Payload: payload})
+	require.NoError(t, err)
+	testenv.Eventually(t, "the node is not ready", func() bool { return strings.Contains(fmt.Sprint(p.ready(t.Context(), "")), "ledger waits at lsn") })
+	families, err := p.gather()
+	require.NoError(t, err)
+	require.Contains(t, fmt.Sprint(families), "ledgerd_app_waits")
+	require.NoError(t, p.stop())
+}
+
+type stateless struct{}
+
+func (stateless) Apply(view.Command) any { return nil }
+func (stateless) Save(io.Writer) error   { return nil }
+func (stateless) Load(io.Reader) error   { return nil }
 
 // TestDamagedVotes: a node that has lost its votes rebuilds the ledger from the decisions in the log.
 func TestDamagedVotes(t *testing.T) {

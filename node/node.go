@@ -370,6 +370,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { return n.watchRotation(below) })
 	applications.Go(func() error { return n.watchHangs(below) })
 	applications.Go(func() error { return n.watchBehind(below) })
+	applications.Go(func() error { <-ctx.Done(); return n.endWaits(below) })
 	err := n.serveRequests(ctx, started)
 	if n.opts.Finish != nil && err == nil {
 		err = n.opts.Finish(below, n)
