@@ -130,7 +130,7 @@ func (a *app[M]) replaceFile(b []byte) error {
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(b)
+	_, err = f.Write(slices.Clone(b)) // a vfs.File may change its argument, and a restored machine keeps b
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
