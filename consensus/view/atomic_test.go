@@ -242,10 +242,11 @@ func TestDecisionsAreAppended(t *testing.T) {
 	awaitAll(t, h, lsn+1) // this member's claims
 	require.True(t, h.Undecided("a", lsn+1))
 	log.claim(2, lsn, 0, 1)
-	awaitAll(t, h, log.claim(2, lsn, 1, 0))
-	require.False(t, h.Undecided("", lsn+1))
+	log.claim(2, lsn, 1, 0)
+	testenv.Eventually(t, "two members agree", func() bool { return !h.Undecided("", lsn+1) })
 
 	next := log.move("a", "b", 1)
+	awaitAll(t, h, next)
 	for member := uint64(2); member <= 3; member++ {
 		log.claim(member, next, 0, 0)
 		log.claim(member, next, 1, 1)

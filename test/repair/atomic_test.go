@@ -136,7 +136,7 @@ func TestSkipBeforeCommits(t *testing.T) {
 	n := newAtomic(t)
 	testenv.Retry(t, "the counters are ready", func() error { return n.ready(0, "counter") })
 	require.NoError(t, n.add(0, "c"))
-	lsn := n.tail(0) - 1
+	lsn := n.lastOf("counter")
 	require.Error(t, n.commit("refused", "c", 0))
 	require.NoError(t, n.commit("committed", "c", 1))
 	require.NoError(t, n.commit("fits", "d", 0))
@@ -204,7 +204,7 @@ func TestDroppedParts(t *testing.T) {
 
 // unseen leaves a commit that only the last member has seen, because only that member runs the counters.
 // The member is killed at once, mostly before it has appended its votes.
-func (n *network) unseen() (lsn uint64) {
+func (n *network) unseen() uint64 {
 	for i := range 2 {
 		n.running[i].Terminate(n.t)
 		require.NoError(n.t, os.RemoveAll(n.folders(i, "counter")[0]))
@@ -213,14 +213,19 @@ func (n *network) unseen() (lsn uint64) {
 	testenv.Retry(n.t, "the counters are ready", func() error { return n.ready(2, "counter") })
 	require.NoError(n.t, n.tryCommit(n.t.Context(), 2, "acknowledged", "c", 0))
 	n.running[2].Kill()
+	return n.lastOf("counter+kv")
+}
+
+// lastOf waits until the first node has an entry of an application, and returns the last such LSN.
+func (n *network) lastOf(app string) (lsn uint64) {
 	var entries []struct {
 		LSN logapi.Quantity
 		App string
 	}
-	testenv.Eventually(n.t, "the commit is in the log", func() bool {
+	testenv.Eventually(n.t, "an entry of "+app, func() bool {
 		n.rpc(0, &entries, "log_read", 1, n.tail(0))
 		for _, e := range entries {
-			if e.App == "counter+kv" {
+			if e.App == app {
 				lsn = uint64(e.LSN)
 			}
 		}
