@@ -14,7 +14,9 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/ledger/batch"
 	"ledgerd/ledger/cheat"
+	"ledgerd/ledger/keyhint"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
 )
@@ -63,23 +65,12 @@ type preparation struct {
 	err       error            // why the payload is not a batch
 	places    []int            // of txs among the parts of an atomic entry
 	voter     *voter           // of an atomic entry
-	ready     chan struct{}
+	stretch   *stretch
 }
 
-// Prefetch implements view.Prefetcher. While earlier blocks are executed, it decodes a batch and
-// recovers the senders of its transactions on all cores. Transactions in this node's pool are
-// reused together with their sender.
-func (l *Ledger) Prefetch(e consensus.Entry) {
-	p := &preparation{ready: make(chan struct{})}
-	l.prepared.Store(e.LSN, p)
-	l.preparing <- struct{}{}
-	go func() {
-		defer func() { <-l.preparing; close(p.ready) }()
-		l.prepare(p, e.Record)
-	}()
-}
-
-func (l *Ledger) prepare(p *preparation, r consensus.Record) {
+// prepare decodes a record. Transactions in this node's pool are reused together with their sender.
+// The others are added to unknown.
+func (l *Ledger) prepare(p *preparation, r consensus.Record, unknown *unknownSenders) {
 	raws, err := l.decode(p, r)
 	if err != nil {
 		p.err = err
@@ -88,6 +79,11 @@ func (l *Ledger) prepare(p *preparation, r consensus.Record) {
 	p.heartbeat = len(raws) == 0
 	p.txs = make([]*types.Transaction, 0, len(raws))
 	atomic := consensus.IsAtomic(r.App)
+	var encoded []byte
+	if !atomic {
+		encoded = batch.Hints(r.Payload)
+	}
+	hints := keyhint.Decode(encoded, len(raws))
 	for i, raw := range raws {
 		if l.pool != nil && !atomic {
 			if tx := l.pool.Get(crypto.Keccak256Hash(raw)); tx != nil {
@@ -100,11 +96,11 @@ func (l *Ledger) prepare(p *preparation, r consensus.Record) {
 			p.skipped = append(p.skipped, txpool.Skipped{Hash: crypto.Keccak256Hash(raw), Err: err})
 			continue
 		}
+		unknown.txs, unknown.hints = append(unknown.txs, tx), append(unknown.hints, hints[i])
 		if p.txs = append(p.txs, tx); atomic {
 			p.places = append(p.places, i)
 		}
 	}
-	vm.RecoverSenders(l.executor.Signer(), p.txs)
 }
 
 // decode returns the transactions of a record.
@@ -123,10 +119,7 @@ func (l *Ledger) decode(p *preparation, r consensus.Record) (raws [][]byte, err 
 // to the writer. It does not end with the context, because a block that is executed but not written
 // would be missing after a clean stop.
 func (l *Ledger) Apply(ctx context.Context, b view.Batch) ([]any, error) {
-	prepared := make([]*preparation, len(b.Entries))
-	for i, e := range b.Entries {
-		prepared[i] = l.takePreparation(e)
-	}
+	prepared := l.takePreparations(b.Entries)
 	l.exec.Lock()
 	defer l.exec.Unlock()
 	if l.exec.closed {
@@ -203,17 +196,6 @@ func (l *Ledger) apply(ctx context.Context, entries []consensus.Entry, prepared 
 	}
 	l.applied.Store(uint64(last.LSN)) // after hand, so that Drain publishes everything up to here
 	return results, nil
-}
-
-func (l *Ledger) takePreparation(e consensus.Entry) *preparation {
-	if ready, ok := l.prepared.LoadAndDelete(e.LSN); ok {
-		p := ready.(*preparation)
-		<-p.ready
-		return p
-	}
-	p := new(preparation)
-	l.prepare(p, e.Record)
-	return p
 }
 
 // execute makes the block of the batches up to an entry, if there is one, and commits its state.

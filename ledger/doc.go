@@ -7,7 +7,7 @@
 //	  txpool.Pool ──► txpool.Batcher ──► shared log                  │
 //	        ▲                               │ entry                  │
 //	        │                               ▼                        │
-//	        │         Prefetch: decode, recover senders (in parallel, ahead)
+//	        │         Prefetch: decode, check hints or recover senders (in parallel, ahead)
 //	        │                               ▼
 //	        │         Apply:    execute, state root, commit (serial)
 //	        │                               ▼ bounded queue

@@ -7,9 +7,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/ledger/keyhint"
 )
 
 // Internals for the tests outside of the package.
@@ -108,4 +110,9 @@ func (l *Ledger) IdleBlocks() (n uint64) {
 		}
 	}
 	return n
+}
+
+// IgnoreHints makes the ledger recover every sender.
+func (l *Ledger) IgnoreHints() {
+	l.hints = keyhint.NewScheme(struct{ types.Signer }{l.executor.Signer()})
 }

@@ -14,7 +14,7 @@ import (
 // change that can give an entry another block hash: the fork or its gas costs, the conditions for
 // skipping, the content of headers, the encoding of batches, the keys and bounds of the ledger's
 // parameters. Do not increment it for changes outside the hash: storage, indexes, the pool, RPC.
-const rules uint32 = 5
+const rules uint32 = 6
 
 // Fingerprint returns a digest of the ledger's state after the entry at lsn: the hash of the newest
 // block from that entry or an earlier one, or of the genesis block. The hash covers the state and

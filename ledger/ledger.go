@@ -24,6 +24,7 @@ import (
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger/fork"
 	"ledgerd/ledger/genesis"
+	"ledgerd/ledger/keyhint"
 	"ledgerd/ledger/txpool"
 	"ledgerd/vm"
 )
@@ -87,6 +88,7 @@ type Ledger struct {
 	first    *types.Header       // the genesis block's
 	store    *store
 	executor *vm.Executor
+	hints    *keyhint.Scheme // for the executor's signer
 	engine   *beacon.Beacon
 	pool     *txpool.Pool
 	metrics  *metrics
@@ -102,9 +104,8 @@ type Ledger struct {
 	heads   event.FeedOf[HeadEvent]
 	recent  recentBlocks
 
-	prepared  sync.Map      // consensus.LSN -> *preparation
-	preparing chan struct{} // bounds how many batches are prepared at once
-	unwritten sync.Map      // common.Hash -> *types.Header, executed and not yet in the store
+	ahead     readAhead
+	unwritten sync.Map // common.Hash -> *types.Header, executed and not yet in the store
 
 	syncing sync.Mutex // keeps the store open during a sync; locked before exec
 
@@ -140,13 +141,12 @@ func Open(dir string, g *genesis.Genesis, opts Options) (*Ledger, error) {
 		return nil, err
 	}
 	l := &Ledger{
-		dir:       dir,
-		opts:      opts,
-		genesis:   g,
-		store:     s,
-		engine:    beacon.New(ethash.NewFaker()),
-		preparing: make(chan struct{}, 2),
-		recent:    newRecentBlocks(opts.CacheBytes / 8),
+		dir:     dir,
+		opts:    opts,
+		genesis: g,
+		store:   s,
+		engine:  beacon.New(ethash.NewFaker()),
+		recent:  newRecentBlocks(opts.CacheBytes / 8),
 	}
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, s.close())
@@ -167,6 +167,7 @@ func (l *Ledger) open() (err error) {
 	if l.genesis.Ledger.Cheats {
 		l.dev = newDevChain(l)
 	}
+	l.hints = keyhint.NewScheme(l.executor.Signer())
 	if err := l.recover(); err != nil {
 		return err
 	}

@@ -142,8 +142,8 @@ func play(t testing.TB, l *ledger.Ledger, h *history, n int) {
 	for from := l.Applied() + 1; int(from) <= n; {
 		entries, err := log.Follow(context.Background(), from, 50)
 		require.NoError(t, err)
-		for _, e := range entries {
-			l.Prefetch(e)
+		for i := range entries {
+			l.Prefetch(entries[i : i+1])
 		}
 		for _, e := range entries {
 			_, err := l.Apply(context.Background(), viewtest.Unbatched(e))

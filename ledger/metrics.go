@@ -8,8 +8,9 @@ import (
 
 // metrics are the ledger's figures. Dashboards depend on their names.
 type metrics struct {
-	transactions, skipped, gas prometheus.Counter
-	execution                  prometheus.Histogram
+	transactions, skipped, gas    prometheus.Counter
+	hinted, recovered, falseHints prometheus.Counter
+	execution                     prometheus.Histogram
 }
 
 func newMetrics(reg prometheus.Registerer, l *Ledger) (*metrics, error) {
@@ -25,6 +26,9 @@ func newMetrics(reg prometheus.Registerer, l *Ledger) (*metrics, error) {
 		transactions: set.Counter("transactions_total", "Transactions included in blocks since the start of the process."),
 		skipped:      set.Counter("skipped_transactions_total", "Ordered transactions that were not valid at their turn."),
 		gas:          set.Counter("gas_used_total", "Gas used by blocks since the start of the process."),
+		hinted:       set.Counter("senders_hinted_total", "Ordered transactions whose sender a check of hints has proved."),
+		recovered:    set.Counter("senders_recovered_total", "Ordered transactions whose sender was left to recovery. Transactions from this node's pool need neither."),
+		falseHints:   set.Counter("false_hints_total", "Hints that were found to be false. Only a faulty node appends them."),
 		execution:    set.Histogram("execution_seconds", "Time to execute a block, with its state root and commit.", prometheus.ExponentialBuckets(0.00025, 2, 14)),
 	}, set.Err()
 }

@@ -64,11 +64,11 @@ type Snapshot interface {
 	Release()
 }
 
-// A Prefetcher is an App that can prepare for an entry before its turn (recover signatures, warm
-// caches). Prefetch is called in the order of the log by one goroutine, ahead of Apply and
-// concurrently with it. It must not change the state.
+// A Prefetcher is an App that can prepare for entries before their turn (recover signatures, warm
+// caches). Prefetch gets the application's entries of one group. It is called in the order of the log
+// by one goroutine, ahead of Apply and concurrently with it. It must not change the state.
 type Prefetcher interface {
-	Prefetch(e consensus.Entry)
+	Prefetch(entries []consensus.Entry)
 }
 
 // A Historian is an App that stores its past fingerprints. For other applications the host keeps

@@ -53,7 +53,7 @@ func (f *fragile) Advance(_ context.Context, lsn consensus.LSN) error {
 	return nil
 }
 
-func (f *fragile) Prefetch(consensus.Entry) {
+func (f *fragile) Prefetch([]consensus.Entry) {
 	if f.prefetch != nil {
 		f.prefetch()
 	}

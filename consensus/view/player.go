@@ -367,15 +367,18 @@ func (p *Player) own(entries []consensus.Entry) group {
 		p.renewShare()
 	}
 	prefetcher, _ := p.app.(Prefetcher)
+	var ahead []consensus.Entry
 	for _, e := range entries {
 		if e.LSN <= seen || !p.plays(&e.Record) {
 			continue
 		}
 		own.entries = append(own.entries, e)
-		if prefetcher == nil || e.Record.Dropped != nil || !consensus.Names(e.Record.App, p.name) {
-			continue
+		if prefetcher != nil && e.Record.Dropped == nil && consensus.Names(e.Record.App, p.name) {
+			ahead = append(ahead, e)
 		}
-		if err := p.guard(e.LSN, func() error { prefetcher.Prefetch(e); return nil }); err != nil {
+	}
+	if len(ahead) > 0 {
+		if err := p.guard(ahead[0].LSN, func() error { prefetcher.Prefetch(ahead); return nil }); err != nil {
 			p.fail(err)
 		}
 	}

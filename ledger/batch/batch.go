@@ -8,13 +8,16 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 )
 
-// Version is the first byte of a payload.
-const version byte = 0x01
+// The version is the first byte of a payload. 0x02 is taken by the commands of package cheat.
+const (
+	version       byte = 0x01
+	hintedVersion byte = 0x03
+)
 
 // The limits of the protocol. They decide which records are valid, so changing them takes a new
 // version.
 const (
-	MaxBytes        = 512 << 10 // of a whole payload; half of the log's limit for a record
+	MaxBytes        = 512 << 10 // of a payload without its hints
 	MaxTransactions = 1000
 )
 
@@ -29,7 +32,7 @@ var (
 
 // Limits bound what Decode accepts. Zero means the limit of the protocol.
 type Limits struct {
-	Bytes        int // of the whole payload
+	Bytes        int // of the payload without its hints
 	Transactions int
 }
 
@@ -65,6 +68,25 @@ func Encode(txs [][]byte) []byte {
 	return payload
 }
 
+// WithHints adds hints, if there are any, to a payload from Encode. It reuses the payload's memory.
+func WithHints(payload, hints []byte) []byte {
+	if len(hints) > 0 {
+		payload[0] = hintedVersion
+	}
+	return append(payload, hints...)
+}
+
+// Hints returns the hints of a payload, which share its memory, or nil.
+func Hints(payload []byte) []byte {
+	if len(payload) == 0 || payload[0] != hintedVersion {
+		return nil
+	}
+	if _, hints, err := rlp.SplitList(payload[1:]); err == nil {
+		return hints
+	}
+	return nil
+}
+
 // ItemSize returns the size within a batch of a transaction whose encoding has n bytes (n >= 2).
 func ItemSize(n int) int {
 	if n < 56 {
@@ -82,13 +104,13 @@ func Size(items int) int {
 // memory. Decode does not check that they are valid transactions; execution does. The error is one
 // of errVersion, errTooLarge, errTooMany, errEmpty and errMalformed.
 func Decode(payload []byte, limits Limits) ([][]byte, error) {
-	limits = limits.ensureDefaults()
+	limits, payload = limits.ensureDefaults(), payload[:len(payload)-len(Hints(payload))]
 	switch {
 	case len(payload) == 0:
 		return nil, fmt.Errorf("%w: no payload", errEmpty)
 	case len(payload) > limits.Bytes:
 		return nil, fmt.Errorf("%w: %d bytes, limit %d", errTooLarge, len(payload), limits.Bytes)
-	case payload[0] != version:
+	case payload[0] != version && payload[0] != hintedVersion:
 		return nil, fmt.Errorf("%w: 0x%02x", errVersion, payload[0])
 	}
 	fields, err := onlyList(payload[1:], "batch")

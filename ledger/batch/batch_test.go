@@ -91,11 +91,29 @@ func TestDecodeFaults(t *testing.T) {
 	}
 }
 
+// TestHints checks invariant 4, with a batch that is at its limit.
+func TestHints(t *testing.T) {
+	txs := fill(3, 100)
+	plain := Encode(txs)
+	require.Nil(t, Hints(plain))
+	require.Equal(t, plain, WithHints(Encode(txs), nil))
+	for _, hints := range [][]byte{{0}, {0xff, 0xff}, plain, make([]byte, MaxBytes)} {
+		payload := WithHints(Encode(txs), hints)
+		require.Equal(t, hints, Hints(payload))
+		got, err := Decode(payload, Limits{Bytes: len(plain)})
+		require.NoError(t, err)
+		require.Equal(t, txs, got)
+		_, err = Decode(payload, Limits{Bytes: len(plain) - 1})
+		require.ErrorIs(t, err, errTooLarge)
+	}
+}
+
 // FuzzDecode checks invariants 1 to 3: no panic, one of the named errors, and a unique encoding.
 func FuzzDecode(f *testing.F) {
 	f.Add(unhex(f, "01c7c682aabb8202cc"))
 	f.Add(unhex(f, "01c2c105"))
 	f.Add(unhex(f, "01c1c0"))
+	f.Add(unhex(f, "03c2c105ffff"))
 	f.Add(unhex(f, "01f80500c3c281aa"))
 	f.Add(Encode(fill(3, 60)))
 	f.Add(Encode(fill(2, 300)))
@@ -108,10 +126,11 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		if len(txs) > limits.Transactions || len(payload) > limits.Bytes {
+		if len(txs) > limits.Transactions || len(payload)-len(Hints(payload)) > limits.Bytes {
 			t.Fatalf("%d transactions in %d bytes pass the limits", len(txs), len(payload))
 		}
-		require.Equal(t, payload, Encode(txs))
+		hints := Hints(payload)
+		require.Equal(t, payload[1:], WithHints(Encode(txs), hints)[1:])
 	})
 }
 

@@ -23,15 +23,20 @@
 // A batch without transactions, 01 c1 c0, is a heartbeat: a request for an empty block on an idle
 // chain.
 //
-// The outer list lets a later version add fields after the transactions. A decoder of version 1
-// refuses such a batch, because it could not execute the new fields.
+// The outer list lets a later version add fields after the transactions. Decode refuses such a
+// batch, because it could not execute the new fields.
+//
+// A payload of version 3 begins with 0x03, and has hints after the batch, up to its end (package
+// keyhint). Any bytes are allowed there, and the limits do not count them. The hints of a full batch
+// have at most 96 KiB, so the record stays far below the log's limit.
 //
 // Invariants:
 //
 //  1. Decoding is a pure function of the payload, so every replica accepts a payload or finds the
 //     same fault. A record that does not decode is void: it keeps its place in the log and changes
 //     nothing.
-//  2. Every payload has exactly one encoding: Encode reproduces byte for byte what Decode accepts.
-//     Records with different digests therefore never have the same meaning.
+//  2. Every batch has exactly one encoding: Encode reproduces byte for byte what Decode accepts,
+//     except for the version and the hints.
 //  3. The payload's length bounds the allocations of Decode.
+//  4. Hints never change the result of Decode.
 package batch

@@ -11,15 +11,17 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/ledger/batch"
+	"ledgerd/ledger/keyhint"
 )
 
 // taken is a batch between take and release.
 type taken struct {
 	senders []*sender // in the order of the line
 	txs     []*types.Transaction
-	gas     uint64 // sum of the gas limits
-	items   int    // sum of the sizes in a payload
-	weight  int    // from 1 to fullWeight
+	hints   []keyhint.Hint // for txs
+	gas     uint64         // sum of the gas limits
+	items   int            // sum of the sizes in a payload
+	weight  int            // from 1 to fullWeight
 }
 
 // fullWeight is the weight of a batch that has reached one of its limits.
@@ -43,6 +45,7 @@ func (t *taken) add(e *entry, gasLimit uint64, limits batch.Limits) bool {
 		return false
 	}
 	t.txs, t.gas, t.items = append(t.txs, e.tx), t.gas+e.gas, items
+	t.hints = append(t.hints, e.hint)
 	return true
 }
 
@@ -160,7 +163,7 @@ type ProposeFunc func(ctx context.Context, payload []byte) error
 // BatcherOptions configure a Batcher. Zero means the default.
 type BatcherOptions struct {
 	MaxTransactions int `setting:"max_transactions" range:"1..100000" doc:"Transactions in one record."`
-	MaxBytes        int `setting:"max_bytes,bytes" range:"132KiB..1020KiB" doc:"Bytes in one record."`
+	MaxBytes        int `setting:"max_bytes,bytes" range:"132KiB..1020KiB" doc:"Bytes of the transactions in one record."`
 	MaxInFlight     int `setting:"max_in_flight" range:"1..256" doc:"Full records that the node appends at the same time. A smaller one counts as a fraction, at least 1/8."`
 
 	// Linger is the time between the starts of two appends while others are in flight. A full batch
@@ -347,7 +350,7 @@ func (t *taken) payload() []byte {
 		panic(fmt.Sprintf("txpool: batch of %d transactions has %d bytes, expected %d, limit %d",
 			len(raw), len(payload), batch.Size(t.items), batch.MaxBytes))
 	}
-	return payload
+	return batch.WithHints(payload, keyhint.Encode(t.hints))
 }
 
 // finish releases the batch of an append. After a failure there is a pause, because the cause (a

@@ -105,7 +105,7 @@ func (p *Pool) link(ctx context.Context, conn net.Conn, key ed25519.PublicKey, d
 	roster, gives := p.opts.Network.Roster(), p.opts.Network.MayAppend(key)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.roster = roster
+	p.setRoster(roster)
 	p.grant(l, gives)
 	for _, old := range p.mu.links {
 		if old.node == l.node && old.dialled == dialled {

@@ -216,7 +216,7 @@ func (p *Pool) tend(stalled bool) (missing []ed25519.PublicKey) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.mu.roster = roster
+	p.setRoster(roster)
 	for voter := range p.mu.votes {
 		if voter != self && !roster.has(voter) {
 			delete(p.mu.votes, voter)
@@ -233,6 +233,12 @@ func (p *Pool) tend(stalled bool) (missing []ed25519.PublicKey) {
 	return slices.DeleteFunc(slices.Clone(roster.Members), func(key ed25519.PublicKey) bool {
 		return slices.ContainsFunc(p.mu.links, func(l *link) bool { return l.node == nodeID(key) })
 	})
+}
+
+// setRoster notes the members. The caller holds mu.
+func (p *Pool) setRoster(r Roster) {
+	p.mu.roster = r
+	p.hinting.Store(len(r.Members) > 0)
 }
 
 // grant sets the rights of a link's node.

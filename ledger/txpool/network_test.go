@@ -26,6 +26,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts"
+	"ledgerd/ledger/batch"
+	"ledgerd/ledger/keyhint"
 )
 
 // A town is a network of pools in the fake time of synctest. The first nodes are the members. The
@@ -213,6 +215,23 @@ func TestPlainTransactionsAreNotSent(t *testing.T) {
 		w.order(n[0].takeAll().txs...)
 		wantNonces(t, "announced with the block", <-heard, 0, 1, 2)
 	})
+}
+
+// TestHints: a record has hints if another member can use them. The journal keeps none.
+func TestHints(t *testing.T) {
+	for members, want := range map[int]int{1: 0, 2: 40} {
+		inTown(t, &town{members: members}, 0, func(t *testing.T, n []*townNode) {
+			n[0].accepts(newUser(1).transfers(0, 3)...)
+			n[0].kill()
+			n[0].start()
+			settle()
+			n[0].accepts(newUser(2).transfers(0, 40)...)
+			payload := n[0].takeAll().payload()
+			txs := decode(t, payload)
+			counts := keyhint.NewScheme(testSigner).Senders(txs, keyhint.Decode(batch.Hints(payload), len(txs)))
+			require.Equal(t, keyhint.Counts{Hinted: want, Recovered: 43 - want}, counts)
+		})
+	}
 }
 
 func TestEveryQueryFindsTheTransactionsOfEveryNode(t *testing.T) {

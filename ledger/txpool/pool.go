@@ -22,6 +22,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"ledgerd/consensus/wait"
+	"ledgerd/ledger/keyhint"
 	"ledgerd/vm"
 )
 
@@ -139,6 +140,8 @@ type Pool struct {
 	chain    Chain
 	opts     Options
 	signer   types.Signer
+	hints    *keyhint.Scheme
+	hinting  atomic.Bool // other members would use hints
 	rules    txpool.ValidationOptions
 	metrics  *metrics
 	feed     feed
@@ -212,6 +215,7 @@ func newPool(chain Chain, opts Options) *Pool {
 		chain:  chain,
 		opts:   opts,
 		signer: opts.Signer,
+		hints:  keyhint.NewScheme(opts.Signer),
 		rules:  validationRules(chain.Config(), opts.MinTip),
 		wake:   make(chan struct{}, 1),
 	}
@@ -225,7 +229,7 @@ func newPool(chain Chain, opts Options) *Pool {
 	p.started = make(chan struct{})
 	p.start = sync.OnceFunc(func() { close(p.started) })
 	if p.Networked() {
-		p.mu.roster = opts.Network.Roster()
+		p.setRoster(opts.Network.Roster())
 	} else {
 		p.mu.roster.Member = true
 		p.start()

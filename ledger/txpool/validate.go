@@ -13,6 +13,7 @@ import (
 	"github.com/holiman/uint256"
 
 	"ledgerd/contracts"
+	"ledgerd/ledger/keyhint"
 	"ledgerd/vm"
 )
 
@@ -39,6 +40,7 @@ type entry struct {
 	cost  uint256.Int // the largest possible charge to the sender: gas * fee cap + value
 	huge  bool        // the charge overflows cost
 	added time.Time
+	hint  keyhint.Hint // missing if this node was alone, or the transaction is from the journal
 
 	announced bool // to the subscribers, once the transaction is executable
 	custody
@@ -67,7 +69,11 @@ func (p *Pool) validate(tx *types.Transaction, hash common.Hash, head *types.Hea
 	if err := p.chain.Limits().Check(tx); err != nil {
 		return nil, err
 	}
-	if err := txpool.ValidateTransaction(tx, head, p.signer, &p.rules); err != nil {
+	signer, recorder := p.signer, p.hints.Recorder()
+	if p.hinting.Load() {
+		signer = recorder
+	}
+	if err := txpool.ValidateTransaction(tx, head, signer, &p.rules); err != nil {
 		return nil, err
 	}
 	from, err := types.Sender(p.signer, tx) // cached in tx by the validation
@@ -77,7 +83,7 @@ func (p *Pool) validate(tx *types.Transaction, hash common.Hash, head *types.Hea
 	if err := checkFeeCap(tx, from, head.BaseFee); err != nil {
 		return nil, err
 	}
-	e := &entry{tx: tx, hash: hash, from: from, nonce: tx.Nonce(), gas: tx.Gas(), size: int(tx.Size()), added: p.opts.Now()}
+	e := &entry{tx: tx, hash: hash, from: from, nonce: tx.Nonce(), gas: tx.Gas(), size: int(tx.Size()), added: p.opts.Now(), hint: recorder.Hint}
 	e.huge = e.cost.SetFromBig(tx.Cost())
 	return e, nil
 }

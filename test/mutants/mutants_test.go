@@ -117,7 +117,7 @@ func hasTest(t *testing.T, folder, name string) bool {
 	return slices.ContainsFunc(files, func(path string) bool {
 		src, err := os.ReadFile(path)
 		require.NoError(t, err)
-		return strings.Contains(string(src), "\nfunc "+name+"(t *testing.T)")
+		return strings.Contains(string(src), "\nfunc "+name+"(")
 	})
 }
 

@@ -4,7 +4,7 @@ package mutants
 var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer", "consensus/view/votes"}
 
 // partly are the folders that have mutants for only some of their invariants.
-var partly = []string{"apps/postgres"}
+var partly = []string{"apps/postgres", "ledger/keyhint"}
 
 // without are the invariants that no mutant can break, with the reason.
 var without = map[string]string{}
@@ -712,5 +712,26 @@ var table = []mutant{
 		old:  `f.part.At, f.err = parsePosition(flushed); f.err == nil`,
 		new:  `f.part.At = position(w.shipped.Load()); true`,
 		test: "TestCancelledPrepare",
+	},
+	{
+		id: "keyhint-1", bug: "the coefficients can be predicted",
+		file: "ledger/keyhint/check.go",
+		old:  `rand.Read(coefficients)`,
+		new:  `bytes.NewReader(bytes.Repeat([]byte{1}, len(coefficients))).Read(coefficients)`,
+		test: "TestCancellingPair",
+	},
+	{
+		id: "keyhint-1b", bug: "a hint chooses the sign of R",
+		file: "ledger/keyhint/check.go",
+		old:  `c.y[yBytes-1]&1 == c.rsv[64] && `,
+		new:  ``,
+		test: "FuzzSenders",
+	},
+	{
+		id: "keyhint-1c", bug: "a hinted signature may have a high s",
+		file: "ledger/keyhint/signature.go",
+		old:  `R, S, true)`,
+		new:  `R, S, false)`,
+		test: "FuzzSenders",
 	},
 }
