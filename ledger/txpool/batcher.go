@@ -18,6 +18,7 @@ import (
 type taken struct {
 	senders []*sender // in the order of the line
 	txs     []*types.Transaction
+	entries []*entry       // of txs
 	hints   []keyhint.Hint // for txs
 	gas     uint64         // sum of the gas limits
 	items   int            // sum of the sizes in a payload
@@ -45,7 +46,7 @@ func (t *taken) add(e *entry, gasLimit uint64, limits batch.Limits) bool {
 		return false
 	}
 	t.txs, t.gas, t.items = append(t.txs, e.tx), t.gas+e.gas, items
-	t.hints = append(t.hints, e.hint)
+	t.entries, t.hints = append(t.entries, e), append(t.hints, e.hint)
 	return true
 }
 
@@ -328,8 +329,8 @@ func (b *Batcher) start(ctx context.Context, t *taken, now time.Time) {
 // raws returns the encodings of the transactions.
 func (t *taken) raws() [][]byte {
 	raw := make([][]byte, len(t.txs))
-	for i, tx := range t.txs {
-		raw[i] = encodingOf(tx)
+	for i, e := range t.entries {
+		raw[i] = e.encoding()
 	}
 	return raw
 }

@@ -33,7 +33,7 @@ const (
 func (p *Pool) shareSender(s *sender) {
 	var fresh []*entry
 	for i := len(s.list) - 1; s.unshared > 0; i-- {
-		if p.markShared(s, s.list[i].hash) {
+		if p.markShared(s, s.list[i]) {
 			fresh = append(fresh, s.list[i])
 		}
 	}
@@ -50,13 +50,13 @@ func (p *Pool) shareFor(q Query) {
 		}
 	}
 	for _, hash := range q.Hashes {
-		if e := p.mu.unshared[hash]; e != nil {
+		if e := p.mu.all[hash]; e != nil && e.unshared {
 			p.shareSender(p.mu.senders[e.from])
 		}
 	}
 	if q.All {
-		for _, e := range p.mu.unshared {
-			p.shareSender(p.mu.senders[e.from])
+		for s := range p.mu.unshared {
+			p.shareSender(s)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package txpool
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/sha256"
 	"encoding/binary"
@@ -404,17 +405,23 @@ func checkRooms(t testing.TB, p *Pool) {
 		var its sender
 		for _, e := range s.list {
 			loads[e.room] = loads[e.room].plus(e)
+			if !bytes.Equal(e.encoding(), encodingOf(e.tx)) || len(e.raw) > maxKeptBytes {
+				t.Fatalf("transaction %v keeps the encoding %x", e.hash, e.raw)
+			}
 			if e.early {
 				early, its.early = early.plus(e), its.early.plus(e)
 			}
 			if !e.own() {
 				its.copies++
 			}
-			if p.mu.unshared[e.hash] == e {
+			if e.unshared {
 				its.unshared++
 			}
 		}
-		if unshared += its.unshared; its.early != s.early || its.copies != s.copies || its.unshared != s.unshared {
+		if _, listed := p.mu.unshared[s]; listed != (its.unshared > 0) {
+			t.Fatalf("sender %v has %d unshared, but listed is %v", s.address, its.unshared, listed)
+		}
+		if unshared += min(its.unshared, 1); its.early != s.early || its.copies != s.copies || its.unshared != s.unshared {
 			t.Fatalf("sender %v has early %v, %d copies, %d unshared; counted %v, %d, %d", s.address, s.early, s.copies, s.unshared, its.early, its.copies, its.unshared)
 		}
 	}
@@ -424,7 +431,7 @@ func checkRooms(t testing.TB, p *Pool) {
 		}
 	}
 	if early != p.mu.early || unshared != len(p.mu.unshared) {
-		t.Fatalf("early %v, %d unshared; counted %v, %d", p.mu.early, len(p.mu.unshared), early, unshared)
+		t.Fatalf("early %v, %d senders with unshared transactions; counted %v, %d", p.mu.early, len(p.mu.unshared), early, unshared)
 	}
 }
 

@@ -73,7 +73,7 @@ func (r record) appendTo(b []byte) []byte {
 		b = binary.BigEndian.AppendUint64(b, r.stamp)
 	}
 	if r.kind == recordAccepted {
-		return append(append(b, r.entry.from[:]...), encodingOf(r.entry.tx)...)
+		return append(append(b, r.entry.from[:]...), r.entry.encoding()...)
 	}
 	return append(b, r.hash[:]...)
 }

@@ -15,7 +15,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rlp"
 
 	"ledgerd/consensus/wait"
@@ -239,16 +238,16 @@ func (l *link) takeQueued() (hashes []common.Hash, votes []vote, last message, s
 
 // copies returns the transactions for one message, and the remaining hashes.
 func (p *Pool) copies(hashes []common.Hash) (copies []txCopy, rest []common.Hash) {
-	var txs []*types.Transaction
+	var entries []*entry
 	p.mu.Lock()
-	for bytes := 0; len(hashes) > 0 && len(txs) < chunkItems && bytes < chunkBytes; hashes = hashes[1:] {
+	for bytes := 0; len(hashes) > 0 && len(entries) < chunkItems && bytes < chunkBytes; hashes = hashes[1:] {
 		if e := p.mu.all[hashes[0]]; e != nil {
-			copies, txs, bytes = append(copies, p.copyOf(e)), append(txs, e.tx), bytes+e.size
+			copies, entries, bytes = append(copies, p.copyOf(e)), append(entries, e), bytes+e.size
 		}
 	}
 	p.mu.Unlock()
-	for i, tx := range txs {
-		copies[i].Raw = encodingOf(tx)
+	for i, e := range entries {
+		copies[i].Raw = e.encoding()
 	}
 	return copies, hashes
 }

@@ -172,9 +172,9 @@ type Pool struct {
 		crowds   senderHeap // the same senders, most evictable transactions first
 
 		own      room
-		early    load                   // the own transactions with custody.early
-		unshared map[common.Hash]*entry // the own transactions that were not offered to the links
-		noted    []record               // wait for the journal
+		early    load                 // the own transactions with custody.early
+		unshared map[*sender]struct{} // the senders with unshared transactions
+		noted    []record             // wait for the journal
 
 		roster Roster
 		links  []*link
@@ -223,7 +223,7 @@ func newPool(chain Chain, opts Options) *Pool {
 	p.mu.all = make(map[common.Hash]*entry)
 	p.mu.senders = make(map[common.Address]*sender)
 	p.mu.dropped = lru.NewBasicLRU[common.Hash, error](opts.DropHistory)
-	p.mu.unshared = make(map[common.Hash]*entry)
+	p.mu.unshared = make(map[*sender]struct{})
 	p.mu.rooms, p.mu.givers = make(map[source]*room), make(map[nodeID]bool)
 	p.mu.votes = make(map[nodeID]*lru.BasicLRU[common.Hash, uint64])
 	p.started = make(chan struct{})

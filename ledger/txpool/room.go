@@ -36,11 +36,12 @@ type custody struct {
 	// stamp orders transactions of the same sender, nonce and price, and the votes to drop them. It
 	// is the accepting node's time in nanoseconds since 1970, raised above every stamp that this
 	// node knew for the nonce.
-	stamp uint64
-	early bool          // accepted here after a gap, and not executable since
-	sent  bool          // another node has it, or may have it
-	joint bool          // several nodes have promised it
-	left  chan struct{} // closed when it leaves the pool; nil until Await needs it
+	stamp    uint64
+	early    bool          // accepted here after a gap, and not executable since
+	unshared bool          // own, and not offered to the links
+	sent     bool          // another node has it, or may have it
+	joint    bool          // several nodes have promised it
+	left     chan struct{} // closed when it leaves the pool; nil until Await needs it
 	// replaced has the newest transactions for this nonce that this one has replaced.
 	replaced []common.Hash
 }
@@ -118,8 +119,10 @@ func (p *Pool) occupy(s *sender, e *entry, r *room) {
 	if e.early = s.follows(e); e.early {
 		p.mu.early, s.early = p.mu.early.plus(e), s.early.plus(e)
 	}
-	p.mu.unshared[e.hash] = e
-	s.unshared++
+	e.unshared = true
+	if s.unshared++; s.unshared == 1 {
+		p.mu.unshared[s] = struct{}{}
+	}
 	p.note(record{kind: recordAccepted, entry: e})
 }
 
@@ -130,7 +133,7 @@ func (p *Pool) vacate(s *sender, e *entry) {
 		s.copies--
 	}
 	p.ripen(s, e)
-	p.markShared(s, e.hash)
+	p.markShared(s, e)
 }
 
 // ripen ends the charge of an early transaction.
@@ -141,11 +144,13 @@ func (p *Pool) ripen(s *sender, e *entry) {
 }
 
 // markShared removes a transaction from the unshared ones, and reports whether it was there.
-func (p *Pool) markShared(s *sender, hash common.Hash) bool {
-	if s.unshared == 0 || p.mu.unshared[hash] == nil {
+func (p *Pool) markShared(s *sender, e *entry) bool {
+	if !e.unshared {
 		return false
 	}
-	delete(p.mu.unshared, hash)
-	s.unshared--
+	e.unshared = false
+	if s.unshared--; s.unshared == 0 {
+		delete(p.mu.unshared, s)
+	}
 	return true
 }

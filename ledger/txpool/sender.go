@@ -40,7 +40,7 @@ type sender struct {
 	setback bool
 
 	copies   int       // transactions in list that are not own
-	unshared int       // transactions in list that are in Pool.mu.unshared
+	unshared int       // transactions in list with custody.unshared
 	early    load      // transactions in list with custody.early
 	asked    time.Time // the other nodes have sent the transactions that they had at this time
 
@@ -85,8 +85,12 @@ type counts struct{ pending, queued, inFlight int }
 
 // find returns the index of the transaction with this nonce, or the index at which to insert it.
 func (s *sender) find(nonce uint64) (int, bool) {
-	if n := len(s.list); n > 0 && s.list[n-1].nonce < nonce {
-		return n, false // fast path: a new transaction usually comes last
+	n := len(s.list)
+	if n == 0 || s.list[n-1].nonce < nonce {
+		return n, false // a new transaction usually comes last
+	}
+	if i := nonce - s.list[0].nonce; i < uint64(n) && s.list[i].nonce == nonce {
+		return int(i), true // the list usually has no gap
 	}
 	return slices.BinarySearchFunc(s.list, nonce, func(e *entry, nonce uint64) int { return cmp.Compare(e.nonce, nonce) })
 }

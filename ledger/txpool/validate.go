@@ -32,6 +32,7 @@ func validationRules(config *params.ChainConfig, minTip uint64) txpool.Validatio
 // entry is one pooled transaction. Only added, announced and custody change.
 type entry struct {
 	tx    *types.Transaction
+	raw   []byte // the encoding of a short transaction, or nil; see encoding
 	hash  common.Hash
 	from  common.Address
 	nonce uint64
@@ -85,7 +86,22 @@ func (p *Pool) validate(tx *types.Transaction, hash common.Hash, head *types.Hea
 	}
 	e := &entry{tx: tx, hash: hash, from: from, nonce: tx.Nonce(), gas: tx.Gas(), size: int(tx.Size()), added: p.opts.Now(), hint: recorder.Hint}
 	e.huge = e.cost.SetFromBig(tx.Cost())
+	if e.size <= maxKeptBytes {
+		e.raw = encodingOf(tx)
+	}
 	return e, nil
+}
+
+// maxKeptBytes is the size of the longest transaction whose encoding the pool keeps. Encoding costs
+// time for each field and little for each byte, so a longer copy would only waste memory.
+const maxKeptBytes = 512
+
+// encoding returns the transaction's encoding, which the caller must not change. It needs no lock.
+func (e *entry) encoding() []byte {
+	if e.raw != nil {
+		return e.raw
+	}
+	return encodingOf(e.tx)
 }
 
 // checkFeeCap refuses a fee cap below the base fee. The base fee is a parameter and does not fall
