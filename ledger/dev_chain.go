@@ -121,8 +121,12 @@ func (d *devChain) chainIDAt(number uint64) uint64 {
 
 // nextConfig returns the rules with the chain id of the next block.
 func (d *devChain) nextConfig() *params.ChainConfig {
+	id := d.chainIDAt(math.MaxUint64)
+	if id == d.config.ChainID.Uint64() {
+		return d.config
+	}
 	config := *d.config
-	config.ChainID = new(big.Int).SetUint64(d.chainIDAt(math.MaxUint64))
+	config.ChainID = new(big.Int).SetUint64(id)
 	return &config
 }
 
