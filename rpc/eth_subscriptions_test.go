@@ -90,6 +90,29 @@ func TestPendingTransactionSubscriptions(t *testing.T) {
 	}
 }
 
+// The hub follows the pool from the first subscriber of transactions to the last one, and again later.
+func TestHubFollowsPoolForSubscribers(t *testing.T) {
+	n := startNode(t, Options{})
+	hub, c := n.server.hub, ethclient.NewClient(n.dial(t, "ws"))
+	for nonce := range uint64(2) {
+		leaves, stays := n.server.newPendingSubscriber(nil), n.server.newPendingSubscriber(nil)
+		hub.subscribe(leaves)
+		hub.subscribe(stays)
+		hub.unsubscribe(leaves)
+		hub.unsubscribe(leaves)
+		tx := alice.transfer(nonce)
+		require.NoError(t, c.SendTransaction(t.Context(), tx))
+		testenv.Receive(t, stays.wake)
+		require.Equal(t, []json.RawMessage{encode(tx.Hash())}, stays.takeAll())
+		hub.unsubscribe(stays)
+		select {
+		case <-hub.mu.pool.Err():
+		default:
+			t.Fatal("the hub still follows the pool")
+		}
+	}
+}
+
 func TestUnsubscribe(t *testing.T) {
 	n := startNode(t, Options{}, jsonrpc.Options{MaxSubscriptions: 2})
 	c := n.dial(t, "ws")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/event"
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus/wait"
@@ -34,7 +35,8 @@ const (
 // subscriber's queue fills.
 type hub struct {
 	*node
-	done chan struct{} // closed when run ends; no announcements follow
+	done chan struct{}             // closed when run ends; no announcements follow
+	txs  chan []*types.Transaction // from the pool
 
 	intake struct {
 		sync.Mutex
@@ -47,11 +49,16 @@ type hub struct {
 		sync.Mutex
 		subscribers map[*subscriber]struct{}
 		waiters     map[common.Hash][]chan<- *receipt // for eth_sendRawTransactionSync; capacity 1
+		// The hub follows the pool only for subscribers with onTransactions, because each
+		// announcement wakes two goroutines.
+		pending int                // number of such subscribers
+		pool    event.Subscription // while pending > 0
 	}
 }
 
 func newHub(n *node) *hub {
 	h := &hub{node: n, done: make(chan struct{}), wake: make(chan struct{}, 1)}
+	h.txs = make(chan []*types.Transaction, maxIntakeTransactions) // another node may send its whole pool at once
 	h.mu.subscribers = make(map[*subscriber]struct{})
 	h.mu.waiters = make(map[common.Hash][]chan<- *receipt)
 	return h
@@ -62,9 +69,6 @@ func (h *hub) run(ctx context.Context) error {
 	heads := make(chan ledger.HeadEvent, 16)
 	headSub := h.backend.SubscribeHeads(heads)
 	defer headSub.Unsubscribe()
-	txs := make(chan []*types.Transaction, maxIntakeTransactions) // another node may send its whole pool at once
-	txSub := h.pool.SubscribeTransactions(txs)
-	defer txSub.Unsubscribe()
 	// Read after subscribing, so that no head is missed. Clients may have subscribed before run began.
 	head := h.backend.CurrentHeader().Number.Uint64()
 	next := min(h.started, head) + 1
@@ -76,17 +80,15 @@ func (h *hub) run(ctx context.Context) error {
 
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		headsEnd, txsEnd := headSub.Err(), txSub.Err()
+		headsEnd := headSub.Err()
 		for {
 			select {
 			case ev := <-heads:
 				h.takeHead(ev)
-			case batch := <-txs:
+			case batch := <-h.txs:
 				h.takeTransactions(batch)
 			case <-headsEnd: // the ledger was closed; no heads follow
 				headsEnd = nil
-			case <-txsEnd:
-				txsEnd = nil
 			case <-ctx.Done():
 				return nil
 			}
@@ -297,12 +299,22 @@ func (h *hub) subscribe(s *subscriber) {
 	s.limit, s.wake = h.opts.MaxQueueBytes, make(chan struct{}, 1)
 	h.mu.Lock()
 	h.mu.subscribers[s] = struct{}{}
+	if s.onTransactions != nil {
+		if h.mu.pending++; h.mu.pending == 1 {
+			h.mu.pool = h.pool.SubscribeTransactions(h.txs)
+		}
+	}
 	h.mu.Unlock()
 	h.metrics.subscriptions.WithLabelValues(s.kind).Inc()
 }
 
 func (h *hub) unsubscribe(s *subscriber) {
 	h.mu.Lock()
+	if _, ok := h.mu.subscribers[s]; ok && s.onTransactions != nil {
+		if h.mu.pending--; h.mu.pending == 0 {
+			h.mu.pool.Unsubscribe()
+		}
+	}
 	delete(h.mu.subscribers, s)
 	h.mu.Unlock()
 	h.metrics.subscriptions.WithLabelValues(s.kind).Dec()
