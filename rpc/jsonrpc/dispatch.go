@@ -45,6 +45,34 @@ type call struct {
 // refused returns a request whose only answer is err.
 func refused(err error) *request { return &request{calls: []call{{id: null, invalid: err}}} }
 
+// valid is json.Valid, which calls a function for each byte. Most bytes of a request are the digits
+// of strings that begin with 0x, so valid leaves those out. They cannot change the result: after "0x
+// the text is either within a string, or invalid already.
+func valid(message []byte) bool {
+	short := make([]byte, 0, 256)
+	for prefix := []byte(`"0x`); ; {
+		i := bytes.Index(message, prefix)
+		if i < 0 && len(short) == 0 {
+			return json.Valid(message)
+		} else if i < 0 {
+			return json.Valid(append(short, message...))
+		}
+		i += len(prefix)
+		short = append(short, message[:i]...)
+		for i < len(message) && hexDigit[message[i]] {
+			i++
+		}
+		message = message[i:]
+	}
+}
+
+var hexDigit = func() (is [256]bool) {
+	for _, c := range "0123456789abcdefABCDEF" {
+		is[c] = true
+	}
+	return is
+}()
+
 // parse splits valid JSON into calls. It scans the bytes itself, because decoding them with
 // encoding/json would cost more than most calls.
 func (s *Server) parse(message []byte) *request {
@@ -106,12 +134,12 @@ func parseCall(element []byte) (c call, ok bool) {
 		}
 		key = nil
 	}
-	valid := string(version) == "2.0"
+	current := string(version) == "2.0"
 	hasID := c.id != nil && c.id[0] != '{' && c.id[0] != '['
 	switch {
-	case valid && c.method != "" && (hasID || c.id == nil):
+	case current && c.method != "" && (hasID || c.id == nil):
 		return c, true
-	case valid && hasID && responds && c.params == nil:
+	case current && hasID && responds && c.params == nil:
 		return c, false
 	case !hasID:
 		c.id = null
@@ -160,11 +188,7 @@ func itemEnd(rest []byte) int {
 	for i, depth := 0, 0; ; i++ {
 		switch rest[i] {
 		case '"':
-			for i++; rest[i] != '"'; i++ {
-				if rest[i] == '\\' {
-					i++
-				}
-			}
+			i += stringEnd(rest[i:])
 		case '{', '[':
 			depth++
 		case '}', ']':
@@ -177,6 +201,20 @@ func itemEnd(rest []byte) int {
 			}
 		}
 	}
+}
+
+// stringEnd returns the index of the closing quote of the valid string with which text begins.
+func stringEnd(text []byte) int {
+	end := 1 + bytes.IndexByte(text[1:], '"')
+	if text[end-1] != '\\' {
+		return end
+	}
+	for end = 1; text[end] != '"'; end++ {
+		if text[end] == '\\' {
+			end++
+		}
+	}
+	return end
 }
 
 // positional returns a call's parameters, at most maxParams. ok is false if they are not an array.

@@ -38,6 +38,7 @@ func FuzzReference(f *testing.F) {
 	for _, body := range []string{
 		` { "id" : "a\"}]b\\" , ` + echo + ` , "jsonrpc" : "2.0" } `, `{"jsonrpc":"1.0","id":1,` + echo + `}`, `{"jsonrpc":"2.0","Id":1,` + echo + `}`, `{"id":7}`,
 		` [ ` + ping + ` , 1 , null ] `, `[]`, `[[` + ping + `]]`, `[{"jsonrpc":"2.0",` + echo + `}]`, ping[:20], `"{}"`, `null`, ` `,
+		`{"id":"\\","jsonrpc":"2.0","":"","method":"test_length","params":["0x1\",\\\"2"]}`,
 		`[{},` + strings.Repeat(ping+`,`, 8) + ping + `]`,                                                        // too many calls
 		`[` + strings.Repeat(`{"jsonrpc":"2.0","id":1,"method":"test_answer","params":[2000]},`, 4) + ping + `]`, // too long an answer
 	} {
@@ -139,5 +140,33 @@ func TestAnswerAtTheTimeout(t *testing.T) {
 		timer.Wait()
 		require.Len(t, sent, 1)
 		require.Equal(t, len(calls), strings.Count(sent[0], `"id"`))
+	}
+}
+
+// FuzzValid: valid agrees with json.Valid.
+func FuzzValid(f *testing.F) {
+	for _, seed := range []string{
+		`["0x12aF","0x","0xg"]`, `"0x12`, `"0x12\"`, `"0x1\u00e9"`, `"0x1\u0"`, "\"0x1\n\"", `"\"0x12"`, `""0x12`, `["a"0x1,"]`, `"0x1"0x2"`,
+		`"\u"0x12"`, `{"0x1":1e5}`, `["0x1",1f]`, ``, `1`,
+	} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, message []byte) {
+		require.Equal(t, json.Valid(message), valid(message), "%q", message)
+	})
+}
+
+// BenchmarkParse measures a batch of 50 transfers, from its bytes to its parameters.
+func BenchmarkParse(b *testing.B) {
+	s, err := New(Options{})
+	require.NoError(b, err)
+	one := `{"id":1,"jsonrpc":"2.0","method":"eth_sendRawTransaction","params":["0x` + strings.Repeat("0f3a", 90) + `"]}`
+	message := []byte("[" + strings.Repeat(one+",", 49) + one + "]")
+	b.ReportAllocs()
+	for b.Loop() {
+		require.True(b, valid(message))
+		for _, c := range s.parse(message).calls {
+			c.positional()
+		}
 	}
 }

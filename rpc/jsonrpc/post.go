@@ -3,7 +3,6 @@ package jsonrpc
 import (
 	"bytes"
 	"compress/gzip"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -63,7 +62,7 @@ func (s *Server) refuseRequest(w http.ResponseWriter, limit error) {
 func (s *Server) readRequest(r *http.Request) *request {
 	body, err := io.ReadAll(io.LimitReader(r.Body, int64(s.opts.MaxBodyBytes)))
 	switch {
-	case err == nil && json.Valid(body):
+	case err == nil && valid(body):
 		return s.parse(body)
 	case err == nil && len(bytes.TrimSpace(body)) == 0:
 		return new(request)

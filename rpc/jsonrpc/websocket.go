@@ -2,7 +2,6 @@ package jsonrpc
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -85,7 +84,7 @@ func (s *socket) read(ctx context.Context) {
 		}
 		account := view.AccountOf(ctx).Another()
 		message, err := io.ReadAll(account.Receive(ctx, frames, -1))
-		if err == nil && !s.ending.Load() && json.Valid(message) {
+		if err == nil && !s.ending.Load() && valid(message) {
 			s.window.begin()
 			s.running.Go(func() { s.answer(ctx, account, s.server.parse(message)) })
 			continue
