@@ -14,7 +14,7 @@ import (
 
 // This file has the JSON forms of blocks, transactions and receipts (invariant 3). They follow the
 // schemas of ethereum/execution-apis and otherwise go-ethereum. Logs are encoded by types.Log,
-// which has every field.
+// which has every field. A change of a form needs the same change in encode.go.
 
 // header is the JSON form of a block header. The last four fields are specific to this ledger.
 type header struct {
@@ -103,18 +103,19 @@ type block struct {
 
 // newBlock returns the form of b with its transactions in full or as hashes.
 func newBlock(b *types.Block, full bool, signer types.Signer, engines *engineNames) *block {
+	h := b.Header() // a copy
 	j := &block{
-		header: newHeader(b.Header(), engines),
+		header: newHeader(h, engines),
 		Size:   hexutil.Uint64(b.Size()),
 		Uncles: []common.Hash{},
 	}
 	if len(j.ExtraData) != len(b.Extra()) {
-		j.Size = hexutil.Uint64(b.WithSeal(engines.sealed(b.Header())).Size())
+		j.Size = hexutil.Uint64(b.WithSeal(engines.sealed(h)).Size())
 	}
 	for _, uncle := range b.Uncles() {
 		j.Uncles = append(j.Uncles, uncle.Hash())
 	}
-	if b.Header().WithdrawalsHash != nil {
+	if h.WithdrawalsHash != nil {
 		j.Withdrawals = append([]*types.Withdrawal{}, b.Withdrawals()...)
 	}
 	txs := b.Transactions()
@@ -128,7 +129,7 @@ func newBlock(b *types.Block, full bool, signer types.Signer, engines *engineNam
 	}
 	objects := make([]*transaction, len(txs))
 	for i, tx := range txs {
-		objects[i] = newTransaction(tx, signer, &place{b.Header(), j.Hash, uint64(i)})
+		objects[i] = newTransaction(tx, signer, &place{h, j.Hash, uint64(i)})
 	}
 	j.Transactions = objects
 	return j
@@ -323,6 +324,9 @@ func (s *Service) TransactionJSON(tx *types.Transaction, block *types.Header, r 
 
 // encode returns the JSON of one of this package's forms, which always succeeds.
 func encode(v any) json.RawMessage {
+	if b := encodeFrequent(v); b != nil {
+		return b
+	}
 	b, err := json.Marshal(v)
 	if err != nil {
 		panic("rpc: " + err.Error())

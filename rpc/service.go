@@ -154,6 +154,7 @@ func (n *node) registerFrequent(submit *submitAPI) {
 	} {
 		n.rpc.RegisterFunc(name, f)
 	}
+	n.rpc.SetEncoder(encodeFrequent)
 }
 
 // acquire waits for a slot for an expensive request. release returns the slot.

@@ -239,6 +239,9 @@ func (s *Server) call(ctx context.Context, r *request, c call) (result []byte, e
 	if err != nil {
 		return nil, err
 	}
+	if result = s.encode(value); result != nil {
+		return result, nil
+	}
 	if m, ok := value.(json.Marshaler); ok { // json.Marshal would validate the result again
 		result, err = m.MarshalJSON()
 	} else {

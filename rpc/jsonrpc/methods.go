@@ -38,7 +38,7 @@ var (
 // result, an error, or both; Register panics for other signatures. A client may omit parameters
 // that are pointers.
 //
-// Register, RegisterFunc, SetHook, Handle and Require must be called before Serve.
+// Register, RegisterFunc, SetHook, SetEncoder, Handle and Require must be called before Serve.
 func (s *Server) Register(namespace string, receiver any) {
 	if !s.Serves(namespace) {
 		return
@@ -69,6 +69,10 @@ func (s *Server) Func(name string) Func { return s.methods[name] }
 
 // SetHook sets the server's only Hook.
 func (s *Server) SetHook(h Hook) { s.hook = h }
+
+// SetEncoder sets a function that encodes frequent results faster than encoding/json. For all other
+// results, the function returns nil.
+func (s *Server) SetEncoder(encode func(result any) []byte) { s.encode = encode }
 
 // Serves reports whether Options.Namespaces allows a namespace.
 func (s *Server) Serves(namespace string) bool {

@@ -29,6 +29,7 @@ type Server struct {
 	subscriptions map[string]Func // by <namespace>_<name>; each returns a Subscription
 	registered    []Method
 	hook          Hook                    // nil: none
+	encode        func(any) []byte        // see SetEncoder
 	handlers      map[string]http.Handler // by pattern
 	rights        map[string]access.Right // see Require
 
@@ -55,6 +56,7 @@ func New(opts Options) (*Server, error) {
 		opts:          opts,
 		methods:       make(map[string]Func),
 		subscriptions: make(map[string]Func),
+		encode:        func(any) []byte { return nil },
 		handlers: map[string]http.Handler{
 			"/":        http.HandlerFunc(serveGreeting),
 			"/metrics": http.NotFoundHandler(), // a handler of "/" might answer a scraper with a page
