@@ -142,14 +142,14 @@ func (s *Scheme) recover(c *claim) bool {
 // lift sets the claim's points. It reports whether both are on the curve, and R is the point that
 // recovery would choose.
 func (c *claim) lift() bool {
-	return c.y[yBytes-1]&1 == c.rsv[64] && setPoint(&c.r, c.rsv[:32], c.y[:]) && setPoint(&c.p, c.key[:32], c.key[32:])
+	return c.y[yBytes-1]&1 == c.rsv[64] && c.r.set(c.rsv[:32], c.y[:]) && c.p.set(c.key[:32], c.key[32:])
 }
 
-// setPoint reports whether x and y are the only encoding of a finite point of the curve. An address
-// is the hash of these bytes, so x + p would be another sender with the same arithmetic.
-func setPoint(p *point, x, y []byte) bool {
-	return p.X.SetBytesCanonical(x) == nil && p.Y.SetBytesCanonical(y) == nil && !p.IsInfinity() && p.IsOnCurve()
-}
+// generator is the curve's G.
+var generator = func() point {
+	_, g := secp256k1.Generators()
+	return point{g.X.Bits(), g.Y.Bits()}
+}()
 
 // sums keeps the memory of earlier checks.
 var sums = sync.Pool{New: func() any { return new(sum) }}
@@ -178,9 +178,8 @@ func holds(claims []claim, coefficients []byte) bool {
 			ofKey.SetZero()
 		}
 	}
-	_, g := secp256k1.Generators()
-	terms.add(&g, &ofG)
+	terms.add(&generator, &ofG)
 	total := terms.take()
 	sums.Put(terms)
-	return total.Z.IsZero()
+	return total.z.isZero()
 }

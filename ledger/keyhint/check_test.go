@@ -9,6 +9,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/consensys/gnark-crypto/ecc/secp256k1"
 	"github.com/consensys/gnark-crypto/ecc/secp256k1/fp"
 	"github.com/consensys/gnark-crypto/ecc/secp256k1/fr"
 	"github.com/ethereum/go-ethereum/common"
@@ -106,14 +107,19 @@ func (x *trial) cancel(i, j int) {
 			if s.SetBytes(c.rsv[32:64]).Div(&s, r.SetBytes(c.rsv[:32])); sign == 1 {
 				s.Neg(&s)
 			}
-			x.hints[at].key = bytesOf(c.p.Add(&c.p, times(&s)))
+			var key secp256k1.G1Affine
+			key.X.SetBytes(c.key[:32])
+			key.Y.SetBytes(c.key[32:])
+			x.hints[at].key = bytesOf(key.Add(&key, times(&s)))
 		}
 	}
 }
 
-func times(k *fr.Element) *point { return new(point).ScalarMultiplicationBase(k.BigInt(new(big.Int))) }
+func times(k *fr.Element) *secp256k1.G1Affine {
+	return new(secp256k1.G1Affine).ScalarMultiplicationBase(k.BigInt(new(big.Int)))
+}
 
-func bytesOf(p *point) *[keyBytes]byte {
+func bytesOf(p *secp256k1.G1Affine) *[keyBytes]byte {
 	return (*[keyBytes]byte)(append(p.X.Marshal(), p.Y.Marshal()...))
 }
 
@@ -294,7 +300,7 @@ func TestPointsHaveOneEncoding(t *testing.T) {
 	y := fp.NewElement(1 + 7)
 	y.Sqrt(&y)
 	valid := func(x, y *big.Int) bool {
-		return setPoint(new(point), common.BigToHash(x).Bytes(), common.BigToHash(y).Bytes())
+		return new(point).set(common.BigToHash(x).Bytes(), common.BigToHash(y).Bytes())
 	}
 	require.True(t, valid(common.Big1, y.BigInt(new(big.Int))))
 	require.False(t, valid(new(big.Int).Add(common.Big1, fp.Modulus()), y.BigInt(new(big.Int))))

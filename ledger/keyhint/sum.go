@@ -4,20 +4,15 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/consensys/gnark-crypto/ecc/secp256k1"
-	"github.com/consensys/gnark-crypto/ecc/secp256k1/fp"
 	"github.com/consensys/gnark-crypto/ecc/secp256k1/fr"
 	"github.com/holiman/uint256"
 )
-
-// A point is on the curve, or (0, 0) for infinity.
-type point = secp256k1.G1Affine
 
 // The curve's endomorphism is lambda·(x, y) = (beta·x, y). The short vectors (b2, -b1) and
 // (b1+b2, b2) span the lattice of the pairs (i, j) with i + j·lambda = 0 (Guide to Elliptic Curve
 // Cryptography, §3.5).
 var (
-	beta   = new(fp.Element).SetBytes(uint256.MustFromHex("0x7ae96a2b657c07106e64479eac3434e99cf0497512f58995c1396c28719501ee").Bytes())
+	beta   = (*element)(uint256.MustFromHex("0x7ae96a2b657c07106e64479eac3434e99cf0497512f58995c1396c28719501ee"))
 	lambda = scalarOf(uint256.MustFromHex("0x5363ad4cc05c30e0a5261c028812645a122e22ea20816678df02967c1b23bd72"))
 	b1     = uint256.MustFromHex("0xe4437ed6010e88286f547fa90abfe4c3")
 	b2     = uint256.MustFromHex("0x3086d221a7d46bcde86c90e49284eb15")
@@ -102,7 +97,7 @@ func (s *sum) write(k uint256.Int, negative, mapped bool) {
 }
 
 // take returns the sum and empties it.
-func (s *sum) take() (total secp256k1.G1Jac) {
+func (s *sum) take() (total jacobian) {
 	s.fillTables()
 	columns := s.fillColumns()
 	for more := true; more; s.adder.flush() {
@@ -114,13 +109,9 @@ func (s *sum) take() (total secp256k1.G1Jac) {
 			columns[bit], more = c[:(len(c)+1)/2], more || len(c) > 2
 		}
 	}
-	total.FromAffine(new(point))
 	for _, c := range slices.Backward(columns[:]) {
-		if !total.Z.IsZero() {
-			total.DoubleAssign()
-		}
-		if len(c) > 0 {
-			total.AddMixed(&c[0])
+		if total.double(); len(c) > 0 {
+			total.add(&c[0])
 		}
 	}
 	s.tables = s.tables[:0]
@@ -154,75 +145,15 @@ func (s *sum) fillColumns() (columns [257][]point) {
 		for i, d := range c {
 			p := &free[i]
 			if *p = s.tables[d.table].odd[d.odd]; d.negative {
-				p.Y.Neg(&p.Y)
+				p.y.neg(&p.y)
 			}
 			if d.mapped {
-				p.X.Mul(&p.X, beta)
+				p.x.mul(&p.x, beta)
 			}
 		}
 		columns[bit], free, s.columns[bit] = free[:len(c)], free[len(c):], c[:0]
 	}
 	return columns
-}
-
-// An adder makes many additions of points with one inversion (Montgomery's trick).
-type adder struct{ waiting []addition }
-
-type addition struct {
-	to, from  *point
-	rise, run fp.Element // of the line through the points; run is not 0
-	product   fp.Element // of the runs up to this one
-}
-
-// add adds from to to, at the next flush or earlier. Until then, no other addition may use to.
-func (a *adder) add(to, from *point) {
-	sameX := to.X.Equal(&from.X)
-	switch {
-	case from.IsInfinity():
-		return
-	case to.IsInfinity():
-		*to = *from
-		return
-	case sameX && !to.Y.Equal(&from.Y):
-		to.SetInfinity()
-		return
-	}
-	n := len(a.waiting)
-	a.waiting = slices.Grow(a.waiting, 1)[:n+1]
-	w := &a.waiting[n]
-	if w.to, w.from = to, from; sameX { // the tangent; no point has y = 0, because the order is odd
-		w.run.Square(&to.X)
-		w.rise.Double(&w.run).Add(&w.rise, &w.run)
-		w.run.Double(&to.Y)
-	} else {
-		w.rise.Sub(&from.Y, &to.Y)
-		w.run.Sub(&from.X, &to.X)
-	}
-	if n == 0 {
-		w.product = w.run
-	} else {
-		w.product.Mul(&a.waiting[n-1].product, &w.run)
-	}
-}
-
-func (a *adder) flush() {
-	if len(a.waiting) == 0 {
-		return
-	}
-	var inverse, slope, x, y fp.Element
-	inverse.Inverse(&a.waiting[len(a.waiting)-1].product)
-	for i := len(a.waiting) - 1; i >= 0; i-- {
-		w := &a.waiting[i]
-		if slope.Mul(&w.rise, &inverse); i > 0 {
-			slope.Mul(&slope, &a.waiting[i-1].product)
-			inverse.Mul(&inverse, &w.run)
-		}
-		x.Square(&slope).Sub(&x, &w.to.X).Sub(&x, &w.from.X)
-		y.Sub(&w.to.X, &x).Mul(&y, &slope)
-		w.to.X = x
-		w.to.Y.Sub(&y, &w.to.Y)
-	}
-	a.waiting = a.waiting[:0]
 }
 
 // scalarOf returns k modulo the order of the curve.

@@ -1,10 +1,10 @@
 package keyhint
 
 import (
-	"math/big"
 	"math/rand/v2"
 	"testing"
 
+	"github.com/consensys/gnark-crypto/ecc/secp256k1"
 	"github.com/consensys/gnark-crypto/ecc/secp256k1/fr"
 	"github.com/holiman/uint256"
 	"github.com/stretchr/testify/require"
@@ -37,13 +37,18 @@ func TestSum(t *testing.T) {
 		var want fr.Element
 		for range round % 9 {
 			log, k := pick(1), pick(random.IntN(2))
-			s.add(times(&log), &k)
+			p := times(&log)
+			s.add(&point{p.X.Bits(), p.Y.Bits()}, &k)
 			want.Add(&want, k.Mul(&k, &log))
 		}
 		for _, c := range s.columns[132:] {
 			require.Empty(t, c, "a scalar is not short")
 		}
 		total := s.take()
-		require.Equal(t, new(point).ScalarMultiplicationBase(want.BigInt(new(big.Int))), new(point).FromJacobian(&total), "round %d", round)
+		var got secp256k1.G1Jac
+		got.X.SetBigInt(bigOf(total.x))
+		got.Y.SetBigInt(bigOf(total.y))
+		got.Z.SetBigInt(bigOf(total.z))
+		require.Equal(t, times(&want), new(secp256k1.G1Affine).FromJacobian(&got), "round %d", round)
 	}
 }
