@@ -548,7 +548,7 @@ func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s
 func (d *devChain) dropBlocks(to uint64, head common.Hash) error {
 	batch := d.store.db.NewBatch()
 	writeHead(batch, head)
-	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts} {
+	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts, sendersPrefix} {
 		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
 			return err
 		}

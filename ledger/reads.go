@@ -149,6 +149,7 @@ func (l *Ledger) readBlock(hash common.Hash, number uint64) *types.Block {
 	}
 	b := rawdb.ReadBlock(l.store.db, hash, number)
 	if b != nil {
+		l.loadSenders(hash, b)
 		l.recent.blocks.Add(hash, b)
 	}
 	return b

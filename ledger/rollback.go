@@ -248,6 +248,9 @@ func (l *Ledger) removeBlocks(to uint64) error {
 				}
 			}
 		}
+		if err := batch.Delete(sendersKey(number, hash)); err != nil {
+			return err
+		}
 		rawdb.DeleteBlock(batch, hash, number)
 		rawdb.DeleteCanonicalHash(batch, number)
 		writeHead(batch, head.ParentHash)

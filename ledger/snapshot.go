@@ -73,7 +73,7 @@ func (c *capture) Write(ctx context.Context, w io.Writer) error {
 	var lengths [8]byte
 	for _, iter := range c.iters {
 		for err == nil && ctx.Err() == nil && iter.Next() && !statestore.IsOld(iter.Key()) {
-			if key, value := iter.Key(), iter.Value(); !statestore.Local(key) {
+			if key, value := iter.Key(), iter.Value(); !statestore.Local(key) && key[0] != sendersPrefix {
 				write(binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(lengths[:0], uint32(len(key))), uint32(len(value))), key, value)
 			}
 		}
@@ -230,6 +230,9 @@ func (l *Ledger) readSnapshot(ctx context.Context, db ethdb.Database, r io.Reade
 		pair := make([]byte, keyLen+valueLen)
 		if _, err := io.ReadFull(in, pair); err != nil {
 			return bad("it is cut off: %w", err)
+		}
+		if pair[0] == sendersPrefix {
+			return bad("it has senders, which nothing proves")
 		}
 		if err := statestore.CheckForeign(pair[:keyLen], pair[keyLen:]); err != nil {
 			return bad("%w", err)

@@ -52,6 +52,7 @@ func TestForgedSnapshot(t *testing.T) {
 		{"other code", code, func([]byte) ([]byte, []byte) { return code, []byte{0xfe} }, "has another hash"},
 		{"no code", code, func([]byte) ([]byte, []byte) { return nil, nil }, "is missing"},
 		{"long key", account, func(v []byte) ([]byte, []byte) { return append(slices.Clone(account), 0), v }, "wrong length"},
+		{"senders", code, func(v []byte) ([]byte, []byte) { return []byte{0xf6}, v }, "has senders"},
 		{"short key", account, func(v []byte) ([]byte, []byte) { return account[:9], v }, "wrong length"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -261,7 +261,7 @@ func (s *store) addBlock(batch ethdb.Batch, b *executed, signer types.Signer) er
 			return err
 		}
 	}
-	if err := writeReverts(batch, b); err != nil {
+	if err := errors.Join(writeReverts(batch, b), writeSenders(batch, signer, b.block)); err != nil {
 		return err
 	}
 	if err := writeLogIndex(batch, b.block.NumberU64(), b.block.Hash(), receipts, len(b.logs)); err != nil {

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 )
 
@@ -42,3 +43,18 @@ func RecoverSenders(signer types.Signer, txs []*types.Transaction) {
 	work() // on this goroutine too
 	wg.Wait()
 }
+
+// CacheSender makes types.Sender return from for tx and signer. The caller has proved that a recovery
+// would return it.
+func CacheSender(signer types.Signer, tx *types.Transaction, from common.Address) {
+	_, _ = types.Sender(&proven{signer, from}, tx)
+}
+
+// proven is a signer that knows its answer. It is the only way into a transaction's cache.
+type proven struct {
+	types.Signer
+	from common.Address
+}
+
+// Sender implements types.Signer.
+func (p *proven) Sender(*types.Transaction) (common.Address, error) { return p.from, nil }

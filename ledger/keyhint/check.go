@@ -10,6 +10,7 @@ import (
 
 	"github.com/consensys/gnark-crypto/ecc/secp256k1"
 	"github.com/consensys/gnark-crypto/ecc/secp256k1/fr"
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"ledgerd/vm"
@@ -117,13 +118,13 @@ func (s *Scheme) settle(claims []claim) (counts Counts) {
 		}
 		return counts
 	}
-	var sender *proven
+	var sender common.Address
 	for i := range plausible {
 		c := &plausible[i]
 		if i == 0 || *c.key != *plausible[i-1].key {
-			sender = &proven{s.signer, addressOf(c.key)}
+			sender = addressOf(c.key)
 		}
-		_, _ = types.Sender(sender, c.tx)
+		vm.CacheSender(s.signer, c.tx, sender)
 	}
 	counts.Hinted = len(plausible)
 	return counts
@@ -135,7 +136,7 @@ func (s *Scheme) recover(c *claim) bool {
 	if err != nil {
 		return false
 	}
-	_, _ = types.Sender(&proven{s.signer, addressOf(key)}, c.tx)
+	vm.CacheSender(s.signer, c.tx, addressOf(key))
 	return *key == *c.key
 }
 

@@ -113,12 +113,3 @@ func (r *Recorder) Sender(tx *types.Transaction) (common.Address, error) {
 	r.Hint = Hint{key: key, y: sig.liftY()}
 	return addressOf(key), nil
 }
-
-// proven is a signer that knows its answer. It is the only way into a transaction's cache.
-type proven struct {
-	types.Signer
-	from common.Address
-}
-
-// Sender implements types.Signer.
-func (p *proven) Sender(*types.Transaction) (common.Address, error) { return p.from, nil }

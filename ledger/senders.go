@@ -1,0 +1,50 @@
+package ledger
+
+import (
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/ethdb"
+
+	"ledgerd/vm"
+)
+
+// The ledger stores the senders of a block's transactions, 20 bytes each, under this prefix and the
+// block's number and hash. So a reader of an old block recovers nothing. No hash covers the senders,
+// so snapshots leave them out. Readers recover the senders of blocks from a snapshot.
+const sendersPrefix = 0xf6
+
+func sendersKey(number uint64, hash common.Hash) []byte {
+	return slices.Concat([]byte{sendersPrefix}, number8(number), hash[:])
+}
+
+// writeSenders stores the senders of a block, if it has any and all are known.
+func writeSenders(w ethdb.KeyValueWriter, signer types.Signer, b *types.Block) error {
+	senders := make([]byte, 0, len(b.Transactions())*common.AddressLength)
+	for _, tx := range b.Transactions() {
+		if from, err := types.Sender(signer, tx); err == nil {
+			senders = append(senders, from[:]...)
+		}
+	}
+	if len(senders) == 0 || len(senders) < cap(senders) {
+		return nil
+	}
+	return w.Put(sendersKey(b.NumberU64(), b.Hash()), senders)
+}
+
+// loadSenders caches the stored senders in the transactions of a block.
+func (l *Ledger) loadSenders(hash common.Hash, b *types.Block) {
+	txs := b.Transactions()
+	if len(txs) == 0 {
+		return
+	}
+	senders, _ := l.store.db.Get(sendersKey(b.NumberU64(), hash)) // as for rawdb, an unreadable key is missing
+	if len(senders) != len(txs)*common.AddressLength {
+		return
+	}
+	signer := l.executor.SignerOf(b.Number(), b.Time())
+	for i, tx := range txs {
+		vm.CacheSender(signer, tx, common.Address(senders[i*common.AddressLength:]))
+	}
+}
