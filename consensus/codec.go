@@ -74,8 +74,8 @@ type hashed struct {
 	bare Record // with the hash of its payload instead of the payload; its digests are the same
 }
 
-func hashRecord(r Record) hashed {
-	bare := r.bare()
+func hashRecord(r Record, known *hashCache) hashed {
+	bare := known.bare(r)
 	return hashed{r, bare.Key(), bare}
 }
 

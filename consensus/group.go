@@ -13,7 +13,7 @@ const MaxGroupEntries = 256
 func LinkGroup(prev Digest, entries []Entry) {
 	records := make([]hashed, len(entries))
 	for i, e := range entries {
-		records[i] = hashRecord(e.Record)
+		records[i] = hashRecord(e.Record, nil)
 	}
 	linkGroup(prev, entries, records)
 }

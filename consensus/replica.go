@@ -118,6 +118,7 @@ func (r *Replica) Apply(b Batch) ([]Verdict, error) {
 	var end *SegmentEnd
 	recovery := r.recovery()
 	verdicts := seq.Batch(b.Items)
+	s.hashes.forget(b.Items)
 	for _, v := range verdicts {
 		if v.Kind == Data {
 			entries = append(entries, v.Entry)
@@ -141,7 +142,7 @@ func (r *Replica) Apply(b Batch) ([]Verdict, error) {
 // lock.
 func (r *Replica) sequencer() *sequencer {
 	if seq := r.store.apply.seq; seq.seg.Epoch == r.seg.Epoch {
-		seq.limit, seq.signatures = r.Limit(), &r.store.signatures
+		seq.limit, seq.signatures, seq.hashes = r.Limit(), &r.store.signatures, &r.store.hashes
 		return seq
 	}
 	return r.sealedSequencer(r.store.apply.seq.state)

@@ -73,6 +73,7 @@ type sequencer struct {
 	state      sequencerState
 	limit      LSN // a Recovery ends the segment before it; 0: none does
 	signatures *signatureCache
+	hashes     *hashCache
 }
 
 // newSequencer continues a segment from base: the segment's beginning, or any later state in it. It
@@ -101,7 +102,7 @@ func (s *sequencer) Batch(items []Item) []Verdict {
 	entries, records := make([]Entry, 0, len(items)), make([]hashed, 0, len(items))
 	first := 0 // item of the group
 	for i, item := range items {
-		r := hashRecord(item.Record)
+		r := hashRecord(item.Record, s.hashes)
 		verdicts[i] = s.judge(item.UnixMilli, r)
 		verdicts[i].Key, verdicts[i].bare = r.key, r.bare
 		if verdicts[i].Kind == Data {

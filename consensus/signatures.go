@@ -57,9 +57,9 @@ func (c *signatureCache) has(id string) bool {
 	return ok
 }
 
-// Accept is Segment.Accept, with the store's memory of the signature.
+// Accept is Segment.Accept, with the store's memory of the signature and of the payload's hash.
 func (s *Store) Accept(seg Segment, key ed25519.PrivateKey, r Record) Record {
-	signed := seg.Accept(key, r.bare())
+	signed := seg.Accept(key, s.hashes.add(r))
 	if r.Author, r.Signature = signed.Author, signed.Signature; r.Author != 0 {
 		s.signatures.add(signatureID(seg.Network, publicOf(key), signed))
 	}
@@ -70,6 +70,6 @@ func (s *Store) Accept(seg Segment, key ed25519.PrivateKey, r Record) Record {
 // not. It changes no verdict, and may run beside Apply.
 func (r *Replica) Prefetch(records []Record) {
 	for _, record := range records {
-		_ = r.seg.verifyAuthor(record.bare(), &r.store.signatures) // Apply reports an invalid one
+		_ = r.seg.verifyAuthor(r.store.hashes.bare(record), &r.store.signatures) // Apply reports an invalid one
 	}
 }

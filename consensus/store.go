@@ -134,6 +134,7 @@ type Store struct {
 	noReuse  atomic.Bool   // see walFS
 
 	signatures signatureCache
+	hashes     hashCache
 	trim       sync.Mutex // serialises trims
 	admission  sync.Mutex // serialises changes of keyDisk and keySeen
 

@@ -169,7 +169,7 @@ func (n *Node) propose(propose func(group []byte) bool) {
 		return !dropped
 	}
 	add := func(r consensus.Record) bool {
-		key := r.Key()
+		key := n.replica.Key(r)
 		if _, ok := n.proposed[key]; ok {
 			return true
 		}

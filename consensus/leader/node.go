@@ -306,7 +306,7 @@ func (n *Node) Send(lag uint64, hangs bool) (frames []Frame) {
 func (n *Node) Offer(appends []*Append, reads []*Read) {
 	for _, a := range appends {
 		n.own = append(n.own, a)
-		a.key = a.Record.Key()
+		a.key = n.replica.Key(a.Record)
 		n.byKey[a.key] = append(n.byKey[a.key], a)
 	}
 	n.queueReads(reads)

@@ -281,7 +281,8 @@ func (v *Log) Stamp(r consensus.Record) consensus.Record { return v.store.Stamp(
 // Sign is Stamp for applications whose operations carry no signatures of their own. If this node is
 // a member of the last segment, it also signs r as its author. Otherwise r is marked as forwarded,
 // and the member that accepts it from this node signs it. In a segment without
-// authors (Spec.HasAuthors), r has none. Sign returns a stamped record unchanged.
+// authors (Spec.HasAuthors), r has none. Sign returns a stamped record unchanged. The log keeps
+// r.Payload, as in Append.
 func (v *Log) Sign(r consensus.Record) consensus.Record { return v.store.Sign(v.opts.Self, r) }
 
 func (v *Log) append(ctx context.Context, r consensus.Record) (consensus.LSN, error) {

@@ -1,0 +1,101 @@
+package consensus
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"slices"
+	"sync"
+)
+
+// A hashCache remembers the SHA-256 of the large payloads that are on their way into the log. A node
+// needs that hash up to four times: to sign the record, to recognise it, to verify its signature, and
+// to apply it. Comparing two payloads costs a tenth of hashing one. The zero value is empty; nil
+// remembers nothing.
+type hashCache struct {
+	mu    sync.Mutex
+	known []knownHash // oldest first
+	bytes int         // of their payloads
+}
+
+type knownHash struct {
+	id      RecordID // only a hint, because anybody can copy an id
+	payload []byte
+	hash    *[sha256.Size]byte
+}
+
+// Bounds of a hashCache.
+const (
+	minCachedPayload = 8 << 10
+	maxCachedHashes  = 256
+	maxCachedBytes   = 16 << 20
+)
+
+// bare is Record.bare. It keeps the payload, which must not change any more.
+func (c *hashCache) bare(r Record) Record {
+	if c == nil || len(r.Payload) < minCachedPayload {
+		return r.bare()
+	}
+	if known, ok := c.find(r.ID); ok && bytes.Equal(known.payload, r.Payload) {
+		r.Payload, r.Dropped = nil, known.hash
+		return r
+	}
+	return c.add(r)
+}
+
+// add is bare for a payload that must be hashed anew.
+func (c *hashCache) add(r Record) Record {
+	bare := r.bare()
+	if len(r.Payload) < minCachedPayload {
+		return bare
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.remove(c.index(r.ID))
+	c.known, c.bytes = append(c.known, knownHash{r.ID, r.Payload, bare.Dropped}), c.bytes+len(r.Payload)
+	for len(c.known) > maxCachedHashes || c.bytes > maxCachedBytes {
+		c.remove(0)
+	}
+	return bare
+}
+
+func (c *hashCache) find(id RecordID) (knownHash, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if i := c.index(id); i >= 0 {
+		return c.known[i], true
+	}
+	return knownHash{}, false
+}
+
+// forget releases the payloads of records that were applied.
+func (c *hashCache) forget(items []Item) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for i := range items {
+		if r := &items[i].Record; len(r.Payload) >= minCachedPayload {
+			c.remove(c.index(r.ID))
+		}
+	}
+}
+
+// index returns the place of an id in known, or -1. The caller holds mu.
+func (c *hashCache) index(id RecordID) int {
+	return slices.IndexFunc(c.known, func(k knownHash) bool { return k.id == id })
+}
+
+// remove removes known[i], unless i is -1. The caller holds mu.
+func (c *hashCache) remove(i int) {
+	if i >= 0 {
+		c.bytes -= len(c.known[i].payload)
+		c.known = slices.Delete(c.known, i, i+1)
+	}
+}
+
+// Key is Record.Key. It remembers the hash of a large payload until the record is applied. A nil
+// Replica remembers nothing.
+func (r *Replica) Key(record Record) RecordKey {
+	if r != nil {
+		record = r.store.hashes.bare(record)
+	}
+	return record.Key()
+}

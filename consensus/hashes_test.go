@@ -1,0 +1,27 @@
+package consensus
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestHashCache(t *testing.T) {
+	var c hashCache
+	r := Record{ID: RecordID{1, 1}, Payload: payload(1, minCachedPayload)}
+	hash := c.bare(r).Dropped
+	r.Payload = slices.Clone(r.Payload)
+	require.Same(t, hash, c.bare(r).Dropped, "a copy is not hashed")
+
+	r.Payload[len(r.Payload)-1]++
+	require.Equal(t, r.bare(), c.bare(r), "the id alone proves nothing")
+	c.forget([]Item{{Record: r}})
+	require.Empty(t, c.known)
+	require.Zero(t, c.bytes)
+
+	for r.ID.Seq = 1; r.ID.Seq <= maxCachedHashes+1; r.ID.Seq++ {
+		c.add(r)
+	}
+	require.Len(t, c.known, maxCachedHashes)
+}
