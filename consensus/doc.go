@@ -373,15 +373,17 @@
 //
 // # Store
 //
-// One pebble instance holds the whole log. A key is one byte, followed by an eight-byte number for
-// the kinds that have one:
+// One pebble instance holds the whole log, except for large payloads. A key is one byte, followed by
+// an eight-byte number for the kinds that have one:
 //
-//	'f'            version = 9 | network id 32 | W 8
+//	'f'            version = 10 | network id 32 | W 8
 //	's' epoch      segment
 //	'a' epoch      mark: version = 2 | engine's position 8 | next lsn 8 | milliseconds 8 | digest 32
 //	               | flags 1: 1 sealed, 2 started, 4 observed
 //	'e' lsn        entry
 //	'j' lsn        payload, if it has at least 1 KiB; the entry then has its hash and the flag 4
+//	'l' lsn        instead of 'j', if the payload has at least 128 KiB: the number of its file 8
+//	'h' number     hold on a file: number 8 | SHA-256 of the content 32 | key of an engine's value
 //	'i' lsn        record key 16 | digest 32
 //	               kept for the last W entries and for all that are not trimmed
 //	't'            lsn 8 | digest 32: the trim point; absent if nothing was trimmed
@@ -403,6 +405,21 @@
 // Beside pebble's files lies one of ours, `synced`. See "The end of the write-ahead log".
 //
 //	version = 1 | next lsn 8 | digest before it 32 | CRC-32C of these 4
+//
+// # Payload files
+//
+// Pebble would copy and write a large payload several times. So such a payload is the file
+// payloads/NUMBER, without a header (docs/adr/027-large-records.md). The entry's digest finds rot in
+// it. An engine with a log of its own writes the file (EngineBatch.Refer), and the entry takes it over.
+//
+//	engine's write   file, folder synced ─► batch: value with a reference, hold 'h'
+//	Apply            the same file, or a new one ─► batch: entry, 'l'
+//	sweep            the value has lost the reference ─► the hold is deleted
+//	Trim, DropPayloads, Recover ─► 'l' is deleted
+//	neither is left  the store is synced ─► the file is removed
+//
+// So after any crash, each stored number has its file. OpenStore refuses a log that lacks a file, and
+// removes the files without a stored number. A file belongs to one entry at most.
 //
 // # Log state
 //

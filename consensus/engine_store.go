@@ -120,13 +120,27 @@ func (a *EngineArea) Write(sync bool, fill func(*EngineBatch) error) error {
 		return err
 	}
 	defer a.store.leave()
-	return a.store.write(sync, func(b *pebble.Batch) error { return fill(&EngineBatch{area: a, b: b}) })
+	batch := &EngineBatch{area: a}
+	err := a.store.write(sync, func(b *pebble.Batch) error {
+		batch.b = b
+		if err := fill(batch); err != nil {
+			return err
+		}
+		return batch.writeFiles()
+	})
+	if err != nil {
+		return err
+	}
+	return batch.committed()
 }
 
 // An EngineBatch collects the changes of one Write.
 type EngineBatch struct {
 	area *EngineArea
 	b    *pebble.Batch
+
+	files []payloadFile // see Refer
+	holds []*hold       // on these files
 }
 
 // Set stores the concatenation of the parts under a key.

@@ -270,7 +270,7 @@ func (r *Replica) commit(b Batch, to sequencerState, verdicts []Verdict, entries
 				return err
 			}
 		}
-		return errors.Join(s.weights.add(pb, entries), pb.Set(key(keyApplied, r.seg.Epoch), m.encode(), nil))
+		return errors.Join(s.setFiles(pb, verdicts), s.weights.add(pb, entries), pb.Set(key(keyApplied, r.seg.Epoch), m.encode(), nil))
 	})
 	if err == nil && (b.Sync || next != nil) {
 		stop := s.Watch()
@@ -332,14 +332,16 @@ func setEnd(pb *pebble.Batch, end SegmentEnd, next Segment) error {
 		pb.Delete([]byte{keyPending}, nil))
 }
 
-// setEntry stores the entry of a verdict. It encodes straight into the batch, to avoid copying
-// large entries.
+// setEntry stores the entry of a verdict, except for a payload that belongs into a file. It encodes
+// straight into the batch, to avoid a copy.
 func setEntry(b *pebble.Batch, v Verdict) error {
 	e, apart := v.Entry, len(v.Entry.Record.Payload) >= apartBytes && v.Entry.Record.App != AppLog
-	if apart {
+	if apart && !inFile(e.Record) {
 		if err := b.Set(key(keyPayload, e.LSN), e.Record.Payload, nil); err != nil {
 			return err
 		}
+	}
+	if apart {
 		e.Record = v.bare
 	}
 	op := b.SetDeferred(keyBytes, EntryHeaderBytes+e.Record.Size())

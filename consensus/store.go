@@ -105,11 +105,11 @@ func (o *StoreOptions) validate() error {
 }
 
 // A Store is a node's own copy of the whole log: entries, record keys, marks and the chain of
-// segments, in one pebble instance. Engines write to it through a Replica. The Store alone decides
-// which segment is the last on this node.
+// segments, in one pebble instance with payload files beside it. Engines write to it through a
+// Replica. The Store alone decides which segment is the last on this node.
 //
 // Methods may be called concurrently. Locks are taken in the order life, apply, trim, admission,
-// mu.
+// mu; those of files come last.
 type Store struct {
 	opts   StoreOptions
 	db     *pebble.DB
@@ -129,6 +129,7 @@ type Store struct {
 		seq *sequencer // of the last segment
 	}
 
+	files    payloadFiles
 	weights  weights
 	unpurged atomic.Uint64 // the first LSN whose payload was dropped since Purge, or 0; lowered under trim
 	noReuse  atomic.Bool   // see walFS
@@ -191,7 +192,10 @@ func (s *Store) open() (err error) {
 	if s.synced, err = OpenSyncMarker(s.opts.FS, s.opts.FS.PathJoin(s.opts.Dir, syncMarkerName)); err != nil {
 		return errors.Join(err, s.db.Close())
 	}
-	if err := s.load(); err != nil {
+	if err = s.load(); err == nil {
+		err = s.loadFiles() // last, so that a damaged log loses no files
+	}
+	if err != nil {
 		return errors.Join(openError(err), s.synced.Close(), s.db.Close())
 	}
 	return nil
@@ -332,9 +336,11 @@ const (
 	keyDisk    = 'd' // -> name of the disk, state
 	keyEntry   = 'e' // lsn -> entry
 	keyFormat  = 'f' // -> version, network id, window
+	keyHold    = 'h' // number of a file -> reference to it, key of an engine's value
 	keyRecord  = 'i' // lsn -> record key, digest
 	keyPayload = 'j' // lsn -> payload, if the entry is without
 	keySeen    = 'k' // member -> name of its disk in the first segment
+	keyFile    = 'l' // lsn -> number of the payload's file, instead of keyPayload
 	keyDropped = 'p' // application -> lsn
 	keyPending = 'r' // -> SignedRecovery
 	keySegment = 's' // epoch -> segment
@@ -343,7 +349,7 @@ const (
 	keyWeight  = 'w' // lsn -> bytes of payloads, application
 	keySealed  = 'z' // epoch -> SegmentEnd
 
-	storeVersion = 9
+	storeVersion = 10
 	keyBytes     = 1 + 8
 	pastBytes    = recordKeyBytes + len(Digest{})
 )

@@ -4,8 +4,10 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -31,8 +33,10 @@ func decodeStored(v []byte) (e Entry, apart bool, err error) {
 
 // payloads reads the payloads that are stored apart from their entries.
 type payloads struct {
-	of *pebble.Iterator // over the entries
-	it *pebble.Iterator // over the payloads, at the same state of the store; nil at first
+	store *Store
+	of    *pebble.Iterator // over the entries
+	// Over keyPayload and keyFile, at the same state of the store; nil at first.
+	inline, files *pebble.Iterator
 }
 
 // entry decodes the entry at the iterator; errGap if its LSN is not want. It loads a payload that
@@ -62,29 +66,66 @@ func (p *payloads) entry(want LSN, app string) (Entry, error) {
 	return e, err
 }
 
-// add completes an entry with its payload.
-func (p *payloads) add(e *Entry) (err error) {
-	if p.it == nil {
-		p.it, err = p.of.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: key(keyPayload, e.LSN), UpperBound: keyEnd(keyPayload)}})
-		if err != nil {
-			return readError(e.LSN, err)
-		}
-	}
-	if !p.it.SeekGE(key(keyPayload, e.LSN)) || !bytes.Equal(p.it.Key(), key(keyPayload, e.LSN)) {
-		return cmp.Or(p.it.Error(), corrupt(e.LSN, "its payload is missing"))
-	}
-	v, err := p.it.ValueAndErr()
+// add completes an entry with its payload. If DropPayloads has just removed the payload's file, the
+// entry stays as it is.
+func (p *payloads) add(e *Entry) error {
+	number, err := p.lookup(&p.files, keyFile, e.LSN)
 	if err != nil {
+		return err
+	}
+	var payload []byte
+	if len(number) != 8 {
+		payload, err = p.lookup(&p.inline, keyPayload, e.LSN)
+	} else if payload, err = p.store.readFile(fileNumber(binary.BigEndian.Uint64(number))); errors.Is(err, fs.ErrNotExist) {
+		return p.store.fileGone(e.LSN, err)
+	} else if err != nil {
 		return readError(e.LSN, err)
 	}
-	e.Record.Payload, e.Record.Dropped = slices.Clone(v), nil
+	if err != nil || payload == nil {
+		return cmp.Or(err, corrupt(e.LSN, "its payload is missing"))
+	}
+	e.Record.Payload, e.Record.Dropped = payload, nil
 	return nil
 }
 
-func (p *payloads) close() {
-	if p.it != nil {
-		_ = p.it.Close() // its errors were returned
+// lookup returns a copy of the value of a kind for an LSN, or nil. it is the iterator over that kind.
+func (p *payloads) lookup(it **pebble.Iterator, kind byte, lsn LSN) (v []byte, err error) {
+	k := key(kind, lsn)
+	if *it == nil {
+		if *it, err = p.of.Clone(pebble.CloneOptions{IterOptions: &pebble.IterOptions{LowerBound: k, UpperBound: keyEnd(kind)}}); err != nil {
+			return nil, readError(lsn, err)
+		}
 	}
+	if (*it).SeekGE(k) && bytes.Equal((*it).Key(), k) {
+		v, err = (*it).ValueAndErr()
+	}
+	if err = cmp.Or(err, (*it).Error()); err != nil {
+		return nil, readError(lsn, err)
+	}
+	return slices.Clone(v), nil
+}
+
+func (p *payloads) close() {
+	for _, it := range []*pebble.Iterator{p.inline, p.files} {
+		if it != nil {
+			_ = it.Close() // its errors were returned
+		}
+	}
+}
+
+// fileGone returns the error for an entry whose file was not found: ErrTrimmed if the entry was
+// trimmed during the read, nil if its payload was dropped, otherwise ErrCorrupt.
+func (s *Store) fileGone(lsn LSN, cause error) error {
+	if t := s.Trimmed(); lsn <= t { // Trim moves the trim point before it removes files
+		return trimmedError(lsn, t)
+	}
+	switch _, err := s.get(key(keyFile, lsn)); {
+	case errors.Is(err, pebble.ErrNotFound):
+		return nil
+	case err != nil:
+		return readError(lsn, err)
+	}
+	return &CorruptError{LSN: lsn, Cause: cause}
 }
 
 // Bounds of what one write of DropPayloads reads.
@@ -153,9 +194,18 @@ func (s *Store) dropSome(app string, upTo LSN) (done bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	fileOf := make(map[LSN]fileNumber)
+	if err := s.ownedFiles(from, last+1, func(lsn LSN, n fileNumber) error { fileOf[lsn] = n; return nil }); err != nil {
+		return false, err
+	}
+	var files []fileNumber
 	err = s.write(false, func(b *pebble.Batch) error {
 		for _, e := range entries {
-			err := errors.Join(b.Set(key(keyEntry, e.LSN), AppendEntry(nil, e), nil), b.Delete(key(keyPayload, e.LSN), nil))
+			kind := byte(keyPayload)
+			if n, ok := fileOf[e.LSN]; ok {
+				kind, files = keyFile, append(files, n)
+			}
+			err := errors.Join(b.Set(key(keyEntry, e.LSN), AppendEntry(nil, e), nil), b.Delete(key(kind, e.LSN), nil))
 			if err != nil {
 				return err
 			}
@@ -175,7 +225,7 @@ func (s *Store) dropSome(app string, upTo LSN) (done bool, err error) {
 		first := uint64(entries[0].LSN)
 		s.unpurged.Store(min(cmp.Or(s.unpurged.Load(), first), first))
 	}
-	return last == upTo, nil
+	return last == upTo, s.disown(files)
 }
 
 // Dropped returns the LSN up to which DropPayloads has dropped the payloads of an application.

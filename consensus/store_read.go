@@ -206,7 +206,7 @@ func (s *Store) readStored(ctx context.Context, lo, hi LSN, limit, maxBytes int,
 		return nil, readError(lo, err)
 	}
 	defer it.Close()
-	apart := payloads{of: it}
+	apart := payloads{store: s, of: it}
 	defer apart.close()
 	entries := make([]Entry, 0, min(hi-lo, LSN(limit), 4096))
 	want, sum := lo, 0
@@ -339,6 +339,10 @@ func (s *Store) Trim(upTo LSN) error {
 	if len(v) != pastBytes {
 		return corrupt(upTo, "its record key has %d bytes", len(v))
 	}
+	files, err := s.filesOf(trimmed+1, upTo+1)
+	if err != nil {
+		return fmt.Errorf("trim up to lsn %d: %w", upTo, err)
+	}
 	point := &writer{}
 	point.u64(uint64(upTo))
 	point.fixed(v[recordKeyBytes:])
@@ -350,6 +354,7 @@ func (s *Store) Trim(upTo LSN) error {
 		return errors.Join(keys, s.dropAreas(b, upTo), s.weights.remove(b, func(string) LSN { return upTo }),
 			b.DeleteRange(key(keyEntry, LSN(0)), key(keyEntry, upTo+1), nil),
 			b.DeleteRange(key(keyPayload, LSN(0)), key(keyPayload, upTo+1), nil),
+			b.DeleteRange(key(keyFile, LSN(0)), key(keyFile, upTo+1), nil),
 			b.Set([]byte{keyTrim}, point.b, nil))
 	})
 	if err != nil {
@@ -359,6 +364,9 @@ func (s *Store) Trim(upTo LSN) error {
 		s.mu.trimmed = upTo
 		s.mu.recent.trim(upTo)
 	})
+	if err := s.disown(files); err != nil {
+		return fmt.Errorf("remove the payloads up to lsn %d: %w", upTo, err)
+	}
 	return nil
 }
 

@@ -277,6 +277,10 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 	if err != nil {
 		return err
 	}
+	files, err := s.filesOf(c.Cut, max(c.Cut, c.Held))
+	if err != nil {
+		return err
+	}
 	err = s.write(true, func(b *pebble.Batch) error {
 		errs := []error{
 			b.Set(key(keyApplied, c.Dead.Epoch), c.mark.encode(), nil),
@@ -284,6 +288,7 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 		}
 		if c.Cut < c.Held {
 			errs = append(errs, b.DeleteRange(key(keyEntry, c.Cut), keyEnd(keyEntry), nil), b.DeleteRange(key(keyPayload, c.Cut), keyEnd(keyPayload), nil),
+				b.DeleteRange(key(keyFile, c.Cut), keyEnd(keyFile), nil),
 				b.DeleteRange(key(keyRecord, c.Cut), keyEnd(keyRecord), nil), b.DeleteRange([]byte{keyDropped}, keyEnd(keyDropped), nil)) // the next entries at these LSNs have payloads
 		}
 		if n := len(c.Segments); n > 0 {
@@ -309,7 +314,7 @@ func (s *Store) cutBack(r SignedRecovery, c cutback) error {
 		return err
 	}
 	s.adopt(r, c, data)
-	return nil
+	return s.disown(files)
 }
 
 // adopt updates the state in memory after cutBack. data is the LSN of the newest application entry.

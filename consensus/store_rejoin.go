@@ -54,6 +54,8 @@ type retainedState struct {
 	engine  bool            // the last epoch's engine continues
 	applied uint64          // the engine's position
 	area    []pair          // the engine's area
+	files   []payloadFile   // that the area refers to
+	holds   []*hold         // on these files
 }
 
 type pair struct{ key, value []byte }
@@ -89,6 +91,9 @@ func (s *Store) retainedState(state LogState, engine bool) (k retainedState, err
 		return k, fmt.Errorf("%w: the engine of epoch %d cannot continue in epoch %d (observed %v, recovered %v)", ErrInvalid, n, len(state.Segments), mark.observed, k.pending != nil)
 	}
 	k.engine, k.applied = true, mark.applied
+	if k.files, k.holds, err = s.heldFiles(Epoch(n)); err != nil {
+		return k, err
+	}
 	k.area, err = s.pairs(key(keyEngine, Epoch(n)), key(keyEngine, Epoch(n+1)))
 	return k, err
 }
@@ -159,6 +164,9 @@ func (k retainedState) set(b *pebble.Batch, state LogState) error {
 		errs = append(errs, b.Set(key(keyApplied, r.Epoch-1), m.encode(), nil), setEnd(b, SegmentEnd{Recovery: r}, r.Segment()))
 	} else if r != nil {
 		errs = append(errs, b.Set([]byte{keyPending}, r.Encode(), nil))
+	}
+	for _, h := range k.holds {
+		errs = append(errs, h.set(b))
 	}
 	for _, p := range slices.Concat(k.disks, k.area) {
 		errs = append(errs, b.Set(p.key, p.value, nil))

@@ -434,7 +434,9 @@ func (s *Store) restore(state LogState, kept retainedState) error {
 				return err
 			}
 		}
-		return kept.set(b, state)
+		s.files.writing.Lock()
+		defer s.files.writing.Unlock()
+		return errors.Join(s.writeFiles(kept.files), kept.set(b, state))
 	})
 	if err != nil {
 		return err

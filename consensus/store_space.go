@@ -101,13 +101,17 @@ func (s *Store) Shed() LSN {
 const walFiles = 5
 
 // Purge removes dropped payloads from the files of the store. Otherwise pebble would keep them until
-// new data push them out. Purge does nothing unless payloads were dropped since the last call, or
-// pruned says that an engine has removed its copies.
+// new data push them out. Purge also removes the payload files that the engines have let go. It does
+// nothing else unless payloads were dropped since the last call, or pruned says that an engine has
+// removed its copies.
 func (s *Store) Purge(ctx context.Context, pruned bool) error {
 	if err := s.enter(); err != nil {
 		return err
 	}
 	defer s.leave()
+	if err := s.sweep(); err != nil {
+		return fmt.Errorf("remove payload files: %w", err)
+	}
 	from := LSN(s.unpurged.Swap(0))
 	if from == 0 && !pruned {
 		return nil

@@ -53,6 +53,13 @@
 //	1   8   milliseconds since 1970 UTC
 //	9   .   at least one record (package consensus), each after its length in 4 bytes
 //
+// On a member's disk, references to files replace the large payloads of a group (StoreGroup):
+//
+//	0   1   130
+//	1   4   number n of references
+//	5   4n  their records' places in the group
+//	.   .   the group, with the references as payloads
+//
 // # Frame
 //
 // A frame carries messages from one node to another. It may be lost, doubled or reordered.

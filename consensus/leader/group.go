@@ -3,6 +3,7 @@ package leader
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"ledgerd/consensus"
 )
@@ -66,4 +67,66 @@ func GroupOf(group []consensus.Entry) []byte {
 		b = appendToGroup(b, e.Record)
 	}
 	return b
+}
+
+// storedVersion begins a stored group in which references replace large payloads.
+const storedVersion = 0x80 | groupVersion
+
+// StoreGroup returns what an engine stores in place of an encoded group, in the value under a key
+// of its area. The large payloads go into files, which the log's entries then share.
+func StoreGroup(b *consensus.EngineBatch, key, group []byte) ([]byte, error) {
+	if len(group) < consensus.FilePayloadBytes {
+		return group, nil
+	}
+	items, err := DecodeGroup(group)
+	if err != nil {
+		return nil, err
+	}
+	var places []byte
+	for i := range items {
+		reference, err := b.Refer(key, items[i].Record)
+		if err != nil {
+			return nil, err
+		}
+		if reference != nil {
+			items[i].Record.Payload, places = reference, binary.BigEndian.AppendUint32(places, uint32(i))
+		}
+	}
+	if places == nil {
+		return group, nil
+	}
+	head := binary.BigEndian.AppendUint32([]byte{storedVersion}, uint32(len(places)/4))
+	return appendItems(append(head, places...), items), nil
+}
+
+// LoadGroup returns the encoded group that StoreGroup was given, in memory of its own. ErrCorrupt if
+// the stored group or a payload's file is damaged.
+func LoadGroup(area *consensus.EngineArea, stored []byte) ([]byte, error) {
+	if len(stored) < 5 || stored[0] != storedVersion {
+		return slices.Clone(stored), nil
+	}
+	end := min(5+4*int(binary.BigEndian.Uint32(stored[1:])), len(stored))
+	items, err := DecodeGroup(stored[end:])
+	if err != nil {
+		return nil, fmt.Errorf("%w: stored %v", consensus.ErrCorrupt, err)
+	}
+	for place := range slices.Chunk(stored[5:end], 4) {
+		i := int(binary.BigEndian.Uint32(place))
+		if i >= len(items) {
+			return nil, fmt.Errorf("%w: stored group of %d records with a reference in record %d", consensus.ErrCorrupt, len(items), i)
+		}
+		if items[i].Record.Payload, err = area.Resolve(items[i].Record.Payload); err != nil {
+			return nil, err
+		}
+	}
+	return appendItems(nil, items), nil
+}
+
+// appendItems appends the encoding of a decoded group.
+func appendItems(dst []byte, items []consensus.Item) []byte {
+	dst = AppendGroup(dst, items[0].UnixMilli)
+	for _, item := range items {
+		dst = appendToGroup(dst, item.Record)
+	}
+	return dst
 }

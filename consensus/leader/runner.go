@@ -238,13 +238,14 @@ func (r *Runner) writer() {
 	}
 }
 
-// prefetch lets the applier verify the signatures in a write while the disk syncs it.
+// prefetch lets the applier verify the signatures in a write while the disk syncs it. It leaves out the
+// payloads that the write itself hashes.
 func (r *Runner) prefetch(w *Write) {
 	var signed []consensus.Record
 	for _, encoded := range w.Groups {
 		group, _ := DecodeGroup(encoded) // empty for a no-op
 		for _, item := range group {
-			if author := item.Record.Author; author != 0 && author != r.opts.Self {
+			if author := item.Record.Author; author != 0 && author != r.opts.Self && len(item.Record.Payload) < consensus.FilePayloadBytes {
 				signed = append(signed, item.Record)
 			}
 		}

@@ -107,6 +107,7 @@ func Checks(h Harness) []Check {
 		{"Close", checkClose},
 		{"Reopen", checkReopen},
 		{"Crash", checkCrash},
+		{"LargeCrash", checkLargeCrash},
 		{"Time", checkTime},
 		{"Corruption", checkCorruption},
 		{"Status", checkStatus},
@@ -130,7 +131,7 @@ func Checks(h Harness) []Check {
 	}
 	if h.RealDisk {
 		checks = slices.DeleteFunc(checks, func(c Check) bool {
-			return slices.Contains([]string{"Crash", "SwitchCrash", "Corruption"}, c.Name)
+			return slices.Contains([]string{"Crash", "LargeCrash", "SwitchCrash", "Corruption"}, c.Name)
 		})
 	}
 	return checks

@@ -135,6 +135,28 @@ func checkCrash(tb TB, h Harness) {
 	}
 }
 
+// checkLargeCrash: acknowledged payloads that have files of their own survive a crash.
+func checkLargeCrash(tb TB, h Harness) {
+	w := newWorld(tb, h)
+	var want []consensus.Record
+	for i := range 3 {
+		r := w.record()
+		r.Payload = append(r.Payload, make([]byte, consensus.FilePayloadBytes)...)
+		_, err := w.loglets[i%h.members()].Append(w.ctx, r)
+		require.NoError(tb, err)
+		want = append(want, r)
+	}
+	disks := w.crashed()
+	w.close()
+	w.disks = disks
+	w.open()
+	for member := range h.members() {
+		for i, e := range w.all(member, consensus.Offset(len(want))) {
+			require.Equal(tb, want[i], e.Record)
+		}
+	}
+}
+
 // survived compares the entries that are left after a crash with the entries that the network went
 // on to order without the crash. It returns the length of the prefix that must be equal.
 //

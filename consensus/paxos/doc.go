@@ -77,7 +77,7 @@
 //	'm'         version = 1 | identity 32 | member 8      only on members: consensus.Replica.Enter
 //	'h'         version = 1 | identity 32 | number of the write | promised ballot | dropped
 //	            | highest slot with a vote | number of votes | bytes of their values
-//	'v' slot 8  ballot | value bytes                      a vote
+//	'v' slot 8  ballot | value bytes                      a vote; the value as from leader.StoreGroup
 //	'i' slot 8  slot | next lsn                           index: the log's position after the slot
 //	'a'         slot | next lsn                           anchor: see missingBefore
 //

@@ -30,7 +30,7 @@ type head struct {
 	dropped  uint64
 	last     uint64 // the highest slot that ever had a vote here
 	votes    uint64 // number of stored votes
-	bytes    uint64 // of their values
+	bytes    uint64 // of their values, as stored
 
 	swept uint64 // no vote up to this slot is stored any more; not stored itself
 }
@@ -63,7 +63,7 @@ func (v *storedVote) code(c *codec) { c.ballot(&v.ballot).bytes(&v.value) }
 var errEnough = errors.New("enough")
 
 // scanVotes calls take with the stored votes for the slots in [from, end), until take returns false.
-// The values are valid only during the call.
+// The values are as leader.StoreGroup has returned them, and valid only during the call.
 func scanVotes(area *consensus.EngineArea, from, end uint64, take func(vote) bool) error {
 	err := area.Scan(slotKey(keyVote, from), slotKey(keyVote, end), func(k, b []byte) error {
 		v := storedVote{slot: binary.BigEndian.Uint64(k[1:])}
@@ -87,15 +87,15 @@ const voteOverhead = 32
 // pages returns a pageReader whose pages end with the first vote that reaches maxBytes.
 func pages(area *consensus.EngineArea, maxBytes int) pageReader {
 	return func(from uint64) (votes []vote, more bool, err error) {
-		size := 0
+		size, failed := 0, error(nil)
 		err = scanVotes(area, from, everything, func(v vote) bool {
 			if more = size >= maxBytes; !more {
-				v.value = slices.Clone(v.value)
+				v.value, failed = leader.LoadGroup(area, v.value)
 				votes, size = append(votes, v), size+len(v.value)+voteOverhead
 			}
-			return !more
+			return !more && failed == nil
 		})
-		return votes, more, err
+		return votes, more, errors.Join(err, failed)
 	}
 }
 
@@ -189,8 +189,13 @@ func (s *storage) store(to *consensus.EngineBatch, votes []vote) error {
 				return err
 			}
 		}
+		key := slotKey(keyVote, v.slot)
+		var err error
+		if v.value, err = leader.StoreGroup(to, key, v.value); err != nil {
+			return err
+		}
 		stored[v.slot], h.last, h.votes, h.bytes = true, max(h.last, v.slot), h.votes+1, h.bytes+uint64(len(v.value))
-		if err := to.Set(slotKey(keyVote, v.slot), encode(make([]byte, 0, voteOverhead+len(v.value)), (*storedVote)(&v))); err != nil {
+		if err := to.Set(key, encode(make([]byte, 0, voteOverhead+len(v.value)), (*storedVote)(&v))); err != nil {
 			return err
 		}
 	}

@@ -79,6 +79,7 @@
 //	'p'         index 8 | term 8 | snapshot's data        a snapshot that is being installed, and
 //	            | lsn 8                                   the next lsn when that began
 //	'l' index   term 8 | kind 1 | .                       raft entry; kind 0: data, 1: lsn 8 | count 4
+//	                                                      (data as from leader.StoreGroup)
 //
 // An engine's data is removed when the engine of a sealed segment is closed, or, after a crash,
 // when the engine of a later segment is opened. Several engines may have data at the same time,

@@ -244,7 +244,11 @@ func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 		if became.count != 0 {
 			return fmt.Errorf("%w: raft entry %d refers to lsn %d, but was not applied", consensus.ErrCorrupt, index, became.lsn)
 		}
-		group, err := leader.DecodeGroup(slices.Clone(e.GetData()))
+		data, err := leader.LoadGroup(s.area, e.GetData())
+		if err != nil {
+			return fmt.Errorf("raft entry %d: %w", index, err)
+		}
+		group, err := leader.DecodeGroup(data)
 		if err != nil {
 			return fmt.Errorf("%w: raft entry %d: %v", consensus.ErrCorrupt, index, err)
 		}
@@ -293,7 +297,8 @@ func (r ref) encode() []byte {
 }
 
 // decodeSlot returns a stored raft entry. If it is a reference, the entry has no data, and became
-// says what it refers to; otherwise became is zero. The data points into v.
+// says what it refers to; otherwise became is zero. The data points into v, and is as
+// leader.StoreGroup has returned it.
 func decodeSlot(index uint64, v []byte) (e *raftpb.Entry, became ref, err error) {
 	if len(v) < 9 {
 		return nil, ref{}, fmt.Errorf("%w: raft entry %d of %d bytes", consensus.ErrCorrupt, index, len(v))
@@ -362,7 +367,9 @@ func (w *write) fill(b *consensus.EngineBatch) error {
 	for _, e := range w.entries {
 		var head [9]byte
 		binary.BigEndian.PutUint64(head[:], e.GetTerm())
-		add(b.Set(slotKey(e.GetIndex()), head[:], e.GetData()))
+		key := slotKey(e.GetIndex())
+		data, err := leader.StoreGroup(b, key, e.GetData())
+		add(errors.Join(err, b.Set(key, head[:], data)))
 	}
 	add(b.Set([]byte{keyHard}, encodeNumbers(w.hard.term, w.hard.vote, w.hard.commit, w.Number)))
 	return errors.Join(errs...)
@@ -552,7 +559,10 @@ func (s *storage) stored(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 		if err != nil {
 			return err
 		}
-		if e.Data = slices.Clone(e.Data); became.count != 0 {
+		if e.Data, err = leader.LoadGroup(s.area, e.Data); err != nil {
+			return fmt.Errorf("raft entry %d: %w", index, err)
+		}
+		if became.count != 0 {
 			if ahead, err = s.readAhead(ahead, became); err != nil {
 				return err
 			}
