@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/sha256"
 	"encoding/binary"
@@ -156,6 +157,15 @@ const keyTag = "ledgerd/record/4\x00"
 func (r Record) Key() RecordKey {
 	hash := r.hash()
 	return RecordKey(hash[:recordKeyBytes])
+}
+
+// SameKey reports whether two records have the same key. It compares whole payloads instead of
+// hashing them.
+func (r Record) SameKey(other Record) bool {
+	if r.Dropped == nil && other.Dropped == nil && bytes.Equal(r.Payload, other.Payload) {
+		r.Payload, other.Payload = nil, nil
+	}
+	return r.Key() == other.Key()
 }
 
 // hash returns the hash of the record that Key shortens.

@@ -25,3 +25,15 @@ func TestHashCache(t *testing.T) {
 	}
 	require.Len(t, c.known, maxCachedHashes)
 }
+
+func TestSameKey(t *testing.T) {
+	r := testRecord(1)
+	otherPayload, otherID := r, r
+	otherPayload.Payload, otherID.ID.Seq = payload(2, len(r.Payload)), 2
+	all := []Record{r, r.bare(), otherPayload, otherPayload.bare(), otherID}
+	for _, a := range all {
+		for _, b := range all {
+			require.Equal(t, a.Key() == b.Key(), a.SameKey(b))
+		}
+	}
+}

@@ -242,12 +242,11 @@ func (c *committer) append(ctx context.Context, players []*Player, group []*prop
 	id := consensus.RecordID{Session: c.session, Seq: c.seq.Add(1)}
 	r := c.host.log.Sign(consensus.Record{App: strings.Join(c.names, "+"), ID: id, Payload: join(lists)})
 	var awaited []*sent
-	key := r.Key()
 	for _, p := range players {
 		if err := p.mayPropose(&r, nil); err != nil {
 			return 0, nil, &PartError{App: p.name, Err: err}
 		}
-		awaited = append(awaited, p.proposer.expect(id, key))
+		awaited = append(awaited, p.proposer.expect(r))
 		defer p.proposer.forget(id)
 	}
 	if lsn, err = c.host.log.Append(ctx, r); err != nil {

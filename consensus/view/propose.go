@@ -27,7 +27,7 @@ type proposer struct {
 
 // sent is a record that was handed to the log.
 type sent struct {
-	key     consensus.RecordKey
+	record  consensus.Record
 	done    chan struct{} // closed when the record was applied here, after lsn and results are set
 	lsn     consensus.LSN
 	results []any // one per command
@@ -145,7 +145,7 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]
 			return nil, err
 		}
 	}
-	s := q.expect(id, r.Key())
+	s := q.expect(r)
 	defer q.forget(id)
 	if _, err := p.host.log.Append(ctx, r); err != nil {
 		return nil, err
@@ -157,11 +157,11 @@ func (q *proposer) appendOnce(ctx context.Context, payload []byte, commands [][]
 }
 
 // expect notes that a sender waits for a record, until forget.
-func (q *proposer) expect(id consensus.RecordID, key consensus.RecordKey) *sent {
-	s := &sent{key: key, done: make(chan struct{})}
+func (q *proposer) expect(r consensus.Record) *sent {
+	s := &sent{record: r, done: make(chan struct{})}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.sent[id] = s
+	q.mu.sent[r.ID] = s
 	return s
 }
 
@@ -194,7 +194,7 @@ func (q *proposer) recognize(e *consensus.Entry) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := q.mu.sent[e.Record.ID]
-	if s == nil || s.lsn != 0 || s.key != e.Record.Key() {
+	if s == nil || s.lsn != 0 || !s.record.SameKey(e.Record) {
 		return false
 	}
 	s.lsn = e.LSN
