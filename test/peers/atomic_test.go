@@ -117,7 +117,7 @@ func compareCommits(b *testing.B, r *report, name string, s *server, sqlAddress 
 		for turn := range n * len(ways) {
 			i := (turn + turn/len(ways)) % len(ways) // nobody always follows the same way
 			l.sent[receiver(0)]++
-			signed := hexutil.Encode(l.sign(from, &l.token, nil, artifacts.Token.Call("transfer", receiver(0), big.NewInt(1)), transferGas).raw)
+			signed := hexutil.Encode(l.sign(from, &l.token, nil, artifacts.Token.Call("transfer", receiver(0), big.NewInt(1)), setupGas).raw)
 			begun := time.Now()
 			ways[i].pay(signed)
 			times[i] = append(times[i], time.Since(begun))

@@ -30,9 +30,9 @@ const (
 	receivers = 1000 // of the tokens
 	gift      = 1e15 // tokens that each sender starts with
 
-	// transferGas is enough under the rules of each node; geth --dev has the newest, with the
-	// highest cost of new state.
-	transferGas = 400_000
+	// setupGas is enough for a transfer under the rules of each node; geth --dev has the newest, with
+	// the highest cost of new state.
+	setupGas = 400_000
 )
 
 // A load sends ERC-20 transfers to a server.
@@ -47,6 +47,7 @@ type load struct {
 	// holders is the number of accounts that had one token before. If there are any, transfers go
 	// to random ones of them.
 	holders uint64
+	gas     uint64 // the limit of a transfer; 0: not estimated yet
 }
 
 type sender struct {
@@ -73,7 +74,7 @@ func newLoad(t testing.TB, s *server, senders int) *load {
 		if s.feeCap.Sign() > 0 {
 			l.send(t, l.owner, l.sign(l.owner, &to, ether(s.funds), nil, 21_000))
 		}
-		last = l.sign(l.owner, &l.token, nil, artifacts.Token.Call("transfer", to, big.NewInt(gift)), transferGas)
+		last = l.sign(l.owner, &l.token, nil, artifacts.Token.Call("transfer", to, big.NewInt(gift)), setupGas)
 		l.send(t, l.owner, last)
 	}
 	s.await(t, l.rpc, last.hash)
@@ -96,11 +97,13 @@ func resumeLoad(t testing.TB, s *server, senders int) *load {
 		owner: newSender(s.rich, s.urls[0]), token: crypto.CreateAddress(crypto.PubkeyToAddress(s.rich.PublicKey), 0),
 	}
 	for i := range senders {
-		k, err := crypto.ToECDSA(crypto.Keccak256([]byte{'s', byte(i)}))
-		require.NoError(t, err)
-		l.senders = append(l.senders, newSender(k, s.urls[i%len(s.urls)]))
+		l.senders = append(l.senders, newSender(senderKey(i), s.urls[i%len(s.urls)]))
 	}
 	return l
+}
+
+func senderKey(i int) *ecdsa.PrivateKey {
+	return crypto.ToECDSAUnsafe(crypto.Keccak256([]byte{'s', byte(i)}))
 }
 
 // receiver returns the address of the i-th receiver.
@@ -128,8 +131,25 @@ func (l *load) send(t testing.TB, from *sender, tx transfer) {
 	require.NoError(t, err, l.s.name)
 }
 
+// estimate returns the gas limit that a wallet would choose: the node's estimate for a new receiver,
+// and half as much again.
+func (l *load) estimate() uint64 {
+	var gas hexutil.Uint64
+	call := map[string]any{
+		"from": crypto.PubkeyToAddress(l.senders[0].key.PublicKey), "to": l.token,
+		"data": hexutil.Bytes(artifacts.Token.Call("transfer", common.MaxAddress, big.NewInt(1))),
+	}
+	if err := l.rpc.Call(&gas, "eth_estimateGas", call); err != nil {
+		panic(err)
+	}
+	return uint64(gas) * 3 / 2
+}
+
 // transfers signs the next n transfers of each sender.
 func (l *load) transfers(n int) [][]transfer {
+	if l.gas == 0 {
+		l.gas = l.estimate()
+	}
 	all := make([][]transfer, len(l.senders))
 	for i, from := range l.senders {
 		for range n {
@@ -138,7 +158,7 @@ func (l *load) transfers(n int) [][]transfer {
 				to = receiver(rand.N(l.holders))
 			}
 			l.sent[to]++
-			all[i] = append(all[i], l.sign(from, &l.token, nil, artifacts.Token.Call("transfer", to, big.NewInt(1)), transferGas))
+			all[i] = append(all[i], l.sign(from, &l.token, nil, artifacts.Token.Call("transfer", to, big.NewInt(1)), l.gas))
 		}
 	}
 	return all

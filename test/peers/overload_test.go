@@ -36,7 +36,7 @@ func (l *load) costly(n int) [][]transfer {
 	all := make([][]transfer, len(l.senders))
 	for i, from := range l.senders {
 		for range n {
-			all[i] = append(all[i], l.sign(from, nil, nil, code, transferGas))
+			all[i] = append(all[i], l.sign(from, nil, nil, code, setupGas))
 		}
 	}
 	return all

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/testenv"
@@ -22,10 +23,12 @@ type scenario struct {
 	run   func(t testing.TB, l *load, r *report)
 }
 
+var batchScenario = scenario{"batch", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.batches(t, r) }}
+
 var scenarios = []scenario{
 	{"single", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "single calls", 100, 1) }},
-	{"batch", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.throughput(t, r, "batches of 50", 200, 50) }},
-	{"rate", []int{1}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "300 a second", 300, 30*time.Second) }},
+	batchScenario,
+	{"rate", []int{1, 4}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "300 a second", 300, 20*time.Second) }},
 	{"busy-disk", []int{1}, true, func(t testing.TB, l *load, r *report) {
 		defer neighbour(t, l.s.dir)()
 		const name = "300 a second, a neighbour writes"
@@ -35,7 +38,6 @@ var scenarios = []scenario{
 		r.add(l.s.name, name+", fsync of 4 KiB, p50", "ms", milliseconds(quantile(times, 0.5)))
 		r.add(l.s.name, name+", fsync of 4 KiB, longest", "ms", milliseconds(quantile(times, 1)))
 	}},
-	{"rate", []int{4}, true, func(t testing.TB, l *load, r *report) { l.steady(t, r, "200 a second", 200, 30*time.Second) }},
 	{"read", []int{1}, false, func(t testing.TB, l *load, r *report) {
 		for _, call := range l.reads(t) {
 			begun, cpu := time.Now(), l.s.cpu(t)
@@ -51,21 +53,36 @@ var scenarios = []scenario{
 	}},
 }
 
-// throughput reports a closed loop of n transfers of each sender.
-func (l *load) throughput(t testing.TB, r *report, name string, n, size int) {
-	cpu := l.s.cpu(t)
+// throughput reports a closed loop of n transfers of each sender, and returns the CPU time of one.
+func (l *load) throughput(t testing.TB, r *report, name string, n, size int) time.Duration {
+	used, transfers := l.meter(t), n*len(l.senders)
 	took := l.closed(t, n, size)
-	r.add(l.s.name, name, "tx/s", float64(n*len(l.senders))/took.Seconds())
-	r.add(l.s.name, name+", CPU", "µs/tx", microseconds(l.s.cpu(t)-cpu)/float64(n*len(l.senders)))
+	r.add(l.s.name, name, "tx/s", float64(transfers)/took.Seconds())
+	return used(r, name, transfers)
 }
 
 // steady reports an open loop.
 func (l *load) steady(t testing.TB, r *report, name string, perSecond int, lasting time.Duration) {
-	cpu := l.s.cpu(t)
+	used := l.meter(t)
 	latencies, gap := l.open(t, perSecond, lasting)
-	r.add(l.s.name, name+", CPU", "µs/tx", microseconds(l.s.cpu(t)-cpu)/float64(len(latencies)))
+	used(r, name, len(latencies))
 	r.latencies(l.s.name, name, latencies)
 	r.add(l.s.name, name+", longest time between heads", "ms", milliseconds(gap))
+}
+
+// meter returns a function that reports the CPU time and the blocks from now on, for each transfer.
+func (l *load) meter(t testing.TB) func(r *report, name string, transfers int) time.Duration {
+	head := func() (n hexutil.Uint64) {
+		require.NoError(t, l.rpc.Call(&n, "eth_blockNumber"))
+		return n
+	}
+	first, cpu := head(), l.s.cpu(t)
+	return func(r *report, name string, transfers int) time.Duration {
+		each := (l.s.cpu(t) - cpu) / time.Duration(transfers)
+		r.add(l.s.name, name+", CPU", "µs/tx", microseconds(each))
+		r.add(l.s.name, name+", in a block", "tx", float64(transfers)/float64(head()-first))
+		return each
+	}
 }
 
 func microseconds(d time.Duration) float64 { return float64(d) / float64(time.Microsecond) }
@@ -84,21 +101,28 @@ func BenchmarkPeers(b *testing.B) {
 	if os.Getenv("GETH") == "" && os.Getenv("LEDGERD_OTHER") == "" {
 		testenv.RunsIn(b, "make bench-peers")
 	}
-	compare(b, kinds(b, build(b)))
+	binary := build(b)
+	compare(b, slices.Concat(versions(binary, ledgerd), peer(b, "GETH", gethDev), peer(b, "ANVIL", anvil)), scenarios)
 }
 
-// BenchmarkNetworks runs the scenarios on networks of four members, with the same variables.
+// BenchmarkNetworks runs the transfers on networks of four members, beside geth and one node, with
+// the variables of BenchmarkPeers.
 func BenchmarkNetworks(b *testing.B) {
+	compare(b, networks(b), slices.DeleteFunc(slices.Clone(scenarios), func(s scenario) bool { return !slices.Contains(s.nodes, 4) }))
+}
+
+// networks returns geth, one node, and a network of four for each engine.
+func networks(b *testing.B) []kind {
 	binary := build(b)
-	all := []kind{network("ledgerd", "raft", binary), network("ledgerd", "paxos", binary), network("ledgerd", "comet", binary)}
-	if other := os.Getenv("LEDGERD_OTHER"); other != "" {
-		all = append(all, network("ledgerd, other", "raft", other), network("ledgerd, other", "comet", other))
+	all := append(peer(b, "GETH", gethDev), versions(binary, ledgerd)...)
+	for _, engine := range []string{"raft", "paxos", "comet"} {
+		all = append(all, versions(binary, func(name, binary string) kind { return network(name, engine, binary) })...)
 	}
-	compare(b, all)
+	return all
 }
 
 // compare lets the kinds take turns in each scenario, and publishes the report.
-func compare(b *testing.B, all []kind) {
+func compare(b *testing.B, all []kind, scenarios []scenario) {
 	all = slices.DeleteFunc(all, func(k kind) bool { return !matches(b, "LEDGERD_KINDS", k.name) })
 	rounds := rounds(b)
 	r := report{yardstick: geth}
@@ -135,25 +159,24 @@ func (s scenario) measure(b *testing.B, k kind, r *report) {
 	l.check(b)
 }
 
-// kinds returns the nodes that this machine can run.
-func kinds(b *testing.B, binary string) []kind {
-	b.Helper()
-	all := []kind{ledgerd("ledgerd", binary)}
+// versions returns a kind for the binary, and one for LEDGERD_OTHER if that is set.
+func versions(binary string, of func(name, binary string) kind) []kind {
+	all := []kind{of("ledgerd", binary)}
 	if other := os.Getenv("LEDGERD_OTHER"); other != "" {
-		all = append(all, ledgerd("ledgerd, other", other))
-	}
-	for _, peer := range []struct {
-		env  string
-		kind func(binary string) kind
-	}{{"GETH", gethDev}, {"ANVIL", anvil}} {
-		path, err := exec.LookPath(os.Getenv(peer.env))
-		if err != nil {
-			fmt.Printf("left out: %s names no program: %v\n", peer.env, err)
-			continue
-		}
-		path, err = filepath.Abs(path)
-		require.NoError(b, err)
-		all = append(all, peer.kind(path))
+		all = append(all, of("ledgerd, other", other))
 	}
 	return all
+}
+
+// peer returns the kind of the program that a variable names, or none.
+func peer(b *testing.B, variable string, of func(binary string) kind) []kind {
+	b.Helper()
+	path, err := exec.LookPath(os.Getenv(variable))
+	if err != nil {
+		fmt.Printf("left out: %s names no program: %v\n", variable, err)
+		return nil
+	}
+	path, err = filepath.Abs(path)
+	require.NoError(b, err)
+	return []kind{of(path)}
 }

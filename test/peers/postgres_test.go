@@ -96,9 +96,9 @@ func (l *load) emit(b *testing.B) {
 		tx.request = bytes.Replace(tx.request, []byte("sendRawTransaction"), []byte("sendRawTransactionSync"), 1)
 		l.send(b, l.owner, tx)
 	}
-	mine(l.sign(l.owner, nil, nil, emitter.Code, transferGas))
+	mine(l.sign(l.owner, nil, nil, emitter.Code, setupGas))
 	for i := range logBlocks {
-		mine(l.sign(l.owner, &contract, nil, emitter.Input(i*logsPerBlock, logsPerBlock), transferGas))
+		mine(l.sign(l.owner, &contract, nil, emitter.Input(i*logsPerBlock, logsPerBlock), setupGas))
 	}
 }
 

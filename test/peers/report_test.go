@@ -38,6 +38,14 @@ func (r *report) add(kind, name, unit string, figure float64) {
 	r.rows[i].figures[kind] = append(r.rows[i].figures[kind], figure)
 }
 
+// figures returns a kind's figures in a row, one per round.
+func (r *report) figures(kind, name string) []float64 {
+	if i := slices.IndexFunc(r.rows, func(o *row) bool { return o.name == name }); i >= 0 {
+		return r.rows[i].figures[kind]
+	}
+	return nil
+}
+
 // describe records the version and the settings of a kind.
 func (r *report) describe(kind, settings string) {
 	if r.settings == nil {

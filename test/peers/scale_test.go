@@ -120,11 +120,11 @@ func (l *load) airdrop(t testing.TB, n uint64) {
 
 	contract := crypto.CreateAddress(crypto.PubkeyToAddress(l.owner.key.PublicKey), l.owner.nonce)
 	l.send(t, l.owner, l.sign(l.owner, nil, ether(1), program.New().ReturnViaCodeCopy(code.Bytes()).Bytes(), 1_000_000))
-	l.send(t, l.owner, l.sign(l.owner, &l.token, nil, artifacts.Token.Call("transfer", contract, big.NewInt(gift)), transferGas))
+	l.send(t, l.owner, l.sign(l.owner, &l.token, nil, artifacts.Token.Call("transfer", contract, big.NewInt(gift)), setupGas))
 	for first := uint64(0); first < n; first += each {
 		tx := l.sign(l.owner, &contract, nil, common.LeftPadBytes(receiver(first).Bytes(), 32), 16_000_000)
 		l.send(t, l.owner, tx)
-		if (first+each)%10_000 == 0 {
+		if (first+each)%10_000 == 0 || first+each >= n {
 			l.s.await(t, l.rpc, tx.hash)
 		}
 	}
