@@ -94,6 +94,9 @@ type EngineEnv struct {
 	Logger       *slog.Logger
 	Registerer   prometheus.Registerer
 
+	// Interval returns the time that an application wants between two of its groups now (view.Paced);
+	// 0: none. An engine may ignore it. It does not block, and may be nil.
+	Interval func(app string) time.Duration
 	// Login returns the node's credentials for another system at an address, or the zero Login. They are
 	// bound to the address, so that no request can send them elsewhere. ErrNoLogin if the node has
 	// credentials only for other addresses. nil: the node has none.

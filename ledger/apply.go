@@ -52,6 +52,7 @@ type executed struct {
 	skipped   []txpool.Skipped
 	refused   []refusal   // skipped, by entry
 	next      *Parameters // of the blocks after this one; nil: no change
+	begun     time.Time   // when the first entry reached the ledger; zero if block is not from batches
 	published chan struct{}
 }
 
@@ -65,6 +66,7 @@ type preparation struct {
 	err       error            // why the payload is not a batch
 	places    []int            // of txs among the parts of an atomic entry
 	voter     *voter           // of an atomic entry
+	begun     time.Time        // when the entry reached the ledger
 	stretch   *stretch
 }
 
@@ -164,7 +166,7 @@ func (l *Ledger) apply(ctx context.Context, entries []consensus.Entry, prepared 
 		return nil, nil
 	}
 	last := entries[len(entries)-1]
-	done := &executed{lsn: last.LSN, published: make(chan struct{})}
+	done := &executed{lsn: last.LSN, begun: prepared[0].begun, published: make(chan struct{})}
 	results, batches := make([]any, len(entries)), make([]*batchResult, len(entries))
 	for i, p := range prepared {
 		batches[i] = &batchResult{Err: p.err, Published: done.published}

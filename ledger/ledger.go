@@ -120,11 +120,13 @@ type Ledger struct {
 		segments   func() []consensus.Segment // the chain of the log that Run plays; nil before Run
 	}
 	writer writer
+	pace   pace
 }
 
 var _ interface {
 	view.App
 	view.Historian
+	view.Paced
 	view.Prefetcher
 } = (*Ledger)(nil)
 
@@ -209,6 +211,10 @@ func (l *Ledger) Run(ctx context.Context, log Log) error {
 func (l *Ledger) work(ctx context.Context, player *view.Player, log Log) error {
 	l.player.Store(player)
 	batching := l.opts.Batcher
+	batching.Pace = func() (time.Duration, bool) {
+		segments := log.Segments()
+		return l.Interval(), len(segments[len(segments)-1].Spec.Members) < 2
+	}
 	if l.genesis.Ledger.StrictTimestamps {
 		// Otherwise timestamps would run ahead of the clock.
 		batching.MinInterval = max(batching.MinInterval, time.Second)

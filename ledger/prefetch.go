@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/core/types"
 
@@ -56,7 +57,7 @@ func (a *readAhead) add(e consensus.Entry) {
 	if a.open == nil {
 		a.open = &stretch{ready: make(chan struct{})}
 	}
-	s, p := a.open, &preparation{stretch: a.open}
+	s, p := a.open, &preparation{begun: time.Now(), stretch: a.open}
 	s.records, s.prepared, s.bytes = append(s.records, e.Record), append(s.prepared, p), s.bytes+len(e.Record.Payload)
 	a.byLSN[e.LSN] = p
 }

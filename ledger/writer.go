@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"sync"
+	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/ledger/txpool"
@@ -119,6 +120,9 @@ func (l *Ledger) publish(b *executed) {
 		return
 	}
 	l.pool.Applied(txpool.Applied{Header: l.show(*next, header), Included: b.block.Transactions(), Skipped: b.skipped, Touched: b.touched})
+	if !b.begun.IsZero() {
+		l.pace.observe(len(b.block.Transactions()), time.Since(b.begun))
+	}
 	l.metrics.transactions.Add(float64(len(b.block.Transactions())))
 	l.metrics.gas.Add(float64(b.block.GasUsed()))
 	position, _ := l.positionOf(header)

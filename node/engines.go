@@ -12,6 +12,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/network"
 	"ledgerd/consensus/observer"
+	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node/home"
@@ -56,7 +57,7 @@ func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, la
 		return env, errNoPeers, nil
 	}
 	env.NodeKey, env.Transport, env.Fetcher, env.Dir = n.peers.key, n.peers.node, n.peers.client, n.opts.Home.EngineDir(kind.Name)
-	env.Login, env.CatchUp = n.opts.Config.Login, n.holdTail
+	env.Login, env.CatchUp, env.Interval = n.opts.Config.Login, n.holdTail, n.interval
 	if kind.Votes {
 		path := n.opts.Home.ConsensusKey()
 		env.ConsensusKey, err = home.ReadKey(path)
@@ -65,6 +66,15 @@ func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, la
 		}
 	}
 	return env, nil, err
+}
+
+// interval implements consensus.EngineEnv.Interval.
+func (n *Node) interval(name string) time.Duration {
+	app, _ := n.App(name)
+	if paced, ok := app.(view.Paced); ok {
+		return paced.Interval()
+	}
+	return 0
 }
 
 // holdTail implements consensus.EngineEnv.CatchUp.

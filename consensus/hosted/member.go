@@ -140,7 +140,7 @@ func (m *member) Step(in leader.Inputs) (leader.Actions, error) {
 		return leader.Actions{}, err
 	}
 	m.report(greeted)
-	m.act.Send = m.Send(in.Lag, false)
+	m.act.Send, m.act.Wake = m.Send(in.Lag, false), m.Wake()
 	return m.act, nil
 }
 

@@ -40,6 +40,9 @@ func (a *Append) Withdraw() bool {
 	return false
 }
 
+// ready reports whether the append is to be handed over.
+func (a *Append) ready() bool { return !a.done && !a.handed && a.doubt == 0 }
+
 func (a *Append) take() bool {
 	return a.state.CompareAndSwap(waiting, taken) || a.state.Load() == taken
 }
@@ -154,11 +157,11 @@ func (n *Node) owesBase() bool {
 }
 
 // propose proposes as many records as one write takes: as one group, or as several if they exceed
-// the bounds of one.
+// the bounds of one. The records of gathering applications stay in their queues.
 func (n *Node) propose(propose func(group []byte) bool) {
 	smallFirst(n.forwarded, consensus.Record.Size)
 	smallFirst(n.own[n.cursor:], (*Append).size)
-	now := n.clock.stamp(n.window())
+	now, gathering := n.clock.stamp(n.window()), n.gathering()
 	var group []consensus.Record
 	size, total, dropped := 0, 0, false
 	flush := func() bool {
@@ -179,6 +182,7 @@ func (n *Node) propose(propose func(group []byte) bool) {
 		}
 		group = append(group, r)
 		n.proposed[key] = struct{}{}
+		n.pace(r.App)
 		size += more
 		total += more
 		return true
@@ -191,24 +195,26 @@ func (n *Node) propose(propose func(group []byte) bool) {
 		ok = flush()
 	}
 	half := func() bool { return n.cursor < len(n.own) && total >= n.opts.MaxBatchBytes/2 } // the rest is for the own
-	i := 0
-	for ; ok && i < len(n.forwarded) && !full() && !half(); i++ {
-		n.forwBytes -= n.forwarded[i].Size()
-		ok = add(n.forwarded[i])
-	}
-	n.forwarded = n.forwarded[i:]
-	if len(n.forwarded) == 0 {
-		n.forwarded = nil
-	}
-	for ok && n.cursor < len(n.own) && !full() {
-		a := n.own[n.cursor]
-		n.cursor++
-		if a.done || a.handed || a.doubt != 0 || !a.take() {
-			continue
+	n.forwarded = slices.DeleteFunc(n.forwarded, func(r consensus.Record) bool {
+		if !ok || full() || half() || slices.Contains(gathering, r.App) {
+			return false
 		}
-		a.handed, a.at = true, n.Ticks
-		ok = add(a.Record)
+		n.forwBytes -= r.Size()
+		ok = add(r)
+		return true
+	})
+	held := len(n.own) // the first own append that gathers
+	for ; ok && n.cursor < len(n.own) && !full(); n.cursor++ {
+		switch a := n.own[n.cursor]; {
+		case !a.ready():
+		case slices.Contains(gathering, a.Record.App):
+			held = min(held, n.cursor)
+		case a.take():
+			a.handed, a.at = true, n.Ticks
+			ok = add(a.Record)
+		}
 	}
+	n.cursor = min(n.cursor, held)
 	if !flush() {
 		// The dropped records are proposed again: the Base in the next step, own appends by overdue,
 		// and forwarded appends by their senders. A copy of an accepted record is harmless.
@@ -250,7 +256,7 @@ func (n *Node) forward() {
 	first := -1
 	for i := n.cursor; i < len(n.own); i++ {
 		a := n.own[i]
-		if a.done || a.handed || a.doubt != 0 {
+		if !a.ready() {
 			continue
 		}
 		if a.after > n.Ticks || n.handed > n.forwardRoom(a.size())/2 {

@@ -28,7 +28,8 @@
 //
 // A lone append is proposed at once; no timer delays it. While a write is in progress, new appends
 // gather, and the next proposal takes them all. So one fsync, one message to each follower and one
-// batch serve all appends that arrived during the last fsync.
+// batch serve all appends that arrived during the last fsync. A busy application may ask for larger
+// groups still (gather.go).
 //
 // # Invariants, in addition to package consensus
 //

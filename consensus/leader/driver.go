@@ -49,6 +49,9 @@ type Actions struct {
 	Fetch *Fetch
 	Calls []*Call
 	Send  []Frame
+	// Wake, if not 0, asks for a step after this time. Without such a step, gathering records wait
+	// for the next tick.
+	Wake time.Duration
 }
 
 // A Call is a request to another system. Any number may be in progress. Perform it, then give it back in

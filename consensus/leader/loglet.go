@@ -26,7 +26,9 @@ type Engine struct {
 func NewEngine(env consensus.EngineEnv, open Opener) Engine {
 	return Engine{
 		NewDriver: open, Key: env.NodeKey.Public().(ed25519.PublicKey),
-		Options: Options{Now: env.Now, Applied: env.Applied, Transport: env.Transport, Fetcher: env.Fetcher, Registerer: env.Registerer},
+		Options: Options{
+			Now: env.Now, Applied: env.Applied, Interval: env.Interval, Transport: env.Transport, Fetcher: env.Fetcher, Registerer: env.Registerer,
+		},
 	}
 }
 

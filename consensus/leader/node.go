@@ -17,7 +17,7 @@ import (
 //	Receive, Tick     take in the frames and the time
 //	Offer             take in appends and reads
 //	Answer, Hand, Ask answer reads, hand the appends to the leader, begin a round of reads
-//	Send              pack what was posted into frames
+//	Send, Wake        pack what was posted into frames, ask for the next step
 //
 // The Driver calls Follow whenever the leader changes. Not safe for concurrent use.
 type Node struct {
@@ -55,6 +55,8 @@ type Node struct {
 	forwBytes int
 	proposed  map[consensus.RecordKey]struct{} // since this node leads, and not yet applied
 	based     bool                             // it has proposed the Base since then
+	paced     map[string]time.Duration         // elapsed at the last proposal, of applications with an interval
+	wake      time.Duration                    // until the first interval of gathering records ends; 0: none gather
 
 	reads     []*Read // waiting for a round to begin
 	round     *round
@@ -91,7 +93,7 @@ type outgoing struct {
 func NewNode(seg consensus.Segment, replica *consensus.Replica, opts Options, nonce uint64, logger *slog.Logger) *Node {
 	n := &Node{
 		opts: opts, seg: seg, replica: replica, logger: logger, nonce: nonce, clock: newClock(), clocksOff: map[uint64]bool{},
-		byKey: map[consensus.RecordKey][]*Append{}, proposed: map[consensus.RecordKey]struct{}{},
+		byKey: map[consensus.RecordKey][]*Append{}, proposed: map[consensus.RecordKey]struct{}{}, paced: map[string]time.Duration{},
 	}
 	for place, m := range seg.Spec.Nodes() {
 		if m.ID != opts.Self {
@@ -139,7 +141,7 @@ func (n *Node) Advance(to consensus.Position, verdicts []consensus.Verdict) {
 
 // Begin reads the clocks of a step.
 func (n *Node) Begin(in Inputs) {
-	n.elapsed = in.Elapsed
+	n.elapsed, n.wake = in.Elapsed, 0
 	n.clock.step(in.Now, in.Elapsed)
 	n.clock.entry(n.position.UnixMilli)
 }

@@ -23,6 +23,8 @@ type Options struct {
 	// Applied returns the LSN up to which the application has applied the log. Default: the end of
 	// the log on this node.
 	Applied func() consensus.LSN
+	// Interval is consensus.EngineEnv.Interval. nil: no records wait for an interval.
+	Interval func(app string) time.Duration
 	// Now is this node's wall clock. Default time.Now. It may jump, because the clocks of a quorum
 	// set the log's time.
 	Now func() time.Time

@@ -26,6 +26,7 @@ type Runner struct {
 	logger  *slog.Logger
 	peers   consensus.Channel  // nil in a segment with one node
 	begun   time.Time          // origin of Inputs.Elapsed
+	alarm   *time.Timer        // for the first step, and for Actions.Wake
 	closing chan struct{}      // closed by Close
 	cancel  context.CancelFunc // ends fetches
 	work    struct {
@@ -71,7 +72,7 @@ func Run(store *consensus.Store, seg consensus.Segment, replica *consensus.Repli
 		return nil, err
 	}
 	r := &Runner{
-		seg: seg, replica: replica, opts: opts, logger: store.Options().Logger, begun: time.Now(),
+		seg: seg, replica: replica, opts: opts, logger: store.Options().Logger, begun: time.Now(), alarm: time.NewTimer(0),
 		closing: make(chan struct{}), drained: make(chan struct{}), metrics: m,
 	}
 	r.inbox.ready = make(chan struct{}, 1)
@@ -86,7 +87,6 @@ func Run(store *consensus.Store, seg consensus.Segment, replica *consensus.Repli
 	m.begin(r)
 	ctx, cancel := context.WithCancel(context.Background())
 	r.cancel = cancel
-	r.wake() // the first step does not wait for a tick
 	r.work.Go(r.writer)
 	r.work.Go(r.applier)
 	r.wait.Go(func() { r.run(ctx, driver) })
@@ -129,10 +129,12 @@ func (r *Runner) deliver(frame []byte) {
 func (r *Runner) run(ctx context.Context, d Driver) {
 	ticker := time.NewTicker(r.opts.Tick)
 	defer ticker.Stop()
+	defer r.alarm.Stop()
 	for {
 		ticks := 0
 		select {
 		case <-r.inbox.ready:
+		case <-r.alarm.C:
 		case <-ticker.C:
 			ticks = 1
 		case <-r.closing:
@@ -182,6 +184,9 @@ func (r *Runner) step(ctx context.Context, d Driver, in Inputs) error {
 		// The links write the frames now, and not after the work that this node begins below. The
 		// other members wait for them: a commit is known a fifth sooner on a busy machine.
 		runtime.Gosched()
+	}
+	if act.Wake > 0 {
+		r.alarm.Reset(act.Wake)
 	}
 	if act.Write != nil {
 		r.prefetch(act.Write)

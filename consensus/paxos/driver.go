@@ -136,7 +136,7 @@ func (d *driver) Step(in leader.Inputs) (act leader.Actions, err error) {
 		d.deliver()
 	}
 	act.Write = d.nextWrite(beat)
-	act.Send = d.node.Send(d.lag(), d.hangs(1))
+	act.Send, act.Wake = d.node.Send(d.lag(), d.hangs(1)), d.node.Wake()
 	return act, d.failed
 }
 

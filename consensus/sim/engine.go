@@ -71,7 +71,15 @@ func newEngine(n *node, seg consensus.Segment) (*engine, error) {
 }
 
 func (n *node) engineOptions(self uint64) leader.Options {
-	return leader.Options{Self: self, Fetcher: fetcher{n}, HeartbeatTicks: 1, ElectionTicks: 5, KeepEntries: n.w.mix.keep, MaxLag: 40}
+	return leader.Options{
+		Self: self, Fetcher: fetcher{n}, HeartbeatTicks: 1, ElectionTicks: 5, KeepEntries: n.w.mix.keep, MaxLag: 40,
+		Interval: func(app string) time.Duration {
+			if app == consensus.AppLog {
+				return 0
+			}
+			return n.w.mix.interval
+		},
+	}
 }
 
 // run starts to step a driver.
@@ -128,6 +136,9 @@ func (e *engine) step() {
 		return
 	}
 	e.n.w.must(err, "%v steps epoch %d", e.n, e.seg.Epoch)
+	if act.Wake > 0 {
+		e.n.after(act.Wake, e.wake)
+	}
 	if act.Write != nil {
 		e.write(act.Write)
 	}

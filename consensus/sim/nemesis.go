@@ -26,6 +26,7 @@ type mix struct {
 	chunk                   int     // entries that an observer gets at a time, at most
 
 	think                            time.Duration // of a client between two operations
+	interval                         time.Duration // that the application wants between its groups
 	latency                          time.Duration // of the network, mean
 	drop, double, late               float64
 	write, apply, play               time.Duration // of disks and applications, mean
@@ -116,6 +117,9 @@ func newMix(w *world) mix {
 	// These need several survivors, some of them lagging observers.
 	if w.opts.Plant == RecoverShortest || w.opts.Plant == StayAhead || w.opts.Plant == IgnoreHost {
 		m.nodes, m.members, m.disaster = 5, 3, time.Second
+	}
+	if w.opts.Seed%4 == 0 {
+		m.interval = 2 * m.think
 	}
 	return m
 }

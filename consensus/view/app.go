@@ -71,6 +71,15 @@ type Prefetcher interface {
 	Prefetch(entries []consensus.Entry)
 }
 
+// A Paced application has a high fixed cost for each group, and wants larger groups under load.
+type Paced interface {
+	// Interval returns the time that should pass between two groups with records of the application.
+	// It is 0 while the application is idle or has one proposer at a time, because a delay would then
+	// gather nothing. The leader of several members lets records wait that long, but not above 200 ms.
+	// Interval is advice from this replica alone, and must not block. It is called often, also after Close.
+	Interval() time.Duration
+}
+
 // A Historian is an App that stores its past fingerprints. For other applications the host keeps
 // the most recent ones in memory.
 type Historian interface {

@@ -173,6 +173,9 @@ type BatcherOptions struct {
 	// MinInterval is the shortest time between the starts of two appends, for chains whose
 	// timestamps must increase. Default 0.
 	MinInterval time.Duration
+	// Pace returns the time that the ledger wants between two blocks now, and whether the batcher must
+	// keep it. Otherwise the log's leader keeps it. nil: no time.
+	Pace func() (interval time.Duration, keep bool)
 	// MinBackoff and MaxBackoff bound the pause after a failed append, which doubles with each
 	// failure. Defaults 20 ms and 5 s.
 	MinBackoff, MaxBackoff time.Duration
@@ -197,6 +200,9 @@ func (o *BatcherOptions) ensureDefaults() {
 const (
 	recheckInterval = 100 * time.Millisecond // between two reads of held senders
 	tidyInterval    = 10 * time.Second       // between two checks of the clock on an idle node
+	// recordsPerInterval bounds the small records of a node in one block, because every member
+	// verifies the signature of each.
+	recordsPerInterval = 3
 )
 
 // Batcher appends the transactions of a pool to the shared log. A pool has at most one Batcher at a
@@ -232,6 +238,9 @@ type outcome struct {
 // NewBatcher returns a batcher for pool.
 func NewBatcher(pool *Pool, propose ProposeFunc, opts BatcherOptions) *Batcher {
 	opts.ensureDefaults()
+	if opts.Pace == nil {
+		opts.Pace = func() (time.Duration, bool) { return 0, false }
+	}
 	return &Batcher{pool: pool, propose: propose, opts: opts, returned: make(chan outcome)}
 }
 
@@ -297,10 +306,14 @@ func (b *Batcher) due(now time.Time) (enough int, at time.Time) {
 	if at.After(now) {
 		return math.MaxInt, at
 	}
-	if b.inFlight == 0 {
+	interval, keep := b.opts.Pace()
+	switch {
+	case keep && interval > 0:
+		return b.opts.MaxTransactions, b.last.Add(interval)
+	case b.inFlight == 0:
 		return 1, now
 	}
-	return b.opts.MaxTransactions, b.last.Add(b.opts.Linger)
+	return b.opts.MaxTransactions, b.last.Add(max(b.opts.Linger, interval/recordsPerInterval))
 }
 
 func later(a, b time.Time) time.Time {

@@ -257,6 +257,27 @@ func TestMinInterval(t *testing.T) {
 	})
 }
 
+// A batcher that keeps the ledger's interval gathers a batch although no append is in flight. If the
+// leader keeps the interval, a record leaves at once, and the next ones a few times in an interval.
+func TestPace(t *testing.T) {
+	const interval = 60 * time.Millisecond
+	for keep, pause := range map[bool]time.Duration{true: interval, false: interval / recordsPerInterval} {
+		runBatcher(t, BatcherOptions{Pace: func() (time.Duration, bool) { return interval, keep }}, func(t *testing.T, f *batcherFixture) {
+			f.add(newUser(0).transfer(0))
+			if f.land(f.next()); !keep {
+				f.add(newUser(1).transfer(0))
+				f.next()
+			}
+			f.add(newUser(2).transfer(0))
+			f.add(newUser(3).transfer(0))
+			time.Sleep(pause - 1)
+			f.none()
+			time.Sleep(1)
+			require.Len(t, f.next().txs, 2)
+		})
+	}
+}
+
 // The end of a run releases the batcher's transactions, and the next run appends them.
 func TestRunEnds(t *testing.T) {
 	runBatcher(t, BatcherOptions{Linger: time.Millisecond}, func(t *testing.T, f *batcherFixture) {
