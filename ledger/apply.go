@@ -233,11 +233,10 @@ func (l *Ledger) execute(done *executed, results []*batchResult, last consensus.
 	done.state = number
 	done.block, done.receipts, done.logs, done.touched, done.created = out.Block, out.Receipts, out.Logs, out.Touched, out.Created
 	done.reverts, done.latencies = out.Reverts, latenciesOf(prepared)
-	header := out.Block.Header()
-	for _, result := range results {
-		result.Header = header
-	}
 	l.take(done)
+	for _, result := range results {
+		result.Header = l.exec.head
+	}
 	l.metrics.execution.Observe(time.Since(start).Seconds())
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -547,7 +548,7 @@ func (d *devChain) returnTo(ctx context.Context, c *cheats, e consensus.Entry, s
 // the lookup entries, which lead nowhere then or to a block without the transaction.
 func (d *devChain) dropBlocks(to uint64, head common.Hash) error {
 	batch := d.store.db.NewBatch()
-	writeHead(batch, head)
+	rawdb.WriteHeadBlockHash(batch, head)
 	for _, table := range []byte{tableHeaders, tableBodies, tableReceipts, sendersPrefix} {
 		if err := batch.DeleteRange(append([]byte{table}, number8(to+1)...), []byte{table, 0xff}); err != nil {
 			return err

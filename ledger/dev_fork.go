@@ -168,7 +168,7 @@ func (s *store) writeForkPoint(batch ethdb.Batch, head *types.Header) error {
 	rawdb.WriteHeader(batch, head)
 	rawdb.WriteBody(batch, hash, number, &types.Body{})
 	rawdb.WriteReceipts(batch, hash, number, nil)
-	writeHead(batch, hash)
+	rawdb.WriteHeadBlockHash(batch, hash)
 	none := new(totals) // the catalog begins here
 	return errors.Join(batch.Put(catalogKey(catalogTotals, number8(number)), none.encode()), putUint64(batch, keyAddressSince, number+1))
 }

@@ -253,7 +253,7 @@ func (l *Ledger) removeBlocks(to uint64) error {
 		}
 		rawdb.DeleteBlock(batch, hash, number)
 		rawdb.DeleteCanonicalHash(batch, number)
-		writeHead(batch, head.ParentHash)
+		rawdb.WriteHeadBlockHash(batch, head.ParentHash)
 		if batch.ValueSize() > ethdb.IdealBatchSize {
 			if err := batch.Write(); err != nil {
 				return err

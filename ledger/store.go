@@ -224,7 +224,7 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 		}
 	}
 	last := blocks[len(blocks)-1]
-	writeHead(batch, last.block.Hash())
+	rawdb.WriteHeadBlockHash(batch, last.block.Hash())
 	err := putApplied(batch, last.lsn)
 	if last.cheats != nil {
 		err = errors.Join(err, batch.Put(keyCheats, last.cheats.encode()))
@@ -241,12 +241,6 @@ func (s *store) writeBlocks(blocks []*executed, signer types.Signer) error {
 		}
 	}
 	return nil
-}
-
-func writeHead(batch ethdb.Batch, hash common.Hash) {
-	rawdb.WriteHeadBlockHash(batch, hash)
-	rawdb.WriteHeadHeaderHash(batch, hash)
-	rawdb.WriteHeadFastBlockHash(batch, hash)
 }
 
 // addBlock adds a block to the batch. The caller holds the catalog's lock.
