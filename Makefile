@@ -307,6 +307,10 @@ bench-topics: nats ## the topics beside NATS JetStream: a part of bench-peers th
 bench-atomic: ## atomic commits beside their parts alone; writes its tables of docs/performance.md
 	LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Atomic -benchtime 1x -timeout 30m
 
+.PHONY: bench-hour
+bench-hour: ## an hour of 300 transfers a second on four members; writes its table of docs/performance.md
+	LEDGERD_HOUR=1h LEDGERD_REPORT=$(CURDIR)/docs/performance.md $(GO) test ./test/peers -run '^$$' -bench Hour -benchtime 1x -timeout 90m
+
 .PHONY: bench-import
 bench-import: geth move-programs ## ledgerd import beside geth import, on the same Clique chains
 	$(GO) test ./test/move -run '^$$' -bench Import -benchtime $${COUNT:-3}x -timeout 1h

@@ -7,7 +7,6 @@ import (
 	"math/big"
 	"math/rand/v2"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"ledgerd/consensus/wait"
 	"ledgerd/contracts/artifacts"
 )
 
@@ -231,39 +231,45 @@ func (l *load) settled(t testing.TB) {
 // the longest time between two heads.
 func (l *load) open(t testing.TB, perSecond int, lasting time.Duration) (latencies []time.Duration, gap time.Duration) {
 	t.Helper()
+	return l.paced(t, l.transfersFor(perSecond, lasting), perSecond)
+}
+
+// transfersFor signs the transfers of an open loop.
+func (l *load) transfersFor(perSecond int, lasting time.Duration) [][]transfer {
+	return l.transfers(int(lasting.Seconds()*float64(perSecond)) / len(l.senders))
+}
+
+// paced is open for signed transfers. The latencies are in the order of the chain.
+func (l *load) paced(t testing.TB, all [][]transfer, perSecond int) (latencies []time.Duration, gap time.Duration) {
+	t.Helper()
 	senders := len(l.senders)
-	n := int(lasting.Seconds()*float64(perSecond)) / senders
-	all := l.transfers(n)
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	seen := l.watch(t, ctx)
-
-	interval := time.Second / time.Duration(perSecond)
-	begun := time.Now().Add(100 * time.Millisecond)
-	turn := func(sender, i int) time.Time { return begun.Add(time.Duration(i*senders+sender) * interval) }
-	errs := make([]error, senders)
-	var wg sync.WaitGroup
-	for s, from := range l.senders {
-		wg.Go(func() {
-			for i, tx := range all[s] {
-				time.Sleep(time.Until(turn(s, i)))
-				if _, errs[s] = from.client.post(tx.request); errs[s] != nil {
-					return
-				}
-			}
-		})
+	turn := func(sender, i int) time.Duration {
+		return time.Duration(i*senders+sender) * time.Second / time.Duration(perSecond)
 	}
-	wg.Wait()
-	for _, err := range errs {
-		require.NoError(t, err, l.s.name)
-	}
-	l.settled(t)
-
-	want := make(map[common.Hash]time.Time, senders*n)
+	want := make(map[common.Hash]time.Duration, senders*len(all[0]))
 	for s := range all {
 		for i, tx := range all[s] {
 			want[tx.hash] = turn(s, i)
 		}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	seen := l.watch(t, ctx)
+
+	begun := time.Now().Add(100 * time.Millisecond)
+	var sending errgroup.Group
+	for s, from := range l.senders {
+		sending.Go(func() error {
+			for i, tx := range all[s] {
+				if err := wait.Sleep(ctx, time.Until(begun.Add(turn(s, i)))); err != nil {
+					return err
+				}
+				if _, err := from.client.post(tx.request); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
 	}
 	var last time.Time
 	for len(want) > 0 {
@@ -275,14 +281,16 @@ func (l *load) open(t testing.TB, perSecond int, lasting time.Duration) (latenci
 			last = b.at
 			for _, hash := range b.transactions {
 				if due, ok := want[hash]; ok {
-					latencies = append(latencies, b.at.Sub(due))
+					latencies = append(latencies, b.at.Sub(begun)-due)
 					delete(want, hash)
 				}
 			}
 		case <-time.After(10 * time.Second):
-			require.Empty(t, want, "%s: no subscriber saw the blocks of these transactions", l.s.name)
+			cancel()
+			t.Fatalf("%s: no subscriber saw the blocks of %d transfers; the senders: %v", l.s.name, len(want), sending.Wait())
 		}
 	}
+	require.NoError(t, sending.Wait(), l.s.name)
 	return latencies, gap
 }
 

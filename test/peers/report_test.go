@@ -103,7 +103,7 @@ func (r *report) write(w io.Writer) {
 			switch {
 			case len(figures) == 0:
 				fmt.Fprint(out, "\t| –")
-			case len(base) == 0 || kind == r.yardstick:
+			case len(base) == 0 || median(base) == 0 || kind == r.yardstick:
 				fmt.Fprintf(out, "\t| %s", number(median(figures)))
 			default:
 				fmt.Fprintf(out, "\t| %s (%.2f)", number(median(figures)), median(figures)/median(base))
@@ -114,7 +114,9 @@ func (r *report) write(w io.Writer) {
 	out.Flush()
 	fmt.Fprintln(w)
 	for _, kind := range r.kinds {
-		fmt.Fprintf(w, "- **%s:** %s\n", kind, r.settings[kind])
+		if settings := r.settings[kind]; settings != "" {
+			fmt.Fprintf(w, "- **%s:** %s\n", kind, settings)
+		}
 	}
 	if len(r.fsyncs) == 0 {
 		return
