@@ -646,3 +646,23 @@ func TestRunEndedAtOnce(t *testing.T) {
 		require.NoError(t, l.Run(ctx, viewtest.NewLog(networkID(t))))
 	}
 }
+
+// TestIntervalUnderLoad: only blocks with several transactions make the ledger ask for an interval.
+func TestIntervalUnderLoad(t *testing.T) {
+	log, l := viewtest.NewLog(networkID(t)), open(t, t.TempDir(), ledger.Options{})
+	player, stop := viewtest.Play(t, log, ledger.App, l, true)
+	for i, senders := range [][]int{{0}, {1, 2}} {
+		var raws [][]byte
+		for _, from := range senders {
+			tx := transferEther(from)
+			tx.ChainID, tx.GasFeeCap, tx.GasTipCap = big.NewInt(1337), new(big.Int), new(big.Int)
+			raws = append(raws, sign(from, tx))
+		}
+		lsn := log.Put(consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: uint64(i + 1)}, Payload: batch.Encode(raws)})
+		require.NoError(t, player.WaitApplied(t.Context(), lsn))
+		require.NoError(t, l.Drain(t.Context()))
+		require.Equal(t, len(senders) > 1, l.Interval() > 0)
+	}
+	stop()
+	require.NoError(t, l.Close())
+}
