@@ -69,23 +69,30 @@ func (p *payloads) entry(want LSN, app string) (Entry, error) {
 // add completes an entry with its payload. If DropPayloads has just removed the payload's file, the
 // entry stays as it is.
 func (p *payloads) add(e *Entry) error {
-	number, err := p.lookup(&p.files, keyFile, e.LSN)
-	if err != nil {
-		return err
+	payload, err := p.lookup(&p.inline, keyPayload, e.LSN)
+	if err == nil && payload == nil {
+		payload, err = p.fromFile(e.LSN)
 	}
-	var payload []byte
-	if len(number) != 8 {
-		payload, err = p.lookup(&p.inline, keyPayload, e.LSN)
-	} else if payload, err = p.store.readFile(fileNumber(binary.BigEndian.Uint64(number))); errors.Is(err, fs.ErrNotExist) {
-		return p.store.fileGone(e.LSN, err)
-	} else if err != nil {
-		return readError(e.LSN, err)
+	if err == nil && payload != nil {
+		e.Record.Payload, e.Record.Dropped = payload, nil
 	}
-	if err != nil || payload == nil {
-		return cmp.Or(err, corrupt(e.LSN, "its payload is missing"))
+	return err
+}
+
+// fromFile returns the content of an entry's file; nil if the payload was dropped during the read.
+func (p *payloads) fromFile(lsn LSN) ([]byte, error) {
+	number, err := p.lookup(&p.files, keyFile, lsn)
+	if err != nil || len(number) != 8 {
+		return nil, cmp.Or(err, corrupt(lsn, "its payload is missing"))
 	}
-	e.Record.Payload, e.Record.Dropped = payload, nil
-	return nil
+	switch payload, err := p.store.readFile(fileNumber(binary.BigEndian.Uint64(number))); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, p.store.fileGone(lsn, err)
+	case err != nil:
+		return nil, readError(lsn, err)
+	default:
+		return payload, nil
+	}
 }
 
 // lookup returns a copy of the value of a kind for an LSN, or nil. it is the iterator over that kind.

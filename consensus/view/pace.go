@@ -19,7 +19,7 @@ const (
 	// After its answer, a command rests in its lane for restFactor times its latency, for each node
 	// that sends large records. All nodes together then use a quarter of the time.
 	restFactor = 3
-	// A huge command rests longer, because its flushes and compactions outlast its answer.
+	// A huge command rests longer, because the application's flushes outlast its answer.
 	hugeBytes      = 512 << 10
 	hugeRestFactor = 9
 	maxRest        = 2 * time.Second // an election must not slow the commands after it
