@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"crypto/ed25519"
@@ -696,6 +697,39 @@ type conn struct {
 
 	dialled  place  // zero for an accepted connection
 	protocol string // for which it was dialled
+
+	writing struct {
+		sync.Mutex
+		gathering bool
+		buffer    *bufio.Writer // nil before the first gather
+	}
+}
+
+// gatherBytes is the size of the writes that gather makes.
+const gatherBytes = 256 << 10
+
+// gather joins the writes to c during f, to save system calls on both ends.
+func (c *conn) gather(f func() error) error {
+	w := &c.writing
+	w.Lock()
+	if w.gathering = true; w.buffer == nil {
+		w.buffer = bufio.NewWriterSize(c.Conn, gatherBytes)
+	}
+	w.Unlock()
+	err := f()
+	w.Lock()
+	defer w.Unlock()
+	w.gathering = false
+	return cmp.Or(err, w.buffer.Flush())
+}
+
+func (c *conn) Write(p []byte) (int, error) {
+	c.writing.Lock()
+	defer c.writing.Unlock()
+	if c.writing.gathering {
+		return c.writing.buffer.Write(p)
+	}
+	return c.Conn.Write(p)
 }
 
 func (c *conn) Close() error {

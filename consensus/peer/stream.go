@@ -45,8 +45,9 @@ type stream struct {
 	routes *peerpb.Routes // the last ones that the listener has reported
 }
 
-// maxReused bounds the memory that a stream keeps between messages.
-const maxReused = 1 << 20
+// maxReused bounds the memory that a stream keeps between messages. A frame with several large
+// records fits.
+const maxReused = 2 << 20
 
 func newStream(c *tls.Conn) *stream { return &stream{Conn: c, in: bufio.NewReaderSize(c, 64<<10)} }
 
@@ -64,9 +65,18 @@ func (s *stream) send(m proto.Message) (err error) {
 	if s.out = out; cap(out) > maxReused {
 		s.out = nil
 	}
-	_, err = s.Write(out)
-	return err
+	write := func() error {
+		_, err := s.Write(out)
+		return err
+	}
+	if c, direct := s.NetConn().(*conn); direct && len(out) > tlsRecordBytes {
+		return c.gather(write)
+	}
+	return write()
 }
+
+// tlsRecordBytes is the most that crypto/tls sends in one system call.
+const tlsRecordBytes = 16 << 10
 
 // receive returns the next message, which is valid until the next call. The size is checked before
 // the message is read.
