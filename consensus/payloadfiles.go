@@ -20,8 +20,8 @@ import (
 
 // "Payload files" in doc.go has the design and its rules.
 
-// FilePayloadBytes is the length from which a payload has a file of its own. Below, the file and its
-// syncs cost more than pebble's copies.
+// FilePayloadBytes is the length from which a payload has a file of its own. A shorter payload saves
+// too little to be worth a file and its two syncs.
 const FilePayloadBytes = 128 << 10
 
 // payloadDir is the folder of the files, in the store's directory. The first file creates it.
