@@ -10,8 +10,8 @@
 //	                         ├── POST / ─────┬─► parse ─► Hook ─► method ─► answer
 //	                         └── websocket ──┘                      └─► Subscription
 //
-// An HTTP request runs on the goroutine of its connection, a websocket message on its own
-// goroutine. The calls of a batch run one after the other.
+// An HTTP request runs on the goroutine of its connection, and the messages of a websocket run
+// concurrently. The calls of a batch run one after the other.
 //
 // Invariants:
 //

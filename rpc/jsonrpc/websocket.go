@@ -36,6 +36,8 @@ type socket struct {
 	running sync.WaitGroup     // calls, subscriptions and watch
 	writing sync.Mutex         // held while a message is written
 	window  *window            // unanswered messages
+	idle    chan incoming      // to the goroutine that has stayed; see start
+	stayed  atomic.Bool
 
 	subscriptions atomic.Int64 // number of running subscriptions
 	cancels       sync.Map     // a context.CancelFunc by the id of each subscription
@@ -62,7 +64,7 @@ func (s *Server) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	conn.SetPongHandler(func(string) error { return conn.SetReadDeadline(time.Now().Add(readTimeout)) })
 
 	caller := CallerOf(r.Context())
-	sock := &socket{server: s, conn: conn, client: caller.QuotaKey(), window: newWindow(), disconnect: make(chan string, 1)}
+	sock := &socket{server: s, conn: conn, client: caller.QuotaKey(), window: newWindow(), idle: make(chan incoming), disconnect: make(chan string, 1)}
 	caller.socket = sock
 	ctx, cancel := context.WithCancel(WithCaller(r.Context(), caller))
 	sock.close = cancel
@@ -73,7 +75,7 @@ func (s *Server) serveWebsocket(w http.ResponseWriter, r *http.Request) {
 	sock.running.Wait()
 }
 
-// read starts a goroutine for each message, as soon as the window allows another unanswered one. It
+// read starts the work on each message, as soon as the window allows another unanswered one. It
 // returns when the connection fails, or after a message that is not JSON.
 func (s *socket) read(ctx context.Context) {
 	for s.window.wait(ctx, &s.ending) == nil {
@@ -86,7 +88,7 @@ func (s *socket) read(ctx context.Context) {
 		message, err := io.ReadAll(account.Receive(ctx, frames, -1))
 		if err == nil && !s.ending.Load() && valid(message) {
 			s.window.begin()
-			s.running.Go(func() { s.answer(ctx, account, s.server.parse(message)) })
+			s.start(ctx, incoming{account, message})
 			continue
 		}
 		account.Close()
@@ -102,9 +104,38 @@ func (s *socket) read(ctx context.Context) {
 	}
 }
 
+// incoming is a message that is valid JSON, with its account.
+type incoming struct {
+	account *view.Account
+	message []byte
+}
+
+// start answers a message on another goroutine. The first goroutine that finishes stays for later
+// messages, because growing the stack of a new one costs more than a short call.
+func (s *socket) start(ctx context.Context, first incoming) {
+	select {
+	case s.idle <- first:
+		return
+	default:
+	}
+	s.running.Go(func() {
+		s.answer(ctx, &first)
+		for stays := !s.stayed.Swap(true); stays; {
+			select {
+			case next := <-s.idle:
+				s.answer(ctx, &next)
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
 // answer answers a message, and closes its account. The message stays in the window until the answer
 // is written, because the answer occupies memory until then.
-func (s *socket) answer(ctx context.Context, account *view.Account, r *request) {
+func (s *socket) answer(ctx context.Context, in *incoming) {
+	account, r := in.account, s.server.parse(in.message)
+	in.message = nil // an idle goroutine must not keep it
 	defer account.Close()
 	s.server.answer(view.WithAccount(ctx, account), r, s.server.opts.WriteTimeout, func(answer []byte, _ bool) {
 		if answer = s.server.limitAnswer(r, answer); len(answer) > 0 {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http/httptest"
 	"runtime"
 	"strings"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/consensus/access"
 	"ledgerd/test/testenv"
 )
 
@@ -108,4 +110,24 @@ func TestSubscriptionLimits(t *testing.T) {
 	first.releaseSubscription()
 	require.NoError(t, errors.Join(second.acquireSubscription(), local.acquireSubscription(), local.acquireSubscription()))
 	require.EqualError(t, (&socket{server: s, client: "b"}).acquireSubscription(), "too many subscriptions, at most 5")
+}
+
+// BenchmarkWebsocket measures a call with two parameters, including its client.
+func BenchmarkWebsocket(b *testing.B) {
+	s, err := New(Options{})
+	require.NoError(b, err)
+	s.Register("test", new(testAPI))
+	s.Require(access.Right{}, "test")
+	web := httptest.NewServer(s)
+	defer web.Close()
+	c, _, err := websocket.DefaultDialer.Dial("ws://"+web.Listener.Addr().String(), nil)
+	require.NoError(b, err)
+	defer c.Close()
+	b.ReportAllocs()
+	for b.Loop() {
+		require.NoError(b, c.WriteMessage(websocket.TextMessage, []byte(`{"jsonrpc":"2.0","id":1,"method":"test_echo","params":["2026-01-02T03:04:05Z",7]}`)))
+		_, answer, err := c.ReadMessage()
+		require.NoError(b, err)
+		require.Contains(b, string(answer), "result")
+	}
 }
