@@ -21,10 +21,6 @@ func tuneCollector(c *config.Config, getenv func(string) string) {
 	}
 }
 
-// hugeBytes returns the part of Go's heap that gets huge pages. It is small, because the kernel may
-// keep all of it resident, and may compact memory to find a huge page.
-func hugeBytes(c *config.Config) int64 { return min(c.HeapBudget()/4, 256<<20) }
-
 // heapLimit returns the limit for the collector's memory in bytes, given the live part of it. The
 // collector always gets room for garbage, because without any it would take half of the CPU time.
 // over reports that this room exceeds node.memory.

@@ -24,7 +24,6 @@ func (c Console) Serve(ctx context.Context, opts node.Options, opened func()) er
 
 // serve is Serve with complete options.
 func (c Console) serve(ctx context.Context, opts node.Options, opened func()) error {
-	preferHugePages(hugeBytes(opts.Config), c.Getenv)
 	if c.Getenv("GOMEMLIMIT") == "" {
 		defer keepBudget(opts.Config, opts.Logger)()
 	}
