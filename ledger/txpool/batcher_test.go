@@ -270,9 +270,9 @@ func TestPace(t *testing.T) {
 			}
 			f.add(newUser(2).transfer(0))
 			f.add(newUser(3).transfer(0))
-			time.Sleep(pause - 1)
+			time.Sleep(pause - time.Nanosecond)
 			f.none()
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			require.Len(t, f.next().txs, 2)
 		})
 	}
