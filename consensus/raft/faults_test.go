@@ -91,6 +91,41 @@ func TestLeaderPartition(t *testing.T) {
 	c.agree(map[consensus.RecordID]consensus.Offset{r.ID: o})
 }
 
+// TestDamagedVote: a member whose file of an uncommitted payload has rotted does not stay the leader,
+// although its log is the longest.
+func TestDamagedVote(t *testing.T) {
+	c := startCluster(t, 3, nil)
+	old := c.leader()
+	others, disk := c.others(old), c.nodes[old].disk
+	c.append(old, 1)
+	c.stop(others...)
+	var files []string
+	for len(files) == 0 { // the member proposes only while it takes itself for the leader
+		r := c.record()
+		r.Payload = make([]byte, consensus.FilePayloadBytes)
+		ctx, cancel := context.WithTimeout(c.ctx, 100*time.Millisecond)
+		_, err := c.loglet(old).Append(ctx, r)
+		cancel()
+		require.Error(t, err)
+		if files, _ = disk.List("log/payloads"); len(files) == 0 {
+			c.start(others...)
+			old = c.leader()
+			others, disk = c.others(old), c.nodes[old].disk
+			c.stop(others...)
+		}
+	}
+	c.stop(old)
+	f, err := disk.Create("log/payloads/"+files[0], vfs.WriteCategoryUnspecified)
+	require.NoError(t, err)
+	require.NoError(t, f.Close())
+
+	c.start(old, others[0])
+	c.eventually("the damaged member stops", func() bool { return c.loglet(old).Stopped() != nil })
+	require.ErrorIs(t, c.loglet(old).Stopped(), consensus.ErrCorrupt)
+	c.start(others[1])
+	c.append(others[0], 1)
+}
+
 // TestAsymmetricCut: a leader that nobody hears is replaced. A leader that hears nobody steps down.
 // Neither causes endless elections.
 func TestAsymmetricCut(t *testing.T) {

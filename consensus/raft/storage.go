@@ -509,7 +509,9 @@ func (s *storage) Term(i uint64) (uint64, error) {
 }
 
 // Entries implements raft.Storage. It returns ErrCompacted if an entry is trimmed, lacks its
-// payload, or was lost by the disk. Raft then gets the entry from another node.
+// payload, or was lost by the disk. Raft then gets the entry from another node. No snapshot replaces an
+// entry that is not applied here, so its loss ends this node's part: as the leader, it would commit
+// nothing.
 func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	switch {
 	case lo <= s.compacted.index:
@@ -522,6 +524,9 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*raftpb.Entry, error) {
 	}
 	entries, err := s.stored(lo, hi, maxSize)
 	if err != nil && !errors.Is(err, consensus.ErrClosed) {
+		if lo > s.position.Applied {
+			panic(raftPanic(err.Error()))
+		}
 		s.logger.Warn("raft entries cannot be read", "index", lo, "err", err)
 	}
 	if err != nil {
