@@ -121,7 +121,8 @@ type Store struct {
 		sync.RWMutex
 		closed bool
 	}
-	failed atomic.Pointer[error] // set once, by fatal
+	failed  atomic.Pointer[error] // set once, by fatal
+	damaged atomic.Uint64         // the LSN of the last damage that a read has logged
 
 	// apply serialises writers of entries, including their fsyncs.
 	apply struct {

@@ -186,7 +186,12 @@ func (s *Store) read(ctx context.Context, lo, hi LSN, limit, maxBytes int, app s
 	case cached != nil:
 		return cached, nil
 	}
-	return s.readStored(ctx, lo, hi, limit, maxBytes, app)
+	entries, err := s.readStored(ctx, lo, hi, limit, maxBytes, app)
+	// The reader may be a client or another node, and the operator would not hear of the damage.
+	if damage, ok := errors.AsType[*CorruptError](err); ok && s.damaged.Swap(uint64(damage.LSN)) != uint64(damage.LSN) {
+		s.opts.Logger.Error("the log on this disk is damaged", "lsn", uint64(damage.LSN), "err", err)
+	}
+	return entries, err
 }
 
 func trimmedError(lsn, trimmed LSN) error {
