@@ -3,7 +3,6 @@ package statestore
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
@@ -222,11 +221,7 @@ func (s *Store) storeCodes(u *state.StateUpdate) error {
 
 // compare fills in the values that differ from the newest block's values.
 func (s *Store) compare(b *changes, u *state.StateUpdate) error {
-	based, slots := s.base.Load() != nil, 0
-	for _, of := range u.Storages {
-		slots += len(of)
-	}
-	b.accounts, b.slots = slices.Grow(b.accounts, len(u.Accounts)), slices.Grow(b.slots, slots)
+	based := s.base.Load() != nil
 	for owner, data := range u.Accounts {
 		old, err := s.newestAccount(owner)
 		if err != nil {

@@ -61,9 +61,6 @@ func (t *accountTrie) UpdateAccount(a common.Address, account *types.StateAccoun
 
 // Hash implements state.Trie.
 func (t *accountTrie) Hash() common.Hash {
-	if len(t.addresses) == 0 {
-		return t.hashAfter(nil)
-	}
 	err := t.UpdateAccountBatch(t.addresses, t.accounts, nil)
 	t.addresses, t.accounts = nil, nil
 	return t.hashAfter(err)
@@ -91,9 +88,6 @@ func (t *storageTrie) UpdateStorage(a common.Address, key, value []byte) error {
 
 // Hash implements state.Trie.
 func (t *storageTrie) Hash() common.Hash {
-	if len(t.keys) == 0 { // an empty batch would still grow the stack of this new goroutine
-		return t.hashAfter(nil)
-	}
 	err := t.UpdateStorageBatch(t.address, t.keys, t.values)
 	t.keys, t.values = nil, nil
 	return t.hashAfter(err)
