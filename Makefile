@@ -44,7 +44,7 @@ build: ## bin/ledgerd; with cgo, because Go code recovers the senders of transac
 
 # Other flags for C make Go compile most packages again, so the tests use the build above.
 .PHONY: release
-release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers senders about 7 % faster
+release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers senders up to 7 % faster
 	CGO_ENABLED=1 CGO_CFLAGS='-O2 $(if $(filter amd64,$(shell $(GO) env GOARCH)),-DUSE_ASM_X86_64=1)' $(GO) build -o bin/ledgerd ./cmd/ledgerd
 
 .PHONY: test
