@@ -271,7 +271,7 @@ func (h *Host) deliver(group []consensus.Entry) bool {
 	}
 	now := time.Now()
 	for _, p := range h.mu.players {
-		p.proposer.pacer.observe(p.name, group, now)
+		p.proposer.shaper.observe(p.name, group, now)
 		if !p.attached || p.receive(group) {
 			continue
 		}

@@ -14,7 +14,7 @@ import (
 type proposer struct {
 	player   *Player
 	session  uint64 // part of the ids of its records
-	pacer    *pacer
+	shaper   *shaper
 	throttle throttle
 	batcher  batcher
 
@@ -34,7 +34,7 @@ type sent struct {
 }
 
 func (q *proposer) init(p *Player, session uint64) {
-	q.player, q.session, q.pacer = p, session, newPacer()
+	q.player, q.session, q.shaper = p, session, newShaper()
 	q.batcher = batcher{host: p.host, running: p.running, most: maxCommands, sendRecord: q.sendRecord}
 	q.throttle.begin = time.Now()
 	q.mu.sent = make(map[consensus.RecordID]*sent)
@@ -82,7 +82,7 @@ func (q *proposer) admit(ctx context.Context, size int) (answered func(), err er
 	if err := q.throttle.admit(ctx, size, q.player.newest.Load().rate); err != nil {
 		return nil, err
 	}
-	return q.pacer.admit(ctx, size)
+	return q.shaper.admit(ctx, size)
 }
 
 // sendRecord sends commands in one record, and answers the callers of those that were applied. It

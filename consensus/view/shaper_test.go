@@ -12,9 +12,9 @@ import (
 	"ledgerd/consensus"
 )
 
-// TestPacer lets eight clients send commands for ten seconds. The log needs 10 ms for each.
-func TestPacer(t *testing.T) {
-	const latency, unpaced = 10 * time.Millisecond, 8000
+// TestShaper lets eight clients send commands for ten seconds. The log needs 10 ms for each.
+func TestShaper(t *testing.T) {
+	const latency, unshaped = 10 * time.Millisecond, 8000
 	entry := func(app string, author uint64, payload []byte) consensus.Entry {
 		return consensus.Entry{Record: consensus.Record{App: app, Author: author, Payload: payload}}
 	}
@@ -24,9 +24,9 @@ func TestPacer(t *testing.T) {
 		size   int
 		want   int
 	}{
-		"alone":               {nil, len(large), unpaced},
-		"beside ticks":        {[]consensus.Entry{entry(consensus.AppClock, 1, nil), entry(consensus.AppLog, 0, nil)}, len(large), unpaced},
-		"small commands":      {[]consensus.Entry{transfer}, 100, unpaced},
+		"alone":               {nil, len(large), unshaped},
+		"beside ticks":        {[]consensus.Entry{entry(consensus.AppClock, 1, nil), entry(consensus.AppLog, 0, nil)}, len(large), unshaped},
+		"small commands":      {[]consensus.Entry{transfer}, 100, unshaped},
 		"large commands":      {[]consensus.Entry{transfer}, laneBytes, 250},
 		"huge commands":       {[]consensus.Entry{transfer}, len(large), 100},
 		"at two nodes":        {[]consensus.Entry{transfer, entry("kv", 1, large), entry("kv", 2, large)}, laneBytes, 143},
@@ -34,7 +34,7 @@ func TestPacer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p, end := newPacer(), time.Now().Add(10*time.Second)
+				p, end := newShaper(), time.Now().Add(10*time.Second)
 				var sent atomic.Int64
 				var clients sync.WaitGroup
 				for range 8 {
@@ -55,11 +55,11 @@ func TestPacer(t *testing.T) {
 	}
 }
 
-// TestPacerOnASlowLog: the pacing goes on while another application waits long for its next entry. One
+// TestShaperOnASlowLog: the shaping goes on while another application waits long for its next entry. One
 // slow command, as in an election, does not prolong it.
-func TestPacerOnASlowLog(t *testing.T) {
+func TestShaperOnASlowLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := newPacer()
+		p := newShaper()
 		p.observe("kv", []consensus.Entry{{Record: consensus.Record{App: "ledger"}}}, time.Now())
 		time.Sleep(2 * recently)
 		p.measure(largeBytes, time.Second)

@@ -26,12 +26,12 @@ const (
 	// maxSlowRest replaces maxRest if the large command before was slow too.
 	maxSlowRest = 4 * time.Second
 	// recently is how long an entry shows that its application or its author writes. A slow log adds to
-	// it: else the pacing would end just when the others wait longest for their entries.
+	// it: else the shaping would end just when the others wait longest for their entries.
 	recently = 2 * time.Second
 )
 
-// A pacer slows down the commands of one application, while other applications write.
-type pacer struct {
+// A shaper slows down the commands of one application, while other applications write.
+type shaper struct {
 	lanes [2]*semaphore.Weighted
 
 	mu struct {
@@ -43,36 +43,36 @@ type pacer struct {
 	}
 }
 
-func newPacer() *pacer {
-	p := &pacer{lanes: [2]*semaphore.Weighted{semaphore.NewWeighted(laneBytes), semaphore.NewWeighted(laneBytes)}}
-	p.mu.senders = make(map[uint64]time.Time)
-	return p
+func newShaper() *shaper {
+	s := &shaper{lanes: [2]*semaphore.Weighted{semaphore.NewWeighted(laneBytes), semaphore.NewWeighted(laneBytes)}}
+	s.mu.senders = make(map[uint64]time.Time)
+	return s
 }
 
-// observe notes a group that the log has just ordered. app is the pacer's application.
-func (p *pacer) observe(app string, group []consensus.Entry, now time.Time) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// observe notes a group that the log has just ordered. app is the shaper's application.
+func (s *shaper) observe(app string, group []consensus.Entry, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for i := range group {
 		switch r := &group[i].Record; {
 		case len(r.Payload) >= largeBytes && consensus.Names(r.App, app):
-			p.mu.senders[r.Author] = now
+			s.mu.senders[r.Author] = now
 		case !consensus.Names(r.App, app) && r.App != consensus.AppLog && r.App != consensus.AppClock && r.App != consensus.AppAtomic:
-			p.mu.others = now
+			s.mu.others = now
 		}
 	}
 }
 
 // senders returns the number of nodes that share the application's part of the time, or 0 if the
 // application has the log to itself.
-func (p *pacer) senders() (n int) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	window := recently + 2*min(hugeRestFactor*p.mu.steady, maxSlowRest)
-	if time.Since(p.mu.others) > window {
+func (s *shaper) senders() (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	window := recently + 2*min(hugeRestFactor*s.mu.steady, maxSlowRest)
+	if time.Since(s.mu.others) > window {
 		return 0
 	}
-	for _, last := range p.mu.senders {
+	for _, last := range s.mu.senders {
 		if time.Since(last) <= window {
 			n++
 		}
@@ -81,39 +81,39 @@ func (p *pacer) senders() (n int) {
 }
 
 // measure notes the latency of a command, and returns the steady latency of large commands.
-func (p *pacer) measure(size int, latency time.Duration) time.Duration {
+func (s *shaper) measure(size int, latency time.Duration) time.Duration {
 	if size < largeBytes {
 		return 0
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.mu.last, p.mu.steady = latency, min(latency, p.mu.last)
-	return p.mu.steady
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.last, s.mu.steady = latency, min(latency, s.mu.last)
+	return s.mu.steady
 }
 
 // admit waits for the turn of a command with a size in bytes. The caller calls answered afterwards.
-func (p *pacer) admit(ctx context.Context, size int) (answered func(), err error) {
+func (s *shaper) admit(ctx context.Context, size int) (answered func(), err error) {
 	if size < freeBytes {
 		return func() {}, nil
 	}
-	if p.senders() == 0 {
+	if s.senders() == 0 {
 		sent := time.Now()
-		return func() { p.measure(size, time.Since(sent)) }, nil
+		return func() { s.measure(size, time.Since(sent)) }, nil
 	}
-	lane, weight := p.lanes[0], int64(min(size, laneBytes))
+	lane, weight := s.lanes[0], int64(min(size, laneBytes))
 	if size >= largeBytes {
-		lane = p.lanes[1]
+		lane = s.lanes[1]
 	}
 	if err := lane.Acquire(ctx, weight); err != nil {
 		return nil, err
 	}
 	sent := time.Now()
 	return func() {
-		latency, factor := time.Since(sent), time.Duration(restFactor*p.senders())
+		latency, factor := time.Since(sent), time.Duration(restFactor*s.senders())
 		if size >= hugeBytes {
 			factor = factor / restFactor * hugeRestFactor
 		}
-		rest := max(min(latency*factor, maxRest), min(p.measure(size, latency)*factor, maxSlowRest))
+		rest := max(min(latency*factor, maxRest), min(s.measure(size, latency)*factor, maxSlowRest))
 		time.AfterFunc(rest, func() { lane.Release(weight) })
 	}, nil
 }
