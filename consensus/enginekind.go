@@ -134,3 +134,7 @@ func (u Unapplied) Batch(item int) Batch {
 	}
 	return Batch{Applied: u.Indexes[item], Items: u.Items[:end], Sync: true, Observed: true}
 }
+
+// MaxInterval bounds EngineEnv.Interval. It is far below the default election timeout, after which
+// members repeat their appends.
+const MaxInterval = 200 * time.Millisecond

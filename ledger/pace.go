@@ -3,6 +3,8 @@ package ledger
 import (
 	"sync/atomic"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // A block costs each node as much as some twenty transfers in it. So a ledger under load asks for a
@@ -10,8 +12,6 @@ import (
 const (
 	// rest is added to the time that a block takes on this node.
 	rest = 5 * time.Millisecond
-	// maxInterval bounds the interval after slow blocks.
-	maxInterval = 200 * time.Millisecond
 	// loadedBlocks is the number of blocks for which a block with several transactions shows load. A
 	// client that waits for each receipt makes no such block, and so never waits for the interval.
 	loadedBlocks = 4
@@ -34,7 +34,7 @@ func (p *pace) observe(transactions int, latency time.Duration) {
 	if transactions > 1 {
 		p.loaded = loadedBlocks
 	}
-	interval := min(steady+rest, maxInterval)
+	interval := min(steady+rest, consensus.MaxInterval)
 	if p.loaded == 0 {
 		interval = 0
 	}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
 )
 
 func TestPace(t *testing.T) {
@@ -20,7 +22,7 @@ func TestPace(t *testing.T) {
 		{3, 90 * ms, 2*ms + rest}, // one slow block
 		{9, 40 * ms, 40*ms + rest},
 		{900, time.Second, 40*ms + rest},
-		{900, time.Second, maxInterval},
+		{900, time.Second, consensus.MaxInterval},
 		{1, ms, ms + rest}, // the load ends
 		{0, ms, ms + rest},
 		{1, ms, ms + rest},

@@ -93,14 +93,14 @@ func TestGatheringEnds(t *testing.T) {
 	l.offer(record(1))
 	require.Len(t, l.at(0), 1)
 	l.offer(record(2))
-	require.Empty(t, l.at(maxInterval-1))
-	require.Len(t, l.at(maxInterval), 1)
+	require.Empty(t, l.at(consensus.MaxInterval-1))
+	require.Len(t, l.at(consensus.MaxInterval), 1)
 
 	half := func(seq uint64) consensus.Record {
 		return consensus.Record{App: "test", ID: record(seq).ID, Payload: make([]byte, fullGroupBytes/2)}
 	}
 	l.offer(half(3))
-	require.Empty(t, l.at(maxInterval))
+	require.Empty(t, l.at(consensus.MaxInterval))
 	l.takeForwarded(l.Peer(2), half(4))
-	require.Equal(t, [][]uint64{{4, 3}}, l.at(maxInterval))
+	require.Equal(t, [][]uint64{{4, 3}}, l.at(consensus.MaxInterval))
 }

@@ -3,6 +3,8 @@ package leader
 import (
 	"cmp"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 // An application may have a high fixed cost for each group: the ledger makes a block of it. Under
@@ -10,13 +12,9 @@ import (
 // then lets the application's records of all members gather, as in Nagle's algorithm (RFC 896).
 // Records of other applications overtake them.
 
-const (
-	// maxInterval is far below the default election timeout, after which members repeat their appends.
-	maxInterval = 200 * time.Millisecond
-	// fullGroupBytes of waiting records are proposed at once, so that the next large group is ordered
-	// while the last one is applied.
-	fullGroupBytes = 256 << 10
-)
+// fullGroupBytes of waiting records are proposed at once, so that the next large group is ordered
+// while the last one is applied.
+const fullGroupBytes = 256 << 10
 
 // interval returns the least time between two groups of an application. A single member paces its
 // own appends, and gains nothing from a second delay.
@@ -24,7 +22,7 @@ func (n *Node) interval(app string) time.Duration {
 	if n.opts.Interval == nil || len(n.seg.Spec.Members) < 2 {
 		return 0
 	}
-	return min(n.opts.Interval(app), maxInterval)
+	return min(n.opts.Interval(app), consensus.MaxInterval)
 }
 
 // pace notes that a record of an application is proposed now.

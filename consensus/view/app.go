@@ -75,7 +75,7 @@ type Prefetcher interface {
 type Paced interface {
 	// Interval returns the time that should pass between two groups with records of the application.
 	// It is 0 while the application is idle or has one proposer at a time, because a delay would then
-	// gather nothing. The leader of several members lets records wait that long, but not above 200 ms.
+	// gather nothing. The leader of several members lets records wait that long, up to consensus.MaxInterval.
 	// Interval is advice from this replica alone, and must not block. It is called often, also after Close.
 	Interval() time.Duration
 }
