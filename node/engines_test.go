@@ -1,0 +1,54 @@
+package node
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"crypto/x509"
+	"encoding/pem"
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/counter"
+	"ledgerd/consensus"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/raft"
+	"ledgerd/ledger"
+	"ledgerd/ledger/batch"
+	"ledgerd/ledger/genesis"
+	"ledgerd/test/testenv"
+)
+
+// TestEngineHearsOfTheInterval: an engine gets the interval that a loaded ledger asks for.
+func TestEngineHearsOfTheInterval(t *testing.T) {
+	key := ed25519.NewKeyFromSeed(bytes.Repeat([]byte{1}, ed25519.SeedSize))
+	opts := snapshotOptions(t, func(g *genesis.Genesis) {
+		g.Network.Add(counter.App)
+		g.Network.Engine = raft.Name
+		g.Network.Members = []network.Member{{ID: 1, Name: "node1", NodeKey: network.HexKey(key.Public().(ed25519.PublicKey)), PeerAddress: testenv.FreeAddress(t)}}
+	})
+	der, err := x509.MarshalPKCS8PrivateKey(key)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(opts.Home.NodeKey(), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600))
+	require.NoError(t, Prepare(t.Context(), opts.Program, opts.Home, opts.Genesis))
+	node, err := Open(t.Context(), opts)
+	require.NoError(t, err)
+	stop := run(t, node)
+	defer func() { require.NoError(t, stop()) }()
+	env, _, err := node.engineEnv(raft.Kind())
+	require.NoError(t, err)
+	require.Zero(t, env.Interval(ledger.App))
+
+	var txs [][]byte
+	for n := uint64(1); n <= 2; n++ {
+		one, err := batch.Decode(transferRecord(t, n).Payload, batch.Limits{})
+		require.NoError(t, err)
+		txs = append(txs, one...)
+	}
+	_, err = node.log.Append(t.Context(), consensus.Record{App: ledger.App, ID: consensus.RecordID{Session: 1, Seq: 1}, NotAfter: 9, Payload: batch.Encode(txs)})
+	require.NoError(t, err)
+	testenv.Eventually(t, "the ledger asks for an interval", func() bool { return env.Interval(ledger.App) > 0 })
+	require.Zero(t, env.Interval(counter.App))
+	require.Zero(t, env.Interval("unknown"))
+}
