@@ -169,6 +169,7 @@ func TestTombstonesStayForTheirRetention(t *testing.T) {
 
 // TestCompactionOfFullSegments: the edits of a segment need several commands, each within its budget.
 func TestCompactionOfFullSegments(t *testing.T) {
+	testenv.NotShort(t)
 	s := newStream(t, 1, "cleanup.policy", "compact", "segment.ms", "1000")
 	var ops []Op
 	for i := range 9000 {
@@ -182,6 +183,7 @@ func TestCompactionOfFullSegments(t *testing.T) {
 // TestReads compares reads from any offset and searches by time with a scan, across the marks of the
 // index and the borders of segments.
 func TestReads(t *testing.T) {
+	testenv.NotShort(t)
 	s := newStream(t, 2, "segment.bytes", "100000")
 	for range 500 {
 		s.step(1 + 3000*s.IntN(2))

@@ -237,6 +237,7 @@ func TestRevert(t *testing.T) {
 
 // TestSparse has a billion idle blocks between two messages, and after the last one.
 func TestSparse(t *testing.T) {
+	testenv.NotShort(t)
 	f := startChain(t)
 	f.registerToken()
 	for range 2 {
