@@ -125,7 +125,7 @@ func (q Request) Follows(seg Segment) error {
 	case seg.Spec.HasNodeKeys() && !q.Spec.HasNodeKeys():
 		return fmt.Errorf("%w: the next segment has no members, or members without node keys", ErrInvalid)
 	}
-	return nil
+	return q.Spec.keepsRules(seg.Spec)
 }
 
 // Check returns an ErrInvalid with all reasons why the request cannot end seg, whoever signs. at is

@@ -115,7 +115,7 @@ func decodeReady(r *reader) Ready {
 }
 
 // A Seal ends a segment and names the next. It holds a request, the signatures that authorise it,
-// and the statements of enough of the next nodes (Spec.MayBegin).
+// and the statements of enough of the next nodes (Spec.MayFollow).
 type Seal struct {
 	Request    Request
 	Signatures []Signature // by ascending key, each key once
@@ -214,12 +214,12 @@ func (s Seal) valid(seg Segment, lsn LSN, unixMilli uint64) error {
 	if err := s.Request.inTime(lsn, unixMilli); err != nil {
 		return err
 	}
-	return s.ready(lsn)
+	return s.ready(seg.Spec, lsn)
 }
 
 // ready returns what is wrong with the statements. Their signers must be next nodes that may begin
 // the segment and are connected to each other. The members' statements must agree.
-func (s Seal) ready(lsn LSN) error {
+func (s Seal) ready(last Spec, lsn LSN) error {
 	spec, request := s.Request.Spec, s.Request.Hash()
 	var signers MemberSet
 	var history Ready // of a member
@@ -232,8 +232,8 @@ func (s Seal) ready(lsn LSN) error {
 			history = r
 		}
 	}
-	if !spec.MayBegin(signers) {
-		return fmt.Errorf("%w: epoch %d needs %s; ready: %s", ErrInvalid, s.Request.Epoch, spec.NeedsToBegin(), spec.Names(signers))
+	if !spec.MayFollow(last, signers) {
+		return fmt.Errorf("%w: epoch %d needs %s; ready: %s", ErrInvalid, s.Request.Epoch, spec.NeedsToFollow(last), spec.Names(signers))
 	}
 	for i, r := range s.Ready {
 		want := history

@@ -309,7 +309,9 @@ func (a *Attempt) member(id uint64) *nextMember {
 func (a *Attempt) isServer(m *nextMember) bool { return a.request.Spec.IsServer(m.place) }
 
 // mayBegin reports whether the statements of some nodes are enough for the Seal.
-func (a *Attempt) mayBegin(some []*nextMember) bool { return a.request.Spec.MayBegin(setOf(some)) }
+func (a *Attempt) mayBegin(some []*nextMember) bool {
+	return a.request.Spec.MayFollow(a.seg.Spec, setOf(some))
+}
 
 func setOf(some []*nextMember) (set consensus.MemberSet) {
 	for _, m := range some {
@@ -444,7 +446,7 @@ func (a *Attempt) reachEachOther(m, other *nextMember) bool {
 // unready returns an error that explains why no quorum is ready.
 func (a *Attempt) unready() error {
 	spec := a.request.Spec
-	errs := []error{fmt.Errorf("epoch %d needs %s; ready and connected: %s", a.request.Epoch, spec.NeedsToBegin(), spec.Names(setOf(a.agreed)))}
+	errs := []error{fmt.Errorf("epoch %d needs %s; ready and connected: %s", a.request.Epoch, spec.NeedsToFollow(a.seg.Spec), spec.Names(setOf(a.agreed)))}
 	for i, m := range a.members {
 		switch {
 		case m.err != nil:
