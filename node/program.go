@@ -74,6 +74,9 @@ func (p Program) Validate() error {
 		if k.Open == nil || k.Path != "" && (k.Path[0] != '/' || !strings.HasSuffix(k.Path, "/")) {
 			errs = append(errs, fmt.Errorf("application %s needs Open, and a Path that is empty or like /%[1]s/", k.Name))
 		}
+		if k.OldestRules > k.Rules {
+			errs = append(errs, fmt.Errorf("application %s has OldestRules %d above its Rules %d", k.Name, k.OldestRules, k.Rules))
+		}
 		if k.Settings != nil || k.Port != nil {
 			claim("section", k.Name)
 		}

@@ -174,6 +174,7 @@ type Batch struct {
 	Entries  []consensus.Entry // at least one
 	Commands []Command         // in the order of the log; may be none
 	Clock    Clock             // after the batch
+	Rules    uint32            // the version that Apply must follow (AppKind.Rules)
 	// Meter pays for work that no command causes, such as expiry. Work that it refuses waits for the
 	// next batch.
 	Meter *Meter
@@ -186,6 +187,7 @@ func (b Batch) LSN() consensus.LSN { return b.Entries[len(b.Entries)-1].LSN }
 type Command struct {
 	Entry   *consensus.Entry // holds the command, alone or with others
 	Payload []byte           // as proposed
+	Rules   uint32           // as in its Batch
 	// Author is the name of the member that accepted the command and answers for it. It is empty
 	// for an Unbatched application, and in a segment without authors (Spec.HasAuthors).
 	Author string

@@ -22,11 +22,15 @@ import (
 // a node. Each application's package declares its own, and a program has a list of them.
 type AppKind struct {
 	Name string // in the log's records, and in a Spec
-	// Rules is the version of what Apply does with a command. All replicas must do the same, so a
-	// change to a result or to the Digest needs a higher version.
+	// Rules is the newest version of what Apply does with a command. All replicas must do the same, so
+	// a change to a result or to the Digest needs a higher version. A new network begins with it.
 	Rules uint32
-	// Format is the version of the application's files and snapshots. A node refuses those of
-	// another version, so a change to their layout needs a higher version.
+	// OldestRules is the oldest version that Apply still has; 0 stands for Rules. Apply must then follow
+	// Batch.Rules. Commands that only newer rules know must not be proposed before the last segment has
+	// these rules (Spec.Rules).
+	OldestRules uint32
+	// Format is the version of the application's files and snapshots. A node refuses those of another
+	// version. To change a layout in a running network, keep Format, and let new Rules convert the state.
 	Format uint32
 	// ValidateParams returns an error unless the application can follow its bytes in a Spec, which
 	// DecodeParams reads. nil: the application has no parameters.
@@ -44,6 +48,10 @@ type AppKind struct {
 	// Describe returns a short line for people about a command in the log, which any node may have
 	// written. nil: there is only its length.
 	Describe func(command []byte) string
+	// Outcome says in a few words how a command has ended, given its result. A rehearsal of new Rules
+	// compares these texts. So they must be equal on all replicas, and should not depend on counters such
+	// as a revision. They must not show data. nil: see OutcomeOf.
+	Outcome func(result any) string
 	// Trusts is for an application whose Digest cannot cover its snapshots. A node then uses only the
 	// snapshots of members for which Trusts returns true. params are those of AppEnv.Params.
 	Trusts func(params map[string]string, member string) bool
@@ -84,7 +92,21 @@ type AppKind struct {
 
 // Options returns the options with which a host plays the application.
 func (k AppKind) Options() AppOptions {
-	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Resources: k.Resources, Describe: k.Describe, Parts: k.Parts}
+	return AppOptions{Unbatched: k.Unbatched, Essential: k.Essential, Resources: k.Resources, Describe: k.Describe, Parts: k.Parts, Rules: k.Range()}
+}
+
+// Range returns the versions of the rules that the application has.
+func (k AppKind) Range() Rules { return Rules{cmp.Or(k.OldestRules, k.Rules), k.Rules} }
+
+// OutcomeOf returns the text of a result that is an error. For other results it calls Outcome, or
+// returns "done".
+func (k AppKind) OutcomeOf(result any) string {
+	if err, refused := result.(error); refused {
+		return err.Error()
+	} else if k.Outcome != nil {
+		return k.Outcome(result)
+	}
+	return "done"
 }
 
 // A PortKind declares a port for clients. It is closed unless the operator sets its address.

@@ -44,7 +44,7 @@ func (b *Ballot) Cast(refusal error) error {
 	b.cast, b.refusal = true, refusal
 	if t.settled.Has(b.index) && t.settled.Refuses(b.index) != no {
 		if !t.lenient {
-			return fmt.Errorf("%w: the log has another vote on transaction %d than this replica (%v)", consensus.ErrDiverged, b.index, cmp.Or(refusal, errors.New("yes")))
+			return fmt.Errorf("%w on transaction %d than this replica (%v)", ErrOtherVote, b.index, cmp.Or(refusal, errors.New("yes")))
 		}
 		if no = !no; !no {
 			p.host.opts.Logger.Warn("a committed part no longer fits after a skip, and is dropped", "app", p.name, "lsn", uint64(t.entry.LSN), "transaction", b.index, "err", refusal)
@@ -78,6 +78,9 @@ func (b *Ballot) Others() (agree bool, err error) {
 	})
 	return agree, err
 }
+
+// ErrOtherVote is the consensus.ErrDiverged of a replica that contradicts its application's vote in the log.
+var ErrOtherVote = fmt.Errorf("%w: the log has another vote", consensus.ErrDiverged)
 
 var errSkipped = errors.New("the administrators have skipped a record")
 

@@ -42,6 +42,8 @@
 //     of a forwarded record, are writers of the application (WritersParam).
 //  8. An application never sees an entry whose payload was dropped. It stops before the entry, and
 //     can continue from a snapshot after it.
+//  9. An entry is played under the rules that its segment names (Batch.Rules), by every later program.
+//     An application stops before an entry whose rules the program lacks (rules.go).
 //
 // # Atomic commits
 //

@@ -57,6 +57,11 @@ type AppOptions struct {
 	Describe func(command []byte) string
 	// Applying is called with the LSN of a batch before Apply, and with 0 afterwards. It may be nil.
 	Applying func(consensus.LSN)
+	// Rules is AppKind.Range. The application stops at an entry under other rules.
+	Rules Rules
+	// Observe gets each batch with all its results, as if each command were Awaited. An error is one of
+	// Apply. It may be nil.
+	Observe func(b Batch, results []any) error
 }
 
 // A Player plays the log for one application.
@@ -75,7 +80,8 @@ type Player struct {
 	skips    skips
 	share    share                 // in the epoch of the last batch
 	newest   atomic.Pointer[share] // in the last segment
-	size     atomic.Int64          // Sized.Size after the last batch, so that metrics never wait for Apply
+	schedule atomic.Pointer[schedule]
+	size     atomic.Int64 // Sized.Size after the last batch, so that metrics never wait for Apply
 	applied  atomic.Uint64
 	durable  atomic.Uint64  // the last result of App.Durable
 	checked  atomic.Bool    // begin has succeeded
@@ -117,6 +123,7 @@ func newPlayer(h *Host, name string, app App, opts AppOptions, session uint64) *
 	p.inbox = newInbox(h.opts.InboxEntries, h.opts.InboxBytes, applied)
 	p.proposer.init(p, session)
 	p.renewShare()
+	p.renewSchedule()
 	p.noteSize()
 	if timed, ok := app.(Timed); ok && !opts.Unbatched {
 		p.timer.app = timed
@@ -365,6 +372,7 @@ func (p *Player) own(entries []consensus.Entry) group {
 	own := group{first: max(entries[0].LSN, seen+1), last: last.LSN, seals: consensus.IsSeal(last.Record)}
 	if own.seals {
 		p.renewShare()
+		p.renewSchedule()
 	}
 	prefetcher, _ := p.app.(Prefetcher)
 	var ahead []consensus.Entry
@@ -419,6 +427,10 @@ func (p *Player) playGroup(g group) error {
 // apply plays one batch. An application cannot play an entry without its payload, and must not see
 // it, unless the entry is skipped anyway.
 func (p *Player) apply(entries []consensus.Entry) error {
+	rules := p.rulesIn(entries[0].Epoch)
+	if err := p.mayPlay(entries[len(entries)-1].LSN); err != nil {
+		return err
+	}
 	for _, e := range entries {
 		if skipped, _ := p.skips.has(e.LSN); e.Record.Dropped != nil && !skipped && consensus.Names(e.Record.App, p.name) {
 			return &StopError{App: p.name, LSN: e.LSN, Err: fmt.Errorf("%w: the payload was dropped", consensus.ErrTrimmed)}
@@ -436,6 +448,11 @@ func (p *Player) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
+	b.Rules = rules
+	for i := range b.Commands {
+		c := &b.Commands[i]
+		c.Rules, c.Awaited = rules, c.Awaited || p.opts.Observe != nil
+	}
 	var results []any
 	if p.opts.Applying != nil {
 		p.applying = b.LSN()
@@ -449,6 +466,9 @@ func (p *Player) apply(entries []consensus.Entry) error {
 		}
 		if err == nil && poll != nil {
 			err = poll.check(b.Commands)
+		}
+		if err == nil && p.opts.Observe != nil {
+			err = p.opts.Observe(b, results)
 		}
 		if err == nil {
 			p.timer.set(b.Clock)
@@ -551,6 +571,9 @@ func (p *Player) advanceThrough(seen consensus.LSN) (err error) {
 func (p *Player) advance(seen consensus.LSN) error {
 	if seen <= p.Applied() {
 		return nil
+	}
+	if err := p.mayPlay(seen); err != nil {
+		return err
 	}
 	if err := p.step(seen, nil, func() error { return p.app.Advance(p.running, seen) }); err != nil {
 		return err

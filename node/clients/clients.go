@@ -22,7 +22,7 @@ import (
 
 // Kind declares the application.
 func Kind() view.AppKind {
-	kind := view.AppKind{Name: access.App, Rules: 2, Format: 2, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe}
+	kind := view.AppKind{Name: access.App, Rules: 3, Format: 3, Outcome: viewmem.Outcome, ValidateParams: validateParams, ValidateSpec: validateSpec, Describe: describe}
 	kind.Open = func(env view.AppEnv) (view.App, error) {
 		first, changed := access.Table{}, make(chan struct{}, 1)
 		// The first clients do not return when the application is removed and added again.

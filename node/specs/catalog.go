@@ -60,7 +60,7 @@ func (c Catalog) Plays(s consensus.Spec, name string) (view.AppKind, error) {
 	if err != nil {
 		return kind, err
 	}
-	return kind, consensus.CheckVersion("the network's rule set for application "+name, s.Rules[name], kind.Rules)
+	return kind, kind.Range().Check("the network's rule set for application "+name, s.Rules[name])
 }
 
 // Supports returns an error unless this program has the engine of a spec, and Plays all of its

@@ -18,7 +18,7 @@ import (
 )
 
 // version is the first byte of a checkpoint. AppKind.Format covers only what the machine saves.
-const version = 2
+const version = 3
 
 func (a *app[M]) path() string { return a.env.FS.PathJoin(a.env.Dir, "checkpoint") }
 

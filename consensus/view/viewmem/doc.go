@@ -26,7 +26,7 @@
 //
 // The file "checkpoint" and a snapshot have the same bytes. Numbers are big-endian.
 //
-//	version = 2 | applied 8 | anchor 8 | the log's digest 32 | the digest before the image 32
+//	version = 3 | applied 8 | anchor 8 | the log's digest 32 | the digest before the image 32
 //	| length 8 | image | journal | SHA-256 of all bytes before
 //
 // The journal has for each command:

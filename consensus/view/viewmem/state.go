@@ -34,6 +34,7 @@ type header struct {
 	Epoch                   consensus.Epoch
 	UnixMilli               uint64
 	Quota                   int64
+	Rules                   uint32
 	Author, Params, Payload uint32 // lengths
 }
 
@@ -126,7 +127,7 @@ func (s *state[M]) perform(c view.Command, params []byte) (r result, err error) 
 	if err := c.Meter.Charge(0, commandCost*len(r.body)); err != nil {
 		return r, err
 	}
-	h := header{c.Entry.LSN, c.Entry.Epoch, c.Entry.UnixMilli, c.Meter.Quota(), uint32(len(c.Author)), uint32(len(params)), uint32(len(c.Payload))}
+	h := header{c.Entry.LSN, c.Entry.Epoch, c.Entry.UnixMilli, c.Meter.Quota(), c.Rules, uint32(len(c.Author)), uint32(len(params)), uint32(len(c.Payload))}
 	begin := len(s.journal)
 	s.journal, _ = binary.Append(s.journal, binary.BigEndian, h) // never fails for numbers
 	s.journal = append(append(append(s.journal, c.Author...), params...), c.Payload...)
@@ -193,7 +194,7 @@ func (s *state[M]) replay(journal []byte) (rest []byte, err error) {
 	}
 	author, params, payload := take(h.Author), take(h.Params), take(h.Payload)
 	b := view.Batch{Commands: []view.Command{{
-		Entry: &consensus.Entry{LSN: h.LSN, Epoch: h.Epoch, UnixMilli: h.UnixMilli}, Author: string(author), Payload: payload,
+		Entry: &consensus.Entry{LSN: h.LSN, Epoch: h.Epoch, UnixMilli: h.UnixMilli}, Rules: h.Rules, Author: string(author), Payload: payload,
 	}}}
 	b.SetMeters(h.Quota)
 	if err = admit(b.Commands[0]); err == nil {

@@ -2,8 +2,10 @@ package viewmem
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 
@@ -16,7 +18,8 @@ type Machine interface {
 	// Apply performs a command and returns its result, a value for encoding/json. If the result is an
 	// error, the command counts as refused. State and result must depend only on the previous state
 	// and on c. A faulty node can put any bytes into c.Payload, so Apply checks them. c.Entry has
-	// only its LSN, epoch and time.
+	// only its LSN, epoch and time. With view.AppKind.OldestRules, Apply follows c.Rules, and Save
+	// must write the same bytes as the older program until a command has had newer rules.
 	//
 	// The command and its result are paid for. Apply charges c.Meter for other work, such as a loop
 	// over the state, and returns after an error. That error or a panic undoes the command.
@@ -36,6 +39,9 @@ type Machine interface {
 // writes to them from a page of another site.
 func Kind[M Machine](kind view.AppKind, create func(view.AppEnv) M, routes func(*http.ServeMux, Replica[M])) view.AppKind {
 	kind.Rules, kind.Format, kind.Path = cmp.Or(kind.Rules, 1), cmp.Or(kind.Format, 1), cmp.Or(kind.Path, "/"+kind.Name+"/")
+	if kind.Outcome == nil {
+		kind.Outcome = Outcome
+	}
 	kind.Open = func(env view.AppEnv) (view.App, error) {
 		a, err := Open(env, create)
 		if err != nil {
@@ -108,6 +114,15 @@ type result struct {
 
 // MarshalJSON returns the value, for the client of an atomic commit.
 func (r result) MarshalJSON() ([]byte, error) { return r.body, nil }
+
+// Outcome is the view.AppKind.Outcome of a Machine: its error, or a hash of its value.
+func Outcome(of any) string {
+	r, _ := of.(result)
+	if err := r.refusal(); err != nil {
+		return err.Error()
+	}
+	return fmt.Sprintf("result %.4x", sha256.Sum256(r.body))
+}
 
 // refusal returns the error that the machine has returned, or nil.
 func (r result) refusal() error {

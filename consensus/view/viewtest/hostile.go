@@ -182,12 +182,12 @@ func (a *attack) strike(commands [][]byte) (view.Batch, error) {
 		a.millis += a.dice.Uint64N(60_000)
 	}
 	app := a.dice.App
-	b := view.Batch{Entries: []consensus.Entry{{LSN: app.Applied() + 1, Epoch: 1, UnixMilli: 1_700_000_000_000 + a.millis}}}
+	b := view.Batch{Entries: []consensus.Entry{{LSN: app.Applied() + 1, Epoch: 1, UnixMilli: 1_700_000_000_000 + a.millis}}, Rules: view.NewestRules}
 	clock := make([]byte, view.ClockBytes)
 	binary.BigEndian.PutUint64(clock, a.millis)
 	require.NoError(a.t, b.Clock.UnmarshalBinary(clock))
 	for _, c := range commands {
-		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: c, Author: "bank-a"})
+		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: c, Rules: b.Rules, Author: "bank-a"})
 		a.bytes -= len(c)
 	}
 	if a.Unbatched {

@@ -197,9 +197,9 @@ func start(t testing.TB, host *view.Host) (stop func()) {
 // Apply applies commands as one batch at the next LSN, without a host, and returns their results.
 func Apply[C string | []byte](t testing.TB, app view.App, commands ...C) []any {
 	t.Helper()
-	b := view.Batch{Entries: []consensus.Entry{{LSN: app.Applied() + 1}}}
+	b := view.Batch{Entries: []consensus.Entry{{LSN: app.Applied() + 1}}, Rules: view.NewestRules}
 	for _, command := range commands {
-		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: []byte(command), Awaited: true})
+		b.Commands = append(b.Commands, view.Command{Entry: &b.Entries[0], Payload: []byte(command), Rules: b.Rules, Awaited: true})
 	}
 	b.SetMeters(quotaOf(app))
 	results, err := app.Apply(t.Context(), b)
@@ -225,9 +225,9 @@ func WriteSnapshot(t testing.TB, app view.App, w io.Writer) {
 
 // Unbatched returns the batch of a group, as a host hands it to an application that is Unbatched.
 func Unbatched(group ...consensus.Entry) view.Batch {
-	b := view.Batch{Entries: group}
+	b := view.Batch{Entries: group, Rules: view.NewestRules}
 	for i := range group {
-		b.Commands = append(b.Commands, view.Command{Entry: &group[i], Payload: group[i].Record.Payload})
+		b.Commands = append(b.Commands, view.Command{Entry: &group[i], Payload: group[i].Record.Payload, Rules: b.Rules})
 	}
 	return b
 }
