@@ -24,7 +24,7 @@ const format = 2
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: App, Rules: rules, Format: format, Unbatched: true, Essential: true, Local: true,
-		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe,
+		ValidateParams: validateParams, DescribeParams: describeParams, Describe: describe, Outcome: outcome,
 		Parts: &view.PartKind{Make: makePart, Describe: describePart},
 		Doc:   "Storage of blocks and state. The node can rebuild all of it from the log.",
 		Settings: func() any {
@@ -188,4 +188,19 @@ func describeParams(raw []byte) (lines [][2]string) {
 		lines = append(lines, [2]string{"heartbeat", fmt.Sprintf("an empty block after %d s without a block", *c.Heartbeat)})
 	}
 	return lines
+}
+
+// outcome implements view.AppKind.Outcome. The root of the receipts covers the status, the gas and the
+// logs of each transaction in the block.
+func outcome(result any) string {
+	r, ok := result.(*batchResult)
+	switch {
+	case !ok:
+		return "done"
+	case r.Err != nil:
+		return r.Err.Error()
+	case r.Header == nil:
+		return fmt.Sprintf("%d skipped, no block", len(r.Skipped))
+	}
+	return fmt.Sprintf("%d skipped, a block with %d gas and the receipts %.4x", len(r.Skipped), r.Header.GasUsed, r.Header.ReceiptHash[:])
 }

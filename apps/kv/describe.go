@@ -4,11 +4,34 @@ import (
 	"fmt"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/apply"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"ledgerd/consensus/view/viewimport"
 )
+
+// Outcome implements view.AppKind.Outcome.
+func Outcome(result any) string {
+	r, ok := result.(*apply.Result)
+	if !ok {
+		return "done"
+	} else if r.Err != nil {
+		return r.Err.Error()
+	}
+	switch answer := r.Resp.(type) {
+	case *etcdserverpb.TxnResponse:
+		if !answer.Succeeded {
+			return "the comparisons fail"
+		}
+		return "the comparisons hold"
+	case *etcdserverpb.DeleteRangeResponse:
+		return fmt.Sprint(answer.Deleted, " deleted")
+	case *etcdserverpb.LeaseGrantResponse:
+		return fmt.Sprint("a lease of ", answer.TTL, " s")
+	}
+	return "done"
+}
 
 // Describe returns a line for people about a command. It shows keys but neither values nor
 // passwords.

@@ -85,6 +85,7 @@ type Store struct {
 	userCosts *userCosts      // only Apply uses it; nil after a change
 	trying    bool            // a part runs without its writes; only Apply uses it
 	size      atomic.Int64    // stateSize after the last batch
+	keyCount  atomic.Int64    // then
 	limits    Limits          // the last result of limitsIn
 	epoch     consensus.Epoch // of limits
 	evm       struct {        // the last result of evmFrom
@@ -203,7 +204,7 @@ func (s *Store) load() (err error) {
 	}
 	s.sizes.compact(keys.FirstRev())
 	s.sizes.sweep(math.MaxInt)
-	s.size.Store(s.stateSize())
+	s.noteSize()
 	s.mu.revisions = revisions{keys.FirstRev(), keys.Rev(), at.Applied}
 	s.mu.position, s.mu.clock, s.mu.digest = at, clock, s.db.tx.contents.digest(s.mu.revisions, s.Size(), at)
 	s.history = new(view.History)
@@ -432,6 +433,20 @@ func (s *Store) count() {
 // stateSize returns the size for the quota. Only Apply calls it, and only Apply changes the leases.
 func (s *Store) stateSize() int64 { return s.sizes.size() + leaseOverhead*int64(len(s.leases.leases)) }
 
+func (s *Store) noteSize() {
+	s.size.Store(s.stateSize())
+	s.keyCount.Store(int64(len(s.sizes.sizes)))
+}
+
+// Revisions returns the revision of the last compaction and the newest one, after the last batch.
+func (s *Store) Revisions() (compacted, newest int64) {
+	now := s.published()
+	return now.compacted, now.last
+}
+
+// KeyCount returns the number of keys with a value. It does not block.
+func (s *Store) KeyCount() int64 { return s.keyCount.Load() }
+
 // Size implements view.Sized. It counts the leases, and the versions that are not compacted.
 func (s *Store) Size() int64 { return s.size.Load() }
 
@@ -464,7 +479,7 @@ func (s *Store) moveTo(next position, clock view.Clock) error {
 		return err
 	}
 	s.count()
-	s.size.Store(s.stateSize())
+	s.noteSize()
 	changes := s.db.end(next)
 	s.mu.Lock()
 	before := s.mu.position

@@ -174,3 +174,14 @@ func printable(names ...string) bool {
 		return len(name) > maxName || !utf8.ValidString(name) || strings.ContainsRune(name, 0)
 	})
 }
+
+// Outcome implements view.AppKind.Outcome.
+func Outcome(result any) string {
+	results, _ := result.([]Result)
+	for i, r := range results {
+		if r.Err != nil {
+			return fmt.Sprintf("operation %d: %v", i, r.Err)
+		}
+	}
+	return "done"
+}

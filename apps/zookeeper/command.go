@@ -223,3 +223,21 @@ func DescribeRequest(session int64, op jute.Op, record []byte) string {
 	}
 	return fmt.Sprintf("%s %q", verb, r.String())
 }
+
+// Outcome implements view.AppKind.Outcome. It has ZooKeeper's error codes.
+func Outcome(result any) string {
+	switch r := result.(type) {
+	case bool:
+		return fmt.Sprint("accepted: ", r)
+	case []Result:
+		var codes []jute.Code
+		for _, one := range r {
+			codes = append(codes, one.Err)
+			for _, part := range one.Multi {
+				codes = append(codes, part.Err)
+			}
+		}
+		return fmt.Sprint("codes ", slices.Compact(codes))
+	}
+	return "done"
+}

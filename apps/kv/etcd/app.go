@@ -33,7 +33,7 @@ func defaultSettings() settings {
 func Kind() view.AppKind {
 	return view.AppKind{
 		Name: kv.App, Rules: kv.Rules, Format: kv.Format, ValidateParams: kv.ValidateParams, Describe: kv.Describe, Metrics: etcdMetrics,
-		Import: kv.Import(),
+		Import: kv.Import(), Outcome: kv.Outcome,
 		Parts: &view.PartKind{Make: func(ctx context.Context, a view.App, p *view.Player, request []byte) ([]byte, error) {
 			return a.(app).MakePart(ctx, p, request)
 		}, Describe: kv.DescribePart},

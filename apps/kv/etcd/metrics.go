@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"slices"
 	"strings"
 
 	grpcprometheus "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
@@ -16,15 +17,26 @@ var etcdMetrics = prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 	all, err := prometheus.DefaultGatherer.Gather()
 	var own []*dto.MetricFamily
 	for _, family := range all {
-		if strings.HasPrefix(family.GetName(), "etcd_") && family.GetName() != quotaMetric {
+		if strings.HasPrefix(family.GetName(), "etcd_") && !slices.Contains(replaced, family.GetName()) {
 			own = append(own, family)
 		}
 	}
 	return own, err
 })
 
-// quotaMetric comes from the server, because etcd's packages do not know the quota.
-const quotaMetric = "etcd_server_quota_backend_bytes"
+// These metrics come from the server. etcd's packages do not know the quota, and their gauges describe the
+// store that was opened last, which may be that of a rehearsal.
+const (
+	quotaMetric     = "etcd_server_quota_backend_bytes"
+	sizeMetric      = "etcd_mvcc_db_total_size_in_bytes"
+	inUseMetric     = "etcd_mvcc_db_total_size_in_use_in_bytes"
+	readsMetric     = "etcd_mvcc_db_open_read_transactions"
+	keysMetric      = "etcd_debugging_mvcc_keys_total"
+	revisionMetric  = "etcd_debugging_mvcc_current_revision"
+	compactedMetric = "etcd_debugging_mvcc_compact_revision"
+)
+
+var replaced = []string{quotaMetric, sizeMetric, inUseMetric, readsMetric, keysMetric, revisionMetric, compactedMetric}
 
 // metrics are the metrics of etcd's server that dashboards show, under the same names.
 type metrics struct {
@@ -48,6 +60,12 @@ func (s *server) newMetrics() metrics {
 			return metric.Bool(now.leader == now.member)
 		}),
 		gauge(quotaMetric, "The parameter kv.quota.", func() float64 { return float64(s.player.Quota()) }),
+		gauge(sizeMetric, "Size of the database file.", func() float64 { return float64(s.Backend().Size()) }),
+		gauge(inUseMetric, "Part of the database file that is in use.", func() float64 { return float64(s.Backend().SizeInUse()) }),
+		gauge(readsMetric, "Open read transactions.", func() float64 { return float64(s.Backend().OpenReadTxN()) }),
+		gauge(keysMetric, "Keys with a value.", func() float64 { return float64(s.KeyCount()) }),
+		gauge(revisionMetric, "The newest revision.", func() float64 { _, last := s.Revisions(); return float64(last) }),
+		gauge(compactedMetric, "The revision of the last compaction.", func() float64 { first, _ := s.Revisions(); return float64(first) }),
 		gauge("etcd_server_proposals_committed_total", "Last LSN of the log.", func() float64 { return float64(s.site.Status().Tail - 1) }),
 		gauge("etcd_server_proposals_applied_total", "Last LSN that the key-value store has applied.", func() float64 { return float64(s.Applied()) }),
 		gauge("etcd_server_proposals_pending", "Commands of clients that wait for the log.", func() float64 { return float64(s.pending.Load()) }),

@@ -44,6 +44,7 @@ func Kind(sources string) view.AppKind {
 		Doc:       "Topics for clients of Kafka (docs/topics.md).",
 		Settings:  func() any { return &settings{AutoCreate: true, Partitions: 1} },
 		Path:      topicshttp.Path,
+		Outcome:   topics.Outcome,
 		Parts:     &view.PartKind{Make: makePart, Describe: topics.DescribePart},
 		Port:      &view.PortKind{Name: "kafka", Address: "127.0.0.1:9092", Authenticates: true, MaxConnections: 4096},
 		Open: func(env view.AppEnv) (view.App, error) {

@@ -38,6 +38,7 @@ func Kind() view.AppKind {
 	return view.AppKind{
 		Name: zookeeper.App, Rules: zookeeper.Rules, Format: zookeeper.Format, Describe: zookeeper.Describe, Path: adminPath,
 		Import:   zookeeper.Import(),
+		Outcome:  zookeeper.Outcome,
 		Parts:    &view.PartKind{Make: makePart, Describe: zookeeper.DescribePart},
 		Doc:      "A tree for clients of ZooKeeper (docs/zookeeper.md).",
 		Settings: func() any { return new(defaultSettings()) },
