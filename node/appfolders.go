@@ -166,9 +166,19 @@ func (n *Node) canPlay(chain []consensus.Segment) error {
 // supports returns an error unless this program can play the last segment of chain.
 func (n *Node) supports(chain []consensus.Segment) error {
 	if err := n.catalog.Supports(chain[len(chain)-1].Spec); err != nil {
-		return fmt.Errorf("epoch %d: %w", len(chain), err)
+		return fmt.Errorf("epoch %d: %w%s", len(chain), err, n.tooNew(chain[len(chain)-1].Spec))
 	}
 	return nil
+}
+
+// tooNew returns advice if this program has dropped rules that a spec has, and otherwise "".
+func (n *Node) tooNew(s consensus.Spec) string {
+	for _, kind := range n.catalog.Apps {
+		if s.Plays(kind.Name) && s.Rules[kind.Name] < kind.Range().Oldest {
+			return "\nthis program needs data from after an upgrade of the network; if that has happened, start from a later snapshot (node.join = \"snapshot\")"
+		}
+	}
+	return ""
 }
 
 // mayPass reports whether this node may follow the last segment of chain without the applications

@@ -21,6 +21,9 @@ func (n *Node) fit(ctx context.Context, next consensus.Segment) error {
 	if err := n.keepsVotes(ctx, chain); err != nil {
 		return err
 	}
+	if err := n.canUpgrade(ctx, next.Spec); err != nil {
+		return err
+	}
 	for _, kind := range n.catalog.Apps {
 		if err := n.canSkip(ctx, chain, kind.Name); err != nil {
 			return fmt.Errorf("%s: %w", kind.Name, err)
@@ -61,8 +64,12 @@ func (n *Node) mayAppend(key ed25519.PublicKey) bool {
 
 // serveTunnel implements peer.TunnelServer. A tunnel ends with its application.
 func (n *Node) serveTunnel(ctx context.Context, name string, from ed25519.PublicKey, conn net.Conn) {
-	if name == probeTunnel {
+	switch name {
+	case probeTunnel:
 		n.serveProbe(ctx, from, conn)
+		return
+	case rehearsalTunnel:
+		n.serveRehearsal(from, conn)
 		return
 	}
 	app, player := n.App(name)

@@ -55,6 +55,7 @@ type failure struct {
 	epochs  int           // as in running
 	seen    consensus.LSN // the log's tail at the failure
 	closed  bool          // the application was open
+	foreign bool          // this program lacks the application, or its rules at that time
 }
 
 type running struct {
@@ -173,7 +174,7 @@ func (n *Node) matchChain() []consensus.Segment {
 			n.remove(name, append(n.earlierDirs(chain[:f.epochs], name), f.dir)...)
 			n.opts.Logger.Info("application removed", "app", name)
 		}
-		if f.dir != n.appDir(chain, name) { // also after a skip
+		if _, unplayed := n.catalog.Plays(last, name); f.dir != n.appDir(chain, name) || f.foreign && unplayed == nil { // also after a skip or an upgrade
 			n.setApp(name, nil, nil)
 			delete(failed, name)
 		}
@@ -228,7 +229,7 @@ func (n *Node) start(chain []consensus.Segment, name string) {
 		n.opts.Logger.Info("application", "app", name, "lsn", uint64(r.from))
 		return
 	}
-	f := failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), dir: r.dir, from: r.from, epochs: r.epochs, seen: r.caughtUp + 1}
+	f := failure{err: fmt.Errorf("application %s cannot be opened: %w", name, err), dir: r.dir, from: r.from, epochs: r.epochs, seen: r.caughtUp + 1, foreign: unplayed != nil}
 	if errors.Is(err, errWithout) || errors.Is(err, errRebuild) || errors.Is(err, view.ErrStopped) {
 		f.err = fmt.Errorf("application %s does not run: %w", name, err)
 	}
@@ -291,6 +292,12 @@ func (n *Node) open(chain []consensus.Segment, r *running) (err error) {
 // view.AppEnv.LocalDir. damaged gets the damage that a non-essential application finds later.
 func (n *Node) openApp(kind view.AppKind, dir, local string, metrics prometheus.Registerer, damaged func(error)) (_ view.App, err error) {
 	defer contain(kind, &err)
+	env := n.appEnv(kind, dir, metrics, damaged)
+	env.LocalDir = local
+	return kind.Open(env)
+}
+
+func (n *Node) appEnv(kind view.AppKind, dir string, metrics prometheus.Registerer, damaged func(error)) view.AppEnv {
 	fatal := func(err error) {
 		if errors.Is(err, consensus.ErrCorrupt) && !kind.Essential {
 			damaged(err)
@@ -307,14 +314,13 @@ func (n *Node) openApp(kind view.AppKind, dir, local string, metrics prometheus.
 		Segments:  n.segments,
 		Dial:      n.dialer(kind.Name),
 		MayAppend: n.mayAppend,
-		LocalDir:  local,
 		Service:   func(name string) any { return n.Service(name) },
 		Fatal:     fatal, Metrics: metrics, Logger: n.opts.Logger.With("part", kind.Name),
 	}
 	if n.peers != nil {
 		env.NodeKey = n.peers.publicKey()
 	}
-	return kind.Open(env)
+	return env
 }
 
 // segments returns the log's chain. A node that restores a snapshot has no log yet, and knows only
@@ -375,7 +381,7 @@ const closeTimeout = 5 * time.Second
 func (n *Node) retire(r running) {
 	name := r.kind.Name
 	r.player.Stop(nil)
-	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), r.epochs, n.log.Status().Tail, true}
+	f := failure{r.player.Err(), r.dir, r.from, r.player.Applied(), r.player.Durable(), r.epochs, n.log.Status().Tail, true, false}
 	if f.err == nil { // the host has not begun to play
 		n.host.Remove(name)
 		f.err = view.ErrStopped

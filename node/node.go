@@ -99,6 +99,8 @@ type Node struct {
 	snapshots *snapshot.Manager // nil if there is no home
 	clock     *consensus.Clock
 
+	rehearsals rehearsals
+
 	ports   map[string]*listen.Port // the open ports for clients, by section
 	budget  *view.Memory            // of their requests
 	door    *doorkeeper
@@ -194,6 +196,7 @@ func newNode(opts Options) *Node {
 	}
 	return &Node{
 		opts: opts, catalog: opts.Program.Catalog(), registry: NewRegistry(opts), failed: make(chan error, 1), clock: consensus.NewClock(nil, opts.Logger),
+		rehearsals: rehearsals{waiting: make(chan *rehearsal, 1)},
 	}
 }
 
@@ -367,6 +370,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { return n.tidyHosts(below) })
 	applications.Go(func() error { return n.repairApps(below) })
 	applications.Go(func() error { return n.audit(below) })
+	applications.Go(func() error { return n.runRehearsals(below) })
 	applications.Go(func() error { return n.watchRotation(below) })
 	applications.Go(func() error { return n.watchHangs(below) })
 	applications.Go(func() error { return n.watchBehind(below) })

@@ -116,7 +116,9 @@ func repairFrom(f failure) (least consensus.LSN, helps bool) {
 // playableFrom returns the least LSN of a state of an application that this node's log can continue.
 func (n *Node) playableFrom(app string) (consensus.LSN, error) {
 	dropped, err := n.log.Dropped(app)
-	return max(dropped, n.log.Trimmed(), consensus.FirstOf(n.log.Segments(), app)-1), err
+	kind, _ := n.catalog.App(app)
+	chain := n.log.Segments()
+	return max(dropped, n.log.Trimmed(), consensus.FirstOf(chain, app)-1, kind.Range().PlayableFrom(chain, app)), err
 }
 
 // repair starts the application with a state at LSN least or later.

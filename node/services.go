@@ -36,6 +36,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	}
 	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name}}
 	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.host, n.catalog}
+	logOpts.Rehearse = n.collectRehearsals
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.door}, n.opts.Genesis.ID)
 	return nil

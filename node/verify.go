@@ -112,7 +112,7 @@ func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progre
 	if err := replica.Advance(ctx, stored.from-1); err != nil {
 		return v, err
 	}
-	if err := n.replay(ctx, stored.kind, replica, prefix{n.log, v.LSN}, progress); err != nil {
+	if err := n.replay(ctx, v.App, replica, stored.kind.Options(), prefix{Log: n.log, last: v.LSN}, progress); err != nil {
 		return v, err
 	}
 	was, err := stored.app.Digest()
@@ -128,10 +128,30 @@ func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progre
 	return v, errors.Join(err, failed)
 }
 
-// A prefix is a log whose readers get no entries after an LSN.
+// A prefix is a log whose readers get no entries after an LSN. It accepts no appends.
 type prefix struct {
 	view.Log
 	last consensus.LSN
+
+	app   string
+	rules uint32 // unless it is 0, the rules of app in all segments
+}
+
+// Append implements view.Log.
+func (prefix) Append(context.Context, consensus.Record) (consensus.LSN, error) {
+	return 0, consensus.ErrClosed
+}
+
+// Segments implements view.Log.
+func (p prefix) Segments() []consensus.Segment {
+	chain := slices.Clone(p.Log.Segments())
+	for i := range chain {
+		if spec := &chain[i].Spec; p.rules != 0 && spec.Plays(p.app) {
+			spec.Rules = maps.Clone(spec.Rules)
+			spec.Rules[p.app] = p.rules
+		}
+	}
+	return chain
 }
 
 // FollowApp implements view.Log.
@@ -149,12 +169,12 @@ func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, l
 }
 
 // replay plays a whole prefix into an application.
-func (n *Node) replay(ctx context.Context, kind view.AppKind, app view.App, log prefix, progress func(done, total uint64)) error {
-	host, err := view.NewHost(log, view.Options{Votes: n.votes, Verify: n.log})
+func (n *Node) replay(ctx context.Context, name string, app view.App, opts view.AppOptions, log prefix, progress func(done, total uint64)) error {
+	host, err := view.NewHost(log, view.Options{Votes: n.votes, Verify: n.log, Ordering: func(string) bool { return false }})
 	if err != nil {
 		return err
 	}
-	player, err := host.Add(kind.Name, app, kind.Options())
+	player, err := host.Add(name, app, opts)
 	if err != nil {
 		return err
 	}
@@ -168,5 +188,10 @@ func (n *Node) replay(ctx context.Context, kind view.AppKind, app view.App, log 
 	progress(uint64(player.Applied()), uint64(log.last))
 	err = player.Err()
 	stop()
-	return cmp.Or(g.Wait(), ctx.Err(), err)
+	if ended := g.Wait(); errors.Is(player.Err(), view.ErrHangs) {
+		return player.Err()
+	} else if ended != nil {
+		return ended
+	}
+	return cmp.Or(ctx.Err(), err)
 }

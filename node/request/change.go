@@ -49,6 +49,8 @@ type Change struct {
 	Apps []string
 	// AppParams has the parameters to set, by application.
 	AppParams map[string]map[string]string
+	// Upgrade raises the rules of each application to the newest ones in the catalog.
+	Upgrade bool
 }
 
 // Apply applies the change to the last segment of a chain and returns the next spec, which is
@@ -120,16 +122,19 @@ func (c Change) Apply(catalog specs.Catalog, chain []consensus.Segment) (consens
 	}
 	for name := range spec.Apps {
 		version := last.Spec.Rules[name]
-		if _, stays := last.Spec.Apps[name]; !stays {
+		if _, stays := last.Spec.Apps[name]; !stays || c.Upgrade {
 			kind, _ := catalog.App(name) // ValidateNext reports an unknown one
-			version = kind.Rules
+			version = max(version, kind.Rules)
 		}
 		if spec.Rules == nil {
 			spec.Rules = make(map[string]uint32)
 		}
 		spec.Rules[name] = version
 	}
-	return spec, catalog.ValidateNext(last.Spec, spec)
+	if err := catalog.ValidateNext(last.Spec, spec); err != nil || !c.Upgrade || spec.Raised(last.Spec) != nil {
+		return spec, err
+	}
+	return spec, errors.New("there is nothing to upgrade: the network has the newest rules of this program; run the command with the new binary")
 }
 
 // applications returns the applications of the next segment, with the parameters that change.

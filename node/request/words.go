@@ -117,11 +117,13 @@ func Compare(catalog specs.Catalog, last, next consensus.Spec) (lines []Line) {
 	return lines
 }
 
-// compareApps lists the applications that start or end with the next segment.
+// compareApps lists the applications that start, end or get other rules with the next segment.
 func compareApps(last, next consensus.Spec) (lines []Line) {
 	for _, name := range slices.Sorted(maps.Keys(next.Apps)) {
 		if _, was := last.Apps[name]; !was {
 			lines = append(lines, Line{"application added", plain(name)})
+		} else if was, will := last.Rules[name], next.Rules[name]; was != will {
+			lines = append(lines, Line{"rules", fmt.Sprintf("%s: %d -> %d; older programs cannot run the network afterwards, and there is no way back", plain(name), was, will)})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(last.Apps)) {

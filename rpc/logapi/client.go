@@ -103,6 +103,12 @@ func (c Client) CheckRequest(ctx context.Context, q consensus.Request) (Check, e
 	return call[Check](ctx, c, "log_checkRequest", Bytes(q.Encode()))
 }
 
+// Rehearse returns the nodes' reports on an upgrade. Repeat it with the same id while one is running. A
+// request that cannot succeed is an error; see Refused.
+func (c Client) Rehearse(ctx context.Context, q consensus.Request, id string) ([]Rehearsal, error) {
+	return call[[]Rehearsal](ctx, c, "log_rehearse", Bytes(q.Encode()), id)
+}
+
 // Reconfigure starts to carry out a signed request, and returns the state of the attempt.
 func (c Client) Reconfigure(ctx context.Context, q consensus.Request, signatures []consensus.Signature) (Attempt, error) {
 	forms := make([]Signature, len(signatures))

@@ -125,7 +125,9 @@ func (api *logAPI) CheckRequest(ctx context.Context, request Bytes) (*Check, err
 	if err != nil {
 		return nil, logError(err)
 	}
-	check := &Check{Log: reason(now.Log), Members: make([]CheckedMember, len(now.Members)), Needs: q.Spec.NeedsToBegin()}
+	chain := api.log.Segments()
+	last := chain[len(chain)-1].Spec
+	check := &Check{Log: reason(now.Log), Members: make([]CheckedMember, len(now.Members)), Needs: q.Spec.NeedsToFollow(last)}
 	var possible consensus.MemberSet
 	for i, m := range now.Members {
 		check.Members[i] = CheckedMember{Quantity(m.ID), m.Name, reason(m.Err), m.Unasked}
@@ -136,7 +138,7 @@ func (api *logAPI) CheckRequest(ctx context.Context, request Bytes) (*Check, err
 			check.Answer++
 		}
 	}
-	check.Enough = q.Spec.MayBegin(possible)
+	check.Enough = q.Spec.MayFollow(last, possible)
 	return check, nil
 }
 

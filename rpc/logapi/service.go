@@ -20,6 +20,8 @@ type Options struct {
 	Import func(ctx context.Context, app string, command []byte) (viewimport.Result, error)
 	// Atomic makes and explains atomic commits. Nil: there are none.
 	Atomic Atomic
+	// Rehearse answers log_rehearse. Nil: there are no rehearsals.
+	Rehearse func(ctx context.Context, q consensus.Request, id string) ([]Rehearsal, error)
 
 	MaxReadEntries int           // of one log_read. Default 1000
 	MaxReadBytes   int           // of payload in one log_read. Default 4 MiB
@@ -49,7 +51,7 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	server.Register("log", &s.api)
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
-	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot")
+	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_rehearse")
 	server.Require(access.Right{}, "log_import", "log_commit") // the right depends on an argument
 	server.ExtendTimeout(max(opts.TailTimeout, opts.CommitTimeout))
 	return s

@@ -58,6 +58,7 @@ var doors = []door{
 	{"explorer", "log:read", httpRefusal, func(v visit) error { return request(0, "POST /session", `{"token":"`+v.token+`"}`, "^200")(v) }},
 	{"log_status", "log:read", rpcRefusal, call("log_status", "", "result")},
 	{"log_reconfigure", "log:write", rpcRefusal, call("log_reconfigure", `"0x", []`, "-32602")},
+	{"log_rehearse", "log:admin", rpcRefusal, call("log_rehearse", `"0x", "id"`, "bytes wanted")},
 	{"log_snapshot", "log:admin", rpcRefusal, call("log_snapshot", "1", "too many arguments")},
 	{"log_read", "log:read kv:raw", rpcRefusal + `|"withheld":true`, entry("log_read", hex.EncodeToString([]byte(secret)))},
 	{"log_entries", "log:read kv:raw", rpcRefusal + `|"summary":\[\]`, entry("log_entries", secret)},

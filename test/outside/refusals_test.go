@@ -19,11 +19,17 @@ import (
 // builds are programs that differ from "old" in one thing. This test binary becomes one of them if
 // it is started under that name.
 var builds = map[string]func(*node.Program){
-	"old":       func(*node.Program) {},
-	"rules":     func(p *node.Program) { p.Apps[0].Rules = 2 },
-	"format":    func(p *node.Program) { p.Apps[0].Format = 2 },
-	"no-votes":  func(p *node.Program) { p.Apps = p.Apps[1:] },
-	"no-solo":   func(p *node.Program) { p.Engines = p.Engines[1:] },
+	"old":      func(*node.Program) {},
+	"rules":    func(p *node.Program) { p.Apps[0].Rules = 2 },
+	"format":   func(p *node.Program) { p.Apps[0].Format = 2 },
+	"no-votes": func(p *node.Program) { p.Apps = p.Apps[1:] },
+	"no-solo":  func(p *node.Program) { p.Engines = p.Engines[1:] },
+	// See upgrade_test.go.
+	"1-to-2": func(p *node.Program) { p.Apps[0] = laterKind(1, 2) },
+	"1-to-3": func(p *node.Program) { p.Apps[0] = laterKind(1, 3) },
+	"2-to-3": func(p *node.Program) { p.Apps[0] = laterKind(2, 3) },
+	"1-to-4": func(p *node.Program) { p.Apps[0] = laterKind(1, 4) },
+
 	"two-votes": func(p *node.Program) { p.Apps[1].Name = "votes" },
 }
 

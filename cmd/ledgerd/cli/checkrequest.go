@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"ledgerd/consensus"
 	"ledgerd/node/request"
 	"ledgerd/rpc/logapi"
 )
@@ -17,22 +16,28 @@ const (
 	adminUsage   = "public `KEY` of an administrator, or NAME=KEY; replaces all earlier administrators; may be repeated"
 )
 
-// requestCheck is the answer of log_checkRequest: whether the request would succeed now.
-type requestCheck logapi.Check
+// requestCheck says whether a request would succeed now.
+type requestCheck struct {
+	logapi.Check
+	rehearsals rehearsals
+}
 
 // inspect asks a node to check a request without sending it. If the request cannot succeed, the
 // error is errNotReconfigured.
-func (f *reconfigureFlags) inspect(ctx context.Context, q consensus.Request) (check requestCheck, err error) {
+func (f *reconfigureFlags) inspect(ctx context.Context, q request.Asked) (check requestCheck, err error) {
 	var refused error
 	err = f.ask(func(client logapi.Client) error {
-		answer, err := client.CheckRequest(ctx, q)
-		if check = requestCheck(answer); logapi.Refused(err) {
+		answer, err := client.CheckRequest(ctx, q.Request)
+		if check.Check = answer; logapi.Refused(err) {
 			refused = fmt.Errorf("%w: the request cannot succeed: %w", errNotReconfigured, errors.Unwrap(err))
 			return nil
 		}
 		return err
 	})
-	return check, errors.Join(refused, err)
+	if err = errors.Join(refused, err); err == nil {
+		check.rehearsals, err = f.rehearse(ctx, q)
+	}
+	return check, err
 }
 
 // problems lists the reasons for which the request would fail now.
@@ -44,11 +49,12 @@ func (r requestCheck) problems() []string {
 	if !r.Enough {
 		problems = append(problems, fmt.Sprintf("%d of the %d next nodes answer, but the switch needs %s", r.Answer, len(r.Members), r.Needs))
 	}
-	return problems
+	return append(problems, r.rehearsals.problems()...)
 }
 
 // lines describes the check, including members that do not answer.
 func (r requestCheck) lines() (lines []request.Line) {
+	lines = r.rehearsals.lines()
 	if r.Log != nil {
 		lines = append(lines, request.Line{About: "no quorum", Text: *r.Log})
 	}

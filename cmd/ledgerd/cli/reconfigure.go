@@ -56,13 +56,13 @@ type reconfigureFlags struct {
 	expiresEntries                uint64
 	file, out                     string
 	keys, signatures              []string
-	dryRun                        bool
+	dryRun, upgrade               bool
 	shaped, signing, expiresGiven bool // whether flags of this kind were given
 }
 
 // shapingFlags describe the change. signingFlags are about its signatures.
 var (
-	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban"}
+	shapingFlags = []string{"engine", "members", "remove", "replace", "add", "add-server", "add-observer", "update", "zone", "param", "apps", "app-param", "admin", "threshold", "ban", "unban", "upgrade"}
 	signingFlags = []string{"key", "sig"}
 )
 
@@ -89,6 +89,9 @@ with --replace NAME.
 With another --engine, the old engine's parameters end. The log servers leave if the new engine has none; --add-server NAME
 brings one back later. --dry-run shows all of this, and what the next segment needs and survives.
 
+--upgrade is the second step of an upgrade, after all members run the new binary. The members first replay their newest entries
+under the new rules, and the command shows what would have ended otherwise. Look at that with --dry-run: there is no way back.
+
 Administrators of the last segment must sign. If one signature is enough, sign with --key. Otherwise write the request to
 a file with --out. Each administrator signs it with ` + "`ledgerd keys sign`" + `, and one of them sends it with --request and
 --sig.
@@ -103,6 +106,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
   ledgerd log reconfigure --engine local --members bank-a --key admin.key --dry-run
   ledgerd log reconfigure --engine paxos --add-server arbiter=9b1e…@10.0.0.9:9000 --param copies=2 --key admin.key
   ledgerd log reconfigure --engine postgres --param address=10.0.0.7:5432/ledgerd --key admin.key
+  ledgerd log reconfigure --upgrade --dry-run
   ledgerd log reconfigure --apps +kv --out req.json
   ledgerd log reconfigure --request req.json --sig a.json --sig b.json`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -127,6 +131,7 @@ continue. If you give several --rpc, the command asks the next node when one sto
 	flags.StringArrayVar(&f.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
 	flags.StringSliceVar(&f.apps, "apps", nil, "applications to add and remove, such as `+NAME,-NAME`")
 	flags.StringArrayVar(&f.appParams, "app-param", nil, "parameter of an application, `APP.NAME=VALUE`, such as ledger.gasLimit=0x3938700; may be repeated")
+	flags.BoolVar(&f.upgrade, "upgrade", false, "raise the rules of all applications to the newest ones of this program")
 	flags.StringArrayVar(&f.admins, "admin", nil, adminUsage)
 	flags.IntVar(&f.threshold, "threshold", 0, "how many administrators must sign")
 	flags.StringArrayVar(&f.ban, "ban", nil, "key or name of a `NODE` that may no longer connect, not even to read; may be repeated")
@@ -174,9 +179,12 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		return err
 	}
 	if f.out == "" && !f.dryRun {
+		if err := c.rehearseFirst(ctx, f, q); err != nil {
+			return err
+		}
 		return c.follow(ctx, f, q.Request, signatures) // the node checks the request
 	}
-	now, err := f.inspect(ctx, q.Request)
+	now, err := f.inspect(ctx, q)
 	switch {
 	case err != nil:
 		return err
@@ -263,7 +271,7 @@ func (f *reconfigureFlags) ask(question func(logapi.Client) error) error {
 
 // change is what the flags ask for.
 func (f *reconfigureFlags) change() (request.Change, error) {
-	c := request.Change{Engine: f.engine, Threshold: f.threshold, Ban: f.ban, Unban: f.unban}
+	c := request.Change{Engine: f.engine, Threshold: f.threshold, Ban: f.ban, Unban: f.unban, Upgrade: f.upgrade}
 	if f.threshold < 0 {
 		return c, fmt.Errorf("--threshold %d: want at least 1", f.threshold)
 	}
@@ -404,6 +412,9 @@ func (c Console) writeRequest(f reconfigureFlags, q request.Asked, now requestCh
 		return err
 	}
 	form := map[string]any{"file": f.out, "request": q.Hash().String(), "problems": now.problems()}
+	if now.rehearsals != nil {
+		form["rehearsals"] = now.rehearsals
+	}
 	return c.Print(f.json, form, func(w io.Writer) {
 		printLines(w, append(request.Compare(f.catalog, q.Last, q.Spec), now.lines()...))
 		fmt.Fprintf(w, "wrote request %v to %s\n", q.Hash(), f.out)
@@ -433,7 +444,9 @@ func (c Console) printDryRun(f reconfigureFlags, q request.Asked, signatures []c
 		Changes  []string `json:"changes"`
 		Signed   string   `json:"signed"`
 		Problems []string `json:"problems"`
-	}{q.Hash().String(), uint64(q.Epoch), uint64(q.NotAfter), q.Expires, nil, signedBy(q.Last, signatures), now.problems()}
+
+		Rehearsals rehearsals `json:"rehearsals,omitempty"`
+	}{q.Hash().String(), uint64(q.Epoch), uint64(q.NotAfter), q.Expires, nil, signedBy(q.Last, signatures), now.problems(), now.rehearsals}
 	lines := request.Compare(f.catalog, q.Last, q.Spec)
 	for _, l := range lines {
 		form.Changes = append(form.Changes, l.String())

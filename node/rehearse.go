@@ -1,0 +1,248 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+	"unique"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+	"ledgerd/node/snapshot"
+	"ledgerd/rpc/logapi"
+)
+
+// A rehearsal shows what new rules would have done with the newest entries, beside the running
+// applications. It replays each application twice from the same state, one replay after the other:
+//
+//	under the rules of the log, which must give this node's fingerprint
+//	under the new rules, which must not fail; other outcomes are only reported
+const (
+	rehearsedEntries = 100_000     // of all applications
+	rehearsalTime    = time.Minute // of one replay; the report names the entries that it has covered
+	shownDifferences = 10
+)
+
+func (n *Node) rehearsalDir() string { return filepath.Join(filepath.Dir(n.at.apps), "rehearsal") }
+
+// rehearseRules rehearses the new rules of some applications. The error says why this node cannot follow them.
+func (n *Node) rehearseRules(ctx context.Context, rules map[string]uint32) (reports []logapi.RehearsedApp, _ error) {
+	for _, name := range slices.Sorted(maps.Keys(rules)) {
+		report := logapi.RehearsedApp{Name: name, Differences: []logapi.Difference{}}
+		if err := n.rehearseApp(ctx, &report, rules[name]); err != nil {
+			n.opts.Logger.Warn("the rehearsal of new rules has failed", "app", name, "rules", rules[name], "err", err)
+			return reports, fmt.Errorf("rehearse rules %d of %s: %w", rules[name], name, err)
+		}
+		n.opts.Logger.Info("rehearsed new rules", "app", name, "rules", rules[name], "commands", report.Commands, "differing", report.Differing)
+		reports = append(reports, report)
+	}
+	return reports, nil
+}
+
+// A stage is the part of the log that an application rehearses, with the state before it.
+type stage struct {
+	running
+	file *snapshot.File // nil: the empty state
+	last consensus.LSN
+}
+
+// An applied batch has what the second replay compares with the first.
+type applied struct {
+	fingerprint consensus.Digest
+	outcomes    []unique.Handle[string]
+}
+
+func (n *Node) rehearseApp(ctx context.Context, report *logapi.RehearsedApp, rules uint32) error {
+	open, _ := n.appsNow()
+	r, runs := open[report.Name]
+	if !runs || !r.player.Checked() || r.player.Problem() != nil {
+		report.Note = "the application does not run on this node"
+		return nil
+	}
+	s := stage{running: r, last: r.player.Applied()}
+	fingerprint, err := r.player.Fingerprint(s.last)
+	if err != nil {
+		return err
+	}
+	if report.Note, err = n.setStage(ctx, &s); err != nil || report.Note != "" {
+		return err
+	}
+	if report.From = logapi.Quantity(s.from); s.file != nil {
+		defer s.file.Close()
+		report.From = logapi.Quantity(s.file.LSN + 1)
+	}
+
+	history := make(map[consensus.LSN]applied)
+	reached, replayed, err := n.replayAside(ctx, s, 0, func(b view.Batch, a applied) { history[b.LSN()] = a })
+	if err == nil && reached == s.last && replayed != fingerprint {
+		err = fmt.Errorf("the fingerprint after lsn %d is %v, and the node has %v", reached, replayed, fingerprint)
+	}
+	if err != nil {
+		return fmt.Errorf("replay under the present rules: %w", err)
+	}
+	end := s.last
+	s.last = reached
+	reached, _, err = n.replayAside(ctx, s, rules, func(b view.Batch, a applied) { compareBatch(report, b, history[b.LSN()], a) })
+	report.To = logapi.Quantity(reached)
+	switch stop, stopped := errors.AsType[*view.StopError](err); {
+	case stopped && errors.Is(err, view.ErrOtherVote):
+		report.Differing++
+		report.Differences = append(report.Differences, logapi.Difference{LSN: logapi.Quantity(stop.LSN), Was: "its vote on an atomic commit", Would: "the opposite vote"})
+		report.Note = "the replay ends at this commit, which would have changed other applications too"
+	case err != nil:
+		return err
+	case reached < end:
+		report.Note = fmt.Sprintf("the replay has stopped after %v; the log goes on to lsn %d", rehearsalTime, end)
+	}
+	return nil
+}
+
+// compareBatch adds the differences of one batch to a report.
+func compareBatch(report *logapi.RehearsedApp, b view.Batch, was, would applied) {
+	if was.fingerprint != would.fingerprint && report.StateDiffers == nil {
+		report.StateDiffers = new(logapi.Quantity(b.LSN()))
+	}
+	report.Commands += len(b.Commands)
+	first := 0 // of the entry's commands
+	for i, c := range b.Commands[:min(len(b.Commands), len(was.outcomes))] {
+		if c.Entry != b.Commands[first].Entry {
+			first = i
+		}
+		if was.outcomes[i] == would.outcomes[i] {
+			continue
+		}
+		if report.Differing++; report.Differing <= shownDifferences {
+			report.Differences = append(report.Differences, logapi.Difference{
+				LSN: logapi.Quantity(c.Entry.LSN), Command: i - first, Was: was.outcomes[i].Value(), Would: would.outcomes[i].Value(),
+			})
+		}
+	}
+}
+
+// setStage chooses the oldest state among the last rehearsedEntries. If there is none, it makes a snapshot
+// for the next rehearsal, and returns a note.
+func (n *Node) setStage(ctx context.Context, s *stage) (note string, err error) {
+	name := s.kind.Name
+	least, err := n.playableFrom(name)
+	if err == nil {
+		err = n.roomToRehearse(s.dir)
+	}
+	if err != nil {
+		return "", err
+	}
+	if least = max(least, s.last-min(s.last, rehearsedEntries)); least < s.from && n.beginsEmpty(s.running) {
+		return "", nil
+	} else if n.snapshots == nil {
+		return "this node keeps no snapshots, so it has no state to begin with", nil
+	}
+	for _, own := range slices.Backward(n.snapshots.Of(name)) {
+		if least <= own.LSN && own.LSN < s.last {
+			s.file, err = n.openOwn(ctx, own)
+			return "", err
+		}
+	}
+	made, err := n.snapshots.Make(ctx, name)
+	return fmt.Sprintf("the node had no recent snapshot to begin with; the next rehearsal covers the entries after lsn %d", made.LSN), err
+}
+
+// beginsEmpty reports whether the log alone rebuilds an application. An imported chain needs its files too.
+func (n *Node) beginsEmpty(r running) bool {
+	if _, isChain := r.app.(view.Blockchain); !isChain {
+		return true
+	}
+	defer n.remove(r.kind.Name, n.rehearsalDir())
+	empty, err := n.openReplica(r.kind, n.log.Segments, func(error) {})
+	if err != nil {
+		return false
+	}
+	defer empty.Close()
+	first, err := r.player.Fingerprint(r.from - 1)
+	digest, failed := empty.Digest()
+	return err == nil && failed == nil && digest == first
+}
+
+// roomToRehearse returns an error unless the disk has room for a copy of the state in dir. A full disk
+// would end the node.
+func (n *Node) roomToRehearse(dir string) error {
+	need := 2 * uint64(max(0, n.opts.Config.Log.Reserve))
+	_ = filepath.WalkDir(dir, func(_ string, file fs.DirEntry, err error) error { // files come and go meanwhile
+		if err == nil {
+			if info, err := file.Info(); err == nil {
+				need += 2 * uint64(info.Size()) // the copy, and perhaps a snapshot
+			}
+		}
+		return nil
+	})
+	disk, err := n.at.fs.GetDiskUsage(dir)
+	if err == nil && disk.AvailBytes < need {
+		err = fmt.Errorf("the disk has %d MiB free, and a copy of the state needs %d MiB with the reserves", disk.AvailBytes>>20, need>>20)
+	}
+	return err
+}
+
+// openReplica opens an empty state beside the running one. It sees a stopped node with a chain of segments.
+func (n *Node) openReplica(kind view.AppKind, chain func() []consensus.Segment, damaged func(error)) (_ view.App, err error) {
+	defer contain(kind, &err)
+	if err := n.prepareDir(kind, n.rehearsalDir()); err != nil {
+		return nil, err
+	}
+	env := n.appEnv(kind, n.rehearsalDir(), prometheus.NewRegistry(), damaged)
+	env.Offline, env.NodeKey, env.Segments, env.Service = true, nil, chain, func(string) any { return nil }
+	env.Logger = env.Logger.With("rehearsal", true)
+	return kind.Open(env)
+}
+
+// replayAside plays a stage into a new state: under the rules of the log, or else under rules. It calls
+// observe after each batch. It returns the LSN that it has reached in rehearsalTime, and the fingerprint there.
+func (n *Node) replayAside(ctx context.Context, s stage, rules uint32, observe func(view.Batch, applied)) (reached consensus.LSN, fingerprint consensus.Digest, err error) {
+	defer n.remove(s.kind.Name, n.rehearsalDir())
+	defer contain(s.kind, &err)
+	ctx, fail := context.WithCancelCause(ctx)
+	defer fail(nil)
+	log := prefix{Log: n.log, last: s.last, app: s.kind.Name, rules: rules}
+	replica, err := n.openReplica(s.kind, log.Segments, fail)
+	if err != nil {
+		return 0, fingerprint, err
+	}
+	defer func() {
+		if !errors.Is(err, view.ErrHangs) { // else its Apply may still run
+			err = errors.Join(err, replica.Close())
+		}
+	}()
+	if s.file != nil {
+		err = s.file.RestoreApp(ctx, s.kind, replica, func(uint64, uint64) {})
+	} else {
+		err = replica.Advance(ctx, s.from-1)
+	}
+	if err != nil {
+		return 0, fingerprint, err
+	}
+	opts := s.kind.Options()
+	opts.Observe = func(b view.Batch, results []any) (err error) {
+		var a applied
+		for _, result := range results {
+			a.outcomes = append(a.outcomes, unique.Make(s.kind.OutcomeOf(result)))
+		}
+		a.fingerprint, err = replica.Digest()
+		observe(b, a)
+		return err
+	}
+	playing, cancel := context.WithTimeout(ctx, rehearsalTime)
+	defer cancel()
+	if err = n.replay(playing, s.kind.Name, replica, opts, log, func(uint64, uint64) {}); errors.Is(err, view.ErrHangs) {
+		return 0, fingerprint, err
+	} else if playing.Err() != nil {
+		err = context.Cause(ctx) // nil if only the time is over
+	}
+	if err == nil {
+		fingerprint, err = replica.Digest()
+	}
+	return replica.Applied(), fingerprint, err
+}
