@@ -19,20 +19,26 @@ import (
 // The name and the value of each secret contain this word.
 const word = "tangerine"
 
+// kubernetesFlags returns the beginning of a command of kubectl, and the flags of its API server.
+func (s *site) kubernetesFlags() (kubectl, flags string) {
+	ca := testenv.NewAuthority(s)
+	cert, key := ca.Issue("server")
+	port := testenv.FreePorts(s, 1)
+	flags = fmt.Sprintf(" --bind-address 127.0.0.1 --secure-port %d --tls-cert-file %s --tls-private-key-file %s --token-auth-file tokens --authorization-mode RBAC"+
+		" --service-account-issuer test --service-account-key-file %[2]s --service-account-signing-key-file %[3]s --service-cluster-ip-range 10.96.0.0/24"+
+		" --advertise-address 192.0.2.1", port, cert, key)
+	kubectl = fmt.Sprintf("kubectl --server https://127.0.0.1:%d --certificate-authority %s --token test --request-timeout 30s ", port, ca.File)
+	s.run("echo test,admin,1,system:masters > tokens")
+	return kubectl, flags
+}
+
 // TestKubernetes: all objects keep their resource versions, a watch resumes, and the API server
 // survives the loss of a member. A wallet learns nothing about the secrets.
 func TestKubernetes(t *testing.T) {
 	s := newSite(t, "kube-apiserver", "kubectl")
 	testenv.Need(t, "etcdctl")
-	ca := testenv.NewAuthority(t)
-	cert, key := ca.Issue("server")
-	port, old := testenv.FreePorts(t, 1), "http://"+testenv.FreeAddress(t)
-	flags := fmt.Sprintf(" --bind-address 127.0.0.1 --secure-port %d --tls-cert-file %s --tls-private-key-file %s --token-auth-file tokens --authorization-mode RBAC"+
-		" --service-account-issuer test --service-account-key-file %[2]s --service-account-signing-key-file %[3]s --service-cluster-ip-range 10.96.0.0/24"+
-		" --advertise-address 192.0.2.1", port, cert, key)
-	kubectl := fmt.Sprintf("kubectl --server https://127.0.0.1:%d --certificate-authority %s --token test --request-timeout 30s ", port, ca.File)
-	objects := kubectl + "get secrets,configmaps,deployments,namespaces,clusterroles -o yaml"
-	s.run("echo test,admin,1,system:masters > tokens")
+	kubectl, flags := s.kubernetesFlags()
+	old, objects := "http://"+testenv.FreeAddress(t), kubectl+"get secrets,configmaps,deployments,namespaces,clusterroles -o yaml"
 
 	etcd := s.start(fmt.Sprintf("%s --listen-client-urls %s --advertise-client-urls %[2]s --listen-peer-urls http://%s", testenv.Need(t, "etcd"), old, testenv.FreeAddress(t)))
 	server := s.start("kube-apiserver --etcd-servers " + old + flags)

@@ -36,21 +36,27 @@ END`, port, storage))
 	return v
 }
 
+// initVault makes a new Vault with a store of secrets, and returns the arguments that unseal it.
+func (s *site) initVault(v vault) (unseal string) {
+	var made struct {
+		Keys  []string `json:"unseal_keys_hex"`
+		Token string   `json:"root_token"`
+	}
+	require.NoError(s, json.Unmarshal([]byte(s.run(v.cli+"operator init -key-shares 1 -key-threshold 1 -format json")), &made))
+	s.env = append(s.env, "VAULT_TOKEN="+made.Token)
+	unseal = "operator unseal " + made.Keys[0] // it fails if it asks for the leader before there is one
+	s.await(v.cli + unseal)
+	s.await(v.cli + "secrets enable -path secret kv")
+	return unseal
+}
+
 // TestVault: Vault is killed while it holds its lock in ZooKeeper. After the import, the old key
 // unseals it, and the lock passes on: from the imported session, and after the loss of a member.
 func TestVault(t *testing.T) {
 	s := newSite(t, "vault")
 	old := zookeeper.Start(t, 1, "minSessionTimeout=20000")[0]
 	first := s.startVault(fmt.Sprintf("storage \"zookeeper\" {\naddress = %q\npath = \"vault/\"\n}", old.Address))
-	var made struct {
-		Keys  []string `json:"unseal_keys_hex"`
-		Token string   `json:"root_token"`
-	}
-	require.NoError(t, json.Unmarshal([]byte(s.run(first.cli+"operator init -key-shares 1 -key-threshold 1 -format json")), &made))
-	s.env = append(s.env, "VAULT_TOKEN="+made.Token)
-	unseal := "operator unseal " + made.Keys[0] // it fails if it asks for the leader before there is one
-	s.await(first.cli + unseal)
-	s.await(first.cli + "secrets enable -path secret kv")
+	unseal := s.initVault(first)
 	s.run(first.cli + "kv put secret/old value=before")
 	first.Kill()
 	old.Kill()
