@@ -32,7 +32,7 @@ type mutant struct {
 func (m mutant) folder() string { return cmp.Or(m.in, filepath.Dir(m.file)) }
 
 // invariant returns the invariant's id: that of the mutant without its letter.
-func (m mutant) invariant() string { return strings.TrimRight(m.id, "abcdefgh") }
+func (m mutant) invariant() string { return strings.TrimRight(m.id, "abcdefghijklmnop") }
 
 // timeout is the time limit of one test. A test that hangs with a planted bug has not caught it,
 // because the machine may be slow.
@@ -138,6 +138,13 @@ func TestMutants(t *testing.T) {
 			build.Dir = root
 			out, err := build.CombinedOutput()
 			require.NoError(t, err, "%s", out)
+			if strings.HasPrefix(folder, "test/") { // its tests run the program
+				t.Setenv("LEDGERD_BIN", filepath.Join(dir, "ledgerd"))
+				build := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-overlay", overlay, "-o", os.Getenv("LEDGERD_BIN"), "./cmd/ledgerd")
+				build.Dir = root
+				out, err := build.CombinedOutput()
+				require.NoError(t, err, "%s", out)
+			}
 			passes := map[string]bool{}
 			for _, m := range folders[folder] {
 				t.Run(m.id, func(t *testing.T) {

@@ -4,7 +4,7 @@ package mutants
 var packages = []string{"consensus", "consensus/leader", "consensus/paxos", "consensus/raft", "consensus/comet", "consensus/observer", "consensus/peer", "consensus/view/votes"}
 
 // partly are the folders that have mutants for only some of their invariants.
-var partly = []string{"apps/postgres", "ledger/keyhint"}
+var partly = []string{"apps/postgres", "consensus/view", "ledger/keyhint"}
 
 // without are the invariants that no mutant can break, with the reason.
 var without = map[string]string{}
@@ -90,7 +90,7 @@ var table = []mutant{
 	{
 		id: "consensus-6c", bug: "a Seal is valid with too few statements",
 		file: "consensus/seal.go",
-		old:  `if !spec.MayBegin(signers) {`,
+		old:  `if !spec.MayFollow(last, signers) {`,
 		new:  `if len(s.Ready) == 0 {`,
 		test: "TestReadyQuorum",
 	},
@@ -733,5 +733,98 @@ var table = []mutant{
 		old:  `R, S, true)`,
 		new:  `R, S, false)`,
 		test: "FuzzSenders",
+	},
+
+	// Changes to Apply without new rules.
+	{
+		id: "view-9a", bug: "leases live half a second longer",
+		file: "apps/kv/lessor.go",
+		old:  `*time.Second + grace`,
+		new:  `*time.Second + grace + time.Second/2`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9b", bug: "the shortest lease has three seconds",
+		file: "apps/kv/lessor.go",
+		old:  `max(ttl, minTTL)`,
+		new:  `max(ttl, minTTL+1)`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9c", bug: "a revocation keeps the last key",
+		file: "apps/kv/lessor.go",
+		old:  `range l.planned.keys {`,
+		new:  `range l.planned.keys[:max(0, len(l.planned.keys)-1)] {`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9d", bug: "sequential znodes count from 1",
+		file: "apps/zookeeper/transaction.go",
+		old:  `"%010d", parent.Created)`,
+		new:  `"%010d", parent.Created+1)`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9e", bug: "a change of data keeps the time of the znode",
+		file: "apps/zookeeper/transaction.go",
+		old:  `n.Version+1, t.zxid, t.unix`,
+		new:  `n.Version+1, t.zxid, n.Mtime`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9f", bug: "a parent's ACL does not restrict new children",
+		file: "apps/zookeeper/transaction.go",
+		old:  `!t.permits(parent, jute.PermCreate)`,
+		new:  `false`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9g", bug: "an aborted transaction is not remembered",
+		file: "apps/topics/transaction.go",
+		old:  `i+1); !commit {`,
+		new:  `i+1); false {`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9h", bug: "a group's offset has no time",
+		file: "apps/topics/offsets.go",
+		old:  `= next, lsn, m.unix, after(`,
+		new:  `= next, lsn, 0, after(`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9i", bug: "a block's time is rounded up",
+		file: "ledger/header.go",
+		old:  `max(position.UnixMilli/1000, earliest)`,
+		new:  `max((position.UnixMilli+999)/1000, earliest)`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9j", bug: "a repeated request counts again",
+		file: "apps/counter/add.go",
+		old:  `answer != nil {`,
+		new:  `false {`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9k", bug: "WAL does not show its writer's term",
+		file: "apps/postgres/state.go",
+		old:  `= next, s.Term, new(s.Writer)`,
+		new:  `= next, s.Wrote, new(s.Writer)`,
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9l", bug: "a revoked client is forgotten",
+		file: "consensus/access/table.go",
+		old:  "t[c.Name] = next\n",
+		new:  "if t[c.Name] = next; next.Revoked {\ndelete(t, c.Name)\n}\n",
+		test: "TestReplay", in: "test/kept",
+	},
+	{
+		id: "view-9m", bug: "an application advances beyond the rules that the program has",
+		file: "consensus/view/rules.go",
+		old:  `case last > s.until:`,
+		new:  `case false:`,
+		test: "TestRangeOfRules",
 	},
 }

@@ -1,0 +1,16 @@
+// Package kept tests this program against the data of earlier releases. Each folder of testdata has
+// what one release wrote, and the fingerprints that its applications had:
+//
+//	data.tar.zst   a home for each engine with a state of its own, and a snapshot
+//	expected.json  the rules, the engines of the log, and the fingerprints of each home
+//
+// All homes are stages of one log, which passes through every engine and has commands of every
+// application. A change to Apply that alters a fingerprint fails the tests. Make it depend on
+// view.Batch.Rules, and raise the application's Rules. The tests then demand a log of the new rules:
+//
+//	LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord
+//
+// Never replace the folder of a published release. The recording needs the programs of `.ci/install
+// --long`. The archives have no keys: the tests derive them from their names. LEDGERD_BIN names another
+// binary to test.
+package kept

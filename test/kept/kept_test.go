@@ -1,0 +1,93 @@
+package kept
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gofrs/flock"
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/internal/postgres"
+)
+
+// TestReplay: this program opens the kept states, and gets the same ones from the kept logs.
+func TestReplay(t *testing.T) {
+	for _, release := range releases(t) {
+		dir := t.TempDir()
+		for home, want := range unpack(t, release, dir).Homes {
+			t.Run(filepath.Base(release)+"/"+home, func(t *testing.T) {
+				require.Equal(t, want, verify(t, filepath.Join(dir, home)), "Apply has changed without new rules; see doc.go")
+			})
+		}
+	}
+}
+
+// TestGoOn: each kept home starts and takes writes, and the kept snapshot has its data for real clients.
+func TestGoOn(t *testing.T) {
+	lock := flock.New(filepath.Join(os.TempDir(), "ledgerd-test-"+host+".lock")) // of the member's address
+	require.NoError(t, lock.Lock())
+	defer lock.Close()
+	for _, release := range releases(t) {
+		dir := postgres.TempDir(t)
+		for home := range unpack(t, release, dir).Homes {
+			t.Run(filepath.Base(release)+"/"+home, func(t *testing.T) {
+				n := start(t, filepath.Join(dir, home), "--without", "postgres")
+				c := connect(t, n)
+				c.checkFirstRound()
+				c.transfer()
+				c.close()
+				n.Terminate(t)
+			})
+		}
+		t.Run(filepath.Base(release)+"/"+snapshotName, func(t *testing.T) {
+			postgres.Program(t, "postgres")
+			home := filepath.Join(dir, "local")
+			require.NoError(t, os.RemoveAll(filepath.Join(home, "data")))
+			run(t, "snapshot", "restore", "--home", home, filepath.Join(dir, snapshotName))
+			recoverAlone(t, home, "--vouch")
+			n := start(t, home)
+			c := connect(t, n)
+			c.checkFirstRound()
+			require.Equal(t, "paid", postgres.Value[string](t, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")), "SELECT state FROM invoices WHERE id = 1"))
+			c.close()
+			n.Terminate(t)
+		})
+	}
+}
+
+// TestNewestRulesAreKept: a release has a kept log with the rules of a new network, under all engines.
+func TestNewestRulesAreKept(t *testing.T) {
+	help := run(t, "testnet", "init", "--help")
+	list := func(flag string) []string {
+		return strings.Split(regexp.MustCompile(flag + ` ((?:\w+, )+\w+)`).FindStringSubmatch(help)[1], ", ")
+	}
+	dir := filepath.Join(t.TempDir(), "net")
+	run(t, "testnet", "init", "--dir", dir, "--nodes", "1", "--apps", strings.Join(list("applications, among"), ","))
+	text, err := os.ReadFile(filepath.Join(dir, "node0", "genesis.json"))
+	require.NoError(t, err)
+	var genesis struct {
+		Network struct{ Rules map[string]uint32 }
+	}
+	require.NoError(t, json.Unmarshal(text, &genesis))
+	engines := list("first segment:")
+	require.True(t, slices.ContainsFunc(releases(t), func(release string) bool {
+		kept := expectedOf(t, release)
+		return reflect.DeepEqual(kept.Rules, genesis.Network.Rules) && slices.Equal(kept.Engines, engines)
+	}), "no kept log has the rules %v and the engines %v; see doc.go", genesis.Network.Rules, engines)
+}
+
+// recoverAlone begins a new segment in the home of the stopped member.
+func recoverAlone(t *testing.T, home string, flags ...string) {
+	dir := t.TempDir()
+	status, recovery, signature := filepath.Join(dir, "status"), filepath.Join(dir, "recovery"), filepath.Join(dir, "signature")
+	require.NoError(t, os.WriteFile(status, []byte(run(t, "log", "recover", "status", "--home", home, "--json")), 0o600))
+	run(t, "log", "recover", "propose", "--status", status, "--members", "solo", "--out", recovery)
+	run(t, "keys", "sign", recovery, "--key", filepath.Join(home, "admin.key"), "--out", signature)
+	run(t, append([]string{"log", "recover", "apply", "--home", home, recovery, "--sig", signature, "--alone", "--yes"}, flags...)...)
+}

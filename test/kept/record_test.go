@@ -1,0 +1,107 @@
+package kept
+
+import (
+	"encoding/json"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/rpc/jsonrpc"
+	"ledgerd/rpc/logapi"
+	"ledgerd/test/hosts"
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/testenv"
+)
+
+// TestRecord writes the folder of a release, which LEDGERD_RECORD names.
+func TestRecord(t *testing.T) {
+	if os.Getenv("LEDGERD_RECORD") == "" {
+		testenv.RunsIn(t, "LEDGERD_RECORD=NAME go test ./test/kept")
+	}
+	release := filepath.Join("testdata", os.Getenv("LEDGERD_RECORD"))
+	require.NoDirExists(t, release)
+	home := filepath.Join(postgres.TempDir(t), "home")
+	writeKeys(t, home)
+	card := run(t, "card", "--home", home, "--name", "solo", "--host", host)
+	run(t, "init", "--home", home, "--member", strings.TrimSpace(card), "--engine", "raft", "--apps", "atomic,counter,kv,postgres,topics,zookeeper")
+	config := filepath.Join(t.TempDir(), "config.toml") // without the logins of the hosts
+	text, err := os.ReadFile(filepath.Join(home, "config.toml"))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(config, text, 0o600))
+	others := []*hosts.Host{hosts.ZooKeeper(t, 1), hosts.Postgres(t, hosts.NoStandby), hosts.Bucket(t)}
+	for _, h := range others {
+		h.Admit(t, home)
+	}
+
+	files, want := newArchive(t), expected{Homes: make(map[string][]fingerprint)}
+	n, round := start(t, home), 0
+	work := func(changes ...string) {
+		if len(changes) > 0 {
+			run(t, append([]string{"log", "reconfigure", "--rpc", n.URL, "--key", filepath.Join(home, "admin.key")}, changes...)...)
+		}
+		if slices.Contains(changes, "+access") {
+			manageClients(t, home, n)
+		}
+		round++
+		c := connect(t, n)
+		c.work(round, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")))
+		c.close()
+	}
+	keep := func(engine string) {
+		n.Terminate(t)
+		want.Homes[engine] = verify(t, home)
+		files.add(t, engine+"/config.toml", config)
+		for _, name := range []string{"genesis.json", "data", "local"} {
+			files.add(t, engine+"/"+name, filepath.Join(home, name))
+		}
+	}
+	work()
+	keep("raft")
+	n = start(t, home)
+	for _, h := range others {
+		work(h.Flags()...)
+	}
+	work("--engine", "paxos", "--base-fee", "7", "--gas-limit", "60000000")
+	keep("paxos")
+	recoverAlone(t, home)
+	n = start(t, home)
+	work("--engine", "comet", "--app-param", "kv.quota=64MiB")
+	keep("comet")
+	n = start(t, home)
+	work("--engine", "local", "--apps", "+access")
+
+	log := logapi.NewClient(n.URL, jsonrpc.ClientOptions{})
+	defer log.Close()
+	chain, err := log.Chain(t.Context())
+	require.NoError(t, err)
+	engines := make(map[string]bool)
+	for _, seg := range chain {
+		want.Rules, engines[seg.Spec.Engine] = seg.Spec.Rules, true
+	}
+	want.Engines = slices.Sorted(maps.Keys(engines))
+	var made logapi.SnapshotInfo
+	require.NoError(t, n.Client.Client().CallContext(t.Context(), &made, "log_snapshot"))
+	keep("local")
+	files.add(t, snapshotName, filepath.Join(home, "snapshots", made.File))
+
+	text, err = json.MarshalIndent(want, "", "  ")
+	require.NoError(t, err)
+	require.NoError(t, os.MkdirAll(release, 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(release, "expected.json"), append(text, '\n'), 0o644))
+	files.write(t, filepath.Join(release, "data.tar.zst"))
+}
+
+// manageClients opens the network to everybody again, and changes some clients.
+func manageClients(t *testing.T, home string, n node) {
+	for _, command := range []string{
+		"add anonymous *:admin", "add wallet ledger:write", "add auditor kv:read topics:read:topic/orders --valid 720h",
+		"set wallet ledger:read --new-token", "revoke auditor",
+	} {
+		run(t, slices.Concat([]string{"clients"}, strings.Fields(command), []string{"--home", home, "--rpc", n.URL})...)
+	}
+}
