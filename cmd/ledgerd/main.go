@@ -44,11 +44,15 @@ func extensions() []cli.Extension {
 }
 
 func describe(_ cli.Console, root *cobra.Command) {
-	root.Short = "A shared log with an EVM ledger, etcd's API, ZooKeeper, SQL and Kafka's topics on top"
-	root.Long = `ledgerd is a shared log. A consensus engine orders it, and each node plays it for the applications of the network:
-a permissioned EVM ledger with Ethereum JSON-RPC, a key-value store with etcd's API, a ZooKeeper tree, PostgreSQL, and
-topics for the clients of Kafka.`
-	root.Example = `  ledgerd dev                          # a temporary chain for development
-  ledgerd dev --datadir ./chain        # a chain that stays on disk
+	root.Short = "One replicated log for your ledger, your databases, your locks and your topics"
+	root.Long = root.Short + `.
+
+The applications above the log speak the protocols of existing tools: an EVM ledger with Ethereum JSON-RPC, a key-value
+store for clients of etcd, real PostgreSQL, ZooKeeper, and topics for clients of Kafka. One commit can change them all.
+
+Below the log, Raft, Paxos or CometBFT decides the order, or a ZooKeeper, PostgreSQL or bucket that you already have.
+The engine and the members change while everything runs.`
+	root.Example = `  ledgerd dev                          # a temporary node for development
+  ledgerd dev --datadir ./dev          # the same, with data that stay on disk
 ` + root.Example
 }
