@@ -32,6 +32,7 @@ GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' 
 
 LINT := $(GO) tool -modfile=.ci/tools/golangci-lint.mod golangci-lint
 VULN := $(GO) tool -modfile=.ci/tools/govulncheck.mod govulncheck
+REFERENCE := $(GO) test -count=1 ./cmd/ledgerd -run '^TestReference$$' -reference
 NPM_CI := npm ci --ignore-scripts --prefer-offline --no-fund --no-audit
 
 .PHONY: help
@@ -42,10 +43,15 @@ help: ## list the verbs
 build: ## bin/ledgerd; with cgo, because Go code recovers the senders of transactions three times slower
 	CGO_ENABLED=1 $(GO) build -o bin/ledgerd ./cmd/ledgerd
 
-# Other flags for C make Go compile most packages again, so the tests use the build above.
 .PHONY: release
-release: ## bin/ledgerd with libsecp256k1's assembly on amd64, which recovers senders up to 7 % faster
-	CGO_ENABLED=1 CGO_CFLAGS='-O2 $(if $(filter amd64,$(shell $(GO) env GOARCH)),-DUSE_ASM_X86_64=1)' $(GO) build -o bin/ledgerd ./cmd/ledgerd
+release: ## bin/release: archives, Debian packages and images of the commit HEAD, for amd64 and arm64
+	.ci/release
+
+# A Debian system in a folder, in which test/release installs the package. Making it needs root.
+bin/debian:
+	rm -rf $@.new && mkdir -p bin
+	mmdebstrap --quiet --variant=apt --include=systemd,sudo,adduser,postgresql bookworm $@.new
+	mv $@.new $@
 
 .PHONY: test
 test: node-present ## the tests of every change, with a summary of times, skips and failures
@@ -242,6 +248,7 @@ generated: node-present contracts/node_modules/.ledgerd-installed web/explorer/n
 	cd test/outside && $(GO) mod tidy -diff
 	cd test/move/testdata/generator && $(GO) mod tidy -diff
 	$(GO) run ./rpc/internal/apidoc -check
+	$(REFERENCE)=check
 	consensus/peer/peerpb/generate.sh --check
 	cd contracts && npm run check
 	cd web/explorer && npm run check
@@ -253,6 +260,10 @@ module: ## rename the Go module: NAME=host/path
 .PHONY: apidoc
 apidoc: ## rpc/apidoc.json: what rpc.discover says of methods, from their comments
 	$(GO) run ./rpc/internal/apidoc
+
+.PHONY: reference
+reference: ## docs/reference: the settings, the metrics and the commands, from the source
+	$(REFERENCE)=write
 
 .PHONY: contracts
 contracts: node-present contracts/node_modules/.ledgerd-installed ## compile the Solidity, write artifacts and bindings

@@ -99,7 +99,7 @@ var rooms = []room{
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.
-var topFolders = []string{"apps", "bin", "cmd", "consensus", "contracts", "docs", "ledger", "node", "rpc", "test", "testnet", "vm", "web"}
+var topFolders = []string{"apps", "bin", "cmd", "consensus", "contracts", "deploy", "docs", "ledger", "node", "rpc", "test", "testnet", "vm", "web"}
 
 // Only the engine that lists a consensus library as foreign may import it. No package below
 // consensus may import goEthereum.

@@ -3,6 +3,10 @@ package cli
 import (
 	"context"
 	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -20,6 +24,21 @@ func TestExitCodes(t *testing.T) {
 	require.Equal(t, ExitError, CodeOf(context.Canceled))
 	require.Equal(t, ExitUsage, CodeOf(fmt.Errorf("a: %w", Usagef("b"))))
 	require.Equal(t, ExitInUse, CodeOf(fmt.Errorf("a: %w", home.ErrInUse)))
+}
+
+// TestUnitKnowsExitCodes: systemd restarts a node only after the codes that a restart may cure.
+func TestUnitKnowsExitCodes(t *testing.T) {
+	curable := []ExitCode{ExitOK, ExitError, ExitUnavailable, ExitUnchanged, ExitInUse, ExitEngine, ExitKilled}
+	var want []string
+	for _, row := range exitCodes {
+		if !slices.Contains(curable, row.code) {
+			want = append(want, fmt.Sprint(row.code))
+		}
+	}
+	unit, err := os.ReadFile("../../../deploy/systemd/ledgerd.service")
+	require.NoError(t, err)
+	have := regexp.MustCompile(`(?m)^RestartPreventExitStatus=(.*)$`).FindSubmatch(unit)
+	require.ElementsMatch(t, want, strings.Fields(string(have[1])))
 }
 
 func TestExplainStranger(t *testing.T) {

@@ -13,6 +13,9 @@ import (
 // release is the version of this source. A build from a repository adds its revision.
 const release = "0.1.0"
 
+// revision is the commit of `make release`, which builds outside of the repository. The linker sets it.
+var revision string
+
 // VersionInfo is what `ledgerd version --json` prints.
 type VersionInfo struct {
 	Version    string `json:"version"`
@@ -26,7 +29,7 @@ type VersionInfo struct {
 
 // ReadVersion returns the build information in the binary.
 func ReadVersion() VersionInfo {
-	v := VersionInfo{Version: "v" + release, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
+	v := VersionInfo{Version: "v" + release, Revision: revision, Go: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH}
 	build, ok := debug.ReadBuildInfo()
 	if !ok {
 		return v

@@ -1,0 +1,116 @@
+{{- $fingerprint := required "set fingerprint, or pass the values.yaml of keys.sh" .Values.fingerprint -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "ledgerd.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ .Release.Name }}
+  replicas: {{ .Values.members }}
+  # No member is ready alone, so all start at once. An update still replaces one at a time.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "ledgerd.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ledgerd.labels" . | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 45
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- with .Values.spreadBy }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: {{ . }}
+              labelSelector:
+                matchLabels: {{- include "ledgerd.labels" $ | nindent 18 }}
+      {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        # Otherwise each mount would open the keys to the group, and the node would refuse them.
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # Only this container sees the Secret, which has the keys of all members.
+        - name: init
+          {{- include "ledgerd.container" . | nindent 10 }}
+          command:
+            - sh
+            - -euc
+            - |
+              umask 077
+              if [ -e node/genesis.json ]; then
+                # Some storage drivers ignore fsGroupChangePolicy.
+                [ "$(stat -c %a node/node.key)" = 600 ] || chmod -R go= node
+                exit
+              fi
+              mkdir -p node
+              for file in node.key consensus.key tls.crt tls.key member.card; do
+                rm -f node/$file
+                cat /keys/$POD.$file >node/$file
+              done
+              exec ledgerd init --home node --genesis /keys/genesis.json --fingerprint {{ $fingerprint | squote }} --bind 0.0.0.0
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ledgerd}
+            - {name: keys, mountPath: /keys, readOnly: true}
+      containers:
+        - name: ledgerd
+          {{- include "ledgerd.container" . | nindent 10 }}
+          args: [start, --home, node, --fingerprint, {{ $fingerprint | quote }}]
+          terminationMessagePolicy: FallbackToLogsOnError
+          env:
+            {{- range $key, $value := .Values.settings }}
+            - name: LEDGERD_{{ $key | upper | replace "." "_" | replace "-" "_" }}
+              value: {{ $value | quote }}
+            {{- end }}
+          ports:
+            - {name: rpc, containerPort: 8545}
+            - {name: metrics, containerPort: 9545}
+          # A start may have to rebuild an application from the log.
+          startupProbe:
+            httpGet: {scheme: HTTPS, port: metrics, path: /healthz}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 720
+          livenessProbe:
+            httpGet: {scheme: HTTPS, port: metrics, path: /healthz}
+            timeoutSeconds: 10
+            failureThreshold: 12
+          readinessProbe:
+            httpGet: {scheme: HTTPS, port: metrics, path: /readyz}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ledgerd}
+            - {name: tmp, mountPath: /tmp}
+            - {name: shm, mountPath: /dev/shm}
+      volumes:
+        - name: keys
+          secret:
+            secretName: {{ .Values.secret | default (printf "%s-keys" .Release.Name) }}
+            defaultMode: 0440
+        - name: tmp
+          emptyDir: {}
+        - name: shm
+          emptyDir: {medium: Memory}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.storage.size }}
