@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/metric"
 )
 
 // A Port accepts the clients of an application. The node sets its address, TLS and limits.
@@ -25,6 +26,9 @@ type Port interface {
 	Memory() *Memory
 	// Gate returns the gate at which the port's clients log in (PortKind.Authenticates).
 	Gate() *access.Gate
+	// Requests returns the metrics in which the application counts the requests of a protocol. Call it
+	// once for each protocol. Without PortKind.Authenticates, ServeWeb counts HTTP requests by itself.
+	Requests(protocol string) *metric.Requests
 
 	// Serve calls handle for each connection in a new goroutine, after the TLS handshake if the
 	// port has a certificate. It closes the connection when handle returns or panics, and it waits

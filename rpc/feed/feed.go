@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/wait"
 	"ledgerd/ledger"
 	"ledgerd/rpc/feed/protocol"
@@ -302,12 +303,14 @@ func (f *Feed) block(number, head uint64) (*block, error) {
 // open checks a request against the limits and the chain, and returns a reader for it. The error is
 // a *protocol.Error.
 func (f *Feed) open(q *protocol.Request, p *peer) (*reader, error) {
+	begin := time.Now()
 	r, err := f.openReader(q, p)
 	if err != nil {
 		e := f.explain(err)
-		f.metrics.refused.WithLabelValues(string(e.Code)).Inc()
+		f.metrics.refuse(e.Code)
 		return nil, e
 	}
+	f.metrics.requests.Observe(subscribe, metric.OK, time.Since(begin))
 	return r, nil
 }
 

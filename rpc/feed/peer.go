@@ -32,10 +32,10 @@ func (f *Feed) enter(transport string, r *http.Request) (p *peer, leave func(), 
 	}
 	switch one := max(1, f.opts.MaxClients/2); {
 	case f.clients.open >= f.opts.MaxClients:
-		f.metrics.refused.WithLabelValues(string(protocol.CodeOverloaded)).Inc()
+		f.metrics.refuse(protocol.CodeOverloaded)
 		return nil, nil, protocol.Errorf(protocol.CodeOverloaded, "too many clients of the feed, at most %d", f.opts.MaxClients)
 	case !local && p.open >= one:
-		f.metrics.refused.WithLabelValues(string(protocol.CodeOverloaded)).Inc()
+		f.metrics.refuse(protocol.CodeOverloaded)
 		return nil, nil, protocol.Errorf(protocol.CodeOverloaded, "too many clients of the feed from one address, at most %d", one)
 	}
 	f.clients.open++

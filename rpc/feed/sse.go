@@ -52,7 +52,7 @@ func (f *Feed) serveEvents(w http.ResponseWriter, r *http.Request) {
 	defer leave()
 	q, err := f.queryRequest(r)
 	if err != nil {
-		f.metrics.refused.WithLabelValues(string(protocol.CodeInvalidRequest)).Inc()
+		f.metrics.refuse(protocol.CodeInvalidRequest)
 		f.turnAway(w, r, f.explain(err))
 		return
 	}

@@ -129,7 +129,7 @@ func (s socket) request(ctx context.Context) (*protocol.Request, *protocol.Error
 	}
 	q, err := protocol.DecodeRequest(text)
 	if err != nil {
-		s.feed.metrics.refused.WithLabelValues(string(protocol.CodeInvalidRequest)).Inc()
+		s.feed.metrics.refuse(protocol.CodeInvalidRequest)
 		return nil, s.feed.explain(err)
 	}
 	return q, nil

@@ -49,12 +49,14 @@ func (s *Server) answer(ctx context.Context, r *request, timeout time.Duration, 
 		if i%callsPerTurn == callsPerTurn-1 {
 			runtime.Gosched()
 		}
+		begin := time.Now()
 		result, err := s.call(ctx, r, c)
 		if n := len(result); err == nil && n > shortResult {
 			err = Reserve(ctx, 2*min(n, s.opts.MaxResponseBytes)) // the result, and its copy in the answer
 		}
 		answer := s.answerTo(c, result, err)
-		if !pending.hold(c, answer) {
+		if !pending.hold(c, answer, err, begin) {
+			s.observe(ctx, c, err, begin)
 			a.add(answer)
 		}
 		if c.id == nil {

@@ -41,15 +41,17 @@ type pendingAnswers struct {
 type heldAnswer struct {
 	call      call
 	answer    callAnswer
+	err       error // in answer
+	begin     time.Time
 	condition func(context.Context) error // nil: it only waits for earlier answers
 }
 
 // hold keeps the answer to the call that has just run, and returns false if it need not wait.
-func (p *pendingAnswers) hold(c call, answer callAnswer) bool {
+func (p *pendingAnswers) hold(c call, answer callAnswer, err error, begin time.Time) bool {
 	if p.condition == nil && p.held == nil {
 		return false
 	}
-	p.held, p.condition = append(p.held, heldAnswer{c, answer, p.condition}), nil
+	p.held, p.condition = append(p.held, heldAnswer{c, answer, err, begin, p.condition}), nil
 	return true
 }
 
@@ -58,9 +60,10 @@ func (s *Server) settle(ctx context.Context, p *pendingAnswers, a *answering) {
 	for _, h := range p.held {
 		if h.condition != nil {
 			if err := h.condition(ctx); err != nil {
-				h.answer = s.answerTo(h.call, nil, err)
+				h.answer, h.err = s.answerTo(h.call, nil, err), err
 			}
 		}
+		s.observe(ctx, h.call, h.err, h.begin)
 		a.add(h.answer)
 	}
 }

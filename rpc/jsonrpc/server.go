@@ -40,8 +40,9 @@ type Server struct {
 	tasks       tasks
 	upgrader    websocket.Upgrader
 	metrics     struct {
-		refused    *prometheus.CounterVec
-		websockets prometheus.Gauge
+		refused          *prometheus.CounterVec
+		websockets       prometheus.Gauge
+		posted, streamed *metric.Requests // calls by HTTP, and by websocket
 	}
 }
 
@@ -76,6 +77,7 @@ func New(opts Options) (*Server, error) {
 	set := metric.NewSet(opts.Registerer, "rpc")
 	s.metrics.refused = set.Counters("refused_total", "Requests that were turned away.", "reason")
 	s.metrics.websockets = set.Gauge("websockets", "Open websockets.")
+	s.metrics.posted, s.metrics.streamed = set.Requests("jsonrpc"), set.Requests("jsonrpc-websocket")
 	if err := set.Err(); err != nil {
 		return nil, fmt.Errorf("rpc metrics: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"sync"
+	"time"
 
 	"ledgerd/consensus/view"
 )
@@ -78,6 +79,18 @@ func (c *certificates) current() *tls.Config {
 	}
 	c.mu.failing = err != nil
 	return c.mu.config.Clone()
+}
+
+// expiry returns the time at which the current chain of certificates becomes invalid.
+func (c *certificates) expiry() time.Time {
+	pair := c.current().Certificates[0]
+	end := pair.Leaf.NotAfter
+	for _, der := range pair.Certificate[1:] {
+		if issuer, err := x509.ParseCertificate(der); err == nil && issuer.NotAfter.Before(end) {
+			end = issuer.NotAfter
+		}
+	}
+	return end
 }
 
 // reload reads the files, and parses them if they have changed. The caller holds the lock, unless

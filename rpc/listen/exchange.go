@@ -17,6 +17,8 @@ type exchange struct {
 	socket  *socket
 	account *view.Account
 	body    body
+	status  int  // 0: the handler has set none
+	streams bool // the handler has flushed, or has taken the connection
 }
 
 // WriteHeader implements http.ResponseWriter. A handler takes a refused body for a malformed one, but
@@ -26,6 +28,7 @@ func (x *exchange) WriteHeader(status int) {
 		x.Header().Set("Retry-After", "1")
 		status = http.StatusServiceUnavailable
 	}
+	x.status = status
 	x.ResponseWriter.WriteHeader(status)
 }
 
@@ -50,11 +53,13 @@ func (x *exchange) Flush() { _ = x.FlushError() }
 
 // FlushError is for http.ResponseController.
 func (x *exchange) FlushError() error {
+	x.streams = true
 	return x.account.Send(0, http.NewResponseController(x.ResponseWriter).Flush)
 }
 
 // Hijack implements http.Hijacker.
 func (x *exchange) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	x.streams = true
 	return http.NewResponseController(x.ResponseWriter).Hijack()
 }
 

@@ -29,6 +29,7 @@ type Front struct {
 	budget           *view.Memory
 	guard            *access.Guard
 	logger           *slog.Logger
+	registerer       prometheus.Registerer
 	connections      *prometheus.GaugeVec
 	refused, evicted *prometheus.CounterVec
 	warnFiles        func()
@@ -47,7 +48,7 @@ const reservedFiles = 512
 func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registerer) *Front {
 	metrics := promauto.With(registerer)
 	f := &Front{
-		budget: budget, guard: access.NewGuard(access.Options{}),
+		budget: budget, registerer: registerer, guard: access.NewGuard(access.Options{}),
 		logger: cmp.Or(logger, slog.New(slog.DiscardHandler)),
 		connections: metrics.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "ledgerd_port_connections", Help: "Open connections. A stranger has neither logged in nor sent a request.",
@@ -58,6 +59,9 @@ func New(budget *view.Memory, logger *slog.Logger, registerer prometheus.Registe
 		evicted: metrics.NewCounterVec(prometheus.CounterOpts{
 			Name: "ledgerd_port_evicted_total", Help: "Strangers and idle connections that a port has closed to make room.",
 		}, []string{"port", "state"}),
+	}
+	if registerer != nil {
+		registerer.MustRegister(expiries{f})
 	}
 	if budget != nil {
 		metrics.NewGaugeFunc(prometheus.GaugeOpts{

@@ -28,7 +28,7 @@ func (p protected) ServePlain(ctx context.Context, handle func(view.Conn)) {
 }
 
 func (p protected) ServeWeb(ctx context.Context, server *http.Server, grpc func(net.Listener) error) error {
-	server.Handler = p.gate.Protect(p.scope, server.Handler)
+	server.Handler = p.Measure(p.scope, p.gate.Protect(p.scope, server.Handler))
 	return p.serveWeb(ctx, server, grpc, func(c view.Conn) (func(), error) { return p.login(ctx, c) })
 }
 

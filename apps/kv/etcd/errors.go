@@ -14,6 +14,7 @@ import (
 
 	"ledgerd/apps/kv"
 	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 )
 
@@ -89,6 +90,20 @@ func unavailable(ctx context.Context, err error) error {
 		return rpctypes.ErrGRPCStopped
 	}
 	return status.Error(codes.Unavailable, err.Error())
+}
+
+// outcomeOf returns the outcome of a call for the metrics. A cancelled call is no error of the node.
+func outcomeOf(err error) metric.Outcome {
+	if err == nil || errors.Is(err, context.Canceled) {
+		return metric.OK
+	}
+	switch status.Code(err) {
+	case codes.Canceled:
+		return metric.OK
+	case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Internal, codes.DataLoss, codes.Unknown:
+		return metric.Failed
+	}
+	return metric.Refused
 }
 
 // An observerError is a view.ErrNotWriter for a client. Its code is that of etcd's learners.

@@ -117,7 +117,7 @@ func (s *server) services(m metrics) *grpc.Server {
 		grpc.ChainUnaryInterceptor(m.calls.UnaryServerInterceptor(), s.soundUnary, s.unary),
 		grpc.ChainStreamInterceptor(m.calls.StreamServerInterceptor(), s.soundStreams, s.streams),
 	)
-	to := limited{rpc, s.clients, s.port.Gate()}
+	to := limited{rpc, s.clients, s.port.Gate(), s.port.Requests("etcd"), s.port.Requests("etcd-json")}
 	etcdserverpb.RegisterKVServer(to, keys{server: s})
 	etcdserverpb.RegisterWatchServer(to, watch{server: s})
 	etcdserverpb.RegisterLeaseServer(to, leases{server: s})

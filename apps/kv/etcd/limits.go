@@ -4,12 +4,14 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/pkg/v3/adt"
 	"google.golang.org/grpc"
 
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/metric"
 )
 
 // A resource is what a client may hold only so much of.
@@ -75,9 +77,10 @@ func (c *client) give(r resource, n int) { c.take(r, -n) }
 // limited registers services whose calls need a right, and count towards their client's streams. An
 // interceptor would miss a unary call whose request is incomplete.
 type limited struct {
-	server  *grpc.Server
-	clients *clients
-	gate    *access.Gate
+	server     *grpc.Server
+	clients    *clients
+	gate       *access.Gate
+	grpc, json *metric.Requests
 }
 
 // RegisterService implements grpc.ServiceRegistrar.
@@ -118,9 +121,27 @@ func (l limited) stream(m method, next grpc.StreamHandler) grpc.StreamHandler {
 	}
 }
 
-// call counts a call, and protects its connection from eviction, while serve runs. The context of
-// serve has the client. A caller without rights gets no protection.
+// call is admit with the metrics of the call.
 func (l limited) call(ctx context.Context, from *origin, m method, serve func(context.Context) error) error {
+	begin, requests := time.Now(), l.grpc
+	if from.conn == nil {
+		requests = l.json
+	}
+	err := l.admit(ctx, from, m, serve)
+	switch {
+	case !m.waits:
+		requests.Observe(m.name, outcomeOf(err), time.Since(begin))
+	case ctx.Err() != nil: // so clients end their streams
+		requests.Count(m.name, metric.OK)
+	default:
+		requests.Count(m.name, outcomeOf(err))
+	}
+	return err
+}
+
+// admit counts a call, and protects its connection from eviction, while serve runs. The context of
+// serve has the client. A caller without rights gets no protection.
+func (l limited) admit(ctx context.Context, from *origin, m method, serve func(context.Context) error) error {
 	if from == gone {
 		return context.Canceled
 	}

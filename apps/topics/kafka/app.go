@@ -88,7 +88,7 @@ type server struct {
 
 	decoding   chan struct{}  // held while a large frame is decoded
 	complaints rate.Sometimes // about clients that get no reason
-	requests   *prometheus.CounterVec
+	requests   *metric.Requests
 	malformed  prometheus.Counter
 }
 
@@ -97,7 +97,7 @@ func (a *app) Serve(ctx context.Context, port view.Port, p *view.Player) error {
 	metrics := metric.NewSet(a.env.Metrics, topics.App)
 	s := &server{
 		app: a, player: p, port: port, apis: apis(), decoding: make(chan struct{}, 1), complaints: rate.Sometimes{Interval: 10 * time.Second},
-		requests:  metrics.Counters("requests_total", "Requests of Kafka's clients.", "api"),
+		requests:  port.Requests("kafka"),
 		malformed: metrics.Counter("malformed_total", "Connections that were closed for a malformed or unsupported request."),
 	}
 	if err := metrics.Err(); err != nil {

@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"ledgerd/apps/topics"
+	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 )
 
@@ -144,13 +146,18 @@ func (c *conn) handle(ctx context.Context, frames []frame) error {
 	if c.rawTokens {
 		return c.rawToken(ctx, frames[0])
 	}
-	requests := make([]*request, len(frames))
+	requests, begin := make([]*request, len(frames)), time.Now()
 	for i, f := range frames {
 		var err error
 		if requests[i], err = c.open(ctx, f); err != nil {
 			return err
 		}
 	}
+	defer func() {
+		for _, r := range requests {
+			r.observe(time.Since(begin))
+		}
+	}()
 	if c.trusted.Load() { // an untrusted client stays a stranger to the port, and is closed soon
 		if err := c.Hold(); err != nil {
 			return err
@@ -183,9 +190,10 @@ type request struct {
 	body    kmsg.Request
 	account *view.Account
 
-	answerBytes int   // about the size of a large answer
-	failed      error // closes the connection without an answer (invariant 2)
-	last        error // closes the connection after the answer
+	answerBytes int            // about the size of a large answer
+	failed      error          // closes the connection without an answer (invariant 2)
+	last        error          // closes the connection after the answer
+	outcome     metric.Outcome // the worst of its parts
 }
 
 func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
@@ -197,9 +205,9 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 	if r.header, r.body, items, err = decode(f.bytes, c.apis); err != nil {
 		return nil, err
 	}
-	c.requests.WithLabelValues(kmsg.NameForKey(r.key)).Inc()
 	if r.key != apiVersionsKey && r.key != saslHandshakeKey && r.key != saslAuthenticateKey {
 		if err := c.admit(); err != nil {
+			c.requests.Count(kmsg.NameForKey(r.key), metric.Refused)
 			c.complain("request refused", c.RemoteAddr(), err)
 			return nil, fmt.Errorf("%s: %w", kmsg.NameForKey(r.key), err)
 		}
@@ -211,12 +219,29 @@ func (c *conn) open(ctx context.Context, f frame) (_ *request, err error) {
 // code returns Kafka's code for an error, or 0 for nil. Any other error fails the request.
 func (r *request) code(err error) int16 {
 	if known, ok := errors.AsType[*kerr.Error](err); ok {
+		r.outcome = max(r.outcome, metric.Refused)
+		if errors.Is(err, consensus.ErrNoSpace) || known == kerr.KafkaStorageError || known == kerr.UnknownServerError {
+			r.outcome = metric.Failed
+		}
 		return known.Code
 	} else if err != nil {
+		if !errors.Is(err, io.EOF) { // the client has left a long poll
+			r.outcome = metric.Failed
+		}
 		r.failed = cmp.Or(r.failed, err)
 		return kerr.RequestTimedOut.Code
 	}
 	return 0
+}
+
+// observe counts the request. Three kinds wait for messages or for other members of a group.
+func (r *request) observe(took time.Duration) {
+	switch name := kmsg.NameForKey(r.key); kmsg.Key(r.key) {
+	case kmsg.Fetch, kmsg.JoinGroup, kmsg.SyncGroup:
+		r.conn.requests.Count(name, r.outcome)
+	default:
+		r.conn.requests.Observe(name, r.outcome, took)
+	}
 }
 
 // explain is code with the error's text.

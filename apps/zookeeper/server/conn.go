@@ -32,7 +32,8 @@ type conn struct {
 	watches     *view.Account
 	warned      sync.Once // of a refused watch
 	backlog     backlog
-	answerBytes int // the data and names in the current request's answer
+	began       time.Duration // server.clock of the current request
+	answerBytes int           // the data and names in the current request's answer
 
 	ids   atomic.Pointer[[]jute.ID] // of the client; Notify reads them, too
 	heard atomic.Int64              // server.clock of the last request
@@ -129,8 +130,16 @@ func (c *conn) await(ctx context.Context, f func(context.Context) error) error {
 	err := f(limited)
 	c.hear()
 	c.busy.Store(false)
-	return err
+	if err != nil {
+		return unanswered{err}
+	}
+	return nil
 }
+
+// An unanswered error means that the log has not served a request.
+type unanswered struct{ error }
+
+func (e unanswered) Unwrap() error { return e.error }
 
 // hear notes that the client is alive.
 func (c *conn) hear() { c.heard.Store(int64(c.clock())) }

@@ -48,7 +48,7 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	}
 	c.received()
 	c.budget.spend(ctx, c.opts.MaxRate)
-	start := c.clock()
+	c.began = c.clock()
 	switch {
 	case h.op == jute.OpAuth, h.op == jute.OpSASL:
 		err = c.authenticate(ctx, h, record)
@@ -68,7 +68,10 @@ func (c *conn) request(ctx context.Context, frame []byte) error {
 	default:
 		err = c.read(h, record)
 	}
-	c.stats.latency(c.clock()-start, changesTree(h.op))
+	c.stats.latency(c.clock()-c.began, changesTree(h.op))
+	if errors.As(err, new(unanswered)) {
+		c.observe(h.op, jute.SystemError)
+	}
 	return err
 }
 
@@ -89,6 +92,7 @@ func (c *conn) answer(h header, zxid int64, code jute.Code, record func(*jute.Wr
 			record(w)
 		}
 	})
+	c.observe(h.op, code)
 	c.stats.sent.Add(1)
 	c.trace.sent.Add(1)
 	c.trace.last.Store(&last{h, zxid})

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"ledgerd/apps/zookeeper"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -24,10 +25,11 @@ const (
 // A server serves the clients of a node.
 type server struct {
 	app
-	player *view.Player
-	port   view.Port
-	id     uint64 // in commands
-	stats  stats
+	player   *view.Player
+	port     view.Port
+	id       uint64 // in commands
+	stats    stats
+	requests *metric.Requests
 
 	complaints rate.Sometimes // about refused logins, because the protocol cannot tell the reason
 
@@ -68,6 +70,7 @@ func (s *server) serve(ctx context.Context) error {
 		return err
 	}
 	defer unregister()
+	s.requests = s.port.Requests("zookeeper")
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.wait.Wait()
 	defer cancel()
