@@ -1,6 +1,7 @@
 // Package server serves the database "ledger" to clients of PostgreSQL: psql, Grafana, the drivers of
 // most languages, and the node's own PostgreSQL (foreign.go). Each session has a SQLite with the
-// tables of package chain. Clients of other databases are passed on after their login.
+// tables of package chain. Clients of other databases are passed on after their login. The explorer
+// runs single statements through Server.Query.
 //
 //	client ──► session     messages of the protocol, version 3    session.go, extended.go, portal.go
 //	              ├──────► commands, which the session performs   commands.go, transaction.go,

@@ -15,6 +15,7 @@ import (
 	"ledgerd/apps/sql/chain"
 	"ledgerd/apps/sql/dialect"
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 )
 
@@ -68,9 +69,10 @@ func New(opts Options) *Server {
 
 // Serve serves the clients of a port until ctx ends, and returns after the last session has ended.
 func (s *Server) Serve(ctx context.Context, port view.Port) {
+	own, others := port.Requests("sql"), port.Requests("postgres")
 	port.ServePlain(ctx, func(conn view.Conn) {
 		offered, required := port.TLS()
-		s.handle(ctx, conn, entrance{gate: port.Gate(), offersTLS: offered, requiresTLS: required})
+		s.handle(ctx, conn, entrance{gate: port.Gate(), offersTLS: offered, requiresTLS: required, own: own, others: others})
 	})
 }
 
@@ -80,7 +82,9 @@ type entrance struct {
 	offersTLS, requiresTLS bool
 	relayed                bool // see ServeRelayed
 	node, vouched          string
-	foreign, linearizable  bool // see ServeForeign
+	foreign, linearizable  bool             // see ServeForeign
+	admitted               bool             // see Query
+	own, others            *metric.Requests // by database; nil: another port or node counts the requests
 }
 
 // maxStrangerMessage is the size in bytes of the largest message before the login.
@@ -109,7 +113,13 @@ func (s *Server) open(ctx context.Context, cancel context.CancelFunc, conn view.
 			}
 			return nil
 		case *pgproto3.StartupMessage:
-			return s.begin(ctx, cancel, &watchedConn{Conn: conn}, via, m)
+			requests := via.others
+			if cmp.Or(m.Parameters["database"], m.Parameters["user"]) == ownDatabase {
+				requests = via.own
+			}
+			metered := newMeteredConn(conn, requests)
+			defer metered.finish()
+			return s.begin(ctx, cancel, &watchedConn{Conn: metered}, via, m)
 		case *pgproto3.SSLRequest:
 			if via.offersTLS && conn.TLS() == nil {
 				if _, err := conn.Write([]byte("S")); err != nil {
@@ -143,6 +153,10 @@ func (s *Server) begin(ctx context.Context, cancel context.CancelFunc, conn *wat
 	case via.foreign:
 		if via.linearizable {
 			first.Parameters["ledger.read"] = "linearizable"
+		}
+	case via.admitted:
+		if role, err = newRole(client.Name(), client); err != nil {
+			return refuse(backend, err)
 		}
 	case via.requiresTLS && conn.TLS() == nil:
 		return refuse(backend, dialect.Errorf(dialect.InvalidAuthorization, "this server requires TLS; connect with sslmode=verify-full"))

@@ -65,6 +65,16 @@ type emptyLog struct{ chain.Log }
 
 func (emptyLog) Tail(context.Context, consensus.Consistency) (consensus.LSN, error) { return 1, nil }
 
+func testOptions() Options {
+	return Options{
+		Sync: func(context.Context) error { return nil }, Changed: func() <-chan struct{} { return nil },
+		Chain: chain.New(chain.Sources{
+			Ledger: emptyLedger{}, Log: emptyLog{}, Events: func() ([]chain.Event, uint64) { return nil, 1 }, Applications: func() []chain.Application { return nil },
+		}),
+		Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test", TrustLocal: true,
+	}
+}
+
 // serve starts a server on a free port, and returns the URL for its clients.
 func serve(t testing.TB, change func(*Options)) string {
 	return serveOn(t, listen.Options{}, change)
@@ -76,13 +86,7 @@ func serveOn(t testing.TB, front listen.Options, change func(*Options)) string {
 
 func serveAt(t testing.TB, port listentest.Port, change func(*Options)) string {
 	t.Helper()
-	opts := Options{
-		Sync: func(context.Context) error { return nil }, Changed: func() <-chan struct{} { return nil },
-		Chain: chain.New(chain.Sources{
-			Ledger: emptyLedger{}, Log: emptyLog{}, Events: func() ([]chain.Event, uint64) { return nil, 1 }, Applications: func() []chain.Application { return nil },
-		}),
-		Timeout: time.Minute, MaxMemory: 64 << 20, MaxRows: 1_000_000, Version: "test", TrustLocal: true,
-	}
+	opts := testOptions()
 	if change != nil {
 		change(&opts)
 	}
