@@ -326,6 +326,7 @@ func TestReaderKeepsFiles(t *testing.T) {
 	require.Equal(t, [][]any{
 		{"a", int64(0), int64(0), time.UnixMilli(beginning).UTC(), nil, []byte("v"), `{"h":"1"}`},
 		{"g", "a", int64(0), int64(0), int64(1), "Empty", int64(0)},
+		{"a", int64(0), int64(0), int64(1), int64(73)},
 	}, rows)
 	reader.Release()
 	require.Zero(t, w.fileCount())
@@ -505,7 +506,7 @@ func TestTablesFollowRights(t *testing.T) {
 			seen = append(seen, row[:2]...)
 		}
 	}
-	require.Equal(t, []any{"own", int64(0), "own", "own"}, seen)
+	require.Equal(t, []any{"own", int64(0), "own", "own", "own", int64(0)}, seen)
 }
 
 func TestMetrics(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 )
 
 // Tables implements view.TableSource. messages has the read_committed messages, without Sources.
-// groups has a row for each committed offset.
+// groups has a row for each committed offset, and partitions one for each partition, without Sources.
 func (*Store) Tables() []view.Table {
 	return []view.Table{
 		{Name: "messages", KeyColumns: 3, Columns: []view.Column{
@@ -24,6 +24,10 @@ func (*Store) Tables() []view.Table {
 		{Name: "groups", KeyColumns: 3, Columns: []view.Column{
 			{Name: "name", Type: "text"}, {Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "offset", Type: "bigint"},
 			{Name: "lag", Type: "bigint"}, {Name: "state", Type: "text"}, {Name: "members", Type: "bigint"},
+		}},
+		{Name: "partitions", KeyColumns: 2, Columns: []view.Column{
+			{Name: "topic", Type: "text"}, {Name: "partition", Type: "bigint"}, {Name: "first_offset", Type: "bigint"},
+			{Name: "next_offset", Type: "bigint"}, {Name: "bytes", Type: "bigint"},
 		}},
 	}
 }
@@ -61,6 +65,7 @@ func (s *Store) ReadTables(context.Context) (view.TableReader, error) {
 	r := &tableReader{files: s.files, changed: consensus.LSN(s.mu.changed), offsets: s.mu.progress()}
 	for _, name := range sortedKeys(s.mu.topics, cmp.Compare) {
 		for _, p := range s.mu.topics[name].partitions {
+			r.bounds = append(r.bounds, partitionRow{name, p.id.Index, p.start, p.end, p.bytes})
 			if len(p.segments) > 0 {
 				r.partitions = append(r.partitions, p.freeze())
 			}
@@ -74,6 +79,13 @@ type tableReader struct {
 	changed    consensus.LSN
 	partitions []*frozen
 	offsets    []progress
+	bounds     []partitionRow
+}
+
+type partitionRow struct {
+	topic             string
+	index             int32
+	start, end, bytes int64
 }
 
 // Changed implements view.TableReader.
@@ -98,6 +110,14 @@ func (r *tableReader) Rows(ctx context.Context, table string, in view.KeyRange) 
 		return name >= from && (!limited || name <= to)
 	}
 	return func(yield func([]any, error) bool) {
+		if table == "partitions" {
+			for _, p := range r.bounds {
+				if wanted(p.topic) && may(TopicResource, p.topic) && !yield([]any{p.topic, int64(p.index), p.start, p.end, p.bytes}, nil) {
+					return
+				}
+			}
+			return
+		}
 		if table == "messages" {
 			for _, p := range r.partitions {
 				if wanted(p.Name) && may(TopicResource, p.Name) && !r.messages(ctx, p, yield) {
