@@ -147,6 +147,8 @@ type Status struct {
 	// Problem says why the last segment's engine is not running, or why its members do not begin to
 	// order; empty otherwise.
 	Problem string
+	// Health is zero, except in the answer of another node.
+	Health Health
 }
 
 // A CutLink says that one node of a segment gets no answer from another node on their direct

@@ -59,6 +59,8 @@ type StoreOptions struct {
 	// return ErrFailed. nil: end the process with exit code 74.
 	OnFatal func(error)
 
+	OnSync func(took time.Duration) // called after each synced write; must not block; may be nil
+
 	OnTail  func(LSN)            // called with the tail after each commit, in order; may be nil
 	OnClaim func(Segment, Entry) // called with each claim, in order; must not block; may be nil
 }
@@ -725,9 +727,11 @@ func (s *Store) write(sync bool, fill func(*pebble.Batch) error) error {
 	defer b.Close()
 	err := fill(b)
 	if err == nil {
-		stop := s.Watch()
+		stop, begin := s.Watch(), time.Now()
 		err = b.Commit(&pebble.WriteOptions{Sync: sync})
-		stop()
+		if stop(); sync && s.opts.OnSync != nil {
+			s.opts.OnSync(time.Since(begin))
+		}
 	}
 	if err != nil {
 		s.fatal(err)

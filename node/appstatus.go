@@ -82,22 +82,32 @@ func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 	return least
 }
 
-// appStatuses returns the applications of this node, by ascending name.
-func (n *Node) appStatuses() (all []logapi.AppStatus) {
+// appStates returns the applications of this node, by ascending name. It calls none of them, so an open
+// one lacks Durable and Waits.
+func (n *Node) appStates() (all []logapi.AppStatus) {
 	open, failed := n.appsNow()
 	for name, r := range open {
-		all = append(all, logapi.AppStatus{Name: name, Applied: r.player.Applied(), Durable: r.player.Durable(), Err: r.player.Problem(), Waits: n.waitOf(r.player)})
+		all = append(all, logapi.AppStatus{Name: name, Applied: r.player.Applied(), Err: r.player.Problem()})
 	}
 	for name, f := range failed {
 		all = append(all, logapi.AppStatus{Name: name, Applied: f.applied, Durable: f.durable, Err: f.err})
 	}
+	slices.SortFunc(all, func(a, b logapi.AppStatus) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// appStatuses is appStates with all fields, for any client.
+func (n *Node) appStatuses() []logapi.AppStatus {
+	all := n.appStates()
 	for i, s := range all {
+		if _, p := n.App(s.Name); p != nil {
+			all[i].Durable, all[i].Waits = p.Durable(), n.waitOf(p)
+		}
 		// The reason may name a key, and everybody may ask /readyz.
 		if s.Err != nil && n.door != nil && n.door.guard.Enforced() {
 			all[i].Err = fmt.Errorf("application %s does not advance beyond lsn %d; the node's log has the reason", s.Name, s.Applied)
 		}
 	}
-	slices.SortFunc(all, func(a, b logapi.AppStatus) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
 

@@ -122,7 +122,8 @@ func TestLogPage(t *testing.T) {
 	}
 	ask(t, n, &progress, "log_progress")
 	require.Equal(t, "0x2", progress.Epoch)
-	require.Equal(t, []map[string]any{{"id": "0x0", "name": "alone", "self": true, "leads": true, "reachable": true, "applied": "0x4", "lag": "0x0"}}, progress.Members)
+	require.Len(t, progress.Members, 1)
+	require.Subset(t, progress.Members[0], map[string]any{"id": "0x0", "name": "alone", "self": true, "leads": true, "reachable": true, "applied": "0x4", "lag": "0x0", "version": "dev"})
 	require.NoError(t, stop())
 }
 

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -87,7 +88,8 @@ type Node struct {
 	host     *view.Host // plays the log for the applications
 	votes    *votes.Local
 	apps     applications
-	failed   chan error // has the error that ends Run
+	vitals   atomic.Pointer[vitals] // nil before Run
+	failed   chan error             // has the error that ends Run
 
 	checkpoint consensus.Checkpoint // the log must contain it; zero: none
 	chain      []consensus.Segment  // a node without data must follow it; nil: any chain
@@ -373,6 +375,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { return n.runRehearsals(below) })
 	applications.Go(func() error { return n.watchRotation(below) })
 	applications.Go(func() error { return n.watchHangs(below) })
+	applications.Go(func() error { return n.watchVitals(below) })
 	applications.Go(func() error { return n.watchBehind(below) })
 	applications.Go(func() error { <-ctx.Done(); return n.endWaits(below) })
 	err := n.serveRequests(ctx, started)

@@ -194,7 +194,7 @@ func (n *Node) serveLog() {
 	if n.peers == nil {
 		return
 	}
-	n.peers.node.Serve(n.log)
+	n.peers.node.Serve(servedLog{n.log, n})
 	n.onClose(func() error { n.peers.node.Serve(nil); return nil })
 }
 

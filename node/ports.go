@@ -11,7 +11,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"ledgerd/consensus/access"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewhttp"
 	"ledgerd/consensus/wait"
@@ -112,7 +111,7 @@ func (n *Node) servePorts(ctx context.Context, g *errgroup.Group) {
 		g.Go(func() error { return ServeOperator(ctx, port, n.registry, n.gather, n.ready) })
 	}
 	if port := n.ports["apps"]; port != nil {
-		g.Go(func() error { return serveHTTP(ctx, port, n.appsHandler(port.Gate())) })
+		g.Go(func() error { return serveHTTP(ctx, port, n.appsHandler(port)) })
 	}
 	for _, kind := range n.catalog.Apps {
 		if port := n.ports[kind.Name]; port != nil && kind.Port != nil {
@@ -135,8 +134,8 @@ func serveHTTP(ctx context.Context, port *listen.Port, handler http.Handler) err
 }
 
 // appsHandler serves the clients of the applications in apps.serve, each under its path.
-func (n *Node) appsHandler(gate *access.Gate) http.Handler {
-	mux, serve := http.NewServeMux(), n.opts.Config.Apps.Serve
+func (n *Node) appsHandler(port *listen.Port) http.Handler {
+	mux, gate, serve := http.NewServeMux(), port.Gate(), n.opts.Config.Apps.Serve
 	for _, kind := range n.catalog.Apps {
 		if kind.Path == "" || len(serve) > 0 && !slices.Contains(serve, kind.Name) {
 			continue
@@ -145,7 +144,7 @@ func (n *Node) appsHandler(gate *access.Gate) http.Handler {
 		if len(kind.Resources) > 0 {
 			protect = gate.ProtectSome
 		}
-		mux.Handle(kind.Path, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mux.Handle(kind.Path, port.Measure(kind.Name, protect(kind.Name, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if app, runs := n.awaitApp(r.Context(), kind.Name); runs {
 				app.handler().ServeHTTP(w, r)
 			} else if lastSpec(n.log).Plays(kind.Name) {
@@ -153,7 +152,7 @@ func (n *Node) appsHandler(gate *access.Gate) http.Handler {
 			} else {
 				http.Error(w, n.opts.absent(kind.Name), http.StatusNotFound)
 			}
-		})))
+		}))))
 	}
 	return mux
 }

@@ -20,9 +20,10 @@ const progressAge = time.Second
 // progress knows how far the members are. It asks each of them, because the engines know less: a
 // follower of Raft only hears from its leader, and an observer from one member.
 type progress struct {
-	name  string // of this node, if the network has no members
-	group singleflight.Group
-	last  atomic.Pointer[progressAt]
+	name   string                  // of this node, if the network has no members
+	health func() consensus.Health // of this node
+	group  singleflight.Group
+	last   atomic.Pointer[progressAt]
 }
 
 type progressAt struct {
@@ -48,8 +49,8 @@ func (l sharedLog) Progress() logapi.Progress {
 	return found.(logapi.Progress)
 }
 
-// askProgress asks the members of the last segment. A member that does not answer keeps its
-// position from before.
+// askProgress asks the members and log servers of the last segment. A member that does not answer
+// keeps its position from before.
 func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 	here := l.Log.Status()
 	segments := l.Segments()
@@ -62,6 +63,10 @@ func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 	var asking sync.WaitGroup
 	for i, m := range members {
 		asking.Go(func() { p.Members[i] = l.progressOf(m, here) })
+	}
+	p.Servers = make([]logapi.MemberProgress, len(last.Spec.Servers))
+	for i, m := range last.Spec.Servers {
+		asking.Go(func() { p.Servers[i] = l.progressOf(m, here) })
 	}
 	asking.Wait()
 	for i := range p.Members {
@@ -85,8 +90,9 @@ func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) logapi.
 		return at
 	case s.Epoch == 0:
 		s, at.Self = here, true
+		s.Health = l.progress.health()
 	}
 	at.Reachable, at.Leads, at.Applied, at.Tail = true, s.Loglet.Leads, s.Applied, s.Tail
-	at.Problem = cmp.Or(s.Problem, s.Loglet.Problem)
+	at.Problem, at.Version, at.Health = cmp.Or(s.Problem, s.Loglet.Problem), s.Version, s.Health
 	return at
 }

@@ -14,6 +14,7 @@ import (
 	"ledgerd/node/specs"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
+	"ledgerd/web"
 )
 
 // This file opens the JSON-RPC server and the services, and has what services need of a node.
@@ -29,17 +30,26 @@ func (n *Node) openServer(context.Context) (err error) {
 	}
 	if n.opts.OnePort {
 		n.rpc.Handle("/metrics", metricsHandler(n.registry, n.gather))
+		n.rpc.Handle(pprofPath, pprofHandler())
+		n.rpc.Require(pprofRight, pprofPath)
+	}
+	if c.Explorer {
+		files, err := web.Explorer()
+		if err != nil {
+			return err
+		}
+		n.rpc.Handle("/", files)
 	}
 	var logOpts logapi.Options
 	if n.snapshots != nil {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
-	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name}}
+	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
 	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.host, n.catalog}
 	logOpts.Rehearse = n.collectRehearsals
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)
 	logapi.RegisterClients(n.rpc, registrar{n.door}, n.opts.Genesis.ID)
-	return nil
+	return n.registry.Register(healthMetrics{n, log})
 }
 
 // atomicLog adapts the host to logapi.Atomic.

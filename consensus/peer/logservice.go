@@ -24,6 +24,7 @@ import (
 //	Attest(ctx, consensus.LSN) ([]byte, error)
 //	Prepare(ctx, consensus.Prepare) (consensus.Ready, error)
 //	Admit(ctx, ed25519.PublicKey, consensus.Admission) error
+//	Health() consensus.Health
 //
 // Append and a consistent Tail are served only if the log's Status has the role "orders". An
 // observing node forwards records of its own applications, but accepts none from other nodes.
@@ -50,7 +51,8 @@ type (
 	preparer interface {
 		Prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready, error)
 	}
-	admitter interface {
+	healthReporter interface{ Health() consensus.Health }
+	admitter       interface {
 		Admit(ctx context.Context, member ed25519.PublicKey, a consensus.Admission) error
 	}
 )
@@ -342,6 +344,10 @@ func (s logService) Status(ctx context.Context, _ *connect.Request[peerpb.Status
 	var status consensus.Status
 	err := s.node.use(ctx, func(_ context.Context, log Log) error {
 		status = log.Status()
+		caller := ctx.Value(sessionKey{}).(*session)                                            // set by guard
+		if r, ok := log.(healthReporter); ok && s.node.opts.Roster.Rights(caller.key[:]).read { // a reason may quote an entry
+			status.Health = r.Health()
+		}
 		if chain := log.Segments(); len(chain) > 0 {
 			status.Cuts = append(status.Cuts, s.node.Cuts(chain[len(chain)-1])...)
 		}
@@ -357,7 +363,7 @@ func encodeStatus(s consensus.Status) *peerpb.StatusResponse {
 	out := &peerpb.StatusResponse{
 		NetworkId: s.NetworkID[:], Epoch: uint64(s.Epoch), Base: uint64(s.Base), Engine: s.Engine,
 		Tail: uint64(s.Tail), Trimmed: uint64(s.Trimmed), Role: s.Role, Problem: s.Problem, Started: s.Started, Notice: s.Notice, Applied: uint64(s.Applied),
-		Loglet: encodeLogletStatus(s.Loglet), Version: s.Version,
+		Loglet: encodeLogletStatus(s.Loglet), Version: s.Version, Health: encodeHealth(s.Health),
 	}
 	for _, identity := range s.Prepared {
 		out.Prepared = append(out.Prepared, identity[:])
@@ -405,7 +411,7 @@ func decodeStatus(in *peerpb.StatusResponse) (consensus.Status, error) {
 		NetworkID: consensus.NetworkID(in.GetNetworkId()), Epoch: consensus.Epoch(in.GetEpoch()), Base: consensus.LSN(in.GetBase()), Engine: in.GetEngine(),
 		Tail: consensus.LSN(in.GetTail()), Trimmed: consensus.LSN(in.GetTrimmed()), Role: in.GetRole(), Problem: in.GetProblem(),
 		Started: in.GetStarted(), Notice: in.GetNotice(), Applied: consensus.LSN(in.GetApplied()),
-		Loglet: decodeLogletStatus(in.GetLoglet()), Version: in.GetVersion(),
+		Loglet: decodeLogletStatus(in.GetLoglet()), Version: in.GetVersion(), Health: decodeHealth(in.GetHealth()),
 	}
 	for _, identity := range in.GetPrepared() {
 		if len(identity) != len(consensus.Digest{}) {

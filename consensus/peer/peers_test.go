@@ -240,6 +240,10 @@ func TestStatusOfOne(t *testing.T) {
 		NetworkID: testNetwork, Epoch: 1, Base: 2, Engine: "local", Tail: 3, Applied: 2, Trimmed: 4, Role: "orders", Started: true,
 		Prepared: []consensus.Digest{{1}, {2}}, Dissent: map[uint64]consensus.LSN{3: 4, 5: 6}, Problem: "none", Notice: "so", Version: "v1",
 		Cuts: []consensus.CutLink{{From: 1, To: 2, Relay: 3}},
+		Health: consensus.Health{
+			Apps:     []consensus.AppHealth{{Name: "kv", Applied: 1, Commands: 2, Bytes: 3, Quota: 4, Problem: "e"}},
+			DiskFree: 5, DiskSize: 6, Backup: &consensus.BackupHealth{LSN: 7, UnixMilli: 8, Failing: true},
+		},
 		Loglet: consensus.LogletStatus{Engine: "raft", Epoch: 7, State: "failed", Tail: 8, Sealed: true, Leads: true, Leader: 3, Awaits: 9, Keep: 6,
 			Members: []consensus.MemberStatus{{ID: 3, State: consensus.MemberPresent, Applied: 4, Detail: "busy"}},
 			Problem: "c", Warning: "d", Detail: map[string]string{"a": "b"}},
@@ -335,4 +339,10 @@ type telling struct {
 	status consensus.Status
 }
 
-func (l telling) Status() consensus.Status { return l.status }
+func (l telling) Health() consensus.Health { return l.status.Health }
+
+func (l telling) Status() consensus.Status {
+	s := l.status
+	s.Health = consensus.Health{}
+	return s
+}

@@ -82,6 +82,7 @@ type Player struct {
 	newest   atomic.Pointer[share] // in the last segment
 	schedule atomic.Pointer[schedule]
 	size     atomic.Int64 // Sized.Size after the last batch, so that metrics never wait for Apply
+	commands atomic.Uint64
 	applied  atomic.Uint64
 	durable  atomic.Uint64  // the last result of App.Durable
 	checked  atomic.Bool    // begin has succeeded
@@ -152,6 +153,9 @@ func (p *Player) Admit(ctx context.Context, level access.Level) error {
 // Applied returns the LSN up to which the log has been played. It follows the entries of other
 // applications after some milliseconds, or at once for WaitApplied and CatchUp.
 func (p *Player) Applied() consensus.LSN { return consensus.LSN(p.applied.Load()) }
+
+// Commands returns the number of commands that this player has applied. Ticks do not count.
+func (p *Player) Commands() uint64 { return p.commands.Load() }
 
 // Checked reports whether the host has compared the state with the log. Before that, the state may
 // hold entries that are not in the log.
@@ -484,6 +488,7 @@ func (p *Player) apply(entries []consensus.Entry) error {
 		}
 	}
 	p.noteSize()
+	p.commands.Add(uint64(len(b.Commands)))
 	p.reached(b.LSN())
 	if poll != nil {
 		poll.close(b, results)

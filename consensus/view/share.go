@@ -88,6 +88,12 @@ func (p *Player) noteSize() {
 	}
 }
 
+// Size returns Sized.Size after the last batch, if the application is Sized. It does not block.
+func (p *Player) Size() (bytes int64, sized bool) {
+	_, sized = p.app.(Sized)
+	return p.size.Load(), sized
+}
+
 // Quota returns the quota for new commands, so that a node can refuse a command before it proposes.
 func (p *Player) Quota() int64 { return p.newest.Load().quota }
 

@@ -173,7 +173,7 @@ func Open(ctx context.Context, opts Options) (*Log, error) {
 	v.store, err = consensus.OpenStore(ctx, consensus.StoreOptions{
 		FS: opts.FS, Dir: opts.Dir, NetworkID: opts.NetworkID, Genesis: opts.Genesis, Window: opts.Window, CacheBytes: opts.CacheBytes, MaxWrite: opts.MaxWrite,
 		Checkpoint: opts.Checkpoint, Chain: opts.Chain,
-		Logger: opts.Logger, OnFatal: opts.OnFatal,
+		Logger: opts.Logger, OnFatal: opts.OnFatal, OnSync: m.synced,
 		OnTail:  func(lsn consensus.LSN) { m.tail.Set(float64(lsn)) },
 		OnClaim: v.claims.ordered,
 	})

@@ -306,11 +306,11 @@ func TestEngineFailed(t *testing.T) {
 // accepts them again when there is space.
 func TestReserve(t *testing.T) {
 	const mib = 1 << 20
-	var free atomic.Uint64
+	var free, looks atomic.Uint64
 	free.Store(200 * mib)
 	reg := prometheus.NewRegistry()
 	v := open(t, func(o *virtual.Options) {
-		o.Reserve, o.FreeSpace = 100*mib, func() (uint64, error) { return free.Load(), nil }
+		o.Reserve, o.FreeSpace = 100*mib, func() (uint64, error) { looks.Add(1); return free.Load(), nil }
 		o.Registerer, o.Essential = reg, []string{newRecord(1).App}
 	})
 	ctx := context.Background()
@@ -319,9 +319,9 @@ func TestReserve(t *testing.T) {
 	becomes := func(bytes uint64, full bool) {
 		t.Helper()
 		free.Store(bytes)
-		require.Eventually(t, func() bool {
-			return metric(t, reg, "ledgerd_log_disk_free_bytes") == float64(bytes) && errors.Is(v.Space(), consensus.ErrNoSpace) == full
-		}, time.Minute, time.Millisecond)
+		before := looks.Load()
+		require.Eventually(t, func() bool { return looks.Load() >= before+2 }, time.Minute, time.Millisecond) // so the first look has had its effect
+		require.Equal(t, full, errors.Is(v.Space(), consensus.ErrNoSpace))
 	}
 	becomes(99*mib, true)
 	_, err = v.Append(ctx, newRecord(2))

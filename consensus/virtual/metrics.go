@@ -11,10 +11,11 @@ import (
 )
 
 type metrics struct {
-	appends                         *prometheus.CounterVec
-	latency                         prometheus.Histogram
-	bytes, retries, dissent         prometheus.Counter
-	tail, epoch, orders, free, full prometheus.Gauge
+	appends                   *prometheus.CounterVec
+	latency                   prometheus.Histogram
+	bytes, retries, dissent   prometheus.Counter
+	tail, epoch, orders, full prometheus.Gauge
+	synced                    func(time.Duration)
 }
 
 // newMetrics registers the log's collectors. Logs with the same registerer share their collectors.
@@ -29,14 +30,16 @@ func newMetrics(reg prometheus.Registerer) (*metrics, error) {
 		dissent: set.Counter("dissent_total", "Claims of members that contradict this node's history."),
 		epoch:   set.Gauge("epoch", "Epoch of the last segment that this node knows."),
 		orders:  set.Gauge("orders", "1 if this node orders in the last segment, 0 if it observes."),
-		free:    set.Gauge("disk_free_bytes", "Free space on the log's disk; not measured without a reserve (log.reserve)."),
+		synced:  SyncTimes(set),
 		full:    set.Gauge("disk_full", "1 while this node takes no records because less than log.reserve is free."),
 	}, set.Err()
 }
 
-func (m *metrics) space(free uint64, full bool) {
-	m.free.Set(float64(free))
-	m.full.Set(metric.Bool(full))
+// SyncTimes returns the consensus.StoreOptions.OnSync for the metric ledgerd_log_sync_seconds. The
+// component of set must be "log".
+func SyncTimes(set *metric.Set) func(time.Duration) {
+	times := set.Histogram("sync_seconds", "Time of a synced write to the log's store, under every engine.", prometheus.ExponentialBuckets(100e-6, 2, 16)) // to 3.3 s
+	return func(took time.Duration) { times.Observe(took.Seconds()) }
 }
 
 func (m *metrics) appended(r consensus.Record, err error, took time.Duration) {

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
 )
 
 // A reserve is disk space that appends leave free. Members' disks fill up at about the same time,
@@ -138,7 +139,7 @@ func (v *Log) watchReserve(ctx context.Context) {
 		default:
 			v.logger.Error("this node takes no more records: free some disk space", "refused", refused, "free", free)
 		}
-		v.metrics.space(free, now.all != nil)
+		v.metrics.full.Set(metric.Bool(now.all != nil))
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():

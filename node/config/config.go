@@ -25,7 +25,7 @@ type Config struct {
 	Node     Node     `section:"node" doc:"The process itself."`
 	RPC      RPC      `section:"rpc" doc:"JSON-RPC over HTTP and websocket, on one port. The commands that show and reconfigure the log need it on at least one node."`
 	Peer     Peer     `section:"peer" doc:"The listener for the other nodes of the network, with mutual TLS and node.key. A node that orders alone has none."`
-	Metrics  Port     `section:"metrics" doc:"The operator's port: /metrics (Prometheus), /healthz and /readyz."`
+	Metrics  Port     `section:"metrics" doc:"The operator's port: /metrics (Prometheus), /healthz, /readyz and /debug/pprof/."`
 	Apps     Apps     `section:"apps" doc:"The port for applications with an HTTP interface, such as http://ADDRESS/counters/."`
 	Log      Log      `section:"log" doc:"The process's messages on stderr, and the storage of the shared log."`
 	Snapshot Snapshot `section:"snapshot" doc:"Snapshots of all applications, for new nodes and backups, in the home's folder snapshots."`
@@ -62,7 +62,8 @@ type Port struct {
 // RPC is the section of the JSON-RPC port.
 type RPC struct {
 	Port
-	Server jsonrpc.Options `section:"rpc"`
+	Server   jsonrpc.Options `section:"rpc"`
+	Explorer bool            `setting:"explorer" doc:"Serve the explorer (docs/explorer.md) to browsers, with the method sql_query for its pages of data."`
 }
 
 // Peer is the section of the listener for the other nodes of the network.
@@ -177,7 +178,7 @@ type Snapshot struct {
 func Default() *Config {
 	c := &Config{
 		Node:     Node{Name: "ledgerd", Memory: 1 << 30, GCPercent: 300, StopTimeout: 30 * time.Second, Join: "full"},
-		RPC:      RPC{Port: newPort("127.0.0.1:8545", 2000, 1000), Server: jsonrpc.DefaultOptions()},
+		RPC:      RPC{Port: newPort("127.0.0.1:8545", 2000, 1000), Server: jsonrpc.DefaultOptions(), Explorer: true},
 		Metrics:  newPort("127.0.0.1:9545", 64, 16),
 		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour},
 		Log:      Log{Format: "text", Level: "info", Hold: DefaultHold, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
@@ -193,12 +194,12 @@ func Default() *Config {
 // that a log server uses.
 func ForServer() *Config {
 	c := Default()
-	c.RPC.Listen = ""
+	c.RPC.Listen, c.Log.Reserve = "", 0
 	c.Node.GCPercent = 100 // a server has more time than memory
 	c.sections = []section{
 		{"node", "The process itself, a log server."},
 		{"peer", "The listener for the members, with mutual TLS and data/server.key."},
-		{"metrics", "The operator's port: /metrics (Prometheus), /healthz and /readyz."},
+		{"metrics", "The operator's port: /metrics (Prometheus), /healthz, /readyz and /debug/pprof/."},
 		{"log", "The process's messages on stderr, and the storage of the slots."},
 	}
 	docs := map[string]string{ // "": as for a node

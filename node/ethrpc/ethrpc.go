@@ -1,5 +1,5 @@
 // Package ethrpc is the service that puts the ledger on a node's JSON-RPC port: Ethereum's methods,
-// the feed, the registry of contracts and the explorer. In a network without a chain it does nothing.
+// the feed and the registry of contracts. In a network without a chain it does nothing.
 package ethrpc
 
 import (
@@ -21,7 +21,6 @@ import (
 	"ledgerd/rpc"
 	"ledgerd/rpc/feed"
 	"ledgerd/rpc/registry"
-	"ledgerd/web"
 )
 
 // name is the name of the service. It extends the node's section of this name.
@@ -30,7 +29,6 @@ const name = "rpc"
 // Options are the settings of the service.
 type Options struct {
 	rpc.Options
-	Explorer        bool             `setting:"explorer" doc:"Serve the explorer (docs/explorer.md) to browsers."`
 	FeedOptions     feed.Options     `section:"feed" doc:"The resumable feed (docs/feed.md), on the port of the JSON-RPC."`
 	RegistryOptions registry.Options `section:"registry" doc:"Names, ABIs and sources of contracts, which 'ledgerd registry add' and the explorer take from build folders. Each node has its own."`
 
@@ -54,7 +52,7 @@ func Settings(c *config.Config) *Options { return c.Settings(name).(*Options) }
 // Service declares the service to a program.
 func Service() node.Service {
 	return node.Service{Name: name, Open: open, Settings: func() any {
-		return &Options{Options: rpc.DefaultOptions(), Explorer: true, FeedOptions: feed.DefaultOptions(), RegistryOptions: registry.DefaultOptions()}
+		return &Options{Options: rpc.DefaultOptions(), FeedOptions: feed.DefaultOptions(), RegistryOptions: registry.DefaultOptions()}
 	}}
 }
 
@@ -93,13 +91,6 @@ func open(n *node.Node, _ view.Port) (_ node.Runner, err error) {
 	}
 	if listener, key := n.Peer(); listener != nil {
 		opts.Network = peers{listener, key, n.Log()}
-	}
-	if settings.Explorer {
-		files, err := web.Explorer()
-		if err != nil {
-			return nil, err
-		}
-		server.Handle("/", files)
 	}
 	if settings.Transcript != nil {
 		s.transcript = transcript.New(settings.Transcript)

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"ledgerd/consensus"
 	"ledgerd/node"
@@ -81,7 +82,7 @@ func createDisk(ctx context.Context, opts consensus.StoreOptions, owner ed25519.
 
 // openDisk opens the store in a server's home, and returns it with the server's key. ErrNotMember if
 // the two do not belong together, ErrCorrupt if the store has lost writes.
-func openDisk(ctx context.Context, opts node.Options) (*disk, ed25519.PrivateKey, error) {
+func openDisk(ctx context.Context, opts node.Options, synced func(time.Duration)) (*disk, ed25519.PrivateKey, error) {
 	h := opts.Home
 	if err := complete(h); err != nil {
 		return nil, nil, err
@@ -92,6 +93,7 @@ func openDisk(ctx context.Context, opts node.Options) (*disk, ed25519.PrivateKey
 	}
 	store := storeOptions(h, opts.Genesis)
 	store.MaxWrite, store.OnFatal, store.Logger = opts.Config.Log.MaxWrite, opts.Fatal, opts.Logger.With("part", "log")
+	store.OnSync = synced
 	d, err := newDisk(ctx, store)
 	if err != nil {
 		return nil, nil, err

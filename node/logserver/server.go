@@ -17,6 +17,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/peer"
+	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/node"
 	"ledgerd/rpc/listen"
@@ -147,7 +148,7 @@ func (s *Server) open(ctx context.Context) error {
 		return err
 	}
 	s.closers = append(s.closers, lock.Close)
-	if s.disk, s.key, err = openDisk(ctx, s.opts); err != nil {
+	if s.disk, s.key, err = openDisk(ctx, s.opts, virtual.SyncTimes(metric.NewSet(s.registry, "log"))); err != nil {
 		return err
 	}
 	s.closers = append(s.closers, s.disk.close)

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"ledgerd/consensus"
 	"ledgerd/consensus/peer"
 	"ledgerd/consensus/virtual"
@@ -48,6 +50,12 @@ func (s service) Status() consensus.Status {
 		status.Prepared = append(status.Prepared, seg.Identity)
 	}
 	return status
+}
+
+// Health is an optional method of peer.Log.
+func (s service) Health() consensus.Health {
+	usage, _ := vfs.Default.GetDiskUsage(s.opts.Home.LogDir()) // zero means unknown
+	return consensus.Health{DiskFree: usage.AvailBytes, DiskSize: usage.TotalBytes}
 }
 
 // Admit is virtual.Log.Admit: the server is a witness of the disks of the first segment's members.

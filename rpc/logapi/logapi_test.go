@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/access/accesstest"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
 )
@@ -173,4 +174,24 @@ func TestInvalidHex(t *testing.T) {
 	for _, text := range []string{`"00"`, `"0x0"`, `"0xgg"`, `1`} {
 		require.Error(t, json.Unmarshal([]byte(text), new(Bytes)), text)
 	}
+}
+
+func (fakeLog) Progress() Progress {
+	return Progress{Members: []MemberProgress{{Health: consensus.Health{Apps: []consensus.AppHealth{{Name: "kv", Problem: "put secret"}}}}}}
+}
+
+// TestWhoMayReadReasons: the reason why an application has stopped may name a key.
+func TestWhoMayReadReasons(t *testing.T) {
+	clients := accesstest.New(t)
+	clients.Token("watcher", "log:read,kv:admin")
+	clients.Token("auditor", "log:read,kv:raw")
+	server, err := jsonrpc.New(jsonrpc.Options{Gate: clients.Gate(access.GateOptions{})})
+	require.NoError(t, err)
+	api := &Register(server, fakeLog{}, Options{}).api
+	reason := func(name string) string {
+		return api.Progress(access.WithClient(t.Context(), clients.Named(name))).Members[0].Apps[0].Problem
+	}
+	require.Equal(t, "put secret", reason("auditor"))
+	require.Contains(t, reason("watcher"), "kv:raw")
+	require.NotContains(t, reason("watcher"), "secret")
 }

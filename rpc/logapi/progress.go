@@ -1,18 +1,23 @@
 package logapi
 
 import (
+	"context"
+	"slices"
+
 	"ledgerd/consensus"
+	"ledgerd/rpc/jsonrpc"
 )
 
-// Progress says how far the members of the last segment are, whatever their engine.
+// Progress says how far and how well the members of the last segment are, whatever their engine.
 type Progress struct {
 	Epoch   consensus.Epoch
 	Engine  string
 	Tail    consensus.LSN // the largest known first unwritten LSN
 	Members []MemberProgress
+	Servers []MemberProgress // log servers, which have no position
 }
 
-// MemberProgress is the position of one member.
+// MemberProgress is the position and the health of one member.
 type MemberProgress struct {
 	consensus.Member
 	Self      bool // the asked node
@@ -23,14 +28,37 @@ type MemberProgress struct {
 	// Tail is 0 if there are none.
 	Tail, Applied consensus.LSN
 	Problem       string
+	// These are zero unless the member is reachable.
+	Version string
+	Health  consensus.Health
 }
+
+// Lag returns the number of entries that a member has not applied.
+func (p Progress) Lag(m MemberProgress) uint64 { return uint64(p.Tail - min(p.Tail, m.Applied+1)) }
+
+// Versions returns the different versions of the reachable members and log servers, sorted.
+func (p Progress) Versions() []string {
+	versions := []string{}
+	for _, m := range slices.Concat(p.Members, p.Servers) {
+		if m.Reachable {
+			versions = append(versions, jsonrpc.Shorten(m.Version, maxName))
+		}
+	}
+	slices.Sort(versions)
+	return slices.Compact(versions)
+}
+
+// Bounds of the texts that other nodes choose, in characters.
+const maxName, maxProblem = 64, 500
 
 // Positions is the answer of log_progress.
 type Positions struct {
-	Epoch   Quantity   `json:"epoch"`
-	Engine  string     `json:"engine"`
-	Tail    Quantity   `json:"tail"` // first unwritten LSN, of the member with the longest log
-	Members []Position `json:"members"`
+	Epoch    Quantity   `json:"epoch"`
+	Engine   string     `json:"engine"`
+	Tail     Quantity   `json:"tail"`     // first unwritten LSN, of the member with the longest log
+	Versions []string   `json:"versions"` // of the nodes that answer; more than one: an upgrade is unfinished
+	Members  []Position `json:"members"`
+	Servers  []Position `json:"servers,omitempty"` // log servers
 }
 
 // Position is the JSON form of a MemberProgress.
@@ -43,20 +71,68 @@ type Position struct {
 	Applied   *Quantity `json:"applied"` // the last applied LSN; null if it was never known
 	Lag       *Quantity `json:"lag"`     // entries that it has not applied yet
 	Problem   string    `json:"problem,omitempty"`
+
+	Version  string        `json:"version,omitempty"`  // of its program
+	DiskFree Quantity      `json:"diskFree,omitempty"` // bytes, on the disk of its log
+	DiskSize Quantity      `json:"diskSize,omitempty"`
+	Backup   *BackupHealth `json:"backup,omitempty"` // absent if it makes none
+	Apps     []AppHealth   `json:"apps,omitempty"`
 }
 
-// Progress returns the positions of the members of the last segment. The answer has the same form
-// under every engine, also on observers. It is at most a second old. If a member is not reachable,
-// its last known position remains.
-func (api *logAPI) Progress() Positions {
+// AppHealth is an application on one member.
+type AppHealth struct {
+	Name    string   `json:"name"`
+	Applied Quantity `json:"applied"`
+	Rate    float64  `json:"rate"`            // commands a second, over ten seconds
+	Bytes   Quantity `json:"bytes"`           // of its state; without a quota, of its files
+	Quota   Quantity `json:"quota,omitempty"` // bytes
+	Problem string   `json:"problem,omitempty"`
+}
+
+// BackupHealth is the backup of one member.
+type BackupHealth struct {
+	LSN            Quantity `json:"lsn"`            // the last one in the backup
+	MilliTimestamp Quantity `json:"milliTimestamp"` // when it was last complete; 0x0: never
+	Failing        bool     `json:"failing"`        // the last attempt has failed
+}
+
+// Progress returns the positions and the health of the members of the last segment. The answer has
+// the same form under every engine, also on observers. It is at most a second old. If a member is not
+// reachable, its last known position remains. In a network with clients, the reason why an application
+// has stopped needs the right for summaries of its entries, because the reason may name a key.
+func (api *logAPI) Progress(ctx context.Context) Positions {
 	p := api.log.Progress()
-	form := Positions{Quantity(p.Epoch), p.Engine, Quantity(p.Tail), make([]Position, len(p.Members))}
-	for i, m := range p.Members {
-		form.Members[i] = Position{ID: Quantity(m.ID), Name: m.Name, Self: m.Self, Leads: m.Leads, Reachable: m.Reachable, Problem: m.Problem}
+	form := Positions{Epoch: Quantity(p.Epoch), Engine: p.Engine, Tail: Quantity(p.Tail), Versions: p.Versions(), Members: []Position{}}
+	for _, m := range p.Members {
+		one := api.newPosition(ctx, m)
 		if m.Tail > 0 {
-			applied, lag := Quantity(m.Applied), Quantity(p.Tail-min(p.Tail, m.Applied+1))
-			form.Members[i].Applied, form.Members[i].Lag = &applied, &lag
+			one.Applied, one.Lag = new(Quantity(m.Applied)), new(Quantity(p.Lag(m)))
 		}
+		form.Members = append(form.Members, one)
+	}
+	for _, m := range p.Servers {
+		form.Servers = append(form.Servers, api.newPosition(ctx, m))
+	}
+	return form
+}
+
+func (api *logAPI) newPosition(ctx context.Context, m MemberProgress) Position {
+	h := m.Health
+	form := Position{
+		ID: Quantity(m.ID), Name: m.Name, Self: m.Self, Leads: m.Leads, Reachable: m.Reachable, Problem: jsonrpc.Shorten(m.Problem, maxProblem),
+		Version: jsonrpc.Shorten(m.Version, maxName), DiskFree: Quantity(h.DiskFree), DiskSize: Quantity(h.DiskSize),
+	}
+	if b := h.Backup; b != nil {
+		form.Backup = &BackupHealth{Quantity(b.LSN), Quantity(b.UnixMilli), b.Failing}
+	}
+	for _, a := range h.Apps {
+		if a.Problem != "" && api.server.Enforced() && !api.maySummarize(ctx, a.Name) {
+			a.Problem = "the member's log has the reason; a client needs the right " + a.Name + ":raw to see it"
+		}
+		form.Apps = append(form.Apps, AppHealth{
+			Name: jsonrpc.Shorten(a.Name, maxName), Applied: Quantity(a.Applied), Rate: float64(a.Commands) / consensus.RateWindow.Seconds(),
+			Bytes: Quantity(a.Bytes), Quota: Quantity(a.Quota), Problem: jsonrpc.Shorten(a.Problem, maxProblem),
+		})
 	}
 	return form
 }

@@ -123,7 +123,7 @@ func has(rights, needs string) bool {
 }
 
 func (n *network) testRights(t *testing.T) {
-	sets := []string{"none", "kv:raw log:read", "zookeeper:raw log:read", "ledger:write log:read postgres:write", "kv:read postgres:write"}
+	sets := []string{"none", "kv:raw log:read", "zookeeper:raw log:read", "ledger:write log:read postgres:write", "kv:read postgres:write", "kv:read log:read"}
 	for scope := range strings.FieldsSeq("* access counter kv ledger log metrics postgres zookeeper") {
 		sets = append(sets, scope+":read", scope+":write", scope+":admin")
 		if scope != "access" {

@@ -65,6 +65,8 @@ var doors = []door{
 	{"access_clients", "access:read", rpcRefusal, call("access_clients", "", "result")},
 	{"access_change", "access:admin", rpcRefusal, call("access_change", `{"op":"revoke","name":"nobody"}`, "there is no client")},
 	{"metrics", "metrics:read", httpRefusal, request(testnet.PortMetrics, "GET /metrics", "", "^200")},
+	{"pprof", "metrics:admin", httpRefusal, request(testnet.PortMetrics, "GET /debug/pprof/cmdline", "", "^404")},
+	{"sql_query", "log:read kv:read", rpcRefusal, call("sql_query", `"SELECT key FROM kv.current"`, secret)},
 	{"counter GET", "counter:read", httpRefusal, request(testnet.PortApps, "GET /counters/none", "", "^404")},
 	{"counter POST", "counter:write", httpRefusal, request(testnet.PortApps, "POST /counters/c", "", "^200")},
 	{"etcd Range", "kv:read", grpcRefusal, invoke("KV/Range", &pb.RangeRequest{Key: []byte(secret)})},

@@ -151,10 +151,10 @@ func loseQuorum(t *testing.T, manifest string) {
 	if c.manifest.Engine == "raft" {
 		require.Regexp(t, fmt.Sprintf(`(?m)^leader +node%d$`, leader), stdout)
 		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +leads +`, leader), stdout)
-		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +follows +[0-9]+ +[0-9]+ +[0-9]+ to execute, clock `, z.index), stdout)
+		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +follows +[0-9]+ +[0-9]+ +v\S+ +\S+iB +- +[0-9]+ to execute, clock `, z.index), stdout)
 	} else { // members take turns
 		require.Regexp(t, `(?m)^leader +node[0-3]( \(this node\))?$`, stdout)
-		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +(leads|follows) +[0-9]+ +[0-9]+ +-$`, z.index), stdout)
+		require.Regexp(t, fmt.Sprintf(`(?m)^node%d +(leads|follows) +[0-9]+ +[0-9]+ +v\S+ +\S+iB +- +-$`, z.index), stdout)
 		require.Regexp(t, `(?m)^detail +height [0-9]+, .*round [0-9]+$`, stdout)
 	}
 	stdout, _, code := process.Run(t, process.Binary(t), "log", "members", "--rpc", asked.url)

@@ -61,12 +61,12 @@ func (c Console) log() *cobra.Command {
 func (c Console) logStatus() *cobra.Command {
 	return asking(c, &cobra.Command{
 		Use:   "status",
-		Short: "Show the state of the log, its engine and the ledger",
+		Short: "Show the state of the log, its applications and its members",
 		Long: `Shows the state of the log on the asked node, and what the last segment needs and survives. If the engine has members,
-it also shows the leader, and the missing members and log servers. For each member, BEHIND is the number of entries that
-it lacks compared with the most advanced member.`,
+it also shows the leader, and the missing members and log servers. For each member, APPLIED is its last applied LSN, and
+BEHIND the number of entries after it. Each stopped application of each member has a line with the reason.`,
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
-	}, logapi.Client.Status, func(w io.Writer, s logapi.Status) {
+	}, askStatus, func(w io.Writer, s networkStatus) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 		fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
 		fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
@@ -105,8 +105,10 @@ it lacks compared with the most advanced member.`,
 			fmt.Fprintf(t, "problem\t%s\n", s.Problem)
 		}
 		printLoglet(t, s.Loglet, s.Hosted)
+		printHealth(t, s.Progress)
 		t.Flush()
-		printMembers(w, s.Loglet, s.Hosted)
+		printApps(w, s.Progress)
+		printMembers(w, s)
 	})
 }
 
@@ -164,38 +166,6 @@ func printLoglet(w io.Writer, a logapi.Loglet, hosted bool) {
 	}
 }
 
-// printMembers prints how many entries each member is behind.
-func printMembers(w io.Writer, a logapi.Loglet, hosted bool) {
-	if len(a.Members) == 0 {
-		return
-	}
-	var first logapi.Quantity // the most that any member has applied
-	for _, m := range a.Members {
-		first = max(first, m.Applied)
-	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "\nMEMBER\tSTATE\tAPPLIED\tBEHIND\tDETAIL\n")
-	for _, m := range a.Members {
-		name := withZone(m.Name, m.Zone)
-		switch {
-		case m.State != consensus.MemberPresent:
-			fmt.Fprintf(t, "%s\t%s\t-\t-\t-\n", name, m.State)
-			continue
-		case m.Server: // it applies nothing
-			fmt.Fprintf(t, "%s\tlog server\t-\t-\t%s\n", name, cmp.Or(m.Detail, "-"))
-			continue
-		case m.Name == a.Leader && hosted:
-			m.State = "writes"
-		case m.Name == a.Leader:
-			m.State = "leads"
-		default:
-			m.State = "follows"
-		}
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%s\n", name, m.State, m.Applied, first-m.Applied, cmp.Or(m.Detail, "-"))
-	}
-	t.Flush()
-}
-
 // withZone returns "bank-a (east)", or only the name.
 func withZone(name, zone string) string {
 	if zone == "" {
@@ -244,7 +214,7 @@ EPOCH is the last epoch that the node knows. "-" means that it does not answer.`
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 		fmt.Fprintf(t, "MEMBER\tEPOCH\tSTATE\tADDRESS\tNODE KEY\tVERSION\n")
 		for _, m := range members {
-			epoch, version := "-", strings.Trim(strconv.QuoteToASCII(cmp.Or(m.Version, "-")), `"`)
+			epoch, version := "-", printable(cmp.Or(m.Version, "-"))
 			if m.Epoch != nil {
 				epoch = fmt.Sprint(uint64(*m.Epoch))
 			}

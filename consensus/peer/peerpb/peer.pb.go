@@ -128,7 +128,7 @@ func (x Failure_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Failure_Kind.Descriptor instead.
 func (Failure_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{38, 0}
+	return file_peer_proto_rawDescGZIP(), []int{41, 0}
 }
 
 // Frames are all frames that were waiting for the receiver, in the order in which they were sent.
@@ -888,6 +888,7 @@ type StatusResponse struct {
 	Applied       uint64                 `protobuf:"fixed64,14,opt,name=applied,proto3" json:"applied,omitempty"`                                                                             // the last LSN that all applications have applied
 	Version       string                 `protobuf:"bytes,15,opt,name=version,proto3" json:"version,omitempty"`                                                                               // of the node's program, for people
 	Cuts          []*CutLink             `protobuf:"bytes,16,rep,name=cuts,proto3" json:"cuts,omitempty"`                                                                                     // between the nodes of the last segment
+	Health        *Health                `protobuf:"bytes,17,opt,name=health,proto3" json:"health,omitempty"`                                                                                 // only for callers that may read the log
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1034,6 +1035,226 @@ func (x *StatusResponse) GetCuts() []*CutLink {
 	return nil
 }
 
+func (x *StatusResponse) GetHealth() *Health {
+	if x != nil {
+		return x.Health
+	}
+	return nil
+}
+
+// Health is for operators: see Health of package consensus.
+type Health struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Apps          []*AppHealth           `protobuf:"bytes,1,rep,name=apps,proto3" json:"apps,omitempty"`
+	DiskFree      uint64                 `protobuf:"varint,2,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"` // bytes
+	DiskSize      uint64                 `protobuf:"varint,3,opt,name=disk_size,json=diskSize,proto3" json:"disk_size,omitempty"`
+	Backup        *BackupHealth          `protobuf:"bytes,4,opt,name=backup,proto3" json:"backup,omitempty"` // absent: the node makes none
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Health) Reset() {
+	*x = Health{}
+	mi := &file_peer_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Health) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Health) ProtoMessage() {}
+
+func (x *Health) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Health.ProtoReflect.Descriptor instead.
+func (*Health) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Health) GetApps() []*AppHealth {
+	if x != nil {
+		return x.Apps
+	}
+	return nil
+}
+
+func (x *Health) GetDiskFree() uint64 {
+	if x != nil {
+		return x.DiskFree
+	}
+	return 0
+}
+
+func (x *Health) GetDiskSize() uint64 {
+	if x != nil {
+		return x.DiskSize
+	}
+	return 0
+}
+
+func (x *Health) GetBackup() *BackupHealth {
+	if x != nil {
+		return x.Backup
+	}
+	return nil
+}
+
+type AppHealth struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Applied       uint64                 `protobuf:"fixed64,2,opt,name=applied,proto3" json:"applied,omitempty"`
+	Commands      uint64                 `protobuf:"varint,3,opt,name=commands,proto3" json:"commands,omitempty"` // in the last ten seconds
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Quota         uint64                 `protobuf:"varint,5,opt,name=quota,proto3" json:"quota,omitempty"`
+	Problem       string                 `protobuf:"bytes,6,opt,name=problem,proto3" json:"problem,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AppHealth) Reset() {
+	*x = AppHealth{}
+	mi := &file_peer_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AppHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AppHealth) ProtoMessage() {}
+
+func (x *AppHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AppHealth.ProtoReflect.Descriptor instead.
+func (*AppHealth) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *AppHealth) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AppHealth) GetApplied() uint64 {
+	if x != nil {
+		return x.Applied
+	}
+	return 0
+}
+
+func (x *AppHealth) GetCommands() uint64 {
+	if x != nil {
+		return x.Commands
+	}
+	return 0
+}
+
+func (x *AppHealth) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *AppHealth) GetQuota() uint64 {
+	if x != nil {
+		return x.Quota
+	}
+	return 0
+}
+
+func (x *AppHealth) GetProblem() string {
+	if x != nil {
+		return x.Problem
+	}
+	return ""
+}
+
+type BackupHealth struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lsn           uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`
+	UnixMilli     uint64                 `protobuf:"fixed64,2,opt,name=unix_milli,json=unixMilli,proto3" json:"unix_milli,omitempty"`
+	Failing       bool                   `protobuf:"varint,3,opt,name=failing,proto3" json:"failing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupHealth) Reset() {
+	*x = BackupHealth{}
+	mi := &file_peer_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupHealth) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupHealth) ProtoMessage() {}
+
+func (x *BackupHealth) ProtoReflect() protoreflect.Message {
+	mi := &file_peer_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupHealth.ProtoReflect.Descriptor instead.
+func (*BackupHealth) Descriptor() ([]byte, []int) {
+	return file_peer_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *BackupHealth) GetLsn() uint64 {
+	if x != nil {
+		return x.Lsn
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetUnixMilli() uint64 {
+	if x != nil {
+		return x.UnixMilli
+	}
+	return 0
+}
+
+func (x *BackupHealth) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
 // CutLink has ids of members or log servers.
 type CutLink struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1046,7 +1267,7 @@ type CutLink struct {
 
 func (x *CutLink) Reset() {
 	*x = CutLink{}
-	mi := &file_peer_proto_msgTypes[16]
+	mi := &file_peer_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1279,7 @@ func (x *CutLink) String() string {
 func (*CutLink) ProtoMessage() {}
 
 func (x *CutLink) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[16]
+	mi := &file_peer_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1292,7 @@ func (x *CutLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CutLink.ProtoReflect.Descriptor instead.
 func (*CutLink) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{16}
+	return file_peer_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *CutLink) GetFrom() uint64 {
@@ -1115,7 +1336,7 @@ type LogletStatus struct {
 
 func (x *LogletStatus) Reset() {
 	*x = LogletStatus{}
-	mi := &file_peer_proto_msgTypes[17]
+	mi := &file_peer_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1348,7 @@ func (x *LogletStatus) String() string {
 func (*LogletStatus) ProtoMessage() {}
 
 func (x *LogletStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[17]
+	mi := &file_peer_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1361,7 @@ func (x *LogletStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogletStatus.ProtoReflect.Descriptor instead.
 func (*LogletStatus) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{17}
+	return file_peer_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *LogletStatus) GetEngine() string {
@@ -1239,7 +1460,7 @@ type MemberStatus struct {
 
 func (x *MemberStatus) Reset() {
 	*x = MemberStatus{}
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1251,7 +1472,7 @@ func (x *MemberStatus) String() string {
 func (*MemberStatus) ProtoMessage() {}
 
 func (x *MemberStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[18]
+	mi := &file_peer_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1264,7 +1485,7 @@ func (x *MemberStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MemberStatus.ProtoReflect.Descriptor instead.
 func (*MemberStatus) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{18}
+	return file_peer_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MemberStatus) GetId() uint64 {
@@ -1303,7 +1524,7 @@ type SegmentsRequest struct {
 
 func (x *SegmentsRequest) Reset() {
 	*x = SegmentsRequest{}
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1315,7 +1536,7 @@ func (x *SegmentsRequest) String() string {
 func (*SegmentsRequest) ProtoMessage() {}
 
 func (x *SegmentsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[19]
+	mi := &file_peer_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1328,7 +1549,7 @@ func (x *SegmentsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentsRequest.ProtoReflect.Descriptor instead.
 func (*SegmentsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{19}
+	return file_peer_proto_rawDescGZIP(), []int{22}
 }
 
 type SegmentsResponse struct {
@@ -1340,7 +1561,7 @@ type SegmentsResponse struct {
 
 func (x *SegmentsResponse) Reset() {
 	*x = SegmentsResponse{}
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1352,7 +1573,7 @@ func (x *SegmentsResponse) String() string {
 func (*SegmentsResponse) ProtoMessage() {}
 
 func (x *SegmentsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[20]
+	mi := &file_peer_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1365,7 +1586,7 @@ func (x *SegmentsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentsResponse.ProtoReflect.Descriptor instead.
 func (*SegmentsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{20}
+	return file_peer_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SegmentsResponse) GetSegments() [][]byte {
@@ -1384,7 +1605,7 @@ type SegmentEndRequest struct {
 
 func (x *SegmentEndRequest) Reset() {
 	*x = SegmentEndRequest{}
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1396,7 +1617,7 @@ func (x *SegmentEndRequest) String() string {
 func (*SegmentEndRequest) ProtoMessage() {}
 
 func (x *SegmentEndRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[21]
+	mi := &file_peer_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1409,7 +1630,7 @@ func (x *SegmentEndRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEndRequest.ProtoReflect.Descriptor instead.
 func (*SegmentEndRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{21}
+	return file_peer_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SegmentEndRequest) GetEpoch() uint64 {
@@ -1429,7 +1650,7 @@ type SegmentEndResponse struct {
 
 func (x *SegmentEndResponse) Reset() {
 	*x = SegmentEndResponse{}
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1441,7 +1662,7 @@ func (x *SegmentEndResponse) String() string {
 func (*SegmentEndResponse) ProtoMessage() {}
 
 func (x *SegmentEndResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[22]
+	mi := &file_peer_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1454,7 +1675,7 @@ func (x *SegmentEndResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SegmentEndResponse.ProtoReflect.Descriptor instead.
 func (*SegmentEndResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{22}
+	return file_peer_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SegmentEndResponse) GetEnded() bool {
@@ -1480,7 +1701,7 @@ type BegunRequest struct {
 
 func (x *BegunRequest) Reset() {
 	*x = BegunRequest{}
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1713,7 @@ func (x *BegunRequest) String() string {
 func (*BegunRequest) ProtoMessage() {}
 
 func (x *BegunRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[23]
+	mi := &file_peer_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1726,7 @@ func (x *BegunRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BegunRequest.ProtoReflect.Descriptor instead.
 func (*BegunRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{23}
+	return file_peer_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *BegunRequest) GetEpoch() uint64 {
@@ -1524,7 +1745,7 @@ type BegunResponse struct {
 
 func (x *BegunResponse) Reset() {
 	*x = BegunResponse{}
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1757,7 @@ func (x *BegunResponse) String() string {
 func (*BegunResponse) ProtoMessage() {}
 
 func (x *BegunResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[24]
+	mi := &file_peer_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1770,7 @@ func (x *BegunResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BegunResponse.ProtoReflect.Descriptor instead.
 func (*BegunResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{24}
+	return file_peer_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *BegunResponse) GetBegun() []byte {
@@ -1568,7 +1789,7 @@ type AttestRequest struct {
 
 func (x *AttestRequest) Reset() {
 	*x = AttestRequest{}
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1580,7 +1801,7 @@ func (x *AttestRequest) String() string {
 func (*AttestRequest) ProtoMessage() {}
 
 func (x *AttestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[25]
+	mi := &file_peer_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1593,7 +1814,7 @@ func (x *AttestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestRequest.ProtoReflect.Descriptor instead.
 func (*AttestRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{25}
+	return file_peer_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AttestRequest) GetLsn() uint64 {
@@ -1612,7 +1833,7 @@ type AttestResponse struct {
 
 func (x *AttestResponse) Reset() {
 	*x = AttestResponse{}
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1624,7 +1845,7 @@ func (x *AttestResponse) String() string {
 func (*AttestResponse) ProtoMessage() {}
 
 func (x *AttestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[26]
+	mi := &file_peer_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1637,7 +1858,7 @@ func (x *AttestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttestResponse.ProtoReflect.Descriptor instead.
 func (*AttestResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{26}
+	return file_peer_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AttestResponse) GetProof() []byte {
@@ -1656,7 +1877,7 @@ type PrepareRequest struct {
 
 func (x *PrepareRequest) Reset() {
 	*x = PrepareRequest{}
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1668,7 +1889,7 @@ func (x *PrepareRequest) String() string {
 func (*PrepareRequest) ProtoMessage() {}
 
 func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[27]
+	mi := &file_peer_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,7 +1902,7 @@ func (x *PrepareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareRequest.ProtoReflect.Descriptor instead.
 func (*PrepareRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{27}
+	return file_peer_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PrepareRequest) GetPrepare() []byte {
@@ -1700,7 +1921,7 @@ type PrepareResponse struct {
 
 func (x *PrepareResponse) Reset() {
 	*x = PrepareResponse{}
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +1933,7 @@ func (x *PrepareResponse) String() string {
 func (*PrepareResponse) ProtoMessage() {}
 
 func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[28]
+	mi := &file_peer_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +1946,7 @@ func (x *PrepareResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrepareResponse.ProtoReflect.Descriptor instead.
 func (*PrepareResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{28}
+	return file_peer_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PrepareResponse) GetReady() []byte {
@@ -1745,7 +1966,7 @@ type AdmitRequest struct {
 
 func (x *AdmitRequest) Reset() {
 	*x = AdmitRequest{}
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1978,7 @@ func (x *AdmitRequest) String() string {
 func (*AdmitRequest) ProtoMessage() {}
 
 func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[29]
+	mi := &file_peer_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1991,7 @@ func (x *AdmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitRequest.ProtoReflect.Descriptor instead.
 func (*AdmitRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{29}
+	return file_peer_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AdmitRequest) GetDisk() []byte {
@@ -1797,7 +2018,7 @@ type AdmitResponse struct {
 
 func (x *AdmitResponse) Reset() {
 	*x = AdmitResponse{}
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1809,7 +2030,7 @@ func (x *AdmitResponse) String() string {
 func (*AdmitResponse) ProtoMessage() {}
 
 func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[30]
+	mi := &file_peer_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1822,7 +2043,7 @@ func (x *AdmitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmitResponse.ProtoReflect.Descriptor instead.
 func (*AdmitResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{30}
+	return file_peer_proto_rawDescGZIP(), []int{33}
 }
 
 type SnapshotsRequest struct {
@@ -1833,7 +2054,7 @@ type SnapshotsRequest struct {
 
 func (x *SnapshotsRequest) Reset() {
 	*x = SnapshotsRequest{}
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +2066,7 @@ func (x *SnapshotsRequest) String() string {
 func (*SnapshotsRequest) ProtoMessage() {}
 
 func (x *SnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[31]
+	mi := &file_peer_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +2079,7 @@ func (x *SnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{31}
+	return file_peer_proto_rawDescGZIP(), []int{34}
 }
 
 type SnapshotsResponse struct {
@@ -1870,7 +2091,7 @@ type SnapshotsResponse struct {
 
 func (x *SnapshotsResponse) Reset() {
 	*x = SnapshotsResponse{}
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1882,7 +2103,7 @@ func (x *SnapshotsResponse) String() string {
 func (*SnapshotsResponse) ProtoMessage() {}
 
 func (x *SnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[32]
+	mi := &file_peer_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1895,7 +2116,7 @@ func (x *SnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{32}
+	return file_peer_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -1917,7 +2138,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1929,7 +2150,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[33]
+	mi := &file_peer_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1942,7 +2163,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{33}
+	return file_peer_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Snapshot) GetLsn() uint64 {
@@ -1984,7 +2205,7 @@ type SnapshotChunkRequest struct {
 
 func (x *SnapshotChunkRequest) Reset() {
 	*x = SnapshotChunkRequest{}
-	mi := &file_peer_proto_msgTypes[34]
+	mi := &file_peer_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1996,7 +2217,7 @@ func (x *SnapshotChunkRequest) String() string {
 func (*SnapshotChunkRequest) ProtoMessage() {}
 
 func (x *SnapshotChunkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[34]
+	mi := &file_peer_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2009,7 +2230,7 @@ func (x *SnapshotChunkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunkRequest.ProtoReflect.Descriptor instead.
 func (*SnapshotChunkRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{34}
+	return file_peer_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SnapshotChunkRequest) GetLsn() uint64 {
@@ -2042,7 +2263,7 @@ type SnapshotChunkResponse struct {
 
 func (x *SnapshotChunkResponse) Reset() {
 	*x = SnapshotChunkResponse{}
-	mi := &file_peer_proto_msgTypes[35]
+	mi := &file_peer_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2054,7 +2275,7 @@ func (x *SnapshotChunkResponse) String() string {
 func (*SnapshotChunkResponse) ProtoMessage() {}
 
 func (x *SnapshotChunkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[35]
+	mi := &file_peer_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2067,7 +2288,7 @@ func (x *SnapshotChunkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotChunkResponse.ProtoReflect.Descriptor instead.
 func (*SnapshotChunkResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{35}
+	return file_peer_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *SnapshotChunkResponse) GetData() []byte {
@@ -2087,7 +2308,7 @@ type WitnessRequest struct {
 
 func (x *WitnessRequest) Reset() {
 	*x = WitnessRequest{}
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2099,7 +2320,7 @@ func (x *WitnessRequest) String() string {
 func (*WitnessRequest) ProtoMessage() {}
 
 func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[36]
+	mi := &file_peer_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2112,7 +2333,7 @@ func (x *WitnessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessRequest.ProtoReflect.Descriptor instead.
 func (*WitnessRequest) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{36}
+	return file_peer_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WitnessRequest) GetLsn() uint64 {
@@ -2139,7 +2360,7 @@ type WitnessResponse struct {
 
 func (x *WitnessResponse) Reset() {
 	*x = WitnessResponse{}
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2372,7 @@ func (x *WitnessResponse) String() string {
 func (*WitnessResponse) ProtoMessage() {}
 
 func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[37]
+	mi := &file_peer_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2385,7 @@ func (x *WitnessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WitnessResponse.ProtoReflect.Descriptor instead.
 func (*WitnessResponse) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{37}
+	return file_peer_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WitnessResponse) GetFingerprint() []byte {
@@ -2193,7 +2414,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2205,7 +2426,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_peer_proto_msgTypes[38]
+	mi := &file_peer_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2218,7 +2439,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_peer_proto_rawDescGZIP(), []int{38}
+	return file_peer_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Failure) GetKinds() []Failure_Kind {
@@ -2281,7 +2502,7 @@ const file_peer_proto_rawDesc = "" +
 	"consistent\" \n" +
 	"\fTailResponse\x12\x10\n" +
 	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\"\x0f\n" +
-	"\rStatusRequest\"\xb8\x04\n" +
+	"\rStatusRequest\"\xe9\x04\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
 	"network_id\x18\x01 \x01(\fR\tnetworkId\x12\x14\n" +
@@ -2300,10 +2521,28 @@ const file_peer_proto_rawDesc = "" +
 	"\x06notice\x18\r \x01(\tR\x06notice\x12\x18\n" +
 	"\aapplied\x18\x0e \x01(\x06R\aapplied\x12\x18\n" +
 	"\aversion\x18\x0f \x01(\tR\aversion\x12,\n" +
-	"\x04cuts\x18\x10 \x03(\v2\x18.ledgerd.peer.v1.CutLinkR\x04cuts\x1a:\n" +
+	"\x04cuts\x18\x10 \x03(\v2\x18.ledgerd.peer.v1.CutLinkR\x04cuts\x12/\n" +
+	"\x06health\x18\x11 \x01(\v2\x17.ledgerd.peer.v1.HealthR\x06health\x1a:\n" +
 	"\fDissentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"C\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xa9\x01\n" +
+	"\x06Health\x12.\n" +
+	"\x04apps\x18\x01 \x03(\v2\x1a.ledgerd.peer.v1.AppHealthR\x04apps\x12\x1b\n" +
+	"\tdisk_free\x18\x02 \x01(\x04R\bdiskFree\x12\x1b\n" +
+	"\tdisk_size\x18\x03 \x01(\x04R\bdiskSize\x125\n" +
+	"\x06backup\x18\x04 \x01(\v2\x1d.ledgerd.peer.v1.BackupHealthR\x06backup\"\x9b\x01\n" +
+	"\tAppHealth\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
+	"\aapplied\x18\x02 \x01(\x06R\aapplied\x12\x1a\n" +
+	"\bcommands\x18\x03 \x01(\x04R\bcommands\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x14\n" +
+	"\x05quota\x18\x05 \x01(\x04R\x05quota\x12\x18\n" +
+	"\aproblem\x18\x06 \x01(\tR\aproblem\"Y\n" +
+	"\fBackupHealth\x12\x10\n" +
+	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x1d\n" +
+	"\n" +
+	"unix_milli\x18\x02 \x01(\x06R\tunixMilli\x12\x18\n" +
+	"\afailing\x18\x03 \x01(\bR\afailing\"C\n" +
 	"\aCutLink\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\x06R\x02to\x12\x14\n" +
@@ -2431,7 +2670,7 @@ func file_peer_proto_rawDescGZIP() []byte {
 }
 
 var file_peer_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_peer_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_peer_proto_goTypes = []any{
 	(Failure_Kind)(0),             // 0: ledgerd.peer.v1.Failure.Kind
 	(*Frames)(nil),                // 1: ledgerd.peer.v1.Frames
@@ -2450,78 +2689,84 @@ var file_peer_proto_goTypes = []any{
 	(*TailResponse)(nil),          // 14: ledgerd.peer.v1.TailResponse
 	(*StatusRequest)(nil),         // 15: ledgerd.peer.v1.StatusRequest
 	(*StatusResponse)(nil),        // 16: ledgerd.peer.v1.StatusResponse
-	(*CutLink)(nil),               // 17: ledgerd.peer.v1.CutLink
-	(*LogletStatus)(nil),          // 18: ledgerd.peer.v1.LogletStatus
-	(*MemberStatus)(nil),          // 19: ledgerd.peer.v1.MemberStatus
-	(*SegmentsRequest)(nil),       // 20: ledgerd.peer.v1.SegmentsRequest
-	(*SegmentsResponse)(nil),      // 21: ledgerd.peer.v1.SegmentsResponse
-	(*SegmentEndRequest)(nil),     // 22: ledgerd.peer.v1.SegmentEndRequest
-	(*SegmentEndResponse)(nil),    // 23: ledgerd.peer.v1.SegmentEndResponse
-	(*BegunRequest)(nil),          // 24: ledgerd.peer.v1.BegunRequest
-	(*BegunResponse)(nil),         // 25: ledgerd.peer.v1.BegunResponse
-	(*AttestRequest)(nil),         // 26: ledgerd.peer.v1.AttestRequest
-	(*AttestResponse)(nil),        // 27: ledgerd.peer.v1.AttestResponse
-	(*PrepareRequest)(nil),        // 28: ledgerd.peer.v1.PrepareRequest
-	(*PrepareResponse)(nil),       // 29: ledgerd.peer.v1.PrepareResponse
-	(*AdmitRequest)(nil),          // 30: ledgerd.peer.v1.AdmitRequest
-	(*AdmitResponse)(nil),         // 31: ledgerd.peer.v1.AdmitResponse
-	(*SnapshotsRequest)(nil),      // 32: ledgerd.peer.v1.SnapshotsRequest
-	(*SnapshotsResponse)(nil),     // 33: ledgerd.peer.v1.SnapshotsResponse
-	(*Snapshot)(nil),              // 34: ledgerd.peer.v1.Snapshot
-	(*SnapshotChunkRequest)(nil),  // 35: ledgerd.peer.v1.SnapshotChunkRequest
-	(*SnapshotChunkResponse)(nil), // 36: ledgerd.peer.v1.SnapshotChunkResponse
-	(*WitnessRequest)(nil),        // 37: ledgerd.peer.v1.WitnessRequest
-	(*WitnessResponse)(nil),       // 38: ledgerd.peer.v1.WitnessResponse
-	(*Failure)(nil),               // 39: ledgerd.peer.v1.Failure
-	nil,                           // 40: ledgerd.peer.v1.StatusResponse.DissentEntry
-	nil,                           // 41: ledgerd.peer.v1.LogletStatus.DetailEntry
+	(*Health)(nil),                // 17: ledgerd.peer.v1.Health
+	(*AppHealth)(nil),             // 18: ledgerd.peer.v1.AppHealth
+	(*BackupHealth)(nil),          // 19: ledgerd.peer.v1.BackupHealth
+	(*CutLink)(nil),               // 20: ledgerd.peer.v1.CutLink
+	(*LogletStatus)(nil),          // 21: ledgerd.peer.v1.LogletStatus
+	(*MemberStatus)(nil),          // 22: ledgerd.peer.v1.MemberStatus
+	(*SegmentsRequest)(nil),       // 23: ledgerd.peer.v1.SegmentsRequest
+	(*SegmentsResponse)(nil),      // 24: ledgerd.peer.v1.SegmentsResponse
+	(*SegmentEndRequest)(nil),     // 25: ledgerd.peer.v1.SegmentEndRequest
+	(*SegmentEndResponse)(nil),    // 26: ledgerd.peer.v1.SegmentEndResponse
+	(*BegunRequest)(nil),          // 27: ledgerd.peer.v1.BegunRequest
+	(*BegunResponse)(nil),         // 28: ledgerd.peer.v1.BegunResponse
+	(*AttestRequest)(nil),         // 29: ledgerd.peer.v1.AttestRequest
+	(*AttestResponse)(nil),        // 30: ledgerd.peer.v1.AttestResponse
+	(*PrepareRequest)(nil),        // 31: ledgerd.peer.v1.PrepareRequest
+	(*PrepareResponse)(nil),       // 32: ledgerd.peer.v1.PrepareResponse
+	(*AdmitRequest)(nil),          // 33: ledgerd.peer.v1.AdmitRequest
+	(*AdmitResponse)(nil),         // 34: ledgerd.peer.v1.AdmitResponse
+	(*SnapshotsRequest)(nil),      // 35: ledgerd.peer.v1.SnapshotsRequest
+	(*SnapshotsResponse)(nil),     // 36: ledgerd.peer.v1.SnapshotsResponse
+	(*Snapshot)(nil),              // 37: ledgerd.peer.v1.Snapshot
+	(*SnapshotChunkRequest)(nil),  // 38: ledgerd.peer.v1.SnapshotChunkRequest
+	(*SnapshotChunkResponse)(nil), // 39: ledgerd.peer.v1.SnapshotChunkResponse
+	(*WitnessRequest)(nil),        // 40: ledgerd.peer.v1.WitnessRequest
+	(*WitnessResponse)(nil),       // 41: ledgerd.peer.v1.WitnessResponse
+	(*Failure)(nil),               // 42: ledgerd.peer.v1.Failure
+	nil,                           // 43: ledgerd.peer.v1.StatusResponse.DissentEntry
+	nil,                           // 44: ledgerd.peer.v1.LogletStatus.DetailEntry
 }
 var file_peer_proto_depIdxs = []int32{
 	2,  // 0: ledgerd.peer.v1.Frames.frames:type_name -> ledgerd.peer.v1.Frame
 	7,  // 1: ledgerd.peer.v1.Reply.ended:type_name -> ledgerd.peer.v1.Ended
 	4,  // 2: ledgerd.peer.v1.Reply.routes:type_name -> ledgerd.peer.v1.Routes
 	5,  // 3: ledgerd.peer.v1.Routes.routes:type_name -> ledgerd.peer.v1.Route
-	39, // 4: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
-	18, // 5: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
-	40, // 6: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
-	17, // 7: ledgerd.peer.v1.StatusResponse.cuts:type_name -> ledgerd.peer.v1.CutLink
-	19, // 8: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
-	41, // 9: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
-	34, // 10: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
-	0,  // 11: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
-	8,  // 12: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
-	10, // 13: ledgerd.peer.v1.Log.Read:input_type -> ledgerd.peer.v1.ReadRequest
-	11, // 14: ledgerd.peer.v1.Log.Follow:input_type -> ledgerd.peer.v1.FollowRequest
-	13, // 15: ledgerd.peer.v1.Log.Tail:input_type -> ledgerd.peer.v1.TailRequest
-	15, // 16: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
-	20, // 17: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
-	22, // 18: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
-	24, // 19: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
-	26, // 20: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
-	28, // 21: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
-	30, // 22: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
-	32, // 23: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
-	35, // 24: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
-	37, // 25: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
-	9,  // 26: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
-	12, // 27: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
-	12, // 28: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
-	14, // 29: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
-	16, // 30: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
-	21, // 31: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
-	23, // 32: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
-	25, // 33: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
-	27, // 34: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
-	29, // 35: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
-	31, // 36: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
-	33, // 37: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
-	36, // 38: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
-	38, // 39: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
-	26, // [26:40] is the sub-list for method output_type
-	12, // [12:26] is the sub-list for method input_type
-	12, // [12:12] is the sub-list for extension type_name
-	12, // [12:12] is the sub-list for extension extendee
-	0,  // [0:12] is the sub-list for field type_name
+	42, // 4: ledgerd.peer.v1.Ended.failure:type_name -> ledgerd.peer.v1.Failure
+	21, // 5: ledgerd.peer.v1.StatusResponse.loglet:type_name -> ledgerd.peer.v1.LogletStatus
+	43, // 6: ledgerd.peer.v1.StatusResponse.dissent:type_name -> ledgerd.peer.v1.StatusResponse.DissentEntry
+	20, // 7: ledgerd.peer.v1.StatusResponse.cuts:type_name -> ledgerd.peer.v1.CutLink
+	17, // 8: ledgerd.peer.v1.StatusResponse.health:type_name -> ledgerd.peer.v1.Health
+	18, // 9: ledgerd.peer.v1.Health.apps:type_name -> ledgerd.peer.v1.AppHealth
+	19, // 10: ledgerd.peer.v1.Health.backup:type_name -> ledgerd.peer.v1.BackupHealth
+	22, // 11: ledgerd.peer.v1.LogletStatus.members:type_name -> ledgerd.peer.v1.MemberStatus
+	44, // 12: ledgerd.peer.v1.LogletStatus.detail:type_name -> ledgerd.peer.v1.LogletStatus.DetailEntry
+	37, // 13: ledgerd.peer.v1.SnapshotsResponse.snapshots:type_name -> ledgerd.peer.v1.Snapshot
+	0,  // 14: ledgerd.peer.v1.Failure.kinds:type_name -> ledgerd.peer.v1.Failure.Kind
+	8,  // 15: ledgerd.peer.v1.Log.Append:input_type -> ledgerd.peer.v1.AppendRequest
+	10, // 16: ledgerd.peer.v1.Log.Read:input_type -> ledgerd.peer.v1.ReadRequest
+	11, // 17: ledgerd.peer.v1.Log.Follow:input_type -> ledgerd.peer.v1.FollowRequest
+	13, // 18: ledgerd.peer.v1.Log.Tail:input_type -> ledgerd.peer.v1.TailRequest
+	15, // 19: ledgerd.peer.v1.Log.Status:input_type -> ledgerd.peer.v1.StatusRequest
+	23, // 20: ledgerd.peer.v1.Log.Segments:input_type -> ledgerd.peer.v1.SegmentsRequest
+	25, // 21: ledgerd.peer.v1.Log.SegmentEnd:input_type -> ledgerd.peer.v1.SegmentEndRequest
+	27, // 22: ledgerd.peer.v1.Log.Begun:input_type -> ledgerd.peer.v1.BegunRequest
+	29, // 23: ledgerd.peer.v1.Log.Attest:input_type -> ledgerd.peer.v1.AttestRequest
+	31, // 24: ledgerd.peer.v1.Log.Prepare:input_type -> ledgerd.peer.v1.PrepareRequest
+	33, // 25: ledgerd.peer.v1.Log.Admit:input_type -> ledgerd.peer.v1.AdmitRequest
+	35, // 26: ledgerd.peer.v1.Log.Snapshots:input_type -> ledgerd.peer.v1.SnapshotsRequest
+	38, // 27: ledgerd.peer.v1.Log.SnapshotChunk:input_type -> ledgerd.peer.v1.SnapshotChunkRequest
+	40, // 28: ledgerd.peer.v1.Log.Witness:input_type -> ledgerd.peer.v1.WitnessRequest
+	9,  // 29: ledgerd.peer.v1.Log.Append:output_type -> ledgerd.peer.v1.AppendResponse
+	12, // 30: ledgerd.peer.v1.Log.Read:output_type -> ledgerd.peer.v1.Entries
+	12, // 31: ledgerd.peer.v1.Log.Follow:output_type -> ledgerd.peer.v1.Entries
+	14, // 32: ledgerd.peer.v1.Log.Tail:output_type -> ledgerd.peer.v1.TailResponse
+	16, // 33: ledgerd.peer.v1.Log.Status:output_type -> ledgerd.peer.v1.StatusResponse
+	24, // 34: ledgerd.peer.v1.Log.Segments:output_type -> ledgerd.peer.v1.SegmentsResponse
+	26, // 35: ledgerd.peer.v1.Log.SegmentEnd:output_type -> ledgerd.peer.v1.SegmentEndResponse
+	28, // 36: ledgerd.peer.v1.Log.Begun:output_type -> ledgerd.peer.v1.BegunResponse
+	30, // 37: ledgerd.peer.v1.Log.Attest:output_type -> ledgerd.peer.v1.AttestResponse
+	32, // 38: ledgerd.peer.v1.Log.Prepare:output_type -> ledgerd.peer.v1.PrepareResponse
+	34, // 39: ledgerd.peer.v1.Log.Admit:output_type -> ledgerd.peer.v1.AdmitResponse
+	36, // 40: ledgerd.peer.v1.Log.Snapshots:output_type -> ledgerd.peer.v1.SnapshotsResponse
+	39, // 41: ledgerd.peer.v1.Log.SnapshotChunk:output_type -> ledgerd.peer.v1.SnapshotChunkResponse
+	41, // 42: ledgerd.peer.v1.Log.Witness:output_type -> ledgerd.peer.v1.WitnessResponse
+	29, // [29:43] is the sub-list for method output_type
+	15, // [15:29] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_peer_proto_init() }
@@ -2535,7 +2780,7 @@ func file_peer_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_peer_proto_rawDesc), len(file_peer_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   41,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

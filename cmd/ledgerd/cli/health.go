@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/rpc/logapi"
+)
+
+// networkStatus is what `log status` prints: the asked node, and the members as they describe themselves.
+type networkStatus struct {
+	logapi.Status
+	Progress logapi.Positions `json:"progress"`
+}
+
+func askStatus(c logapi.Client, ctx context.Context) (s networkStatus, err error) {
+	if s.Status, err = c.Status(ctx); err == nil {
+		s.Progress, err = c.Progress(ctx)
+	}
+	return s, err
+}
+
+// printHealth prints what is wrong on any member.
+func printHealth(w io.Writer, p logapi.Positions) {
+	if len(p.Versions) > 1 {
+		fmt.Fprintf(w, "versions\tmixed: %s\n", printable(strings.Join(p.Versions, ", ")))
+	}
+	for _, m := range p.Members {
+		for _, app := range m.Apps {
+			if app.Problem != "" {
+				fmt.Fprintf(w, "stopped\t%s on %s: %s\n", printable(app.Name), m.Name, printable(app.Problem))
+			}
+		}
+	}
+}
+
+// printApps prints each application as the first member that runs it reports it.
+func printApps(w io.Writer, p logapi.Positions) {
+	var apps []logapi.AppHealth
+	running := make(map[string]int)
+	for _, m := range p.Members {
+		for _, app := range m.Apps {
+			if app.Problem != "" {
+				continue
+			}
+			if running[app.Name]++; running[app.Name] == 1 {
+				apps = append(apps, app)
+			}
+		}
+	}
+	if len(apps) == 0 {
+		return
+	}
+	slices.SortFunc(apps, func(a, b logapi.AppHealth) int { return cmp.Compare(a.Name, b.Name) })
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "\nAPPLICATION\tCOMMANDS/S\tSIZE\tRUNS ON\n")
+	for _, app := range apps {
+		fmt.Fprintf(t, "%s\t%.1f\t%s\t%d of %d\n", printable(app.Name), app.Rate, roughSize(app.Bytes), running[app.Name], len(p.Members))
+	}
+	t.Flush()
+}
+
+// printMembers prints a line for each member and log server.
+func printMembers(w io.Writer, s networkStatus) {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "\nMEMBER\tSTATE\tAPPLIED\tBEHIND\tVERSION\tFREE\tBACKUP\tDETAIL\n")
+	for i, m := range slices.Concat(s.Progress.Members, s.Progress.Servers) {
+		var engine logapi.LogletMember // zero on an observer
+		if i := slices.IndexFunc(s.Loglet.Members, func(e logapi.LogletMember) bool { return e.Member == m.ID }); i >= 0 {
+			engine = s.Loglet.Members[i]
+		}
+		state, applied, behind, free := "follows", "-", "-", "-"
+		switch leads := m.Name == s.Loglet.Leader || s.Loglet.Leader == "" && m.Leads; {
+		case engine.State != "" && engine.State != consensus.MemberPresent:
+			state = engine.State
+		case !m.Reachable:
+			state = "no answer"
+		case i >= len(s.Progress.Members):
+			state = "log server"
+		case leads && s.Hosted:
+			state = "writes"
+		case leads:
+			state = "leads"
+		}
+		if m.Reachable && m.Applied != nil && m.Lag != nil {
+			applied, behind = fmt.Sprint(uint64(*m.Applied)), fmt.Sprint(uint64(*m.Lag))
+		}
+		if m.DiskSize > 0 {
+			free = roughSize(m.DiskFree)
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", withZone(m.Name, engine.Zone), state, applied, behind,
+			printable(cmp.Or(m.Version, "-")), free, backupAge(m.Backup), printable(cmp.Or(engine.Detail, "-")))
+	}
+	t.Flush()
+}
+
+func backupAge(b *logapi.BackupHealth) string {
+	if b == nil {
+		return "-"
+	}
+	age := "never"
+	if b.MilliTimestamp > 0 {
+		age = max(time.Since(time.UnixMilli(int64(b.MilliTimestamp))), 0).Round(time.Second).String() + " ago"
+	}
+	if b.Failing {
+		age += ", failing"
+	}
+	return age
+}
+
+// roughSize returns a number of bytes for people, such as "1.5GiB".
+func roughSize(bytes logapi.Quantity) string {
+	size, units := float64(bytes)/1024, []string{"KiB", "MiB", "GiB", "TiB"}
+	for ; size >= 1024 && len(units) > 1; units = units[1:] {
+		size /= 1024
+	}
+	return fmt.Sprintf("%.1f%s", size, units[0])
+}

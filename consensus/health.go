@@ -1,0 +1,32 @@
+package consensus
+
+import "time"
+
+// Health is what a node tells operators about itself, beside the state of its log. Nothing but
+// messages for people and metrics may depend on it, because the node may lie.
+type Health struct {
+	Apps               []AppHealth // by ascending name
+	DiskFree, DiskSize uint64      // of the log's disk, in bytes; 0: not measured
+	Backup             *BackupHealth
+}
+
+// RateWindow is the time in which AppHealth.Commands are counted.
+const RateWindow = 10 * time.Second
+
+// AppHealth is the state of an application on one node.
+type AppHealth struct {
+	Name     string
+	Applied  LSN
+	Commands uint64 // applied in the last RateWindow
+	// Bytes is the size of the state as its quota counts it. If Quota is 0, it is the size of the
+	// application's files.
+	Bytes, Quota uint64
+	Problem      string // why the application does not advance; it may quote a client's data
+}
+
+// BackupHealth is the state of a node's backup.
+type BackupHealth struct {
+	LSN       LSN    // the last one in the backup
+	UnixMilli uint64 // when the backup was last known to be complete; 0: never
+	Failing   bool   // the last attempt has failed
+}

@@ -1,0 +1,38 @@
+package peer
+
+import (
+	"strings"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/peer/peerpb"
+)
+
+func encodeHealth(h consensus.Health) *peerpb.Health {
+	out := &peerpb.Health{DiskFree: h.DiskFree, DiskSize: h.DiskSize}
+	for _, a := range h.Apps {
+		out.Apps = append(out.Apps, &peerpb.AppHealth{
+			Name: a.Name, Applied: uint64(a.Applied), Commands: a.Commands, Bytes: a.Bytes, Quota: a.Quota,
+			Problem: strings.ToValidUTF8(a.Problem, "?"), // protobuf refuses other strings
+		})
+	}
+	if b := h.Backup; b != nil {
+		out.Backup = &peerpb.BackupHealth{Lsn: uint64(b.LSN), UnixMilli: b.UnixMilli, Failing: b.Failing}
+	}
+	return out
+}
+
+// maxHealthApps bounds the applications that a lying node can show.
+const maxHealthApps = 256
+
+func decodeHealth(in *peerpb.Health) consensus.Health {
+	h := consensus.Health{DiskFree: in.GetDiskFree(), DiskSize: in.GetDiskSize()}
+	for _, a := range in.GetApps()[:min(len(in.GetApps()), maxHealthApps)] {
+		h.Apps = append(h.Apps, consensus.AppHealth{
+			Name: a.GetName(), Applied: consensus.LSN(a.GetApplied()), Commands: a.GetCommands(), Bytes: a.GetBytes(), Quota: a.GetQuota(), Problem: a.GetProblem(),
+		})
+	}
+	if b := in.GetBackup(); b != nil {
+		h.Backup = &consensus.BackupHealth{LSN: consensus.LSN(b.GetLsn()), UnixMilli: b.GetUnixMilli(), Failing: b.GetFailing()}
+	}
+	return h
+}

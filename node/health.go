@@ -1,0 +1,160 @@
+package node
+
+import (
+	"context"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/metric"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
+	"ledgerd/consensus/wait"
+	"ledgerd/rpc/jsonrpc"
+)
+
+// This file has what a node reports about itself: to the other nodes, in log_progress, and to
+// Prometheus.
+
+// Vitals that need the disk or a history are measured in the background, so that a hung disk blocks no
+// report.
+const (
+	vitalsTick   = time.Second
+	ticksPerWalk = 30 // of the applications' folders
+	maxReason    = 500
+)
+
+// vitals are the results of the last measurement. They are never changed.
+type vitals struct {
+	disk     vfs.DiskUsage
+	commands map[string]uint64 // by application, in the last consensus.RateWindow
+	files    map[string]uint64 // bytes, by application without a quota
+}
+
+// watchVitals renews Node.vitals until ctx ends.
+func (n *Node) watchVitals(ctx context.Context) error {
+	const window = int(consensus.RateWindow / vitalsTick)
+	var counts [window]map[*view.Player]uint64 // of the last ticks
+	var files map[string]uint64
+	for tick := 0; ctx.Err() == nil; tick++ {
+		open, _ := n.appsNow()
+		before, now := counts[tick%window], make(map[*view.Player]uint64)
+		v := &vitals{commands: make(map[string]uint64), files: make(map[string]uint64)}
+		for name, r := range open {
+			now[r.player] = r.player.Commands()
+			v.commands[name] = now[r.player] - before[r.player]
+			if _, sized := r.player.Size(); sized {
+				continue
+			}
+			size, known := files[name]
+			if !known || tick%ticksPerWalk == 0 {
+				size = sizeOfFolder(r.dir)
+			}
+			v.files[name] = size
+		}
+		v.disk, _ = vfs.Default.GetDiskUsage(n.at.log) // zero means unknown
+		counts[tick%window], files = now, v.files
+		n.vitals.Store(v)
+		_ = wait.Sleep(ctx, vitalsTick)
+	}
+	return nil
+}
+
+// sizeOfFolder returns the bytes of the files in a folder, without those that it cannot see.
+func sizeOfFolder(dir string) (size uint64) {
+	_ = filepath.WalkDir(dir, func(_ string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			if info, err := e.Info(); err == nil {
+				size += uint64(info.Size())
+			}
+		}
+		return nil
+	})
+	return size
+}
+
+// health returns the state of this node. It is zero before Run. It does not block.
+func (n *Node) health() (h consensus.Health) {
+	v := n.vitals.Load()
+	if v == nil {
+		return h
+	}
+	h.DiskFree, h.DiskSize = v.disk.AvailBytes, v.disk.TotalBytes
+	for _, s := range n.appStates() {
+		app := consensus.AppHealth{Name: s.Name, Applied: s.Applied, Commands: v.commands[s.Name], Bytes: v.files[s.Name]}
+		if _, p := n.App(s.Name); p != nil {
+			if size, sized := p.Size(); sized {
+				app.Bytes, app.Quota = uint64(size), uint64(p.Quota())
+			}
+		}
+		if s.Err != nil {
+			reason, _, _ := strings.Cut(s.Err.Error(), "\n") // without the stack of a panic
+			app.Problem = jsonrpc.Shorten(reason, maxReason)
+		}
+		h.Apps = append(h.Apps, app)
+	}
+	return h
+}
+
+// servedLog is the log as the other nodes see it.
+type servedLog struct {
+	*virtual.Log
+	node *Node
+}
+
+// Health is an optional method of peer.Log.
+func (l servedLog) Health() consensus.Health { return l.node.health() }
+
+// healthMetrics collects the metrics that are the same under every engine.
+type healthMetrics struct {
+	node *Node
+	log  sharedLog
+}
+
+var (
+	descQuorum   = prometheus.NewDesc("ledgerd_quorum", "1 while this node reaches enough members, or the host of its log, to order records.", nil, nil)
+	descRunning  = prometheus.NewDesc("ledgerd_app_running", "1 while the application is played; 0 if it has stopped, hangs, waits or cannot be opened.", []string{"app"}, nil)
+	descFiles    = prometheus.NewDesc("ledgerd_app_files_bytes", "Size of the files of an application without a quota.", []string{"app"}, nil)
+	descMemberUp = prometheus.NewDesc("ledgerd_member_up", "1 if a member or log server of the last segment answers this node.", []string{"member"}, nil)
+	descLag      = prometheus.NewDesc("ledgerd_member_lag_entries", "Entries that an answering member has not applied.", []string{"member"}, nil)
+	descVersions = prometheus.NewDesc("ledgerd_member_versions", "Number of different versions among the members and log servers that answer.", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (healthMetrics) Describe(to chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{descQuorum, descRunning, descFiles, descMemberUp, descLag, descVersions} {
+		to <- d
+	}
+}
+
+// Collect implements prometheus.Collector. It waits up to memberTimeout for the other members.
+func (m healthMetrics) Collect(to chan<- prometheus.Metric) {
+	set := func(d *prometheus.Desc, value float64, labels ...string) {
+		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	set(descQuorum, metric.Bool(m.node.host.Quorum() == nil))
+	for _, s := range m.node.appStates() {
+		set(descRunning, metric.Bool(s.Err == nil), s.Name)
+	}
+	if v := m.node.vitals.Load(); v != nil {
+		for name, size := range v.files {
+			set(descFiles, float64(size), name)
+		}
+	}
+	p := m.log.Progress()
+	for _, member := range p.Members {
+		set(descMemberUp, metric.Bool(member.Reachable), member.String())
+		if member.Reachable {
+			set(descLag, float64(p.Lag(member)), member.String())
+		}
+	}
+	for _, server := range p.Servers {
+		set(descMemberUp, metric.Bool(server.Reachable), server.String())
+	}
+	set(descVersions, float64(len(p.Versions())))
+}
