@@ -19,7 +19,8 @@ import (
 
 // An Authority signs certificates that are valid for clients, and for servers at 127.0.0.1.
 type Authority struct {
-	File string // has its own certificate, in PEM
+	File     string        // has its own certificate, in PEM
+	Lifetime time.Duration // of the next certificates
 
 	t    testing.TB
 	dir  string
@@ -28,7 +29,7 @@ type Authority struct {
 
 // NewAuthority returns an authority with a new key.
 func NewAuthority(t testing.TB) *Authority {
-	a := &Authority{t: t, dir: t.TempDir()}
+	a := &Authority{Lifetime: 24 * time.Hour, t: t, dir: t.TempDir()}
 	a.File, _, a.root = a.sign("authority")
 	return a
 }
@@ -57,7 +58,7 @@ func (a *Authority) sign(name string) (certFile, keyFile string, cert tls.Certif
 	require.NoError(a.t, err)
 	template := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour), BasicConstraintsValid: true, IsCA: a.root.Leaf == nil,
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(a.Lifetime), BasicConstraintsValid: true, IsCA: a.root.Leaf == nil,
 	}
 	signer := a.root
 	if template.IsCA {

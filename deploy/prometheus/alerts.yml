@@ -1,0 +1,158 @@
+# Alerts for ledgerd. Give each network a job whose name begins with "ledgerd". Each alert has the
+# annotation "action": what to do. docs/monitoring.md has the setup.
+groups:
+  - name: ledgerd
+    rules:
+      - alert: LedgerdNodeDown
+        expr: up{job=~"ledgerd.*"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          action: >-
+            If the process has ended, look up its exit code with `ledgerd help exit-codes`, and start it. If it runs,
+            check metrics.listen, metrics.hosts, and the token of Prometheus.
+
+      # The nodes report on each other, so this also covers the members of other organisations.
+      - alert: LedgerdMemberDown
+        expr: avg by (job, member) (ledgerd_member_up) <= 0.5
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The member or log server {{ $labels.member }} does not answer the other nodes."
+          action: >-
+            Start it, or repair its network. `ledgerd log status` says how many faults the log survives. If it is lost
+            for good, run `ledgerd log reconfigure` with --replace or --remove while the others have a quorum.
+
+      - alert: LedgerdNoQuorum
+        expr: ledgerd_quorum == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no quorum, so its clients cannot write."
+          action: >-
+            `ledgerd log status` names the missing members, or the problem of the log's host. Bring them back. Only if
+            they are lost for good, use `ledgerd log recover`, which may lose the newest writes.
+
+      - alert: LedgerdApplicationStopped
+        expr: ledgerd_app_running == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The application {{ $labels.app }} does not advance on {{ $labels.instance }}."
+          action: >-
+            `ledgerd log status` at any node has the reason. The node rebuilds a damaged state by itself. If the
+            application has stopped on all nodes, skip the entry (docs/operations.md, "When an application fails").
+
+      # A node begins to refuse records at twice log.reserve. A log server has no reserve.
+      - alert: LedgerdDiskFull
+        expr: ledgerd_disk_free_bytes < clamp_min(2 * ledgerd_disk_reserve_bytes, 256 * 2^20)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of free disk space, and refuses writes now or soon."
+          action: >-
+            Enlarge the disk, or free some space, but delete nothing in the folder data. To bound the log, set
+            snapshot.every and log.retain. A failing backup also keeps the node from trimming its log.
+
+      - alert: LedgerdDiskFilling
+        expr: >-
+          predict_linear(ledgerd_disk_free_bytes[6h], 24 * 3600) < 2 * ledgerd_disk_reserve_bytes
+          and ledgerd_disk_free_bytes < ledgerd_disk_size_bytes / 4
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "At this rate, the disk of {{ $labels.instance }} is full within a day."
+          action: >-
+            `ledgerd log status` shows which application grows. Enlarge the disk, or lower that application's quota or
+            retention.
+
+      - alert: LedgerdSlowDisk
+        expr: rate(ledgerd_log_sync_seconds_sum[5m]) / rate(ledgerd_log_sync_seconds_count[5m]) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A synced write on {{ $labels.instance }} takes {{ $value | humanizeDuration }} on average."
+          action: >-
+            Look for other programs on the disk, for a throttled volume, and for errors of the kernel. Writes wait for
+            the disks of a quorum. If one write takes longer than log.max_write, the process ends.
+
+      - alert: LedgerdBackupOld
+        expr: time() - ledgerd_backup_last_success_timestamp_seconds > 15 * 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} has not been complete for over 15 minutes."
+          action: >-
+            The node's log has the error. Repair the folder, the bucket or its credentials, and the node catches up by
+            itself. Until then the node does not trim its log, so watch the disk.
+
+      - alert: LedgerdCertificateExpiring
+        expr: ledgerd_port_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of the port {{ $labels.port }} on {{ $labels.instance }} has less than 14 days left."
+          action: >-
+            Replace the files of the port's settings cert and key. The node uses them without a restart.
+
+      # A rolling upgrade mixes versions for a while.
+      - alert: LedgerdMixedVersions
+        expr: max by (job) (ledgerd_member_versions) > 1
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "The members run {{ $value }} different versions."
+          action: >-
+            `ledgerd log status` has the version of each member. Finish the upgrade, or return to the earlier version
+            (docs/upgrade.md).
+
+      - alert: LedgerdRequestsFail
+        expr: >-
+          sum by (job, instance, protocol) (rate(ledgerd_requests_total{outcome="failed"}[5m]))
+          / clamp_min(sum by (job, instance, protocol) (rate(ledgerd_requests_total[5m])), 1) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests of {{ $labels.protocol }} fail on {{ $labels.instance }}."
+          action: >-
+            Solve the other alerts first. Without any, the node is overloaded, or a client exceeds a limit: the
+            dashboard shows the methods, and the memory of the requests.
+
+      - alert: LedgerdMemberBehind
+        expr: max by (job, member) (ledgerd_member_lag_entries) > 10000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.member }} is {{ $value }} entries behind the log."
+          action: >-
+            If the number falls, the member catches up. Otherwise check its CPU, disk and network, and send its clients to
+            another node.
+
+      - alert: LedgerdQuotaAlmostUsed
+        expr: max by (job, app) (ledgerd_app_state_bytes / ledgerd_app_quota_bytes) > 0.9
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The application {{ $labels.app }} has used {{ $value | humanizePercentage }} of its quota."
+          action: >-
+            Delete or compact data, or raise the quota with `ledgerd log reconfigure --app-param NAME.quota=SIZE`. At the
+            quota, the application refuses writes that add to its state.
+
+      - alert: LedgerdLinkRelayed
+        expr: ledgerd_peer_relayed_links > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reaches another node only through a third one."
+          action: >-
+            `ledgerd log status` names the cut link. Repair it, because it now depends on the relay.
+
+      - alert: LedgerdHistoriesDiffer
+        expr: increase(ledgerd_log_dissent_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A member claims another history than {{ $labels.instance }}."
+          action: >-
+            `ledgerd log status` names the member. Keep its home. Stop it, and run `ledgerd verify` there. If it is damaged
+            or lies, remove it with `ledgerd log reconfigure --remove`.

@@ -1,0 +1,157 @@
+# promtool test rules alerts_test.yml
+# Each test has a time at which nothing fires yet, and a later one at which exactly one alert fires.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: "LedgerdNodeDown: a restart is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'up{job="ledgerd", instance="a"}', values: 1 0 1 0x5}
+      - {series: 'up{job="other", instance="c"}', values: 0x9}
+    promql_expr_test:
+      - {expr: &firing 'count without (severity, alertstate) (ALERTS{alertstate="firing"})', eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdNodeDown", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdMemberDown: one node that is cut off accuses only itself"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="a", member="a"}', values: 1x9}
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="a", member="b"}', values: 1 0x8}
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="b", member="a"}', values: 1 0x8}
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="b", member="b"}', values: 1x9}
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="c", member="a"}', values: 1 0x8}
+      - {series: 'ledgerd_member_up{job="ledgerd", instance="c", member="b"}', values: 1x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - {expr: *firing, eval_time: 3m, exp_samples: [{labels: '{alertname="LedgerdMemberDown", job="ledgerd", member="a"}', value: 1}]}
+
+  - name: "LedgerdNoQuorum: a short loss is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_quorum{job="ledgerd", instance="a"}', values: 1 0 1 0 0}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - {expr: *firing, eval_time: 4m, exp_samples: [{labels: '{alertname="LedgerdNoQuorum", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdApplicationStopped: only the stopped one"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_app_running{job="ledgerd", instance="a", app="kv"}', values: 1 0 0}
+      - {series: 'ledgerd_app_running{job="ledgerd", instance="a", app="ledger"}', values: 1 1 1}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 1m, exp_samples: []}
+      - {expr: *firing, eval_time: 2m, exp_samples: [{labels: '{alertname="LedgerdApplicationStopped", job="ledgerd", instance="a", app="kv"}', value: 1}]}
+
+  - name: "LedgerdDiskFull: below two reserves"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_disk_free_bytes{job="ledgerd", instance="a"}', values: 3e9 2.2e9 2e9 2e9}
+      - {series: 'ledgerd_disk_reserve_bytes{job="ledgerd", instance="a"}', values: 1073741824x3}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - {expr: *firing, eval_time: 3m, exp_samples: [{labels: '{alertname="LedgerdDiskFull", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdDiskFull: without a reserve"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_disk_free_bytes{job="ledgerd", instance="a"}', values: 3e8 3e8 2e8 2e8}
+      - {series: 'ledgerd_disk_reserve_bytes{job="ledgerd", instance="a"}', values: 0x3}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - {expr: *firing, eval_time: 3m, exp_samples: [{labels: '{alertname="LedgerdDiskFull", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdDiskFilling: a steady disk is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_disk_free_bytes{job="ledgerd", instance="a"}', values: 20000000000-20000000x130}
+      - {series: 'ledgerd_disk_free_bytes{job="ledgerd", instance="b"}', values: 20000000000x130}
+      - {series: 'ledgerd_disk_size_bytes{job="ledgerd", instance="a"}', values: 100000000000x130}
+      - {series: 'ledgerd_disk_reserve_bytes{job="ledgerd", instance="a"}', values: 1000000000x130}
+      - {series: 'ledgerd_disk_size_bytes{job="ledgerd", instance="b"}', values: 100000000000x130}
+      - {series: 'ledgerd_disk_reserve_bytes{job="ledgerd", instance="b"}', values: 1000000000x130}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 110m, exp_samples: []}
+      - {expr: *firing, eval_time: 125m, exp_samples: [{labels: '{alertname="LedgerdDiskFilling", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdSlowDisk: 200 ms against 50 ms"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_log_sync_seconds_sum{job="ledgerd", instance="a"}', values: 0+20x9}
+      - {series: 'ledgerd_log_sync_seconds_sum{job="ledgerd", instance="b"}', values: 0+5x9}
+      - {series: 'ledgerd_log_sync_seconds_count{job="ledgerd", instance="a"}', values: 0+100x9}
+      - {series: 'ledgerd_log_sync_seconds_count{job="ledgerd", instance="b"}', values: 0+100x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - {expr: *firing, eval_time: 6m, exp_samples: [{labels: '{alertname="LedgerdSlowDisk", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdBackupOld: against a backup that goes on"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_backup_last_success_timestamp_seconds{job="ledgerd", instance="a"}', values: 0x25}
+      - {series: 'ledgerd_backup_last_success_timestamp_seconds{job="ledgerd", instance="b"}', values: 0+60x25}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+      - {expr: *firing, eval_time: 21m, exp_samples: [{labels: '{alertname="LedgerdBackupOld", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdCertificateExpiring: 13 days against 15"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_port_certificate_expiry_timestamp_seconds{job="ledgerd", instance="a", port="kv"}', values: 1123200x20}
+      - {series: 'ledgerd_port_certificate_expiry_timestamp_seconds{job="ledgerd", instance="a", port="rpc"}', values: 1296000x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="LedgerdCertificateExpiring", job="ledgerd", instance="a", port="kv"}', value: 1}]}
+
+  - name: "LedgerdMixedVersions: an upgrade may take two hours"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_member_versions{job="ledgerd", instance="a"}', values: 1 2x125}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 120m, exp_samples: []}
+      - {expr: *firing, eval_time: 121m, exp_samples: [{labels: '{alertname="LedgerdMixedVersions", job="ledgerd"}', value: 1}]}
+
+  - name: "LedgerdRequestsFail: refused requests and rare failures are no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_requests_total{job="ledgerd", instance="a", protocol="etcd", outcome="ok"}', values: 0+900x20}
+      - {series: 'ledgerd_requests_total{job="ledgerd", instance="a", protocol="etcd", outcome="failed"}', values: 0+100x20}
+      - {series: 'ledgerd_requests_total{job="ledgerd", instance="a", protocol="sql", outcome="refused"}', values: 0+900x20}
+      - {series: 'ledgerd_requests_total{job="ledgerd", instance="a", protocol="sql", outcome="failed"}', values: 0x20}
+      - {series: 'ledgerd_requests_total{job="ledgerd", instance="a", protocol="kafka", outcome="failed"}', values: 0+1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 10m, exp_samples: []}
+      - {expr: *firing, eval_time: 12m, exp_samples: [{labels: '{alertname="LedgerdRequestsFail", job="ledgerd", instance="a", protocol="etcd"}', value: 1}]}
+
+  - name: "LedgerdMemberBehind: a busy member is no alert"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_member_lag_entries{job="ledgerd", instance="a", member="a"}', values: 20000x20}
+      - {series: 'ledgerd_member_lag_entries{job="ledgerd", instance="a", member="b"}', values: 500x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 14m, exp_samples: []}
+      - {expr: *firing, eval_time: 15m, exp_samples: [{labels: '{alertname="LedgerdMemberBehind", job="ledgerd", member="a"}', value: 1}]}
+
+  - name: "LedgerdQuotaAlmostUsed: from 90 % on"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_app_state_bytes{job="ledgerd", instance="a", app="kv"}', values: 90 91x20}
+      - {series: 'ledgerd_app_quota_bytes{job="ledgerd", instance="a", app="kv"}', values: 100x21}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="LedgerdQuotaAlmostUsed", job="ledgerd", app="kv"}', value: 1}]}
+
+  - name: "LedgerdLinkRelayed: for a quarter of an hour"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_peer_relayed_links{job="ledgerd", instance="a"}', values: 0 1x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 15m, exp_samples: []}
+      - {expr: *firing, eval_time: 16m, exp_samples: [{labels: '{alertname="LedgerdLinkRelayed", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdHistoriesDiffer: at the first claim"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_log_dissent_total{job="ledgerd", instance="a"}', values: 0 0 0 1}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - {expr: *firing, eval_time: 3m, exp_samples: [{labels: '{alertname="LedgerdHistoriesDiffer", job="ledgerd", instance="a"}', value: 1}]}
