@@ -72,8 +72,8 @@ export async function startNetwork(...args) {
 }
 
 /** Starts the node of a home, and returns {http, ws, stop}. */
-export async function startHome(home) {
-  const { ready, stop } = await start(['start', '--home', home], 1)
+export async function startHome(home, ...args) {
+  const { ready, stop } = await start(['start', '--home', home, ...args], 1)
   return { ...ready[0], stop }
 }
 

@@ -4,8 +4,10 @@ import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { binary, startNetwork } from '../../test/clients/ledgerd.mjs'
+import { applications } from './test/applications.mjs'
 import { launch, missing, open, settled } from './test/browser.mjs'
 import { scene } from './test/scene.mjs'
 
@@ -15,7 +17,7 @@ if (folder === undefined) throw new Error('usage: node screenshots.mjs FOLDER')
 mkdirSync(folder, { recursive: true })
 
 const temporary = mkdtempSync(join(tmpdir(), 'ledgerd-screenshots-'))
-const network = await startNetwork('--engine', 'raft')
+const network = await startNetwork('--engine', 'raft', '--apps', 'kv,topics,zookeeper')
 const browser = await launch()
 const url = network.nodes[0].http
 
@@ -40,6 +42,18 @@ async function draw(name, path, { height = 900, script, ready, ...options } = {}
   await close()
 }
 
+/** Writes keys and messages until the signal. */
+async function beside(signal) {
+  const apps = applications(Number(new URL(url).port))
+  for (let i = 0; !signal.aborted; i++) {
+    await apps.put(`/registry/pods/default/web-${i % 40}`, JSON.stringify({ phase: 'Running', generation: i }))
+    if (i % 3 === 0) await apps.produce('orders', JSON.stringify({ order: i }))
+    await sleep(100)
+  }
+}
+
+const drawn = new AbortController()
+const writing = beside(drawn.signal)
 try {
   const { euro, trade, settle } = await scene(network)
   await trade(20)
@@ -58,9 +72,11 @@ try {
   })
   await trading
   await draw('log', '/log', { height: 1000 })
-  await draw('overview-light', '/', { height: 960 })
-  await draw('overview-dark', '/', { height: 960, colorScheme: 'dark' })
+  await draw('overview-light', '/', { height: 1100 })
+  await draw('overview-dark', '/', { height: 1100, colorScheme: 'dark' })
 } finally {
+  drawn.abort()
+  await writing
   await browser.close()
   await network.stop()
   rmSync(temporary, { recursive: true, force: true })

@@ -20,13 +20,17 @@ const pages: Record<string, () => Promise<Page>> = {
   block: async () => (await import('./pages/Block')).Block,
   blocks: async () => (await import('./pages/Blocks')).Blocks,
   contracts: async () => (await import('./pages/Contracts')).Contracts,
+  keys: async () => (await import('./pages/Keys')).Keys,
   log: async () => (await import('./pages/Log')).Log,
   pool: async () => (await import('./pages/Pool')).Pool,
+  query: async () => (await import('./pages/Query')).Query,
   search: async () => (await import('./pages/Search')).Search,
   token: async () => (await import('./pages/Token')).Token,
   tokens: async () => (await import('./pages/Tokens')).Tokens,
+  topics: async () => (await import('./pages/Topics')).Topics,
   tx: async () => (await import('./pages/Transaction')).Transaction,
   txs: async () => (await import('./pages/Transactions')).Transactions,
+  znodes: async () => (await import('./pages/Znodes')).Znodes,
 }
 
 const loaded = new Map<string, Page>([['', Overview]])

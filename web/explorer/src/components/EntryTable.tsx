@@ -3,6 +3,7 @@ import { milliTime } from '../format/time'
 import type { Commit, Entry } from '../node/entries'
 import type { Segment } from '../node/forms'
 import { segments } from '../node/live'
+import { foldTicks } from '../node/ticks'
 import { blockURL, entryURL } from '../url'
 import { ChainText } from './ChainText'
 import { Engine, engineClass, engineName } from './Engine'
@@ -153,6 +154,25 @@ function Row({ entry, marked, authors }: { entry: Entry; marked: boolean; author
   )
 }
 
+/** A run of ticks, newest first. */
+function Ticks({ ticks, authors }: { ticks: [Entry, ...Entry[]]; authors: boolean }) {
+  const [newest] = ticks
+  return (
+    <tr data-row>
+      <td class="mono">
+        <a href={entryURL(BigInt(newest.lsn))}>{count(newest.lsn)}</a>
+      </td>
+      <td class="dim wide">{milliTime(new Date(Number(BigInt(newest.milliTimestamp))))}</td>
+      <td class="dim wide">{newest.app}</td>
+      <td class="cut dim">
+        {count(ticks.length)} ticks of the clock, from entry {count(ticks.at(-1)?.lsn ?? 0)} on
+      </td>
+      <td class="num dim wide">{size(ticks.reduce((sum, tick) => sum + Number(tick.size ?? 0), 0))}</td>
+      {authors && <td class="dim wide">–</td>}
+    </tr>
+  )
+}
+
 /** Entries of the log, newest first, with the turns between its segments. */
 export function EntryTable({ parts, marked }: { parts: Entry[][]; marked?: bigint | undefined }) {
   // Only some applications sign their records.
@@ -167,8 +187,10 @@ export function EntryTable({ parts, marked }: { parts: Entry[][]; marked?: bigin
           <td colSpan={6}>{count(left)} more</td>
         </tr>
       ),
-      ...entries.flatMap((entry) => {
+      ...foldTicks(entries, marked).flatMap((row) => {
+        const [entry] = row
         const lsn = BigInt(entry.lsn)
+        if (row.length > 1) return [<Ticks key={String(lsn)} ticks={row} authors={authors} />]
         const began = segments.value.find((s) => BigInt(s.base) === lsn + 1n && BigInt(s.epoch) > 1n)
         return [began && <Turn key={`turn ${lsn}`} segment={began} />, <Row key={String(lsn)} entry={entry} marked={lsn === marked} authors={authors} />]
       }),

@@ -18,6 +18,7 @@ const keys = [
   ['g k', 'tokens'],
   ['g l', 'log'],
   ['g p', 'pool'],
+  ['g q', 'query'],
   ['Esc', 'close'],
 ] as const
 

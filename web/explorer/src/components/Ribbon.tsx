@@ -1,14 +1,14 @@
 import { count } from '../format/number'
 import { here } from '../here'
 import type { Segment } from '../node/forms'
-import { head, segments } from '../node/live'
+import { head, segments, tail } from '../node/live'
 import { entryURL } from '../url'
 import { engineClass } from './Engine'
 
-/** The number of entries in a segment; the last one grows with the head. */
+/** The number of entries in a segment. The last one ends at the tail, or after a newer block. */
 export function lengthOf(segment: Segment): number {
-  const end = segment.end ?? `0x${(BigInt(head.value?.logSequenceNumber ?? segment.base) + 1n).toString(16)}`
-  return Math.max(1, Number(BigInt(end) - BigInt(segment.base)))
+  const end = segment.end === null ? Math.max(Number(tail.value), Number(head.value?.logSequenceNumber ?? 0) + 1) : Number(segment.end)
+  return Math.max(1, end - Number(segment.base))
 }
 
 /** The whole log in the colours of its engines, with the place of the page in it. */

@@ -1,23 +1,26 @@
 import { count } from '../format/number'
-import { chainId } from '../node/live'
+import { chainId, current, hasChain } from '../node/live'
 import { theme } from '../theme'
-import { blocksURL, contractsURL, logURL, overviewURL, poolURL, tokensURL, transactionsURL } from '../url'
+import { blocksURL, contractsURL, dataPagesOf, logURL, overviewURL, poolURL, queryURL, tokensURL, transactionsURL } from '../url'
 import { Find } from './Find'
 
-/** The pages of the menu, with the names of the pages that belong to each, and whether a phone has room for it. */
-const menu = [
-  { url: overviewURL, text: 'Overview', pages: [''], phone: true },
-  { url: blocksURL, text: 'Blocks', pages: ['blocks', 'block'], phone: false },
-  { url: transactionsURL, text: 'Transactions', pages: ['txs', 'tx'], phone: true },
-  { url: contractsURL, text: 'Contracts', pages: ['contracts', 'address'], phone: true },
-  { url: tokensURL, text: 'Tokens', pages: ['tokens', 'token'], phone: true },
-  { url: logURL, text: 'Log', pages: ['log'], phone: true },
-  { url: poolURL, text: 'Pool', pages: ['pool'], phone: false },
-] as const
+/** The pages of the menu, with the names of the pages that belong to each, whether a phone has room for it, and whether it needs a chain. */
+const menu = (dataURL: string) => [
+  { url: overviewURL, text: 'Overview', pages: [''], phone: true, chain: false },
+  { url: blocksURL, text: 'Blocks', pages: ['blocks', 'block'], phone: false, chain: true },
+  { url: transactionsURL, text: 'Transactions', pages: ['txs', 'tx'], phone: true, chain: true },
+  { url: contractsURL, text: 'Contracts', pages: ['contracts', 'address'], phone: true, chain: true },
+  { url: tokensURL, text: 'Tokens', pages: ['tokens', 'token'], phone: true, chain: true },
+  { url: dataURL, text: 'Data', pages: ['keys', 'znodes', 'topics', 'query'], phone: true, chain: false },
+  { url: logURL, text: 'Log', pages: ['log'], phone: true, chain: false },
+  { url: poolURL, text: 'Pool', pages: ['pool'], phone: false, chain: true },
+]
 
 const themes = { auto: 'light', light: 'dark', dark: 'auto' } as const
 
 export function TopBar({ page }: { page: string }) {
+  const chained = hasChain.value !== false
+  const entries = menu(dataPagesOf(current.value)[0]?.url ?? queryURL).filter(({ chain }) => chained || !chain)
   return (
     <header class="top">
       <a class="brand" href={overviewURL}>
@@ -29,15 +32,15 @@ export function TopBar({ page }: { page: string }) {
         ledgerd
       </a>
       <nav aria-label="Pages">
-        {menu.map(({ url, text, pages, phone }) => (
-          <a key={url} href={url} class={phone ? undefined : 'wide'} aria-current={(pages as readonly string[]).includes(page) ? 'page' : undefined}>
+        {entries.map(({ url, text, pages, phone }) => (
+          <a key={text} href={url} class={phone ? undefined : 'wide'} aria-current={pages.includes(page) ? 'page' : undefined}>
             {text}
           </a>
         ))}
       </nav>
-      <Find />
+      {chained && <Find />}
       <button type="button" class="tag chain wide" title={`Colours: ${theme.value}`} onClick={() => (theme.value = themes[theme.value])}>
-        {chainId.value === undefined ? 'chain …' : `chain ${count(chainId.value).replaceAll(',', '')}`}
+        {!chained ? 'colours' : chainId.value === undefined ? 'chain …' : `chain ${count(chainId.value).replaceAll(',', '')}`}
       </button>
     </header>
   )

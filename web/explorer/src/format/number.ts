@@ -15,7 +15,8 @@ export const inWords = (n: number): string => words[n] ?? String(n)
 export function size(bytes: number | bigint | string): string {
   const n = Number(bytes)
   if (n < 1000) return `${n} B`
-  return n < 1e6 ? `${(n / 1e3).toFixed(1)} KB` : `${(n / 1e6).toFixed(1)} MB`
+  const [unit, name] = n < 1e6 ? [1e3, 'KB'] : n < 1e9 ? [1e6, 'MB'] : n < 1e12 ? [1e9, 'GB'] : [1e12, 'TB']
+  return `${(n / unit).toFixed(1)} ${name}`
 }
 
 /** An amount of a token with so many decimals, exact: 250,000.00. */

@@ -82,6 +82,8 @@ export interface Segment {
   needs: string
   survives: string
   params: Record<string, string>
+  /** By name. */
+  apps: Record<string, Hex>
   members: Member[]
   servers: Member[]
   admins: Hex[]
@@ -98,8 +100,9 @@ export interface LogStatus {
   tail: Hex
   trimmed: Hex
   applied: Hex
-  apps: { name: string; applied: Hex; problem?: string }[]
-  headBlock: Hex
+  apps: { name: string; applied: Hex; problem?: string }[] | null
+  /** Absent without a chain. */
+  headBlock?: Hex
   checkpoint: string
   loglet: {
     state: string

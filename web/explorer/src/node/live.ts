@@ -1,13 +1,19 @@
 import { computed, signal } from '@preact/signals'
 import { FeedError, follow } from '../../../feed/src/index'
 import { answers } from './answers'
-import type { Header, Segment } from './forms'
-import { rpc, silentSince } from './rpc'
+import type { Header, Hex, LogStatus, Segment } from './forms'
+import { rpc, RpcError, silentSince } from './rpc'
 
 /** The newest block, as soon as it is known. */
 export const head = signal<Header | undefined>(undefined)
 export const segments = signal<Segment[]>([])
 export const chainId = signal<bigint | undefined>(undefined)
+
+/** Whether the network has a chain that the reader may see; undefined until the node has answered. */
+export const hasChain = signal<boolean | undefined>(undefined)
+
+/** The first unwritten LSN, as the node has said it last. */
+export const tail = signal(0n)
 
 /** Changes whenever a page that shows the head should ask again: at most four times a second. */
 export const beat = signal(0)
@@ -37,15 +43,33 @@ export function toggleHold(): void {
 }
 
 async function readSegments(): Promise<void> {
-  segments.value = await rpc<Segment[]>('log_segments').catch(() => segments.value)
+  const [all, end] = await Promise.all([rpc<Segment[]>('log_segments').catch(() => segments.value), rpc<Hex>('log_tail', 'fast').catch(() => tail.value)])
+  segments.value = all
+  tail.value = BigInt(end)
 }
 
-/** Reads the head and the chain of segments. Throws if the node does not answer. */
+/** Asks for the state of the log on this node. */
+export async function logStatus(): Promise<LogStatus> {
+  const status = await rpc<LogStatus>('log_status')
+  tail.value = BigInt(status.tail)
+  return status
+}
+
+/** The codes for a method that the node does not have, and for a missing right. */
+const unavailable = [-32601, 4100]
+
+/** Reads the head and the chain of segments. Throws if the node does not answer, or shows no chain. */
 async function readChain(): Promise<void> {
-  const [id, latest] = await Promise.all([rpc<string>('eth_chainId'), rpc<Header>('eth_getBlockByNumber', 'latest', false), readSegments()])
-  chainId.value = BigInt(id)
-  head.value = latest
-  beat.value++
+  try {
+    const [id, latest] = await Promise.all([rpc<string>('eth_chainId'), rpc<Header>('eth_getBlockByNumber', 'latest', false), readSegments()])
+    chainId.value = BigInt(id)
+    head.value = latest
+    hasChain.value = true
+    beat.value++
+  } catch (error) {
+    if (error instanceof RpcError) hasChain.value = !unavailable.includes(error.code)
+    throw error
+  }
 }
 
 /** Reports whether the node still has the block that this page saw last. */
@@ -91,6 +115,14 @@ const visible = (): Promise<void> =>
 
 const pause = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms))
 
+/** Without a chain there is no feed, so this asks for new segments. It ends at a new sign-in, which may bring the right to a chain. */
+async function followSegments(): Promise<void> {
+  for (const generation = answers.generation.peek(); generation === answers.generation.peek(); await visible()) {
+    await pause(2000)
+    if (!held.peek()) await readSegments()
+  }
+}
+
 /** A reader who was away longer than this many blocks continues at the head. */
 const maxMissed = 1000n
 
@@ -116,7 +148,7 @@ export async function startLive(): Promise<never> {
       cursor = await followHead(cursor, following.signal)
     } catch (error) {
       if (error instanceof FeedError) cursor = undefined
-      await pause(1000)
+      await (hasChain.value === false ? followSegments() : pause(1000))
     } finally {
       document.removeEventListener('visibilitychange', onChange)
     }

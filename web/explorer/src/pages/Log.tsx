@@ -12,9 +12,10 @@ import { useHere, useTitle } from '../here'
 import { useAnswer } from '../node/answers'
 import { appsOf, entriesIn, type Entry, turnBefore } from '../node/entries'
 import type { Hex, LogStatus, Member, Segment } from '../node/forms'
-import { beat, head, held, segments, toggleHold } from '../node/live'
-import { inStep, membersProgress, type Progress } from '../node/members'
+import { beat, held, logStatus, segments, toggleHold } from '../node/live'
+import { inStep, networkProgress, type Progress } from '../node/members'
 import { rpc } from '../node/rpc'
+import { foldTicks } from '../node/ticks'
 import { go, place } from '../place'
 import { entryURL, logURL, withQuery } from '../url'
 
@@ -179,16 +180,30 @@ const searched = 100n
 
 const newestFirst = (entries: Entry[]): Entry[] => entries.toReversed()
 
+/** The entries that the first page reads at most, if most of them are ticks. */
+const maxFolded = 500
+
+/** The newest entries from first on that fill a page when their ticks are folded, oldest first. */
+async function lastPage(first: bigint, tail: bigint): Promise<Entry[]> {
+  let entries: Entry[] = []
+  for (let to = tail, step = pageSize; to > first && entries.length < maxFolded && foldTicks(entries).length < pageSize; step = searched) {
+    const from = to - step > first ? to - step : first
+    entries = [...(await entriesIn(from, to)), ...entries]
+    to = from
+  }
+  return foldTicks(entries).slice(-Number(pageSize)).flat()
+}
+
 /** The newest entries, then those around the last switch. */
-async function newest(tail: bigint, all: Segment[]): Promise<Entry[][]> {
-  const from = tail > pageSize ? tail - pageSize : 1n
+async function newest(first: bigint, tail: bigint, all: Segment[]): Promise<Entry[][]> {
+  const parts = [await lastPage(first, tail)]
+  const from = BigInt(parts[0]?.[0]?.lsn ?? 1)
   const turn = BigInt(all.at(-1)?.base ?? 1)
-  const parts = [entriesIn(from, tail)]
   if (turn > 1n && turn < from) {
     const last = turn + 1n < from ? turn + 1n : from
-    parts.push(entriesIn(turn > aroundTurn ? turn - aroundTurn : 1n, last).catch(() => []))
+    parts.push(await entriesIn(turn > aroundTurn ? turn - aroundTurn : 1n, last).catch(() => []))
   }
-  return (await Promise.all(parts)).map(newestFirst)
+  return parts.map(newestFirst)
 }
 
 /** The entries around a position, newest first. */
@@ -213,9 +228,9 @@ function Entries({ lsn, status }: { lsn: bigint | undefined; status: LogStatus }
   const tail = BigInt(status.tail)
   const live = lsn === undefined
   const all = segments.value
-  const ask = (): Promise<Entry[][]> => (app !== '' ? ofApp(app, tail, all) : live ? newest(tail, all) : around(lsn, tail))
+  const ask = (): Promise<Entry[][]> => (app !== '' ? ofApp(app, tail, all) : live ? newest(BigInt(status.trimmed) + 1n, tail, all) : around(lsn, tail))
   const answer = useAnswer(`entries ${lsn} ${app}`, ask, live || app !== '' ? `${tail} ${all.length}` : all.length)
-  const options = [['', 'All'] as const, ...status.apps.map(({ name }) => [name, name] as const), ['log', 'log'] as const]
+  const options = [['', 'All'] as const, ...(status.apps ?? []).map(({ name }) => [name, name] as const), ['log', 'log'] as const]
   return (
     <section>
       <header>
@@ -270,7 +285,7 @@ const scales = [
 ] as const
 
 function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) {
-  const members = useAnswer('members', membersProgress, useEvery(1000))
+  const members = useAnswer('members', networkProgress, useEvery(1000)).value?.members
   const began = useAnswer('began', async () => Number(BigInt((await entriesIn(1n, 2n).catch(() => []))[0]?.milliTimestamp ?? 0)))
   const scale: Scale = place.value.query.get('by') === 'time' ? 'time' : 'entries'
   const all = segments.value
@@ -283,7 +298,7 @@ function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) 
     <>
       <h1>The shared log</h1>
       <p class="lead">
-        Everything on this chain was first an entry here, in one order. Epoch {count(now.epoch)} is ordered by{' '}
+        Everything in this network was first an entry here, in one order. Epoch {count(now.epoch)} is ordered by{' '}
         <Engine engine={now.engine}>{engineName(now.engine)}</Engine>, which needs {now.needs}.
       </p>
       <LogLine scale={scale} epoch={epoch} began={began.value ?? Date.now()} />
@@ -300,9 +315,9 @@ function Known({ status, lsn }: { status: LogStatus; lsn: bigint | undefined }) 
       {neighbour(-1n) && <a hidden rel="prev" href={entryURL(BigInt(neighbour(-1n)?.base ?? 1))} />}
       {neighbour(1n) && <a hidden rel="next" href={entryURL(BigInt(neighbour(1n)?.base ?? 1))} />}
       <section class="cols">
-        {members.value && members.value.length > 1 && (
+        {members && members.length > 1 && (
           <div>
-            <Members members={members.value} engine={now.engine} />
+            <Members members={members} engine={now.engine} />
           </div>
         )}
         <div>
@@ -319,7 +334,7 @@ export function Log({ id }: { id: string }) {
   const lsn = /^\d+$/.test(id) ? BigInt(id) : undefined
   useTitle(lsn === undefined ? 'Log' : `Entry ${count(lsn)}`)
   useHere(lsn)
-  const status = useAnswer('log', () => rpc<LogStatus>('log_status'), `${beat.value} ${head.value?.epoch}`)
+  const status = useAnswer('log', logStatus, `${beat.value} ${useEvery(1000)}`) // not every entry makes a block
   return (
     <Shown answer={status} rows={12}>
       {(value) => <Known status={value} lsn={lsn} />}

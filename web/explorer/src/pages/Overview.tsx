@@ -2,11 +2,12 @@ import { useState } from 'preact/hooks'
 import { Age } from '../components/Age'
 import { BlockTable } from '../components/BlockTable'
 import { Choice } from '../components/Choice'
-import { Engine, engineClass, engineName } from '../components/Engine'
+import { Engine, engineName } from '../components/Engine'
 import { FirstSteps } from '../components/FirstSteps'
+import { Health } from '../components/Health'
 import { NewRows } from '../components/NewRows'
 import { Plot } from '../components/Plot'
-import { Shown } from '../components/Shown'
+import { Shown, Waiting } from '../components/Shown'
 import { TransactionTable } from '../components/TransactionTable'
 import { useEvery } from '../components/useEvery'
 import { useRows } from '../components/useRows'
@@ -17,17 +18,17 @@ import { useAnswer } from '../node/answers'
 import { blocksFrom } from '../node/blocks'
 import { turnBefore } from '../node/entries'
 import { type Hex, type LogStatus, type Segment, timeOf } from '../node/forms'
-import { beat, current, head, segments } from '../node/live'
-import { inStep, membersProgress, type Progress } from '../node/members'
+import { beat, current, hasChain, head, logStatus, segments } from '../node/live'
+import { inStep, type Network, networkProgress, type Progress, stoppedOn } from '../node/members'
 import { rpc } from '../node/rpc'
 import { type Range, ranges, series, type Step } from '../node/series'
 import { type Listed, newestTransactions } from '../node/transactions'
-import { blocksURL, entryURL, logURL, transactionsURL } from '../url'
+import { blocksURL, entryURL, transactionsURL } from '../url'
 
 /** What the first sentence says of the members. */
 function membersInWords(members: Progress[]): string {
-  const well = members.filter(inStep).length
-  if (members.length < 2) return ''
+  const well = members.filter((m) => inStep(m) && stoppedOn(m).length === 0).length
+  if (members.length < 2) return members.some((m) => stoppedOn(m).length > 0) ? 'An application has stopped.' : ''
   if (well === members.length) return `All ${inWords(well).toLowerCase()} members are in step.`
   return `${inWords(well)} of ${inWords(members.length).toLowerCase()} members ${well === 1 ? 'is' : 'are'} in step.`
 }
@@ -36,7 +37,7 @@ function membersInWords(members: Progress[]): string {
 const stepTolerance = 20n
 
 /** When a transaction is final, and what the engine needs for it. */
-const finality = ({ needs }: Segment): string => `A transaction is final once it is in the log, which needs ${needs}.`
+const finality = ({ needs }: Segment): string => `A ${hasChain.value ? 'transaction' : 'write'} is final once it is in the log, which needs ${needs}.`
 
 /** What was before the last switch. */
 function Before({ last, now }: { last: Segment; now: Segment }) {
@@ -66,7 +67,7 @@ function Lead({ status, members }: { status: LogStatus; members: Progress[] }) {
   return (
     <>
       <h1>
-        <Engine engine={now.engine}>{now.engine === 'local' ? 'This node' : engineName(now.engine)}</Engine> orders this chain
+        <Engine engine={now.engine}>{now.engine === 'local' ? 'This node' : engineName(now.engine)}</Engine> orders this {hasChain.value ? 'chain' : 'log'}
         {now.engine === 'local' ? ' alone' : ''}. {membersInWords(members)}
       </h1>
       <p class="lead">
@@ -112,7 +113,7 @@ function Way({ status, waiting, latency }: { status: LogStatus; waiting: number;
       </div>
       <div>
         <span class="dim">Ledger</span>
-        <b>{count(status.headBlock)}</b>
+        <b>{count(status.headBlock ?? 0)}</b>
         {at ? (
           <>
             blocks, the last <Age at={at} sentence />
@@ -191,44 +192,6 @@ function Charts({ range, setRange, steps, now }: { range: Range; setRange: (rang
   )
 }
 
-function MembersTable({ members, engine }: { members: Progress[]; engine: string }) {
-  const furthest = 1000n
-  return (
-    <div class="sheet">
-      <table>
-        <thead>
-          <tr>
-            <th>Id</th>
-            <th>Member</th>
-            <th class="wide">Has</th>
-            <th class="num">Entries</th>
-          </tr>
-        </thead>
-        <tbody>
-          {members.map((m) => {
-            const lag = BigInt(m.lag ?? 0)
-            const bad = !inStep(m)
-            return (
-              <tr key={m.name}>
-                <td>{count(m.id)}</td>
-                <td>
-                  {m.name} {m.self && <span class="tag">this node</span>} {m.leads && <span class={`tag engine ${engineClass(engine)}`}>proposes</span>}
-                </td>
-                <td class="gauge wide">
-                  <span class={`bar ${engineClass(engine)}`}>
-                    <i style={{ '--c': bad ? 'var(--bad)' : 'var(--e)', width: `${Number(100n - (100n * (lag > furthest ? furthest : lag)) / furthest)}%` }} />
-                  </span>
-                </td>
-                <td class={bad ? 'num bad' : 'num dim'}>{!m.reachable ? '✕ no answer' : bad ? `${count(lag)} behind` : 'in step'}</td>
-              </tr>
-            )
-          })}
-        </tbody>
-      </table>
-    </div>
-  )
-}
-
 function Latest({ rows }: { rows: Listed[] }) {
   const list = useRows(rows, (row) => row.transaction.hash)
   if (rows.length === 0) return <FirstSteps />
@@ -250,7 +213,7 @@ const blockRows = 5
 async function ask(): Promise<{ status: LogStatus; waiting: number; rows: Listed[]; blocks: Awaited<ReturnType<typeof blocksFrom>> }> {
   const newest = BigInt(head.peek()?.number ?? 0)
   const [status, pool, page, blocks] = await Promise.all([
-    rpc<LogStatus>('log_status'),
+    logStatus(),
     rpc<{ pending: Hex; queued: Hex }>('txpool_status'),
     newestTransactions(null, transactionRows),
     blocksFrom(newest, blockRows),
@@ -258,38 +221,26 @@ async function ask(): Promise<{ status: LogStatus; waiting: number; rows: Listed
   return { status, waiting: Number(pool.pending) + Number(pool.queued), rows: page.items, blocks }
 }
 
-/** Who orders the chain, how fast, and what happened last. */
-export function Overview() {
-  useTitle('Overview')
+/** The first page of a network with a chain. every changes when the page should ask again. */
+function WithChain({ network, every }: { network: Network | undefined; every: number }) {
   const [range, setRange] = useState<Range>('5min')
-  const every = useEvery(2000)
-  const now = useAnswer('overview', ask, beat.value)
-  const members = useAnswer('members', membersProgress, every)
+  const now = useAnswer('overview', ask, `${beat.value} ${every}`)
   const time = Math.floor(Date.now() / 1000)
   const steps = useAnswer(`series ${range}`, () => series(range, time), Math.floor(every / (range === '5min' ? 1 : 15)))
   const latency = steps.value?.findLast((s) => s.latency !== null)?.latency?.[0]
-  if (head.value === undefined && now.value === undefined) return <Shown answer={now} rows={12} children={() => null} />
   return (
     <Shown answer={now} rows={12}>
       {({ status, waiting, rows, blocks }) => (
         <>
-          <Lead status={status} members={members.value ?? []} />
+          <Lead status={status} members={network?.members ?? []} />
           <Way status={status} waiting={waiting} latency={latency} />
-          {steps.value && BigInt(status.headBlock) > 0n && <Charts range={range} setRange={setRange} steps={steps.value} now={time} />}
+          {network && <Health status={status} network={network} />}
+          {steps.value && BigInt(status.headBlock ?? 0) > 0n && <Charts range={range} setRange={setRange} steps={steps.value} now={time} />}
           <section class="cols">
             <div>
               <Latest rows={rows} />
             </div>
             <div>
-              {members.value !== undefined && members.value.length > 1 && (
-                <section>
-                  <header>
-                    <h2>Members</h2>
-                    <a href={logURL}>Log</a>
-                  </header>
-                  <MembersTable members={members.value} engine={status.engine} />
-                </section>
-              )}
               <section>
                 <header>
                   <h2>Latest blocks</h2>
@@ -303,4 +254,27 @@ export function Overview() {
       )}
     </Shown>
   )
+}
+
+function WithoutChain({ network, every }: { network: Network | undefined; every: number }) {
+  const answer = useAnswer('log', logStatus, every)
+  return (
+    <Shown answer={answer} rows={12}>
+      {(status) => (
+        <>
+          <Lead status={status} members={network?.members ?? []} />
+          {network && <Health status={status} network={network} />}
+        </>
+      )}
+    </Shown>
+  )
+}
+
+/** Who orders the log, how the applications and the members are, and what happened last on the chain. */
+export function Overview() {
+  useTitle('Overview')
+  const every = useEvery(2000)
+  const network = useAnswer('members', networkProgress, every).value
+  if (hasChain.value === undefined) return <Waiting rows={12} />
+  return hasChain.value ? <WithChain network={network} every={every} /> : <WithoutChain network={network} every={every} />
 }

@@ -23,7 +23,8 @@ export function SignIn() {
     <>
       <h1>This node serves its members only.</h1>
       <p class="lead">Paste a token. The operator makes one with a command on the node's machine:</p>
-      <pre>ledgerd clients add NAME ledger:read log:read --home DIR</pre>
+      <pre>ledgerd clients add NAME log:read ledger:read --home DIR</pre>
+      <p class="dim">Each application whose data the reader may see needs its own right, such as kv:read.</p>
       <form onSubmit={(event) => void signIn(event)}>
         <label class="field">
           <span>Token</span>

@@ -1,0 +1,162 @@
+import { Fragment } from 'preact'
+import { count, size } from '../format/number'
+import { visible } from '../format/text'
+import type { LogStatus } from '../node/forms'
+import { type AppHealth, inStep, type Network, type Progress, stoppedOn } from '../node/members'
+import { dataURL, logURL } from '../url'
+import { Age } from './Age'
+import { ChainText } from './ChainText'
+import { engineClass } from './Engine'
+
+/** Why something has stopped, below its row. Another node has chosen the text. */
+function Reason({ columns, what, reason }: { columns: number; what: string; reason: string }) {
+  return (
+    <tr class="reason">
+      <td colSpan={columns}>
+        <span class="bad">✕ {visible(what)}:</span> <ChainText text={reason} length={500} />
+      </td>
+    </tr>
+  )
+}
+
+/** The part of a quota or of a disk from which on it is shown as a problem. */
+const nearlyFull = 0.9
+
+function Size({ app: { bytes, quota } }: { app: AppHealth }) {
+  if (quota === undefined) return <span title="Its files">{size(bytes)}</span>
+  return (
+    <span class={Number(bytes) > nearlyFull * Number(quota) ? 'bad' : undefined}>
+      {size(bytes)} <span class="dim wide">of {size(quota)}</span>
+    </span>
+  )
+}
+
+function Application({ name, members, own }: { name: string; members: Progress[]; own: string | undefined }) {
+  const reports = members.flatMap((member) => member.apps?.filter((app) => app.name === name).map((app) => ({ member, app })) ?? [])
+  const running = reports.filter(({ app }) => !app.problem)
+  const stopped = reports.filter(({ app }) => app.problem).map(({ member }) => member.name)
+  const app = running[0]?.app // the same member at every node
+  const url = dataURL(name)
+  return (
+    <>
+      <tr>
+        <td>{url ? <a href={url}>{name}</a> : name}</td>
+        <td class="num">{app ? (app.rate < 10 ? app.rate.toFixed(1) : count(Math.round(app.rate))) : '–'}</td>
+        <td class="num">{app ? <Size app={app} /> : '–'}</td>
+        <td class={stopped.length > 0 ? 'num whole-words bad' : 'num dim'}>
+          {stopped.length > 0 ? `✕ stopped on ${stopped.join(', ')}` : members.length === 1 && app ? 'runs' : `runs on ${running.length} of ${members.length}`}
+        </td>
+      </tr>
+      {own && <Reason columns={4} what="on this observer" reason={own} />}
+    </>
+  )
+}
+
+function Applications({ status, members }: { status: LogStatus; members: Progress[] }) {
+  const observes = !members.some((member) => member.self)
+  return (
+    <section>
+      <header>
+        <h2>Applications</h2>
+      </header>
+      <div class="sheet">
+        <table aria-label="Applications">
+          <thead>
+            <tr>
+              <th>Application</th>
+              <th class="num" title="In the last ten seconds. A command of the ledger is a batch of transactions.">
+                Commands<span class="wide"> a second</span>
+              </th>
+              <th class="num">Size</th>
+              <th class="num">Health</th>
+            </tr>
+          </thead>
+          <tbody>
+            {(status.apps ?? []).map(({ name, problem }) => (
+              <Application key={name} name={name} members={members} own={observes ? problem : undefined} />
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </section>
+  )
+}
+
+function Backup({ backup }: { backup: Progress['backup'] }) {
+  if (backup === undefined) return <span class="dim">none</span>
+  const at = Math.min(Number(backup.milliTimestamp), Date.now())
+  return (
+    <span class={backup.failing ? 'bad' : undefined} title={`Up to LSN ${count(backup.lsn)}`}>
+      {backup.failing && '✕ '}
+      {at === 0 ? 'not yet' : <Age at={new Date(at)} sentence />}
+    </span>
+  )
+}
+
+function standing(member: Progress): string {
+  if (!member.reachable) return '✕ no answer'
+  if (member.lag === null) return 'log server'
+  return inStep(member) ? 'in step' : `${count(member.lag)} behind`
+}
+
+function Members({ network: { members, servers = [], versions }, engine }: { network: Network; engine: string }) {
+  const columns = 5
+  return (
+    <section>
+      <header>
+        <h2>Members</h2>
+        {versions.length > 1 && <span class="tag no">mixed versions</span>}
+        <a href={logURL}>Log</a>
+      </header>
+      <div class="sheet">
+        <table aria-label="Members">
+          <thead>
+            <tr>
+              <th>Member</th>
+              <th>Version</th>
+              <th class="num">Free disk</th>
+              <th class="num">Last backup</th>
+              <th class="num">Entries</th>
+            </tr>
+          </thead>
+          <tbody>
+            {[...members, ...servers].map((m) => (
+              <Fragment key={m.id}>
+                <tr>
+                  <td class="whole-words">
+                    {m.name} {m.self && <span class="tag">this node</span>}{' '}
+                    {m.leads && members.length > 1 && <span class={`tag engine ${engineClass(engine)}`}>proposes</span>}
+                  </td>
+                  <td class="whole-words">{m.version ? <ChainText text={m.version} length={24} /> : '–'}</td>
+                  <td class={Number(m.diskFree ?? 0) < (1 - nearlyFull) * Number(m.diskSize ?? 0) ? 'num bad' : 'num'} title={m.diskSize && `of ${size(m.diskSize)}`}>
+                    {m.diskSize ? size(m.diskFree ?? 0) : '–'}
+                  </td>
+                  <td class="num whole-words">{m.reachable ? <Backup backup={m.backup} /> : '–'}</td>
+                  <td class={inStep(m) ? 'num whole-words dim' : 'num whole-words bad'}>{standing(m)}</td>
+                </tr>
+                {m.reachable && m.problem && <Reason columns={columns} what="the log" reason={m.problem} />}
+                {stoppedOn(m).map((app) => (
+                  <Reason key={app.name} columns={columns} what={app.name} reason={app.problem ?? ''} />
+                ))}
+              </Fragment>
+            ))}
+          </tbody>
+        </table>
+      </div>
+    </section>
+  )
+}
+
+/** The applications and the members, as the members describe themselves. */
+export function Health({ status, network }: { status: LogStatus; network: Network }) {
+  return (
+    <section class="cols two health">
+      <div>
+        <Applications status={status} members={network.members} />
+      </div>
+      <div>
+        <Members network={network} engine={status.engine} />
+      </div>
+    </section>
+  )
+}
