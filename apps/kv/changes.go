@@ -83,8 +83,8 @@ func (s *Store) published() revisions {
 }
 
 // after returns the position after the last change of a revision. A compaction at the revision
-// keeps this change, also a deletion. Only an import can have a later revision than 1 without
-// changes.
+// keeps this change, also a deletion. Only an import or a recovery can have a later revision
+// than 1 without changes.
 func (s *Store) after(revision int64) mvcc.Revision {
 	if revision <= 1 {
 		return mvcc.Revision{}

@@ -30,6 +30,7 @@
 //	check.go      which commands are valid
 //	params.go     the parameters in the log
 //	import*.go    a snapshot of etcd: read, checked and installed
+//	recovery.go   the gap in the revisions after a recovery of the log
 //	part.go       a Txn as a part of an atomic commit
 //	cost.go       what a command costs
 //	rights.go     who may send a command, and what users cost

@@ -78,6 +78,7 @@ func (s *Store) showBlocks(ctx context.Context, to consensus.LSN) error {
 		if err != nil || !found {
 			return err
 		}
+		s.skipBefore(b)
 		next.Block = b.LSN + 1
 		s.show(b.Changes)
 	}
@@ -103,6 +104,7 @@ func (s *Store) showNext(ctx context.Context, to consensus.LSN) error {
 	case err != nil:
 		return err
 	case found:
+		s.skipBefore(b)
 		next.Applied, next.Anchor, next.LogDigest, next.Block = b.LSN, b.LSN, b.Digest, b.LSN+1
 		s.show(b.Changes)
 	default:

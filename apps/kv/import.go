@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"fmt"
-	"math"
 
 	"go.etcd.io/etcd/server/v3/lease"
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
@@ -43,11 +42,7 @@ func (s *Store) playImport(c view.Command) viewimport.Result {
 	if t.store(); t.installed != nil && s.db.tx.commit() {
 		s.users.Recover(schema.NewAuthBackend(s.log, s.db)) // first, because the users protect the keys
 		s.imports.Add(1)
-		if err := s.keys.Restore(s.db); err != nil {
-			panic(fmt.Sprintf("read the imported keys: %v", err))
-		}
-		s.count()
-		s.sizes.sweep(math.MaxInt)
+		s.reloadKeys()
 	}
 	return result
 }

@@ -42,7 +42,7 @@ const App = "kv"
 
 // The versions of view.AppKind.
 const (
-	Rules  = 5 // of what Apply does with a command
+	Rules  = 6 // of what Apply does with a command
 	Format = 4 // of the file and of snapshots
 )
 
@@ -83,6 +83,7 @@ type Store struct {
 	index     cindex.ConsistentIndexer
 	sizes     *index          // only Apply uses it
 	userCosts *userCosts      // only Apply uses it; nil after a change
+	recovery  uint64          // see recoveryKey; only Apply uses it
 	trying    bool            // a part runs without its writes; only Apply uses it
 	size      atomic.Int64    // stateSize after the last batch
 	keyCount  atomic.Int64    // then
@@ -172,7 +173,7 @@ func (s *Store) load() (err error) {
 	if err != nil {
 		return errors.Join(err, db.Close())
 	}
-	leases.now = clock.Now()
+	s.recovery, leases.now = db.storedRecovery(), clock.Now()
 	leases.load(db)
 	members := loadDirectory(db)
 	keys := mvcc.New(s.log, db, leases, mvcc.StoreConfig{})
@@ -287,6 +288,7 @@ func (s *Store) Apply(ctx context.Context, b view.Batch) (results []any, err err
 	if first, next := b.Entries[0], &s.db.tx.next; next.Anchor < first.LSN { // an expiry is a part of the batch
 		next.Anchor, next.LogDigest = first.LSN, first.Digest
 	}
+	s.skipRevisions(b.Recovery, b.Entries[0].LSN, b.Entries[0].Digest)
 	// After a crash within the batch, the meters continue as on the other replicas.
 	if next := &s.db.tx.next; next.Expired > 0 {
 		_ = b.Meter.Charge(0, int(next.Expired))

@@ -19,8 +19,8 @@ const App = "zookeeper"
 
 // The versions of view.AppKind.
 const (
-	Rules  = 5 // of what Apply does with a command
-	Format = 4 // of the files and of snapshots
+	Rules  = 6 // of what Apply does with a command
+	Format = 5 // of the files and of snapshots
 )
 
 // sweepEvery is the interval at which containers without children are deleted, and nodes whose time
@@ -48,6 +48,8 @@ type content struct {
 	Zxid    int64         // of the last transaction
 	Swept   time.Duration // log's clock when the tree was last swept
 	Changed consensus.LSN // the last entry that has changed a node
+	// Recovery is the last view.Batch.Recovery.
+	Recovery uint64
 }
 
 // Open opens the tree in a directory, which it creates if there is none. For fatal, see
@@ -71,6 +73,7 @@ func (s *Store) Apply(_ context.Context, b view.Batch) (_ []any, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p := player{tree: s.mu.tree, content: s.mu.content, now: b.Clock.Now(), watches: &s.watches, slots: slots{db: s.DB}}
+	p.recover(b.Recovery)
 	results := make([]any, len(b.Commands))
 	for i, c := range b.Commands {
 		p.unix, p.meter = int64(c.Entry.UnixMilli), c.Meter
@@ -115,6 +118,19 @@ type player struct {
 	unix    int64         // milliseconds, of the entry
 	meter   *view.Meter   // of the command, or of the batch
 	watches *watches
+}
+
+// recover skips zxids after a recovery of the log, and ends all sessions. Their clients may rely on
+// ephemeral nodes and watches of the abandoned history. passTime deletes the sessions' nodes.
+func (p *player) recover(recovery uint64) {
+	if recovery <= p.Recovery {
+		return
+	}
+	p.Zxid, p.Recovery = p.Zxid+int64(recovery-p.Recovery)*view.RecoveryGap, recovery
+	for id, one := range p.sessions.all { // the result does not depend on their order
+		p.sessions.end(one)
+		p.watches.moved(id, 0)
+	}
 }
 
 // play performs one command. The result depends only on the command and the state, so it is the

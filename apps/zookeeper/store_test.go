@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/apps/zookeeper/jute"
+	"ledgerd/consensus"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/view/viewtest"
 )
@@ -130,4 +131,31 @@ func TestQuota(t *testing.T) {
 	change(jute.OpDelete, "/zookeeper/quota/a/zookeeper_limits", "")
 	change(jute.OpSetData, "/a", "")
 	require.Equal(t, "count=1,bytes=5", use())
+}
+
+// TestRecovery: a recovery skips zxids once, and ends the sessions with their nodes.
+func TestRecovery(t *testing.T) {
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	create := func(session int64, path string, recovery uint64) Result {
+		b := view.Batch{Entries: []consensus.Entry{{LSN: s.Applied() + 1}}, Recovery: recovery}
+		b.Commands = []view.Command{{Entry: &b.Entries[0], Awaited: true,
+			Payload: request(session, jute.Change{Op: jute.OpCreate, Path: path, ACL: openACL, Mode: jute.Ephemeral})}}
+		b.SetMeters(s.DefaultQuota())
+		results, err := s.Apply(t.Context(), b)
+		require.NoError(t, err)
+		return results[0].([]Result)[0]
+	}
+	viewtest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
+	require.EqualValues(t, 2, create(1, "/lock", 0).Zxid)
+	require.Equal(t, jute.SessionExpired, create(1, "/late", 2).Err)
+	require.NotContains(t, s.mu.nodes, "/lock")
+
+	viewtest.Apply(t, s, OpenSession(2, time.Minute, Secret{}, 1, 1))
+	first := create(2, "/lock", 2).Zxid
+	require.InDelta(t, 2*view.RecoveryGap+5, first, 2)
+	require.NoError(t, s.Close())
+	s = open(t, fs)
+	require.Equal(t, first+1, create(2, "/other", 2).Zxid)
+	require.NoError(t, s.Close())
 }

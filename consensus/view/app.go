@@ -178,6 +178,9 @@ type Batch struct {
 	// Meter pays for work that no command causes, such as expiry. Work that it refuses waits for the
 	// next batch.
 	Meter *Meter
+	// Recovery is RecoveryAt the batch. When it grows, clients may have seen a history that the log has
+	// abandoned (see RecoveryGap). A Timed application gets a tick right after each recovery.
+	Recovery uint64
 }
 
 // LSN returns the LSN of the last entry.

@@ -91,6 +91,8 @@ type Player struct {
 	readers readers      // of its tables
 	making  sync.RWMutex // read-locked during PartKind.Make
 
+	recoveries recoveries
+
 	inquiry  *inquiry
 	waiting  atomic.Pointer[Wait]
 	applying consensus.LSN // the last argument of AppOptions.Applying
@@ -294,6 +296,9 @@ func (p *Player) begin() error {
 	if err != nil && p.running.Err() == nil {
 		return &StopError{App: p.name, LSN: at, Err: err}
 	}
+	if anchor, _ := p.app.Anchor(); anchor > 0 {
+		p.recoveries.count.Store(RecoveryAt(p.host.log.Segments(), p.name, anchor))
+	}
 	p.checked.Store(err == nil)
 	return err
 }
@@ -452,7 +457,7 @@ func (p *Player) apply(entries []consensus.Entry) error {
 			return err
 		}
 	}
-	b.Rules = rules
+	b.Rules, b.Recovery = rules, p.recoveryOf(&entries[0])
 	for i := range b.Commands {
 		c := &b.Commands[i]
 		c.Rules, c.Awaited = rules, c.Awaited || p.opts.Observe != nil

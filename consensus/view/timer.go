@@ -118,9 +118,14 @@ func (h *Host) keepTime() {
 // watch adds time to the timers, and returns the payload of a tick. due reports whether an
 // application has waited for a tick for longer than patience, and has applied the tick at ordered.
 func (h *Host) watch(passed, patience time.Duration, ordered consensus.LSN) (tick []byte, due bool) {
+	chain := h.log.Segments()
 	for _, p := range h.Players() {
-		m := p.timer.last.Load()
-		if m == nil || !m.waits || !p.Checked() || p.Err() != nil || !h.opts.Ordering(p.name) {
+		m, recovered := p.timer.last.Load(), p.missesRecovery(chain)
+		if m == nil || !m.waits && !recovered || !p.Checked() || p.Err() != nil || !h.opts.Ordering(p.name) {
+			continue
+		}
+		if recovered {
+			tick, due = appendReading(tick, p.name, 0), due || p.Applied() >= ordered
 			continue
 		}
 		overdue := p.timer.watch(m, passed)

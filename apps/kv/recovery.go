@@ -1,0 +1,61 @@
+package kv
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+
+	"go.etcd.io/etcd/server/v3/storage/mvcc"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/view"
+)
+
+// recoveryKey has the last view.Batch.Recovery in the bucket own. It is absent before the first one.
+var recoveryKey = []byte("recovery")
+
+// storedRecovery returns the value of recoveryKey.
+func (db *database) storedRecovery() (count uint64) {
+	db.tx.LockOutsideApply()
+	defer db.tx.Unlock()
+	if _, values := db.tx.UnsafeRange(own, recoveryKey, nil, 1); len(values) > 0 && len(values[0]) == 8 {
+		count = binary.BigEndian.Uint64(values[0])
+	}
+	return count
+}
+
+// skipRevisions raises the revision before the first change after a recovery, and compacts there, as
+// `etcdutl snapshot restore --bump-revision --mark-compacted` does. So each watch from an earlier revision
+// fails, and its client lists the keys again. lsn and digest belong to the entry with that change.
+func (s *Store) skipRevisions(recovery uint64, lsn consensus.LSN, digest consensus.Digest) {
+	if recovery <= s.recovery {
+		return
+	}
+	tx := &s.db.tx
+	if tx.next.Anchor < lsn { // the new revision is a part of the entry
+		tx.next.Anchor, tx.next.LogDigest = lsn, digest
+	}
+	revision := s.keys.Rev() + int64(recovery-s.recovery)*view.RecoveryGap
+	s.recovery = recovery
+	tx.LockInsideApply()
+	tx.UnsafePut(own, recoveryKey, binary.BigEndian.AppendUint64(nil, recovery))
+	mvcc.UnsafeSetScheduledCompact(tx, revision)
+	tx.Unlock()
+	if tx.commit() {
+		s.reloadKeys()
+	}
+}
+
+// skipBefore is skipRevisions for a block of the ledger, which may come before the first batch.
+func (s *Store) skipBefore(b view.RegistryBlock) {
+	s.skipRevisions(view.RecoveryAt(s.opts.Segments(), App, b.LSN), b.LSN, b.Digest)
+}
+
+// reloadKeys lets etcd read the committed file again, as it does after a snapshot from its leader.
+func (s *Store) reloadKeys() {
+	if err := s.keys.Restore(s.db); err != nil {
+		panic(fmt.Sprintf("read the keys again: %v", err))
+	}
+	s.count()
+	s.sizes.sweep(math.MaxInt)
+}
