@@ -17,8 +17,8 @@ import (
 
 // Regular expressions for the parts of an address.
 const (
-	HostPattern    = `(?:[\w.-]+|\[[0-9a-fA-F:.]+\])`                          // a name or an IP address
-	ServersPattern = HostPattern + `:\d{1,5}(?:,` + HostPattern + `:\d{1,5})*` // HOST:PORT[,HOST:PORT…]
+	hostPattern    = `(?:[\w.-]+|\[[0-9a-fA-F:.]+\])`                          // a name or an IP address
+	ServersPattern = hostPattern + `:\d{1,5}(?:,` + hostPattern + `:\d{1,5})*` // HOST:PORT[,HOST:PORT…]
 )
 
 // AddressForm returns a Driver.Validate that matches the whole address with a regular expression. form

@@ -9,32 +9,22 @@
 package bucket
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/md5"
-	"crypto/sha256"
-	"encoding/base64"
-	"encoding/xml"
 	"errors"
 	"fmt"
-	"io"
 	"math"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/minio/minio-go/v7/pkg/signer"
-
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted"
+	"ledgerd/consensus/s3"
 )
 
 const paramRegion = "region" // in signatures; default us-east-1
-
-var errNoObject = errors.New("no such object")
 
 // Kind declares the engine "bucket".
 func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
@@ -42,76 +32,43 @@ func Kind() consensus.EngineKind { return hosted.Kind(Driver()) }
 // Driver returns the driver for buckets.
 func Driver() hosted.Driver {
 	return hosted.Driver{Name: "bucket", Host: "a bucket", Params: []string{paramRegion}, Dial: dial,
-		Validate: hosted.AddressForm(`https?://`+hosted.HostPattern+`(:\d{1,5})?(/\w[\w.-]*)+`, "http(s)://HOST[:PORT]/BUCKET[/PREFIX]"),
+		Validate: func(t hosted.Target) error { return s3.CheckAddress(t.Address) },
 		Poll:     2 * time.Second, Interval: 100 * time.Millisecond} // each request costs money
 }
 
 type sequence struct {
-	hosted.Target
-	bucket, prefix string // a URL; the start of all keys
-	transport      *http.Transport
-	alive          context.Context // ends with Close
-	end            context.CancelFunc
+	name   string
+	client *s3.Client
 }
 
 func dial(ctx context.Context, t hosted.Target) (hosted.Sequence, error) {
-	if err := cmp.Or(ctx.Err(), Driver().Validate(t)); err != nil {
+	if err := ctx.Err(); err != nil {
 		return nil, err
-	} else if t.TLS != nil && !strings.HasPrefix(t.Address, "https:") {
-		return nil, errors.New("the login has TLS, but the address does not begin with https")
 	}
-	parts := strings.SplitN(t.Address+"/"+t.Name+"/", "/", 5) // scheme, "", host, bucket, prefix
-	s := &sequence{Target: t, bucket: strings.Join(parts[:4], "/"), prefix: parts[4]}
-	s.transport = &http.Transport{TLSClientConfig: t.TLS.Clone(), MaxIdleConnsPerHost: 10, IdleConnTimeout: 15 * time.Second, DisableCompression: true}
-	s.alive, s.end = context.WithCancel(context.Background())
-	return s, nil
-}
-
-// do sends a signed request for a key or a query; header has names and values. It follows no redirect,
-// and repeats no write. It cuts the answer after MaxFrameBytes+1.
-func (s *sequence) do(ctx context.Context, method, path string, body []byte, header ...string) ([]byte, http.Header, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(s.alive, cancel)()
-	request, err := http.NewRequestWithContext(ctx, method, s.bucket+path, bytes.NewReader(body))
-	if err = cmp.Or(err, s.alive.Err()); err != nil {
-		return nil, nil, err
-	}
-	request.Header.Set("X-Amz-Content-Sha256", fmt.Sprintf("%x", sha256.Sum256(body)))
-	for i := 0; i < len(header); i += 2 {
-		request.Header.Set(header[i], header[i+1])
-	}
-	answer, err := s.transport.RoundTrip(signer.SignV4(*request, s.User, s.Password, "", cmp.Or(s.Params[paramRegion], "us-east-1")))
+	client, err := s3.New(t.Address+"/"+t.Name, t.Params[paramRegion], t.Login, hosted.MaxFrameBytes)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	defer answer.Body.Close()
-	if body, err = io.ReadAll(io.LimitReader(answer.Body, hosted.MaxFrameBytes+1)); err != nil || answer.StatusCode == http.StatusOK {
-		return body, answer.Header, err
-	}
-	var refusal struct{ Code, Message string }
-	_ = xml.Unmarshal(body, &refusal)
-	switch err = fmt.Errorf("%s: status %d %.40q: %.200q", method, answer.StatusCode, refusal.Code, refusal.Message); answer.StatusCode {
-	case http.StatusPreconditionFailed, http.StatusConflict:
-		err = hosted.ErrTaken
-	case http.StatusForbidden:
-		err = fmt.Errorf("wrong access key or secret key, or the key lacks a right: %w", err)
-	case http.StatusNotFound:
-		if err = errNoObject; refusal.Code == "NoSuchBucket" {
-			err = errors.New("the bucket does not exist")
-		}
-	}
-	return nil, nil, err
+	return &sequence{t.Name, client}, nil
 }
 
-func (s *sequence) key(position uint64) string {
-	return fmt.Sprintf("%sframes/%020d", s.prefix, position)
+// do is s3.Client.Do with the engine's error for a conflict.
+func (s *sequence) do(ctx context.Context, method, key string, body []byte, header ...string) ([]byte, http.Header, error) {
+	body, answer, err := s.client.Do(ctx, method, key, body, header...)
+	if errors.Is(err, s3.ErrConflict) {
+		err = hosted.ErrTaken
+	}
+	return body, answer, err
 }
+
+const framePrefix = "frames/"
+
+func frameKey(position uint64) string { return fmt.Sprintf("%s%020d", framePrefix, position) }
 
 func (s *sequence) marker(ctx context.Context) (m hosted.Mark, _ http.Header, _ error) {
-	body, header, err := s.do(ctx, http.MethodGet, "/"+s.prefix+"first", nil)
-	if errors.Is(err, errNoObject) {
-		err = fmt.Errorf("%w: there is no sequence %s", hosted.ErrLost, s.Name)
+	body, header, err := s.do(ctx, http.MethodGet, "first", nil)
+	if errors.Is(err, s3.ErrNoObject) {
+		err = fmt.Errorf("%w: there is no sequence %s", hosted.ErrLost, s.name)
 	} else if err == nil {
 		m, err = hosted.ParseMark(body)
 	}
@@ -119,14 +76,14 @@ func (s *sequence) marker(ctx context.Context) (m hosted.Mark, _ http.Header, _ 
 }
 
 func (s *sequence) mark(ctx context.Context, m hosted.Mark, condition ...string) error {
-	_, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"first", m.Text(), condition...)
+	_, _, err := s.do(ctx, http.MethodPut, "first", m.Text(), condition...)
 	return err
 }
 
 // Check tests If-Match, without which a paused trim could lower the marker. The engine tests the rest.
 func (s *sequence) Check(ctx context.Context) error {
-	_, _, err := s.do(ctx, http.MethodPut, "/"+s.prefix+"check", nil, "If-Match", `"`+strings.Repeat("0", 32)+`"`)
-	if errors.Is(err, hosted.ErrTaken) || errors.Is(err, errNoObject) {
+	_, _, err := s.do(ctx, http.MethodPut, "check", nil, "If-Match", `"`+strings.Repeat("0", 32)+`"`)
+	if errors.Is(err, hosted.ErrTaken) || errors.Is(err, s3.ErrNoObject) {
 		return nil
 	}
 	return cmp.Or(err, errors.New("the store ignores If-Match; the host cannot order a log"))
@@ -152,16 +109,16 @@ func (s *sequence) Now(ctx context.Context) (time.Time, error) {
 
 // Put also looks for the frame before, because no broken connection reveals that a store has lost data.
 func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error {
-	if _, _, err := s.do(ctx, http.MethodPut, "/"+s.key(position), frame, "If-None-Match", "*"); err != nil {
+	if _, _, err := s.do(ctx, http.MethodPut, frameKey(position), frame, "If-None-Match", "*"); err != nil {
 		return err
 	}
 	before := make(chan error, 1)
 	go func() {
-		_, _, err := s.do(ctx, http.MethodHead, "/"+s.key(max(position, 1)-1), nil)
+		_, _, err := s.do(ctx, http.MethodHead, frameKey(max(position, 1)-1), nil)
 		before <- err
 	}()
 	first, _, err := s.marker(ctx)
-	if gap := <-before; !errors.Is(gap, errNoObject) {
+	if gap := <-before; !errors.Is(gap, s3.ErrNoObject) {
 		err = cmp.Or(err, gap)
 	} else if first, _, err = s.marker(ctx); err == nil && first.Position < position { // else a trim has deleted it
 		err = hosted.Missing(position - 1)
@@ -175,10 +132,10 @@ func (s *sequence) Put(ctx context.Context, position uint64, frame []byte) error
 // Read costs one request if there is no frame.
 func (s *sequence) Read(ctx context.Context, from uint64) ([][]byte, error) {
 	frames, err := hosted.Gather(from, from+128, func(position uint64) ([]byte, error) {
-		frame, _, err := s.do(ctx, http.MethodGet, "/"+s.key(position), nil)
+		frame, _, err := s.do(ctx, http.MethodGet, frameKey(position), nil)
 		return frame, err
 	})
-	if errors.Is(err, errNoObject) {
+	if errors.Is(err, s3.ErrNoObject) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
@@ -192,30 +149,20 @@ func (s *sequence) Read(ctx context.Context, from uint64) ([][]byte, error) {
 
 // list returns a page of the positions with objects from a position on, and whether more follow.
 func (s *sequence) list(ctx context.Context, from uint64) (positions []uint64, more bool, err error) {
-	query := url.Values{"list-type": {"2"}, "prefix": {s.prefix + "frames/"}}
+	after := ""
 	if from > 0 {
-		query.Set("start-after", s.key(from-1))
+		after = frameKey(from - 1)
 	}
-	for more = true; more && len(positions) == 0; { // a page may be empty
-		var page struct {
-			XMLName               xml.Name `xml:"ListBucketResult"`
-			Keys                  []string `xml:"Contents>Key"`
-			IsTruncated           bool
-			NextContinuationToken string
-		}
-		body, _, err := s.do(ctx, http.MethodGet, "?"+query.Encode(), nil)
-		if err = cmp.Or(err, xml.Unmarshal(body, &page)); err != nil {
-			return nil, false, err
-		}
-		for _, key := range page.Keys {
-			if p, err := strconv.ParseUint(strings.TrimPrefix(key, s.prefix+"frames/"), 10, 63); err == nil && p >= from && key == s.key(p) {
+	err = s.client.List(ctx, framePrefix, after, func(page []s3.Object, truncated bool) bool {
+		for _, o := range page {
+			if p, err := strconv.ParseUint(strings.TrimPrefix(o.Key, framePrefix), 10, 63); err == nil && p >= from && o.Key == frameKey(p) {
 				positions = append(positions, p)
 			}
 		}
-		more = page.IsTruncated
-		query.Set("continuation-token", page.NextContinuationToken)
-	}
-	return positions, more, nil
+		more = truncated
+		return len(positions) == 0
+	})
+	return positions, more, err
 }
 
 // next returns the position after the last object. It gallops, and then bisects.
@@ -271,22 +218,11 @@ func (s *sequence) Trim(ctx context.Context, to hosted.Mark) error {
 }
 
 func (s *sequence) deleteBelow(ctx context.Context, first uint64, positions []uint64) error {
-	request := []byte("<Delete><Quiet>true</Quiet>")
+	var keys []string
 	for i := 0; i < len(positions) && positions[i] < first; i++ {
-		request = fmt.Appendf(request, "<Object><Key>%s</Key></Object>", s.key(positions[i]))
+		keys = append(keys, frameKey(positions[i]))
 	}
-	request = append(request, "</Delete>"...)
-	sum := md5.Sum(request)
-	body, _, err := s.do(ctx, http.MethodPost, "?delete=", request, "Content-MD5", base64.StdEncoding.EncodeToString(sum[:]))
-	var result struct{ Error struct{ Key, Code string } }
-	if err = cmp.Or(err, xml.Unmarshal(body, &result)); err == nil && result.Error.Code != "" {
-		return fmt.Errorf("delete %.200q: %.40q", result.Error.Key, result.Error.Code)
-	}
-	return err
+	return s.client.Delete(ctx, keys)
 }
 
-func (s *sequence) Close() error {
-	s.end()
-	s.transport.CloseIdleConnections()
-	return nil
-}
+func (s *sequence) Close() error { return s.client.Close() }
