@@ -103,6 +103,9 @@ type EngineEnv struct {
 	Login func(address string) (Login, error)
 	// CatchUp waits until the node's store has every entry that was acknowledged before. It may be nil.
 	CatchUp func(context.Context) error
+	// BackedUp returns the LSN up to which the node's backup can restore the log, or 0. The backup counts
+	// as a further copy of these entries. It does not block, and may be nil.
+	BackedUp func() LSN
 }
 
 // A Login is how a node proves itself to another system.

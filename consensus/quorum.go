@@ -94,7 +94,7 @@ func (s Spec) Redundant(holds func(place int) bool) bool {
 }
 
 // MembersSuffice reports whether the members can store a write often enough without the log servers.
-// If not, the servers have the further copies of the log, and never drop a slot.
+// If not, the servers have the further copies of the log, and drop a slot only behind a backup.
 func (s Spec) MembersSuffice() bool {
 	return s.Redundant(func(place int) bool { return !s.IsServer(place) })
 }

@@ -30,7 +30,7 @@
 //     A sequence keeps its last frame for ever. So an emptied host does not look like a new log.
 //     Prepare creates it only where a majority of the members has written, so it exists in one place.
 //  6. A frame is trimmed only after a majority of several members has synced its entries. A member
-//     behind that point fetches the entries from its peers.
+//     behind that point fetches the entries from its peers. A single member trims only behind its backup.
 //  7. A writer stamps entries with its own clock, but at most two seconds after the host's. It corrects a
 //     late clock only as far as the host and a peer agree. So no single clock can move the log's time ahead.
 //

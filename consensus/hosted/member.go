@@ -285,7 +285,7 @@ func (m *member) connected(s survey, clock time.Time) {
 		m.applied.Mark, m.applied.last = s.last.end(), s.last.header
 	}
 	m.queued, m.creates, m.more = m.applied, false, true
-	m.held, m.synced = Mark{}, m.now-syncEvery
+	m.held, m.backedUp, m.awaited, m.synced = Mark{}, Mark{}, Mark{}, m.now-syncEvery
 	m.advance(m.replica.Position(), nil)
 }
 

@@ -5,6 +5,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"ledgerd/consensus"
 )
 
 const (
@@ -23,6 +25,10 @@ type retention struct {
 	synced  time.Duration // time of the last sync
 	trimmed time.Duration // time of the last trim
 	exposed bool          // the last Apply has not synced
+
+	backedUp Mark          // the backup has this frame and all before
+	awaited  Mark          // the next value of backedUp
+	awaitEnd consensus.LSN // the backup has that frame if it has the entries before this LSN
 }
 
 // syncDue reports whether the next Apply should sync. After a survey, it also marks the segment as begun.
@@ -36,10 +42,18 @@ func (m *member) syncDue() bool {
 	return unsynced && (m.now-m.synced >= syncEvery || last.Bytes >= m.held.Bytes+syncBytes)
 }
 
-// trim lets the writer delete the frames before those that a majority of several members holds
-// (invariant 6).
+// inBackup returns a frame that both this member's disk and its backup have.
+func (m *member) inBackup() Mark {
+	if lsn := m.engine.env.BackedUp; lsn != nil && lsn()+1 >= m.awaitEnd {
+		m.backedUp, m.awaited, m.awaitEnd = m.awaited, m.held, m.applied.Next
+	}
+	return m.backedUp
+}
+
+// trim lets the writer delete the frames before those that a majority of several members holds, or
+// a single member and its backup (invariant 6).
 func (m *member) trim() {
-	if m.writer != m.self || m.host == nil || m.trimming || len(m.peers) == 0 {
+	if m.writer != m.self || m.host == nil || m.trimming {
 		return
 	}
 	marks, slowest := []Mark{m.held}, m.held
@@ -56,6 +70,9 @@ func (m *member) trim() {
 	to := marks[m.seg.Spec.Majority()-1]
 	if slowest.Position >= m.first.Position && to.Bytes <= slowest.Bytes+spareBytes && slowest.Position < to.Position {
 		to = slowest
+	}
+	if len(m.peers) == 0 {
+		to = m.inBackup()
 	}
 	if to.Position <= m.first.Position || to.Position >= m.queued.Position ||
 		m.now-m.trimmed < trimEvery && to.Bytes < m.first.Bytes+trimBytes && to.Position < m.first.Position+trimFrames {

@@ -27,7 +27,8 @@ func NewEngine(env consensus.EngineEnv, open Opener) Engine {
 	return Engine{
 		NewDriver: open, Key: env.NodeKey.Public().(ed25519.PublicKey),
 		Options: Options{
-			Now: env.Now, Applied: env.Applied, Interval: env.Interval, Transport: env.Transport, Fetcher: env.Fetcher, Registerer: env.Registerer,
+			Now: env.Now, Applied: env.Applied, Interval: env.Interval, BackedUp: env.BackedUp,
+			Transport: env.Transport, Fetcher: env.Fetcher, Registerer: env.Registerer,
 		},
 	}
 }

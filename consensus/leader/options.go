@@ -25,6 +25,8 @@ type Options struct {
 	Applied func() consensus.LSN
 	// Interval is consensus.EngineEnv.Interval. nil: no records wait for an interval.
 	Interval func(app string) time.Duration
+	// BackedUp is consensus.EngineEnv.BackedUp. Default: always 0.
+	BackedUp func() consensus.LSN
 	// Now is this node's wall clock. Default time.Now. It may jump, because the clocks of a quorum
 	// set the log's time.
 	Now func() time.Time
@@ -57,6 +59,9 @@ type Options struct {
 func (o *Options) EnsureDefaults() {
 	if o.Now == nil {
 		o.Now = time.Now
+	}
+	if o.BackedUp == nil {
+		o.BackedUp = func() consensus.LSN { return 0 }
 	}
 	o.Tick = cmp.Or(o.Tick, 50*time.Millisecond)
 	o.HeartbeatTicks = cmp.Or(o.HeartbeatTicks, 2)

@@ -37,6 +37,7 @@ type catchUp struct {
 
 	keep    consensus.LSN // consensus.LogletStatus.Keep
 	pending mark          // keep moves there once its slot is stable
+	unsaved mark          // proposer.backedUp moves there once the backup has a later entry
 }
 
 func (c *catchUp) advanced() { c.adrift, c.stalled, c.trimmed = false, 0, nil }
@@ -57,7 +58,7 @@ func (d *driver) missing() error {
 // keepFrom returns the first entry that a member must keep whole, until it hears of stable slots.
 // Entries without payloads must not replace the last whole copies on the log servers (invariant 7).
 // And a member that returns must not need a snapshot: adrift, it could not go on with the servers alone.
-// If the members are too few for that, the servers never drop a slot.
+// If the members are too few for that, the servers drop only slots that all members have.
 func keepFrom(seg consensus.Segment) consensus.LSN {
 	if len(seg.Spec.Servers) > 0 && seg.Spec.MembersSuffice() {
 		return seg.Base
@@ -69,6 +70,14 @@ func keepFrom(seg consensus.Segment) consensus.LSN {
 func (d *driver) noteStable(slot uint64) {
 	if c := &d.catchUp; c.keep != 0 && slot >= c.pending.slot && !c.adrift {
 		c.keep, c.pending = max(c.keep, c.pending.next), markOf(d.position)
+	}
+}
+
+// noteBackup tells the proposer which slots this member's backup has. The slot with the backup's last
+// entry stays on the log servers, because a recovery finds the later slots by that entry (lastEntry).
+func (d *driver) noteBackup() {
+	if c := &d.catchUp; !c.adrift && d.opts.BackedUp() >= c.unsaved.next {
+		d.proposer.backedUp, c.unsaved = c.unsaved.slot, markOf(d.position)
 	}
 }
 

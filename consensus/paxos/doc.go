@@ -64,7 +64,8 @@
 //     later than the read began, and after all slots of earlier leaders are chosen.
 //  7. A member drops a slot after it has applied the slot. A log server drops a slot after `copies`
 //     members in `zones` zones have synced its entries. Until then, members keep the entries
-//     and their payloads. So dropping never lowers the number of copies.
+//     and their payloads. So dropping never lowers the number of copies. With fewer members than
+//     `copies`, a server drops a slot after all members and the leader's backup have its entries.
 //  8. Only members propose. A log server's prepare, accept, commit or heartbeat is refused.
 //  9. A member campaigns only if a set that may elect and write has no working leader, or if the
 //     member is fitter than the leader. Members that continue another log do not support it.

@@ -69,6 +69,9 @@ func (d *driver) runLead(beat, greeted bool) {
 		d.transmit()
 	}
 	d.catchUp.skipped = max(d.catchUp.skipped, d.proposer.dropped)
+	if beat {
+		d.noteBackup()
+	}
 	d.askForPages(greeted)
 	d.retransmit()
 	// A repair stands still if acceptors have gone, or the member that had reported slots as dropped.

@@ -30,6 +30,7 @@ type proposer struct {
 	found     map[uint64]vote // the reported vote with the highest ballot, for slots from next on
 	last      uint64          // the highest slot that an earlier ballot may have chosen
 	dropped   uint64          // the highest slot that is reported as dropped
+	backedUp  uint64          // the log servers need not keep the slots up to here for a recovery
 	repaired  bool            // all slots up to last are proposed or skipped
 	heartbeat uint64          // number of the last heartbeat
 	reads     []pendingRead   // at most one for each member
@@ -159,9 +160,17 @@ func (p *proposer) confirmed(place int, m *confirm) {
 	f.confirmed, f.synced = max(f.confirmed, m.number), max(f.synced, m.synced)
 }
 
-// stable returns the highest slot whose entries enough members have synced (invariant 7).
+// stable returns the highest slot whose entries enough members have synced (invariant 7). If the
+// members are too few, all of them must have the entries, and the backup too.
 func (p *proposer) stable() (slot uint64) {
 	members := p.followers[:len(p.spec.Members)]
+	if !p.spec.MembersSuffice() {
+		slot = p.backedUp
+		for _, f := range members {
+			slot = min(slot, f.synced)
+		}
+		return slot
+	}
 	for _, f := range members {
 		if f.synced > slot && p.spec.Redundant(func(place int) bool { return place < len(members) && members[place].synced >= f.synced }) {
 			slot = f.synced

@@ -134,15 +134,25 @@ func unapplied(store *consensus.Store, seg consensus.Segment) (tail consensus.Un
 	case err != nil:
 		return tail, err
 	case member != 0 && !at.Observed && !moved:
-		return unappliedFrom(s.EngineArea, at.Applied+1, 0)
+		return unappliedAt(s.EngineArea, seg, at.Applied+1)
 	case at.Next == seg.Base:
-		return unappliedFrom(s.EngineArea, 1, 0)
+		return unappliedAt(s.EngineArea, seg, 1)
 	}
 	slot, item, err := lastEntry(s.EngineArea, replica)
 	if err != nil || slot == 0 {
 		return consensus.Unapplied{Unplaced: s.head.votes > 0}, err
 	}
 	return unappliedFrom(s.EngineArea, slot, item+1)
+}
+
+// unappliedAt returns the items from a slot on. If the members are too few, the log servers have all
+// slots that the backup lacks. So a missing slot means that the member's log is too old.
+func unappliedAt(area *consensus.EngineArea, seg consensus.Segment, slot uint64) (consensus.Unapplied, error) {
+	votes, _, err := pages(area, 1)(slot)
+	if err != nil || len(votes) > 0 && votes[0].slot > slot && !seg.Spec.MembersSuffice() {
+		return consensus.Unapplied{Unplaced: true}, err
+	}
+	return unappliedFrom(area, slot, 0)
 }
 
 // unappliedPageBytes is the size from which a page of unapplied values ends.
