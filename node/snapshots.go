@@ -59,6 +59,11 @@ func (s madeSnapshots) Make(ctx context.Context) (logapi.Snapshot, error) {
 	return s.shown(i), err
 }
 
+// ReadAt implements logapi.Snapshots.
+func (s madeSnapshots) ReadAt(of logapi.Snapshot, offset int64, p []byte) (int, error) {
+	return s.kept.ReadAt(snapshot.Info{LSN: of.LSN, SHA256: of.SHA256}, offset, p)
+}
+
 // List implements logapi.Snapshots.
 func (s madeSnapshots) List() (all []logapi.Snapshot) {
 	for _, i := range s.kept.List() {

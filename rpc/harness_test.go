@@ -430,6 +430,8 @@ func (s *fakeSnapshots) Make(context.Context) (logapi.Snapshot, error) {
 	return s.list[0], nil
 }
 
+func (*fakeSnapshots) ReadAt(_ logapi.Snapshot, _ int64, p []byte) (int, error) { return len(p), nil }
+
 func (s *fakeSnapshots) List() []logapi.Snapshot { return s.list }
 
 // fakeKeys is a KeyStore.

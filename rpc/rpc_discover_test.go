@@ -97,7 +97,8 @@ func TestOwnNamespacesAreAsDescribed(t *testing.T) {
 	n.apply(alice.transfer(1), tx) // the ledger skips the duplicate
 	require.NoError(t, n.Drain(t.Context()))
 	own, c, recorded := n.ownSchemas(t), n.dial(t, "http"), newExchanges(n)
-	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_rehearse": true} // see TestReconfiguration, test/etcd, test/access and test/outside
+	// See TestReconfiguration, test/etcd, test/access and test/outside.
+	checked := map[string]bool{"log_reconfigure": true, "log_import": true, "log_commit": true, "log_readSnapshot": true, "log_rehearse": true}
 	for _, tc := range []struct {
 		method string
 		args   []any

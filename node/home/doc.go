@@ -7,6 +7,7 @@
 //	H/data/log        store of the shared log
 //	H/data/apps       a folder NAME-LSN for each application, with VERSION and state
 //	H/data/comet      CometBFT's write-ahead logs
+//	H/data/COPY       marks the data of `ledgerd restore --copy`, which accept no writes
 //	H/local           a folder NAME for each application, with files that belong to this node
 //	H/snapshots       snapshots of the node
 //	H/LOCK            locked (flock) by the process that uses the home; contains its process id

@@ -3,6 +3,7 @@ package home
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -193,9 +194,20 @@ func holder(path string) string {
 
 // WriteFile makes or replaces a file. Readers see the complete old or new content, also after a
 // power failure (invariant 2).
-func WriteFile(path string, data []byte, mode fs.FileMode) (err error) {
+func WriteFile(path string, data []byte, mode fs.FileMode) error {
+	return WriteFileWith(path, mode, func(w io.Writer) error {
+		if _, err := w.Write(data); err != nil {
+			return fmt.Errorf("%w %s: %w", ErrCannotCreate, path, unwrapPath(err))
+		}
+		return nil
+	})
+}
+
+// WriteFileWith is WriteFile for the content that write produces. It returns an error of write as it is.
+func WriteFileWith(path string, mode fs.FileMode, write func(io.Writer) error) (err error) {
+	var unwritten error
 	defer func() {
-		if err != nil {
+		if err != nil && unwritten == nil {
 			err = fmt.Errorf("%w %s: %w", ErrCannotCreate, path, unwrapPath(err))
 		}
 	}()
@@ -208,8 +220,8 @@ func WriteFile(path string, data []byte, mode fs.FileMode) (err error) {
 			_ = os.Remove(f.Name())
 		}
 	}()
-	_, err = f.Write(data)
-	if err == nil {
+	unwritten = write(f)
+	if err = unwritten; err == nil {
 		err = f.Chmod(mode)
 	}
 	if err == nil {

@@ -15,8 +15,8 @@ import (
 // ErrTooOpen is returned for a secret that other users can read.
 var ErrTooOpen = errors.New("other users can read it; chmod 600, and make a new secret if somebody may have read it")
 
-// readSecret reads a file that only its owner may access, or returns ErrTooOpen (invariant 3).
-func readSecret(path string) ([]byte, error) {
+// ReadSecret reads a file that only its owner may access, or returns ErrTooOpen (invariant 3).
+func ReadSecret(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -48,12 +48,17 @@ func absent(path string) error {
 	return nil
 }
 
+// NewSecret writes a secret to a new file that only its owner can read. The error is ErrCannotCreate.
+func NewSecret(path string, secret []byte) error {
+	if err := absent(path); err != nil {
+		return err
+	}
+	return WriteFile(path, secret, 0o600)
+}
+
 // NewKey makes an ed25519 key and writes it to a new file, in PKCS #8 and PEM as `openssl genpkey
 // -algorithm ed25519` does.
 func NewKey(path string) (ed25519.PrivateKey, error) {
-	if err := absent(path); err != nil {
-		return nil, err
-	}
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, err
@@ -62,12 +67,12 @@ func NewKey(path string) (ed25519.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	return key, WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), 0o600)
+	return key, NewSecret(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}))
 }
 
 // ReadKey reads a key file of NewKey.
 func ReadKey(path string) (ed25519.PrivateKey, error) {
-	data, err := readSecret(path)
+	data, err := ReadSecret(path)
 	if err != nil {
 		return nil, err
 	}

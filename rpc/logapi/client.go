@@ -1,10 +1,13 @@
 package logapi
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
+	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -138,6 +141,28 @@ func (c Client) Snapshot(ctx context.Context) (SnapshotInfo, error) {
 // Snapshots returns the snapshots that the node keeps, newest first.
 func (c Client) Snapshots(ctx context.Context) ([]SnapshotInfo, error) {
 	return call[[]SnapshotInfo](ctx, c, "log_snapshots")
+}
+
+// Download writes the file of a kept snapshot, and verifies its hash. It calls progress with the number
+// of written bytes.
+func (c Client) Download(ctx context.Context, s SnapshotInfo, to io.Writer, progress func(done, total uint64)) error {
+	sum := sha256.New()
+	for at := Quantity(0); at < s.Size; progress(uint64(at), uint64(s.Size)) {
+		part, err := call[Bytes](ctx, c, "log_readSnapshot", s.SHA256, at)
+		if err != nil {
+			return err
+		} else if len(part) == 0 {
+			break
+		}
+		if _, err := io.MultiWriter(to, sum).Write(part); err != nil {
+			return err
+		}
+		at += Quantity(len(part))
+	}
+	if !bytes.Equal(sum.Sum(nil), s.SHA256) {
+		return fmt.Errorf("%w: the node's snapshot does not have its hash", consensus.ErrCorrupt)
+	}
+	return nil
 }
 
 func (a Segment) segment() (consensus.Segment, error) {

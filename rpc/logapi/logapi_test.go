@@ -1,6 +1,7 @@
 package logapi
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"crypto/sha256"
@@ -57,6 +58,8 @@ func (fakeChain) Outcome(consensus.Entry) *Outcome { return nil }
 type fakeSnapshots chan consensus.LSN
 
 func (s fakeSnapshots) List() []Snapshot { return []Snapshot{{LSN: 2}} }
+
+func (fakeSnapshots) ReadAt(_ Snapshot, _ int64, p []byte) (int, error) { return len(p), nil }
 
 func (s fakeSnapshots) Make(ctx context.Context) (Snapshot, error) {
 	select {
@@ -123,6 +126,35 @@ func TestWhoMayReadPayloads(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, tc.shown, len(summaries[0].Summary) > 0, tc)
 	}
+}
+
+// keptSnapshot is a file of zeros.
+type keptSnapshot struct {
+	fakeSnapshots
+	Snapshot
+}
+
+func (s keptSnapshot) List() []Snapshot { return []Snapshot{s.Snapshot} }
+
+// TestDownload: a snapshot has the data of its applications, so it needs their payloads' rights.
+func TestDownload(t *testing.T) {
+	file := make([]byte, 2*snapshotPartBytes+1)
+	download := func(remote string, sum consensus.Digest, apps ...string) (int, error) {
+		_, c := newService(t, "kv", Options{Snapshots: keptSnapshot{Snapshot: Snapshot{LSN: 2, Size: int64(len(file)), SHA256: sum, Apps: apps}}})
+		var got bytes.Buffer
+		err := c.Download(from(t, remote), SnapshotInfo{Size: Quantity(len(file)), SHA256: sum[:]}, &got, func(uint64, uint64) {})
+		return got.Len(), err
+	}
+	size, err := download("127.0.0.1:1", sha256.Sum256(file), "kv")
+	require.NoError(t, err)
+	require.Equal(t, len(file), size)
+	size, err = download("127.0.0.1:1", sha256.Sum256(file), "kv", "zookeeper")
+	require.ErrorContains(t, err, "zookeeper")
+	require.Zero(t, size)
+	_, err = download("192.0.2.1:1", sha256.Sum256(file), "kv")
+	require.ErrorContains(t, err, "log:admin")
+	_, err = download("127.0.0.1:1", consensus.Digest{1}, "kv")
+	require.ErrorIs(t, err, consensus.ErrCorrupt)
 }
 
 // TestCallersShareASnapshot: concurrent callers share an attempt, which outlives its first caller.

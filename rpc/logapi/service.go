@@ -51,7 +51,7 @@ func Register(server *jsonrpc.Server, log SharedLog, opts Options) *Service {
 	server.Register("log", &s.api)
 	server.Require(access.Right{Scope: access.Log, Level: access.Read}, "log")
 	server.Require(access.Right{Scope: access.Log, Level: access.Write}, "log_reconfigure") // administrators have signed it
-	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_rehearse")
+	server.Require(access.Right{Scope: access.Log, Level: access.Admin}, "log_snapshot", "log_readSnapshot", "log_rehearse")
 	server.Require(access.Right{}, "log_import", "log_commit") // the right depends on an argument
 	server.ExtendTimeout(max(opts.TailTimeout, opts.CommitTimeout))
 	return s

@@ -1,11 +1,15 @@
 package logapi
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
+	"ledgerd/rpc/jsonrpc"
 )
 
 // Snapshots makes and keeps the snapshots of a node. Its methods may be called concurrently.
@@ -15,6 +19,8 @@ type Snapshots interface {
 	Make(ctx context.Context) (Snapshot, error)
 	// List returns the kept snapshots, newest first.
 	List() []Snapshot
+	// ReadAt reads from the file of a kept snapshot, like an io.ReaderAt.
+	ReadAt(s Snapshot, offset int64, p []byte) (int, error)
 }
 
 // Snapshot is a file that replaces the log up to an LSN.
@@ -90,6 +96,42 @@ func (api *logAPI) Snapshots(ctx context.Context) ([]*SnapshotInfo, error) {
 		forms = append(forms, form)
 	}
 	return forms, nil
+}
+
+// snapshotPartBytes is the size of an answer of log_readSnapshot.
+const snapshotPartBytes = 1 << 20
+
+// ReadSnapshot returns up to 1 MiB of the file of a kept snapshot, from an offset in the file on. It needs
+// the right log:admin, and APP:raw for each application in the file, but access:admin for the clients. An
+// unknown snapshot is -32001.
+func (api *logAPI) ReadSnapshot(ctx context.Context, sha256 Bytes, offset Quantity) (Bytes, error) {
+	if api.opts.Snapshots == nil {
+		return nil, errNoSnapshots
+	}
+	kept := api.opts.Snapshots.List()
+	i := slices.IndexFunc(kept, func(s Snapshot) bool { return bytes.Equal(s.SHA256[:], sha256) })
+	if i < 0 {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeNotFound, "the node keeps no snapshot with this hash; newer ones may have replaced it")
+	}
+	for _, app := range kept[i].Apps {
+		level := access.Raw
+		if app == access.App { // nobody has its raw right
+			level = access.Admin
+		}
+		if err := access.ClientOf(ctx).Check(app, level); err != nil && !api.mayRead(ctx, app) {
+			return nil, err
+		}
+	}
+	if uint64(offset) >= uint64(kept[i].Size) {
+		return nil, invalidParams("offset %d: the file has %d bytes", offset, kept[i].Size)
+	}
+	size := int(min(kept[i].Size-int64(offset), snapshotPartBytes))
+	if err := jsonrpc.Reserve(ctx, 3*size); err != nil { // with its hexadecimal form
+		return nil, err
+	}
+	part := make([]byte, size)
+	_, err := api.opts.Snapshots.ReadAt(kept[i], int64(offset), part)
+	return part, err
 }
 
 // makeSnapshot returns the running attempt or starts one, unless ctx has ended or the server is

@@ -1,22 +1,28 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
+	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
+	"ledgerd/consensus"
 	"ledgerd/node"
+	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
 )
 
 func (c Console) snapshot() *cobra.Command {
 	return Group(&cobra.Command{
 		Use:   "snapshot",
-		Short: "Make a snapshot of a stopped node, or restore a node from one",
+		Short: "Make a snapshot of a node, or restore a node from one",
 		Long: `A snapshot is a file with all applications at one entry of the log. A new node can start from a snapshot instead of the
 whole log. Of a ledger it has all blocks and the newest states, so the new node cannot answer queries for older states.`,
 		Example: `  ledgerd snapshot create --home ./node --out node.snapshot
@@ -27,21 +33,44 @@ whole log. Of a ledger it has all blocks and the newest states, so the new node 
 func (c Console) snapshotCreate() *cobra.Command {
 	var out string
 	var without []string
-	cmd := Offline(c, &cobra.Command{
-		Use:   "create --home DIR",
-		Short: "Make a snapshot of a stopped node",
-		Long: `Writes a snapshot to a new file. The default is a file in DIR/snapshots; there, only the newest snapshot.keep
-(config.toml) snapshots remain. If a crash has left applications behind the end of the log, the command first plays the
-log to its end.
+	var f RPCFlags
+	cmd := &cobra.Command{
+		Use:   "create (--home DIR | --rpc URL)",
+		Short: "Make a snapshot of a running or stopped node",
+		Long: `Writes a snapshot to a new file. The default is a file in the node's folder snapshots; there, only the newest
+snapshot.keep (config.toml) snapshots remain. If a crash has left the applications of a stopped node behind the end of the
+log, the command first plays the log to its end.
 
-To let a running node make snapshots, set snapshot.every.`,
+A running node makes the snapshot itself. With --rpc, the client needs the right log:admin, and for --out also access:admin
+and APP:raw for each other application. For snapshots at intervals, set snapshot.every or backup.url.`,
 		Example: `  ledgerd snapshot create --home ./node
-  ledgerd snapshot create --home ./node --out /backup/node.snapshot --json`,
-	}, func(ctx context.Context, opts node.Options, _ []string) (node.Made, error) {
+  ledgerd snapshot create --rpc https://bank-a.example:8545 --token "$TOKEN" --out node.snapshot`,
+	}
+	f.Add(cmd)
+	Printing(c, cmd, func(ctx context.Context, _ []string) (node.Made, error) {
 		bar := NewProgress(c.Stderr, "writing")
 		defer bar.End()
-		opts.Without = without
-		return node.MakeSnapshot(ctx, opts, out, bar.count)
+		if !cmd.Flags().Changed("rpc") {
+			if f.home == "" {
+				return node.Made{}, Usagef("--home or --rpc is missing; see `%s --help`", cmd.CommandPath())
+			}
+			opts, err := c.stoppedNode(f.home)
+			if err != nil {
+				return node.Made{}, err
+			}
+			opts.Without = without
+			made, err := node.MakeSnapshot(ctx, opts, out, bar.count)
+			if !errors.Is(err, home.ErrInUse) || strings.HasSuffix(opts.Config.RPC.Listen, ":0") || opts.Config.RPC.Listen == "" {
+				return made, err
+			}
+		}
+		if without != nil {
+			return node.Made{}, Usagef("--without needs a stopped node; a running node leaves out the applications that have failed")
+		}
+		if !cmd.Flags().Changed("timeout") {
+			f.timeout = time.Hour // the node answers when the snapshot is made
+		}
+		return f.snapshot(ctx, out, cmd.Flags().Changed("rpc"), bar)
 	}, func(w io.Writer, made node.Made) {
 		fmt.Fprintf(w, "file    %s\nlsn     %d\n", made.File, made.LSN)
 		if made.Head != nil {
@@ -49,9 +78,45 @@ To let a running node make snapshots, set snapshot.every.`,
 		}
 		fmt.Fprintf(w, "bytes   %d\nsha256  %v\n", made.Size, made.SHA256)
 	})
-	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in DIR/snapshots")
+	cmd.Flags().StringVar(&out, "out", "", "`FILE` to write; default: a new one in the node's folder snapshots")
 	cmd.Flags().StringSliceVar(&without, "without", nil, "leave out the application `NAME`, because it has failed")
 	return cmd
+}
+
+// snapshot lets a running node make a snapshot, and copies it to out, unless that is "". The file of a
+// remote node is downloaded.
+func (f *RPCFlags) snapshot(ctx context.Context, out string, remote bool, bar *Progress) (made node.Made, err error) {
+	client, err := f.dial()
+	if err != nil {
+		return made, err
+	}
+	if out != "" && !missing(out) {
+		return made, fmt.Errorf("%s %w", out, snapshot.ErrExists)
+	}
+	s, err := client.Snapshot(ctx)
+	if err != nil {
+		return made, err
+	}
+	file := filepath.Join(home.Home(f.home).SnapshotsDir(), filepath.Base(s.File))
+	made = node.Made{File: cmp.Or(out, file), LSN: consensus.LSN(s.LSN), Size: int64(s.Size)}
+	if copy(made.SHA256[:], s.SHA256); s.BlockNumber != nil && s.BlockHash != nil {
+		made.Head = &node.Head{Block: uint64(*s.BlockNumber), Hash: fmt.Sprintf("%#x", []byte(*s.BlockHash))}
+	}
+	if out == "" {
+		return made, nil
+	}
+	return made, home.WriteFileWith(out, 0o600, func(w io.Writer) error {
+		if remote {
+			return client.Download(ctx, s, w, bar.Set)
+		}
+		from, err := os.Open(file)
+		if err != nil {
+			return err
+		}
+		defer from.Close()
+		_, err = io.Copy(w, from)
+		return err
+	})
 }
 
 func (c Console) snapshotRestore() *cobra.Command {
