@@ -52,11 +52,15 @@ require (
 )
 
 require (
+	filippo.io/age v1.4.0
 	github.com/go-zookeeper/zk v1.0.4
 	github.com/minio/minio-go/v7 v7.4.1
 )
 
-require github.com/minio/md5-simd v1.1.2 // indirect
+require (
+	filippo.io/hpke v0.4.0 // indirect
+	github.com/minio/md5-simd v1.1.2 // indirect
+)
 
 require (
 	github.com/golang-jwt/jwt/v4 v4.5.2 // indirect

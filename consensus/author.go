@@ -74,6 +74,15 @@ func (s Segment) validAuthor(r Record, w int, valid *signatureCache) error {
 	return err
 }
 
+// VerifyAuthor returns an ErrInvalid if the record of an entry names an author that is no member of the
+// segment, or that has not signed it (invariant 17).
+func (s Segment) VerifyAuthor(r Record) error {
+	if r.Author == 0 {
+		return nil
+	}
+	return s.verifyAuthor(r, new(signatureCache))
+}
+
 func (s Segment) verifyAuthor(r Record, valid *signatureCache) error {
 	m, ok := s.Spec.MemberByID(r.Author)
 	switch {

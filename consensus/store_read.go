@@ -83,6 +83,15 @@ func bounded(entries []Entry, limit, maxBytes int) int {
 	return len(entries)
 }
 
+// Followed returns the first of consecutive entries that Follow may return at a time.
+func Followed(entries []Entry, limit int) []Entry {
+	entries = entries[:bounded(entries, cmp.Or(max(limit, 0), DefaultFollowLimit), MaxFollowBytes)]
+	if whole := WholeGroups(entries); len(whole) > 0 {
+		entries = whole
+	}
+	return slices.Clone(entries)
+}
+
 // Read is virtual.Log.Read.
 func (s *Store) Read(ctx context.Context, lo, hi LSN) ([]Entry, error) {
 	if err := ctx.Err(); err != nil {

@@ -307,7 +307,7 @@ func (n *Node) appEnv(kind view.AppKind, dir string, metrics prometheus.Register
 	}
 	env := view.AppEnv{
 		FS: n.at.fs, Dir: filepath.Join(dir, "state"), Genesis: n.opts.Genesis.Text,
-		Settings: n.opts.Config.Settings(kind.Name), Offline: n.stopped, Name: n.opts.Config.Node.Name,
+		Settings: n.opts.Config.Settings(kind.Name), Offline: n.stopped, Copy: n.isCopy, Name: n.opts.Config.Node.Name,
 		Params:    func(epoch consensus.Epoch) map[string]string { return view.Params(n.segments(), kind.Name, epoch) },
 		Registry:  n.registryBlock,
 		Status:    func() consensus.Status { return n.log.Status() },

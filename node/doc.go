@@ -30,7 +30,7 @@
 //     made or with which it has ordered before.
 //  6. The log is trimmed only below the oldest kept snapshot, and only entries that no application
 //     needs after a power failure (trim.go). The same holds for the dropped payloads of each
-//     application (payloads.go).
+//     application (payloads.go). Neither runs ahead of the node's backup (backup.go).
 //  7. A snapshot replaces the data of a home completely or not at all. It replaces data with log
 //     entries only if it is ahead of them, and if the new log takes over the node's votes
 //     (rejoin.go).

@@ -20,6 +20,9 @@ import (
 
 // engines returns the consensus engines of this node.
 func (n *Node) engines() (map[string]consensus.Engine, error) {
+	if n.isCopy {
+		return n.sameEngine(openFrozen), nil
+	}
 	listen, err := n.engineAddresses()
 	if err != nil {
 		return nil, err
@@ -57,7 +60,7 @@ func (n *Node) engineEnv(kind consensus.EngineKind) (env consensus.EngineEnv, la
 		return env, errNoPeers, nil
 	}
 	env.NodeKey, env.Transport, env.Fetcher, env.Dir = n.peers.key, n.peers.node, n.peers.client, n.opts.Home.EngineDir(kind.Name)
-	env.Login, env.CatchUp, env.Interval = n.opts.Config.Login, n.holdTail, n.interval
+	env.Login, env.CatchUp, env.Interval, env.BackedUp = n.opts.Config.Login, n.holdTail, n.interval, n.backedUp
 	if kind.Votes {
 		path := n.opts.Home.ConsensusKey()
 		env.ConsensusKey, err = home.ReadKey(path)

@@ -13,7 +13,6 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
-	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
 	"ledgerd/rpc/jsonrpc"
 )
@@ -99,12 +98,6 @@ func (n *Node) health() (h consensus.Health) {
 		h.Apps = append(h.Apps, app)
 	}
 	return h
-}
-
-// servedLog is the log as the other nodes see it.
-type servedLog struct {
-	*virtual.Log
-	node *Node
 }
 
 // Health is an optional method of peer.Log.

@@ -26,6 +26,7 @@ import (
 	"ledgerd/consensus/view/votes"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -97,8 +98,10 @@ type Node struct {
 	rejoinFailed bool // the last snapshot could not replace the data
 	stopped      bool // the node only reads its log (openStopped)
 	verifying    bool // the applications are not played (Verify)
+	isCopy       bool // the data are a copy to look at (copy.go)
 
-	snapshots *snapshot.Manager // nil if there is no home
+	backup    atomic.Pointer[backup.Writer] // nil: the node has no backup
+	snapshots *snapshot.Manager             // nil if there is no home
 	clock     *consensus.Clock
 
 	rehearsals rehearsals
@@ -228,6 +231,7 @@ func (n *Node) place(context.Context) error {
 			return err
 		}
 		n.at = placeAt(h)
+		n.isCopy = n.exists(filepath.Join(h.DataDir(), copyMarker))
 		return h.MakeDataDir()
 	}
 	dir, err := os.MkdirTemp("", "ledgerd-dev-")
@@ -305,6 +309,9 @@ func (n *Node) openStorage(ctx context.Context, engines map[string]consensus.Eng
 	var watch sync.WaitGroup
 	watch.Go(func() { n.clock.Watch(watching) })
 	n.onClose(func() error { stop(); watch.Wait(); return nil })
+	if err := n.openBackup(); err != nil {
+		return err
+	}
 	n.serveLog()
 	if err := n.openVotes(); err != nil {
 		return err
@@ -369,6 +376,7 @@ func (n *Node) serve(ctx context.Context, started func()) error {
 	applications.Go(func() error { defer stop(); return n.followChain(below) })
 	applications.Go(func() error { return n.door.follow(below) })
 	applications.Go(func() error { return n.boundDisk(below) })
+	applications.Go(func() error { return n.runBackup(below) })
 	applications.Go(func() error { return n.tidyHosts(below) })
 	applications.Go(func() error { return n.repairApps(below) })
 	applications.Go(func() error { return n.audit(below) })

@@ -20,14 +20,19 @@ import (
 func openStopped(ctx context.Context, opts Options) (*Node, error) {
 	n := newNode(opts)
 	n.stopped = true
-	engines := make(map[string]consensus.Engine)
-	for _, name := range n.catalog.EngineNames() {
-		engines[name] = consensus.EngineFunc(openOffline)
-	}
 	if err := errors.Join(opts.checkWithout(), n.place(ctx)); err != nil {
 		return n, err
 	}
-	return n, n.openStorage(ctx, engines)
+	return n, n.openStorage(ctx, n.sameEngine(openOffline))
+}
+
+// sameEngine returns one engine under all names of the program's engines.
+func (n *Node) sameEngine(engine consensus.EngineFunc) map[string]consensus.Engine {
+	engines := make(map[string]consensus.Engine)
+	for _, name := range n.catalog.EngineNames() {
+		engines[name] = engine
+	}
+	return engines
 }
 
 // A Stopped node is in the hands of a command, which holds the lock of its home.

@@ -61,7 +61,7 @@ func (n *Node) openPeers(context.Context) error { return n.openPeersAt("") }
 // address that the log names once it is open.
 func (n *Node) openPeersAt(address string) error {
 	first := n.opts.Genesis.Spec()
-	if n.opts.Home == "" || len(first.Members) == 0 {
+	if n.opts.Home == "" || len(first.Members) == 0 || n.isCopy {
 		return nil
 	}
 	key, err := home.ReadKey(n.opts.Home.NodeKey())
@@ -194,7 +194,7 @@ func (n *Node) serveLog() {
 	if n.peers == nil {
 		return
 	}
-	n.peers.node.Serve(servedLog{n.log, n})
+	n.peers.node.Serve(servedLog{n.archive(), n})
 	n.onClose(func() error { n.peers.node.Serve(nil); return nil })
 }
 
@@ -218,7 +218,7 @@ func takeInAgain(seg consensus.Segment, m consensus.Member) string {
 
 // sharedLog adapts the log to logapi.SharedLog.
 type sharedLog struct {
-	*virtual.Log
+	archive
 	*reconfigurations
 	catalog  specs.Catalog
 	peers    *peers

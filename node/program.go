@@ -60,7 +60,7 @@ func (p Program) Validate() error {
 		}
 		taken[[2]string{what, name}] = true
 	}
-	for _, name := range []string{"node", "rpc", "peer", "metrics", "apps", "log", "snapshot"} {
+	for _, name := range []string{"node", "rpc", "peer", "metrics", "apps", "log", "snapshot", "backup"} {
 		claim("application name", name) // these are sections of config.toml
 	}
 	for _, k := range p.Engines {

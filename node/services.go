@@ -44,7 +44,7 @@ func (n *Node) openServer(context.Context) (err error) {
 	if n.snapshots != nil {
 		logOpts.Snapshots = madeSnapshots{n.snapshots}
 	}
-	log := sharedLog{n.log, n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
+	log := sharedLog{n.archive(), n.openReconfigurations(), n.catalog, n.peers, n.appStatuses, &progress{name: n.opts.Config.Node.Name, health: n.health}}
 	logOpts.Import, logOpts.Atomic = n.proposeImport, atomicLog{n.host, n.catalog}
 	logOpts.Rehearse = n.collectRehearsals
 	n.logAPI = logapi.Register(n.rpc, log, logOpts)

@@ -70,13 +70,16 @@ func (o Options) ineffectiveRetention() map[string]string {
 	case c.Log.Retain == 0 && c.Log.Hold != config.DefaultHold:
 		why["log.hold"] = "the log is never trimmed, because log.retain is 0"
 	case c.Log.Retain == 0:
-	case c.Snapshot.Every == 0:
-		why["log.retain"] = "the log is trimmed only below a snapshot of all applications; set snapshot.every"
+	case c.Snapshot.Every == 0 && c.Backup.URL == "":
+		why["log.retain"] = "the log is trimmed only below a snapshot of all applications; set snapshot.every or backup.url"
 	case c.Log.Retain < window:
 		why["log.retain"] = fmt.Sprintf("the log also keeps the %d entries before the oldest snapshot (network.dedupWindow)", window)
 	}
-	if c.Apps.Retain > 0 && c.Snapshot.Every == 0 {
+	if c.Apps.Retain > 0 && c.Snapshot.Every == 0 && c.Backup.URL == "" {
 		why["apps.retain"] = "payloads are dropped only below a snapshot; set snapshot.every"
+	}
+	if c.Backup.URL == "" && c.Backup.Key != "" {
+		why["backup.key"] = "there is no backup, because backup.url is empty"
 	}
 	for key, value := range map[string]uint64{"snapshot.every": c.Snapshot.Every, "log.retain": c.Log.Retain, "apps.retain": c.Apps.Retain} {
 		if value > 0 && o.Home == "" {
@@ -145,8 +148,12 @@ func (n *Node) trim(ctx context.Context) error {
 	return nil
 }
 
-// spare returns upTo, or a lower LSN if the engine needs the entries after that one for other members.
+// spare returns upTo, or a lower LSN if the backup lacks the entries after that one, or if the engine needs
+// them for other members.
 func (n *Node) spare(upTo consensus.LSN) consensus.LSN {
+	if n.backup.Load() != nil {
+		upTo = min(upTo, n.backedUp())
+	}
 	if keep := n.log.Status().Loglet.Keep; keep != 0 {
 		return min(upTo, keep-1)
 	}
@@ -158,4 +165,6 @@ func (n *Node) spare(upTo consensus.LSN) consensus.LSN {
 func trimStep(retain uint64) consensus.LSN { return consensus.LSN(max(retain/100, 1)) }
 
 // orders implements view.Options.Ordering.
-func (n *Node) orders(app string) bool { return n.log.SpaceFor(app) == nil && n.log.Ordering() == nil }
+func (n *Node) orders(app string) bool {
+	return !n.isCopy && n.log.SpaceFor(app) == nil && n.log.Ordering() == nil
+}

@@ -38,7 +38,7 @@ type Verification struct {
 // with the stored one. The results are in the order of the applications' names. The home must not
 // be in use. Verify calls progress with an application, its current LSN and its last one. Errors:
 // consensus.ErrDiverged if a vote on an atomic entry differs from the recorded one; those of
-// Open; consensus.ErrTrimmed if the beginning of the log is trimmed; view.ErrLogBehind if the
+// Open; consensus.ErrTrimmed if neither the log nor the backup has the beginning; view.ErrLogBehind if the
 // end of the log is missing.
 func Verify(ctx context.Context, opts Options, progress func(app string, done, total uint64)) (all []Verification, err error) {
 	n, err := openStopped(ctx, opts)
@@ -80,8 +80,13 @@ func (n *Node) wholeLog(ctx context.Context) error {
 	for _, f := range n.apps.failed {
 		return f.err
 	}
+	if err := n.connectBackup(ctx); err != nil {
+		return err
+	}
 	if trimmed := n.log.Trimmed(); trimmed > 0 {
-		return fmt.Errorf("the log begins after lsn %d: %w", trimmed, consensus.ErrTrimmed)
+		if _, err := n.archive().Read(ctx, 1, 2); err != nil {
+			return fmt.Errorf("the log begins after lsn %d: %w", trimmed, err)
+		}
 	}
 	tail, err := n.log.Tail(ctx, consensus.Fast)
 	if err != nil {
@@ -112,7 +117,7 @@ func (n *Node) verifyApp(ctx context.Context, stored running, dir string, progre
 	if err := replica.Advance(ctx, stored.from-1); err != nil {
 		return v, err
 	}
-	if err := n.replay(ctx, v.App, replica, stored.kind.Options(), prefix{Log: n.log, last: v.LSN}, progress); err != nil {
+	if err := n.replay(ctx, v.App, replica, stored.kind.Options(), prefix{Log: fromGenesis{n.archive()}, last: v.LSN}, progress); err != nil {
 		return v, err
 	}
 	was, err := stored.app.Digest()
@@ -170,7 +175,7 @@ func (p prefix) FollowApp(ctx context.Context, app string, from consensus.LSN, l
 
 // replay plays a whole prefix into an application.
 func (n *Node) replay(ctx context.Context, name string, app view.App, opts view.AppOptions, log prefix, progress func(done, total uint64)) error {
-	host, err := view.NewHost(log, view.Options{Votes: n.votes, Verify: n.log, Ordering: func(string) bool { return false }})
+	host, err := view.NewHost(log, view.Options{Votes: n.votes, Verify: fromGenesis{n.archive()}, Ordering: func(string) bool { return false }})
 	if err != nil {
 		return err
 	}

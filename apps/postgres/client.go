@@ -55,7 +55,7 @@ func wantsStandby(params map[string]string) (standby, valid bool) {
 // Vouches reports whether the server of a session trusts this node to authenticate the client.
 func (a *App) Vouches(startup *pgproto3.StartupMessage) bool {
 	standby, _ := wantsStandby(startup.Parameters)
-	return a.mayWrite() || standby && a.enforced()
+	return a.mayWrite() || a.env.Copy || standby && a.enforced()
 }
 
 // Forward serves a client that has sent its first message, until either side ends the session. It
@@ -65,7 +65,7 @@ func (a *App) Forward(ctx context.Context, client view.Conn, startup *pgproto3.S
 	params := startup.Parameters
 	r, denied := sessionRequest(params, who)
 	standby, valid := wantsStandby(params)
-	standby = standby || r.level == access.Read
+	standby = standby || r.level == access.Read || a.env.Copy
 	if standby {
 		params["default_transaction_read_only"] = "on" // this node's server may be the writer
 	}

@@ -26,7 +26,7 @@ func (t *attempt) campaign(ctx context.Context, slow func() bool, start func(con
 	defer t.leading.Store(0)
 	for ; waiting.Err() == nil; _ = wait.Sleep(waiting, poll) {
 		now, ended := t.term()
-		if t.leading.Store(0); !t.mayWrite() || !t.writerGone(waiting, now, ended) {
+		if t.leading.Store(0); !t.mayWrite() || t.env.Copy || !t.writerGone(waiting, now, ended) {
 			continue
 		}
 		for begun := time.Now(); slow() && !t.alone() && time.Since(begun) < handicap && waiting.Err() == nil; {

@@ -161,6 +161,7 @@ type AppEnv struct {
 
 	Settings any                        // the result of AppKind.Settings, with the values of config.toml
 	Offline  bool                       // a command has opened a stopped node, so the log accepts no appends
+	Copy     bool                       // the node serves a restored log to look at, which accepts no appends
 	Name     string                     // of the node
 	NodeKey  ed25519.PublicKey          // nil: the network has no members
 	Status   func() consensus.Status    // of the log

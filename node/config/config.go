@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"reflect"
 	"regexp"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/s3"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/listen"
@@ -28,7 +30,8 @@ type Config struct {
 	Metrics  Port     `section:"metrics" doc:"The operator's port: /metrics (Prometheus), /healthz, /readyz and /debug/pprof/."`
 	Apps     Apps     `section:"apps" doc:"The port for applications with an HTTP interface, such as http://ADDRESS/counters/."`
 	Log      Log      `section:"log" doc:"The process's messages on stderr, and the storage of the shared log."`
-	Snapshot Snapshot `section:"snapshot" doc:"Snapshots of all applications, for new nodes and backups, in the home's folder snapshots."`
+	Snapshot Snapshot `section:"snapshot" doc:"Snapshots of all applications, for new nodes and repairs, in the home's folder snapshots."`
+	Backup   Backup   `section:"backup" doc:"A continuous copy of the log and of snapshots, from which 'ledgerd restore' brings back any position. It has the data of all applications."`
 
 	sections []section
 	keys     []key
@@ -159,7 +162,7 @@ func (a *Apps) Exposes(app string) bool {
 type Log struct {
 	Format   string        `setting:"format" range:"text|json" doc:"text or json."`
 	Level    string        `setting:"level" reload:"yes" range:"debug|info|warn|error" doc:"debug, info, warn or error."`
-	Retain   uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every too."`
+	Retain   uint64        `setting:"retain" reload:"yes" range:"0..1000000000000000" doc:"Number of newest entries of the shared log that this node keeps; 0 for all. It drops an older entry only after all kept snapshots include it, so set snapshot.every or backup.url too."`
 	Hold     uint64        `setting:"hold" reload:"yes" range:"0..1000000000000000" doc:"Number of entries that log.retain does not drop while a stopped application needs them; 0 for no limit. They are dropped only if another member runs the application, which then continues from a snapshot of that member."`
 	MaxWrite time.Duration `setting:"max_write" range:"1s..1h" doc:"Time for a write to the shared log, with its fsync. If a write takes longer, the disk hangs, and the process ends with exit code 74."`
 	Reserve  int64         `setting:"reserve,bytes" doc:"Minimum of free disk space. Below it, the node accepts no writes, so that the log does not fill the disk. Applications beside the ledger are refused earlier, from twice this value on. \"0B\" for no limit."`
@@ -174,6 +177,31 @@ type Snapshot struct {
 	Keep  int    `setting:"keep" range:"1..100" doc:"Number of newest snapshots to keep of each application."`
 }
 
+// Backup is the section of the node's backup.
+type Backup struct {
+	URL           string        `setting:"url" doc:"Absolute path of an existing folder, or http(s)://HOST[:PORT]/BUCKET[/PREFIX] of S3; \"\" for no backup. A [[host]] with this address has the bucket's credentials. Several nodes may use one place."`
+	Key           string        `setting:"key,file" doc:"File of 'ledgerd backup key' that encrypts the backup; \"\" for no encryption. Keep a copy elsewhere, because no restore works without it."`
+	Region        string        `setting:"region" doc:"Region of the bucket."`
+	Interval      time.Duration `setting:"interval" range:"10ms..1h" doc:"Time between two copies of the new entries. A restore may lack the writes of this time. Each copy costs one request, unless the log is idle."`
+	SnapshotEvery time.Duration `setting:"snapshot_every" range:"1s..876000h" doc:"Time between two snapshots for the backup, by the log's clock. After 1 GiB of entries, or twice the size of the snapshot if that is more, the next one comes earlier."`
+	Retain        time.Duration `setting:"retain" range:"0s..876000h" doc:"How far back a restore can go, by the log's clock. The node deletes the objects that only earlier positions need. \"0s\" keeps everything."`
+}
+
+// CheckSettings reports a malformed URL.
+func (b *Backup) CheckSettings(bad func(key, format string, args ...any)) {
+	if err := CheckBackupURL(b.URL); b.URL != "" && err != nil {
+		bad("url", "%v", err)
+	}
+}
+
+// CheckBackupURL returns an error unless url is the absolute path of a folder, or the address of a bucket.
+func CheckBackupURL(url string) error {
+	if !filepath.IsAbs(url) && s3.CheckAddress(url) != nil {
+		return errors.New("want the absolute path of a folder, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]")
+	}
+	return nil
+}
+
 // Default returns the settings for an empty config.toml, without applications and services.
 func Default() *Config {
 	c := &Config{
@@ -183,6 +211,7 @@ func Default() *Config {
 		Apps:     Apps{Port: newPort("", 0, 512), RetainBytes: 256 << 20, RetainTime: 7 * 24 * time.Hour},
 		Log:      Log{Format: "text", Level: "info", Hold: DefaultHold, MaxWrite: 20 * time.Second, Reserve: 1 << 30},
 		Snapshot: Snapshot{Keep: 2},
+		Backup:   Backup{Region: "us-east-1", Interval: time.Second, SnapshotEvery: 24 * time.Hour, Retain: 7 * 24 * time.Hour},
 		added:    make(map[string]any),
 	}
 	c.ports = map[string]*Port{"rpc": &c.RPC.Port, "metrics": &c.Metrics, "apps": &c.Apps.Port}

@@ -17,10 +17,10 @@ import (
 const hostTable = "host"
 
 const hostExample = `
-# Credentials for a system that keeps the log (engines zookeeper, postgres and bucket). Write one
-# table for each host. The node uses a table only if its address equals the engine's parameter
-# "address". For a bucket, user and password are the access key and the secret key. password_file
-# replaces password. ca, cert and key are PEM files, and imply tls. SIGHUP reloads the tables.
+# Credentials for a system that keeps the log (engines zookeeper, postgres and bucket) or the backup.
+# Write one table for each. The node uses a table only if its address equals backup.url or the engine's
+# parameter "address". For a bucket, user and password are the access key and the secret key.
+# password_file replaces password. ca, cert and key are PEM files, and imply tls. SIGHUP reloads the tables.
 # [[host]]
 # address = "db.example.org:5432/ledgerd"
 # user = "ledgerd"

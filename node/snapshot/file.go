@@ -392,6 +392,9 @@ func (f *File) part(app string) *io.SectionReader {
 	return io.NewSectionReader(f.file, part.at, part.Size)
 }
 
+// ReadAt reads the bytes of the file, as an io.ReaderAt.
+func (f *File) ReadAt(p []byte, offset int64) (int, error) { return f.file.ReadAt(p, offset) }
+
 // Close closes the file.
 func (f *File) Close() error { return f.file.Close() }
 

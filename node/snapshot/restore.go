@@ -31,6 +31,9 @@ type Target struct {
 
 	// MakeLog makes the log. nil: consensus.RestoreStore.
 	MakeLog func(context.Context, consensus.StoreOptions, consensus.LogState) error
+	// Finish is called with the new directory when it is complete and verified. An error ends the
+	// restore. It may be nil.
+	Finish func(dir string) error
 	// Keep reports whether the old content of Dir is kept under another name. Restore calls it
 	// after MakeLog. nil: the old content is deleted.
 	Keep func() bool
@@ -53,6 +56,9 @@ func (f *File) Restore(ctx context.Context, t Target, progress func(done, total 
 		return nil, fmt.Errorf("restore: %w", err)
 	}
 	head, err := f.restore(ctx, t, fresh, progress)
+	if err == nil && t.Finish != nil {
+		err = t.Finish(fresh)
+	}
 	if err == nil {
 		err = exchange(fresh, t.Dir, t.Keep != nil && t.Keep())
 	}

@@ -109,6 +109,17 @@ func (c Console) settings(f initFlags) (*config.Config, error) {
 	return settings, nil
 }
 
+// servingAll is settings, with the ports of the services that work for the applications.
+func (c Console) servingAll(f initFlags) (*config.Config, error) {
+	settings, err := c.settings(f)
+	for name, kind := range c.Program.Ports() {
+		if err == nil && slices.Contains(f.apps, kind.App) {
+			settings.Port(name).Listen = kind.Address
+		}
+	}
+	return settings, err
+}
+
 // adopt returns the settings of a new home with a genesis. If the genesis has cards, the node serves
 // all applications with TLS, and observes unless it is a founder; bundle is its network.crt.
 func (c Console) adopt(f *initFlags, g *network.Genesis) (settings *config.Config, bundle []byte, err error) {
@@ -130,14 +141,8 @@ func (c Console) adopt(f *initFlags, g *network.Genesis) (settings *config.Confi
 		return nil, nil, err
 	}
 	f.observe, f.apps = f.observe || !founder, slices.Collect(maps.Keys(g.Applications))
-	settings, err = c.settings(*f)
-	if err != nil {
+	if settings, err = c.servingAll(*f); err != nil {
 		return nil, nil, err
-	}
-	for name, kind := range c.Program.Ports() {
-		if slices.Contains(f.apps, kind.App) {
-			settings.Port(name).Listen = kind.Address
-		}
 	}
 	c.expose(settings, own, f.bind)
 	if f.observe && own.TLS != nil {

@@ -136,7 +136,7 @@ func (c Console) Root() *cobra.Command {
 		return usageError{fmt.Errorf("%w; see `%s --help`", err, cmd.CommandPath())}
 	})
 	root.CompletionOptions.HiddenDefaultCmd = true
-	root.AddCommand(c.start(), c.init(), c.card(), c.genesis(), c.doctor(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.testnet(), c.keys(), c.clients(), c.version(), exitCodesTopic())
+	root.AddCommand(c.start(), c.init(), c.card(), c.genesis(), c.doctor(), c.log(), c.logServer(), c.verify(), c.snapshot(), c.backup(), c.restore(), c.testnet(), c.keys(), c.clients(), c.version(), exitCodesTopic())
 	for _, e := range c.Extensions {
 		if e.Commands != nil {
 			e.Commands(c, root)

@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
 	"ledgerd/node/snapshot"
@@ -69,8 +70,8 @@ var exitCodes = []exitRow{
 		is(consensus.ErrFailed, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT)},
 	{ExitEngine, "the engine that orders the log has failed; the message has the reason", "restart; if it fails again, keep the home and compare with other nodes",
 		is(consensus.ErrEngineFailed)},
-	{ExitData, "stored data or a snapshot are corrupt; the message names the position", "do not restart; restore the home, or rebuild it from the log",
-		is(consensus.ErrCorrupt, view.ErrLogBehind, snapshot.ErrBad)},
+	{ExitData, "stored data, a snapshot or a backup are corrupt; the message names the position", "do not restart; restore the home, or rebuild it from the log",
+		is(consensus.ErrCorrupt, view.ErrLogBehind, snapshot.ErrBad, backup.ErrBad)},
 	{ExitMismatch, "the data or the other nodes belong to another chain than the genesis, the checkpoint or the flags; or this program lacks an engine or application of the network",
 		"use the home of this genesis; compare peer.checkpoint with `ledgerd log status` of a node that you trust",
 		is(consensus.ErrWrongNetwork, consensus.ErrCheckpoint, ErrOtherChain, specs.ErrUnknown)},
@@ -112,7 +113,8 @@ func is(targets ...error) func(error) bool {
 }
 
 func isUsage(err error) bool {
-	return errors.As(err, new(usageError)) || errors.As(err, new(*config.Error)) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork)
+	return errors.As(err, new(usageError)) || errors.As(err, new(*config.Error)) || errors.Is(err, home.ErrNotHome) || errors.Is(err, launch.ErrNoNetwork) ||
+		errors.Is(err, backup.ErrKey) || errors.Is(err, backup.ErrRange)
 }
 
 func isUnavailable(err error) bool {

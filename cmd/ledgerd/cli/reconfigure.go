@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"io"
@@ -376,7 +377,10 @@ func membersFlag(text string) (names []string, members []network.Member, err err
 }
 
 // sign returns the signatures from files, and new ones by the keys of --key.
-func (f *reconfigureFlags) sign(q request.Asked) (signatures []consensus.Signature, err error) {
+func (f *reconfigureFlags) sign(q interface {
+	request.Signable
+	Signer(ed25519.PublicKey) error
+}) (signatures []consensus.Signature, err error) {
 	if signatures, err = readSignatures(q, f.signatures); err != nil {
 		return nil, err
 	}

@@ -1,0 +1,138 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/backup"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
+)
+
+func (c Console) backup() *cobra.Command {
+	return Group(&cobra.Command{
+		Use:   "backup",
+		Short: "Verify a backup, or make its key",
+		Long: `A node with backup.url in its config.toml copies its log and snapshots continuously to a folder or a bucket of S3.
+` + "`ledgerd restore`" + ` brings back any position of it. docs/backup.md is the guide.`,
+		Example: `  ledgerd backup key ./node/backup.key
+  ledgerd backup verify --home ./node`,
+	}, c.backupKey(), c.backupVerify())
+}
+
+func (c Console) backupKey() *cobra.Command {
+	return &cobra.Command{
+		Use:   "key FILE",
+		Short: "Make a key that encrypts a backup",
+		Long: `Writes a new X25519 identity of age to FILE, for backup.key in config.toml. All nodes that share a place need the same
+key. Keep a copy elsewhere, because no restore works without it.`,
+		Example: "  ledgerd backup key ./node/backup.key",
+		Args:    cobra.ExactArgs(1),
+		RunE:    func(_ *cobra.Command, args []string) error { return backup.NewKey(args[0]) },
+	}
+}
+
+// placeFlags say where a backup is. They override the settings of a home.
+type placeFlags struct{ dir, url, key, network string }
+
+func (f *placeFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.url, "from", "", "`URL` of the backup: a folder, or http(s)://HOST[:PORT]/BUCKET[/PREFIX]; default: backup.url of the home")
+	flags.StringVar(&f.key, "backup-key", "", "`FILE` with the key of an encrypted backup; default: backup.key of the home")
+	flags.StringVar(&f.network, "network", "", "beginning of the network's `ID`, if there is no home and the place has several networks")
+}
+
+// placeHelp describes the credentials of placeFlags.
+const placeHelp = `The credentials of a bucket come from the home's [[host]], or else from the variables AWS_ACCESS_KEY_ID and
+AWS_SECRET_ACCESS_KEY. Without a home, AWS_REGION is the bucket's region.`
+
+// find opens the backup of a home. If opts has no home, it opens that of the flags alone.
+func (f placeFlags) find(ctx context.Context, c Console, opts node.Options) (_ *backup.Backup, err error) {
+	place := backup.Place{Region: c.Getenv("AWS_REGION"), Login: func(string) (consensus.Login, error) { return consensus.Login{}, nil }}
+	if opts.Genesis != nil {
+		place, f.network = backup.PlaceOf(opts.Config), opts.Genesis.ID.String()
+	}
+	if f.url != "" && !strings.Contains(f.url, "://") {
+		if f.url, err = filepath.Abs(f.url); err != nil {
+			return nil, err
+		}
+	}
+	place.URL, place.KeyFile = cmp.Or(f.url, place.URL), cmp.Or(f.key, place.KeyFile)
+	if place.URL == "" {
+		return nil, Usagef("name the backup with --from, or with --home and its backup.url")
+	} else if err := config.CheckBackupURL(place.URL); err != nil {
+		return nil, Usagef("--from: %w", err)
+	}
+	ofHome := place.Login
+	place.Login = func(address string) (consensus.Login, error) {
+		login, err := ofHome(address)
+		if user := c.Getenv("AWS_ACCESS_KEY_ID"); user != "" && login.User == "" && (err == nil || errors.Is(err, consensus.ErrNoLogin)) {
+			login.User, login.Password, err = user, c.Getenv("AWS_SECRET_ACCESS_KEY"), nil
+		}
+		return login, err
+	}
+	return backup.Find(ctx, place, strings.TrimPrefix(f.network, "0x"))
+}
+
+func (c Console) backupVerify() *cobra.Command {
+	var f placeFlags
+	var asJSON bool
+	cmd := &cobra.Command{
+		Use:   "verify (--home DIR | --from URL)",
+		Short: "Check the digests and signatures of a backup",
+		Long: `Reads the whole backup, and prints the positions that a restore can reach. It needs no node and changes nothing. It checks:
+
+  - that a member or an observer has signed each object under its name
+  - that the administrators have signed each segment since the genesis
+  - that the digests of the entries form a chain without gaps, and that authors have signed their records
+  - the checksum of each snapshot, and that enough members have signed its states
+
+It names each missing, damaged or foreign object, and then exits with code 65. It needs space for one snapshot in TMPDIR.
+
+` + placeHelp,
+		Example: `  ledgerd backup verify --home ./node
+  ledgerd backup verify --from /mnt/backup --backup-key backup.key`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runBackupVerify(cmd.Context(), f, asJSON) },
+	}
+	cmd.Flags().StringVar(&f.dir, "home", "", "home `DIR` of a node with the backup's settings; the node may run")
+	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON")
+	f.add(cmd)
+	return cmd
+}
+
+func (c Console) runBackupVerify(ctx context.Context, f placeFlags, asJSON bool) (err error) {
+	var opts node.Options
+	if f.dir != "" {
+		if opts, err = c.LoadHome(home.Home(f.dir)); err != nil {
+			return err
+		}
+	}
+	b, err := f.find(ctx, c, opts)
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	bar := NewProgress(c.Stderr, "verifying")
+	r, err := b.Verify(ctx, bar.Set)
+	if bar.End(); err != nil {
+		return err
+	}
+	if len(r.Problems) > 0 {
+		return errors.Join(r.Problems...)
+	}
+	return c.Print(asJSON, r, func(w io.Writer) {
+		fmt.Fprintf(w, "network     %v\nverified    %d snapshots, %d chunks of entries\n", r.Network, r.Snapshots, r.Chunks)
+		for _, s := range r.Timelines {
+			fmt.Fprintf(w, "timeline %-2d from lsn %d (%s) to lsn %d (%s)\n", s.Timeline, s.From.LSN, s.From.Time(), s.To.LSN, s.To.Time())
+		}
+	})
+}

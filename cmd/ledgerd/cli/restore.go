@@ -1,0 +1,272 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"ledgerd/consensus"
+	"ledgerd/node"
+	"ledgerd/node/backup"
+	"ledgerd/node/home"
+	"ledgerd/node/request"
+)
+
+// restoreFlags are the flags of `ledgerd restore`.
+type restoreFlags struct {
+	placeFlags
+	reconfigure     reconfigureFlags // the next segment, and the signatures
+	until, recovery string
+	timeline        *uint64 // nil: the newest
+	copy, follow    bool
+	json            bool
+}
+
+func (c Console) restore() *cobra.Command {
+	f := restoreFlags{reconfigure: reconfigureFlags{catalog: c.Program.Catalog()}}
+	var timeline uint64
+	cmd := &cobra.Command{
+		Use:   "restore --home DIR",
+		Short: "Restore a network, a node or a copy from a backup",
+		Long: `Fills a home without data from a backup, and prints the digest of each application. All applications stand at one
+position: the last end of a group at or before --until. The command verifies all that it reads, and overwrites nothing.
+
+To restore the whole network, stop all nodes. Run the command with --key at one member. It signs a recovery that abandons
+the later entries, and stores it in the backup. Run it with the printed --recovery at each other member, and start them all.
+If the administrators sign elsewhere, write the recovery with --out, sign it with ` + "`ledgerd keys sign`" + `, and pass --request
+and --sig in place of --key. The signers are the administrators at the restored position. The next segment has the
+newest members, engine and administrators of the backup, unless the flags change them.
+
+--follow fills one node of a network that goes on. --copy makes a node that serves reads, and never contacts the network
+or the backup; its home need not exist.
+
+` + placeHelp,
+		Example: `  ledgerd restore --home ./node0 --until 2030-01-31T12:00:00Z --key admin.key
+  ledgerd restore --home ./node1 --recovery 5be1c0de12345678
+  ledgerd restore --home ./look --copy --from /mnt/backup --until 1041`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if cmd.Flags().Changed("timeline") {
+				f.timeline = &timeline
+			}
+			if err := f.check(cmd); err != nil {
+				return err
+			}
+			return c.runRestore(cmd.Context(), f)
+		},
+	}
+	flags, next := cmd.Flags(), &f.reconfigure
+	flags.StringVar(&f.until, "until", "", "the last `POSITION` to restore: an LSN, or a time of the log such as 2030-01-31T12:00:00Z; default: the end of the backup")
+	flags.Uint64Var(&timeline, "timeline", 0, "restore a history that an earlier restore has abandoned, by its `NUMBER` in \"ledgerd backup verify\"; default: the newest")
+	flags.StringArrayVar(&next.keys, "key", nil, "`FILE` with an administrator's key, which signs the recovery; may be repeated")
+	flags.StringVar(&next.out, "out", "", "restore nothing, and write the recovery to this `FILE`; administrators sign it")
+	flags.StringVar(&next.file, "request", "", "`FILE` with the recovery of --out")
+	flags.StringArrayVar(&next.signatures, "sig", nil, "`FILE` with a signature over --request; may be repeated")
+	flags.StringVar(&f.recovery, "recovery", "", "`ID` of the recovery, as the restore of the first member has printed it")
+	flags.BoolVar(&f.follow, "follow", false, "begin no segment: the node follows its network, or waits for \"ledgerd log recover\"")
+	flags.BoolVar(&f.copy, "copy", false, "make a copy to look at")
+	flags.StringVar(&next.engine, "engine", "", "engine of the next segment")
+	flags.StringArrayVar(&next.params, "param", nil, "parameter of the engine, `NAME=VALUE`; an empty value removes it; may be repeated")
+	flags.StringVar(&next.members, "members", "", membersUsage)
+	flags.StringArrayVar(&next.add, "add", nil, addUsage)
+	flags.StringArrayVar(&next.remove, "remove", nil, "`NAME` of a member or log server to remove; may be repeated")
+	flags.StringArrayVar(&next.replace, "replace", nil, "`CARD` of a member or log server with new keys or a new machine; may be repeated")
+	flags.BoolVar(&f.json, "json", false, "print JSON")
+	f.add(cmd)
+	homeFlag(cmd, &f.dir)
+	return cmd
+}
+
+// check returns an error unless the flags ask for one thing.
+func (f restoreFlags) check(cmd *cobra.Command) error {
+	given := func(names ...string) []string {
+		return slices.DeleteFunc(names, func(name string) bool { return !cmd.Flags().Changed(name) })
+	}
+	modes := given("request", "recovery", "out", "follow", "copy")
+	if len(modes) == 0 || modes[0] != "request" { // --key may add a signature to --request
+		modes = append(modes, given("key")...)
+	}
+	if len(modes) != 1 {
+		return Usagef("want one of --key, --out, --request, --recovery, --follow and --copy; see `%s --help`", cmd.CommandPath())
+	}
+	unfit := given("sig", "engine", "param", "members", "add", "remove", "replace", "until", "timeline")
+	fit := map[string][]string{"key": unfit, "out": unfit, "copy": {"until", "timeline"}, "request": {"sig"}}[modes[0]]
+	for _, name := range unfit {
+		if !slices.Contains(fit, name) || name == "sig" && modes[0] != "request" {
+			return Usagef("--%s does not go with --%s; see `%s --help`", name, modes[0], cmd.CommandPath())
+		}
+	}
+	return nil
+}
+
+// restored is the result of `ledgerd restore`.
+type restored struct {
+	backup.Position
+	Recovery string          `json:"recovery,omitempty"` // the ID for --recovery
+	File     string          `json:"file,omitempty"`     // of --out
+	Apps     []node.AppState `json:"apps,omitempty"`
+
+	lines []request.Line
+}
+
+func (r *restored) add(about, format string, args ...any) {
+	r.lines = append(r.lines, request.Line{About: about, Text: fmt.Sprintf(format, args...)})
+}
+
+func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
+	var opts node.Options
+	if !f.copy || home.Home(f.dir).Exists() {
+		if opts, err = c.stoppedNode(f.dir); err != nil {
+			return err
+		}
+	}
+	b, err := f.find(ctx, c, opts)
+	if err != nil {
+		return err
+	}
+	defer b.Close()
+	p, asked, err := f.plan(ctx, b)
+	if err != nil {
+		return err
+	}
+	r := restored{Position: p.Position}
+	r.add("position", "lsn %d, %s", p.LSN, p.Time())
+	if asked != nil {
+		r.lines = append(r.lines, request.DescribeRecovery(c.Program.Catalog(), asked.Recovery)...)
+	}
+	if r.File = f.reconfigure.out; r.File != "" {
+		err = writeNew(r.File, request.EncodeRecovery(request.AskedRecovery{Recovery: asked.Recovery, Last: p.Chain[len(p.Chain)-1].Spec}))
+		r.add("sign it", "ledgerd keys sign %s --key KEY", r.File)
+		r.add("then", "ledgerd restore --home %s --request %s --sig SIGNATURE", f.dir, r.File)
+	} else {
+		if opts.Genesis == nil {
+			if opts, err = c.homeForCopy(f.dir, b, p); err != nil {
+				return err
+			}
+		}
+		err = c.fill(ctx, opts, p, node.RestoreOptions{Recovery: asked, Copy: f.copy}, &r)
+	}
+	if err != nil {
+		return err
+	}
+	return c.Print(f.json, r, func(w io.Writer) { printLines(w, r.lines) })
+}
+
+// recoveryIDDigits is the length of an ID for --recovery.
+const recoveryIDDigits = 16
+
+func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, how node.RestoreOptions, r *restored) (err error) {
+	bar := NewProgress(c.Stderr, "")
+	defer bar.End()
+	how.Progress = bar.Stage
+	if r.Apps, err = node.RestoreBackup(ctx, opts, p, how); err != nil {
+		return err
+	}
+	for _, app := range r.Apps {
+		if app.Problem != "" {
+			r.add(app.Name, "has not reached the position: %s", app.Problem)
+		} else {
+			r.add(app.Name, "%v", app.Digest)
+		}
+	}
+	if how.Recovery != nil {
+		r.Recovery = how.Recovery.Hash().String()[:recoveryIDDigits]
+		if len(how.Recovery.Spec.Members) > 1 {
+			r.add("other members", "ledgerd restore --home DIR --recovery %s", r.Recovery)
+		}
+	}
+	r.add("next", "ledgerd start --home %s", opts.Home)
+	return nil
+}
+
+// plan returns the point to restore, and the recovery after it, or nil.
+func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Point, r *consensus.SignedRecovery, err error) {
+	r = new(consensus.SignedRecovery)
+	var asked request.AskedRecovery
+	switch next := f.reconfigure; {
+	case f.recovery != "":
+		if len(f.recovery) < recoveryIDDigits {
+			return p, nil, Usagef("--recovery %q: want the %d digits that the first restore has printed", f.recovery, recoveryIDDigits)
+		}
+		if *r, err = b.Recovery(ctx, f.recovery); err == nil {
+			p, err = b.Before(ctx, r.Recovery)
+		}
+		return p, r, err
+	case next.file != "":
+		if asked, err = readAs("recovery", next.file, request.DecodeRecovery); err == nil {
+			p, err = b.Before(ctx, asked.Recovery)
+		}
+	default:
+		var t *backup.Timeline
+		if t, err = b.Timeline(ctx, f.timeline); err == nil {
+			p, err = f.point(ctx, t)
+		}
+		if f.follow && err == nil && !b.Genesis().Spec().HasAuthors() {
+			err = Usagef("--follow: the node has no network to follow, and would use revisions again; restore it with --key")
+		}
+		if err != nil || f.copy || f.follow {
+			return p, nil, err
+		}
+		asked, err = f.propose(t, p)
+	}
+	if r.Recovery = asked.Recovery; err == nil {
+		r.Signatures, err = f.reconfigure.sign(asked)
+	}
+	slices.SortFunc(r.Signatures, func(a, b consensus.Signature) int { return bytes.Compare(a.Key, b.Key) })
+	r.Signatures = slices.CompactFunc(r.Signatures, func(a, b consensus.Signature) bool { return a.Key.Equal(b.Key) })
+	return p, r, err
+}
+
+// point returns the point of --until.
+func (f restoreFlags) point(ctx context.Context, t *backup.Timeline) (backup.Point, error) {
+	if f.until == "" {
+		return t.Last(ctx)
+	}
+	if lsn, err := strconv.ParseUint(f.until, 10, 64); err == nil {
+		return t.AtLSN(ctx, consensus.LSN(lsn))
+	}
+	at, err := time.Parse(time.RFC3339, f.until)
+	if err != nil {
+		return backup.Point{}, Usagef("--until %q: want an LSN, or a time such as 2030-01-31T12:00:00Z", f.until)
+	}
+	return t.AtTime(ctx, at)
+}
+
+// propose returns the recovery that ends a timeline at a point. The applications continue as they were
+// there. The nodes and administrators are the newest ones, because the homes have the newest keys, and a
+// ban must outlast a restore.
+func (f restoreFlags) propose(t *backup.Timeline, p backup.Point) (request.AskedRecovery, error) {
+	change, err := f.reconfigure.change()
+	if err != nil {
+		return request.AskedRecovery{}, usageError{err}
+	}
+	dead, chain := p.Chain[len(p.Chain)-1], t.Chain()
+	newest := &chain[len(chain)-1].Spec
+	newest.Apps, newest.Rules = dead.Spec.Apps, dead.Spec.Rules
+	r := request.AskedRecovery{Last: dead.Spec, Recovery: consensus.Recovery{
+		NetworkID: dead.Network, Epoch: dead.Epoch + 1, Count: t.NextCount(), Base: p.LSN + 1, Digest: p.Digest, UnixMilli: p.UnixMilli, Before: dead.Spec.Hash(),
+	}}
+	if r.Spec, err = change.Apply(f.reconfigure.catalog, chain); err != nil {
+		return r, err
+	}
+	return r, r.Check(f.reconfigure.catalog)
+}
+
+// homeForCopy makes a home with new keys that serves the applications of a point on loopback.
+func (c Console) homeForCopy(dir string, b *backup.Backup, p backup.Point) (node.Options, error) {
+	apps := slices.Collect(maps.Keys(p.Chain[len(p.Chain)-1].Spec.Apps))
+	settings, err := c.servingAll(initFlags{apps: apps})
+	if err == nil {
+		err = home.Home(dir).Create(settings.TOML(), b.Genesis().Text, nil)
+	}
+	if err != nil {
+		return node.Options{}, err
+	}
+	return c.stoppedNode(dir)
+}

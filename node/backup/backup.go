@@ -1,0 +1,242 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"filippo.io/age"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/s3"
+	"ledgerd/node/config"
+	"ledgerd/node/home"
+)
+
+var (
+	// ErrBad means that an object of the backup is missing, damaged or foreign.
+	ErrBad = errors.New("bad backup")
+	// ErrKey means that the backup has another key, or that only one side has a key.
+	ErrKey = errors.New("wrong key for the backup")
+	// ErrRange means that the backup cannot restore a position, because it is too early or too late.
+	ErrRange = errors.New("not in the backup")
+)
+
+// A Place says where a backup is.
+type Place struct {
+	URL     string // see config.CheckBackupURL
+	KeyFile string // with an X25519 identity of age; "": the backup is not encrypted
+	Region  string // for the signatures of S3; "": us-east-1
+	// Login returns the credentials for the URL of a bucket.
+	Login func(address string) (consensus.Login, error)
+}
+
+// PlaceOf returns the place in a node's settings.
+func PlaceOf(c *config.Config) Place {
+	return Place{URL: c.Backup.URL, KeyFile: c.Backup.Key, Region: c.Backup.Region, Login: c.Login}
+}
+
+// NewKey makes a key for Place.KeyFile in a new file. The error is home.ErrCannotCreate.
+func NewKey(path string) error {
+	identity, err := age.GenerateX25519Identity()
+	if err != nil {
+		return err
+	}
+	return home.NewSecret(path, []byte(identity.String()+"\n"))
+}
+
+func readKey(path string) (*age.X25519Identity, error) {
+	text, err := home.ReadSecret(path)
+	if err != nil {
+		return nil, err
+	}
+	if all, err := age.ParseIdentities(bytes.NewReader(text)); err == nil && len(all) == 1 {
+		if identity, ok := all[0].(*age.X25519Identity); ok {
+			return identity, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: %s must have one key of `ledgerd backup key` or of age-keygen", ErrKey, path)
+}
+
+// A Backup is the part of a place that belongs to one network. Its methods may be called concurrently.
+type Backup struct {
+	url      string
+	store    store
+	identity *age.X25519Identity // nil: no encryption
+	genesis  *network.Genesis
+
+	known sync.Map // the verified *segment by its dir
+}
+
+// Open returns the backup of a network, without asking the place. The caller closes it. Errors: ErrKey,
+// home.ErrTooOpen, and those of reading the key.
+func Open(p Place, g *network.Genesis) (_ *Backup, err error) {
+	if err := config.CheckBackupURL(p.URL); err != nil {
+		return nil, fmt.Errorf("the backup's URL: %w", err)
+	}
+	b := &Backup{url: p.URL, store: &bucket{place: p}, genesis: g}
+	if filepath.IsAbs(p.URL) {
+		b.store = folder(p.URL)
+	}
+	if p.KeyFile != "" {
+		if b.identity, err = readKey(p.KeyFile); err != nil {
+			return nil, fmt.Errorf("the backup's key: %w", err)
+		}
+	}
+	return b, nil
+}
+
+// Find is Open for a network that the place has already. id is the beginning of the network's id in
+// hexadecimal, and may be empty if the place has one network. Further errors: ErrBad,
+// consensus.ErrWrongNetwork, consensus.ErrVersion.
+func Find(ctx context.Context, p Place, id string) (*Backup, error) {
+	b, err := Open(p, nil)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.find(ctx, id); err != nil {
+		return nil, errors.Join(err, b.Close())
+	}
+	return b, nil
+}
+
+// networksDir has the genesis of each network.
+const networksDir = "networks"
+
+func (b *Backup) find(ctx context.Context, id string) error {
+	objects, err := b.store.list(ctx, networksDir)
+	if err != nil {
+		return b.failed("list", networksDir, err)
+	}
+	var all, found []string
+	for _, o := range objects {
+		name := strings.TrimPrefix(o.Key, networksDir+"/")
+		if all = append(all, name); strings.HasPrefix(name, id) {
+			found = append(found, name)
+		}
+	}
+	switch {
+	case len(all) == 0:
+		return fmt.Errorf("%w: %s has no backup", ErrBad, b.url)
+	case len(found) != 1:
+		return fmt.Errorf("%w: want exactly one network that begins with %q, and %s has %.70q", consensus.ErrWrongNetwork, id, b.url, all)
+	}
+	name := networksDir + "/" + found[0]
+	text, _, err := b.get(ctx, name)
+	if err != nil {
+		return err
+	}
+	if b.genesis, err = network.Parse(text); err != nil {
+		return b.bad(name, "is no genesis: %w", err)
+	} else if b.genesis.ID.String() != found[0] {
+		return b.bad(name, "is the genesis of another network")
+	}
+	return nil
+}
+
+// Genesis returns the genesis of the network.
+func (b *Backup) Genesis() *network.Genesis { return b.genesis }
+
+// Close ends the connections.
+func (b *Backup) Close() error { return b.store.Close() }
+
+func (b *Backup) failed(verb, name string, err error) error {
+	return fmt.Errorf("%s %s/%s: %w", verb, b.url, name, err)
+}
+
+// bad returns an ErrBad about an object.
+func (b *Backup) bad(name, format string, args ...any) error {
+	return fmt.Errorf("%w: %s/%s "+format, append([]any{ErrBad, b.url, name}, args...)...)
+}
+
+const (
+	magicPrefix = "ledgerd backup "
+	format      = 1
+	magic       = magicPrefix + "1\n"
+	headerBytes = len(magic) + ed25519.PublicKeySize + ed25519.SignatureSize
+
+	ageMagic = "age-encryption.org/"
+)
+
+func signedMessage(name string, content []byte) []byte {
+	sum := sha256.Sum256(content)
+	return slices.Concat([]byte("ledgerd/backup/1\x00"), sum[:], []byte(name))
+}
+
+// put signs, encrypts and stores an object.
+func (b *Backup) put(ctx context.Context, key ed25519.PrivateKey, name string, content []byte) error {
+	data := slices.Concat([]byte(magic), key.Public().(ed25519.PublicKey), ed25519.Sign(key, signedMessage(name, content)), content)
+	if b.identity != nil {
+		sealed := bytes.NewBuffer(make([]byte, 0, len(data)+len(data)>>10+512))
+		w, err := age.Encrypt(sealed, b.identity.Recipient())
+		if err != nil {
+			return err
+		}
+		_, err = w.Write(data)
+		if err = errors.Join(err, w.Close()); err != nil {
+			return b.failed("encrypt", name, err)
+		}
+		data = sealed.Bytes()
+	}
+	if err := b.store.put(ctx, name, data); err != nil {
+		return b.failed("write", name, err)
+	}
+	return nil
+}
+
+// get returns the content of an object, and the key that has signed it. A missing object is both an
+// ErrBad and an s3.ErrNoObject.
+func (b *Backup) get(ctx context.Context, name string) (content []byte, signer ed25519.PublicKey, err error) {
+	data, err := b.store.get(ctx, name)
+	if errors.Is(err, s3.ErrNoObject) {
+		return nil, nil, b.bad(name, "is missing: %w", err)
+	} else if err != nil {
+		return nil, nil, b.failed("read", name, err)
+	}
+	if data, err = b.decrypt(name, data); err != nil {
+		return nil, nil, err
+	}
+	var version uint32
+	if _, err := fmt.Sscanf(string(data[:min(len(data), 32)]), magicPrefix+"%d\n", &version); err != nil || len(data) < headerBytes {
+		return nil, nil, b.bad(name, "is damaged, or no object of a backup")
+	}
+	if err := consensus.CheckVersion("the backup's object "+name, version, format); err != nil {
+		return nil, nil, err
+	}
+	signer, content = data[len(magic):][:ed25519.PublicKeySize], data[headerBytes:]
+	if !ed25519.Verify(signer, signedMessage(name, content), data[headerBytes-ed25519.SignatureSize:headerBytes]) {
+		return nil, nil, b.bad(name, "is damaged or foreign: its signature does not match its name and content")
+	}
+	return content, signer, nil
+}
+
+func (b *Backup) decrypt(name string, data []byte) ([]byte, error) {
+	switch encrypted := bytes.HasPrefix(data, []byte(ageMagic)); {
+	case b.identity == nil && encrypted:
+		return nil, fmt.Errorf("%w: %s/%s is encrypted, and no key was given", ErrKey, b.url, name)
+	case b.identity == nil:
+		return data, nil
+	case bytes.HasPrefix(data, []byte(magicPrefix)):
+		return nil, fmt.Errorf("%w: %s/%s is not encrypted, but a key was given", ErrKey, b.url, name)
+	}
+	r, err := age.Decrypt(bytes.NewReader(data), b.identity)
+	if _, other := errors.AsType[*age.NoIdentityMatchError](err); other {
+		return nil, fmt.Errorf("%w: %s/%s is encrypted with another key", ErrKey, b.url, name)
+	}
+	if err == nil {
+		data, err = io.ReadAll(r)
+	}
+	if err != nil {
+		return nil, b.bad(name, "is damaged: %v", err)
+	}
+	return data, nil
+}

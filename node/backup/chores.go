@@ -1,0 +1,214 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+
+	"ledgerd/consensus"
+)
+
+// This file has the chores of a Writer: snapshots, merging and the retention.
+
+const (
+	// mergeEvery is the number of new chunks after which the writer merges and deletes.
+	mergeEvery = 256
+	// replayBytes bounds the entries that a restore plays after a small snapshot.
+	replayBytes = 1 << 30
+)
+
+// doChores does the chores that are due. It asks the place nothing if none is.
+func (w *Writer) doChores(ctx context.Context) error {
+	written := w.unlisted.Load()
+	if written < mergeEvery && !w.snapshotDue(w.listed.Load()) {
+		return nil
+	}
+	t, err := w.refresh(ctx) // another node may have done the work
+	if err != nil {
+		return err
+	}
+	// Merging must go on while an application fails, and with it each snapshot.
+	var failed error
+	if w.snapshotDue(t) {
+		failed = w.putSnapshot(ctx)
+	}
+	if written >= mergeEvery {
+		if err := w.merge(ctx, t); err != nil {
+			return cmp.Or(failed, err)
+		}
+		w.unlisted.Add(-written)
+	}
+	if t, err = w.refresh(ctx); err == nil {
+		err = w.prune(ctx, t)
+	}
+	return cmp.Or(failed, err)
+}
+
+// newestFrom returns the newest snapshot with all its parts that needs no entry before an LSN.
+func (t *Timeline) newestFrom(lsn consensus.LSN) (saved, bool) {
+	for _, s := range slices.Backward(t.usable(t.Chain())) {
+		if s.LSN+1 >= lsn && len(t.listing.snapshots[s]) == s.parts {
+			return s, true
+		}
+	}
+	return saved{}, false
+}
+
+// snapshotDue reports whether a restore to the end lacks a snapshot, or would play too much of the log.
+func (w *Writer) snapshotDue(t *Timeline) bool {
+	w.mu.Lock()
+	copied, whole := w.mu.copied, w.mu.whole
+	w.mu.Unlock()
+	if copied.LSN == 0 {
+		return false
+	}
+	newest, found := t.newestFrom(whole)
+	if !found || copied.LSN > newest.LSN && copied.UnixMilli >= newest.UnixMilli+uint64(w.opts.SnapshotEvery.Milliseconds()) {
+		return true
+	}
+	size := int64(0)
+	for i := len(t.whole) - 1; i >= 0 && t.whole[i].first > newest.LSN; i-- {
+		size += t.whole[i].size
+	}
+	return size > max(replayBytes, 2*partBytes*int64(newest.parts))
+}
+
+// putSnapshot makes and stores a snapshot.
+func (w *Writer) putSnapshot(ctx context.Context) error {
+	f, err := w.opts.Snapshot(ctx)
+	if err != nil {
+		return fmt.Errorf("make a snapshot for the backup: %w", err)
+	}
+	defer f.Close()
+	s := savedOf(f)
+	if t := w.listed.Load(); len(f.State.Segments) > len(t.path) { // its segment comes first
+		if _, err := w.refresh(ctx); err != nil {
+			return err
+		}
+	}
+	for part := 1; part <= s.parts; part++ { // the last part comes last (invariant 5)
+		content, err := io.ReadAll(io.NewSectionReader(f, int64(part-1)*partBytes, partBytes))
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if err := w.backup.put(ctx, w.opts.Key, w.backup.name(s.dir, s.leaf(part)), content); err != nil {
+			return err
+		}
+	}
+	w.opts.Logger.Info("snapshot in the backup", "lsn", uint64(s.LSN), "bytes", f.Size)
+	return nil
+}
+
+// merge replaces consecutive small chunks by chunks of up to chunkBytes. A merged chunk ends after a
+// snapshot, so that the retention can delete it.
+func (w *Writer) merge(ctx context.Context, t *Timeline) error {
+	for rest := t.whole; len(rest) > 0; {
+		n, size, end := 0, int64(0), consensus.LSN(math.MaxUint64)
+		if i := slices.IndexFunc(t.snapshots, func(s saved) bool { return s.LSN >= rest[0].first }); i >= 0 {
+			end = t.snapshots[i].LSN
+		}
+		for _, c := range rest {
+			size += c.size
+			if c.size > chunkBytes/2 || size > chunkBytes || c.end != c.last || c.first > end || n > 0 && (c.dir != rest[0].dir || c.first > rest[n-1].last.LSN+1) {
+				break
+			}
+			n++
+		}
+		if n > 1 {
+			if err := w.mergeChunks(ctx, t, rest[:n]); err != nil {
+				return err
+			}
+		}
+		rest = rest[max(n, 1):]
+	}
+	return nil
+}
+
+// mergeChunks stores the entries of chunks as one, and deletes all chunks within it (invariant 6).
+func (w *Writer) mergeChunks(ctx context.Context, t *Timeline, chunks []chunk) error {
+	first, last := chunks[0], chunks[len(chunks)-1].last
+	r, t, err := t.read(ctx, first.first)
+	if err != nil {
+		return err
+	}
+	r = r.from(first.first).upTo(last.LSN)
+	err = t.walk(ctx, positionOf(r.last()), last.LSN, func(entries []consensus.Entry) error {
+		r.entries = append(r.entries, entries...)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	merged, err := w.putRun(ctx, first.dir, r)
+	if err != nil || merged.partial {
+		return err
+	}
+	var names []string
+	for _, c := range t.listing.chunks {
+		if c.dir == merged.dir && c.first >= merged.first && c.last.LSN <= merged.last.LSN && c.leaf() != merged.leaf() {
+			names = append(names, w.backup.name(c.dir, c.leaf()))
+		}
+	}
+	return w.remove(ctx, names)
+}
+
+// abandoned returns an error if a node has run on a later timeline.
+func (t *Timeline) abandoned() error {
+	if tips := t.backup.tips(t.listing); tips[len(tips)-1].timeline() > t.tip.timeline() {
+		return fmt.Errorf("%s has the later timeline %d, so a restore or a recovery has abandoned this node's log", t.backup.url, tips[len(tips)-1].timeline())
+	}
+	return nil
+}
+
+// prune deletes all chunks and snapshots before the newest snapshot that is older than the retention
+// (invariant 6). Abandoned timelines go in the same way.
+func (w *Writer) prune(ctx context.Context, t *Timeline) error {
+	b := w.backup
+	if t.abandoned() != nil {
+		return nil // the later timeline may need any of the objects
+	}
+	var base saved
+	for _, s := range t.usable(t.Chain()) {
+		if retain := uint64(w.opts.Retain.Milliseconds()); retain > 0 && s.UnixMilli+retain <= t.lastChunk().UnixMilli && len(t.listing.snapshots[s]) == s.parts {
+			base = s
+		}
+	}
+	// In this order, an interruption leaves no snapshot that seems complete and lacks a part or an entry.
+	var lastParts, rest []string
+	for s, parts := range t.listing.snapshots {
+		for _, part := range parts {
+			if name := b.name(s.dir, s.leaf(part)); s.UnixMilli < base.UnixMilli && part == s.parts {
+				lastParts = append(lastParts, name)
+			} else if s.UnixMilli < base.UnixMilli {
+				rest = append(rest, name)
+			}
+		}
+	}
+	for _, c := range t.listing.chunks {
+		if c.last.UnixMilli < base.UnixMilli {
+			rest = append(rest, b.name(c.dir, c.leaf()))
+		}
+	}
+	if len(lastParts)+len(rest) == 0 {
+		return nil
+	}
+	if err := w.remove(ctx, lastParts); err != nil {
+		return err
+	}
+	if err := w.remove(ctx, rest); err != nil {
+		return err
+	}
+	_, err := w.refresh(ctx)
+	return err
+}
+
+func (w *Writer) remove(ctx context.Context, names []string) error {
+	slices.Sort(names) // the oldest entries of a segment first
+	if err := w.backup.store.remove(ctx, names); err != nil {
+		return fmt.Errorf("delete in %s: %w", w.backup.url, err)
+	}
+	return nil
+}

@@ -1,0 +1,43 @@
+// Package backup copies the log and snapshots of a node to a folder or a bucket, and reads them back.
+// docs/backup.md is the guide, and ADR 030 has the reasons.
+//
+//	node ── Writer ──► chunks of entries, snapshots, ends of segments ──► Timeline ──► Point ──► restore
+//	                                                                         └──► old entries, Verify
+//
+// A timeline is a chain of segments. Each restore or recovery begins another one, which shares the log
+// up to the recovery's base with the abandoned timeline.
+//
+// # Objects
+//
+//	networks/NETWORK                                             the genesis
+//	NETWORK/SEGMENT/segment                                      the SEGMENT before, "\n", and its end
+//	NETWORK/SEGMENT/recovery                                     the same, before a node has run the segment
+//	NETWORK/SEGMENT/voter-KEY                                    empty: this node key has a disk that votes
+//	NETWORK/SEGMENT/entries-FIRST-LAST-TIME-DIGEST               a chunk
+//	NETWORK/SEGMENT/partial-FIRST-LAST-TIME-DIGEST               a chunk that lacks a payload
+//	NETWORK/SEGMENT/snapshot-LSN-TIME-DIGEST-SHA256-PART-PARTS   a part of a snapshot file
+//
+// SEGMENT is the epoch and the beginning of its consensus.Checkpoint. TIME, in milliseconds, and DIGEST
+// belong to the last entry. A chunk has the digest before its first entry, and then each entry after
+// its length in 4 bytes, big-endian. Each object has this form, which age encrypts if there is a key:
+//
+//	0    17  "ledgerd backup 1\n"    name and version
+//	17   32  node key of the writer
+//	49   64  its ed25519 signature of "ledgerd/backup/1" 0x00 | SHA-256 of the content | object's name
+//	113  .   content
+//
+// # Invariants
+//
+//  1. No object is ever changed, and its name determines its content. So several nodes may write to one
+//     place, and no timeline replaces another.
+//  2. A reader uses a segment only if its predecessor's administrators have signed it. It uses a chunk or
+//     a snapshot only if a member or an observer of such a segment has signed the object under this name.
+//     In a network without node keys, any key may sign.
+//  3. A chunk has whole groups of one segment, except that it may begin at a trim point. Chunks may
+//     overlap.
+//  4. A Writer continues a chunk only if the chunk's last digest is in the node's log.
+//  5. A snapshot has all applications of its segment, and exists once its last part does.
+//  6. A Writer deletes a chunk only after it has stored a larger one with the same entries, or if the
+//     chunk is older than a snapshot that is older than the retention. The log's time decides, so neither
+//     a wrong clock nor an idle log deletes anything.
+package backup

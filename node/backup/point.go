@@ -1,0 +1,270 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"ledgerd/consensus"
+	"ledgerd/node/snapshot"
+)
+
+// A Point is the end of a group that a backup can restore: from a snapshot, and the entries after it.
+type Point struct {
+	Position
+	// Chain has the segments up to the one that the next entry would belong to. Ends has their ends,
+	// one fewer.
+	Chain []consensus.Segment
+	Ends  []consensus.SegmentEnd
+
+	timeline *Timeline
+	snapshot saved
+}
+
+// Time returns the time of the position, in RFC 3339 with milliseconds.
+func (p Position) Time() string {
+	return time.UnixMilli(int64(p.UnixMilli)).UTC().Format("2006-01-02T15:04:05.000Z07:00")
+}
+
+// Last returns the newest point. Errors: ErrRange without a snapshot, ErrBad, ErrKey.
+func (t *Timeline) Last(ctx context.Context) (Point, error) { return t.atMilli(ctx, math.MaxUint64) }
+
+// AtTime returns the last point at or before a time of the log. Errors: as of Last, and ErrRange for a
+// time before the first snapshot.
+func (t *Timeline) AtTime(ctx context.Context, at time.Time) (Point, error) {
+	return t.atMilli(ctx, uint64(max(at.UnixMilli(), 0)))
+}
+
+func (t *Timeline) atMilli(ctx context.Context, unixMilli uint64) (Point, error) {
+	if len(t.snapshots) == 0 || t.snapshots[0].UnixMilli > unixMilli {
+		return Point{}, t.tooEarly(Position{UnixMilli: unixMilli}.Time())
+	}
+	var lsn consensus.LSN // of the last snapshot before the time; the entries after it may have a gap
+	for _, s := range t.snapshots {
+		if s.UnixMilli <= unixMilli {
+			lsn = s.LSN
+		}
+	}
+	for c, found := t.chunkFrom(lsn + 1); found; c, found = t.chunkFrom(lsn + 1) {
+		if c.end.UnixMilli <= unixMilli {
+			lsn = c.end.LSN
+			continue
+		}
+		r, _, err := t.read(ctx, lsn+1)
+		if err != nil {
+			return Point{}, err
+		}
+		for _, e := range r.entries {
+			if e.UnixMilli <= unixMilli {
+				lsn = max(lsn, e.LSN)
+			}
+		}
+		break
+	}
+	return t.AtLSN(ctx, lsn)
+}
+
+func (t *Timeline) tooEarly(what string) error {
+	if len(t.snapshots) == 0 {
+		return fmt.Errorf("a snapshot is %w: %s has none, or lacks the last part of each", ErrRange, t.backup.url)
+	}
+	first := t.snapshots[0]
+	return fmt.Errorf("%s is %w: it needs an earlier snapshot, and the first one is at lsn %d, %s", what, ErrRange, first.LSN, first.Time())
+}
+
+// AtLSN returns the last point at or before an LSN. Errors: as of AtTime, and ErrRange for an LSN after
+// the end of the backup.
+func (t *Timeline) AtLSN(ctx context.Context, lsn consensus.LSN) (Point, error) {
+	what := fmt.Sprint("lsn ", lsn)
+	if len(t.snapshots) == 0 || lsn < t.snapshots[0].LSN {
+		return Point{}, t.tooEarly(what)
+	}
+	if last := max(t.lastChunk().LSN, t.snapshots[len(t.snapshots)-1].LSN); lsn > last {
+		return Point{}, fmt.Errorf("%s is %w, which ends at lsn %d", what, ErrRange, last)
+	}
+	at, err := t.groupEnd(ctx, lsn)
+	if err != nil {
+		return Point{}, err
+	}
+	p := Point{Position: at, Chain: consensus.ChainAt(t.Chain(), at.LSN), timeline: t}
+	for _, s := range t.path[1:len(p.Chain)] {
+		p.Ends = append(p.Ends, s.begin)
+	}
+	for _, s := range t.usable(p.Chain) {
+		if s.LSN <= at.LSN {
+			p.snapshot = s
+		}
+	}
+	if p.snapshot.parts == 0 {
+		return Point{}, fmt.Errorf("%s is %w: each earlier snapshot has an entry that was skipped since", what, ErrRange)
+	}
+	return p, nil
+}
+
+// groupEnd returns the last end of a group at or before an LSN. A snapshot lies at or before the LSN.
+func (t *Timeline) groupEnd(ctx context.Context, lsn consensus.LSN) (Position, error) {
+	for r := (run{}); ; lsn-- {
+		if i := slices.IndexFunc(t.snapshots, func(s saved) bool { return s.LSN == lsn }); i >= 0 {
+			return t.snapshots[i].Position, nil
+		}
+		if !r.has(lsn) {
+			var err error
+			if r, _, err = t.read(ctx, lsn); err != nil {
+				return Position{}, err
+			}
+		}
+		if e := r.from(lsn).entries[0]; !e.More {
+			return positionOf(e), nil
+		}
+	}
+}
+
+// Before returns the point at which a recovery begins its segment. Errors: as of Timeline.AtLSN;
+// consensus.ErrInvalid if the backup has another recovery with the same or a higher Count.
+func (b *Backup) Before(ctx context.Context, r consensus.Recovery) (Point, error) {
+	l, err := b.listSound(ctx)
+	if err != nil {
+		return Point{}, err
+	}
+	problem := fmt.Errorf("the log that the recovery continues is %w", ErrRange)
+	var found Point
+	for _, s := range l.segments {
+		if s.Recovery >= r.Count && s.Identity != r.Segment().Identity {
+			return Point{}, fmt.Errorf("%w: the backup has another recovery with count %d, and this one has %d; use that one, or make a new one", consensus.ErrInvalid, s.Recovery, r.Count)
+		}
+		if r.Follows(s.Segment) != nil {
+			continue
+		}
+		if p, err := b.timeline(l, s).AtLSN(ctx, r.Base-1); err != nil {
+			problem = err
+		} else if p.Position == (Position{r.Base - 1, r.UnixMilli, r.Digest}) {
+			found = p
+		}
+	}
+	if found.timeline == nil {
+		return Point{}, problem
+	}
+	return found, nil
+}
+
+// Recovery returns the recovery that Publish has stored, by the beginning of its hash in hexadecimal.
+// Errors: ErrRange, ErrBad, ErrKey.
+func (b *Backup) Recovery(ctx context.Context, hash string) (consensus.SignedRecovery, error) {
+	l, err := b.listSound(ctx)
+	if err != nil {
+		return consensus.SignedRecovery{}, err
+	}
+	for _, dir := range slices.Sorted(maps.Keys(l.segments)) {
+		if r := l.segments[dir].begin.Recovery; r != nil && strings.HasPrefix(r.Hash().String(), hash) {
+			return *r, nil
+		}
+	}
+	return consensus.SignedRecovery{}, fmt.Errorf("the recovery %.64q is %w", hash, ErrRange)
+}
+
+// after returns the segment that a recovery of the point begins.
+func (p Point) after(r consensus.SignedRecovery) *segment {
+	return p.timeline.path[len(p.Chain)-1].next(consensus.SegmentEnd{Recovery: &r})
+}
+
+// Published reports whether Publish has stored a recovery of the point, and whether it has done so for a
+// node key.
+func (p Point) Published(r consensus.SignedRecovery, key ed25519.PublicKey) (recovery, voter bool) {
+	t, dir := p.timeline, p.after(r).dir
+	return t.listing.segments[dir] != nil, t.listing.others[t.backup.name(dir, leafVoter(key))]
+}
+
+// Publish stores a valid recovery of the point for the other members, and notes that the node with a key
+// has a disk that may vote after it.
+func (p Point) Publish(ctx context.Context, r consensus.SignedRecovery, key ed25519.PrivateKey) error {
+	b, next := p.timeline.backup, p.after(r)
+	if err := b.put(ctx, key, b.name(next.dir, leafRecovery), next.content()); err != nil {
+		return err
+	}
+	return b.put(ctx, key, b.name(next.dir, leafVoter(key.Public().(ed25519.PublicKey))), nil)
+}
+
+// Snapshot writes the point's snapshot to a file, which it replaces, and verifies it as far as that is
+// possible without the applications. The caller closes and removes the file. It calls progress with the
+// number of parts. Errors: ErrBad, ErrKey, consensus.ErrVersion, and those of the disk.
+func (p Point) Snapshot(ctx context.Context, path string, progress func(done, total uint64)) (*snapshot.File, error) {
+	return p.timeline.backup.download(ctx, p.timeline.listing, p.snapshot, path, progress)
+}
+
+// Entries calls visit with the entries from the point's snapshot up to the point, with all payloads. The
+// entries of one call are whole groups of one segment. Errors: ErrBad, ErrKey, and those of visit.
+func (p Point) Entries(ctx context.Context, visit func([]consensus.Entry) error) error {
+	return p.timeline.walk(ctx, p.snapshot.Position, p.LSN, func(entries []consensus.Entry) error {
+		if i := slices.IndexFunc(entries, func(e consensus.Entry) bool { return e.Record.Dropped != nil }); i >= 0 {
+			return p.timeline.lacksPayload(entries[i].LSN)
+		}
+		return visit(entries)
+	})
+}
+
+func (b *Backup) download(ctx context.Context, l *listing, s saved, path string, progress func(done, total uint64)) (*snapshot.File, error) {
+	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(b.copyParts(ctx, l, s, out, progress), out.Sync(), out.Close()); err != nil {
+		return nil, err
+	}
+	name := b.name(s.dir, s.leaf(s.parts))
+	f, err := snapshot.OpenFile(ctx, path, func(uint64, uint64) {})
+	if err != nil {
+		return nil, b.failed("read", name, err)
+	}
+	if err = errors.New("it is not the snapshot of its name"); savedOf(f) == s {
+		err = cmp.Or(f.State.Verify(b.genesis.ID, b.genesis.Spec()), Complete(f))
+	}
+	if err != nil {
+		return nil, errors.Join(b.bad(name, "is foreign: %v", err), f.Close())
+	}
+	return f, nil
+}
+
+func (b *Backup) copyParts(ctx context.Context, l *listing, s saved, to io.Writer, progress func(done, total uint64)) error {
+	for part := 1; part <= s.parts; part++ {
+		content, err := b.getSigned(ctx, l, b.name(s.dir, s.leaf(part)))
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if _, err := to.Write(content); err != nil {
+			return err
+		}
+		progress(uint64(part), uint64(s.parts))
+	}
+	return nil
+}
+
+// partBytes is the size of each part of a snapshot but the last.
+const partBytes = 8 << 20
+
+func savedOf(f *snapshot.File) saved {
+	return saved{dirOf(f.State.Segments), Position{f.LSN, f.State.UnixMilli, f.State.Digest()}, f.SHA256, int((f.Size + partBytes - 1) / partBytes)}
+}
+
+// Complete returns an error unless a file has all applications of its segment, and enough members have
+// signed their states (invariant 5).
+func Complete(f *snapshot.File) error {
+	spec := f.State.Segments[len(f.State.Segments)-1].Spec
+	for _, app := range append(slices.Sorted(maps.Keys(spec.Apps)), consensus.AppLog) {
+		if app != consensus.AppLog && !f.Has(app) {
+			return fmt.Errorf("the snapshot lacks the application %s", app)
+		}
+		if statement, signatures := f.Statement(app); spec.HasAuthors() && !statement.Proven(spec, signatures) {
+			return fmt.Errorf("%w: too few members have signed the state of %s", snapshot.ErrUnproven, app)
+		}
+	}
+	return nil
+}

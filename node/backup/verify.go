@@ -1,0 +1,183 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/s3"
+)
+
+// A Report is the result of Verify.
+type Report struct {
+	Network   consensus.NetworkID `json:"network"`
+	Chunks    int                 `json:"chunks"`
+	Snapshots int                 `json:"snapshots"`
+	Timelines []Span              `json:"timelines"` // oldest first
+	// Problems has an error for each bad object and each gap. Most are an ErrBad.
+	Problems []error `json:"-"`
+}
+
+// A Span is the range of a timeline that a restore can reach, unless the Report has problems.
+type Span struct {
+	Timeline uint64   `json:"timeline"` // the Count of its last recovery, or 0
+	From     Position `json:"from"`     // the first snapshot
+	To       Position `json:"to"`
+}
+
+// Verify reads all objects. It checks the signatures of their writers, of the administrators, of the
+// records' authors, and of the states in the snapshots. It checks that the digests of each timeline form
+// a chain without gaps. It needs space for one snapshot in the temporary folder. The error means that
+// Verify could not finish.
+func (b *Backup) Verify(ctx context.Context, progress func(done, total uint64)) (Report, error) {
+	l, err := b.list(ctx)
+	if err != nil {
+		return Report{}, err
+	}
+	dir, err := os.MkdirTemp("", "ledgerd-backup-")
+	if err != nil {
+		return Report{}, err
+	}
+	defer os.RemoveAll(dir) //nolint:errcheck // the system empties its temporary folder
+	v := verifier{backup: b, listing: l, read: make(map[chunk]bool), Report: Report{Network: b.genesis.ID, Problems: slices.Concat(l.foreign, l.broken)}}
+	v.progress = func() { progress(uint64(len(v.read)+v.Snapshots), uint64(len(l.chunks)+len(l.snapshots))) }
+	tips := b.tips(l)
+	for _, tip := range tips {
+		if err := v.timeline(ctx, b.timeline(l, tip), tip == tips[len(tips)-1]); err != nil {
+			return v.Report, err
+		}
+	}
+	if err := cmp.Or(v.otherChunks(ctx), v.snapshots(ctx, filepath.Join(dir, "snapshot"))); err != nil {
+		return v.Report, err
+	}
+	v.Chunks = len(v.read)
+	return v.Report, nil
+}
+
+type verifier struct {
+	Report
+	backup   *Backup
+	listing  *listing
+	read     map[chunk]bool // by the fields of their names
+	progress func()
+}
+
+// note adds a problem of the backup's content once, and returns any other error.
+func (v *verifier) note(err error) error {
+	if !errors.Is(err, ErrBad) && !errors.Is(err, ErrKey) && !errors.Is(err, ErrRange) {
+		return err
+	}
+	if !slices.ContainsFunc(v.Problems, func(known error) bool { return known.Error() == err.Error() }) {
+		v.Problems = append(v.Problems, err)
+	}
+	return nil
+}
+
+// visit notes that a chunk is read, and reports whether it was read before.
+func (v *verifier) visit(c chunk) (before bool) {
+	c.size, c.end = 0, Position{}
+	before, v.read[c] = v.read[c], true
+	v.progress()
+	return before
+}
+
+// timeline reads the entries of a timeline in their order. The retention may have deleted all snapshots
+// of a timeline that is not the newest.
+func (v *verifier) timeline(ctx context.Context, t *Timeline, newest bool) error {
+	if len(t.snapshots) == 0 {
+		if newest {
+			return v.note(t.tooEarly(""))
+		}
+		return nil
+	}
+	first, last := t.snapshots[0].Position, t.snapshots[len(t.snapshots)-1].Position
+	if end := t.lastChunk(); end.LSN > last.LSN {
+		last = end
+	}
+	v.Timelines = append(v.Timelines, Span{t.tip.timeline(), first, last})
+	digests := make(map[consensus.LSN]consensus.Digest) // that other objects state
+	for _, s := range t.path {
+		digests[s.Base-1] = s.BaseDigest
+	}
+	for _, s := range t.snapshots {
+		digests[s.LSN] = s.Digest
+	}
+	next := first.LSN + 1
+	if c, found := t.chunkFrom(1); found {
+		next = min(next, c.first)
+	}
+	for c, found := t.chunkFrom(next); found; c, found = t.chunkFrom(next) {
+		var gap error
+		if c.first > next {
+			gap, next = t.missing(next), c.first
+		}
+		v.visit(c)
+		r, now, err := t.read(ctx, next)
+		if t = now; err == nil {
+			c.end, err = positionOf(r.last()), v.entries(t, r.from(next), digests, first.LSN)
+		}
+		if err := cmp.Or(v.note(gap), v.note(err), ctx.Err()); err != nil {
+			return err
+		}
+		digests[c.end.LSN], next = c.end.Digest, c.end.LSN+1
+	}
+	return nil
+}
+
+// entries checks a run against the digests of other objects, and the signatures of its records. A
+// restore needs the payloads after an LSN.
+func (v *verifier) entries(t *Timeline, r run, digests map[consensus.LSN]consensus.Digest, whole consensus.LSN) error {
+	if want, known := digests[r.entries[0].LSN-1]; known && want != r.before {
+		return t.forked(r.entries[0].LSN - 1)
+	}
+	for _, e := range r.entries {
+		if want, known := digests[e.LSN]; known && want != e.Digest || e.Epoch < 1 || e.Epoch > t.tip.Epoch {
+			return t.forked(e.LSN)
+		}
+		if err := t.path[e.Epoch-1].VerifyAuthor(e.Record); err != nil {
+			return fmt.Errorf("%w: lsn %d: %v", ErrBad, e.LSN, err)
+		}
+		if e.Record.Dropped != nil && e.LSN > whole {
+			return t.lacksPayload(e.LSN)
+		}
+	}
+	return nil
+}
+
+// otherChunks reads the chunks that no timeline has needed. A writer may have deleted them meanwhile.
+func (v *verifier) otherChunks(ctx context.Context) error {
+	for _, c := range v.listing.chunks {
+		if v.visit(c) {
+			continue
+		}
+		if _, err := v.backup.readChunk(ctx, v.listing, c); !errors.Is(err, s3.ErrNoObject) && v.note(err) != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+// snapshots verifies each snapshot with a last part. The others are uploads that have not ended.
+func (v *verifier) snapshots(ctx context.Context, path string) error {
+	for _, s := range slices.SortedFunc(maps.Keys(v.listing.snapshots), func(x, y saved) int { return cmp.Compare(x.LSN, y.LSN) }) {
+		if !slices.Contains(v.listing.snapshots[s], s.parts) {
+			continue
+		}
+		f, err := v.backup.download(ctx, v.listing, s, path, func(uint64, uint64) {})
+		if err == nil {
+			err = f.Close()
+		}
+		if err := v.note(err); err != nil {
+			return err
+		}
+		v.Snapshots++
+		v.progress()
+	}
+	return nil
+}

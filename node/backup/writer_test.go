@@ -1,0 +1,325 @@
+package backup
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/consensus"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/network"
+	"ledgerd/consensus/s3"
+	"ledgerd/consensus/view"
+	"ledgerd/consensus/virtual"
+	"ledgerd/node/snapshot"
+)
+
+// memory is a store that counts its requests, and may be away.
+type memory struct {
+	mu       sync.Mutex
+	objects  map[string][]byte
+	requests int
+	away     bool
+}
+
+var errAway = errors.New("the place is away")
+
+func (m *memory) with(f func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f()
+}
+
+func (m *memory) request(f func()) (err error) {
+	m.with(func() {
+		if m.requests++; m.away {
+			err = errAway
+			return
+		}
+		f()
+	})
+	return err
+}
+
+func (m *memory) put(_ context.Context, name string, data []byte) error {
+	return m.request(func() {
+		if m.objects[name] == nil {
+			m.objects[name] = data
+		}
+	})
+}
+
+func (m *memory) get(_ context.Context, name string) (data []byte, err error) {
+	if err = m.request(func() { data = m.objects[name] }); err == nil && data == nil {
+		err = s3.ErrNoObject
+	}
+	return data, err
+}
+
+func (m *memory) list(_ context.Context, dir string) (all []s3.Object, err error) {
+	err = m.request(func() {
+		for name, data := range m.objects {
+			if strings.HasPrefix(name, dir+"/") {
+				all = append(all, s3.Object{Key: name, Size: int64(len(data))})
+			}
+		}
+	})
+	return all, err
+}
+
+func (m *memory) remove(_ context.Context, names []string) error {
+	return m.request(func() {
+		for _, name := range names {
+			delete(m.objects, name)
+		}
+	})
+}
+
+func (*memory) Close() error { return nil }
+
+func (m *memory) counts() (objects, requests int) {
+	m.with(func() { objects, requests = len(m.objects), m.requests })
+	return objects, requests
+}
+
+// A world is a log without applications and a place, in fake time.
+type world struct {
+	*memory
+	t       *testing.T
+	genesis *network.Genesis
+	log     *virtual.Log
+	records atomic.Uint64
+}
+
+func inWorld(t *testing.T, test func(*testing.T, *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		c := network.Config{DedupWindow: 1024}
+		c.EnsureDefaults()
+		g, err := network.New(c, nil)
+		require.NoError(t, err)
+		w := &world{memory: &memory{objects: map[string][]byte{}}, t: t, genesis: g}
+		w.newLog()
+		test(t, w)
+	})
+}
+
+func (w *world) newLog() {
+	log, err := virtual.Open(w.t.Context(), virtual.Options{
+		NetworkID: w.genesis.ID, Genesis: w.genesis.Spec(), Window: 1024, Engines: map[string]consensus.Engine{local.Name: local.Engine(local.Options{})},
+	})
+	require.NoError(w.t, err)
+	w.t.Cleanup(func() { require.NoError(w.t, log.Close()) })
+	w.log = log
+}
+
+func (w *world) backup() *Backup { return &Backup{url: "place", store: w.memory, genesis: w.genesis} }
+
+// writer runs a writer of the current log, which makes a snapshot each 5 minutes.
+func (w *world) writer(retain time.Duration) (_ *Writer, stop func()) {
+	log, dir := w.log, w.t.TempDir()
+	source := snapshot.Source{Log: log, Capture: func(ctx context.Context, _ ...string) (consensus.LSN, []view.Part, error) {
+		tail, err := log.Tail(ctx, consensus.Fast)
+		return tail - 1, nil, err
+	}}
+	_, key, err := ed25519.GenerateKey(nil)
+	require.NoError(w.t, err)
+	made := 0
+	writer, err := NewWriter(w.backup(), log, WriterOptions{
+		Key: key, Interval: time.Second, SnapshotEvery: 5 * time.Minute, Retain: retain,
+		Snapshot: func(ctx context.Context) (*snapshot.File, error) {
+			made++
+			path := filepath.Join(dir, fmt.Sprint(made))
+			if _, err := source.CreateFile(ctx, path); err != nil {
+				return nil, err
+			}
+			return snapshot.OpenFile(ctx, path, func(uint64, uint64) {})
+		},
+	})
+	require.NoError(w.t, err)
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { writer.Run(ctx) })
+	stop = func() { cancel(); running.Wait() }
+	w.t.Cleanup(stop)
+	return writer, stop
+}
+
+func (w *world) append(payload string) consensus.LSN {
+	lsn, err := w.log.Append(w.t.Context(), consensus.Record{App: "a", ID: consensus.RecordID{Session: 1, Seq: w.records.Add(1)}, Payload: []byte(payload)})
+	if err != nil {
+		w.t.Error(err)
+	}
+	return lsn
+}
+
+// write appends an entry at each step for a time, and returns the last LSN.
+func (w *world) write(total, step time.Duration) (last consensus.LSN) {
+	for range total / step {
+		last = w.append(time.Now().String())
+		time.Sleep(step)
+	}
+	return last
+}
+
+// sound verifies the backup, and returns its timeline with the range that it can restore.
+func (w *world) sound() (*Timeline, Span) {
+	w.t.Helper()
+	r, err := w.backup().Verify(w.t.Context(), func(uint64, uint64) {})
+	require.NoError(w.t, err)
+	require.Empty(w.t, r.Problems)
+	timeline, err := w.backup().Timeline(w.t.Context(), nil)
+	require.NoError(w.t, err)
+	return timeline, r.Timelines[0]
+}
+
+func TestAwayForAnHour(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, _ := w.writer(0)
+		before, begun := w.write(time.Minute, 5*time.Second), time.Now()
+		w.with(func() { w.away, w.requests = true, 0 })
+		last := w.write(time.Hour, 10*time.Second)
+
+		lsn, complete, err := writer.Status()
+		require.ErrorIs(t, err, errAway)
+		require.Equal(t, before, lsn, "the node would trim entries that the backup lacks")
+		require.WithinDuration(t, begun, complete, time.Second)
+		_, requests := w.counts()
+		require.Less(t, requests, 2000, "the writer does not back off")
+
+		w.with(func() { w.away = false })
+		time.Sleep(maxChorePause + 2*maxCopyPause)
+		lsn, complete, err = writer.Status()
+		require.NoError(t, err)
+		require.Equal(t, last, lsn)
+		require.WithinDuration(t, time.Now(), complete, time.Second)
+		_, span := w.sound()
+		require.Less(t, span.From.LSN, before)
+		require.Equal(t, last, span.To.LSN)
+	})
+}
+
+func TestIdleLogCostsNothing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, _ := w.writer(time.Minute)
+		w.write(time.Minute, 10*time.Second)
+		_, before := w.counts()
+		time.Sleep(time.Hour)
+		_, after := w.counts()
+		require.Equal(t, before, after)
+		_, complete, _ := writer.Status()
+		require.WithinDuration(t, time.Now(), complete, time.Second)
+		w.sound()
+	})
+}
+
+// TestBounded: two writers share a place. They merge and delete, and each time within the retention stays.
+func TestBounded(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const retain = 6 * time.Minute
+		first, _ := w.writer(retain)
+		time.Sleep(400 * time.Millisecond)
+		w.writer(retain)
+		last := w.write(20*time.Minute, 700*time.Millisecond)
+		time.Sleep(2 * time.Second)
+		synctest.Wait()
+		lsn, _, err := first.Status()
+		require.NoError(t, err)
+		require.Equal(t, last, lsn)
+		objects, _ := w.counts()
+		require.Less(t, objects, 2*mergeEvery+20)
+
+		timeline, _ := w.sound()
+		for ago := time.Duration(0); ago <= retain; ago += time.Minute {
+			at := time.Now().Add(-ago - 3*time.Second)
+			p, err := timeline.AtTime(t.Context(), at)
+			require.NoError(t, err)
+			around, err := w.log.Read(t.Context(), p.LSN, p.LSN+2)
+			require.NoError(t, err)
+			require.Equal(t, positionOf(around[0]), p.Position)
+			require.LessOrEqual(t, int64(p.UnixMilli), at.UnixMilli())
+			require.True(t, len(around) == 1 || int64(around[1].UnixMilli) > at.UnixMilli())
+			require.NoError(t, p.Entries(t.Context(), func([]consensus.Entry) error { return nil }))
+		}
+		_, err = timeline.AtTime(t.Context(), time.Now().Add(-retain-11*time.Minute))
+		require.ErrorIs(t, err, ErrRange)
+		_, err = first.Read(t.Context(), 1)
+		require.ErrorIs(t, err, consensus.ErrTrimmed)
+	})
+}
+
+func TestPointEndsAGroup(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		_, stop := w.writer(0)
+		from := w.write(10*time.Second, 5*time.Second)
+		var entries []consensus.Entry
+		for !slices.ContainsFunc(entries, func(e consensus.Entry) bool { return e.More }) {
+			var clients sync.WaitGroup
+			for range 50 {
+				clients.Go(func() { w.append("together") })
+			}
+			clients.Wait()
+			var err error
+			entries, err = w.log.Read(t.Context(), from, w.append("alone")+1)
+			require.NoError(t, err)
+		}
+		stop() // copies the last entries
+		timeline, _ := w.sound()
+		var want Position
+		for _, e := range entries {
+			if !e.More {
+				want = positionOf(e)
+			}
+			p, err := timeline.AtLSN(t.Context(), e.LSN)
+			require.NoError(t, err)
+			require.Equal(t, want, p.Position)
+		}
+		_, err := timeline.AtLSN(t.Context(), want.LSN+1)
+		require.ErrorIs(t, err, ErrRange)
+	})
+}
+
+// TestAnotherHistory: a node that has begun its log again must not write into the backup of the old log.
+func TestAnotherHistory(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		_, stop := w.writer(0)
+		last := w.write(time.Minute, 10*time.Second)
+		stop()
+		before, _ := w.counts()
+		w.newLog()
+		writer, _ := w.writer(time.Second)
+		w.write(time.Hour, time.Minute)
+		lsn, _, err := writer.Status()
+		require.ErrorContains(t, err, "another history")
+		require.Zero(t, lsn)
+		after, _ := w.counts()
+		require.Equal(t, before, after)
+		_, span := w.sound()
+		require.Equal(t, last, span.To.LSN)
+	})
+}
+
+// TestWriterFillsAGap: a deleted chunk is written again while the log has its entries.
+func TestWriterFillsAGap(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		_, stop := w.writer(0)
+		w.write(time.Minute, 10*time.Second)
+		stop()
+		timeline, _ := w.sound()
+		lost := timeline.whole[3]
+		require.NoError(t, w.remove(t.Context(), []string{timeline.backup.name(lost.dir, lost.leaf())}))
+		w.writer(0)
+		time.Sleep(time.Minute)
+		w.sound()
+	})
+}

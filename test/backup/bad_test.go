@@ -1,0 +1,118 @@
+package backup
+
+import (
+	"crypto/ed25519"
+	"crypto/sha256"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/test/testenv"
+)
+
+// objects returns the files of one kind in a place, oldest first.
+func objects(t *testing.T, place, kind string) []string {
+	all, err := filepath.Glob(filepath.Join(place, "*", "*", kind+"-*"))
+	require.NoError(t, err)
+	return all
+}
+
+func change(t *testing.T, path string, f func([]byte) []byte) {
+	data, err := os.ReadFile(path)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(path, f(data), 0o600))
+}
+
+func flip(data []byte) []byte {
+	data[len(data)-1] ^= 1
+	return data
+}
+
+// TestBadInputs: each gets a clear error, and changes neither the home nor the backup. The copy and the
+// snapshot of the guide need the same network.
+func TestBadInputs(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	n := newNetwork(t, 1)
+	n.backUp(0)
+	n.start(0)
+	var positions []string
+	for i := range 4 {
+		n.put(0, fmt.Sprint("key", i), 1)
+		positions = append(positions, fmt.Sprint(n.backedUp(0)))
+	}
+	home, sound := n.Nodes[0].Home, tree(t, n.place)
+
+	n.must(commands(t, "--copy", "/mnt/backup", n.place, "LSN", positions[1], "--backup-key backup.key", "")[0]...)
+	look := n.startCopy()
+	require.Equal(t, []string{"key0", "key1"}, keysOf(t, look))
+	_, err := dialKV(t, look).Put(testenv.Context(t), "k", "v")
+	require.ErrorContains(t, err, "copy from a backup")
+	look.Terminate(t)
+
+	download := commands(t, "snapshot create", "https://node0.example:8545", n.Nodes[0].HTTP, `--token "$TOKEN"`, "")[0]
+	n.must(download...)
+	n.fails(73, "exists", download...)
+	n.fails(75, "in use", "restore", "--home", home, "--key", "admin.key")
+	n.nodes[0].Terminate(t)
+	n.fails(73, "data has lsn", "restore", "--home", home, "--key", "admin.key", "--until", positions[1])
+	n.start(0)
+	require.Len(t, keysOf(t, n.nodes[0]), 4)
+	n.loseDisks()
+	require.Subset(t, tree(t, n.place), sound)
+
+	chunk := func(place string) string { all := objects(t, place, "entries"); return all[len(all)-2] }
+	for name, c := range map[string]struct {
+		spoil   func(t *testing.T, place string)
+		code    int
+		message string
+	}{
+		"missing chunk":    {func(t *testing.T, p string) { require.NoError(t, os.Remove(chunk(p))) }, 65, "is missing the entries from lsn"},
+		"damaged chunk":    {func(t *testing.T, p string) { change(t, chunk(p), flip) }, 65, "entries-.* is damaged"},
+		"cut chunk":        {func(t *testing.T, p string) { require.NoError(t, os.Truncate(chunk(p), 20)) }, 65, "entries-.* is (damaged|foreign)"},
+		"damaged snapshot": {func(t *testing.T, p string) { change(t, objects(t, p, "snapshot")[0], flip) }, 65, "snapshot-.* is damaged"},
+		"missing snapshot": {func(t *testing.T, p string) { require.NoError(t, os.Remove(objects(t, p, "snapshot")[0])) }, 2, "has none"},
+		"foreign writer": {func(t *testing.T, p string) {
+			change(t, chunk(p), func(data []byte) []byte { // as package backup draws it
+				public, key, _ := ed25519.GenerateKey(nil)
+				sum := sha256.Sum256(data[113:])
+				message := slices.Concat([]byte("ledgerd/backup/1\x00"), sum[:], []byte(strings.TrimPrefix(chunk(p), p+"/")))
+				return slices.Concat(data[:17], public, ed25519.Sign(key, message), data[113:])
+			})
+		}, 65, "neither a member nor an observer"},
+		"later version": {func(t *testing.T, p string) {
+			change(t, chunk(p), func(data []byte) []byte { data[15]++; return data })
+		}, 81, "version 2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, place := *n, filepath.Join(t.TempDir(), "place")
+			n.t = t
+			require.NoError(t, os.CopyFS(place, os.DirFS(n.place)))
+			c.spoil(t, place)
+			before, empty := tree(t, place), tree(t, home)
+			n.fails(c.code, c.message, "backup", "verify", "--from", place)
+			n.fails(c.code, c.message, "restore", "--home", home, "--from", place, "--key", "admin.key")
+			require.Equal(t, before, tree(t, place))
+			require.Equal(t, empty, tree(t, home))
+		})
+	}
+	restore := []string{"restore", "--home", home, "--key", "admin.key"}
+	n.fails(2, "needs an earlier snapshot, and the first one is at lsn", append(restore, "--until", "2001-01-01T00:00:00Z")...)
+	n.fails(2, "which ends at lsn", append(restore, "--until", "1000000")...)
+	n.fails(2, "signature|administrator", "restore", "--home", home, "--key", "node0/node.key")
+	other := newNetwork(t, 1)
+	other.fails(78, "want exactly one network", "restore", "--home", "node0", "--key", "admin.key", "--from", n.place)
+	stray := filepath.Join(filepath.Dir(chunk(n.place)), "notes.txt")
+	require.NoError(t, os.WriteFile(stray, nil, 0o600))
+	n.fails(65, "notes.txt is foreign", "backup", "verify", "--home", home)
+
+	n.restoreAll("--key", "admin.key")
+	require.Len(t, keysOf(t, n.nodes[0]), 4)
+	n.loseDisks()
+	n.must("snapshot", "restore", "--home", home, "node.snapshot")
+}

@@ -1,0 +1,232 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+
+	"ledgerd/consensus/view"
+	"ledgerd/node/snapshot"
+	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
+	"ledgerd/test/testenv"
+)
+
+// An ack is an acknowledged write.
+type ack struct {
+	key      string
+	revision int64
+	at       time.Time
+}
+
+// load writes new keys at a node until stop is called.
+func (n *network) load(node int) (stop func() []ack) {
+	ctx, cancel := context.WithCancel(n.t.Context())
+	c := dialKV(n.t, n.nodes[node])
+	var client sync.WaitGroup
+	var acks []ack
+	client.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			key := fmt.Sprintf("load-%08d", i)
+			if r, err := c.Put(ctx, key, "secret value"); err == nil {
+				acks = append(acks, ack{key, r.Header.Revision, time.Now()})
+			}
+			time.Sleep(testenv.Size(10*time.Millisecond, 10*time.Millisecond, 0))
+		}
+	})
+	return func() []ack { cancel(); client.Wait(); return acks }
+}
+
+// lock makes an ephemeral node in a new session, as soon as no other session has it, and returns its zxid.
+func (n *network) lock(node int) (zxid int64) {
+	c, _, err := zk.Connect(n.Addresses(process.PortZooKeeper)[node:node+1], 40*time.Second, zk.WithLogger(log.New(io.Discard, "", 0)))
+	require.NoError(n.t, err)
+	n.t.Cleanup(c.Close)
+	testenv.Retry(n.t, "the lock is free", func() error {
+		_, err := c.Create("/lock", nil, zk.FlagEphemeral, zk.WorldACL(zk.PermAll))
+		return err
+	})
+	_, stat, err := c.Get("/lock")
+	require.NoError(n.t, err)
+	return stat.Czxid
+}
+
+// TestFourDisksLost follows the guide, with the default interval and encryption.
+func TestFourDisksLost(t *testing.T) {
+	testenv.NotShort(t)
+	t.Parallel()
+	n := newNetwork(t, 4, "--apps", "kv,zookeeper")
+	n.must(commands(t, "backup key")[0]...)
+	key, err := os.ReadFile(n.at("node0/backup.key"))
+	require.NoError(t, err)
+	for i, node := range n.Nodes {
+		require.NoError(t, os.WriteFile(filepath.Join(node.Home, "backup.key"), key, 0o600))
+		n.set(i, strings.ReplaceAll(guide(t, "[backup]"), "/mnt/backup", n.place))
+	}
+	n.nodes = n.Start(t)
+	stop, oldZxid := n.load(1), n.lock(2)
+	for range testenv.Size(2, 2, 15) {
+		n.backedUp(0)
+	}
+	n.loseDisks()
+	acks := stop()
+
+	steps, id := commands(t, "--recovery ID"), ""
+	require.LessOrEqual(t, len(steps), 10)
+	var starting errgroup.Group
+	var positions []string
+	for _, step := range steps {
+		if step[0] == "start" {
+			line, node := n.command(step...), step[2][len("node")]-'0'
+			starting.Go(func() (err error) {
+				n.nodes[node], err = process.TryStart(t, exec.Command(line[0], line[1:]...))
+				return err
+			})
+			continue
+		}
+		if i := slices.Index(step, "ID"); i >= 0 {
+			step[i] = id
+		}
+		position, rest, _ := strings.Cut(n.must(step...), "other members")
+		positions, id = append(positions, position), regexp.MustCompile(`--recovery (\w+)`).FindStringSubmatch(rest)[1]
+	}
+	require.Equal(t, slices.Repeat(positions[:1], 4), positions)
+	require.NoError(t, starting.Wait())
+
+	// As the watch cache of Kubernetes does. No client has written since the restore.
+	last := acks[len(acks)-1]
+	for _, revision := range []int64{acks[0].revision, last.revision + 1} {
+		watch := dialKV(t, n.nodes[1]).Watch(testenv.Context(t), "absent", clientv3.WithRev(revision))
+		answer := testenv.Receive(t, watch)
+		require.ErrorIs(t, answer.Err(), rpctypes.ErrCompacted)
+	}
+	keys := keysOf(t, n.nodes[3])
+	kept := slices.IndexFunc(append(acks, ack{}), func(a ack) bool { return !slices.Contains(keys, a.key) })
+	require.Positive(t, kept)
+	lost := last.at.Sub(acks[kept-1].at)
+	t.Logf("%d commands; %d of %d writes are lost, those of %v", len(steps), len(acks)-kept, len(acks), lost)
+	if testenv.Long() { // a busy machine may be slower
+		require.Less(t, lost, 5*time.Second)
+	}
+	require.Greater(t, n.put(0, "after", 1), last.revision+view.RecoveryGap/2)
+	require.Greater(t, n.lock(0), oldZxid+view.RecoveryGap/2)
+
+	n.backedUp(0)
+	require.Regexp(t, `timeline 0 .*\ntimeline 1 `, n.must(commands(t, "backup verify")[0]...))
+	n.nodes[3].Kill()
+	n.wipe(3)
+	n.fails(73, "may have voted", "restore", "--home", "node3", "--recovery", id)
+	n.fails(1, "still runs", "restore", "--home", "node3", "--key", "admin.key")
+	n.must("backup", "key", "other.key")
+	n.fails(2, "wrong key", "restore", "--home", "node3", "--follow", "--backup-key", "other.key")
+	n.fails(2, "wrong key", "backup", "verify", "--from", n.place)
+	for _, node := range n.nodes {
+		node.Kill()
+	}
+	for path := range tree(t, n.place) {
+		data, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.False(t, bytes.Contains(data, []byte("secret value")), path)
+	}
+}
+
+// TestBeforeDropTable restores a copy beside the running network, and then the network.
+func TestBeforeDropTable(t *testing.T) {
+	testenv.LongOnly(t)
+	pg := postgres.InitNetwork(t, process.Binary(t), "--apps", "postgres,kv,zookeeper,topics,counter")
+	n := networkOf(t, pg.Network)
+	n.backUp(0, 1, 2)
+	n.nodes = n.Start(t, "env", exposed)
+	c := postgres.Connect(t, postgres.URL(pg.SQL[0], "postgres"))
+	n.backedUp(0) // so the first snapshot lacks the table
+	postgres.Exec(t, c, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
+	n.put(1, "before", 1)
+	n.lock(2)
+	n.must("snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", "live.snapshot")
+	live, err := snapshot.OpenFile(t.Context(), n.at("live.snapshot"), func(uint64, uint64) {})
+	require.NoError(t, err)
+	defer live.Close()
+	postgres.Exec(t, c, "DROP TABLE orders")
+	n.put(1, "dropped", 1)
+	n.backedUp(0)
+
+	check := func(r restored, node *process.Node) {
+		require.Equal(t, live.LSN, r.LSN)
+		require.Len(t, r.Apps, len(live.State.Segments[0].Spec.Apps))
+		for _, app := range r.Apps {
+			statement, _ := live.Statement(app.Name)
+			require.Equal(t, statement.Fingerprint.String(), strings.TrimPrefix(app.Digest, "0x"), app.Name)
+		}
+		address, _, _ := strings.Cut(strings.TrimPrefix(node.SQL, "postgres://"), "/")
+		c = postgres.Connect(t, postgres.URL(address, "postgres"))
+		require.Equal(t, 1000, postgres.Value[int](t, c, "SELECT count(*) FROM orders"))
+		require.Equal(t, []string{"before"}, keysOf(t, node))
+	}
+	until := fmt.Sprint(live.LSN)
+	r := n.restore("--home", "look", "--copy", "--from", n.place, "--until", until)
+	look := n.startCopy()
+	check(r, look)
+	look.Terminate(t)
+
+	n.loseDisks()
+	r = n.restoreAll("--key", "admin.key", "--until", until)
+	check(r, n.nodes[1])
+	postgres.Exec(t, c, "INSERT INTO orders VALUES (0)")
+}
+
+// TestTimelines: under each engine, two administrators restore across a reconfiguration. Then they return
+// to the history that they have abandoned.
+func TestTimelines(t *testing.T) {
+	testenv.LongOnly(t)
+	for _, engine := range []string{"comet", "paxos"} {
+		t.Run(engine, func(t *testing.T) {
+			n := newNetwork(t, 4)
+			n.backUp(0, 1, 2, 3)
+			n.nodes = n.Start(t)
+			n.put(0, "raft", 1)
+			n.backedUp(0)
+			first, second := strings.TrimSpace(n.must("keys", "show", "admin.key")), strings.TrimSpace(n.must("keys", "new", "second.key"))
+			n.must("log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", "admin.key", "--engine", engine, "--admin", first, "--admin", second, "--threshold", "2")
+			n.put(0, "switched", 1)
+			until := fmt.Sprint(n.backedUp(0))
+			revision := n.put(0, "abandoned", 1)
+			n.backedUp(0)
+
+			n.loseDisks()
+			n.fails(1, "1 good signatures", "restore", "--home", "node0", "--key", "admin.key")
+			steps := commands(t, "--request", "LSN", until, "alice.key", "admin.key", "bob.key", "second.key")
+			for _, step := range steps[:len(steps)-1] {
+				n.must(step...)
+			}
+			n.restoreAll(steps[len(steps)-1][3:]...)
+			again := n.put(1, "restored", 1)
+			require.Greater(t, again, revision)
+			require.Equal(t, []string{"raft", "restored", "switched"}, keysOf(t, n.nodes[2]))
+			n.backedUp(1)
+
+			n.loseDisks()
+			n.restoreAll("--timeline", "0", "--key", "admin.key", "--key", "second.key")
+			require.Greater(t, n.put(2, "returned", 1), again+view.RecoveryGap/2)
+			require.Equal(t, []string{"abandoned", "raft", "returned", "switched"}, keysOf(t, n.nodes[3]))
+			n.backedUp(2)
+			require.Regexp(t, `timeline 0 .*\ntimeline 1 .*\ntimeline 2 `, n.must("backup", "verify", "--home", "node0"))
+		})
+	}
+}
