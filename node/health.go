@@ -97,6 +97,10 @@ func (n *Node) health() (h consensus.Health) {
 		}
 		h.Apps = append(h.Apps, app)
 	}
+	if n.backup.Load() != nil {
+		lsn, at, err := n.lastBackup()
+		h.Backup = &consensus.BackupHealth{LSN: lsn, UnixMilli: uint64(max(0, at.UnixMilli())), Failing: err != nil}
+	}
 	return h
 }
 
