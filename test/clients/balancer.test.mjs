@@ -17,7 +17,7 @@ import { binary, freePorts, post, startHome } from './ledgerd.mjs'
 const nginx = '/usr/sbin/nginx'
 const to = '0x0000000000000000000000000000000000000051'
 
-/** The configuration of docs/operations.md, with all files in the prefix. A restarted node gets requests at once. */
+/** The configuration of docs/pool.md, with all files in the prefix. A restarted node gets requests at once. */
 const configuration = (port, urls) => `
 daemon off; master_process off; pid nginx.pid; error_log stderr crit;
 events {}

@@ -59,7 +59,7 @@ func TestZooKeeper(t *testing.T) {
 	c.stop(c.nodes...)
 }
 
-// TestOnePlatform is the demonstration of the README: one network runs the ledger, PostgreSQL and
+// TestOnePlatform: one network runs the ledger, PostgreSQL and
 // ZooKeeper, and switches between Raft, Paxos and CometBFT under the load of all three. No client
 // loses a write or its connection. The long tier switches 20 times between Paxos and Raft.
 func TestOnePlatform(t *testing.T) {

@@ -40,7 +40,7 @@ A node with fewer entries than the recovery needs no ` + "`apply`" + `: start it
 A node with more entries refuses to run (exit code 79) until you apply the recovery there. This moves the extra entries
 to a file.
 
-docs/operations.md has the runbook.`,
+docs/recovery.md has the runbook.`,
 		Example: `  ledgerd log recover status --home ./node3 --json > node3.json
   ledgerd log recover propose --status node3.json --out recovery.json
   ledgerd keys sign recovery.json --key admin.key --out admin.sig.json
