@@ -60,7 +60,7 @@ eth() { cast "$2" --rpc-url "http://$(at "$1" 0)" "${@:3}"; }
 etcd() { etcdctl --endpoints "$(at "$1" 6)" "${@:2}"; }
 sql() { psql -XAtq -v ON_ERROR_STOP=1 "postgres://postgres@$(at "$1" 7)/$2?connect_timeout=10" "${@:3}"; }
 zk() { $python -c "from kazoo.client import KazooClient as C; zk = C('$(at "$1" 8)'); zk.start(3); $2; zk.stop()"; }
-kafka() { kcat -b "$(at "$1" 9)" -X message.timeout.ms=5000 -t tour "${@:2}"; }
+kafka() { kcat -b "$(at "$1" 9)" -t tour "${@:2}"; }
 
 # write APP NODE NUMBER stores a number, and numbers APP NODE prints the stored ones.
 payee=0x0000000000000000000000000000000000000b0b
@@ -70,7 +70,7 @@ write() {
   kv) etcd "$2" put "/tour/$3" "$3" ;;
   postgres) sql "$2" postgres -c "INSERT INTO tour VALUES ($3)" ;;
   zookeeper) zk "$2" "zk.create('/tour/$3')" ;;
-  topics) echo "$3" | kafka "$2" -P ;;
+  topics) echo "$3" | kafka "$2" -P -X enable.idempotence=true -X message.timeout.ms=5000 ;;
   esac
 }
 numbers() {
@@ -113,6 +113,7 @@ complete() {
 }
 
 start() {
+  : >"$dir/node$1.log" # without the ready line of an earlier start
   # PostgreSQL may share the node's user under CometBFT, because no member of the tour lies.
   LEDGERD_POSTGRES_SAME_USER=true "$ledgerd" start --home "$dir/net/node$1" >"$dir/node$1.log" 2>&1 &
   nodes[$1]=$!
