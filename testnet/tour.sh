@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A tour of ledgerd in under three minutes. Four members serve a writer of each application, while
+# A short tour of ledgerd. Four members serve a writer of each application, while
 # the leader is killed and the log moves from Raft to Paxos and to CometBFT. Then one commit changes
 # all applications. The tour ends with code 0 only if every node has every acknowledged write.
 #

@@ -52,7 +52,7 @@ func TestPackage(t *testing.T) {
 	s.run(steps[1])
 	s.run(steps[2])
 	s.await("sudo -u ledgerd ledgerd clients list" + home)
-	s = s.with("PGHOST=127.0.0.1", "PGUSER=postgres", "PGPASSWORD="+s.run("sudo -u ledgerd ledgerd clients add postgres postgres:admin"+home))
+	s = s.with("PGHOST=127.0.0.1", "PGUSER=postgres", "PGPASSWORD="+s.run("sudo -u ledgerd ledgerd clients add postgres postgres:admin ledger:read"+home))
 	s.await("psql -c 'CREATE TABLE IF NOT EXISTS t AS SELECT 42 AS n'")
 	// The query needs the JIT compiler, shared memory for a worker, and the node's socket for foreign tables.
 	works := func() {
