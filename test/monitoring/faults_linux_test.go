@@ -31,7 +31,7 @@ func impatient(t *testing.T) string {
 // otherVersion links a ledgerd that has another version.
 func otherVersion(t *testing.T) string {
 	binary := filepath.Join(postgres.TempDir(t), "ledgerd")
-	out, err := exec.Command("go", "build", "-o", binary, "-ldflags=-s -X ledgerd/cmd/ledgerd/cli.revision=0ff1ce00", "ledgerd/cmd/ledgerd").CombinedOutput()
+	out, err := exec.Command("go", "build", "-o", binary, "-buildvcs=false", "-ldflags=-s -X ledgerd/cmd/ledgerd/cli.revision=0ff1ce00", "ledgerd/cmd/ledgerd").CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return binary
 }
@@ -54,12 +54,15 @@ func TestFaults(t *testing.T) {
 	}
 	require.NoError(t, os.Mkdir(backup, 0o700))
 	cert, key := renew(90 * 24 * time.Hour)
-	configure(t, n.Nodes[1].Home, "apps", fmt.Sprintf("cert = %q\nkey = %q", cert, key))
-	configure(t, n.Nodes[1].Home, "backup", fmt.Sprintf("url = %q", backup))
+	env := [][]string{nil, {"LEDGERD_APPS_CERT=" + cert, "LEDGERD_APPS_KEY=" + key, "LEDGERD_BACKUP_URL=" + backup}, nil}
 	nodes := n.Start(t)
 	restart := func(i int, binary string) {
-		nodes[i] = process.Start(t, exec.Command(binary, "start", "--home", n.Nodes[i].Home))
+		cmd := exec.Command(binary, "start", "--home", n.Nodes[i].Home)
+		cmd.Env = append(os.Environ(), env[i]...)
+		nodes[i] = process.Start(t, cmd)
 	}
+	nodes[1].Terminate(t)
+	restart(1, binary)
 	ledgerd := func(args ...string) string {
 		stdout, stderr, code := process.Run(t, binary, append(args, "--rpc", n.Nodes[0].HTTP)...)
 		require.Zero(t, code, stderr)
@@ -134,40 +137,27 @@ func TestFaults(t *testing.T) {
 	fires("LedgerdNoQuorum", on(0))
 	restart(1, binary)
 
-	// node2 returns with another version, and with a file in place of the folder of its key-value store.
+	// node2 returns with another version. Its key-value store lies on a volume without room for a file,
+	// so the node cannot rebuild the store.
 	store := filepath.Join(home.Home(n.Nodes[2].Home).AppsDir(), "kv-1")
-	require.NoError(t, os.Rename(store, disk+"/kv"))
-	require.NoError(t, os.WriteFile(store, nil, 0o600))
+	require.NoError(t, syscall.Mount("tmpfs", store, "tmpfs", 0, "nr_inodes=1"))
 	restart(2, otherVersion(t))
 	fires("LedgerdApplicationStopped", on(2)+`, app="kv"`)
 	fires("LedgerdMixedVersions", "")
 	status := ledgerd("log", "status")
 	t.Log(status)
-	require.Regexp(t, `(?m)^stopped +kv on node2: .*not a directory`, status)
+	require.Regexp(t, `(?m)^stopped +kv on node2: application kv `, status)
 	require.Regexp(t, `(?m)^versions +mixed: .*-0ff1ce00`, status)
 	require.Regexp(t, `(?m)^kv +\S+ +\S+iB +2 of 3$`, status)
 	nodes[2].Terminate(t)
-	require.NoError(t, os.Remove(store))
-	require.NoError(t, os.Rename(disk+"/kv", store))
+	require.NoError(t, syscall.Unmount(store, 0))
 	restart(2, binary)
 	healthy()
 
 	for epoch, engine := range []string{"paxos", "comet"} {
 		ledgerd("log", "reconfigure", "--engine", engine, "--key", disk+"/net/admin.key")
-		p.await(t, fmt.Sprintf(`count(min_over_time(ledgerd_log_epoch[6s]) == %d and ledgerd_quorum == 1 and rate(ledgerd_log_sync_seconds_count[5s]) > 0) == 3`, epoch+2))
+		p.await(t, fmt.Sprintf(`count(min_over_time(ledgerd_log_epoch[13s]) == %d and ledgerd_quorum == 1 and rate(ledgerd_log_sync_seconds_count[12s]) > 0) == 3`, epoch+2))
 		p.await(t, "sum(ledgerd_member_up) == 9")
 		healthy()
 	}
-}
-
-// configure adds settings to a section of a home's config.toml.
-func configure(t *testing.T, dir, section, settings string) {
-	path, title := filepath.Join(dir, "config.toml"), "\n["+section+"]\n"
-	before, after, _ := strings.Cut(read(t, path), title)
-	for line := range strings.Lines(settings) {
-		name, _, _ := strings.Cut(line, " ")
-		end := strings.Index(after+"\n[", "\n[")
-		after = regexp.MustCompile(`(?m)^`+name+` =.*$`).ReplaceAllString(after[:end], "") + after[end:]
-	}
-	require.NoError(t, os.WriteFile(path, []byte(before+title+settings+"\n"+after), 0o600))
 }

@@ -127,7 +127,7 @@ describe('the console of a network without a chain', { skip: missing }, () => {
 
   test('the log counts up to its tail, and folds ticks', async () => {
     const { page, close } = await open(browser, url, '/log')
-    await apps.lease(4)
+    for (const seconds of [2, 3, 4, 5, 6]) await apps.lease(seconds)
     await page.getByText(/^\d+ ticks of the clock, from entry/).first().waitFor()
     const tail = Number(await client(url).rpc('log_tail'))
     await page.waitForFunction((least) => parseInt(/[\d,]+(?= entries so far)/.exec(document.body.innerText)[0].replace(',', '')) >= least, tail - 1)
