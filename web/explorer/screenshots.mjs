@@ -17,6 +17,7 @@ if (folder === undefined) throw new Error('usage: node screenshots.mjs FOLDER')
 mkdirSync(folder, { recursive: true })
 
 const temporary = mkdtempSync(join(tmpdir(), 'ledgerd-screenshots-'))
+process.env.LEDGERD_APPS_EXPOSE = '*' // so that the log describes their entries
 const network = await startNetwork('--engine', 'raft', '--apps', 'kv,topics,zookeeper')
 const browser = await launch()
 const url = network.nodes[0].http

@@ -61,7 +61,7 @@ describe('the console of a network without a chain', { skip: missing }, () => {
     const { page, close } = await open(browser, url, '/')
     await page.getByRole('heading', { name: 'Raft orders this log. One of two members is in step.' }).waitFor()
     await row(page, 'Applications', /^counter .* stopped on node1$/).waitFor()
-    await row(page, 'Members', /^node1 .*v\d\S* [\d.]+ [MGT]B none in step$/).waitFor()
+    await row(page, 'Members', /^node1 .*v\d\S* [\d.]+ [MGT]B none partly stopped$/).waitFor()
     await row(page, 'Members', /counter: .*the node was started without it/).waitFor()
     const busy = row(page, 'Applications', /^kv (?!0\.0)[\d.]+ [\d.]+ KB of 2\.1 GB runs on 2 of 2$/)
     while ((await busy.count()) === 0) await apps.put('/now', '').then(() => page.waitForTimeout(200))
@@ -123,6 +123,15 @@ describe('the console of a network without a chain', { skip: missing }, () => {
     await page.getByRole('button', { name: 'Run' }).click()
     await page.getByRole('row', { name: 'topics partitions' }).waitFor()
     await close()
+  })
+
+  test('a page of another origin runs no query', async () => {
+    const ask = async (site) => {
+      const body = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'sql_query', params: ['SELECT 1'] })
+      return (await fetch(url, { method: 'POST', headers: { 'content-type': 'application/json', 'sec-fetch-site': site }, body })).json()
+    }
+    assert.deepEqual((await ask('same-origin')).result.rows, [['1']])
+    assert.equal((await ask('cross-site')).error.code, 4100)
   })
 
   test('the log counts up to its tail, and folds ticks', async () => {

@@ -19,8 +19,11 @@ function Reason({ columns, what, reason }: { columns: number; what: string; reas
   )
 }
 
-/** The part of a quota or of a disk from which on it is shown as a problem. */
+/** The part of a quota from which on it is shown as a problem. */
 const nearlyFull = 0.9
+
+/** Below this free space, a node with the default reserve begins to refuse writes. */
+const littleDisk = 2 * 2 ** 30
 
 function Size({ app: { bytes, quota } }: { app: AppHealth }) {
   if (quota === undefined) return <span title="Its files">{size(bytes)}</span>
@@ -96,7 +99,8 @@ function Backup({ backup }: { backup: Progress['backup'] }) {
 function standing(member: Progress): string {
   if (!member.reachable) return '✕ no answer'
   if (member.lag === null) return 'log server'
-  return inStep(member) ? 'in step' : `${count(member.lag)} behind`
+  if (stoppedOn(member).length > 0) return 'partly stopped'
+  return inStep(member) ? 'in\u00a0step' : `${count(member.lag)} behind`
 }
 
 function Members({ network: { members, servers = [], versions }, engine }: { network: Network; engine: string }) {
@@ -128,11 +132,11 @@ function Members({ network: { members, servers = [], versions }, engine }: { net
                     {m.leads && members.length > 1 && <span class={`tag engine ${engineClass(engine)}`}>proposes</span>}
                   </td>
                   <td class="whole-words">{m.version ? <ChainText text={m.version} length={24} /> : '–'}</td>
-                  <td class={Number(m.diskFree ?? 0) < (1 - nearlyFull) * Number(m.diskSize ?? 0) ? 'num bad' : 'num'} title={m.diskSize && `of ${size(m.diskSize)}`}>
+                  <td class={m.diskSize && Number(m.diskFree ?? 0) < littleDisk ? 'num bad' : 'num'} title={m.diskSize && `of ${size(m.diskSize)}`}>
                     {m.diskSize ? size(m.diskFree ?? 0) : '–'}
                   </td>
                   <td class="num whole-words">{m.reachable ? <Backup backup={m.backup} /> : '–'}</td>
-                  <td class={inStep(m) ? 'num whole-words dim' : 'num whole-words bad'}>{standing(m)}</td>
+                  <td class={inStep(m) && stoppedOn(m).length === 0 ? 'num whole-words dim' : 'num whole-words bad'}>{standing(m)}</td>
                 </tr>
                 {m.reachable && m.problem && <Reason columns={columns} what="the log" reason={m.problem} />}
                 {stoppedOn(m).map((app) => (
