@@ -149,11 +149,12 @@ func TestRecovery(t *testing.T) {
 	viewtest.Apply(t, s, OpenSession(1, time.Minute, Secret{}, 1, 1))
 	require.EqualValues(t, 2, create(1, "/lock", 0).Zxid)
 	require.Equal(t, jute.SessionExpired, create(1, "/late", 2).Err)
-	require.NotContains(t, s.mu.nodes, "/lock")
+	deadline, _ := s.Deadline()
+	require.Equal(t, grace, deadline, "the session's nodes wait for its timeout")
 
 	viewtest.Apply(t, s, OpenSession(2, time.Minute, Secret{}, 1, 1))
-	first := create(2, "/lock", 2).Zxid
-	require.InDelta(t, 2*view.RecoveryGap+5, first, 2)
+	first := create(2, "/new", 2).Zxid
+	require.InDelta(t, 2*view.RecoveryGap+4, first, 2)
 	require.NoError(t, s.Close())
 	s = open(t, fs)
 	require.Equal(t, first+1, create(2, "/other", 2).Zxid)

@@ -52,7 +52,7 @@ func TestBadInputs(t *testing.T) {
 	look := n.startCopy()
 	require.Equal(t, []string{"key0", "key1"}, keysOf(t, look))
 	_, err := dialKV(t, look).Put(testenv.Context(t), "k", "v")
-	require.ErrorContains(t, err, "copy from a backup")
+	require.ErrorContains(t, err, "the node only reads")
 	look.Terminate(t)
 
 	download := commands(t, "snapshot create", "https://node0.example:8545", n.Nodes[0].HTTP, `--token "$TOKEN"`, "")[0]

@@ -146,7 +146,7 @@ func (n *network) startCopy() *process.Node {
 	cmd.Env = os.Environ()
 	settings, err := os.ReadFile(n.at("look/config.toml"))
 	require.NoError(n.t, err)
-	for _, port := range regexp.MustCompile(`(?m)^\[(\w+)\]\n(?:(?:[^\[\n].*)?\n)*?listen = ['"]127`).FindAllSubmatch(settings, -1) {
+	for _, port := range regexp.MustCompile(`(?m)^\[(\w+)\]\n(?:(?:[^\[\n].*)?\n)*?(?:# )?listen = ['"]127`).FindAllSubmatch(settings, -1) {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("LEDGERD_%s_LISTEN=%s", strings.ToUpper(string(port[1])), testenv.FreeAddress(n.t)))
 	}
 	return process.Start(n.t, cmd)
