@@ -140,10 +140,10 @@ func (n *network) start(node int) {
 }
 
 // startCopy starts the home "look" on free ports.
-func (n *network) startCopy() *process.Node {
+func (n *network) startCopy(env ...string) *process.Node {
 	n.t.Helper()
 	cmd := exec.Command(process.Binary(n.t), "start", "--home", n.at("look"))
-	cmd.Env = os.Environ()
+	cmd.Env = append(os.Environ(), env...)
 	settings, err := os.ReadFile(n.at("look/config.toml"))
 	require.NoError(n.t, err)
 	for _, port := range regexp.MustCompile(`(?m)^\[(\w+)\]\n(?:(?:[^\[\n].*)?\n)*?(?:# )?listen = ['"]127`).FindAllSubmatch(settings, -1) {

@@ -181,7 +181,7 @@ func TestBeforeDropTable(t *testing.T) {
 	}
 	until := fmt.Sprint(live.LSN)
 	r := n.restore("--home", "look", "--copy", "--from", n.place, "--until", until)
-	look := n.startCopy()
+	look := n.startCopy("LEDGERD_SQL_TRUST_LOCAL=true")
 	check(r, look)
 	look.Terminate(t)
 
