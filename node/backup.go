@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/virtual"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/backup"
 	"ledgerd/node/config"
 	"ledgerd/node/home"
@@ -71,6 +72,11 @@ func (n *Node) connectBackup(ctx context.Context) error {
 // snapshotForBackup implements backup.WriterOptions.Snapshot.
 func (n *Node) snapshotForBackup(ctx context.Context) (_ *snapshot.File, err error) {
 	defer guard(&err)
+	for !n.checked() { // right after the start
+		if err := wait.Sleep(ctx, chorePause); err != nil {
+			return nil, err
+		}
+	}
 	info, err := n.snapshots.Make(ctx, slices.Sorted(maps.Keys(lastSpec(n.log).Apps))...)
 	if err != nil {
 		return nil, err
