@@ -90,13 +90,18 @@ func start(t *testing.T, home string, flags ...string) node {
 	t.Helper()
 	n := node{ports: make(map[string]string)}
 	cmd := exec.Command(binary(t), append([]string{"start", "--home", home}, flags...)...)
-	cmd.Env = append(os.Environ(), "LEDGERD_POSTGRES_SAME_USER=true")
+	cmd.Env = append(os.Environ(), "LEDGERD_POSTGRES_SAME_USER=true", "LEDGERD_SQL_TRUST_LOCAL=true")
 	for _, section := range []string{"rpc", "metrics", "apps", "kv", "sql", "topics", "zookeeper"} {
 		n.ports[section] = testenv.FreeAddress(t)
 		cmd.Env = append(cmd.Env, "LEDGERD_"+strings.ToUpper(section)+"_LISTEN="+n.ports[section])
 	}
 	n.Node = process.Start(t, cmd)
 	return n
+}
+
+func (n node) reconfigure(t *testing.T, home string, changes ...string) {
+	t.Helper()
+	run(t, append([]string{"log", "reconfigure", "--rpc", n.URL, "--key", filepath.Join(home, "admin.key")}, changes...)...)
 }
 
 // An archive collects the files of a release.

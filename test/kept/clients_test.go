@@ -195,6 +195,9 @@ func (c *clients) useTree(root string) {
 	must(tree.SetACL(root+"/multi", zk.WorldACL(zk.PermRead), 0))
 	_, err = tree.Create(root+"/multi/forbidden", nil, 0, open)
 	require.ErrorIs(c, err, zk.ErrNoAuth)
+	// Only Apply can refuse this one.
+	_, err = tree.Multi(&zk.CreateRequest{Path: root + "/closed", Acl: zk.WorldACL(zk.PermRead)}, &zk.CreateRequest{Path: root + "/closed/child", Acl: open})
+	require.Error(c, err)
 	must(tree.CreateContainer(root+"/container", nil, zk.FlagContainer, open))
 	must(tree.Create(root+"/container/only", nil, 0, open))
 	require.NoError(c, tree.Delete(root+"/container/only", -1))

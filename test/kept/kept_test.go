@@ -54,6 +54,7 @@ func TestGoOn(t *testing.T) {
 			n := start(t, home)
 			c := connect(t, n)
 			c.checkFirstRound()
+			n.reconfigure(t, home, "--apps", "-access") // so that this machine may log in
 			require.Equal(t, "paid", postgres.Value[string](t, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")), "SELECT state FROM invoices WHERE id = 1"))
 			c.close()
 			n.Terminate(t)

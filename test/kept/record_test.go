@@ -15,14 +15,16 @@ import (
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/hosts"
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
 // TestRecord writes the folder of a release, which LEDGERD_RECORD names.
 func TestRecord(t *testing.T) {
 	if os.Getenv("LEDGERD_RECORD") == "" {
-		testenv.RunsIn(t, "LEDGERD_RECORD=NAME go test ./test/kept")
+		testenv.RunsIn(t, "LEDGERD_LONG=1 LEDGERD_RECORD=NAME go test ./test/kept")
 	}
+	require.True(t, testenv.Long(), "the bucket needs LEDGERD_LONG=1")
 	release := filepath.Join("testdata", os.Getenv("LEDGERD_RECORD"))
 	require.NoDirExists(t, release)
 	home := filepath.Join(postgres.TempDir(t), "home")
@@ -33,20 +35,11 @@ func TestRecord(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(home, "config.toml"))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(config, text, 0o600))
-	others := []*hosts.Host{hosts.ZooKeeper(t, 1), hosts.Postgres(t, hosts.NoStandby), hosts.Bucket(t)}
-	for _, h := range others {
-		h.Admit(t, home)
-	}
 
 	files, want := newArchive(t), expected{Homes: make(map[string][]fingerprint)}
 	n, round := start(t, home), 0
 	work := func(changes ...string) {
-		if len(changes) > 0 {
-			run(t, append([]string{"log", "reconfigure", "--rpc", n.URL, "--key", filepath.Join(home, "admin.key")}, changes...)...)
-		}
-		if slices.Contains(changes, "+access") {
-			manageClients(t, home, n)
-		}
+		n.reconfigure(t, home, changes...)
 		round++
 		c := connect(t, n)
 		c.work(round, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")))
@@ -60,8 +53,12 @@ func TestRecord(t *testing.T) {
 			files.add(t, engine+"/"+name, filepath.Join(home, name))
 		}
 	}
-	work()
+	work("--app-param", "atomic.ledger=true")
 	keep("raft")
+	others := []*hosts.Host{hosts.ZooKeeper(t, 1), hosts.Postgres(t, hosts.NoStandby), hosts.Bucket(t)}
+	for _, h := range others {
+		h.Admit(t, home)
+	}
 	n = start(t, home)
 	for _, h := range others {
 		work(h.Flags()...)
@@ -73,7 +70,10 @@ func TestRecord(t *testing.T) {
 	work("--engine", "comet", "--app-param", "kv.quota=64MiB")
 	keep("comet")
 	n = start(t, home)
-	work("--engine", "local", "--apps", "+access")
+	work("--engine", "local")
+	// The command may lose its own right before it sees the end.
+	process.Run(t, binary(t), "log", "reconfigure", "--rpc", n.URL, "--key", filepath.Join(home, "admin.key"), "--apps", "+access", "--wait", "5s")
+	manageClients(t, home, n)
 
 	log := logapi.NewClient(n.URL, jsonrpc.ClientOptions{})
 	defer log.Close()
@@ -84,10 +84,10 @@ func TestRecord(t *testing.T) {
 		want.Rules, engines[seg.Spec.Engine] = seg.Spec.Rules, true
 	}
 	want.Engines = slices.Sorted(maps.Keys(engines))
-	var made logapi.SnapshotInfo
-	require.NoError(t, n.Client.Client().CallContext(t.Context(), &made, "log_snapshot"))
 	keep("local")
-	files.add(t, snapshotName, filepath.Join(home, "snapshots", made.File))
+	snapshot := filepath.Join(t.TempDir(), snapshotName)
+	run(t, "snapshot", "create", "--home", home, "--out", snapshot)
+	files.add(t, snapshotName, snapshot)
 
 	text, err = json.MarshalIndent(want, "", "  ")
 	require.NoError(t, err)
@@ -96,10 +96,10 @@ func TestRecord(t *testing.T) {
 	files.write(t, filepath.Join(release, "data.tar.zst"))
 }
 
-// manageClients opens the network to everybody again, and changes some clients.
+// manageClients lets everybody read and write again, and changes some clients.
 func manageClients(t *testing.T, home string, n node) {
 	for _, command := range []string{
-		"add anonymous *:admin", "add wallet ledger:write", "add auditor kv:read topics:read:topic/orders --valid 720h",
+		"add anonymous *:write", "add wallet ledger:write", "add auditor kv:read topics:read:topic/orders --valid 720h",
 		"set wallet ledger:read --new-token", "revoke auditor",
 	} {
 		run(t, slices.Concat([]string{"clients"}, strings.Fields(command), []string{"--home", home, "--rpc", n.URL})...)
