@@ -47,31 +47,31 @@ func PlaceOf(c *config.Config) Place {
 
 // NewKey makes a key for Place.KeyFile in a new file. The error is home.ErrCannotCreate.
 func NewKey(path string) error {
-	identity, err := age.GenerateX25519Identity()
+	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
 		return err
 	}
 	return home.NewSecret(path, []byte(identity.String()+"\n"))
 }
 
-func readKey(path string) (*age.X25519Identity, error) {
+func readKey(path string) (*age.HybridIdentity, error) {
 	text, err := home.ReadSecret(path)
 	if err != nil {
 		return nil, err
 	}
 	if all, err := age.ParseIdentities(bytes.NewReader(text)); err == nil && len(all) == 1 {
-		if identity, ok := all[0].(*age.X25519Identity); ok {
+		if identity, ok := all[0].(*age.HybridIdentity); ok {
 			return identity, nil
 		}
 	}
-	return nil, fmt.Errorf("%w: %s must have one key of `ledgerd backup key` or of age-keygen", ErrKey, path)
+	return nil, fmt.Errorf("%w: %s must have one key of `ledgerd backup key` or of age-keygen -pq", ErrKey, path)
 }
 
 // A Backup is the part of a place that belongs to one network. Its methods may be called concurrently.
 type Backup struct {
 	url      string
 	store    store
-	identity *age.X25519Identity // nil: no encryption
+	identity *age.HybridIdentity // nil: no encryption
 	genesis  *network.Genesis
 
 	known sync.Map // the verified *segment by its dir

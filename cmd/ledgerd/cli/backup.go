@@ -33,7 +33,7 @@ func (c Console) backupKey() *cobra.Command {
 	return &cobra.Command{
 		Use:   "key FILE",
 		Short: "Make a key that encrypts a backup",
-		Long: `Writes a new X25519 identity of age to FILE, for backup.key in config.toml. All nodes that share a place need the same
+		Long: `Writes a new post-quantum identity of age to FILE, for backup.key in config.toml. All nodes that share a place need the same
 key. Keep a copy elsewhere, because no restore works without it.`,
 		Example: "  ledgerd backup key ./node/backup.key",
 		Args:    cobra.ExactArgs(1),
