@@ -175,7 +175,7 @@ func (n *Node) supports(chain []consensus.Segment) error {
 func (n *Node) tooNew(s consensus.Spec) string {
 	for _, kind := range n.catalog.Apps {
 		if s.Plays(kind.Name) && s.Rules[kind.Name] < kind.Range().Oldest {
-			return "\nthis program needs data from after an upgrade of the network; if that has happened, start from a later snapshot (node.join = \"snapshot\")"
+			return ` (if the network has been upgraded since, start from a later snapshot: node.join = "snapshot")`
 		}
 	}
 	return ""

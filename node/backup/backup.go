@@ -34,7 +34,7 @@ var (
 // A Place says where a backup is.
 type Place struct {
 	URL     string // see config.CheckBackupURL
-	KeyFile string // with an X25519 identity of age; "": the backup is not encrypted
+	KeyFile string // with a hybrid identity of age; "": the backup is not encrypted
 	Region  string // for the signatures of S3; "": us-east-1
 	// Login returns the credentials for the URL of a bucket.
 	Login func(address string) (consensus.Login, error)

@@ -49,7 +49,7 @@ func (f *reconfigureFlags) rehearse(ctx context.Context, q request.Asked) (repor
 }
 
 // rehearseFirst shows the reports on an upgrade that is about to be sent, and refuses it if a member
-// cannot follow. It does nothing if the request is sealed already, or another one is.
+// cannot follow. It does nothing if the requested epoch has begun.
 func (c Console) rehearseFirst(ctx context.Context, f reconfigureFlags, q request.Asked) error {
 	if q.Spec.Raised(q.Last) == nil {
 		return nil
