@@ -192,6 +192,7 @@ func TestNoDeadEpochs(t *testing.T) {
 	} {
 		q := c.request(2)
 		q.Spec = tt.spec
+		q.Spec.Apps, q.Spec.Rules = c.spec.Apps, c.spec.Rules
 		seal := c.sign(q, 0, 1)
 		seal.Ready = nil
 		for _, place := range tt.signers {

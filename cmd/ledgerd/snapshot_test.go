@@ -27,6 +27,7 @@ func TestSnapshotCommands(t *testing.T) {
 	must(t, "init", "--home", second, "--genesis", filepath.Join(first, "genesis.json"))
 	p := spawn(t, ports, "start", "--home", first)
 	p.transfer(3)
+	t.Setenv("LEDGERD_RPC_LISTEN", "127.0.0.1:0") // so the command cannot ask the running node
 	_, stderr, code := once(t, "snapshot", "create", "--home", first, "--out", file)
 	require.Equal(t, int(cli.ExitInUse), code, stderr)
 	want := p.head()
