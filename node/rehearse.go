@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -171,15 +170,7 @@ func (n *Node) beginsEmpty(r running) bool {
 // roomToRehearse returns an error unless the disk has room for a copy of the state in dir. A full disk
 // would end the node.
 func (n *Node) roomToRehearse(dir string) error {
-	need := 2 * uint64(max(0, n.opts.Config.Log.Reserve))
-	_ = filepath.WalkDir(dir, func(_ string, file fs.DirEntry, err error) error { // files come and go meanwhile
-		if err == nil {
-			if info, err := file.Info(); err == nil {
-				need += 2 * uint64(info.Size()) // the copy, and perhaps a snapshot
-			}
-		}
-		return nil
-	})
+	need := 2*sizeOfFolder(dir) + 2*uint64(max(0, n.opts.Config.Log.Reserve)) // a copy, and perhaps a snapshot
 	disk, err := n.at.fs.GetDiskUsage(dir)
 	if err == nil && disk.AvailBytes < need {
 		err = fmt.Errorf("the disk has %d MiB free, and a copy of the state needs %d MiB with the reserves", disk.AvailBytes>>20, need>>20)
