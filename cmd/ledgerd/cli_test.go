@@ -140,7 +140,7 @@ func TestVersionJSON(t *testing.T) {
 	require.Equal(t, cli.ExitOK, code)
 	var v cli.VersionInfo
 	require.NoError(t, json.Unmarshal([]byte(out), &v))
-	require.True(t, strings.HasPrefix(v.Version, "v0."), v.Version)
+	require.True(t, strings.HasPrefix(v.Version, "v1."), v.Version)
 	require.NotEmpty(t, v.Go)
 	require.True(t, v.Cgo, "releases are built with cgo; install a C compiler, or set CGO_ENABLED=1")
 }
