@@ -5,10 +5,13 @@ x-container: &container
   image: ${LEDGERD_IMAGE:?set LEDGERD_IMAGE to the name that docker load has printed}
   read_only: true
   security_opt: ["no-new-privileges:true"]
+  # The node is root, so that PostgreSQL can run as another user, which cannot read the keys.
+  user: "0:0"
+  cap_drop: [ALL]
+  cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
 
 x-node: &node
   <<: *container
-  cap_drop: [ALL]
   depends_on:
     genesis: {condition: service_completed_successfully}
   tmpfs: ["/tmp:mode=1777"]
@@ -21,10 +24,9 @@ x-node: &node
     start_period: 1m
 
 services:
-  # Makes the keys and the genesis at the first start. It is root only because it owns no volume yet.
+  # Makes the keys and the genesis at the first start.
   genesis:
     <<: *container
-    user: "0:0"
     network_mode: none
     working_dir: /homes
     volumes: ["node0:/homes/node0", "node1:/homes/node1", "node2:/homes/node2"]
@@ -41,7 +43,6 @@ services:
         for name in node0 node1 node2; do
           [ -e $$name/node/genesis.json ] || ledgerd init --home $$name/node --genesis node0/genesis.json --bind 0.0.0.0
         done
-        chown -R 10001:10001 node0 node1 node2
         touch node0/founded node1/founded node2/founded
 
   node0:

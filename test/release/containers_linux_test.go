@@ -56,34 +56,53 @@ type cluster struct {
 	shell
 	*netns.Network
 	image image
+	names []string
+	hosts []int // of each name
 }
 
 func newCluster(s shell, names []string) *cluster {
-	network, err := netns.New(netip.MustParsePrefix("10.0.0.0/24"), len(names))
+	network, err := netns.New(netip.MustParsePrefix("10.0.0.0/24"), len(names)+1)
 	if errors.Is(err, netns.ErrUnavailable) {
 		testenv.Missing(s, "%v", err)
 	}
 	require.NoError(s, err)
 	s.Cleanup(func() { network.Close() })
-	c := &cluster{s, network, unpack(s, runtime.GOARCH)}
-	hosts := "127.0.0.1 localhost\n"
-	for i, name := range names {
-		hosts += fmt.Sprintf("%v %s\n", network.Host(i).Addr, name)
-	}
-	require.NoError(s, os.WriteFile(c.image.root+"/etc/hosts", []byte(hosts), 0o644))
+	c := &cluster{s, network, unpack(s, runtime.GOARCH), names, []int{0, 1, 2}}
+	c.move(0)
 	return c
 }
 
-// container returns a shell in the image's read-only root. mounts has folders of the test by their
-// paths in the container.
-func (c *cluster) container(host int, user string, mounts map[string]string, dir string) shell {
-	s := shell{T: c.T, host: c.Host(host), env: c.image.Config.Env}
-	s.wrapper = []string{"bwrap", "--unshare-pid", "--as-pid-1", "--unshare-ipc", "--ro-bind", c.image.root, "/", "--proc", "/proc", "--dev", "/dev", "--chmod", "1777", "/dev/shm"}
-	for path, source := range mounts {
-		require.NoError(c, os.MkdirAll(c.image.root+path, 0o755))
-		s.wrapper = append(s.wrapper, "--bind", filepath.Join(c.dir, source), path)
+// move gives a member the address that no member has.
+func (c *cluster) move(member int) {
+	free := 0
+	for slices.Contains(c.hosts, free) {
+		free++
 	}
-	s.wrapper = append(s.wrapper, "--chdir", cmp.Or(dir, c.image.Config.WorkingDir), "chroot", "--skip-chdir", "--userspec", cmp.Or(user, c.image.Config.User), "/")
+	c.hosts[member] = free
+	hosts := "127.0.0.1 localhost\n"
+	for i, name := range c.names {
+		hosts += fmt.Sprintf("%v %s\n", c.Host(c.hosts[i]).Addr, name)
+	}
+	require.NoError(c, os.WriteFile(c.image.root+"/etc/hosts", []byte(hosts), 0o644))
+}
+
+// container returns a shell in the image's read-only root. mounts has files of the test by their
+// paths in the container. Only the user root has the capabilities.
+func (c *cluster) container(member int, user string, capabilities []string, mounts map[string]string, dir string) shell {
+	s := shell{T: c.T, host: c.Host(c.hosts[member]), env: c.image.Config.Env}
+	s.wrapper = []string{"bwrap", "--unshare-pid", "--as-pid-1", "--unshare-ipc", "--bind", c.image.root, "/", "--proc", "/proc", "--dev", "/dev", "--chmod", "1777", "/dev/shm"}
+	for path, source := range mounts {
+		s.wrapper = append(s.wrapper, "--dir", filepath.Dir(path), "--bind", filepath.Join(c.dir, source), path)
+	}
+	s.wrapper = append(s.wrapper, "--remount-ro", "/", "--chdir", cmp.Or(dir, c.image.Config.WorkingDir))
+	if user != "0:0" {
+		s.wrapper = append(s.wrapper, "chroot", "--skip-chdir", "--userspec", cmp.Or(user, c.image.Config.User), "/")
+		return s
+	}
+	s.wrapper = append(s.wrapper, "--cap-drop", "ALL")
+	for _, name := range capabilities {
+		s.wrapper = append(s.wrapper, "--cap-add", "CAP_"+name)
+	}
 	return s
 }
 
@@ -93,37 +112,33 @@ func (s shell) complete(args ...string) {
 	require.Zero(s, p.Wait(s, testenv.Timeout), p.Stderr())
 }
 
-// use starts the members, runs the README's commands in the first one, and finds their table after
-// a restart of all members.
-func (c *cluster) use(start func() (first shell, members []sandbox), commands string) {
+func (b sandbox) stop(t *testing.T) {
+	require.NoError(t, syscall.Kill(b.pid, syscall.SIGTERM))
+	require.Zero(t, b.Wait(t, testenv.Timeout), b.Stderr())
+}
+
+const readKey = "SELECT pg_read_file('/var/lib/ledgerd/node/node.key')"
+
+// use runs the README's commands in the first member's container. It returns a function that makes
+// their call of psql with another statement.
+func (s shell) use(commands string) (psql func(statement string) string) {
 	commands = regexp.MustCompile(`docker compose exec (-T )?node0 |kubectl --namespace ledgerd exec ledgerd-0 -- `).ReplaceAllString(commands, "")
-	stop := func(members []sandbox) {
-		for _, m := range members {
-			require.NoError(c, syscall.Kill(m.pid, syscall.SIGTERM))
-		}
-		for _, m := range members {
-			require.Zero(c, m.Wait(c, testenv.Timeout), m.Stderr())
-		}
-	}
-	first, members := start()
-	first.await("ledgerd clients list --home node")
-	first.run(commands + "\necho $TOKEN > token")
-	stop(members)
-	first, members = start()
-	query := strings.Replace(commands[strings.Index(commands, "psql "):], "CREATE TABLE notes (note text)", "TABLE notes", 1)
-	require.Contains(c, first.await("TOKEN=$(cat token); "+query), "(0 rows)")
-	stop(members)
+	s.await("ledgerd clients list --home node")
+	s.run(commands + "\necho $TOKEN > token")
+	call := commands[strings.Index(commands, "psql "):strings.LastIndex(commands, " -c ")]
+	return func(statement string) string { return "TOKEN=$(cat token); " + call + ` -Atc "` + statement + `"` }
 }
 
 // TestCompose runs the services as `docker compose config` describes them.
 func TestCompose(t *testing.T) {
-	s := newShell(t, "docker-compose", "bwrap", "umoci", "skopeo")
+	s := newShell(t, "docker-compose", "bwrap", "umoci", "skopeo", "curl")
 	const config = `docker-compose --file "$REPO/deploy/compose/compose.yaml" config --format json`
 	s.refuses(config, "set LEDGERD_IMAGE")
 	var project struct {
 		Services map[string]struct {
 			User              string
-			WorkingDir        string `json:"working_dir"`
+			CapAdd            []string `json:"cap_add"`
+			WorkingDir        string   `json:"working_dir"`
 			Entrypoint, Tmpfs []string
 			Volumes           []struct{ Source, Target string }
 			Healthcheck       struct{ Test []string }
@@ -133,20 +148,20 @@ func TestCompose(t *testing.T) {
 	names := []string{"node0", "node1", "node2"}
 	require.Len(t, project.Services, len(names)+1)
 	c := newCluster(s, names)
-	service := func(host int, name string) shell {
-		mounts := map[string]string{}
-		for _, v := range project.Services[name].Volumes {
+	service := func(member int, name string) shell {
+		spec, mounts := project.Services[name], map[string]string{}
+		for _, v := range spec.Volumes {
 			mounts[v.Target] = v.Source
-			s.run("mkdir -p " + v.Source)
+			s.run("test -d " + v.Source + " || cp -a " + c.image.root + "/var/lib/ledgerd " + v.Source) // as Docker fills a new volume
 		}
-		for _, tmpfs := range project.Services[name].Tmpfs {
+		for _, tmpfs := range spec.Tmpfs {
 			path, mode, _ := strings.Cut(tmpfs, ":mode=")
 			mounts[path] = name + ".tmp"
 			s.run("mkdir -p -m " + mode + " " + mounts[path])
 		}
-		return c.container(host, project.Services[name].User, mounts, project.Services[name].WorkingDir)
+		return c.container(member, spec.User, spec.CapAdd, mounts, spec.WorkingDir)
 	}
-	c.use(func() (first shell, members []sandbox) {
+	up := func() (members []sandbox) {
 		service(0, "genesis").complete(project.Services["genesis"].Entrypoint...)
 		for i, name := range names {
 			members = append(members, service(i, name).sandbox(slices.Concat(c.image.Config.Entrypoint, c.image.Config.Cmd)...))
@@ -154,19 +169,42 @@ func TestCompose(t *testing.T) {
 		for i, name := range names {
 			service(i, name).await(strings.Join(project.Services[name].Healthcheck.Test[1:], " "))
 		}
-		return service(0, names[0]), members
-	}, guide(t, "deploy/README.md", "Compose")[0])
+		return members
+	}
+	members, first := up(), service(0, names[0])
+	psql := first.use(guide(t, "deploy/README.md", "Compose")[0])
+	first.refuses(psql(readKey), "Permission denied")
+	s.host = c.Host(c.hosts[1]) // Docker forwards the published port to the container's address
+	s.run(fmt.Sprintf("curl --fail --insecure --connect-to ::%v: https://127.0.0.1:8545/", c.Host(c.hosts[0]).Addr))
+	for _, m := range members {
+		m.stop(t)
+	}
+	up()
+	require.Equal(t, "0", first.await(psql("SELECT count(*) FROM notes")))
 }
 
-// A podContainer is a container as the API server stores it.
+// A pod is the template of a pod as the API server stores it.
+type pod struct {
+	InitContainers, Containers []podContainer
+	SecurityContext            struct{ RunAsUser, RunAsGroup, FSGroup int }
+	Volumes                    []struct {
+		Name   string
+		Secret struct {
+			SecretName  string
+			DefaultMode os.FileMode
+		}
+	}
+}
+
 type podContainer struct {
 	Command, Args []string
 	Env           []struct {
 		Name, Value string
 		ValueFrom   struct{ FieldRef struct{ FieldPath string } }
 	}
-	VolumeMounts []struct{ Name, MountPath string }
-	Ports        []struct {
+	SecurityContext struct{ Capabilities struct{ Add []string } }
+	VolumeMounts    []struct{ Name, MountPath, SubPath, SubPathExpr string }
+	Ports           []struct {
 		Name          string
 		ContainerPort int
 	}
@@ -175,79 +213,106 @@ type podContainer struct {
 	}
 }
 
-// TestChart installs the chart at a real API server, and runs the stored pods as a kubelet would.
+// TestChart installs the chart at a real API server, and runs the stored pods as a kubelet would. Then
+// it replaces the pods one by one, each at a new address.
 func TestChart(t *testing.T) {
 	s := newShell(t, "kube-apiserver", "kubectl", "helm", "etcd", "bwrap", "umoci", "skopeo")
 	s = withAPIServer(s).with("IMAGE=registry.invalid/ledgerd", "PATH="+s.dir+":"+os.Getenv("PATH"))
 	steps := guide(t, "deploy/README.md", "Kubernetes")
-	s.run("tar -xz --strip-components 1 -f " + artifact(t, "*-linux-ARCH.tar.gz"))
-	s.refuses("helm template deploy/helm/ledgerd --set image=x", "set fingerprint")
-	s.run("cd deploy/helm\n" + steps[0])
-	s.run("kubectl label namespace ledgerd pod-security.kubernetes.io/warn=restricted")
-	s.run("helm template other deploy/helm/ledgerd --set image=x,fingerprint=00,spreadBy=,storage.className=fast | kubectl --namespace ledgerd apply --warnings-as-errors --validate=strict -f -")
+	s.run("tar -xz -f " + artifact(t, "*-linux-ARCH.tar.gz") + ` --strip-components 1 --wildcards '*64/ledgerd'; cp -r "$REPO/deploy/helm" .`)
+	s.refuses("helm template helm/ledgerd --set image=x", "set fingerprint")
+	s.run("cd helm\n" + steps[0])
+	for level, values := range map[string]string{
+		"restricted": "spreadBy=,storage.className=fast",
+		"baseline":   "separatePostgres=true,volumes[0].name=b,volumes[0].persistentVolumeClaim.claimName=b,volumeMounts[0].name=b,volumeMounts[0].mountPath=/b",
+	} {
+		s.run(fmt.Sprintf(`kubectl create namespace %s; kubectl label namespace %[1]s pod-security.kubernetes.io/warn=%[1]s
+			helm template other helm/ledgerd --set 'image=x,fingerprint=00,%s' | kubectl --namespace %[1]s apply --warnings-as-errors --validate=strict -f -`, level, values))
+	}
 
-	var set struct {
-		Spec struct {
-			Replicas    int
-			ServiceName string
-			Template    struct {
-				Spec struct {
-					InitContainers, Containers []podContainer
-					SecurityContext            struct{ RunAsUser, RunAsGroup, FSGroup int }
-					Volumes                    []struct {
-						Name   string
-						Secret struct {
-							SecretName  string
-							DefaultMode os.FileMode
-						}
-					}
-				}
-			}
-		}
-	}
-	s.decode("kubectl --namespace ledgerd get statefulset ledgerd -o json", &set)
-	pod, ids := set.Spec.Template.Spec, set.Spec.Template.Spec.SecurityContext
 	var names []string
-	for i := range set.Spec.Replicas {
-		names = append(names, fmt.Sprintf("ledgerd-%d.%s.ledgerd.svc", i, set.Spec.ServiceName))
-		s.run(fmt.Sprintf("install -d -m 2775 -g %d pod%d/data", ids.FSGroup, i))
-		for _, v := range pod.Volumes {
-			dir := fmt.Sprintf("%s/pod%d/%s", s.dir, i, v.Name)
-			s.run("install -d -m 777 " + dir)
-			var secret struct{ Data map[string][]byte }
-			if v.Secret.SecretName != "" {
-				s.decode("kubectl --namespace ledgerd get secret -o json "+v.Secret.SecretName, &secret)
-			}
-			for name, content := range secret.Data {
-				require.NotRegexp(t, `(admin|account|client)\.key`, name)
-				require.NoError(t, errors.Join(os.WriteFile(dir+"/"+name, content, v.Secret.DefaultMode), os.Chown(dir+"/"+name, 0, ids.FSGroup)))
-			}
-		}
+	for i := range 3 {
+		names = append(names, fmt.Sprintf("ledgerd-%d.ledgerd.ledgerd.svc", i))
 	}
+	require.Equal(t, "3 ledgerd None", s.run("kubectl --namespace ledgerd get statefulset/ledgerd service/ledgerd -o jsonpath='{.items[0].spec.replicas} {.items[0].spec.serviceName} {.items[1].spec.clusterIP}'"))
 	c := newCluster(s, names)
-	container := func(i int, spec podContainer) shell {
-		mounts := map[string]string{}
-		for _, m := range spec.VolumeMounts {
-			mounts[m.MountPath] = fmt.Sprintf("pod%d/%s", i, m.Name)
+	nodes, members := make([]shell, len(names)), make([]sandbox, len(names))
+	var p pod
+	start := func(i int) {
+		s.decode("kubectl --namespace ledgerd get statefulset ledgerd -o jsonpath='{.spec.template.spec}'", &p)
+		c.mount(i, p)
+		setup := c.podContainer(i, p, p.InitContainers[0])
+		setup.complete(p.InitContainers[0].Command...)
+		nodes[i] = c.podContainer(i, p, p.Containers[0])
+		for j := range names {
+			key, _, _ := strings.Cut(s.run(fmt.Sprintf("sha256sum helm/keys/ledgerd-%d/node.key", j)), " ")
+			for _, in := range []shell{setup, nodes[i]} {
+				require.Equal(t, i == j, strings.Contains(in.run("sha256sum /keys/* node/*.key || true"), key), "pod %d, key %d", i, j)
+			}
 		}
-		in := c.container(i, fmt.Sprintf("%d:%d", ids.RunAsUser, ids.RunAsGroup), mounts, "")
-		for _, e := range spec.Env {
-			in = in.with(e.Name + "=" + cmp.Or(e.Value, map[string]string{"metadata.name": fmt.Sprint("ledgerd-", i)}[e.ValueFrom.FieldRef.FieldPath]))
-		}
-		return in
+		members[i] = nodes[i].sandbox(slices.Concat(c.image.Config.Entrypoint, p.Containers[0].Args)...)
 	}
-	node := pod.Containers[0]
-	c.use(func() (first shell, members []sandbox) {
-		for i := range names {
-			s.run(fmt.Sprintf("chmod -R g+rwX pod%d/data", i)) // as a storage driver that ignores fsGroupChangePolicy
-			container(i, pod.InitContainers[0]).complete(pod.InitContainers[0].Command...)
-			members = append(members, container(i, node).sandbox(slices.Concat(c.image.Config.Entrypoint, node.Args)...))
+	replace := func(i int) {
+		members[i].stop(t)
+		c.move(i)
+		start(i)
+		p.Containers[0].probe(t, c.Host(c.hosts[i]))
+	}
+	for i := range names {
+		start(i)
+	}
+	for i := range names {
+		p.Containers[0].probe(t, c.Host(c.hosts[i]))
+	}
+	psql := nodes[0].use(steps[1])
+	nodes[0].run(psql(readKey))
+
+	s.run("cd helm\n" + steps[2])
+	for i := range slices.Backward(names) {
+		replace(i)
+	}
+	require.Equal(t, "0", nodes[0].await(psql("SELECT count(*) FROM notes")))
+	nodes[0].refuses(psql(readKey), "Permission denied")
+	for _, dir := range []string{"/tmp", "/var/lib/ledgerd"} {
+		nodes[0].refuses(psql("COPY notes TO '"+dir+"/notes'"), "Permission denied")
+	}
+
+	s.run("for i in 0 1 2; do install -m 600 helm/keys/ledgerd-$i/admin.key pod0/tmp/$i.key; done")
+	nodes[0].run("ledgerd log reconfigure --home node --engine comet --key /tmp/0.key --key /tmp/1.key --key /tmp/2.key")
+	replace(2)
+	nodes[0].await(psql("INSERT INTO notes VALUES ('comet')"))
+}
+
+// mount prepares the volumes of a pod. It opens the data to everybody, as the least careful storage drivers do.
+func (c *cluster) mount(member int, p pod) {
+	group := p.SecurityContext.FSGroup
+	c.run(fmt.Sprintf("mkdir -p pod%d/data; cd pod%[1]d; chgrp -R %d data; chmod -R g+rwX data; chmod 2777 data", member, group))
+	for _, v := range p.Volumes {
+		dir := fmt.Sprintf("%s/pod%d/%s", c.dir, member, v.Name)
+		c.run(fmt.Sprintf("rm -rf %s; install -d -m 2777 -g %d %[1]s", dir, group))
+		var secret struct{ Data map[string][]byte }
+		if v.Secret.SecretName != "" {
+			c.decode("kubectl --namespace ledgerd get secret -o json "+v.Secret.SecretName, &secret)
 		}
-		for i := range names {
-			node.probe(t, c.Host(i))
+		for name, content := range secret.Data {
+			require.NotRegexp(c, `(admin|account|client)\.key`, name)
+			require.NoError(c, os.WriteFile(dir+"/"+name, content, v.Secret.DefaultMode))
 		}
-		return container(0, node), members
-	}, steps[1])
+	}
+}
+
+func (c *cluster) podContainer(member int, p pod, spec podContainer) shell {
+	var env, references []string
+	for _, e := range spec.Env {
+		value := cmp.Or(e.Value, map[string]string{"metadata.name": fmt.Sprint("ledgerd-", member)}[e.ValueFrom.FieldRef.FieldPath])
+		env, references = append(env, e.Name+"="+value), append(references, "$("+e.Name+")", value)
+	}
+	mounts := map[string]string{}
+	for _, m := range spec.VolumeMounts {
+		mounts[m.MountPath] = fmt.Sprintf("pod%d/%s/%s%s", member, m.Name, m.SubPath, strings.NewReplacer(references...).Replace(m.SubPathExpr))
+	}
+	user := fmt.Sprintf("%d:%d", p.SecurityContext.RunAsUser, p.SecurityContext.RunAsGroup)
+	return c.container(member, user, spec.SecurityContext.Capabilities.Add, mounts, "").with(env...)
 }
 
 // probe waits until all probes of a container succeed.

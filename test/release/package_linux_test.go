@@ -60,8 +60,7 @@ func TestPackage(t *testing.T) {
 		require.Equal(t, "42\n0", s.await("psql -Atq -v ON_ERROR_STOP=1 -c 'SET jit_above_cost = 0' -c 'SET force_parallel_mode = on' -c 'SELECT sum(n) FROM t' -c 'SELECT min(number) FROM chain.blocks'"))
 	}
 	works()
-	const readKey = `psql -c "SELECT pg_read_file('/var/lib/ledgerd/node/node.key')"`
-	s.run(readKey)
+	s.run(`psql -c "` + readKey + `"`)
 	s.refuses(`psql -c "COPY t TO PROGRAM 'cat > /var/lib/postgresql/t'"`, "failed")
 
 	// Neither a reload nor an upgrade of the package restarts the node. A crash does.
@@ -81,7 +80,7 @@ func TestPackage(t *testing.T) {
 	works()
 	s.run(comet)
 	s.await("psql -c 'INSERT INTO t VALUES (0)'")
-	s.refuses(readKey, "Permission denied")
+	s.refuses(`psql -c "`+readKey+`"`, "Permission denied")
 	s.run("systemctl restart ledgerd")
 	works()
 

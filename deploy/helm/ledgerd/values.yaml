@@ -10,6 +10,11 @@ fingerprint: ""
 # The Secret with the files of keys.sh. Default: RELEASE-keys.
 secret: ""
 
+# true: the node runs as root with six capabilities, and PostgreSQL as another user, which cannot read
+# the node's keys. The pods then meet the standard "baseline", not "restricted". Never set it back to
+# false, because root then owns the files.
+separatePostgres: false
+
 # Settings of config.toml, for all pods: docs/reference/settings.md. Write values as strings.
 settings:
   node.memory: 1GiB
@@ -17,6 +22,10 @@ settings:
 storage:
   size: 20Gi
   className: "" # "": the cluster's default
+
+# More volumes of each pod, and their mounts in the node's container, such as a folder for backup.url.
+volumes: []
+volumeMounts: []
 
 # Leave room for PostgreSQL, which node.memory does not count.
 resources:

@@ -9,5 +9,9 @@ resources: {{ toJson .Values.resources }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
-  capabilities: {drop: [ALL]}
+  capabilities:
+    drop: [ALL]
+    {{- if .Values.separatePostgres }}
+    add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
+    {{- end }}
 {{- end }}

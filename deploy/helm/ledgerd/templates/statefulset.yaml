@@ -1,4 +1,6 @@
 {{- $fingerprint := required "set fingerprint, or pass the values.yaml of keys.sh" .Values.fingerprint -}}
+{{- $keys := list "node.key" "consensus.key" "tls.crt" "tls.key" "member.card" -}}
+{{- $user := .Values.separatePostgres | ternary 0 10001 -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -30,15 +32,14 @@ spec:
                 matchLabels: {{- include "ledgerd.labels" $ | nindent 18 }}
       {{- end }}
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
+        runAsNonRoot: {{ not .Values.separatePostgres }}
+        runAsUser: {{ $user }}
+        runAsGroup: {{ $user }}
         fsGroup: 10001
         # Otherwise each mount would open the keys to the group, and the node would refuse them.
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       initContainers:
-        # Only this container sees the Secret, which has the keys of all members.
         - name: init
           {{- include "ledgerd.container" . | nindent 10 }}
           command:
@@ -46,15 +47,19 @@ spec:
             - -euc
             - |
               umask 077
+              {{- if .Values.separatePostgres }}
+              # Otherwise PostgreSQL's user could replace the node's folders.
+              chmod o-w . /tmp
+              {{- end }}
               if [ -e node/genesis.json ]; then
                 # Some storage drivers ignore fsGroupChangePolicy.
                 [ "$(stat -c %a node/node.key)" = 600 ] || chmod -R go= node
                 exit
               fi
               mkdir -p node
-              for file in node.key consensus.key tls.crt tls.key member.card; do
+              for file in {{ join " " $keys }}; do
                 rm -f node/$file
-                cat /keys/$POD.$file >node/$file
+                cat /keys/$file >node/$file
               done
               exec ledgerd init --home node --genesis /keys/genesis.json --fingerprint {{ $fingerprint | squote }} --bind 0.0.0.0
           env:
@@ -62,7 +67,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           volumeMounts:
             - {name: data, mountPath: /var/lib/ledgerd}
-            - {name: keys, mountPath: /keys, readOnly: true}
+            - {name: tmp, mountPath: /tmp}
+            # The Secret has the keys of all members. A pod mounts only its own files.
+            - {name: keys, readOnly: true, mountPath: /keys/genesis.json, subPath: genesis.json}
+            {{- range $keys }}
+            - {name: keys, readOnly: true, mountPath: /keys/{{ . }}, subPathExpr: "$(POD).{{ . }}"}
+            {{- end }}
       containers:
         - name: ledgerd
           {{- include "ledgerd.container" . | nindent 10 }}
@@ -94,6 +104,9 @@ spec:
             - {name: data, mountPath: /var/lib/ledgerd}
             - {name: tmp, mountPath: /tmp}
             - {name: shm, mountPath: /dev/shm}
+            {{- range .Values.volumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
         - name: keys
           secret:
@@ -103,6 +116,9 @@ spec:
           emptyDir: {}
         - name: shm
           emptyDir: {medium: Memory}
+        {{- range .Values.volumes }}
+        - {{ toJson . }}
+        {{- end }}
   volumeClaimTemplates:
     - metadata:
         name: data
