@@ -22,7 +22,7 @@ import (
 
 // TestReproducible builds the release's commit again, in another folder and another environment.
 func TestReproducible(t *testing.T) {
-	s := newShell(t).with("TZ=Asia/Tokyo", "LC_ALL=C.UTF-8", "CGO_CFLAGS=-O0", "GOAMD64=v3", "TMPDIR="+t.TempDir())
+	s := newShell(t).with("TZ=Asia/Tokyo", "LC_ALL=C.UTF-8", "CGO_CFLAGS=-O0", "GOAMD64=v3", "GOFIPS140=latest", "TMPDIR="+t.TempDir())
 	if os.Getenv("LEDGERD_WARM_CACHE") == "" {
 		s = s.with("GOCACHE=" + t.TempDir())
 	}
