@@ -188,8 +188,9 @@ type pod struct {
 	InitContainers, Containers []podContainer
 	SecurityContext            struct{ RunAsUser, RunAsGroup, FSGroup int }
 	Volumes                    []struct {
-		Name   string
-		Secret struct {
+		Name                  string
+		PersistentVolumeClaim struct{ ClaimName string }
+		Secret                struct {
 			SecretName  string
 			DefaultMode os.FileMode
 		}
@@ -214,7 +215,7 @@ type podContainer struct {
 }
 
 // TestChart installs the chart at a real API server, and runs the stored pods as a kubelet would. Then
-// it replaces the pods one by one, each at a new address.
+// it replaces the pods one by one, each at a new address. At last it restores the network on new volumes.
 func TestChart(t *testing.T) {
 	s := newShell(t, "kube-apiserver", "kubectl", "helm", "etcd", "bwrap", "umoci", "skopeo")
 	s = withAPIServer(s).with("IMAGE=registry.invalid/ledgerd", "PATH="+s.dir+":"+os.Getenv("PATH"))
@@ -222,10 +223,7 @@ func TestChart(t *testing.T) {
 	s.run("tar -xz -f " + artifact(t, "*-linux-ARCH.tar.gz") + ` --strip-components 1 --wildcards '*64/ledgerd'; cp -r "$REPO/deploy/helm" .`)
 	s.refuses("helm template helm/ledgerd --set image=x", "set fingerprint")
 	s.run("cd helm\n" + steps[0])
-	for level, values := range map[string]string{
-		"restricted": "spreadBy=,storage.className=fast",
-		"baseline":   "separatePostgres=true,volumes[0].name=b,volumes[0].persistentVolumeClaim.claimName=b,volumeMounts[0].name=b,volumeMounts[0].mountPath=/b",
-	} {
+	for level, values := range map[string]string{"restricted": "spreadBy=,storage.className=fast", "baseline": "separatePostgres=true"} {
 		s.run(fmt.Sprintf(`kubectl create namespace %s; kubectl label namespace %[1]s pod-security.kubernetes.io/warn=%[1]s
 			helm template other helm/ledgerd --set 'image=x,fingerprint=00,%s' | kubectl --namespace %[1]s apply --warnings-as-errors --validate=strict -f -`, level, values))
 	}
@@ -239,6 +237,7 @@ func TestChart(t *testing.T) {
 	nodes, members := make([]shell, len(names)), make([]sandbox, len(names))
 	var p pod
 	start := func(i int) {
+		p = pod{}
 		s.decode("kubectl --namespace ledgerd get statefulset ledgerd -o jsonpath='{.spec.template.spec}'", &p)
 		c.mount(i, p)
 		setup := c.podContainer(i, p, p.InitContainers[0])
@@ -250,7 +249,11 @@ func TestChart(t *testing.T) {
 				require.Equal(t, i == j, strings.Contains(in.run("sha256sum /keys/* node/*.key || true"), key), "pod %d, key %d", i, j)
 			}
 		}
-		members[i] = nodes[i].sandbox(slices.Concat(c.image.Config.Entrypoint, p.Containers[0].Args)...)
+		entrypoint := c.image.Config.Entrypoint
+		if p.Containers[0].Command != nil {
+			entrypoint = p.Containers[0].Command
+		}
+		members[i] = nodes[i].sandbox(slices.Concat(entrypoint, p.Containers[0].Args)...)
 	}
 	replace := func(i int) {
 		members[i].stop(t)
@@ -258,16 +261,20 @@ func TestChart(t *testing.T) {
 		start(i)
 		p.Containers[0].probe(t, c.Host(c.hosts[i]))
 	}
-	for i := range names {
-		start(i)
+	startAll := func() {
+		for i := range names {
+			start(i)
+		}
+		for i := range names {
+			p.Containers[0].probe(t, c.Host(c.hosts[i]))
+		}
 	}
-	for i := range names {
-		p.Containers[0].probe(t, c.Host(c.hosts[i]))
-	}
+	startAll()
 	psql := nodes[0].use(steps[1])
 	nodes[0].run(psql(readKey))
 
-	s.run("cd helm\n" + steps[2])
+	backup := guide(t, "deploy/README.md", "Back up and restore")
+	s.run("cd helm\n" + steps[2] + "\n" + backup[0])
 	for i := range slices.Backward(names) {
 		replace(i)
 	}
@@ -277,10 +284,30 @@ func TestChart(t *testing.T) {
 		nodes[0].refuses(psql("COPY notes TO '"+dir+"/notes'"), "Permission denied")
 	}
 
-	s.run("for i in 0 1 2; do install -m 600 helm/keys/ledgerd-$i/admin.key pod0/tmp/$i.key; done")
-	nodes[0].run("ledgerd log reconfigure --home node --engine comet --key /tmp/0.key --key /tmp/1.key --key /tmp/2.key")
+	signed := func(command string) string {
+		s.run("for i in 0 1 2; do install -m 600 helm/keys/ledgerd-$i/admin.key pod0/tmp/$i.key; done")
+		return nodes[0].run(command + " --home node --key /tmp/0.key --key /tmp/1.key --key /tmp/2.key")
+	}
+	signed("ledgerd log reconfigure --engine comet")
 	replace(2)
-	nodes[0].await(psql("INSERT INTO notes VALUES ('comet')"))
+	nodes[0].await(psql("INSERT INTO notes VALUES ('kept')"))
+
+	for _, m := range members {
+		m.stop(t)
+	}
+	s.run("mv pod0/data/token .; rm -r pod?; cd helm\n" + backup[1])
+	startAll()
+	id := regexp.MustCompile(`--recovery \w+`).FindString(signed("ledgerd restore"))
+	for _, node := range nodes[1:] {
+		node.run("ledgerd restore --home node " + id)
+	}
+	for _, m := range members {
+		require.NoError(t, syscall.Kill(m.pid, syscall.SIGTERM))
+		m.Wait(t, testenv.Timeout)
+	}
+	s.run("mv token pod0/data; cd helm\n" + strings.Replace(backup[1], "paused=true", "paused=false", 1))
+	startAll()
+	require.Equal(t, "kept", nodes[0].await(psql("SELECT DISTINCT note FROM notes")))
 }
 
 // mount prepares the volumes of a pod. It opens the data to everybody, as the least careful storage drivers do.
@@ -289,6 +316,10 @@ func (c *cluster) mount(member int, p pod) {
 	c.run(fmt.Sprintf("mkdir -p pod%d/data; cd pod%[1]d; chgrp -R %d data; chmod -R g+rwX data; chmod 2777 data", member, group))
 	for _, v := range p.Volumes {
 		dir := fmt.Sprintf("%s/pod%d/%s", c.dir, member, v.Name)
+		if claim := v.PersistentVolumeClaim.ClaimName; claim != "" {
+			c.run(fmt.Sprintf("mkdir -p %s; ln -sfn ../%[1]s %s", claim, dir))
+			continue
+		}
 		c.run(fmt.Sprintf("rm -rf %s; install -d -m 2777 -g %d %[1]s", dir, group))
 		var secret struct{ Data map[string][]byte }
 		if v.Secret.SecretName != "" {
@@ -315,8 +346,12 @@ func (c *cluster) podContainer(member int, p pod, spec podContainer) shell {
 	return c.container(member, user, spec.SecurityContext.Capabilities.Add, mounts, "").with(env...)
 }
 
-// probe waits until all probes of a container succeed.
+// probe waits until all probes of a container succeed. Only a container with its own command has none.
 func (c podContainer) probe(t *testing.T, host *netns.Host) {
+	if c.Command != nil {
+		require.Zero(t, c.StartupProbe.HTTPGet.Path+c.LivenessProbe.HTTPGet.Path+c.ReadinessProbe.HTTPGet.Path)
+		return
+	}
 	client := http.Client{Transport: &http.Transport{DialContext: host.DialContext, DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	ports := map[string]int{}
 	for _, p := range c.Ports {

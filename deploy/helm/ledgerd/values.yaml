@@ -15,6 +15,9 @@ secret: ""
 # false, because root then owns the files.
 separatePostgres: false
 
+# true: the pods run no node, so that `kubectl exec` can restore or repair the homes.
+paused: false
+
 # Settings of config.toml, for all pods: docs/reference/settings.md. Write values as strings.
 settings:
   node.memory: 1GiB

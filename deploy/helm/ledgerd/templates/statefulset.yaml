@@ -76,7 +76,6 @@ spec:
       containers:
         - name: ledgerd
           {{- include "ledgerd.container" . | nindent 10 }}
-          args: [start, --home, node, --fingerprint, {{ $fingerprint | quote }}]
           terminationMessagePolicy: FallbackToLogsOnError
           env:
             {{- range $key, $value := .Values.settings }}
@@ -86,6 +85,10 @@ spec:
           ports:
             - {name: rpc, containerPort: 8545}
             - {name: metrics, containerPort: 9545}
+          {{- if .Values.paused }}
+          command: [tini, --, sleep, infinity]
+          {{- else }}
+          args: [start, --home, node, --fingerprint, {{ $fingerprint | quote }}]
           # A start may have to rebuild an application from the log.
           startupProbe:
             httpGet: {scheme: HTTPS, port: metrics, path: /healthz}
@@ -100,6 +103,7 @@ spec:
             httpGet: {scheme: HTTPS, port: metrics, path: /readyz}
             periodSeconds: 5
             timeoutSeconds: 5
+          {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/ledgerd}
             - {name: tmp, mountPath: /tmp}
