@@ -25,6 +25,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -259,22 +260,11 @@ func tree(t *testing.T, dir string) map[string][32]byte {
 	return all
 }
 
-// guide returns the code block of docs/backup.md that has a text.
-func guide(t *testing.T, text string) string {
-	page, err := os.ReadFile("../../docs/backup.md")
-	require.NoError(t, err)
-	for _, block := range regexp.MustCompile("(?s)```[a-z]+\n(.*?)\n```").FindAllStringSubmatch(string(page), -1) {
-		if strings.Contains(block[1], text) {
-			return block[1]
-		}
-	}
-	require.FailNow(t, "the guide lacks "+text)
-	return ""
-}
+const page = "docs/backup.md"
 
 // commands returns the arguments of each command in a block of the guide. pairs are old and new texts.
 func commands(t *testing.T, text string, pairs ...string) (all [][]string) {
-	for line := range strings.Lines(strings.NewReplacer(pairs...).Replace(guide(t, text))) {
+	for line := range strings.Lines(strings.NewReplacer(pairs...).Replace(guide.Block(t, page, text))) {
 		line, _, _ = strings.Cut(line, "#")
 		all = append(all, strings.Fields(line)[1:])
 	}

@@ -24,6 +24,7 @@ import (
 
 	"ledgerd/consensus/view"
 	"ledgerd/node/snapshot"
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -78,7 +79,7 @@ func TestFourDisksLost(t *testing.T) {
 	require.NoError(t, err)
 	for i, node := range n.Nodes {
 		require.NoError(t, os.WriteFile(filepath.Join(node.Home, "backup.key"), key, 0o600))
-		n.set(i, strings.ReplaceAll(guide(t, "[backup]"), "/mnt/backup", n.place))
+		n.set(i, strings.ReplaceAll(guide.Block(t, page, "[backup]"), "/mnt/backup", n.place))
 	}
 	n.nodes = n.Start(t)
 	stop, oldZxid := n.load(1), n.lock(2)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -30,7 +31,7 @@ func startPrometheus(t *testing.T, n *process.Network, rules, interval string) p
 	dir, address := t.TempDir(), testenv.FreeAddress(t)
 	targets, err := json.Marshal(n.Addresses(testnet.PortMetrics))
 	require.NoError(t, err)
-	config := regexp.MustCompile(`targets: .*`).ReplaceAllString(guide(t, "global:"), "targets: "+string(targets))
+	config := regexp.MustCompile(`targets: .*`).ReplaceAllString(guide.Block(t, page, "global:")+"\n", "targets: "+string(targets))
 	config = strings.NewReplacer("15s", interval, "scheme: https", "scheme: http").Replace(config)
 	for name, text := range map[string]string{"prometheus.yml": config, "alerts.yml": rules, "ledgerd.token": "an open network ignores it"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))

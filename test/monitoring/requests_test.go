@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -27,12 +28,7 @@ func read(t *testing.T, path string) string {
 	return string(text)
 }
 
-// guide returns the block of docs/monitoring.md that begins with a text.
-func guide(t *testing.T, start string) string {
-	block := regexp.MustCompile("(?s)```[a-z]+\n(" + regexp.QuoteMeta(start) + ".*?)```").FindStringSubmatch(read(t, "../../docs/monitoring.md"))
-	require.NotNil(t, block, start)
-	return block[1]
-}
+const page = "docs/monitoring.md"
 
 // TestRules: each rule is valid and tested, says what to do, and is in the guide.
 func TestRules(t *testing.T) {
@@ -46,7 +42,7 @@ func TestRules(t *testing.T) {
 		name, _, _ := strings.Cut(rule, "\n")
 		require.Contains(t, rule, "action: ")
 		require.True(t, strings.Contains(read(t, tests), `alertname="`+name+`"`), "%s has no test", name)
-		require.True(t, strings.Contains(read(t, "../../docs/monitoring.md"), "`"+name+"`"), "the guide lacks %s", name)
+		require.True(t, strings.Contains(guide.Text(t, page), "`"+name+"`"), "the guide lacks %s", name)
 	}
 }
 
@@ -95,7 +91,7 @@ func TestOperatorsPort(t *testing.T) {
 
 	t.Run("pprof", func(t *testing.T) {
 		testenv.Need(t, "curl")
-		script := exec.CommandContext(testenv.Context(t), "sh", "-ec", strings.ReplaceAll(guide(t, "curl -fsS"), "seconds=10", "seconds=1"))
+		script := exec.CommandContext(testenv.Context(t), "sh", "-ec", strings.ReplaceAll(guide.Block(t, page, "curl -fsS"), "seconds=10", "seconds=1"))
 		script.Dir, script.Env = t.TempDir(), append(os.Environ(), "NODE="+operator)
 		out, err := script.CombinedOutput()
 		require.NoError(t, err, "%s", out)

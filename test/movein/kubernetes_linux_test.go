@@ -13,6 +13,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/testenv"
 )
 
@@ -51,10 +52,10 @@ func TestKubernetes(t *testing.T) {
 	server.Kill()
 
 	s.found("kv")
-	guide := s.guide("kv.md", "Kubernetes")
-	s.Log(s.run(strings.ReplaceAll(guide[0], "OLD", old)))
+	steps := guide.Blocks(t, "docs/kv.md", "Kubernetes")
+	s.Log(s.run(strings.ReplaceAll(steps[0], "OLD", old)))
 	etcd.Kill()
-	s.start(guide[1] + flags + " --watch-cache-sizes configmaps#0") // a new cache has no history
+	s.start(steps[1] + flags + " --watch-cache-sizes configmaps#0") // a new cache has no history
 	s.await(kubectl + "get --raw /readyz")
 	require.Equal(t, before, s.run(objects))
 	s.run(kubectl + "create secret generic new-" + word + " --from-literal k=" + word)

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -90,17 +89,4 @@ func (s *site) await(script string) (out string) {
 
 func (s *site) start(program string) *process.Process {
 	return process.Launch(s, nil, s.command("exec "+program))
-}
-
-// guide returns the fenced blocks in a section of a page of the documentation.
-func (s *site) guide(page, heading string) (blocks []string) {
-	text, err := os.ReadFile(filepath.Join("..", "..", "docs", page))
-	require.NoError(s, err)
-	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n##")
-	for _, m := range regexp.MustCompile("(?s)```\\w+\n(.*?)\n```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, m[1])
-	}
-	require.NotEmpty(s, blocks, heading)
-	return blocks
 }

@@ -27,6 +27,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/consensus/wait"
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
@@ -203,8 +204,8 @@ func TestUpgrade(t *testing.T) {
 			return must(kv.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision("/stage/"+name), "=", 0)).Then(clientv3.OpPut("/stage/"+name, "taken")).Commit()).Succeeded
 		})
 	}
-	guide := func(release int, heading string) (string, error) {
-		script := strings.ReplaceAll(s.guide("upgrade.md", heading)[0], "ledgerd ", strings.Join(releases[release], " ")+" ")
+	follow := func(release int, heading string) (string, error) {
+		script := strings.ReplaceAll(guide.Blocks(t, "docs/upgrade.md", heading)[0], "ledgerd ", strings.Join(releases[release], " ")+" ")
 		return s.try(strings.NewReplacer("$RPC", network.Nodes[0].HTTP, "admin.key", filepath.Join(dir, "admin.key")).Replace(script))
 	}
 	replace := func(release int, some ...int) {
@@ -217,21 +218,21 @@ func TestUpgrade(t *testing.T) {
 	}
 	stage("old", 2)
 	replace(1, 0, 1)
-	_, err := guide(1, "3. Sign")
+	_, err := follow(1, "3. Sign")
 	require.ErrorContains(t, err, "node2 cannot follow the upgrade")
 	replace(1, 2, 3)
 	stage("new", 2)
 	replace(0, 0, 1, 2, 3)
 	stage("returned", 2)
 	replace(1, 0, 1, 2, 3)
-	t.Log(must(guide(1, "1. Replace the binaries")))
-	report := must(guide(1, "2. Rehearse"))
+	t.Log(must(follow(1, "1. Replace the binaries")))
+	report := must(follow(1, "2. Rehearse"))
 	t.Log(report)
 	require.Contains(t, report, "the comparisons hold -> the comparisons fail")
-	must(guide(1, "3. Sign"))
+	must(follow(1, "3. Sign"))
 	stage("signed", 4)
 	replace(2, 0, 1, 2, 3)
-	must(guide(2, "3. Sign"))
+	must(follow(2, "3. Sign"))
 	stage("later", 6)
 
 	written := messages.done.Load()

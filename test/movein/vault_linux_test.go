@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -62,9 +63,9 @@ func TestVault(t *testing.T) {
 	old.Kill()
 
 	s.found("zookeeper")
-	guide := s.guide("zookeeper.md", "Vault")
-	s.Log(s.run(strings.ReplaceAll(guide[0], "/var/lib/zookeeper", filepath.Join(old.Dir, "data"))))
-	active, standby := s.startVault(guide[1]), s.startVault(guide[1])
+	steps := guide.Blocks(t, "docs/zookeeper.md", "Vault")
+	s.Log(s.run(strings.ReplaceAll(steps[0], "/var/lib/zookeeper", filepath.Join(old.Dir, "data"))))
+	active, standby := s.startVault(steps[1]), s.startVault(steps[1])
 	s.await(active.cli + unseal)
 	require.Equal(t, "before", s.await(active.cli+"kv get -field value secret/old"))
 	s.await(active.cli + "kv put secret/new value=after")

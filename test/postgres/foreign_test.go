@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/contracts/artifacts"
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
@@ -123,10 +124,9 @@ GROUP BY i.id HAVING coalesce(sum(t.value), 0) < i.ether * 1e18`
 // testInvoices runs the guide's query under every plan. Carl's address has capitals, so it equals no
 // address of the chain, whichever server compares it.
 func (f *foreign) testInvoices(t *testing.T) {
-	guide, err := os.ReadFile("../../docs/postgres.md")
-	require.NoError(t, err)
-	require.Contains(t, string(guide), makeInvoices)
-	require.Contains(t, string(guide), openInvoices)
+	page := guide.Text(t, "docs/postgres.md")
+	require.Contains(t, page, makeInvoices)
+	require.Contains(t, page, openInvoices)
 	const correlated = `SELECT customer, ether - paid / 1e18 FROM (
 		SELECT *, (SELECT coalesce(sum(value), 0) FROM chain.transactions WHERE "to" = i.address) AS paid FROM invoices i) AS i WHERE paid < ether * 1e18`
 	const want = "(bert,1.0000000000000000) (carl,2.000000000000000000000000000000000000)"

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/netns"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -19,11 +20,7 @@ import (
 
 // page returns the commands under a heading of the page, each with its prompt.
 func page(t *testing.T, heading string) (commands []string) {
-	text, err := os.ReadFile("../../docs/first-network.md")
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n#")
-	for line := range strings.SplitSeq(section, "\n") {
+	for line := range strings.SplitSeq(guide.Section(t, "docs/first-network.md", heading), "\n") {
 		if command, ok := strings.CutPrefix(line, "    "); ok {
 			require.Regexp(t, `^[a-e]\$ (ledgerd|etcdctl|curl) [^;&|(]*$`, command, "one command, and no editor")
 			commands = append(commands, command)
