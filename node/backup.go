@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -39,7 +40,8 @@ func (n *Node) openBackup() error {
 	}
 	n.onClose(b.Close)
 	w, err := backup.NewWriter(b, n.log, backup.WriterOptions{
-		Key: key, Snapshot: n.snapshotForBackup, Interval: c.Interval, SnapshotEvery: c.SnapshotEvery, Retain: c.Retain,
+		Key: key, Snapshot: n.snapshotForBackup, Scratch: filepath.Join(n.opts.Home.SnapshotsDir(), "from-backup"),
+		Interval: c.Interval, SnapshotEvery: c.SnapshotEvery, Retain: c.Retain,
 		Logger: n.opts.Logger.With("part", "backup"), Registerer: n.registry,
 	})
 	n.backup.Store(w)

@@ -22,8 +22,8 @@ const (
 
 // doChores does the chores that are due. It asks the place nothing if none is.
 func (w *Writer) doChores(ctx context.Context) error {
-	written := w.unlisted.Load()
-	if written < mergeEvery && !w.snapshotDue(w.listed.Load()) {
+	t, written := w.listed.Load(), w.unlisted.Load()
+	if t == nil || written < mergeEvery && !w.snapshotDue(t) && len(t.listing.ignored) == 0 {
 		return nil
 	}
 	t, err := w.refresh(ctx) // another node may have done the work
@@ -42,7 +42,7 @@ func (w *Writer) doChores(ctx context.Context) error {
 		w.unlisted.Add(-written)
 	}
 	if t, err = w.refresh(ctx); err == nil {
-		err = w.prune(ctx, t)
+		err = cmp.Or(w.prune(ctx, t), t.listing.problem())
 	}
 	return cmp.Or(failed, err)
 }
@@ -94,7 +94,7 @@ func (w *Writer) putSnapshot(ctx context.Context) error {
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
-		if err := w.backup.put(ctx, w.opts.Key, w.backup.name(s.dir, s.leaf(part)), content); err != nil {
+		if err := w.put(ctx, w.backup.name(s.dir, s.leaf(part)), content); err != nil {
 			return err
 		}
 	}
@@ -170,9 +170,12 @@ func (w *Writer) prune(ctx context.Context, t *Timeline) error {
 	if t.abandoned() != nil {
 		return nil // the later timeline may need any of the objects
 	}
+	w.mu.Lock()
+	now := w.mu.copied.UnixMilli
+	w.mu.Unlock()
 	var base saved
 	for _, s := range t.usable(t.Chain()) {
-		if retain := uint64(w.opts.Retain.Milliseconds()); retain > 0 && s.UnixMilli+retain <= t.lastChunk().UnixMilli && len(t.listing.snapshots[s]) == s.parts {
+		if retain := uint64(w.opts.Retain.Milliseconds()); retain > 0 && s.UnixMilli+retain <= now && len(t.listing.snapshots[s]) == s.parts {
 			base = s
 		}
 	}
@@ -194,6 +197,10 @@ func (w *Writer) prune(ctx context.Context, t *Timeline) error {
 	}
 	if len(lastParts)+len(rest) == 0 {
 		return nil
+	}
+	if err := w.verifySnapshot(ctx, t.listing, base); err != nil {
+		_, _ = w.refresh(ctx) // it ignores a bad snapshot; the next chores report any failure
+		return err
 	}
 	if err := w.remove(ctx, lastParts); err != nil {
 		return err

@@ -31,13 +31,16 @@
 //  1. No object is ever changed, and its name determines its content. So several nodes may write to one
 //     place, and no timeline replaces another.
 //  2. A reader uses a segment only if its predecessor's administrators have signed it. It uses a chunk or
-//     a snapshot only if a member or an observer of such a segment has signed the object under this name.
-//     In a network without node keys, any key may sign.
+//     a snapshot only if a member or an observer of its segment, or of a later one, has signed the object
+//     under this name. It refuses a chunk that another chunk's name contradicts. In a network without
+//     node keys, any key may sign.
 //  3. A chunk has whole groups of one segment, except that it may begin at a trim point. Chunks may
 //     overlap.
 //  4. A Writer continues a chunk only if the chunk's last digest is in the node's log.
 //  5. A snapshot has all applications of its segment, and exists once its last part does.
 //  6. A Writer deletes a chunk only after it has stored a larger one with the same entries, or if the
 //     chunk is older than a snapshot that is older than the retention. The log's time decides, so neither
-//     a wrong clock nor an idle log deletes anything.
+//     a wrong clock nor an idle log deletes anything. The Writer downloads and verifies that snapshot first.
+//  7. A Writer reads the last chunk and the last part of each snapshot before it believes their names. It
+//     reports a bad one, and works as if the object were missing.
 package backup

@@ -121,15 +121,19 @@ func (s saved) leaf(part int) string {
 	return fmt.Sprintf("snapshot-%s-%v-%d-%d", s.Position.leaf(), s.sum, part, s.parts)
 }
 
-// A listing has the objects of a backup at one moment. It is not changed afterwards.
+// A signer is a node key that may sign the objects of a segment (invariant 2).
+type signer struct{ dir, key string }
+
+// A listing has the objects of a backup at one moment. It is not changed once a Writer has shared it.
 type listing struct {
 	segments  map[string]*segment // by dir
-	signers   map[string]bool     // the keys of their members and observers
+	signers   map[signer]bool
 	chunks    []chunk
-	snapshots map[saved][]int // with the numbers of their parts, from 1
-	others    map[string]bool // the names of the segments' other objects
-	foreign   []error         // for names that no writer makes
-	broken    []error         // for segments that have objects, and cannot be verified
+	snapshots map[saved][]int  // with the numbers of their parts, from 1
+	others    map[string]bool  // the names of the segments' other objects
+	foreign   []error          // for names that no writer makes
+	broken    []error          // for segments that have objects, and cannot be verified
+	ignored   map[string]error // by name: the bad objects that a Writer has taken out of chunks and snapshots
 }
 
 // list reads the names of all objects, and the segments.
@@ -140,7 +144,7 @@ func (b *Backup) list(ctx context.Context) (*listing, error) {
 		return nil, b.failed("list", root, err)
 	}
 	first := b.first()
-	l := &listing{segments: map[string]*segment{first.dir: first}, signers: map[string]bool{}, snapshots: map[saved][]int{}, others: map[string]bool{}}
+	l := &listing{segments: map[string]*segment{first.dir: first}, signers: map[signer]bool{}, snapshots: map[saved][]int{}, others: map[string]bool{}, ignored: map[string]error{}}
 	dirs := make(map[string]bool)
 	for _, o := range objects {
 		dir, leaf, _ := strings.Cut(strings.TrimPrefix(o.Key, root+"/"), "/")
@@ -160,7 +164,9 @@ func (b *Backup) list(ctx context.Context) (*listing, error) {
 	}
 	for _, s := range l.segments {
 		for _, m := range slices.Concat(s.Spec.Members, s.Spec.Observers) {
-			l.signers[string(m.NodeKey)] = true
+			for at := s; at != nil && !l.signers[signer{at.dir, string(m.NodeKey)}]; at = at.parent {
+				l.signers[signer{at.dir, string(m.NodeKey)}] = true
+			}
 		}
 	}
 	return l, nil
@@ -247,14 +253,15 @@ func (b *Backup) tips(l *listing) []*segment {
 }
 
 // getSigned returns the content of a chunk or of a snapshot's part (invariant 2).
-func (b *Backup) getSigned(ctx context.Context, l *listing, name string) ([]byte, error) {
-	content, signer, err := b.get(ctx, name)
-	if err == nil && !b.maySign(l, signer) {
-		return nil, b.bad(name, "is foreign: its writer %x is neither a member nor an observer", []byte(signer))
+func (b *Backup) getSigned(ctx context.Context, l *listing, dir, leaf string) ([]byte, error) {
+	name := b.name(dir, leaf)
+	content, key, err := b.get(ctx, name)
+	if err == nil && !b.maySign(l, dir, key) {
+		return nil, b.bad(name, "is foreign: its writer %x is neither a member nor an observer", []byte(key))
 	}
 	return content, err
 }
 
-func (b *Backup) maySign(l *listing, key ed25519.PublicKey) bool {
-	return l.signers[string(key)] || !b.genesis.Spec().HasAuthors()
+func (b *Backup) maySign(l *listing, dir string, key ed25519.PublicKey) bool {
+	return l.signers[signer{dir, string(key)}] || !b.genesis.Spec().HasAuthors()
 }

@@ -235,7 +235,7 @@ func (b *Backup) download(ctx context.Context, l *listing, s saved, path string,
 
 func (b *Backup) copyParts(ctx context.Context, l *listing, s saved, to io.Writer, progress func(done, total uint64)) error {
 	for part := 1; part <= s.parts; part++ {
-		content, err := b.getSigned(ctx, l, b.name(s.dir, s.leaf(part)))
+		content, err := b.getSigned(ctx, l, s.dir, s.leaf(part))
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}

@@ -37,8 +37,8 @@ type store interface {
 // maxObjectBytes is far above the largest chunk and the largest part of a snapshot.
 const maxObjectBytes = 32 << 20
 
-// A folder is a store in a directory. It never makes that directory, because a missing one is likely a
-// disk that is not mounted.
+// A folder is a store in a directory. It never makes that directory, and stores no object of a network whose
+// genesis is missing. In both cases a disk is likely not mounted.
 type folder string
 
 func (f folder) path(name string) string { return filepath.Join(string(f), filepath.FromSlash(name)) }
@@ -54,7 +54,11 @@ func (f folder) put(_ context.Context, name string, data []byte) error {
 	if _, err := os.Stat(f.path(name)); err == nil {
 		return nil
 	}
-	if err := f.check(); err != nil {
+	needs := f
+	if network, _, _ := strings.Cut(name, "/"); network != networksDir {
+		needs = folder(f.path(networksDir + "/" + network))
+	}
+	if err := needs.check(); err != nil {
 		return err
 	}
 	for end, c := range name {

@@ -25,6 +25,9 @@ type Timeline struct {
 	// whole and partial have the chunks that no other chunk of their kind contains, in ascending order.
 	whole, partial []chunk
 	snapshots      []saved // with their last part, in ascending order
+	// ending has all chunks by their last LSN. Their names state digests, against which read checks the
+	// entries. So one writer cannot replace what another one has written.
+	ending map[consensus.LSN][]chunk
 }
 
 // Timeline returns the timeline that began with the recovery of a Count; 0 is that of the genesis. If
@@ -52,7 +55,7 @@ func (b *Backup) listSound(ctx context.Context) (*listing, error) {
 }
 
 func (b *Backup) timeline(l *listing, tip *segment) *Timeline {
-	t := &Timeline{backup: b, listing: l, tip: tip, path: tip.path()}
+	t := &Timeline{backup: b, listing: l, tip: tip, path: tip.path(), ending: make(map[consensus.LSN][]chunk)}
 	ends := make(map[string]*Position) // by dir; nil for the tip
 	for i, s := range t.path[1:] {
 		ends[t.path[i].dir] = &Position{s.Base - 1, s.BaseUnixMilli, s.BaseDigest}
@@ -72,6 +75,9 @@ func (b *Backup) timeline(l *listing, tip *segment) *Timeline {
 		return cmp.Or(cmp.Compare(x.first, y.first), cmp.Compare(y.last.LSN, x.last.LSN))
 	})
 	for _, c := range chunks {
+		if c.end == c.last {
+			t.ending[c.last.LSN] = append(t.ending[c.last.LSN], c)
+		}
 		kind := &t.whole
 		if c.partial {
 			kind = &t.partial
@@ -208,7 +214,7 @@ func decodeRun(c chunk, content []byte) (r run, err error) {
 
 func (b *Backup) readChunk(ctx context.Context, l *listing, c chunk) (run, error) {
 	name := b.name(c.dir, c.leaf())
-	content, err := b.getSigned(ctx, l, name)
+	content, err := b.getSigned(ctx, l, c.dir, c.leaf())
 	if err != nil {
 		return run{}, err
 	}
@@ -229,7 +235,9 @@ func (t *Timeline) read(ctx context.Context, lsn consensus.LSN) (r run, now *Tim
 		if !found || c.first > lsn {
 			return r, t, t.missing(lsn)
 		}
-		if r, err = t.backup.readChunk(ctx, t.listing, c); !again || !errors.Is(err, s3.ErrNoObject) {
+		if r, err = t.backup.readChunk(ctx, t.listing, c); err == nil {
+			return r, t, t.contradicted(c, r)
+		} else if !again || !errors.Is(err, s3.ErrNoObject) {
 			return r, t, err
 		}
 		if now, err = t.refreshed(ctx); err != nil {
@@ -237,6 +245,18 @@ func (t *Timeline) read(ctx context.Context, lsn consensus.LSN) (r run, now *Tim
 		}
 		t = now
 	}
+}
+
+// contradicted returns an error if another chunk states another digest for an entry of a chunk.
+func (t *Timeline) contradicted(c chunk, r run) error {
+	for _, e := range r.entries {
+		for _, other := range t.ending[e.LSN] {
+			if other.last.Digest != e.Digest {
+				return t.backup.bad(t.backup.name(c.dir, c.leaf()), "and %s differ in the digest of lsn %d, so one of them is foreign", other.leaf(), e.LSN)
+			}
+		}
+	}
+	return nil
 }
 
 // missing returns the error for an LSN that no chunk has.

@@ -36,6 +36,7 @@ type WriterOptions struct {
 	Key ed25519.PrivateKey // the node key, which signs the objects
 	// Snapshot returns a new snapshot that is Complete. The Writer closes it.
 	Snapshot func(context.Context) (*snapshot.File, error)
+	Scratch  string // the name of a file in which the Writer verifies a snapshot of the backup
 
 	Interval      time.Duration // between two chunks
 	SnapshotEvery time.Duration // of the log's time
@@ -45,8 +46,8 @@ type WriterOptions struct {
 	Registerer prometheus.Registerer
 }
 
-// A Writer keeps a backup up to date. One goroutine copies the entries. Another one does the chores that
-// may take long (chores.go). The methods may be called concurrently.
+// A Writer keeps a backup up to date. One goroutine copies the entries, and another one does the slow
+// chores (chores.go). The methods may be called concurrently.
 type Writer struct {
 	backup *Backup
 	log    Log
@@ -70,6 +71,8 @@ type Writer struct {
 		safe     consensus.LSN // see Status
 		complete time.Time     // see Status
 		problems [2]error      // of the two goroutines
+		listedAt time.Time     // of the last listing
+		known    map[string]knowledge // by the object's name
 	}
 }
 
@@ -85,6 +88,7 @@ type cursor struct {
 func NewWriter(b *Backup, log Log, opts WriterOptions) (*Writer, error) {
 	opts.Logger = cmp.Or(opts.Logger, slog.New(slog.DiscardHandler))
 	w, set := &Writer{backup: b, log: log, opts: opts}, metric.NewSet(opts.Registerer, "backup")
+	w.mu.known = make(map[string]knowledge)
 	w.errors = set.Counter("errors_total", "Failed attempts to update the backup.")
 	set.GaugeFunc("lsn", "Last LSN in the backup. The node trims no later entry, and drops no later payload.", func() float64 {
 		lsn, _, _ := w.Status()
@@ -111,6 +115,8 @@ const (
 	lastCopyTimeout = 3 * time.Second
 	// The longest pauses after failures. A chore may make a snapshot at each attempt.
 	maxCopyPause, maxChorePause = 5 * time.Second, time.Minute
+	// listEvery bounds the time for which a writer misses that objects were deleted.
+	listEvery = 10 * time.Minute
 )
 
 // Run updates the backup until ctx ends, and then copies the last entries. It tries again after each
@@ -162,12 +168,16 @@ func (w *Writer) repeat(ctx context.Context, loop int, maxPause time.Duration, s
 func (w *Writer) refresh(ctx context.Context) (*Timeline, error) {
 	w.listing.Lock()
 	defer w.listing.Unlock()
-	if err := w.putGenesis(ctx); err != nil {
-		return nil, err
-	}
-	b := w.backup
+	w.mu.Lock()
+	b, copied := w.backup, w.mu.copied.LSN
+	w.mu.Unlock()
 	l, err := b.list(ctx)
 	if err != nil {
+		return nil, err
+	} else if copied > 0 && len(l.chunks)+len(l.snapshots) == 0 {
+		return nil, fmt.Errorf("%s has lost the backup; mount its disk, or restart the node to begin a new backup", b.url)
+	}
+	if err := w.putGenesis(ctx); err != nil {
 		return nil, err
 	}
 	tip, added, err := w.putSegments(ctx, l)
@@ -179,11 +189,17 @@ func (w *Writer) refresh(ctx context.Context) (*Timeline, error) {
 		return nil, err
 	case l.segments[tip.dir] == nil:
 		return nil, fmt.Errorf("delete the damaged object, so that this node writes it again: %w", errors.Join(l.broken...))
-	case !b.maySign(l, key):
-		return nil, errors.New("this node is neither a member nor an observer yet, so no restore would accept its objects")
+	case !b.maySign(l, tip.dir, key):
+		return nil, errors.New("the last segment names this node neither as a member nor as an observer, so no restore would accept its objects")
 	}
-	t := b.timeline(l, tip)
+	t, err := w.sift(ctx, l, tip)
+	if err != nil {
+		return nil, err
+	}
 	w.listed.Store(t)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.listedAt = time.Now()
 	return t, nil
 }
 
@@ -224,15 +240,17 @@ func (w *Writer) putSegments(ctx context.Context, l *listing) (tip *segment, add
 	return tip, added, nil
 }
 
-// copyEntries copies the entries that the backup lacks. It asks the place nothing while the log is idle.
+// copyEntries copies the entries that the backup lacks. While the log is idle, it only lists the backup now and then.
 func (w *Writer) copyEntries(ctx context.Context) error {
 	begun, current := time.Now(), w.log.Ordering() == nil
 	tail, err := w.log.Tail(ctx, consensus.Fast)
 	if err != nil {
 		return err
 	}
-	t := w.listed.Load()
-	if t == nil || len(t.path) < len(w.log.Segments()) {
+	w.mu.Lock()
+	t, stale := w.listed.Load(), w.mu.problems[0] != nil || time.Since(w.mu.listedAt) > listEvery
+	w.mu.Unlock()
+	if stale || len(t.path) < len(w.log.Segments()) {
 		if t, err = w.refresh(ctx); err != nil {
 			return err
 		}
@@ -278,7 +296,7 @@ func (w *Writer) passListed(ctx context.Context) (ahead bool, err error) {
 	if at.last != w.cursor.last && at.last.Digest != (consensus.Digest{}) {
 		spec := at.timeline.tip.Spec
 		switch own, err := w.log.DigestAt(ctx, at.last.LSN); {
-		case errors.Is(err, consensus.ErrUnwritten) && len(spec.Members)+len(spec.Observers) > 1:
+		case errors.Is(err, consensus.ErrUnwritten) && len(spec.Members)+len(spec.Observers) > 1 && w.mayExist(ctx, at.last.LSN):
 			return true, nil
 		case errors.Is(err, consensus.ErrUnwritten), err == nil && own != at.last.Digest: // invariant 4
 			return false, fmt.Errorf("%s has another history than this node at lsn %d, and stays as it is; restore the node from it, or choose another place", w.backup.url, at.last.LSN)
@@ -288,6 +306,14 @@ func (w *Writer) passListed(ctx context.Context) (ahead bool, err error) {
 	}
 	w.cursor = at
 	return false, nil
+}
+
+// mayExist reports false if the network has not ordered an entry.
+func (w *Writer) mayExist(ctx context.Context, lsn consensus.LSN) bool {
+	ctx, cancel := context.WithTimeout(ctx, maxCopyPause)
+	defer cancel()
+	tail, err := w.log.Tail(ctx, consensus.Consistent)
+	return err != nil || lsn < tail
 }
 
 // begun reports whether the first chunk is the beginning of the backup, because it continues a snapshot.
@@ -333,7 +359,15 @@ func (w *Writer) copyChunk(ctx context.Context, tail consensus.LSN) (err error) 
 
 func (w *Writer) putRun(ctx context.Context, dir string, r run) (chunk, error) {
 	c, content := r.encode(dir)
-	return c, w.backup.put(ctx, w.opts.Key, w.backup.name(dir, c.leaf()), content)
+	return c, w.put(ctx, w.backup.name(dir, c.leaf()), content)
+}
+
+// put stores a chunk or a part of a snapshot. It fails if a bad object has the name.
+func (w *Writer) put(ctx context.Context, name string, content []byte) error {
+	if l := w.listed.Load().listing; l.ignored[name] != nil {
+		return l.problem()
+	}
+	return w.backup.put(ctx, w.opts.Key, name, content)
 }
 
 // publish shows the cursor to Status and to the chores. complete means that it had the network's whole

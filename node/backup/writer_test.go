@@ -136,7 +136,7 @@ func (w *world) writer(retain time.Duration) (_ *Writer, stop func()) {
 	require.NoError(w.t, err)
 	made := 0
 	writer, err := NewWriter(w.backup(), log, WriterOptions{
-		Key: key, Interval: time.Second, SnapshotEvery: 5 * time.Minute, Retain: retain,
+		Key: key, Interval: time.Second, SnapshotEvery: 5 * time.Minute, Retain: retain, Scratch: filepath.Join(dir, "scratch"),
 		Snapshot: func(ctx context.Context) (*snapshot.File, error) {
 			made++
 			path := filepath.Join(dir, fmt.Sprint(made))
@@ -209,14 +209,14 @@ func TestAwayForAnHour(t *testing.T) {
 	})
 }
 
-func TestIdleLogCostsNothing(t *testing.T) {
+func TestIdleLogCostsLittle(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		writer, _ := w.writer(time.Minute)
 		w.write(time.Minute, 10*time.Second)
 		_, before := w.counts()
 		time.Sleep(time.Hour)
 		_, after := w.counts()
-		require.Equal(t, before, after)
+		require.LessOrEqual(t, after-before, 2*int(time.Hour/listEvery)+2)
 		_, complete, _ := writer.Status()
 		require.WithinDuration(t, time.Now(), complete, time.Second)
 		w.sound()
@@ -321,5 +321,118 @@ func TestWriterFillsAGap(t *testing.T) {
 		w.writer(0)
 		time.Sleep(time.Minute)
 		w.sound()
+	})
+}
+
+// TestWriterNoticesDeletions: also on an idle log, an emptied place is an error, and a gap is filled.
+func TestWriterNoticesDeletions(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, _ := w.writer(0)
+		w.write(time.Minute, 10*time.Second)
+		timeline, _ := w.sound()
+		var all map[string][]byte
+		w.with(func() { all, w.objects = w.objects, map[string][]byte{} })
+		time.Sleep(2 * listEvery)
+		_, complete, err := writer.Status()
+		require.ErrorContains(t, err, "has lost the backup")
+		require.GreaterOrEqual(t, time.Since(complete), listEvery)
+
+		lost := timeline.whole[3]
+		delete(all, timeline.backup.name(lost.dir, lost.leaf()))
+		w.with(func() { w.objects = all })
+		time.Sleep(time.Minute)
+		_, _, err = writer.Status()
+		require.NoError(t, err)
+		w.sound()
+	})
+}
+
+func TestFolderThatIsNotMounted(t *testing.T) {
+	f, ctx := folder(t.TempDir()), t.Context()
+	require.ErrorContains(t, f.put(ctx, "id/segment/chunk", nil), "mount")
+	require.NoError(t, f.put(ctx, networksDir+"/id", nil))
+	require.NoError(t, f.put(ctx, "id/segment/chunk", nil))
+}
+
+// TestFalseNames: an object without a signature neither stops the writer nor makes it delete too much.
+func TestFalseNames(t *testing.T) {
+	const retain, future = 30 * time.Minute, 1 << 60
+	for name, leaf := range map[string]func(last Position) string{
+		"a chunk in the future": func(Position) string { return chunk{first: 900, last: Position{LSN: 901, UnixMilli: future}}.leaf() },
+		"a chunk past the tail": func(Position) string { return chunk{first: 1, last: Position{9000, 1, consensus.Digest{1}}}.leaf() },
+		"an old snapshot": func(last Position) string {
+			return saved{Position: Position{LSN: future, UnixMilli: last.UnixMilli}, parts: 1}.leaf(1)
+		},
+		"a future snapshot": func(Position) string {
+			return saved{Position: Position{LSN: future, UnixMilli: future}, parts: 1}.leaf(1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				writer, _ := w.writer(retain)
+				w.write(10*time.Minute, time.Minute)
+				timeline, _ := w.sound()
+				planted := timeline.backup.name(timeline.tip.dir, leaf(timeline.lastChunk()))
+				w.with(func() { w.objects[planted] = []byte{} })
+				last := w.write(time.Hour, time.Minute)
+				lsn, _, err := writer.Status()
+				require.ErrorContains(t, err, planted)
+				require.Equal(t, last, lsn)
+
+				require.NoError(t, w.remove(t.Context(), []string{planted}))
+				time.Sleep(2 * maxChorePause)
+				_, _, err = writer.Status()
+				require.NoError(t, err)
+				timeline, span := w.sound()
+				require.GreaterOrEqual(t, span.To.UnixMilli-span.From.UnixMilli, uint64(retain.Milliseconds()))
+				require.Greater(t, len(timeline.snapshots), 5)
+			})
+		})
+	}
+}
+
+// TestOnlyASoundSnapshotReplacesOlderOnes: a writer has signed the object, but it is no snapshot.
+func TestOnlyASoundSnapshotReplacesOlderOnes(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, _ := w.writer(22 * time.Minute)
+		w.write(2*time.Minute, time.Minute)
+		timeline, before := w.sound()
+		lie := timeline.backup.name(timeline.tip.dir, saved{Position: timeline.lastChunk(), parts: 1}.leaf(1))
+		require.NoError(t, timeline.backup.put(t.Context(), writer.opts.Key, lie, []byte("junk")))
+		w.write(26*time.Minute, time.Minute)
+		_, _, err := writer.Status()
+		require.ErrorContains(t, err, lie)
+		require.NoError(t, w.remove(t.Context(), []string{lie}))
+		_, after := w.sound()
+		require.Equal(t, before.From, after.From)
+	})
+}
+
+// TestContradiction: a chunk of another history covers the honest chunks, and has a valid signature.
+func TestContradiction(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, stop := w.writer(0)
+		last := w.write(time.Minute, 10*time.Second)
+		stop()
+		timeline, span := w.sound()
+		honest, err := w.log.Read(t.Context(), span.From.LSN+1, last+1)
+		require.NoError(t, err)
+		forged := run{span.From.Digest, slices.Clone(honest)}
+		for i, digest := 0, forged.before; i < len(honest); i++ {
+			e := &forged.entries[i]
+			e.Record.Payload = []byte("forged")
+			e.Digest = consensus.NextDigest(digest, *e)
+			digest = e.Digest
+		}
+		_, err = writer.putRun(t.Context(), timeline.tip.dir, forged)
+		require.NoError(t, err)
+
+		r, err := w.backup().Verify(t.Context(), func(uint64, uint64) {})
+		require.NoError(t, err)
+		require.ErrorContains(t, errors.Join(r.Problems...), "differ in the digest")
+		timeline, err = w.backup().Timeline(t.Context(), nil)
+		require.NoError(t, err)
+		_, err = timeline.Last(t.Context())
+		require.ErrorContains(t, err, "differ in the digest")
 	})
 }
