@@ -99,9 +99,9 @@ func start(t *testing.T, home string, flags ...string) node {
 	return n
 }
 
-func (n node) reconfigure(t *testing.T, home string, changes ...string) {
+func (n node) reconfigure(t *testing.T, home string, changes ...string) string {
 	t.Helper()
-	run(t, append([]string{"log", "reconfigure", "--rpc", n.URL, "--key", filepath.Join(home, "admin.key")}, changes...)...)
+	return run(t, append([]string{"log", "reconfigure", "--rpc", n.URL, "--home", home, "--key", filepath.Join(home, "admin.key")}, changes...)...)
 }
 
 // An archive collects the files of a release.

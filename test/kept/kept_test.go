@@ -30,9 +30,7 @@ func TestReplay(t *testing.T) {
 
 // TestGoOn: each kept home starts and takes writes, and the kept snapshot has its data for real clients.
 func TestGoOn(t *testing.T) {
-	lock := flock.New(filepath.Join(os.TempDir(), "ledgerd-test-"+host+".lock")) // of the member's address
-	require.NoError(t, lock.Lock())
-	defer lock.Close()
+	lockHost(t)
 	for _, release := range releases(t) {
 		dir := postgres.TempDir(t)
 		for home := range unpack(t, release, dir).Homes {
@@ -46,15 +44,9 @@ func TestGoOn(t *testing.T) {
 			})
 		}
 		t.Run(filepath.Base(release)+"/"+snapshotName, func(t *testing.T) {
-			postgres.Program(t, "postgres")
-			home := filepath.Join(dir, "local")
-			require.NoError(t, os.RemoveAll(filepath.Join(home, "data")))
-			run(t, "snapshot", "restore", "--home", home, filepath.Join(dir, snapshotName))
-			recoverAlone(t, home, "--vouch")
-			n := start(t, home)
+			n, _ := startFromSnapshot(t, dir)
 			c := connect(t, n)
 			c.checkFirstRound()
-			n.reconfigure(t, home, "--apps", "-access") // so that this machine may log in
 			require.Equal(t, "paid", postgres.Value[string](t, postgres.Connect(t, postgres.URL(n.ports["sql"], "postgres")), "SELECT state FROM invoices WHERE id = 1"))
 			c.close()
 			n.Terminate(t)
@@ -81,6 +73,25 @@ func TestNewestRulesAreKept(t *testing.T) {
 		kept := expectedOf(t, release)
 		return reflect.DeepEqual(kept.Rules, genesis.Network.Rules) && slices.Equal(kept.Engines, engines)
 	}), "no kept log has the rules %v and the engines %v; see doc.go", genesis.Network.Rules, engines)
+}
+
+// lockHost keeps other processes from using the member's address until the test ends.
+func lockHost(t *testing.T) {
+	lock := flock.New(filepath.Join(os.TempDir(), "ledgerd-test-"+host+".lock"))
+	require.NoError(t, lock.Lock())
+	t.Cleanup(func() { lock.Close() })
+}
+
+// startFromSnapshot restores the snapshot in an unpacked release, and starts the member.
+func startFromSnapshot(t *testing.T, dir string) (n node, home string) {
+	postgres.Program(t, "postgres")
+	home = filepath.Join(dir, "local")
+	require.NoError(t, os.RemoveAll(filepath.Join(home, "data")))
+	run(t, "snapshot", "restore", "--home", home, filepath.Join(dir, snapshotName))
+	recoverAlone(t, home, "--vouch")
+	n = start(t, home)
+	n.reconfigure(t, home, "--apps", "-access") // so that this machine may log in
+	return n, home
 }
 
 // recoverAlone begins a new segment in the home of the stopped member.

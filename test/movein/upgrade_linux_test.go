@@ -2,11 +2,8 @@ package movein
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"math/big"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -48,29 +45,6 @@ var nextReleases = map[string][]string{
 	},
 }
 
-// buildNextReleases returns the commands of this release and of the next two.
-func (s *site) buildNextReleases() [3][]string {
-	root, overlay := filepath.Dir(process.Bin(s, "")), make(map[string]string)
-	for path, edits := range nextReleases {
-		text, err := os.ReadFile(filepath.Join(root, path))
-		require.NoError(s, err)
-		for i := 0; i < len(edits); i += 2 {
-			require.Equal(s, 1, strings.Count(string(text), edits[i]), "%s: %s", path, edits[i])
-		}
-		edited := filepath.Join(s.dir, filepath.Base(path))
-		overlay[filepath.Join(root, path)] = edited
-		require.NoError(s, os.WriteFile(edited, []byte(strings.NewReplacer(edits...).Replace(string(text))), 0o600))
-	}
-	text, err := json.Marshal(map[string]any{"Replace": overlay})
-	require.NoError(s, errors.Join(err, os.WriteFile(filepath.Join(s.dir, "overlay.json"), text, 0o600)))
-	next := filepath.Join(s.dir, "next", "ledgerd")
-	build := exec.CommandContext(s.Context(), "go", "build", "-overlay", filepath.Join(s.dir, "overlay.json"), "-o", next, "./cmd/ledgerd")
-	build.Dir = root
-	out, err := build.CombinedOutput()
-	require.NoError(s, err, "%s", out)
-	return [3][]string{{"env", process.Binary(s)}, {"env", "LATER_RULES=1", next}, {"env", "LATER_RULES=2", next}}
-}
-
 // A writer repeats a write until it is acknowledged, and then goes on to the next one.
 type writer struct {
 	name  string
@@ -104,7 +78,8 @@ func must[T any](v T, err error) T {
 // release, a new node replays the whole log. The test reports the longest pause of each writer.
 func TestUpgrade(t *testing.T) {
 	s := newSite(t, "kube-apiserver", "kubectl", "vault")
-	releases, dir := s.buildNextReleases(), filepath.Join(postgres.TempDir(t), "net")
+	next, dir := process.Edited(t, nextReleases), filepath.Join(postgres.TempDir(t), "net")
+	releases := [3][]string{{"env", process.Binary(t)}, {"env", "LATER_RULES=1", next}, {"env", "LATER_RULES=2", next}}
 	network := process.Init(t, process.Binary(t), dir, 4, "--observers", "1", "--apps", "kv,postgres,topics,zookeeper", "--permissioned=false")
 	addresses := func(port int) []string { return network.Addresses(port)[:4] }
 	observer := network.Nodes[4]

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -29,6 +30,29 @@ func Binary(t testing.TB) string {
 func Byzantine(t testing.TB) string {
 	t.Helper()
 	return use(t, byzantine)
+}
+
+// Edited builds a ledgerd whose source differs, such as a later release. edits has pairs of an old and a
+// new text, by the path of a file from the repository's root. Each old text must occur once.
+func Edited(t testing.TB, edits map[string][]string) string {
+	t.Helper()
+	root, dir, overlay := filepath.Dir(Bin(t, "")), t.TempDir(), make(map[string]string)
+	for path, pairs := range edits {
+		text, err := os.ReadFile(filepath.Join(root, path))
+		require.NoError(t, err)
+		for i := 0; i < len(pairs); i += 2 {
+			require.Equal(t, 1, strings.Count(string(text), pairs[i]), "%s: %s", path, pairs[i])
+		}
+		edited := filepath.Join(dir, strings.ReplaceAll(path, "/", "-"))
+		overlay[filepath.Join(root, path)] = edited
+		require.NoError(t, os.WriteFile(edited, []byte(strings.NewReplacer(pairs...).Replace(string(text))), 0o600))
+	}
+	list, binary := filepath.Join(dir, "overlay.json"), filepath.Join(dir, "ledgerd")
+	text, err := json.Marshal(map[string]any{"Replace": overlay})
+	require.NoError(t, errors.Join(err, os.WriteFile(list, text, 0o600)))
+	_, err = goCommand(root, "build", "-overlay", list, "-o", binary, "./cmd/ledgerd")
+	require.NoError(t, err)
+	return binary
 }
 
 // Bin returns the absolute path of a file in the folder bin of the repository.
