@@ -17,7 +17,7 @@
 //  3. Only the member that has added a name can change it, also after a revocation. So another
 //     member cannot inherit what an application has granted to the name.
 //  4. The Table has no token and no password, and no client may read its commands in the log.
-//     Only a snapshot shows its verifiers, to a client with access:admin and all other data.
+//     Only a snapshot shows its verifiers, to a client that administers and reads everything.
 //  5. A node that does not know the Table admits only its operator.
 //  6. A right that names resources counts only in CheckResource, CheckSome and CheckAny.
 package access

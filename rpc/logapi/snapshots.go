@@ -102,8 +102,8 @@ func (api *logAPI) Snapshots(ctx context.Context) ([]*SnapshotInfo, error) {
 const snapshotPartBytes = 1 << 20
 
 // ReadSnapshot returns up to 1 MiB of the file of a kept snapshot, from an offset in the file on. It needs
-// the right log:admin, and APP:raw for each application in the file, but access:admin for the clients. An
-// unknown snapshot is -32001.
+// the right log:admin, and APP:raw for each application in the file. A file with the clients lets its reader
+// log in as others, so it also needs APP:admin for each application. An unknown snapshot is -32001.
 func (api *logAPI) ReadSnapshot(ctx context.Context, sha256 Bytes, offset Quantity) (Bytes, error) {
 	if api.opts.Snapshots == nil {
 		return nil, errNoSnapshots
@@ -114,11 +114,11 @@ func (api *logAPI) ReadSnapshot(ctx context.Context, sha256 Bytes, offset Quanti
 		return nil, jsonrpc.Errorf(jsonrpc.CodeNotFound, "the node keeps no snapshot with this hash; newer ones may have replaced it")
 	}
 	for _, app := range kept[i].Apps {
-		level := access.Raw
-		if app == access.App { // nobody has its raw right
-			level = access.Admin
+		client := access.ClientOf(ctx)
+		if err := client.Check(app, access.Admin); err != nil && slices.Contains(kept[i].Apps, access.App) {
+			return nil, err
 		}
-		if err := access.ClientOf(ctx).Check(app, level); err != nil && !api.mayRead(ctx, app) {
+		if err := client.Check(app, access.Raw); err != nil && app != access.App && !api.mayRead(ctx, app) { // nobody has access:raw
 			return nil, err
 		}
 	}

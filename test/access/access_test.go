@@ -340,7 +340,7 @@ func TestRestore(t *testing.T) {
 	n := &network{Network: &postgres.Network{Network: process.Init(t, process.Binary(t), filepath.Join(dir, "net"), 1, "--engine", "local", "--apps", "access")}}
 	node := n.Start(t)[0]
 	token := n.run(t, 0, "", "clients", "add", "kept", "ledger:read")
-	for name, rights := range map[string]string{"partial": "log:admin *:raw", "whole": "log:admin *:raw access:admin"} {
+	for name, rights := range map[string]string{"partial": "log:admin *:raw access:admin", "whole": "log:admin *:raw *:admin access:admin"} {
 		_, stderr, code := process.Run(t, process.Binary(t), "snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", filepath.Join(dir, name),
 			"--token", n.run(t, 0, "", append([]string{"clients", "add", name}, strings.Fields(rights)...)...))
 		require.Equal(t, name == "whole", code == 0, stderr)

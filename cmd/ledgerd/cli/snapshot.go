@@ -41,8 +41,8 @@ func (c Console) snapshotCreate() *cobra.Command {
 snapshot.keep (config.toml) snapshots remain. If a crash has left the applications of a stopped node behind the end of the
 log, the command first plays the log to its end.
 
-A running node makes the snapshot itself. With --rpc, the client needs the right log:admin, and for --out also access:admin
-and APP:raw for each other application. For snapshots at intervals, set snapshot.every or backup.url.`,
+A running node makes the snapshot itself. With --rpc, the client needs the right log:admin, and for --out also access:admin,
+*:admin and *:raw. For snapshots at intervals, set snapshot.every or backup.url.`,
 		Example: `  ledgerd snapshot create --home ./node
   ledgerd snapshot create --rpc https://bank-a.example:8545 --token "$TOKEN" --out node.snapshot`,
 	}
