@@ -174,7 +174,7 @@ func (t *filterTable) install(ctx context.Context, f *filter) (gethrpc.ID, error
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.filters) >= t.opts.MaxFilters {
-		return "", limitExceeded("too many filters, at most %d", t.opts.MaxFilters)
+		return "", jsonrpc.Busyf("too many filters, at most %d", t.opts.MaxFilters)
 	}
 	if t.clients[f.client] >= t.opts.MaxClientFilters {
 		return "", limitExceeded("too many filters of one client, at most %d; uninstall those that are not polled", t.opts.MaxClientFilters)

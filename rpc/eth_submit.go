@@ -87,7 +87,7 @@ func (n *node) add(ctx context.Context, tx *types.Transaction) error {
 	}
 	err := n.pool.Submit(ctx, tx, jsonrpc.Arrival(ctx))
 	if errors.Is(err, consensus.ErrNoSpace) {
-		return limitExceeded("%v", err)
+		return jsonrpc.Busyf("%v", err)
 	}
 	return err
 }

@@ -30,6 +30,13 @@ type Error struct {
 	Code    int    `json:"code"`
 	Message string `json:"message"`
 	Data    any    `json:"data,omitempty"`
+	// Busy marks a CodeLimitExceeded of which the request is not the cause. The metrics count it as failed.
+	Busy bool `json:"-"`
+}
+
+// Busyf returns a CodeLimitExceeded that is Busy.
+func Busyf(format string, args ...any) error {
+	return &Error{Code: CodeLimitExceeded, Message: fmt.Sprintf(format, args...), Busy: true}
 }
 
 // Errorf returns an *Error without data.

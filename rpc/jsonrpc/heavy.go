@@ -78,7 +78,7 @@ func (p *heavyPool) enter(ctx context.Context, r heavyRequest, timeout time.Dura
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-timer.C:
-		err = Errorf(CodeLimitExceeded, "the node is busy: none of the %d slots for calls and searches became free in %v; traces, and a single client, may use %d of them", p.places, timeout, p.half)
+		err = Busyf("the node is busy: none of the %d slots for calls and searches became free in %v; traces, and a single client, may use %d of them", p.places, timeout, p.half)
 	}
 	if !p.giveUp(r.client, t) { // called meanwhile
 		p.leave(r)
@@ -96,7 +96,7 @@ func (p *heavyPool) queue(r heavyRequest) (*heavyTicket, error) {
 		p.take(r)
 		return nil, nil
 	case p.mu.waiting >= p.maxQueue:
-		return nil, Errorf(CodeLimitExceeded, "the node is busy: %d calls and searches are waiting, at most %d may", p.mu.waiting, p.maxQueue)
+		return nil, Busyf("the node is busy: %d calls and searches are waiting, at most %d may", p.mu.waiting, p.maxQueue)
 	case len(queue) >= p.maxClient:
 		return nil, Errorf(CodeLimitExceeded, "too many calls and searches of one client are waiting, at most %d may", p.maxClient)
 	}

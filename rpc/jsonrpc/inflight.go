@@ -97,7 +97,7 @@ func noMemory(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &Error{Code: CodeLimitExceeded, Message: err.Error()}
+	return Busyf("%v", err)
 }
 
 func errorAnswer(id json.RawMessage, err error) []byte {

@@ -33,10 +33,8 @@ func outcomeOf(err error) metric.Outcome {
 	if err == nil {
 		return metric.OK
 	}
-	if coded, ok := err.(interface{ ErrorCode() int }); ok {
-		if code := coded.ErrorCode(); code == CodeInternal || code == CodeTimeout || code == CodeLimitExceeded {
-			return metric.Failed
-		}
+	if e, ok := errors.AsType[*Error](err); ok && (e.Code == CodeInternal || e.Code == CodeTimeout || e.Busy) {
+		return metric.Failed
 	}
 	for _, failure := range []error{context.DeadlineExceeded, ErrStopping, view.ErrStopped, view.ErrBusy, consensus.ErrUnknownFate, consensus.ErrNoSpace, consensus.ErrClosed, consensus.ErrCorrupt} {
 		if errors.Is(err, failure) {

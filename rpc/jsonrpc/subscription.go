@@ -112,7 +112,7 @@ func (s *socket) acquireSubscription() error {
 	case errors.Is(err, ErrClientLimit):
 		return Errorf(CodeLimitExceeded, "too many subscriptions of one client, at most %d", opts.MaxClientSubscriptions)
 	case err != nil:
-		return Errorf(CodeLimitExceeded, "too many subscriptions, at most %d", opts.MaxSubscribers)
+		return Busyf("too many subscriptions, at most %d", opts.MaxSubscribers)
 	}
 	if s.subscriptions.Add(1) > int64(opts.MaxSubscriptions) {
 		s.releaseSubscription()

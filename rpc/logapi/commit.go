@@ -184,7 +184,7 @@ func commitError(err error) error {
 			break
 		}
 	}
-	return &jsonrpc.Error{Code: code, Message: jsonrpc.Shorten(err.Error(), maxReasonRunes), Data: refusal}
+	return &jsonrpc.Error{Code: code, Message: jsonrpc.Shorten(err.Error(), maxReasonRunes), Data: refusal, Busy: refusal.Class == "busy" || refusal.Class == "quota"}
 }
 
 // maxReasonRunes bounds the message of a refusal, which may repeat what the client has sent.

@@ -58,6 +58,9 @@ func (s *server) serveConn(ctx context.Context, accepted view.Conn) {
 	ctx, cancel := s.player.WhileQuorum(ctx)
 	defer cancel()
 	context.AfterFunc(ctx, func() { c.Close() })
+	if errors.Is(context.Cause(ctx), view.ErrNoQuorum) {
+		s.requests.Count("connect", metric.Failed)
+	}
 	err := cmp.Or(context.Cause(ctx), c.identify(ctx))
 	if err == nil {
 		defer func() { c.unwatch() }()

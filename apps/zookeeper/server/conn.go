@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/apps/zookeeper/jute"
 	"ledgerd/consensus/access"
+	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/wait"
 )
@@ -87,6 +88,7 @@ func (c *conn) run(ctx context.Context) error {
 	ctx, cancel := c.player.WhileQuorum(ctx) // without one, the client must try another node
 	defer cancel()
 	if ctx.Err() != nil {
+		c.requests.Count("connect", metric.Failed)
 		return context.Cause(ctx)
 	}
 	defer context.AfterFunc(ctx, func() { c.Close() })()
