@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -71,14 +72,38 @@ func (l sharedLog) askProgress(before []logapi.MemberProgress) logapi.Progress {
 	asking.Wait()
 	for i := range p.Members {
 		m := &p.Members[i]
+		m.Health.Apps = appsOf(last.Spec, m.Health.Apps)
 		for _, old := range before {
 			if !m.Reachable && old.ID == m.ID {
 				m.Applied, m.Tail = old.Applied, old.Tail
 			}
 		}
-		p.Tail = max(p.Tail, m.Tail)
 	}
+	p.Tail = max(p.Tail, credibleTail(last.Spec, p.Members))
 	return p
+}
+
+// credibleTail returns the largest tail that a member has which does not lie.
+func credibleTail(spec consensus.Spec, members []logapi.MemberProgress) consensus.LSN {
+	var tails []consensus.LSN
+	for _, m := range members {
+		tails = append(tails, m.Tail)
+	}
+	slices.Sort(tails)
+	if spec.Faults == consensus.ByzantineFaults {
+		tails = tails[:len(tails)-spec.MaxByzantine()]
+	}
+	return tails[len(tails)-1]
+}
+
+// appsOf returns the first report on each application of a segment. A member that lies may send others.
+func appsOf(spec consensus.Spec, reports []consensus.AppHealth) (apps []consensus.AppHealth) {
+	for _, r := range reports {
+		if spec.Plays(r.Name) && !slices.ContainsFunc(apps, func(a consensus.AppHealth) bool { return a.Name == r.Name }) {
+			apps = append(apps, r)
+		}
+	}
+	return apps
 }
 
 func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) logapi.MemberProgress {
@@ -88,7 +113,7 @@ func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) logapi.
 	case err != nil:
 		at.Problem = "does not answer"
 		return at
-	case s.Epoch == 0:
+	case l.isSelf(m):
 		s, at.Self = here, true
 		s.Health = l.progress.health()
 	}

@@ -253,7 +253,7 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 	for i := range members {
 		asking.Go(func() error {
 			s, err := r.statusOf(ctx, members[i].Member, memberTimeout)
-			if err == nil && s.Epoch == 0 { // this node
+			if r.isSelf(members[i].Member) {
 				s = r.log.Status()
 				s.Epoch = last.Epoch
 			}
@@ -295,10 +295,14 @@ func everMembers(segments []consensus.Segment) (all []logapi.MemberStatus) {
 	return all
 }
 
-// statusOf asks a member for its status. For this node, it returns the zero value. A member without
-// a key has no peers, so it is this node.
+// isSelf reports whether a member is this node. A member without a key has no peers, so it is.
+func (r *reconfigurations) isSelf(m consensus.Member) bool {
+	return len(m.NodeKey) == 0 || r.self.Equal(m.NodeKey)
+}
+
+// statusOf asks a member for its status. For this node, it returns the zero value.
 func (r *reconfigurations) statusOf(ctx context.Context, m consensus.Member, timeout time.Duration) (consensus.Status, error) {
-	if len(m.NodeKey) == 0 || r.self.Equal(m.NodeKey) {
+	if r.isSelf(m) {
 		return consensus.Status{}, nil
 	}
 	if r.peers == nil {

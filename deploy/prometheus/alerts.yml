@@ -21,7 +21,7 @@ groups:
         annotations:
           summary: "The member or log server {{ $labels.member }} does not answer the other nodes."
           action: >-
-            Start it, or repair its network. `ledgerd log status` says how many faults the log survives. If it is lost
+            Start it, or repair its network. `ledgerd log status` says how many faults the log survives, and who is down already. If it is lost
             for good, run `ledgerd log reconfigure` with --replace or --remove while the others have a quorum.
 
       - alert: LedgerdNoQuorum

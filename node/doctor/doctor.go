@@ -101,6 +101,9 @@ func (e *exam) chain(ctx context.Context, ask Ask) []consensus.Segment {
 			return e.FirstChain()
 		}
 		chain, e.status, err = ask(ctx)
+		if e.status.NoQuorum != "" {
+			e.add(problem, "quorum", "start the missing members; see docs/recovery.md if they are lost", "%s", e.status.NoQuorum)
+		}
 		for _, app := range e.status.Apps {
 			if app.Problem != "" {
 				e.add(problem, "applications", "see docs/operations.md on stopped applications", "%s does not run: %s", app.Name, app.Problem)

@@ -298,6 +298,8 @@ type Status struct {
 	// Why this node only observes a segment of which it is a member.
 	Notice  string `json:"notice,omitempty"`
 	Problem string `json:"problem,omitempty"`
+	// NoQuorum says why writes and consistent reads fail at this node. It is absent while they work.
+	NoQuorum string `json:"noQuorum,omitempty"`
 }
 
 // App is an application on this node.
@@ -398,6 +400,11 @@ func (api *logAPI) Status() Status {
 		Loglet:     newLoglet(s.Loglet, spec),
 		Notice:     s.Notice,
 		Problem:    s.Problem,
+	}
+	if api.opts.Quorum != nil {
+		if err := api.opts.Quorum(); err != nil {
+			form.NoQuorum = err.Error()
+		}
 	}
 	for _, app := range api.log.Applications() {
 		one := App{

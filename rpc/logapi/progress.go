@@ -55,7 +55,7 @@ const maxName, maxProblem = 64, 500
 type Positions struct {
 	Epoch    Quantity   `json:"epoch"`
 	Engine   string     `json:"engine"`
-	Tail     Quantity   `json:"tail"`     // first unwritten LSN, of the member with the longest log
+	Tail     Quantity   `json:"tail"`     // first unwritten LSN, of the longest log; where members may lie, of the longest credible one
 	Versions []string   `json:"versions"` // of the nodes that answer; more than one: an upgrade is unfinished
 	Members  []Position `json:"members"`
 	Servers  []Position `json:"servers,omitempty"` // log servers

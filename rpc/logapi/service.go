@@ -20,6 +20,8 @@ type Options struct {
 	Import func(ctx context.Context, app string, command []byte) (viewimport.Result, error)
 	// Atomic makes and explains atomic commits. Nil: there are none.
 	Atomic Atomic
+	// Quorum returns why the node cannot order now, or nil. Nil: it always can.
+	Quorum func() error
 	// Rehearse answers log_rehearse. Nil: there are no rehearsals.
 	Rehearse func(ctx context.Context, q consensus.Request, id string) ([]Rehearsal, error)
 

@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -85,7 +86,10 @@ func (s site) says(t *testing.T, wanted bool) (err error) {
 	status, failed := s.etcd.Status(ctx, s.KV)
 	require.NoError(t, failed)
 	_, refused := s.etcd.Get(clientv3.WithRequireLeader(ctx), "a", clientv3.WithSerializable())
+	var log logapi.Status
+	require.NoError(t, s.Client.Client().CallContext(ctx, &log, "log_status"))
 	for what, has := range map[string]bool{
+		"log_status":      log.NoQuorum == "",
 		"/readyz":         s.page(t, "/readyz") == "ready\n",
 		"the metric":      strings.Contains(s.page(t, "/metrics"), "\netcd_server_has_leader 1"),
 		"status's leader": status.Leader != 0,
@@ -150,6 +154,9 @@ func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 				t.Log("a further renewal: the client repeats its first request until it has an answer")
 			}
 			require.Error(t, session.Ping())
+			_, err = zookeeper.Connect(sites[0].zookeeper, session.Session)
+			require.Error(t, err)
+			require.Regexp(t, `ledgerd_requests_total{method="connect",outcome="failed",protocol="zookeeper"} [1-9]`, sites[0].page(t, "/metrics"))
 			for _, s := range left {
 				require.NoError(t, s.says(t, false))
 				require.Equal(t, "imok", s.word(t, "ruok"))

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 	"text/tabwriter"
@@ -41,27 +42,39 @@ func printHealth(w io.Writer, p logapi.Positions) {
 	}
 }
 
-// printApps prints each application as the first member that runs it reports it.
+// printSilent names the nodes that do not answer, because they use up what the segment survives.
+func printSilent(w io.Writer, p logapi.Positions) {
+	var names []string
+	for _, m := range slices.Concat(p.Members, p.Servers) {
+		if !m.Reachable {
+			names = append(names, m.Name)
+		}
+	}
+	if len(names) > 0 {
+		fmt.Fprintf(w, "down already\t%s\n", strings.Join(names, ", "))
+	}
+}
+
+// printApps prints each application as the asked node reports it, or else the first member that runs it.
 func printApps(w io.Writer, p logapi.Positions) {
-	var apps []logapi.AppHealth
-	running := make(map[string]int)
+	apps, running := make(map[string]logapi.AppHealth), make(map[string]int)
 	for _, m := range p.Members {
 		for _, app := range m.Apps {
 			if app.Problem != "" {
 				continue
 			}
-			if running[app.Name]++; running[app.Name] == 1 {
-				apps = append(apps, app)
+			if running[app.Name]++; running[app.Name] == 1 || m.Self {
+				apps[app.Name] = app
 			}
 		}
 	}
 	if len(apps) == 0 {
 		return
 	}
-	slices.SortFunc(apps, func(a, b logapi.AppHealth) int { return cmp.Compare(a.Name, b.Name) })
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "\nAPPLICATION\tCOMMANDS/S\tSIZE\tRUNS ON\n")
-	for _, app := range apps {
+	for _, name := range slices.Sorted(maps.Keys(apps)) {
+		app := apps[name]
 		fmt.Fprintf(t, "%s\t%.1f\t%s\t%d of %d\n", printable(app.Name), app.Rate, roughSize(app.Bytes), running[app.Name], len(p.Members))
 	}
 	t.Flush()

@@ -68,9 +68,13 @@ BEHIND the number of entries after it. Each stopped application of each member h
 		Example: "  ledgerd log status --rpc http://127.0.0.1:8545 --json",
 	}, askStatus, func(w io.Writer, s networkStatus) {
 		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		if s.NoQuorum != "" {
+			fmt.Fprintf(t, "NO QUORUM\t%s\n", s.NoQuorum)
+		}
 		fmt.Fprintf(t, "network\t%x\n", []byte(s.Network))
 		fmt.Fprintf(t, "engine\t%s (%s)\n", s.Engine, s.Loglet.State)
 		fmt.Fprintf(t, "needs\t%s\nsurvives\t%s\n", s.Needs, s.Survives)
+		printSilent(t, s.Progress)
 		fmt.Fprintf(t, "epoch\t%d, from lsn %d; this node %s\n", s.Epoch, s.Base, s.Role)
 		fmt.Fprintf(t, "checkpoint\t%s\n", s.Checkpoint)
 		for _, identity := range s.Prepared {

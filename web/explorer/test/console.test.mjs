@@ -143,4 +143,13 @@ describe('the console of a network without a chain', { skip: missing }, () => {
     await look(page, 'log')
     await close()
   })
+
+  test('the first page says that there is no quorum', async () => {
+    await nodes.pop().stop()
+    const { page, close } = await open(browser, url, '/')
+    await page.getByRole('heading', { name: /This node has no quorum, so writes fail/ }).waitFor()
+    await page.getByText(/missing: node1/).waitFor()
+    await look(page, 'no-quorum')
+    await close()
+  })
 })

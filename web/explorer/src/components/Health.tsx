@@ -38,7 +38,7 @@ function Application({ name, members, own }: { name: string; members: Progress[]
   const reports = members.flatMap((member) => member.apps?.filter((app) => app.name === name).map((app) => ({ member, app })) ?? [])
   const running = reports.filter(({ app }) => !app.problem)
   const stopped = reports.filter(({ app }) => app.problem).map(({ member }) => member.name)
-  const app = running[0]?.app // the same member at every node
+  const app = (running.find(({ member }) => member.self) ?? running[0])?.app // another member may lie
   const url = dataURL(name)
   return (
     <>

@@ -113,4 +113,6 @@ export interface LogStatus {
   dissent?: { member: Hex; name: string; lsn: Hex }[]
   notice?: string
   problem?: string
+  /** Why writes fail at this node. */
+  noQuorum?: string
 }

@@ -64,6 +64,14 @@ function Lead({ status, members }: { status: LogStatus; members: Progress[] }) {
   const now = current.value
   const last = segments.value.at(-2)
   if (now === undefined) return null
+  if (status.noQuorum) {
+    return (
+      <>
+        <h1 class="bad">✕ This node has no quorum, so writes fail. {membersInWords(members)}</h1>
+        <p class="lead">The reason: {status.noQuorum}.</p>
+      </>
+    )
+  }
   return (
     <>
       <h1>
