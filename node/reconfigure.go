@@ -252,7 +252,7 @@ func (r *reconfigurations) Members(ctx context.Context) []logapi.MemberStatus {
 	asking.SetLimit(membersAsked)
 	for i := range members {
 		asking.Go(func() error {
-			s, err := r.statusOf(ctx, members[i].Member, memberTimeout)
+			s, _ := r.statusOf(ctx, members[i].Member, memberTimeout)
 			if r.isSelf(members[i].Member) {
 				s = r.log.Status()
 				s.Epoch = last.Epoch

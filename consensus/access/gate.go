@@ -63,7 +63,7 @@ const syncTime = 2 * time.Second
 func (g *Gate) Login(ctx context.Context, p Proof) (*Client, error) {
 	r := g.guard.roster.Load()
 	if !r.Enforced {
-		return g.open(r, p), nil
+		return g.open(r, p)
 	}
 	c, err := g.guard.prove(r, p)
 	if err == nil {
@@ -97,25 +97,31 @@ func (g *Gate) Via(node string, c *Client) *Client {
 	return &Client{c.grant, c.expires, cmp.Or(relays[node], relays[""])}
 }
 
-// open is Login in an open network. It ignores all secrets but the operator's.
-func (g *Gate) open(r *roster, p Proof) *Client {
-	if Network(p.Remote) == "" || p.TLS != nil && len(p.TLS.VerifiedChains) > 0 {
-		return r.local
-	}
+// errOtherNode means that a command with --home has reached a node with another home.
+var errOtherNode = fmt.Errorf("%w: the token is of another node's operator, so this node has another home", ErrLogin)
+
+// open is Login in an open network. It ignores all secrets but the tokens of operators.
+func (g *Gate) open(r *roster, p Proof) (*Client, error) {
+	var operator *Client
 	if isJWT(p.Secret) {
-		if operator, err := g.guard.prove(r, p); err == nil {
-			return operator
+		var err error
+		if operator, err = g.guard.prove(r, p); errors.Is(err, errOtherNode) {
+			return nil, err
 		}
 	}
 	switch {
+	case Network(p.Remote) == "" || p.TLS != nil && len(p.TLS.VerifiedChains) > 0:
+		return r.local, nil
+	case operator != nil:
+		return operator, nil
 	case !g.opts.Public:
-		return r.anonymous
+		return r.anonymous, nil
 	case g.opts.App == "":
-		return r.public
+		return r.public, nil
 	}
 	c := &Client{grant: &grant{name: Anonymous, anonymous: true, advice: r.public.advice, live: r.public.live, logger: r.public.logger}}
 	c.rights.Store(&Rights{list: []Right{{anyScope, Write}, {g.opts.App, Admin}}})
-	return c
+	return c, nil
 }
 
 func (g *Guard) prove(r *roster, p Proof) (c *Client, err error) {
@@ -225,7 +231,7 @@ func (g *Guard) byJWT(r *roster, token string) (*Client, error) {
 	case s.Issuer == operatorIssuer && g.opts.NodeKey != nil && s.token.Claims(g.opts.NodeKey) == nil:
 		return r.operator, nil // a command may run for longer than its token is valid
 	case s.Issuer == operatorIssuer:
-		return nil, fmt.Errorf("%w: the token is of another node's operator", ErrLogin)
+		return nil, errOtherNode
 	case r.Table == nil:
 		return nil, ErrUnavailable
 	}

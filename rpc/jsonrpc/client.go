@@ -70,6 +70,14 @@ type Client struct {
 	close    func()
 }
 
+// A StatusError is an answer of HTTP without an answer of JSON-RPC.
+type StatusError struct {
+	Status int
+	text   string
+}
+
+func (e *StatusError) Error() string { return e.text }
+
 // NewClient returns a client that posts to HTTPURL(url). It connects at the first call.
 func NewClient(url string, opts ClientOptions) *Client {
 	client := opts.HTTPClient()
@@ -86,7 +94,7 @@ func NewClient(url string, opts ClientOptions) *Client {
 		defer response.Body.Close()
 		if response.StatusCode != http.StatusOK {
 			reason, _ := io.ReadAll(io.LimitReader(response.Body, 1000)) // the status may be enough
-			return nil, fmt.Errorf("%s: %s", response.Status, bytes.TrimSpace(reason))
+			return nil, &StatusError{response.StatusCode, fmt.Sprintf("%s: %s", response.Status, bytes.TrimSpace(reason))}
 		}
 		return io.ReadAll(response.Body)
 	}}

@@ -355,3 +355,21 @@ func TestRestore(t *testing.T) {
 	n.Start(t)
 	require.Equal(t, "kept ledger:read", n.run(t, 0, "", "clients", "whoami", "--token", token))
 }
+
+// TestOpenNetworkCloses: --home reaches no other node, also while the network is open. A command that locks
+// itself out by adding the application access has succeeded.
+func TestOpenNetworkCloses(t *testing.T) {
+	t.Parallel()
+	dir, ledgerd := t.TempDir(), process.Binary(t)
+	n := process.Init(t, ledgerd, filepath.Join(dir, "net"), 1, "--chain=false", "--apps", "counter")
+	other := process.Init(t, ledgerd, filepath.Join(dir, "other"), 1, "--chain=false", "--apps", "counter")
+	n.Start(t)
+	_, stderr, code := process.Run(t, ledgerd, "log", "status", "--rpc", n.Nodes[0].HTTP, "--home", other.Nodes[0].Home)
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "this node has another home")
+
+	reconfigure := []string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", filepath.Join(dir, "net", "admin.key"), "--apps", "+access"}
+	_, stderr, code = process.Run(t, ledgerd, reconfigure...)
+	require.Zero(t, code, stderr)
+	require.Contains(t, stderr, "all clients must now log in")
+}

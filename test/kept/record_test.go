@@ -15,7 +15,6 @@ import (
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/hosts"
 	"ledgerd/test/internal/postgres"
-	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -71,8 +70,7 @@ func TestRecord(t *testing.T) {
 	keep("comet")
 	n = start(t, home)
 	work("--engine", "local")
-	// The command may lose its own right before it sees the end.
-	process.Run(t, binary(t), "log", "reconfigure", "--rpc", n.URL, "--key", filepath.Join(home, "admin.key"), "--apps", "+access", "--wait", "5s")
+	n.reconfigure(t, home, "--apps", "+access")
 	manageClients(t, home, n)
 
 	log := logapi.NewClient(n.URL, jsonrpc.ClientOptions{})

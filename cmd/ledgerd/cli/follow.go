@@ -6,13 +6,16 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/virtual"
 	"ledgerd/consensus/wait"
+	"ledgerd/node/request"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
 )
@@ -70,6 +73,7 @@ type follower struct {
 	request    consensus.Request
 	signatures []consensus.Signature
 	report     func(attempt)
+	closes     bool // the request makes all clients log in
 
 	last  attempt   // the newest answer
 	heard time.Time // when it arrived
@@ -78,8 +82,11 @@ type follower struct {
 }
 
 // follow sends a request and prints its progress.
-func (c Console) follow(ctx context.Context, f reconfigureFlags, q consensus.Request, signatures []consensus.Signature) error {
-	l := follower{f: f, request: q, signatures: signatures, heard: time.Now(), report: func(attempt) {}}
+func (c Console) follow(ctx context.Context, f reconfigureFlags, q request.Asked, signatures []consensus.Signature) error {
+	l := follower{f: f, request: q.Request, signatures: signatures, heard: time.Now(), report: func(attempt) {}}
+	_, had := q.Last.Apps[access.App]
+	_, has := q.Spec.Apps[access.App]
+	l.closes = has && !had
 	stage := ""
 	if !f.json {
 		l.report = func(a attempt) {
@@ -94,6 +101,9 @@ func (c Console) follow(ctx context.Context, f reconfigureFlags, q consensus.Req
 	err := l.run(waiting)
 	if errors.Is(err, context.DeadlineExceeded) && waiting.Err() != nil && ctx.Err() == nil {
 		err = fmt.Errorf("no result after %v: %s", f.wait, l.fate())
+	}
+	if err == nil && l.closes {
+		fmt.Fprintln(c.Stderr, "The network has switched, and all clients must now log in. A node's operator adds them with `ledgerd clients add --home DIR`.")
 	}
 	if err != nil || !f.json {
 		return err
@@ -112,7 +122,10 @@ func (l *follower) run(ctx context.Context) error {
 			}
 		case ctx.Err() != nil:
 			return ctx.Err()
-		case logapi.Refused(err):
+		case wantsLogin(err) && l.closes && l.taken: // so the node has the new segment
+			l.last.Switched, l.last.Running = true, false
+			return nil
+		case logapi.Refused(err), wantsLogin(err) && !l.taken:
 			if l.taken || l.sent {
 				return fmt.Errorf("%w; before that %s", err, l.fate())
 			}
@@ -199,5 +212,10 @@ func (l *follower) at(ctx context.Context, url string) (err error) {
 func mayHaveArrived(err error) bool {
 	var said *jsonrpc.Error
 	var network *net.OpError
-	return !errors.As(err, &said) && !(errors.As(err, &network) && network.Op == "dial")
+	return !errors.As(err, &said) && !wantsLogin(err) && !(errors.As(err, &network) && network.Op == "dial")
+}
+
+func wantsLogin(err error) bool {
+	e, ok := errors.AsType[*jsonrpc.StatusError](err)
+	return ok && e.Status == http.StatusUnauthorized
 }

@@ -183,7 +183,7 @@ func (c Console) runReconfigure(ctx context.Context, f reconfigureFlags) error {
 		if err := c.rehearseFirst(ctx, f, q); err != nil {
 			return err
 		}
-		return c.follow(ctx, f, q.Request, signatures) // the node checks the request
+		return c.follow(ctx, f, q, signatures) // the node checks the request
 	}
 	now, err := f.inspect(ctx, q)
 	switch {
