@@ -53,7 +53,7 @@ func (n *Node) openGuard(context.Context) error {
 	}
 	d.guard = access.NewGuard(access.Options{
 		Network: n.opts.Genesis.ID, NodeKey: d.key, Sync: d.sync, Logger: n.opts.Logger.With("part", "audit"),
-		Expose: slices.Concat(n.opts.Config.Apps.Expose, n.essentialNames()),
+		Expose: slices.Concat(n.opts.Config.Apps.Expose, n.essentialNames()), Pages: n.essentialNames(),
 	})
 	n.door = d
 	if d.refresh(); d.key == nil && d.guard.Enforced() {

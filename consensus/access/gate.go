@@ -28,6 +28,9 @@ type Proof struct {
 	Response func(Verifier) bool
 	// Vouched is the Credential.ID that Name has proved to another node, which this node trusts.
 	Vouched string
+	// ForeignPage means that a web page of another origin has made the request. In an open network, such a page
+	// uses the browser's machine and certificate only for Options.Pages.
+	ForeignPage bool
 }
 
 // GateOptions say whom a port admits in an open network. Clients on this machine, and those whose
@@ -109,8 +112,10 @@ func (g *Gate) open(r *roster, p Proof) (*Client, error) {
 			return nil, err
 		}
 	}
-	switch {
-	case Network(p.Remote) == "" || p.TLS != nil && len(p.TLS.VerifiedChains) > 0:
+	switch local := Network(p.Remote) == "" || p.TLS != nil && len(p.TLS.VerifiedChains) > 0; {
+	case local && p.ForeignPage:
+		return r.page, nil
+	case local:
 		return r.local, nil
 	case operator != nil:
 		return operator, nil

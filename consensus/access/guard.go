@@ -24,6 +24,8 @@ type Options struct {
 	NodeKey ed25519.PublicKey // signs the operator's tokens; nil: the node has no operator
 	// Expose names the applications whose payloads local clients of an open network may read.
 	Expose []string
+	// Pages names the applications that web pages of other origins may use on the machine of an open network.
+	Pages []string
 	// Sync returns once Set has had every change that any node has acknowledged, or when ctx ends.
 	Sync   func(ctx context.Context)
 	Logger *slog.Logger // gets the administrative calls
@@ -80,7 +82,7 @@ type roster struct {
 	operator  *Client
 	anonymous *Client
 	// The anonymous clients of an open network; see GateOptions.
-	local, public *Client
+	local, page, public *Client
 }
 
 // Set replaces the state, which the caller must not change afterwards. It ends the clients that have
@@ -117,6 +119,11 @@ func (g *Guard) enrolOpen(r *roster) {
 		local = append(local, Right{app, Raw})
 	}
 	r.local = anonymous("see apps.expose", local...)
+	page := []Right{{Log, Write}}
+	for _, app := range g.opts.Pages {
+		page = append(page, Right{app, Admin}, Right{app, Raw})
+	}
+	r.page = anonymous("a web page of another origin does not get it", page...)
 	r.public = anonymous("only clients on the node's machine have it", Right{anyScope, Write})
 	r.anonymous = anonymous("the network does not have the application access, so this port serves only its own machine")
 }

@@ -82,12 +82,14 @@ func (s *Server) login(ctx context.Context, proof access.Proof) (*access.Client,
 // of the request gets the Caller and the access.Client. If the request lasts, as a stream does, the
 // context ends with the client.
 func (s *Server) authenticate(h http.HandlerFunc, lasts bool, w http.ResponseWriter, r *http.Request) {
-	ctx := WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent(), ForeignPage: !fromOwnPage(r)})
+	proof := access.ProofOf(r)
+	proof.ForeignPage = !fromOwnPage(r)
+	ctx := WithCaller(r.Context(), Caller{Addr: r.RemoteAddr, Agent: r.UserAgent(), ForeignPage: proof.ForeignPage})
 	if session, _ := s.sessionOf(r); session != nil {
 		session.serve(h, w, r.WithContext(ctx))
 		return
 	}
-	switch client, err := s.login(ctx, access.ProofOf(r)); {
+	switch client, err := s.login(ctx, proof); {
 	case err != nil:
 		access.Refuse(w, err)
 	case lasts:

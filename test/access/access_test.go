@@ -373,3 +373,34 @@ func TestOpenNetworkCloses(t *testing.T) {
 	require.Zero(t, code, stderr)
 	require.Contains(t, stderr, "all clients must now log in")
 }
+
+// TestForeignPage: `ledgerd dev` serves its chain to every web page, and nothing else.
+func TestForeignPage(t *testing.T) {
+	t.Parallel()
+	dir := filepath.Join(t.TempDir(), "net")
+	n := process.Init(t, process.Binary(t), dir, 1, "--engine", "local", "--apps", "kv")
+	node := process.Start(t, exec.Command("env", "LEDGERD_RPC_CORS=*", "LEDGERD_APPS_EXPOSE=*", process.Binary(t), "start", "--home", n.Nodes[0].Home))
+	post := func(url, origin, body string) string {
+		r, err := http.NewRequestWithContext(testenv.Context(t), http.MethodPost, url, strings.NewReader(body))
+		require.NoError(t, err)
+		r.Header = http.Header{"Content-Type": {"application/json"}, "Origin": {origin}}
+		answer, err := http.DefaultClient.Do(r)
+		require.NoError(t, err)
+		defer answer.Body.Close()
+		text, err := io.ReadAll(answer.Body)
+		require.NoError(t, err)
+		return string(text)
+	}
+	ask := func(origin, method, params string) string {
+		return post(node.URL, origin, fmt.Sprintf(`{"jsonrpc":"2.0","id":1,"method":%q,"params":[%s]}`, method, params))
+	}
+	require.Contains(t, post(node.KV+"/v3/kv/put", "", `{"key":"a2V5","value":"c2VjcmV0"}`), "revision")
+	const page = "https://page.example"
+	value := hex.EncodeToString([]byte("secret"))
+	require.Contains(t, ask(node.URL, "log_read", `"0x1","0x100"`), value)
+	entries := ask(page, "log_read", `"0x1","0x100"`)
+	require.Contains(t, entries, "withheld")
+	require.NotContains(t, entries, value)
+	require.Contains(t, ask(page, "log_snapshot", ""), "a web page of another origin")
+	require.Contains(t, ask(page, "eth_blockNumber", ""), "result")
+}

@@ -247,7 +247,7 @@ func (c commands) devConfig() *config.Config {
 			settings.Develop(name, port.Address)
 		}
 	}
-	settings.RPC.CORS = []string{"*"} // for pages of a development server; the chain has nothing to protect
+	settings.RPC.CORS = []string{"*"} // for pages of a development server, which get only the chain
 	settings.Apps.Listen, settings.Apps.Expose = cli.DefaultAppsAddress, []string{"*"}
 	eth := ethrpc.Settings(settings)
 	eth.AllowUnprotected, eth.JSTracers = true, true
