@@ -107,13 +107,23 @@ func (from *origin) authorize(ctx context.Context, gate *access.Gate, level acce
 	return next.client, check(next.client, level)
 }
 
+// A throttledError is etcd's error for too many requests, after wrong passwords. The node has not failed.
+type throttledError struct{}
+
+func (throttledError) Error() string { return rpctypes.ErrGRPCRequestTooManyRequests.Error() }
+
+// GRPCStatus is the status that the client gets.
+func (throttledError) GRPCStatus() *status.Status {
+	return status.Convert(rpctypes.ErrGRPCRequestTooManyRequests)
+}
+
 // loginError returns etcd's error for an error of Gate.Login. wrong is that for a wrong proof.
 func loginError(err, wrong error) error {
 	switch {
 	case errors.Is(err, access.ErrUnavailable):
 		return status.Error(codes.Unavailable, "ledgerd: "+err.Error())
 	case errors.Is(err, access.ErrThrottled):
-		return rpctypes.ErrGRPCRequestTooManyRequests
+		return throttledError{}
 	}
 	return wrong
 }

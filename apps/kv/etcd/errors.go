@@ -96,6 +96,8 @@ func unavailable(ctx context.Context, err error) error {
 func outcomeOf(err error) metric.Outcome {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return metric.OK
+	} else if errors.Is(err, throttledError{}) {
+		return metric.Refused
 	}
 	switch status.Code(err) {
 	case codes.Canceled:
