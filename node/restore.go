@@ -137,7 +137,7 @@ func (n *Node) beginRestore(ctx context.Context, p backup.Point, how RestoreOpti
 	}, nil
 }
 
-// refuseRunning returns an error if a member of the last two segments of a chain answers. It would go on
+// refuseRunning returns an error if another node of the last two segments of a chain answers. It would go on
 // with the abandoned history.
 func (n *Node) refuseRunning(ctx context.Context, chain []consensus.Segment) error {
 	if err := n.openPeersAt(anyLoopback); err != nil || n.peers == nil {
@@ -147,7 +147,7 @@ func (n *Node) refuseRunning(ctx context.Context, chain []consensus.Segment) err
 	asking, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	var asks errgroup.Group
-	for _, m := range slices.Concat(chain[len(chain)-2].Spec.Members, chain[len(chain)-1].Spec.Members) {
+	for _, m := range slices.Concat(chain[len(chain)-2].Spec.Members, chain[len(chain)-1].Spec.Members, chain[len(chain)-1].Spec.Observers) {
 		asks.Go(func() error {
 			if m.NodeKey.Equal(n.peers.publicKey()) {
 				return nil
@@ -155,7 +155,7 @@ func (n *Node) refuseRunning(ctx context.Context, chain []consensus.Segment) err
 			if _, err := n.peers.all.Status(asking, m); err != nil {
 				return nil
 			}
-			return fmt.Errorf("%w: the member %v still runs; stop all nodes before you restore the network, or use --copy or --follow", consensus.ErrInvalid, m)
+			return fmt.Errorf("%w: the node %v still runs; stop all nodes before you restore the network, or use --copy or --follow", consensus.ErrInvalid, m)
 		})
 	}
 	return cmp.Or(asks.Wait(), ctx.Err())

@@ -388,7 +388,7 @@ func (n process) Append(ctx context.Context, among []consensus.Member, r consens
 }
 
 // Tail is observer.Peers'.
-func (n process) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (lsn consensus.LSN, err error) {
+func (n process) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (lsn consensus.LSN, digest consensus.Digest, err error) {
 	err = errors.New("nobody is there")
 	for _, m := range among {
 		err = n.ask(m, func(log *virtual.Log) (err error) {
@@ -399,8 +399,8 @@ func (n process) Tail(ctx context.Context, among []consensus.Member, c consensus
 			return err
 		})
 		if err == nil {
-			return lsn, nil
+			return lsn, digest, nil
 		}
 	}
-	return 0, err
+	return 0, digest, err
 }

@@ -49,9 +49,9 @@ func (s *source) Append(context.Context, []consensus.Member, consensus.Record) (
 	return 0, errDamaged
 }
 
-func (s *source) Tail(context.Context, []consensus.Member, consensus.Consistency) (consensus.LSN, error) {
+func (s *source) Tail(context.Context, []consensus.Member, consensus.Consistency) (consensus.LSN, consensus.Digest, error) {
 	s.asked.Add(1)
-	return 0, errDamaged
+	return 0, consensus.Digest{}, errDamaged
 }
 
 // sourceOf returns a source with a log of these records, and an empty store of the same network.

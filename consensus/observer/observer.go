@@ -32,8 +32,8 @@ type Peers interface {
 	// Append has one of the members order r. It tries again until r's fate is known or ctx ends.
 	// ErrUnknownFate if r may be in the log. It does not try again after ErrInvalid or ErrTooLarge.
 	Append(ctx context.Context, among []consensus.Member, r consensus.Record) (consensus.LSN, error)
-	// Tail returns the tail from one of the members.
-	Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (consensus.LSN, error)
+	// Tail returns the tail from one of the members, and the digest of the log before it; zero if unknown.
+	Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (consensus.LSN, consensus.Digest, error)
 }
 
 // Options of the loglet. Zero means the default.
@@ -295,6 +295,10 @@ func (l *loglet) reason(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %v", errPeers, err)
 }
 
+// errOtherHistory means that a member's log differs from this node's. A restore can abandon segments that
+// have begun, and this node accepts no such recovery from its peers.
+var errOtherHistory = errors.New("a member has another history; after a restore, this node needs a new data folder")
+
 // errPeers marks an error of another node.
 var errPeers = errors.New("peers")
 
@@ -323,10 +327,15 @@ func (l *loglet) Tail(ctx context.Context, c consensus.Consistency) (consensus.T
 	bounded, done := l.bound(ctx)
 	defer done()
 	for pause := minPause; ; {
-		lsn, err := l.opts.Peers.Tail(bounded, l.seg.Spec.Members, consensus.Consistent)
+		lsn, digest, err := l.opts.Peers.Tail(bounded, l.seg.Spec.Members, consensus.Consistent)
 		if err == nil && lsn > l.seg.Base {
 			l.hear(lsn)
 			_, err = l.await(bounded, lsn-1)
+		}
+		if err == nil && digest != (consensus.Digest{}) && lsn > 0 {
+			if own, unknown := l.store.DigestAt(lsn - 1); unknown == nil && own != digest {
+				err = errOtherHistory
+			}
 		}
 		switch {
 		case err == nil, l.sealed():

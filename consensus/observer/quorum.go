@@ -48,6 +48,9 @@ func (l *loglet) askMember(ctx context.Context, m consensus.Member) {
 	ctx, cancel := context.WithTimeout(ctx, witnessLife)
 	defer cancel()
 	s, err := l.opts.Peers.Status(ctx, m)
+	if chain := l.store.Segments(); err == nil && s.Base > 0 && s.Epoch > 0 && int(s.Epoch) <= len(chain) && chain[s.Epoch-1].Base != s.Base {
+		err = errOtherHistory
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {

@@ -8,7 +8,7 @@ import (
 )
 
 func encodeHealth(h consensus.Health) *peerpb.Health {
-	out := &peerpb.Health{DiskFree: h.DiskFree, DiskSize: h.DiskSize}
+	out := &peerpb.Health{DiskFree: h.DiskFree, DiskSize: h.DiskSize, Refuses: h.Refuses}
 	for _, a := range h.Apps {
 		out.Apps = append(out.Apps, &peerpb.AppHealth{
 			Name: a.Name, Applied: uint64(a.Applied), Commands: a.Commands, Bytes: a.Bytes, Quota: a.Quota,
@@ -25,7 +25,7 @@ func encodeHealth(h consensus.Health) *peerpb.Health {
 const maxHealthApps = 256
 
 func decodeHealth(in *peerpb.Health) consensus.Health {
-	h := consensus.Health{DiskFree: in.GetDiskFree(), DiskSize: in.GetDiskSize()}
+	h := consensus.Health{DiskFree: in.GetDiskFree(), DiskSize: in.GetDiskSize(), Refuses: in.GetRefuses()}
 	for _, a := range in.GetApps()[:min(len(in.GetApps()), maxHealthApps)] {
 		h.Apps = append(h.Apps, consensus.AppHealth{
 			Name: a.GetName(), Applied: consensus.LSN(a.GetApplied()), Commands: a.GetCommands(), Bytes: a.GetBytes(), Quota: a.GetQuota(), Problem: a.GetProblem(),

@@ -64,7 +64,7 @@ func testContext(t testing.TB) context.Context {
 func TestLogService(t *testing.T) {
 	c, v, client := logCluster(t, nil)
 	ctx := testContext(t)
-	tail, err := client.tail(ctx, consensus.Consistent)
+	tail, _, err := client.tail(ctx, consensus.Consistent)
 	require.NoError(t, err)
 	require.Equal(t, consensus.LSN(1), tail)
 
@@ -76,7 +76,7 @@ func TestLogService(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, consensus.LSN(1), lsn)
 	appendAll(t, v, 2, 3000)
-	tail, err = client.tail(ctx, consensus.Fast)
+	tail, _, err = client.tail(ctx, consensus.Fast)
 	require.NoError(t, err)
 	require.Equal(t, consensus.LSN(3001), tail)
 
@@ -109,7 +109,7 @@ func TestLogService(t *testing.T) {
 	require.Equal(t, want[:1], fetched)
 	require.NoError(t, c.nodes[3].Close())
 	for range 20 { // the connection's end may be noticed or not when the call is made
-		_, err = client.tail(ctx, consensus.Fast)
+		_, _, err = client.tail(ctx, consensus.Fast)
 		require.NoError(t, err)
 	}
 }
@@ -291,7 +291,7 @@ func TestAppendRefused(t *testing.T) {
 	require.NoError(t, c.nodes[3].Close())
 	_, err = client.append(testContext(t), record(1))
 	require.ErrorIs(t, err, consensus.ErrRefused)
-	tail, err := client.tail(testContext(t), consensus.Fast)
+	tail, _, err := client.tail(testContext(t), consensus.Fast)
 	require.NoError(t, err, "it may read")
 	require.Equal(t, consensus.LSN(1), tail)
 	require.Equal(t, consensus.LSN(1), v.Status().Tail)
@@ -314,7 +314,7 @@ func TestAppendNobodyServes(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 	require.ErrorIs(t, err, ErrNotServing)
 	require.NotErrorIs(t, err, consensus.ErrUnknownFate)
-	_, err = c.nodes[1].LogClient(func() []consensus.Member { return nil }).tail(context.Background(), consensus.Fast)
+	_, _, err = c.nodes[1].LogClient(func() []consensus.Member { return nil }).tail(context.Background(), consensus.Fast)
 	require.ErrorIs(t, err, ErrNotServing, "nobody to ask")
 }
 
@@ -327,7 +327,7 @@ func TestServeNilWaits(t *testing.T) {
 	c.nodes[2].Serve(&slow{Log: v, inside: &inside, entered: entered})
 	failed := make(chan error, 1)
 	go func() {
-		_, err := client.tail(context.Background(), consensus.Consistent)
+		_, _, err := client.tail(context.Background(), consensus.Consistent)
 		failed <- err
 	}()
 	<-entered

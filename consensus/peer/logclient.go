@@ -266,19 +266,20 @@ func surelyNot(err error) bool {
 }
 
 // tail returns the first unwritten LSN: with Fast that of the member that answers, with Consistent
-// that of the log.
-func (c *LogClient) tail(ctx context.Context, consistency consensus.Consistency) (tail consensus.LSN, err error) {
+// that of the log. digest is that of the log before this LSN, or zero.
+func (c *LogClient) tail(ctx context.Context, consistency consensus.Consistency) (tail consensus.LSN, digest consensus.Digest, err error) {
 	err = c.ask(ctx, 0, func(ctx context.Context, log peerpbconnect.LogClient) error {
 		resp, err := log.Tail(ctx, connect.NewRequest(&peerpb.TailRequest{Consistent: consistency == consensus.Consistent}))
 		if err == nil {
 			tail = consensus.LSN(resp.Msg.GetLsn())
+			copy(digest[:], resp.Msg.GetDigest())
 		}
 		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("tail of peers: %w", err)
+		return 0, digest, fmt.Errorf("tail of peers: %w", err)
 	}
-	return tail, nil
+	return tail, digest, nil
 }
 
 // Fetch returns entries that start at from: at least one, at most those before end, and as many as

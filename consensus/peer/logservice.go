@@ -17,7 +17,7 @@ import (
 // A Log is a log that the log service serves, such as a virtual.Log, which documents the
 // methods.
 //
-// These methods are optional. Without a method, its calls get ErrNotServing:
+// These methods are optional. Without one of the first five, its calls get ErrNotServing:
 //
 //	SegmentEnd(ctx, consensus.Epoch) (consensus.SegmentEnd, bool, error)
 //	Begun(ctx, consensus.Epoch) (consensus.Begun, error)
@@ -25,6 +25,7 @@ import (
 //	Prepare(ctx, consensus.Prepare) (consensus.Ready, error)
 //	Admit(ctx, ed25519.PublicKey, consensus.Admission) error
 //	Health() consensus.Health
+//	DigestAt(ctx, consensus.LSN) (consensus.Digest, error)
 //
 // Append and a consistent Tail are served only if the log's Status has the role "orders". An
 // observing node forwards records of its own applications, but accepts none from other nodes.
@@ -50,6 +51,9 @@ type (
 	}
 	preparer interface {
 		Prepare(ctx context.Context, p consensus.Prepare) (consensus.Ready, error)
+	}
+	digester interface {
+		DigestAt(ctx context.Context, lsn consensus.LSN) (consensus.Digest, error)
 	}
 	healthReporter interface{ Health() consensus.Health }
 	admitter       interface {
@@ -335,6 +339,11 @@ func (s logService) Tail(ctx context.Context, req *connect.Request[peerpb.TailRe
 		}
 		tail, err := log.Tail(ctx, consistency)
 		out.Lsn = uint64(tail)
+		if d, ok := log.(digester); ok && err == nil {
+			digest, err := d.DigestAt(ctx, tail-1)
+			out.Digest = digest[:]
+			return err
+		}
 		return err
 	})
 }

@@ -232,7 +232,7 @@ func (p *Peers) Append(ctx context.Context, among []consensus.Member, r consensu
 }
 
 // Tail is LogClient.Tail, at these members only.
-func (p *Peers) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (consensus.LSN, error) {
+func (p *Peers) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (consensus.LSN, consensus.Digest, error) {
 	return p.only(among).tail(ctx, c)
 }
 

@@ -248,7 +248,7 @@ func TestRosterChanges(t *testing.T) {
 	reach(t, m1, 2, in2, "1 to 2")
 	reach(t, m2, 1, in1, "2 to 1")
 	client := c.nodes[1].LogClient(func() []consensus.Member { return c.members()[1:2] })
-	_, err := client.tail(context.Background(), consensus.Fast)
+	_, _, err := client.tail(context.Background(), consensus.Fast)
 	require.ErrorIs(t, err, ErrNotServing)
 
 	// Removed: in both directions, and for good.
@@ -282,7 +282,7 @@ func TestRosterChanges(t *testing.T) {
 		}
 		return false
 	})
-	_, err = client.tail(context.Background(), consensus.Fast)
+	_, _, err = client.tail(context.Background(), consensus.Fast)
 	require.ErrorIs(t, err, ErrNotServing)
 	require.NotErrorIs(t, err, consensus.ErrRefused)
 	require.Len(t, in2.all(), before)

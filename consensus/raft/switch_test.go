@@ -346,17 +346,17 @@ func (n *villager) Append(ctx context.Context, among []consensus.Member, r conse
 }
 
 // Tail implements observer.Peers.
-func (n *villager) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (lsn consensus.LSN, err error) {
+func (n *villager) Tail(ctx context.Context, among []consensus.Member, c consensus.Consistency) (lsn consensus.LSN, digest consensus.Digest, err error) {
 	err = errors.New("nobody is there")
 	for _, m := range among {
 		if other, log, off := n.village.by(m); off == nil && !n.is(m) && log.Status().Role != consensus.Observes.String() {
 			lsn, err = log.Tail(ctx, c)
 			if err = errors.Join(err, other.still(log)); err == nil {
-				return lsn, nil
+				return lsn, digest, nil
 			}
 		}
 	}
-	return 0, err
+	return 0, digest, err
 }
 
 // Fetch implements consensus.Fetcher.

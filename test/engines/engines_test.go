@@ -180,8 +180,9 @@ func (o orderer) Append(ctx context.Context, _ []consensus.Member, r consensus.R
 	return o.log.Append(ctx, r)
 }
 
-func (o orderer) Tail(ctx context.Context, _ []consensus.Member, c consensus.Consistency) (consensus.LSN, error) {
-	return o.log.Tail(ctx, c)
+func (o orderer) Tail(ctx context.Context, _ []consensus.Member, c consensus.Consistency) (consensus.LSN, consensus.Digest, error) {
+	tail, err := o.log.Tail(ctx, c)
+	return tail, consensus.Digest{}, err
 }
 
 func (o orderer) prove(ctx context.Context, _ consensus.Member, seg consensus.Segment, lsn consensus.LSN, digest consensus.Digest) ([]byte, error) {

@@ -793,6 +793,7 @@ func (x *TailRequest) GetConsistent() bool {
 type TailResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lsn           uint64                 `protobuf:"fixed64,1,opt,name=lsn,proto3" json:"lsn,omitempty"`
+	Digest        []byte                 `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // of the log before lsn; empty if the node does not know it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -832,6 +833,13 @@ func (x *TailResponse) GetLsn() uint64 {
 		return x.Lsn
 	}
 	return 0
+}
+
+func (x *TailResponse) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
 }
 
 type StatusRequest struct {
@@ -1048,7 +1056,8 @@ type Health struct {
 	Apps          []*AppHealth           `protobuf:"bytes,1,rep,name=apps,proto3" json:"apps,omitempty"`
 	DiskFree      uint64                 `protobuf:"varint,2,opt,name=disk_free,json=diskFree,proto3" json:"disk_free,omitempty"` // bytes
 	DiskSize      uint64                 `protobuf:"varint,3,opt,name=disk_size,json=diskSize,proto3" json:"disk_size,omitempty"`
-	Backup        *BackupHealth          `protobuf:"bytes,4,opt,name=backup,proto3" json:"backup,omitempty"` // absent: the node makes none
+	Backup        *BackupHealth          `protobuf:"bytes,4,opt,name=backup,proto3" json:"backup,omitempty"`   // absent: the node makes none
+	Refuses       string                 `protobuf:"bytes,5,opt,name=refuses,proto3" json:"refuses,omitempty"` // why it refuses writes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1109,6 +1118,13 @@ func (x *Health) GetBackup() *BackupHealth {
 		return x.Backup
 	}
 	return nil
+}
+
+func (x *Health) GetRefuses() string {
+	if x != nil {
+		return x.Refuses
+	}
+	return ""
 }
 
 type AppHealth struct {
@@ -2499,9 +2515,10 @@ const file_peer_proto_rawDesc = "" +
 	"\vTailRequest\x12\x1e\n" +
 	"\n" +
 	"consistent\x18\x01 \x01(\bR\n" +
-	"consistent\" \n" +
+	"consistent\"8\n" +
 	"\fTailResponse\x12\x10\n" +
-	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\"\x0f\n" +
+	"\x03lsn\x18\x01 \x01(\x06R\x03lsn\x12\x16\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"\x0f\n" +
 	"\rStatusRequest\"\xe9\x04\n" +
 	"\x0eStatusResponse\x12\x1d\n" +
 	"\n" +
@@ -2525,12 +2542,13 @@ const file_peer_proto_rawDesc = "" +
 	"\x06health\x18\x11 \x01(\v2\x17.ledgerd.peer.v1.HealthR\x06health\x1a:\n" +
 	"\fDissentEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xa9\x01\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xc3\x01\n" +
 	"\x06Health\x12.\n" +
 	"\x04apps\x18\x01 \x03(\v2\x1a.ledgerd.peer.v1.AppHealthR\x04apps\x12\x1b\n" +
 	"\tdisk_free\x18\x02 \x01(\x04R\bdiskFree\x12\x1b\n" +
 	"\tdisk_size\x18\x03 \x01(\x04R\bdiskSize\x125\n" +
-	"\x06backup\x18\x04 \x01(\v2\x1d.ledgerd.peer.v1.BackupHealthR\x06backup\"\x9b\x01\n" +
+	"\x06backup\x18\x04 \x01(\v2\x1d.ledgerd.peer.v1.BackupHealthR\x06backup\x12\x18\n" +
+	"\arefuses\x18\x05 \x01(\tR\arefuses\"\x9b\x01\n" +
 	"\tAppHealth\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\x06R\aapplied\x12\x1a\n" +
