@@ -40,7 +40,7 @@ function usePage(name: string): Page | undefined {
   const [, paint] = useState(0)
   useEffect(() => {
     if (loaded.has(name)) return
-    const load = pages[name]
+    const load = Object.hasOwn(pages, name) ? pages[name] : undefined
     if (load === undefined) return
     load().then(
       (page) => {
@@ -50,7 +50,7 @@ function usePage(name: string): Page | undefined {
       () => location.reload(), // the node has another version of the explorer now
     )
   }, [name])
-  return name in pages || loaded.has(name) ? loaded.get(name) : NotFound
+  return Object.hasOwn(pages, name) || loaded.has(name) ? loaded.get(name) : NotFound
 }
 
 /** The page, or what broke it: a bug of ours, or an answer that the explorer does not understand. */

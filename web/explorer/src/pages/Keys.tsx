@@ -38,10 +38,15 @@ function Key({ name }: { name: string }) {
   )
 }
 
-const list = 'SELECT key, substr(value, 1, 201), octet_length(value), revision FROM kv.current WHERE key >= $1 AND key <= $2 ORDER BY key'
+// A key that is no text is in hexadecimal, also if its prefix is a text.
+const list = `SELECT key, substr(value, 1, 201), octet_length(value), revision FROM kv.current
+  WHERE key >= $1 AND (key >= $2 AND key <= $3 OR key >= $4 AND key <= $5) ORDER BY key`
+
+const range = (prefix: string): string[] => [prefix, `${prefix}\u{10ffff}`]
+const inHex = (text: string): string => `\\x${Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, '0')).join('')}`
 
 function List({ prefix, from }: { prefix: string; from: string }) {
-  const answer = useAnswer(`keys ${JSON.stringify([prefix, from])}`, () => queryPage(list, from, `${prefix}\u{10ffff}`))
+  const answer = useAnswer(`keys ${JSON.stringify([prefix, from])}`, () => queryPage(list, from, ...range(prefix), ...range(inHex(prefix))))
   return (
     <Shown answer={answer} rows={12}>
       {({ rows, next }) =>
@@ -99,7 +104,7 @@ export function Keys() {
         <input key={prefix} class="box mono" name="prefix" aria-label="Prefix" placeholder="Prefix, such as /registry/" defaultValue={prefix} autocomplete="off" />
         <button class="btn">List</button>
       </form>
-      {key === null ? <List prefix={prefix} from={asked.get('cursor') ?? prefix} /> : <Key name={key} />}
+      {key === null ? <List prefix={prefix} from={asked.get('cursor') ?? ''} /> : <Key name={key} />}
     </DataPage>
   )
 }
