@@ -82,12 +82,16 @@ func (n *Node) durable(ctx context.Context, tail consensus.LSN) consensus.LSN {
 	return least
 }
 
-// appStates returns the applications of this node, by ascending name. It calls none of them, so an open
+// appStates returns the applications of this node, by ascending name. It waits for none of them, so an open
 // one lacks Durable and Waits.
 func (n *Node) appStates() (all []logapi.AppStatus) {
 	open, failed := n.appsNow()
 	for name, r := range open {
-		all = append(all, logapi.AppStatus{Name: name, Applied: r.player.Applied(), Err: r.player.Problem()})
+		s := logapi.AppStatus{Name: name, Applied: r.player.Applied(), Err: r.player.Problem()}
+		if supervisor, ok := r.app.(view.Supervisor); ok && s.Err == nil {
+			s.Err = supervisor.Trouble()
+		}
+		all = append(all, s)
 	}
 	for name, f := range failed {
 		all = append(all, logapi.AppStatus{Name: name, Applied: f.applied, Durable: f.durable, Err: f.err})

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 	"strings"
@@ -95,6 +96,9 @@ func (n *Node) health() (h consensus.Health) {
 			reason, _, _ := strings.Cut(s.Err.Error(), "\n") // without the stack of a panic
 			app.Problem = jsonrpc.Shorten(reason, maxReason)
 		}
+		if err := n.log.SpaceFor(s.Name); err != nil && h.Refuses == "" {
+			h.Refuses = fmt.Sprintf("it refuses writes of %s: %v", s.Name, err)
+		}
 		h.Apps = append(h.Apps, app)
 	}
 	if n.backup.Load() != nil {
@@ -115,7 +119,7 @@ type healthMetrics struct {
 
 var (
 	descQuorum   = prometheus.NewDesc("ledgerd_quorum", "1 while this node reaches enough members, or the host of its log, to order records.", nil, nil)
-	descRunning  = prometheus.NewDesc("ledgerd_app_running", "1 while the application is played; 0 if it has stopped, hangs, waits or cannot be opened.", []string{"app"}, nil)
+	descRunning  = prometheus.NewDesc("ledgerd_app_running", "1 while the application is played; 0 if it has stopped, hangs, waits, cannot be opened or cannot serve.", []string{"app"}, nil)
 	descFiles    = prometheus.NewDesc("ledgerd_app_files_bytes", "Size of the files of an application without a quota.", []string{"app"}, nil)
 	descMemberUp = prometheus.NewDesc("ledgerd_member_up", "1 if a member or log server of the last segment answers this node.", []string{"member"}, nil)
 	descLag      = prometheus.NewDesc("ledgerd_member_lag_entries", "Entries that an answering member has not applied.", []string{"member"}, nil)

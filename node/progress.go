@@ -118,6 +118,6 @@ func (l sharedLog) progressOf(m consensus.Member, here consensus.Status) logapi.
 		s.Health = l.progress.health()
 	}
 	at.Reachable, at.Leads, at.Applied, at.Tail = true, s.Loglet.Leads, s.Applied, s.Tail
-	at.Problem, at.Version, at.Health = cmp.Or(s.Problem, s.Loglet.Problem), s.Version, s.Health
+	at.Problem, at.Version, at.Health = cmp.Or(s.Problem, s.Loglet.Problem, s.Health.Refuses), s.Version, s.Health
 	return at
 }

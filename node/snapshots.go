@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"ledgerd/consensus"
@@ -42,9 +44,10 @@ func (n *Node) openManager(source snapshot.Source) (*snapshot.Manager, error) {
 
 // runningApps returns the names of the applications that neither have failed nor hang.
 func (n *Node) runningApps() (names []string) {
-	for _, s := range n.appStatuses() {
-		if s.Err == nil {
-			names = append(names, s.Name)
+	open, _ := n.appsNow()
+	for _, name := range slices.Sorted(maps.Keys(open)) {
+		if open[name].player.Problem() == nil {
+			names = append(names, name)
 		}
 	}
 	return names

@@ -31,7 +31,7 @@ type App struct {
 	endpoint atomic.Pointer[endpoint]    // nil: this node's server admits no clients
 	leading  atomic.Uint64               // the term that this node claims or writes in; 0: none
 	wanted   atomic.Bool                 // a client has asked for a database
-	problem  atomic.Pointer[error]       // why the server does not run
+	problem  atomic.Pointer[error]       // the last failure since the server has worked
 
 	staged  atomic.Pointer[staged]
 	pins    atomic.Int32  // snapshots that need the WAL to stay

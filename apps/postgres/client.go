@@ -163,7 +163,7 @@ func (a *App) awaitLink(ctx context.Context, r request, standby bool, timeout ti
 			}
 		}
 		if wait.Sleep(ctx, poll/2) != nil {
-			if a.problem.Load() != nil {
+			if a.Trouble() != nil {
 				err = fmt.Errorf("%w; this node's server does not run, and the node's log has the reason", err)
 			}
 			return link{}, err

@@ -63,6 +63,7 @@ func (a *App) supervise(ctx context.Context) {
 		err := a.attempt(ctx, run)
 		if run.worked.Load() {
 			run, pause = new(streak), time.Second
+			a.problem.Store(nil)
 		}
 		switch {
 		case ctx.Err() != nil || a.finished():
@@ -79,6 +80,14 @@ func (a *App) supervise(ctx context.Context) {
 		}
 		wait.Backoff(ctx, a.finishing, &pause, 5*time.Second<<min(run.failures/replaceAfter, 4))
 	}
+}
+
+// Trouble implements view.Supervisor.
+func (a *App) Trouble() error {
+	if last := a.problem.Load(); last != nil && a.endpoint.Load() == nil {
+		return fmt.Errorf("the server does not run: %w", *last)
+	}
+	return nil
 }
 
 func (a *App) finished() bool {
@@ -155,7 +164,6 @@ func (a *App) attempt(ctx context.Context, run *streak) (err error) {
 		s.listen(ctx, portQuestions, a.serveQuestions), a.sync()); err != nil {
 		return err
 	}
-	a.problem.Store(nil)
 
 	now := a.status()
 	m, damaged := readMark(s.home)

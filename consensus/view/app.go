@@ -117,6 +117,13 @@ type Finisher interface {
 	Finish(ctx context.Context)
 }
 
+// A Supervisor is an App that serves its clients through another program, which may fail while Apply
+// goes on. Trouble returns why that program does not run, or nil, and does not block. The node then
+// reports the application as stopped, and not ready.
+type Supervisor interface {
+	Trouble() error
+}
+
 // A Stager is an App whose snapshot needs slow work before Capture, such as a copy of another
 // program's files. The host calls Stage while Apply goes on, then Capture, and then release, also if
 // it has not called Capture. It stages one snapshot at a time.

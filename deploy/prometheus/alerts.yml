@@ -87,6 +87,25 @@ groups:
             The node's log has the error. Repair the folder, the bucket or its credentials, and the node catches up by
             itself. Until then the node does not trim its log, so watch the disk.
 
+      - alert: LedgerdBackupFails
+        expr: increase(ledgerd_backup_errors_total[10m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A part of the backup of {{ $labels.instance }} keeps failing."
+          action: >-
+            The node's log has the error. If it names a bad object, delete that object. Without snapshots, the backup
+            deletes nothing, and a restore takes ever longer.
+
+      - alert: LedgerdOutboxBlocked
+        expr: ledgerd_postgres_blocked_outboxes > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "PostgreSQL on {{ $labels.instance }} cannot publish the oldest messages of an outbox."
+          action: >-
+            The node's log names the database, the topic, the row and the reason (docs/postgres.md, "The outbox").
+
       - alert: LedgerdCertificateExpiring
         expr: ledgerd_port_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         for: 15m
@@ -116,7 +135,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests of {{ $labels.protocol }} fail on {{ $labels.instance }}."
           action: >-
-            Solve the other alerts first. Without any, the node is overloaded, or a client exceeds a limit: the
+            Solve the other alerts first. Without any, the node is overloaded: the
             dashboard shows the methods, and the memory of the requests.
 
       - alert: LedgerdMemberBehind

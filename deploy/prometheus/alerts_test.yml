@@ -93,6 +93,24 @@ tests:
       - {expr: *firing, eval_time: 20m, exp_samples: []}
       - {expr: *firing, eval_time: 21m, exp_samples: [{labels: '{alertname="LedgerdBackupOld", job="ledgerd", instance="a"}', value: 1}]}
 
+  - name: "LedgerdBackupFails: against a single error"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_backup_errors_total{job="ledgerd", instance="a"}', values: 0+1x35}
+      - {series: 'ledgerd_backup_errors_total{job="ledgerd", instance="b"}', values: 0 1x35}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 30m, exp_samples: []}
+      - {expr: *firing, eval_time: 31m, exp_samples: [{labels: '{alertname="LedgerdBackupFails", job="ledgerd", instance="a"}', value: 1}]}
+
+  - name: "LedgerdOutboxBlocked: against a short wait"
+    interval: 1m
+    input_series:
+      - {series: 'ledgerd_postgres_blocked_outboxes{job="ledgerd", instance="a"}', values: 1x6}
+      - {series: 'ledgerd_postgres_blocked_outboxes{job="ledgerd", instance="b"}', values: 1 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 4m, exp_samples: []}
+      - {expr: *firing, eval_time: 5m, exp_samples: [{labels: '{alertname="LedgerdOutboxBlocked", job="ledgerd", instance="a"}', value: 1}]}
+
   - name: "LedgerdCertificateExpiring: 13 days against 15"
     interval: 1m
     input_series:

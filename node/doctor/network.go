@@ -121,7 +121,10 @@ func (e *exam) visit(ctx context.Context, scout *peer.Node, m consensus.Member) 
 		return r, nil
 	}
 	seen, err := node.Probe(ctx, scout, m)
-	if err != nil {
+	if slow, ok := errors.AsType[net.Error](err); ok && slow.Timeout() {
+		r.add(problem, "peers", "look at that node's process and machine", "%v at %s accepts connections, but does not answer", m, m.PeerAddress)
+		return r, nil
+	} else if err != nil {
 		r.add(problem, "peers", "compare the fingerprints and the programs' versions, and check with `ledgerd log segments` there that this node is admitted; "+
 			"if that member has new keys, add its KEY@HOST:PORT to peer.bootstrap here",
 			"%v at %s refuses this node: %v", m, m.PeerAddress, err)

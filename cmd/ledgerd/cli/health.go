@@ -34,6 +34,9 @@ func printHealth(w io.Writer, p logapi.Positions) {
 		fmt.Fprintf(w, "versions\tmixed: %s\n", printable(strings.Join(p.Versions, ", ")))
 	}
 	for _, m := range p.Members {
+		if m.Reachable && m.Problem != "" {
+			fmt.Fprintf(w, "trouble\ton %s: %s\n", m.Name, printable(m.Problem))
+		}
 		for _, app := range m.Apps {
 			if app.Problem != "" {
 				fmt.Fprintf(w, "stopped\t%s on %s: %s\n", printable(app.Name), m.Name, printable(app.Problem))
@@ -60,6 +63,9 @@ func printApps(w io.Writer, p logapi.Positions) {
 	apps, running := make(map[string]logapi.AppHealth), make(map[string]int)
 	for _, m := range p.Members {
 		for _, app := range m.Apps {
+			if _, known := apps[app.Name]; !known {
+				apps[app.Name] = logapi.AppHealth{Name: app.Name}
+			}
 			if app.Problem != "" {
 				continue
 			}
