@@ -199,6 +199,15 @@ type servedLog struct {
 	node *Node
 }
 
+// Follow reports an entry that the backup fails to serve as trimmed, so that the other node fetches a snapshot.
+func (l servedLog) Follow(ctx context.Context, from consensus.LSN, limit int) ([]consensus.Entry, error) {
+	entries, err := l.archive.Follow(ctx, from, limit)
+	if err != nil && ctx.Err() == nil && from <= l.Trimmed() {
+		err = fmt.Errorf("lsn %d is %w", from, consensus.ErrTrimmed)
+	}
+	return entries, err
+}
+
 // Status counts the entries in a working backup as not trimmed, so that a node that is behind reads them.
 // Where members may lie, such a node needs a snapshot, because the backup has no proofs of the engine.
 func (l servedLog) Status() consensus.Status {

@@ -63,16 +63,19 @@ type Writer struct {
 	reading struct { // see Read
 		sync.Mutex
 		last run
+		// newer replaces the listing base for reads, because a writer has merged chunks since.
+		base, newer *Timeline
 	}
 	mu struct {
 		sync.Mutex
-		copied   Position      // the end of the copied entries
-		whole    consensus.LSN // from here up to copied, the backup has all entries with their payloads; 0: unknown
-		safe     consensus.LSN // see Status
-		complete time.Time     // see Status
-		problems [2]error      // of the two goroutines
-		listedAt time.Time     // of the last listing
-		known    map[string]knowledge // by the object's name
+		copied       Position             // the end of the copied entries
+		whole        consensus.LSN        // from here up to copied, the backup has all entries with their payloads; 0: unknown
+		safe         consensus.LSN        // see Status
+		complete     time.Time            // see Status
+		problems     [2]error             // of the two goroutines
+		readFailedAt time.Time            // of the last Read that the place has not served
+		listedAt     time.Time            // of the last listing
+		known        map[string]knowledge // by the object's name
 	}
 }
 
@@ -115,6 +118,8 @@ const (
 	lastCopyTimeout = 3 * time.Second
 	// The longest pauses after failures. A chore may make a snapshot at each attempt.
 	maxCopyPause, maxChorePause = 5 * time.Second, time.Minute
+	// unreadableFor is the time for which First offers no entries after a failed read.
+	unreadableFor = time.Minute
 	// listEvery bounds the time for which a writer misses that objects were deleted.
 	listEvery = 10 * time.Minute
 )
@@ -390,7 +395,7 @@ func (w *Writer) publish(complete bool, at time.Time) {
 func (w *Writer) First() consensus.LSN {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.mu.problems[0] != nil {
+	if w.mu.problems[0] != nil || time.Since(w.mu.readFailedAt) < unreadableFor {
 		return 0
 	}
 	return w.mu.whole
@@ -418,13 +423,29 @@ func (w *Writer) Read(ctx context.Context, from consensus.LSN) ([]consensus.Entr
 		if err != nil {
 			return nil, err
 		}
-		r, now, err := t.read(ctx, from)
-		if w.listed.CompareAndSwap(t, now); err != nil {
-			return nil, err
+		if w.reading.base != t {
+			w.reading.base, w.reading.newer = t, t
+		}
+		var r run
+		if r, w.reading.newer, err = w.reading.newer.read(ctx, from); err != nil {
+			return nil, w.failedToRead(ctx, err)
 		}
 		w.reading.last = r
 	}
 	return w.reading.last.from(from).entries, nil
+}
+
+// failedToRead notes the error of a read, unless the caller has left.
+func (w *Writer) failedToRead(ctx context.Context, err error) error {
+	if ctx.Err() == nil {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if w.errors.Inc(); time.Since(w.mu.readFailedAt) > unreadableFor {
+			w.opts.Logger.Error("the backup does not serve old entries", "err", err)
+		}
+		w.mu.readFailedAt = time.Now()
+	}
+	return err
 }
 
 // listingWith returns a timeline that has a chunk with an LSN.
@@ -434,7 +455,7 @@ func (w *Writer) listingWith(ctx context.Context, lsn consensus.LSN) (t *Timelin
 	w.mu.Unlock()
 	if t = w.listed.Load(); t != nil && t.lastChunk().LSN < lsn && lsn <= copied {
 		if t, err = w.refresh(ctx); err != nil {
-			return nil, err
+			return nil, w.failedToRead(ctx, err)
 		}
 	}
 	if t != nil {

@@ -436,3 +436,18 @@ func TestContradiction(t *testing.T) {
 		require.ErrorContains(t, err, "differ in the digest")
 	})
 }
+
+// TestUnreadableEntriesAreNotOffered: a node that is behind must turn to a snapshot.
+func TestUnreadableEntriesAreNotOffered(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		writer, _ := w.writer(0)
+		w.write(time.Minute, 10*time.Second)
+		timeline, _ := w.sound()
+		require.EqualValues(t, 1, writer.First())
+		c := timeline.whole[1]
+		w.with(func() { w.objects[timeline.backup.name(c.dir, c.leaf())] = []byte("cut") })
+		_, err := writer.Read(t.Context(), c.first)
+		require.ErrorIs(t, err, ErrBad)
+		require.Zero(t, writer.First())
+	})
+}
