@@ -44,7 +44,8 @@ type AppState struct {
 // changes only after all objects have been verified.
 //
 // Errors: home.ErrExists if the home has applied an entry, or if this node key has used the recovery before;
-// consensus.ErrInvalid if the recovery is not authorised, or if a member of the network still runs; those of
+// consensus.ErrInvalid if the recovery is not authorised, or if a node of the network still runs;
+// consensus.ErrVersion if the program lacks the rules of the point; those of
 // backup.Point, snapshot.File.Restore and home.Home.Open.
 func RestoreBackup(ctx context.Context, opts Options, p backup.Point, how RestoreOptions) ([]AppState, error) {
 	if err := fillHome(ctx, opts, p, how); err != nil {
@@ -66,6 +67,12 @@ func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOpti
 	}
 	if err := n.unused(ctx); err != nil {
 		return err
+	}
+	spec := p.Chain[len(p.Chain)-1].Spec
+	for _, name := range slices.Sorted(maps.Keys(spec.Apps)) {
+		if _, err := n.catalog.Plays(spec, name); errors.Is(err, consensus.ErrVersion) {
+			return err
+		}
 	}
 	target := n.restoreTarget()
 	target.MakeLog = func(ctx context.Context, store consensus.StoreOptions, state consensus.LogState) error {
@@ -125,6 +132,11 @@ func (n *Node) beginRestore(ctx context.Context, p backup.Point, how RestoreOpti
 	if !published {
 		if err := n.refuseRunning(ctx, append(slices.Clip(p.Chain), r.Segment())); err != nil {
 			return nil, err
+		}
+		if grows, err := p.Grows(ctx); err != nil {
+			return nil, err
+		} else if grows {
+			return nil, fmt.Errorf("%w: a node still writes the backup; stop all nodes before you restore the network. To practise, use --copy, or a copy of the backup", consensus.ErrInvalid)
 		}
 	}
 	return func(string) error {

@@ -120,6 +120,9 @@ func (b *Backup) find(ctx context.Context, id string) error {
 	var all, found []string
 	for _, o := range objects {
 		name := strings.TrimPrefix(o.Key, networksDir+"/")
+		if len(name) != 2*len(consensus.NetworkID{}) { // such as .DS_Store
+			continue
+		}
 		if all = append(all, name); strings.HasPrefix(name, id) {
 			found = append(found, name)
 		}

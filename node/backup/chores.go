@@ -158,7 +158,7 @@ func (w *Writer) mergeChunks(ctx context.Context, t *Timeline, chunks []chunk) e
 // abandoned returns an error if a node has run on a later timeline.
 func (t *Timeline) abandoned() error {
 	if tips := t.backup.tips(t.listing); tips[len(tips)-1].timeline() > t.tip.timeline() {
-		return fmt.Errorf("%s has the later timeline %d, so a restore or a recovery has abandoned this node's log", t.backup.url, tips[len(tips)-1].timeline())
+		return fmt.Errorf("%s has the later timeline %d, so a restore or a recovery has abandoned this node's log; docs/backup.md says how to undo a trial", t.backup.url, tips[len(tips)-1].timeline())
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 )
 
@@ -192,6 +193,28 @@ func (p Point) Publish(ctx context.Context, r consensus.SignedRecovery, key ed25
 	}
 	return b.put(ctx, key, b.name(next.dir, leafVoter(key.Public().(ed25519.PublicKey))), nil)
 }
+
+// Grows reports whether a node still writes entries to the backup. It waits some seconds if the newest entry
+// is recent.
+func (p Point) Grows(ctx context.Context) (bool, error) {
+	newest := func(l *listing) (unixMilli uint64) {
+		for _, c := range l.chunks {
+			unixMilli = max(unixMilli, c.last.UnixMilli)
+		}
+		return unixMilli
+	}
+	before := newest(p.timeline.listing)
+	if time.Since(time.UnixMilli(int64(before))) > time.Hour {
+		return false, nil
+	} else if err := wait.Sleep(ctx, growthWait); err != nil {
+		return false, err
+	}
+	l, err := p.timeline.backup.list(ctx)
+	return err == nil && newest(l) > before, err
+}
+
+// growthWait is twice the default interval of a writer.
+const growthWait = 2 * time.Second
 
 // Snapshot writes the point's snapshot to a file, which it replaces, and verifies it as far as that is
 // possible without the applications. The caller closes and removes the file. It calls progress with the

@@ -31,18 +31,40 @@ type Timeline struct {
 }
 
 // Timeline returns the timeline that began with the recovery of a Count; 0 is that of the genesis. If
-// count is nil, it returns the newest one on which a node has run. Errors: ErrBad, ErrKey, ErrRange.
+// count is nil, it returns the newest one on which a node has run. Errors: ErrBad, ErrKey; ErrRange, also
+// without a count if an older timeline may have gone on beside the newest one.
 func (b *Backup) Timeline(ctx context.Context, count *uint64) (*Timeline, error) {
 	l, err := b.listSound(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for _, tip := range slices.Backward(b.tips(l)) {
-		if count == nil || tip.timeline() == *count {
+	tips := b.tips(l)
+	if count == nil {
+		newest := b.timeline(l, tips[len(tips)-1])
+		for _, tip := range tips[:len(tips)-1] {
+			if end := b.timeline(l, tip).lastChunk(); end.UnixMilli > newest.began() {
+				return nil, fmt.Errorf("a single history is %w: timeline %d has entries until %s, and the newer timeline %d may be a mere trial; choose one with --timeline",
+					ErrRange, tip.timeline(), end.Time(), newest.tip.timeline())
+			}
+		}
+		return newest, nil
+	}
+	for _, tip := range tips {
+		if tip.timeline() == *count {
 			return b.timeline(l, tip), nil
 		}
 	}
 	return nil, fmt.Errorf("timeline %d is %w; `ledgerd backup verify` lists the timelines", *count, ErrRange)
+}
+
+// began returns a time of the log at which the timeline's last recovery had taken effect. Without a later
+// entry, it is the time of the recovery's position.
+func (t *Timeline) began() (unixMilli uint64) {
+	first := t.path[slices.IndexFunc(t.path, func(s *segment) bool { return s.timeline() == t.tip.timeline() })]
+	if c, found := t.chunkFrom(first.Base); found {
+		return c.end.UnixMilli
+	}
+	return first.BaseUnixMilli
 }
 
 // listSound is list for a restore. A broken segment is an error, because it may be the newest one.

@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"ledgerd/consensus/view"
+	"ledgerd/consensus/wait"
 	"ledgerd/node/snapshot"
 	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/postgres"
@@ -230,4 +231,77 @@ func TestTimelines(t *testing.T) {
 			require.Regexp(t, `timeline 0 .*\ntimeline 1 .*\ntimeline 2 `, n.must("backup", "verify", "--home", "node0"))
 		})
 	}
+}
+
+// TestTrial: a restore beside a network that goes on is refused while the backup grows. If it has succeeded on an
+// idle log, the next restore asks which timeline is the real one, and the guide's step undoes the trial.
+func TestTrial(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 1, "--engine", "local")
+	n.backUp(0)
+	trial := n.at("trial")
+	require.NoError(t, os.CopyFS(trial, os.DirFS(n.Nodes[0].Home)))
+	require.NoError(t, exec.Command("chmod", "-R", "go=", trial).Run())
+	n.start(0)
+	n.put(0, "before", 1)
+	n.backedUp(0)
+	var writing sync.WaitGroup
+	ctx, stop := context.WithCancel(t.Context())
+	kv := dialKV(t, n.nodes[0])
+	writing.Go(func() {
+		for wait.Sleep(ctx, 20*time.Millisecond) == nil {
+			_, _ = kv.Put(ctx, "before", "")
+		}
+	})
+	_, stderr, code := n.run("restore", "--home", trial, "--key", "admin.key")
+	stop()
+	writing.Wait()
+	require.NotZero(t, code)
+	require.Contains(t, stderr, "still writes the backup")
+
+	n.nodes[0].Terminate(t)
+	n.restore("--home", trial, "--key", "admin.key")
+	tried := process.Start(t, exec.Command(process.Binary(t), "start", "--home", trial))
+	n.backedUp(0) // it has the ports of node0
+	tried.Terminate(t)
+	n.start(0)
+	n.put(0, "after", 1)
+	n.backedUp(0)
+	n.loseDisks()
+	n.fails(2, "choose one with --timeline", "restore", "--home", "node0", "--key", "admin.key")
+	folders, err := filepath.Glob(filepath.Join(n.place, "*", "2-*"))
+	require.NoError(t, err)
+	require.NoError(t, os.RemoveAll(folders[0]))
+	n.restoreAll("--key", "admin.key")
+	require.Equal(t, []string{"after", "before"}, keysOf(t, n.nodes[0]))
+}
+
+// TestObserverOfAnAbandonedHistory: the restore returns to a position before a reconfiguration, and the observer keeps
+// its data. It is not ready, and serves no consistent read.
+func TestObserverOfAnAbandonedHistory(t *testing.T) {
+	testenv.LongOnly(t)
+	n := newNetwork(t, 1, "--observers", "1")
+	n.backUp(0)
+	n.nodes = n.Start(t)
+	n.put(0, "kept", 1)
+	until := fmt.Sprint(n.backedUp(0))
+	n.put(0, "abandoned", 1)
+	n.must("log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", "admin.key", "--apps", "+counter")
+	n.put(0, "abandoned", 40)
+	require.Equal(t, []string{"abandoned", "kept"}, keysOf(t, n.nodes[1]))
+	n.nodes[0].Terminate(t)
+	n.wipe(0)
+	n.fails(1, "node1 .*still runs", "restore", "--home", "node0", "--key", "admin.key", "--until", until)
+	n.nodes[1].Terminate(t)
+	n.restore("--home", "node0", "--key", "admin.key", "--until", until)
+	n.start(0)
+	n.put(0, "new", 5)
+	n.start(1)
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+	defer cancel()
+	_, err := dialKV(t, n.nodes[1]).Get(ctx, "abandoned")
+	require.Error(t, err)
+	status, err := n.log(1).Status(t.Context())
+	require.NoError(t, err)
+	require.NotEmpty(t, status.NoQuorum)
 }

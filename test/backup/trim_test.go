@@ -92,10 +92,11 @@ func TestBucket(t *testing.T) {
 	})
 	host.Restart()
 	n.put(0, "second", 1)
-	n.backedUp(0)
+	until := fmt.Sprint(n.backedUp(0))
 
 	n.loseDisks()
-	n.restoreAll("--key", "admin.key")
+	n.fails(2, "host .* may have acknowledged writes", "restore", "--home", "node0", "--key", "admin.key")
+	n.restoreAll("--key", "admin.key", "--until", until)
 	n.put(0, "third", 1)
 	require.Equal(t, []string{"first", "k", "second", "third"}, keysOf(t, n.nodes[0]))
 	n.backedUp(0)

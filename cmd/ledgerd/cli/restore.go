@@ -162,6 +162,10 @@ func (c Console) runRestore(ctx context.Context, f restoreFlags) (err error) {
 const recoveryIDDigits = 16
 
 func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, how node.RestoreOptions, r *restored) (err error) {
+	if how.Recovery != nil {
+		r.Recovery = how.Recovery.Hash().String()[:recoveryIDDigits]
+		fmt.Fprintf(c.Stderr, "the ID of the recovery is %s\n", r.Recovery) // the replay may fail after it is stored
+	}
 	bar := NewProgress(c.Stderr, "")
 	defer bar.End()
 	how.Progress = bar.Stage
@@ -176,7 +180,9 @@ func (c Console) fill(ctx context.Context, opts node.Options, p backup.Point, ho
 		}
 	}
 	if how.Recovery != nil {
-		r.Recovery = how.Recovery.Hash().String()[:recoveryIDDigits]
+		if len(how.Recovery.Spec.Servers) > 0 {
+			r.add("log servers", "must still have their disks; see docs/backup.md")
+		}
 		if len(how.Recovery.Spec.Members) > 1 {
 			r.add("other members", "ledgerd restore --home DIR --recovery %s", r.Recovery)
 		}
@@ -212,6 +218,10 @@ func (f restoreFlags) plan(ctx context.Context, b *backup.Backup) (p backup.Poin
 		}
 		if err != nil || f.copy || f.follow {
 			return p, nil, err
+		}
+		if spec := p.Chain[len(p.Chain)-1].Spec; f.until == "" && (spec.Quorums.Hosted || len(spec.Servers) > 0) {
+			return p, nil, Usagef("the log's host or its log servers may have acknowledged writes after lsn %d, where the backup ends. "+
+				"--follow keeps them (docs/backup.md). To give them up, add --until %[1]d", p.LSN)
 		}
 		asked, err = f.propose(t, p)
 	}
