@@ -71,7 +71,7 @@ func TestClient(t *testing.T) {
 	require.ErrorContains(t, c.Call(t.Context(), &caller, "test_ping"), "does not understand")
 	var refused *Error
 	require.ErrorAs(t, c.Call(t.Context(), nil, "test_fail"), &refused)
-	require.Equal(t, &Error{3, "<no>", []any{1.0}}, refused)
+	require.Equal(t, &Error{Code: 3, Message: "<no>", Data: []any{1.0}}, refused)
 }
 
 func TestCaller(t *testing.T) {
