@@ -22,7 +22,7 @@ func RecoveryAt(chain []consensus.Segment, app string, lsn consensus.LSN) (count
 	chain = consensus.ChainAt(chain, lsn-1)
 	first := consensus.FirstOf(chain, app)
 	for _, seg := range chain {
-		if seg.Base > first {
+		if seg.Base >= first {
 			count = max(count, seg.Recovery)
 		}
 	}

@@ -27,5 +27,6 @@ func TestRecoveryAt(t *testing.T) {
 			require.Equal(t, want[1], view.RecoveryAt(chain, "new", lsn), lsn)
 		}
 	}
+	require.EqualValues(t, 7, view.RecoveryAt(append(chain[:3:3], segment(20, 7, "old", "new")), "new", 20), "a restore to the Seal that has added it")
 	require.Less(t, view.RecoveryAt(chain, "old", 40), uint64(math.MaxInt64/view.RecoveryGap/2))
 }
