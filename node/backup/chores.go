@@ -7,6 +7,7 @@ import (
 	"io"
 	"math"
 	"slices"
+	"time"
 
 	"ledgerd/consensus"
 )
@@ -66,7 +67,10 @@ func (w *Writer) snapshotDue(t *Timeline) bool {
 		return false
 	}
 	newest, found := t.newestFrom(whole)
-	if !found || copied.LSN > newest.LSN && copied.UnixMilli >= newest.UnixMilli+uint64(w.opts.SnapshotEvery.Milliseconds()) {
+	// Each node waits a little longer than the one before it, so that one snapshot serves for all.
+	rank := slices.IndexFunc(slices.Concat(t.tip.Spec.Members, t.tip.Spec.Observers), func(m consensus.Member) bool { return m.NodeKey.Equal(w.opts.Key.Public()) })
+	every := w.opts.SnapshotEvery + w.opts.SnapshotEvery/32*time.Duration(max(rank, 0))
+	if !found || copied.LSN > newest.LSN && copied.UnixMilli >= newest.UnixMilli+uint64(every.Milliseconds()) {
 		return true
 	}
 	size := int64(0)
