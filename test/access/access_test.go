@@ -397,8 +397,8 @@ func TestForeignPage(t *testing.T) {
 	require.Contains(t, post(node.KV+"/v3/kv/put", "", `{"key":"a2V5","value":"c2VjcmV0"}`), "revision")
 	const page = "https://page.example"
 	value := hex.EncodeToString([]byte("secret"))
-	require.Contains(t, ask(node.URL, "log_read", `"0x1","0x100"`), value)
-	entries := ask(page, "log_read", `"0x1","0x100"`)
+	require.Contains(t, ask(node.URL, "log_read", `"0x1","0x2"`), value)
+	entries := ask(page, "log_read", `"0x1","0x2"`)
 	require.Contains(t, entries, "withheld")
 	require.NotContains(t, entries, value)
 	require.Contains(t, ask(page, "log_snapshot", ""), "a web page of another origin")
