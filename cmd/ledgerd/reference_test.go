@@ -4,6 +4,8 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -34,6 +36,35 @@ func TestReference(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, string(have) == generated+text, "docs/reference/%s.md is stale: run `make reference`", name)
 	}
+}
+
+// TestGuidesNameRealCommands: each command in a guide exists, with its flags. Other tests run the longer ones.
+func TestGuidesNameRealCommands(t *testing.T) {
+	pages, err := filepath.Glob("../../docs/*.md")
+	require.NoError(t, err)
+	mention := regexp.MustCompile("(?m)(?:`|^ *|\\$ )ledgerd ([a-z][^`\n|#;]*)")
+	root, found := console(nil, nil).Root(), 0
+	for _, page := range append(pages, "../../README.md", "../../deploy/README.md", "../../deploy/prometheus/alerts.yml") {
+		text, err := os.ReadFile(page)
+		require.NoError(t, err)
+		for _, m := range mention.FindAllStringSubmatch(string(text), -1) {
+			line, _, _ := strings.Cut(m[1], "   ") // a remark may follow
+			cmd, rest, _ := root.Find(strings.Fields(line))
+			if cmd == root && m[0][0] != '`' || strings.HasPrefix(line, "help ") { // a sentence; a topic
+				continue
+			}
+			found++
+			if cmd.HasSubCommands() && len(rest) > 0 && rest[0] == strings.ToLower(rest[0]) && !strings.HasPrefix(rest[0], "-") {
+				t.Errorf("%s: no command %q", page, line)
+			}
+			for _, word := range rest {
+				if name, isFlag := strings.CutPrefix(word, "--"); isFlag && name != "help" && cmd.Flag(strings.Split(name, "=")[0]) == nil {
+					t.Errorf("%s: no flag %s in %q", page, word, line)
+				}
+			}
+		}
+	}
+	require.Greater(t, found, 100)
 }
 
 func settingsPage() string {
