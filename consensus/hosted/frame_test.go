@@ -3,6 +3,7 @@ package hosted
 import (
 	"bytes"
 	"crypto/ed25519"
+	"os"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -42,6 +43,16 @@ func TestSignatureCoversEverything(t *testing.T) {
 	otherEpoch.Identity[0]++
 	_, err = decodeFrame(otherEpoch, 7, want.raw)
 	require.ErrorIs(t, err, errBadFrame)
+}
+
+// TestFrameOfVersion1: hosts keep frames across upgrades, so these bytes must stay readable.
+func TestFrameOfVersion1(t *testing.T) {
+	kept, err := os.ReadFile("testdata/frame-v1")
+	require.NoError(t, err)
+	got, err := decodeFrame(segment, 7, kept)
+	require.NoError(t, err)
+	require.Equal(t, sampleFrame().items, got.items)
+	require.Equal(t, header{Version: 1, Mark: Mark{7, 100}, Before: point{Next: 3}, After: point{Next: 6}, Writer: 1}, got.header)
 }
 
 // FuzzFrame decodes any bytes as a stranger's frame, and as a frame with a member's signature.

@@ -145,10 +145,18 @@ func (a *archive) write(t *testing.T, path string) {
 	require.NoError(t, os.WriteFile(path, a.packed.Bytes(), 0o644))
 }
 
-// unpack writes the files of a release to dir, and gives each home its keys.
-func unpack(t *testing.T, release, dir string) (want expected) {
-	want = expectedOf(t, release)
-	file, err := os.Open(filepath.Join(release, "data.tar.zst"))
+// unpack writes the homes and the snapshot of a release to dir, and gives each home its keys.
+func unpack(t *testing.T, release, dir string) expected {
+	want := expectedOf(t, release)
+	extract(t, filepath.Join(release, "data.tar.zst"), dir)
+	for home := range want.Homes {
+		writeKeys(t, filepath.Join(dir, home))
+	}
+	return want
+}
+
+func extract(t *testing.T, archive, dir string) {
+	file, err := os.Open(archive)
 	require.NoError(t, err)
 	defer file.Close()
 	packed, err := zstd.NewReader(file, zstd.WithDecoderMaxWindow(window))
@@ -169,10 +177,6 @@ func unpack(t *testing.T, release, dir string) (want expected) {
 		content, err := io.ReadAll(files)
 		require.NoError(t, cmp.Or(err, os.WriteFile(path, content, 0o600)))
 	}
-	for home := range want.Homes {
-		writeKeys(t, filepath.Join(dir, home))
-	}
-	return want
 }
 
 func expectedOf(t *testing.T, release string) (want expected) {

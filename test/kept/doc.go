@@ -1,8 +1,9 @@
-// Package kept tests this program against the data of earlier releases. Each folder of testdata has
-// what one release wrote, and the fingerprints that its applications had:
+// Package kept tests this program against the data of earlier releases. testdata has a folder for
+// each release:
 //
-//	data.tar.zst   a home for each engine with a state of its own, and a snapshot
-//	expected.json  the rules, the engines of the log, and the fingerprints of each home
+//	data.tar.zst    a home for each engine with a state of its own, and a snapshot
+//	expected.json   the rules, the engines of the log, and the fingerprints of each home
+//	backup.tar.zst  a backup with two timelines, and the digests at their ends
 //
 // All homes are stages of one log, which passes through every engine and has commands of every
 // application. A change to Apply that alters a fingerprint fails the tests. Make it depend on

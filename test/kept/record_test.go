@@ -18,14 +18,19 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestRecord writes the folder of a release, which LEDGERD_RECORD names.
-func TestRecord(t *testing.T) {
+// recorded returns the folder of the release that LEDGERD_RECORD names.
+func recorded(t *testing.T) string {
 	if os.Getenv("LEDGERD_RECORD") == "" {
 		testenv.RunsIn(t, "LEDGERD_LONG=1 LEDGERD_RECORD=NAME go test ./test/kept")
 	}
+	return filepath.Join("testdata", os.Getenv("LEDGERD_RECORD"))
+}
+
+// TestRecord writes the homes and the snapshot of a release.
+func TestRecord(t *testing.T) {
+	release := recorded(t)
 	require.True(t, testenv.Long(), "the bucket needs LEDGERD_LONG=1")
-	release := filepath.Join("testdata", os.Getenv("LEDGERD_RECORD"))
-	require.NoDirExists(t, release)
+	require.NoFileExists(t, filepath.Join(release, "expected.json"))
 	home := filepath.Join(postgres.TempDir(t), "home")
 	writeKeys(t, home)
 	card := run(t, "card", "--home", home, "--name", "solo", "--host", host)
