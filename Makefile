@@ -78,7 +78,7 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # networks take longest and start first.
 .PHONY: e2e
 e2e: build etcd-programs kafka-programs postgres-programs test/clients/node_modules/.ledgerd-installed ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
-	$(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
+	LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: outside
 outside: ## test/outside: another module's application and engine, and the refusals of other versions

@@ -195,6 +195,7 @@ func FuzzApply(f *testing.F) {
 // TestPowerFailure: whatever reaches the disk, the state finds its files, and the replay gives the same
 // digest (invariant 3).
 func TestPowerFailure(t *testing.T) {
+	testenv.NotShort(t)
 	rng := rand.New(rand.NewPCG(1, 1))
 	const entries = 700 // more than two checkpoints
 	run := func(w *world, each func()) {

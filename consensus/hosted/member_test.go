@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/hosted"
 	"ledgerd/consensus/hosted/hostedtest"
+	"ledgerd/test/testenv"
 )
 
 // once returns an intercept that performs the first put by a function.
@@ -120,6 +121,7 @@ func TestWrongClock(t *testing.T) {
 
 // TestBadFrames tests invariant 2.
 func TestBadFrames(t *testing.T) {
+	testenv.NotShort(t)
 	const bad = 3
 	flip := func(at int) func(*rig, [][]byte) []byte {
 		return func(_ *rig, frames [][]byte) []byte {

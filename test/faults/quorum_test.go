@@ -109,9 +109,9 @@ func (s site) says(t *testing.T, wanted bool) (err error) {
 // observer must say so, and recover. In the long tier, the engine is switched first, and the time
 // counts.
 func TestLostQuorumShowsOnEveryPort(t *testing.T) {
-	others := map[string]string{"raft": "comet", "comet": "raft"}
+	others := map[string]string{"raft": "comet"}
 	if testenv.Long() {
-		others["paxos"] = "raft"
+		others["comet"], others["paxos"] = "raft", "raft"
 	}
 	for engine, other := range others {
 		t.Run(engine, func(t *testing.T) {

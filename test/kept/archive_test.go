@@ -47,17 +47,10 @@ const (
 	window       = 128 << 20 // of the compression; the homes repeat each other
 )
 
-func binary(t *testing.T) string {
-	if other := os.Getenv("LEDGERD_BIN"); other != "" {
-		return other
-	}
-	return process.Binary(t)
-}
-
 // run runs a command that must succeed, and returns its output.
 func run(t *testing.T, args ...string) string {
 	t.Helper()
-	out, messages, code := process.Run(t, binary(t), args...)
+	out, messages, code := process.Run(t, process.Binary(t), args...)
 	require.Zero(t, code, "%v:\n%s%s", args, out, messages)
 	return out
 }
@@ -89,7 +82,7 @@ type node struct {
 func start(t *testing.T, home string, flags ...string) node {
 	t.Helper()
 	n := node{ports: make(map[string]string)}
-	cmd := exec.Command(binary(t), append([]string{"start", "--home", home}, flags...)...)
+	cmd := exec.Command(process.Binary(t), append([]string{"start", "--home", home}, flags...)...)
 	cmd.Env = append(os.Environ(), "LEDGERD_POSTGRES_SAME_USER=true", "LEDGERD_SQL_TRUST_LOCAL=true")
 	for _, section := range []string{"rpc", "metrics", "apps", "kv", "sql", "topics", "zookeeper"} {
 		n.ports[section] = testenv.FreeAddress(t)

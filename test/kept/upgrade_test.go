@@ -27,7 +27,7 @@ func TestUpgradeOfEverything(t *testing.T) {
 	testenv.LongOnly(t)
 	postgres.Program(t, "postgres")
 	lockHost(t)
-	old, next, dir := binary(t), process.Edited(t, nextRelease), postgres.TempDir(t)
+	old, next, dir := process.Binary(t), process.Edited(t, nextRelease), postgres.TempDir(t)
 	t.Setenv("LEDGERD_BIN", next)
 	upgrade := func(t *testing.T, n node, home string) {
 		report := n.reconfigure(t, home, "--upgrade")

@@ -28,7 +28,7 @@ import (
 //	LEDGERD_ROUNDS          5
 //	LEDGERD_ATOMIC_PERCENT  size of a round; 100
 func BenchmarkAtomic(b *testing.B) {
-	binary, percent := build(b), testenv.Number(b, "LEDGERD_ATOMIC_PERCENT", 100)
+	binary, percent := process.Binary(b), testenv.Number(b, "LEDGERD_ATOMIC_PERCENT", 100)
 	scaled := func(n int) int { return max(1, n*percent/100) }
 	b.Setenv("LEDGERD_ROUNDS", env("LEDGERD_ROUNDS", "5"))
 	b.Setenv("LEDGERD_PGBENCH_SECONDS", env("LEDGERD_PGBENCH_SECONDS", fmt.Sprint(scaled(5))))

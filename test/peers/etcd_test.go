@@ -93,7 +93,7 @@ func startEtcd(t testing.TB, binary, dir string, n int) (addresses []string) {
 func BenchmarkEtcd(b *testing.B) {
 	server := etcd.Program(b, "server")
 	require.Equal(b, "etcd Version: "+version.Version, firstLine(b, server, "--version"), "not the etcd of go.mod")
-	stores := keyStores(b, build(b), server)
+	stores := keyStores(b, process.Binary(b), server)
 	var reports []*report
 	for pair := range slices.Chunk(stores, 2) {
 		r := &report{yardstick: pair[1].name, kinds: []string{pair[0].name, pair[1].name}}

@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -26,7 +27,7 @@ func BenchmarkHour(b *testing.B) {
 	every := fmt.Sprint(int(150_000 * lasting.Hours()))
 	b.Setenv("LEDGERD_SNAPSHOT_EVERY", every)
 	b.Setenv("LEDGERD_LOG_RETAIN", "150000")
-	l := newLoad(b, network("ledgerd", "raft", build(b)).start(b, b.TempDir()), manySenders)
+	l := newLoad(b, network("ledgerd", "raft", process.Binary(b)).start(b, b.TempDir()), manySenders)
 	all := l.transfersFor(perSecond, lasting)
 
 	var r report

@@ -5,13 +5,15 @@ import (
 	"fmt"
 	"testing"
 	"time"
+
+	"ledgerd/test/process"
 )
 
 // BenchmarkIdleApplications measures what an application without clients costs the ledger. Nodes
 // with and without it take turns under the same load. A difference of a percent needs many short
 // turns, so each round has several.
 func BenchmarkIdleApplications(b *testing.B) {
-	binary := build(b)
+	binary := process.Binary(b)
 	r := report{yardstick: "ledger alone"}
 	var kinds []kind
 	for _, app := range []string{"", "kv"} {

@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/contracts/artifacts"
+	"ledgerd/test/process"
 )
 
 // A floor is the CPU time of a transfer in go-ethereum's libraries alone: without a protocol, a pool, a
@@ -130,7 +131,7 @@ func BenchmarkCurves(b *testing.B) {
 
 // BenchmarkMembers plots the CPU time of a transfer in batches against the number of members.
 func BenchmarkMembers(b *testing.B) {
-	binary, counts, engines := build(b), []int{1, 4, 7}, []string{"raft", "comet"}
+	binary, counts, engines := process.Binary(b), []int{1, 4, 7}, []string{"raft", "comet"}
 	name := func(n int, engine string) string { return fmt.Sprint(n, " × ", engine) }
 	var all []kind
 	for _, engine := range engines {
@@ -157,7 +158,7 @@ func BenchmarkMembers(b *testing.B) {
 // BenchmarkAccounts plots the CPU time of a transfer in batches on one node against the number of
 // accounts among which the receivers are drawn.
 func BenchmarkAccounts(b *testing.B) {
-	binary := build(b)
+	binary := process.Binary(b)
 	sizes := []size{{"1,000", 1000}, {"10,000", 10_000}, {"100,000", 100_000}, {"1,000,000", 1_000_000}}
 	r := report{yardstick: sizes[0].name}
 	rounds := takeTurns(b, sizes, func(s size) string { return s.name }, func(b *testing.B, s size) {

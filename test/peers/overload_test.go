@@ -11,12 +11,14 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
+
+	"ledgerd/test/process"
 )
 
 // BenchmarkOverload offers a node more than it can execute, until its pool is full. Meanwhile
 // another client asks for the newest block.
 func BenchmarkOverload(b *testing.B) {
-	k := ledgerd("ledgerd", build(b))
+	k := ledgerd("ledgerd", process.Binary(b))
 	r := report{kinds: []string{k.name}}
 	overload := scenario{run: func(t testing.TB, l *load, r *report) {
 		all := l.costly(3000)

@@ -53,7 +53,7 @@ type deployment struct {
 // compareLayouts measures layouts in turns, each on a new network, and publishes the report. The
 // first layout is the yardstick if ratios is true.
 func compareLayouts(b *testing.B, layouts []layout, ratios bool, measure func(*testing.B, *deployment, *report)) {
-	binary, r := build(b), newReport(b, layouts)
+	binary, r := process.Binary(b), newReport(b, layouts)
 	if !ratios {
 		r.yardstick = ""
 	}
@@ -153,7 +153,7 @@ func p99(times []time.Duration) float64 {
 // BenchmarkPaxosThroughput compares three members. Both networks run side by side and take short
 // turns. The clients are spread evenly over the members.
 func BenchmarkPaxosThroughput(b *testing.B) {
-	binary, r := build(b), newReport(b, threeMembers)
+	binary, r := process.Binary(b), newReport(b, threeMembers)
 	for round := range rounds(b) {
 		b.Run(strconv.Itoa(round+1), func(b *testing.B) {
 			var networks []*deployment

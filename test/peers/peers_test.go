@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -101,7 +102,7 @@ func BenchmarkPeers(b *testing.B) {
 	if os.Getenv("GETH") == "" && os.Getenv("LEDGERD_OTHER") == "" {
 		testenv.RunsIn(b, "make bench-peers")
 	}
-	binary := build(b)
+	binary := process.Binary(b)
 	compare(b, slices.Concat(versions(binary, ledgerd), peer(b, "GETH", gethDev), peer(b, "ANVIL", anvil)), scenarios)
 }
 
@@ -113,7 +114,7 @@ func BenchmarkNetworks(b *testing.B) {
 
 // networks returns geth, one node, and a network of four for each engine.
 func networks(b *testing.B) []kind {
-	binary := build(b)
+	binary := process.Binary(b)
 	all := append(peer(b, "GETH", gethDev), versions(binary, ledgerd)...)
 	for _, engine := range []string{"raft", "paxos", "comet"} {
 		all = append(all, versions(binary, func(name, binary string) kind { return network(name, engine, binary) })...)

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -32,7 +33,7 @@ type database struct {
 //	LEDGERD_PGBENCH_SCALE    10
 //	LEDGERD_PGBENCH_SECONDS  duration of one run; 20
 func BenchmarkPgbench(b *testing.B) {
-	binary := build(b)
+	binary := process.Binary(b)
 	plain := firstLine(b, postgres.Program(b, "postgres"), "--version") + "; the defaults of `initdb --data-checksums`"
 	url := func(address string) string { return postgres.URL(address, "postgres") }
 	var single, replicated report

@@ -13,6 +13,7 @@ import (
 
 	"ledgerd/test/internal/emitter"
 	"ledgerd/test/internal/postgres"
+	"ledgerd/test/process"
 )
 
 // The chain of BenchmarkPostgres.
@@ -49,7 +50,7 @@ func BenchmarkPostgres(b *testing.B) {
 	// The locale C compares texts fastest.
 	postgres.Exec(b, postgres.Connect(b, postgres.URL(plain, "postgres")), "CREATE DATABASE chain TEMPLATE template0 LOCALE 'C'")
 	other := postgres.Connect(b, postgres.URL(plain, "chain"))
-	server, node := startDev(b, "ledgerd", build(b), b.TempDir())
+	server, node := startDev(b, "ledgerd", process.Binary(b), b.TempDir())
 	own := postgres.Connect(b, node.SQL+"?sslmode=disable&user=postgres")
 	resumeLoad(b, server, 0).emit(b)
 	copyChain(b, own, other)

@@ -11,18 +11,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"ledgerd/test/process"
 )
-
-// build returns the binary to measure: LEDGERD_BIN, or one of this source.
-func build(b *testing.B) string {
-	b.Helper()
-	if binary := os.Getenv("LEDGERD_BIN"); binary != "" {
-		return binary
-	}
-	return process.Binary(b)
-}
 
 // rounds returns LEDGERD_ROUNDS, 3 by default.
 func rounds(b *testing.B) int {

@@ -34,7 +34,7 @@ type size struct {
 // the restart after kill -9 under load. The large chain takes some minutes to make; LEDGERD_CHAINS
 // names a directory that keeps it for the next run.
 func BenchmarkScale(b *testing.B) {
-	binary, chains := build(b), env("LEDGERD_CHAINS", b.TempDir())
+	binary, chains := process.Binary(b), env("LEDGERD_CHAINS", b.TempDir())
 	sizes := []size{{"10,000", 10_000}, {"1,000,000", 1_000_000}}
 	r := report{yardstick: sizes[0].name, kinds: []string{sizes[0].name, sizes[1].name}}
 	rounds := takeTurns(b, sizes, func(s size) string { return s.name }, func(b *testing.B, s size) {

@@ -25,7 +25,7 @@ const natsSettings = "sync_interval: always"
 // those of BenchmarkPeers, but there are five rounds.
 func BenchmarkTopics(b *testing.B) {
 	b.Setenv("LEDGERD_ROUNDS", env("LEDGERD_ROUNDS", "5"))
-	binary, nats, load := build(b), testenv.Need(b, process.Bin(b, "kafka/nats-server")), testenv.Need(b, process.Bin(b, "kafka/load"))
+	binary, nats, load := process.Binary(b), testenv.Need(b, process.Bin(b, "kafka/nats-server")), testenv.Need(b, process.Bin(b, "kafka/load"))
 	type broker struct {
 		name    string
 		servers int

@@ -38,7 +38,7 @@ var zooSettings = []string{
 func BenchmarkZooKeeper(b *testing.B) {
 	java := zookeeper.Java(b)
 	version := firstLine(b, java, "-cp", zookeeper.Jar, "org.apache.zookeeper.version.VersionInfoMain")
-	binary := build(b)
+	binary := process.Binary(b)
 	ensembles := []ensemble{
 		{"ledgerd, 3 × raft", aboutLedgerd(b, binary, "testnet init --nodes 3 --apps zookeeper"), 4 * time.Second, func(t testing.TB, dir string) []string {
 			return startMembers(t, binary, dir, "zookeeper", process.PortZooKeeper)

@@ -41,6 +41,7 @@ const fillWAL = "SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal
 // TestOperations does to one network what the guide tells operators to do. Each step needs the
 // steps before it.
 func TestOperations(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	r := newRig(t, []string{"LEDGERD_POSTGRES_SETTINGS=checkpoint_timeout=30s"}, "--observers", "1")
 	r.exec(t, 0, "CREATE TABLE IF NOT EXISTS items AS SELECT g AS id, md5(g::text) FROM generate_series(1, 20000) g")

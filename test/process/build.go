@@ -18,11 +18,15 @@ import (
 )
 
 // Binary returns the path of bin/ledgerd, which all tests share. The first call builds the binary
-// unless it is up to date, and makes its sources inputs of the test for Go's test cache.
+// unless it is up to date, and makes its sources inputs of the test for Go's test cache. If the
+// variable LEDGERD_BIN is set, Binary returns its value and builds nothing.
 //
 // Call it from a test and not from TestMain, because the cache sees nothing before M.Run.
 func Binary(t testing.TB) string {
 	t.Helper()
+	if given := os.Getenv("LEDGERD_BIN"); given != "" {
+		return given
+	}
 	return use(t, honest)
 }
 

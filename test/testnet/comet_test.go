@@ -24,7 +24,10 @@ import (
 )
 
 // TestComet plays the faults of comet4.toml.
-func TestComet(t *testing.T) { play(t, "comet4.toml") }
+func TestComet(t *testing.T) {
+	testenv.LongOnly(t)
+	play(t, "comet4.toml")
+}
 
 // TestSwitchEngines moves a network from Raft to CometBFT, Paxos, CometBFT and Raft, under load. After
 // each switch, it kills a member, and at the end all members. After the restart, they run the engine of

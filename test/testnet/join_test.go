@@ -23,11 +23,9 @@ import (
 // has no earlier history, reaches the same head, has the keys and the SQL tables, and can become a
 // member.
 func TestJoinBySnapshot(t *testing.T) {
+	testenv.LongOnly(t)
 	for _, manifest := range observed {
 		t.Run(manifest, func(t *testing.T) {
-			if manifest != observed[0] {
-				testenv.LongOnly(t)
-			}
 			joinBySnapshot(t, manifest)
 		})
 	}

@@ -122,6 +122,7 @@ var four = []string{"raft4.toml", "comet4.toml"}
 // TestQuorum stops two of four members. The others report the lost quorum and order nothing. They
 // continue when one member is back.
 func TestQuorum(t *testing.T) {
+	testenv.LongOnly(t)
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { loseQuorum(t, manifest) })
 	}

@@ -79,6 +79,7 @@ func overJSON(n *testNode, token string) caller {
 
 // TestLockServices: the services Lock and Election act with the rights of their caller.
 func TestLockServices(t *testing.T) {
+	testenv.NotShort(t)
 	t.Run("no users", func(t *testing.T) {
 		n := startNode(t, newLog(), settings{}, nowhere(t))
 		c := n.connect(clientv3.Config{})
