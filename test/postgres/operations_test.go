@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -20,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -289,6 +291,17 @@ func TestSingleNode(t *testing.T) {
 	require.NoError(t, once(t.Context(), postgres.URL(address, "ledger"), "SELECT * FROM chain.blocks"))
 	requireCode(t, once(t.Context(), postgres.URL(address, "ledger"), "CREATE TABLE t (x int)"), "0A000", " install postgresql")
 	requireCode(t, once(t.Context(), url, "SELECT"), "0A000", " install postgresql")
+	node.Terminate(t)
+
+	node = start(filepath.Join(t.TempDir(), "broken"), "LEDGERD_POSTGRES_SETTINGS=shared_preload_libraries = missing")
+	testenv.Eventually(t, "the node says that its server fails", func() bool {
+		asking, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		require.Error(t, once(asking, url, "SELECT"))
+		var status logapi.Status
+		require.NoError(t, node.Client.Client().Call(&status, "log_status"))
+		return slices.ContainsFunc(status.Apps, func(a logapi.App) bool { return strings.Contains(a.Problem, "the server does not run") })
+	})
 	node.Terminate(t)
 
 	node = start(home)
