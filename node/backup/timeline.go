@@ -26,7 +26,7 @@ type Timeline struct {
 	whole, partial []chunk
 	snapshots      []saved // with their last part, in ascending order
 	// ending has all chunks by their last LSN. Their names state digests, against which read checks the
-	// entries. So one writer cannot replace what another one has written.
+	// entries. So a writer cannot replace the entries of another writer.
 	ending map[consensus.LSN][]chunk
 }
 
