@@ -104,7 +104,9 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 			for _, m := range seg.Spec.Servers {
 				o := store.Options()
 				own, err := consensus.OpenStore(ctx, consensus.StoreOptions{FS: o.FS, Dir: fmt.Sprint(m.Name, "-", seg.Epoch), NetworkID: o.NetworkID, Genesis: o.Genesis})
-				require.NoError(tb, err)
+				if err != nil { // the log may close while it opens a segment
+					return nil, errors.Join(err, l.Close())
+				}
 				opts.Self = m.ID
 				server, err := startServer(own, 1, seg, opts)
 				require.NoError(tb, err)
