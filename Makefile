@@ -21,12 +21,14 @@ GOTEST := .ci/gotest
 npmtest = LEDGERD_BIN=$(CURDIR)/bin/ledgerd REPORTERS='--test-reporter=spec $(if $(REPORTS),--test-reporter-destination=stdout \
 	--test-reporter=$(CURDIR)/test/internal/steps/reporter.mjs --test-reporter-destination=$(REPORTS)/$1.xml)' npm run
 
-UNIT_PACKAGES = $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./...))
+# The packages that take longest start first.
+LONGEST := ./cmd/ledgerd ./ledger ./node ./consensus/comet ./consensus/raft
+UNIT_PACKAGES = $(LONGEST) $(filter-out ledgerd/test/%,$(shell $(GO) list -e ./...))
 
 # The packages with goroutines. The tests of cmd/ledgerd start their own binary as the node. Each
 # package costs some seconds of linking, so those without goroutines are left out.
 SEQUENTIAL := config devkeys home recovery request specs sim batch chaindb genesis protocol apidoc chain dialect jute
-RACE_PACKAGES = $(filter-out $(addprefix %/,$(SEQUENTIAL)),$(shell $(GO) list -e ./cmd/... ./node/... ./consensus/... ./ledger/... ./rpc/... ./apps/...))
+RACE_PACKAGES = $(LONGEST) $(filter-out $(addprefix %/,$(SEQUENTIAL)),$(shell $(GO) list -e ./cmd/... ./node/... ./consensus/... ./ledger/... ./rpc/... ./apps/...))
 
 GO_FILES = find . \( -name node_modules -o -name .git \) -prune -o -name '*.go' -print0
 
@@ -78,7 +80,7 @@ unit: ## the Go tests beside the code; those of members that lie are in a build 
 # networks take longest and start first.
 .PHONY: e2e
 e2e: build etcd-programs kafka-programs postgres-programs test/clients/node_modules/.ledgerd-installed ## the Go tests in test/: real processes, and the clients of etcd, Kafka, PostgreSQL and ZooKeeper
-	LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GOTEST) -count=1 ./test/testnet $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
+	LEDGERD_BIN=$(CURDIR)/bin/ledgerd $(GOTEST) -count=1 ./test/testnet ./test/postgres ./test/sql $(filter-out %/architecture,$(shell $(GO) list -e ./test/...))
 
 .PHONY: outside
 outside: ## test/outside: another module's application and engine, and the refusals of other versions
@@ -198,7 +200,6 @@ atomic: node-present test/clients/node_modules/.ledgerd-installed ## commits acr
 .PHONY: zookeeper
 zookeeper: ## the ZooKeeper interface, judged by programs for ZooKeeper and by random scripts
 	$(GOTEST) -count=1 ./test/zookeeper
-	$(GOTEST) -count=1 -run '^TestOnePlatform$$' ./test/testnet
 
 .PHONY: hosts
 hosts: ## the drivers of the hosted engines, on real ZooKeeper and PostgreSQL; with LEDGERD_LONG=1 also on SeaweedFS

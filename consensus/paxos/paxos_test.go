@@ -124,8 +124,8 @@ func harness(s shape, opts leader.Options, f logtest.Faults) logtest.Harness {
 
 func TestLoglet(t *testing.T) {
 	striped := shape{members: 1, servers: 5, params: "copies=2 acceptors=servers"}
-	usual := []shape{{members: 1}, {members: 3}, {members: 5}, witness, striped}
-	more := []shape{{members: 5, params: "copies=2"}, {members: 1, servers: 5, params: "copies=2"}, {members: 3, servers: 3, params: "copies=3 zones=2", zones: "aabbcc"}}
+	usual := []shape{{members: 1}, {members: 3}, witness}
+	more := []shape{{members: 5}, striped, {members: 5, params: "copies=2"}, {members: 1, servers: 5, params: "copies=2"}, {members: 3, servers: 3, params: "copies=3 zones=2", zones: "aabbcc"}}
 	for _, s := range testenv.Size([]shape{witness}, usual, append(usual, more...)) {
 		t.Run(s.String(), func(t *testing.T) { logtest.Run(t, harness(s, quick(), logtest.Faults{})) })
 	}

@@ -67,6 +67,7 @@ var faults = []fault{
 // LEDGERD_POSTGRES_FAULTS is the number of faults. Each kind first hits the writer, and later ones are
 // drawn from LEDGERD_POSTGRES_SEED.
 func TestFaults(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	count := testenv.Number(t, "LEDGERD_POSTGRES_FAULTS", testenv.Size(3, 3, 30))
 	seed := testenv.Number(t, "LEDGERD_POSTGRES_SEED", rand.Uint64()>>1)

@@ -13,7 +13,10 @@ import (
 
 // TestPartitions applies the faults of partitions.toml, whose nodes are on their own hosts:
 // connections that are cut in one or both directions, or on and off.
-func TestPartitions(t *testing.T) { play(t, "partitions.toml") }
+func TestPartitions(t *testing.T) {
+	testenv.LongOnly(t)
+	play(t, "partitions.toml")
+}
 
 // TestPartitionsComet is the same for members that order with CometBFT.
 func TestPartitionsComet(t *testing.T) {

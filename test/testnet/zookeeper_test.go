@@ -63,6 +63,7 @@ func TestZooKeeper(t *testing.T) {
 // ZooKeeper, and switches between Raft, Paxos and CometBFT under the load of all three. No client
 // loses a write or its connection. The long tier switches 20 times between Paxos and Raft.
 func TestOnePlatform(t *testing.T) {
+	testenv.LongOnly(t)
 	pgbench, python := postgres.Program(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "postgres,zookeeper")
 	c.start(c.nodes...)

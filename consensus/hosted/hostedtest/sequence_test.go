@@ -18,7 +18,7 @@ func TestMemoryIsASequence(t *testing.T) {
 }
 
 func TestLoglet(t *testing.T) {
-	for _, members := range testenv.Size([]int{3}, []int{1, 3}, []int{1, 3, 5}) {
+	for _, members := range testenv.Size([]int{3}, []int{3}, []int{1, 3, 5}) {
 		t.Run(fmt.Sprint("members=", members), func(t *testing.T) {
 			t.Parallel()
 			driver := new(Memory).Driver("memory")

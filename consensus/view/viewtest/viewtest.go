@@ -262,8 +262,12 @@ func (h *Harness) playStraight(t testing.TB, log *Log, n int) consensus.Digest {
 
 // testCuts plays logs that deliver different numbers of entries at a time.
 func (h *Harness) testCuts(t *testing.T, log *Log, want consensus.Digest) {
-	for _, cut := range []int{1, 2, 7, 1000} {
-		for _, queue := range []int{1, 64} {
+	for i, cut := range []int{1, 2, 7, 1000} {
+		queues := []int{1, 64}
+		if !testenv.Long() {
+			queues = queues[i%2:][:1]
+		}
+		for _, queue := range queues {
 			t.Run(fmt.Sprintf("cut=%d,queue=%d", cut, queue), func(t *testing.T) {
 				part := log.first(log.length())
 				part.MaxRead = cut
