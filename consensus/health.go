@@ -8,7 +8,7 @@ type Health struct {
 	Apps               []AppHealth // by ascending name
 	DiskFree, DiskSize uint64      // of the log's disk, in bytes; 0: not measured
 	Backup             *BackupHealth
-	Refuses string // why the node refuses writes although it runs, such as a full disk
+	Refuses            string // why the node refuses writes although it runs, such as a full disk
 }
 
 // RateWindow is the time in which AppHealth.Commands are counted.

@@ -340,9 +340,9 @@ func (s logService) Tail(ctx context.Context, req *connect.Request[peerpb.TailRe
 		tail, err := log.Tail(ctx, consistency)
 		out.Lsn = uint64(tail)
 		if d, ok := log.(digester); ok && err == nil {
-			digest, err := d.DigestAt(ctx, tail-1)
-			out.Digest = digest[:]
-			return err
+			if digest, err := d.DigestAt(ctx, tail-1); err == nil { // this node may be behind the quorum
+				out.Digest = digest[:]
+			}
 		}
 		return err
 	})
