@@ -35,7 +35,7 @@ func TestFranzGo(t *testing.T) {
 	t.Parallel()
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
-			runFranz(t, start(t, target).addresses(), testenv.Size(1000, 2000, 100_000), slices.Concat(franzTests, franzChains))
+			runFranz(t, start(t, target).addresses(), 100_000, slices.Concat(franzTests, franzChains))
 		})
 	}
 }

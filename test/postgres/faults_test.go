@@ -69,7 +69,7 @@ var faults = []fault{
 func TestFaults(t *testing.T) {
 	testenv.LongOnly(t)
 	t.Parallel()
-	count := testenv.Number(t, "LEDGERD_POSTGRES_FAULTS", testenv.Size(3, 3, 30))
+	count := testenv.Number(t, "LEDGERD_POSTGRES_FAULTS", 30)
 	seed := testenv.Number(t, "LEDGERD_POSTGRES_SEED", rand.Uint64()>>1)
 	t.Log("seed", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
