@@ -20,6 +20,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/internal/netns"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -172,7 +173,7 @@ func TestCompose(t *testing.T) {
 		return members
 	}
 	members, first := up(), service(0, names[0])
-	psql := first.use(guide(t, "deploy/README.md", "Compose")[0])
+	psql := first.use(guide.Blocks(t, "deploy/README.md", "Compose")[0])
 	first.refuses(psql(readKey), "Permission denied")
 	s.host = c.Host(c.hosts[1]) // Docker forwards the published port to the container's address
 	s.run(fmt.Sprintf("curl --fail --insecure --connect-to ::%v: https://127.0.0.1:8545/", c.Host(c.hosts[0]).Addr))
@@ -219,7 +220,7 @@ type podContainer struct {
 func TestChart(t *testing.T) {
 	s := newShell(t, "kube-apiserver", "kubectl", "helm", "etcd", "bwrap", "umoci", "skopeo")
 	s = withAPIServer(s).with("IMAGE=registry.invalid/ledgerd", "PATH="+s.dir+":"+os.Getenv("PATH"))
-	steps := guide(t, "deploy/README.md", "Kubernetes")
+	steps := guide.Blocks(t, "deploy/README.md", "Kubernetes")
 	s.run("tar -xz -f " + artifact(t, "*-linux-ARCH.tar.gz") + ` --strip-components 1 --wildcards '*64/ledgerd'; cp -r "$REPO/deploy/helm" .`)
 	s.refuses("helm template helm/ledgerd --set image=x", "set fingerprint")
 	s.run("cd helm\n" + steps[0])
@@ -273,7 +274,7 @@ func TestChart(t *testing.T) {
 	psql := nodes[0].use(steps[1])
 	nodes[0].run(psql(readKey))
 
-	backup := guide(t, "deploy/README.md", "Back up and restore")
+	backup := guide.Blocks(t, "deploy/README.md", "Back up and restore")
 	s.run("cd helm\n" + steps[2] + "\n" + backup[0])
 	for i := range slices.Backward(names) {
 		replace(i)

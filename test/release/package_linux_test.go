@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
@@ -38,7 +39,7 @@ func TestPackage(t *testing.T) {
 	const home = " --home /var/lib/ledgerd/node"
 	s := boot(t)
 	property := func(name string) string { return s.run("systemctl show ledgerd --value --property " + name) }
-	steps := guide(t, "docs/install.md", "The Debian package")
+	steps := guide.Blocks(t, "docs/install.md", "The Debian package")
 	s.run(steps[0])
 	require.Empty(t, s.run("dpkg --verify ledgerd; systemd-analyze verify ledgerd.service 2>&1"))
 	t.Log(s.run("systemd-analyze security --threshold 20 ledgerd.service > /tmp/security; tail -1 /tmp/security"))
@@ -75,7 +76,7 @@ func TestPackage(t *testing.T) {
 
 	const comet = "ledgerd log reconfigure --engine comet --key /var/lib/ledgerd/node/admin.key" + home
 	s.refuses("sudo -u ledgerd "+comet, "must run as another user")
-	s.run(guide(t, "docs/install.md", "A separate user for PostgreSQL")[0])
+	s.run(guide.Blocks(t, "docs/install.md", "A separate user for PostgreSQL")[0])
 	t.Log(s.run("systemd-analyze security --threshold 35 ledgerd.service > /tmp/security; tail -1 /tmp/security"))
 	works()
 	s.run(comet)
@@ -88,5 +89,5 @@ func TestPackage(t *testing.T) {
 	require.Equal(t, "success", property("Result"))
 	s.run("systemctl start ledgerd; apt purge -y ledgerd; test -f /var/lib/ledgerd/node/node.key; test ! -e /usr/bin/ledgerd")
 	require.Empty(t, s.run("grep -lsxE 'ledgerd|postgres' /proc/[0-9]*/comm || true; find /etc/systemd -name ledgerd.service"))
-	require.Contains(t, s.run(strings.ReplaceAll(guide(t, "docs/install.md", "Another Linux")[0], "amd64", runtime.GOARCH)), "\nledgerd v")
+	require.Contains(t, s.run(strings.ReplaceAll(guide.Blocks(t, "docs/install.md", "Another Linux")[0], "amd64", runtime.GOARCH)), "\nledgerd v")
 }

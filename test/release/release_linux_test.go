@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/cmd/ledgerd/cli"
+	"ledgerd/test/internal/guide"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
@@ -27,7 +28,7 @@ func TestReproducible(t *testing.T) {
 		s = s.with("GOCACHE=" + t.TempDir())
 	}
 	commit := s.run("head -1 " + artifact(t, "BUILDINFO") + " | cut -d' ' -f3")
-	s.run(`umask 077; git clone -q "$REPO" clone; cd clone; git checkout -q ` + commit + "; echo package stray > cmd/ledgerd/stray.go\n" + guide(t, "docs/install.md", "Build a release")[0])
+	s.run(`umask 077; git clone -q "$REPO" clone; cd clone; git checkout -q ` + commit + "; echo package stray > cmd/ledgerd/stray.go\n" + guide.Blocks(t, "docs/install.md", "Build a release")[0])
 	require.Equal(t, s.run("cat "+artifact(t, "BUILDINFO")), s.run("cat clone/bin/release/BUILDINFO"), "Debian has changed between the builds")
 	require.Equal(t, s.run("cat "+artifact(t, "SHA256SUMS")), s.run("cat clone/bin/release/SHA256SUMS"))
 }
@@ -85,7 +86,7 @@ func TestFeedClients(t *testing.T) {
 	s = s.with("CLONE="+s.dir+"/clone", "URL="+process.Dev(t, process.Binary(t), t.TempDir()).URL)
 	s.run(`git clone -q "$REPO" clone; cp -r "$REPO/test/release/testdata/feed" app`)
 	s.dir += "/app"
-	install := guide(t, "docs/feed.md", "Install")
+	install := guide.Blocks(t, "docs/feed.md", "Install")
 	s.run("go mod init app\n" + install[0])
 	require.Equal(t, "block", s.run(`go run . "$URL"`))
 	s.run("npm init -y\n" + install[1] + "\ntest -f node_modules/@ledgerd/feed/dist/index.d.ts; test ! -L node_modules/@ledgerd/feed")

@@ -127,16 +127,3 @@ func (s shell) sandbox(args ...string) (b sandbox) {
 	s.Cleanup(func() { first.Signal(syscall.SIGKILL); b.Wait(s, testenv.Timeout) })
 	return b
 }
-
-// guide returns the fenced blocks of shell commands in a section of a page.
-func guide(t *testing.T, page, heading string) (blocks []string) {
-	text, err := os.ReadFile("../../" + page)
-	require.NoError(t, err)
-	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n##")
-	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)\n```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, m[1])
-	}
-	require.NotEmpty(t, blocks, heading)
-	return blocks
-}
