@@ -214,6 +214,7 @@ func copyDir(t testing.TB, from string) string {
 
 // TestLedgerIsAView runs the suite of all views on the ledger.
 func TestLedgerIsAView(t *testing.T) {
+	testenv.NotShort(t)
 	h := new(history)
 	viewtest.Run(t, viewtest.Harness{
 		App:       ledger.App,

@@ -303,6 +303,7 @@ func TestSnapshotsByThemselves(t *testing.T) {
 // TestRejoin: a node continues from a newer snapshot and keeps its old history in another folder.
 // If it cannot use the snapshot, it continues with its old data.
 func TestRejoin(t *testing.T) {
+	testenv.NotShort(t)
 	const behind, ahead, end = 20, 50, 60
 	opts := snapshotOptions(t, nil)
 	extend(t, opts, behind, nil)

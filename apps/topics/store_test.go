@@ -413,6 +413,7 @@ func TestProducerIDsAfterRemoval(t *testing.T) {
 
 // TestLargestObjectsEnd: the meter can pay for the end of everything that clients can make.
 func TestLargestObjectsEnd(t *testing.T) {
+	testenv.NotShort(t)
 	w := newWorld(t)
 	w.do(creation("a", maxPartitions))
 	for _, commits := range []bool{true, false} {

@@ -23,6 +23,7 @@ import (
 	"ledgerd/consensus/view"
 	"ledgerd/consensus/virtual"
 	"ledgerd/node/snapshot"
+	"ledgerd/test/testenv"
 )
 
 // memory is a store that counts its requests, and may be away.
@@ -356,6 +357,7 @@ func TestFolderThatIsNotMounted(t *testing.T) {
 
 // TestFalseNames: an object without a signature neither stops the writer nor makes it delete too much.
 func TestFalseNames(t *testing.T) {
+	testenv.NotShort(t)
 	const retain, future = 30 * time.Minute, 1 << 60
 	for name, leaf := range map[string]func(last Position) string{
 		"a chunk in the future": func(Position) string { return chunk{first: 900, last: Position{LSN: 901, UnixMilli: future}}.leaf() },

@@ -25,7 +25,7 @@ import (
 
 // TestReplicas: all nodes serve the same topics and groups. Each client stays at its node.
 func TestReplicas(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.LongOnly(t)
 	t.Parallel()
 	all := newNetwork(t, 3, "--observers", "1", "--chain=false").apart()
 	c, joiner := (&cluster{nodes: all.nodes[:3]}).start(t), all.nodes[3]

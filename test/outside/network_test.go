@@ -82,8 +82,7 @@ func TestNetwork(t *testing.T) {
 // TestAtomicCommit: the poll and the counters change together, or not at all, also after a kill.
 func TestAtomicCommit(t *testing.T) {
 	t.Parallel()
-	votesd := filepath.Join(t.TempDir(), "votesd")
-	succeed(t, "go", "build", "-o", votesd)
+	const votesd = "old" // of builds
 	n := newNetwork(t, votesd, "--nodes=1", "--apps=atomic,counter,votes")
 	p := n.start(votesd, 0)
 	n.expect(0, "POST /votes/tea", "200 1")

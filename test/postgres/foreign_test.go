@@ -31,6 +31,7 @@ import (
 
 // TestForeignTables reads the chain and the other applications inside PostgreSQL.
 func TestForeignTables(t *testing.T) {
+	testenv.LongOnly(t)
 	f := startForeign(t)
 	t.Run("invoices", f.testInvoices)
 	t.Run("freshness", f.testFreshness)
@@ -141,7 +142,7 @@ func (f *foreign) testInvoices(t *testing.T) {
 		require.True(t, postgres.Value[bool](t, standby, "SELECT pg_is_in_recovery()"))
 		for c, levels := range map[*pgx.Conn][]string{writer: {"READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"}, standby: {"READ COMMITTED", "REPEATABLE READ"}} {
 			for _, level := range levels {
-				for plan := 0; plan < 32; plan += testenv.Size(13, 13, 1) {
+				for plan := range 32 {
 					settings := fmt.Sprintf("SET enable_nestloop = %d; SET enable_hashjoin = %d; SET enable_mergejoin = %d; SET enable_material = %d; SET plan_cache_mode = %s",
 						plan&1, plan>>1&1, plan>>2&1, plan>>3&1, []string{"force_custom_plan", "force_generic_plan"}[plan>>4])
 					postgres.Exec(t, c, "BEGIN ISOLATION LEVEL "+level, settings, "SET jit = off; DISCARD PLANS") // a disabled plan costs enough for a compilation
@@ -214,11 +215,8 @@ func (f *foreign) testConditions(t *testing.T) {
 			compare(o.table, o.condition)
 		}
 		for _, column := range columns {
-			for i, value := range column.values {
-				for j, form := range forms {
-					if (i+j)%testenv.Size(8, 8, 1) != 0 {
-						continue
-					}
+			for _, value := range column.values {
+				for _, form := range forms {
 					for _, v := range []string{value, "(SELECT " + value + ")"} {
 						compare(column.table, strings.NewReplacer("X", column.name, "V", v).Replace(form))
 					}

@@ -345,6 +345,7 @@ func TestSingleNode(t *testing.T) {
 
 // TestBackup makes a snapshot of a single node after a kill, and starts another node from it.
 func TestBackup(t *testing.T) {
+	testenv.LongOnly(t)
 	t.Parallel()
 	postgres.Program(t, "postgres")
 	dir, address := t.TempDir(), testenv.FreeAddress(t)

@@ -26,7 +26,10 @@ import (
 )
 
 // TestRaft applies the faults of raft4.toml, LEDGERD_TESTNET_ROUNDS times.
-func TestRaft(t *testing.T) { play(t, "raft4.toml") }
+func TestRaft(t *testing.T) {
+	testenv.LongOnly(t)
+	play(t, "raft4.toml")
+}
 
 // TestPaxos does the same with Paxos.
 func TestPaxos(t *testing.T) {
