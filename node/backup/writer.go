@@ -163,7 +163,7 @@ func (w *Writer) repeat(ctx context.Context, loop int, maxPause time.Duration, s
 		}
 		if w.errors.Inc(); !failed || time.Since(told) > remindEvery {
 			told = time.Now()
-			w.opts.Logger.Error("the backup fails; the node keeps all entries and payloads that the backup lacks, so its disk fills", "lsn", uint64(safe), "err", err)
+			w.opts.Logger.Error("the backup fails; the node keeps the entries and payloads after this lsn, and while the lsn stands still, its disk fills", "lsn", uint64(safe), "err", err)
 		}
 		wait.Backoff(ctx, nil, &pause, max(maxPause, w.opts.Interval))
 	}
