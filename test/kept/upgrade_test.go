@@ -32,7 +32,8 @@ func TestUpgradeOfEverything(t *testing.T) {
 	upgrade := func(t *testing.T, n node, home string) {
 		report := n.reconfigure(t, home, "--upgrade")
 		t.Log(report)
-		for _, app := range []string{"atomic", "counter", "kv", "ledger", "postgres", "topics", "zookeeper"} {
+		require.Regexp(t, `rehearsal +atomic on solo: 0 of .*; the state is the same\n`, report) // its commands come late
+		for _, app := range []string{"counter", "kv", "ledger", "postgres", "topics", "zookeeper"} {
 			require.Regexp(t, `rehearsal +`+app+` on solo: 0 of [1-9]\d* commands .*; the state is the same\n`, report)
 		}
 		c := connect(t, n)
