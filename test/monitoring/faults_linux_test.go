@@ -25,7 +25,7 @@ import (
 // times.
 func impatient(t *testing.T) string {
 	rules := regexp.MustCompile(`(?m)^( +for:) \w+$`).ReplaceAllString(read(t, rulesFile), "$1 2s")
-	return strings.NewReplacer("[5m]", "[6s]", "15 * 60", "20").Replace(rules)
+	return strings.NewReplacer("[5m]", "[6s]", "[10m]", "[12s]", "15 * 60", "20").Replace(rules)
 }
 
 // otherVersion links a ledgerd that has another version.
@@ -109,6 +109,7 @@ func TestFaults(t *testing.T) {
 	require.NoError(t, os.Rename(backup, backup+".away"))
 	require.NoError(t, os.WriteFile(backup, nil, 0o600))
 	fires("LedgerdBackupOld", on(1))
+	fires("LedgerdBackupFails", on(1))
 	require.Regexp(t, `(?m)^node1 .* ago, failing `, ledgerd("log", "status"))
 	require.NoError(t, os.Remove(backup))
 	require.NoError(t, os.Rename(backup+".away", backup))
