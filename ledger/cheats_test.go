@@ -184,7 +184,7 @@ func TestCheats(t *testing.T) {
 // hashes. That is so as well after a return into the middle of them.
 func TestIdleBlocks(t *testing.T) {
 	testenv.NotShort(t)
-	many := uint64(blocks(t, testenv.Size(100, 500, 9000))) // 9,000 is more than a ring has slots
+	many := testenv.Size[uint64](100, 500, 9000) // 9,000 is more than a ring has slots
 	dir, log := filepath.Join(t.TempDir(), "ledger"), newDevLog(t)
 	d := runDev(t, dir, log, ledger.Options{Catalog: true})
 	heads := make(chan ledger.HeadEvent, 10_000)

@@ -67,7 +67,7 @@ func TestEthereum(t *testing.T) {
 	testenv.NotShort(t)
 	dir := os.Getenv("LEDGERD_ETHEREUM_TESTS")
 	if dir == "" {
-		testenv.RunsIn(t, "make test with LEDGERD_ETHEREUM_TESTS")
+		testenv.RunsIn(t, ".ci/run with LEDGERD_ETHEREUM_TESTS")
 	}
 	var imported, applied, executed atomic.Int64
 	t.Cleanup(func() {

@@ -18,11 +18,11 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestLongChain makes a chain of LEDGERD_BLOCKS blocks (default 500; .ci/long runs 100,000). It
+// TestLongChain makes a chain of up to 100,000 blocks. It
 // checks that the chain opens again after a clean stop and after a crash, and that a rare topic is
 // found in it. It prints the times.
 func TestLongChain(t *testing.T) {
-	blocks := blocks(t, testenv.Size(50, 500, 2000))
+	blocks := testenv.Size(50, 500, testenv.Full(5000, 100_000))
 	dir := filepath.Join(t.TempDir(), "ledger")
 	l := open(t, dir, ledger.Options{CacheBytes: 128 << 20})
 	start := time.Now()

@@ -19,9 +19,6 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// blocks returns LEDGERD_BLOCKS, or a default.
-func blocks(t *testing.T, n int) int { return testenv.Number(t, "LEDGERD_BLOCKS", n) }
-
 // configurations are the options that must not change a block.
 var configurations = map[string]ledger.Options{
 	"tiny cache, no pipeline": {CacheBytes: 2 << 20, PipelineDepth: 1},
@@ -31,11 +28,11 @@ var configurations = map[string]ledger.Options{
 }
 
 // TestAgainstPathDatabase executes every block of a ledger again on the state database of
-// go-ethereum. Replay compares the headers with their state roots. LEDGERD_BLOCKS sets the number of
-// records (default 300).
+// go-ethereum. Replay compares the headers with their state roots. The full size is more than
+// the 16,384 blocks after which an archive deletes its journals.
 func TestAgainstPathDatabase(t *testing.T) {
 	testenv.NotShort(t)
-	records, h := blocks(t, testenv.Size(50, 300, 300)), new(history)
+	records, h := testenv.Size(50, 300, testenv.Full(300, 25_000)), new(history)
 	for name, opts := range configurations {
 		t.Run(name, func(t *testing.T) {
 			l := open(t, t.TempDir(), opts)

@@ -204,7 +204,7 @@ func (p *daemon) lastTransaction() (hash common.Hash) {
 
 // TestForkOfABadUpstream: wrong answers and failures are errors, never values.
 func TestForkOfABadUpstream(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "clients")
 	up := spawn(t, nil, "dev", "--http", "127.0.0.1:0", "--kv", "")
 	up.transfer(2)
 	between := newProxy(t, up.URL)

@@ -59,7 +59,7 @@ import (
 // Disks that hang are not simulated: CometBFT holds locks while it writes, and the clock of a
 // bubble stands still while a goroutine waits for a lock.
 //
-//	LEDGERD_COMET_SEEDS=300 go test -tags byzantine ./consensus/comet -run TestByzantineBubble -timeout 1h
+//	LEDGERD_SCALE=full go test -tags byzantine ./consensus/comet -run TestByzantineBubble -timeout 1h
 //	LEDGERD_COMET_SEED=7 LEDGERD_COMET_LOG=1 go test -tags byzantine ./consensus/comet -run TestByzantineBubble -v
 func TestByzantineBubble(t *testing.T) {
 	// CometBFT listens for SIGHUP. The goroutine that package signal starts for that must not be in
@@ -67,8 +67,7 @@ func TestByzantineBubble(t *testing.T) {
 	hangups := make(chan os.Signal, 1)
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
-	sample := testenv.Size[uint64](1, 3, 6)
-	first, seeds := uint64(1), testenv.Number[uint64](t, "LEDGERD_COMET_SEEDS", sample)
+	first, seeds := uint64(1), testenv.Size(1, 3, testenv.Full[uint64](12, 200))
 	if one := testenv.Number[uint64](t, "LEDGERD_COMET_SEED", 0); one != 0 {
 		first, seeds = one, 1
 	}
@@ -186,7 +185,7 @@ func (b *bubble) populate(seed uint64) {
 	b.liar = b.rng.IntN(4)
 	all := slices.DeleteFunc(allLies(), func(lie string) bool {
 		// skipEvidenceUnderRace gives the reason for lieVotes.
-		return slices.Contains(costly, lie) || raceDetector && lie == lieVotes
+		return slices.Contains(costly, lie) || testenv.Race && lie == lieVotes
 	})
 	for i := range 2 + b.rng.IntN(2) { // six seeds in a row have all of them
 		b.lies = append(b.lies, all[(2*int(seed)+i)%len(all)])

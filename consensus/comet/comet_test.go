@@ -157,7 +157,7 @@ func TestLoglet(t *testing.T) {
 	for _, members := range []int{1, 4} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			if members > 1 {
-				testenv.LongOnly(t) // the tests of faults have four members
+				testenv.ShardOnly(t) // the tests of faults have four members
 			}
 			logtest.Run(t, harness(members))
 		})

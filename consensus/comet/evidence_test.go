@@ -21,10 +21,10 @@ import (
 // skipEvidenceUnderRace skips a test in which evidence is found.
 func skipEvidenceUnderRace(t *testing.T) {
 	t.Helper()
-	if raceDetector {
+	if testenv.Race {
 		// The race detector reports a bug of CometBFT: prepareEvidenceMessage in evidence/reactor.go
 		// has a value receiver, and so copies the reactor while it stops.
-		testenv.RunsIn(t, "make unit")
+		testenv.RunsIn(t, ".ci/run")
 	}
 }
 

@@ -71,7 +71,7 @@ func TestNoQuorum(t *testing.T) {
 
 // TestFarBehind: a member that has missed many blocks catches up. The test logs the speed.
 func TestFarBehind(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "comet")
 	c := startCluster(t, 4, nil)
 	c.append(0, 1)
 	c.stop(3)
@@ -88,7 +88,7 @@ func TestFarBehind(t *testing.T) {
 // reports the gap and leaves the reaction to the node. The member catches up once a peer with the
 // block is reachable.
 func TestStranded(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "comet")
 	c := newCluster(t, 4, nil)
 	// Short timeouts, because one of four members is down.
 	c.town.params = map[string]string{"timeout_propose": "5ms", "timeout_propose_delta": "5ms"}

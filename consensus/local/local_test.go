@@ -38,6 +38,6 @@ func TestLogletOnDisk(t *testing.T) {
 // TestLogletSmall runs the suite with a commit for every two records, and a queue that is nearly
 // always full of the large ones.
 func TestLogletSmall(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "log")
 	logtest.Run(t, harness(local.Options{MaxBatchBytes: 120, MaxQueueBytes: consensus.MaxRecordBytes}))
 }

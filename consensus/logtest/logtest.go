@@ -145,7 +145,7 @@ func Run(t *testing.T, h Harness) {
 			if c.Name == "Crash" || c.Name == "Corruption" || c.Name == "SwitchCrash" {
 				testenv.NotShort(t)
 				if h.members() > 3 {
-					testenv.LongOnly(t)
+					testenv.ShardOnly(t)
 				}
 			}
 			c.Run(t, h)

@@ -133,7 +133,7 @@ func TestLoglet(t *testing.T) {
 
 // TestLogletSmall runs the suite with at most two records in a group or a page, and one slot in flight.
 func TestLogletSmall(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	opts := quick()
 	opts.MaxBatchBytes, opts.MaxMessageBytes, opts.MaxInflight = 100, 150, 1
 	logtest.Run(t, harness(witness, opts, logtest.Faults{}))

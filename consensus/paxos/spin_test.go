@@ -36,7 +36,7 @@ func TestSpin(t *testing.T) {
 	} {
 		t.Run(c.defines, func(t *testing.T) {
 			if c.long {
-				testenv.LongOnly(t)
+				testenv.ShardOnly(t)
 			}
 			dir := t.TempDir()
 			require.NoError(t, os.WriteFile(filepath.Join(dir, "slot.pml"), model, 0o600))

@@ -28,10 +28,10 @@ import (
 // cuts off, and the requests for new members. A seed does not decide how the goroutines interleave.
 // So a seed that has failed once may pass, but the checks hold each time.
 //
-//	LEDGERD_BUBBLE_SEEDS=1000 go test ./consensus/raft -run TestBubble -timeout 1h
+//	LEDGERD_SCALE=full go test ./consensus/raft -run TestBubble -timeout 1h
 //	LEDGERD_BUBBLE_SEED=7 go test ./consensus/raft -run TestBubble -v
 func TestBubble(t *testing.T) {
-	first, seeds := uint64(1), testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEEDS", testenv.Size[uint64](1, 4, 12))
+	first, seeds := uint64(1), testenv.Size(1, 4, testenv.Full[uint64](40, 500))
 	if one := testenv.Number[uint64](t, "LEDGERD_BUBBLE_SEED", 0); one != 0 {
 		first, seeds = one, 1
 	}

@@ -91,7 +91,7 @@ func TestLoglet(t *testing.T) {
 // TestLogletSmall runs the suite with at most two records in a proposal, write and message, queues
 // that are nearly always full, and no unnecessary data in memory.
 func TestLogletSmall(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	opts := quick()
 	opts.MaxBatchBytes, opts.MaxMessageBytes, opts.MaxInflight, opts.CacheBytes = 100, 150, 1, 1
 	opts.MaxQueueBytes, opts.MaxForwardedBytes = consensus.MaxRecordBytes, consensus.MaxRecordBytes

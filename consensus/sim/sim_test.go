@@ -12,7 +12,7 @@ import (
 
 // TestSeeds plays many seeds, or the one of a failure.
 //
-//	LEDGERD_SIM_SEEDS=5000 LEDGERD_SIM_FIRST=1000000 go test ./consensus/sim -run TestSeeds -timeout 1h
+//	LEDGERD_SCALE=full LEDGERD_SIM_FIRST=1000000 go test ./consensus/sim -run TestSeeds -timeout 1h
 //	LEDGERD_SIM_SEED=913 go test ./consensus/sim -run TestSeeds -v      with its whole trace
 //	LEDGERD_SIM_ENGINE=paxos go test ./consensus/sim -run TestSeeds     only with this engine
 func TestSeeds(t *testing.T) {
@@ -28,7 +28,7 @@ func TestSeeds(t *testing.T) {
 		require.NoError(t, got.Err)
 		return
 	}
-	seeds, first := testenv.Number[uint64](t, "LEDGERD_SIM_SEEDS", testenv.Size[uint64](2, 20, 200)), testenv.Number[uint64](t, "LEDGERD_SIM_FIRST", 1)
+	seeds, first := testenv.Size(2, 20, testenv.Full[uint64](300, 5000)), testenv.Number[uint64](t, "LEDGERD_SIM_FIRST", 1)
 	var all sim.Stats
 	for seed := first; seed < first+seeds; seed++ {
 		got := sim.Run(sim.Options{Seed: seed, Engine: engine})
@@ -67,7 +67,7 @@ func TestSame(t *testing.T) {
 
 // TestPlanted checks the checks: each fault that is planted is found, under each engine.
 func TestPlanted(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "log")
 	voting := []sim.Fault{
 		sim.SkipSync, sim.AckEarly, sim.AcceptSealed, sim.LoseReappend, sim.ApplyTwice, sim.WrongBase, sim.WipedVotes, sim.StaleTail, sim.BaseUnchecked,
 		sim.TrustFailedSync, sim.TrimUnsaved, sim.WrongSnapshot, sim.NoClaims, sim.RecoverShortest, sim.WrongTime, sim.StayAhead,

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -613,23 +612,28 @@ func exCompeting() []exRequest {
 	return []exRequest{{Request: consensus.Request{Epoch: 2}, home: 0}, {Request: consensus.Request{Epoch: 2}, home: 1}}
 }
 
-// TestExplore reaches every state of a small network and checks the invariants in each. The small
-// instance has one attempt and no crash. LEDGERD_EXPLORE chooses another one: requests, crashes,
-// lost disks, and optionally how many states are enough.
-//
-//	LEDGERD_EXPLORE=2,2,1,5000000 go test ./consensus -run TestExplore -v -timeout 1h
+// TestExplore reaches every state of a small network and checks the invariants in each. The largest
+// instances stop after a number of states.
 func TestExplore(t *testing.T) {
 	testenv.NotShort(t)
-	requests, limit, m := 1, math.MaxInt, &exModel{}
-	if s := os.Getenv("LEDGERD_EXPLORE"); s != "" {
-		n, err := fmt.Sscanf(s, "%d,%d,%d,%d", &requests, &m.crashes, &m.losses, &limit)
-		require.True(t, n >= 3, "LEDGERD_EXPLORE=%s: %v", s, err)
+	type instance struct {
+		requests        int
+		crashes, losses uint8
+		states          int
 	}
-	m.requests = exCompeting()[:requests]
-	begun := time.Now()
-	got := explore(m.first(), limit)
-	t.Logf("%v, in %v", got, time.Since(begun).Round(time.Millisecond))
-	require.Empty(t, got.violation, "%v", got)
+	instances := []instance{{1, 0, 0, math.MaxInt}}
+	if testenv.Long() {
+		all := testenv.Full(300_000, math.MaxInt)
+		instances = append(instances, instance{2, 1, 0, all}, instance{1, 2, 1, all}, instance{2, 2, 1, min(all, 3_000_000)})
+	}
+	for _, in := range instances {
+		t.Run(fmt.Sprintf("requests=%d,crashes=%d,losses=%d", in.requests, in.crashes, in.losses), func(t *testing.T) {
+			m := &exModel{requests: exCompeting()[:in.requests], crashes: in.crashes, losses: in.losses}
+			got := explore(m.first(), in.states)
+			t.Log(got)
+			require.Empty(t, got.violation, "%v", got)
+		})
+	}
 }
 
 // TestExplorePlanted finds a planted fault, and shows the way to it.

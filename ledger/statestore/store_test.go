@@ -328,11 +328,10 @@ func (p *pair) list(t testing.TB, view *statestore.View, number uint64) {
 }
 
 // TestAgainstPathDatabase executes random blocks on a Store and on go-ethereum's path database, and
-// compares every state root, old states, proofs and lists of keys. LEDGERD_BLOCKS sets the number
-// of blocks (default 150).
+// compares every state root, old states, proofs and lists of keys.
 func TestAgainstPathDatabase(t *testing.T) {
 	testenv.NotShort(t)
-	blocks := testenv.Number(t, "LEDGERD_BLOCKS", testenv.Size(150, 150, 400))
+	blocks := testenv.Size(150, 150, 400)
 	for name, opts := range map[string]statestore.Options{
 		"archive":          {MarkInterval: 10 * time.Millisecond},
 		"few marks":        {MarkInterval: time.Hour},
@@ -379,7 +378,7 @@ func TestAgainstPathDatabase(t *testing.T) {
 
 // TestOtherOptions opens a store again and again with other options.
 func TestOtherOptions(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "ledger")
 	w := newWorld(11, 12)
 	p := newPair(t, w, statestore.Options{})
 	for range 15 {

@@ -257,7 +257,7 @@ func TestSparse(t *testing.T) {
 
 // TestFullBlock has more than 2²⁰ logs in one block.
 func TestFullBlock(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "topics")
 	f := startChain(t)
 	f.call(nil, "anvil_setBlockGasLimit", hexutil.Uint(1e9))
 	for range 27 {

@@ -71,9 +71,6 @@ func TestClients(t *testing.T) {
 		{"JDBC", s.jdbc, s.cast, bound},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if i >= 3 {
-				testenv.LongOnly(t)
-			}
 			refused, invoice := 2*i+1, 2*i+2
 			signed := c.sign(t, supply+1, c.accessList)
 			err := c.pay(t, fmt.Sprint(refused), signed)

@@ -70,11 +70,11 @@ func (b *bank) requireAgreed(nodes ...int) {
 // TestBank kills and pauses nodes and servers under the tellers' work, while the log moves from Raft
 // to CometBFT and to Paxos. Then nodes lose the folder of one application after the other.
 //
-// LEDGERD_ATOMIC_FAULTS is the number of faults. Each kind first hits the writer of PostgreSQL, and
+// Each kind of fault first hits the writer of PostgreSQL, and
 // later ones are drawn from LEDGERD_SEED.
 func TestBank(t *testing.T) {
 	t.Parallel()
-	count := testenv.Number(t, "LEDGERD_ATOMIC_FAULTS", testenv.Size(3, 3, 50))
+	count := testenv.Size(3, 3, testenv.Full(12, 50))
 	seed := testenv.Number(t, "LEDGERD_SEED", rand.Uint64()>>1)
 	t.Log("seed", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
@@ -128,11 +128,11 @@ func TestBank(t *testing.T) {
 }
 
 // TestSnapshots: every snapshot under the tellers' work finishes, and has all applications. The three
-// nodes make them at the same time. LEDGERD_ATOMIC_SNAPSHOTS is their number. A network with
+// nodes make them at the same time. A network with
 // PostgreSQL makes only a twentieth of them, because each one copies a server.
 func TestSnapshots(t *testing.T) {
-	testenv.LongOnly(t)
-	count := testenv.Number(t, "LEDGERD_ATOMIC_SNAPSHOTS", 1000)
+	testenv.Shard(t, "atomic")
+	count := testenv.Full(200, 1000)
 	for _, c := range []struct {
 		name   string
 		count  int
@@ -175,7 +175,7 @@ func (b *bank) snapshot(i int) (string, error) {
 
 // TestRestore restores the whole network from one snapshot that was made under the tellers' work.
 func TestRestore(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "atomic")
 	b := newBank(t, everywhere...)
 	b.work(allNodes...)
 	b.awaitOutcomes("SQL 40001", "SQL P0001")
@@ -206,7 +206,7 @@ func TestRestore(t *testing.T) {
 // TestRecover: under the tellers' work, the network loses its writer and a second member for good.
 // The third member goes on after `log recover`.
 func TestRecover(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "atomic")
 	b := newBank(t, everywhere...)
 	b.work(allNodes...)
 	b.awaitOutcomes("SQL 40001", "SQL P0001")

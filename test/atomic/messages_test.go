@@ -20,10 +20,10 @@ import (
 )
 
 // TestRowOfMessage: a consumer finds the row that a message names, although the writer commits the
-// row only after the message. LEDGERD_ATOMIC_READS is the number of messages.
+// row only after the message.
 func TestRowOfMessage(t *testing.T) {
-	testenv.LongOnly(t)
-	count := testenv.Number(t, "LEDGERD_ATOMIC_READS", 10_000)
+	testenv.Shard(t, "atomic")
+	count := testenv.Full(2000, 10_000)
 	r := newRig(t, process.Binary(t), "atomic,postgres,topics")
 	var readers []*pgx.Conn
 	for i := range r.Nodes {
@@ -68,12 +68,12 @@ func TestRowOfMessage(t *testing.T) {
 }
 
 // TestCapture kills the writer's node while clients at all nodes increment the rows of a captured
-// table. The topic must have each value of each row once, in order. LEDGERD_ATOMIC_CHANGES is the
-// least number of changes, with a takeover for each 10,000.
+// table. The topic must have each value of each row once, in order. There is a takeover for
+// each 10,000 changes.
 func TestCapture(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "atomic")
 	const rows, topic = 300, "changes.sql.tallies"
-	count := testenv.Number(t, "LEDGERD_ATOMIC_CHANGES", 100_000)
+	count := testenv.Full(20_000, 100_000)
 	takeovers := max(1, count/10_000)
 	r := newRig(t, process.Binary(t), "atomic,postgres,topics")
 	postgres.Exec(t, postgres.Connect(t, r.url(0)), "CREATE TABLE tallies (id int PRIMARY KEY, n int)",

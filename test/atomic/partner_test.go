@@ -52,9 +52,9 @@ func (p pausing) Apply(ctx context.Context, b view.Batch) ([]any, error) {
 }
 
 // TestPausedPartner: while an application of a commit pauses on all nodes, the commit keeps its row
-// locked, and commits on other rows go on after 1 s. LEDGERD_ATOMIC_PAUSE is the pause in seconds.
+// locked, and commits on other rows go on after 1 s.
 func TestPausedPartner(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "atomic")
 	self, err := os.Executable()
 	require.NoError(t, err)
 	binary := filepath.Join(t.TempDir(), "pausing")
@@ -69,7 +69,7 @@ func TestPausedPartner(t *testing.T) {
 	go func() { _, err := held.Exec(t.Context(), "COMMIT"); ended <- err }()
 	testenv.Eventually(t, "the commit is prepared", func() bool { return postgres.Value[bool](t, other, "SELECT EXISTS (SELECT FROM pg_prepared_xacts)") })
 	var longest time.Duration
-	for pause := time.Duration(testenv.Number(t, "LEDGERD_ATOMIC_PAUSE", 30)) * time.Second; time.Since(begun) < pause; time.Sleep(100 * time.Millisecond) {
+	for pause := 30 * time.Second; time.Since(begun) < pause; time.Sleep(100 * time.Millisecond) {
 		for _, sql := range []string{"UPDATE tallies SET n = n + 1 WHERE id = 2", "BEGIN; UPDATE tallies SET n = n + 1 WHERE id = 2; SELECT kv.put('k', 'v'); COMMIT"} {
 			sent := time.Now()
 			_, err := other.Exec(testenv.Context(t), sql)

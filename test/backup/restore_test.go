@@ -151,7 +151,7 @@ func TestFourDisksLost(t *testing.T) {
 
 // TestBeforeDropTable restores a copy beside the running network, and then the network.
 func TestBeforeDropTable(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	pg := postgres.InitNetwork(t, process.Binary(t), "--apps", "postgres,kv,zookeeper,topics,counter")
 	n := networkOf(t, pg.Network)
 	n.backUp(0, 1, 2)
@@ -196,7 +196,7 @@ func TestBeforeDropTable(t *testing.T) {
 // TestTimelines: under each engine, two administrators restore across a reconfiguration. Then they return
 // to the history that they have abandoned.
 func TestTimelines(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	for _, engine := range []string{"comet", "paxos"} {
 		t.Run(engine, func(t *testing.T) {
 			n := newNetwork(t, 4)
@@ -236,7 +236,7 @@ func TestTimelines(t *testing.T) {
 // TestTrial: a restore beside a network that goes on is refused while the backup grows. If it has succeeded on an
 // idle log, the next restore asks which timeline is the real one, and the guide's step undoes the trial.
 func TestTrial(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--engine", "local")
 	n.backUp(0)
 	trial := n.at("trial")
@@ -279,7 +279,7 @@ func TestTrial(t *testing.T) {
 // TestObserverOfAnAbandonedHistory: the restore returns to a position before a reconfiguration, and the observer keeps
 // its data. It is not ready, and serves no consistent read.
 func TestObserverOfAnAbandonedHistory(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--observers", "1")
 	n.backUp(0)
 	n.nodes = n.Start(t)

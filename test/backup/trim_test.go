@@ -67,6 +67,7 @@ func TestTrimsBehindTheBackup(t *testing.T) {
 // TestBucket: the only member has its log and its backup in SeaweedFS. The host's log is trimmed, the
 // bucket is away for a while, and a restore needs only the backup.
 func TestBucket(t *testing.T) {
+	testenv.Shard(t, "operations")
 	host := hosts.Bucket(t)
 	place := *host
 	place.Address += "-backup"
@@ -113,7 +114,7 @@ func TestBucket(t *testing.T) {
 // TestLogServers: the servers of the only member drop what its backup has. The backup and the servers
 // together have each acknowledged write.
 func TestLogServers(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--engine", "paxos", "--servers", "2")
 	n.backUp(0)
 	n.nodes = n.Start(t)

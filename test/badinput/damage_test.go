@@ -12,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/test/process"
-	"ledgerd/test/testenv"
 )
 
 // mark is the data of a transaction that a test searches for in files. It cannot be compressed.
@@ -66,7 +65,6 @@ func dev(t *testing.T, home string) *exec.Cmd {
 // this entry any more, so the node runs, but it never returns the entry. A node that must apply the
 // entry ends and names its LSN.
 func TestDamagedLogTable(t *testing.T) {
-	testenv.LongOnly(t)
 	home, c := history(t, func(n *process.Node) { n.Terminate(t) })
 	damage(t, logDir(home), "*.sst")
 

@@ -104,7 +104,7 @@ test('ethers and viem behind nginx while the nodes restart', { skip: !existsSync
     }),
   )
   try {
-    for (let i = 0; i < (process.env.LEDGERD_LONG ? 21 : 3); i++) {
+    for (let i = 0; i < (process.env.LEDGERD_SCALE ? 21 : 3); i++) {
       const before = { ...sent }
       while (sent.ethers === before.ethers || sent.viem === before.viem) await Promise.race([sending, sleep(10)])
       await nodes[i % 3].stop()

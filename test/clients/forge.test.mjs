@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { promisify } from 'node:util'
 import { Contract, JsonRpcProvider, getCreateAddress } from 'ethers'
-import { CHAIN_ID, accounts, longOnly, post, startNode } from './node.mjs'
+import { CHAIN_ID, accounts, shardOnly, post, startNode } from './node.mjs'
 
 const run = promisify(execFile)
 const here = import.meta.dirname
@@ -143,7 +143,7 @@ test('a script that broadcasts', async () => {
   assert.equal((await made.queryFilter('Incremented', 0)).length, 5)
 })
 
-test('verify a contract at the node itself', { skip: longOnly || (process.env.LEDGERD_URL && 'the node is not ours') }, async () => {
+test('verify a contract at the node itself', { skip: shardOnly || (process.env.LEDGERD_URL && 'the node is not ours') }, async () => {
   process.env.LEDGERD_REGISTRY_SOLC = join(here, 'solc.mjs')
   const own = await startNode('--datadir', join(dir, 'chain'), '--kv', '')
   try {

@@ -56,7 +56,7 @@ if (geth && existsSync(geth)) {
     return node
   }
 } else {
-  test('a fork of geth', { skip: 'runs in .ci/long' }, () => {})
+  test('a fork of geth', { skip: 'runs in .ci/shard clients' }, () => {})
 }
 
 for (const [name, start] of Object.entries(upstreams)) {

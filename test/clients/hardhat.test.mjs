@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { Contract, JsonRpcProvider } from 'ethers'
 import { missing, openProject } from './hardhat.mjs'
-import { CHAIN_ID, accounts, longOnly, startDev } from './node.mjs'
+import { CHAIN_ID, accounts, shardOnly, startDev } from './node.mjs'
 
 const [alice, bob] = accounts
 
@@ -67,7 +67,7 @@ if (missing) {
   })
 
   for (const [name, args] of [['plain dev', ['--network', 'localhost']], ['Hardhat Network', []]]) {
-    test(`the suite passes on ${name}`, { skip: longOnly }, async () => assert.match(await hardhat(...suite(...args)), /10 passing/))
+    test(`the suite passes on ${name}`, { skip: shardOnly }, async () => assert.match(await hardhat(...suite(...args)), /10 passing/))
   }
 
   const deployments = () => join(project.deployments, 'here')

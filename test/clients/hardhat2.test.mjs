@@ -7,13 +7,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import { longOnly, startDev } from './node.mjs'
+import { shardOnly, startDev } from './node.mjs'
 
 const project = join(import.meta.dirname, 'hardhat2')
 const modules = join(project, 'node_modules')
 
 // Hardhat 2 needs 390 MB of packages. hardhat.test.mjs has a sample of the helpers.
-describe('Hardhat 2', { skip: longOnly }, () => {
+describe('Hardhat 2', { skip: shardOnly }, () => {
   let dir
 
   before(() => {

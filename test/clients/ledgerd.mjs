@@ -14,8 +14,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 
-/** The option skip of a test that runs only in the long tier (docs/testing.md). */
-export const longOnly = !process.env.LEDGERD_LONG && 'runs in .ci/long'
+/** The option skip of a test that the gate leaves to the shard `clients` (docs/testing.md). */
+export const shardOnly = !process.env.LEDGERD_SCALE && 'runs in .ci/shard clients'
 
 /** Resolves like promise, but fails after ms, saying what was waited for. */
 export async function within(ms, what, promise) {

@@ -14,7 +14,7 @@ import { Contract, ContractFactory, JsonRpcProvider, Wallet, parseEther } from '
 import { createPublicClient, createWalletClient, defineChain, http } from 'viem'
 import { privateKeyToAccount } from 'viem/accounts'
 import { missing, openProject } from './hardhat.mjs'
-import { CHAIN_ID, accounts, longOnly, startNetwork, startNode, within } from './node.mjs'
+import { CHAIN_ID, accounts, shardOnly, startNetwork, startNode, within } from './node.mjs'
 
 const arch = process.arch === 'x64' ? 'amd64' : process.arch
 const cast = join(import.meta.dirname, `node_modules/@foundry-rs/cast-${process.platform}-${arch}/bin/cast`)
@@ -44,7 +44,7 @@ const networks = {
 }
 
 for (const [name, start] of Object.entries(networks)) {
-  const skip = name !== 'ledgerd dev' && longOnly
+  const skip = name !== 'ledgerd dev' && shardOnly
   describe(`a lock on an idle chain: ${name}`, { skip }, () => {
     let network, provider, signer
 
@@ -102,7 +102,7 @@ for (const [name, start] of Object.entries(networks)) {
       await empty(lock)
     })
 
-    test('Ignition', { skip: longOnly || (missing ?? false) }, async () => {
+    test('Ignition', { skip: shardOnly || (missing ?? false) }, async () => {
       const lock = await unlocked()
       const project = openProject({ url: network.url, keys: [network.key], confirmations: 1, env: { LEDGERD_TEST_LOCK: lock } })
       const id = `lock-${name.replace(/\W/g, '-')}`
@@ -139,7 +139,7 @@ describe('a chain with a heartbeat', () => {
     assert.equal(next.transactions.length, 0)
   })
 
-  test('Ignition deploys with its default settings', { skip: longOnly || (missing ?? false) }, async () => {
+  test('Ignition deploys with its default settings', { skip: shardOnly || (missing ?? false) }, async () => {
     const project = openProject({ url: node.http, keys: [accounts[2].privateKey] })
     try {
       await project.hardhat('build', '--quiet')

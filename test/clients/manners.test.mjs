@@ -9,10 +9,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { AbiCoder, Wallet, concat, keccak256, toBeHex, toQuantity as hex } from 'ethers'
 import { missing } from './hardhat.mjs'
 import { startAnvil, startHardhatNetwork } from './imitated.mjs'
-import { accounts, longOnly, startDev } from './node.mjs'
+import { accounts, shardOnly, startDev } from './node.mjs'
 
-const seeds = process.env.LEDGERD_SEED ? [Number(process.env.LEDGERD_SEED)] : longOnly ? [1] : [1, 2, 3, 4, 5, 6]
-const rounds = longOnly ? 1 : 8
+const seeds = process.env.LEDGERD_SEED ? [Number(process.env.LEDGERD_SEED)] : shardOnly ? [1] : [1, 2, 3, 4, 5, 6]
+const rounds = shardOnly ? 1 : 8
 
 const word = (n) => toBeHex(n, 32)
 const address = (n) => toBeHex(n, 20)
@@ -509,7 +509,7 @@ const ofAnvil = {
 const programs = [
   { name: 'Anvil', manner: 'anvil', agent: 'foundry/1.7.1', start: startAnvil, steps: { ...ofBoth, ...ofAnvil } },
   { name: 'Hardhat 3', manner: 'hardhat', agent: 'Hardhat 3.18.0', fills: true, start: () => startHardhatNetwork(3), steps: { ...ofBoth, ...ofHardhat }, skip: missing },
-  { name: 'Hardhat 2', manner: 'hardhat', agent: 'hardhat 2.29.1', start: () => startHardhatNetwork(2), steps: { ...ofBoth, ...ofHardhat, ...ofHardhat2 }, skip: longOnly },
+  { name: 'Hardhat 2', manner: 'hardhat', agent: 'hardhat 2.29.1', start: () => startHardhatNetwork(2), steps: { ...ofBoth, ...ofHardhat, ...ofHardhat2 }, skip: shardOnly },
 ]
 
 for (const program of programs) {

@@ -32,7 +32,7 @@ const (
 	restartDeadline = 10 * time.Second
 )
 
-// TestKillUnderLoad runs LEDGERD_CRASH_ROUNDS rounds (default 1). Each round sends 5,000
+// TestKillUnderLoad runs up to 200 rounds. Each round sends 5,000
 // transactions from 50 accounts, kills the node with SIGKILL meanwhile, restarts it and checks:
 //
 //   - the node serves clients within ten seconds
@@ -41,9 +41,9 @@ const (
 //   - every block has the hash of its header, and refers to its parent
 //   - each balance matches the transactions, and their sum is unchanged
 func TestKillUnderLoad(t *testing.T) {
-	rounds := testenv.Number(t, "LEDGERD_CRASH_ROUNDS", testenv.Size(1, 1, 20))
+	rounds := testenv.Size(1, 1, testenv.Full(10, 200))
 	seed := testenv.Number(t, "LEDGERD_SEED", uint64(time.Now().UnixNano()))
-	t.Logf("LEDGERD_SEED=%d LEDGERD_CRASH_ROUNDS=%d", seed, rounds)
+	t.Logf("LEDGERD_SEED=%d", seed)
 	rng := rand.New(rand.NewPCG(seed, 0))
 
 	binary := process.Binary(t)

@@ -29,7 +29,7 @@ var skipped = []string{
 // TestCommon runs the tests that etcd runs with every kind of cluster, tests/common. Where they
 // start an etcd, testdata/etcd.sh starts a ledgerd.
 func TestCommon(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	tests := etcd.Program(t, "common")
 	dir := t.TempDir()
 	shim, err := filepath.Abs("testdata/etcd.sh")

@@ -7,7 +7,7 @@
 // etcd, etcdctl, etcdutl and the robustness test into the folder bin/etcd. `make etcd` does that
 // and runs the tests.
 //
-// LEDGERD_ETCD_TARGETS selects what is judged (targets). A judge that refuses an etcd is wrong:
+// LEDGERD_TARGETS selects what is judged (targets). A judge that refuses an etcd is wrong:
 //
-//	LEDGERD_ETCD_TARGETS=etcd make etcd
+//	LEDGERD_TARGETS=etcd make etcd
 package etcd

@@ -23,7 +23,7 @@ func TestEtcdctl(t *testing.T) {
 		t.Run(target, func(t *testing.T) {
 			t.Run("3.7", func(t *testing.T) { judge(t, target, newest) })
 			t.Run("3.4", func(t *testing.T) {
-				testenv.LongOnly(t)
+				testenv.ShardOnly(t)
 				judge(t, target, testenv.Need(t, "etcdctl"))
 			})
 		})
@@ -55,7 +55,7 @@ func judge(t *testing.T, target, etcdctl string) {
 		for _, script := range scripts {
 			t.Run(script.name, func(t *testing.T) {
 				if script.name == "authentication" { // bcrypt in each command; apps/kv/etcd has TestUsers
-					testenv.LongOnly(t)
+					testenv.ShardOnly(t)
 				}
 				t.Parallel()
 				want := &session{t: t, server: startReference(t, ""), etcdctl: etcdctl}

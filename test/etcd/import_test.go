@@ -82,14 +82,14 @@ func save(t *testing.T, from *clientv3.Client) string {
 }
 
 // TestCutImport: under CometBFT, the command and its node are killed during an import of
-// LEDGERD_IMPORT_MB. The store stays empty, and the same command at another node completes it.
+// 50 MB. The store stays empty, and the same command at another node completes it.
 func TestCutImport(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	m, ctx, binary := newCluster(t, 1)[0], t.Context(), process.Binary(t)
 	m.program = testenv.Need(t, "etcd")
 	m.start()
 	m.ready()
-	from, megabytes := connect(t, m.address, ""), testenv.Number(t, "LEDGERD_IMPORT_MB", 50)
+	from, megabytes := connect(t, m.address, ""), 50
 	for i := range 2 * megabytes {
 		puts := make([]clientv3.Op, 125)
 		for j := range puts {

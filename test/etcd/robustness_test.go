@@ -17,7 +17,7 @@ import (
 // TestRobustnessJudge shows that the robustness test accepts an etcd that suffers faults, and
 // refuses one that has lost its data. test/testnet applies it to ledgerd.
 func TestRobustnessJudge(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	for _, traffic := range []string{"leases", "kubernetes"} {
 		t.Run(traffic, func(t *testing.T) {
 			members := newCluster(t, 3)

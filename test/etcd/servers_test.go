@@ -2,8 +2,6 @@ package etcd
 
 import (
 	"cmp"
-	"os"
-	"strings"
 	"testing"
 
 	"ledgerd/test/process"
@@ -15,7 +13,7 @@ import (
 //	dev                 ledgerd dev
 //	raft, paxos, comet  three members with this engine; each command goes to another member
 //	etcd                a second etcd: a judge that refuses it is wrong
-var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ETCD_TARGETS"), "dev"))
+var targets = testenv.Targets("etcd", "dev", "raft", "paxos", "comet")
 
 // A server answers etcd's clients.
 type server struct {

@@ -74,10 +74,10 @@ func randomValue(size int) string {
 // TestHomeStopsGrowing rewrites 100 keys with values of 1 MB. The only settings are those of the
 // store's compaction.
 func TestHomeStopsGrowing(t *testing.T) {
-	testenv.LongOnly(t)
-	total := testenv.Number(t, "LEDGERD_DISK_MB", 5000)
+	testenv.Shard(t, "faults")
+	total := testenv.Full(600, 5000)
 	env := []string{"LEDGERD_KV_AUTO_COMPACTION_MODE=revision", "LEDGERD_KV_AUTO_COMPACTION_RETENTION=50"}
-	forEngines(t, testenv.Number(t, "LEDGERD_DISK_NODES", 4), env, func(t *testing.T, n storeNetwork) {
+	forEngines(t, 4, env, func(t *testing.T, n storeNetwork) {
 		var peaks [5]int64 // of the largest home in MB, in each fifth of the puts
 		value, begun := randomValue(1_000_000), time.Now()
 		for i := range total {
@@ -179,7 +179,7 @@ func TestDamagedValueIsRepaired(t *testing.T) {
 // TestIdleLogIsQuiet: a lease of 60 s and a session of 30 s, which their clients keep alive, cost at
 // most 30 entries a minute.
 func TestIdleLogIsQuiet(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "faults")
 	forEngines(t, 4, nil, func(t *testing.T, n storeNetwork) {
 		t.Parallel()
 		lease, err := n.stores[0].Grant(t.Context(), 60)
@@ -212,8 +212,8 @@ func TestIdleLogIsQuiet(t *testing.T) {
 // TestReceiptsBesideLargePuts reports the median time to a receipt in a quiet network, and beside eight
 // clients that put 1 MB each. Speed never fails a test, so read the figures with -v.
 func TestReceiptsBesideLargePuts(t *testing.T) {
-	testenv.LongOnly(t)
-	samples := testenv.Number(t, "LEDGERD_RECEIPTS", 200)
+	testenv.Shard(t, "faults")
+	samples := testenv.Full(40, 200)
 	env := []string{"LEDGERD_KV_AUTO_COMPACTION_MODE=revision", "LEDGERD_KV_AUTO_COMPACTION_RETENTION=50"}
 	forEngines(t, 4, env, func(t *testing.T, n storeNetwork) {
 		chain, err := n.nodes[0].Client.ChainID(t.Context())

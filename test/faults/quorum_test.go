@@ -109,9 +109,9 @@ func (s site) says(t *testing.T, wanted bool) (err error) {
 // observer must say so, and recover. In the long tier, the engine is switched first, and the time
 // counts.
 func TestLostQuorumShowsOnEveryPort(t *testing.T) {
-	others := map[string]string{"raft": "comet"}
+	others := map[string]string{"raft": "comet", "comet": "raft"}
 	if testenv.Long() {
-		others["comet"], others["paxos"] = "raft", "raft"
+		others["paxos"] = "raft"
 	}
 	for engine, other := range others {
 		t.Run(engine, func(t *testing.T) {

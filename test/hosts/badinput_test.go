@@ -15,7 +15,7 @@ import (
 
 // TestBadHosts: `log status` names each fault, the process lives, and no acknowledged write changes.
 func TestBadHosts(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	onEach(t, func(t *testing.T, h *Host) {
 		n := begin(t, 1, h)
 		n.write(0, 8)
@@ -79,7 +79,7 @@ func trimAll(n *network, h *Host) {
 
 // TestBehindTheTrim: a paused writer and an old backup go on after the host has trimmed their position.
 func TestBehindTheTrim(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	onEach(t, func(t *testing.T, h *Host) {
 		n := begin(t, 3, h)
 		n.write(2, 3)

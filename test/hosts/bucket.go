@@ -39,7 +39,7 @@ type BucketServers struct {
 // but may not write.
 func Bucket(t testing.TB) *Host {
 	t.Helper()
-	testenv.LongOnly(t)
+	testenv.ShardOnly(t)
 	weed := testenv.Need(t, filepath.Join(cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda")), "bin", "weed"))
 	dir, port := t.TempDir(), testenv.FreePorts(t, 9)
 	keys := filepath.Join(dir, "s3.json")

@@ -21,10 +21,10 @@ import (
 // TestZooKeeperStaysSmall: three members rewrite 100 keys with values of 1 MB. The ensemble has one
 // server, because each server keeps all writes in its own log for an hour or more.
 func TestZooKeeperStaysSmall(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	t.Setenv("LEDGERD_KV_AUTO_COMPACTION_MODE", "revision")
 	t.Setenv("LEDGERD_KV_AUTO_COMPACTION_RETENTION", "50")
-	total, h := testenv.Number(t, "LEDGERD_DISK_MB", 5000), ZooKeeper(t, 1)
+	total, h := testenv.Full(500, 5000), ZooKeeper(t, 1)
 	n, value := begin(t, 3, h), make([]byte, 1_000_000)
 	_, _ = rand.Read(value) // never fails
 	var written atomic.Int64
@@ -59,6 +59,7 @@ func TestZooKeeperStaysSmall(t *testing.T) {
 
 // TestIdleNetworkSparesItsBucket counts the requests of three members with the default applications.
 func TestIdleNetworkSparesItsBucket(t *testing.T) {
+	testenv.Shard(t, "hosts")
 	const members, idle = 3, 40 * time.Second // two periods of a member's check of the host
 	h := Bucket(t)
 	store, err := url.Parse(h.Address)

@@ -37,7 +37,7 @@ func TestAnyMemberIsEnough(t *testing.T) {
 
 // TestMoveToAHostAndBack also tries the hosts that a network must refuse.
 func TestMoveToAHostAndBack(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	h, n := ZooKeeper(t, 1), newNetwork(t, 2, "--engine", "raft", "--apps", "kv,zookeeper")
 	n.nodes = n.Start(t)
 	said := n.refused(n.move("--engine", "zookeeper", "--param", "address=me:hunter2@"+h.Address)...)
@@ -101,7 +101,7 @@ func TestRecoveryReadsAndFencesTheHost(t *testing.T) {
 }
 
 func TestLoneMemberLosesItsDisk(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	n := begin(t, 1, Postgres(t, NoStandby))
 	for range 20 {
 		_, stop := n.load(0)
@@ -118,7 +118,7 @@ func TestLoneMemberLosesItsDisk(t *testing.T) {
 // TestJoinBySnapshot: a member without data orders again, while only one other member is up.
 // The host has trimmed its first frames.
 func TestJoinBySnapshot(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
 	h := Postgres(t, NoStandby)
 	n := begin(t, 3, h)
@@ -137,7 +137,7 @@ func TestJoinBySnapshot(t *testing.T) {
 
 // TestRejoinBySnapshot: a member returns with its data after the host and the other members have trimmed.
 func TestRejoinBySnapshot(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	t.Setenv("LEDGERD_SNAPSHOT_EVERY", "20")
 	t.Setenv("LEDGERD_LOG_RETAIN", "5")
 	h := Postgres(t, NoStandby)
@@ -164,7 +164,7 @@ func TestRejoinBySnapshot(t *testing.T) {
 }
 
 func TestHostIsAway(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	h := Postgres(t, Synchronous)
 	n := begin(t, 1, h)
 	_, stop := n.load(0)
@@ -191,7 +191,7 @@ func TestHostIsAway(t *testing.T) {
 }
 
 func TestAsynchronousStandbyLosesFrames(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	h := Postgres(t, Asynchronous)
 	n := begin(t, 2, h)
 	n.write(0, 20)

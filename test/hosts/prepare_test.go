@@ -68,6 +68,7 @@ func TestPrepareOnZooKeeper(t *testing.T) {
 }
 
 func TestPrepareOnBucket(t *testing.T) {
+	testenv.Shard(t, "hosts")
 	h := Bucket(t)
 	servers := h.Servers.(*BucketServers)
 	h.User = "reader"
@@ -101,7 +102,7 @@ func TestPrepareOnBucket(t *testing.T) {
 
 // TestOwnPostgres: the database of the application postgres stops with the Seal.
 func TestOwnPostgres(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	running := postgres.StartNetwork(t, process.Binary(t))
 	n := &network{Network: running.Network, t: t, dir: filepath.Dir(running.Nodes[0].Home), nodes: running.Running}
 	address := running.SQL[1] + "/postgres"

@@ -29,7 +29,7 @@ func TestDrivers(t *testing.T) {
 }
 
 func TestLoglet(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	onEach(t, func(t *testing.T, h *Host) {
 		if h.Driver.Name == "bucket" {
 			h.Params["interval"] = "0s"
@@ -91,7 +91,7 @@ func survivesPause(t *testing.T, h *Host) {
 }
 
 func TestFailover(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	onEach(t, func(t *testing.T, h *Host) {
 		s := await(t, h, "kept")
 		require.NoError(t, s.Put(t.Context(), 0, []byte("acknowledged")))
@@ -115,7 +115,7 @@ func TestFailover(t *testing.T) {
 
 // A put whose wait for the standby is cancelled is committed on the primary alone.
 func TestPostgresHidesUnreplicatedFrames(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	h := Postgres(t, Synchronous)
 	servers := h.Servers.(*PostgresServers)
 	writer, reader, other, admin := await(t, h, "log"), await(t, h, "log"), await(t, h, "log"), servers.Admin()
@@ -134,7 +134,7 @@ func TestPostgresHidesUnreplicatedFrames(t *testing.T) {
 
 // The first server of the address still runs after the failover, and its commits wait for ever.
 func TestPostgresPassesOverDeposedPrimary(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	h := Postgres(t, Synchronous)
 	require.NoError(t, await(t, h, "log").Put(t.Context(), 0, []byte("before")))
 	h.Isolate()

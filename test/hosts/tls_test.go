@@ -31,7 +31,7 @@ func bundle(t *testing.T, a *testenv.Authority) string {
 
 // TestTLS: a node refuses a host with the certificate of another authority.
 func TestTLS(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	test := func(t *testing.T, h *Host, a *testenv.Authority) {
 		n := newNetwork(t, 1, h.Flags()...)
 		cert, key := a.Issue("node")

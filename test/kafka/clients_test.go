@@ -221,7 +221,7 @@ func kcat(t *testing.T) []string {
 }
 
 func confluent(t *testing.T) []string {
-	testenv.LongOnly(t)
+	testenv.ShardOnly(t)
 	conda := cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda"))
 	return []string{testenv.Need(t, filepath.Join(conda, "bin", "python")), "programs/confluent.py"}
 }

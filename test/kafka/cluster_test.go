@@ -1,7 +1,6 @@
 package kafka
 
 import (
-	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,7 +24,7 @@ import (
 //	raft, paxos  three members with this engine
 //	comet        four members with CometBFT
 //	kfake        franz-go's broker in memory, to check the tests themselves
-var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_KAFKA_TARGETS"), "dev"))
+var targets = testenv.Targets("dev", "raft")
 
 // A cluster is one or more brokers.
 type cluster struct {

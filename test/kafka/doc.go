@@ -3,7 +3,7 @@
 //
 // `make kafka` runs the tests. .ci/install installs the programs that they need.
 //
-// LEDGERD_KAFKA_TARGETS selects what the clients use (targets). kfake checks the tests themselves:
+// LEDGERD_TARGETS selects what the clients use (targets). kfake checks the tests themselves:
 //
-//	LEDGERD_KAFKA_TARGETS=kfake GOTESTFLAGS='-run TestScripts' make kafka
+//	LEDGERD_TARGETS=kfake GOTESTFLAGS='-run TestScripts' make kafka
 package kafka

@@ -45,7 +45,7 @@ func TestFaults(t *testing.T) {
 	}
 
 	var pauses []time.Duration
-	for i := range testenv.Number(t, "LEDGERD_KAFKA_KILLS", testenv.Size(0, 3, 20)) {
+	for i := range testenv.Size(0, 3, testenv.Full(8, 20)) {
 		// Each victim serves the stream: as the group's coordinator, or as the leader of a partition.
 		ctx := testenv.Context(t)
 		port := admin.FindGroupCoordinators(ctx, s.name)[s.name].Port

@@ -31,7 +31,6 @@ var franzChains = []string{"TestGroupETL", "TestTxnEtl"}
 
 // TestFranzGo runs franz-go's own tests. TestLogins runs them with TLS, and TestFaults with faults.
 func TestFranzGo(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {

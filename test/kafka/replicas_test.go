@@ -25,7 +25,6 @@ import (
 
 // TestReplicas: all nodes serve the same topics and groups. Each client stays at its node.
 func TestReplicas(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
 	all := newNetwork(t, 3, "--observers", "1", "--chain=false").apart()
 	c, joiner := (&cluster{nodes: all.nodes[:3]}).start(t), all.nodes[3]
@@ -203,9 +202,9 @@ func (c *cluster) verify(t *testing.T) {
 // TestHomeStaysSmall: with the default settings, a node's home stays below 2 GB while 5 GB pass
 // through a topic that retains 256 MiB.
 func TestHomeStaysSmall(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "topics")
 	n := newNetwork(t, 1).start(t).nodes[0]
-	client, total, begun := n.client(t), testenv.Number(t, "LEDGERD_DISK_MB", 5000), time.Now()
+	client, total, begun := n.client(t), testenv.Full(2500, 5000), time.Now()
 	createTopic(t, client, "large", 1, fmt.Sprint("retention.bytes=", 256<<20))
 	var peaks [5]int64 // in MB, in each fifth of the messages
 	for mb := 0; mb < total; mb += 20 {

@@ -25,7 +25,7 @@ import (
 // testdata/differences.txt.
 func TestScripts(t *testing.T) {
 	t.Parallel()
-	first, count := testenv.Number(t, "LEDGERD_SEED", uint64(1)), testenv.Number(t, "LEDGERD_KAFKA_SCRIPTS", testenv.Size[uint64](5, 20, 500))
+	first, count := testenv.Number(t, "LEDGERD_SEED", uint64(1)), testenv.Size(5, 20, testenv.Full[uint64](100, 500))
 	brokers := [2]*node{start(t, "kfake").nodes[0], start(t, targets[0]).nodes[0]}
 	versions, rules := sharedVersions(t, brokers), readDifferences(t)
 	equal, tolerated := map[string]int{}, map[string]int{}

@@ -9,7 +9,7 @@
 // application. A change to Apply that alters a fingerprint fails the tests. Make it depend on
 // view.Batch.Rules, and raise the application's Rules. The tests then demand a log of the new rules:
 //
-//	LEDGERD_LONG=1 LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord
+//	LEDGERD_SCALE=shard LEDGERD_RECORD=v1.1 go test ./test/kept -run TestRecord
 //
 // Never replace the folder of a published release. The recording needs the programs of `.ci/install
 // --long`. The archives have no keys: the tests derive them from their names. LEDGERD_BIN names another

@@ -21,7 +21,7 @@ import (
 // recorded returns the folder of the release that LEDGERD_RECORD names.
 func recorded(t *testing.T) string {
 	if os.Getenv("LEDGERD_RECORD") == "" {
-		testenv.RunsIn(t, "LEDGERD_LONG=1 LEDGERD_RECORD=NAME go test ./test/kept")
+		testenv.RunsIn(t, "LEDGERD_SCALE=shard LEDGERD_RECORD=NAME go test ./test/kept")
 	}
 	return filepath.Join("testdata", os.Getenv("LEDGERD_RECORD"))
 }
@@ -29,7 +29,7 @@ func recorded(t *testing.T) string {
 // TestRecord writes the homes and the snapshot of a release.
 func TestRecord(t *testing.T) {
 	release := recorded(t)
-	require.True(t, testenv.Long(), "the bucket needs LEDGERD_LONG=1")
+	require.True(t, testenv.Long(), "the bucket needs LEDGERD_SCALE=shard")
 	require.NoFileExists(t, filepath.Join(release, "expected.json"))
 	home := filepath.Join(postgres.TempDir(t), "home")
 	writeKeys(t, home)

@@ -24,7 +24,7 @@ var nextRelease = map[string][]string{"node/program.go": {
 // TestUpgradeOfEverything upgrades all applications at once, under each engine. The rehearsals begin at the start
 // of a kept log, or at the kept snapshot. They cover commands of each application, and find no difference.
 func TestUpgradeOfEverything(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	postgres.Program(t, "postgres")
 	lockHost(t)
 	old, next, dir := process.Binary(t), process.Edited(t, nextRelease), postgres.TempDir(t)

@@ -25,7 +25,7 @@ var spellsModule = regexp.MustCompile(`^test/|_test\.go$|\.pb\.go$`)
 
 // TestInstallRenamed renames a copy of the repository, and installs it from a proxy in a folder.
 func TestInstallRenamed(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "release")
 	testenv.Need(t, "protoc")
 	const name, version = "example.com/team/log", "v0.1.0"
 	tree, tmp := t.TempDir(), t.TempDir()

@@ -39,7 +39,7 @@ func otherVersion(t *testing.T) string {
 // TestFaults: Prometheus answers the dashboard's queries about three members. Each of eight faults
 // fires its alert, and the repaired network fires none.
 func TestFaults(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	postgres.Program(t, "postgres")
 	strace, binary, disk, backup := testenv.Need(t, "strace"), process.Binary(t), postgres.TempDir(t), t.TempDir()+"/backup"
 	if err := syscall.Mount("tmpfs", disk, "tmpfs", 0, "size=16g,mode=755"); err != nil {

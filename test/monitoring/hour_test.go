@@ -1,9 +1,7 @@
 package monitoring
 
 import (
-	"cmp"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -15,18 +13,17 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestHealthyHour loads all applications of three members with default settings for
-// LEDGERD_HEALTHY_TIME. Each client sends up to LEDGERD_HEALTHY_RATE requests a second. No request
+// TestHealthyHour loads all applications of three members with default settings for an hour, or
+// for a minute in the shard. Each client sends up to 50 requests a second. No request
 // fails, no alert fires, and no node ever exceeds node.memory.
 func TestHealthyHour(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	postgres.Program(t, "postgres")
-	lasting, err := time.ParseDuration(cmp.Or(os.Getenv("LEDGERD_HEALTHY_TIME"), "1h"))
-	require.NoError(t, err)
+	lasting := testenv.Full(time.Minute, time.Hour)
 	n := process.Init(t, process.Binary(t), postgres.TempDir(t)+"/net", 3, allApps...)
 	nodes := n.Start(t)
 	p := startPrometheus(t, n, read(t, rulesFile), "5s")
-	stop := load(t, connect(t, n), testenv.Number(t, "LEDGERD_HEALTHY_RATE", 50))
+	stop := load(t, connect(t, n), 50)
 	const parts = 6
 	for part := range time.Duration(parts) {
 		time.Sleep(lasting / parts)

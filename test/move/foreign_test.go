@@ -38,7 +38,7 @@ func generate(t testing.TB, flags ...string) (dir string) {
 
 // TestGeneratedChainIsFresh: the older go-ethereum still makes the committed chain.
 func TestGeneratedChainIsFresh(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "ledger")
 	dir := generate(t)
 	require.Equal(t, read(t, genesisOf("clique")), read(t, dir, "genesis.json"))
 	require.Equal(t, read(t, "testdata/clique/dump.jsonl"), read(t, dir, "dump.jsonl"))
@@ -48,7 +48,7 @@ func TestGeneratedChainIsFresh(t *testing.T) {
 
 // TestSubsquid: an indexer gets all transfers before and after the border.
 func TestSubsquid(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "ledger")
 	for chain, export := range map[string]string{"clique": "testdata/clique/blocks.rlp.gz", "bft": file(t, encode(t, beforeLargeContract(t)...))} {
 		t.Run(chain, func(t *testing.T) {
 			home := newHome(t, genesisOf(chain))

@@ -339,7 +339,6 @@ func newKey(t *testing.T, dir, name string) string {
 // TestConsortium: the members import on their own and get the same network. A member with one block less
 // is not part of it. A new node needs only the genesis file and a snapshot.
 func TestConsortium(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
 	blocks, port := beforeLargeContract(t), testenv.FreePorts(t, 12)
 	flags := []string{"--genesis", genesisOf("bft"), "--engine", "raft", "--admin", newKey(t, t.TempDir(), "admin.key")}

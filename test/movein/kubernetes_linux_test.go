@@ -36,6 +36,7 @@ func (s *site) kubernetesFlags() (kubectl, flags string) {
 // TestKubernetes: all objects keep their resource versions, a watch resumes, and the API server
 // survives the loss of a member. A wallet learns nothing about the secrets.
 func TestKubernetes(t *testing.T) {
+	testenv.Shard(t, "operations")
 	s := newSite(t, "kube-apiserver", "kubectl")
 	testenv.Need(t, "etcdctl")
 	kubectl, flags := s.kubernetesFlags()

@@ -27,7 +27,6 @@ type site struct {
 
 // newSite needs some programs in LEDGERD_CONDA, or where .ci/install puts them.
 func newSite(t *testing.T, programs ...string) *site {
-	testenv.LongOnly(t)
 	conda := filepath.Join(cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda")), "bin")
 	for _, name := range programs {
 		testenv.Need(t, filepath.Join(conda, name))

@@ -77,6 +77,7 @@ func must[T any](v T, err error) T {
 // binaries, a return, a second upgrade, and its signed step. Real programs work all the time. After one more
 // release, a new node replays the whole log. The test reports the longest pause of each writer.
 func TestUpgrade(t *testing.T) {
+	testenv.Shard(t, "operations")
 	s := newSite(t, "kube-apiserver", "kubectl", "vault")
 	next, dir := process.Edited(t, nextReleases), filepath.Join(postgres.TempDir(t), "net")
 	releases := [3][]string{{"env", process.Binary(t)}, {"env", "LATER_RULES=1", next}, {"env", "LATER_RULES=2", next}}

@@ -54,6 +54,7 @@ func (s *site) initVault(v vault) (unseal string) {
 // TestVault: Vault is killed while it holds its lock in ZooKeeper. After the import, the old key
 // unseals it, and the lock passes on: from the imported session, and after the loss of a member.
 func TestVault(t *testing.T) {
+	testenv.Shard(t, "operations")
 	s := newSite(t, "vault")
 	old := zookeeper.Start(t, 1, "minSessionTimeout=20000")[0]
 	first := s.startVault(fmt.Sprintf("storage \"zookeeper\" {\naddress = %q\npath = \"vault/\"\n}", old.Address))

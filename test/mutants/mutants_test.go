@@ -121,9 +121,10 @@ func hasTest(t *testing.T, folder, name string) bool {
 	})
 }
 
-// TestMutants plants the bugs. LEDGERD_MUTANTS is "all", or the ids of some, with commas between
-// them. Each test has to pass without a bug, and to fail with its own.
+// TestMutants plants the bugs. LEDGERD_MUTANTS has the ids of some, with commas between them, or is
+// empty for all. Each test has to pass without a bug, and to fail with its own.
 func TestMutants(t *testing.T) {
+	testenv.Shard(t, "mutants")
 	chosen := chosenMutants(t)
 	root, dir := repository(t), t.TempDir()
 	overlay := writeOverlay(t, root, dir, chosen)
@@ -168,11 +169,7 @@ func TestMutants(t *testing.T) {
 func chosenMutants(t *testing.T) []mutant {
 	t.Helper()
 	names := os.Getenv("LEDGERD_MUTANTS")
-	switch names {
-	case "":
-		testenv.LongOnly(t)
-		return table
-	case "all":
+	if names == "" {
 		return table
 	}
 	var chosen []mutant
@@ -191,7 +188,7 @@ func runTest(t *testing.T, binary, folder, test, bug string) (string, error) {
 	defer cancel()
 	run := exec.CommandContext(ctx, binary, "-test.v", "-test.failfast", "-test.timeout="+timeout.String(), "-test.run=^"+test+"$")
 	run.Dir = folder
-	run.Env = append(os.Environ(), bugVariable+"="+bug, "LEDGERD_LONG=") // `make test` must catch the bug
+	run.Env = append(os.Environ(), bugVariable+"="+bug, "LEDGERD_SCALE=") // the gate must catch the bug
 	began := time.Now()
 	out, err := run.CombinedOutput()
 	t.Logf("%s with the bug %s: %v after %v", test, bug, err, time.Since(began).Round(time.Millisecond))

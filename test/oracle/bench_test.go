@@ -7,13 +7,13 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"ledgerd/test/testenv"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -27,18 +27,13 @@ import (
 // The benchmarks send the same requests to both nodes, one after the other, on the same chain and
 // machine:
 //
-//	LEDGERD_BLOCKS=100000 go test ./test/oracle -run '^$' -bench . -timeout 90m -benchtime 3s
+//	LEDGERD_SCALE=full go test ./test/oracle -run '^$' -bench . -timeout 90m -benchtime 3s
 //
 // Client and server share the process. The client only writes and reads bytes on one connection, so
 // that it costs little.
 
 // longBlocks is the length of the chain in which logs are searched.
-func longBlocks() int {
-	if n, err := strconv.Atoi(os.Getenv("LEDGERD_BLOCKS")); err == nil {
-		return n
-	}
-	return 2_000
-}
+func longBlocks() int { return testenv.Full(2000, 100_000) }
 
 // rareEvery is how many blocks there are for one that holds the rare topic.
 const rareEvery = 10_000

@@ -20,7 +20,7 @@ import (
 )
 
 // BenchmarkHosts compares three members on each host with three members of Raft. The hosts run through
-// all rounds, as they would in production, and each round has new networks. It needs LEDGERD_LONG.
+// all rounds, as they would in production, and each round has new networks. It needs LEDGERD_SCALE=full.
 func BenchmarkHosts(b *testing.B) {
 	layouts, on := []layout{threeMembers[0]}, map[string]*hosts.Host{}
 	for _, h := range []struct {

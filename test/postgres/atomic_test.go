@@ -567,7 +567,7 @@ func (r *atomicRig) testNamedClients(t *testing.T) {
 
 // TestAtomicBackup restores a node from the files of a moment at which transactions are prepared.
 func TestAtomicBackup(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "postgres")
 	t.Parallel()
 	postgres.Program(t, "postgres")
 	dir, address := postgres.TempDir(t), testenv.FreeAddress(t)

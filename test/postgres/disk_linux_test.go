@@ -16,7 +16,7 @@ import (
 // TestFullDisk fills the disk of the writer's server. Another member takes over, the ledger goes on,
 // and the server returns when there is room.
 func TestFullDisk(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "postgres")
 	r := newRig(t, nil)
 	victim := r.writer(t)
 	r.settle(t)

@@ -64,12 +64,11 @@ var faults = []fault{
 // the engine changes twice. Every row that a client has been told of, or has seen, must be there at
 // the end, and all servers must have the same sound tables.
 //
-// LEDGERD_POSTGRES_FAULTS is the number of faults. Each kind first hits the writer, and later ones are
+// Each kind of fault first hits the writer, and later ones are
 // drawn from LEDGERD_POSTGRES_SEED.
 func TestFaults(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
-	count := testenv.Number(t, "LEDGERD_POSTGRES_FAULTS", 30)
+	count := testenv.Size(3, 3, testenv.Full(10, 30))
 	seed := testenv.Number(t, "LEDGERD_POSTGRES_SEED", rand.Uint64()>>1)
 	t.Log("seed", seed)
 	random := rand.New(rand.NewPCG(seed, 0))

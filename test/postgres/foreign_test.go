@@ -31,7 +31,6 @@ import (
 
 // TestForeignTables reads the chain and the other applications inside PostgreSQL.
 func TestForeignTables(t *testing.T) {
-	testenv.LongOnly(t)
 	f := startForeign(t)
 	t.Run("invoices", f.testInvoices)
 	t.Run("freshness", f.testFreshness)

@@ -29,12 +29,12 @@ import (
 	"ledgerd/test/testenv"
 )
 
-// TestLargeDatabase loads LEDGERD_POSTGRES_MB (2,000) megabytes, a tenth of them in one transaction,
+// TestLargeDatabase loads up to 2,000 megabytes, a tenth of them in one transaction,
 // and lets a node join by a snapshot. Every server must then have all rows. For each step, the test
 // reports the memory of the nodes without their servers, and the latency of the ledger.
 func TestLargeDatabase(t *testing.T) {
-	testenv.LongOnly(t)
-	megabytes := testenv.Number(t, "LEDGERD_POSTGRES_MB", 2000)
+	testenv.Shard(t, "postgres")
+	megabytes := testenv.Full(200, 2000)
 	patience := testenv.Timeout + time.Duration(megabytes)*time.Second/2
 
 	n := postgres.InitNetwork(t, process.Binary(t), "--observers", "1")

@@ -43,7 +43,6 @@ const fillWAL = "SELECT pg_logical_emit_message(true, 'test', ''), pg_switch_wal
 // TestOperations does to one network what the guide tells operators to do. Each step needs the
 // steps before it.
 func TestOperations(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
 	r := newRig(t, []string{"LEDGERD_POSTGRES_SETTINGS=checkpoint_timeout=30s"}, "--observers", "1")
 	r.exec(t, 0, "CREATE TABLE IF NOT EXISTS items AS SELECT g AS id, md5(g::text) FROM generate_series(1, 20000) g")
@@ -258,7 +257,7 @@ func (r *rig) testRecover(t *testing.T) {
 
 // TestIdle: a network without clients appends nothing, once PostgreSQL has made its last checkpoint.
 func TestIdle(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "postgres")
 	r := newRig(t, []string{"LEDGERD_POSTGRES_SETTINGS=checkpoint_timeout=30s,autovacuum_naptime=5s"})
 	r.settle(t)
 	c := postgres.Connect(t, postgres.URL(r.SQL[0], "ledger"))
@@ -345,7 +344,6 @@ func TestSingleNode(t *testing.T) {
 
 // TestBackup makes a snapshot of a single node after a kill, and starts another node from it.
 func TestBackup(t *testing.T) {
-	testenv.LongOnly(t)
 	t.Parallel()
 	postgres.Program(t, "postgres")
 	dir, address := t.TempDir(), testenv.FreeAddress(t)

@@ -74,7 +74,7 @@ func (s *site) testPrograms(t *testing.T) {
 	for _, p := range programs {
 		t.Run(p.name, func(t *testing.T) {
 			if !p.sample {
-				testenv.LongOnly(t)
+				testenv.ShardOnly(t)
 			}
 			command, d := p.command(t), s.newDatabase(t, "")
 			run := func(url, step string) string {

@@ -47,20 +47,20 @@ func (s *site) testDump(t *testing.T) {
 		require.Equal(t, want, dump(t, target.first))
 	})
 	t.Run("plain", func(t *testing.T) {
-		testenv.LongOnly(t)
+		testenv.ShardOnly(t)
 		target := s.newDatabase(t, "")
 		runScript(t, target.second, save(t))
 		require.Equal(t, want, dump(t, target.first))
 	})
 	t.Run("parallel", func(t *testing.T) {
-		testenv.LongOnly(t)
+		testenv.ShardOnly(t)
 		target := s.newDatabase(t, "TEMPLATE template0")
 		postgres.Run(t, "pg_restore", "--no-owner", "--jobs=3", "--dbname="+target.second, save(t, "--format=directory", "--jobs=3"))
 		require.Equal(t, want, dump(t, target.first))
 	})
 	// The way out of ledgerd, and to another major version.
 	t.Run("pg_dumpall", func(t *testing.T) {
-		testenv.LongOnly(t)
+		testenv.ShardOnly(t)
 		all := postgres.Run(t, "pg_dumpall", "--dbname="+postgres.URL(s.first, "postgres"))
 		file := filepath.Join(t.TempDir(), "all.sql")
 		// Every cluster has the role postgres already.

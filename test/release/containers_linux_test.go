@@ -132,6 +132,7 @@ func (s shell) use(commands string) (psql func(statement string) string) {
 
 // TestCompose runs the services as `docker compose config` describes them.
 func TestCompose(t *testing.T) {
+	testenv.Shard(t, "release")
 	s := newShell(t, "docker-compose", "bwrap", "umoci", "skopeo", "curl")
 	const config = `docker-compose --file "$REPO/deploy/compose/compose.yaml" config --format json`
 	s.refuses(config, "set LEDGERD_IMAGE")
@@ -218,6 +219,7 @@ type podContainer struct {
 // TestChart installs the chart at a real API server, and runs the stored pods as a kubelet would. Then
 // it replaces the pods one by one, each at a new address. At last it restores the network on new volumes.
 func TestChart(t *testing.T) {
+	testenv.Shard(t, "release")
 	s := newShell(t, "kube-apiserver", "kubectl", "helm", "etcd", "bwrap", "umoci", "skopeo")
 	s = withAPIServer(s).with("IMAGE=registry.invalid/ledgerd", "PATH="+s.dir+":"+os.Getenv("PATH"))
 	steps := guide.Blocks(t, "deploy/README.md", "Kubernetes")

@@ -36,6 +36,7 @@ func boot(t *testing.T) shell {
 
 // TestPackage follows docs/install.md under a real systemd, from the installation to the purge.
 func TestPackage(t *testing.T) {
+	testenv.Shard(t, "release")
 	const home = " --home /var/lib/ledgerd/node"
 	s := boot(t)
 	property := func(name string) string { return s.run("systemctl show ledgerd --value --property " + name) }

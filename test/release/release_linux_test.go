@@ -4,7 +4,6 @@ import (
 	"debug/buildinfo"
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
@@ -23,8 +22,9 @@ import (
 
 // TestReproducible builds the release's commit again, in another folder and another environment.
 func TestReproducible(t *testing.T) {
+	testenv.Shard(t, "release")
 	s := newShell(t).with("TZ=Asia/Tokyo", "LC_ALL=C.UTF-8", "CGO_CFLAGS=-O0", "GOAMD64=v3", "GOFIPS140=latest", "TMPDIR="+t.TempDir())
-	if os.Getenv("LEDGERD_WARM_CACHE") == "" {
+	if testenv.Full(false, true) { // compiles everything again, twice
 		s = s.with("GOCACHE=" + t.TempDir())
 	}
 	commit := s.run("head -1 " + artifact(t, "BUILDINFO") + " | cut -d' ' -f3")
@@ -36,6 +36,7 @@ func TestReproducible(t *testing.T) {
 // TestArchives: all formats of an architecture have one binary, with cgo and with all licences. The
 // binary of the other architecture makes a transaction under QEMU, with the libraries of its image.
 func TestArchives(t *testing.T) {
+	testenv.Shard(t, "release")
 	for arch, qemu := range map[string]string{"amd64": "qemu-x86_64", "arm64": "qemu-aarch64"} {
 		t.Run(arch, func(t *testing.T) {
 			s := newShell(t, "umoci", "skopeo", qemu)
@@ -82,6 +83,7 @@ func TestArchives(t *testing.T) {
 
 // TestFeedClients installs both clients from a clone, and reads an event with each.
 func TestFeedClients(t *testing.T) {
+	testenv.Shard(t, "release")
 	s := newShell(t, "npm")
 	s = s.with("CLONE="+s.dir+"/clone", "URL="+process.Dev(t, process.Binary(t), t.TempDir()).URL)
 	s.run(`git clone -q "$REPO" clone; cp -r "$REPO/test/release/testdata/feed" app`)
@@ -95,6 +97,7 @@ func TestFeedClients(t *testing.T) {
 
 // TestTour: the tour passes, and leaves neither files nor processes.
 func TestTour(t *testing.T) {
+	testenv.Shard(t, "release")
 	s := newShell(t)
 	s = s.with("LEDGERD_BIN="+process.Binary(t), "TMPDIR="+s.dir, fmt.Sprint("TOUR_PORT=", testenv.FreePorts(t, 40)))
 	out := s.run(`"$REPO/testnet/tour.sh"`)
@@ -106,6 +109,7 @@ func TestTour(t *testing.T) {
 
 // TestMetricsPage: the page, which comes from the source, describes each metric of a running node.
 func TestMetricsPage(t *testing.T) {
+	testenv.Shard(t, "release")
 	s := newShell(t, "curl")
 	network := process.Init(t, process.Binary(t), s.dir+"/net", 2, "--engine", "raft", "--apps", "kv,postgres,zookeeper,topics")
 	network.Start(t)

@@ -30,10 +30,9 @@ type shell struct {
 	env     []string
 }
 
-// newShell returns a shell of the long tier, in an empty folder. It needs some programs, which may
+// newShell returns a shell in an empty folder. It needs some programs, which may
 // be where .ci/install puts those of conda-forge.
 func newShell(t *testing.T, programs ...string) shell {
-	testenv.LongOnly(t)
 	t.Setenv("PATH", os.Getenv("PATH")+":"+filepath.Join(cmp.Or(os.Getenv("LEDGERD_CONDA"), process.Bin(t, "conda")), "bin"))
 	for _, name := range programs {
 		testenv.Need(t, name)

@@ -19,7 +19,6 @@ import (
 
 // needed returns a network whose server stores each write, because the second member is down.
 func needed(t *testing.T, prepare func(*network)) (*network, *process.Server) {
-	testenv.LongOnly(t)
 	n := newNetwork(t, 2, 1)
 	prepare(n)
 	n.run().write(0, 10, 1000)
@@ -40,6 +39,7 @@ func (n *network) onlyCopy() {
 // TestDamagedServerNeverVotes damages copies of a killed server's data. Each copy is refused by
 // name. Then the server is replaced, as the message says.
 func TestDamagedServerNeverVotes(t *testing.T) {
+	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) {})
 	n.stopServer(server) // now it has tables too
 	n.startServer(server)
@@ -119,6 +119,7 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 // TestRottenTableEndsTheServer changes a byte of a stored slot, which the server reads only when a
 // new leader asks for it.
 func TestRottenTableEndsTheServer(t *testing.T) {
+	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) {})
 	n.write(0, 100, 10_000)
 	n.stopServer(server)
@@ -140,6 +141,7 @@ func TestRottenTableEndsTheServer(t *testing.T) {
 
 // TestFullDiskEndsTheServer: the server acknowledges nothing that it has not stored.
 func TestFullDiskEndsTheServer(t *testing.T) {
+	testenv.Shard(t, "paxos")
 	var data string
 	n, server := needed(t, func(n *network) {
 		data = filepath.Join(n.Servers[0].Home, "data")
@@ -163,6 +165,7 @@ func TestFullDiskEndsTheServer(t *testing.T) {
 
 // TestHangingDiskEndsTheServer: no fsync of the server returns.
 func TestHangingDiskEndsTheServer(t *testing.T) {
+	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) { testenv.Need(t, "strace") })
 	n.stopServer(server)
 	n.startServer(server, "LEDGERD_LOG_MAX_WRITE=4s")

@@ -83,7 +83,7 @@ func TestLoneMemberReturnsFromItsServers(t *testing.T) {
 // TestLoneMemberReturnsFromABackup: the servers have everything after the backup. The log began on
 // Raft, so they could not replace an empty disk.
 func TestLoneMemberReturnsFromABackup(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	for _, kind := range []string{"copy", "snapshot"} {
 		t.Run(kind, func(t *testing.T) {
 			n := newNetwork(t, 1, 0, "--engine", "raft", "--spare-servers", "2").run()
@@ -116,7 +116,7 @@ func TestLoneMemberReturnsFromABackup(t *testing.T) {
 // TestLoneMemberNeedsARecovery: the servers remember the member's first disk, so it cannot begin an
 // empty log on another one. Then its key is lost too, and a new machine takes its place.
 func TestLoneMemberNeedsARecovery(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 2).run()
 	n.write(0, 20, 1000)
 	n.loseDisk(0)
@@ -151,7 +151,7 @@ func TestLoneMemberNeedsARecovery(t *testing.T) {
 // TestRecoveryCrossesASealThatNoServerKnows: the member is lost right after a switch. The servers
 // have voted in the new segment, but could not ask how the old one has ended.
 func TestRecoveryCrossesASealThatNoServerKnows(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 1).run()
 	n.write(0, 20, 1000)
 	n.reconfigure(0, "--param", "prefer=node0")
@@ -181,7 +181,7 @@ func forgetEnds(t *testing.T, s *process.Server) {
 // TestSurvivorCannotElect: of two members and two servers, one member was away for long. Then the
 // other member and an unused server are lost. The two survivors have all writes, but are too few.
 func TestSurvivorCannotElect(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 2, 2, "--param", "copies=2", "--param", "prefer=node0").run()
 	n.write(0, 20, 1000)
 	testenv.Retry(t, "node0 leads", func() error { return leads(t, n.Nodes[0].HTTP) })
@@ -245,7 +245,7 @@ func TestLateServerRepeatsTheRecovery(t *testing.T) {
 // TestLateServerOfALoneMember: the first recovery ends at the first slot of the missing server. The
 // second one continues there, from the recovered disk or from an empty one.
 func TestLateServerOfALoneMember(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	for _, empty := range []bool{false, true} {
 		n := newNetwork(t, 1, 3, "--param", "copies=2").run()
 		late := n.Servers[2]
@@ -274,7 +274,7 @@ func TestLateServerOfALoneMember(t *testing.T) {
 
 // TestOldFileHidesNoServer: a recovery reads a running server, although it has an export of it.
 func TestOldFileHidesNoServer(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 1).run()
 	n.write(0, 10, 1000)
 	n.stopServer(n.Servers[0])
@@ -289,7 +289,7 @@ func TestOldFileHidesNoServer(t *testing.T) {
 
 // TestSurvivorsSlotsAreMerged: two of five members survive. A proposal needs the slots of both.
 func TestSurvivorsSlotsAreMerged(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 5, 0).run()
 	stop := n.load(3)
 	n.write(4, 50, 1000)

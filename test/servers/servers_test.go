@@ -62,10 +62,10 @@ func TestAnyOneOfThreeMayDie(t *testing.T) {
 // TestServerStaysSmall measures a server while both members are up, while one is away, and after
 // its return. The resident memory also has pages of the binary, as many as the kernel has mapped.
 func TestServerStaysSmall(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	const size = 100_000
 	n := newNetwork(t, 2, 1).run()
-	server, count := n.Servers[0], testenv.Number(t, "LEDGERD_SERVER_MB", 500)*1_000_000/size
+	server, count := n.Servers[0], testenv.Full(200, 500)*1_000_000/size
 	report := func(when string) (memory, disk int64) {
 		memory, disk = server.Private(), diskBytes(server.Home)
 		t.Logf("%s: %d MB of private memory, at most %d MB resident, %d MB on disk, %.1f MB received",
@@ -108,7 +108,7 @@ func (n *network) newServer(name string, flags ...string) *process.Server {
 
 // TestServersComeAndGo adds and removes servers under load, and switches between Raft and Paxos.
 func TestServersComeAndGo(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 2, 0, "--engine", "raft", "--spare-servers", "1").run()
 	first, second := n.Servers[0], n.newServer("site-c")
 	n.startServer(second)
@@ -145,7 +145,7 @@ func TestServersComeAndGo(t *testing.T) {
 
 // TestServerJoinsAnOldNetwork adds a server after all members of the genesis have left.
 func TestServerJoinsAnOldNetwork(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 0, "--engine", "raft", "--observers", "2").run()
 	card := func(node int) string {
 		return strings.TrimSpace(n.must("card", "--home", n.Nodes[node].Home))
@@ -167,7 +167,7 @@ func TestServerJoinsAnOldNetwork(t *testing.T) {
 // TestStrangersAreRefused: the members refuse a server that no request names, and a server does not
 // give its slots to a node that merely has the genesis.
 func TestStrangersAreRefused(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 2).run()
 	n.write(0, 20, 1000)
 	stranger := n.newServer("stranger")
@@ -186,7 +186,7 @@ func TestStrangersAreRefused(t *testing.T) {
 // TestPayloadsWaitForTheAbsentMember: a member keeps the payloads that the other one lacks, beyond its
 // limit. Otherwise the log server would drop its copies for entries without payloads.
 func TestPayloadsWaitForTheAbsentMember(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	t.Setenv("LEDGERD_APPS_RETAIN_BYTES", "1MiB")
 	n := newNetwork(t, 2, 1).run()
 	n.write(0, 1, 10)
@@ -214,7 +214,7 @@ func newTrimmingNetwork(t *testing.T, members, servers int) *network {
 
 // TestRejoinWithOneOtherMember: a member that needs a snapshot is part of the only quorum.
 func TestRejoinWithOneOtherMember(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newTrimmingNetwork(t, 3, 0)
 	n.write(0, 1, 10)
 	n.nodes[2].Kill()
@@ -230,7 +230,7 @@ func TestRejoinWithOneOtherMember(t *testing.T) {
 // TestEntriesWaitForTheAbsentMember: a member keeps the entries that the other one lacks, beyond
 // log.retain. After a snapshot, the other one could not go on with the log server alone.
 func TestEntriesWaitForTheAbsentMember(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	n := newTrimmingNetwork(t, 2, 1)
 	n.write(0, 1, 10)
 	n.nodes[1].Kill()

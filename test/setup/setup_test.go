@@ -74,7 +74,7 @@ func TestInPlaceOfEtcd(t *testing.T) {
 
 // TestChanges: each change takes one request, and no other node opens again.
 func TestChanges(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	for _, engine := range []string{"raft", "comet"} {
 		t.Run(engine, func(t *testing.T) {
 			w := found(t, engine, 6)
@@ -139,7 +139,7 @@ func (w *world) observe() {
 }
 
 func TestDoctor(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "operations")
 	w, doctor := found(t, "comet", 4), "d$ ledgerd doctor --home node"
 	w.nodes['d'].Kill()
 	require.Regexp(t, "(?s)is stopped.*this node and bank-c reach each other.*ok +clock", w.run(doctor))

@@ -26,11 +26,11 @@ import (
 // of its rows. Each answer must be PostgreSQL's, with the same names, types, values or SQLSTATE, or
 // else a refusal. The queries come from the table of package functions.
 //
-// LEDGERD_SQL_QUERIES is the number of random queries, and LEDGERD_SQL_SEED chooses them.
+// LEDGERD_SQL_SEED chooses the random queries.
 func TestSameAsPostgreSQL(t *testing.T) {
 	testenv.NotShort(t)
 	p := startPair(t)
-	count := testenv.Number(t, "LEDGERD_SQL_QUERIES", testenv.Size(0, 500, 100_000))
+	count := testenv.Size(0, 500, testenv.Full(10_000, 100_000))
 	g := newGenerator(rand.New(rand.NewPCG(testenv.Number[uint64](t, "LEDGERD_SQL_SEED", 1), 0)))
 
 	p.run(t, "each entry is answered", func(t *testing.T) {

@@ -15,7 +15,6 @@ const driverJDBC = "/usr/share/java/postgresql.jar"
 
 // TestJDBC reads the chain with the driver of Java, on a machine that is not in UTC.
 func TestJDBC(t *testing.T) {
-	testenv.LongOnly(t)
 	java := testenv.Need(t, "java")
 	testenv.Need(t, driverJDBC)
 	url := "jdbc:" + strings.Replace(startNode(t, "--timestamp", "1704623400").SQL, "postgres:", "postgresql:", 1) + "?user=tester&options=-c%20TimeZone=UTC"

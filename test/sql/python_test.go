@@ -11,7 +11,6 @@ import (
 
 // TestPython reads the chain with clients of Python.
 func TestPython(t *testing.T) {
-	testenv.LongOnly(t)
 	for _, c := range []struct{ module, output string }{
 		{"psycopg", `[(0,), (1,)]
 (1, Decimal('1000000000'), 'ERC-20')

@@ -1,14 +1,16 @@
 // Package testenv has the helpers that all tests share: polling, ports, certificates and metrics.
 // It also tells a test how much to do, and what the machine offers.
 //
-// There are three tiers (docs/testing.md):
+// There are four tiers (docs/testing.md):
 //
-//	short   go test -short; `make race` uses it, because the race detector is slow
-//	normal  go test; `make test`
-//	long    LEDGERD_LONG=1 go test; .ci/long
+//	make test   go test -short
+//	the gate    go test                       .ci/run
+//	a shard     LEDGERD_SCALE=shard go test   .ci/shard
+//	the soak    LEDGERD_SCALE=full go test    .ci/soak
 //
-// A test skips only through this package. [RunsIn] leaves a test to another tier. [Missing] reports
-// that the machine lacks something, and fails the test if the variable CI is "true".
+// A test skips only through this package. [NotShort], [Shard] and [ShardOnly] leave a test to a later
+// tier. [Missing] reports that the machine lacks something, and fails the test if the variable CI is
+// "true".
 package testenv
 
 import (
@@ -19,20 +21,6 @@ import (
 	"strings"
 	"testing"
 )
-
-// Long reports whether this is the long tier.
-func Long() bool { return os.Getenv("LEDGERD_LONG") != "" }
-
-// Size returns the value for the current tier.
-func Size[T any](short, normal, long T) T {
-	switch {
-	case Long():
-		return long
-	case testing.Short():
-		return short
-	}
-	return normal
-}
 
 // Number returns the decimal number in an environment variable, or fallback if the variable is
 // empty. Any other text fails the test.
@@ -47,29 +35,6 @@ func Number[T int | uint64](t testing.TB, variable string, fallback T) T {
 		t.Fatalf("%s: %v", variable, err)
 	}
 	return T(n)
-}
-
-// RunsIn skips a test that another command runs. The summary of `make test` recognises the words
-// "runs in", and does not count such a skip as a failure.
-func RunsIn(t testing.TB, command string) {
-	t.Helper()
-	t.Skipf("runs in %s", command)
-}
-
-// LongOnly skips the test outside of the long tier.
-func LongOnly(t testing.TB) {
-	t.Helper()
-	if !Long() {
-		RunsIn(t, ".ci/long")
-	}
-}
-
-// NotShort skips the test in the short tier.
-func NotShort(t testing.TB) {
-	t.Helper()
-	if Size(true, false, false) {
-		RunsIn(t, "make unit")
-	}
 }
 
 // Missing ends a test that cannot run on this machine. It skips the test, or fails it if the
@@ -87,6 +52,7 @@ func Missing(t testing.TB, format string, args ...any) {
 // it calls [Missing]. .ci/install must list the Debian package of everything that tests need.
 func Need(t testing.TB, name string) string {
 	t.Helper()
+	BeyondGo(t)
 	if _, err := os.Stat(name); err == nil && strings.HasPrefix(name, "/") {
 		return name
 	}

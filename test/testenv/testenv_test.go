@@ -37,6 +37,7 @@ func outcome(t *testing.T, test func(testing.TB)) string {
 func TestNeed(t *testing.T) {
 	self, err := os.Executable()
 	require.NoError(t, err)
+	t.Setenv("LEDGERD_SCALE", "shard") // `make test` leaves every test with a need to the gate
 	for ci, want := range map[string]string{"": "skip missing: ", "true": "fail missing: "} {
 		t.Setenv("CI", ci)
 		for _, name := range []string{"no-such-program", "/no/such.jar"} {
@@ -46,13 +47,19 @@ func TestNeed(t *testing.T) {
 	}
 }
 
-func TestLongOnly(t *testing.T) {
+func TestScale(t *testing.T) {
 	t.Setenv("CI", "true")
-	t.Setenv("LEDGERD_LONG", "")
-	require.Equal(t, "skip runs in .ci/long", outcome(t, LongOnly))
-	t.Setenv("LEDGERD_LONG", "1")
-	require.Equal(t, "pass", outcome(t, LongOnly))
-	require.Equal(t, "pass", outcome(t, NotShort))
+	t.Setenv("LEDGERD_SCALE", "")
+	require.Equal(t, "skip runs in .ci/shard", outcome(t, ShardOnly))
+	require.Equal(t, "small", Full("small", "full"))
+	for scale, want := range map[string]string{"shard": "small", "full": "full"} {
+		t.Setenv("LEDGERD_SCALE", scale)
+		require.Equal(t, "pass", outcome(t, ShardOnly))
+		require.Equal(t, "pass", outcome(t, NotShort))
+		require.Equal(t, want, Size("short", "gate", Full("small", "full")))
+	}
+	t.Setenv("LEDGERD_SCALE", "1")
+	require.Panics(t, func() { Long() }, "a mistyped scale must not run the small tests")
 }
 
 func TestWaitsEnd(t *testing.T) {

@@ -27,7 +27,7 @@ import (
 // the ledger. The counters never return the same number twice on any nodes, also while the engine
 // changes or a member is killed.
 func TestApplications(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -106,7 +106,7 @@ func TestApplications(t *testing.T) {
 // TestRestoredApplication: a node whose counters are damaged serves the ledger, and restores the
 // counters from a snapshot of another node.
 func TestRestoredApplication(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
 	c.env = []string{"LEDGERD_SNAPSHOT_EVERY=100", "LEDGERD_SNAPSHOT_KEEP=2"}
 	c.start(c.nodes...)
@@ -146,7 +146,7 @@ func TestRestoredApplication(t *testing.T) {
 // TestDroppedPayloads: the nodes keep only the newest payloads of the counters. A new node still
 // replays the whole ledger from the log, and has the counters from a snapshot.
 func TestDroppedPayloads(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	c := newCluster(t, "reconfigure.toml")
 	c.env = []string{"LEDGERD_APPS_RETAIN=20", "LEDGERD_SNAPSHOT_EVERY=50", "LEDGERD_SNAPSHOT_KEEP=1"}
 	members, fresh := c.nodes[:4], c.nodes[4]

@@ -24,7 +24,7 @@ var lies = []string{
 // There is no fork, blocks continue, and no acknowledged transaction is lost. The evidence names
 // the liar, and the administrator removes it.
 func TestByzantine(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "comet")
 	lying := process.Byzantine(t)
 	const variable = "LEDGERD_BYZANTINE"
 	for path, want := range map[string]bool{lying: true, process.Binary(t): false} {

@@ -330,7 +330,7 @@ func (c *cluster) agree() uint64 {
 }
 
 // rounds is how often a test plays the faults of its manifest.
-func rounds(t *testing.T) int { return testenv.Number(t, "LEDGERD_TESTNET_ROUNDS", 1) }
+func rounds() int { return testenv.Full(1, 5) }
 
 // postgresURL returns the URL of the database postgres at a node.
 func (c *cluster) postgresURL(node int) string {

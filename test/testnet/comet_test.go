@@ -25,7 +25,7 @@ import (
 
 // TestComet plays the faults of comet4.toml.
 func TestComet(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.GateAndShard(t, "comet")
 	play(t, "comet4.toml")
 }
 
@@ -79,7 +79,7 @@ func TestSwitchEngines(t *testing.T) {
 // next members prepare, around the Seal, around the Base, and at the end. It repeats the request
 // until it succeeds. Then all nodes agree, and nothing is lost.
 func TestCrashDuringSwitch(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -121,7 +121,7 @@ func TestCrashDuringSwitch(t *testing.T) {
 // TestTwentySwitches changes the engine of a network twenty times. The numbers of goroutines and
 // open files must not grow, except for the two goroutines that each closed CometBFT leaks.
 func TestTwentySwitches(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -207,7 +207,7 @@ func (c *cluster) memberList(nodes ...*node) string {
 // TestCometMembers changes the validators. Two observers become validators, and old validators
 // leave and are turned off. The others continue, also after a restart.
 func TestCometMembers(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "comet")
 	c := newCluster(t, "reconfigure-comet.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

@@ -23,7 +23,7 @@ import (
 // segments. Meanwhile, members and engine change, and its node is killed. The cursor of one node
 // works at every other node, so the client gets every block and segment once and in order.
 func TestFeedOverSegmentsAndNodes(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

@@ -27,9 +27,9 @@ import (
 // links fail, and the log moves to Raft and back. In another one the host's servers are killed. The
 // validator would not finish the search for both, because too many requests get no answer.
 func TestRobustnessOnHosts(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	etcd.Program(t, "robustness") // or skip before the network starts
-	for round := range rounds(t) {
+	for round := range rounds() {
 		for i, kind := range []struct {
 			name  string
 			start func(testing.TB) *hosts.Host
@@ -134,7 +134,7 @@ func (n *node) advances(ctx context.Context) func() error {
 // TestThroughAllEngines moves three members through all engines under 300 transactions a second. It
 // reports the longest pause between two blocks in each move, as the median of the rounds.
 func TestThroughAllEngines(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "hosts")
 	all := []*hosts.Host{hosts.ZooKeeper(t, 3), hosts.Postgres(t, hosts.Synchronous), hosts.Bucket(t)}
 	c := newCluster(t, "raft3.toml")
 	var moves [][]string
@@ -149,7 +149,7 @@ func TestThroughAllEngines(t *testing.T) {
 	l := c.flood(300)
 	testenv.Eventually(t, "the load runs", func() bool { return l.included.Load() >= 300 })
 	gaps, begun, before := make([][]time.Duration, len(moves)), time.Now(), l.included.Load()
-	for round := range rounds(t) {
+	for round := range rounds() {
 		for i, flags := range moves {
 			gaps[i] = append(gaps[i], c.switchGap(round+i, flags...))
 		}
@@ -159,7 +159,7 @@ func TestThroughAllEngines(t *testing.T) {
 		t.Logf("to %-9s median pause %v of %v", flags[1], slices.Sorted(slices.Values(gaps[i]))[len(gaps[i])/2], gaps[i])
 	}
 	for _, h := range all {
-		testenv.Eventually(t, "the ended segments leave "+h.Driver.Name, func() bool { return h.Bytes() < int64(rounds(t))*16<<10 })
+		testenv.Eventually(t, "the ended segments leave "+h.Driver.Name, func() bool { return h.Bytes() < int64(rounds())*16<<10 })
 	}
 	c.complete(l)
 }

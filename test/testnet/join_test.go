@@ -23,9 +23,11 @@ import (
 // has no earlier history, reaches the same head, has the keys and the SQL tables, and can become a
 // member.
 func TestJoinBySnapshot(t *testing.T) {
-	testenv.LongOnly(t)
 	for _, manifest := range observed {
 		t.Run(manifest, func(t *testing.T) {
+			if manifest != observed[0] {
+				testenv.ShardOnly(t)
+			}
 			joinBySnapshot(t, manifest)
 		})
 	}
@@ -86,18 +88,18 @@ func joinBySnapshot(t *testing.T, manifest string) {
 	require.True(t, strings.Contains(stdout, "epoch"), stdout)
 }
 
-// TestObserverCatchesUp starts an observer when the chain has LEDGERD_BLOCKS blocks (default 2,000,
+// TestObserverCatchesUp starts an observer when the chain has 100,000 blocks (in the shard 2,000,
 // or 500 for CometBFT, which needs more fsyncs for each block). It reports how fast the observer
 // reaches the same head. The observer verifies the proofs of CometBFT.
 func TestObserverCatchesUp(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "switch")
 	for engine, blocks := range map[string]uint64{"raft": 2000, "paxos": 2000, "comet": 500} {
 		t.Run(engine, func(t *testing.T) { catchUp(t, engine, blocks) })
 	}
 }
 
 func catchUp(t *testing.T, engine string, want uint64) {
-	want = testenv.Number(t, "LEDGERD_BLOCKS", want)
+	want = testenv.Full(want, 100_000)
 	c := newCluster(t, "observer.toml", "--engine", engine)
 	c.timeout = testenv.Timeout + time.Duration(want)*time.Millisecond*5
 	c.start(c.nodes[0])

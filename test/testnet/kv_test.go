@@ -39,7 +39,7 @@ func (c *cluster) etcd(t *testing.T, nodes ...int) *clientv3.Client {
 // TestKeyValueStore writes keys while members are killed and the engine changes. No acknowledged
 // write is lost, and all nodes end with the same revision and the same hash.
 func TestKeyValueStore(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	const writers = 8
@@ -66,7 +66,7 @@ func TestKeyValueStore(t *testing.T) {
 		require.Eventually(t, func() bool { return count.Load() > before+2*writers }, testenv.Timeout, time.Millisecond, "the writers stand still")
 		c.do(testnet.Kill, n)()
 	}
-	for round := range rounds(t) {
+	for round := range rounds() {
 		for i := range c.nodes {
 			kill(c.nodes[(i+round)%len(c.nodes)])
 		}
@@ -77,7 +77,7 @@ func TestKeyValueStore(t *testing.T) {
 	stop()
 	writing.Wait()
 
-	t.Logf("%d writes were acknowledged during %d kills and %d changes of the engine", count.Load(), rounds(t)*(len(c.nodes)+1), rounds(t)*2)
+	t.Logf("%d writes were acknowledged during %d kills and %d changes of the engine", count.Load(), rounds()*(len(c.nodes)+1), rounds()*2)
 	var revision int64
 	var hash uint32
 	for i := range c.nodes {
@@ -128,7 +128,7 @@ func TestKeyValueStore(t *testing.T) {
 // TestLeaseThroughSwitches keeps a lease alive while the engine changes. It expires 5 to 7 seconds
 // after the last answer to a keep-alive, and never before.
 func TestLeaseThroughSwitches(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	client, other := c.etcd(t, 0, 1, 2, 3), c.etcd(t, 3)
@@ -156,7 +156,7 @@ func TestLeaseThroughSwitches(t *testing.T) {
 			time.Sleep(500 * time.Millisecond)
 		}
 	})
-	for round := range rounds(t) {
+	for round := range rounds() {
 		c.reconfigure(c.nodes[0], "--engine", "comet")
 		time.Sleep(2 * time.Second)
 		c.reconfigure(c.nodes[1], "--engine", []string{"raft", "paxos"}[round%2])

@@ -51,6 +51,7 @@ var partialCuts = []partialCut{
 // TestPartialConnectivity: after each cut, every member with a path to a quorum acknowledges a
 // transaction. In the long tier it must do so within 3 s.
 func TestPartialConnectivity(t *testing.T) {
+	testenv.GateAndShard(t, "paxos")
 	for _, engine := range []string{"raft", "paxos"} {
 		for _, s := range partialCuts {
 			if !testenv.Long() && s.sample != engine {
@@ -70,7 +71,7 @@ func TestPartialConnectivity(t *testing.T) {
 
 // TestLogServerRelays cuts the link between two sites. Both still reach the small third machine.
 func TestLogServerRelays(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Servers, m.Engine = 2, 1, "paxos" })
 	c := b.c
 	c.sever(c.nodes...)
@@ -84,7 +85,7 @@ func TestLogServerRelays(t *testing.T) {
 // TestRelayedLink cuts each link among three members in turn, in one direction. The third member
 // relays. Clients of the ledger and of PostgreSQL are served, and the engine can be switched.
 func TestRelayedLink(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	postgres.Program(t, "postgres")
 	b := startOnHosts(t, func(m *testnet.Manifest) { m.Nodes, m.Observers, m.Apps = 3, 1, []string{"postgres"} })
 	c := b.c

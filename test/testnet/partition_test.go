@@ -14,19 +14,19 @@ import (
 // TestPartitions applies the faults of partitions.toml, whose nodes are on their own hosts:
 // connections that are cut in one or both directions, or on and off.
 func TestPartitions(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.GateAndShard(t, "raft")
 	play(t, "partitions.toml")
 }
 
 // TestPartitionsComet is the same for members that order with CometBFT.
 func TestPartitionsComet(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "comet")
 	play(t, "partitions.toml", "--engine", "comet")
 }
 
 // TestPartitionsPaxos is the same for Paxos.
 func TestPartitionsPaxos(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	play(t, "partitions.toml", "--engine", "paxos")
 }
 
@@ -124,7 +124,7 @@ func (b *book) still(moment time.Time, length time.Duration) {
 // TestReconfigurePartitioned reconfigures the log while a member is cut off: a member that stays, a
 // member that is removed, or the leader. After it is connected again, the member has its new role.
 func TestReconfigurePartitioned(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	c := newCluster(t, "partitions.toml")
 	c.start(c.nodes...)
 	b := newBook(c)

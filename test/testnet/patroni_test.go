@@ -13,7 +13,7 @@ import (
 // TestPatroni kills the primary of two PostgreSQL servers while the log moves to CometBFT. The
 // other server takes over with every acknowledged row, and the first one follows it.
 func TestPatroni(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
 	c.start(c.nodes...)
 	var endpoints []string

@@ -88,7 +88,7 @@ const withAdmin = "LEDGERD_RPC_NAMESPACES=eth,net,log,ledger,txpool,admin"
 
 // TestOnePool sends to four members and two observers in turn, under each engine.
 func TestOnePool(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.GateAndShard(t, "ledger")
 	c := newCluster(t, "reconfigure.toml")
 	c.env = []string{withAdmin}
 	c.start(c.nodes...)
@@ -216,7 +216,7 @@ func (c *cluster) replacesAndDrops(from account, engine string, other *types.Tra
 }
 
 func TestHashIsAPromise(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.GateAndShard(t, "ledger")
 	c := newCluster(t, "raft3.toml")
 	c.env = []string{withAdmin}
 	a, b := c.nodes[0], c.nodes[1]
@@ -262,7 +262,7 @@ func TestHashIsAPromise(t *testing.T) {
 // TestRestartsLoseNoHash stops and kills the members in turn under 1,000 transactions a second. No
 // client sends a transaction again after it has got the hash.
 func TestRestartsLoseNoHash(t *testing.T) {
-	testenv.NotShort(t)
+	testenv.GateAndShard(t, "ledger")
 	c := newCluster(t, "raft3.toml")
 	c.start(c.nodes...)
 	ctx, stop := context.WithCancel(t.Context())

@@ -78,7 +78,7 @@ func (c *cluster) inEpoch(epoch hexutil.Uint64, role string, nodes ...*node) {
 // TestReconfigure changes members and engine under load. It restarts nodes after each change, to
 // check that they start the engine of the stored chain.
 func TestReconfigure(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	c := newCluster(t, "reconfigure.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -143,7 +143,7 @@ func without(nodes, some []*node) []*node {
 // TestOldMembersOff replaces all members and turns the old ones off as soon as that is allowed. The
 // new members continue, also after a restart of all of them.
 func TestOldMembersOff(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	c := newCluster(t, "reconfigure.toml")
 	c.start(c.nodes...)
 	b := newBook(c)
@@ -184,7 +184,7 @@ var observed = []string{"reconfigure.toml", "reconfigure-comet.toml"}
 // The node returns as an observer and names the command that admits it again. After this
 // reconfiguration, it is a member with a new id.
 func TestWipedDisk(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	for _, manifest := range observed {
 		t.Run(manifest, func(t *testing.T) { wipeDisk(t, manifest) })
 	}
@@ -228,7 +228,7 @@ func wipeDisk(t *testing.T, manifest string) {
 // TestSeveralAdministrators collects signatures offline. One signature is not enough, and the
 // signature of a stranger does not count.
 func TestSeveralAdministrators(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { gatherSignatures(t, manifest) })
 	}
@@ -264,7 +264,7 @@ func gatherSignatures(t *testing.T, manifest string) {
 // TestClosedPort requests an epoch in which the members cannot reach each other, as with a closed
 // firewall. Nothing is sealed, the command names the addresses, and the chain continues.
 func TestClosedPort(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	c := newCluster(t, "raft4.toml")
 	for i, n := range c.nodes { // or a node would listen where the members' list says
 		n.env = []string{"LEDGERD_PEER_ENGINE_LISTEN=comet=" + address(c.manifest.Port(i, testnet.PortComet)) + ",comet=" + address(c.manifest.Port(i, testnet.PortComet+1))}

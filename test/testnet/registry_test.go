@@ -24,7 +24,7 @@ import (
 // Registry contract, and the keys that clients write in between, in the order of the log. Meanwhile
 // the nodes make snapshots, one of them is killed, and the engine changes.
 func TestRegistry(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	c := newCluster(t, "raft4.toml")
 	c.env = []string{"LEDGERD_SNAPSHOT_EVERY=1000", "LEDGERD_SNAPSHOT_KEEP=2"}
 	c.start(c.nodes...)

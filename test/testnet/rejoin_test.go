@@ -15,7 +15,7 @@ import (
 // entries. After a restart, both continue from a snapshot and reach the same head. The member still
 // votes, so the network tolerates the loss of another member.
 func TestRejoin(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	for _, engine := range []string{"raft", "paxos"} {
 		t.Run(engine, func(t *testing.T) { rejoin(t, engine) })
 	}
@@ -107,7 +107,7 @@ func leaveBehind(t *testing.T, engine string) (c *cluster, b *book, stop func() 
 // entries are trimmed, so a quorum confirms the snapshot. A snapshot has no votes, so the validator
 // observes until a reconfiguration admits it again.
 func TestRejoinComet(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "comet")
 	c, b, stop := leaveBehind(t, "comet")
 	staying, away, observer := c.nodes[:3], c.nodes[3], c.nodes[4]
 	c.start(away, observer)

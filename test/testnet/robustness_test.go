@@ -37,9 +37,9 @@ var traffics = []string{"leases", "kubernetes"}
 // fail and the log moves between engines. Each round has a new network, because the judge needs an
 // empty store, and its time grows faster than the history.
 func TestRobustness(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "etcd")
 	etcd.Program(t, "robustness") // or skip before the network starts
-	for round := range rounds(t) {
+	for round := range rounds() {
 		for i, n := range judgedNetworks {
 			traffic := traffics[(round+i)%len(traffics)]
 			t.Run(n.name+"/"+traffic, func(t *testing.T) {

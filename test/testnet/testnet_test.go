@@ -25,21 +25,21 @@ import (
 	"ledgerd/testnet"
 )
 
-// TestRaft applies the faults of raft4.toml, LEDGERD_TESTNET_ROUNDS times.
+// TestRaft applies the faults of raft4.toml.
 func TestRaft(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.GateAndShard(t, "raft")
 	play(t, "raft4.toml")
 }
 
 // TestPaxos does the same with Paxos.
 func TestPaxos(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "paxos")
 	play(t, "raft4.toml", "--engine", "paxos")
 }
 
 // TestOneMember does the same with one member.
 func TestOneMember(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	play(t, "raft1.toml")
 }
 
@@ -59,7 +59,7 @@ func play(t *testing.T, manifest string, flags ...string) {
 		require.NoError(t, err, "the node that was asked did not answer")
 	}
 	b.verify()
-	for range rounds(t) {
+	for range rounds() {
 		for i, f := range c.manifest.Faults {
 			if f.Lines() && i%2 == 1 && !testenv.Long() {
 				continue
@@ -125,7 +125,7 @@ var four = []string{"raft4.toml", "comet4.toml"}
 // TestQuorum stops two of four members. The others report the lost quorum and order nothing. They
 // continue when one member is back.
 func TestQuorum(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.GateAndShard(t, "raft")
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { loseQuorum(t, manifest) })
 	}
@@ -204,7 +204,7 @@ func readyz(c *cluster, n *node, want int) error {
 // TestNoMember: a node orders only with the key and the log of a member. Any other node observes
 // and reports the reason.
 func TestNoMember(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "raft")
 	for _, manifest := range four {
 		t.Run(manifest, func(t *testing.T) { startNoMember(t, manifest) })
 	}

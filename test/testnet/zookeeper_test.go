@@ -29,12 +29,12 @@ func (c *cluster) zookeepers() (addresses []string) {
 // TestZooKeeper judges the sessions of clients while members are killed and the log moves to another
 // engine. test/zookeeper shows that the judge accepts a ZooKeeper.
 func TestZooKeeper(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "zookeeper")
 	c := newCluster(t, "raft4.toml", "--apps", "zookeeper")
 	c.start(c.nodes...)
 	traffic := zookeeper.StartTraffic(t, 8, c.zookeepers()...)
 	pause := func() { time.Sleep(500 * time.Millisecond) } // with requests and without faults
-	for round := range rounds(t) {
+	for round := range rounds() {
 		for i := range c.nodes {
 			pause()
 			c.do(testnet.Kill, c.nodes[(i+round)%len(c.nodes)])()
@@ -63,7 +63,6 @@ func TestZooKeeper(t *testing.T) {
 // ZooKeeper, and switches between Raft, Paxos and CometBFT under the load of all three. No client
 // loses a write or its connection. The long tier switches 20 times between Paxos and Raft.
 func TestOnePlatform(t *testing.T) {
-	testenv.LongOnly(t)
 	pgbench, python := postgres.Program(t, "pgbench"), testenv.Python(t, "kazoo")
 	c := newCluster(t, "raft4.toml", "--apps", "postgres,zookeeper")
 	c.start(c.nodes...)

@@ -33,7 +33,7 @@ func TestCommandLines(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.name == "zkCli" { // three Java machines
-				testenv.LongOnly(t)
+				testenv.ShardOnly(t)
 			}
 			run := func(address string) string {
 				printed := mask(strings.ReplaceAll(command(t, c.program(t, address), c.commands, c.last), address, "ADDRESS"))

@@ -21,7 +21,7 @@ import (
 // TestClickHouse replicates a table between two servers of ClickHouse, one of which is killed.
 // ClickHouse keeps the table's log of changes in ZooKeeper.
 func TestClickHouse(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "zookeeper")
 	testenv.Need(t, "clickhouse-server")
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 // TestCurator uses Curator's recipes: locks, counters, queues, elections, caches and groups.
 func TestCurator(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "zookeeper")
 	jars := []string{"curator-recipes", "curator-framework", "curator-client", "zookeeper", "zookeeper-jute", "guava", "slf4j-api"}
 	for i, jar := range jars {
 		jars[i] = testenv.Need(t, "/usr/share/java/"+jar+".jar")

@@ -6,8 +6,8 @@
 //
 // `make zookeeper` runs the tests. .ci/install installs the programs that they need.
 //
-// LEDGERD_ZOOKEEPER_TARGETS selects what is judged (targets). A judge that refuses a ZooKeeper is
+// LEDGERD_TARGETS selects what is judged (targets). A judge that refuses a ZooKeeper is
 // wrong:
 //
-//	LEDGERD_ZOOKEEPER_TARGETS=zookeeper make zookeeper
+//	LEDGERD_TARGETS=zookeeper make zookeeper
 package zookeeper

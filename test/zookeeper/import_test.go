@@ -25,7 +25,7 @@ func TestImport(t *testing.T) {
 }
 
 func TestImportEnsemble(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "zookeeper")
 	for _, method := range []string{"gz", "snappy"} {
 		t.Run(method, func(t *testing.T) { importFrom(t, 3, "snapshot.compression.method="+method) })
 	}

@@ -20,7 +20,10 @@ import (
 
 // kazooTests are the tests of kazoo's suite that run, as an expression for pytest -k, or "all". The
 // whole suite takes three minutes.
-var kazooTests = cmp.Or(os.Getenv("LEDGERD_KAZOO_TESTS"), "(TestClient or KazooDataWatcher) and not (queuing or host_list)")
+func kazooTests() string {
+	const sample = "(TestClient or KazooDataWatcher) and not (queuing or host_list)"
+	return cmp.Or(os.Getenv("LEDGERD_KAZOO_TESTS"), testenv.Size(sample, sample, "all"))
+}
 
 // TestKazoo runs the suite of kazoo, the ZooKeeper client for Python. Debian's package has it. The
 // tests in testdata/kazoo.txt must fail or be skipped, all others must pass.
@@ -42,7 +45,7 @@ func TestKazoo(t *testing.T) {
 			}
 			t.Logf("%d tests, %d of them listed in testdata/kazoo.txt", len(ran), len(expected))
 			for test := range expected {
-				if kazooTests == "all" && !ran[test] {
+				if kazooTests() == "all" && !ran[test] {
 					t.Errorf("testdata/kazoo.txt has %s, which is not in kazoo's suite", test)
 				}
 			}
@@ -87,7 +90,7 @@ func kazoo(t *testing.T, python string, servers []*server) map[string]string {
 	defer control.Close()
 	plugins, err := filepath.Abs("testdata")
 	require.NoError(t, err)
-	selected := kazooTests
+	selected := kazooTests()
 	if selected == "all" {
 		selected = ""
 	}

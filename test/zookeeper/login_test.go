@@ -18,7 +18,7 @@ import (
 
 // TestLogins: zkCli and kazoo log in as named clients, at another node than their member's.
 func TestLogins(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "zookeeper")
 	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "zookeeper,access")
 	node, address := network.Start(t)[1], network.Addresses(process.PortZooKeeper)[1]
 	add := func(name, right string) string {

@@ -17,13 +17,13 @@ import (
 
 // TestScripts plays random scripts on a ZooKeeper and on each target, and compares the answers. On a
 // difference, the test shrinks the script and prints the result. LEDGERD_SEED repeats a run.
-// LEDGERD_ZOOKEEPER_SCRIPTS sets the number of scripts. Only the long tier tries new seeds.
+// Only the shard and the soak try new seeds.
 func TestScripts(t *testing.T) {
 	reference := zookeeper.Start(t, 1)
 	for _, target := range targets {
 		t.Run(target, func(t *testing.T) {
 			seed := testenv.Number(t, "LEDGERD_SEED", testenv.Size(1, 1, uint64(time.Now().UnixNano())))
-			count := testenv.Number(t, "LEDGERD_ZOOKEEPER_SCRIPTS", 20)
+			count := testenv.Size(20, 20, testenv.Full(60, 500))
 			if target == "comet" {
 				count = (count + 9) / 10 // a write takes a block of CometBFT
 			}

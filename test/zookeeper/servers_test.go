@@ -1,8 +1,6 @@
 package zookeeper
 
 import (
-	"cmp"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -21,7 +19,7 @@ import (
 //	raft, paxos  three members with this engine
 //	comet        four members with CometBFT
 //	zookeeper    an ensemble of Debian's ZooKeeper: a judge that refuses it is wrong
-var targets = strings.Fields(cmp.Or(os.Getenv("LEDGERD_ZOOKEEPER_TARGETS"), "dev"))
+var targets = testenv.Targets("zookeeper", "dev", "raft", "paxos", "comet")
 
 // A server can be killed and started again.
 type server struct {

@@ -15,7 +15,7 @@ import (
 // TestTrafficJudge tests Traffic on ZooKeeper itself. It must accept kills of servers and notice lost
 // data. test/testnet applies Traffic to ledgerd.
 func TestTrafficJudge(t *testing.T) {
-	testenv.LongOnly(t)
+	testenv.Shard(t, "zookeeper")
 	t.Run("kills", func(t *testing.T) {
 		members := zookeeper.Start(t, 3)
 		var addresses []string

@@ -2,12 +2,10 @@ package viewtest
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -37,21 +35,21 @@ const (
 	snapshotSlack  = 8 << 20
 )
 
-// testHostile attacks new replicas, one after the other. It makes one short attack, or goes on for
-// LEDGERD_HOSTILE_TIME. LEDGERD_HOSTILE_SEED sets the first seed.
+// testHostile attacks new replicas, one after the other. It makes one short attack. It goes on
+// for 15 seconds with LEDGERD_SCALE=shard, and for ten minutes with LEDGERD_SCALE=full.
+// LEDGERD_HOSTILE_SEED sets the first seed.
 //
-// Only the long attack can fail because of CPU time. That time depends on the machine, on its other
+// Only the full attack can fail because of CPU time. That time depends on the machine, on its other
 // work and on the race detector, so it needs a run of its own.
 func (h *Harness) testHostile(t *testing.T) {
 	testenv.NotShort(t) // one goroutine
-	duration, err := time.ParseDuration(cmp.Or(os.Getenv("LEDGERD_HOSTILE_TIME"), "0s"))
-	require.NoError(t, err)
+	duration := testenv.Size(0, 0, testenv.Full(15*time.Second, 10*time.Minute))
 	var worst record
 	first, begin := testenv.Number[uint64](t, "LEDGERD_HOSTILE_SEED", 0), time.Now()
 	for seed := first; seed == first || time.Since(begin) < duration; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { // a subtest removes its files
 			a := h.newAttack(t, seed, &worst)
-			a.timed = duration > 0
+			a.timed = testenv.Full(false, true)
 			require.NoError(t, a.run())
 		})
 		if t.Failed() {

@@ -98,7 +98,7 @@ let audits = 0
 export async function audit(page, what) {
   const { scrolls, width } = await page.evaluate(() => ({ scrolls: document.documentElement.scrollWidth, width: innerWidth }))
   assert.ok(scrolls <= width, `${what}: ${scrolls} pixels in a window of ${width}`)
-  if (audits++ % 3 !== 0 && process.env.LEDGERD_PAGES !== 'all') return // axe takes most of a page's time
+  if (audits++ % 3 !== 0 && !process.env.LEDGERD_SCALE) return // axe takes most of a page's time
   // The policy of the page forbids inline scripts; playwright evaluates past it.
   await page.evaluate(axe)
   const violations = await page.evaluate(async () =>

@@ -44,7 +44,7 @@ describe('the console of a network without a chain', { skip: missing }, () => {
   async function look(page, name) {
     await settled(page)
     const variants = ['light 1440', 'dark 390', 'dark 1440', 'light 390']
-    for (const variant of process.env.LEDGERD_PAGES === 'all' ? variants : [variants[looks++ % variants.length]]) {
+    for (const variant of process.env.LEDGERD_SCALE ? variants : [variants[looks++ % variants.length]]) {
       const [colorScheme, width] = variant.split(' ')
       await page.emulateMedia({ colorScheme })
       await page.setViewportSize({ width: Number(width), height: 720 })

@@ -1,10 +1,10 @@
 // Every page of a development node, as a reader sees it.
 //
-// LEDGERD_PAGES=all  every page in both themes at both widths; by default, each once, in turns
+// The shard opens every page in both themes at both widths. The gate opens each page once.
 
 import assert from 'node:assert/strict'
 import { after, before, describe, test } from 'node:test'
-import { longOnly, startNode } from '../../../test/clients/ledgerd.mjs'
+import { shardOnly, startNode } from '../../../test/clients/ledgerd.mjs'
 import { encodeFunctionData, parseAbi } from 'viem'
 import { audit, launch, missing, open, settled } from './browser.mjs'
 import { client, script, Token } from './chain.mjs'
@@ -19,7 +19,7 @@ const variants = [
   ['dark', 'desk'],
   ['light', 'phone'],
 ]
-const variantsOf = (i) => (process.env.LEDGERD_PAGES === 'all' ? variants : [variants[i % variants.length]])
+const variantsOf = (i) => (process.env.LEDGERD_SCALE ? variants : [variants[i % variants.length]])
 
 describe('the explorer of a development node', { skip: missing }, () => {
   let node, browser, chain, accounts, token, paid, failed
@@ -263,7 +263,7 @@ describe('the explorer of a development node', { skip: missing }, () => {
     await close()
   })
 
-  test('lists on a long chain', { skip: longOnly }, async () => {
+  test('lists on a long chain', { skip: shardOnly }, async () => {
     const paths = ['/', '/blocks', '/txs', '/txs?kind=failed', '/contracts', '/tokens', `/address/${accounts[0]}?show=txs`, `/token/${token}`]
     const times = async () => {
       const { page, close } = await open(browser, node.http, '/log')
@@ -279,7 +279,7 @@ describe('the explorer of a development node', { skip: missing }, () => {
     }
     await times() // fills the caches
     const before = await times()
-    await chain.rpc('hardhat_mine', `0x${Number(process.env.LEDGERD_BLOCKS ?? 1000).toString(16)}`)
+    await chain.rpc('hardhat_mine', `0x${(100_000).toString(16)}`)
     const number = Number(await chain.rpc('eth_blockNumber'))
     console.log(`first row after ms, before and with ${number} blocks:`, before, await times())
   })

@@ -1,5 +1,0 @@
-//go:build !race
-
-package comet
-
-const raceDetector = false
