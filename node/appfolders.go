@@ -12,6 +12,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/view"
+	"ledgerd/node/home"
 )
 
 // This file chooses the folder of an application's state. Its name says which log the state comes
@@ -113,11 +114,17 @@ func (n *Node) checkFormat(kind view.AppKind, dir string) (exists bool, err erro
 }
 
 // prepareDir checks the format of the state in dir, or makes dir for a new state.
+//
+// Only the node's user may enter dir. An application may run a program as another user in a folder
+// below dir, as postgres does. That program must not climb from there to the other applications.
 func (n *Node) prepareDir(kind view.AppKind, dir string) error {
 	if exists, err := n.checkFormat(kind, dir); exists {
+		if err == nil {
+			n.warnExposed(home.ProtectFolder(dir))
+		}
 		return err
 	}
-	if err := n.at.fs.MkdirAll(dir, 0o755); err != nil {
+	if err := n.at.fs.MkdirAll(dir, home.FolderMode()); err != nil {
 		return err
 	}
 	f, err := n.at.fs.Create(filepath.Join(dir, "VERSION"), vfs.WriteCategoryUnspecified)
@@ -136,7 +143,7 @@ func (n *Node) localDir(kind view.AppKind) (string, error) {
 		return "", nil
 	}
 	dir := n.opts.Home.LocalDir(kind.Name)
-	if err := n.at.fs.MkdirAll(dir, 0o755); err != nil {
+	if err := n.at.fs.MkdirAll(dir, 0o700); err != nil {
 		return "", err
 	}
 	return dir, errors.Join(consensus.SyncDir(n.at.fs, filepath.Dir(dir)), consensus.SyncDir(n.at.fs, string(n.opts.Home)))

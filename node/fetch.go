@@ -119,10 +119,10 @@ func removed(path string) error {
 
 // fetchSnapshot fetches a snapshot of another node into a file.
 func (n *Node) fetchSnapshot(ctx context.Context, path string, choose func([]peer.Offer) (peer.SnapshotInfo, bool)) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, filepath.Dir(path), err)
 	}
-	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o644)
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, path, err)
 	}

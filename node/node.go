@@ -230,6 +230,7 @@ func (n *Node) place(context.Context) error {
 		if err := snapshot.CleanUp(h.DataDir()); err != nil {
 			return err
 		}
+		n.warnExposed(h.Protect())
 		n.at = placeAt(h)
 		n.isCopy = n.exists(filepath.Join(h.DataDir(), copyMarker))
 		return h.MakeDataDir()
@@ -241,6 +242,13 @@ func (n *Node) place(context.Context) error {
 	n.onClose(func() error { return os.RemoveAll(dir) })
 	n.at = places{scratchFS{vfs.Default}, filepath.Join(dir, "log"), filepath.Join(dir, "apps")}
 	return nil
+}
+
+// warnExposed logs the error, if any, of closing a folder to other users.
+func (n *Node) warnExposed(err error) {
+	if err != nil {
+		n.opts.Logger.Warn("cannot close a folder of the home to other users", "err", err)
+	}
 }
 
 // placeAt returns the places in a home.

@@ -90,7 +90,7 @@ func fillHome(ctx context.Context, opts Options, p backup.Point, how RestoreOpti
 		}
 		return finish(dir)
 	}
-	if err := os.MkdirAll(snapshots, 0o755); err != nil {
+	if err := os.MkdirAll(snapshots, 0o700); err != nil {
 		return fmt.Errorf("%w %s: %w", home.ErrCannotCreate, snapshots, err)
 	}
 	path := filepath.Join(snapshots, "restoring")

@@ -69,6 +69,7 @@ type Ask func(context.Context) ([]consensus.Segment, logapi.Status, error)
 func Examine(ctx context.Context, opts node.Options, invalid error, ask Ask) Report {
 	e := &exam{Options: opts}
 	e.checkKeys()
+	e.checkFolders()
 	e.checkDisk()
 	if invalid != nil {
 		e.add(problem, "node", "correct this, and run the remaining checks again", "cannot start: %v", invalid)

@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"io/fs"
 	"net"
 	"os"
@@ -53,6 +54,14 @@ func (e *exam) checkKeys() {
 	if _, err := os.Stat(h.Next().NodeKey()); err == nil {
 		e.add(warning, "keys", "sign and send the request of `ledgerd keys rotate`, and let the node run", "a rotation is pending in %s", h.Next())
 	}
+}
+
+func (e *exam) checkFolders() {
+	for _, dir := range e.Home.Exposed() {
+		advice := fmt.Sprintf("run chmod %o %s, and replace the clients' tokens if somebody may have read the data", home.FolderMode(), dir)
+		e.add(problem, "folders", advice, "other users can access %s", dir)
+	}
+	e.otherwise("folders", "only their owner can read the data")
 }
 
 // permits reports whether a file has one of some permissions. Windows has no such modes.

@@ -1,6 +1,6 @@
 // Package home manages a node's home directory.
 //
-//	H/config.toml     settings of the node                           0644
+//	H/config.toml     settings of the node                           0600
 //	H/genesis.json    genesis of the network                         0644
 //	H/node.key        ed25519 key that identifies the node           0600
 //	H/consensus.key   ed25519 key for its votes under CometBFT       0600
@@ -36,4 +36,7 @@
 //  3. Only the owner can read a file with a secret. A file that others can read is refused and not
 //     repaired, because only the operator can judge whether the secret is known.
 //  4. Create overwrites nothing, and fails if the home exists. Only UseNextKeys replaces a key.
+//  5. Only the owner can enter the home and its folders with data, whatever the umask. So the modes
+//     of the files in them do not matter. Make and each start of a node or log server call Protect,
+//     because version 1.0.0 left these folders open. Open changes no mode.
 package home

@@ -27,6 +27,9 @@ var (
 	ErrCannotCreate = errors.New("cannot create")
 )
 
+// KeptSuffix ends the name of an earlier DataDir that a restore has kept for the operator.
+const KeptSuffix = ".before-rejoin"
+
 // Home is the path of a home directory. Its methods name the files.
 type Home string
 
@@ -130,18 +133,22 @@ func (h Home) Create(config, genesis []byte, prepare func() error) error {
 	return WriteFile(h.Genesis(), genesis, 0o644)
 }
 
-// Make makes the directory unless it exists, and locks it like Open.
+// Make makes the directory unless it exists, locks it like Open, and closes it to other users.
 func (h Home) Make() (*Lock, error) {
 	if err := os.MkdirAll(string(h), 0o755); err != nil {
 		return nil, fmt.Errorf("%w %s: %w", ErrCannotCreate, h, unwrapPath(err))
 	}
-	return h.lock()
+	lock, err := h.lock()
+	if err == nil {
+		_ = h.Protect() // the start of the node tries again, and logs the error
+	}
+	return lock, err
 }
 
 // MakeDataDir makes the directory of the data, unless it exists. The directory itself is durable
 // when MakeDataDir returns, so a power failure cannot take synced files in it.
 func (h Home) MakeDataDir() error {
-	err := os.MkdirAll(h.DataDir(), 0o755)
+	err := os.MkdirAll(h.DataDir(), FolderMode())
 	if err == nil {
 		err = consensus.SyncDir(vfs.Default, string(h))
 	}

@@ -148,6 +148,9 @@ func (s *Server) open(ctx context.Context) error {
 		return err
 	}
 	s.closers = append(s.closers, lock.Close)
+	if err := s.opts.Home.Protect(); err != nil {
+		s.opts.Logger.Warn("cannot close a folder of the home to other users", "err", err)
+	}
 	if s.disk, s.key, err = openDisk(ctx, s.opts, virtual.SyncTimes(metric.NewSet(s.registry, "log"))); err != nil {
 		return err
 	}

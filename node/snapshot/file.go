@@ -199,7 +199,7 @@ const partSuffix = ".part"
 
 // create writes a snapshot into dir. name returns the final name of the file.
 func (s Source) create(ctx context.Context, dir string, name func(Info) string, apps ...string) (c Info, err error) {
-	f, err := os.CreateTemp(dir, "making-*"+partSuffix)
+	f, err := os.CreateTemp(dir, "making-*"+partSuffix) // mode 0600, because a snapshot has all data
 	if err != nil {
 		return c, fmt.Errorf("%w a snapshot: %w", home.ErrCannotCreate, err)
 	}
@@ -209,9 +209,6 @@ func (s Source) create(ctx context.Context, dir string, name func(Info) string, 
 		}
 	}()
 	c, err = s.write(ctx, consensus.NewBulkFile(f), apps...)
-	if err == nil {
-		err = f.Chmod(0o644)
-	}
 	if err == nil {
 		err = f.Sync()
 	}
@@ -400,5 +397,5 @@ func (f *File) Close() error { return f.file.Close() }
 
 // Keep moves the file into the folder of a Manager, which finds it when it is opened.
 func (f *File) Keep(dir string) error {
-	return errors.Join(os.MkdirAll(dir, 0o755), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), consensus.SyncDir(vfs.Default, dir))
+	return errors.Join(os.MkdirAll(dir, 0o700), os.Rename(f.file.Name(), filepath.Join(dir, fileName(f.Info))), consensus.SyncDir(vfs.Default, dir))
 }

@@ -150,7 +150,7 @@ func (m *Manager) Make(ctx context.Context, apps ...string) (Info, error) {
 	case <-ctx.Done():
 		return Info{}, ctx.Err()
 	}
-	if err := os.MkdirAll(m.dir, 0o755); err != nil {
+	if err := os.MkdirAll(m.dir, 0o700); err != nil {
 		return Info{}, fmt.Errorf("%w %s: %w", home.ErrCannotCreate, m.dir, err)
 	}
 	source := m.source

@@ -16,6 +16,7 @@ import (
 	"ledgerd/consensus"
 	"ledgerd/consensus/metric"
 	"ledgerd/consensus/view"
+	"ledgerd/node/home"
 	"ledgerd/node/specs"
 )
 
@@ -50,7 +51,7 @@ func (f *File) Restore(ctx context.Context, t Target, progress func(done, total 
 	fresh := t.Dir + restoringSuffix
 	err := os.RemoveAll(fresh)
 	if err == nil {
-		err = os.MkdirAll(fresh, 0o755)
+		err = os.MkdirAll(fresh, home.FolderMode())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("restore: %w", err)
@@ -145,7 +146,7 @@ const (
 	restoringSuffix = ".restoring"     // incomplete new data
 	replacedSuffix  = ".replaced"      // old data, to be removed
 	keepingSuffix   = ".replaced-keep" // old data, to be renamed to keptSuffix
-	keptSuffix      = ".before-rejoin" // old data that the operator may use
+	keptSuffix      = home.KeptSuffix  // old data that the operator may use
 )
 
 // exchange replaces dir by the directory fresh, and keeps or removes the old content. After a crash

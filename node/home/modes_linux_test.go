@@ -1,0 +1,54 @@
+package home
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func folderWithMode(t *testing.T, dir string, mode fs.FileMode) string {
+	t.Helper()
+	require.NoError(t, errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, mode)))
+	return dir
+}
+
+func requireMode(t *testing.T, want fs.FileMode, dir string) {
+	t.Helper()
+	info, err := os.Stat(dir)
+	require.NoError(t, err)
+	require.Equal(t, want|fs.ModeDir, info.Mode(), dir)
+}
+
+// TestCreateClosesTheHome: a folder that existed before is closed too, unless it is shared like /tmp.
+func TestCreateClosesTheHome(t *testing.T) {
+	for before, want := range map[fs.FileMode]fs.FileMode{
+		0o755:                 0o700,
+		0o770 | fs.ModeSetgid: 0o700 | fs.ModeSetgid,
+		0o777 | fs.ModeSticky: 0o777 | fs.ModeSticky,
+	} {
+		h := Home(folderWithMode(t, t.TempDir(), before))
+		require.NoError(t, h.Create(nil, nil, nil))
+		require.NoError(t, h.MakeDataDir())
+		requireMode(t, want, string(h))
+		require.Empty(t, h.Exposed())
+	}
+}
+
+// TestProtect closes a home of version 1.0.0 whose data are on another disk.
+func TestProtect(t *testing.T) {
+	h, disk := Home(t.TempDir()), folderWithMode(t, t.TempDir(), 0o755)
+	require.NoError(t, os.Symlink(disk, h.DataDir()))
+	folders := []string{h.DataDir()}
+	for _, name := range []string{".", "data.before-rejoin", "snapshots", "local", "registry"} {
+		folders = append(folders, folderWithMode(t, filepath.Join(string(h), name), 0o755))
+	}
+	require.ElementsMatch(t, folders, h.Exposed())
+	require.NoError(t, h.Protect())
+	for _, dir := range folders {
+		requireMode(t, 0o700, dir)
+	}
+}
