@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"ledgerd/consensus"
+	"ledgerd/consensus/access"
 	"ledgerd/consensus/network"
 	"ledgerd/node"
 	"ledgerd/node/card"
@@ -97,9 +98,10 @@ func (c Console) optionalApps() []string {
 }
 
 // defaultApps returns the applications of a network that names none. Atomic commits are a choice of the
-// administrators, because the applications then wait for each other.
+// administrators, because the applications then wait for each other. So are named clients, because a
+// network with access and without clients refuses every request.
 func (c Console) defaultApps() []string {
-	return slices.DeleteFunc(c.optionalApps(), func(name string) bool { return name == consensus.AppAtomic })
+	return slices.DeleteFunc(c.optionalApps(), func(name string) bool { return name == consensus.AppAtomic || name == access.App })
 }
 
 // makeHome makes the home of the flags, and returns its genesis.

@@ -1,0 +1,40 @@
+package cli
+
+import (
+	"bytes"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"ledgerd/apps/counter"
+	"ledgerd/consensus"
+	"ledgerd/consensus/local"
+	"ledgerd/consensus/raft"
+	"ledgerd/consensus/view"
+	"ledgerd/node"
+	"ledgerd/node/home"
+)
+
+// TestDefaultApps: without --apps, a program without the ledger makes an open network with the
+// program's own applications.
+func TestDefaultApps(t *testing.T) {
+	var stderr bytes.Buffer
+	c := Console{
+		Program: node.Program{Name: "countd", Apps: []view.AppKind{counter.Kind()}, Engines: []consensus.EngineKind{local.Kind(), raft.Kind()}},
+		Stdout:  io.Discard, Stderr: &stderr, Getenv: func(string) string { return "" },
+	}
+	single, net := filepath.Join(t.TempDir(), "node"), filepath.Join(t.TempDir(), "net")
+	for dir, args := range map[string][]string{
+		single:                      {"init", "--home", single},
+		filepath.Join(net, "node0"): {"testnet", "init", "--dir", net, "--nodes", "1"},
+	} {
+		require.Equal(t, ExitOK, c.Run(t.Context(), args), "%v: %s", args, &stderr)
+		opts, err := c.LoadHome(home.Home(dir))
+		require.NoError(t, err)
+		require.Equal(t, []string{counter.App}, slices.Sorted(maps.Keys(opts.Genesis.Spec().Apps)), args)
+	}
+}
