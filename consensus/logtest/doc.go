@@ -18,6 +18,9 @@
 // as a crash would leave it), the wall clock, and the administrators' keys. It opens a
 // consensus.Store for each member and the engine's loglet over it.
 //
+// For the faults that are an engine's own, its tests use a [Rig]: a cluster whose nodes a test
+// starts, stops, crashes and cuts off one by one.
+//
 // A check is a function of a TB, not of a *testing.T, so that the suite itself can be tested: run
 // against an engine with a planted fault, it must fail. A new promise of the contract lands here
 // first, with the fault that shows that its check sees something.
