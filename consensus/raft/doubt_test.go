@@ -2,13 +2,10 @@ package raft_test
 
 import (
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/logtest"
 )
 
 // TestRetryOutsideWindow: an append is not ordered twice even if its member was cut off while more
@@ -17,49 +14,39 @@ func TestRetryOutsideWindow(t *testing.T) {
 	const window = 64
 	for name, change := range map[string]bool{"the same leader": false, "another leader": true} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				c := newCluster(t, 3, nil)
-				c.net.Set(logtest.Faults{Min: time.Millisecond, Max: 2 * time.Millisecond})
-				for _, id := range c.ids() {
-					store, err := consensus.OpenStore(c.ctx, consensus.StoreOptions{FS: c.nodes[id].disk, Dir: "log", NetworkID: testNetwork, Genesis: c.spec, Window: window})
-					require.NoError(t, err)
-					require.NoError(t, store.Vouch(1))
-					l, err := open(store, store.Segments()[0], c.optionsOf(id))
-					require.NoError(t, err)
-					c.nodes[id].store, c.nodes[id].loglet = store, l
-				}
-				c.append(1, 1)
+			inBubble(t, 3, nil, func(c *cluster) {
+				c.Append(1, 1)
 				leader := c.leader()
-				lone := c.others(leader)[0]
-				rest := c.others(lone)
-				r, before := c.record(), c.tail(leader)
+				lone := c.Others(leader)[0]
+				rest := c.Others(lone)
+				r, before := c.Record(), c.tail(leader)
 				// The lone member's messages reach the leader, but no answers come back.
-				c.net.Sever(rest, []uint64{lone})
+				c.Net.Sever(rest, []uint64{lone})
 				type answer struct {
 					at  consensus.Offset
 					err error
 				}
 				answers := make(chan answer, 1)
 				go func() {
-					at, err := c.loglet(lone).Append(c.ctx, r)
+					at, err := c.Loglet(lone).Append(c.Context(), r)
 					answers <- answer{at, err}
 				}()
-				c.eventually("it is ordered", func() bool { return c.tail(leader) > before })
-				c.net.Split([]uint64{lone}, rest)
-				c.append(leader, 2*window)
+				c.Eventually("it is ordered", func() bool { return c.tail(leader) > before })
+				c.Cut(lone)
+				c.Append(leader, 2*window)
 				if change {
-					c.net.Mend()
+					c.Heal()
 					// The lone member cannot win, because the third has more of the log.
-					c.net.Split([]uint64{leader}, c.others(leader))
+					c.Cut(leader)
 					c.leader(leader)
 				}
-				c.net.Mend()
+				c.Heal()
 				got := <-answers
-				require.NoError(t, got.err)
-				require.Equal(t, before, got.at)
-				c.append(lone, 5)
-				require.Len(t, c.agree(nil), 1+1+2*window+5) // agree: no record is there twice
-			})
+				require.NoError(c, got.err)
+				require.Equal(c, before, got.at)
+				c.Append(lone, 5)
+				require.Len(c, c.Agree(), 1+1+2*window+5) // Agree: no record is there twice
+			}, func(c *cluster) { c.Options.Window = window })
 		})
 	}
 }

@@ -25,65 +25,65 @@ func TestRejoin(t *testing.T) {
 			return entries, err
 		})
 	})
-	c.start(c.ids()...)
-	away := c.others(c.leader())[0]
-	c.append(away, 3)
-	c.stop(away)
+	c.Start(c.IDs()...)
+	away := c.Others(c.leader())[0]
+	c.Append(away, 3)
+	c.Stop(away)
 	up := c.leader(away)
-	c.append(up, 100)
-	other := c.others(away, up)[0]
-	c.eventually("the other has all", func() bool { return c.tail(other) == 103 })
+	c.Append(up, 100)
+	other := c.Others(away, up)[0]
+	c.Eventually("the other has all", func() bool { return c.tail(other) == 103 })
 	for _, id := range []uint64{up, other} {
-		require.NoError(t, c.store(id).Trim(60))
+		require.NoError(t, c.Store(id).Trim(60))
 	}
-	c.start(away)
-	c.eventually("it says so", func() bool { return c.loglet(away).Status().State == consensus.StateTrimmed })
-	require.Contains(t, c.loglet(away).Status().Problem, "trimmed")
+	c.Start(away)
+	c.Eventually("it says so", func() bool { return c.Loglet(away).Status().State == consensus.StateTrimmed })
+	require.Contains(t, c.Loglet(away).Status().Problem, "trimmed")
 	held := c.tail(away)
-	c.append(up, 20)
-	c.stop(away)
+	c.Append(up, 20)
+	c.Stop(away)
 
-	old := c.openStore(away, nil)
+	old := c.OpenStore(away)
 	seg := old.Segments()[0]
 	before, ok, err := raft.Kind().MissingBefore(old, seg)
 	require.NoError(t, err)
 	require.True(t, ok)
 	require.Greater(t, before, consensus.LSN(90))
-	state, err := c.nodes[up].store.Snapshot(c.ctx, 80)
+	state, err := c.Store(up).Snapshot(c.Context(), 80)
 	require.NoError(t, err)
 	disk := vfs.NewCrashableMem()
 	opts := old.Options()
 	opts.FS = disk
-	require.NoError(t, consensus.RejoinStore(c.ctx, opts, state, old, true))
+	require.NoError(t, consensus.RejoinStore(c.Context(), opts, state, old, true))
 	require.EqualValues(t, held+1, old.Next(), "nothing has happened to the old one")
 	require.NoError(t, old.Close())
 
-	c.nodes[away].disk = disk
-	c.start(away)
-	c.crash(away)
-	c.start(away)
-	c.append(away, 1)
-	_, err = c.store(away).Read(c.ctx, 80, 81)
+	c.SetDisk(away, disk)
+	c.Start(away)
+	c.Crash(away)
+	c.Start(away)
+	c.Append(away, 1)
+	_, err = c.Store(away).Read(c.Context(), 80, 81)
 	require.ErrorIs(t, err, consensus.ErrTrimmed)
 	same := func() {
 		tail := c.tail(away)
-		c.eventually("the other has it too", func() bool { return c.tail(up) >= tail })
-		want, err := c.store(up).Read(c.ctx, 81, 1+consensus.LSN(tail))
+		c.Eventually("the other has it too", func() bool { return c.tail(up) >= tail })
+		want, err := c.Store(up).Read(c.Context(), 81, 1+consensus.LSN(tail))
 		require.NoError(t, err)
-		got, err := c.store(away).Read(c.ctx, 81, 1+consensus.LSN(tail))
+		got, err := c.Store(away).Read(c.Context(), 81, 1+consensus.LSN(tail))
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
 	require.EqualValues(t, 124, c.tail(away))
 	same()
 
-	c.stop(other)
-	c.append(away, 1) // its acknowledgements count, and so does its vote
-	c.stop(up)
-	c.start(other)
-	c.append(away, 1)
-	c.start(up)
-	c.append(up, 1)
-	c.append(away, 1)
+	c.Stop(other)
+	c.Append(away, 1) // its acknowledgements count, and so does its vote
+	c.Stop(up)
+	c.Start(other)
+	c.Append(away, 1)
+	c.Start(up)
+	c.Append(up, 1)
+	c.Append(away, 1)
 	same()
 }

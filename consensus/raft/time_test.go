@@ -4,13 +4,11 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
-	"ledgerd/consensus/logtest"
 	"ledgerd/test/testenv"
 )
 
@@ -34,22 +32,17 @@ const drift = 100 * time.Millisecond
 // now returns the time of an entry that is appended now.
 func (c *cluster) now(by uint64) time.Time {
 	c.Helper()
-	at, err := c.loglet(by).Append(c.ctx, c.record())
+	at, err := c.Loglet(by).Append(c.Context(), c.Record())
 	require.NoError(c, err)
-	entries, err := c.store(by).Follow(c.ctx, 1+consensus.LSN(at), 1)
+	entries, err := c.Store(by).Follow(c.Context(), 1+consensus.LSN(at), 1)
 	require.NoError(c, err)
 	return time.UnixMilli(int64(entries[0].UnixMilli))
 }
 
 // inTime runs a test in a bubble, where waiting costs nothing.
 func inTime(t *testing.T, members int, test func(*cluster, *clocks)) {
-	synctest.Test(t, func(t *testing.T) {
-		var wall clocks
-		c := newCluster(t, members, wall.options)
-		c.net.Set(logtest.Faults{Min: time.Millisecond, Max: 2 * time.Millisecond})
-		c.start(c.ids()...)
-		test(c, &wall)
-	})
+	var wall clocks
+	inBubble(t, members, wall.options, func(c *cluster) { test(c, &wall) })
 }
 
 // TestClockJump: under load, the leader's wall clock is a year off for two seconds. The log's clock
@@ -61,16 +54,17 @@ func TestClockJump(t *testing.T) {
 		for _, jump := range []time.Duration{year, -year} {
 			t.Run(fmt.Sprintf("members=%d/%v", members, jump), func(t *testing.T) {
 				inTime(t, members, func(c *cluster, wall *clocks) {
-					c.append(1, 5)
+					c.Append(1, 5)
 					leader := c.leader()
-					begun, stop := time.Now(), c.load(4)
+					begun, stop := time.Now(), c.Load(4)
 					wall.set(jump, leader)
 					time.Sleep(2 * time.Second)
 					wall.set(0, leader)
 					time.Sleep(time.Second)
 					require.Equal(t, leader, c.leader())
 					last := begun
-					for _, e := range c.agree(stop())[5:] {
+					stop()
+					for _, e := range c.Agree()[5:] {
 						at := time.UnixMilli(int64(e.UnixMilli))
 						require.WithinDuration(t, last, at, drift, "from one entry to the next")
 						last = at
@@ -91,20 +85,20 @@ func TestClockQuorum(t *testing.T) {
 			t.Helper()
 			require.WithinDuration(t, time.Now(), c.now(by), drift)
 		}
-		wrong := c.ids()[:2]
+		wrong := c.IDs()[:2]
 		wall.set(time.Hour, wrong...)
-		c.append(5, 1)
-		for _, id := range c.ids()[:4] { // each member leads once, or follows one that does
+		c.Append(5, 1)
+		for _, id := range c.IDs()[:4] { // each member leads once, or follows one that does
 			leader := c.leader()
 			right(id)
-			c.stop(leader)
+			c.Stop(leader)
 			c.leader()
-			right(c.others(leader)[0])
-			c.start(leader)
+			right(c.Others(leader)[0])
+			c.Start(leader)
 		}
 		// With two members down, there is no quorum of right clocks. Nobody can tell which clocks
 		// are right, so the log's clock runs on.
-		c.stop(4, 5)
+		c.Stop(4, 5)
 		c.leader(4, 5)
 		right(3)
 		time.Sleep(time.Minute)
@@ -119,13 +113,13 @@ func TestClockOfAll(t *testing.T) {
 	for _, members := range []int{1, 2, 3} {
 		t.Run(fmt.Sprintf("members=%d", members), func(t *testing.T) {
 			inTime(t, members, func(c *cluster, wall *clocks) {
-				c.append(1, 1)
+				c.Append(1, 1)
 				const ahead = 10 * time.Second
-				wall.set(ahead, c.ids()...)
+				wall.set(ahead, c.IDs()...)
 				time.Sleep(time.Second) // until the members have heard of each other's
 				last := c.now(1)
 				require.WithinDuration(t, time.Now().Add(ahead), last, drift)
-				wall.set(0, c.ids()...)
+				wall.set(0, c.IDs()...)
 				time.Sleep(time.Second)
 				require.Equal(t, last, c.now(1))
 				time.Sleep(ahead / 2)
@@ -142,9 +136,9 @@ func TestClockOfAll(t *testing.T) {
 func TestClockRestart(t *testing.T) {
 	inTime(t, 2, func(c *cluster, wall *clocks) {
 		last := c.now(1)
-		c.stop(1, 2)
+		c.Stop(1, 2)
 		wall.set(1000*time.Hour, 1)
-		c.start(1, 2)
+		c.Start(1, 2)
 		require.WithinDuration(t, last, c.now(2), 5*time.Second)
 		wall.set(0, 1)
 		time.Sleep(time.Second)
