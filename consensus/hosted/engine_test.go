@@ -41,15 +41,13 @@ func TestPrepareTestsTheHost(t *testing.T) {
 		},
 	} {
 		run(t, reason, 1, func(r *rig) {
-			r.write(0, 1)
-			m := r.members[0]
-			next := consensus.Segment{Network: r.id, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.spec}
+			r.Append(1, 1)
 			r.with(intercept)
-			err := m.engine.Prepare(r.Context(), m.store.Load(), next)
+			err := r.engine(1).Prepare(r.Context(), r.Store(1), r.next())
 			require.ErrorIs(r, err, consensus.ErrUnfit)
 			require.ErrorContains(r, err, reason)
 			r.with(nil)
-			require.NoError(r, m.engine.Prepare(r.Context(), m.store.Load(), next))
+			require.NoError(r, r.engine(1).Prepare(r.Context(), r.Store(1), r.next()))
 		})
 	}
 }
@@ -57,24 +55,23 @@ func TestPrepareTestsTheHost(t *testing.T) {
 // TestMembersReachDifferentData tests that only one place gets a sequence (invariant 5).
 func TestMembersReachDifferentData(t *testing.T) {
 	for name, c := range map[string]struct {
-		apart []int
+		apart []uint64
 		ready []bool
 	}{
 		"none":     {nil, []bool{true, true, true}},
-		"the last": {[]int{2}, []bool{true, true, false}},
-		"each":     {[]int{1, 2}, []bool{false, false, false}},
+		"the last": {[]uint64{3}, []bool{true, true, false}},
+		"each":     {[]uint64{2, 3}, []bool{false, false, false}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, 3, func(r *rig) {
-				r.write(0, 1)
-				for _, i := range c.apart {
-					r.refuses(i, "node0 uses the host")
+				r.Append(1, 1)
+				for _, id := range c.apart {
+					r.refuses(id, "node1 uses the host")
 				}
-				next := consensus.Segment{Network: r.id, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.spec}
 				var preparing sync.WaitGroup
-				for i, m := range r.members {
+				for i, id := range r.IDs() {
 					preparing.Go(func() {
-						if err := m.engine.Prepare(r.Context(), nil, next); c.ready[i] {
+						if err := r.engine(id).Prepare(r.Context(), nil, r.next()); c.ready[i] {
 							assert.NoError(r, err)
 						} else if assert.ErrorIs(r, err, consensus.ErrUnreachable) {
 							assert.ErrorContains(r, err, "different data")
@@ -82,12 +79,12 @@ func TestMembersReachDifferentData(t *testing.T) {
 					})
 				}
 				preparing.Wait()
-				for _, i := range c.apart {
-					r.members[i].host.Edit(func(all map[string]*hostedtest.Stored) { assert.Len(r, all, 1, "only the probe") })
+				for _, id := range c.apart {
+					r.apart[id].Edit(func(all map[string]*hostedtest.Stored) { assert.Len(r, all, 1, "only the probe") })
 				}
 			}, func(r *rig) {
-				for _, i := range c.apart {
-					r.members[i].host = new(hostedtest.Memory)
+				for _, id := range c.apart {
+					r.apart[id] = new(hostedtest.Memory)
 				}
 			})
 		})
@@ -96,12 +93,12 @@ func TestMembersReachDifferentData(t *testing.T) {
 
 func TestLoginForAnotherAddress(t *testing.T) {
 	bubble(t, 1, func(r *rig) {
-		r.write(0, 1)
-		r.stop(0)
+		r.Append(1, 1)
+		r.Stop(1)
 		r.login = consensus.ErrNoLogin
-		r.start(0)
-		r.write(0, 1)
-		err := r.members[0].engine.Prepare(r.Context(), nil, consensus.Segment{Network: r.id, Epoch: 2, Identity: consensus.Digest{2}, Spec: r.spec})
+		r.Start(1)
+		r.Append(1, 1)
+		err := r.engine(1).Prepare(r.Context(), nil, r.next())
 		require.ErrorIs(r, err, consensus.ErrUnfit)
 		require.ErrorContains(r, err, "no credentials for this address")
 	})
@@ -109,12 +106,13 @@ func TestLoginForAnotherAddress(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	bubble(t, 1, func(r *rig) {
-		r.write(0, 9)
-		r.stop(0)
-		store := r.open(0)
+		r.Append(1, 9)
+		r.Stop(1)
+		store := r.OpenStore(1)
 		defer store.Close()
+		seg := store.Segments()[0]
 		check := func(store *consensus.Store) (uint64, error) {
-			sound, _, err := r.members[0].engine.Check(r.Context(), store, r.members[0].store.Load().Segments()[0])
+			sound, _, err := r.engine(1).Check(r.Context(), store, seg)
 			return sound, err
 		}
 		sound, err := check(store)
@@ -132,8 +130,8 @@ func TestCheck(t *testing.T) {
 		require.ErrorContains(r, err, "frame 2 has 4 bytes")
 
 		r.host.Restart(func(all map[string]*hostedtest.Stored) { clear(all) })
-		r.wipe(0)
-		empty := r.open(0)
+		r.Wipe(1)
+		empty := r.OpenStore(1)
 		defer empty.Close()
 		_, err = check(empty)
 		require.ErrorContains(r, err, "there is no sequence")
@@ -160,11 +158,11 @@ func TestValidate(t *testing.T) {
 
 func TestRecoveryReadsAndFences(t *testing.T) {
 	bubble(t, 2, func(r *rig) {
-		r.write(1, 2)
+		r.Append(2, 2)
 		r.agree(2)
-		r.stop(0)
-		r.write(1, 10)
-		engine, store := r.members[0].engine, r.open(0)
+		r.Stop(1)
+		r.Append(2, 10)
+		engine, store := r.engine(1), r.OpenStore(1)
 		defer store.Close()
 		seg := store.Segments()[0]
 
@@ -173,7 +171,7 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 			require.NoError(r, err)
 			require.Equal(r, first, placed)
 		}
-		r.refuses(1, "a recovery has fenced the host")
+		r.refuses(2, "a recovery has fenced the host")
 
 		replica, err := store.Replica(1)
 		require.NoError(r, err)
@@ -191,14 +189,14 @@ func TestRecoveryReadsAndFences(t *testing.T) {
 		require.NoError(r, err)
 		items = append(items, page.Items...)
 		require.Len(r, items, 10)
-		for i, e := range r.entries(1)[2:] {
+		for i, e := range r.Entries(2)[2:] {
 			require.Equal(r, consensus.ItemOf(e), items[i])
 		}
 
 		require.NoError(r, engine.Release(r.Context(), seg))
 		require.Equal(r, r.bounds().Next-1, r.bounds().First.Position)
-		r.wipe(1)
-		r.start(1)
-		r.refuses(1, "a recovery has fenced the host")
+		r.Wipe(2)
+		r.Start(2)
+		r.refuses(2, "a recovery has fenced the host")
 	})
 }

@@ -11,7 +11,7 @@ import (
 // TestFullHostGetsFewPuts: a full host passes every survey, and refuses only the puts.
 func TestFullHostGetsFewPuts(t *testing.T) {
 	bubble(t, 1, func(r *rig) {
-		r.write(0, 1)
+		r.Append(1, 1)
 		var puts atomic.Int64
 		r.with(func(request string, do func() error) error {
 			if request == "Put" && puts.Add(1) < 100 {
@@ -19,9 +19,9 @@ func TestFullHostGetsFewPuts(t *testing.T) {
 			}
 			return do()
 		})
-		r.refuses(0, "no space")
+		r.refuses(1, "no space")
 		r.with(nil)
-		r.write(0, 1)
-		require.Empty(r, r.members[0].loglet.Status().Problem)
+		r.Append(1, 1)
+		require.Empty(r, r.Loglet(1).Status().Problem)
 	})
 }
