@@ -20,7 +20,7 @@ func TestNotVouched(t *testing.T) {
 	engine, err := New(c.town.options(0))
 	require.NoError(t, err)
 	defer func() { require.NoError(t, engine.Close()) }()
-	l, err := engine.Open(c.ctx, store, store.Segments()[0])
+	l, err := engine.Open(c.Context(), store, store.Segments()[0])
 	if err == nil {
 		require.NoError(t, l.Close())
 	}
@@ -30,18 +30,14 @@ func TestNotVouched(t *testing.T) {
 // TestCommittedIsSynced: an acknowledged record survives a power failure, even if CometBFT's own
 // write-ahead log is lost.
 func TestCommittedIsSynced(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	disk := vfs.NewCrashableMem()
-	c.disks[0] = disk
-	c.start(0)
-	c.append(0, 3)
-	crashed, wal := disk.CrashClone(vfs.CrashCloneCfg{}), c.loglets[0].wal
-	c.stop(0)
+	c := startCluster(t, 1, nil)
+	c.Append(1, 3)
+	wal := c.Loglet(1).wal
+	c.Crash(1)
 	require.NoError(t, wipeWAL(wal))
-	c.disks[0] = crashed
-	c.start(0)
+	c.Start(1)
 	// This member can never order an entry again that it lacks now.
-	tail, err := c.loglets[0].Tail(c.ctx, consensus.Fast)
+	tail, err := c.Loglet(1).Tail(c.Context(), consensus.Fast)
 	require.NoError(t, err)
 	require.Equal(t, consensus.Offset(3), tail.Offset)
 }
@@ -49,8 +45,8 @@ func TestCommittedIsSynced(t *testing.T) {
 // TestForeignBlock: a node stops at a committed block that does not continue its own log.
 func TestForeignBlock(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 1)
-	l := c.loglets[0]
+	c.Append(1, 1)
+	l := c.Loglet(1)
 	require.NoError(t, l.consensus.Stop()) // the test commits instead
 	<-l.ended
 	at := l.replica.Position()
@@ -69,15 +65,15 @@ func TestForeignBlock(t *testing.T) {
 // lost the mark.
 func TestMarks(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 3)
-	wal := c.loglets[0].wal
+	c.Append(1, 3)
+	wal := c.Loglet(1).wal
 	for range 2 {
-		applied := c.loglets[0].replica.Applied()
-		c.stop(0)
+		applied := c.Loglet(1).replica.Applied()
+		c.Stop(1)
 		last, err := lastMark(filepath.Join(wal, walFile))
 		require.NoError(t, err)
 		require.Equal(t, int64(applied), last)
 		require.NoError(t, wipeWAL(wal))
-		c.start(0)
+		c.Start(1)
 	}
 }

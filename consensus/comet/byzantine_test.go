@@ -11,13 +11,13 @@ import (
 )
 
 // villain returns the villain of a member.
-func (c *cluster) villain(i int) *liar { return c.loglets[i].app.villain.(*liar) }
+func (c *cluster) villain(id uint64) *liar { return c.Loglet(id).app.villain.(*liar) }
 
 // startWithLiar starts four members, one of which lies.
-func startWithLiar(t *testing.T, member int, lies ...string) *cluster {
+func startWithLiar(t *testing.T, member uint64, lies ...string) *cluster {
 	t.Helper()
-	return startCluster(t, 4, func(i int, o *Options) {
-		if i == member {
+	return startCluster(t, 4, func(id uint64, o *Options) {
+		if id == member {
 			require.NoError(t, o.lie(lies...))
 		}
 	})
@@ -36,21 +36,21 @@ func TestByzantineLies(t *testing.T) {
 // order, agree, and name the liar.
 func TestByzantineVotes(t *testing.T) {
 	skipEvidenceUnderRace(t)
-	c := startWithLiar(t, 3, lieVotes)
-	c.append(0, 20)
-	c.eventually("evidence is committed", func() bool {
-		c.append(1, 1)
-		pieces, _ := c.loglets[0].app.offences.sum()
+	c := startWithLiar(t, 4, lieVotes)
+	c.Append(1, 20)
+	c.Eventually("evidence is committed", func() bool {
+		c.Append(2, 1)
+		pieces, _ := c.Loglet(1).app.offences.sum()
 		return pieces > 0
 	})
-	require.Positive(t, c.villain(3).told[lieVotes].Load())
-	c.agree(0, 1, 2)
-	require.Contains(t, c.loglets[0].Status().Warning, "member 4: DUPLICATE_VOTE")
+	require.Positive(t, c.villain(4).told[lieVotes].Load())
+	c.Agree(1, 2, 3)
+	require.Contains(t, c.Loglet(1).Status().Warning, "member 4: DUPLICATE_VOTE")
 
-	pieces, _ := c.loglets[0].app.offences.sum()
-	c.stop(0)
-	c.start(0)
-	again, last := c.loglets[0].app.offences.sum()
+	pieces, _ := c.Loglet(1).app.offences.sum()
+	c.Stop(1)
+	c.Start(1)
+	again, last := c.Loglet(1).app.offences.sum()
 	require.GreaterOrEqual(t, again, pieces, "it is known after a restart")
 	require.Contains(t, last, "member 4: DUPLICATE_VOTE")
 }
@@ -63,24 +63,24 @@ func TestByzantineProposals(t *testing.T) {
 			if len(lies) > 1 {
 				skipEvidenceUnderRace(t)
 			}
-			c := startWithLiar(t, 1, lies...)
+			c := startWithLiar(t, 2, lies...)
 			split := 0 // blocks that took more than one round
-			c.eventually("it has had its turns", func() bool {
-				c.append(0, 1)
-				return c.villain(1).told[lieProposals].Load() >= 5
+			c.Eventually("it has had its turns", func() bool {
+				c.Append(1, 1)
+				return c.villain(2).told[lieProposals].Load() >= 5
 			})
-			c.agree(0, 2, 3)
-			blocks := c.loglets[0].blocks
+			c.Agree(1, 3, 4)
+			blocks := c.Loglet(1).blocks
 			for h := blocks.Base(); h <= blocks.Height(); h++ {
-				for _, i := range []int{2, 3} {
-					c.eventually("it has the block", func() bool { return c.loglets[i].blocks.Height() >= blocks.Height() })
-					require.Equal(t, blocks.LoadBlockMeta(h).BlockID, c.loglets[i].blocks.LoadBlockMeta(h).BlockID, "block %d of member %d", h, i)
+				for _, id := range []uint64{3, 4} {
+					c.Eventually("it has the block", func() bool { return c.Loglet(id).blocks.Height() >= blocks.Height() })
+					require.Equal(t, blocks.LoadBlockMeta(h).BlockID, c.Loglet(id).blocks.LoadBlockMeta(h).BlockID, "block %d of member %d", h, id)
 				}
 				if commit := blocks.LoadSeenCommit(h); commit != nil && commit.Round > 0 {
 					split++
 				}
 			}
-			t.Logf("%d lies, %d of %d blocks took more than a round", c.villain(1).told[lieProposals].Load(), split, blocks.Height())
+			t.Logf("%d lies, %d of %d blocks took more than a round", c.villain(2).told[lieProposals].Load(), split, blocks.Height())
 		})
 	}
 }
@@ -90,15 +90,15 @@ func TestByzantineProposals(t *testing.T) {
 func TestByzantineBlocks(t *testing.T) {
 	for lie := range badBlocks {
 		t.Run(lie, func(t *testing.T) {
-			c := startWithLiar(t, 2, lie)
-			c.eventually("it has had its turns", func() bool {
-				c.append(0, 1)
-				return c.villain(2).told[lie].Load() >= 2
+			c := startWithLiar(t, 3, lie)
+			c.Eventually("it has had its turns", func() bool {
+				c.Append(1, 1)
+				return c.villain(3).told[lie].Load() >= 2
 			})
-			for _, e := range c.agree(0, 1, 3) {
+			for _, e := range c.Agree(1, 2, 4) {
 				require.Equal(t, "test", e.Record.App)
 			}
-			blocks := c.loglets[0].blocks
+			blocks := c.Loglet(1).blocks
 			for h := blocks.Base(); h <= blocks.Height(); h++ {
 				require.LessOrEqual(t, sizeOf(blocks.LoadBlock(h).Txs.ToSliceOfBytes()...), int64(maxProposalBytes), "block %d", h)
 			}
@@ -109,22 +109,22 @@ func TestByzantineBlocks(t *testing.T) {
 // TestByzantineAuthors: one of four members copies the signed records of another one and sends the
 // copies first, in that member's name and in its own. The originals are ordered all the same.
 func TestByzantineAuthors(t *testing.T) {
-	c := startWithLiar(t, 3, "borrowed-name")
-	seg := c.stores[0].Segments()[0]
+	c := startWithLiar(t, 4, "borrowed-name")
+	seg := c.Store(1).Segments()[0]
 	for range 20 {
-		r := c.record()
+		r := c.Record()
 		r.NotAfter = 0
-		r = c.stores[0].Sign(key("node", 0), r)
+		r = c.Store(1).Sign(key("node", 0), r)
 		require.Equal(t, uint64(1), r.Author)
 		copied := seg.Accept(key("node", 3), r)
 		forged := copied
 		forged.Author = 1
-		c.villain(3).send(encodeRecord(forged), encodeRecord(copied))
-		_, err := c.loglets[2].Append(c.ctx, forged)
+		c.villain(4).send(encodeRecord(forged), encodeRecord(copied))
+		_, err := c.Loglet(3).Append(c.Context(), forged)
 		require.ErrorIs(t, err, consensus.ErrInvalid)
-		offset, err := c.loglets[0].Append(c.ctx, r)
+		offset, err := c.Loglet(1).Append(c.Context(), r)
 		require.NoError(t, err)
-		entries, err := c.stores[1].Follow(c.ctx, 1+consensus.LSN(offset), 1)
+		entries, err := c.Store(2).Follow(c.Context(), 1+consensus.LSN(offset), 1)
 		require.NoError(t, err)
 		require.Equal(t, r, entries[0].Record)
 	}
@@ -133,49 +133,49 @@ func TestByzantineAuthors(t *testing.T) {
 // TestByzantineFlood: one of four members floods the others with junk, and with records that nobody
 // appended. Honest members' appends are ordered all the same, and the pools stay bounded.
 func TestByzantineFlood(t *testing.T) {
-	c := startWithLiar(t, 3, lieFlood)
-	c.append(0, 1)
-	told := c.villain(3).told[lieFlood]
+	c := startWithLiar(t, 4, lieFlood)
+	c.Append(1, 1)
+	told := c.villain(4).told[lieFlood]
 	for told.Load() < 3000 {
-		c.append(0, 1)
-		for i := range 3 {
-			require.LessOrEqual(t, c.loglets[i].pool.SizeBytes(), int64(c.loglets[i].opts.MaxForeignBytes+consensus.MaxRecordBytes))
+		c.Append(1, 1)
+		for _, id := range c.Others(4) {
+			require.LessOrEqual(t, c.Loglet(id).pool.SizeBytes(), int64(c.Loglet(id).opts.MaxForeignBytes+consensus.MaxRecordBytes))
 		}
 	}
-	c.eventually("junk is refused", func() bool { return c.loglets[0].gossip.refusals() > 0 })
-	c.append(1, 5)
-	c.agree(0, 1, 2)
+	c.Eventually("junk is refused", func() bool { return c.Loglet(1).gossip.refusals() > 0 })
+	c.Append(2, 5)
+	c.Agree(1, 2, 3)
 }
 
 // TestByzantineFullPools: one of four members fills its whole room at each of the others with valid
 // records. An honest member's append is ordered before most of these records. The liar's own
 // pool has none of them, so the liar's own blocks hardly matter.
 func TestByzantineFullPools(t *testing.T) {
-	c := startWithLiar(t, 3, "empty-block", "junk-block", "doubled-block", "future-block", "forked-block")
-	c.append(0, 1)
-	full := int64(c.loglets[0].opts.MaxForeignBytes) * 9 / 10
+	c := startWithLiar(t, 4, "empty-block", "junk-block", "doubled-block", "future-block", "forked-block")
+	c.Append(1, 1)
+	full := int64(c.Loglet(1).opts.MaxForeignBytes) * 9 / 10
 	n := uint64(0)
 	payload := make([]byte, 4<<10)
-	c.eventually("the pools are full", func() bool {
+	c.Eventually("the pools are full", func() bool {
 		var burst [][]byte
 		for range 200 {
 			n++
 			burst = append(burst, encodeRecord(consensus.Record{App: "flood", ID: consensus.RecordID{Session: 98, Seq: n}, Payload: payload}))
 		}
-		c.villain(3).send(burst...)
-		for i := range 3 {
-			if c.loglets[i].pool.SizeBytes() < full {
+		c.villain(4).send(burst...)
+		for _, id := range c.Others(4) {
+			if c.Loglet(id).pool.SizeBytes() < full {
 				return false
 			}
 		}
 		return true
 	})
 	// In the first epoch, an offset is an LSN minus one.
-	before := c.loglets[0].replica.Position().Next - 1
-	offset, err := c.loglets[0].Append(c.ctx, c.record())
+	before := c.Loglet(1).replica.Position().Next - 1
+	offset, err := c.Loglet(1).Append(c.Context(), c.Record())
 	require.NoError(t, err)
 	ahead := int64(offset) - int64(before)
-	t.Logf("%d of its records came before, of %d that waited", ahead, c.loglets[0].pool.Size())
+	t.Logf("%d of its records came before, of %d that waited", ahead, c.Loglet(1).pool.Size())
 	require.Less(t, ahead, full/2/int64(len(payload)))
-	c.agree(0, 1, 2)
+	c.Agree(1, 2, 3)
 }

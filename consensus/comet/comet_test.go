@@ -29,7 +29,6 @@ func publicKey(k ed25519.PrivateKey) ed25519.PublicKey { return k.Public().(ed25
 // A town is the common data of some members: keys, addresses, and the lines between them. Lines can
 // be frozen and cut.
 type town struct {
-	params  map[string]string // of the spec
 	members []consensus.Member
 	dir     string
 	lines   map[way]*line
@@ -75,7 +74,7 @@ func newTown(tb logtest.TB, members int) *town {
 
 func (t *town) spec() consensus.Spec {
 	return consensus.Spec{
-		Engine: Name, Faults: consensus.ByzantineFaults, Members: t.members, Params: t.params,
+		Engine: Name, Faults: consensus.ByzantineFaults, Members: t.members,
 		Admins: []ed25519.PublicKey{publicKey(key("administrator"))}, Threshold: 1,
 	}
 }
@@ -106,7 +105,8 @@ func (t *town) freeze() (thaw func()) {
 }
 
 // isolate breaks all connections of a member and prevents new ones, or permits them again.
-func (t *town) isolate(member int, cut bool) {
+func (t *town) isolate(id uint64, cut bool) {
+	member := int(id) - 1
 	for w, l := range t.lines {
 		if w.from == member || w.to == member {
 			l.sever(cut)

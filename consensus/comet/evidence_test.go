@@ -30,14 +30,14 @@ func skipEvidenceUnderRace(t *testing.T) {
 
 // signedTwice returns a member's votes for two blocks at one place. Other numbers give other
 // blocks.
-func (c *cluster) signedTwice(member int, height int64, round int32, number uint32) (a, b *types.Vote) {
-	k := cmted25519.PrivKey(key("votes", member))
+func (c *cluster) signedTwice(member uint64, height int64, round int32, number uint32) (a, b *types.Vote) {
+	k := cmted25519.PrivKey(votesKey(member))
 	sign := func(block byte) *types.Vote {
 		v := vote(cmtproto.PrecommitType, height, round, block, 1)
 		binary.BigEndian.PutUint32(v.BlockID.Hash[1:], number)
 		v.ValidatorAddress = k.PubKey().Address()
 		var err error
-		v.Signature, err = k.Sign(types.VoteSignBytes(c.loglets[0].chainID, v))
+		v.Signature, err = k.Sign(types.VoteSignBytes(c.Loglet(1).chainID, v))
 		require.NoError(c, err)
 		signed, err := types.VoteFromProto(v)
 		require.NoError(c, err)
@@ -48,8 +48,8 @@ func (c *cluster) signedTwice(member int, height int64, round int32, number uint
 
 // proofs returns different pieces of evidence that a member has signed two things, for several
 // rounds of the first height.
-func (c *cluster) proofs(member, rounds, pieces int) (list []cmtproto.Evidence) {
-	meta, vals := c.loglets[0].blocks.LoadBlockMeta(1), validatorSet(c.loglets[0].seg)
+func (c *cluster) proofs(member uint64, rounds, pieces int) (list []cmtproto.Evidence) {
+	meta, vals := c.Loglet(1).blocks.LoadBlockMeta(1), validatorSet(c.Loglet(1).seg)
 	for i := range pieces {
 		a, b := c.signedTwice(member, 1, int32(i%rounds), uint32(i))
 		e, err := types.NewDuplicateVoteEvidence(a, b, meta.Header.Time, vals)
@@ -62,10 +62,10 @@ func (c *cluster) proofs(member, rounds, pieces int) (list []cmtproto.Evidence) 
 }
 
 // pending returns the number of places of a member for which evidence waits for a block.
-func (p *evidencePool) pending(member int) int {
+func (p *evidencePool) pending(member uint64) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.members[string(cmted25519.PrivKey(key("votes", member)).PubKey().Address())]
+	return p.mu.members[string(cmted25519.PrivKey(votesKey(member)).PubKey().Address())]
 }
 
 // TestFloodOfEvidence: a member sends thousands of valid pieces of evidence against itself, while
@@ -74,99 +74,96 @@ func (p *evidencePool) pending(member int) int {
 func TestFloodOfEvidence(t *testing.T) {
 	skipEvidenceUnderRace(t)
 	c := startCluster(t, 4, nil)
-	c.append(0, 3)
-	for _, l := range c.loglets {
-		c.eventually("it can judge evidence of the first height", func() bool { return l.evidence.State().LastBlockHeight >= 2 })
+	c.Append(1, 3)
+	for _, l := range c.loglets() {
+		c.Eventually("it can judge evidence of the first height", func() bool { return l.evidence.State().LastBlockHeight >= 2 })
 	}
-	flood := append(c.proofs(3, 1, 1000), c.proofs(3, 1000, 1000)...)
+	flood := append(c.proofs(4, 1, 1000), c.proofs(4, 1000, 1000)...)
 	send := func(list []cmtproto.Evidence) {
-		for _, peer := range c.loglets[3].peers.Peers().List() {
+		for _, peer := range c.Loglet(4).peers.Peers().List() {
 			require.True(t, peer.Send(p2p.Envelope{ChannelID: evidence.EvidenceChannel, Message: &cmtproto.EvidenceList{Evidence: list}}))
 		}
 	}
 	for i := 0; i < len(flood); i += 500 {
 		send(flood[i : i+500])
 	}
-	send(c.proofs(2, 1, 1)) // arrives after the rest
-	for i := range 3 {
-		l := c.loglets[i]
-		c.eventually("it has it all", func() bool { return l.evidence.pending(2) == 1 })
-		require.Positive(t, l.evidence.pending(3))
-		require.LessOrEqual(t, l.evidence.pending(3), maxPendingEvidence)
-		require.EqualValues(t, l.evidence.pending(3)+1, l.evidence.Size())
+	send(c.proofs(3, 1, 1)) // arrives after the rest
+	for _, id := range c.Others(4) {
+		l := c.Loglet(id)
+		c.Eventually("it has it all", func() bool { return l.evidence.pending(3) == 1 })
+		require.Positive(t, l.evidence.pending(4))
+		require.LessOrEqual(t, l.evidence.pending(4), maxPendingEvidence)
+		require.EqualValues(t, l.evidence.pending(4)+1, l.evidence.Size())
 		require.Equal(t, 4, l.connected())
 	}
-	l := c.loglets[2]
+	l := c.Loglet(3)
 	require.NoError(t, l.Close())
 	list, _ := l.evidence.PendingEvidence(-1)
 	require.Empty(t, list, "it reads nothing any more")
 	require.Contains(t, l.Status().Warning, fmt.Sprint(l.evidence.Size(), " pieces of evidence"), "and Status does not read")
 
-	c.eventually("both are named", func() bool {
-		c.append(0, 1)
-		pieces, _ := c.loglets[0].app.offences.sum()
-		return pieces > 1 && c.loglets[0].evidence.Size() == 0
+	c.Eventually("both are named", func() bool {
+		c.Append(1, 1)
+		pieces, _ := c.Loglet(1).app.offences.sum()
+		return pieces > 1 && c.Loglet(1).evidence.Size() == 0
 	})
-	require.Contains(t, c.loglets[0].Status().Warning, "DUPLICATE_VOTE at height 1")
-	c.agree(0, 1)
+	require.Contains(t, c.Loglet(1).Status().Warning, "DUPLICATE_VOTE at height 1")
+	c.Agree(1, 2)
 }
 
 // TestConflictingVotes: conflicting votes are noted once for each place, however often they arrive
 // during the height, and for a few places of each member.
 func TestConflictingVotes(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 3)
-	l, p := c.loglets[0], c.loglets[0].evidence
-	c.eventually("the last block is done with", func() bool { return p.State().LastBlockHeight == int64(l.replica.Applied()) })
-	first, second := c.signedTwice(0, 1, 0, 0)
+	c.Append(1, 3)
+	l, p := c.Loglet(1), c.Loglet(1).evidence
+	c.Eventually("the last block is done with", func() bool { return p.State().LastBlockHeight == int64(l.replica.Applied()) })
+	first, second := c.signedTwice(1, 1, 0, 0)
 	for range 1000 {
 		p.ReportConflictingVotes(first, second)
-		require.Equal(t, 1, p.pending(0))
+		require.Equal(t, 1, p.pending(1))
 	}
 	for round := range int32(100) {
-		p.ReportConflictingVotes(c.signedTwice(0, 1, round, 1))
-		require.LessOrEqual(t, p.pending(0), maxPendingEvidence)
+		p.ReportConflictingVotes(c.signedTwice(1, 1, round, 1))
+		require.LessOrEqual(t, p.pending(1), maxPendingEvidence)
 	}
 	require.Zero(t, p.Size(), "the height is not over")
-	c.append(0, 2)
-	c.eventually("they are committed", func() bool {
-		c.append(0, 1)
+	c.Append(1, 2)
+	c.Eventually("they are committed", func() bool {
+		c.Append(1, 1)
 		return p.Size() == 0
 	})
 	pieces, _ := l.app.offences.sum()
 	require.EqualValues(t, maxPendingEvidence, pieces)
-	require.Zero(t, p.pending(0), "there is room again")
+	require.Zero(t, p.pending(1), "there is room again")
 }
 
 // TestEvidenceOfReplayedBlock: a node crashes while it applies a block with evidence, and replays
 // the block. It then knows that the evidence is committed. It neither proposes this evidence again
 // nor votes for a block that repeats it.
 func TestEvidenceOfReplayedBlock(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	disk := vfs.NewCrashableMem()
-	c.disks[0] = disk
-	c.start(0)
-	c.append(0, 3)
-	l := c.loglets[0]
-	c.eventually("it can judge evidence of the first height", func() bool { return l.evidence.State().LastBlockHeight >= 2 })
-	proof, err := types.EvidenceFromProto(&c.proofs(0, 1, 1)[0])
+	c := startCluster(t, 1, nil)
+	c.Append(1, 3)
+	l := c.Loglet(1)
+	c.Eventually("it can judge evidence of the first height", func() bool { return l.evidence.State().LastBlockHeight >= 2 })
+	proof, err := types.EvidenceFromProto(&c.proofs(1, 1, 1)[0])
 	require.NoError(t, err)
 	require.NoError(t, l.evidence.AddEvidence(proof))
 	committed, crashed := l.app.committed, make(chan *vfs.MemFS, 1)
 	l.app.committed = func(b block, verdicts []consensus.Verdict) {
 		// CometBFT has not stored its state after the block, nor that the evidence is committed.
 		if len(l.app.decided.misbehavior) > 0 {
-			crashed <- disk.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+			crashed <- c.Disk(1).CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
 		}
 		committed(b, verdicts)
 	}
-	c.append(0, 1)
-	c.disks[0] = <-crashed
-	c.stop(0)
-	c.start(0)
-	require.Zero(t, c.loglets[0].evidence.Size())
-	require.ErrorContains(t, c.loglets[0].evidence.CheckEvidence(types.EvidenceList{proof}), "already committed")
-	c.append(0, 2)
-	pieces, _ := c.loglets[0].app.offences.sum()
+	c.Append(1, 1)
+	c.SetDisk(1, <-crashed)
+	c.Stop(1)
+	c.Start(1)
+	require.Zero(t, c.Loglet(1).evidence.Size())
+	require.ErrorContains(t, c.Loglet(1).evidence.CheckEvidence(types.EvidenceList{proof}), "already committed")
+	c.Append(1, 2)
+	pieces, _ := c.Loglet(1).app.offences.sum()
 	require.EqualValues(t, 1, pieces)
 }

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	cmtproto "github.com/cometbft/cometbft/proto/tendermint/types"
 	"github.com/cometbft/cometbft/types"
 	"github.com/stretchr/testify/require"
@@ -26,62 +25,62 @@ import (
 // returning, whatever the fault was.
 func TestOneDown(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 3)
-	c.stop(3)
-	stop := c.load(0, 1, 2)
-	c.eventually("three order", func() bool { return c.loglets[0].replica.Applied() > 20 })
-	c.start(3)
+	c.Append(1, 3)
+	c.Stop(4)
+	stop := c.Load(12, 1, 2, 3)
+	c.Eventually("three order", func() bool { return c.Loglet(1).replica.Applied() > 20 })
+	c.Start(4)
 	require.Positive(t, stop())
-	c.append(3, 1)
-	c.agree(3, 0, 1, 2)
+	c.Append(4, 1)
+	c.Agree(4, 1, 2, 3)
 
-	c.town.isolate(2, true)
-	c.append(0, 10)
-	c.eventually("it has noticed", func() bool { return c.loglets[2].Status().State == consensus.StateElecting })
-	c.town.isolate(2, false)
-	c.append(2, 1)
-	c.agree(2, 0, 1, 3)
+	c.town.isolate(3, true)
+	c.Append(1, 10)
+	c.Eventually("it has noticed", func() bool { return c.Loglet(3).Status().State == consensus.StateElecting })
+	c.town.isolate(3, false)
+	c.Append(3, 1)
+	c.Agree(3, 1, 2, 4)
 }
 
 // TestNoQuorum: two of four members order nothing, and report this. When a third returns, they
 // continue with the waiting appends.
 func TestNoQuorum(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 1)
-	c.stop(2)
-	c.stop(3)
+	c.Append(1, 1)
+	c.Stop(3)
+	c.Stop(4)
 	waiting := make(chan error, 1)
 	go func() {
-		_, err := c.loglets[0].Append(c.ctx, c.record())
+		_, err := c.Loglet(1).Append(c.Context(), c.Record())
 		waiting <- err
 	}()
-	c.eventually("they know", func() bool { return c.loglets[0].Status().State == consensus.StateElecting })
-	require.Equal(t, consensus.MemberMissing, c.loglets[0].Status().Members[2].State)
+	c.Eventually("they know", func() bool { return c.Loglet(1).Status().State == consensus.StateElecting })
+	require.Equal(t, consensus.MemberMissing, c.Loglet(1).Status().Members[2].State)
 	select {
 	case err := <-waiting:
 		t.Fatalf("two of four have ordered: %v", err)
 	default:
 	}
-	c.start(2)
+	c.Start(3)
 	require.NoError(t, <-waiting)
-	c.start(3)
-	c.append(3, 1)
-	c.agree(0, 1, 2, 3)
+	c.Start(4)
+	c.Append(4, 1)
+	c.Agree(1, 2, 3, 4)
 }
 
 // TestFarBehind: a member that has missed many blocks catches up. The test logs the speed.
 func TestFarBehind(t *testing.T) {
 	testenv.Shard(t, "comet")
 	c := startCluster(t, 4, nil)
-	c.append(0, 1)
-	c.stop(3)
-	c.append(0, 100)
-	behind := c.loglets[0].replica.Applied()
-	c.start(3)
+	c.Append(1, 1)
+	c.Stop(4)
+	c.Append(1, 100)
+	behind := c.Loglet(1).replica.Applied()
+	c.Start(4)
 	begun := time.Now()
-	c.eventually("it has caught up", func() bool { return c.loglets[3].replica.Applied() >= behind })
+	c.Eventually("it has caught up", func() bool { return c.Loglet(4).replica.Applied() >= behind })
 	t.Logf("%d blocks in %v", behind, time.Since(begun).Round(time.Millisecond))
-	c.agree(3, 0)
+	c.Agree(4, 1)
 }
 
 // TestStranded: a member returns, but all reachable members have dropped its next block. The engine
@@ -91,41 +90,39 @@ func TestStranded(t *testing.T) {
 	testenv.Shard(t, "comet")
 	c := newCluster(t, 4, nil)
 	// Short timeouts, because one of four members is down.
-	c.town.params = map[string]string{"timeout_propose": "5ms", "timeout_propose_delta": "5ms"}
-	c.start(0, 1, 2, 3)
-	c.append(0, 3)
-	c.stop(3)
-	c.append(0, 128)
-	for i := range 2 {
-		c.eventually("it has them all", func() bool { return c.loglets[i].replica.Position().Next > 128 })
-		require.NoError(t, c.stores[i].Trim(101))
-		c.prune(i)
+	c.Spec.Params = map[string]string{"timeout_propose": "5ms", "timeout_propose_delta": "5ms"}
+	c.Start(1, 2, 3, 4)
+	c.Append(1, 3)
+	c.Stop(4)
+	c.Append(1, 128)
+	for _, id := range []uint64{1, 2} {
+		c.AwaitStored(128, id)
+		require.NoError(t, c.Store(id).Trim(101))
+		c.prune(id)
 	}
-	for i := range 3 {
-		c.eventually("blocks are dropped", func() bool { return i == 2 || c.loglets[i].blocks.Base() > 90 })
-		c.eventually("it orders", func() bool { return c.loglets[i].Status().State == consensus.StateOrdering })
+	for _, id := range c.Running() {
+		c.Eventually("blocks are dropped", func() bool { return id == 3 || c.Loglet(id).blocks.Base() > 90 })
+		c.Eventually("it orders", func() bool { return c.Loglet(id).Status().State == consensus.StateOrdering })
 	}
-	c.town.isolate(2, true) // this member has not trimmed
-	c.start(3)
-	c.eventually("it says so", func() bool { return c.loglets[3].Status().State == consensus.StateTrimmed })
-	c.town.isolate(2, false)
-	c.append(3, 1)
-	c.agree(3, 2)
-	c.eventually("it orders again", func() bool { return c.loglets[3].Status().State == consensus.StateOrdering })
+	c.town.isolate(3, true) // this member has not trimmed
+	c.Start(4)
+	c.Eventually("it says so", func() bool { return c.Loglet(4).Status().State == consensus.StateTrimmed })
+	c.town.isolate(3, false)
+	c.Append(4, 1)
+	c.Agree(4, 3)
+	c.Eventually("it orders again", func() bool { return c.Loglet(4).Status().State == consensus.StateOrdering })
 }
 
 // TestAllRestart: after a stop of all members, their log is still there, and continues.
 func TestAllRestart(t *testing.T) {
 	c := startCluster(t, 4, nil)
 	for range 3 {
-		c.append(1, 5)
-		for i := range 4 {
-			c.stop(i)
-		}
-		c.start(0, 1, 2, 3)
+		c.Append(2, 5)
+		c.Stop(1, 2, 3, 4)
+		c.Start(1, 2, 3, 4)
 	}
-	c.append(2, 1)
-	require.Len(t, c.agree(0, 1, 2, 3), 16)
+	c.Append(3, 1)
+	require.Len(t, c.Agree(1, 2, 3, 4), 16)
 }
 
 // TestClock: the proposers' clocks stamp the records. The log's clock does not go back, and a
@@ -133,15 +130,15 @@ func TestAllRestart(t *testing.T) {
 func TestClock(t *testing.T) {
 	testenv.NotShort(t)
 	var ahead [4]atomic.Int64
-	c := startCluster(t, 4, func(i int, o *Options) {
-		o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead[i].Load())) }
+	c := startCluster(t, 4, func(id uint64, o *Options) {
+		o.Now = func() time.Time { return time.Now().Add(time.Duration(ahead[id-1].Load())) }
 	})
-	c.append(0, 4)
+	c.Append(1, 4)
 	// This is more than the others accept: they refuse its proposals, and the next member's turn
 	// comes.
 	ahead[1].Store(int64(time.Hour))
-	c.append(0, 8)
-	entries := c.agree(0, 1, 2, 3)
+	c.Append(1, 8)
+	entries := c.Agree(1, 2, 3, 4)
 	for _, e := range entries {
 		require.Less(t, time.UnixMilli(int64(e.UnixMilli)), time.Now().Add(maxClockAhead))
 	}
@@ -150,8 +147,8 @@ func TestClock(t *testing.T) {
 	for i := range ahead {
 		ahead[i].Store(int64(-time.Hour))
 	}
-	c.append(2, 4)
-	entries = c.agree(0, 1, 2, 3)
+	c.Append(3, 4)
+	entries = c.Agree(1, 2, 3, 4)
 	for i := 1; i < len(entries); i++ {
 		require.GreaterOrEqual(t, entries[i].UnixMilli, entries[i-1].UnixMilli)
 	}
@@ -162,9 +159,9 @@ func TestClock(t *testing.T) {
 func TestProposals(t *testing.T) {
 	var now atomic.Int64
 	now.Store(1_700_000_000_000)
-	c := startCluster(t, 1, func(_ int, o *Options) { o.Now = func() time.Time { return time.UnixMilli(now.Load()) } })
-	c.append(0, 3)
-	l := c.loglets[0]
+	c := startCluster(t, 1, func(_ uint64, o *Options) { o.Now = func() time.Time { return time.UnixMilli(now.Load()) } })
+	c.Append(1, 3)
+	l := c.Loglet(1)
 	at := l.replica.Position()
 	good := head{unixMilli: uint64(now.Load()), next: at.Next, digest: at.Digest}
 	with := func(change func(h *head), txs ...[]byte) [][]byte {
@@ -195,7 +192,7 @@ func TestProposals(t *testing.T) {
 		"a clock far ahead":          {with(func(h *head) { h.unixMilli += 16_000 }, fresh(1)), false},
 		"a clock behind the log's":   {with(func(h *head) { h.unixMilli = at.UnixMilli - 1 }, fresh(1)), false},
 		"the same record twice":      {with(nil, fresh(1), fresh(1)), false},
-		"a record of the log":        {with(nil, encodeRecord(record(1))), false},
+		"a record of the log":        {with(nil, encodeRecord(c.Entries(1)[0].Record)), false},
 		"an unsigned Seal":           {with(nil, encodeRecord(unsigned)), false},
 		"a second Base":              {with(nil, encodeRecord(consensus.BaseRecord(l.replica.Segment()))), false},
 		"junk":                       {with(nil, fresh(1), []byte("junk")), false},
@@ -247,26 +244,26 @@ func TestLocked(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var shift atomic.Int64
 			var waits atomic.Bool
-			c := newCluster(t, 4, func(_ int, o *Options) {
+			c := newCluster(t, 4, func(_ uint64, o *Options) {
 				o.Now = func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }
 				o.villain = func(_ *loglet, honest types.PrivValidator) villain { return hesitant{honest, &waits} }
 			})
 			// Without precommits there is no second round, so the first proposal must arrive in time.
-			c.town.params = map[string]string{"timeout_propose": "5s"}
-			c.start(0, 1, 2, 3)
-			c.append(0, 3)
+			c.Spec.Params = map[string]string{"timeout_propose": "5s"}
+			c.Start(1, 2, 3, 4)
+			c.Append(1, 3)
 			waits.Store(true)
-			r := c.record()
+			r := c.Record()
 			fate := make(chan error, 1)
 			go func() {
-				_, err := c.loglets[0].Append(c.ctx, r)
+				_, err := c.Loglet(1).Append(c.Context(), r)
 				fate <- err
 			}()
 			var locked []byte
 			var holds bool // the block has the record, and was not proposed before it
-			c.eventually("all are locked on the same block", func() bool {
+			c.Eventually("all are locked on the same block", func() bool {
 				locked = nil
-				for _, l := range c.loglets {
+				for _, l := range c.loglets() {
 					block := l.consensus.GetRoundState().LockedBlock
 					if block == nil || locked != nil && !bytes.Equal(locked, block.Hash()) {
 						return false
@@ -276,21 +273,21 @@ func TestLocked(t *testing.T) {
 				}
 				return true
 			})
-			height, wals := c.loglets[0].consensus.GetRoundState().Height, make([]string, 4)
-			for i, l := range c.loglets {
+			height, wals := c.Loglet(1).consensus.GetRoundState().Height, make([]string, 4)
+			for i, l := range c.loglets() {
 				wals[i] = l.wal
-				c.stop(i)
 			}
+			c.Stop(1, 2, 3, 4)
 			require.ErrorIs(t, <-fate, consensus.ErrUnknownFate)
 			for _, i := range tt.unlocked {
 				require.NoError(t, wipeWAL(wals[i]))
 			}
 			shift.Store(int64(tt.pause))
 			waits.Store(false)
-			c.start(0, 1, 2, 3)
-			c.append(1, 2)
-			entries := c.agree(0, 1, 2, 3)
-			require.Equal(t, locked, []byte(c.loglets[2].blocks.LoadBlockMeta(height).BlockID.Hash))
+			c.Start(1, 2, 3, 4)
+			c.Append(2, 2)
+			entries := c.Agree(1, 2, 3, 4)
+			require.Equal(t, locked, []byte(c.Loglet(3).blocks.LoadBlockMeta(height).BlockID.Hash))
 			if holds {
 				require.Equal(t, r.ID, entries[3].Record.ID)
 			}
@@ -304,11 +301,11 @@ func TestLocked(t *testing.T) {
 // TestProposerIsHonest: whatever is in the pool, this node would accept its own proposal.
 func TestProposerIsHonest(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 5)
-	l := c.loglets[0]
+	c.Append(1, 5)
+	l := c.Loglet(1)
 	expired := consensus.Seal{Request: consensus.Request{Epoch: 2, Spec: consensus.Spec{Engine: Name}}}.Record()
 	pool := [][]byte{
-		encodeRecord(record(1)), []byte("junk"), encodeRecord(record(100)), encodeRecord(record(100)), nonce{1}.encode(), encodeRecord(expired),
+		encodeRecord(c.Entries(1)[0].Record), []byte("junk"), encodeRecord(record(100)), encodeRecord(record(100)), nonce{1}.encode(), encodeRecord(expired),
 		encodeRecord(consensus.BaseRecord(l.replica.Segment())), head{}.encode(), encodeRecord(record(101)),
 		encodeRecord(consensus.Record{App: "test", ID: record(101).ID, Payload: []byte("another record, under a known id")}),
 	}
@@ -345,17 +342,17 @@ func TestProposerIsHonest(t *testing.T) {
 // waiting calls return.
 func TestEngineFailure(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 1)
-	l := c.loglets[0]
+	c.Append(1, 1)
+	l := c.Loglet(1)
 	failure := errors.New("planted")
 	l.app.committed = func(block, []consensus.Verdict) { panic(failure) }
-	_, err := l.Append(c.ctx, c.record())
+	_, err := l.Append(c.Context(), c.Record())
 	require.ErrorIs(t, err, consensus.ErrEngineFailed)
 	require.ErrorIs(t, err, consensus.ErrUnknownFate)
 	require.ErrorIs(t, l.Stopped(), consensus.ErrEngineFailed)
 	require.ErrorContains(t, l.Stopped(), "planted")
 	require.Equal(t, consensus.StateFailed, l.Status().State)
-	_, err = l.Append(c.ctx, c.record())
+	_, err = l.Append(c.Context(), c.Record())
 	require.ErrorIs(t, err, consensus.ErrEngineFailed)
 }
 
@@ -368,21 +365,21 @@ func TestNoConnections(t *testing.T) {
 			c := newCluster(t, 1, nil)
 			full := errors.New("too many open files")
 			if early {
-				c.create(0)
-				require.NoError(t, c.engines[0].Prepare(c.ctx, c.stores[0], c.stores[0].Segments()[0]))
-				c.engines[0].mu.prepared.noConnections(full)
-				c.open(0)
+				c.Create(1)
+				require.NoError(t, c.engine(1).Prepare(c.Context(), c.Store(1), c.Store(1).Segments()[0]))
+				c.engine(1).mu.prepared.noConnections(full)
+				c.Open(1)
 			} else {
-				c.start(0)
-				c.append(0, 1)
-				c.loglets[0].noConnections(full)
+				c.Start(1)
+				c.Append(1, 1)
+				c.Loglet(1).noConnections(full)
 			}
-			l := c.loglets[0]
+			l := c.Loglet(1)
 			<-l.ended
-			c.eventually("it says so", func() bool { return l.Stopped() != nil })
+			c.Eventually("it says so", func() bool { return l.Stopped() != nil })
 			require.ErrorIs(t, l.Stopped(), consensus.ErrEngineFailed)
 			require.ErrorContains(t, l.Stopped(), full.Error())
-			_, err := l.Append(c.ctx, c.record())
+			_, err := l.Append(c.Context(), c.Record())
 			require.ErrorIs(t, err, consensus.ErrEngineFailed)
 		})
 	}
@@ -412,26 +409,25 @@ func TestWALFailure(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startCluster(t, 1, nil)
-			c.append(0, 3)
-			wal := filepath.Join(c.loglets[0].wal, walFile)
-			c.stop(0)
+			c.Append(1, 3)
+			wal := filepath.Join(c.Loglet(1).wal, walFile)
+			c.Stop(1)
 			for suffix, plant := range tt.plant {
 				require.NoError(t, plant(wal+suffix))
 			}
 			if tt.fails != "" {
-				c.create(0)
-				_, err := c.engines[0].Open(c.ctx, c.stores[0], c.stores[0].Segments()[0])
+				c.Create(1)
+				_, err := c.engine(1).Open(c.Context(), c.Store(1), c.Store(1).Segments()[0])
 				require.ErrorIs(t, err, consensus.ErrEngineFailed)
 				require.ErrorContains(t, err, tt.fails)
-				require.NoError(t, c.engines[0].Close())
-				require.NoError(t, c.stores[0].Close())
+				c.Stop(1)
 				for suffix := range tt.plant {
 					require.NoError(t, os.RemoveAll(wal+suffix))
 				}
 			}
-			c.start(0)
-			c.append(0, 1)
-			require.Len(t, c.agree(0), 4)
+			c.Start(1)
+			c.Append(1, 1)
+			require.Len(t, c.Agree(1), 4)
 		})
 	}
 }
@@ -439,21 +435,21 @@ func TestWALFailure(t *testing.T) {
 // TestStatusWaitsForNobody: Status returns while CometBFT's consensus is processing a block.
 func TestStatusWaitsForNobody(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 1)
-	l := c.loglets[0]
+	c.Append(1, 1)
+	l := c.Loglet(1)
 	committed, within, proceed := l.app.committed, make(chan struct{}), make(chan struct{})
 	l.app.committed = func(b block, verdicts []consensus.Verdict) {
 		close(within)
 		<-proceed
 		committed(b, verdicts)
 	}
-	stop := c.load(0)
+	stop := c.Load(4, 1)
 	<-within
 	require.EqualValues(t, 1, l.Status().Leader)
 	require.Equal(t, "0", l.Status().Detail["round"])
 	l.app.committed = committed
 	close(proceed)
-	c.append(0, 1)
+	c.Append(1, 1)
 	stop()
 }
 
@@ -461,56 +457,57 @@ func TestStatusWaitsForNobody(t *testing.T) {
 // it, and its port is free again.
 func TestPrepareAbandoned(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 1)
+	c.Append(1, 1)
 	next := func(change byte) consensus.Segment {
 		spec := c.town.spec()
 		spec.Apps = map[string][]byte{"test": []byte{change}}
 		return consensus.Request{NetworkID: consensus.NetworkID{1}, Epoch: 2, NotAfter: 100, Spec: spec}.Segment()
 	}
 	for change := range byte(3) {
-		for i, e := range c.engines {
-			require.NoError(t, e.Prepare(c.ctx, c.stores[i], next(change)))
-			require.NoError(t, e.Prepare(c.ctx, c.stores[i], next(change)), "it may be asked again")
-			v, err := c.stores[i].EngineArea(2).Get([]byte{keySigned})
+		for _, id := range c.IDs() {
+			e := c.engine(id)
+			require.NoError(t, e.Prepare(c.Context(), c.Store(id), next(change)))
+			require.NoError(t, e.Prepare(c.Context(), c.Store(id), next(change)), "it may be asked again")
+			v, err := c.Store(id).EngineArea(2).Get([]byte{keySigned})
 			require.NoError(t, err)
 			require.Nil(t, v)
 		}
-		c.eventually("they are connected", func() bool {
-			for _, e := range c.engines {
-				if e.mu.prepared.connected() < 4 {
+		c.Eventually("they are connected", func() bool {
+			for _, id := range c.IDs() {
+				if c.engine(id).mu.prepared.connected() < 4 {
 					return false
 				}
 			}
 			return true
 		})
 	}
-	for i := range 4 {
-		dirs, err := filepath.Glob(filepath.Join(c.town.dir, fmt.Sprint(i), "2-*"))
+	for _, id := range c.IDs() {
+		dirs, err := filepath.Glob(filepath.Join(c.engine(id).opts.Dir, "2-*"))
 		require.NoError(t, err)
 		require.Len(t, dirs, 1)
-		require.NoError(t, c.engines[i].Close())
-		dirs, err = filepath.Glob(filepath.Join(c.town.dir, fmt.Sprint(i), "2-*"))
+		require.NoError(t, c.engine(id).Close())
+		dirs, err = filepath.Glob(filepath.Join(c.engine(id).opts.Dir, "2-*"))
 		require.NoError(t, err)
 		require.Empty(t, dirs)
 	}
-	c.append(1, 1)
+	c.Append(2, 1)
 }
 
 // TestPrepareKept: a repeated request keeps the preparation, even if its timer has just fired and
 // waits to take it down.
 func TestPrepareKept(t *testing.T) {
 	c := newCluster(t, 1, nil)
-	c.create(0)
-	e, seg := c.engines[0], c.stores[0].Segments()[0]
-	require.NoError(t, e.Prepare(c.ctx, c.stores[0], seg))
+	c.Create(1)
+	e, seg := c.engine(1), c.Store(1).Segments()[0]
+	require.NoError(t, e.Prepare(c.Context(), c.Store(1), seg))
 	first := e.mu.kept
-	require.NoError(t, e.Prepare(c.ctx, c.stores[0], seg))
+	require.NoError(t, e.Prepare(c.Context(), c.Store(1), seg))
 	e.expire(first)
 	require.NotNil(t, e.mu.prepared)
 	e.expire(e.mu.kept)
 	require.Nil(t, e.mu.prepared)
-	c.open(0)
-	c.append(0, 1)
+	c.Open(1)
+	c.Append(1, 1)
 }
 
 // TestPrepareWhileOpening: Prepare removes the data of earlier preparations. So it has to wait
@@ -518,28 +515,26 @@ func TestPrepareKept(t *testing.T) {
 func TestPrepareWhileOpening(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	var writing, locked atomic.Bool
-	c.disks[0] = errorfs.Wrap(c.disks[0], errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData || op.Kind == errorfs.OpFileSyncTo {
-			if writing.CompareAndSwap(true, false) { // the identity is synced first
-				free := c.engines[0].mu.TryLock()
-				if free {
-					c.engines[0].mu.Unlock()
-				}
-				locked.Store(!free)
+	c.OnSync(1, func() error {
+		if writing.CompareAndSwap(true, false) { // the identity is synced first
+			free := c.engine(1).mu.TryLock()
+			if free {
+				c.engine(1).mu.Unlock()
 			}
+			locked.Store(!free)
 		}
 		return nil
-	}))
-	c.create(0)
-	seg := c.stores[0].Segments()[0]
-	require.NoError(t, c.engines[0].Prepare(c.ctx, c.stores[0], seg))
+	})
+	c.Create(1)
+	seg := c.Store(1).Segments()[0]
+	require.NoError(t, c.engine(1).Prepare(c.Context(), c.Store(1), seg))
 	writing.Store(true)
-	c.open(0)
+	c.Open(1)
 	require.False(t, writing.Load())
 	require.True(t, locked.Load())
-	require.ErrorIs(t, c.engines[0].Prepare(c.ctx, c.stores[0], seg), consensus.ErrInvalid)
-	c.append(0, 1)
-	require.FileExists(t, filepath.Join(c.loglets[0].wal, walFile))
+	require.ErrorIs(t, c.engine(1).Prepare(c.Context(), c.Store(1), seg), consensus.ErrInvalid)
+	c.Append(1, 1)
+	require.FileExists(t, filepath.Join(c.Loglet(1).wal, walFile))
 }
 
 // TestLeaks opens and closes a network repeatedly. Only the known leaks of CometBFT (doc.go) grow.
@@ -552,11 +547,11 @@ func TestLeaks(t *testing.T) {
 
 func testLeaks(t *testing.T, members int) {
 	c := startCluster(t, members, nil)
-	c.append(0, 1)
+	c.Append(1, 1)
 	goroutines := func() int {
-		n := runtime.NumGoroutine()
+		ctx, n := c.Context(), runtime.NumGoroutine()
 		for still := 0; still < 40; still++ { // gossip may outlive its peers by up to a second
-			if wait.Sleep(c.ctx, 50*time.Millisecond) != nil {
+			if wait.Sleep(ctx, 50*time.Millisecond) != nil {
 				return n
 			}
 			if now := runtime.NumGoroutine(); now != n {
@@ -575,13 +570,9 @@ func testLeaks(t *testing.T, members int) {
 	before, open := goroutines(), files()
 	const rounds = 20
 	for range rounds {
-		for i := range members {
-			c.stop(i)
-		}
-		for i := range members {
-			c.start(i)
-		}
-		c.append(0, 1)
+		c.Stop(c.IDs()...)
+		c.Start(c.IDs()...)
+		c.Append(1, 1)
 	}
 	require.LessOrEqual(t, goroutines(), before+2*members*rounds+4, "two goroutines for each stopped node are autofile's")
 	require.LessOrEqual(t, files(), open+8)

@@ -24,13 +24,13 @@ func barrier(number uint64) []byte {
 // members can still propose, and no record waits for the barriers.
 func TestFloodOfBarriers(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 1)
-	l := c.loglets[0]
+	c.Append(1, 1)
+	l := c.Loglet(1)
 	for i := range uint64(maxBlockBytes / barrierBytes) {
 		l.pool.addForeign(barrier(i), "liar", time.Now())
 	}
-	c.append(0, 3)
-	_, err := l.Tail(c.ctx, consensus.Consistent)
+	c.Append(1, 3)
+	_, err := l.Tail(c.Context(), consensus.Consistent)
 	require.NoError(t, err)
 	require.NoError(t, l.Stopped())
 }

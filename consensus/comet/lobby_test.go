@@ -43,31 +43,31 @@ func besiege(ctx context.Context, t *testing.T, wait *sync.WaitGroup, address st
 // members' own address. Members that lose each other still find each other again, and continue.
 func TestSiege(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 3)
-	ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
+	c.Append(1, 3)
+	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	var wait sync.WaitGroup
 	defer wait.Wait()
 	defer cancel()
 	for _, m := range c.town.members {
 		besiege(ctx, t, &wait, address(m, 1), 64)
 	}
-	for i := range 4 {
-		c.town.isolate(i, true)
+	for _, id := range c.IDs() {
+		c.town.isolate(id, true)
 	}
-	c.eventually("they have lost each other", func() bool {
-		for _, l := range c.loglets {
+	c.Eventually("they have lost each other", func() bool {
+		for _, l := range c.loglets() {
 			if l.connected() > 1 {
 				return false
 			}
 		}
 		return true
 	})
-	for i := range 4 {
-		c.town.isolate(i, false)
+	for _, id := range c.IDs() {
+		c.town.isolate(id, false)
 	}
 	for range 4 {
-		_, err := c.loglets[0].Append(ctx, c.record())
-		require.NoError(t, err, "a stranger without a key keeps the members apart: %+v", c.loglets[0].Status().Detail)
+		_, err := c.Loglet(1).Append(ctx, c.Record())
+		require.NoError(t, err, "a stranger without a key keeps the members apart: %+v", c.Loglet(1).Status().Detail)
 	}
 }
 
@@ -75,8 +75,8 @@ func TestSiege(t *testing.T) {
 // greeting, or a wrong one, is closed before CometBFT's handshake.
 func TestGreetingIsBound(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 1)
-	identity := c.stores[0].Segments()[0].Identity
+	c.Append(1, 1)
+	identity := c.Store(1).Segments()[0].Identity
 	to := c.town.members[1]
 	for name, tt := range map[string]struct {
 		greeting []byte

@@ -19,8 +19,8 @@ func misbehavior(height int64) []abci.Misbehavior {
 // not counted again when the block is replayed.
 func TestOffencesBeforeMark(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 1)
-	l := c.loglets[0]
+	c.Append(1, 1)
+	l := c.Loglet(1)
 	require.NoError(t, l.consensus.Stop()) // the test commits instead
 	<-l.ended
 	a, at := l.app, l.replica.Position()

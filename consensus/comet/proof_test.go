@@ -17,17 +17,15 @@ import (
 // digest. Nothing else can be proven.
 func TestProof(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 3)
-	stop := c.load(0, 1, 2, 3)
-	c.eventually("blocks hold several records", func() bool {
-		tail, err := c.loglets[0].Tail(c.ctx, consensus.Fast)
-		return err == nil && tail.Offset > 40
-	})
+	c.Append(1, 3)
+	stop := c.Load(16, 1, 2, 3, 4)
+	c.AwaitStored(41, 1) // so that blocks hold several records
 	stop()
-	entries := c.agree(0, 1, 2, 3)
-	seg := c.stores[0].Segments()[0]
+	entries := c.Agree(1, 2, 3, 4)
+	seg := c.Store(1).Segments()[0]
 	for i, e := range entries {
-		proof, err := c.engines[i%4].Attest(c.stores[i%4], seg, e.LSN)
+		id := uint64(1 + i%4)
+		proof, err := c.engine(id).Attest(c.Store(id), seg, e.LSN)
 		require.NoError(t, err)
 		require.NoError(t, Verify(seg, e.LSN, e.Digest, proof), "lsn %d", e.LSN)
 		require.ErrorIs(t, Verify(seg, e.LSN, consensus.Digest{1}, proof), consensus.ErrInvalid)
@@ -35,11 +33,11 @@ func TestProof(t *testing.T) {
 		require.ErrorIs(t, Verify(seg, e.LSN, e.Digest, proof[:len(proof)-1]), consensus.ErrInvalid)
 		require.ErrorIs(t, Verify(seg, e.LSN, e.Digest, append(proof, 0)), consensus.ErrInvalid)
 	}
-	_, err := c.engines[0].Attest(c.stores[0], seg, 1<<40)
+	_, err := c.engine(1).Attest(c.Store(1), seg, 1<<40)
 	require.ErrorIs(t, err, consensus.ErrUnwritten)
 
 	e := entries[len(entries)/2]
-	raw, err := c.engines[0].Attest(c.stores[0], seg, e.LSN)
+	raw, err := c.engine(1).Attest(c.Store(1), seg, e.LSN)
 	require.NoError(t, err)
 	for name, tamper := range map[string]func(p *proof, seg *consensus.Segment){
 		"another epoch":      func(_ *proof, seg *consensus.Segment) { seg.Identity[0]++ },
@@ -72,52 +70,52 @@ func TestProof(t *testing.T) {
 func TestRetain(t *testing.T) {
 	testenv.NotShort(t)
 	c := startCluster(t, 1, nil)
-	c.append(0, 192)
-	l := c.loglets[0]
-	require.NoError(t, c.stores[0].Trim(101))
-	c.prune(0)
+	c.Append(1, 192)
+	l := c.Loglet(1)
+	require.NoError(t, c.Store(1).Trim(101))
+	c.prune(1)
 	require.Greater(t, l.blocks.Base(), int64(90))
-	seg := c.stores[0].Segments()[0]
-	_, err := c.engines[0].Attest(c.stores[0], seg, 50)
+	seg := c.Store(1).Segments()[0]
+	_, err := c.engine(1).Attest(c.Store(1), seg, 50)
 	require.Error(t, err)
-	entries, err := c.stores[0].Read(c.ctx, 102, 111)
+	entries, err := c.Store(1).Read(c.Context(), 102, 111)
 	require.NoError(t, err)
 	// Heights and LSNs differ by the number of empty blocks, which depends on the timing.
 	for height := l.blocks.Base(); l.blocks.LoadBlock(height).Txs.Index(encodeRecord(entries[0].Record)) < 0; height++ {
 		require.Less(t, height, l.blocks.Height(), "the block with lsn 102 is still needed")
 	}
 	for _, e := range entries {
-		proof, err := c.engines[0].Attest(c.stores[0], seg, e.LSN)
+		proof, err := c.engine(1).Attest(c.Store(1), seg, e.LSN)
 		require.NoError(t, err)
 		require.NoError(t, Verify(seg, e.LSN, e.Digest, proof))
 	}
-	c.append(0, 1)
+	c.Append(1, 1)
 
 	// CometBFT keeps headers for as long as there may be evidence. Evidence about a missing height
 	// is dropped, and its sender is not blamed.
-	e, err := types.EvidenceFromProto(&c.proofs(0, 1, 1)[0])
+	e, err := types.EvidenceFromProto(&c.proofs(1, 1, 1)[0])
 	require.NoError(t, err)
 	require.NoError(t, l.evidence.AddEvidence(e))
 	require.EqualValues(t, 1, l.evidence.Size())
 	future := *e.(*types.DuplicateVoteEvidence)
-	future.VoteA, future.VoteB = c.signedTwice(0, 1<<40, 0, 0)
+	future.VoteA, future.VoteB = c.signedTwice(1, 1<<40, 0, 0)
 	require.NoError(t, l.evidence.AddEvidence(&future))
 	require.EqualValues(t, 1, l.evidence.Size())
 	var invalid *types.ErrInvalidEvidence
 	forged := *e.(*types.DuplicateVoteEvidence)
-	forged.VoteA, forged.VoteB = c.signedTwice(0, 1, 1, 0)
+	forged.VoteA, forged.VoteB = c.signedTwice(1, 1, 1, 0)
 	forged.VoteB.Signature = forged.VoteA.Signature
 	require.ErrorAs(t, l.evidence.AddEvidence(&forged), &invalid)
-	require.Equal(t, 1, l.evidence.pending(0))
-	c.stop(0)
-	c.start(0)
-	require.Equal(t, 1, c.loglets[0].evidence.pending(0), "it is still to be told")
-	c.append(0, 1)
-	c.eventually("it is told", func() bool {
-		c.append(0, 1)
-		return c.loglets[0].evidence.Size() == 0
+	require.Equal(t, 1, l.evidence.pending(1))
+	c.Stop(1)
+	c.Start(1)
+	require.Equal(t, 1, c.Loglet(1).evidence.pending(1), "it is still to be told")
+	c.Append(1, 1)
+	c.Eventually("it is told", func() bool {
+		c.Append(1, 1)
+		return c.Loglet(1).evidence.Size() == 0
 	})
-	pieces, _ := c.loglets[0].app.offences.sum()
+	pieces, _ := c.Loglet(1).app.offences.sum()
 	require.EqualValues(t, 1, pieces)
 }
 
@@ -127,8 +125,8 @@ func TestRetain(t *testing.T) {
 func TestStranger(t *testing.T) {
 	testenv.NotShort(t)
 	c := newCluster(t, 4, nil)
-	c.start(0, 1, 2) // the stranger uses the last member's key in one case
-	c.append(0, 1)
+	c.Start(1, 2, 3) // the stranger uses the last member's key in one case
+	c.Append(1, 1)
 	outside := newTown(t, 1)
 	for name, change := range map[string]func(seg *consensus.Segment, o *Options){
 		"no member": func(seg *consensus.Segment, o *Options) { // it believes to be a member
@@ -139,7 +137,7 @@ func TestStranger(t *testing.T) {
 		},
 		"another epoch": func(seg *consensus.Segment, _ *Options) { seg.Identity[0]++ },
 	} {
-		seg := c.stores[0].Segments()[0]
+		seg := c.Store(1).Segments()[0]
 		opts := c.town.options(3)
 		var dials atomic.Int64
 		opts.Address = func(m consensus.Member, parity int) string {
@@ -151,14 +149,14 @@ func TestStranger(t *testing.T) {
 		id := peerID(consensus.Member{NodeKey: publicKey(opts.NodeKey)})
 		engine, err := New(opts)
 		require.NoError(t, err)
-		require.NoError(t, engine.Prepare(c.ctx, newStore(t, vfs.NewMem(), c.town.spec()), seg), name)
-		c.eventually("it has tried", func() bool {
-			for _, l := range c.loglets[:3] {
+		require.NoError(t, engine.Prepare(c.Context(), newStore(t, vfs.NewMem(), c.town.spec()), seg), name)
+		c.Eventually("it has tried", func() bool {
+			for _, l := range c.loglets() {
 				require.False(t, l.peers.Peers().Has(id), "%s: a member has taken it", name)
 			}
 			return dials.Load() > 8
 		})
 		require.NoError(t, engine.Close())
 	}
-	c.append(0, 1)
+	c.Append(1, 1)
 }

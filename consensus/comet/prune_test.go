@@ -15,20 +15,20 @@ import (
 )
 
 // prune lets a member prune the first epoch.
-func (c *cluster) prune(i int) (shed bool) {
+func (c *cluster) prune(id uint64) (shed bool) {
 	c.Helper()
-	shed, err := c.engines[i].Prune(c.ctx, c.stores[i], c.stores[i].Segments()[0])
+	shed, err := c.engine(id).Prune(c.Context(), c.Store(id), c.Store(id).Segments()[0])
 	require.NoError(c, err)
 	return shed
 }
 
 // keeps reports whether a member has some bytes in its blocks or in its write-ahead log.
-func (c *cluster) keeps(i int, text []byte) (blocks, wal bool) {
-	require.NoError(c, c.stores[i].EngineArea(1).Scan([]byte{0}, []byte{0xff}, func(_, v []byte) error {
+func (c *cluster) keeps(id uint64, text []byte) (blocks, wal bool) {
+	require.NoError(c, c.Store(id).EngineArea(1).Scan([]byte{0}, []byte{0xff}, func(_, v []byte) error {
 		blocks = blocks || bytes.Contains(v, text)
 		return nil
 	}))
-	files, err := filepath.Glob(filepath.Join(c.engines[i].opts.Dir, "*", "*"))
+	files, err := filepath.Glob(filepath.Join(c.engine(id).opts.Dir, "*", "*"))
 	require.NoError(c, err)
 	for _, file := range files {
 		content, err := os.ReadFile(file)
@@ -39,10 +39,10 @@ func (c *cluster) keeps(i int, text []byte) (blocks, wal bool) {
 }
 
 // appendSecret appends a record with random bytes, and returns it with its LSN.
-func (c *cluster) appendSecret(member int) (consensus.Record, consensus.LSN) {
-	r := c.record()
+func (c *cluster) appendSecret(member uint64) (consensus.Record, consensus.LSN) {
+	r := c.Record()
 	r.Payload = []byte(rand.Text())
-	offset, err := c.loglets[member].Append(c.ctx, r)
+	offset, err := c.Loglet(member).Append(c.Context(), r)
 	require.NoError(c, err)
 	return r, 1 + consensus.LSN(offset)
 }
@@ -51,24 +51,24 @@ func (c *cluster) appendSecret(member int) (consensus.Record, consensus.LSN) {
 // Anchors prove the entries of the pruned blocks, and nothing else. The member restarts.
 func TestPruneShed(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	stop := c.load(0, 0, 0, 0)
-	c.eventually("there are entries", func() bool { return c.stores[0].Next() > testenv.Size[consensus.LSN](20, 20, 3*anchorEvery) })
+	stop := c.Load(16, 1)
+	c.Eventually("there are entries", func() bool { return c.Store(1).Next() > testenv.Size[consensus.LSN](20, 20, 3*anchorEvery) })
 	stop()
-	secret, last := c.appendSecret(0)
-	require.False(t, c.prune(0))
-	c.eventually("both have it", func() bool { blocks, wal := c.keeps(0, secret.Payload); return blocks && wal })
-	require.NoError(t, c.stores[0].DropPayloads(c.ctx, secret.App, last))
-	require.True(t, c.prune(0))
-	c.eventually("it is gone", func() bool { c.prune(0); blocks, wal := c.keeps(0, secret.Payload); return !blocks && !wal })
+	secret, last := c.appendSecret(1)
+	require.False(t, c.prune(1))
+	c.Eventually("both have it", func() bool { blocks, wal := c.keeps(1, secret.Payload); return blocks && wal })
+	require.NoError(t, c.Store(1).DropPayloads(c.Context(), secret.App, last))
+	require.True(t, c.prune(1))
+	c.Eventually("it is gone", func() bool { c.prune(1); blocks, wal := c.keeps(1, secret.Payload); return !blocks && !wal })
 
-	c.stop(0)
-	c.start(0)
-	c.append(0, 1)
-	seg := c.stores[0].Segments()[0]
-	entries := c.agree(0)
+	c.Stop(1)
+	c.Start(1)
+	c.Append(1, 1)
+	seg := c.Store(1).Segments()[0]
+	entries := c.Agree(1)
 	for i := 0; i < int(last); i += 1 + int(last)/50 {
 		e := entries[i]
-		proof, err := c.engines[0].Attest(c.stores[0], seg, e.LSN)
+		proof, err := c.engine(1).Attest(c.Store(1), seg, e.LSN)
 		require.NoError(t, err)
 		require.EqualValues(t, anchorVersion, proof[0])
 		require.NoError(t, Verify(seg, e.LSN, e.Digest, proof), "lsn %d", e.LSN)
@@ -77,7 +77,7 @@ func TestPruneShed(t *testing.T) {
 		require.ErrorIs(t, Verify(seg, e.LSN, e.Digest, proof[:len(proof)-1]), consensus.ErrInvalid)
 	}
 
-	raw, err := c.engines[0].Attest(c.stores[0], seg, 1)
+	raw, err := c.engine(1).Attest(c.Store(1), seg, 1)
 	require.NoError(t, err)
 	p, err := decodeProof(raw)
 	require.NoError(t, err)
@@ -95,50 +95,50 @@ func TestPruneShed(t *testing.T) {
 
 // TestPruneWaitsForMembers: the blocks that an absent member needs stay, up to MaxHeldBytes.
 func TestPruneWaitsForMembers(t *testing.T) {
-	c := newCluster(t, 4, func(i int, o *Options) {
-		if i == 1 {
+	c := newCluster(t, 4, func(id uint64, o *Options) {
+		if id == 2 {
 			o.MaxHeldBytes = 1
 		}
 	})
-	c.town.params = map[string]string{"timeout_propose": "20ms"} // one member is down
-	c.start(0, 1, 2, 3)
-	c.append(3, 1)
-	c.stop(3)
-	c.append(0, 2)
-	secret, last := c.appendSecret(0)
-	c.append(0, 2)
-	c.agree(0, 1, 2)
-	for i := range 2 {
-		require.NoError(t, c.stores[i].DropPayloads(c.ctx, secret.App, last))
-		c.prune(i)
-		blocks, _ := c.keeps(i, secret.Payload)
-		require.Equal(t, i == 0, blocks, "member %d", i)
+	c.Spec.Params = map[string]string{"timeout_propose": "20ms"} // one member is down
+	c.Start(1, 2, 3, 4)
+	c.Append(4, 1)
+	c.Stop(4)
+	c.Append(1, 2)
+	secret, last := c.appendSecret(1)
+	c.Append(1, 2)
+	c.Agree(1, 2, 3)
+	for _, id := range []uint64{1, 2} {
+		require.NoError(t, c.Store(id).DropPayloads(c.Context(), secret.App, last))
+		c.prune(id)
+		blocks, _ := c.keeps(id, secret.Payload)
+		require.Equal(t, id == 1, blocks, "member %d", id)
 	}
-	c.start(3)
-	c.append(3, 1)
-	c.eventually("the blocks go", func() bool { c.prune(0); blocks, _ := c.keeps(0, secret.Payload); return !blocks })
+	c.Start(4)
+	c.Append(4, 1)
+	c.Eventually("the blocks go", func() bool { c.prune(1); blocks, _ := c.keeps(1, secret.Payload); return !blocks })
 }
 
 // TestPruneEnded: an epoch that has ended loses its blocks, headers and write-ahead log too.
 func TestPruneEnded(t *testing.T) {
 	c := startCluster(t, 1, nil)
-	c.append(0, 5)
-	require.NoError(t, c.stores[0].DropPayloads(c.ctx, c.record().App, 5))
-	require.True(t, c.prune(0))
+	c.Append(1, 5)
+	require.NoError(t, c.Store(1).DropPayloads(c.Context(), c.Record().App, 5))
+	require.True(t, c.prune(1))
 	keys := func(prefix string) (n int) {
-		require.NoError(t, c.stores[0].EngineArea(1).Scan([]byte(prefix), []byte(prefix+"\xff"), func(_, _ []byte) error { n++; return nil }))
+		require.NoError(t, c.Store(1).EngineArea(1).Scan([]byte(prefix), []byte(prefix+"\xff"), func(_, _ []byte) error { n++; return nil }))
 		return n
 	}
 	for _, prefix := range []string{"bH:2", "bC:2", "svalidatorsKey:2"} {
 		require.Positive(t, keys(prefix), "evidence needs %s", prefix)
 	}
-	secret, last := c.appendSecret(0)
-	_, err := c.loglets[0].Append(c.ctx, c.town.seal())
+	secret, last := c.appendSecret(1)
+	_, err := c.Loglet(1).Append(c.Context(), c.town.seal())
 	require.NoError(t, err)
-	require.NoError(t, c.loglets[0].Close())
-	require.NoError(t, c.stores[0].DropPayloads(c.ctx, secret.App, last))
-	require.True(t, c.prune(0))
-	blocks, wal := c.keeps(0, secret.Payload)
+	require.NoError(t, c.Loglet(1).Close())
+	require.NoError(t, c.Store(1).DropPayloads(c.Context(), secret.App, last))
+	require.True(t, c.prune(1))
+	blocks, wal := c.keeps(1, secret.Payload)
 	require.False(t, blocks || wal)
 	for _, prefix := range []string{"bH:2", "bC:2", "svalidatorsKey:2"} {
 		require.Zero(t, keys(prefix), prefix)

@@ -108,29 +108,27 @@ func TestSignerCorrupt(t *testing.T) {
 // other votes for this round, and order again nevertheless.
 func TestLostVotes(t *testing.T) {
 	c := startCluster(t, 4, nil)
-	c.append(0, 3)
-	c.agree(0, 1, 2, 3)
-	c.eventually("all have the last block", func() bool {
-		return !slices.ContainsFunc(c.loglets, func(l *loglet) bool { return l.replica.Applied() != c.loglets[0].replica.Applied() })
+	c.Append(1, 3)
+	c.Agree(1, 2, 3, 4)
+	c.Eventually("all have the last block", func() bool {
+		return !slices.ContainsFunc(c.loglets(), func(l *loglet) bool { return l.replica.Applied() != c.Loglet(1).replica.Applied() })
 	})
-	chain := c.loglets[0].node.chainID
-	for i := range c.loglets {
-		c.stop(i)
-	}
-	for i := range c.loglets {
-		c.create(i)
-		s, err := openSigner(c.stores[i].EngineArea(1), key("votes", i))
+	chain := c.Loglet(1).node.chainID
+	c.Stop(1, 2, 3, 4)
+	for _, id := range c.IDs() {
+		c.Create(id)
+		s, err := openSigner(c.Store(id).EngineArea(1), votesKey(id))
 		require.NoError(t, err)
-		replica, err := c.stores[i].Replica(1)
+		replica, err := c.Store(id).Replica(1)
 		require.NoError(t, err)
 		next := int64(replica.Applied()) + 1
 		// A member may have voted for an empty block before it was stopped.
-		if err := s.SignVote(chain, vote(cmtproto.PrevoteType, next, 0, byte(1+i), 1)); !errors.Is(err, errConflict) {
+		if err := s.SignVote(chain, vote(cmtproto.PrevoteType, next, 0, byte(id), 1)); !errors.Is(err, errConflict) {
 			require.NoError(t, err)
 		}
 	}
-	for i := range c.loglets {
-		c.open(i)
+	for _, id := range c.IDs() {
+		c.Open(id)
 	}
-	c.append(0, 3)
+	c.Append(1, 3)
 }
