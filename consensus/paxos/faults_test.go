@@ -335,7 +335,7 @@ func TestRejoin(t *testing.T) {
 		c.append(1, 40, 100<<10)
 		state, err := c.Store(1).Snapshot(c.Context(), 55)
 		require.NoError(c, err)
-		time.Sleep(time.Second)
+		c.AwaitStored(82, 2)
 		require.NoError(c, errors.Join(c.Store(1).Trim(50), c.Store(2).Trim(50)))
 		c.Start(3)
 		time.Sleep(2 * time.Second)

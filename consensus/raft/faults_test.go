@@ -181,6 +181,7 @@ func TestAwayByLog(t *testing.T) {
 		_, err := c.Loglet(up).Append(c.Context(), r)
 		require.NoError(t, err)
 	}
+	c.AwaitStored(104, c.Others(away)...)
 	c.Stop(c.Others(away)...) // so that applied entries have become references
 	c.Start(c.IDs()...)
 	c.Append(away, 1)
@@ -207,6 +208,7 @@ func TestAwayBySnapshot(t *testing.T) {
 	c.Stop(away)
 	up := c.leader(away)
 	c.Append(up, 100)
+	c.AwaitStored(103, c.Others(away)...) // so that any leader has compacted its log
 	fail.Store(5)
 	c.Start(away)
 	c.Eventually("some entries", func() bool { return c.tail(away) > 30 })
@@ -241,6 +243,7 @@ func TestAwayWithoutPayloads(t *testing.T) {
 	c.Stop(away)
 	c.Append(c.leader(away), 100)
 	up := c.Others(away)
+	c.AwaitStored(103, up...)
 	c.Stop(up...) // so that applied entries have become references
 	c.Start(up...)
 	for _, id := range up {
@@ -282,6 +285,7 @@ func TestForgedFetch(t *testing.T) {
 	away := c.Others(c.leader())[0]
 	c.Stop(away)
 	c.Append(c.leader(away), 40)
+	c.AwaitStored(40, c.Others(away)...) // so that any leader has compacted its log
 	c.Start(away)
 	c.Eventually("a snapshot", func() bool { return c.Loglet(away).Status().State == stateInstalling })
 	require.Zero(t, c.tail(away))
@@ -498,7 +502,7 @@ func TestLostDisk(t *testing.T) {
 	c.SetDisk(victim, old)
 	c.Start(victim)
 	failed := func() bool { return c.Loglet(victim).Status().State == consensus.StateFailed }
-	c.Eventually("it stops, or is brought up", func() bool { return failed() || c.tail(victim) == 23 })
+	c.Eventually("it stops, or is brought up", func() bool { return failed() || c.Store(victim).Next() == 24 })
 	if failed() {
 		_, err := c.Loglet(victim).Append(c.Context(), c.Record())
 		require.ErrorIs(t, err, consensus.ErrCorrupt)

@@ -32,7 +32,7 @@ func TestRejoin(t *testing.T) {
 	up := c.leader(away)
 	c.Append(up, 100)
 	other := c.Others(away, up)[0]
-	c.Eventually("the other has all", func() bool { return c.tail(other) == 103 })
+	c.AwaitStored(103, other)
 	for _, id := range []uint64{up, other} {
 		require.NoError(t, c.Store(id).Trim(60))
 	}
@@ -67,7 +67,7 @@ func TestRejoin(t *testing.T) {
 	require.ErrorIs(t, err, consensus.ErrTrimmed)
 	same := func() {
 		tail := c.tail(away)
-		c.Eventually("the other has it too", func() bool { return c.tail(up) >= tail })
+		c.AwaitStored(consensus.LSN(tail), up)
 		want, err := c.Store(up).Read(c.Context(), 81, 1+consensus.LSN(tail))
 		require.NoError(t, err)
 		got, err := c.Store(away).Read(c.Context(), 81, 1+consensus.LSN(tail))
