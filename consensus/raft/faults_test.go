@@ -61,93 +61,96 @@ func TestFollowerCrash(t *testing.T) {
 // TestLeaderPartition: a leader that is cut off acknowledges nothing and has no consistent tail,
 // while the others continue.
 func TestLeaderPartition(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	old := c.leader()
-	c.Append(old, 5)
-	c.Cut(old)
+	inBubble(t, 3, nil, func(c *cluster) {
+		old := c.leader()
+		c.Append(old, 5)
+		c.Cut(old)
 
-	ctx, cancel := context.WithCancel(c.Context())
-	r := c.Record()
-	var wait sync.WaitGroup
-	var appendErr, tailErr error
-	wait.Go(func() { _, appendErr = c.Loglet(old).Append(ctx, r) })
-	wait.Go(func() { _, tailErr = c.Loglet(old).Tail(ctx, consensus.Consistent) })
-	next := c.leader(old)
-	c.Append(next, 5)
-	tail, err := c.Loglet(next).Tail(c.Context(), consensus.Consistent)
-	require.NoError(t, err)
-	require.EqualValues(t, 10, tail.Offset)
-	c.Eventually("the old leader steps down", func() bool { return c.Loglet(old).DriverStatus().Role != "leader" })
-	cancel()
-	wait.Wait()
-	require.ErrorIs(t, appendErr, consensus.ErrUnknownFate)
-	require.ErrorIs(t, tailErr, context.Canceled)
-	require.EqualValues(t, 5, c.tail(old))
+		ctx, cancel := context.WithCancel(c.Context())
+		r := c.Record()
+		var wait sync.WaitGroup
+		var appendErr, tailErr error
+		wait.Go(func() { _, appendErr = c.Loglet(old).Append(ctx, r) })
+		wait.Go(func() { _, tailErr = c.Loglet(old).Tail(ctx, consensus.Consistent) })
+		next := c.leader(old)
+		c.Append(next, 5)
+		tail, err := c.Loglet(next).Tail(c.Context(), consensus.Consistent)
+		require.NoError(c, err)
+		require.EqualValues(c, 10, tail.Offset)
+		c.Eventually("the old leader steps down", func() bool { return c.Loglet(old).DriverStatus().Role != "leader" })
+		cancel()
+		wait.Wait()
+		require.ErrorIs(c, appendErr, consensus.ErrUnknownFate)
+		require.ErrorIs(c, tailErr, context.Canceled)
+		require.EqualValues(c, 5, c.tail(old))
 
-	c.Heal()
-	o, err := c.Try(old, r, c.Timeout) // again, under the same id
-	require.NoError(t, err)
-	require.GreaterOrEqual(t, int(o), 10)
-	c.Agree()
+		c.Heal()
+		o, err := c.Try(old, r, c.Timeout) // again, under the same id
+		require.NoError(c, err)
+		require.GreaterOrEqual(c, int(o), 10)
+		c.Agree()
+	})
 }
 
 // TestDamagedVote: a member whose file of an uncommitted payload has rotted does not stay the leader,
 // although its log is the longest.
 func TestDamagedVote(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	old := c.leader()
-	others, disk := c.Others(old), c.Disk(old)
-	c.Append(old, 1)
-	c.Stop(others...)
-	var files []string
-	for len(files) == 0 { // the member proposes only while it takes itself for the leader
-		r := c.Record()
-		r.Payload = make([]byte, consensus.FilePayloadBytes)
-		_, err := c.Try(old, r, 100*time.Millisecond)
-		require.Error(t, err)
-		if files, _ = disk.List("log/payloads"); len(files) == 0 {
-			c.Start(others...)
-			old = c.leader()
-			others, disk = c.Others(old), c.Disk(old)
-			c.Stop(others...)
+	inBubble(t, 3, nil, func(c *cluster) {
+		old := c.leader()
+		others, disk := c.Others(old), c.Disk(old)
+		c.Append(old, 1)
+		c.Stop(others...)
+		var files []string
+		for len(files) == 0 { // the member proposes only while it takes itself for the leader
+			r := c.Record()
+			r.Payload = make([]byte, consensus.FilePayloadBytes)
+			_, err := c.Try(old, r, 100*time.Millisecond)
+			require.Error(c, err)
+			if files, _ = disk.List("log/payloads"); len(files) == 0 {
+				c.Start(others...)
+				old = c.leader()
+				others, disk = c.Others(old), c.Disk(old)
+				c.Stop(others...)
+			}
 		}
-	}
-	c.Stop(old)
-	f, err := disk.Create("log/payloads/"+files[0], vfs.WriteCategoryUnspecified)
-	require.NoError(t, err)
-	require.NoError(t, f.Close())
+		c.Stop(old)
+		f, err := disk.Create("log/payloads/"+files[0], vfs.WriteCategoryUnspecified)
+		require.NoError(c, err)
+		require.NoError(c, f.Close())
 
-	c.Start(old, others[0])
-	c.Eventually("the damaged member stops", func() bool { return c.Loglet(old).Stopped() != nil })
-	require.ErrorIs(t, c.Loglet(old).Stopped(), consensus.ErrCorrupt)
-	c.Start(others[1])
-	c.Append(others[0], 1)
+		c.Start(old, others[0])
+		c.Eventually("the damaged member stops", func() bool { return c.Loglet(old).Stopped() != nil })
+		require.ErrorIs(c, c.Loglet(old).Stopped(), consensus.ErrCorrupt)
+		c.Start(others[1])
+		c.Append(others[0], 1)
+	})
 }
 
 // TestAsymmetricCut: a leader that nobody hears is replaced. A leader that hears nobody steps down.
 // Neither causes endless elections.
 func TestAsymmetricCut(t *testing.T) {
 	for _, mute := range []bool{true, false} {
-		c := startCluster(t, 3, nil)
-		old := c.leader()
-		c.Append(old, 3)
-		if mute {
-			c.Net.Sever([]uint64{old}, c.Others(old))
-		} else {
-			c.Net.Sever(c.Others(old), []uint64{old})
-		}
-		next := c.leader(old)
-		c.Append(next, 3)
-		term := c.Loglet(next).DriverStatus().Term
-		for range 20 { // while the cut lasts
-			c.Append(next, 1)
-			_, err := c.Loglet(next).Tail(c.Context(), consensus.Consistent)
-			require.NoError(t, err)
-		}
-		require.LessOrEqual(t, c.Loglet(next).DriverStatus().Term, term+2)
-		c.Heal()
-		c.Append(old, 1)
-		c.Agree()
+		inBubble(t, 3, nil, func(c *cluster) {
+			old := c.leader()
+			c.Append(old, 3)
+			if mute {
+				c.Net.Sever([]uint64{old}, c.Others(old))
+			} else {
+				c.Net.Sever(c.Others(old), []uint64{old})
+			}
+			next := c.leader(old)
+			c.Append(next, 3)
+			term := c.Loglet(next).DriverStatus().Term
+			for range 20 { // while the cut lasts
+				c.Append(next, 1)
+				_, err := c.Loglet(next).Tail(c.Context(), consensus.Consistent)
+				require.NoError(c, err)
+			}
+			require.LessOrEqual(c, c.Loglet(next).DriverStatus().Term, term+2)
+			c.Heal()
+			c.Append(old, 1)
+			c.Agree()
+		})
 	}
 }
 
@@ -326,7 +329,7 @@ func TestStrangers(t *testing.T) {
 // TestLag: a node whose application lags hands the lead over, and does not take it back.
 func TestLag(t *testing.T) {
 	var lagging atomic.Uint64
-	c := startCluster(t, 3, func(id uint64, o *Options) {
+	inBubble(t, 3, func(id uint64, o *Options) {
 		o.MaxLag = 10
 		o.Applied = func() consensus.LSN {
 			if lagging.Load() == id {
@@ -334,28 +337,29 @@ func TestLag(t *testing.T) {
 			}
 			return 1 << 40
 		}
+	}, func(c *cluster) {
+		old := c.leader()
+		c.Append(old, 20)
+		lagging.Store(old)
+		next := c.leader(old)
+		c.Append(old, 1)
+		require.Equal(c, "follower", c.Loglet(old).DriverStatus().Role)
+
+		// Without a leader, the third member campaigns, and the lagging one does not.
+		third := c.Others(old, next)[0]
+		c.Stop(next)
+		require.Equal(c, third, c.leader(old)) // at first old may lead, to bring the other up to date
+		c.Start(next)
+		c.Agree()
+
+		// If all others are away, a slow leader is better than none.
+		c.Append(old, 1)
+		c.Stop(old)
+		c.leader()
+		c.Start(old)
+		c.Append(old, 1)
+		c.Agree()
 	})
-	old := c.leader()
-	c.Append(old, 20)
-	lagging.Store(old)
-	next := c.leader(old)
-	c.Append(old, 1)
-	require.Equal(t, "follower", c.Loglet(old).DriverStatus().Role)
-
-	// Without a leader, the third member campaigns, and the lagging one does not.
-	third := c.Others(old, next)[0]
-	c.Stop(next)
-	require.Equal(t, third, c.leader(old)) // at first old may lead, to bring the other up to date
-	c.Start(next)
-	c.Agree()
-
-	// If all others are away, a slow leader is better than none.
-	c.Append(old, 1)
-	c.Stop(old)
-	c.leader()
-	c.Start(old)
-	c.Append(old, 1)
-	c.Agree()
 }
 
 // TestLagAlone: if all members lag, they still have a leader.
@@ -408,28 +412,29 @@ func TestNotMember(t *testing.T) {
 
 // TestSlowFollower: one slow disk delays no appends, and causes no elections.
 func TestSlowFollower(t *testing.T) {
-	c := startCluster(t, 3, nil)
-	leader := c.leader()
-	if leader == 3 {
-		c.Stop(3)
-		leader = c.leader(3)
-		c.Start(3)
-	}
-	c.Append(leader, 1)
-	c.Agree()
-	term := c.Loglet(leader).DriverStatus().Term
-	c.OnSync(3, func() error {
-		time.Sleep(200 * time.Millisecond) // the fault, not a wait for something
-		return nil
+	inBubble(t, 3, nil, func(c *cluster) {
+		leader := c.leader()
+		if leader == 3 {
+			c.Stop(3)
+			leader = c.leader(3)
+			c.Start(3)
+		}
+		c.Append(leader, 1)
+		c.Agree()
+		term := c.Loglet(leader).DriverStatus().Term
+		c.OnSync(3, func() error {
+			time.Sleep(200 * time.Millisecond) // the fault, not a wait for something
+			return nil
+		})
+		begun := time.Now()
+		const n = 100
+		c.Append(leader, n)
+		require.Less(c, time.Since(begun), n*100*time.Millisecond)
+		c.OnSync(3, nil)
+		c.Append(3, 1)
+		c.Agree()
+		require.Equal(c, term, c.Loglet(leader).DriverStatus().Term)
 	})
-	begun := time.Now()
-	const n = 100
-	c.Append(leader, n)
-	require.Less(t, time.Since(begun), n*100*time.Millisecond)
-	c.OnSync(3, nil)
-	c.Append(3, 1)
-	c.Agree()
-	require.Equal(t, term, c.Loglet(leader).DriverStatus().Term)
 }
 
 // TestFailedSync: a failed write ends the loglet, through the store's fatal path. Nothing is

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -561,7 +562,9 @@ func TestWipedDisk(t *testing.T) {
 
 // TestRefusedRequests: requests that are unauthorised, impossible or for another epoch change
 // nothing.
-func TestRefusedRequests(t *testing.T) {
+func TestRefusedRequests(t *testing.T) { synctest.Test(t, testRefusedRequests) }
+
+func testRefusedRequests(t *testing.T) {
 	v := newVillage(t, 3, 1, 2, 3)
 	for _, n := range v.nodes {
 		n.start()
@@ -763,7 +766,9 @@ func TestDivergence(t *testing.T) {
 
 // TestAppendedOnce: one Append makes one entry, even if its member was cut off from the answer
 // while more than W other entries were ordered, and hands the record to the leader again.
-func TestAppendedOnce(t *testing.T) {
+func TestAppendedOnce(t *testing.T) { synctest.Test(t, testAppendedOnce) }
+
+func testAppendedOnce(t *testing.T) {
 	const window = 64
 	v := newVillageWindow(t, window, 3, 1, 2, 3)
 	for _, n := range v.nodes {
