@@ -40,8 +40,8 @@ type townsman struct {
 }
 
 // newTown makes a town of n nodes, of which the first members order. grace is how long a
-// reconfiguration waits for the other next members after a quorum is ready. A member that comes
-// later observes.
+// reconfiguration waits for the other next members after a quorum is ready. It waits for new
+// members in any case, because a member that came later could not vote.
 func newTown(t testing.TB, n, members uint64, grace time.Duration) *town {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testenv.Timeout)
 	t.Cleanup(cancel)
@@ -103,7 +103,7 @@ func (w *town) open(id uint64) {
 		Engines:  map[string]consensus.Engine{raft.Name: consensus.EngineFunc(n.raft)},
 		Observe:  observer.Engine(observer.Options{Peers: peers, CheckInterval: quick}),
 		Switcher: virtual.SwitcherOptions{AskAfter: 200 * time.Millisecond},
-		Attempt:  virtual.AttemptOptions{Grace: w.grace},
+		Attempt:  virtual.AttemptOptions{Grace: w.grace, AwaitNew: true},
 		OnChain: func(chain, prepared []consensus.Segment) {
 			n.directory.Set(peer.View{Segments: chain, Prepared: prepared, Observers: w.keys(), Bootstrap: w.places})
 		},

@@ -88,6 +88,7 @@ func TestFreshNetwork(t *testing.T) {
 // instead, and reports why, and how it can become a member again.
 func TestLostDiskAfterInit(t *testing.T) {
 	v := newFreshVillage(t, 1, 2, 3)
+	v.grace = testenv.Timeout
 	for _, n := range v.nodes {
 		n.start()
 	}
@@ -117,7 +118,6 @@ func TestLostDiskAfterInit(t *testing.T) {
 	lost.stop()
 	lost.start() // it remembers
 	require.Contains(t, v.status(lost.id).Notice, "seen this node with another disk")
-	v.grace = testenv.Timeout
 	v.reconfigure(1, v.specOf(raft.Name, 1, 2, 3))
 	v.role(lost.id, consensus.Orders)
 	v.check(acked, 1, 2, 3)

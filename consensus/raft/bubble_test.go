@@ -83,7 +83,7 @@ type bubble struct {
 func playBubble(t *testing.T, seed uint64) bubbleStats {
 	v := newVillage(t, 5, 1, 2, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
-	v.ctx = ctx
+	v.ctx, v.limit = ctx, 2*time.Second
 	b := &bubble{village: v, rng: rand.New(rand.NewPCG(seed, 2))}
 	v.Cleanup(func() { // a bubble must end even if its test has failed
 		cancel()

@@ -41,6 +41,11 @@ type village struct {
 	// grace is how long a reconfiguration waits for the remaining next members after a quorum is
 	// ready. Later ones are not vouched for, and observe.
 	grace time.Duration
+	// awaitNew makes a reconfiguration wait for new members even after the grace.
+	awaitNew bool
+	// limit is how long a reconfiguration waits for a quorum. Like grace and awaitNew, a node reads it
+	// when it starts.
+	limit time.Duration
 }
 
 type villager struct {
@@ -73,7 +78,7 @@ func newVillage(t testing.TB, nodes int, members ...uint64) *village {
 func newVillageWindow(t testing.TB, window, nodes int, members ...uint64) *village {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testenv.Timeout)
 	t.Cleanup(cancel)
-	v := &village{TB: t, ctx: ctx, net: logtest.NewNetwork(1), admin: key("administrator", 0), epoch: 1, window: window, grace: 100 * time.Millisecond, remedy: "ask an administrator"}
+	v := &village{TB: t, ctx: ctx, net: logtest.NewNetwork(1), admin: key("administrator", 0), epoch: 1, window: window, grace: 100 * time.Millisecond, limit: testenv.Timeout, remedy: "ask an administrator"}
 	t.Cleanup(v.net.Close)
 	for i := range nodes {
 		v.nodes = append(v.nodes, &villager{village: v, id: uint64(i) + 1, key: key("node", i), disk: vfs.NewCrashableMem(), diverged: make(chan error, 1)})
@@ -129,7 +134,7 @@ func (n *villager) open() error {
 		Self:     n.key,
 		Peers:    n,
 		Switcher: virtual.SwitcherOptions{AskAfter: 200 * time.Millisecond, AskEvery: 200 * time.Millisecond},
-		Attempt:  virtual.AttemptOptions{Grace: v.grace, Timeout: 2 * time.Second, Connect: 200 * time.Millisecond},
+		Attempt:  virtual.AttemptOptions{Grace: v.grace, AwaitNew: v.awaitNew, Timeout: v.limit, Connect: 200 * time.Millisecond},
 		OnFatal:  func(err error) { v.Errorf("node %d: %v", n.id, err) },
 	})
 	if err != nil {
@@ -517,6 +522,7 @@ func TestReconfigure(t *testing.T) {
 // after its last segment and the next segment have both ended.
 func TestReconfigureWithoutOne(t *testing.T) {
 	v := newVillage(t, 4, 1, 2, 3)
+	v.awaitNew = true // the quorum needs the vote of node 4 while node 1 is down
 	for _, n := range v.nodes {
 		n.start()
 	}
@@ -566,6 +572,7 @@ func TestRefusedRequests(t *testing.T) { synctest.Test(t, testRefusedRequests) }
 
 func testRefusedRequests(t *testing.T) {
 	v := newVillage(t, 3, 1, 2, 3)
+	v.limit = 2 * time.Second
 	for _, n := range v.nodes {
 		n.start()
 	}
