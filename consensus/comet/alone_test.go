@@ -68,11 +68,11 @@ func TestMarks(t *testing.T) {
 	c.Append(1, 3)
 	wal := c.Loglet(1).wal
 	for range 2 {
-		applied := c.Loglet(1).replica.Applied()
+		replica := c.Loglet(1).replica
 		c.Stop(1)
 		last, err := lastMark(filepath.Join(wal, walFile))
 		require.NoError(t, err)
-		require.Equal(t, int64(applied), last)
+		require.Equal(t, int64(replica.Applied()), last)
 		require.NoError(t, wipeWAL(wal))
 		c.Start(1)
 	}

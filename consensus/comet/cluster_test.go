@@ -49,5 +49,15 @@ func (c *cluster) loglets() (all []*loglet) {
 	return all
 }
 
+// connect waits until all running members are connected to each other. An append proves only that a
+// quorum is.
+func (c *cluster) connect() {
+	c.Helper()
+	all := c.loglets()
+	for _, l := range all {
+		c.Eventually("the members are connected", func() bool { return l.connected() == len(all) })
+	}
+}
+
 // votesKey returns the consensus key of a member.
 func votesKey(id uint64) ed25519.PrivateKey { return key("votes", int(id)-1) }

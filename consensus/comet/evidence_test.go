@@ -75,6 +75,7 @@ func TestFloodOfEvidence(t *testing.T) {
 	skipEvidenceUnderRace(t)
 	c := startCluster(t, 4, nil)
 	c.Append(1, 3)
+	c.connect()
 	for _, l := range c.loglets() {
 		c.Eventually("it can judge evidence of the first height", func() bool { return l.evidence.State().LastBlockHeight >= 2 })
 	}

@@ -47,8 +47,8 @@ func TestOneDown(t *testing.T) {
 func TestNoQuorum(t *testing.T) {
 	c := startCluster(t, 4, nil)
 	c.Append(1, 1)
-	c.Stop(3)
-	c.Stop(4)
+	c.connect()
+	c.Stop(3, 4)
 	waiting := make(chan error, 1)
 	go func() {
 		_, err := c.Loglet(1).Append(c.Context(), c.Record())

@@ -18,9 +18,12 @@ func TestMetrics(t *testing.T) {
 	require.Empty(t, gauges())
 	c := startCluster(t, 1, func(_ uint64, o *Options) { o.Metrics = m })
 	c.Append(1, 3)
+	before := c.Loglet(1).replica.Applied()
 	got := gauges()
 	require.Len(t, got, len(descs))
-	require.EqualValues(t, c.Loglet(1).replica.Applied(), got["ledgerd_comet_height"])
+	height := uint64(got["ledgerd_comet_height"]) // an empty block may come at any time
+	require.LessOrEqual(t, before, height)
+	require.LessOrEqual(t, height, c.Loglet(1).replica.Applied())
 	require.EqualValues(t, 1, got["ledgerd_comet_connected_members"])
 	require.Zero(t, got["ledgerd_comet_evidence"])
 
