@@ -344,7 +344,9 @@ func checkSwitchUnderLoad(tb TB, h Harness) {
 		require.Equal(tb, id, entries[lsn-1].Record.ID)
 	}
 	for i := range seen {
-		require.Equal(tb, entries, seen[i], "reader %d", i)
+		// A reader stops at the last record. A cancelled append through another member may follow it.
+		require.LessOrEqual(tb, len(seen[i]), len(entries), "reader %d", i)
+		require.Equal(tb, entries[:len(seen[i])], seen[i], "reader %d", i)
 	}
 }
 
