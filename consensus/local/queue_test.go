@@ -10,6 +10,7 @@ import (
 
 	"ledgerd/consensus"
 	"ledgerd/consensus/local"
+	"ledgerd/test/testenv"
 )
 
 // A gate is a wall clock that the committer must pass before each commit: a test holds it there,
@@ -68,7 +69,7 @@ func start(ctx context.Context, l *local.Loglet, r consensus.Record) chan result
 // queued waits until n appends are in the queue.
 func queued(t *testing.T, l *local.Loglet, n string) {
 	t.Helper()
-	require.Eventually(t, func() bool { return l.Status().Detail["queued"] == n }, 10*time.Second, time.Millisecond)
+	testenv.Eventually(t, n+" appends are queued", func() bool { return l.Status().Detail["queued"] == n })
 }
 
 // TestGroupCommit: whatever gathers while a commit runs is the next one, within the bound.

@@ -697,17 +697,21 @@ func TestLyingAnswer(t *testing.T) {
 	w.nodes[1].Serve(answering{w.log, func(context.Context, consensus.Record) (consensus.LSN, error) { return 2, nil }})
 	_, err := w.seen.Append(w.ctx, record(9))
 	require.ErrorIs(t, err, consensus.ErrUnknownFate)
-	w.nodes[1].Serve(answering{w.log, func(context.Context, consensus.Record) (consensus.LSN, error) { return 0, consensus.ErrCorrupt }})
-	ctx, cancel := context.WithTimeout(w.ctx, 50*time.Millisecond)
-	defer cancel()
-	_, err = w.seen.Append(ctx, record(9))
+	// answered gives an append up soon after it has reached a member with a fixed answer.
+	answered := func(lsn consensus.LSN, answer error) error {
+		ctx, cancel := context.WithCancel(w.ctx)
+		defer cancel()
+		w.nodes[1].Serve(answering{w.log, func(context.Context, consensus.Record) (consensus.LSN, error) {
+			time.AfterFunc(50*time.Millisecond, cancel)
+			return lsn, answer
+		}})
+		_, err := w.seen.Append(ctx, record(9))
+		return err
+	}
+	err = answered(0, consensus.ErrCorrupt)
 	require.ErrorIs(t, err, consensus.ErrUnknownFate)
 	require.NotErrorIs(t, err, consensus.ErrCorrupt, "that is another's log")
-	w.nodes[1].Serve(answering{w.log, func(context.Context, consensus.Record) (consensus.LSN, error) { return 100, nil }})
-	ctx, cancel = context.WithTimeout(w.ctx, 50*time.Millisecond)
-	defer cancel()
-	_, err = w.seen.Append(ctx, record(9))
-	require.ErrorIs(t, err, consensus.ErrUnknownFate, "it does not come")
+	require.ErrorIs(t, answered(100, nil), consensus.ErrUnknownFate, "it does not come")
 }
 
 // answering is a log that answers appends otherwise.

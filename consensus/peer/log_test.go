@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"connectrpc.com/connect"
 	"github.com/stretchr/testify/require"
@@ -267,13 +266,19 @@ func TestAppendOfUnknownFate(t *testing.T) {
 	}
 	require.Greater(t, log.appends.Load(), int64(10))
 
-	// When the caller has no more time, it is told what is not known.
-	log.answer = func(int64, consensus.LSN, error) (consensus.LSN, error) { return 0, consensus.ErrUnknownFate }
-	short, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
+	// When the caller gives up, it is told what is not known.
+	short, cancel := context.WithCancel(ctx)
 	defer cancel()
+	before := log.appends.Load()
+	log.answer = func(n int64, _ consensus.LSN, _ error) (consensus.LSN, error) {
+		if n > before+1 { // the client has had an answer
+			cancel()
+		}
+		return 0, consensus.ErrUnknownFate
+	}
 	_, err := client.append(short, record(11))
 	require.ErrorIs(t, err, consensus.ErrUnknownFate)
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorIs(t, err, context.Canceled)
 }
 
 // TestAppendRefused: a node without the right to append gets ErrRefused at once, without
