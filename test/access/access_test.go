@@ -54,7 +54,7 @@ func TestAccess(t *testing.T) {
 
 func start(t *testing.T) *network {
 	n := &network{Network: postgres.InitNetwork(t, process.Binary(t), "--apps", "access,counter,kv,postgres,zookeeper")}
-	n.Running = n.Start(t, "env", "LEDGERD_APPS_EXPOSE=*") // which must have no effect
+	n.Running = n.StartUnder(t, "env", "LEDGERD_APPS_EXPOSE=*") // which must have no effect
 	n.set(t, "postgres.writers=node0")
 	require.Contains(t, n.Running[0].Stderr(), "setting=sql.trust_local")
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
@@ -337,8 +337,8 @@ func (n *network) testStop(t *testing.T) {
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n := &network{Network: &postgres.Network{Network: process.Init(t, process.Binary(t), filepath.Join(dir, "net"), 1, "--engine", "local", "--apps", "access")}}
-	node := n.Start(t)[0]
+	n := &network{Network: &postgres.Network{Cluster: process.Init(t, process.Binary(t), filepath.Join(dir, "net"), 1, "--engine", "local", "--apps", "access")}}
+	node := n.StartUnder(t)[0]
 	token := n.run(t, 0, "", "clients", "add", "kept", "ledger:read")
 	for name, rights := range map[string]string{"partial": "log:admin *:raw access:admin", "whole": "log:admin *:raw *:admin access:admin"} {
 		_, stderr, code := process.Run(t, process.Binary(t), "snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", filepath.Join(dir, name),
@@ -352,7 +352,7 @@ func TestRestore(t *testing.T) {
 	n.run(t, 0, "", "snapshot", "create", "--out", filepath.Join(dir, "backup"))
 	require.NoError(t, os.RemoveAll(home.Home(n.Nodes[0].Home).DataDir()))
 	n.run(t, 0, "", "snapshot", "restore", filepath.Join(dir, "backup"))
-	n.Start(t)
+	n.StartUnder(t)
 	require.Equal(t, "kept ledger:read", n.run(t, 0, "", "clients", "whoami", "--token", token))
 }
 
@@ -363,7 +363,7 @@ func TestOpenNetworkCloses(t *testing.T) {
 	dir, ledgerd := t.TempDir(), process.Binary(t)
 	n := process.Init(t, ledgerd, filepath.Join(dir, "net"), 1, "--chain=false", "--apps", "counter")
 	other := process.Init(t, ledgerd, filepath.Join(dir, "other"), 1, "--chain=false", "--apps", "counter")
-	n.Start(t)
+	n.StartUnder(t)
 	_, stderr, code := process.Run(t, ledgerd, "log", "status", "--rpc", n.Nodes[0].HTTP, "--home", other.Nodes[0].Home)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "this node has another home")

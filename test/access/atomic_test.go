@@ -38,7 +38,7 @@ func message(topic string) []object { return []object{{"topic": topic, "value": 
 // startAtomic starts a member, and observers, with atomic commits.
 func startAtomic(t *testing.T, apps, observers string) *network {
 	made := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--engine", "raft", "--apps", apps, "--observers", observers)
-	n := &network{Network: &postgres.Network{Network: made, Running: made.Start(t)}}
+	n := &network{Network: &postgres.Network{Cluster: made, Running: made.StartUnder(t)}}
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
 	require.NoError(t, err)
 	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})

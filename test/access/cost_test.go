@@ -27,8 +27,8 @@ func BenchmarkCost(b *testing.B) {
 	var visits [2]visit
 	for i, binary := range []string{cmp.Or(os.Getenv("LEDGERD_OTHER"), process.Binary(b)), process.Binary(b)} {
 		made := process.Init(b, binary, filepath.Join(b.TempDir(), "net"), 1, "--apps", "kv,zookeeper"+strings.Repeat(",access", i))
-		running := made.Start(b, "env", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN="+made.Addresses(process.PortSQL)[0])
-		visits[i] = visit{network: &network{Network: &postgres.Network{Network: made, Running: running}}, t: b, name: "reader"}
+		running := made.StartUnder(b, "env", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN="+made.Addresses(process.PortSQL)[0])
+		visits[i] = visit{network: &network{Network: &postgres.Network{Cluster: made, Running: running}}, t: b, name: "reader"}
 	}
 	visits[1].token = visits[1].run(b, 0, "", "clients", "add", "reader", "kv:read", "ledger:read", "zookeeper:read")
 	for name, connect := range readers {

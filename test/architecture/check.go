@@ -94,8 +94,9 @@ var rooms = []room{
 	{dir: "consensus/sim", imports: []string{"consensus", local, paxos, raft, comet, hosted, hostedtest}, tests: []string{"consensus/logtest"}, testOnly: true},
 
 	{dir: testenv, testOnly: true},
-	{dir: "test/process", imports: []string{"testnet"}, testOnly: true},
-	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process"}, testOnly: true},
+	{dir: "test/internal/netns", testOnly: true},
+	{dir: "test/process", imports: []string{"testnet", "consensus", logapi, jsonrpc, "test/internal/netns"}, testOnly: true},
+	{dir: "test", imports: []string{cli, logapi, jsonrpc, "rpc", listen, "ledger", "vm", "consensus", "contracts", "web", "testnet", applications, local, paxos, raft, comet, hosted, hostedtest, "consensus/logtest", "consensus/view/viewtest", "consensus/sim", "node", sqlport, "cmd/ledgerd", "test/process", "test/internal/netns"}, testOnly: true},
 }
 
 // topFolders lists the allowed top-level folders. `make build` writes bin.

@@ -38,7 +38,7 @@ var faults = []fault{
 	}},
 	{"kill all nodes", func(b *bank, _ int) func() {
 		b.kill(allNodes...)
-		b.Running = b.Start(b.t, settings...)
+		b.Running = b.StartUnder(b.t, settings...)
 		return func() {}
 	}},
 	{"kill the server", func(b *bank, i int) func() {
@@ -196,7 +196,7 @@ func TestRestore(t *testing.T) {
 		b.ledgerd("snapshot", "restore", "--home", node.Home, backup)
 	}
 	b.recoverLog(allNodes, "--vouch")
-	b.Running = b.Start(t, settings...)
+	b.Running = b.StartUnder(t, settings...)
 	b.audit(allNodes...)
 	b.work(allNodes...)
 	b.audit(allNodes...)

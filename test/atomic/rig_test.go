@@ -48,8 +48,8 @@ var settings = []string{
 func newRig(t *testing.T, binary, apps string) *rig {
 	postgres.Program(t, "postgres")
 	made := process.Init(t, binary, postgres.TempDir(t)+"/net", 3, "--engine", "raft", "--apps", apps)
-	r := &rig{Network: &postgres.Network{Network: made, SQL: made.Addresses(process.PortSQL)}, t: t, binary: binary}
-	r.Running = r.Start(t, settings...)
+	r := &rig{Network: &postgres.Network{Cluster: made, SQL: made.Addresses(process.PortSQL)}, t: t, binary: binary}
+	r.Running = r.StartUnder(t, settings...)
 	return r
 }
 

@@ -33,7 +33,7 @@ import (
 
 // A network has a folder for its backup, which no node uses yet.
 type network struct {
-	*process.Network
+	*process.Cluster
 	t          *testing.T
 	dir, place string
 	nodes      []*process.Node
@@ -49,8 +49,8 @@ func newNetwork(t *testing.T, members int, flags ...string) *network {
 	return networkOf(t, process.Init(t, process.Binary(t), dir, members, flags...))
 }
 
-func networkOf(t *testing.T, made *process.Network) *network {
-	return &network{Network: made, t: t, dir: filepath.Dir(made.Nodes[0].Home), place: t.TempDir(), nodes: make([]*process.Node, len(made.Nodes))}
+func networkOf(t *testing.T, made *process.Cluster) *network {
+	return &network{Cluster: made, t: t, dir: filepath.Dir(made.Nodes[0].Home), place: t.TempDir(), nodes: make([]*process.Node, len(made.Nodes))}
 }
 
 func (n *network) at(name string) string { return filepath.Join(n.dir, name) }
@@ -128,7 +128,7 @@ func (n *network) restoreAll(flags ...string) restored {
 	for _, other := range n.Nodes[1:] {
 		require.Equal(n.t, first, n.restore("--home", other.Home, "--recovery", first.Recovery))
 	}
-	n.nodes = n.Start(n.t)
+	n.nodes = n.StartUnder(n.t)
 	return first
 }
 

@@ -82,7 +82,7 @@ func TestFourDisksLost(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(node.Home, "backup.key"), key, 0o600))
 		n.set(i, strings.ReplaceAll(guide.Block(t, page, "[backup]"), "/mnt/backup", n.place))
 	}
-	n.nodes = n.Start(t)
+	n.nodes = n.StartUnder(t)
 	stop, oldZxid := n.load(1), n.lock(2)
 	for range testenv.Size(2, 2, 15) {
 		n.backedUp(0)
@@ -153,9 +153,9 @@ func TestFourDisksLost(t *testing.T) {
 func TestBeforeDropTable(t *testing.T) {
 	testenv.Shard(t, "operations")
 	pg := postgres.InitNetwork(t, process.Binary(t), "--apps", "postgres,kv,zookeeper,topics,counter")
-	n := networkOf(t, pg.Network)
+	n := networkOf(t, pg.Cluster)
 	n.backUp(0, 1, 2)
-	n.nodes = n.Start(t, "env", exposed)
+	n.nodes = n.StartUnder(t, "env", exposed)
 	c := postgres.Connect(t, postgres.URL(pg.SQL[0], "postgres"))
 	n.backedUp(0) // so the first snapshot lacks the table
 	postgres.Exec(t, c, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
@@ -201,7 +201,7 @@ func TestTimelines(t *testing.T) {
 		t.Run(engine, func(t *testing.T) {
 			n := newNetwork(t, 4)
 			n.backUp(0, 1, 2, 3)
-			n.nodes = n.Start(t)
+			n.nodes = n.StartUnder(t)
 			n.put(0, "raft", 1)
 			n.backedUp(0)
 			first, second := strings.TrimSpace(n.must("keys", "show", "admin.key")), strings.TrimSpace(n.must("keys", "new", "second.key"))
@@ -282,7 +282,7 @@ func TestObserverOfAnAbandonedHistory(t *testing.T) {
 	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--observers", "1")
 	n.backUp(0)
-	n.nodes = n.Start(t)
+	n.nodes = n.StartUnder(t)
 	n.put(0, "kept", 1)
 	until := fmt.Sprint(n.backedUp(0))
 	n.put(0, "abandoned", 1)

@@ -117,7 +117,7 @@ func TestLogServers(t *testing.T) {
 	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--engine", "paxos", "--servers", "2")
 	n.backUp(0)
-	n.nodes = n.Start(t)
+	n.nodes = n.StartUnder(t)
 	testenv.Eventually(t, "the servers drop slots", func() bool {
 		n.put(0, "k", 500)
 		return metric(t, n.Servers[0].Metrics, "logserver_slots")+metric(t, n.Servers[1].Metrics, "logserver_slots") < float64(n.last(0)/2)

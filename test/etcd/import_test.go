@@ -98,7 +98,7 @@ func TestCutImport(t *testing.T) {
 		require.NoError(t, second(from.Txn(ctx).Then(puts...).Commit()))
 	}
 	file, network := save(t, from), process.Init(t, binary, t.TempDir(), 4, "--engine", "comet", "--apps", "kv")
-	nodes, addresses := network.Start(t), network.Addresses(process.PortKV)
+	nodes, addresses := network.StartUnder(t), network.Addresses(process.PortKV)
 	keysAt := func(address string) (count int64) {
 		c := connect(t, address, "")
 		testenv.Retry(t, "the store answers", func() error {

@@ -20,7 +20,7 @@ import (
 func TestLogins(t *testing.T) {
 	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "kv,access")
 	program, sql := etcd.Program(t, "etcdctl"), "LEDGERD_SQL_LISTEN=127.0.0.1:0"
-	node := network.Start(t, "env", sql)[1]
+	node := network.StartUnder(t, "env", sql)[1]
 	add := func(name, right string) string {
 		stdout, stderr, code := process.Run(t, process.Binary(t), "clients", "add", name, right, "--home", network.Nodes[0].Home)
 		require.Zero(t, code, stderr)

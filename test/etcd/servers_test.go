@@ -43,6 +43,6 @@ func start(t testing.TB, target string) *server {
 		return s
 	}
 	network := process.Init(t, process.Binary(t), t.TempDir(), 3, "--engine", target)
-	network.Start(t)
+	network.StartUnder(t)
 	return &server{"ledgerd with " + target, network.Addresses(process.PortKV)}
 }

@@ -33,7 +33,7 @@ import (
 
 // A storeNetwork has members with the key-value store and ZooKeeper.
 type storeNetwork struct {
-	*process.Network
+	*process.Cluster
 	nodes  []*process.Node
 	stores []*clientv3.Client
 }
@@ -42,8 +42,8 @@ type storeNetwork struct {
 func forEngines(t *testing.T, members int, env []string, test func(*testing.T, storeNetwork)) {
 	for _, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		t.Run(engine, func(t *testing.T) {
-			n := storeNetwork{Network: process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), members, "--engine", engine, "--apps", "kv,zookeeper")}
-			n.nodes = n.Start(t, append([]string{"env"}, env...)...)
+			n := storeNetwork{Cluster: process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), members, "--engine", engine, "--apps", "kv,zookeeper")}
+			n.nodes = n.StartUnder(t, append([]string{"env"}, env...)...)
 			for _, node := range n.nodes {
 				n.stores = append(n.stores, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}))
 			}
@@ -142,14 +142,14 @@ func TestSecretLeavesAllFiles(t *testing.T) {
 func TestDamagedValueIsRepaired(t *testing.T) {
 	testenv.NotShort(t)
 	n := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--apps", "kv")
-	node := n.Start(t)[0]
+	node := n.StartUnder(t)[0]
 	c, ctx := dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), testenv.Context(t)
 	_, err := c.Put(ctx, "limit", "balance=1000000")
 	require.NoError(t, err)
 	for _, running := range []bool{false, true} {
 		node.Terminate(t) // it commits
 		if running {
-			node = n.Start(t)[0]
+			node = n.StartUnder(t)[0]
 		}
 		files, err := filepath.Glob(filepath.Join(n.Nodes[0].Home, "data", "apps", "kv-*", "state", "db"))
 		require.NoError(t, err)
@@ -163,7 +163,7 @@ func TestDamagedValueIsRepaired(t *testing.T) {
 			require.NoError(t, file.Close())
 		}
 		if !running {
-			node = n.Start(t)[0]
+			node = n.StartUnder(t)[0]
 		}
 		testenv.Retry(t, "the store answers", func() error {
 			got, err := c.Get(ctx, "limit")

@@ -27,7 +27,7 @@ func TestOtherPortsShowOnlyExposedApplications(t *testing.T) {
 	t.Parallel()
 	n, ctx := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--apps", "kv,zookeeper"), testenv.Context(t)
 	for _, expose := range []string{"", "zookeeper", "kv"} {
-		node := n.Start(t, "env", "LEDGERD_APPS_EXPOSE="+expose, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true")[0]
+		node := n.StartUnder(t, "env", "LEDGERD_APPS_EXPOSE="+expose, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true")[0]
 		_, err := dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}).Put(ctx, "secret-name", "secret-value")
 		require.NoError(t, err)
 

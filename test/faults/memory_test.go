@@ -36,7 +36,7 @@ const nodeMemory = 1 << 30
 func startAlone(t *testing.T) site {
 	t.Helper()
 	n := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--apps", "kv,zookeeper")
-	node := n.Start(t, "env", "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_RPC_JS_TRACERS=true")[0]
+	node := n.StartUnder(t, "env", "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_RPC_JS_TRACERS=true")[0]
 	s := site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), n.Addresses(process.PortZooKeeper)[0], n.Addresses(testnet.PortMetrics)[0]}
 	t.Cleanup(func() {
 		require.Equal(t, "ok\n", s.page(t, "/healthz"))

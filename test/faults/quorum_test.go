@@ -38,7 +38,7 @@ func startSites(t *testing.T, engine string, members int) (sites []site, configu
 	dir := filepath.Join(t.TempDir(), "net")
 	n := process.Init(t, process.Binary(t), dir, members, "--engine", engine, "--apps", "kv,zookeeper", "--observers", "1",
 		"--base-port", fmt.Sprint(testenv.FreePorts(t, 10*members+10)))
-	for i, node := range n.Start(t) {
+	for i, node := range n.StartUnder(t) {
 		sites = append(sites, site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), n.Addresses(process.PortZooKeeper)[i], n.Addresses(testnet.PortMetrics)[i]})
 	}
 	return sites, func(flags ...string) {

@@ -19,7 +19,7 @@ import (
 func TestAdministratorsChangeTheShare(t *testing.T) {
 	t.Parallel()
 	binary, dir, ctx := process.Binary(t), filepath.Join(t.TempDir(), "net"), testenv.Context(t)
-	node := process.Init(t, binary, dir, 1, "--apps", "kv").Start(t)[0]
+	node := process.Init(t, binary, dir, 1, "--apps", "kv").StartUnder(t)[0]
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{node.KV}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer client.Close()

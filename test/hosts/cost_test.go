@@ -78,7 +78,7 @@ func TestIdleNetworkSparesItsBucket(t *testing.T) {
 
 	n := newNetwork(t, members, append(h.Flags(), "--chain=true")...)
 	n.login(h.Address, h.User, h.Password)
-	n.nodes = n.Start(t)
+	n.nodes = n.StartUnder(t)
 	n.write(0, 5)
 	n.verify(2)
 	require.NotZero(t, puts.Swap(0))

@@ -24,7 +24,7 @@ import (
 
 // A network has ledgerd processes with etcd's API, and remembers the acknowledged writes.
 type network struct {
-	*process.Network
+	*process.Cluster
 	t     *testing.T
 	dir   string
 	nodes []*process.Node
@@ -35,7 +35,7 @@ type network struct {
 
 func newNetwork(t *testing.T, members int, flags ...string) *network {
 	n := &network{t: t, dir: filepath.Join(t.TempDir(), "net")}
-	n.Network = process.Init(t, process.Binary(t), n.dir, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...)
+	n.Cluster = process.Init(t, process.Binary(t), n.dir, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...)
 	return n
 }
 
@@ -43,7 +43,7 @@ func newNetwork(t *testing.T, members int, flags ...string) *network {
 func begin(t *testing.T, members int, h *Host, flags ...string) *network {
 	n := newNetwork(t, members, append(h.Flags(), flags...)...)
 	n.login(h.Address, h.User, h.Password)
-	n.nodes = n.Start(t)
+	n.nodes = n.StartUnder(t)
 	return n
 }
 

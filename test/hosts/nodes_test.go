@@ -39,7 +39,7 @@ func TestAnyMemberIsEnough(t *testing.T) {
 func TestMoveToAHostAndBack(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	h, n := ZooKeeper(t, 1), newNetwork(t, 2, "--engine", "raft", "--apps", "kv,zookeeper")
-	n.nodes = n.Start(t)
+	n.nodes = n.StartUnder(t)
 	said := n.refused(n.move("--engine", "zookeeper", "--param", "address=me:hunter2@"+h.Address)...)
 	require.Contains(t, said, "credentials belong in config.toml")
 	require.NotContains(t, said, "hunter2")

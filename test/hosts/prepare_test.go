@@ -104,7 +104,7 @@ func TestPrepareOnBucket(t *testing.T) {
 func TestOwnPostgres(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	running := postgres.StartNetwork(t, process.Binary(t))
-	n := &network{Network: running.Network, t: t, dir: filepath.Dir(running.Nodes[0].Home), nodes: running.Running}
+	n := &network{Cluster: running.Cluster, t: t, dir: filepath.Dir(running.Nodes[0].Home), nodes: running.Running}
 	address := running.SQL[1] + "/postgres"
 	n.login(address, "postgres", "")
 	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+address)...), "its own host")

@@ -55,7 +55,7 @@ func TestFaults(t *testing.T) {
 	require.NoError(t, os.Mkdir(backup, 0o700))
 	cert, key := renew(90 * 24 * time.Hour)
 	env := [][]string{nil, {"LEDGERD_APPS_CERT=" + cert, "LEDGERD_APPS_KEY=" + key, "LEDGERD_BACKUP_URL=" + backup}, nil}
-	nodes := n.Start(t)
+	nodes := n.StartUnder(t)
 	restart := func(i int, binary string) {
 		cmd := exec.Command(binary, "start", "--home", n.Nodes[i].Home)
 		cmd.Env = append(os.Environ(), env[i]...)

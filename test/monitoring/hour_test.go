@@ -21,7 +21,7 @@ func TestHealthyHour(t *testing.T) {
 	postgres.Program(t, "postgres")
 	lasting := testenv.Full(time.Minute, time.Hour)
 	n := process.Init(t, process.Binary(t), postgres.TempDir(t)+"/net", 3, allApps...)
-	nodes := n.Start(t)
+	nodes := n.StartUnder(t)
 	p := startPrometheus(t, n, read(t, rulesFile), "5s")
 	stop := load(t, connect(t, n), 50)
 	const parts = 6

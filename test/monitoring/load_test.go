@@ -44,7 +44,7 @@ type client struct {
 const keys = 1000
 
 // connect returns a client for each value of the label protocol.
-func connect(t *testing.T, n *process.Network) map[string]client {
+func connect(t *testing.T, n *process.Cluster) map[string]client {
 	address := func(offset int) string { return n.Addresses(offset)[0] }
 	value := strings.Repeat("v", 256)
 

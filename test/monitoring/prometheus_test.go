@@ -27,7 +27,7 @@ type prometheus struct{ url string }
 
 // startPrometheus starts a Prometheus with the guide's configuration, but with these rules, this
 // interval, and without TLS.
-func startPrometheus(t *testing.T, n *process.Network, rules, interval string) prometheus {
+func startPrometheus(t *testing.T, n *process.Cluster, rules, interval string) prometheus {
 	dir, address := t.TempDir(), testenv.FreeAddress(t)
 	targets, err := json.Marshal(n.Addresses(testnet.PortMetrics))
 	require.NoError(t, err)

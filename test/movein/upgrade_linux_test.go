@@ -85,7 +85,7 @@ func TestUpgrade(t *testing.T) {
 	addresses := func(port int) []string { return network.Addresses(port)[:4] }
 	observer := network.Nodes[4]
 	network.Nodes = network.Nodes[:4]
-	nodes := network.Start(t)
+	nodes := network.StartUnder(t)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 

@@ -41,9 +41,9 @@ func BenchmarkHosts(b *testing.B) {
 				h.Admit(b, n.Home)
 			}
 		}
-		d.nodes = d.Start(b)
+		d.nodes = d.StartUnder(b)
 		d.loneAppends(b, r, h)
-		l := newLoad(b, serverOf(b, d.name, d.Network, d.nodes), fewSenders)
+		l := newLoad(b, serverOf(b, d.name, d.Cluster, d.nodes), fewSenders)
 		l.throughput(b, r, "transfers in batches of 50", 200, 50)
 		l.check(b)
 		if h != nil {

@@ -43,7 +43,7 @@ var threeMembers = []layout{{"raft", 3, "--engine raft"}, {"paxos", 3, "--engine
 
 // A deployment is a running layout.
 type deployment struct {
-	*process.Network
+	*process.Cluster
 	layout
 	binary string
 	nodes  []*process.Node
@@ -76,7 +76,7 @@ func newReport(b *testing.B, layouts []layout) *report {
 func (l layout) prepare(b *testing.B, binary string, r *report) *deployment {
 	flags := append(strings.Fields(l.flags), "--permissioned=false")
 	r.describe(l.name, aboutLedgerd(b, binary, fmt.Sprint("testnet init --nodes ", l.members, " ", strings.Join(flags, " "))))
-	return &deployment{Network: process.Init(b, binary, filepath.Join(b.TempDir(), "net"), l.members, flags...), layout: l, binary: binary}
+	return &deployment{Cluster: process.Init(b, binary, filepath.Join(b.TempDir(), "net"), l.members, flags...), layout: l, binary: binary}
 }
 
 // startWired starts all processes with wires between them.
@@ -100,7 +100,7 @@ func (d *deployment) startWired(b *testing.B) {
 		listen := "LEDGERD_PEER_LISTEN=" + d.wires.front(b, i, address)
 		starting.Go(func() (err error) {
 			if i >= len(d.Nodes) {
-				return d.Servers[i-len(d.Nodes)].Start(b, nil, "env", listen, d.binary)
+				return d.Servers[i-len(d.Nodes)].TryStart(listen)
 			}
 			d.nodes[i], err = process.TryStart(b, exec.Command("env", listen, d.binary, "start", "--home", d.Nodes[i].Home))
 			return err
@@ -160,7 +160,7 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 			var conns [][]*clientv3.Client
 			for i := range threeMembers {
 				d := threeMembers[(i+round)%2].prepare(b, binary, r) // nobody is always the first
-				d.nodes = d.Start(b)
+				d.nodes = d.StartUnder(b)
 				networks, conns = append(networks, d), append(conns, d.clients(b, 0, 1, 2))
 				repeat(b, conns[i], 64, time.Second, put(100)) // a grown heap
 			}
@@ -180,7 +180,7 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 				}
 			}
 			for _, d := range networks {
-				l := newLoad(b, serverOf(b, d.name, d.Network, d.nodes), fewSenders)
+				l := newLoad(b, serverOf(b, d.name, d.Cluster, d.nodes), fewSenders)
 				l.throughput(b, r, "transfers", 150, 1)
 				latencies, _ := l.open(b, 200, 2*time.Second)
 				r.add(d.name, "200 transfers a second, p50", "ms", p50(latencies))
@@ -196,7 +196,7 @@ func BenchmarkPaxosThroughput(b *testing.B) {
 // others. A round's figure is the median of three kills, because the timeouts are random.
 func BenchmarkPaxosFailover(b *testing.B) {
 	compareLayouts(b, threeMembers, true, func(b *testing.B, d *deployment, r *report) {
-		d.nodes = d.Start(b)
+		d.nodes = d.StartUnder(b)
 		var times []time.Duration
 		for range 3 {
 			conns := d.clients(b, 0, 1, 2)

@@ -43,7 +43,7 @@ func BenchmarkTopics(b *testing.B) {
 	}
 	rounds := takeTurns(b, brokers, func(k broker) string { return k.name }, func(b *testing.B, k broker) {
 		b.ReportMetric(0, "ns/op")
-		var network *process.Network
+		var network *process.Cluster
 		var nodes []*process.Node
 		var addresses []string
 		protocol := "nats"
@@ -51,7 +51,7 @@ func BenchmarkTopics(b *testing.B) {
 			addresses = startNATS(b, nats, k.servers)
 		} else {
 			network = process.Init(b, binary, filepath.Join(b.TempDir(), "net"), k.servers, "--engine", engineOf(k.servers), "--apps", "topics")
-			protocol, nodes, addresses = "kafka", network.Start(b), network.Addresses(process.PortKafka)
+			protocol, nodes, addresses = "kafka", network.StartUnder(b), network.Addresses(process.PortKafka)
 		}
 		measure := func(step, name, unit string) {
 			figure, err := strconv.ParseFloat(firstLine(b, load, protocol, strings.Join(addresses, ","), step), 64)
@@ -68,7 +68,7 @@ func BenchmarkTopics(b *testing.B) {
 			n.Terminate(b)
 			evict(b, network.Nodes[i].Home)
 		}
-		network.Start(b)
+		network.StartUnder(b)
 		measure("read", "old messages, after a restart and from disk", "MB/s")
 	})
 	publish(b, rounds, reports...)

@@ -53,7 +53,7 @@ func eachPort(t *testing.T, test func(*testing.T, port)) {
 // A node is the first member of a network with all applications.
 type node struct {
 	*process.Node
-	network *process.Network
+	network *process.Cluster
 }
 
 // A setup describes a network.
@@ -91,7 +91,7 @@ func start(t *testing.T, s setup) *node {
 	if s.files > 0 {
 		env = append(env, "prlimit", fmt.Sprint("--nofile=", s.files))
 	}
-	n := &node{network.Start(t, env...)[0], network}
+	n := &node{network.StartUnder(t, env...)[0], network}
 	if s.access {
 		_, stderr, code := process.Run(t, process.Binary(t), "clients", "add", "anonymous", "*:write", "--home", network.Nodes[0].Home)
 		require.Zero(t, code, stderr)

@@ -55,7 +55,7 @@ var faults = []fault{
 		for _, node := range r.Running {
 			node.Kill()
 		}
-		r.Running = r.Start(r.t, append([]string{"env"}, r.env...)...)
+		r.Running = r.StartUnder(r.t, append([]string{"env"}, r.env...)...)
 		return func() {}
 	}},
 }

@@ -40,7 +40,7 @@ func TestLargeDatabase(t *testing.T) {
 	n := postgres.InitNetwork(t, process.Binary(t), "--observers", "1")
 	late, lateSQL := n.Nodes[3], n.SQL[3]
 	n.Nodes, n.SQL = n.Nodes[:3], n.SQL[:3]
-	n.Running = n.Start(t)
+	n.Running = n.StartUnder(t)
 	c := postgres.Connect(t, postgres.URL(n.Others(t)[0], "postgres"))
 	postgres.Exec(t, c, "CREATE TABLE blobs (id bigint PRIMARY KEY, data bytea)",
 		"CREATE ROLE reader LOGIN PASSWORD 'secret' IN ROLE pg_read_all_data") // an observer admits nobody without a password

@@ -32,7 +32,7 @@ func newRig(t *testing.T, env []string, flags ...string) *rig {
 	r := &rig{Network: postgres.InitNetwork(t, process.Binary(t), flags...), t: t, env: append(env, "LEDGERD_POSTGRES_SAME_USER=true")}
 	all := r.Nodes
 	r.Nodes = all[:3]
-	r.Running = r.Start(t, append([]string{"env"}, r.env...)...)
+	r.Running = r.StartUnder(t, append([]string{"env"}, r.env...)...)
 	r.Nodes, r.Running = all, append(r.Running, make([]*process.Node, len(all)-3)...)
 	return r
 }

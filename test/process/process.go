@@ -1,4 +1,3 @@
-// Package process runs real processes for tests: ledgerd, networks of it, and other servers.
 package process
 
 import (
@@ -73,6 +72,32 @@ func (p *Process) Kill() {
 	<-p.ended
 }
 
+// Terminate asks the process to stop and demands that it does so cleanly.
+func (p *Process) Terminate(t testing.TB) {
+	t.Helper()
+	require.NoError(t, p.Cmd.Process.Signal(syscall.SIGTERM))
+	require.Equal(t, 0, p.Wait(t, testenv.Timeout), "a clean stop ends with code 0:\n%s", p.Stderr())
+}
+
+// AwaitMessage waits until the messages of the process contain a text.
+func (p *Process) AwaitMessage(t testing.TB, text string) {
+	t.Helper()
+	testenv.Eventually(t, fmt.Sprintf("%v logs %q", p.Cmd.Args, text), func() bool { return strings.Contains(p.Stderr(), text) })
+}
+
+// alive reports whether the process has started and not ended. p may be nil.
+func (p *Process) alive() bool {
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.ended:
+		return false
+	default:
+		return true
+	}
+}
+
 // Wait waits for the end of the process and returns its exit code, or -1 if a signal ended it.
 func (p *Process) Wait(t testing.TB, within time.Duration) int {
 	t.Helper()
@@ -112,14 +137,25 @@ func Run(t testing.TB, binary string, args ...string) (stdout, stderr string, co
 // RunOn is Run on a host (nil: this machine).
 func RunOn(t testing.TB, host Host, binary string, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), testenv.Timeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, args...)
+	return run(t, host, exec.Command(binary, args...))
+}
+
+// Must is Run for a command that must succeed. It returns the standard output.
+func Must(t testing.TB, binary string, args ...string) string {
+	t.Helper()
+	stdout, stderr, code := Run(t, binary, args...)
+	require.Zero(t, code, "%v:\n%s%s", args, stdout, stderr)
+	return stdout
+}
+
+func run(t testing.TB, host Host, cmd *exec.Cmd) (stdout, stderr string, code int) {
+	t.Helper()
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	require.NoError(t, start(host, cmd))
+	late := time.AfterFunc(testenv.Timeout, func() { _ = cmd.Process.Kill() })
 	_ = cmd.Wait() // the code tells
-	require.NoError(t, ctx.Err(), "%v did not end by itself:\n%s", args, &errs)
+	require.True(t, late.Stop(), "%v did not end by itself:\n%s", cmd.Args, &errs)
 	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
 }
 
@@ -246,10 +282,9 @@ type Ended struct {
 
 func (e *Ended) Error() string { return fmt.Sprintf("ended with code %d:\n%s", e.Code, e.Stderr) }
 
-// Terminate asks the process to stop and demands that it does so cleanly.
+// Terminate closes the client, and then does what [Process.Terminate] does.
 func (n *Node) Terminate(t testing.TB) {
 	t.Helper()
 	n.Client.Close()
-	require.NoError(t, n.Cmd.Process.Signal(syscall.SIGTERM))
-	require.Equal(t, 0, n.Wait(t, testenv.Timeout), "a clean stop ends with code 0:\n%s", n.Stderr())
+	n.Process.Terminate(t)
 }

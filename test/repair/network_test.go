@@ -75,7 +75,7 @@ func planted(t *testing.T) string {
 
 // A network has members, which run, and maybe an observer after them.
 type network struct {
-	*process.Network
+	*process.Cluster
 	t           *testing.T
 	binary, dir string
 	running     map[int]*process.Node
@@ -85,11 +85,11 @@ type network struct {
 func newNetwork(t *testing.T, binary string, members int, env []string, flags ...string) *network {
 	t.Parallel()
 	n := &network{t: t, binary: binary, dir: filepath.Join(t.TempDir(), "net"), running: map[int]*process.Node{}}
-	n.Network = process.Init(t, binary, n.dir, members, flags...)
-	voting := *n.Network
-	voting.Nodes = voting.Nodes[:members]
-	for i, running := range voting.Start(t, append([]string{"env"}, env...)...) {
-		n.running[i] = running
+	n.Cluster = process.Init(t, binary, n.dir, members, flags...)
+	n.Env = env
+	n.Start(n.Nodes[:members]...)
+	for i, r := range n.Nodes[:members] {
+		n.running[i] = r.Node
 	}
 	return n
 }

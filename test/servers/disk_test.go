@@ -96,7 +96,7 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 		damage()
 		for range 2 { // the first start must not repair anything
 			var ended *process.Ended
-			require.ErrorAs(t, server.Start(t, nil, process.Binary(t)), &ended, name)
+			require.ErrorAs(t, server.TryStart(), &ended, name)
 			require.Contains(t, []int{int(cli.ExitNotMember), int(cli.ExitData)}, ended.Code, "%s: %s", name, ended.Stderr)
 			require.Contains(t, ended.Stderr, "log server server0 must not vote", name)
 			require.Contains(t, ended.Stderr, "log reconfigure --replace", name)

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -33,7 +32,7 @@ import (
 
 // A network has members and log servers, and remembers the acknowledged writes.
 type network struct {
-	*process.Network
+	*process.Cluster
 	t     *testing.T
 	dir   string
 	nodes []*process.Node
@@ -47,13 +46,13 @@ type network struct {
 func newNetwork(t *testing.T, members, servers int, flags ...string) *network {
 	t.Helper()
 	n := &network{t: t, dir: filepath.Join(t.TempDir(), "net"), acked: make(map[string]int)}
-	n.Network = process.Init(t, process.Binary(t), n.dir, members,
+	n.Cluster = process.Init(t, process.Binary(t), n.dir, members,
 		append([]string{"--engine", "paxos", "--chain=false", "--apps", "kv", "--servers", strconv.Itoa(servers)}, flags...)...)
 	return n
 }
 
 func (n *network) run() *network {
-	n.nodes = n.Start(n.t)
+	n.nodes = n.StartUnder(n.t)
 	return n
 }
 
@@ -79,7 +78,7 @@ func (n *network) startNode(i int) {
 
 func (n *network) startServer(s *process.Server, env ...string) {
 	n.t.Helper()
-	require.NoError(n.t, s.Start(n.t, nil, slices.Concat([]string{"env"}, env, []string{process.Binary(n.t)})...))
+	s.Start(env...)
 }
 
 func (n *network) stopServer(s *process.Server) {

@@ -103,6 +103,7 @@ func (n *network) newServer(name string, flags ...string) *process.Server {
 	require.NoError(n.t, err)
 	require.NoError(n.t, os.WriteFile(config, []byte(strings.Replace(string(text), "[metrics]\n", fmt.Sprintf("[metrics]\nlisten = %q\n", operator), 1)), 0o600))
 	s.Metrics = "http://" + operator + "/metrics"
+	n.AddServer(s)
 	return s
 }
 

@@ -99,11 +99,10 @@ func newCluster(t testing.TB, name string, flags ...string) *cluster {
 		}
 	}
 	for i, s := range made.Servers {
-		var host process.Host
 		if hosts != nil {
-			host = hosts.Host(m.All() + i)
+			s.Host = hosts.Host(m.All() + i)
 		}
-		require.NoError(t, s.Start(t, host, process.Binary(t)))
+		s.Start()
 	}
 	return c
 }

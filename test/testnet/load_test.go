@@ -28,7 +28,7 @@ type account struct {
 
 // readAccounts reads an accounts.json.
 func readAccounts(t testing.TB, path string) (accounts []account) {
-	for _, key := range (&process.Network{Accounts: path}).Keys(t) {
+	for _, key := range (&process.Cluster{Accounts: path}).Keys(t) {
 		accounts = append(accounts, account{crypto.PubkeyToAddress(key.PublicKey), key})
 	}
 	return accounts

@@ -20,7 +20,7 @@ import (
 func TestLogins(t *testing.T) {
 	testenv.Shard(t, "zookeeper")
 	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "zookeeper,access")
-	node, address := network.Start(t)[1], network.Addresses(process.PortZooKeeper)[1]
+	node, address := network.StartUnder(t)[1], network.Addresses(process.PortZooKeeper)[1]
 	add := func(name, right string) string {
 		stdout, stderr, code := process.Run(t, process.Binary(t), "clients", "add", name, right, "--home", network.Nodes[0].Home)
 		require.Zero(t, code, stderr)

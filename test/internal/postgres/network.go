@@ -23,7 +23,7 @@ func StartDev(t testing.TB, binary string, flags ...string) (node *process.Node,
 
 // A Network has three members with Raft and the application postgres.
 type Network struct {
-	*process.Network
+	*process.Cluster
 	Running []*process.Node // by index, as Nodes
 	SQL     []string        // host:port of each node's SQL port
 }
@@ -34,7 +34,7 @@ func InitNetwork(t testing.TB, binary string, flags ...string) *Network {
 	t.Helper()
 	Program(t, "postgres")
 	made := process.Init(t, binary, TempDir(t)+"/net", 3, slices.Concat([]string{"--engine", "raft", "--apps", "postgres"}, flags)...)
-	return &Network{Network: made, SQL: made.Addresses(process.PortSQL)}
+	return &Network{Cluster: made, SQL: made.Addresses(process.PortSQL)}
 }
 
 // StartNetwork is [InitNetwork] for a running network. It returns when each node serves the
@@ -42,7 +42,7 @@ func InitNetwork(t testing.TB, binary string, flags ...string) *Network {
 func StartNetwork(t testing.TB, binary string, flags ...string) *Network {
 	t.Helper()
 	n := InitNetwork(t, binary, flags...)
-	n.Running = n.Start(t, "env", "LEDGERD_APPS_EXPOSE=*")
+	n.Running = n.StartUnder(t, "env", "LEDGERD_APPS_EXPOSE=*")
 	for _, address := range n.SQL {
 		require.NoError(t, Connect(t, URL(address, "postgres")).Close(t.Context()))
 	}
