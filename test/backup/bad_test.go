@@ -40,7 +40,7 @@ func TestBadInputs(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, 1)
 	n.backUp(0)
-	n.start(0)
+	n.Nodes[0].Start(exposed)
 	var positions []string
 	for i := range 4 {
 		n.put(0, fmt.Sprint("key", i), 1)
@@ -48,7 +48,7 @@ func TestBadInputs(t *testing.T) {
 	}
 	home, sound := n.Nodes[0].Home, tree(t, n.place)
 
-	n.must(commands(t, "--copy", "/mnt/backup", n.place, "LSN", positions[1], "--backup-key backup.key", "")[0]...)
+	n.Must(commands(t, "--copy", "/mnt/backup", n.place, "LSN", positions[1], "--backup-key backup.key", "")[0]...)
 	look := n.startCopy()
 	require.Equal(t, []string{"key0", "key1"}, keysOf(t, look))
 	_, err := dialKV(t, look).Put(testenv.Context(t), "k", "v")
@@ -56,13 +56,13 @@ func TestBadInputs(t *testing.T) {
 	look.Terminate(t)
 
 	download := commands(t, "snapshot create", "https://node0.example:8545", n.Nodes[0].HTTP, `--token "$TOKEN"`, "")[0]
-	n.must(download...)
+	n.Must(download...)
 	n.fails(73, "exists", download...)
 	n.fails(75, "in use", "restore", "--home", home, "--key", "admin.key")
-	n.nodes[0].Terminate(t)
+	n.Nodes[0].Terminate(t)
 	n.fails(73, "data has lsn", "restore", "--home", home, "--key", "admin.key", "--until", positions[1])
-	n.start(0)
-	require.Len(t, keysOf(t, n.nodes[0]), 4)
+	n.Nodes[0].Start(exposed)
+	require.Len(t, keysOf(t, n.Nodes[0].Node), 4)
 	n.loseDisks()
 	require.Subset(t, tree(t, n.place), sound)
 
@@ -91,7 +91,7 @@ func TestBadInputs(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			n, place := *n, filepath.Join(t.TempDir(), "place")
-			n.t = t
+			n.Cluster, n.t = n.In(t), t
 			require.NoError(t, os.CopyFS(place, os.DirFS(n.place)))
 			c.spoil(t, place)
 			before, empty := tree(t, place), tree(t, home)
@@ -112,7 +112,7 @@ func TestBadInputs(t *testing.T) {
 	n.fails(65, "notes.txt is foreign", "backup", "verify", "--home", home)
 
 	n.restoreAll("--key", "admin.key")
-	require.Len(t, keysOf(t, n.nodes[0]), 4)
+	require.Len(t, keysOf(t, n.Nodes[0].Node), 4)
 	n.loseDisks()
-	n.must("snapshot", "restore", "--home", home, "node.snapshot")
+	n.Must("snapshot", "restore", "--home", home, "node.snapshot")
 }

@@ -5,15 +5,12 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"io"
 	"io/fs"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -23,37 +20,27 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/guide"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
-	"ledgerd/testnet"
 )
 
 // A network has a folder for its backup, which no node uses yet.
 type network struct {
 	*process.Cluster
-	t          *testing.T
-	dir, place string
-	nodes      []*process.Node
+	t     *testing.T
+	place string
 }
 
 // newNetwork makes a network on Raft with the key-value store, unless the flags of `testnet init` say
 // otherwise. Its log may be trimmed after 1,024 entries.
 func newNetwork(t *testing.T, members int, flags ...string) *network {
 	t.Helper()
-	dir, manifest := filepath.Join(t.TempDir(), "net"), filepath.Join(t.TempDir(), "manifest.toml")
+	manifest := filepath.Join(t.TempDir(), "manifest.toml")
 	require.NoError(t, os.WriteFile(manifest, []byte("dedup_window = 1024\n"), 0o600))
 	flags = append([]string{"--manifest", manifest, "--engine", "raft", "--chain=false", "--apps", "kv"}, flags...)
-	return networkOf(t, process.Init(t, process.Binary(t), dir, members, flags...))
+	return &network{Cluster: process.NewCluster(t, members, flags...), t: t, place: t.TempDir()}
 }
-
-func networkOf(t *testing.T, made *process.Cluster) *network {
-	return &network{Cluster: made, t: t, dir: filepath.Dir(made.Nodes[0].Home), place: t.TempDir(), nodes: make([]*process.Node, len(made.Nodes))}
-}
-
-func (n *network) at(name string) string { return filepath.Join(n.dir, name) }
 
 // set replaces a section in the config.toml of a node. text begins with the section's header.
 func (n *network) set(node int, text string) {
@@ -78,29 +65,10 @@ func (n *network) trim(node int) {
 	n.set(node, "[snapshot]\nevery = 100\nkeep = 1")
 }
 
-// command returns ledgerd with arguments, in the network's folder.
-func (n *network) command(args ...string) []string {
-	return append([]string{"sh", "-c", `cd "$0" && exec "$@"`, n.dir, process.Binary(n.t)}, args...)
-}
-
-func (n *network) run(args ...string) (stdout, stderr string, code int) {
-	n.t.Helper()
-	line := n.command(args...)
-	return process.Run(n.t, line[0], line[1:]...)
-}
-
-// must runs a command that succeeds, and returns its output.
-func (n *network) must(args ...string) string {
-	n.t.Helper()
-	stdout, stderr, code := n.run(args...)
-	require.Zero(n.t, code, "%v: %s", args, stderr)
-	return stdout
-}
-
 // fails runs a command that must end with a code and a message.
 func (n *network) fails(code int, message string, args ...string) {
 	n.t.Helper()
-	_, stderr, got := n.run(args...)
+	_, stderr, got := n.Run(args...)
 	require.Regexp(n.t, message, stderr, args)
 	require.Equal(n.t, code, got, "%v: %s", args, stderr)
 }
@@ -114,7 +82,7 @@ type restored struct {
 
 func (n *network) restore(args ...string) (r restored) {
 	n.t.Helper()
-	require.NoError(n.t, json.Unmarshal([]byte(n.must(slices.Concat([]string{"restore", "--json"}, args)...)), &r))
+	require.NoError(n.t, json.Unmarshal([]byte(n.Must(slices.Concat([]string{"restore", "--json"}, args)...)), &r))
 	for _, app := range r.Apps {
 		require.Empty(n.t, app.Problem, app.Name)
 	}
@@ -128,24 +96,19 @@ func (n *network) restoreAll(flags ...string) restored {
 	for _, other := range n.Nodes[1:] {
 		require.Equal(n.t, first, n.restore("--home", other.Home, "--recovery", first.Recovery))
 	}
-	n.nodes = n.StartUnder(n.t)
+	n.Start()
 	return first
 }
 
 // exposed lets local clients read all payloads and snapshots.
 const exposed = "LEDGERD_APPS_EXPOSE=*"
 
-func (n *network) start(node int) {
-	n.t.Helper()
-	n.nodes[node] = process.Start(n.t, exec.Command("env", exposed, process.Binary(n.t), "start", "--home", n.Nodes[node].Home))
-}
-
 // startCopy starts the home "look" on free ports.
 func (n *network) startCopy(env ...string) *process.Node {
 	n.t.Helper()
-	cmd := exec.Command(process.Binary(n.t), "start", "--home", n.at("look"))
+	cmd := exec.Command(process.Binary(n.t), "start", "--home", n.Path("look"))
 	cmd.Env = append(os.Environ(), env...)
-	settings, err := os.ReadFile(n.at("look/config.toml"))
+	settings, err := os.ReadFile(n.Path("look/config.toml"))
 	require.NoError(n.t, err)
 	for _, port := range regexp.MustCompile(`(?m)^\[(\w+)\]\n(?:(?:[^\[\n].*)?\n)*?(?:# )?listen = ['"]127`).FindAllSubmatch(settings, -1) {
 		cmd.Env = append(cmd.Env, fmt.Sprintf("LEDGERD_%s_LISTEN=%s", strings.ToUpper(string(port[1])), testenv.FreeAddress(n.t)))
@@ -155,11 +118,9 @@ func (n *network) startCopy(env ...string) *process.Node {
 
 // loseDisks kills all nodes. Their homes keep only the keys, the settings and the genesis.
 func (n *network) loseDisks() {
-	for _, node := range n.nodes {
-		require.NoError(n.t, node.Cmd.Process.Kill())
-	}
-	for i, node := range n.nodes {
-		node.Kill()
+	n.Signal(os.Kill)
+	n.Kill()
+	for i := range n.Nodes {
 		n.wipe(i)
 	}
 }
@@ -180,7 +141,7 @@ func dialKV(t *testing.T, node *process.Node) *clientv3.Client {
 // put writes a key a number of times, each in an entry of its own, and returns the last revision.
 func (n *network) put(node int, key string, times int) (revision int64) {
 	n.t.Helper()
-	c := dialKV(n.t, n.nodes[node])
+	c := dialKV(n.t, n.Nodes[node].Node)
 	for range times {
 		testenv.Retry(n.t, "a put succeeds", func() error {
 			ctx, cancel := context.WithTimeout(n.t.Context(), 5*time.Second)
@@ -208,41 +169,11 @@ func keysOf(t *testing.T, node *process.Node) (keys []string) {
 	return keys
 }
 
-func (n *network) log(node int) logapi.Client {
-	return logapi.NewClient(n.Nodes[node].HTTP, jsonrpc.ClientOptions{})
-}
-
-func (n *network) last(node int) consensus.LSN {
-	tail, err := n.log(node).Tail(testenv.Context(n.t), consensus.Fast)
-	require.NoError(n.t, err)
-	return tail - 1
-}
-
-// metric returns the value of a metric without labels.
-func metric(t *testing.T, url, name string) float64 {
-	t.Helper()
-	answer, err := http.Get(url)
-	require.NoError(t, err)
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	require.NoError(t, err)
-	found := regexp.MustCompile(`(?m)^ledgerd_` + name + ` (.*)$`).FindSubmatch(text)
-	require.NotNil(t, found, "no metric %s", name)
-	value, err := strconv.ParseFloat(string(found[1]), 64)
-	require.NoError(t, err)
-	return value
-}
-
-func (n *network) metric(node int, name string) float64 {
-	n.t.Helper()
-	return metric(n.t, "http://"+n.Addresses(testnet.PortMetrics)[node]+"/metrics", name)
-}
-
 // backedUp waits until the backup has a node's log, and returns the last LSN.
 func (n *network) backedUp(node int) consensus.LSN {
 	n.t.Helper()
-	last := n.last(node)
-	testenv.Eventually(n.t, "the backup has the log", func() bool { return n.metric(node, "backup_lsn") >= float64(last) })
+	last := n.Nodes[node].Last()
+	testenv.Eventually(n.t, "the backup has the log", func() bool { return n.Nodes[node].Metric("ledgerd_backup_lsn") >= float64(last) })
 	return last
 }
 

@@ -41,7 +41,7 @@ type ack struct {
 // load writes new keys at a node until stop is called.
 func (n *network) load(node int) (stop func() []ack) {
 	ctx, cancel := context.WithCancel(n.t.Context())
-	c := dialKV(n.t, n.nodes[node])
+	c := dialKV(n.t, n.Nodes[node].Node)
 	var client sync.WaitGroup
 	var acks []ack
 	client.Go(func() {
@@ -75,14 +75,14 @@ func TestFourDisksLost(t *testing.T) {
 	testenv.NotShort(t)
 	t.Parallel()
 	n := newNetwork(t, 4, "--apps", "kv,zookeeper")
-	n.must(commands(t, "backup key")[0]...)
-	key, err := os.ReadFile(n.at("node0/backup.key"))
+	n.Must(commands(t, "backup key")[0]...)
+	key, err := os.ReadFile(n.Path("node0/backup.key"))
 	require.NoError(t, err)
 	for i, node := range n.Nodes {
 		require.NoError(t, os.WriteFile(filepath.Join(node.Home, "backup.key"), key, 0o600))
 		n.set(i, strings.ReplaceAll(guide.Block(t, page, "[backup]"), "/mnt/backup", n.place))
 	}
-	n.nodes = n.StartUnder(t)
+	n.Start()
 	stop, oldZxid := n.load(1), n.lock(2)
 	for range testenv.Size(2, 2, 15) {
 		n.backedUp(0)
@@ -96,9 +96,9 @@ func TestFourDisksLost(t *testing.T) {
 	var positions []string
 	for _, step := range steps {
 		if step[0] == "start" {
-			line, node := n.command(step...), step[2][len("node")]-'0'
+			node := step[2][len("node")] - '0'
 			starting.Go(func() (err error) {
-				n.nodes[node], err = process.TryStart(t, exec.Command(line[0], line[1:]...))
+				n.Nodes[node].Node, err = process.TryStart(t, n.Command(step...))
 				return err
 			})
 			continue
@@ -106,7 +106,7 @@ func TestFourDisksLost(t *testing.T) {
 		if i := slices.Index(step, "ID"); i >= 0 {
 			step[i] = id
 		}
-		position, rest, _ := strings.Cut(n.must(step...), "other members")
+		position, rest, _ := strings.Cut(n.Must(step...), "other members")
 		positions, id = append(positions, position), regexp.MustCompile(`--recovery (\w+)`).FindStringSubmatch(rest)[1]
 	}
 	require.Equal(t, slices.Repeat(positions[:1], 4), positions)
@@ -115,11 +115,11 @@ func TestFourDisksLost(t *testing.T) {
 	// As the watch cache of Kubernetes does. No client has written since the restore.
 	last := acks[len(acks)-1]
 	for _, revision := range []int64{acks[0].revision, last.revision + 1} {
-		watch := dialKV(t, n.nodes[1]).Watch(testenv.Context(t), "absent", clientv3.WithRev(revision))
+		watch := dialKV(t, n.Nodes[1].Node).Watch(testenv.Context(t), "absent", clientv3.WithRev(revision))
 		answer := testenv.Receive(t, watch)
 		require.ErrorIs(t, answer.Err(), rpctypes.ErrCompacted)
 	}
-	keys := keysOf(t, n.nodes[3])
+	keys := keysOf(t, n.Nodes[3].Node)
 	kept := slices.IndexFunc(append(acks, ack{}), func(a ack) bool { return !slices.Contains(keys, a.key) })
 	require.Positive(t, kept)
 	lost := last.at.Sub(acks[kept-1].at)
@@ -131,17 +131,15 @@ func TestFourDisksLost(t *testing.T) {
 	require.Greater(t, n.lock(0), oldZxid+view.RecoveryGap/2)
 
 	n.backedUp(0)
-	require.Regexp(t, `timeline 0 .*\ntimeline 1 `, n.must(commands(t, "backup verify")[0]...))
-	n.nodes[3].Kill()
+	require.Regexp(t, `timeline 0 .*\ntimeline 1 `, n.Must(commands(t, "backup verify")[0]...))
+	n.Nodes[3].Kill()
 	n.wipe(3)
 	n.fails(73, "may have voted", "restore", "--home", "node3", "--recovery", id)
 	n.fails(1, "still runs", "restore", "--home", "node3", "--key", "admin.key")
-	n.must("backup", "key", "other.key")
+	n.Must("backup", "key", "other.key")
 	n.fails(2, "wrong key", "restore", "--home", "node3", "--follow", "--backup-key", "other.key")
 	n.fails(2, "wrong key", "backup", "verify", "--from", n.place)
-	for _, node := range n.nodes {
-		node.Kill()
-	}
+	n.Kill()
 	for path := range tree(t, n.place) {
 		data, err := os.ReadFile(path)
 		require.NoError(t, err)
@@ -153,16 +151,18 @@ func TestFourDisksLost(t *testing.T) {
 func TestBeforeDropTable(t *testing.T) {
 	testenv.Shard(t, "operations")
 	pg := postgres.InitNetwork(t, process.Binary(t), "--apps", "postgres,kv,zookeeper,topics,counter")
-	n := networkOf(t, pg.Cluster)
+	n := &network{Cluster: pg.Cluster, t: t, place: t.TempDir()}
 	n.backUp(0, 1, 2)
-	n.nodes = n.StartUnder(t, "env", exposed)
+	n.Env = []string{exposed}
+	n.Start()
+	n.Env = nil
 	c := postgres.Connect(t, postgres.URL(pg.SQL[0], "postgres"))
 	n.backedUp(0) // so the first snapshot lacks the table
 	postgres.Exec(t, c, "CREATE TABLE orders AS SELECT generate_series(1, 1000) AS id")
 	n.put(1, "before", 1)
 	n.lock(2)
-	n.must("snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", "live.snapshot")
-	live, err := snapshot.OpenFile(t.Context(), n.at("live.snapshot"), func(uint64, uint64) {})
+	n.Must("snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", "live.snapshot")
+	live, err := snapshot.OpenFile(t.Context(), n.Path("live.snapshot"), func(uint64, uint64) {})
 	require.NoError(t, err)
 	defer live.Close()
 	postgres.Exec(t, c, "DROP TABLE orders")
@@ -189,7 +189,7 @@ func TestBeforeDropTable(t *testing.T) {
 
 	n.loseDisks()
 	r = n.restoreAll("--key", "admin.key", "--until", until)
-	check(r, n.nodes[1])
+	check(r, n.Nodes[1].Node)
 	postgres.Exec(t, c, "INSERT INTO orders VALUES (0)")
 }
 
@@ -201,11 +201,11 @@ func TestTimelines(t *testing.T) {
 		t.Run(engine, func(t *testing.T) {
 			n := newNetwork(t, 4)
 			n.backUp(0, 1, 2, 3)
-			n.nodes = n.StartUnder(t)
+			n.Start()
 			n.put(0, "raft", 1)
 			n.backedUp(0)
-			first, second := strings.TrimSpace(n.must("keys", "show", "admin.key")), strings.TrimSpace(n.must("keys", "new", "second.key"))
-			n.must("log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", "admin.key", "--engine", engine, "--admin", first, "--admin", second, "--threshold", "2")
+			first, second := strings.TrimSpace(n.Must("keys", "show", "admin.key")), strings.TrimSpace(n.Must("keys", "new", "second.key"))
+			n.Reconfigure("--engine", engine, "--admin", first, "--admin", second, "--threshold", "2")
 			n.put(0, "switched", 1)
 			until := fmt.Sprint(n.backedUp(0))
 			revision := n.put(0, "abandoned", 1)
@@ -215,20 +215,20 @@ func TestTimelines(t *testing.T) {
 			n.fails(1, "1 good signatures", "restore", "--home", "node0", "--key", "admin.key")
 			steps := commands(t, "--request", "LSN", until, "alice.key", "admin.key", "bob.key", "second.key")
 			for _, step := range steps[:len(steps)-1] {
-				n.must(step...)
+				n.Must(step...)
 			}
 			n.restoreAll(steps[len(steps)-1][3:]...)
 			again := n.put(1, "restored", 1)
 			require.Greater(t, again, revision)
-			require.Equal(t, []string{"raft", "restored", "switched"}, keysOf(t, n.nodes[2]))
+			require.Equal(t, []string{"raft", "restored", "switched"}, keysOf(t, n.Nodes[2].Node))
 			n.backedUp(1)
 
 			n.loseDisks()
 			n.restoreAll("--timeline", "0", "--key", "admin.key", "--key", "second.key")
 			require.Greater(t, n.put(2, "returned", 1), again+view.RecoveryGap/2)
-			require.Equal(t, []string{"abandoned", "raft", "returned", "switched"}, keysOf(t, n.nodes[3]))
+			require.Equal(t, []string{"abandoned", "raft", "returned", "switched"}, keysOf(t, n.Nodes[3].Node))
 			n.backedUp(2)
-			require.Regexp(t, `timeline 0 .*\ntimeline 1 .*\ntimeline 2 `, n.must("backup", "verify", "--home", "node0"))
+			require.Regexp(t, `timeline 0 .*\ntimeline 1 .*\ntimeline 2 `, n.Must("backup", "verify", "--home", "node0"))
 		})
 	}
 }
@@ -239,32 +239,32 @@ func TestTrial(t *testing.T) {
 	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--engine", "local")
 	n.backUp(0)
-	trial := n.at("trial")
+	trial := n.Path("trial")
 	require.NoError(t, os.CopyFS(trial, os.DirFS(n.Nodes[0].Home)))
 	require.NoError(t, exec.Command("chmod", "-R", "go=", trial).Run())
-	n.start(0)
+	n.Nodes[0].Start(exposed)
 	n.put(0, "before", 1)
 	n.backedUp(0)
 	var writing sync.WaitGroup
 	ctx, stop := context.WithCancel(t.Context())
-	kv := dialKV(t, n.nodes[0])
+	kv := dialKV(t, n.Nodes[0].Node)
 	writing.Go(func() {
 		for wait.Sleep(ctx, 20*time.Millisecond) == nil {
 			_, _ = kv.Put(ctx, "before", "")
 		}
 	})
-	_, stderr, code := n.run("restore", "--home", trial, "--key", "admin.key")
+	_, stderr, code := n.Run("restore", "--home", trial, "--key", "admin.key")
 	stop()
 	writing.Wait()
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "still writes the backup")
 
-	n.nodes[0].Terminate(t)
+	n.Nodes[0].Terminate(t)
 	n.restore("--home", trial, "--key", "admin.key")
 	tried := process.Start(t, exec.Command(process.Binary(t), "start", "--home", trial))
 	n.backedUp(0) // it has the ports of node0
 	tried.Terminate(t)
-	n.start(0)
+	n.Nodes[0].Start(exposed)
 	n.put(0, "after", 1)
 	n.backedUp(0)
 	n.loseDisks()
@@ -273,7 +273,7 @@ func TestTrial(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, os.RemoveAll(folders[0]))
 	n.restoreAll("--key", "admin.key")
-	require.Equal(t, []string{"after", "before"}, keysOf(t, n.nodes[0]))
+	require.Equal(t, []string{"after", "before"}, keysOf(t, n.Nodes[0].Node))
 }
 
 // TestObserverOfAnAbandonedHistory: the restore returns to a position before a reconfiguration, and the observer keeps
@@ -282,26 +282,24 @@ func TestObserverOfAnAbandonedHistory(t *testing.T) {
 	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--observers", "1")
 	n.backUp(0)
-	n.nodes = n.StartUnder(t)
+	n.Start()
 	n.put(0, "kept", 1)
 	until := fmt.Sprint(n.backedUp(0))
 	n.put(0, "abandoned", 1)
-	n.must("log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", "admin.key", "--apps", "+counter")
+	n.Reconfigure("--apps", "+counter")
 	n.put(0, "abandoned", 40)
-	require.Equal(t, []string{"abandoned", "kept"}, keysOf(t, n.nodes[1]))
-	n.nodes[0].Terminate(t)
+	require.Equal(t, []string{"abandoned", "kept"}, keysOf(t, n.Nodes[1].Node))
+	n.Nodes[0].Terminate(t)
 	n.wipe(0)
 	n.fails(1, "node1 .*still runs", "restore", "--home", "node0", "--key", "admin.key", "--until", until)
-	n.nodes[1].Terminate(t)
+	n.Nodes[1].Terminate(t)
 	n.restore("--home", "node0", "--key", "admin.key", "--until", until)
-	n.start(0)
+	n.Nodes[0].Start(exposed)
 	n.put(0, "new", 5)
-	n.start(1)
+	n.Nodes[1].Start(exposed)
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	_, err := dialKV(t, n.nodes[1]).Get(ctx, "abandoned")
+	_, err := dialKV(t, n.Nodes[1].Node).Get(ctx, "abandoned")
 	require.Error(t, err)
-	status, err := n.log(1).Status(t.Context())
-	require.NoError(t, err)
-	require.NotEmpty(t, status.NoQuorum)
+	require.NotEmpty(t, n.Nodes[1].Status().NoQuorum)
 }

@@ -17,9 +17,7 @@ import (
 )
 
 func (n *network) trimmed(node int) consensus.LSN {
-	status, err := n.log(node).Status(testenv.Context(n.t))
-	require.NoError(n.t, err)
-	return consensus.LSN(status.Trimmed)
+	return consensus.LSN(n.Nodes[node].Status().Trimmed)
 }
 
 // TestTrimsBehindTheBackup: a member keeps its log while the place is away, although an observer with the
@@ -32,36 +30,36 @@ func TestTrimsBehindTheBackup(t *testing.T) {
 	for node := range 2 {
 		n.trim(node)
 		n.set(node, "[apps]\nretain = 1")
-		n.start(node)
+		n.Nodes[node].Start(exposed)
 	}
 	n.put(0, "first", 1)
 	safe := n.backedUp(0)
 	require.NoError(t, os.Rename(n.place, n.place+".away"))
 	n.put(0, "unsaved", 1)
-	unsaved := n.last(0)
+	unsaved := n.Nodes[0].Last()
 	testenv.Eventually(t, "the observer trims", func() bool { n.put(0, "k", 100); return n.trimmed(1) > unsaved+100 })
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	require.LessOrEqual(t, n.trimmed(0), safe)
 	read := func(node int) {
-		entries, err := n.log(node).Read(testenv.Context(t), safe+1, unsaved+1)
+		entries, err := n.Nodes[node].Log().Read(testenv.Context(t), safe+1, unsaved+1)
 		require.NoError(t, err)
 		require.Contains(t, string(*entries[len(entries)-1].Payload), "value of unsaved")
 	}
 	read(0)
-	require.Positive(t, n.metric(0, "backup_errors_total"))
-	require.Regexp(t, "the backup fails; .* its disk fills.*make or mount the folder", n.nodes[0].Stderr())
+	require.Positive(t, n.Nodes[0].Metric("ledgerd_backup_errors_total"))
+	require.Regexp(t, "the backup fails; .* its disk fills.*make or mount the folder", n.Nodes[0].Stderr())
 	require.NoDirExists(t, n.place)
 
 	require.NoError(t, os.Rename(n.place+".away", n.place))
 	n.backedUp(0)
 	testenv.Eventually(t, "the member trims", func() bool { n.put(0, "k", 10); return n.trimmed(0) > unsaved })
 	read(0)
-	n.start(2)
-	testenv.Eventually(t, "a new node follows", func() bool { return n.last(2) >= n.last(0) })
+	n.Nodes[2].Start(exposed)
+	n.Nodes[2].Reach(n.Nodes[0].Last())
 	require.Zero(t, n.trimmed(2), "it has begun with a snapshot")
 	read(2)
-	n.nodes[0].Terminate(t)
-	n.must("verify", "--home", "node0")
+	n.Nodes[0].Terminate(t)
+	n.Must("verify", "--home", "node0")
 }
 
 // TestBucket: the only member has its log and its backup in SeaweedFS. The host's log is trimmed, the
@@ -74,10 +72,10 @@ func TestBucket(t *testing.T) {
 	n := newNetwork(t, 1, host.Flags()...)
 	host.Admit(t, n.Nodes[0].Home)
 	place.Admit(t, n.Nodes[0].Home)
-	n.must("backup", "key", "node0/backup.key")
+	n.Must("backup", "key", "node0/backup.key")
 	n.set(0, fmt.Sprintf("[backup]\nurl = %q\nkey = 'backup.key'\ninterval = '10ms'", place.Address))
 	n.trim(0)
-	n.start(0)
+	n.Nodes[0].Start(exposed)
 	n.put(0, "first", 1)
 	n.backedUp(0)
 	frames := func() []string {
@@ -99,14 +97,14 @@ func TestBucket(t *testing.T) {
 	n.fails(2, "host .* may have acknowledged writes", "restore", "--home", "node0", "--key", "admin.key")
 	n.restoreAll("--key", "admin.key", "--until", until)
 	n.put(0, "third", 1)
-	require.Equal(t, []string{"first", "k", "second", "third"}, keysOf(t, n.nodes[0]))
+	require.Equal(t, []string{"first", "k", "second", "third"}, keysOf(t, n.Nodes[0].Node))
 	n.backedUp(0)
 	t.Setenv("AWS_ACCESS_KEY_ID", "reader")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", host.Password)
 	verify := []string{"backup", "verify", "--from", place.Address, "--backup-key", filepath.Join("node0", "backup.key")}
-	require.Contains(t, n.must(verify...), "timeline 1")
+	require.Contains(t, n.Must(verify...), "timeline 1")
 	t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
-	_, stderr, code := n.run(verify...)
+	_, stderr, code := n.Run(verify...)
 	require.NotZero(t, code)
 	require.Regexp(t, "403|SignatureDoesNotMatch", stderr)
 }
@@ -117,10 +115,10 @@ func TestLogServers(t *testing.T) {
 	testenv.Shard(t, "operations")
 	n := newNetwork(t, 1, "--engine", "paxos", "--servers", "2")
 	n.backUp(0)
-	n.nodes = n.StartUnder(t)
+	n.Start()
 	testenv.Eventually(t, "the servers drop slots", func() bool {
 		n.put(0, "k", 500)
-		return metric(t, n.Servers[0].Metrics, "logserver_slots")+metric(t, n.Servers[1].Metrics, "logserver_slots") < float64(n.last(0)/2)
+		return n.Servers[0].Metric("ledgerd_logserver_slots")+n.Servers[1].Metric("ledgerd_logserver_slots") < float64(n.Nodes[0].Last()/2)
 	})
 	n.backedUp(0)
 	require.NoError(t, os.Rename(n.place, n.place+".away"))
@@ -129,13 +127,12 @@ func TestLogServers(t *testing.T) {
 	require.NoError(t, os.Rename(n.place+".away", n.place))
 
 	n.restore("--home", "node0", "--follow")
-	require.NoError(t, os.WriteFile(n.at("status.json"), []byte(n.must("log", "recover", "status", "--json", "--home", "node0")), 0o600))
-	require.Contains(t, n.must("log", "recover", "propose", "--status", "status.json", "--out", "r.json"), "the log servers hold every acknowledged entry")
-	n.must("keys", "sign", "r.json", "--key", "admin.key", "--out", "r.sig")
-	n.must("log", "recover", "apply", "--home", "node0", "r.json", "--sig", "r.sig", "--alone", "--vouch", "--yes")
-	n.start(0)
-	require.Equal(t, []string{"k", "unsaved"}, keysOf(t, n.nodes[0]))
+	said, apply := n.Propose(n.Nodes[0].RecoveryStatus()...)
+	require.Contains(t, said, "the log servers hold every acknowledged entry")
+	n.Must(apply(n.Nodes[0], "--vouch", "--yes")...)
+	n.Nodes[0].Start(exposed)
+	require.Equal(t, []string{"k", "unsaved"}, keysOf(t, n.Nodes[0].Node))
 	n.put(0, "after", 1)
 	n.backedUp(0)
-	require.Contains(t, n.must("backup", "verify", "--home", "node0"), "timeline 1")
+	require.Contains(t, n.Must("backup", "verify", "--home", "node0"), "timeline 1")
 }
