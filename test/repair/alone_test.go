@@ -13,7 +13,6 @@ import (
 	"ledgerd/apps/counter"
 	"ledgerd/consensus/view"
 	"ledgerd/rpc/logapi"
-	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -64,17 +63,17 @@ func TestEntryThatEndsTheProcess(t *testing.T) {
 	n := newNetwork(t, planted(t), 1, nil, "--apps", "counter,kv")
 	require.NoError(t, n.add(0, "kept"))
 	require.Error(t, n.add(0, "exit"))
-	require.Equal(t, 2, n.running[0].Wait(t, testenv.Timeout))
-	require.Equal(t, 2, process.Launch(t, nil, n.command(0, nil)).Wait(t, testenv.Timeout))
+	require.Equal(t, 2, n.Nodes[0].Wait(t, testenv.Timeout))
+	require.Equal(t, 2, n.Nodes[0].Launch().Wait(t, testenv.Timeout))
 	var lsn uint64
 	for range 2 { // the node remembers
-		n.running[0].Kill()
-		n.start(0)
+		n.Nodes[0].Kill()
+		n.Nodes[0].Start()
 		lsn = n.awaitProblem(0, counter.App, "ended twice")
 		n.put(0, "key", "value")
 	}
-	n.running[0].Terminate(t)
-	n.running[0] = process.Start(t, n.command(0, nil, "--without", "kv"))
+	n.Nodes[0].Terminate(t)
+	n.Nodes[0].Start("--without", "kv")
 	n.awaitProblem(0, "kv", "started without")
 	require.Empty(t, n.skip(counter.App, lsn))
 	n.awaitCounter(0, "kept", 1)
@@ -90,8 +89,8 @@ func TestSkipOfAppliedRecord(t *testing.T) {
 	unwanted := n.tail(0) - 1
 
 	for _, flags := range [][]string{{"--without", "kv"}, nil} {
-		n.running[0].Terminate(t)
-		n.running[0] = process.Start(t, n.command(0, nil, flags...))
+		n.Nodes[0].Terminate(t)
+		n.Nodes[0].Start(flags...)
 		require.Contains(t, n.skip("kv", old), "may lose their acknowledged writes")
 		require.Contains(t, n.skip("kv", fmt.Sprint(old, view.ForceSuffix)), "neither an earlier snapshot nor all payloads")
 	}
@@ -123,10 +122,10 @@ func TestSkipWithDamagedSnapshot(t *testing.T) {
 // the log again.
 func TestDivergedApplication(t *testing.T) {
 	n := newNetwork(t, planted(t), 3, nil, "--apps", "counter")
-	n.running[2].Terminate(t)
-	n.start(2, "DRIFT=1")
+	n.Nodes[2].Terminate(t)
+	n.Nodes[2].Start("DRIFT=1")
 	require.NoError(t, n.add(2, "drift"))
 	n.awaitCounter(2, "drift", 1, `{"error":"no such counter; the first add creates it"}`)
-	require.Contains(t, n.running[2].Stderr(), "2 of 3 members have the fingerprint")
-	require.NotContains(t, n.running[0].Stderr(), "application stopped")
+	require.Contains(t, n.Nodes[2].Stderr(), "2 of 3 members have the fingerprint")
+	require.NotContains(t, n.Nodes[0].Stderr(), "application stopped")
 }

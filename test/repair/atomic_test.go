@@ -14,9 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus/view"
-	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
-	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 	"ledgerd/testnet"
 )
@@ -28,7 +26,7 @@ func newAtomic(t *testing.T, env ...string) *network {
 
 // tryCommit sets a key to "set" and adds 1 to a counter, if the counter has a value.
 func (n *network) tryCommit(ctx context.Context, i int, key, counter string, value int) error {
-	c := logapi.NewClient(n.Nodes[i].HTTP, jsonrpc.ClientOptions{})
+	c := n.Nodes[i].Log()
 	defer c.Close()
 	put := map[string]any{"key": base64.StdEncoding.EncodeToString([]byte(key)), "value": []byte("set")}
 	_, err := c.Commit(ctx, map[string]any{
@@ -56,7 +54,7 @@ func (n *network) poison() (flags []string) {
 	go func() { ended <- n.tryCommit(ctx, 0, "poisoned", "error", 0) }()
 	advice := regexp.MustCompile("kv waits at lsn \\d+ for counter: .*`ledgerd log reconfigure (.*)`")
 	testenv.Retry(n.t, "log status names the wait", func() error {
-		stdout, _, _ := process.Run(n.t, n.binary, "log", "status", "--rpc", n.Nodes[0].HTTP)
+		stdout, _, _ := n.Run("log", "status", "--rpc", n.Nodes[0].HTTP)
 		found := advice.FindStringSubmatch(stdout)
 		if found == nil {
 			return fmt.Errorf("it says %s", stdout)
@@ -69,13 +67,6 @@ func (n *network) poison() (flags []string) {
 	return flags
 }
 
-// verify stops a node, and replays its log.
-func (n *network) verify(i int) {
-	n.running[i].Terminate(n.t)
-	stdout, stderr, code := process.Run(n.t, n.binary, "verify", "--home", n.Nodes[i].Home)
-	require.Zero(n.t, code, stdout+stderr)
-}
-
 // TestPartnerFailsEverywhere: the keys wait, also after a restart. The status and a metric say so, and the
 // advised skip ends the wait.
 func TestPartnerFailsEverywhere(t *testing.T) {
@@ -86,17 +77,17 @@ func TestPartnerFailsEverywhere(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, metrics, `ledgerd_app_waits{app="kv",for="counter"} 1`)
 	require.ErrorContains(t, n.tryCommit(t.Context(), 0, "later", "c", 1), "counter: the application does not advance")
-	n.running[1].Kill()
-	n.start(1)
+	n.Nodes[1].Kill()
+	n.Nodes[1].Start()
 
 	require.Empty(t, n.reconfigure(advice...))
 	require.NoError(t, n.commit("second", "c", 1))
-	for i := range n.running {
+	for i := range n.Nodes {
 		n.awaitKey(i, "second", "set")
 		n.awaitKey(i, "poisoned", "")
 		n.awaitCounter(i, "c", 2)
 	}
-	n.verify(1)
+	n.Verify(n.Nodes[1])
 }
 
 // TestRemovalOfAPartner: the removal of a failed application refuses its open transactions. A new node
@@ -108,10 +99,10 @@ func TestRemovalOfAPartner(t *testing.T) {
 	n.poison()
 	require.Empty(t, n.reconfigure("--apps", "-counter"))
 	n.put(0, "after", "removal")
-	n.running[2].Terminate(t)
+	n.Nodes[2].Terminate(t)
 	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[2].Home, "data", "apps")))
-	n.start(2)
-	for i := range n.running {
+	n.Nodes[2].Start()
+	for i := range n.Nodes {
 		for key, want := range map[string]string{"first": "set", "refused": "", "poisoned": "", "after": "removal"} {
 			n.awaitKey(i, key, want)
 		}
@@ -127,7 +118,7 @@ func TestRemovalOfAPartner(t *testing.T) {
 	})
 	require.Empty(t, n.reconfigure("--apps", "-atomic"))
 	n.awaitKey(2, "again", "set")
-	n.verify(2)
+	n.Verify(n.Nodes[2])
 }
 
 // TestSkipBeforeCommits: the administrators skip an applied add. The outcomes of later commits stand,
@@ -141,7 +132,7 @@ func TestSkipBeforeCommits(t *testing.T) {
 	require.NoError(t, n.commit("committed", "c", 1))
 	require.NoError(t, n.commit("fits", "d", 0))
 	require.Empty(t, n.skip("counter", fmt.Sprint(lsn, view.ForceSuffix)))
-	for i := range n.running {
+	for i := range n.Nodes {
 		testenv.Eventually(t, "the counters are rebuilt", func() bool {
 			text, _ := n.call(i, testnet.PortApps, "GET", "/counters/c", "")
 			return strings.Contains(text, "no such counter")
@@ -150,7 +141,7 @@ func TestSkipBeforeCommits(t *testing.T) {
 		n.awaitKey(i, "refused", "")
 		n.awaitKey(i, "committed", "set")
 	}
-	n.verify(1)
+	n.Verify(n.Nodes[1])
 }
 
 // TestRestoredPartner: one node has the counters from a snapshot, and so has not seen their refusal. Its
@@ -159,15 +150,15 @@ func TestRestoredPartner(t *testing.T) {
 	n := newAtomic(t)
 	require.NoError(t, n.commit("first", "c", 0))
 	n.awaitKey(2, "first", "set")
-	n.running[2].Terminate(t)
-	n.running[2] = process.Start(t, n.command(2, []string{"FRAIL=1"}, "--without", "kv"))
+	n.Nodes[2].Terminate(t)
+	n.Nodes[2].Start("FRAIL=1", "--without", "kv")
 	testenv.Retry(t, "add", func() error { return n.add(0, "frail") })
 	require.ErrorContains(t, n.commit("refused", "c", 0), "the last number is 1")
 	require.NoError(t, n.commit("second", "c", 1))
 	n.rpc(0, nil, "log_snapshot")
 	n.awaitCounter(2, "c", 2)
-	n.running[2].Terminate(t)
-	n.start(2)
+	n.Nodes[2].Terminate(t)
+	n.Nodes[2].Start()
 	n.awaitKey(2, "second", "set")
 	n.awaitKey(2, "refused", "")
 }
@@ -192,10 +183,10 @@ func TestDroppedParts(t *testing.T) {
 		}
 		return dropped
 	})
-	n.running[2].Terminate(t)
+	n.Nodes[2].Terminate(t)
 	require.NoError(t, os.RemoveAll(n.folders(2, "kv")[0]))
 	require.NoError(t, n.commit("second", "c", 1))
-	n.start(2)
+	n.Nodes[2].Start()
 	n.awaitKey(2, "second", "set")
 	n.awaitKey(2, "first", "set")
 	n.awaitKey(2, "refused", "")
@@ -206,13 +197,13 @@ func TestDroppedParts(t *testing.T) {
 // The member is killed at once, mostly before it has appended its votes.
 func (n *network) unseen() uint64 {
 	for i := range 2 {
-		n.running[i].Terminate(n.t)
+		n.Nodes[i].Terminate(n.t)
 		require.NoError(n.t, os.RemoveAll(n.folders(i, "counter")[0]))
-		n.running[i] = process.Start(n.t, n.command(i, nil, "--without", "counter"))
+		n.Nodes[i].Start("--without", "counter")
 	}
 	testenv.Retry(n.t, "the counters are ready", func() error { return n.ready(2, "counter") })
 	require.NoError(n.t, n.tryCommit(n.t.Context(), 2, "acknowledged", "c", 0))
-	n.running[2].Kill()
+	n.Nodes[2].Kill()
 	return n.lastOf("counter+kv")
 }
 
@@ -244,12 +235,12 @@ func TestUnseenCommit(t *testing.T) {
 			if way == "removal" {
 				flags = []string{"--apps", "-counter"}
 			}
-			n.running[2] = process.Start(t, n.command(2, nil, "--without", "counter"))
+			n.Nodes[2].Start("--without", "counter")
 			require.Empty(t, n.reconfigure(flags...))
 			time.Sleep(1500 * time.Millisecond) // members say after 400 ms that an application is gone
-			n.running[2].Terminate(t)
-			n.start(2)
-			for i := range n.running {
+			n.Nodes[2].Terminate(t)
+			n.Nodes[2].Start()
+			for i := range n.Nodes {
 				n.awaitKey(i, "acknowledged", "set")
 			}
 			if way == "skip" {

@@ -40,7 +40,7 @@ func TestFlippedBits(t *testing.T) {
 	for i := range keys {
 		if i%10 == 0 {
 			tx := types.MustSignNewTx(key, signer, &types.DynamicFeeTx{Nonce: uint64(i / 10), Gas: params.TxGas, To: &common.Address{1}, Value: big.NewInt(1)})
-			_, err := n.running[0].Client.SendTransactionSync(t.Context(), tx, nil)
+			_, err := n.Nodes[0].Client.SendTransactionSync(t.Context(), tx, nil)
 			require.NoError(t, err)
 			transfers = append(transfers, tx)
 		}
@@ -50,9 +50,9 @@ func TestFlippedBits(t *testing.T) {
 			n.rpc(0, nil, "log_snapshot")
 		}
 	}
-	n.running[0].Terminate(t)
-	n.start(0) // pebble turns its write-ahead log into a table
-	n.running[0].Terminate(t)
+	n.Nodes[0].Terminate(t)
+	n.Nodes[0].Start() // pebble turns its write-ahead log into a table
+	n.Nodes[0].Terminate(t)
 	home, sound := n.Nodes[0].Home, filepath.Join(t.TempDir(), "sound")
 	require.NoError(t, os.Rename(home, sound))
 
@@ -72,13 +72,14 @@ func TestFlippedBits(t *testing.T) {
 		content[at] ^= 1 << random.IntN(8)
 		require.NoError(t, os.WriteFile(filepath.Join(home, name), content, 0o600))
 
-		running, err := process.TryStart(t, n.command(0, nil))
+		err = n.Nodes[0].TryStart()
 		if ended, ok := errors.AsType[*process.Ended](err); ok {
 			requireRefusal(t, name, ended.Code, ended.Stderr)
 			continue
 		}
 		require.NoError(t, err, name)
-		if n.running[0] = running; checkLedger(t, running, transfers) != nil {
+		running := n.Nodes[0].Node
+		if checkLedger(t, running, transfers) != nil {
 			requireRefusal(t, name, running.Wait(t, testenv.Timeout), running.Stderr())
 			continue
 		}

@@ -10,7 +10,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -76,35 +75,22 @@ func planted(t *testing.T) string {
 // A network has members, which run, and maybe an observer after them.
 type network struct {
 	*process.Cluster
-	t           *testing.T
-	binary, dir string
-	running     map[int]*process.Node
+	t *testing.T
 }
 
-// newNetwork starts the members with settings in their environment.
+// newNetwork starts the members. env has settings for this first start.
 func newNetwork(t *testing.T, binary string, members int, env []string, flags ...string) *network {
 	t.Parallel()
-	n := &network{t: t, binary: binary, dir: filepath.Join(t.TempDir(), "net"), running: map[int]*process.Node{}}
-	n.Cluster = process.Init(t, binary, n.dir, members, flags...)
+	n := &network{Cluster: process.Init(t, binary, filepath.Join(t.TempDir(), "net"), members, flags...), t: t}
 	n.Env = env
 	n.Start(n.Nodes[:members]...)
-	for i, r := range n.Nodes[:members] {
-		n.running[i] = r.Node
-	}
+	n.Env = nil
 	return n
 }
 
-func (n *network) command(i int, env []string, flags ...string) *exec.Cmd {
-	cmd := exec.Command(n.binary, append([]string{"start", "--home", n.Nodes[i].Home}, flags...)...)
-	cmd.Env = append(os.Environ(), env...)
-	return cmd
-}
-
-func (n *network) start(i int, env ...string) { n.running[i] = process.Start(n.t, n.command(i, env)) }
-
 // call makes an HTTP request at a node's port. An answer with another status than 200 is an error.
 func (n *network) call(i, port int, method, path, body string) (string, error) {
-	req, err := http.NewRequestWithContext(n.t.Context(), method, "http://"+n.Addresses(port)[i]+path, strings.NewReader(body))
+	req, err := http.NewRequestWithContext(n.t.Context(), method, "http://"+n.Nodes[i].Address(port)+path, strings.NewReader(body))
 	require.NoError(n.t, err)
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := (&http.Client{Timeout: 20 * time.Second}).Do(req)
@@ -177,7 +163,7 @@ func (n *network) awaitKey(i int, key, want string, former ...string) {
 
 func (n *network) rpc(i int, result any, method string, args ...any) {
 	n.t.Helper()
-	require.NoError(n.t, n.running[i].Client.Client().CallContext(n.t.Context(), result, method, args...))
+	require.NoError(n.t, n.Nodes[i].Client.Client().CallContext(n.t.Context(), result, method, args...))
 }
 
 func (n *network) tail(i int) uint64 {
@@ -207,8 +193,7 @@ func (n *network) skip(app string, lsn any) (complaint string) {
 }
 
 func (n *network) reconfigure(flags ...string) (complaint string) {
-	args := append([]string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", filepath.Join(n.dir, "admin.key")}, flags...)
-	stdout, stderr, code := process.Run(n.t, n.binary, args...)
+	stdout, stderr, code := n.Run(n.Nodes[0].Reconfiguration(flags...)...)
 	if code == 0 {
 		return ""
 	}

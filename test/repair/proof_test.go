@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,7 +18,6 @@ import (
 	"ledgerd/node"
 	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
-	"ledgerd/test/testenv"
 )
 
 // forge puts a key at a stopped member, past the log, and makes a snapshot there. So the snapshot has
@@ -36,8 +34,7 @@ func (n *network) forge(i int, key, value string) (path string) {
 	_, err = store.Apply(t.Context(), b)
 	require.NoError(t, errors.Join(err, store.Advance(t.Context(), applied), store.Close()))
 
-	stdout, stderr, code := process.Run(t, n.binary, "snapshot", "create", "--home", n.Nodes[i].Home, "--json")
-	require.Zero(t, code, stderr)
+	stdout := n.Must("snapshot", "create", "--home", n.Nodes[i].Home, "--json")
 	var made node.Made
 	require.NoError(t, json.Unmarshal([]byte(stdout), &made))
 	return made.File
@@ -60,22 +57,22 @@ func testForgedSnapshot(t *testing.T, engine string) {
 	var honest logapi.SnapshotInfo
 	n.rpc(0, &honest, "log_snapshot")
 	n.put(liar, "later", "value")
-	n.running[liar].Terminate(t)
+	n.Nodes[liar].Terminate(t)
 	forged := n.forge(liar, "owner", "chuck")
-	n.running[liar] = process.Start(t, n.command(liar, nil, "--without", "kv"))
+	n.Nodes[liar].Start("--without", "kv")
 	require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[joiner].Home, "data")))
 	if engine != "comet" {
 		require.Empty(t, n.reconfigure("--engine", "comet"))
 	}
 
-	_, stderr, code := process.Run(t, n.binary, "snapshot", "restore", "--home", n.Nodes[joiner].Home, forged)
+	_, stderr, code := n.Run("snapshot", "restore", "--home", n.Nodes[joiner].Home, forged)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "fewer than 2 members have signed its state of kv")
 
-	n.start(joiner, "LEDGERD_NODE_JOIN=snapshot")
+	n.Nodes[joiner].Start("LEDGERD_NODE_JOIN=snapshot")
 	n.awaitKey(joiner, "owner", "alice")
-	require.Contains(t, n.running[joiner].Stderr(), "fewer than 2 members have signed its state of kv")
-	require.Contains(t, n.running[joiner].Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, honest.LSN))
+	require.Contains(t, n.Nodes[joiner].Stderr(), "fewer than 2 members have signed its state of kv")
+	require.Contains(t, n.Nodes[joiner].Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, honest.LSN))
 }
 
 // TestRepairFromPeer: the members have dropped old payloads. A new observer plays the log without
@@ -84,13 +81,12 @@ func TestRepairFromPeer(t *testing.T) {
 	const joiner = 1
 	n := newNetwork(t, planted(t), 1, dropping, "--apps", "kv", "--observers", "1")
 	n.putAndDrop("old")
-	n.start(joiner)
+	n.Nodes[joiner].Start()
 	n.awaitKey(joiner, "old", "value")
-	n.running[0].Terminate(t)
-	n.running[joiner].Terminate(t)
+	n.Nodes[0].Terminate(t)
+	n.Nodes[joiner].Terminate(t)
 
 	// The observer has kept the snapshot, so it needs no peer for the next repair.
 	require.NoError(t, os.RemoveAll(n.folders(joiner, kv.App)[0]))
-	observer := process.Launch(t, nil, n.command(joiner, nil))
-	testenv.Eventually(t, "the store is restored", func() bool { return strings.Contains(observer.Stderr(), "snapshot=true") })
+	n.Nodes[joiner].Launch().AwaitMessage(t, "snapshot=true")
 }
