@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -31,13 +30,13 @@ func TestBadHosts(t *testing.T) {
 		large()
 
 		n.login(h.Address, h.User, "hunter2")
-		n.nodes[0].Terminate(t)
-		n.start(0)
+		n.Nodes[0].Terminate(t)
+		n.Nodes[0].Start()
 		n.says(0, "config.toml needs a [[host]]")
-		require.NotContains(t, n.nodes[0].Stderr(), "hunter2")
+		require.NotContains(t, n.Nodes[0].Stderr(), "hunter2")
 		n.login(h.Address, h.User, h.Password)
-		n.loseDisk(0)
-		n.start(0)
+		n.Nodes[0].LoseDisk()
+		n.Nodes[0].Start()
 		n.verify(0)
 
 		stranger, junk := await(t, h, name), uint64(0)
@@ -50,14 +49,14 @@ func TestBadHosts(t *testing.T) {
 		n.says(0, "frame "+strconv.FormatUint(junk, 10)+" has 4 bytes")
 
 		require.NoError(t, remove(t, h, name, 4))
-		n.loseDisk(0)
-		n.start(0)
+		n.Nodes[0].LoseDisk()
+		n.Nodes[0].Start()
 		n.says(0, "frame 4 is missing")
 
 		empty(t, h, name)
 		n.says(0, "there is no sequence")
 		require.Error(t, n.put(c, 100))
-		n.nodes[0].Terminate(t)
+		n.Nodes[0].Terminate(t)
 	})
 }
 
@@ -84,31 +83,31 @@ func TestBehindTheTrim(t *testing.T) {
 		n := begin(t, 3, h)
 		n.write(2, 3)
 		data, backup := filepath.Join(n.Nodes[2].Home, "data"), filepath.Join(t.TempDir(), "data")
-		n.nodes[2].Terminate(t)
+		n.Nodes[2].Terminate(t)
 		require.NoError(t, os.CopyFS(backup, os.DirFS(data)))
-		n.start(2)
+		n.Nodes[2].Start()
 
 		// Alone, node2 is the writer.
-		n.nodes[0].Kill()
-		n.nodes[1].Kill()
+		n.Nodes[0].Kill()
+		n.Nodes[1].Kill()
 		_, stop := n.load(2)
 		n.write(2, 3)
-		n.start(0)
-		n.start(1)
-		require.NoError(t, n.nodes[2].Cmd.Process.Signal(syscall.SIGSTOP))
+		n.Nodes[0].Start()
+		n.Nodes[1].Start()
+		n.Pause(n.Nodes[2])
 		trimAll(n, h)
-		require.NoError(t, n.nodes[2].Cmd.Process.Signal(syscall.SIGCONT))
+		n.Resume(n.Nodes[2])
 		n.write(2, 3)
 		stop()
 		n.verify(0)
 		n.verify(2)
 
-		n.loseDisk(2)
+		n.Nodes[2].LoseDisk()
 		require.NoError(t, os.Rename(backup, data))
-		n.start(2)
+		n.Nodes[2].Start()
 		n.verify(2)
-		n.nodes[0].Kill()
-		n.nodes[1].Kill()
+		n.Nodes[0].Kill()
+		n.Nodes[1].Kill()
 		n.write(2, 3)
 	})
 }

@@ -29,7 +29,7 @@ func TestZooKeeperStaysSmall(t *testing.T) {
 	_, _ = rand.Read(value) // never fails
 	var written atomic.Int64
 	var writers errgroup.Group
-	for node := range n.nodes {
+	for node := range n.Nodes {
 		c := n.dial(node)
 		defer c.Close()
 		writers.Go(func() error {
@@ -78,7 +78,7 @@ func TestIdleNetworkSparesItsBucket(t *testing.T) {
 
 	n := newNetwork(t, members, append(h.Flags(), "--chain=true")...)
 	n.login(h.Address, h.User, h.Password)
-	n.nodes = n.StartUnder(t)
+	n.Start()
 	n.write(0, 5)
 	n.verify(2)
 	require.NotZero(t, puts.Swap(0))

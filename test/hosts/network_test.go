@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,114 +24,68 @@ import (
 // A network has ledgerd processes with etcd's API, and remembers the acknowledged writes.
 type network struct {
 	*process.Cluster
-	t     *testing.T
-	dir   string
-	nodes []*process.Node
+	t *testing.T
 
 	keys  atomic.Int64 // the number of the last key
 	acked sync.Map     // the keys
 }
 
 func newNetwork(t *testing.T, members int, flags ...string) *network {
-	n := &network{t: t, dir: filepath.Join(t.TempDir(), "net")}
-	n.Cluster = process.Init(t, process.Binary(t), n.dir, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...)
-	return n
+	return &network{Cluster: process.NewCluster(t, members, append([]string{"--chain=false", "--apps", "kv"}, flags...)...), t: t}
 }
 
 // begin starts a network whose first segment is on a host.
 func begin(t *testing.T, members int, h *Host, flags ...string) *network {
 	n := newNetwork(t, members, append(h.Flags(), flags...)...)
 	n.login(h.Address, h.User, h.Password)
-	n.nodes = n.StartUnder(t)
+	n.Start()
 	return n
 }
 
 // login gives all nodes credentials for a new address or for the last one, and reloads running nodes.
 // more has further lines of the table.
 func (n *network) login(address, user, password string, more ...string) {
-	for i, node := range n.Nodes {
+	for _, node := range n.Nodes {
 		path := filepath.Join(node.Home, "config.toml")
 		text, err := os.ReadFile(path)
 		require.NoError(n.t, err)
 		table := fmt.Sprintf("\n[[host]]\naddress = %q\n", address)
 		others, _, _ := strings.Cut(string(text), table)
 		require.NoError(n.t, os.WriteFile(path, fmt.Appendf(nil, "%s%suser = %q\npassword = %q\n%s", others, table, user, password, strings.Join(more, "")), 0o600))
-		if n.nodes != nil {
-			seen := len(n.nodes[i].Stderr())
-			require.NoError(n.t, n.nodes[i].Cmd.Process.Signal(syscall.SIGHUP))
-			testenv.Eventually(n.t, "the node reloads", func() bool { return strings.Contains(n.nodes[i].Stderr()[seen:], "changed=host") })
+		if node.Node != nil {
+			seen := len(node.Stderr())
+			n.Signal(syscall.SIGHUP, node)
+			testenv.Eventually(n.t, "the node reloads", func() bool { return strings.Contains(node.Stderr()[seen:], "changed=host") })
 		}
 	}
 }
 
-func (n *network) at(name string) string { return filepath.Join(n.dir, name) }
-
-// must runs a command that succeeds, and returns its output.
-func (n *network) must(args ...string) string {
-	n.t.Helper()
-	stdout, stderr, code := process.Run(n.t, process.Binary(n.t), args...)
-	require.Zero(n.t, code, "%v: %s%s", args, stdout, stderr)
-	return stdout
-}
-
-// refused runs a command that fails, and returns its output.
-func (n *network) refused(args ...string) string {
-	n.t.Helper()
-	stdout, stderr, code := process.Run(n.t, process.Binary(n.t), args...)
-	require.NotZero(n.t, code, "%v: %s", args, stdout)
-	return stdout + stderr
-}
-
 func (n *network) doctor(node int) string {
-	findings, _, _ := process.Run(n.t, process.Binary(n.t), "doctor", "--home", n.Nodes[node].Home)
+	findings, _, _ := n.Run("doctor", "--home", n.Nodes[node].Home)
 	return findings
-}
-
-// move returns the command that reconfigures the network.
-func (n *network) move(flags ...string) []string {
-	return append([]string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", n.at("admin.key")}, flags...)
-}
-
-func (n *network) start(node int) {
-	n.t.Helper()
-	n.nodes[node] = process.Start(n.t, exec.Command(process.Binary(n.t), "start", "--home", n.Nodes[node].Home))
-}
-
-func (n *network) loseDisk(node int) {
-	n.nodes[node].Kill()
-	require.NoError(n.t, os.RemoveAll(filepath.Join(n.Nodes[node].Home, "data")))
 }
 
 // says waits until a node's `log status` contains a text.
 func (n *network) says(node int, text string) {
 	n.t.Helper()
 	testenv.Retry(n.t, "the status says "+text, func() error {
-		if got := n.must("log", "status", "--rpc", n.Nodes[node].HTTP); !strings.Contains(got, text) {
+		if got := n.Must("log", "status", "--rpc", n.Nodes[node].HTTP); !strings.Contains(got, text) {
 			return fmt.Errorf("it says %s", got)
 		}
 		return nil
 	})
 }
 
-// logs waits until a node's messages contain a text.
-func (n *network) logs(node int, text string) {
-	n.t.Helper()
-	testenv.Eventually(n.t, text, func() bool { return strings.Contains(n.nodes[node].Stderr(), text) })
-}
-
 // propose makes and signs a recovery from a stopped node. It returns the proposal's text, and the
 // command that applies it.
 func (n *network) propose(node int, flags ...string) (said string, apply []string) {
 	n.t.Helper()
-	home, file := n.Nodes[node].Home, filepath.Join(n.t.TempDir(), "recovery")
-	require.NoError(n.t, os.WriteFile(file+".status", []byte(n.must("log", "recover", "status", "--json", "--home", home)), 0o600))
-	said = n.must(append([]string{"log", "recover", "propose", "--status", file + ".status", "--out", file}, flags...)...)
-	n.must("keys", "sign", file, "--key", n.at("admin.key"), "--out", file+".sig")
-	return said, []string{"log", "recover", "apply", "--home", home, file, "--sig", file + ".sig", "--alone", "--vouch", "--yes"}
+	said, command := n.Propose(append(n.Nodes[node].RecoveryStatus(), flags...)...)
+	return said, command(n.Nodes[node], "--vouch", "--yes")
 }
 
 func (n *network) dial(node int) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{n.nodes[node].KV}, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{n.Nodes[node].KV}, Logger: zap.NewNop()})
 	require.NoError(n.t, err)
 	return c
 }

@@ -8,7 +8,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"path/filepath"
 	"testing"
 
 	"github.com/go-zookeeper/zk"
@@ -104,10 +103,10 @@ func TestPrepareOnBucket(t *testing.T) {
 func TestOwnPostgres(t *testing.T) {
 	testenv.Shard(t, "hosts")
 	running := postgres.StartNetwork(t, process.Binary(t))
-	n := &network{Cluster: running.Cluster, t: t, dir: filepath.Dir(running.Nodes[0].Home), nodes: running.Running}
+	n := &network{Cluster: running.Cluster, t: t}
 	address := running.SQL[1] + "/postgres"
 	n.login(address, "postgres", "")
-	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+address)...), "its own host")
+	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "postgres", "--param", "address="+address)...), "its own host")
 	n.login(running.SQL[1]+"/ledger", "postgres", "")
-	require.Contains(t, n.refused(n.move("--engine", "postgres", "--param", "address="+running.SQL[1]+"/ledger")...), "only imitates PostgreSQL")
+	require.Contains(t, n.Refused(n.Nodes[0].Reconfiguration("--engine", "postgres", "--param", "address="+running.SQL[1]+"/ledger")...), "only imitates PostgreSQL")
 }

@@ -39,7 +39,7 @@ func TestTLS(t *testing.T) {
 			n.login(h.Address, h.User, h.Password, fmt.Sprintf("ca = %q\ncert = %q\nkey = %q\n", a.File, cert, key))
 		}
 		trust(testenv.NewAuthority(t))
-		n.nodes = n.StartUnder(t)
+		n.Start()
 		n.says(0, "certificate signed by unknown authority")
 		trust(a)
 		n.write(0, 3)

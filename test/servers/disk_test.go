@@ -22,7 +22,7 @@ func needed(t *testing.T, prepare func(*network)) (*network, *process.Server) {
 	n := newNetwork(t, 2, 1)
 	prepare(n)
 	n.run().write(0, 10, 1000)
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	n.write(0, 10, 1000)
 	return n, n.Servers[0]
 }
@@ -30,9 +30,9 @@ func needed(t *testing.T, prepare func(*network)) (*network, *process.Server) {
 // onlyCopy checks that the server has all writes that the second member has missed.
 func (n *network) onlyCopy() {
 	n.t.Helper()
-	n.loseDisk(0)
-	n.startServer(n.Servers[0])
-	n.startNode(1)
+	n.Nodes[0].LoseDisk()
+	n.Servers[0].Start()
+	n.Nodes[1].Start()
 	n.verify(1)
 }
 
@@ -41,12 +41,12 @@ func (n *network) onlyCopy() {
 func TestDamagedServerNeverVotes(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) {})
-	n.stopServer(server) // now it has tables too
-	n.startServer(server)
+	server.Terminate(t) // now it has tables too
+	server.Start()
 	n.write(0, 10, 1000)
 	server.Kill()
 	data := filepath.Join(server.Home, "data")
-	require.NoError(t, os.Rename(data, n.at("intact")))
+	require.NoError(t, os.Rename(data, n.Path("intact")))
 
 	glob := func(pattern string) []string {
 		files, err := filepath.Glob(filepath.Join(data, pattern))
@@ -88,10 +88,10 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 		"the last vote has rotted away": rot("log/*.log", "key-"),
 		"another key": func() {
 			remove("server.key")()
-			n.must("keys", "new", filepath.Join(data, "server.key"))
+			n.Must("keys", "new", filepath.Join(data, "server.key"))
 		},
 	} {
-		require.NoError(t, os.CopyFS(data, os.DirFS(n.at("intact"))))
+		require.NoError(t, os.CopyFS(data, os.DirFS(n.Path("intact"))))
 		require.NoError(t, os.Chmod(filepath.Join(data, "server.key"), 0o600))
 		damage()
 		for range 2 { // the first start must not repair anything
@@ -104,13 +104,13 @@ func TestDamagedServerNeverVotes(t *testing.T) {
 		require.NoError(t, os.RemoveAll(data))
 	}
 
-	n.startNode(1)
-	card := strings.TrimSpace(n.must("logserver", "init", "--home", server.Home))
+	n.Nodes[1].Start()
+	card := strings.TrimSpace(n.Must("logserver", "init", "--home", server.Home))
 	require.NotEqual(t, server.Card, card)
-	n.startServer(server)
-	n.reconfigure(0, "--replace", card)
+	server.Start()
+	n.Nodes[0].Reconfigure("--replace", card)
 	n.verify(1)
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	n.write(0, 10, 1000)
 	server.Kill()
 	n.onlyCopy()
@@ -122,8 +122,8 @@ func TestRottenTableEndsTheServer(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) {})
 	n.write(0, 100, 10_000)
-	n.stopServer(server)
-	n.nodes[0].Terminate(t)
+	server.Terminate(t)
+	n.Nodes[0].Terminate(t)
 	tables, err := filepath.Glob(filepath.Join(server.Home, "data", "log", "*.sst"))
 	require.NoError(t, err)
 	content, err := os.ReadFile(slices.Max(tables))
@@ -131,11 +131,11 @@ func TestRottenTableEndsTheServer(t *testing.T) {
 	content[len(content)/2] ^= 1
 	require.NoError(t, os.WriteFile(slices.Max(tables), content, 0o600))
 
-	n.startServer(server)
-	process.Launch(t, nil, exec.Command(process.Binary(t), "start", "--home", n.Nodes[1].Home))
+	server.Start()
+	n.Nodes[1].Launch()
 	require.Equal(t, int(cli.ExitData), server.Wait(t, testenv.Timeout), server.Stderr())
 	require.Contains(t, server.Stderr(), "log server server0 must not vote")
-	n.startNode(0)
+	n.Nodes[0].Start()
 	n.verify(0)
 }
 
@@ -145,12 +145,12 @@ func TestFullDiskEndsTheServer(t *testing.T) {
 	var data string
 	n, server := needed(t, func(n *network) {
 		data = filepath.Join(n.Servers[0].Home, "data")
-		require.NoError(t, os.CopyFS(n.at("data"), os.DirFS(data)))
+		require.NoError(t, os.CopyFS(n.Path("data"), os.DirFS(data)))
 		if out, err := exec.Command("mount", "-t", "tmpfs", "-o", "size=32m", "ledgerd-test", data).CombinedOutput(); err != nil {
 			testenv.Missing(t, "the right to mount a tmpfs, which root has: %v: %s", err, out)
 		}
 		t.Cleanup(func() { _ = exec.Command("umount", "--lazy", data).Run() })
-		require.NoError(t, os.CopyFS(data, os.DirFS(n.at("data"))))
+		require.NoError(t, os.CopyFS(data, os.DirFS(n.Path("data"))))
 		require.NoError(t, os.Chmod(filepath.Join(data, "server.key"), 0o600))
 	})
 	c := n.dial(0)
@@ -167,8 +167,8 @@ func TestFullDiskEndsTheServer(t *testing.T) {
 func TestHangingDiskEndsTheServer(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n, server := needed(t, func(*network) { testenv.Need(t, "strace") })
-	n.stopServer(server)
-	n.startServer(server, "LEDGERD_LOG_MAX_WRITE=4s")
+	server.Terminate(t)
+	server.Start("LEDGERD_LOG_MAX_WRITE=4s")
 	n.write(0, 10, 1000)
 	hang := exec.Command("strace", "-f", "-e", "trace=fsync,fdatasync,sync_file_range", "-e", "inject=fsync,fdatasync,sync_file_range:delay_enter=600000000",
 		"-p", strconv.Itoa(server.Cmd.Process.Pid))
@@ -187,7 +187,7 @@ func TestHangingDiskEndsTheServer(t *testing.T) {
 	c := n.dial(0)
 	defer c.Close()
 	require.Error(t, n.put(t.Context(), c, 1000), "one copy is not enough")
-	testenv.Eventually(t, "the server gives up", func() bool { return strings.Contains(server.Stderr(), "the process ends") })
+	server.AwaitMessage(t, "the process ends")
 	require.NoError(t, hang.Process.Kill()) // or it holds the threads of a process that has ended
 	require.Equal(t, int(cli.ExitStorage), server.Wait(t, testenv.Timeout))
 	require.Contains(t, server.Stderr(), "the disk hangs")

@@ -4,20 +4,14 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"io"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
-	"net/http"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -33,9 +27,7 @@ import (
 // A network has members and log servers, and remembers the acknowledged writes.
 type network struct {
 	*process.Cluster
-	t     *testing.T
-	dir   string
-	nodes []*process.Node
+	t *testing.T
 
 	keys  atomic.Int64 // the number of the last key
 	mu    sync.Mutex
@@ -45,56 +37,17 @@ type network struct {
 // newNetwork makes a network on Paxos, unless the flags of `testnet init` say otherwise.
 func newNetwork(t *testing.T, members, servers int, flags ...string) *network {
 	t.Helper()
-	n := &network{t: t, dir: filepath.Join(t.TempDir(), "net"), acked: make(map[string]int)}
-	n.Cluster = process.Init(t, process.Binary(t), n.dir, members,
-		append([]string{"--engine", "paxos", "--chain=false", "--apps", "kv", "--servers", strconv.Itoa(servers)}, flags...)...)
-	return n
+	flags = append([]string{"--engine", "paxos", "--chain=false", "--apps", "kv", "--servers", strconv.Itoa(servers)}, flags...)
+	return &network{Cluster: process.NewCluster(t, members, flags...), t: t, acked: make(map[string]int)}
 }
 
 func (n *network) run() *network {
-	n.nodes = n.StartUnder(n.t)
+	n.Start()
 	return n
 }
 
-func (n *network) at(name string) string { return filepath.Join(n.dir, name) }
-
-// must runs a command that succeeds, and returns its output.
-func (n *network) must(args ...string) string {
-	n.t.Helper()
-	stdout, stderr, code := process.Run(n.t, process.Binary(n.t), args...)
-	require.Zero(n.t, code, "%v: %s", args, stderr)
-	return stdout
-}
-
-func (n *network) reconfigure(node int, flags ...string) {
-	n.t.Helper()
-	n.must(append([]string{"log", "reconfigure", "--rpc", n.Nodes[node].HTTP, "--key", n.at("admin.key")}, flags...)...)
-}
-
-func (n *network) startNode(i int) {
-	n.t.Helper()
-	n.nodes[i] = process.Start(n.t, exec.Command(process.Binary(n.t), "start", "--home", n.Nodes[i].Home))
-}
-
-func (n *network) startServer(s *process.Server, env ...string) {
-	n.t.Helper()
-	s.Start(env...)
-}
-
-func (n *network) stopServer(s *process.Server) {
-	n.t.Helper()
-	require.NoError(n.t, s.Cmd.Process.Signal(syscall.SIGTERM))
-	require.Zero(n.t, s.Wait(n.t, testenv.Timeout), s.Stderr())
-}
-
-// loseDisk kills a member, and deletes its data.
-func (n *network) loseDisk(i int) {
-	n.nodes[i].Kill()
-	require.NoError(n.t, os.RemoveAll(filepath.Join(n.Nodes[i].Home, "data")))
-}
-
 func (n *network) dial(node int) *clientv3.Client {
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{n.nodes[node].KV}, Logger: zap.NewNop()})
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{n.Nodes[node].KV}, Logger: zap.NewNop()})
 	require.NoError(n.t, err)
 	return c
 }
@@ -183,31 +136,11 @@ func (n *network) verify(node int) {
 	require.Zero(n.t, len(missing), "node%d lacks acknowledged writes", node)
 }
 
-// page returns the body of a path on a server's operator port.
-func (n *network) page(s *process.Server, path string) string {
-	n.t.Helper()
-	resp, err := http.Get(strings.TrimSuffix(s.Metrics, "/metrics") + path)
-	require.NoError(n.t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	require.NoError(n.t, err)
-	return string(body)
-}
-
-func (n *network) metric(s *process.Server, name string) float64 {
-	n.t.Helper()
-	found := regexp.MustCompile(`(?m)^ledgerd_` + regexp.QuoteMeta(name) + ` (\S+)$`).FindStringSubmatch(n.page(s, "/metrics"))
-	require.NotNil(n.t, found, name)
-	v, err := strconv.ParseFloat(found[1], 64)
-	require.NoError(n.t, err)
-	return v
-}
-
 // await waits until a metric of a server has a value.
 func (n *network) await(s *process.Server, name string, want float64) {
 	n.t.Helper()
 	testenv.Retry(n.t, s.Name+": "+name, func() error {
-		if got := n.metric(s, name); got != want {
+		if got := s.Metric(name); got != want {
 			return fmt.Errorf("it is %v, want %v", got, want)
 		}
 		return nil
@@ -218,7 +151,7 @@ func (n *network) await(s *process.Server, name string, want float64) {
 func (n *network) says(s *process.Server, text string) {
 	n.t.Helper()
 	testenv.Retry(n.t, s.Name+" says "+text, func() error {
-		if got := n.page(s, "/readyz"); !strings.Contains(got, text) {
+		if got := s.Page("/readyz"); !strings.Contains(got, text) {
 			return fmt.Errorf("it says %q", got)
 		}
 		return nil

@@ -1,53 +1,35 @@
 package servers
 
 import (
-	"errors"
-	"fmt"
 	"maps"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"ledgerd/consensus"
 	genesis "ledgerd/consensus/network"
-	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/logapi"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
-
-// status writes the status of a stopped member, and returns the flag of `propose` that names it.
-func (n *network) status(node int, flags ...string) []string {
-	n.t.Helper()
-	file := n.at(fmt.Sprintf("node%d.json", node))
-	text := n.must(append([]string{"log", "recover", "status", "--json", "--home", n.Nodes[node].Home}, flags...)...)
-	require.NoError(n.t, os.WriteFile(file, []byte(text), 0o600))
-	return []string{"--status", file}
-}
 
 // export writes the slots of a stopped member or server, and returns the flag of `status` that names them.
 func (n *network) export(home string) []string {
 	n.t.Helper()
 	file := filepath.Join(n.t.TempDir(), "slots")
-	n.must("log", "recover", "export", "--home", home, "--out", file)
+	n.Must("log", "recover", "export", "--home", home, "--out", file)
 	return []string{"--slots", file}
 }
 
 // recover proposes a recovery, and applies it on stopped members. It returns the proposal's text.
 func (n *network) recover(flags []string, nodes ...int) string {
 	n.t.Helper()
-	file := filepath.Join(n.t.TempDir(), "recovery.json")
-	said := n.must(append([]string{"log", "recover", "propose", "--out", file}, flags...)...)
-	n.must("keys", "sign", file, "--key", n.at("admin.key"), "--out", file+".sig")
+	said, apply := n.Propose(flags...)
 	for _, node := range nodes {
-		n.must("log", "recover", "apply", "--home", n.Nodes[node].Home, file, "--sig", file+".sig", "--alone", "--vouch", "--yes")
+		n.Must(apply(n.Nodes[node], "--vouch", "--yes")...)
 	}
 	return said
 }
@@ -59,22 +41,22 @@ func TestLoneMemberReturnsFromItsServers(t *testing.T) {
 	t.Parallel()
 	n := newNetwork(t, 1, 3, "--param", "copies=2").run()
 	n.write(0, testenv.Size(0, 30, 2000), 20_000)
-	n.reconfigure(0, "--param", "prefer=node0")
+	n.Nodes[0].Reconfigure("--param", "prefer=node0")
 	for range testenv.Size(0, 1, 2) {
 		stop := n.load(0)
 		n.write(0, 30, 1000)
-		n.loseDisk(0)
+		n.Nodes[0].LoseDisk()
 		stop()
-		n.stopServer(n.Servers[2])
-		said := n.must(append([]string{"log", "recover", "propose", "--param", "copies=1"}, n.status(0)...)...)
+		n.Servers[2].Terminate(t)
+		said := n.Must(append([]string{"log", "recover", "propose", "--param", "copies=1"}, n.Nodes[0].RecoveryStatus()...)...)
 		require.Contains(t, said, "a log server was not read")
 		require.Regexp(t, "may be lost|are lost", said)
 
-		said = n.recover(n.status(0, n.export(n.Servers[2].Home)...), 0)
+		said = n.recover(n.Nodes[0].RecoveryStatus(n.export(n.Servers[2].Home)...), 0)
 		require.Contains(t, said, "0 of the 1 members and 3 of the 3 log servers")
 		require.Contains(t, said, "the log servers hold every acknowledged entry")
-		n.startServer(n.Servers[2])
-		n.startNode(0)
+		n.Servers[2].Start()
+		n.Nodes[0].Start()
 		n.verify(0)
 	}
 	n.write(0, 10, 1000)
@@ -89,24 +71,24 @@ func TestLoneMemberReturnsFromABackup(t *testing.T) {
 			n := newNetwork(t, 1, 0, "--engine", "raft", "--spare-servers", "2").run()
 			home := n.Nodes[0].Home
 			n.write(0, 20, 1000)
-			n.reconfigure(0, "--engine", "paxos", "--add-server", n.Servers[0].Card, "--add-server", n.Servers[1].Card)
+			n.Nodes[0].Reconfigure("--engine", "paxos", "--add-server", n.Servers[0].Card, "--add-server", n.Servers[1].Card)
 			n.write(0, 200, 1000)
-			n.nodes[0].Terminate(t)
-			require.NoError(t, os.CopyFS(n.at("copy"), os.DirFS(filepath.Join(home, "data"))))
-			n.must("snapshot", "create", "--home", home, "--out", n.at("snapshot"))
-			n.startNode(0)
+			n.Nodes[0].Terminate(t)
+			require.NoError(t, os.CopyFS(n.Path("copy"), os.DirFS(filepath.Join(home, "data"))))
+			n.Must("snapshot", "create", "--home", home, "--out", n.Path("snapshot"))
+			n.Nodes[0].Start()
 			n.write(0, 20, 1000)
-			n.reconfigure(0, "--param", "prefer=node0")
+			n.Nodes[0].Reconfigure("--param", "prefer=node0")
 			n.write(0, 20, 1000)
 
-			n.loseDisk(0)
+			n.Nodes[0].LoseDisk()
 			if kind == "copy" {
-				require.NoError(t, os.Rename(n.at("copy"), filepath.Join(home, "data")))
+				require.NoError(t, os.Rename(n.Path("copy"), filepath.Join(home, "data")))
 			} else {
-				n.must("snapshot", "restore", "--home", home, n.at("snapshot"))
+				n.Must("snapshot", "restore", "--home", home, n.Path("snapshot"))
 			}
-			require.Contains(t, n.recover(n.status(0), 0), "the log servers hold every acknowledged entry")
-			n.startNode(0)
+			require.Contains(t, n.recover(n.Nodes[0].RecoveryStatus(), 0), "the log servers hold every acknowledged entry")
+			n.Nodes[0].Start()
 			n.verify(0)
 			n.write(0, 10, 1000)
 		})
@@ -119,31 +101,31 @@ func TestLoneMemberNeedsARecovery(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 2).run()
 	n.write(0, 20, 1000)
-	n.loseDisk(0)
-	home, file := n.Nodes[0].Home, n.at("genesis.json")
+	n.Nodes[0].LoseDisk()
+	home, file := n.Nodes[0].Home, n.Path("genesis.json")
 	require.NoError(t, os.Rename(filepath.Join(home, "genesis.json"), file))
-	n.must("init", "--home", home, "--genesis", file)
-	again := process.Launch(t, nil, exec.Command(process.Binary(t), "start", "--home", home))
-	testenv.Eventually(t, "the disk is refused", func() bool { return strings.Contains(again.Stderr(), "know this node with another disk") })
+	n.Must("init", "--home", home, "--genesis", file)
+	again := n.Nodes[0].Launch()
+	again.AwaitMessage(t, "know this node with another disk")
 	again.Kill()
-	require.Contains(t, n.must("log", "recover", "status", "--home", home), "further  entries")
+	require.Contains(t, n.Must("log", "recover", "status", "--home", home), "further  entries")
 
 	for _, name := range []string{"data", "genesis.json", "node.key"} {
 		require.NoError(t, os.RemoveAll(filepath.Join(home, name)))
 	}
-	n.must("init", "--home", home, "--genesis", file, "--observer")
+	n.Must("init", "--home", home, "--genesis", file, "--observer")
 	t.Setenv("LEDGERD_PEER_LISTEN", testenv.FreeAddress(t))
-	card := strings.TrimSpace(n.must("card", "--home", home, "--name", "heir"))
+	card := n.Nodes[0].Card("--name", "heir")
 	t.Setenv("LEDGERD_PEER_LISTEN", "")
 	heir, _, _ := strings.Cut(strings.TrimPrefix(card, "heir="), ",")
 	for _, s := range n.Servers {
-		n.stopServer(s)
-		n.startServer(s, "LEDGERD_PEER_BOOTSTRAP="+heir)
+		s.Terminate(t)
+		s.Start("LEDGERD_PEER_BOOTSTRAP=" + heir)
 	}
-	require.Contains(t, n.recover(append(n.status(0), "--add", card, "--remove", "node0"), 0), "fence node0")
+	require.Contains(t, n.recover(append(n.Nodes[0].RecoveryStatus(), "--add", card, "--remove", "node0"), 0), "fence node0")
 	_, address, _ := strings.Cut(heir, "@")
 	t.Setenv("LEDGERD_PEER_LISTEN", address)
-	n.startNode(0)
+	n.Nodes[0].Start()
 	n.verify(0)
 	n.write(0, 10, 1000)
 }
@@ -154,15 +136,15 @@ func TestRecoveryCrossesASealThatNoServerKnows(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 1).run()
 	n.write(0, 20, 1000)
-	n.reconfigure(0, "--param", "prefer=node0")
+	n.Nodes[0].Reconfigure("--param", "prefer=node0")
 	n.write(0, 20, 1000)
-	n.loseDisk(0)
-	n.stopServer(n.Servers[0])
+	n.Nodes[0].LoseDisk()
+	n.Servers[0].Terminate(t)
 	forgetEnds(t, n.Servers[0])
-	n.startServer(n.Servers[0])
+	n.Servers[0].Start()
 	n.await(n.Servers[0], epoch, 1)
-	require.Contains(t, n.recover(n.status(0), 0), "of epoch 2 survive")
-	n.startNode(0)
+	require.Contains(t, n.recover(n.Nodes[0].RecoveryStatus(), 0), "of epoch 2 survive")
+	n.Nodes[0].Start()
 	n.verify(0)
 }
 
@@ -184,17 +166,17 @@ func TestSurvivorCannotElect(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 2, 2, "--param", "copies=2", "--param", "prefer=node0").run()
 	n.write(0, 20, 1000)
-	testenv.Retry(t, "node0 leads", func() error { return leads(t, n.Nodes[0].HTTP) })
+	n.Leader(n.Nodes[0])
 	n.Servers[1].Kill()
-	n.nodes[1].Terminate(t)
+	n.Nodes[1].Terminate(t)
 	n.write(0, 500, 10_000)
-	n.loseDisk(0)
+	n.Nodes[0].LoseDisk()
 
-	said := n.recover(append(n.status(1), "--param", "prefer="), 1)
+	said := n.recover(append(n.Nodes[1].RecoveryStatus(), "--param", "prefer="), 1)
 	require.Contains(t, said, "1 of the 2 members and 1 of the 2 log servers of epoch 1 survive: acknowledged entries after")
 	require.Contains(t, said, "node1 has read the slots of server0")
 	require.Contains(t, said, "fence node0")
-	n.startNode(1)
+	n.Nodes[1].Start()
 	n.verify(1)
 	n.write(1, 10, 1000)
 }
@@ -208,36 +190,36 @@ func TestLateServerRepeatsTheRecovery(t *testing.T) {
 		n := newNetwork(t, 2, 1).run()
 		server := n.Servers[0]
 		n.write(1, 10, 1000)
-		n.nodes[1].Terminate(t)
+		n.Nodes[1].Terminate(t)
 		n.write(0, 50, 1000)
-		n.loseDisk(0)
+		n.Nodes[0].LoseDisk()
 		server.Kill()
-		require.Contains(t, n.recover(n.status(1), 1), "may be lost")
-		n.startNode(1)
+		require.Contains(t, n.recover(n.Nodes[1].RecoveryStatus(), 1), "may be lost")
+		n.Nodes[1].Start()
 		before := maps.Clone(n.acked)
 		n.write(1, since, 1000)
 		n.acked = before
 
 		file := n.export(server.Home)
-		n.startServer(server)
+		server.Start()
 		n.says(server, "slots of epoch 1, and a recovery has gone on without this server")
-		testenv.Eventually(t, "the server has decided what to remove", func() bool { return strings.Contains(server.Stderr(), "keep its data") })
-		n.nodes[1].Terminate(t)
-		_, stderr, code := process.Run(t, process.Binary(t), append([]string{"log", "recover", "status", "--home", n.Nodes[1].Home}, file...)...)
+		server.AwaitMessage(t, "keep its data")
+		n.Nodes[1].Terminate(t)
+		_, stderr, code := n.Run(append([]string{"log", "recover", "status", "--home", n.Nodes[1].Home}, file...)...)
 		require.NotZero(t, code)
 		require.Contains(t, stderr, "add --epoch 1")
 
-		said := n.recover(n.status(1, "--epoch", "1"), 1)
+		said := n.recover(n.Nodes[1].RecoveryStatus("--epoch", "1"), 1)
 		require.Contains(t, said, "replaces an earlier recovery of epoch 1")
 		require.NotRegexp(t, "nothing is lost|--vouch|brings back no entry", said)
-		n.startNode(1)
+		n.Nodes[1].Start()
 		n.verify(1)
 		n.write(1, 10, 1000)
 
-		n.reconfigure(1, "--engine", "raft")
+		n.Nodes[1].Reconfigure("--engine", "raft")
 		n.says(server, "may be turned off")
-		n.nodes[1].Terminate(t)
-		_, stderr, _ = process.Run(t, process.Binary(t), "log", "recover", "status", "--home", n.Nodes[1].Home, "--epoch", "1")
+		n.Nodes[1].Terminate(t)
+		_, stderr, _ = n.Run("log", "recover", "status", "--home", n.Nodes[1].Home, "--epoch", "1")
 		require.Contains(t, stderr, "epoch 1 can no longer be recovered")
 	}
 }
@@ -249,24 +231,24 @@ func TestLateServerOfALoneMember(t *testing.T) {
 	for _, empty := range []bool{false, true} {
 		n := newNetwork(t, 1, 3, "--param", "copies=2").run()
 		late := n.Servers[2]
-		n.stopServer(late)
+		late.Terminate(t)
 		n.write(0, 20, 1000)
-		n.startServer(late)
-		testenv.Eventually(t, "the server gets slots", func() bool { n.write(0, 20, 1000); return n.metric(late, slots) > 3 })
-		n.loseDisk(0)
+		late.Start()
+		testenv.Eventually(t, "the server gets slots", func() bool { n.write(0, 20, 1000); return late.Metric(slots) > 3 })
+		n.Nodes[0].LoseDisk()
 		late.Kill()
-		n.recover(n.status(0), 0)
-		n.startNode(0)
+		n.recover(n.Nodes[0].RecoveryStatus(), 0)
+		n.Nodes[0].Start()
 		before := maps.Clone(n.acked)
 		n.write(0, 5, 1000)
 		n.acked = before
-		if n.nodes[0].Terminate(t); empty {
-			n.loseDisk(0)
+		if n.Nodes[0].Terminate(t); empty {
+			n.Nodes[0].LoseDisk()
 		}
-		said := n.recover(n.status(0, append(n.export(late.Home), "--epoch", "1")...), 0)
+		said := n.recover(n.Nodes[0].RecoveryStatus(append(n.export(late.Home), "--epoch", "1")...), 0)
 		require.Contains(t, said, "the slots of server2 come only from a file")
-		n.startServer(late)
-		n.startNode(0)
+		late.Start()
+		n.Nodes[0].Start()
 		n.verify(0)
 		n.write(0, 10, 1000)
 	}
@@ -277,13 +259,13 @@ func TestOldFileHidesNoServer(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 1).run()
 	n.write(0, 10, 1000)
-	n.stopServer(n.Servers[0])
+	n.Servers[0].Terminate(t)
 	old := n.export(n.Servers[0].Home)
-	n.startServer(n.Servers[0])
+	n.Servers[0].Start()
 	n.write(0, 30, 1000)
-	n.loseDisk(0)
-	require.NotContains(t, n.recover(n.status(0, old...), 0), "only from a file")
-	n.startNode(0)
+	n.Nodes[0].LoseDisk()
+	require.NotContains(t, n.recover(n.Nodes[0].RecoveryStatus(old...), 0), "only from a file")
+	n.Nodes[0].Start()
 	n.verify(0)
 }
 
@@ -293,33 +275,16 @@ func TestSurvivorsSlotsAreMerged(t *testing.T) {
 	n := newNetwork(t, 5, 0).run()
 	stop := n.load(3)
 	n.write(4, 50, 1000)
-	for _, node := range n.nodes { // all at once
-		require.NoError(t, node.Cmd.Process.Signal(syscall.SIGKILL))
-	}
+	n.Signal(os.Kill)
 	stop()
-	for _, node := range n.nodes {
-		node.Kill()
-	}
-	_, stderr, code := process.Run(t, process.Binary(t), slices.Concat([]string{"log", "recover", "propose"}, n.status(3), n.status(4))...)
+	n.Kill()
+	_, stderr, code := n.Run(slices.Concat([]string{"log", "recover", "propose"}, n.Nodes[3].RecoveryStatus(), n.Nodes[4].RecoveryStatus())...)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "log recover export")
 
 	third, fourth := n.export(n.Nodes[3].Home), n.export(n.Nodes[4].Home)
-	require.Contains(t, n.recover(slices.Concat(n.status(3, fourth...), n.status(4, third...)), 3, 4), "2 of the 5 members of epoch 1 survive")
-	var starting sync.WaitGroup
-	starting.Go(func() { n.startNode(3) })
-	n.startNode(4)
-	starting.Wait()
+	require.Contains(t, n.recover(slices.Concat(n.Nodes[3].RecoveryStatus(fourth...), n.Nodes[4].RecoveryStatus(third...)), 3, 4), "2 of the 5 members of epoch 1 survive")
+	n.Start(n.Nodes[3:]...)
 	n.verify(3) // each write was acknowledged by a survivor, which had applied it
 	n.verify(4)
-}
-
-func leads(t *testing.T, url string) error {
-	log := logapi.NewClient(url, jsonrpc.ClientOptions{})
-	defer log.Close()
-	status, err := log.Status(t.Context())
-	if err == nil && !status.Loglet.Leads {
-		err = errors.New("it follows")
-	}
-	return err
 }

@@ -17,10 +17,10 @@ import (
 )
 
 const (
-	slots    = "logserver_slots"
-	epoch    = "logserver_epoch"
-	segments = "logserver_segments"
-	received = `peer_frame_bytes_total{direction="received"}`
+	slots    = "ledgerd_logserver_slots"
+	epoch    = "ledgerd_logserver_epoch"
+	segments = "ledgerd_logserver_segments"
+	received = `ledgerd_peer_frame_bytes_total{direction="received"}`
 )
 
 // TestAnyOneOfThreeMayDie kills each of two members and a server under load. At last one member is
@@ -36,25 +36,25 @@ func TestAnyOneOfThreeMayDie(t *testing.T) {
 	n.write(0, 10, 1000)
 	server.Kill()
 	n.write(1, 10, 1000)
-	n.startServer(server)
+	server.Start()
 
-	n.nodes[0].Kill()
+	n.Nodes[0].Kill()
 	stop()
 	n.write(1, 10, 1000)
-	require.Positive(t, n.metric(server, slots))
-	n.startNode(0)
+	require.Positive(t, server.Metric(slots))
+	n.Nodes[0].Start()
 	n.await(server, slots, 0)
 	n.verify(0)
 
 	stop = n.load(1)
 	n.write(0, 10, 1000)
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	stop()
 	n.write(0, testenv.Size(0, 100, 5000), 10_000)
-	n.loseDisk(0)
+	n.Nodes[0].LoseDisk()
 	server.Kill()
-	n.startServer(server)
-	n.startNode(1)
+	server.Start()
+	n.Nodes[1].Start()
 	n.verify(1)
 	n.write(1, 10, 1000)
 }
@@ -69,20 +69,20 @@ func TestServerStaysSmall(t *testing.T) {
 	report := func(when string) (memory, disk int64) {
 		memory, disk = server.Private(), diskBytes(server.Home)
 		t.Logf("%s: %d MB of private memory, at most %d MB resident, %d MB on disk, %.1f MB received",
-			when, memory/1e6, process.PeakResident(server.Cmd.Process.Pid)/1e6, disk/1e6, n.metric(server, received)/1e6)
+			when, memory/1e6, process.PeakResident(server.Cmd.Process.Pid)/1e6, disk/1e6, server.Metric(received)/1e6)
 		return memory, disk
 	}
 	n.write(0, count, size)
 	memory, disk := report("both members up")
 	require.Less(t, max(memory, disk), int64(100e6))
 
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	n.write(0, count, size)
 	memory, disk = report("one member away")
 	require.Less(t, memory, int64(100e6))
 	require.Greater(t, disk, int64(count*size))
 
-	n.startNode(1)
+	n.Nodes[1].Start()
 	n.await(server, slots, 0)
 	testenv.Eventually(t, "the server frees its disk", func() bool { return diskBytes(server.Home) < 30e6 })
 	memory, _ = report("both members up again")
@@ -94,8 +94,8 @@ func TestServerStaysSmall(t *testing.T) {
 func (n *network) newServer(name string, flags ...string) *process.Server {
 	n.t.Helper()
 	_, port, _ := net.SplitHostPort(testenv.FreeAddress(n.t))
-	s := &process.Server{Name: name, Home: n.at(name)}
-	s.Card = strings.TrimSpace(n.must(append([]string{
+	s := &process.Server{Name: name, Home: n.Path(name)}
+	s.Card = strings.TrimSpace(n.Must(append([]string{
 		"logserver", "init", "--home", s.Home, "--genesis", filepath.Join(n.Nodes[0].Home, "genesis.json"), "--name", name, "--host", "127.0.0.1", "--port", port,
 	}, flags...)...))
 	config, operator := filepath.Join(s.Home, "config.toml"), testenv.FreeAddress(n.t)
@@ -112,33 +112,33 @@ func TestServersComeAndGo(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 2, 0, "--engine", "raft", "--spare-servers", "1").run()
 	first, second := n.Servers[0], n.newServer("site-c")
-	n.startServer(second)
+	second.Start()
 	n.says(second, "is not a log server")
 	stop := n.load(0)
 
-	n.reconfigure(0, "--engine", "paxos", "--add-server", first.Card)
-	n.nodes[1].Kill()
+	n.Nodes[0].Reconfigure("--engine", "paxos", "--add-server", first.Card)
+	n.Nodes[1].Kill()
 	n.write(0, 20, 1000)
-	n.startNode(1)
-	n.reconfigure(1, "--add-server", second.Card, "--remove", first.Name)
+	n.Nodes[1].Start()
+	n.Nodes[1].Reconfigure("--add-server", second.Card, "--remove", first.Name)
 	n.says(first, "may be turned off")
 	n.await(first, segments, 0)
-	n.stopServer(first)
+	first.Terminate(t)
 
 	// A server is away for several segments, and returns when it is needed.
-	n.stopServer(second)
+	second.Terminate(t)
 	for _, flags := range [][]string{{"--engine", "raft"}, {"--engine", "paxos", "--add-server", second.Name}, {"--param", "prefer=node0"}} {
-		n.reconfigure(0, flags...)
+		n.Nodes[0].Reconfigure(flags...)
 	}
-	n.nodes[1].Kill()
-	n.startServer(second)
+	n.Nodes[1].Kill()
+	second.Start()
 	n.write(0, 20, 1000)
 	n.await(second, epoch, 6)
 	stop()
 
 	// Only one member has the last writes, so the server keeps them, and its earlier segments.
 	n.await(second, segments, 3)
-	n.startNode(1)
+	n.Nodes[1].Start()
 	n.await(second, segments, 1)
 	n.await(second, slots, 0)
 	n.verify(1)
@@ -148,21 +148,18 @@ func TestServersComeAndGo(t *testing.T) {
 func TestServerJoinsAnOldNetwork(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newNetwork(t, 1, 0, "--engine", "raft", "--observers", "2").run()
-	card := func(node int) string {
-		return strings.TrimSpace(n.must("card", "--home", n.Nodes[node].Home))
-	}
-	n.reconfigure(0, "--add", card(1), "--add", card(2))
-	n.reconfigure(1, "--remove", "node0")
-	n.nodes[0].Kill()
+	n.Nodes[0].Reconfigure("--add", n.Nodes[1].Card(), "--add", n.Nodes[2].Card())
+	n.Nodes[1].Reconfigure("--remove", "node0")
+	n.Nodes[0].Kill()
 
-	member, _, _ := strings.Cut(strings.TrimPrefix(card(2), "node2="), ",")
+	member, _, _ := strings.Cut(strings.TrimPrefix(n.Nodes[2].Card(), "node2="), ",")
 	server := n.newServer("site-c", "--bootstrap", member)
-	n.startServer(server)
-	n.reconfigure(1, "--engine", "paxos", "--add-server", server.Card)
+	server.Start()
+	n.Nodes[1].Reconfigure("--engine", "paxos", "--add-server", server.Card)
 	n.says(server, "ready")
-	n.nodes[2].Kill()
+	n.Nodes[2].Kill()
 	n.write(1, 20, 1000)
-	require.Positive(t, n.metric(server, slots))
+	require.Positive(t, server.Metric(slots))
 }
 
 // TestStrangersAreRefused: the members refuse a server that no request names, and a server does not
@@ -172,15 +169,15 @@ func TestStrangersAreRefused(t *testing.T) {
 	n := newNetwork(t, 1, 2).run()
 	n.write(0, 20, 1000)
 	stranger := n.newServer("stranger")
-	n.startServer(stranger)
-	testenv.Eventually(t, "the member refuses it", func() bool { return strings.Contains(n.nodes[0].Stderr(), "is a stranger") })
+	stranger.Start()
+	n.Nodes[0].AwaitMessage(t, "is a stranger")
 	n.says(stranger, "is not a log server")
 
-	n.must("init", "--home", n.at("thief"), "--genesis", filepath.Join(n.Nodes[0].Home, "genesis.json"), "--observer")
-	status := n.must("log", "recover", "status", "--home", n.at("thief"))
+	n.Must("init", "--home", n.Path("thief"), "--genesis", filepath.Join(n.Nodes[0].Home, "genesis.json"), "--observer")
+	status := n.Must("log", "recover", "status", "--home", n.Path("thief"))
 	require.Contains(t, status, "not read server0")
 	require.NotContains(t, status, "further")
-	require.Positive(t, n.metric(n.Servers[0], "peer_refused_total"))
+	require.Positive(t, n.Servers[0].Metric("ledgerd_peer_refused_total"))
 	n.write(0, 20, 1000)
 }
 
@@ -191,16 +188,16 @@ func TestPayloadsWaitForTheAbsentMember(t *testing.T) {
 	t.Setenv("LEDGERD_APPS_RETAIN_BYTES", "1MiB")
 	n := newNetwork(t, 2, 1).run()
 	n.write(0, 1, 10)
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	for range 5 { // the node looks at its payloads once a second
 		n.write(0, 100, 10_000)
 		time.Sleep(1200 * time.Millisecond)
 	}
-	require.NotRegexp(t, `payloads dropped.* to=\d{3}`, n.nodes[0].Stderr())
-	n.startNode(1)
+	require.NotRegexp(t, `payloads dropped.* to=\d{3}`, n.Nodes[0].Stderr())
+	n.Nodes[1].Start()
 	n.await(n.Servers[0], slots, 0)
-	testenv.Eventually(t, "the payloads go", func() bool { return regexp.MustCompile(`payloads dropped.* to=\d{3}`).MatchString(n.nodes[0].Stderr()) })
-	n.loseDisk(0)
+	testenv.Eventually(t, "the payloads go", func() bool { return regexp.MustCompile(`payloads dropped.* to=\d{3}`).MatchString(n.Nodes[0].Stderr()) })
+	n.Nodes[0].LoseDisk()
 	n.verify(1)
 }
 
@@ -218,13 +215,13 @@ func TestRejoinWithOneOtherMember(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newTrimmingNetwork(t, 3, 0)
 	n.write(0, 1, 10)
-	n.nodes[2].Kill()
+	n.Nodes[2].Kill()
 	n.write(0, 1500, 10)
-	testenv.Eventually(t, "the entries go", func() bool { n.write(0, 1, 10); return strings.Contains(n.nodes[1].Stderr(), "log trimmed") })
-	n.nodes[0].Kill()
-	n.startNode(2)
+	testenv.Eventually(t, "the entries go", func() bool { n.write(0, 1, 10); return strings.Contains(n.Nodes[1].Stderr(), "log trimmed") })
+	n.Nodes[0].Kill()
+	n.Nodes[2].Start()
 	n.write(2, 1, 10)
-	require.Contains(t, n.nodes[2].Stderr(), "continued from a snapshot")
+	require.Contains(t, n.Nodes[2].Stderr(), "continued from a snapshot")
 	n.verify(2)
 }
 
@@ -234,13 +231,13 @@ func TestEntriesWaitForTheAbsentMember(t *testing.T) {
 	testenv.Shard(t, "paxos")
 	n := newTrimmingNetwork(t, 2, 1)
 	n.write(0, 1, 10)
-	n.nodes[1].Kill()
+	n.Nodes[1].Kill()
 	n.write(0, 1500, 10)
 	time.Sleep(3 * time.Second) // the node trims once a second
-	require.NotContains(t, n.nodes[0].Stderr(), "log trimmed")
-	n.startNode(1)
-	testenv.Eventually(t, "the entries go", func() bool { n.write(0, 1, 10); return strings.Contains(n.nodes[0].Stderr(), "log trimmed") })
-	require.NotContains(t, n.nodes[1].Stderr(), "continuing from a snapshot")
-	n.loseDisk(0)
+	require.NotContains(t, n.Nodes[0].Stderr(), "log trimmed")
+	n.Nodes[1].Start()
+	testenv.Eventually(t, "the entries go", func() bool { n.write(0, 1, 10); return strings.Contains(n.Nodes[0].Stderr(), "log trimmed") })
+	require.NotContains(t, n.Nodes[1].Stderr(), "continuing from a snapshot")
+	n.Nodes[0].LoseDisk()
 	n.verify(1)
 }
