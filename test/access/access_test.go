@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -33,7 +32,7 @@ import (
 
 // A network has three members with all applications. Only node0 may be PostgreSQL's writer.
 type network struct {
-	*postgres.Network
+	*process.Cluster
 	operator logapi.Client // of node0
 	root     visit         // has all rights, and is PostgreSQL's superuser
 	put      [2]uint64     // the LSNs between which the secret was put
@@ -53,10 +52,11 @@ func TestAccess(t *testing.T) {
 }
 
 func start(t *testing.T) *network {
-	n := &network{Network: postgres.InitNetwork(t, process.Binary(t), "--apps", "access,counter,kv,postgres,zookeeper")}
-	n.Running = n.StartUnder(t, "env", "LEDGERD_APPS_EXPOSE=*") // which must have no effect
+	n := &network{Cluster: postgres.InitNetwork(t, process.Binary(t), "--apps", "access,counter,kv,postgres,zookeeper").Cluster}
+	n.Env = []string{"LEDGERD_APPS_EXPOSE=*"} // which must have no effect
+	n.Start()
 	n.set(t, "postgres.writers=node0")
-	require.Contains(t, n.Running[0].Stderr(), "setting=sql.trust_local")
+	require.Contains(t, n.Nodes[0].Stderr(), "setting=sql.trust_local")
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
 	require.NoError(t, err)
 	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})
@@ -247,7 +247,7 @@ func (n *network) testRevocation(t *testing.T) {
 	n.await(t, "renamed", 0)
 	t.Logf("%d connections at %d nodes ended %v after the request", open, len(n.Nodes), time.Since(begin))
 	testenv.Eventually(t, "the call is logged", func() bool {
-		return strings.Contains(n.Running[0].Stderr(), `client=operator@node0 call="clients revoke" name=leaver`)
+		return strings.Contains(n.Nodes[0].Stderr(), `client=operator@node0 call="clients revoke" name=leaver`)
 	})
 }
 
@@ -321,9 +321,9 @@ func (n *network) testStop(t *testing.T) {
 	v := n.add(t, "late", "ledger:read")
 	v.node = 2
 	require.NoError(t, call("eth_chainId", "", "result")(v))
-	n.Running[2].Terminate(t)
+	n.Nodes[2].Terminate(t)
 	n.revoke(t, v.name)
-	process.Launch(t, nil, exec.Command(process.Binary(t), "start", "--home", n.Nodes[2].Home))
+	t.Cleanup(n.Nodes[2].Launch().Kill)
 	c := jsonrpc.NewClient(n.Nodes[2].HTTP+"/?access_token="+v.token, jsonrpc.ClientOptions{})
 	defer c.Close()
 	testenv.Eventually(t, "the node knows the clients", func() bool {
@@ -337,8 +337,8 @@ func (n *network) testStop(t *testing.T) {
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	n := &network{Network: &postgres.Network{Cluster: process.Init(t, process.Binary(t), filepath.Join(dir, "net"), 1, "--engine", "local", "--apps", "access")}}
-	node := n.StartUnder(t)[0]
+	n := &network{Cluster: process.NewCluster(t, 1, "--engine", "local", "--apps", "access")}
+	n.Start()
 	token := n.run(t, 0, "", "clients", "add", "kept", "ledger:read")
 	for name, rights := range map[string]string{"partial": "log:admin *:raw access:admin", "whole": "log:admin *:raw *:admin access:admin"} {
 		_, stderr, code := process.Run(t, process.Binary(t), "snapshot", "create", "--rpc", n.Nodes[0].HTTP, "--out", filepath.Join(dir, name),
@@ -347,12 +347,12 @@ func TestRestore(t *testing.T) {
 	}
 	require.NoFileExists(t, filepath.Join(dir, "partial"))
 	n.run(t, 0, "", "snapshot", "create", "--out", filepath.Join(dir, "running"))
-	node.Terminate(t)
+	n.Stop()
 	n.run(t, 0, "", "verify")
 	n.run(t, 0, "", "snapshot", "create", "--out", filepath.Join(dir, "backup"))
 	require.NoError(t, os.RemoveAll(home.Home(n.Nodes[0].Home).DataDir()))
 	n.run(t, 0, "", "snapshot", "restore", filepath.Join(dir, "backup"))
-	n.StartUnder(t)
+	n.Start()
 	require.Equal(t, "kept ledger:read", n.run(t, 0, "", "clients", "whoami", "--token", token))
 }
 
@@ -360,16 +360,14 @@ func TestRestore(t *testing.T) {
 // itself out by adding the application access has succeeded.
 func TestOpenNetworkCloses(t *testing.T) {
 	t.Parallel()
-	dir, ledgerd := t.TempDir(), process.Binary(t)
-	n := process.Init(t, ledgerd, filepath.Join(dir, "net"), 1, "--chain=false", "--apps", "counter")
-	other := process.Init(t, ledgerd, filepath.Join(dir, "other"), 1, "--chain=false", "--apps", "counter")
-	n.StartUnder(t)
-	_, stderr, code := process.Run(t, ledgerd, "log", "status", "--rpc", n.Nodes[0].HTTP, "--home", other.Nodes[0].Home)
+	n := process.NewCluster(t, 1, "--chain=false", "--apps", "counter")
+	other := process.NewCluster(t, 1, "--chain=false", "--apps", "counter")
+	n.Start()
+	_, stderr, code := n.Run("log", "status", "--rpc", n.Nodes[0].HTTP, "--home", other.Nodes[0].Home)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "this node has another home")
 
-	reconfigure := []string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", filepath.Join(dir, "net", "admin.key"), "--apps", "+access"}
-	_, stderr, code = process.Run(t, ledgerd, reconfigure...)
+	_, stderr, code = n.Run(n.Nodes[0].Reconfiguration("--apps", "+access")...)
 	require.Zero(t, code, stderr)
 	require.Contains(t, stderr, "all clients must now log in")
 }
@@ -377,9 +375,8 @@ func TestOpenNetworkCloses(t *testing.T) {
 // TestForeignPage: `ledgerd dev` serves its chain to every web page, and nothing else.
 func TestForeignPage(t *testing.T) {
 	t.Parallel()
-	dir := filepath.Join(t.TempDir(), "net")
-	n := process.Init(t, process.Binary(t), dir, 1, "--engine", "local", "--apps", "kv")
-	node := process.Start(t, exec.Command("env", "LEDGERD_RPC_CORS=*", "LEDGERD_APPS_EXPOSE=*", process.Binary(t), "start", "--home", n.Nodes[0].Home))
+	node := process.NewCluster(t, 1, "--engine", "local", "--apps", "kv").Nodes[0]
+	node.Start("LEDGERD_RPC_CORS=*", "LEDGERD_APPS_EXPOSE=*")
 	post := func(url, origin, body string) string {
 		r, err := http.NewRequestWithContext(testenv.Context(t), http.MethodPost, url, strings.NewReader(body))
 		require.NoError(t, err)

@@ -3,7 +3,6 @@ package access
 import (
 	"encoding/json"
 	"math/big"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -19,7 +18,6 @@ import (
 	"ledgerd/node/home"
 	"ledgerd/rpc/jsonrpc"
 	"ledgerd/rpc/logapi"
-	"ledgerd/test/internal/postgres"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -37,8 +35,8 @@ func message(topic string) []object { return []object{{"topic": topic, "value": 
 
 // startAtomic starts a member, and observers, with atomic commits.
 func startAtomic(t *testing.T, apps, observers string) *network {
-	made := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--engine", "raft", "--apps", apps, "--observers", observers)
-	n := &network{Network: &postgres.Network{Cluster: made, Running: made.StartUnder(t)}}
+	n := &network{Cluster: process.NewCluster(t, 1, "--engine", "raft", "--apps", apps, "--observers", observers)}
+	n.Start()
 	key, err := home.ReadKey(home.Home(n.Nodes[0].Home).NodeKey())
 	require.NoError(t, err)
 	n.operator = logapi.NewClient(n.Nodes[0].HTTP, jsonrpc.ClientOptions{Token: func() (string, error) { return access.OperatorToken(key) }})

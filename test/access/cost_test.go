@@ -13,7 +13,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"ledgerd/rpc/jsonrpc"
-	"ledgerd/test/internal/postgres"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -27,8 +26,8 @@ func BenchmarkCost(b *testing.B) {
 	var visits [2]visit
 	for i, binary := range []string{cmp.Or(os.Getenv("LEDGERD_OTHER"), process.Binary(b)), process.Binary(b)} {
 		made := process.Init(b, binary, filepath.Join(b.TempDir(), "net"), 1, "--apps", "kv,zookeeper"+strings.Repeat(",access", i))
-		running := made.StartUnder(b, "env", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN="+made.Addresses(process.PortSQL)[0])
-		visits[i] = visit{network: &network{Network: &postgres.Network{Cluster: made, Running: running}}, t: b, name: "reader"}
+		made.Nodes[0].Start("LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_SQL_LISTEN="+made.Addresses(process.PortSQL)[0])
+		visits[i] = visit{network: &network{Cluster: made}, t: b, name: "reader"}
 	}
 	visits[1].token = visits[1].run(b, 0, "", "clients", "add", "reader", "kv:read", "ledger:read", "zookeeper:read")
 	for name, connect := range readers {
@@ -85,7 +84,7 @@ var readers = map[string]func(v visit) (read func() error){
 
 // cpu returns the nanoseconds for which the threads of a visit's node have run.
 func cpu(v visit) (all float64) {
-	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", v.Running[0].Cmd.Process.Pid))
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", v.Nodes[0].Cmd.Process.Pid))
 	require.NotEmpty(v.t, threads)
 	for _, path := range threads {
 		var one float64

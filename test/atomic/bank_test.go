@@ -91,13 +91,13 @@ func newBank(t *testing.T, places ...place) *bank {
 		apps += ",postgres"
 	}
 	b.rig = newRig(t, process.Binary(t), apps)
-	b.reconfigure("--app-param", "atomic.ledger=true")
+	b.Reconfigure("--app-param", "atomic.ledger=true")
 	b.mu.outcomes, b.mu.newest = map[string]int{}, map[string]time.Time{}
 	for _, address := range b.Addresses(process.PortKV) {
 		b.etcd = append(b.etcd, dialEtcd(t, address))
 	}
 	b.keys = b.Keys(t)[:tellers+1]
-	chain, owner, znodes := b.Running[0].Client, b.keys[tellers], b.znodes(0)
+	chain, owner, znodes := b.Nodes[0].Client, b.keys[tellers], b.znodes(0)
 	defer znodes.End()
 	b.token = deployToken(t, chain, owner)
 	_, err := znodes.Create("/bank", nil, 0)
@@ -261,19 +261,10 @@ func (b *bank) awaitApplied(i int) {
 	b.t.Helper()
 	var tail consensus.LSN
 	testenv.Retry(b.t, "the tail", func() (err error) {
-		tail, err = b.log(i).Tail(b.t.Context(), consensus.Consistent)
+		tail, err = b.Nodes[i].Log().Tail(b.t.Context(), consensus.Consistent)
 		return err
 	})
-	c := b.log(i)
-	testenv.Retry(b.t, fmt.Sprintf("node %d applies lsn %d", i, tail-1), func() error {
-		status, err := c.Status(b.t.Context())
-		for _, app := range status.Apps {
-			if consensus.LSN(app.Applied) < tail-1 || app.Problem != "" {
-				return fmt.Errorf("%+v", status.Apps)
-			}
-		}
-		return err
-	})
+	b.Nodes[i].Reach(tail - 1)
 }
 
 // awaitServers waits until the servers of some nodes have replayed all WAL so far.
@@ -298,7 +289,7 @@ func (b *bank) balances(i int) map[account]int64 {
 		data, _, err := znodes.Get(path)
 		require.NoError(t, err)
 		all[account{inKey, number}], all[account{inZnode, number}] = amount(found.Kvs[0].Value), amount(data)
-		all[account{inToken, number}] = tokens(t, b.Running[i].Client, b.token, addressOf(key))
+		all[account{inToken, number}] = tokens(t, b.Nodes[i].Client, b.token, addressOf(key))
 	}
 	if b.hasRows() {
 		b.awaitServers(i)
@@ -320,26 +311,19 @@ func amount(value []byte) int64 {
 // verify stops the nodes of an idle bank. Each application must have the fingerprint that a replay
 // of the log gives, and the same one on all nodes.
 func (b *bank) verify(nodes ...int) {
+	var replicas []*process.Replica
 	for _, i := range nodes {
-		b.Running[i].Terminate(b.t)
+		replicas = append(replicas, b.Nodes[i])
 	}
 	fingerprints := map[string]string{}
-	for _, i := range nodes {
-		var verified []struct {
-			App, Stored string
-			LSN         consensus.LSN
-			Equal       bool
-		}
-		out := b.ledgerd("verify", "--home", b.Nodes[i].Home, "--json")
-		require.NoError(b.t, json.Unmarshal([]byte(out), &verified), out)
-		require.Greater(b.t, len(verified), len(b.places), out)
-		for _, v := range verified {
-			require.True(b.t, v.Equal, out)
+	for i, states := range b.Verify(replicas...) {
+		require.Greater(b.t, len(states), len(b.places), states)
+		for _, v := range states {
 			if v.App == "postgres" || v.App == "zookeeper" { // takeovers and expiring sessions go on while nodes stop
 				v.App += fmt.Sprint(" at ", v.LSN)
 			}
 			if first, ok := fingerprints[v.App]; ok {
-				require.Equal(b.t, first, v.Stored, "%s on node %d", v.App, i)
+				require.Equal(b.t, first, v.Stored, "%s on node %d", v.App, nodes[i])
 			}
 			fingerprints[v.App] = v.Stored
 		}

@@ -34,18 +34,18 @@ type fault struct {
 var faults = []fault{
 	{"kill the node", func(b *bank, i int) func() {
 		b.kill(i)
-		return func() { b.start(i) }
+		return func() { b.Nodes[i].Start() }
 	}},
 	{"kill all nodes", func(b *bank, _ int) func() {
 		b.kill(allNodes...)
-		b.Running = b.StartUnder(b.t, settings...)
+		b.Start()
 		return func() {}
 	}},
 	{"kill the server", func(b *bank, i int) func() {
 		postgres.Signal(syscall.SIGKILL, postgres.Processes(b.t, b.Nodes[i].Home)...)
 		return func() {}
 	}},
-	{"pause the node", func(b *bank, i int) func() { return postgres.Pause(b.Running[i].Cmd.Process.Pid) }},
+	{"pause the node", func(b *bank, i int) func() { return postgres.Pause(b.Nodes[i].Cmd.Process.Pid) }},
 	{"pause the server", func(b *bank, i int) func() { return postgres.Pause(postgres.Processes(b.t, b.Nodes[i].Home)...) }},
 }
 
@@ -53,14 +53,14 @@ var faults = []fault{
 // the audit would not see that.
 func (b *bank) kill(nodes ...int) {
 	for _, i := range nodes {
-		b.Running[i].Kill()
+		b.Nodes[i].Kill()
 	}
 	b.requireAgreed(nodes...)
 }
 
 func (b *bank) requireAgreed(nodes ...int) {
 	for _, i := range nodes {
-		for line := range strings.Lines(b.Running[i].Stderr()) {
+		for line := range strings.Lines(b.Nodes[i].Stderr()) {
 			require.NotContains(b.t, line, consensus.ErrDiverged.Error())
 			require.NotContains(b.t, line, "the members differ")
 		}
@@ -85,7 +85,7 @@ func TestBank(t *testing.T) {
 	for n := range count {
 		if next := engines[n*len(engines)/count]; next != engine {
 			engine = next
-			b.reconfigure("--engine", engine)
+			b.Reconfigure("--engine", engine)
 			b.awaitCommits()
 		}
 		writer := b.writer(0)
@@ -115,7 +115,7 @@ func TestBank(t *testing.T) {
 		folders, _ := filepath.Glob(filepath.Join(b.Nodes[victim].Home, "data", "apps", apps[n]+"-*"))
 		require.Len(t, folders, 1)
 		testenv.Retry(t, "delete the folder", func() error { return os.RemoveAll(folders[0]) }) // a server may still write
-		b.start(victim)
+		b.Nodes[victim].Start()
 		b.awaitApplied(victim)
 		b.awaitCommits()
 		b.awaitServers(allNodes...)
@@ -162,7 +162,7 @@ func TestSnapshots(t *testing.T) {
 
 // snapshot makes a snapshot at a node, and returns its path.
 func (b *bank) snapshot(i int) (string, error) {
-	made, err := b.log(i).Snapshot(b.t.Context())
+	made, err := b.Nodes[i].Log().Snapshot(b.t.Context())
 	want := []string{"atomic", "kv", "ledger", "topics", "zookeeper"}
 	if b.hasRows() {
 		want = append(want, "postgres")
@@ -181,7 +181,7 @@ func TestRestore(t *testing.T) {
 	b.awaitOutcomes("SQL 40001", "SQL P0001")
 	source, safe := (b.writer(0)+1)%3, b.acknowledgements()
 	b.awaitApplied(source)
-	backup := b.file("backup")
+	backup := b.Path("backup")
 	made, err := b.snapshot(source)
 	require.NoError(t, err)
 	require.NoError(t, os.Link(made, backup))
@@ -193,10 +193,10 @@ func TestRestore(t *testing.T) {
 	for _, node := range b.Nodes {
 		testenv.Retry(t, "delete the data", func() error { return os.RemoveAll(filepath.Join(node.Home, "data")) })
 		require.NoError(t, os.RemoveAll(filepath.Join(node.Home, "snapshots")))
-		b.ledgerd("snapshot", "restore", "--home", node.Home, backup)
+		b.Must("snapshot", "restore", "--home", node.Home, backup)
 	}
 	b.recoverLog(allNodes, "--vouch")
-	b.Running = b.StartUnder(t, settings...)
+	b.Start()
 	b.audit(allNodes...)
 	b.work(allNodes...)
 	b.audit(allNodes...)
@@ -220,7 +220,7 @@ func TestRecover(t *testing.T) {
 	b.mu.acknowledged = b.mu.acknowledged[:safe]
 
 	b.recoverLog([]int{survivor})
-	b.start(survivor)
+	b.Nodes[survivor].Start()
 	b.audit(survivor)
 	b.work(survivor)
 	b.audit(survivor)

@@ -107,9 +107,9 @@ func TestCapture(t *testing.T) {
 			break
 		}
 		writer := r.Writer(t, 0)
-		r.Running[writer].Kill()
+		r.Nodes[writer].Kill()
 		testenv.Eventually(t, "another member writes", func() bool { return r.writer((writer+1)%3) != writer })
-		r.start(writer)
+		r.Nodes[writer].Start()
 	}
 	cancel()
 	clients.Wait()

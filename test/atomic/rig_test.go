@@ -3,11 +3,8 @@ package atomic
 import (
 	"context"
 	"crypto/ecdsa"
-	"fmt"
 	"math/big"
-	"os"
-	"os/exec"
-	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,8 +22,6 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/contracts/artifacts"
-	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/postgres"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -35,63 +30,35 @@ import (
 // A rig is a running network of three members with atomic commits.
 type rig struct {
 	*postgres.Network
-	t      *testing.T
-	binary string
+	t *testing.T
 }
 
-// settings is a command that runs a node. Small WAL files keep copies of a server small.
+// settings are the variables of each node. Small WAL files keep copies of a server small.
 var settings = []string{
-	"env", "LEDGERD_APPS_EXPOSE=*", "LEDGERD_POSTGRES_SAME_USER=true", "LEDGERD_POSTGRES_SETTINGS=max_wal_size=32MB,min_wal_size=32MB",
+	"LEDGERD_APPS_EXPOSE=*", "LEDGERD_POSTGRES_SAME_USER=true", "LEDGERD_POSTGRES_SETTINGS=max_wal_size=32MB,min_wal_size=32MB",
 }
 
 // newRig starts a network with some applications beside the ledger.
 func newRig(t *testing.T, binary, apps string) *rig {
-	postgres.Program(t, "postgres")
-	made := process.Init(t, binary, postgres.TempDir(t)+"/net", 3, "--engine", "raft", "--apps", apps)
-	r := &rig{Network: &postgres.Network{Cluster: made, SQL: made.Addresses(process.PortSQL)}, t: t, binary: binary}
-	r.Running = r.StartUnder(t, settings...)
+	r := &rig{Network: postgres.InitNetwork(t, binary, "--apps", apps), t: t}
+	r.Env = settings
+	r.Start()
 	return r
-}
-
-func (r *rig) start(i int) {
-	r.Running[i] = process.Start(r.t, exec.Command(settings[0], append(settings[1:], r.binary, "start", "--home", r.Nodes[i].Home)...))
-}
-
-// ledgerd runs a command that must succeed.
-func (r *rig) ledgerd(args ...string) string {
-	r.t.Helper()
-	stdout, stderr, code := process.Run(r.t, r.binary, args...)
-	require.Zero(r.t, code, "%v:\n%s%s", args, stdout, stderr)
-	return stdout
-}
-
-func (r *rig) file(name string) string { return filepath.Join(filepath.Dir(r.Nodes[0].Home), name) }
-
-func (r *rig) reconfigure(flags ...string) {
-	r.ledgerd(append([]string{"log", "reconfigure", "--rpc", r.Nodes[0].HTTP, "--key", r.file("admin.key")}, flags...)...)
 }
 
 // recoverLog follows the runbook for a lost quorum with stopped nodes. They are the next members.
 func (r *rig) recoverLog(survivors []int, applyFlags ...string) {
-	recovery, signature := r.file("recovery.json"), r.file("signature.json")
-	propose, members := []string{"log", "recover", "propose", "--out", recovery}, ""
+	var flags, members []string
 	for _, i := range survivors {
-		status := r.file(fmt.Sprint("status", i))
-		require.NoError(r.t, os.WriteFile(status, []byte(r.ledgerd("log", "recover", "status", "--home", r.Nodes[i].Home, "--json")), 0o600))
-		propose, members = append(propose, "--status", status), fmt.Sprint(members, ",node", i)
+		flags, members = append(flags, r.Nodes[i].RecoveryStatus()...), append(members, r.Nodes[i].Name)
 	}
-	r.ledgerd(append(propose, "--members", members[1:])...)
-	r.ledgerd("keys", "sign", recovery, "--key", r.file("admin.key"), "--out", signature)
+	_, apply := r.Propose(append(flags, "--members", strings.Join(members, ","))...)
 	for _, i := range survivors {
-		r.ledgerd(append([]string{"log", "recover", "apply", "--home", r.Nodes[i].Home, recovery, "--sig", signature, "--alone", "--yes"}, applyFlags...)...)
+		r.Must(apply(r.Nodes[i], append(applyFlags, "--yes")...)...)
 	}
 }
 
 func (r *rig) url(i int) string { return postgres.URL(r.SQL[i], "postgres") }
-
-func (r *rig) log(i int) logapi.Client {
-	return logapi.NewClient(r.Nodes[i].HTTP, jsonrpc.ClientOptions{Timeout: testenv.Timeout})
-}
 
 // query scans the only row of a query. It retries on new connections, because a takeover ends them.
 func query[T any](t *testing.T, url, sql string, args ...any) (v T) {

@@ -166,7 +166,7 @@ func (tl *teller) rpcShift(ctx context.Context) {
 	defer znodes.End()
 	chain, _ := ethclient.Dial(tl.Nodes[tl.node].HTTP) // it connects later
 	defer chain.Close()
-	log, places := tl.log(tl.node), slices.DeleteFunc(slices.Clone(tl.places), func(in place) bool { return in == inRow })
+	log, places := tl.Nodes[tl.node].Log(), slices.DeleteFunc(slices.Clone(tl.places), func(in place) bool { return in == inRow })
 	tl.serve(ctx, byRPC, places, func(tr transfer, cancelAfter time.Duration) (string, bool) {
 		parts, err := tl.parts(ctx, znodes, chain, tr)
 		if err != nil {

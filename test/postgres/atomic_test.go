@@ -45,7 +45,7 @@ type atomicRig struct {
 func TestAtomic(t *testing.T) {
 	t.Parallel()
 	r := &atomicRig{rig: newRig(t, []string{"LEDGERD_APPS_EXPOSE=*"}, "--apps", "postgres,kv,zookeeper,topics,atomic", "--permissioned=false")}
-	ledgerd(t, r.reconfiguration("--app-param", "atomic.ledger=true")...)
+	r.In(t).Reconfigure("--app-param", "atomic.ledger=true")
 	r.reconnect()
 	postgres.Exec(t, r.admin, "CREATE TABLE paid (id bigint PRIMARY KEY)")
 	t.Run("functions", r.testFunctions)
@@ -366,7 +366,7 @@ func (r *atomicRig) testForgeries(t *testing.T) {
 // testVisibility: a watcher of a key finds the row of the same commit.
 func (r *atomicRig) testVisibility(t *testing.T) {
 	writer := r.writer(t)
-	store, err := clientv3.New(clientv3.Config{Endpoints: []string{r.Running[writer].KV}, Logger: zap.NewNop()})
+	store, err := clientv3.New(clientv3.Config{Endpoints: []string{r.Nodes[writer].KV}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer store.Close()
 	watch := store.Watch(t.Context(), "paid/", clientv3.WithPrefix(), clientv3.WithCreatedNotify())
@@ -433,7 +433,7 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 	requireCode(t, try(t, c, "SELECT topics.enqueue('small', '', repeat('x', 3000))"), "54000", "max.message.bytes")
 
 	postgres.Exec(t, c, "INSERT INTO notes SELECT g, CASE g WHEN 41 THEN repeat('x', 3000) END FROM generate_series(1, 42) g")
-	r.logged(t, writer, "delete the row from atomic.outbox")
+	r.Nodes[writer].AwaitMessage(t, "delete the row from atomic.outbox")
 	r.awaitMessages(t, "small", 40)
 	const blocked = "ledgerd_postgres_blocked_outboxes"
 	testenv.Eventually(t, "the metric shows the topic", func() bool { return r.metric(t, writer, blocked) == 1 })
@@ -445,12 +445,12 @@ func (r *atomicRig) testOutboxLimits(t *testing.T) {
 		sortedRows(t, c, `SELECT array_agg(convert_from(key, 'UTF8')::jsonb->>'id' ORDER BY "offset") FROM topics.messages WHERE topic = 'small'`))
 	testenv.Eventually(t, "the metric falls", func() bool { return r.metric(t, writer, blocked) == 0 })
 
-	ledgerd(t, r.reconfiguration("--app-param", "atomic.enabled=false")...)
+	r.In(t).Reconfigure("--app-param", "atomic.enabled=false")
 	testenv.Eventually(t, "the writer has atomic commits off", func() bool { return try(t, c, "BEGIN", "SELECT kv.put('off', '')", "COMMIT") != nil })
 	postgres.Exec(t, c, "INSERT INTO notes VALUES (43)")
-	r.logged(t, writer, "atomic commits are off; turn them on")
+	r.Nodes[writer].AwaitMessage(t, "atomic commits are off; turn them on")
 	require.EqualValues(t, 1, r.metric(t, writer, blocked))
-	ledgerd(t, r.reconfiguration("--app-param", "atomic.enabled=true")...)
+	r.In(t).Reconfigure("--app-param", "atomic.enabled=true")
 	r.awaitMessages(t, "small", 42)
 }
 
@@ -547,7 +547,7 @@ func requireWhole(t *testing.T, c *pgx.Conn) {
 // testNamedClients checks the rights in a network with clients.
 func (r *atomicRig) testNamedClients(t *testing.T) {
 	postgres.Exec(t, r.admin, "CREATE ROLE shop LOGIN; CREATE ROLE rows LOGIN IN ROLE ledgerd_commit; GRANT ALL ON paid TO shop, rows")
-	ledgerd(t, "log", "reconfigure", "--home", r.Nodes[r.other].Home, "--key", r.file("admin.key"), "--apps", "+access")
+	ledgerd(t, "log", "reconfigure", "--home", r.Nodes[r.other].Home, "--key", r.Path("admin.key"), "--apps", "+access")
 	login := func(name string, rights ...string) *pgx.Conn {
 		token := ledgerd(t, append([]string{"clients", "add", name, "--home", r.Nodes[r.other].Home}, rights...)...)
 		return postgres.Connect(t, strings.Replace(r.url(r.other), "postgres@", name+":"+strings.TrimSpace(token)+"@", 1))

@@ -20,17 +20,17 @@ func TestFullDisk(t *testing.T) {
 	r := newRig(t, nil)
 	victim := r.writer(t)
 	r.settle(t)
-	r.Running[victim].Terminate(t)
+	r.Nodes[victim].Terminate(t)
 	home := postgres.ServerHome(t, r.Nodes[victim].Home)
 	if err := syscall.Mount("tmpfs", home, "tmpfs", 0, "size=200m"); err != nil {
 		testenv.Missing(t, "the right to mount a tmpfs: %v", err)
 	}
 	defer syscall.Unmount(home, syscall.MNT_DETACH)
-	r.start(victim)
+	r.Nodes[victim].Start()
 	r.settle(t)
-	ledgerd(t, r.reconfiguration("--app-param", fmt.Sprint("postgres.writers=node", victim))...)
+	r.In(t).Reconfigure("--app-param", fmt.Sprint("postgres.writers=node", victim))
 	testenv.Eventually(t, "the victim writes", func() bool { return r.Writer(t, victim) == victim })
-	ledgerd(t, r.reconfiguration("--app-param", "postgres.writers=")...)
+	r.In(t).Reconfigure("--app-param", "postgres.writers=")
 	r.exec(t, victim, "CREATE TABLE IF NOT EXISTS kept AS SELECT 1 AS n")
 
 	filler := filepath.Join(home, "filler")

@@ -31,31 +31,29 @@ type fault struct {
 var faults = []fault{
 	{"kill the node", func(r *rig, i int) func() {
 		server := postgres.Processes(r.t, r.Nodes[i].Home)
-		r.Running[i].Kill()
-		return func() { awaitEnd(r.t, server); r.start(i) }
+		r.Nodes[i].Kill()
+		return func() { awaitEnd(r.t, server); r.Nodes[i].Start() }
 	}},
-	{"pause the node", func(r *rig, i int) func() { return postgres.Pause(r.Running[i].Cmd.Process.Pid) }},
+	{"pause the node", func(r *rig, i int) func() { return postgres.Pause(r.Nodes[i].Cmd.Process.Pid) }},
 	{"kill the server", func(r *rig, i int) func() {
 		postgres.Signal(syscall.SIGKILL, postgres.Processes(r.t, r.Nodes[i].Home)[0])
 		return func() {}
 	}},
 	{"stop the node", func(r *rig, i int) func() {
-		r.Running[i].Terminate(r.t)
-		return func() { r.start(i) }
+		r.Nodes[i].Terminate(r.t)
+		return func() { r.Nodes[i].Start() }
 	}},
 	{"pause the server", func(r *rig, i int) func() { return postgres.Pause(postgres.Processes(r.t, r.Nodes[i].Home)...) }},
 	{"pause node and server", func(r *rig, i int) func() {
-		return postgres.Pause(append(postgres.Processes(r.t, r.Nodes[i].Home), r.Running[i].Cmd.Process.Pid)...)
+		return postgres.Pause(append(postgres.Processes(r.t, r.Nodes[i].Home), r.Nodes[i].Cmd.Process.Pid)...)
 	}},
 	{"kill a process of the server", func(r *rig, i int) func() {
 		postgres.Signal(syscall.SIGKILL, postgres.Processes(r.t, r.Nodes[i].Home)[1])
 		return func() {}
 	}},
 	{"kill all nodes", func(r *rig, _ int) func() {
-		for _, node := range r.Running {
-			node.Kill()
-		}
-		r.Running = r.StartUnder(r.t, append([]string{"env"}, r.env...)...)
+		r.Kill()
+		r.Start()
 		return func() {}
 	}},
 }
@@ -81,7 +79,7 @@ func TestFaults(t *testing.T) {
 	r.settle(t)
 	for n := range count {
 		if engine := map[int]string{count / 3: "comet", 2 * count / 3: "paxos"}[n]; engine != "" {
-			ledgerd(t, r.reconfiguration("--engine", engine)...)
+			r.In(t).Reconfigure("--engine", engine)
 		}
 		writer := r.writer(t)
 		f, victim := faults[n%len(faults)], writer
@@ -103,7 +101,7 @@ func TestFaults(t *testing.T) {
 		heal()
 		r.settle(t)
 		if n == 0 {
-			r.logged(t, victim, "rewound the data directory")
+			r.Nodes[victim].AwaitMessage(t, "rewound the data directory")
 		}
 		w.awaitCommit(t, time.Now())
 	}

@@ -63,7 +63,7 @@ func startForeign(t *testing.T) *foreign {
 	n := postgres.StartNetwork(t, process.Binary(t), "--apps", "postgres,kv,zookeeper", "--permissioned=false")
 	writer := n.Writer(t, 0)
 	first, second := (writer+1)%3, (writer+2)%3
-	f := &foreign{site: &site{first: n.SQL[first], second: n.SQL[second]}, network: n, writer: writer, other: n.Running[second]}
+	f := &foreign{site: &site{first: n.SQL[first], second: n.SQL[second]}, network: n, writer: writer, other: n.Nodes[second].Node}
 	var err error
 	f.store, err = clientv3.New(clientv3.Config{Endpoints: []string{f.other.KV}, Logger: zap.NewNop()})
 	require.NoError(t, err)
@@ -365,7 +365,7 @@ func (f *foreign) testEvents(t *testing.T) {
 		testenv.Eventually(t, fmt.Sprint(table, " exists: ", exists), func() bool { return postgres.Value[bool](t, c, "SELECT to_regclass($1) IS NOT NULL", table) == exists })
 	}
 
-	writer := f.network.Running[f.writer]
+	writer := f.network.Nodes[f.writer].Node
 	register(t, writer, "../../contracts/artifacts")
 	register(t, writer, artifactWith(t, "Odd", []string{`a"; drop schema public; --`, strings.Repeat("x", 64)}, "xmin", `q'\"`, "same", "same", strings.Repeat("y", 64), ""))
 	const odd = `events."odd_a""; drop schema public; --"`
@@ -392,7 +392,7 @@ func (f *foreign) testEvents(t *testing.T) {
 	await(c, odd, false)
 	await(c, "events.token_transfer", true)
 	requireState(t, c, "42P01", "TABLE paid")
-	register(t, f.network.Running[f.network.Writer(t, (f.writer+1)%3)], "../../contracts/artifacts")
+	register(t, f.network.Nodes[f.network.Writer(t, (f.writer+1)%3)].Node, "../../contracts/artifacts")
 	require.Equal(t, "(100) (1000000000)", sortedRows(t, c, "TABLE paid"))
 	require.Equal(t, "(mine)", sortedRows(t, postgres.Connect(t, squatted.first), "TABLE events.token_transfer"))
 }

@@ -10,7 +10,6 @@ import (
 	"math/big"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -40,7 +39,7 @@ func TestLargeDatabase(t *testing.T) {
 	n := postgres.InitNetwork(t, process.Binary(t), "--observers", "1")
 	late, lateSQL := n.Nodes[3], n.SQL[3]
 	n.Nodes, n.SQL = n.Nodes[:3], n.SQL[:3]
-	n.Running = n.StartUnder(t)
+	n.Start()
 	c := postgres.Connect(t, postgres.URL(n.Others(t)[0], "postgres"))
 	postgres.Exec(t, c, "CREATE TABLE blobs (id bigint PRIMARY KEY, data bytea)",
 		"CREATE ROLE reader LOGIN PASSWORD 'secret' IN ROLE pg_read_all_data") // an observer admits nobody without a password
@@ -56,17 +55,15 @@ func TestLargeDatabase(t *testing.T) {
 		}
 	})
 	m.measure(fmt.Sprintf("one transaction of %d MB", megabytes/10), func() { b.insert(t, c, megabytes/10) })
-	m.measure("a snapshot", func() { makeSnapshot(t, n.Running[0], patience) })
+	m.measure("a snapshot", func() { makeSnapshot(t, n.Nodes[0].Node, patience) })
 	m.measure("a node joins", func() {
 		require.NoError(t, os.RemoveAll(filepath.Join(late.Home, "data")))
-		cmd := exec.Command(process.Binary(t), "start", "--home", late.Home)
-		cmd.Env = append(os.Environ(), "LEDGERD_NODE_JOIN=snapshot")
-		joined, err := process.TryStartOn(t, nil, cmd, patience)
-		require.NoError(t, err)
-		require.Contains(t, joined.Stderr(), "joined by a snapshot")
+		n.Timeout = patience
+		late.Start("LEDGERD_NODE_JOIN=snapshot")
+		require.Contains(t, late.Stderr(), "joined by a snapshot")
 		b.insert(t, c, 1)
 		b.await(t, standby(lateSQL), patience)
-		t.Logf("the new node has had at most %d MB", process.PeakResident(joined.Cmd.Process.Pid)/1e6)
+		t.Logf("the new node has had at most %d MB", process.PeakResident(late.Cmd.Process.Pid)/1e6)
 	})
 
 	b.check(t, c)
@@ -134,7 +131,7 @@ type meter struct {
 
 func newMeter(t *testing.T, n *postgres.Network) *meter {
 	m := &meter{t: t, network: n}
-	for _, node := range n.Running {
+	for _, node := range n.Nodes {
 		m.resident = append(m.resident, node.Resident())
 	}
 	return m
@@ -166,7 +163,7 @@ func (m *meter) measure(name string, step func()) {
 	require.NoError(m.t, sending.Wait(), "a transfer")
 
 	var grown []int64
-	for i, node := range m.network.Running {
+	for i, node := range m.network.Nodes {
 		grown = append(grown, (process.PeakResident(node.Cmd.Process.Pid)-m.resident[i])/1e6)
 	}
 	slices.Sort(latencies)
@@ -181,7 +178,7 @@ func (m *meter) measure(name string, step func()) {
 func (m *meter) send(tx *types.Transaction) error {
 	ctx, cancel := context.WithTimeout(m.t.Context(), testenv.Timeout)
 	defer cancel()
-	client := m.network.Running[0].Client
+	client := m.network.Nodes[0].Client
 	if _, err := client.SendTransactionSync(ctx, tx, nil); err != nil {
 		if _, late := bind.WaitMined(ctx, client, tx.Hash()); late != nil {
 			return errors.Join(err, late)

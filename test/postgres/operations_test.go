@@ -129,7 +129,7 @@ func (r *rig) testSuperuser(t *testing.T) {
 
 	standby := (r.writer(t) + 1) % 3
 	postgres.Exec(t, postgres.Connect(t, postgres.Standby(r.url(standby))), "SELECT pg_promote(false)")
-	r.logged(t, standby, "has promoted the standby")
+	r.Nodes[standby].AwaitMessage(t, "has promoted the standby")
 	r.settle(t)
 }
 
@@ -138,15 +138,15 @@ func (r *rig) testSuperuser(t *testing.T) {
 func (r *rig) testWriters(t *testing.T) {
 	old := r.writer(t)
 	next := (old + 1) % 3
-	_, stderr, code := process.Run(t, process.Binary(t), r.reconfiguration("--app-param", "postgres.writers=nobody")...)
+	_, stderr, code := process.Run(t, process.Binary(t), r.Nodes[0].Reconfiguration("--app-param", "postgres.writers=nobody")...)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "names no member")
 
-	ledgerd(t, r.reconfiguration("--app-param", fmt.Sprint("postgres.writers=node", next))...)
+	r.In(t).Reconfigure("--app-param", fmt.Sprint("postgres.writers=node", next))
 	testenv.Eventually(t, "the named member writes", func() bool { return r.Writer(t, next) == next })
 	r.awaitTrimmed(t, next)
 	requireCode(t, once(t.Context(), r.url(old), "SELECT"), "28P01", "postgres")
-	ledgerd(t, r.reconfiguration("--app-param", "postgres.writers=")...)
+	r.In(t).Reconfigure("--app-param", "postgres.writers=")
 	r.settle(t)
 }
 
@@ -156,25 +156,25 @@ func (r *rig) testJoin(t *testing.T) {
 	writer := r.writer(t)
 	r.exec(t, writer, "ALTER ROLE anna SUPERUSER") // an observer cannot vouch for postgres
 	r.awaitTrimmed(t, writer)
-	makeSnapshot(t, r.Running[writer], testenv.Timeout)
+	makeSnapshot(t, r.Nodes[writer].Node, testenv.Timeout)
 	require.NoError(t, os.RemoveAll(filepath.Join(r.Nodes[3].Home, "data")))
-	r.start(3, "LEDGERD_NODE_JOIN=snapshot")
-	r.logged(t, 3, "joined by a snapshot")
+	r.Nodes[3].Start("LEDGERD_NODE_JOIN=snapshot")
+	r.Nodes[3].AwaitMessage(t, "joined by a snapshot")
 	r.exec(t, 3, "CREATE TABLE IF NOT EXISTS joined ()")
 	r.expect(t, 3, hasItems+" AND to_regclass('joined') IS NOT NULL")
-	require.NotContains(t, r.Running[3].Stderr(), "copying the writer's")
-	r.Running[3].Terminate(t)
+	require.NotContains(t, r.Nodes[3].Stderr(), "copying the writer's")
+	r.Nodes[3].Terminate(t)
 
 	other := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(other, "postgres"), []byte("#!/bin/sh\necho 'postgres (PostgreSQL) 99.1'\n"), 0o700))
-	r.start(3, "LEDGERD_POSTGRES_BIN="+other)
+	r.Nodes[3].Start("LEDGERD_POSTGRES_BIN=" + other)
 	r.exec(t, 3, "SELECT") // its clients still reach the writer
 	host, port, _ := net.SplitHostPort(r.Addresses(testnet.PortPeer)[3])
 	member := strings.TrimSpace(ledgerd(t, "card", "--home", r.Nodes[3].Home, "--host", host, "--port", port))
-	_, stderr, code := process.Run(t, process.Binary(t), r.reconfiguration("--add", member)...)
+	_, stderr, code := process.Run(t, process.Binary(t), r.Nodes[0].Reconfiguration("--add", member)...)
 	require.NotZero(t, code)
 	require.Contains(t, stderr, "found version 99")
-	r.Running[3].Terminate(t)
+	r.Nodes[3].Terminate(t)
 }
 
 // awaitTrimmed waits until a node has trimmed the first image and the WAL after it.
@@ -210,28 +210,28 @@ func (r *rig) testDamage(t *testing.T) {
 	victim := r.writer(t)
 	data := filepath.Join(postgres.ServerHome(t, r.Nodes[victim].Home), "data")
 	table := postgres.Value[string](t, postgres.Connect(t, r.url(victim)), "SELECT pg_relation_filepath('items')")
-	r.Running[victim].Terminate(t)
+	r.Nodes[victim].Terminate(t)
 	overwrite(t, filepath.Join(data, table), 3*8192+4000)
 	files, _ := filepath.Glob(filepath.Join(data, "pg_wal", strings.Repeat("?", 24)))
 	for _, name := range files {
 		overwrite(t, name, 0)
 	}
 	r.exec(t, (victim+1)%3, "CREATE TABLE IF NOT EXISTS later ()")
-	r.start(victim)
+	r.Nodes[victim].Start()
 	r.expect(t, victim, "to_regclass('later') IS NOT NULL")
 	requireCode(t, once(t.Context(), postgres.Standby(r.url(victim)), "SELECT count(md5) FROM items"), "XX001", "invalid page")
-	r.logged(t, victim, "page verification failed")
+	r.Nodes[victim].AwaitMessage(t, "page verification failed")
 
-	r.Running[victim].Terminate(t)
+	r.Nodes[victim].Terminate(t)
 	require.NoError(t, os.RemoveAll(data))
-	r.start(victim)
+	r.Nodes[victim].Start()
 	r.expect(t, victim, hasItems)
-	r.logged(t, victim, "copying the writer's")
+	r.Nodes[victim].AwaitMessage(t, "copying the writer's")
 
 	if testenv.Long() { // the node first tries three times
-		r.Running[victim].Terminate(t)
+		r.Nodes[victim].Terminate(t)
 		overwrite(t, filepath.Join(data, "global", "pg_control"), 0)
-		r.start(victim)
+		r.Nodes[victim].Start()
 		r.expect(t, victim, hasItems)
 	}
 }
@@ -242,16 +242,13 @@ func (r *rig) testRecover(t *testing.T) {
 	survivor := (r.writer(t) + 1) % 3
 	home := r.Nodes[survivor].Home
 	for i := range 3 {
-		r.Running[(survivor+1+i)%3].Kill() // the survivor comes last
+		r.Nodes[(survivor+1+i)%3].Kill() // the survivor comes last
 		time.Sleep(200 * time.Millisecond)
 	}
 	require.Regexp(t, `(?s)postgres.*equal`, ledgerd(t, "verify", "--home", home))
-	status, recovery, signature := r.file("status.json"), r.file("recovery.json"), r.file("signature.json")
-	require.NoError(t, os.WriteFile(status, []byte(ledgerd(t, "log", "recover", "status", "--home", home, "--json")), 0o600))
-	ledgerd(t, "log", "recover", "propose", "--status", status, "--out", recovery)
-	ledgerd(t, "keys", "sign", recovery, "--key", r.file("admin.key"), "--out", signature)
-	ledgerd(t, "log", "recover", "apply", "--home", home, recovery, "--sig", signature, "--alone", "--yes")
-	r.start(survivor)
+	_, apply := r.In(t).Propose(r.Nodes[survivor].RecoveryStatus()...)
+	ledgerd(t, apply(r.Nodes[survivor], "--yes")...)
+	r.Nodes[survivor].Start()
 	r.exec(t, survivor, "DO $$ BEGIN ASSERT "+hasItems+"; END $$; CREATE TABLE IF NOT EXISTS recovered ()")
 }
 

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -21,41 +19,23 @@ import (
 // A rig is a network whose nodes and servers a test stops, pauses and damages.
 type rig struct {
 	*postgres.Network
-	t   *testing.T // the processes end with this test
-	env []string   // of all nodes
+	t *testing.T // the processes end with this test
 }
 
 // newRig makes a network and starts its three members.
 func newRig(t *testing.T, env []string, flags ...string) *rig {
 	testenv.Need(t, "/proc/self/task") // has the children of a process
 	// A test that does not run as root cannot give the servers another user.
-	r := &rig{Network: postgres.InitNetwork(t, process.Binary(t), flags...), t: t, env: append(env, "LEDGERD_POSTGRES_SAME_USER=true")}
-	all := r.Nodes
-	r.Nodes = all[:3]
-	r.Running = r.StartUnder(t, append([]string{"env"}, r.env...)...)
-	r.Nodes, r.Running = all, append(r.Running, make([]*process.Node, len(all)-3)...)
+	r := &rig{Network: postgres.InitNetwork(t, process.Binary(t), flags...), t: t}
+	r.Env = append(env, "LEDGERD_POSTGRES_SAME_USER=true")
+	r.Start(r.Nodes[:3]...)
 	return r
-}
-
-func (r *rig) start(i int, env ...string) {
-	cmd := exec.Command(process.Binary(r.t), "start", "--home", r.Nodes[i].Home)
-	cmd.Env = append(append(os.Environ(), r.env...), env...)
-	r.Running[i] = process.Start(r.t, cmd)
 }
 
 // ledgerd runs a command that must succeed.
 func ledgerd(t *testing.T, args ...string) string {
 	t.Helper()
-	stdout, stderr, code := process.Run(t, process.Binary(t), args...)
-	require.Zero(t, code, "%v:\n%s%s", args, stdout, stderr)
-	return stdout
-}
-
-func (r *rig) file(name string) string { return filepath.Join(filepath.Dir(r.Nodes[0].Home), name) }
-
-// reconfiguration returns the arguments of `ledgerd log reconfigure`.
-func (r *rig) reconfiguration(flags ...string) []string {
-	return append([]string{"log", "reconfigure", "--rpc", r.Nodes[0].HTTP, "--key", r.file("admin.key")}, flags...)
+	return process.Must(t, process.Binary(t), args...)
 }
 
 // url returns the URL of the database postgres at a node. The observer needs a password.
@@ -124,10 +104,4 @@ func awaitEnd(t *testing.T, pids []int) {
 			return err != nil || strings.Contains(string(stat), ") Z ")
 		})
 	}
-}
-
-// logged waits until a node has logged a text.
-func (r *rig) logged(t *testing.T, i int, text string) {
-	t.Helper()
-	testenv.Eventually(t, fmt.Sprintf("node %d logs %q", i, text), func() bool { return strings.Contains(r.Running[i].Stderr(), text) })
 }

@@ -24,8 +24,7 @@ func StartDev(t testing.TB, binary string, flags ...string) (node *process.Node,
 // A Network has three members with Raft and the application postgres.
 type Network struct {
 	*process.Cluster
-	Running []*process.Node // by index, as Nodes
-	SQL     []string        // host:port of each node's SQL port
+	SQL []string // host:port of each node's SQL port
 }
 
 // InitNetwork makes a network and starts no node. The flags are for `ledgerd testnet init`, and
@@ -42,7 +41,8 @@ func InitNetwork(t testing.TB, binary string, flags ...string) *Network {
 func StartNetwork(t testing.TB, binary string, flags ...string) *Network {
 	t.Helper()
 	n := InitNetwork(t, binary, flags...)
-	n.Running = n.StartUnder(t, "env", "LEDGERD_APPS_EXPOSE=*")
+	n.Env = []string{"LEDGERD_APPS_EXPOSE=*"}
+	n.Start()
 	for _, address := range n.SQL {
 		require.NoError(t, Connect(t, URL(address, "postgres")).Close(t.Context()))
 	}
