@@ -98,7 +98,8 @@ func TestCutImport(t *testing.T) {
 		require.NoError(t, second(from.Txn(ctx).Then(puts...).Commit()))
 	}
 	file, network := save(t, from), process.Init(t, binary, t.TempDir(), 4, "--engine", "comet", "--apps", "kv")
-	nodes, addresses := network.StartUnder(t), network.Addresses(process.PortKV)
+	network.Start()
+	nodes, addresses := network.Nodes, network.Addresses(process.PortKV)
 	keysAt := func(address string) (count int64) {
 		c := connect(t, address, "")
 		testenv.Retry(t, "the store answers", func() error {
@@ -119,7 +120,7 @@ func TestCutImport(t *testing.T) {
 	nodes[0].Kill()
 	cut.Kill()
 	require.Zero(t, keysAt(addresses[1]))
-	process.Start(t, exec.Command(binary, "start", "--home", network.Nodes[0].Home))
+	nodes[0].Start()
 	begun, again := time.Now(), process.Launch(t, nil, exec.Command(binary, "kv", "import", file, "--rpc", nodes[1].URL))
 	require.Zero(t, again.Wait(t, 20*time.Minute))
 	t.Logf("%d MB in %v", megabytes, time.Since(begun))
@@ -127,8 +128,7 @@ func TestCutImport(t *testing.T) {
 		require.EqualValues(t, 250*megabytes, keysAt(address))
 	}
 	nodes[1].Terminate(t)
-	_, stderr, code := process.Run(t, binary, "verify", "--home", network.Nodes[1].Home)
-	require.Zero(t, code, stderr)
+	network.Must("verify", "--home", network.Nodes[1].Home)
 }
 
 // connect returns a client. A user's password is its name.

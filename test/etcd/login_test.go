@@ -18,12 +18,13 @@ import (
 // TestLogins: etcdctl logs in as a named client, at another node than its member's. SQL follows
 // the roles that it sets.
 func TestLogins(t *testing.T) {
-	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "kv,access")
+	network := process.NewCluster(t, 2, "--engine", "raft", "--apps", "kv,access")
 	program, sql := etcd.Program(t, "etcdctl"), "LEDGERD_SQL_LISTEN=127.0.0.1:0"
-	node := network.StartUnder(t, "env", sql)[1]
+	network.Env = []string{sql}
+	network.Start()
+	node := network.Nodes[1].Node
 	add := func(name, right string) string {
-		stdout, stderr, code := process.Run(t, process.Binary(t), "clients", "add", name, right, "--home", network.Nodes[0].Home)
-		require.Zero(t, code, stderr)
+		stdout := network.Must("clients", "add", name, right, "--home", network.Nodes[0].Home)
 		return name + ":" + regexp.MustCompile(`ldg_\w+`).FindString(stdout)
 	}
 	etcdctl := func(user string, args ...string) string {

@@ -42,7 +42,7 @@ func start(t testing.TB, target string) *server {
 		process.Dev(t, process.Binary(t), t.TempDir(), "--kv", s.addresses[0])
 		return s
 	}
-	network := process.Init(t, process.Binary(t), t.TempDir(), 3, "--engine", target)
-	network.StartUnder(t)
+	network := process.NewCluster(t, 3, "--engine", target)
+	network.Start()
 	return &server{"ledgerd with " + target, network.Addresses(process.PortKV)}
 }

@@ -1,9 +1,6 @@
 package kafka
 
 import (
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -12,7 +9,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kfake"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -28,18 +24,14 @@ var targets = testenv.Targets("dev", "raft")
 
 // A cluster is one or more brokers.
 type cluster struct {
-	nodes    []*node
-	adminKey string // the file of the network's administrator
+	*process.Cluster         // nil for kfake
+	nodes            []*node // the brokers that the test uses
 }
 
-// A node is a broker that can be killed and started again.
+// A node is a broker.
 type node struct {
-	*process.Node // the newest process; nil before the first start, and for kfake
-
-	address string // for clients of Kafka
-	home    string
-	args    []string
-	env     []string // settings for the next start
+	*process.Replica        // nil for kfake
+	address          string // for clients of Kafka
 }
 
 // start starts a target.
@@ -52,17 +44,17 @@ func start(t testing.TB, target string) *cluster {
 		t.Cleanup(fake.Close)
 		return &cluster{nodes: []*node{{address: fake.ListenAddrs()[0]}}}
 	case "dev":
-		return newDev(t).start(t)
+		return newDev(t).start()
 	}
 	size := map[string]int{"raft": 3, "paxos": 3, "comet": 4}[target] // the fewest that tolerate the loss of one
-	return newNetwork(t, size, "--engine", target).start(t)
+	return newNetwork(t, size, "--engine", target).start()
 }
 
 // newDev returns a `ledgerd dev` that has not started yet. Gas is free.
 func newDev(t testing.TB, flags ...string) *cluster {
-	n := &node{address: testenv.FreeAddress(t), home: t.TempDir()}
-	n.args = append([]string{"dev", "--datadir", n.home, "--http", "127.0.0.1:0", "--base-fee", "0", "--kafka", n.address}, flags...)
-	return &cluster{nodes: []*node{n}}
+	address := testenv.FreeAddress(t)
+	dev := process.NewDev(t, append([]string{"--base-fee", "0", "--kafka", address}, flags...)...)
+	return &cluster{dev, []*node{{dev.Nodes[0], address}}}
 }
 
 // newNetwork returns a network that has not started yet. The flags are those of `testnet init`.
@@ -72,35 +64,20 @@ func newNetwork(t testing.TB, members int, flags ...string) *cluster {
 	if !slices.Contains(flags, "--apps") {
 		flags = append(flags, "--apps", "topics")
 	}
-	dir := filepath.Join(t.TempDir(), "net")
-	network := process.Init(t, process.Binary(t), dir, members, flags...)
-	c := &cluster{adminKey: filepath.Join(dir, "admin.key")}
-	for i, address := range network.Addresses(process.PortKafka) {
-		home := network.Nodes[i].Home
-		c.nodes = append(c.nodes, &node{address: address, home: home, args: []string{"start", "--home", home}})
+	c := &cluster{Cluster: process.NewCluster(t, members, flags...)}
+	for _, r := range c.Nodes {
+		c.nodes = append(c.nodes, &node{r, r.Address(process.PortKafka)})
 	}
 	return c
 }
 
-// start starts all nodes at the same time, because a node is ready only after a quorum has started.
-// The settings in env, such as LEDGERD_TOPICS_PARTITIONS=3, also hold for later starts.
-func (c *cluster) start(t testing.TB, env ...string) *cluster {
-	t.Helper()
-	var starting errgroup.Group
-	for _, n := range c.nodes {
-		n.env = append(n.env, env...)
-		starting.Go(func() error { return n.start(t) })
-	}
-	require.NoError(t, starting.Wait())
+// start starts the brokers. The settings in env, such as LEDGERD_TOPICS_PARTITIONS=3, also hold for
+// later starts.
+func (c *cluster) start(env ...string) *cluster {
+	c.T.Helper()
+	c.Env = append(c.Env, env...)
+	c.Start(c.Nodes[:len(c.nodes)]...)
 	return c
-}
-
-// start returns after the node's ready line.
-func (n *node) start(t testing.TB) (err error) {
-	cmd := exec.Command(process.Binary(t), n.args...)
-	cmd.Env = append(os.Environ(), n.env...)
-	n.Node, err = process.TryStart(t, cmd)
-	return err
 }
 
 // addresses returns host:port of all brokers.
@@ -158,12 +135,4 @@ func consume(t testing.TB, client *kgo.Client, n int) (records []*kgo.Record) {
 		records = append(records, fetches.Records()...)
 	}
 	return records
-}
-
-// ledgerd runs a command that must succeed, and returns its output.
-func ledgerd(t testing.TB, args ...string) string {
-	t.Helper()
-	stdout, stderr, code := process.Run(t, process.Binary(t), args...)
-	require.Zero(t, code, "%v: %s%s", args, stdout, stderr)
-	return stdout
 }

@@ -27,7 +27,7 @@ import (
 func TestFaults(t *testing.T) {
 	testenv.NotShort(t)
 	t.Parallel()
-	c := newNetwork(t, 4, "--chain=false").start(t)
+	c := newNetwork(t, 4, "--chain=false").start()
 	s := startStream(t, c.nodes)
 	admin := kadm.NewClient(c.client(t, kgo.AlwaysRetryEOF()))
 
@@ -58,11 +58,11 @@ func TestFaults(t *testing.T) {
 		victim := c.nodes[slices.Index(c.addresses(), fmt.Sprint("127.0.0.1:", port))]
 		victim.Kill()
 		pauses = append(pauses, s.await(t))
-		require.NoError(t, victim.start(t))
+		victim.Start()
 
 		if i%2 == 0 {
 			engine, before := []string{"comet", "paxos", "raft"}[i/2%3], s.settle(t)
-			ledgerd(t, "log", "reconfigure", "--engine", engine, "--rpc", victim.URL, "--key", c.adminKey)
+			victim.Reconfigure("--engine", engine)
 			t.Logf("after the switch to %s, the stream continued in %v", engine, s.await(t))
 			require.Equal(t, before, s.settle(t), "the switch has caused a rebalance")
 		}

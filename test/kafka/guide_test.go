@@ -18,7 +18,7 @@ func TestGuide(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, "curl")
 	psql := testenv.Need(t, "psql")
-	n := newDev(t, "--apps-http", "127.0.0.1:0", "--sql", "127.0.0.1:0").start(t).nodes[0]
+	n := newDev(t, "--apps-http", "127.0.0.1:0", "--sql", "127.0.0.1:0").start().nodes[0]
 	_, web, _ := strings.Cut(n.Banner[len(n.Banner)-1], " apps=")
 
 	script := exec.CommandContext(testenv.Context(t), "sh", "-c", guide.Block(t, "docs/topics.md", "LOG="))

@@ -26,13 +26,13 @@ func TestLogins(t *testing.T) {
 	c, authority := newNetwork(t, 2, "--apps", "topics,access", "--chain=false").apart(), testenv.NewAuthority(t)
 	secure, plain := c.nodes[0], c.nodes[1]
 	cert, key := authority.Issue("node")
-	secure.env = append(secure.env, "LEDGERD_TOPICS_CERT="+cert, "LEDGERD_TOPICS_KEY="+key)
-	c.start(t)
+	secure.Env = append(secure.Env, "LEDGERD_TOPICS_CERT="+cert, "LEDGERD_TOPICS_KEY="+key)
+	c.start()
 	for name, rights := range map[string]string{
 		"boss":    "topics:admin",
 		"billing": "topics:write:topic/billing.*,topics:read:group/billing-*,topics:write:transaction/billing-*",
 	} {
-		ledgerd(t, "clients", "add", name, rights, "--password-file", tempFile(t, password), "--cert", authority.File, "--home", secure.home)
+		c.Must("clients", "add", name, rights, "--password-file", tempFile(t, password), "--cert", authority.File, "--home", secure.Home)
 	}
 	boss := secure.client(t, kgo.DialTLSConfig(authority.Client("boss")))
 	cert, key = authority.Issue("boss")

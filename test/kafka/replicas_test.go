@@ -2,7 +2,6 @@ package kafka
 
 import (
 	"crypto/rand"
-	"encoding/json"
 	"fmt"
 	"io/fs"
 	"path/filepath"
@@ -18,8 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/logapi"
 	"ledgerd/test/testenv"
 )
 
@@ -27,7 +24,7 @@ import (
 func TestReplicas(t *testing.T) {
 	t.Parallel()
 	all := newNetwork(t, 3, "--observers", "1", "--chain=false").apart()
-	c, joiner := (&cluster{nodes: all.nodes[:3]}).start(t), all.nodes[3]
+	c, joiner := (&cluster{all.Cluster, all.nodes[:3]}).start(), all.nodes[3]
 	t.Run("one group at three nodes", func(t *testing.T) { startStream(t, c.nodes).finish(t) })
 	t.Run("lagging node", c.testLag)
 	t.Run("cleanup", c.testCleanup)
@@ -46,15 +43,13 @@ func TestReplicas(t *testing.T) {
 // apart makes each node name only itself as a broker.
 func (c *cluster) apart() *cluster {
 	for i, n := range c.nodes {
-		n.env = append(n.env, fmt.Sprint("LEDGERD_TOPICS_BROKERS=node", i))
+		n.Env = append(n.Env, fmt.Sprint("LEDGERD_TOPICS_BROKERS=node", i))
 	}
 	return c
 }
 
-func (n *node) log() logapi.Client { return logapi.NewClient(n.URL, jsonrpc.ClientOptions{}) }
-
 func (n *node) tail(t *testing.T) consensus.LSN {
-	return must(n.log().Tail(testenv.Context(t), consensus.Consistent))(t)
+	return must(n.Log().Tail(testenv.Context(t), consensus.Consistent))(t)
 }
 
 // testLag: a node that has been paused catches up before it answers. The requests wait in its
@@ -161,10 +156,10 @@ func (c *cluster) testJoin(t *testing.T, joiner *node) {
 	require.NoError(t, producer.EndTransaction(ctx, kgo.TryAbort))
 	require.NoError(t, producer.BeginTransaction())
 	produce(t, producer, open...)
-	snapshot := must(c.nodes[1].log().Snapshot(ctx))(t)
+	snapshot := must(c.nodes[1].Log().Snapshot(ctx))(t)
 
-	joiner.env = append(joiner.env, "LEDGERD_NODE_JOIN=snapshot")
-	require.NoError(t, joiner.start(t))
+	joiner.Start("LEDGERD_NODE_JOIN=snapshot")
+	t.Cleanup(joiner.Kill)
 	require.Contains(t, joiner.Stderr(), fmt.Sprintf(`msg="joined by a snapshot" lsn=%d`, snapshot.LSN))
 	reader := joiner.client(t, kgo.ConsumeTopics(name), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	admin := kadm.NewClient(reader)
@@ -182,19 +177,10 @@ func (c *cluster) verify(t *testing.T) {
 	for _, n := range c.nodes { // a node catches up before it answers
 		n.connect(t).call(&kmsg.OffsetFetchRequest{Version: 5, Group: "stream"})
 	}
-	for _, n := range c.nodes {
-		n.Terminate(t)
-	}
 	var fingerprints []string
-	for _, n := range c.nodes {
-		var verified []struct {
-			App, Stored string
-			Equal       bool
-		}
-		out := ledgerd(t, "verify", "--home", n.home, "--json")
-		require.NoError(t, json.Unmarshal([]byte(out), &verified), out)
-		require.True(t, verified[0].App == "topics" && verified[0].Equal, out)
-		fingerprints = append(fingerprints, verified[0].Stored)
+	for _, states := range c.Verify(c.Nodes[:len(c.nodes)]...) {
+		require.Equal(t, "topics", states[0].App)
+		fingerprints = append(fingerprints, states[0].Stored)
 	}
 	require.Len(t, slices.Compact(fingerprints), 1)
 }
@@ -203,14 +189,14 @@ func (c *cluster) verify(t *testing.T) {
 // through a topic that retains 256 MiB.
 func TestHomeStaysSmall(t *testing.T) {
 	testenv.Shard(t, "topics")
-	n := newNetwork(t, 1).start(t).nodes[0]
+	n := newNetwork(t, 1).start().nodes[0]
 	client, total, begun := n.client(t), testenv.Full(2500, 5000), time.Now()
 	createTopic(t, client, "large", 1, fmt.Sprint("retention.bytes=", 256<<20))
 	var peaks [5]int64 // in MB, in each fifth of the messages
 	for mb := 0; mb < total; mb += 20 {
 		produce(t, client, random("large", 20_000)...)
 		var size int64
-		filepath.WalkDir(n.home, func(_ string, d fs.DirEntry, err error) error {
+		filepath.WalkDir(n.Home, func(_ string, d fs.DirEntry, err error) error {
 			if err == nil { // the node removes files meanwhile
 				if info, err := d.Info(); err == nil {
 					size += info.Size()
@@ -229,7 +215,7 @@ func TestHomeStaysSmall(t *testing.T) {
 func TestOnlyWritersLead(t *testing.T) {
 	t.Parallel()
 	c := start(t, "raft")
-	ledgerd(t, "log", "reconfigure", "--app-param", "topics.writers=node0,node1", "--rpc", c.nodes[0].URL, "--key", c.adminKey)
+	c.Reconfigure("--app-param", "topics.writers=node0,node1")
 	createTopic(t, c.nodes[0].client(t), "wide", 32)
 	for _, n := range c.nodes {
 		client := n.client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()))

@@ -28,6 +28,7 @@ import (
 	"go.uber.org/zap"
 
 	"ledgerd/node/devkeys"
+	"ledgerd/test/process"
 	"ledgerd/test/testenv"
 )
 
@@ -108,7 +109,7 @@ func (n *node) readSource(t *testing.T, topic string) (all []*kgo.Record) {
 func TestSourceOfLogs(t *testing.T) {
 	const perBlock, perCall = 500, 20_000 // logs; the second is the limit of eth_getLogs
 	total := testenv.Size(1000, 5000, 1_000_000)
-	n, head := newDev(t, "--silent").start(t).nodes[0], int64(0)
+	n, head := newDev(t, "--silent").start().nodes[0], int64(0)
 	for range total / perBlock {
 		head = n.emitTransfers(t, perBlock)
 	}
@@ -159,7 +160,7 @@ func TestSourcesOfDev(t *testing.T) {
 	token, err := os.ReadFile("../../contracts/artifacts/Token.json")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(filepath.Join(artifacts, "Token.json"), token, 0o600))
-	n := newDev(t, "--artifacts", artifacts, "--kv", "127.0.0.1:0").start(t).nodes[0]
+	n := newDev(t, "--artifacts", artifacts, "--kv", "127.0.0.1:0").start().nodes[0]
 	n.emitTransfers(t, 3)
 	require.NoError(t, n.Client.Client().Call(nil, "anvil_mine", 1000)) // more offsets than a batch can span
 	n.emitTransfers(t, 2)
@@ -277,10 +278,7 @@ func (n *node) testChanges(t *testing.T) {
 func TestSourcesOfNetwork(t *testing.T) {
 	t.Parallel()
 	c := newNetwork(t, 3, "--engine", "raft", "--apps", "topics,kv", "--permissioned=false")
-	for i, n := range c.nodes {
-		n.env = append(n.env, fmt.Sprint("LEDGERD_TOPICS_BROKERS=node", i)) // so that each node answers itself
-	}
-	c.start(t, "LEDGERD_APPS_EXPOSE=kv")
+	c.apart().start("LEDGERD_APPS_EXPOSE=kv")
 	for i, n := range c.nodes {
 		n.emitTransfers(t, 100+i)
 		_, err := n.etcdClient(t).Txn(testenv.Context(t)).Then(clientv3.OpPut("a", n.address), clientv3.OpPut(n.address, "")).Commit()
@@ -302,8 +300,7 @@ func TestSourcesOfNetwork(t *testing.T) {
 
 	n := c.nodes[2]
 	n.Terminate(t)
-	n.args = append(n.args, "--without", "kv")
-	require.NoError(t, n.start(t))
+	n.Start("--without", "kv")
 	listed, err := kadm.NewClient(n.client(t, kgo.RequestRetries(0))).Metadata(testenv.Context(t), "changes.kv")
 	require.NoError(t, err)
 	require.ErrorIs(t, listed.Topics["changes.kv"].Err, kerr.LeaderNotAvailable)
@@ -313,7 +310,7 @@ func TestSourcesOfNetwork(t *testing.T) {
 func TestRightsForSources(t *testing.T) {
 	t.Parallel()
 	const secret = "correct-horse-battery-staple"
-	n, file := newNetwork(t, 1, "--apps", "topics,kv,access").start(t).nodes[0], filepath.Join(t.TempDir(), "password")
+	n, file := newNetwork(t, 1, "--apps", "topics,kv,access").start().nodes[0], filepath.Join(t.TempDir(), "password")
 	require.NoError(t, os.WriteFile(file, []byte(secret), 0o600))
 	for name, tc := range map[string]struct {
 		rights  string
@@ -324,7 +321,7 @@ func TestRightsForSources(t *testing.T) {
 		"chain":  {"topics:read,ledger:read", []string{"chain.blocks", "events.registry_entry_changed"}},
 		"kv":     {"topics:read,kv:read", []string{"changes.kv"}},
 	} {
-		ledgerd(t, "clients", "add", name, tc.rights, "--password-file", file, "--home", n.home)
+		process.Must(t, process.Binary(t), "clients", "add", name, tc.rights, "--password-file", file, "--home", n.Home)
 		login := kgo.SASL(scram.Auth{User: name, Pass: secret}.AsSha256Mechanism())
 		listed, err := kadm.NewClient(n.client(t, login)).ListTopics(testenv.Context(t))
 		require.NoError(t, err)

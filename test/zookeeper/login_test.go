@@ -19,11 +19,11 @@ import (
 // TestLogins: zkCli and kazoo log in as named clients, at another node than their member's.
 func TestLogins(t *testing.T) {
 	testenv.Shard(t, "zookeeper")
-	network := process.Init(t, process.Binary(t), t.TempDir(), 2, "--engine", "raft", "--apps", "zookeeper,access")
-	node, address := network.StartUnder(t)[1], network.Addresses(process.PortZooKeeper)[1]
+	network := process.NewCluster(t, 2, "--engine", "raft", "--apps", "zookeeper,access")
+	network.Start()
+	node, address := network.Nodes[1].Node, network.Addresses(process.PortZooKeeper)[1]
 	add := func(name, right string) string {
-		stdout, stderr, code := process.Run(t, process.Binary(t), "clients", "add", name, right, "--home", network.Nodes[0].Home)
-		require.Zero(t, code, stderr)
+		stdout := network.Must("clients", "add", name, right, "--home", network.Nodes[0].Home)
 		return regexp.MustCompile(`ldg_\w+`).FindString(stdout)
 	}
 	kafka, boss := add("kafka", "zookeeper:write"), add("boss", "zookeeper:admin")

@@ -1,12 +1,8 @@
 package zookeeper
 
 import (
-	"os/exec"
 	"strings"
 	"testing"
-
-	"github.com/stretchr/testify/require"
-	"golang.org/x/sync/errgroup"
 
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
@@ -46,35 +42,21 @@ func start(t testing.TB, target string) []*server {
 		}
 		return servers
 	case "dev":
-		address, dir := testenv.FreeAddress(t), t.TempDir()
-		servers = append(servers, newNode(t, address, "dev", "--datadir", dir, "--http", "127.0.0.1:0", "--zookeeper", address))
-	default:
-		size := map[string]int{"raft": 3, "paxos": 3, "comet": 4}[target] // the fewest that tolerate the loss of one
-		network := process.Init(t, process.Binary(t), t.TempDir(), size, "--engine", target, "--apps", "zookeeper")
-		for i, address := range network.Addresses(process.PortZooKeeper) {
-			servers = append(servers, newNode(t, address, "start", "--home", network.Nodes[i].Home))
-		}
+		address := testenv.FreeAddress(t)
+		return startNodes(process.NewDev(t, "--zookeeper", address), address)
 	}
-	var starting errgroup.Group
-	for _, s := range servers {
-		starting.Go(s.start)
-	}
-	require.NoError(t, starting.Wait())
-	return servers
+	size := map[string]int{"raft": 3, "paxos": 3, "comet": 4}[target] // the fewest that tolerate the loss of one
+	c := process.NewCluster(t, size, "--engine", target, "--apps", "zookeeper")
+	return startNodes(c, c.Addresses(process.PortZooKeeper)...)
 }
 
-// newNode returns a ledgerd that has not started yet.
-func newNode(t testing.TB, address string, args ...string) *server {
-	var running *process.Node
-	return &server{
-		address: address,
-		start: func() (err error) {
-			cmd := exec.Command(process.Binary(t), args...)
-			running, err = process.TryStart(t, cmd)
-			return err
-		},
-		kill: func() { running.Kill() },
+// startNodes starts a cluster whose nodes serve clients of ZooKeeper at some addresses.
+func startNodes(c *process.Cluster, addresses ...string) (servers []*server) {
+	c.Start()
+	for i, r := range c.Nodes {
+		servers = append(servers, &server{addresses[i], func() error { return r.TryStart() }, func() { r.Kill() }})
 	}
+	return servers
 }
 
 // connectString returns the addresses as ZooKeeper's clients take them.
