@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"math/big"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -24,8 +23,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"ledgerd/consensus"
-	"ledgerd/rpc/jsonrpc"
-	"ledgerd/rpc/logapi"
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
@@ -34,7 +31,6 @@ import (
 // A storeNetwork has members with the key-value store and ZooKeeper.
 type storeNetwork struct {
 	*process.Cluster
-	nodes  []*process.Node
 	stores []*clientv3.Client
 }
 
@@ -42,9 +38,11 @@ type storeNetwork struct {
 func forEngines(t *testing.T, members int, env []string, test func(*testing.T, storeNetwork)) {
 	for _, engine := range []string{"raft", "comet", "paxos"}[:testenv.Size(2, 2, 3)] {
 		t.Run(engine, func(t *testing.T) {
-			n := storeNetwork{Cluster: process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), members, "--engine", engine, "--apps", "kv,zookeeper")}
-			n.nodes = n.StartUnder(t, append([]string{"env"}, env...)...)
-			for _, node := range n.nodes {
+			n := storeNetwork{Cluster: process.NewCluster(t, members, "--engine", engine, "--apps", "kv,zookeeper")}
+			n.Env = env
+			n.Start()
+			n.Env = nil
+			for _, node := range n.Nodes {
 				n.stores = append(n.stores, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}))
 			}
 			test(t, n)
@@ -102,7 +100,7 @@ func TestSecretLeavesAllFiles(t *testing.T) {
 	forEngines(t, testenv.Size(1, 1, 4), []string{"LEDGERD_APPS_RETAIN=5", "LEDGERD_SNAPSHOT_EVERY=10"}, func(t *testing.T, n storeNetwork) {
 		ctx, c, secret := testenv.Context(t), n.stores[0], randomValue(32)
 		holders := func() (files []string) {
-			eachFile(filepath.Dir(n.Nodes[0].Home), func(path string, _ int64) {
+			eachFile(n.Dir, func(path string, _ int64) {
 				if content, err := os.ReadFile(path); err == nil && bytes.Contains(content, []byte(secret[8:24])) {
 					files = append(files, path)
 				}
@@ -129,10 +127,10 @@ func TestSecretLeavesAllFiles(t *testing.T) {
 			}
 			return nil
 		})
-		if last := len(n.nodes) - 1; last > 0 {
-			n.nodes[last].Terminate(t)
+		if last := len(n.Nodes) - 1; last > 0 {
+			n.Nodes[last].Terminate(t)
 			require.NoError(t, os.RemoveAll(filepath.Join(n.Nodes[last].Home, "data")))
-			process.Start(t, exec.Command(process.Binary(t), "start", "--home", n.Nodes[last].Home))
+			n.Nodes[last].Start()
 			testenv.Retry(t, "the node has the store", func() error { _, err := n.stores[last].Get(ctx, "9"); return err })
 		}
 	})
@@ -141,15 +139,16 @@ func TestSecretLeavesAllFiles(t *testing.T) {
 // TestDamagedValueIsRepaired: a node does not serve a value with a changed bit, but repairs the store.
 func TestDamagedValueIsRepaired(t *testing.T) {
 	testenv.NotShort(t)
-	n := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--apps", "kv")
-	node := n.StartUnder(t)[0]
+	n := process.NewCluster(t, 1, "--apps", "kv")
+	node := n.Nodes[0]
+	node.Start()
 	c, ctx := dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), testenv.Context(t)
 	_, err := c.Put(ctx, "limit", "balance=1000000")
 	require.NoError(t, err)
 	for _, running := range []bool{false, true} {
 		node.Terminate(t) // it commits
 		if running {
-			node = n.StartUnder(t)[0]
+			node.Start()
 		}
 		files, err := filepath.Glob(filepath.Join(n.Nodes[0].Home, "data", "apps", "kv-*", "state", "db"))
 		require.NoError(t, err)
@@ -163,7 +162,7 @@ func TestDamagedValueIsRepaired(t *testing.T) {
 			require.NoError(t, file.Close())
 		}
 		if !running {
-			node = n.StartUnder(t)[0]
+			node.Start()
 		}
 		testenv.Retry(t, "the store answers", func() error {
 			got, err := c.Get(ctx, "limit")
@@ -189,7 +188,7 @@ func TestIdleLogIsQuiet(t *testing.T) {
 		session, err := zookeeper.Connect(n.Addresses(process.PortZooKeeper)[1], zookeeper.Session{Timeout: 30 * time.Second})
 		require.NoError(t, err)
 		defer session.Drop()
-		log := logapi.NewClient(n.nodes[2].URL, jsonrpc.ClientOptions{})
+		log := n.Nodes[2].Log()
 		idle := func(seconds int) consensus.LSN {
 			for range seconds / 10 { // ZooKeeper's clients send a ping after a third of the timeout
 				time.Sleep(10 * time.Second)
@@ -216,9 +215,9 @@ func TestReceiptsBesideLargePuts(t *testing.T) {
 	samples := testenv.Full(40, 200)
 	env := []string{"LEDGERD_KV_AUTO_COMPACTION_MODE=revision", "LEDGERD_KV_AUTO_COMPACTION_RETENTION=50"}
 	forEngines(t, 4, env, func(t *testing.T, n storeNetwork) {
-		chain, err := n.nodes[0].Client.ChainID(t.Context())
+		chain, err := n.Nodes[0].Client.ChainID(t.Context())
 		require.NoError(t, err)
-		price, err := n.nodes[0].Client.SuggestGasPrice(t.Context())
+		price, err := n.Nodes[0].Client.SuggestGasPrice(t.Context())
 		require.NoError(t, err)
 		key, nonce := n.Keys(t)[0], uint64(0)
 		receipts := func(count int) []time.Duration {
@@ -229,7 +228,7 @@ func TestReceiptsBesideLargePuts(t *testing.T) {
 				raw, err := types.MustSignNewTx(key, types.LatestSignerForChainID(chain), tx).MarshalBinary()
 				require.NoError(t, err)
 				begun := time.Now()
-				require.NoError(t, n.nodes[i%4].Client.Client().CallContext(t.Context(), new(types.Receipt), "eth_sendRawTransactionSync", hexutil.Bytes(raw)))
+				require.NoError(t, n.Nodes[i%4].Client.Client().CallContext(t.Context(), new(types.Receipt), "eth_sendRawTransactionSync", hexutil.Bytes(raw)))
 				took[i] = time.Since(begun)
 				nonce++
 			}

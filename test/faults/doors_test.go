@@ -3,7 +3,6 @@ package faults
 import (
 	"encoding/json"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -25,9 +24,10 @@ import (
 // key-value store, unless the operator says so.
 func TestOtherPortsShowOnlyExposedApplications(t *testing.T) {
 	t.Parallel()
-	n, ctx := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--apps", "kv,zookeeper"), testenv.Context(t)
+	n, ctx := process.NewCluster(t, 1, "--apps", "kv,zookeeper"), testenv.Context(t)
 	for _, expose := range []string{"", "zookeeper", "kv"} {
-		node := n.StartUnder(t, "env", "LEDGERD_APPS_EXPOSE="+expose, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true")[0]
+		node := n.Nodes[0]
+		node.Start("LEDGERD_APPS_EXPOSE="+expose, "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true")
 		_, err := dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}).Put(ctx, "secret-name", "secret-value")
 		require.NoError(t, err)
 
@@ -70,7 +70,7 @@ func TestOtherPortsShowOnlyExposedApplications(t *testing.T) {
 // the administrators allow it.
 func TestObserverOnlyReads(t *testing.T) {
 	t.Parallel()
-	sites, configure := startSites(t, testenv.Size("raft", "raft", "comet"), testenv.Size(1, 1, 4))
+	n, sites := startSites(t, testenv.Size("raft", "raft", "comet"), testenv.Size(1, 1, 4))
 	member, observer, ctx := sites[0], sites[len(sites)-1], testenv.Context(t)
 	must := func(_ any, err error) { t.Helper(); require.NoError(t, err) }
 	must(member.etcd.Put(ctx, "a", "mine"))
@@ -113,7 +113,7 @@ func TestObserverOnlyReads(t *testing.T) {
 	require.NoError(t, reader.End())
 
 	writer, name := fmt.Sprint("node", len(sites)-2), fmt.Sprint("node", len(sites)-1)
-	configure("--app-param", "kv.writers="+writer+","+name)
+	n.Reconfigure("--app-param", "kv.writers="+writer+","+name)
 	must(root.Get(ctx, "a")) // the observer has the new segment
 	must(root.Put(ctx, "a", "shared"))
 	log := logapi.NewClient(observer.URL, jsonrpc.ClientOptions{})

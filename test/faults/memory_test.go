@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -25,7 +24,6 @@ import (
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
-	"ledgerd/testnet"
 )
 
 // nodeMemory is node.memory in these tests.
@@ -35,11 +33,12 @@ const nodeMemory = 1 << 30
 // within its memory.
 func startAlone(t *testing.T) site {
 	t.Helper()
-	n := process.Init(t, process.Binary(t), filepath.Join(t.TempDir(), "net"), 1, "--apps", "kv,zookeeper")
-	node := n.StartUnder(t, "env", "LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_RPC_JS_TRACERS=true")[0]
-	s := site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), n.Addresses(process.PortZooKeeper)[0], n.Addresses(testnet.PortMetrics)[0]}
+	n := process.NewCluster(t, 1, "--apps", "kv,zookeeper")
+	node := n.Nodes[0]
+	node.Start("LEDGERD_SQL_LISTEN=127.0.0.1:0", "LEDGERD_SQL_TRUST_LOCAL=true", "LEDGERD_RPC_JS_TRACERS=true")
+	s := site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), node.Address(process.PortZooKeeper)}
 	t.Cleanup(func() {
-		require.Equal(t, "ok\n", s.page(t, "/healthz"))
+		require.Equal(t, "ok\n", s.Page("/healthz"))
 		peak := process.PeakResident(node.Cmd.Process.Pid)
 		t.Logf("the node had at most %d MiB", peak>>20)
 		require.Less(t, peak, int64(nodeMemory))
@@ -188,7 +187,7 @@ func TestManyLargeRequests(t *testing.T) {
 	t.Logf("%d requests were answered, and %d refused", answered.Load(), refused.Load())
 	require.NotZero(t, answered.Load())
 	testenv.Eventually(t, "all memory has returned", func() bool {
-		return strings.Contains(s.page(t, "/metrics"), "\nledgerd_port_memory_bytes 0\n")
+		return strings.Contains(s.Page("/metrics"), "\nledgerd_port_memory_bytes 0\n")
 	})
 }
 

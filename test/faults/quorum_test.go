@@ -5,10 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"net/http"
-	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -21,30 +18,24 @@ import (
 	"ledgerd/test/internal/zookeeper"
 	"ledgerd/test/process"
 	"ledgerd/test/testenv"
-	"ledgerd/testnet"
 )
 
 // A site has the ports of one node.
 type site struct {
-	*process.Node
-	etcd               *clientv3.Client
-	zookeeper, metrics string // host:port
+	*process.Replica
+	etcd      *clientv3.Client
+	zookeeper string // host:port
 }
 
-// startSites starts members and then one observer, with the key-value store and ZooKeeper. configure
-// runs `ledgerd log reconfigure`.
-func startSites(t *testing.T, engine string, members int) (sites []site, configure func(flags ...string)) {
+// startSites starts members and then one observer, with the key-value store and ZooKeeper.
+func startSites(t *testing.T, engine string, members int) (n *process.Cluster, sites []site) {
 	t.Helper()
-	dir := filepath.Join(t.TempDir(), "net")
-	n := process.Init(t, process.Binary(t), dir, members, "--engine", engine, "--apps", "kv,zookeeper", "--observers", "1",
-		"--base-port", fmt.Sprint(testenv.FreePorts(t, 10*members+10)))
-	for i, node := range n.StartUnder(t) {
-		sites = append(sites, site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), n.Addresses(process.PortZooKeeper)[i], n.Addresses(testnet.PortMetrics)[i]})
+	n = process.NewCluster(t, members, "--engine", engine, "--apps", "kv,zookeeper", "--observers", "1")
+	n.Start()
+	for _, node := range n.Nodes {
+		sites = append(sites, site{node, dialStore(t, clientv3.Config{Endpoints: []string{node.KV}}), node.Address(process.PortZooKeeper)})
 	}
-	return sites, func(flags ...string) {
-		_, stderr, code := process.Run(t, process.Binary(t), append([]string{"log", "reconfigure", "--rpc", n.Nodes[0].HTTP, "--key", filepath.Join(dir, "admin.key")}, flags...)...)
-		require.Zero(t, code, stderr)
-	}
+	return n, sites
 }
 
 func dialStore(t *testing.T, config clientv3.Config) *clientv3.Client {
@@ -54,17 +45,6 @@ func dialStore(t *testing.T, config clientv3.Config) *clientv3.Client {
 	require.NoError(t, err)
 	t.Cleanup(func() { c.Close() })
 	return c
-}
-
-// page returns the body of a path on the operator's port.
-func (s site) page(t *testing.T, path string) string {
-	t.Helper()
-	resp, err := http.Get("http://" + s.metrics + path)
-	require.NoError(t, err)
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	require.NoError(t, err)
-	return string(body)
 }
 
 // word returns the answer to one of ZooKeeper's words.
@@ -90,8 +70,8 @@ func (s site) says(t *testing.T, wanted bool) (err error) {
 	require.NoError(t, s.Client.Client().CallContext(ctx, &log, "log_status"))
 	for what, has := range map[string]bool{
 		"log_status":      log.NoQuorum == "",
-		"/readyz":         s.page(t, "/readyz") == "ready\n",
-		"the metric":      strings.Contains(s.page(t, "/metrics"), "\netcd_server_has_leader 1"),
+		"/readyz":         s.Page("/readyz") == "ready\n",
+		"the metric":      strings.Contains(s.Page("/metrics"), "\netcd_server_has_leader 1"),
 		"status's leader": status.Leader != 0,
 		"status's errors": len(status.Errors) == 0,
 		"a new request":   !errors.Is(refused, rpctypes.ErrNoLeader),
@@ -116,8 +96,8 @@ func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 	for engine, other := range others {
 		t.Run(engine, func(t *testing.T) {
 			t.Parallel()
-			sites, configure := startSites(t, testenv.Size(engine, engine, other), 4)
-			left, paused := []site{sites[0], sites[4]}, sites[1:4]
+			n, sites := startSites(t, testenv.Size(engine, engine, other), 4)
+			left, paused := []site{sites[0], sites[4]}, n.Nodes[1:4]
 			var watches []clientv3.WatchChan
 			for _, s := range left {
 				testenv.Retry(t, "the node has a quorum", func() error { return s.says(t, true) })
@@ -126,7 +106,7 @@ func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 				watches = append(watches, watch)
 			}
 			if testenv.Long() {
-				configure("--engine", engine)
+				n.Reconfigure("--engine", engine)
 				time.Sleep(10 * time.Second)
 				require.Zero(t, len(watches[0])+len(watches[1]), "a false alarm")
 			}
@@ -139,9 +119,7 @@ func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 			require.NoError(t, err)
 			require.NotNil(t, testenv.Receive(t, renewals))
 
-			for _, s := range paused {
-				require.NoError(t, s.Cmd.Process.Signal(syscall.SIGSTOP))
-			}
+			n.Pause(paused...)
 			begin := time.Now()
 			for i, s := range left {
 				ended := testenv.Receive(t, watches[i])
@@ -156,15 +134,13 @@ func TestLostQuorumShowsOnEveryPort(t *testing.T) {
 			require.Error(t, session.Ping())
 			_, err = zookeeper.Connect(sites[0].zookeeper, session.Session)
 			require.Error(t, err)
-			require.Regexp(t, `ledgerd_requests_total{method="connect",outcome="failed",protocol="zookeeper"} [1-9]`, sites[0].page(t, "/metrics"))
+			require.Regexp(t, `ledgerd_requests_total{method="connect",outcome="failed",protocol="zookeeper"} [1-9]`, sites[0].Page("/metrics"))
 			for _, s := range left {
 				require.NoError(t, s.says(t, false))
 				require.Equal(t, "imok", s.word(t, "ruok"))
 			}
 
-			for _, s := range paused {
-				require.NoError(t, s.Cmd.Process.Signal(syscall.SIGCONT))
-			}
+			n.Resume(paused...)
 			for _, s := range left {
 				testenv.Retry(t, "the quorum is back", func() error { return s.says(t, true) })
 			}

@@ -19,7 +19,8 @@ import (
 func TestAdministratorsChangeTheShare(t *testing.T) {
 	t.Parallel()
 	binary, dir, ctx := process.Binary(t), filepath.Join(t.TempDir(), "net"), testenv.Context(t)
-	node := process.Init(t, binary, dir, 1, "--apps", "kv").StartUnder(t)[0]
+	node := process.Init(t, binary, dir, 1, "--apps", "kv").Nodes[0]
+	node.Start()
 	client, err := clientv3.New(clientv3.Config{Endpoints: []string{node.KV}, Logger: zap.NewNop()})
 	require.NoError(t, err)
 	defer client.Close()
@@ -28,8 +29,7 @@ func TestAdministratorsChangeTheShare(t *testing.T) {
 		return err
 	}
 	set := func(parameter string) {
-		_, stderr, code := process.Run(t, binary, "log", "reconfigure", "--rpc", node.URL, "--key", filepath.Join(dir, "admin.key"), "--app-param", parameter)
-		require.Zero(t, code, stderr)
+		node.Reconfigure("--app-param", parameter)
 		_, err := client.Get(ctx, "k") // the store has passed the end of the segment
 		require.NoError(t, err)
 	}

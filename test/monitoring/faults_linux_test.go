@@ -54,20 +54,11 @@ func TestFaults(t *testing.T) {
 	}
 	require.NoError(t, os.Mkdir(backup, 0o700))
 	cert, key := renew(90 * 24 * time.Hour)
-	env := [][]string{nil, {"LEDGERD_APPS_CERT=" + cert, "LEDGERD_APPS_KEY=" + key, "LEDGERD_BACKUP_URL=" + backup}, nil}
-	nodes := n.StartUnder(t)
-	restart := func(i int, binary string) {
-		cmd := exec.Command(binary, "start", "--home", n.Nodes[i].Home)
-		cmd.Env = append(os.Environ(), env[i]...)
-		nodes[i] = process.Start(t, cmd)
-	}
+	n.Start()
+	nodes := n.Nodes
 	nodes[1].Terminate(t)
-	restart(1, binary)
-	ledgerd := func(args ...string) string {
-		stdout, stderr, code := process.Run(t, binary, append(args, "--rpc", n.Nodes[0].HTTP)...)
-		require.Zero(t, code, stderr)
-		return stdout
-	}
+	nodes[1].Env = []string{"LEDGERD_APPS_CERT=" + cert, "LEDGERD_APPS_KEY=" + key, "LEDGERD_BACKUP_URL=" + backup}
+	nodes[1].Start()
 	p, clients := startPrometheus(t, n, impatient(t), "1s"), connect(t, n)
 	stop := load(t, clients, 5)
 
@@ -110,7 +101,7 @@ func TestFaults(t *testing.T) {
 	require.NoError(t, os.WriteFile(backup, nil, 0o600))
 	fires("LedgerdBackupOld", on(1))
 	fires("LedgerdBackupFails", on(1))
-	require.Regexp(t, `(?m)^node1 .* ago, failing `, ledgerd("log", "status"))
+	require.Regexp(t, `(?m)^node1 .* ago, failing `, n.Must("log", "status", "--rpc", nodes[0].HTTP))
 	require.NoError(t, os.Remove(backup))
 	require.NoError(t, os.Rename(backup+".away", backup))
 	healthy()
@@ -136,27 +127,29 @@ func TestFaults(t *testing.T) {
 	p.awaitNone(t, `ALERTS{alertname="LedgerdNoQuorum"}`)
 	nodes[1].Kill()
 	fires("LedgerdNoQuorum", on(0))
-	restart(1, binary)
+	nodes[1].Start()
 
 	// node2 returns with another version. Its key-value store lies on a volume without room for a file,
 	// so the node cannot rebuild the store.
 	store := filepath.Join(home.Home(n.Nodes[2].Home).AppsDir(), "kv-1")
 	require.NoError(t, syscall.Mount("tmpfs", store, "tmpfs", 0, "nr_inodes=1"))
-	restart(2, otherVersion(t))
+	nodes[2].Binary = otherVersion(t)
+	nodes[2].Start()
 	fires("LedgerdApplicationStopped", on(2)+`, app="kv"`)
 	fires("LedgerdMixedVersions", "")
-	status := ledgerd("log", "status")
+	status := n.Must("log", "status", "--rpc", nodes[0].HTTP)
 	t.Log(status)
 	require.Regexp(t, `(?m)^stopped +kv on node2: application kv `, status)
 	require.Regexp(t, `(?m)^versions +mixed: .*-0ff1ce00`, status)
 	require.Regexp(t, `(?m)^kv +\S+ +\S+iB +2 of 3$`, status)
 	nodes[2].Terminate(t)
 	require.NoError(t, syscall.Unmount(store, 0))
-	restart(2, binary)
+	nodes[2].Binary = binary
+	nodes[2].Start()
 	healthy()
 
 	for epoch, engine := range []string{"paxos", "comet"} {
-		ledgerd("log", "reconfigure", "--engine", engine, "--key", disk+"/net/admin.key")
+		n.Reconfigure("--engine", engine)
 		p.await(t, fmt.Sprintf(`count(min_over_time(ledgerd_log_epoch[13s]) == %d and ledgerd_quorum == 1 and rate(ledgerd_log_sync_seconds_count[12s]) > 0) == 3`, epoch+2))
 		p.await(t, "sum(ledgerd_member_up) == 9")
 		healthy()

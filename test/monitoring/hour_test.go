@@ -21,7 +21,8 @@ func TestHealthyHour(t *testing.T) {
 	postgres.Program(t, "postgres")
 	lasting := testenv.Full(time.Minute, time.Hour)
 	n := process.Init(t, process.Binary(t), postgres.TempDir(t)+"/net", 3, allApps...)
-	nodes := n.StartUnder(t)
+	n.Start()
+	nodes := n.Nodes
 	p := startPrometheus(t, n, read(t, rulesFile), "5s")
 	stop := load(t, connect(t, n), 50)
 	const parts = 6

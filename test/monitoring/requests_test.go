@@ -60,7 +60,7 @@ func TestOperatorsPort(t *testing.T) {
 	t.Parallel()
 	postgres.Program(t, "postgres")
 	n := process.Init(t, process.Binary(t), postgres.TempDir(t)+"/net", 1, allApps...)
-	n.StartUnder(t)
+	n.Start()
 	operator := "http://" + n.Addresses(testnet.PortMetrics)[0]
 	sum := func(series string) (total float64) {
 		_, text := get(t, operator+"/metrics")

@@ -51,10 +51,7 @@ func eachPort(t *testing.T, test func(*testing.T, port)) {
 }
 
 // A node is the first member of a network with all applications.
-type node struct {
-	*process.Node
-	network *process.Cluster
-}
+type node struct{ *process.Replica }
 
 // A setup describes a network.
 type setup struct {
@@ -65,7 +62,7 @@ type setup struct {
 }
 
 func start(t *testing.T, s setup) *node {
-	dir, members := t.TempDir(), 2
+	members := 2
 	if s.engine == "" {
 		s.engine, members = "raft", 1
 	}
@@ -73,30 +70,29 @@ func start(t *testing.T, s setup) *node {
 	if s.access {
 		apps += ",access"
 	}
-	network := process.Init(t, process.Binary(t), filepath.Join(dir, "net"), members, "--engine", s.engine, "--apps", apps)
+	network := process.NewCluster(t, members, "--engine", s.engine, "--apps", apps)
 	// A test network opens the SQL port only for the application postgres.
 	path := filepath.Join(network.Nodes[0].Home, "config.toml")
 	settings, err := os.ReadFile(path)
 	require.NoError(t, err)
 	section := fmt.Sprintf("\n[sql]\nlisten = %q\n", network.Addresses(process.PortSQL)[0])
 	require.NoError(t, os.WriteFile(path, []byte(strings.Replace(string(settings), "\n[sql]\n", section, 1)), 0o600))
-	env := []string{"env", "LEDGERD_SQL_TRUST_LOCAL=true"}
+	network.Env = []string{"LEDGERD_SQL_TRUST_LOCAL=true"}
 	for key, value := range s.settings {
 		for _, p := range ports {
 			if p.path != "" || key != "hosts" && key != "cors" {
-				env = append(env, strings.ToUpper("ledgerd_"+p.section+"_"+key)+"="+value)
+				network.Env = append(network.Env, strings.ToUpper("ledgerd_"+p.section+"_"+key)+"="+value)
 			}
 		}
 	}
 	if s.files > 0 {
-		env = append(env, "prlimit", fmt.Sprint("--nofile=", s.files))
+		network.Wrapper = []string{"prlimit", fmt.Sprint("--nofile=", s.files)}
 	}
-	n := &node{network.StartUnder(t, env...)[0], network}
+	network.Start()
 	if s.access {
-		_, stderr, code := process.Run(t, process.Binary(t), "clients", "add", "anonymous", "*:write", "--home", network.Nodes[0].Home)
-		require.Zero(t, code, stderr)
+		network.Must("clients", "add", "anonymous", "*:write", "--home", network.Nodes[0].Home)
 	}
-	return n
+	return &node{network.Nodes[0]}
 }
 
 // await waits until every port serves a client, because applications start after the ready line.
@@ -110,11 +106,9 @@ func (n *node) await(t *testing.T, config *tls.Config) {
 	}
 }
 
-func (n *node) address(offset int) string { return n.network.Addresses(offset)[0] }
-
 // dial opens a TCP connection until the test ends. from may be nil.
 func (n *node) dial(t *testing.T, offset int, from net.Addr) net.Conn {
-	conn, err := (&net.Dialer{LocalAddr: from}).Dial("tcp", n.address(offset))
+	conn, err := (&net.Dialer{LocalAddr: from}).Dial("tcp", n.Address(offset))
 	require.NoError(t, err)
 	t.Cleanup(func() { conn.Close() })
 	require.NoError(t, conn.SetDeadline(time.Now().Add(testenv.Timeout)))

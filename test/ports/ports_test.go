@@ -181,7 +181,7 @@ func TestFewDescriptors(t *testing.T) {
 				}
 				for offset := range process.PortZooKeeper + 1 {
 					for range 500 {
-						if conn, err := net.Dial("tcp", n.address(offset)); err == nil { // not all are in use
+						if conn, err := net.Dial("tcp", n.Address(offset)); err == nil { // not all are in use
 							defer conn.Close()
 						}
 					}
